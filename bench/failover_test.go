@@ -31,7 +31,9 @@ func TestFirstAckSkipsOldLeaderAndLostWrites(t *testing.T) {
 		}
 		acked, err := firstAck(t.Context(), probes, func() (bool, error) { return time.Now().After(elected), nil })
 		require.NoError(t, err)
-		if got, want := acked.Sub(signaled), 501*ms; got != want {
+		// Writes start every probeInterval. The one at 10 ms reaches the old leader, and is ignored. The
+		// first after the election starts at 500 ms, and electionClient takes 1 ms for it.
+		if got, want := acked.Sub(signaled), 50*probeInterval+ms; got != want {
 			t.Errorf("the failover took %v, want %v", got, want)
 		}
 	})

@@ -80,8 +80,10 @@ func TestRunPairsSlicesByRound(t *testing.T) {
 	}
 	for round, order := range s.turns(c.String(), 3) {
 		for at, i := range order {
-			m, turn := result.Systems[i], 3*round+at
-			if log[turn] != m.System || m.Rates[round] != float64(turn) {
+			m := result.Systems[i]
+			turn := len(order)*round + at // counted over all rounds
+			wantRate := float64(turn)     // a scripted subject reports the number of its turn as its rate
+			if log[turn] != m.System || m.Rates[round] != wantRate {
 				t.Errorf("turn %d went to %s, and %s has the rates %v", turn, log[turn], m.System, m.Rates)
 			}
 		}

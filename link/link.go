@@ -276,10 +276,16 @@ func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err erro
 	if l.local.id == l.remote.id {
 		return nil, errors.New("both clusters have the same site id: they are one cluster, or one is a clone; run 'skiff link renew' on a clone")
 	}
-	return l, l.loadState(ctx)
+	if err := l.loadState(ctx); err != nil {
+		return l, err
+	}
+	if err := l.checkHistories(ctx); err != nil {
+		return l, err
+	}
+	return l, l.ensureLinked(ctx)
 }
 
-// loadState reads the link's stored state, and checks that the clusters may be linked.
+// loadState reads the link's stored state.
 func (l *link) loadState(ctx context.Context) error {
 	if err := l.loadRefusals(ctx); err != nil {
 		return err
@@ -288,7 +294,12 @@ func (l *link) loadState(ctx context.Context) error {
 		return err
 	}
 	l.accepted = l.local.progress.Linked || l.remote.progress.Linked // one of them may have a new id
-	// This follows loadProgress, so that checkedVersion is newer than the loaded knowledge.
+	return nil
+}
+
+// checkHistories returns an error if a cluster was restored or rolled back. It must follow loadState,
+// so that checkedVersion is newer than the loaded knowledge.
+func (l *link) checkHistories(ctx context.Context) error {
 	if err := l.checkRestore(ctx); err != nil {
 		return err
 	}
@@ -297,6 +308,12 @@ func (l *link) loadState(ctx context.Context) error {
 			return handleRollback(ctx, cluster.clusterHandle)
 		}
 	}
+	return nil
+}
+
+// ensureLinked records in both clusters that they are linked. Before the first run, it checks that
+// they may be.
+func (l *link) ensureLinked(ctx context.Context) error {
 	if l.local.progress.Linked && l.remote.progress.Linked {
 		return nil
 	}

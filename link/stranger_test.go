@@ -63,8 +63,9 @@ func reinstall(c *skifftest.Cluster) {
 	c.Restart(0)
 }
 
-// A reinstalled partner writes default settings. They never replace the tuned ones.
-func TestReinstalledPartner(t *testing.T) {
+// withReinstalledPartner links db, which has tuned settings, to a partner. It then replaces the partner
+// by a fresh cluster with default settings, and runs test.
+func withReinstalledPartner(t *testing.T, test func(t *testing.T, db, fresh *skiff.DB, p link.Partner)) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -84,14 +85,25 @@ func TestReinstalledPartner(t *testing.T) {
 		fresh := handleOn(t, there)
 		writeSettings(t, fresh, "default")
 		time.Sleep(time.Minute)
+		test(t, db, fresh, p)
+	})
+}
+
+func TestReinstalledPartnerIsRefused(t *testing.T) {
+	withReinstalledPartner(t, func(t *testing.T, db, _ *skiff.DB, _ link.Partner) {
 		wantTuned(t, db)
 		partners, err := link.Partners(t.Context(), db)
 		if err != nil || !strings.Contains(partners[0].Error, link.ErrStranger.Error()) {
 			t.Errorf("got %+v, %v, want ErrStranger in the status", partners, err)
 		}
+	})
+}
 
+// The error advises to set the partner again, without Accept.
+func TestReinstalledPartnerIsRefilledOnceItIsEmpty(t *testing.T) {
+	withReinstalledPartner(t, func(t *testing.T, db, fresh *skiff.DB, p link.Partner) {
 		p.Accept = false
-		require.NoError(t, link.SetPartner(t.Context(), db, p)) // as the error says
+		require.NoError(t, link.SetPartner(t.Context(), db, p))
 		time.Sleep(time.Minute)
 		wantTuned(t, db)
 		for key := range contentOf(t, fresh) {
@@ -99,8 +111,8 @@ func TestReinstalledPartner(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		wantTuned(t, fresh)
-		if n := len(contentOf(t, fresh)); n != 50 {
-			t.Errorf("the partner has %d settings, want 50", n)
+		if got, want := len(contentOf(t, fresh)), len(contentOf(t, db)); got != want || got == 0 {
+			t.Errorf("the partner has %d settings, want %d", got, want)
 		}
 	})
 }

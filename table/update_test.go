@@ -190,13 +190,15 @@ func TestErrorOfALateCallIsLinearizable(t *testing.T) {
 		time.Sleep(delay * 3 / 2) // the node has opened the snapshot; the client does not know yet
 		require.NoError(t, table.New[string, string](h.DB(0), "t/").Put(t.Context(), "k", "x"))
 		var late *caller
-		late = h.add("a", func(run int) error {
-			if late.saw[run-1] == "" {
+		declineIfAbsent := func(int) error {
+			if latestInput := late.saw[len(late.saw)-1]; latestInput == "" {
 				return errDeclined
 			}
 			return nil
-		})
-		late.want("xa", "", "x")
+		}
+		late = h.add("a", declineIfAbsent)
+		const result, inputFromOldSnapshot, inputOfRetry = "xa", "", "x"
+		late.want(result, inputFromOldSnapshot, inputOfRetry)
 		first.wantError(errDeclined)
 	})
 }

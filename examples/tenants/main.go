@@ -167,7 +167,7 @@ func (p *process) add(ctx context.Context, name string) error {
 		if c.Active {
 			return errExists
 		}
-		*c = customer{c.Number + 1, true}
+		*c = customer{Number: c.Number + 1, Active: true}
 		_, err := p.node(groupOf(name, c.Number)) // checks the name
 		return err
 	})

@@ -12,26 +12,46 @@ func lead(h *History, t *Trail, term, first, last uint64, who string) {
 	}
 }
 
+// reign is a run of entries of one leader.
+type reign struct {
+	leader      string
+	term        uint64
+	first, last uint64
+}
+
+func followAll(h History, reigns ...reign) History {
+	for _, r := range reigns {
+		lead(&h, nil, r.term, r.first, r.last, r.leader)
+	}
+	return h
+}
+
 func TestCompareHistories(t *testing.T) {
-	var common History
-	lead(&common, nil, 1, 2, 10, "a")
-	lead(&common, nil, 3, 12, 20, "b")
+	common := followAll(History{}, reign{leader: "a", term: 1, first: 2, last: 10}, reign{leader: "b", term: 3, first: 12, last: 20})
+	byC := reign{leader: "c", term: 4, first: 21, last: 30}
+	byD := reign{leader: "d", term: 4, first: 21, last: 30}
 	for name, test := range map[string]struct {
-		a, b func(*History)
-		want bool
+		a, b        []reign // what follows the common entries
+		contradicts bool
 	}{
-		"the same":                      {func(*History) {}, func(*History) {}, false},
-		"one is behind":                 {func(*History) {}, func(h *History) { lead(h, nil, 3, 21, 30, "b") }, false},
-		"one is terms behind":           {func(*History) {}, func(h *History) { lead(h, nil, 4, 22, 30, "c") }, false},
-		"one has an entry more":         {func(h *History) { lead(h, nil, 3, 21, 21, "b") }, func(h *History) { lead(h, nil, 4, 23, 30, "c") }, true},
-		"one term, two leaders":         {func(h *History) { lead(h, nil, 4, 21, 30, "c") }, func(h *History) { lead(h, nil, 4, 21, 30, "d") }, true},
-		"two leaders, then common ones": {func(h *History) { lead(h, nil, 4, 21, 30, "c"); lead(h, nil, 5, 31, 40, "e") }, func(h *History) { lead(h, nil, 4, 21, 30, "d"); lead(h, nil, 5, 31, 50, "e") }, true},
+		"the same":            {},
+		"one is behind":       {b: []reign{{leader: "b", term: 3, first: 21, last: 30}}},
+		"one is terms behind": {b: []reign{{leader: "c", term: 4, first: 22, last: 30}}},
+		"one has an entry more": {
+			a:           []reign{{leader: "b", term: 3, first: 21, last: 21}},
+			b:           []reign{{leader: "c", term: 4, first: 23, last: 30}},
+			contradicts: true,
+		},
+		"one term, two leaders": {a: []reign{byC}, b: []reign{byD}, contradicts: true},
+		"two leaders, then common ones": {
+			a:           []reign{byC, {leader: "e", term: 5, first: 31, last: 40}},
+			b:           []reign{byD, {leader: "e", term: 5, first: 31, last: 50}},
+			contradicts: true,
+		},
 	} {
-		a, b := common, common
-		test.a(&a)
-		test.b(&b)
-		if got := a.Contradicts(b); got != test.want || b.Contradicts(a) != got {
-			t.Errorf("%s: %v, and the other way round %v", name, got, b.Contradicts(a))
+		a, b := followAll(common, test.a...), followAll(common, test.b...)
+		if got := a.Contradicts(b); got != test.contradicts || b.Contradicts(a) != got {
+			t.Errorf("%s: got %v, and the other way round %v; want %v", name, got, b.Contradicts(a), test.contradicts)
 		}
 	}
 }

@@ -73,24 +73,25 @@ func TestWindowRoom(t *testing.T) {
 // In each case, a quarter of a full window finishes. The target is 400 ms.
 func TestWindowAdapts(t *testing.T) {
 	const limit = 400 * kib
+	const batch = limit / 4
 	for _, c := range []struct {
-		name      string
-		took      time.Duration
-		ok        bool
-		want      int
-		measuring bool
+		name          string
+		took          time.Duration
+		failed        bool
+		wantLimit     int
+		wantMeasuring bool
 	}{
-		{"twice the target", 800 * ms, true, limit / 2, false},
-		{"failed after twice the target", 800 * ms, false, limit / 2, false},
-		{"failed early", ms, false, limit, false},
-		{"at the target", 400 * ms, true, limit * 3 / 2, false},
-		{"far below the target", 100 * ms, true, limit + 2*limit/4, false},
-		{"too late for a queue", time.Minute, true, minWindow, true},
+		{name: "twice the target", took: 800 * ms, wantLimit: limit / 2},
+		{name: "failed after twice the target", took: 800 * ms, failed: true, wantLimit: limit / 2},
+		{name: "failed early", took: ms, failed: true, wantLimit: limit},
+		{name: "at the target, it grows by a half", took: 400 * ms, wantLimit: limit * 3 / 2},
+		{name: "far below the target, it grows by twice the batch", took: 100 * ms, wantLimit: limit + 2*batch},
+		{name: "too late for a queue", took: time.Minute, wantLimit: minWindow, wantMeasuring: true},
 	} {
 		w := window{limit: limit, inFlight: limit, roundTrip: 100 * ms}
-		w.done(Ticket{bytes: limit / 4, ahead: limit * 3 / 4}, c.took, c.ok)
-		if w.limit != c.want || w.measuring != c.measuring {
-			t.Errorf("%s: got %+v, want the limit %d, measuring %v", c.name, w, c.want, c.measuring)
+		w.done(Ticket{bytes: batch, ahead: limit - batch}, c.took, !c.failed)
+		if w.limit != c.wantLimit || w.measuring != c.wantMeasuring {
+			t.Errorf("%s: got %+v, want the limit %d, measuring %v", c.name, w, c.wantLimit, c.wantMeasuring)
 		}
 	}
 }

@@ -47,7 +47,10 @@ func (s *logScanner) whenDelivered(index uint64) <-chan struct{} {
 func (f *Feed) startScanner(s *logScanner) {
 	f.wg.Go(func() {
 		var fetched fetchBuffer
-		for f.keepRunning(s) {
+		for {
+			if retired := f.reassign(s); retired {
+				return
+			}
 			c, err := f.readNext(s, &fetched)
 			if errors.Is(err, ErrCompacted) { // for example after a snapshot transfer
 				// The entry must come from another member. A few watchers fetch it themselves.
@@ -61,12 +64,21 @@ func (f *Feed) startScanner(s *logScanner) {
 	})
 }
 
-// keepRunning reports whether a log scanner still has watchers, and retires it otherwise. The live
-// scanner is the one that follows the applied index. A catch-up scanner that has caught up becomes
-// the live scanner, or hands its watchers to the existing one.
-func (f *Feed) keepRunning(s *logScanner) bool {
+// reassign promotes a log scanner that has caught up, and retires one without watchers.
+func (f *Feed) reassign(s *logScanner) (retired bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.promoteIfCaughtUp(s)
+	if len(s.attached.all) > 0 {
+		return false
+	}
+	f.retire(s)
+	return true
+}
+
+// promoteIfCaughtUp makes a catch-up scanner the live scanner, which follows the applied index. If
+// there is one already, that gets the watchers. The caller must hold f.mu.
+func (f *Feed) promoteIfCaughtUp(s *logScanner) {
 	switch {
 	case s.catchUpQueue == nil || len(s.attached.all) == 0: // already live, or no watchers to hand over
 	case f.live == nil && s.delivered >= f.source.Applied(): // become the live scanner
@@ -80,9 +92,10 @@ func (f *Feed) keepRunning(s *logScanner) bool {
 		}
 		s.attached = watcherIndex{}
 	}
-	if len(s.attached.all) > 0 {
-		return true
-	}
+}
+
+// retire frees the place of a scanner that has no watchers. The caller must hold f.mu.
+func (f *Feed) retire(s *logScanner) {
 	for _, waiter := range s.waiters {
 		close(waiter)
 	}
@@ -91,7 +104,6 @@ func (f *Feed) keepRunning(s *logScanner) bool {
 	} else {
 		f.live = nil
 	}
-	return false
 }
 
 // allKeys is a list of ranges that covers every key.
