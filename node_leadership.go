@@ -103,6 +103,7 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 	case d < 0:
 		return &OptionError{"d", fmt.Sprintf("%v is negative", d)}
 	case d == 0:
+		n.logger.Info("no longer weakened, on request")
 		n.weakness.End(nil) // cancels any current period
 		n.reporter.stateChanged()
 		return nil
@@ -123,6 +124,7 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 			return err
 		}
 	}
+	n.logger.Info("weakened: this node does not campaign for a while", "for", d)
 	n.emit(Weakened{Until: until})
 	leader := n.leader()
 	n.life.Tasks.Go(func() { n.watchWeakness(leader, until, period) })

@@ -35,7 +35,7 @@ func Decompress(h http.Handler) http.Handler {
 			w.Header().Set("Content-Type", "application/json")
 			w.Header().Set("Accept-Encoding", "gzip")
 			w.WriteHeader(http.StatusUnsupportedMediaType)
-			_ = json.NewEncoder(w).Encode(map[string]string{"error": err.Error()}) // the client may be gone
+			_ = json.NewEncoder(w).Encode(map[string]string{"error": err.Error(), "kind": "wrong_encoding"}) // the client may be gone
 			return
 		}
 		if gzipped {

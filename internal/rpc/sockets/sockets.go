@@ -57,11 +57,7 @@ func (t Transport) Dial(ctx context.Context, address multiaddr.Multiaddr) (net.C
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", address, err)
 	}
-	conn, err := t.dial(ctx, network, host)
-	if err != nil {
-		return nil, fmt.Errorf("dial %s: %w", address, err)
-	}
-	return conn, nil
+	return t.dial(ctx, network, host) // its error names the host
 }
 
 // listen opens a listener, and retries for up to 200 ms if a TCP port is in use. Between fork and

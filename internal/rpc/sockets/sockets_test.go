@@ -123,8 +123,8 @@ func TestListenFailsWhereAddressIsInUse(t *testing.T) {
 }
 
 func TestErrorsNameTheAddress(t *testing.T) {
-	refused := "/unix" + filepath.Join(testmode.SocketDir(t), "nobody.sock")
-	if _, err := (Transport{}).Dial(t.Context(), mustMultiaddr(t, refused)); err == nil || !strings.Contains(err.Error(), refused) {
+	refused := filepath.Join(testmode.SocketDir(t), "nobody.sock")
+	if _, err := (Transport{}).Dial(t.Context(), mustMultiaddr(t, "/unix"+refused)); err == nil || !strings.Contains(err.Error(), refused) {
 		t.Errorf("Dial without a listener: %v, want the address in it", err)
 	}
 	for _, address := range []multiaddr.Multiaddr{nil, mustMultiaddr(t, "/ip4/127.0.0.1/udp/1"), mustMultiaddr(t, "/ip4/127.0.0.1")} {

@@ -93,7 +93,7 @@ func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 		// VotePending says why a member that has joined is not a voter yet.
 		for _, problem := range []string{p.Error, p.VotePending} {
 			if problem != "" {
-				fmt.Fprintf(w, "%s: %s\n", p.Address, problem)
+				fmt.Fprintf(w, "%s: %s\n", p.Address, strings.Replace(problem, "unreachable: "+p.Address, "unreachable", 1))
 			}
 		}
 		for _, line := range nodeProblems(p.Stats) {

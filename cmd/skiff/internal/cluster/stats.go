@@ -3,6 +3,7 @@ package cluster
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -21,7 +22,8 @@ func NewStatsCmd(e *cli.Env) *cobra.Command {
 		Long: `Print the statistics of each node in --node, one column per node. Writes and
 reads count the requests that the node has served since it started. Latencies
 cover the last minute. Views are open snapshots, iterators and transactions;
-each keeps data on disk that was overwritten after it was opened.`,
+each keeps data on disk that was overwritten after it was opened. STATE SIZE
+counts only SSTables, and not the latest writes, which are still in memory.`,
 		Example: `  skiff stats
   skiff stats --node 10.0.0.1:9490,10.0.0.2:9490 -o json
   skiff stats --node $(skiff peers -o jsonl | jq -r .address | paste -sd,)`,
@@ -82,6 +84,9 @@ func printStats(e *cli.Env, format string, answers []cli.Answer[skiff.Stats]) er
 		fmt.Fprintln(t)
 	}
 	err := t.Flush()
+	if slices.ContainsFunc(rows, func(r StatsRow) bool { return r.Error == "" && r.StateSize == 0 }) {
+		fmt.Fprintln(e.Stderr, "STATE SIZE counts only SSTables, and not the latest writes, which are still in memory")
+	}
 	for _, r := range rows {
 		for _, line := range nodeProblems(&r.Stats) {
 			fmt.Fprintln(e.Stderr, line)

@@ -35,10 +35,11 @@ func newHTTPConns(max int, origins ...string) *httpConns {
 // are exempt, because a supervisor would otherwise restart a node that is merely busy.
 func (h *httpConns) limitRequests(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Every request counts while it runs. Only the first case serves it; the others refuse it.
+		running := h.running.Add(1) // refused requests count too, while they run
 		defer h.running.Add(-1)
+		isProbe := Probes["GET "+r.URL.Path] != nil
 		switch {
-		case h.running.Add(1) <= int64(h.max), Probes["GET "+r.URL.Path] != nil:
+		case running <= int64(h.max), isProbe:
 			handler.ServeHTTP(w, r)
 		case r.Method == http.MethodOptions: // CORS preflight: lets the page read the refusal
 			httputil.AllowOrigin(w, r, h.origins)
@@ -50,7 +51,7 @@ func (h *httpConns) limitRequests(handler http.Handler) http.Handler {
 			w.Header().Set("Content-Type", "application/json")
 			w.Header().Set("Retry-After", "1")
 			w.WriteHeader(http.StatusServiceUnavailable)
-			fmt.Fprintln(w, `{"error":"too many requests at a time: try again, here or at another node"}`)
+			fmt.Fprintln(w, `{"error":"too many requests at a time: try again, here or at another node","kind":"unavailable"}`)
 		}
 	})
 }

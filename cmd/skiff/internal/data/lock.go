@@ -88,7 +88,7 @@ func checkLockArgs(cmd *cobra.Command, args []string) error {
 	listHolders, _ := cmd.Flags().GetBool("holders")
 	switch {
 	case len(args) > 0 && args[0] == "":
-		return cli.Usagef("the name of a lock is not empty")
+		return cli.Usagef("the name of a lock must not be empty")
 	case listHolders && len(args) != 1:
 		return cli.Usagef("--holders runs no command: name one lock")
 	case !listHolders && (cmd.ArgsLenAtDash() != 1 || len(args) < 2):
