@@ -237,7 +237,9 @@ func TestReadmeShell(t *testing.T) {
 		serve := strings.TrimPrefix(blocks[2], "go install ./cmd/skiff\n")
 		serve = strings.ReplaceAll(serve, " &\n", " 2>>log &\n") + "await 3 ready\n"
 		serve = strings.NewReplacer(":9489", ":9493", ":9488", ":9494", ":9487", ":9495").Replace(serve) + "curl -sf 127.0.0.1:9493\n"
-		out := runReadme(t, dir, serve+blocks[3]+strings.Join(slices.Concat(blocksOf(t, "docs/cli.md", "sh"), blocksOf(t, "docs/operations.md", "sh"), blocksOf(t, "docs/watch.md", "sh")), ""))
+		use, leave, _ := strings.Cut(blocks[3], "skiff leave") // last, because the other pages need three members
+		others := slices.Concat(blocksOf(t, "docs/cli.md", "sh"), blocksOf(t, "docs/operations.md", "sh"), blocksOf(t, "docs/watch.md", "sh"))
+		out := runReadme(t, dir, serve+use+strings.Join(others, "")+"skiff leave"+leave)
 		for _, want := range []string{"<html", `"value":"Ada"`, `"value":"Grace"`, "voter", "FEATURE LEVEL"} {
 			if !bytes.Contains(out, []byte(want)) {
 				t.Errorf("%q is not in the output:\n%s", want, out)
