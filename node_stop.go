@@ -27,7 +27,7 @@ import (
 // Before those steps, Stop lets clients ([Dial]) finish their iterators, snapshots and transactions,
 // until each is three seconds old. Clients open new ones at other nodes meanwhile, if they can. Stop
 // waits at most three seconds for that: less if ctx has under eight seconds left, and not at all
-// under four.
+// under four. So limit Stop with a deadline, and not with a timer that cancels ctx.
 //
 // If a disk or the [Transport] hangs, Stop returns [ErrStopping] once ctx is done and at least five
 // seconds have passed. The error names the hung component. The shutdown continues in the

@@ -29,7 +29,8 @@ type conn struct {
 	sharedPoll *sharedPoll        // serves many watches with a few long polls
 	sessions   session.ConnQuota  // limits the sessions that this connection opens
 	lockCalls  protocol.LockCalls // limits its concurrent LockKey requests
-	redirected atomic.Bool        // see Server.RedirectViews
+
+	firstRedirect atomic.Pointer[time.Time] // see Server.RedirectViews
 
 	mu       sync.Mutex
 	busy     int       // requests whose reply is not queued yet, except pings

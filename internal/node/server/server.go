@@ -51,8 +51,9 @@ func New(n Node) *Server {
 // MemoryHeld returns how many bytes the requests of clients and their replies use.
 func (s *Server) MemoryHeld() int64 { return s.memory.held() }
 
-// RedirectViews refuses the next new view of each connection, which makes its client fail over. A
-// client that asks again probably has no other node, so it is served. Open views keep working.
+// RedirectViews refuses the next new views of each connection, which makes its client fail over. A
+// client that still asks after redirectPeriod has no other node, so it is served. Open views keep
+// working.
 func (s *Server) RedirectViews() { s.draining.Store(true) }
 
 // maxRequests is the maximum number of concurrent requests per connection.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
@@ -36,7 +37,7 @@ func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 		return nil, err
 	}
 	// The view is counted before this check, so a Stop that begins later waits for it.
-	if c.draining.Load() && !c.redirected.Swap(true) {
+	if c.redirectsView() {
 		v.Release()
 		return nil, errs.ErrNotRunning
 	}
@@ -99,6 +100,20 @@ func (c *conn) inView(id uint64, fn func(database.View) error) error {
 		return leveldb.ErrSnapshotReleased
 	}
 	return err
+}
+
+// redirectPeriod is how long a stopping node refuses a connection's new views, from the first refusal.
+// It covers a round trip, in which the client sends further requests without knowing of that refusal.
+const redirectPeriod = 250 * time.Millisecond
+
+// redirectsView reports whether a new view must be refused; see [Server.RedirectViews].
+func (c *conn) redirectsView() bool {
+	if !c.draining.Load() {
+		return false
+	}
+	now := time.Now()
+	c.firstRedirect.CompareAndSwap(nil, &now)
+	return now.Sub(*c.firstRedirect.Load()) < redirectPeriod
 }
 
 // getInView serves MethodViewGet: it reads a key from a snapshot that the client has opened.

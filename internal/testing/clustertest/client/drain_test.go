@@ -116,3 +116,33 @@ func scanSlowly(db *skiff.DB, perRow time.Duration) (rows int, err error) {
 	}
 	return rows, it.Error()
 }
+
+// These requests are all on their way before the client learns of the first refusal.
+func TestStoppingNodeRedirectsConcurrentViews(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		c.SetLinks(skifftest.Link{Delay: 2 * time.Millisecond})
+		leader := c.WaitLeader()
+		db, err := skiff.Dial(t.Context(), []string{c.Address(leader)}, skiff.DialOptions{Transport: c.Transport("app")})
+		require.NoError(t, err)
+		defer db.Close()
+		var running sync.WaitGroup
+		defer running.Wait()
+		running.Go(func() { c.Stop(leader) })
+		time.Sleep(time.Millisecond)
+		for range 10 {
+			running.Go(func() {
+				snapshot, err := db.GetSnapshot()
+				if err == nil {
+					defer snapshot.Release()
+					time.Sleep(200 * time.Millisecond)
+					_, err = snapshot.Has(nil, nil)
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+	})
+}
