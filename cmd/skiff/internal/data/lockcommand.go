@@ -73,10 +73,11 @@ func (s *lockSupervisor) wait(signals <-chan os.Signal, lost <-chan struct{}) er
 	var waitErr error
 	var killTimer <-chan time.Time          // starts when the lock is lost
 	var poll, groupTimeout <-chan time.Time // start when the command exits
-	for running := true; running || s.lastSent == syscall.SIGTERM && groupExists(s.cmd); {
+	for running := true; running || s.groupIsShuttingDown(); {
 		select {
 		case waitErr = <-exited:
 			running = false
+			s.awaitSimultaneousSignal(signals)
 			poll = time.Tick(groupPollInterval)
 			groupTimeout = time.After(s.groupWait)
 		case <-poll:
@@ -98,6 +99,27 @@ func (s *lockSupervisor) wait(signals <-chan os.Signal, lost <-chan struct{}) er
 		}
 	}
 	return s.result(waitErr)
+}
+
+// groupIsShuttingDown reports whether processes of a command that has exited still run after a
+// SIGTERM. The signal may have come from elsewhere.
+func (s *lockSupervisor) groupIsShuttingDown() bool {
+	diedOfSIGTERM := exitCode(s.cmd.ProcessState) == 128+int(syscall.SIGTERM)
+	terminated := s.lastSent == syscall.SIGTERM || s.lastSent == 0 && diedOfSIGTERM
+	return terminated && groupExists(s.cmd)
+}
+
+// awaitSimultaneousSignal briefly waits for a signal if a command has left processes behind. systemd
+// signals all processes of a unit at once, so the command's exit can overtake this process's signal.
+func (s *lockSupervisor) awaitSimultaneousSignal(signals <-chan os.Signal) {
+	if s.lastSent != 0 || !groupExists(s.cmd) {
+		return
+	}
+	select {
+	case received := <-signals:
+		s.forward(received)
+	case <-time.After(groupPollInterval):
+	}
 }
 
 // forward passes a shutdown signal on as SIGTERM, and a second SIGINT as SIGKILL.

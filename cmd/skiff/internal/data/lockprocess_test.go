@@ -94,6 +94,22 @@ func TestTerminatedLockWaitsForTheProgramOfAScript(t *testing.T) {
 	}
 }
 
+// systemd signals the command's processes itself, so the shell can die before skiff gets its signal.
+func TestLockWaitsForAGroupThatOthersHaveTerminated(t *testing.T) {
+	t.Parallel()
+	finished := filepath.Join(t.TempDir(), "finished")
+	slowShutdown := fmt.Sprintf(`finish() { sleep 1; : >%s; exit; }; trap finish TERM; echo $PPID; while :; do sleep 0.1; done`,
+		shell.Quote(finished))
+	lock, line, _ := startScript(t, clitest.Single(t), scriptsWithAProgram["the shell dies"], slowShutdown)
+	group, err := strconv.Atoi(line)
+	require.NoError(t, err)
+	require.NoError(t, syscall.Kill(-group, syscall.SIGTERM))
+	_ = clitest.SignalAndWait(t, lock)
+	if _, err := os.Stat(finished); err != nil {
+		t.Errorf("the lock was released before the program had finished: %v", err)
+	}
+}
+
 func TestLostLockKillsTheProgramOfAScript(t *testing.T) {
 	t.Parallel()
 	for name, script := range scriptsWithAProgram {
