@@ -73,6 +73,22 @@ func (t *Table[K, V]) replaceExpired(ctx context.Context, k, v []byte, deadline 
 	})
 }
 
+// deleteExpired repeats a deletion of version 0 that has failed with a conflict, in case the row has
+// expired.
+func (t *Table[K, V]) deleteExpired(ctx context.Context, key K, conflict error) error {
+	k, err := t.Key(key)
+	if err != nil {
+		return err
+	}
+	_, err = t.checkAndWrite(ctx, k, func(tx *skiff.Tx, exists bool) error {
+		if exists {
+			return conflict
+		}
+		return tx.Delete(k)
+	})
+	return err
+}
+
 // deleteUnexpired is DeleteExisting for a table that hides expired rows.
 func (t *Table[K, V]) deleteUnexpired(ctx context.Context, key K) error {
 	k, err := t.Key(key)

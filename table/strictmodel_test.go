@@ -22,7 +22,7 @@ func TestStrictExpiryEqualsAMapWithDeadlines(t *testing.T) {
 		m := &strictModel{t: t, ctx: t.Context(), db: db, live: map[int]expiringRow{}}
 		m.random = rand.New(rand.NewPCG(clustertest.Seed(t), 0))
 		m.strict, m.plain = newStrict(db)
-		steps := []func(key int){m.put, m.putWithoutTTL, m.insert, m.update, m.compareAndSwap, m.deleteExisting, m.get, m.scan}
+		steps := []func(key int){m.put, m.putWithoutTTL, m.insert, m.update, m.compareAndSwap, m.deleteIfAbsent, m.deleteExisting, m.get, m.scan}
 		for range 1000 {
 			// Steps run at full seconds and deadlines lie between them, so none passes during a step.
 			time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
@@ -109,6 +109,11 @@ func (m *strictModel) compareAndSwap(key int) {
 	equal(m.t, "the row has a version", version != 0, exists)
 	m.live[key] = m.newRow()
 	require.NoError(m.t, errorOf(m.strict.CompareAndSwap(m.ctx, key, version, m.live[key])))
+}
+
+func (m *strictModel) deleteIfAbsent(key int) {
+	_, exists := m.live[key]
+	m.wantRefusal("CompareAndDelete of version 0", m.strict.CompareAndDelete(m.ctx, key, 0), exists, skiff.ErrConflict)
 }
 
 func (m *strictModel) deleteExisting(key int) {

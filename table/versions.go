@@ -41,7 +41,11 @@ func (t *Table[K, V]) CompareAndSwap(ctx context.Context, key K, version uint64,
 // CompareAndDelete removes key if it has the given version. If the version differs, the error is
 // [skiff.ErrConflict].
 func (t *Table[K, V]) CompareAndDelete(ctx context.Context, key K, version uint64) error {
-	return t.deleteIf(ctx, key, func(k []byte) skiff.Condition { return skiff.IfVersion(k, version) })
+	err := t.deleteIf(ctx, key, func(k []byte) skiff.Condition { return skiff.IfVersion(k, version) })
+	if version == 0 && t.hidesExpired && errors.Is(err, skiff.ErrConflict) {
+		return t.deleteExpired(ctx, key, err)
+	}
+	return err
 }
 
 // DeleteExisting removes key, or returns [skiff.ErrNotFound]. Of several concurrent calls only one
