@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"maps"
+	"math"
 	"sync"
 	"time"
 
@@ -238,7 +239,7 @@ func (l *retainedLog) applyHolds(first, last, end uint64) (uint64, error) {
 			return 0, err
 		}
 		bytes += int64(entry.size)
-		if bytes > maxHoldFactor*l.policy.Bytes {
+		if bytes > maxHoldFactor*min(l.policy.Bytes, math.MaxInt64/maxHoldFactor) {
 			return last, nil
 		}
 	}

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -219,5 +220,17 @@ func TestSheddingKeepsTheSnapshotsEntry(t *testing.T) {
 	require.NoError(t, l.DeleteRange(1, 6))
 	if first, err := l.FirstIndex(); err != nil || first != 6 {
 		t.Errorf("the log begins at %d, %v", first, err)
+	}
+}
+
+func TestHoldWithoutALimitOfBytes(t *testing.T) {
+	l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 1, Bytes: math.MaxInt64, HoldTimeout: time.Hour})
+	for index := uint64(1); index <= 10; index++ {
+		require.NoError(t, l.StoreLog(&raft.Log{Index: index, Data: []byte("entry")}))
+	}
+	l.hold(5)
+	require.NoError(t, l.DeleteRange(1, 9))
+	if first, _ := l.FirstIndex(); first != 5 {
+		t.Errorf("the log starts at %d, want the held entry 5", first)
 	}
 }
