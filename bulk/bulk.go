@@ -15,6 +15,10 @@
 // readers see a growing prefix of them, and an error or a crash leaves a prefix. Package link does
 // not keep that order in the other cluster.
 //
+// The last batch of a crashed process can still arrive after its successor has read a checkpoint and
+// resumed. To prevent that, hold a lock, and pass a handle with its condition ([skiff.DB.While]), as
+// the example of [Run] does.
+//
 // Writes are unconditional. A migration that scans rows and writes them back overwrites concurrent
 // changes, and restores deleted rows. Stop the other writers, or use [skiff.DB.Update]. An append-only
 // role ([skiff.Rights.Create]) is not enough.
@@ -46,11 +50,11 @@ import (
 //
 // The first write that fails stops the Writer, and cancels the context of fn. No later write is
 // applied. Run and all further calls of the Writer return an [*Error]. Run's error also wraps that of
-// fn, unless fn only reports the cancellation.
+// fn, unless fn only reports the cancellation. So classify [Error.Err], and not Run's error.
 //
 // While the cluster has no quorum, writes wait until ctx is done. Canceling ctx drops the queued
 // writes, and so does a panic in fn. If ctx is done before fn returns, Run returns an [*Error], even
-// if no write was queued. To stop gracefully, return from fn instead.
+// if no write was queued. To stop gracefully, keep ctx alive and return from fn; see the example.
 //
 // The options of db apply, such as [skiff.DB.WithTTL] and [skiff.DB.While]. A TTL starts at the
 // commit. A condition is checked once per batch, so it must not depend on the run's own writes. To
@@ -119,7 +123,7 @@ func (w *Writer) Delete(key []byte) error {
 	return w.queue.add(single)
 }
 
-// Write queues a batch as one write, which is applied atomically.
+// Write queues a batch as one write, which is applied atomically. An empty batch counts too.
 func (w *Writer) Write(batch *leveldb.Batch) error {
 	whole := write{db: w.db}
 	if batch != nil {
@@ -136,8 +140,9 @@ func (w *Writer) Flush() error { return w.queue.flush() }
 // as one write.
 type Error struct {
 	// Committed is the number of writes, counted from the first, that are committed. It includes
-	// those that have failed with [skiff.ErrNotEverywhere]. If Err is [skiff.ErrRejected], the cause
-	// is the very next write.
+	// those that have failed with [skiff.ErrNotEverywhere]. If Err is [skiff.ErrTooLarge] or
+	// [skiff.ErrDenied], the cause is the very next write. Other refusals, such as
+	// [skiff.ErrConditionEnded], concern the handle, so skipping a write does not help.
 	Committed int64
 	// Unknown is 0, unless Err is [skiff.ErrUnknownOutcome]. Then it is the number of following writes
 	// that may be applied too, all or none. [skiff.DB.Resolve] tells which, from the token of the
@@ -146,7 +151,7 @@ type Error struct {
 	Unknown int64
 	// Err is the error of the last batch, or that of the context. It does not describe the whole run:
 	// earlier writes are committed despite [skiff.ErrNotApplied], and later writes are dropped despite
-	// [skiff.ErrNotEverywhere].
+	// [skiff.ErrNotEverywhere]. To learn whether a lock was lost, check the lock's context.
 	Err error
 }
 

@@ -13,7 +13,10 @@ type Writer[K, V any] struct {
 // options, as with [Table.WithTx], so its rows do not get the TTL of the run's handle.
 //
 // A key or value that does not encode fails at once. It does not count as a write, and does not stop
-// w, so check each error: Run does not report it.
+// w, so check each error: Run does not report it. Unlike the failure of an earlier write, that error
+// is no [*bulk.Error].
+//
+// To write several rows atomically, use [Table.WithTx] instead.
 func (t *Table[K, V]) WithWriter(w *bulk.Writer) Writer[K, V] {
 	return Writer[K, V]{table: t, writer: w}
 }
