@@ -39,11 +39,11 @@ const deleteAttempts = 3
 //
 // DeleteRange is not always atomic. If the keys fit into 1 MiB (see [Limits]), it deletes them on the
 // condition that the range has not changed since its scan, and tries that up to three times. It falls
-// back to plain batches if the range is larger or keeps changing, beside batches of over 16,384 keys,
-// or if the disks are full. It also falls back if a conflict could cost it ctx's deadline: with less
-// than 500 ms left, after a fifth of its time, and on a [DB.InBackground] handle. Keys that are
-// written concurrently may then remain, and concurrent calls can count the same key. If you cannot
-// allow that, delete the keys in [DB.Update].
+// back to plain batches if the range is larger or keeps changing, if the cluster writes over 16,384
+// other keys during each attempt, or if the disks are full. It also falls back if a conflict could
+// cost it ctx's deadline: with less than 500 ms left, after a fifth of its time, and on a
+// [DB.InBackground] handle. Keys that are written concurrently may then remain, and concurrent calls
+// can count the same key. If you cannot allow that, delete the keys in [DB.Update].
 //
 // Readers see all deletions at once if they fit into one batch, and the disks have space for it.
 // Otherwise DeleteRange writes several low-priority batches ([DB.InBackground]) in key order. Nodes

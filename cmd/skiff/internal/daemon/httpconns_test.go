@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
 	"testing"
 
@@ -173,6 +174,9 @@ func TestPagesCanReadRefusals(t *testing.T) {
 		handler.ServeHTTP(w, r)
 		if want := map[string]int{"PUT": http.StatusServiceUnavailable, "OPTIONS": http.StatusNoContent}[method]; w.Code != want {
 			t.Errorf("%s %s of %s: %d", method, path, origin, w.Code)
+		}
+		if method == http.MethodPut && !strings.Contains(w.Body.String(), `"kind":"unavailable"`) {
+			t.Errorf("the refusal is %s, want its kind in it", w.Body)
 		}
 		return w.Header()
 	}

@@ -3,6 +3,7 @@ package root_test
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -148,6 +149,16 @@ leave 3
 	r = (&clitest.CLI{}).With("expect v on 3 get k\n").Run(t, "demo", "--dir", dir)
 	if r.Code != 0 {
 		t.Errorf("the start after a node has left: got %+v, want exit code 0", r)
+	}
+}
+
+func TestDemoExplainsPeersAndStats(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	r := (&clitest.CLI{}).With("kill follower\nput k v\npeers\nstats\n").Run(t, "demo")
+	oneCause := regexp.MustCompile(`(?m)^/ip4/\S+: unreachable: dial tcp4 \S+: connect: connection refused$`)
+	if !oneCause.MatchString(r.Stderr) || !strings.Contains(r.Stderr, "STATE SIZE counts only SSTables") {
+		t.Errorf("got %+v, want the killed node's error without a repeated multiaddr, and a note on the state's size", r)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -107,4 +108,17 @@ func (r *recorder) take() []string {
 	defer r.mu.Unlock()
 	defer func() { r.was = len(r.all) }()
 	return r.all[r.was:]
+}
+
+func TestWeakenIsLogged(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		lines := &recorder{}
+		c := clustertest.New(t, 3, func(o *skiff.Options) { o.Logger = slog.New(lines) })
+		require.NoError(t, clustertest.Dial(c).Cluster().Weaken(clustertest.Context(t), c.Addrs[c.Follower()], time.Minute))
+		synctest.Wait()
+		if told := lines.take(); !slices.Contains(told, "INFO weakened: this node does not campaign for a while") {
+			t.Errorf("got the log lines %q, want one about the weakening", told)
+		}
+	})
 }
