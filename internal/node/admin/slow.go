@@ -34,6 +34,9 @@ const (
 	// be what delays its links. It fills a link of 0.5 Mbit/s, so a link of less than 1 Mbit/s can
 	// cause a needless handover. Above it, packet loss cannot be told from a queue, and does not count.
 	busyRate = 64 << 10
+	// saturatedRate is the growth of the log, in bytes per second, from which throttled writes count
+	// as overload. Packet loss alone also throttles them. It fills a link of 0.25 Mbit/s.
+	saturatedRate = 32 << 10
 	// drainFor limits how long a busy leader keeps draining its links. On saturated links, about one
 	// drained sample in ten still looks slow, and this allows for several.
 	drainFor = time.Second
@@ -225,14 +228,14 @@ func (l *Leader) watchOwnLoad() func() ownLoad {
 	begun, written, throttled := time.Now(), r.WrittenBytes(), r.Load() != limiter.Normal
 	pending := r.PendingBytes() // one large entry can fill a link for the whole time
 	return func() ownLoad {
-		traffic := pending + r.WrittenBytes() - written
+		rate := float64(pending+r.WrittenBytes()-written) / time.Since(begun).Seconds()
 		switch {
-		case float64(traffic) <= busyRate*time.Since(begun).Seconds():
-			return light // even if writes are throttled, which packet loss alone can cause
-		case throttled || r.Load() != limiter.Normal:
+		case rate > saturatedRate && (throttled || r.Load() != limiter.Normal):
 			return saturated
+		case rate > busyRate:
+			return busy
 		}
-		return busy
+		return light
 	}
 }
 
