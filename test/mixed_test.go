@@ -195,7 +195,7 @@ func (m *mixed) upgradeAndDowngrade() {
 	m.notify("with nodes of " + m.release)
 	m.getMany()
 	m.useTable("released ")
-	m.importRows("imported/")
+	m.importRows("imported ")
 	m.lead(2)
 	m.wipe(0, currentVersion)
 	m.work("with a node of today that follows nodes of %s", m.release)

@@ -12,12 +12,12 @@ import (
 )
 
 // importRows runs package bulk at node 0: with plain batches, and then with the transactions that a
-// table with its own handle needs.
+// table with its own handle needs. prefix must have no slash, which marks the keys of the clients.
 func (m *mixed) importRows(prefix string) {
 	m.t.Helper()
 	const rows = 4000 // more than one batch
 	ctx, db := testmode.Context(m.t), m.DB(0)
-	typed := table.New[int, int](db.InBackground(), prefix+"typed/")
+	typed := table.New[int, int](db.InBackground(), prefix+"typed ")
 	require.NoError(m.t, bulk.Run(ctx, db, func(_ context.Context, w *bulk.Writer) error {
 		for i := range rows {
 			if err := w.Put([]byte(prefix+"last"), fmt.Append(nil, i, strings.Repeat(" ", 100))); err != nil {

@@ -33,7 +33,7 @@ func (m *mixed) commitRangeTransactions() {
 func (m *mixed) commitRangeTransaction(others int, conflicts bool) {
 	m.t.Helper()
 	db := m.DB(0)
-	prefix := fmt.Sprintf("range %d %t/", others, conflicts)
+	prefix := fmt.Sprintf("range %d %t ", others, conflicts)
 	tr, err := db.OpenTransaction()
 	require.NoError(m.t, err)
 	it := tr.NewIterator(util.BytesPrefix([]byte(prefix)), nil)
@@ -43,7 +43,7 @@ func (m *mixed) commitRangeTransaction(others int, conflicts bool) {
 
 	var meanwhile leveldb.Batch
 	for i := range others {
-		meanwhile.Put(fmt.Append(nil, "beside the range/", i), nil)
+		meanwhile.Put(fmt.Append(nil, "beside the range ", i), nil)
 	}
 	if conflicts {
 		meanwhile.Put([]byte(prefix+"phantom"), nil)
