@@ -3,6 +3,7 @@ package walfile
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"slices"
 	"sort"
@@ -42,6 +43,10 @@ type Log struct {
 	filer       types.SegmentFiler
 	segmentSize uint32
 	dir         string
+
+	// deleteMu is held during DeleteRange, and is locked before writeMu. Close waits for it, so that no
+	// file is deleted when another process may own the directory.
+	deleteMu sync.Mutex
 
 	// writeMu is held while the log is appended to, truncated, sealed or closed.
 	writeMu sync.Mutex
@@ -267,27 +272,52 @@ func (l *Log) append(entries []*raft.Log) (full bool, indexOffset uint64, err er
 	return l.tail.Sealed()
 }
 
-// DeleteRange implements raft.LogStore. The range must be a prefix or a suffix of the log.
+// DeleteRange implements raft.LogStore. The range must be a prefix or a suffix of the log. Appends
+// do not wait while the files of a prefix are deleted, which can take 0.1 s each.
 func (l *Log) DeleteRange(from, to uint64) error {
+	l.deleteMu.Lock()
+	defer l.deleteMu.Unlock()
+	dropped, err := l.dropRange(from, to)
+	l.remove(dropped)
+	return err
+}
+
+// dropRange removes a prefix or a suffix from the log. The caller passes dropped to [Log.remove].
+func (l *Log) dropRange(from, to uint64) (dropped map[uint64]uint64, err error) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
 	first, last, err := l.bounds()
 	switch {
 	case err != nil:
-		return err
+		return nil, err
 	case last == 0, from > to, to < first, from > last:
-		return nil
+		return nil, nil
 	case from <= first:
 		return l.deleteBefore(min(to, last)+1, last)
 	case to >= last:
-		return l.deleteAfter(from - 1)
+		return nil, l.deleteAfter(from - 1)
 	}
-	return fmt.Errorf("entries %d to %d are in the middle of the log", from, to)
+	return nil, fmt.Errorf("entries %d to %d are in the middle of the log", from, to)
+}
+
+// PrefixEnd returns the last index of the fewest oldest segments that take at least the given bytes.
+// It returns math.MaxUint64 if all sealed segments together take less.
+func (l *Log) PrefixEnd(bytes int64) uint64 {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	for _, s := range l.segments[:len(l.segments)-1] {
+		bytes -= int64(s.SizeLimit)
+		if bytes <= 0 {
+			return s.MaxIndex
+		}
+	}
+	return math.MaxUint64
 }
 
 // deleteBefore removes the entries before index first. last is the log's last index. It drops whole
-// segments, and hides the rest by raising the MinIndex of the first remaining segment.
-func (l *Log) deleteBefore(first, last uint64) error {
+// segments, and hides the rest by raising the MinIndex of the first remaining segment. The caller
+// passes dropped to [Log.remove].
+func (l *Log) deleteBefore(first, last uint64) (dropped map[uint64]uint64, err error) {
 	kept := slices.Clone(l.segments)
 	for len(kept) > 0 {
 		end := kept[0].MaxIndex
@@ -297,14 +327,13 @@ func (l *Log) deleteBefore(first, last uint64) error {
 		if end >= first {
 			kept[0].MinIndex = first
 			if err := l.commit(kept); err != nil {
-				return err
+				return nil, err
 			}
-			l.replace(kept, l.tail)
-			return nil
+			return l.replace(kept, l.tail), nil
 		}
 		kept = kept[1:]
 	}
-	return l.addSegment(nil, last+1) // no entry remains: start over with an empty tail
+	return nil, l.addSegment(nil, last+1) // no entry remains: start over with an empty tail
 }
 
 // deleteAfter removes the entries after index last. It drops later segments, seals the segment that
@@ -350,8 +379,31 @@ func (l *Log) addSegment(sealed []logSegment, base uint64) (err error) {
 		return err
 	}
 	segments[len(segments)-1].reader = tail
-	l.replace(segments, tail)
+	l.remove(l.replace(segments, tail))
+	if len(segments) > maxWriters {
+		l.reopenForReading(len(segments) - 1 - maxWriters)
+	}
 	return nil
+}
+
+// maxWriters is how many of the newest segments are still read through their writers. A writer
+// keeps a buffer as large as its largest batch, which would add up to an eighth of a long log.
+const maxWriters = 8
+
+// reopenForReading replaces the writer of a sealed segment by a reader. The caller holds writeMu.
+func (l *Log) reopenForReading(i int) {
+	old := l.segments[i]
+	if old.IndexStart == 0 {
+		return // only a writer can read it
+	}
+	reader, err := l.filer.Open(old.SegmentInfo)
+	if err != nil {
+		return // the writer still works
+	}
+	segments := slices.Clone(l.segments)
+	segments[i].reader = reader
+	l.replace(segments, l.tail)
+	_ = old.reader.Close() // all of it was synced
 }
 
 // sizeAfter returns the size for a new segment that follows segments: twice the size of the last
@@ -385,22 +437,26 @@ func (l *Log) commit(segments []logSegment) error {
 	return l.meta.CommitState(state)
 }
 
-// replace publishes a committed segment list to readers, and deletes the segments that are no
-// longer in it.
-func (l *Log) replace(segments []logSegment, tail types.SegmentWriter) {
+// replace publishes a committed segment list to readers, and closes the segments that are no
+// longer in it. It returns those, for [Log.remove].
+func (l *Log) replace(segments []logSegment, tail types.SegmentWriter) map[uint64]uint64 {
 	before := l.segments
 	l.mu.Lock() // waits for readers, which may use files in before
 	l.segments, l.tail = segments, tail
 	l.mu.Unlock()
 
+	kept := make(map[uint64]bool, len(segments))
+	for _, s := range segments {
+		kept[s.ID] = true
+	}
 	removed := map[uint64]uint64{}
 	for _, old := range before {
-		if !slices.ContainsFunc(segments, func(s logSegment) bool { return s.ID == old.ID }) {
+		if !kept[old.ID] {
 			_ = old.reader.Close() // the segment is being deleted
 			removed[old.ID] = old.BaseIndex
 		}
 	}
-	l.remove(removed)
+	return removed
 }
 
 // remove deletes segment files that the metadata does not list. segments maps ids to base indexes.
@@ -411,9 +467,11 @@ func (l *Log) remove(segments map[uint64]uint64) {
 	}
 }
 
-// Close implements io.Closer. It waits for appends; methods called later return
+// Close implements io.Closer. It waits for appends and deletions; methods called later return
 // types.ErrClosed.
 func (l *Log) Close() error {
+	l.deleteMu.Lock()
+	defer l.deleteMu.Unlock()
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
 	l.mu.Lock()

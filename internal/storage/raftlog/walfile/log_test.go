@@ -252,3 +252,62 @@ func TestReadWhileTheLogChanges(t *testing.T) {
 	close(done)
 	readers.Wait()
 }
+
+// openLong opens a log with the entries from 1 to last, each in a segment of its own.
+func openLong(t *testing.T, last uint64) *Log {
+	t.Helper()
+	log := mustOpen(t, t.TempDir(), false)
+	t.Cleanup(func() { log.close(t) })
+	for index := uint64(1); index <= last; index++ {
+		require.NoError(t, log.StoreLog(&raft.Log{Index: index, Data: make([]byte, segmentSize)}))
+	}
+	log.writeMu.Lock() // waits for the last seal
+	defer log.writeMu.Unlock()
+	return log.Log
+}
+
+func TestLongLogKeepsFewWriters(t *testing.T) {
+	log := openLong(t, 3*maxWriters)
+	for _, s := range log.segments[:len(log.segments)-maxWriters] {
+		if _, isWriter := s.reader.(types.SegmentWriter); isWriter {
+			t.Errorf("segment %d still has its writer", s.ID)
+		}
+		require.NoError(t, log.GetLog(s.BaseIndex, new(raft.Log)))
+	}
+}
+
+// hookedFiler calls a function before each deletion.
+type hookedFiler struct {
+	types.SegmentFiler
+	beforeDelete func()
+}
+
+func (f hookedFiler) Delete(base, id uint64) error {
+	f.beforeDelete()
+	return f.SegmentFiler.Delete(base, id)
+}
+
+func TestDeletionOfAPrefixBlocksCloseButNoAppend(t *testing.T) {
+	log := openLong(t, 5)
+	isLocked := func(mu *sync.Mutex) bool {
+		if !mu.TryLock() {
+			return true
+		}
+		mu.Unlock()
+		return false
+	}
+	deleted := 0
+	log.filer = hookedFiler{SegmentFiler: log.filer, beforeDelete: func() {
+		deleted++
+		if isLocked(&log.writeMu) {
+			t.Error("appends wait for the deletion")
+		}
+		if !isLocked(&log.deleteMu) {
+			t.Error("Close does not wait for the deletion")
+		}
+	}}
+	require.NoError(t, log.DeleteRange(1, 4))
+	if deleted != 4 {
+		t.Errorf("%d files were deleted, want 4", deleted)
+	}
+}
