@@ -119,7 +119,13 @@ func (m *Member) latestConfiguration() (raft.Configuration, error) {
 	if err != nil {
 		return raft.Configuration{}, err
 	}
-	for i := last; i >= first && i > 0; i-- {
+	state := m.config.State.Store()
+	marker, err := state.Marker() // the latest snapshot's metadata, with its configuration
+	if err != nil {
+		return raft.Configuration{}, err
+	}
+	// The snapshot covers the earlier entries, of which a former leader can have millions.
+	for i := last; i >= first && i > marker.Index; i-- {
 		var entry raft.Log
 		switch err := m.config.Log.GetLog(i, &entry); {
 		case errors.Is(err, raft.ErrLogNotFound):
@@ -130,12 +136,7 @@ func (m *Member) latestConfiguration() (raft.Configuration, error) {
 			return consensus.DecodeConfiguration(entry.Data)
 		}
 	}
-	state := m.config.State.Store()
 	c, err := state.Configuration()
-	if err != nil {
-		return raft.Configuration{}, err
-	}
-	marker, err := state.Marker() // the latest snapshot's metadata, with its configuration
 	if err != nil {
 		return raft.Configuration{}, err
 	}
