@@ -181,6 +181,8 @@ func (c *crashCase) restart(t *testing.T, cover *coverage, on continuation) *rec
 	n.check(t, c.life, p)
 	cover.found(t, c.left, len(states), n, p)
 
+	n.log.Trim(t.Context()) // the backlog from before the crash
+
 	next := &recording{disk: disk, options: c.life.options, agreed: c.life.agreed, stale: c.life.stale}
 	if next.stale == nil {
 		next = newLeaderRecording(disk, c.life.options, c.life.agreed)

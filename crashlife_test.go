@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -166,6 +167,8 @@ func sameEntry(a, b *raft.Log) bool {
 
 // crashNode is a state machine, a log and a plain raft. The test simulates all its peers.
 type crashNode struct {
+	laggard atomic.Uint64 // the match index of an imaginary follower that needs a backlog, or 0
+
 	*endpoint
 	root      storage.Root
 	fsm       *fsm
@@ -194,7 +197,11 @@ func openCrashNode(v disk.Volume, root storage.Root, o *opt.Options) (*crashNode
 	if err != nil {
 		return nil, errors.Join(stateError(err), store.Close())
 	}
-	n.log, err = raftlog.Open(v.Raft, raftlog.Config{Retention: keepOne, Failed: n.fail})
+	retention := keepOne
+	retention.Followers = func() raftlog.Followers {
+		return raftlog.Followers{Matches: []uint64{n.laggard.Load()}, MaxBytes: 1 << 30}
+	}
+	n.log, err = raftlog.Open(v.Raft, raftlog.Config{Retention: retention, Failed: n.fail})
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
@@ -579,7 +586,7 @@ func (l *leaderRun) begin(t *testing.T) {
 	l.addPromise(l.session, 0)
 }
 
-// recordLeader records a leader that applies entries and takes snapshots concurrently.
+// recordLeader records a leader that applies entries while it takes snapshots and trims its backlog.
 func recordLeader(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Options) *recording {
 	t.Helper()
 	l := newLeaderRecording(newCrashDisk(t, emptyDisk(t)), o, func(uint64) *raft.Log { return nil })
@@ -590,12 +597,18 @@ func recordLeader(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Optio
 	led.begin(t)
 	require.NoError(t, led.propose(command.EncodeInit(bytes.Repeat([]byte("i"), 16))).Error())
 	for range 6 {
+		n.laggard.Store(n.raft.LastIndex())
+		led.write(t, 2, func() { n.log.Trim(t.Context()) })
 		for size := range 6 {
 			led.write(t, 1+size, nothing)
 		}
 		led.write(t, 4, func() { n.snapshot(t) })
+		if first, err := n.log.FirstIndex(); err != nil || first != n.laggard.Load() {
+			t.Fatalf("the log starts at %d, %v; want a backlog from %d", first, err, n.laggard.Load())
+		}
 		led.write(t, 1, nothing)
 	}
+	n.laggard.Store(0)
 	// The marker of this snapshot is ahead of the state.
 	require.NoError(t, n.raft.Barrier(0).Error())
 	n.snapshot(t)

@@ -324,7 +324,7 @@ func (n *Node) loadState() error {
 		return errors.Join(stateError(err), store.Close())
 	}
 	n.snapshots = newSnapshotStore(snapshot.Config{
-		Machine: machine, Log: n.log, Root: n.stateRoot,
+		Machine: machine, Log: n.log, Root: n.stateRoot, OnOutrun: n.warnOfOutrunTransfer,
 		StateOptions: n.options.StateOptions, ChunkSize: n.options.TransferChunkSize, Rate: n.options.TransferRate,
 	}, n.emit)
 	n.fsm = &fsm{
@@ -347,8 +347,10 @@ func (n *Node) openLog() (err error) {
 			n.network.CloseReplaced()
 		}
 	})
+	retention := n.options.retention()
+	retention.Followers = n.followers
 	n.log, err = raftlog.Open(n.volume.Raft, raftlog.Config{
-		Retention: n.options.retention(), Observer: n.fence,
+		Retention: retention, Observer: n.fence,
 		Leads: n.raft.IsLeader, OnlyVoter: n.raft.IsOnlyVoter,
 		MayTruncate: n.mayTruncate, Stored: n.raft.Transport.Stored,
 		Failed: n.life.Fail, GoroutineExited: n.failAndMuteRaft,

@@ -88,7 +88,8 @@ func (m *spaceMonitor) check() diskspace.Report {
 }
 
 // run checks the free space periodically, and truncates the log when the space is below the
-// reserve. It returns when the node stops.
+// reserve. Before either, it frees the log that is no longer kept for lagging members. It returns
+// when the node stops.
 func (m *spaceMonitor) run() {
 	ctx := m.node.life.Context
 	ticker := time.NewTicker(spaceCheckInterval)
@@ -97,8 +98,10 @@ func (m *spaceMonitor) run() {
 	for {
 		select {
 		case <-ticker.C:
+			m.node.log.Trim(ctx)
 			m.check()
 		case <-m.belowReserve:
+			m.node.log.Trim(ctx)
 			m.truncateLog(ctx)
 		case <-ctx.Done():
 			return
@@ -141,6 +144,7 @@ func (m *spaceMonitor) truncateLog(ctx context.Context) {
 		}
 		return n.raft.Snapshot(ctx)
 	})
+	n.log.Trim(ctx) // the snapshot removes only one step
 	if err != nil && ctx.Err() == nil {
 		n.logger.Debug("the log was not truncated to free disk space", "err", err)
 	}

@@ -13,16 +13,18 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/skiffdb/skiff/internal/base/descriptors"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/node/snapshot"
 	"github.com/skiffdb/skiff/internal/rpc/flowcontrol"
 	"github.com/skiffdb/skiff/internal/statemachine"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
 // Snapshot takes a Raft snapshot: it syncs the state store to disk and truncates the log, except
-// for the last [Storage.TrailingLogs] entries. It copies no data. The node also takes snapshots
-// automatically.
+// for the last [Storage.TrailingLogs] entries, and those that a leader keeps for lagging members. It
+// copies no data. The node also takes snapshots automatically.
 func (n *Node) Snapshot(ctx context.Context) (err error) {
 	defer matchContext(ctx, &err)
 	ctx, done, err := n.life.Enter(ctx)
@@ -30,7 +32,57 @@ func (n *Node) Snapshot(ctx context.Context) (err error) {
 		return n.wrap("snapshot", nil, err)
 	}
 	defer done()
-	return n.wrapIfError(context.Background(), "snapshot", n.raft.Snapshot(ctx))
+	return n.wrapIfError(context.Background(), "snapshot", n.snapshotAndTrim(ctx))
+}
+
+// snapshotAndTrim takes a snapshot, and waits for all steps of the truncation, or until ctx is done.
+func (n *Node) snapshotAndTrim(ctx context.Context) error {
+	if err := n.raft.Snapshot(ctx); err != nil {
+		return err
+	}
+	trimmed := make(chan struct{})
+	n.life.Tasks.Go(func() { // a hung disk must not block beyond ctx
+		defer close(trimmed)
+		n.log.Trim(n.life.Context)
+	})
+	select {
+	case <-trimmed:
+		return nil
+	case <-ctx.Done():
+		return contextError(ctx)
+	}
+}
+
+// maxOutage is how long a leader keeps log entries for a member that is down. A member that never
+// returns must not cost disk space forever.
+const maxOutage = time.Hour
+
+// followers implements [raftlog.Retention.Followers].
+func (n *Node) followers() raftlog.Followers {
+	if !n.raft.IsLeader() {
+		return raftlog.Followers{}
+	}
+	f := raftlog.Followers{
+		Term:     n.raft.CurrentTerm(),
+		MaxBytes: n.diskSpace.report().BacklogLimit(n.fsm.Store().Size(), descriptors.Plan().LogSegments()),
+	}
+	for _, s := range n.raft.Servers() {
+		if string(s.ID) != n.address && n.raft.Transport.DownFor(s.ID) < maxOutage {
+			f.Matches = append(f.Matches, n.raft.Transport.Match.Index(s.ID, f.Term))
+		}
+	}
+	return f
+}
+
+// warnOfOutrunTransfer warns that a member will need another snapshot after the one that it is
+// receiving, or has just received.
+func (n *Node) warnOfOutrunTransfer(member string) {
+	if !n.raft.IsLeader() { // the member gets its entries from another log
+		return
+	}
+	n.warn(fmt.Errorf("the leader has dropped log entries that %s still needs, so it will need another transfer; "+
+		"write less until it is in sync, free disk space on the leader, or raise --transfer-rate or --trailing-bytes", member),
+		"writes outrun a snapshot transfer")
 }
 
 // SnapshotTransfer describes a snapshot transfer in progress. The leader sends a snapshot to a
@@ -58,6 +110,7 @@ func (n *Node) receiveSnapshot(from string, c net.Conn) error {
 	if leader := n.leader(); from == "" || from != leader {
 		return fmt.Errorf("%w: snapshot from %s, but the leader is %q", ErrPeerRefused, from, leader)
 	}
+	n.log.Trim(n.life.Context) // the copy may need the space of a former leader's long log
 	return n.snapshots.transfers.Receive(from, flowcontrol.Receiver(flowcontrol.WithTimeout(c, snapshot.StallTimeout)))
 }
 

@@ -58,7 +58,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 		t.Match.record(follower, args)
 	}
 	if n := len(args.Entries); n > 0 {
-		t.continueCatchUp(id) // after a snapshot, keeps the follower's next entries from compaction
+		t.continueCatchUp(id, args.Entries[n-1].Index)
 		return t.log.AwaitStored(t.ctx.Done(), args.Entries[n-1].Index)
 	}
 	return nil

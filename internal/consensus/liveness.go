@@ -109,6 +109,17 @@ func (t *Transport) Unreachable(peer raft.ServerID) bool {
 	return unreachable
 }
 
+// DownFor returns how long a peer has not replied to the heartbeats of this member's latest term as
+// the leader. It returns 0 if the peer is reachable.
+func (t *Transport) DownFor(peer raft.ServerID) time.Duration {
+	t.liveness.mu.Lock()
+	defer t.liveness.mu.Unlock()
+	if since := t.liveness.stateOf(peer).downSince; !since.IsZero() {
+		return time.Since(since)
+	}
+	return 0
+}
+
 // isHeartbeat recognizes a heartbeat in the same way as raft's receiver.
 func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 	return r.PrevLogEntry == 0 && r.PrevLogTerm == 0 && len(r.Entries) == 0 && r.LeaderCommitIndex == 0

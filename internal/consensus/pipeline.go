@@ -12,17 +12,21 @@ import (
 // AppendEntriesPipeline implements raft.Transport. It opens a [leaderPipeline] to a follower that
 // has caught up.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
-	t.endCatchUp(id) // releases the log entries that were kept for it after a snapshot
 	follower := t.Match.recipient(id)
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, to)
 	if err != nil {
 		return nil, err
 	}
+	endCatchUp := sync.OnceFunc(func() { t.endCatchUp(id) })
+	recordMatch := func(r *raft.AppendEntriesRequest) bool {
+		defer endCatchUp()
+		return t.Match.record(follower, r)
+	}
 	keepalive := func() time.Duration { return t.intervals.betweenAppends(t.Acks.age(id)) }
 	p := newLeaderPipeline(inner, leaderChecks{
 		mayLead:     t.member.MayLead,
 		awaitStored: t.log.AwaitStored,
-		recordMatch: func(r *raft.AppendEntriesRequest) bool { return t.Match.record(follower, r) },
+		recordMatch: recordMatch,
 		latestAck:   func() Ack { return t.Acks.latestOf(id) },
 		getLog:      t.log.GetLog,
 	}, keepalive)

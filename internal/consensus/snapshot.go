@@ -24,9 +24,10 @@ type Snapshot interface {
 }
 
 // Hold protects the log entries that a follower needs after a snapshot from compaction. It expires
-// unless Use is called regularly.
+// unless Advance is called regularly.
 type Hold interface {
-	Use()
+	// Advance renews the hold, for a follower that has the log up to index.
+	Advance(index uint64)
 	Release()
 }
 
@@ -66,7 +67,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, arg
 		return err
 	}
 	if resp.Success {
-		t.startCatchUp(id, snapshot.TakeHold())
+		t.startCatchUp(id, snapshot.TakeHold(), args.LastLogIndex)
 	}
 	return nil
 }
@@ -98,10 +99,10 @@ func (t *Transport) SendSnapshot(to string, s Snapshot) ([]byte, error) {
 }
 
 // startCatchUp keeps h, which protects from compaction the log entries that a follower needs after
-// it has installed a snapshot.
-func (t *Transport) startCatchUp(id raft.ServerID, h Hold) {
+// it has installed a snapshot at index.
+func (t *Transport) startCatchUp(id raft.ServerID, h Hold, index uint64) {
 	t.endCatchUp(id)
-	h.Use()
+	h.Advance(index)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.catchUps[id] = h
@@ -109,17 +110,18 @@ func (t *Transport) startCatchUp(id raft.ServerID, h Hold) {
 
 // continueCatchUp renews the [Hold] that protects a follower's next log entries from compaction, if
 // there is one, so that it does not expire.
-func (t *Transport) continueCatchUp(id raft.ServerID) {
+func (t *Transport) continueCatchUp(id raft.ServerID, match uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if h := t.catchUps[id]; h != nil {
-		h.Use()
+		h.Advance(match)
 	}
 }
 
 // endCatchUp allows compaction of the log entries that startCatchUp kept for a follower. It is
-// called when raft switches the follower to pipelined replication, because the follower has caught
-// up by then.
+// called at the follower's first reply on a pipeline. The follower has usually caught up by then, and
+// otherwise its match index shows what it lacks. raft can open the pipeline right after the snapshot,
+// when that index is still the old one.
 func (t *Transport) endCatchUp(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 const (
 	sectorSize = 512
 	blockSize  = 4096
-	diskSize   = 640 << 20 // mkfs.xfs needs 300 MB
+	diskSize   = 1536 << 20 // a leader keeps a backlog only if over 1 GiB is free
 )
 
 // block is the content of one block. It is never modified once it is in an image.

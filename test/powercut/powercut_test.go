@@ -34,6 +34,7 @@ var scenarios = []struct {
 	{"recover", 1, func(s *site) { s.killUnderLoad(); s.next.Recover = true }},
 	{"restore", 1, prepareRestore},
 	{"join", 3, prepareJoin},
+	{"backlog", 3, func(s *site) { s.next.Backlog = true }},
 	{"bolt", 1, func(s *site) { s.next.Store = skiff.LogStoreBolt }},
 }
 
@@ -66,7 +67,7 @@ func onEachFileSystem(t *testing.T, test func(*testing.T, loopdisk.FileSystem)) 
 // they start, and they have exactly the acknowledged writes, except for those in flight.
 func TestPowerCuts(t *testing.T) {
 	onEachFileSystem(t, func(t *testing.T, system loopdisk.FileSystem) {
-		perSite := min((*cutsFlag+len(scenarios)-1)/len(scenarios), maxCutsPerSite)
+		perSite := min(max(*cutsFlag/len(scenarios), 1), maxCutsPerSite) // rounded down, to reach each scenario
 		for i, left := 0, *cutsFlag; left > 0; i, left = i+1, left-perSite {
 			scenario, cuts := scenarios[i%len(scenarios)], min(perSite, left)
 			t.Run(fmt.Sprint(i, " ", scenario.name), func(t *testing.T) {
@@ -89,6 +90,8 @@ func (s *site) cut(n int) {
 		s.cutAtFlush(recoverFlushes, fromStart)
 	case s.next.RestoreFrom != "":
 		s.cutAtFlush(restoreFlushes, fromStart)
+	case s.next.Backlog: // without a backlog, this runs into bootTimeout, and fails
+		s.cutAtFlush(loadFlushes, func(r report) bool { return r.Replayed })
 	case n == 0:
 		s.cutAtFlush(startFlushes, fromStart)
 	case n == 1, kind < 4:

@@ -24,6 +24,7 @@ type boot struct {
 	Dirs, Addresses []string // by node
 	Store           skiff.LogStore
 	Join            bool   // the other nodes join the first one, instead of bootstrapping with it
+	Backlog         bool   // the last node stops and starts during the writes, so that the leader keeps a backlog
 	Outbox          string // if set, the writers use an outbox in this directory
 
 	Recover     bool   // recover the first directory before the start
@@ -42,6 +43,7 @@ type report struct {
 
 	Created  string `json:",omitempty"` // the cluster ID, once the recovery or restore is complete
 	Verified bool   `json:",omitempty"` // all earlier writes are there, and new ones begin
+	Replayed bool   `json:",omitempty"` // a node has caught up from the leader's backlog
 	Failure  string `json:",omitempty"`
 }
 
@@ -176,6 +178,11 @@ func (b *boot) useNodes(ctx context.Context, nodes []*skiff.Node) {
 	for _, n := range nodes {
 		b.verify(ctx, n, countBatches)
 		handles = append(handles, n.DB())
+	}
+	if b.Backlog && b.Writes == endless {
+		handles = handles[:2]
+		addBallast(ctx, nodes)
+		go b.restartForever(ctx, nodes) // the test kills the process
 	}
 	b.write(func(writer int, number uint64) error { return writeBatch(handles[writer%len(handles)], writer, number) })
 }

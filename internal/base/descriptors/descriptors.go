@@ -59,6 +59,10 @@ func (l Limits) TablesPerStore() int {
 // one per Raft group.
 func (l Limits) TablesPerGroup() int { return max(l.Tables/512, 16) }
 
+// LogSegments returns how many files of the Raft log a process may keep open for lagging members.
+// They have no quota of their own, so they are few enough to fit into what the other uses leave.
+func (l Limits) LogSegments() int { return l.Tables / 8 }
+
 // unlimited is the limit to assume if the system does not report a limit.
 const unlimited = math.MaxInt32
 

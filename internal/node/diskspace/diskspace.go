@@ -12,7 +12,11 @@
 // in all versions.
 package diskspace
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/skiffdb/skiff/internal/storage/raftlog/walfile"
+)
 
 // Report describes the disk space of one node, in bytes. Nodes send it to each other, so the field
 // names are part of the wire format.
@@ -51,6 +55,28 @@ func Floor(logStep, unflushed int64) int64 {
 
 // Low reports whether it is time to warn: the free space is below twice the reserve.
 func (r Report) Low() bool { return r.Free < 2*r.Reserve }
+
+// BacklogLimit returns how many bytes of its log a leader may keep for lagging members. state is the
+// size of its state store, and files is how many log segments the process may keep open. The limit
+// is 0 if the free space is unknown.
+//
+// A snapshot transfer takes longer with a larger state, and more is written during it. So the limit
+// grows with the state. For example, 200 GB take 50 minutes at the default rate. With 5 MB/s of
+// writes, the follower then lacks 15 GB of entries. The leader keeps up to 50 GB.
+func (r Report) BacklogLimit(state int64, files int) int64 {
+	const (
+		statePerLog = 4
+		reserves    = 3       // one more than Low warns at
+		minFree     = 1 << 30 // for a small or disabled reserve; with less, segments are not full size
+	)
+	if r.Free/reserves < r.Reserve || r.Free < minFree {
+		return 0
+	}
+	// The kept log is not part of Free. Half of what remains is a third of what there was.
+	spare := (r.Free - max(reserves*r.Reserve, minFree)) / 2
+	perNode := min(spare, int64(files)*walfile.DefaultSegmentSize) / int64(r.Others+1)
+	return min(state/statePerLog, perNode)
+}
 
 // Advice on how to free space. Below the floor, deletions and compactions are refused too.
 const (

@@ -110,6 +110,7 @@ func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
+	o.hold.OnBroken(func() { o.transfers.config.OnOutrun(to) })
 	progress, end := o.transfers.track(Transfer{Peer: to, Index: o.Marker.Index, Total: o.size})
 	defer end()
 	onWritten := func(n int) {

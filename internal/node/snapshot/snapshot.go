@@ -52,6 +52,9 @@ type Config struct {
 
 	// OnProgress is called about once for each MiB of a transfer, on its goroutine. It may be nil.
 	OnProgress func(Transfer)
+	// OnOutrun is called when the log drops entries that the receiver of a transfer still needs, at most
+	// once per transfer. It must not block, and may be nil.
+	OnOutrun func(peer string)
 }
 
 // Transfers sends and receives states for one node. All methods are safe for concurrent use,
@@ -84,6 +87,9 @@ type receivedState struct {
 func New(c Config) *Transfers {
 	if c.OnProgress == nil {
 		c.OnProgress = func(Transfer) {}
+	}
+	if c.OnOutrun == nil {
+		c.OnOutrun = func(string) {}
 	}
 	// The sender pauses to read each chunk, and the receiver to sync each table. A burst of 1/8 s
 	// lets a transfer make up for those pauses.

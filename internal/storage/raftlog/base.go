@@ -23,6 +23,10 @@ type Position struct{ Index, Term uint64 }
 type basedLog struct {
 	raft.LogStore
 
+	// truncating is a mutex that is held while entries are chosen and removed. Three goroutines do that:
+	// raft's main goroutine, its snapshot goroutine, and the caller of [Log.Trim].
+	truncating chan struct{}
+
 	mu   sync.Mutex
 	base Position
 	// stale is set while the log contains a conflicting entry at the base, followed by more
@@ -31,11 +35,36 @@ type basedLog struct {
 	stale bool
 }
 
+func newBasedLog(store raft.LogStore) *basedLog {
+	return &basedLog{LogStore: store, truncating: make(chan struct{}, 1)}
+}
+
+// lockTruncation waits until no other goroutine removes entries, and keeps them from doing so.
+func (l *basedLog) lockTruncation() (unlock func()) {
+	l.truncating <- struct{}{}
+	return func() { <-l.truncating }
+}
+
+// baseIndex returns the index of the log's base, or 0 if no snapshot was installed.
+func (l *basedLog) baseIndex() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.base.Index
+}
+
 // ReconcileSnapshot removes log entries that conflict with a snapshot, given the position of its
 // last entry, and remembers that position as the log's base. Call it before raft starts, or, with
 // raftRunning set, while raft waits for the snapshot to be installed. Once it has returned nil, the
 // installation must not fail, because the log relies on the snapshot.
-func (l *basedLog) ReconcileSnapshot(snapshot Position, raftRunning bool) error {
+func (l *Log) ReconcileSnapshot(snapshot Position, raftRunning bool) error {
+	defer l.lockTruncation()()
+	// A received snapshot can end before this node's own, by entries that do not change the state.
+	l.retained.limitBacklog(snapshot.Index)
+	return l.reconcile(snapshot, raftRunning)
+}
+
+// reconcile implements [Log.ReconcileSnapshot]. The caller holds truncating.
+func (l *basedLog) reconcile(snapshot Position, raftRunning bool) error {
 	first, err := l.FirstIndex()
 	if err != nil {
 		return err
@@ -112,9 +141,17 @@ func (l *basedLog) ContradictsBase(index, term uint64) bool {
 // at l.base, the snapshot's last entry. When raft removes the entries after the base from a stale
 // log, DeleteRange also removes all earlier entries, which makes the log consistent again.
 func (l *basedLog) DeleteRange(first, last uint64) error {
+	endBefore, err := l.LastIndex()
+	if err != nil {
+		return err
+	}
+	defer l.lockTruncation()()
 	end, err := l.LastIndex()
 	if err != nil || end == 0 {
 		return err // raft may compact a log that has become empty, which InmemStore does not support
+	}
+	if last < endBefore { // a compaction must stay one, even if a suffix was removed during the wait
+		last = min(last, end-1)
 	}
 	l.mu.Lock()
 	dropAll := l.stale && first == l.base.Index+1

@@ -65,7 +65,7 @@ func TestGapInLog(t *testing.T) {
 		mem := raft.NewInmemStore()
 		logtest.Fill(t, mem, span{3, 9, 1})
 		var failure error
-		below := &basedLog{LogStore: checkedLog{holedLog{mem, 5, panics}, "raft/log.db"}}
+		below := newBasedLog(checkedLog{holedLog{mem, 5, panics}, "raft/log.db"})
 		log := &guardedLog{basedLog: below, config: Config{GoroutineExited: func(err error) { failure = err }}}
 		log.running.Store(true)
 		for _, index := range []uint64{2, 10} {
@@ -153,7 +153,7 @@ func TestAppliedEntriesAreNotReplaced(t *testing.T) {
 	} {
 		mem := raft.NewInmemStore()
 		logtest.Fill(t, mem, logtest.Span{1, 9, 1})
-		log := &guardedLog{basedLog: &basedLog{LogStore: mem}, config: Config{
+		log := &guardedLog{basedLog: newBasedLog(mem), config: Config{
 			Stored: func() {},
 			Failed: func(err error) { t.Errorf("the node has stopped: %v", err) },
 			MayTruncate: func(first uint64) error {

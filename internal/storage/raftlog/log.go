@@ -23,7 +23,7 @@
 //   - guardedLog handles I/O errors (guard.go).
 //   - basedLog keeps the log consistent with the snapshot (base.go).
 //   - observedLog reports changes (observer.go).
-//   - retainedLog decides which entries log compaction keeps (retention.go).
+//   - retainedLog decides which entries log compaction keeps (retention.go, hold.go, backlog.go).
 //   - parallelLog lets the leader write and replicate concurrently (parallel.go).
 //   - cachedLog caches the latest entries (cache.go).
 //   - checkedLog adds checksums (checksum.go).
@@ -33,6 +33,7 @@ package raftlog
 
 import (
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -111,7 +112,7 @@ func (c Config) withDefaults() Config {
 // [Log.StartRaft].
 //
 // All methods may be called concurrently, but there must be only one writer at a time. Once raft
-// has started, raft is that writer.
+// has started, raft is that writer, except for [Log.Trim].
 type Log struct {
 	*basedLog               // keeps the log consistent with the snapshot; wraps the next two layers
 	retained  *retainedLog  // decides which entries log compaction keeps
@@ -120,6 +121,8 @@ type Log struct {
 	raft      *guardedLog   // the log as raft sees it; wraps basedLog
 	stores    *Stores
 	config    Config
+
+	searchedBacklog atomic.Bool // see findOldBacklog
 }
 
 // Open calls open to get the underlying stores, and wraps them in the layers of a Log. From the
@@ -135,14 +138,20 @@ func Open(open func() (*Stores, error), c Config) (*Log, error) {
 		return nil, errors.Join(err, stores.Close())
 	}
 	c = c.withDefaults()
+	if _, isBolt := stores.Log.(*boltStore); isBolt {
+		c.Retention.Followers = nil // its file never shrinks, and a long truncation blocks appends
+	}
 	l := &Log{stores: stores, config: c, stable: checkedStable{stores.Stable, stores.StablePath}}
 	l.parallel = newParallelLog(log, c.Leads, c.OnlyVoter, func(err error) { l.raft.writeFailed(err) })
 	l.retained = newRetainedLog(l.parallel, c.Retention)
+	if wal, isWAL := stores.Log.(*walLog); isWAL {
+		l.retained.stepEnd = func() uint64 { return wal.PrefixEnd(multiply(c.Retention.Grown, snapshotsPerStep)) }
+	}
 	log = l.retained
 	if c.Observer != nil {
 		log = &observedLog{log, c.Observer}
 	}
-	l.basedLog = &basedLog{LogStore: log}
+	l.basedLog = newBasedLog(log)
 	l.raft = &guardedLog{basedLog: l.basedLog, config: c}
 	return l, nil
 }

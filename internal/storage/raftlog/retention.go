@@ -3,6 +3,7 @@ package raftlog
 import (
 	"maps"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,12 +23,11 @@ type Retention struct {
 
 	// HoldTimeout is how long after its last use a [Hold] expires.
 	HoldTimeout time.Duration
-}
 
-// maxHoldFactor limits the entries that are kept for followers that are receiving a snapshot, as a
-// multiple of Retention.Bytes. Otherwise a follower that is slower than the write rate would keep
-// the log from ever being compacted.
-const maxHoldFactor = 16
+	// Followers returns what this node keeps in addition while it leads; see backlog.go. If it is set,
+	// the log's owner must call [Log.Trim] regularly. A log of kind Bolt ignores it.
+	Followers func() Followers
+}
 
 // retainedLog applies the retention policy to log compaction, by removing fewer entries than raft
 // requests. raft only counts entries. It considers neither their size, nor that a follower that is
@@ -40,17 +40,27 @@ type retainedLog struct {
 	policy Retention
 	opened time.Time
 	due    chan struct{} // signaled when the log has grown enough for a snapshot
+	// stepEnd returns the last index that one compaction may remove; see snapshotsPerStep.
+	stepEnd func() uint64
 
 	mu    sync.Mutex
 	grown int64 // bytes of entry data that were stored since due was last signaled
 	// entries describes the entries from index first to the end of the log. It does not cover
 	// entries that were stored before the log was opened.
-	first   uint64
-	entries []entryInfo
+	first     uint64
+	entries   []trackedEntry
+	endOffset int64 // the offset of the next entry
 	// raftOnly is the set of indexes of entries that raft does not pass to the state machine.
-	raftOnly map[uint64]bool
-	holds    map[*Hold]struct{}
-	shedUpTo uint64 // the policy is overridden for entries up to this index, see Log.Shed
+	raftOnly   map[uint64]bool
+	holds      map[*Hold]struct{}
+	shedUpTo   uint64 // the policy is overridden for entries up to this index, see Log.Shed
+	backlogEnd uint64 // entries up to this index remain only for followers, see backlog.go
+}
+
+// trackedEntry describes an entry that was stored since the log was opened.
+type trackedEntry struct {
+	offset     int64         // running total of the data before it, so that a range needs no loop
+	appendedAt time.Duration // since the log was opened
 }
 
 // entryInfo is the data size and the append time of an entry.
@@ -60,7 +70,11 @@ type entryInfo struct {
 }
 
 func newRetainedLog(store raft.LogStore, policy Retention) *retainedLog {
-	return &retainedLog{LogStore: store, policy: policy, opened: time.Now(), due: make(chan struct{}, 1), holds: map[*Hold]struct{}{}, raftOnly: map[uint64]bool{}}
+	return &retainedLog{
+		LogStore: store, policy: policy, opened: time.Now(), due: make(chan struct{}, 1),
+		stepEnd: func() uint64 { return math.MaxUint64 },
+		holds:   map[*Hold]struct{}{}, raftOnly: map[uint64]bool{},
+	}
 }
 
 // StoreLog implements raft.LogStore.
@@ -80,7 +94,8 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 		l.entries = nil
 	}
 	for _, entry := range logs {
-		l.entries = append(l.entries, entryInfo{len(entry.Data), time.Since(l.opened)})
+		l.entries = append(l.entries, trackedEntry{offset: l.endOffset, appendedAt: time.Since(l.opened)})
+		l.endOffset += int64(len(entry.Data))
 		delete(l.raftOnly, entry.Index) // the entry may overwrite an earlier entry at this index
 		if !IsForState(entry) {
 			l.raftOnly[entry.Index] = true
@@ -95,35 +110,87 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 }
 
 // DeleteRange implements raft.LogStore. It shortens a compaction (a range that stops before the end
-// of the log), so that the entries remain that the retention policy or a [Hold] protects.
+// of the log), so that the entries remain that the retention policy, a [Hold] or a follower needs.
+// Calls must not overlap.
 func (l *retainedLog) DeleteRange(first, last uint64) error {
-	end, err := l.LastIndex()
+	start, end, err := l.bounds()
 	if err != nil {
 		return err
 	}
-	isCompaction := last < end
-	if isCompaction {
-		if last, err = l.lastRemovable(first, last, end); err != nil || last < first {
-			return err
-		}
+	if last >= end {
+		return l.removeSuffix(first, last)
+	}
+	if last < start { // Log.Trim has run since raft chose the range
+		return nil
+	}
+	removable, err := l.lastRemovable(start, last, end)
+	if err != nil {
+		return err
+	}
+	l.extendBacklog(removable)
+	return l.removePrefix(start, min(last, l.lastUnneeded(start, end)))
+}
+
+// bounds returns the first and the last index of the log, or zeros if it is empty.
+func (l *retainedLog) bounds() (first, last uint64, err error) {
+	if first, err = l.FirstIndex(); err != nil {
+		return 0, 0, err
+	}
+	last, err = l.LastIndex()
+	return first, last, err
+}
+
+// removePrefix removes the entries from first, the start of the log, to last, if there are any.
+func (l *retainedLog) removePrefix(first, last uint64) error {
+	if last < first {
+		return nil
 	}
 	if err := l.LogStore.DeleteRange(first, last); err != nil {
 		return err
 	}
+	l.breakHolds(last)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// l.entries tracks the size and time of the entries from index l.first on. Trim it to match.
-	switch trackedEnd := l.first + uint64(len(l.entries)); {
-	case isCompaction && len(l.entries) > 0 && last >= l.first: // a prefix was removed
-		l.entries = append([]entryInfo(nil), l.entries[last+1-l.first:]...)
-		l.first = last + 1
-	case !isCompaction && first > l.first && first < trackedEnd: // a suffix was removed
+	if len(l.entries) > 0 && last >= l.first {
+		removed := int(last + 1 - l.first)
+		l.first, l.entries = last+1, l.entries[removed:]
+		if len(l.entries) < removed { // frees the memory, unless a long copy would delay appends
+			l.entries = slices.Clone(l.entries)
+		}
+	}
+	maps.DeleteFunc(l.raftOnly, func(index uint64, _ bool) bool { return index <= last })
+	return nil
+}
+
+// removeSuffix removes the entries from first to last, the end of the log.
+func (l *retainedLog) removeSuffix(first, last uint64) error {
+	if err := l.LogStore.DeleteRange(first, last); err != nil {
+		return err
+	}
+	l.limitBacklog(max(first, 1) - 1)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if first > l.first && l.tracks(first) {
+		l.endOffset = l.offsetOf(first)
 		l.entries = l.entries[:first-l.first]
-	case !isCompaction: // forget all tracked entries
+	} else {
 		l.first, l.entries = 0, nil
 	}
-	maps.DeleteFunc(l.raftOnly, func(index uint64, _ bool) bool { return first <= index && index <= last })
+	maps.DeleteFunc(l.raftOnly, func(index uint64, _ bool) bool { return index >= first })
 	return nil
+}
+
+// tracks reports whether l.entries describes the entry at index. The caller holds mu.
+func (l *retainedLog) tracks(index uint64) bool {
+	return index >= l.first && index < l.first+uint64(len(l.entries))
+}
+
+// offsetOf returns the offset of an entry at or after l.first. The caller holds mu.
+func (l *retainedLog) offsetOf(index uint64) int64 {
+	if !l.tracks(index) {
+		return l.endOffset
+	}
+	return l.entries[index-l.first].offset
 }
 
 // IsForState reports whether raft passes an entry to the state machine.
@@ -139,7 +206,7 @@ func (l *Log) IsStateMachineEntry(index uint64) (bool, error) {
 
 func (l *retainedLog) isStateMachineEntry(index uint64) (bool, error) {
 	l.mu.Lock()
-	if index >= l.first && index < l.first+uint64(len(l.entries)) {
+	if l.tracks(index) {
 		defer l.mu.Unlock()
 		return !l.raftOnly[index], nil
 	}
@@ -224,35 +291,14 @@ func (l *retainedLog) setShedUpTo(index uint64) {
 	l.shedUpTo = index
 }
 
-// applyHolds lowers last, the last index to remove, so that the entries remain that followers need
-// after the snapshot that they are receiving (see [Hold]). first and end are the bounds of the log.
-// It ignores the holds if the held entries exceed maxHoldFactor times Retention.Bytes.
-func (l *retainedLog) applyHolds(first, last, end uint64) (uint64, error) {
-	from, held := l.lowestHold(first)
-	if !held || from > last {
-		return last, nil
-	}
-	var bytes int64
-	for index := end; index >= max(from, first); index-- {
-		entry, err := l.infoAt(index)
-		if err != nil {
-			return 0, err
-		}
-		bytes += int64(entry.size)
-		if bytes > maxHoldFactor*min(l.policy.Bytes, math.MaxInt64/maxHoldFactor) {
-			return last, nil
-		}
-	}
-	return max(from, first) - 1, nil // from can be 0
-}
-
 // infoAt returns the size and the append time of an entry. It reads the entry only if the entry was
 // stored before the log was opened.
 func (l *retainedLog) infoAt(index uint64) (entryInfo, error) {
 	l.mu.Lock()
-	if index >= l.first && index < l.first+uint64(len(l.entries)) {
+	if l.tracks(index) {
 		defer l.mu.Unlock()
-		return l.entries[index-l.first], nil
+		size := l.offsetOf(index+1) - l.offsetOf(index)
+		return entryInfo{size: int(size), appendedAt: l.entries[index-l.first].appendedAt}, nil
 	}
 	l.mu.Unlock()
 	var entry raft.Log
@@ -274,13 +320,10 @@ func (l *retainedLog) sizeOfRange(first, last uint64) (bytes int64, ok bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if first < l.first || last >= l.first+uint64(len(l.entries)) {
+	if !l.tracks(first) || !l.tracks(last) {
 		return 0, false
 	}
-	for index := first; index <= last; index++ {
-		bytes += int64(l.entries[index-l.first].size)
-	}
-	return bytes, true
+	return l.offsetOf(last+1) - l.offsetOf(first), true
 }
 
 // totalSize returns the data size, in bytes, of the log's entries that were stored since it was
@@ -288,69 +331,9 @@ func (l *retainedLog) sizeOfRange(first, last uint64) (bytes int64, ok bool) {
 func (l *retainedLog) totalSize() (bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, s := range l.entries {
-		bytes += int64(s.size)
-	}
-	return bytes
+	return l.endOffset - l.offsetOf(l.first)
 }
 
 // SnapshotDue returns a channel that is signaled each time the log has grown by Retention.Grown
 // bytes.
 func (l *Log) SnapshotDue() <-chan struct{} { return l.retained.due }
-
-// Hold protects entries from log compaction, for a follower that is receiving a snapshot and will
-// need the entries after it.
-type Hold struct {
-	log   *retainedLog
-	index uint64
-	used  time.Time // guarded by log.mu
-}
-
-// Hold protects the entries from index on, until the hold is released or has not been used for
-// Retention.HoldTimeout.
-func (l *Log) Hold(index uint64) *Hold { return l.retained.hold(index) }
-
-// Held returns the lowest index that a [Hold] protects from compaction, and whether there is any
-// hold.
-func (l *Log) Held() (lowest uint64, held bool) { return l.retained.lowestHold(0) }
-
-func (l *retainedLog) hold(index uint64) *Hold {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	h := &Hold{log: l, index: index, used: time.Now()}
-	l.holds[h] = struct{}{}
-	return h
-}
-
-// Use renews the hold, which protects a follower's entries from log compaction until it expires.
-// Call it whenever the follower makes progress.
-func (h *Hold) Use() {
-	h.log.mu.Lock()
-	defer h.log.mu.Unlock()
-	h.used = time.Now()
-}
-
-// Release releases the hold. It is idempotent.
-func (h *Hold) Release() {
-	h.log.mu.Lock()
-	defer h.log.mu.Unlock()
-	delete(h.log.holds, h)
-}
-
-// lowestHold returns the lowest index that a [Hold] protects from compaction, in a log that starts
-// at first. It also removes holds that have expired, or whose entries are gone: this node may
-// itself have received a snapshot, which replaced its log. The entry at a hold's index is covered
-// by the snapshot that the follower receives, so only the entries after it must exist.
-func (l *retainedLog) lowestHold(first uint64) (lowest uint64, held bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for h := range l.holds {
-		switch {
-		case time.Since(h.used) > l.policy.HoldTimeout || h.index+1 < first:
-			delete(l.holds, h)
-		case !held || h.index < lowest:
-			lowest, held = h.index, true
-		}
-	}
-	return lowest, held
-}

@@ -17,6 +17,18 @@ var bugs = slices.Concat(coreBugs, readBugs, callBugs, featureBugs)
 // coreBugs break consensus, storage, membership, sessions and access control.
 var coreBugs = []bug{
 	{
+		name: "the backlog includes entries after the snapshot",
+		edits: []edit{{
+			file: "internal/storage/raftlog/backlog.go",
+			old:  "last := min(l.backlogEnd, end-1)",
+			new:  "last := end - 1",
+		}},
+		says:  `the log begins|does not have that entry`,
+		test:  "TestCrashAtEveryPoint",
+		of:    ".",
+		alone: true,
+	},
+	{
 		name: "a stale local read is taken for linearizable",
 		edits: []edit{{
 			file: "internal/node/database/database.go",
