@@ -296,8 +296,9 @@ type Storage struct {
 	//   - MaxManifestFileSize is at most 32 MiB. Skiff rotates the manifest itself.
 	//   - WriteL0PauseTrigger is at least CompactionL0Trigger.
 	//
-	// If StateOptions is not nil, its unset fields get goleveldb's defaults. If it is nil, Skiff
-	// uses these values, and goleveldb's defaults for the rest:
+	// To change a field, start from [DefaultStateOptions]. In any other struct, unset fields get
+	// goleveldb's defaults: no bloom filter, a fixed block cache of 8 MiB, and no value cache. If
+	// StateOptions is nil, Skiff uses these values, and goleveldb's defaults for the rest:
 	//
 	//	Filter                  bloom filter, 10 bits per key
 	//	WriteBuffer             8 MiB
@@ -329,7 +330,7 @@ type Storage struct {
 	StateOptions *opt.Options
 
 	// BlockCache fixes the capacity of the state store's block cache, in bytes. It overrides
-	// StateOptions. If BlockCache is 0 and StateOptions is nil, the cache grows with the state
+	// StateOptions. If BlockCache is 0, the cache of the default options grows with the state
 	// store's size. All growing caches of a process together take at most 256 MiB, and at most an
 	// eighth of GOMEMLIMIT, of the container's memory limit or of the physical memory. A cache is
 	// smaller than its initial capacity only if those together exceed an eighth of GOMEMLIMIT.
@@ -385,6 +386,16 @@ type Storage struct {
 	TransferChunkSize int
 	TransferRate      int64
 }
+
+// DefaultStateOptions returns a new copy of the options that a node without a Network uses if
+// [Storage.StateOptions] is nil. The block cache keeps growing, and the value cache stays on,
+// unless you replace BlockCacher or raise BlockCacheCapacity. To size the block cache, set
+// [Storage.BlockCache] instead.
+//
+// A node with a Network has smaller defaults. For such a node, also set WriteBuffer to 1 MiB,
+// BlockCacheCapacity to 8 MiB, and OpenFilesCacheCapacity to 0. Otherwise each group may take over
+// 40 MiB of memory, and 4,096 open files.
+func DefaultStateOptions() *opt.Options { return storage.Defaults() }
 
 // withDefaults returns a copy in which all unset fields have their defaults.
 func (o Options) withDefaults(addr string) Options {

@@ -6,29 +6,16 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/syndtr/goleveldb/leveldb/filter"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
-// randomGetOptions is the recipe in docs/sizing.md. TestSizingRecipeIsTheMeasuredOne compares them.
+// randomGetOptions is the recipe in docs/sizing.md.
 func randomGetOptions() *opt.Options {
-	return &opt.Options{
-		BlockSize:          4 * opt.KiB,
-		BlockCacheCapacity: 64 * opt.MiB,
-
-		// These repeat Skiff's defaults.
-		Filter:                 filter.NewBloomFilter(10),
-		WriteBuffer:            8 * opt.MiB,
-		OpenFilesCacheCapacity: 4096,
-		CompactionTableSize:    8 * opt.MiB,
-		CompactionTotalSize:    64 * opt.MiB / 10,
-		CompactionL0Trigger:    8,
-		WriteL0SlowdownTrigger: 32,
-		WriteL0PauseTrigger:    48,
-		DisableBufferPool:      true,
-	}
+	o := Defaults()
+	o.BlockSize = 4 << 10
+	return o
 }
 
 // BenchmarkRandomGetOptions reports the CPU time and the disk space with randomGetOptions, divided

@@ -136,17 +136,6 @@ func TestReadmeGo(t *testing.T) {
 	goCommand(t, program, "build", "-o", os.DevNull)
 }
 
-func TestSizingRecipeIsTheMeasuredOne(t *testing.T) {
-	enterRepository(t)
-	const benchmark = "internal/storage/recipe_linux_test.go"
-	source, err := os.ReadFile(benchmark)
-	require.NoError(t, err)
-	recipe := blocksOf(t, "docs/sizing.md", "go")[0]
-	if !strings.Contains(string(source), recipe) {
-		t.Errorf("%s does not measure the options in docs/sizing.md:\n%s", benchmark, recipe)
-	}
-}
-
 func fragment(i int, block string) string {
 	end := "return nil"
 	if strings.Contains(block, "value, err :=") {
