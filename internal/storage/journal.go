@@ -41,6 +41,7 @@ type crashSafeStorage struct {
 	journals  journals
 	unflushed atomic.Int64 // bytes in the current journal
 
+	tables     liveTables
 	indexBytes atomic.Int64 // of the open tables' indexes and filters
 
 	// These fields track goleveldb's recovery, which reads the journals in order.
@@ -84,7 +85,7 @@ func (s *crashSafeStorage) Open(fd storage.FileDesc) (storage.Reader, error) {
 		return nil, err
 	}
 	if fd.Type == storage.TypeManifest {
-		s.nextSeq = firstUnflushedSequence(data)
+		s.nextSeq = replayManifest(data, &s.tables)
 		s.seqFromManifest = true
 	}
 	return memoryReader{bytes.NewReader(data)}, nil

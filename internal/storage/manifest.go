@@ -73,6 +73,7 @@ func (m *manifestWriter) Sync() error {
 		return err
 	}
 	m.summarize(record)
+	m.file.stor.tables.apply(record)
 	return nil
 }
 

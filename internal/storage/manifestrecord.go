@@ -21,10 +21,10 @@ const (
 	fieldFormerJournal
 )
 
-// firstUnflushedSequence returns the first sequence number that, according to a manifest, has not
-// been flushed to a table. The first journal record must have this number. It returns 0 if the
-// manifest has no sequence number.
-func firstUnflushedSequence(manifest []byte) (next uint64) {
+// replayManifest applies a manifest's records to tables. It returns the first sequence number that
+// has not been flushed to a table. The first journal record must have this number. It returns 0 if
+// the manifest has no sequence number.
+func replayManifest(manifest []byte, tables *liveTables) (next uint64) {
 	r := journal.NewReader(bytes.NewReader(manifest), nil /* dropper */, true /* strict */, true /* checksum */)
 	for {
 		from, err := r.Next()
@@ -35,6 +35,7 @@ func firstUnflushedSequence(manifest []byte) (next uint64) {
 		if _, err := record.ReadFrom(from); err != nil {
 			return next
 		}
+		tables.apply(record.Bytes())
 		if sequence, ok := lastSequenceIn(record.Bytes()); ok {
 			next = sequence + 1
 		}
@@ -57,6 +58,7 @@ type manifestField struct {
 	tag     uint64
 	level   uint64 // of a table or a compaction
 	number  uint64 // a file or sequence number
+	size    uint64 // of an added table, in bytes
 	encoded []byte // the whole field, as part of the record
 }
 
@@ -90,10 +92,9 @@ func manifestFields(record []byte) iter.Seq[manifestField] {
 			case fieldRemoved: // a table
 				f.level, f.number = number(), number()
 			case fieldAdded: // a table
-				f.level, f.number = number(), number()
-				number() // size
-				skip()   // smallest key
-				skip()   // largest key
+				f.level, f.number, f.size = number(), number(), number()
+				skip() // smallest key
+				skip() // largest key
 			}
 			f.encoded = start[:len(start)-len(rest)]
 			if !yield(f) {

@@ -41,6 +41,7 @@ func OpenReadOnly(path string, o *opt.Options) (*Store, error) {
 	s := wrapDB(db, files)
 	s.path = path
 	s.truncated = stor.truncated
+	s.tables = &stor.tables
 	return s, nil
 }
 

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
-	"strings"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
@@ -19,33 +17,6 @@ import (
 
 // scrubRate is how fast [Store.Scrub] reads, in bytes per second.
 const scrubRate = 8 << 20
-
-// Table is a table file (SSTable) of a state store. Newer tables have higher numbers.
-type Table struct {
-	Number, Size int64
-	Level        int // changes when a compaction moves the table
-}
-
-// tableID identifies a table file. The number alone does not, since goleveldb can reuse it.
-type tableID struct{ number, size int64 }
-
-func (t Table) id() tableID { return tableID{t.Number, t.Size} }
-
-// Tables returns the live tables, ordered by number, or nil if the store is closed.
-func (s *Store) Tables() (tables []Table) {
-	list, _ := s.GetProperty("leveldb.sstables")
-	level := -1
-	for line := range strings.Lines(list) {
-		t := Table{Level: level}
-		if strings.HasPrefix(line, "--- level ") {
-			level++
-		} else if _, err := fmt.Sscanf(line, "%d:%d[", &t.Number, &t.Size); err == nil {
-			tables = append(tables, t)
-		}
-	}
-	slices.SortFunc(tables, func(a, b Table) int { return cmp.Compare(a.Number, b.Number) })
-	return tables
-}
 
 // VerifyTables reads every block of every live table from the disk. It calls report with an error
 // for each table that is corrupt or unreadable.
@@ -70,11 +41,10 @@ func (s *Store) Scrub(ctx context.Context, t Table) error { return s.verifyLive(
 func (s *Store) verifyLive(ctx context.Context, t Table, bytesPerSecond rate.Limit) error {
 	fd := storage.FileDesc{Type: storage.TypeTable, Num: t.Number}
 	err := s.verifyTable(ctx, fd, t, bytesPerSecond)
-	same := func(live Table) bool { return live.id() == t.id() }
 	switch {
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
-	case err == nil || !slices.ContainsFunc(s.Tables(), same):
+	case err == nil || s.Closed() || !s.tables.contains(t):
 		return nil
 	}
 	return s.checkDamage(asReadDamage(s.path, fd, err))

@@ -46,6 +46,7 @@ type Store struct {
 
 	free       func() (bytes int64, known bool) // free space on the store's disk
 	unflushed  *atomic.Int64                    // bytes in the current journal
+	tables     *liveTables                      // see Tables
 	indexBytes *atomic.Int64                    // of the open tables' indexes and filters
 	options    *opt.Options                     // those of db; nil in a read-only store
 	tableSize  int64                            // target size of a table, in bytes
@@ -125,6 +126,7 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	s.failure = &stor.failure
 	s.onDamage = &stor.onDamage
 	s.unflushed = &stor.unflushed
+	s.tables = &stor.tables
 	s.indexBytes = &stor.indexBytes
 	s.loadOverrun()
 	s.scheduleReclaim()
@@ -145,6 +147,7 @@ func wrapDB(db *leveldb.DB, files storage.Storage) *Store {
 	s := &Store{db: db, files: files, failure: new(failure), onDamage: new(damageHook), remove: func() error { return nil }, views: map[view]struct{}{}}
 	s.free = func() (int64, bool) { return 0, false } // the free space is unknown
 	s.unflushed, s.indexBytes = new(atomic.Int64), new(atomic.Int64)
+	s.tables = new(liveTables)
 	s.values = new(valueCache)
 	s.writing = make(chan struct{}, 1)
 	s.tableSize = tableSize
