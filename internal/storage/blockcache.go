@@ -58,6 +58,17 @@ func newGrowingCache(o *opt.Options) *growingCache {
 	return c
 }
 
+// newFixedCache makes o use a new LRU cache, if o asks for goleveldb's own. Otherwise it returns
+// nil: the store must not empty a user's cache, which other databases may share.
+func newFixedCache(o *opt.Options) cache.Cacher {
+	if o.GetBlockCacher() != opt.LRUCacher || o.DisableBlockCache {
+		return nil
+	}
+	c := cache.NewLRU(o.GetBlockCacheCapacity())
+	o.BlockCacher = opt.PassthroughCacher(c)
+	return c
+}
+
 // cacheBudget divides memory among growing caches. It is safe for concurrent use.
 type cacheBudget struct {
 	limit        func() int64 // bytes to which all caches may grow together

@@ -21,6 +21,7 @@ import (
 	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/cache"
 	"github.com/syndtr/goleveldb/leveldb/filter"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
@@ -50,6 +51,7 @@ type Store struct {
 	indexBytes *atomic.Int64                    // of the open tables' indexes and filters
 	options    *opt.Options                     // those of db; nil in a read-only store
 	tableSize  int64                            // target size of a table, in bytes
+	blockLRU   cache.Cacher                     // growing or fixed; nil if the store owns no block cache
 	blockCache *growingCache                    // nil if the block cache has a fixed size
 	values     *valueCache                      // has no capacity if blockCache is nil
 
@@ -107,17 +109,23 @@ func OpenMemory(o *opt.Options) (*Store, error) { return Open(NewMemoryRoot(), "
 func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	stor := &crashSafeStorage{Files: files, path: dir, manifestLimit: manifestLimit(o)}
 	o = effectiveOptions(o)
-	cache := newGrowingCache(o)
+	growing := newGrowingCache(o)
+	fixed := newFixedCache(o)
 	db, err := openDB(stor, o)
 	if err != nil {
 		return nil, asDamageError(dir, stor.failure.withCause(err))
 	}
 	s := wrapDB(db, files)
-	s.options, s.blockCache = o, cache
-	if cache != nil {
-		s.values = cache.values
+	s.options = o
+	switch {
+	case growing != nil:
+		s.blockLRU = growing.Cacher
+		s.blockCache = growing
+		s.values = growing.values
+		blockCaches.resize(growing, s.Size(), 0)
+	case fixed != nil:
+		s.blockLRU = fixed
 	}
-	blockCaches.resize(cache, s.Size(), 0)
 	s.path = dir
 	s.truncated = stor.truncated
 	s.throttle = newWriteThrottle(o)
@@ -287,12 +295,24 @@ func (s *Store) Close() error {
 	}
 	s.cancel()
 	s.compacting.Lock() // waits for running manual compactions
+	s.emptyBlockCache()
 	err := s.checkDamage(s.failure.withCause(s.db.Close()))
 	s.compacting.Unlock()
 	s.background.Wait()
 	blockCaches.remove(s.blockCache)
 	s.values.setCapacity(0) // so that gets fail from now on
 	return errors.Join(err, s.files.Close())
+}
+
+// emptyBlockCache evicts all blocks of a closing store in linear time. goleveldb's Close takes
+// quadratic time for that (TestUpstreamCloseIsQuadratic).
+//
+// The budget may raise the capacity again before db is closed. The cache stays empty anyway: all
+// reads have returned, and compactions do not fill it.
+func (s *Store) emptyBlockCache() {
+	if s.blockLRU != nil {
+		s.blockLRU.SetCapacity(0)
+	}
 }
 
 // Closed reports whether the store has been closed.

@@ -1,9 +1,11 @@
 package storage
 
 import (
+	"sync/atomic"
 	"testing"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/cache"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -34,5 +36,32 @@ func TestUpstreamListingTablesIsQuadratic(t *testing.T) {
 	// On average, half of the text is copied for each table.
 	if copies := allocated / uint64(len(text)); copies < tables/4 {
 		t.Errorf("fixed upstream: the list of %d tables allocates only %d times its size", tables, copies)
+	}
+}
+
+// evictionCounter counts the calls of Evict.
+type evictionCounter struct {
+	cache.Cacher
+	calls atomic.Int64
+}
+
+func (c *evictionCounter) Evict(n *cache.Node) {
+	c.calls.Add(1)
+	c.Cacher.Evict(n)
+}
+
+func TestUpstreamCloseIsQuadratic(t *testing.T) {
+	const blocks = 4000
+	evictions := &evictionCounter{Cacher: cache.NewLRU(8 << 20)}
+	o := &opt.Options{BlockSize: 1, BlockCacher: opt.PassthroughCacher(evictions), DisableBufferPool: true}
+	db := openUpstream(t, o, blocks)
+	for i := range blocks {
+		_, err := db.Get(rowKey(i), nil)
+		require.NoError(t, err)
+	}
+	require.NoError(t, db.Close())
+	// A hash bucket has up to 32 blocks. On average, a block is evicted for half of the buckets.
+	if perBlock := evictions.calls.Load() / blocks; perBlock < blocks/32/4 {
+		t.Errorf("fixed upstream: Close evicts each block only %d times", perBlock)
 	}
 }
