@@ -335,6 +335,7 @@ type Storage struct {
 	// eighth of GOMEMLIMIT, of the container's memory limit or of the physical memory. A cache is
 	// smaller than its initial capacity only if those together exceed an eighth of GOMEMLIMIT.
 	// Within those limits, a node with a growing cache also caches up to 32 MiB of values for Get.
+	// So does a node with a fixed cache of at least 256 MiB, in addition to that size.
 	BlockCache int
 
 	// SnapshotThreshold, SnapshotInterval and SnapshotBytes control Raft snapshots. A snapshot

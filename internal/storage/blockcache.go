@@ -17,10 +17,13 @@ const (
 	// statePerCache is the ratio of table bytes to cache bytes. It leaves a third of the cache to data
 	// blocks, which would otherwise evict the indexes and filters.
 	statePerCache = 64
-	// The growing caches of a process together take at most maxBlockCaches, which is enough for 16 GiB
-	// of tables, and at most 1/memoryPerCache of the process's memory limit.
+	// The growing caches of a process together take at most maxBlockCaches, which is enough for 14
+	// GiB of tables and a value cache, and at most 1/memoryPerCache of the process's memory limit.
 	maxBlockCaches = 256 << 20
 	memoryPerCache = 8
+	// The value caches keep 1/cachePerValues of that memory, however large the state is. Hot keys
+	// gain far more from it than other gets would from a few more indexes.
+	cachePerValues = 8
 )
 
 // growingCacher marks options whose BlockCacheCapacity is only the initial capacity. Outside a
@@ -67,6 +70,16 @@ func newFixedCache(o *opt.Options) cache.Cacher {
 	c := cache.NewLRU(o.GetBlockCacheCapacity())
 	o.BlockCacher = opt.PassthroughCacher(c)
 	return c
+}
+
+// valueCapacityBeside returns the bytes that the value cache gets in addition to a fixed block
+// cache. A small block cache is meant to save memory. A large one is meant to speed up gets, so it
+// must not make hot keys slower than the default does.
+func valueCapacityBeside(fixed cache.Cacher) int64 {
+	if fixed.Capacity() < maxBlockCaches {
+		return 0
+	}
+	return maxBlockCaches / cachePerValues
 }
 
 // cacheBudget divides memory among growing caches. It is safe for concurrent use.
@@ -123,8 +136,11 @@ func (b *cacheBudget) remove(c *growingCache) {
 }
 
 // divide gives each cache the same fraction of its initial capacity, usually all of it, and the
-// same fraction of the growth that it wants. The value caches come next, and the extras last:
-// hot keys gain nothing from those. The caller holds mu.
+// same fraction of the growth that it wants. The value caches get the rest, or their minimum. The
+// extras come last: hot keys gain nothing from those. The caller holds mu.
+//
+// For example, one store of 200 GiB wants 3,200 MiB. Of a limit of 256 MiB, it gets its initial 32,
+// a growth of 192, and 32 for values.
 func (b *cacheBudget) divide() {
 	var initial, wanted, extra int64
 	for c, growth := range b.growth {
@@ -134,10 +150,11 @@ func (b *cacheBudget) divide() {
 	}
 	initialFraction, grantedFraction := min(float64(b.initialLimit())/float64(max(initial, 1)), 1), 0.0
 	available := max(b.limit()-initial, 0)
+	forValues := min(b.limit()/cachePerValues, initial, available)
 	if wanted > 0 {
-		grantedFraction = min(float64(available)/float64(wanted), 1)
+		grantedFraction = min(float64(available-forValues)/float64(wanted), 1)
 	}
-	valueFraction := min(float64(max(available-wanted, 0))/float64(max(initial, 1)), 1)
+	valueFraction := min(float64(max(available-wanted, forValues))/float64(max(initial, 1)), 1)
 	extraFraction := min(float64(max(available-wanted-initial, 0))/float64(max(extra, 1)), 1)
 	for c, growth := range b.growth {
 		c.SetCapacity(int(initialFraction*float64(c.initial) + grantedFraction*float64(growth) + extraFraction*float64(c.extra)))

@@ -24,11 +24,11 @@ func TestCacheBudget(t *testing.T) {
 	}{
 		{"a small state keeps the initial size", 256, 32, 256, []int64{1024}, []int64{32}},
 		{"a large state gets 1/64 of its size", 256, 32, 256, []int64{8192}, []int64{128}},
-		{"the limit caps the cache", 256, 32, 256, []int64{100_000}, []int64{256}},
+		{"the limit caps the cache", 256, 32, 256, []int64{100_000}, []int64{224}},
 		{"a small machine does not shrink the cache", 16, 32, 256, []int64{8192}, []int64{32}},
 		{"a low GOMEMLIMIT does", 8, 32, 8, []int64{8192}, []int64{8}},
 		{"groups share a low GOMEMLIMIT", 8, 8, 8, []int64{1, 1, 1, 1024}, []int64{2, 2, 2, 2}},
-		{"groups share the limit", 256, 8, 256, []int64{32768, 32768, 1}, []int64{124, 124, 8}},
+		{"groups share the limit", 256, 8, 256, []int64{32768, 32768, 1}, []int64{112, 112, 8}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			b := cacheBudget{
@@ -52,7 +52,8 @@ func TestCacheBudget(t *testing.T) {
 			for _, c := range caches[1:] {
 				b.remove(c)
 			}
-			if got := caches[0].Capacity() + 1; len(caches) > 1 && got>>20 != test.limit {
+			values := int(caches[0].values.shardLimit.Load() * valueShards)
+			if got := caches[0].Capacity() + 1 + values; len(caches) > 1 && got>>20 != test.limit {
 				t.Errorf("the only remaining cache has %d bytes, want the whole limit", got)
 			}
 		})
@@ -68,6 +69,40 @@ func TestLargeFiltersLeaveTheValueCache(t *testing.T) {
 		if blocks, values := (c.Capacity()+1)>>20, c.values.shardLimit.Load()*valueShards>>20; blocks != want || values != 32 {
 			t.Errorf("of %d MiB, blocks have %d and values %d, want %d and 32", limit, blocks, values, want)
 		}
+	}
+}
+
+func TestLargeStateKeepsTheValueCache(t *testing.T) {
+	limit := func() int64 { return maxBlockCaches }
+	b := cacheBudget{limit: limit, initialLimit: limit, growth: map[*growingCache]int64{}}
+	c := newGrowingCache(Defaults())
+	b.resize(c, 200<<30, 2<<30)
+	if got := c.values.shardLimit.Load() * valueShards >> 20; got != 32 {
+		t.Errorf("values have %d MiB, want 32", got)
+	}
+}
+
+func TestValueCacheBesideAFixedBlockCache(t *testing.T) {
+	for _, test := range []struct {
+		name    string
+		options *opt.Options
+		wantMiB int64
+	}{
+		{name: "small", options: WithBlockCache(nil, 255<<20), wantMiB: 0},
+		{name: "large", options: WithBlockCache(nil, 256<<20), wantMiB: 32},
+		{name: "large, from the defaults", options: WithBlockCache(Defaults(), 1<<30), wantMiB: 32},
+		{name: "large, in own options", options: &opt.Options{BlockCacheCapacity: 1 << 30}, wantMiB: 32},
+		{name: "disabled", options: &opt.Options{BlockCacheCapacity: 1 << 30, DisableBlockCache: true}, wantMiB: 0},
+		{name: "shared", options: &opt.Options{BlockCacheCapacity: 1 << 30, BlockCacher: opt.NewLRU(1 << 30)}, wantMiB: 0},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			s, err := OpenMemory(test.options)
+			require.NoError(t, err)
+			defer s.Close()
+			if got := s.values.shardLimit.Load() * valueShards >> 20; got != test.wantMiB {
+				t.Errorf("values have %d MiB, want %d", got, test.wantMiB)
+			}
+		})
 	}
 }
 

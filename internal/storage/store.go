@@ -53,7 +53,7 @@ type Store struct {
 	tableSize  int64                            // target size of a table, in bytes
 	blockLRU   cache.Cacher                     // growing or fixed; nil if the store owns no block cache
 	blockCache *growingCache                    // nil if the block cache has a fixed size
-	values     *valueCache                      // has no capacity if blockCache is nil
+	values     *valueCache                      // has no capacity beside a small fixed block cache
 
 	overrun atomic.Bool // the file overrunMarker exists
 
@@ -125,6 +125,7 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 		blockCaches.resize(growing, s.Size(), 0)
 	case fixed != nil:
 		s.blockLRU = fixed
+		s.values.setCapacity(valueCapacityBeside(fixed))
 	}
 	s.path = dir
 	s.truncated = stor.truncated
