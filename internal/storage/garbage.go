@@ -55,7 +55,7 @@ func (s *Store) survey(minLevel int) (result survey, err error) {
 	c.surveying.Lock()
 	defer c.surveying.Unlock()
 	tables, step := s.Tables(), max(min(s.Size()/minSamples, s.tableSize/samplesPerTable), 1)
-	c.refresh(tables)
+	c.refresh(slices.Values(tables))
 	for _, t := range tables {
 		if t.Level < minLevel {
 			continue

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"iter"
 	"sync"
 	"sync/atomic"
 
@@ -23,29 +24,36 @@ type sampleCache struct {
 	surveying sync.Mutex // held during a survey; guards tables
 	tables    map[tableID][]sample
 
-	mu     sync.Mutex // guards writes; the writer takes it, so it is never held during I/O
+	// The writer takes mu, so a survey holds it only for constant time. Changing the map requires
+	// both mu and surveying, and reading it requires either. The counters need no lock.
+	mu     sync.Mutex
 	writes writeCounts
 }
 
 // refresh forgets all tables but the given ones, and marks the samples whose keys have been written
 // as garbage. The caller holds surveying.
-func (c *sampleCache) refresh(tables []Table) {
-	kept, writes := map[tableID][]sample{}, writeCounts{}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, t := range tables {
+//
+// The old and the new map share their counters. So the next refresh sees a write that this one has
+// missed.
+func (c *sampleCache) refresh(tables iter.Seq[Table]) {
+	kept := make(map[tableID][]sample, len(c.tables))
+	writes := make(writeCounts, len(c.writes))
+	for t := range tables {
 		samples := c.tables[t.id()]
 		for i := range samples {
 			entry := &samples[i]
 			entry.table = t // it may have moved to another level
-			entry.garbage = entry.garbage || c.writes[entry.key] != entry.writes
+			entry.garbage = entry.garbage || c.writes[entry.key].Load() != entry.writes
 			if !entry.garbage {
-				writes[entry.key] = entry.writes
+				writes[entry.key] = c.writes[entry.key]
 			}
 		}
 		kept[t.id()] = samples
 	}
-	c.tables, c.writes = kept, writes
+	c.tables = kept
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.writes = writes
 }
 
 // watch starts to count the writes of a key, and returns the count so far. The caller holds
@@ -53,9 +61,10 @@ func (c *sampleCache) refresh(tables []Table) {
 func (c *sampleCache) watch(key string) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	count := c.writes[key]
-	c.writes[key] = count // adds a new key
-	return count
+	if c.writes[key] == nil {
+		c.writes[key] = new(atomic.Uint64)
+	}
+	return c.writes[key].Load()
 }
 
 // recordWrites counts the writes of watched keys in a batch, which must be visible already. If a
@@ -70,12 +79,12 @@ func (c *sampleCache) recordWrites(b *leveldb.Batch) {
 
 // writeCounts counts the puts and deletions of the keys that it contains. It implements
 // leveldb.BatchReplay.
-type writeCounts map[string]uint64
+type writeCounts map[string]*atomic.Uint64
 
 func (w writeCounts) Put(key, _ []byte) { w.Delete(key) }
 
 func (w writeCounts) Delete(key []byte) {
-	if _, watched := w[string(key)]; watched {
-		w[string(key)]++
+	if count, watched := w[string(key)]; watched {
+		count.Add(1)
 	}
 }

@@ -55,6 +55,24 @@ func TestSamplesFollowWritesWithoutReads(t *testing.T) {
 	})
 }
 
+func TestWriteDuringARefreshIsNeitherBlockedNorMissed(t *testing.T) {
+	withSampledStore(t, func(s *smallStore, keys []string) {
+		s.garbageKeys()
+		s.samples.refresh(func(yield func(Table) bool) {
+			slices.Values(s.Tables())(yield)
+			// refresh has found all samples live, and has not yet replaced its map.
+			if !s.samples.mu.TryLock() {
+				s.t.Fatal("refresh holds the lock that the writer needs")
+			}
+			s.samples.mu.Unlock()
+			s.set(keys[0], nil)
+		})
+		if got := s.garbageKeys(); !slices.Equal(got, keys[:1]) {
+			s.t.Errorf("got garbage %q, want %q", got, keys[:1])
+		}
+	})
+}
+
 func TestSamplesOfRemovedTablesAreForgotten(t *testing.T) {
 	withSampledStore(t, func(s *smallStore, keys []string) {
 		s.garbageKeys()
