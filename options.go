@@ -389,13 +389,15 @@ type Storage struct {
 }
 
 // DefaultStateOptions returns a new copy of the options that a node without a Network uses if
-// [Storage.StateOptions] is nil. The block cache keeps growing, and the value cache stays on,
-// unless you replace BlockCacher or raise BlockCacheCapacity. To size the block cache, set
-// [Storage.BlockCache] instead.
+// [Storage.StateOptions] is nil. Change the fields that you need, and assign it to StateOptions.
+//
+// Leave BlockCacher as it is: it makes the block cache grow, and turns on the value cache.
+// BlockCacheCapacity is only the initial capacity of the block cache, and the limit of the value
+// cache. For a larger block cache, set [Storage.BlockCache].
 //
 // A node with a Network has smaller defaults. For such a node, also set WriteBuffer to 1 MiB,
 // BlockCacheCapacity to 8 MiB, and OpenFilesCacheCapacity to 0. Otherwise each group may take over
-// 40 MiB of memory, and 4,096 open files.
+// 40 MiB of memory and 4,096 open files, and further groups may fail to start for lack of files.
 func DefaultStateOptions() *opt.Options { return storage.Defaults() }
 
 // withDefaults returns a copy in which all unset fields have their defaults.
