@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"math/rand/v2"
@@ -27,6 +28,7 @@ func TestTablesAreThoseOfGoleveldb(t *testing.T) {
 		for range 3 {
 			s, err := openDir(dir, o)
 			require.NoError(t, err)
+			defer s.Close() // after a failure
 			for range 200 {
 				write(t, s, func(b *Batch) {
 					b.Put(rowKey(random.IntN(1000)), jsonRow(random), 1)
@@ -38,8 +40,24 @@ func TestTablesAreThoseOfGoleveldb(t *testing.T) {
 
 			s, err = OpenReadOnly(dir, o)
 			require.NoError(t, err)
+			defer s.Close()
 			wantTablesOfGoleveldb(t, s)
 			require.NoError(t, s.Close())
+		}
+	})
+}
+
+// An import adds its tables by a transaction, and not by flushes.
+func TestTablesOfAnImportAreThoseOfGoleveldb(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(2 * time.Second) }) // see TestTablesAreThoseOfGoleveldb
+		stream := bytes.NewReader(export(t, sampleStore(t, ""), 1<<20))
+		s, err := Import(NewMemoryRoot(), "", &opt.Options{WriteBuffer: 128}, stream, sampleMarker)
+		require.NoError(t, err)
+		defer s.Close()
+		wantTablesOfGoleveldb(t, s)
+		if len(s.Tables()) == 0 {
+			t.Error("the import has written no table")
 		}
 	})
 }
