@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math"
 	"regexp"
 	"slices"
 	"strconv"
@@ -32,6 +33,8 @@ type config struct {
 	large       int
 	largeTime   time.Duration
 	largeSorted bool
+	largeOutage time.Duration
+	largeRate   float64 // MiB/s
 }
 
 // The headline results are these workloads at these numbers of callers, and one transaction case.
@@ -88,6 +91,8 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.IntVar(&c.large, "large", 50_000_000, "keys in the part large")
 	f.DurationVar(&c.largeTime, "large-time", 40*time.Minute, "time limit for loading in the part large; the size reached is measured")
 	f.BoolVar(&c.largeSorted, "large-sorted", false, "load the part large in key order, which needs fewer compactions")
+	f.DurationVar(&c.largeOutage, "large-outage", time.Minute, "how long a member is down in the part large")
+	f.Float64Var(&c.largeRate, "large-rate", 5, "`MiB` written per second while a member catches up in the part large")
 	f.StringVar(&c.profile, "cpuprofile", "", "`file` for a CPU profile of one system, in the part throughput, overload or growth")
 	return f
 }
@@ -191,6 +196,10 @@ func (c config) validate() error {
 		return fmt.Errorf("-growth %d: choose more than %d, the number of writers", c.growth, growthWriters)
 	case c.large < batched || c.large%batched != 0:
 		return fmt.Errorf("-large %d: choose a positive multiple of %d", c.large, batched)
+	case c.largeOutage < time.Second:
+		return fmt.Errorf("-large-outage %v: choose at least 1s", c.largeOutage)
+	case c.largeRate < 0.1 || c.largeRate > 1000 || math.IsNaN(c.largeRate):
+		return fmt.Errorf("-large-rate %v: choose 0.1 to 1000", c.largeRate)
 	case c.profile != "" && len(c.systems) != 1:
 		return errors.New("-cpuprofile needs -systems with one name")
 	case c.baseline != "" && (len(c.parts) != 1 || c.parts[0].name != "throughput"):

@@ -19,6 +19,8 @@ func TestBadFlags(t *testing.T) {
 		"-keys 5":                           "-keys 5",
 		"-sizes 0":                          "not a positive number",
 		"-large 150":                        "-large 150",
+		"-large-outage 0":                   "-large-outage 0s",
+		"-large-rate 0":                     "-large-rate 0",
 		"-failovers 0":                      "-failovers 0",
 		"-values 2048":                      "1 to 1024 KiB",
 		"-workloads (":                      "-workloads",

@@ -44,6 +44,11 @@ type largeResult struct {
 	Backup      footprint `json:"backup"`
 	BackupBytes int64     `json:"backup_bytes"`
 
+	Outage *catchUpResult `json:"outage,omitempty"` // of a follower that was down
+	Refill *catchUpResult `json:"refill,omitempty"` // of a follower that has lost its disk
+
+	// The resources of the transfer. Transfer.Seconds is set only in result files without Refill,
+	// whose transfer ran without writes.
 	Transfer transferResult `json:"transfer"`
 	Receiver footprint      `json:"receiver"`
 }
@@ -123,6 +128,7 @@ func (l *largeRun) measure(ctx context.Context, m *largeResult) error {
 		{"restart", l.restartFollower},
 		{"kill -9", l.killLeader},
 		{"backup", l.backUp},
+		{"outage", l.outage},
 		{"snapshot transfer", l.transfer},
 		{"comparison", l.compare},
 	} {
@@ -172,13 +178,15 @@ func (l *largeRun) load(ctx context.Context, target int, m *largeResult) (err er
 }
 
 func (l *largeRun) reasonToStop() string {
-	// The backup is a fourth copy of the data. The margin is for compactions and the next chunk.
-	needed := uint64(l.keys)*recordSize/10*11 + 2e9
+	// A transfer to a member that has data needs the most space: the new state beside the old one,
+	// up to a whole state of pinned SSTables, and a quarter of it as log. With the overhead of 10%,
+	// that is 2.5 times the data. The rest is for disk reserves, compactions and the next chunk.
+	needed := 3*uint64(l.keys)*recordSize + 2e9
 	if l.budget <= 0 {
 		return fmt.Sprintf("the time limit of %v was reached", l.config.largeTime)
 	}
 	if free, err := freeBytes(l.dir); err == nil && free < needed {
-		return "the disk had no room for more keys and their backup"
+		return "the disk had no room for more keys and their snapshot transfer"
 	}
 	return ""
 }
@@ -223,6 +231,8 @@ func (l *largeRun) awaitCompactions(_ context.Context, m *largeResult) (err erro
 	return err
 }
 
+var errWrongValue = errors.New("wrong value")
+
 // check reads the ith key, and compares its value.
 func (l *largeRun) check(db *skiff.DB, i int) error {
 	key, want := l.record(i)
@@ -231,7 +241,7 @@ func (l *largeRun) check(db *skiff.DB, i int) error {
 		return fmt.Errorf("get %s: %w", key, err)
 	}
 	if !bytes.Equal(got, want) {
-		return fmt.Errorf("key %s has a wrong value", key)
+		return fmt.Errorf("get %s: %w", key, errWrongValue)
 	}
 	return nil
 }
@@ -321,18 +331,40 @@ func (l *largeRun) backUp(ctx context.Context, m *largeResult) (err error) {
 	return err
 }
 
-// transfer refills a member that has lost its disk. A state that is smaller than the retained log,
-// 64 MiB, may come from the log instead of a snapshot.
-func (l *largeRun) transfer(_ context.Context, m *largeResult) error {
+// outage stops a follower for a while, as a reboot does.
+func (l *largeRun) outage(ctx context.Context, m *largeResult) error {
+	leader, err := l.leader()
+	if err != nil {
+		return err
+	}
+	follower := (leader + 1) % len(l.members)
+	if err := l.members[follower].stop(); err != nil {
+		return err
+	}
+	c := catchUp{run: l, leader: leader, member: follower, downtime: l.config.largeOutage, limit: catchUpLimit(l.keys)}
+	m.Outage, err = c.measure(ctx)
+	return err
+}
+
+// transfer refills a member that has lost its disk. That needs a snapshot once the leader has
+// dropped its first log entry, however many later ones it keeps. Fewer keys than fillWrites may
+// come from the log instead.
+func (l *largeRun) transfer(ctx context.Context, m *largeResult) error {
 	sender, lost, err := l.wipeFollower(l.keys)
 	if err != nil {
 		return err
 	}
-	m.Receiver, err = l.observe([]int{lost}, func() (err error) {
-		m.Transfer, err = l.refill(sender, lost)
+	c := catchUp{run: l, leader: sender, member: lost, limit: catchUpLimit(l.keys)}
+	m.Refill, err = c.measure(ctx)
+	if err != nil {
 		return err
-	})
-	return err
+	}
+	m.Receiver = m.Refill.Member
+	m.Transfer.SenderPeakRSSBytes = m.Refill.Leader.PeakRSSBytes
+	if m.Refill.InSync && m.Refill.Transfers == 0 && l.keys >= fillWrites {
+		return errors.New("the empty member caught up from the log, so no transfer was measured")
+	}
+	return nil
 }
 
 // compare checks a sample of the keys in each member's own store.

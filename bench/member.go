@@ -156,6 +156,8 @@ func execCommand(m member, command string) (string, error) {
 		return strconv.FormatBool(m.leads()), nil
 	case "term":
 		return strconv.FormatUint(m.term(), 10), nil
+	case "status":
+		return execStatus(m)
 	case "load":
 		return execLoad(m.put, argument)
 	case "await":

@@ -14,3 +14,18 @@ import (
 func runBulk(db *skiff.DB, rows *rowSource) error {
 	return bulk.Run(context.Background(), db, func(_ context.Context, w *bulk.Writer) error { return rows.each(w.Put) })
 }
+
+// countTransfers counts the snapshots that n sends, until it stops.
+func countTransfers(n *skiff.Node) *transferCounter {
+	const buffer = 1024 // 16 s of events at the default rate
+	counter := new(transferCounter)
+	events := n.Subscribe(buffer, skiff.KindTransferProgress)
+	go func() {
+		for e := range events.C {
+			if p, ok := e.(skiff.TransferProgress); ok && !p.Receiving {
+				counter.addProgress(p.Time, p.Index, p.Bytes)
+			}
+		}
+	}()
+	return counter
+}

@@ -5,3 +5,5 @@ package main
 import "github.com/skiffdb/skiff"
 
 func runBulk(*skiff.DB, *rowSource) error { return errUnsupported }
+
+func countTransfers(*skiff.Node) *transferCounter { return new(transferCounter) }

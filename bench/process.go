@@ -70,12 +70,16 @@ func (p *process) next() (line, error) {
 	select {
 	case l, ok := <-p.lines:
 		if !ok {
-			return l, fmt.Errorf("the process has exited: %w", errors.Join(io.ErrUnexpectedEOF, p.err))
+			return l, p.exitError()
 		}
 		return l, nil
 	case <-time.After(memberTimeout):
 		return line{}, fmt.Errorf("the process has not answered for %v", memberTimeout)
 	}
+}
+
+func (p *process) exitError() error {
+	return fmt.Errorf("the process has exited: %w", errors.Join(io.ErrUnexpectedEOF, p.err))
 }
 
 // awaitStage waits until the process reports a startup stage, and returns the time since the exec.
@@ -88,6 +92,24 @@ func (p *process) awaitStage(stage string) (time.Duration, error) {
 		return 0, fmt.Errorf("wait until a process is %s: %w", stage, err)
 	}
 	return l.at.Sub(p.begun), nil
+}
+
+// pollStage reports whether the process has reported a startup stage since the last call. It does
+// not wait, and skips earlier stages.
+func (p *process) pollStage(stage string) (bool, error) {
+	for {
+		select {
+		case l, ok := <-p.lines:
+			if !ok {
+				return false, p.exitError()
+			}
+			if l.text == stage {
+				return true, nil
+			}
+		default:
+			return false, nil
+		}
+	}
 }
 
 // awaitServing waits for both startup stages of a member, and returns the time to each.

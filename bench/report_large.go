@@ -1,6 +1,9 @@
 package main
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // largeRow is a row of a table that has a column for each size.
 type largeRow struct {
@@ -8,21 +11,31 @@ type largeRow struct {
 	cell func(largeResult) string
 }
 
-func bySize(all []largeResult, rows []largeRow) string {
-	if len(all) == 0 {
-		return ""
-	}
-	t := newTable("keys and values")
+// sizeTable returns a table with a column for each size. It omits rows without any figure.
+func sizeTable(title string, all []largeResult, rows []largeRow) string {
+	t := newTable(title)
 	for _, m := range all {
 		t.header = append(t.header, size(int64(m.Keys)*recordSize))
 	}
-	for _, row := range append([]largeRow{{"keys", func(m largeResult) string { return count(m.Keys) }}}, rows...) {
+	for _, row := range rows {
 		cells := []string{row.name}
 		for _, m := range all {
 			cells = append(cells, row.cell(m))
 		}
-		t.add(cells...)
+		if strings.Join(cells[1:], "") != "" {
+			t.add(cells...)
+		}
 	}
+	return t.String()
+}
+
+// bySize returns a sizeTable with the number of keys, and a note on how they were loaded.
+func bySize(all []largeResult, rows []largeRow) string {
+	if len(all) == 0 {
+		return ""
+	}
+	keys := largeRow{name: "keys", cell: func(m largeResult) string { return count(m.Keys) }}
+	table := sizeTable("keys and values", all, append([]largeRow{keys}, rows...))
 	last := all[len(all)-1]
 	note := "The keys were loaded in random order."
 	if last.Sorted {
@@ -31,7 +44,7 @@ func bySize(all []largeResult, rows []largeRow) string {
 	if last.Stopped != "" {
 		note += " The load stopped at the last size because " + last.Stopped + "."
 	}
-	return paragraphs(t.String(), note)
+	return paragraphs(table, note)
 }
 
 func (t throughput) String() string {
@@ -40,7 +53,7 @@ func (t throughput) String() string {
 
 // renderLarge renders the durations and rates at each size.
 func renderLarge(r results) string {
-	return bySize(r.Large, []largeRow{
+	steps := bySize(r.Large, []largeRow{
 		{"load since the previous size, keys per second", func(m largeResult) string { return sig3(m.LoadBatches.OpsPerSecond * batched) }},
 		{"batch of 100, p99 / longest", func(m largeResult) string {
 			return fromMicros(m.LoadBatches.P99Micros) + " / " + fromMicros(m.LoadBatches.MaxMicros)
@@ -54,8 +67,9 @@ func renderLarge(r results) string {
 		{"failover after kill -9", func(m largeResult) string { return seconds(m.Failover.Seconds) }},
 		{"start after kill -9", func(m largeResult) string { return seconds(m.Recovery.Seconds) }},
 		{"backup without a rate limit", func(m largeResult) string { return seconds(m.Backup.Seconds) }},
-		{"snapshot transfer at the default rate", func(m largeResult) string { return seconds(m.Transfer.Seconds) }},
+		{"snapshot transfer without writes", func(m largeResult) string { return secondsUnlessZero(m.Transfer.Seconds) }},
 	})
+	return paragraphs(steps, renderCatchUps(r.Large))
 }
 
 // renderSizing renders the disk, memory and CPU usage of one member at each size.

@@ -13,8 +13,9 @@ import (
 )
 
 type skiffMember struct {
-	node *skiff.Node
-	db   *skiff.DB
+	node      *skiff.Node
+	db        *skiff.DB
+	transfers *transferCounter
 }
 
 func openSkiffMember(o memberOptions) (member, error) {
@@ -34,7 +35,8 @@ func openSkiffMember(o memberOptions) (member, error) {
 	}
 	ctx, cancel := memberContext()
 	defer cancel()
-	return skiffMember{n, n.DB()}, n.Start(ctx)
+	m := skiffMember{node: n, db: n.DB(), transfers: countTransfers(n)}
+	return m, n.Start(ctx)
 }
 
 // skiffAddresses returns the multiaddrs of ports on loopback.

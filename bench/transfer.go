@@ -9,11 +9,11 @@ import (
 // data while there are no writes. Seconds is the time from the exec of its process until a local
 // read returns the last written key.
 type transferResult struct {
-	Seconds              float64 `json:"seconds"`
-	BytesWritten         uint64  `json:"bytes_written"` // by the receiver, including its replies
-	ReceiverPeakRSSBytes uint64  `json:"receiver_peak_rss_bytes"`
-	SenderRSSBytes       uint64  `json:"sender_rss_bytes"` // before the transfer
-	SenderPeakRSSBytes   uint64  `json:"sender_peak_rss_bytes"`
+	Seconds              float64 `json:"seconds,omitempty"`
+	BytesWritten         uint64  `json:"bytes_written,omitempty"` // by the receiver, including its replies
+	ReceiverPeakRSSBytes uint64  `json:"receiver_peak_rss_bytes,omitempty"`
+	SenderRSSBytes       uint64  `json:"sender_rss_bytes,omitempty"` // before the transfer
+	SenderPeakRSSBytes   uint64  `json:"sender_peak_rss_bytes,omitempty"`
 }
 
 // measureTransfer measures snapshot transfers. It makes Skiff truncate its log, so that the member
