@@ -21,13 +21,22 @@ const (
 	maxLeadTime = time.Second // a node waits for the index for RPCTimeout, by default 2 s
 )
 
+// minAttempts is how often the nodes may miss a common index, even if one pass over a large state
+// outlasts the timeout. The last two of these attempts have maxLeadTime.
+const minAttempts = 5
+
 func NewChecksumCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "checksum",
 		Short: "Verify that all replicas have the same data",
 		Long: `Compare the checksums of all nodes' data at the same log index. Writes can
-continue meanwhile. If a node is too far behind or ahead, the command retries
-until --timeout.
+continue meanwhile. If a node is too far behind or ahead, the command retries.
+
+Each node reads all its data, which takes minutes for many gigabytes. Without
+--timeout, the command waits while the nodes respond. It gives up on a node that
+serves no read for 30 s, or for the timeout of 'skiff help settings'. It retries
+for that long too, with at least five attempts. With --timeout, the whole
+comparison must finish in that time.
 
 A node also "differs" if it has another cluster's data, or if it has diverged:
 it stopped itself after applying writes that the others do not have.
@@ -44,7 +53,13 @@ node is unreachable.`,
 		if err != nil {
 			return err
 		}
-		answers, verdict := compareMembers(cmd.Context(), c, stats.ClusterID, stats.Peers)
+		ctx := cmd.Context()
+		if cmd.Flags().Changed("timeout") { // a timeout in the settings is meant for short requests
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, c.Timeout)
+			defer cancel()
+		}
+		answers, verdict := compareMembers(ctx, c, stats.ClusterID, stats.Peers)
 		if err := printChecksums(e, format, answers); err != nil {
 			return err
 		}
@@ -57,23 +72,25 @@ node is unreachable.`,
 // index. The first attempt uses index 0, which means each node's current state, and suffices on an
 // idle cluster. Later attempts ask for a predicted future index.
 func compareMembers(ctx context.Context, c *cli.Client, clusterID string, peers []skiff.Member) ([]cli.Answer[skiff.Checksum], error) {
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
+	begun := time.Now()
 	nodes := make([]string, len(peers))
 	for i, p := range peers {
 		nodes[i] = p.Address
 	}
 	leadTime := minLeadTime
-	for index := uint64(0); ; leadTime = min(2*leadTime, maxLeadTime) {
+	index := uint64(0)
+	for attempt := 1; ; attempt++ {
 		answers := cli.AskAll(nodes, func(node string) (skiff.Checksum, error) { return checksumOf(ctx, c, clusterID, node, index) })
 		verdict, final := compareChecksums(answers)
-		if final {
+		exhausted := attempt >= minAttempts && time.Since(begun) >= c.Timeout
+		if final || exhausted {
 			return answers, verdict
 		}
 		var err error
 		if index, err = predictIndex(ctx, c, nodes, leadTime); err != nil {
 			return answers, errors.Join(verdict, err)
 		}
+		leadTime = min(2*leadTime, maxLeadTime)
 	}
 }
 
@@ -117,7 +134,9 @@ var errOtherCluster = errors.New("another cluster")
 // data belongs to a cluster other than clusterID.
 func checksumOf(ctx context.Context, c *cli.Client, clusterID, node string, index uint64) (sum skiff.Checksum, err error) {
 	err = c.DialPinned(ctx, node, func(db *skiff.DB) error {
-		stats, err := db.NodeStats(ctx)
+		statsCtx, cancel := context.WithTimeout(ctx, c.Timeout)
+		defer cancel()
+		stats, err := db.NodeStats(statsCtx)
 		if err != nil {
 			return err
 		}
@@ -125,10 +144,26 @@ func checksumOf(ctx context.Context, c *cli.Client, clusterID, node string, inde
 			return fmt.Errorf("%w: %s has the data of cluster %s, not %s; its log says what to do",
 				errOtherCluster, node, stats.ClusterID, clusterID)
 		}
-		sum, err = db.ChecksumAt(ctx, index)
-		return err
+		hash := func(ctx context.Context) (err error) {
+			sum, err = db.ChecksumAt(ctx, index)
+			return err
+		}
+		return cli.RunProbed(ctx, c.Timeout, hash, func(ctx context.Context) error { return probeRead(ctx, db) })
 	})
 	return sum, err
+}
+
+// probeRead fails if a linearizable read times out. A checksum begins with such a read, so a node
+// that responds but has no leader would wait forever. Other errors are left to the checksum itself.
+func probeRead(ctx context.Context, db *skiff.DB) error {
+	snapshot, err := db.WithContext(ctx).GetSnapshot()
+	switch {
+	case err == nil:
+		snapshot.Release()
+	case ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded), errors.Is(err, skiff.ErrNoLeader):
+		return fmt.Errorf("wait for a checksum: %w", err)
+	}
+	return nil
 }
 
 // compareChecksums compares the nodes' checksums. The verdict is nil if all nodes have answered and

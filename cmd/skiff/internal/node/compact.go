@@ -11,7 +11,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
-	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 func NewCompactCmd(e *cli.Env) *cobra.Command {
@@ -49,28 +48,16 @@ that long is reported, and the command continues with the next.`,
 	return cmd
 }
 
-// compactWhileAlive compacts the node that db is pinned to. That has no deadline, and a client
-// retries without limit. So it gives up once the node has not responded for timeout.
+// compactWhileAlive compacts the node that db is pinned to. It gives up once the node has not
+// responded for timeout.
 func compactWhileAlive(ctx context.Context, db *skiff.DB, timeout time.Duration) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	compacted := make(chan error, 1)
-	go func() {
-		defer cancel()
-		compacted <- db.WithContext(ctx).CompactRange(util.Range{})
-	}()
-	for syncutil.Sleep(ctx, min(timeout, time.Second)) {
-		probeCtx, cancelProbe := context.WithTimeout(ctx, timeout)
-		_, err := db.Cluster().Limits(probeCtx) // needs neither the disk nor a leader
-		timedOut := err != nil && errors.Is(probeCtx.Err(), context.DeadlineExceeded)
-		cancelProbe()
-		if timedOut {
-			cancel()
-			if <-compacted == nil {
-				return nil
-			}
+	compact := func(ctx context.Context) error { return db.WithContext(ctx).CompactRange(util.Range{}) }
+	probe := func(ctx context.Context) error {
+		_, err := db.Cluster().Limits(ctx) // needs neither the disk nor a leader
+		if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			return fmt.Errorf("%w for %v during a compaction: %w", skiff.ErrUnreachable, timeout, err)
 		}
+		return nil
 	}
-	return <-compacted
+	return cli.RunProbed(ctx, timeout, compact, probe)
 }
