@@ -73,8 +73,8 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.StringVar(&c.out, "out", "", "`directory` for results; each part replaces its own file there")
 	f.StringVar(&c.dir, "dir", "", "`directory` on the disk to measure (default: the temporary directory)")
 	f.StringVar(&l.parts, "parts", "",
-		"comma-separated `names`: throughput, ordered, distance, links, sizes, failover, overload, idle, embedding, journaled, growth, large "+
-			"(default: all but the last three)")
+		"comma-separated `names`: throughput, ordered, distance, links, sizes, failover, overload, idle, embedding, "+
+			"journaled, tenfold, growth, large (default: all but the last four)")
 	f.Bool("quick", false, "measure only the headline figures, in under five minutes")
 	f.StringVar(&c.baseline, "baseline", "", "compare this checkout with the library of an older `commit`")
 	f.StringVar(&l.systems, "systems", "", "comma-separated `names` of systems (default: all)")

@@ -48,7 +48,7 @@ func measureLinks(ctx context.Context, c config, dir string, r *results) (err er
 	for i := range l.dbs {
 		cluster := &cluster{}
 		defer func() { err = errors.Join(err, cluster.close()) }()
-		if err := openSkiff("", inProcess)(filepath.Join(dir, fmt.Sprint("link", i)), cluster); err != nil {
+		if err := openSkiff(skiff.Storage{}, inProcess)(filepath.Join(dir, fmt.Sprint("link", i)), cluster); err != nil {
 			return err
 		}
 		leader, err := cluster.awaitLeader()

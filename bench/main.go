@@ -33,6 +33,7 @@ var parts = []part{
 	{name: "idle", measure: measureIdle},
 	{name: "embedding", measure: measureEmbedding},
 	{name: "journaled", measure: measureJournaled, optional: true},
+	{name: "tenfold", measure: measureTenfold, optional: true},
 	{name: "growth", measure: measureGrowth, optional: true},
 	{name: "large", measure: measureLarge, optional: true},
 }

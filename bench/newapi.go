@@ -29,3 +29,10 @@ func countTransfers(n *skiff.Node) *transferCounter {
 	}()
 	return counter
 }
+
+// openSkiffWithSmallBlocks uses the options that docs/sizing.md recommends for random gets.
+func openSkiffWithSmallBlocks(dir string, c *cluster) error {
+	state := skiff.DefaultStateOptions()
+	state.BlockSize = 4 << 10
+	return openSkiff(skiff.Storage{StateOptions: state}, inProcess)(dir, c)
+}

@@ -7,3 +7,5 @@ import "github.com/skiffdb/skiff"
 func runBulk(*skiff.DB, *rowSource) error { return errUnsupported }
 
 func countTransfers(*skiff.Node) *transferCounter { return new(transferCounter) }
+
+func openSkiffWithSmallBlocks(string, *cluster) error { return errUnsupported }

@@ -16,6 +16,7 @@ import (
 // colours gives each system the same colour in all plots. Systems without a colour are not drawn.
 var colours = map[string]color.Color{
 	"skiff":      color.RGBA{0x1b, 0x6e, 0xb5, 0xff},
+	"skiff-4k":   color.RGBA{R: 0x0d, G: 0x35, B: 0x5c, A: 0xff},
 	"skiff-dial": color.RGBA{0x4f, 0xb3, 0xbf, 0xff},
 	"skiff-bolt": color.RGBA{0x8f, 0xbc, 0xe6, 0xff},
 	"etcd":       color.RGBA{0xd6, 0x5f, 0x1a, 0xff},

@@ -47,10 +47,11 @@ var sections = []section{
 
 func ofThroughput(render func(throughputResult) string) func(results) string {
 	return func(r results) string {
-		if r.Throughput == nil {
+		latest := r.latestThroughput()
+		if latest == nil {
 			return ""
 		}
-		return render(*r.Throughput)
+		return render(*latest)
 	}
 }
 
@@ -74,10 +75,11 @@ func writeReport(dir string) error {
 	if err := os.WriteFile(filepath.Join(dir, "report.md"), []byte(report(r)), 0o644); err != nil {
 		return err
 	}
-	if err := plotOverload(dir, r.Overload); err != nil || r.Throughput == nil {
+	latest := r.latestThroughput()
+	if err := plotOverload(dir, r.Overload); err != nil || latest == nil {
 		return err
 	}
-	return plotWorkloads(dir, r.Throughput.Cases)
+	return plotWorkloads(dir, latest.Cases)
 }
 
 func renderRuns(r results) string {
@@ -88,9 +90,9 @@ func renderRuns(r results) string {
 	}
 	if p := r.Pauses; p != nil {
 		return paragraphs(t.String(), fmt.Sprintf("Before the run, the machine paused busy threads %d times for more than 1 ms in %s: p99.9 %s, longest %s.",
-			p.Long, seconds(p.Seconds), fromMicros(p.P999Micros), fromMicros(p.MaxMicros)))
+			p.Long, seconds(p.Seconds), fromMicros(p.P999Micros), fromMicros(p.MaxMicros)), r.tenfoldNote())
 	}
-	return t.String()
+	return paragraphs(t.String(), r.tenfoldNote())
 }
 
 func titleOf(system string) string {

@@ -160,8 +160,9 @@ func plainRatio(ours string) column {
 }
 
 func renderEmbedded(r throughputResult) string {
-	table := r.byCase(about(basic, extreme), rate("skiff"), rate("skiff-bolt"), rate("dragonboat"), rate("raft"), rate("goleveldb"),
-		ratioTo("skiff", "dragonboat"), ratioTo("skiff", "raft"), ratioTo("skiff", "control"))
+	table := r.byCase(about(basic, extreme), rate("skiff"), rate("skiff-4k"), rate("skiff-bolt"),
+		rate("dragonboat"), rate("raft"), rate("goleveldb"),
+		ratioTo("skiff", "skiff-4k"), ratioTo("skiff", "dragonboat"), ratioTo("skiff", "raft"), ratioTo("skiff", "control"))
 	return paragraphs(withLegend(table, "raft"), r.tally("skiff"))
 }
 

@@ -20,6 +20,7 @@ type results struct {
 	Pauses     *pauses           `json:"pauses,omitempty"`
 	Throughput *throughputResult `json:"throughput,omitempty"`
 	Journaled  *throughputResult `json:"journaled,omitempty"`
+	Tenfold    *throughputResult `json:"tenfold,omitempty"`
 	Ordered    []orderedResult   `json:"ordered,omitempty"`
 	Distance   []distanceResult  `json:"distance,omitempty"`
 	Links      []linkResult      `json:"links,omitempty"`
@@ -51,6 +52,7 @@ func (r *results) merge(o results) {
 	r.Runs = append(r.Runs, o.Runs...)
 	r.Pauses, r.Throughput = cmp.Or(o.Pauses, r.Pauses), cmp.Or(o.Throughput, r.Throughput)
 	r.Journaled = cmp.Or(o.Journaled, r.Journaled)
+	r.Tenfold = cmp.Or(o.Tenfold, r.Tenfold)
 	r.Ordered = append(r.Ordered, o.Ordered...)
 	r.Distance = append(r.Distance, o.Distance...)
 	r.Links = append(r.Links, o.Links...)

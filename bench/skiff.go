@@ -13,9 +13,9 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 )
 
-// openSkiff starts three nodes with default options, except for the log store if one is given, and
+// openSkiff starts three nodes with default options, except for the given storage options, and
 // connects a client to each.
-func openSkiff(store skiff.LogStore, connect func(context.Context, *skiff.Node) (*skiff.DB, error)) func(string, *cluster) error {
+func openSkiff(storage skiff.Storage, connect func(context.Context, *skiff.Node) (*skiff.DB, error)) func(string, *cluster) error {
 	return func(dir string, c *cluster) error {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
@@ -33,7 +33,7 @@ func openSkiff(store skiff.LogStore, connect func(context.Context, *skiff.Node) 
 			o := skiff.Options{
 				Dir:     filepath.Join(dir, fmt.Sprint(i)),
 				Peers:   without(addrs, i),
-				Storage: skiff.Storage{LogStore: store},
+				Storage: storage,
 			}
 			if listen[i] != ports[i] {
 				o.Listen = skiffAddresses(listen[i : i+1])

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/skiffdb/skiff"
 )
 
 // system is one of the compared stores.
@@ -23,10 +25,14 @@ type system struct {
 // systems are listed in the order of the tables. The control is a second copy of Skiff: the
 // deviation of their ratio from 1 shows the measurement error.
 var systems = []system{
-	{name: "skiff", title: "Skiff", open: openSkiff("", inProcess)},
-	{name: "control", title: "control", open: openSkiff("", inProcess)},
-	{name: "skiff-dial", title: "Skiff by `Dial`", open: openSkiff("", overTCP), only: fitsOneConnection},
-	{name: "skiff-bolt", title: "Skiff on bbolt", open: openSkiff("bolt", inProcess), only: named("put, leader", "put, follower")},
+	{name: "skiff", title: "Skiff", open: openSkiff(skiff.Storage{}, inProcess)},
+	{name: "control", title: "control", open: openSkiff(skiff.Storage{}, inProcess)},
+	{name: "skiff-4k", title: "Skiff, 4 KiB blocks", open: openSkiffWithSmallBlocks, only: tenfoldOnly},
+	{name: "skiff-dial", title: "Skiff by `Dial`", open: openSkiff(skiff.Storage{}, overTCP), only: fitsOneConnection},
+	{
+		name: "skiff-bolt", title: "Skiff on bbolt", open: openSkiff(skiff.Storage{LogStore: "bolt"}, inProcess),
+		only: named("put, leader", "put, follower"),
+	},
 	{name: "etcd", title: "etcd", open: openEtcd},
 	{name: "nats", title: "NATS", open: openNats, only: basicOnly},
 	{name: "dragonboat", title: "dragonboat", open: openDragonboat, only: basicOnly},
@@ -35,11 +41,16 @@ var systems = []system{
 		name: "goleveldb", title: "goleveldb", open: openGoleveldb,
 		only: named("stale get", "scan of 10,000, follower", "put, leader", "batch of 100, leader"),
 	},
-	{name: "baseline", title: "baseline", open: openSkiff("", inProcess), baseline: true},
-	{name: "baseline-dial", title: "baseline by `Dial`", open: openSkiff("", overTCP), only: fitsOneConnection, baseline: true},
+	{name: "baseline", title: "baseline", open: openSkiff(skiff.Storage{}, inProcess), baseline: true},
+	{
+		name: "baseline-dial", title: "baseline by `Dial`", open: openSkiff(skiff.Storage{}, overTCP),
+		only: fitsOneConnection, baseline: true,
+	},
 }
 
 func basicOnly(w workload) bool { return w.topic == basic }
+
+func tenfoldOnly(w workload) bool { return w.tenfold }
 
 // fitsOneConnection excludes the workloads that exceed the limit of 256 watches per connection.
 func fitsOneConnection(w workload) bool { return !strings.Contains(w.name, "10,000 watche") }
