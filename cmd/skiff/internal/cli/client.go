@@ -171,7 +171,12 @@ func (c *Client) Check() error {
 // if the node is down, it sets a request timeout of only 10 ms, so do must pass its own context to
 // each call.
 func (c *Client) DialPinned(ctx context.Context, node string, do func(*skiff.DB) error) error {
-	return c.Dial(ctx, []string{node}, skiff.DialOptions{Pin: true, RequestTimeout: 10 * time.Millisecond}, do)
+	return c.Dial(ctx, []string{node}, PinnedOptions(), do)
+}
+
+// PinnedOptions returns the options of [Client.DialPinned].
+func PinnedOptions() skiff.DialOptions {
+	return skiff.DialOptions{Pin: true, RequestTimeout: 10 * time.Millisecond}
 }
 
 // Dial connects to the first node that responds, and runs do with a handle that applies

@@ -133,7 +133,12 @@ var errOtherCluster = errors.New("another cluster")
 // checksumOf returns one node's checksum at a log index. It returns errOtherCluster if the node's
 // data belongs to a cluster other than clusterID.
 func checksumOf(ctx context.Context, c *cli.Client, clusterID, node string, index uint64) (sum skiff.Checksum, err error) {
-	err = c.DialPinned(ctx, node, func(db *skiff.DB) error {
+	// A client retries after a node's I/O error. Without a deadline, a node with a bad sector would
+	// read its state again and again.
+	options := cli.PinnedOptions()
+	options.RetryCount = 2
+	options.RetryWait = time.Second
+	err = c.Dial(ctx, []string{node}, options, func(db *skiff.DB) error {
 		statsCtx, cancel := context.WithTimeout(ctx, c.Timeout)
 		defer cancel()
 		stats, err := db.NodeStats(statsCtx)

@@ -32,7 +32,7 @@ func TestSlowChecksum(t *testing.T) {
 		wantTime time.Duration
 	}{
 		"live node":        {lifetime: time.Hour, wantCode: 0, wantTime: hashTime},
-		"node stops":       {lifetime: time.Minute, wantCode: 6, wantTime: time.Minute + 30*time.Second},
+		"node stops":       {lifetime: time.Minute, wantCode: 6, wantTime: time.Minute},
 		"explicit timeout": {flags: []string{"--timeout", "30s"}, lifetime: time.Hour, wantCode: 1, wantTime: 30 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
