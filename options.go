@@ -353,7 +353,11 @@ type Storage struct {
 	// the entries that the follower will need next, up to 16 times TrailingBytes. Defaults 10240
 	// and 64 MiB.
 	//
-	// These entries are also the history for [DB.Watch]. TrailingTime additionally keeps entries
+	// On Linux, a leader with [LogStoreWAL] keeps more for a member that lags, or has been down for
+	// less than an hour: up to a quarter of the state store's size, and at most a third of the free
+	// space above three times DiskReserve. That spares the member a snapshot transfer.
+	//
+	// The trailing entries are the history for [DB.Watch]. TrailingTime additionally keeps entries
 	// younger than the given age, within TrailingBytes. For entries from before a restart, the age
 	// counts from the restart. Default 0.
 	TrailingLogs  uint64
