@@ -86,6 +86,7 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		if err := f.Value.Set(value); err != nil {
 			return Usagef("%s: %s %q: %w", source, s.flag, value, err)
 		}
+		_ = cmd.Flags().SetAnnotation(s.flag, sourceAnnotation, []string{source}) // the flag exists
 	}
 	if file.hasIgnoredText && !isMetaCommand(cmd) {
 		warnOfSetting(cmd.ErrOrStderr(), cmd, "config %s: the text after the first JSON object is ignored; put all settings into one object", path)
@@ -94,6 +95,16 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		warnOfSetting(cmd.ErrOrStderr(), cmd, "the environment overrides %s: %s", path, strings.Join(overriding, " "))
 	}
 	return nil
+}
+
+// sourceAnnotation marks a flag that [ApplySettings] has set.
+const sourceAnnotation = "skiff-source"
+
+// IsExplicit reports whether a flag was set on the command line, in the environment or in the config
+// file.
+func IsExplicit(cmd *cobra.Command, flag string) bool {
+	f := cmd.Flag(flag)
+	return f.Changed || f.Annotations[sourceAnnotation] != nil
 }
 
 // isMetaCommand reports whether cmd is a help, version or completion command. These must work even

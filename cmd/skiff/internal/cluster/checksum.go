@@ -34,9 +34,9 @@ continue meanwhile. If a node is too far behind or ahead, the command retries.
 
 Each node reads all its data, which takes minutes for many gigabytes. Without
 --timeout, the command waits while the nodes respond. It gives up on a node that
-serves no read for 30 s, or for the timeout of 'skiff help settings'. It retries
-for that long too, with at least five attempts. With --timeout, the whole
-comparison must finish in that time.
+serves no read for 30 s. It retries for that long too, with at least five
+attempts. With --timeout, also from 'skiff help settings', the whole comparison
+must finish in that time.
 
 A node also "differs" if it has another cluster's data, or if it has diverged:
 it stopped itself after applying writes that the others do not have.
@@ -54,7 +54,7 @@ node is unreachable.`,
 			return err
 		}
 		ctx := cmd.Context()
-		if cmd.Flags().Changed("timeout") { // a timeout in the settings is meant for short requests
+		if cli.IsExplicit(cmd, "timeout") {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, c.Timeout)
 			defer cancel()

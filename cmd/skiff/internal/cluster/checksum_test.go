@@ -2,6 +2,8 @@ package cluster_test
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -25,15 +28,18 @@ func TestSlowChecksum(t *testing.T) {
 			return serve(ctx, method, payload)
 		}
 	}
+	config := filepath.Join(t.TempDir(), "config.json")
+	require.NoError(t, os.WriteFile(config, []byte(`{"timeout": "30s"}`), 0o600))
 	for name, test := range map[string]struct {
 		flags    []string
 		lifetime time.Duration // of the node
 		wantCode int
 		wantTime time.Duration
 	}{
-		"live node":        {lifetime: time.Hour, wantCode: 0, wantTime: hashTime},
-		"node stops":       {lifetime: time.Minute, wantCode: 6, wantTime: time.Minute},
-		"explicit timeout": {flags: []string{"--timeout", "30s"}, lifetime: time.Hour, wantCode: 1, wantTime: 30 * time.Second},
+		"live node":          {lifetime: time.Hour, wantCode: 0, wantTime: hashTime},
+		"node stops":         {lifetime: time.Minute, wantCode: 6, wantTime: time.Minute},
+		"configured timeout": {flags: []string{"--config", config}, lifetime: time.Hour, wantCode: 1, wantTime: 30 * time.Second},
+		"explicit timeout":   {flags: []string{"--timeout", "30s"}, lifetime: time.Hour, wantCode: 1, wantTime: 30 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
