@@ -21,6 +21,10 @@ type spaceMonitor struct {
 	share        *diskspace.Share // adds the reserves of this process's other nodes on the same file system
 	low          atomic.Bool      // DiskLow was emitted, and the disk has not recovered since
 	belowReserve chan struct{}    // signaled when the free space is below the reserve
+
+	// trimming is canceled when Stop begins. A leader that has handed over leaves its backlog in place.
+	trimming     context.Context
+	stopTrimming context.CancelFunc
 }
 
 // newSpaceMonitor returns the monitor of a node whose state is open. The caller must close it.
@@ -29,7 +33,9 @@ func newSpaceMonitor(n *Node) *spaceMonitor {
 	if _, known := n.stateRoot.Free(); !known {
 		dir = "" // the node then shares its reserve with no other node
 	}
-	return &spaceMonitor{node: n, share: diskspace.NewShare(dir), belowReserve: make(chan struct{}, 1)}
+	m := &spaceMonitor{node: n, share: diskspace.NewShare(dir), belowReserve: make(chan struct{}, 1)}
+	m.trimming, m.stopTrimming = context.WithCancel(n.life.Context)
+	return m
 }
 
 func (m *spaceMonitor) close() error {
@@ -98,10 +104,10 @@ func (m *spaceMonitor) run() {
 	for {
 		select {
 		case <-ticker.C:
-			m.node.log.Trim(ctx)
+			m.node.log.Trim(m.trimming)
 			m.check()
 		case <-m.belowReserve:
-			m.node.log.Trim(ctx)
+			m.node.log.Trim(m.trimming)
 			m.truncateLog(ctx)
 		case <-ctx.Done():
 			return
@@ -144,7 +150,7 @@ func (m *spaceMonitor) truncateLog(ctx context.Context) {
 		}
 		return n.raft.Snapshot(ctx)
 	})
-	n.log.Trim(ctx) // the snapshot removes only one step
+	n.log.Trim(m.trimming) // the snapshot removes only one step
 	if err != nil && ctx.Err() == nil {
 		n.logger.Debug("the log was not truncated to free disk space", "err", err)
 	}

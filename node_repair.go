@@ -59,6 +59,9 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 		defer cancel()
 	}
 	n.logger.Warn("the state is damaged; looking for a member that has a copy", "damage", damage.err)
+	if canStartUnrepaired { // otherwise it is unknown which entries a snapshot covers
+		n.log.Trim(ctx) // the copy may need the space of a former leader's long log
+	}
 	source, index, err := r.newRepair().Run(ctx)
 	if _, installFailed := errors.AsType[*repair.InstallError](err); installFailed {
 		// Either the old store or the copy may be current on disk now, so the node must not start.

@@ -60,6 +60,7 @@ const minStopWait = 5 * time.Second
 // ctx.
 func (n *Node) stop(ctx context.Context) {
 	n.warnOfSkippedLeave(ctx)
+	n.diskSpace.stopTrimming()
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/4)) // reserves a quarter of the time for close

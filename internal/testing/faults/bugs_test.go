@@ -23,7 +23,7 @@ var coreBugs = []bug{
 			old:  "last := min(l.backlogEnd, end-1)",
 			new:  "last := end - 1",
 		}},
-		says:  `the log begins|does not have that entry`,
+		says:  `log not found|the log begins|does not have that entry`,
 		test:  "TestCrashAtEveryPoint",
 		of:    ".",
 		alone: true,

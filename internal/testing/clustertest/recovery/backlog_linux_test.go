@@ -13,6 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
@@ -128,6 +129,30 @@ func TestStopLeavesTheBacklogInPlace(t *testing.T) {
 		c.Start(0)
 		wantSegments(t, dir, backlogFiles-1)
 		time.Sleep(afterTrim)
+		wantSegments(t, dir, 1)
+	})
+}
+
+func TestRepairFreesTheBacklog(t *testing.T) {
+	t.Parallel()
+	testmode.OnlyFull(t)
+	clustertest.Bubble(t, func(t *testing.T) {
+		d := newSmallDisk(t, 4096)
+		dir := filepath.Join(d.path, "node")
+		c := newBacklog(t, dir)
+		c.StopAbruptly(0)
+		volume, err := disk.Directory(dir).Open(c.Addrs[0], "")
+		require.NoError(t, err)
+		states, err := volume.State()
+		require.NoError(t, err)
+		current, err := states.Current()
+		require.NoError(t, err)
+		require.NoError(t, volume.Update(func(i *datadir.Identity) { i.DamagedState, i.Damage = current, "found by the scrub" }))
+		require.NoError(t, volume.Close())
+		d.shrink(5*backlogSize - 1<<20) // the copy needs the backlog's space
+		if damage := c.Start(0).Stats().Damage; damage != "" {
+			t.Errorf("the state was not repaired: %s", damage)
+		}
 		wantSegments(t, dir, 1)
 	})
 }
