@@ -72,7 +72,8 @@ func withLargeCluster(t *testing.T, test func(*testing.T, *largeCluster)) {
 
 // fill writes the state, and lets the disks report their free space.
 func (c *largeCluster) fill() {
-	noise, value := rand.NewChaCha8([32]byte{}), make([]byte, 8<<10)
+	// Three values fit into the trailing entries. With one, the slower follower could need a transfer.
+	noise, value := rand.NewChaCha8([32]byte{}), make([]byte, modelTrailing/4)
 	for i := range modelState / len(value) {
 		_, _ = noise.Read(value) // never fails
 		require.NoError(c.t, c.DB(c.leader).Put([]byte(strconv.Itoa(i)), value, nil))
