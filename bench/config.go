@@ -29,7 +29,6 @@ type config struct {
 	sizes       []int
 	failovers   int
 	values      []int // KiB
-	growth      int
 	large       int
 	largeTime   time.Duration
 	largeSorted bool
@@ -74,7 +73,7 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.StringVar(&c.dir, "dir", "", "`directory` on the disk to measure (default: the temporary directory)")
 	f.StringVar(&l.parts, "parts", "",
 		"comma-separated `names`: throughput, ordered, distance, links, sizes, failover, overload, idle, embedding, "+
-			"journaled, tenfold, growth, large (default: all but the last four)")
+			"journaled, tenfold, large (default: all but the last three)")
 	f.Bool("quick", false, "measure only the headline figures, in under five minutes")
 	f.StringVar(&c.baseline, "baseline", "", "compare this checkout with the library of an older `commit`")
 	f.StringVar(&l.systems, "systems", "", "comma-separated `names` of systems (default: all)")
@@ -87,13 +86,12 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.StringVar(&l.sizes, "sizes", "10000,1000000", "comma-separated `numbers` of keys in the part sizes")
 	f.IntVar(&c.failovers, "failovers", 9, "leaders that each system loses to each of SIGKILL and SIGSTOP in the part failover")
 	f.StringVar(&l.values, "values", "1,16", "comma-separated value sizes in `KiB` in the part overload")
-	f.IntVar(&c.growth, "growth", 10_000_000, "keys in the part growth")
 	f.IntVar(&c.large, "large", 50_000_000, "keys in the part large")
 	f.DurationVar(&c.largeTime, "large-time", 40*time.Minute, "time limit for loading in the part large; the size reached is measured")
 	f.BoolVar(&c.largeSorted, "large-sorted", false, "load the part large in key order, which needs fewer compactions")
 	f.DurationVar(&c.largeOutage, "large-outage", time.Minute, "how long a member is down in the part large")
 	f.Float64Var(&c.largeRate, "large-rate", 5, "`MiB` written per second while a member catches up in the part large")
-	f.StringVar(&c.profile, "cpuprofile", "", "`file` for a CPU profile of one system, in the part throughput, overload or growth")
+	f.StringVar(&c.profile, "cpuprofile", "", "`file` for a CPU profile of one system, in the part throughput or overload")
 	return f
 }
 
@@ -192,8 +190,6 @@ func (c config) validate() error {
 		return fmt.Errorf("-failovers %d: choose at least 1", c.failovers)
 	case len(c.values) == 0 || slices.Max(c.values) > 1024:
 		return errors.New("-values: choose sizes of 1 to 1024 KiB")
-	case c.growth <= growthWriters:
-		return fmt.Errorf("-growth %d: choose more than %d, the number of writers", c.growth, growthWriters)
 	case c.large < batched || c.large%batched != 0:
 		return fmt.Errorf("-large %d: choose a positive multiple of %d", c.large, batched)
 	case c.largeOutage < time.Second:

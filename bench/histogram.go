@@ -58,3 +58,13 @@ func (h *histogram) quantile(q float64) time.Duration {
 	}
 	return h.longest
 }
+
+// throughput is the rate and the latency of calls that ran without a pause.
+type throughput struct {
+	OpsPerSecond float64 `json:"ops_per_second"`
+	latencies
+}
+
+func (h *histogram) throughput(elapsed time.Duration) throughput {
+	return throughput{float64(h.n) / elapsed.Seconds(), h.latencies()}
+}

@@ -384,3 +384,7 @@ func (l *largeRun) compare(ctx context.Context, _ *largeResult) error {
 	}
 	return nil
 }
+
+// scatteredKey returns the ith of a sequence of 16-byte keys that are spread evenly over the key
+// space. The keys are distinct, because the multiplier is odd.
+func scatteredKey(i uint64) []byte { return fmt.Appendf(nil, "%016x", i*0x9e3779b97f4a7c15) }

@@ -34,7 +34,6 @@ var parts = []part{
 	{name: "embedding", measure: measureEmbedding},
 	{name: "journaled", measure: measureJournaled, optional: true},
 	{name: "tenfold", measure: measureTenfold, optional: true},
-	{name: "growth", measure: measureGrowth, optional: true},
 	{name: "large", measure: measureLarge, optional: true},
 }
 
@@ -61,9 +60,7 @@ func start(args []string) error {
 		case "callers":
 			return runCallers(args[1:])
 		case "contest":
-			return host(args[1:], serveSubject)
-		case "grow":
-			return host(args[1:], grow)
+			return host(args[1:])
 		}
 	}
 	c, err := parse(args)

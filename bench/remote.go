@@ -16,18 +16,18 @@ import (
 type hostOptions struct {
 	System  string
 	Dir     string
-	Keys    int    // number of keys to store before the first case, or to grow to
+	Keys    int    // number of keys to store before the first case
 	Profile string // file for a CPU profile, or empty
 }
 
-// args returns the arguments that start this program as a child process in the given role.
-func (o hostOptions) args(role string) []string {
+// args returns the arguments that start this program as the process of a system.
+func (o hostOptions) args() []string {
 	encoded, _ := json.Marshal(o) // strings and numbers cannot fail
-	return []string{role, string(encoded)}
+	return []string{"contest", string(encoded)}
 }
 
-// host opens the system that args describe, runs a role on it, and closes it.
-func host(args []string, role func(hostOptions, *cluster) error) (err error) {
+// host opens the system that args describe, serves the parent's requests, and closes it.
+func host(args []string) (err error) {
 	var o hostOptions
 	if len(args) != 1 || json.Unmarshal([]byte(args[0]), &o) != nil {
 		return errors.New("only the benchmark itself starts this command; see -help")
@@ -41,7 +41,7 @@ func host(args []string, role func(hostOptions, *cluster) error) (err error) {
 	if err := s.open(o.Dir, c); err != nil {
 		return fmt.Errorf("open %s: %w", s.name, err)
 	}
-	return role(o, c)
+	return serveSubject(o, c)
 }
 
 type request struct {

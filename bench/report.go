@@ -38,7 +38,6 @@ var sections = []section{
 	{"overload", "Overload", renderOverload},
 	{"idle", "Idle members", renderIdle},
 	{"embedding", "The cost of embedding", renderEmbedding},
-	{"growth", "Growth", renderGrowth},
 	{"large", "A large cluster", renderLarge},
 	{"sizing", "Resources of one member", renderSizing},
 	{"plots", "Plots", ofThroughput(renderPlots)},
@@ -185,15 +184,6 @@ func renderEmbedding(r results) string {
 	t := newTable("a minimal program with", "binary", "modules", "idle memory")
 	for _, e := range r.Embedding {
 		t.add(titleOf(e.System), size(e.BinaryBytes), count(e.Modules), size(e.RSSBytes))
-	}
-	return t.String()
-}
-
-func renderGrowth(r results) string {
-	t := newTable("system", "keys", "puts per second", "p99", "longest", "gets per second", "p99", "longest", "errors")
-	for _, g := range r.Growth {
-		t.add(titleOf(g.System), count(g.Keys), sig3(g.Puts.OpsPerSecond), fromMicros(g.Puts.P99Micros), fromMicros(g.Puts.MaxMicros),
-			sig3(g.Gets.OpsPerSecond), fromMicros(g.Gets.P99Micros), fromMicros(g.Gets.MaxMicros), unlessZero(g.Errors))
 	}
 	return t.String()
 }

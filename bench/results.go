@@ -29,7 +29,6 @@ type results struct {
 	Overload   []overloadResult  `json:"overload,omitempty"`
 	Idle       []idleResult      `json:"idle,omitempty"`
 	Embedding  []embeddingResult `json:"embedding,omitempty"`
-	Growth     []growthResult    `json:"growth,omitempty"`
 	Large      []largeResult     `json:"large,omitempty"`
 }
 
@@ -61,7 +60,6 @@ func (r *results) merge(o results) {
 	r.Overload = append(r.Overload, o.Overload...)
 	r.Idle = append(r.Idle, o.Idle...)
 	r.Embedding = append(r.Embedding, o.Embedding...)
-	r.Growth = append(r.Growth, o.Growth...)
 	r.Large = append(r.Large, o.Large...)
 }
 

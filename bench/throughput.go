@@ -101,7 +101,7 @@ func openSubjects(ctx context.Context, c config, dir string, cases []benchCase) 
 			program = older
 		}
 		o := hostOptions{System: s.name, Dir: filepath.Join(dir, s.name), Keys: c.keys, Profile: c.profile}
-		p, err := startProcess(program, o.args("contest"))
+		p, err := startProcess(program, o.args())
 		if err == nil {
 			open[s.name] = p
 			_, err = p.awaitStage("ready")
