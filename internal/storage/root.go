@@ -112,12 +112,38 @@ func (r dirRoot) SetCurrent(name string) error {
 // dirFiles implements [Files] for a directory.
 type dirFiles struct {
 	storage.Storage
-	path string
+	path    string
+	remover *tableRemover
 }
 
 func openDirFiles(path string) (Files, error) {
 	stor, err := storage.OpenFile(path, false)
-	return dirFiles{stor, path}, err
+	f := dirFiles{Storage: stor, path: path}
+	f.remover = newTableRemover(f.unlinkTable)
+	return f, err
+}
+
+// Remove implements storage.Storage. It may return before a table is deleted, see [tableRemover].
+func (f dirFiles) Remove(fd storage.FileDesc) error {
+	if fd.Type != storage.TypeTable {
+		return f.Storage.Remove(fd)
+	}
+	return f.remover.remove(fd.Num, func() error { return f.Storage.Remove(fd) })
+}
+
+// unlinkTable deletes a table without the lock that goleveldb's own Remove holds. goleveldb needs
+// that lock to create and open files, and to log each deletion.
+func (f dirFiles) unlinkTable(number int64) {
+	fd := storage.FileDesc{Type: storage.TypeTable, Num: number}
+	if err := os.Remove(filepath.Join(f.path, fd.String())); err != nil {
+		f.Log(err.Error())
+	}
+}
+
+// Close implements storage.Storage. No file is deleted after it has returned.
+func (f dirFiles) Close() error {
+	f.remover.close()
+	return f.Storage.Close()
 }
 
 // Create implements storage.Storage. It waits if no file descriptor is free. Journals and tables
@@ -126,6 +152,9 @@ func openDirFiles(path string) (Files, error) {
 func (f dirFiles) Create(fd storage.FileDesc) (storage.Writer, error) {
 	if fd.Type == storage.TypeManifest {
 		return createManifest(filepath.Join(f.path, fd.String()))
+	}
+	if fd.Type == storage.TypeTable {
+		f.remover.cancel(fd.Num)
 	}
 	w, err := descriptors.Await(func() (storage.Writer, error) { return f.Storage.Create(fd) })
 	if err != nil {

@@ -1,8 +1,12 @@
 package storage
 
 import (
+	"runtime"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/cache"
@@ -63,5 +67,54 @@ func TestUpstreamCloseIsQuadratic(t *testing.T) {
 	// A hash bucket has up to 32 blocks. On average, a block is evicted for half of the buckets.
 	if perBlock := evictions.calls.Load() / blocks; perBlock < blocks/32/4 {
 		t.Errorf("fixed upstream: Close evicts each block only %d times", perBlock)
+	}
+}
+
+// hungDeletion is a storage in which the deletion of a table waits for resume.
+type hungDeletion struct {
+	storage.Storage
+	resume chan struct{}
+}
+
+func (s hungDeletion) Remove(fd storage.FileDesc) error {
+	if fd.Type == storage.TypeTable {
+		<-s.resume
+	}
+	return s.Storage.Remove(fd)
+}
+
+// awaitStack waits until a goroutine's stack has text, and reports whether that happened in time.
+func awaitStack(text string) bool {
+	stacks := make([]byte, 1<<20)
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
+		if strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), text) {
+			return true
+		}
+	}
+	return false
+}
+
+func TestUpstreamRemovingTablesBlocksReads(t *testing.T) {
+	stor := hungDeletion{Storage: storage.NewMemStorage(), resume: make(chan struct{})}
+	db, err := leveldb.Open(stor, &opt.Options{WriteBuffer: 1 << 10})
+	require.NoError(t, err)
+	defer db.Close()
+	var callers sync.WaitGroup
+	defer callers.Wait()
+	var done atomic.Bool
+	defer done.Store(true)
+	defer close(stor.resume)
+
+	callers.Go(func() { // a compaction makes a table obsolete, and the next commit waits
+		for i := 0; !done.Load(); i++ {
+			_ = db.Put(rowKey(i%10), make([]byte, 100), nil)
+		}
+	})
+	if !awaitStack("hungDeletion.Remove(") || !awaitStack("(*session).setVersion(") {
+		t.Fatal("fixed upstream: no commit waits for the deletion")
+	}
+	callers.Go(func() { _, _ = db.Get([]byte("absent"), nil) })
+	if !awaitStack("(*DB).Get(") {
+		t.Error("fixed upstream: a get does not wait for the deletion")
 	}
 }
