@@ -95,7 +95,8 @@ func appendBytes(to, b []byte) []byte {
 
 // Import creates a store in root from a stream that Export wrote, and records m as the store's
 // latest Raft snapshot. The imported applied index must equal m.Applied. On success the store is
-// complete and durable. After an error, the caller must remove the store.
+// complete and durable, and no compaction is due. After an error, the caller must remove the
+// store.
 func Import(root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Store, error) {
 	s, err := Open(root, name, o)
 	if err != nil {
@@ -106,6 +107,7 @@ func Import(root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Sto
 		err = s.checkMarker(m)
 	}
 	if err == nil {
+		s.settle()
 		err = s.Mark(m)
 	}
 	if err != nil {
