@@ -45,6 +45,9 @@ func (r *Raft) Transferring() bool { return r.transferring.Load() }
 //   - Its request carries no term. A delayed request would start an election against a leader that
 //     relies on its lease.
 func (r *Raft) Transfer(ctx context.Context, to string) error {
+	if !r.IsLeader() { // only a leader knows which voters are reachable
+		return fmt.Errorf("%w: %w", errs.ErrNoLeader, raft.ErrLeadershipLost)
+	}
 	t := r.Transport
 	candidates := slices.DeleteFunc(t.Acks.Freshest(r.OtherVoters()), func(s raft.Server) bool {
 		requested := to == "" || string(s.ID) == to
@@ -78,6 +81,24 @@ func (r *Raft) Transfer(ctx context.Context, to string) error {
 		err = &TransferError{To: string(c.ID), Err: err}
 	}
 	return err
+}
+
+// AwaitReachable waits until a heartbeat to a peer has succeeded. It returns false if ctx is done
+// first, or if this member is no longer the leader.
+func (r *Raft) AwaitReachable(ctx context.Context, peer raft.ServerID) bool {
+	for {
+		epoch := r.Epoch() // canceled when the leader may have changed
+		unreachable, nextHeartbeat := r.Transport.liveness.unreachable(peer)
+		if !unreachable || !r.IsLeader() {
+			return !unreachable
+		}
+		select {
+		case <-nextHeartbeat:
+		case <-epoch.Done():
+		case <-ctx.Done():
+			return false
+		}
+	}
 }
 
 // awaitProposals waits for the proposals that were accepted before the transfer. If raft appended

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/hashicorp/raft"
 
@@ -66,6 +67,7 @@ func (l *Leader) TransferTo(ctx context.Context, target, oldLeader string) error
 	if s, member := consensus.Find(l.Servers(), target); target != "" && (!member || s.Suffrage != raft.Voter) {
 		return fmt.Errorf("%w: %s is not a voter", errs.ErrNotMember, target)
 	}
+	l.recheckUnreachable(ctx, target)
 	if err := l.Transfer(ctx, target); err != nil {
 		return err
 	}
@@ -85,6 +87,36 @@ func (l *Leader) TransferTo(ctx context.Context, target, oldLeader string) error
 			return stop
 		}
 	}
+}
+
+// recheckUnreachable keeps an outdated heartbeat failure from refusing a transfer, as it would right
+// after a restart or a partition. If the target, or else each other voter, counts as unreachable, it
+// contacts them, and waits for a heartbeat to one that replies. Writes continue meanwhile.
+func (l *Leader) recheckUnreachable(ctx context.Context, target string) {
+	r := l.config.Raft
+	var unreachable []raft.ServerID
+	for _, s := range r.OtherVoters() {
+		if target != "" && string(s.ID) != target {
+			continue
+		}
+		if !r.Transport.Unreachable(s.ID) {
+			return
+		}
+		unreachable = append(unreachable, s.ID)
+	}
+	// One timeout is for the request. raft repeats a failed heartbeat within another one.
+	ctx, cancel := sched.WithTimeout(ctx, 2*l.config.HeartbeatTimeout)
+	defer cancel()
+	var checks sync.WaitGroup
+	for _, voter := range unreachable {
+		checks.Go(func() {
+			_, err := l.Hello(ctx, string(voter))
+			if err == nil && r.AwaitReachable(ctx, voter) {
+				cancel() // one candidate is enough
+			}
+		})
+	}
+	checks.Wait()
 }
 
 // Transfer calls consensus.Raft.Transfer, and maps its errors to errs.ErrUnreachable and

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
 )
 
 // forever is longer than any test.
@@ -310,5 +312,20 @@ func TestTransferLeadershipWithUnreachableVoter(t *testing.T) {
 			c.Start(dead)
 			c.WaitReady()
 		}
+	})
+}
+
+// The leader learns that a voter is back from its next heartbeat, and raft backs off between failed
+// heartbeats. A transfer in that time must not fail.
+func TestTransferLeadershipToVoterThatHasJustRestarted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		leader := c.WaitLeader()
+		voter := (leader + 1) % 3
+		c.Kill(voter)
+		time.Sleep(5 * time.Second) // the backoff reaches its maximum
+		c.Restart(voter)
+		require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), c.Address(voter)))
 	})
 }
