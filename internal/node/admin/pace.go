@@ -113,10 +113,12 @@ func (l *Leader) measure(ctx context.Context, members []string, n int) measureme
 }
 
 // drainedLinks returns one round trip to each other member, taken while no entries are on their way.
-// That delays writes by about one commit. The result is nil if the entries do not drain in time.
-func (l *Leader) drainedLinks(ctx context.Context, members []string) (links map[string]time.Duration) {
+// That delays writes by about one commit, plus wait, which precedes the measurement. The result is nil
+// if the entries do not drain in time.
+func (l *Leader) drainedLinks(ctx context.Context, members []string, wait time.Duration) (links map[string]time.Duration) {
 	var measuring sync.WaitGroup
 	l.config.Raft.WhileDrained(ctx, func() {
+		syncutil.Sleep(ctx, wait)
 		measuring.Go(func() { links = l.measure(ctx, members, 1).pace(0).Links })
 		syncutil.Sleep(ctx, paceInterval) // the requests need only a head start
 	})

@@ -40,6 +40,8 @@ const (
 	// drainFor limits how long a busy leader keeps draining its links. On saturated links, about one
 	// drained sample in ten still looks slow, and this allows for several.
 	drainFor = time.Second
+	// maxInboundWait limits how much longer one drain pauses writes, so that two fit into drainFor.
+	maxInboundWait = drainFor / 4
 )
 
 // paceWatch is the state of a leader's search for a faster voter.
@@ -261,16 +263,20 @@ func (l *Leader) measureVoters(ctx context.Context, voters []string, samples int
 
 // discountQueues lowers the leader's round trips in paces to the shortest that it sees while its entries
 // are drained. A reply may still queue behind forwarded writes, so it tries again while it looks slow.
+// A retry first lets those writes arrive, which takes about as long as the previous reply did. The
+// followers' limits keep them from sending more while nothing commits.
 func (l *Leader) discountQueues(ctx context.Context, paces map[string]Pace, voters []string) {
 	self, all := l.config.Address, max(len(consensus.Voters(l.Servers())), len(voters))
 	winsByLinks := func(voter string) bool {
 		took := commitTime(voter, paces, all)
 		return latency.MuchFaster(took, commitTime(self, paces, all)) && !latency.MuchFaster(took, paces[self].Disk)
 	}
+	var inbound time.Duration // how long the forwarded writes need to arrive
 	for begun := time.Now(); slices.ContainsFunc(voters, winsByLinks) && time.Since(begun) < drainFor && ctx.Err() == nil; {
-		drained := l.drainedLinks(ctx, voters)
+		drained := l.drainedLinks(ctx, voters, inbound)
 		for to, took := range paces[self].Links {
 			paces[self].Links[to] = min(took, drained[to])
+			inbound = max(inbound, min(drained[to], maxInboundWait))
 		}
 	}
 }
