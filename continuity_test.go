@@ -136,7 +136,7 @@ func newEndpointIn(t *testing.T, net *memnet.Network, addr string, m *machine, c
 		Services: rpc.Services{
 			Node: serve,
 			Snapshot: func(from string, c stdnet.Conn) error {
-				return m.snapshots.transfers.Receive(from, flowcontrol.Receiver(c))
+				return m.snapshots.transfers.Receive(t.Context(), from, flowcontrol.Receiver(c))
 			},
 		},
 	})

@@ -111,7 +111,8 @@ func (n *Node) receiveSnapshot(from string, c net.Conn) error {
 		return fmt.Errorf("%w: snapshot from %s, but the leader is %q", ErrPeerRefused, from, leader)
 	}
 	n.log.Trim(n.life.Context) // the copy may need the space of a former leader's long log
-	return n.snapshots.transfers.Receive(from, flowcontrol.Receiver(flowcontrol.WithTimeout(c, snapshot.StallTimeout)))
+	conn := flowcontrol.Receiver(flowcontrol.WithTimeout(c, snapshot.StallTimeout))
+	return n.snapshots.transfers.Receive(n.life.Context, from, conn)
 }
 
 // snapshotStore implements raft.SnapshotStore. The state machine is already on disk, so a snapshot

@@ -53,7 +53,7 @@ func sendTo(t *testing.T, from, to *fsm) io.Reader {
 	t.Helper()
 	near, far := net.Pipe()
 	received := make(chan error)
-	go func() { received <- to.snapshots.transfers.Receive("leader", far) }()
+	go func() { received <- to.snapshots.transfers.Receive(t.Context(), "leader", far) }()
 	out, err := from.snapshots.transfers.Open()
 	require.NoError(t, err)
 	token, err := out.Send(t.Context(), "follower", near)

@@ -2,6 +2,7 @@ package statemachine
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -324,7 +325,7 @@ func install(t tester, store *storage.Store) *storage.Store {
 	defer v.Release()
 	var stream bytes.Buffer
 	require.NoError(t, v.Export(&stream, 1<<10))
-	other, err := storage.Import(storage.NewMemoryRoot(), "", nil, &stream,
+	other, err := storage.Import(context.Background(), storage.NewMemoryRoot(), "", nil, &stream,
 		storage.Marker{Position: applied, Applied: applied.Index, Configuration: members})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = other.Close() })

@@ -52,7 +52,7 @@ func TestTablesOfAnImportAreThoseOfGoleveldb(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(2 * time.Second) }) // see TestTablesAreThoseOfGoleveldb
 		stream := bytes.NewReader(export(t, sampleStore(t, ""), 1<<20))
-		s, err := Import(NewMemoryRoot(), "", &opt.Options{WriteBuffer: 128}, stream, sampleMarker)
+		s, err := Import(t.Context(), NewMemoryRoot(), "", &opt.Options{WriteBuffer: 128}, stream, sampleMarker)
 		require.NoError(t, err)
 		defer s.Close()
 		wantTablesOfGoleveldb(t, s)

@@ -329,7 +329,7 @@ func (w *subject) transfer(from reader, index uint64, chunkSize int, flaw flaw) 
 		m.Applied++
 	}
 	name := w.newName()
-	next, err := Import(w.root, name, w.options(), &stream, m)
+	next, err := Import(context.Background(), w.root, name, w.options(), &stream, m)
 	if err != nil {
 		return errors.Join(err, w.root.Remove(name))
 	}

@@ -53,7 +53,7 @@ func TestParts(t *testing.T) {
 			if parts < test.least {
 				t.Errorf("%d parts, want %d at least", parts, test.least)
 			}
-			got, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(stream), sampleMarker)
+			got, err := Import(t.Context(), NewMemoryRoot(), "", nil, bytes.NewReader(stream), sampleMarker)
 			require.NoError(t, err)
 			defer func() { require.NoError(t, got.Close()) }()
 			if checksum(t, got) != checksum(t, want) {

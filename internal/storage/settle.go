@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -24,11 +25,12 @@ const (
 )
 
 // settle waits until no level exceeds its limit. It is for a store without writers. It gives up
-// after a write error, or if the compactions stall, since the store is complete anyway.
-func (s *Store) settle() {
+// when ctx is done, after a write error, or if the compactions stall, since the store is complete
+// anyway.
+func (s *Store) settle(ctx context.Context) {
 	var tablesBefore []int
 	movedAt := time.Now()
-	for s.failure.get() == nil && time.Since(movedAt) < settleStall {
+	for ctx.Err() == nil && s.failure.get() == nil && time.Since(movedAt) < settleStall {
 		var stats leveldb.DBStats
 		if s.Stats(&stats) != nil || !s.compactionDue(stats) {
 			return
@@ -37,7 +39,7 @@ func (s *Store) settle() {
 			tablesBefore = stats.LevelTablesCounts
 			movedAt = time.Now()
 		}
-		syncutil.Sleep(s.ctx, settlePoll)
+		syncutil.Sleep(ctx, settlePoll)
 	}
 }
 

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -95,9 +96,11 @@ func appendBytes(to, b []byte) []byte {
 
 // Import creates a store in root from a stream that Export wrote, and records m as the store's
 // latest Raft snapshot. The imported applied index must equal m.Applied. On success the store is
-// complete and durable, and no compaction is due. After an error, the caller must remove the
-// store.
-func Import(root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Store, error) {
+// complete and durable. After an error, the caller must remove the store.
+//
+// Import finally waits until no compaction is due. ctx only cuts that wait short, which is no error.
+// To abort the import, make r fail.
+func Import(ctx context.Context, root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Store, error) {
 	s, err := Open(root, name, o)
 	if err != nil {
 		return nil, err
@@ -107,7 +110,7 @@ func Import(root Root, name string, o *opt.Options, r io.Reader, m Marker) (*Sto
 		err = s.checkMarker(m)
 	}
 	if err == nil {
-		s.settle()
+		s.settle(ctx)
 		err = s.Mark(m)
 	}
 	if err != nil {

@@ -75,7 +75,7 @@ func TestExportImport(t *testing.T) {
 					root = dirRoot(t.TempDir())
 				}
 				s := sampleStore(t, "")
-				got, err := Import(root, path, nil, iotest.OneByteReader(bytes.NewReader(export(t, s, chunkSize))), sampleMarker)
+				got, err := Import(t.Context(), root, path, nil, iotest.OneByteReader(bytes.NewReader(export(t, s, chunkSize))), sampleMarker)
 				require.NoError(t, err)
 				defer func() { require.NoError(t, got.Close()) }()
 				if checksum(t, got) != checksum(t, s) {
@@ -114,7 +114,7 @@ func TestExportIsConsistent(t *testing.T) {
 	})
 	var stream bytes.Buffer
 	require.NoError(t, v.Export(&stream, 100))
-	got, err := Import(NewMemoryRoot(), "", nil, &stream, sampleMarker)
+	got, err := Import(t.Context(), NewMemoryRoot(), "", nil, &stream, sampleMarker)
 	require.NoError(t, err)
 	defer got.Close()
 	if checksum(t, got) != want {
@@ -133,7 +133,7 @@ func TestImportRefusesWrongMarker(t *testing.T) {
 		{"a position before what was applied", Marker{Position: Position{9, 2}, Applied: 10}},
 		{"nothing", Marker{}},
 	} {
-		if _, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(stream), test.m); !errors.Is(err, ErrCorrupt) {
+		if _, err := Import(t.Context(), NewMemoryRoot(), "", nil, bytes.NewReader(stream), test.m); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v, want ErrCorrupt", test.name, err)
 		}
 	}
@@ -147,11 +147,11 @@ func TestImportRefusesEachFlippedByteAndEachTruncation(t *testing.T) {
 	for at := 0; at < len(stream); at += 1 + r.IntN(5) {
 		damaged := slices.Clone(stream)
 		damaged[at] ^= 1 << r.IntN(8)
-		if s, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(damaged), sampleMarker); err == nil {
+		if s, err := Import(t.Context(), NewMemoryRoot(), "", nil, bytes.NewReader(damaged), sampleMarker); err == nil {
 			t.Errorf("byte %d of %d was flipped, but Import succeeded", at, len(stream))
 			require.NoError(t, s.Close())
 		}
-		if s, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(stream[:at]), sampleMarker); err == nil {
+		if s, err := Import(t.Context(), NewMemoryRoot(), "", nil, bytes.NewReader(stream[:at]), sampleMarker); err == nil {
 			t.Errorf("%d of %d bytes were enough", at, len(stream))
 			require.NoError(t, s.Close())
 		}
@@ -194,7 +194,7 @@ func TestImportRefusesInvalidStreams(t *testing.T) {
 			appendBytes(nil, append([]byte{0x81, 0xa1, 'x'}, bytes.Repeat([]byte{0x91}, 20<<20)...))...)...), end(1)...),
 		"an applied index of garbage": append(chunk(append(appendBytes(nil, keyApplied), 1, 0xc1)...), end(1)...),
 	} {
-		if _, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(stream), Marker{}); !errors.Is(err, ErrCorrupt) {
+		if _, err := Import(t.Context(), NewMemoryRoot(), "", nil, bytes.NewReader(stream), Marker{}); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v, want ErrCorrupt", name, err)
 		}
 	}
@@ -261,7 +261,7 @@ func FuzzImport(f *testing.F) {
 		}
 		// Correct the checksums, so that the fuzzer gets past them.
 		for _, stream := range [][]byte{b, withChecksums(b)} {
-			s, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(stream), sampleMarker)
+			s, err := Import(t.Context(), NewMemoryRoot(), "", nil, bytes.NewReader(stream), sampleMarker)
 			if err != nil {
 				continue
 			}
@@ -271,7 +271,7 @@ func FuzzImport(f *testing.F) {
 				t.Errorf("imported at index %d", applied.Index)
 			}
 			// An imported state can be read and exported again.
-			if got, err := Import(NewMemoryRoot(), "", nil, bytes.NewReader(export(t, s, 10)), sampleMarker); err != nil {
+			if got, err := Import(t.Context(), NewMemoryRoot(), "", nil, bytes.NewReader(export(t, s, 10)), sampleMarker); err != nil {
 				t.Error(err)
 			} else {
 				require.NoError(t, got.Close())
@@ -385,7 +385,7 @@ func TestChecksumStopsOnCancel(t *testing.T) {
 // After a failed import, the state is closed, so that the caller can remove it.
 func TestFailedImportReleasesDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
-	if _, err := Import(dirRoot(filepath.Dir(dir)), filepath.Base(dir), nil, bytes.NewReader(nil), Marker{}); err == nil {
+	if _, err := Import(t.Context(), dirRoot(filepath.Dir(dir)), filepath.Base(dir), nil, bytes.NewReader(nil), Marker{}); err == nil {
 		t.Fatal("no error")
 	}
 	require.NoError(t, os.RemoveAll(dir))

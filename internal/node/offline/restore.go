@@ -25,7 +25,7 @@ func Restore(ctx context.Context, dir, address string, b *backup.Reader) (err er
 	}
 	defer func() { err = errors.Join(err, v.Close()) }()
 	r := &Recovery{self: v.Identity(), volume: v, Plan: planRestore(&b.Manifest, clock.Wall())}
-	if r.store, err = importBackup(v, b); err != nil {
+	if r.store, err = importBackup(ctx, v, b); err != nil {
 		return err
 	}
 	if r.log, err = raftlog.Open(v.Raft, raftlog.Config{}); err != nil {
@@ -59,14 +59,14 @@ func planRestore(m *backup.Manifest, now int64) datadir.Recovery {
 }
 
 // importBackup imports a backup into a new state store, and makes that the volume's current store.
-func importBackup(v disk.Volume, b *backup.Reader) (*storage.Store, error) {
+func importBackup(ctx context.Context, v disk.Volume, b *backup.Reader) (*storage.Store, error) {
 	root, err := v.State()
 	if err != nil {
 		return nil, err
 	}
 	name := storage.NewStateName()
 	marker := storage.Marker{Position: storage.Position{Index: b.Manifest.Index, Term: b.Manifest.Term}, Applied: b.Manifest.Index}
-	store, err := storage.Import(root, name, nil, b, marker)
+	store, err := storage.Import(ctx, root, name, nil, b, marker)
 	if err != nil {
 		return nil, backup.Explain(err)
 	}

@@ -157,7 +157,7 @@ func (r *Repair) prepare() error {
 // fetch receives and verifies a copy of the state. After an error, the copy is removed.
 func (r *Repair) fetch(ctx context.Context, source string) (state snapshot.Fetched, err error) {
 	err = r.withConn(ctx, source, func(conn net.Conn) (err error) {
-		state, err = snapshot.Fetch(conn, r.Root, r.StateOptions, r.accept)
+		state, err = snapshot.Fetch(ctx, conn, r.Root, r.StateOptions, r.accept)
 		return err
 	})
 	if err != nil {

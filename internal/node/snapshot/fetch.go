@@ -33,8 +33,11 @@ type Fetched struct {
 
 // Fetch requests another member's state, and calls accept with the state's snapshot marker (its log
 // position and configuration) and its estimated size. If accept returns nil, Fetch imports the
-// state into root. After an error, the partial store is removed.
-func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m storage.Marker, size int64) error) (Fetched, error) {
+// state into root. After an error, the partial store is removed. To abort Fetch, cancel ctx and close
+// conn.
+func Fetch(
+	ctx context.Context, conn net.Conn, root storage.Root, o *opt.Options, accept func(m storage.Marker, size int64) error,
+) (Fetched, error) {
 	conn, r, h, err := requestTransfer(conn)
 	if err == nil {
 		err = accept(h.Marker, h.Size)
@@ -44,7 +47,7 @@ func Fetch(conn net.Conn, root storage.Root, o *opt.Options, accept func(m stora
 	}
 	state := Fetched{Name: storage.NewStateName(), Marker: h.Marker}
 	stop := keepAlive(conn)
-	state.Store, err = storage.Import(root, state.Name, o, r, h.Marker)
+	state.Store, err = storage.Import(ctx, root, state.Name, o, r, h.Marker)
 	stop()
 	if err != nil {
 		return Fetched{}, errors.Join(explainEOF(err), root.Remove(state.Name))

@@ -162,7 +162,7 @@ func transfer(t testing.TB, from, to *node, damage func(net.Conn) net.Conn) (tok
 	near = failFastConn{near, func() { _ = far.SetReadDeadline(time.Now()) }} // fails only if the pipe is closed
 	done := make(chan error)
 	go func() {
-		err := to.Receive("leader", far)
+		err := to.Receive(t.Context(), "leader", far)
 		_ = far.Close()
 		done <- err
 	}()
@@ -221,11 +221,4 @@ func (c counter) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	*c.n += n
 	return n, err
-}
-
-// hungUp returns a connection that the other side has closed.
-func hungUp() net.Conn {
-	c, _ := net.Pipe()
-	_ = c.Close() // never fails for a pipe
-	return c
 }

@@ -15,9 +15,14 @@ import (
 
 // Receive imports a state that the leader sends. When the state is complete, verified and synced,
 // Receive replies with a token that identifies it. Receive aborts any earlier transfer that is
-// still in progress.
-func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
-	endReceive := t.preempt(conn)
+// still in progress. To abort Receive, cancel ctx and close conn.
+func (t *Transfers) Receive(ctx context.Context, from string, conn io.ReadWriteCloser) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	endReceive := t.preempt(func() {
+		cancel()
+		_ = conn.Close() // makes the reads fail
+	})
 	defer endReceive()
 	r := bufio.NewReaderSize(conn, pieceSize)
 	h, err := readHeader(r)
@@ -36,7 +41,7 @@ func (t *Transfers) Receive(from string, conn io.ReadWriteCloser) error {
 	defer end()
 	next := &receivedState{token: rand.Text(), name: storage.NewStateName(), from: from, marker: h.Marker}
 	stop := keepAlive(conn)
-	next.store, err = storage.Import(t.config.Root, next.name, t.config.StateOptions, meteredReader{r, progress}, h.Marker)
+	next.store, err = storage.Import(ctx, t.config.Root, next.name, t.config.StateOptions, meteredReader{r, progress}, h.Marker)
 	stop()
 	if err != nil {
 		err = errors.Join(err, t.config.Root.Remove(next.name))
@@ -60,20 +65,21 @@ func readHeader(r io.Reader) (h head, err error) {
 
 // incomingTransfer is a running call of Receive.
 type incomingTransfer struct {
-	conn io.Closer
-	done chan struct{} // closed when the call returns
+	abort func()
+	done  chan struct{} // closed when the call returns
 }
 
 // preempt aborts the previous call of Receive, and waits until it has returned, because each call
-// may hold a whole state in memory or on disk. The caller must call end when it returns.
-func (t *Transfers) preempt(conn io.Closer) (end func()) {
-	r := &incomingTransfer{conn: conn, done: make(chan struct{})}
+// may hold a whole state in memory or on disk. The caller must call end when it returns. The next
+// call of preempt calls abort.
+func (t *Transfers) preempt(abort func()) (end func()) {
+	r := &incomingTransfer{abort: abort, done: make(chan struct{})}
 	t.mu.Lock()
 	earlier := t.incoming
 	t.incoming = r
 	t.mu.Unlock()
 	if earlier != nil {
-		_ = earlier.conn.Close() // makes its reads fail
+		earlier.abort()
 		<-earlier.done
 	}
 	return func() { close(r.done) }

@@ -84,7 +84,7 @@ func TestReceiveRefusesInvalidHeaders(t *testing.T) {
 	to := newNode(t, dir)
 	before := names(t, dir)
 	for name, b := range hostile(t) {
-		if err := to.Receive("leader", stream{bytes.NewReader(b)}); err == nil {
+		if err := to.Receive(t.Context(), "leader", stream{bytes.NewReader(b)}); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 		if got := names(t, dir); !slices.Equal(got, before) {
@@ -115,7 +115,7 @@ func FuzzReceive(f *testing.F) {
 	f.Add(sent.Bytes())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		to := newNode(t, "")
-		if err := to.Receive("leader", stream{bytes.NewReader(b)}); (err == nil) != (to.received != nil) {
+		if err := to.Receive(t.Context(), "leader", stream{bytes.NewReader(b)}); (err == nil) != (to.received != nil) {
 			t.Errorf("received %v, %v", to.received, err)
 		}
 		if to.applied() != 0 {
@@ -154,7 +154,7 @@ func TestOneTransferIsReceivedAtATime(t *testing.T) {
 		end := func() {}
 		for i := range 3 {
 			begun := make(chan func(), 1)
-			go func() { begun <- s.preempt(hungUp()) }()
+			go func() { begun <- s.preempt(func() {}) }()
 			synctest.Wait()
 			if i > 0 && len(begun) > 0 {
 				t.Errorf("transfer %d started before the previous transfer returned", i)
@@ -179,7 +179,7 @@ func TestNewTransferAbortsPreviousTransfer(t *testing.T) {
 			near, far := net.Pipe()
 			defer near.Close()
 			first := make(chan error, 1)
-			go func() { first <- to.Receive("leader", far) }()
+			go func() { first <- to.Receive(t.Context(), "leader", far) }()
 			announcement, err := msgpack.Marshal(&head{storage.Marker{Position: storage.Position{Index: 5, Term: 1}}, 1 << 20})
 			require.NoError(t, err)
 			require.NoError(t, writeFrame(near, announcement))
