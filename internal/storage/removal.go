@@ -10,8 +10,11 @@ import (
 // as in a snapshot transfer or a backup, makes hundreds of tables obsolete at once. At 10 ms per file,
 // the stall is long enough for an election (TestUpstreamRemovingTablesBlocksReads).
 //
-// So a burst of deletions continues in the background. Its first deletions still block, because the
-// next compaction on a full disk needs their space.
+// So a burst of deletions continues in the background. Its first deletions still block, which keeps
+// ordinary compactions from getting ahead of them.
+//
+// Invariant: a deletion is deferred only if nobody needs its space soon. So all deletions block on a
+// nearly full disk, and while the store is being opened, since a start checks the free space next.
 
 const (
 	// maxBlocking is how long the deletions of one burst may block their callers.
@@ -19,6 +22,9 @@ const (
 	// burstGap is the pause between two deletions that ends a burst. goleveldb makes the deletions of
 	// a burst in one loop.
 	burstGap = 100 * time.Millisecond
+	// ampleSpace is the free space, in bytes, from which deletions may be deferred. It exceeds three
+	// default disk reserves.
+	ampleSpace = 1 << 30
 )
 
 // tableRemover deletes tables by their file number. It is safe for concurrent use.
@@ -26,13 +32,15 @@ type tableRemover struct {
 	// removeQueued deletes a table in the background. It must not hold a lock that goleveldb needs. A
 	// failure leaves a table that is not in the manifest, which goleveldb deletes at the next open.
 	removeQueued func(number int64)
+	// free returns the free space on the disk in bytes, if that is known.
+	free func() (bytes int64, known bool)
 
 	mu         sync.Mutex
+	enabled    bool               // deletions may be deferred
 	blocked    time.Duration      // by the current burst
 	lastRemove time.Time          // when remove last returned
 	queue      map[int64]struct{} // empty unless the worker runs
 	current    *removal           // nil unless the worker runs
-	closed     bool
 	worker     sync.WaitGroup
 }
 
@@ -42,8 +50,20 @@ type removal struct {
 	done   chan struct{}
 }
 
-func newTableRemover(removeQueued func(number int64)) *tableRemover {
-	return &tableRemover{removeQueued: removeQueued, queue: map[int64]struct{}{}}
+func newTableRemover(removeQueued func(number int64), free func() (int64, bool)) *tableRemover {
+	return &tableRemover{removeQueued: removeQueued, free: free, queue: map[int64]struct{}{}}
+}
+
+// enable allows deletions in the background, until close.
+func (r *tableRemover) enable() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.enabled = true
+}
+
+func (r *tableRemover) hasAmpleSpace() bool {
+	free, known := r.free()
+	return known && free >= ampleSpace
 }
 
 // remove calls removeNow and returns its error, or else queues the deletion.
@@ -67,7 +87,7 @@ func (r *tableRemover) enqueueInLongBurst(number int64) (queued bool) {
 	if time.Since(r.lastRemove) >= burstGap {
 		r.blocked = 0
 	}
-	if r.blocked < maxBlocking || r.closed {
+	if r.blocked < maxBlocking || !r.enabled || !r.hasAmpleSpace() {
 		return false
 	}
 	r.lastRemove = time.Now()
@@ -114,11 +134,14 @@ func (r *tableRemover) cancel(number int64) {
 	}
 }
 
-// close waits for the current deletion, and leaves the queued tables to the next open.
+// close waits for the current deletion, and leaves the queued tables to the next open. On a nearly
+// full disk it waits for them too, because goleveldb's open writes files before it deletes any.
 func (r *tableRemover) close() {
 	r.mu.Lock()
-	r.closed = true
-	clear(r.queue)
+	r.enabled = false
+	if len(r.queue) > 0 && r.hasAmpleSpace() {
+		clear(r.queue)
+	}
 	r.mu.Unlock()
 	r.worker.Wait()
 }

@@ -27,7 +27,11 @@ func (s *slowDeletion) Remove(fd storage.FileDesc) error {
 	return s.Storage.Remove(fd)
 }
 
-// slowDir opens a directory with slow deletions. Those in the background first call beforeQueued.
+func freeSpace(bytes int64) func() (int64, bool) {
+	return func() (int64, bool) { return bytes, true }
+}
+
+// slowDir opens a directory with ample space and slow deletions. Those in the background first call beforeQueued.
 func slowDir(t *testing.T, path string, beforeQueued func()) (dirFiles, *slowDeletion) {
 	t.Helper()
 	opened, err := openDirFiles(path)
@@ -35,6 +39,7 @@ func slowDir(t *testing.T, path string, beforeQueued func()) (dirFiles, *slowDel
 	files := opened.(dirFiles)
 	slow := &slowDeletion{Storage: files.Storage}
 	files.Storage = slow
+	files.remover.free = freeSpace(ampleSpace)
 	files.remover.removeQueued = func(number int64) {
 		beforeQueued()
 		files.unlinkTable(number)
@@ -69,33 +74,52 @@ func TestReleasingManyTablesBlocksNeitherReadsNorWrites(t *testing.T) {
 	}
 	close(resume)
 	require.NoError(t, s.Close())
+}
 
-	files, _ = slowDir(t, path, func() {})
-	s, err = openFiles(files, path, tinyTableOptions())
-	require.NoError(t, err)
-	defer func() { require.NoError(t, s.Close()) }()
-	files.remover.worker.Wait()
-	if got, want := tableFiles(t, path), len(s.Tables()); got != want {
-		t.Errorf("after the next open, the directory has %d tables, want the %d live ones", got, want)
-	}
+// A start checks the free space right after it has opened the store.
+func TestOpenDeletesLeftoverTablesBeforeItReturns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(2 * time.Second) }) // see TestTablesAreThoseOfGoleveldb
+		path := t.TempDir()
+		open := func() *Store {
+			files, _ := slowDir(t, path, func() { time.Sleep(time.Second) })
+			s, err := openFiles(files, path, nil)
+			require.NoError(t, err)
+			return s
+		}
+		s := open()
+		for number := range int64(5) {
+			createTable(t, s.files, 1000+number)
+		}
+		require.NoError(t, s.Close())
+
+		s = open()
+		if got := tableFiles(t, path); got != 0 {
+			t.Errorf("%d tables are left", got)
+		}
+		require.NoError(t, s.Close())
+	})
 }
 
 func tableNumbered(number int64) storage.FileDesc {
 	return storage.FileDesc{Type: storage.TypeTable, Num: number}
 }
 
-func createTable(t *testing.T, files Files, number int64) {
+func createTable(t *testing.T, files storage.Storage, number int64) {
 	t.Helper()
 	w, err := files.Create(tableNumbered(number))
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
 }
 
-// removeBurst creates the tables 1 to 3, and removes them. Table 1 is deleted at once. The deletion
-// of table 2 has begun in the background, and table 3 is queued. Each deletion there takes a second.
-func removeBurst(t *testing.T) dirFiles {
+// removeBurst creates the tables 1 to 3, and removes them while free bytes are left on the disk. With
+// ample space, table 1 is deleted at once. The deletion of table 2 has begun in the background, and
+// table 3 is queued. Each deletion there takes a second.
+func removeBurst(t *testing.T, free int64) dirFiles {
 	t.Helper()
 	files, _ := slowDir(t, t.TempDir(), func() { time.Sleep(time.Second) })
+	files.remover.free = freeSpace(free)
+	files.remover.enable()
 	t.Cleanup(func() { _ = files.Close() }) // fails if the test has closed it
 	for number := range int64(3) {
 		createTable(t, files, number+1)
@@ -108,7 +132,7 @@ func removeBurst(t *testing.T) dirFiles {
 
 func TestBurstOfDeletionsContinuesInTheBackground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		files := removeBurst(t)
+		files := removeBurst(t, ampleSpace)
 		if got := tableFiles(t, files.path); got != 2 {
 			t.Errorf("right after the burst, %d tables are left, want 2", got)
 		}
@@ -121,7 +145,7 @@ func TestBurstOfDeletionsContinuesInTheBackground(t *testing.T) {
 
 func TestDeletionAfterABurstFreesSpaceAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		files := removeBurst(t)
+		files := removeBurst(t, ampleSpace)
 		files.remover.worker.Wait()
 		createTable(t, files, 4)
 		require.NoError(t, files.Remove(tableNumbered(4)))
@@ -135,7 +159,7 @@ func TestQueuedDeletionSparesANewTableWithTheSameNumber(t *testing.T) {
 	for name, number := range map[string]int64{"begun": 2, "queued": 3} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				files := removeBurst(t)
+				files := removeBurst(t, ampleSpace)
 				createTable(t, files, number)
 				files.remover.worker.Wait()
 				_, err := os.Stat(filepath.Join(files.path, tableNumbered(number).String()))
@@ -147,7 +171,7 @@ func TestQueuedDeletionSparesANewTableWithTheSameNumber(t *testing.T) {
 
 func TestCloseWaitsOnlyForTheCurrentDeletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		files := removeBurst(t)
+		files := removeBurst(t, ampleSpace)
 		require.NoError(t, files.Close())
 		if got := tableFiles(t, files.path); got != 1 {
 			t.Errorf("after Close, %d tables are left, want the queued one", got)
@@ -158,6 +182,26 @@ func TestCloseWaitsOnlyForTheCurrentDeletion(t *testing.T) {
 		files.remover.worker.Wait()
 		if got := tableFiles(t, files.path); got != 1 {
 			t.Error("a table was deleted after Close")
+		}
+	})
+}
+
+func TestNoDeletionIsDeferredOnANearlyFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		files := removeBurst(t, ampleSpace-1)
+		if got := tableFiles(t, files.path); got != 0 {
+			t.Errorf("right after the burst, %d tables are left", got)
+		}
+	})
+}
+
+func TestCloseDeletesQueuedTablesOnANearlyFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		files := removeBurst(t, ampleSpace)
+		files.remover.free = freeSpace(ampleSpace - 1)
+		require.NoError(t, files.Close())
+		if got := tableFiles(t, files.path); got != 0 {
+			t.Errorf("after Close, %d tables are left", got)
 		}
 	})
 }

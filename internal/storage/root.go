@@ -119,7 +119,7 @@ type dirFiles struct {
 func openDirFiles(path string) (Files, error) {
 	stor, err := storage.OpenFile(path, false)
 	f := dirFiles{Storage: stor, path: path}
-	f.remover = newTableRemover(f.unlinkTable)
+	f.remover = newTableRemover(f.unlinkTable, dirRoot(path).Free)
 	return f, err
 }
 

@@ -115,6 +115,9 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	if err != nil {
 		return nil, asDamageError(dir, stor.failure.withCause(err))
 	}
+	if d, ok := files.(dirFiles); ok {
+		d.remover.enable()
+	}
 	s := wrapDB(db, files)
 	s.options = o
 	switch {
