@@ -90,8 +90,9 @@ func (l *Leader) TransferTo(ctx context.Context, target, oldLeader string) error
 }
 
 // recheckUnreachable keeps an outdated heartbeat failure from refusing a transfer, as it would right
-// after a restart or a partition. If the target, or else each other voter, counts as unreachable, it
-// contacts them, and waits for a heartbeat to one that replies. Writes continue meanwhile.
+// after a restart. If the target, or else each other voter, counts as unreachable, it contacts them,
+// and waits for a heartbeat to one that replies. Writes continue meanwhile. After a partition that
+// dropped packets, a heartbeat can hang for longer than this waits.
 func (l *Leader) recheckUnreachable(ctx context.Context, target string) {
 	r := l.config.Raft
 	var unreachable []raft.ServerID
