@@ -46,11 +46,6 @@ type largeResult struct {
 
 	Outage *catchUpResult `json:"outage,omitempty"` // of a follower that was down
 	Refill *catchUpResult `json:"refill,omitempty"` // of a follower that has lost its disk
-
-	// The resources of the transfer. Transfer.Seconds is set only in result files without Refill,
-	// whose transfer ran without writes.
-	Transfer transferResult `json:"transfer"`
-	Receiver footprint      `json:"receiver"`
 }
 
 const (
@@ -359,8 +354,6 @@ func (l *largeRun) transfer(ctx context.Context, m *largeResult) error {
 	if err != nil {
 		return err
 	}
-	m.Receiver = m.Refill.Member
-	m.Transfer.SenderPeakRSSBytes = m.Refill.Leader.PeakRSSBytes
 	if m.Refill.InSync && m.Refill.Transfers == 0 && l.keys >= fillWrites {
 		return errors.New("the empty member caught up from the log, so no transfer was measured")
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 )
@@ -67,7 +68,6 @@ func renderLarge(r results) string {
 		{"failover after kill -9", func(m largeResult) string { return seconds(m.Failover.Seconds) }},
 		{"start after kill -9", func(m largeResult) string { return seconds(m.Recovery.Seconds) }},
 		{"backup without a rate limit", func(m largeResult) string { return seconds(m.Backup.Seconds) }},
-		{"snapshot transfer without writes", func(m largeResult) string { return secondsUnlessZero(m.Transfer.Seconds) }},
 	})
 	return paragraphs(steps, renderCatchUps(r.Large))
 }
@@ -75,24 +75,25 @@ func renderLarge(r results) string {
 // renderSizing renders the disk, memory and CPU usage of one member at each size.
 func renderSizing(r results) string {
 	cores := func(f footprint) string { return sig3(f.CPUSeconds / f.Seconds) }
+	refill := func(m largeResult) *catchUpResult { return cmp.Or(m.Refill, new(catchUpResult)) } // nil after a failed step
 	return bySize(r.Large, []largeRow{
 		{"disk, at rest", func(m largeResult) string { return size(m.DiskBytes) }},
 		{"disk, peak during the load", func(m largeResult) string { return size(m.Load.PeakDiskBytes) }},
-		{"disk, peak of an empty member receiving a snapshot", func(m largeResult) string { return size(m.Receiver.PeakDiskBytes) }},
+		{"disk, peak of an empty member receiving a snapshot", func(m largeResult) string { return size(refill(m).Member.PeakDiskBytes) }},
 		{"backup file", func(m largeResult) string { return size(m.BackupBytes) }},
 		{"peak memory, load", func(m largeResult) string { return size(m.Load.PeakRSSBytes) }},
 		{"peak memory, gets and puts", func(m largeResult) string { return size(m.Serving.PeakRSSBytes) }},
 		{"peak memory, start", func(m largeResult) string { return size(m.Restart.PeakRSSBytes) }},
 		{"peak memory, start after kill -9", func(m largeResult) string { return size(m.Recovery.PeakRSSBytes) }},
 		{"peak memory, backup", func(m largeResult) string { return size(m.Backup.PeakRSSBytes) }},
-		{"peak memory, sending a snapshot", func(m largeResult) string { return size(m.Transfer.SenderPeakRSSBytes) }},
-		{"peak memory, receiving a snapshot", func(m largeResult) string { return size(m.Receiver.PeakRSSBytes) }},
+		{"peak memory, sending a snapshot", func(m largeResult) string { return size(refill(m).Leader.PeakRSSBytes) }},
+		{"peak memory, receiving a snapshot", func(m largeResult) string { return size(refill(m).Member.PeakRSSBytes) }},
 		{"CPU time per loaded key", func(m largeResult) string {
 			return sig3(1e6*m.Load.CPUSeconds/(m.LoadBatches.OpsPerSecond*batched*m.Load.Seconds)) + " µs"
 		}},
 		{"cores busy, load", func(m largeResult) string { return cores(m.Load) }},
 		{"cores busy, gets and puts", func(m largeResult) string { return cores(m.Serving) }},
 		{"cores busy, backup", func(m largeResult) string { return cores(m.Backup) }},
-		{"cores busy, receiving a snapshot", func(m largeResult) string { return cores(m.Receiver) }},
+		{"cores busy, receiving a snapshot", func(m largeResult) string { return cores(refill(m).Member) }},
 	})
 }
