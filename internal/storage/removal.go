@@ -13,8 +13,8 @@ import (
 // So a burst of deletions continues in the background. Its first deletions still block, which keeps
 // ordinary compactions from getting ahead of them.
 //
-// Invariant: a deletion is deferred only if nobody needs its space soon. So all deletions block on a
-// nearly full disk, and while the store is being opened, since a start checks the free space next.
+// Invariant: a deletion is deferred only while the store is open and the disk has ampleSpace. On a
+// fuller disk, the next compaction needs the space. After an open, the node checks the free space.
 
 const (
 	// maxBlocking is how long the deletions of one burst may block their callers.
