@@ -36,6 +36,7 @@ var States = []State{
 	{Name: "0.13.0", Commit: "955c342c778994ac1dcdd013561ec22eef25eaa7"},
 	{Name: "0.14.0", Commit: "bf010650c63ccf6de57a141bed0f18a79a0234cf"},
 	{Name: "0.15.0", Commit: "adc8df38a0aa46fc11c0fda56d84bbdc4b65d423"},
+	{Name: "0.16.0", Commit: "589bbda3a34a745ccf4cdabfa316b30e8834cd07"},
 }
 
 // Sources returns a temporary directory with the sources of s. Each test gets a different
