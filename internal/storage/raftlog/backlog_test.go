@@ -3,11 +3,13 @@ package raftlog
 import (
 	"context"
 	"math"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
@@ -86,6 +88,23 @@ func TestBacklogForFollowers(t *testing.T) {
 				t.Errorf("%d holds were reported as broken, want %d", broken, test.wantBroken)
 			}
 		})
+	}
+}
+
+func TestBacklogDoesNotStayInMemory(t *testing.T) {
+	l := openWithFollowers(t, t.TempDir(), WAL, func() Followers { return Followers{Matches: []uint64{1}, MaxBytes: 1 << 30} })
+	appendEntries(t, l, 1, 4, 10)
+	entry := &raft.Log{Index: 5, Term: 1, Data: make([]byte, 1<<10)}
+	inMemory := weak.Make(entry)
+	require.NoError(t, l.StoreLog(entry))
+	appendEntries(t, l, 6, 10, 10)
+
+	require.NoError(t, l.DeleteRange(1, 9))
+	runtime.GC()
+
+	wantFirst(t, l, 1)
+	if inMemory.Value() != nil {
+		t.Error("an entry of the backlog is still in memory after a compaction")
 	}
 }
 

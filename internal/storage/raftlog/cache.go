@@ -1,56 +1,58 @@
 package raftlog
 
-import "github.com/hashicorp/raft"
+import (
+	"sync/atomic"
 
-// cacheSize is how many of the latest entries are cached in memory, so that replication to in-sync
-// followers does not read the log store.
+	"github.com/hashicorp/raft"
+)
+
+// cacheSize is how many of the latest entries are cached. That many batches can have 2 GiB. The
+// cache stays below about Retention.Grown only because each compaction empties it.
 const cacheSize = 128
 
-// withCacheAndChecksums wraps the log store with checksums and a cache, unless the store is in
-// memory.
-func withCacheAndChecksums(s *Stores) (raft.LogStore, error) {
-	if s.InMemory {
-		return s.Log, nil
-	}
-	return newCachedLog(checkedLog{s.Log, s.LogPath})
-}
-
-// cachedLog wraps raft.LogCache, which flattens the underlying store's write errors to text.
-// cachedLog returns the original errors.
+// cachedLog keeps the latest entries in memory, so that replication to in-sync followers does not
+// read the log store. raft.LogCache does not serve here: it flattens the store's errors to text, and
+// cannot be emptied without deleting entries.
 type cachedLog struct {
-	*raft.LogCache
-	below *writeResult // the store under the cache; it keeps the original error
+	raft.LogStore
+	ring [cacheSize]atomic.Pointer[raft.Log] // by index, modulo cacheSize
 }
 
-func newCachedLog(store raft.LogStore) (raft.LogStore, error) {
-	below := &writeResult{LogStore: store}
-	cache, err := raft.NewLogCache(cacheSize, below)
-	if err != nil {
-		return nil, err
+// GetLog implements raft.LogStore.
+func (c *cachedLog) GetLog(index uint64, entry *raft.Log) error {
+	cached := c.ring[index%cacheSize].Load()
+	if cached == nil || cached.Index != index {
+		return c.LogStore.GetLog(index, entry)
 	}
-	return cachedLog{cache, below}, nil
+
+	*entry = *cached
+	return nil
 }
 
 // StoreLog implements raft.LogStore.
-func (c cachedLog) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{l}) }
+func (c *cachedLog) StoreLog(entry *raft.Log) error { return c.StoreLogs([]*raft.Log{entry}) }
 
 // StoreLogs implements raft.LogStore.
-func (c cachedLog) StoreLogs(logs []*raft.Log) error {
-	if c.LogCache.StoreLogs(logs) != nil {
-		return c.below.err // the store's original error, which LogCache flattens to text
+func (c *cachedLog) StoreLogs(logs []*raft.Log) error {
+	if err := c.LogStore.StoreLogs(logs); err != nil {
+		return err
+	}
+
+	for _, entry := range logs {
+		c.ring[entry.Index%cacheSize].Store(entry)
 	}
 	return nil
 }
 
-// writeResult remembers the error of the latest write. It needs no lock, because the log has a
-// single writer.
-type writeResult struct {
-	raft.LogStore
-	err error
+// DeleteRange implements raft.LogStore.
+func (c *cachedLog) DeleteRange(first, last uint64) error {
+	c.empty()
+	return c.LogStore.DeleteRange(first, last)
 }
 
-// StoreLogs implements raft.LogStore.
-func (w *writeResult) StoreLogs(logs []*raft.Log) error {
-	w.err = w.LogStore.StoreLogs(logs)
-	return w.err
+// empty drops all entries from the cache. The log store keeps them.
+func (c *cachedLog) empty() {
+	for i := range c.ring {
+		c.ring[i].Store(nil)
+	}
 }

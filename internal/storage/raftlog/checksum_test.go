@@ -83,10 +83,9 @@ func TestErrorsWrapSystemErrors(t *testing.T) {
 	}
 }
 
-// A write error still matches its sentinel after passing through raft's cache.
+// A write error still matches its sentinel after passing through the cache.
 func TestCacheKeepsErrors(t *testing.T) {
-	cache, err := newCachedLog(checkedLog{panickingLog{}, "raft/log.db"})
-	require.NoError(t, err)
+	cache := &cachedLog{LogStore: checkedLog{panickingLog{}, "raft/log.db"}}
 	wantCorrupt(t, cache.StoreLog(&raft.Log{Index: 1}), "raft/log.db")
 }
 

@@ -32,7 +32,6 @@
 package raftlog
 
 import (
-	"errors"
 	"sync/atomic"
 	"time"
 
@@ -133,20 +132,27 @@ func Open(open func() (*Stores, error), c Config) (*Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	log, err := withCacheAndChecksums(stores)
-	if err != nil {
-		return nil, errors.Join(err, stores.Close())
-	}
+
 	c = c.withDefaults()
 	if _, isBolt := stores.Log.(*boltStore); isBolt {
 		c.Retention.Followers = nil // its file never shrinks, and a long truncation blocks appends
 	}
 	l := &Log{stores: stores, config: c, stable: checkedStable{stores.Stable, stores.StablePath}}
+
+	log := stores.Log
+	if !stores.InMemory {
+		log = &cachedLog{LogStore: checkedLog{stores.Log, stores.LogPath}}
+	}
 	l.parallel = newParallelLog(log, c.Leads, c.OnlyVoter, func(err error) { l.raft.writeFailed(err) })
+
 	l.retained = newRetainedLog(l.parallel, c.Retention)
+	if cache, isCached := log.(*cachedLog); isCached {
+		l.retained.emptyCache = cache.empty
+	}
 	if wal, isWAL := stores.Log.(*walLog); isWAL {
 		l.retained.stepEnd = func() uint64 { return wal.PrefixEnd(multiply(c.Retention.Grown, snapshotsPerStep)) }
 	}
+
 	log = l.retained
 	if c.Observer != nil {
 		log = &observedLog{log, c.Observer}

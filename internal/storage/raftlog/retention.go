@@ -42,6 +42,8 @@ type retainedLog struct {
 	due    chan struct{} // signaled when the log has grown enough for a snapshot
 	// stepEnd returns the last index that one compaction may remove; see snapshotsPerStep.
 	stepEnd func() uint64
+	// emptyCache frees the entries that a lower layer has cached; see cacheSize.
+	emptyCache func()
 
 	mu    sync.Mutex
 	grown int64 // bytes of entry data that were stored since due was last signaled
@@ -71,9 +73,14 @@ type entryInfo struct {
 
 func newRetainedLog(store raft.LogStore, policy Retention) *retainedLog {
 	return &retainedLog{
-		LogStore: store, policy: policy, opened: time.Now(), due: make(chan struct{}, 1),
-		stepEnd: func() uint64 { return math.MaxUint64 },
-		holds:   map[*Hold]struct{}{}, raftOnly: map[uint64]bool{},
+		LogStore:   store,
+		policy:     policy,
+		opened:     time.Now(),
+		due:        make(chan struct{}, 1),
+		stepEnd:    func() uint64 { return math.MaxUint64 },
+		emptyCache: func() {},
+		holds:      map[*Hold]struct{}{},
+		raftOnly:   map[uint64]bool{},
 	}
 }
 
@@ -120,9 +127,12 @@ func (l *retainedLog) DeleteRange(first, last uint64) error {
 	if last >= end {
 		return l.removeSuffix(first, last)
 	}
+
+	l.emptyCache()    // also if all entries remain for a follower
 	if last < start { // Log.Trim has run since raft chose the range
 		return nil
 	}
+
 	removable, err := l.lastRemovable(start, last, end)
 	if err != nil {
 		return err
