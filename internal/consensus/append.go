@@ -11,35 +11,82 @@ import (
 // connection.
 const maxAppendBytes = 1 << 20
 
+// maxSplitBytes limits the entries that are taken from one of raft's requests, and sent in parts.
+// They stay in memory, and the follower gets no newer commit index, until all of them are sent.
+const maxSplitBytes = 32 * maxAppendBytes
+
 // AppendEntries implements raft.Transport. It sends a heartbeat, or entries to a follower that is
-// not on a pipeline. It delays a heartbeat until it is due; see idleIntervals.
+// not on a pipeline. It delays a heartbeat until it is due; see idleIntervals. It holds back other
+// requests while the follower is unreachable; see liveness.
 func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if isHeartbeat(args) {
 		t.awaitHeartbeatDue(id)
-		args = t.markIfBusy(args)
+		return t.appendEntries(id, to, t.markIfBusy(args), resp)
 	}
-	return t.appendEntries(id, to, args, resp)
-}
 
-// appendEntries sends a request if this member may still lead. It records whether the follower is
-// reachable (liveness), what it has accepted (Acks), and its match index. It holds back requests
-// other than heartbeats while the follower is unreachable. It reports accepted entries to raft only
-// after they are on this member's disk too.
-func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if err := t.member.MayLead(args.Term); err != nil {
-		return err
-	}
-	trimEntries(args, maxAppendBytes)
-	heartbeat := isHeartbeat(args)
-	if !heartbeat {
+	if t.Unreachable(id) {
+		trimEntries(args, maxAppendBytes) // the request stays in memory for the whole outage
 		if err := t.awaitPeer(id, args.Term); err != nil {
 			return err
 		}
 	}
+	return t.appendInParts(id, to, args, resp)
+}
+
+// appendInParts sends a request in parts of maxAppendBytes, and replaces it with the last part that
+// the follower has accepted. raft continues after that part. If only the first part were sent, raft
+// would read 64 entries of 1 MiB from the disk for each one that it sends.
+func (t *Transport) appendInParts(
+	id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
+	trimEntries(args, maxSplitBytes)
+	parts := splitRequest(args)
+
+	*args = *parts[0]
+	if err := t.appendEntries(id, to, args, resp); err != nil || !resp.Success {
+		return err
+	}
+
+	for _, part := range parts[1:] {
+		if !mayFollow(args, part) || !t.tryAppend(id, to, part) {
+			break // raft sends that part again, and handles any failure
+		}
+		*args = *part
+	}
+	return nil
+}
+
+// mayFollow reports whether the next part may be sent before raft has the reply to the accepted one.
+// Its entries must be committed, so that no commit waits for that reply.
+func mayFollow(accepted, next *raft.AppendEntriesRequest) bool {
+	isAdjacent := next.PrevLogEntry == lastIndexOf(accepted) // false after skipAhead
+	return isAdjacent && lastIndexOf(next) <= next.LeaderCommitIndex
+}
+
+// tryAppend sends a request, and reports whether the follower has accepted it.
+func (t *Transport) tryAppend(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest) bool {
+	var reply raft.AppendEntriesResponse
+	err := t.appendEntries(id, to, args, &reply)
+	return err == nil && reply.Success
+}
+
+// lastIndexOf returns the match index of a follower that has accepted a request.
+func lastIndexOf(r *raft.AppendEntriesRequest) uint64 { return r.PrevLogEntry + uint64(len(r.Entries)) }
+
+// appendEntries sends a request if this member may still lead. It records whether the follower is
+// reachable (liveness), what it has accepted (Acks), and its match index. It reports accepted
+// entries to raft only after they are on this member's disk too.
+func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if err := t.member.MayLead(args.Term); err != nil {
+		return err
+	}
+
+	heartbeat := isHeartbeat(args)
 	request, follower := t.Acks.begin(args.Term), t.Match.recipient(id)
 	if !isMarkedBusy(args) { // a busy leader wants its followers to wait, so that mark binds
 		args.Leader = request.mark() //nolint:staticcheck // see markIfBusy
 	}
+
 	err := t.sendEntries(id, to, args, resp)
 	if err == nil && !resp.Success && !heartbeat {
 		t.skipAhead(id, to, args, resp) // may turn the rejection into a success
@@ -50,6 +97,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	if err != nil || !resp.Success {
 		return err
 	}
+
 	if heartbeat && t.lateForCPU(request, resp) {
 		request.lateAt = time.Now()
 	}
@@ -57,6 +105,7 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 	if !heartbeat {
 		t.Match.record(follower, args)
 	}
+
 	if n := len(args.Entries); n > 0 {
 		t.continueCatchUp(id, args.Entries[n-1].Index)
 		return t.log.AwaitStored(t.ctx.Done(), args.Entries[n-1].Index)

@@ -54,3 +54,27 @@ func TestSplitRequest(t *testing.T) {
 		}
 	}
 }
+
+func TestWhichPartMayFollow(t *testing.T) {
+	// part returns a request with the entries from first to last. The commit index is 20.
+	part := func(first, last uint64) *raft.AppendEntriesRequest {
+		return &raft.AppendEntriesRequest{
+			PrevLogEntry:      first - 1,
+			Entries:           make([]*raft.Log, last+1-first),
+			LeaderCommitIndex: 20,
+		}
+	}
+
+	for name, test := range map[string]struct {
+		accepted, next *raft.AppendEntriesRequest
+		want           bool
+	}{
+		"committed":             {accepted: part(11, 14), next: part(15, 20), want: true},
+		"not committed":         {accepted: part(11, 14), next: part(15, 21), want: false},
+		"the follower is ahead": {accepted: part(18, 18), next: part(15, 16), want: false},
+	} {
+		if got := mayFollow(test.accepted, test.next); got != test.want {
+			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		}
+	}
+}

@@ -42,7 +42,7 @@ func (m *MatchIndex) record(from recipient, r *raft.AppendEntriesRequest) (curre
 	if from.epoch != m.epochs[peer] {
 		return false
 	}
-	next := Match{Term: r.Term, Index: r.PrevLogEntry + uint64(len(r.Entries))}
+	next := Match{Term: r.Term, Index: lastIndexOf(r)}
 	before := m.peers[peer]
 	advances := next.Term > before.Term || next.Term == before.Term && next.Index > before.Index
 	if !advances && !m.unsure[peer] {

@@ -10,17 +10,20 @@ import (
 )
 
 // AppendEntriesPipeline implements raft.Transport. It opens a [leaderPipeline] to a follower that
-// has caught up.
+// has accepted a request. That follower can still be far behind.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
 	follower := t.Match.recipient(id)
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, to)
 	if err != nil {
 		return nil, err
 	}
-	endCatchUp := sync.OnceFunc(func() { t.endCatchUp(id) })
-	recordMatch := func(r *raft.AppendEntriesRequest) bool {
-		defer endCatchUp()
-		return t.Match.record(follower, r)
+
+	recordMatch := func(r *raft.AppendEntriesRequest) (current bool) {
+		current = t.Match.record(follower, r)
+		if current {
+			t.trackCatchUp(id, r)
+		}
+		return current
 	}
 	keepalive := func() time.Duration { return t.intervals.betweenAppends(t.Acks.age(id)) }
 	p := newLeaderPipeline(inner, leaderChecks{
@@ -31,6 +34,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 		getLog:      t.log.GetLog,
 	}, keepalive)
 	p.window.maxEntries = t.config.MaxAppendEntries
+
 	t.wg.Go(p.relay)
 	return p, nil
 }
@@ -103,16 +107,12 @@ func (l *latestAppend) isRedundant(args *raft.AppendEntriesRequest) bool {
 	return false
 }
 
-// maxPipelinedBytes limits the entries that a pipeline takes from one of raft's requests. They stay
-// in memory, and the follower gets no newer commit index, until all of them are sent.
-const maxPipelinedBytes = 32 * maxAppendBytes
-
 // AppendEntries implements raft.AppendPipeline. It splits a large request, because raft would send
 // trimmed entries only with the next write, or after CommitTimeout. It returns no future: raft uses
 // only the error (replication.go, pipelineSend), and reads the replies from Consumer.
 func (p *leaderPipeline) AppendEntries(args *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	for sent := 0; ; {
-		trimEntries(args, maxPipelinedBytes)
+		trimEntries(args, maxSplitBytes)
 		parts := splitRequest(args)
 		for _, part := range parts {
 			if err := p.send(part); err != nil {

@@ -118,10 +118,21 @@ func (t *Transport) continueCatchUp(id raft.ServerID, match uint64) {
 	}
 }
 
-// endCatchUp allows compaction of the log entries that startCatchUp kept for a follower. It is
-// called at the follower's first reply on a pipeline. The follower has usually caught up by then, and
-// otherwise its match index shows what it lacks. raft can open the pipeline right after the snapshot,
-// when that index is still the old one.
+// trackCatchUp is called for each request that a follower has accepted on a pipeline. It keeps the
+// follower's [Hold] until the follower has reached the commit index. An open pipeline does not prove
+// that: if a write was in flight when the transfer began, raft opens it one request after the snapshot.
+func (t *Transport) trackCatchUp(id raft.ServerID, accepted *raft.AppendEntriesRequest) {
+	match := lastIndexOf(accepted)
+	isFull := len(accepted.Entries) == t.config.MaxAppendEntries // its commit index can be old; see advance
+
+	if match >= accepted.LeaderCommitIndex && !isFull {
+		t.endCatchUp(id)
+	} else {
+		t.continueCatchUp(id, match)
+	}
+}
+
+// endCatchUp allows compaction of the log entries that startCatchUp kept for a follower, if any.
 func (t *Transport) endCatchUp(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -125,15 +125,18 @@ func (c *largeCluster) wipeFollower() (warnings func() []string) {
 	c.Stop(c.follower)
 	c.Wipe(c.follower)
 	c.Restart(c.follower)
-	return func() (texts []string) {
-		for range len(events.C) {
-			event := <-events.C
-			if text := event.(skiff.Warning).Err.Error(); strings.Contains(text, "writes outrun a snapshot transfer") {
-				texts = append(texts, text)
-			}
+	return func() []string { return outrunWarnings(events) }
+}
+
+// outrunWarnings returns the pending warnings which say that a member needs another transfer.
+func outrunWarnings(warnings *skiff.Subscription) (texts []string) {
+	for range len(warnings.C) {
+		event := <-warnings.C
+		if text := event.(skiff.Warning).Err.Error(); strings.Contains(text, "writes outrun a snapshot transfer") {
+			texts = append(texts, text)
 		}
-		return texts
 	}
+	return texts
 }
 
 func TestEmptyMemberNeedsOneTransferDuringWrites(t *testing.T) {

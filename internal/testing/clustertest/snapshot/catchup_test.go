@@ -1,0 +1,163 @@
+package snapshot_test
+
+import (
+	"context"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// These sizes model a member that returns after a long outage. Its transfer takes 32 s, in which
+// 800 puts are written. That is ten times TrailingBytes, and the leader keeps up to 16 times.
+const (
+	returnState    = 2 << 20
+	returnTrailing = 32 << 10 // also SnapshotBytes
+	returnRate     = 64 << 10
+	returnPutSize  = 400
+
+	putTime           = 40 * time.Millisecond // one fsync
+	entriesPerRequest = 8                     // a follower syncs once per request
+
+	tooFullForABacklog = 500 << 20
+)
+
+// returningMember is a cluster in which a write is always in flight. raft then opens a pipeline to
+// a follower right after its snapshot, long before the follower has caught up.
+type returningMember struct {
+	*skifftest.Cluster
+	t                *testing.T
+	leader, follower int
+	transfers        *skiff.Subscription // of the follower
+	warnings         *skiff.Subscription // of the leader
+}
+
+// afterFirstTransfer runs test when the follower has just received its first snapshot.
+func afterFirstTransfer(t *testing.T, diskFree int64, test func(*testing.T, *returningMember)) {
+	t.Parallel()
+	testmode.OnlyFull(t)
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := newReturningMember(t, diskFree)
+		c.Stop(c.follower)
+
+		ctx, stopWrites := context.WithCancel(t.Context())
+		var writer sync.WaitGroup
+		defer writer.Wait()
+		defer stopWrites()
+		db := c.DB(c.leader)
+		writer.Go(func() {
+			for ctx.Err() == nil {
+				if err := db.Put([]byte("hot"), make([]byte, returnPutSize), nil); err != nil {
+					t.Errorf("put: %v", err)
+					return
+				}
+			}
+		})
+		time.Sleep(time.Minute) // longer than a backlog lasts
+
+		c.Restart(c.follower)
+		c.SlowDisk(c.follower, putTime)
+		c.transfers = c.Node(c.follower).Subscribe(64, skiff.KindSnapshotReceived)
+		defer c.transfers.Close()
+		c.warnings = c.Node(c.leader).Subscribe(64, skiff.KindWarning)
+		defer c.warnings.Close()
+		clustertest.NextOf[skiff.SnapshotReceived](t, c.transfers)
+
+		test(t, c)
+	})
+}
+
+func newReturningMember(t *testing.T, diskFree int64) *returningMember {
+	cluster := skifftest.New(t, 3, skifftest.WithTLS(), skifftest.WithOptions(func(_ int, o *skiff.Options) {
+		o.HeartbeatTimeout = 2 * time.Second // saves CPU time
+		o.SnapshotBytes, o.TrailingBytes = returnTrailing, returnTrailing
+		o.TransferRate, o.TransferChunkSize = returnRate, 16<<10
+		o.MaxAppendEntries = entriesPerRequest
+	}))
+	c := &returningMember{Cluster: cluster, t: t, leader: cluster.WaitLeader()}
+	c.follower = (c.leader + 1) % 3
+
+	noise, value := rand.NewChaCha8([32]byte{}), make([]byte, returnTrailing/4)
+	for i := range returnState / len(value) {
+		_, _ = noise.Read(value) // never fails
+		require.NoError(t, c.DB(c.leader).Put([]byte(strconv.Itoa(i)), value, nil))
+		time.Sleep(10 * time.Millisecond) // no follower falls behind
+	}
+
+	for _, i := range c.Members() {
+		require.NoError(t, c.DB(i).CompactRange(util.Range{}))
+		c.SetDiskFree(i, diskFree)
+		c.SlowDisk(i, putTime)
+	}
+	return c
+}
+
+// lag returns how many of the leader's entries the follower has not applied.
+func (c *returningMember) lag() int {
+	return int(c.Node(c.leader).Stats().AppliedIndex) - int(c.Node(c.follower).Stats().AppliedIndex)
+}
+
+// wantSyncWithoutTransfer checks that the follower catches up from the log.
+func (c *returningMember) wantSyncWithoutTransfer() {
+	c.t.Helper()
+	for deadline := time.Now().Add(time.Minute); c.lag() > entriesPerRequest; time.Sleep(time.Second) {
+		if time.Now().After(deadline) {
+			c.t.Fatalf("the member lacks %d entries after %d further transfers", c.lag(), len(c.transfers.C))
+		}
+	}
+
+	if got := len(c.transfers.C); got > 0 {
+		c.t.Errorf("the member needed %d further transfers, want none", got)
+	}
+	if got := outrunWarnings(c.warnings); len(got) > 0 {
+		c.t.Errorf("got the warnings %q, want none", got)
+	}
+}
+
+func TestMemberNeedsOneTransferUnderSteadyWrites(t *testing.T) {
+	for name, diskFree := range map[string]int64{"without a backlog": tooFullForABacklog, "beyond the backlog": 1 << 40} {
+		t.Run(name, func(t *testing.T) {
+			afterFirstTransfer(t, diskFree, func(t *testing.T, c *returningMember) {
+				c.wantSyncWithoutTransfer()
+
+				time.Sleep(trimInterval)
+				if size := c.Node(c.leader).Stats().LogSize; size > 3*returnTrailing {
+					t.Errorf("the leader's log still has %d KiB, although the member is in sync", size>>10)
+				}
+			})
+		})
+	}
+}
+
+func TestMemberThatKeepsPaceNeedsNoFurtherTransfer(t *testing.T) {
+	afterFirstTransfer(t, tooFullForABacklog, func(t *testing.T, c *returningMember) {
+		c.SlowDisk(c.follower, entriesPerRequest*putTime)
+		time.Sleep(3 * time.Minute) // longer than an unused hold lasts
+		if size := c.lag() * returnPutSize; size < 4*returnTrailing {
+			t.Fatalf("the member lacks only %d KiB, want far more than TrailingBytes", size>>10)
+		}
+
+		c.SlowDisk(c.follower, putTime)
+		c.wantSyncWithoutTransfer()
+	})
+}
+
+func TestLeaderWarnsIfWritesOutrunACatchUp(t *testing.T) {
+	afterFirstTransfer(t, tooFullForABacklog, func(t *testing.T, c *returningMember) {
+		c.SlowDisk(c.follower, 3*entriesPerRequest*putTime) // a third of the writes' pace
+		time.Sleep(40 * time.Second)
+
+		if got := outrunWarnings(c.warnings); len(got) != 1 {
+			t.Errorf("got the warnings %q, want one", got)
+		}
+	})
+}
