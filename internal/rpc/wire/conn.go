@@ -149,6 +149,7 @@ type Conn struct {
 	received        atomic.Int64 // bytes
 	memoryWaitTicks atomic.Int64 // alive frames sent while waiting for request memory; see progress
 	aliveFrames     atomic.Int64 // alive frames received
+	postponing      atomic.Bool  // the goroutine of postponeWriteTimeout is running
 
 	mu      sync.Mutex
 	err     error                         // why the connection failed; nil while it is open
@@ -411,6 +412,7 @@ func (c *Conn) dispatch(f frame) error {
 		return c.expectReply(f)
 	case frameAlive:
 		c.aliveFrames.Add(1)
+		c.postponeWriteTimeout()
 	case frameReply:
 		c.deliver(f.id, outcome{reply: f.payload})
 	case frameError:
@@ -621,4 +623,20 @@ func (c *Conn) write(p []byte) error {
 		}
 	}
 	return nil
+}
+
+// postponeWriteTimeout gives a blocked Write the full WriteTimeout again. A TLS connection fails
+// permanently once a Write has timed out, so the retry in write is too late for it.
+//
+// It uses a goroutine, because the reader must never wait for a write. In some WebSocket adapters,
+// SetWriteDeadline does wait for the current Write. They depend on the retry.
+func (c *Conn) postponeWriteTimeout() {
+	if c.cfg.WriteTimeout < 0 || !c.postponing.CompareAndSwap(false, true) {
+		return
+	}
+
+	c.wg.Go(func() {
+		defer c.postponing.Store(false)
+		_ = c.nc.SetWriteDeadline(time.Now().Add(c.cfg.WriteTimeout)) // the next write reports an error
+	})
 }

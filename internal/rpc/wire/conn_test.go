@@ -390,6 +390,67 @@ func TestWriteTimeout(t *testing.T) {
 	})
 }
 
+// stickyConn is like a TLS connection: after a failed Write, all later ones fail too.
+type stickyConn struct {
+	net.Conn
+	err error
+}
+
+func (c *stickyConn) Write(b []byte) (n int, err error) {
+	if c.err == nil {
+		n, c.err = c.Conn.Write(b)
+	}
+	return n, c.err
+}
+
+// lockingConn is like some WebSocket adapters: SetWriteDeadline waits for the current Write.
+type lockingConn struct {
+	net.Conn
+	writing chan struct{} // a mutex, for which a goroutine can wait on the fake clock
+}
+
+func (c lockingConn) Write(b []byte) (int, error) {
+	c.writing <- struct{}{}
+	defer func() { <-c.writing }()
+	return c.Conn.Write(b)
+}
+
+func (c lockingConn) SetWriteDeadline(t time.Time) error {
+	c.writing <- struct{}{}
+	defer func() { <-c.writing }()
+	return c.Conn.SetWriteDeadline(t)
+}
+
+// A peer that accepts nothing is not stuck while it sends alive frames.
+func TestAliveFramesPostponeTheWriteTimeout(t *testing.T) {
+	for name, wrap := range map[string]func(net.Conn) net.Conn{
+		"plain":   func(nc net.Conn) net.Conn { return nc },
+		"sticky":  func(nc net.Conn) net.Conn { return &stickyConn{Conn: nc} },
+		"locking": func(nc net.Conn) net.Conn { return lockingConn{Conn: nc, writing: make(chan struct{}, 1)} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				local, remote := net.Pipe()
+				defer remote.Close()
+				peer := &rawPeer{t: t, nc: remote}
+				c := newConn(t, wrap(local), Config{WriteTimeout: time.Second})
+				go c.Call(t.Context(), 1, make([]byte, 100))
+
+				for range 20 {
+					time.Sleep(190 * time.Millisecond)
+					peer.send(frame{typ: frameAlive}) // fails the test if the connection is closed
+				}
+				lastAlive := time.Now()
+				<-c.Done()
+
+				if took := time.Since(lastAlive); took < time.Second || took > 2*time.Second {
+					t.Errorf("the connection failed %v after the last alive frame, want 1s to 2s", took)
+				}
+			})
+		})
+	}
+}
+
 func TestProtocolErrorsFailTheConn(t *testing.T) {
 	request := string(appendFrame(nil, frame{typ: frameRequest, id: 1}))
 	bad := append(badFrames[:len(badFrames):len(badFrames)], []struct{ name, in string }{
