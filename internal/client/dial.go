@@ -98,13 +98,13 @@ func deniedIfTokenRefused(err error) error {
 }
 
 // dialWait returns how long a request waits for a connection. With other nodes to try, that is
-// rpc.Stagger (the delay of a hedged request) or three round trips, whichever is longer. Otherwise
-// the request waits for the dial's result.
+// rpc.Stagger (the delay of a hedged request) or four round trips, whichever is longer: a dial
+// with TLS takes a little more than three. Otherwise the request waits for the dial's result.
 func (c *Client) dialWait() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.nodes) > 1 {
-		return sched.Extend(max(rpc.Stagger, 3*time.Duration(c.roundTrip.Load())))
+		return sched.Extend(max(rpc.Stagger, 4*time.Duration(c.roundTrip.Load())))
 	}
 	return sched.Extend(2 * c.timeout) // longer than any dial
 }

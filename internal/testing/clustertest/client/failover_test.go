@@ -209,20 +209,34 @@ func TestClientErrorListsEachNode(t *testing.T) {
 func TestClientWithHighLatency(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+	const roundTrip = 200 * time.Millisecond
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.New(t, 3, clustertest.InMemory)
-		for _, a := range c.Addrs {
-			c.Net.SetLink("client", a, memnet.Link{Delay: 100 * time.Millisecond})
-			c.Net.SetLink(a, "client", memnet.Link{Delay: 100 * time.Millisecond})
+		a := clustertest.NewAuthority(t)
+		c := clustertest.PrepareTLS(t, a, 3) // TLS makes a dial one round trip longer
+		c.Options.InMemory = true
+		c.StartAll()
+		for _, addr := range c.Addrs {
+			c.Net.SetLink("client", addr, memnet.Link{Delay: roundTrip / 2})
+			c.Net.SetLink(addr, "client", memnet.Link{Delay: roundTrip / 2})
 		}
-		db := clustertest.DialFrom(t, c, c.Addrs...)
-		clustertest.MustPut(t, db, "k", "v")
+
+		db := c.As(a, "app")
+		for range 40 { // until the client has measured the round trip of an open connection
+			clustertest.MustPut(t, db, "k", "v")
+			time.Sleep(time.Second)
+		}
 		node := c.ServedBy(db)
-		time.Sleep(5 * time.Minute) // the idle connection is closed
+
+		time.Sleep(5 * time.Minute)           // the idle connection is closed
+		const handshakeCPU = time.Millisecond // the fake clock does not count it
+		for _, addr := range c.Addrs {
+			c.Net.SetLink("client", addr, memnet.Link{Delay: roundTrip/2 + handshakeCPU})
+		}
+
 		begun := time.Now()
 		clustertest.WantValue(t, db, "k", "v")
-		if took := time.Since(begun); took > 700*time.Millisecond { // three round trips, two for handshakes and one for the request
-			t.Errorf("the call took %v, want at most 700ms", took)
+		if took := time.Since(begun); took >= 5*roundTrip { // three for handshakes and one for the request
+			t.Errorf("the call took %v, want four round trips of %v", took, roundTrip)
 		}
 		if now := c.ServedBy(db); now != node {
 			t.Errorf("the client uses node %d, want %d", now, node)
