@@ -26,14 +26,21 @@ type body struct {
 }
 
 // next returns the buffer for n more bytes. It allocates memory as bytes arrive, because the
-// announced size cannot be trusted.
+// announced size cannot be trusted. The capacities are …, size/16, size/4 and size, so that growing
+// copies a third of the payload at most.
 func (b *body) next(n int) []byte {
 	have := len(b.bytes)
 	if have+n > cap(b.bytes) {
-		grown := make([]byte, have, min(b.size, max(4*have, have+n)))
+		capacity := b.size
+		for capacity/4 >= have+n {
+			capacity /= 4
+		}
+
+		grown := make([]byte, have, capacity)
 		copy(grown, b.bytes)
 		b.bytes = grown
 	}
+
 	b.bytes = b.bytes[:have+n]
 	return b.bytes[have:]
 }

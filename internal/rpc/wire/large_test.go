@@ -259,6 +259,22 @@ func TestAnnouncedSizeAllocatesNothing(t *testing.T) {
 	}
 }
 
+// Growing allocates less than half of a payload in addition, also just above a power of four.
+func TestBodyGrowsToItsSize(t *testing.T) {
+	b := &body{size: 1<<20 + 100}
+	allocated := 0
+	for len(b.bytes) < b.size {
+		before := cap(b.bytes)
+		b.next(min(maxPayload, b.size-len(b.bytes)))
+		if cap(b.bytes) != before {
+			allocated += cap(b.bytes)
+		}
+	}
+	if allocated > b.size*3/2 {
+		t.Errorf("%d bytes allocated for a payload of %d", allocated, b.size)
+	}
+}
+
 // A connection that receives nothing fails after IdleTimeout.
 func TestIdleTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
