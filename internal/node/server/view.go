@@ -102,9 +102,10 @@ func (c *conn) inView(id uint64, fn func(database.View) error) error {
 	return err
 }
 
-// redirectPeriod is how long a stopping node refuses a connection's new views, from the first refusal.
-// It covers a round trip, in which the client sends further requests without knowing of that refusal.
-const redirectPeriod = 250 * time.Millisecond
+// redirectPeriod is how long a stopping node refuses a connection's new views, from the first
+// refusal. It covers several round trips between regions. The client's requests in flight and their
+// read index take three. So does its dial to another node, during which it tries this one again.
+const redirectPeriod = time.Second
 
 // redirectsView reports whether a new view must be refused; see [Server.RedirectViews].
 func (c *conn) redirectsView() bool {

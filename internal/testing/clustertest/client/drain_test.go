@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -53,7 +55,7 @@ func TestStoppingNodeServesClientsWithoutAnotherNode(t *testing.T) {
 		defer stopping.Wait()
 		stopping.Go(func() { c.Stop(0) })
 		time.Sleep(time.Second)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
 		defer cancel()
 		require.NoError(t, c.Client().Update(ctx, func(tx *skiff.Tx) error { return tx.Put([]byte("k"), nil) }))
 	})
@@ -145,4 +147,55 @@ func TestStoppingNodeRedirectsConcurrentViews(t *testing.T) {
 			})
 		}
 	})
+}
+
+// The client needs several round trips to reach another node, and asks the stopping one meanwhile.
+// A view that it got there would be lost before it is three seconds old.
+func TestStoppingNodeRedirectsDistantClients(t *testing.T) {
+	t.Parallel()
+	const roundTrip = 200 * time.Millisecond
+	clustertest.Bubble(t, func(t *testing.T) {
+		authority := clustertest.NewAuthority(t)
+		c := clustertest.PrepareTLS(t, authority, 3)
+		c.Options.InMemory = true
+		c.Options.HeartbeatTimeout = 4 * roundTrip
+		c.StartAll()
+		c.Net.SetLinks(memnet.Link{Delay: roundTrip / 2})
+
+		node := c.Follower()
+		db, err := skiff.Dial(t.Context(), []string{c.Addrs[node]}, skiff.DialOptions{
+			Transport: c.Net.Host("client"),
+			TLS:       authority.ClientTLS(),
+		})
+		require.NoError(t, err)
+		defer db.Close()
+		first, err := db.GetSnapshot() // makes Stop wait
+		require.NoError(t, err)
+		defer first.Release()
+
+		var running sync.WaitGroup
+		defer running.Wait()
+		running.Go(func() { c.Stop(node) })
+		for range 10 {
+			time.Sleep(roundTrip / 2)
+			running.Go(func() {
+				if err := readAfter(db, 2*time.Second); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+	})
+}
+
+// readAfter opens a snapshot, and reads from it after a pause.
+func readAfter(db *skiff.DB, pause time.Duration) error {
+	snapshot, err := db.GetSnapshot()
+	if err != nil {
+		return err
+	}
+	defer snapshot.Release()
+
+	time.Sleep(pause)
+	_, err = snapshot.Has(nil, nil)
+	return err
 }
