@@ -277,7 +277,9 @@ type Limits struct {
 	ClientMemory int64
 
 	// MaxAppendEntries is the maximum number of log entries in one message to a follower. An entry
-	// can hold many writes. Default 64, at most 1024.
+	// can hold many writes. The leader reads this many entries into memory for each follower that
+	// catches up. A lower value saves memory with large batches, but slows down catching up. Default
+	// 64, at most 1024.
 	MaxAppendEntries int
 }
 
