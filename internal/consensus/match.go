@@ -45,24 +45,37 @@ func (m *MatchIndex) record(from recipient, r *raft.AppendEntriesRequest) (curre
 	next := Match{Term: r.Term, Index: lastIndexOf(r)}
 	before := m.peers[peer]
 	advances := next.Term > before.Term || next.Term == before.Term && next.Index > before.Index
-	if !advances && !m.unsure[peer] {
-		return true
-	}
-	delete(m.unsure, peer)
-	if m.peers == nil {
-		m.peers = map[raft.ServerID]Match{}
-	}
-	m.peers[peer] = next
-	if m.changed != nil {
-		close(m.changed)
-		m.changed = nil
+	if advances || m.unsure[peer] {
+		m.set(peer, next)
 	}
 	return true
 }
 
 // voted records that a peer has replied to a vote request, and so has the given term on its disk.
+//
+// The reply says nothing about the peer's log, and may arrive after the peer has accepted entries
+// from the winner. So it counts only if its term is new, even after [MatchIndex.Recheck].
 func (m *MatchIndex) voted(from recipient, term uint64) {
-	m.record(from, &raft.AppendEntriesRequest{Term: term}) // match index 0 in that term
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	peer := from.peer
+	if from.epoch == m.epochs[peer] && term > m.peers[peer].Term {
+		m.set(peer, Match{Term: term})
+	}
+}
+
+// set replaces a peer's match index, and wakes the callers of Changed. The caller holds mu.
+func (m *MatchIndex) set(peer raft.ServerID, next Match) {
+	delete(m.unsure, peer)
+	if m.peers == nil {
+		m.peers = map[raft.ServerID]Match{}
+	}
+	m.peers[peer] = next
+
+	if m.changed != nil {
+		close(m.changed)
+		m.changed = nil
+	}
 }
 
 // Latest returns the latest term in which a peer replied to this member as a leader or a candidate,
@@ -88,9 +101,9 @@ func (m *MatchIndex) Index(peer raft.ServerID, term uint64) uint64 {
 }
 
 // Recheck notes that a peer's match index may belong to another data directory at the same address.
-// The peer's next reply replaces the index, even with a lower one. Until then [MatchIndex.Index]
-// still returns it: the index is usually right, and a leadership transfer must not wait for the
-// next keep-alive.
+// The next AppendEntries that the peer accepts replaces the index, even with a lower one. Until
+// then [MatchIndex.Index] still returns it: the index is usually right, and a leadership transfer
+// must not wait for the next keep-alive.
 func (m *MatchIndex) Recheck(peer raft.ServerID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -36,6 +36,35 @@ func TestMatchIndexRecheck(t *testing.T) {
 	}
 }
 
+// A candidate can win and replicate its log before the last reply to its vote requests is recorded.
+// If that reply reset the match index, a leadership transfer would wait for the next keep-alive.
+func TestLateVoteKeepsMatchIndex(t *testing.T) {
+	const peer, term, index = raft.ServerID("a"), 2, 9
+	for _, test := range []struct {
+		name     string
+		voteTerm uint64
+	}{
+		{name: "of this election", voteTerm: term},
+		{name: "of an earlier election", voteTerm: term - 1},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			var m MatchIndex
+			voter := m.recipient(peer)
+			m.record(voter, &raft.AppendEntriesRequest{Term: term, PrevLogEntry: index})
+			m.Recheck(peer)
+
+			m.voted(voter, test.voteTerm)
+
+			if got := m.Index(peer, term); got != index {
+				t.Errorf("Index is %d, want %d", got, index)
+			}
+			if got := m.Latest(peer); got != (Match{}) {
+				t.Errorf("Latest is %+v, want zero: a vote does not confirm the index", got)
+			}
+		})
+	}
+}
+
 // A process that is credited with its predecessor's log or term would take its own disk for rolled
 // back.
 func TestRepliesFromBeforeAnAdmissionAreIgnored(t *testing.T) {
