@@ -69,8 +69,15 @@ func TestSlowerClusterIsNotThrottled(t *testing.T) {
 		}},
 		{"the leader's disk", near, true, func(c *cluster) {
 			op := put(2000, c.atLeader())
-			time.AfterFunc(time.Second, func() { c.SlowDisk(c.leader, 300*ms) }) // a put takes at most three syncs
-			c.wantHealthy(load.Open(500, 5*time.Second, time.Second, op), time.Second)
+			const syncTime = 300 * ms
+			time.AfterFunc(time.Second, func() { c.SlowDisk(c.leader, syncTime) })
+
+			// A put takes up to four syncs. It waits for the sync in progress, and then for its
+			// own, while the replication window is full. The AppendEntries that then carries it
+			// may end with an entry that has just missed the third sync, and the leader counts
+			// the reply only once it has stored that entry too.
+			const timeout = 4*syncTime + 50*ms
+			c.wantHealthy(load.Open(500, 5*time.Second, timeout, op), timeout)
 		}},
 		{"after a lost quorum", distant, true, func(c *cluster) {
 			op := put(2000, c.atLeader())
