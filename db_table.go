@@ -12,13 +12,15 @@ import (
 )
 
 func init() {
-	tablehook.Register(tablehook.Hooks[*DB, *Tx]{
+	tablehook.Register(tablehook.Hooks[*DB, *Tx, WatchOption]{
 		Context:            func(tx *Tx) context.Context { return tx.tr.db.ctx },
 		DeleteMatching:     (*DB).deleteMatching,
 		BeforeGet:          (*DB).beforeGet,
 		BeforeScan:         (*DB).beforeScan,
 		WarnOnce:           (*DB).warnOfTable,
 		WarnIgnoredOptions: (*Tx).warnIgnoredOptions,
+		SplitsChunks:       func(o *watchOptions) { o.splitsChunks = true },
+		ResyncCursor:       resyncCursor,
 	})
 }
 
@@ -58,4 +60,18 @@ func (s *tableSet) add(prefix string) bool {
 	}
 	s.prefixes[prefix] = true
 	return true
+}
+
+// resyncCursor returns the cursor that a watch with WithResync starts at. For any other watch, it
+// returns "".
+func resyncCursor(options []WatchOption) string {
+	var o watchOptions
+	for _, option := range options {
+		option(&o)
+	}
+
+	if !o.resync {
+		return ""
+	}
+	return string(o.cursor)
 }

@@ -134,6 +134,8 @@ type watchOptions struct {
 	resync   bool          // fill gaps in the history with a snapshot; see WithResync
 	progress time.Duration // idle time before a progress notification
 	previous bool          // include the previous values; see WithPrevious
+
+	splitsChunks bool // set by Table.Watch; see resync.mayHaveLaterKeys
 }
 
 // After resumes a watch after the commit with cursor c. An empty cursor has no effect.

@@ -37,6 +37,9 @@ import (
 // first key. It also restarts if the caller takes so long for one chunk that more than 64 MiB of
 // changes pile up, and the Raft log no longer has the rest. The third time in a row, the watch
 // fails with [ErrRejected] instead.
+//
+// A resumed snapshot can wait 100 ms before its first chunk, so a shorter deadline may never let it
+// advance.
 func WithResync() WatchOption { return func(o *watchOptions) { o.resync = true } }
 
 // runWithResync delivers all changes after the cursor, and a snapshot wherever the history has a
@@ -49,7 +52,9 @@ func (w *watchLoop) runWithResync(ctx context.Context, cluster wire.ClusterID) e
 		if fatal := r.checkRestart(err); fatal != nil {
 			return fatal
 		}
-		r.nextKey = nil // restart the snapshot at the first key
+
+		r.nextKey = nil            // restart the snapshot at the first key
+		r.mayHaveLaterKeys = false // a table's caller gets a Reset
 		err = r.run(ctx)
 	}
 	return err
@@ -66,6 +71,14 @@ type resync struct {
 	*watchLoop
 	position feed.Position
 	nextKey  []byte // with the key space prefix; nil before the snapshot starts
+
+	// mayHaveLaterKeys means that the caller may have keys from nextKey on, and cannot discard them
+	// by Commit.Covers. That is the case when Table.Watch resumes a snapshot, because the earlier
+	// watch may have stopped inside a chunk. Later chunks overwrite those keys if they still exist.
+	// For the others, the caller needs the deletions, which all come after the cursor's position.
+	//
+	// The cursor does not say how far the caller got, so this holds until the snapshot is complete.
+	mayHaveLaterKeys bool
 
 	buffer        *changeBuffer // the snapshot's most recent buffer
 	slowSnapshots int           // consecutive snapshots that failed because the caller was too slow
@@ -109,8 +122,10 @@ func (r *resync) resume(ctx context.Context, cluster wire.ClusterID) error {
 	if !inSnapshot {
 		return r.runAfter(ctx, pos, false /* fromNow */)
 	}
+
 	r.position = pos
 	r.nextKey = r.db.space.Name(next)
+	r.mayHaveLaterKeys = r.options.splitsChunks
 	return r.run(ctx)
 }
 
@@ -216,14 +231,19 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 }
 
 // deliverChanges delivers a commit's changes to keys that the snapshot has already covered. It
-// drops changes to other keys, because later chunks will include them.
+// drops changes to other keys, because later chunks will include them. Deletions are an exception
+// if the caller may have those keys; see mayHaveLaterKeys.
 func (r *resync) deliverChanges(c Commit) error {
 	if !r.complete() {
 		next := r.db.space.Key(r.nextKey)
-		c.Changes = slices.DeleteFunc(c.Changes, func(ch Change) bool { return bytes.Compare(ch.Key, next) >= 0 })
+		c.Changes = slices.DeleteFunc(c.Changes, func(ch Change) bool {
+			isNeededDeletion := ch.Deleted && r.mayHaveLaterKeys
+			return bytes.Compare(ch.Key, next) >= 0 && !isNeededDeletion
+		})
 		if len(c.Changes) == 0 {
 			return nil
 		}
+
 		c.Copy = true // the snapshot is still incomplete
 		c.Cursor = c.Cursor.withNextKey(next)
 	}

@@ -26,7 +26,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/tablehook"
 )
 
-var hooks = tablehook.Get[*skiff.DB, *skiff.Tx]()
+var hooks = tablehook.Get[*skiff.DB, *skiff.Tx, skiff.WatchOption]()
 
 // Table is a sorted map from K to V, stored under a key prefix. It is safe for concurrent use, and
 // needs no closing.

@@ -64,22 +64,38 @@ type Change[K, V any] struct {
 //
 // After a [*DecodeError] the loop can continue, and the change has all fields that did decode. A
 // key that [skiff.AndRange] adds outside the table gives such an error. Any other error is the last
-// item. Once ctx is done, only the rest of the current commit is delivered; a snapshot stops at once.
+// item.
+//
+// Once ctx is done, the watch delivers only the rest of the current commit. A snapshot chunk of
+// [skiff.WithResync] counts as a commit, so up to 1,000 rows can follow. To stop sooner, leave the
+// loop. The snapshot of [skiff.WithState] stops at once.
+//
+// With [skiff.WithResync], a copy of the table can resume from the cursor of any change that it has
+// applied since the last Reset, even from within a chunk. Store the empty cursor of a Reset too. A
+// resumed snapshot can repeat rows, and can have a Delete of a row that the copy does not have.
 func (t *Table[K, V]) Watch(ctx context.Context, options ...skiff.WatchOption) iter.Seq2[Change[K, V], error] {
+	options = append([]skiff.WatchOption{hooks.SplitsChunks}, options...)
 	commits := t.db.Watch(ctx, util.BytesPrefix([]byte(t.prefix)), options...)
+
+	// A resumed snapshot does not begin with a progress notification that repeats its cursor. With
+	// an empty cursor, a caller that stops inside the first resumed chunk would have to start over.
+	startCursor := skiff.Cursor(hooks.ResyncCursor(options))
+
 	return func(yield func(Change[K, V], error) bool) {
-		var previousCursor skiff.Cursor
+		previousCursor := startCursor
 		for commit, err := range commits {
 			if err != nil {
 				yield(Change[K, V]{Cursor: previousCursor}, err)
 				return
 			}
+
 			if t.beginsSnapshot(commit) {
 				previousCursor = "" // the caller drops its rows, so only a new snapshot can resume it
 				if !yield(Change[K, V]{Kind: Reset, Version: commit.Version, Copy: true}, nil) {
 					return
 				}
 			}
+
 			if !t.yieldCommit(ctx, commit, previousCursor, yield) {
 				return
 			}
@@ -102,18 +118,23 @@ func (t *Table[K, V]) beginsSnapshot(c skiff.Commit) bool {
 
 // yieldCommit yields each change of a commit, or a Progress if the commit is a progress
 // notification. previousCursor is the cursor that precedes the commit. It returns false if the
-// caller has stopped the loop, or if ctx is done during a snapshot. Other commits are never split.
+// caller has stopped the loop, or if ctx is done during the snapshot of WithState. Other commits
+// and chunks are never split: only their last row has a new cursor, so a caller with short
+// deadlines would make no progress.
 func (t *Table[K, V]) yieldCommit(
 	ctx context.Context, commit skiff.Commit, previousCursor skiff.Cursor, yield func(Change[K, V], error) bool,
 ) bool {
 	if len(commit.Changes) == 0 && !commit.Copy {
 		return yield(Change[K, V]{Kind: Progress, Version: commit.Version, Cursor: commit.Cursor, Stale: commit.Stale}, nil)
 	}
+
+	isStateChunk := commit.Copy && commit.Cursor == "" // the chunks of WithResync have cursors
 	for i, raw := range commit.Changes {
-		if commit.Copy && ctx.Err() != nil {
+		if isStateChunk && ctx.Err() != nil {
 			yield(Change[K, V]{Cursor: previousCursor}, &skiff.Error{Op: "watch", Err: contextCause(ctx)})
 			return false
 		}
+
 		c, err := t.decodeChange(raw)
 		c.Time = commit.Time
 		c.Copy = commit.Copy
@@ -122,6 +143,7 @@ func (t *Table[K, V]) yieldCommit(
 		if c.More {
 			c.Cursor = previousCursor
 		}
+
 		if !yield(c, err) {
 			return false
 		}

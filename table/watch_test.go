@@ -134,6 +134,43 @@ func TestWatchWithResync(t *testing.T) {
 	})
 }
 
+// stopInSecondChunk writes the rows 0 to 1002, and watches them up to row 1000, which begins the
+// snapshot's second chunk. It returns that row's cursor, which is still the one before the chunk.
+func stopInSecondChunk(t *testing.T, db *skiff.DB, numbers *table.Table[int, int]) skiff.Cursor {
+	t.Helper()
+	putRows(t, db, numbers, 1003)
+
+	w := watch(t, numbers, skiff.WithResync())
+	w.want("reset copy")
+	for range 1000 {
+		_, err, _ := w.next()
+		require.NoError(t, err)
+	}
+	return w.want("put 1000=1000 copy more").Cursor
+}
+
+func TestResumedSnapshotReportsDeletions(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		numbers := table.New[int, int](db, "n/")
+		cursor := stopInSecondChunk(t, db, numbers)
+		require.NoError(t, numbers.Delete(t.Context(), 1000))
+
+		w := watch(t, numbers, skiff.WithResync(), skiff.After(cursor))
+		w.want("delete 1000 copy", "put 1001=1001 copy more", "put 1002=1002 copy", "progress")
+	})
+}
+
+// An empty cursor would restart the snapshot after a crash inside the first resumed chunk.
+func TestResumedSnapshotKeepsItsCursor(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		numbers := table.New[int, int](db, "n/")
+		cursor := stopInSecondChunk(t, db, numbers)
+
+		w := watch(t, numbers, skiff.WithResync(), skiff.After(cursor))
+		equal(t, "cursor in the first resumed chunk", w.want("put 1000=1000 copy more").Cursor, cursor)
+	})
+}
+
 func TestWatchWithPrevious(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, blobs := t.Context(), table.New[int, []byte](db, "b/").WithValues(table.Raw{})

@@ -8,9 +8,9 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// Hooks are functions of package skiff. DB is *skiff.DB and Tx is *skiff.Tx, which this package
+// Hooks are functions of package skiff. DB, Tx and WatchOption are its types, which this package
 // cannot import. A table is named by its key prefix.
-type Hooks[DB, Tx any] struct {
+type Hooks[DB, Tx, WatchOption any] struct {
 	// Context returns the context of a transaction.
 	Context func(Tx) context.Context
 	// DeleteMatching is DB.DeleteRange for the keys that match accepts; nil accepts all. match may
@@ -24,12 +24,19 @@ type Hooks[DB, Tx any] struct {
 	WarnOnce func(db DB, table, msg string, err error)
 	// WarnIgnoredOptions logs a warning if tx does not apply an option of db, such as a TTL.
 	WarnIgnoredOptions func(tx Tx, db DB, table string)
+	// SplitsChunks tells a watch that its caller applies a snapshot's chunk row by row, and does
+	// not see Commit.Covers.
+	SplitsChunks WatchOption
+	// ResyncCursor returns the cursor of After if the options include WithResync, and "" otherwise.
+	ResyncCursor func([]WatchOption) string
 }
 
 var registered any
 
 // Register sets the hooks. Package skiff calls it during its initialization.
-func Register[DB, Tx any](h Hooks[DB, Tx]) { registered = h }
+func Register[DB, Tx, WatchOption any](h Hooks[DB, Tx, WatchOption]) { registered = h }
 
 // Get returns the registered hooks.
-func Get[DB, Tx any]() Hooks[DB, Tx] { return registered.(Hooks[DB, Tx]) }
+func Get[DB, Tx, WatchOption any]() Hooks[DB, Tx, WatchOption] {
+	return registered.(Hooks[DB, Tx, WatchOption])
+}

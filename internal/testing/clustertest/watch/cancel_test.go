@@ -29,6 +29,9 @@ func TestSequencesStopWithTheirContext(t *testing.T) {
 			if name == "lock.Holders" {
 				cancelAt = []int{1} // the holders do not change
 			}
+			if name == "Table.Watch, WithResync" {
+				cancelAt = []int{1 + chunkRows} // the Reset and the first chunk, which is never split
+			}
 			for _, n := range cancelAt {
 				rest := itemsAfterCancel(t, open, n)
 				if len(rest) != 1 || !errors.Is(rest[0], context.Canceled) {
