@@ -234,6 +234,10 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 // drops changes to other keys, because later chunks will include them. Deletions are an exception
 // if the caller may have those keys; see mayHaveLaterKeys.
 func (r *resync) deliverChanges(c Commit) error {
+	if r.nextKey == nil {
+		return nil // the view was lost before the first chunk, so no key is covered
+	}
+
 	if !r.complete() {
 		next := r.db.space.Key(r.nextKey)
 		c.Changes = slices.DeleteFunc(c.Changes, func(ch Change) bool {
