@@ -64,12 +64,22 @@ func checkDir(dir string) error {
 	if err != nil {
 		return err
 	}
-	isDB := false
+
+	var isDB, hasOptions, hasSST bool
 	for _, e := range entries {
 		if e.Name() == "skiff.json" { // marks the data directory of a node
 			return nodeDataError()
 		}
 		isDB = isDB || strings.HasPrefix(e.Name(), "CURRENT") || strings.HasPrefix(e.Name(), "MANIFEST-")
+		hasOptions = hasOptions || strings.HasPrefix(e.Name(), "OPTIONS-")
+		hasSST = hasSST || filepath.Ext(e.Name()) == ".sst"
+	}
+
+	// goleveldb misreads the manifests of RocksDB and Pebble: it reports damage, or allocates
+	// gigabytes. An old LevelDB has .sst files too, but no OPTIONS file.
+	if hasOptions && hasSST {
+		return fmt.Errorf("%w: it is a database of RocksDB or Pebble; "+
+			"export its keys and values with that engine, in a format that 'skiff help load' lists", ErrNotPlain)
 	}
 	if !isDB {
 		return fmt.Errorf("%w: it has no file CURRENT", ErrNotPlain)
