@@ -140,9 +140,9 @@ func (w *Writer) Flush() error { return w.queue.flush() }
 // as one write.
 type Error struct {
 	// Committed is the number of writes, counted from the first, that are committed. It includes
-	// those that have failed with [skiff.ErrNotEverywhere]. If Err is [skiff.ErrTooLarge] or
-	// [skiff.ErrDenied], the cause is the very next write. Other refusals, such as
-	// [skiff.ErrConditionEnded], concern the handle, so skipping a write does not help.
+	// those that have failed with [skiff.ErrNotEverywhere]. If Err is [skiff.ErrTooLarge],
+	// [skiff.ErrDenied] or [skiff.ErrReadOnly], the cause is the very next write. Other refusals,
+	// such as [skiff.ErrConditionEnded], concern the handle, so skipping a write does not help.
 	Committed int64
 	// Unknown is 0, unless Err is [skiff.ErrUnknownOutcome]. Then it is the number of following writes
 	// that may be applied too, all or none. [skiff.DB.Resolve] tells which, from the token of the

@@ -10,7 +10,12 @@ type Writer[K, V any] struct {
 
 // WithWriter returns the table within a [bulk.Run], whose writes are queued. Writes to several tables
 // stay in order, but a failure can separate a row from its index entry. The table keeps its own
-// options, as with [Table.WithTx], so its rows do not get the TTL of the run's handle.
+// options, as with [Table.WithTx], so its rows do not get the TTL of the run's handle. That handle
+// does set their priority ([skiff.DB.InBackground]).
+//
+// If one batch writes a row twice, a watch may get only the last value; see [bulk.Writer]. It gets
+// every value if all tables use the same *skiff.DB as Run, and none has [Table.WithExpiry] or
+// [Table.WithStrictExpiry].
 //
 // A key or value that does not encode fails at once. It does not count as a write, and does not stop
 // w, so check each error: Run does not report it. Unlike the failure of an earlier write, that error

@@ -37,7 +37,11 @@ soon SIGKILL, before another machine can acquire the lock.
 SIGTERM, SIGINT, SIGQUIT or SIGHUP to this process sends SIGTERM to the command; a second SIGINT
 kills it. Signals go to the command's whole process group. After SIGTERM, the lock stays held until
 that group has exited, for up to a minute longer than the command. A command that exits without
-such a signal releases the lock at once, even if its background processes still run.
+such a signal releases the lock at once, even if its background processes still run. A command that
+exits with code 143 is treated as if it had received SIGTERM.
+
+A child that starts its own process group is neither signalled nor waited for, so it can run beside
+the next holder. The timeout command does that in a script: use 'timeout --foreground' instead.
 
 If standard input is a terminal, only the command itself is signalled and waited for. The programs
 that a script has started can then run beside the next holder; add </dev/null to prevent that.
