@@ -132,26 +132,40 @@ func runClients(b *testing.B, db *skiff.DB, clients int, op func(*skiff.DB, *ran
 func BenchmarkTLS(b *testing.B) {
 	a := clustertest.NewAuthority(b)
 	member := a.MemberTLS("/ip4/127.0.0.1/tcp/1")
-	for _, with := range []string{"nothing", "TLS", "rights"} {
-		security, client := member, a.ClientTLS()
-		if with == "nothing" {
-			security, client = nil, nil
-		}
-		leader, follower := benchNodesWith(b, skiff.LogStoreWAL, security)
-		fill(b, leader.DB())
-		if with == "rights" {
-			all := [][]byte{nil}
-			require.NoError(b, leader.DB().Cluster().Grant(clustertest.Context(b), "app", skiff.Rights{Read: all, Write: all, Administer: true}))
-		}
-		db, err := skiff.Dial(clustertest.Context(b), []string{follower.Address()}, skiff.DialOptions{TLS: client})
-		require.NoError(b, err)
-		require.NoError(b, db.Put([]byte("k"), nil, nil))
-		time.Sleep(5 * time.Second) // until the client is connected to the leader
-		for name, op := range map[string]func(*skiff.DB, *rand.Rand) error{"put": putOne, "get": getOne} {
-			b.Run("with="+with+"/"+name, func(b *testing.B) { runClients(b, db, 64, op) })
-		}
-		require.NoError(b, db.Close())
-	}
+
+	// Each cluster stops before the next starts, because the nodes of a process share one budget for
+	// their caches.
+	b.Run("with=nothing", func(b *testing.B) {
+		leader, follower := benchNodes(b, skiff.LogStoreWAL)
+		benchmarkClient(b, leader, follower, nil)
+	})
+	b.Run("with=TLS", func(b *testing.B) {
+		leader, follower := benchNodesWith(b, skiff.LogStoreWAL, member)
+		benchmarkClient(b, leader, follower, a.ClientTLS())
+	})
+	b.Run("with=rights", func(b *testing.B) {
+		leader, follower := benchNodesWith(b, skiff.LogStoreWAL, member)
+		all := [][]byte{nil}
+		rights := skiff.Rights{Read: all, Write: all, Administer: true}
+		require.NoError(b, leader.DB().Cluster().Grant(b.Context(), "app", rights))
+		benchmarkClient(b, leader, follower, a.ClientTLS())
+	})
+}
+
+// benchmarkClient fills a cluster, and runs each operation through a client of a follower.
+func benchmarkClient(b *testing.B, leader, follower *skiff.Node, security *skiff.TLS) {
+	fill(b, leader.DB())
+
+	db, err := skiff.Dial(clustertest.Context(b), []string{follower.Address()}, skiff.DialOptions{TLS: security})
+	require.NoError(b, err)
+	defer db.Close()
+	require.NoError(b, db.Put([]byte("k"), nil, nil))
+	time.Sleep(5 * time.Second) // until the client is connected to the leader
+
+	// Reads go first, because they cost more after puts.
+	b.Run("get", func(b *testing.B) { runClients(b, db, 64, getOne) })
+	b.Run("scan", func(b *testing.B) { runClients(b, db, 64, scan10k) })
+	b.Run("put", func(b *testing.B) { runClients(b, db, 64, putOne) })
 }
 
 // BenchmarkManyClients runs clients that write continuously, each on its own connections. Each
