@@ -28,6 +28,8 @@ type Snapshot interface {
 type Hold interface {
 	// Advance renews the hold, for a follower that has the log up to index.
 	Advance(index uint64)
+	// IsRedundant reports whether the log keeps the follower's next entries without the hold too.
+	IsRedundant() bool
 	Release()
 }
 
@@ -119,16 +121,27 @@ func (t *Transport) continueCatchUp(id raft.ServerID, match uint64) {
 }
 
 // trackCatchUp is called for each request that a follower has accepted on a pipeline. It keeps the
-// follower's [Hold] until the follower has reached the commit index. An open pipeline does not prove
-// that: if a write was in flight when the transfer began, raft opens it one request after the snapshot.
+// follower's [Hold] until the follower has caught up. An open pipeline does not prove that: if a
+// write was in flight when the transfer began, raft opens it one request after the snapshot.
+//
+// Nor does the request's commit index suffice, because much can be written while a large request is
+// in transit. IsRedundant alone would release a follower that is falling behind, and nothing would
+// warn of its next transfer.
 func (t *Transport) trackCatchUp(id raft.ServerID, accepted *raft.AppendEntriesRequest) {
-	match := lastIndexOf(accepted)
-	isFull := len(accepted.Entries) == t.config.MaxAppendEntries // its commit index can be old; see advance
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h := t.catchUps[id]
+	if h == nil {
+		return
+	}
 
-	if match >= accepted.LeaderCommitIndex && !isFull {
-		t.endCatchUp(id)
-	} else {
-		t.continueCatchUp(id, match)
+	match := lastIndexOf(accepted)
+	h.Advance(match)
+
+	isFull := len(accepted.Entries) == t.config.MaxAppendEntries // more may be waiting; see advance
+	if !isFull && match >= accepted.LeaderCommitIndex && h.IsRedundant() {
+		h.Release()
+		delete(t.catchUps, id)
 	}
 }
 

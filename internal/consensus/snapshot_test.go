@@ -7,26 +7,29 @@ import (
 )
 
 type recordedHold struct {
-	index    uint64
-	released bool
+	index               uint64
+	redundant, released bool
 }
 
 func (h *recordedHold) Advance(index uint64) { h.index = index }
+func (h *recordedHold) IsRedundant() bool    { return h.redundant }
 func (h *recordedHold) Release()             { h.released = true }
 
 func TestHoldLastsUntilTheFollowerHasCaughtUp(t *testing.T) {
 	const maxEntries = 8
 	for name, test := range map[string]struct {
-		entries int // after index 100
-		commit  uint64
-		want    recordedHold
+		entries      int // after index 100
+		commit       uint64
+		isRedundant  bool
+		wantReleased bool
 	}{
-		"behind the commit index": {entries: 3, commit: 104, want: recordedHold{index: 103}},
-		"at the commit index":     {entries: 3, commit: 103, want: recordedHold{released: true}},
-		"an idle leader":          {entries: 0, commit: 100, want: recordedHold{released: true}},
-		"more entries may follow": {entries: maxEntries, commit: 103, want: recordedHold{index: 108}},
+		"at the commit index":        {entries: 3, commit: 103, isRedundant: true, wantReleased: true},
+		"an idle leader":             {entries: 0, commit: 100, isRedundant: true, wantReleased: true},
+		"behind the commit index":    {entries: 3, commit: 104, isRedundant: true},
+		"more entries may follow":    {entries: maxEntries, commit: 103, isRedundant: true},
+		"much was written meanwhile": {entries: 3, commit: 103, isRedundant: false},
 	} {
-		hold := new(recordedHold)
+		hold := &recordedHold{redundant: test.isRedundant}
 		transport := &Transport{catchUps: map[raft.ServerID]Hold{"b": hold}}
 		transport.config.MaxAppendEntries = maxEntries
 
@@ -36,8 +39,8 @@ func TestHoldLastsUntilTheFollowerHasCaughtUp(t *testing.T) {
 			LeaderCommitIndex: test.commit,
 		})
 
-		if *hold != test.want {
-			t.Errorf("%s: got %+v, want %+v", name, *hold, test.want)
+		if wantIndex := uint64(100 + test.entries); hold.index != wantIndex || hold.released != test.wantReleased {
+			t.Errorf("%s: got %+v, want index %d and released: %v", name, *hold, wantIndex, test.wantReleased)
 		}
 	}
 }

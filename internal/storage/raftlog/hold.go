@@ -64,6 +64,22 @@ func (h *Hold) Advance(index uint64) {
 	h.used = time.Now()
 }
 
+// IsRedundant reports whether the retention policy alone keeps twice the held entries. The margin
+// is for the entries that are written until the follower advances again.
+func (h *Hold) IsRedundant() bool {
+	l := h.log
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.entries) == 0 || h.index+1 < l.first { // the sizes are unknown
+		return false
+	}
+
+	last := l.first + uint64(len(l.entries)) - 1
+	count := last - min(h.index, last)
+	bytes := l.endOffset - l.offsetOf(h.index+1)
+	return count <= l.policy.Entries/2 && bytes <= l.policy.Bytes/2
+}
+
 // Release releases the hold. It is idempotent.
 func (h *Hold) Release() {
 	h.log.mu.Lock()

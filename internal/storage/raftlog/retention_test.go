@@ -80,6 +80,25 @@ func TestTrailingLogs(t *testing.T) {
 	}
 }
 
+func TestHoldIsRedundantWithinHalfOfThePolicy(t *testing.T) {
+	for name, test := range map[string]struct {
+		sizes []int // of the entries after the hold
+		want  bool
+	}{
+		"no entries":       {sizes: nil, want: true},
+		"half of both":     {sizes: []int{25, 25}, want: true},
+		"too many entries": {sizes: []int{1, 1, 1}, want: false},
+		"too many bytes":   {sizes: []int{51}, want: false},
+	} {
+		l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 4, Bytes: 100, HoldTimeout: time.Minute})
+		storeSizes(t, l, append([]int{1000}, test.sizes...)...)
+
+		if got := l.hold(1).IsRedundant(); got != test.want {
+			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		}
+	}
+}
+
 // A node sends a snapshot, and then receives a snapshot itself, which replaces its log. The hold
 // for the first transfer then no longer protects later entries.
 func TestHoldMovesWithLog(t *testing.T) {

@@ -17,19 +17,23 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// These sizes model a member that returns after a long outage. Its transfer takes 32 s, in which
-// 800 puts are written. That is ten times TrailingBytes, and the leader keeps up to 16 times.
 const (
-	returnState    = 2 << 20
 	returnTrailing = 32 << 10 // also SnapshotBytes
 	returnRate     = 64 << 10
-	returnPutSize  = 400
-
-	putTime           = 40 * time.Millisecond // one fsync
-	entriesPerRequest = 8                     // a follower syncs once per request
-
-	tooFullForABacklog = 500 << 20
+	putTime        = 40 * time.Millisecond // one fsync
 )
+
+// returnModel has the sizes of a cluster whose member returns after a long outage.
+type returnModel struct {
+	state, putSize    int   // bytes
+	diskFree          int64 // bytes
+	entriesPerRequest int   // a follower syncs once per request
+	bandwidth         int   // bytes per second from the leader to the follower; 0 is unlimited
+}
+
+// The transfer takes 32 s, in which 800 puts are written. That is ten times TrailingBytes, and the
+// leader keeps up to 16 times.
+var withoutBacklog = returnModel{state: 2 << 20, putSize: 400, diskFree: 500 << 20, entriesPerRequest: 8}
 
 // returningMember is a cluster in which a write is always in flight. raft then opens a pipeline to
 // a follower right after its snapshot, long before the follower has caught up.
@@ -42,11 +46,11 @@ type returningMember struct {
 }
 
 // afterFirstTransfer runs test when the follower has just received its first snapshot.
-func afterFirstTransfer(t *testing.T, diskFree int64, test func(*testing.T, *returningMember)) {
+func afterFirstTransfer(t *testing.T, m returnModel, test func(*testing.T, *returningMember)) {
 	t.Parallel()
 	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newReturningMember(t, diskFree)
+		c := newReturningMember(t, m)
 		c.Stop(c.follower)
 
 		ctx, stopWrites := context.WithCancel(t.Context())
@@ -56,7 +60,7 @@ func afterFirstTransfer(t *testing.T, diskFree int64, test func(*testing.T, *ret
 		db := c.DB(c.leader)
 		writer.Go(func() {
 			for ctx.Err() == nil {
-				if err := db.Put([]byte("hot"), make([]byte, returnPutSize), nil); err != nil {
+				if err := db.Put([]byte("hot"), make([]byte, m.putSize), nil); err != nil {
 					t.Errorf("put: %v", err)
 					return
 				}
@@ -76,18 +80,18 @@ func afterFirstTransfer(t *testing.T, diskFree int64, test func(*testing.T, *ret
 	})
 }
 
-func newReturningMember(t *testing.T, diskFree int64) *returningMember {
+func newReturningMember(t *testing.T, m returnModel) *returningMember {
 	cluster := skifftest.New(t, 3, skifftest.WithTLS(), skifftest.WithOptions(func(_ int, o *skiff.Options) {
 		o.HeartbeatTimeout = 2 * time.Second // saves CPU time
 		o.SnapshotBytes, o.TrailingBytes = returnTrailing, returnTrailing
 		o.TransferRate, o.TransferChunkSize = returnRate, 16<<10
-		o.MaxAppendEntries = entriesPerRequest
+		o.MaxAppendEntries = m.entriesPerRequest
 	}))
 	c := &returningMember{Cluster: cluster, t: t, leader: cluster.WaitLeader()}
 	c.follower = (c.leader + 1) % 3
 
 	noise, value := rand.NewChaCha8([32]byte{}), make([]byte, returnTrailing/4)
-	for i := range returnState / len(value) {
+	for i := range m.state / len(value) {
 		_, _ = noise.Read(value) // never fails
 		require.NoError(t, c.DB(c.leader).Put([]byte(strconv.Itoa(i)), value, nil))
 		time.Sleep(10 * time.Millisecond) // no follower falls behind
@@ -95,9 +99,10 @@ func newReturningMember(t *testing.T, diskFree int64) *returningMember {
 
 	for _, i := range c.Members() {
 		require.NoError(t, c.DB(i).CompactRange(util.Range{}))
-		c.SetDiskFree(i, diskFree)
+		c.SetDiskFree(i, m.diskFree)
 		c.SlowDisk(i, putTime)
 	}
+	c.SetLink(c.leader, c.follower, skifftest.Link{Bandwidth: m.bandwidth})
 	return c
 }
 
@@ -109,7 +114,8 @@ func (c *returningMember) lag() int {
 // wantSyncWithoutTransfer checks that the follower catches up from the log.
 func (c *returningMember) wantSyncWithoutTransfer() {
 	c.t.Helper()
-	for deadline := time.Now().Add(time.Minute); c.lag() > entriesPerRequest; time.Sleep(time.Second) {
+	const inFlight = 8 // entries
+	for deadline := time.Now().Add(time.Minute); c.lag() > inFlight; time.Sleep(time.Second) {
 		if time.Now().After(deadline) {
 			c.t.Fatalf("the member lacks %d entries after %d further transfers", c.lag(), len(c.transfers.C))
 		}
@@ -124,9 +130,24 @@ func (c *returningMember) wantSyncWithoutTransfer() {
 }
 
 func TestMemberNeedsOneTransferUnderSteadyWrites(t *testing.T) {
-	for name, diskFree := range map[string]int64{"without a backlog": tooFullForABacklog, "beyond the backlog": 1 << 40} {
+	withBacklog := withoutBacklog
+	withBacklog.diskFree = 1 << 40
+
+	for name, model := range map[string]returnModel{
+		"without a backlog":  withoutBacklog,
+		"beyond the backlog": withBacklog,
+		// The link carries 1.4 times the writes. So more than TrailingBytes are written while it
+		// carries the request that reaches the commit index.
+		"large requests": {
+			state:             192 << 10,
+			putSize:           2000,
+			diskFree:          withoutBacklog.diskFree,
+			entriesPerRequest: 64,
+			bandwidth:         70_000,
+		},
+	} {
 		t.Run(name, func(t *testing.T) {
-			afterFirstTransfer(t, diskFree, func(t *testing.T, c *returningMember) {
+			afterFirstTransfer(t, model, func(t *testing.T, c *returningMember) {
 				c.wantSyncWithoutTransfer()
 
 				time.Sleep(trimInterval)
@@ -138,11 +159,14 @@ func TestMemberNeedsOneTransferUnderSteadyWrites(t *testing.T) {
 	}
 }
 
+// requestTimeAtPace is the sync time at which the follower is exactly as fast as the writes.
+var requestTimeAtPace = time.Duration(withoutBacklog.entriesPerRequest) * putTime
+
 func TestMemberThatKeepsPaceNeedsNoFurtherTransfer(t *testing.T) {
-	afterFirstTransfer(t, tooFullForABacklog, func(t *testing.T, c *returningMember) {
-		c.SlowDisk(c.follower, entriesPerRequest*putTime)
+	afterFirstTransfer(t, withoutBacklog, func(t *testing.T, c *returningMember) {
+		c.SlowDisk(c.follower, requestTimeAtPace)
 		time.Sleep(3 * time.Minute) // longer than an unused hold lasts
-		if size := c.lag() * returnPutSize; size < 4*returnTrailing {
+		if size := c.lag() * withoutBacklog.putSize; size < 4*returnTrailing {
 			t.Fatalf("the member lacks only %d KiB, want far more than TrailingBytes", size>>10)
 		}
 
@@ -152,8 +176,8 @@ func TestMemberThatKeepsPaceNeedsNoFurtherTransfer(t *testing.T) {
 }
 
 func TestLeaderWarnsIfWritesOutrunACatchUp(t *testing.T) {
-	afterFirstTransfer(t, tooFullForABacklog, func(t *testing.T, c *returningMember) {
-		c.SlowDisk(c.follower, 3*entriesPerRequest*putTime) // a third of the writes' pace
+	afterFirstTransfer(t, withoutBacklog, func(t *testing.T, c *returningMember) {
+		c.SlowDisk(c.follower, 3*requestTimeAtPace) // a third of the writes' pace
 		time.Sleep(40 * time.Second)
 
 		if got := outrunWarnings(c.warnings); len(got) != 1 {
