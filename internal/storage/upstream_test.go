@@ -94,11 +94,23 @@ func awaitStack(text string) bool {
 	return false
 }
 
+// closeAfterFlush closes db once no memtable flush is running. A flush ends with a send on a
+// channel that Close closes, and goleveldb does not order the two (mpoolPut in db_state.go).
+func closeAfterFlush(t *testing.T, db *leveldb.DB) {
+	t.Helper()
+
+	// CompactRange waits for a flush only if the memtable has a key.
+	require.NoError(t, db.Put(rowKey(0), nil, nil))
+	require.NoError(t, db.CompactRange(util.Range{}))
+
+	require.NoError(t, db.Close())
+}
+
 func TestUpstreamRemovingTablesBlocksReads(t *testing.T) {
 	stor := hungDeletion{Storage: storage.NewMemStorage(), resume: make(chan struct{})}
 	db, err := leveldb.Open(stor, &opt.Options{WriteBuffer: 1 << 10})
 	require.NoError(t, err)
-	defer db.Close()
+	defer closeAfterFlush(t, db)
 	var callers sync.WaitGroup
 	defer callers.Wait()
 	var done atomic.Bool
