@@ -200,7 +200,7 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 		if d == nil || d.storeName != n.fsm.Store().Name() { // recheck has cleared it, or a snapshot has replaced the state
 			m.current.CompareAndSwap(d, nil)
 			m.emittedRepairable.Store(false)
-			n.weakness.End(nil) // the node may lead again
+			n.weakness.Cancel() // the node may lead again
 			return
 		}
 		// A follower is weakened again as soon as its previous period is over. For a leader, see

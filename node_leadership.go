@@ -3,6 +3,7 @@ package skiff
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"time"
 
@@ -24,10 +25,13 @@ func (n *Node) Leader() string {
 
 func (n *Node) leader() string { return n.raft.Leader() }
 
-// TransferLeadership makes the voter at address the leader, and returns once that voter leads. It
-// can be called on any member. An empty address selects the voter that responded to the leader most
-// recently. Writes wait during the transfer. If the voter neither takes over nor refuses, [LeaseReads]
-// cost as much as linearizable reads until the next election.
+// TransferLeadership makes the voter at address the leader. It can be called on any member. An empty
+// address selects the voter that responded to the leader most recently. Writes wait during the
+// transfer. If the voter neither takes over nor refuses, [LeaseReads] cost as much as linearizable
+// reads until the next election.
+//
+// When TransferLeadership returns nil, that voter has been elected. It leads, unless a failure or
+// a concurrent call has deposed it since.
 //
 // A leader normally hands over to a voter that would commit three times faster. A leader that is
 // named here does not, until no other voter has looked that much faster for ten minutes.
@@ -71,18 +75,26 @@ const (
 	steppedAsideElectionDelay = 20
 )
 
-// Weaken keeps this node from becoming the leader, for example before maintenance. The effect lasts
-// for the duration d, or until a different leader is elected after Weaken has returned. A weakened
-// node starts no elections and refuses leadership transfers, but still votes and serves requests.
-// If the node leads, Weaken first transfers its leadership, and returns once another node leads.
-// The node emits [Weakened], and its state is [StateWeakened].
+// Weaken keeps this node from becoming the leader, for example before maintenance. A weakened node
+// starts no elections and refuses leadership transfers, but still votes and serves requests. If the
+// node leads, Weaken first transfers its leadership, and waits for the successor.
+//
+// When Weaken returns nil, the node does not lead. It has emitted [Weakened], and its state is
+// [StateWeakened]. A leader that has lost its quorum steps down, so it may have no successor yet.
+//
+// The effect lasts for the duration d, until the node stops, or until a different leader is elected
+// after Weaken has returned. A leader that was elected earlier does not end it, even if the node
+// hears from that leader only later. The exception is a node that is partitioned and does not lead:
+// it cannot always tell when an election took place, and may count it when the partition heals.
 //
 // A weakened node does not leave the cluster without a leader: it campaigns after four times
 // [Timing.ElectionTimeout] without contact with a leader. It is therefore safe to weaken all
 // followers, even if the leader then fails.
 //
-// A later call replaces the duration, and a d of 0 cancels the effect. In addition to the errors of
-// [Node.TransferLeadership], Weaken returns:
+// A later call replaces the duration. Concurrent calls take turns, and a call that fails leaves an
+// earlier weakening as it was. A d of 0 cancels the effect at once, also that of a running call.
+//
+// In addition to the errors of [Node.TransferLeadership], Weaken returns:
 //   - [ErrQuorum] if this node is the only voter.
 //   - [ErrNotMember] if this node is not a member.
 //   - [ErrNoLeader] if ctx was done before the node could determine whether it is a member.
@@ -91,44 +103,100 @@ func (n *Node) Weaken(ctx context.Context, d time.Duration) error {
 	return n.wrapIfError(ctx, "weaken", n.weaken(ctx, d))
 }
 
-// weaken implements [Node.Weaken]: it keeps this node from leading for the duration d, and
-// transfers its leadership if it leads.
+// weaken implements [Node.Weaken].
 func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 	ctx, done, err := n.life.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
+
 	switch {
 	case d < 0:
 		return &OptionError{"d", fmt.Sprintf("%v is negative", d)}
 	case d == 0:
 		n.logger.Info("no longer weakened, on request")
-		n.weakness.End(nil) // cancels any current period
+		n.weakness.Cancel()
 		n.reporter.stateChanged()
 		return nil
 	}
+
 	if err := n.awaitMembership(ctx); err != nil {
 		return err
 	}
 	if n.raft.IsOnlyVoter() {
 		return fmt.Errorf("%w: there is no other voter", ErrQuorum)
 	}
-	until := time.Now().Add(d)
-	// Passing period to End cancels only this call's weakening, not that of a later call.
-	period := n.weakness.Begin(until, weakenedElectionDelay*n.options.ElectionTimeout)
+
+	release, err := n.weakness.TakeTurn(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	return n.beginWeakness(ctx, d)
+}
+
+// beginWeakness keeps this node from leading for the duration d, and transfers its leadership if it
+// leads. The caller has the turn; see [membership.Weakness.TakeTurn].
+func (n *Node) beginWeakness(ctx context.Context, d time.Duration) error {
 	defer n.reporter.stateChanged()
-	if n.raft.State() == raft.Leader {
-		if err := n.admin.HandOver(ctx); err != nil && n.raft.State() == raft.Leader {
-			n.weakness.End(period) // the transfer has failed, so undo Begin
+	until := time.Now().Add(d)
+	n.weakness.Prepare(until, weakenedElectionDelay*n.options.ElectionTimeout)
+
+	wasLeader := n.raft.State() == raft.Leader
+	if wasLeader {
+		if err := n.stepDown(ctx); err != nil {
+			n.weakness.Abort()
 			return err
 		}
 	}
+
+	period, ok := n.weakness.Commit()
+	if !ok {
+		return nil // a later call has canceled the weakening
+	}
+	baseline := n.weaknessBaseline(wasLeader)
+	n.life.Tasks.Go(func() { n.watchWeakness(baseline, until, period) })
+
 	n.logger.Info("weakened: this node does not campaign for a while", "for", d)
 	n.emit(Weakened{Until: until})
-	leader := n.leader()
-	n.life.Tasks.Go(func() { n.watchWeakness(leader, until, period) })
 	return nil
+}
+
+// stepDown transfers this node's leadership. It returns an error only if the node still leads.
+func (n *Node) stepDown(ctx context.Context) error {
+	err := n.admin.HandOver(ctx)
+
+	// Another transfer is running, or this node was elected again. Do retries in both cases.
+	if errors.Is(err, ErrNoLeader) && n.raft.State() == raft.Leader {
+		err = n.admin.Do(ctx, membership.Change{Op: membership.OpTransfer, From: n.address})
+	}
+
+	if n.raft.State() != raft.Leader {
+		return nil
+	}
+	return err
+}
+
+// weaknessBaseline returns what this node knows about the leadership. wasLeader means that it has
+// just stepped down in order to be weakened.
+func (n *Node) weaknessBaseline(wasLeader bool) membership.Baseline {
+	lastLeader := n.reporter.latestLeader()
+	_, followedTerm := n.raft.Transport.LatestLeader()
+	hasLeader := n.leader() != ""
+	b := membership.Baseline{Term: n.raft.CurrentTerm()}
+
+	switch {
+	case lastLeader == n.address && wasLeader:
+		b.HandedOver = true
+	case lastLeader == n.address, lastLeader == "":
+		b.OutOfTouch = true
+	case !hasLeader && b.Term == followedTerm:
+		// The leader is lost. The next election counts, even if that leader wins it.
+	default:
+		b.Leader = lastLeader
+	}
+	return b
 }
 
 // awaitMembership returns nil if the node is a member. A node can have a leader before it has
@@ -148,18 +216,22 @@ func (n *Node) awaitMembership(ctx context.Context) error {
 	return nil
 }
 
-// watchWeakness lets a weakened node (see [Node.Weaken]) lead again at the time until, or when a
-// node other than oldLeader and this node is elected. period is the result of weakness.Begin. It is
-// closed when this period of weakness is canceled or replaced, and watchWeakness then returns.
-func (n *Node) watchWeakness(oldLeader string, until time.Time, period <-chan struct{}) {
+// watchWeakness ends a period of weakness at the time until, or after an election; see
+// [membership.Baseline]. It returns when period is closed, which means that the period was canceled
+// or replaced.
+func (n *Node) watchWeakness(baseline membership.Baseline, until time.Time, period <-chan struct{}) {
 	defer n.reporter.stateChanged()
 	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
+
 	for {
 		changed := n.replica.LeaderChanged()
-		if current := n.leader(); current != "" && current != oldLeader && current != n.address {
+		ends, next := baseline.Observe(n.observeLeadership())
+		if ends {
 			n.weakness.End(period)
 		}
+		baseline = next
+
 		select {
 		case <-changed:
 		case <-timer.C:
@@ -169,6 +241,16 @@ func (n *Node) watchWeakness(oldLeader string, until time.Time, period <-chan st
 		case <-n.life.Context.Done():
 			return
 		}
+	}
+}
+
+func (n *Node) observeLeadership() membership.Observation {
+	leader := n.leader() // before the term, which is then at least that leader's
+	return membership.Observation{
+		Leader:        leader,
+		IsSelf:        leader == n.address,
+		Term:          n.raft.CurrentTerm(),
+		CandidateTerm: n.raft.Transport.CandidateTerm(),
 	}
 }
 

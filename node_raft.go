@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/node/admin"
 	"github.com/skiffdb/skiff/internal/node/database"
 	"github.com/skiffdb/skiff/internal/node/snapshot"
@@ -201,7 +202,9 @@ func (r raftNode) Weaken(d time.Duration) {
 	until := time.Now().Add(d)
 	period := n.weakness.Begin(until, steppedAsideElectionDelay*n.options.ElectionTimeout)
 	n.emit(Weakened{Until: until})
-	n.life.Tasks.Go(func() { n.watchWeakness(n.address, until, period) })
+
+	baseline := membership.Baseline{Term: n.raft.CurrentTerm()}
+	n.life.Tasks.Go(func() { n.watchWeakness(baseline, until, period) })
 }
 
 func (r raftNode) Warn(err error, msg string, args ...any) { r.n.warn(err, msg, args...) }

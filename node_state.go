@@ -124,6 +124,13 @@ func (r *stateReporter) leaderChanged(seen ...string) {
 	}
 }
 
+// latestLeader returns the leader that was reported last, even if it has been lost since.
+func (r *stateReporter) latestLeader() string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.leader
+}
+
 // logLeader logs a follower's new leader, which raft does not do. A leader logs its own election.
 func (n *Node) logLeader(leader string) {
 	if leader != n.address {

@@ -34,8 +34,20 @@ func (t *Transport) Receive(rpc raft.RPC) {
 		t.wg.Go(func() { t.answerPoll(rpc, r) })
 		return
 	}
+
+	switch r := rpc.Command.(type) {
+	case *raft.RequestPreVoteRequest:
+		t.candidateTerm.Store(r.Term)
+	case *raft.RequestVoteRequest:
+		t.candidateTerm.Store(r.Term)
+	}
+
 	t.afterSenderCheck(t.yieldIfGranted(rpc, false /* isPoll */), t.handle)
 }
+
+// CandidateTerm returns the term that the latest vote or pre-vote request has asked for, whatever
+// the reply was. It is 0 if none has arrived since the start.
+func (t *Transport) CandidateTerm() uint64 { return t.candidateTerm.Load() }
 
 // handle passes an inbound request to raft, unless the request is refused, or asks for a vote too
 // soon after a leader's request (leader stickiness).

@@ -140,7 +140,8 @@ type Transport struct {
 	cpuDelay        func() time.Duration           // sched.Delay, which tests replace
 
 	// transferTerm is the latest term whose leader asked this member to take over leadership.
-	transferTerm atomic.Uint64
+	transferTerm  atomic.Uint64
+	candidateTerm atomic.Uint64 // see CandidateTerm
 
 	ctx    context.Context
 	cancel context.CancelFunc

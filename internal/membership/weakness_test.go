@@ -1,6 +1,8 @@
 package membership
 
 import (
+	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,7 +33,7 @@ func TestWeakness(t *testing.T) {
 		time.Sleep(time.Minute)
 		want("when the time is over", false)
 		third := w.Begin(time.Now().Add(time.Minute), time.Second)
-		w.End(nil)
+		w.Cancel()
 		<-third
 		want("when an operator has canceled it", false)
 	})
@@ -62,4 +64,62 @@ func TestWeaknessWithoutLeader(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestPreparedWeakness(t *testing.T) {
+	// Each case has a current period of a minute, and a prepared one of an hour.
+	for _, c := range []struct {
+		name        string
+		conclude    func(w *Weakness)
+		wantActive  time.Duration // for how long
+		wantCurrent bool          // the earlier period's channel stays open
+	}{
+		{name: "prepared", conclude: func(*Weakness) {}, wantActive: time.Hour, wantCurrent: true},
+		{name: "committed", conclude: func(w *Weakness) { w.Commit() }, wantActive: time.Hour},
+		{name: "aborted", conclude: (*Weakness).Abort, wantActive: time.Minute, wantCurrent: true},
+		{name: "canceled before Commit", conclude: func(w *Weakness) { w.Cancel(); w.Commit() }},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var w Weakness
+				start := time.Now()
+				ended := w.Begin(start.Add(time.Minute), time.Second)
+				w.Prepare(start.Add(time.Hour), time.Second)
+
+				c.conclude(&w)
+
+				isCurrent := true
+				select {
+				case <-ended:
+					isCurrent = false
+				default:
+				}
+				for w.Check(time.Now()) != nil {
+					time.Sleep(time.Second)
+				}
+				if got := time.Since(start); got != c.wantActive || isCurrent != c.wantCurrent {
+					t.Errorf("active for %v, current: %v; want %v, %v", got, isCurrent, c.wantActive, c.wantCurrent)
+				}
+			})
+		})
+	}
+}
+
+func TestWeaknessCallersTakeTurns(t *testing.T) {
+	var w Weakness
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	release, err := w.TakeTurn(canceled)
+	if err != nil {
+		t.Fatalf("a free turn: %v", err)
+	}
+	if _, err := w.TakeTurn(canceled); !errors.Is(err, context.Canceled) {
+		t.Errorf("a taken turn: got %v, want context.Canceled", err)
+	}
+
+	release()
+	if _, err := w.TakeTurn(canceled); err != nil {
+		t.Errorf("a released turn: %v", err)
+	}
 }
