@@ -593,8 +593,8 @@ func (c Consistency) String() string {
 }
 
 // ReadConsensus is a read barrier. It blocks until this node has applied every write that was
-// acknowledged anywhere in the cluster before the call. Later [StaleReads] on this node see all
-// these writes.
+// acknowledged anywhere in the cluster before the call. When it returns nil, [StaleReads] on this
+// node see all these writes.
 func (n *Node) ReadConsensus(ctx context.Context) error {
 	err := n.database.Await(ctx, protocol.LinearizableReads)
 	return n.wrapIfError(ctx, "read consensus", err)

@@ -29,10 +29,13 @@ type LeaveOption uint8
 const ForceLeave LeaveOption = 1
 
 // Join adds the running node at address to the cluster. It can be called on any member. The new
-// node must have been started without data, and with [Options.AwaitJoin] or [Options.Join].
+// node must have been started without data, and with [Options.AwaitJoin] or [Options.Join]. It must
+// be able to connect to the leader.
 //
-// The node first becomes a nonvoter and receives the data. Once it has caught up, it is promoted to
-// voter, and Join returns. With [AsNonvoter], Join returns as soon as the node has caught up.
+// When Join returns nil, the node is a member. A node that it has added or promoted has caught up.
+// The node is a voter, unless [AsNonvoter] is given, or a [Placement] policy makes it a standby.
+//
+// The node first becomes a nonvoter and receives the data. It is promoted once it has caught up.
 // Catch-up runs in rounds (Ongaro's thesis, section 4.2.1): it is complete when the node needs less
 // than one ElectionTimeout to apply all entries that the leader had at the start of a round. If ctx
 // is done first, the node stays a nonvoter. Call Join again to continue, or Leave to remove it.
@@ -40,7 +43,7 @@ const ForceLeave LeaveOption = 1
 // Joining an existing voter has no effect. Joining an existing nonvoter promotes it, unless
 // [AsNonvoter] is given. The error is [ErrUnreachable] if no node responds at address, and
 // [ErrPeerRefused] if the node belongs to another cluster or is about to bootstrap one. In both
-// cases the membership is unchanged.
+// cases the membership is unchanged. It is [ErrNotMember] if Leave removes the node meanwhile.
 func (n *Node) Join(ctx context.Context, address string, options ...JoinOption) error {
 	return n.changeMembership(ctx, "join", joinChange(address, options))
 }
@@ -50,8 +53,11 @@ func joinChange(address string, options []JoinOption) membership.Change {
 }
 
 // Leave removes the member at address from the cluster. It can be called on any member, and the
-// address can be that of this node or of the leader. It returns when the removal is committed. The
-// removed node stops itself with [ErrNodeRemoved]; call [Node.Stop] to release its resources.
+// address can be that of this node or of the leader.
+//
+// When Leave returns nil, the removal is committed, and address is not a member. The removed node
+// stops itself with [ErrNodeRemoved] once it learns of that; call [Node.Stop] to release its
+// resources.
 //
 // Under a [Placement] policy, a live voter first passes its vote to a standby that is in sync, and
 // standbys replace the voters that are not. Leave waits for them for twice the ElectionTimeout, and
@@ -61,7 +67,8 @@ func joinChange(address string, options []JoinOption) membership.Change {
 //
 // The error is [ErrNotMember] if address is not a member. It is [ErrQuorum] if no standby takes the
 // vote, and the member is the only voter or the remaining live voters would have no quorum.
-// ForceLeave removes the member in the latter case.
+// ForceLeave removes the member in the latter case. After a failover during the call, Leave returns
+// nil instead of ErrNotMember, because its own first attempt may have removed the member.
 func (n *Node) Leave(ctx context.Context, address string, options ...LeaveOption) error {
 	return n.leave(ctx, leaveChange(address, options))
 }

@@ -22,7 +22,8 @@ func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused e
 	var wg sync.WaitGroup
 	var silent []string
 	seeds := m.seeds(ctx)
-	for _, peer := range m.peersToAsk(seeds) {
+	peers := m.peersToAsk(seeds)
+	for _, peer := range peers {
 		wg.Go(func() {
 			h, err := m.requestHello(ctx, peer)
 			mu.Lock()
@@ -40,9 +41,16 @@ func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused e
 		})
 	}
 	wg.Wait()
+
 	m.mu.Lock()
 	m.silent = silent
+	m.unreachableNotifiers = nil
+	if len(answers) == 0 && refused == nil {
+		// A notifier that has arrived during the requests is not in peers, and may be reachable.
+		m.unreachableNotifiers = slices.DeleteFunc(peers, func(p string) bool { return !slices.Contains(m.notifiers, p) })
+	}
 	m.mu.Unlock()
+
 	if m.config.Cluster.Known().IsZero() {
 		if err := checkOneCluster(seeds, answers); err != nil {
 			return nil, err

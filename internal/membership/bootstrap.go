@@ -122,6 +122,10 @@ type Bootstrapper struct {
 	offered       Admission       // the latest unsolicited admission; see Offer
 
 	otherClusterPeers []string // see OtherClusterPeers; also guarded by mu
+
+	// unreachableNotifiers are the notifiers that got the latest request, if no node answered it.
+	// It is also guarded by mu.
+	unreachableNotifiers []string
 }
 
 // A node decides only once whether it bootstraps a cluster. Other nodes may rely on that decision;

@@ -9,13 +9,12 @@ import (
 // The address of a Unix socket can contain any printable character.
 func TestHintsAreSafeToPaste(t *testing.T) {
 	for _, name := range shelltest.HostileNames {
-		path := "/run/" + name
-		addr := "/unix" + path
+		addr := "/unix/run/" + name
 		var s waitState
 		s.Self.Address = addr
-		shelltest.WantWords(t, s.oldNodeHint(addr), `--node (.*)\)`, path)
+		shelltest.WantWords(t, s.oldNodeHint(addr), `--node (.*)\)`, addr)
 		s.Self.Voters = []string{addr}
 		shelltest.WantWords(t, s.oldNodeHint(addr), `Join \(--join (.*)\), which`, addr)
-		shelltest.WantWords(t, s.oldNodeHint(addr), `join it \(--join (.*)\)`, path)
+		shelltest.WantWords(t, s.oldNodeHint(addr), `join it \(--join (.*)\)`, addr)
 	}
 }

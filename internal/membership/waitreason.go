@@ -25,6 +25,7 @@ type waitState struct {
 	RolledBack   bool     // the data directory was rolled back
 	OutOfCPU     bool     // this process receives its messages late
 	Join         []string // the nodes that receive this node's join request, if any
+	Unreachable  []string // members that have contacted this node, but that it cannot connect to
 	Discovers    bool     // discovery is configured
 	DiscoveryErr error    // the latest discovery error, if any
 	ReadyVoters  int      // how many voters the leader must reach; 0 means a majority
@@ -54,12 +55,15 @@ func waitingFor(s waitState) error {
 	case s.RolledBack:
 		return fmt.Errorf("%w: %w", errs.ErrRolledBack,
 			s.describeNodes("a majority of others has to readmit it; waiting for", without(self.Voters, self.Address), "voters"))
+	case self.Waiting && len(s.Join) == 0 && len(s.Unreachable) > 0:
+		return fmt.Errorf("%s has tried to add this node, but this node cannot connect to it: check the firewall, "+
+			"and move a member that has a loopback address (--moved-from)", shortList(s.Unreachable))
 	case s.Discovers && !s.Admitted && len(s.Join) == 0 && s.DiscoveryErr != nil:
 		return fmt.Errorf("waiting for other nodes, and their addresses are not known: %w", s.DiscoveryErr)
 	case self.Waiting && len(s.Join) == 0 && s.Discovers:
 		return errors.New("waiting to be added by a member, and no node answers at the discovered addresses")
 	case self.Waiting && len(s.Join) == 0:
-		return fmt.Errorf("waiting until a member adds this node (skiff join %s)", shell.Quote(address.Short(self.Address)))
+		return fmt.Errorf("waiting until a member adds this node (skiff join %s)", shell.Quote(address.Argument(self.Address)))
 	case self.Waiting && self.Expect > 0:
 		return fmt.Errorf("%w; if the cluster that this node has found is gone, restart the node",
 			s.describeNodes("waiting to be added by", s.Join, "members"))
@@ -101,7 +105,7 @@ const ReplaceReplicaText = "replace this replica"
 
 // oldNodeHint says what to do with a node whose voter other now belongs to another cluster.
 func (s waitState) oldNodeHint(other string) string {
-	self := address.Short(s.Self.Address)
+	self := address.Argument(s.Self.Address)
 	if !slices.Contains(s.Self.Voters, s.Self.Address) {
 		return ReplaceReplicaText + " by one without data; to save its newer writes first, " +
 			"dump them (skiff dump FILE --consistency stale --node " + shell.Quote(self) + ")"
@@ -247,7 +251,7 @@ func (s waitState) obstacle(peer string) string {
 func (s waitState) inOtherCluster(nodes []string) string {
 	for _, peer := range nodes {
 		if errors.Is(s.Failure(peer), rpc.ErrOtherCluster) {
-			return address.Short(peer)
+			return address.Argument(peer)
 		}
 	}
 	return ""
@@ -310,6 +314,7 @@ func (m *Bootstrapper) Problem() error {
 func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) error) error {
 	m.mu.Lock()
 	answers, silent := m.answers, m.silent
+	unreachable := m.unreachableNotifiers
 	discovered := m.discovered
 	joinErr := m.joinErr
 	recent := time.Since(m.answeredAt) < 4*m.config.ElectionTimeout+m.config.RPCTimeout
@@ -321,6 +326,7 @@ func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) err
 		OutOfCPU:     sched.Delay() > 0,
 		ReadyVoters:  readyVoters,
 		Join:         slices.Concat(m.config.Join, discovered.nodes),
+		Unreachable:  unreachable,
 		Discovers:    m.config.Discover != nil,
 		DiscoveryErr: discovered.err,
 		Problem:      cmp.Or(m.Problem(), joinErr),

@@ -47,6 +47,12 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 		return entry, err
 	}
 	defer done()
+
+	// The member may have been removed meanwhile. If admitted now, it would stop waiting to be added,
+	// but never receive the entry that has removed it.
+	if err := mayAdmit(p, l.config.ClusterID(), consensus.Addresses(l.Servers())); err != nil {
+		return entry, err
+	}
 	if err := l.CheckLevel(hello); err != nil {
 		return entry, err
 	}

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -189,6 +190,7 @@ func promotion(servers []raft.Server, address string) (consensus.Change, error) 
 // A node that started with an empty directory stays out of Raft until the cluster admits it. Each
 // round therefore starts with a notification, which makes such a node ask to be admitted.
 func (l *Leader) CatchUp(ctx context.Context, address string) error {
+	var lastFailure error
 	for try := 0; ; try++ {
 		if _, err := l.Term(); err != nil {
 			return err
@@ -196,8 +198,12 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 		if _, member := consensus.Find(l.Servers(), address); !member {
 			return fmt.Errorf("%w: %s was removed while it caught up", errs.ErrNotMember, address)
 		}
+
 		start := time.Now()
-		err := l.Notify(ctx, address)
+		err := l.promptAdmission(ctx, address)
+		if err != nil && ctx.Err() != nil {
+			err = cmp.Or(lastFailure, err) // an interrupted request says less than a completed one
+		}
 		if err == nil {
 			err = l.AwaitReplicated(ctx, address)
 		}
@@ -207,6 +213,8 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 				return nil
 			}
 		}
+
+		lastFailure = err
 		if err == nil {
 			continue // the next round will be shorter
 		}
@@ -214,6 +222,25 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 			return session.GaveUp(stop, fmt.Errorf("%s has not caught up, and stays a nonvoter: %w", address, err))
 		}
 	}
+}
+
+// promptAdmission makes a member ask for its admission if it needs one, and returns an error until
+// it has that. The member receives no entries before. Waiting for them instead would hide a member
+// that cannot connect to this leader, or that has been removed.
+func (l *Leader) promptAdmission(ctx context.Context, member string) error {
+	if err := l.Notify(ctx, member); err != nil {
+		return err
+	}
+
+	hello, err := l.Hello(ctx, member)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return err
+	case err != nil, !hello.Waiting: // the catch-up reports a member that does not answer
+		return nil
+	}
+	return fmt.Errorf("it answers, but is not admitted yet: check that it can connect to the leader at %s, "+
+		"which a firewall or a loopback address prevents", address.Short(l.config.Address))
 }
 
 // awaitCanVote blocks until a member has the log up to its admission, the entry that lets it take

@@ -122,7 +122,14 @@ func (l *simulatedLeader) HelloToJoiner(ctx context.Context, peer string) (membe
 	return l.Hello(ctx, peer)
 }
 
-func (l *simulatedLeader) Notify(context.Context, string) error { return nil }
+// Notify makes a waiting node obtain its admission at once.
+func (l *simulatedLeader) Notify(_ context.Context, peer string) error {
+	if h, running := l.hellos[peer]; running {
+		h.Waiting = false
+		l.hellos[peer] = h
+	}
+	return nil
+}
 
 func (l *simulatedLeader) AwaitReplicated(ctx context.Context, peer string) error {
 	if peer == l.stuck {
@@ -181,7 +188,7 @@ func TestChangesOnTheLeader(t *testing.T) {
 		{name: "move of another node", change: membership.Change{Op: membership.OpMove, From: "b", Address: "d"}, hellos: map[string]membership.Hello{"d": {MovedFrom: "c"}}, err: errs.ErrPeerRefused},
 		{name: "move of a stranger", change: membership.Change{Op: membership.OpMove, From: "e", Address: "d"}, err: errs.ErrNotMember},
 	} {
-		l := &simulatedLeader{servers: serversOf("a", "b", "c"), hellos: test.hellos, dead: test.dead, wanted: test.wanted}
+		l := &simulatedLeader{servers: serversOf("a", "b", "c"), hellos: maps.Clone(test.hellos), dead: test.dead, wanted: test.wanted}
 		l.servers = append(l.servers, raft.Server{ID: "r", Suffrage: raft.Nonvoter})
 		m := &Leader{cluster: l, config: Config{Address: "a", ElectionTimeout: time.Hour, State: &fakeState{}}}
 		err := m.Change(t.Context(), test.change)

@@ -185,8 +185,14 @@ func (l *Leader) send(ctx context.Context, leader string, c membership.Change) e
 	case rpc.Answered(err):
 		return markRetryable(protocol.RemoteStopped(errs.ErrNoLeader, leader, protocol.DecodeError(err)))
 	}
-	// The connection or the leader was lost.
+
 	noEffect := errors.Is(err, errs.ErrUnreachable) || errors.Is(err, errs.ErrPeerRefused)
+	if ctx.Err() != nil && !noEffect && l.config.Raft.Leader() == leader {
+		// The caller has given up while the leader is still at work, as during a long catch-up.
+		return retryableError{error: fmt.Errorf("the leader, %s, has not completed the request: %w", address.Short(leader), err)}
+	}
+
+	// The connection or the leader was lost.
 	return retryableError{error: fmt.Errorf("%w: %w", errs.ErrNoLeader, err), noEffect: noEffect}
 }
 

@@ -82,6 +82,16 @@ func Short(canonical string) string {
 	return short
 }
 
+// Argument formats a canonical address for a command line. It returns the short form only if that
+// names the same member, which it does not for /dns4, /dns6 and /unix.
+func Argument(canonical string) string {
+	short := Short(canonical)
+	if parsed, _ := Canonical(short); parsed != canonical {
+		return canonical
+	}
+	return short
+}
+
 // fromHostPort converts HOST:PORT or HOST:PORT/GROUP into the text of a multiaddr.
 func fromHostPort(s string) (string, error) {
 	s, groupSuffix := cutGroup(s)

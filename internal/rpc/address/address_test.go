@@ -115,6 +115,22 @@ func TestShort(t *testing.T) {
 	}
 }
 
+func TestArgument(t *testing.T) {
+	for in, want := range map[string]string{
+		"/ip4/127.0.0.1/tcp/9490":             "127.0.0.1:9490",
+		"/ip6/::1/tcp/9490":                   "[::1]:9490",
+		"/dns/a.example/tcp/1/http-path/jobs": "a.example:1/jobs",
+		"/dns4/a.example/tcp/1":               "/dns4/a.example/tcp/1",
+		"/dns6/a.example/tcp/1":               "/dns6/a.example/tcp/1",
+		"/unix/run/a.sock":                    "/unix/run/a.sock",
+	} {
+		got := Argument(in)
+		if parsed, err := Canonical(got); got != want || parsed != in {
+			t.Errorf("Argument(%q) = %q, which parses as %q, %v; want %q", in, got, parsed, err, want)
+		}
+	}
+}
+
 func FuzzCanonical(f *testing.F) {
 	for _, seed := range []string{
 		"/ip4/127.0.0.1/tcp/9490", "/ip6/2001:DB8::1/tcp/1", "/ip6/::ffff:1.2.3.4/tcp/1",

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -187,19 +188,18 @@ func TestInterruptedJoinContinues(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		i := c.Add(clustertest.Standby)
-		c.Net.Cut(c.Addrs[i], c.Addrs[0]) // requests reach the node, but its replies are lost
+		c.Net.SetLinks(memnet.Link{Delay: time.Millisecond}) // catching up takes time, so cancel comes first
 		ctx, cancel := context.WithCancel(clustertest.Context(t))
 		events := c.Node(0).Subscribe(10, skiff.KindJoined)
 		result := make(chan error)
 		go func() { result <- c.Node(0).Join(ctx, c.Addrs[i]) }()
-		c.Net.Heal()
 		clustertest.NextOf[skiff.Joined](t, events)
-		c.Net.Partition(c.Addrs, []string{c.Addrs[0]}, []string{c.Addrs[i]})
 		cancel()
-		if err := <-result; err != nil && !errors.Is(err, context.Canceled) {
-			t.Errorf("Join: %v", err)
+		if err := <-result; !errors.Is(err, context.Canceled) {
+			t.Errorf("Join: got %v, want context.Canceled", err)
 		}
-		c.Net.Heal()
+		time.Sleep(time.Minute) // the leader must not promote the node by itself
+		c.WantMembers([]int{0}, []int{i})
 		c.Join(0, i)
 		c.WantMembers([]int{0, i}, nil)
 	})

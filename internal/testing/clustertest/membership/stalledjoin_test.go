@@ -1,0 +1,118 @@
+package membership_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+const joinerAddress = "/ip4/10.0.1.1/tcp/9490"
+
+// startJoiner starts a node that waits to be added.
+func startJoiner(t *testing.T, transport skiff.Transport) *skiff.Node {
+	t.Helper()
+	o := skiff.Options{InMemory: true, AwaitJoin: true}
+	o.Transport = transport
+	o.HeartbeatTimeout = 100 * time.Millisecond
+
+	n, err := skiff.New(joinerAddress, o)
+	require.NoError(t, err)
+	require.NoError(t, n.Start(t.Context()))
+	t.Cleanup(func() { _ = n.Stop(context.Background()) }) // it may have been removed
+	return n
+}
+
+// outboundFirewall refuses all outgoing connections until it is opened.
+type outboundFirewall struct {
+	skiff.Transport
+	open atomic.Bool
+}
+
+func (f *outboundFirewall) Dial(ctx context.Context, to multiaddr.Multiaddr) (net.Conn, error) {
+	if !f.open.Load() {
+		return nil, syscall.ECONNREFUSED
+	}
+	return f.Transport.Dial(ctx, to)
+}
+
+func wantTimeoutWith(t *testing.T, err error, text string) {
+	t.Helper()
+	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), text) {
+		t.Errorf("got %v, want a timeout with %q", err, text)
+	}
+}
+
+func TestJoinOfNodeThatCannotConnectNamesTheCause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		leader := c.WaitLeader()
+		firewall := &outboundFirewall{Transport: c.Transport(joinerAddress)}
+		joiner := startJoiner(t, firewall)
+		leaderAddress := address.Short(c.Address(leader))
+
+		err := c.Node(leader).Join(contextFor(t, 5*time.Second), joinerAddress)
+		wantTimeoutWith(t, err, "connect to the leader at "+leaderAddress)
+
+		err = c.Node((leader+1)%3).Join(contextFor(t, 5*time.Second), joinerAddress)
+		wantTimeoutWith(t, err, "the leader, "+leaderAddress+", has not completed")
+		if errors.Is(err, skiff.ErrNoLeader) {
+			t.Errorf("the leader is healthy, but a follower reports %v", err)
+		}
+
+		if got := joiner.Stats().WaitingFor; !strings.HasPrefix(got, leaderAddress+" has tried to add this node") {
+			t.Errorf("the new node reports %q", got)
+		}
+
+		// Join keeps waiting, because the firewall may still open.
+		time.AfterFunc(5*time.Second, func() { firewall.open.Store(true) })
+		require.NoError(t, c.Node(leader).Join(contextFor(t, time.Minute), joinerAddress))
+	})
+}
+
+// Leave aborts a Join at any moment. The node then either stops, or can still be added. Its admission
+// takes about ten round trips of 2 ms.
+func TestLeaveDuringJoin(t *testing.T) {
+	t.Parallel()
+	for delay := 9 * time.Millisecond; delay < 22*time.Millisecond; delay += 2 * time.Millisecond {
+		t.Run(delay.String(), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := skifftest.New(t, 3)
+				c.SetLinks(skifftest.Link{Delay: time.Millisecond})
+				leader := c.Node(c.WaitLeader())
+				joiner := startJoiner(t, c.Transport(joinerAddress))
+
+				joined := make(chan error, 1)
+				go func() { joined <- leader.Join(contextFor(t, time.Minute), joinerAddress) }()
+				time.Sleep(delay)
+				if reason := joiner.Stats().WaitingFor; strings.Contains(reason, "firewall") {
+					t.Errorf("on a healthy network, the new node reports %q", reason)
+				}
+
+				require.NoError(t, leader.Leave(contextFor(t, time.Minute), joinerAddress))
+				if err := <-joined; !errors.Is(err, skiff.ErrNotMember) {
+					t.Errorf("Join: got %v, want ErrNotMember", err)
+				}
+
+				time.Sleep(5 * time.Second) // a node that knows of its removal has stopped by then
+				if joiner.State() != skiff.StateRemoved {
+					require.NoError(t, leader.Join(contextFor(t, time.Minute), joinerAddress))
+				}
+			})
+		})
+	}
+}
