@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/membership"
+	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
 // The icons of diagnoses and events. The page draws each with a distinct shape.
@@ -236,7 +237,7 @@ func replaceCommand(m *member) string {
 	if !m.Voter && !m.Standby {
 		join += " --nonvoter"
 	}
-	return join + " && skiff leave " + shell.Quote(hostPort(m.Address))
+	return join + " && skiff leave " + shell.Quote(address.Argument(m.Address))
 }
 
 // diagnosePartition applies to a running member that the leader or this node cannot reach. Partitions
@@ -320,7 +321,7 @@ func (s *situation) diagnoseCatchUp() diagnosis {
 	}
 	if !s.playground {
 		d.Todo = "No action is needed. Before you stop another node, wait for this one:"
-		d.Command = "skiff wait " + shell.Quote(hostPort(m.Address))
+		d.Command = "skiff wait " + shell.Quote(address.Argument(m.Address))
 	}
 	return d
 }

@@ -24,7 +24,7 @@ import (
 // stays valid.
 type marker struct {
 	Group     string `json:"group"`
-	Address   string `json:"address"` // address of this machine's member
+	Address   string `json:"address"` // of this machine's member; HOST:PORT in markers before 0.17.0
 	ClusterID string `json:"cluster_id"`
 	Before    string `json:"before,omitempty"` // where the local goleveldb was moved to
 }
@@ -43,7 +43,8 @@ const maxMarkerSize = 64 << 10
 // the last line.
 func (mark marker) text() []byte {
 	line, _ := json.Marshal(mark) // cannot fail: only strings
-	text := "The database at this path is in a Skiff cluster, as group " + mark.Group + ". To read it: skiff scan --node " + shell.Quote(mark.Address) + "\n"
+	text := "The database at this path is in a Skiff cluster, as group " + mark.Group + ". " +
+		"To read it: skiff scan --node " + shell.Quote(mark.Address) + "\n"
 	if mark.Before != "" {
 		text += "Its files from before that are in " + mark.Before + ". The program does not use them.\n"
 	}

@@ -4,11 +4,16 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -56,6 +61,25 @@ func TestMarkerForms(t *testing.T) {
 	reopen(false)
 	require.NoError(t, os.Remove(path))
 	reopen(true)
+}
+
+// HOST:PORT would name a member at /dns, which is not the member at /dns4.
+func TestMarkerAdvisesTheFullAddress(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New()
+		network.SetLinks(memnet.Link{Delay: time.Millisecond})
+		const self = "/dns4/a.example/tcp/9163"
+		m := newMachinesAt(t, []string{self}, func(host string) skiff.Transport { return network.Host(host) })
+
+		closeAll(t, m.mustOpen("db"))
+
+		text, err := os.ReadFile(filepath.Join(m.path(0, "db"), markerFile))
+		require.NoError(t, err)
+		if !strings.Contains(string(text), "skiff scan --node "+self+"/") { // the group follows
+			t.Errorf("the marker of %s says:\n%s", self, text)
+		}
+	})
 }
 
 // A crash before the swap leaves a marker under the database's new name. The next attempt reuses

@@ -216,7 +216,9 @@ func (m *member) ensureMarker(ctx context.Context) error {
 	if current != m.localDB && (current.Keys || m.localDB.Keys) {
 		return fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again", m.path)
 	}
-	if err := putMarker(m.path, marker{Group: m.group, Address: address.Short(m.node.Address()), ClusterID: m.clusterID}); err != nil {
+
+	mark := marker{Group: m.group, Address: m.node.Address(), ClusterID: m.clusterID}
+	if err := putMarker(m.path, mark); err != nil {
 		return err
 	}
 	m.localDB = importleveldb.Inspection{}
@@ -482,7 +484,8 @@ func (m *member) checkLocalData(localDB importleveldb.Inspection, o *origin) err
 		from = "has the data of " + o.Path + " on " + address.Short(o.Machine)
 	}
 	return fmt.Errorf("the cluster %s, but %s on this machine has different data, which would be ignored: move it away. "+
-		"To overwrite the cluster's keys with it: skiff load --leveldb DIR --node %s", from, m.path, shell.Quote(address.Short(m.node.Address())))
+		"To overwrite the cluster's keys with it: skiff load --leveldb DIR --node %s",
+		from, m.path, shell.Quote(address.Argument(m.node.Address())))
 }
 
 // conflictError returns the error for stepConflict, which lists all locations that have data.

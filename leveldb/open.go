@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/goleveldb"
 )
@@ -103,7 +104,7 @@ var ErrReplicated = errors.New("the database has moved into a cluster")
 func openLocal(path string, o *opt.Options, open func(string, *opt.Options) (*leveldb.DB, error)) (*DB, error) {
 	if mark, _ := readMarker(filepath.Clean(path)); mark != nil {
 		return nil, fmt.Errorf("%w: %s is in group %s at %s; call Replicate before OpenFile, or set SKIFF_ADDRESS for ReplicateFromEnv",
-			ErrReplicated, path, mark.Group, mark.Address)
+			ErrReplicated, path, mark.Group, address.Short(mark.Address))
 	}
 	return wrap(open(path, o))
 }

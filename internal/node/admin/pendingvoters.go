@@ -93,7 +93,7 @@ func VotePending(unresponsive []string) error {
 		short[i] = address.Short(s)
 	}
 	return fmt.Errorf("it waits for its vote, because voters do not answer: %s; remove those that will not come back, as in: skiff leave %s",
-		strings.Join(short, ", "), shell.Quote(short[0]))
+		strings.Join(short, ", "), shell.Quote(address.Argument(unresponsive[0])))
 }
 
 // PendingVoterAddresses returns the sorted addresses of the nonvoters whose promotion is deferred.

@@ -67,7 +67,7 @@ func NewServeCmd(e *cli.Env) *cobra.Command {
 		Short: "Run a node",
 		Long:  serveHelp,
 		Example: `  skiff serve 127.0.0.1:9490 --dir data/n0
-  skiff serve a.example:9490 --listen [::]:9490 --dir /var/lib/skiff \
+  skiff serve a.example:9490 --listen '[::]:9490' --dir /var/lib/skiff \
     --peer a.example:9490,b.example:9490,c.example:9490 \
     --tls-ca ca.pem --tls-cert a.example.pem --tls-key a.example-key.pem
   skiff serve 127.0.0.1:9163 --dir data --group customers,orders`,
