@@ -75,8 +75,9 @@ quit
 frobnicate
 `))
 	r := (&clitest.CLI{}).Run(t, "demo", "--script", script)
-	if r.Code != 0 || r.Stderr != "" || !strings.HasSuffix(r.Stdout, "with \"quotes\"\n") {
-		t.Errorf("got %+v, want exit code 0, no stderr, and the quoted value at the end of stdout", r)
+	onlyLegend := regexp.MustCompile(`^(node \d is \S+\n)*$`).MatchString(r.Stderr)
+	if r.Code != 0 || !onlyLegend || !strings.HasSuffix(r.Stdout, "with \"quotes\"\n") {
+		t.Errorf("got %+v, want exit code 0, no warning, and the quoted value at the end of stdout", r)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {
 		t.Errorf("left %v, %v", left, err)
@@ -149,6 +150,27 @@ leave 3
 	r = (&clitest.CLI{}).With("expect v on 3 get k\n").Run(t, "demo", "--dir", dir)
 	if r.Code != 0 {
 		t.Errorf("the start after a node has left: got %+v, want exit code 0", r)
+	}
+}
+
+// The demo's notes go to standard error, and JSON output has none.
+func TestDemoNamesItsNodes(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	const legend = `^node 1 is /ip4/\S+\nnode 2 is /ip4/\S+\nnode 3 is /ip4/\S+\n`
+
+	for _, c := range []struct{ script, wantStderr string }{
+		{"peers", legend},
+		{"checksum", legend},
+		{"peers -o json\nchecksum -o json\nweaken 2 -o json\njoin 2 -o json", `^$`},
+		{"weaken 2 --for 1h\nweaken 2 --for 0", `^node 2 is weakened: .* 1h0m0s, .*\nnode 2 may become the leader again\n$`},
+		{"leave 3\njoin 3 --nonvoter\njoin 3", `node 3 has joined, and is a nonvoter\nnode 3 has joined, and is a voter\n$`},
+	} {
+		r := (&clitest.CLI{}).With(c.script).Run(t, "demo")
+
+		if r.Code != 0 || strings.Contains(r.Stdout, "node ") || !regexp.MustCompile(c.wantStderr).MatchString(r.Stderr) {
+			t.Errorf("%q: got %+v, want %q on stderr only", c.script, r, c.wantStderr)
+		}
 	}
 }
 

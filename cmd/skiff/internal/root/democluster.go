@@ -169,7 +169,11 @@ func demoAddresses(dir string) ([]string, error) {
 // start creates and starts a new skiff.Node, and makes it the current one.
 func (n *demoNode) start(ctx context.Context) error {
 	options := n.options
-	options.Nonvoter = n.joinsAsNonvoter.Load()
+	if n.joinsAsNonvoter.Load() {
+		options.Nonvoter = true
+		options.Peers = nil // a node that can bootstrap a cluster cannot be a nonvoter
+	}
+
 	node, err := skiff.New(n.address, options)
 	if err != nil {
 		return err

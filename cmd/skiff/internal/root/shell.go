@@ -113,6 +113,7 @@ func (s *shell) newRootCmd() *cobra.Command {
 		s.newNodesCmd(), s.newUseCmd(), s.newOnCmd(), s.newKillCmd(), s.newRestartCmd(),
 		s.newPartitionCmd(), s.newHealCmd(), s.newExpectCmd(), s.newFailsCmd(), newQuitCmd())
 	s.acceptNodeNames(root)
+	s.addLegends(root)
 	suggestCommands(root)
 	return root
 }

@@ -44,7 +44,7 @@ func (s *shell) acceptNodeNames(root *cobra.Command) {
 }
 
 // runAbout runs one of the memberCommands for a demo node. It also does what an operator would: it
-// starts the node before "join", and selects another after "leave".
+// starts the node before "join", and selects another after "leave". Then it confirms the change.
 func (s *shell) runAbout(cmd *cobra.Command, n *demoNode, run func() error) error {
 	ctx := cmd.Context()
 	if cmd.Name() == "join" {
@@ -54,10 +54,17 @@ func (s *shell) runAbout(cmd *cobra.Command, n *demoNode, run func() error) erro
 		}
 		s.failOverIfKilled()
 	}
+
 	if err := run(); err != nil {
 		return err
 	}
-	if cmd.Name() == "leave" {
+
+	switch cmd.Name() {
+	case "join":
+		s.confirmJoin(cmd, n)
+	case "weaken":
+		s.confirmWeaken(cmd, n)
+	case "leave":
 		if err := n.kill(); err != nil { // it stops anyway, but only once it learns of its removal
 			return err
 		}
