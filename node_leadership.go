@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/address"
@@ -136,12 +137,21 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 	return n.beginWeakness(ctx, d)
 }
 
+// voteCountDelay is the time for a received vote to reach raft's main goroutine. That takes no I/O,
+// only a switch of goroutines.
+const voteCountDelay = 10 * time.Millisecond
+
 // beginWeakness keeps this node from leading for the duration d, and transfers its leadership if it
 // leads. The caller has the turn; see [membership.Weakness.TakeTurn].
 func (n *Node) beginWeakness(ctx context.Context, d time.Duration) error {
 	defer n.reporter.stateChanged()
 	until := time.Now().Add(d)
 	n.weakness.Prepare(until, weakenedElectionDelay*n.options.ElectionTimeout)
+
+	// The transport discards a candidate's votes from now on, but raft may be about to count one.
+	if n.raft.State() == raft.Candidate {
+		time.Sleep(sched.Extend(voteCountDelay))
+	}
 
 	wasLeader := n.raft.State() == raft.Leader
 	if wasLeader {
