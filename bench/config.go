@@ -57,8 +57,8 @@ var presets = []struct {
 
 const help = `Usage, in the directory bench:
   go run . [flags]       measure, and print a report
-  go run . report DIR    write report.md and the plots again from the results in DIR
-  go run . publish       copy the tables of results/ into README.md and docs/
+  go run . report DIR    write the full report.md and the plots from the results in DIR
+  go run . publish       copy the tables of results/ into README.md and docs/, and the rest into report.md
 
 Flags:
 `

@@ -22,12 +22,17 @@ func TestMembersTalkThroughTheDelay(t *testing.T) {
 
 func TestDistanceReport(t *testing.T) {
 	got := strings.Join(strings.Fields(report(results{
-		Distance:  []distanceResult{{System: "etcd", Workload: "get, follower", RoundTripMicros: 2000, MeanMicros: 3000, P99Micros: 5000}},
-		Failovers: []failovers{{System: "etcd", Each: []failoverResult{{Seconds: 1}}}},
+		Distance: []distanceResult{{
+			System:          "etcd",
+			Workload:        "get, follower",
+			RoundTripMicros: 2000,
+			MeanMicros:      3000,
+			P99Micros:       5000,
+		}},
 	})), " ")
-	for _, want := range []string{"| 2.00 ms | get, follower | etcd | 3.00 ms | 5.00 ms | 1.50 | 2.50 |", "| etcd | 3.00 ms | 1.00 s |"} {
-		if !strings.Contains(got, want) {
-			t.Errorf("the report is %q, want %q in it", got, want)
-		}
+
+	const want = "| 2.00 ms | get, follower | etcd | 3.00 ms | 5.00 ms | 1.50 | 2.50 |"
+	if !strings.Contains(got, want) {
+		t.Errorf("the report is %q, want %q in it", got, want)
 	}
 }

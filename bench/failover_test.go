@@ -41,13 +41,12 @@ func TestFirstAckSkipsOldLeaderAndLostWrites(t *testing.T) {
 
 func TestReportHasBothFailovers(t *testing.T) {
 	got := strings.Join(strings.Fields(report(results{
-		Distance: []distanceResult{{System: "etcd", Workload: "get, follower", RoundTripMicros: 2000, MeanMicros: 3000}},
 		Failovers: []failovers{
 			{System: "etcd", Each: []failoverResult{{Seconds: 1}}},
 			{System: "etcd", Frozen: true, Each: []failoverResult{{Seconds: 2}}},
 		},
 	})), " ")
-	for _, want := range []string{"| etcd | 3.00 ms | 1.00 s | 2.00 s |", "| etcd | killed | 1 | 1.00 s |", "| etcd | frozen | 1 | 2.00 s |"} {
+	for _, want := range []string{"| etcd | killed | 1 | 1.00 s |", "| etcd | frozen | 1 | 2.00 s |"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the report is %q, want %q in it", got, want)
 		}

@@ -217,13 +217,3 @@ func renderOrdered(r results) string {
 	}
 	return t.String()
 }
-
-// renderBulk has the README's sentence on package bulk.
-func renderBulk(r results) string {
-	rates, putLoop, nats := r.orderedRates(titleBulk), r.orderedRates(titlePutLoop), r.orderedRates(titleNats)
-	if rates == nil || putLoop == nil || nats == nil {
-		return ""
-	}
-	return fmt.Sprintf("With package `bulk`, one goroutine writes %s ordered rows per second: %s× a loop of `Put`, and %s× NATS's asynchronous publish.\n",
-		sig3(median(rates)), sig3(pairedRatio(rates, putLoop).median), sig3(pairedRatio(rates, nats).median))
-}

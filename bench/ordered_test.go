@@ -23,9 +23,9 @@ func TestOrderedReport(t *testing.T) {
 		{Writer: titleBulk, Rates: []float64{80_000}, OthersMillis: []float64{7}},
 		{Writer: titleNats, Rates: []float64{20_000}},
 	}})), " ")
-	for _, want := range []string{"| 80,000 | 80.00 | 4.00 | 7.00 ms |", "80,000 ordered rows per second: 80.0× a loop of `Put`, and 4.00× NATS"} {
-		if !strings.Contains(got, want) {
-			t.Errorf("the report is %q, want %q in it", got, want)
-		}
+
+	const want = "| 80,000 | 80.00 | 4.00 | 7.00 ms |"
+	if !strings.Contains(got, want) {
+		t.Errorf("the report is %q, want %q in it", got, want)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 )
 
 // section is a part of the report. A page quotes it by its name, see publish.go.
@@ -18,9 +17,7 @@ type section struct {
 
 var sections = []section{
 	{"runs", "Runs", renderRuns},
-	{"headline", "Headline figures", ofThroughput(renderHeadline)},
-	{"latency", "Headline latencies", renderLatency},
-	{"bulk", "Headline of one writer", renderBulk},
+	{"headline", "Headline figures", renderHeadline},
 	{"accuracy", "Accuracy", ofThroughput(renderAccuracy)},
 	{"baseline", "Compared with an older commit", ofThroughput(renderBaseline)},
 	{"embedded", "In the process", ofThroughput(renderEmbedded)},
@@ -40,7 +37,7 @@ var sections = []section{
 	{"embedding", "The cost of embedding", renderEmbedding},
 	{"large", "A large cluster", renderLarge},
 	{"sizing", "Resources of one member", renderSizing},
-	{"plots", "Plots", ofThroughput(renderPlots)},
+	{"plots", "Plots", renderPlots},
 	{"details", "Latency, CPU time and memory of each case", ofThroughput(renderDetails)},
 }
 
@@ -54,10 +51,17 @@ func ofThroughput(render func(throughputResult) string) func(results) string {
 	}
 }
 
+const reportHeading = "# Benchmark results"
+
 // report returns all results as Markdown.
 func report(r results) string {
-	all := []string{"# Benchmark results"}
-	for _, s := range sections {
+	return paragraphs(reportHeading, renderSections(sections, r))
+}
+
+// renderSections returns the selected sections that have results, each with its heading.
+func renderSections(selected []section, r results) string {
+	var all []string
+	for _, s := range selected {
 		if text := s.render(r); text != "" {
 			all = append(all, "## "+s.title, text)
 		}
@@ -65,20 +69,27 @@ func report(r results) string {
 	return paragraphs(all...)
 }
 
-// writeReport writes report.md and the plots for the result files in dir.
+// writeReport writes the full report and the plots for the result files in dir.
 func writeReport(dir string) error {
 	r, err := loadResults(dir)
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(dir, "report.md"), []byte(report(r)), 0o644); err != nil {
+	return saveReport(dir, report(r), allPlots(r))
+}
+
+// saveReport writes text to report.md in dir, and the plots beside it.
+func saveReport(dir, text string, plots []plot) error {
+	if err := os.WriteFile(filepath.Join(dir, "report.md"), []byte(text), 0o644); err != nil {
 		return err
 	}
-	latest := r.latestThroughput()
-	if err := plotOverload(dir, r.Overload); err != nil || latest == nil {
-		return err
+
+	for _, p := range plots {
+		if err := os.WriteFile(filepath.Join(dir, p.file), []byte(p.svg), 0o644); err != nil {
+			return err
+		}
 	}
-	return plotWorkloads(dir, latest.Cases)
+	return nil
 }
 
 func renderRuns(r results) string {
@@ -99,25 +110,6 @@ func titleOf(system string) string {
 		return s.title
 	}
 	return system
-}
-
-// renderLatency has the README's figures from the parts distance and failover.
-func renderLatency(r results) string {
-	t := newTable("system", fmt.Sprintf("get at a follower, members %d ms apart, mean", betweenZones.Milliseconds()),
-		"failover after kill -9, median", "failover from a frozen leader, median")
-	for _, d := range r.Distance {
-		if d.Workload != "get, follower" || d.RoundTripMicros != micros(betweenZones) {
-			continue
-		}
-		medians := map[syscall.Signal]string{}
-		for _, f := range r.Failovers {
-			if first, _ := f.times(); f.System == d.System && len(first) > 0 {
-				medians[f.signal()] = seconds(median(first))
-			}
-		}
-		t.add(titleOf(d.System), fromMicros(d.MeanMicros), medians[syscall.SIGKILL], medians[syscall.SIGSTOP])
-	}
-	return t.String()
 }
 
 func renderDistance(r results) string {

@@ -1,15 +1,6 @@
 package main
 
-import (
-	"fmt"
-	"image/color"
-	"path/filepath"
-	"slices"
-
-	"gonum.org/v1/plot"
-	"gonum.org/v1/plot/plotter"
-	"gonum.org/v1/plot/vg"
-)
+import "fmt"
 
 // minOffered is the share of its calls that a phase must offer, or the report marks it.
 const minOffered = 0.95
@@ -37,11 +28,8 @@ func overloadSizes(all []overloadResult) []int {
 }
 
 func renderOverload(r results) string {
-	all := []string{renderOverloadRuns(r.Overload), renderOverloadPhases(r.Overload)}
-	for _, valueBytes := range overloadSizes(r.Overload) {
-		all = append(all, fmt.Sprintf("![Goodput over time, with values of %s](%s)", kibibytes(valueBytes), overloadPlot(valueBytes)))
-	}
-	return paragraphs(all...)
+	plots := overloadPlots(r.Overload)
+	return paragraphs(renderOverloadRuns(r.Overload), renderOverloadPhases(r.Overload), linksTo(plots))
 }
 
 func renderOverloadRuns(all []overloadResult) string {
@@ -82,57 +70,4 @@ func renderOverloadPhases(all []overloadResult) string {
 		}
 	}
 	return paragraphs(t.String(), note)
-}
-
-func overloadPlot(valueBytes int) string { return fileName("overload " + kibibytes(valueBytes)) }
-
-// plotOverload draws the goodput over time for each value size.
-func plotOverload(dir string, all []overloadResult) error {
-	for _, valueBytes := range overloadSizes(all) {
-		runs := slices.DeleteFunc(slices.Clone(all), func(o overloadResult) bool { return o.ValueBytes != valueBytes })
-		if err := plotGoodput(filepath.Join(dir, overloadPlot(valueBytes)), runs); err != nil {
-			return fmt.Errorf("plot the overload: %w", err)
-		}
-	}
-	return nil
-}
-
-func plotGoodput(file string, runs []overloadResult) error {
-	p := plot.New()
-	p.Title.Text = "puts of " + kibibytes(runs[0].ValueBytes)
-	p.X.Label.Text, p.Y.Label.Text = "seconds", "multiple of each system's capacity"
-	p.Y.Min, p.Legend.Top, p.Legend.Left = 0, true, true
-	add := func(name string, points plotter.XYs, c color.Color, dashes ...vg.Length) error {
-		line, err := plotter.NewLine(points)
-		if err == nil {
-			line.Color, line.Width, line.Dashes = c, vg.Points(1.5), dashes
-			p.Add(line)
-			p.Legend.Add(name, line)
-		}
-		return err
-	}
-	load, _ := runs[0].curves()
-	if err := add("load", load, color.Gray{0x8a}, vg.Points(3)); err != nil {
-		return err
-	}
-	for _, o := range runs {
-		_, goodput := o.curves()
-		if err := add(o.System, goodput, colours[o.System]); err != nil {
-			return err
-		}
-	}
-	return p.Save(6*vg.Inch, 3*vg.Inch, file)
-}
-
-// curves returns the load and the goodput by time, as multiples of the capacity.
-func (o overloadResult) curves() (load, goodput plotter.XYs) {
-	for i, p := range o.Phases {
-		begin := float64(i) * p.Seconds
-		load = append(load, plotter.XY{X: begin, Y: p.Load}, plotter.XY{X: begin + p.Seconds, Y: p.Load})
-		for j, sample := range p.Goodput {
-			middle := begin + (float64(j)+0.5)*p.Seconds/float64(len(p.Goodput))
-			goodput = append(goodput, plotter.XY{X: middle, Y: sample / o.Capacity.PutsPerSecond})
-		}
-	}
-	return load, goodput
 }

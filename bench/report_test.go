@@ -1,7 +1,6 @@
 package main
 
 import (
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -50,8 +49,8 @@ func TestPlainRatioOfEqualSystems(t *testing.T) {
 func TestReport(t *testing.T) {
 	text := strings.Join(strings.Fields(report(sampleResults())), " ")
 	for _, want := range []string{
-		"| get, leader | 1 | 6,000 | 3.0× dragonboat | 500 | 5.0× etcd |",
-		"| put, leader | 1 | 6,000 | 0.8× raft by hand | 500 | 2.5× NATS |",
+		"| linearizable get | 1 | 6,000 | 3.0× dragonboat | 500 | 5.0× etcd |",
+		"| put | 1 | 6,000 | 0.8× raft by hand | 500 | 2.5× NATS |",
 		"| **3.00 (3.00–3.00)** | 0.75 (0.75–0.75) † |",
 		"| 5.00 (5.00–5.00) | **2.50 (2.50–2.50)** |",
 		"`VerifyLeader`, which is not linearizable",
@@ -67,20 +66,6 @@ func TestReport(t *testing.T) {
 	}
 	if strings.Contains(text, "## Watches") || strings.Contains(text, "bbolt") {
 		t.Error("the report has a section or column that was not measured")
-	}
-}
-
-func TestReportLinksEachPlot(t *testing.T) {
-	plots, _ := filepath.Glob("results/*.svg")
-	if len(plots) == 0 {
-		t.Fatal("results has no plots")
-	}
-	pages := readFile(t, "results/report.md") + readFile(t, "../docs/sizing.md")
-	for _, path := range plots {
-		name := filepath.Base(path)
-		if !strings.Contains(pages, "("+name+")") && !strings.Contains(pages, "/"+name+")") {
-			t.Errorf("no page links %s", path)
-		}
 	}
 }
 

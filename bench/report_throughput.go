@@ -129,19 +129,45 @@ func withLegend(table string, marked ...string) string {
 	return paragraphs(table, legend)
 }
 
-// renderHeadline renders README's table: plain ratios, at the lowest and highest concurrency.
-func renderHeadline(r throughputResult) string {
-	callers := []int{slices.Min(headlineCallers), slices.Max(headlineCallers)}
-	headline := func(c caseResult) bool {
-		return slices.Contains(headlineWorkloads, c.Workload) && slices.Contains(callers, c.Callers) || c.benchCase == headlineTransaction
+// headlineLoss is a case in which Skiff is slower than a peer. README shows it too.
+var headlineLoss = benchCase{Workload: "stale get, ten times the data", Callers: 64}
+
+// headlineTitles names the workloads for README, whose reader has not seen the method.
+var headlineTitles = map[string]string{
+	"get, leader":                "linearizable get",
+	"put, leader":                "put",
+	headlineTransaction.Workload: "transaction on two keys",
+	headlineLoss.Workload:        "random stale get, beyond the caches",
+}
+
+// renderHeadline renders README's picture and table.
+func renderHeadline(r results) string {
+	return paragraphs(headlinePlot(r).link(), headlineTable(r.latestCases()))
+}
+
+// headlineTable has the cases that the picture lacks, with plain ratios.
+func headlineTable(cases []caseResult) string {
+	t := newTable("operation", "callers", "in the process", "compared", "over TCP", "compared")
+	for _, c := range cases {
+		embedded, dial := rate("skiff").cell(c), rate("skiff-dial").cell(c)
+		if c.inHeadlineTable() && embedded+dial != "" {
+			t.add(headlineTitles[c.Workload], count(c.Callers),
+				embedded, plainRatio("skiff").cell(c), dial, plainRatio("skiff-dial").cell(c))
+		}
 	}
-	embedded, dial := rate("skiff"), rate("skiff-dial")
-	embedded.title, dial.title = "embedded", "over TCP"
-	table := r.byCase(headline, embedded, plainRatio("skiff"), dial, plainRatio("skiff-dial"))
-	if table == "" {
+
+	if len(t.rows) == 0 {
 		return ""
 	}
-	return paragraphs(table, "Operations per second, compared with the fastest measured peer that gives the same guarantee.")
+	const legend = "Operations per second, compared with the fastest measured peer that gives the same guarantee."
+	return paragraphs(t.String(), legend)
+}
+
+func (c benchCase) inHeadlineTable() bool {
+	if slices.Contains(headlineWorkloads, c.Workload) {
+		return c.Callers == slices.Min(headlineCallers)
+	}
+	return c == headlineTransaction || c == headlineLoss
 }
 
 // plainRatio returns a column that compares ours with its fastest peer. It claims no difference if

@@ -39,6 +39,14 @@ func (r results) latestThroughput() *throughputResult {
 	return &latest
 }
 
+// latestCases returns the cases of latestThroughput, if there are any.
+func (r results) latestCases() []caseResult {
+	if latest := r.latestThroughput(); latest != nil {
+		return latest.Cases
+	}
+	return nil
+}
+
 func (r results) tenfoldIsLater() bool {
 	when := map[string]time.Time{}
 	for _, run := range r.Runs {
