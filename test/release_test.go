@@ -153,11 +153,15 @@ func TestPinnedCommit(t *testing.T) {
 		export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$1/.insteadOf" GIT_CONFIG_VALUE_0=https://git.example/team/
 		export GOPROXY="file://$(go env GOMODCACHE)/cache/download,$(go env GOPROXY)" GOSUMDB=off GOWORK=off GOFLAGS="-modcacherw"
 		export GOMODCACHE="$1/$2.cache"
-		mkdir "$1/$2" && cd "$1/$2" && cp ../main.go .
+		mkdir "$1/$2" && cd "$1/$2"
 `
+
+	// As in README, the program is added after the commit is pinned.
 	pin := strings.Replace(block(t, "README.md", "go mod edit"), "COMMIT", commit, 1)
-	if module := shell(t, dir, machine+"go mod init service\n"+pin+"cat go.mod", dir, "developer"); !strings.Contains(module, "-"+commit) {
+	steps := "go mod init service\n" + pin + "cp ../main.go .\ngo mod tidy\ncat go.mod"
+	if module := shell(t, dir, machine+steps, dir, "developer"); !strings.Contains(module, "-"+commit) {
 		t.Errorf("go.mod does not pin %s:\n%s", commit, module)
 	}
-	shell(t, dir, machine+"cp ../developer/go.* . && GOPRIVATE=git.example go list -deps", dir, "ci")
+
+	shell(t, dir, machine+"cp ../developer/* . && GOPRIVATE=git.example go list -deps", dir, "ci")
 }

@@ -220,13 +220,25 @@ func TestReadmeShell(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", dir, "./cmd/skiff", "./examples/grow").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+
+	serve := strings.TrimPrefix(blocks[2], "go install ./cmd/skiff\n")
+	serve = strings.NewReplacer(" &\n", " 2>>log &\n", ":9489", ":9493").Replace(serve) + "await 3 ready\n"
+	t.Run("the README's cluster stops cleanly", func(t *testing.T) {
+		const printRestOfLog = "wait\necho end >&3\nsed '/^end$/q' <&3\n"
+		out := string(runReadme(t, dir, serve+blocks[3]+printRestOfLog))
+		if strings.Count(out, "\nremoved ") != 2 || strings.Contains(out, "leadership transfer failed") {
+			t.Errorf("want two removed nodes, and no failed transfer:\n%s", out)
+		}
+	})
 	t.Run("a small cluster", func(t *testing.T) {
-		serve := strings.TrimPrefix(blocks[2], "go install ./cmd/skiff\n")
-		serve = strings.ReplaceAll(serve, " &\n", " 2>>log &\n") + "await 3 ready\n"
-		serve = strings.NewReplacer(":9489", ":9493", ":9488", ":9494", ":9487", ":9495").Replace(serve) + "curl -sf 127.0.0.1:9493\n"
-		use, leave, _ := strings.Cut(blocks[3], "skiff leave") // last, because the other pages need three members
-		others := slices.Concat(blocksOf(t, "docs/cli.md", "sh"), blocksOf(t, "docs/operations.md", "sh"), blocksOf(t, "docs/watch.md", "sh"))
-		out := runReadme(t, dir, serve+use+strings.Join(others, "")+"skiff leave"+leave)
+		use, _, _ := strings.Cut(blocks[3], "skiff leave") // the other pages need three members
+		others := slices.Concat(
+			blocksOf(t, "docs/cli.md", "sh"),
+			blocksOf(t, "docs/operations.md", "sh"),
+			blocksOf(t, "docs/watch.md", "sh"),
+		)
+
+		out := runReadme(t, dir, serve+"curl -sf 127.0.0.1:9493\n"+use+strings.Join(others, ""))
 		for _, want := range []string{"<html", `"value":"Ada"`, `"value":"Grace"`, "voter", "FEATURE LEVEL"} {
 			if !bytes.Contains(out, []byte(want)) {
 				t.Errorf("%q is not in the output:\n%s", want, out)
