@@ -282,7 +282,9 @@ func (v *View) Hash(ctx context.Context, keys util.Range, trim int, size int64) 
 	if err != nil {
 		return h, err
 	}
-	return h, msgpackutil.Unmarshal(reply, &h)
+
+	err = msgpackutil.Unmarshal(reply, &h)
+	return h, err
 }
 
 // Backup returns the next piece of a backup of the view: the pairs that follow the internal key
@@ -292,7 +294,9 @@ func (v *View) Backup(ctx context.Context, afterKey []byte) (p backup.Piece, err
 	if err != nil {
 		return p, err
 	}
-	return p, msgpackutil.Unmarshal(reply, &p)
+
+	err = msgpackutil.Unmarshal(reply, &p)
+	return p, err
 }
 
 // Iterator returns an iterator over a key range, or over all keys if slice is nil. The iterator

@@ -67,7 +67,9 @@ func (l *Leader) askPace(ctx context.Context, voter string, to []string, n int) 
 	if err != nil {
 		return p, err
 	}
-	return p, msgpackutil.Unmarshal(reply, &p)
+
+	err = msgpackutil.Unmarshal(reply, &p)
+	return p, err
 }
 
 // measurement holds the samples of one node.

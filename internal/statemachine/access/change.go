@@ -167,7 +167,8 @@ func EncodeChanges(changes []Change) []byte { return encode(changes) }
 
 // DecodeChanges is the inverse of EncodeChanges.
 func DecodeChanges(b []byte) (changes []Change, err error) {
-	return changes, msgpackutil.Unmarshal(b, &changes)
+	err = msgpackutil.Unmarshal(b, &changes)
+	return changes, err
 }
 
 func encode(v any) []byte {

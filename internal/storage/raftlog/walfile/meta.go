@@ -96,7 +96,9 @@ func decodeState(data, sum, closed []byte) (state types.PersistentState, last ui
 		}
 		last = binary.BigEndian.Uint64(closed)
 	}
-	return state, last, json.Unmarshal(data, &state)
+
+	err = json.Unmarshal(data, &state)
+	return state, last, err
 }
 
 // open verifies and opens the metadata file, and creates it if it is missing or empty. With
