@@ -70,6 +70,28 @@ func (p *permissions) read(c access.Caller, n access.Need, fn func() error) erro
 	return err
 }
 
+// openView calls open, and returns its view with the table that the view has. It shares the table in
+// use unless that is changing, because decoding up to 1 MiB costs more than most reads.
+func (p *permissions) openView(open func() (*storage.Snapshot, error)) (*storage.Snapshot, *access.Table, error) {
+	before := p.inUse.Load()
+	view, err := open()
+	if err != nil {
+		return nil, nil, err
+	}
+
+	unchanged := before.next == nil && before == p.inUse.Load()
+	if unchanged {
+		return view, before.table, nil
+	}
+
+	table, err := loadPermissions(view)
+	if err != nil {
+		view.Release()
+		return nil, nil, err
+	}
+	return view, table, nil
+}
+
 // loadPermissions reads the access control table from a store or a read view.
 func loadPermissions(store interface{ Access() ([]byte, error) }) (*access.Table, error) {
 	data, err := store.Access()
@@ -117,27 +139,15 @@ func (m *Machine) GetAs(c access.Caller, key []byte, ro *opt.ReadOptions) (value
 	return value, version, nil
 }
 
-// Snapshot opens a read view, and returns the table of roles and permissions in it. It shares the
-// machine's table unless that is changing, because decoding up to 1 MiB costs more than most reads.
+// Snapshot opens a read view, and returns the table of roles and permissions in it.
 func (m *Machine) Snapshot() (snap *storage.Snapshot, rights *access.Table, err error) {
-	before := m.permissions.inUse.Load()
-	err = m.Read(func(s *storage.Store) (err error) {
-		snap, err = s.Snapshot()
-		return err
+	return m.permissions.openView(func() (snap *storage.Snapshot, err error) {
+		err = m.Read(func(s *storage.Store) (err error) {
+			snap, err = s.Snapshot()
+			return err
+		})
+		return snap, err
 	})
-	if err != nil {
-		return nil, nil, err
-	}
-	unchanged := before.next == nil && before == m.permissions.inUse.Load()
-	if unchanged {
-		return snap, before.table, nil
-	}
-	rights, err = loadPermissions(snap)
-	if err != nil {
-		snap.Release()
-		return nil, nil, err
-	}
-	return snap, rights, nil
 }
 
 // changePermissions applies encoded changes to the access control table, if the caller is allowed

@@ -51,6 +51,43 @@ func TestReadDuringPermissionChange(t *testing.T) {
 	check("after the failed write")
 }
 
+// A view that has the writes after a revocation must also have the revocation.
+func TestViewHasThePermissionsOfItsState(t *testing.T) {
+	revoked := &access.Table{Roles: []access.Role{{Name: "admin", Administer: true}}}
+	wantRevoked := func(t *testing.T, m *machine, open func() (*storage.Snapshot, error)) {
+		t.Helper()
+		view, table, err := m.permissions.openView(open)
+		require.NoError(t, err)
+		defer view.Release()
+
+		if table.Check(access.Client("app"), access.Any) == nil {
+			t.Error("the view has the old table, which allows everything")
+		}
+	}
+	store := func(m *machine) error {
+		var b storage.Batch
+		b.SetAccess(revoked.Encode())
+		return m.Store().Write(&b)
+	}
+
+	t.Run("the table changes while the view opens", func(t *testing.T) {
+		m := freshMachine(t)
+		wantRevoked(t, m, func() (*storage.Snapshot, error) {
+			require.NoError(t, m.permissions.change(revoked, func() error { return store(m) }))
+			return m.Store().Snapshot()
+		})
+	})
+
+	t.Run("the view opens while the table changes", func(t *testing.T) {
+		m := freshMachine(t)
+		require.NoError(t, m.permissions.change(revoked, func() error {
+			require.NoError(t, store(m))
+			wantRevoked(t, m, m.Store().Snapshot)
+			return nil
+		}))
+	})
+}
+
 // A damaged table is not mistaken for an empty one, which would allow everything.
 func TestDamagedPermissionsAreCorruption(t *testing.T) {
 	store := freshMachine(t).Store()
