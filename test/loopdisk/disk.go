@@ -58,14 +58,20 @@ func (d *disk) read(p []byte, offset int64) {
 func (d *disk) write(p []byte, offset int64) {
 	for len(p) > 0 {
 		number := offset / blockSize
-		b := new(*d.latest(number))
+
+		// Copy on write: the medium and the earlier writes share the old block.
+		b := new(block)
+		*b = *d.latest(number)
 		n := copy(b[offset%blockSize:], p)
 		if *b == *zeros {
 			b = zeros // saves the memory of preallocated files and journals
 		}
+
 		d.cache[number] = b
 		d.writes = append(d.writes, blockWrite{number, b})
-		p, offset = p[n:], offset+int64(n)
+
+		p = p[n:]
+		offset += int64(n)
 	}
 }
 
