@@ -25,61 +25,78 @@ func TestLagBehindLatestLeader(t *testing.T) {
 	log := logOver(store, raftlog.Config{Retention: keepOne})
 	require.NoError(t, log.StoreLogs(entries[3:]))
 
-	member := func(i int, state State, term, last uint64) statusAnswer {
-		return statusAnswer{
-			member: Member{Address: fmt.Sprint(i), Voter: true},
-			status: &status{Stats: Stats{State: state, Term: term, LastIndex: last}, LastContact: time.Minute},
-		}
+	// member is a member's reply, and how far the member must then be reported to lag.
+	type member struct {
+		state       State // empty if the member is unreachable
+		term, last  uint64
+		wantEntries int64
+		wantBytes   int64
+		wantContact time.Duration
 	}
-	leader := func(i int, term, last uint64) statusAnswer {
-		a := member(i, StateLeader, term, last)
-		a.status.LastContact, a.status.Contacts = 0, map[string]time.Duration{"1": time.Second, "2": 2 * time.Second}
+	const unknown = -1
+
+	// A leader has last heard from member 1 a second ago, and from member 2 two seconds ago. For the
+	// other members, their own report counts, which is a minute.
+	answer := func(i int, m member) statusAnswer {
+		a := statusAnswer{member: Member{Address: fmt.Sprint(i), Voter: true}}
+		stats := Stats{State: m.state, Term: m.term, LastIndex: m.last}
+		switch m.state {
+		case "":
+			a.err = ErrUnreachable
+		case StateLeader:
+			a.status = &status{Stats: stats, Contacts: map[string]time.Duration{"1": time.Second, "2": 2 * time.Second}}
+		default:
+			a.status = &status{Stats: stats, LastContact: time.Minute}
+		}
 		return a
 	}
-	lost := func(i int) statusAnswer {
-		return statusAnswer{member: Member{Address: fmt.Sprint(i)}, err: ErrUnreachable}
-	}
-	type lag struct {
-		entries, bytes int64
-		contact        time.Duration
-	}
-	unknown := lag{-1, -1, -1}
-	for name, test := range map[string]struct {
-		answers []statusAnswer
-		want    []lag
-	}{
+
+	for name, members := range map[string][]member{
 		"behind": {
-			[]statusAnswer{leader(0, 2, 10), member(1, StateFollower, 2, 10), member(2, StateFollower, 2, 6), member(3, StateFollower, 2, 3)},
-			[]lag{{0, 0, 0}, {0, 0, time.Second}, {4, 400, 2 * time.Second}, {7, 700, time.Minute}},
+			{state: StateLeader, term: 2, last: 10},
+			{state: StateFollower, term: 2, last: 10, wantContact: time.Second},
+			{state: StateFollower, term: 2, last: 6, wantEntries: 4, wantBytes: 400, wantContact: 2 * time.Second},
+			{state: StateFollower, term: 2, last: 3, wantEntries: 7, wantBytes: 700, wantContact: time.Minute},
 		},
 		"entries from before the start": {
-			[]statusAnswer{leader(0, 2, 10), member(1, StateFollower, 2, 2)},
-			[]lag{{0, 0, 0}, {8, -1, time.Second}},
+			{state: StateLeader, term: 2, last: 10},
+			{state: StateFollower, term: 2, last: 2, wantEntries: 8, wantBytes: unknown, wantContact: time.Second},
 		},
 		"entries that only others have": {
-			[]statusAnswer{leader(0, 2, 12), member(1, StateFollower, 2, 9), member(2, StateFollower, 2, 12)},
-			[]lag{{0, 0, 0}, {3, -1, time.Second}, {0, 0, 2 * time.Second}},
+			{state: StateLeader, term: 2, last: 12},
+			{state: StateFollower, term: 2, last: 9, wantEntries: 3, wantBytes: unknown, wantContact: time.Second},
+			{state: StateFollower, term: 2, last: 12, wantContact: 2 * time.Second},
 		},
 		"ahead of a leader that was asked earlier": {
-			[]statusAnswer{leader(0, 2, 9), member(1, StateFollower, 2, 10)},
-			[]lag{{0, 0, 0}, {0, 0, time.Second}},
+			{state: StateLeader, term: 2, last: 9},
+			{state: StateFollower, term: 2, last: 10, wantContact: time.Second},
 		},
 		"a leader of the past": {
-			[]statusAnswer{leader(0, 2, 10), leader(1, 1, 4), lost(2)},
-			[]lag{{0, 0, 0}, {6, 600, time.Second}, {-1, -1, 2 * time.Second}},
+			{state: StateLeader, term: 2, last: 10},
+			{state: StateLeader, term: 1, last: 4, wantEntries: 6, wantBytes: 600, wantContact: time.Second},
+			{wantEntries: unknown, wantBytes: unknown, wantContact: 2 * time.Second},
 		},
 		"no leader": {
-			[]statusAnswer{member(0, StateCandidate, 2, 10), member(1, StateFollower, 2, 4), lost(2)},
-			[]lag{{-1, -1, time.Minute}, {-1, -1, time.Minute}, unknown},
+			{state: StateCandidate, term: 2, last: 10, wantEntries: unknown, wantBytes: unknown, wantContact: time.Minute},
+			{state: StateFollower, term: 2, last: 4, wantEntries: unknown, wantBytes: unknown, wantContact: time.Minute},
+			{wantEntries: unknown, wantBytes: unknown, wantContact: unknown},
 		},
 	} {
-		peers := describePeers(test.answers, log)
-		if len(peers) != len(test.want) {
-			t.Fatalf("%s: got %d peers, want %d", name, len(peers), len(test.want))
+		var answers []statusAnswer
+		for i, m := range members {
+			answers = append(answers, answer(i, m))
+		}
+
+		peers := describePeers(answers, log)
+
+		if len(peers) != len(members) {
+			t.Fatalf("%s: got %d peers, want %d", name, len(peers), len(members))
 		}
 		for i, p := range peers {
-			if got := (lag{p.Lag, p.LagBytes, p.LastContact}); got != test.want[i] {
-				t.Errorf("%s: peer %d is behind by %v, want %v", name, i, got, test.want[i])
+			m := members[i]
+			if p.Lag != m.wantEntries || p.LagBytes != m.wantBytes || p.LastContact != m.wantContact {
+				t.Errorf("%s: peer %d lags by %d entries, %d bytes and %v; want %d, %d and %v",
+					name, i, p.Lag, p.LagBytes, p.LastContact, m.wantEntries, m.wantBytes, m.wantContact)
 			}
 		}
 	}
