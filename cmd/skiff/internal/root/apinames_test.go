@@ -47,55 +47,81 @@ var notInCommands = []string{
 	"WebAssembly; set InMemory", // the command does not run there
 }
 
-// TestNoErrorNamesGoOptions checks all string literals in the source of the command and its
-// packages.
+// TestNoErrorNamesGoOptions checks all string literals in the library's packages that the command
+// links.
 func TestNoErrorNamesGoOptions(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", `{{with .Module}}{{if .Main}}{{$.Dir}}{{end}}{{end}}`, ".").Output()
-	require.NoError(t, err)
 	serve, _, err := newRootCmd(&cli.Env{}).Find([]string{"serve"})
 	require.NoError(t, err)
-	here, err := os.Getwd()
-	require.NoError(t, err)
+	goNames := goOptionNames()
+
+	texts := 0
+	for _, file := range librarySources(t) {
+		eachText(t, file, func(text string, option bool) {
+			texts++
+			if option {
+				text = optionErrorText(serve, &skiff.OptionError{Field: "Dir", Reason: text})
+			}
+
+			printed := asPrinted(text)
+			if found := goNames.FindString(printed); found != "" {
+				t.Errorf("%s: %q has %s", file, printed, found)
+			}
+		})
+	}
+
+	if texts < 1000 {
+		t.Errorf("found only %d texts", texts)
+	}
+}
+
+// goOptionNames matches the names of the library's options.
+func goOptionNames() *regexp.Regexp {
 	var names []string
-	for _, o := range []any{skiff.Options{}, skiff.DialOptions{}} {
-		for _, f := range reflect.VisibleFields(reflect.TypeOf(o)) {
-			if f.Name != "TLS" && f.Name != "Network" { // these are also ordinary words
+	for _, options := range []reflect.Type{reflect.TypeFor[skiff.Options](), reflect.TypeFor[skiff.DialOptions]()} {
+		for _, f := range reflect.VisibleFields(options) {
+			if f.IsExported() && f.Name != "TLS" && f.Name != "Network" { // these are also ordinary words
 				names = append(names, f.Name)
 			}
 		}
 	}
-	goNames := regexp.MustCompile(`Options\.|\b(` + strings.Join(names, "|") + `)\b`)
-	texts := 0
-	for dir := range strings.FieldsSeq(string(out)) {
+	return regexp.MustCompile(`Options\.|\b(` + strings.Join(names, "|") + `)\b`)
+}
+
+// librarySources returns the source files of the library's packages that the command links, without
+// tests.
+func librarySources(t *testing.T) (sources []string) {
+	t.Helper()
+	const dirsOfThisModule = `{{with .Module}}{{if .Main}}{{$.Dir}}{{end}}{{end}}`
+	dirs, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", dirsOfThisModule, ".").Output()
+	require.NoError(t, err)
+	here, err := os.Getwd()
+	require.NoError(t, err)
+
+	for dir := range strings.FieldsSeq(string(dirs)) {
 		if strings.HasPrefix(dir, filepath.Dir(here)) { // a package of the command
 			continue
 		}
+
 		files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		require.NoError(t, err)
 		for _, file := range files {
-			if strings.HasSuffix(file, "_test.go") {
-				continue
+			if !strings.HasSuffix(file, "_test.go") {
+				sources = append(sources, file)
 			}
-			eachText(t, file, func(text string, option bool) {
-				texts++
-				if option {
-					text = optionErrorText(serve, &skiff.OptionError{Field: "Dir", Reason: text})
-				}
-				text = strings.Join(cli.Messages(errors.New(text)), "\n")
-				for _, other := range notInCommands {
-					text = strings.ReplaceAll(text, other, "")
-				}
-				if found := goNames.FindString(text); found != "" {
-					t.Errorf("%s: %q has %s", file, text, found)
-				}
-			})
 		}
 	}
-	if texts < 1000 {
-		t.Errorf("found only %d texts", texts)
+	return sources
+}
+
+// asPrinted returns an error's text as the command prints it, without the parts in notInCommands.
+func asPrinted(text string) string {
+	text = strings.Join(cli.Messages(errors.New(text)), "\n")
+	for _, other := range notInCommands {
+		text = strings.ReplaceAll(text, other, "")
 	}
+	return text
 }
 
 // eachText calls f with each multi-word string literal in a file, and with whether the literal
