@@ -42,13 +42,19 @@ func TestSamplesFollowWritesWithoutReads(t *testing.T) {
 		if got := s.garbageKeys(); got != nil {
 			s.t.Fatalf("got garbage %q, want none", got)
 		}
-		s.set(keys[0], nil)
-		s.set(keys[1], []byte("small"))
-		s.set("another key", []byte("small"))
+
+		// Each of keys is the only key of its table, and so that table's sample. A deletion or an
+		// overwrite makes the sample garbage. A key that is in no table has no sample.
+		deleted, overwritten := keys[0], keys[1]
+		s.set(deleted, nil)
+		s.set(overwritten, []byte("small"))
+		s.set("in no table", []byte("small"))
+		want := []string{deleted, overwritten}
+
 		s.wantNoIO(func() {
 			for range 2 { // the second survey must remember what the first has found
-				if got := s.garbageKeys(); !slices.Equal(got, keys[:2]) {
-					s.t.Errorf("got garbage %q, want %q", got, keys[:2])
+				if got := s.garbageKeys(); !slices.Equal(got, want) {
+					s.t.Errorf("got garbage %q, want %q", got, want)
 				}
 			}
 		})
