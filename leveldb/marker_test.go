@@ -82,8 +82,8 @@ func TestMarkerAdvisesTheFullAddress(t *testing.T) {
 	})
 }
 
-// A crash before the swap leaves a marker under the database's new name. The next attempt reuses
-// that name.
+// putMarker writes the marker at PATH.before-skiff, and then swaps it with the database at PATH. A
+// crash in between leaves the marker there. The next attempt uses PATH.before-skiff again.
 func TestInterruptedMarker(t *testing.T) {
 	testmode.NoRetry(t)
 	mark := marker{Group: "db", ClusterID: "1"}

@@ -171,7 +171,7 @@ func (r *replica) open(path string, mode openMode) (backend, error) {
 		}
 	}
 	if mode.readOnly {
-		_ = m.backend.SetReadOnly() // fails only after a loss, like all later calls
+		_ = m.backend.SetReadOnly() // fails only if this machine has lost the lock, like all later calls
 	}
 	return m.backend, nil
 }
