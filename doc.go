@@ -17,8 +17,8 @@
 //
 // Every node holds the whole database in a goleveldb on its own disk, and serves reads and writes.
 // [Dial] returns the same [DB] to a client, a process that is not a member. All other options have
-// defaults that suit most services. The [manual] has a page for each task; read [Embedding] before
-// you go to production.
+// defaults that suit most services. In production, use [Node.Run] instead of Start and Stop; see
+// [Embedding]. The [manual] has a page for each task.
 //
 // # Features
 //

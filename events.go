@@ -265,7 +265,7 @@ type DiskLow struct {
 
 // Events about corruption of the state store. The repair happens only at startup. A program should
 // therefore restart its node after Repairable, and after the node has stopped with [ErrCorrupt] and
-// a non-empty [Stats.Damage].
+// a non-empty [Stats.Damage]. [Node.Run] returns an error in both cases.
 type (
 	// Damaged reports that a read, a write or the scrub has found corruption in this node's state
 	// store. Err is an [ErrCorrupt] that names the file. The node records the corruption in its

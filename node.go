@@ -36,8 +36,9 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
-// Node is a cluster member that runs in this process. Most programs need only [Node.Start],
-// [Node.WaitReady], [Node.DB] and [Node.Stop]. The other methods are for operating a cluster.
+// Node is a cluster member that runs in this process. A service needs only [Node.Run] and
+// [Node.DB]. [Node.Start], [Node.WaitReady] and [Node.Stop] control the node step by step. The
+// other methods are for operating a cluster.
 //
 // A node can be started only once. To restart it, create a new Node with the same options. A Node
 // is safe for concurrent use.
@@ -188,6 +189,10 @@ func (n *Node) Start(ctx context.Context) (err error) {
 	}
 	if err := n.start(ctx); err != nil {
 		n.life.Change(lifecycle.Starting, lifecycle.Stopping)
+		if errors.Is(err, ErrNodeRemoved) {
+			n.life.End(err) // for Err, since Run returns nil
+		}
+
 		err = n.wrap("start", nil, errors.Join(err, n.close()))
 		n.logHandler.Flush(time.Second)
 		n.life.Close(nil)

@@ -8,6 +8,9 @@
 //	defer held.Close(ctx)
 //	err = runJob(held.Context())
 //
+// The lock's context is independent of ctx, so a job that should stop at a shutdown must watch
+// both. [skiff.Node.Run] shows such a worker.
+//
 // # Paused processes
 //
 // A process can be paused for longer than its lock's TTL, for example because its machine is

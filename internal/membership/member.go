@@ -154,6 +154,7 @@ type Node interface {
 type Member struct {
 	Bootstrapper     *Bootstrapper
 	RollbackDetector *RollbackDetector
+	Rejoin           Rejoin // constant
 
 	config    Config
 	admission *admission

@@ -32,12 +32,16 @@ func Open(c Config) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
+	rejoin := decideRejoin(id, !empty && !joining, c) // before c.Join is replaced
+
 	c.Join = joinAddresses
 	m := newMember(c)
+	m.Rejoin = rejoin
 	m.Bootstrapper.joining.Store(joining)
 	if err := m.Bootstrapper.loadInitialMembers(id, empty); err != nil {
 		return nil, err
 	}
+
 	m.leaving.Store(id.Gone == datadir.Leaving) // it asked to leave, and has not seen the result
 	m.Bootstrapper.usedRecently = empty || time.Since(time.Unix(id.Used, 0)).Abs() < recentUseWindow
 	m.admission = &admission{logReaches: m.logReaches, incarnation: incarnationOf(id)}
@@ -115,7 +119,8 @@ func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joi
 		if id.Gone == datadir.Left && c.LeaveOnStop && !c.joins() {
 			joinAddresses = c.Peers
 		}
-		if !c.AwaitJoin && len(joinAddresses) == 0 && c.Discover == nil {
+		namesNoOther := len(joinAddresses) == 0 || isOnly(c.Address, joinAddresses)
+		if !c.AwaitJoin && namesNoOther && c.Discover == nil {
 			return false, nil, fmt.Errorf("%w (%s): start with Join (--join MEMBER) to become a member again, "+
 				"or move the data directory away to start as a new node",
 				errs.ErrNodeRemoved, id.Gone)
@@ -130,6 +135,34 @@ func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joi
 		return false, nil, ErrJoinsItself
 	}
 	return joining, joinAddresses, nil
+}
+
+// Rejoin says whether the node's next start, with the same configuration, would join the cluster
+// again if this run ends with a removal.
+type Rejoin struct {
+	// AfterRemoval applies to a removal during this run.
+	AfterRemoval bool
+	// AfterRemovalWhileDown applies to an earlier removal, of which the node learns in this run. It
+	// is false unless the node has started as a member.
+	AfterRemovalWhileDown bool
+}
+
+// decideRejoin predicts the result of decideJoining at the next start. id is from before this run.
+func decideRejoin(id datadir.Identity, startsAsMember bool, c Config) Rejoin {
+	joinsIf := func(gone string) bool {
+		joining, _, _ := decideJoining(datadir.Identity{Gone: gone}, false /* empty */, c) // false with an error
+		return joining
+	}
+
+	goneWhileDown := datadir.Removed
+	if id.Gone == datadir.Leaving { // see Expel
+		goneWhileDown = datadir.Left
+	}
+
+	return Rejoin{
+		AfterRemoval:          joinsIf(datadir.Removed),
+		AfterRemovalWhileDown: startsAsMember && joinsIf(goneWhileDown),
+	}
 }
 
 // joins reports whether the node is configured to join a cluster.

@@ -70,7 +70,7 @@ func (w *world) startNode(p *pod, process *container) (*skiff.Node, error) {
 	return node, node.Start(ctx)
 }
 
-// program is the service. It follows examples/embed.
+// program is the service. It follows Node.Run, but can be killed.
 func (w *world) program(p *pod, process *container) {
 	node, err := w.startNode(p, process)
 	if err != nil {

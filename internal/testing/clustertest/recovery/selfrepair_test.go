@@ -92,6 +92,36 @@ func (c corruptibleCluster) restart(i int) *skiff.Repaired {
 	return new((<-events.C).(skiff.Repaired))
 }
 
+// A function that ignores its context makes the node fail. Either way, the next start repairs it.
+func TestRunAsksForRepair(t *testing.T) {
+	t.Parallel()
+	for name, ignoresContext := range map[string]bool{"returns": false, "ignores its context": true} {
+		t.Run(name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c := newCorruptibleCluster(t, 3, nil)
+				c.Stop(0)
+				c.Nodes[0] = c.NewNode(0)
+
+				err := c.Nodes[0].Run(t.Context(), func(ctx context.Context) error {
+					c.corruptAndDetect(t, 0)
+					<-ctx.Done()
+					if ignoresContext {
+						time.Sleep(2 * time.Minute)
+					}
+					return nil
+				})
+
+				if !errors.Is(err, skiff.ErrCorrupt) || errors.Is(err, skiff.ErrFailed) != ignoresContext {
+					t.Errorf("Run returned %v; want ErrCorrupt, and ErrFailed: %t", err, ignoresContext)
+				}
+				if c.restart(0) == nil {
+					t.Error("the next start repaired nothing")
+				}
+			})
+		})
+	}
+}
+
 func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 	t.Parallel()
 	for name, choose := range map[string]func(*clustertest.Cluster) int{"follower": (*clustertest.Cluster).Follower, "leader": (*clustertest.Cluster).WaitLeader} {
