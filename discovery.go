@@ -144,9 +144,11 @@ func (o *Options) resolveBootstrap(addr string) error {
 		o.Peers, o.Expect = nil, 0 // this node joins
 	case o.Nonvoter && (len(o.Peers) > 0 || o.Expect > 0):
 		return &OptionError{"Nonvoter", "is only for a node that joins a cluster, but this node can bootstrap one; remove Peers and Expect here"}
+	case len(o.Peers) > 0 && !listedInPeers && o.Expect == len(o.Peers):
+		o.Expect = initialMembers // this node counts too
 	case len(o.Peers) > 0 && o.Expect > 0 && o.Expect != initialMembers:
 		return &OptionError{"Expect",
-			fmt.Sprintf("is %d, but Peers lists %d nodes, including this node; the numbers must match", o.Expect, initialMembers)}
+			fmt.Sprintf("is %d, but Peers and this node make %d; the numbers must match", o.Expect, initialMembers)}
 	}
 	return nil
 }

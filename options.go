@@ -86,9 +86,11 @@ type Options struct {
 	// disks can be lost: if a majority has lost its disks while the other nodes are down, it looks
 	// like a first start, and the majority bootstraps a new, empty cluster.
 	//
-	// With Peers, Expect must be the number of initial members. Without Peers, the node bootstraps
-	// a cluster with the nodes that Discover finds, once there are Expect nodes without data and no
-	// node is in a cluster. All nodes must use the same value.
+	// With Peers, set Expect to len(Peers). The bootstrap then needs all of them and this node. If
+	// Peers omits this node, len(Peers)+1 means the same.
+	//
+	// Without Peers, the node bootstraps a cluster with the nodes that Discover finds, once there
+	// are Expect nodes without data and no node is in a cluster. All nodes must use the same value.
 	Expect int
 
 	// AwaitJoin makes a node without data, or a node that was removed from its cluster, wait until

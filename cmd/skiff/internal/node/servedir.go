@@ -28,6 +28,10 @@ func (s *nodeServer) storedIdentity() (datadir.Identity, error) {
 func (s *nodeServer) checkOptions() error {
 	s.ignoreUnusedNonvoter()
 	_, err := skiff.New(s.address, s.options)
+	if err == nil {
+		err = s.checkExpectCountsSelf()
+	}
+
 	if invalid, ok := errors.AsType[*skiff.OptionError](err); !ok || invalid.Field != "Expect" || s.options.Expect < 0 {
 		return err
 	}
@@ -44,6 +48,20 @@ func (s *nodeServer) checkOptions() error {
 		s.options.Expect, matching.Expect, s.options.Dir)
 	s.options = matching
 	return nil
+}
+
+// checkExpectCountsSelf returns an error if --peer and --expect both omit a node that does not
+// join. skiff.New accepts that, but a new node would wait in vain: it probably lacks --join.
+func (s *nodeServer) checkExpectCountsSelf() error {
+	o := s.options
+	nodes := countNodes(append([]string{s.address}, o.Peers...))
+	joins := len(o.Join) > 0 || o.Discover != nil
+	if joins || o.Expect == 0 || o.Expect == nodes {
+		return nil
+	}
+
+	reason := fmt.Sprintf("is %d, but Peers and this node make %d; the numbers must match", o.Expect, nodes)
+	return &skiff.OptionError{Field: "Expect", Reason: reason}
 }
 
 // ignoreUnusedNonvoter drops --nonvoter, with a warning, if the node is already a member and does
