@@ -68,7 +68,8 @@ var (
 
 	// ErrRejected means that a write was not applied, and that the same write would fail again.
 	// More specific errors, such as [ErrConflict], also match ErrRejected and give the reason.
-	// After a conflict, read the data again and retry with the new values.
+	// After a conflict, read the data again and retry with the new values. If [DB.Update] has run
+	// out of time for that, its error also matches the context's error, and it can be repeated.
 	ErrRejected = errs.ErrRejected
 
 	// ErrConflict means that a write's condition did not hold, or that data read by a transaction

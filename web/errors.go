@@ -2,11 +2,15 @@ package web
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/lock"
+	"github.com/skiffdb/skiff/table"
 )
 
 // statusError is an error with an HTTP status code.
@@ -26,8 +30,58 @@ type errorResponse struct {
 	Token skiff.Token `json:"token,omitempty"` // identifies a write with an unknown outcome
 }
 
-// statusOf returns the HTTP status code for an error. 503 and 507 guarantee that nothing was
-// written.
+// Status returns the HTTP status for an error of a [skiff.DB], a table or a lock, in your own
+// handlers. Later versions may give an error a more specific status.
+//
+//   - 504: the write may have been applied; see [skiff.ErrUnknownOutcome].
+//   - 503, or 507 if the disks are full: the call can succeed later, or on another node. That
+//     includes an Update that ran out of time, although its error matches [skiff.ErrConflict].
+//   - 4xx: the same call would fail again, unless the data changes. A missing key is 404. A
+//     conflict or a taken lock is 409.
+//   - 500: a stored row does not decode, or the error is unknown, such as one of your own.
+//
+// With 4xx, 503 and 507, the write that failed was not applied. The status says nothing about the
+// request's earlier writes. Those include the earlier batches of DeleteRange, PutAll and package
+// bulk. The status of nil is 200.
+func Status(err error) int {
+	is := func(targets ...error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+	}
+
+	// The order matters, because an error also matches its cause.
+	switch {
+	case err == nil:
+		return http.StatusOK
+	case is(skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere, skiff.ErrSessionExpired):
+		return http.StatusGatewayTimeout
+	case errors.As(err, new(*table.DecodeError)):
+		return http.StatusInternalServerError
+	case is(skiff.ErrNoSpace):
+		return http.StatusInsufficientStorage
+	case is(context.DeadlineExceeded, context.Canceled),
+		is(skiff.ErrViewLost, skiff.ErrTooManyLeases, skiff.ErrUnsupported):
+		return http.StatusServiceUnavailable // these can match ErrRejected, but a later attempt can succeed
+	case is(skiff.ErrNotFound):
+		return http.StatusNotFound
+	case is(skiff.ErrDenied):
+		return http.StatusForbidden
+	case is(skiff.ErrCompacted):
+		return http.StatusGone
+	case is(skiff.ErrTooLarge), errors.As(err, new(*http.MaxBytesError)):
+		return http.StatusRequestEntityTooLarge
+	case is(skiff.ErrCursor), errors.As(err, new(*skiff.OptionError)):
+		return http.StatusBadRequest
+	case is(skiff.ErrRejected, lock.ErrTaken):
+		return http.StatusConflict
+	case is(skiff.ErrNotApplied, skiff.ErrNoLeader, skiff.ErrNotRunning), errors.As(err, new(*skiff.Error)):
+		return http.StatusServiceUnavailable // no quorum, or a replica that is stopped or damaged
+	}
+	return http.StatusInternalServerError
+}
+
+// statusOf returns the status of an error in Handler's protocol. It differs from Status, because
+// there each conflict is a failed precondition, and each error is Skiff's. 503 and 507 guarantee
+// that nothing was written.
 func statusOf(err error) int {
 	var withStatus *statusError
 	var invalid *skiff.OptionError
@@ -76,32 +130,42 @@ var kindByStatus = map[int]string{
 	http.StatusInsufficientStorage:   "no_space",
 }
 
-func kindOf(err error) string {
+func kindOf(status int, err error) string {
 	switch {
 	case errors.Is(err, errUnknownPath):
 		return "unknown_path"
 	case errors.Is(err, skiff.ErrNotEverywhere):
 		return "not_everywhere"
 	}
-	return cmp.Or(kindByStatus[statusOf(err)], "error")
+	return cmp.Or(kindByStatus[status], "error")
 }
 
-// writeError sends an error response.
+// writeError sends an error response of Handler.
 func writeError(w http.ResponseWriter, err error) {
-	response := errorResponse{Error: err.Error(), Kind: kindOf(err)}
 	status := statusOf(err)
-	if e, ok := errors.AsType[*skiff.Error](err); ok {
-		response.Token = e.Token
-	}
-	switch {
-	case status == http.StatusUnauthorized:
-		w.Header().Set("WWW-Authenticate", "Bearer")
-	case status == http.StatusUnsupportedMediaType:
-		w.Header().Set("Accept-Encoding", "gzip")
-	case status == http.StatusServiceUnavailable:
-		w.Header().Set("Retry-After", "1")
-	case status == http.StatusGatewayTimeout && response.Token != "":
+	response := errorResponse{Error: err.Error(), Kind: kindOf(status, err), Token: tokenOf(err)}
+	if response.Token != "" && status == http.StatusGatewayTimeout {
 		response.Error = "the write may have been applied; check with GET /outcome/TOKEN: " + response.Error
+	}
+	writeErrorResponse(w, status, response)
+}
+
+// tokenOf returns the token of a write with an unknown outcome, or "".
+func tokenOf(err error) skiff.Token {
+	if e, ok := errors.AsType[*skiff.Error](err); ok {
+		return e.Token
+	}
+	return ""
+}
+
+func writeErrorResponse(w http.ResponseWriter, status int, response errorResponse) {
+	switch status {
+	case http.StatusUnauthorized:
+		w.Header().Set("WWW-Authenticate", "Bearer")
+	case http.StatusUnsupportedMediaType:
+		w.Header().Set("Accept-Encoding", "gzip")
+	case http.StatusServiceUnavailable:
+		w.Header().Set("Retry-After", "1")
 	}
 	writeJSON(w, status, response)
 }

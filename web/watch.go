@@ -30,6 +30,11 @@ func (q *request) watch(w http.ResponseWriter) error {
 		return q.askToReconnect(w, err)
 	}
 	defer release()
+
+	ctx, cancel := untilShutdown(q.Context())
+	defer cancel()
+	q.Request = q.WithContext(ctx)
+
 	out := newStream(w, "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // keeps nginx from buffering events
 	defer out.close()

@@ -11,6 +11,9 @@
 // read consistency of the handler's DB.
 //
 // If-Match accepts an ETag that a proxy has made weak or has extended, as in "5-gzip".
+//
+// For your own HTTP service on an embedded node, use [Serve], [Probes] and [Func]; see
+// docs/embedding.md.
 package web
 
 import (
@@ -92,14 +95,15 @@ type Options struct {
 // error.
 //
 // A watch runs until its client disconnects, the node stops, or the server closes.
-// [http.Server.Shutdown] waits for watches, so call Close after a grace period. A list that fails
-// midway panics with [http.ErrAbortHandler]; middleware must not turn that panic into a response.
+// [http.Server.Shutdown] waits for watches, so use [Serve], or call Close after a grace period. A
+// list that fails midway panics with [http.ErrAbortHandler]; middleware must not turn that panic
+// into a response.
 //
 // A TLS server uses HTTP/2 by default: set [http.Server.HTTP2] to [HTTP2Config]. Otherwise clients
 // that stop reading hold their requests, and an upload that has to wait for memory gets 503 after a
 // second if it stalls other uploads on its connection.
 func Handler(db *skiff.DB, o Options) http.Handler {
-	o.Timeout = min(cmp.Or(o.Timeout, 10*time.Second), duration.Never)
+	o.Timeout = min(cmp.Or(o.Timeout, defaultTimeout), duration.Never)
 	o.Memory = min(cmp.Or(o.Memory, 64<<20), math.MaxInt64/4) // responses get four times as much
 	o.MaxStreams = cmp.Or(o.MaxStreams, 1024)
 	s := &service{
@@ -213,6 +217,7 @@ type action func(*request, http.ResponseWriter) error
 func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store, no-transform")
 	w.Header().Set("X-Content-Type-Options", "nosniff") // keeps browsers from treating a value as a page or a script
+	awaitStart(r.Context(), s.options.Timeout)
 	if err := s.serve(w, r); err != nil {
 		writeError(w, err)
 	}

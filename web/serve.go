@@ -1,0 +1,159 @@
+package web
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/skiffdb/skiff"
+)
+
+// defaultTimeout is the default of Options.Timeout, and of Func's timeout.
+const defaultTimeout = 10 * time.Second
+
+// minDrain is the least time that Serve gives to the requests in flight: the default timeout, and a
+// second for the response.
+const minDrain = defaultTimeout + time.Second
+
+// Serve calls [skiff.Node.Run] for a node that has not been started, and serves HTTP on l, until
+// ctx is done, or the node stops or needs a restart. The result is that of Run, or the server's
+// error. After an error, exit with status 1, so that the supervisor restarts the program. After
+// nil, exit with status 0. Serve handles no signals:
+//
+//	mux.Handle("POST /orders", web.Func(5*time.Second, createOrder))
+//	server := &http.Server{Handler: web.Probes(node, mux), ReadTimeout: 10 * time.Second}
+//
+//	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+//	defer stop()
+//	if err := web.Serve(ctx, node, server, l); err != nil {
+//		log.Fatal(err)
+//	}
+//
+// Serve owns server and l: it replaces server.BaseContext by a wrapper, shuts the server down, and
+// closes l. If server has a TLSConfig, Serve serves HTTPS with its certificates, so l must not be a
+// TLS listener then. Serve adds no routes; wrap the server's handler in [Probes].
+//
+// The server starts before the node, so that the probes answer during a long repair. Meanwhile the
+// requests of [Func] and [Handler] wait for the node, within their timeouts. In other handlers, a
+// call fails with [skiff.ErrNotRunning]. So it does before Serve: create handles and tables there,
+// but read and write nothing.
+//
+// The server stops before the node. Serve closes the watches of Handler. Other requests get 11 s to
+// finish, or server.WriteTimeout if that is longer. Serve then disconnects their clients. To close
+// your own streams at once, and hijacked connections at all, use [http.Server.RegisterOnShutdown].
+//
+// Serve does not wait for the program's other goroutines. If those must finish before the node
+// stops, call Run yourself, and start an [http.Server] with Probes before it.
+func Serve(ctx context.Context, node *skiff.Node, server *http.Server, l net.Listener) error {
+	defer l.Close() //nolint:errcheck // the server has usually closed it
+
+	serving, endServing := context.WithCancel(ctx)
+	defer endServing()
+	starting, endStarting := context.WithCancel(serving)
+	defer endStarting()
+	addPhases(server, &servePhases{starting: starting, serving: serving})
+
+	stopServer := sync.OnceFunc(func() {
+		endServing()
+		drain(context.WithoutCancel(ctx), server)
+	})
+
+	// Run takes a canceled context for a wish to stay down, so stopServer must not cancel this one.
+	running, endRunning := context.WithCancel(ctx)
+	defer endRunning()
+
+	var serveErr error
+	var accepting sync.WaitGroup
+	accepting.Go(func() {
+		serveErr = serveUntilClosed(server, l)
+		if serving.Err() == nil { // the server has failed, or the program has closed it
+			endRunning()
+		}
+	})
+
+	err := node.Run(running, func(ctx context.Context) error {
+		endStarting()
+		<-ctx.Done()
+		stopServer()
+		return nil
+	})
+	stopServer() // if the node has not started
+
+	accepting.Wait()
+	return errors.Join(err, serveErr)
+}
+
+// serveUntilClosed serves HTTP or HTTPS on l. It returns nil when the server is shut down or
+// closed.
+func serveUntilClosed(server *http.Server, l net.Listener) (err error) {
+	if server.TLSConfig != nil {
+		err = server.ServeTLS(l, "", "")
+	} else {
+		err = server.Serve(l)
+	}
+
+	if errors.Is(err, http.ErrServerClosed) {
+		return nil
+	}
+	return err
+}
+
+// drain shuts a server down, and disconnects the clients whose requests take too long.
+func drain(ctx context.Context, server *http.Server) {
+	ctx, cancel := context.WithTimeout(ctx, max(minDrain, server.WriteTimeout))
+	defer cancel()
+
+	if err := server.Shutdown(ctx); err != nil {
+		_ = server.Close() // can only fail for a listener, which Shutdown has closed
+	}
+}
+
+// servePhases is in the context of each request of Serve. Each phase's context is done when the
+// phase is over.
+type servePhases struct{ starting, serving context.Context }
+
+type servePhasesKey struct{}
+
+// addPhases adds phases to the contexts of a server's requests.
+func addPhases(server *http.Server, phases *servePhases) {
+	ownBase := server.BaseContext
+	server.BaseContext = func(l net.Listener) context.Context {
+		base := context.Background()
+		if ownBase != nil {
+			base = ownBase(l)
+		}
+		return context.WithValue(base, servePhasesKey{}, phases)
+	}
+}
+
+// awaitStart holds a request of Serve while the node starts, for at most timeout.
+func awaitStart(ctx context.Context, timeout time.Duration) {
+	phases, ok := ctx.Value(servePhasesKey{}).(*servePhases)
+	if !ok || phases.starting.Err() != nil {
+		return
+	}
+
+	select {
+	case <-phases.starting.Done():
+	case <-ctx.Done():
+	case <-time.After(timeout):
+	}
+}
+
+// untilShutdown returns a context for a request that is also canceled when Serve shuts down.
+func untilShutdown(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	phases, ok := ctx.Value(servePhasesKey{}).(*servePhases)
+	if !ok {
+		return ctx, cancel
+	}
+
+	stop := context.AfterFunc(phases.serving, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
