@@ -45,6 +45,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
@@ -76,51 +77,106 @@ func main() {
 // reachable. Machines listed after them in the layout join it.
 const copies = 3
 
-// serve runs a machine until ctx is done. If a node fails, serve returns its error, so that a
-// supervisor such as systemd restarts the program.
+// serve runs a machine until ctx is done. If a node fails or needs a repair, serve returns an
+// error, so that a supervisor such as systemd restarts the program. A node that is removed from its
+// cluster stays down, and the machine continues without it.
 func serve(ctx context.Context, l layout, machine, dir string) (err error) {
 	here, known := l.Machines[machine]
 	if !known || len(l.Clusters) == 0 {
 		return errors.New("the layout has no such machine, or no clusters")
 	}
+
 	network, err := skiff.NewNetwork(here.Address, skiff.NetworkOptions{})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, network.Close()) }()
-	ended := make(chan error, len(l.Clusters)+1)
+
+	nodes, err := newNodes(l, machine, dir, network)
+	if err != nil {
+		return err
+	}
+
+	ctx, exit := context.WithCancel(ctx)
+	defer exit()
+	stopNodes := runNodes(ctx, nodes, exit)
+	defer func() { err = errors.Join(err, stopNodes()) }()
+
+	return serveEvents(ctx, l, machine, dir)
+}
+
+// newNodes creates a node for each cluster that lists the machine.
+func newNodes(l layout, machine, dir string, network *skiff.Network) (nodes []*skiff.Node, err error) {
 	for cluster, members := range l.Clusters {
 		if !slices.Contains(members, machine) {
 			continue
 		}
+
 		all := l.addresses(cluster)
 		initialMembers := all[:min(copies, len(all))]
 		node, err := skiff.New(network.Address(cluster), skiff.Options{
-			Network: network, Dir: filepath.Join(dir, cluster), Region: here.Region, Zone: here.Zone,
-			Peers: initialMembers, Expect: len(initialMembers), Join: all,
+			Network: network,
+			Dir:     filepath.Join(dir, cluster),
+			Region:  l.Machines[machine].Region,
+			Zone:    l.Machines[machine].Zone,
+			Peers:   initialMembers,
+			Expect:  len(initialMembers),
+			Join:    all,
 		})
-		if err == nil {
-			err = node.Start(ctx)
-		}
 		if err != nil {
-			return err
+			return nil, err
 		}
-		defer func() { _ = node.Stop(context.WithoutCancel(ctx)) }() // acknowledged writes are already on disk
-		go func() { <-node.Done(); ended <- node.Err() }()
+		nodes = append(nodes, node)
 	}
+	return nodes, nil
+}
+
+// runNodes runs the nodes until stop is called, also after ctx is done: the outboxes close first.
+// It calls exit if a node needs a restart. stop waits for the nodes, and returns their errors.
+func runNodes(ctx context.Context, nodes []*skiff.Node, exit func()) (stop func() error) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	idle := func(ctx context.Context) error { // the program reaches all clusters as a client
+		<-ctx.Done()
+		return nil
+	}
+
+	var running sync.WaitGroup
+	results := make([]error, len(nodes))
+	for i, node := range nodes {
+		running.Go(func() {
+			results[i] = node.Run(ctx, idle)
+			if results[i] != nil {
+				exit()
+			}
+		})
+	}
+
+	return func() error {
+		cancel()
+		running.Wait()
+		return errors.Join(results...)
+	}
+}
+
+// serveEvents serves the machine's HTTP port until ctx is done.
+func serveEvents(ctx context.Context, l layout, machine, dir string) (err error) {
 	a, err := open(l, machine, dir)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, a.close()) }()
-	server := &http.Server{Addr: here.HTTP, Handler: a.handler(), ReadHeaderTimeout: time.Minute}
-	defer server.Close() //nolint:errcheck // there is nothing to save
-	go func() { ended <- server.ListenAndServe() }()
+
+	server := &http.Server{Addr: l.Machines[machine].HTTP, Handler: a.handler(), ReadHeaderTimeout: time.Minute}
+	served := make(chan error, 1)
+	go func() { served <- server.ListenAndServe() }()
+
 	select {
-	case err := <-ended:
+	case err := <-served:
 		return err
 	case <-ctx.Done():
-		return nil
+		err := server.Close()
+		<-served //nolint:errcheck // always ErrServerClosed
+		return err
 	}
 }
 

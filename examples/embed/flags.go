@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"flag"
 	"log/slog"
 	"strings"
@@ -50,7 +49,7 @@ func parseFlags() (httpAddress, raftAddress string, o skiff.Options) {
 		}
 	}
 	if len(o.Peers) > 0 {
-		o.Expect = initialMembers(raftAddress, o)
+		o.Expect = len(o.Peers) // see "Bootstrap a cluster once" in docs/discovery.md
 	}
 	if tls != (skiff.TLS{}) {
 		o.TLS = &tls
@@ -58,17 +57,6 @@ func parseFlags() (httpAddress, raftAddress string, o skiff.Options) {
 		slog.Warn("TLS is off: anyone who can reach the node can read, write and remove members", "raft", raftAddress)
 	}
 	return httpAddress, raftAddress, o
-}
-
-// initialMembers returns the value for Expect, with which bootstrap needs every initial member once.
-// Otherwise two nodes that have lost their disks could start a second, empty cluster.
-func initialMembers(raftAddress string, o skiff.Options) int {
-	o.Expect = len(o.Peers)
-	_, err := skiff.New(raftAddress, o) // only validates the options
-	if invalid, ok := errors.AsType[*skiff.OptionError](err); ok && invalid.Field == "Expect" {
-		return o.Expect + 1 // -peers lists only the other members
-	}
-	return o.Expect
 }
 
 func split(list string) []string {

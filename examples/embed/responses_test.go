@@ -1,9 +1,7 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -12,48 +10,15 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/skifftest"
-	"github.com/skiffdb/skiff/table"
 )
-
-func TestStatusOf(t *testing.T) {
-	failed := func(kind, cause error) error { return &skiff.Error{Op: "put", Kind: kind, Err: cause} }
-	for _, test := range []struct {
-		err  error
-		want int
-	}{
-		{errBadBody, 400},
-		{skiff.ErrNotFound, 404},
-		{failed(skiff.ErrRejected, nil), 400},
-		{failed(skiff.ErrConflict, nil), 409},
-		{failed(skiff.ErrTooLarge, nil), 413},
-		{errors.Join(errBadBody, &http.MaxBytesError{}), 413},
-		{&table.DecodeError{Err: errors.New("not JSON")}, 500},
-		{failed(skiff.ErrNotApplied, skiff.ErrNoLeader), 503},
-		{failed(skiff.ErrNoLeader, context.DeadlineExceeded), 503},
-		{failed(skiff.ErrConflict, context.DeadlineExceeded), 503},
-		{failed(skiff.ErrConflict, context.Canceled), 503},
-		{failed(skiff.ErrNoSpace, context.DeadlineExceeded), 507},
-		{failed(skiff.ErrCorrupt, nil), 503},
-		{failed(skiff.ErrRejected, skiff.ErrViewLost), 503},
-		{failed(skiff.ErrTooManyLeases, nil), 503},
-		{failed(skiff.ErrUnknownOutcome, skiff.ErrNoLeader), 504},
-		{failed(skiff.ErrUnknownOutcome, skiff.ErrNoSpace), 504},
-		{failed(skiff.ErrNotApplied, skiff.ErrNoSpace), 507},
-	} {
-		if got := statusOf(test.err); got != test.want {
-			t.Errorf("%v: status %d, want %d", test.err, got, test.want)
-		}
-	}
-}
 
 // A leader that is partitioned during a write responds with 504, and a token that later resolves
 // the outcome. This timing cannot be reproduced with real processes.
 func TestUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
-		leader, started := c.WaitLeader(), make(chan struct{})
-		close(started)
-		handler := newHandler(t.Context(), c.Node(leader), started, defaultTimeout)
+		leader := c.WaitLeader()
+		handler := newHandler(c.Node(leader), defaultTimeout)
 		do := func(method, path string) *httptest.ResponseRecorder {
 			w := httptest.NewRecorder()
 			handler.ServeHTTP(w, httptest.NewRequest(method, "http://localhost"+path, strings.NewReader("{}")))
@@ -65,7 +30,7 @@ func TestUnknownOutcome(t *testing.T) {
 
 		c.Partition([]int{leader}, []int{(leader + 1) % 3, (leader + 2) % 3})
 		w := do("DELETE", "/accounts/1") // a PUT is a transaction, which fails before its commit
-		var body errorBody
+		var body struct{ Token skiff.Token }
 		if err := json.Unmarshal(w.Body.Bytes(), &body); err != nil || w.Code != http.StatusGatewayTimeout || body.Token == "" {
 			t.Fatal(w.Code, w.Body, err)
 		}
@@ -82,7 +47,7 @@ func TestUnknownOutcome(t *testing.T) {
 
 func TestETags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		routes := tableRoutes(skifftest.New(t, 1).DB(0))
+		routes := tableRoutes(skifftest.New(t, 1).DB(0), defaultTimeout)
 		do := func(method string, want int, ifMatch ...string) (etag string) {
 			t.Helper()
 			r, w := httptest.NewRequestWithContext(t.Context(), method, "/accounts/1", strings.NewReader("{}")), httptest.NewRecorder()

@@ -8,9 +8,11 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/table"
+	"github.com/skiffdb/skiff/web"
 )
 
 // Account stands for your own data.
@@ -21,41 +23,64 @@ type Account struct {
 
 const maxBody = 1 << 20 // bytes
 
-// tableRoutes is the application. Each request's context must have a deadline.
-func tableRoutes(db *skiff.DB) http.Handler {
+// tableRoutes is the application. Each request takes at most timeout.
+func tableRoutes(db *skiff.DB, timeout time.Duration) http.Handler {
 	accounts := table.New[string, Account](db, "accounts/")
 	counters := table.New[string, int64](db, "counters/")
 
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /accounts/{id}", func(w http.ResponseWriter, r *http.Request) {
+	mux.Handle("GET /accounts/{id}", web.Func(timeout, func(w http.ResponseWriter, r *http.Request) error {
 		account, version, err := accounts.GetVersioned(r.Context(), r.PathValue("id"))
 		setETag(w, version, err)
-		writeValue(w, account, err)
-	})
-	mux.HandleFunc("PUT /accounts/{id}", func(w http.ResponseWriter, r *http.Request) {
+		return respond(w, account, err)
+	}))
+	mux.Handle("PUT /accounts/{id}", web.Func(timeout, func(w http.ResponseWriter, r *http.Request) error {
 		account, err := readAccount(w, r)
 		var version uint64
 		if err == nil {
 			version, err = putAccount(r, db, accounts, account)
 		}
 		setETag(w, version, err)
-		writeResult(w, err)
-	})
-	mux.HandleFunc("DELETE /accounts/{id}", func(w http.ResponseWriter, r *http.Request) {
-		writeResult(w, deleteAccount(r, accounts))
-	})
-	mux.HandleFunc("GET /counters/{name}", func(w http.ResponseWriter, r *http.Request) {
+		return respond(w, nil, err)
+	}))
+	mux.Handle("DELETE /accounts/{id}", web.Func(timeout, func(w http.ResponseWriter, r *http.Request) error {
+		return respond(w, nil, deleteAccount(r, accounts))
+	}))
+
+	mux.Handle("GET /counters/{name}", web.Func(timeout, func(w http.ResponseWriter, r *http.Request) error {
 		count, err := counters.Get(r.Context(), r.PathValue("name"))
-		writeValue(w, count, err)
-	})
+		return respond(w, count, err)
+	}))
 	// An increment is not idempotent, so a client must not simply repeat it after a 504.
-	mux.HandleFunc("POST /counters/{name}", func(w http.ResponseWriter, r *http.Request) {
+	mux.Handle("POST /counters/{name}", web.Func(timeout, func(w http.ResponseWriter, r *http.Request) error {
 		count, err := counters.Update(r.Context(), r.PathValue("name"), func(count int64, _ bool) (int64, error) {
 			return count + 1, nil
 		})
-		writeValue(w, count, err)
-	})
+		return respond(w, count, err)
+	}))
 	return mux
+}
+
+// respond sends a result, or one of the application's own errors. It returns all other errors, for
+// web.Func.
+func respond(w http.ResponseWriter, result any, err error) error {
+	status := http.StatusOK
+	switch {
+	case errors.Is(err, errBadBody), errors.Is(err, errBadETag):
+		status, result = http.StatusBadRequest, map[string]string{"error": err.Error()}
+	case errors.Is(err, errChanged):
+		status, result = http.StatusPreconditionFailed, map[string]string{"error": err.Error()}
+	case err != nil:
+		return err
+	case result == nil:
+		w.WriteHeader(http.StatusNoContent)
+		return nil
+	}
+
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(result) // fails only if the client is gone
+	return nil
 }
 
 // putAccount stores an account, and returns its new version. With If-Match, it replaces only the
@@ -114,6 +139,9 @@ var (
 
 func readAccount(w http.ResponseWriter, r *http.Request) (account Account, err error) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return account, err
+	}
 	if err == nil {
 		err = json.Unmarshal(body, &account)
 	}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"log"
 	"net"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/skiffprom"
+	"github.com/skiffdb/skiff/web"
 )
 
 // monitor serves /metrics and /readyz of this machine's node, also while the machine is passive. It
@@ -28,13 +28,7 @@ func (m *monitor) setNode(_ string, node *skiff.Node) {
 	registry.MustRegister(skiffprom.New(node))
 	routes := http.NewServeMux()
 	routes.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
-	routes.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if stats := node.Stats(); !stats.Ready {
-			http.Error(w, "not ready: "+stats.WaitingFor, http.StatusServiceUnavailable)
-			return
-		}
-		fmt.Fprintln(w, "ready")
-	})
+	routes.Handle("GET /readyz", web.Probes(node, nil))
 	m.routes.Store(routes)
 }
 

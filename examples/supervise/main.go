@@ -9,7 +9,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"log"
@@ -23,10 +22,7 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-const (
-	restartDelay = 5 * time.Second
-	stopTimeout  = 10 * time.Second // for the leadership transfer and the last fsync
-)
+const restartDelay = 5 * time.Second
 
 func main() {
 	address := flag.String("raft", "127.0.0.1:9490", "`address` of this node")
@@ -61,38 +57,23 @@ func supervise(ctx context.Context, address string, o skiff.Options, delay time.
 			if err != nil {
 				return err
 			}
-			err = runNode(ctx, node, func() {
+
+			err = node.Run(ctx, func(ctx context.Context) error {
 				started = true
 				serve(node)
+				<-ctx.Done()
+				return nil
 			})
-			if ctx.Err() != nil || errors.Is(err, skiff.ErrNodeRemoved) {
+			if err == nil || ctx.Err() != nil {
 				return err
 			}
 			log.Printf("restarting the node in %v: %v", delay, err)
 		}
+
 		select {
 		case <-time.After(delay):
 		case <-ctx.Done():
 			return nil
 		}
 	}
-}
-
-// runNode starts a node, and stops it when it has failed, when it needs a repair, or when ctx is
-// done.
-func runNode(ctx context.Context, node *skiff.Node, onStart func()) error {
-	repairable := node.Subscribe(1, skiff.KindRepairable)
-	err := node.Start(ctx)
-	if err == nil {
-		onStart()
-		select {
-		case <-repairable.C:
-		case <-node.Done():
-		case <-ctx.Done():
-		}
-		err = node.Err()
-	}
-	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
-	defer cancel()
-	return errors.Join(err, node.Stop(stopping))
 }

@@ -6,6 +6,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -299,22 +300,17 @@ func (p *process) set(ctx context.Context, cancels map[string]context.CancelCaus
 func (p *process) serve(ctx context.Context, group string) {
 	retryUntilDone(ctx, group, func() error {
 		node, err := p.node(group)
-		if err == nil {
-			err = node.Start(ctx)
-		}
 		if err != nil {
 			return err
 		}
-		p.nodes.Store(group, node)
-		select {
-		case <-ctx.Done():
-		case <-node.Done():
-			err = node.Err()
-		}
-		p.nodes.Delete(group)
-		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-		defer cancel()
-		return errors.Join(err, node.Stop(stopping))
+
+		err = node.Run(ctx, func(ctx context.Context) error {
+			p.nodes.Store(group, node)
+			defer p.nodes.Delete(group)
+			<-ctx.Done()
+			return nil
+		})
+		return cmp.Or(err, node.Err()) // Run returns nil after a removal
 	})
 }
 
