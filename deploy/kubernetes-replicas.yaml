@@ -4,8 +4,8 @@
 # Before you apply it:
 # - Apply kubernetes.yaml, with its secret.
 # - Build an image of your program, and replace the one below.
-# - The example's HTTP port has no authentication, and /kv exposes all keys. Add your own, or remove
-#   that route.
+# - The example's HTTP port has no authentication, and /kv, /watch, /txn and /lease expose all keys.
+#   docs/embedding.md says how to remove them.
 apiVersion: v1
 kind: Service
 metadata:

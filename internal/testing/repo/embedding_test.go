@@ -1,0 +1,138 @@
+package repo_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+)
+
+// The program that opens docs/embedding.md runs as three processes with mTLS. It keeps its count
+// through a rolling restart, and exits with status 0 on SIGTERM.
+func TestEmbeddingProgram(t *testing.T) {
+	enterRepository(t)
+	buildsPrograms(t)
+	if runtime.GOOS == "windows" {
+		t.Skip("the program needs a data directory and SIGTERM")
+	}
+
+	services := prepareServices(t, 3)
+	for _, s := range services {
+		s.start()
+	}
+
+	for i, s := range services {
+		for _, other := range services {
+			other.awaitReady()
+		}
+		s.wantIncrement(i + 1)
+
+		s.terminate()
+		s.start()
+	}
+
+	for _, s := range services {
+		s.terminate()
+	}
+}
+
+// service is one machine that runs the program of docs/embedding.md.
+type service struct {
+	t       *testing.T
+	binary  string
+	dir     string
+	env     []string
+	url     string
+	process *exec.Cmd
+}
+
+// prepareServices builds the program, and gives each of n machines a directory with its
+// certificate.
+func prepareServices(t *testing.T, n int) (services []*service) {
+	program := blocksOf(t, "docs/embedding.md", "go")[0]
+	program = strings.Replace(program, `":8080"`, `os.Getenv("HTTP")`, 1) // the machines share one host
+	binary := filepath.Join(t.TempDir(), "counters")
+	goCommand(t, program, "build", "-o", binary)
+
+	addresses, ca := clustertest.FreeAddresses(t, 2*n), clustertest.NewAuthority(t)
+	peers := hostPort(strings.Join(addresses[:n], " "))
+	for i, address := range addresses[:n] {
+		dir, web, tls := t.TempDir(), hostPort(addresses[n+i]), ca.MemberTLS(address)
+		require.NoError(t, os.Symlink(tls.CAFile, filepath.Join(dir, "ca.pem")))
+		require.NoError(t, os.Symlink(tls.CertFile, filepath.Join(dir, "node.pem")))
+		require.NoError(t, os.Symlink(tls.KeyFile, filepath.Join(dir, "node-key.pem")))
+
+		services = append(services, &service{
+			t:      t,
+			binary: binary,
+			dir:    dir,
+			env:    []string{"ADDRESS=" + hostPort(address), "PEERS=" + peers, "HTTP=" + web},
+			url:    "http://" + web,
+		})
+	}
+	return services
+}
+
+func (s *service) start() {
+	process := exec.CommandContext(s.t.Context(), s.binary)
+	process.Dir = s.dir
+	process.Env = s.env
+	process.Stderr = s.t.Output()
+
+	require.NoError(s.t, process.Start())
+	s.t.Cleanup(func() { _ = process.Wait() }) // after a failure, the test's context has killed it
+	s.process = process
+}
+
+// terminate sends SIGTERM, and fails unless the process exits with status 0.
+func (s *service) terminate() {
+	s.t.Helper()
+	s.awaitListening() // the program then handles the signal
+	require.NoError(s.t, s.process.Process.Signal(syscall.SIGTERM))
+	require.NoError(s.t, s.process.Wait())
+}
+
+func (s *service) awaitListening() { s.awaitProbe("/healthz") }
+func (s *service) awaitReady()     { s.awaitProbe("/readyz") }
+
+func (s *service) awaitProbe(path string) {
+	clustertest.Until(s.t, path+" passes", func() bool {
+		status, _, err := s.request(http.MethodGet, path)
+		return err == nil && status == http.StatusOK
+	})
+}
+
+// wantIncrement increments a counter, and fails unless it then has the value want.
+func (s *service) wantIncrement(want int) {
+	s.t.Helper()
+	status, body, err := s.request(http.MethodPost, "/counters/a")
+	require.NoError(s.t, err)
+
+	if status != http.StatusOK || body != fmt.Sprintln(want) {
+		s.t.Fatalf("got %d %q, want 200 and the count %d", status, body, want)
+	}
+}
+
+func (s *service) request(method, path string) (status int, body string, err error) {
+	request, err := http.NewRequestWithContext(s.t.Context(), method, s.url+path, nil)
+	require.NoError(s.t, err)
+	request.Close = true // a later request may be for another process
+
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return 0, "", err
+	}
+	defer response.Body.Close()
+
+	text, err := io.ReadAll(response.Body)
+	return response.StatusCode, string(text), err
+}
