@@ -119,6 +119,9 @@ func TestReadmeGo(t *testing.T) {
 			program += "\n" + block
 			continue
 		}
+		if strings.Contains(block, "web.Serve(") {
+			continue // see TestEmbeddingProgram
+		}
 		binary := filepath.Join(t.TempDir(), "program")
 		for n, a := range clustertest.FreeAddresses(t, 3) {
 			block = strings.ReplaceAll(block, fmt.Sprintf("127.0.0.1:949%d", n), hostPort(a))
