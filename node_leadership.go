@@ -78,15 +78,18 @@ const (
 
 // Weaken keeps this node from becoming the leader, for example before maintenance. A weakened node
 // starts no elections and refuses leadership transfers, but still votes and serves requests. If the
-// node leads, Weaken first transfers its leadership, and waits for the successor.
+// node leads, Weaken first transfers its leadership, and waits for the successor. A leader that has
+// lost its quorum steps down without one; Weaken then returns nil when ctx is done.
 //
-// When Weaken returns nil, the node does not lead. It has emitted [Weakened], and its state is
-// [StateWeakened]. A leader that has lost its quorum steps down, so it may have no successor yet.
+// When Weaken returns nil, the node does not lead, and has emitted [Weakened]. Its state is
+// [StateWeakened] for the rest of the duration d, which includes the transfer. None of that holds
+// if d is 0, or if a concurrent call has canceled the effect.
 //
-// The effect lasts for the duration d, until the node stops, or until a different leader is elected
-// after Weaken has returned. A leader that was elected earlier does not end it, even if the node
-// hears from that leader only later. The exception is a node that is partitioned and does not lead:
-// it cannot always tell when an election took place, and may count it when the partition heals.
+// The effect ends early if the node stops, or if a different leader is elected after Weaken has
+// returned. A leader that was elected earlier does not end it, even if the node hears from that
+// leader only later. Two kinds of node cannot always tell when an election took place:
+//   - A partitioned node that does not lead may count an earlier election when the partition heals.
+//   - A nonvoter does not count the first leader that it hears from after its start.
 //
 // A weakened node does not leave the cluster without a leader: it campaigns after four times
 // [Timing.ElectionTimeout] without contact with a leader. It is therefore safe to weaken all
@@ -122,6 +125,7 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 		return nil
 	}
 
+	cancels := n.weakness.Cancels()
 	if err := n.awaitMembership(ctx); err != nil {
 		return err
 	}
@@ -134,6 +138,10 @@ func (n *Node) weaken(ctx context.Context, d time.Duration) error {
 		return err
 	}
 	defer release()
+
+	if n.weakness.Cancels() != cancels {
+		return nil // a later call has canceled the weakening
+	}
 	return n.beginWeakness(ctx, d)
 }
 

@@ -28,6 +28,7 @@ type Weakness struct {
 	ended    chan struct{} // closed when the current period is canceled or replaced
 	prepared period        // in effect beside the current one; see Prepare
 	turn     chan struct{} // has an element while a caller has its turn
+	cancels  uint64        // see Cancels
 }
 
 // period is a time during which a node is weakened. The zero value has expired.
@@ -125,8 +126,16 @@ func (w *Weakness) End(ended <-chan struct{}) {
 func (w *Weakness) Cancel() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.cancels++
 	w.prepared = period{}
 	w.finish()
+}
+
+// Cancels counts the calls of Cancel, so that a caller notices one while it waits for its turn.
+func (w *Weakness) Cancels() uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.cancels
 }
 
 // replace makes p the current period. The caller holds mu.

@@ -209,9 +209,10 @@ func TestConcurrentWeakenCalls(t *testing.T) {
 		c.wantLater(c.leader, skiff.StateWeakened)
 	})
 
-	simulateTrio(t, "a zero duration does not wait, and cancels a running call", func(c trio) {
+	simulateTrio(t, "a zero duration does not wait, and cancels the running calls", func(c trio) {
 		var calls sync.WaitGroup
 		calls.Go(func() { c.weaken(c.leader) })
+		calls.Go(func() { c.weaken(c.leader) }) // one of the two waits for its turn
 		synctest.Wait()
 
 		start := time.Now()
@@ -235,11 +236,25 @@ func (c trio) wantTimeout(i int, timeout time.Duration) {
 	}
 }
 
-// If all voters are weakened, one is elected anyway, and stays weakened. Its next Weaken fails,
-// because no voter accepts the transfer.
-func TestFailedWeakenKeepsEarlierWeakening(t *testing.T) {
+// The leader's Weaken fails if no voter accepts the transfer.
+func TestFailedWeakenChangesNothing(t *testing.T) {
 	t.Parallel()
-	simulateTrio(t, "refused", func(c trio) {
+	simulateTrio(t, "at a node that was not weakened", func(c trio) {
+		c.weaken(c.follower)
+		c.weaken(c.other)
+
+		err := c.Node(c.leader).Weaken(contextFor(c.t, time.Minute), forever)
+		if !errors.Is(err, skiff.ErrPeerRefused) {
+			c.t.Fatalf("got %v, want ErrPeerRefused", err)
+		}
+
+		c.Kill(c.follower)
+		c.Kill(c.other)
+		c.wantLater(c.leader, skiff.StateCandidate)
+	})
+
+	// If all voters are weakened, one is elected anyway, and stays weakened.
+	simulateTrio(t, "at a weakened node", func(c trio) {
 		c.weaken(c.follower)
 		c.weaken(c.other)
 		c.Kill(c.leader)
