@@ -243,6 +243,9 @@ func (s waitState) obstacle(peer string) string {
 		return "is in no cluster itself"
 	case h.Leader == "" && len(h.Members) > 0:
 		return "has no leader"
+	case s.Self.Waiting && h.Leader != "" && s.Failure(h.Leader) != nil:
+		return fmt.Sprintf("answers, but this node cannot connect to its leader, %s (%s)",
+			address.Short(h.Leader), describeDialError(s.Failure(h.Leader)))
 	}
 	return ""
 }

@@ -47,6 +47,8 @@ func TestWaitingFor(t *testing.T) {
 		{"a problem is known", waitState{Self: Hello{Address: addrA, Initial: threeAddrs}, Problem: errs.ErrPeersDisagree}, nil, errs.ErrPeersDisagree.Error()},
 		{"for whoever takes it in", waitState{Self: Hello{Address: addrA, Waiting: true}}, nil,
 			"waiting until a member adds this node (skiff join 10.0.0.1:9490)"},
+		{"at an address without a short form", waitState{Self: Hello{Address: "/dns4/a.example/tcp/9490", Waiting: true}}, nil,
+			"waiting until a member adds this node (skiff join /dns4/a.example/tcp/9490)"},
 		{"for those that it is to join", waitState{
 			Self: Hello{Address: addrA, Waiting: true}, Join: threeAddrs[1:],
 			Answers: []Hello{{Address: addrB, Waiting: true}, {Address: addrC, Members: []string{addrC}}},

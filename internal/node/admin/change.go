@@ -190,6 +190,7 @@ func promotion(servers []raft.Server, address string) (consensus.Change, error) 
 // A node that started with an empty directory stays out of Raft until the cluster admits it. Each
 // round therefore starts with a notification, which makes such a node ask to be admitted.
 func (l *Leader) CatchUp(ctx context.Context, address string) error {
+	began := time.Now()
 	var lastFailure error
 	for try := 0; ; try++ {
 		if _, err := l.Term(); err != nil {
@@ -199,11 +200,13 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 			return fmt.Errorf("%w: %s was removed while it caught up", errs.ErrNotMember, address)
 		}
 
-		start := time.Now()
-		err := l.promptAdmission(ctx, address)
+		err := l.promptAdmission(ctx, address, began)
 		if err != nil && ctx.Err() != nil {
 			err = cmp.Or(lastFailure, err) // an interrupted request says less than a completed one
 		}
+
+		// The prompt's round trips do not count, or a distant member could never catch up.
+		start := time.Now()
 		if err == nil {
 			err = l.AwaitReplicated(ctx, address)
 		}
@@ -226,8 +229,9 @@ func (l *Leader) CatchUp(ctx context.Context, address string) error {
 
 // promptAdmission makes a member ask for its admission if it needs one, and returns an error until
 // it has that. The member receives no entries before. Waiting for them instead would hide a member
-// that cannot connect to this leader, or that has been removed.
-func (l *Leader) promptAdmission(ctx context.Context, member string) error {
+// that cannot connect to this leader, or that has been removed. since is the time of the first
+// prompt.
+func (l *Leader) promptAdmission(ctx context.Context, member string, since time.Time) error {
 	if err := l.Notify(ctx, member); err != nil {
 		return err
 	}
@@ -238,6 +242,8 @@ func (l *Leader) promptAdmission(ctx context.Context, member string) error {
 		return err
 	case err != nil, !hello.Waiting: // the catch-up reports a member that does not answer
 		return nil
+	case time.Since(since) < sched.Extend(2*l.config.ElectionTimeout): // too early to suspect the network
+		return errors.New("it answers, but is not admitted yet")
 	}
 	return fmt.Errorf("it answers, but is not admitted yet: check that it can connect to the leader at %s, "+
 		"which a firewall or a loopback address prevents", address.Short(l.config.Address))

@@ -176,3 +176,11 @@ func TestPendingVoterWarningGivesAdvice(t *testing.T) {
 		t.Errorf("got %v, want one warning that names c and d, and advises skiff leave c", w.warnings)
 	}
 }
+
+// HOST:PORT would name a member at /dns.
+func TestVotePendingAdvisesTheFullAddress(t *testing.T) {
+	const lost = "/dns4/a.example/tcp/9490"
+	if err := VotePending([]string{lost}); !strings.HasSuffix(err.Error(), "skiff leave "+lost) {
+		t.Errorf("got %v", err)
+	}
+}

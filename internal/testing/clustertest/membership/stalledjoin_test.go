@@ -21,10 +21,10 @@ import (
 
 const joinerAddress = "/ip4/10.0.1.1/tcp/9490"
 
-// startJoiner starts a node that waits to be added.
-func startJoiner(t *testing.T, transport skiff.Transport) *skiff.Node {
+// startJoiner starts a node that joins through the given members, or else waits to be added.
+func startJoiner(t *testing.T, transport skiff.Transport, join ...string) *skiff.Node {
 	t.Helper()
-	o := skiff.Options{InMemory: true, AwaitJoin: true}
+	o := skiff.Options{InMemory: true, AwaitJoin: len(join) == 0, Join: join}
 	o.Transport = transport
 	o.HeartbeatTimeout = 100 * time.Millisecond
 
@@ -35,14 +35,15 @@ func startJoiner(t *testing.T, transport skiff.Transport) *skiff.Node {
 	return n
 }
 
-// outboundFirewall refuses all outgoing connections until it is opened.
+// outboundFirewall refuses outgoing connections until it is opened.
 type outboundFirewall struct {
 	skiff.Transport
+	only string // the refused address; empty: all
 	open atomic.Bool
 }
 
 func (f *outboundFirewall) Dial(ctx context.Context, to multiaddr.Multiaddr) (net.Conn, error) {
-	if !f.open.Load() {
+	if !f.open.Load() && (f.only == "" || f.only == to.String()) {
 		return nil, syscall.ECONNREFUSED
 	}
 	return f.Transport.Dial(ctx, to)
@@ -80,6 +81,58 @@ func TestJoinOfNodeThatCannotConnectNamesTheCause(t *testing.T) {
 		// Join keeps waiting, because the firewall may still open.
 		time.AfterFunc(5*time.Second, func() { firewall.open.Store(true) })
 		require.NoError(t, c.Node(leader).Join(contextFor(t, time.Minute), joinerAddress))
+	})
+}
+
+func TestJoinThroughFollowerNamesUnreachableLeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		leader := c.WaitLeader()
+		firewall := &outboundFirewall{Transport: c.Transport(joinerAddress), only: c.Address(leader)}
+
+		joiner := startJoiner(t, firewall, c.Address((leader+1)%3))
+		time.Sleep(10 * time.Second)
+
+		cause := "this node cannot connect to its leader, " + address.Short(c.Address(leader))
+		if got := joiner.Stats().WaitingFor; !strings.Contains(got, cause) {
+			t.Errorf("the new node reports %q, want %q", got, cause)
+		}
+
+		firewall.open.Store(true)
+		require.NoError(t, joiner.WaitReady(contextFor(t, time.Minute)))
+	})
+}
+
+// The cause stays in the error, whether the deadline falls into a pause or into a request.
+func TestJoinNamesTheCauseAtAnyDeadline(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 1)
+		c.SetLinks(skifftest.Link{Delay: 20 * time.Millisecond})
+		startJoiner(t, &outboundFirewall{Transport: c.Transport(joinerAddress)})
+
+		for timeout := 2 * time.Second; timeout < 3*time.Second; timeout += 30 * time.Millisecond {
+			err := c.Node(0).Join(contextFor(t, timeout), joinerAddress)
+			wantTimeoutWith(t, err, "firewall")
+		}
+	})
+}
+
+// A round of the catch-up must take less than ElectionTimeout, which is 2.5 round trips here.
+func TestJoinOfDistantNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 1)
+		c.SetLinks(skifftest.Link{Delay: 20 * time.Millisecond})
+		startJoiner(t, c.Transport(joinerAddress))
+
+		err := c.Node(0).Join(contextFor(t, 350*time.Millisecond), joinerAddress, skiff.AsNonvoter)
+		if !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "firewall") {
+			t.Errorf("with a short deadline: got %v, want a timeout that does not blame the network", err)
+		}
+
+		require.NoError(t, c.Node(0).Join(contextFor(t, time.Minute), joinerAddress, skiff.AsNonvoter))
 	})
 }
 
