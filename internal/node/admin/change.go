@@ -240,8 +240,8 @@ func (l *Leader) promptAdmission(ctx context.Context, member string, since time.
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return err
-	case err != nil, !hello.Waiting: // the catch-up reports a member that does not answer
-		return nil
+	case err != nil, !hello.Waiting:
+		return nil //nolint:nilerr // the catch-up reports a member that does not answer
 	case time.Since(since) < sched.Extend(2*l.config.ElectionTimeout): // too early to suspect the network
 		return errors.New("it answers, but is not admitted yet")
 	}

@@ -127,12 +127,12 @@ func TestJoinOfDistantNode(t *testing.T) {
 		c.SetLinks(skifftest.Link{Delay: 20 * time.Millisecond})
 		startJoiner(t, c.Transport(joinerAddress))
 
-		err := c.Node(0).Join(contextFor(t, 350*time.Millisecond), joinerAddress, skiff.AsNonvoter)
+		err := c.Node(0).Join(contextFor(t, 350*time.Millisecond), joinerAddress)
 		if !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "firewall") {
 			t.Errorf("with a short deadline: got %v, want a timeout that does not blame the network", err)
 		}
 
-		require.NoError(t, c.Node(0).Join(contextFor(t, time.Minute), joinerAddress, skiff.AsNonvoter))
+		require.NoError(t, c.Node(0).Join(contextFor(t, time.Minute), joinerAddress))
 	})
 }
 
