@@ -37,24 +37,43 @@ const (
 // If fn returns before its context is canceled, that also ends Run. A restart takes a voter down
 // for a while, so fn should retry after temporary errors, such as [ErrNotApplied] or [ErrCorrupt].
 //
+// # A worker with a lock
+//
 // The context of a lock or a [Lease] is independent of the context of fn, so a worker must watch
-// both. After it has lost its lock, it must take the lock again or return an error:
+// both. It should release its lock after an error, and queue again. The error may affect only this
+// node, as ErrCorrupt does until the repair, and then another node can do the work:
 //
 //	err := node.Run(ctx, func(ctx context.Context) error {
-//		held, err := lock.Take(ctx, node.DB(), "worker", lock.Options{})
+//		for {
+//			err := workWithLock(ctx, node.DB(), []byte(node.Address()))
+//			if ctx.Err() != nil {
+//				return nil
+//			}
+//			log.Print("queueing for the lock again: ", err)
+//			time.Sleep(time.Second)
+//		}
+//	})
+//
+//	func workWithLock(ctx context.Context, db *skiff.DB, self []byte) error {
+//		ctx, cancel := context.WithCancel(ctx)
+//		defer cancel()
+//
+//		// After a crash, this node's old place in the queue would block the lock for its TTL.
+//		if err := lock.RemoveWaiters(ctx, db, "worker", self); err != nil {
+//			return err
+//		}
+//		held, err := lock.Take(ctx, db, "worker", lock.Options{Value: self})
 //		if err != nil {
 //			return err
 //		}
 //		defer held.Close(ctx)
+//		context.AfterFunc(held.Context(), cancel)
 //
-//		ctx, cancel := context.WithCancelCause(ctx)
-//		defer cancel(nil)
-//		context.AfterFunc(held.Context(), func() { cancel(errors.New("lost the lock")) })
+//		return work(ctx, db.While(held.Condition())) // until ctx is done, or its first error
+//	}
 //
-//		db := node.DB().While(held.Condition())
-//		work(ctx, db)             // returns when ctx is done
-//		return context.Cause(ctx) // after a lost lock, nil would leave the process down
-//	})
+// A removed node can no longer write, so its locks and its places in their queues stay until their
+// TTL. To hand them over at once, stop the process before you remove its node.
 //
 // # The result
 //
@@ -63,18 +82,19 @@ const (
 // its canceled context, also wrapped; that is not a failure. Otherwise the result is nil: ctx is
 // done, Stop was called, or fn has returned nil on its own.
 //
-// After a removal from the cluster, the result is nil, whatever fn returns. Node.Err has the
-// reason, [ErrNodeRemoved] or [ErrNodeReplaced]. The exception is a node that can join again,
-// because it has [Options.Join], Discover or AwaitJoin. Run returns the reason in three cases, so
-// that the restart makes such a node a member again:
+// After a removal from the cluster, the result is usually nil, whatever fn returns. Node.Err has
+// the reason, [ErrNodeRemoved] or [ErrNodeReplaced]. A removed node that cannot join again also
+// gets nil at every later start, and fn is not called.
+//
+// Run returns the reason if the removal may be unintended, and the restart would join the cluster
+// again. A node with [Options.Join], Discover or AwaitJoin gets it in three cases:
 //
 //   - It was removed while it was down, or before it had reached a leader.
 //   - It has [Options.Nonvoter] or [Options.LeaveOnStop]. The leader may have removed it only
 //     because it was paused. To remove such a node for good, stop its service.
 //   - Another process has replaced it.
 //
-// The first case includes a node with only Peers that was interrupted during LeaveOnStop. A removed
-// node that cannot join gets nil at every later start, and fn is not called.
+// A node with only Peers gets it in one case: it was interrupted during LeaveOnStop.
 func (n *Node) Run(ctx context.Context, fn func(context.Context) error) (err error) {
 	r := &runner{node: n, repairable: n.Subscribe(1, KindRepairable)} // before Start, which can emit the event
 	defer r.repairable.Close()
@@ -195,6 +215,9 @@ func (r *runner) result(ctx context.Context, fnErr error) error {
 	case removed && (stopCalled || ctx.Err() != nil || !r.rejoinsAfter(failure)):
 		r.staysRemoved = true
 		return fnErr
+	case removed:
+		removal := fmt.Errorf("%w; a restart joins the cluster again", classifyFailure(failure))
+		return errors.Join(removal, r.repair, fnErr)
 	case failure != nil:
 		return errors.Join(classifyFailure(failure), r.repair, fnErr)
 	case r.repair != nil && ctx.Err() == nil:

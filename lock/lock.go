@@ -73,6 +73,8 @@ type Lock struct {
 // returns ctx's error if ctx is done, or an error from [skiff.DB.NewLease], [skiff.DB.Append] or
 // [skiff.DB.Watch].
 //
+// A process that has crashed while it waited keeps its place for its TTL; see [RemoveWaiters].
+//
 // If ctx expires, the error does not say whether the lock was held or the cluster had no quorum.
 // [Try] distinguishes the two.
 //
@@ -179,4 +181,5 @@ func (l *Lock) Condition() skiff.Condition {
 
 // Close releases the lock, even if ctx is already done, see [skiff.Lease.Close]. After an error,
 // the lock is released when [Options.TTL] expires. Close may be called more than once.
+// Without a quorum, it blocks for up to the TTL, or for two seconds once ctx is done.
 func (l *Lock) Close(ctx context.Context) error { return l.lease.Close(ctx) }

@@ -15,7 +15,7 @@ import (
 // for as long as the cluster has no quorum. Allow about five seconds for an election; a timeout of
 // 0 means 10 s. The server's WriteTimeout must be 0 or longer than that, or the client gets no
 // response. Do not use [http.TimeoutHandler] instead: it responds with 503 while a write may still
-// be applied.
+// be applied. The timeout includes the time that fn spends reading the request's body.
 //
 // If fn returns an error, the handler responds with its [Status], and with a JSON body like that of
 // [Handler]: the kind, and a token if the outcome is unknown. The error's text can have keys,

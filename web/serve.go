@@ -44,6 +44,8 @@ const minDrain = defaultTimeout + time.Second
 // The server stops before the node. Serve closes the watches of Handler. Other requests get 11 s to
 // finish, or server.WriteTimeout if that is longer. Serve then disconnects their clients. To close
 // your own streams at once, and hijacked connections at all, use [http.Server.RegisterOnShutdown].
+// The listener closes at once, without a failed readiness probe first. If a load balancer needs
+// time to notice a shutdown, cancel ctx that much later.
 //
 // Serve does not wait for the program's other goroutines. If those must finish before the node
 // stops, call Run yourself, and start an [http.Server] with Probes before it.
