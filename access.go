@@ -90,15 +90,19 @@ func (c Cluster) Roles(ctx context.Context) ([]Role, error) {
 	if err := c.db.checkOpen(); err != nil {
 		return nil, err
 	}
+
 	table, err := requestRights.send(ctx, c.db.backend, nil)
 	if err != nil {
 		return nil, c.db.wrap(ctx, "list roles", err)
 	}
+
 	roles := make([]Role, len(table.Roles))
 	for i, r := range table.Roles {
 		// On a node, table is the state machine's own.
 		rights := Rights{
-			Read: sliceutil.DeepClone(r.Read), Write: sliceutil.DeepClone(r.Write), Create: sliceutil.DeepClone(r.Create),
+			Read:       sliceutil.DeepClone(r.Read),
+			Write:      sliceutil.DeepClone(r.Write),
+			Create:     sliceutil.DeepClone(r.Create),
 			Administer: r.Administer,
 		}
 		roles[i] = Role{Name: r.Name, Rights: rights, Tokens: len(r.Tokens)}
@@ -133,6 +137,7 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 			return c.db.wrap(ctx, op, err)
 		}
 	}
+
 	_, err := requestChangeRights.send(ctx, c.db.backend, newRightsCall(changes))
 	return c.db.wrap(ctx, op, err)
 }
@@ -168,6 +173,7 @@ func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	if err := db.checkOpen(); err != nil {
 		return nil, err
 	}
+
 	hash := access.HashToken(token)
 	if err := db.backend.CheckToken(ctx, hash); err != nil {
 		return nil, db.wrap(ctx, "check access token", err)
@@ -193,10 +199,12 @@ func (n *Node) requireTLS(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, p := range peers {
 		switch {
 		case p.Stats == nil:
-			return withCause(ErrRejected, fmt.Errorf("access control requires TLS on all members, and %s is unreachable", p.Address))
+			return withCause(ErrRejected,
+				fmt.Errorf("access control requires TLS on all members, and %s is unreachable", p.Address))
 		case p.Stats.TLS != TLSRequired:
 			return withCause(ErrRejected,
 				fmt.Errorf("access control requires TLS on all members, and the TLS mode is %q on %s", p.Stats.TLS, p.Address))
@@ -211,8 +219,10 @@ func (n *Node) grantInitialAdmin() {
 	if n.options.Administrator == "" {
 		return
 	}
+
 	ticker := time.NewTicker(2 * n.options.ElectionTimeout)
 	defer ticker.Stop()
+
 	grant := []access.Change{{Op: access.Grant, Role: n.options.Administrator, Right: access.Administer}}
 	warned := false
 	for !n.fsm.Rights().On() { // until access control is on
@@ -224,6 +234,7 @@ func (n *Node) grantInitialAdmin() {
 				n.warn(err, "cannot grant the admin permission yet; retrying")
 			}
 		}
+
 		select {
 		case <-ticker.C:
 		case <-n.life.Context.Done():

@@ -53,11 +53,13 @@ func (s *Snapshot) HashRange(ctx context.Context, keys util.Range, trim int, siz
 		return RangeHash{}, err
 	}
 	defer runtime.KeepAlive(s)
+
 	keySpacePrefixLen := len(s.db.space)
 	h, err := s.view.Hash(ctx, *s.db.space.Range(&keys), keySpacePrefixLen+trim, size)
 	if err != nil {
 		return RangeHash{}, s.db.wrap(ctx, "hash", err)
 	}
+
 	if h.Next != nil {
 		h.Next = s.db.space.Key(h.Next) // strips the key space prefix
 	}
@@ -85,16 +87,19 @@ func (n *Node) checksum(ctx context.Context, index uint64) (Checksum, error) {
 	if index != 0 {
 		open = func(ctx context.Context) (*storage.Snapshot, error) { return n.viewAt(ctx, index) }
 	}
+
 	view, err := open(ctx)
 	if err != nil {
 		return c, err
 	}
 	defer view.Release()
+
 	applied, err := view.Applied()
 	if err != nil {
 		return c, database.ReadError(err)
 	}
 	c.Index = applied.Index
+
 	if err := view.Verify(ctx); err != nil {
 		return c, database.ReadError(err)
 	}
@@ -118,6 +123,7 @@ func (n *Node) viewAt(ctx context.Context, index uint64) (*storage.Snapshot, err
 			return nil, contextError(ctx)
 		}
 	}
+
 	return n.viewNow(ctx)
 }
 

@@ -38,11 +38,14 @@ func (c Cluster) Limits(ctx context.Context) (Limits, error) {
 	if err := c.db.checkOpen(); err != nil {
 		return Limits{}, err
 	}
+
 	nodeLimits, err := requestLimits.send(ctx, c.db.backend, nil)
 	handleLimits := c.db.limits
 	return Limits{
-		MaxKeySize: min(nodeLimits.Key, handleLimits.Key), MaxValueSize: min(nodeLimits.Value, handleLimits.Value),
-		MaxBatchSize: min(nodeLimits.Batch, handleLimits.Batch), MaxReadSet: min(nodeLimits.Reads, handleLimits.Reads),
+		MaxKeySize:   min(nodeLimits.Key, handleLimits.Key),
+		MaxValueSize: min(nodeLimits.Value, handleLimits.Value),
+		MaxBatchSize: min(nodeLimits.Batch, handleLimits.Batch),
+		MaxReadSet:   min(nodeLimits.Reads, handleLimits.Reads),
 	}, c.db.wrap(ctx, "get limits", err)
 }
 
@@ -83,6 +86,7 @@ func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
 	if err := c.db.checkOpen(); err != nil {
 		return nil, err
 	}
+
 	peers, err := c.db.askPeers(ctx)
 	if err == nil && len(peers) == 0 {
 		return nil, c.db.wrap(ctx, "list peers", c.db.noMembersError(ctx))
@@ -109,7 +113,8 @@ func (db *DB) noMembersError(ctx context.Context) error {
 	if stats, err := requestStats.send(ctx, db.backend, nil); err == nil && stats.WaitingFor != "" {
 		why = ": it is " + stats.WaitingFor
 	}
-	return withCause(ErrNotMember, fmt.Errorf("the node has no member list yet%s; use another node, or try again later", why))
+	return withCause(ErrNotMember,
+		fmt.Errorf("the node has no member list yet%s; use another node, or try again later", why))
 }
 
 // requestChange canonicalizes the address of a membership or leadership request, and sends the
@@ -118,6 +123,7 @@ func (c Cluster) requestChange(ctx context.Context, op string, ch membership.Cha
 	if err := c.db.checkOpen(); err != nil {
 		return err
 	}
+
 	if ch.Address != "" || ch.Op != membership.OpTransfer {
 		canonical, err := address.Canonical(ch.Address)
 		if err != nil {
@@ -125,6 +131,7 @@ func (c Cluster) requestChange(ctx context.Context, op string, ch membership.Cha
 		}
 		ch.Address = canonical
 	}
+
 	return c.db.wrap(ctx, op, c.db.backend.admin(ctx, ch.WithCall()))
 }
 
@@ -217,16 +224,19 @@ func (n *Node) memberPeers(ctx context.Context) ([]MemberStatus, error) {
 		return nil, err
 	}
 	defer done()
+
 	answers := n.askMembers(ctx, n.memberList())
 	if ctx.Err() != nil {
 		return nil, contextError(ctx)
 	}
+
 	peers := describePeers(answers, n.log)
 	for i := range peers {
 		peers[i].Self = peers[i].Address == n.address
 		peers[i].setLocation(n.fsm.Location(peers[i].Address))
 	}
 	n.explainPendingVoters(peers)
+
 	return peers, nil
 }
 
@@ -248,6 +258,7 @@ func (n *Node) askStatus(ctx context.Context, m Member) statusAnswer {
 		a.status = n.status()
 		return a
 	}
+
 	ctx, cancel := sched.WithTimeout(ctx, n.options.RPCTimeout)
 	defer cancel()
 	start := time.Now()
@@ -256,6 +267,7 @@ func (n *Node) askStatus(ctx context.Context, m Member) statusAnswer {
 	if !rpc.Answered(err) && errors.Is(err, context.DeadlineExceeded) { // in a dial, a handshake or the request
 		err = fmt.Errorf("%w: %w", errs.ErrUnreachable, rpc.ErrUnresponsive)
 	}
+
 	var s status
 	if err == nil {
 		err = msgpackutil.Unmarshal(reply, &s)
@@ -274,8 +286,12 @@ func describePeers(answers []statusAnswer, log *raftlog.Log) []MemberStatus {
 	peers := make([]MemberStatus, len(answers))
 	for i, a := range answers {
 		p := MemberStatus{
-			Address: a.member.Address, Voter: a.member.Voter, Latency: a.latency,
-			LastContact: -1, Lag: -1, LagBytes: -1, // unknown
+			Address:     a.member.Address,
+			Voter:       a.member.Voter,
+			Latency:     a.latency,
+			LastContact: -1,
+			Lag:         -1,
+			LagBytes:    -1, // unknown
 		}
 		if a.err != nil {
 			p.setError(a.err)
@@ -287,6 +303,7 @@ func describePeers(answers []statusAnswer, log *raftlog.Log) []MemberStatus {
 			p.Version = p.Stats.Version
 			p.LastContact = a.status.LastContact
 		}
+
 		if leader != nil {
 			p.setLag(leader, log)
 		}
@@ -344,6 +361,7 @@ func (p *MemberStatus) setLag(leader *status, log *raftlog.Log) {
 	if p.Stats == nil {
 		return
 	}
+
 	memberLast, leaderLast := p.Stats.LastIndex, leader.Stats.LastIndex
 	p.Lag = int64(max(leaderLast, memberLast) - memberLast)
 	if bytes, known := log.SizeOf(memberLast+1, leaderLast); known {
@@ -388,6 +406,7 @@ func (c Cluster) backup(ctx context.Context, w io.Writer) (report BackupReport, 
 	defer v.Release()
 	stopKeepAlive := keepViewOpen(ctx, v, nil) // w may be so slow that the view would time out
 	defer stopKeepAlive()
+
 	manifest, err := backup.Write(ctx, w, func(ctx context.Context, after []byte) (backup.Piece, error) {
 		if ctx.Err() != nil {
 			return backup.Piece{}, contextError(ctx)
@@ -399,6 +418,7 @@ func (c Cluster) backup(ctx context.Context, w io.Writer) (report BackupReport, 
 	if err != nil {
 		return BackupReport{}, err
 	}
+
 	report.ClusterID = manifest.ClusterID
 	report.Version = manifest.Index
 	report.Time = time.UnixMicro(manifest.Made)
@@ -408,7 +428,8 @@ func (c Cluster) backup(ctx context.Context, w io.Writer) (report BackupReport, 
 // explainUnsupportedBackup turns the "unknown method" reply of an old node (commit d00be48 or
 // earlier) into ErrUnsupported. It returns other errors unchanged.
 func explainUnsupportedBackup(err error) error {
-	if err != nil && !errors.Is(err, errs.ErrViewLost) && strings.HasSuffix(err.Error(), fmt.Sprintf("method %d", protocol.MethodBackup)) {
+	if err != nil && !errors.Is(err, errs.ErrViewLost) &&
+		strings.HasSuffix(err.Error(), fmt.Sprintf("method %d", protocol.MethodBackup)) {
 		return fmt.Errorf("%w: the node runs a version that cannot make backups; upgrade it, or use another node", ErrUnsupported)
 	}
 	return err

@@ -124,15 +124,22 @@ func newEndpoint(t *testing.T, net *memnet.Network, addr string, m *machine) *en
 }
 
 // newEndpointIn returns the endpoint of a node in a cluster. serve handles its requests.
-func newEndpointIn(t *testing.T, net *memnet.Network, addr string, m *machine, cluster rpctest.Node, serve wire.Handler) *endpoint {
+func newEndpointIn(
+	t *testing.T, net *memnet.Network, addr string, m *machine, cluster rpctest.Node, serve wire.Handler,
+) *endpoint {
 	t.Helper()
 	host := net.Host(addr)
 	parsed, err := address.Parse(addr)
 	require.NoError(t, err)
 	l, err := host.Listen(t.Context(), parsed)
 	require.NoError(t, err)
+
 	n := rpc.New(rpc.Config{
-		Address: addr, Listener: l, Transport: host, Timeout: time.Minute, Node: cluster,
+		Address:   addr,
+		Listener:  l,
+		Transport: host,
+		Timeout:   time.Minute,
+		Node:      cluster,
 		Services: rpc.Services{
 			Node: serve,
 			Snapshot: func(from string, c stdnet.Conn) error {
@@ -140,8 +147,12 @@ func newEndpointIn(t *testing.T, net *memnet.Network, addr string, m *machine, c
 			},
 		},
 	})
+
 	n.Serve()
-	return &endpoint{n, newBareTransport(raftNetwork{network: n, onProgress: func(string) {}, timeout: time.Minute}, m.log)}
+	return &endpoint{
+		n,
+		newBareTransport(raftNetwork{network: n, onProgress: func(string) {}, timeout: time.Minute}, m.log),
+	}
 }
 
 // damagedLog panics when one entry is read, as bbolt does for a damaged page.
@@ -164,7 +175,9 @@ func TestStartWithGapInLog(t *testing.T) {
 	m := freshMachine(t)
 	log := logOver(damagedLog{mem, 5}, raftlog.Config{Retention: keepOne})
 	_, transport := raft.NewInmemTransport("")
+
 	r, err := newRaft(quietConfig(), m.fsm, log, m.snapshots, transport)
+
 	if r != nil {
 		t.Error("raft started, want an error")
 	}
@@ -194,8 +207,11 @@ func (bareLog) AwaitStored(<-chan struct{}, uint64) error { return nil }
 
 func newBareTransport(n raftNetwork, log *raftlog.Log) *consensus.Transport {
 	t := consensus.NewTransport(consensus.TransportConfig{
-		Self: n.network.Address(), Member: bareMember{}, Timeout: n.timeout,
-		RaftLogger: hclog.NewNullLogger(), Logger: slog.New(slog.DiscardHandler),
+		Self:       n.network.Address(),
+		Member:     bareMember{},
+		Timeout:    n.timeout,
+		RaftLogger: hclog.NewNullLogger(),
+		Logger:     slog.New(slog.DiscardHandler),
 	})
 	t.Open(n, bareLog{log})
 	return t
@@ -224,6 +240,7 @@ func (f *follower) open(t *testing.T) {
 	if f.kind != "" {
 		d = disk.Directory(f.dir)
 	}
+
 	var err error
 	f.volume, err = d.Open(realNode, string(f.kind))
 	require.NoError(t, err)
@@ -231,6 +248,7 @@ func (f *follower) open(t *testing.T) {
 	require.NoError(t, err)
 	f.crashNode, err = openCrashNode(f.volume, root, nil)
 	require.NoError(t, err)
+
 	f.start(t, f.net, quietConfig())
 }
 
@@ -248,7 +266,9 @@ func (f *follower) restart(t *testing.T, s *crashLeader) {
 }
 
 // newRaft starts a plain hashicorp/raft instance, without the safeguards that consensus.Raft adds.
-func newRaft(c *raft.Config, f *fsm, log *raftlog.Log, snapshots *snapshotStore, t raft.Transport) (r *raft.Raft, err error) {
+func newRaft(
+	c *raft.Config, f *fsm, log *raftlog.Log, snapshots *snapshotStore, t raft.Transport,
+) (r *raft.Raft, err error) {
 	return r, log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
 		r, err = raft.NewRaft(c, f, entries, stable, snapshots, t)
 		return err
@@ -276,16 +296,27 @@ func newScripted(t *testing.T, net *memnet.Network, last uint64) *crashLeader {
 }
 
 func header() raft.RPCHeader {
-	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(scriptedNode), Addr: []byte(scriptedNode)}
+	return raft.RPCHeader{
+		ProtocolVersion: raft.ProtocolVersionMax,
+		ID:              []byte(scriptedNode),
+		Addr:            []byte(scriptedNode),
+	}
 }
 
 // append sends consecutive entries as the leader of a term, and reports whether the follower
 // accepted them.
-func (s *crashLeader) append(t *testing.T, term uint64, prev storage.Position, commit uint64, entries ...*raft.Log) bool {
+func (s *crashLeader) append(
+	t *testing.T, term uint64, prev storage.Position, commit uint64, entries ...*raft.Log,
+) bool {
 	t.Helper()
 	var resp raft.AppendEntriesResponse
 	require.NoError(t, s.transport.AppendEntries(realNode, realNode, &raft.AppendEntriesRequest{
-		RPCHeader: header(), Term: term, PrevLogEntry: prev.Index, PrevLogTerm: prev.Term, LeaderCommitIndex: commit, Entries: entries,
+		RPCHeader:         header(),
+		Term:              term,
+		PrevLogEntry:      prev.Index,
+		PrevLogTerm:       prev.Term,
+		LeaderCommitIndex: commit,
+		Entries:           entries,
 	}, &resp))
 	return resp.Success
 }
@@ -315,6 +346,7 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 			require.NoError(t, f.fsm.waitApplied(t.Context(), commit))
 		}
 	}
+
 	thenCompact := func(before func(*testing.T, *crashLeader, *follower)) func(*testing.T, *crashLeader, *follower) {
 		return func(t *testing.T, s *crashLeader, f *follower) {
 			t.Helper()
@@ -325,6 +357,7 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 			}
 		}
 	}
+
 	for _, test := range []struct {
 		name    string
 		prepare func(*testing.T, *crashLeader, *follower)
@@ -337,9 +370,11 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 		{"a log that continues", feed(5, history(agreed, 1, 12)), 10},
 		{"a stale log that ends there", feed(5, history(agreed, 1, 5), history(stale, 6, 10)), 10},
 		{"a stale log that continues", feed(5, history(agreed, 1, 5), history(stale, 6, 14)), 10},
-		{"a stale log that begins right after it", thenCompact(feed(5, history(agreed, 1, 5), history(stale, 6, 14))), 5},
+		{"a stale log that begins right after it",
+			thenCompact(feed(5, history(agreed, 1, 5), history(stale, 6, 14))), 5},
 		{"a log that begins right after it", thenCompact(feed(5, history(agreed, 1, 9))), 5},
-		{"a stale log that begins before it and continues", thenCompact(feed(5, history(agreed, 1, 5), history(stale, 6, 14))), 10},
+		{"a stale log that begins before it and continues",
+			thenCompact(feed(5, history(agreed, 1, 5), history(stale, 6, 14))), 10},
 	} {
 		for _, kind := range logKinds {
 			for _, restarts := range []bool{false, true} {
@@ -352,10 +387,12 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 						f := newFollower(t, net, kind)
 						s := newScripted(t, net, test.at)
 						test.prepare(t, s, f)
+
 						s.sendState(t)
 						if restarts {
 							f.restart(t, s)
 						}
+
 						ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 						defer cancel()
 						if !s.appendAgreed(t, test.at+1, test.at+5) {
@@ -367,10 +404,12 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 						}
 						require.NoError(t, f.fsm.waitApplied(ctx, test.at+6))
 						f.check(t, test.at+6)
+
 						if restarts {
 							f.restart(t, s)
 							f.check(t, test.at+6)
 						}
+
 						if !s.appendAgreed(t, test.at+7, test.at+7) {
 							t.Fatal("the last entry is refused")
 						}
@@ -393,6 +432,7 @@ func (f *follower) check(t *testing.T, last uint64) {
 	if got := contents(t, f.fsm.Store()); !slices.Equal(got, want) {
 		t.Errorf("the state is %q, want %q", got, want)
 	}
+
 	for _, s := range logtest.Spans(t, f.log) {
 		if s.Term() == 4 || s.Last() > last {
 			t.Errorf("the log has %v, want nothing stale up to %d", s, last)
@@ -420,11 +460,13 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 					return s, nil
 				}, raftlog.Config{GoroutineExited: func(err error) { failed <- err }})
 				require.NoError(t, err)
+
 				m := freshMachine(t)
 				m.log = log
 				net := memnet.New()
 				e := newEndpoint(t, net, realNode, m)
 				s := newScripted(t, net, 1)
+
 				r, err := newRaft(quietConfig(), m.fsm, log, m.snapshots, e.transport)
 				if atStart {
 					if err == nil || r != nil {
@@ -442,12 +484,15 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 				agreed := make(chan bool, 1)
 				go func() {
 					var resp raft.AppendEntriesResponse
-					err := s.transport.AppendEntries(realNode, realNode, &raft.AppendEntriesRequest{RPCHeader: header(), Term: 9}, &resp)
+					err := s.transport.AppendEntries(realNode, realNode,
+						&raft.AppendEntriesRequest{RPCHeader: header(), Term: 9}, &resp)
 					agreed <- err == nil && resp.Success
 				}()
+
 				if err := <-failed; !errors.Is(err, errBadDisk) {
 					t.Errorf("reported failure %v, want errBadDisk", err)
 				}
+
 				require.NoError(t, r.Shutdown().Error())
 				e.close(t)
 				if <-agreed {
@@ -465,7 +510,8 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 // advice.
 func wantCorrupt(t *testing.T, err error, what string) {
 	t.Helper()
-	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), what) || !strings.Contains(err.Error(), errs.RepairAdvice) {
+	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), what) ||
+		!strings.Contains(err.Error(), errs.RepairAdvice) {
 		t.Errorf("got %v, want ErrCorrupt about %s, with repair advice", err, what)
 	}
 }
@@ -493,13 +539,17 @@ func TestFollowerCommitsOnlyMatchingEntries(t *testing.T) {
 				net := memnet.New()
 				f := newFollower(t, net, "")
 				s := newScripted(t, net, max(test.install, 1))
-				if !s.append(t, 5, storage.Position{}, 5, append(history(agreed, 1, test.matching), history(stale, test.matching+1, last)...)...) {
+
+				if !s.append(t, 5, storage.Position{}, 5,
+					append(history(agreed, 1, test.matching), history(stale, test.matching+1, last)...)...) {
 					t.Fatal("the first entries are refused")
 				}
 				if test.install > 0 {
 					s.sendState(t)
 				}
-				if !s.append(t, 6, storage.Position{Index: test.prev, Term: agreed(test.prev).Term}, test.commit, test.entries...) {
+
+				if !s.append(t, 6, storage.Position{Index: test.prev, Term: agreed(test.prev).Term},
+					test.commit, test.entries...) {
 					t.Fatal("the request is refused")
 				}
 				if got := f.raft.CommitIndex(); got != max(test.want, test.install) {
@@ -510,6 +560,7 @@ func TestFollowerCommitsOnlyMatchingEntries(t *testing.T) {
 					t.Fatal("the right entries are refused")
 				}
 				require.NoError(t, f.fsm.waitApplied(t.Context(), last))
+
 				right := freshMachine(t)
 				right.results(t, history(agreed, 1, last)...)
 				if got, want := contents(t, f.fsm.Store()), contents(t, right.Store()); !slices.Equal(got, want) {

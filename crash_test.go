@@ -33,6 +33,7 @@ func (n *crashNode) check(t *testing.T, l *recording, p promise) {
 	if current, err := n.root.Current(); err != nil || !slices.Equal(states, []string{current}) {
 		t.Errorf("there are states %q, and the current one is %q, %v", states, current, err)
 	}
+
 	store := n.fsm.Store()
 	applied, err := store.Applied()
 	require.NoError(t, err)
@@ -44,6 +45,7 @@ func (n *crashNode) check(t *testing.T, l *recording, p promise) {
 	if marker.Index > applied.Index && l.agreed(marker.Index).Term != marker.Term {
 		t.Errorf("the marker is at %+v, which is not a committed entry", marker.Position)
 	}
+
 	snapshots, err := n.snapshots.List()
 	require.NoError(t, err)
 	var want []string
@@ -53,6 +55,7 @@ func (n *crashNode) check(t *testing.T, l *recording, p promise) {
 	if got := snapshotIDs(snapshots); !slices.Equal(got, want) {
 		t.Errorf("List returns the snapshots %q, want %q", got, want)
 	}
+
 	n.checkLog(t, l, p, max(applied.Index, marker.Index))
 }
 
@@ -65,12 +68,15 @@ func (n *crashNode) checkLog(t *testing.T, l *recording, p promise, reach uint64
 		last, err = n.log.LastIndex()
 	}
 	require.NoError(t, err)
+
 	if p.upto > max(reach, last) {
-		t.Errorf("entries up to %d were acknowledged; the state covers entries up to %d, and the log ends at %d", p.upto, reach, last)
+		t.Errorf("entries up to %d were acknowledged; the state covers entries up to %d, and the log ends at %d",
+			p.upto, reach, last)
 	}
 	if last > 0 && first > reach+1 {
 		t.Errorf("the state has the entries up to %d, and the log begins at %d", reach, first)
 	}
+
 	for i := first; i <= last && last > 0; i++ {
 		var got raft.Log
 		if err := n.log.GetLog(i, &got); err != nil {
@@ -83,7 +89,8 @@ func (n *crashNode) checkLog(t *testing.T, l *recording, p promise, reach uint64
 			right = right || sameEntry(&got, l.stale(i))
 		}
 		if !right {
-			t.Errorf("the state has the entries up to %d, entries up to %d were acknowledged, and log entry %d has the unexpected term %d", reach, p.upto, i, got.Term)
+			t.Errorf("the state has the entries up to %d, entries up to %d were acknowledged, and log entry %d has the unexpected term %d",
+				reach, p.upto, i, got.Term)
 		}
 	}
 }
@@ -99,7 +106,8 @@ type crashCase struct {
 
 func (c *crashCase) String() string {
 	images := c.life.disk.images
-	return fmt.Sprintf("in a crash after %d of %d changes, the last one: %s; %s", c.moment, len(images)-1, images[c.moment].change, c.loss.Name)
+	return fmt.Sprintf("in a crash after %d of %d changes, the last one: %s; %s",
+		c.moment, len(images)-1, images[c.moment].change, c.loss.Name)
 }
 
 // crashes calls fn for a crash at each of the chosen moments, with each kind of loss, until fn
@@ -107,7 +115,8 @@ func (c *crashCase) String() string {
 func (l *recording) crashes(r *rand.Rand, chosen []bool, fn func(*crashCase) bool) {
 	for moment, yes := range chosen {
 		for _, loss := range simdisk.Losses {
-			if yes && !fn(&crashCase{life: l, moment: moment, loss: loss, left: l.disk.images[moment].Crash(r, loss), r: r}) {
+			if yes &&
+				!fn(&crashCase{life: l, moment: moment, loss: loss, left: l.disk.images[moment].Crash(r, loss), r: r}) {
 				return
 			}
 		}
@@ -170,6 +179,7 @@ func (c *crashCase) restart(t *testing.T, cover *coverage, on continuation) *rec
 			t.Log(c)
 		}
 	}()
+
 	p := c.life.promised(c.moment)
 	disk := newCrashDisk(t, c.left)
 	states, err := disk.root.List()
@@ -178,6 +188,7 @@ func (c *crashCase) restart(t *testing.T, cover *coverage, on continuation) *rec
 	if err != nil {
 		t.Fatalf("the node does not start: %v", err)
 	}
+
 	n.check(t, c.life, p)
 	cover.found(t, c.left, len(states), n, p)
 
@@ -191,6 +202,7 @@ func (c *crashCase) restart(t *testing.T, cover *coverage, on continuation) *rec
 		p.upto = p.stale - 1 // the next leader replaces the stale entries
 	}
 	next.promises = []promise{{upto: p.upto}}
+
 	on(t, c.r, next, n)
 	n.close(t)
 	return next
@@ -204,12 +216,14 @@ func continueAsFollower(leader *machine) continuation {
 		net := memnet.New()
 		n.start(t, net, crashConfig())
 		s := newCrashLeader(t, net, leader, 9)
+
 		last := n.raft.LastIndex()
 		if installed := leader.Applied(); last < installed && r.IntN(5) == 0 {
 			s.sendState(t)
 			last = installed
 			l.addPromise(last, 0)
 		}
+
 		last += 5
 		n.catchUp(t, s, last)
 		l.addPromise(last, 0)
@@ -217,6 +231,7 @@ func continueAsFollower(leader *machine) continuation {
 		if r.IntN(3) == 0 {
 			n.snapshot(t)
 		}
+
 		n.checkNow(t, l, last)
 		s.close(t)
 	}
@@ -250,6 +265,7 @@ func continueAsLeader(t *testing.T, r *rand.Rand, l *recording, n *crashNode) {
 	n.start(t, memnet.New(), crashConfig())
 	led := &leaderRun{recording: l, crashNode: n, size: 300}
 	led.begin(t)
+
 	during := nothing
 	if r.IntN(3) == 0 {
 		during = func() { n.snapshot(t) }
@@ -328,6 +344,7 @@ func (l *recording) crashAnywhere(t *testing.T, on continuation) {
 	r := crashRand(t)
 	effort := newCrashEffort()
 	cover := &coverage{}
+
 	moment := -1
 	l.crashes(r, l.choose(r, effort.part, effort.others), func(c *crashCase) bool {
 		if moment != c.moment {
@@ -345,6 +362,7 @@ func (l *recording) crashAnywhere(t *testing.T, on continuation) {
 		}
 		return !t.Failed()
 	})
+
 	t.Logf("%d changes, %s", l.disk.moment(), cover)
 	if cover.behind == 0 {
 		t.Error("no state had lost anything, so nothing was tested")
@@ -366,24 +384,28 @@ func TestStateBehindLog(t *testing.T) {
 			left := l.disk.images[now].WithStatesOf(old)
 			marker, applied := l.stateOn(t, old)
 			first, _ := logBounds(left)
+
 			if first <= marker+1 {
 				repaired++
 				crash := &crashCase{life: l, moment: now, loss: simdisk.Losses[0], left: left, r: r}
 				crash.restart(t, &coverage{}, continueAsLeader)
 				continue
 			}
+
 			refused++
 			disk := newCrashDisk(t, left)
 			_, err := openCrashNode(disk, disk.root, l.options)
 			what := fmt.Sprintf("the snapshot is at log index %d, and the log begins after that, at %d", marker, first)
 			if applied > marker && applied < first {
-				what = fmt.Sprintf("the state is at log index %d of term %d, and the log does not have that entry", applied, l.agreed(applied).Term)
+				what = fmt.Sprintf("the state is at log index %d of term %d, and the log does not have that entry",
+					applied, l.agreed(applied).Term)
 			}
 			wantCorrupt(t, err, what)
 			if !slices.Equal(disk.now().Log(), left.Log()) {
 				t.Errorf("the failed start changed the log, which began at %d", first)
 			}
 		}
+
 		t.Logf("repaired %d, refused %d", repaired, refused)
 		if repaired == 0 || refused == 0 {
 			t.Error("the sample did not cover both a repair and a refusal")
@@ -452,10 +474,12 @@ func TestFollowerWithStateBehindLogStartsOver(t *testing.T) {
 			net := memnet.New()
 			n.start(t, net, crashConfig())
 			s := newCrashLeader(t, net, leader, 9)
+
 			s.sendState(t)
 			n.catchUp(t, s, 170)
 			n.waitApplied(t, l, 170)
 			n.checkNow(t, l, 170)
+
 			s.close(t)
 			n.close(t)
 		})
@@ -502,6 +526,7 @@ func useRoot(t *testing.T, root storage.Root) (notes []string) {
 		current, currentErr := root.Current()
 		note("root", states, err, current, currentErr)
 	}
+
 	look()
 	note("remove none", root.Remove("state-a"))
 	note("set", root.SetCurrent("state-a"))
@@ -510,9 +535,11 @@ func useRoot(t *testing.T, root storage.Root) (notes []string) {
 		notes = append(notes, useFiles(t, root, name)...)
 		look()
 	}
+
 	note("set again", root.SetCurrent("state-b"))
 	note("remove", root.Remove("state-a"))
 	look()
+
 	files, err := root.Open("state-b")
 	require.NoError(t, err)
 	meta, err := files.GetMeta()
@@ -528,6 +555,7 @@ func useFiles(t *testing.T, root storage.Root, name string) (notes []string) {
 	if _, err := root.Open(name); err == nil {
 		t.Error("a state is opened twice")
 	}
+
 	look := func() {
 		fds, err := files.List(leveldb.TypeAll)
 		require.NoError(t, err)
@@ -535,10 +563,12 @@ func useFiles(t *testing.T, root storage.Root, name string) (notes []string) {
 		meta, err := files.GetMeta()
 		notes = append(notes, fmt.Sprint(fds, meta, errors.Is(err, os.ErrNotExist)))
 	}
+
 	look()
 	manifest, table := leveldb.FileDesc{Type: leveldb.TypeManifest}, leveldb.FileDesc{Type: leveldb.TypeTable, Num: 1}
 	require.NoError(t, files.SetMeta(manifest))
 	look() // the manifest does not exist
+
 	for _, text := range []string{"long text", "text"} {
 		for _, fd := range []leveldb.FileDesc{manifest, table} {
 			w, err := files.Create(fd)
@@ -552,6 +582,7 @@ func useFiles(t *testing.T, root storage.Root, name string) (notes []string) {
 		notes = append(notes, fmt.Sprint(string(data), errors.Join(err, r.Close())))
 	}
 	look()
+
 	require.NoError(t, errors.Join(files.Remove(table), files.SyncDirEntries()))
 	look()
 	_, err = files.Open(table)

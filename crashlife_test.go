@@ -62,6 +62,7 @@ func newCrashDisk(t *testing.T, from simdisk.Copy) *crashDisk {
 	sim.PutBack(from)
 	v, err := sim.OpenStopped()
 	require.NoError(t, err)
+
 	d := &crashDisk{Volume: v, stored: map[uint64]*raft.Log{}}
 	d.root, err = v.State()
 	require.NoError(t, err)
@@ -73,6 +74,7 @@ func newCrashDisk(t *testing.T, from simdisk.Copy) *crashDisk {
 func (d *crashDisk) record(o simdisk.Op, file string, after simdisk.Copy) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	changesStates := file == "state" || path.Dir(file) == "state" && o&simdisk.Write != 0
 	shortensLog := len(after.Log()) < len(d.images[len(d.images)-1].Log())
 	d.images = append(d.images, diskImage{
@@ -80,6 +82,7 @@ func (d *crashDisk) record(o simdisk.Op, file string, after simdisk.Copy) {
 		change:   o.String() + " " + file,
 		critical: changesStates || shortensLog,
 	})
+
 	if file == "raft/log" {
 		for _, entry := range after.Log() {
 			d.stored[entry.Index] = entry
@@ -162,7 +165,8 @@ func (l *recording) at(p promise, index uint64) *raft.Log {
 }
 
 func sameEntry(a, b *raft.Log) bool {
-	return a != nil && b != nil && a.Index == b.Index && a.Term == b.Term && a.Type == b.Type && bytes.Equal(a.Data, b.Data)
+	return a != nil && b != nil &&
+		a.Index == b.Index && a.Term == b.Term && a.Type == b.Type && bytes.Equal(a.Data, b.Data)
 }
 
 // crashNode is a state machine, a log and a plain raft. The test simulates all its peers.
@@ -197,6 +201,7 @@ func openCrashNode(v disk.Volume, root storage.Root, o *opt.Options) (*crashNode
 	if err != nil {
 		return nil, errors.Join(stateError(err), store.Close())
 	}
+
 	retention := keepOne
 	retention.Followers = func() raftlog.Followers {
 		return raftlog.Followers{Matches: []uint64{n.laggard.Load()}, MaxBytes: 1 << 30}
@@ -205,11 +210,13 @@ func openCrashNode(v disk.Volume, root storage.Root, o *opt.Options) (*crashNode
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
+
 	n.fsm = newTestFSM(machine, root, n.log, o)
 	n.snapshots = n.fsm.snapshots
 	if err := disk.CheckContinuity(store, n.log); err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
+
 	marker, err := store.Marker()
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
@@ -242,6 +249,7 @@ func (n *crashNode) close(t *testing.T) {
 	require.NoError(t, n.snapshots.transfers.Close())
 	require.NoError(t, n.fsm.Store().Close())
 	require.NoError(t, n.log.Close())
+
 	if len(n.failures) > 0 {
 		t.Errorf("the node failed: %v", n.failures)
 	}
@@ -276,14 +284,22 @@ func crashConfig() *raft.Config {
 // often.
 func manyJournals() *opt.Options {
 	return &opt.Options{
-		WriteBuffer: 4 << 10, CompactionTableSize: 4 << 10, CompactionL0Trigger: 2,
-		Compression: opt.NoCompression, DisableBufferPool: true,
+		WriteBuffer:         4 << 10,
+		CompactionTableSize: 4 << 10,
+		CompactionL0Trigger: 2,
+		Compression:         opt.NoCompression,
+		DisableBufferPool:   true,
 	}
 }
 
 // largeJournals returns options for journals of several blocks of 32 KiB.
 func largeJournals() *opt.Options {
-	return &opt.Options{WriteBuffer: 100 << 10, CompactionL0Trigger: 2, Compression: opt.NoCompression, DisableBufferPool: true}
+	return &opt.Options{
+		WriteBuffer:         100 << 10,
+		CompactionL0Trigger: 2,
+		Compression:         opt.NoCompression,
+		DisableBufferPool:   true,
+	}
 }
 
 // crashWrite returns a write that puts three keys: a unique key, a key that other writes overwrite,
@@ -357,7 +373,9 @@ func leaderAt(t *testing.T, index uint64) *machine {
 
 func applyAgreed(t *testing.T, m *machine, first, last uint64) {
 	t.Helper()
-	m.results(t, slices.DeleteFunc(history(agreedAt, first, last), func(l *raft.Log) bool { return l.Type == raft.LogNoop })...)
+	m.results(t, slices.DeleteFunc(history(agreedAt, first, last), func(l *raft.Log) bool {
+		return l.Type == raft.LogNoop
+	})...)
 }
 
 func newCrashLeader(t *testing.T, net *memnet.Network, m *machine, term uint64) *crashLeader {
@@ -366,7 +384,9 @@ func newCrashLeader(t *testing.T, net *memnet.Network, m *machine, term uint64) 
 }
 
 // send sends the entries that follow prev.
-func (s *crashLeader) send(t *testing.T, prev *raft.Log, commit uint64, entries ...*raft.Log) *raft.AppendEntriesResponse {
+func (s *crashLeader) send(
+	t *testing.T, prev *raft.Log, commit uint64, entries ...*raft.Log,
+) *raft.AppendEntriesResponse {
 	t.Helper()
 	request := &raft.AppendEntriesRequest{RPCHeader: header(), LeaderCommitIndex: commit, Entries: entries}
 	if prev != nil {
@@ -376,6 +396,7 @@ func (s *crashLeader) send(t *testing.T, prev *raft.Log, commit uint64, entries 
 		request.Term = entries[n-1].Term
 	}
 	request.Term = max(request.Term, s.term)
+
 	var resp raft.AppendEntriesResponse
 	require.NoError(t, s.transport.AppendEntries(realNode, realNode, request, &resp))
 	return &resp
@@ -387,11 +408,16 @@ func (s *crashLeader) sendState(t *testing.T) {
 	meta, src, err := s.m.snapshots.Open("latest")
 	require.NoError(t, err)
 	defer src.Close()
+
 	var resp raft.InstallSnapshotResponse
 	require.NoError(t, s.transport.InstallSnapshot(realNode, realNode, &raft.InstallSnapshotRequest{
-		RPCHeader: header(), SnapshotVersion: meta.Version, Term: max(agreedAt(meta.Index).Term, s.term),
-		LastLogIndex: meta.Index, LastLogTerm: meta.Term,
-		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex,
+		RPCHeader:          header(),
+		SnapshotVersion:    meta.Version,
+		Term:               max(agreedAt(meta.Index).Term, s.term),
+		LastLogIndex:       meta.Index,
+		LastLogTerm:        meta.Term,
+		Configuration:      raft.EncodeConfiguration(meta.Configuration),
+		ConfigurationIndex: meta.ConfigurationIndex,
 	}, &resp, src))
 	if !resp.Success {
 		t.Fatal("the snapshot transfer is refused")
@@ -424,6 +450,7 @@ func (f *followerRun) feed(t *testing.T, first, last, commit uint64) {
 		if upto == last {
 			known = commit
 		}
+
 		var prev *raft.Log
 		if at > 1 {
 			prev = agreedAt(at - 1)
@@ -461,8 +488,11 @@ func (f *followerRun) sendStateAt(t *testing.T, index uint64) {
 	require.NoError(t, err)
 	applyAgreed(t, f.leader.m, applied.Index+1, index)
 	if e := agreedAt(index); e.Type == raft.LogNoop { // in this case the leader's marker is ahead of its state
-		require.NoError(t, f.leader.m.Store().Mark(storage.Marker{Position: storage.Position{Index: index, Term: e.Term}}))
+		require.NoError(t, f.leader.m.Store().Mark(storage.Marker{
+			Position: storage.Position{Index: index, Term: e.Term},
+		}))
 	}
+
 	before, err := f.snapshots.List()
 	require.NoError(t, err)
 	f.leader.sendWithoutRestore(t)
@@ -471,11 +501,13 @@ func (f *followerRun) sendStateAt(t *testing.T, index uint64) {
 	if got, want := snapshotIDs(after), snapshotIDs(before); !slices.Equal(got, want) {
 		t.Errorf("List returns %q after a snapshot was received but not restored, want %q", got, want)
 	}
+
 	p := f.latest()
 	if p.stale > 0 {
 		p.upto = p.stale - 1
 	}
 	f.addPromise(p.upto, 0)
+
 	f.leader.sendState(t)
 	f.addPromise(max(p.upto, index), 0)
 	f.waitApplied(t, f.recording, index)
@@ -544,8 +576,11 @@ type leaderRun struct {
 func (n *crashNode) lead(t *testing.T) {
 	t.Helper()
 	if len(n.raft.GetConfiguration().Configuration().Servers) == 0 {
-		require.NoError(t, n.raft.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{ID: realNode, Address: realNode}}}).Error())
+		require.NoError(t, n.raft.BootstrapCluster(raft.Configuration{
+			Servers: []raft.Server{{ID: realNode, Address: realNode}},
+		}).Error())
 	}
+
 	// Starts an election without waiting for the timeout.
 	require.NoError(t, n.transport.Campaign(t.Context(), 0))
 	select {
@@ -596,6 +631,7 @@ func recordLeader(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Optio
 	led := &leaderRun{recording: l, crashNode: n, size: max(300, o.WriteBuffer/50)}
 	led.begin(t)
 	require.NoError(t, led.propose(command.EncodeInit(bytes.Repeat([]byte("i"), 16))).Error())
+
 	for range 6 {
 		n.laggard.Store(n.raft.LastIndex())
 		led.write(t, 2, func() { n.log.Trim(t.Context()) })
@@ -608,11 +644,13 @@ func recordLeader(t *testing.T, root func(*crashDisk) storage.Root, o *opt.Optio
 		}
 		led.write(t, 1, nothing)
 	}
+
 	n.laggard.Store(0)
 	// The marker of this snapshot is ahead of the state.
 	require.NoError(t, n.raft.Barrier(0).Error())
 	n.snapshot(t)
 	led.write(t, 9, nothing)
+
 	n.checkNow(t, l, l.latest().upto)
 	n.close(t)
 	return l

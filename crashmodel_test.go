@@ -72,12 +72,14 @@ func (r *expectedState) command(c *command.Command, index uint64) {
 	case s == nil:
 		return
 	}
+
 	s.LastIndex = index
 	s.Advance(c.Low, c.Kept)
 	if _, seen := s.Lookup(command.Span{First: c.Seq, Count: 1}); seen {
 		return
 	}
 	s.Record(command.Outcome{Span: command.Span{First: c.Seq, Count: 1}, Index: index})
+
 	for _, op := range c.Writes[0].Ops {
 		if op.Kind == command.OpDelete {
 			delete(r.pairs, string(op.Key))
@@ -116,6 +118,7 @@ func listState(t *testing.T, s *storage.Store) []string {
 		list = append(list, fmt.Sprintf("session %d: %x", id, data))
 		return nil
 	}))
+
 	it := s.NewIterator(nil, nil)
 	defer it.Release()
 	for it.Next() {

@@ -174,10 +174,16 @@ func wrapError(ctx context.Context, op, node string, err error) error {
 	if _, wrapped := err.(*Error); wrapped { //nolint:errorlint // a nested one belongs to another operation
 		return err
 	}
+
 	if innerError(err) != nil {
 		err = errs.Foreign(err) // the context's cause is the error of another operation
 	}
-	return &Error{Op: op, Node: node, Err: errs.ExplainTimeout(errs.MatchContext(ctx, err), errs.ThisProcess), Token: Token(session.TokenOf(err))}
+	return &Error{
+		Op:    op,
+		Node:  node,
+		Err:   errs.ExplainTimeout(errs.MatchContext(ctx, err), errs.ThisProcess),
+		Token: Token(session.TokenOf(err)),
+	}
 }
 
 // innerError returns the first *Error in an error tree, or nil. Unlike errors.As, it skips causes
@@ -253,6 +259,7 @@ func (db *DB) Write(batch *leveldb.Batch, wo *opt.WriteOptions) error {
 	if batch == nil || batch.Len() == 0 {
 		return db.checkOpen()
 	}
+
 	ops, err := opsOf(batch, db.space)
 	if err != nil {
 		return db.wrap(db.ctx, "write", withCause(ErrNotApplied, err))
@@ -335,6 +342,7 @@ func (db *DB) withFirstRead(first protocol.FirstRead) *DB {
 	if !isClient {
 		return db
 	}
+
 	first.Space = db.space
 	derived := *db
 	derived.backend = &remote{Client: r.Client, first: new(first)}
@@ -368,6 +376,7 @@ func (db *DB) Stats(s *leveldb.DBStats) error {
 	if err := db.checkOpen(); err != nil {
 		return err
 	}
+
 	ctx := db.callContext()
 	stats, err := requestDBStats.send(ctx, db.backend, nil)
 	if err == nil {
@@ -382,11 +391,13 @@ func (db *DB) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
 	if err := db.checkOpen(); err != nil {
 		return nil, err
 	}
+
 	ctx := db.callContext()
 	prefixed := make([]util.Range, len(ranges))
 	for i := range ranges {
 		prefixed[i] = *db.space.Range(&ranges[i])
 	}
+
 	sizes, err := requestSizeOf.send(ctx, db.backend, prefixed)
 	return sizes, db.wrap(ctx, "size", err)
 }
@@ -411,6 +422,7 @@ func (db *DB) SetReadOnly() error {
 	if err := db.checkMayAffectOthers(); err != nil {
 		return db.wrap(db.ctx, "set read-only", err)
 	}
+
 	db.handle.readOnly.Store(true)
 	return nil
 }
@@ -425,6 +437,7 @@ func (db *DB) Close() error {
 	if err := db.checkMayAffectOthers(); err != nil {
 		return db.wrap(db.ctx, "close", err)
 	}
+
 	if !db.handle.closed.CompareAndSwap(false, true) {
 		return leveldb.ErrClosed
 	}

@@ -28,7 +28,9 @@ import (
 type backend interface {
 	// Node returns the address of the node that currently serves the requests.
 	Node() string
-	Get(ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error)
+	Get(
+		ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions,
+	) (value []byte, version uint64, err error)
 	Has(ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions) (bool, error)
 	// View opens a read view: a snapshot of the node's state. The caller must release it.
 	View(ctx context.Context, consistency byte) (database.View, error)
@@ -234,7 +236,9 @@ func wrapView(v database.View, err error) (database.View, error) {
 	return wrappedView{v}, nil
 }
 
-func (v wrappedView) Iterator(ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions) txn.VersionedIterator {
+func (v wrappedView) Iterator(
+	ctx func() context.Context, slice *util.Range, ro *opt.ReadOptions,
+) txn.VersionedIterator {
 	return viewIterator{VersionedIterator: v.View.Iterator(ctx, slice, ro), ctx: ctx, node: v.Node()}
 }
 

@@ -72,6 +72,7 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 	if c == CommitQuorum && len(members) == 0 {
 		return &derived
 	}
+
 	goal := &commitGoal{Goal: commitlevel.Goal{All: c == CommitAll}}
 	if c > 0 { // from CommitZones or CommitRegions
 		goal.Zones = int(c) & zoneMask
@@ -81,8 +82,10 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 		goal.invalid = &OptionError{"CommitLevel",
 			fmt.Sprintf("is invalid: the number of zones or regions must be from 1 to %d", maxFailureDomains)}
 	}
+
 	if len(members) > commitlevel.MaxMembers {
-		goal.invalid = &OptionError{"members", fmt.Sprintf("has %d addresses; the limit is %d", len(members), commitlevel.MaxMembers)}
+		goal.invalid = &OptionError{"members",
+			fmt.Sprintf("has %d addresses; the limit is %d", len(members), commitlevel.MaxMembers)}
 		members = nil
 	}
 	for _, m := range members {
@@ -92,6 +95,7 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 		}
 		goal.Members = append(goal.Members, canonical)
 	}
+
 	derived.commitGoal = goal
 	return &derived
 }
@@ -106,6 +110,7 @@ func (e *CommitError) Error() string {
 	if len(e.Missing) == 0 {
 		return e.Reason
 	}
+
 	short := make([]string, len(e.Missing))
 	for i, m := range e.Missing {
 		short[i] = address.Short(m)
@@ -127,6 +132,7 @@ func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
 			return nil, err
 		}
 	}
+
 	reply, err := db.commitGoal.query(ctx, db.backend, 0 /* version */, 0 /* wait */) // asks about a future write
 	switch {
 	case err != nil || reply.Reached:
@@ -134,7 +140,8 @@ func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
 	case reply.Never != "": // Never says why waiting cannot help
 		return nil, &CommitError{Missing: reply.Missing, Reason: reply.Never}
 	}
-	return nil, fmt.Errorf("%w: %w", ErrUnreachable, &CommitError{Missing: reply.Missing, Reason: "required for the commit level"})
+	return nil, fmt.Errorf("%w: %w", ErrUnreachable,
+		&CommitError{Missing: reply.Missing, Reason: "required for the commit level"})
 }
 
 // awaitCommitLevel waits until a version has reached the commit level. It polls, so that the error
@@ -152,6 +159,7 @@ func (db *DB) awaitCommitLevel(ctx context.Context, version uint64, needed []str
 		if wait < time.Millisecond || ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", cmp.Or(contextError(ctx), context.DeadlineExceeded), missing)
 		}
+
 		reply, err := db.commitGoal.query(ctx, db.backend, version, wait)
 		switch {
 		case err == nil && reply.Reached:
@@ -163,6 +171,7 @@ func (db *DB) awaitCommitLevel(ctx context.Context, version uint64, needed []str
 		case ctx.Err() == nil:
 			return fmt.Errorf("%w: %w", err, missing)
 		}
+
 		backoff := session.RetryPolicy{Wait: wait / 64} // short compared with the poll
 		_ = backoff.Pause(ctx, try, nil)                // the next iteration checks ctx
 	}
@@ -170,7 +179,9 @@ func (db *DB) awaitCommitLevel(ctx context.Context, version uint64, needed []str
 
 // query asks the node which required members have not applied a version. The node waits up to the
 // duration wait for them. With version 0, query asks which required members are unreachable.
-func (g *commitGoal) query(ctx context.Context, b backend, version uint64, wait time.Duration) (commitlevel.Reply, error) {
+func (g *commitGoal) query(
+	ctx context.Context, b backend, version uint64, wait time.Duration,
+) (commitlevel.Reply, error) {
 	return b.Reached(ctx, commitlevel.Request{Goal: g.Goal, Version: version, Wait: wait})
 }
 

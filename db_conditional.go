@@ -31,7 +31,9 @@ func IfPresent(key []byte) Condition {
 
 // IfValue holds if key exists and has this value.
 func IfValue(key, value []byte) Condition {
-	return Condition{condition: command.Condition{Kind: command.CondValue, Key: slices.Clone(key), Value: slices.Clone(value)}}
+	return Condition{
+		condition: command.Condition{Kind: command.CondValue, Key: slices.Clone(key), Value: slices.Clone(value)},
+	}
 }
 
 // IfVersion holds if key has this version, as returned by [DB.GetVersioned]. Version 0 means that
@@ -48,6 +50,7 @@ func (db *DB) GetVersioned(ctx context.Context, key []byte) (value []byte, versi
 	if err := db.checkOpen(); err != nil {
 		return nil, 0, err
 	}
+
 	value, version, err = db.backend.Get(ctx, byte(db.consistency), db.space.Name(key), nil)
 	if err == leveldb.ErrNotFound {
 		return nil, 0, leveldb.ErrNotFound
@@ -64,6 +67,7 @@ func (db *DB) TimeOf(ctx context.Context, version uint64) (time.Time, error) {
 	if err := db.checkOpen(); err != nil {
 		return time.Time{}, err
 	}
+
 	written, err := db.backend.TimeOf(ctx, byte(db.consistency), version)
 	if err != nil {
 		return time.Time{}, db.wrap(ctx, "get the time of a version", err)
@@ -139,6 +143,7 @@ func distinctConditions(conditions []command.Condition) []command.Condition {
 		key, value string
 		version    uint64
 	}
+
 	seen := map[identity]bool{}
 	return slices.DeleteFunc(conditions, func(c command.Condition) bool {
 		id := identity{kind: c.Kind, key: string(c.Key), value: string(c.Value), version: c.Version}
@@ -156,8 +161,11 @@ func (db *DB) PutIfAbsent(ctx context.Context, key, value []byte) (version uint6
 
 // CompareAndSwap sets the value of key if it has the given version, and returns the new version.
 // Version 0 means that the key does not exist. If the version differs, the error is [ErrConflict].
-func (db *DB) CompareAndSwap(ctx context.Context, key []byte, version uint64, value []byte) (newVersion uint64, err error) {
-	return db.writeIf(ctx, "compare and swap", []command.Op{{Key: db.space.Name(key), Value: value}}, IfVersion(key, version))
+func (db *DB) CompareAndSwap(
+	ctx context.Context, key []byte, version uint64, value []byte,
+) (newVersion uint64, err error) {
+	return db.writeIf(ctx, "compare and swap", []command.Op{{Key: db.space.Name(key), Value: value}},
+		IfVersion(key, version))
 }
 
 // Append stores value under a new unique key, and returns that key. The key is prefix followed by
@@ -173,6 +181,7 @@ func (db *DB) Append(ctx context.Context, prefix, value []byte) (key []byte, err
 	if err != nil && !errors.Is(err, ErrNotEverywhere) {
 		return nil, err
 	}
+
 	// Rebuild the key as the state machine has built it, from the log index and the write's
 	// sequence number.
 	return append(slices.Clone(prefix), command.AppendSuffix(r.Version, r.Seq)...), err
@@ -184,6 +193,7 @@ func (db *DB) writeIf(ctx context.Context, op string, ops []command.Op, conditio
 	if err := w.add(db.space, conditions); err != nil {
 		return 0, db.wrap(ctx, op, err)
 	}
+
 	write := session.NewWrite(w.Write)
 	write.Versioned = true // no other write to these keys may get the same version
 	write.Token = w.token

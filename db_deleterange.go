@@ -68,16 +68,20 @@ type deleteBatch struct {
 }
 
 // deleteMatching is DeleteRange for the keys that match accepts.
-func (db *DB) deleteMatching(ctx context.Context, keys *util.Range, match func([]byte) bool) (deleted int64, err error) {
+func (db *DB) deleteMatching(
+	ctx context.Context, keys *util.Range, match func([]byte) bool,
+) (deleted int64, err error) {
 	begun := time.Now()
 	db = db.WithContext(ctx)
 	if db.consistency == StaleReads {
 		db = db.WithConsistency(LinearizableReads)
 	}
+
 	remaining := keySelection{match: match}
 	if keys != nil {
 		remaining.Range = *keys
 	}
+
 	limits, err := db.Cluster().Limits(ctx) // the node's limits can be lower than the handle's
 	if err != nil {
 		return 0, err
@@ -86,11 +90,20 @@ func (db *DB) deleteMatching(ctx context.Context, keys *util.Range, match func([
 		db = db.WithoutTTL() // deletions need no TTL
 	}
 	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.writeOverhead()
-	d := &rangeDeletion{db: db, remaining: remaining, maxSize: maxSize, begun: begun, waitUntil: time.Now().Add(truncationWait)}
+
+	d := &rangeDeletion{
+		db:        db,
+		remaining: remaining,
+		maxSize:   maxSize,
+		begun:     begun,
+		waitUntil: time.Now().Add(truncationWait),
+	}
 	err = d.run()
+
 	if d.refused && errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrNoSpace) {
 		err = errs.WithCause(err, ErrNoSpace) // the reason for the timeout
 	}
+
 	if err == nil && d.deleted == 0 && db.commitGoal != nil {
 		_, err = db.WithoutTTL().WriteIf(ctx, nil) // some members may still have keys that were deleted earlier
 	}
@@ -130,6 +143,7 @@ func (d *rangeDeletion) run() error {
 		if err != nil || len(batch.ops) == 0 {
 			return err
 		}
+
 		if batch.next != nil && (!d.db.background || d.maxSize > deleteBatchSize) {
 			d.shrinkBatches(deleteBatchSize)
 			continue
@@ -153,6 +167,7 @@ func (d *rangeDeletion) write(batch *deleteBatch) (again bool, err error) {
 	if conditional {
 		w.Conditions = []command.Condition{batch.unchanged}
 	}
+
 	err = d.db.write("write", w)
 	switch {
 	case err == nil, errors.Is(err, ErrNotEverywhere):
@@ -224,18 +239,24 @@ func (db *DB) readDeleteBatch(keys keySelection, size int) (*deleteBatch, error)
 		return nil, db.wrap(db.ctx, "iterate", err)
 	}
 	defer v.Release()
+
 	version, err := v.Version()
 	if err != nil {
 		return nil, db.wrap(db.ctx, "iterate", err)
 	}
+
 	bounds := db.space.Range(&keys.Range)
 	it := db.newIterator(db.space, v.Keys(db.callContext, bounds, nil), false /* guarded */)
 	defer it.Release()
+
 	perKey := 16 + len(db.space.Name(nil)) // the batch overhead per key (see Limits), and the key space prefix
 	if db.lease != nil {
 		size /= 2 // a leased write also deletes each key's lease attachment record
 	}
-	batch := &deleteBatch{unchanged: command.Condition{Kind: command.CondRange, Key: bounds.Start, Limit: bounds.Limit, Version: version}}
+
+	batch := &deleteBatch{
+		unchanged: command.Condition{Kind: command.CondRange, Key: bounds.Start, Limit: bounds.Limit, Version: version},
+	}
 	for it.Next() {
 		if db.ctx.Err() != nil { // a node's own iterator does not check it
 			return nil, db.wrap(db.ctx, "delete range", withCause(ErrNotApplied, contextError(db.ctx)))
@@ -243,6 +264,7 @@ func (db *DB) readDeleteBatch(keys keySelection, size int) (*deleteBatch, error)
 		if keys.match != nil && !keys.match(it.Key()) {
 			continue
 		}
+
 		cost := len(it.Key()) + perKey
 		if batch.size+cost > size && len(batch.ops) > 0 {
 			batch.next = append([]byte{}, it.Key()...)

@@ -76,11 +76,13 @@ func guardAgainstLeak[T any](l *leakTracker, holder *T, what string, release fun
 		l.background(l.reapPeriodically)
 	})
 	l.reap() // keeps leaks from exhausting a client's view limit between two ticks
+
 	l.mu.Lock()
 	l.lastID++
 	id := l.lastID
 	l.open[id] = leak{what, release}
 	l.mu.Unlock()
+
 	return leakGuard{leaks: l, id: id, cleanup: runtime.AddCleanup(holder, l.dropped.add, id)}
 }
 
@@ -115,6 +117,7 @@ func (l *leakTracker) reap() {
 		if !open {
 			continue
 		}
+
 		entry.release()
 		if !l.warned.Swap(true) {
 			l.warn(fmt.Errorf("%s was garbage collected while it was open. Until then it pins memory and old data on disk; "+

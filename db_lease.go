@@ -62,7 +62,9 @@ func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 
 // AppendLeased combines [DB.NewLease] and [DB.Append]: it appends a key that is attached to a new
 // lease. This takes one write, or two if access control is enabled and the caller is not an admin.
-func (db *DB) AppendLeased(ctx context.Context, ttl time.Duration, prefix, value []byte) (l *Lease, key []byte, err error) {
+func (db *DB) AppendLeased(
+	ctx context.Context, ttl time.Duration, prefix, value []byte,
+) (l *Lease, key []byte, err error) {
 	l, key, _, err = db.appendLeased(ctx, ttl, prefix, value, false /* wantsPosition */)
 	return l, key, err
 }
@@ -78,6 +80,7 @@ func (db *DB) appendLeased(
 	sent := time.Now()
 	id := lease.NewID(ops[0].Key, value) // chosen here, so that the lease can be revoked without a reply
 	req := lease.Request{TTL: ttl, ID: id, CheckFirst: wantsPosition}
+
 	// The grant can append the key in the same write, but cannot carry conditions or a commit
 	// level.
 	if db.whileConditions == nil && db.commitGoal == nil {
@@ -87,6 +90,7 @@ func (db *DB) appendLeased(
 		req.Name = ops[0].Key
 		req.Value = value
 	}
+
 	granted, err := db.grantLease(ctx, req)
 	if err != nil {
 		mayHaveAppended := len(req.Name) > 0 && !errors.Is(err, ErrRejected)
@@ -95,11 +99,13 @@ func (db *DB) appendLeased(
 		}
 		return nil, nil, position, err
 	}
+
 	l = db.startKeepAlive(granted.Lease.ID, ttl, sent)
 	if len(granted.Lease.Key) > 0 { // the grant has appended the key
 		db.handle.directWrites.Record(false /* isCommit */, ops)
 		return l, slices.Clone(db.space.Key(granted.Lease.Key)), db.positionIn(granted), nil
 	}
+
 	// The grant has only created the lease, so append in a second write.
 	if key, err = l.DB().Append(ctx, prefix, value); err != nil {
 		_ = l.Close(ctx)
@@ -131,6 +137,7 @@ func (db *DB) startKeepAlive(id uint64, ttl time.Duration, sent time.Time) *Leas
 	if timeLeft <= 0 { // the reply was late, and the caller must not see a live context even briefly
 		l.cancel(ErrLeaseEnded)
 	}
+
 	renewing, stop := context.WithCancel(l.ctx)
 	l.stopRenewal = stop
 	l.renewal.Go(func() {
@@ -159,6 +166,7 @@ func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Reply, e
 	if err := db.requireLevel(ctx, command.LevelLeases); err != nil {
 		return lease.Reply{}, db.wrap(ctx, "begin lease", err)
 	}
+
 	req.Op = lease.Grant
 	reply, err := requestLease.send(ctx, db.backend, req)
 	return reply, db.wrap(ctx, "begin lease", err)
@@ -179,6 +187,7 @@ func (l *Lease) keepAlive(ctx context.Context, grantSent time.Time) {
 		if !syncutil.Sleep(ctx, wait) {
 			return
 		}
+
 		sent := time.Now()
 		_, err := requestLease.send(ctx, l.db.backend, lease.Request{Op: lease.Renew, ID: l.id})
 		switch {
@@ -227,10 +236,12 @@ func (l *Lease) Close(ctx context.Context) error {
 	l.renewal.Wait()
 	l.expiry.Stop()
 	l.cancel(ErrLeaseEnded)
+
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), l.ttl)
 	defer cancel()
 	// The revocation outlives ctx by leaseCloseGrace.
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(leaseCloseGrace, cancel) })()
+
 	err := l.db.Leases().Revoke(closing, l.id)
 	if errors.Is(err, ErrLeaseEnded) {
 		return nil

@@ -72,6 +72,7 @@ func (l Leases) send(ctx context.Context, op string, req lease.Request) (LeaseSt
 	if err := l.db.requireLevel(ctx, command.LevelLeases); err != nil {
 		return LeaseStatus{}, l.db.wrap(ctx, op, err)
 	}
+
 	reply, err := requestLease.send(ctx, l.db.backend, req)
 	return leaseStatusOf(reply.Lease), l.db.wrap(ctx, op, err)
 }
@@ -94,6 +95,7 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 			if err == nil {
 				err = l.db.requireLevel(ctx, command.LevelLeases)
 			}
+
 			var page lease.Reply
 			if err == nil {
 				// The reply is the next page: the leases after lastID.
@@ -106,6 +108,7 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 			if len(page.Leases) == 0 {
 				return
 			}
+
 			for _, entry := range page.Leases {
 				if ctx.Err() != nil {
 					yield(LeaseStatus{}, l.db.wrap(ctx, "list leases", contextError(ctx)))

@@ -82,7 +82,8 @@ func (s *Snapshot) NewKeyIterator(slice *util.Range, ro *opt.ReadOptions) iterat
 		return iterator.NewEmptyIterator(err)
 	}
 	defer runtime.KeepAlive(s)
-	return s.db.newIterator(s.db.space, s.view.Keys(s.db.callContext, s.db.space.Range(slice), ro), true /* guarded */).withoutValues()
+	return s.db.newIterator(s.db.space, s.view.Keys(s.db.callContext, s.db.space.Range(slice), ro), true /* guarded */).
+		withoutValues()
 }
 
 // Version returns the index of the last log entry that the snapshot includes. No key in the
@@ -119,6 +120,7 @@ func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Se
 			return
 		}
 		defer runtime.KeepAlive(s)
+
 		it := s.view.Iterator(func() context.Context { return ctx }, s.db.space.Range(slice), nil)
 		defer it.Release()
 		for it.Next() {
@@ -132,6 +134,7 @@ func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Se
 				return
 			}
 		}
+
 		if err := it.Error(); err != nil {
 			yield(Change{}, err)
 		}
@@ -146,6 +149,7 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 		return "", err
 	}
 	defer runtime.KeepAlive(s)
+
 	version, err := s.view.Version()
 	if err != nil {
 		return "", s.db.wrap(ctx, "get cursor", err)
@@ -154,6 +158,7 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 	if err != nil {
 		return "", s.db.wrap(ctx, "get cursor", err)
 	}
+
 	// Starting a watch at the version looks up the hash of the history up to that version.
 	position := feed.Position{Index: version}
 	changes := s.db.backend.watch(protocol.WatchRequest{Ranges: []util.Range{*s.db.space.Range(nil)}})
@@ -163,6 +168,7 @@ func (s *Snapshot) Cursor(ctx context.Context) (Cursor, error) {
 	} else if ctx.Err() != nil {
 		return "", s.db.wrap(ctx, "get cursor", contextError(ctx))
 	}
+
 	clusterPrefix := hex.EncodeToString(cluster[:]) + ":"
 	return cursorAt(clusterPrefix, position), nil
 }

@@ -60,6 +60,7 @@ func (u *uncheckedErrors) add(it *keyspace.Iterator, err error) {
 	if err == nil || err == leveldb.ErrIterReleased {
 		return
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.failed == nil {
@@ -90,10 +91,12 @@ func (db *DB) OpenTransaction() (*Transaction, error) {
 	if err := db.checkWritable(); err != nil {
 		return nil, err
 	}
+
 	v, err := db.openView()
 	if err != nil {
 		return nil, db.wrap(db.ctx, "open transaction", err)
 	}
+
 	tr := db.newTransaction(v, db.limits.Reads)
 	tr.guard = guardAgainstLeak(&db.handle.leaks, tr.sharedTxn, "a transaction", tr.txn.Discard)
 	return tr, nil
@@ -177,6 +180,7 @@ func (tr *Transaction) Write(b *leveldb.Batch, wo *opt.WriteOptions) error {
 	if b == nil || b.Len() == 0 {
 		return nil // even after Commit or Discard, as in goleveldb
 	}
+
 	ops, err := opsOf(b, tr.space)
 	if err != nil {
 		return tr.db.wrap(tr.db.ctx, "write in transaction", withCause(ErrNotApplied, err))
@@ -206,11 +210,13 @@ func (tr *Transaction) Commit() error {
 	}
 	defer runtime.KeepAlive(tr)
 	tr.guard.stop()
+
 	if iteratorErr := tr.iteratorErrors.err(); iteratorErr != nil && !tr.txn.Done() {
 		// The caller has mistaken a failed iteration for the end of the range.
 		tr.txn.Discard()
 		return tr.db.wrap(tr.db.ctx, "commit", withCause(ErrNotApplied, iteratorErr))
 	}
+
 	err := tr.txn.Commit()
 	if err == txn.ErrReadSetTooLarge {
 		return tr.db.tooLargeError("commit", tr.db.limits.ReadSetError())
@@ -397,11 +403,13 @@ func (db *DB) runTransaction(ctx context.Context, r txnRunner) error {
 	// Let the next transaction in the key's queue run as soon as the commit is applied, even if this
 	// call still waits for more replicas (see WithCommit).
 	r.db.onApplied = r.retryLock.Release
+
 	for ; ; r.retries++ {
 		retry, err := r.attempt()
 		if !retry {
 			return err
 		}
+
 		r.lastErr = err
 		if !r.waitForRetry() {
 			return r.giveUpError()
@@ -416,6 +424,7 @@ func (r *txnRunner) waitForRetry() bool {
 	if r.retryLock.SkipOnce(r.lastTxn, r.lastErr) {
 		return r.db.ctx.Err() == nil
 	}
+
 	failedDespiteLock := r.retryLock.Held()
 	backoffStep := r.retries
 	ctx, cancel := r.queueContext()
@@ -428,6 +437,7 @@ func (r *txnRunner) waitForRetry() bool {
 		// lock, so use the shortest backoff.
 		backoffStep = 0
 	}
+
 	return conflictBackoff.Pause(r.db.ctx, backoffStep, nil) == nil
 }
 
@@ -451,11 +461,13 @@ func (r *txnRunner) attempt() (retry bool, err error) {
 	}
 	r.lastTxn = tx.tr.txn
 	defer tx.tr.txn.Close() // also releases iterators that fn has left open
+
 	directWrites, fnErr := r.callFn(tx)
 	if err := tx.tr.txn.ViewLostError(); err != nil {
 		// The client has lost its snapshot during a read, so fn's result is meaningless.
 		return true, err
 	}
+
 	switch {
 	case fnErr != nil && r.selfConflicts.Err() != nil:
 		// Earlier attempts conflicted because fn writes, through the DB, a key that it reads through
@@ -477,10 +489,12 @@ func (r *txnRunner) commit(tx *Tx, directWrites *txn.WriteRecorder) (retry bool,
 	if err := r.retryLock.CheckHotKeys(tx.tr.txn); err != nil {
 		return true, err
 	}
+
 	err = tx.tr.Commit()
 	if !errors.Is(err, ErrConflict) {
 		return false, r.explainContextError(err)
 	}
+
 	if warn := r.selfConflicts.RecordConflict(tx.tr.txn, directWrites); warn {
 		r.db.handle.warn(r.selfConflicts.Err(), "Update keeps conflicting and retrying")
 	}
@@ -507,6 +521,7 @@ func (r *txnRunner) begin() (*Tx, error) {
 	if r.readOnly {
 		maxReadSet = 0 // a read-only transaction needs no read set
 	}
+
 	if err := r.db.checkOpen(); err != nil {
 		return nil, err
 	}
@@ -518,6 +533,7 @@ func (r *txnRunner) begin() (*Tx, error) {
 		}
 		return nil, r.db.wrap(r.db.ctx, r.op, err)
 	}
+
 	tr := r.db.newTransaction(v, maxReadSet)
 	tr.managed = true
 	return &Tx{tr: tr, readOnly: r.readOnly}, nil
@@ -545,6 +561,7 @@ func (r *txnRunner) giveUpError() error {
 	if selfConflict := r.selfConflicts.Err(); selfConflict != nil {
 		cause = errs.Foreign(fmt.Errorf("given up: %w; %w", contextError(r.db.ctx), selfConflict))
 	}
+
 	e := &Error{Op: r.op, Node: r.db.backend.Node(), Err: cause}
 	switch {
 	case errors.Is(r.lastErr, ErrConflict):
@@ -555,6 +572,7 @@ func (r *txnRunner) giveUpError() error {
 		e.Kind = ErrNotApplied
 		e.Err = withCause(ErrViewLost, cause)
 	}
+
 	e.Err = errs.ExplainTimeout(errs.MatchContext(r.db.ctx, e.Err), errs.ThisProcess)
 	return e
 }

@@ -91,12 +91,16 @@ func currentLeases(ctx context.Context, leased []leasedOps, shortestTTL time.Dur
 				return nil, err
 			}
 			db = provider.db
-			requests = append(requests, lease.PoolRequest{TTL: max(provider.ttl, shortestTTL), ID: &attachments[i].lease})
+			requests = append(requests, lease.PoolRequest{
+				TTL: max(provider.ttl, shortestTTL),
+				ID:  &attachments[i].lease,
+			})
 		}
 	}
 	if db == nil {
 		return attachments, nil
 	}
+
 	err := db.handle.ttlLeases.Assign(ctx, requests, db.grantPooled)
 	// The write was not sent, so it may be retried, unless the error is permanent.
 	if err != nil && !errors.Is(err, ErrRejected) && !protocol.IsLevelDB(err) {
@@ -115,17 +119,21 @@ func withAttachments(w *session.Write, attachments []attachment) *session.Write 
 	for _, a := range attachments {
 		if !hasCondition[a.lease] {
 			hasCondition[a.lease] = true
-			leased.Conditions = append(leased.Conditions, command.Condition{Kind: command.CondPresent, Key: keyspace.Lease(a.lease)})
+			leased.Conditions = append(leased.Conditions,
+				command.Condition{Kind: command.CondPresent, Key: keyspace.Lease(a.lease)})
 		}
+
 		for _, op := range a.ops { // deleting a key also deletes its attachment
 			leased.Ops = append(leased.Ops, command.Op{Kind: op.Kind, Key: keyspace.Attachment(a.lease, op.Key)})
 		}
+
 		// The version of the usage marker tells the cluster whether the lease has new attachments.
 		if len(a.ops) > 0 && !markedUsed[a.lease] {
 			markedUsed[a.lease] = true
 			leased.Ops = append(leased.Ops, command.Op{Key: keyspace.LeaseUsed(a.lease)})
 		}
 	}
+
 	write := session.NewWrite(leased)
 	write.Versioned = true // an attachment is valid only for the key version that this write creates
 	write.Keep = w.Keep

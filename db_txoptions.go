@@ -86,6 +86,7 @@ type commitOptions struct {
 func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	db := tr.writeDB
 	if db == tr.db { // the handle that started the transaction
 		if err := tr.txn.Write(ops...); err != nil {
@@ -96,12 +97,14 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 		}
 		return nil
 	}
+
 	if err := db.checkWritable(); err != nil {
 		return err
 	}
 	if db.commitGoal != nil && o.commitGoal != nil && !sameCommitGoal(db.commitGoal, o.commitGoal) {
 		return withCause(ErrRejected, errors.New("the handle's commit level differs from the transaction's"))
 	}
+
 	if err := tr.txn.Write(ops...); err != nil {
 		return err
 	}
@@ -120,6 +123,7 @@ func (o *commitOptions) recordOptions(db *DB, ops []command.Op) {
 	for _, op := range ops {
 		o.leases[string(op.Key)] = db.lease
 	}
+
 	for _, c := range db.whileConditions {
 		// Add each condition once. Conditions are not comparable, so a pointer inside serves as the
 		// key.
@@ -128,6 +132,7 @@ func (o *commitOptions) recordOptions(db *DB, ops []command.Op) {
 			o.whileConditions = append(o.whileConditions, c)
 		}
 	}
+
 	if db.commitGoal != nil {
 		o.commitGoal = db.commitGoal
 	}
@@ -158,6 +163,7 @@ func (o *commitOptions) handleForCommit(db *DB) *DB {
 func (o *commitOptions) groupByLease(ops []command.Op, defaultLease leaseProvider) []leasedOps {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	var groups []leasedOps
 	groupIndex := map[leaseProvider]int{}
 	if _, isFixed := defaultLease.(fixedLease); isFixed {
@@ -166,6 +172,7 @@ func (o *commitOptions) groupByLease(ops []command.Op, defaultLease leaseProvide
 		groupIndex[defaultLease] = 0
 		groups = append(groups, leasedOps{provider: defaultLease})
 	}
+
 	for _, op := range ops {
 		provider, overridden := o.leases[string(op.Key)]
 		if !overridden {
@@ -174,6 +181,7 @@ func (o *commitOptions) groupByLease(ops []command.Op, defaultLease leaseProvide
 		if provider == nil {
 			continue
 		}
+
 		i, exists := groupIndex[provider]
 		if !exists {
 			i = len(groups)
@@ -197,6 +205,7 @@ type committer struct {
 func (c committer) Propose(ctx context.Context, w command.Write) error {
 	db := c.options.handleForCommit(c.db)
 	leased := c.options.groupByLease(w.Ops, c.db.lease)
+
 	write := session.NewWrite(w)
 	write.Versioned = c.options.version != nil
 	receipt, err := db.proposeAttached(ctx, commitOp, write, leased)
@@ -224,11 +233,14 @@ func (tx *Tx) ignoredOption(db *DB) error {
 	if err := tx.tr.db.checkSameCaller(db); err != nil {
 		return err
 	}
+
 	writeDB := tx.tr.writeDB
 	missingInTx := func(c Condition) bool {
 		same := func(other Condition) bool { return reflect.DeepEqual(c, other) }
-		return !slices.ContainsFunc(writeDB.whileConditions, same) && !slices.ContainsFunc(tx.tr.db.whileConditions, same)
+		return !slices.ContainsFunc(writeDB.whileConditions, same) &&
+			!slices.ContainsFunc(tx.tr.db.whileConditions, same)
 	}
+
 	switch {
 	case db.space != tx.tr.space:
 		return errors.New("the table's key space (Extension) differs from the transaction's")

@@ -101,11 +101,13 @@ func (c Cursor) position(cluster wire.ClusterID) (pos feed.Position, err error) 
 	if err == nil && hasHash {
 		pos.Hash, err = strconv.ParseUint(hash, 16, 64)
 	}
+
 	if _, _, inSnapshot := c.cutNextKey(); inSnapshot {
 		return pos, fmt.Errorf("%w: %s points into an unfinished snapshot; resume it with WithResync", ErrCursor, c)
 	}
 	if !hasVersion || err != nil || len(id) != hex.EncodedLen(len(cluster)) {
-		return pos, fmt.Errorf("%w: %.100q is not a cursor, which is CLUSTER:VERSION or CLUSTER:VERSION:HASH", ErrCursor, string(c))
+		return pos, fmt.Errorf("%w: %.100q is not a cursor, which is CLUSTER:VERSION or CLUSTER:VERSION:HASH",
+			ErrCursor, string(c))
 	}
 	if id != hex.EncodeToString(cluster[:]) {
 		return pos, fmt.Errorf("%w: %s belongs to another cluster", ErrCursor, c)
@@ -181,10 +183,12 @@ func (c Cluster) KeepPrevious(ctx context.Context, prefixes ...[]byte) error {
 	if err := c.db.checkOpen(); err != nil {
 		return err
 	}
+
 	prefixed := make([][]byte, len(prefixes))
 	for i, p := range prefixes {
 		prefixed[i] = c.db.space.Name(p)
 	}
+
 	call := protocol.Call[[]byte]{ID: dedup.NewID(prefixed...), Items: prefixed}
 	_, err := requestKeepPrevious.send(ctx, c.db.backend, call)
 	return c.db.wrap(ctx, "keep previous values", err)
@@ -231,14 +235,17 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 		option(&o)
 	}
 	o.progress = min(max(o.progress, minProgress), duration.Never)
+
 	return func(yield func(Commit, error) bool) {
 		w := &watchLoop{db: db, callerCtx: ctx, options: o, yield: yield}
 		for _, r := range o.ranges {
 			w.ranges = append(w.ranges, *db.space.Range(r))
 		}
+
 		watchCtx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(db.handle.ctx, cancel)() // closing the DB cancels the watch
+
 		switch err := w.run(watchCtx); {
 		case err == nil, errors.Is(err, errLoopExited):
 		case ctx.Err() == context.DeadlineExceeded && errors.Is(err, ErrNoLeader):
@@ -274,17 +281,20 @@ func (w *watchLoop) run(ctx context.Context) (err error) {
 	if err := protocol.CheckRanges(w.ranges); err != nil {
 		return err
 	}
+
 	cluster, err := w.db.backend.ClusterID(ctx)
 	if err != nil {
 		return err
 	}
 	w.cursorPrefix = hex.EncodeToString(cluster[:]) + ":"
+
 	if w.options.resync {
 		return w.runWithResync(ctx, cluster)
 	}
 	if w.options.cursor == "" && w.options.snapshot {
 		return w.runWithState(ctx)
 	}
+
 	after := feed.Position{Index: w.options.version}
 	fromNow := w.options.cursor == "" && w.options.version == 0
 	if w.options.cursor != "" {
@@ -313,7 +323,11 @@ func (w *watchLoop) runAfter(ctx context.Context, after feed.Position, fromNow b
 // openWatch opens a backend watch, and returns it with its starting position: after, or the current
 // position if fromNow is set.
 func (w *watchLoop) openWatch(ctx context.Context, after feed.Position, fromNow bool) (watch, feed.Position, error) {
-	changes := w.db.backend.watch(protocol.WatchRequest{Ranges: w.ranges, Progress: w.options.progress, Previous: w.options.previous})
+	changes := w.db.backend.watch(protocol.WatchRequest{
+		Ranges:   w.ranges,
+		Progress: w.options.progress,
+		Previous: w.options.previous,
+	})
 	after, err := changes.Begin(ctx, after, fromNow)
 	if err != nil {
 		changes.Close()
@@ -355,11 +369,17 @@ func (w *watchLoop) toCommit(c feed.Commit, stale bool) Commit {
 		if w.latestTime > 0 {
 			commit.Time = time.UnixMicro(w.latestTime)
 		}
+
 		commit.Changes = make([]Change, len(c.Changes))
 		for i, ch := range c.Changes {
 			// Copy the slices, because the caller may modify them. The feed shares its slices with
 			// the log and with other watches.
-			change := Change{Key: bytes.Clone(w.db.space.Key(ch.Name)), Value: bytes.Clone(ch.Value), Version: c.Index, Deleted: ch.Deleted}
+			change := Change{
+				Key:     bytes.Clone(w.db.space.Key(ch.Name)),
+				Value:   bytes.Clone(ch.Value),
+				Version: c.Index,
+				Deleted: ch.Deleted,
+			}
 			if w.options.previous {
 				change.Previous = bytes.Clone(ch.Previous)
 				change.PreviousVersion = ch.PreviousVersion
@@ -378,9 +398,11 @@ func (w *watchLoop) runWithState(ctx context.Context) error {
 		return err
 	}
 	defer buffer.stop()
+
 	if err := buffer.drainTo(w.deliver); err != nil {
 		return buffer.explainOverflow(err)
 	}
+
 	// Continue where the buffer stopped. If the buffer overflowed, the log may no longer have the
 	// next change, so the error of the first read also goes through explainOverflow.
 	changes, _, err := w.openWatch(ctx, buffer.position, false /* fromNow */)
@@ -388,6 +410,7 @@ func (w *watchLoop) runWithState(ctx context.Context) error {
 		return err
 	}
 	defer changes.Close()
+
 	next, stale, err := changes.Next(ctx)
 	if err == nil {
 		err = w.deliver(w.toCommit(next, stale))
@@ -423,12 +446,14 @@ func (w *watchLoop) deliverView(ctx context.Context, restarted bool) (result *ch
 	if err != nil {
 		return nil, err
 	}
+
 	changes, start, err := w.openWatch(ctx, feed.Position{Index: version}, false /* fromNow */)
 	if err != nil {
 		return nil, err
 	}
 	buffer := w.bufferChanges(ctx, changes, start)
 	defer buffer.stopUnlessReturned(&result)
+
 	if restarted { // signals the restart even if the new snapshot has no keys
 		err = w.deliver(Commit{Version: version, Copy: true})
 	}
@@ -464,7 +489,12 @@ type changeBuffer struct {
 // the position after. The goroutine closes the watch when it exits.
 func (w *watchLoop) bufferChanges(ctx context.Context, changes watch, after feed.Position) *changeBuffer {
 	ctx, cancel := context.WithCancel(ctx)
-	buffer := &changeBuffer{queue: backlog.New(maxBufferedBytes, sizeOfCommit), cancel: cancel, done: make(chan struct{}), position: after}
+	buffer := &changeBuffer{
+		queue:    backlog.New(maxBufferedBytes, sizeOfCommit),
+		cancel:   cancel,
+		done:     make(chan struct{}),
+		position: after,
+	}
 	go func() {
 		defer close(buffer.done)
 		defer changes.Close()
@@ -483,6 +513,7 @@ func (b *changeBuffer) run(ctx context.Context, w *watchLoop, changes watch) err
 		if err != nil {
 			return err
 		}
+
 		if len(c.Changes) > 0 { // progress notifications would be outdated on delivery
 			commit := w.toCommit(c, false /* stale */)
 			b.overflowed = b.overflowed || !b.queue.HasCapacity(commit)
@@ -565,6 +596,7 @@ func (w *watchLoop) deliverViewRange(ctx context.Context, v database.View, keyRa
 		if err := it.Error(); err != nil || len(chunk.Changes) == 0 {
 			return cmp.Or(err, ctx.Err())
 		}
+
 		if err := w.deliverChunk(ctx, v, chunk, keyRange.Start); err != nil {
 			return err
 		}
@@ -593,9 +625,11 @@ func (w *watchLoop) deliverChunk(ctx context.Context, v database.View, chunk Com
 	defer cancel()
 	stopKeepAlive := keepViewOpen(ctx, v, readableKey)
 	defer stopKeepAlive()
+
 	err := w.deliver(chunk)
 	if err == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		err = withCause(ErrRejected, fmt.Errorf("the watch's consumer took more than %v for one chunk of the initial snapshot", chunkTimeout))
+		err = withCause(ErrRejected,
+			fmt.Errorf("the watch's consumer took more than %v for one chunk of the initial snapshot", chunkTimeout))
 	}
 	return err
 }

@@ -114,6 +114,7 @@ func (r *resync) resume(ctx context.Context, cluster wire.ClusterID) error {
 	if r.options.cursor == "" {
 		return r.run(ctx)
 	}
+
 	cursor, next, inSnapshot := r.options.cursor.cutNextKey()
 	pos, err := cursor.position(cluster)
 	if err != nil {
@@ -136,6 +137,7 @@ func (r *resync) run(ctx context.Context) error {
 			return err
 		}
 	}
+
 	changes, _, err := r.openWatch(ctx, r.position, false /* fromNow */)
 	if err != nil {
 		return err
@@ -159,11 +161,13 @@ func (r *resync) advanceSnapshot(ctx context.Context) error {
 		return err
 	}
 	defer buffer.stop()
+
 	if r.complete() { // a progress notification marks the end of the snapshot
 		if err := r.deliver(r.progressNotification()); err != nil {
 			return err
 		}
 	}
+
 	if err := buffer.drainTo(r.deliverChanges); err != nil {
 		return err
 	}
@@ -184,9 +188,11 @@ func (r *resync) deliverFromNewView(ctx context.Context) (result *changeBuffer, 
 	if err != nil {
 		return nil, err
 	}
+
 	if err := r.catchUp(ctx, version); err != nil {
 		return nil, err
 	}
+
 	changes, start, err := r.openWatch(ctx, feed.Position{Index: version}, false /* fromNow */)
 	if err != nil {
 		return nil, err
@@ -195,6 +201,7 @@ func (r *resync) deliverFromNewView(ctx context.Context) (result *changeBuffer, 
 	buffer := r.bufferChanges(ctx, changes, start)
 	defer buffer.stopUnlessReturned(&result)
 	r.buffer = buffer
+
 	// Losing the serving node is no failure: the next view continues at r.nextKey.
 	if err := r.deliverChunks(ctx, v); err != nil && !reopen.MayHelp(err) {
 		return nil, err
@@ -208,12 +215,18 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 	if r.nextKey == nil {
 		return nil // no keys were delivered yet
 	}
+
 	// Frequent progress notifications let the loop finish even if no watched key has changed.
-	changes := r.db.backend.watch(protocol.WatchRequest{Ranges: r.ranges, Progress: minProgress, Previous: r.options.previous})
+	changes := r.db.backend.watch(protocol.WatchRequest{
+		Ranges:   r.ranges,
+		Progress: minProgress,
+		Previous: r.options.previous,
+	})
 	defer changes.Close()
 	if _, err := changes.Begin(ctx, r.position, false /* fromNow */); err != nil {
 		return err
 	}
+
 	for r.position.Index < version {
 		c, _, err := changes.Next(ctx)
 		if err != nil {
@@ -222,6 +235,7 @@ func (r *resync) catchUp(ctx context.Context, version uint64) error {
 		if c.Index > version {
 			return nil
 		}
+
 		if err := r.deliverChanges(r.toCommit(c, false /* stale */)); err != nil {
 			return err
 		}
@@ -288,15 +302,18 @@ func (r *resync) deliverRange(ctx context.Context, v database.View, keyRange uti
 		if err := it.Error(); err != nil {
 			return err
 		}
+
 		r.nextKey = keyRange.Limit
 		more = it.Valid()
 		if more {
 			r.nextKey = append(bytes.Clone(it.Key()), 0) // the smallest key after the chunk's last key
 		}
+
 		chunk.Covers = r.stripRangePrefix(util.Range{Start: keyRange.Start, Limit: r.nextKey})
 		if !r.complete() {
 			chunk.Cursor = chunk.Cursor.withNextKey(r.db.space.Key(r.nextKey))
 		}
+
 		if err := r.deliver(chunk); err != nil {
 			return err
 		}
@@ -321,7 +338,9 @@ func (r *resync) stripRangePrefix(prefixed util.Range) *util.Range {
 
 // mergeRanges sorts ranges, and merges ranges that overlap or are adjacent.
 func mergeRanges(ranges []util.Range) (merged []util.Range) {
-	ranges = slices.SortedFunc(slices.Values(ranges), func(a, b util.Range) int { return bytes.Compare(a.Start, b.Start) })
+	ranges = slices.SortedFunc(slices.Values(ranges), func(a, b util.Range) int {
+		return bytes.Compare(a.Start, b.Start)
+	})
 	for _, r := range ranges {
 		last := len(merged) - 1
 		if last < 0 || bytes.Compare(r.Start, merged[last].Limit) > 0 {

@@ -39,10 +39,13 @@ func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session
 
 // proposeAttached proposes a write, and attaches the keys in leased to their leases. If a lease has
 // expired and its provider can replace it, the write is retried. It ignores db.lease.
-func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, leased []leasedOps) (session.Receipt, error) {
+func (db *DB) proposeAttached(
+	ctx context.Context, op string, w *session.Write, leased []leasedOps,
+) (session.Receipt, error) {
 	if len(leased) == 0 {
 		return db.proposeWhile(ctx, op, w)
 	}
+
 	var shortestTTL, lastAttempt time.Duration
 	for {
 		started := time.Now()
@@ -53,6 +56,7 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 		if err != nil {
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
+
 		receipt, err := db.proposeWhile(ctx, op, withAttachments(w, attachments))
 		ended := endedLease(err, attachments)
 		if ended < 0 {
@@ -61,6 +65,7 @@ func (db *DB) proposeAttached(ctx context.Context, op string, w *session.Write, 
 		if err := leased[ended].provider.replace(attachments[ended].lease); err != nil {
 			return receipt, &Error{Op: op, Node: db.backend.Node(), Err: err}
 		}
+
 		// A write that takes longer than its TTL, such as a large batch on a slow link, would outlast
 		// every new lease too. One slow attempt may be an outage, so it takes two to raise the TTL.
 		// An attempt that outlasts the raised TTL raises it further, so the loop ends.
@@ -75,10 +80,12 @@ func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (se
 	if db.whileConditions == nil {
 		return db.submit(ctx, op, w)
 	}
+
 	fencing, err := db.fencingConditions()
 	if err != nil {
 		return session.Receipt{}, db.wrap(ctx, op, err)
 	}
+
 	receipt, err := db.submit(ctx, op, withFencing(w, fencing))
 	// conflict.Condition is the index of the condition that failed, and those of While come first.
 	if conflict := conflictIn(err); conflict != nil && conflict.Condition < len(fencing) {
@@ -95,12 +102,14 @@ func (db *DB) submit(ctx context.Context, op string, w *session.Write) (session.
 	if err := db.limits.Check(w.Write); err != nil {
 		return session.Receipt{}, db.tooLargeError(op, err)
 	}
+
 	// The write may use a feature that older members cannot apply. Every cluster has feature level 1.
 	if level := db.levels.LowestFor(command.KindWrite, w.Write); level > 1 {
 		if err := db.requireLevel(ctx, level); err != nil {
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
 	}
+
 	w.Background = db.background
 	write := db.backend.Write
 	if db.commitGoal != nil {
@@ -120,6 +129,7 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 	if err := db.commitGoal.invalid; err != nil {
 		return session.Receipt{}, withCause(ErrRejected, err)
 	}
+
 	needed, err := db.checkReachable(ctx)
 	switch {
 	case err != nil && w.Token != nil: // a retry (WithToken): an earlier attempt may have been applied
@@ -129,6 +139,7 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 	case err != nil:
 		return session.Receipt{}, errorBeforeWrite(err)
 	}
+
 	w.Keep = true // the cluster retains the result, so that Resolve works after ErrNotEverywhere
 	receipt, err := db.backend.Write(ctx, w)
 	if err != nil {
@@ -137,6 +148,7 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 	if db.onApplied != nil {
 		db.onApplied()
 	}
+
 	if err := db.awaitCommitLevel(ctx, receipt.Version, needed); err != nil {
 		// The error carries a token for Resolve: the caller's own, or that of the retained result.
 		if w.Token != nil {
@@ -144,6 +156,7 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 		}
 		return receipt, session.NotEverywhere(receipt.Kept.Token, err)
 	}
+
 	if receipt.Kept != nil {
 		receipt.Kept.Forget() // the level was reached, so the caller will not call Resolve
 	}

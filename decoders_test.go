@@ -48,20 +48,37 @@ func allocated(fn func()) uint64 {
 
 // messages returns samples of the msgpack messages that nodes and clients exchange.
 func messages() []any {
-	member := membership.Process{Address: "/ip4/10.0.0.1/tcp/9490", Identity: wire.Identity{Term: 2, Index: 7}, Cluster: wire.ClusterID{1}}
-	stats := Stats{Address: "a", Peers: []Member{{"a", true}}, SnapshotTransfers: []SnapshotTransfer{{Peer: "b"}}, Uptime: time.Second}
+	member := membership.Process{
+		Address:  "/ip4/10.0.0.1/tcp/9490",
+		Identity: wire.Identity{Term: 2, Index: 7},
+		Cluster:  wire.ClusterID{1},
+	}
+	stats := Stats{
+		Address:           "a",
+		Peers:             []Member{{"a", true}},
+		SnapshotTransfers: []SnapshotTransfer{{Peer: "b"}},
+		Uptime:            time.Second,
+	}
 	return []any{
 		&membership.Hello{Address: "a", Initial: []string{"a", "b"}, Leader: "a"},
-		&member, &membership.Change{Op: membership.OpJoin, Address: "a", For: time.Second}, &membership.Status{Member: true, Index: 9},
+		&member,
+		&membership.Change{Op: membership.OpJoin, Address: "a", For: time.Second},
+		&membership.Status{Member: true, Index: 9},
 		&status{Stats: stats, Contacts: map[string]time.Duration{"b": time.Second}},
 		&storage.Position{Index: 300, Term: 2},
-		&admin.PaceRequest{To: []string{"a"}, Samples: 3}, &admin.Pace{Disk: time.Second, Links: map[string]time.Duration{"b": time.Second}},
-		&commitlevel.Request{Goal: commitlevel.Goal{All: true, Members: []string{"a"}}, Version: 9}, &commitlevel.Reply{Missing: []string{"a"}},
+		&admin.PaceRequest{To: []string{"a"}, Samples: 3},
+		&admin.Pace{Disk: time.Second, Links: map[string]time.Duration{"b": time.Second}},
+		&commitlevel.Request{Goal: commitlevel.Goal{All: true, Members: []string{"a"}}, Version: 9},
+		&commitlevel.Reply{Missing: []string{"a"}},
 		&protocol.ScanRequest{View: 1, Range: util.Range{Start: []byte("a")}, MaxBytes: 100},
 		&protocol.ScanReply{Pairs: []protocol.Pair{{Key: []byte("k"), Value: []byte("v"), Version: 300}, {}}},
 		&[]util.Range{{Limit: []byte("b")}, {}}, &util.Range{Start: []byte("a")}, &leveldb.Sizes{1, 2},
-		&leveldb.DBStats{LevelSizes: leveldb.Sizes{1}}, &stats, &[]MemberStatus{{Address: "a", Stats: &stats}}, &Checksum{Address: "a", Sum: [32]byte{1}},
-		&protocol.Call[[]byte]{ID: 7, Items: [][]byte{{1}}}, &protocol.Proposal{Call: 7, Caller: "app", Command: []byte{1}},
+		&leveldb.DBStats{LevelSizes: leveldb.Sizes{1}},
+		&stats,
+		&[]MemberStatus{{Address: "a", Stats: &stats}},
+		&Checksum{Address: "a", Sum: [32]byte{1}},
+		&protocol.Call[[]byte]{ID: 7, Items: [][]byte{{1}}},
+		&protocol.Proposal{Call: 7, Caller: "app", Command: []byte{1}},
 	}
 }
 
@@ -82,6 +99,7 @@ func FuzzMessages(f *testing.F) {
 	for _, m := range messages() {
 		f.Add(mustMarshal(m))
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		for _, sample := range messages() {
 			kind := reflect.TypeOf(sample).Elem()
@@ -94,6 +112,7 @@ func FuzzMessages(f *testing.F) {
 			if err != nil {
 				continue
 			}
+
 			encoded, again := mustMarshal(m), reflect.New(kind).Interface()
 			if err := msgpackutil.Unmarshal(encoded, again); err != nil {
 				t.Fatalf("%+v does not decode: %v", m, err)
@@ -110,6 +129,7 @@ func FuzzDecodeConfiguration(f *testing.F) {
 	f.Add(configurationEntry(1, "/ip4/10.0.0.1/tcp/9490", "b").Data)
 	f.Add([]byte{0xdd, 0xff, 0xff, 0xff, 0xff})
 	f.Add(bytes.Repeat([]byte{0x91}, 5000))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var c raft.Configuration
 		var err error
@@ -119,6 +139,7 @@ func FuzzDecodeConfiguration(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		again, err := consensus.DecodeConfiguration(raft.EncodeConfiguration(c))
 		require.NoError(t, err)
 		if len(again.Servers) != len(c.Servers) || len(c.Servers) > 0 && !reflect.DeepEqual(again, c) {
@@ -150,36 +171,49 @@ func (p panicLogHandler) WithGroup(string) slog.Handler      { return p }
 func FuzzServe(f *testing.F) {
 	caught := panicLogHandler{seen: make(chan string, 100)}
 	n, err := New("/ip4/10.0.0.1/tcp/9490", Options{
-		InMemory: true, Transport: memnet.New().Host("/ip4/10.0.0.1/tcp/9490"), Logger: slog.New(caught), Timing: Timing{RPCTimeout: 50 * time.Millisecond},
+		InMemory:  true,
+		Transport: memnet.New().Host("/ip4/10.0.0.1/tcp/9490"),
+		Logger:    slog.New(caught),
+		Timing:    Timing{RPCTimeout: 50 * time.Millisecond},
 	})
 	require.NoError(f, err)
+
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	f.Cleanup(cancel)
 	require.NoError(f, n.Start(ctx))
 	f.Cleanup(func() { _ = n.Stop(context.Background()) })
 	require.NoError(f, n.WaitReady(ctx))
 	require.NoError(f, n.DB().Put([]byte("k"), []byte("v"), nil))
+
 	cfg, done := n.clients.Accept(rpc.ClientInfo{})
 	f.Cleanup(done.Close)
 
 	for _, m := range messages() {
-		for _, method := range []byte{protocol.MethodScan, protocol.MethodSizeOf, protocol.MethodCompact, protocol.MethodMember} {
+		for _, method := range []byte{
+			protocol.MethodScan, protocol.MethodSizeOf, protocol.MethodCompact, protocol.MethodMember,
+		} {
 			f.Add(method, true, append(make([]byte, 4), mustMarshal(m)...))
 			f.Add(method, false, mustMarshal(m))
 		}
 	}
+
 	view := append(make([]byte, 4), 0, 0, 0, 0, 0, 0, 0, 1, byte(StaleReads))
 	for method := range protocol.MethodTimeOf + 2 {
 		f.Add(method, true, view)
 		f.Add(method, false, view[4:12])
 	}
+
 	f.Add(protocol.MethodSubmit, true, append(make([]byte, 4), command.EncodeRegister(command.Proof{})...))
-	f.Add(protocol.MethodPropose, false, command.EncodeWrites(2, command.Proof{}, 1, 0, nil, [][]byte{command.EncodeWrite(ops(putOp("k", "v")))}))
-	f.Add(protocol.MethodProposeFor, false, protocol.WithCaller(string(access.Client("")), command.EncodeRegister(command.Proof{})))
+	f.Add(protocol.MethodPropose, false,
+		command.EncodeWrites(2, command.Proof{}, 1, 0, nil, [][]byte{command.EncodeWrite(ops(putOp("k", "v")))}))
+	f.Add(protocol.MethodProposeFor, false,
+		protocol.WithCaller(string(access.Client("")), command.EncodeRegister(command.Proof{})))
 	f.Add(protocol.MethodProperty, true, append(make([]byte, 4), "leveldb.num-files-at-level1"...))
+
 	f.Fuzz(func(t *testing.T, method byte, client bool, payload []byte) {
 		var c membership.Change
-		if msgpackutil.Unmarshal(payload, &c) == nil || len(payload) >= 4 && msgpackutil.Unmarshal(payload[4:], &c) == nil {
+		if msgpackutil.Unmarshal(payload, &c) == nil ||
+			len(payload) >= 4 && msgpackutil.Unmarshal(payload[4:], &c) == nil {
 			if method == protocol.MethodChange || method == protocol.MethodAdmin {
 				return
 			}
@@ -187,6 +221,7 @@ func FuzzServe(f *testing.F) {
 		if method == protocol.MethodWeaken || method == protocol.MethodWeakenOnce {
 			return
 		}
+
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 		defer cancel()
 		if client {
@@ -194,6 +229,7 @@ func FuzzServe(f *testing.F) {
 		} else {
 			_, _ = n.serveNode(ctx, method, payload)
 		}
+
 		select {
 		case p := <-caught.seen:
 			t.Errorf("method %d: %s", method, p)
@@ -212,12 +248,14 @@ func FuzzRaftRequest(f *testing.F) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n := rpc.New(rpc.Config{Address: self, Listener: arriving, Timeout: time.Minute, Node: rpctest.InNoCluster})
 	n.Serve()
-	transport := newBareTransport(raftNetwork{network: n, onProgress: func(string) {}, timeout: time.Second}, memoryLog())
+	transport := newBareTransport(raftNetwork{network: n, onProgress: func(string) {}, timeout: time.Second},
+		memoryLog())
 	f.Cleanup(func() {
 		cancel()
 		_ = n.Close()
 		_ = transport.Close()
 	})
+
 	seen := make(chan any, 1<<16) // more than one input can contain
 	go func() {
 		for {
@@ -233,10 +271,20 @@ func FuzzRaftRequest(f *testing.F) {
 			}
 		}
 	}()
+
 	for kind, request := range []any{
-		&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 6, Entries: []*raft.Log{writeEntry(7, 2, 7, 0, ops(putOp("k", "v"))), configurationEntry(8, self)}},
+		&raft.AppendEntriesRequest{
+			Term:         2,
+			PrevLogEntry: 6,
+			Entries:      []*raft.Log{writeEntry(7, 2, 7, 0, ops(putOp("k", "v"))), configurationEntry(8, self)},
+		},
 		&raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{Addr: []byte(self)}, Term: 2},
-		&raft.InstallSnapshotRequest{SnapshotVersion: 1, Term: 2, Configuration: configurationEntry(1, self).Data, Size: 3},
+		&raft.InstallSnapshotRequest{
+			SnapshotVersion: 1,
+			Term:            2,
+			Configuration:   configurationEntry(1, self).Data,
+			Size:            3,
+		},
 		&raft.TimeoutNowRequest{},
 		&raft.RequestPreVoteRequest{Term: 2},
 	} {
@@ -245,6 +293,7 @@ func FuzzRaftRequest(f *testing.F) {
 		b.WriteString("tok")
 		f.Add(b.Bytes())
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		ours, theirs := net.Pipe()
 		served := &servedConn{Conn: theirs, end: make(chan struct{})}
@@ -252,8 +301,10 @@ func FuzzRaftRequest(f *testing.F) {
 		require.NoError(t, wire.WritePreface(ours, wire.Preface{Kind: wire.KindRaft, To: self}))
 		_, err := wire.ReadPrefaceReply(ours)
 		require.NoError(t, err)
+
 		writeAndClose(ours, b)
 		<-served.end
+
 		for len(seen) > 0 {
 			request := <-seen
 			if err := consensus.CheckRequest(request); err != nil {
@@ -310,28 +361,41 @@ func writeAndClose(c net.Conn, b []byte) {
 func TestFlippedBitsInRaftRequest(t *testing.T) {
 	testmode.NoRetry(t)
 	want := writeEntry(7, 2, 7, 0, ops(putOp("account", "balance=1000")))
-	want.Term, want.Extensions = 2, command.AppendChecksum(command.EncodeStamp(command.Stamp{Time: 1, Caller: "client:app"}), want.Data)
+	want.Term, want.Extensions = 2, command.AppendChecksum(
+		command.EncodeStamp(command.Stamp{Time: 1, Caller: "client:app"}), want.Data)
 	var message []byte
-	sent := &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 6, PrevLogTerm: 2, LeaderCommitIndex: 6, Entries: []*raft.Log{want}}
+	sent := &raft.AppendEntriesRequest{
+		Term:              2,
+		PrevLogEntry:      6,
+		PrevLogTerm:       2,
+		LeaderCommitIndex: 6,
+		Entries:           []*raft.Log{want},
+	}
 	require.NoError(t, codec.NewEncoderBytes(&message, &codec.MsgpackHandle{}).Encode(sent))
+
 	accepted := 0
 	for bit := range 8 * len(message) {
 		flipped := bytes.Clone(message)
 		flipped[bit/8] ^= 1 << (bit % 8)
 		var r raft.AppendEntriesRequest
-		if codec.NewDecoderBytes(flipped, &codec.MsgpackHandle{}).Decode(&r) != nil || consensus.CheckRequest(&r) != nil {
+		if codec.NewDecoderBytes(flipped, &codec.MsgpackHandle{}).Decode(&r) != nil ||
+			consensus.CheckRequest(&r) != nil {
 			continue
 		}
+
 		for _, got := range r.Entries {
 			if !isIntact(got) {
 				continue
 			}
 			accepted++
-			if got.Index != want.Index || got.Type != want.Type || !bytes.Equal(got.Data, want.Data) || !bytes.Equal(got.Extensions, want.Extensions) {
-				t.Errorf("bit %d of byte %d, after %q: got the entry %+v", bit%8, bit/8, message[max(0, bit/8-12):bit/8], got)
+			if got.Index != want.Index || got.Type != want.Type ||
+				!bytes.Equal(got.Data, want.Data) || !bytes.Equal(got.Extensions, want.Extensions) {
+				t.Errorf("bit %d of byte %d, after %q: got the entry %+v",
+					bit%8, bit/8, message[max(0, bit/8-12):bit/8], got)
 			}
 		}
 	}
+
 	if accepted == 0 {
 		t.Error("no request was accepted, so nothing was tested")
 	}

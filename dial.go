@@ -85,24 +85,34 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	security, err := opts.TLS.layer()
 	if err != nil {
 		return nil, &Error{Op: "dial", Err: err}
 	}
+
 	group := ""
 	if len(canonical) > 0 {
 		_, group = address.SplitGroup(canonical[0])
 	}
 	c := client.New(client.Config{
-		Nodes: canonical, Discover: addressFinder(o.Discover, group), Pinned: o.Pin,
-		Transport: opts.Transport, Security: security, Token: o.Token,
-		Timeout: opts.RPCTimeout, Idle: opts.InactivityTimeout,
-		WaitTimeout: opts.RequestTimeout, RetryWait: opts.RetryWait, RetryCount: opts.RetryCount,
+		Nodes:       canonical,
+		Discover:    addressFinder(o.Discover, group),
+		Pinned:      o.Pin,
+		Transport:   opts.Transport,
+		Security:    security,
+		Token:       o.Token,
+		Timeout:     opts.RPCTimeout,
+		Idle:        opts.InactivityTimeout,
+		WaitTimeout: opts.RequestTimeout,
+		RetryWait:   opts.RetryWait,
+		RetryCount:  opts.RetryCount,
 	})
 	if err := c.Connect(ctx); err != nil {
 		c.Close()
 		return nil, &Error{Op: "dial", Err: errs.ExplainTimeout(errs.MatchContext(ctx, err), errs.ThisProcess)}
 	}
+
 	warn := func(err error, msg string, args ...any) { opts.Logger.Warn(msg, append(args, "err", err)...) }
 	return newDB(&remote{Client: c}, newSharedState(warn, c.Go), opts), nil
 }
@@ -112,16 +122,30 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 	// InMemory and the loopback address are placeholders that let a node's validation pass.
 	opts := Options{
-		InMemory: true, Peers: addresses, Transport: o.Transport, TLS: o.TLS,
+		InMemory:  true,
+		Peers:     addresses,
+		Transport: o.Transport,
+		TLS:       o.TLS,
 		Timing: Timing{
-			RPCTimeout: o.RPCTimeout, InactivityTimeout: o.InactivityTimeout, RetryWait: o.RetryWait, RetryCount: o.RetryCount,
+			RPCTimeout:        o.RPCTimeout,
+			InactivityTimeout: o.InactivityTimeout,
+			RetryWait:         o.RetryWait,
+			RetryCount:        o.RetryCount,
 		},
-		RequestTimeout: o.RequestTimeout, Logger: o.Logger,
-		Limits: Limits{MaxKeySize: o.MaxKeySize, MaxValueSize: o.MaxValueSize, MaxBatchSize: o.MaxBatchSize, MaxReadSet: o.MaxReadSet},
+		RequestTimeout: o.RequestTimeout,
+		Logger:         o.Logger,
+		Limits: Limits{
+			MaxKeySize:   o.MaxKeySize,
+			MaxValueSize: o.MaxValueSize,
+			MaxBatchSize: o.MaxBatchSize,
+			MaxReadSet:   o.MaxReadSet,
+		},
 	}.withDefaults("/ip4/127.0.0.1/tcp/0")
+
 	if o.Token != "" && (o.TLS == nil || o.TLS.AllowPlain) {
 		return opts, nil, &OptionError{"Token", "needs TLS without AllowPlain, since it would be sent in plain text"}
 	}
+
 	canonical := make([]string, 0, len(addresses))
 	for i, a := range addresses {
 		if a == "" {
@@ -131,6 +155,7 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 		if err != nil {
 			return opts, nil, &OptionError{fmt.Sprintf("addresses[%d]", i), err.Error()}
 		}
+
 		_, group := address.SplitGroup(c)
 		if len(canonical) > 0 {
 			if _, firstGroup := address.SplitGroup(canonical[0]); group != firstGroup {
@@ -138,6 +163,7 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 					fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, canonical[0])}
 			}
 		}
+
 		if !slices.Contains(canonical, c) {
 			canonical = append(canonical, c)
 		}
@@ -145,9 +171,11 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 	if len(canonical) == 0 && o.Discover == nil {
 		return opts, nil, &OptionError{"addresses", "is empty; name at least one node, or set Discover"}
 	}
+
 	if err := checkDiscoverer(o.Discover, o.TLS); err != nil {
 		return opts, nil, err
 	}
+
 	opts.Peers = canonical
 	tokenOnly := o.Token != "" && o.TLS.CertFile == "" && o.TLS.KeyFile == ""
 	if tokenOnly {

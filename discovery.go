@@ -48,6 +48,7 @@ func addressFinder(d Discoverer, ownGroup string) func(context.Context) ([]strin
 	if d == nil {
 		return nil
 	}
+
 	calling := make(chan struct{}, 1) // allows one call of d at a time
 	return func(ctx context.Context) ([]string, error) {
 		discovered, err := callDiscoverer(ctx, d, calling)
@@ -59,6 +60,7 @@ func addressFinder(d Discoverer, ownGroup string) func(context.Context) ([]strin
 				err = parseErr
 				continue
 			}
+
 			_, group := address.SplitGroup(canonical)
 			switch {
 			case group == "":
@@ -66,7 +68,8 @@ func addressFinder(d Discoverer, ownGroup string) func(context.Context) ([]strin
 			case wantedGroup == "":
 				wantedGroup = group
 			case group != wantedGroup:
-				err = fmt.Errorf("%s is not in the group %s; each group is a separate database", address.Short(canonical), wantedGroup)
+				err = fmt.Errorf("%s is not in the group %s; each group is a separate database",
+					address.Short(canonical), wantedGroup)
 				if ownGroup == "" {
 					return nil, err // ambiguous: either group could be meant
 				}
@@ -87,6 +90,7 @@ func callDiscoverer(ctx context.Context, d Discoverer, calling chan struct{}) ([
 	case <-ctx.Done():
 		return nil, fmt.Errorf("discover nodes: an earlier call has not returned: %w", contextError(ctx))
 	}
+
 	type result struct {
 		all []string
 		err error
@@ -97,6 +101,7 @@ func callDiscoverer(ctx context.Context, d Discoverer, calling chan struct{}) ([
 		<-calling
 		found <- result{all, err}
 	}()
+
 	select {
 	case r := <-found:
 		return r.all, r.err
@@ -110,19 +115,25 @@ func callDiscoverer(ctx context.Context, d Discoverer, calling chan struct{}) ([
 // not know its advertised address.
 func (m memberNetwork) Introduce(ctx context.Context, addr string) (intro membership.Introduction, err error) {
 	pool := rpc.NewClientPool(rpc.ClientConfig{
-		Transport: m.n.options.Transport, Security: m.n.security, Timeout: m.n.options.RPCTimeout, Cause: contextError,
+		Transport:      m.n.options.Transport,
+		Security:       m.n.security,
+		Timeout:        m.n.options.RPCTimeout,
+		Cause:          contextError,
 		ClusterID:      func() wire.ClusterID { return wire.ClusterID{} }, // zero means unknown
 		KnowsOtherNode: func() bool { return true },                       // shortens the wait for an unresponsive node
 	})
 	defer pool.Close()
+
 	reply, err := pool.Call(ctx, addr, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))
 	if err != nil {
 		return intro, protocol.DecodeError(err)
 	}
+
 	var cluster protocol.ClusterView
 	if err := msgpackutil.Unmarshal(reply, &cluster); err != nil {
 		return intro, err
 	}
+
 	canonical, parseErr := address.Canonical(cluster.Node)
 	isCanonical := parseErr == nil && canonical == cluster.Node
 	if cluster.Node != "" && !isCanonical {
@@ -143,7 +154,8 @@ func (o *Options) resolveBootstrap(addr string) error {
 	case len(o.Peers) > 0 && !listedInPeers && canJoin:
 		o.Peers, o.Expect = nil, 0 // this node joins
 	case o.Nonvoter && (len(o.Peers) > 0 || o.Expect > 0):
-		return &OptionError{"Nonvoter", "is only for a node that joins a cluster, but this node can bootstrap one; remove Peers and Expect here"}
+		return &OptionError{"Nonvoter",
+			"is only for a node that joins a cluster, but this node can bootstrap one; remove Peers and Expect here"}
 	case len(o.Peers) > 0 && !listedInPeers && o.Expect == len(o.Peers):
 		o.Expect = initialMembers // this node counts too
 	case len(o.Peers) > 0 && o.Expect > 0 && o.Expect != initialMembers:

@@ -39,6 +39,7 @@ func TestAttemptOutcomeDoesNotLeakIntoWriteError(t *testing.T) {
 			ErrNotApplied:     withCause(ErrNotApplied, cause),
 		} {
 			err = wrapError(t.Context(), "put", "node", err)
+
 			for _, kind := range kinds {
 				if errors.Is(err, kind) != (kind == want) {
 					t.Errorf("%v: is it %v: %v", err, kind, kind != want)
@@ -88,6 +89,7 @@ func TestUpdateErrorHasOneKind(t *testing.T) {
 			end := func() { cancel(cause) }
 			b := &conflictingBackend{unreadableBackend{err: ErrViewLost}, end}
 			err := newDB(b, newSharedState(nil, nil), o).Update(ctx, func(tx *Tx) error { return fn(tx, end) })
+
 			for _, kind := range []error{ErrNotApplied, ErrUnknownOutcome, ErrRejected} {
 				if errors.Is(err, kind) != (kind == want) {
 					t.Errorf("because %v: %v; is it %v: %v", cause, err, kind, kind != want)
@@ -129,15 +131,18 @@ func TestContextErrorIsNotAReply(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	for _, cause := range []error{ErrUnreachable, ErrPeerRefused, wire.ErrNotSent, wire.ErrConnLost} {
 		for _, sent := range []bool{false, true} {
 			err := canceledCall(t, fmt.Errorf("%w: %w", cause, &wire.RemoteError{}), sent)
 			notSent := cause == wire.ErrNotSent && !sent
-			if err == nil || errors.Is(err, cause) && !notSent || rpc.Answered(err) || errors.Is(err, wire.ErrNotSent) == sent {
+			if err == nil || errors.Is(err, cause) && !notSent ||
+				rpc.Answered(err) || errors.Is(err, wire.ErrNotSent) == sent {
 				t.Errorf("because %v, sent: %t: %v", cause, sent, err)
 			}
 		}
 	}
+
 	if err := contextError(ctx); !errors.Is(fmt.Errorf("given up: %w", err), contextError(ctx)) {
 		t.Errorf("%v does not match a second contextError of the same context", err)
 	}
@@ -151,6 +156,7 @@ func canceledCall(t *testing.T, cause error, sent bool) error {
 	defer far.Close()
 	conn := rpc.NewConn(near, rpc.MaxRequests, contextError)
 	defer conn.Close()
+
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
 	if !sent {
@@ -160,6 +166,7 @@ func canceledCall(t *testing.T, cause error, sent bool) error {
 		_, _ = far.Read(make([]byte, 1))
 		cancel(cause)
 	}()
+
 	_, err := conn.Call(ctx, protocol.MethodPropose, nil)
 	return err
 }
@@ -170,11 +177,13 @@ func TestStoppedLeaderGivesErrNoLeader(t *testing.T) {
 	for _, end := range []error{ErrNotRunning, ErrFailed, ErrNodeRemoved, ErrNodeReplaced} {
 		for _, answer := range []error{withCause(ErrNotApplied, end), end} {
 			err := protocol.RemoteStopped(ErrNoLeader, "leader", protocol.DecodeError(protocol.EncodeError(answer)))
-			if protocol.HasStopped(err) || !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrNotApplied) != errors.Is(answer, ErrNotApplied) {
+			if protocol.HasStopped(err) || !errors.Is(err, ErrNoLeader) ||
+				errors.Is(err, ErrNotApplied) != errors.Is(answer, ErrNotApplied) {
 				t.Errorf("after %v: %v", answer, err)
 			}
 		}
 	}
+
 	third := fmt.Errorf("%w: who is to join: %w", ErrUnreachable, ErrNotRunning)
 	for _, err := range []error{ErrConflict, third} {
 		if got := protocol.RemoteStopped(ErrNoLeader, "leader", err); got != err {
@@ -196,8 +205,10 @@ func TestFailedNodeGivesErrFailedToClients(t *testing.T) {
 // not find the other write's token.
 func TestErrorHidesTokenOfContextCause(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
-	cancel(wrapError(t.Context(), "put", "another", session.UnknownOutcome("its token", &net.OpError{Op: "read", Err: syscall.ECONNRESET})))
+	cancel(wrapError(t.Context(), "put", "another",
+		session.UnknownOutcome("its token", &net.OpError{Op: "read", Err: syscall.ECONNRESET})))
 	err := withCause(ErrNotApplied, gaveUp(contextError(ctx), nil))
+
 	if e, ok := errors.AsType[*Error](err); ok {
 		t.Errorf("the cause is found, with token %q", e.Token)
 	}
@@ -284,6 +295,7 @@ func TestFailedReadDuringIteration(t *testing.T) {
 			test.read(tx)
 			return tx.Put([]byte("count"), nil)
 		})
+
 		if test.ok {
 			if err != nil || b.written != 1 {
 				t.Errorf("%s: %v, %d writes", name, err, b.written)
@@ -313,10 +325,13 @@ func TestKindOfFailedRead(t *testing.T) {
 				t.Errorf("%v becomes %v; is it %v: %t", test.err, err, kind, kind != test.kind)
 			}
 		}
-		if got, want := protocol.RetryElsewhere(protocol.EncodeError(err)), test.kind == ErrReadFailed || test.kind == ErrNotRunning; got != want {
+
+		if got, want := protocol.RetryElsewhere(protocol.EncodeError(err)),
+			test.kind == ErrReadFailed || test.kind == ErrNotRunning; got != want {
 			t.Errorf("after %v, does a client ask another node: %t", err, got)
 		}
 	}
+
 	if err := database.ReadError(failed); !errors.Is(err, syscall.EIO) {
 		t.Errorf("%v lacks its cause", err)
 	}

@@ -395,6 +395,7 @@ type events struct {
 func (e *events) subscribe(buffer int, kinds []EventKind) *Subscription {
 	c := make(chan Event, max(buffer, 1))
 	s := &Subscription{C: c, c: c, kinds: slices.Clone(kinds), source: e}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.closed {
@@ -462,6 +463,7 @@ func (e *events) close(last Event) {
 	defer e.mu.Unlock()
 	e.deliverQueued() // non-empty only if Start has failed
 	e.deliver(last)
+
 	for _, s := range e.subs {
 		close(s.c)
 	}

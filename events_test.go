@@ -58,12 +58,14 @@ func TestSubscriptions(t *testing.T) {
 			for i := range asked {
 				asked[i] = KindRPCLatency // the caller may change its slice
 			}
+
 			e.open(Started{})
 			e.emit(Ready{})
 			e.emit(NotReady{})
 			e.emit(Ready{})
 			e.close(Stopped{})
 			e.emit(Ready{}) // dropped, because it comes after close
+
 			for when, s := range map[string]*Subscription{"before": before, "starting": starting} {
 				if got := kindsOf(s); !slices.Equal(got, test.want) || s.Missed() != test.missed {
 					t.Errorf("%s: got %v and missed %d, want %v and %d", when, got, s.Missed(), test.want, test.missed)
@@ -80,6 +82,7 @@ func TestSubscriptionClose(t *testing.T) {
 	t.Parallel()
 	var e events
 	closed, other := e.subscribe(10, nil), e.subscribe(10, nil)
+
 	e.open(Started{})
 	late := e.subscribe(10, nil)
 	e.emit(Ready{})
@@ -87,6 +90,7 @@ func TestSubscriptionClose(t *testing.T) {
 	closed.Close()
 	e.emit(NotReady{})
 	e.close(Stopped{})
+
 	for name, test := range map[string]struct {
 		s    *Subscription
 		want []EventKind
@@ -112,6 +116,7 @@ func TestConcurrentSubscribers(t *testing.T) {
 	const emitters, each = 8, 500
 	var e events
 	e.open(Started{})
+
 	var emitting, subscribing sync.WaitGroup
 	for _, buffer := range []int{1, 16, emitters*each + 1} {
 		s := e.subscribe(buffer, nil)
@@ -126,14 +131,17 @@ func TestConcurrentSubscribers(t *testing.T) {
 					order[l.Leader] = l.Term
 				}
 			}
+
 			if got+s.Missed() != emitters*each+1 {
-				t.Errorf("%d events with a buffer of %d, and %d missed, of %d", got, buffer, s.Missed(), emitters*each+1)
+				t.Errorf("%d events with a buffer of %d, and %d missed, of %d",
+					got, buffer, s.Missed(), emitters*each+1)
 			}
 			if buffer > emitters*each && s.Missed() > 0 {
 				t.Errorf("%d missed although the buffer fits all", s.Missed())
 			}
 		})
 	}
+
 	blocked := e.subscribe(1, nil)
 	for i := range emitters {
 		emitting.Go(func() {
@@ -151,9 +159,11 @@ func TestConcurrentSubscribers(t *testing.T) {
 			}
 		})
 	}
+
 	emitting.Wait()
 	e.close(Stopped{})
 	subscribing.Wait()
+
 	if blocked.Missed() != emitters*each {
 		t.Errorf("a blocked subscriber missed %d of %d", blocked.Missed(), emitters*each)
 	}
@@ -164,15 +174,20 @@ func TestConcurrentSubscribers(t *testing.T) {
 func TestEventsOfFailedStart(t *testing.T) {
 	t.Parallel()
 	bubble(t, func(t *testing.T) {
-		n, err := New(realNode, Options{Dir: filepath.Join(t.TempDir(), "node"), Transport: memnet.New().Host(realNode)})
+		n, err := New(realNode, Options{
+			Dir:       filepath.Join(t.TempDir(), "node"),
+			Transport: memnet.New().Host(realNode),
+		})
 		require.NoError(t, err)
 		s := n.Subscribe(100)
+
 		for _, step := range []func(context.Context) error{n.openDisk, n.openState, n.listen, n.startRaft} {
 			require.NoError(t, step(t.Context()))
 		}
 		if len(s.C) > 0 {
 			t.Errorf("event before Started: %+v", <-s.C)
 		}
+
 		require.NoError(t, n.close())
 		var last Event
 		states := []State{StateStopped}
@@ -184,9 +199,11 @@ func TestEventsOfFailedStart(t *testing.T) {
 				states = append(states, e.New)
 			}
 		}
-		if last.Kind() != KindStopped || len(states) < 3 || states[1] != StateFollower || states[len(states)-1] != StateStopped {
+		if last.Kind() != KindStopped || len(states) < 3 || states[1] != StateFollower ||
+			states[len(states)-1] != StateStopped {
 			t.Errorf("states %v, last event %s", states, last.Kind())
 		}
+
 		// raft may have changed its state just before it was shut down.
 		if s := n.stateOf(raft.Candidate); s != StateStopped {
 			t.Errorf("state after close: %s, want stopped", s)
@@ -203,12 +220,14 @@ func TestStateChangedEventsHaveNoGaps(t *testing.T) {
 		require.NoError(t, n.WaitReady(t.Context()))
 		synctest.Wait() // until it has reported everything
 		s := n.Subscribe(100, KindStateChanged, KindNewLeader)
+
 		raftNode{n}.StateChanged(raft.Leader)
 		raftNode{n}.LeaderChanged(n.address)
 		raftNode{n}.LeaderChanged("")
 		if len(s.C) > 0 {
 			t.Errorf("duplicate event for a node that already leads: %+v", <-s.C)
 		}
+
 		raftNode{n}.StateChanged(raft.Candidate)
 		raftNode{n}.LeaderChanged("other")
 		s.Close()

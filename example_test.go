@@ -33,7 +33,10 @@ func startExample(ctx context.Context) (node *skiff.Node, stop func()) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	node, err = skiff.New("/unix"+filepath.Join(dir, "n0.sock"), skiff.Options{InMemory: true, Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}})
+	node, err = skiff.New("/unix"+filepath.Join(dir, "n0.sock"), skiff.Options{
+		InMemory: true,
+		Timing:   skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+	})
 	if err == nil {
 		err = node.Start(ctx)
 	}
@@ -43,6 +46,7 @@ func startExample(ctx context.Context) (node *skiff.Node, stop func()) {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	return node, func() {
 		if err := errors.Join(node.Stop(ctx), os.RemoveAll(dir)); err != nil {
 			log.Fatal(err)
@@ -127,6 +131,7 @@ func ExampleDB_Update() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	err = db.Update(ctx, func(tx *skiff.Tx) error {
 		ada, err := balance(tx, "ada")
 		if err != nil {
@@ -136,6 +141,7 @@ func ExampleDB_Update() {
 		if err != nil {
 			return err
 		}
+
 		if ada < 30 {
 			return errors.New("not enough")
 		}
@@ -144,6 +150,7 @@ func ExampleDB_Update() {
 			tx.Put([]byte("bob"), fmt.Append(nil, bob+30)),
 		)
 	})
+
 	bob, getErr := db.Get([]byte("bob"), nil)
 	fmt.Printf("%v, %s %v\n", err, bob, getErr)
 	// Output: <nil>, 30 <nil>
@@ -188,6 +195,7 @@ func ExampleDB_OpenTransaction() {
 			return err
 		}
 		defer tr.Discard()
+
 		var n int
 		value, err := tr.Get([]byte("counter"), nil)
 		if err == nil {
@@ -196,11 +204,13 @@ func ExampleDB_OpenTransaction() {
 		if err != nil && err != leveldb.ErrNotFound {
 			return err
 		}
+
 		if err := tr.Put([]byte("counter"), fmt.Append(nil, n+1), nil); err != nil {
 			return err
 		}
 		return tr.Commit()
 	}
+
 	for range 3 {
 		err := increment()
 		for errors.Is(err, skiff.ErrConflict) {
@@ -210,6 +220,7 @@ func ExampleDB_OpenTransaction() {
 			log.Fatal(err)
 		}
 	}
+
 	value, err := db.Get([]byte("counter"), nil)
 	fmt.Printf("%s %v\n", value, err)
 	// Output: 3 <nil>
@@ -251,6 +262,7 @@ func ExampleDB_InBackground() {
 			log.Fatal(err)
 		}
 	}
+
 	found, err := db.Has([]byte("users/eve"), nil)
 	fmt.Println(found, err)
 	// Output: true <nil>
@@ -267,6 +279,7 @@ func ExampleDial() {
 		log.Fatal(err)
 	}
 	defer db.Close()
+
 	if err := db.Put([]byte("k"), []byte("v"), nil); err != nil {
 		log.Fatal(err)
 	}
@@ -348,11 +361,13 @@ func ExampleDB_CompareAndSwap() {
 			}
 		}
 	}
+
 	for range 3 {
 		if err := increment(); err != nil {
 			log.Fatal(err)
 		}
 	}
+
 	value, err := db.Get(key, nil)
 	fmt.Printf("%s %v\n", value, err)
 	// Output: 3 <nil>
@@ -376,6 +391,7 @@ func ExampleDB_Append() {
 			seen = key
 		}
 	}
+
 	it := db.NewIterator(&util.Range{Start: append(seen, 0), Limit: events.Limit}, nil)
 	defer it.Release()
 	for it.Next() {
@@ -497,6 +513,7 @@ func ExampleWithResync() {
 	if err := node.DB().Put([]byte("flags/dark"), []byte("on"), nil); err != nil {
 		log.Fatal(err)
 	}
+
 	local, err := leveldb.Open(storage.NewMemStorage(), nil)
 	if err != nil {
 		log.Fatal(err)
@@ -518,6 +535,7 @@ func ExampleWithResync() {
 				return err
 			}
 		}
+
 		for _, c := range commit.Changes {
 			if c.Deleted {
 				batch.Delete(c.Key)
@@ -525,9 +543,11 @@ func ExampleWithResync() {
 				batch.Put(c.Key, c.Value)
 			}
 		}
+
 		batch.Put([]byte("cursor"), []byte(commit.Cursor))
 		return local.Write(batch, nil)
 	}
+
 	cursor, err := local.Get([]byte("cursor"), nil)
 	if err != nil && err != leveldb.ErrNotFound {
 		log.Fatal(err)
@@ -568,6 +588,7 @@ func ExampleWithState() {
 		if err != nil {
 			log.Fatal(err)
 		}
+
 		if commit.Copy && commit.Version != version { // a snapshot starts or restarts
 			clear(flags)
 		}
@@ -579,10 +600,12 @@ func ExampleWithState() {
 				flags[string(c.Key)] = string(c.Value)
 			}
 		}
+
 		if !commit.Copy { // the snapshot is complete; a real program keeps watching
 			break
 		}
 	}
+
 	fmt.Println(flags)
 	// Output: map[flags/dark:on]
 }
@@ -604,6 +627,7 @@ func ExampleTx_Extension() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	origin, err := db.Extension("origin").Get(key, nil)
 	fmt.Printf("%s %v\n", origin, err)
 	// Output: cluster 7 <nil>
@@ -629,6 +653,7 @@ func ExampleNode_Subscribe() {
 			log.Fatal(err)
 		}
 	}
+
 	for event := range sub.C { // until the node has stopped
 		switch e := event.(type) {
 		case skiff.StateChanged:
@@ -667,7 +692,9 @@ func ExampleNewNetwork() {
 
 	for _, group := range []string{"customers", "orders"} {
 		node, err := skiff.New(network.Address(group), skiff.Options{
-			Network: network, InMemory: true, Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+			Network:  network,
+			InMemory: true,
+			Timing:   skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
 		})
 		if err != nil {
 			log.Fatal(err)
@@ -814,6 +841,7 @@ func ExampleTransport() {
 		log.Fatal(err)
 	}
 	defer conn.Close()
+
 	fmt.Fprintln(conn, "hello")
 	var echo string
 	fmt.Fscanln(conn, &echo)
@@ -827,6 +855,7 @@ func selfSigned(name string) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1),
 		DNSNames:     []string{name},
@@ -840,6 +869,7 @@ func selfSigned(name string) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	trusted := x509.NewCertPool()
 	trusted.AddCert(certificate)
 	return &tls.Config{

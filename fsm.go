@@ -62,6 +62,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 // compactions are behind (backpressure), and records the timing for slow request reports.
 func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 	start := time.Now()
+
 	f.entries = f.entries[:0]
 	for _, l := range logs {
 		e := statemachine.Entry{Index: l.Index, Term: l.Term, Data: l.Data, Stamp: l.Extensions}
@@ -70,10 +71,13 @@ func (f *fsm) apply(logs []*raft.Log) ([]command.Result, error) {
 		}
 		f.entries = append(f.entries, e)
 	}
+
 	results, err := f.Machine.Apply(f.entries)
 	clear(f.entries) // lets the entries' data be garbage collected
+
 	isLeader := f.isLeader != nil && f.isLeader()
 	f.Store().Throttle(f.ctx, isLeader, f.longestPause)
+
 	if f.latencyHistory != nil && len(logs) > 0 {
 		f.latencyHistory.Applied(logs[0].Index, logs[len(logs)-1].Index, logs[0].AppendedAt, start)
 	}

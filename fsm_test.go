@@ -77,7 +77,12 @@ func newMachine(t tester, store *storage.Store) *machine {
 // newTestFSM returns a node's fsm, with practically no rate limit for snapshot transfers.
 func newTestFSM(m *statemachine.Machine, root storage.Root, log *raftlog.Log, o *opt.Options) *fsm {
 	return &fsm{Machine: m, ctx: context.Background(), snapshots: newSnapshotStore(snapshot.Config{
-		Machine: m, Log: log, Root: root, StateOptions: o, ChunkSize: 256, Rate: 1 << 40,
+		Machine:      m,
+		Log:          log,
+		Root:         root,
+		StateOptions: o,
+		ChunkSize:    256,
+		Rate:         1 << 40,
 	}, func(Event) {})}
 }
 
@@ -156,8 +161,10 @@ func ops(ops ...command.Op) command.Write { return command.Write{Ops: ops} }
 // entries.
 func TestRaftAppliesEntries(t *testing.T) {
 	m := freshMachine(t)
-	results := m.results(t, registerEntry(1), configurationEntry(2, "a", "b"), writeEntry(3, 1, 1, 0, ops(putOp("k", "v"))))
-	if results[0].Index != 1 || len(results[2].Outcomes) != 1 || !slices.Equal(contents(t, m.Store()), []string{"k=v@3"}) {
+	results := m.results(t,
+		registerEntry(1), configurationEntry(2, "a", "b"), writeEntry(3, 1, 1, 0, ops(putOp("k", "v"))))
+	if results[0].Index != 1 || len(results[2].Outcomes) != 1 ||
+		!slices.Equal(contents(t, m.Store()), []string{"k=v@3"}) {
 		t.Errorf("results %+v, state %q", results, contents(t, m.Store()))
 	}
 	members := []statemachine.Member{{Address: "a", Voter: true}, {Address: "b", Voter: true}}
@@ -166,6 +173,7 @@ func TestRaftAppliesEntries(t *testing.T) {
 			t.Errorf("members are %+v", got)
 		}
 	}
+
 	bad := &raft.Log{Index: 4, Term: 1, Type: raft.LogConfiguration, Data: []byte("bad")}
 	batch := []*raft.Log{writeEntry(3, 1, 1, 0), bad}
 	responses := m.ApplyBatch(batch)
@@ -177,7 +185,9 @@ func TestRaftAppliesEntries(t *testing.T) {
 			t.Errorf("after an entry that cannot be applied: %v", r)
 		}
 	}
-	if err, _ := m.Apply(writeEntry(5, 1, 2, 0)).(error); err == nil || len(m.failures) != 1 || err.Error() != m.failures[0].Error() {
+
+	if err, _ := m.Apply(writeEntry(5, 1, 2, 0)).(error); err == nil || len(m.failures) != 1 ||
+		err.Error() != m.failures[0].Error() {
 		t.Errorf("Apply: %v; reported %v", err, m.failures)
 	}
 	if _, err := m.Snapshot(); err == nil {
@@ -217,6 +227,7 @@ func TestWaitApplied(t *testing.T) {
 				}
 			}()
 		}
+
 		reached := func() []uint64 {
 			synctest.Wait()
 			var all []uint64
@@ -226,18 +237,27 @@ func TestWaitApplied(t *testing.T) {
 			slices.Sort(all)
 			return all
 		}
+
 		require.NoError(t, m.waitApplied(ctx, 0)) // reached already
 		for _, step := range []struct {
 			to, value uint64
 			want      []uint64
 		}{
-			{0, 0, nil}, {1, 1, []uint64{1}}, {4, 4, nil}, {5, 5, []uint64{5, 5}}, {2, 5, nil}, {5, 5, nil}, {7, 7, []uint64{6}},
+			{0, 0, nil},
+			{1, 1, []uint64{1}},
+			{4, 4, nil},
+			{5, 5, []uint64{5, 5}},
+			{2, 5, nil},
+			{5, 5, nil},
+			{7, 7, []uint64{6}},
 		} {
 			m.results(t, registerEntry(step.to))
 			if got := reached(); !slices.Equal(got, step.want) || m.Applied() != step.value {
-				t.Errorf("applied entry %d: %v, at %d; want %v, at %d", step.to, got, m.Applied(), step.want, step.value)
+				t.Errorf("applied entry %d: %v, at %d; want %v, at %d",
+					step.to, got, m.Applied(), step.want, step.value)
 			}
 		}
+
 		require.NoError(t, m.waitApplied(ctx, 7))
 		cancel(errCallerCanceled)
 		if got := reached(); !slices.Equal(got, []uint64{109}) {
@@ -255,7 +275,9 @@ func TestBackpressureIsShorterThanHangTimeout(t *testing.T) {
 		for _, heartbeat := range []time.Duration{20 * time.Millisecond, 10 * time.Second} {
 			const addr = "/ip4/10.0.0.1/tcp/9490"
 			n := startedNode(t, context.Background(), addr, Options{
-				InMemory: true, Transport: memnet.New().Host(addr), Timing: Timing{HeartbeatTimeout: heartbeat},
+				InMemory:  true,
+				Transport: memnet.New().Host(addr),
+				Timing:    Timing{HeartbeatTimeout: heartbeat},
 			})
 			if pause := n.fsm.longestPause; pause <= 0 || pause > min(2*heartbeat, time.Second) {
 				t.Errorf("pauses of %v with a HeartbeatTimeout of %v", pause, heartbeat)

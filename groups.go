@@ -76,23 +76,36 @@ func NewNetwork(addr string, o NetworkOptions) (*Network, error) {
 	if _, group := address.SplitGroup(canonical); group != "" || strings.HasPrefix(canonical, "/unix/") {
 		return nil, &OptionError{"address", fmt.Sprintf("%q is not a TCP address without a group", addr)}
 	}
+
 	// Reuse a node's defaults and validation. InMemory is a placeholder that lets the validation pass.
 	opts := Options{
-		InMemory: true, Listen: o.Listen, TLS: o.TLS, Transport: o.Transport, Logger: o.Logger,
-		Limits: Limits{MaxClients: o.MaxClients, ClientMemory: o.ClientMemory},
+		InMemory:  true,
+		Listen:    o.Listen,
+		TLS:       o.TLS,
+		Transport: o.Transport,
+		Logger:    o.Logger,
+		Limits:    Limits{MaxClients: o.MaxClients, ClientMemory: o.ClientMemory},
 	}.withDefaults(canonical)
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
+
 	n := &Network{
-		address: canonical, nodes: map[string]*Node{},
-		logHandler: logutil.NewAsyncHandler(opts.Logger.Handler()), memory: server.NewShared(opts.ClientMemory),
+		address:    canonical,
+		nodes:      map[string]*Node{},
+		logHandler: logutil.NewAsyncHandler(opts.Logger.Handler()),
+		memory:     server.NewShared(opts.ClientMemory),
 	}
 	n.logger = slog.New(n.logHandler).With("network", canonical)
 	n.options = NetworkOptions{
-		Listen: opts.Listen, TLS: opts.TLS, Transport: opts.Transport, Logger: opts.Logger,
-		MaxClients: opts.MaxClients, ClientMemory: opts.ClientMemory,
+		Listen:       opts.Listen,
+		TLS:          opts.TLS,
+		Transport:    opts.Transport,
+		Logger:       opts.Logger,
+		MaxClients:   opts.MaxClients,
+		ClientMemory: opts.ClientMemory,
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), opts.RequestTimeout)
 	defer cancel()
 	var l net.Listener
@@ -100,10 +113,19 @@ func NewNetwork(addr string, o NetworkOptions) (*Network, error) {
 		return nil, &Error{Op: "open network", Node: canonical, Err: err}
 	}
 	n.listenAddr = l.Addr()
+
 	n.port = rpc.NewPort(rpc.PortConfig{
-		Address: canonical, Listener: l, Timeout: opts.RPCTimeout, Security: n.security,
-		Shared: true, MaxClients: opts.MaxClients, LargestRequest: maxClientMessage, Logger: n.logger,
-		Warn: func(err error, msg string, args ...any) { n.logger.Warn(msg, append([]any{"err", err}, args...)...) },
+		Address:        canonical,
+		Listener:       l,
+		Timeout:        opts.RPCTimeout,
+		Security:       n.security,
+		Shared:         true,
+		MaxClients:     opts.MaxClients,
+		LargestRequest: maxClientMessage,
+		Logger:         n.logger,
+		Warn: func(err error, msg string, args ...any) {
+			n.logger.Warn(msg, append([]any{"err", err}, args...)...)
+		},
 	})
 	n.port.Serve()
 	return n, nil
@@ -122,13 +144,16 @@ func (n *Network) Close() error {
 	defer n.mu.Unlock()
 	if len(n.nodes) > 0 {
 		return &Error{
-			Op: "close network", Node: n.address,
-			Err: fmt.Errorf("nodes are still running; stop them first: %s", strings.Join(slices.Sorted(maps.Keys(n.nodes)), ", ")),
+			Op:   "close network",
+			Node: n.address,
+			Err: fmt.Errorf("nodes are still running; stop them first: %s",
+				strings.Join(slices.Sorted(maps.Keys(n.nodes)), ", ")),
 		}
 	}
 	if n.closed {
 		return nil
 	}
+
 	n.closed = true
 	err := n.port.Close()
 	n.logHandler.Flush(time.Second)
@@ -155,6 +180,7 @@ func (n *Network) register(node *Node) error {
 	case n.nodes[node.address] != nil:
 		return errors.New("another node runs at this address on the same Network; stop it first")
 	}
+
 	files := node.options.maxOpenFiles()
 	for _, other := range n.nodes {
 		files += other.options.maxOpenFiles()
@@ -164,6 +190,7 @@ func (n *Network) register(node *Node) error {
 		return fmt.Errorf("%d nodes need %d open files, but this process has only %d available for them; raise its limit (ulimit -n): %w",
 			len(n.nodes)+1, files, limit, syscall.EMFILE)
 	}
+
 	n.nodes[node.address] = node
 	_, group := address.SplitGroup(node.address)
 	n.port.Expect(group) // dialers are told to retry until the node serves
@@ -189,19 +216,24 @@ func (o Options) withNetworkSettings(addr string) (Options, error) {
 		return o, nil
 	}
 	if withoutGroup, _ := address.SplitGroup(addr); withoutGroup != o.Network.address {
-		return o, &OptionError{"address", fmt.Sprintf("%s is not on the Network at %s; use Network.Address", addr, o.Network.address)}
+		return o, &OptionError{"address",
+			fmt.Sprintf("%s is not on the Network at %s; use Network.Address", addr, o.Network.address)}
 	}
 	for _, f := range []struct {
 		field string
 		set   bool
 	}{
-		{"Listen", len(o.Listen) > 0}, {"TLS", o.TLS != nil}, {"Transport", o.Transport != nil},
-		{"MaxClients", o.MaxClients != 0}, {"ClientMemory", o.ClientMemory != 0},
+		{"Listen", len(o.Listen) > 0},
+		{"TLS", o.TLS != nil},
+		{"Transport", o.Transport != nil},
+		{"MaxClients", o.MaxClients != 0},
+		{"ClientMemory", o.ClientMemory != 0},
 	} {
 		if f.set {
 			return o, &OptionError{f.field, "must be set in NetworkOptions instead, because the node has a Network"}
 		}
 	}
+
 	shared := o.Network.options
 	o.Listen = shared.Listen
 	o.TLS = shared.TLS
@@ -209,6 +241,7 @@ func (o Options) withNetworkSettings(addr string) (Options, error) {
 	// One node may use at most half of the Network's client limits.
 	o.MaxClients = (shared.MaxClients + 1) / 2
 	o.ClientMemory = max(shared.ClientMemory/2, minClientMemory)
+
 	state := smallStateOptions()
 	if o.StateOptions != nil {
 		*state = *o.StateOptions

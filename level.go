@@ -68,6 +68,7 @@ func (db *DB) requireLevel(ctx context.Context, level uint64) error {
 			// db.levels starts at level 1.
 			return &LevelError{Level: level, Since: db.levels[level-1].Since, Current: current, Behind: behind}
 		}
+
 		// All members support the level, so the leader will raise it soon.
 		if stop := (session.RetryPolicy{Wait: 20 * time.Millisecond}).Pause(ctx, try, nil); stop != nil {
 			return withCause(ErrNotApplied, fmt.Errorf("%w: waiting for feature level %d", stop, level))
@@ -83,6 +84,7 @@ func (db *DB) askLevel(ctx context.Context, level uint64) (current uint64, behin
 	if err != nil || stats.FeatureLevel >= level {
 		return stats.FeatureLevel, nil, err
 	}
+
 	members, err := db.askPeers(ctx)
 	for _, m := range members {
 		if m.Stats == nil || m.Stats.SupportedLevel < level {
@@ -105,6 +107,7 @@ func (n *Node) watchLevel() {
 		if _, err := n.raft.Term(); err != nil { // this node does not lead, or is not ready to serve
 			continue
 		}
+
 		members := n.memberList()
 		if err := n.raiseLevel(n.life.Context, members, len(members)); err != nil {
 			n.logger.Debug("feature level not raised", "err", err)
@@ -120,6 +123,7 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int)
 	if n.fsm.Level() >= commonLevel {
 		return nil
 	}
+
 	answered := 0
 	for _, a := range n.askMembers(ctx, members) {
 		if a.status != nil {
@@ -133,6 +137,7 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int)
 	case commonLevel <= n.fsm.Level():
 		return nil
 	}
+
 	// Block membership changes while the new level is proposed.
 	done, err := n.raft.HoldConfiguration(ctx)
 	if err != nil {
@@ -142,6 +147,7 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int)
 	if !slices.Equal(members, n.memberList()) {
 		return nil // a new member may not support the level
 	}
+
 	_, err = n.replica.Propose(ctx, command.EncodeLevel(n.options.levels[commonLevel-1]))
 	return err
 }
@@ -159,8 +165,8 @@ func (n *Node) levelRaised(level uint64) {
 func (n *Node) refuseOutdated(h membership.Hello) error {
 	level := n.fsm.Level()
 	if _, group := address.SplitGroup(h.Address); group != "" && level < command.LevelGroups {
-		return fmt.Errorf("%w: %w: %s is in a group, which needs Skiff %s or later on all members", ErrPeerRefused, ErrUnsupported,
-			h.Address, command.SupportedLevels[command.LevelGroups-1].Since)
+		return fmt.Errorf("%w: %w: %s is in a group, which needs Skiff %s or later on all members",
+			ErrPeerRefused, ErrUnsupported, h.Address, command.SupportedLevels[command.LevelGroups-1].Since)
 	}
 	if h.Level >= level {
 		return nil

@@ -37,8 +37,12 @@ type mixedCluster struct {
 // node is not started.
 func newMixed(t *testing.T, supports ...int) *mixedCluster {
 	t.Helper()
-	c := &mixedCluster{clustertest.Prepare(t, len(supports), func(o *skiff.Options) { o.HeartbeatTimeout = 500 * time.Millisecond }), supports}
+	c := &mixedCluster{
+		clustertest.Prepare(t, len(supports), func(o *skiff.Options) { o.HeartbeatTimeout = 500 * time.Millisecond }),
+		supports,
+	}
 	c.ChangeNode = func(i int, o *skiff.Options) { o.PlayVersion(versions[:c.supports[i]]) }
+
 	for i, level := range supports {
 		if level > 0 {
 			c.Start(i)
@@ -89,9 +93,11 @@ func (c *mixedCluster) wantBehind(db *skiff.DB, want ...int) {
 	c.T.Helper()
 	_, err := db.Append(clustertest.Context(c.T), []byte("list/"), []byte("v"))
 	level, ok := errors.AsType[*skiff.LevelError](err)
-	if !ok || !errors.Is(err, skiff.ErrUnsupported) || !errors.Is(err, skiff.ErrRejected) || level.Level != 2 || level.Since != "0.2.0" || level.Current != 1 {
+	if !ok || !errors.Is(err, skiff.ErrUnsupported) || !errors.Is(err, skiff.ErrRejected) ||
+		level.Level != 2 || level.Since != "0.2.0" || level.Current != 1 {
 		c.T.Fatalf("append: %v", err)
 	}
+
 	var behind []int
 	for _, m := range level.Behind {
 		i := slices.Index(c.Addrs, m.Address)
@@ -121,6 +127,7 @@ func TestRollingUpgrade(t *testing.T) {
 		c := newMixed(t, 1, 1, 1)
 		writer, client := clustertest.Dial(c.Cluster), clustertest.Dial(c.Cluster)
 		client.PlayVersion(versions)
+
 		ctx, stop := context.WithCancel(t.Context())
 		var writes sync.WaitGroup
 		writes.Go(func() {
@@ -135,13 +142,16 @@ func TestRollingUpgrade(t *testing.T) {
 		defer stop()
 
 		c.wantBehind(client, 0, 1, 2)
+
 		c.restart(0, 2)
 		c.WaitReady()
 		c.wantBehind(client, 1, 2)
 		c.wantBehind(c.Node(0).DB(), 1, 2)
+
 		c.restart(1, 2)
 		c.WaitReady()
 		c.wantBehind(client, 2)
+
 		raised := c.Node(1).Subscribe(10, skiff.KindLevelRaised)
 		defer raised.Close()
 		c.restart(2, 2)
@@ -150,12 +160,14 @@ func TestRollingUpgrade(t *testing.T) {
 			require.NoError(t, err)
 			return !slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool { return p.Stats == nil })
 		})
+
 		c.mustAppend(client) // it waits for the leader to raise the level
 		c.mustAppend(c.Node(0).DB())
 		c.wantLevel(2)
 		if e := (<-raised.C).(skiff.LevelRaised); e.Level != 2 {
 			t.Errorf("got %+v", e)
 		}
+
 		stop()
 		writes.Wait()
 		c.WantSameState()
@@ -172,10 +184,12 @@ func TestCursorsOfRollingUpgrade(t *testing.T) {
 		client := clustertest.Dial(c.Cluster)
 		clustertest.MustPut(t, client, "k", "")
 		dbs := map[string]*skiff.DB{"node": c.Node(0).DB(), "client": client}
+
 		// cursors returns the cursors of the first progress notification, of a change, and of a
 		// later progress notification.
 		cursors := func(db *skiff.DB, options ...skiff.WatchOption) (all []skiff.Cursor) {
-			for commit, err := range db.Watch(clustertest.Context(t), nil, append(options, skiff.ProgressEvery(time.Second))...) {
+			for commit, err := range db.Watch(clustertest.Context(t), nil,
+				append(options, skiff.ProgressEvery(time.Second))...) {
 				require.NoError(t, err)
 				if all = append(all, commit.Cursor); len(all) == 1 {
 					clustertest.MustPut(t, client, "k", "")
@@ -186,6 +200,7 @@ func TestCursorsOfRollingUpgrade(t *testing.T) {
 			}
 			return all
 		}
+
 		early := map[string][]skiff.Cursor{}
 		for name, db := range dbs {
 			early[name] = cursors(db)
@@ -225,10 +240,12 @@ func TestClientCommandAboveFeatureLevel(t *testing.T) {
 		client := clustertest.Dial(c.Cluster)                          // this client assumes that appends need no higher level
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // it retries, since the level may rise
 		defer cancel()
+
 		_, err := client.Append(ctx, []byte("list/"), []byte("v"))
 		if !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "needs feature level 2") {
 			t.Errorf("append: %v", err)
 		}
+
 		if err := client.Put([]byte("k"), []byte("v"), nil); err != nil {
 			t.Error(err)
 		}
@@ -255,9 +272,11 @@ func TestUnreachableMemberKeepsFeatureLevel(t *testing.T) {
 				c.restart(0, 2)
 				c.restart(1, 2)
 				c.WaitReady()
+
 				time.Sleep(time.Minute)
 				c.wantBehind(c.Node(0).DB(), 2)
 				c.wantLevel(1)
+
 				end(c)
 				c.wantLevel(2)
 				c.mustAppend(c.Node(0).DB())
@@ -282,8 +301,10 @@ func TestNodeBelowFeatureLevel(t *testing.T) {
 		c := newMixed(t, 2, 2, 2)
 		c.mustAppend(c.Node(0).DB()) // a new cluster starts at its initial members' level
 		c.wantLevel(2)
+
 		c.Stop(2)
 		wantOutdated(t, "start", c.tryStart(2, 1))
+
 		c.supports[2] = 2
 		c.Start(2)
 		c.WaitReady()
@@ -311,9 +332,12 @@ func TestMemberInGroupNeedsFeatureLevel(t *testing.T) {
 		i := c.Reserve(clustertest.Standby)
 		c.Addrs[i] += "/http-path/a"
 		c.Start(i)
-		if err := c.Node(0).Join(clustertest.Context(t), c.Addrs[i]); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "0.2.0 or later") {
+
+		if err := c.Node(0).Join(clustertest.Context(t), c.Addrs[i]); !errors.Is(err, skiff.ErrPeerRefused) ||
+			!strings.Contains(err.Error(), "0.2.0 or later") {
 			t.Errorf("join: %v", err)
 		}
+
 		c.restart(0, 2)
 		for c.Node(0).Stats().FeatureLevel < 2 {
 			time.Sleep(time.Second)
@@ -329,8 +353,11 @@ func TestCheckBelowFeatureLevel(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		later := command.SupportedLevels.Latest()
 		later.Number, later.Since = later.Number+1, "9.0.0"
-		c := clustertest.New(t, 1, func(o *skiff.Options) { o.PlayVersion(append(slices.Clip(command.SupportedLevels), later)) })
+		c := clustertest.New(t, 1, func(o *skiff.Options) {
+			o.PlayVersion(append(slices.Clip(command.SupportedLevels), later))
+		})
 		c.Stop(0)
+
 		_, err := skiff.Check(clustertest.Context(t), filepath.Join(c.Dir, "0"))
 		if !errors.Is(err, skiff.ErrOutdated) || !strings.Contains(err.Error(), "9.0.0 or later") {
 			t.Errorf("got %v", err)
@@ -352,6 +379,7 @@ func TestMemberReturnsBelowFeatureLevel(t *testing.T) {
 				c.Stop(2)
 				c.restart(0, 2)
 				c.restart(1, 2)
+
 				require.NoError(t, c.Node(c.WaitLeader()).RaiseLevel(clustertest.Context(t), versions[1]))
 				for i := range 2 {
 					c.mustAppend(c.Node(i).DB())
@@ -359,9 +387,11 @@ func TestMemberReturnsBelowFeatureLevel(t *testing.T) {
 				for i := 0; transfer && i < 2; i++ {
 					require.NoError(t, c.Node(i).Snapshot(clustertest.Context(t)))
 				}
+
 				for range 2 {
 					wantOutdated(t, "return", c.tryStart(2, 1))
 				}
+
 				c.restart(2, 2)
 				c.WaitReady()
 				c.WantSameState()
@@ -392,10 +422,12 @@ func TestFeatureLevelOfNewCluster(t *testing.T) {
 					if n == nil {
 						continue
 					}
-					if err := n.ReadConsensus(clustertest.Context(t)); err != nil || n.Stats().FeatureLevel != test.want {
+					if err := n.ReadConsensus(clustertest.Context(t)); err != nil ||
+						n.Stats().FeatureLevel != test.want {
 						t.Errorf("node %d is ready at level %d, want %d; %v", i, n.Stats().FeatureLevel, test.want, err)
 					}
 				}
+
 				if last := len(c.Nodes) - 1; c.Node(last) == nil {
 					err := c.tryStart(last, 1)
 					wantOutdated(t, "an initial member that starts late", err)
@@ -417,12 +449,15 @@ func TestLinkPartnerDiscoveryNeedsFeatureLevel(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newMixed(t, 2, 1)
 		set := func(node string) error {
-			return link.SetPartner(clustertest.Context(t), c.Node(0).DB(), link.Partner{Name: "paris", Nodes: []string{node}})
+			return link.SetPartner(clustertest.Context(t), c.Node(0).DB(),
+				link.Partner{Name: "paris", Nodes: []string{node}})
 		}
+
 		if err := set("srv:skiff.paris.example"); !errors.Is(err, skiff.ErrUnsupported) {
 			t.Error(err)
 		}
 		require.NoError(t, set("10.1.0.1:9490"))
+
 		c.restart(1, 2)
 		c.wantLevel(2)
 		require.NoError(t, set("srv:skiff.paris.example"))
@@ -465,7 +500,10 @@ func TestLeaderIsReportedAheadByItsSuccessor(t *testing.T) {
 				}
 				self, stats := greet(wire.Preface{}), node.Stats()
 				greet(wire.Preface{ClusterID: self.ClusterID, Greeting: wire.Greeting{Recalled: wire.Progress{
-					Incarnation: self.Identity.Incarnation, Start: self.Greeting.Start, Term: stats.Term + 1, Index: stats.LastIndex,
+					Incarnation: self.Identity.Incarnation,
+					Start:       self.Greeting.Start,
+					Term:        stats.Term + 1,
+					Index:       stats.LastIndex,
 				}}})
 
 				if tc.stops {

@@ -92,10 +92,12 @@ func (n *Node) leave(ctx context.Context, c membership.Change) error {
 		defer n.life.Done()
 		n.member.SetLeaving(true)
 	}
+
 	err = n.changeMembership(ctx, "leave", c)
 	if isSelf && errors.Is(n.life.Failure(), ErrNodeRemoved) {
 		return nil // the node learned of its removal before the reply arrived
 	}
+
 	// A call that came with an ID may be a copy of the one that removed this node's predecessor.
 	hasRejoined := isSelf && err == nil && c.Call != 0 && n.member.ConfirmMembership(ctx)
 	switch {
@@ -119,6 +121,7 @@ func (n *Node) waitFor(ctx context.Context, addr string) error {
 	if err != nil {
 		return &OptionError{"address", err.Error()}
 	}
+
 	ctx, done, err := n.life.Enter(ctx)
 	if err != nil {
 		return err
@@ -139,6 +142,7 @@ func (n *Node) members() []string { return consensus.Addresses(n.servers()) }
 // done.
 func (n *Node) changeMembership(ctx context.Context, op string, c membership.Change) (err error) {
 	defer matchContext(ctx, &err)
+
 	transferToAnyVoter := c.Op == membership.OpTransfer && c.Address == ""
 	if !transferToAnyVoter {
 		op += " " + c.Address
@@ -146,15 +150,18 @@ func (n *Node) changeMembership(ctx context.Context, op string, c membership.Cha
 			return &OptionError{"address", err.Error()}
 		}
 	}
+
 	ctx, done, err := n.life.Enter(ctx)
 	if err != nil {
 		return n.wrap(op, nil, err)
 	}
 	defer done()
+
 	if n.options.AwaitJoin && n.State() == StateWaiting { // the call would otherwise block indefinitely
 		return n.wrap(op, ErrNotMember,
 			fmt.Errorf("%w here: this node is still waiting to be added to a cluster; call the method on a member", ErrNoLeader))
 	}
+
 	if err := n.admin.Do(ctx, c.WithCall()); err != nil {
 		return n.wrap(op, nil, err)
 	}

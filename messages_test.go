@@ -110,6 +110,7 @@ func TestMessagesStayCompatible(t *testing.T) {
 		}
 		encodings = append(encodings, golden.Encoding{Name: label, Bytes: encoded})
 	}
+
 	golden.CompareFunc(t, "internal/testing/clustertest/released/testdata/messages.golden", encodings, func(old, current []byte) error {
 		var before, now any
 		if err := msgpack.Unmarshal(old, &before); err != nil {
@@ -165,18 +166,24 @@ func TestLargestWriteFitsIntoFrame(t *testing.T) {
 		for name, one := range map[string]command.Write{
 			"puts":      {Ops: []command.Op{{Key: b, Value: b}}},
 			"deletions": {Ops: []command.Op{{Key: b, Kind: command.OpDelete}}},
-			"versions":  {Conditions: []command.Condition{{Kind: command.CondVersion, Key: b, Version: math.MaxUint64}}},
-			"values":    {Conditions: []command.Condition{{Kind: command.CondValue, Key: b, Value: b}}},
-			"ranges":    {Conditions: []command.Condition{{Kind: command.CondRange, Key: b, Limit: b, Version: math.MaxUint64}}},
+			"versions": {Conditions: []command.Condition{
+				{Kind: command.CondVersion, Key: b, Version: math.MaxUint64},
+			}},
+			"values": {Conditions: []command.Condition{{Kind: command.CondValue, Key: b, Value: b}}},
+			"ranges": {Conditions: []command.Condition{
+				{Kind: command.CondRange, Key: b, Limit: b, Version: math.MaxUint64},
+			}},
 		} {
 			w := command.Write{Ops: slices.Repeat(one.Ops, n), Conditions: slices.Repeat(one.Conditions, n)}
-			cmd := command.EncodeWrites(math.MaxUint64, command.Proof{}, math.MaxUint64, math.MaxUint64, kept, [][]byte{command.EncodeWrite(w)})
+			cmd := command.EncodeWrites(math.MaxUint64, command.Proof{}, math.MaxUint64, math.MaxUint64, kept,
+				[][]byte{command.EncodeWrite(w)})
 			sent := len(protocol.WithDeadline(t.Context(), cmd))
 			if (session.Limits{Key: size, Value: size, Batch: sent - head - 1, Reads: math.MaxInt}).Check(w) == nil {
 				t.Errorf("%d %s of %d bytes take %d bytes, but count as less towards the limits", n, name, size, sent)
 			}
 		}
 	}
+
 	if room := maxClientMessage - maxBatchSizeLimit; room < head {
 		t.Errorf("a frame is only %d bytes larger than the largest batch", room)
 	}
@@ -193,11 +200,18 @@ func TestBatchOfTinyPairsIsTooLarge(t *testing.T) {
 		const addr = "/ip4/10.0.0.1/tcp/9490"
 		network := memnet.New()
 		startedNode(t, ctx, addr, Options{
-			InMemory: true, Transport: network.Host(addr), Timing: Timing{HeartbeatTimeout: 50 * time.Millisecond}, Limits: Limits{MaxBatchSize: maxBatchSizeLimit},
+			InMemory:  true,
+			Transport: network.Host(addr),
+			Timing:    Timing{HeartbeatTimeout: 50 * time.Millisecond},
+			Limits:    Limits{MaxBatchSize: maxBatchSizeLimit},
 		})
-		db, err := Dial(ctx, []string{addr}, DialOptions{Transport: network.Host("client"), MaxBatchSize: maxBatchSizeLimit})
+		db, err := Dial(ctx, []string{addr}, DialOptions{
+			Transport:    network.Host("client"),
+			MaxBatchSize: maxBatchSizeLimit,
+		})
 		require.NoError(t, err)
 		defer db.Close()
+
 		pair := bytes.Repeat([]byte("p"), 8)
 		w := command.Write{Ops: slices.Repeat([]command.Op{{Key: pair, Value: pair}}, maxBatchSizeLimit/16)}
 		if err := db.write("write", w); !errors.Is(err, ErrTooLarge) || errors.Is(err, ErrUnknownOutcome) {
@@ -216,15 +230,20 @@ func TestWatchReplyValidatesEveryCommit(t *testing.T) {
 		db := n.DB()
 		require.NoError(t, db.Put([]byte("k"), []byte("0"), nil))
 		require.NoError(t, db.Cluster().KeepPrevious(t.Context(), []byte("k")))
+
 		w := n.database.As("", &n.database.ClientViews).Watch(protocol.WatchRequest{
-			Ranges: []util.Range{{Start: userKey("k"), Limit: userKey("l")}}, Progress: time.Second, Previous: true,
+			Ranges:   []util.Range{{Start: userKey("k"), Limit: userKey("l")}},
+			Progress: time.Second,
+			Previous: true,
 		})
 		defer w.Close()
 		_, err := w.Begin(t.Context(), feed.Position{}, true)
 		require.NoError(t, err)
+
 		require.NoError(t, db.Put([]byte("k"), []byte("1"), nil))
 		first, _, err := w.Next(t.Context())
 		require.NoError(t, err)
+
 		require.NoError(t, db.Cluster().KeepPrevious(t.Context()))
 		require.NoError(t, db.Put([]byte("k"), []byte("2"), nil))
 		if _, err := w.Gather(t.Context(), first); !errors.Is(err, ErrRejected) {

@@ -82,7 +82,11 @@ func (t *TLS) validate() error {
 	if t == nil {
 		return nil
 	}
-	for _, file := range []struct{ field, name string }{{"CertFile", t.CertFile}, {"KeyFile", t.KeyFile}, {"CAFile", t.CAFile}} {
+	for _, file := range []struct{ field, name string }{
+		{"CertFile", t.CertFile},
+		{"KeyFile", t.KeyFile},
+		{"CAFile", t.CAFile},
+	} {
 		if file.name == "" {
 			return &OptionError{"TLS." + file.field, "is empty; name a file in PEM format"}
 		}
@@ -108,12 +112,24 @@ type Transport interface {
 // has a Network. No connection is accepted until serve is called.
 func (n *Node) listen(ctx context.Context) (err error) {
 	config := rpc.Config{
-		Address: n.address, Transport: n.options.Transport,
-		Timeout: n.options.RPCTimeout, IdleTimeout: 2 * n.raftIdleTimeout(),
-		MaxClients: n.options.MaxClients, LargestRequest: maxClientMessage,
-		Node: n.member.RollbackDetector, Services: n.services, InitialMembers: n.member.Bootstrapper.InitialMembers,
-		Observe: n.emitConnection, Warn: n.warn, Logger: n.logger, Cause: contextError,
+		Address:   n.address,
+		Transport: n.options.Transport,
+
+		Timeout:        n.options.RPCTimeout,
+		IdleTimeout:    2 * n.raftIdleTimeout(),
+		MaxClients:     n.options.MaxClients,
+		LargestRequest: maxClientMessage,
+
+		Node:           n.member.RollbackDetector,
+		Services:       n.services,
+		InitialMembers: n.member.Bootstrapper.InitialMembers,
+
+		Observe: n.emitConnection,
+		Warn:    n.warn,
+		Logger:  n.logger,
+		Cause:   contextError,
 	}
+
 	if network := n.options.Network; network != nil {
 		// The node shares the Network's port and certificate with other nodes.
 		n.security = network.security
@@ -127,6 +143,7 @@ func (n *Node) listen(ctx context.Context) (err error) {
 		config.Security = n.security
 		n.warnIfLoopback(config.Listener.Addr())
 	}
+
 	n.network = rpc.New(config)
 	n.peers = n.network.NewPool(n.options.InactivityTimeout)
 	return nil
@@ -145,10 +162,12 @@ func (o *Options) listen(ctx context.Context, addr string, logger *slog.Logger) 
 			return nil, nil, &OptionError{"TLS.CertFile", err.Error()}
 		}
 	}
+
 	l, err := sockets.ListenAll(ctx, o.Transport.Listen, o.Listen)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	reachableRemotely := slices.ContainsFunc(o.Listen, func(a string) bool { return !address.IsLocal(a) })
 	if security == nil && reachableRemotely {
 		logger.Warn("TLS is disabled: anyone who can reach this node can read, write and remove members, see Options.TLS")
@@ -167,6 +186,7 @@ func (n *Node) warnIfLoopback(bound net.Addr) {
 	if !ok || !tcp.IP.IsLoopback() || address.IsLocal(n.address) {
 		return
 	}
+
 	o := n.options
 	host := address.Host(n.address)
 	listensOnOwnHost := len(o.Listen) == 1 && address.Host(o.Listen[0]) == host
@@ -176,6 +196,7 @@ func (n *Node) warnIfLoopback(bound net.Addr) {
 	if _, err := netip.ParseAddr(host); err == nil {
 		return // an IP address, not a host name
 	}
+
 	onOtherHost := func(a string) bool { return !address.IsLocal(a) && address.Host(a) != host }
 	if o.Discover != nil || slices.ContainsFunc(slices.Concat(o.Peers, o.Join), onOtherHost) {
 		n.warn(fmt.Errorf("%s resolves to %s on this machine, so other machines cannot reach the node: add --listen :%d",
@@ -205,6 +226,7 @@ func (n *Node) watchCertificates() {
 	}
 	ticker := time.NewTicker(certificateCheckInterval)
 	defer ticker.Stop()
+
 	var warned logutil.RepeatFilter
 	for expiry := n.security.Until(); ; { // a different expiry means that the certificate was replaced
 		if err := n.security.Check(); err != nil && warned.First(err.Error(), 24*time.Hour) { // once a day
@@ -214,6 +236,7 @@ func (n *Node) watchCertificates() {
 			expiry = current
 			n.logger.Info("new certificate in use", "until", expiry)
 		}
+
 		select {
 		case <-ticker.C:
 		case <-n.clientRecheck:

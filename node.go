@@ -103,6 +103,7 @@ func New(addr string, o Options) (*Node, error) {
 	if err != nil {
 		return nil, &OptionError{"address", err.Error()}
 	}
+
 	if o, err = o.withNetworkSettings(canonical); err != nil {
 		return nil, err
 	}
@@ -116,6 +117,7 @@ func New(addr string, o Options) (*Node, error) {
 	if err := o.resolveBootstrap(canonical); err != nil {
 		return nil, err
 	}
+
 	logHandler := logutil.NewAsyncHandler(o.Logger.Handler())
 	n := &Node{
 		address:    canonical,
@@ -123,6 +125,7 @@ func New(addr string, o Options) (*Node, error) {
 		logger:     slog.New(logHandler).With("node", canonical),
 		logHandler: logHandler,
 	}
+
 	n.life = lifecycle.New(n.reportFailure, classifyFailure)
 	n.slowRequests = &slowRequestReporter{logger: n.logger, emit: n.emit}
 	n.database = n.newDatabase()
@@ -130,11 +133,18 @@ func New(addr string, o Options) (*Node, error) {
 	n.shared = newSharedState(n.warn, runInBackground)
 	n.clients = n.newServer()
 	n.repairer = &repairer{node: n}
+
 	n.services = rpc.Services{
-		Node: n.serveNode, Client: n.clients.Accept, Snapshot: n.receiveSnapshot, Repair: n.repairer.serve,
-		Token:           func(token string) error { return n.database.HasToken(n.life.Context, access.HashToken(token)) },
+		Node:     n.serveNode,
+		Client:   n.clients.Accept,
+		Snapshot: n.receiveSnapshot,
+		Repair:   n.repairer.serve,
+		Token: func(token string) error {
+			return n.database.HasToken(n.life.Context, access.HashToken(token))
+		},
 		AccessControlOn: func() bool { return n.fsm.Rights().On() },
 	}
+
 	n.clientRecheck = make(chan struct{}, 1)
 	n.damage = newDamageMonitor(n)
 	n.wallClock = clock.Wall
@@ -147,10 +157,23 @@ func New(addr string, o Options) (*Node, error) {
 // newDatabase creates the component that serves reads, writes and watches.
 func (n *Node) newDatabase() *database.Database {
 	return database.New(database.Config{
-		Address: n.address, Life: n.life, Limits: n.options.limits(), RPCTimeout: n.options.RPCTimeout, TLS: n.options.TLS != nil,
-		ClusterID: n.knownClusterID, Members: n.members, Copying: n.lacksFirstCopy,
-		MayServeStale: n.mayServeStale, CheckAccessControl: n.requireTLS, Denied: n.logDenied,
-		SlowAfter: n.options.slowAfter(), Slow: n.slowRequests.report,
+		Address:    n.address,
+		Life:       n.life,
+		Limits:     n.options.limits(),
+		RPCTimeout: n.options.RPCTimeout,
+		TLS:        n.options.TLS != nil,
+
+		ClusterID:     n.knownClusterID,
+		Members:       n.members,
+		Copying:       n.lacksFirstCopy,
+		MayServeStale: n.mayServeStale,
+
+		CheckAccessControl: n.requireTLS,
+		Denied:             n.logDenied,
+
+		SlowAfter: n.options.slowAfter(),
+		Slow:      n.slowRequests.report,
+
 		// Answer serves the client requests that concern the node rather than the data, such as
 		// Stats.
 		Answer: func(ctx context.Context, caller *database.Handle, method byte, payload []byte) ([]byte, error) {
@@ -163,13 +186,29 @@ func (n *Node) newDatabase() *database.Database {
 func (n *Node) newReplica() *replica.Replica {
 	o := n.options
 	return replica.New(n.life.Context, &n.life.Tasks, replica.Config{
-		Address: n.address, Raft: n.raft, Peers: n.peers, State: n.fsm.Machine,
-		Levels: o.levels, Time: n.clusterClock, Feed: n.database.Feed, Logger: n.logger,
-		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout,
-		RPCTimeout: o.RPCTimeout, RequestTimeout: o.RequestTimeout, InactivityTimeout: o.InactivityTimeout,
-		ClientMemory: o.ClientMemory, Retry: session.RetryPolicy{Wait: o.RetryWait, Count: o.RetryCount},
-		Process: n.member.RollbackDetector, ClusterID: n.knownClusterID, Space: n.diskSpace.check,
-		WaitApplied: n.fsm.waitApplied, UntilStopped: n.life.UntilStopped, Diverged: n.stopDiverged,
+		Address: n.address,
+		Raft:    n.raft,
+		Peers:   n.peers,
+		State:   n.fsm.Machine,
+		Levels:  o.levels,
+		Time:    n.clusterClock,
+		Feed:    n.database.Feed,
+		Logger:  n.logger,
+
+		HeartbeatTimeout:  o.HeartbeatTimeout,
+		ElectionTimeout:   o.ElectionTimeout,
+		RPCTimeout:        o.RPCTimeout,
+		RequestTimeout:    o.RequestTimeout,
+		InactivityTimeout: o.InactivityTimeout,
+		ClientMemory:      o.ClientMemory,
+		Retry:             session.RetryPolicy{Wait: o.RetryWait, Count: o.RetryCount},
+
+		Process:      n.member.RollbackDetector,
+		ClusterID:    n.knownClusterID,
+		Space:        n.diskSpace.check,
+		WaitApplied:  n.fsm.waitApplied,
+		UntilStopped: n.life.UntilStopped,
+		Diverged:     n.stopDiverged,
 	})
 }
 
@@ -187,6 +226,7 @@ func (n *Node) Start(ctx context.Context) (err error) {
 	if !n.life.Change(lifecycle.Created, lifecycle.Starting) {
 		return n.wrap("start", nil, errors.New("a node can be started only once; create a new Node"))
 	}
+
 	if err := n.start(ctx); err != nil {
 		n.life.Change(lifecycle.Starting, lifecycle.Stopping)
 		if errors.Is(err, ErrNodeRemoved) {
@@ -198,6 +238,7 @@ func (n *Node) Start(ctx context.Context) (err error) {
 		n.life.Close(nil)
 		return err
 	}
+
 	n.enterRunning()
 	n.logger.Info("started", "dir", n.options.Dir, "applied", n.fsm.Applied())
 	return nil
@@ -220,11 +261,13 @@ func (n *Node) start(ctx context.Context) error {
 	if hook != nil && hook.Change != nil {
 		hook.Change(&n.services)
 	}
+
 	if network := n.options.Network; network != nil {
 		if err := network.register(n); err != nil {
 			return err
 		}
 	}
+
 	for _, step := range []func(context.Context) error{
 		n.openDisk, n.openState, n.listen, n.refuseSecondCluster, n.startRaft, n.serve,
 	} {
@@ -235,6 +278,7 @@ func (n *Node) start(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if hook != nil {
 		hook.Parts = n.parts()
 	}
@@ -244,9 +288,20 @@ func (n *Node) start(ctx context.Context) error {
 // parts exposes the components of a started node to tests.
 func (n *Node) parts() testhook.Parts {
 	return testhook.Parts{
-		Raft: n.raft, Replica: n.replica, Machine: n.fsm.Machine, Log: n.log, Feed: n.database.Feed, Transfers: n.snapshots.transfers,
-		Member: n.member, Admin: n.admin, Cluster: &n.clusterID, Time: n.clusterClock,
-		Clients: n.clients, Network: n.network, Pool: n.peers, Services: n.services,
+		Raft:      n.raft,
+		Replica:   n.replica,
+		Machine:   n.fsm.Machine,
+		Log:       n.log,
+		Feed:      n.database.Feed,
+		Transfers: n.snapshots.transfers,
+		Member:    n.member,
+		Admin:     n.admin,
+		Cluster:   &n.clusterID,
+		Time:      n.clusterClock,
+		Clients:   n.clients,
+		Network:   n.network,
+		Pool:      n.peers,
+		Services:  n.services,
 	}
 }
 
@@ -269,6 +324,7 @@ func (n *Node) openDisk(ctx context.Context) (err error) {
 	if warning := datadir.Misplaced(n.options.Dir); warning != nil {
 		n.warn(warning, "the data directory is not where its path points")
 	}
+
 	d := n.disk(ctx)
 	if from := n.options.MovedFrom; from != "" {
 		err := d.Move(from, n.address)
@@ -279,6 +335,7 @@ func (n *Node) openDisk(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	if n.volume, err = d.Open(n.address, string(n.options.LogStore)); err != nil {
 		return err
 	}
@@ -295,6 +352,7 @@ func (n *Node) openState(ctx context.Context) (err error) {
 		return err
 	}
 	n.diskSpace = newSpaceMonitor(n)
+
 	// Show the unapplied entries to the log's observer, n.fence. Replay applies nothing.
 	if err := n.log.Replay(n.fsm.Applied()); err != nil {
 		return err
@@ -302,6 +360,7 @@ func (n *Node) openState(ctx context.Context) (err error) {
 	if err := n.openMembership(); err != nil {
 		return err
 	}
+
 	if dir, isDirectory := n.volume.(disk.Dir); isDirectory {
 		datadir.KeepOwner(dir.Path()) // a program that runs as root may drop its privileges after Start
 	}
@@ -318,9 +377,15 @@ func (n *Node) loadState() error {
 	for _, truncation := range store.TruncatedFiles() {
 		n.warn(truncation, "state store has a torn tail; replaying the Raft log")
 	}
+
 	machine, err := newStateMachine(store, statemachine.Config{
-		OnClusterID: n.clusterIDApplied, OnMembership: n.membershipChanged, OnFailure: n.life.Fail,
-		Levels: n.options.levels, OnLevel: n.levelRaised, OnRights: n.recheckClients, OnDamage: n.damage.report,
+		OnClusterID:  n.clusterIDApplied,
+		OnMembership: n.membershipChanged,
+		OnFailure:    n.life.Fail,
+		Levels:       n.options.levels,
+		OnLevel:      n.levelRaised,
+		OnRights:     n.recheckClients,
+		OnDamage:     n.damage.report,
 	})
 	if err == nil && n.log == nil { // the log is already open when the state is reloaded after a repair
 		err = n.openLog()
@@ -328,15 +393,26 @@ func (n *Node) loadState() error {
 	if err != nil {
 		return errors.Join(stateError(err), store.Close())
 	}
+
 	n.snapshots = newSnapshotStore(snapshot.Config{
-		Machine: machine, Log: n.log, Root: n.stateRoot, OnOutrun: n.warnOfOutrunTransfer,
-		StateOptions: n.options.StateOptions, ChunkSize: n.options.TransferChunkSize, Rate: n.options.TransferRate,
+		Machine:      machine,
+		Log:          n.log,
+		Root:         n.stateRoot,
+		OnOutrun:     n.warnOfOutrunTransfer,
+		StateOptions: n.options.StateOptions,
+		ChunkSize:    n.options.TransferChunkSize,
+		Rate:         n.options.TransferRate,
 	}, n.emit)
 	n.fsm = &fsm{
-		Machine: machine, ctx: n.life.Context, snapshots: n.snapshots, latencyHistory: &n.slowRequests.history,
-		isLeader:     n.raft.IsLeader,
-		longestPause: min(2*n.options.HeartbeatTimeout, time.Second), // a leader that applies nothing for twice as long counts as hung
+		Machine:        machine,
+		ctx:            n.life.Context,
+		snapshots:      n.snapshots,
+		latencyHistory: &n.slowRequests.history,
+		isLeader:       n.raft.IsLeader,
+		// a leader that applies nothing for twice as long counts as hung
+		longestPause: min(2*n.options.HeartbeatTimeout, time.Second),
 	}
+
 	if err := disk.CheckContinuity(store, n.log); err != nil {
 		return fmt.Errorf("%s: %w", n.options.Dir, err)
 	}
@@ -352,13 +428,18 @@ func (n *Node) openLog() (err error) {
 			n.network.CloseReplaced()
 		}
 	})
+
 	retention := n.options.retention()
 	retention.Followers = n.followers
 	n.log, err = raftlog.Open(n.volume.Raft, raftlog.Config{
-		Retention: retention, Observer: n.fence,
-		Leads: n.raft.IsLeader, OnlyVoter: n.raft.IsOnlyVoter,
-		MayTruncate: n.mayTruncate, Stored: n.raft.Transport.Stored,
-		Failed: n.life.Fail, GoroutineExited: n.failAndMuteRaft,
+		Retention:       retention,
+		Observer:        n.fence,
+		Leads:           n.raft.IsLeader,
+		OnlyVoter:       n.raft.IsOnlyVoter,
+		MayTruncate:     n.mayTruncate,
+		Stored:          n.raft.Transport.Stored,
+		Failed:          n.life.Fail,
+		GoroutineExited: n.failAndMuteRaft,
 	})
 	return err
 }

@@ -77,6 +77,7 @@ func (m *damageMonitor) report(storeName string, err error) {
 			return
 		}
 	}
+
 	m.node.warn(stateError(err), "the state is damaged")
 	m.node.emit(Damaged{Err: stateError(err)})
 	syncutil.Signal(m.found)
@@ -93,11 +94,13 @@ func (m *damageMonitor) PrepareRepair(ctx context.Context) (possible bool, err e
 		return false, err
 	}
 	defer done()
+
 	for plan := (repairPlan{node: n}); ; {
 		// A partitioned node finds no source, but that says nothing about the other members.
 		if err := n.ReadConsensus(ctx); err != nil {
 			return false, err
 		}
+
 		source, obstacle := plan.findSource(ctx)
 		switch {
 		case source != "":
@@ -109,6 +112,7 @@ func (m *damageMonitor) PrepareRepair(ctx context.Context) (possible bool, err e
 		case !errors.Is(obstacle, errOtherRepairFirst):
 			return false, nil
 		}
+
 		if !syncutil.Sleep(ctx, n.options.HeartbeatTimeout) {
 			return false, obstacle
 		}
@@ -158,12 +162,14 @@ func (m *damageMonitor) run() {
 			return
 		}
 		m.persist()
+
 		ctx, cancel := context.WithCancel(m.node.life.Context)
 		var rechecks sync.WaitGroup
 		rechecks.Go(func() { m.recheck(ctx) })
 		m.whileDamaged(ctx)
 		cancel()
 		rechecks.Wait()
+
 		m.persist() // clears the record if the damage is gone
 	}
 }
@@ -177,6 +183,7 @@ func (m *damageMonitor) recheck(ctx context.Context) {
 		if !syncutil.Sleep(ctx, wait) {
 			return
 		}
+
 		d := m.current.Load()
 		if d == nil || !d.mayClear() {
 			continue
@@ -203,6 +210,7 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 			n.weakness.Cancel() // the node may lead again
 			return
 		}
+
 		// A follower is weakened again as soon as its previous period is over. For a leader, see
 		// handover.
 		if len(n.raft.OtherVoters()) > 0 && !n.raft.IsLeader() && !n.weakness.Active() {
@@ -210,6 +218,7 @@ func (m *damageMonitor) whileDamaged(ctx context.Context) {
 				n.logger.Debug("cannot weaken the damaged node", "err", err)
 			}
 		}
+
 		if time.Since(lastRepairable) < damageReminderInterval {
 			continue
 		}
@@ -281,6 +290,7 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 	if err := repair.Allowed(n.volume.Identity()); err != nil {
 		return "", err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, n.options.RequestTimeout)
 	defer cancel()
 	members, err := n.memberPeers(ctx)
@@ -290,6 +300,7 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 	if err := p.checkQuorum(members); err != nil {
 		return "", err
 	}
+
 	err = errors.New("no member of version 0.8.0 or later has a healthy state")
 	for _, m := range members {
 		if m.Self || m.Stats == nil || !m.Stats.Ready || m.Stats.Damage != "" {
@@ -299,6 +310,7 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 			err = errors.New("the disk has no space for a second copy of the state")
 			continue
 		}
+
 		// Probe the member, because older versions refuse repair connections.
 		if conn, dialErr := n.network.Dial(ctx, m.Address, wire.KindRepair); dialErr == nil {
 			_ = conn.Close()
@@ -327,11 +339,13 @@ func (p *repairPlan) checkQuorum(members []MemberStatus) error {
 			damagedAhead++
 		}
 	}
+
 	quorum := voters/2 + 1
 	if ready < quorum {
 		p.quorumSince = time.Time{}
 		return errors.New("the other voters have no quorum without this node")
 	}
+
 	if p.quorumSince.IsZero() {
 		p.quorumSince = time.Now()
 	}

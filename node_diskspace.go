@@ -51,14 +51,18 @@ func (m *spaceMonitor) report() diskspace.Report {
 	if !known || n.options.DiskReserve < 0 {
 		return diskspace.Report{Free: free}
 	}
+
 	state := n.fsm.Store()
 	logGrowth, logGrowthWhenFull := n.log.NextGrowth()
 	// Floor is the free space below which the next writes could fail: the log's next growth plus
 	// the unflushed writes. Compaction is the additional space for reclaiming deleted keys.
 	r := diskspace.Report{
-		Free: free, Reserve: diskspace.Reserve(logGrowth, state.DiskUsage()),
-		Floor: diskspace.Floor(logGrowth, state.Unflushed()), Compaction: state.CompactionSpace(),
+		Free:       free,
+		Reserve:    diskspace.Reserve(logGrowth, state.DiskUsage()),
+		Floor:      diskspace.Floor(logGrowth, state.Unflushed()),
+		Compaction: state.CompactionSpace(),
 	}
+
 	if configured := n.options.DiskReserve; configured > 0 {
 		// A small reserve must still leave space for deletions. So Floor gets at most half of it,
 		// and Floor and Compaction together get at most three quarters.
@@ -66,6 +70,7 @@ func (m *spaceMonitor) report() diskspace.Report {
 		r.Floor = min(r.Floor, configured/2)
 		r.Compaction = min(r.Compaction, configured*3/4-r.Floor)
 	}
+
 	// Add the needs of this process's other nodes on the same file system. They in turn count this
 	// node with the floor that it would have on a nearly full disk.
 	floorWhenFull := min(r.Floor, diskspace.Floor(logGrowthWhenFull, state.Unflushed()))
@@ -86,6 +91,7 @@ func (m *spaceMonitor) check() diskspace.Report {
 	case r.Free >= 3*r.Reserve:
 		m.low.Store(false)
 	}
+
 	if r.Free < r.Reserve {
 		syncutil.Signal(m.belowReserve)
 	}
@@ -100,6 +106,7 @@ func (m *spaceMonitor) run() {
 	ctx := m.node.life.Context
 	ticker := time.NewTicker(spaceCheckInterval)
 	defer ticker.Stop()
+
 	m.check()
 	for {
 		select {
@@ -132,6 +139,7 @@ func (m *spaceMonitor) truncateLog(ctx context.Context) {
 	if space.Free >= space.Reserve {
 		return
 	}
+
 	// Files are removed whole, so a small deficit needs a larger step to free anything.
 	bytesToRemove := max(space.Reserve-space.Free, n.log.Size()/8)
 	bytesToKeep := min(minKeptLogBytes, space.Free/4)
@@ -139,11 +147,13 @@ func (m *spaceMonitor) truncateLog(ctx context.Context) {
 	if upTo == 0 {
 		return
 	}
+
 	for _, a := range n.askMembers(ctx, n.memberList()) {
 		if a.status != nil && a.member.Address != n.address {
 			defer n.log.Hold(a.status.Stats.AppliedIndex).Release()
 		}
 	}
+
 	err := n.log.Shed(upTo, func() error {
 		if m.report().Free < snapshotMarkerSpace {
 			return ErrNoSpace // a failed write would stop the node

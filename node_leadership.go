@@ -46,7 +46,8 @@ func (n *Node) leader() string { return n.raft.Leader() }
 //     just failed.
 //   - [ErrNoLeader] if there was no leader before ctx was done.
 func (n *Node) TransferLeadership(ctx context.Context, address string) error {
-	return n.changeMembership(ctx, "transfer leadership", membership.Change{Op: membership.OpTransfer, Address: address})
+	return n.changeMembership(ctx, "transfer leadership",
+		membership.Change{Op: membership.OpTransfer, Address: address})
 }
 
 // serveCampaign starts an election at the request of a leader that transfers its leadership, like
@@ -60,6 +61,7 @@ func (n *Node) serveCampaign(ctx context.Context, payload []byte) ([]byte, error
 		// same time could pass leadership back and forth.
 		return nil, fmt.Errorf("%w: %s is leaving", ErrPeerRefused, n.address)
 	}
+
 	err := n.raft.Transport.Campaign(ctx, binary.BigEndian.Uint64(payload))
 	if err != nil && err == ctx.Err() {
 		return nil, contextError(ctx)
@@ -283,6 +285,7 @@ func (n *Node) weakenMember(ctx context.Context, c membership.Change) (err error
 	if peer == n.address {
 		return n.wrapIfError(ctx, "weaken", n.weakenOnce(ctx, c))
 	}
+
 	ctx, done, err := n.life.Enter(ctx)
 	if err != nil {
 		return n.wrap("weaken "+peer, nil, err)
@@ -302,6 +305,7 @@ func (n *Node) sendWeaken(ctx context.Context, peer string, c membership.Change)
 	if !protocol.IsUnknown(err, protocol.MethodWeakenOnce) {
 		return err
 	}
+
 	ms := uint64((max(c.For, 0) + time.Millisecond - 1).Milliseconds()) // rounds up, because 0 cancels
 	return n.replica.Notify(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms))
 }

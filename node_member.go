@@ -31,15 +31,37 @@ func (n *Node) openMembership() (err error) {
 	o := n.options
 	_, group := address.SplitGroup(n.address)
 	n.member, err = membership.Open(membership.Config{
-		Address: n.address, Peers: o.Peers, Join: o.Join,
-		Discover: addressFinder(o.Discover, group), Expect: o.Expect,
-		AwaitJoin: o.AwaitJoin, Nonvoter: o.Nonvoter, LeaveOnStop: o.LeaveOnStop,
-		Region: o.Region, Zone: o.Zone, InMemory: o.InMemory,
-		Level: o.levels.Latest().Number, Version: Version,
-		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout, RPCTimeout: o.RPCTimeout,
-		Pause:   o.ownRetries().Pause,
-		Cluster: &n.clusterID, Directory: n.volume, Log: n.log, Fence: n.fence, State: n.fsm,
-		Raft: memberRaft{n.raft, n}, Network: memberNetwork{n}, Node: &memberNode{n: n}, Logger: n.logger,
+		Address: n.address,
+
+		Peers:       o.Peers,
+		Join:        o.Join,
+		Discover:    addressFinder(o.Discover, group),
+		Expect:      o.Expect,
+		AwaitJoin:   o.AwaitJoin,
+		Nonvoter:    o.Nonvoter,
+		LeaveOnStop: o.LeaveOnStop,
+
+		Region:   o.Region,
+		Zone:     o.Zone,
+		InMemory: o.InMemory,
+		Level:    o.levels.Latest().Number,
+		Version:  Version,
+
+		HeartbeatTimeout: o.HeartbeatTimeout,
+		ElectionTimeout:  o.ElectionTimeout,
+		RPCTimeout:       o.RPCTimeout,
+		Pause:            o.ownRetries().Pause,
+
+		Cluster:   &n.clusterID,
+		Directory: n.volume,
+		Log:       n.log,
+		Fence:     n.fence,
+		State:     n.fsm,
+
+		Raft:    memberRaft{n.raft, n},
+		Network: memberNetwork{n},
+		Node:    &memberNode{n: n},
+		Logger:  n.logger,
 	})
 	if errors.Is(err, membership.ErrJoinsItself) {
 		return &OptionError{"Join", err.Error()}
@@ -113,14 +135,18 @@ func requestHello(ctx context.Context, peers *rpc.Pool, peer, from string) (h me
 
 // Status asks a peer whether process, which identifies one run of a node at a member's address, is
 // still a member, or was removed or replaced.
-func (m memberNetwork) Status(ctx context.Context, peer string, process membership.Process) (s membership.Status, err error) {
+func (m memberNetwork) Status(
+	ctx context.Context, peer string, process membership.Process,
+) (s membership.Status, err error) {
 	err = m.call(ctx, peer, protocol.MethodMember, process, &s)
 	return s, err
 }
 
 // Compare asks a peer whether its log has the entry e. It retries while the peer reports that it is
 // not running, which it does during its startup.
-func (m memberNetwork) Compare(ctx context.Context, peer string, e membership.Entry) (c membership.Comparison, err error) {
+func (m memberNetwork) Compare(
+	ctx context.Context, peer string, e membership.Entry,
+) (c membership.Comparison, err error) {
 	backoff := m.n.options.ownRetries()
 	for try := 0; ; try++ {
 		err = m.call(ctx, peer, protocol.MethodCompare, e, &c)
@@ -132,7 +158,9 @@ func (m memberNetwork) Compare(ctx context.Context, peer string, e membership.En
 
 // Admit asks the leader to commit a log entry that makes p the current process at its member's
 // address. A node needs that after it has lost its disk, for example.
-func (m memberNetwork) Admit(ctx context.Context, leader string, p membership.Process) (entry storage.Position, err error) {
+func (m memberNetwork) Admit(
+	ctx context.Context, leader string, p membership.Process,
+) (entry storage.Position, err error) {
 	err = m.call(ctx, leader, protocol.MethodAdmit, p, &entry)
 	return entry, err
 }
@@ -143,6 +171,7 @@ func (m memberNetwork) call(ctx context.Context, peer string, method byte, reque
 	if err != nil {
 		return err
 	}
+
 	answer, err := m.n.peers.Call(ctx, peer, method, payload)
 	if err != nil {
 		return protocol.DecodeError(err)
@@ -206,6 +235,7 @@ func (n *Node) permitRaftRequest(request any) error {
 	if err := n.member.Permit(request); err != nil {
 		return err
 	}
+
 	if r, ok := request.(*raft.AppendEntriesRequest); ok {
 		if err := n.verifyEntries(r); err != nil { // first, since the other checks can stop the node
 			return err
@@ -221,6 +251,7 @@ func (n *Node) verifyEntries(r *raft.AppendEntriesRequest) error {
 		if isIntact(entry) {
 			continue
 		}
+
 		err := fmt.Errorf("log entry %d from %s has a wrong checksum: check the network and that machine's memory, and use TLS",
 			entry.Index, address.Short(string(r.ID)))
 		if n.logLimiter.First("corrupt entry", time.Minute) {
@@ -254,6 +285,7 @@ func (n *Node) membershipChanged(changes []statemachine.MemberChange) {
 			n.recheckClients()
 		}
 	}
+
 	n.network.CloseReplaced() // Raft, snapshot and repair connections of processes that are no longer the member
 	n.member.Applied()        // makes the node check whether it is still a member
 }

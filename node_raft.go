@@ -31,12 +31,21 @@ import (
 func (n *Node) newRaft() *consensus.Raft {
 	o := n.options
 	return consensus.New(n.life.Context, consensus.Config{
-		Self: n.address, Node: raftNode{n},
-		Timeout: o.RPCTimeout, HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout,
-		LeaderLease: o.LeaderLease, RetryWait: o.ownRetries().Wait,
-		MaxAppendEntries: o.MaxAppendEntries,
-		SnapshotInterval: o.SnapshotInterval, SnapshotThreshold: o.SnapshotThreshold,
-		Logger: n.logger, Cause: contextError,
+		Self: n.address,
+		Node: raftNode{n},
+
+		Timeout:          o.RPCTimeout,
+		HeartbeatTimeout: o.HeartbeatTimeout,
+		ElectionTimeout:  o.ElectionTimeout,
+		LeaderLease:      o.LeaderLease,
+		RetryWait:        o.ownRetries().Wait,
+
+		MaxAppendEntries:  o.MaxAppendEntries,
+		SnapshotInterval:  o.SnapshotInterval,
+		SnapshotThreshold: o.SnapshotThreshold,
+
+		Logger: n.logger,
+		Cause:  contextError,
 	})
 }
 
@@ -46,12 +55,18 @@ func (n *Node) startRaft(ctx context.Context) error {
 	n.replica = n.newReplica()
 	n.database.Parts = database.Parts{State: n.fsm.Machine, Log: n.log, Peers: n.peers, Replica: n.replica}
 	n.admin = n.newAdmin(admin.ActiveFrom(ctx))
+
 	err := n.raft.Start(consensus.Stores{
 		Network: raftNetwork{
-			network: n.network, onProgress: n.raft.Progressed,
-			timeout: n.options.RPCTimeout, idleTimeout: n.raftIdleTimeout(), maxHeartbeatDelay: n.maxHeartbeatDelay(),
+			network:           n.network,
+			onProgress:        n.raft.Progressed,
+			timeout:           n.options.RPCTimeout,
+			idleTimeout:       n.raftIdleTimeout(),
+			maxHeartbeatDelay: n.maxHeartbeatDelay(),
 		},
-		Log: n.log, State: n.fsm, Snapshots: n.snapshots,
+		Log:       n.log,
+		State:     n.fsm,
+		Snapshots: n.snapshots,
 	})
 	if failure := n.life.Failure(); err != nil && failure != nil {
 		return fmt.Errorf("%w: %w", err, failure)
@@ -67,14 +82,37 @@ func (n *Node) maxHeartbeatDelay() time.Duration { return n.options.LeaderLease 
 func (n *Node) newAdmin(active func() bool) *admin.Leader {
 	o := n.options
 	return admin.New(admin.Config{
-		Address: n.address, Region: o.Region, Zone: o.Zone, InMemory: o.InMemory,
-		HeartbeatTimeout: o.HeartbeatTimeout, ElectionTimeout: o.ElectionTimeout, RPCTimeout: o.RPCTimeout,
-		Pause: o.ownRetries().Pause,
-		Life:  n.life, Raft: n.raft, Replica: n.replica, Peers: n.peers, State: n.fsm, Logger: n.logger,
-		ClusterID: n.knownClusterID, Progress: n.member.RollbackDetector.ProgressOf,
-		Warn: n.warn, Hello: n.helloNow, CheckLevel: n.refuseOutdated,
-		Policy: n.placementPolicy, OnPlacement: n.reportPlacement, Vetoes: n.vetoesHandover, Active: active, Flooded: n.replica.Flooded,
-		PendingVoters: n.pendingVoters, UpdatePendingVoters: n.updatePendingVoters,
+		Address:  n.address,
+		Region:   o.Region,
+		Zone:     o.Zone,
+		InMemory: o.InMemory,
+
+		HeartbeatTimeout: o.HeartbeatTimeout,
+		ElectionTimeout:  o.ElectionTimeout,
+		RPCTimeout:       o.RPCTimeout,
+		Pause:            o.ownRetries().Pause,
+
+		Life:    n.life,
+		Raft:    n.raft,
+		Replica: n.replica,
+		Peers:   n.peers,
+		State:   n.fsm,
+		Logger:  n.logger,
+
+		ClusterID:  n.knownClusterID,
+		Progress:   n.member.RollbackDetector.ProgressOf,
+		Warn:       n.warn,
+		Hello:      n.helloNow,
+		CheckLevel: n.refuseOutdated,
+
+		Policy:      n.placementPolicy,
+		OnPlacement: n.reportPlacement,
+		Vetoes:      n.vetoesHandover,
+		Active:      active,
+		Flooded:     n.replica.Flooded,
+
+		PendingVoters:       n.pendingVoters,
+		UpdatePendingVoters: n.updatePendingVoters,
 	})
 }
 
@@ -91,6 +129,7 @@ func (n *Node) initCluster(ctx context.Context) error {
 	if err := n.raiseLevel(ctx, members, majority); err != nil {
 		return err
 	}
+
 	clusterID := make([]byte, 16)
 	rand.Read(clusterID) // never fails, see its documentation
 	_, err := n.replica.Propose(ctx, command.EncodeInit(clusterID))
@@ -147,6 +186,7 @@ func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) 
 		}
 		return err
 	}
+
 	if errors.Is(err, ErrUnreachable) || errors.Is(err, ErrPeerRefused) { // not sent; see rpc.Pool.Call
 		return errs.WithCause(consensus.ErrDeclined, err)
 	}
@@ -258,7 +298,9 @@ func (r raftNetwork) DialSnapshot(ctx context.Context, to string) (net.Conn, err
 
 // dialFlowControlled dials a flow-controlled connection for large messages. The connection fails if
 // a message makes no progress for stallTimeout.
-func (r raftNetwork) dialFlowControlled(ctx context.Context, to string, kind wire.Kind, stallTimeout time.Duration) (net.Conn, error) {
+func (r raftNetwork) dialFlowControlled(
+	ctx context.Context, to string, kind wire.Kind, stallTimeout time.Duration,
+) (net.Conn, error) {
 	c, err := r.network.Dial(ctx, to, kind)
 	if err != nil {
 		return nil, err

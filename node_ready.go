@@ -44,7 +44,9 @@ func (e *incompleteError) Unwrap() error { return e.error }
 
 // newReadiness returns a node's readiness tracker. reason returns why the node is not ready, or nil
 // if it is ready. During a leader change, a ready node stays ready for the duration grace.
-func newReadiness(l *lifecycle.Life, grace time.Duration, reason func(context.Context) error, emit func(Event)) *readiness {
+func newReadiness(
+	l *lifecycle.Life, grace time.Duration, reason func(context.Context) error, emit func(Event),
+) *readiness {
 	r := &readiness{ctx: l.Context, grace: grace, emit: emit, checkDue: make(chan struct{}, 1)}
 	r.checks = syncutil.NewCoalescer(l.Context, &l.Tasks, contextError, func(ctx context.Context) (struct{}, error) {
 		err := reason(ctx)
@@ -72,16 +74,19 @@ func (r *readiness) checkSoon() {
 func (r *readiness) report(reason error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	ready := reason == nil && r.ctx.Err() == nil // the node may have stopped since the check
 	if ready || !isLeaderChange(reason) {
 		r.changingSince = time.Time{} // no leader change is in progress
 	} else if r.changingSince.IsZero() {
 		r.changingSince = time.Now()
 	}
-	withinGrace := !r.changingSince.IsZero() && time.Since(r.changingSince) < sched.Extend(r.grace) && r.ctx.Err() == nil
+	withinGrace := !r.changingSince.IsZero() && time.Since(r.changingSince) < sched.Extend(r.grace) &&
+		r.ctx.Err() == nil
 	if ready == r.ready || withinGrace {
 		return
 	}
+
 	r.ready = ready
 	if ready {
 		r.emit(Ready{})
@@ -126,6 +131,7 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 		return n.wrap("wait until ready", nil, err)
 	}
 	defer done()
+
 	var incomplete *incompleteError // set if the last check found quorum, and this node still catching up
 	doneBeforeCall := ctx.Err() != nil
 	for try := 0; ; try++ {
@@ -133,6 +139,7 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 		if err := n.member.Bootstrapper.Problem(); err != nil { // waiting cannot make the node a member
 			return n.wrap("wait until ready", nil, err)
 		}
+
 		_, err := n.replica.TryReadIndex(ctx, replica.ByHeartbeats) // succeeds only if a leader has quorum
 		if err == nil {
 			err = n.readiness.check(ctx)
@@ -140,6 +147,7 @@ func (n *Node) WaitReady(ctx context.Context) (err error) {
 		if err == nil {
 			return nil
 		}
+
 		if ctx.Err() == nil {
 			incomplete, _ = errors.AsType[*incompleteError](err)
 		}
@@ -169,6 +177,7 @@ func (n *Node) watchReady() {
 		defer ticker.Stop()
 		tick = ticker.C
 	}
+
 	var retry <-chan time.Time
 	leaderChanged := n.replica.LeaderChanged()
 	backoff := initialReadyBackoff
@@ -184,6 +193,7 @@ func (n *Node) watchReady() {
 			n.readiness.report(n.life.Context.Err())
 			return
 		}
+
 		retry = nil
 		leaderChanged = n.replica.LeaderChanged()
 		err := n.readiness.check(n.life.Context)
@@ -235,6 +245,7 @@ func (n *Node) notReadyReason(ctx context.Context) error {
 	if err := n.member.Bootstrapper.Incomplete(); err != nil { // not admitted, or its join is pending
 		return &incompleteError{err}
 	}
+
 	err := n.replica.CatchUp(ctx)
 	if behind, ok := errors.AsType[*replica.Behind](err); ok {
 		return &incompleteError{behind}
@@ -263,6 +274,7 @@ func (n *Node) checkReadyVoters(ctx context.Context) error {
 		reached, err := n.askReachedVoters(ctx, leader)
 		return checkCount(leader, reached, err)
 	}
+
 	return n.replica.AtLeader(ctx, asLeader, asFollower)
 }
 
@@ -303,7 +315,8 @@ func (n *Node) waitingFor() error {
 			}
 		}
 	}
-	return errs.WithCPUHint(n.member.Bootstrapper.WaitingFor(n.options.ReadyVoters, n.network.Failure), errs.ThisProcess)
+	return errs.WithCPUHint(n.member.Bootstrapper.WaitingFor(n.options.ReadyVoters, n.network.Failure),
+		errs.ThisProcess)
 }
 
 // catchUpProgress describes the catch-up progress and the estimated remaining time. It returns ""
@@ -312,9 +325,11 @@ func (n *Node) catchUpProgress() string {
 	for _, t := range n.snapshotTransfers() {
 		if t.Receiving {
 			total := max(t.Total, t.Bytes)
-			return fmt.Sprintf("it has received %d of about %d MiB%s", t.Bytes>>20, total>>20, n.readiness.eta.remaining(t.Bytes, total))
+			return fmt.Sprintf("it has received %d of about %d MiB%s",
+				t.Bytes>>20, total>>20, n.readiness.eta.remaining(t.Bytes, total))
 		}
 	}
+
 	behind := n.replica.Behind()
 	if behind == nil && n.member.Copying() { // a node asks for its target only once its join is complete
 		behind = &replica.Behind{Applied: n.fsm.Applied(), Last: n.member.Identity().Index}
@@ -322,6 +337,7 @@ func (n *Node) catchUpProgress() string {
 	if behind == nil {
 		return ""
 	}
+
 	// First is the applied index when the catch-up began, and Last is its target.
 	done := behind.Applied - behind.First
 	total := behind.Last - behind.First
@@ -349,6 +365,7 @@ func (e *etaEstimator) remaining(done, total int64) string {
 	if done == e.startDone {
 		return ""
 	}
+
 	timePerUnit := float64(time.Since(e.startTime)) / float64(done-e.startDone)
 	left := time.Duration(timePerUnit * float64(total-done))
 	return fmt.Sprintf(", and needs %v more at this speed", max(left.Round(time.Second), time.Second))
@@ -377,7 +394,8 @@ func (n *Node) warnIfBusy() {
 		limiter = &n.options.Network.logLimiter
 	}
 	if d := sched.Shortage(); d > 0 && limiter.First("out of CPU", 10*time.Minute) {
-		n.logger.Warn("this process "+sched.OutOfCPU+", which delays each step of a request; "+sched.Advice, "delay", d.Round(time.Millisecond))
+		n.logger.Warn("this process "+sched.OutOfCPU+", which delays each step of a request; "+sched.Advice,
+			"delay", d.Round(time.Millisecond))
 	}
 }
 

@@ -47,17 +47,20 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 	if damage == nil {
 		return loadErr
 	}
+
 	if n.log == nil {
 		if err := n.openLog(); err != nil {
 			return errors.Join(loadErr, err)
 		}
 	}
+
 	canStartUnrepaired := loadErr == nil
 	if deadline, ok := ctx.Deadline(); ok && canStartUnrepaired { // keep a quarter of the time for that
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/4*3)
 		defer cancel()
 	}
+
 	n.logger.Warn("the state is damaged; looking for a member that has a copy", "damage", damage.err)
 	if canStartUnrepaired { // otherwise it is unknown which entries a snapshot covers
 		n.log.Trim(ctx) // the copy may need the space of a former leader's long log
@@ -78,6 +81,7 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 		}
 		return nil
 	}
+
 	// The repair has succeeded. Close the old store, and load the copy.
 	if n.fsm != nil {
 		n.fsm.Store().OnDamage(nil)
@@ -117,13 +121,18 @@ func (r *repairer) damageAtStart(loadErr error) *stateDamage {
 func (r *repairer) newRepair() *repair.Repair {
 	n := r.node
 	job := &repair.Repair{
-		Volume: n.volume, Root: n.stateRoot, Log: n.log, StateOptions: n.options.StateOptions, Dial: r.dial,
+		Volume:       n.volume,
+		Root:         n.stateRoot,
+		Log:          n.log,
+		StateOptions: n.options.StateOptions,
+		Dial:         r.dial,
 		// Load checks that this version can run a state machine on the received copy.
 		Load: func(s *storage.Store) error {
 			_, err := newStateMachine(s, statemachine.Config{Levels: n.options.levels})
 			return err
 		},
 	}
+
 	sources := slices.Concat(membership.KnownPeers(n.log), n.options.Peers, n.options.Join)
 	if n.fsm != nil {
 		job.Old = n.fsm.Store()
@@ -143,6 +152,7 @@ func (r *repairer) dial(ctx context.Context, to string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	d := rpc.StartingNode{Address: n.address, Self: self, Transport: n.options.Transport, Timeout: n.options.RPCTimeout}
 	if network := n.options.Network; network != nil {
 		d.Security = network.security

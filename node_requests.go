@@ -22,12 +22,14 @@ func (n *Node) serveNode(ctx context.Context, method byte, payload []byte) ([]by
 	isLongPoll := method == protocol.MethodCommitted
 	ctx, done, err := n.life.BeginRequest(ctx, isLongPoll)
 	if err != nil {
-		if method == protocol.MethodPropose || method == protocol.MethodProposeFor || method == protocol.MethodProposeOnce {
+		if method == protocol.MethodPropose || method == protocol.MethodProposeFor ||
+			method == protocol.MethodProposeOnce {
 			err = withCause(ErrNotApplied, err) // tells the sender that it may retry the write
 		}
 		return nil, protocol.EncodeError(err)
 	}
 	defer done()
+
 	var reply []byte
 	if answer := nodeRequests[method]; answer != nil {
 		reply, err = answer(n, ctx, payload)
@@ -145,12 +147,20 @@ func (n *Node) newServer() *server.Server {
 		shared = network.memory // the client memory budget of all nodes on the Network
 	}
 	return server.New(server.Node{
-		Address: n.address, Logger: n.logger, Limits: n.options.limits(), Shared: shared,
-		Memory: n.options.ClientMemory, MaxMessage: maxClientMessage, ViewTimeout: n.options.ViewTimeout, WaitTimeout: n.options.RPCTimeout,
+		Address:     n.address,
+		Logger:      n.logger,
+		Limits:      n.options.limits(),
+		Shared:      shared,
+		Memory:      n.options.ClientMemory,
+		MaxMessage:  maxClientMessage,
+		ViewTimeout: n.options.ViewTimeout,
+		WaitTimeout: n.options.RPCTimeout,
+
 		Begin: func(ctx context.Context, longPoll bool) (context.Context, func(), error) {
 			return n.life.BeginRequest(replica.ForClient(ctx), longPoll)
 		},
 		Database: func(c access.Caller) server.Database { return n.database.As(c, &n.database.ClientViews) },
+
 		// These are closures because Start sets n.replica and n.fsm later.
 		Admits: func(t access.Token) bool { // whether a client with this token may stay connected
 			rights := n.fsm.Rights()

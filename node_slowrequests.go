@@ -71,21 +71,31 @@ func (s *slowRequestReporter) report(ctx context.Context, r database.SlowRequest
 		s.suppressed.Add(1)
 		return
 	}
+
 	mayBeInRaftLog := r.Write && !errors.Is(r.Err, ErrNotApplied)
 	parts := s.history.Of(r.Took, r.Index, mayBeInRaftLog)
-	times := RequestTimes{Request: "read", Total: r.Took, Leader: parts.Leader, Queue: parts.Queue, Commit: parts.Commit, Apply: parts.Apply}
+	times := RequestTimes{
+		Request: "read",
+		Total:   r.Took,
+		Leader:  parts.Leader,
+		Queue:   parts.Queue,
+		Commit:  parts.Commit,
+		Apply:   parts.Apply,
+	}
 	if r.Write {
 		times.Request = "write"
 	}
+
 	others := s.suppressed.Swap(0)
 	// In JSON, "leader" must be a string, because it is an address in other records.
-	log := s.logger.With("request", times.Request, "total", times.Total, "leader", times.Leader.String(), "queue", times.Queue,
-		"commit", times.Commit, "apply", times.Apply, "others", others)
+	log := s.logger.With("request", times.Request, "total", times.Total, "leader", times.Leader.String(),
+		"queue", times.Queue, "commit", times.Commit, "apply", times.Apply, "others", others)
 	if r.Err != nil {
 		times.Error = r.Err.Error()
 		log = log.With("err", r.Err)
 	}
 	log.WarnContext(ctx, "slow request") // a tracing handler takes the trace ID from ctx
+
 	redacted := times
 	redacted.Error = "" // the error can contain a key, and every role may read Stats
 	s.last.Store(&slowRequest{RequestTimes: redacted, ended: time.Now()})

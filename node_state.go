@@ -27,7 +27,8 @@ const (
 // States returns all states of a node.
 func States() []State {
 	return []State{
-		StateFollower, StateCandidate, StateLeader, StateWaiting, StateWeakened, StateStopped, StateFailed, StateRemoved,
+		StateFollower, StateCandidate, StateLeader, StateWaiting, StateWeakened,
+		StateStopped, StateFailed, StateRemoved,
 	}
 }
 
@@ -58,6 +59,7 @@ func (n *Node) stateOf(s raft.RaftState) State {
 	case n.weakness.Active():
 		return StateWeakened
 	}
+
 	switch s {
 	case raft.Candidate:
 		return StateCandidate
@@ -99,6 +101,7 @@ func (r *stateReporter) stateChanged(seen ...raft.RaftState) {
 	if !r.raft.Started() {
 		return // raft reports its first state once it has started
 	}
+
 	if r.state == "" {
 		r.state = StateStopped // the Old of the first event
 	}

@@ -45,6 +45,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	case lifecycle.Running:
 		go n.stop(ctx)
 	}
+
 	result, closed := n.life.AwaitClose(ctx, minDeadline)
 	if !closed {
 		return n.wrap("stop", ErrStopping, fmt.Errorf("waiting for %s", n.life.Closing()))
@@ -61,14 +62,18 @@ const minStopWait = 5 * time.Second
 func (n *Node) stop(ctx context.Context) {
 	n.warnOfSkippedLeave(ctx)
 	n.diskSpace.stopTrimming()
+
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/4)) // reserves a quarter of the time for close
+		// reserves a quarter of the time for close
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-time.Until(deadline)/4))
 		defer cancel()
 	}
+
 	n.prepareToStop(ctx)
 	n.life.Change(lifecycle.HandingOver, lifecycle.Stopping)
 	n.life.Drain(ctx, n.options.RPCTimeout) // lets operations in flight finish
+
 	err := n.wrapIfError(ctx, "stop", n.close())
 	n.logger.Info("stopped")
 	n.logHandler.Flush(time.Second)
@@ -79,7 +84,8 @@ func (n *Node) stop(ctx context.Context) {
 // "defer node.Stop(ctx)". Its vote then stays in the cluster.
 func (n *Node) warnOfSkippedLeave(ctx context.Context) {
 	if n.options.LeaveOnStop && ctx.Err() != nil && n.Err() == nil && n.member.Admitted() {
-		n.warn(errors.New("the context of Stop is already done; pass a new one"), "stopping without leaving the cluster")
+		n.warn(errors.New("the context of Stop is already done; pass a new one"),
+			"stopping without leaving the cluster")
 	}
 }
 
@@ -91,6 +97,7 @@ func (n *Node) prepareToStop(ctx context.Context) {
 		return // the node has already failed
 	}
 	defer done()
+
 	leaves := n.options.LeaveOnStop && ctx.Err() == nil // if ctx ends later, leaveOnStop warns
 	// This comes first, because a node that has left serves nothing.
 	n.drainClientViews(ctx)
@@ -101,6 +108,7 @@ func (n *Node) prepareToStop(ctx context.Context) {
 			return
 		}
 	}
+
 	n.warnOfDeadVote()
 	n.admin.TransferIfLeader(ctx)
 	n.saveMembershipState(ctx)
@@ -118,6 +126,7 @@ const handoverReserve = 3 * time.Second
 // drainClientViews sends new views to other nodes, and waits for the recent ones.
 func (n *Node) drainClientViews(ctx context.Context) {
 	n.clients.RedirectViews()
+
 	limit := viewGrace
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(deadline)-handoverReserve)
@@ -136,6 +145,7 @@ func (n *Node) saveMembershipState(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
+
 	saved := make(chan struct{})
 	n.life.Tasks.Go(func() {
 		defer close(saved)
@@ -152,6 +162,7 @@ func (n *Node) saveMembershipState(ctx context.Context) {
 func (n *Node) leaveOnStop(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, n.options.RequestTimeout)
 	defer cancel()
+
 	removeSelf := func(ctx context.Context) error {
 		return n.changeMembership(ctx, "leave", membership.Change{Op: membership.OpLeave, Address: n.address})
 	}
@@ -176,6 +187,7 @@ func (n *Node) warnOfDeadVote() {
 	if !n.options.InMemory || n.options.LeaveOnStop {
 		return
 	}
+
 	servers := n.servers()
 	self, member := consensus.Find(servers, n.address)
 	hasStandby := slices.ContainsFunc(servers, func(s raft.Server) bool {
@@ -203,10 +215,12 @@ func (n *Node) snapshotBeforeStop(ctx context.Context) {
 func (n *Node) close() error {
 	n.life.End(ErrNotRunning)
 	n.failureWatcher.Wait()
+
 	// If the shutdown takes longer than HeartbeatTimeout, interrupt Raft's connections, which makes a
 	// leader step down. That fails proposals which its followers would acknowledge late, or never.
 	defer time.AfterFunc(n.options.HeartbeatTimeout, n.raft.Transport.Interrupt).Stop()
 	n.quiesce()
+
 	var errs []error
 	for _, part := range []struct {
 		name   string // appears in the error of Stop if this step hangs
@@ -215,10 +229,22 @@ func (n *Node) close() error {
 	}{
 		{name: "raft, and the disk under its log", exists: true, close: n.raft.Shutdown},
 		{name: "connections of raft", exists: true, close: n.raft.Transport.Close},
-		{name: "connections", exists: n.network != nil, close: func() error { defer n.peers.Close(); return n.network.Close() }},
-		{name: "a snapshot transfer", exists: n.snapshots != nil, close: func() error { return n.snapshots.transfers.Close() }},
+		{
+			name:   "connections",
+			exists: n.network != nil,
+			close:  func() error { defer n.peers.Close(); return n.network.Close() },
+		},
+		{
+			name:   "a snapshot transfer",
+			exists: n.snapshots != nil,
+			close:  func() error { return n.snapshots.transfers.Close() },
+		},
 		{name: "the state's disk", exists: n.fsm != nil, close: func() error { return n.fsm.Store().Close() }},
-		{name: "the record of damage", exists: n.damage.current.Load() != nil, close: func() error { n.damage.persist(); return nil }},
+		{
+			name:   "the record of damage",
+			exists: n.damage.current.Load() != nil,
+			close:  func() error { n.damage.persist(); return nil },
+		},
 		{name: "the disk reserve", exists: n.diskSpace != nil, close: func() error { return n.diskSpace.close() }},
 		{name: "the log's disk", exists: n.log != nil, close: func() error { return n.log.Close() }},
 		{name: "the data directory", exists: n.volume != nil, close: func() error { return n.volume.Close() }},
@@ -228,6 +254,7 @@ func (n *Node) close() error {
 			errs = append(errs, part.close())
 		}
 	}
+
 	if n.options.Network != nil {
 		n.options.Network.unregister(n)
 	}
@@ -284,6 +311,7 @@ func (n *Node) watchFailure() {
 		n.life.End(classifyFailure(err))
 	case <-n.life.Context.Done():
 	}
+
 	select {
 	case <-n.raft.Muted():
 		// raft has lost a goroutine, so its callers wait until it shuts down. quiesce would block.

@@ -59,8 +59,10 @@ func TestLeaderLoss(t *testing.T) {
 		for round := range 3 {
 			leader := c.WaitLeader()
 			c.Kill(leader)
+
 			key := fmt.Appendf(nil, "round-%d", round)
 			require.NoError(t, c.DB((leader+1)%3).Put(key, []byte("v"), nil))
+
 			c.Restart(leader)
 			if v, err := c.DB(leader).Get(key, nil); err != nil || string(v) != "v" {
 				t.Fatalf("got %q, %v", v, err)
@@ -74,6 +76,7 @@ func TestStoppedNode(t *testing.T) {
 		c := skifftest.New(t, 1)
 		db := c.DB(0)
 		c.Stop(0)
+
 		if _, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrNotRunning) {
 			t.Errorf("Get after Stop: %v", err)
 		}
@@ -92,6 +95,7 @@ func TestDeleteRangeStopsScanningWhenCanceled(t *testing.T) {
 		clustertest.MustPut(t, db, "b", "v")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
+
 		_, err := skiff.DeleteMatching(db, ctx, nil, func([]byte) bool { cancel(); return false })
 		if !errors.Is(err, context.Canceled) || !errors.Is(err, skiff.ErrNotApplied) {
 			t.Errorf("got %v, want ErrNotApplied and context.Canceled", err)

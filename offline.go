@@ -87,10 +87,26 @@ func Check(ctx context.Context, dir string) (_ CheckReport, err error) {
 	defer matchContext(ctx, &err)
 	r, err := offline.Check(ctx, dir)
 	report := CheckReport{
-		Dir: dir, Format: r.Format, Address: r.Address, ClusterID: r.ClusterID, Incarnation: r.Incarnation, LogStore: LogStore(r.LogStore),
-		Term: r.Term, AppliedIndex: r.AppliedIndex, AppliedTerm: r.AppliedTerm, SnapshotIndex: r.SnapshotIndex,
-		LogFirst: r.LogFirst, LogLast: r.LogLast, LogLastTerm: r.LogLastTerm, Keys: r.Keys, Sum: r.Sum, Problems: []Problem{},
+		Dir:         dir,
+		Format:      r.Format,
+		Address:     r.Address,
+		ClusterID:   r.ClusterID,
+		Incarnation: r.Incarnation,
+		LogStore:    LogStore(r.LogStore),
+
+		Term:          r.Term,
+		AppliedIndex:  r.AppliedIndex,
+		AppliedTerm:   r.AppliedTerm,
+		SnapshotIndex: r.SnapshotIndex,
+		LogFirst:      r.LogFirst,
+		LogLast:       r.LogLast,
+		LogLastTerm:   r.LogLastTerm,
+
+		Keys:     r.Keys,
+		Sum:      r.Sum,
+		Problems: []Problem{},
 	}
+
 	for _, p := range r.Problems {
 		report.Problems = append(report.Problems, Problem(p))
 	}
@@ -159,9 +175,15 @@ func Recover(ctx context.Context, dir string) (RecoverReport, error) {
 // recoverReport converts the recovery plan that the data directory has recorded to the public type.
 func recoverReport(dir, address string, recovery datadir.Recovery) RecoverReport {
 	return RecoverReport{
-		Dir: dir, Address: address,
-		ClusterID: recovery.ClusterID, OldClusterID: recovery.OldClusterID, OldMembers: recovery.Members,
-		LastIndex: recovery.Last(), LastTerm: recovery.LastTerm, AppliedIndex: recovery.Applied, Unapplied: recovery.Unapplied,
+		Dir:          dir,
+		Address:      address,
+		ClusterID:    recovery.ClusterID,
+		OldClusterID: recovery.OldClusterID,
+		OldMembers:   recovery.Members,
+		LastIndex:    recovery.Last(),
+		LastTerm:     recovery.LastTerm,
+		AppliedIndex: recovery.Applied,
+		Unapplied:    recovery.Unapplied,
 	}
 }
 
@@ -206,7 +228,12 @@ func Relocate(ctx context.Context, dir string, moves map[string]string) (Relocat
 	if err != nil {
 		return RelocateReport{}, offlineError(ctx, "relocate "+dir, err)
 	}
-	return RelocateReport{Dir: dir, Address: relocation.Address, Members: relocation.Members, ClusterID: relocation.ClusterID}, nil
+	return RelocateReport{
+		Dir:       dir,
+		Address:   relocation.Address,
+		Members:   relocation.Members,
+		ClusterID: relocation.ClusterID,
+	}, nil
 }
 
 // offlineError converts an error of package offline to an *Error that matches the public sentinel

@@ -418,6 +418,7 @@ func (o Options) withDefaults(addr string) Options {
 	if o.levels == nil {
 		o.levels = command.SupportedLevels
 	}
+
 	o.capDurations() // first, because some defaults are derived from others
 	setDefault(&o.HeartbeatTimeout, 500*time.Millisecond)
 	setDefault(&o.ElectionTimeout, o.HeartbeatTimeout)
@@ -428,6 +429,7 @@ func (o Options) withDefaults(addr string) Options {
 	setDefault(&o.ViewTimeout, 5*time.Minute)
 	setDefault(&o.SlowRequest, time.Second)
 	setDefault(&o.RetryWait, 20*time.Millisecond)
+
 	setDefault(&o.MaxAppendEntries, 64)
 	setDefault(&o.MaxBatchSize, 16<<20)
 	setDefault(&o.MaxValueSize, min(8<<20, o.MaxBatchSize))
@@ -435,6 +437,7 @@ func (o Options) withDefaults(addr string) Options {
 	setDefault(&o.MaxReadSet, 1<<20)
 	setDefault(&o.MaxClients, min(descriptors.Plan().Clients, 16<<10))
 	setDefault(&o.ClientMemory, 256<<20)
+
 	setDefault(&o.SnapshotThreshold, 8192)
 	setDefault(&o.SnapshotInterval, 10*time.Second)
 	setDefault(&o.SnapshotBytes, 64<<20)
@@ -446,6 +449,7 @@ func (o Options) withDefaults(addr string) Options {
 	if o.BlockCache > 0 {
 		o.StateOptions = storage.WithBlockCache(o.StateOptions, o.BlockCache)
 	}
+
 	o.Tags = maps.Clone(o.Tags)
 	o.Placement.Prefer = slices.Clone(o.Placement.Prefer)
 	if o.Transport == nil {
@@ -488,8 +492,11 @@ func setDefault[T comparable](field *T, value T) {
 // transfer, and must outlast a stalled transfer.
 func (o *Options) retention() raftlog.Retention {
 	return raftlog.Retention{
-		Entries: o.TrailingLogs, Time: o.TrailingTime, Bytes: o.TrailingBytes,
-		Grown: o.SnapshotBytes, HoldTimeout: 2 * snapshot.StallTimeout,
+		Entries:     o.TrailingLogs,
+		Time:        o.TrailingTime,
+		Bytes:       o.TrailingBytes,
+		Grown:       o.SnapshotBytes,
+		HoldTimeout: 2 * snapshot.StallTimeout,
 	}
 }
 

@@ -51,6 +51,7 @@ func (o *Options) validateStorage() error {
 	case o.LogStore != "" && o.LogStore != LogStoreBolt && o.LogStore != LogStoreWAL:
 		return &OptionError{"LogStore", fmt.Sprintf("%q is not one of %q, %q", o.LogStore, LogStoreBolt, LogStoreWAL)}
 	}
+
 	s := o.StateOptions
 	switch {
 	case s == nil:
@@ -77,14 +78,18 @@ func (o *Options) validateAddresses() error {
 		all   *[]string
 		parse func(string) (string, error)
 	}{
-		{"Listen", &o.Listen, canonicalListen}, {"Peers", &o.Peers, address.Canonical}, {"Join", &o.Join, address.Canonical},
+		{"Listen", &o.Listen, canonicalListen},
+		{"Peers", &o.Peers, address.Canonical},
+		{"Join", &o.Join, address.Canonical},
 	} {
 		if err := canonicalList(list.field, list.all, list.parse); err != nil {
 			return err
 		}
 	}
+
 	if len(o.Peers) > 0 && o.AwaitJoin {
-		return &OptionError{"Peers", "bootstraps a new cluster, and cannot be combined with AwaitJoin; set only one of them"}
+		return &OptionError{"Peers",
+			"bootstraps a new cluster, and cannot be combined with AwaitJoin; set only one of them"}
 	}
 	if err := o.validateDiscovery(); err != nil {
 		return err
@@ -95,6 +100,7 @@ func (o *Options) validateAddresses() error {
 	if o.Administrator != "" && access.CheckName(o.Administrator) != nil {
 		return &OptionError{"Administrator", fmt.Sprintf("%q cannot be the name of a role", o.Administrator)}
 	}
+
 	if err := o.validateLocation(); err != nil || o.MovedFrom == "" {
 		return err
 	}
@@ -114,9 +120,11 @@ const maxTagBytes = 4 << 10
 func (o *Options) validateLocation() error {
 	for _, name := range []string{o.Region, o.Zone} {
 		if len(name) > 64 || strings.ContainsAny(name, "/, \t\n") {
-			return &OptionError{"Region or Zone", fmt.Sprintf("%.100q is longer than 64 bytes, or has a slash, comma or space", name)}
+			return &OptionError{"Region or Zone",
+				fmt.Sprintf("%.100q is longer than 64 bytes, or has a slash, comma or space", name)}
 		}
 	}
+
 	size := 0
 	for name, value := range o.Tags {
 		size += len(name) + len(value)
@@ -148,6 +156,7 @@ func canonicalList(field string, list *[]string, parse func(string) (string, err
 		}
 		all = append(all, c)
 	}
+
 	if len(all) == 0 && len(*list) > 0 {
 		return &OptionError{field, "has only empty items; name an address, or leave the list out"}
 	}
@@ -170,7 +179,8 @@ func canonicalListen(a string) (string, error) {
 
 func (o *Options) validateTimes() error {
 	if o.HeartbeatTimeout > maxHeartbeatTimeout {
-		return &OptionError{"HeartbeatTimeout", fmt.Sprintf("%v is too long: an election starts only after this time", o.HeartbeatTimeout)}
+		return &OptionError{"HeartbeatTimeout",
+			fmt.Sprintf("%v is too long: an election starts only after this time", o.HeartbeatTimeout)}
 	}
 	for _, t := range []struct {
 		field string
@@ -185,13 +195,16 @@ func (o *Options) validateTimes() error {
 			return &OptionError{t.field, fmt.Sprintf("%v is below %v", t.value, minTimeout)}
 		}
 	}
+
 	switch {
 	case o.ViewTimeout < minViewTimeout:
 		return &OptionError{"ViewTimeout", fmt.Sprintf("%v is below %v", o.ViewTimeout, minViewTimeout)}
 	case o.ElectionTimeout < o.HeartbeatTimeout:
-		return &OptionError{"ElectionTimeout", fmt.Sprintf("%v is below HeartbeatTimeout, %v", o.ElectionTimeout, o.HeartbeatTimeout)}
+		return &OptionError{"ElectionTimeout",
+			fmt.Sprintf("%v is below HeartbeatTimeout, %v", o.ElectionTimeout, o.HeartbeatTimeout)}
 	case o.LeaderLease > o.HeartbeatTimeout:
-		return &OptionError{"LeaderLease", fmt.Sprintf("%v is above HeartbeatTimeout, %v", o.LeaderLease, o.HeartbeatTimeout)}
+		return &OptionError{"LeaderLease",
+			fmt.Sprintf("%v is above HeartbeatTimeout, %v", o.LeaderLease, o.HeartbeatTimeout)}
 	case o.RetryWait < time.Millisecond:
 		return &OptionError{"RetryWait", fmt.Sprintf("%v is below 1ms", o.RetryWait)}
 	case o.ScrubInterval > 0 && o.ScrubInterval < time.Second:
@@ -219,10 +232,12 @@ func (o *Options) validateSizes() error {
 		}
 		reason := fmt.Sprintf("%d is not between 1 and %d", s.value, s.max)
 		if fitsBatch := s.field == "MaxValueSize" || s.field == "MaxKeySize"; fitsBatch && s.value > s.max {
-			return &OptionError{s.field, fmt.Sprintf("%s; raise MaxBatchSize too, to at most %d", reason, maxBatchSizeLimit)}
+			return &OptionError{s.field,
+				fmt.Sprintf("%s; raise MaxBatchSize too, to at most %d", reason, maxBatchSizeLimit)}
 		}
 		return &OptionError{s.field, reason}
 	}
+
 	switch {
 	case o.ReadyVoters < 0:
 		return &OptionError{"ReadyVoters", fmt.Sprintf("%d is negative", o.ReadyVoters)}

@@ -131,6 +131,7 @@ func (p Placement) batch() (*leveldb.Batch, error) {
 		batch.Delete([]byte(placementKey))
 		return batch, nil
 	}
+
 	p = p.withDefaults()
 	if err := placement.Policy(p).Check(); err != nil {
 		return nil, &OptionError{"Placement", err.Error()}
@@ -152,12 +153,14 @@ func (n *Node) storeInitialPlacement() {
 	if err != nil || n.options.Placement.isZero() { // New has refused an invalid policy
 		return
 	}
+
 	exists := func(key string) bool {
 		_, _, err := n.fsm.Get(keyspace.Extension(placementExtension).Name([]byte(key)), nil)
 		return err == nil
 	}
 	ctx, db := n.life.Context, n.DB().Extension(placementExtension)
 	defer n.warnIfPlacementIgnored(ctx)
+
 	for ctx.Err() == nil && !exists(placementKey) && !exists(placementSetKey) {
 		leaderChanged := n.replica.LeaderChanged()
 		if n.raft.IsLeader() {
@@ -171,6 +174,7 @@ func (n *Node) storeInitialPlacement() {
 				n.warn(err, "cannot store the placement policy yet; retrying")
 			}
 		}
+
 		select {
 		case <-leaderChanged:
 		case <-time.After(2 * n.options.ElectionTimeout):
@@ -229,6 +233,7 @@ func (c Cluster) PlacementPlan(ctx context.Context) (PlacementPlan, error) {
 		if p, err := c.Placement(ctx); err != nil || p.Voters == 0 { // 0: no policy is set
 			return PlacementPlan{}, err
 		}
+
 		peers, err := c.Peers(ctx)
 		if err != nil {
 			return PlacementPlan{}, err
@@ -237,6 +242,7 @@ func (c Cluster) PlacementPlan(ctx context.Context) (PlacementPlan, error) {
 			plan.addUnresponsive(peers)
 			return *plan, nil
 		}
+
 		if stop := (session.RetryPolicy{Wait: 20 * time.Millisecond}).Pause(ctx, try, nil); stop != nil {
 			return PlacementPlan{}, c.db.wrap(ctx, "plan placement", gaveUp(stop, ErrNoLeader))
 		}
@@ -276,6 +282,7 @@ func (n *Node) placementPolicy() (p placement.Policy, set bool) {
 	if err == leveldb.ErrNotFound || errors.Is(err, leveldb.ErrClosed) {
 		return p, false
 	}
+
 	var policy Placement
 	if err == nil {
 		policy, err = decodePlacement(encoded)
@@ -286,6 +293,7 @@ func (n *Node) placementPolicy() (p placement.Policy, set bool) {
 		}
 		return p, false
 	}
+
 	policy.ReplaceAfter = min(max(policy.ReplaceAfter, 4*n.options.HeartbeatTimeout), duration.Never)
 	return placement.Policy(policy), true
 }
@@ -300,14 +308,19 @@ func (n *Node) placementPlan() *PlacementPlan {
 	if policy == nil {
 		return nil
 	}
+
 	isVoter := map[string]bool{}
 	for _, m := range n.memberList() {
 		isVoter[m.Address] = m.Voter
 	}
 	p := n.placementController.Plan(*policy, isVoter)
 	return &PlacementPlan{
-		Change: string(p.Kind), Address: p.Address, Reason: p.Reason,
-		Degraded: p.Degraded, Waiting: p.Waiting, Lost: p.Lost,
+		Change:   string(p.Kind),
+		Address:  p.Address,
+		Reason:   p.Reason,
+		Degraded: p.Degraded,
+		Waiting:  p.Waiting,
+		Lost:     p.Lost,
 	}
 }
 
@@ -321,6 +334,7 @@ func (n *Node) policyForStats() *placement.Policy {
 			result <- &policy
 		}
 	})
+
 	for ; reading; reading = !descriptors.Awaited() {
 		select {
 		case policy := <-result:
@@ -360,6 +374,7 @@ func (n *Node) updatePendingVoters(ctx context.Context, change func(pending map[
 		if err != nil && err != leveldb.ErrNotFound {
 			return err
 		}
+
 		pending := n.decodePendingVoters(stored, err)
 		change(pending)
 		encoded, err := json.Marshal(pending)
@@ -396,6 +411,7 @@ func (n *Node) explainPendingVoters(peers []MemberStatus) {
 			unreachable = append(unreachable, p.Address)
 		}
 	}
+
 	for i, p := range peers {
 		if p.Stats != nil && slices.Contains(pending, p.Address) {
 			peers[i].VotePending = admin.VotePending(unreachable).Error()

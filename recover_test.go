@@ -111,6 +111,7 @@ func (r *recoveredDisk) checkNew(t *testing.T, on *crashDisk) {
 	if id := disk.Identity(); id != want {
 		t.Errorf("the identity is %+v", id)
 	}
+
 	n, err := openCrashNode(disk, disk.root, r.options)
 	require.NoError(t, err)
 	defer n.close(t)
@@ -120,12 +121,15 @@ func (r *recoveredDisk) checkNew(t *testing.T, on *crashDisk) {
 	if first, last := logBounds(disk.now()); last > 0 {
 		t.Errorf("the log has entries from %d to %d", first, last)
 	}
+
 	n.start(t, memnet.New(), crashConfig())
 	n.lead(t)
 	write := n.raft.ApplyLog(raft.Log{Data: command.EncodeRegister(command.Proof{})}, 0)
 	require.NoError(t, write.Error())
-	if first, _ := logBounds(disk.now()); write.Index() <= r.plan.Index || first <= r.plan.Index || n.raft.CurrentTerm() <= r.plan.Term {
-		t.Errorf("a write is at %d of term %d, and the new cluster begins at %d of term %d", write.Index(), n.raft.CurrentTerm(), r.plan.Index, r.plan.Term)
+	if first, _ := logBounds(disk.now()); write.Index() <= r.plan.Index || first <= r.plan.Index ||
+		n.raft.CurrentTerm() <= r.plan.Term {
+		t.Errorf("a write is at %d of term %d, and the new cluster begins at %d of term %d",
+			write.Index(), n.raft.CurrentTerm(), r.plan.Index, r.plan.Term)
 	}
 }
 
@@ -145,10 +149,12 @@ func TestInterruptedRecovery(t *testing.T) {
 				l := live(t)
 				rnd := crashRand(t)
 				from := l.disk.images[l.latest().moment].Crash(rnd, before) // the node was killed
+
 				r := l.recover(t, from)
 				if r.plan.Unapplied == 0 && (name == "a follower" || before.Name != simdisk.Losses[0].Name) {
 					t.Error("nothing in the log was unapplied, so little is tested")
 				}
+
 				counts := map[string]int{}
 				// Tests the first and the last moment, and some in between.
 				enough := 10
@@ -160,6 +166,7 @@ func TestInterruptedRecovery(t *testing.T) {
 					if moment > 0 && moment < r.disk.moment() && rnd.IntN(often) > 0 {
 						continue
 					}
+
 					for _, loss := range simdisk.Losses {
 						what, resumed := r.after(t, now.Crash(rnd, loss))
 						counts[what]++
@@ -167,10 +174,12 @@ func TestInterruptedRecovery(t *testing.T) {
 							r.after(t, resumed.images[rnd.IntN(len(resumed.images))].Crash(rnd, loss))
 						}
 						if t.Failed() {
-							t.Fatalf("after a crash at %d of %d, the last change: %s; %s", moment, r.disk.moment(), now.change, loss.Name)
+							t.Fatalf("after a crash at %d of %d, the last change: %s; %s",
+								moment, r.disk.moment(), now.change, loss.Name)
 						}
 					}
 				}
+
 				t.Logf("%d entries were not applied, %d changes, %v", r.plan.Unapplied, r.disk.moment(), counts)
 				if testmode.Deep() && (counts["old"] == 0 || counts["begun"] == 0 || counts["done"] == 0) {
 					t.Error("the sample did not cover all three situations")
@@ -191,10 +200,13 @@ func TestRepeatedRecovery(t *testing.T) {
 				t.Parallel()
 				bubble(t, func(t *testing.T) {
 					o := Options{
-						Dir: filepath.Join(t.TempDir(), "node"), Storage: Storage{LogStore: kind},
-						Transport: memnet.New().Host(realNode), Timing: Timing{HeartbeatTimeout: 50 * time.Millisecond},
+						Dir:       filepath.Join(t.TempDir(), "node"),
+						Storage:   Storage{LogStore: kind},
+						Transport: memnet.New().Host(realNode),
+						Timing:    Timing{HeartbeatTimeout: 50 * time.Millisecond},
 					}
 					runBriefly(t, o)
+
 					d, err := disk.OpenStopped(o.Dir)
 					require.NoError(t, err)
 					r := openRecovery(t, d, nil)
@@ -206,14 +218,17 @@ func TestRepeatedRecovery(t *testing.T) {
 					if err := n.Start(t.Context()); !errors.Is(err, ErrRecovering) {
 						t.Errorf("start: %v, want ErrRecovering", err)
 					}
+
 					check, err := Check(t.Context(), o.Dir)
 					if err != nil || len(check.Problems) != 1 || !check.Problems[0].Recovering {
 						t.Errorf("check: %+v, %v", check, err)
 					}
+
 					report, err := Recover(t.Context(), o.Dir)
 					if want := recoverReport(o.Dir, realNode, r.Plan); err != nil || !reflect.DeepEqual(report, want) {
 						t.Errorf("got %+v, %v, want %+v", report, err, want)
 					}
+
 					n = startedNode(t, t.Context(), realNode, o)
 					if v, err := n.DB().Get([]byte("k"), nil); err != nil || string(v) != "v" {
 						t.Errorf("got %q, %v", v, err)
@@ -241,21 +256,30 @@ func runBriefly(t *testing.T, o Options) {
 func TestRecoverDirectoryOfNonmember(t *testing.T) {
 	t.Parallel()
 	elsewhere := agreedAt(1)
-	elsewhere.Data = raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: scriptedNode, Address: scriptedNode}}})
+	elsewhere.Data = raft.EncodeConfiguration(raft.Configuration{
+		Servers: []raft.Server{{ID: scriptedNode, Address: scriptedNode}},
+	})
 	for _, test := range []struct {
 		name    string
 		entries []*raft.Log
 		want    string
 	}{
 		{"a configuration of others", []*raft.Log{elsewhere, agreedAt(2)}, scriptedNode},
-		{"removed again", []*raft.Log{agreedAt(1), {Index: 2, Term: 1, Type: raft.LogConfiguration, Data: elsewhere.Data}}, ""},
-		{"an entry that cannot be applied", []*raft.Log{agreedAt(1), {Index: 2, Term: 1, Data: []byte("from the future")}}, "log entry 2"},
+		{"removed again", []*raft.Log{
+			agreedAt(1),
+			{Index: 2, Term: 1, Type: raft.LogConfiguration, Data: elsewhere.Data},
+		}, ""},
+		{"an entry that cannot be applied", []*raft.Log{
+			agreedAt(1),
+			{Index: 2, Term: 1, Data: []byte("from the future")},
+		}, "log entry 2"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "node")
 			d, err := datadir.Open(dir, realNode, string(LogStoreBolt))
 			require.NoError(t, err)
 			require.NoError(t, d.Close())
+
 			log, err := raftlog.Open(func() (*raftlog.Stores, error) {
 				return raftlog.OpenDir(filepath.Join(dir, "raft"), raftlog.Kind(LogStoreBolt))
 			}, raftlog.Config{})
@@ -278,7 +302,8 @@ func TestRecoverDirectoryOfNonmember(t *testing.T) {
 			case errors.Is(err, ErrNotMember) != (test.want == scriptedNode):
 				t.Errorf("is %v ErrNotMember?", err)
 			}
-			if after, err := os.ReadFile(filepath.Join(dir, "skiff.json")); err != nil || !bytes.Equal(after, identity) {
+			if after, err := os.ReadFile(filepath.Join(dir, "skiff.json")); err != nil ||
+				!bytes.Equal(after, identity) {
 				t.Errorf("skiff.json was %s and is %s, %v", identity, after, err)
 			}
 		})

@@ -40,6 +40,7 @@ func (n *Node) snapshotAndTrim(ctx context.Context) error {
 	if err := n.raft.Snapshot(ctx); err != nil {
 		return err
 	}
+
 	trimmed := make(chan struct{})
 	n.life.Tasks.Go(func() { // a hung disk must not block beyond ctx
 		defer close(trimmed)
@@ -62,6 +63,7 @@ func (n *Node) followers() raftlog.Followers {
 	if !n.raft.IsLeader() {
 		return raftlog.Followers{}
 	}
+
 	f := raftlog.Followers{
 		Term:     n.raft.CurrentTerm(),
 		MaxBytes: n.diskSpace.report().BacklogLimit(n.fsm.Store().Size(), descriptors.Plan().LogSegments()),
@@ -110,6 +112,7 @@ func (n *Node) receiveSnapshot(from string, c net.Conn) error {
 	if leader := n.leader(); from == "" || from != leader {
 		return fmt.Errorf("%w: snapshot from %s, but the leader is %q", ErrPeerRefused, from, leader)
 	}
+
 	n.log.Trim(n.life.Context) // the copy may need the space of a former leader's long log
 	conn := flowcontrol.Receiver(flowcontrol.WithTimeout(c, snapshot.StallTimeout))
 	return n.snapshots.transfers.Receive(n.life.Context, from, conn)
@@ -156,6 +159,7 @@ func (m markerSnapshot) Persist(to raft.SnapshotSink) error {
 	if !ok {
 		return fmt.Errorf("cannot persist a snapshot to a sink of type %T", to)
 	}
+
 	s.marker.Applied = m.applied
 	start := time.Now()
 	if err := m.store.Mark(s.marker); err != nil {
@@ -256,6 +260,7 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	if received {
 		return &raft.SnapshotMeta{ID: id, Size: int64(len(token))}, io.NopCloser(bytes.NewReader(token)), nil
 	}
+
 	out, err := s.transfers.Open()
 	if err != nil {
 		return nil, nil, err

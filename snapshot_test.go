@@ -88,6 +88,7 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 						t.Fatal("the log is refused")
 					}
 					require.NoError(t, f.fsm.waitApplied(t.Context(), 5))
+
 					crashing := newTestFSM(f.fsm.Machine, interruptedRoot{f.root}, f.log, nil)
 					if err := crashing.Restore(io.NopCloser(sendTo(t, s.m.fsm, crashing))); err == nil {
 						t.Fatal("Restore succeeded despite the simulated crash")
@@ -102,6 +103,7 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 					if got := names(t, filepath.Join(f.dir, "state")); !slices.Equal(got, []string{storage.CurrentFile, current}) {
 						t.Errorf("the state directory contains %q", got)
 					}
+
 					if !s.appendAgreed(t, 11, 16) {
 						t.Fatal("the entries after the state are refused")
 					}
@@ -119,6 +121,7 @@ func TestSnapshotIsAMarker(t *testing.T) {
 	if list, err := i.snapshots.List(); err != nil || len(list) != 0 {
 		t.Fatalf("before the first snapshot, List returns %v, %v", list, err)
 	}
+
 	snap, err := i.Snapshot()
 	require.NoError(t, err)
 	i.results(t, agreed(8)) // applied during the snapshot
@@ -131,7 +134,8 @@ func TestSnapshotIsAMarker(t *testing.T) {
 
 	list, err := i.snapshots.List()
 	require.NoError(t, err)
-	if len(list) != 1 || list[0].Index != 9 || list[0].Term != 5 || list[0].ConfigurationIndex != 3 || !reflect.DeepEqual(list[0].Configuration, c) {
+	if len(list) != 1 || list[0].Index != 9 || list[0].Term != 5 ||
+		list[0].ConfigurationIndex != 3 || !reflect.DeepEqual(list[0].Configuration, c) {
 		t.Errorf("List returns %+v", list)
 	}
 	m, err := i.Store().Marker()
@@ -139,6 +143,7 @@ func TestSnapshotIsAMarker(t *testing.T) {
 	if m.Applied != 7 {
 		t.Errorf("the marker says that %d was applied, want 7", m.Applied)
 	}
+
 	if err := snap.Persist(fakeSink{}); err == nil {
 		t.Error("Persist accepted a foreign sink")
 	}
@@ -166,12 +171,17 @@ func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 	} {
 		i := machineAt(t, 7)
 		if test.marker.Index > 0 {
-			require.NoError(t, i.Store().Mark(storage.Marker{Position: test.marker, Applied: min(test.marker.Index, 7)}))
+			require.NoError(t, i.Store().Mark(storage.Marker{
+				Position: test.marker,
+				Applied:  min(test.marker.Index, 7),
+			}))
 		}
+
 		meta, src, err := i.snapshots.Open("any")
 		require.NoError(t, err)
 		m := src.(outgoingSnapshot).Marker
-		if meta.Index != test.want.Index || meta.Term != test.want.Term || m.Position != test.want || m.Applied != 7 || meta.ID != "any" || meta.ConfigurationIndex != 1 || len(meta.Configuration.Servers) != 2 {
+		if meta.Index != test.want.Index || meta.Term != test.want.Term || m.Position != test.want || m.Applied != 7 ||
+			meta.ID != "any" || meta.ConfigurationIndex != 1 || len(meta.Configuration.Servers) != 2 {
 			t.Errorf("%s: raft gets the metadata %+v, the follower the marker %+v", test.name, meta, m)
 		}
 		if _, err := src.Read(make([]byte, 1)); err == nil {
@@ -202,6 +212,7 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 		t.Error("the sink accepted more than MaxToken bytes")
 	}
 	require.NoError(t, s.Close())
+
 	meta, r, err := i.snapshots.Open(s.ID())
 	require.NoError(t, err)
 	token, err := io.ReadAll(r)
@@ -209,6 +220,7 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 		t.Errorf("got %q, %v, size %d", token, err, meta.Size)
 	}
 	require.NoError(t, r.Close())
+
 	_, r, err = i.snapshots.Open(s.ID())
 	require.NoError(t, err)
 	if _, ok := r.(outgoingSnapshot); !ok {
@@ -232,7 +244,10 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 // A corrupt configuration in the marker is reported as ErrCorrupt. raft itself would panic.
 func TestDamagedConfigurationInMarker(t *testing.T) {
 	i := machineAt(t, 0)
-	require.NoError(t, i.Store().Mark(storage.Marker{Position: storage.Position{Index: 1, Term: 1}, Configuration: storage.Configuration{Index: 1, Data: []byte{0xc1}}}))
+	require.NoError(t, i.Store().Mark(storage.Marker{
+		Position:      storage.Position{Index: 1, Term: 1},
+		Configuration: storage.Configuration{Index: 1, Data: []byte{0xc1}},
+	}))
 	if _, err := i.snapshots.List(); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("List: %v", err)
 	}
@@ -285,7 +300,11 @@ func TestStalledSnapshotTransferEnds(t *testing.T) {
 		defer cancel()
 		network := memnet.New()
 		e := &observingTransport{Transport: network.Host(realNode), waiting: make(chan struct{})}
-		n := startedNode(t, ctx, realNode, Options{Dir: filepath.Join(t.TempDir(), "node"), Transport: e, Timing: Timing{HeartbeatTimeout: 50 * time.Millisecond}})
+		n := startedNode(t, ctx, realNode, Options{
+			Dir:       filepath.Join(t.TempDir(), "node"),
+			Transport: e,
+			Timing:    Timing{HeartbeatTimeout: 50 * time.Millisecond},
+		})
 		require.NoError(t, n.WaitReady(ctx))
 
 		leader := newEndpointIn(t, network, scriptedNode, machineAt(t, 0), n.knownClusterID, nil)
@@ -294,10 +313,17 @@ func TestStalledSnapshotTransferEnds(t *testing.T) {
 		go func() {
 			var resp raft.InstallSnapshotResponse
 			sent <- leader.transport.NetworkTransport.InstallSnapshot(realNode, realNode, &raft.InstallSnapshotRequest{
-				RPCHeader: header(), SnapshotVersion: raft.SnapshotVersionMax, Term: 99, LastLogIndex: 50, LastLogTerm: 99, Size: 32,
-				Configuration: agreed(1).Data, ConfigurationIndex: 1,
+				RPCHeader:          header(),
+				SnapshotVersion:    raft.SnapshotVersionMax,
+				Term:               99,
+				LastLogIndex:       50,
+				LastLogTerm:        99,
+				Size:               32,
+				Configuration:      agreed(1).Data,
+				ConfigurationIndex: 1,
 			}, &resp, token)
 		}()
+
 		defer func() {
 			leader.network.Disconnect()
 			require.NoError(t, later.Close())
@@ -314,7 +340,8 @@ func TestStalledSnapshotTransferEnds(t *testing.T) {
 
 		answered := make(chan error, 1)
 		go func() { // a request with an old term, to which raft must reply
-			answered <- leader.transport.AppendEntries(realNode, realNode, &raft.AppendEntriesRequest{RPCHeader: header()}, &raft.AppendEntriesResponse{})
+			answered <- leader.transport.AppendEntries(realNode, realNode,
+				&raft.AppendEntriesRequest{RPCHeader: header()}, &raft.AppendEntriesResponse{})
 		}()
 		select {
 		case err := <-answered:
@@ -322,6 +349,7 @@ func TestStalledSnapshotTransferEnds(t *testing.T) {
 		case <-ctx.Done():
 			t.Fatal("raft waits for the leader")
 		}
+
 		require.NoError(t, n.DB().WithContext(ctx).Put([]byte("k"), []byte("v"), nil))
 		stopped := make(chan error, 1)
 		go func() { stopped <- n.Stop(ctx) }()

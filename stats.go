@@ -166,8 +166,12 @@ func (n *Node) Term() uint64 {
 // fields that need neither the log nor the state are set, such as the address and the counters.
 func (n *Node) Stats() Stats {
 	s := Stats{
-		Address: n.address, State: n.State(), LogStore: n.options.LogStore,
-		Writes: writeStatsOf(n.database.Counters), Reads: readStatsOf(n.database.Counters),
+		Address:  n.address,
+		State:    n.State(),
+		LogStore: n.options.LogStore,
+
+		Writes:         writeStatsOf(n.database.Counters),
+		Reads:          readStatsOf(n.database.Counters),
 		Damage:         n.damage.description(),
 		LogDropped:     n.logHandler.Dropped(),
 		Views:          viewStatsOf(n.database),
@@ -175,18 +179,27 @@ func (n *Node) Stats() Stats {
 		Clients:        ClientStats{Denied: n.database.Counters.Denied.Load()},
 		SupportedLevel: n.options.levels.Latest().Number,
 		SlowRequest:    n.slowRequests.latest(),
-		Region:         n.options.Region, Zone: n.options.Zone, Tags: maps.Clone(n.options.Tags),
-		Placed:  n.placementChanges.Load(),
-		Version: Version, GoVersion: goVersion(), Uptime: n.life.Uptime(),
+
+		Region: n.options.Region,
+		Zone:   n.options.Zone,
+		Tags:   maps.Clone(n.options.Tags),
+		Placed: n.placementChanges.Load(),
+
+		Version:   Version,
+		GoVersion: goVersion(),
+		Uptime:    n.life.Uptime(),
 	}
+
 	if n.life.Begin() != nil { // the node is not running
 		return s
 	}
 	defer n.life.Done()
+
 	s.LogStore = LogStore(n.volume.Identity().LogStore)
 	if id := n.knownClusterID(); !id.IsZero() {
 		s.ClusterID = id.String()
 	}
+
 	s.Term = n.raft.CurrentTerm()
 	s.Leader = n.leader()
 	s.Ready = n.readiness.isReady()
@@ -196,26 +209,31 @@ func (n *Node) Stats() Stats {
 	s.Peers = n.memberList()
 	s.OtherClusterPeers = n.member.Bootstrapper.OtherClusterPeers()
 	s.ReachedVoters, _ = n.raft.Reached(n.servers()) // 0 if this node does not lead
+
 	s.LastIndex = n.raft.LastIndex()
 	s.CommitIndex = n.raft.CommitIndex()
 	s.AppliedIndex = n.fsm.Applied()
 	s.FeatureLevel = n.fsm.Level()
 	s.Placement = n.placementPlan()
+
 	s.Writes.AbandonedUnsent, s.Writes.AbandonedSent = n.replica.GaveUp()
 	s.Writes.Overloaded = n.replica.Overloaded()
 	s.LeaseOverdue = n.replica.LeaseOverdue()
 	s.SchedulerDelay = sched.Shortage()
+
 	s.LogSize = n.log.Size()
 	space := n.diskSpace.report()
 	s.DiskFree, s.DiskReserve = space.Free, space.Reserve
 	if !n.options.InMemory {
 		s.DiskSize = datadir.Capacity(n.stateRoot.Path(""))
 	}
+
 	s.TLS = n.options.TLS.mode()
 	s.CertificateExpiry = n.security.Expiry()
 	s.Connections = n.network.Connections()
 	s.Clients.Connections, s.Clients.Refused = n.network.Clients()
 	s.Clients.Memory = n.clients.MemoryHeld()
+
 	s.SnapshotTransfers = n.snapshotTransfers()
 	store := n.fsm.Store()
 	snapshot := store.Marked()
@@ -298,8 +316,11 @@ type Latency struct {
 
 func writeStatsOf(c *database.Counters) WriteStats {
 	return WriteStats{
-		OK: c.Written.Load(), Conflict: c.Conflicts.Load(), NotApplied: c.NotApplied.Load(), Unknown: c.Unknown.Load(),
-		Latency: latencyOf(c.WriteTimes),
+		OK:         c.Written.Load(),
+		Conflict:   c.Conflicts.Load(),
+		NotApplied: c.NotApplied.Load(),
+		Unknown:    c.Unknown.Load(),
+		Latency:    latencyOf(c.WriteTimes),
 	}
 }
 
@@ -309,8 +330,10 @@ func readStatsOf(c *database.Counters) ReadStats {
 		return ReadCounts{OK: r.OK.Load(), Failed: r.Failed.Load()}
 	}
 	return ReadStats{
-		Linearizable: counts(LinearizableReads), Lease: counts(LeaseReads), Stale: counts(StaleReads),
-		Latency: latencyOf(c.ReadTimes),
+		Linearizable: counts(LinearizableReads),
+		Lease:        counts(LeaseReads),
+		Stale:        counts(StaleReads),
+		Latency:      latencyOf(c.ReadTimes),
 	}
 }
 
@@ -343,6 +366,7 @@ func (n *Node) Latencies() Latencies {
 		Writes: histogramOf(&n.database.Counters.WriteTimes.Histogram),
 		Reads:  histogramOf(&n.database.Counters.ReadTimes.Histogram),
 	}
+
 	syncs := new(latency.Histogram)
 	if n.life.Begin() == nil { // the node is running
 		defer n.life.Done()
