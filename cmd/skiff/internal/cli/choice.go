@@ -32,11 +32,13 @@ func (c *Choice) Set(s string) error {
 func CompleteChoices(cmd *cobra.Command) {
 	register := func(f *pflag.Flag) {
 		if c, ok := f.Value.(*Choice); ok { // an error means that a parent has registered the flag
-			_ = cmd.RegisterFlagCompletionFunc(f.Name, cobra.FixedCompletions(c.Words, cobra.ShellCompDirectiveNoFileComp))
+			_ = cmd.RegisterFlagCompletionFunc(f.Name,
+				cobra.FixedCompletions(c.Words, cobra.ShellCompDirectiveNoFileComp))
 		}
 	}
 	cmd.Flags().VisitAll(register)
 	cmd.PersistentFlags().VisitAll(register)
+
 	for _, sub := range cmd.Commands() {
 		CompleteChoices(sub)
 	}

@@ -44,7 +44,8 @@ func NewClient(e *Env, cmd *cobra.Command, timeout time.Duration) *Client {
 	AddList(cmd.Flags(), &c.Nodes, "node", "n", "`addresses` of nodes; also SKIFF_NODES")
 	cmd.Flags().DurationVar(&c.Timeout, "timeout", timeout, "request timeout")
 	AddTLSFlags(cmd.Flags(), &c.TLS)
-	cmd.Flags().StringVar(&c.TokenFile, "token-file", "", "`file` with an access token, instead of a client certificate")
+	cmd.Flags().StringVar(&c.TokenFile, "token-file", "",
+		"`file` with an access token, instead of a client certificate")
 	return c
 }
 
@@ -90,10 +91,14 @@ func (c *Client) withCommitLevel(db *skiff.DB) (*skiff.DB, error) {
 	var members []string
 	for _, word := range commitWords(c.commit) {
 		domain, number, _ := strings.Cut(word, "=")
-		levelFor := map[string]func(int) skiff.CommitLevel{"zones": skiff.CommitZones, "regions": skiff.CommitRegions}[domain]
+		levelFor := map[string]func(int) skiff.CommitLevel{
+			"zones":   skiff.CommitZones,
+			"regions": skiff.CommitRegions,
+		}[domain]
 		if level != skiff.CommitQuorum && (word == "all" || word == "quorum" || levelFor != nil) {
 			return nil, Usagef("--commit has two levels")
 		}
+
 		switch {
 		case word == "quorum":
 		case word == "all":
@@ -127,11 +132,13 @@ func commitWords(values []string) (words []string) {
 func (c *Client) Request(ctx context.Context, do func(context.Context, *skiff.DB) error) error {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
+
 	connected := false
 	err := c.Session(ctx, func(db *skiff.DB) error {
 		connected = true
 		return do(ctx, db.WithContext(ctx))
 	})
+
 	if c.oneWrite && err != nil && (!connected || wasNotApplied(err)) {
 		return &notAppliedError{err}
 	}
@@ -142,7 +149,8 @@ func (c *Client) Request(ctx context.Context, do func(context.Context, *skiff.DB
 // sentinels, so it must also not say that the write was applied (ErrNotEverywhere) or may have
 // been.
 func wasNotApplied(err error) bool {
-	return matchesAny(skiff.ErrNotApplied, skiff.ErrRejected)(err) && !matchesAny(skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere)(err)
+	return matchesAny(skiff.ErrNotApplied, skiff.ErrRejected)(err) &&
+		!matchesAny(skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere)(err)
 }
 
 // Session connects and runs do, with no overall deadline. The timeout applies to connecting, and to
@@ -188,6 +196,7 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 	if err != nil {
 		return err
 	}
+
 	dialTimeout := c.Timeout
 	if dialTimeout == c.defaultTimeout { // a default of minutes is too long for a wrong address
 		dialTimeout = min(dialTimeout, RequestTimeout)
@@ -204,6 +213,7 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 		return err
 	}
 	defer release()
+
 	switch c.consistency.Value {
 	case "lease":
 		db = db.WithConsistency(skiff.LeaseReads)
@@ -213,6 +223,7 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 	if db, err = c.withCommitLevel(db); err != nil {
 		return err
 	}
+
 	err = do(db)
 	if o.Pin || c.wantsJSON() { // a single-node request, or JSON, which has no summary line
 		return err
@@ -228,6 +239,7 @@ func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error)
 	if err != nil {
 		return o, err
 	}
+
 	o.TLS, err = TLSOptions(&c.TLS, token != "")
 	o.Token = token
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, c.Timeout)

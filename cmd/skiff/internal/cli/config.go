@@ -34,10 +34,12 @@ func ReadConfig(path string) (Config, error) {
 	if path == "" {
 		return c, nil
 	}
+
 	data, err := textfile.Read(path)
 	if err != nil {
 		return c, Usagef("config: %w", err)
 	}
+
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&c); err != nil {
@@ -58,6 +60,7 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 	if err != nil && !isMetaCommand(cmd) {
 		return err
 	}
+
 	var overriding []string
 	for _, s := range []struct{ flag, variable, inFile string }{
 		{"node", "SKIFF_NODES", strings.Join(file.Nodes, ",")},
@@ -74,6 +77,7 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		if f == nil || f.Changed {
 			continue
 		}
+
 		value, source := getenv(s.variable), s.variable
 		if value == "" {
 			value, source = s.inFile, "config "+path
@@ -83,13 +87,16 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		if value == "" {
 			continue
 		}
+
 		if err := f.Value.Set(value); err != nil {
 			return Usagef("%s: %s %q: %w", source, s.flag, value, err)
 		}
 		_ = cmd.Flags().SetAnnotation(s.flag, sourceAnnotation, []string{source}) // the flag exists
 	}
+
 	if file.hasIgnoredText && !isMetaCommand(cmd) {
-		warnOfSetting(cmd.ErrOrStderr(), cmd, "config %s: the text after the first JSON object is ignored; put all settings into one object", path)
+		warnOfSetting(cmd.ErrOrStderr(), cmd,
+			"config %s: the text after the first JSON object is ignored; put all settings into one object", path)
 	}
 	if len(overriding) > 0 && cmd.Flag("config").Changed {
 		warnOfSetting(cmd.ErrOrStderr(), cmd, "the environment overrides %s: %s", path, strings.Join(overriding, " "))
@@ -112,7 +119,9 @@ func IsExplicit(cmd *cobra.Command, flag string) bool {
 func isMetaCommand(cmd *cobra.Command) bool {
 	for ; cmd.HasParent(); cmd = cmd.Parent() {
 		if !cmd.Parent().HasParent() {
-			return slices.Contains([]string{"help", "version", "completion", cobra.ShellCompRequestCmd, cobra.ShellCompNoDescRequestCmd}, cmd.Name())
+			return slices.Contains([]string{
+				"help", "version", "completion", cobra.ShellCompRequestCmd, cobra.ShellCompNoDescRequestCmd,
+			}, cmd.Name())
 		}
 	}
 	return false

@@ -133,11 +133,14 @@ func Report(w io.Writer, err error, asJSON bool) {
 	if command := new(commandError); err == nil || errors.As(err, &reported) || errors.As(err, &command) {
 		return
 	}
+
 	o := OutcomeOf(err)
 	if asJSON {
 		unknown := errors.Is(err, skiff.ErrUnknownOutcome)
 		_ = json.NewEncoder(w).Encode(jsonError{
-			Error: strings.Join(Messages(err), "; "), Kind: o.Kind, Exit: o.Code,
+			Error:          strings.Join(Messages(err), "; "),
+			Kind:           o.Kind,
+			Exit:           o.Code,
 			UnknownOutcome: unknown,
 			// An error that joins several attempts can match both. Then the outcome is unknown.
 			NotApplied: errors.Is(err, skiff.ErrNotApplied) && !unknown,
@@ -145,6 +148,7 @@ func Report(w io.Writer, err error, asJSON bool) {
 		})
 		return
 	}
+
 	detail := strings.Join(Messages(err), "\n")
 	if summary := headline(err); summary != "" && summary != detail+"." {
 		fmt.Fprintf(w, "skiff: %s\n", ForTerminal(w, summary))
@@ -163,7 +167,8 @@ func Messages(err error) []string {
 	if names := exceededLimits(err); len(names) > 0 {
 		lines[0] += "; on the nodes, raise " + strings.Join(names, " and ")
 	}
-	if token := tokenOf(err); token != "" && !errors.Is(err, skiff.ErrSessionExpired) && !errors.Is(err, skiff.ErrNotEverywhere) {
+	if token := tokenOf(err); token != "" && !errors.Is(err, skiff.ErrSessionExpired) &&
+		!errors.Is(err, skiff.ErrNotEverywhere) {
 		lines = append(lines, fmt.Sprintf("'skiff resolve %s' prints its result", token))
 	}
 	return lines

@@ -47,6 +47,7 @@ func headline(err error) string {
 		if !h.matches(err) {
 			continue
 		}
+
 		summary := h.summary(err)
 		if _, certain := errors.AsType[*notAppliedError](err); certain && summary != "" {
 			summary += " The write was not applied."
@@ -66,7 +67,8 @@ func summarySuffices(err error) bool {
 	switch err.(type) { //nolint:errorlint // as above
 	case *KeyError, *skiff.Error:
 		rejected := matchesAny(leveldb.ErrNotFound, skiff.ErrDenied, skiff.ErrConflict, skiff.ErrTooLarge)
-		return rejected(err) && !errors.Is(err, skiff.ErrUnknownOutcome) && len(Messages(err)) == 1 && exceededLimits(err) == nil
+		return rejected(err) && !errors.Is(err, skiff.ErrUnknownOutcome) &&
+			len(Messages(err)) == 1 && exceededLimits(err) == nil
 	}
 	return false
 }
@@ -142,7 +144,8 @@ func directoryInUse(err error) string {
 		return withReason("directory in use", skiff.ErrInUse)(err)
 	}
 	process, _, _ := strings.Cut(e.Holder, ", ")
-	return fmt.Sprintf("directory in use: %s is locked by %s. Stop that process first, or use another directory.", e.Dir, process)
+	return fmt.Sprintf("directory in use: %s is locked by %s. Stop that process first, or use another directory.",
+		e.Dir, process)
 }
 
 // noSpace summarizes a write or compaction that was rejected to keep a disk from filling up.
@@ -187,7 +190,8 @@ func failedOnFullDisk(err error) bool { return nodeWithFullDisk(err) != "" }
 
 // nodeDiskFull summarizes the error of a node that has stopped because its disk is full.
 func nodeDiskFull(err error) string {
-	return fmt.Sprintf("disk full: %s has stopped because it has no space left. Free some space there.", nodeWithFullDisk(err))
+	return fmt.Sprintf("disk full: %s has stopped because it has no space left. Free some space there.",
+		nodeWithFullDisk(err))
 }
 
 // refusedBy matches the beginning of a refused connection's error, and captures the address.

@@ -61,6 +61,7 @@ func (r *KeyRange) Parse() (*util.Range, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if len(after) > 0 {
 		after = append(after, 0) // the smallest greater key
 	}
@@ -68,6 +69,7 @@ func (r *KeyRange) Parse() (*util.Range, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// Narrow the prefix's range to the greatest start and the smallest limit.
 	result := util.BytesPrefix(prefix)
 	for _, start := range [][]byte{from, after} {

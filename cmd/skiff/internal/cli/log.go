@@ -27,7 +27,8 @@ func UseAsyncLog(e *Env, cmd *cobra.Command) {
 
 // AddLogFormat adds the flag --log-format to a command that keeps running.
 func AddLogFormat(cmd *cobra.Command) {
-	cmd.Flags().Var(&Choice{Value: "text", Words: []string{"text", "json"}}, "log-format", "format of the log on standard error")
+	cmd.Flags().Var(&Choice{Value: "text", Words: []string{"text", "json"}},
+		"log-format", "format of the log on standard error")
 }
 
 // StartLog applies --log-format after the flags are parsed, and then prints the warnings about them.

@@ -23,7 +23,9 @@ type Formats []string
 var TableOrJSON = Formats{"table", "json", "jsonl"}
 
 // Run returns a RunE that calls run with the chosen format; see [OutputFormat].
-func (f Formats) Run(run func(cmd *cobra.Command, args []string, format string) error) func(*cobra.Command, []string) error {
+func (f Formats) Run(
+	run func(cmd *cobra.Command, args []string, format string) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		format, err := OutputFormat(cmd, f...)
 		if err != nil {
@@ -69,6 +71,7 @@ func PrintRows[T any](w io.Writer, format string, rows []T, header string, cells
 		}
 		return nil
 	}
+
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, header)
 	escape := func(c string) string { return strings.Trim(strconv.Quote(c), `"`) }
@@ -96,7 +99,12 @@ type RecordWriter struct {
 // jsonl. The caller must call Close.
 func NewRecordWriter(w io.Writer, format string) *RecordWriter {
 	encode := map[string]func([]byte, records.Record) []byte{
-		"table": AppendTSV, "tsv": AppendTSV, "raw": appendRaw, "hex": appendHex, "json": records.AppendJSON, "jsonl": records.AppendJSON,
+		"table": AppendTSV,
+		"tsv":   AppendTSV,
+		"raw":   appendRaw,
+		"hex":   appendHex,
+		"json":  records.AppendJSON,
+		"jsonl": records.AppendJSON,
 	}[format]
 	return &RecordWriter{w: bufio.NewWriterSize(w, 64<<10), encode: encode, array: format == "json", End: '\n'}
 }
@@ -111,6 +119,7 @@ func (w *RecordWriter) Write(r records.Record) error {
 	case w.array:
 		w.buf = append(w.buf, ",\n "...)
 	}
+
 	w.buf = w.encode(w.buf, r)
 	if !w.array {
 		w.buf = append(w.buf, w.End)

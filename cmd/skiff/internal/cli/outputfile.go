@@ -55,10 +55,12 @@ func WriteOutput(e *Env, name string, write func(io.Writer) error) error {
 		defer bar.Done()
 		return write(io.MultiWriter(e.Stdout, bar))
 	}
+
 	f, err := CreateOutput(name)
 	if err != nil {
 		return err
 	}
+
 	bar := newOutputProgress(e, f.File)
 	err = write(io.MultiWriter(f, bar))
 	bar.Done()
@@ -93,6 +95,7 @@ func CreateOutput(path string) (*OutputFile, error) {
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
 		return &OutputFile{File: f}, err
 	}
+
 	// Follow symlinks, so that the rename replaces the target and not the link. The target need not
 	// exist yet.
 	for range maxLinks {
@@ -105,6 +108,7 @@ func CreateOutput(path string) (*OutputFile, error) {
 		}
 		path = target
 	}
+
 	removeLeftovers(path)
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*.tmp")
 	if err != nil {
@@ -113,6 +117,7 @@ func CreateOutput(path string) (*OutputFile, error) {
 		}
 		return nil, err
 	}
+
 	o := &OutputFile{f, path}
 	if old != nil {
 		if err := o.copyOwnerAndMode(old); err != nil {
@@ -145,6 +150,7 @@ func (f *OutputFile) Commit() error {
 	if f.Path == "" {
 		return f.Close()
 	}
+
 	err := errors.Join(f.Sync(), f.Close())
 	if err == nil {
 		err = os.Rename(f.Name(), f.Path)

@@ -35,6 +35,7 @@ func withVoters(ctx context.Context, db *skiff.DB, timeout time.Duration, err er
 	if hasVoters || OutcomeOf(err).Kind != "no_leader" || errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
+
 	// The request has usually used up the deadline of ctx.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(timeout, maxVoterCheck))
 	defer cancel()
@@ -43,6 +44,7 @@ func withVoters(ctx context.Context, db *skiff.DB, timeout time.Duration, err er
 	// If this cluster has a leader, then either the election is over, or err came from the other
 	// cluster of a link or mirror. In both cases these voters do not explain err.
 	hasLeader := slices.ContainsFunc(voters, func(m skiff.MemberStatus) bool { return m.Role == skiff.StateLeader })
+
 	if peersErr != nil || len(voters) == 0 || hasLeader {
 		return err
 	}
@@ -56,6 +58,7 @@ func noLeader(err error) string {
 	if !ok {
 		return "no leader: the cluster has no quorum, or an election is in progress. 'skiff peers' shows which nodes are down."
 	}
+
 	var down []nodeProblem
 	var reachable []string
 	for _, v := range e.voters {
@@ -65,6 +68,7 @@ func noLeader(err error) string {
 			reachable = append(reachable, address.Short(v.Address))
 		}
 	}
+
 	up := len(reachable)
 	verb := "are"
 	if up == 1 {
@@ -74,6 +78,7 @@ func noLeader(err error) string {
 	if len(down) > 0 {
 		count += " (" + listProblems(down) + ")"
 	}
+
 	// The other cluster is at a voter's address, or at another address in the client's list.
 	twoClusters := slices.ContainsFunc(down, func(p nodeProblem) bool { return p.cause == anotherCluster }) ||
 		errors.Is(err, rpc.ErrOtherCluster)
@@ -104,6 +109,7 @@ func unreachable(err error) string {
 			down = append(down, nodeProblem{node, cause})
 		}
 	}
+
 	if len(down) == 0 {
 		return ""
 	}
@@ -160,6 +166,7 @@ func listProblems(problems []nodeProblem) string {
 		}
 		nodes[p.cause] = append(nodes[p.cause], p.node)
 	}
+
 	groups := make([]string, len(order))
 	for i, cause := range order {
 		listed := strings.Join(nodes[cause][:min(len(nodes[cause]), maxListed)], ", ")

@@ -25,13 +25,16 @@ func CheckTilde(e *Env, cmd *cobra.Command) (err error) {
 		if err != nil || !isTilde || !isPath {
 			return
 		}
+
 		home, homeErr := os.UserHomeDir()
 		if homeErr != nil {
 			home = "/home/NAME"
 		}
 		full := filepath.Join(home, rest)
+
 		if _, statErr := os.Lstat(path); statErr != nil {
-			err = Usagef("--%s=%s: the shell does not replace ~ there; use --%s=%s", f.Name, path, f.Name, shell.Quote(full))
+			err = Usagef("--%s=%s: the shell does not replace ~ there; use --%s=%s",
+				f.Name, path, f.Name, shell.Quote(full))
 			return
 		}
 		fmt.Fprintf(e.Stderr, "warning: --%s=%s is below the current directory, and not %s\n", f.Name, path, full)
