@@ -46,14 +46,19 @@ func (c *CLI) Run(t testing.TB, args ...string) Result {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
 	e := &cli.Env{
-		Stdin: strings.NewReader(c.stdin), Stdout: &stdout, Stderr: &stderr,
-		Getenv: func(name string) string { return c.Getenv[name] }, Open: cli.Dial,
+		Stdin:  strings.NewReader(c.stdin),
+		Stdout: &stdout,
+		Stderr: &stderr,
+		Getenv: func(name string) string { return c.Getenv[name] },
+		Open:   cli.Dial,
 	}
+
 	begun := time.Now()
 	code := root.Run(t.Context(), e, args)
 	if time.Since(begun) >= Timeout && c.Getenv["SKIFF_TIMEOUT"] == Timeout.String() {
 		t.Errorf("skiff %q hung for %v; if it is meant to time out, give it a short --timeout", args, Timeout)
 	}
+
 	if c.KeepWaitNotices {
 		return Result{stdout.String(), stderr.String(), code}
 	}
@@ -127,11 +132,13 @@ func StartNodes(t testing.TB, n int) []*skiff.Node {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	nodes := make([]*skiff.Node, n)
 	for i := range nodes {
 		peers := slices.Concat(addresses[:i], addresses[i+1:])
 		nodes[i] = StartNode(t, addresses[i], skiff.Options{InMemory: true, Peers: peers})
 	}
+
 	for _, node := range nodes {
 		if err := node.WaitReady(Bounded(t)); err != nil {
 			t.Fatal(err)
@@ -143,6 +150,7 @@ func StartNodes(t testing.TB, n int) []*skiff.Node {
 // StartNode starts a node, and stops it when the test ends.
 func StartNode(t testing.TB, address string, o skiff.Options) *skiff.Node {
 	t.Helper()
+
 	node, err := skiff.New(address, o)
 	if err != nil {
 		t.Fatal(err)
@@ -150,6 +158,7 @@ func StartNode(t testing.TB, address string, o skiff.Options) *skiff.Node {
 	if err := node.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := node.Stop(CanceledContext()); err != nil {
 			t.Error(err)
@@ -194,10 +203,12 @@ func AddressesOf(nodes []*skiff.Node) []string {
 func MakeCertificates(t *testing.T) (dir string, node, client []string) {
 	t.Helper()
 	dir = t.TempDir()
+
 	c := &CLI{}
 	c.OK(t, "cert", "ca", "--dir", dir)
 	c.OK(t, "cert", "node", "127.0.0.1", "--dir", dir)
 	c.OK(t, "cert", "client", "app", "--dir", dir)
+
 	flags := func(name string) []string {
 		return []string{
 			"--tls-ca", filepath.Join(dir, "ca.pem"),
@@ -241,6 +252,7 @@ func RunOn(ctx context.Context, network skiff.DialOptions, stdin io.Reader, args
 		}
 		return cli.Dial(ctx, nodes, o)
 	}
+
 	code := root.Run(ctx, e, args)
 	return Result{stdout.String(), stderr.String(), code}
 }

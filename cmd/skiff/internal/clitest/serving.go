@@ -34,10 +34,15 @@ func (c *CLI) Start(t *testing.T, args ...string) *Serving {
 	ctx, cancel := context.WithCancel(t.Context())
 	out, in := io.Pipe()
 	s := &Serving{Stop: cancel, Code: make(chan int, 1), Log: bufio.NewScanner(out), Mute: func() { _ = out.Close() }}
+
 	e := &cli.Env{
-		Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: in,
-		Getenv: func(name string) string { return c.Getenv[name] }, Open: cli.Dial,
+		Stdin:  strings.NewReader(""),
+		Stdout: io.Discard,
+		Stderr: in,
+		Getenv: func(name string) string { return c.Getenv[name] },
+		Open:   cli.Dial,
 	}
+
 	go func() {
 		code := root.Run(ctx, e, args)
 		_ = in.Close()
@@ -75,7 +80,9 @@ func (s *Serving) AwaitLines(t *testing.T, prefixes ...string) {
 	t.Helper()
 	defer time.AfterFunc(Timeout, s.Mute).Stop()
 	for len(prefixes) > 0 && s.Log.Scan() {
-		prefixes = slices.DeleteFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(s.Log.Text(), prefix) })
+		prefixes = slices.DeleteFunc(prefixes, func(prefix string) bool {
+			return strings.HasPrefix(s.Log.Text(), prefix)
+		})
 	}
 	if len(prefixes) > 0 {
 		t.Fatalf("the log never shows %q", prefixes)
@@ -115,6 +122,7 @@ func Fetch(t *testing.T, url string) (status int, body string) {
 		t.Fatal(err)
 	}
 	defer func() { _ = response.Body.Close() }()
+
 	content, err := io.ReadAll(response.Body)
 	if err != nil {
 		t.Fatal(err)
