@@ -32,6 +32,7 @@ Changes take effect immediately on all nodes.`,
   skiff access grant alice --administer
   skiff access list`,
 	}
+
 	cmd.AddCommand(
 		newRightsCmd(e, "grant", "Grant permissions to a role", skiff.Cluster.Grant),
 		newRightsCmd(e, "revoke", "Revoke permissions from a role", revoke),
@@ -56,7 +57,8 @@ func addRightsFlags(flags *pflag.FlagSet) *rightsFlags {
 	flags.BoolVar(&r.readAll, "read-all", false, "read all keys")
 	flags.BoolVar(&r.writeAll, "write-all", false, "write and delete all keys")
 	flags.BoolVar(&r.createAll, "create-all", false, "create any key, but not change or delete keys (write-once)")
-	flags.BoolVar(&r.administer, "administer", false, "admin: change membership, leadership and permissions, and inspect a node's disk")
+	flags.BoolVar(&r.administer, "administer", false,
+		"admin: change membership, leadership and permissions, and inspect a node's disk")
 	return r
 }
 
@@ -82,6 +84,7 @@ func (r *rightsFlags) rights() (skiff.Rights, error) {
 	for _, p := range r.create {
 		rights.Create = append(rights.Create, []byte(p))
 	}
+
 	if len(rights.Read)+len(rights.Write)+len(rights.Create) == 0 && !r.administer {
 		return skiff.Rights{}, cli.Usagef("no permission is named: use --read, --write, --create or --administer")
 	}
@@ -105,18 +108,25 @@ func (r *rightsFlags) warnEmptyPrefixes(e *cli.Env, role string) {
 
 // newRightsCmd returns the command "access grant" or "access revoke", as name says. The function
 // change grants or revokes the permissions (rights) from the flags.
-func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, context.Context, string, skiff.Rights) error) *cobra.Command {
+func newRightsCmd(
+	e *cli.Env, name, short string, change func(skiff.Cluster, context.Context, string, skiff.Rights) error,
+) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: name + " ROLE", Short: short, Args: cobra.ExactArgs(1),
+		Use:     name + " ROLE",
+		Short:   short,
+		Args:    cobra.ExactArgs(1),
 		Example: fmt.Sprintf("  skiff access %s shop --read order/ --write order/", name),
 	}
+
 	flags := addRightsFlags(cmd.Flags())
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		rights, err := flags.rights()
 		if err != nil {
 			return err
 		}
+
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
 			roles, err := cluster.Roles(ctx) // before the change, for the warnings below
 			if err == nil {
@@ -125,6 +135,7 @@ func newRightsCmd(e *cli.Env, name, short string, change func(skiff.Cluster, con
 			if err != nil {
 				return err
 			}
+
 			if name == "grant" {
 				flags.warnEmptyPrefixes(e, args[0])
 			}
@@ -148,12 +159,15 @@ func isEnforced(roles []skiff.Role) bool {
 
 func warnUnlessEnforced(e *cli.Env, roles []skiff.Role) {
 	if !isEnforced(roles) {
-		fmt.Fprintln(e.Stderr, "warning: permissions are not enforced until a role has --administer; until then, every client may do everything")
+		fmt.Fprintln(e.Stderr,
+			"warning: permissions are not enforced until a role has --administer; until then, every client may do everything")
 	}
 }
 
 // changeRoles runs change, and then warns if the cluster was not enforcing permissions before it.
-func changeRoles(ctx context.Context, e *cli.Env, c *cli.Client, change func(context.Context, skiff.Cluster) error) error {
+func changeRoles(
+	ctx context.Context, e *cli.Env, c *cli.Client, change func(context.Context, skiff.Cluster) error,
+) error {
 	return c.Cluster(ctx, func(ctx context.Context, cluster skiff.Cluster) error {
 		roles, err := cluster.Roles(ctx) // before the change: the caller may remove its own role
 		if err == nil {
@@ -173,6 +187,7 @@ func revoke(cluster skiff.Cluster, ctx context.Context, name string, rights skif
 	if err != nil {
 		return err
 	}
+
 	for _, r := range []struct {
 		right        string
 		has, revoked [][]byte
@@ -187,6 +202,7 @@ func revoke(cluster skiff.Cluster, ctx context.Context, name string, rights skif
 	if rights.Administer && !role.Administer {
 		return fmt.Errorf("%w: role %q does not have the admin permission", cli.ErrNoSuchPermission, name)
 	}
+
 	return cluster.Revoke(ctx, name, rights)
 }
 
@@ -206,9 +222,12 @@ func roleNamed(ctx context.Context, cluster skiff.Cluster, name string) (skiff.R
 
 func newRemoveRoleCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "remove ROLE", Short: "Remove a role and its access tokens", Args: cobra.ExactArgs(1),
+		Use:     "remove ROLE",
+		Short:   "Remove a role and its access tokens",
+		Args:    cobra.ExactArgs(1),
 		Example: "  skiff access remove shop",
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return changeRoles(cmd.Context(), e, c, func(ctx context.Context, cluster skiff.Cluster) error {
@@ -233,10 +252,13 @@ type RoleRow struct {
 
 func newAccessListCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "list", Short: "List roles and their permissions", Args: cobra.NoArgs,
+		Use:     "list",
+		Short:   "List roles and their permissions",
+		Args:    cobra.NoArgs,
 		Long:    `List roles and their permissions. Prefixes are quoted.`,
 		Example: "  skiff access list",
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		roles, err := listRoles(cmd.Context(), c)
@@ -246,14 +268,19 @@ func newAccessListCmd(e *cli.Env) *cobra.Command {
 		if len(roles) > 0 {
 			warnUnlessEnforced(e, roles)
 		}
+
 		rows := make([]RoleRow, len(roles))
 		for i, r := range roles {
-			rows[i] = RoleRow{r.Name, toStrings(r.Read), toStrings(r.Write), r.Administer, r.Tokens, toStrings(r.Create)}
+			rows[i] = RoleRow{
+				r.Name, toStrings(r.Read), toStrings(r.Write), r.Administer, r.Tokens, toStrings(r.Create),
+			}
 		}
-		return cli.PrintRows(e.Stdout, format, rows, "ROLE\tREAD\tWRITE\tADMINISTER\tTOKENS\tCREATE", func(r RoleRow) string {
-			return fmt.Sprintf("%s\t%s\t%s\t%t\t%d\t%s",
-				r.Role, quotePrefixes(r.Read), quotePrefixes(r.Write), r.Administer, r.Tokens, quotePrefixes(r.Create))
-		})
+		return cli.PrintRows(e.Stdout, format, rows, "ROLE\tREAD\tWRITE\tADMINISTER\tTOKENS\tCREATE",
+			func(r RoleRow) string {
+				return fmt.Sprintf("%s\t%s\t%s\t%t\t%d\t%s",
+					r.Role, quotePrefixes(r.Read), quotePrefixes(r.Write),
+					r.Administer, r.Tokens, quotePrefixes(r.Create))
+			})
 	})
 	return cmd
 }
@@ -288,32 +315,42 @@ func quotePrefixes(prefixes []string) string {
 
 func newAccessCheckCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "check ROLE read|write|create|administer [KEY]", Short: "Check whether a role has a permission", Args: cobra.RangeArgs(2, 3),
+		Use:   "check ROLE read|write|create|administer [KEY]",
+		Short: "Check whether a role has a permission",
+		Args:  cobra.RangeArgs(2, 3),
 		Long: `Print "yes" if ROLE may read, write or create KEY, or has the admin permission.
 Otherwise the exit code is 9.`,
 		Example: "  skiff access check shop write order/1",
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		need, err := parsePermission(args[1:])
 		if err != nil {
 			return err
 		}
+
 		roles, err := listRoles(cmd.Context(), c)
 		if err != nil {
 			return err
 		}
 		warnUnlessEnforced(e, roles)
+
 		// Evaluate the roles locally, with the same code as the nodes.
 		table := &access.Table{}
 		for _, r := range roles {
 			table.Roles = append(table.Roles, access.Role{
-				Name: r.Name, Read: r.Read, Write: r.Write, Create: r.Create, Administer: r.Administer,
+				Name:       r.Name,
+				Read:       r.Read,
+				Write:      r.Write,
+				Create:     r.Create,
+				Administer: r.Administer,
 			})
 		}
 		if err := table.Check(access.Client(args[0]), need); err != nil {
 			return fmt.Errorf("%w: %w", skiff.ErrDenied, err)
 		}
+
 		_, err = fmt.Fprintln(e.Stdout, "yes")
 		return err
 	}
@@ -335,7 +372,9 @@ func parsePermission(args []string) (access.Need, error) {
 
 func newAccessTokenCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "token ROLE", Short: "Create an access token for clients without a certificate", Args: cobra.ExactArgs(1),
+		Use:   "token ROLE",
+		Short: "Create an access token for clients without a certificate",
+		Args:  cobra.ExactArgs(1),
 		Long: `Create an access token for ROLE and print it. A client passes it in SKIFF_TOKEN
 or --token-file, together with --tls-ca. The cluster stores only a hash of the
 token. If standard output is a file, the command makes it readable by its owner
@@ -345,8 +384,10 @@ only.
 		Example: `  skiff access token shop > token
   skiff get order/1 --tls-ca ca.pem --token-file token`,
 	}
+
 	revoke := cmd.Flags().Bool("revoke", false, "revoke all access tokens of the role")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return changeRoles(cmd.Context(), e, c, func(ctx context.Context, cluster skiff.Cluster) error {
 			if *revoke {
@@ -355,6 +396,7 @@ only.
 				}
 				return cluster.RevokeTokens(ctx, args[0])
 			}
+
 			if err := cli.MakePrivate(e.Stdout); err != nil {
 				fmt.Fprintf(e.Stderr, "warning: others may be able to read the file with the token: %v\n", err)
 			}

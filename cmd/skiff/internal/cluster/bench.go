@@ -37,6 +37,7 @@ Choose a prefix that nothing else uses.`,
   skiff bench --count 1000 --value-size 4096 -o json`,
 		Args: cobra.NoArgs,
 	}
+
 	o := benchOptions{operations: workloadOperations()}
 	flags := cmd.Flags()
 	cli.AddList(flags, &o.operations, "operations", "", "`operations` to measure")
@@ -49,15 +50,18 @@ Choose a prefix that nothing else uses.`,
 	flags.IntVar(&o.workload.scan, "scan", 100, "records per scan")
 	flags.StringVar(&o.workload.prefix, "prefix", "skiff-bench/", "key prefix")
 	c := cli.NewReader(e, cmd)
+
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		if err := o.validate(); err != nil {
 			return err
 		}
+
 		stats, err := leaderStats(cmd.Context(), c)
 		if err != nil {
 			return err
 		}
 		targets := benchTargets(stats)
+
 		const setupSteps = 2 // write the keys, and delete them
 		o.progress = cli.NewSteps(e.Stderr, setupSteps+len(targets)*len(o.operations)*len(o.clients))
 		rows, err := bench(cmd.Context(), c, targets, &o)
@@ -73,6 +77,7 @@ func (o *benchOptions) validate() error {
 			return cli.Usagef("--operations: %q is not one of %q", operation, workloadOperations())
 		}
 	}
+
 	for name, tooSmall := range map[string]bool{
 		"clients":    len(o.clients) > 0 && slices.Min(o.clients) < 1,
 		"duration":   o.duration <= 0,
@@ -123,10 +128,12 @@ func bench(ctx context.Context, c *cli.Client, targets []benchTarget, o *benchOp
 			o.progress.Step("delete the keys")
 			err = errors.Join(err, o.workload.clear(context.WithoutCancel(ctx), db))
 		}()
+
 		o.progress.Step("write the keys")
 		if err := o.workload.fill(ctx, db); err != nil {
 			return err
 		}
+
 		for _, target := range targets {
 			err := c.Dial(ctx, []string{target.address}, skiff.DialOptions{Pin: true}, func(db *skiff.DB) error {
 				measured, err := o.measureAt(ctx, db, target)
@@ -148,7 +155,12 @@ func (o *benchOptions) measureAt(ctx context.Context, db *skiff.DB, target bench
 	for _, name := range o.operations {
 		for _, clients := range o.clients {
 			o.progress.Step(fmt.Sprintf("%s at the %s with %d clients", name, target.role, clients))
-			m := measurement{operation: o.workload.operation(name, db), clients: clients, duration: o.duration, count: o.count}
+			m := measurement{
+				operation: o.workload.operation(name, db),
+				clients:   clients,
+				duration:  o.duration,
+				count:     o.count,
+			}
 			m.run(ctx)
 			if m.err != nil {
 				return rows, fmt.Errorf("%s with %d clients: %w", name, clients, m.err)
@@ -156,10 +168,16 @@ func (o *benchOptions) measureAt(ctx context.Context, db *skiff.DB, target bench
 			if ctx.Err() != nil {
 				return rows, context.Cause(ctx)
 			}
+
 			rows = append(rows, BenchRow{
-				Operation: name, At: target.role, Address: target.address, Clients: clients,
-				Count: m.latencies.Count(), PerSecond: float64(m.latencies.Count()) / m.took.Seconds(),
-				P50: milliseconds(m.latencies.Quantile(0.50)), P99: milliseconds(m.latencies.Quantile(0.99)),
+				Operation: name,
+				At:        target.role,
+				Address:   target.address,
+				Clients:   clients,
+				Count:     m.latencies.Count(),
+				PerSecond: float64(m.latencies.Count()) / m.took.Seconds(),
+				P50:       milliseconds(m.latencies.Quantile(0.50)),
+				P99:       milliseconds(m.latencies.Quantile(0.99)),
 			})
 		}
 	}
@@ -169,7 +187,9 @@ func (o *benchOptions) measureAt(ctx context.Context, db *skiff.DB, target bench
 func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
 
 func printBench(e *cli.Env, format string, rows []BenchRow) error {
-	return cli.PrintRows(e.Stdout, format, rows, "OPERATION\tAT\tCLIENTS\tCOUNT\tPER SECOND\tP50 MS\tP99 MS", func(r BenchRow) string {
-		return fmt.Sprintf("%s\t%s\t%d\t%d\t%.0f\t%.2f\t%.2f", r.Operation, r.At, r.Clients, r.Count, r.PerSecond, r.P50, r.P99)
-	})
+	return cli.PrintRows(e.Stdout, format, rows, "OPERATION\tAT\tCLIENTS\tCOUNT\tPER SECOND\tP50 MS\tP99 MS",
+		func(r BenchRow) string {
+			return fmt.Sprintf("%s\t%s\t%d\t%d\t%.0f\t%.2f\t%.2f",
+				r.Operation, r.At, r.Clients, r.Count, r.PerSecond, r.P50, r.P99)
+		})
 }

@@ -47,18 +47,21 @@ node is unreachable.`,
   skiff checksum --timeout 1m -o jsonl`,
 		Args: cobra.NoArgs,
 	}
+
 	c := cli.NewClient(e, cmd, 30*time.Second)
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		stats, err := c.MemberStats(cmd.Context())
 		if err != nil {
 			return err
 		}
+
 		ctx := cmd.Context()
 		if cli.IsExplicit(cmd, "timeout") {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, c.Timeout)
 			defer cancel()
 		}
+
 		answers, verdict := compareMembers(ctx, c, stats.ClusterID, stats.Peers)
 		if err := printChecksums(e, format, answers); err != nil {
 			return err
@@ -71,21 +74,27 @@ node is unreachable.`,
 // compareMembers requests checksums from all peers, and retries until they are for the same log
 // index. The first attempt uses index 0, which means each node's current state, and suffices on an
 // idle cluster. Later attempts ask for a predicted future index.
-func compareMembers(ctx context.Context, c *cli.Client, clusterID string, peers []skiff.Member) ([]cli.Answer[skiff.Checksum], error) {
+func compareMembers(
+	ctx context.Context, c *cli.Client, clusterID string, peers []skiff.Member,
+) ([]cli.Answer[skiff.Checksum], error) {
 	begun := time.Now()
 	nodes := make([]string, len(peers))
 	for i, p := range peers {
 		nodes[i] = p.Address
 	}
+
 	leadTime := minLeadTime
 	index := uint64(0)
 	for attempt := 1; ; attempt++ {
-		answers := cli.AskAll(nodes, func(node string) (skiff.Checksum, error) { return checksumOf(ctx, c, clusterID, node, index) })
+		answers := cli.AskAll(nodes, func(node string) (skiff.Checksum, error) {
+			return checksumOf(ctx, c, clusterID, node, index)
+		})
 		verdict, final := compareChecksums(answers)
 		exhausted := attempt >= minAttempts && time.Since(begun) >= c.Timeout
 		if final || exhausted {
 			return answers, verdict
 		}
+
 		var err error
 		if index, err = predictIndex(ctx, c, nodes, leadTime); err != nil {
 			return answers, errors.Join(verdict, err)
@@ -101,6 +110,7 @@ func predictIndex(ctx context.Context, c *cli.Client, nodes []string, leadTime t
 	if err != nil {
 		return 0, err
 	}
+
 	start := time.Now()
 	if !syncutil.Sleep(ctx, leadTime/4) {
 		return 0, context.Cause(ctx)
@@ -109,6 +119,7 @@ func predictIndex(ctx context.Context, c *cli.Client, nodes []string, leadTime t
 	if err != nil {
 		return 0, err
 	}
+
 	after = max(after, before) // the most advanced node may have missed the second poll
 	entriesInLeadTime := float64(after-before) * leadTime.Seconds() / time.Since(start).Seconds()
 	return after + 1 + uint64(entriesInLeadTime), nil
@@ -132,7 +143,9 @@ var errOtherCluster = errors.New("another cluster")
 
 // checksumOf returns one node's checksum at a log index. It returns errOtherCluster if the node's
 // data belongs to a cluster other than clusterID.
-func checksumOf(ctx context.Context, c *cli.Client, clusterID, node string, index uint64) (sum skiff.Checksum, err error) {
+func checksumOf(
+	ctx context.Context, c *cli.Client, clusterID, node string, index uint64,
+) (sum skiff.Checksum, err error) {
 	// A client retries after a node's I/O error. Without a deadline, a node with a bad sector would
 	// read its state again and again.
 	options := cli.PinnedOptions()
@@ -149,6 +162,7 @@ func checksumOf(ctx context.Context, c *cli.Client, clusterID, node string, inde
 			return fmt.Errorf("%w: %s has the data of cluster %s, not %s; its log says what to do",
 				errOtherCluster, node, stats.ClusterID, clusterID)
 		}
+
 		hash := func(ctx context.Context) (err error) {
 			sum, err = db.ChecksumAt(ctx, index)
 			return err
@@ -181,13 +195,16 @@ func compareChecksums(answers []cli.Answer[skiff.Checksum]) (verdict error, fina
 		}
 		other, found := byIndex[a.Value.Index]
 		if found && other.Sum != a.Value.Sum {
-			return fmt.Errorf("%w: %s and %s differ at index %d", cli.ErrUnhealthy, other.Address, a.Address, a.Value.Index), true
+			return fmt.Errorf("%w: %s and %s differ at index %d",
+				cli.ErrUnhealthy, other.Address, a.Address, a.Value.Index), true
 		}
 		byIndex[a.Value.Index] = a.Value
 	}
+
 	if len(byIndex) > 1 {
 		return fmt.Errorf("%w: the nodes are at different indices and cannot be compared", cli.ErrUnhealthy), false
 	}
+
 	for _, a := range answers {
 		if isDifferent(a.Err) {
 			return fmt.Errorf("%w: %s differs from the others: %w", cli.ErrUnhealthy, a.Address, a.Err), true
@@ -218,16 +235,21 @@ func printChecksums(e *cli.Env, format string, answers []cli.Answer[skiff.Checks
 		rows[i] = ChecksumRow{Address: a.Address, Index: a.Value.Index, Sum: a.Value.String()}
 		if a.Err != nil {
 			rows[i] = ChecksumRow{
-				Address: a.Address, Differs: isDifferent(a.Err), Damaged: errors.Is(a.Err, skiff.ErrCorrupt), Error: a.Err.Error(),
+				Address: a.Address,
+				Differs: isDifferent(a.Err),
+				Damaged: errors.Is(a.Err, skiff.ErrCorrupt),
+				Error:   a.Err.Error(),
 			}
 		}
 	}
+
 	// Truncate the checksums if the terminal is too narrow. A prefix is enough to compare them.
 	leftWidth := 0 // of the columns ADDRESS and INDEX
 	for _, r := range rows {
 		leftWidth = max(leftWidth, len(fmt.Sprintf("%s  %5d  ", r.Address, r.Index)))
 	}
 	sumWidth := max(terminalWidth(e.Stdout)-leftWidth, 8)
+
 	return cli.PrintRows(e.Stdout, format, rows, "ADDRESS\tINDEX\tSHA-256", func(r ChecksumRow) string {
 		if r.Differs {
 			return r.Address + "\t-\tdiffers"

@@ -37,6 +37,7 @@ damaged or full disks, and what to do about a joined node that is still waiting 
   skiff peers -o jsonl | jq -r .address`,
 		Args: cobra.NoArgs,
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		var peers []skiff.MemberStatus
@@ -47,9 +48,11 @@ damaged or full disks, and what to do about a joined node that is still waiting 
 		if err != nil {
 			return err
 		}
+
 		if line := splitBrain(peers); line != "" && format == "table" {
 			fmt.Fprintln(e.Stderr, line)
 		}
+
 		if format == "table" && len(peers) > manyMembers {
 			slices.SortStableFunc(peers, func(a, b skiff.MemberStatus) int { return displayRank(a) - displayRank(b) })
 		}
@@ -57,6 +60,7 @@ damaged or full disks, and what to do about a joined node that is still waiting 
 		if err := cli.PrintRows(e.Stdout, format, peers, header, cells); err != nil || format != "table" {
 			return err
 		}
+
 		printPeerNotes(e.Stderr, peers)
 		return nil
 	})
@@ -90,16 +94,19 @@ func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 				continue
 			}
 		}
+
 		// VotePending says why a member that has joined is not a voter yet.
 		for _, problem := range []string{p.Error, p.VotePending} {
 			if problem != "" {
-				fmt.Fprintf(w, "%s: %s\n", p.Address, strings.Replace(problem, "unreachable: "+p.Address, "unreachable", 1))
+				fmt.Fprintf(w, "%s: %s\n", p.Address,
+					strings.Replace(problem, "unreachable: "+p.Address, "unreachable", 1))
 			}
 		}
 		for _, line := range nodeProblems(p.Stats) {
 			fmt.Fprintln(w, line)
 		}
 	}
+
 	if unreachable > 0 {
 		fmt.Fprintf(w, "warning: %d of %d nonvoters are unreachable; -o json has the errors, "+
 			"and 'skiff placement set --remove-after 2m' removes such members\n", unreachable, nonvoters)
@@ -176,12 +183,16 @@ func NewLeaderCmd(e *cli.Env) *cobra.Command {
   skiff stats --node $(skiff leader)`,
 		Args: cobra.NoArgs,
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = cli.Formats{"table", "raw", "json", "jsonl"}.Run(func(cmd *cobra.Command, _ []string, format string) error {
+	cmd.RunE = cli.Formats{"table", "raw", "json", "jsonl"}.Run(func(
+		cmd *cobra.Command, _ []string, format string,
+	) error {
 		stats, err := leaderStats(cmd.Context(), c)
 		if err != nil {
 			return err
 		}
+
 		if format == "json" || format == "jsonl" {
 			return cli.PrintJSON(e.Stdout, struct {
 				Leader string `json:"leader"`

@@ -22,6 +22,7 @@ func fitColumns[T any](columns []column[T], rows []T, width int) (header string,
 		byRank[i] = i
 	}
 	slices.SortStableFunc(byRank, func(a, b int) int { return columns[a].rank - columns[b].rank })
+
 	const gap = 2     // spaces between two columns
 	shown := []int{}  // indexes in columns
 	usedWidth := -gap // the first column has no gap before it
@@ -36,6 +37,7 @@ func fitColumns[T any](columns []column[T], rows []T, width int) (header string,
 		}
 	}
 	slices.Sort(shown) // back to left-to-right order
+
 	line := func(text func(i int) string) string {
 		words := make([]string, len(shown))
 		for n, i := range shown {

@@ -38,13 +38,16 @@ has enough voters, the node becomes a standby.`,
   skiff join 10.0.0.4:9490`,
 		Args: cobra.ExactArgs(1),
 	}
+
 	nonvoter := cmd.Flags().Bool("nonvoter", false, "add a read replica, which does not vote")
 	c := cli.NewClient(e, cmd, membershipTimeout)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var options []skiff.JoinOption
 		if *nonvoter {
 			options = append(options, skiff.AsNonvoter)
 		}
+
 		return requestAbout(cmd.Context(), c, args[0], func(ctx context.Context, cluster skiff.Cluster) error {
 			err := retryUntilStarted(ctx, func() error { return cluster.Join(ctx, args[0], options...) })
 			if err == nil && *nonvoter {
@@ -62,7 +65,8 @@ func warnIfVoter(ctx context.Context, e *cli.Env, cluster skiff.Cluster, node st
 	peers, _ := cluster.Peers(ctx)          // an error only costs the warning
 	if slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool { return p.Address == canonical && p.Voter }) {
 		fmt.Fprintf(e.Stderr, "warning: %s stays a voter, since 'skiff join' cannot demote one; "+
-			"run 'skiff leave', restart it with --await-join and join it again, or run 'skiff weaken' to keep it from leading\n", node)
+			"run 'skiff leave', restart it with --await-join and join it again, or run 'skiff weaken' to keep it from leading\n",
+			node)
 	}
 }
 
@@ -98,9 +102,11 @@ Removing a member needs a leader. After a permanent loss of quorum, see
 		Example: `  skiff leave 10.0.0.4:9490`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	force := cmd.Flags().Bool("force", false, "remove the member even if the cluster loses its quorum")
 	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var options []skiff.LeaveOption
 		if *force {
@@ -114,6 +120,7 @@ cluster then has no leader and accepts no writes until other members return.
 				return err
 			}
 		}
+
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			before := countVoters(ctx, db)
 			err := db.Cluster().Leave(ctx, args[0], options...)
@@ -140,6 +147,7 @@ Without ADDRESS, the best-suited other voter is chosen.`,
   skiff transfer 10.0.0.2:9490`,
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		address := ""
@@ -164,8 +172,10 @@ cluster has no leader for four election timeouts (2s by default).`,
 		Example: `  skiff weaken 10.0.0.2:9490 --for 10m`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	d := cmd.Flags().Duration("for", time.Minute, "how long; 0 cancels it")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return requestAbout(cmd.Context(), c, args[0], func(ctx context.Context, cluster skiff.Cluster) error {
 			return cluster.Weaken(ctx, args[0], *d)
@@ -183,6 +193,7 @@ before this command. Stale reads on that node then see those writes.`,
 		Example: `  skiff wait 10.0.0.2:9490 && skiff get k --node 10.0.0.2:9490 --consistency stale`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return requestAbout(cmd.Context(), c, args[0], func(ctx context.Context, cluster skiff.Cluster) error {

@@ -33,12 +33,15 @@ func (e *partitionError) Unwrap() error { return e.err }
 // requestAbout is [cli.Client.Cluster] for a request that makes a member contact node. If the
 // member cannot reach node, requestAbout asks node itself, to tell a partition from a node that is
 // down.
-func requestAbout(ctx context.Context, c *cli.Client, node string, do func(context.Context, skiff.Cluster) error) error {
+func requestAbout(
+	ctx context.Context, c *cli.Client, node string, do func(context.Context, skiff.Cluster) error,
+) error {
 	connected := false
 	err := c.Cluster(ctx, func(ctx context.Context, cluster skiff.Cluster) error {
 		connected = true
 		return do(ctx, cluster)
 	})
+
 	if connected && isUnreachable(err, node) && isRunning(ctx, c, node) {
 		return &partitionError{node, err}
 	}

@@ -40,15 +40,19 @@ and 'skiff placement plan' shows what is missing.`,
   skiff placement set --prefer eu,us`,
 		Args: cobra.NoArgs,
 	}
+
 	survive := cli.Choice{Words: []string{skiff.SurviveNode, skiff.SurviveZone, skiff.SurviveRegion}}
 	cmd.Flags().Var(&survive, "survive", "failure domain whose loss the cluster should survive (default node)")
 	voters := cmd.Flags().Int("voters", 0,
 		"number of voters; other members are standbys (default: the current count, rounded down to an odd number, at least 3)")
 	var prefer []string
 	cli.AddList(cmd.Flags(), &prefer, "prefer", "", "preferred `regions` for the leader, best first; '' for none")
-	replaceAfter := cmd.Flags().Duration("replace-after", 0, "how long a member must be unreachable before it is replaced (default 10s)")
-	removeAfter := cmd.Flags().Duration("remove-after", 0, "how long a member must be unreachable before it is removed; 0 for never")
+	replaceAfter := cmd.Flags().Duration("replace-after", 0,
+		"how long a member must be unreachable before it is replaced (default 10s)")
+	removeAfter := cmd.Flags().Duration("remove-after", 0,
+		"how long a member must be unreachable before it is removed; 0 for never")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
 			p, err := cluster.Placement(ctx)
@@ -60,6 +64,7 @@ and 'skiff placement plan' shows what is missing.`,
 					return err
 				}
 			}
+
 			for flag, change := range map[string]func(){
 				"voters":        func() { p.Voters = *voters },
 				"survive":       func() { p.Survive = survive.Value },
@@ -90,10 +95,13 @@ func defaultVoterCount(ctx context.Context, cluster skiff.Cluster) (int, error) 
 
 func newPlacementShowCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "show", Short: "Print the policy", Args: cobra.NoArgs,
+		Use:     "show",
+		Short:   "Print the policy",
+		Args:    cobra.NoArgs,
 		Long:    `Print the policy.`,
 		Example: `  skiff placement show -o json`,
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
@@ -138,6 +146,7 @@ are listed on standard error.`,
 		Example: `  until plan=$(skiff placement plan) && test -z "$plan"; do sleep 1; done`,
 		Args:    cobra.NoArgs,
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
@@ -148,6 +157,7 @@ are listed on standard error.`,
 			case format != "table":
 				return cli.PrintJSON(e.Stdout, plan)
 			}
+
 			printPlan(e.Stdout, plan)
 			for _, m := range plan.Lost { // unreachable or far behind for --replace-after
 				fmt.Fprintf(e.Stderr, "%s is lost\n", m)
@@ -174,19 +184,24 @@ func printPlan(w io.Writer, p skiff.PlacementPlan) {
 
 func newPlacementClearCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "clear", Short: "Remove the policy; voters and nonvoters stay as they are", Args: cobra.NoArgs,
+		Use:     "clear",
+		Short:   "Remove the policy; voters and nonvoters stay as they are",
+		Args:    cobra.NoArgs,
 		Example: `  skiff placement clear`,
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
 			if err := cluster.SetPlacement(ctx, skiff.Placement{}); err != nil {
 				return err
 			}
+
 			peers, err := cluster.Peers(ctx)
 			for _, p := range peers {
 				if p.Standby {
-					fmt.Fprintf(e.Stderr, "%s stays a nonvoter, and is no longer promoted automatically; 'skiff join' promotes it\n", p.Address)
+					fmt.Fprintf(e.Stderr, "%s stays a nonvoter, and is no longer promoted automatically; 'skiff join' promotes it\n",
+						p.Address)
 				}
 			}
 			return err

@@ -29,6 +29,7 @@ counts only SSTables, and not the latest writes, which are still in memory.`,
   skiff stats --node $(skiff peers -o jsonl | jq -r .address | paste -sd,)`,
 		Args: cobra.NoArgs,
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		if err := c.Check(); err != nil {
@@ -41,6 +42,7 @@ counts only SSTables, and not the latest writes, which are still in memory.`,
 		if len(nodes) == 0 {
 			return fmt.Errorf("%w: no address was discovered in %s", skiff.ErrUnreachable, strings.Join(c.Nodes, ", "))
 		}
+
 		answers := cli.AskAll(nodes, func(node string) (skiff.Stats, error) {
 			return c.NodeStats(cmd.Context(), node)
 		})
@@ -65,12 +67,16 @@ func printStats(e *cli.Env, format string, answers []cli.Answer[skiff.Stats]) er
 	for i, a := range answers {
 		rows[i] = StatsRow{Stats: a.Value}
 		if a.Err != nil {
-			rows[i] = StatsRow{skiff.Stats{Address: a.Address, State: skiff.State(cli.FailedState(a.Err))}, a.Err.Error()}
+			rows[i] = StatsRow{
+				skiff.Stats{Address: a.Address, State: skiff.State(cli.FailedState(a.Err))},
+				a.Err.Error(),
+			}
 		}
 	}
 	if format != "table" {
 		return cli.PrintRows(e.Stdout, format, rows, "", nil)
 	}
+
 	t := tabwriter.NewWriter(e.Stdout, 0, 0, 2, ' ', 0)
 	for _, stat := range statsLines {
 		fmt.Fprint(t, stat.name)
@@ -84,6 +90,7 @@ func printStats(e *cli.Env, format string, answers []cli.Answer[skiff.Stats]) er
 		fmt.Fprintln(t)
 	}
 	err := t.Flush()
+
 	if slices.ContainsFunc(rows, func(r StatsRow) bool { return r.Error == "" && r.StateSize == 0 }) {
 		fmt.Fprintln(e.Stderr, "STATE SIZE counts only SSTables, and not the latest writes, which are still in memory")
 	}

@@ -34,10 +34,12 @@ prints successive tables, separated by an empty line, and does not read keys.`,
   skiff top -o jsonl | jq -c '[.time, .address, .writes_per_second]'`,
 		Args: cobra.NoArgs,
 	}
+
 	var o topOptions
 	cmd.Flags().DurationVar(&o.interval, "interval", time.Second, "refresh interval")
 	cmd.Flags().IntVar(&o.count, "count", 0, "exit after this `number` of updates (default: never)")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		o.format = format
 		switch {
@@ -46,6 +48,7 @@ prints successive tables, separated by an empty line, and does not read keys.`,
 		case o.count < 0:
 			return cli.Usagef("--count %d is negative", o.count)
 		}
+
 		return c.Session(cmd.Context(), func(db *skiff.DB) error { return top(cmd.Context(), c, e, db, o) })
 	})
 	return cmd
@@ -60,6 +63,7 @@ func top(ctx context.Context, c *cli.Client, e *cli.Env, db *skiff.DB, o topOpti
 		return err
 	}
 	defer restore()
+
 	ticker := time.NewTicker(o.interval)
 	defer ticker.Stop()
 	var before []skiff.MemberStatus // the last successful sample, for the rates
@@ -68,6 +72,7 @@ func top(ctx context.Context, c *cli.Client, e *cli.Env, db *skiff.DB, o topOpti
 		if ctx.Err() != nil {
 			return nil
 		}
+
 		rows := topRows(before, peers)
 		if err == nil {
 			before = peers
@@ -75,6 +80,7 @@ func top(ctx context.Context, c *cli.Client, e *cli.Env, db *skiff.DB, o topOpti
 		if err := s.show(rows, err); err != nil {
 			return err
 		}
+
 		switch {
 		case n == o.count && err != nil:
 			return cli.AlreadyReported(err)
@@ -110,11 +116,13 @@ func topRows(previous, peers []skiff.MemberStatus) []TopRow {
 	for _, p := range previous {
 		earlier[p.Address] = p.Stats
 	}
+
 	now := time.Now()
 	rows := make([]TopRow, len(peers))
 	for i, p := range peers {
 		rows[i] = TopRow{Time: now, MemberStatus: p, WritesPerSecond: -1, ReadsPerSecond: -1}
-		if b := earlier[p.Address]; b != nil && p.Stats != nil && p.Stats.Uptime > b.Uptime { // otherwise the node was restarted
+		if b := earlier[p.Address]; b != nil && p.Stats != nil &&
+			p.Stats.Uptime > b.Uptime { // otherwise the node was restarted
 			seconds := (p.Stats.Uptime - b.Uptime).Seconds()
 			rows[i].WritesPerSecond = float64(p.Stats.Writes.OK-b.Writes.OK) / seconds
 			rows[i].ReadsPerSecond = float64(p.Stats.Reads.Total().OK-b.Reads.Total().OK) / seconds

@@ -76,11 +76,13 @@ func (s *screen) cancelOnQuitKey(ctx context.Context) (_ context.Context, restor
 	if !s.live || !cli.IsTerminal(s.e.Stdin) {
 		return ctx, func() {}, nil
 	}
+
 	stdin := s.e.Stdin.(*os.File)
 	before, err := term.MakeRaw(int(stdin.Fd()))
 	if err != nil {
 		return nil, nil, err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	go func() { // may leak, but the process exits soon after top returns
 		defer cancel()
@@ -121,6 +123,7 @@ func (s *screen) show(rows []TopRow, failure error) error {
 		}
 		s.showProblems(&text, rows)
 	}
+
 	s.hasPrinted = true
 	out := text.String()
 	if s.live {
@@ -161,6 +164,7 @@ func slowLine(rows []TopRow) string {
 	if latest == nil {
 		return ""
 	}
+
 	phase, longest := "leader", latest.Leader // time spent waiting for a leader
 	for _, p := range []struct {
 		name string
@@ -170,6 +174,7 @@ func slowLine(rows []TopRow) string {
 			phase, longest = p.name, p.took
 		}
 	}
+
 	return fmt.Sprintf("slow %s: %s (%s), %s ago at %s",
 		latest.Request, cli.TimeCell(latest.Total), phase, latest.Ago.Round(time.Second), address)
 }

@@ -16,8 +16,9 @@ import (
 func TestTopRates(t *testing.T) {
 	peer := func(address string, uptime time.Duration, writes, reads uint64) skiff.MemberStatus {
 		return skiff.MemberStatus{Address: address, Stats: &skiff.Stats{
-			Uptime: uptime, Writes: skiff.WriteStats{OK: writes},
-			Reads: skiff.ReadStats{Linearizable: skiff.ReadCounts{OK: reads}, Stale: skiff.ReadCounts{OK: 1}},
+			Uptime: uptime,
+			Writes: skiff.WriteStats{OK: writes},
+			Reads:  skiff.ReadStats{Linearizable: skiff.ReadCounts{OK: reads}, Stale: skiff.ReadCounts{OK: 1}},
 		}}
 	}
 	down := func(address string) skiff.MemberStatus { return skiff.MemberStatus{Address: address} }
@@ -80,10 +81,21 @@ func TestTopInPlace(t *testing.T) {
 
 // Each value is aligned with its heading, and a narrow terminal gets the most important columns.
 func TestTopColumns(t *testing.T) {
-	row := TopRow{MemberStatus: skiff.MemberStatus{
-		Address: "/ip4/127.0.0.1/tcp/9490", Role: skiff.StateFollower, Connected: true, Zone: "eu-1", Lag: 12, LagBytes: 1536,
-		LastContact: 20 * time.Millisecond, Latency: time.Millisecond, Stats: &skiff.Stats{},
-	}, WritesPerSecond: 12345, ReadsPerSecond: 123456}
+	row := TopRow{
+		MemberStatus: skiff.MemberStatus{
+			Address:     "/ip4/127.0.0.1/tcp/9490",
+			Role:        skiff.StateFollower,
+			Connected:   true,
+			Zone:        "eu-1",
+			Lag:         12,
+			LagBytes:    1536,
+			LastContact: 20 * time.Millisecond,
+			Latency:     time.Millisecond,
+			Stats:       &skiff.Stats{},
+		},
+		WritesPerSecond: 12345,
+		ReadsPerSecond:  123456,
+	}
 	row.Stats.Writes.Latency = skiff.Latency{P50: 2 * time.Millisecond, P99: 3 * time.Millisecond}
 	row.Stats.Reads.Latency = skiff.Latency{P50: 4 * time.Millisecond, P99: 5 * time.Millisecond}
 
