@@ -23,11 +23,17 @@ type APIOptions struct {
 // AddAPIFlags adds --api and its companions. The API gets a quarter of the connections that the file
 // descriptor limit allows for clients, and at least 16.
 func AddAPIFlags(flags *pflag.FlagSet) *APIOptions {
-	o := &APIOptions{HTTPOptions: HTTPOptions{flag: "--api", Conns: max(descriptors.Plan().Clients/4, 16), Protocols: []string{"h2"}}}
+	o := &APIOptions{HTTPOptions: HTTPOptions{
+		flag:      "--api",
+		Conns:     max(descriptors.Plan().Clients/4, 16),
+		Protocols: []string{"h2"},
+	}}
 	flags.StringVar(&o.Address, "api", "",
 		"serve the HTTP key-value API at this `host:port`; with TLS, clients need a certificate or an access token")
-	cli.AddList(flags, &o.Origins, "api-origin", "", "browser `origins` that may use --api (CORS), such as https://app.example")
-	flags.DurationVar(&o.Timeout, "api-timeout", 0, "timeout of a request at --api; set it no higher than the clients' (default 10s)")
+	cli.AddList(flags, &o.Origins, "api-origin", "",
+		"browser `origins` that may use --api (CORS), such as https://app.example")
+	flags.DurationVar(&o.Timeout, "api-timeout", 0,
+		"timeout of a request at --api; set it no higher than the clients' (default 10s)")
 	return o
 }
 
@@ -47,8 +53,10 @@ func (o *APIOptions) Check(node *skiff.Options, hasGroups bool, insecure bool) e
 	case !hasPort(o.Address):
 		return cli.Usagef("--api: %q is not host:port", o.Address)
 	case !o.IsLoopback() && node.TLS == nil && !insecure:
-		return cli.Usagef("%s has no authentication, so any client could read and write all keys: use TLS, or --insecure", o.Address)
+		return cli.Usagef("%s has no authentication, so any client could read and write all keys: use TLS, or --insecure",
+			o.Address)
 	}
+
 	for _, origin := range o.Origins {
 		normalized, _ := httputil.NormalizeOrigin(origin) // Publish prints its warning
 		if err := http.NewCrossOriginProtection().AddTrustedOrigin(normalized); err != nil {
@@ -56,6 +64,7 @@ func (o *APIOptions) Check(node *skiff.Options, hasGroups bool, insecure bool) e
 		}
 		o.corsOrigins = append(o.corsOrigins, normalized)
 	}
+
 	o.MaxStreams = max(o.Conns/2, 1)                  // leave the other half for short requests
 	const defaultMemory, bodiesInMemory = 64 << 20, 4 // see web.Options.Memory
 	o.Memory = max(defaultMemory, bodiesInMemory*int64(node.MaxBatchSize))
@@ -80,6 +89,7 @@ func (o *APIOptions) Publish(e *cli.Env, tlsOptions *skiff.TLS, node *skiff.Node
 			fmt.Fprintf(e.Stderr, "warning: --api-origin: %v\n", err)
 		}
 	}
+
 	server, err := o.Listen(e, withProbes(node, web.Handler(node.DB(), o.Options)), tlsOptions)
 	return server.Close, err
 }

@@ -38,8 +38,10 @@ func RetryDuringBoot(ctx context.Context, e *cli.Env, o *skiff.TLS, addr string,
 		if problem == "" || time.Since(begun) >= bootTimeout {
 			return err
 		}
+
 		if problem != lastReported {
-			fmt.Fprintf(e.Stderr, "warning: %s: %s; trying again for %v\n", problem, strings.Join(cli.Messages(err), "; "), bootTimeout)
+			fmt.Fprintf(e.Stderr, "warning: %s: %s; trying again for %v\n",
+				problem, strings.Join(cli.Messages(err), "; "), bootTimeout)
 			lastReported = problem
 		}
 		if !syncutil.Sleep(ctx, bootRetryInterval) {
@@ -56,7 +58,8 @@ func bootProblem(err error, o *skiff.TLS, addr string) string {
 	switch {
 	case errors.Is(err, syscall.EADDRNOTAVAIL), unresolved:
 		return "this machine does not have the address yet"
-	case o != nil && errors.As(err, &invalid) && strings.HasPrefix(invalid.Field, "TLS.") && certificateNotYetValid(o, addr):
+	case o != nil && errors.As(err, &invalid) && strings.HasPrefix(invalid.Field, "TLS.") &&
+		certificateNotYetValid(o, addr):
 		return "the clock of this machine may be wrong"
 	}
 	return ""
@@ -71,6 +74,7 @@ func certificateNotYetValid(o *skiff.TLS, addr string) bool {
 			err = layer.Identify(a.String()) // verifies the certificate as other members would
 		}
 	}
+
 	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
 	// x509.Expired covers both ends of the validity period.
 	return ok && invalid.Reason == x509.Expired && time.Now().Before(invalid.Cert.NotBefore)

@@ -89,6 +89,7 @@ func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, tlsOptions *skiff
 	case err != nil:
 		return nil, cli.Usagef("%s: %w", cmp.Or(o.flag, "--http"), err)
 	}
+
 	l, err := net.Listen("tcp", o.Address)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", cmp.Or(o.flag, "--http"), err)
@@ -100,6 +101,7 @@ func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, tlsOptions *skiff
 		}
 		l = tls.NewListener(l, layer.HTTP(o.Protocols...))
 	}
+
 	s := &HTTPServer{server: o.NewServer(e, handler), served: make(chan error, 1)}
 	go func() { s.served <- s.server.Serve(l) }()
 	fmt.Fprintf(e.Stderr, "%s on %s\n", strings.TrimPrefix(cmp.Or(o.flag, "--http"), "--"), l.Addr())
@@ -126,7 +128,9 @@ func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 
 // ListenWithRetry is like Listen, but retries while the booting machine does not have the address
 // yet. The server decompresses request bodies, such as batches of events.
-func (o *HTTPOptions) ListenWithRetry(ctx context.Context, e *cli.Env, handler http.Handler, tlsOptions *skiff.TLS) (s *HTTPServer, err error) {
+func (o *HTTPOptions) ListenWithRetry(
+	ctx context.Context, e *cli.Env, handler http.Handler, tlsOptions *skiff.TLS,
+) (s *HTTPServer, err error) {
 	err = RetryDuringBoot(ctx, e, nil, "", func() error {
 		s, err = o.Listen(e, httputil.Decompress(handler), tlsOptions)
 		return err
@@ -139,11 +143,13 @@ func (s *HTTPServer) Close() error {
 	if s == nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	if s.server.Shutdown(ctx) != nil {
 		_ = s.server.Close() // for example during a profile
 	}
+
 	if err := <-s.served; !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("http: %w", err)
 	}
@@ -169,6 +175,7 @@ func (o *HTTPOptions) Mux(metrics http.Handler) (mux, private *http.ServeMux) {
 	mux, private = http.NewServeMux(), http.NewServeMux()
 	mux.Handle("/", requireCertificate(o.requireTrustedHost(private)))
 	mux.Handle("GET /metrics", requireCertificate(metrics))
+
 	if o.pprof {
 		private.HandleFunc("/debug/pprof/", pprof.Index)
 		private.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
@@ -182,14 +189,18 @@ func (o *HTTPOptions) Mux(metrics http.Handler) (mux, private *http.ServeMux) {
 // CollectorsOf returns the collectors of all metrics that the command exports for a node.
 func CollectorsOf(node *skiff.Node) []prometheus.Collector {
 	return []prometheus.Collector{
-		skiffprom.New(node), skiffprom.NewMemberInfo(node), skiffprom.NewLinks(node.DB()), skiffprom.NewMirrors(node.DB()),
+		skiffprom.New(node),
+		skiffprom.NewMemberInfo(node),
+		skiffprom.NewLinks(node.DB()),
+		skiffprom.NewMirrors(node.DB()),
 	}
 }
 
 // MetricsHandler serves the metrics of the given collectors, plus Go runtime and process metrics.
 func MetricsHandler(c ...prometheus.Collector) http.Handler {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(append(c, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))...)
+	registry.MustRegister(append(c,
+		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))...)
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
 }
 
