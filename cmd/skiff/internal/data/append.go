@@ -23,10 +23,14 @@ reads standard input, byte for byte.`,
   skiff scan --prefix event/`,
 		Args: cobra.RangeArgs(1, 2),
 	}
+
 	file := cmd.Flags().String("file", "", "read the value from `file`")
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewWriter(e, cmd)
-	cmd.RunE = cli.Formats{"raw", "table", "hex", "json", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
+
+	cmd.RunE = cli.Formats{"raw", "table", "hex", "json", "jsonl"}.Run(func(
+		cmd *cobra.Command, args []string, format string,
+	) error {
 		prefix, err := keys.Parse(args[0])
 		if err != nil {
 			return err
@@ -38,11 +42,13 @@ reads standard input, byte for byte.`,
 		if err != nil {
 			return err
 		}
+
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			key, err := db.Append(ctx, prefix, value)
 			if err != nil {
 				return err
 			}
+
 			if format == "json" {
 				format = "jsonl" // one object, not an array
 			}

@@ -43,8 +43,10 @@ For conditional writes, use 'skiff txn'.`,
   skiff batch --file operations.txt
   printf 'put a 1\ndel b\n' | skiff batch`,
 	}
+
 	file := cmd.Flags().String("file", "-", "read operations from `file`")
 	c := cli.NewWriter(e, cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := c.Check(); err != nil {
 			return err
@@ -53,6 +55,7 @@ For conditional writes, use 'skiff txn'.`,
 		if err != nil {
 			return err
 		}
+
 		return c.Request(cmd.Context(), func(_ context.Context, db *skiff.DB) error {
 			return db.Write(&t.Batch, nil)
 		})
@@ -71,10 +74,14 @@ func newTransaction(conditional bool) *transaction {
 // readTransaction parses args, and then the lines of --file. Without either, it reads standard
 // input. An error in an argument is a usage error. If conditional is set, "if" lines are allowed:
 // "txn" accepts them, "batch" does not.
-func readTransaction(cmd *cobra.Command, e *cli.Env, args []string, file string, conditional bool) (*transaction, error) {
+func readTransaction(
+	cmd *cobra.Command, e *cli.Env, args []string, file string, conditional bool,
+) (*transaction, error) {
 	t := newTransaction(conditional)
 	if len(args) > 0 {
-		if err := t.decode(cli.NewLines("arguments", strings.NewReader(strings.Join(args, "\n")), maxBatchLine), e.Stderr); err != nil {
+		if err := t.decode(
+			cli.NewLines("arguments", strings.NewReader(strings.Join(args, "\n")), maxBatchLine), e.Stderr,
+		); err != nil {
 			return nil, cli.Usagef("%w", err)
 		}
 		if !cmd.Flags().Changed("file") || file == "" {
@@ -82,6 +89,7 @@ func readTransaction(cmd *cobra.Command, e *cli.Env, args []string, file string,
 			return t, nil
 		}
 	}
+
 	in, err := cli.OpenInput(cmd.Context(), e, file)
 	if err != nil {
 		return nil, err
@@ -101,6 +109,7 @@ func (t *transaction) decode(in *cli.Lines, warnings io.Writer) error {
 		if err != nil {
 			return err
 		}
+
 		if err := t.decodeLine(bytes.TrimSpace(line)); err != nil {
 			return in.Fail(err)
 		}
@@ -119,6 +128,7 @@ func (t *transaction) decodeLine(line []byte) error {
 	if !utf8.Valid(line) {
 		return errors.New("not valid UTF-8: write the operation in JSON")
 	}
+
 	words, err := cli.SplitWords(string(line))
 	switch {
 	case err != nil:

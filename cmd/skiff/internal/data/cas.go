@@ -25,9 +25,11 @@ does not exist. If the comparison fails, nothing is written and the exit code is
   date | skiff cas started - --version 0`,
 		Args: cobra.RangeArgs(2, 3),
 	}
+
 	version := cmd.Flags().Uint64("version", 0, "expect this `version` instead of a value")
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewWriter(e, cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		format, err := versionFormat(cmd)
 		if err != nil {
@@ -41,6 +43,7 @@ does not exist. If the comparison fails, nothing is written and the exit code is
 		if byVersion != (len(args) == 2) {
 			return cli.Usagef("give KEY, OLD and NEW, or KEY, NEW and --version")
 		}
+
 		if err := c.Check(); err != nil {
 			return err
 		}
@@ -48,10 +51,12 @@ does not exist. If the comparison fails, nothing is written and the exit code is
 		if err != nil {
 			return err
 		}
+
 		expected := skiff.IfVersion(key, *version)
 		if !byVersion {
 			expected = skiff.IfValue(key, []byte(args[1]))
 		}
+
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			batch := new(leveldb.Batch)
 			batch.Put(key, value)

@@ -38,18 +38,22 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
   skiff dump | jq -r '.key // empty'`,
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	format := cli.Choice{Value: "jsonl", Words: []string{"jsonl", "tsv"}}
 	cmd.Flags().Var(&format, "format", "line format")
 	compress := cmd.Flags().Bool("gzip", false, "compress with gzip")
 	c := cli.NewReader(e, cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			ctx := cmd.Context()
 			defer context.AfterFunc(ctx, func() { _ = db.Close() })() // also interrupts a blocked iterator
+
 			name := "-"
 			if len(args) > 0 {
 				name = args[0]
 			}
+
 			records := 0
 			err := cli.WriteOutput(e, name, func(w io.Writer) (err error) {
 				records, err = dump(ctx, db, w, format.Value, *compress)
@@ -58,6 +62,7 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 				}
 				return err
 			})
+
 			if err == nil {
 				fmt.Fprintf(e.Stderr, "dumped %d records to %s, without permissions and policies, and without TTLs: "+
 					"'skiff backup' keeps all of that\n", records, cli.OutputName(name))
@@ -73,11 +78,13 @@ func isBackup(name string) bool {
 	if !cli.IsReplaced(name) {
 		return false
 	}
+
 	f, err := os.Open(name)
 	if err != nil {
 		return false
 	}
 	defer func() { _ = f.Close() }() // nothing was written
+
 	start := make([]byte, backup.MagicLen)
 	if plain, err := cli.Gunzip(f); err == nil {
 		_, _ = io.ReadFull(plain, start) // a shorter file is no backup
@@ -98,7 +105,9 @@ func keepBackup(e *cli.Env, name string) error {
 	if err := errors.Join(kept.Close(), os.Rename(path, kept.Name())); err != nil {
 		return err
 	}
-	fmt.Fprintf(e.Stderr, "warning: dump writes %s, which was a backup; that backup is now %s, and 'skiff restore' reads it\n", name, kept.Name())
+
+	fmt.Fprintf(e.Stderr, "warning: dump writes %s, which was a backup; that backup is now %s, and 'skiff restore' reads it\n",
+		name, kept.Name())
 	return nil
 }
 
@@ -109,21 +118,26 @@ func dump(ctx context.Context, db *skiff.DB, w io.Writer, format string, compres
 			err = context.Cause(ctx)
 		}
 	}()
+
 	if compress {
 		z := gzip.NewWriter(w)
 		defer func() { err = errors.Join(err, z.Close()) }()
 		w = z
 	}
+
 	it := reopen.Iterator(func() iterator.Iterator { return db.NewIterator(nil, nil) }, iterator.Iterator.First)
 	defer it.Release()
-	version, cluster, err := latestVersion(ctx, db) // read after the iterator was opened, so no record has a later version
+	// read after the iterator was opened, so no record has a later version
+	version, cluster, err := latestVersion(ctx, db)
 	if err != nil {
 		return 0, err
 	}
+
 	out, err := newDumpWriter(w, format, dumpOrigin{Version: version, Cluster: cluster})
 	if err != nil {
 		return 0, err
 	}
+
 	// Ascending order, no limit, keys with values.
 	if err := writeRecords(ctx, out.RecordWriter, it, iterator.Iterator.Next, 0, false); err != nil {
 		return out.Written, err

@@ -96,6 +96,7 @@ func (d *dumpLines) Next() ([]byte, error) {
 	case !d.Terminated:
 		return nil, d.Fail(errors.New("the dump is truncated within this line"))
 	}
+
 	d.addToChecksum(line)
 	d.records++
 	return line, nil
@@ -116,6 +117,7 @@ func (d *dumpLines) readHeader(line []byte) error {
 		return d.Fail(fmt.Errorf("a dump of format %d, which a later version of Skiff has made; this one reads format %d",
 			header.Dump.Format, dumpFormat))
 	}
+
 	d.isDump = true
 	d.addToChecksum(line)
 	return d.checkOrigin(*header.Dump)
@@ -130,8 +132,10 @@ func (d *dumpLines) readTrailer(line []byte) error {
 	}
 	if found := (dumpEnd{d.records, hex.EncodeToString(d.sum.Sum(nil))}); *trailer.End != found {
 		return d.Fail(fmt.Errorf("the dump was changed since it was made: it had %d records with checksum %s, and has %d with %s; "+
-			"without its first and last line it is loaded as it is", trailer.End.Records, trailer.End.SHA256, found.Records, found.SHA256))
+			"without its first and last line it is loaded as it is",
+			trailer.End.Records, trailer.End.SHA256, found.Records, found.SHA256))
 	}
+
 	d.complete = true
 	return nil
 }

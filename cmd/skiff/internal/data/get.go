@@ -37,14 +37,19 @@ less precise for older versions.`,
   skiff get photo > photo.jpg`,
 		Args: cobra.ExactArgs(1),
 	}
+
 	versions := cmd.Flags().Bool("versions", false, "also print the version of the key")
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewReader(e, cmd)
-	cmd.RunE = cli.Formats{"raw", "hex", "json", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
+
+	cmd.RunE = cli.Formats{"raw", "hex", "json", "jsonl"}.Run(func(
+		cmd *cobra.Command, args []string, format string,
+	) error {
 		key, err := keys.Parse(args[0])
 		if err != nil {
 			return err
 		}
+
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			value, version, err := db.GetVersioned(ctx, key)
 			// With --versions, a missing key is printed as version 0, and its error is returned
@@ -52,6 +57,7 @@ less precise for older versions.`,
 			if err != nil && (!*versions || !errors.Is(err, leveldb.ErrNotFound)) {
 				return withKey(key, err)
 			}
+
 			r := records.Record{Key: key, Value: value, Versioned: *versions, Version: version}
 			if *versions && strings.HasPrefix(format, "json") {
 				var timeErr error
@@ -59,6 +65,7 @@ less precise for older versions.`,
 					return timeErr
 				}
 			}
+
 			formatRequested := cmd.Flag("output").Value.String() == format
 			readable := cli.IsTerminal(e.Stdout) && !formatRequested // "-o raw" changes nothing
 			if printErr := printValue(e.Stdout, format, r, readable); printErr != nil {
@@ -118,13 +125,18 @@ func NewHasCmd(e *cli.Env) *cobra.Command {
   skiff has user/1 > /dev/null && echo there`,
 		Args: cobra.ExactArgs(1),
 	}
+
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewReader(e, cmd)
-	cmd.RunE = cli.Formats{"table", "raw", "json", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
+
+	cmd.RunE = cli.Formats{"table", "raw", "json", "jsonl"}.Run(func(
+		cmd *cobra.Command, args []string, format string,
+	) error {
 		key, err := keys.Parse(args[0])
 		if err != nil {
 			return err
 		}
+
 		return c.Request(cmd.Context(), func(_ context.Context, db *skiff.DB) error {
 			found, err := db.Has(key, nil)
 			if err != nil {
@@ -146,6 +158,7 @@ func printFound(w io.Writer, format string, key []byte, found bool) error {
 	if format == "json" || format == "jsonl" {
 		out = string(records.AppendField([]byte("{"), "key", key)) + `,"found":` + out[:len(out)-1] + "}\n"
 	}
+
 	if _, err := io.WriteString(w, out); err != nil {
 		return err
 	}

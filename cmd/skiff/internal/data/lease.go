@@ -44,6 +44,7 @@ Nodes of version 0.7.0 or earlier do not report that.
   skiff lease list -o jsonl`,
 		Args: cobra.NoArgs,
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		leases := []skiff.LeaseStatus{}
@@ -59,6 +60,7 @@ Nodes of version 0.7.0 or earlier do not report that.
 		if err != nil {
 			return err
 		}
+
 		return cli.PrintRows(e.Stdout, format, leases, "LEASE\tTTL\tLEFT\tFIRST KEY", func(l skiff.LeaseStatus) string {
 			if l.MoreKeys {
 				l.Key += " (and more)"
@@ -81,6 +83,7 @@ held the lock or role that the keys represent.
 		Example: `  skiff lease revoke 4817263549102837`,
 		Args:    cobra.MinimumNArgs(1),
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ids := make([]uint64, len(args))
@@ -91,6 +94,7 @@ held the lock or role that the keys represent.
 			}
 			ids[i] = id
 		}
+
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			for _, id := range ids {
 				if err := db.Leases().Revoke(ctx, id); err != nil {

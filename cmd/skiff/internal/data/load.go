@@ -106,6 +106,7 @@ func NewLoadCmd(e *cli.Env) *cobra.Command {
   jq -c '.[] | {key: "user/\(.id)", value: tojson}' users.json | skiff load -
   skiff dump --node OLD | skiff load - --node NEW --new-versions`,
 	}
+
 	o := addLoadFlags(cmd.Flags())
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if o.levelDB != "" {
@@ -114,15 +115,18 @@ func NewLoadCmd(e *cli.Env) *cobra.Command {
 		return cobra.ExactArgs(1)(cmd, args)
 	}
 	c := cli.NewClient(e, cmd, 30*time.Second)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		o.timeout, o.formatGiven = c.Timeout, cmd.Flag("format").Changed
 		if err := errors.Join(o.validate(), o.checkLevelDB(cmd)); err != nil {
 			return err
 		}
+
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			if o.levelDB != "" {
 				return loadLevelDB(cmd.Context(), e, db, o)
 			}
+
 			o.fitLimits(cmd.Context(), db, cmd.Flags())
 			if cmd.Flags().Changed("ttl") {
 				db = db.WithTTL(o.ttl)
@@ -139,7 +143,8 @@ func addLoadFlags(flags *pflag.FlagSet) *loadOptions {
 	flags.IntVar(&o.batchRecords, "batch", 500, "at most `n` records per batch")
 	flags.IntVar(&o.batchBytes, "batch-bytes", 1<<20, "at most `n` bytes per batch, unless it has a single record")
 	flags.IntVar(&o.parallel, "parallel", 4, "at most `n` concurrent batches")
-	flags.IntVar(&o.maxLine, "max-line", 64<<20, "at most `n` bytes per line; the default grows with raised size limits")
+	flags.IntVar(&o.maxLine, "max-line", 64<<20,
+		"at most `n` bytes per line; the default grows with raised size limits")
 	flags.BoolVar(&o.newVersions, "new-versions", false,
 		"load a dump even if versions will be reused; safe if no client depends on old versions or appended keys")
 	flags.BoolVar(&o.ifAbsent, "if-absent", false, "write only keys that do not exist")
@@ -159,10 +164,13 @@ func (o *loadOptions) fitLimits(ctx context.Context, db *skiff.DB, flags *pflag.
 	if err != nil {
 		return
 	}
+
 	if !flags.Changed("max-line") {
 		const escapedByte, otherFields = len(`\u0000`), 1 << 10
-		o.maxLine = max(o.maxLine, escapedByte*min(limits.MaxKeySize+limits.MaxValueSize, limits.MaxBatchSize)+otherFields)
+		o.maxLine = max(o.maxLine,
+			escapedByte*min(limits.MaxKeySize+limits.MaxValueSize, limits.MaxBatchSize)+otherFields)
 	}
+
 	records, bytes := batchBounds(limits, o.ifAbsent)
 	if !flags.Changed("batch-bytes") {
 		o.batchBytes = min(o.batchBytes, bytes)
@@ -191,6 +199,7 @@ func (o *loadOptions) validate() error {
 func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOptions) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	in, err := cli.OpenInput(ctx, e, name)
 	if err != nil {
 		return err
@@ -198,35 +207,43 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	defer func() { _ = in.Close() }()
 	if f, ok := in.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.IsDir() {
-			return fmt.Errorf("%s is a directory: if it is a plain goleveldb, load it with --leveldb %s", name, shell.Quote(name))
+			return fmt.Errorf("%s is a directory: if it is a plain goleveldb, load it with --leveldb %s",
+				name, shell.Quote(name))
 		}
 	}
+
 	if err := o.chooseFormat(in, name); err != nil {
 		return err
 	}
+
 	o.listOwned = func() ([][]byte, error) { return ownedPrefixes(ctx, db) }
 	identity, err := describeLoad(ctx, db, name, in, o)
 	if err != nil {
 		return err
 	}
+
 	checkOrigin := func(from dumpOrigin) error { return o.checkDumpVersion(ctx, db, cli.InputName(name), from) }
 	if err := o.verifyDumpFile(in, cli.InputName(name), checkOrigin); err != nil {
 		return err
 	}
+
 	resume, err := openResumeFile(o.resumePath, identity)
 	if err != nil {
 		return err
 	}
+
 	bar := cli.NewProgress(e.Stderr, identity.Size)
 	text, err := o.openText(io.TeeReader(in, bar))
 	if err != nil {
 		return fmt.Errorf("%s: %w", cli.InputName(name), err)
 	}
+
 	start := time.Now()
 	l := newLoader(db.InBackground(), o, resume, cancel, e.Stderr) // low-priority writes
 	input := newDumpLines(o.newLines(cli.InputName(name), text), checkOrigin)
 	err = l.load(ctx, input)
 	bar.Done()
+
 	switch {
 	case err == nil:
 		fmt.Fprintln(e.Stderr, loadSummary(l.records, l.bytes, time.Since(start)))
@@ -241,7 +258,8 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 			}
 		}
 		if o.skippedOwned > 0 {
-			fmt.Fprintf(e.Stderr, "skipped %d keys that only their owner can change, such as a mirror's replica\n", o.skippedOwned)
+			fmt.Fprintf(e.Stderr, "skipped %d keys that only their owner can change, such as a mirror's replica\n",
+				o.skippedOwned)
 		}
 		l.appended.warnIfAhead(ctx, e, db, o.timeout)
 	case l.records > 0:
@@ -259,6 +277,7 @@ func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 	if err != nil || !regular || o.formatGiven || !isTable {
 		return err
 	}
+
 	if text, err := cli.Gunzip(f); err == nil { // otherwise the load itself reports the error
 		in := cli.NewLines(name, text, o.maxLine)
 		// Find the first record: skip empty lines and the header of a dump.
@@ -270,6 +289,7 @@ func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 			o.format.Value = extension
 		}
 	}
+
 	_, err = f.Seek(0, io.SeekStart)
 	return err
 }
@@ -299,12 +319,14 @@ func (o *loadOptions) checkDumpVersion(ctx context.Context, db *skiff.DB, name s
 	if o.newVersions {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	version, cluster, err := latestVersion(ctx, db.WithContext(ctx))
 	if err != nil || version >= from.Version {
 		return err
 	}
+
 	return cli.Usagef("%s was dumped from cluster %s at version %d, and cluster %s is only at version %d: a version that a client has already read "+
 		"could be reused for different data. If no client uses old versions or appended keys, load it with --new-versions. "+
 		"To create a cluster that continues the old versions, restore a backup with 'skiff restore'",
@@ -334,14 +356,17 @@ func (a *latestAppended) warnIfAhead(ctx context.Context, e *cli.Env, db *skiff.
 	if a.version == 0 {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	version, _, err := latestVersion(ctx, db.WithContext(ctx))
 	if err == nil && version >= a.version {
 		return
 	}
+
 	fmt.Fprintf(e.Stderr, "warning: the key %q looks as if 'skiff append' had made it, at version %d of another cluster: until this cluster has "+
-		"reached that version, new keys sort before such keys, and can be equal to deleted ones; append under another prefix\n", a.key, a.version)
+		"reached that version, new keys sort before such keys, and can be equal to deleted ones; append under another prefix\n",
+		a.key, a.version)
 }
 
 // verifyDumpFile checks the record count and checksum of a dump in a regular file before anything
@@ -352,6 +377,7 @@ func (o *loadOptions) verifyDumpFile(in io.Reader, name string, checkOrigin func
 	if err != nil || !regular {
 		return err
 	}
+
 	text, err := o.openText(f)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
@@ -359,6 +385,7 @@ func (o *loadOptions) verifyDumpFile(in io.Reader, name string, checkOrigin func
 	if err := newDumpLines(o.newLines(name, text), checkOrigin).verifyAll(); err != nil {
 		return err
 	}
+
 	_, err = f.Seek(0, io.SeekStart)
 	return err
 }
@@ -380,6 +407,7 @@ func describeLoad(ctx context.Context, db *skiff.DB, name string, in io.Reader, 
 			return state, err
 		}
 	}
+
 	if o.resumePath == "" {
 		return state, nil
 	}
@@ -426,5 +454,6 @@ func resumeAdvice(name string, r *resumeFile) string {
 	if r.path == "" {
 		return loaded + "; loading it again from the start does no harm"
 	}
-	return fmt.Sprintf("%s; the same command with --resume %s continues from there, unless the size of the file changes", loaded, shell.Quote(r.path))
+	return fmt.Sprintf("%s; the same command with --resume %s continues from there, unless the size of the file changes",
+		loaded, shell.Quote(r.path))
 }

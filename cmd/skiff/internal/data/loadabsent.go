@@ -22,6 +22,7 @@ func writeAbsent(ctx context.Context, db *skiff.DB, b *leveldb.Batch) (existed i
 		if err := b.Replay(values); err != nil {
 			return 0, err
 		}
+
 		keyCount := len(values)
 		if err := reopen.Do(func() error { return values.removeExisting(db) }); err != nil {
 			return 0, err
@@ -29,6 +30,7 @@ func writeAbsent(ctx context.Context, db *skiff.DB, b *leveldb.Batch) (existed i
 		if len(values) == 0 {
 			return keyCount, nil
 		}
+
 		absent := new(leveldb.Batch)
 		conditions := []skiff.Condition{}
 		for key, value := range values {
@@ -54,6 +56,7 @@ func (v batchValues) removeExisting(db *skiff.DB) error {
 	if len(v) == 0 {
 		return nil
 	}
+
 	keys := slices.Sorted(maps.Keys(v))
 	it := db.NewKeyIterator(&util.Range{Start: []byte(keys[0]), Limit: []byte(keys[len(keys)-1] + "\x00")}, nil)
 	defer it.Release()
@@ -72,6 +75,7 @@ func (v batchValues) removeExisting(db *skiff.DB) error {
 			delete(v, key)
 		}
 	}
+
 	if !errors.Is(it.Error(), skiff.ErrDenied) {
 		return it.Error()
 	}

@@ -41,7 +41,14 @@ type loader struct {
 }
 
 func newLoader(db *skiff.DB, o *loadOptions, resume *resumeFile, cancel func(), warnings io.Writer) *loader {
-	return &loader{db: db, o: o, cancel: cancel, slots: make(chan struct{}, o.parallel), resume: resume, warnings: warnings}
+	return &loader{
+		db:       db,
+		o:        o,
+		cancel:   cancel,
+		slots:    make(chan struct{}, o.parallel),
+		resume:   resume,
+		warnings: warnings,
+	}
 }
 
 // load writes all records that an earlier attempt (--resume) has not loaded. If a line is invalid,
@@ -54,6 +61,7 @@ func (l *loader) load(ctx context.Context, in *dumpLines) error {
 	if err == nil {
 		err = l.submitAll(ctx, in)
 	}
+
 	l.writers.Wait()
 	if l.err != nil {
 		err = l.err // the root cause; submitAll only saw the cancellation
@@ -89,7 +97,8 @@ func (l *loader) skipLoaded(in *dumpLines) error {
 	for in.Number < done {
 		_, err := in.Next()
 		if errors.Is(err, io.EOF) {
-			return fmt.Errorf("%s has only %d lines, but %s says that %d are loaded", in.Name, in.Number, l.resume.path, done)
+			return fmt.Errorf("%s has only %d lines, but %s says that %d are loaded",
+				in.Name, in.Number, l.resume.path, done)
 		}
 		if err != nil {
 			return err
@@ -129,6 +138,7 @@ func (l *loader) nextRecord(in *dumpLines) (records.Record, error) {
 		if len(bytes.TrimRight(line, " ")) == 0 || l.isEmptyRow(in, line) {
 			continue
 		}
+
 		r, err := l.decode(line)
 		if errors.Is(err, errNoRecord) {
 			continue
@@ -139,6 +149,7 @@ func (l *loader) nextRecord(in *dumpLines) (records.Record, error) {
 		if err != nil {
 			return records.Record{}, in.Fail(err)
 		}
+
 		// Track keys from 'skiff append', which may be ahead of this cluster's versions. For a
 		// dump, checkDumpVersion has checked the version in the header instead.
 		if !in.isDump {
@@ -174,11 +185,13 @@ func explainNotJSON(line []byte, err error) error {
 	switch start := bytes.TrimSpace(line); {
 	case bytes.HasPrefix(start, []byte("[")):
 		return errors.New("a JSON array: load needs each record on a line of its own, as jq -c '.[]' writes them" + exportsHint)
-	case bytes.HasPrefix(start, []byte("{")) && (bytes.HasSuffix(start, []byte("{")) || bytes.HasSuffix(start, []byte(","))):
+	case bytes.HasPrefix(start, []byte("{")) &&
+		(bytes.HasSuffix(start, []byte("{")) || bytes.HasSuffix(start, []byte(","))):
 		return errors.New("a JSON object of several lines: load needs each record on a line of its own, as jq -c . writes them" + exportsHint)
 	case !bytes.HasPrefix(start, []byte("{")):
 		return fmt.Errorf("%w; for other formats there are --format csv and --format tsv", err)
 	}
+
 	if fields, _ := records.DecodeFields(line); fields["kvs"] != nil { // etcdctl get -w json
 		return fmt.Errorf("%w%s", err, exportsHint)
 	}
@@ -191,6 +204,7 @@ func (l *loader) submit(ctx context.Context, b *loadBatch) error {
 	if b.Len() == 0 {
 		return nil
 	}
+
 	for _, earlier := range l.overlapping(b) {
 		select {
 		case <-earlier.done:
@@ -198,11 +212,13 @@ func (l *loader) submit(ctx context.Context, b *loadBatch) error {
 			return context.Cause(ctx)
 		}
 	}
+
 	select {
 	case l.slots <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+
 	l.mu.Lock()
 	l.inFlight = append(l.inFlight, b)
 	l.mu.Unlock()
@@ -229,6 +245,7 @@ func (l *loader) writeWithRetry(ctx context.Context, b *loadBatch) error {
 	ctx, cancel := context.WithTimeout(ctx, l.o.timeout)
 	defer cancel()
 	db := l.db.WithContext(ctx)
+
 	for {
 		err := l.writeOnce(ctx, db, b)
 		if err == nil || !isRetryable(err) {
@@ -251,7 +268,9 @@ func (l *loader) writeOnce(ctx context.Context, db *skiff.DB, b *loadBatch) (err
 
 // isRetryable reports whether a retry of a failed write may succeed.
 func isRetryable(err error) bool {
-	for _, kind := range []error{skiff.ErrUnknownOutcome, skiff.ErrNoLeader, skiff.ErrUnreachable, skiff.ErrNotRunning} {
+	for _, kind := range []error{
+		skiff.ErrUnknownOutcome, skiff.ErrNoLeader, skiff.ErrUnreachable, skiff.ErrNotRunning,
+	} {
 		if errors.Is(err, kind) {
 			return true
 		}
@@ -264,6 +283,7 @@ func (l *loader) finish(b *loadBatch, err error) {
 	defer close(b.done)
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if err == nil {
 		b.acked = true
 		err = l.advance()

@@ -20,7 +20,9 @@ func (o *loadOptions) checkLevelDB(cmd *cobra.Command) error {
 		}
 		return nil
 	}
-	for _, flag := range []string{"format", "batch", "batch-bytes", "parallel", "max-line", "new-versions", "resume", "ttl"} {
+	for _, flag := range []string{
+		"format", "batch", "batch-bytes", "parallel", "max-line", "new-versions", "resume", "ttl",
+	} {
 		if cmd.Flags().Changed(flag) {
 			return cli.Usagef("--%s is for files, and not for --leveldb", flag)
 		}
@@ -34,10 +36,12 @@ func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) 
 	dir := cli.LocateDir(e, o.levelDB)
 	bar := cli.NewProgress(e.Stderr, -1)
 	defer bar.Done()
+
 	begun := time.Now()
 	var initial *importleveldb.Progress // the first report: what an earlier import has loaded
 	p, err := importleveldb.Load(ctx, db.InBackground(), dir, importleveldb.Options{
-		Name: o.name, Timeout: o.timeout,
+		Name:    o.name,
+		Timeout: o.timeout,
 		Progress: func(p importleveldb.Progress) {
 			if initial == nil {
 				initial = &p
@@ -59,6 +63,7 @@ func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) 
 	if err != nil {
 		return err
 	}
+
 	fmt.Fprintln(e.Stderr, loadSummary(p.Keys-initial.Keys, p.Bytes-initial.Bytes, time.Since(begun)))
 	return nil
 }

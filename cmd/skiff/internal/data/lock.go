@@ -64,8 +64,10 @@ func NewLockCmd(e *cli.Env) *cobra.Command {
   skiff lock nightly --holders`,
 		Args: checkLockArgs,
 	}
+
 	f := addLockFlags(cmd)
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if f.options.Places < 1 || f.wait < 0 {
 			return cli.Usagef("--places has to be positive, and --wait must not be negative")
@@ -74,14 +76,19 @@ func NewLockCmd(e *cli.Env) *cobra.Command {
 			return err
 		}
 		f.options.TTL, f.options.Value, f.timeout = cmp.Or(f.options.TTL, defaultLockTTL), []byte(f.value), c.Timeout
+
 		if f.holders {
 			cli.WarnOfIgnoredFlags(e, cmd, "--holders", "ttl", "places", "value", "wait", "try", "once")
-			return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error { return printHolders(ctx, e, db, args[0]) })
+			return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
+				return printHolders(ctx, e, db, args[0])
+			})
 		}
+
 		if _, err := exec.LookPath(args[1]); err != nil { // fail now, not after a long wait for the lock
 			return cli.Usagef("%w", err)
 		}
-		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGQUIT) // by default, SIGQUIT would exit without releasing the lock
+		// by default, SIGQUIT would exit without releasing the lock
+		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGQUIT)
 		defer stop()
 		return c.Session(ctx, func(db *skiff.DB) error { return f.run(ctx, e, db, args[0], args[1:]) })
 	}
@@ -128,6 +135,7 @@ func (f *lockFlags) run(ctx context.Context, e *cli.Env, db *skiff.DB, name stri
 	if err != nil {
 		return fmt.Errorf("lock %q: %w", name, err)
 	}
+
 	// The lock's context is canceled a tenth of the TTL before the lock can expire. A grace period
 	// of half that time leaves the other half for SIGKILL.
 	run := func() error { return runLocked(ctx, e, held, f.options.TTL/20, command) }
@@ -136,6 +144,7 @@ func (f *lockFlags) run(ctx context.Context, e *cli.Env, db *skiff.DB, name stri
 	} else {
 		err = run()
 	}
+
 	releaseTimeout := f.timeout
 	if held.Context().Err() != nil { // the lock is lost, and the cluster may be unreachable
 		releaseTimeout = time.Second
@@ -158,6 +167,7 @@ func printHolders(ctx context.Context, e *cli.Env, db *skiff.DB, name string) er
 		if err != nil {
 			return err
 		}
+
 		for _, h := range holders {
 			if len(h.Value) == 0 && cli.IsTerminal(e.Stdout) { // scripts get an empty line
 				fmt.Fprintln(e.Stdout, "(no value)")

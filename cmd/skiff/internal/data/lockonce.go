@@ -82,9 +82,12 @@ func (r onceRecord) checkSpace(ctx context.Context, now time.Time) error {
 // runOnce calls runCommand and records its success. It skips the call if a command under this lock
 // has succeeded within window (--once), or while this process was waiting for the lock. The timeout
 // limits the requests to the cluster.
-func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, window, timeout time.Duration, runCommand func() error) error {
+func (r onceRecord) runOnce(
+	ctx context.Context, e *cli.Env, held *lock.Lock, window, timeout time.Duration, runCommand func() error,
+) error {
 	requestCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	now, err := r.clusterTime(requestCtx)
 	if err != nil {
 		return err
@@ -93,6 +96,7 @@ func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, wi
 	if err != nil {
 		return err
 	}
+
 	// The fencing token is the version at which this process joined the lock's queue. A record with
 	// a higher version was thus written during the wait, whatever the clocks say. If the process
 	// lost its queue entry and rejoined, its token is newer, so the record's age is also compared
@@ -105,6 +109,7 @@ func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, wi
 			r.name, max(ago, 0).Round(time.Second))
 		return nil
 	}
+
 	began := time.Now()
 	if err := r.checkSpace(requestCtx, now); err != nil {
 		return err
@@ -112,11 +117,13 @@ func (r onceRecord) runOnce(ctx context.Context, e *cli.Env, held *lock.Lock, wi
 	if err := runCommand(); err != nil {
 		return err
 	}
+
 	recordCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	// Record the end in cluster time, and only if this process still holds the lock.
 	if err := r.recordSuccess(recordCtx, now.Add(time.Since(began)), held.Condition()); err != nil {
-		return fmt.Errorf("the command has succeeded, but another machine may run it again, since that is not recorded: %w", err)
+		return fmt.Errorf("the command has succeeded, but another machine may run it again, since that is not recorded: %w",
+			err)
 	}
 	return nil
 }

@@ -32,11 +32,13 @@ With --if-absent, an existing key is not changed and the exit code is 4. With
   date | skiff put now -`,
 		Args: cobra.RangeArgs(1, 2),
 	}
+
 	file := cmd.Flags().String("file", "", "read the value from `file`")
 	ifAbsent := cmd.Flags().Bool("if-absent", false, "write only if the key does not exist")
 	ttl := cmd.Flags().Duration("ttl", 0, "expire the key after this `time` (at least 1s, up to 10% late)")
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewWriter(e, cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		key, err := keys.Parse(args[0])
 		if err != nil {
@@ -49,6 +51,7 @@ With --if-absent, an existing key is not changed and the exit code is 4. With
 		if err != nil {
 			return err
 		}
+
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			put := func(db *skiff.DB) error {
 				if *ifAbsent {
@@ -57,6 +60,7 @@ With --if-absent, an existing key is not changed and the exit code is 4. With
 				}
 				return db.Put(key, value, nil)
 			}
+
 			if cmd.Flags().Changed("ttl") {
 				return withOwnLease(ctx, db, *ttl, put)
 			}
@@ -82,6 +86,7 @@ deleted in several batches. After an interruption, run the command again.
   skiff del user/3 --if-present
   skiff del --prefix sessions/`,
 	}
+
 	prefix := cmd.Flags().String("prefix", "", "delete all keys with this `PREFIX`")
 	cmd.Args = func(_ *cobra.Command, args []string) error {
 		if given := cmd.Flags().Changed("prefix"); given == (len(args) > 0) { // both or neither
@@ -95,6 +100,7 @@ deleted in several batches. After an interruption, run the command again.
 	dryRun := cmd.Flags().Bool("dry-run", false, "print the keys with the --prefix, and delete nothing")
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewWriter(e, cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case *prefix != "" && *ifPresent:
@@ -106,6 +112,7 @@ deleted in several batches. After an interruption, run the command again.
 		case *prefix != "":
 			return deletePrefix(cmd.Context(), e, c, keys, *prefix)
 		}
+
 		batch := new(leveldb.Batch)
 		var conditions []skiff.Condition
 		for _, arg := range args {
@@ -118,6 +125,7 @@ deleted in several batches. After an interruption, run the command again.
 				conditions = append(conditions, skiff.IfPresent(key))
 			}
 		}
+
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			if !*ifPresent {
 				return db.Write(batch, nil)
@@ -139,13 +147,18 @@ func listPrefix(cmd *cobra.Command, e *cli.Env, c *cli.Client, keys *cli.KeyPars
 	if err != nil {
 		return err
 	}
+
 	return c.Session(cmd.Context(), func(db *skiff.DB) error {
-		it := reopen.Iterator(func() iterator.Iterator { return db.NewKeyIterator(util.BytesPrefix(keyPrefix), nil) }, iterator.Iterator.First)
+		it := reopen.Iterator(func() iterator.Iterator {
+			return db.NewKeyIterator(util.BytesPrefix(keyPrefix), nil)
+		}, iterator.Iterator.First)
 		defer it.Release()
+
 		out := cli.NewRecordWriter(e.Stdout, format)
 		if err := writeRecords(cmd.Context(), out, it, iterator.Iterator.Next, 0 /* limit */, true /* keysOnly */); err != nil {
 			return err
 		}
+
 		if err := out.Close(); err != nil || cli.WantsJSON(cmd) {
 			return err
 		}
@@ -166,6 +179,7 @@ func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, keys *cli.KeyP
 	if err != nil {
 		return err
 	}
+
 	return c.Session(ctx, func(db *skiff.DB) error {
 		var total int64
 		var lastProgress time.Time
@@ -181,6 +195,7 @@ func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, keys *cli.KeyP
 			reclaiming := errors.Is(err, skiff.ErrNoSpace) && total > 0 && time.Since(lastProgress) < reclaimWait
 			again = reclaiming || errors.Is(err, context.DeadlineExceeded) && deleted > 0
 		}
+
 		fmt.Fprintln(e.Stdout, total)
 		return err
 	})

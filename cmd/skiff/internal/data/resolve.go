@@ -31,8 +31,11 @@ the write.`,
   skiff resolve "$token" -o json | jq .version`,
 		Args: cobra.ExactArgs(1),
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = cli.Formats{"table", "raw", "json", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
+	cmd.RunE = cli.Formats{"table", "raw", "json", "jsonl"}.Run(func(
+		cmd *cobra.Command, args []string, format string,
+	) error {
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			version, err := db.Resolve(ctx, skiff.Token(args[0]))
 			return printResolved(e.Stdout, format, version, err)
@@ -65,6 +68,7 @@ func printResolved(w io.Writer, format string, version uint64, err error) error 
 	default:
 		return err
 	}
+
 	if printErr := r.print(w, format); printErr != nil {
 		return printErr
 	}

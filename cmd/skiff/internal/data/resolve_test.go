@@ -87,8 +87,11 @@ func TestUnknownOutcomeIsResolved(t *testing.T) {
 	c := clitest.Single(t)
 	var stdout, stderr strings.Builder
 	e := &cli.Env{
-		Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stderr,
-		Getenv: func(name string) string { return c.Getenv[name] }, Open: dialDeaf,
+		Stdin:  strings.NewReader(""),
+		Stdout: &stdout,
+		Stderr: &stderr,
+		Getenv: func(name string) string { return c.Getenv[name] },
+		Open:   dialDeaf,
 	}
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()

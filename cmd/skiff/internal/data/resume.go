@@ -39,6 +39,7 @@ func openResumeFile(path string, want resumeState) (*resumeFile, error) {
 	if path == "" {
 		return r, nil
 	}
+
 	data, err := textfile.ReadRaw(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return r, r.save()
@@ -46,12 +47,14 @@ func openResumeFile(path string, want resumeState) (*resumeFile, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var found resumeState
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&found); err != nil || found.Line < 0 {
 		return nil, fmt.Errorf("%s is not the state file of a load", path)
 	}
+
 	want.Line = found.Line // all other fields must match
 	if found != want {
 		return nil, cli.Usagef("%s belongs to another load: it is of %s, %d bytes, %s, into cluster %s; remove it to start over",
@@ -76,6 +79,7 @@ func (r *resumeFile) save() error {
 	if r.path == "" {
 		return nil
 	}
+
 	f, err := cli.CreateOutput(r.path)
 	if err != nil {
 		return err
@@ -84,6 +88,7 @@ func (r *resumeFile) save() error {
 		f.Discard()
 		return err
 	}
+
 	r.saved = time.Now()
 	return f.Commit()
 }

@@ -38,6 +38,7 @@ the range, but no values.`,
   skiff scan --prefix user/ -o jsonl | skiff load - --node OTHER`,
 		Args: cobra.NoArgs,
 	}
+
 	keys := cli.NewKeyRange(cmd)
 	var o scanOptions
 	cmd.Flags().IntVar(&o.limit, "limit", 0, "at most `n` keys (0: all)")
@@ -46,6 +47,7 @@ the range, but no values.`,
 	cmd.Flags().BoolVarP(&o.null, "null", "0", false, "with --keys-only: print keys unescaped and NUL-terminated")
 	cmd.Flags().BoolVar(&o.count, "count", false, "print only the number of keys")
 	c := cli.NewReader(e, cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		format, err := o.outputFormat(cmd)
 		if err != nil {
@@ -58,12 +60,14 @@ the range, but no values.`,
 		if err != nil {
 			return err
 		}
+
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			iterate := db.NewIterator
 			if o.keysOnly || o.count {
 				iterate = db.NewKeyIterator
 			}
 			open := func() iterator.Iterator { return iterate(slice, nil) }
+
 			if o.count {
 				return reopen.Do(func() error { return o.printCount(cmd.Context(), e.Stdout, format, open) })
 			}
@@ -97,11 +101,14 @@ func (o scanOptions) outputFormat(cmd *cobra.Command) (string, error) {
 	return "raw", nil
 }
 
-func (o scanOptions) printRecords(ctx context.Context, w io.Writer, format string, open func() iterator.Iterator) error {
+func (o scanOptions) printRecords(
+	ctx context.Context, w io.Writer, format string, open func() iterator.Iterator,
+) error {
 	first, next := iterator.Iterator.First, iterator.Iterator.Next
 	if o.reverse {
 		first, next = iterator.Iterator.Last, iterator.Iterator.Prev
 	}
+
 	it := reopen.Iterator(open, first)
 	defer it.Release()
 	out := cli.NewRecordWriter(w, format)
@@ -119,6 +126,7 @@ func (o scanOptions) printRecords(ctx context.Context, w io.Writer, format strin
 func (o scanOptions) printCount(ctx context.Context, w io.Writer, format string, open func() iterator.Iterator) error {
 	it := open()
 	defer it.Release()
+
 	var count int64
 	for (o.limit == 0 || count < int64(o.limit)) && it.Next() {
 		if err := ctx.Err(); err != nil {
@@ -129,6 +137,7 @@ func (o scanOptions) printCount(ctx context.Context, w io.Writer, format string,
 	if err := it.Error(); err != nil {
 		return err
 	}
+
 	if format == "json" || format == "jsonl" {
 		return cli.PrintJSON(w, map[string]int64{"count": count})
 	}
@@ -137,7 +146,10 @@ func (o scanOptions) printCount(ctx context.Context, w io.Writer, format string,
 }
 
 // writeRecords writes at most limit records, from an iterator's position on. A limit of 0 means all.
-func writeRecords(ctx context.Context, out *cli.RecordWriter, it iterator.Iterator, next func(iterator.Iterator) bool, limit int, keysOnly bool) error {
+func writeRecords(
+	ctx context.Context, out *cli.RecordWriter, it iterator.Iterator, next func(iterator.Iterator) bool,
+	limit int, keysOnly bool,
+) error {
 	for ok := it.Valid(); ok; ok = next(it) {
 		if err := ctx.Err(); err != nil {
 			return err

@@ -37,15 +37,18 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
   skiff sizes -o jsonl`,
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	keys := cli.NewKeyParser(cmd)
 	separator := cmd.Flags().String("separator", "/",
 		"`text` that ends a prefix, such as : for keys like user:1; hexadecimal with --hex-keys")
 	c := cli.NewReader(e, cmd)
+
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) (err error) {
 		query := sizeQuery{separator: []byte(*separator), top: maxPrefixes}
 		if format == "table" {
 			query.top = sizeTableRows
 		}
+
 		prefixArg := append(args, "")[0] // "" without an argument
 		if query.prefix, err = keys.Parse(prefixArg); err != nil {
 			return err
@@ -58,6 +61,7 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 		if len(query.separator) == 0 {
 			return cli.Usagef("--separator must not be empty")
 		}
+
 		var usage diskUsage
 		err = c.Session(cmd.Context(), func(db *skiff.DB) (err error) {
 			usage, err = reopen.Value(func() (diskUsage, error) { return query.run(cmd.Context(), db) })
@@ -66,6 +70,7 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 		if err != nil {
 			return err
 		}
+
 		if format != "table" {
 			return cli.PrintRows(e.Stdout, format, usage.rows, "", nil)
 		}
@@ -82,28 +87,36 @@ func printSizeTable(e *cli.Env, usage diskUsage, separator []byte) error {
 	if !complete {
 		top = slices.DeleteFunc(slices.Clone(top), func(r sizeRow) bool { return r.bytes == 0 })
 	}
+
 	var lines []string
 	rest := usage.total
 	for _, r := range top {
-		lines = append(lines, cli.SizeCell(r.bytes)+"\t"+string(cli.AppendTSV(nil, records.Record{Key: r.prefix, KeyOnly: true})))
+		lines = append(lines,
+			cli.SizeCell(r.bytes)+"\t"+string(cli.AppendTSV(nil, records.Record{Key: r.prefix, KeyOnly: true})))
 		rest -= r.bytes
 	}
 	if !complete || rest > 0 {
 		lines = append(lines, cli.SizeCell(max(rest, 0))+"\t(rest)") // a concurrent compaction can make rest negative
 	}
 	lines = append(lines, cli.SizeCell(usage.total)+"\t(total)")
-	if err := cli.PrintRows(e.Stdout, "table", lines, "SIZE\tKEYS", func(line string) string { return line }); err != nil {
+
+	if err := cli.PrintRows(e.Stdout, "table", lines, "SIZE\tKEYS", func(line string) string {
+		return line
+	}); err != nil {
 		return err
 	}
+
 	switch {
 	case usage.total == 0 && len(usage.rows) > 0:
 		fmt.Fprintln(e.Stderr, `these keys are too recent or too small to measure; "skiff compact" flushes recent writes`)
 	case usage.missed > 0: // the search gave up; missed bounds each unmeasured prefix
-		fmt.Fprintf(e.Stderr, "stopped after %d prefixes; each of the others is at most %s\n", maxPrefixes, cli.SizeCell(usage.missed))
+		fmt.Fprintf(e.Stderr, "stopped after %d prefixes; each of the others is at most %s\n",
+			maxPrefixes, cli.SizeCell(usage.missed))
 	}
 	isKey := func(r sizeRow) bool { return !bytes.HasSuffix(r.prefix, separator) }
 	if !complete && slices.ContainsFunc(top, isKey) {
-		fmt.Fprintf(e.Stderr, "keys without %q have rows of their own, rounded to whole blocks; group them with --separator\n", separator)
+		fmt.Fprintf(e.Stderr, "keys without %q have rows of their own, rounded to whole blocks; group them with --separator\n",
+			separator)
 	}
 	return nil
 }

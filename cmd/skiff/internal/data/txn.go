@@ -43,13 +43,16 @@ conditions, and start over on exit code 4.`,
   set -- $(skiff get stock --versions)
   skiff txn "if stock version $1" "put stock $(($2 - 1))" 'put order/1 Ada'`,
 	}
+
 	file := cmd.Flags().String("file", "-", "read lines from `file`")
 	c := cli.NewWriter(e, cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		format, err := versionFormat(cmd)
 		if err != nil {
 			return err
 		}
+
 		if err := c.Check(); err != nil {
 			return err
 		}
@@ -60,6 +63,7 @@ conditions, and start over on exit code 4.`,
 		if len(t.Conditions) == 0 && t.Batch.Len() == 0 {
 			return cli.Usagef("no operations")
 		}
+
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			version, err := db.WriteIf(ctx, &t.Batch, t.Conditions...)
 			if err != nil {
@@ -76,10 +80,12 @@ func (t *transaction) decodeCondition(words []string) error {
 	if !t.Conditional {
 		return records.ErrUnconditional
 	}
+
 	kind := ""
 	if len(words) >= 2 {
 		kind = words[1]
 	}
+
 	var c skiff.Condition
 	valueSize := 0
 	switch {
@@ -99,6 +105,7 @@ func (t *transaction) decodeCondition(words []string) error {
 	default:
 		return errors.New("want 'if KEY absent', 'if KEY present', 'if KEY value VALUE' or 'if KEY version VERSION'")
 	}
+
 	t.AddCondition(c, len(words[0])+valueSize)
 	return nil
 }

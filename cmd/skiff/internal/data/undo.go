@@ -73,23 +73,28 @@ func NewUndoCmd(e *cli.Env) *cobra.Command {
   skiff undo cluster.skiff --prefix user/ --from 5120 --to 5127`,
 		Args: cobra.ExactArgs(1),
 	}
+
 	u, flags := &undo{e: e}, cmd.Flags()
 	flags.StringArrayVar(&u.Prefixes, "prefix", nil, "only keys with this `prefix`; may be repeated")
-	flags.Var(&u.filter.since, "since", "list only commits from this time on: an age such as 15m, or a time such as 14:05")
+	flags.Var(&u.filter.since, "since",
+		"list only commits from this time on: an age such as 15m, or a time such as 14:05")
 	flags.Var(&u.filter.until, "until", "list only commits up to this time")
 	flags.IntVar(&u.filter.minKeys, "min-keys", 1, "list only commits with at least `n` changes")
 	flags.Uint64Var(&u.From, "from", 0, "first `version` to revert")
 	flags.Uint64Var(&u.To, "to", 0, "last `version` to revert (default: --from)")
-	flags.BoolVar(&u.Revive, "revive", false, "also restore keys that have a lease in the backup; they then never expire")
+	flags.BoolVar(&u.Revive, "revive", false,
+		"also restore keys that have a lease in the backup; they then never expire")
 	flags.StringVar(&u.planPath, "plan", "", "`file` for the plan (default: BACKUP.undo)")
 	flags.BoolVar(&u.dryRun, "dry-run", false, "print the keys, and change nothing")
 	flags.BoolVar(&u.yes, "yes", false, "do not ask for confirmation")
 	keys, c := cli.NewKeyParser(cmd), cli.NewClient(e, cmd, 30*time.Second)
+
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) error {
 		u.backupPath, u.planPath, u.format, u.timeout = args[0], cmp.Or(u.planPath, args[0]+".undo"), format, c.Timeout
 		if err := u.parseScope(cmd, keys); err != nil {
 			return err
 		}
+
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			u.db = db
 			if u.From == 0 {
@@ -115,6 +120,7 @@ func (u *undo) parseScope(cmd *cobra.Command, keys *cli.KeyParser) error {
 	case slices.Contains(u.Prefixes, ""):
 		return cli.Usagef("--prefix is empty; omit it for all keys")
 	}
+
 	for i, text := range u.Prefixes {
 		prefix, err := keys.Parse(text)
 		if err != nil {
@@ -131,11 +137,13 @@ func (u *undo) parseScope(cmd *cobra.Command, keys *cli.KeyParser) error {
 func (u *undo) latest(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()
+
 	snapshot, err := u.db.WithContext(ctx).GetSnapshot()
 	if err != nil {
 		return 0, err
 	}
 	defer snapshot.Release()
+
 	stats, err := u.db.NodeStats(ctx)
 	if err != nil {
 		return 0, err
@@ -150,6 +158,7 @@ func (u *undo) revert(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	p, err := loadUndoPlan(u.planPath, u.undoScope)
 	if errors.Is(err, fs.ErrNotExist) {
 		p, err = u.startPlan(ctx, now)
@@ -159,15 +168,18 @@ func (u *undo) revert(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if !u.dryRun {
 		if err := u.apply(ctx, p); err != nil {
-			return fmt.Errorf("%w\nthe undo is incomplete; whatever became of that write, the same command resumes it from %s", err, u.planPath)
+			return fmt.Errorf("%w\nthe undo is incomplete; whatever became of that write, the same command resumes it from %s",
+				err, u.planPath)
 		}
 		// A concurrent run of the same undo may have removed the file.
 		if err := os.Remove(u.planPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
+
 	if len(p.Keys) == 0 {
 		u.notef("there is nothing to undo; check --from, --to and --prefix against 'skiff undo BACKUP'\n")
 	} else if !u.dryRun {
@@ -181,11 +193,13 @@ func (u *undo) revert(ctx context.Context) error {
 func (u *undo) resumePlan(ctx context.Context, p *undoPlan) error {
 	err := u.checkPlanRollback(ctx, p)
 	if errors.Is(err, errWrongBackup) {
-		return fmt.Errorf("the plan in %s: %w\nnothing was written. Remove that file, and find the mistake again", u.planPath, err)
+		return fmt.Errorf("the plan in %s: %w\nnothing was written. Remove that file, and find the mistake again",
+			u.planPath, err)
 	}
 	if err != nil {
 		return err
 	}
+
 	u.notef("resuming the plan in %s\n", u.planPath)
 	return u.review(ctx, p)
 }
@@ -195,15 +209,18 @@ func (u *undo) review(ctx context.Context, p *undoPlan) error {
 	if err := u.refresh(ctx, p); err != nil {
 		return err
 	}
+
 	u.notef("versions %d to %d changed %s\n", u.From, u.To, p.summary())
 	u.noteBackupTime(p.Backup)
 	if !slices.ContainsFunc(p.Keys, (*undoKey).needsWrite) {
 		return nil
 	}
+
 	u.notef("Restored keys have no TTL, even if they got one after the backup: the history does not show TTLs.\n")
 	u.warnOfNewerKeys(p)
 	u.warnOfOmittedKeys(p)
 	u.warnOfLinks(ctx)
+
 	if u.dryRun || u.yes {
 		return nil
 	}

@@ -28,16 +28,19 @@ func (u *undo) apply(ctx context.Context, p *undoPlan) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, file.Close()) }()
+
 	newCommits := u.openHistory(ctx, p.Version)
 	defer newCommits.close()
 	if err := u.catchUp(ctx, p, newCommits); err != nil { // the confirmation may have taken long
 		return err
 	}
+
 	maxKeys, maxBytes := 1000, 1<<20
 	if limits, err := clusterLimits(ctx, u.db, u.timeout); err == nil {
 		keys, bytes := batchBounds(limits, true /* conditional */)
 		maxKeys, maxBytes = min(maxKeys, keys), min(maxBytes, bytes)
 	}
+
 	bar := cli.NewSteps(u.e.Stderr, max(len(p.Keys), 1))
 	defer bar.Done()
 	for rest := p.Keys; len(rest) > 0; {
@@ -46,6 +49,7 @@ func (u *undo) apply(ctx context.Context, p *undoPlan) (err error) {
 		if err != nil {
 			return err
 		}
+
 		rest = rest[n:]
 		err = errors.Join(recordHandled(file, len(p.Keys)-len(rest)), markNewerUpTo(newCommits, version, rest))
 		if err != nil {
@@ -96,6 +100,7 @@ func (u *undo) revertBatch(ctx context.Context, values *os.File, keys []*undoKey
 		if !errors.Is(err, skiff.ErrConflict) {
 			return version, err
 		}
+
 		err = u.readKeys(ctx, keys, (*undoKey).needsWrite, func(k *undoKey, _ []byte, version uint64) {
 			if version != k.Version {
 				k.markNewer()
@@ -129,6 +134,7 @@ func (u *undo) writeBatch(ctx context.Context, values *os.File, keys []*undoKey)
 		}
 		unchanged = append(unchanged, skiff.IfVersion([]byte(k.Key), k.Version))
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()
 	return u.db.InBackground().WriteIf(ctx, batch, unchanged...)
@@ -154,13 +160,16 @@ func (u *undo) catchUp(ctx context.Context, p *undoPlan, newCommits *history) (e
 func markNewerUpTo(h *history, version uint64, keys []*undoKey) error {
 	err := h.readTo(version, func(commit skiff.Commit) error {
 		for _, c := range commit.Changes {
-			i, found := slices.BinarySearchFunc(keys, string(c.Key), func(k *undoKey, key string) int { return strings.Compare(k.Key, key) })
+			i, found := slices.BinarySearchFunc(keys, string(c.Key), func(k *undoKey, key string) int {
+				return strings.Compare(k.Key, key)
+			})
 			if found {
 				keys[i].markNewer()
 			}
 		}
 		return nil
 	})
+
 	if errors.Is(err, skiff.ErrCompacted) {
 		return nil
 	}
@@ -180,9 +189,12 @@ func (u *undo) compareNewer(ctx context.Context, keys []*undoKey) error {
 
 // readKeys calls fn, concurrently, with the current value and version of each wanted key. GetMany
 // would hold all values at once, and their size is unknown.
-func (u *undo) readKeys(ctx context.Context, keys []*undoKey, wanted func(*undoKey) bool, fn func(*undoKey, []byte, uint64)) error {
+func (u *undo) readKeys(
+	ctx context.Context, keys []*undoKey, wanted func(*undoKey) bool, fn func(*undoKey, []byte, uint64),
+) error {
 	reads, failed := errgroup.WithContext(context.Background()) // each read reports the end of ctx
 	reads.SetLimit(64)
+
 	for _, k := range keys {
 		if !wanted(k) || failed.Err() != nil {
 			continue
@@ -198,5 +210,6 @@ func (u *undo) readKeys(ctx context.Context, keys []*undoKey, wanted func(*undoK
 			return nil
 		})
 	}
+
 	return reads.Wait()
 }

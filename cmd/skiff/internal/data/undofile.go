@@ -47,7 +47,10 @@ func (w *planWriter) finish(p *undoPlan) error {
 	if err := errors.Join(gob.NewEncoder(w.out).Encode(p), w.out.Flush()); err != nil {
 		return fmt.Errorf("cannot save the plan: %w; name another file with --plan", err)
 	}
-	return errors.Join(binary.Write(w.out, binary.BigEndian, planFooter{ValuesSize: w.valuesSize, Checksum: w.sum.Sum32()}), w.out.Flush())
+	return errors.Join(
+		binary.Write(w.out, binary.BigEndian, planFooter{ValuesSize: w.valuesSize, Checksum: w.sum.Sum32()}),
+		w.out.Flush(),
+	)
 }
 
 // recordHandled notes that the first keys of a plan need no further write. That matters only once the
@@ -66,11 +69,14 @@ func loadUndoPlan(path string, scope undoScope) (*undoPlan, error) {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }() // nothing was written
+
 	size, _ := file.Seek(0, io.SeekEnd) // a size of 0 is invalid
 	p, err := decodeUndoPlan(file, size)
 	if err != nil {
-		return nil, fmt.Errorf("%s is damaged, or not the plan of an undo: %w; to start over, name another file with --plan", path, err)
+		return nil, fmt.Errorf("%s is damaged, or not the plan of an undo: %w; to start over, name another file with --plan",
+			path, err)
 	}
+
 	if p.Scope.Cluster != scope.Cluster {
 		return nil, cli.Usagef("%s has an unfinished undo for another cluster, %s; check --node", path, p.Scope.Cluster)
 	}
@@ -93,6 +99,7 @@ func decodeUndoPlan(file io.ReaderAt, size int64) (*undoPlan, error) {
 	if sum.Sum32() != footer.Checksum || footer.ValuesSize < 0 || footer.ValuesSize > end {
 		return nil, errors.New("wrong checksum")
 	}
+
 	p := new(undoPlan)
 	if err := gob.NewDecoder(io.NewSectionReader(file, footer.ValuesSize, end-footer.ValuesSize)).Decode(p); err != nil {
 		return nil, err

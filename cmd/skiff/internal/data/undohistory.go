@@ -24,6 +24,7 @@ func (u *undo) withBackup(ctx context.Context, read func(*backup.Reader) error) 
 		return err
 	}
 	defer func() { _ = file.Close() }() // nothing was written
+
 	var base *backup.Reader
 	plain, err := cli.Gunzip(file)
 	if err == nil {
@@ -38,11 +39,13 @@ func (u *undo) withBackup(ctx context.Context, read func(*backup.Reader) error) 
 	if err == nil {
 		err = read(base)
 	}
+
 	const advice = "nothing was written. Try the newest backup from before the mistake. " +
 		`Without the history, an intact backup still has the values of its time: see "Copy lost keys back" in docs/backup.md`
 	switch {
 	case errors.Is(err, skiff.ErrCompacted):
-		return fmt.Errorf("the history no longer reaches back to %s, version %d\n%s", u.backupPath, base.Manifest.Index, advice)
+		return fmt.Errorf("the history no longer reaches back to %s, version %d\n%s",
+			u.backupPath, base.Manifest.Index, advice)
 	case base == nil, errors.Is(err, errWrongBackup), errors.Is(err, skiff.ErrCorrupt), errors.Is(err, skiff.ErrCursor):
 		return fmt.Errorf("%s: %w\n%s", u.backupPath, err, advice)
 	}
@@ -61,6 +64,7 @@ func (u *undo) checkRollback(ctx context.Context, m backup.Manifest) error {
 	if m.Time == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()
 	written, err := u.db.TimeOf(ctx, m.Index)
@@ -70,10 +74,12 @@ func (u *undo) checkRollback(ctx context.Context, m backup.Manifest) error {
 	if err != nil {
 		return err
 	}
+
 	// TimeOf is too early by up to a thirtieth of the age: two minutes for a backup of an hour ago.
 	// Commits have exact times, but may have left the history.
 	if limit := time.UnixMicro(m.Time); written.After(limit) || u.lastCommitTime(ctx, m.Index).After(limit) {
-		return fmt.Errorf("%w: the cluster's disks were rolled back to before this backup, so its version %d has other data", errWrongBackup, m.Index)
+		return fmt.Errorf("%w: the cluster's disks were rolled back to before this backup, so its version %d has other data",
+			errWrongBackup, m.Index)
 	}
 	return nil
 }
@@ -84,7 +90,8 @@ func (u *undo) checkReached(ctx context.Context, version uint64) error {
 	current.db = u.db.WithConsistency(skiff.LinearizableReads)
 	now, err := current.latest(ctx)
 	if err == nil && now < version {
-		return fmt.Errorf("%w: the cluster's disks were rolled back from version %d or later, and it is now at %d", errWrongBackup, version, now)
+		return fmt.Errorf("%w: the cluster's disks were rolled back from version %d or later, and it is now at %d",
+			errWrongBackup, version, now)
 	}
 	return err
 }
@@ -93,16 +100,19 @@ func (u *undo) checkReached(ctx context.Context, version uint64) error {
 // backup and from the commits up to the mistake, so the mistake's last commit must still be the
 // same. If that has left the history, only the backup is checked.
 func (u *undo) checkPlanRollback(ctx context.Context, p *undoPlan) error {
-	if err := cmp.Or(u.checkRollback(ctx, p.Backup), u.checkReached(ctx, p.Version)); err != nil || p.Mistake.Version == 0 {
+	if err := cmp.Or(u.checkRollback(ctx, p.Backup), u.checkReached(ctx, p.Version)); err != nil ||
+		p.Mistake.Version == 0 {
 		return err
 	}
+
 	same := false
 	err := u.eachCommit(ctx, p.Mistake.Version-1, p.Mistake.Version, func(c skiff.Commit) error {
 		same = c.Time.Equal(p.Mistake.Time)
 		return nil
 	})
 	if err == nil && !same {
-		return fmt.Errorf("%w: the cluster's disks were rolled back, so its version %d has other data", errWrongBackup, p.Mistake.Version)
+		return fmt.Errorf("%w: the cluster's disks were rolled back, so its version %d has other data",
+			errWrongBackup, p.Mistake.Version)
 	}
 	return nil
 }
@@ -116,6 +126,7 @@ func (u *undo) lastCommitTime(ctx context.Context, version uint64) (last time.Ti
 		last = c.Time
 		return nil
 	}
+
 	allKeys := *u
 	allKeys.Prefixes = nil
 	if err := allKeys.eachCommit(ctx, after, version, record); errors.Is(err, skiff.ErrDenied) {
@@ -136,7 +147,10 @@ type history struct {
 // openHistory returns the history after a version. The caller must close it.
 func (u *undo) openHistory(ctx context.Context, after uint64) *history {
 	var keys *util.Range
-	options := []skiff.WatchOption{skiff.After(skiff.Cursor(fmt.Sprintf("%s:%d", u.Cluster, after))), skiff.ProgressEvery(0)}
+	options := []skiff.WatchOption{
+		skiff.After(skiff.Cursor(fmt.Sprintf("%s:%d", u.Cluster, after))),
+		skiff.ProgressEvery(0),
+	}
 	for i, prefix := range u.Prefixes {
 		r := util.BytesPrefix([]byte(prefix))
 		if i == 0 {
@@ -145,11 +159,17 @@ func (u *undo) openHistory(ctx context.Context, after uint64) *history {
 			options = append(options, skiff.AndRange(r))
 		}
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	next, stop := iter.Pull2(u.db.Watch(ctx, keys, options...))
 	return &history{
-		next: next, timeout: u.timeout, version: after, close: func() { stop(); cancel(nil) },
-		cancel: func() { cancel(fmt.Errorf("%w: no node has sent the history for %v", skiff.ErrUnreachable, u.timeout)) },
+		next:    next,
+		timeout: u.timeout,
+		version: after,
+		close:   func() { stop(); cancel(nil) },
+		cancel: func() {
+			cancel(fmt.Errorf("%w: no node has sent the history for %v", skiff.ErrUnreachable, u.timeout))
+		},
 	}
 }
 
@@ -158,6 +178,7 @@ func (u *undo) openHistory(ctx context.Context, after uint64) *history {
 func (h *history) readTo(version uint64, fn func(skiff.Commit) error) error {
 	stalled := time.AfterFunc(h.timeout, h.cancel) // a watch would wait for a leader without limit
 	defer stalled.Stop()
+
 	for h.version < version {
 		commit, err, open := h.next()
 		if err != nil || !open {

@@ -79,10 +79,14 @@ func (u *undo) startPlan(ctx context.Context, now uint64) (p *undoPlan, err erro
 	if u.To > now {
 		return nil, cli.Usagef("version %d does not exist yet; the latest is %d", u.To, now)
 	}
+
 	write := func(w io.Writer) error {
 		bar := cli.NewProgress(u.e.Stderr, -1)
 		planner := &undoPlanner{undo: u, file: newPlanWriter(w), bar: bar, keys: map[string]*plannedKey{}}
-		err := u.withBackup(ctx, func(base *backup.Reader) (err error) { p, err = planner.plan(ctx, base, now); return err })
+		err := u.withBackup(ctx, func(base *backup.Reader) (err error) {
+			p, err = planner.plan(ctx, base, now)
+			return err
+		})
 		bar.Done()
 		if err == nil {
 			err = planner.file.finish(p)
@@ -92,10 +96,12 @@ func (u *undo) startPlan(ctx context.Context, now uint64) (p *undoPlan, err erro
 		}
 		return u.review(ctx, p)
 	}
+
 	if u.dryRun {
 		err = write(io.Discard)
 		return p, err
 	}
+
 	file, err := cli.CreateOutput(u.planPath)
 	if err != nil {
 		return nil, fmt.Errorf("cannot save the plan: %w; name another file with --plan", err)
@@ -127,11 +133,14 @@ type plannedKey struct {
 
 func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64) (*undoPlan, error) {
 	if base.Manifest.Index >= p.From {
-		return nil, fmt.Errorf("%w: it has version %d, so it is not older than --from %d", errWrongBackup, base.Manifest.Index, p.From)
+		return nil, fmt.Errorf("%w: it has version %d, so it is not older than --from %d",
+			errWrongBackup, base.Manifest.Index, p.From)
 	}
+
 	ownersCtx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
 	owned, err := ownedPrefixes(ownersCtx, p.db)
+
 	// The history comes before the backup, because the nodes may truncate it at any time.
 	if err == nil {
 		err = p.eachCommit(ctx, p.From-1, now, p.addChangedKeys)
@@ -145,6 +154,7 @@ func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64)
 	if err != nil {
 		return nil, err
 	}
+
 	plan := &undoPlan{Scope: p.undoScope, Backup: base.Manifest, Mistake: p.mistake, Version: now}
 	for _, key := range slices.Sorted(maps.Keys(p.keys)) {
 		k := p.keys[key]
@@ -203,6 +213,7 @@ func (p *undoPlanner) addBackupRecord(name, stored []byte) error {
 	if !keyspace.Users.Has(name) {
 		return nil
 	}
+
 	value, version := storage.DecodeValue(stored)
 	switch k := p.keys[string(keyspace.Users.Key(name))]; {
 	case k == nil:

@@ -23,7 +23,8 @@ type commitFilter struct {
 
 func (f commitFilter) matches(c skiff.Commit) bool {
 	listed := c.Time.Truncate(time.Second) // so that --until includes the time that the list shows
-	return len(c.Changes) >= f.minKeys && !c.Time.Before(f.since.at) && (f.until.at.IsZero() || !listed.After(f.until.at))
+	return len(c.Changes) >= f.minKeys && !c.Time.Before(f.since.at) &&
+		(f.until.at.IsZero() || !listed.After(f.until.at))
 }
 
 // list prints the commits since the backup.
@@ -32,13 +33,16 @@ func (u *undo) list(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	const columns = "%-*v  %-25v  %7v  %7v  %v"
 	width := max(len("VERSION"), len(fmt.Sprint(now)))
-	out := newRowStream(u.e.Stdout, u.format, fmt.Sprintf(columns, width, "VERSION", "TIME", "PUTS", "DELETES", "FIRST KEY"))
+	out := newRowStream(u.e.Stdout, u.format,
+		fmt.Sprintf(columns, width, "VERSION", "TIME", "PUTS", "DELETES", "FIRST KEY"))
 	printCommit := func(c skiff.Commit) error {
 		if !u.filter.matches(c) {
 			return nil
 		}
+
 		puts, deletes, key := 0, 0, c.Changes[0].Key
 		for _, change := range c.Changes {
 			if change.Deleted {
@@ -47,9 +51,15 @@ func (u *undo) list(ctx context.Context) error {
 				puts++
 			}
 		}
-		return out.print(fmt.Sprintf(columns, width, c.Version, c.Time.Format(time.RFC3339), puts, deletes, fmt.Sprintf("%.100q", key)),
-			fmt.Sprintf(`"version":%d,"time":%q,"puts":%d,"deletes":%d`, c.Version, c.Time.UTC().Format(time.RFC3339Nano), puts, deletes), key)
+
+		return out.print(
+			fmt.Sprintf(columns, width,
+				c.Version, c.Time.Format(time.RFC3339), puts, deletes, fmt.Sprintf("%.100q", key)),
+			fmt.Sprintf(`"version":%d,"time":%q,"puts":%d,"deletes":%d`,
+				c.Version, c.Time.UTC().Format(time.RFC3339Nano), puts, deletes),
+			key)
 	}
+
 	var made time.Time
 	err = u.withBackup(ctx, func(b *backup.Reader) error {
 		made = time.UnixMicro(b.Manifest.Made)
@@ -58,6 +68,7 @@ func (u *undo) list(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, out.Flush())
 	}
+
 	if err := out.close(); err != nil {
 		return err
 	}
@@ -73,7 +84,8 @@ func (u *undo) explainList(rows int, backupTime time.Time) {
 	switch {
 	case rows > 0:
 	case !until.IsZero() && until.Before(since): // at 14:07, --until 14:10 means yesterday
-		u.notef("no matching commit: --until %s is before --since %s\n", until.Format(time.RFC3339), since.Format(time.RFC3339))
+		u.notef("no matching commit: --until %s is before --since %s\n",
+			until.Format(time.RFC3339), since.Format(time.RFC3339))
 	default:
 		u.notef("no matching commit since the backup; if the mistake is older, use an older backup\n")
 	}
@@ -89,7 +101,9 @@ func (u *undo) printKeys(p *undoPlan) error {
 		if reverted := k.needsWrite() || k.Action == undoDone; reverted && !u.dryRun && u.format == "table" {
 			continue
 		}
-		if err := out.print(fmt.Sprintf("%-7s  %q", k.Action, k.Key), fmt.Sprintf(`"action":%q`, k.Action), []byte(k.Key)); err != nil {
+		if err := out.print(
+			fmt.Sprintf("%-7s  %q", k.Action, k.Key), fmt.Sprintf(`"action":%q`, k.Action), []byte(k.Key),
+		); err != nil {
 			return err
 		}
 	}
@@ -102,6 +116,7 @@ func (p *undoPlan) summary() string {
 	for _, k := range p.Keys {
 		counts[k.Action]++
 	}
+
 	lines := []string{fmt.Sprintf("%d keys", len(p.Keys))}
 	add := func(action undoAction, meaning string) {
 		if counts[action] > 0 {
@@ -134,6 +149,7 @@ func (s *rowStream) print(line, fields string, key []byte) error {
 		line = string(records.AppendField([]byte("{"+fields+","), "key", key)) + "}"
 	}
 	line = escapeControls(line)
+
 	switch s.rows++; {
 	case s.format == "json" && s.rows == 1:
 		line = "[\n" + line

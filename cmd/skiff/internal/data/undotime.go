@@ -28,6 +28,7 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 	if at, err := time.Parse(time.RFC3339, text); err == nil {
 		return at, nil
 	}
+
 	for _, clockLayout := range []string{"15:04", time.TimeOnly} {
 		if clock, err := time.Parse(clockLayout, text); err == nil {
 			return lastOccurrence(clock, now), nil
@@ -42,6 +43,7 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 			}
 		}
 	}
+
 	return time.Time{}, fmt.Errorf("want an age such as 15m, or a time such as %s, '%s' or %s",
 		now.Format("15:04"), now.Format("2006-01-02 15:04"), now.Format(time.RFC3339))
 }
@@ -69,7 +71,8 @@ func inNamedZone(wall time.Time, zone string, local *time.Location) (time.Time, 
 			return at, nil
 		}
 	}
-	return time.Time{}, fmt.Errorf("%q is neither UTC nor the local zone at that time; give its offset, as in 2027-01-01T14:05:00-05:00", zone)
+	return time.Time{}, fmt.Errorf("%q is neither UTC nor the local zone at that time; give its offset, as in 2027-01-01T14:05:00-05:00",
+		zone)
 }
 
 // occurrences returns, in order, the times at which a zone's clocks show wall, which is given as UTC.

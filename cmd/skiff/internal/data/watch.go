@@ -58,8 +58,10 @@ func NewWatchCmd(e *cli.Env) *cobra.Command {
   skiff watch order/ --after "$(cat cursor)" --exec 'cat >>orders.jsonl; echo "$SKIFF_CURSOR" >new; mv new cursor'
   skiff watch flags/ --resync --after "$(cat cursor)" --exec './apply && echo "$SKIFF_CURSOR" >new && mv new cursor'`,
 	}
+
 	f := addWatchFlags(cmd.Flags())
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = cli.Formats{"table", "jsonl"}.Run(func(cmd *cobra.Command, prefixes []string, format string) error {
 		if f.resync && f.command == "" && format != "jsonl" {
 			return cli.Usagef("--resync needs --exec or -o jsonl: a table cannot say which keys are gone")
@@ -67,6 +69,7 @@ func NewWatchCmd(e *cli.Env) *cobra.Command {
 		if cmd.Flag("after").Changed && f.after == "" && !f.resync {
 			fmt.Fprintln(e.Stderr, "the cursor is empty: only changes from now on")
 		}
+
 		p := commitPrinter{e: e, jsonl: format == "jsonl", command: f.command, gracePeriod: commandGracePeriod}
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			return p.printAll(cmd.Context(), f.watch(cmd.Context(), db, prefixes), f.limit)
@@ -84,8 +87,10 @@ type watchFlags struct {
 func addWatchFlags(flags *pflag.FlagSet) *watchFlags {
 	f := new(watchFlags)
 	flags.StringVar(&f.after, "after", "", "resume after this `cursor`")
-	flags.BoolVar(&f.withState, "with-state", false, "start with an initial snapshot of the keys; ignored with a cursor")
-	flags.BoolVar(&f.resync, "resync", false, "send a snapshot when changes are no longer available; needs --exec or -o jsonl")
+	flags.BoolVar(&f.withState, "with-state", false,
+		"start with an initial snapshot of the keys; ignored with a cursor")
+	flags.BoolVar(&f.resync, "resync", false,
+		"send a snapshot when changes are no longer available; needs --exec or -o jsonl")
 	flags.StringVar(&f.command, "exec", "", "run `command` for each commit")
 	flags.BoolVar(&f.previous, "previous", false, "include previous values, see 'skiff keep-previous'")
 	flags.IntVar(&f.limit, "limit", 0, "exit after `n` commits with changes (0: never)")
@@ -104,6 +109,7 @@ func (f *watchFlags) watch(ctx context.Context, db *skiff.DB, prefixes []string)
 	if f.previous {
 		options = append(options, skiff.WithPrevious())
 	}
+
 	if len(prefixes) == 0 {
 		prefixes = []string{""}
 	}
@@ -123,6 +129,7 @@ func (p commitPrinter) printAll(ctx context.Context, commits iter.Seq2[skiff.Com
 				return err
 			}
 		}
+
 		switch {
 		case ctx.Err() != nil: // an interrupt is no error
 			return nil //nolint:nilerr
@@ -164,7 +171,8 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 	case p.jsonl:
 		p.buf = records.AppendCommit(p.buf, c)
 	case c.Stale: // the node has no leader
-		_, err := fmt.Fprintf(p.e.Stderr, "no leader: changes after version %d may be missing until there is one\n", c.Version)
+		_, err := fmt.Fprintf(p.e.Stderr, "no leader: changes after version %d may be missing until there is one\n",
+			c.Version)
 		return err
 	default:
 		for _, ch := range c.Changes {
@@ -191,6 +199,7 @@ func (p *commitPrinter) runCommand(ctx context.Context, c skiff.Commit) error {
 	cmd.Env = append(os.Environ(), "SKIFF_CURSOR="+string(c.Cursor))
 	cmd.WaitDelay = time.Second
 	setProcessGroup(p.e, cmd)
+
 	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
 	defer runtime.UnlockOSThread()
 	err := cmd.Start()
@@ -213,11 +222,13 @@ func (p *commitPrinter) awaitExit(ctx context.Context, cmd *exec.Cmd) (err error
 		return err
 	case <-ctx.Done():
 	}
+
 	select {
 	case err := <-exited:
 		return err
 	case <-time.After(p.gracePeriod):
 	}
+
 	_ = signalGroup(cmd, syscall.SIGTERM)
 	killTimer := time.After(p.gracePeriod)
 	for running := true; running || groupExists(cmd); {
