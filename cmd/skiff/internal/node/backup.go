@@ -42,9 +42,11 @@ modified.`,
   skiff backup - --rate 0 | ssh backups 'cat > cluster.skiff'`,
 		Args: cobra.ExactArgs(1),
 	}
+
 	verify := cmd.Flags().Bool("verify", false, "verify FILE instead of writing a backup")
 	perSecond := cmd.Flags().Int64("rate", backupRate, "rate limit in `bytes` per second (0: no limit)")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) error {
 		switch {
 		case *perSecond < 0:
@@ -53,12 +55,15 @@ modified.`,
 			cli.WarnOfIgnoredFlags(e, cmd, "--verify", "rate")
 			return verifyBackup(cmd.Context(), e, args[0], format)
 		}
+
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			report, err := writeBackup(cmd.Context(), e, db, args[0], *perSecond)
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(e.Stderr, "backed up %d keys at version %d to %s\n", report.Keys, report.Version, cli.OutputName(args[0]))
+
+			fmt.Fprintf(e.Stderr, "backed up %d keys at version %d to %s\n",
+				report.Keys, report.Version, cli.OutputName(args[0]))
 			if format == "table" || args[0] == "-" {
 				return nil
 			}
@@ -71,7 +76,9 @@ modified.`,
 // writeBackup writes a backup to the named file, or to standard output for "-". If a node stops, or
 // its state turns out to be corrupt, it starts over at another node. That is impossible on standard
 // output or a pipe, where part of the backup is already written.
-func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, perSecond int64) (r skiff.BackupReport, err error) {
+func writeBackup(
+	ctx context.Context, e *cli.Env, db *skiff.DB, name string, perSecond int64,
+) (r skiff.BackupReport, err error) {
 	attempt := func() error {
 		if err != nil {
 			fmt.Fprintf(e.Stderr, "warning: %v; restarting the backup at another node\n", err)
@@ -85,6 +92,7 @@ func writeBackup(ctx context.Context, e *cli.Env, db *skiff.DB, name string, per
 		})
 		return err
 	}
+
 	if cli.IsReplaced(name) {
 		err = reopen.Do(attempt)
 	} else {
@@ -113,10 +121,12 @@ func verifyBackup(ctx context.Context, e *cli.Env, name, format string) error {
 		return err
 	}
 	defer func() { _ = in.Close() }() // nothing was written
+
 	report, err := backup.Verify(ctx, in)
 	if err != nil {
 		return fmt.Errorf("%s: %w", cli.InputName(name), err)
 	}
+
 	if format != "table" {
 		return cli.PrintJSON(e.Stdout, report)
 	}

@@ -41,14 +41,18 @@ nodes: anyone who has it can issue certificates.`,
   skiff serve db-1.example:9490 --dir data --tls-ca ca.pem --tls-cert db-1.example.pem --tls-key db-1.example-key.pem
   skiff get k --node db-1.example:9490 --tls-ca ca.pem --tls-cert app.pem --tls-key app-key.pem`,
 	}
+
 	var f certFiles
 	flags := cmd.PersistentFlags()
 	flags.StringVar(&f.dir, "dir", ".", "`directory` of the certificate files")
 	flags.IntVar(&f.days, "days", 0, "validity in days (default 365; 3650 for a CA)")
 	flags.BoolVar(&f.replace, "replace", false, "overwrite existing files; running nodes reload them immediately")
+
 	cmd.AddCommand(
 		&cobra.Command{
-			Use: "ca", Short: "Create a certificate authority (CA): ca.pem and ca-key.pem", Args: cobra.NoArgs,
+			Use:     "ca",
+			Short:   "Create a certificate authority (CA): ca.pem and ca-key.pem",
+			Args:    cobra.NoArgs,
 			Example: "  skiff cert ca --dir certs",
 			RunE: func(*cobra.Command, []string) error {
 				_, pair, err := secure.NewAuthority("Skiff authority", f.lifetime(3650))
@@ -56,7 +60,9 @@ nodes: anyone who has it can issue certificates.`,
 			},
 		},
 		&cobra.Command{
-			Use: "node HOST...", Short: "Create a node certificate for all its host names and IP addresses", Args: cobra.MinimumNArgs(1),
+			Use:     "node HOST...",
+			Short:   "Create a node certificate for all its host names and IP addresses",
+			Args:    cobra.MinimumNArgs(1),
 			Example: "  skiff cert node db-1.example 10.0.0.1",
 			RunE: func(_ *cobra.Command, hosts []string) error {
 				for _, host := range hosts {
@@ -66,6 +72,7 @@ nodes: anyone who has it can issue certificates.`,
 						return cli.Usagef("%q is not a host name or an IP address", host)
 					}
 				}
+
 				ca, err := f.loadCA()
 				if err != nil {
 					return err
@@ -75,7 +82,9 @@ nodes: anyone who has it can issue certificates.`,
 			},
 		},
 		&cobra.Command{
-			Use: "client NAME", Short: "Create a client certificate", Args: cobra.ExactArgs(1),
+			Use:     "client NAME",
+			Short:   "Create a client certificate",
+			Args:    cobra.ExactArgs(1),
 			Example: "  skiff cert client app --days 90",
 			RunE: func(_ *cobra.Command, args []string) error {
 				ca, err := f.loadCA()
@@ -115,6 +124,7 @@ func (f *certFiles) loadCA() (*secure.Authority, error) {
 	if err := errors.Join(err, keyErr); err != nil {
 		return nil, err
 	}
+
 	a, err := secure.LoadAuthority(secure.Pair{Cert: cert, Key: key})
 	if err != nil {
 		return nil, fmt.Errorf("%s with %s: %w", certFile, keyFile, err)
@@ -137,6 +147,7 @@ func (f *certFiles) writePair(e *cli.Env, name string, pair secure.Pair, err err
 	if f.days < 0 {
 		return cli.Usagef("--days %d is negative", f.days)
 	}
+
 	certFile, keyFile := f.paths(name)
 	for _, file := range []string{certFile, keyFile} {
 		switch _, err := os.Lstat(file); {
@@ -146,6 +157,7 @@ func (f *certFiles) writePair(e *cli.Env, name string, pair secure.Pair, err err
 			return err
 		}
 	}
+
 	for _, file := range []struct {
 		name    string
 		content []byte
@@ -167,6 +179,7 @@ func writeFile(name string, content []byte, mode fs.FileMode) error {
 	if err != nil {
 		return err
 	}
+
 	isRegular := f.Path != "" // not standard output, a device or a pipe
 	isKey := mode == 0o600
 	isNew := errors.Is(statErr, fs.ErrNotExist)
@@ -180,5 +193,6 @@ func writeFile(name string, content []byte, mode fs.FileMode) error {
 		f.Discard()
 		return err
 	}
+
 	return f.Commit()
 }

@@ -36,11 +36,14 @@ var errRepairable = errors.New("the state is damaged, and a restart repairs it f
 // has been short for outOfMemoryTimeout. It does not retry a node that has never started, so that
 // the user sees the error. It prints the cause of each failure, but does not repeat the same cause
 // while the node keeps failing to start.
-func keepServing(ctx context.Context, e *cli.Env, address string, serve func(context.Context) (started bool, err error)) error {
+func keepServing(
+	ctx context.Context, e *cli.Env, address string, serve func(context.Context) (started bool, err error),
+) error {
 	var everStarted bool
 	var lastReported error
 	backoff := minRestartBackoff
 	lastHadMemory := time.Now() // start of the current series of out-of-memory failures
+
 	for {
 		begun := time.Now()
 		started, err := serve(ctx)
@@ -49,10 +52,12 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 		if !everStarted || cause == nil || ctx.Err() != nil {
 			return err
 		}
+
 		if time.Since(begun) >= maxRestartBackoff { // the node ran for a while: a new series
 			backoff = minRestartBackoff
 			lastHadMemory = time.Now()
 		}
+
 		howLong := "until that is over"
 		switch {
 		case cause != syscall.ENOMEM:
@@ -69,6 +74,7 @@ func keepServing(ctx context.Context, e *cli.Env, address string, serve func(con
 			fmt.Fprintf(e.Stderr, "failed %s: %v; trying again %s\n", address, cause, howLong)
 			lastReported = cause
 		}
+
 		if !syncutil.Sleep(ctx, backoff) {
 			return nil // stopped by a signal
 		}

@@ -14,7 +14,9 @@ import (
 // remoteDialer returns a function that connects to another cluster, the partner of a link or the
 // source of a mirror. The function uses remoteTLS, or base.TLS if remoteTLS is nil. If the other
 // cluster then refuses the node's own certificate, the error suggests the given flag.
-func remoteDialer(e *cli.Env, base skiff.DialOptions, flag string) func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
+func remoteDialer(
+	e *cli.Env, base skiff.DialOptions, flag string,
+) func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
 	return func(ctx context.Context, nodes []string, remoteTLS *skiff.TLS) (*skiff.DB, error) {
 		o := base
 		o.TLS = cmp.Or(remoteTLS, base.TLS)

@@ -35,11 +35,13 @@ To revert a mistake in a running cluster, use 'skiff undo'.`,
 		Example: `  skiff restore cluster.skiff 10.0.0.1:9490 --dir data/restored`,
 		Args:    cobra.ExactArgs(2),
 	}
+
 	dir := cmd.Flags().String("dir", "", "data `directory` to create")
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) error {
 		if *dir == "" {
 			return cli.Usagef("name the data directory to create with --dir")
 		}
+
 		in, err := openBackup(cmd.Context(), e, args[0])
 		if err != nil {
 			return err
@@ -49,6 +51,7 @@ To revert a mistake in a running cluster, use 'skiff undo'.`,
 		if err != nil {
 			return err
 		}
+
 		fmt.Fprintln(e.Stderr, afterRestore(args[1], report))
 		if format == "table" {
 			return nil

@@ -76,7 +76,8 @@ func NewServeCmd(e *cli.Env) *cobra.Command {
 				return cli.Usagef("name this node's address, as in: skiff serve 127.0.0.1:9490 --dir data")
 			}
 			if len(args) > 1 {
-				return cli.Usagef("%d addresses are given, and a node has one: a list for a flag needs quotes if it has spaces", len(args))
+				return cli.Usagef("%d addresses are given, and a node has one: a list for a flag needs quotes if it has spaces",
+					len(args))
 			}
 			return nil
 		},
@@ -95,6 +96,7 @@ func runServe(ctx context.Context, e *cli.Env, f *serveFlags, address string) er
 	if f.events {
 		e.Stdout = e.NewLog(e.Stdout, `{"Event":"Missing","Events":%d}`+"\n")
 	}
+
 	var announcing sync.WaitGroup
 	defer announcing.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -102,6 +104,7 @@ func runServe(ctx context.Context, e *cli.Env, f *serveFlags, address string) er
 	for _, name := range announcedNames(f.options.Join) {
 		announcing.Go(func() { announce(ctx, e, name, address) })
 	}
+
 	s := nodeServer{e: e, address: address, options: o, tls: o.TLS, events: f.events, used: new(usedDir)}
 	return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error {
 		if len(f.groups) > 0 {
@@ -117,10 +120,12 @@ func serveNode(ctx context.Context, s nodeServer, httpOptions *daemon.HTTPOption
 	if err := s.checkOptions(); err != nil {
 		return err // validate the options before opening a port
 	}
+
 	s.monitor = &monitor{handlerOf: httpOptions.Handler}
 	s.publish = func(node *skiff.Node) (func() error, error) { return api.Publish(s.e, s.tls, node) }
 	s.notifyReady = func() { daemon.NotifyService(s.e, daemon.ServiceReady) }
 	s.notifyStopping = func() { daemon.NotifyService(s.e, daemon.ServiceStopping) }
+
 	server, err := httpOptions.Listen(s.e, s.monitor, s.tls)
 	if err != nil {
 		return err
@@ -200,28 +205,33 @@ func (s *nodeServer) runNode(ctx context.Context) (started bool, err error) {
 	if err := s.checkDir(); err != nil {
 		return false, err
 	}
+
 	e, o := s.e, s.options
 	node, err := skiff.New(s.address, o)
 	if err != nil {
 		return false, err
 	}
+
 	makeCurrent := s.monitor.prepare(node) // --http shows the previous node until makeCurrent
 	unpublish, err := s.publish(node)
 	if err != nil {
 		return false, errors.Join(err, node.Stop(ctx)) // never started, but Stop closes its subscriptions
 	}
 	defer func() { err = errors.Join(err, unpublish()) }()
+
 	if s.events {
 		var printer sync.WaitGroup
 		subscription := node.Subscribe(eventBuffer)
 		printer.Go(func() { printEvents(e, subscription) })
 		defer printer.Wait()
 	}
+
 	defer func() { // mark a damaged state as repairable, so that keepServing restarts the node
 		if damaged := node.Stats().Damage != ""; damaged && s.hasOtherMembers && errors.Is(err, skiff.ErrCorrupt) {
 			err = fmt.Errorf("%w: %w", errRepairable, err)
 		}
 	}()
+
 	switch err := s.startNode(ctx, node); {
 	case err != nil && ctx.Err() != nil:
 		return false, nil // stopped by a signal before the start was complete
@@ -233,14 +243,17 @@ func (s *nodeServer) runNode(ctx context.Context) (started bool, err error) {
 	if o.AwaitJoin {
 		fmt.Fprintf(e.Stderr, "waiting %s\n", node.Address())
 	}
+
 	jobsCtx, cancelJobs := context.WithCancel(ctx)
 	var jobs sync.WaitGroup
 	jobs.Go(func() { _ = serveLinks(jobsCtx, e, node, s.tls, o.Logger) }) // both run until jobsCtx is canceled
 	jobs.Go(func() { _ = serveMirrors(jobsCtx, e, node, s.tls, o.Logger) })
+
 	err = s.superviseNode(ctx, node)
 	if ctx.Err() != nil {
 		s.notifyStopping()
 	}
+
 	cancelJobs()
 	jobs.Wait()
 	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
@@ -258,12 +271,14 @@ func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 		if errors.Is(err, skiff.ErrNoLeader) && node.Err() != nil {
 			return node.Err() // the node has no leader because it has stopped itself
 		}
+
 		// A leader can get ErrPeersDisagree only if it is the sole member of its cluster.
 		alone := errors.Is(err, skiff.ErrPeersDisagree) && node.Leader() == node.Address()
 		keepWaiting := alone || errors.Is(err, skiff.ErrRolledBack)
 		if !keepWaiting || ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) {
 			return err
 		}
+
 		if !reported {
 			fmt.Fprintf(e.Stderr, "waiting %s: %v\n", node.Address(), err)
 		}
@@ -277,6 +292,7 @@ func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 // is done.
 func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error {
 	e := s.e
+
 	// Until the node is ready, extend systemd's start timeout whenever the node makes progress.
 	startupCtx, cancelStartup := context.WithCancel(ctx)
 	var catchingUp sync.WaitGroup
@@ -289,6 +305,7 @@ func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error 
 	err := waitReady(ctx, e, node)
 	cancelStartup()
 	catchingUp.Wait()
+
 	if err == nil {
 		s.confirmMember(node)
 		s.used.remember() // a new cluster has its ID now
@@ -296,6 +313,7 @@ func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error 
 		s.notifyReady()
 		err = s.awaitStop(ctx, node)
 	}
+
 	if errors.Is(err, skiff.ErrDiverged) {
 		// A restart would fail again. While the process runs, "peers" and "checksum" can show the
 		// reason.
@@ -303,6 +321,7 @@ func (s *nodeServer) superviseNode(ctx context.Context, node *skiff.Node) error 
 		<-ctx.Done()
 		return node.Err()
 	}
+
 	removed := errors.Is(err, skiff.ErrNodeRemoved)
 	if removed && s.rejoin && ctx.Err() == nil {
 		return errRemovedWhileDown

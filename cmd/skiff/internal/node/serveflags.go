@@ -28,22 +28,29 @@ type serveFlags struct {
 
 func addServeFlags(e *cli.Env, flags *pflag.FlagSet) *serveFlags {
 	f := &serveFlags{
-		set: flags, http: daemon.AddHTTPFlags(flags), api: daemon.AddAPIFlags(flags),
+		set:      flags,
+		http:     daemon.AddHTTPFlags(flags),
+		api:      daemon.AddAPIFlags(flags),
 		logStore: cli.Choice{Words: []string{string(skiff.LogStoreBolt), string(skiff.LogStoreWAL)}},
 		logLevel: cli.Choice{Value: "info", Words: []string{"debug", "info", "warn", "error"}},
 		survive:  cli.Choice{Words: []string{skiff.SurviveNode, skiff.SurviveZone, skiff.SurviveRegion}},
 	}
+
 	o := &f.options
 	flags.StringVar(&o.Dir, "dir", "", "data `directory`")
-	flags.BoolVar(&o.InMemory, "in-memory", false, "store nothing on disk; after a restart the node copies the data from the others")
-	cli.AddList(flags, &f.groups, "group", "", "`names` of groups that share ADDRESS, each with a subdirectory in --dir")
+	flags.BoolVar(&o.InMemory, "in-memory", false,
+		"store nothing on disk; after a restart the node copies the data from the others")
+	cli.AddList(flags, &f.groups, "group", "",
+		"`names` of groups that share ADDRESS, each with a subdirectory in --dir")
 	flags.StringToStringVar(&o.Tags, "tag", nil, "node label as `name=value`, shown by 'skiff peers -o json'")
 	cli.AddList(flags, &o.Listen, "listen", "", "`addresses` to listen on (default ADDRESS)")
 	flags.Var(&f.logStore, "log-store", "Raft log store for a new data directory (default wal)")
 	flags.Var(&f.logLevel, "log-level", "log level")
 	flags.BoolVar(&f.events, "events", false, "print events to standard output, as JSON lines")
-	flags.StringVar(&o.Administrator, "administrator", "", "`role` that grants the first permissions (RBAC), see \"skiff access\"")
+	flags.StringVar(&o.Administrator, "administrator", "",
+		"`role` that grants the first permissions (RBAC), see \"skiff access\"")
 	flags.BoolVar(&f.insecure, "insecure", false, "allow a non-loopback address without TLS")
+
 	cli.AddTLSFlags(flags, &f.tls)
 	addMembershipFlags(flags, o)
 	addPlacementFlags(flags, &o.Placement, &f.survive)
@@ -55,58 +62,75 @@ func addServeFlags(e *cli.Env, flags *pflag.FlagSet) *serveFlags {
 }
 
 func addMembershipFlags(flags *pflag.FlagSet, o *skiff.Options) {
-	cli.AddList(flags, &o.Peers, "peer", "", "`addresses` of all initial members, for bootstrap; the same list on each node")
+	cli.AddList(flags, &o.Peers, "peer", "",
+		"`addresses` of all initial members, for bootstrap; the same list on each node")
 	cli.AddList(flags, &o.Join, "join", "",
 		"member `addresses` of the cluster to join, or a discovery source: dns:HOST:PORT, srv:NAME, file:PATH, mdns:NAME")
-	flags.IntVar(&o.Expect, "expect", 0, "bootstrap a cluster only when this `number` of nodes has answered, this one included")
+	flags.IntVar(&o.Expect, "expect", 0,
+		"bootstrap a cluster only when this `number` of nodes has answered, this one included")
 	flags.BoolVar(&o.AwaitJoin, "await-join", false, "wait to be added by 'skiff join'")
 	flags.BoolVar(&o.Nonvoter, "nonvoter", false, "with --join: become a read replica, which does not vote")
 	flags.StringVar(&o.Region, "region", "", "`name` of the node's region, see 'skiff placement'")
 	flags.StringVar(&o.Zone, "zone", "", "`name` of the node's zone within its region")
-	flags.BoolVar(&o.LeaveOnStop, "leave-on-stop", false, "leave the cluster before stopping; --join adds the node again")
+	flags.BoolVar(&o.LeaveOnStop, "leave-on-stop", false,
+		"leave the cluster before stopping; --join adds the node again")
 	flags.StringVar(&o.MovedFrom, "moved-from", "", "previous `address` of the node")
-	flags.IntVar(&o.ReadyVoters, "ready-voters", 0, "voters that must be alive before the node is ready (default a majority)")
+	flags.IntVar(&o.ReadyVoters, "ready-voters", 0,
+		"voters that must be alive before the node is ready (default a majority)")
 }
 
 func addPlacementFlags(flags *pflag.FlagSet, p *skiff.Placement, survive *cli.Choice) {
-	flags.IntVar(&p.Voters, "placement-voters", 0, "`number` of voters in the initial placement policy; other members are standbys")
+	flags.IntVar(&p.Voters, "placement-voters", 0,
+		"`number` of voters in the initial placement policy; other members are standbys")
 	flags.Var(survive, "placement-survive", "failure domain whose loss the cluster should survive (default node)")
 	cli.AddList(flags, &p.Prefer, "placement-prefer", "", "preferred `regions` for the leader, best first")
-	flags.DurationVar(&p.ReplaceAfter, "placement-replace-after", 0, "how long a member must be unreachable before it is replaced (default 10s)")
-	flags.DurationVar(&p.RemoveAfter, "placement-remove-after", 0, "how long a member must be unreachable before it is removed (default never)")
+	flags.DurationVar(&p.ReplaceAfter, "placement-replace-after", 0,
+		"how long a member must be unreachable before it is replaced (default 10s)")
+	flags.DurationVar(&p.RemoveAfter, "placement-remove-after", 0,
+		"how long a member must be unreachable before it is removed (default never)")
 }
 
 func addTimingFlags(flags *pflag.FlagSet, o *skiff.Timing) {
-	flags.DurationVar(&o.ViewTimeout, "view-timeout", 0, "idle time after which a client's snapshot or iterator is closed (default 5m)")
+	flags.DurationVar(&o.ViewTimeout, "view-timeout", 0,
+		"idle time after which a client's snapshot or iterator is closed (default 5m)")
 	flags.DurationVar(&o.SlowRequest, "slow-request", 0,
 		"log reads and writes slower than this, a few per minute at most (default 1s; negative: never)")
-	flags.DurationVar(&o.InactivityTimeout, "inactivity-timeout", 0, "idle time after which a connection is closed (default 30s)")
+	flags.DurationVar(&o.InactivityTimeout, "inactivity-timeout", 0,
+		"idle time after which a connection is closed (default 30s)")
 	flags.DurationVar(&o.HeartbeatTimeout, "heartbeat-timeout", 0,
 		"time without a heartbeat from the leader before an election (default 500ms)")
-	flags.DurationVar(&o.ElectionTimeout, "election-timeout", 0, "how long a candidate waits for votes (default --heartbeat-timeout)")
+	flags.DurationVar(&o.ElectionTimeout, "election-timeout", 0,
+		"how long a candidate waits for votes (default --heartbeat-timeout)")
 	flags.DurationVar(&o.RPCTimeout, "rpc-timeout", 0, "timeout of requests between nodes (default 2s)")
 }
 
 func addStorageFlags(flags *pflag.FlagSet, o *skiff.Storage) {
-	flags.Uint64Var(&o.SnapshotThreshold, "snapshot-threshold", 0, "log entries before the log is truncated (default 8192)")
-	flags.Int64Var(&o.SnapshotBytes, "snapshot-bytes", 0, "log growth in bytes before the log is truncated (default 64 MiB)")
+	flags.Uint64Var(&o.SnapshotThreshold, "snapshot-threshold", 0,
+		"log entries before the log is truncated (default 8192)")
+	flags.Int64Var(&o.SnapshotBytes, "snapshot-bytes", 0,
+		"log growth in bytes before the log is truncated (default 64 MiB)")
 	flags.Uint64Var(&o.TrailingLogs, "trailing-logs", 0, "log entries kept after truncation (default 10240)")
 	flags.Int64Var(&o.TrailingBytes, "trailing-bytes", 0, "size limit of those entries in bytes (default 64 MiB)")
-	flags.DurationVar(&o.TrailingTime, "trailing-time", 0, "also keep log entries younger than this, up to --trailing-bytes")
+	flags.DurationVar(&o.TrailingTime, "trailing-time", 0,
+		"also keep log entries younger than this, up to --trailing-bytes")
 	flags.DurationVar(&o.ScrubInterval, "scrub-interval", 0,
 		"how often each table is read in the background to find corruption (default 168h; negative: never)")
 	flags.Int64Var(&o.DiskReserve, "disk-reserve", 0,
 		"free bytes below which this node counts as full; negative: none (default: by the size of the data, up to 320 MiB)")
 	flags.IntVar(&o.BlockCache, "block-cache", 0,
 		"size of the block cache in bytes, per group (default: grows with the data, up to 256 MiB per process)")
-	flags.Int64Var(&o.TransferRate, "transfer-rate", 0, "rate limit of snapshot transfers in bytes per second (default 64 MiB)")
+	flags.Int64Var(&o.TransferRate, "transfer-rate", 0,
+		"rate limit of snapshot transfers in bytes per second (default 64 MiB)")
 }
 
 func addLimitFlags(flags *pflag.FlagSet, o *skiff.Limits) {
 	flags.IntVar(&o.MaxKeySize, "max-key-size", 0, "size limit of a key in bytes (default 64 KiB)")
-	flags.IntVar(&o.MaxValueSize, "max-value-size", 0, "size limit of a value in bytes, at most --max-batch-size (default 8 MiB)")
-	flags.IntVar(&o.MaxBatchSize, "max-batch-size", 0, "size limit of a batch or a transaction in bytes, at most 32 MiB (default 16 MiB)")
-	flags.IntVar(&o.MaxReadSet, "max-read-set", 0, "size limit of a transaction's read set in bytes, at most 32 MiB (default 1 MiB)")
+	flags.IntVar(&o.MaxValueSize, "max-value-size", 0,
+		"size limit of a value in bytes, at most --max-batch-size (default 8 MiB)")
+	flags.IntVar(&o.MaxBatchSize, "max-batch-size", 0,
+		"size limit of a batch or a transaction in bytes, at most 32 MiB (default 16 MiB)")
+	flags.IntVar(&o.MaxReadSet, "max-read-set", 0,
+		"size limit of a transaction's read set in bytes, at most 32 MiB (default 1 MiB)")
 	flags.Int64Var(&o.ClientMemory, "client-memory", 0,
 		"memory budget for client requests in bytes; plan for three times as much (default 256 MiB)")
 }
@@ -122,11 +146,13 @@ func (f *serveFlags) nodeOptions(e *cli.Env, addr string) (o skiff.Options, _ st
 	if o.Join, o.Discover, err = sources.Split(o.Join); err != nil {
 		return o, "", cli.Usagef("%w", err)
 	}
+
 	if f.set.Changed("group") {
 		if addr, err = checkGroups(addr, f.groups, &o); err != nil {
 			return o, "", err
 		}
 	}
+
 	err = cmp.Or(
 		checkExposure(addr, o, f.insecure), f.http.CheckExposure(o.TLS != nil || f.insecure), f.http.CheckHosts(),
 		f.api.Check(&o, len(f.groups) > 0, f.insecure), f.checkPlacement(),
@@ -134,6 +160,7 @@ func (f *serveFlags) nodeOptions(e *cli.Env, addr string) (o skiff.Options, _ st
 	if err != nil {
 		return o, "", err
 	}
+
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(f.logLevel.Value)); err != nil {
 		return o, "", err
@@ -160,7 +187,12 @@ func addDeprecatedFlags(e *cli.Env, flags *pflag.FlagSet, o *skiff.Options) {
 	flags.BoolVar(&o.AwaitJoin, "standby", false, "")
 	flags.IntVar(&o.ReadyVoters, "min-consensus", 0, "")
 	flags.Int64Var(&o.TransferRate, "install-rate", 0, "")
-	for former, name := range map[string]string{"standby": "await-join", "min-consensus": "ready-voters", "install-rate": "transfer-rate"} {
+
+	for former, name := range map[string]string{
+		"standby":       "await-join",
+		"min-consensus": "ready-voters",
+		"install-rate":  "transfer-rate",
+	} {
 		_ = flags.MarkDeprecated(former, "use --"+name) // the flag exists
 	}
 }
@@ -181,6 +213,7 @@ func checkExposure(addr string, o skiff.Options, insecure bool) error {
 	if o.TLS != nil || insecure {
 		return nil
 	}
+
 	listen := o.Listen
 	if len(listen) == 0 {
 		listen = []string{addr}

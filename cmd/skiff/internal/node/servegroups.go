@@ -34,9 +34,11 @@ func checkGroups(addr string, groups []string, o *skiff.Options) (_ string, err 
 			return "", cli.Usagef("--group names %s twice", group)
 		}
 	}
+
 	if addr, *o, err = groupopts.Check(addr, *o); err != nil {
 		return "", cli.Usagef("with --group: %w", err)
 	}
+
 	if o.Dir != "" {
 		err = groupopts.CheckDir(o.Dir)
 	}
@@ -65,12 +67,14 @@ func serveGroups(ctx context.Context, common nodeServer, names []string, httpOpt
 		return err
 	}
 	defer func() { err = errors.Join(err, network.Close()) }()
+
 	groups := newGroupServers(common, network, names, httpOptions.WebUI)
 	for _, g := range groups {
 		if err := g.checkOptions(); err != nil {
 			return err // a wrong option is reported once, not for each group
 		}
 	}
+
 	server, err := httpOptions.Listen(common.e, groupsHandler(httpOptions, groups), o.TLS)
 	if err != nil {
 		return err
@@ -95,10 +99,13 @@ func serveGroups(ctx context.Context, common nodeServer, names []string, httpOpt
 
 // newGroupServers returns a server for each group. systemd is told that the process is ready once
 // every group is ready, removed or permanently failed.
-func newGroupServers(common nodeServer, network *skiff.Network, names []string, webUI func(*skiff.Node) http.Handler) []*groupServer {
+func newGroupServers(
+	common nodeServer, network *skiff.Network, names []string, webUI func(*skiff.Node) http.Handler,
+) []*groupServer {
 	var unready atomic.Int64 // groups that have not called notifyReady yet
 	unready.Store(int64(len(names)))
 	common.notifyStopping = sync.OnceFunc(func() { daemon.NotifyService(common.e, daemon.ServiceStopping) })
+
 	groups := make([]*groupServer, len(names))
 	for i, name := range names {
 		g := &groupServer{nodeServer: common, name: name}
@@ -133,6 +140,7 @@ func (g *groupServer) run(ctx context.Context) error {
 		}
 		return fmt.Errorf("group %s: %w", g.name, err)
 	}
+
 	// If keepServing returns nil while ctx is live, the running node was removed from its cluster.
 	if alreadyRemoved || ctx.Err() == nil {
 		g.removed.Store(true)
@@ -158,6 +166,7 @@ func groupsHandler(o *daemon.HTTPOptions, groups []*groupServer) http.Handler {
 		}
 		daemon.MetricsHandler(all...).ServeHTTP(w, r)
 	}))
+
 	addGroupUIs(private, groups)
 	for path, probe := range daemon.Probes {
 		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
