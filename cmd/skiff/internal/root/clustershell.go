@@ -32,6 +32,7 @@ standard input.`,
   printf 'put k v\nget k\n' | skiff shell`,
 		Args: cobra.NoArgs,
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		s := &clusterShell{outer: e, shellCmd: cmd, client: c}
@@ -39,9 +40,11 @@ standard input.`,
 		if err := c.Session(cmd.Context(), func(*skiff.DB) error { return nil }); err != nil {
 			return err
 		}
+
 		if !cli.IsTerminal(e.Stdin) || !cli.IsTerminal(e.Stdout) {
 			s.stdin = cli.NoInput{}
-			return runScript(cmd.Context(), e, s, cli.NewLines("standard input", io.NopCloser(e.Stdin), maxScriptLine), false)
+			return runScript(cmd.Context(), e, s,
+				cli.NewLines("standard input", io.NopCloser(e.Stdin), maxScriptLine), false)
 		}
 		return s.runInteractive(cmd.Context())
 	}
@@ -83,6 +86,7 @@ func (s *clusterShell) run(ctx context.Context, line string) error {
 	if len(words) == 0 {
 		return nil
 	}
+
 	if s.terminalMode != nil {
 		promptMode, err := liner.TerminalMode()
 		if err != nil {
@@ -93,6 +97,7 @@ func (s *clusterShell) run(ctx context.Context, line string) error {
 			return err
 		}
 	}
+
 	out := &lineTerminator{to: s.outer.Stdout}
 	e := s.newEnv(out)
 	if s.terminalMode != nil {
@@ -115,6 +120,7 @@ func (s *clusterShell) commandTree(e *cli.Env) *cobra.Command {
 			root.RemoveCommand(cmd)
 		}
 	}
+
 	quit := newQuitCmd()
 	quit.Short = "Exit the shell"
 	root.AddCommand(quit)
@@ -131,9 +137,11 @@ func (s *clusterShell) newEnv(stdout io.Writer) *cli.Env {
 func (s *clusterShell) getenv(name string) string {
 	setting, isSetting := strings.CutPrefix(name, "SKIFF_")
 	if name == "SKIFF_TOKEN" && s.client.TokenFile != "" {
-		token, _ := cli.ReadToken("--token-file", s.client.TokenFile) // already read successfully when the shell started
+		// already read successfully when the shell started
+		token, _ := cli.ReadToken("--token-file", s.client.TokenFile)
 		return token
 	}
+
 	flag := strings.ToLower(strings.ReplaceAll(setting, "_", "-"))
 	if name == "SKIFF_NODES" {
 		flag = "node"

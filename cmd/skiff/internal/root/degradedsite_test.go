@@ -173,7 +173,9 @@ func (s *site) dial(group string) *skiff.DB {
 func (s *site) run(args ...string) clitest.Result {
 	var stdout, stderr strings.Builder
 	e := &cli.Env{
-		Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stderr,
+		Stdin:  strings.NewReader(""),
+		Stdout: &stdout,
+		Stderr: &stderr,
 		Getenv: func(name string) string {
 			return map[string]string{"SKIFF_NODES": strings.Join(s.addresses("main"), ",")}[name]
 		},

@@ -59,12 +59,14 @@ runs a short tour: write, kill the leader, read, restart, compare checksums.`,
   printf 'put k v\nkill leader\nexpect v get k\n' | skiff demo`,
 		Args: cobra.NoArgs,
 	}
+
 	var o demoOptions
 	dir := cmd.Flags().String("dir", "", "keep the data in this `directory` (default: a temporary one)")
 	cmd.Flags().StringVar(&o.script, "script", "", "read commands from `file`")
 	var tls skiff.TLS
 	cli.AddTLSFlags(cmd.Flags(), &tls)
 	cmd.Flags().BoolVar(&o.keepGoing, "keep-going", false, "continue after a failed command in a script")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		tlsOptions, err := cli.TLSOptions(&tls, false)
 		if err != nil {
@@ -104,20 +106,24 @@ func demo(ctx context.Context, e *cli.Env, dir string, tls *skiff.TLS, o demoOpt
 		}
 		defer func() { _ = in.Close() }()
 	}
+
 	cluster, err := StartDemoCluster(ctx, dir, tls)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, cluster.Stop()) }()
+
 	s := newShell(e, cluster)
 	if interactive {
 		return s.runInteractive(ctx)
 	}
+
 	buffered := bufio.NewReader(in)
 	if script == "-" {
 		stopWebUI := s.awaitInput(buffered, o.tour)
 		defer func() { err = errors.Join(err, stopWebUI()) }()
 	}
+
 	err = runScript(ctx, e, s, cli.NewLines(cli.InputName(script), buffered, maxScriptLine), o.keepGoing)
 	if err != nil || s.ranCommand || !o.tour {
 		return err
@@ -137,6 +143,7 @@ func runScript(ctx context.Context, e *cli.Env, r runner, in *cli.Lines, keepGoi
 		case err != nil:
 			return err
 		}
+
 		in.Warn(e.Stderr, cli.LineWarning(string(line)))
 		err = r.run(ctx, string(line))
 		switch {

@@ -59,12 +59,18 @@ func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoC
 	if err != nil {
 		return nil, err
 	}
-	c := &DemoCluster{network: &demoNetwork{addresses: addresses, cut: map[[2]int]bool{}, open: map[*demoConn]struct{}{}}}
+
+	c := &DemoCluster{network: &demoNetwork{
+		addresses: addresses,
+		cut:       map[[2]int]bool{},
+		open:      map[*demoConn]struct{}{},
+	}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, c.Stop())
 		}
 	}()
+
 	for i, address := range addresses {
 		n := &demoNode{number: i + 1, address: address, options: skiff.Options{
 			Dir:       filepath.Join(dir, fmt.Sprintf("node%d", i+1)),
@@ -78,6 +84,7 @@ func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoC
 		}
 		c.nodes = append(c.nodes, n)
 	}
+
 	for _, n := range c.nodes {
 		if err := n.waitReady(ctx); err != nil {
 			return nil, err
@@ -153,6 +160,7 @@ func demoAddresses(dir string) ([]string, error) {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	addresses, err := freeport.Addresses(DemoSize)
 	if err != nil {
 		return nil, err
@@ -228,6 +236,7 @@ func canceledContext() context.Context {
 func (c *DemoCluster) leader(ctx context.Context) (*demoNode, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	var leader atomic.Pointer[demoNode]
 	errs := make([]error, len(c.nodes))
 	var asking sync.WaitGroup
@@ -246,6 +255,7 @@ func (c *DemoCluster) leader(ctx context.Context) (*demoNode, error) {
 		})
 	}
 	asking.Wait()
+
 	if l := leader.Load(); l != nil {
 		return l, nil
 	}
@@ -284,6 +294,7 @@ func (c *DemoCluster) find(ctx context.Context, name string) (*demoNode, error) 
 		}
 		return nil, errors.New("no follower is running")
 	}
+
 	number, err := strconv.Atoi(name)
 	if err != nil || number < 1 || number > len(c.nodes) {
 		return nil, cli.Usagef("node %q is not one of %v", name, c.names())

@@ -69,7 +69,9 @@ func TestHeadlinesOfTLS(t *testing.T) {
 	addresses, err := freeport.Addresses(1)
 	require.NoError(t, err)
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, TLS: &skiff.TLS{
-		CAFile: filepath.Join(dir, "ca.pem"), CertFile: filepath.Join(dir, "127.0.0.1.pem"), KeyFile: filepath.Join(dir, "127.0.0.1-key.pem"),
+		CAFile:   filepath.Join(dir, "ca.pem"),
+		CertFile: filepath.Join(dir, "127.0.0.1.pem"),
+		KeyFile:  filepath.Join(dir, "127.0.0.1-key.pem"),
 	}})
 	c, node := clitest.On(addresses...), address.Short(addresses[0])
 	put := func(flags ...[]string) clitest.Result {
@@ -119,7 +121,10 @@ func TestHeadlinesOfLocalFiles(t *testing.T) {
 func runAt(t *testing.T, c *skifftest.Cluster, i int, args ...string) clitest.Result {
 	var stdout, stderr strings.Builder
 	e := &cli.Env{
-		Stdin: strings.NewReader(""), Stdout: &stdout, Stderr: &stderr, Getenv: func(string) string { return "" },
+		Stdin:  strings.NewReader(""),
+		Stdout: &stdout,
+		Stderr: &stderr,
+		Getenv: func(string) string { return "" },
 		Open: func(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
 			o.Transport = c.Transport("/ip4/10.9.9.9/tcp/1")
 			return cli.Dial(ctx, nodes, o)

@@ -46,6 +46,7 @@ func explainUsage(cmd *cobra.Command, err error) error {
 	// offending argument, or in argCount the number of arguments.
 	extraArg := regexp.MustCompile(`^unknown command (".*") for `).FindStringSubmatch(text)
 	dashArg := regexp.MustCompile(`^unknown shorthand flag: .* in (-.+)`).FindStringSubmatch(text)
+
 	// An unknown short flag is probably a value if it is a negative number, or stands where the
 	// command expects VALUE.
 	isValue := false
@@ -55,6 +56,7 @@ func explainUsage(cmd *cobra.Command, err error) error {
 		isValue = isNegativeNumber || strings.Contains(cmd.Use, "VALUE") && cmd.Flags().NArg() == 1
 	}
 	argCount := regexp.MustCompile(`^(?:accepts|requires) .* arg\(s\), (?:only )?received (\d+)$`).FindStringSubmatch(text)
+
 	switch {
 	case text == "unknown flag: --prefix" && strings.Contains(cmd.Use, "PREFIX"):
 		return fmt.Errorf("'%s' takes PREFIX as an argument, without --prefix", cmd.CommandPath())
@@ -65,7 +67,8 @@ func explainUsage(cmd *cobra.Command, err error) error {
 		for _, word := range cmd.Flags().Args() {
 			line += " " + shellsyntax.Quote(word)
 		}
-		return fmt.Errorf("%w; arguments that begin with - come after --, as in: %s -- %s", err, line, shellsyntax.Quote(dashArg[1]))
+		return fmt.Errorf("%w; arguments that begin with - come after --, as in: %s -- %s",
+			err, line, shellsyntax.Quote(dashArg[1]))
 	case argCount != nil && cmd.HasParent():
 		return fmt.Errorf("got %s arguments, want: %s %s", argCount[1], cmd.Parent().CommandPath(), cmd.Use)
 	case strings.Contains(text, "missing unit in duration"):
@@ -73,7 +76,8 @@ func explainUsage(cmd *cobra.Command, err error) error {
 	case strings.Contains(text, didYouMean):
 		return errors.New(synonymsFirst(text))
 	case extraArg != nil && cmd.HasParent() && !cmd.HasSubCommands() && cmd.Flag("prefix") != nil:
-		return fmt.Errorf("'%s' takes no argument %s; for the keys that begin with it, use --prefix", cmd.CommandPath(), extraArg[1])
+		return fmt.Errorf("'%s' takes no argument %s; for the keys that begin with it, use --prefix",
+			cmd.CommandPath(), extraArg[1])
 	case extraArg != nil && cmd.HasParent() && !cmd.HasSubCommands():
 		return fmt.Errorf("'%s' takes no argument %s", cmd.CommandPath(), extraArg[1])
 	}
@@ -94,6 +98,7 @@ func synonymsFirst(text string) string {
 		}
 		return 1
 	}
+
 	names := strings.Fields(list)
 	slices.SortStableFunc(names, func(a, b string) int { return rank(a) - rank(b) })
 	return problem + didYouMean + "\t" + strings.Join(names, "\n\t") + "\n"
@@ -111,16 +116,19 @@ func optionErrorText(cmd *cobra.Command, invalid *skiff.OptionError) string {
 		}
 		return flag
 	}
+
 	field, _, _ := strings.Cut(invalid.Field, "[") // strip the index of a list element
 	name := flagOf(field)
 	switch {
-	case name == "" && (strings.ToLower(field) == field || field == "Discover"): // a positional argument, not a flag; the reason names it
+	// a positional argument, not a flag; the reason names it
+	case name == "" && (strings.ToLower(field) == field || field == "Discover"):
 		return invalid.Reason
 	case field == "Placement" && cmd.Flags().Lookup("placement-voters") != nil: // one option, several flags
 		return "the --placement flags are invalid: " + invalid.Reason
 	case name == "":
 		return invalid.Error()
 	}
+
 	// The reason can name further options. Replace each capitalized word that has a flag.
 	reason := regexp.MustCompile(`\b[A-Z][A-Za-z]+\b`).ReplaceAllStringFunc(invalid.Reason, func(word string) string {
 		if flag := flagOf(word); flag != "" {

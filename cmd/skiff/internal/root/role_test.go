@@ -57,7 +57,10 @@ func (a *tenant) note(what string, results ...any) {
 func (a *tenant) run(stdin string, args ...string) string {
 	var out strings.Builder
 	e := &cli.Env{
-		Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &out, Getenv: func(string) string { return "" },
+		Stdin:  strings.NewReader(stdin),
+		Stdout: &out,
+		Stderr: &out,
+		Getenv: func(string) string { return "" },
 		Open: func(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
 			o.Transport, o.TLS = a.cluster.Transport("app"), a.cluster.TLS("app")
 			return cli.Dial(ctx, nodes, o)

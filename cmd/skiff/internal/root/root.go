@@ -49,16 +49,19 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 		ranCommand = true
 		cli.WarnOfRepeatedFlags(e, cmd, args)
 	})
+
 	root.SetIn(e.Stdin)
 	root.SetOut(e.Stdout)
 	root.SetErr(e.Stderr)
 	root.SetArgs(args)
+
 	rejectUnknownHelpTopics(root)
 	cli.AcceptDays(root)
 	cli.AcceptUnits(e, root)
 	if slices.Contains(args, cobra.ShellCompRequestCmd) || slices.Contains(args, cobra.ShellCompNoDescRequestCmd) {
 		cli.CompleteChoices(root)
 	}
+
 	cmd, err := root.ExecuteContextC(ctx)
 	var invalid *skiff.OptionError
 	switch {
@@ -66,7 +69,8 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 		e.StartLog(cmd)
 		err = cli.Usagef("%w", explainUsage(cmd, err))
 	case errors.As(err, &invalid): // name the flag instead of the library's option
-		err = cli.Usagef("%w", errors.New(strings.Replace(err.Error(), invalid.Error(), optionErrorText(cmd, invalid), 1)))
+		err = cli.Usagef("%w", errors.New(strings.Replace(err.Error(), invalid.Error(),
+			optionErrorText(cmd, invalid), 1)))
 	}
 	return cmd, err
 }
@@ -91,6 +95,7 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 	root.Short = "A replicated key-value store"
 	root.Version = skiff.Version
 	root.SetVersionTemplate("skiff {{.Version}}\n")
+
 	// These commands are not in newBaseCmd, which the demo shares: the demo buffers a command's
 	// output until the command exits. GroupID is the heading in the help.
 	top := cluster.NewTopCmd(e)
@@ -113,9 +118,11 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 	disableOnWindows(runtime.GOOS, demo, serve)
 	addGroup(root, "Nodes:", demo, serve, node.NewCertCmd(e), node.NewCheckCmd(e), node.NewCompactCmd(e),
 		node.NewBackupCmd(e), node.NewRestoreCmd(e), node.NewRecoverCmd(e), node.NewRelocateCmd(e))
+
 	shell := newShellCmd(e)
 	shell.GroupID = "Cluster:"
 	root.AddCommand(shell)
+
 	longRunning := []string{"serve", "mirror", "watch", "top", "load", "dump", "backup", "bench", "lock"}
 	for _, cmd := range root.Commands() {
 		if slices.Contains(longRunning, cmd.Name()) {
@@ -125,6 +132,7 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 	for _, cmd := range []*cobra.Command{serve, mirror, watch, lock} {
 		cli.AddLogFormat(cmd)
 	}
+
 	addHelp(root)
 	suggestCommands(root)
 	return root
@@ -134,10 +142,12 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 // also offers.
 func newBaseCmd(e *cli.Env) *cobra.Command {
 	base := &cobra.Command{SilenceUsage: true, SilenceErrors: true}
+
 	flags := base.PersistentFlags()
 	flags.String("config", "", "JSON configuration `file`")
 	flags.VarP(&cli.Choice{Words: []string{"table", "json", "jsonl", "raw", "hex"}},
 		"output", "o", "output format (the default depends on the command)")
+
 	base.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		e.StartLog(cmd)
 		if err := cli.CheckTilde(e, cmd); err != nil {
@@ -145,14 +155,17 @@ func newBaseCmd(e *cli.Env) *cobra.Command {
 		}
 		return cli.ApplySettings(cmd, e.Getenv)
 	}
+
 	addGroup(base, "Data:",
-		data.NewPutCmd(e), data.NewGetCmd(e), data.NewHasCmd(e), data.NewDelCmd(e), data.NewScanCmd(e), data.NewSizesCmd(e),
+		data.NewPutCmd(e), data.NewGetCmd(e), data.NewHasCmd(e), data.NewDelCmd(e),
+		data.NewScanCmd(e), data.NewSizesCmd(e),
 		data.NewAppendCmd(e), data.NewCasCmd(e), data.NewBatchCmd(e), data.NewTxnCmd(e), data.NewResolveCmd(e),
 		data.NewLeaseCmd(e), data.NewLoadCmd(e), data.NewDumpCmd(e))
 	addGroup(base, "Cluster:", cluster.NewPeersCmd(e), cluster.NewStatsCmd(e), cluster.NewLeaderCmd(e),
 		cluster.NewChecksumCmd(e), data.NewKeepPreviousCmd(e), cluster.NewBenchCmd(e))
 	addGroup(base, "Membership:", cluster.NewJoinCmd(e), cluster.NewLeaveCmd(e), cluster.NewTransferCmd(e),
 		cluster.NewWeakenCmd(e), cluster.NewWaitCmd(e), cluster.NewPlacementCmd(e), cluster.NewAccessCmd(e))
+
 	base.AddCommand(newVersionCmd(e))
 	return base
 }

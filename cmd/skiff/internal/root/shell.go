@@ -60,7 +60,8 @@ func (s *shell) open(ctx context.Context, nodes []string, o skiff.DialOptions) (
 			return db, func() { _ = db.Close() }, nil
 		}
 	}
-	return nil, nil, fmt.Errorf("%w: %s is down; use another node, or restart it", skiff.ErrUnreachable, strings.Join(nodes, ", "))
+	return nil, nil, fmt.Errorf("%w: %s is down; use another node, or restart it",
+		skiff.ErrUnreachable, strings.Join(nodes, ", "))
 }
 
 // run executes a line of the demo. Commands write to the buffer s.out, which run prints afterwards,
@@ -76,9 +77,11 @@ func (s *shell) run(ctx context.Context, line string) error {
 	if len(words) == 0 {
 		return nil
 	}
+
 	s.ranCommand = true
 	s.out.Reset()
 	err = s.execute(ctx, words)
+
 	if s.out.Len() > 0 && !bytes.HasSuffix(s.out.Bytes(), []byte("\n")) {
 		s.out.WriteByte('\n')
 	}
@@ -93,6 +96,7 @@ func (s *shell) execute(ctx context.Context, words []string) error {
 	if err != nil {
 		return err
 	}
+
 	root := s.newRootCmd()
 	_, err = execute(ctx, s.inner, root, words)
 	if _, _, demoErr := root.Find(words); demoErr != nil {
@@ -109,9 +113,11 @@ func (s *shell) newRootCmd() *cobra.Command {
 	root.Use = "skiff"
 	root.Long = "The commands of skiff, which run on the current node, and those that control the demo."
 	root.CompletionOptions.DisableDefaultCmd = true
+
 	addGroup(root, "Demo:",
 		s.newNodesCmd(), s.newUseCmd(), s.newOnCmd(), s.newKillCmd(), s.newRestartCmd(),
 		s.newPartitionCmd(), s.newHealCmd(), s.newExpectCmd(), s.newFailsCmd(), newQuitCmd())
+
 	s.acceptNodeNames(root)
 	s.addLegends(root)
 	suggestCommands(root)

@@ -15,7 +15,9 @@ import (
 
 func (s *shell) newNodesCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "nodes", Short: "List the nodes of the demo", Args: cobra.NoArgs,
+		Use:   "nodes",
+		Short: "List the nodes of the demo",
+		Args:  cobra.NoArgs,
 		RunE: cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 			return s.printNodes(format)
 		}),
@@ -43,8 +45,10 @@ func (s *shell) printNodes(format string) error {
 // newUseCmd returns the demo's "use" command, which changes the node that commands run on.
 func (s *shell) newUseCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "use NODE", Short: "Select the node for later commands: 1, 2, 3, leader or follower",
-		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeNode,
+		Use:               "use NODE",
+		Short:             "Select the node for later commands: 1, 2, 3, leader or follower",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := s.find(cmd.Context(), args[0])
 			if err == nil {
@@ -72,6 +76,7 @@ func (s *shell) newOnCmd() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			defer func(before *demoNode) {
 				s.current = before
 				s.failOverIfKilled()
@@ -83,16 +88,19 @@ func (s *shell) newOnCmd() *cobra.Command {
 
 // newExpectCmd returns the demo's "expect" command, with which a script asserts a command's output.
 func (s *shell) newExpectCmd() *cobra.Command {
-	return s.newPrefixCmd("expect OUTPUT COMMAND...", `Fail unless a command prints OUTPUT, with \n and \t for newline and tab`, nil,
+	return s.newPrefixCmd("expect OUTPUT COMMAND...",
+		`Fail unless a command prints OUTPUT, with \n and \t for newline and tab`, nil,
 		func(ctx context.Context, output string, command []string) error {
 			want, err := cli.Unescape([]byte(output))
 			if err != nil {
 				return cli.Usagef("%w", err)
 			}
+
 			before := s.out.Len() // commands append their output to s.out
 			if err := s.execute(ctx, command); err != nil {
 				return err
 			}
+
 			got := bytes.TrimSuffix(s.out.Bytes()[before:], []byte("\n"))
 			if !bytes.Equal(got, want) {
 				return fmt.Errorf("got %q, expected %q", got, want)
@@ -109,6 +117,7 @@ func (s *shell) newFailsCmd() *cobra.Command {
 			if err != nil {
 				return cli.Usagef("exit code %q is not a number", code)
 			}
+
 			err = s.execute(ctx, command)
 			if got := cli.OutcomeOf(err); got.Code != want {
 				return fmt.Errorf("got exit code %d (%s), expected %d", got.Code, got.Kind, want)
@@ -124,7 +133,9 @@ func (s *shell) newPrefixCmd(
 	use, short string, complete cobra.CompletionFunc, run func(ctx context.Context, arg string, command []string) error,
 ) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: use, Short: short, Args: cobra.MinimumNArgs(2),
+		Use:   use,
+		Short: short,
+		Args:  cobra.MinimumNArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return run(cmd.Context(), args[0], args[1:])
 		},
@@ -144,8 +155,11 @@ func (s *shell) newPrefixCmd(
 
 func (s *shell) newKillCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "kill NODE", Aliases: []string{"stop"}, Short: "Crash a node; if it was the current node, select another",
-		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeNode,
+		Use:               "kill NODE",
+		Aliases:           []string{"stop"},
+		Short:             "Crash a node; if it was the current node, select another",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := s.find(cmd.Context(), args[0])
 			switch {
@@ -154,6 +168,7 @@ func (s *shell) newKillCmd() *cobra.Command {
 			case n.isDown():
 				return fmt.Errorf("node %d is down already", n.number)
 			}
+
 			if err := n.kill(); err != nil {
 				return err
 			}
@@ -179,8 +194,11 @@ func (s *shell) failOverIfKilled() {
 
 func (s *shell) newRestartCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "restart [NODE]", Aliases: []string{"start"}, Short: "Restart a node that is down, or all; one that has left joins again",
-		Args: cobra.MaximumNArgs(1), ValidArgsFunction: s.completeNode,
+		Use:               "restart [NODE]",
+		Aliases:           []string{"start"},
+		Short:             "Restart a node that is down, or all; one that has left joins again",
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			nodes := s.cluster.nodes
 			if len(args) == 1 {
@@ -211,13 +229,17 @@ func (s *shell) restart(ctx context.Context, nodes []*demoNode) error {
 
 func (s *shell) newPartitionCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "partition NODE", Aliases: []string{"disconnect"}, Short: "Isolate a node; if it was the current node, select another",
-		Args: cobra.ExactArgs(1), ValidArgsFunction: s.completeNode,
+		Use:               "partition NODE",
+		Aliases:           []string{"disconnect"},
+		Short:             "Isolate a node; if it was the current node, select another",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := s.find(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
+
 			s.cluster.network.isolate(n.number - 1)
 			if i := slices.IndexFunc(s.cluster.nodes, s.cluster.connected); n == s.current && i >= 0 {
 				s.current = s.cluster.nodes[i]
@@ -230,7 +252,10 @@ func (s *shell) newPartitionCmd() *cobra.Command {
 
 func (s *shell) newHealCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "heal", Aliases: []string{"reconnect"}, Short: "Heal all network partitions", Args: cobra.NoArgs,
+		Use:     "heal",
+		Aliases: []string{"reconnect"},
+		Short:   "Heal all network partitions",
+		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			s.cluster.network.heal()
 			fmt.Fprintln(s.inner.Stdout, "healed all partitions")
@@ -241,8 +266,11 @@ func (s *shell) newHealCmd() *cobra.Command {
 
 func newQuitCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "quit", Aliases: []string{"exit"}, Short: "Exit the demo", Args: cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error { return errQuit },
+		Use:     "quit",
+		Aliases: []string{"exit"},
+		Short:   "Exit the demo",
+		Args:    cobra.NoArgs,
+		RunE:    func(*cobra.Command, []string) error { return errQuit },
 	}
 }
 

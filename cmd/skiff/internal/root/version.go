@@ -41,10 +41,12 @@ GOFLAGS"). To set it in those cases:
 					Commit   string `json:"commit"` // empty if unknown
 				}{skiff.Version, runtime.Version(), platform, commit})
 			}
+
 			if commit == "" {
 				fmt.Fprintf(e.Stderr, "this build does not have its commit; to name it: %s\n", buildWithCommit)
 			}
-			_, err := fmt.Fprintf(e.Stdout, "skiff %s %s %s commit %s\n", skiff.Version, runtime.Version(), platform, cmp.Or(commit, "unknown"))
+			_, err := fmt.Fprintf(e.Stdout, "skiff %s %s %s commit %s\n",
+				skiff.Version, runtime.Version(), platform, cmp.Or(commit, "unknown"))
 			return err
 		}),
 	}
@@ -97,6 +99,7 @@ func commitOf(info *debug.BuildInfo) string {
 		}
 		version = m.Version
 	}
+
 	if hash := pseudoVersion.FindStringSubmatch(version); hash != nil {
 		return hash[1]
 	}

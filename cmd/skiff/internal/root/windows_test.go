@@ -14,8 +14,12 @@ func TestNodeCommandsFailOnWindows(t *testing.T) {
 	for system, refused := range map[string]bool{"windows": true, "linux": false, "darwin": false} {
 		ran := false
 		cmd := &cobra.Command{
-			Use: "serve ADDRESS", Short: "Run a node", Args: cobra.ExactArgs(1), SilenceErrors: true, SilenceUsage: true,
-			RunE: func(*cobra.Command, []string) error { ran = true; return nil },
+			Use:           "serve ADDRESS",
+			Short:         "Run a node",
+			Args:          cobra.ExactArgs(1),
+			SilenceErrors: true,
+			SilenceUsage:  true,
+			RunE:          func(*cobra.Command, []string) error { ran = true; return nil },
 		}
 		disableOnWindows(system, cmd)
 		cmd.SetArgs([]string{"127.0.0.1:9490"})

@@ -34,7 +34,9 @@ func TestPortOfAnotherService(t *testing.T) {
 
 		var out strings.Builder
 		root.Run(t.Context(), &cli.Env{
-			Stdout: io.Discard, Stderr: &out, Getenv: func(string) string { return "" },
+			Stdout: io.Discard,
+			Stderr: &out,
+			Getenv: func(string) string { return "" },
 			Open: func(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
 				o.Transport = network.Host("client")
 				return cli.Dial(ctx, nodes, o)
