@@ -50,7 +50,8 @@ type remoteTLS struct {
 func addRemoteTLSFlags(flags *pflag.FlagSet, prefix, cluster string) *remoteTLS {
 	o := &remoteTLS{prefix: "--" + prefix}
 	flags.StringVar(&o.CAFile, prefix+"-ca", "", "`file` with the CA certificate of the "+cluster)
-	flags.StringVar(&o.CertFile, prefix+"-cert", "", "client certificate `file` for the "+cluster+" (default: the usual certificate)")
+	flags.StringVar(&o.CertFile, prefix+"-cert", "",
+		"client certificate `file` for the "+cluster+" (default: the usual certificate)")
 	flags.StringVar(&o.KeyFile, prefix+"-key", "", "private key `file` for that certificate")
 	flags.StringVar(&o.MemberName, prefix+"-member-name", "",
 		"`name` in the certificate of every member of the "+cluster+" (default: the member's host)")
@@ -86,6 +87,7 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 		Example: `  skiff link add paris 10.1.0.1:9490 10.1.0.2:9490 --prefix stock/ --resolve counters`,
 		Args:    cobra.MinimumNArgs(2),
 	}
+
 	prefix := cmd.Flags().String("prefix", "", "replicate the keys with this `prefix`")
 	resolverNames := slices.DeleteFunc(slices.Sorted(maps.Keys(link.Resolvers)), func(n string) bool { return n == "" })
 	resolve := cli.Choice{Words: resolverNames}
@@ -93,6 +95,7 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 	accept := cmd.Flags().Bool("accept", false, "start even if the clusters have different values for some keys")
 	tlsFlags := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		nodes, err := canonicalNodes(args[1:])
 		if err != nil {
@@ -105,6 +108,7 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 		if err != nil {
 			return err
 		}
+
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			p := link.Partner{Name: args[0]}
 			if before, err := partnerNamed(ctx, db, p.Name); err == nil {
@@ -112,6 +116,7 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 			} else if !errors.Is(err, link.ErrNoPartner) {
 				return err
 			}
+
 			p.Nodes = nodes
 			p.Accept = *accept
 			p.TLS = cmp.Or(tlsOptions, p.TLS)
@@ -155,6 +160,7 @@ A link that another cluster added is listed on that cluster.`,
 		Example: `  skiff link status -o jsonl`,
 		Args:    cobra.NoArgs,
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
@@ -162,15 +168,17 @@ A link that another cluster added is listed on that cluster.`,
 			if err != nil {
 				return err
 			}
+
 			rows := make([]LinkRow, len(partners))
 			for i, p := range partners {
 				rows[i] = linkRowOf(p)
 			}
-			return cli.PrintRows(e.Stdout, format, rows, "NAME\tPREFIX\tRESOLVE\tSENT\tRECEIVED\tCONFLICTS\tNODES\tSTATE", func(r LinkRow) string {
-				return fmt.Sprintf("%s\t%q\t%s\t%s\t%s\t%d\t%s\t%s",
-					r.Name, r.Prefix, r.Resolve, formatSeconds(r.Sent), formatSeconds(r.Received),
-					r.Conflicts, strings.Join(r.Nodes, ","), r.State)
-			})
+			return cli.PrintRows(e.Stdout, format, rows, "NAME\tPREFIX\tRESOLVE\tSENT\tRECEIVED\tCONFLICTS\tNODES\tSTATE",
+				func(r LinkRow) string {
+					return fmt.Sprintf("%s\t%q\t%s\t%s\t%s\t%d\t%s\t%s",
+						r.Name, r.Prefix, r.Resolve, formatSeconds(r.Sent), formatSeconds(r.Received),
+						r.Conflicts, strings.Join(r.Nodes, ","), r.State)
+				})
 		})
 	})
 	return cmd
@@ -197,9 +205,15 @@ type LinkRow struct {
 // problem. In p.Status, A is the direction from this cluster to the partner, and B is the reverse.
 func linkRowOf(p link.PartnerStatus) LinkRow {
 	r := LinkRow{
-		Name: p.Name, Prefix: string(p.Prefix), Resolve: cmp.Or(p.Resolve, "latest"), Nodes: p.Nodes,
-		Conflicts: p.Status.Conflicts, Refused: p.Status.Refused, State: "running",
+		Name:      p.Name,
+		Prefix:    string(p.Prefix),
+		Resolve:   cmp.Or(p.Resolve, "latest"),
+		Nodes:     p.Nodes,
+		Conflicts: p.Status.Conflicts,
+		Refused:   p.Status.Refused,
+		State:     "running",
 	}
+
 	lagSeconds := func(direction link.Progress) *float64 {
 		if direction.Current.IsZero() { // the lag is not known yet
 			return nil
@@ -210,6 +224,7 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 	r.Sent = lagSeconds(p.Status.A)
 	r.Received = lagSeconds(p.Status.B)
 	r.Waiting = p.Status.A.Waiting + p.Status.B.Waiting
+
 	reason := strings.Join(cli.Messages(errors.New(p.Error)), "; ")
 	switch {
 	case p.Paused:
@@ -251,7 +266,9 @@ func formatSeconds(seconds *float64) string {
 
 // withPartner runs do with connections to this cluster (db) and to the linked cluster with the
 // given name (remote). It first checks that both have a quorum.
-func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, remote *skiff.DB, p link.Partner) error) error {
+func withPartner(
+	ctx context.Context, c *cli.Client, name string, do func(db, remote *skiff.DB, p link.Partner) error,
+) error {
 	return c.Session(ctx, func(db *skiff.DB) error {
 		if err := checkQuorum(db); err != nil {
 			return err
@@ -266,7 +283,9 @@ func withPartner(ctx context.Context, c *cli.Client, name string, do func(db, re
 
 // withRemote connects to another cluster, checks that it has a quorum, and runs do. o is the TLS
 // settings for that cluster; nil means those of c.
-func withRemote(ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, do func(remote *skiff.DB) error) error {
+func withRemote(
+	ctx context.Context, c *cli.Client, o *skiff.TLS, nodes []string, do func(remote *skiff.DB) error,
+) error {
 	err := c.WithTLS(o).Dial(ctx, nodes, skiff.DialOptions{}, func(remote *skiff.DB) error {
 		if err := checkQuorum(remote); err != nil {
 			return err
@@ -302,9 +321,11 @@ owns and values that are too large. The link would skip those.`,
 		Example: `  skiff link plan 10.1.0.1:9490 --prefix stock/`,
 		Args:    cobra.MinimumNArgs(1),
 	}
+
 	prefix := cmd.Flags().String("prefix", "", "compare the keys with this `prefix`")
 	tlsFlags := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		tlsOptions, err := tlsFlags.options(false)
 		if err != nil {
@@ -319,13 +340,15 @@ owns and values that are too large. The link would skip those.`,
 				if err != nil {
 					return err
 				}
+
 				fmt.Fprintf(e.Stdout, "only here: %d keys\nonly there: %d keys\nsame value: %d keys\nother values: %d keys\n",
 					p.OnlyA, p.OnlyB, p.Same, p.Different)
 				for _, k := range p.Examples {
 					fmt.Fprintf(e.Stdout, "  %q\n", k)
 				}
 				for _, r := range p.Refusals {
-					fmt.Fprintf(e.Stdout, "refused %s: %q\n  %s\n", sideOf(r), r.Key, cli.ForTerminal(e.Stdout, r.Reason))
+					fmt.Fprintf(e.Stdout, "refused %s: %q\n  %s\n",
+						sideOf(r), r.Key, cli.ForTerminal(e.Stdout, r.Reason))
 				}
 				return nil
 			})
@@ -381,6 +404,7 @@ to be merged; 'skiff link status' names them.`,
 		Example: `  skiff link sync paris`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return withPartner(cmd.Context(), c, args[0], func(db, remote *skiff.DB, p link.Partner) error {
@@ -400,6 +424,7 @@ overwritten.`,
 		Example: `  skiff link remove paris`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
@@ -423,8 +448,10 @@ restore a value, write it again.`,
 		Example: `  skiff link conflicts --follow`,
 		Args:    cobra.NoArgs,
 	}
+
 	follow := cmd.Flags().Bool("follow", false, "keep printing new conflicts until interrupted")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+
 	cmd.RunE = cli.Formats{"table", "jsonl"}.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			for lost, err := range link.Conflicts(cmd.Context(), db, *follow) {
@@ -455,6 +482,7 @@ missing. Refused keys are retried every minute; all other keys keep replicating.
 		Example: `  skiff link refused -o jsonl`,
 		Args:    cobra.NoArgs,
 	}
+
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
@@ -466,17 +494,23 @@ missing. Refused keys are retried every minute; all other keys keep replicating.
 			if err != nil {
 				return err
 			}
+
 			nameBySite := map[string]string{}
 			for _, p := range partners {
 				nameBySite[p.Status.B.Site] = p.Name // B is the partner's side
 			}
+
 			rows := make([]RefusedRow, len(refusals))
 			for i, r := range refusals {
-				rows[i] = RefusedRow{cmp.Or(nameBySite[r.Site], r.Site), string(r.Key), r.Group, sideOf(r), r.Since, r.Reason}
+				rows[i] = RefusedRow{
+					cmp.Or(nameBySite[r.Site], r.Site), string(r.Key), r.Group, sideOf(r), r.Since, r.Reason,
+				}
 			}
-			return cli.PrintRows(e.Stdout, format, rows, "PARTNER\tKEY\tREFUSED\tSINCE\tREASON", func(r RefusedRow) string {
-				return fmt.Sprintf("%s\t%q\t%s\t%s\t%s", r.Partner, r.Key, r.Refused, r.Since.Format(time.DateTime), r.Reason)
-			})
+			return cli.PrintRows(e.Stdout, format, rows, "PARTNER\tKEY\tREFUSED\tSINCE\tREASON",
+				func(r RefusedRow) string {
+					return fmt.Sprintf("%s\t%q\t%s\t%s\t%s",
+						r.Partner, r.Key, r.Refused, r.Since.Format(time.DateTime), r.Reason)
+				})
 		})
 	})
 	return cmd
@@ -518,6 +552,7 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 	if format == "jsonl" {
 		return cli.PrintJSON(w, row)
 	}
+
 	kept := "a value"
 	if l.Kept.Deleted {
 		kept = "a deletion"
@@ -528,7 +563,8 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 		maxBytes = 100
 	}
 	_, err := fmt.Fprintf(w, "%q\tlost %s of %s\tkept %s of %s\n",
-		row.Key, describeVersion(l.Lost, maxBytes), row.Written.Format(time.DateTime), kept, row.Kept.Format(time.DateTime))
+		row.Key, describeVersion(l.Lost, maxBytes), row.Written.Format(time.DateTime),
+		kept, row.Kept.Format(time.DateTime))
 	return err
 }
 

@@ -47,7 +47,8 @@ func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEndpoints {
 	m.toFlag = flags.Lookup("to")
 	m.intoFlag = flags.Lookup("into")
 	flags.StringVar(&m.to.TokenFile, "to-token-file", "", "`file` with an access token for the target")
-	flags.DurationVar(&m.to.Timeout, "timeout", cli.RequestTimeout, "timeout of the connection, and of status and promote")
+	flags.DurationVar(&m.to.Timeout, "timeout", cli.RequestTimeout,
+		"timeout of the connection, and of status and promote")
 	cli.AddTLSFlags(flags, &m.to.TLS)
 	return m
 }
@@ -71,11 +72,13 @@ func (m *mirrorEndpoints) withSource(ctx context.Context, do func(*skiff.DB) err
 	if len(m.from.Nodes) == 0 {
 		return cli.Usagef("no source is named: use --from")
 	}
+
 	tokenFile := m.from.TokenFile
 	tlsOptions, err := m.fromTLS.options(tokenFile != "")
 	if err != nil {
 		return err
 	}
+
 	m.from.Timeout = m.to.Timeout
 	m.from.TLS = m.to.TLS
 	from := m.from.WithTLS(tlsOptions)
@@ -83,6 +86,7 @@ func (m *mirrorEndpoints) withSource(ctx context.Context, do func(*skiff.DB) err
 	// A mirror does not start if the source's limits exceed the target's. With the defaults, a
 	// source with raised limits can be mirrored until a write is in fact too large.
 	from.UseDefaultLimits()
+
 	connected := false
 	err = from.Session(ctx, func(db *skiff.DB) error { connected = true; return do(db) })
 	// Suggest --from-cert only for an error of this connection. An error of do may be the target's.
@@ -104,6 +108,7 @@ func (m *mirrorEndpoints) withTarget(ctx context.Context, create bool, do func(m
 	case m.dir == "":
 		return m.to.Session(ctx, func(db *skiff.DB) error { return do(mirror.Cluster(db)) })
 	}
+
 	if err := checkDir(m.dir, create); err != nil {
 		return err
 	}
@@ -147,6 +152,7 @@ func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target
 	if !m.intoFlag.Changed && len(all) == 1 {
 		return all[0], nil
 	}
+
 	names := make([]string, len(all))
 	for i, s := range all {
 		names[i] = strconv.Quote(string(s.Into))
@@ -154,18 +160,22 @@ func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target
 			return s, nil
 		}
 	}
+
 	switch {
 	case len(all) == 0:
 		return mirror.Status{}, cli.Usagef("the target has no mirror; 'skiff mirror' and 'skiff mirror add' make one")
 	case m.intoFlag.Changed:
-		return mirror.Status{}, cli.Usagef("the target has no mirror with --into %q, but with %s", m.into, strings.Join(names, ", "))
+		return mirror.Status{}, cli.Usagef("the target has no mirror with --into %q, but with %s",
+			m.into, strings.Join(names, ", "))
 	}
 	return mirror.Status{}, cli.Usagef("name one mirror with --into; the target has %s", strings.Join(names, ", "))
 }
 
 // withSourceAndTarget runs do with both ends of the mirror. If create is set, a --to-dir directory
 // may be missing or empty.
-func (m *mirrorEndpoints) withSourceAndTarget(ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error) error {
+func (m *mirrorEndpoints) withSourceAndTarget(
+	ctx context.Context, create bool, do func(*skiff.DB, mirror.Target) error,
+) error {
 	return m.withSource(ctx, func(source *skiff.DB) error {
 		return m.withTarget(ctx, create, func(target mirror.Target) error { return do(source, target) })
 	})
@@ -191,16 +201,21 @@ of the target's keys, or lacks keys that no mirror wrote. Restart it with
   skiff mirror --from 10.0.0.1:9490 --to-dir reports --every 5m`,
 		Args: cobra.NoArgs,
 	}
+
 	flags := cmd.Flags()
 	endpoints := addTargetFlags(e, cmd)
 	endpoints.addSourceFlags(flags)
 	r := mirrorCommand{e: e, endpoints: endpoints, selection: addSelectionFlags(flags)}
-	flags.BoolVar(&r.options.Once, "once", false, "exit when the target has everything that the source had at the start")
+	flags.BoolVar(&r.options.Once, "once", false,
+		"exit when the target has everything that the source had at the start")
 	flags.DurationVar(&r.every, "every", 0, "connect at this `interval`, catch up, and disconnect")
-	flags.BoolVar(&r.options.Compare, "compare", false, "compare source and target at the start; required to change --prefix or --exclude")
+	flags.BoolVar(&r.options.Compare, "compare", false,
+		"compare source and target at the start; required to change --prefix or --exclude")
 	flags.Int64Var(&r.options.Rate, "rate", 0, "rate limit in `bytes` per second (0: no limit)")
 	flags.StringVar(&r.http, "http", "", "serve /metrics at this `host:port`")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return r.run(cmd.Context()) }
+
 	cmd.AddCommand(newMirrorAddCmd(e), newMirrorStatusCmd(e), newMirrorPauseCmd(e), newMirrorResumeCmd(e),
 		newMirrorRemoveCmd(e), newMirrorPromoteCmd(e), newMirrorVerifyCmd(e))
 	return cmd
@@ -235,6 +250,7 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 			o.Exclude = append(o.Exclude, []byte(x))
 		}
 	}
+
 	// By default, the mirror stops rather than destroy data that only the target has.
 	o.OnDifference = mirror.Stop
 	switch {
@@ -272,10 +288,14 @@ func (r *mirrorCommand) run(ctx context.Context) error {
 	if r.every < 0 || r.every > 0 && o.Once {
 		return cli.Usagef("--every needs a positive interval, and contradicts --once")
 	}
-	server, err := (&daemon.HTTPOptions{Address: r.http}).ListenWithRetry(ctx, r.e, daemon.MetricsHandler(skiffprom.NewMirror(r.latestStatus)), nil)
+
+	server, err := (&daemon.HTTPOptions{Address: r.http}).ListenWithRetry(
+		ctx, r.e, daemon.MetricsHandler(skiffprom.NewMirror(r.latestStatus)), nil,
+	)
 	if err != nil {
 		return err
 	}
+
 	err = r.repeat(ctx)
 	if ctx.Err() != nil { // interrupted
 		err = nil
@@ -308,6 +328,7 @@ func (r *mirrorCommand) repeat(ctx context.Context) error {
 		case err != nil: // the network may be back by the next run
 			cli.Report(r.e.Stderr, err, false)
 		}
+
 		if !syncutil.Sleep(ctx, r.every) {
 			return ctx.Err()
 		}
@@ -321,6 +342,7 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 		o := r.options
 		bar := cli.NewProgress(r.e.Stderr, -1)
 		defer bar.Done()
+
 		wasCopying := false
 		lastError := "" // what stalled replication; "" while it is running
 		o.OnProgress = func(s mirror.Status) {
@@ -335,8 +357,10 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 					lastError = ""
 					message = "it continues"
 				}
-				fmt.Fprintf(r.e.Stderr, "%s %s\n", time.Now().Format(time.DateTime), cli.ForTerminal(r.e.Stderr, message))
+				fmt.Fprintf(r.e.Stderr, "%s %s\n",
+					time.Now().Format(time.DateTime), cli.ForTerminal(r.e.Stderr, message))
 			}
+
 			if s.Copying {
 				bar.Show(s.Bytes, s.Expected)
 			} else if wasCopying {
@@ -344,6 +368,7 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 			}
 			wasCopying = s.Copying
 		}
+
 		return mirror.Run(ctx, source, target, o)
 	})
 }
@@ -367,23 +392,27 @@ to show.`,
 		Example: `  skiff mirror status --to 10.1.0.1:9490`,
 		Args:    cobra.NoArgs,
 	}
+
 	endpoints := addTargetFlags(e, cmd)
 	endpoints.addNodeFlag(cmd.Flags())
+
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return endpoints.withTarget(cmd.Context(), false, func(target mirror.Target) error {
 			statuses, err := endpoints.statuses(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
+
 			rows := make([]MirrorRow, len(statuses))
 			for i, s := range statuses {
 				rows[i] = mirrorRowOf(s)
 			}
-			return cli.PrintRows(e.Stdout, format, rows, "INTO\tPREFIX\tWITHOUT\tSOURCE\tVERSION\tDELAY\tSTATE\tNAME\tREASON", func(r MirrorRow) string {
-				return fmt.Sprintf("%q\t%q\t%q\t%s\t%d\t%s\t%s\t%s\t%s",
-					r.Into, r.Prefix, r.Exclude, cmp.Or(r.Source, "-"), r.Version, formatSeconds(r.Delay),
-					r.State, cmp.Or(r.Name, "-"), cmp.Or(r.Reason, "-"))
-			})
+			return cli.PrintRows(e.Stdout, format, rows, "INTO\tPREFIX\tWITHOUT\tSOURCE\tVERSION\tDELAY\tSTATE\tNAME\tREASON",
+				func(r MirrorRow) string {
+					return fmt.Sprintf("%q\t%q\t%q\t%s\t%d\t%s\t%s\t%s\t%s",
+						r.Into, r.Prefix, r.Exclude, cmp.Or(r.Source, "-"), r.Version, formatSeconds(r.Delay),
+						r.State, cmp.Or(r.Name, "-"), cmp.Or(r.Reason, "-"))
+				})
 		})
 	})
 	return cmd
@@ -413,8 +442,12 @@ const maxDelay = 30 * time.Second
 // error that stalls or has stopped the mirror.
 func mirrorRowOf(s mirror.Status) MirrorRow {
 	r := MirrorRow{
-		Into: string(s.Into), Prefix: string(s.Prefix), Exclude: []string{},
-		Source: s.Source, Version: s.Version, State: "following",
+		Into:    string(s.Into),
+		Prefix:  string(s.Prefix),
+		Exclude: []string{},
+		Source:  s.Source,
+		Version: s.Version,
+		State:   "following",
 	}
 	for _, x := range s.Exclude {
 		r.Exclude = append(r.Exclude, string(x))
@@ -423,6 +456,7 @@ func mirrorRowOf(s mirror.Status) MirrorRow {
 		delay := max(time.Since(s.Current).Seconds(), 0)
 		r.Delay = &delay
 	}
+
 	r.Name = s.Name
 	r.Nodes = append([]string{}, s.Nodes...) // [] in JSON, not null
 	if s.Trouble != nil {
@@ -432,6 +466,7 @@ func mirrorRowOf(s mirror.Status) MirrorRow {
 		r.Stopped = &s.Stopped
 		r.Reason = cmp.Or(r.Reason, "nobody has run it since "+s.Stopped.Local().Format(time.DateTime))
 	}
+
 	stalledTooLong := s.Trouble != nil && time.Since(s.Current) > maxDelay
 	// A stored status has only the text of its error.
 	diskFull := strings.Contains(r.Reason, skiff.ErrNoSpace.Error())
@@ -466,16 +501,19 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
   skiff mirror promote --to-dir reports --yes`,
 		Args: cobra.NoArgs,
 	}
+
 	endpoints := addTargetFlags(e, cmd)
 	endpoints.addNodeFlag(cmd.Flags())
 	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 	force := cmd.Flags().Bool("force", false, "promote even if the replica is incomplete")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return endpoints.withTarget(cmd.Context(), false, func(target mirror.Target) error {
 			s, err := endpoints.selectMirror(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
+
 			if !*yes {
 				fmt.Fprintf(e.Stderr, "The copy %q (%s, with everything up to %s) will no longer follow its source.\n",
 					s.Into, mirrorRowOf(s).State, s.Current.Format(time.DateTime))
@@ -483,6 +521,7 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
 					return err
 				}
 			}
+
 			ctx, cancel := context.WithTimeout(cmd.Context(), endpoints.to.Timeout)
 			defer cancel()
 			switch err := mirror.Promote(ctx, target, s.Into, *force); {
@@ -491,6 +530,7 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
 			case err != nil:
 				return err
 			}
+
 			warnTTLKeysRemain(e, "the source")
 			return nil
 		})
@@ -508,9 +548,11 @@ changed in the source and are not replicated yet; they are not compared.`,
 		Example: `  skiff mirror verify --from 10.0.0.1:9490 --to 10.1.0.1:9490 --into berlin/sales/`,
 		Args:    cobra.NoArgs,
 	}
+
 	endpoints := addTargetFlags(e, cmd)
 	endpoints.addNodeFlag(cmd.Flags())
 	endpoints.addSourceFlags(cmd.Flags())
+
 	cmd.RunE = cli.Formats{"table", "json"}.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return endpoints.withSourceAndTarget(cmd.Context(), false, func(source *skiff.DB, target mirror.Target) error {
 			s, err := endpoints.selectMirror(cmd.Context(), target)
@@ -534,6 +576,7 @@ func PrintMirrorReport(e *cli.Env, format string, r *mirror.Report) error {
 	for i, k := range r.Examples {
 		examples[i] = string(k)
 	}
+
 	if format == "json" {
 		err := cli.PrintJSON(e.Stdout, struct {
 			Version  uint64   `json:"version"`
@@ -547,11 +590,13 @@ func PrintMirrorReport(e *cli.Env, format string, r *mirror.Report) error {
 			return err
 		}
 	} else {
-		fmt.Fprintf(e.Stdout, "version %d: %d keys, %d wrong, %d extra, %d changing\n", r.Version, r.Keys, r.Wrong, r.Extra, r.Changing)
+		fmt.Fprintf(e.Stdout, "version %d: %d keys, %d wrong, %d extra, %d changing\n",
+			r.Version, r.Keys, r.Wrong, r.Extra, r.Changing)
 		for _, k := range examples {
 			fmt.Fprintf(e.Stdout, "differs: %q\n", k)
 		}
 	}
+
 	if r.Wrong+r.Extra > 0 {
 		return cli.AlreadyReported(cli.ErrUnhealthy)
 	}

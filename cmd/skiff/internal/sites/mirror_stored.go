@@ -18,10 +18,13 @@ import (
 
 // onTarget adds the client flags to cmd, and makes it run do with a connection to the mirror's
 // target cluster, which --node or --to names. It returns cmd.
-func onTarget(e *cli.Env, cmd *cobra.Command, do func(ctx context.Context, db *skiff.DB, args []string) error) *cobra.Command {
+func onTarget(
+	e *cli.Env, cmd *cobra.Command, do func(ctx context.Context, db *skiff.DB, args []string) error,
+) *cobra.Command {
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	var to []string
 	cli.AddList(cmd.Flags(), &to, "to", "", "alias for --node")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if cmd.Flags().Changed("to") {
 			cli.WarnOfIgnoredFlags(e, cmd, "--to", "node")
@@ -55,6 +58,7 @@ func canonicalNodes(nodes []string) ([]string, error) {
 			all = append(all, a)
 			continue
 		}
+
 		canonical, err := address.Canonical(a)
 		if err != nil {
 			return nil, cli.Usagef("%w", err)
@@ -81,6 +85,7 @@ To update a mirror, add it again. Omitted flags keep their values, except
 		Example: `  skiff mirror add berlin --from 10.0.0.1:9490 --prefix sales/ --into berlin/sales/ --node 10.9.0.1:9490`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	flags := cmd.Flags()
 	var from []string
 	cli.AddList(flags, &from, "from", "", "node `addresses` of the source cluster")
@@ -88,6 +93,7 @@ To update a mirror, add it again. Omitted flags keep their values, except
 	selection := addSelectionFlags(flags)
 	into := flags.String("into", "", "key `prefix` in the target (default: the same as in the source)")
 	rate := flags.Int64("rate", 0, "rate limit in `bytes` per second (0: no limit)")
+
 	return onTarget(e, cmd, func(ctx context.Context, db *skiff.DB, args []string) error {
 		nodes, err := canonicalNodes(from)
 		if err != nil {
@@ -97,6 +103,7 @@ To update a mirror, add it again. Omitted flags keep their values, except
 		if err != nil {
 			return err
 		}
+
 		m, exists, err := mirrorNamed(ctx, db, args[0])
 		if err != nil {
 			return err
@@ -107,6 +114,7 @@ To update a mirror, add it again. Omitted flags keep their values, except
 		} else if !exists {
 			return cli.Usagef("no source is named for %s: use --from", args[0])
 		}
+
 		o := mirror.Options{Prefix: m.Prefix, Exclude: m.Exclude}
 		if err := selection.apply(&o); err != nil {
 			return err
@@ -116,12 +124,14 @@ To update a mirror, add it again. Omitted flags keep their values, except
 		m.OnDifference = o.OnDifference
 		// A mirror whose keys have changed cannot resume: it must first compare source and target.
 		m.Compare = flags.Changed("prefix") || flags.Changed("exclude")
+
 		if flags.Changed("into") {
 			m.Into = []byte(*into)
 		}
 		if flags.Changed("rate") {
 			m.Rate = *rate
 		}
+
 		return mirror.Add(ctx, db, m)
 	})
 }

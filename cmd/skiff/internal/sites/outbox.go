@@ -63,7 +63,8 @@ func addOutboxDir(e *cli.Env, cmd *cobra.Command) *outboxDir {
 
 // addEventFlags adds the flags of a command that accepts events.
 func (o *outboxDir) addEventFlags() {
-	o.prefix = o.flags.String("prefix", "", "key `prefix` of the events (default: the last one used with this directory)")
+	o.prefix = o.flags.String("prefix", "",
+		"key `prefix` of the events (default: the last one used with this directory)")
 	o.flags.Int64Var(&o.options.MaxBytes, "max-bytes", 1<<30, "maximum `bytes` of undelivered events")
 	o.flags.IntVar(&o.options.MaxEvent, "max-event", 1<<20, "maximum size of an event in `bytes`")
 }
@@ -103,7 +104,9 @@ func (o *outboxDir) hasWaiter() bool {
 // Open opens the outbox. Only one process can have it open, so Open polls while another command
 // holds it, and creates waitingFile to ask that command to finish. With create, it creates a
 // missing outbox. The outbox calls connect when it needs a connection to the cluster.
-func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.Context) (*skiff.DB, error)) (*outbox.Outbox, error) {
+func (o *outboxDir) Open(
+	ctx context.Context, create bool, connect func(context.Context) (*skiff.DB, error),
+) (*outbox.Outbox, error) {
 	if o.dir == "" {
 		return nil, cli.Usagef("--dir is missing: it names the directory of the outbox")
 	}
@@ -114,25 +117,31 @@ func (o *outboxDir) Open(ctx context.Context, create bool, connect func(context.
 	if create && (o.options.MaxBytes < 1 || o.options.MaxEvent < 1) {
 		return nil, cli.Usagef("--max-bytes and --max-event have to be positive")
 	}
+
 	if o.prefix != nil && o.flags.Changed("prefix") { // the --prefix of status is only a filter
 		o.options.Prefix = []byte(*o.prefix)
 	}
+
 	waitingPath := filepath.Join(o.dir, waitingFile)
 	defer func() { _ = os.Remove(waitingPath) }() // other waiters recreate it
 	waitingSince := time.Now()                    // for the current holder
 	holderOpened := o.lastOpened()
+
 	for {
 		box, err := outbox.Open(o.dir, connect, o.options)
 		if !errors.Is(err, skiff.ErrInUse) {
 			return box, err
 		}
+
 		if latest := o.lastOpened(); !latest.Equal(holderOpened) { // the holder has changed
 			waitingSince = time.Now()
 			holderOpened = latest
 		}
 		if time.Since(waitingSince) > openTimeout {
-			return nil, fmt.Errorf("%w; while 'skiff outbox serve' has it open, POST events to its --http address, and GET /status there", err)
+			return nil, fmt.Errorf("%w; while 'skiff outbox serve' has it open, POST events to its --http address, and GET /status there",
+				err)
 		}
+
 		if !o.waitsQuietly {
 			_ = os.WriteFile(waitingPath, nil, 0o600) // best effort: the holder just keeps the outbox longer
 		}
@@ -168,10 +177,14 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
   skiff outbox put --dir events --lines <measurements.jsonl`,
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	o := addOutboxDir(e, cmd)
 	o.addEventFlags()
 	lines := cmd.Flags().Bool("lines", false, "store each line of standard input as an event")
-	cmd.RunE = cli.Formats{"raw", "table", "hex", "json", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
+
+	cmd.RunE = cli.Formats{"raw", "table", "hex", "json", "jsonl"}.Run(func(
+		cmd *cobra.Command, args []string, format string,
+	) error {
 		if *lines == (len(args) == 1) { // both or neither
 			return cli.Usagef("give the event as an argument, as - for standard input, or events with --lines")
 		}
@@ -181,13 +194,15 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 		if _, err := o.CompleteOptions(skiff.DialOptions{}); err != nil { // validates the flags
 			return err
 		}
+
 		// A failed connection attempt cancels onlineCtx, so that deliverSome gives up at once.
 		onlineCtx, markOffline := context.WithCancelCause(cmd.Context())
 		defer markOffline(nil)
 		box, err := o.Open(cmd.Context(), true, func(ctx context.Context) (*skiff.DB, error) {
 			ctx, cancel := context.WithTimeout(ctx, putDeliveryTime)
 			defer cancel()
-			db, err := o.connect(ctx, skiff.DialOptions{RequestTimeout: 10 * time.Millisecond}) // does not wait for nodes that are down
+			// does not wait for nodes that are down
+			db, err := o.connect(ctx, skiff.DialOptions{RequestTimeout: 10 * time.Millisecond})
 			if err != nil {
 				markOffline(err)
 			}
@@ -196,6 +211,7 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 		if err != nil {
 			return err
 		}
+
 		p := &eventPutter{box, cli.NewRecordWriter(e.Stdout, format)}
 		if *lines {
 			err = p.putLines(cmd.Context(), e, o.options.MaxEvent)
@@ -203,9 +219,11 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 			err = p.putValue(cmd.Context(), e, args)
 		}
 		err = errors.Join(err, p.out.Close())
+
 		if len(o.Nodes) > 0 {
 			if reason := o.deliverSome(onlineCtx, box); reason != nil && !cli.WantsJSON(cmd) {
-				fmt.Fprintf(e.Stderr, "skiff: stored, and not delivered yet: %s\n", strings.Join(cli.Messages(reason), "; "))
+				fmt.Fprintf(e.Stderr, "skiff: stored, and not delivered yet: %s\n",
+					strings.Join(cli.Messages(reason), "; "))
 			}
 		}
 		return errors.Join(err, box.Close())
@@ -229,6 +247,7 @@ func (o *outboxDir) deliverSome(ctx context.Context, box *outbox.Outbox) error {
 			return nil
 		}
 	}
+
 	reason := cmp.Or(context.Cause(ctx), box.Status().Trouble) // Trouble: why delivery is stalled
 	if errors.Is(reason, skiff.ErrUnreachable) || errors.Is(reason, context.Canceled) {
 		return nil
@@ -271,6 +290,7 @@ func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, maxEvent int) er
 		return err
 	}
 	defer func() { _ = in.Close() }()
+
 	// The loop only collects lines in r.events. r stores them before each read of the input.
 	r := &lineStorer{eventPutter: p, ctx: ctx, in: in}
 	lines := cli.NewLines(cli.InputName("-"), r, maxEvent+len("\r\n")+1)
@@ -313,6 +333,7 @@ func (r *lineStorer) Read(b []byte) (int, error) {
 	if r.err != nil {
 		return 0, r.err
 	}
+
 	n, err := r.in.Read(b)
 	if !errors.Is(err, io.EOF) {
 		r.err = err
@@ -330,6 +351,7 @@ func (r *lineStorer) storePending() {
 		// keys has one element per stored event, so the next event is the one that failed.
 		r.err = cli.AtLine(cli.InputName("-"), r.numbers[len(keys)], err)
 	}
+
 	for _, key := range keys {
 		r.err = cmp.Or(r.err, r.out.Write(records.Record{Key: key, KeyOnly: true}))
 	}
@@ -347,6 +369,7 @@ the outbox.`,
 		Example: `  skiff outbox flush --dir events`,
 		Args:    cobra.NoArgs,
 	}
+
 	o := addOutboxDir(e, cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := o.Check(); err != nil {
@@ -375,6 +398,7 @@ func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
 		}
 		return db, err
 	}
+
 	for {
 		box, err := o.Open(ctx, false, connect)
 		if err != nil {
@@ -405,6 +429,7 @@ func (o *outboxDir) deliverAll(ctx context.Context, e *cli.Env, box *outbox.Outb
 		if err == nil || ctx.Err() != nil {
 			return true, err
 		}
+
 		s := box.Status()
 		// Trouble is the error that stalls delivery. It is nil if the step has merely timed out.
 		if s.Trouble != nil || o.hasWaiter() && time.Since(begun) > flushTimeSlice {
@@ -429,26 +454,32 @@ connection.`,
   skiff outbox status --dir events`,
 		Args: cobra.NoArgs,
 	}
+
 	o := addOutboxDir(e, cmd)
 	prefix := cmd.Flags().String("prefix", "", "list only outboxes whose prefix starts with this `prefix`")
+
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		if o.dir != "" {
 			cli.WarnOfIgnoredFlags(e, cmd, "--dir", "prefix")
 			return o.printState(cmd.Context(), e, format)
 		}
+
 		return o.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			all, err := outbox.List(ctx, db, []byte(*prefix))
 			if err != nil {
 				return err
 			}
+
 			rows := make([]OutboxRow, len(all))
 			for i, info := range all {
 				rows[i] = OutboxRow{string(info.Prefix), info.Name, info.Pending, info.Until, info.Reported}
 			}
-			return cli.PrintRows(e.Stdout, format, rows, "PREFIX\tNAME\tPENDING\tUNTIL\tREPORTED", func(r OutboxRow) string {
-				return fmt.Sprintf("%q\t%s\t%d\t%s\t%s",
-					r.Prefix, r.Name, r.Pending, r.Until.Local().Format(time.DateTime), r.Reported.Local().Format(time.DateTime))
-			})
+			return cli.PrintRows(e.Stdout, format, rows, "PREFIX\tNAME\tPENDING\tUNTIL\tREPORTED",
+				func(r OutboxRow) string {
+					return fmt.Sprintf("%q\t%s\t%d\t%s\t%s",
+						r.Prefix, r.Name, r.Pending,
+						r.Until.Local().Format(time.DateTime), r.Reported.Local().Format(time.DateTime))
+				})
 		})
 	})
 	return cmd
@@ -498,6 +529,7 @@ func (o *outboxDir) printState(ctx context.Context, e *cli.Env, format string) e
 	if err := box.Close(); err != nil {
 		return err
 	}
+
 	if format != "table" {
 		return cli.PrintJSON(e.Stdout, state)
 	}

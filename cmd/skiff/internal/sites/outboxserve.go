@@ -54,11 +54,13 @@ Other addresses need one of these:
   curl --data-binary '{"temperature": 21}' http://127.0.0.1:9480/`,
 		Args: cobra.NoArgs,
 	}
+
 	o := addOutboxDir(e, cmd)
 	o.addEventFlags()
 	httpOptions := &daemon.HTTPOptions{Conns: min(descriptors.Plan().Clients, maxOutboxConns)}
 	cmd.Flags().StringVar(&httpOptions.Address, "http", "", "accept events at this `host:port`")
 	tokenFile := cmd.Flags().String("http-token-file", "", "`file` with the bearer token that clients must send")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		s := &outboxServer{maxEvent: o.options.MaxEvent}
 		if err := o.Check(); err != nil {
@@ -77,11 +79,15 @@ Other addresses need one of these:
 		if err != nil {
 			return err
 		}
+
 		o.options.Logger = e.NewLogger(slog.LevelInfo)
-		s.box, err = o.Open(cmd.Context(), true, func(ctx context.Context) (*skiff.DB, error) { return o.connect(ctx, skiff.DialOptions{}) })
+		s.box, err = o.Open(cmd.Context(), true, func(ctx context.Context) (*skiff.DB, error) {
+			return o.connect(ctx, skiff.DialOptions{})
+		})
 		if err != nil {
 			return err
 		}
+
 		server, err := httpOptions.ListenWithRetry(cmd.Context(), e, s.handler(), tlsOptions)
 		if err == nil {
 			daemon.NotifyService(e, daemon.ServiceReady)
@@ -91,6 +97,7 @@ Other addresses need one of these:
 		}
 		return errors.Join(err, s.box.Close())
 	}
+
 	cli.UseAsyncLog(e, cmd)
 	cli.AddLogFormat(cmd)
 	return cmd
@@ -116,6 +123,7 @@ func (s *outboxServer) serverTLS(c *cli.Client, h *daemon.HTTPOptions) (*skiff.T
 	if err != nil || h.IsLoopback() {
 		return nil, err // local programs need no certificates
 	}
+
 	if o.TLS != nil && o.TLS.CertFile != "" {
 		pair, err := secure.LoadPair(o.TLS.CertFile, o.TLS.KeyFile)
 		// Use the certificate only if it names a host. A client certificate names none, so HTTP
@@ -124,6 +132,7 @@ func (s *outboxServer) serverTLS(c *cli.Client, h *daemon.HTTPOptions) (*skiff.T
 			return o.TLS, err
 		}
 	}
+
 	if s.token == "" {
 		return nil, cli.Usagef("%s would accept events without authentication: "+
 			"use --http-token-file, or --tls-cert with a certificate of this host", h.Address)
@@ -138,6 +147,7 @@ func (s *outboxServer) handler() http.Handler {
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
 		respondJSON(w, http.StatusOK, func(w io.Writer) { _ = cli.PrintJSON(w, stateOfOutbox(s.box)) })
 	})
+
 	// Protect against CSRF: any web page can make a browser send requests to this machine.
 	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !s.permits(r) {
@@ -188,6 +198,7 @@ func (s *outboxServer) post(w http.ResponseWriter, r *http.Request) {
 		respondError(w, http.StatusBadRequest, fmt.Errorf("the body has to be the event: %w", err))
 		return
 	}
+
 	// Ignore cancellation: a client may half-close the connection after its request, which cancels
 	// the request's context.
 	key, err := s.box.Put(context.WithoutCancel(r.Context()), event)
