@@ -81,10 +81,12 @@ func (c *catchUp) measure(ctx context.Context) (_ *catchUpResult, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
+
 	if err := c.sample(); err != nil {
 		return nil, err
 	}
 	c.before = c.latest
+
 	c.result.Leader, err = c.run.observe([]int{c.leader}, func() error {
 		load := c.startLoad(ctx, db)
 		defer load.stop()
@@ -93,10 +95,12 @@ func (c *catchUp) measure(ctx context.Context) (_ *catchUpResult, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.summarize()
 	if err := c.checkGets(); err != nil {
 		return &c.result, err
 	}
+
 	result := c.result // a copy, since awaitSync keeps sampling
 	inSync, err := c.awaitSync(ctx, max(c.limit, memberTimeout))
 	if err == nil && !inSync {
@@ -113,6 +117,7 @@ func (c *catchUp) startLoad(ctx context.Context, db *skiff.DB) *steadyLoad {
 	for i := range fillWriters {
 		writers = append(writers, newWorker(i, l.keys, label))
 	}
+
 	batch := func(w *worker) error {
 		b := new(leveldb.Batch)
 		for range batched {
@@ -142,6 +147,7 @@ func (c *catchUp) bringBack(ctx context.Context) (err error) {
 	if err := c.sampleFor(ctx, c.downtime); err != nil {
 		return err
 	}
+
 	c.result.Member, err = c.run.observe([]int{c.member}, func() (err error) {
 		if err := c.run.start(c.member); err != nil {
 			return err
@@ -153,6 +159,7 @@ func (c *catchUp) bringBack(ctx context.Context) (err error) {
 	if err != nil || !c.result.InSync {
 		return err
 	}
+
 	return c.sampleFor(ctx, c.run.config.largeOutage/2)
 }
 
@@ -210,12 +217,14 @@ func (c *catchUp) summarize() {
 	r.DownSeconds = c.downtime.Seconds()
 	r.Transfers = c.latest.Sent.Count - c.before.Sent.Count
 	r.Elections = int(c.latest.Term - c.before.Term)
+
 	r.WrittenBytesPerSecond = c.batches.rate(c.begun, c.waitEnded) * batchBytes
 	failures := slices.Concat(c.batches.failures(), c.puts.failures(), c.gets.failures())
 	r.FailedCalls = len(failures)
 	if len(failures) > 0 {
 		progress("large: %d calls failed, such as: %v", len(failures), failures[0])
 	}
+
 	boundary := c.waitEnded
 	if r.InSync && r.Transfers > 0 {
 		boundary = c.latest.Sent.LastProgress
@@ -225,6 +234,7 @@ func (c *catchUp) summarize() {
 	if r.InSync {
 		r.After = new(c.longestCalls(boundary, time.Now()))
 	}
+
 	progress("large: in sync: %t, after %s and %d transfers, under writes of %s/s",
 		r.InSync, seconds(r.Member.Seconds), r.Transfers, size(r.WrittenBytesPerSecond))
 }

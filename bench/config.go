@@ -48,7 +48,9 @@ var presets = []struct {
 	flag   string
 	values map[string]string
 }{
-	{"baseline", map[string]string{"parts": "throughput", "systems": "skiff,control,skiff-dial,baseline,baseline-dial"}},
+	{"baseline", map[string]string{
+		"parts": "throughput", "systems": "skiff,control,skiff-dial,baseline,baseline-dial",
+	}},
 	{"quick", map[string]string{
 		"parts": "throughput", "systems": "skiff,control,skiff-dial,etcd,nats,dragonboat,raft", "rounds": "25",
 		"workloads": "^(get|put), leader$|^transfer, uniform$", "callers": "1,16,64",
@@ -69,6 +71,7 @@ type lists struct{ parts, systems, workloads, callers, sizes, values string }
 func (c *config) flags(l *lists) *flag.FlagSet {
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.Usage = func() { fmt.Fprint(f.Output(), help); f.PrintDefaults() }
+
 	f.StringVar(&c.out, "out", "", "`directory` for results; each part replaces its own file there")
 	f.StringVar(&c.dir, "dir", "", "`directory` on the disk to measure (default: the temporary directory)")
 	f.StringVar(&l.parts, "parts", "",
@@ -76,6 +79,7 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 			"journaled, tenfold, large (default: all but the last three)")
 	f.Bool("quick", false, "measure only the headline figures, in under five minutes")
 	f.StringVar(&c.baseline, "baseline", "", "compare this checkout with the library of an older `commit`")
+
 	f.StringVar(&l.systems, "systems", "", "comma-separated `names` of systems (default: all)")
 	f.StringVar(&l.workloads, "workloads", "", "regular `expression` that selects workloads by name")
 	f.StringVar(&l.callers, "callers", "", "comma-separated `numbers` of callers that select cases (default: all)")
@@ -83,15 +87,21 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.DurationVar(&c.schedule.Slice, "slice", 125*time.Millisecond, "length of a slice")
 	f.Uint64Var(&c.schedule.Seed, "seed", 1, "seed of the order in which the systems take turns")
 	f.IntVar(&c.keys, "keys", 100_000, "keys in the part throughput")
+
 	f.StringVar(&l.sizes, "sizes", "10000,1000000", "comma-separated `numbers` of keys in the part sizes")
-	f.IntVar(&c.failovers, "failovers", 9, "leaders that each system loses to each of SIGKILL and SIGSTOP in the part failover")
+	f.IntVar(&c.failovers, "failovers", 9,
+		"leaders that each system loses to each of SIGKILL and SIGSTOP in the part failover")
 	f.StringVar(&l.values, "values", "1,16", "comma-separated value sizes in `KiB` in the part overload")
+
 	f.IntVar(&c.large, "large", 50_000_000, "keys in the part large")
-	f.DurationVar(&c.largeTime, "large-time", 40*time.Minute, "time limit for loading in the part large; the size reached is measured")
+	f.DurationVar(&c.largeTime, "large-time", 40*time.Minute,
+		"time limit for loading in the part large; the size reached is measured")
 	f.BoolVar(&c.largeSorted, "large-sorted", false, "load the part large in key order, which needs fewer compactions")
 	f.DurationVar(&c.largeOutage, "large-outage", time.Minute, "how long a member is down in the part large")
 	f.Float64Var(&c.largeRate, "large-rate", 5, "`MiB` written per second while a member catches up in the part large")
-	f.StringVar(&c.profile, "cpuprofile", "", "`file` for a CPU profile of one system, in the part throughput or overload")
+
+	f.StringVar(&c.profile, "cpuprofile", "",
+		"`file` for a CPU profile of one system, in the part throughput or overload")
 	return f
 }
 
@@ -104,6 +114,7 @@ func parse(args []string) (c config, err error) {
 	if f.NArg() > 0 {
 		return c, fmt.Errorf("unexpected argument %q; see -help", f.Arg(0))
 	}
+
 	c.chosen = l.systems != ""
 	if err := applyPresets(f); err != nil {
 		return c, err
@@ -111,6 +122,7 @@ func parse(args []string) (c config, err error) {
 	if err := errors.Join(c.selectParts(l.parts), c.selectSystems(l.systems)); err != nil {
 		return c, err
 	}
+
 	if c.workloads, err = regexp.Compile(l.workloads); err != nil {
 		return c, fmt.Errorf("-workloads: %w", err)
 	}
@@ -131,6 +143,7 @@ func applyPresets(f *flag.FlagSet) (err error) {
 		if v := f.Lookup(p.flag); v.Value.String() == v.DefValue {
 			continue
 		}
+
 		given := map[string]bool{}
 		f.Visit(func(v *flag.Flag) { given[v.Name] = true })
 		for name, value := range p.values {
@@ -170,6 +183,7 @@ func (c *config) selectSystems(list string) error {
 			return fmt.Errorf("-systems %s needs -baseline", name)
 		}
 	}
+
 	for _, s := range systems {
 		if slices.Contains(names, s.name) || len(names) == 0 && !s.baseline {
 			c.systems = append(c.systems, s)
@@ -249,5 +263,7 @@ func (c config) selectedOr(defaults ...string) (names []string) {
 
 // asProcesses returns the selected systems whose members can run as separate processes.
 func (c config) asProcesses() []string {
-	return slices.DeleteFunc(c.selectedOr("skiff", "etcd"), func(name string) bool { return name != "skiff" && name != "etcd" })
+	return slices.DeleteFunc(c.selectedOr("skiff", "etcd"), func(name string) bool {
+		return name != "skiff" && name != "etcd"
+	})
 }

@@ -23,6 +23,7 @@ func (c *cluster) listenPorts(advertised []int) ([]int, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for i, port := range advertised {
 		l, err := net.Listen("tcp", loopback(port))
 		if err != nil {
@@ -52,6 +53,7 @@ func startProxy(l net.Listener, to string, delay time.Duration) (stop func() err
 			running.Go(func() { relay(ctx, out, in, delay) })
 		}
 	})
+
 	return func() error {
 		defer running.Wait()
 		cancel()
@@ -65,7 +67,9 @@ func relay(ctx context.Context, from, to net.Conn, delay time.Duration) {
 		data []byte
 		due  time.Time
 	}
+
 	defer context.AfterFunc(ctx, func() { _, _ = from.Close(), to.Close() })()
+
 	queue := make(chan chunk, 4096)
 	go func() {
 		defer close(queue)
@@ -78,6 +82,7 @@ func relay(ctx context.Context, from, to net.Conn, delay time.Duration) {
 			queue <- chunk{slices.Clone(buffer[:n]), time.Now().Add(delay)}
 		}
 	}()
+
 	for c := range queue {
 		time.Sleep(time.Until(c.due))
 		_, _ = to.Write(c.data) // after an error, the other direction closes from

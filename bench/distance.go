@@ -71,6 +71,7 @@ func (d *distanceRun) open(parent string) error {
 		if err != nil {
 			return err
 		}
+
 		dir, err := os.MkdirTemp(parent, name)
 		if err != nil {
 			return err
@@ -79,6 +80,7 @@ func (d *distanceRun) open(parent string) error {
 		err = s.open(dir, c)
 		d.add(c.close)
 		d.clusters = append(d.clusters, c)
+
 		leader := 0
 		if err == nil {
 			leader, err = c.awaitLeader()
@@ -99,10 +101,12 @@ func (d *distanceRun) measure(ctx context.Context, name string, r *results) erro
 	if err != nil {
 		return err
 	}
+
 	s := d.schedule
 	s.Rounds++ // the first is a warm-up
 	requests := max(1, int(4*s.Slice.Seconds()*distanceRate))
 	took := make([][]time.Duration, len(d.clusters))
+
 	for n, round := range s.turns(name, len(d.clusters)) {
 		for _, i := range round {
 			turn, err := openLoop(ctx, d.clusters[i], w, requests, rand.New(rand.NewPCG(s.Seed, uint64(n))))
@@ -114,6 +118,7 @@ func (d *distanceRun) measure(ctx context.Context, name string, r *results) erro
 			}
 		}
 	}
+
 	for i, all := range took {
 		var sum time.Duration
 		for _, one := range all {
@@ -121,8 +126,12 @@ func (d *distanceRun) measure(ctx context.Context, name string, r *results) erro
 		}
 		slices.Sort(all)
 		r.Distance = append(r.Distance, distanceResult{
-			System: d.names[i], Workload: name, RoundTripMicros: micros(d.roundTrip), Requests: len(all),
-			MeanMicros: micros(sum / time.Duration(len(all))), P99Micros: micros(all[len(all)*99/100]),
+			System:          d.names[i],
+			Workload:        name,
+			RoundTripMicros: micros(d.roundTrip),
+			Requests:        len(all),
+			MeanMicros:      micros(sum / time.Duration(len(all))),
+			P99Micros:       micros(all[len(all)*99/100]),
 		})
 	}
 	return nil
@@ -135,12 +144,14 @@ func openLoop(ctx context.Context, c *cluster, w workload, requests int, random 
 	if err != nil {
 		return nil, err
 	}
+
 	s := newSetup(ctx, c, leader, requests)
 	defer s.close()
 	op, err := w.prepare(s)
 	if err != nil {
 		return nil, err
 	}
+
 	took, failures := make([]time.Duration, requests), make([]error, requests)
 	var running sync.WaitGroup
 	for i, next := 0, time.Now(); i < requests && ctx.Err() == nil; i++ {
@@ -154,6 +165,7 @@ func openLoop(ctx context.Context, c *cluster, w workload, requests int, random 
 		})
 	}
 	running.Wait()
+
 	if w.writes {
 		time.Sleep(c.flushInterval) // keeps this system's flush out of the next turn
 	}

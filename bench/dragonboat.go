@@ -29,6 +29,7 @@ func openDragonboat(dir string, c *cluster) error {
 	for _, name := range []string{"config", "dragonboat", "logdb", "raft", "rsm", "transport"} {
 		logger.GetLogger(name).SetLevel(logger.CRITICAL) // refused connections are normal while members start and stop
 	}
+
 	ports, err := freeport.Find(3)
 	if err != nil {
 		return err
@@ -41,8 +42,10 @@ func openDragonboat(dir string, c *cluster) error {
 	for i, p := range ports {
 		addresses[uint64(i+1)] = loopback(p)
 	}
+
 	for replica := range uint64(3) {
-		m, err := openDragonMember(filepath.Join(dir, fmt.Sprint(replica)), loopback(listen[replica]), replica+1, addresses, c)
+		m, err := openDragonMember(filepath.Join(dir, fmt.Sprint(replica)), loopback(listen[replica]),
+			replica+1, addresses, c)
 		if err != nil {
 			return err
 		}
@@ -62,20 +65,31 @@ func (m dragonMember) leads() bool {
 	return err == nil && known && leader == m.replica
 }
 
-func openDragonMember(dir, listen string, replica uint64, addresses map[uint64]dragonboat.Target, c *cluster) (m dragonMember, err error) {
+func openDragonMember(
+	dir, listen string, replica uint64, addresses map[uint64]dragonboat.Target, c *cluster,
+) (m dragonMember, err error) {
 	m.host, err = dragonboat.NewNodeHost(dragonconfig.NodeHostConfig{
-		NodeHostDir: filepath.Join(dir, "host"), RaftAddress: addresses[replica], ListenAddress: listen, RTTMillisecond: 10,
+		NodeHostDir:    filepath.Join(dir, "host"),
+		RaftAddress:    addresses[replica],
+		ListenAddress:  listen,
+		RTTMillisecond: 10,
 	})
 	if err != nil {
 		return m, err
 	}
+
 	c.add(func() error { m.host.Close(); return nil })
 	m.session, m.replica = m.host.GetNoOPSession(dragonShard), replica
+
 	open := func(_, _ uint64) statemachine.IOnDiskStateMachine {
 		return &dragonState{dir: filepath.Join(dir, "state")}
 	}
 	return m, m.host.StartOnDiskReplica(addresses, false, open, dragonconfig.Config{
-		ReplicaID: replica, ShardID: dragonShard, ElectionRTT: 50, HeartbeatRTT: 10, CheckQuorum: true,
+		ReplicaID:    replica,
+		ShardID:      dragonShard,
+		ElectionRTT:  50,
+		HeartbeatRTT: 10,
+		CheckQuorum:  true,
 	})
 }
 
@@ -85,7 +99,8 @@ func untilAccepted[T any](request func(context.Context) (T, error)) (T, error) {
 	defer cancel()
 	for {
 		result, err := request(ctx)
-		if !errors.Is(err, dragonboat.ErrSystemBusy) && !errors.Is(err, dragonboat.ErrShardNotReady) || ctx.Err() != nil {
+		if !errors.Is(err, dragonboat.ErrSystemBusy) && !errors.Is(err, dragonboat.ErrShardNotReady) ||
+			ctx.Err() != nil {
 			return result, err
 		}
 		time.Sleep(time.Millisecond)
@@ -156,6 +171,7 @@ func (s *dragonState) Update(entries []statemachine.Entry) ([]statemachine.Entry
 			return nil, err
 		}
 	}
+
 	all.Put(appliedKey, binary.BigEndian.AppendUint64(nil, entries[len(entries)-1].Index))
 	return entries, s.db.Write(&all, nil)
 }

@@ -37,9 +37,11 @@ func measureEmbedding(ctx context.Context, c config, dir string, r *results) err
 // measureProgram builds the minimal program of a system at the path program, and runs it. The
 // working directory must be bench/.
 func measureProgram(ctx context.Context, system, program string) (r embeddingResult, err error) {
-	if out, err := exec.CommandContext(ctx, "go", "build", "-o", program, "./embedding/"+system).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, "go", "build", "-o", program,
+		"./embedding/"+system).CombinedOutput(); err != nil {
 		return r, fmt.Errorf("%w: %s", err, out)
 	}
+
 	file, err := os.Stat(program)
 	if err != nil {
 		return r, err
@@ -59,6 +61,7 @@ func idleMemory(ctx context.Context, program string) (_ uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	cmd := exec.CommandContext(ctx, program, program+".data", fmt.Sprintf("127.0.0.1:%d", ports[0]))
 	cmd.Stderr = os.Stderr
 	stdin, inErr := cmd.StdinPipe()
@@ -67,9 +70,11 @@ func idleMemory(ctx context.Context, program string) (_ uint64, err error) {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, stdin.Close(), cmd.Wait()) }()
+
 	if _, err := bufio.NewReader(stdout).ReadString('\n'); err != nil {
 		return 0, err
 	}
+
 	time.Sleep(idlePeriod)
 	use, err := useOf(cmd.Process.Pid)
 	return use.rss, err

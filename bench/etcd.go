@@ -27,6 +27,7 @@ const etcdConns = 4
 // run would exceed. Each member gets its own clientv3 connections.
 func openEtcd(dir string, c *cluster) error {
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(discard{}, discard{}, discard{}))
+
 	ports, err := freeport.Find(6)
 	if err != nil {
 		return err
@@ -39,9 +40,11 @@ func openEtcd(dir string, c *cluster) error {
 	for i := range 3 {
 		initial = append(initial, fmt.Sprintf("n%d=http://127.0.0.1:%d", i, ports[i]))
 	}
+
 	var members []*embed.Etcd
 	for i := range 3 {
-		config := etcdConfig(fmt.Sprintf("n%d", i), filepath.Join(dir, fmt.Sprint(i)), ports[i], ports[i+3], strings.Join(initial, ","))
+		config := etcdConfig(fmt.Sprintf("n%d", i), filepath.Join(dir, fmt.Sprint(i)),
+			ports[i], ports[i+3], strings.Join(initial, ","))
 		config.ListenPeerUrls[0].Host = loopback(listen[i])
 		m, err := embed.StartEtcd(config)
 		if err != nil {
@@ -50,12 +53,14 @@ func openEtcd(dir string, c *cluster) error {
 		c.add(func() error { m.Close(); return nil })
 		members = append(members, m)
 	}
+
 	for i, m := range members {
 		select {
 		case <-m.Server.ReadyNotify():
 		case <-time.After(time.Minute):
 			return errors.New("etcd is not ready after a minute")
 		}
+
 		e := &etcdClient{member: m}
 		for range etcdConns {
 			conn, err := dialEtcd(ports[i+3])
@@ -67,6 +72,7 @@ func openEtcd(dir string, c *cluster) error {
 		}
 		c.members = append(c.members, e)
 	}
+
 	c.flushInterval = 100 * time.Millisecond // etcd's default backend commit interval
 	return nil
 }
@@ -131,10 +137,12 @@ func (c *etcdClient) batch(keys, values [][]byte) error {
 	for i, k := range keys {
 		last[string(k)] = values[i]
 	}
+
 	ops := make([]clientv3.Op, 0, len(last))
 	for k, v := range last {
 		ops = append(ops, clientv3.OpPut(k, string(v)))
 	}
+
 	_, err := c.conn().Txn(context.Background()).Then(ops...).Commit()
 	return err
 }

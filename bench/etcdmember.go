@@ -26,14 +26,17 @@ type etcdMember struct {
 
 func openEtcdMember(o memberOptions) (member, error) {
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(discard{}, discard{}, discard{}))
+
 	var initial []string
 	for i, p := range o.ports[:o.nodes] {
 		initial = append(initial, fmt.Sprintf("n%d=http://127.0.0.1:%d", i, p))
 	}
-	c := etcdConfig(fmt.Sprintf("n%d", o.index), o.dir, o.ports[o.index], o.ports[o.nodes+o.index], strings.Join(initial, ","))
+	c := etcdConfig(fmt.Sprintf("n%d", o.index), o.dir,
+		o.ports[o.index], o.ports[o.nodes+o.index], strings.Join(initial, ","))
 	if o.existing {
 		c.ClusterState = embed.ClusterStateFlagExisting
 	}
+
 	s, err := embed.StartEtcd(c)
 	if err != nil {
 		return nil, err
@@ -80,6 +83,7 @@ func (m etcdMember) put(ctx context.Context, key, value []byte) error {
 func (m etcdMember) snapshot() (err error) {
 	database := m.server.Server.Backend().Snapshot()
 	defer func() { err = errors.Join(err, database.Close()) }()
+
 	f, err := os.Create(filepath.Join(m.dir, "copy"))
 	if err != nil {
 		return err
@@ -101,6 +105,7 @@ func (m etcdMember) compact() error {
 	if err != nil {
 		return err
 	}
+
 	if _, err := m.client.Compact(ctx, r.Header.Revision, clientv3.WithCompactPhysical()); err != nil {
 		return err
 	}
@@ -119,6 +124,7 @@ func dialEtcdGroup(ports []int) (groupClient, error) {
 	if err != nil {
 		return groupClient{}, err
 	}
+
 	c := &etcdClient{conns: []*clientv3.Client{conn}}
 	return groupClient{
 		put: func(ctx context.Context, key, value []byte) error {
@@ -140,6 +146,7 @@ func replaceEtcdMember(o memberOptions) error {
 		return err
 	}
 	defer func() { _ = c.Close() }()
+
 	for {
 		added, err := replaceStep(ctx, c, o)
 		if added {
@@ -171,6 +178,7 @@ func replaceStep(ctx context.Context, c *clientv3.Client, o memberOptions) (adde
 			return false, err
 		}
 	}
+
 	_, err = c.MemberAdd(ctx, []string{url})
 	return false, err
 }

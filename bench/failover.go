@@ -75,6 +75,7 @@ func measureFailovers(ctx context.Context, c config, dir string, r *results) err
 		groups[system] = g
 		r.Failovers = append(r.Failovers, failovers{System: system}, failovers{System: system, Frozen: true})
 	}
+
 	for n, round := range (schedule{Seed: c.schedule.Seed, Rounds: c.failovers}).turns("failover", len(r.Failovers)) {
 		progress("failover %d of %d", n+1, c.failovers)
 		for _, i := range round {
@@ -98,6 +99,7 @@ func measureFailoverOnce(ctx context.Context, g *group, signal syscall.Signal) (
 	if err != nil {
 		return r, err
 	}
+
 	if err := g.start(leader); err != nil {
 		return r, err
 	}
@@ -109,18 +111,22 @@ func measureFailoverOnce(ctx context.Context, g *group, signal syscall.Signal) (
 
 // failLeaderUnderLoad sends a signal to the leader, and measures the failover. It returns the index
 // of that member, whose process has exited by then.
-func failLeaderUnderLoad(ctx context.Context, g *group, signal syscall.Signal) (r failoverResult, leader int, err error) {
+func failLeaderUnderLoad(
+	ctx context.Context, g *group, signal syscall.Signal,
+) (r failoverResult, leader int, err error) {
 	probes, err := dialProbes(g)
 	defer closeProbes(probes)
 	if err != nil {
 		return r, 0, err
 	}
+
 	l, err := startLoad(g, failoverClients)
 	if err != nil {
 		return r, 0, err
 	}
 	defer l.stop()
 	time.Sleep(failoverLead)
+
 	leader, err = g.leader()
 	if err != nil {
 		return r, 0, err
@@ -137,11 +143,13 @@ func failLeaderUnderLoad(ctx context.Context, g *group, signal syscall.Signal) (
 	if err != nil {
 		return r, 0, err
 	}
+
 	err = l.awaitEach(acked)
 	gap, longest := l.stop()
 	return failoverResult{
-		Seconds:        acked.Sub(signaled).Seconds(),
-		LoadGapSeconds: gap.Seconds(), LongestWriteSeconds: longest.Seconds(),
+		Seconds:             acked.Sub(signaled).Seconds(),
+		LoadGapSeconds:      gap.Seconds(),
+		LongestWriteSeconds: longest.Seconds(),
 	}, leader, err
 }
 
@@ -187,12 +195,14 @@ func firstAck(ctx context.Context, probes []groupClient, hasNewLeader func() (bo
 	defer writes.Wait()
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
+
 	acked := make(chan time.Time)
 	startWrites := func() {
 		for _, c := range probes {
 			writes.Go(func() { writeProbe(ctx, c, acked) })
 		}
 	}
+
 	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
 	startWrites()

@@ -19,12 +19,14 @@ func describeFileSystem(dir string) string {
 	if err != nil || len(fields) < 2 {
 		return "unknown"
 	}
+
 	kind, number := fields[len(fields)-2], fields[len(fields)-1] // the last mount hides the others
 	device, err := filepath.EvalSymlinks("/sys/dev/block/" + number)
 	if err != nil {
 		return kind
 	}
 	device = filepath.Base(device)
+
 	journals, _ := filepath.Glob("/proc/fs/jbd2/" + device + "-*") // the pattern is valid
 	switch {
 	case kind == "ext4" && len(journals) > 0:
@@ -41,8 +43,10 @@ func describeFileSystem(dir string) string {
 // measureJournaled repeats the puts of the part throughput, on ext4 with a journal.
 func measureJournaled(ctx context.Context, c config, dir string, r *results) error {
 	if found := describeFileSystem(dir); !strings.HasPrefix(found, journaledExt4) {
-		return fmt.Errorf("the file system of %s is %s; set -dir to a directory on %s", filepath.Dir(dir), found, journaledExt4)
+		return fmt.Errorf("the file system of %s is %s; set -dir to a directory on %s",
+			filepath.Dir(dir), found, journaledExt4)
 	}
+
 	c.workloads = regexp.MustCompile("^put, leader$")
 	var puts results
 	err := measureThroughput(ctx, c, dir, &puts)

@@ -33,6 +33,7 @@ func (g *group) observe(members []int, step func() error) (f footprint, err erro
 			cpuBefore[p] = u.cpu
 		}
 	}
+
 	peakDisk := g.sampleDisk(members)
 	begun := time.Now()
 	err = step()
@@ -41,6 +42,7 @@ func (g *group) observe(members []int, step func() error) (f footprint, err erro
 	if err != nil {
 		return f, err
 	}
+
 	for _, i := range members {
 		u, err := g.members[i].use()
 		if err != nil {
@@ -73,6 +75,7 @@ func samplePeak(interval time.Duration, sample func() uint64) (stop func() uint6
 			}
 		}
 	})
+
 	return func() uint64 {
 		close(done)
 		sampling.Wait()

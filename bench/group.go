@@ -24,10 +24,15 @@ func newGroup(system, dir string, nodes int) (*group, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	g := &group{members: make([]*process, nodes)}
 	for i := range nodes {
 		g.options = append(g.options, memberOptions{
-			system: system, dir: memberDir(dir, i), index: i, ports: ports, nodes: nodes,
+			system: system,
+			dir:    memberDir(dir, i),
+			index:  i,
+			ports:  ports,
+			nodes:  nodes,
 		})
 	}
 	return g, nil
@@ -39,6 +44,7 @@ func openGroup(system, dir string, nodes int, change func(*memberOptions)) (*gro
 	if err != nil {
 		return nil, err
 	}
+
 	for i := range g.options {
 		change(&g.options[i])
 		if err := g.start(i); err != nil {
@@ -46,6 +52,7 @@ func openGroup(system, dir string, nodes int, change func(*memberOptions)) (*gro
 			return nil, err
 		}
 	}
+
 	for i, m := range g.members {
 		if _, _, err := m.awaitServing(); err != nil {
 			g.close()

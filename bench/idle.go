@@ -37,6 +37,7 @@ func measureIdle(ctx context.Context, c config, dir string, r *results) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+
 		progress("idle: %s", system)
 		one, err := measureIdleSystem(system, filepath.Join(dir, system))
 		if err != nil {
@@ -54,12 +55,14 @@ func measureIdleSystem(system, dir string) (r idleResult, err error) {
 		return r, err
 	}
 	defer g.close()
+
 	if err := g.withClient(func(c groupClient) error { return g.fill(c, idleKeys) }); err != nil {
 		return r, fmt.Errorf("idle %s: %w", system, err)
 	}
 	if r.AfterFill, err = g.idle(); err != nil {
 		return r, fmt.Errorf("idle %s after a fill: %w", system, err)
 	}
+
 	for i := range g.members {
 		if err := g.restart(i); err != nil {
 			return r, fmt.Errorf("idle %s: restart member %d: %w", system, i, err)
@@ -81,12 +84,14 @@ func (g *group) idle() ([]idleMember, error) {
 		return nil, err
 	}
 	time.Sleep(idleSettle)
+
 	before, begun := make([]procUse, len(g.members)), time.Now()
 	for i, m := range g.members {
 		if before[i], err = m.use(); err != nil {
 			return nil, err
 		}
 	}
+
 	time.Sleep(idlePeriod)
 	var result []idleMember
 	for i, m := range g.members {
@@ -95,9 +100,10 @@ func (g *group) idle() ([]idleMember, error) {
 			return nil, err
 		}
 		result = append(result, idleMember{
-			Leader:     i == leader,
-			CPUPercent: 100 * float64(u.cpu-before[i].cpu) / float64(time.Since(begun)),
-			RSSBytes:   u.rss, AnonymousRSSBytes: u.anonymousRSS,
+			Leader:            i == leader,
+			CPUPercent:        100 * float64(u.cpu-before[i].cpu) / float64(time.Since(begun)),
+			RSSBytes:          u.rss,
+			AnonymousRSSBytes: u.anonymousRSS,
 		})
 	}
 	return result, nil

@@ -88,6 +88,7 @@ func measureLarge(ctx context.Context, c config, dir string, r *results) (err er
 		return err
 	}
 	defer func() { err = errors.Join(err, l.db.Close()) }()
+
 	for _, target := range milestones(c.large) {
 		before := l.keys
 		m := largeResult{Sorted: c.largeSorted}
@@ -99,6 +100,7 @@ func measureLarge(ctx context.Context, c config, dir string, r *results) (err er
 			r.Large[len(r.Large)-1].Stopped = m.Stopped
 			return nil
 		}
+
 		if err == nil {
 			err = l.measure(ctx, &m)
 		}
@@ -156,6 +158,7 @@ func (l *largeRun) load(ctx context.Context, target int, m *largeResult) (err er
 			if m.Stopped = l.reasonToStop(); m.Stopped != "" {
 				break
 			}
+
 			n, begun := min(chunk, target-l.keys), time.Now()
 			retries, err := l.loadChunk(ctx, n, &latency)
 			m.LoadRetries += retries
@@ -167,6 +170,7 @@ func (l *largeRun) load(ctx context.Context, target int, m *largeResult) (err er
 		}
 		return nil
 	})
+
 	m.Keys = l.keys
 	m.LoadBatches = latency.throughput(time.Duration(m.Load.Seconds * float64(time.Second)))
 	return err
@@ -197,6 +201,7 @@ func (l *largeRun) loadChunk(ctx context.Context, n int, latency *histogram) (in
 		for i := range batched {
 			keys[i], values[i] = l.record(l.keys + batch*batched + i)
 		}
+
 		begun := time.Now()
 		err := c.batch(keys, values)
 		for try := 1; err != nil && try < largeTries && ctx.Err() == nil; try++ {
@@ -204,6 +209,7 @@ func (l *largeRun) loadChunk(ctx context.Context, n int, latency *histogram) (in
 			retries.Add(1)
 			err = c.batch(keys, values)
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
 		latency.add(time.Since(begun))
@@ -220,6 +226,7 @@ func (l *largeRun) awaitCompactions(_ context.Context, m *largeResult) (err erro
 		}
 		return total
 	}
+
 	q := idleThreshold{window: time.Second, share: 0.15, limit: memberTimeout}
 	m.BacklogSeconds = q.await(0, cpu, func() bool { return false }).Seconds()
 	m.DiskBytes = l.largestDir(everyMember)
@@ -253,6 +260,7 @@ func (l *largeRun) serve(_ context.Context, m *largeResult) (err error) {
 		latency.addAll(workers)
 		return latency.throughput(b.elapsed), b.lastError
 	}
+
 	m.Serving, err = l.observe(everyMember, func() (err error) {
 		m.Gets, err = run("gets", func(w *worker) error { return l.check(l.db, w.rand.IntN(w.keys)) })
 		if err != nil {
@@ -283,11 +291,13 @@ func (l *largeRun) restartFollower(_ context.Context, m *largeResult) error {
 	if err != nil {
 		return err
 	}
+
 	follower, begun := (leader+1)%len(l.members), time.Now()
 	if err := l.members[follower].stop(); err != nil {
 		return err
 	}
 	m.StopSeconds = time.Since(begun).Seconds()
+
 	m.Restart, err = l.observeStart(follower)
 	return err
 }
@@ -309,6 +319,7 @@ func (l *largeRun) backUp(ctx context.Context, m *largeResult) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
+
 	m.Backup, err = l.observe(everyMember, func() error {
 		_, err := l.db.Cluster().Backup(ctx, f)
 		return errors.Join(err, f.Sync())
@@ -316,6 +327,7 @@ func (l *largeRun) backUp(ctx context.Context, m *largeResult) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if m.BackupBytes, err = f.Seek(0, io.SeekCurrent); err != nil {
 		return err
 	}
@@ -332,10 +344,12 @@ func (l *largeRun) outage(ctx context.Context, m *largeResult) error {
 	if err != nil {
 		return err
 	}
+
 	follower := (leader + 1) % len(l.members)
 	if err := l.members[follower].stop(); err != nil {
 		return err
 	}
+
 	c := catchUp{run: l, leader: leader, member: follower, downtime: l.config.largeOutage, limit: catchUpLimit(l.keys)}
 	m.Outage, err = c.measure(ctx)
 	return err
@@ -349,11 +363,13 @@ func (l *largeRun) transfer(ctx context.Context, m *largeResult) error {
 	if err != nil {
 		return err
 	}
+
 	c := catchUp{run: l, leader: sender, member: lost, limit: catchUpLimit(l.keys)}
 	m.Refill, err = c.measure(ctx)
 	if err != nil {
 		return err
 	}
+
 	if m.Refill.InSync && m.Refill.Transfers == 0 && l.keys >= fillWrites {
 		return errors.New("the empty member caught up from the log, so no transfer was measured")
 	}
@@ -367,6 +383,7 @@ func (l *largeRun) compare(ctx context.Context, _ *largeResult) error {
 		if err != nil {
 			return err
 		}
+
 		w, local := newWorker(i, l.keys, "compare"), db.WithConsistency(skiff.StaleReads)
 		for n := 0; n < largeSamples && err == nil; n++ {
 			err = l.check(local, w.rand.IntN(w.keys))

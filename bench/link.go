@@ -48,7 +48,8 @@ func measureLinks(ctx context.Context, c config, dir string, r *results) (err er
 	for i := range l.dbs {
 		cluster := &cluster{}
 		defer func() { err = errors.Join(err, cluster.close()) }()
-		if err := openSkiff(skiff.Storage{}, inProcess)(filepath.Join(dir, fmt.Sprint("link", i)), cluster); err != nil {
+		if err := openSkiff(skiff.Storage{}, inProcess)(
+			filepath.Join(dir, fmt.Sprint("link", i)), cluster); err != nil {
 			return err
 		}
 		leader, err := cluster.awaitLeader()
@@ -57,10 +58,12 @@ func measureLinks(ctx context.Context, c config, dir string, r *results) (err er
 		}
 		l.dbs[i] = cluster.members[leader].(skiffClient).db
 	}
+
 	most, err := l.write(ctx, c.period(), 0)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -75,10 +78,12 @@ func measureLinks(ctx context.Context, c config, dir string, r *results) (err er
 	for i := range l.dbs {
 		running.Go(func() { l.receive(ctx, i) })
 	}
+
 	if err := l.settle(ctx); err != nil {
 		return err
 	}
 	l.result(0, 0) // discard the delays of the initial copy
+
 	for _, load := range []float64{0.1, 0.25, 0.5} {
 		rate, err := l.write(ctx, 2*c.period(), most*load)
 		if err == nil {
@@ -90,6 +95,7 @@ func measureLinks(ctx context.Context, c config, dir string, r *results) (err er
 		if err := failed.Load(); err != nil {
 			return *err
 		}
+
 		r.Links = append(r.Links, l.result(load, rate))
 	}
 	return nil
@@ -113,6 +119,7 @@ func (l *clusterPair) write(ctx context.Context, d time.Duration, rate float64) 
 				if time.Since(begun) >= d {
 					return
 				}
+
 				// The clusters write disjoint keys, so every write is replicated unless a later
 				// write supersedes it.
 				key := fmt.Appendf(nil, "%d/%05d", w%2, rand.IntN(linkKeys))
@@ -135,6 +142,7 @@ func (l *clusterPair) receive(ctx context.Context, i int) {
 		if err != nil {
 			return
 		}
+
 		now := time.Now()
 		l.took[i].mu.Lock()
 		for _, ch := range commit.Changes {
@@ -154,6 +162,7 @@ func (l *clusterPair) settle(ctx context.Context) error {
 		if err := db.Put(key, value, nil); err != nil {
 			return err
 		}
+
 		for commit, err := range l.dbs[1-i].Watch(ctx, util.BytesPrefix(key), skiff.WithState()) {
 			if err != nil {
 				return err
@@ -175,6 +184,7 @@ func (l *clusterPair) result(load, rate float64) linkResult {
 		l.took[i].all = nil
 		l.took[i].mu.Unlock()
 	}
+
 	slices.Sort(took)
 	millis := func(d time.Duration) float64 { return micros(d) / 1000 }
 	return linkResult{load, rate, millis(took[len(took)/2]), millis(took[len(took)*99/100]), millis(took[len(took)-1])}

@@ -63,10 +63,12 @@ func start(args []string) error {
 			return host(args[1:])
 		}
 	}
+
 	c, err := parse(args)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
 	return measureAll(ctx, c)
@@ -80,6 +82,7 @@ func measureAll(ctx context.Context, c config) (failed error) {
 			return err
 		}
 	}
+
 	var all results
 	for _, p := range c.parts {
 		if ctx.Err() != nil {
@@ -95,6 +98,7 @@ func measureAll(ctx context.Context, c config) (failed error) {
 			failed = errors.Join(failed, r.save(c.out, p.name))
 		}
 	}
+
 	fmt.Print(report(all))
 	if c.out != "" {
 		failed = errors.Join(failed, writeReport(c.out))
@@ -104,18 +108,22 @@ func measureAll(ctx context.Context, c config) (failed error) {
 
 func measurePart(ctx context.Context, c config, p part) (r results, err error) {
 	info := runInfo{
-		Part: p.name, When: time.Now().UTC().Truncate(time.Second),
-		Commit: currentCommit(), Machine: describeMachine(),
+		Part:    p.name,
+		When:    time.Now().UTC().Truncate(time.Second),
+		Commit:  currentCommit(),
+		Machine: describeMachine(),
 	}
 	if p.name == "throughput" {
 		r.Pauses = findPauses(min(c.period(), 5*time.Second))
 	}
+
 	begun, ticks := time.Now(), readTicks()
 	dir, err := os.MkdirTemp(c.dir, "bench-")
 	if err == nil {
 		info.FileSystem = describeFileSystem(dir)
 		err = errors.Join(p.measure(ctx, c, dir, &r), os.RemoveAll(dir))
 	}
+
 	info.Seconds, info.Stolen = time.Since(begun).Seconds(), readTicks().stolenSince(ticks)
 	if err != nil {
 		info.Failure = err.Error()

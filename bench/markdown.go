@@ -25,6 +25,7 @@ func (t *table) String() string {
 	if len(t.rows) == 0 {
 		return ""
 	}
+
 	lines := make([]string, 2+len(t.rows))
 	for col, title := range t.header {
 		cells := []string{title, "---"}
@@ -34,6 +35,7 @@ func (t *table) String() string {
 		if !slices.ContainsFunc(cells[2:], func(cell string) bool { return cell != "" }) {
 			continue
 		}
+
 		width := 0
 		for _, cell := range cells {
 			width = max(width, utf8.RuneCountInString(cell))
@@ -43,6 +45,7 @@ func (t *table) String() string {
 			lines[i] += fmt.Sprintf("| %-*s ", width, cell)
 		}
 	}
+
 	return strings.Join(lines, "|\n") + "|\n"
 }
 

@@ -53,9 +53,12 @@ func (o memberOptions) args() []string {
 	for _, p := range o.ports {
 		ports = append(ports, strconv.Itoa(p))
 	}
-	return []string{"member", "-system", o.system, "-dir", o.dir, "-index", strconv.Itoa(o.index),
-		"-nodes", strconv.Itoa(o.nodes), "-ports", strings.Join(ports, ","), "-short-log=" + strconv.FormatBool(o.shortLog),
-		"-existing=" + strconv.FormatBool(o.existing), "-await", o.await}
+	return []string{
+		"member", "-system", o.system, "-dir", o.dir, "-index", strconv.Itoa(o.index),
+		"-nodes", strconv.Itoa(o.nodes), "-ports", strings.Join(ports, ","),
+		"-short-log=" + strconv.FormatBool(o.shortLog),
+		"-existing=" + strconv.FormatBool(o.existing), "-await", o.await,
+	}
 }
 
 func parseMemberOptions(args []string) (o memberOptions, err error) {
@@ -71,6 +74,7 @@ func parseMemberOptions(args []string) (o memberOptions, err error) {
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
+
 	for p := range strings.SplitSeq(*ports, ",") {
 		n, err := strconv.Atoi(p)
 		if err != nil {
@@ -78,6 +82,7 @@ func parseMemberOptions(args []string) (o memberOptions, err error) {
 		}
 		o.ports = append(o.ports, n)
 	}
+
 	if o.index < 0 || o.index >= o.nodes || len(o.ports) != 2*o.nodes {
 		return o, fmt.Errorf("node %d of %d with %d ports", o.index, o.nodes, len(o.ports))
 	}
@@ -93,6 +98,7 @@ func runMember(args []string) error {
 	if err != nil {
 		return fmt.Errorf("member: %w", err)
 	}
+
 	commands := make(chan string)
 	go func() {
 		in := bufio.NewScanner(os.Stdin)
@@ -101,16 +107,19 @@ func runMember(args []string) error {
 		}
 		os.Exit(1)
 	}()
+
 	m, err := openMember(o)
 	if err != nil {
 		return fmt.Errorf("open member %d of %s: %w", o.index, o.system, err)
 	}
+
 	awaitLocal(m, o.await)
 	fmt.Println("local")
 	for m.readLinearizable([]byte(o.await)) != nil {
 		time.Sleep(time.Millisecond)
 	}
 	fmt.Println("linearizable")
+
 	for c := range commands {
 		if c == "stop" {
 			return m.stop()

@@ -27,6 +27,7 @@ func openNats(dir string, c *cluster) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	clients := make([]natsClient, len(servers))
 	for i, s := range servers {
 		conn, err := nats.Connect(s.ClientURL())
@@ -34,14 +35,17 @@ func openNats(dir string, c *cluster) error {
 			return err
 		}
 		c.add(func() error { conn.Close(); return nil })
-		clients[i].js, err = jetstream.New(conn, jetstream.WithDefaultTimeout(20*time.Second), jetstream.WithPublishAsyncMaxPending(256*batched))
+		clients[i].js, err = jetstream.New(conn,
+			jetstream.WithDefaultTimeout(20*time.Second), jetstream.WithPublishAsyncMaxPending(256*batched))
 		if err != nil {
 			return err
 		}
 	}
+
 	if err := createNatsBucket(ctx, clients[0].js); err != nil {
 		return err
 	}
+
 	for i, s := range servers {
 		if clients[i].kv, err = clients[i].js.KeyValue(ctx, natsBucket); err != nil {
 			return err
@@ -59,25 +63,39 @@ func startNats(dir string, c *cluster) ([]*server.Server, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var routes []*url.URL
 	for _, p := range ports[:3] {
 		routes = append(routes, &url.URL{Scheme: "nats", Host: fmt.Sprintf("127.0.0.1:%d", p)})
 	}
+
 	var servers []*server.Server
 	for i := range 3 {
 		s, err := server.NewServer(&server.Options{
-			ServerName: fmt.Sprintf("n%d", i), Host: "127.0.0.1", Port: ports[i+3], NoLog: true, NoSigs: true,
-			Cluster: server.ClusterOpts{Name: "bench", Host: "127.0.0.1", Port: ports[i]}, Routes: routes,
-			JetStream: true, JetStreamMaxMemory: 1 << 30, JetStreamMaxStore: 16 << 30,
-			StoreDir: filepath.Join(dir, fmt.Sprint(i)), SyncAlways: true,
+			ServerName: fmt.Sprintf("n%d", i),
+			Host:       "127.0.0.1",
+			Port:       ports[i+3],
+			NoLog:      true,
+			NoSigs:     true,
+
+			Cluster: server.ClusterOpts{Name: "bench", Host: "127.0.0.1", Port: ports[i]},
+			Routes:  routes,
+
+			JetStream:          true,
+			JetStreamMaxMemory: 1 << 30,
+			JetStreamMaxStore:  16 << 30,
+			StoreDir:           filepath.Join(dir, fmt.Sprint(i)),
+			SyncAlways:         true,
 		})
 		if err != nil {
 			return nil, err
 		}
+
 		s.Start()
 		c.add(func() error { s.Shutdown(); s.WaitForShutdown(); return nil })
 		servers = append(servers, s)
 	}
+
 	for _, s := range servers {
 		if !s.ReadyForConnections(time.Minute) {
 			return nil, errors.New("nats is not ready after a minute")
@@ -90,7 +108,8 @@ func startNats(dir string, c *cluster) ([]*server.Server, error) {
 func createNatsBucket(ctx context.Context, js jetstream.JetStream) error {
 	for {
 		attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
-		_, err := js.CreateKeyValue(attempt, jetstream.KeyValueConfig{Bucket: natsBucket, Replicas: 3, Storage: jetstream.FileStorage})
+		_, err := js.CreateKeyValue(attempt,
+			jetstream.KeyValueConfig{Bucket: natsBucket, Replicas: 3, Storage: jetstream.FileStorage})
 		cancel()
 		if err == nil {
 			return nil
@@ -134,6 +153,7 @@ func (c natsClient) batch(keys, values [][]byte) error {
 		}
 		acks = append(acks, ack)
 	}
+
 	for _, ack := range acks {
 		select {
 		case <-ack.Ok():

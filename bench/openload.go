@@ -60,12 +60,14 @@ func measureCapacity(call func(context.Context) error, period time.Duration) (ca
 			return call(ctx)
 		}, workers)
 	}
+
 	best := capacity{Callers: saturatingCallers[0]}
 	for _, callers := range saturatingCallers {
 		if rate := run(callers, period/2).rate(); rate > best.PutsPerSecond {
 			best = capacity{callers, rate}
 		}
 	}
+
 	b := run(best.Callers, 3*period)
 	if b.ops == 0 {
 		return best, fmt.Errorf("no put succeeded: %w", b.lastError)
@@ -111,6 +113,7 @@ func offer(arrivals iter.Seq[time.Duration], phase time.Duration, call func(cont
 		err := call(ctx)
 		record.add(due, time.Since(begun), err)
 	})
+
 	for due := range arrivals {
 		lag := time.Since(begun) - due
 		if lag > maxStartLag {
@@ -120,6 +123,7 @@ func offer(arrivals iter.Seq[time.Duration], phase time.Duration, call func(cont
 		time.Sleep(-lag)
 		callers.start(due)
 	}
+
 	callers.close()
 	return record.results()
 }
@@ -201,7 +205,11 @@ func newRampRecord(phase time.Duration) *rampRecord {
 	n := len(loadFactors)
 	r := &rampRecord{phase: phase, latency: make([]histogram, n), lastError: make([]error, n)}
 	for _, factor := range loadFactors {
-		r.phases = append(r.phases, phaseResult{Load: factor, Seconds: phase.Seconds(), Goodput: make([]float64, samplesPerPhase)})
+		r.phases = append(r.phases, phaseResult{
+			Load:    factor,
+			Seconds: phase.Seconds(),
+			Goodput: make([]float64, samplesPerPhase),
+		})
 	}
 	return r
 }
@@ -221,11 +229,13 @@ func (r *rampRecord) add(due, ended time.Duration, err error) {
 	if err == nil && took > putDeadline {
 		err = errTooLate
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := &r.phases[i]
 	p.Due++
 	p.Offered++
+
 	if err != nil {
 		p.Failed++
 		p.OverrunSeconds = max(p.OverrunSeconds, (took - putDeadline).Seconds())
@@ -233,6 +243,7 @@ func (r *rampRecord) add(due, ended time.Duration, err error) {
 		r.lastError[i] = err
 		return
 	}
+
 	r.latency[i].add(took)
 	if sample := int(ended * samplesPerPhase / r.phase); sample < len(r.phases)*samplesPerPhase {
 		r.phases[sample/samplesPerPhase].Goodput[sample%samplesPerPhase] += samplesPerPhase / r.phase.Seconds()

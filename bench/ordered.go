@@ -63,6 +63,7 @@ func publishAsync(c client, rows *rowSource) error {
 		}
 		return nil
 	}
+
 	err := rows.each(func(key, value []byte) error {
 		ack, err := c.(natsClient).js.PublishAsync("$KV."+natsBucket+"."+string(key), value)
 		if err != nil {
@@ -116,6 +117,7 @@ func measureOrdered(ctx context.Context, c config, dir string, r *results) (err 
 		if !slices.Contains(c.selectedOr(w.system), w.system) {
 			continue
 		}
+
 		run := &orderedRun{orderedWriter: w, result: orderedResult{Writer: w.title}}
 		defer func() { err = errors.Join(err, run.cluster.close()) }()
 		if err := run.open(dir); err != nil {
@@ -123,6 +125,7 @@ func measureOrdered(ctx context.Context, c config, dir string, r *results) (err 
 		}
 		runs = append(runs, run)
 	}
+
 	for n, round := range c.schedule.turns("ordered", len(runs)) {
 		progress("one writer, ordered: round %d", n+1)
 		for _, i := range round {
@@ -131,6 +134,7 @@ func measureOrdered(ctx context.Context, c config, dir string, r *results) (err 
 			}
 		}
 	}
+
 	for _, run := range runs {
 		r.Ordered = append(r.Ordered, run.result)
 	}
@@ -156,6 +160,7 @@ func (o *orderedRun) turn(d time.Duration) error {
 		return err
 	}
 	defer drain(o.cluster.flushInterval)
+
 	leader := o.cluster.members[i]
 	first, begun := o.rows.next, time.Now()
 	o.rows.until = begun.Add(d)
@@ -163,6 +168,7 @@ func (o *orderedRun) turn(d time.Duration) error {
 		return err
 	}
 	o.result.Rates = append(o.result.Rates, float64(o.rows.next-first)/time.Since(begun).Seconds())
+
 	if c, isSkiff := leader.(skiffClient); isSkiff {
 		return o.writeBesideOthers(c, d/2)
 	}
@@ -176,6 +182,7 @@ func (o *orderedRun) writeBesideOthers(leader skiffClient, d time.Duration) erro
 	millis, failures := make([]float64, puts), make([]error, puts+1)
 	begun := time.Now()
 	o.rows.until = begun.Add(d)
+
 	var running sync.WaitGroup
 	running.Go(func() { failures[puts] = o.write(leader, &o.rows) })
 	for i := range puts {
@@ -187,6 +194,7 @@ func (o *orderedRun) writeBesideOthers(leader skiffClient, d time.Duration) erro
 		})
 	}
 	running.Wait()
+
 	o.result.OthersMillis = append(o.result.OthersMillis, median(millis))
 	return cmp.Or(failures...)
 }
@@ -213,6 +221,7 @@ func renderOrdered(r results) string {
 		if len(o.OthersMillis) > 0 {
 			others = seconds(median(o.OthersMillis) / 1e3)
 		}
+
 		t.add(o.Writer, sig3(median(o.Rates)), ratioTo(titlePutLoop), ratioTo(titleNats), others)
 	}
 	return t.String()

@@ -41,6 +41,7 @@ func measureOverload(ctx context.Context, c config, dir string, r *results) erro
 			if err := ctx.Err(); err != nil {
 				return err
 			}
+
 			progress("overload: %s, values of %s", system, kibibytes(valueBytes))
 			o, data := overloadResult{System: system, ValueBytes: valueBytes}, filepath.Join(dir, system)
 			if err := errors.Join(o.measure(c, data), os.RemoveAll(data)); err != nil {
@@ -59,6 +60,7 @@ func (o *overloadResult) measure(c config, dir string) error {
 		return err
 	}
 	defer g.close()
+
 	leader, err := g.leader()
 	if err != nil {
 		return err
@@ -70,10 +72,12 @@ func (o *overloadResult) measure(c config, dir string) error {
 		}
 		defer callers.kill()
 	}
+
 	request := loadRequest{ValueBytes: o.ValueBytes, Period: c.period()}
 	if err := callers.askJSON("load", request, &o.Capacity); err != nil {
 		return fmt.Errorf("measure the capacity: %w", err)
 	}
+
 	request.Ramp = &ramp{Capacity: o.Capacity.PutsPerSecond, Phase: 4 * c.period(), Seed: c.schedule.Seed}
 	request.Profile = c.profile
 	return o.runRamp(g, callers, request)
@@ -84,6 +88,7 @@ func (o *overloadResult) runRamp(g *group, callers *process, request loadRequest
 	if err != nil {
 		return err
 	}
+
 	memberPeak, callersPeak := sampleMemory(g.members...), sampleMemory(callers)
 	err = callers.askJSON("load", request, &o.Phases)
 	o.MemberPeakBytes, o.CallersPeakBytes = memberPeak(), callersPeak()
@@ -93,6 +98,7 @@ func (o *overloadResult) runRamp(g *group, callers *process, request loadRequest
 	if err != nil {
 		return fmt.Errorf("offer the load: %w", err)
 	}
+
 	term, err := g.term()
 	o.Elections = term - termBefore
 	return err
@@ -126,11 +132,13 @@ func execLoad(put putFunc, argument string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	stop, err := startProfile(q.Profile)
 	if err != nil {
 		return "", err
 	}
 	defer stop()
+
 	var result any
 	call := randomPut(put, q.ValueBytes)
 	if q.Ramp != nil {
@@ -138,6 +146,7 @@ func execLoad(put putFunc, argument string) (string, error) {
 	} else if result, err = measureCapacity(call, q.Period); err != nil {
 		return "", err
 	}
+
 	encoded, err := json.Marshal(result)
 	return string(encoded), err
 }
@@ -162,6 +171,7 @@ func runCallers(args []string) error {
 	if err != nil {
 		return fmt.Errorf("connect to member %d of %s: %w", o.index, o.system, err)
 	}
+
 	in := bufio.NewScanner(os.Stdin)
 	for in.Scan() {
 		printReply(execLoad(put, strings.TrimPrefix(in.Text(), "load ")))
@@ -176,6 +186,7 @@ func dialMember(o memberOptions) (putFunc, error) {
 		c, err := dialSkiffGroup(skiffAddresses(o.ports[o.index:o.index+1]), skiff.DialOptions{})
 		return c.put, err
 	}
+
 	c := new(etcdClient)
 	for range etcdConns {
 		conn, err := dialEtcd(o.ports[o.nodes+o.index])

@@ -99,7 +99,11 @@ func steadyOverload(system string, valueBytes int, goodput float64) overloadResu
 	for _, factor := range loadFactors {
 		calls := int(10_000 * factor)
 		o.Phases = append(o.Phases, phaseResult{
-			Load: factor, Seconds: 10, Due: calls, Offered: calls, Latency: latencies{P50Micros: 1000, P99Micros: 2000},
+			Load:    factor,
+			Seconds: 10,
+			Due:     calls,
+			Offered: calls,
+			Latency: latencies{P50Micros: 1000, P99Micros: 2000},
 			Goodput: slices.Repeat([]float64{min(1000*factor, goodput)}, samplesPerPhase),
 		})
 	}

@@ -23,12 +23,15 @@ func findPauses(d time.Duration) *pauses {
 		running.Go(func() { threads[i] = spin(d) })
 	}
 	running.Wait()
+
 	all := slices.Concat(threads...)
 	slices.Sort(all)
 	firstLong, _ := slices.BinarySearch(all, time.Millisecond)
 	return &pauses{
-		Seconds: d.Seconds(), Long: len(all) - firstLong,
-		P999Micros: micros(all[len(all)*999/1000]), MaxMicros: micros(all[len(all)-1]),
+		Seconds:    d.Seconds(),
+		Long:       len(all) - firstLong,
+		P999Micros: micros(all[len(all)*999/1000]),
+		MaxMicros:  micros(all[len(all)-1]),
 	}
 }
 
@@ -37,6 +40,7 @@ func findPauses(d time.Duration) *pauses {
 func spin(d time.Duration) (longest []time.Duration) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
+
 	begun := time.Now()
 	last, counted, pause := begun, begun, time.Duration(0)
 	for last.Sub(begun) < d {

@@ -86,6 +86,7 @@ func procField(pid int, file, name string, unit uint64) (n uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	_, rest, found := strings.Cut("\n"+string(content), "\n"+name)
 	if !found {
 		return 0, fmt.Errorf("%s has no %s", path, name)
@@ -105,6 +106,7 @@ func cpuOf(pid int) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	fields := statFields(string(content)) // the times are the 14th and the 15th field
 	if len(fields) < 13 {
 		return 0, fmt.Errorf("/proc/%d/stat: too short", pid)
@@ -127,7 +129,8 @@ func readTicks() ticks {
 
 func parseTicks(stat string) ticks {
 	var user, nice, system, idle, iowait, irq, softirq, steal float64
-	if _, err := fmt.Sscan(strings.TrimPrefix(stat, "cpu"), &user, &nice, &system, &idle, &iowait, &irq, &softirq, &steal); err != nil {
+	if _, err := fmt.Sscan(strings.TrimPrefix(stat, "cpu"),
+		&user, &nice, &system, &idle, &iowait, &irq, &softirq, &steal); err != nil {
 		return ticks{}
 	}
 	return ticks{used: user + nice + system + irq + softirq, stolen: steal}

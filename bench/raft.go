@@ -58,20 +58,27 @@ func openRaftMember(dir string, c *cluster) (*raftMember, error) {
 		return nil, err
 	}
 	c.add(log.Close)
-	db, err := leveldb.OpenFile(filepath.Join(dir, "state"), &opt.Options{Filter: filter.NewBloomFilter(10), BlockCacheCapacity: raftCacheSize})
+
+	db, err := leveldb.OpenFile(filepath.Join(dir, "state"), &opt.Options{
+		Filter:             filter.NewBloomFilter(10),
+		BlockCacheCapacity: raftCacheSize,
+	})
 	if err != nil {
 		return nil, err
 	}
 	c.add(db.Close)
+
 	cached, err := raft.NewLogCache(512, log)
 	if err != nil {
 		return nil, err
 	}
+
 	transport, err := raft.NewTCPTransportWithLogger("127.0.0.1:0", nil, 3, 10*time.Second, logger)
 	if err != nil {
 		return nil, err
 	}
 	c.add(transport.Close)
+
 	config := raft.DefaultConfig()
 	config.LocalID, config.Logger = raft.ServerID(transport.LocalAddr()), logger
 	r, err := raft.NewRaft(config, (*raftState)(db), cached, log, raft.NewDiscardSnapshotStore(), transport)
@@ -147,6 +154,7 @@ func (s *raftState) ApplyBatch(logs []*raft.Log) []any {
 			responses[i] = err
 		}
 	}
+
 	all.Put(appliedKey, binary.BigEndian.AppendUint64(nil, logs[len(logs)-1].Index))
 	if err := (*leveldb.DB)(s).Write(&all, nil); err != nil {
 		for i := range responses {

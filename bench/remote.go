@@ -36,6 +36,7 @@ func host(args []string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	c := &cluster{}
 	defer func() { err = errors.Join(err, c.close()) }()
 	if err := s.open(o.Dir, c); err != nil {
@@ -67,11 +68,13 @@ func serveSubject(o hostOptions, c *cluster) error {
 		return err
 	}
 	drain(c.flushInterval)
+
 	stop, err := startProfile(o.Profile)
 	if err != nil {
 		return err
 	}
 	defer stop()
+
 	fmt.Println("ready")
 	r := &runner{cluster: c, dir: o.Dir, keys: o.Keys}
 	defer r.release()
@@ -116,6 +119,7 @@ func (r remote) call(q request) (measurement, error) {
 	if err != nil {
 		return measurement{}, err
 	}
+
 	var answer reply
 	switch err := json.Unmarshal([]byte(line), &answer); {
 	case err != nil:

@@ -98,9 +98,12 @@ func renderRuns(r results) string {
 		t.add(run.Part, run.When.Format("2006-01-02"), run.Commit, run.Machine, cmp.Or(run.FileSystem, "not recorded"),
 			fmt.Sprintf("%.1f", run.Seconds/60), percent(run.Stolen), strings.Join(strings.Fields(run.Failure), " "))
 	}
+
 	if p := r.Pauses; p != nil {
-		return paragraphs(t.String(), fmt.Sprintf("Before the run, the machine paused busy threads %d times for more than 1 ms in %s: p99.9 %s, longest %s.",
-			p.Long, seconds(p.Seconds), fromMicros(p.P999Micros), fromMicros(p.MaxMicros)), r.tenfoldNote())
+		return paragraphs(t.String(),
+			fmt.Sprintf("Before the run, the machine paused busy threads %d times for more than 1 ms in %s: p99.9 %s, longest %s.",
+				p.Long, seconds(p.Seconds), fromMicros(p.P999Micros), fromMicros(p.MaxMicros)),
+			r.tenfoldNote())
 	}
 	return paragraphs(t.String(), r.tenfoldNote())
 }
@@ -115,7 +118,8 @@ func titleOf(system string) string {
 func renderDistance(r results) string {
 	t := newTable("round trip", "workload", "system", "mean", "p99", "mean, in round trips", "p99, in round trips")
 	for _, d := range r.Distance {
-		t.add(fromMicros(d.RoundTripMicros), d.Workload, titleOf(d.System), fromMicros(d.MeanMicros), fromMicros(d.P99Micros),
+		t.add(fromMicros(d.RoundTripMicros), d.Workload, titleOf(d.System),
+			fromMicros(d.MeanMicros), fromMicros(d.P99Micros),
 			sig3(d.MeanMicros/d.RoundTripMicros), sig3(d.P99Micros/d.RoundTripMicros))
 	}
 	return t.String()
@@ -124,7 +128,8 @@ func renderDistance(r results) string {
 func renderLinks(r results) string {
 	t := newTable("offered load", "puts per second, both clusters", "replication lag, p50", "p99", "longest")
 	for _, l := range r.Links {
-		t.add(fmt.Sprintf("%.0f%%", 100*l.Load), sig3(l.PutsPerSecond), seconds(l.P50Millis/1e3), seconds(l.P99Millis/1e3), seconds(l.MaxMillis/1e3))
+		t.add(fmt.Sprintf("%.0f%%", 100*l.Load), sig3(l.PutsPerSecond),
+			seconds(l.P50Millis/1e3), seconds(l.P99Millis/1e3), seconds(l.MaxMillis/1e3))
 	}
 	return t.String()
 }
@@ -138,13 +143,15 @@ func renderSizes(r results) string {
 			took, memory = seconds(x.Seconds), size(x.ReceiverPeakRSSBytes)+" / "+size(x.SenderPeakRSSBytes)
 		}
 		t.add(titleOf(s.System), count(s.Keys), seconds(s.Snapshot.Seconds), size(s.Snapshot.BytesWritten),
-			seconds(s.RestartInOrder.LocalReadSeconds), size(s.RestartInOrder.PeakRSSBytes), seconds(s.RestartAfterKill.LocalReadSeconds), took, memory)
+			seconds(s.RestartInOrder.LocalReadSeconds), size(s.RestartInOrder.PeakRSSBytes),
+			seconds(s.RestartAfterKill.LocalReadSeconds), took, memory)
 	}
 	return t.String()
 }
 
 func renderFailovers(r results) string {
-	t := newTable("system", "leader", "failovers", "next write, median", "longest", "gap in the load, median", "longest")
+	t := newTable("system", "leader", "failovers",
+		"next write, median", "longest", "gap in the load, median", "longest")
 	for _, f := range r.Failovers {
 		first, gaps := f.times()
 		if len(f.Each) > 0 {
@@ -159,9 +166,12 @@ func renderIdle(r results) string {
 	t := newTable("system", "after", "role", "CPU, of one core", "resident memory", "without mapped files")
 	add := func(system, after string, members []idleMember) {
 		for _, role := range []string{"leader", "follower"} {
-			if i := slices.IndexFunc(members, func(m idleMember) bool { return m.Leader == (role == "leader") }); i >= 0 {
+			if i := slices.IndexFunc(members, func(m idleMember) bool {
+				return m.Leader == (role == "leader")
+			}); i >= 0 {
 				m := members[i]
-				t.add(titleOf(system), after, role, percent(m.CPUPercent/100), size(m.RSSBytes), size(m.AnonymousRSSBytes))
+				t.add(titleOf(system), after, role,
+					percent(m.CPUPercent/100), size(m.RSSBytes), size(m.AnonymousRSSBytes))
 			}
 		}
 	}

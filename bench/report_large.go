@@ -18,6 +18,7 @@ func sizeTable(title string, all []largeResult, rows []largeRow) string {
 	for _, m := range all {
 		t.header = append(t.header, size(int64(m.Keys)*recordSize))
 	}
+
 	for _, row := range rows {
 		cells := []string{row.name}
 		for _, m := range all {
@@ -35,8 +36,10 @@ func bySize(all []largeResult, rows []largeRow) string {
 	if len(all) == 0 {
 		return ""
 	}
+
 	keys := largeRow{name: "keys", cell: func(m largeResult) string { return count(m.Keys) }}
 	table := sizeTable("keys and values", all, append([]largeRow{keys}, rows...))
+
 	last := all[len(all)-1]
 	note := "The keys were loaded in random order."
 	if last.Sorted {
@@ -55,7 +58,9 @@ func (t throughput) String() string {
 // renderLarge renders the durations and rates at each size.
 func renderLarge(r results) string {
 	steps := bySize(r.Large, []largeRow{
-		{"load since the previous size, keys per second", func(m largeResult) string { return sig3(m.LoadBatches.OpsPerSecond * batched) }},
+		{"load since the previous size, keys per second", func(m largeResult) string {
+			return sig3(m.LoadBatches.OpsPerSecond * batched)
+		}},
 		{"batch of 100, p99 / longest", func(m largeResult) string {
 			return fromMicros(m.LoadBatches.P99Micros) + " / " + fromMicros(m.LoadBatches.MaxMicros)
 		}},
@@ -75,11 +80,15 @@ func renderLarge(r results) string {
 // renderSizing renders the disk, memory and CPU usage of one member at each size.
 func renderSizing(r results) string {
 	cores := func(f footprint) string { return sig3(f.CPUSeconds / f.Seconds) }
-	refill := func(m largeResult) *catchUpResult { return cmp.Or(m.Refill, new(catchUpResult)) } // nil after a failed step
+	// nil after a failed step
+	refill := func(m largeResult) *catchUpResult { return cmp.Or(m.Refill, new(catchUpResult)) }
+
 	return bySize(r.Large, []largeRow{
 		{"disk, at rest", func(m largeResult) string { return size(m.DiskBytes) }},
 		{"disk, peak during the load", func(m largeResult) string { return size(m.Load.PeakDiskBytes) }},
-		{"disk, peak of an empty member receiving a snapshot", func(m largeResult) string { return size(refill(m).Member.PeakDiskBytes) }},
+		{"disk, peak of an empty member receiving a snapshot", func(m largeResult) string {
+			return size(refill(m).Member.PeakDiskBytes)
+		}},
 		{"backup file", func(m largeResult) string { return size(m.BackupBytes) }},
 		{"peak memory, load", func(m largeResult) string { return size(m.Load.PeakRSSBytes) }},
 		{"peak memory, gets and puts", func(m largeResult) string { return size(m.Serving.PeakRSSBytes) }},
@@ -87,7 +96,9 @@ func renderSizing(r results) string {
 		{"peak memory, start after kill -9", func(m largeResult) string { return size(m.Recovery.PeakRSSBytes) }},
 		{"peak memory, backup", func(m largeResult) string { return size(m.Backup.PeakRSSBytes) }},
 		{"peak memory, sending a snapshot", func(m largeResult) string { return size(refill(m).Leader.PeakRSSBytes) }},
-		{"peak memory, receiving a snapshot", func(m largeResult) string { return size(refill(m).Member.PeakRSSBytes) }},
+		{"peak memory, receiving a snapshot", func(m largeResult) string {
+			return size(refill(m).Member.PeakRSSBytes)
+		}},
 		{"CPU time per loaded key", func(m largeResult) string {
 			return sig3(1e6*m.Load.CPUSeconds/(m.LoadBatches.OpsPerSecond*batched*m.Load.Seconds)) + " µs"
 		}},

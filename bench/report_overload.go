@@ -33,7 +33,8 @@ func renderOverload(r results) string {
 }
 
 func renderOverloadRuns(all []overloadResult) string {
-	t := newTable("values", "system", "capacity, puts per second", "with callers", "peak memory, largest member", "client",
+	t := newTable("values", "system", "capacity, puts per second", "with callers",
+		"peak memory, largest member", "client",
 		"latest return after a deadline", "last failure after the overload", "elections")
 	for _, o := range all {
 		client, lastFailure, overrun := "", "none", 0.0
@@ -46,6 +47,7 @@ func renderOverloadRuns(all []overloadResult) string {
 		for _, p := range o.Phases {
 			overrun = max(overrun, p.OverrunSeconds)
 		}
+
 		t.add(kibibytes(o.ValueBytes), titleOf(o.System), sig3(o.Capacity.PutsPerSecond), count(o.Capacity.Callers),
 			size(o.MemberPeakBytes), client, seconds(overrun), lastFailure, count(o.Elections))
 	}
@@ -66,7 +68,8 @@ func renderOverloadPhases(all []overloadResult) string {
 			if p.Failed < p.Offered {
 				p50, p99 = fromMicros(p.Latency.P50Micros), fromMicros(p.Latency.P99Micros)
 			}
-			t.add(kibibytes(o.ValueBytes), titleOf(o.System), fmt.Sprint(p.Load), offered, o.share(p.goodput()), sig3(p.goodput()), p50, p99)
+			t.add(kibibytes(o.ValueBytes), titleOf(o.System), fmt.Sprint(p.Load), offered,
+				o.share(p.goodput()), sig3(p.goodput()), p50, p99)
 		}
 	}
 	return paragraphs(t.String(), note)

@@ -18,7 +18,8 @@ func steadyCase(workload string, rates map[string]float64) caseResult {
 func sampleResults() results {
 	rates := map[string]float64{"skiff": 6000, "control": 5000, "dragonboat": 2000, "raft": 8000, "skiff-dial": 500, "etcd": 100, "nats": 200, "baseline": 7500}
 	return results{Runs: []runInfo{{Part: "throughput"}}, Throughput: &throughputResult{
-		Baseline: "abc", Cases: []caseResult{steadyCase("get, leader", rates), steadyCase("put, leader", rates)},
+		Baseline: "abc",
+		Cases:    []caseResult{steadyCase("get, leader", rates), steadyCase("put, leader", rates)},
 	}}
 }
 

@@ -94,6 +94,7 @@ func (r throughputResult) byCase(selected func(caseResult) bool, columns ...colu
 	for _, col := range columns {
 		t.header = append(t.header, col.title)
 	}
+
 	for _, c := range r.Cases {
 		cells := []string{c.Workload, count(c.Callers)}
 		for _, col := range columns {
@@ -116,6 +117,7 @@ func withLegend(table string, marked ...string) string {
 	if table == "" {
 		return ""
 	}
+
 	legend := "Operations per second. ÷ is Skiff's rate divided by the other's, with its 95% confidence interval."
 	if strings.Contains(table, "**") {
 		legend += " Bold: the fastest peer with the same guarantee."
@@ -188,7 +190,8 @@ func plainRatio(ours string) column {
 func renderEmbedded(r throughputResult) string {
 	table := r.byCase(about(basic, extreme), rate("skiff"), rate("skiff-4k"), rate("skiff-bolt"),
 		rate("dragonboat"), rate("raft"), rate("goleveldb"),
-		ratioTo("skiff", "skiff-4k"), ratioTo("skiff", "dragonboat"), ratioTo("skiff", "raft"), ratioTo("skiff", "control"))
+		ratioTo("skiff", "skiff-4k"), ratioTo("skiff", "dragonboat"), ratioTo("skiff", "raft"),
+		ratioTo("skiff", "control"))
 	return paragraphs(withLegend(table, "raft"), r.tally("skiff"))
 }
 
@@ -206,6 +209,7 @@ func (r throughputResult) tally(ours string) string {
 		if peer == "" || !e.hasInterval() || !about(basic, extreme)(c) {
 			continue
 		}
+
 		cases++
 		switch {
 		case e.above(1):
@@ -214,6 +218,7 @@ func (r throughputResult) tally(ours string) string {
 			slower++
 		}
 	}
+
 	if cases == 0 {
 		return ""
 	}
@@ -228,10 +233,12 @@ func describeTally(cases, faster, slower int) string {
 			verdicts = append(verdicts, fmt.Sprintf("%s in %d", verdict, n))
 		}
 	}
+
 	add("faster", faster)
 	add("slower", slower)
 	add("on par (the interval includes 1)", cases-faster-slower)
-	return fmt.Sprintf("Against the fastest peer with the same guarantee, Skiff is %s of %d cases.", joinWithAnd(verdicts), cases)
+	return fmt.Sprintf("Against the fastest peer with the same guarantee, Skiff is %s of %d cases.",
+		joinWithAnd(verdicts), cases)
 }
 
 // joinWithAnd returns "a, b and c".
@@ -246,15 +253,19 @@ func joinWithAnd(items []string) string {
 func renderSustained(r throughputResult) string {
 	var columns []column
 	for _, name := range []string{"skiff", "dragonboat", "raft", "skiff-dial", "etcd", "nats"} {
-		columns = append(columns, metricColumn(titleOf(name), name, func(m measurement) string { return sig3(m.sustained()) }))
+		columns = append(columns, metricColumn(titleOf(name), name, func(m measurement) string {
+			return sig3(m.sustained())
+		}))
 	}
+
 	table := r.byCase(func(c caseResult) bool {
 		return slices.Contains([]string{"put, leader", "batch of 100, leader", "put of 1 MiB, leader"}, c.Workload)
 	}, columns...)
 	if table == "" {
 		return ""
 	}
-	return paragraphs(table, "Mean operations per second, if the time in which a system finishes its background work counts too.")
+	return paragraphs(table,
+		"Mean operations per second, if the time in which a system finishes its background work counts too.")
 }
 
 // againstEtcd are the columns of the cases that only Skiff and etcd can run.
@@ -284,7 +295,11 @@ func renderWatches(r throughputResult) string {
 			return size(m.BytesPerWatcher)
 		}))
 	}
-	return paragraphs(withLegend(r.byCase(about(watching), againstEtcd()...)), r.byCase(about(watching), append(latency, memory...)...))
+
+	return paragraphs(
+		withLegend(r.byCase(about(watching), againstEtcd()...)),
+		r.byCase(about(watching), append(latency, memory...)...),
+	)
 }
 
 // renderAccuracy renders how far the ratio of Skiff to the control is from 1, and how much CPU the
@@ -303,6 +318,7 @@ func renderAccuracy(r throughputResult) string {
 				excluded++
 			}
 		}
+
 		var cores float64
 		for _, m := range c.Systems {
 			if m.WaitSeconds > 0 && len(c.Systems) > 1 {
@@ -311,6 +327,7 @@ func renderAccuracy(r throughputResult) string {
 		}
 		waiting = append(waiting, cores)
 	}
+
 	t := newTable("check", "result")
 	t.add("rounds × slice, seed", fmt.Sprintf("%d × %v, %d", r.Schedule.Rounds, r.Schedule.Slice, r.Schedule.Seed))
 	t.add("keys", count(r.Keys))
@@ -330,6 +347,7 @@ func renderBaseline(r throughputResult) string {
 	if r.Baseline == "" {
 		return ""
 	}
+
 	slower := 0
 	versus := func(ours, old string) column {
 		return column{"÷ " + r.Baseline, func(c caseResult) string {
@@ -341,6 +359,7 @@ func renderBaseline(r throughputResult) string {
 			return ratioTo(ours, old).cell(c)
 		}}
 	}
+
 	table := r.byCase(func(caseResult) bool { return true }, rate("skiff"), versus("skiff", "baseline"),
 		rate("skiff-dial"), versus("skiff-dial", "baseline-dial"), ratioTo("skiff", "control"))
 	return paragraphs(table,
@@ -349,7 +368,8 @@ func renderBaseline(r throughputResult) string {
 }
 
 func renderDetails(r throughputResult) string {
-	t := newTable("case", "callers", "system", "ops/s", "with drains", "p50 µs", "p99 µs", "p99.9 µs", "CPU µs/op", "allocs/op", "B/op",
+	t := newTable("case", "callers", "system", "ops/s", "with drains",
+		"p50 µs", "p99 µs", "p99.9 µs", "CPU µs/op", "allocs/op", "B/op",
 		"peak memory", "leader changes", "errors")
 	for _, c := range r.Cases {
 		for _, m := range c.Systems {

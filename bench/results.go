@@ -79,6 +79,7 @@ func loadResults(dir string) (all results, err error) {
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
+
 		var r results
 		if err == nil {
 			err = json.Unmarshal(data, &r)
@@ -88,6 +89,7 @@ func loadResults(dir string) (all results, err error) {
 		}
 		all.merge(r)
 	}
+
 	if len(all.Runs) == 0 {
 		return all, fmt.Errorf("%s has no results; measure with -out %[1]s", dir)
 	}
@@ -100,8 +102,10 @@ func currentCommit() string {
 	if err != nil {
 		return "unknown"
 	}
+
 	commit := strings.TrimSpace(string(head))
-	if changed, _ := exec.Command("git", "status", "--porcelain", "--", ":/*.go", ":/*go.mod").Output(); len(changed) > 0 {
+	if changed, _ := exec.Command("git", "status", "--porcelain",
+		"--", ":/*.go", ":/*go.mod").Output(); len(changed) > 0 {
 		commit += ", modified"
 	}
 	return commit

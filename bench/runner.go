@@ -67,12 +67,14 @@ func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
 	if r.workload, err = workloadNamed(c.Workload); err != nil {
 		return err
 	}
+
 	switch {
 	case c.Callers >= 10_000: // just starting the callers takes much of a normal slice
 		r.length *= 8
 	case r.workload.slow:
 		r.length *= 2
 	}
+
 	keys, err := r.provideKeys()
 	if err != nil {
 		return err
@@ -80,6 +82,7 @@ func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
 	for i := range c.Callers {
 		r.workers = append(r.workers, newWorker(i, keys, c.String()))
 	}
+
 	if err = r.prepare(); err == nil {
 		err = repeatFor(r.length/2, r.op, r.workers).lastError
 	}
@@ -91,6 +94,7 @@ func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
 	if r.op == nil {
 		return err
 	}
+
 	// Other errors of the warm-up will recur in the slices, which count them.
 	r.result.BytesPerWatcher = r.setup.bytesPerWatcher
 	r.drain()
@@ -108,6 +112,7 @@ func (r *runner) provideKeys() (keys int, err error) {
 	if r.cluster.hasTenfold {
 		return keys, nil
 	}
+
 	leader, err := r.cluster.awaitLeader()
 	if err == nil {
 		err = fill(r.cluster.members[leader], keys)
@@ -137,6 +142,7 @@ func (r *runner) prepare() error {
 	if err != nil {
 		return err
 	}
+
 	if r.setup != nil {
 		if r.setup.leaderIndex == leader {
 			return nil
@@ -147,6 +153,7 @@ func (r *runner) prepare() error {
 		r.result.LeaderChanges++
 		r.release()
 	}
+
 	r.setup = newSetup(context.Background(), r.cluster, leader, len(r.workers))
 	r.setup.keys = r.workers[0].keys
 	if err := r.warmCaches(); err != nil {
@@ -163,12 +170,16 @@ func (r *runner) warmCaches() error {
 	if r.workload.warm == nil {
 		return nil
 	}
+
 	const readers = 64
 	for _, m := range r.workload.warm(r.setup) {
 		if slices.Contains(r.cluster.warmed, m) {
 			continue
 		}
-		err := inParallel(readers, r.keys, func(_ *rand.ChaCha8, i int) error { return m.get(appendKey(nil, i), stale) })
+
+		err := inParallel(readers, r.keys, func(_ *rand.ChaCha8, i int) error {
+			return m.get(appendKey(nil, i), stale)
+		})
 		if err != nil {
 			return fmt.Errorf("warm the caches: %w", err)
 		}
@@ -195,6 +206,7 @@ func (r *runner) slice() error {
 	if err := r.prepare(); err != nil {
 		return err
 	}
+
 	m, before := &r.result, ownUsage()
 	m.WaitSeconds += before.at.Sub(r.lastUsage.at).Seconds()
 	m.WaitCPUSeconds += (before.cpu - r.lastUsage.cpu).Seconds()
@@ -202,6 +214,7 @@ func (r *runner) slice() error {
 		fillPageCache(r.dir)
 		before = ownUsage()
 	}
+
 	if !r.workload.slow { // wakes the threads and refills the CPU's caches
 		m.add(repeatFor(r.length/8, r.op, r.workers))
 	}
@@ -209,6 +222,7 @@ func (r *runner) slice() error {
 	m.add(timed)
 	m.Rates = append(m.Rates, math.Round(100*timed.rate())/100)
 	r.latency.addAll(r.workers)
+
 	m.DrainSeconds += r.drain().Seconds()
 	r.lastUsage = ownUsage()
 	m.CPUSeconds += (r.lastUsage.cpu - before.cpu).Seconds()
@@ -220,9 +234,11 @@ func (r *runner) slice() error {
 func (r *runner) end() (measurement, error) {
 	m := r.result
 	m.Latency, m.PeakRSSBytes = r.latency.latencies(), ownPeak()
+
 	err := r.setup.verify()
 	r.release()
 	r.drain()
+
 	if m.Ops == 0 {
 		return m, fmt.Errorf("no operation succeeded: %s", m.LastError)
 	}
@@ -271,8 +287,10 @@ func repeatFor(d time.Duration, op operation, workers []*worker) (b burst) {
 			}
 		})
 	}
+
 	running.Wait()
 	b.elapsed = time.Since(begun)
+
 	for _, w := range workers {
 		b.ops += len(w.took)
 	}

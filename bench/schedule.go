@@ -47,6 +47,7 @@ func (s schedule) turns(label string, n int) [][]int {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(label)) // never fails
 	r := rand.New(rand.NewPCG(s.Seed, h.Sum64()))
+
 	rounds := make([][]int, s.Rounds)
 	for i := range rounds {
 		rounds[i] = r.Perm(n)
@@ -67,6 +68,7 @@ func (s schedule) run(ctx context.Context, c benchCase, subjects []namedSubject)
 			return result, fmt.Errorf("%s: %w", e.name, err)
 		}
 	}
+
 	for _, round := range s.turns(c.String(), len(able)) {
 		for _, i := range round {
 			if err := ctx.Err(); err != nil {
@@ -77,6 +79,7 @@ func (s schedule) run(ctx context.Context, c benchCase, subjects []namedSubject)
 			}
 		}
 	}
+
 	for _, e := range able {
 		m, err := e.end()
 		if err != nil {

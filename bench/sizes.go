@@ -58,6 +58,7 @@ func measureSizes(ctx context.Context, c config, dir string, r *results) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
+
 			progress("sizes: %s, %d keys", system, keys)
 			s, err := measureSize(keys, system, filepath.Join(dir, strconv.Itoa(keys)), keys == slices.Max(c.sizes))
 			if err != nil {
@@ -89,15 +90,19 @@ func measureSingleNode(r *sizeResult, dir string) error {
 	if err := g.withClient(func(c groupClient) error { return g.fill(c, r.Keys) }); err != nil {
 		return err
 	}
+
 	write := func() error {
 		return g.withClient(func(c groupClient) error { return writeSingly(c, r.Keys, sizeRunWrites) })
 	}
+
 	if r.Snapshot, err = measureSnapshots(g, write); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
+
 	if r.RestartInOrder, err = measureRestarts(g, write, (*process).stop); err != nil {
 		return fmt.Errorf("graceful restart: %w", err)
 	}
+
 	kill := func(p *process) error { p.kill(); return nil }
 	if r.RestartAfterKill, err = measureRestarts(g, write, kill); err != nil {
 		return fmt.Errorf("restart after kill: %w", err)
@@ -122,6 +127,7 @@ func measureSnapshot(g *group, write func() error) (r snapshotResult, err error)
 	if err := write(); err != nil {
 		return r, err
 	}
+
 	m := g.members[0]
 	if err := m.resetPeak(); err != nil {
 		return r, err
@@ -130,6 +136,7 @@ func measureSnapshot(g *group, write func() error) (r snapshotResult, err error)
 	if err != nil {
 		return r, err
 	}
+
 	if r.Seconds, err = m.exec("snapshot"); err != nil {
 		return r, err
 	}
@@ -159,6 +166,7 @@ func measureRestart(g *group, write func() error, end func(*process) error) (r r
 	if err := end(g.members[0]); err != nil {
 		return r, err
 	}
+
 	g.options[0].await = string(fillKey(0))
 	if err := g.start(0); err != nil {
 		return r, err
@@ -167,6 +175,7 @@ func measureRestart(g *group, write func() error, end func(*process) error) (r r
 	if err != nil {
 		return r, err
 	}
+
 	use, err := g.members[0].use()
 	r.LocalReadSeconds, r.LinearizableReadSeconds = local.Seconds(), linearizable.Seconds()
 	r.PeakRSSBytes, r.BytesWritten = use.peakRSS, use.written

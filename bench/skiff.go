@@ -15,10 +15,14 @@ import (
 
 // openSkiff starts three nodes with default options, except for the given storage options, and
 // connects a client to each.
-func openSkiff(storage skiff.Storage, connect func(context.Context, *skiff.Node) (*skiff.DB, error)) func(string, *cluster) error {
+func openSkiff(
+	storage skiff.Storage,
+	connect func(context.Context, *skiff.Node) (*skiff.DB, error),
+) func(string, *cluster) error {
 	return func(dir string, c *cluster) error {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
+
 		ports, err := freeport.Find(3)
 		if err != nil {
 			return err
@@ -27,6 +31,7 @@ func openSkiff(storage skiff.Storage, connect func(context.Context, *skiff.Node)
 		if err != nil {
 			return err
 		}
+
 		addrs := skiffAddresses(ports)
 		var nodes []*skiff.Node
 		for i, a := range addrs {
@@ -38,6 +43,7 @@ func openSkiff(storage skiff.Storage, connect func(context.Context, *skiff.Node)
 			if listen[i] != ports[i] {
 				o.Listen = skiffAddresses(listen[i : i+1])
 			}
+
 			n, err := skiff.New(a, o)
 			if err != nil {
 				return err
@@ -48,11 +54,13 @@ func openSkiff(storage skiff.Storage, connect func(context.Context, *skiff.Node)
 			c.add(func() error { return n.Stop(context.Background()) })
 			nodes = append(nodes, n)
 		}
+
 		for _, n := range nodes {
 			if err := n.WaitReady(ctx); err != nil {
 				return err
 			}
 		}
+
 		for _, n := range nodes {
 			db, err := connect(ctx, n)
 			if err != nil {

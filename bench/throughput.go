@@ -42,6 +42,7 @@ func (c caseResult) ratio(a, b string) (estimate, bool) {
 // measureThroughput opens all selected systems, and runs one case after the other on them.
 func measureThroughput(ctx context.Context, c config, dir string, r *results) error {
 	r.Throughput = &throughputResult{Schedule: c.schedule, Keys: c.keys, Baseline: c.baseline}
+
 	cases := c.cases()
 	open, err := openSubjects(ctx, c, dir, cases)
 	defer func() {
@@ -52,6 +53,7 @@ func measureThroughput(ctx context.Context, c config, dir string, r *results) er
 	if err != nil {
 		return err
 	}
+
 	for i, bc := range cases {
 		progress("case %d of %d: %s", i+1, len(cases), bc)
 		var subjects []namedSubject
@@ -60,6 +62,7 @@ func measureThroughput(ctx context.Context, c config, dir string, r *results) er
 				subjects = append(subjects, namedSubject{s.name, remote{open[s.name]}})
 			}
 		}
+
 		result, err := c.schedule.run(ctx, bc, subjects)
 		if err != nil {
 			return fmt.Errorf("%s: %w", bc, err)
@@ -68,6 +71,7 @@ func measureThroughput(ctx context.Context, c config, dir string, r *results) er
 			r.Throughput.Cases = append(r.Throughput.Cases, result)
 		}
 	}
+
 	if c.profile != "" { // a killed process would not finish the file
 		for _, p := range open {
 			err = errors.Join(err, p.stop())
@@ -83,6 +87,7 @@ func openSubjects(ctx context.Context, c config, dir string, cases []benchCase) 
 	if err != nil {
 		return nil, err
 	}
+
 	var older string
 	if c.baseline != "" {
 		progress("build %s", c.baseline)
@@ -90,16 +95,19 @@ func openSubjects(ctx context.Context, c config, dir string, cases []benchCase) 
 			return nil, fmt.Errorf("build the baseline %s: %w", c.baseline, err)
 		}
 	}
+
 	open := map[string]*process{}
 	for _, s := range c.systems {
 		if !slices.ContainsFunc(cases, s.runs) {
 			continue
 		}
+
 		progress("open %s", s.name)
 		program := self
 		if s.baseline {
 			program = older
 		}
+
 		o := hostOptions{System: s.name, Dir: filepath.Join(dir, s.name), Keys: c.keys, Profile: c.profile}
 		p, err := startProcess(program, o.args())
 		if err == nil {

@@ -54,6 +54,7 @@ func onLedger(do func(*ledger, *worker) error) func(*setup) (operation, error) {
 		if !ok {
 			return nil, errUnsupported
 		}
+
 		l := &ledger{ctx: s.ctx, leader: leader}
 		if err := l.reset(); err != nil {
 			return nil, err
@@ -70,6 +71,7 @@ func (l *ledger) reset() error {
 	for i := range accounts {
 		all = append(all, accountKey(i))
 	}
+
 	for keys := range slices.Chunk(all, batched) {
 		if err := l.leader.batch(keys, slices.Repeat([][]byte{[]byte("0")}, len(keys))); err != nil {
 			return err
@@ -93,6 +95,7 @@ func (l *ledger) verify() error {
 	if err != nil {
 		return err
 	}
+
 	var sum int64
 	for _, text := range balances {
 		balance, err := strconv.ParseInt(text, 10, 64)
@@ -101,6 +104,7 @@ func (l *ledger) verify() error {
 		}
 		sum += balance
 	}
+
 	if want := l.committed.Load(); len(balances) != accounts || sum < want || sum > want+l.uncertain.Load() {
 		return fmt.Errorf("%d accounts have the sum %d, want %d with the sum %d", len(balances), sum, accounts, want)
 	}
@@ -144,6 +148,7 @@ func incrementWithSetting(l *ledger, w *worker) error {
 			return err
 		}
 	}
+
 	return l.update(1, func(tx transaction) error {
 		_, err := tx.Get([]byte(settingKey))
 		return errors.Join(err, deposit(tx, w.id, 1))
@@ -165,7 +170,11 @@ func (c skiffClient) values(ctx context.Context, prefix string) (all []string, _
 
 // update uses etcd's software transactional memory (STM), with its default isolation.
 func (c *etcdClient) update(ctx context.Context, fn func(transaction) error) error {
-	_, err := concurrency.NewSTM(c.conn(), func(s concurrency.STM) error { return fn(etcdTransaction{s}) }, concurrency.WithAbortContext(ctx))
+	_, err := concurrency.NewSTM(
+		c.conn(),
+		func(s concurrency.STM) error { return fn(etcdTransaction{s}) },
+		concurrency.WithAbortContext(ctx),
+	)
 	return err
 }
 

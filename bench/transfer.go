@@ -30,10 +30,12 @@ func measureTransfer(keys int, system, dir string) (r transferResult, err error)
 	if err := g.withClient(func(c groupClient) error { return g.fill(c, keys) }); err != nil {
 		return r, err
 	}
+
 	runs, err := repeat(func() (transferResult, error) { return measureTransferOnce(g, keys) })
 	if err != nil {
 		return r, fmt.Errorf("snapshot transfer: %w", err)
 	}
+
 	return transferResult{
 		Seconds:              medianOf(runs, func(r transferResult) float64 { return r.Seconds }),
 		BytesWritten:         medianOf(runs, func(r transferResult) uint64 { return r.BytesWritten }),
@@ -56,6 +58,7 @@ func (g *group) wipeFollower(keys int) (leader, lost int, err error) {
 	if leader, err = g.leader(); err != nil {
 		return 0, 0, err
 	}
+
 	lost = (leader + 1) % len(g.members)
 	if err := g.members[lost].stop(); err != nil {
 		return 0, 0, err
@@ -76,6 +79,7 @@ func (g *group) refill(sender, lost int) (r transferResult, err error) {
 	if err != nil {
 		return r, err
 	}
+
 	if err := g.start(lost); err != nil {
 		return r, err
 	}
@@ -83,6 +87,7 @@ func (g *group) refill(sender, lost int) (r transferResult, err error) {
 	if err != nil {
 		return r, err
 	}
+
 	receiver, err := g.members[lost].use()
 	if err != nil {
 		return r, err
@@ -91,14 +96,18 @@ func (g *group) refill(sender, lost int) (r transferResult, err error) {
 	if err != nil {
 		return r, err
 	}
+
 	if _, err := g.members[lost].awaitStage("linearizable"); err != nil {
 		return r, err
 	}
 	// A new etcd member becomes ready only after another write.
 	err = g.withClient(g.sync)
 	return transferResult{
-		Seconds: took.Seconds(), BytesWritten: receiver.written, ReceiverPeakRSSBytes: receiver.peakRSS,
-		SenderRSSBytes: before.rss, SenderPeakRSSBytes: after.peakRSS,
+		Seconds:              took.Seconds(),
+		BytesWritten:         receiver.written,
+		ReceiverPeakRSSBytes: receiver.peakRSS,
+		SenderRSSBytes:       before.rss,
+		SenderPeakRSSBytes:   after.peakRSS,
 	}, err
 }
 
@@ -108,6 +117,7 @@ func (g *group) prepareTransfer(c groupClient, lost, keys int) error {
 	if err := writeSingly(c, keys, sizeRunWrites); err != nil {
 		return err
 	}
+
 	o := &g.options[lost]
 	if o.system == "etcd" {
 		o.existing = true
@@ -121,6 +131,7 @@ func (g *group) prepareTransfer(c groupClient, lost, keys int) error {
 			}
 		}
 	}
+
 	last, err := g.mark(c)
 	o.await = last
 	return err

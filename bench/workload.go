@@ -94,7 +94,14 @@ var workloads = []workload{
 }
 
 func transactionWorkload(name string, do func(*ledger, *worker) error) workload {
-	return workload{name: name, topic: transacting, callers: []int{1, 64}, prepare: onLedger(do), writes: true, slow: true}
+	return workload{
+		name:    name,
+		topic:   transacting,
+		callers: []int{1, 64},
+		prepare: onLedger(do),
+		writes:  true,
+		slow:    true,
+	}
 }
 
 func workloadNamed(name string) (workload, error) {
@@ -122,7 +129,11 @@ type setup struct {
 }
 
 func newSetup(ctx context.Context, c *cluster, leader, callers int) *setup {
-	s := &setup{members: append([]client{c.members[leader]}, without(c.members, leader)...), leaderIndex: leader, callers: callers}
+	s := &setup{
+		members:     append([]client{c.members[leader]}, without(c.members, leader)...),
+		leaderIndex: leader,
+		callers:     callers,
+	}
 	s.verify = func() error { return nil }
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	return s

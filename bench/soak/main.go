@@ -33,11 +33,13 @@ func main() {
 func run(binary string, duration time.Duration, out string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	dir, err := os.MkdirTemp("", "soak")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	addresses, err := freeport.Addresses(3)
 	if err != nil {
 		return err
@@ -53,13 +55,16 @@ func run(binary string, duration time.Duration, out string) error {
 		defer n.kill()
 		nodes = append(nodes, n)
 	}
+
 	db, err := skiff.Dial(ctx, addresses, skiff.DialOptions{})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = db.Close() }()
+
 	load := startLoad(ctx, db)
 	defer load.stop()
+
 	samples, err := record(ctx, nodes, load, duration)
 	if err != nil {
 		return err
@@ -84,6 +89,7 @@ func (n node) memory() (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	_, rest, _ := strings.Cut(string(status), "VmRSS:")
 	var kB int64
 	if _, err := fmt.Sscan(rest, &kB); err != nil {
@@ -118,6 +124,7 @@ func record(ctx context.Context, nodes []node, load *load, duration time.Duratio
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
+
 		s := sample{at: time.Since(begun)}
 		for _, n := range nodes {
 			memory, err := n.memory()
@@ -128,7 +135,9 @@ func record(ctx context.Context, nodes []node, load *load, duration time.Duratio
 			s.disk = max(s.disk, sizeOf(n.dir))
 			s.state = max(s.state, sizeOf(filepath.Join(n.dir, "state")))
 		}
-		fmt.Printf("%.0f\t%d\t%d\t%d\t%d\t%d\n", s.at.Seconds(), load.written.Load(), load.failed.Load(), s.disk, s.state, s.memory)
+
+		fmt.Printf("%.0f\t%d\t%d\t%d\t%d\t%d\n",
+			s.at.Seconds(), load.written.Load(), load.failed.Load(), s.disk, s.state, s.memory)
 		samples = append(samples, s)
 	}
 	return samples, nil
