@@ -76,11 +76,13 @@ func main() {
 	runtime.GOMAXPROCS(*cores)
 	h := open(context.Background())
 	fmt.Println("{}")
+
 	for {
 		var workers, seconds int64
 		if _, err := fmt.Scan(&workers, &seconds); err != nil {
 			return
 		}
+
 		for i := h.workers.Swap(workers); i < workers; i++ {
 			go h.runWorker(i)
 		}
@@ -98,6 +100,7 @@ func open(ctx context.Context) *host {
 			}
 		}(n.Subscribe(16, skiff.KindNotReady))
 	}
+
 	var err error
 	if len(h.nodes) > 0 {
 		h.db = h.nodes[0].DB()
@@ -105,6 +108,7 @@ func open(ctx context.Context) *host {
 		h.db, err = skiff.Dial(ctx, strings.Split(*peers, ","), skiff.DialOptions{})
 		check(err)
 	}
+
 	h.held, err = lock.Take(ctx, h.db, fmt.Sprint("lock", os.Getpid()), lock.Options{})
 	check(err)
 	return h
@@ -119,12 +123,18 @@ func startNodes(ctx context.Context) (nodes []*skiff.Node) {
 		check(n.Start(ctx))
 		nodes = append(nodes, n)
 	}
+
 	switch {
 	case *address == "":
 	case *dropIn:
 		started := make(chan *skiff.Node)
 		onNode := func(_ string, n *skiff.Node) { started <- n }
-		check(leveldb.Configure(leveldb.Config{Address: *address, Options: o, Active: leveldb.ActiveOne, OnNode: onNode}))
+		check(leveldb.Configure(leveldb.Config{
+			Address: *address,
+			Options: o,
+			Active:  leveldb.ActiveOne,
+			OnNode:  onNode,
+		}))
 		go func() {
 			_, err := leveldb.OpenFile(filepath.Join(*dir, "db"), nil)
 			check(err)
@@ -182,9 +192,11 @@ func (h *host) measure(d time.Duration) (r report) {
 	var running sync.WaitGroup
 	var puts []time.Duration
 	lastPut := time.Now()
+
 	call := func(isPut bool, do func() error) {
 		begun := time.Now()
 		err := do()
+
 		mu.Lock()
 		defer mu.Unlock()
 		r.Calls++
@@ -195,15 +207,18 @@ func (h *host) measure(d time.Duration) (r report) {
 			puts, lastPut = append(puts, time.Since(begun)), time.Now()
 		}
 	}
+
 	for begun := time.Now(); time.Since(begun) < d; time.Sleep(50 * time.Millisecond) {
 		running.Go(func() { call(true, func() error { return h.db.Put(nil, nil, nil) }) })
 		running.Go(func() { call(false, func() error { _, err := h.db.Has(nil, nil); return err }) })
 	}
 	running.Wait()
+
 	slices.Sort(puts)
 	if len(puts) > 0 {
 		r.Median = puts[len(puts)/2]
 	}
+
 	for i, n := range h.nodes {
 		r.Terms += n.Term()
 		if i == 0 {
