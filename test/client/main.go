@@ -54,11 +54,13 @@ func run(name string, addresses []string) error {
 	if err != nil {
 		return err
 	}
+
 	go func() { // a second watch also makes the client use shared requests, if the node supports them
 		if err := watchIdle(db); !errors.Is(err, leveldb.ErrClosed) {
 			exit(err)
 		}
 	}()
+
 	failed := make(chan error, 2)
 	go func() { failed <- watch(db) }()
 	go func() { failed <- write(stopped, db, name) }()
@@ -110,10 +112,12 @@ func watch(db *skiff.DB) error {
 		if err != nil {
 			return fmt.Errorf("watch: %w", err)
 		}
+
 		if commit.Copy && commit.Version != copied {
 			copied = commit.Version
 			clear(seen)
 		}
+
 		for _, change := range commit.Changes {
 			if string(change.Key) == "end" {
 				for name, n := range seen {
@@ -121,12 +125,14 @@ func watch(db *skiff.DB) error {
 				}
 				return nil
 			}
+
 			name, number, isWrite := strings.Cut(string(change.Key), "/")
 			if !isWrite {
 				continue
 			}
 			if !commit.Copy && number != strconv.Itoa(seen[name]) { // the snapshot is in key order, not in write order
-				return fmt.Errorf("watch: version %d has %s, and the next one is %s/%d", commit.Version, change.Key, name, seen[name])
+				return fmt.Errorf("watch: version %d has %s, and the next one is %s/%d",
+					commit.Version, change.Key, name, seen[name])
 			}
 			seen[name]++
 		}
