@@ -64,12 +64,14 @@ func New(t testing.TB, o Options) *Cluster {
 	if err := netlab.Missing(); err != nil {
 		t.Skip(err)
 	}
+
 	if o.Nodes == 0 {
 		o.Nodes = 3
 	}
 	if o.Disk == nil {
 		o.Disk = Directory
 	}
+
 	t.TempDir() // registered first, so it is removed after c.end has run
 	c := &Cluster{t: t, options: o, logs: t.ArtifactDir()}
 	var err error
@@ -79,6 +81,7 @@ func New(t testing.TB, o Options) *Cluster {
 	if c.lab, err = netlab.New(); err != nil {
 		t.Fatal(err)
 	}
+
 	if o.proxied {
 		c.proxy = proxy.New(c.lab, faults.Seed())
 	}
@@ -86,6 +89,7 @@ func New(t testing.TB, o Options) *Cluster {
 		c.full = fullPipe(t)
 	}
 	t.Cleanup(c.end)
+
 	for range o.Nodes {
 		c.newNode()
 	}
@@ -101,6 +105,7 @@ func (c *Cluster) bootstrap() {
 		ready = append(ready, n.await(func(e Event) bool { return e.Event == skiff.KindReady }))
 		c.start(n, "--peer")
 	}
+
 	for i, n := range c.nodes {
 		c.Wait(ready[i], "node %d is ready", n.number)
 	}
@@ -124,6 +129,7 @@ func (c *Cluster) dialAll() {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	c.client = db
 	c.t.Cleanup(func() { c.must(db.Close(), "close the client") })
 }
@@ -162,6 +168,7 @@ func (c *Cluster) end() {
 		_, err := n.kill()
 		c.must(errors.Join(err, n.former.close(), n.checkLog()), "node %d", n.number)
 	}
+
 	for _, n := range c.nodes {
 		if c.t.Failed() {
 			c.t.Logf("the log of node %d ends with\n%s", n.number, n.tail())
@@ -171,6 +178,7 @@ func (c *Cluster) end() {
 			c.must(n.disk.Close(), "close the disk of node %d", n.number)
 		}
 	}
+
 	if c.proxy != nil {
 		c.must(c.proxy.Close(), "close the proxy")
 	}

@@ -24,6 +24,7 @@ func fullPipe(t testing.TB) *os.File {
 	}
 	r, w := os.NewFile(uintptr(ends[0]), "unread"), os.NewFile(uintptr(ends[1]), "full")
 	t.Cleanup(func() { _, _ = r.Close(), w.Close() })
+
 	if err := syscall.SetNonblock(ends[1], true); err != nil {
 		t.Fatalf("fill a pipe: %v", err)
 	}

@@ -45,16 +45,20 @@ func (c *Cluster) newNode() *node {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	i := len(c.nodes)
-	log, err := os.OpenFile(filepath.Join(c.logs, fmt.Sprintf("node%d.log", i)), os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o644)
+	log, err := os.OpenFile(filepath.Join(c.logs, fmt.Sprintf("node%d.log", i)),
+		os.O_CREATE|os.O_RDWR|os.O_APPEND, 0o644)
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	n := &node{number: i, host: host, log: log, disk: c.options.Disk(c.t, i), address: address(host.IP())}
 	n.command = cmp.Or(c.options.Command, c.binary)
 	c.mu.Lock()
 	c.nodes = append(c.nodes, n)
 	c.mu.Unlock()
+
 	if c.proxy != nil {
 		if err := c.proxy.Serve(host, port); err != nil {
 			c.t.Fatal(err)
@@ -74,6 +78,7 @@ func address(ip netip.Addr) string { return fmt.Sprintf("/ip4/%s/tcp/%d", ip, po
 func (c *Cluster) start(n *node, others string) {
 	c.t.Helper()
 	fmt.Fprintf(n.log, "--- start %s\n", time.Now().Format(time.RFC3339Nano))
+
 	command := n.host.In(c.limited(n.command, "serve", n.address, "--insecure", "--dir", n.disk.Path(), "--events")...)
 	if c.options.LogStore != "" {
 		command = append(command, "--log-store", string(c.options.LogStore))
@@ -84,6 +89,7 @@ func (c *Cluster) start(n *node, others string) {
 		}
 	}
 	command = append(append(command, c.options.Flags...), n.flags...)
+
 	n.mu.Lock() // event handlers must wait until n.process is set
 	defer n.mu.Unlock()
 	log := n.log
@@ -94,6 +100,7 @@ func (c *Cluster) start(n *node, others string) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	n.process, n.mayExit = p, false
 	go c.watch(n, p)
 }
@@ -218,6 +225,7 @@ func (n *node) stop() error {
 	if p == nil {
 		return nil
 	}
+
 	if err := p.Signal(syscall.SIGTERM); err != nil {
 		return err
 	}

@@ -39,7 +39,8 @@ func (l *nodeRun) connect(address string) {
 	for l.over.Err() == nil {
 		ctx, cancel := context.WithTimeout(l.over, 5*time.Second)
 		db, err := skiff.Dial(ctx, []string{address}, skiff.DialOptions{
-			Pin: true, Transport: l,
+			Pin:        true,
+			Transport:  l,
 			RetryCount: 6, // the node may be down permanently
 		})
 		cancel()
@@ -70,6 +71,7 @@ func (r *retired) add(l *nodeRun) error {
 	l.end()
 	l.ended = time.Now()
 	*r = append(*r, l)
+
 	var errs []error
 	for len(*r) > 0 && time.Since((*r)[0].ended) > longestHold {
 		errs = append(errs, (*r)[0].close())

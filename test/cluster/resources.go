@@ -31,11 +31,13 @@ func (c *Cluster) CheckResources() {
 			c.t.Errorf("node %d does not run", i)
 			continue
 		}
+
 		memory, err := p.Memory()
 		c.must(err, "memory of node %d", i)
 		if memory > maxMemory && !process.Race {
 			c.t.Errorf("node %d uses %d MB of memory, and may use %d", i, memory>>20, maxMemory>>20)
 		}
+
 		c.Eventually(fmt.Sprintf("node %d has no excess files or descriptors", i), func(context.Context) error {
 			open, err := p.Files()
 			if err == nil && open > maxFiles {
@@ -62,10 +64,12 @@ func checkNoStrayFiles(dir string) error {
 		case entry.IsDir():
 			return nil
 		}
+
 		name, err := filepath.Rel(dir, path)
 		if err != nil || !known.MatchString(name) {
 			return fmt.Errorf("unexpected file %s", name)
 		}
+
 		if state, inState := strings.CutPrefix(filepath.Dir(name), "state/"); inState {
 			states[state] = true
 		}
