@@ -67,6 +67,7 @@ func (c *Cluster) writeRecords(ctx context.Context, db *skiff.DB) error {
 			}
 		}
 	}
+
 	return db.Update(ctx, func(tx *skiff.Tx) error {
 		records := tx.NewIterator(nil)
 		defer records.Release()
@@ -74,7 +75,11 @@ func (c *Cluster) writeRecords(ctx context.Context, db *skiff.DB) error {
 		for records.Next() {
 			n++
 		}
-		return errors.Join(records.Error(), tx.Put([]byte("count"), fmt.Append(nil, n)), tx.Extension("counter").Put([]byte("done"), nil))
+		return errors.Join(
+			records.Error(),
+			tx.Put([]byte("count"), fmt.Append(nil, n)),
+			tx.Extension("counter").Put([]byte("done"), nil),
+		)
 	})
 }
 
@@ -91,12 +96,19 @@ func (c *Cluster) grant(ctx context.Context, db *skiff.DB) (err error) {
 
 func place(ctx context.Context, db *skiff.DB) error {
 	return db.Cluster().SetPlacement(ctx, skiff.Placement{
-		Voters: 5, Survive: skiff.SurviveZone, Prefer: []string{"eu", "us"}, ReplaceAfter: 20 * time.Second, RemoveAfter: time.Hour,
+		Voters:       5,
+		Survive:      skiff.SurviveZone,
+		Prefer:       []string{"eu", "us"},
+		ReplaceAfter: 20 * time.Second,
+		RemoveAfter:  time.Hour,
 	})
 }
 
 func own(_ context.Context, db *skiff.DB) error {
-	return errors.Join(db.Put([]byte("owned/1"), []byte("v"), nil), db.Owners().Put([]byte("owned/"), []byte("somebody"), nil))
+	return errors.Join(
+		db.Put([]byte("owned/1"), []byte("v"), nil),
+		db.Owners().Put([]byte("owned/"), []byte("somebody"), nil),
+	)
 }
 
 // changeOrders saves a cursor, and then writes changes whose previous values are kept.
@@ -107,6 +119,7 @@ func (c *Cluster) changeOrders(ctx context.Context, db *skiff.DB) error {
 	if err != nil {
 		return err
 	}
+
 	snapshot, err := db.GetSnapshot()
 	if err != nil {
 		return err
@@ -115,6 +128,7 @@ func (c *Cluster) changeOrders(ctx context.Context, db *skiff.DB) error {
 	if c.Cursor, err = snapshot.Cursor(ctx); err != nil {
 		return err
 	}
+
 	both := new(leveldb.Batch)
 	both.Put([]byte("order/2"), []byte("paid"))
 	both.Delete([]byte("order/1"))
@@ -134,6 +148,7 @@ func (c *Cluster) loseAnswers(ctx context.Context, db *skiff.DB) (err error) {
 	}); err != nil {
 		return err
 	}
+
 	c.Rejected, err = loseAnswer(ctx, db, skiff.ErrConflict, func(ctx context.Context) error {
 		_, err := db.WriteIf(ctx, b, skiff.IfAbsent([]byte("token")))
 		return err
@@ -148,6 +163,7 @@ func loseAnswer(ctx context.Context, db *skiff.DB, want error, write func(contex
 		short, cancel := context.WithTimeout(ctx, timeout)
 		err := write(short)
 		cancel()
+
 		var lost *skiff.Error
 		if !errors.Is(err, skiff.ErrUnknownOutcome) || !errors.As(err, &lost) {
 			continue
@@ -175,12 +191,17 @@ func connect(ctx context.Context, wal, bolt *Cluster) error {
 		a.Delete([]byte("shared/deleted"), nil),
 		b.Put([]byte("shared/changed"), []byte("after"), nil),
 	)
+
 	for _, way := range []struct{ source, target *skiff.DB }{{a, b}, {b, a}} {
 		err = errors.Join(err,
 			way.source.Put([]byte("price/changed"), []byte("before"), nil),
 			way.source.Put([]byte("price/deleted"), []byte("before"), nil),
 			way.source.Put([]byte("price/same"), []byte("before"), nil),
-			mirror.Run(ctx, way.source, mirror.Cluster(way.target), mirror.Options{Prefix: []byte("price/"), Into: []byte("copy/"), Once: true}),
+			mirror.Run(ctx, way.source, mirror.Cluster(way.target), mirror.Options{
+				Prefix: []byte("price/"),
+				Into:   []byte("copy/"),
+				Once:   true,
+			}),
 			way.source.Put([]byte("price/changed"), []byte("after"), nil),
 			way.source.Delete([]byte("price/deleted"), nil))
 	}

@@ -27,6 +27,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: keepdata SKIFF DIRECTORY, where SKIFF is the command of the same state")
 		os.Exit(2)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	if err := keep(ctx, os.Args[1], os.Args[2]); err != nil {
@@ -64,12 +65,16 @@ func keep(ctx context.Context, command, dir string) error {
 		}
 		return nil
 	}
+
 	certificates, err := os.MkdirTemp("", "keepdata-")
 	if err != nil {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(certificates) }()
-	if err := errors.Join(run("cert", "ca", "--dir", certificates), run("cert", "node", host, "--dir", certificates)); err != nil {
+	if err := errors.Join(
+		run("cert", "ca", "--dir", certificates),
+		run("cert", "node", host, "--dir", certificates),
+	); err != nil {
 		return err
 	}
 	tls := &skiff.TLS{
@@ -78,15 +83,17 @@ func keep(ctx context.Context, command, dir string) error {
 		KeyFile:  filepath.Join(certificates, host+"-key.pem"),
 	}
 
-	wal, bolt := &Cluster{Name: string(skiff.LogStoreWAL), tls: tls}, &Cluster{Name: string(skiff.LogStoreBolt), tls: tls}
+	wal, bolt := &Cluster{Name: string(skiff.LogStoreWAL), tls: tls},
+		&Cluster{Name: string(skiff.LogStoreBolt), tls: tls}
 	facts := Facts{Clusters: []*Cluster{wal, bolt}}
 	for _, c := range facts.Clusters {
 		err := c.start(ctx, skiff.Options{
-			Dir:     filepath.Join(dir, c.Name),
-			TLS:     tls,
-			Region:  "eu",
-			Zone:    "a",
-			Storage: skiff.Storage{LogStore: skiff.LogStore(c.Name), StateOptions: &opt.Options{WriteBuffer: 64 << 10}}, // keeps the archives small
+			Dir:    filepath.Join(dir, c.Name),
+			TLS:    tls,
+			Region: "eu",
+			Zone:   "a",
+			// keeps the archives small
+			Storage: skiff.Storage{LogStore: skiff.LogStore(c.Name), StateOptions: &opt.Options{WriteBuffer: 64 << 10}},
 		})
 		if err != nil {
 			return fmt.Errorf("start %s: %w", c.Name, err)
@@ -95,9 +102,11 @@ func keep(ctx context.Context, command, dir string) error {
 			return fmt.Errorf("fill %s: %w", c.Name, err)
 		}
 	}
+
 	if err := connect(ctx, wal, bolt); err != nil {
 		return fmt.Errorf("connect the clusters: %w", err)
 	}
+
 	for _, c := range facts.Clusters {
 		err := run("dump", filepath.Join(dir, c.Name+".jsonl.gz"), "--gzip", "--node", c.Address,
 			"--tls-ca", tls.CAFile, "--tls-cert", tls.CertFile, "--tls-key", tls.KeyFile)
@@ -105,6 +114,7 @@ func keep(ctx context.Context, command, dir string) error {
 			return err
 		}
 	}
+
 	facts.Time = time.Now()
 	text, err := json.MarshalIndent(facts, "", "\t")
 	if err != nil {
@@ -126,6 +136,7 @@ func (c *Cluster) start(ctx context.Context, o skiff.Options) error {
 	if err := l.Close(); err != nil {
 		return err
 	}
+
 	if c.node, err = skiff.New(c.Address, o); err != nil {
 		return err
 	}
