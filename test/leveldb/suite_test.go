@@ -192,7 +192,9 @@ func commitsRandomWrites(db *skiff.DB) {
 
 	second := open()
 	testutil.DoDBTesting(&testutil.DBTesting{
-		DB: second, Deleted: committed.Deleted.Clone(), Present: committed.Present.Clone(),
+		DB:      second,
+		Deleted: committed.Deleted.Clone(),
+		Present: committed.Present.Clone(),
 	})
 	second.tr.Discard()
 	testutil.TestIter(outside, nil, committed.Present)
