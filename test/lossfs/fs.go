@@ -43,12 +43,17 @@ func (f *FS) mount() (err error) {
 	// system, and all processes blocked on it, would outlive this process.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
+
 	forGood := 365 * 24 * time.Hour // only the kernel changes files
 	f.server, err = fs.Mount(f.path, &node{disk: f.disk, entry: f.disk.root}, &fs.Options{
 		MountOptions: fuse.MountOptions{
-			Name: "lossfs", FsName: "lossfs", DirectMountStrict: true, MaxWrite: 1 << 20,
+			Name:              "lossfs",
+			FsName:            "lossfs",
+			DirectMountStrict: true,
+			MaxWrite:          1 << 20,
 		},
-		EntryTimeout: &forGood, AttrTimeout: &forGood,
+		EntryTimeout:   &forGood,
+		AttrTimeout:    &forGood,
 		RootStableAttr: &fs.StableAttr{Ino: f.disk.root.number},
 	})
 	if err != nil {
@@ -63,6 +68,7 @@ func closeOnExec(file string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, fd := range fds {
 		if name, err := os.Readlink("/proc/self/fd/" + fd.Name()); err != nil || name != file {
 			continue // closed concurrently, or another file
@@ -85,6 +91,7 @@ func (f *FS) Close() error {
 	if f.server == nil {
 		return nil
 	}
+
 	for deadline := time.Now().Add(busyTime); ; time.Sleep(10 * time.Millisecond) {
 		err := syscall.Unmount(f.path, 0)
 		if err == nil {
@@ -94,6 +101,7 @@ func (f *FS) Close() error {
 			return fmt.Errorf("unmount %s: %w", f.path, err)
 		}
 	}
+
 	f.server.Wait()
 	f.server = nil
 	return nil
