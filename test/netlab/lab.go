@@ -44,6 +44,7 @@ func New() (*Lab, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	octets := subnet.Addr().As4()
 	l := &Lab{
 		prefix: fmt.Sprintf("lab%d-", labs.Add(1)),
@@ -51,6 +52,7 @@ func New() (*Lab, error) {
 		subnet: subnet,
 	}
 	l.hosts = []*Host{{lab: l, number: Outside}}
+
 	hub := l.hub()
 	err = ip(
 		"netns add "+hub,
@@ -74,12 +76,14 @@ func (l *Lab) hub() string { return l.prefix + "hub" }
 func (l *Lab) AddHost() (*Host, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	h := &Host{lab: l, number: len(l.hosts)}
 	if h.number > maxHosts {
 		return nil, fmt.Errorf("a lab has no more than %d hosts", maxHosts)
 	}
 	h.namespace = fmt.Sprintf("%s%d", l.prefix, h.number)
 	l.hosts = append(l.hosts, h)
+
 	port := fmt.Sprintf("port%d", h.number)
 	err := ip(
 		"netns add "+h.namespace,

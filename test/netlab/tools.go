@@ -87,8 +87,10 @@ func freeSubnet() (netip.Prefix, error) {
 	if err != nil {
 		return netip.Prefix{}, fmt.Errorf("look for a free network: %w", err)
 	}
+
 	for range 1000 {
-		subnet := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(128 + rand.IntN(128)), byte(rand.IntN(256)), 0}), 24)
+		subnet := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(128 + rand.IntN(128)), byte(rand.IntN(256)), 0}),
+			24)
 		if !overlaps(subnet, own) {
 			return subnet, nil
 		}
