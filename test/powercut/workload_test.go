@@ -148,8 +148,11 @@ func (b *boot) startNode(ctx context.Context, i int) *skiff.Node {
 	o.HeartbeatTimeout, o.RPCTimeout, o.RequestTimeout = 600*time.Millisecond, 5*time.Second, bootTimeout
 	o.SnapshotThreshold, o.SnapshotInterval, o.SnapshotBytes, o.TrailingLogs = 20, 100*time.Millisecond, 1<<20, 4
 	o.StateOptions = &opt.Options{
-		WriteBuffer: 256 << 10, CompactionTableSize: 256 << 10, CompactionTotalSize: 256 << 10,
-		CompactionL0Trigger: 2, MaxManifestFileSize: 1 << 10,
+		WriteBuffer:         256 << 10,
+		CompactionTableSize: 256 << 10,
+		CompactionTotalSize: 256 << 10,
+		CompactionL0Trigger: 2,
+		MaxManifestFileSize: 1 << 10,
 	}
 	switch {
 	case b.Join && i > 0:
