@@ -48,15 +48,18 @@ func (p *Proxy) Serve(h *netlab.Host, port uint16) error {
 	if err != nil {
 		return fmt.Errorf("proxy for host %d: %w", h.Number(), err)
 	}
+
 	inside := multiaddr.StringCast(fmt.Sprintf("/ip4/%s/tcp/%d", h.Alias(), port))
 	inner, err := p.network.Host(h.IP().String()).Listen(p.over, inside)
 	if err != nil {
 		return errors.Join(fmt.Errorf("proxy for host %d: %w", h.Number(), err), outer.Close())
 	}
+
 	p.accept(outer, func(c net.Conn) (net.Conn, error) {
 		from := p.lab.ByIP(c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr())
 		return p.network.Host(from.IP().String()).Dial(p.over, inside)
 	})
+
 	p.accept(inner, func(c net.Conn) (net.Conn, error) {
 		ip, err := netip.ParseAddr(c.RemoteAddr().String())
 		if err != nil {
@@ -75,10 +78,12 @@ func (p *Proxy) Degrade(l memnet.Link) { p.network.SetLinks(l) }
 // Close closes all listeners and connections.
 func (p *Proxy) Close() error {
 	p.end()
+
 	p.mu.Lock()
 	open := p.open
 	p.open = nil
 	p.mu.Unlock()
+
 	var errs []error
 	for c := range open {
 		errs = append(errs, c.Close())
@@ -109,11 +114,13 @@ func (p *Proxy) forward(near net.Conn, dial func(net.Conn) (net.Conn, error)) {
 		return
 	}
 	defer p.drop(near)
+
 	far, err := dial(near)
 	if err != nil || !p.track(far) {
 		return
 	}
 	defer p.drop(far)
+
 	back := make(chan struct{})
 	go func() {
 		defer close(back)
