@@ -18,7 +18,9 @@ func TestLoseLeaders(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Options{Flags: small})
 	faults.Run(t, c, faults.RunOptions{
-		Seed: faults.Seed(), Duration: faults.Duration(8 * time.Second), Unit: unit,
+		Seed:     faults.Seed(),
+		Duration: faults.Duration(8 * time.Second),
+		Unit:     unit,
 		Faults: []nemesis.Fault{{Name: "kill the leader", Kind: nemesis.OnNodes, Begin: func(s *nemesis.Scene) func() {
 			i := max(0, s.Leader())
 			s.Kill(i)
@@ -35,8 +37,10 @@ func TestNoResourceLeaks(t *testing.T) {
 	c := cluster.New(t, cluster.Options{Flags: append([]string{"--inactivity-timeout", "1s"}, small...)})
 	for round := range 3 {
 		faults.Run(t, c, faults.RunOptions{
-			Seed: faults.Seed(), Duration: faults.Duration(4 * time.Second), Unit: unit,
-			Faults: append(nemesis.NetworkFaults(), pulledCable),
+			Seed:     faults.Seed(),
+			Duration: faults.Duration(4 * time.Second),
+			Unit:     unit,
+			Faults:   append(nemesis.NetworkFaults(), pulledCable),
 		})
 		c.CheckResources()
 		t.Logf("after round %d: %d files are open", round, c.Files())
@@ -45,7 +49,9 @@ func TestNoResourceLeaks(t *testing.T) {
 
 // pulledCable takes a node's network interface down, which the node notices immediately.
 var pulledCable = nemesis.Fault{
-	Name: "a cable is pulled", Kind: nemesis.OnNetwork, Possible: func(s nemesis.System) bool {
+	Name: "a cable is pulled",
+	Kind: nemesis.OnNetwork,
+	Possible: func(s nemesis.System) bool {
 		_, ok := s.(unplugger)
 		return ok
 	},
@@ -65,8 +71,10 @@ func TestAllFaults(t *testing.T) {
 			t.Parallel()
 			c := cluster.NewHarsh(t, cluster.Options{LogStore: store, Flags: append([]string{"--inactivity-timeout", "2s"}, small...)})
 			faults.Run(t, c, faults.RunOptions{
-				Seed: faults.Seed(), Duration: faults.Duration(20 * time.Second), Unit: unit,
-				Faults: slices.Concat(nemesis.All(), faults.Greedy(), []nemesis.Fault{pulledCable}),
+				Seed:     faults.Seed(),
+				Duration: faults.Duration(20 * time.Second),
+				Unit:     unit,
+				Faults:   slices.Concat(nemesis.All(), faults.Greedy(), []nemesis.Fault{pulledCable}),
 			})
 			c.CheckResources()
 		})

@@ -70,8 +70,11 @@ type replica struct {
 
 func newFleet(t *testing.T, program string, flags []string) *fleet {
 	f := &fleet{
-		pods: &pods{hosts: newHosts(t)}, program: program, flags: flags, volumes: t.TempDir(),
-		client: &http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true}},
+		pods:    &pods{hosts: newHosts(t)},
+		program: program,
+		flags:   flags,
+		volumes: t.TempDir(),
+		client:  &http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true}},
 	}
 	f.resolver = f.serveDNS()
 	return f

@@ -111,15 +111,25 @@ func TestUpgradeScript(t *testing.T) {
 		"a new pod does not start":  {replicas: 3, voters: 3, pods: []podStatus{old, old, {}}, says: "waiting for pod skiff-2 to be ready"},
 		"a pod is missing":          {replicas: 3, voters: 3, pods: []podStatus{old, old}, says: "waiting for pod skiff-2 to be ready"},
 		"a pod is being evicted": {
-			replicas: 3, voters: 3, pods: []podStatus{{outdated: true, ready: true, terminating: true}, old, old}, says: "waiting for pod skiff-0 to be ready",
+			replicas: 3,
+			voters:   3,
+			pods:     []podStatus{{outdated: true, ready: true, terminating: true}, old, old},
+			says:     "waiting for pod skiff-0 to be ready",
 		},
 		"a ready pod is behind": {
-			replicas: 3, voters: 3, pods: []podStatus{old, old, old}, behind: "skiff-1", says: "waiting for member /dns/skiff-1.skiff/tcp/9490",
+			replicas: 3,
+			voters:   3,
+			pods:     []podStatus{old, old, old},
+			behind:   "skiff-1",
+			says:     "waiting for member /dns/skiff-1.skiff/tcp/9490",
 		},
 		"an apply is removing two pods": {replicas: 3, voters: 5, pods: []podStatus{old, old, old, old, old}, says: "waiting for pod skiff-3 to terminate"},
 		"an apply has removed two pods": {replicas: 3, voters: 5, pods: []podStatus{old, old, old}, says: "waiting for member /dns/skiff-3.skiff/tcp/9490"},
 		"the same, with nothing to replace": {
-			replicas: 3, voters: 5, pods: []podStatus{current, current, current}, says: "waiting for member /dns/skiff-3.skiff/tcp/9490",
+			replicas: 3,
+			voters:   5,
+			pods:     []podStatus{current, current, current},
+			says:     "waiting for member /dns/skiff-3.skiff/tcp/9490",
 		},
 		"the controller lags": {replicas: 3, voters: 3, pods: []podStatus{current, current, current}, unobserved: true, says: "waiting for Kubernetes"},
 		"two voters":          {replicas: 2, voters: 2, pods: []podStatus{old, current}, deleted: []int{0}, says: "warning: with 2 of the 3 voters"},
@@ -129,10 +139,11 @@ func TestUpgradeScript(t *testing.T) {
 			var deleted []int
 			sleeps := 0
 			k := kubernetes{
-				replicas: test.replicas, unobserved: test.unobserved,
-				pods:   func() []podStatus { return test.pods },
-				delete: func(pod int) { deleted, test.pods[pod] = append(deleted, pod), current },
-				sleep:  func() bool { sleeps++; return sleeps < 3 },
+				replicas:   test.replicas,
+				unobserved: test.unobserved,
+				pods:       func() []podStatus { return test.pods },
+				delete:     func(pod int) { deleted, test.pods[pod] = append(deleted, pod), current },
+				sleep:      func() bool { sleeps++; return sleeps < 3 },
 				exec: func(_ int, args ...string) (string, error) {
 					return fakeSkiff(test.voters, test.pods, test.behind, args)
 				},
