@@ -15,7 +15,9 @@ import (
 
 // NewWithRoles starts a cluster with mTLS. Through node 0 it grants the admin role "root" and the
 // given roles.
-func NewWithRoles(t *testing.T, nodes int, roles map[string]skiff.Rights, changes ...func(*skiff.Options)) (*Cluster, *Authority) {
+func NewWithRoles(
+	t *testing.T, nodes int, roles map[string]skiff.Rights, changes ...func(*skiff.Options),
+) (*Cluster, *Authority) {
 	t.Helper()
 	a := NewAuthority(t)
 	c := PrepareTLS(t, a, nodes)
@@ -27,6 +29,7 @@ func NewWithRoles(t *testing.T, nodes int, roles map[string]skiff.Rights, change
 		}
 	}
 	c.StartAll()
+
 	cluster := c.Node(0).DB().Cluster()
 	require.NoError(t, cluster.Grant(Context(t), "root", skiff.Rights{Administer: true}))
 	for name, rights := range roles {
@@ -39,7 +42,8 @@ func NewWithRoles(t *testing.T, nodes int, roles map[string]skiff.Rights, change
 func (c *Cluster) As(a *Authority, role string) *skiff.DB {
 	c.T.Helper()
 	db, err := skiff.Dial(Context(c.T), c.Addrs, skiff.DialOptions{
-		Transport: c.Net.Host("client"), TLS: a.Files(a.Client(role, 24*time.Hour)),
+		Transport: c.Net.Host("client"),
+		TLS:       a.Files(a.Client(role, 24*time.Hour)),
 	})
 	require.NoError(c.T, err)
 	c.T.Cleanup(func() { _ = db.Close() })
@@ -59,9 +63,15 @@ func (c *Cluster) RawClient(a *Authority, role string) *client.Client {
 	c.T.Helper()
 	layer, err := secure.New(secure.Config(*a.Files(a.Client(role, 24*time.Hour))))
 	require.NoError(c.T, err)
+
 	cl := client.New(client.Config{
-		Nodes: c.Addrs[:1], Pinned: true, Transport: c.Net.Host("client"), Security: layer,
-		Timeout: time.Second, Idle: time.Minute, RetryWait: 10 * time.Millisecond,
+		Nodes:     c.Addrs[:1],
+		Pinned:    true,
+		Transport: c.Net.Host("client"),
+		Security:  layer,
+		Timeout:   time.Second,
+		Idle:      time.Minute,
+		RetryWait: 10 * time.Millisecond,
 	})
 	c.T.Cleanup(cl.Close)
 	require.NoError(c.T, cl.Connect(Context(c.T)))

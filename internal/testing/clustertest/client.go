@@ -35,7 +35,10 @@ func DialFrom(t testing.TB, c *Cluster, addresses ...string) *skiff.DB {
 func DialOnce(c *Cluster, node int) *skiff.DB {
 	c.T.Helper()
 	db, err := skiff.Dial(Context(c.T), []string{c.Addrs[node]}, skiff.DialOptions{
-		Transport: c.Net.Host("client"), Pin: true, RetryCount: 1, RetryWait: time.Millisecond,
+		Transport:  c.Net.Host("client"),
+		Pin:        true,
+		RetryCount: 1,
+		RetryWait:  time.Millisecond,
 	})
 	require.NoError(c.T, err)
 	c.T.Cleanup(func() { _ = db.Close() })
@@ -103,6 +106,7 @@ func (c *Cluster) KeepOnly(keep int) {
 			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.AddrsOf(keep) }
 		}
 	}
+
 	if c.Node(keep) == nil {
 		c.Start(keep)
 	}
@@ -113,6 +117,7 @@ func (c *Cluster) KeepOnly(keep int) {
 			c.T.Fatal(err)
 		}
 	}
+
 	for i := range 3 {
 		if i != keep {
 			c.Start(i)
@@ -130,6 +135,7 @@ func DialOnDisk(b *testing.B, name string) *skiff.DB {
 	require.NoError(b, err)
 	require.NoError(b, node.Start(b.Context()))
 	b.Cleanup(func() { _ = node.Stop(context.Background()) })
+
 	db, err := skiff.Dial(b.Context(), []string{address}, skiff.DialOptions{})
 	require.NoError(b, err)
 	b.Cleanup(func() { _ = db.Close() })

@@ -57,9 +57,14 @@ func New(t testing.TB, n int, change func(*skiff.Options)) *Cluster {
 func Prepare(t testing.TB, n int, change func(*skiff.Options)) *Cluster {
 	t.Helper()
 	c := &Cluster{
-		T: t, Net: memnet.New(), Dir: t.TempDir(), Nodes: make([]*skiff.Node, n),
-		Founders: n, Joiners: map[int]func(*skiff.Options){},
+		T:        t,
+		Net:      memnet.New(),
+		Dir:      t.TempDir(),
+		Nodes:    make([]*skiff.Node, n),
+		Founders: n,
+		Joiners:  map[int]func(*skiff.Options){},
 	}
+
 	c.Options = skiff.Options{
 		Timing: skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
 		Logger: Logger(),
@@ -71,6 +76,7 @@ func Prepare(t testing.TB, n int, change func(*skiff.Options)) *Cluster {
 		// A node allocates the write buffer when it starts. The default cacher enables the value cache.
 		c.Options.StateOptions = &opt.Options{WriteBuffer: 1 << 20, BlockCacher: storage.Defaults().BlockCacher}
 	}
+
 	for i := range n {
 		c.Addrs = append(c.Addrs, fmt.Sprintf("/ip4/10.0.0.%d/tcp/9490", i+1))
 	}
@@ -139,6 +145,7 @@ func (c *Cluster) NewNode(i int) *skiff.Node {
 		o.Dir = filepath.Join(c.Dir, fmt.Sprint(i))
 	}
 	o.Transport = c.Net.Host(c.Addrs[i])
+
 	if join := c.Joiners[i]; join != nil {
 		join(&o)
 	} else {
@@ -148,9 +155,11 @@ func (c *Cluster) NewNode(i int) *skiff.Node {
 			}
 		}
 	}
+
 	if c.ChangeNode != nil {
 		c.ChangeNode(i, &o)
 	}
+
 	n, err := skiff.New(c.Addrs[i], o)
 	require.NoError(c.T, err)
 	return n
@@ -163,6 +172,7 @@ func (c *Cluster) Start(i int) *skiff.Node {
 	if err := n.Start(c.OnDisk(i, Context(c.T))); err != nil {
 		c.T.Fatalf("start node %d: %v", i, err)
 	}
+
 	c.Mu.Lock()
 	c.Nodes[i] = n
 	c.Mu.Unlock()
@@ -230,6 +240,7 @@ func (c *Cluster) StopWith(i int, ctx context.Context) {
 	n := c.Nodes[i]
 	c.Nodes[i] = nil
 	c.Mu.Unlock()
+
 	if n == nil {
 		return
 	}
@@ -251,6 +262,7 @@ func (c *Cluster) Crash(i int) {
 	n := c.Node(i)
 	c.Disks[i].Crash()
 	c.Forget(i)
+
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	// goleveldb returns some errors as text only.

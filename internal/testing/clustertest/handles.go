@@ -117,6 +117,7 @@ func (c *Cluster) Others(i int) []string {
 func (c *Cluster) CheckOutcomes(outcomes map[string]error) {
 	t := c.T
 	testmode.NoRetry(t)
+
 	counts := map[string]int{}
 	check := func() {
 		for i := range c.Nodes {
@@ -133,6 +134,7 @@ func (c *Cluster) CheckOutcomes(outcomes map[string]error) {
 			}
 		}
 	}
+
 	for _, err := range outcomes {
 		notApplied, unknown := errors.Is(err, skiff.ErrNotApplied), errors.Is(err, skiff.ErrUnknownOutcome)
 		counts[fmt.Sprintf("failed %v, not applied %v, unknown %v", err != nil, notApplied, unknown)]++
@@ -142,6 +144,7 @@ func (c *Cluster) CheckOutcomes(outcomes map[string]error) {
 	}
 	t.Log(counts)
 	check()
+
 	for key, err := range outcomes {
 		if !errors.Is(err, skiff.ErrUnknownOutcome) {
 			continue
@@ -154,6 +157,7 @@ func (c *Cluster) CheckOutcomes(outcomes map[string]error) {
 		require.NoError(t, c.Node(0).DB().Delete([]byte(key), nil))
 		outcomes[key] = fmt.Errorf("%w again", skiff.ErrNotApplied)
 	}
+
 	for i := range c.Nodes {
 		MustPut(t, c.Node(i).DB(), "end", "") // comes after all earlier writes in the log
 	}
@@ -229,6 +233,7 @@ func Move(start, limit string, moves ...func(iterator.Iterator) bool) func(*skif
 		if limit != "" {
 			r.Limit = []byte(limit)
 		}
+
 		it := tr.NewIterator(r, nil)
 		defer it.Release()
 		for _, move := range moves {

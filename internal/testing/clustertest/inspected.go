@@ -33,11 +33,13 @@ func StartNode(t testing.TB, ctx context.Context, addr string, o skiff.Options) 
 	t.Helper()
 	n, err := skiff.New(addr, o)
 	require.NoError(t, err)
+
 	hook := new(testhook.Test)
 	if given := testhook.From(ctx); given != nil {
 		hook.Change = given.Change
 	}
 	require.NoError(t, n.Start(testhook.With(ctx, hook)))
+
 	t.Cleanup(func() {
 		if err := n.Stop(context.Background()); err != nil {
 			t.Errorf("stop: %v", err)
@@ -137,10 +139,13 @@ func Inspect(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
 	for i := range size {
 		c.Addrs = append(c.Addrs, fmt.Sprintf("/ip4/10.0.0.%d/tcp/9490", i+1))
 	}
+
 	for i, addr := range c.Addrs {
 		s := &Start{context.Background(), skiff.Options{
-			InMemory: true, Peers: slices.Delete(slices.Clone(c.Addrs), i, i+1), Transport: c.Net.Host(addr),
-			Timing: skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
+			InMemory:  true,
+			Peers:     slices.Delete(slices.Clone(c.Addrs), i, i+1),
+			Transport: c.Net.Host(addr),
+			Timing:    skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
 		}}
 		if change != nil {
 			change(i, s)
@@ -178,6 +183,7 @@ func StartWithoutLeader(t testing.TB, size int, change func(i int, s *Start)) *I
 			change(i, s)
 		}
 	})
+
 	for _, n := range c.Nodes {
 		Until(t, "the cluster is formed", func() bool { return len(n.Raft.Servers()) == size })
 	}
@@ -224,6 +230,7 @@ func StartWithFixedLeader(t testing.TB, change func(i int, s *Start)) *Inspected
 	c := Inspect(t, 3, change)
 	c.Ctx = t.Context() // some tests take hours of simulated time
 	c.sendHeartbeats()
+
 	for c.Nodes[0].Raft.State() != raft.Leader {
 		for _, n := range c.Nodes {
 			require.NoError(t, n.WaitReady(c.Ctx))
@@ -235,6 +242,7 @@ func StartWithFixedLeader(t testing.TB, change func(i int, s *Start)) *Inspected
 		}
 		time.Sleep(time.Second)
 	}
+
 	require.NoError(t, c.Nodes[0].WaitReady(c.Ctx))
 	c.Put(0, "before")
 	WantValue(t, c.Nodes[0].DB().WithConsistency(skiff.LeaseReads), "k", "before")
@@ -251,6 +259,7 @@ func (c *Inspected) sendHeartbeats() {
 			}
 		}
 	})
+
 	c.EndHeartbeats = func() { cancel(); sender.Wait() }
 	c.T.Cleanup(c.EndHeartbeats)
 }
@@ -267,6 +276,7 @@ func StartSingleNode(t testing.TB, ctx context.Context, change func(*skiff.Optio
 	if change != nil {
 		change(&o)
 	}
+
 	n := StartNode(t, ctx, SingleNodeAddr, o)
 	require.NoError(t, n.WaitReady(ctx))
 	return n, network
@@ -278,7 +288,9 @@ func RequestPreVote(from, of *Node) error {
 	return from.Raft.Transport.RequestPreVote(raft.ServerID(id), raft.ServerAddress(id), &raft.RequestPreVoteRequest{
 		Term: 1,
 		RPCHeader: raft.RPCHeader{
-			ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from.Address()), Addr: []byte(from.Address()),
+			ProtocolVersion: raft.ProtocolVersionMax,
+			ID:              []byte(from.Address()),
+			Addr:            []byte(from.Address()),
 		},
 	}, &raft.RequestPreVoteResponse{})
 }

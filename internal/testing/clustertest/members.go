@@ -70,6 +70,7 @@ func (c *Cluster) WantMembers(voters, nonvoters []int) {
 		want = append(want, c.Addrs[i])
 	}
 	slices.Sort(want)
+
 	for _, i := range slices.Concat(voters, nonvoters) {
 		n := c.Node(i)
 		if n == nil {
@@ -78,6 +79,7 @@ func (c *Cluster) WantMembers(voters, nonvoters []int) {
 		if err := n.ReadConsensus(Context(c.T)); err != nil {
 			c.T.Fatalf("node %d: %v", i, err)
 		}
+
 		var got []string
 		for _, p := range n.Stats().Peers {
 			if p.Voter {
@@ -101,12 +103,14 @@ func (c *Cluster) WantRemoved(i int) {
 	case <-Context(c.T).Done():
 		c.T.Fatalf("node %d does not know that it was removed", i)
 	}
+
 	if err := n.Err(); !errors.Is(err, skiff.ErrNodeRemoved) || errors.Is(err, skiff.ErrFailed) {
 		c.T.Errorf("node %d: Err is %v", i, err)
 	}
 	if s := n.State(); s != skiff.StateRemoved {
 		c.T.Errorf("node %d is %s", i, s)
 	}
+
 	for _, db := range []*skiff.DB{n.DB(), n.DB().WithConsistency(skiff.StaleReads)} {
 		if _, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrNodeRemoved) {
 			c.T.Errorf("node %d answers a read with %v", i, err)

@@ -32,6 +32,7 @@ func StartForRawConns(t testing.TB) *Inspected {
 		// Creates many tables, even with little data.
 		s.StateOptions = &opt.Options{CompactionTableSize: 1 << 10, Compression: opt.NoCompression}
 	})
+
 	for _, n := range c.Nodes {
 		require.NoError(t, n.WaitReady(c.Ctx))
 	}
@@ -39,6 +40,7 @@ func StartForRawConns(t testing.TB) *Inspected {
 	for _, n := range c.Nodes { // afterwards each node has applied the cluster ID
 		require.NoError(t, n.ReadConsensus(c.Ctx))
 	}
+
 	t.Cleanup(func() {
 		for i, n := range c.Nodes {
 			if s := n.State(); s == skiff.StateFailed || s == skiff.StateStopped {
@@ -81,7 +83,10 @@ func Handshake(t testing.TB, host *memnet.Host, p wire.Preface) (net.Conn, wire.
 func (c *Inspected) RawConn(i int, kind wire.Kind) net.Conn {
 	c.T.Helper()
 	conn, reply := Handshake(c.T, c.Net.Host("stranger"), wire.Preface{
-		Kind: kind, ClusterID: c.Nodes[i].Cluster.Known(), From: "/ip4/10.0.0.66/tcp/9490", To: c.Addrs[i],
+		Kind:      kind,
+		ClusterID: c.Nodes[i].Cluster.Known(),
+		From:      "/ip4/10.0.0.66/tcp/9490",
+		To:        c.Addrs[i],
 	})
 	if reply.Refused != wire.Accepted {
 		c.T.Fatalf("handshake: %+v", reply)
@@ -140,11 +145,18 @@ func FakeNode(t testing.TB, network *memnet.Network, addr string, answer wire.Ha
 	host := network.Host(addr)
 	l, err := host.Listen(t.Context(), multiaddr.StringCast(addr))
 	require.NoError(t, err)
+
 	n := rpc.New(rpc.Config{
-		Address: addr, Listener: l, Transport: host, Timeout: time.Minute, Node: rpctest.InNoCluster,
+		Address:   addr,
+		Listener:  l,
+		Transport: host,
+		Timeout:   time.Minute,
+		Node:      rpctest.InNoCluster,
 		Services: rpc.Services{
-			Node:   answer,
-			Client: func(rpc.ClientInfo) (wire.Config, rpc.Session) { return wire.Config{Handler: answer}, noSession{} },
+			Node: answer,
+			Client: func(rpc.ClientInfo) (wire.Config, rpc.Session) {
+				return wire.Config{Handler: answer}, noSession{}
+			},
 		},
 	})
 	n.Serve()

@@ -54,6 +54,7 @@ func (c *Cluster) Refusals(i int) (wait func()) {
 			o.Logger = slog.New(slog.NewTextHandler(a, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		}
 	}
+
 	return func() {
 		c.T.Helper()
 		select {
@@ -75,7 +76,8 @@ func (c *Cluster) WantOnly(key, value string, has, hasNot []int) {
 		}
 	}
 	for _, i := range hasNot {
-		if v, err := c.Node(i).DB().WithConsistency(skiff.StaleReads).Get([]byte(key), nil); err != leveldb.ErrNotFound {
+		if v, err := c.Node(i).DB().WithConsistency(skiff.StaleReads).Get(
+			[]byte(key), nil); err != leveldb.ErrNotFound {
 			c.T.Errorf("node %d: %s is %q, %v, want nothing", i, key, v, err)
 		}
 	}

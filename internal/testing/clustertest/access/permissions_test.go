@@ -83,7 +83,9 @@ func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 		ctx, leader := clustertest.Context(t), c.WaitLeader()
 		follower, third := (leader+1)%3, (leader+2)%3
 		db, err := skiff.Dial(ctx, c.Addrs[follower:follower+1], skiff.DialOptions{
-			Transport: c.Net.Host("client"), TLS: a.Files(a.Client("ops", 24*time.Hour)), Pin: true,
+			Transport: c.Net.Host("client"),
+			TLS:       a.Files(a.Client("ops", 24*time.Hour)),
+			Pin:       true,
 		})
 		require.NoError(t, err)
 		defer db.Close()

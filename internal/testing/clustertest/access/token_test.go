@@ -16,7 +16,9 @@ func TestTokenWithNewline(t *testing.T) {
 		token, err := c.Node(0).DB().Cluster().NewToken(t.Context(), "app")
 		require.NoError(t, err)
 		db, err := skiff.Dial(t.Context(), c.Addrs, skiff.DialOptions{
-			Transport: c.Net.Host("client"), TLS: &skiff.TLS{CAFile: ca.CaFile}, Token: token + "\n",
+			Transport: c.Net.Host("client"),
+			TLS:       &skiff.TLS{CAFile: ca.CaFile},
+			Token:     token + "\n",
 		})
 		require.NoError(t, err)
 		defer db.Close()

@@ -317,7 +317,9 @@ func TestDialOfAnotherService(t *testing.T) {
 					serveForeign(t, network, address, foreign.answer)
 				}
 				_, err := skiff.Dial(clustertest.Context(t), []string{address}, skiff.DialOptions{
-					Transport: network.Host("client"), RPCTimeout: 50 * time.Millisecond, RequestTimeout: 50 * time.Millisecond,
+					Transport:      network.Host("client"),
+					RPCTimeout:     50 * time.Millisecond,
+					RequestTimeout: 50 * time.Millisecond,
 				})
 				if !errors.Is(err, foreign.want) || !strings.Contains(err.Error(), address) {
 					t.Errorf("got %v, want %v", err, foreign.want)

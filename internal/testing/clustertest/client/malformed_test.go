@@ -198,7 +198,9 @@ func hostileCommands(session uint64) [][]byte {
 		return command.EncodeWrites(session, command.Proof{}, seq, low, nil, encoded)
 	}
 	backwards := command.Condition{
-		Kind: command.CondRange, Key: clustertest.Name("z"), Limit: clustertest.Name("a"),
+		Kind:  command.CondRange,
+		Key:   clustertest.Name("z"),
+		Limit: clustertest.Name("a"),
 	}
 	put := command.Op{Key: clustertest.Name("theirs"), Value: []byte("v")}
 	return [][]byte{

@@ -39,8 +39,9 @@ func TestPingWhileReadsWait(t *testing.T) {
 			}
 		})
 		clustertest.StartNode(t, changed, addr, skiff.Options{
-			InMemory: true, Transport: network.Host(addr),
-			Peers: []string{"/ip4/10.0.0.2/tcp/9490", "/ip4/10.0.0.3/tcp/9490"}, // never running, so reads wait for a leader
+			InMemory:  true,
+			Transport: network.Host(addr),
+			Peers:     []string{"/ip4/10.0.0.2/tcp/9490", "/ip4/10.0.0.3/tcp/9490"}, // never running, so reads wait for a leader
 		})
 
 		conn := rpc.NewConn(clustertest.DialRaw(t, ctx, network, addr), rpc.MaxRequests, errs.ContextError)

@@ -154,9 +154,13 @@ type caller struct {
 func newHandles(t *testing.T, c *skifftest.Cluster, db *skiff.DB) *handles {
 	rows := table.New[string, time.Time](db, "rows/")
 	return &handles{
-		db: db, everywhere: db.WithCommit(skiff.CommitAll), leader: c.DB(c.WaitLeader()), web: web.Handler(db, web.Options{}),
-		rows: rows, expiring: rows.WithExpiry(func(deadline time.Time) time.Time { return deadline }),
-		cache: sync.OnceValues(func() (*cache.Cache, error) { return cache.Open(t.Context(), db, nil) }),
+		db:         db,
+		everywhere: db.WithCommit(skiff.CommitAll),
+		leader:     c.DB(c.WaitLeader()),
+		web:        web.Handler(db, web.Options{}),
+		rows:       rows,
+		expiring:   rows.WithExpiry(func(deadline time.Time) time.Time { return deadline }),
+		cache:      sync.OnceValues(func() (*cache.Cache, error) { return cache.Open(t.Context(), db, nil) }),
 	}
 }
 

@@ -276,7 +276,9 @@ func TestClientSkipsItsFirstBackoff(t *testing.T) {
 			c := newLAN(t, 3)
 			victim := c.followers[0]
 			db, err := skiff.Dial(t.Context(), []string{c.Address(victim)}, skiff.DialOptions{
-				Transport: c.Transport("client"), RetryWait: retryWait, RetryCount: retryCount,
+				Transport:  c.Transport("client"),
+				RetryWait:  retryWait,
+				RetryCount: retryCount,
 			})
 			require.NoError(t, err)
 			defer db.Close()

@@ -110,7 +110,11 @@ func TestReplyWaitsForLeaderDisk(t *testing.T) {
 				var before raft.Log
 				require.NoError(t, leader.Log.GetLog(entries[0].Index-1, &before))
 				answered <- leader.Raft.Transport.AppendEntries(raft.ServerID(to.Address()), raft.ServerAddress(to.Address()), &raft.AppendEntriesRequest{
-					RPCHeader: c.Header(0), Term: leader.Raft.CurrentTerm(), PrevLogEntry: before.Index, PrevLogTerm: before.Term, Entries: entries,
+					RPCHeader:    c.Header(0),
+					Term:         leader.Raft.CurrentTerm(),
+					PrevLogEntry: before.Index,
+					PrevLogTerm:  before.Term,
+					Entries:      entries,
 				}, &raft.AppendEntriesResponse{})
 			}()
 			return answered
@@ -187,8 +191,11 @@ func TestLateFailureOfDeposedLeaderDisk(t *testing.T) {
 		require.NoError(t, old.Log.GetLog(held-1, &before))
 		answer := make(chan raft.RPCResponse, 1)
 		go old.Raft.Transport.Receive(raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
-			RPCHeader: c.Header(1), Term: term + 1, PrevLogEntry: before.Index, PrevLogTerm: before.Term,
-			Entries: []*raft.Log{{Index: held, Term: term + 1, Type: raft.LogNoop}},
+			RPCHeader:    c.Header(1),
+			Term:         term + 1,
+			PrevLogEntry: before.Index,
+			PrevLogTerm:  before.Term,
+			Entries:      []*raft.Log{{Index: held, Term: term + 1, Type: raft.LogNoop}},
 		}})
 		synctest.Wait()
 		log.Release(logtest.ErrBadDisk)
@@ -243,7 +250,9 @@ func TestStopWaitsForLeaderDisk(t *testing.T) {
 		last := n.Raft.LastIndex()
 		answer := make(chan raft.RPCResponse, 1)
 		n.Raft.Transport.Receive(raft.RPC{RespChan: answer, Command: &raft.RequestVoteRequest{
-			RPCHeader: c.Header(1), Term: n.Raft.CurrentTerm() + 1, LeadershipTransfer: true, // the candidate's log is empty, so it gets no vote
+			RPCHeader:          c.Header(1),
+			Term:               n.Raft.CurrentTerm() + 1,
+			LeadershipTransfer: true, // the candidate's log is empty, so it gets no vote
 		}})
 		require.NoError(t, (<-answer).Error)
 		atOnce, cancel := context.WithCancel(c.Ctx)

@@ -41,8 +41,10 @@ func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 		}
 		id, addr := raft.ServerID(old.Address()), raft.ServerAddress(old.Address())
 		err = other.Raft.Transport.RequestPreVote(id, addr, &raft.RequestPreVoteRequest{
-			RPCHeader: c.Header(1), Term: leader.Raft.CurrentTerm() + 1,
-			LastLogIndex: other.Raft.LastIndex(), LastLogTerm: leader.Raft.CurrentTerm(),
+			RPCHeader:    c.Header(1),
+			Term:         leader.Raft.CurrentTerm() + 1,
+			LastLogIndex: other.Raft.LastIndex(),
+			LastLogTerm:  leader.Raft.CurrentTerm(),
 		}, &raft.RequestPreVoteResponse{})
 		if !errors.Is(err, skiff.ErrPeerRefused) {
 			t.Errorf("it was asked for a vote: %v", err)
@@ -50,7 +52,8 @@ func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 		c.Net.Heal()
 		clustertest.Until(t, "it is sent no entries", func() bool {
 			return errors.Is(leader.Raft.Transport.AppendEntries(id, addr, &raft.AppendEntriesRequest{
-				RPCHeader: c.Header(0), Term: leader.Raft.CurrentTerm(),
+				RPCHeader: c.Header(0),
+				Term:      leader.Raft.CurrentTerm(),
 			}, &raft.AppendEntriesResponse{}), skiff.ErrPeerRefused)
 		})
 		if err := old.Err(); err != nil {
@@ -107,8 +110,11 @@ func TestReplacedProcessStops(t *testing.T) {
 		receive := func(address string) error {
 			answer := make(chan raft.RPCResponse, 1)
 			old.Raft.Transport.Receive(raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
-				RPCHeader: c.Header(0), Term: term, PrevLogEntry: last + 1, PrevLogTerm: term, // an entry that the node lacks
-				Entries: []*raft.Log{{Index: last + 2, Term: term, Extensions: command.EncodeStamp(command.Stamp{}), Data: command.EncodeAdmit(address, []byte("another process."))}},
+				RPCHeader:    c.Header(0),
+				Term:         term,
+				PrevLogEntry: last + 1,
+				PrevLogTerm:  term, // an entry that the node lacks
+				Entries:      []*raft.Log{{Index: last + 2, Term: term, Extensions: command.EncodeStamp(command.Stamp{}), Data: command.EncodeAdmit(address, []byte("another process."))}},
 			}})
 			return (<-answer).Error
 		}

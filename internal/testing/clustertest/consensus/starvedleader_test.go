@@ -84,8 +84,13 @@ func TestLeaderStaysWhileCompactionsFallBehind(t *testing.T) {
 			_, s.Context = newStarvedDisk(s.Context, 1600*time.Microsecond)
 			s.HeartbeatTimeout = 15 * time.Millisecond // a leader counts as hung if it applies nothing for 60 ms
 			s.StateOptions = &opt.Options{
-				WriteBuffer: 256 << 10, CompactionTableSize: 64 << 10, CompactionTotalSize: 64 << 10, Compression: opt.NoCompression,
-				CompactionL0Trigger: 8, WriteL0SlowdownTrigger: 12, WriteL0PauseTrigger: 20,
+				WriteBuffer:            256 << 10,
+				CompactionTableSize:    64 << 10,
+				CompactionTotalSize:    64 << 10,
+				Compression:            opt.NoCompression,
+				CompactionL0Trigger:    8,
+				WriteL0SlowdownTrigger: 12,
+				WriteL0PauseTrigger:    20,
 			}
 		}).Nodes
 		for _, n := range nodes {

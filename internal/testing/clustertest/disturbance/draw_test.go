@@ -53,10 +53,16 @@ func draw(seed uint64) scenario {
 		return time.Duration(between(float64(low), float64(high))).Round(100 * time.Microsecond)
 	}
 	s := scenario{
-		seed: seed, voters: pick(r, 3, 3, 5), roundTrip: duration(shortestRoundTrip, longestRoundTrip), neighbors: r.IntN(4) == 0,
-		bandwidth: int(between(1.25e6, 1.25e9)), syncTime: duration(100*time.Microsecond, 100*ms),
-		callers: pick(r, atLeader, atFollower, atFollower, atMembers, atClient, atManyHosts), valueSize: int(between(16, 64<<10)),
-		disturbance: pick(r, disturbances...), lasts: duration(300*ms, 8*time.Second),
+		seed:        seed,
+		voters:      pick(r, 3, 3, 5),
+		roundTrip:   duration(shortestRoundTrip, longestRoundTrip),
+		neighbors:   r.IntN(4) == 0,
+		bandwidth:   int(between(1.25e6, 1.25e9)),
+		syncTime:    duration(100*time.Microsecond, 100*ms),
+		callers:     pick(r, atLeader, atFollower, atFollower, atMembers, atClient, atManyHosts),
+		valueSize:   int(between(16, 64<<10)),
+		disturbance: pick(r, disturbances...),
+		lasts:       duration(300*ms, 8*time.Second),
 	}
 	s.writeRate = between(0.2, 1) * min(s.capacity()/2, maxRate, maxBytesPerSecond/float64(s.valueSize))
 	return s

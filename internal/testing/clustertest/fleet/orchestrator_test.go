@@ -50,9 +50,13 @@ func (w *world) create(s *workload, ordinal int) {
 		return
 	}
 	p := &pod{
-		set: s, ordinal: ordinal, revision: s.revision, created: time.Now(), sigterm: make(chan struct{}),
-		machine: slices.MinFunc(usable, func(a, b int) int { return inZone[a%3] - inZone[b%3] }),
-		rank:    []int{len(s.pods), -len(s.pods), w.rnd.Int()}[w.order],
+		set:      s,
+		ordinal:  ordinal,
+		revision: s.revision,
+		created:  time.Now(),
+		sigterm:  make(chan struct{}),
+		machine:  slices.MinFunc(usable, func(a, b int) int { return inZone[a%3] - inZone[b%3] }),
+		rank:     []int{len(s.pods), -len(s.pods), w.rnd.Int()}[w.order],
 	}
 	switch {
 	case s.stateful:

@@ -57,7 +57,8 @@ func TestDiscoveringClientsSpread(t *testing.T) {
 			clients := map[string]int{}
 			for range 40 {
 				db, err := skiff.Dial(t.Context(), addresses, skiff.DialOptions{
-					Discover: headlessService{w, []*workload{s}}, Transport: w.net.Host("clients"),
+					Discover:  headlessService{w, []*workload{s}},
+					Transport: w.net.Host("clients"),
 				})
 				require.NoError(t, err)
 				stats, err := db.NodeStats(t.Context())

@@ -117,10 +117,16 @@ type world struct {
 
 func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{
-		t: t, net: memnet.NewSeeded(seed), begun: time.Now(), lastAck: time.Now(),
-		script: rand.New(rand.NewPCG(seed, 1)), rnd: rand.New(rand.NewPCG(seed, 2)),
-		finished: make(chan struct{}), byAddress: map[string]*pod{}, failures: map[string]string{},
-		policy: skiff.Placement{Voters: 3, Survive: skiff.SurviveZone, RemoveAfter: time.Minute},
+		t:         t,
+		net:       memnet.NewSeeded(seed),
+		begun:     time.Now(),
+		lastAck:   time.Now(),
+		script:    rand.New(rand.NewPCG(seed, 1)),
+		rnd:       rand.New(rand.NewPCG(seed, 2)),
+		finished:  make(chan struct{}),
+		byAddress: map[string]*pod{},
+		failures:  map[string]string{},
+		policy:    skiff.Placement{Voters: 3, Survive: skiff.SurviveZone, RemoveAfter: time.Minute},
 	}
 	w.setLinks(250 * time.Microsecond)
 	w.lag, w.order = time.Duration(1+w.script.IntN(5))*time.Second, w.script.IntN(3)

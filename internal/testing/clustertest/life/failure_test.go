@@ -207,7 +207,8 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 		victim := c.Follower()
 		header := raft.RPCHeader{
 			ProtocolVersion: raft.ProtocolVersionMax,
-			ID:              []byte(c.Addrs[c.WaitLeader()]), Addr: []byte(c.Addrs[c.WaitLeader()]),
+			ID:              []byte(c.Addrs[c.WaitLeader()]),
+			Addr:            []byte(c.Addrs[c.WaitLeader()]),
 		}
 		const (
 			rpcAppendEntries byte = iota
@@ -220,8 +221,12 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 		appendEntries := func(commit uint64, entries ...*raft.Log) *raft.AppendEntriesRequest {
 			last := c.Node(victim).Stats()
 			return &raft.AppendEntriesRequest{
-				RPCHeader: header, Term: last.Term, PrevLogEntry: last.LastIndex, PrevLogTerm: last.Term,
-				Entries: entries, LeaderCommitIndex: commit,
+				RPCHeader:         header,
+				Term:              last.Term,
+				PrevLogEntry:      last.LastIndex,
+				PrevLogTerm:       last.Term,
+				Entries:           entries,
+				LeaderCommitIndex: commit,
 			}
 		}
 		far := s.LastIndex + 1000
@@ -231,8 +236,15 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 		}
 		install := func(version raft.SnapshotVersion, size int64, configuration, peers []byte) *raft.InstallSnapshotRequest {
 			return &raft.InstallSnapshotRequest{
-				RPCHeader: header, SnapshotVersion: version, Term: s.Term, LastLogIndex: far, LastLogTerm: s.Term,
-				Configuration: configuration, ConfigurationIndex: far, Peers: peers, Size: size,
+				RPCHeader:          header,
+				SnapshotVersion:    version,
+				Term:               s.Term,
+				LastLogIndex:       far,
+				LastLogTerm:        s.Term,
+				Configuration:      configuration,
+				ConfigurationIndex: far,
+				Peers:              peers,
+				Size:               size,
 			}
 		}
 		members := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(c.Addrs[0]), Address: raft.ServerAddress(c.Addrs[0])}}})

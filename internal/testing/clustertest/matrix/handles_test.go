@@ -106,8 +106,14 @@ func newFixture(t *testing.T, h handle, remote bool) *fixture {
 	c.SetLinks(skifftest.Link{Delay: linkDelay})
 	leader := c.WaitLeader()
 	f := &fixture{
-		t: t, cluster: c, handle: h, remote: remote, model: c.Node(leader).DB(),
-		leader: leader, follower: (leader + 1) % 3, slowVoter: (leader + 2) % 3,
+		t:         t,
+		cluster:   c,
+		handle:    h,
+		remote:    remote,
+		model:     c.Node(leader).DB(),
+		leader:    leader,
+		follower:  (leader + 1) % 3,
+		slowVoter: (leader + 2) % 3,
 	}
 	t.Cleanup(func() { f.model.Close() }) // stops the keep-alives of its leases
 	all := [][]byte{nil}

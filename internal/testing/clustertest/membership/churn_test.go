@@ -74,9 +74,15 @@ func newChurn(t *testing.T, seed uint64) *churn {
 		}
 	})
 	ch := &churn{
-		t: t, c: c, begun: time.Now(), remote: clustertest.Dial(c),
-		rnd: rand.New(rand.NewPCG(seed, 0)), slots: make([]slot, churnSlots), count: map[string]int{},
-		away: map[int]bool{}, handles: map[*skiff.Node]*skiff.DB{},
+		t:       t,
+		c:       c,
+		begun:   time.Now(),
+		remote:  clustertest.Dial(c),
+		rnd:     rand.New(rand.NewPCG(seed, 0)),
+		slots:   make([]slot, churnSlots),
+		count:   map[string]int{},
+		away:    map[int]bool{},
+		handles: map[*skiff.Node]*skiff.DB{},
 	}
 	for i := range ch.slots {
 		if i < c.Founders {
@@ -92,7 +98,8 @@ func newChurn(t *testing.T, seed uint64) *churn {
 func (ch *churn) work(steps int) {
 	ch.t.Helper()
 	load := faults.Begin(ch.t, ch, faults.LoadOptions{
-		Seed: ch.rnd.Uint64(), Workloads: []faults.Workload{faults.Registers, faults.Sets, faults.Counters},
+		Seed:      ch.rnd.Uint64(),
+		Workloads: []faults.Workload{faults.Registers, faults.Sets, faults.Counters},
 	})
 	defer load.Stop()
 	for range steps {

@@ -28,7 +28,10 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		c := clustertest.StartWithFixedLeader(t, nil)
 		for _, kind := range []wire.Kind{wire.KindRaft, wire.KindRPC, wire.KindClient} {
 			conn, reply := clustertest.Handshake(t, c.Net.Host("gone"), wire.Preface{
-				Kind: kind, ClusterID: c.Nodes[0].Cluster.Known(), From: "/ip4/10.0.0.9/tcp/9490", To: c.Addrs[0],
+				Kind:      kind,
+				ClusterID: c.Nodes[0].Cluster.Known(),
+				From:      "/ip4/10.0.0.9/tcp/9490",
+				To:        c.Addrs[0],
 			})
 			if reply.Refused != wire.Accepted {
 				t.Fatalf("the handshake was refused: %+v", reply)
@@ -94,7 +97,10 @@ func TestConnectionEvents(t *testing.T) {
 				t.Error("Connected reports the wrong peers")
 			}
 			c.Nodes[2] = clustertest.StartNode(t, context.Background(), c.Addrs[2], skiff.Options{
-				InMemory: true, Peers: c.Addrs[:2], Transport: c.Net.Host(c.Addrs[2]), Timing: skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
+				InMemory:  true,
+				Peers:     c.Addrs[:2],
+				Transport: c.Net.Host(c.Addrs[2]),
+				Timing:    skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
 			})
 			require.NoError(t, c.Nodes[2].WaitReady(c.Ctx))
 			tries, failed, lost, back := 0, 0, 0, 0

@@ -218,8 +218,12 @@ func newTLSTransport(t *testing.T) tlsTransport {
 	trusted := x509.NewCertPool()
 	trusted.AppendCertsFromPEM(ca)
 	return tlsTransport{config: &tls.Config{
-		Certificates: []tls.Certificate{pair}, ServerName: name, MinVersion: tls.VersionTLS13,
-		RootCAs: trusted, ClientCAs: trusted, ClientAuth: tls.RequireAndVerifyClientCert,
+		Certificates: []tls.Certificate{pair},
+		ServerName:   name,
+		MinVersion:   tls.VersionTLS13,
+		RootCAs:      trusted,
+		ClientCAs:    trusted,
+		ClientAuth:   tls.RequireAndVerifyClientCert,
 	}}
 }
 

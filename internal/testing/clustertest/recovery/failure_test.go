@@ -92,8 +92,10 @@ func TestVoteCannotBeStored(t *testing.T) {
 		options := func(i int) skiff.Options {
 			peers := slices.Delete(slices.Clone(addrs), i, i+1)
 			return skiff.Options{
-				Dir: filepath.Join(dir, fmt.Sprint(i)), Peers: peers,
-				Transport: network.Host(addrs[i]), Timing: skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
+				Dir:       filepath.Join(dir, fmt.Sprint(i)),
+				Peers:     peers,
+				Transport: network.Host(addrs[i]),
+				Timing:    skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
 			}
 		}
 		var nodes []*clustertest.Node

@@ -122,8 +122,13 @@ func (c *keptCluster) start(t *testing.T, dir, data string, authority *clusterte
 	full, err := address.Parse(c.Address)
 	require.NoError(t, err)
 	c.node, err = skiff.New(c.Address, skiff.Options{
-		Dir: data, TLS: certificate, Transport: network.Host(full.String()), Region: "eu", Zone: "a", Logger: clustertest.Logger(),
-		Storage: skiff.Storage{StateOptions: &opt.Options{WriteBuffer: 64 << 10}},
+		Dir:       data,
+		TLS:       certificate,
+		Transport: network.Host(full.String()),
+		Region:    "eu",
+		Zone:      "a",
+		Logger:    clustertest.Logger(),
+		Storage:   skiff.Storage{StateOptions: &opt.Options{WriteBuffer: 64 << 10}},
 	})
 	require.NoError(t, err)
 	require.NoError(t, c.node.Start(clustertest.Context(t)))
@@ -131,7 +136,9 @@ func (c *keptCluster) start(t *testing.T, dir, data string, authority *clusterte
 	require.NoError(t, c.node.WaitReady(clustertest.Context(t)))
 	c.db = c.node.DB()
 	c.shop, err = skiff.Dial(clustertest.Context(t), []string{c.Address}, skiff.DialOptions{
-		Transport: network.Host("shop"), TLS: &skiff.TLS{CAFile: authority.CaFile}, Token: c.AccessToken,
+		Transport: network.Host("shop"),
+		TLS:       &skiff.TLS{CAFile: authority.CaFile},
+		Token:     c.AccessToken,
 	})
 	if err != nil {
 		t.Fatalf("an access token is refused: %v", err)
@@ -249,7 +256,11 @@ func keptPlacement(ctx context.Context, c *keptCluster) error {
 	plan, planErr := c.db.Cluster().PlacementPlan(ctx)
 	return errors.Join(err, planErr,
 		differ("policy", policy, skiff.Placement{
-			Voters: 5, Survive: skiff.SurviveZone, Prefer: []string{"eu", "us"}, ReplaceAfter: 20 * time.Second, RemoveAfter: time.Hour,
+			Voters:       5,
+			Survive:      skiff.SurviveZone,
+			Prefer:       []string{"eu", "us"},
+			ReplaceAfter: 20 * time.Second,
+			RemoveAfter:  time.Hour,
 		}),
 		differ("the leader has no plan", reflect.DeepEqual(plan, skiff.PlacementPlan{}), false))
 }
@@ -267,7 +278,9 @@ func keptMirror(ctx context.Context, source, target *keptCluster) error {
 	readOnly := target.db.Put([]byte("copy/other"), nil, nil)
 	var last mirror.Status
 	err := mirror.Run(ctx, source.db, mirror.Cluster(target.db), mirror.Options{
-		Prefix: []byte("price/"), Into: []byte("copy/"), Once: true,
+		Prefix:     []byte("price/"),
+		Into:       []byte("copy/"),
+		Once:       true,
 		OnProgress: func(s mirror.Status) { last = s },
 	})
 	copied, copyErr := keptPairs(target.db, "copy/")
