@@ -36,8 +36,11 @@ type abuse struct {
 func Greedy() (faults []nemesis.Fault) {
 	for _, g := range abuses {
 		f := nemesis.Fault{
-			Name: "greedy clients: " + g.name, Kind: nemesis.OnClients, Spares: nemesis.AllClients, Possible: isOpen,
-			Begin: func(s *nemesis.Scene) func() { return g.begin(s) },
+			Name:     "greedy clients: " + g.name,
+			Kind:     nemesis.OnClients,
+			Spares:   nemesis.AllClients,
+			Possible: isOpen,
+			Begin:    func(s *nemesis.Scene) func() { return g.begin(s) },
 		}
 		if g.link != (nemesis.Link{}) {
 			f.Kind, f.Possible = nemesis.OnNetwork, canLimitBandwidth
@@ -63,6 +66,7 @@ func (k abuse) begin(s *nemesis.Scene) (end func()) {
 	if k.link != (nemesis.Link{}) {
 		s.System.(nemesis.Degrader).Degrade(k.link)
 	}
+
 	var all sync.WaitGroup
 	all.Go(func() { k.run(ctx, g) })
 	return func() {
@@ -106,10 +110,12 @@ func (g *greedyHost) dial(ctx context.Context, transport skiff.Transport) *skiff
 	if secured, ok := g.open.(interface{ TLS(role string) *skiff.TLS }); ok {
 		options.TLS = secured.TLS(greedyRole)
 	}
+
 	db, err := skiff.Dial(ctx, addresses, options)
 	if err != nil {
 		return nil
 	}
+
 	g.mu.Lock()
 	g.handles = append(g.handles, db)
 	g.mu.Unlock()

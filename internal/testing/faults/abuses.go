@@ -137,6 +137,7 @@ func watchAll(ctx context.Context, g *greedyHost) {
 	if db == nil {
 		return
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	g.all(100, func(int) {
@@ -156,11 +157,13 @@ func readInitialSnapshotSlowly(ctx context.Context, g *greedyHost) {
 	if db == nil {
 		return
 	}
+
 	var b leveldb.Batch
 	for i := range 3000 {
 		b.Put(g.key("%d", i), nil)
 	}
 	_ = db.Write(&b, nil)
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	g.all(20, func(client int) {
@@ -214,6 +217,7 @@ func takeJobs(ctx context.Context, g *greedyHost) {
 			b.Put(g.key("done/%d", i), nil)
 		}
 		_ = db.Write(&b, nil)
+
 		for i := range 2000 {
 			b.Delete(g.key("done/%d", i))
 		}
@@ -221,6 +225,7 @@ func takeJobs(ctx context.Context, g *greedyHost) {
 			b.Put(g.key("to do/%d", i), nil)
 		}
 		_ = db.Write(&b, nil)
+
 		g.all(4, func(int) {
 			for range 10 {
 				_ = db.Update(ctx, g.takeJob)
@@ -277,6 +282,7 @@ func checkLarge(ctx context.Context, g *greedyHost) {
 	if db == nil {
 		return
 	}
+
 	for i := range keys {
 		_ = db.Put(g.key("%d", i), make([]byte, megabyte/4), nil)
 	}
@@ -289,6 +295,7 @@ func checkMany(ctx context.Context, g *greedyHost) {
 	if db == nil {
 		return
 	}
+
 	var b leveldb.Batch
 	for i := range keys {
 		b.Put(g.key("%d", i), nil)
@@ -310,6 +317,7 @@ func writeMany(ctx context.Context, g *greedyHost) {
 			puts.Put(key, nil)
 			deletions.Delete(key)
 		}
+
 		for range 3 {
 			_ = db.Write(&puts, nil)
 			_ = db.Write(&deletions, nil)
@@ -323,6 +331,7 @@ func (g *greedyHost) writeIf(ctx context.Context, db *skiff.DB, keys int) {
 	for i := range keys {
 		conditions = append(conditions, skiff.IfPresent(g.key("%d", i)))
 	}
+
 	g.all(4, func(client int) {
 		for range 5 {
 			var b leveldb.Batch

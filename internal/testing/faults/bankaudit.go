@@ -35,6 +35,7 @@ func (b *bank) readBooks(it iterator.Iterator) (read books, err error) {
 			read.balances[atoi(n)] += atoi(string(it.Value()))
 			continue
 		}
+
 		var tr transfer
 		if _, err := fmt.Sscan(string(it.Value()), &tr.from, &tr.to, &tr.amount); err != nil {
 			b.failf("receipt %s: %q: %v", it.Key(), it.Value(), err)
@@ -71,17 +72,20 @@ const maxReceipts = 1000
 func (b *bank) audit(cl *client) {
 	ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
 	defer cancel()
+
 	db, times := cl.anyDB().WithContext(ctx), 1
 	stale := cl.rnd.IntN(2) == 0
 	if stale {
 		db, times = db.WithConsistency(skiff.StaleReads), 30
 	}
+
 	b.mu.Lock()
 	complete := len(b.receipts) < maxReceipts && cl.rnd.IntN(2) == 0
 	b.mu.Unlock()
 	if complete {
 		times = 1
 	}
+
 	for _, a := range slices.Repeat(audits, times) {
 		read, err := a.look(b, ctx, db, complete)
 		if !b.answered(err) {
@@ -164,6 +168,7 @@ func (b *bank) compare(r keyReader, complete bool) (books, error) {
 	if err != nil {
 		return books{}, err
 	}
+
 	for i := range bankAccounts {
 		n, err := balance(r.Get(b.account(i)))
 		if err != nil {
@@ -173,6 +178,7 @@ func (b *bank) compare(r keyReader, complete bool) (books, error) {
 			b.failf("account %d has %d, and in an iterator of the same snapshot %d", i, n, read.balances[i])
 		}
 	}
+
 	if complete {
 		return b.scan(r, true)
 	}
@@ -195,9 +201,11 @@ func (b *bank) check(ctx context.Context) {
 			b.failf("node %d: receipts: %v", node, err)
 			return
 		}
+
 		for _, wrong := range checkKept(b.receipts, there) {
 			b.failf("node %d: %s", node, wrong)
 		}
+
 		for _, a := range audits {
 			read, err := a.look(b, ctx, db, true)
 			if err == nil {

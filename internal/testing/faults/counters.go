@@ -76,12 +76,14 @@ var counterKinds = []struct {
 			return 0, fmt.Errorf("%w: %w", skiff.ErrNotApplied, err)
 		}
 		defer tr.Discard()
+
 		switch found, err := counterValue(tr.Get(key, nil)); {
 		case err != nil:
 			return 0, fmt.Errorf("%w: %w", skiff.ErrNotApplied, err)
 		case found != n:
 			return 0, skiff.ErrConflict
 		}
+
 		if err := tr.Put(key, fmt.Append(nil, n+1), nil); err != nil {
 			return 0, err
 		}
@@ -126,11 +128,13 @@ func (c *counters) increment(cl *client, kind int) {
 	if cl.rnd.IntN(8) == 0 {
 		db = db.WithConsistency(skiff.StaleReads) // makes conflicts more likely
 	}
+
 	for {
 		n, version, err := c.read(ctx, db, kind)
 		if !c.answered(err) {
 			return
 		}
+
 		cl.attempted()
 		version, err = counterKinds[kind].increment(ctx, db, c.counter(kind), n, version)
 		c.record(kind, n+1, version, c.wrote(err))
@@ -150,6 +154,7 @@ func (c *counters) incrementInGroup(cl *client, kind int) {
 	counters := table.New[string, int](cl.db(), c.prefix)
 	var calls sync.WaitGroup
 	defer calls.Wait()
+
 	for range 1 + cl.rnd.IntN(4) {
 		ctx, cancel := cl.opContext()
 		declines := cl.rnd.IntN(8) == 0
@@ -164,6 +169,7 @@ func (c *counters) incrementInGroup(cl *client, kind int) {
 				step = n + 1
 				return step, nil
 			})
+
 			if err == nil && n != step {
 				c.failf("%s: the step to %d has returned %d", tableCounter, step, n)
 			}
@@ -188,6 +194,7 @@ func (c *counters) record(kind, n int, version uint64, o outcome) {
 		step = &counterStep{}
 		c.steps[kind][n] = step
 	}
+
 	switch o {
 	case applied:
 		step.acknowledged++
@@ -211,6 +218,7 @@ func (c *counters) check(ctx context.Context) {
 				c.failf("node %d: %s: %s", node, counterKinds[kind].name, wrong)
 			}
 		}
+
 		if err := c.compareCursor(ctx, db); err != nil {
 			c.failf("node %d: %v", node, err)
 		}
@@ -240,6 +248,7 @@ func (c *counters) compareCursor(ctx context.Context, db *skiff.DB) error {
 func checkCounter(steps map[int]*counterStep, n int, version uint64) (wrong []string) {
 	report := func(format string, args ...any) { wrong = append(wrong, fmt.Sprintf(format, args...)) }
 	last := uint64(0)
+
 	for i := 1; i <= slices.Max(append(slices.Collect(maps.Keys(steps)), n)); i++ {
 		step := steps[i]
 		if step == nil {
@@ -257,6 +266,7 @@ func checkCounter(steps map[int]*counterStep, n int, version uint64) (wrong []st
 		}
 		last = max(last, step.version)
 	}
+
 	if version < last {
 		report("the counter has version %d, and a step %d", version, last)
 	}

@@ -115,6 +115,7 @@ func (g *dependencies) path(from, to int, kinds dependency) []int {
 			slices.Reverse(path)
 			return path
 		}
+
 		for next, why := range g.edges[node] {
 			if _, known := before[next]; !known && why&kinds != 0 {
 				before[next] = node
@@ -128,7 +129,13 @@ func (g *dependencies) path(from, to int, kinds dependency) []int {
 // components returns the ID of each node's strongly connected component, using Tarjan's algorithm
 // on the edges of the given kinds. Two nodes with the same ID are on a cycle.
 func (g *dependencies) components(kinds dependency) []int {
-	t := &tarjan{g: g, kinds: kinds, visit: make([]int, len(g.edges)), low: make([]int, len(g.edges)), component: make([]int, len(g.edges))}
+	t := &tarjan{
+		g:         g,
+		kinds:     kinds,
+		visit:     make([]int, len(g.edges)),
+		low:       make([]int, len(g.edges)),
+		component: make([]int, len(g.edges)),
+	}
 	for node := range g.edges {
 		if t.visit[node] == 0 {
 			t.from(node)
@@ -151,6 +158,7 @@ func (t *tarjan) from(node int) {
 	t.visited++
 	t.visit[node], t.low[node] = t.visited, t.visited
 	t.stack = append(t.stack, node)
+
 	for next, why := range t.g.edges[node] {
 		switch {
 		case why&t.kinds == 0:
@@ -161,6 +169,7 @@ func (t *tarjan) from(node int) {
 			t.low[node] = min(t.low[node], t.visit[next])
 		}
 	}
+
 	if t.low[node] != t.visit[node] {
 		return
 	}

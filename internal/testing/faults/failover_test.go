@@ -21,7 +21,11 @@ func TestAllFaultsWithoutLeaseReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seed := faults.Seed()
 		faults.Run(t, newBubbleCluster(t, seed), faults.RunOptions{
-			Seed: seed, Duration: faults.Duration(2 * time.Second), Faults: chosen(), Rest: rest, MaxWait: maxWait,
+			Seed:     seed,
+			Duration: faults.Duration(2 * time.Second),
+			Faults:   chosen(),
+			Rest:     rest,
+			MaxWait:  maxWait,
 		})
 	})
 }
@@ -37,7 +41,11 @@ func TestRejectedLeaders(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				seed := faults.Seed()
 				faults.Run(t, newBubbleCluster(t, seed), faults.RunOptions{
-					Seed: seed, Duration: faults.Duration(2 * time.Second), Faults: rejections, Rest: rest, Leases: leases,
+					Seed:     seed,
+					Duration: faults.Duration(2 * time.Second),
+					Faults:   rejections,
+					Rest:     rest,
+					Leases:   leases,
 				})
 			})
 		})

@@ -131,8 +131,13 @@ func TestSingleFaults(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				seed := faults.Seed()
 				faults.Run(t, newBubbleCluster(t, seed), faults.RunOptions{
-					Seed: seed, Duration: faults.Duration(time.Minute), Steps: *steps, Faults: []nemesis.Fault{f},
-					Rest: rest, Leases: true, MaxWait: maxWait,
+					Seed:     seed,
+					Duration: faults.Duration(time.Minute),
+					Steps:    *steps,
+					Faults:   []nemesis.Fault{f},
+					Rest:     rest,
+					Leases:   true,
+					MaxWait:  maxWait,
 				})
 			})
 		})
@@ -145,7 +150,10 @@ func TestAllFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	seed := faults.Seed()
 	faults.Run(t, newCluster(t, seed), faults.RunOptions{
-		Seed: seed, Duration: faults.Duration(time.Second), MaxHeap: 512 << 20, Faults: chosen(),
+		Seed:     seed,
+		Duration: faults.Duration(time.Second),
+		MaxHeap:  512 << 20,
+		Faults:   chosen(),
 	})
 }
 
@@ -156,7 +164,12 @@ func TestAllFaultsInABubble(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seed := faults.Seed()
 		faults.Run(t, newBubbleCluster(t, seed), faults.RunOptions{
-			Seed: seed, Duration: faults.Duration(2 * time.Second), Faults: chosen(), Rest: rest, Leases: true, MaxWait: maxWait,
+			Seed:     seed,
+			Duration: faults.Duration(2 * time.Second),
+			Faults:   chosen(),
+			Rest:     rest,
+			Leases:   true,
+			MaxWait:  maxWait,
 		})
 	})
 }
@@ -172,7 +185,12 @@ func TestAllFaultsAtADistance(t *testing.T) {
 		c.Delay = max(faults.Delay(), 5*time.Millisecond)
 		c.Heal()
 		faults.Run(t, c, faults.RunOptions{
-			Seed: seed, Duration: faults.Duration(2 * time.Second), Faults: chosen(), Rest: 10 * c.Delay, Leases: true, MaxWait: maxWait,
+			Seed:     seed,
+			Duration: faults.Duration(2 * time.Second),
+			Faults:   chosen(),
+			Rest:     10 * c.Delay,
+			Leases:   true,
+			MaxWait:  maxWait,
 		})
 	})
 }
@@ -200,7 +218,10 @@ func TestAllFaultsWithTLS(t *testing.T) {
 		defer replacing.Wait()
 		defer close(end)
 		faults.Run(t, c, faults.RunOptions{
-			Seed: seed, Duration: faults.Duration(2 * time.Second), Faults: chosen(), Rest: rest,
+			Seed:      seed,
+			Duration:  faults.Duration(2 * time.Second),
+			Faults:    chosen(),
+			Rest:      rest,
 			Workloads: append(faults.All(), faults.Intruders, faults.Permissions),
 		})
 	})
@@ -214,8 +235,12 @@ func TestPermissionsUnderOneWayDelays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seed := faults.Seed()
 		faults.Run(t, newBubbleCluster(t, seed, skifftest.WithTLS()), faults.RunOptions{
-			Seed: seed, Duration: faults.Duration(12 * time.Second), Round: 3 * time.Second, Faults: nemesis.DelayFaults(),
-			Workloads: []faults.Workload{faults.Permissions}, Clients: 9,
+			Seed:      seed,
+			Duration:  faults.Duration(12 * time.Second),
+			Round:     3 * time.Second,
+			Faults:    nemesis.DelayFaults(),
+			Workloads: []faults.Workload{faults.Permissions},
+			Clients:   9,
 		})
 	})
 }
@@ -247,8 +272,12 @@ func TestStaleNodesAreFound(t *testing.T) {
 	seed := faults.Seed()
 	r := &recorder{TB: t}
 	faults.Run(r, &staleCluster{cluster: newCluster(t, seed), stale: map[*skiff.DB]*skiff.DB{}}, faults.RunOptions{
-		Seed: seed, Duration: 30 * time.Second, Round: 500 * time.Millisecond, Unit: 50 * time.Millisecond,
-		Faults: nemesis.NetworkFaults(), Workloads: []faults.Workload{faults.Lists, faults.Sets},
+		Seed:      seed,
+		Duration:  30 * time.Second,
+		Round:     500 * time.Millisecond,
+		Unit:      50 * time.Millisecond,
+		Faults:    nemesis.NetworkFaults(),
+		Workloads: []faults.Workload{faults.Lists, faults.Sets},
 	})
 	if !r.Failed() {
 		t.Error("no check detected the stale reads")

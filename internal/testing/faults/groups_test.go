@@ -56,7 +56,12 @@ func TestWorkloadsBesideFaultyGroup(t *testing.T) {
 		stop := keepWriting(t, healthy, 10*time.Millisecond)
 		defer stop()
 		faults.Run(t, healthy, faults.RunOptions{
-			Seed: seed, Duration: faults.Duration(5 * time.Second), Faults: all, Rest: rest, Leases: true, MaxWait: maxWait,
+			Seed:     seed,
+			Duration: faults.Duration(5 * time.Second),
+			Faults:   all,
+			Rest:     rest,
+			Leases:   true,
+			MaxWait:  maxWait,
 		})
 	})
 }
@@ -74,7 +79,12 @@ func TestAllFaultsInTwoGroups(t *testing.T) {
 		load := faults.Begin(t, groups[1], faults.LoadOptions{Seed: seed, Rest: rest, Leases: true})
 		defer load.Stop()
 		faults.Run(t, customers, faults.RunOptions{
-			Seed: seed, Duration: faults.Duration(5 * time.Second), Faults: chosen(), Rest: rest, Leases: true, MaxWait: maxWait,
+			Seed:     seed,
+			Duration: faults.Duration(5 * time.Second),
+			Faults:   chosen(),
+			Rest:     rest,
+			Leases:   true,
+			MaxWait:  maxWait,
 		})
 		load.End()
 	})

@@ -76,11 +76,13 @@ func holdHalfWay(db *skiff.DB, v *views) (*heldView, error) {
 		return nil, err
 	}
 	defer s.Release()
+
 	it := s.NewIterator(v.slice(), nil)
 	passed := []pair{}
 	for more := it.First(); more && len(passed) < viewKeys/2; more = it.Next() {
 		passed = append(passed, current(it))
 	}
+
 	return &heldView{kind: "iterator, half-way", release: it.Release, read: func() ([]pair, error) {
 		place := slices.Clone(it.Key())
 		rest, err := readForward(it, it.Valid())
@@ -133,6 +135,7 @@ func checkView(pairs []pair, prefix string, stale bool) string {
 	if stale && len(pairs) == 0 {
 		return ""
 	}
+
 	all, numbers := 0, map[string]bool{}
 	for _, p := range pairs {
 		number, _, _ := bytes.Cut(p.value, []byte{0})
@@ -144,6 +147,7 @@ func checkView(pairs []pair, prefix string, stale bool) string {
 	if all != viewKeys || len(numbers) != 1 {
 		return fmt.Sprintf("%d keys, want %d, with the numbers %v", all, viewKeys, numbers)
 	}
+
 	for number := range numbers {
 		key := fmt.Sprintf("%ssome-%d", prefix, atoi(number)%5)
 		if !slices.ContainsFunc(pairs, func(p pair) bool {

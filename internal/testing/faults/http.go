@@ -37,6 +37,7 @@ func (h *overHTTP) client(c *client) (step func()) {
 	cl := &httpClient{&registerClient{client: c, r: h.registers, as: c.id, seen: map[int]versioned{}}}
 	w := &eventReader{httpClient: cl, seen: map[string]bool{}, page: map[string]string{}}
 	h.watchers = append(h.watchers, w)
+
 	return func() {
 		ctx, cancel := c.opContext()
 		defer cancel()
@@ -64,6 +65,7 @@ func (cl *httpClient) request(
 	default:
 		r.Header.Set("If-Match", condition)
 	}
+
 	w := httptest.NewRecorder()
 	web.Handler(db, web.Options{}).ServeHTTP(w, r)
 	version, _ = strconv.ParseUint(strings.Trim(w.Header().Get("ETag"), `"`), 10, 64)
@@ -80,7 +82,9 @@ func (cl *httpClient) step(ctx context.Context) {
 		cl.transact(ctx, key)
 	case p < 70:
 		value := cl.next()
-		cl.write(registerInput{key: key, value: value}, func() error { return cl.send(ctx, http.MethodPut, path, value, "") })
+		cl.write(registerInput{key: key, value: value}, func() error {
+			return cl.send(ctx, http.MethodPut, path, value, "")
+		})
 	case p < 80:
 		cl.write(registerInput{key: key}, func() error { return cl.send(ctx, http.MethodDelete, path, "", "") })
 	default:
@@ -119,6 +123,7 @@ func (cl *httpClient) transact(ctx context.Context, key int) {
 	put := registerInput{key: key ^ 1, value: cl.next()} // also in use, since registersInUse is even
 	body := strings.Join([]string{cl.conditionLine(key), cl.putLine(swap), cl.putLine(put)}, "\n")
 	delete(cl.seen, key) // the same condition would not hold again
+
 	call := cl.r.now()
 	version, err := cl.commit(ctx, http.MethodPost, "/txn", body, "")
 	o := cl.r.wrote(err)
@@ -170,6 +175,7 @@ func (cl *httpClient) commit(ctx context.Context, method, path, content, conditi
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 		defer cancel()
 		result, text, _ := cl.request(ctx, cl.anyDB(), http.MethodGet, "/outcome/"+unknown.Token, "", "")
+
 		var known struct {
 			Applied bool
 			Version uint64
@@ -184,6 +190,7 @@ func (cl *httpClient) commit(ctx context.Context, method, path, content, conditi
 			}
 		}
 	}
+
 	if status == http.StatusNoContent {
 		return version, nil
 	}
@@ -224,8 +231,10 @@ func (w *eventReader) follow(ctx context.Context, db *skiff.DB, until uint64) er
 	if until == 0 {
 		ctx, cancel = context.WithTimeout(ctx, time.Second) // if idle, the next event can take 10 s
 	}
+
 	in, out := io.Pipe()
-	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/watch?state&prefix="+url.QueryEscape(string(w.r.key(""))), nil)
+	r := httptest.NewRequestWithContext(ctx, http.MethodGet,
+		"http://localhost/watch?state&prefix="+url.QueryEscape(string(w.r.key(""))), nil)
 	r.Header.Set("Last-Event-ID", w.last)
 	answer := &streamWriter{header: http.Header{}, status: http.StatusOK, body: out}
 	ended := make(chan struct{})
@@ -236,6 +245,7 @@ func (w *eventReader) follow(ctx context.Context, db *skiff.DB, until uint64) er
 		web.Handler(db, web.Options{}).ServeHTTP(answer, r)
 	}()
 	defer func() { cancel(); _ = in.Close(); <-ended }()
+
 	events := 0
 	for e := range eventsIn(in) {
 		if answer.status != http.StatusOK {
@@ -247,6 +257,7 @@ func (w *eventReader) follow(ctx context.Context, db *skiff.DB, until uint64) er
 			return nil
 		}
 	}
+
 	if ctx.Err() == nil {
 		w.r.answered(skiff.ErrUnreachable)
 	}
@@ -297,6 +308,7 @@ func (w *eventReader) see(e sentEvent) {
 		w.since, w.at, w.last = 0, 0, e.id
 		return
 	}
+
 	for _, c := range e.data.Changes {
 		if c.Deleted {
 			delete(w.page, c.Key)
@@ -304,10 +316,12 @@ func (w *eventReader) see(e sentEvent) {
 			w.page[c.Key] = c.Value
 		}
 	}
+
 	if e.data.Copy {
 		w.since, w.at = e.data.Version, e.data.Version
 		return
 	}
+
 	if len(e.data.Changes) > 0 && e.data.Version <= w.at {
 		w.r.failf("version %d comes after version %d", e.data.Version, w.at)
 	}
@@ -320,6 +334,7 @@ func (w *eventReader) see(e sentEvent) {
 			w.since = w.at
 		}
 	}
+
 	for _, c := range e.data.Changes {
 		if c.Value != "" && w.seen[c.Value] {
 			w.r.failf("version %d: %s comes again", e.data.Version, c.Value)
@@ -332,6 +347,7 @@ func (w *eventReader) see(e sentEvent) {
 func (h *overHTTP) check(ctx context.Context) {
 	h.t.Helper()
 	h.registers.check(ctx)
+
 	stats, err := h.nodes.Client().NodeStats(ctx)
 	if err != nil {
 		h.failf("statistics: %v", err)
@@ -347,6 +363,7 @@ func (h *overHTTP) check(ctx context.Context) {
 		h.failf("keys: %v", err)
 		return
 	}
+
 	for i, w := range h.watchers {
 		for ctx.Err() == nil && w.at < stats.AppliedIndex {
 			if w.follow(ctx, w.anyDB(), stats.AppliedIndex) != nil {
@@ -357,12 +374,14 @@ func (h *overHTTP) check(ctx context.Context) {
 			h.failf("watcher %d is at version %d, and the cluster at %d", i, w.at, stats.AppliedIndex)
 			continue
 		}
+
 		if !maps.Equal(w.page, state) {
 			h.failf("watcher %d shows %d keys, and there are %d", i, len(w.page), len(state))
 		}
 		for value, version := range h.versions {
 			if version > w.since && version <= w.at && !w.seen[value] {
-				h.failf("watcher %d has everything from version %d to %d, but not %s of version %d", i, w.since, w.at, value, version)
+				h.failf("watcher %d has everything from version %d to %d, but not %s of version %d",
+					i, w.since, w.at, value, version)
 			}
 		}
 	}

@@ -62,14 +62,17 @@ func (h *importHistory) record(run *importRun, rows int64, err error) {
 		h.wrote(nil)
 		return
 	}
+
 	failure, ok := errors.AsType[*bulk.Error](err)
 	if !ok {
 		h.failf("the run %s has failed without a bulk.Error: %v", run.prefix, err)
 		return
 	}
+
 	run.committed = failure.Committed
 	run.unknown = failure.Unknown
-	if _, hasWritten := errors.AsType[*skiff.Error](err); hasWritten { // otherwise the deadline came between two batches
+	// otherwise the deadline came between two batches
+	if _, hasWritten := errors.AsType[*skiff.Error](err); hasWritten {
 		h.wrote(failure.Err)
 	}
 }
@@ -81,6 +84,7 @@ func (h *importHistory) check(ctx context.Context) {
 		return
 	}
 	defer snapshot.Release()
+
 	versions := map[string]uint64{}
 	for row, err := range snapshot.ScanVersioned(ctx, util.BytesPrefix(h.key(""))) {
 		if err != nil {
@@ -89,6 +93,7 @@ func (h *importHistory) check(ctx context.Context) {
 		}
 		versions[string(row.Key)] = row.Version
 	}
+
 	for _, run := range h.runs {
 		h.checkRun(run, versions)
 	}
@@ -110,10 +115,12 @@ func (h *importHistory) checkRun(run *importRun, versions map[string]uint64) {
 		stored = append(stored, version)
 		delete(versions, key)
 	}
+
 	if !slices.IsSorted(stored) {
 		h.failf("out of order: the rows of %s have the versions %v", run.prefix, stored)
 	}
 	if n := int64(len(stored)); n != run.committed && n != run.committed+run.unknown {
-		h.failf("wrong prefix: %s has %d rows, but a client was told of %d, and possibly %d more", run.prefix, n, run.committed, run.unknown)
+		h.failf("wrong prefix: %s has %d rows, but a client was told of %d, and possibly %d more",
+			run.prefix, n, run.committed, run.unknown)
 	}
 }

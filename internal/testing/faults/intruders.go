@@ -52,11 +52,13 @@ func (s *intruders) begin(ctx context.Context) error {
 	if err := cluster.Grant(ctx, intruderRole, skiff.Rights{Read: own, Write: own}); err != nil {
 		return err
 	}
+
 	for n := range secrets {
 		if err := handle(s.nodes, n).WithContext(ctx).Put(s.secret(n), []byte("secret"), nil); err != nil {
 			return err
 		}
 	}
+
 	g := s.nodes.(interface {
 		Open
 		TLS(role string) *skiff.TLS
@@ -66,7 +68,10 @@ func (s *intruders) begin(ctx context.Context) error {
 		addresses = append(addresses, g.Address(i))
 	}
 	var err error
-	s.outside, err = skiff.Dial(ctx, addresses, skiff.DialOptions{Transport: g.Transport(intruderRole), TLS: g.TLS(intruderRole)})
+	s.outside, err = skiff.Dial(ctx, addresses, skiff.DialOptions{
+		Transport: g.Transport(intruderRole),
+		TLS:       g.TLS(intruderRole),
+	})
 	return err
 }
 
@@ -114,6 +119,7 @@ func (s *intruders) client(cl *client) (step func()) {
 		if cl.rnd.IntN(2) == 0 {
 			db = cl.anyDB().As(intruderRole).WithContext(ctx)
 		}
+
 		if cl.rnd.IntN(3) == 0 {
 			if err := db.Put(s.key("own/k"), nil, nil); errors.Is(err, skiff.ErrDenied) {
 				s.failf("its own key: %v", err)
@@ -122,6 +128,7 @@ func (s *intruders) client(cl *client) (step func()) {
 			}
 			return
 		}
+
 		a := attempts[cl.rnd.IntN(len(attempts))]
 		err := a.do(ctx, db, s.secret(cl.rnd.IntN(secrets)))
 		if err == nil || errors.Is(err, leveldb.ErrNotFound) || errors.Is(err, skiff.ErrConflict) {

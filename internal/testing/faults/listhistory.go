@@ -72,6 +72,7 @@ func (h *listHistory) index() {
 			}
 		}
 	}
+
 	for i, txn := range h.txns {
 		for list, numbers := range txn.appends() {
 			if txn.outcome == applied && !slices.Contains(h.lists[list], numbers[0]) {
@@ -102,11 +103,13 @@ func (h *listHistory) externalReads(txn listTxn) (reads []listOp) {
 			own[op.list] = append(own[op.list], op.number)
 			continue
 		}
+
 		before := len(op.read) - len(own[op.list])
 		if before < 0 || !slices.Equal(op.read[before:], own[op.list]) {
 			h.report("internal", "%s does not see its own appends", txn)
 			continue
 		}
+
 		list := op.read[:before]
 		if first, again := found[op.list]; again && !slices.Equal(first, list) {
 			h.report("internal", "list %d changes under %s", op.list, txn)
@@ -127,6 +130,7 @@ func (h *listHistory) checkReads() {
 			h.checkPartial(r.list, r.read)
 		}
 	}
+
 	for list, numbers := range h.lists {
 		seen := map[int]bool{}
 		for _, n := range numbers {
@@ -171,6 +175,7 @@ func (h *listHistory) connect() {
 			}
 		}
 	}
+
 	for i, reads := range h.reads {
 		if h.txns[i].outcome != applied && !h.seen(i) {
 			continue
@@ -184,6 +189,7 @@ func (h *listHistory) connect() {
 			}
 		}
 	}
+
 	h.connectInTime()
 }
 
@@ -222,6 +228,7 @@ func (h *listHistory) connectInTime() {
 		}
 	}
 	slices.SortFunc(returned, func(a, b int) int { return cmp.Compare(h.txns[a].end, h.txns[b].end) })
+
 	moment := func(i int) int { return len(h.txns) + i }
 	for i, txn := range returned {
 		h.graph.add(txn, moment(i), realTime)
@@ -229,6 +236,7 @@ func (h *listHistory) connectInTime() {
 			h.graph.add(moment(i-1), moment(i), realTime)
 		}
 	}
+
 	for i, txn := range h.txns {
 		if txn.call == 0 || txn.outcome == notApplied {
 			continue

@@ -52,6 +52,7 @@ func (l *lists) draw(rnd *rand.Rand) listOp {
 		*slot = l.count
 		l.length[*slot] = 1
 	}
+
 	if rnd.IntN(2) == 0 {
 		return listOp{list: *slot}
 	}
@@ -69,10 +70,12 @@ func (l *lists) step(cl *client) {
 	if lone >= 0 {
 		plan = plan[lone : lone+1]
 	}
+
 	a, db := l.attempt(plan...), cl.db()
 	if a.stale = cl.rnd.IntN(8) == 0; a.stale {
 		db = db.WithConsistency(skiff.StaleReads)
 	}
+
 	ctx, cancel := cl.opContext()
 	defer cancel()
 	switch {
@@ -107,6 +110,7 @@ func (a *listAttempt) run(tx keyTx) (err error) {
 	a.record(notApplied) // the previous run had a conflict
 	a.done, a.call = nil, a.again
 	defer func() { a.again, a.err = a.l.now(), err }()
+
 	for _, op := range a.plan {
 		if op.number == 0 {
 			op.read, err = a.l.readList(tx, op.list)
@@ -158,6 +162,7 @@ func (a *listAttempt) record(o outcome) {
 	if len(a.done) == 0 {
 		return
 	}
+
 	txn := listTxn{ops: a.done, outcome: o, call: a.call, end: a.l.now()}
 	var reads []listOp
 	own := txn.appends()
@@ -166,6 +171,7 @@ func (a *listAttempt) record(o outcome) {
 			reads = append(reads, op)
 		}
 	}
+
 	a.l.mu.Lock()
 	defer a.l.mu.Unlock()
 	if o != applied || len(own) == 0 {
@@ -196,6 +202,7 @@ func (l *lists) readList(tx keyTx, list int) (numbers []int, err error) {
 		}
 		return numbers, it.Error()
 	}
+
 	value, err := l.get(tx, list)
 	if err == leveldb.ErrNotFound {
 		return nil, nil
@@ -225,6 +232,7 @@ func (l *lists) countKeys(tx keyTx, list int) (length int, err error) {
 	if list%2 == 0 {
 		newIterator = tx.NewIterator
 	}
+
 	it := newIterator(util.BytesPrefix(l.list(list)))
 	defer it.Release()
 	for it.Next() {
@@ -281,6 +289,7 @@ func (l *lists) check(ctx context.Context) {
 		}
 		a.end(reading, err)
 	})
+
 	for _, anomaly := range checkSerializable(l.txns) {
 		l.failf("%s", anomaly)
 	}

@@ -78,6 +78,7 @@ func Begin(t testing.TB, nodes Nodes, o LoadOptions) *Load {
 	if o.Clients == 0 {
 		o.Clients = 3
 	}
+
 	l.working, l.stop = context.WithCancel(context.Background())
 	ctx, cancel := context.WithTimeout(l.working, opTimeout)
 	defer cancel()
@@ -97,13 +98,20 @@ func Begin(t testing.TB, nodes Nodes, o LoadOptions) *Load {
 func (l *Load) run(o LoadOptions) {
 	for i, p := range l.parts {
 		for id := range o.Clients {
-			cl := &client{nodes: l.nodes, id: id, home: id, leases: o.Leases, rnd: rand.New(rand.NewPCG(o.Seed, uint64(i<<32|id)))}
+			cl := &client{
+				nodes:  l.nodes,
+				id:     id,
+				home:   id,
+				leases: o.Leases,
+				rnd:    rand.New(rand.NewPCG(o.Seed, uint64(i<<32|id))),
+			}
 			step := p.work.client(cl)
 			l.clients.Go(func() {
 				waits := l.availability.enter(fmt.Sprintf("client %d of %s", id, p.scope.name), cl)
 				defer l.availability.leave(waits)
 				cl.served = func() { l.availability.served(waits) }
 				cl.attempted = func() { l.availability.attempted(waits) }
+
 				for l.working.Err() == nil && l.takeStep(p.scope) {
 					before := l.responses(p.scope)
 					step()
@@ -202,6 +210,7 @@ func (l *Load) failf(format string, args ...any) {
 	l.failures++
 	n := l.failures
 	l.mu.Unlock()
+
 	switch {
 	case n < maxFailures:
 		l.t.Errorf(format, args...)
@@ -224,12 +233,14 @@ func (l *Load) End() {
 	l.t.Helper()
 	l.until(func() bool { return !l.idle() })
 	l.Stop()
+
 	ctx, cancel := context.WithTimeout(context.Background(), 2*opTimeout)
 	defer cancel()
 	for _, p := range l.parts {
 		p.work.check(ctx)
 	}
 	l.compareReplicas(ctx)
+
 	err := l.clear()
 	if errors.Is(err, skiff.ErrNoSpace) {
 		time.Sleep(time.Second) // the longest that the leader relies on a report of full disks
@@ -291,12 +302,14 @@ func (l *Load) compareReplicas(ctx context.Context) {
 			case sum.Index > first.Index: // an abandoned write was applied late
 				first, again = sum, true
 			case sum.Index == first.Index && sum.Sum != first.Sum:
-				l.failf("states differ at index %d: %s has %s, %s has %s", sum.Index, first.Address, first, sum.Address, sum)
+				l.failf("states differ at index %d: %s has %s, %s has %s",
+					sum.Index, first.Address, first, sum.Address, sum)
 			case sum.Index < first.Index:
 				again = true
 			}
 		})
 	}
+
 	if again {
 		l.failf("nodes do not come to one index")
 	}

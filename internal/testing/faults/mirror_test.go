@@ -35,8 +35,14 @@ func TestMirrorUnderFaults(t *testing.T) {
 		})
 		from, to := skifftest.New(t, 3, little, skifftest.WithSeed(seed)), skifftest.New(t, 3, little, skifftest.WithSeed(seed+1))
 		m := &mirrorTest{
-			t: t, from: from, to: to, reinstalled: skifftest.New(t, 1),
-			source: from.Client(), target: to.Client(), staging: skifftest.New(t, 1).Client(), compared: make(chan struct{}),
+			t:           t,
+			from:        from,
+			to:          to,
+			reinstalled: skifftest.New(t, 1),
+			source:      from.Client(),
+			target:      to.Client(),
+			staging:     skifftest.New(t, 1).Client(),
+			compared:    make(chan struct{}),
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

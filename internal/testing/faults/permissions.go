@@ -88,12 +88,14 @@ func (p *permissions) change(cl *client, op permissionOp) {
 	if op.granted {
 		change = skiff.Cluster.Grant
 	}
+
 	op.term = p.stableTerm(ctx)
 	op.call = p.now()
 	if change(cl.db().Cluster(), ctx, granteeRole, skiff.Rights{Read: [][]byte{p.prefixOf(op.permission)}}) == nil {
 		op.end = p.now()
 		p.wrote(nil)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.changes = append(p.changes, op)
@@ -107,10 +109,18 @@ func (p *permissions) read(cl *client, permission int) {
 	if cl.rnd.IntN(2) == 0 {
 		isGranted = isReadable
 	}
+
 	call := p.now()
 	granted, err := isGranted(ctx, cl.anyDB(), p.prefixOf(permission))
 	if p.answered(err) {
-		p.recordRead(permissionOp{client: cl.id, permission: permission, granted: granted, call: call, end: p.now(), term: p.stableTerm(ctx)})
+		p.recordRead(permissionOp{
+			client:     cl.id,
+			permission: permission,
+			granted:    granted,
+			call:       call,
+			end:        p.now(),
+			term:       p.stableTerm(ctx),
+		})
 	}
 }
 
@@ -178,6 +188,7 @@ func (p *permissions) check(ctx context.Context) {
 	if result, info := checkPermissions(p.changes, p.reads, p.now()); result != porcupine.Ok {
 		p.failf("not linearizable (%s), see %s", result, visualize(info))
 	}
+
 	var all skiff.Rights
 	for permission := range p.count {
 		all.Read = append(all.Read, p.prefixOf(permission))
@@ -196,6 +207,7 @@ func (p *permissions) readAll(ctx context.Context, node int, db *skiff.DB) {
 	}
 	op.end = p.now()
 	op.term = p.stableTerm(ctx)
+
 	for permission := range p.count {
 		op.permission = permission
 		op.granted = granted[string(p.prefixOf(permission))]
@@ -212,6 +224,7 @@ func checkPermissions(changes, reads []permissionOp, end int64) (porcupine.Check
 		changesOf[change.permission] = append(changesOf[change.permission], change)
 		ops = append(ops, change.asRegister(writeRegister))
 	}
+
 	for _, read := range reads {
 		if !slices.ContainsFunc(changesOf[read.permission], read.maySeeCopyOf) {
 			ops = append(ops, read.asRegister(readRegister))
@@ -233,7 +246,10 @@ func (op permissionOp) asRegister(action registerAction) porcupine.Operation {
 		value = "granted"
 	}
 	return porcupine.Operation{
-		ClientId: op.client, Call: op.call, Return: op.end,
-		Input: registerInput{action: action, key: op.permission, value: value}, Output: registerOutput{value: value},
+		ClientId: op.client,
+		Call:     op.call,
+		Return:   op.end,
+		Input:    registerInput{action: action, key: op.permission, value: value},
+		Output:   registerOutput{value: value},
 	}
 }

@@ -102,7 +102,10 @@ func (cl *registerClient) readPresence(ctx context.Context, db *skiff.DB, key in
 		return
 	}
 	cl.r.record(porcupine.Operation{
-		ClientId: cl.as, Call: call, Return: cl.r.now(),
-		Input: registerInput{action: hasRegister, key: key}, Output: registerOutput{present: present},
+		ClientId: cl.as,
+		Call:     call,
+		Return:   cl.r.now(),
+		Input:    registerInput{action: hasRegister, key: key},
+		Output:   registerOutput{present: present},
 	})
 }

@@ -96,6 +96,7 @@ func (cl *registerClient) step() {
 	ctx, cancel := cl.opContext()
 	defer cancel()
 	db := cl.db().WithContext(ctx)
+
 	switch p := cl.rnd.IntN(100); {
 	case p < 15:
 		cl.get(cl.maybeLease(db), key)
@@ -112,6 +113,7 @@ func (cl *registerClient) step() {
 	default:
 		cl.swap(ctx, db, key)
 	}
+
 	if cl.rnd.IntN(3) == 0 {
 		cl.readElsewhere(key)
 	}
@@ -158,8 +160,11 @@ func (r *registers) recordRead(client, key int, call int64, value string, err er
 		return
 	}
 	r.record(porcupine.Operation{
-		ClientId: client, Call: call, Return: r.now(),
-		Input: registerInput{action: readRegister, key: key}, Output: registerOutput{value: value},
+		ClientId: client,
+		Call:     call,
+		Return:   r.now(),
+		Input:    registerInput{action: readRegister, key: key},
+		Output:   registerOutput{value: value},
 	})
 }
 
@@ -179,21 +184,23 @@ func (cl *registerClient) getVersioned(ctx context.Context, db *skiff.DB, key in
 func (cl *registerClient) swap(ctx context.Context, db *skiff.DB, key int) {
 	seen, name, value := cl.seen[key], cl.r.register(key), cl.next()
 	var version uint64
-	swapped := cl.write(registerInput{action: swapRegister, key: key, expect: seen.value, value: value}, func() (err error) {
-		switch {
-		case cl.usesTable():
-			version, err = rawTable(db).CompareAndSwap(ctx, name, seen.version, []byte(value))
-		case seen.version == 0 && cl.rnd.IntN(2) == 0:
-			version, err = db.PutIfAbsent(ctx, name, []byte(value))
-		case seen.version != 0 && cl.rnd.IntN(2) == 0:
-			var b leveldb.Batch
-			b.Put(name, []byte(value))
-			version, err = db.WriteIf(ctx, &b, skiff.IfValue(name, []byte(seen.value)))
-		default:
-			version, err = db.CompareAndSwap(ctx, name, seen.version, []byte(value))
-		}
-		return err
-	})
+	swapped := cl.write(registerInput{action: swapRegister, key: key, expect: seen.value, value: value},
+		func() (err error) {
+			switch {
+			case cl.usesTable():
+				version, err = rawTable(db).CompareAndSwap(ctx, name, seen.version, []byte(value))
+			case seen.version == 0 && cl.rnd.IntN(2) == 0:
+				version, err = db.PutIfAbsent(ctx, name, []byte(value))
+			case seen.version != 0 && cl.rnd.IntN(2) == 0:
+				var b leveldb.Batch
+				b.Put(name, []byte(value))
+				version, err = db.WriteIf(ctx, &b, skiff.IfValue(name, []byte(seen.value)))
+			default:
+				version, err = db.CompareAndSwap(ctx, name, seen.version, []byte(value))
+			}
+			return err
+		})
+
 	if swapped {
 		cl.r.checkVersion(value, version)
 		cl.seen[key] = versioned{value, version}
@@ -243,6 +250,7 @@ func (r *registers) check(ctx context.Context) {
 			}
 		}
 	})
+
 	result, info := checkRegisters(r.ops, r.now())
 	if result == porcupine.Ok {
 		return

@@ -46,6 +46,7 @@ func Run(t testing.TB, c Cluster, o RunOptions) {
 	if o.Unit == 0 {
 		o.Unit = 150 * time.Millisecond
 	}
+
 	r := &run{t: t, cluster: c, options: o, start: time.Now(), lastProgress: time.Now(), operations: map[string]int{}}
 	possible := nemesis.Possible(c, o.Faults)
 	if len(possible) == 0 {
@@ -54,6 +55,7 @@ func Run(t testing.TB, c Cluster, o RunOptions) {
 	r.schedule = nemesis.NewSchedule(o.Seed, possible)
 	r.nemesis = &nemesis.Nemesis{System: c, Unit: o.Unit, Log: r.log, Wrong: t.Errorf}
 	defer r.report()
+
 	for r.more() {
 		r.round()
 	}
@@ -78,7 +80,8 @@ type run struct {
 }
 
 func (r *run) log(format string, args ...any) {
-	r.roundLog = append(r.roundLog, fmt.Sprintf("%8v ", time.Since(r.start).Round(time.Millisecond))+fmt.Sprintf(format, args...))
+	r.roundLog = append(r.roundLog,
+		fmt.Sprintf("%8v ", time.Since(r.start).Round(time.Millisecond))+fmt.Sprintf(format, args...))
 }
 
 // more reports whether to inject another fault.
@@ -92,14 +95,22 @@ func (r *run) round() {
 	r.rounds++
 	r.roundLog = nil
 	r.log("round %d", r.rounds)
+
 	load := Begin(r.t, r.cluster, LoadOptions{
-		Seed: r.options.Seed + uint64(r.rounds), Workloads: r.options.Workloads, Clients: r.options.Clients,
-		Prefix: fmt.Sprintf("round %d/", r.rounds), Tally: &r.tally, Rest: r.options.Rest, Leases: r.options.Leases,
+		Seed:      r.options.Seed + uint64(r.rounds),
+		Workloads: r.options.Workloads,
+		Clients:   r.options.Clients,
+		Prefix:    fmt.Sprintf("round %d/", r.rounds),
+		Tally:     &r.tally,
+		Rest:      r.options.Rest,
+		Leases:    r.options.Leases,
 	})
 	defer load.Stop()
+
 	load.Await(5 * len(load.parts))
 	r.injectFaults(load)
 	load.End()
+
 	for workload, n := range load.Operations() {
 		r.operations[workload] += n
 	}
@@ -131,10 +142,12 @@ func (r *run) step(ctx context.Context, load *Load, s nemesis.Step) {
 		r.nemesis.Do(ctx, s)
 		return
 	}
+
 	longestAllowed := limit + historyGrace(s.Spares())
 	s.Hold = max(s.Hold, 1+int(longestAllowed/r.options.Unit))
 	load.availability.reset(s.Lossy())
 	r.nemesis.Do(ctx, s)
+
 	longest, err := load.availability.check(s.Spares(), limit)
 	r.wait = max(r.wait, longest)
 	if err != nil {
@@ -149,7 +162,8 @@ func (r *run) measureHeap() {
 	runtime.ReadMemStats(&m)
 	r.heap = max(r.heap, m.HeapAlloc)
 	if r.options.MaxHeap > 0 && m.HeapAlloc > r.options.MaxHeap {
-		r.t.Errorf("the heap is %d MB after round %d, and shall be %d", m.HeapAlloc>>20, r.rounds, r.options.MaxHeap>>20)
+		r.t.Errorf("the heap is %d MB after round %d, and shall be %d",
+			m.HeapAlloc>>20, r.rounds, r.options.MaxHeap>>20)
 	}
 }
 

@@ -46,9 +46,11 @@ func checkSets(elements []*setElement, reads []setRead) (wrong []string) {
 				wrong = append(wrong, fmt.Sprintf("garbage: %d is in set %d, and nobody added it", id, r.set))
 			}
 		}
+
 		for id := r.set * setSize; id < min((r.set+1)*setSize, len(elements)); id++ {
 			if problem := elements[id].problem(times[id], first[id], r); problem != "" {
-				wrong = append(wrong, fmt.Sprintf("%s: %d, of %+v, in a read from %d to %d", problem, id, *elements[id], r.call, r.end))
+				wrong = append(wrong, fmt.Sprintf("%s: %d, of %+v, in a read from %d to %d",
+					problem, id, *elements[id], r.call, r.end))
 			}
 		}
 	}

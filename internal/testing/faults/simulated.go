@@ -23,8 +23,11 @@ func TinyTables(i int, o *skiff.Options) {
 	o.StateOptions = storage.Defaults()
 	if i%2 == 1 {
 		o.StateOptions = &opt.Options{
-			WriteBuffer: 64 << 10, CompactionTableSize: 64 << 10, CompactionTotalSize: 16 << 10, MaxManifestFileSize: 1,
-			BlockCacher: o.StateOptions.BlockCacher,
+			WriteBuffer:         64 << 10,
+			CompactionTableSize: 64 << 10,
+			CompactionTotalSize: 16 << 10,
+			MaxManifestFileSize: 1,
+			BlockCacher:         o.StateOptions.BlockCacher,
 		}
 	}
 	o.StateOptions.BlockCacheCapacity = 1 << 20
@@ -73,6 +76,7 @@ func Shake(t testing.TB, c *skifftest.Cluster, seed uint64, d time.Duration) {
 	defer cancel()
 	s := Delayed{c, Delay()}
 	s.Heal()
+
 	const heartbeatTimeout = 100 * time.Millisecond // that of skifftest
 	n := nemesis.Nemesis{System: s, Unit: heartbeatTimeout, Log: t.Logf, Wrong: t.Errorf}
 	n.Run(ctx, nemesis.NewSchedule(seed, nemesis.Possible(s, nemesis.All())))

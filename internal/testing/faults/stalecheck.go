@@ -44,6 +44,7 @@ func checkStale(writes []versionedWrite, sessions []*staleSession) (wrong []stri
 	for _, h := range history {
 		slices.SortFunc(h, func(a, b versionedWrite) int { return cmp.Compare(a.version, b.version) })
 	}
+
 	for _, s := range sessions {
 		at := uint64(0)
 		for _, r := range s.reads {
@@ -62,7 +63,9 @@ func checkStale(writes []versionedWrite, sessions []*staleSession) (wrong []stri
 
 // latest returns the version of the last write up to an index, or 0.
 func latest(history []versionedWrite, index uint64) uint64 {
-	n, found := slices.BinarySearchFunc(history, index, func(w versionedWrite, index uint64) int { return cmp.Compare(w.version, index) })
+	n, found := slices.BinarySearchFunc(history, index, func(w versionedWrite, index uint64) int {
+		return cmp.Compare(w.version, index)
+	})
 	switch {
 	case found:
 		return index

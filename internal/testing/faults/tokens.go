@@ -81,6 +81,7 @@ func (w *trackedWrite) write(ctx context.Context, db *skiff.DB, token skiff.Toke
 	case "update":
 		return 0, db.Update(ctx, func(tx *skiff.Tx) error { return tx.Put(w.key, nil) })
 	}
+
 	var b leveldb.Batch
 	b.Put(w.key, nil)
 	var conditions []skiff.Condition
@@ -103,6 +104,7 @@ func (tr *tokenHistory) step(cl *client) {
 	tr.writes = append(tr.writes, w)
 	w.key = tr.key(fmt.Sprintf("%d.", len(tr.writes)))
 	tr.mu.Unlock()
+
 	ctx, cancel := cl.opContext()
 	defer cancel()
 	if cl.rnd.IntN(2) == 0 {
@@ -111,6 +113,7 @@ func (tr *tokenHistory) step(cl *client) {
 	}
 	version, err := w.write(ctx, cl.db(), "")
 	tr.record(w, "write", version, err)
+
 	if w.token != "" {
 		tr.ask(cl, w)
 	}
@@ -125,6 +128,7 @@ func (tr *tokenHistory) record(w *trackedWrite, question string, version uint64,
 		w.answers = append(w.answers, a)
 		return
 	}
+
 	var e *skiff.Error
 	if !errors.As(err, &e) || e.Token == "" || w.token != "" && w.token != e.Token {
 		tr.failf("%s: no token for what had %q: %v", question, w.token, err)
@@ -148,6 +152,7 @@ func (tr *tokenHistory) ask(cl *client, w *trackedWrite) {
 			tr.forge(ctx, db, w.token)
 		})
 	}
+
 	for range 2 * cl.rnd.IntN(2) {
 		db, repeat := cl.anyDB(), w.kind.repeatable && cl.rnd.IntN(2) == 0
 		ctx, cancel := cl.opContext()
@@ -178,6 +183,7 @@ func (tr *tokenHistory) forge(ctx context.Context, db *skiff.DB, token skiff.Tok
 		tr.failf("the token %q has no number: %v", token, err)
 		return
 	}
+
 	parts[2] = strconv.FormatUint(number+1, 10)
 	if _, err := db.Resolve(ctx, skiff.Token(strings.Join(parts, "-"))); tr.wrote(err) != unknown {
 		tr.failf("the token %q, changed to name the next write, tells the outcome of that: %v", token, err)
@@ -199,6 +205,7 @@ func (tr *tokenHistory) check(ctx context.Context) {
 			asking.Wait()
 		}
 	})
+
 	tr.everywhere(func(node int, db *skiff.DB) {
 		there, err := tr.read(ctx, db)
 		if err != nil {
@@ -243,11 +250,13 @@ func (w *trackedWrite) validate(versions []uint64) string {
 		case a.outcome == notApplied && len(versions) > 0:
 			return fmt.Sprintf("a client was told that it was not applied: got stored versions %d, want none", versions)
 		case a.outcome == applied && len(versions) != 1:
-			return fmt.Sprintf("a client was told that it was applied: got stored versions %d, want exactly one", versions)
+			return fmt.Sprintf("a client was told that it was applied: got stored versions %d, want exactly one",
+				versions)
 		case a.outcome == applied && a.version != 0 && a.version != versions[0]:
 			return fmt.Sprintf("it has version %d, want %d, which a client was told", versions[0], a.version)
 		}
 	}
+
 	if len(versions) > 1 {
 		return fmt.Sprintf("got stored versions %d, want at most one", versions)
 	}

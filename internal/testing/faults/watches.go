@@ -52,6 +52,7 @@ func (w *watches) client(cl *client) (step func()) {
 	cl.watches = true
 	f := &watcher{client: cl, w: w, numbers: map[string]int{}}
 	w.watchers = append(w.watchers, f)
+
 	return func() {
 		ctx, cancel := cl.opContext()
 		defer cancel()
@@ -78,6 +79,7 @@ func (f *watcher) count(ctx context.Context) {
 			failedRead = err
 			return err
 		}
+
 		n, _ := strconv.Atoi(string(value)) // 0 if the key is absent
 		written = int64(n) + 1
 		next := strconv.AppendInt(nil, written, 10)
@@ -87,8 +89,10 @@ func (f *watcher) count(ctx context.Context) {
 		f.w.answered(failedRead)
 		return
 	}
+
 	f.w.committed(err)
-	for before := f.w.acknowledged[i].Load(); err == nil && before < written && !f.w.acknowledged[i].CompareAndSwap(before, written); {
+	for before := f.w.acknowledged[i].Load(); err == nil && before < written &&
+		!f.w.acknowledged[i].CompareAndSwap(before, written); {
 		before = f.w.acknowledged[i].Load()
 	}
 }
@@ -112,10 +116,13 @@ func (f *watcher) follow(ctx context.Context, db *skiff.DB, until uint64) error 
 		most, pause = 200, time.Duration(f.rnd.IntN(5))*time.Millisecond
 	}
 	var since [countedPairs]int64 // values acknowledged at the previous progress notification
-	for c, err := range db.Watch(ctx, util.BytesPrefix(f.w.key("")), skiff.After(f.cursor), skiff.WithState(), skiff.ProgressEvery(100*time.Millisecond)) {
+
+	for c, err := range db.Watch(ctx, util.BytesPrefix(f.w.key("")),
+		skiff.After(f.cursor), skiff.WithState(), skiff.ProgressEvery(100*time.Millisecond)) {
 		if err == nil || errors.Is(err, skiff.ErrCompacted) {
 			f.served()
 		}
+
 		switch {
 		case errors.Is(err, skiff.ErrCompacted):
 			f.cursor = "" // the next watch starts with an initial snapshot
@@ -131,6 +138,7 @@ func (f *watcher) follow(ctx context.Context, db *skiff.DB, until uint64) error 
 			f.cursor, f.copied = c.Cursor, 0
 			f.see(c)
 		}
+
 		if len(c.Changes) > 0 {
 			commits++
 		} else {
@@ -140,11 +148,13 @@ func (f *watcher) follow(ctx context.Context, db *skiff.DB, until uint64) error 
 			f.checkProgress(c, since)
 			since = f.w.latest()
 		}
+
 		time.Sleep(pause)
 		if until > 0 && c.Version >= until && !c.Stale || until == 0 && (commits > most || marks > most/10) {
 			break
 		}
 	}
+
 	if !f.w.answered(failure) {
 		return failure
 	}
@@ -169,6 +179,7 @@ func (f *watcher) see(c skiff.Commit) {
 		}
 		f.numbers[key] = n
 	}
+
 	for i := range countedPairs {
 		if a, b := f.numbers[fmt.Sprint("a-", i)], f.numbers[fmt.Sprint("b-", i)]; a != b {
 			f.w.failf("version %d divides pair %d: %d and %d", c.Version, i, a, b)
@@ -202,9 +213,11 @@ func (w *watches) check(ctx context.Context) {
 		w.failf("statistics: %v", err)
 		return
 	}
+
 	for i, f := range w.watchers {
 		for f.follow(ctx, f.anyDB(), stats.AppliedIndex) == nil && f.cursor == "" {
 		}
+
 		for pair := range countedPairs {
 			key := fmt.Sprint("a-", pair)
 			value, err := view.Get(w.key(key), nil)

@@ -89,6 +89,7 @@ func (s *scope) recordResult(class class, err error) outcome {
 	if !known {
 		s.failf("the %s has an error of no known kind: %v", class, err)
 	}
+
 	s.tally.count(class, kind)
 	switch {
 	case o == applied:
@@ -109,6 +110,7 @@ const retryPause = 5 * time.Millisecond
 
 // isNodeDown reports whether an error means that the node cannot serve.
 func isNodeDown(err error) bool {
-	return slices.ContainsFunc([]error{skiff.ErrNotRunning, skiff.ErrFailed, skiff.ErrNodeRemoved, skiff.ErrNodeReplaced, skiff.ErrNotMember},
+	return slices.ContainsFunc(
+		[]error{skiff.ErrNotRunning, skiff.ErrFailed, skiff.ErrNodeRemoved, skiff.ErrNodeReplaced, skiff.ErrNotMember},
 		func(kind error) bool { return errors.Is(err, kind) })
 }
