@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-var release = flag.Bool("golden.release", false, "add what a new release offers to the lists of what released versions offer")
+var release = flag.Bool("golden.release", false,
+	"add what a new release offers to the lists of what released versions offer")
 
 // Released fails the test if a line of file is missing from offered. Each line is something that
 // users of a released version rely on, such as the name of a flag or a metric. Anything not in the
@@ -21,6 +22,7 @@ func Released(t *testing.T, file string, offered []string) {
 	if err != nil && (!*release || !errors.Is(err, fs.ErrNotExist)) {
 		t.Fatal(err)
 	}
+
 	var gone []string
 	for line := range strings.Lines(string(content)) {
 		if line = strings.TrimSuffix(line, "\n"); !slices.Contains(offered, line) {
@@ -32,6 +34,7 @@ func Released(t *testing.T, file string, offered []string) {
 			"Keep it as it is in %s, and add what is new beside it. What nobody should use any more is deprecated, not removed.",
 			strings.Join(gone, "\n"), file)
 	}
+
 	if *release {
 		slices.Sort(offered)
 		all := strings.Join(slices.Compact(offered), "\n") + "\n"
