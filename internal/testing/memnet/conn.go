@@ -47,7 +47,9 @@ func (n *Network) newConn(h *host) *conn {
 func (n *Network) newStream(source, target *conn) *stream {
 	p := n.path(source.host.name, target.host.name)
 	return &stream{
-		path: p, source: source, target: target,
+		path:   p,
+		source: source,
+		target: target,
 		random: rand.New(rand.NewPCG(p.random.Uint64(), p.random.Uint64())),
 	}
 }
@@ -96,20 +98,24 @@ func (c *conn) Write(b []byte) (written int, err error) {
 	c.network.mu.Lock()
 	defer c.network.mu.Unlock()
 	c.network.callOnWrite(c.out.path, len(b))
+
 	if err := c.await(func() bool { return !c.writer && c.canWrite() }); err != nil {
 		return 0, c.failure("write", err)
 	}
+
 	c.writer = true
 	defer func() {
 		c.writer = false
 		c.writing.Broadcast()
 	}()
+
 	if c.stuck = c.stuck || c.tooLarge(len(b)); c.stuck {
 		return len(b), nil
 	}
 	if c.exceeds(len(b)) {
 		c.abort()
 	}
+
 	for {
 		if err := c.await(c.canWrite); err != nil {
 			return written, c.failure("write", err)

@@ -22,6 +22,7 @@ func (n *Network) dial(ctx context.Context, from, address string) (*conn, error)
 		if err != nil {
 			return nil, err
 		}
+
 		took, lost := n.roundTrip(from, to)
 		if lost {
 			took = timeout
@@ -33,6 +34,7 @@ func (n *Network) dial(ctx context.Context, from, address string) (*conn, error)
 		if lost {
 			continue
 		}
+
 		if c, err := n.establish(from, address); c != nil || err != nil {
 			return c, err
 		}
@@ -59,6 +61,7 @@ func (n *Network) awaitRoute(ctx context.Context, from, address string) (host st
 		default:
 			return far.name, nil
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -105,6 +108,7 @@ func (n *Network) establish(from, address string) (*conn, error) {
 	if err := n.path(from, l.host.name).dialErr; err != nil {
 		return nil, err
 	}
+
 	c, far := n.connect(near, l.host)
 	far.accepted = true
 	l.backlog = append(l.backlog, far)

@@ -67,6 +67,7 @@ func (p *path) transmit(bytes int, at time.Time) time.Time {
 func (p *path) relink() {
 	now := time.Now()
 	streams := p.network.streamsOver(p)
+
 	type waiting struct {
 		stream *stream
 		packet *packet
@@ -80,6 +81,7 @@ func (p *path) relink() {
 		}
 	}
 	slices.SortStableFunc(queue, func(a, b waiting) int { return a.packet.sent.Compare(b.packet.sent) })
+
 	p.busy = now
 	for _, w := range queue {
 		w.stream.schedule(w.packet, now)

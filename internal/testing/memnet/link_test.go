@@ -350,7 +350,12 @@ func TestStreamsArriveIntact(t *testing.T) {
 			duration := func() time.Duration { return time.Duration(some(float64(100 * ms))) }
 			change := func() {
 				n.SetLink("a", "b", memnet.Link{
-					Delay: duration(), Jitter: duration(), Drop: some(0.2), Duplicate: some(1), Reorder: some(1), Bandwidth: int(some(1 << 20)),
+					Delay:     duration(),
+					Jitter:    duration(),
+					Drop:      some(0.2),
+					Duplicate: some(1),
+					Reorder:   some(1),
+					Bandwidth: int(some(1 << 20)),
 				})
 			}
 			sent := make([]byte, 1<<20)
