@@ -136,8 +136,8 @@ func Possible(s System, faults []Fault) (possible []Fault) {
 
 // All returns all faults of this package.
 func All() []Fault {
-	return slices.Concat(NodeFaults(), NetworkFaults(), LeadershipFaults(), MemberFaults(), OperatorFaults(), GrayFaults(),
-		SlowMemberFaults(), DelayFaults())
+	return slices.Concat(NodeFaults(), NetworkFaults(), LeadershipFaults(), MemberFaults(),
+		OperatorFaults(), GrayFaults(), SlowMemberFaults(), DelayFaults())
 }
 
 // implements reports whether a system implements T.

@@ -9,11 +9,25 @@ func GrayFaults() []Fault {
 	return []Fault{
 		{Name: "all disks are nearly full", Kind: OnNodes, Possible: implements[Gray], Begin: nearlyFull},
 		{Name: "a follower's disk hangs", Kind: OnNodes, Long: true, Possible: implements[Gray], Begin: hangingDisk},
-		{Name: "the leader's MTU is too small", Kind: OnNetwork, Long: true, Possible: implements[Gray], Begin: smallMTU},
-		{Name: "a replica is corrupt", Kind: OnNodes, Possible: repairable, Begin: func(s *Scene) func() { return s.corrupt(s.anyNode()) }},
-		{Name: "two replicas are corrupt", Kind: OnNodes, Alone: true, Possible: repairable, Begin: func(s *Scene) func() {
-			return s.corrupt(s.all()[:2]...)
+		{
+			Name:     "the leader's MTU is too small",
+			Kind:     OnNetwork,
+			Long:     true,
+			Possible: implements[Gray],
+			Begin:    smallMTU,
+		},
+		{Name: "a replica is corrupt", Kind: OnNodes, Possible: repairable, Begin: func(s *Scene) func() {
+			return s.corrupt(s.anyNode())
 		}},
+		{
+			Name:     "two replicas are corrupt",
+			Kind:     OnNodes,
+			Alone:    true,
+			Possible: repairable,
+			Begin: func(s *Scene) func() {
+				return s.corrupt(s.all()[:2]...)
+			},
+		},
 	}
 }
 
@@ -60,6 +74,7 @@ func (s *Scene) corrupt(nodes ...int) func() {
 	for _, i := range nodes {
 		gray.Corrupt(i)
 	}
+
 	return func() {
 		for _, i := range nodes {
 			for try := 0; !gray.StartRepairing(i); try++ {

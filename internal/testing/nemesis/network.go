@@ -9,6 +9,7 @@ func NetworkFaults() []Fault {
 		networkFault("a follower is alone", func(s *Scene) { s.split(s.other()) }),
 		networkFault("halves", func(s *Scene) { s.split(s.all()[:len(s.Members())/2]...) }),
 		networkFault("a ring", ring),
+
 		// The leader receives proposals and read requests, but its replies are lost. So the
 		// requests that are retried later have already been applied.
 		networkFault("answers of the leader are lost", func(s *Scene) { s.Cut(s.leader(), s.other()) }),
@@ -24,13 +25,20 @@ func NetworkFaults() []Fault {
 				s.Cut(i, s.leader())
 			}
 		}),
-		{Name: "nobody can connect to the leader", Kind: OnNetwork, Possible: implements[Firewaller], Begin: func(s *Scene) func() {
-			s.Log("leader %d", s.Leader())
-			s.System.(Firewaller).Shield(s.leader())
-			return s.Heal
-		}},
+
+		{
+			Name:     "nobody can connect to the leader",
+			Kind:     OnNetwork,
+			Possible: implements[Firewaller],
+			Begin: func(s *Scene) func() {
+				s.Log("leader %d", s.Leader())
+				s.System.(Firewaller).Shield(s.leader())
+				return s.Heal
+			},
+		},
 		rejection("the leader is rejected by all", (*Scene).others),
 		rejection("the leader is rejected by a follower", func(s *Scene) []int { return []int{s.other()} }),
+
 		degraded("packets are lost", func(s *Scene) Link { return Link{Drop: 0.02 + 0.2*s.Rand.Float64()} }),
 		degraded("packets are late", func(s *Scene) Link {
 			return Link{Delay: s.upTo(s.Unit / 4), Jitter: s.upTo(s.Unit / 2)}
@@ -90,6 +98,7 @@ func ring(s *Scene) {
 		s.Cut(nodes[2], nodes[0])
 		return
 	}
+
 	reach := (len(nodes)/2 + 1) / 2
 	for a, i := range nodes {
 		for b, j := range nodes {

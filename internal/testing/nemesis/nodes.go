@@ -3,21 +3,46 @@ package nemesis
 // NodeFaults returns the faults of nodes and their disks.
 func NodeFaults() []Fault {
 	return []Fault{
-		{Name: "kill the leader", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.kill(s.leader()) }},
-		{Name: "kill a follower", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.kill(s.other()) }},
+		{Name: "kill the leader", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() {
+			return s.kill(s.leader())
+		}},
+		{Name: "kill a follower", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() {
+			return s.kill(s.other())
+		}},
 		{Name: "kill all", Kind: OnNodes, Begin: killAll},
 		{Name: "kill a node that catches up", Kind: OnNodes, Begin: killHalfWay},
 		{Name: "restart one after the other", Kind: OnNodes, Begin: rollingRestart},
-		{Name: "pause the leader", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.pause(s.leader()) }},
-		{Name: "pause a follower", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() { return s.pause(s.other()) }},
-		{Name: "wipe a node", Kind: OnNodes, Possible: survivesWiping, Begin: wipe},
-		{Name: "a wiped node meets one that lags", Kind: OnNodes, Possible: survivesWiping, Begin: func(s *Scene) func() {
-			return s.runWithLaggingNode(func(i int) { s.System.(Wiper).Wipe(i) })
+
+		{Name: "pause the leader", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() {
+			return s.pause(s.leader())
 		}},
-		{Name: "a full disk", Kind: OnNodes, Possible: implements[Disks], Begin: func(s *Scene) func() { return s.breakDisk(Disks.FillDisk) }},
-		{Name: "a failing disk", Kind: OnNodes, Possible: implements[Disks], Begin: func(s *Scene) func() { return s.breakDisk(Disks.FailDisk) }},
+		{Name: "pause a follower", Kind: OnNodes, Spares: RoamingClients, Begin: func(s *Scene) func() {
+			return s.pause(s.other())
+		}},
+
+		{Name: "wipe a node", Kind: OnNodes, Possible: survivesWiping, Begin: wipe},
+		{
+			Name:     "a wiped node meets one that lags",
+			Kind:     OnNodes,
+			Possible: survivesWiping,
+			Begin: func(s *Scene) func() {
+				return s.runWithLaggingNode(func(i int) { s.System.(Wiper).Wipe(i) })
+			},
+		},
+
+		{Name: "a full disk", Kind: OnNodes, Possible: implements[Disks], Begin: func(s *Scene) func() {
+			return s.breakDisk(Disks.FillDisk)
+		}},
+		{Name: "a failing disk", Kind: OnNodes, Possible: implements[Disks], Begin: func(s *Scene) func() {
+			return s.breakDisk(Disks.FailDisk)
+		}},
 		{Name: "a slow disk", Kind: OnNodes, Possible: implements[Disks], Begin: slowDisk},
-		{Name: "a slow leader and who follows it lose power", Kind: OnNodes, Possible: survivesPowerLoss, Begin: slowLeaderLosesPower},
+		{
+			Name:     "a slow leader and who follows it lose power",
+			Kind:     OnNodes,
+			Possible: survivesPowerLoss,
+			Begin:    slowLeaderLosesPower,
+		},
 	}
 }
 
@@ -94,13 +119,16 @@ func (s *Scene) runWithLaggingNode(lose func(i int)) func() {
 	s.Rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	lagging, loser := others[0], others[1]
 	s.Log("nodes %d and %d, without %d", loser, lagging, leader)
+
 	s.split(lagging)
 	s.Wait(2)
+
 	s.Kill(loser)
 	lose(loser)
 	s.Kill(leader)
 	s.Heal()
 	s.Restart(loser)
+
 	return func() {
 		s.Restart(leader)
 		s.Settle(loser)
@@ -140,11 +168,14 @@ func slowLeaderLosesPower(s *Scene) func() {
 	s.Rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	lagging, follower := others[0], others[1]
 	s.Log("nodes %d and %d, with %d behind", leader, follower, lagging)
+
 	s.split(lagging)
 	disks.SlowDisk(leader, s.Unit/2)
 	s.Wait(2)
+
 	s.Kill(leader)
 	s.Kill(follower)
+
 	disks.HealDisk(leader)
 	s.Heal()
 	s.Restart(leader)

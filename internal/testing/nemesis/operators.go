@@ -3,11 +3,28 @@ package nemesis
 // OperatorFaults returns faults that simulate operator errors.
 func OperatorFaults() []Fault {
 	return []Fault{
-		{Name: "an older copy of a disk is put back", Kind: OnNodes, Alone: true, Possible: survivesRollback, Begin: rollBackDisk},
-		{Name: "an older copy of a disk meets a node that lags", Kind: OnNodes, Alone: true, Possible: survivesRollback, Begin: rollBackWithLaggingNode},
+		{
+			Name:     "an older copy of a disk is put back",
+			Kind:     OnNodes,
+			Alone:    true,
+			Possible: survivesRollback,
+			Begin:    rollBackDisk,
+		},
+		{
+			Name:     "an older copy of a disk meets a node that lags",
+			Kind:     OnNodes,
+			Alone:    true,
+			Possible: survivesRollback,
+			Begin:    rollBackWithLaggingNode,
+		},
 		{Name: "disks are replaced one after the other", Kind: OnNodes, Possible: survivesWiping, Begin: wipeInARow},
 		{Name: "all are stopped at once", Kind: OnNodes, Begin: stopAll},
-		{Name: "a node without data has a wrong list", Kind: OnNodes, Possible: canMisconfigure, Begin: bootstrapWithWrongPeers},
+		{
+			Name:     "a node without data has a wrong list",
+			Kind:     OnNodes,
+			Possible: canMisconfigure,
+			Begin:    bootstrapWithWrongPeers,
+		},
 		{Name: "times are changed node by node", Kind: OnNodes, Possible: canMisconfigure, Begin: mixTimeouts},
 		{Name: "nobody reads a log", Kind: OnNodes, Spares: AllClients, Possible: implements[Logs], Begin: blockLog},
 	}
@@ -28,6 +45,7 @@ func rollBackDisk(s *Scene) func() {
 	} else {
 		copier.CopyDisk(i)
 	}
+
 	s.Wait(1 + s.Rand.IntN(4))
 	s.Kill(i)
 	copier.PutBackDisk(i)
@@ -58,6 +76,7 @@ func wipeInARow(s *Scene) func() {
 		s.System.(Wiper).Wipe(i)
 		s.Restart(i)
 	}
+
 	replace(nodes[0])
 	return func() {
 		s.Settle(nodes[0])
@@ -92,6 +111,7 @@ func bootstrapWithWrongPeers(s *Scene) func() {
 	s.Kill(i)
 	s.System.(Wiper).Wipe(i)
 	s.System.(Misconfigurer).RestartBootstrapping(i, others)
+
 	return func() {
 		s.Kill(i)
 		s.System.(Wiper).Wipe(i)
@@ -108,11 +128,13 @@ func mixTimeouts(s *Scene) func() {
 	s.Stop(i)
 	s.System.(Misconfigurer).RestartSlower(i, 2+s.Rand.IntN(9))
 	s.Wait(2)
+
 	if e, ok := s.System.(LeaderMover); ok {
 		e.Transfer(i)
 	}
 	s.Wait(1)
 	s.split(i)
+
 	return func() {
 		s.Heal()
 		s.Stop(i)

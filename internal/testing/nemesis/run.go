@@ -38,6 +38,7 @@ func (n *Nemesis) Do(ctx context.Context, step Step) {
 	n.Log("%s", step)
 	ends := n.begin(ctx, step)
 	n.wait(ctx, step.Hold)
+
 	ended := time.Now()
 	for _, end := range ends[:OnClients] {
 		if end != nil {
@@ -48,6 +49,7 @@ func (n *Nemesis) Do(ctx context.Context, step Step) {
 		n.System.Settle(i)
 	}
 	n.recovered(step, time.Since(ended))
+
 	if leave := ends[OnClients]; leave != nil {
 		leave()
 	}
@@ -57,8 +59,12 @@ func (n *Nemesis) Do(ctx context.Context, step Step) {
 func (n *Nemesis) begin(ctx context.Context, step Step) (ends [kinds]func()) {
 	for i, f := range step.Faults {
 		ends[f.Kind] = f.Begin(&Scene{
-			System: n.System, Rand: rand.New(rand.NewPCG(step.seeds[i], 0)), Unit: n.Unit,
-			Wait: func(units int) { n.wait(ctx, units) }, Log: n.Log, Wrong: n.Wrong,
+			System: n.System,
+			Rand:   rand.New(rand.NewPCG(step.seeds[i], 0)),
+			Unit:   n.Unit,
+			Wait:   func(units int) { n.wait(ctx, units) },
+			Log:    n.Log,
+			Wrong:  n.Wrong,
 		})
 	}
 	return ends

@@ -31,7 +31,11 @@ func lossyMemberFault() Fault {
 // slowMemberFault returns a fault that calls slow for one member, and then waits for slowFor.
 func slowMemberFault(name string, kind Kind, slow func(s *Scene, i int) (end func())) Fault {
 	return Fault{
-		Name: name, Kind: kind, Spares: RoamingClients, Long: true, Possible: implements[Slower],
+		Name:     name,
+		Kind:     kind,
+		Spares:   RoamingClients,
+		Long:     true,
+		Possible: implements[Slower],
 		Begin: func(s *Scene) func() {
 			i := s.anyNode()
 			s.Log("node %d, leader %d", i, s.Leader())
