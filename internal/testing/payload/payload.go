@@ -22,10 +22,16 @@ type Kind struct {
 // Kinds returns all kinds of values.
 func Kinds() []Kind {
 	return []Kind{
-		{"noise", repeat(func(r *rand.Rand, b []byte) []byte { return binary.LittleEndian.AppendUint64(b, r.Uint64()) })},
+		{"noise", repeat(func(r *rand.Rand, b []byte) []byte {
+			return binary.LittleEndian.AppendUint64(b, r.Uint64())
+		})},
 		{"zeros", func(_ *rand.Rand, size int) []byte { return make([]byte, size) }},
-		{"small uint64s", repeat(func(r *rand.Rand, b []byte) []byte { return binary.LittleEndian.AppendUint64(b, r.Uint64N(5)) })},
-		{"small int32s", repeat(func(r *rand.Rand, b []byte) []byte { return binary.LittleEndian.AppendUint32(b, uint32(r.IntN(5)-1)) })},
+		{"small uint64s", repeat(func(r *rand.Rand, b []byte) []byte {
+			return binary.LittleEndian.AppendUint64(b, r.Uint64N(5))
+		})},
+		{"small int32s", repeat(func(r *rand.Rand, b []byte) []byte {
+			return binary.LittleEndian.AppendUint32(b, uint32(r.IntN(5)-1))
+		})},
 		{"a log segment", repeat(appendBatches)},
 		{"a goleveldb journal", repeat(appendJournalRecord)},
 	}
@@ -56,14 +62,17 @@ func appendBatches(r *rand.Rand, b []byte) []byte {
 	frameHeader := func(kind, argument uint32) []byte {
 		return binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(nil, kind), argument)
 	}
+
 	for i := range uint64(4) {
 		data := bytes.Repeat([]byte{'x'}, r.IntN(64))
 		entry := append(binary.AppendUvarint(nil, firstIndex+i), term, 0 /* type */, byte(len(data)))
 		entry = append(append(entry, data...), 0 /* no extensions */)
 		entry, _ = time.Time{}.AppendBinary(entry) // never fails in UTC
+
 		frame := append(frameHeader(entryFrame, uint32(len(entry))), entry...)
 		frame = append(frame, make([]byte, (8-len(frame)%8)%8)...)
-		b = append(append(b, frame...), frameHeader(commitFrame, crc32.Checksum(frame, crc32.MakeTable(crc32.Castagnoli)))...)
+		b = append(append(b, frame...),
+			frameHeader(commitFrame, crc32.Checksum(frame, crc32.MakeTable(crc32.Castagnoli)))...)
 	}
 	return b
 }
