@@ -12,6 +12,7 @@ func (m *model) actions(s *state) {
 	} else {
 		m.advanceRead(*s)
 	}
+
 	for term := uint8(1); term <= m.terms; term++ {
 		switch s.terms[term].status {
 		case unused, campaigning:
@@ -23,6 +24,7 @@ func (m *model) actions(s *state) {
 			m.followerActions(s, term)
 		}
 	}
+
 	m.faultActions(s)
 }
 
@@ -37,6 +39,7 @@ func (m *model) electionActions(s *state, term uint8) {
 			m.vote(*s, n, term)
 		}
 	}
+
 	if t.status == campaigning && t.votes.isMajorityOf(s.votersOf(t.owner)) {
 		m.win(*s, term)
 	}
@@ -50,8 +53,15 @@ func (m *model) campaign(s state, n nodeID, term uint8) {
 	if node.term >= term || !s.votersOf(n).has(n) || sticky {
 		return
 	}
+
 	s.raiseTerm(n, term)
-	s.terms[term] = termState{status: campaigning, owner: n, votes: setOf(n), length: node.length, byTransfer: byTransfer}
+	s.terms[term] = termState{
+		status:     campaigning,
+		owner:      n,
+		votes:      setOf(n),
+		length:     node.length,
+		byTransfer: byTransfer,
+	}
 	copy(s.terms[term].log[:], s.logOf(n))
 	if byTransfer {
 		m.emit(&s, "%v receives TimeoutNow, and campaigns in term %d", n, term)
@@ -78,6 +88,7 @@ func (m *model) vote(s state, n nodeID, term uint8) {
 	if !upToDate || !allowed {
 		return
 	}
+
 	s.raiseTerm(n, term)
 	t.votes |= setOf(n)
 	m.emit(&s, "%v votes for %v in term %d", n, t.owner, term)
@@ -157,15 +168,18 @@ func (m *model) leaderActions(s *state, term uint8) {
 			m.commit(*s, term, index)
 		}
 	}
+
 	m.stepDown(*s, t.owner)
 	if t.switchPending { // raft's main goroutine does nothing else until it has switched
 		m.switchConfig(*s, term)
 		return
 	}
+
 	if m.leases {
 		m.sendTimeoutNow(*s, term)
 		m.failTransfer(*s, term)
 	}
+
 	if laterNoOps := m.terms - term; t.length+laterNoOps == maxLog {
 		return
 	}
@@ -196,8 +210,10 @@ func mayCommit(s *state, term, index uint8) bool {
 func (m *model) commit(s state, term, index uint8) {
 	t := &s.terms[term]
 	if both := min(index, s.committed); !slices.Equal(t.log[:both], s.terms[s.committedIn].log[:both]) {
-		m.violate(lostEntry, "%v commits index %d, and its log differs from that of term %d", t.owner, index, s.committedIn)
+		m.violate(lostEntry, "%v commits index %d, and its log differs from that of term %d",
+			t.owner, index, s.committedIn)
 	}
+
 	t.commit = index
 	for n, match := range t.match {
 		if match <= index {
@@ -210,6 +226,7 @@ func (m *model) commit(s state, term, index uint8) {
 	if r := &s.replacement; r.happened && r.admittedIn == 0 && hasAdmission(t.log[:index]) {
 		r.admittedIn = term
 	}
+
 	m.emit(&s, "%v commits index %d in term %d", t.owner, index, term)
 }
 
@@ -295,6 +312,7 @@ func (m *model) faultActions(s *state) {
 	if m.replace && !s.replacement.happened && s.read.kind == noRead {
 		m.replaceReader(*s)
 	}
+
 	for n := range m.nodes {
 		if s.nodes[n].stickyTerm != 0 {
 			m.expireStickiness(*s, n)

@@ -43,10 +43,16 @@ func (c config) initialStates() (states []state) {
 	voters := setOf(c.voters) - 1
 	s := state{committed: 2, committedIn: 1}
 	s.terms[0].log[0] = newEntry(0, voters)
-	s.terms[1] = termState{status: leading, log: [maxLog]entry{newEntry(0, voters), newEntry(1, voters)}, length: 2, commit: 2}
+	s.terms[1] = termState{
+		status: leading,
+		log:    [maxLog]entry{newEntry(0, voters), newEntry(1, voters)},
+		length: 2,
+		commit: 2,
+	}
 	for n := range c.nodes {
 		s.nodes[n] = nodeState{term: 1, lastTerm: 1, length: 2}
 	}
+
 	for _, reader := range c.readers() {
 		s.reader, s.leaderTerm = reader, 1
 		if s.isLeader(reader) {

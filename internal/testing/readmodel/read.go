@@ -51,13 +51,17 @@ func (m *model) beginReads(s *state) {
 		next.read.mustSee = s.committed
 		return &next
 	}
+
 	for n := range m.nodes {
 		if s.isLeader(n) && m.leases {
-			m.emit(begin(read{kind: leaseRead, next: checkReady, leader: n}), "a lease read begins at %v"+mustSee, n, s.committed)
+			m.emit(begin(read{kind: leaseRead, next: checkReady, leader: n}),
+				"a lease read begins at %v"+mustSee, n, s.committed)
 		}
 		if s.isLeader(n) && !m.leases {
-			m.emit(begin(read{kind: roundRead, next: checkReady, leader: n}), "a read begins at %v"+mustSee, n, s.committed)
+			m.emit(begin(read{kind: roundRead, next: checkReady, leader: n}),
+				"a read begins at %v"+mustSee, n, s.committed)
 		}
+
 		if m.leases || n == s.reader {
 			continue
 		}
@@ -118,6 +122,7 @@ func (m *model) loadLatestLeader(s *state) {
 	case s.terms[leaderTerm].owner == r.leader:
 		r.term = leaderTerm
 	}
+
 	if r.term != 0 {
 		m.emit(s, "read: %v takes %v for the leader of term %d", s.reader, r.leader, r.term)
 	}
@@ -190,6 +195,7 @@ func (m *model) checkMajority(s *state) {
 	if r.kind == leaseRead {
 		r.acks |= s.terms[r.term].lease
 	}
+
 	skipped := r.kind == vouchedRead && (m.has(noMajorityCheck) || m.has(nonvoterCounts) && voters.size() <= 3)
 	if r.acks.isMajorityOf(voters) || skipped {
 		m.emit(s, "read: %v takes %v for a majority of %v", r.leader, r.acks, voters)
@@ -231,9 +237,11 @@ func (m *model) reply(s *state) {
 	case r.index < r.mustSee:
 		m.violate(staleRead, "%v returns index %d, but the read must see index %d", r.leader, r.index, r.mustSee)
 	case r.index < s.committed && m.has(lateReadJoins):
-		m.violate(staleRead, "%v returns index %d to a read that joined after index %d was committed", r.leader, r.index, s.committed)
+		m.violate(staleRead, "%v returns index %d to a read that joined after index %d was committed",
+			r.leader, r.index, s.committed)
 	case r.index < r.applied:
-		m.violate(falseDivergence, "%v returns index %d, but %v has applied index %d", r.leader, r.index, s.reader, r.applied)
+		m.violate(falseDivergence, "%v returns index %d, but %v has applied index %d",
+			r.leader, r.index, s.reader, r.applied)
 	}
 }
 

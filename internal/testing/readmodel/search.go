@@ -81,9 +81,12 @@ type search struct {
 func check(c config, mu mutation) result {
 	level := c.initialStates()
 	s := search{
-		model: model{config: c, mutation: mu},
-		seed:  maphash.MakeSeed(), seen: map[uint64]struct{}{}, origins: make([]origin, len(level)),
+		model:   model{config: c, mutation: mu},
+		seed:    maphash.MakeSeed(),
+		seen:    map[uint64]struct{}{},
+		origins: make([]origin, len(level)),
 	}
+
 	var nextLevel []state
 	for number := uint32(0); len(level) > 0; level, nextLevel = nextLevel, level[:0] {
 		for i := range level {
@@ -122,7 +125,8 @@ func (s *search) trace(number uint32) string {
 
 	current, replay := initial[number], model{config: s.config, mutation: s.mutation, describe: true}
 	var b strings.Builder
-	fmt.Fprintf(&b, "    n0 leads term 1 with the voters %v, and has committed index %d\n", current.votersOf(0), current.committed)
+	fmt.Fprintf(&b, "    n0 leads term 1 with the voters %v, and has committed index %d\n",
+		current.votersOf(0), current.committed)
 	for i, successor := range path {
 		replay.expand(&current)
 		current = replay.successors[successor]
