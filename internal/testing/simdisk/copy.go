@@ -68,5 +68,11 @@ func (c *content) clone() *content {
 		}
 		return clones[i]
 	}
-	return &content{identity: c.identity, states: c.states.clone(clone), log: slices.Clip(c.log), stable: maps.Clone(c.stable)}
+
+	return &content{
+		identity: c.identity,
+		states:   c.states.clone(clone),
+		log:      slices.Clip(c.log),
+		stable:   maps.Clone(c.stable),
+	}
 }

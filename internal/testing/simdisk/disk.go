@@ -63,7 +63,9 @@ func (d *Disk) OnlyLogWaits() { d.onlyLogWaits = true }
 // New returns an empty disk. Its random decisions depend on seed and on the order of operations.
 func New(seed uint64) *Disk {
 	return &Disk{
-		random: rand.New(rand.NewPCG(seed, 0)), content: newContent(), faults: faults{failing: map[Op]error{}},
+		random:  rand.New(rand.NewPCG(seed, 0)),
+		content: newContent(),
+		faults:  faults{failing: map[Op]error{}},
 	}
 }
 
@@ -77,6 +79,7 @@ func (d *Disk) Move(from, to string) error {
 		return err
 	}
 	defer func() { _ = v.Close() }() // Close never fails
+
 	known, err := v.load()
 	switch {
 	case err != nil:
@@ -93,6 +96,7 @@ func (d *Disk) Open(address, logStore string) (disk.Volume, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	known, err := v.load()
 	switch {
 	case err != nil:

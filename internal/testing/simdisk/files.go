@@ -37,7 +37,9 @@ func (r root) Free() (int64, bool) {
 // List implements storage.Root.
 func (r root) List() (states []string, err error) {
 	err = r.doAtomic(Read, stateName, func(c *content) error {
-		states = slices.DeleteFunc(sortedNames(c.states.Now), func(name string) bool { return !storage.IsStateName(name) })
+		states = slices.DeleteFunc(sortedNames(c.states.Now), func(name string) bool {
+			return !storage.IsStateName(name)
+		})
 		return nil
 	})
 	return states, err
@@ -62,6 +64,7 @@ func (r root) SetCurrent(name string) error {
 	if err := r.syncNames(); err != nil {
 		return err
 	}
+
 	err := r.doAtomic(replace, path.Join(stateName, storage.CurrentFile), func(c *content) error {
 		c.states.Change(storage.CurrentFile, newFile([]byte(name)))
 		return nil
@@ -91,6 +94,7 @@ func (r root) Open(name string) (storage.Files, error) {
 	if err != nil || f.state != nil {
 		return f, err
 	}
+
 	return f, r.doAtomic(create, f.path(), func(c *content) error {
 		f.state = &inode{files: NewDirectory(map[leveldb.FileDesc]*inode{})}
 		c.states.Change(name, f.state)
@@ -114,6 +118,7 @@ func (r root) Remove(name string) error {
 	if err != nil || state == nil {
 		return err
 	}
+
 	for _, fd := range fds {
 		err := r.doAtomic(remove, path.Join(elem, fd.String()), func(*content) error {
 			state.files.Change(fd, nil)
@@ -123,6 +128,7 @@ func (r root) Remove(name string) error {
 			return err
 		}
 	}
+
 	return r.doAtomic(remove, elem, func(c *content) error {
 		c.states.Change(name, nil)
 		return nil
@@ -202,7 +208,9 @@ func (f *files) GetMeta() (fd leveldb.FileDesc, err error) {
 // List implements goleveldb's Storage.
 func (f *files) List(types leveldb.FileType) (fds []leveldb.FileDesc, err error) {
 	err = f.doAtomic(Read, f.path(), func(*content) error {
-		fds = slices.DeleteFunc(SortedFiles(f.state.files.Now), func(fd leveldb.FileDesc) bool { return fd.Type&types == 0 })
+		fds = slices.DeleteFunc(SortedFiles(f.state.files.Now), func(fd leveldb.FileDesc) bool {
+			return fd.Type&types == 0
+		})
 		return nil
 	})
 	return fds, err
@@ -275,7 +283,8 @@ func (r *reader) Read(b []byte) (n int, err error) {
 func (r *reader) ReadAt(b []byte, at int64) (n int, err error) {
 	err = r.doAtomic(Read, r.path(r.fd.String()), func(*content) error {
 		n, err = r.data.ReadAt(b, at)
-		if f := &r.disk.faults; f.badSector != nil && r.fd.Type == leveldb.TypeTable && bytes.Contains(b[:n], []byte(f.badText)) {
+		if f := &r.disk.faults; f.badSector != nil && r.fd.Type == leveldb.TypeTable &&
+			bytes.Contains(b[:n], []byte(f.badText)) {
 			n, err = 0, &fs.PathError{Op: "read", Path: path.Join(diskPath, r.path(r.fd.String())), Err: f.badSector}
 		}
 		return err

@@ -32,6 +32,7 @@ func (v *volume) do(o Op, elem string, fn func(c *content, fault error) error) e
 		}
 		return &fs.PathError{Op: o.String(), Path: path.Join(diskPath, elem), Err: err}
 	}
+
 	if err := v.enter(o, elem); err != nil {
 		return named(err)
 	}
@@ -70,6 +71,7 @@ func (v *volume) enter(o Op, elem string) error {
 		}
 		d.mu.Lock()
 	}
+
 	for waits && d.faults.thawed != nil && v.closeErr == nil {
 		thawed := d.faults.thawed
 		d.mu.Unlock()
@@ -79,6 +81,7 @@ func (v *volume) enter(o Op, elem string) error {
 		}
 		d.mu.Lock()
 	}
+
 	if v.closeErr == nil {
 		d.countDown()
 	}
@@ -141,10 +144,12 @@ func (v *volume) State() (storage.Root, error) { return root{v}, nil }
 // Raft implements disk.Volume.
 func (v *volume) Raft() (*raftlog.Stores, error) {
 	return &raftlog.Stores{
-		Log: raftLog{v}, LogPath: path.Join(diskPath, logName),
-		Stable: stableStore{v}, StablePath: path.Join(diskPath, stableName),
-		Size:  v.disk.logSize,
-		Close: func() error { return nil },
+		Log:        raftLog{v},
+		LogPath:    path.Join(diskPath, logName),
+		Stable:     stableStore{v},
+		StablePath: path.Join(diskPath, stableName),
+		Size:       v.disk.logSize,
+		Close:      func() error { return nil },
 	}, nil
 }
 
