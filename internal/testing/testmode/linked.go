@@ -13,7 +13,11 @@ func EnterLinkedDir(t *testing.T) (actual, lexical string) {
 	t.Helper()
 	app, err := filepath.EvalSymlinks(t.TempDir())
 	current := filepath.Join(app, "current")
-	if err := errors.Join(err, os.MkdirAll(filepath.Join(app, "releases", "1"), 0o700), os.Symlink("releases/1", current)); err != nil {
+	if err := errors.Join(
+		err,
+		os.MkdirAll(filepath.Join(app, "releases", "1"), 0o700),
+		os.Symlink("releases/1", current),
+	); err != nil {
 		t.Skipf("no symbolic links here: %v", err)
 	}
 	t.Chdir(current)
