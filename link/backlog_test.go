@@ -23,6 +23,7 @@ func TestBacklogHasLowPriority(t *testing.T) {
 		to.SlowDisk(0, write)
 		o := link.Options{Prefix: []byte("k")}
 		require.NoError(t, link.Sync(t.Context(), from, to.Client(), o))
+
 		catchUp := func() time.Duration {
 			for i := range 100 {
 				put(t, from, fmt.Sprint("k", i), fmt.Sprintf("%0100000d", time.Now().UnixNano()))
@@ -31,7 +32,9 @@ func TestBacklogHasLowPriority(t *testing.T) {
 			require.NoError(t, link.Sync(t.Context(), from, to.Client(), o))
 			return time.Since(begun)
 		}
+
 		alone := catchUp()
+
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		go func() {
@@ -40,9 +43,11 @@ func TestBacklogHasLowPriority(t *testing.T) {
 				_ = to.Client().WithContext(ctx).Put([]byte("other"), nil, nil)
 			}
 		}()
+
 		if d := catchUp(); d < 5*alone {
 			t.Errorf("the backlog takes %v beside other writes, and %v without them", d, alone)
 		}
+
 		cancel()
 		<-ended
 	})

@@ -39,11 +39,13 @@ func (l *link) mergeBatch(ctx context.Context, source *linkedCluster, changes ma
 	slowPath := map[keyOrGroup]*keyChange{}
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(maxFastCopies)
+
 	for key, change := range changes {
 		if change.fromFeed && !change.isRetry && source.isOwnWrite(key, change) {
 			continue
 		}
 		l.changedSinceRestoreCheck.Store(true)
+
 		group.Go(func() error {
 			e := exchange{link: l, source: source, key: key, change: change}
 			done, err := e.tryFastCopy(groupCtx)
@@ -51,12 +53,14 @@ func (l *link) mergeBatch(ctx context.Context, source *linkedCluster, changes ma
 			if done || fatal {
 				return err
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			slowPath[key] = change
 			return nil
 		})
 	}
+
 	if err := group.Wait(); err != nil {
 		return err
 	}
@@ -68,6 +72,7 @@ func (l *link) exchangeAll(ctx context.Context, source *linkedCluster, changes m
 	if len(changes) == 0 {
 		return nil
 	}
+
 	snapshots := map[*linkedCluster]*skiff.Snapshot{}
 	for _, cluster := range []*linkedCluster{source, source.peer} {
 		snapshot, err := cluster.db.WithContext(ctx).GetSnapshot()
@@ -77,6 +82,7 @@ func (l *link) exchangeAll(ctx context.Context, source *linkedCluster, changes m
 		defer snapshot.Release()
 		snapshots[cluster] = snapshot
 	}
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxExchanges)
 	for key, change := range changes {
@@ -91,6 +97,7 @@ func (e *exchange) runAndUpdateLists(ctx context.Context) error {
 	refusalBefore := e.refusals.entry(e.key)
 	bothMerged, err := e.run(ctx)
 	e.source.updateWaiting(e.key, e.change, err)
+
 	writeBackMissing := !bothMerged && (err == nil || err == errHotKey)
 	// After a comparison or a refusal, the peer's feed may never report its write, so fetch it now.
 	if writeBackMissing && (!e.change.fromFeed || refusalBefore != nil) {
@@ -99,6 +106,7 @@ func (e *exchange) runAndUpdateLists(ctx context.Context) error {
 		reverse.source.updateWaiting(e.key, reverse.change, reverseErr)
 		err = cmp.Or(reverseErr, err)
 	}
+
 	if err == errHotKey { // the key is in the waiting list now
 		return nil
 	}
@@ -114,10 +122,13 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	if e.key.isGroup || change.isRetry || e.refusals.entry(e.key) != nil {
 		return false, nil
 	}
+
 	src, dst := storedState{siteID: source.id}, storedState{siteID: target.id}
-	if src.record, src.recordVersion, err = readRecord(ctx, source.meta, recordKey(e.key)); err != nil || src.overwroteDeletion(change.deletion) {
+	if src.record, src.recordVersion, err = readRecord(ctx, source.meta, recordKey(e.key)); err != nil ||
+		src.overwroteDeletion(change.deletion) {
 		return false, err
 	}
+
 	src.value = change.value
 	if change.value != nil {
 		src.valueVersion = change.version
@@ -128,9 +139,11 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 			return false, err
 		}
 	}
+
 	if dst.record, dst.recordVersion, err = readRecord(ctx, target.meta, recordKey(e.key)); err != nil {
 		return false, err
 	}
+
 	justRecorded := unrecorded && time.Since(start) <= time.Second
 	switch order := compareRecords(&src.record, &dst.record); {
 	case order == identical:
@@ -147,6 +160,7 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	case !dst.Deleted:
 		dst.valueVersion = dst.Version // the write fails if a user has changed the key since its record
 	}
+
 	err = e.store(ctx, target, &dst, src.state, true /* peerHasIt */)
 	return err == nil, err
 }
@@ -164,6 +178,7 @@ func (e *exchange) recordChange(ctx context.Context, src *storedState) (recorded
 	if tombstoneGone || err != nil {
 		return false, err
 	}
+
 	src.state = src.afterWrite(e.source.id, e.change.value, e.change.version, timestamp)
 	_, err = e.source.compareAndSwap(ctx, e.key, src, src.state, e.change)
 	return err == nil, err

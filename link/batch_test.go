@@ -9,8 +9,12 @@ import (
 // The link skips its own write, unless that hides a user's change in the same batch.
 func TestOwnWriteIsSkippedOnlyAlone(t *testing.T) {
 	commit := func(version uint64, deleted bool) skiff.Commit {
-		return skiff.Commit{Version: version, Changes: []skiff.Change{{Key: []byte("k"), Version: version, Deleted: deleted}}}
+		return skiff.Commit{
+			Version: version,
+			Changes: []skiff.Change{{Key: []byte("k"), Version: version, Deleted: deleted}},
+		}
 	}
+
 	for name, c := range map[string]struct {
 		batch   []skiff.Commit
 		skipped bool

@@ -33,6 +33,7 @@ func BenchmarkCompare(b *testing.B) {
 			require.NoError(b, db.Write(batch, nil))
 		}
 	}
+
 	for b.Loop() {
 		measure := func(name string, do func() error) {
 			begun := time.Now()
@@ -40,8 +41,10 @@ func BenchmarkCompare(b *testing.B) {
 			b.ReportMetric(time.Since(begun).Seconds(), "s-"+name)
 		}
 		compare := func() error { return link.Sync(b.Context(), dbs[0], dbs[1], link.Options{Accept: true}) }
+
 		measure("plan", func() error { _, err := link.Compare(b.Context(), dbs[0], dbs[1], nil); return err })
 		measure("first", compare)
+
 		for _, db := range dbs { // simulates a gap
 			_, err := db.Extension("link").DeleteRange(b.Context(), util.BytesPrefix([]byte("progress/")))
 			require.NoError(b, err)
@@ -56,10 +59,12 @@ func BenchmarkCompare(b *testing.B) {
 func BenchmarkReplicate(b *testing.B) {
 	const callers = 128
 	dbs := []*skiff.DB{clustertest.DialOnDisk(b, "a"), clustertest.DialOnDisk(b, "b")}
+
 	ctx, cancel := context.WithCancel(b.Context())
 	var running, writers sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
+
 	require.NoError(b, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 	running.Go(func() {
 		err := link.Run(ctx, dbs[0], dbs[1], link.Options{})
@@ -67,17 +72,21 @@ func BenchmarkReplicate(b *testing.B) {
 			b.Error(err)
 		}
 	})
+
 	b.ResetTimer()
 	for w := range callers {
 		writers.Go(func() {
 			for i := w; i < b.N; i += callers {
-				if err := dbs[w%2].Put(fmt.Appendf(nil, "%d/%05d", w%2, rand.IntN(10_000)), fmt.Appendf(nil, "%0256d", i), nil); err != nil {
+				if err := dbs[w%2].Put(
+					fmt.Appendf(nil, "%d/%05d", w%2, rand.IntN(10_000)), fmt.Appendf(nil, "%0256d", i), nil,
+				); err != nil {
 					b.Error(err)
 				}
 			}
 		})
 	}
 	writers.Wait()
+
 	cancel()
 	running.Wait()
 	require.NoError(b, link.Sync(b.Context(), dbs[0], dbs[1], link.Options{}))

@@ -63,14 +63,17 @@ func openCluster(ctx context.Context, db *skiff.DB) (*clusterHandle, error) {
 			storedFormat, id, _ := strings.Cut(string(stored), "/")
 			cluster.id = id
 			if storedFormat != format {
-				return nil, fmt.Errorf("%w: the cluster has format %q, this program supports %q", ErrFormat, storedFormat, format)
+				return nil, fmt.Errorf("%w: the cluster has format %q, this program supports %q",
+					ErrFormat, storedFormat, format)
 			}
 			return cluster, nil
 		}
 		if !errors.Is(err, leveldb.ErrNotFound) {
 			return nil, err
 		}
-		if _, err := cluster.meta.PutIfAbsent(ctx, []byte(identityKey), identityValue(newSiteID())); err != nil && !errors.Is(err, skiff.ErrConflict) {
+
+		if _, err := cluster.meta.PutIfAbsent(ctx, []byte(identityKey), identityValue(newSiteID())); err != nil &&
+			!errors.Is(err, skiff.ErrConflict) {
 			return nil, err
 		}
 	}
@@ -88,7 +91,9 @@ func readJSON(ctx context.Context, from reader, key []byte, value any) (version 
 	return version, nil
 }
 
-func (c *clusterHandle) putJSON(ctx context.Context, key []byte, value any, conditions ...skiff.Condition) (uint64, error) {
+func (c *clusterHandle) putJSON(
+	ctx context.Context, key []byte, value any, conditions ...skiff.Condition,
+) (uint64, error) {
 	batch := new(leveldb.Batch)
 	if err := putJSONInBatch(batch, key, value); err != nil {
 		return 0, err
@@ -124,7 +129,9 @@ func modifyJSON[T any](ctx context.Context, cluster *clusterHandle, key []byte, 
 	}
 }
 
-func scanJSON[T any](ctx context.Context, cluster *clusterHandle, prefix string, do func(suffix []byte, value T) error) error {
+func scanJSON[T any](
+	ctx context.Context, cluster *clusterHandle, prefix string, do func(suffix []byte, value T) error,
+) error {
 	return cluster.scanMetadata(ctx, prefix, nil /* from */, func(suffix, encoded []byte) error {
 		var value T
 		if err := json.Unmarshal(encoded, &value); err != nil {
@@ -135,13 +142,16 @@ func scanJSON[T any](ctx context.Context, cluster *clusterHandle, prefix string,
 }
 
 // scanMetadata calls do for each key prefix+suffix with suffix >= from. It survives a node failure.
-func (c *clusterHandle) scanMetadata(ctx context.Context, prefix string, from []byte, do func(suffix, value []byte) error) (err error) {
+func (c *clusterHandle) scanMetadata(
+	ctx context.Context, prefix string, from []byte, do func(suffix, value []byte) error,
+) (err error) {
 	keys := util.BytesPrefix([]byte(prefix))
 	keys.Start = append(keys.Start, from...)
 	for {
 		it := c.meta.WithContext(ctx).NewIterator(keys, nil)
 		for err = nil; err == nil && it.Next(); {
-			keys = &util.Range{Start: append(slices.Clone(it.Key()), 0), Limit: keys.Limit} // where a new iterator would resume
+			// where a new iterator would resume
+			keys = &util.Range{Start: append(slices.Clone(it.Key()), 0), Limit: keys.Limit}
 			err = do(slices.Clone(it.Key()[len(prefix):]), slices.Clone(it.Value()))
 		}
 		err = cmp.Or(err, it.Error())

@@ -23,11 +23,14 @@ func (l *link) compareAll(ctx context.Context, withoutCursor ...*linkedCluster) 
 		}
 		l.addToLookahead(cluster, starts[i]) // the lookahead skips the gap
 	}
+
 	if err := l.compareKeys(ctx); err != nil {
 		return err
 	}
+
 	for i, cluster := range withoutCursor {
-		if err := l.advance(ctx, cluster, positionOf(starts[i]), true /* changed */, 0); err != nil { // goal version 0: store it now
+		// goal version 0: store it now
+		if err := l.advance(ctx, cluster, positionOf(starts[i]), true /* changed */, 0); err != nil {
 			return err
 		}
 	}
@@ -74,12 +77,15 @@ const (
 
 // compareRemote merges the remote cluster's keys in a range, and adds them to mergedKeys. It stops
 // after partsPerRange parts, and returns the limit up to which it got.
-func (l *link) compareRemote(ctx context.Context, keys util.Range, mergedKeys map[keyOrGroup]bool) (limit []byte, err error) {
+func (l *link) compareRemote(
+	ctx context.Context, keys util.Range, mergedKeys map[keyOrGroup]bool,
+) (limit []byte, err error) {
 	parts := 0
 	for part, err := range l.remote.db.Watch(ctx, &keys, skiff.WithState()) {
 		if err != nil || !part.Copy { // the initial snapshot is complete
 			return keys.Limit, err
 		}
+
 		changes := l.unmergedChanges(part, mergedKeys)
 		if err := l.mergeBatch(ctx, &l.remote, changes); err != nil {
 			return nil, err
@@ -87,6 +93,7 @@ func (l *link) compareRemote(ctx context.Context, keys util.Range, mergedKeys ma
 		for key := range changes {
 			mergedKeys[key] = true
 		}
+
 		parts++
 		if parts >= partsPerRange && hasChanges(part) {
 			limit = slices.Concat(part.Changes[len(part.Changes)-1].Key, []byte{0}) // just after the last key

@@ -22,6 +22,7 @@ func TestDeletionsDuringComparison(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		a := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 50, time.Second, 50
 		}))
@@ -31,6 +32,7 @@ func TestDeletionsDuringComparison(t *testing.T) {
 			put(t, dbs[0], fmt.Sprintf("k%03d", i), strings.Repeat("x", 1<<14))
 		}
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+
 		for i := range 200 {
 			put(t, dbs[0], "new", fmt.Sprint(i))
 			if i < 20 {
@@ -38,10 +40,12 @@ func TestDeletionsDuringComparison(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Minute)
+
 		b.SetLinks(skifftest.Link{Delay: 20 * time.Millisecond, Bandwidth: 1 << 18})
 		run, stop := context.WithTimeout(ctx, 2*time.Second)
 		_ = link.Run(run, dbs[0], dbs[1], link.Options{})
 		stop()
+
 		synced := make(chan error)
 		go func() { synced <- link.Sync(ctx, dbs[0], dbs[1], link.Options{}) }()
 		for i := range 40 {
@@ -49,6 +53,7 @@ func TestDeletionsDuringComparison(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		require.NoError(t, <-synced)
+
 		b.SetLinks(skifftest.Link{})
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		wantContent(t, dbs, contentOf(t, dbs[0]))
@@ -61,11 +66,17 @@ func TestComparisonOfSeveralRanges(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	large := strings.Repeat("x", 1<<20) // fills one part of a snapshot
-	for name, c := range map[string]struct{ suffix, value string }{"large values": {value: large}, "large keys": {suffix: large}} {
+	for name, c := range map[string]struct{ suffix, value string }{
+		"large values": {value: large},
+		"large keys":   {suffix: large},
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				limits := skifftest.WithOptions(func(_ int, o *skiff.Options) { o.MaxKeySize, o.MaxReadSet = 2<<20, 4<<20 })
+				limits := skifftest.WithOptions(func(_ int, o *skiff.Options) {
+					o.MaxKeySize, o.MaxReadSet = 2<<20, 4<<20
+				})
 				dbs := []*skiff.DB{skifftest.New(t, 1, limits).DB(0), skifftest.New(t, 1, limits).DB(0)}
+
 				want := map[string]string{"a": "first"}
 				put(t, dbs[0], "a", "first")
 				for i := range 18 {
@@ -74,6 +85,7 @@ func TestComparisonOfSeveralRanges(t *testing.T) {
 					put(t, dbs[1], key+c.suffix, c.value)
 					put(t, dbs[0], key+"\x00", "next")
 				}
+
 				require.NoError(t, link.Sync(t.Context(), dbs[0], dbs[1], link.Options{}))
 				wantContent(t, dbs, want)
 			})

@@ -52,8 +52,15 @@ func (l *link) logConflict(ctx context.Context, key keyOrGroup, lost []state, ke
 // unless it has another estimate of the winner's time, which orders the log.
 func (c *linkedCluster) logConflict(ctx context.Context, key keyOrGroup, lost []state, kept state) error {
 	for _, loser := range lost {
-		entry := Lost{Key: []byte(key.name), Group: key.isGroup, Lost: versionOf(loser), Kept: versionOf(kept), Size: len(loser.value)}
+		entry := Lost{
+			Key:   []byte(key.name),
+			Group: key.isGroup,
+			Lost:  versionOf(loser),
+			Kept:  versionOf(kept),
+			Size:  len(loser.value),
+		}
 		entry.Lost.Value, entry.Kept.Value = nil, nil
+
 		identity := entry
 		identity.Lost.Time = time.Time{} // an estimate, in which the two directions of a link can differ
 		withoutTime, err := json.Marshal(&identity)
@@ -61,11 +68,13 @@ func (c *linkedCluster) logConflict(ctx context.Context, key keyOrGroup, lost []
 			return err
 		}
 		id := timeKey("", time.UnixMicro(kept.Time), hashOf(slices.Concat(withoutTime, loser.value)))
+
 		entry.At = time.Now()
 		encoded, err := json.Marshal(&entry)
 		if err != nil {
 			return err
 		}
+
 		if err := c.meta.WithContext(ctx).Put(slices.Concat([]byte(lostPrefix), id), loser.value, nil); err != nil {
 			return c.asRefusal(err)
 		}
@@ -91,6 +100,7 @@ func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, e
 				yield(Lost{}, wrap("list conflicts", err))
 				return
 			}
+
 			for _, ch := range commit.Changes {
 				if ctx.Err() != nil {
 					yield(Lost{}, wrap("list conflicts", ctx.Err()))
@@ -99,6 +109,7 @@ func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, e
 				if ch.Deleted {
 					continue
 				}
+
 				lost, err := readLost(ctx, meta, ch.Key, ch.Value)
 				if errors.Is(err, leveldb.ErrNotFound) {
 					continue // the cleaner has removed it
@@ -107,6 +118,7 @@ func Conflicts(ctx context.Context, db *skiff.DB, follow bool) iter.Seq2[Lost, e
 					return
 				}
 			}
+
 			if !commit.Copy && !follow { // Copy marks the stored conflicts, which come before new ones
 				return
 			}
@@ -131,6 +143,7 @@ func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 		case !l.Group:
 			return tx.Put(l.Key, l.Lost.Value)
 		}
+
 		it := tx.NewIterator(util.BytesPrefix(l.Key)) // a group: replace all its keys
 		defer it.Release()
 		for it.Next() {
@@ -152,6 +165,7 @@ func (c *clusterHandle) cleanConflicts(ctx context.Context, expiry time.Time) er
 		entriesPerKey[keyHash(lost)] += delta
 	}
 	tooLarge := func() bool { return count > maxConflicts || size > maxConflictBytes }
+
 	err := c.deleteConflictsIf(ctx, func(lost *Lost) bool { adjustTotals(lost, 1); return false }) // only counts
 	for pass, shouldDelete := range []func(*Lost) bool{
 		func(lost *Lost) bool { return !lost.At.After(expiry) },
@@ -180,10 +194,12 @@ func (c *clusterHandle) deleteConflictsIf(ctx context.Context, selected func(*Lo
 		if err := json.Unmarshal(value, &lost); err != nil {
 			return err
 		}
+
 		lost.Size += len(value)
 		if !selected(&lost) {
 			return nil
 		}
+
 		batch.Delete(slices.Concat([]byte(conflictPrefix), id))
 		batch.Delete(slices.Concat([]byte(lostPrefix), id))
 		if batch.Len() < 1000 { // deletions per write
@@ -192,6 +208,7 @@ func (c *clusterHandle) deleteConflictsIf(ctx context.Context, selected func(*Lo
 		defer batch.Reset()
 		return c.meta.WithContext(ctx).Write(batch, nil)
 	})
+
 	if err == nil && batch.Len() > 0 {
 		err = c.meta.WithContext(ctx).Write(batch, nil)
 	}

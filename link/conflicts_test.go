@@ -31,8 +31,10 @@ func TestHotKeyEvictsOnlyItsOwnConflicts(t *testing.T) {
 			require.NoError(t, err)
 			b.Put(timeKey(conflictPrefix, time.UnixMicro(int64(i)), nil), entry)
 		}
+
 		s := newClusterHandle(db)
 		require.NoError(t, errors.Join(s.meta.Write(b, nil), s.cleanConflicts(t.Context(), time.Now().Add(-time.Hour))))
+
 		left := map[string]int{}
 		for lost, err := range Conflicts(t.Context(), db, false) {
 			require.NoError(t, err)

@@ -22,7 +22,10 @@ import (
 func TestConvergenceAcrossGaps(t *testing.T) {
 	testmode.OnlyDeep(t)
 	t.Parallel()
-	for name, group := range map[string]func([]byte) []byte{"keys": nil, "groups": func(key []byte) []byte { return key[:2] }} {
+	for name, group := range map[string]func([]byte) []byte{
+		"keys":   nil,
+		"groups": func(key []byte) []byte { return key[:2] },
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -30,6 +33,7 @@ func TestConvergenceAcrossGaps(t *testing.T) {
 				dbs, r := []*skiff.DB{a.Client(), b.Client()}, rand.New(rand.NewPCG(a.Seed(), 0))
 				b.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond, Jitter: 50 * time.Millisecond})
 				o := link.Options{Prefix: []byte("k"), Group: group, Accept: true}
+
 				write := func(n int) {
 					for range n {
 						db, key := dbs[r.IntN(2)], fmt.Sprint("k", r.IntN(4), r.IntN(2))
@@ -40,9 +44,11 @@ func TestConvergenceAcrossGaps(t *testing.T) {
 						}
 					}
 				}
+
 				for round := 0; round < 100 && !t.Failed(); round++ {
 					write(r.IntN(40))
 					loseHistory(t, [][]*skiff.DB{nil, dbs[:1], dbs[1:], dbs}[r.IntN(4)]...)
+
 					run, stop := context.WithTimeout(t.Context(), time.Duration(r.IntN(6000))*time.Millisecond)
 					var running sync.WaitGroup
 					running.Go(func() {
@@ -57,6 +63,7 @@ func TestConvergenceAcrossGaps(t *testing.T) {
 					}
 					running.Wait()
 					stop()
+
 					require.NoError(t, link.Sync(t.Context(), dbs[0], dbs[1], o))
 					x, y := contentOf(t, dbs[0]), contentOf(t, dbs[1])
 					delete(x, "other")

@@ -36,10 +36,12 @@ func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
 	var delivered *storedState // the source state that the target has merged
 	for range maxAttempts {
 		src, err := e.readState(ctx, e.source)
-		sourceChanged := delivered != nil && (src.valueVersion != delivered.valueVersion || !bytes.Equal(src.value, delivered.value))
+		sourceChanged := delivered != nil &&
+			(src.valueVersion != delivered.valueVersion || !bytes.Equal(src.value, delivered.value))
 		if err != nil || sourceChanged {
 			return false, err
 		}
+
 		var merged state
 		if err = e.recordSourceWrite(ctx, &src); err == nil {
 			merged, err = e.mergeIntoTarget(ctx, &src)
@@ -63,6 +65,7 @@ func (e *exchange) readState(ctx context.Context, cluster *linkedCluster) (store
 			return stored, err
 		}
 	}
+
 	for {
 		snapshot, err := cluster.db.WithContext(ctx).GetSnapshot()
 		if err != nil {
@@ -78,7 +81,9 @@ func (e *exchange) readState(ctx context.Context, cluster *linkedCluster) (store
 
 // detectUserWrite adds a user's write to stored, in memory only, if the key's record (its version
 // vector and value hash) lacks that write. change is from the cluster's feed, or nil.
-func (e *exchange) detectUserWrite(ctx context.Context, cluster *linkedCluster, stored *storedState, change *keyChange) error {
+func (e *exchange) detectUserWrite(
+	ctx context.Context, cluster *linkedCluster, stored *storedState, change *keyChange,
+) error {
 	noValueOrRecord := stored.mergedWrites != nil
 	if noValueOrRecord || stored.describes(stored.value, stored.valueVersion) {
 		// Only the feed shows that an absent key was put and deleted since its record.
@@ -90,6 +95,7 @@ func (e *exchange) detectUserWrite(ctx context.Context, cluster *linkedCluster, 
 			return err
 		}
 	}
+
 	writeVersion := stored.valueVersion
 	if e.key.isGroup || stored.value == nil {
 		writeVersion = stored.snapshotVersion // the last change may be a deletion, which leaves no version
@@ -98,6 +104,7 @@ func (e *exchange) detectUserWrite(ctx context.Context, cluster *linkedCluster, 
 	if change != nil {
 		timestamp = max(timestamp, cluster.timestamp(change.time))
 	}
+
 	stored.state = stored.afterWrite(cluster.id, stored.value, writeVersion, timestamp)
 	stored.mergedWrites = nil
 	stored.unrecorded = true
@@ -124,15 +131,18 @@ func (e *exchange) recordSourceWrite(ctx context.Context, src *storedState) erro
 	if !e.key.isGroup && src.overwroteDeletion(e.change.deletion) {
 		return e.restoreDeletion(ctx, src)
 	}
+
 	if !src.unrecorded {
 		return nil
 	}
+
 	src.unrecorded = false
 	version, err := e.source.compareAndSwap(ctx, e.key, src, src.state, e.change)
 	if !errors.Is(err, skiff.ErrConflict) {
 		src.recordVersion = version
 		return err
 	}
+
 	other, version, err := readRecord(ctx, e.source.meta, recordKey(e.key)) // another link was faster
 	if err != nil || !other.Writes.includes(src.Writes) {
 		return cmp.Or(err, skiff.ErrConflict)
@@ -149,6 +159,7 @@ func (e *exchange) restoreDeletion(ctx context.Context, src *storedState) error 
 	if removed, err := e.tombstoneMayBeRemoved(ctx, deletion); removed || err != nil {
 		return err
 	}
+
 	deleted := new(record).afterWrite(e.source.id, nil /* value */, deletion.version, e.source.timestamp(deletion.time))
 	result, err := e.mergeAndLog(ctx, src.state, deleted)
 	if err == nil {
@@ -169,6 +180,7 @@ func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state
 		if err != nil {
 			return state{}, err
 		}
+
 		result, err := e.mergeAndLog(ctx, src.mergeInput(&dst), dst.mergeInput(src))
 		if err == nil {
 			sourceHasIt := compareRecords(&result.record, &src.record) == identical
@@ -180,8 +192,10 @@ func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state
 		if dst.keepsValue(&result.state) {
 			continue // only the record was compared, so it lost to another link, not to a user
 		}
+
 		lostToUsers++
-		isCRDTMerge := result.combined && !e.key.isGroup && result.value != nil && bytes.Equal(mergeCRDTs(src.value, dst.value), result.value)
+		isCRDTMerge := result.combined && !e.key.isGroup && result.value != nil &&
+			bytes.Equal(mergeCRDTs(src.value, dst.value), result.value)
 		if isCRDTMerge { // let the target's next writer merge it, see type offer
 			if err := target.storeOffer(ctx, e.key, src.state); err != nil {
 				return state{}, err
@@ -197,23 +211,30 @@ func (e *exchange) mergeAndLog(ctx context.Context, first, second state) (mergeR
 	result, err := merge(first, second, func(a, b Version) (Version, error) {
 		return e.resolve(ctx, Conflict{Key: []byte(e.key.name), Group: e.key.isGroup, A: a, B: b})
 	})
-	lost := slices.DeleteFunc(result.lost, func(s state) bool { return compareRecords(&s.record, &e.lastLoggedLoser) == identical })
+
+	lost := slices.DeleteFunc(result.lost, func(s state) bool {
+		return compareRecords(&s.record, &e.lastLoggedLoser) == identical
+	})
 	if err != nil || len(lost) == 0 {
 		return result, err
 	}
+
 	e.lastLoggedLoser = lost[0].record
 	return result, e.logConflict(ctx, e.key, lost, result.state)
 }
 
 // store replaces old by next in a cluster, unless that adds nothing. peerHasIt means that the other
 // cluster has stored exactly next. Only then may the link skip this write in the cluster's feed.
-func (e *exchange) store(ctx context.Context, cluster *linkedCluster, old *storedState, next state, peerHasIt bool) error {
+func (e *exchange) store(
+	ctx context.Context, cluster *linkedCluster, old *storedState, next state, peerHasIt bool,
+) error {
 	if old.alreadyIncludes(&next) {
 		if e.change.offeredTo == cluster.clusterHandle { // another exchange was faster: drop our offer
 			return cluster.meta.WithContext(ctx).Delete(offerKey(e.key.id()), nil)
 		}
 		return nil
 	}
+
 	version, err := cluster.compareAndSwap(ctx, e.key, old, next, e.change)
 	if err == nil && peerHasIt && !e.key.isGroup && !old.keepsValue(&next) {
 		cluster.noteOwnWrite(e.key, version)

@@ -55,12 +55,15 @@ func commitSize(c skiff.Commit) (size int) {
 const noGoal = math.MaxUint64 // as a goalVersion: replicate until canceled
 
 func (l *link) followBoth(ctx context.Context, goalVersion func(*linkedCluster) uint64) error {
-	withoutCursor := slices.DeleteFunc(l.clusters(), func(cluster *linkedCluster) bool { return cluster.processedPosition().Cursor != "" })
+	withoutCursor := slices.DeleteFunc(l.clusters(), func(cluster *linkedCluster) bool {
+		return cluster.processedPosition().Cursor != ""
+	})
 	if len(withoutCursor) > 0 { // no place in the feed to resume from, as in the first run
 		if err := l.compareAll(ctx, withoutCursor...); err != nil {
 			return err
 		}
 	}
+
 	group, ctx := errgroup.WithContext(ctx)
 	for _, cluster := range l.clusters() {
 		group.Go(func() error { return l.follow(ctx, cluster, goalVersion(cluster)) })
@@ -86,6 +89,7 @@ func (l *link) follow(ctx context.Context, source *linkedCluster, goalVersion ui
 		case !errors.Is(err, skiff.ErrCompacted):
 			return err
 		}
+
 		if err := l.compareAll(ctx, source); err != nil {
 			return err
 		}
@@ -93,7 +97,9 @@ func (l *link) follow(ctx context.Context, source *linkedCluster, goalVersion ui
 }
 
 // mergeQueued merges batches of source's commits into its peer, and retries keys that were too hot.
-func (l *link) mergeQueued(ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], goalVersion uint64) error {
+func (l *link) mergeQueued(
+	ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], goalVersion uint64,
+) error {
 	for catchUp := backlog.NewCatchUp(); ; {
 		takeCtx, cancel := ctx, func() {}
 		if _, waiting, _ := source.mergedPosition(); waiting > 0 {
@@ -104,6 +110,7 @@ func (l *link) mergeQueued(ctx context.Context, source *linkedCluster, queue *ba
 		if ctx.Err() != nil {
 			return errs.ContextCause(ctx)
 		}
+
 		processed := source.processedPosition()
 		firstChange := slices.IndexFunc(commits, hasChanges)
 		isBacklog := firstChange >= 0 && catchUp.Includes(time.UnixMicro(source.timestamp(commits[firstChange].Time)))
@@ -112,6 +119,7 @@ func (l *link) mergeQueued(ctx context.Context, source *linkedCluster, queue *ba
 		if err := l.mergeBatch(ctx, source, changes); err != nil {
 			return err
 		}
+
 		if len(commits) > 0 {
 			processed = positionOf(commits[len(commits)-1])
 		}
@@ -126,16 +134,20 @@ func (l *link) mergeQueued(ctx context.Context, source *linkedCluster, queue *ba
 
 func hasChanges(c skiff.Commit) bool { return len(c.Changes) > 0 }
 
-func (l *link) queueFeed(ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], frequentProgress bool) error {
+func (l *link) queueFeed(
+	ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], frequentProgress bool,
+) error {
 	interval, lastReceived := time.Second, time.Time{}
 	if frequentProgress {
 		interval = time.Second / 10
 	}
+
 	for commit, err := range source.db.Watch(ctx, util.BytesPrefix(l.options.Prefix),
 		skiff.After(source.processedPosition().Cursor), skiff.ProgressEvery(interval)) {
 		if err != nil {
 			return err
 		}
+
 		// The first notification only repeats the cursor, and is skipped. A later one may have been
 		// delayed by the network, so date it at most one interval after the previous arrival.
 		if !hasChanges(commit) {
@@ -157,10 +169,16 @@ func (l *link) latestChanges(commits []skiff.Commit, lowPriority bool) map[keyOr
 	for _, commit := range commits {
 		for _, ch := range commit.Changes {
 			key := l.keyOrGroupOf(ch.Key)
-			change := &keyChange{version: ch.Version, time: commit.Time, fromFeed: !commit.Copy, lowPriority: lowPriority}
+			change := &keyChange{
+				version:     ch.Version,
+				time:        commit.Time,
+				fromFeed:    !commit.Copy,
+				lowPriority: lowPriority,
+			}
 			if earlier := changes[key]; earlier != nil {
 				change.hasEarlierChange, change.deletion = true, earlier.deletion
 			}
+
 			changes[key] = change // only the latest change of each key is merged
 			if ch.Deleted {
 				change.deletion = change

@@ -38,8 +38,17 @@ func TestStoredStrangerText(t *testing.T) {
 // Later releases read the records of earlier ones. Add cases, and never change one.
 func TestStoredRecords(t *testing.T) {
 	for stored, want := range map[string]record{
-		`{"Writes":{"A":3,"B":12},"Time":1797740408011667,"Sum":"AQI="}`: {Writes: versionVector{"A": 3, "B": 12}, Time: 1797740408011667, Sum: []byte{1, 2}},
-		`{"Writes":{"A":3},"Time":5,"Deleted":true,"Version":3}`:         {Writes: versionVector{"A": 3}, Time: 5, Deleted: true, Version: 3},
+		`{"Writes":{"A":3,"B":12},"Time":1797740408011667,"Sum":"AQI="}`: {
+			Writes: versionVector{"A": 3, "B": 12},
+			Time:   1797740408011667,
+			Sum:    []byte{1, 2},
+		},
+		`{"Writes":{"A":3},"Time":5,"Deleted":true,"Version":3}`: {
+			Writes:  versionVector{"A": 3},
+			Time:    5,
+			Deleted: true,
+			Version: 3,
+		},
 	} {
 		got, err := decodeRecord([]byte(stored))
 		if err != nil || !reflect.DeepEqual(got, want) {
@@ -85,6 +94,7 @@ func FuzzRecord(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		encoded, err := r.encode()
 		require.NoError(t, err)
 		if again, err := decodeRecord(encoded); err != nil || compareRecords(&r, &again) != identical {
@@ -100,10 +110,12 @@ func FuzzPairs(f *testing.F) {
 		if forEachPair(value, b.Put) != nil {
 			return
 		}
+
 		db, err := leveldb.Open(storage.NewMemStorage(), nil)
 		require.NoError(t, err)
 		defer db.Close()
 		require.NoError(t, db.Write(b, nil))
+
 		if again, err := encodePairs(db.NewIterator(nil, nil)); err != nil || !bytes.Equal(again, value) {
 			t.Errorf("the round trip changed %q to %q: %v", value, again, err)
 		}
@@ -137,11 +149,13 @@ func TestSkewedClockOfThirdCluster(t *testing.T) {
 		a, b, c := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
 		l, err := openLink(ctx, a, b, Options{})
 		require.NoError(t, err)
+
 		err = errors.Join(a.Put([]byte("k"), []byte("earlier"), nil))
 		time.Sleep(10 * time.Minute)
 		err = errors.Join(err, c.Put([]byte("k"), []byte("later"), nil), l.checkRestore(ctx))
 		l.remote.clockOffset.Store(int64(2 * time.Hour))
 		err = errors.Join(err, l.sync(ctx), Sync(ctx, a, c, Options{Accept: true}))
+
 		if v, getErr := a.Get([]byte("k"), nil); string(v) != "later" {
 			t.Errorf("got %q, %v, want 'later'", v, errors.Join(err, getErr))
 		}
@@ -155,14 +169,17 @@ func TestSkewedClockIsMeasuredAgain(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		l, err := openLink(ctx, skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client(), Options{})
 		require.NoError(t, err)
+
 		ended := make(chan error)
 		go func() { ended <- l.run(ctx) }()
 		time.Sleep(time.Minute) // until the link is idle
+
 		l.remote.clockOffset.Store(int64(2 * time.Hour))
 		time.Sleep(2 * restoreCheckInterval)
 		if l.remote.clockIsSkewed() {
 			t.Errorf("the clock is still ahead by %v", time.Duration(l.remote.clockOffset.Load()))
 		}
+
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
 			t.Error(err)

@@ -99,6 +99,7 @@ func TestWriteDuringComparison(t *testing.T) {
 					}
 					return nil
 				}
+
 				runFor(t, 10*time.Second, a, b, o)
 				if x, y := value(t, a, "k"), value(t, b, "k"); string(x) != "later" || string(y) != "later" {
 					t.Errorf("the clusters have %q and %q, want later in both", x, y)
@@ -110,7 +111,10 @@ func TestWriteDuringComparison(t *testing.T) {
 
 // A deletion that is still in the feed keeps its time, and wins against an earlier write.
 func TestPendingDeletionWins(t *testing.T) {
-	for name, group := range map[string]func([]byte) []byte{"key": func([]byte) []byte { return nil }, "group": byFirstByte} {
+	for name, group := range map[string]func([]byte) []byte{
+		"key":   func([]byte) []byte { return nil },
+		"group": byFirstByte,
+	} {
 		t.Run(name, func(t *testing.T) {
 			clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 				put(t, dbs[0], "k", "old")
@@ -137,14 +141,19 @@ func TestPendingDeletionWins(t *testing.T) {
 func TestSyncWithWriteDuringComparison(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "9")
+
 		var written atomic.Bool
-		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Resolve: link.Greatest, Group: func([]byte) []byte {
-			if !written.Swap(true) {
-				time.Sleep(time.Second) // the snapshot of b is read
-				put(t, dbs[1], "k", "1")
-			}
-			return nil
-		}}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{
+			Resolve: link.Greatest,
+			Group: func([]byte) []byte {
+				if !written.Swap(true) {
+					time.Sleep(time.Second) // the snapshot of b is read
+					put(t, dbs[1], "k", "1")
+				}
+				return nil
+			},
+		}))
+
 		wantContent(t, dbs, map[string]string{"k": "9"})
 	})
 }
@@ -159,14 +168,19 @@ func TestOverwriteDuringAGap(t *testing.T) {
 		for i := range 3 { // three parts of the snapshot, so that k is copied before the last one
 			put(t, a, fmt.Sprint("k", i), strings.Repeat("x", 1<<20))
 		}
+
 		var written atomic.Bool
-		require.NoError(t, link.Sync(t.Context(), a, b, link.Options{Prefix: []byte("k"), Group: func(key []byte) []byte {
-			if string(key) == "k2" && !written.Swap(true) {
-				put(t, a, "k", "new")
-				loseHistory(t, a)
-			}
-			return nil
-		}}))
+		require.NoError(t, link.Sync(t.Context(), a, b, link.Options{
+			Prefix: []byte("k"),
+			Group: func(key []byte) []byte {
+				if string(key) == "k2" && !written.Swap(true) {
+					put(t, a, "k", "new")
+					loseHistory(t, a)
+				}
+				return nil
+			},
+		}))
+
 		if got := value(t, b, "k"); string(got) != "new" {
 			t.Errorf("b has %q, want 'new'", got)
 		}
@@ -179,9 +193,11 @@ func TestWriteMeetsMissedValue(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "missed")
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+
 		require.NoError(t, dbs[0].Extension("link").Delete([]byte("record/k=k"), nil))
 		time.Sleep(time.Minute)
 		put(t, dbs[1], "k", "later")
+
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		wantContent(t, dbs, map[string]string{"k": "later"})
 	})
@@ -196,6 +212,7 @@ func TestNewGroupShrinksDuringAGap(t *testing.T) {
 		o := link.Options{Prefix: []byte("k"), Group: byFirstByte}
 		require.NoError(t, link.Sync(t.Context(), a, b, o))
 		put(t, a, "k1", "kept")
+
 		run, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		var written atomic.Bool
@@ -211,9 +228,11 @@ func TestNewGroupShrinksDuringAGap(t *testing.T) {
 		if run.Err() == nil {
 			t.Fatal(err)
 		}
+
 		require.NoError(t, a.Delete([]byte("k2"), nil))
 		loseHistory(t, a)
 		require.NoError(t, link.Sync(t.Context(), a, b, o))
+
 		if x, y := contentOf(t, a)["k1"], contentOf(t, b)["k1"]; x != "kept" || y != "kept" {
 			t.Errorf("the clusters have %q and %q, want kept in both", x, y)
 		}
@@ -234,11 +253,14 @@ func TestGroupShrinksAfterItsTombstoneExpired(t *testing.T) {
 			require.NoError(t, link.Sync(t.Context(), a, b, o))
 			require.NoError(t, link.Sync(t.Context(), b, c, o))
 		}
+
 		require.NoError(t, b.Delete([]byte("k1"), nil))
 		require.NoError(t, b.Delete([]byte("k2"), nil))
 		runFor(t, 70*time.Second, b, c, o)
+
 		require.NoError(t, a.Delete([]byte("k2"), nil))
 		loseHistory(t, a, b)
+
 		require.NoError(t, link.Sync(t.Context(), a, b, o))
 		if x, y := contentOf(t, a)["k1"], contentOf(t, b)["k1"]; x != "kept" || y != "kept" {
 			t.Errorf("the clusters have %q and %q, want kept in both", x, y)
@@ -251,13 +273,16 @@ func TestGroupShrinksAfterItsTombstoneExpired(t *testing.T) {
 func TestDeletionThatAComparisonMissed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		a, b, c, o := skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0), link.Options{Prefix: []byte("k")}
+		a, b, c, o := skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0),
+			link.Options{Prefix: []byte("k")}
 		put(t, a, "k", "v")
 		syncPairs(t, o, a, b)
+
 		require.NoError(t, b.Delete([]byte("k"), nil))
 		syncPairs(t, o, b, c)
 		require.NoError(t, c.Extension("link").Delete([]byte("knowledge/k"), nil)) // as if the key had arrived first
 		syncPairs(t, o, a, c, c, b)
+
 		clustertest.WantAbsent(t, c, "k")
 	})
 }

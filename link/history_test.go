@@ -54,6 +54,7 @@ func newHistory(t *testing.T, clusters []*skifftest.Cluster, lossy bool) *histor
 	if lossy {
 		h.tolerance = 2 * time.Second // see DB.TimeOf
 	}
+
 	for _, c := range clusters {
 		db := c.Client().WithContext(t.Context())
 		require.NoError(t, link.CleanTombstones(t.Context(), db, link.Options{})) // creates the id
@@ -136,6 +137,7 @@ func (h *history) checkStored(i int, key string, stored []byte) {
 		h.checkMerged("cursor", i, slices.Index(h.sites, peer), progress.Version)
 		return
 	}
+
 	h.noErr(json.Unmarshal(stored, &knowledge))
 	for source, version := range knowledge[h.sites[i]] { // the other rows are copies of earlier ones
 		h.checkMerged("knowledge", slices.Index(h.sites, source), i, version)
@@ -163,10 +165,16 @@ func (h *history) hasMerged(target int, unit string, write operation, neighbour 
 	if current == nil {
 		return false
 	}
+
 	if write.crdt != nil {
-		v, err := resolveByKind(h.t.Context(), link.Conflict{Key: []byte(unit), A: link.Version{Value: current}, B: link.Version{Value: write.crdt}})
+		v, err := resolveByKind(h.t.Context(), link.Conflict{
+			Key: []byte(unit),
+			A:   link.Version{Value: current},
+			B:   link.Version{Value: write.crdt},
+		})
 		return err == nil && bytes.Equal(v.Value, current)
 	}
+
 	if target == write.cluster {
 		return true
 	}
@@ -180,7 +188,8 @@ func (h *history) hasMerged(target int, unit string, write operation, neighbour 
 	if neighbour {
 		return record.Writes[h.sites[write.cluster]] >= write.version
 	}
-	return kindOf(unit) == greatest || kindOf(unit) == greatGroup || time.UnixMicro(record.Time).Add(h.tolerance).After(write.begun)
+	return kindOf(unit) == greatest || kindOf(unit) == greatGroup ||
+		time.UnixMicro(record.Time).Add(h.tolerance).After(write.begun)
 }
 
 func (h *history) get(db *skiff.DB, key string) []byte {
@@ -206,6 +215,7 @@ func (h *history) checkResult() {
 			}
 		}
 	}
+
 	for unit, ops := range h.ops {
 		got := h.get(h.dbs[0], unit)
 		switch last := ops[len(ops)-1]; kindOf(unit) {
@@ -233,12 +243,14 @@ func (h *history) checkResult() {
 func (h *history) checkLastWriterWins(unit string, ops []*operation, got []byte) {
 	// A deletion in a gap has no time, and a link cannot see that a group was created and deleted.
 	timedDeletions := !h.lossy && !isGroup(unit)
+
 	var won time.Time
 	for _, op := range ops {
 		if (op.remove && got == nil || !op.remove && op.value == string(got)) && op.ended.After(won) {
 			won = op.ended
 		}
 	}
+
 	for _, op := range ops {
 		if op.begun.After(won.Add(h.tolerance)) && (timedDeletions || !op.remove && !h.mayBeDeleted(unit, *op)) {
 			h.t.Errorf("%s is %q, although %v came later", unit, got, op)

@@ -72,19 +72,25 @@ const million = 1_000_000
 // Two clusters add to one counter without a pause, and each receives the other's additions.
 func TestHotCounterInBothClusters(t *testing.T) {
 	testmode.OnlyFull(t)
-	for delay, interval := range map[time.Duration]time.Duration{wanDelay: time.Second / 10, 150 * time.Millisecond: time.Second / 2} {
+	for delay, interval := range map[time.Duration]time.Duration{
+		wanDelay:               time.Second / 10,
+		150 * time.Millisecond: time.Second / 2,
+	} {
 		t.Run(delay.String(), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				a, b, o := skifftest.New(t, 1).DB(0), remoteCluster(t, delay), link.Options{Resolve: link.Counters}
 				require.NoError(t, link.Sync(t.Context(), a, b.Client(), o))
+
 				stopA := keepWriting(t, interval, func(int) { add(t, a, "k", 1) })
 				stopB := keepWriting(t, interval, func(int) { add(t, b.DB(0), "k", million) })
 				runFor(t, 20*time.Second, a, b.Client(), o)
 				x, y := sumOf(t, a, "k"), sumOf(t, b.DB(0), "k")
 				if fromA, fromB := y%million, x/million; 2*fromA < x%million || 2*fromB < y/million {
-					t.Errorf("%d of %d additions have reached b, and %d of %d have reached a", fromA, x%million, fromB, y/million)
+					t.Errorf("%d of %d additions have reached b, and %d of %d have reached a",
+						fromA, x%million, fromB, y/million)
 				}
+
 				stopA()
 				stopB()
 				want := sumOf(t, a, "k")%million + sumOf(t, b.DB(0), "k")/million*million
@@ -104,11 +110,13 @@ func TestHotGroupInOneCluster(t *testing.T) {
 		a, b, o := skifftest.New(t, 1).DB(0), remoteCluster(t, wanDelay), link.Options{Group: byFirstByte}
 		put(t, b.DB(0), "cold", "v")
 		keepPutting(t, b.DB(0), "hot")
+
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		require.NoError(t, link.Sync(ctx, a, b.Client(), o))
 		synced := contentOf(t, a)
 		runFor(t, 10*time.Second, a, b.Client(), o)
+
 		if got := contentOf(t, a)["hot"]; synced["cold"] != "v" || synced["hot"] == "" || got < "0150" {
 			t.Errorf("a has %q after Sync, and write %q ten seconds later", synced, got)
 		}
@@ -126,17 +134,21 @@ func TestAdditionSurvivesDeletionOfHotCounter(t *testing.T) {
 		a, b, c := skifftest.New(t, 1).DB(0), remote.DB(0), skifftest.New(t, 1).DB(0)
 		o := link.Options{Prefix: []byte("k"), Resolve: link.Counters}
 		syncAll(t, t.Context(), []*skiff.DB{a, b, c}, o)
+
 		add(t, b, "k", 1)
 		counter := string(value(t, b, "k"))
 		stop := keepWriting(t, time.Second/20, func(int) { put(t, b, "k", counter) }) // takes no offers
 		add(t, a, "k", million)
 		runFor(t, 5*time.Second, a, remote.Client(), o)
+
 		stop()
 		require.NoError(t, b.Delete([]byte("k"), nil))
 		loseHistory(t, b)
+
 		for _, pair := range [][2]*skiff.DB{{b, c}, {c, a}, {a, b}, {b, c}} {
 			require.NoError(t, link.Sync(t.Context(), pair[0], pair[1], o))
 		}
+
 		for i, db := range []*skiff.DB{a, b, c} {
 			if sum := sumOf(t, db, "k"); sum < million {
 				t.Errorf("an acknowledged addition is lost: cluster %d has the sum %d", i, sum)
@@ -154,15 +166,18 @@ func TestRingWithHotGroupDeletesNothing(t *testing.T) {
 		a, b, c, d := skifftest.New(t, 1).DB(0), remote.DB(0), skifftest.New(t, 1).DB(0), skifftest.New(t, 1).DB(0)
 		ring, o := []*skiff.DB{a, b, c, d}, link.Options{Resolve: link.Greatest, Group: byFirstByte}
 		syncAll(t, t.Context(), ring, o)
+
 		stop := keepPutting(t, b, "k")
 		put(t, a, "k", "9999")
 		runFor(t, 5*time.Second, a, remote.Client(), o)
 		runFor(t, 5*time.Second, c, remote.Client(), o)
 		require.NoError(t, link.Sync(t.Context(), c, d, o))
 		require.NoError(t, link.Sync(t.Context(), d, a, o))
+
 		if _, exists := contentOf(t, a)["k"]; !exists {
 			t.Error("a link has deleted the group")
 		}
+
 		stop()
 		syncAll(t, t.Context(), ring, o)
 		wantContent(t, ring, map[string]string{"k": "9999"})
@@ -177,15 +192,22 @@ func TestLagOfHotUnits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := &world{t: t, options: randomOptions, clusters: []*skifftest.Cluster{skifftest.New(t, 1), skifftest.New(t, 1)}}
+				w := &world{
+					t:        t,
+					options:  randomOptions,
+					clusters: []*skifftest.Cluster{skifftest.New(t, 1), skifftest.New(t, 1)},
+				}
 				w.setDelay(1, skifftest.Link{Delay: wanDelay})
 				w.history = newHistory(t, w.clusters, false)
-				a, b, unit := w.clusters[0].Client(), handleOn(t, w.clusters[1]), fmt.Sprintf("%s%c0", randomPrefix, kind)
+				a, b, unit := w.clusters[0].Client(), handleOn(t, w.clusters[1]),
+					fmt.Sprintf("%s%c0", randomPrefix, kind)
+
 				for i := range 2 {
 					r := rand.New(rand.NewPCG(uint64(i), 0))
 					defer keepWriting(t, time.Second/20, func(int) { w.write(r, i, unit, false) })()
 					time.Sleep(time.Second / 50)
 				}
+
 				synced := time.Now()
 				ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 				defer cancel()
@@ -193,6 +215,7 @@ func TestLagOfHotUnits(t *testing.T) {
 				for i := range 2 {
 					w.history.checkMerged("first Sync", i, 1-i, w.history.versionAt(i, synced))
 				}
+
 				var worst time.Duration
 				begun := time.Now()
 				w.options.OnProgress = func(s link.Status) {
@@ -204,6 +227,7 @@ func TestLagOfHotUnits(t *testing.T) {
 					}
 				}
 				runFor(t, 20*time.Second, a, b, w.options)
+
 				t.Log("the worst lag is", worst)
 				if worst == 0 || worst >= 5*time.Second {
 					t.Error("want a worst lag between 0 and 5s")
@@ -227,9 +251,11 @@ func TestHotKeyIsReplicated(t *testing.T) {
 					put(t, a, "hot", "0")
 				}
 				require.NoError(t, link.Sync(t.Context(), a, b, link.Options{}))
+
 				var running sync.WaitGroup
 				defer running.Wait()
 				running.Go(func() { runFor(t, 10*time.Second, a, b, link.Options{Resolve: noConflicts(t)}) })
+
 				received := 0
 				for written := 1; written <= 200; written++ {
 					put(t, a, "hot", fmt.Sprint(written))
@@ -239,6 +265,7 @@ func TestHotKeyIsReplicated(t *testing.T) {
 					}
 					received = n
 				}
+
 				running.Wait()
 				wantContent(t, []*skiff.DB{a, b}, map[string]string{"hot": "200"})
 			})
@@ -259,9 +286,11 @@ func TestTombstonesExpireBesideAHotGroup(t *testing.T) {
 		a, b, o := dbs[0], dbs[1], link.Options{Group: byFirstByte, KeepDeletions: time.Hour}
 		put(t, a, "k", "v")
 		syncPairs(t, o, a, b)
+
 		defer keepPutting(t, a, "hot")()
 		require.NoError(t, a.Delete([]byte("k"), nil))
 		syncPairs(t, o, a, b, a, b, a, b)
+
 		for i, db := range dbs {
 			require.NoError(t, link.CleanTombstones(ctx, db, o))
 			if left := metadata(t, db, "deleted/"); len(left) != 0 {
@@ -282,6 +311,7 @@ func TestComparisonWithAHotKey(t *testing.T) {
 				dbs := []*skiff.DB{both[0].Client(), both[1].Client()}
 				put(t, dbs[hot], "hot", "0")
 				put(t, dbs[1-hot], "cold", "v")
+
 				syncing, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 				defer cancel()
 				var writer sync.WaitGroup
@@ -293,6 +323,7 @@ func TestComparisonWithAHotKey(t *testing.T) {
 				err := link.Sync(syncing, dbs[0], dbs[1], link.Options{Accept: true, Resolve: noConflicts(t)})
 				cancel()
 				writer.Wait()
+
 				require.NoError(t, err)
 				if x, y := contentOf(t, dbs[0]), contentOf(t, dbs[1]); len(x) != 2 || len(y) != 2 {
 					t.Errorf("the clusters have %q and %q, want two keys each", x, y)
@@ -311,19 +342,25 @@ func TestComparisonWithAHotConflict(t *testing.T) {
 		a, b := source.Client(), skifftest.New(t, 1).Client()
 		put(t, b, "hot", "earlier")
 		put(t, a, "hot", "0")
+
 		var writer sync.WaitGroup
 		writer.Go(func() {
 			for i := range 201 {
 				put(t, a, "hot", fmt.Sprint(i))
 			}
 		})
+
 		var conflicts atomic.Int64
-		err := link.Sync(t.Context(), a, b, link.Options{Accept: true, Resolve: func(ctx context.Context, c link.Conflict) (link.Version, error) {
-			conflicts.Add(1)
-			return link.Latest(ctx, c)
-		}})
+		err := link.Sync(t.Context(), a, b, link.Options{
+			Accept: true,
+			Resolve: func(ctx context.Context, c link.Conflict) (link.Version, error) {
+				conflicts.Add(1)
+				return link.Latest(ctx, c)
+			},
+		})
 		writer.Wait()
 		require.NoError(t, err)
+
 		require.NoError(t, link.Sync(t.Context(), a, b, link.Options{Resolve: noConflicts(t)}))
 		wantContent(t, []*skiff.DB{a, b}, map[string]string{"hot": "200"})
 		if conflicts.Load() != 1 {
@@ -340,6 +377,7 @@ func TestComparisonDeliversBothDirections(t *testing.T) {
 		a, b := skifftest.New(t, 1).DB(0), remoteCluster(t, wanDelay)
 		add(t, a, "k", million)
 		keepWriting(t, time.Second/20, func(int) { add(t, b.DB(0), "k", 1) })
+
 		require.NoError(t, link.Sync(t.Context(), a, b.Client(), link.Options{Accept: true, Resolve: link.Counters}))
 		if x, y := sumOf(t, a, "k"), sumOf(t, b.DB(0), "k"); x <= million || y <= million {
 			t.Errorf("after Sync, the sums are %d and %d", x, y)
@@ -356,11 +394,16 @@ func TestRewriteOfGroupIsNotOverwritten(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		put(t, b, "g1", "b")
 		time.Sleep(5 * time.Second)
+
 		var once sync.Once
-		syncAll(t, ctx, dbs, link.Options{Group: byFirstByte, Resolve: func(ctx context.Context, c link.Conflict) (link.Version, error) {
-			once.Do(func() { put(t, a, "g1", "a") })
-			return link.Latest(ctx, c)
-		}})
+		syncAll(t, ctx, dbs, link.Options{
+			Group: byFirstByte,
+			Resolve: func(ctx context.Context, c link.Conflict) (link.Version, error) {
+				once.Do(func() { put(t, a, "g1", "a") })
+				return link.Latest(ctx, c)
+			},
+		})
+
 		wantContent(t, dbs, map[string]string{"g1": "a"})
 	})
 }

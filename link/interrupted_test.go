@@ -50,16 +50,19 @@ func TestLinkKeepsTombstonesOfOtherPrefix(t *testing.T) {
 		put(t, b, "a/x", "1")
 		require.NoError(t, link.Sync(ctx, a, b, o))
 		require.NoError(t, link.Sync(ctx, a, d, o))
+
 		require.NoError(t, a.Delete([]byte("a/x"), nil))
 		require.NoError(t, link.Sync(ctx, a, d, o)) // stamps the deletion
 		run, stop := context.WithTimeout(ctx, 3*time.Minute)
 		defer stop()
 		_ = link.Run(run, a, b, link.Options{Prefix: []byte("b/")}) // the link for a/ is paused
+
 		it := a.Extension("link").NewIterator(util.BytesPrefix([]byte("record/k=a/x")), nil)
 		if !it.Next() {
 			t.Error("the tombstone was removed, although b lacks it")
 		}
 		it.Release()
+
 		require.NoError(t, link.Sync(ctx, a, b, o))
 		wantContent(t, dbs[:2], map[string]string{})
 	})
@@ -75,17 +78,20 @@ func TestFirstCopyInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		a, b := skifftest.New(t, 1), skifftest.New(t, 1)
 		dbs := []*skiff.DB{a.Client(), b.Client()}
 		for i := range 40 {
 			put(t, dbs[0], fmt.Sprintf("k%03d", i), strings.Repeat("x", 1<<18))
 			put(t, dbs[1], fmt.Sprintf("l%03d", i), strings.Repeat("x", 1<<18))
 		}
+
 		b.SetLinks(skifftest.Link{Delay: 20 * time.Millisecond, Bandwidth: 1 << 20})
 		run, stop := context.WithTimeout(ctx, 17*time.Second)
 		err := link.Run(run, dbs[0], dbs[1], link.Options{})
 		stop()
 		t.Log(brief(err), len(contentOf(t, dbs[1])))
+
 		put(t, dbs[0], "k000", "changed")
 		if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{}); err != nil {
 			t.Error("the link does not resume:", brief(err))
@@ -103,18 +109,21 @@ func TestComparisonInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		little := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 50, time.Second, 50
 		})
 		a, b := skifftest.New(t, 1, little), skifftest.New(t, 1, little)
 		dbs := []*skiff.DB{a.Client(), b.Client()}
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+
 		big := strings.Repeat("x", 1<<14)
 		for i := range 500 {
 			put(t, dbs[0], fmt.Sprint("k", i), "a"+big)
 			put(t, dbs[1], fmt.Sprint("k", i), "b"+big)
 		}
 		time.Sleep(time.Minute)
+
 		b.SetLinks(skifftest.Link{Delay: 20 * time.Millisecond, Bandwidth: 1 << 20})
 		for _, d := range []time.Duration{3 * time.Second, 5 * time.Minute} {
 			run, stop := context.WithTimeout(ctx, d)
@@ -131,6 +140,7 @@ func TestComparisonInterrupted(t *testing.T) {
 func TestDeletionOfNewKeyWins(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+
 		for i := range 50 {
 			put(t, dbs[1], fmt.Sprint("k", i), "b")
 		}
@@ -141,6 +151,7 @@ func TestDeletionOfNewKeyWins(t *testing.T) {
 		for i := range 50 {
 			require.NoError(t, dbs[0].Delete([]byte(fmt.Sprint("k", i)), nil))
 		}
+
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		if n := len(contentOf(t, dbs[0])); n != 0 {
 			t.Errorf("%d of 50 keys were restored, although their deletion was a minute later than the write", n)
@@ -157,10 +168,12 @@ func TestIdleLinkWritesLittle(t *testing.T) {
 			require.NoError(t, err)
 			return s.CommitIndex
 		}
+
 		before := commit()
 		run, stop := context.WithTimeout(ctx, 10*time.Minute)
 		defer stop()
 		_ = link.Run(run, dbs[0], dbs[1], link.Options{})
+
 		if n := commit() - before; n > 100 {
 			t.Errorf("%d writes in ten minutes without any change, want at most 100", n)
 		}
@@ -175,15 +188,18 @@ func TestSecondTombstoneIsKept(t *testing.T) {
 		o := link.Options{KeepDeletions: 10 * time.Minute}
 		put(t, dbs[0], "k", "1")
 		syncAll(t, ctx, dbs, o)
+
 		require.NoError(t, dbs[0].Delete(k, nil))
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		time.Sleep(11 * time.Minute)
+
 		put(t, dbs[0], "k", "2")
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		require.NoError(t, dbs[0].Delete(k, nil))
 		run, stop := context.WithTimeout(ctx, 2*time.Minute)
 		defer stop()
 		_ = link.Run(run, dbs[0], dbs[1], o)
+
 		it := dbs[0].Extension("link").NewIterator(util.BytesPrefix([]byte("record/k=k")), nil)
 		if !it.Next() {
 			t.Error("a tombstone was removed after 2 of 10 minutes, although a partner lacks it")
@@ -197,9 +213,11 @@ func TestSyncWithHotKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		a, b := skifftest.New(t, 1), skifftest.New(t, 1)
 		dbs := []*skiff.DB{a.Client(), b.Client()}
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+
 		b.SetLinks(skifftest.Link{Delay: 50 * time.Millisecond})
 		writing, stop := context.WithCancel(ctx)
 		ended := make(chan bool)
@@ -210,6 +228,7 @@ func TestSyncWithHotKey(t *testing.T) {
 			}
 			close(ended)
 		}()
+
 		limited, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		begun := time.Now()
@@ -217,6 +236,7 @@ func TestSyncWithHotKey(t *testing.T) {
 			t.Error("a hot key keeps Sync from returning:", brief(err))
 		}
 		t.Log(time.Since(begun))
+
 		stop()
 		<-ended
 	})
@@ -230,9 +250,11 @@ func TestSyncWithLaggingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		a, b := skifftest.New(t, 3), skifftest.New(t, 1)
 		dbs := []*skiff.DB{a.Client(), b.Client()}
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+
 		for i := range 30 {
 			a.Transfer(i % 3)
 			time.Sleep(time.Second)
@@ -242,12 +264,14 @@ func TestSyncWithLaggingNode(t *testing.T) {
 					a.SetLink(leader, n, skifftest.Link{Delay: 50 * time.Millisecond})
 				}
 			}
+
 			key := fmt.Sprint("k", i)
 			put(t, dbs[0], key, "1")
 			require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 			if _, err := dbs[1].Get([]byte(key), nil); err != nil {
 				t.Errorf("%s was acknowledged before Sync, and is missing: %v", key, err)
 			}
+
 			a.Heal()
 		}
 	})
@@ -259,12 +283,14 @@ func TestSlowStartKeepsClockOffset(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		a, b := skifftest.New(t, 1), skifftest.New(t, 1)
 		dbs := []*skiff.DB{a.Client(), b.Client()}
 		put(t, dbs[0], "k", "earlier")
 		time.Sleep(4 * time.Second)
 		put(t, dbs[1], "k", "later")
 		time.Sleep(4 * time.Second)
+
 		a.SetLinks(skifftest.Link{Delay: 200 * time.Millisecond})
 		go func() {
 			for c := range a.Client().Extension("link").Watch(ctx, util.BytesPrefix([]byte("met/"))) {
@@ -278,8 +304,12 @@ func TestSlowStartKeepsClockOffset(t *testing.T) {
 			b.Resume(0)
 		}()
 		time.Sleep(3 * time.Second)
+
 		var status link.Status
-		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, OnProgress: func(s link.Status) { status = s }}))
+		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{
+			Accept:     true,
+			OnProgress: func(s link.Status) { status = s },
+		}))
 		if got := value(t, dbs[0], "k"); string(got) != "later" || status.Clocks.Abs() > time.Second {
 			t.Errorf("%s wins; the reported clock offset is %v", got, status.Clocks)
 		}
@@ -294,6 +324,7 @@ func TestStatusDuringOutage(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
 		a, b := skifftest.New(t, 1), skifftest.New(t, 1)
+
 		run, stop := context.WithCancel(ctx)
 		ended := make(chan error, 1)
 		var mu sync.Mutex
@@ -305,14 +336,17 @@ func TestStatusDuringOutage(t *testing.T) {
 				last = time.Now()
 			}})
 		}()
+
 		time.Sleep(10 * time.Second)
 		b.Pause(0)
 		time.Sleep(10 * time.Minute)
+
 		mu.Lock()
 		if silent := time.Since(last); silent > time.Minute {
 			t.Errorf("a running link has reported nothing for %v, want at most 1m", silent)
 		}
 		mu.Unlock()
+
 		b.Resume(0)
 		stop()
 		<-ended
@@ -325,6 +359,7 @@ func TestBothDirections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		a, b := skifftest.New(t, 1), skifftest.New(t, 1)
 		dbs := []*skiff.DB{a.Client(), b.Client()}
 		id := func() (ids string) {
@@ -335,12 +370,15 @@ func TestBothDirections(t *testing.T) {
 			}
 			return ids
 		}
+
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		before := id()
+
 		a.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond, Jitter: 50 * time.Millisecond})
 		b.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond, Jitter: 50 * time.Millisecond})
 		run, stop := context.WithTimeout(ctx, shortened(30*time.Second))
 		defer stop()
+
 		var all sync.WaitGroup
 		for i := range 2 {
 			all.Go(func() {
@@ -355,6 +393,7 @@ func TestBothDirections(t *testing.T) {
 				}
 			})
 		}
+
 		want := map[string]string{}
 		var mu sync.Mutex
 		for i := range 2 {
@@ -370,6 +409,7 @@ func TestBothDirections(t *testing.T) {
 					}
 					v, ok := want[key]
 					mu.Unlock()
+
 					if ok {
 						put(t, dbs[i], key, v)
 					} else {
@@ -380,9 +420,11 @@ func TestBothDirections(t *testing.T) {
 			})
 		}
 		all.Wait()
+
 		for range 3 {
 			require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true}))
 		}
+
 		if after := id(); after != before {
 			t.Errorf("a cluster that was never restored has a new identity: %s, before %s", after, before)
 		}
@@ -412,16 +454,19 @@ func TestStatusWithManyTombstones(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		b := skifftest.New(t, 1)
 		dbs := []*skiff.DB{skifftest.New(t, 1).Client(), b.Client(), skifftest.New(t, 1).Client()}
 		for i := range 1200 {
 			put(t, dbs[0], fmt.Sprint("k", i), "1")
 		}
 		syncAll(t, ctx, dbs, link.Options{})
+
 		for i := range 1200 {
 			require.NoError(t, dbs[0].Delete([]byte(fmt.Sprint("k", i)), nil))
 		}
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+
 		b.SetLinks(skifftest.Link{Delay: 100 * time.Millisecond})
 		run, stop := context.WithTimeout(ctx, 8*time.Minute)
 		defer stop()
@@ -429,6 +474,7 @@ func TestStatusWithManyTombstones(t *testing.T) {
 		_ = link.Run(run, dbs[0], dbs[1], link.Options{OnProgress: func(link.Status) {
 			most, last = max(most, time.Since(last)), time.Now()
 		}})
+
 		if most = max(most, time.Since(last)); most > 30*time.Second {
 			t.Errorf("nothing is reported for %v, want at most 30s", most)
 		}
@@ -441,10 +487,12 @@ func TestProgressRace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
+
 		a, b := skifftest.New(t, 1), skifftest.New(t, 1)
 		for _, c := range []*skifftest.Cluster{a, b} {
 			c.SetLinks(skifftest.Link{Delay: 100 * time.Millisecond, Jitter: 100 * time.Millisecond})
 		}
+
 		_ = link.Run(ctx, a.Client(), b.Client(), link.Options{OnProgress: func(link.Status) {}})
 	})
 }
@@ -457,6 +505,7 @@ func TestRingKeepsNewKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		var dbs []*skiff.DB
 		var first *skifftest.Cluster
 		for range 3 {
@@ -465,6 +514,7 @@ func TestRingKeepsNewKeys(t *testing.T) {
 			c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond, Jitter: 200 * time.Millisecond, Reorder: 0.1})
 			dbs = append(dbs, c.Client())
 		}
+
 		run, stop := context.WithTimeout(ctx, shortened(30*time.Second))
 		defer stop()
 		var all sync.WaitGroup
@@ -481,6 +531,7 @@ func TestRingKeepsNewKeys(t *testing.T) {
 				}
 			})
 		}
+
 		var written [3]int
 		for i := range 3 {
 			all.Go(func() {
@@ -492,9 +543,11 @@ func TestRingKeepsNewKeys(t *testing.T) {
 			})
 		}
 		all.Wait()
+
 		for i := range 6 {
 			require.NoError(t, link.Sync(ctx, dbs[i%3], dbs[(i+1)%3], link.Options{Accept: true}))
 		}
+
 		for i, db := range dbs {
 			if n := len(contentOf(t, db)); n != written[0]+written[1]+written[2] {
 				t.Errorf("cluster %d has %d keys of %v, and none was deleted", i, n, written)
@@ -508,6 +561,7 @@ func TestSecondDeletionKeepsItsTime(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "0")
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+
 		require.NoError(t, dbs[0].Delete([]byte("k"), nil))
 		for i := range 4 {
 			put(t, dbs[0], fmt.Sprint("x", i), strings.Repeat("x", 1<<20))
@@ -517,6 +571,7 @@ func TestSecondDeletionKeepsItsTime(t *testing.T) {
 		time.Sleep(time.Minute)
 		put(t, dbs[0], "k", "third")
 		require.NoError(t, dbs[0].Delete([]byte("k"), nil))
+
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		if got, err := dbs[0].Get([]byte("k"), nil); err == nil {
 			t.Errorf("%q was restored, although it is a minute older than the deletion", got)

@@ -86,6 +86,7 @@ func forEachPair(encodedGroup []byte, do func(key, value []byte)) error {
 		if previousKey != nil && bytes.Compare(previousKey, k) >= 0 {
 			return fmt.Errorf("%w: keys are not in order", errMalformedGroup)
 		}
+
 		do(k, v)
 		previousKey, encodedGroup = k, rest
 	}

@@ -69,6 +69,7 @@ func knowledgeKey(prefix []byte) []byte { return []byte(knowledgePrefix + string
 func (c *linkedCluster) loadKnowledge(ctx context.Context, prefix []byte) error {
 	knowledge := versionMatrix{}
 	version, err := readJSON(ctx, c.meta, knowledgeKey(prefix), &knowledge)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err == nil {
@@ -100,42 +101,53 @@ const (
 // advance notes that source's changes up to processed are merged, waiting or refused. Periodically,
 // and at goalVersion, it stores the cursor and the peer's knowledge (the writes it has merged). If
 // either passed an unmerged change, the peer would seem to have deleted that key.
-func (l *link) advance(ctx context.Context, source *linkedCluster, processed position, changed bool, goalVersion uint64) error {
+func (l *link) advance(
+	ctx context.Context, source *linkedCluster, processed position, changed bool, goalVersion uint64,
+) error {
 	source.mu.Lock()
 	source.processed = processed
 	source.latestVersion = max(source.latestVersion, processed.Version)
 	source.mu.Unlock()
+
 	merged, _, _ := source.mergedPosition()
 	hasRefusals := l.refusals.count() > 0
+
 	source.mu.Lock()
 	if hasRefusals { // the cursor stays before the refused keys; only Ahead moves
 		source.progress.Ahead, source.progress.By = &merged, l.local.id
 	} else {
 		source.progress = progress{position: merged, Linked: source.progress.Linked}
 	}
+
 	source.unsaved = source.unsaved || changed
 	sinceSave := time.Since(source.savedAt)
-	saveIsDue := merged.Version >= goalVersion || sinceSave >= idleInterval || source.unsaved && sinceSave >= saveInterval
+	saveIsDue := merged.Version >= goalVersion || sinceSave >= idleInterval ||
+		source.unsaved && sinceSave >= saveInterval
 	if saveIsDue {
 		source.unsaved, source.savedAt = false, time.Now()
 	}
+
 	toStore := source.progress
 	knowledge, knowledgeVersion := source.knowledge, source.knowledgeVersion
 	source.mu.Unlock()
 	if !saveIsDue {
 		return nil
 	}
+
 	source.lookahead.dropUpTo(processed.Version)
 	if _, err := source.putJSON(ctx, peerKey(progressPrefix, source.peer.id, l.options.Prefix), &toStore); err != nil {
 		return err
 	}
+
 	// The peer inherits the source's knowledge once it has merged up to knowledgeVersion. Until
 	// then, do not reload the knowledge: a lagging peer would never reach the newest version.
 	if hasRefusals || merged.Version < knowledgeVersion {
 		return nil
 	}
 	inherited := knowledge.union(versionMatrix{source.peer.id: knowledge[source.id].with(source.id, merged.Version)})
-	if _, err := modifyJSON(ctx, source.peer.clusterHandle, knowledgeKey(l.options.Prefix), inherited.union); err != nil {
+	if _, err := modifyJSON(
+		ctx, source.peer.clusterHandle, knowledgeKey(l.options.Prefix), inherited.union,
+	); err != nil {
 		return err
 	}
 	return source.loadKnowledge(ctx, l.options.Prefix)

@@ -131,10 +131,12 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 		if !errors.Is(err, errRestored) { // errRestored: a rolled-back cluster got a new site id
 			return err
 		}
+
 		if l.accepted { // the same clusters need no second acceptance
 			o.Accept = true
 			o.lastSiteIDs = [2]string{l.local.id, l.remote.id}
 		}
+
 		deletions := new(leveldb.Batch) // dropping refusals loses no write: the cursors are before them
 		if err := errors.Join(
 			l.local.deletePrefixInBatch(ctx, deletions, string(refusalKey(l.remote.id, o.Prefix, ""))),
@@ -147,10 +149,12 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 
 func (l *link) run(ctx context.Context) error {
 	l.reportStatus(ctx)
+
 	group, ctx := errgroup.WithContext(ctx)
 	every := func(interval time.Duration, task func() error) {
 		group.Go(func() error { return runEvery(ctx, interval, task) })
 	}
+
 	for _, cluster := range l.clusters() {
 		every(cleanInterval, func() error { return l.cleanMetadata(ctx, cluster) })
 	}
@@ -161,6 +165,7 @@ func (l *link) run(ctx context.Context) error {
 		}
 		return runEvery(ctx, refusalRetryInterval, func() error { return l.retryRefused(ctx) })
 	})
+
 	every(time.Second, func() error { l.reportStatus(ctx); return nil })
 	every(restoreCheckInterval, func() error { // detects rollbacks, and measures clock offsets
 		if !l.changedSinceRestoreCheck.Swap(false) && !l.local.clockIsSkewed() && !l.remote.clockIsSkewed() {
@@ -168,6 +173,7 @@ func (l *link) run(ctx context.Context) error {
 		}
 		return l.checkRestore(ctx)
 	})
+
 	return group.Wait()
 }
 
@@ -187,11 +193,14 @@ func (l *link) sync(ctx context.Context) error {
 		return runEvery(groupCtx, time.Second, func() error { l.reportStatus(groupCtx); return nil })
 	})
 	group.Go(func() error {
-		if err := l.followBoth(groupCtx, func(cluster *linkedCluster) uint64 { return cluster.checkedVersion.Load() }); err != nil {
+		if err := l.followBoth(groupCtx, func(cluster *linkedCluster) uint64 {
+			return cluster.checkedVersion.Load()
+		}); err != nil {
 			return err
 		}
 		return cmp.Or(l.retryRefused(groupCtx), errGoalReached) // an error, to stop the status reports
 	})
+
 	if err := group.Wait(); err != errGoalReached {
 		for _, cluster := range l.clusters() {
 			if _, _, hot := cluster.mergedPosition(); hot != nil {
@@ -200,6 +209,7 @@ func (l *link) sync(ctx context.Context) error {
 		}
 		return err
 	}
+
 	l.reportStatus(ctx)
 	if sample, total := l.refusals.sample(1); total > 0 {
 		return fmt.Errorf("%w: %d keys, such as %.100q: %s", ErrRefused, total, sample[0].Key, sample[0].Reason)
@@ -212,17 +222,20 @@ func (l *link) reportStatus(ctx context.Context) {
 	if l.options.OnProgress == nil {
 		return
 	}
+
 	clockOffset := time.Duration(l.remote.clockOffset.Load() - l.local.clockOffset.Load())
 	status := Status{Conflicts: max(l.local.conflictCount.Load(), l.remote.conflictCount.Load()), Clocks: clockOffset}
 	if sample, total := l.refusals.sample(1); total > 0 {
 		status.Refused, status.Refusal = int64(total), &sample[0]
 		status.Refusal.Key = bytes.Clone(status.Refusal.Key) // the list needs its key for retries
 	}
+
 	progress := []*Progress{&status.A, &status.B}
 	for i, cluster := range l.clusters() {
 		timeoutCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		stats, err := cluster.db.NodeStats(timeoutCtx)
 		cancel()
+
 		merged, waiting, hot := cluster.mergedPosition()
 		cluster.mu.Lock()
 		cluster.latestVersion = max(cluster.latestVersion, stats.CommitIndex)
@@ -234,11 +247,17 @@ func (l *link) reportStatus(ctx context.Context) {
 			status.Trouble = fmt.Errorf("cluster %s has no leader: %s", cluster.id, stats.WaitingFor)
 		}
 		*progress[i] = Progress{
-			Site: cluster.id, Version: merged.Version, Latest: cluster.latestVersion, Current: merged.Current,
-			Deletions: cluster.tombstoneCount.Load(), Waiting: int64(waiting), Hot: hot,
+			Site:      cluster.id,
+			Version:   merged.Version,
+			Latest:    cluster.latestVersion,
+			Current:   merged.Current,
+			Deletions: cluster.tombstoneCount.Load(),
+			Waiting:   int64(waiting),
+			Hot:       hot,
 		}
 		cluster.mu.Unlock()
 	}
+
 	if ctx.Err() == nil { // after cancellation, the clusters would be reported as unreachable
 		l.options.OnProgress(status)
 	}
@@ -261,8 +280,10 @@ func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err erro
 		o.Resolve = Latest
 	}
 	o.KeepDeletions = cmp.Or(o.KeepDeletions, 30*24*time.Hour)
+
 	l = &link{options: o, maxValueSize: math.MaxInt}
 	l.local.peer, l.remote.peer = &l.remote, &l.local
+
 	for i, db := range []*skiff.DB{a, b} {
 		if l.clusters()[i].clusterHandle, err = openCluster(ctx, db); err != nil {
 			return nil, err
@@ -276,6 +297,7 @@ func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err erro
 	if l.local.id == l.remote.id {
 		return nil, errors.New("both clusters have the same site id: they are one cluster, or one is a clone; run 'skiff link renew' on a clone")
 	}
+
 	if err := l.loadState(ctx); err != nil {
 		return l, err
 	}
@@ -329,12 +351,15 @@ func (l *link) ensureLinked(ctx context.Context) error {
 // refusals must be loaded.
 func (l *link) loadProgress(ctx context.Context) error {
 	for _, cluster := range l.clusters() {
-		if _, err := readJSON(ctx, cluster.meta, peerKey(progressPrefix, cluster.peer.id, l.options.Prefix), &cluster.progress); err != nil {
+		if _, err := readJSON(
+			ctx, cluster.meta, peerKey(progressPrefix, cluster.peer.id, l.options.Prefix), &cluster.progress,
+		); err != nil {
 			return err
 		}
 		if err := cluster.loadKnowledge(ctx, l.options.Prefix); err != nil {
 			return err
 		}
+
 		cluster.processed = l.resumePosition(cluster)
 		cluster.lookahead = newLookahead(cluster.processed)
 		cluster.waiting = map[keyOrGroup]*waitingKey{}
@@ -368,6 +393,7 @@ func (l *link) checkFirstRun(ctx context.Context) error {
 			return fmt.Errorf("%w: its site id is %s, expected %s", ErrStranger, cluster.id, lastID)
 		}
 	}
+
 	if l.options.Accept {
 		return nil
 	}
@@ -385,10 +411,13 @@ func (l *link) checkFirstRun(ctx context.Context) error {
 func (l *link) markLinked(ctx context.Context) error {
 	for _, cluster := range l.clusters() {
 		cluster.progress.Linked = true
-		if _, err := cluster.putJSON(ctx, peerKey(progressPrefix, cluster.peer.id, l.options.Prefix), &cluster.progress); err != nil {
+		if _, err := cluster.putJSON(
+			ctx, peerKey(progressPrefix, cluster.peer.id, l.options.Prefix), &cluster.progress,
+		); err != nil {
 			return err
 		}
 	}
+
 	l.accepted = true
 	return nil
 }

@@ -43,6 +43,7 @@ func clusters(t *testing.T, n int, test func(t *testing.T, ctx context.Context, 
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		var dbs []*skiff.DB
 		for range n {
 			dbs = append(dbs, skifftest.New(t, 1).Client())
@@ -67,6 +68,7 @@ func TestSync(t *testing.T) {
 				}
 			}
 		}
+
 		for i, db := range dbs {
 			put(t, db, fmt.Sprint("own", i), "x")
 		}
@@ -74,6 +76,7 @@ func TestSync(t *testing.T) {
 		sync()
 		want := map[string]string{"own0": "x", "own1": "x", "own2": "x", "a": "1"}
 		check(want)
+
 		put(t, dbs[0], "a", "2")
 		time.Sleep(time.Millisecond)
 		put(t, dbs[1], "a", "3") // the later one
@@ -82,6 +85,7 @@ func TestSync(t *testing.T) {
 		want["a"] = "3"
 		delete(want, "own0")
 		check(want)
+
 		put(t, dbs[0], "a", "4") // it follows the others causally
 		sync()
 		want["a"] = "4"
@@ -107,11 +111,13 @@ func TestSyncWhileOthersWrite(t *testing.T) {
 				}
 			})
 		}
+
 		for range 20 {
 			limited, cancel := context.WithTimeout(ctx, 10*time.Second)
 			require.NoError(t, link.Sync(limited, dbs[0], dbs[1], link.Options{Accept: true}))
 			cancel()
 		}
+
 		stop()
 		all.Wait()
 		syncAll(t, ctx, dbs, link.Options{})
@@ -125,6 +131,7 @@ func syncAll(t *testing.T, ctx context.Context, dbs []*skiff.DB, o link.Options)
 	for i := range 2 * len(dbs) {
 		require.NoError(t, link.Sync(ctx, dbs[i%len(dbs)], dbs[(i+1)%len(dbs)], o))
 	}
+
 	want := contentOf(t, dbs[0])
 	for i, db := range dbs {
 		if got := contentOf(t, db); !maps.Equal(got, want) {
@@ -153,6 +160,7 @@ func TestCountersAndSets(t *testing.T) {
 		if sum, err := link.Sum(value(t, dbs[0], "stock")); err != nil || sum != 30 {
 			t.Errorf("the sum is %d, %v, want 30", sum, err)
 		}
+
 		require.NoError(t, dbs[0].Delete(stock, nil))
 		require.NoError(t, link.AddTo(ctx, dbs[0], tags, "a", "b"))
 		syncAll(t, ctx, dbs, link.Options{Resolve: link.Sets})
@@ -175,6 +183,7 @@ func TestKeepBoth(t *testing.T) {
 		if got := link.Values(value(t, dbs[1], "k")); fmt.Sprintf("%s", got) != "[0 1 2]" {
 			t.Errorf("got %q", got)
 		}
+
 		put(t, dbs[1], "k", "decided")
 		syncAll(t, ctx, dbs, o)
 		if got := value(t, dbs[2], "k"); string(got) != "decided" {
@@ -192,9 +201,11 @@ func TestGroups(t *testing.T) {
 			}
 			return nil
 		}}
+
 		put(t, dbs[0], "order1/sum", "10")
 		put(t, dbs[0], "single", "x")
 		syncAll(t, ctx, dbs, o)
+
 		put(t, dbs[0], "order1/sum", "20")
 		put(t, dbs[0], "order1/item", "pear")
 		time.Sleep(2 * time.Second)
@@ -204,6 +215,7 @@ func TestGroups(t *testing.T) {
 		if got, want := contentOf(t, dbs[2]), (map[string]string{"order1/sum": "30"}); !maps.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
+
 		for lost, err := range link.Conflicts(ctx, dbs[0], false) {
 			require.NoError(t, err)
 			if string(lost.Key) == "order1/" {
@@ -211,7 +223,10 @@ func TestGroups(t *testing.T) {
 			}
 		}
 		syncAll(t, ctx, dbs, o)
-		if got, want := contentOf(t, dbs[1]), (map[string]string{"order1/sum": "20", "order1/item": "pear"}); !maps.Equal(got, want) {
+		if got, want := contentOf(t, dbs[1]), (map[string]string{
+			"order1/sum":  "20",
+			"order1/item": "pear",
+		}); !maps.Equal(got, want) {
 			t.Errorf("after TakeBack: got %q, want %q", got, want)
 		}
 	})
@@ -224,12 +239,14 @@ func TestConflictLog(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		put(t, dbs[1], "k", "second")
 		syncAll(t, ctx, dbs, link.Options{})
+
 		for i, db := range dbs {
 			n := 0
 			for lost, err := range link.Conflicts(ctx, db, false) {
 				require.NoError(t, err)
 				n++
-				if string(lost.Lost.Value) != "first" || lost.Kept.Deleted || lost.Kept.Time.Sub(lost.Lost.Time) < 500*time.Millisecond {
+				if string(lost.Lost.Value) != "first" || lost.Kept.Deleted ||
+					lost.Kept.Time.Sub(lost.Lost.Time) < 500*time.Millisecond {
 					t.Errorf("cluster %d: got conflict %+v, want the value first to lose against a later put", i, lost)
 				}
 				if i == 1 {
@@ -240,6 +257,7 @@ func TestConflictLog(t *testing.T) {
 				t.Errorf("cluster %d lists %d conflicts, want 1", i, n)
 			}
 		}
+
 		syncAll(t, ctx, dbs, link.Options{})
 		if got := value(t, dbs[0], "k"); string(got) != "first" {
 			t.Errorf("after TakeBack: got %q, want 'first'", got)
@@ -254,13 +272,16 @@ func TestFirstRunNeedsAccept(t *testing.T) {
 		put(t, dbs[1], "b", "2")
 		put(t, dbs[1], "c", "1")
 		put(t, dbs[1], "d", "1")
+
 		var p *link.PlanError
-		if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{}); !errors.As(err, &p) || p.Plan.OnlyA != 1 || p.Plan.OnlyB != 2 || p.Plan.Different != 1 {
+		if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{}); !errors.As(err, &p) ||
+			p.Plan.OnlyA != 1 || p.Plan.OnlyB != 2 || p.Plan.Different != 1 {
 			t.Errorf("got %v, want a PlanError with OnlyA = 1, OnlyB = 2 and Different = 1", err)
 		}
 		if got := contentOf(t, dbs[0]); len(got) != 2 {
 			t.Errorf("the cluster has %q, want 2 keys", got)
 		}
+
 		if err := link.Sync(ctx, dbs[0], dbs[0], link.Options{}); err == nil {
 			t.Error("a cluster is linked with itself")
 		}
@@ -272,6 +293,7 @@ func TestFaultyResolver(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "1")
 		put(t, dbs[1], "k", "2")
+
 		for name, r := range map[string]link.Resolver{
 			"panics": func(context.Context, link.Conflict) (link.Version, error) { panic("oops") },
 			"has not decided": func(ctx context.Context, _ link.Conflict) (link.Version, error) {
@@ -280,10 +302,12 @@ func TestFaultyResolver(t *testing.T) {
 				return link.Version{}, nil
 			},
 		} {
-			if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, Resolve: r}); err == nil || !strings.Contains(err.Error(), name) {
+			if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, Resolve: r}); err == nil ||
+				!strings.Contains(err.Error(), name) {
 				t.Errorf("a resolver that %s: %v", name, err)
 			}
 		}
+
 		time.Sleep(2 * time.Minute) // until both have returned
 	})
 }
@@ -298,6 +322,7 @@ func TestOfflineLongerThanKeepDeletions(t *testing.T) {
 			put(t, dbs[0], key, "1")
 		}
 		syncAll(t, ctx, dbs, link.Options{})
+
 		require.NoError(t, dbs[0].Delete([]byte("deleted"), nil))
 		put(t, dbs[2], "new", "1")
 		running, stop := context.WithTimeout(ctx, 10*time.Minute)
@@ -306,11 +331,13 @@ func TestOfflineLongerThanKeepDeletions(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
+
 		it := dbs[0].Extension("link").NewIterator(util.BytesPrefix([]byte("deleted/")), nil)
 		if it.Next() {
 			t.Errorf("tombstone %q is still there", it.Key())
 		}
 		it.Release()
+
 		syncAll(t, ctx, dbs, link.Options{})
 		if got, want := contentOf(t, dbs[2]), (map[string]string{"kept": "1", "new": "1"}); !maps.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
@@ -324,26 +351,35 @@ func TestRestoredCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		restored, other := skifftest.New(t, 1), skifftest.New(t, 1)
 		dbs := []*skiff.DB{restored.Client(), other.Client()}
 		put(t, dbs[0], "old", "1")
 		for range 3 {
 			syncAll(t, ctx, dbs, link.Options{})
 		}
+
 		restored.Stop(0)
 		restored.CopyDisk(0)
 		restored.Restart(0)
+
 		put(t, dbs[0], "lost", "1")
 		put(t, dbs[0], "old", "2")
 		for range 3 {
 			syncAll(t, ctx, dbs, link.Options{})
 		}
+
 		restored.Kill(0)
 		restored.PutBackDisk(0)
 		restored.Restart(0)
 		put(t, dbs[0], "after", "1")
+
 		syncAll(t, ctx, dbs, link.Options{})
-		if got, want := contentOf(t, dbs[0]), (map[string]string{"old": "2", "lost": "1", "after": "1"}); !maps.Equal(got, want) {
+		if got, want := contentOf(t, dbs[0]), (map[string]string{
+			"old":   "2",
+			"lost":  "1",
+			"after": "1",
+		}); !maps.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	})
@@ -359,8 +395,14 @@ func TestResolversWithPlainValues(t *testing.T) {
 				put(t, dbs[0], key, v+" ")
 				time.Sleep(5 * time.Second)
 				put(t, dbs[1], key, v)
+
 				var status link.Status
-				require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, Resolve: r, OnProgress: func(s link.Status) { status = s }}))
+				require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{
+					Accept:     true,
+					Resolve:    r,
+					OnProgress: func(s link.Status) { status = s },
+				}))
+
 				got := value(t, dbs[0], key)
 				if string(got) != v && name != "greatest" && name != "both" {
 					t.Errorf("%s: %q became %q", name, v, got)
@@ -379,18 +421,23 @@ func TestRenew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		restored, other := skifftest.New(t, 1), skifftest.New(t, 1)
 		dbs := []*skiff.DB{restored.Client(), other.Client()}
 		put(t, dbs[0], "k", "1")
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+
 		restored.Stop(0)
 		restored.CopyDisk(0)
 		restored.Restart(0)
+
 		put(t, dbs[0], "k", "2")
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+
 		restored.Kill(0)
 		restored.PutBackDisk(0)
 		restored.Restart(0)
+
 		require.NoError(t, link.Renew(ctx, dbs[0]))
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 		wantContent(t, dbs, map[string]string{"k": "2"})
@@ -405,8 +452,10 @@ func TestOppositeVerdicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, dbs := t.Context(), []*skiff.DB{remoteCluster(t, wanDelay).Client(), remoteCluster(t, wanDelay).Client()}
 		syncAll(t, ctx, dbs, link.Options{})
+
 		put(t, dbs[0], "k", "a")
 		put(t, dbs[1], "k", "b")
+
 		var verdicts atomic.Int64
 		syncAll(t, ctx, dbs, link.Options{Resolve: func(context.Context, link.Conflict) (link.Version, error) {
 			n := verdicts.Add(1)
@@ -422,12 +471,14 @@ func TestVerdictIsWrittenBack(t *testing.T) {
 	clusters(t, 3, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
 		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{Resolve: link.Greatest}
 		syncPairs(t, o, a, b, b, c)
+
 		put(t, b, "k", "5")
 		syncPairs(t, o, b, c)
 		put(t, a, "k", "1")
 		syncPairs(t, o, a, b)
 		put(t, c, "k", "3")
 		syncPairs(t, o, b, c, a, b)
+
 		wantContent(t, dbs, contentOf(t, b))
 	})
 }

@@ -40,7 +40,12 @@ type commitTime struct {
 }
 
 func newLookahead(from position) *lookahead {
-	return &lookahead{extending: semaphore.NewWeighted(1), seed: maphash.MakeSeed(), end: from, deletions: map[uint64][]uint64{}}
+	return &lookahead{
+		extending: semaphore.NewWeighted(1),
+		seed:      maphash.MakeSeed(),
+		end:       from,
+		deletions: map[uint64][]uint64{},
+	}
 }
 
 func (l *link) addToLookahead(cluster *linkedCluster, commit skiff.Commit) {
@@ -51,11 +56,13 @@ func (l *link) addToLookahead(cluster *linkedCluster, commit skiff.Commit) {
 			deleted = append(deleted, maphash.Comparable(ahead.seed, l.keyOrGroupOf(ch.Key)))
 		}
 	}
+
 	ahead.mu.Lock()
 	defer ahead.mu.Unlock()
 	if commit.Version <= ahead.end.Version { // already indexed: two watches add commits
 		return
 	}
+
 	ahead.end = position{Cursor: commit.Cursor, Version: commit.Version}
 	if hasChanges(commit) {
 		ahead.commits = append(ahead.commits, commitTime{version: commit.Version, micros: commit.Time.UnixMicro()})
@@ -68,14 +75,18 @@ func (l *link) addToLookahead(cluster *linkedCluster, commit skiff.Commit) {
 
 // searchCommits returns the index of a version in commits. The caller holds mu.
 func (ahead *lookahead) searchCommits(version uint64) (int, bool) {
-	return slices.BinarySearchFunc(ahead.commits, version, func(c commitTime, v uint64) int { return cmp.Compare(c.version, v) })
+	return slices.BinarySearchFunc(ahead.commits, version, func(c commitTime, v uint64) int {
+		return cmp.Compare(c.version, v)
+	})
 }
 
 func (ahead *lookahead) dropUpTo(version uint64) {
 	ahead.mu.Lock()
 	defer ahead.mu.Unlock()
+
 	n, _ := ahead.searchCommits(version + 1) // the number of commits up to version
 	ahead.commits = ahead.commits[n:]
+
 	for hash, versions := range ahead.deletions {
 		n, _ := slices.BinarySearch(versions, version+1)
 		ahead.deletions[hash] = versions[n:]
@@ -90,10 +101,12 @@ func (ahead *lookahead) dropUpTo(version uint64) {
 func (ahead *lookahead) lastChangeTime(key keyOrGroup, putVersion, upTo uint64) time.Time {
 	ahead.mu.Lock()
 	defer ahead.mu.Unlock()
+
 	deletions := ahead.deletions[maphash.Comparable(ahead.seed, key)]
 	if n, _ := slices.BinarySearch(deletions, upTo+1); n > 0 {
 		putVersion = max(putVersion, deletions[n-1])
 	}
+
 	if i, found := ahead.searchCommits(putVersion); found {
 		return time.UnixMicro(ahead.commits[i].micros)
 	}
@@ -112,12 +125,15 @@ func (l *link) extendLookahead(ctx context.Context, cluster *linkedCluster, upTo
 	if ahead.endPosition().Version >= upTo {
 		return nil
 	}
+
 	if err := ahead.extending.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer ahead.extending.Release(1)
+
 	if from := ahead.endPosition(); from.Version < upTo { // it may have grown during the wait
-		for commit, err := range cluster.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
+		for commit, err := range cluster.db.Watch(ctx, util.BytesPrefix(l.options.Prefix),
+			skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
 			l.addToLookahead(cluster, commit)
 			if err != nil || ahead.endPosition().Version >= upTo {
 				return err
@@ -130,13 +146,16 @@ func (l *link) extendLookahead(ctx context.Context, cluster *linkedCluster, upTo
 // timestampOf returns the time of a key's last change up to a version, in microseconds since 1970.
 // putVersion is the version of its last put, or 0. If the history lacks the change, the result is
 // too early: a put gets an estimate, and a deletion gets 0.
-func (l *link) timestampOf(ctx context.Context, cluster *linkedCluster, key keyOrGroup, putVersion, upTo uint64) (int64, error) {
+func (l *link) timestampOf(
+	ctx context.Context, cluster *linkedCluster, key keyOrGroup, putVersion, upTo uint64,
+) (int64, error) {
 	switch err := l.extendLookahead(ctx, cluster, upTo); {
 	case errors.Is(err, skiff.ErrCursor): // the cluster was restored, and reuses versions
 		return 0, handleRollback(ctx, cluster.clusterHandle)
 	case err != nil && !errors.Is(err, skiff.ErrCompacted):
 		return 0, err
 	}
+
 	at, err := cluster.lookahead.lastChangeTime(key, putVersion, upTo), error(nil)
 	if at.IsZero() && putVersion != 0 {
 		at, err = cluster.db.TimeOf(ctx, putVersion)

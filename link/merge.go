@@ -17,6 +17,7 @@ func merge(first, second state, resolve func(a, b Version) (Version, error)) (me
 	case older:
 		return mergeResult{state: second}, nil
 	}
+
 	result := mergeResult{state: first}
 	if !first.sameValue(&second.record) {
 		kept, err := resolve(versionOf(first), versionOf(second))
@@ -27,6 +28,7 @@ func merge(first, second state, resolve func(a, b Version) (Version, error)) (me
 	}
 	result.Writes = first.Writes.union(second.Writes)
 	result.Time = max(first.Time, second.Time)
+
 	for _, input := range []state{first, second} {
 		if !result.combined && !input.sameValue(&result.record) {
 			result.lost = append(result.lost, input)

@@ -24,6 +24,7 @@ func TestMerge(t *testing.T) {
 	}
 	stored := func(s state) storedState { return storedState{siteID: "B", state: s} }
 	x := stateAt(20, "x", v{"A": 7})
+
 	for name, c := range map[string]struct {
 		target storedState
 		want   state
@@ -41,8 +42,11 @@ func TestMerge(t *testing.T) {
 		source := storedState{siteID: "A", state: x}
 		a, b := source.mergeInput(&c.target), c.target.mergeInput(&source)
 		for _, inputs := range [][2]state{{a, b}, {b, a}} {
-			got, err := merge(inputs[0], inputs[1], func(a, b Version) (Version, error) { return Latest(t.Context(), Conflict{A: a, B: b}) })
-			if err != nil || compareRecords(&got.record, &c.want.record) != identical || string(got.value) != string(c.want.value) || len(got.lost) != c.lost {
+			got, err := merge(inputs[0], inputs[1], func(a, b Version) (Version, error) {
+				return Latest(t.Context(), Conflict{A: a, B: b})
+			})
+			if err != nil || compareRecords(&got.record, &c.want.record) != identical ||
+				string(got.value) != string(c.want.value) || len(got.lost) != c.lost {
 				t.Errorf("%s: got %+v, %v, want %+v with %d lost", name, got, err, c.want, c.lost)
 			}
 		}
@@ -59,8 +63,10 @@ func TestSnapshotHasNotSeenLaterWrites(t *testing.T) {
 		snapshot, err := s.db.GetSnapshot()
 		require.NoError(t, err)
 		defer snapshot.Release()
+
 		version, err := s.db.PutIfAbsent(t.Context(), []byte("k"), []byte("v"))
 		require.NoError(t, err)
+
 		source, err := s.readKeyOrGroup(t.Context(), snapshot, keyOrGroup{name: "k"}, nil)
 		require.NoError(t, err)
 		target := storedState{state: stateAt(1, "v", versionVector{s.id: version})}

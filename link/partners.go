@@ -73,6 +73,7 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 			return wrap("set partner", err)
 		}
 	}
+
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads)) // the reads decide the write
 	err := scanJSON(ctx, cluster, string(partnerKey("")), func(_ []byte, other Partner) error {
 		overlaps := bytes.HasPrefix(other.Prefix, p.Prefix) || bytes.HasPrefix(p.Prefix, other.Prefix)
@@ -82,6 +83,7 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 		}
 		return nil
 	})
+
 	if err == nil {
 		err = cluster.setPartner(ctx, p)
 	}
@@ -95,6 +97,7 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 	if err != nil {
 		return err
 	}
+
 	batch := new(leveldb.Batch)
 	if err := putJSONInBatch(batch, partnerKey(p.Name), &p); err != nil {
 		return err
@@ -104,6 +107,7 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 	if before.Paused == p.Paused && (moved || strings.Contains(before.Error, ErrStranger.Error())) {
 		batch.Delete(statusKey(p.Name)) // but a pause or resume always keeps it
 	}
+
 	return c.meta.WithContext(ctx).Write(batch, nil)
 }
 
@@ -111,12 +115,14 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads)) // the reads decide the write
 	p, _, err := cluster.loadPartner(ctx, name)
+
 	batch := new(leveldb.Batch)
 	batch.Delete(partnerKey(name))
 	batch.Delete(statusKey(name))
 	if peerID := p.Status.B.Site; err == nil && peerID != "" { // B is the partner's cluster
 		err = cluster.deletePrefixInBatch(ctx, batch, string(refusalKey(peerID, p.Prefix, "")))
 	}
+
 	if err == nil {
 		_, err = cluster.meta.WriteIf(ctx, batch, skiff.IfPresent(partnerKey(name)))
 	}
@@ -165,6 +171,7 @@ func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 		all = append(all, p)
 		return err
 	})
+
 	if err == nil && len(all) > 0 {
 		var stats skiff.Stats
 		stats, err = db.NodeStats(ctx)
@@ -185,6 +192,7 @@ func Linked(ctx context.Context, a, b *skiff.DB) (prefixes [][]byte, err error) 
 		if err != nil {
 			return nil, wrap("find links", err)
 		}
+
 		partners, err := Partners(ctx, dbs[0])
 		if err != nil {
 			return nil, err
@@ -206,7 +214,9 @@ type DialPartner func(ctx context.Context, p Partner) (*skiff.DB, error)
 
 // Serve is [ServePartners] for partners that all accept the same certificate.
 func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger) error {
-	return ServePartners(ctx, node, func(ctx context.Context, p Partner) (*skiff.DB, error) { return dial(ctx, p.Nodes) }, logger)
+	return ServePartners(ctx, node, func(ctx context.Context, p Partner) (*skiff.DB, error) {
+		return dial(ctx, p.Nodes)
+	}, logger)
 }
 
 // ServePartners runs the links with all partners while the node is the leader, until ctx is done.
@@ -215,9 +225,11 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logger *slog.Logger) error {
 	r := partnerRunner{clusterHandle: newClusterHandle(node.DB()), dial: dial}
 	links := jobs.Runner[Partner]{
-		Kind: "link", Logger: logger,
-		Leads: func() bool { return node.State() == skiff.StateLeader },
-		List:  r.listUnpaused, Run: r.run,
+		Kind:   "link",
+		Logger: logger,
+		Leads:  func() bool { return node.State() == skiff.StateLeader },
+		List:   r.listUnpaused,
+		Run:    r.run,
 		Failed: func(ctx context.Context, p Partner, err error) { r.saveStatus(ctx, p, nil, err) },
 	}
 	return links.Serve(ctx)
@@ -248,6 +260,7 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 		if p.TLS != nil {
 			resolved.TLS = new(*p.TLS)
 		}
+
 		remote, err := r.dial(ctx, resolved)
 		if err != nil {
 			return nil, err
@@ -261,6 +274,7 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 		return err
 	}
 	defer func() { _ = remote.Close() }() // the link has stopped
+
 	o, err := p.options(ctx, r.db)
 	if err != nil {
 		return err
@@ -272,13 +286,19 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 			r.saveStatus(ctx, p, &s, s.Trouble)
 		}
 	}
+
 	return Run(ctx, r.db, remote, o)
 }
 
 func (p *Partner) options(ctx context.Context, db *skiff.DB) (Options, error) {
 	var last PartnerStatus // has the partner's last site id, to detect a replaced cluster
 	_, err := readJSON(ctx, newClusterHandle(db).meta, statusKey(p.Name), &last)
-	return Options{Prefix: p.Prefix, Resolve: Resolvers[p.Resolve], Accept: p.Accept, lastSiteIDs: [2]string{"", last.Status.B.Site}}, err
+	return Options{
+		Prefix:      p.Prefix,
+		Resolve:     Resolvers[p.Resolve],
+		Accept:      p.Accept,
+		lastSiteIDs: [2]string{"", last.Status.B.Site},
+	}, err
 }
 
 // SyncPartner is [Sync] with a partner that is stored in db. there is a handle on the partner's
@@ -288,31 +308,38 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	if err != nil {
 		return wrap("sync", err)
 	}
+
 	peerID := ""
 	o.OnProgress = func(s Status) { peerID = s.B.Site }
 	syncErr := Sync(ctx, db, there, o)
 	if peerID == "" || peerID == o.lastSiteIDs[1] {
 		return syncErr
 	}
+
 	local, status := newClusterHandle(db), PartnerStatus{}
 	version, err := readJSON(ctx, local.meta, statusKey(p.Name), &status)
 	if err == nil {
 		status.Status.B.Site = peerID // so that a later run detects a replaced cluster
-		_, err = local.putJSON(ctx, statusKey(p.Name), &status, skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
+		_, err = local.putJSON(ctx, statusKey(p.Name), &status,
+			skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
 	}
-	return errors.Join(syncErr, wrap("sync", ignore(err, skiff.ErrConflict))) // on a conflict, the running link has stored the id
+	// on a conflict, the running link has stored the id
+	return errors.Join(syncErr, wrap("sync", ignore(err, skiff.ErrConflict)))
 }
 
 func (r *partnerRunner) partnerCursorIsCompacted(ctx context.Context, p Partner, peerID string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	var stored progress
 	_, err := readJSON(ctx, r.meta, peerKey(progressPrefix, peerID, p.Prefix), &stored)
 	from := cmp.Or(stored.Ahead, &stored.position) // Ahead is set while keys are refused
 	if err != nil || from.Cursor == "" {
 		return false
 	}
-	for commit, err := range r.db.Watch(ctx, util.BytesPrefix(p.Prefix), skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
+
+	for commit, err := range r.db.Watch(ctx, util.BytesPrefix(p.Prefix),
+		skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
 		if err != nil || commit.Version > from.Version { // the first event only repeats the cursor
 			return errors.Is(err, skiff.ErrCompacted)
 		}
@@ -324,10 +351,12 @@ func (r *partnerRunner) partnerCursorIsCompacted(ctx context.Context, p Partner,
 func (r *partnerRunner) saveStatus(ctx context.Context, p Partner, status *Status, trouble error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	last, partnerVersion, err := r.loadPartner(ctx, p.Name)
 	if err != nil || !reflect.DeepEqual(last.Partner, p) {
 		return // the next save may succeed; a changed partner stops this link
 	}
+
 	if status != nil {
 		last.Status = *status
 	}
@@ -337,5 +366,6 @@ func (r *partnerRunner) saveStatus(ctx context.Context, p Partner, status *Statu
 		last.Error = trouble.Error()
 		last.Compare = r.partnerCursorIsCompacted(ctx, p, last.Status.B.Site)
 	}
+
 	_, _ = r.putJSON(ctx, statusKey(p.Name), &last, skiff.IfVersion(partnerKey(p.Name), partnerVersion))
 }

@@ -29,7 +29,11 @@ func TestPartnerWithoutQuorum(t *testing.T) {
 		here, there := skifftest.New(t, 1), skifftest.New(t, 3)
 		db := here.Client()
 		stop := serve(t, here, there)
-		require.NoError(t, link.SetPartner(t.Context(), db, link.Partner{Name: "paris", Nodes: []string{there.Address(2)}}))
+		require.NoError(t, link.SetPartner(t.Context(), db, link.Partner{
+			Name:  "paris",
+			Nodes: []string{there.Address(2)},
+		}))
+
 		trouble := func() string {
 			t.Helper()
 			time.Sleep(time.Minute)
@@ -37,20 +41,28 @@ func TestPartnerWithoutQuorum(t *testing.T) {
 			require.NoError(t, err)
 			return partners[0].Error
 		}
+
 		if got := trouble(); got != "" {
 			t.Error("unexpected link error before the outage:", got)
 		}
+
 		there.Kill(0)
 		there.Kill(1)
 		if got := trouble(); !strings.Contains(got, "2 of 3 voters") {
 			t.Errorf("while the link runs: got %q, want text with '2 of 3 voters'", got)
 		}
+
 		stop()
-		require.NoError(t, link.SetPartner(t.Context(), db, link.Partner{Name: "paris", Nodes: []string{there.Address(2)}, Prefix: []byte("new/")}))
+		require.NoError(t, link.SetPartner(t.Context(), db, link.Partner{
+			Name:   "paris",
+			Nodes:  []string{there.Address(2)},
+			Prefix: []byte("new/"),
+		}))
 		defer serve(t, here, there)()
 		if got := trouble(); !strings.Contains(got, "no leader") {
 			t.Errorf("when it starts: got %q, want text with 'no leader'", got)
 		}
+
 		there.Restart(0)
 		if got := trouble(); got != "" {
 			t.Error("unexpected link error after the outage:", got)
@@ -74,9 +86,11 @@ func TestServe(t *testing.T) {
 				}, nil)
 			}()
 		}
+
 		db, file := here.Client(), filepath.Join(t.TempDir(), "paris")
 		require.NoError(t, os.WriteFile(file, []byte(there.Address(0)), 0o600))
 		require.NoError(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{"file:" + file}}))
+
 		arrives := func(key string) {
 			t.Helper()
 			for range 600 {
@@ -87,16 +101,20 @@ func TestServe(t *testing.T) {
 			}
 			t.Errorf("%s has not arrived", key)
 		}
+
 		put(t, db, "a", "1")
 		arrives("a")
+
 		here.Transfer((here.Leader() + 1) % 3)
 		put(t, db, "b", "1")
 		arrives("b")
+
 		time.Sleep(20 * time.Second)
 		partners, err := link.Partners(ctx, db)
 		if err != nil || len(partners) != 1 || partners[0].Error != "" || partners[0].Status.A.Version == 0 {
 			t.Errorf("got %+v, %v, want one partner with progress and no error", partners, err)
 		}
+
 		require.NoError(t, link.RemovePartner(ctx, db, "paris"))
 		if err := link.RemovePartner(ctx, db, "paris"); !errors.Is(err, link.ErrNoPartner) {
 			t.Error(err)
@@ -107,6 +125,7 @@ func TestServe(t *testing.T) {
 		if _, err := there.Client().Get([]byte("c"), nil); err == nil {
 			t.Error("the link still runs")
 		}
+
 		cancel()
 		for range 3 {
 			<-ended
@@ -130,12 +149,14 @@ func TestOfflinePartner(t *testing.T) {
 				return skiff.Dial(ctx, nodes, skiff.DialOptions{Transport: there.Transport("link")})
 			}, slog.New(slog.DiscardHandler))
 		}()
+
 		there.Kill(0)
 		require.NoError(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{there.Address(0)}}))
 		time.Sleep(9 * time.Second)
 		if partners, err := link.Partners(ctx, db); err != nil || partners[0].Error == "" {
 			t.Errorf("before the first contact: got %+v, %v, want a partner with an error", partners, err)
 		}
+
 		there.Restart(0)
 		put(t, db, "a", "1")
 		status := func() link.PartnerStatus {
@@ -150,6 +171,7 @@ func TestOfflinePartner(t *testing.T) {
 		if p := status(); !p.Running() || p.Compare || time.Since(p.Status.A.Current) > time.Minute {
 			t.Errorf("while it runs: got %+v, want running and current", p)
 		}
+
 		there.Kill(0)
 		for i := range 300 {
 			put(t, db, fmt.Sprint(i), "1")
@@ -157,10 +179,12 @@ func TestOfflinePartner(t *testing.T) {
 		if p := status(); p.Running() || !p.Compare || p.Status.A.Latest < p.Status.A.Version+250 {
 			t.Errorf("while it is offline: got %+v, want not running, behind, and due for a comparison", p)
 		}
+
 		there.Restart(0)
 		if p := status(); !p.Running() || p.Compare || p.Status.A.Latest > p.Status.A.Version+250 {
 			t.Errorf("when it is back: got %+v, want running and caught up", p)
 		}
+
 		cancel()
 		<-ended
 	})
@@ -182,13 +206,16 @@ func TestStranger(t *testing.T) {
 				return skiff.Dial(ctx, nodes, skiff.DialOptions{Transport: there.Transport("link")})
 			}, slog.New(slog.DiscardHandler))
 		}()
+
 		p := link.Partner{Name: "paris", Nodes: []string{first.Address(0)}}
 		require.NoError(t, link.SetPartner(ctx, db, p))
 		put(t, db, "a", "1")
 		time.Sleep(time.Minute)
+
 		p.Paused = true
 		require.NoError(t, link.SetPartner(ctx, db, p))
 		time.Sleep(time.Minute)
+
 		there, p.Paused = second, false
 		put(t, second.Client(), "b", "1")
 		require.NoError(t, link.SetPartner(ctx, db, p))
@@ -197,9 +224,11 @@ func TestStranger(t *testing.T) {
 		if err != nil || !strings.Contains(partners[0].Error, link.ErrStranger.Error()) || len(contentOf(t, db)) != 1 {
 			t.Errorf("got %+v, %v, want ErrStranger in the status, and no copied keys", partners, err)
 		}
+
 		require.NoError(t, link.SetPartner(ctx, db, p))
 		time.Sleep(time.Minute)
 		wantContent(t, []*skiff.DB{db, second.Client()}, map[string]string{"a": "1", "b": "1"})
+
 		cancel()
 		<-ended
 	})
@@ -215,7 +244,12 @@ func TestPartnerWithPermissions(t *testing.T) {
 		admin := there.DB(0).Cluster() // a member
 		all := [][]byte{nil}
 		require.NoError(t, admin.Grant(ctx, "client", skiff.Rights{Read: all, Write: all, Administer: true}))
-		require.NoError(t, admin.Grant(ctx, "ship", skiff.Rights{Read: all, Write: [][]byte{[]byte("stock/")}, Administer: true}))
+		require.NoError(t, admin.Grant(ctx, "ship", skiff.Rights{
+			Read:       all,
+			Write:      [][]byte{[]byte("stock/")},
+			Administer: true,
+		}))
+
 		ended := make(chan error, 3)
 		for _, i := range here.Members() {
 			node := here.Node(i)
@@ -225,18 +259,25 @@ func TestPartnerWithPermissions(t *testing.T) {
 				}, nil)
 			}()
 		}
+
 		db := here.Client()
-		require.NoError(t, link.SetPartner(ctx, db, link.Partner{Name: "paris", Nodes: []string{there.Address(0)}, TLS: there.TLS("ship")}))
+		require.NoError(t, link.SetPartner(ctx, db, link.Partner{
+			Name:  "paris",
+			Nodes: []string{there.Address(0)},
+			TLS:   there.TLS("ship"),
+		}))
 		put(t, db, "stock/lamp", "3")
 		put(t, db, "price/lamp", "10")
 		time.Sleep(20 * time.Second)
 		wantContent(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3"})
 		wantRefused(t, db, "denied", "price/lamp")
+
 		require.NoError(t, admin.Grant(ctx, "ship", skiff.Rights{Write: [][]byte{[]byte("price/")}}))
 		here.Transfer((here.Leader() + 1) % 3) // the new link retries refused keys at once
 		time.Sleep(20 * time.Second)
 		wantContent(t, []*skiff.DB{there.Client()}, map[string]string{"stock/lamp": "3", "price/lamp": "10"})
 		wantRefused(t, db, "")
+
 		cancel()
 		for range 3 {
 			<-ended
@@ -251,8 +292,14 @@ func TestDialOwnsItsPartner(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		c := skifftest.New(t, 1)
-		stored := link.Partner{Name: "paris", Nodes: []string{c.Address(0)}, Prefix: []byte("a/"), TLS: &skiff.TLS{CAFile: "ca.pem"}}
+		stored := link.Partner{
+			Name:   "paris",
+			Nodes:  []string{c.Address(0)},
+			Prefix: []byte("a/"),
+			TLS:    &skiff.TLS{CAFile: "ca.pem"},
+		}
 		require.NoError(t, link.SetPartner(ctx, c.DB(0), stored))
+
 		attempts := 0
 		_ = link.ServePartners(ctx, c.Node(0), func(ctx context.Context, p link.Partner) (*skiff.DB, error) {
 			if !reflect.DeepEqual(p, stored) {
@@ -262,6 +309,7 @@ func TestDialOwnsItsPartner(t *testing.T) {
 				cancel()
 				return nil, ctx.Err()
 			}
+
 			clear(p.Prefix)
 			p.TLS.CAFile = "certs/ca.pem"
 			<-ctx.Done()

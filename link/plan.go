@@ -51,10 +51,12 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 	if err != nil {
 		return nil, err
 	}
+
 	itA := a.WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
 	defer itA.Release()
 	itB := b.WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
 	defer itB.Release()
+
 	for hasA, hasB := itA.Next(), itB.Next(); hasA || hasB; {
 		switch order := bytes.Compare(itA.Key(), itB.Key()); {
 		case !hasB || hasA && order < 0:
@@ -78,6 +80,7 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 			hasA, hasB = itA.Next(), itB.Next()
 		}
 	}
+
 	if err := cmp.Or(itA.Error(), itB.Error()); err != nil {
 		return nil, err
 	}
@@ -85,17 +88,22 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 }
 
 // predictRefusals adds to p what db would not accept. Call checkSize with each pair that db gets.
-func (p *Plan) predictRefusals(ctx context.Context, db *skiff.DB, prefix []byte, isB bool) (checkSize func(key, value []byte), err error) {
+func (p *Plan) predictRefusals(
+	ctx context.Context, db *skiff.DB, prefix []byte, isB bool,
+) (checkSize func(key, value []byte), err error) {
 	limits, err := db.Cluster().Limits(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	it := db.Owners().WithContext(ctx).NewIterator(nil, nil)
 	defer it.Release()
 	for it.Next() {
 		if bytes.HasPrefix(it.Key(), prefix) || bytes.HasPrefix(prefix, it.Key()) {
 			p.Refusals = append(p.Refusals, Refusal{
-				Key: bytes.Clone(it.Key()), Group: true, There: isB,
+				Key:    bytes.Clone(it.Key()),
+				Group:  true,
+				There:  isB,
 				Reason: "read-only: a mirror owns the keys with this prefix",
 			})
 		}
@@ -103,6 +111,7 @@ func (p *Plan) predictRefusals(ctx context.Context, db *skiff.DB, prefix []byte,
 	if err := it.Error(); err != nil && !errors.Is(err, skiff.ErrDenied) { // a read-only caller gets a plan too
 		return nil, err
 	}
+
 	examplesLeft := maxExamples
 	return func(key, value []byte) {
 		if examplesLeft > 0 && (len(key) > limits.MaxKeySize || len(value) > limits.MaxValueSize) {

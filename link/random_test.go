@@ -39,6 +39,7 @@ func TestRandomHistories(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	testmode.NoRetry(t)
+
 	n := *seedCount
 	if n == 0 {
 		n = 6
@@ -46,6 +47,7 @@ func TestRandomHistories(t *testing.T) {
 			n = 40
 		}
 	}
+
 	for seed := *firstSeed; seed < *firstSeed+n; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
@@ -112,6 +114,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 	if w.lossy {
 		w.options.KeepDeletions = 3 * time.Second
 	}
+
 	shortLog := skifftest.WithOptions(func(_ int, o *skiff.Options) { o.TrailingLogs = 2 })
 	n, shape := 2+w.rand.IntN(3), w.rand.IntN(3)
 	for i := range n {
@@ -124,6 +127,7 @@ func newWorld(t *testing.T, seed uint64) *world {
 	if shape == 2 {
 		w.connect(n-1, 0) // for two clusters, a second link between them
 	}
+
 	w.history = newHistory(t, w.clusters, w.lossy)
 	return w
 }
@@ -144,6 +148,7 @@ func (w *world) run() {
 	if !w.lossy || w.rand.IntN(2) == 0 {
 		w.syncAll(1) // otherwise the first comparison meets the writes
 	}
+
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var background, writers sync.WaitGroup
 	defer background.Wait()
@@ -151,14 +156,17 @@ func (w *world) run() {
 	for i := range w.clusters {
 		background.Go(func() { w.history.checkProgress(ctx, i) })
 	}
+
 	for _, l := range w.links {
 		l.start(w, 0)
 	}
+
 	for end := time.Now().Add(15 * time.Second); time.Now().Before(end) && !w.t.Failed(); {
 		time.Sleep(w.duration(0, 200*time.Millisecond))
 		w.step(&writers)
 	}
 	writers.Wait()
+
 	for _, l := range w.links {
 		l.stop()
 		time.Sleep(time.Until(l.network.healsAt()))
@@ -176,6 +184,7 @@ func (w *world) step(writers *sync.WaitGroup) {
 	}
 	unit := fmt.Sprintf("%s%c%d", randomPrefix, kind, digit)
 	r := rand.New(rand.NewPCG(w.rand.Uint64(), 0))
+
 	switch p := w.rand.IntN(100); {
 	case p < 3:
 		l.partition(w, w.duration(0, 6*time.Second))
@@ -207,6 +216,7 @@ func (w *world) writeBurst(r *rand.Rand, i, rival int, unit string) {
 	rewrite := (kind == counter || kind == set) && r.IntN(2) == 0
 	w.write(r, i, unit, false)
 	w.write(r, rival, unit, false)
+
 	for range 20 + r.IntN(80) {
 		time.Sleep(40 * time.Millisecond)
 		if !rewrite {
@@ -219,6 +229,7 @@ func (w *world) writeBurst(r *rand.Rand, i, rival int, unit string) {
 			w.history.acknowledge(op, version, "", value)
 		}
 	}
+
 	if isDeletable(unit) && r.IntN(2) == 0 {
 		w.write(r, i, unit, true)
 	}
@@ -238,6 +249,7 @@ func (w *world) write(r *rand.Rand, i int, unit string, remove bool) {
 	ctx, db, batch := w.t.Context(), w.clusters[i].Client(), new(leveldb.Batch)
 	op := w.history.begin(i, unit, remove)
 	value := fmt.Sprintf("%d-%d", i, w.values.Add(1)) // under Greatest, the last cluster wins
+
 	var version uint64
 	var err error
 	switch kind := kindOf(unit); {
@@ -259,6 +271,7 @@ func (w *world) write(r *rand.Rand, i int, unit string, remove bool) {
 	default:
 		batch.Put([]byte(unit), []byte(value))
 	}
+
 	var crdt []byte
 	if batch.Len() > 0 {
 		version, err = db.WriteIf(ctx, batch)
@@ -270,6 +283,7 @@ func (w *world) write(r *rand.Rand, i int, unit string, remove bool) {
 	if err != nil {
 		w.t.Errorf("write %s in cluster %d: %v", unit, i, err)
 	}
+
 	w.history.acknowledge(op, version, value, crdt)
 }
 
@@ -282,12 +296,14 @@ func (w *world) syncAll(rounds int) {
 			require.NoError(w.t, link.Sync(ctx, l.near, w.clusters[l.farIndex].Client(), w.options))
 		}
 	}
+
 	want := contentOf(w.t, w.clusters[0].Client())
 	for i, c := range w.clusters {
 		got := contentOf(w.t, c.Client())
 		for key := range joinMaps(got, want) {
 			if got[key] != want[key] {
-				w.t.Errorf("the clusters differ: %s is %.200q in cluster %d, and %.200q in cluster 0", key, got[key], i, want[key])
+				w.t.Errorf("the clusters differ: %s is %.200q in cluster %d, and %.200q in cluster 0",
+					key, got[key], i, want[key])
 			}
 		}
 	}
@@ -311,10 +327,12 @@ func (w *world) connect(i, j int) {
 	if w.rand.IntN(2) == 0 {
 		i, j = j, i
 	}
+
 	network := &stallingNetwork{Transport: w.clusters[j].Transport(fmt.Sprint("link", len(w.links)))}
 	far, err := skiff.Dial(w.t.Context(), []string{w.clusters[j].Address(0)}, skiff.DialOptions{Transport: network})
 	require.NoError(w.t, err)
 	w.t.Cleanup(func() { _ = far.Close() })
+
 	w.links = append(w.links, &randomLink{near: w.clusters[i].Client(), far: far, farIndex: j, network: network})
 }
 
@@ -329,9 +347,11 @@ func (l *randomLink) start(w *world, delay time.Duration) {
 			return
 		case <-time.After(delay):
 		}
+
 		for ctx.Err() == nil {
 			// The crash of a node can fail a scan that a link does not resume.
-			if err := link.Run(ctx, l.near, l.far, w.options); ctx.Err() == nil && !strings.Contains(err.Error(), skiff.ErrViewLost.Error()) {
+			if err := link.Run(ctx, l.near, l.far, w.options); ctx.Err() == nil &&
+				!strings.Contains(err.Error(), skiff.ErrViewLost.Error()) {
 				w.t.Errorf("a link has stopped: %v", err)
 				return
 			}

@@ -120,6 +120,7 @@ func (l *link) loadRefusals(ctx context.Context) error {
 	for i := range l.refusals.keyLocks {
 		l.refusals.keyLocks[i] = semaphore.NewWeighted(1)
 	}
+
 	listPrefix := string(refusalKey(l.remote.id, l.options.Prefix, ""))
 	return scanJSON(ctx, l.local.clusterHandle, listPrefix, func(suffix []byte, refusal Refusal) error {
 		key := keyOrGroup{name: string(refusal.Key), isGroup: refusal.Group}
@@ -138,21 +139,26 @@ func (l *link) updateRefusals(ctx context.Context, key keyOrGroup, entryBefore *
 	if !refused && !noLongerRefused {
 		return exchangeErr
 	}
+
 	keyHash := key.hash()
 	lock := l.refusals.keyLocks[int(keyHash[0])%len(l.refusals.keyLocks)]
 	if err := lock.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer lock.Release(1)
+
 	if refused {
 		return l.addRefusal(ctx, key, cause)
 	}
 	if l.refusals.entry(key) != entryBefore { // a concurrent exchange has a more recent result
 		return nil
 	}
+
 	// The remote cluster stores the refusal too, if it runs its own link with the local one.
 	for _, cluster := range []*linkedCluster{&l.remote, &l.local} {
-		if err := cluster.meta.WithContext(ctx).Delete(refusalKey(cluster.peer.id, l.options.Prefix, keyHash), nil); err != nil {
+		if err := cluster.meta.WithContext(ctx).Delete(
+			refusalKey(cluster.peer.id, l.options.Prefix, keyHash), nil,
+		); err != nil {
 			return err
 		}
 	}
@@ -163,13 +169,18 @@ func (l *link) updateRefusals(ctx context.Context, key keyOrGroup, entryBefore *
 func (l *link) addRefusal(ctx context.Context, key keyOrGroup, cause *refusedError) error {
 	previous := cmp.Or(l.refusals.entry(key), &Refusal{Since: time.Now()})
 	refusal := &Refusal{
-		Key: []byte(key.name), Group: key.isGroup,
-		There: cause.refusedBy == l.remote.clusterHandle, Site: l.remote.id,
-		Reason: strings.TrimPrefix(cause.Error(), "skiff: "), Since: previous.Since,
+		Key:    []byte(key.name),
+		Group:  key.isGroup,
+		There:  cause.refusedBy == l.remote.clusterHandle,
+		Site:   l.remote.id,
+		Reason: strings.TrimPrefix(cause.Error(), "skiff: "),
+		Since:  previous.Since,
 	}
+
 	if !l.refusals.set(key, refusal) {
 		return fmt.Errorf("%w: more than %d, such as %.100q: %w", ErrRefused, maxRefused, key.name, cause)
 	}
+
 	if refusal.Reason == previous.Reason { // already stored
 		return nil
 	}
@@ -184,8 +195,12 @@ func (l *link) retryRefused(ctx context.Context) error {
 		sample, countBefore := l.refusals.sample(retrySampleSize)
 		retries := map[keyOrGroup]*keyChange{}
 		for _, refusal := range sample {
-			retries[keyOrGroup{name: string(refusal.Key), isGroup: refusal.Group}] = &keyChange{fromFeed: false, lowPriority: true}
+			retries[keyOrGroup{name: string(refusal.Key), isGroup: refusal.Group}] = &keyChange{
+				fromFeed:    false,
+				lowPriority: true,
+			}
 		}
+
 		err := l.exchangeAll(ctx, &l.local, retries)
 		succeeded := countBefore - l.refusals.count()
 		if err != nil || succeeded <= len(sample)/2 {

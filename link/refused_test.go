@@ -41,6 +41,7 @@ func wantRefused(t *testing.T, db *skiff.DB, reason string, keys ...string) {
 	t.Helper()
 	refusals, err := link.Refusals(t.Context(), db)
 	require.NoError(t, err)
+
 	var got []string
 	for _, r := range refusals {
 		got = append(got, string(r.Key))
@@ -59,29 +60,35 @@ func TestRefusedKeyIsRetried(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
 		a, b := dbs[0], dbs[1]
 		put(t, a.Owners(), "conf/", "a mirror")
+
 		stop := runLink(t, a, b, link.Options{})
 		put(t, b, "conf/1", "x")
 		for i := range 100 {
 			put(t, b, fmt.Sprint("k", i), "x")
 		}
 		time.Sleep(10 * time.Second)
+
 		if n := len(contentOf(t, a)); n != 100 {
 			t.Errorf("%d of 100 other keys have arrived", n)
 		}
 		wantRefused(t, a, "read-only", "conf/1")
-		if status := stop(); status.Refused != 1 || status.Refusal == nil || string(status.Refusal.Key) != "conf/1" || status.Refusal.There {
+		if status := stop(); status.Refused != 1 || status.Refusal == nil ||
+			string(status.Refusal.Key) != "conf/1" || status.Refusal.There {
 			t.Errorf("got %+v, want one local refusal, of conf/1", status)
 		}
+
 		for _, dbs := range [][]*skiff.DB{{a, b}, {b, a}} { // each has its own list
 			o := link.Options{OnProgress: func(s link.Status) {
 				if s.Refusal != nil {
 					clear(s.Refusal.Key) // the callback owns the status
 				}
 			}}
-			if err := link.Sync(t.Context(), dbs[0], dbs[1], o); !errors.Is(err, link.ErrRefused) || !strings.Contains(err.Error(), `such as "conf/1"`) {
+			if err := link.Sync(t.Context(), dbs[0], dbs[1], o); !errors.Is(err, link.ErrRefused) ||
+				!strings.Contains(err.Error(), `such as "conf/1"`) {
 				t.Error("Sync: want ErrRefused for conf/1, got", err)
 			}
 		}
+
 		stop = runLink(t, a, b, link.Options{})
 		time.Sleep(10 * time.Second)
 		require.NoError(t, a.Owners().Delete([]byte("conf/"), nil))
@@ -91,6 +98,7 @@ func TestRefusedKeyIsRetried(t *testing.T) {
 		}
 		wantRefused(t, a, "")
 		wantRefused(t, b, "")
+
 		if status := stop(); status.Refused != 0 {
 			t.Errorf("got %+v, want no refusals", status)
 		}
@@ -106,11 +114,13 @@ func TestRefusedForMissingPermission(t *testing.T) {
 		a, b := skifftest.New(t, 1).Client(), c.Node(0).DB()
 		put(t, a, "orders/1", "x")
 		put(t, a, "stock/1", "x")
+
 		stop := runLink(t, a, b.As("ship"), link.Options{})
 		defer stop()
 		time.Sleep(10 * time.Second)
 		wantContent(t, []*skiff.DB{b}, map[string]string{"stock/1": "x"})
 		wantRefused(t, a, "right", "orders/1")
+
 		ship.Write = clustertest.Prefixes("")
 		require.NoError(t, b.Cluster().Grant(t.Context(), "ship", ship))
 		time.Sleep(2 * time.Minute)
@@ -125,18 +135,23 @@ func TestRefusedInRing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, c := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
-		b := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.MaxValueSize = 1000 })).Client()
+		b := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) {
+			o.MaxValueSize = 1000
+		})).Client()
 		put(t, a, "grows", "small")
 		syncAll(t, t.Context(), []*skiff.DB{a, b, c}, link.Options{})
+
 		large := strings.Repeat("x", 2000)
 		put(t, a, "grows", large)
 		put(t, a, "new", large)
 		sync := func(x, y *skiff.DB, refused bool) {
 			t.Helper()
-			if err := link.Sync(t.Context(), x, y, link.Options{}); errors.Is(err, link.ErrRefused) != refused || !refused && err != nil {
+			if err := link.Sync(t.Context(), x, y, link.Options{}); errors.Is(err, link.ErrRefused) != refused ||
+				!refused && err != nil {
 				t.Error(brief(err))
 			}
 		}
+
 		sync(a, b, true)
 		put(t, a, "later", "x")
 		sync(a, b, true)
@@ -147,6 +162,7 @@ func TestRefusedInRing(t *testing.T) {
 			wantContent(t, []*skiff.DB{db}, map[string]string{"grows": large, "new": large, "later": "x"})
 		}
 		wantContent(t, []*skiff.DB{b}, map[string]string{"grows": "small", "later": "x"})
+
 		put(t, c, "grows", "small again")
 		require.NoError(t, a.Delete([]byte("new"), nil))
 		sync(c, a, false)
@@ -167,6 +183,7 @@ func TestRefusedGroup(t *testing.T) {
 		put(t, a, "order1/item", "pear")
 		put(t, a, "order1/sum", "1")
 		put(t, a, "order2/sum", "2")
+
 		if err := link.Sync(t.Context(), a, b, o); !errors.Is(err, link.ErrRefused) {
 			t.Error(err)
 		}
@@ -176,6 +193,7 @@ func TestRefusedGroup(t *testing.T) {
 		}
 		wantContent(t, []*skiff.DB{b}, map[string]string{"order2/sum": "2"})
 		wantRefused(t, a, "read-only", "order1/")
+
 		require.NoError(t, b.Owners().Delete([]byte("order1/item"), nil))
 		require.NoError(t, link.Sync(t.Context(), a, b, o))
 		wantContent(t, dbs, map[string]string{"order1/item": "pear", "order1/sum": "3", "order2/sum": "2"})
@@ -187,12 +205,16 @@ func TestLargeValueLosesConflict(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := skifftest.New(t, 1).Client()
-		b := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.MaxValueSize = 1000 })).Client()
+		b := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) {
+			o.MaxValueSize = 1000
+		})).Client()
 		put(t, a, "k", strings.Repeat("x", 2000))
 		time.Sleep(time.Minute)
 		put(t, b, "k", "later")
+
 		require.NoError(t, link.Sync(t.Context(), a, b, link.Options{Accept: true}))
 		wantContent(t, []*skiff.DB{a, b}, map[string]string{"k": "later"})
+
 		for lost, err := range link.Conflicts(t.Context(), a, false) {
 			require.NoError(t, err)
 			if len(lost.Lost.Value) != 2000 {
@@ -213,10 +235,13 @@ func TestTooManyRefusals(t *testing.T) {
 		for i := range 10_001 {
 			put(t, a, fmt.Sprint("conf/", i), "x")
 		}
+
 		err := link.Run(t.Context(), a, b, link.Options{})
-		if !errors.Is(err, link.ErrRefused) || !errors.Is(err, skiff.ErrReadOnly) || !strings.Contains(err.Error(), "conf/") {
+		if !errors.Is(err, link.ErrRefused) || !errors.Is(err, skiff.ErrReadOnly) ||
+			!strings.Contains(err.Error(), "conf/") {
 			t.Error(err)
 		}
+
 		it := a.Extension("link").NewIterator(util.BytesPrefix([]byte("refused/")), nil)
 		defer it.Release()
 		n := 0
@@ -234,11 +259,15 @@ func TestPlanShowsRefusals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := skifftest.New(t, 1).Client()
-		b := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.MaxValueSize = 1000 })).Client()
+		b := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) {
+			o.MaxValueSize = 1000
+		})).Client()
 		put(t, a.Owners(), "conf/", "a mirror")
 		put(t, a, "large", strings.Repeat("x", 2000))
+
 		p, err := link.Compare(t.Context(), a, b, nil)
 		require.NoError(t, err)
+
 		var got []string
 		for _, r := range p.Refusals {
 			got = append(got, fmt.Sprintf("%s %t", r.Key, r.There))

@@ -59,10 +59,12 @@ const resolverTimeout = 10 * time.Second
 func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolverTimeout)
 	defer cancel()
+
 	// The resolver may modify its argument, even after the timeout. The link still needs the
 	// original values, to decide which clusters must store the result.
 	arg := c
 	arg.Key, arg.A.Value, arg.B.Value = bytes.Clone(c.Key), bytes.Clone(c.A.Value), bytes.Clone(c.B.Value)
+
 	var v Version
 	done := make(chan error, 1)
 	go func() {
@@ -75,6 +77,7 @@ func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
 		v, err = l.options.Resolve(ctx, arg)
 		done <- err
 	}()
+
 	select {
 	case err := <-done:
 		if v.Deleted {

@@ -35,19 +35,24 @@ func (l *link) checkRestore(ctx context.Context) error {
 	if first.id > second.id {
 		first, second = second, first
 	}
+
 	inOrder := []*linkedCluster{first, second, first} // for reads and writes, since the counters only grow
 	var counters [3]restoreCheck
 	for i, cluster := range inOrder {
-		if _, err := readJSON(ctx, cluster.meta, peerKey(restoreCheckPrefix, cluster.peer.id, l.options.Prefix), &counters[i]); err != nil {
+		if _, err := readJSON(
+			ctx, cluster.meta, peerKey(restoreCheckPrefix, cluster.peer.id, l.options.Prefix), &counters[i],
+		); err != nil {
 			return err
 		}
 	}
+
 	switch firstBefore, secondNow, firstAfter := counters[0], counters[1], counters[2]; {
 	case secondNow.Done < firstBefore.Done: // second has lost a check that first saw completed
 		return handleRollback(ctx, second.clusterHandle)
 	case firstAfter.Begun < secondNow.Done: // first has lost the start of a check
 		return handleRollback(ctx, first.clusterHandle)
 	}
+
 	round := counters[2].Begun + 1
 	for i, raised := range []restoreCheck{{Begun: round}, {Done: round}, {Done: round}} {
 		if err := inOrder[i].raiseRestoreCounters(ctx, l.options.Prefix, raised); err != nil {
@@ -59,14 +64,18 @@ func (l *link) checkRestore(ctx context.Context) error {
 
 func (c *linkedCluster) raiseRestoreCounters(ctx context.Context, prefix []byte, atLeast restoreCheck) error {
 	var start time.Time
-	version, err := modifyJSON(ctx, c.clusterHandle, peerKey(restoreCheckPrefix, c.peer.id, prefix), func(old restoreCheck) restoreCheck {
-		start = time.Now()
-		return restoreCheck{Begun: max(old.Begun, atLeast.Begun), Done: max(old.Done, atLeast.Done)}
-	})
+	version, err := modifyJSON(
+		ctx, c.clusterHandle, peerKey(restoreCheckPrefix, c.peer.id, prefix),
+		func(old restoreCheck) restoreCheck {
+			start = time.Now()
+			return restoreCheck{Begun: max(old.Begun, atLeast.Begun), Done: max(old.Done, atLeast.Done)}
+		},
+	)
 	if err != nil {
 		return err
 	}
 	c.checkedVersion.Store(version)
+
 	if time.Since(start) > time.Second { // too slow to measure the clock offset with this write
 		return nil
 	}
@@ -105,7 +114,8 @@ func Renew(ctx context.Context, db *skiff.DB) error {
 
 // handleRollback gives a rolled-back cluster a new id. Its errRestored makes withLink start over.
 func handleRollback(ctx context.Context, cluster *clusterHandle) error {
-	return cmp.Or(ignore(replaceSiteID(ctx, cluster), skiff.ErrConflict), errRestored) // conflict: another link was faster
+	// conflict: another link was faster
+	return cmp.Or(ignore(replaceSiteID(ctx, cluster), skiff.ErrConflict), errRestored)
 }
 
 // replaceSiteID gives a cluster a new id, and atomically resets its cursors and rollback counters.
@@ -114,11 +124,13 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 	oldID, newID := cluster.id, newSiteID()
 	batch := new(leveldb.Batch)
 	batch.Put([]byte(identityKey), identityValue(newID))
+
 	lastOldVersion := map[string]uint64{} // by prefix: the last version that certainly belongs to the old id
 	cursorsErr := scanJSON(ctx, cluster, progressPrefix, func(key []byte, p progress) error {
 		_, prefix, _ := strings.Cut(string(key), "/") // key is PEER/PREFIX, see peerKey
 		lastOldVersion[prefix] = max(lastOldVersion[prefix], p.Version)
-		return putJSONInBatch(batch, slices.Concat([]byte(progressPrefix), key), &progress{Linked: p.Linked}) // no cursor
+		// no cursor
+		return putJSONInBatch(batch, slices.Concat([]byte(progressPrefix), key), &progress{Linked: p.Linked})
 	})
 	countersErr := cluster.deletePrefixInBatch(ctx, batch, restoreCheckPrefix)
 	knowledgeErr := scanJSON(ctx, cluster, knowledgePrefix, func(prefix []byte, knowledge versionMatrix) error {
@@ -126,6 +138,7 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 		delete(knowledge, oldID)
 		return putJSONInBatch(batch, knowledgeKey(prefix), knowledge)
 	})
+
 	if err := errors.Join(cursorsErr, countersErr, knowledgeErr); err != nil {
 		return err
 	}
@@ -134,7 +147,9 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 }
 
 // metadataPrefixes covers all link metadata except the id, partners, their status and conflicts.
-var metadataPrefixes = []string{progressPrefix, restoreCheckPrefix, knowledgePrefix, recordPrefix, offerPrefix, tombstonePrefix, refusedPrefix}
+var metadataPrefixes = []string{
+	progressPrefix, restoreCheckPrefix, knowledgePrefix, recordPrefix, offerPrefix, tombstonePrefix, refusedPrefix,
+}
 
 // Detach pauses all partners of a cluster, returns the names of those that were not paused yet, and
 // deletes its replication metadata. Call it after restoring a backup, before the cluster accepts
@@ -145,6 +160,7 @@ func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, p := range partners {
 		if p.Paused {
 			continue
@@ -155,6 +171,7 @@ func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
 		}
 		paused = append(paused, p.Name)
 	}
+
 	meta := db.WithoutTTL().Extension(extension)
 	for _, prefix := range metadataPrefixes {
 		if _, err := meta.DeleteRange(ctx, util.BytesPrefix([]byte(prefix))); err != nil {

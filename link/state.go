@@ -77,7 +77,10 @@ func (r *record) afterWrite(siteID string, value []byte, version uint64, timesta
 	return state{value: value, record: record{
 		Writes:  r.Writes.with(siteID, max(version, r.Writes[siteID]+1)),
 		Time:    max(timestamp, r.Time+1),
-		Deleted: value == nil, Sum: hashOf(value), Version: version, Gone: r.Gone,
+		Deleted: value == nil,
+		Sum:     hashOf(value),
+		Version: version,
+		Gone:    r.Gone,
 	}}
 }
 

@@ -49,8 +49,13 @@ func TestModelOfThreeClusters(t *testing.T) {
 func checkModel(t *rapid.T, resolver string) {
 	var sites []*modelSite
 	for i := range 3 {
-		sites = append(sites, &modelSite{name: fmt.Sprint("site", i), skew: int64(rapid.IntRange(-50, 50).Draw(t, "skew")), states: map[string]state{}})
+		sites = append(sites, &modelSite{
+			name:   fmt.Sprint("site", i),
+			skew:   int64(rapid.IntRange(-50, 50).Draw(t, "skew")),
+			states: map[string]state{},
+		})
 	}
+
 	keys := []string{"a", "b"}
 	latest, sums, written := map[string]state{}, map[string]int64{}, map[string]bool{"": true}
 	for now := range int64(rapid.IntRange(1, 40).Draw(t, "steps")) {
@@ -60,6 +65,7 @@ func checkModel(t *rapid.T, resolver string) {
 			mergeKey(t, Resolvers[resolver], sites[i], sites[(i+1)%3], key)
 			continue
 		}
+
 		value := fmt.Appendf(nil, "%d", now)
 		if resolver == "counters" {
 			n := int64(rapid.IntRange(-5, 5).Draw(t, "added"))
@@ -71,11 +77,13 @@ func checkModel(t *rapid.T, resolver string) {
 		} else if rapid.IntRange(0, 3).Draw(t, "delete") == 0 {
 			value = nil
 		}
+
 		written[string(value)] = true
 		if w, l := sites[i].write(key, now, value), latest[key]; w.isLaterThan(&l.record) {
 			latest[key] = w
 		}
 	}
+
 	for range 2 {
 		for i := range 3 {
 			for _, key := range keys {
@@ -83,13 +91,16 @@ func checkModel(t *rapid.T, resolver string) {
 			}
 		}
 	}
+
 	for _, key := range keys {
 		got, want := sites[0].states[key], latest[key]
 		for _, s := range sites[1:] {
-			if other := s.states[key]; compareRecords(&got.record, &other.record) != identical || !bytes.Equal(other.value, got.value) {
+			if other := s.states[key]; compareRecords(&got.record, &other.record) != identical ||
+				!bytes.Equal(other.value, got.value) {
 				t.Errorf("%s has %q under %s, and %s has %q", s.name, other.value, key, sites[0].name, got.value)
 			}
 		}
+
 		switch resolver {
 		case "latest":
 			if got.Deleted != want.Deleted || !bytes.Equal(got.value, want.value) {

@@ -53,7 +53,9 @@ func readRecord(ctx context.Context, meta reader, key []byte) (r record, version
 	return r, version, err
 }
 
-func (c *clusterHandle) readKeyOrGroup(ctx context.Context, snapshot *skiff.Snapshot, key keyOrGroup, linkPrefix []byte) (storedState, error) {
+func (c *clusterHandle) readKeyOrGroup(
+	ctx context.Context, snapshot *skiff.Snapshot, key keyOrGroup, linkPrefix []byte,
+) (storedState, error) {
 	stored, meta := storedState{siteID: c.id}, snapshot.Extension(extension)
 	var parallel errgroup.Group
 	parallel.Go(func() (err error) {
@@ -64,10 +66,12 @@ func (c *clusterHandle) readKeyOrGroup(ctx context.Context, snapshot *skiff.Snap
 	if err = errors.Join(err, parallel.Wait()); err == nil {
 		stored.snapshotVersion, err = snapshot.Version()
 	}
+
 	if err == nil && stored.value == nil && stored.recordVersion == 0 {
 		var knowledge versionMatrix // tells "deleted, tombstone removed" from "never received"
 		_, err = readJSON(ctx, meta, knowledgeKey(linkPrefix), &knowledge)
-		stored.mergedWrites = knowledge[c.id].with(c.id, stored.snapshotVersion) // the snapshot lacks the cluster's later writes
+		// the snapshot lacks the cluster's later writes
+		stored.mergedWrites = knowledge[c.id].with(c.id, stored.snapshotVersion)
 	}
 	return stored, err
 }
@@ -77,6 +81,7 @@ func (stored *storedState) readValue(ctx context.Context, from *skiff.Snapshot, 
 		stored.value, stored.valueVersion, err = readValue(ctx, from, []byte(key.name))
 		return err
 	}
+
 	for member, err := range from.ScanVersioned(ctx, util.BytesPrefix([]byte(key.name))) {
 		if err != nil {
 			return err
@@ -101,20 +106,24 @@ func (c *clusterHandle) compareAndSwap(
 	if keepsValue {
 		next.Version = max(old.Version, noVersion) // the key is not written, so avoid 0
 	}
+
 	data, meta := new(leveldb.Batch), new(leveldb.Batch)
 	if err := putJSONInBatch(meta, recordKey(key), &next.record); err != nil {
 		return 0, err
 	}
+
 	db := c.db
 	if change.lowPriority {
 		db = db.InBackground()
 	}
+
 	if next.Deleted { // index the tombstone, for cleanTombstones
 		meta.Put(timeKey(tombstonePrefix, time.Now(), key.id()), []byte(key.name[:min(len(key.name), maxUnhashedName)]))
 	}
 	if change.offeredTo == c {
 		meta.Delete(offerKey(key.id()))
 	}
+
 	sameRecord := skiff.IfVersion(recordKey(key), old.recordVersion)
 	conditions := []skiff.Condition{c.meta.Also(meta, sameRecord), skiff.IfVersion([]byte(key.name), old.valueVersion)}
 	switch {
@@ -129,6 +138,7 @@ func (c *clusterHandle) compareAndSwap(
 	default:
 		data.Put([]byte(key.name), next.value)
 	}
+
 	version, err = db.WriteIf(ctx, data, conditions...)
 	return version, c.asRefusal(err)
 }
@@ -137,18 +147,24 @@ func (c *clusterHandle) compareAndSwap(
 // conditions of db (see DB.While) detect rewritten keys, and the transaction detects added ones.
 func writeGroup(db *skiff.DB, group keyOrGroup, old, next []byte, meta *leveldb.Batch) error {
 	data := new(leveldb.Batch)
-	if err := errors.Join(forEachPair(old, func(key, _ []byte) { data.Delete(key) }), forEachPair(next, data.Put)); err != nil {
+	if err := errors.Join(
+		forEachPair(old, func(key, _ []byte) { data.Delete(key) }),
+		forEachPair(next, data.Put),
+	); err != nil {
 		return err
 	}
+
 	tr, err := db.OpenTransaction()
 	if err != nil {
 		return err
 	}
 	defer tr.Discard()
+
 	current, err := encodePairs(tr.NewIterator(util.BytesPrefix([]byte(group.name)), nil))
 	if reopen.MayHelp(err) || err == nil && !bytes.Equal(current, old) {
 		return skiff.ErrConflict
 	}
+
 	if err := errors.Join(err, tr.Write(data, nil), tr.Extension(extension).Write(meta, nil)); err != nil {
 		return err
 	}

@@ -82,6 +82,7 @@ func withReinstalledPartner(t *testing.T, test func(t *testing.T, db, fresh *ski
 		there.Wipe(0)
 		there.Restart(0)
 		time.Sleep(time.Minute)
+
 		fresh := handleOn(t, there)
 		writeSettings(t, fresh, "default")
 		time.Sleep(time.Minute)
@@ -106,6 +107,7 @@ func TestReinstalledPartnerIsRefilledOnceItIsEmpty(t *testing.T) {
 		require.NoError(t, link.SetPartner(t.Context(), db, p))
 		time.Sleep(time.Minute)
 		wantTuned(t, db)
+
 		for key := range contentOf(t, fresh) {
 			require.NoError(t, fresh.Delete([]byte(key), nil))
 		}
@@ -125,9 +127,11 @@ func TestSyncWithReinstalledPartner(t *testing.T) {
 		require.NoError(t, link.SetPartner(t.Context(), db, p))
 		writeSettings(t, db, "tuned")
 		require.NoError(t, link.SyncPartner(t.Context(), db, there.Client(), p))
+
 		reinstall(there)
 		fresh := handleOn(t, there)
 		writeSettings(t, fresh, "default")
+
 		if err := link.SyncPartner(t.Context(), db, fresh, p); !errors.Is(err, link.ErrStranger) {
 			t.Error(err)
 		}
@@ -143,12 +147,14 @@ func TestReinstallDuringRun(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- link.Run(t.Context(), db, there.Client(), link.Options{Accept: true}) }()
 		time.Sleep(time.Minute)
+
 		reinstall(there)
 		writeSettings(t, handleOn(t, there), "default")
 		if err := <-ended; !errors.Is(err, link.ErrStranger) {
 			t.Error(err)
 		}
 		wantTuned(t, db)
+
 		var differ *link.PlanError
 		if err := link.Run(t.Context(), db, handleOn(t, there), link.Options{}); !errors.As(err, &differ) {
 			t.Errorf("a later run: got %v, want a PlanError", err)
@@ -169,13 +175,16 @@ func TestRestoredBeforeAccept(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		writeSettings(t, here, "tuned")
 		writeSettings(t, there.Client(), "default")
 		run()
+
 		there.Stop(0)
 		there.CopyDisk(0)
 		there.Restart(0)
 		run()
+
 		there.Kill(0)
 		there.PutBackDisk(0)
 		there.Restart(0)

@@ -32,15 +32,20 @@ var errStopScan = errors.New("scan stopped")
 func (l *link) cleanMetadata(ctx context.Context, cluster *linkedCluster) error {
 	timeoutCtx, cancel := context.WithTimeout(ctx, cleanInterval)
 	defer cancel()
+
 	count, expiry := int64(0), time.Now().Add(-l.options.KeepDeletions)
 	err := cluster.cleanTombstones(timeoutCtx, l.options.Prefix, expiry)
 	if err == nil {
-		err = cluster.scanTombstones(timeoutCtx, l.options.Prefix, nil /* from */, func([]byte) bool { count++; return count < maxCounted })
+		err = cluster.scanTombstones(timeoutCtx, l.options.Prefix, nil /* from */, func([]byte) bool {
+			count++
+			return count < maxCounted
+		})
 	}
 	if err == nil {
 		cluster.tombstoneCount.Store(count)
 		err = cluster.cleanConflicts(timeoutCtx, expiry)
 	}
+
 	if timeoutCtx.Err() != nil {
 		return nil // timed out or canceled; neither is a failure of the link
 	}
@@ -64,6 +69,7 @@ func (c *linkedCluster) cleanTombstones(ctx context.Context, prefix []byte, expi
 	if _, err := readJSON(ctx, c.meta, knowledgeKey(prefix), &knowledge); err != nil {
 		return err
 	}
+
 	var retained atomic.Int64
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxExchanges)
@@ -78,6 +84,7 @@ func (c *linkedCluster) cleanTombstones(ctx context.Context, prefix []byte, expi
 		})
 		return retained.Load() < maxRetained && ctx.Err() == nil
 	})
+
 	stopped := retained.Load() >= maxRetained
 	if err = cmp.Or(group.Wait(), err); err == nil && !stopped {
 		c.resumeCleanupAt = nil // the pass is complete, so the next one starts at the beginning
@@ -97,9 +104,11 @@ func (c *linkedCluster) removeTombstone(
 	if err != nil {
 		return false, err
 	}
+
 	batch.Delete(slices.Concat([]byte(tombstonePrefix), indexEntry))
 	if rec.Deleted {
-		receivedByAll := knowledge.allInclude(rec.Writes.with(c.id, rec.Gone)) // Gone: see exchange.tombstoneMayBeRemoved
+		// Gone: see exchange.tombstoneMayBeRemoved
+		receivedByAll := knowledge.allInclude(rec.Writes.with(c.id, rec.Gone))
 		expired := !storedAt.After(expiry) && !time.UnixMicro(rec.Time).After(expiry)
 		// Even an expired tombstone stays until the cluster's own knowledge includes its writes.
 		if !receivedByAll && !expired || !knowledge.includes(c.id, rec.Writes) {
@@ -108,6 +117,7 @@ func (c *linkedCluster) removeTombstone(
 		batch.Delete(key)
 		batch.Delete(offerKey(id))
 	}
+
 	_, err = c.meta.WriteIf(ctx, batch, skiff.IfVersion(key, version))
 	return err == nil, ignore(err, skiff.ErrConflict)
 }

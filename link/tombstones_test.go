@@ -32,8 +32,10 @@ func syncPairs(t *testing.T, o link.Options, dbs ...*skiff.DB) {
 func TestTombstoneOutlivesItsAge(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		a, b, c, o := skifftest.New(t, 1).DB(0), withShortHistory(t).DB(0), skifftest.New(t, 1).DB(0), link.Options{Prefix: []byte("k")}
+		a, b, c, o := skifftest.New(t, 1).DB(0), withShortHistory(t).DB(0), skifftest.New(t, 1).DB(0),
+			link.Options{Prefix: []byte("k")}
 		syncPairs(t, o, a, b, b, c)
+
 		put(t, b.Owners(), "k-refused", "a mirror")
 		put(t, a, "k-refused", "v")
 		put(t, a, "k", "v")
@@ -41,13 +43,16 @@ func TestTombstoneOutlivesItsAge(t *testing.T) {
 			t.Fatal(err)
 		}
 		syncPairs(t, o, b, c)
+
 		require.NoError(t, b.Delete([]byte("k"), nil))
 		if err := link.Sync(t.Context(), a, b, o); !errors.Is(err, link.ErrRefused) {
 			t.Fatal(err)
 		}
+
 		require.NoError(t, link.CleanTombstones(t.Context(), b, link.Options{Prefix: o.Prefix}))
 		loseHistory(t, b)
 		syncPairs(t, o, b, c)
+
 		clustertest.WantAbsent(t, b, "k")
 		clustertest.WantAbsent(t, c, "k")
 	})
@@ -66,9 +71,11 @@ func TestRetainedTombstonesDoNotBlockOthers(t *testing.T) {
 			batch.Put(fmt.Append(binary.BigEndian.AppendUint64([]byte("deleted/"), uint64(i)), "k="+name), []byte(name))
 		}
 		require.NoError(t, a.Extension("link").Write(batch, nil))
+
 		put(t, a, "k", "v")
 		syncPairs(t, link.Options{}, a, b)
 		require.NoError(t, a.Delete([]byte("k"), nil))
+
 		stop := runLink(t, a, b, link.Options{KeepDeletions: time.Second})
 		time.Sleep(125 * time.Second)
 		if s := stop(); s.A.Deletions != retained || len(metadata(t, a, "record/")) != retained {
@@ -86,14 +93,17 @@ func TestRemovedTombstoneIsNotStoredAgain(t *testing.T) {
 				a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{KeepDeletions: keep}
 				put(t, a, "k", "v")
 				syncAll(t, ctx, dbs, o)
+
 				require.NoError(t, a.Delete([]byte("k"), nil))
 				syncPairs(t, o, a, b, a, c)
 				if keep == time.Hour {
 					syncPairs(t, o, a, b, a, c, a, c, a, b)
 				}
+
 				time.Sleep(2 * time.Second)
 				require.NoError(t, link.CleanTombstones(ctx, b, o))
 				syncPairs(t, o, c, b)
+
 				if records := metadata(t, b, "record/"); len(records) != 0 {
 					t.Errorf("b has %q, want none", records)
 				}
@@ -109,10 +119,12 @@ func TestReplayedDeletionIsNotNew(t *testing.T) {
 		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{}
 		put(t, a, "k", "old")
 		syncAll(t, ctx, dbs, o)
+
 		require.NoError(t, a.Delete([]byte("k"), nil))
 		syncPairs(t, o, a, c, a, c)
 		put(t, c, "k", "new")
 		time.Sleep(5 * time.Second)
+
 		syncPairs(t, o, a, b)
 		require.NoError(t, link.CleanTombstones(ctx, b, link.Options{KeepDeletions: time.Hour}))
 		syncPairs(t, o, b, c, a, b)
@@ -126,15 +138,21 @@ func TestLateCopyDoesNotRestoreKey(t *testing.T) {
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{}
 		syncAll(t, ctx, dbs, o)
+
 		resume := make(chan struct{})
-		defer runLink(t, a, b, link.Options{KeepDeletions: time.Second, Group: func([]byte) []byte { <-resume; return nil }})()
+		defer runLink(t, a, b, link.Options{
+			KeepDeletions: time.Second,
+			Group:         func([]byte) []byte { <-resume; return nil },
+		})()
 		time.Sleep(time.Second) // until the link has read the knowledge of b
+
 		put(t, a, "k", "v")
 		syncPairs(t, o, a, c, c, b)
 		require.NoError(t, b.Delete([]byte("k"), nil))
 		syncPairs(t, o, b, c)
 		time.Sleep(2 * time.Second)
 		require.NoError(t, link.CleanTombstones(ctx, b, link.Options{KeepDeletions: time.Second}))
+
 		close(resume)
 		time.Sleep(2 * time.Second)
 		wantContent(t, dbs, map[string]string{})
@@ -153,9 +171,11 @@ func TestPlaceholdersOfReleasedLinks(t *testing.T) {
 				a, b := dbs[0], dbs[1]
 				put(t, a, "k", "v")
 				syncAll(t, ctx, dbs, link.Options{})
+
 				require.NoError(t, b.Delete([]byte("k"), nil))
 				put(t, b.Extension("link"), "record/k=k", placeholder)
 				require.NoError(t, b.Extension("link").Delete([]byte(metadata(t, b, "progress/")[0]), nil))
+
 				syncAll(t, ctx, dbs, link.Options{})
 				wantContent(t, dbs, map[string]string{"k": "v"})
 			})

@@ -66,6 +66,7 @@ func Add(ctx context.Context, db *skiff.DB, key []byte, n int64) (sum int64, err
 	if err != nil {
 		return 0, wrap("add", err)
 	}
+
 	err = updateCRDT(ctx, db, key, func(value []byte) (next []byte, err error) {
 		next, sum, err = addToCounter(value, cluster.id, n)
 		return next, err
@@ -78,12 +79,14 @@ func addToCounter(value []byte, siteID string, n int64) (next []byte, sum int64,
 	if err != nil {
 		return nil, 0, err
 	}
+
 	entry := c.entryNameOf(siteID)
 	if n >= 0 {
 		c.Added[entry] += n
 	} else {
 		c.Taken[entry] -= n
 	}
+
 	next, err = encodeMarked(counterMarker, c)
 	return next, c.sum(), err
 }
@@ -122,16 +125,19 @@ func Counters(ctx context.Context, c Conflict) (Version, error) {
 	if v, oneDeleted := survivor(c); oneDeleted {
 		return v, nil
 	}
+
 	a, err := decodeCounter(c.A.Value)
 	b, errB := decodeCounter(c.B.Value)
 	if err != nil || errB != nil {
 		return Latest(ctx, c)
 	}
+
 	for _, pair := range []struct{ to, from map[string]int64 }{{a.Added, b.Added}, {a.Taken, b.Taken}} {
 		for entry, n := range pair.from {
 			pair.to[entry] = max(pair.to[entry], n)
 		}
 	}
+
 	value, err := encodeMarked(counterMarker, a)
 	return Version{Value: value, Merged: true}, err
 }
@@ -168,6 +174,7 @@ func changeSet(ctx context.Context, db *skiff.DB, key []byte, removed bool, elem
 		if err != nil {
 			return nil, err
 		}
+
 		for _, e := range elements {
 			s[e] = member{Time: max(time.Now().UnixMicro(), s[e].Time+1), Removed: removed}
 		}
@@ -193,16 +200,19 @@ func Sets(ctx context.Context, c Conflict) (Version, error) {
 	if v, oneDeleted := survivor(c); oneDeleted {
 		return v, nil
 	}
+
 	a, err := decodeSet(c.A.Value)
 	b, errB := decodeSet(c.B.Value)
 	if err != nil || errB != nil {
 		return Latest(ctx, c)
 	}
+
 	for element, inB := range b {
 		if inA, found := a[element]; !found || inB.Time > inA.Time || inB.Time == inA.Time && inA.Removed {
 			a[element] = inB // on a tie, the addition wins
 		}
 	}
+
 	value, err := encodeMarked(setMarker, a)
 	return Version{Value: value, Merged: true}, err
 }
@@ -213,6 +223,7 @@ func KeepBoth(_ context.Context, c Conflict) (Version, error) {
 	if v, oneDeleted := survivor(c); oneDeleted {
 		return v, nil
 	}
+
 	all := slices.Concat(Values(c.A.Value), Values(c.B.Value))
 	slices.SortFunc(all, bytes.Compare)
 	value := []byte(siblingsMarker)
@@ -229,6 +240,7 @@ func Values(value []byte) (all [][]byte) {
 	if !marked {
 		return [][]byte{value}
 	}
+
 	for len(rest) > 0 {
 		v, after, err := cutLengthPrefixed(rest)
 		if err != nil {
@@ -257,7 +269,10 @@ func (c *clusterHandle) storeOffer(ctx context.Context, key keyOrGroup, src stat
 func mergeCRDTs(a, b []byte) []byte {
 	for marker, resolve := range map[string]Resolver{counterMarker: Counters, setMarker: Sets} {
 		if bytes.HasPrefix(a, []byte(marker)) && bytes.HasPrefix(b, []byte(marker)) {
-			if v, err := resolve(context.Background(), Conflict{A: Version{Value: a}, B: Version{Value: b}}); err == nil && v.Merged {
+			if v, err := resolve(context.Background(), Conflict{
+				A: Version{Value: a},
+				B: Version{Value: b},
+			}); err == nil && v.Merged {
 				return v.Value
 			}
 		}
@@ -273,10 +288,12 @@ func takeOffer(meta *skiff.Tx, key, value []byte) ([]byte, error) {
 	if err != nil {
 		return value, ignore(err, leveldb.ErrNotFound)
 	}
+
 	stored, err := meta.Get(recordKey(single))
 	if ignore(err, leveldb.ErrNotFound) != nil {
 		return nil, err
 	}
+
 	offered, rec := offer{}, record{}
 	_ = json.Unmarshal(stored, &rec) // a missing record includes nothing
 	if json.Unmarshal(encoded, &offered) == nil && !rec.Writes.includes(offered.Writes) {
@@ -299,6 +316,7 @@ func updateCRDT(ctx context.Context, db *skiff.DB, key []byte, change func(value
 			if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
 				return err
 			}
+
 			if value, err = change(value); err != nil {
 				return err
 			}

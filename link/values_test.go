@@ -58,6 +58,7 @@ func TestPlainValueAmongCounters(t *testing.T) {
 			put(t, dbs[0], fmt.Sprint("l", i), strings.Repeat("x", 1<<20))
 		}
 		put(t, dbs[0], "other", "x")
+
 		for range 2 {
 			run, stop := context.WithTimeout(ctx, time.Minute)
 			err := link.Run(run, dbs[0], dbs[1], link.Options{Accept: true, Resolve: link.Counters})
@@ -67,6 +68,7 @@ func TestPlainValueAmongCounters(t *testing.T) {
 			stop()
 			time.Sleep(5 * time.Second)
 		}
+
 		if _, err := dbs[1].Get([]byte("other"), nil); err != nil {
 			t.Error("another key never arrives:", err)
 		}
@@ -81,12 +83,15 @@ func TestCounterDeletedAndAddedAgain(t *testing.T) {
 			_, err := link.Add(ctx, dbs[i], k, n)
 			require.NoError(t, err)
 		}
+
 		add(0, 5)
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
+
 		require.NoError(t, dbs[0].Delete(k, nil))
 		add(0, 3)
 		add(1, 1)
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
+
 		sum, err := link.Sum(value(t, dbs[0], "k"))
 		require.NoError(t, err)
 		if sum != 9 && sum != 4 {
@@ -98,16 +103,20 @@ func TestCounterDeletedAndAddedAgain(t *testing.T) {
 // A resolver returns a deletion together with a value. The deletion counts.
 func TestResolverReturnsDeletionWithValue(t *testing.T) {
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
-		o := link.Options{Resolve: func(_ context.Context, c link.Conflict) (link.Version, error) {
-			v := c.A
-			v.Deleted = true
-			return v, nil
-		}, Group: func(key []byte) []byte {
-			if key[0] == 'g' {
-				return key[:1]
-			}
-			return nil
-		}}
+		o := link.Options{
+			Resolve: func(_ context.Context, c link.Conflict) (link.Version, error) {
+				v := c.A
+				v.Deleted = true
+				return v, nil
+			},
+			Group: func(key []byte) []byte {
+				if key[0] == 'g' {
+					return key[:1]
+				}
+				return nil
+			},
+		}
+
 		for i, db := range dbs {
 			put(t, db, "g1", fmt.Sprint(i))
 			put(t, db, "k", fmt.Sprint(i))
@@ -125,6 +134,7 @@ func TestResolverMergesInPlace(t *testing.T) {
 			put(t, dbs[0], key, "1000")
 			put(t, dbs[1], key, "0001")
 		}
+
 		syncAll(t, ctx, dbs, link.Options{Resolve: func(_ context.Context, c link.Conflict) (link.Version, error) {
 			into, from := c.A, c.B
 			if string(c.Key) == "into B" {
@@ -159,6 +169,7 @@ func TestKeepBothOfUsersJSON(t *testing.T) {
 		time.Sleep(time.Second)
 		put(t, dbs[1], "k", "other")
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, Resolve: link.KeepBoth}))
+
 		all := link.Values(value(t, dbs[0], "k"))
 		for _, v := range all {
 			if string(v) == `{"Both":["left","gone"],"More":"x"}` {
@@ -180,6 +191,7 @@ func TestGroupGetsTimeOfLastWrite(t *testing.T) {
 			return nil
 		}}
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
+
 		put(t, dbs[0], "g1", "first")
 		for i := range 4 {
 			put(t, dbs[0], fmt.Sprint("x", i), strings.Repeat("x", 1<<20))
@@ -188,6 +200,7 @@ func TestGroupGetsTimeOfLastWrite(t *testing.T) {
 		put(t, dbs[1], "g1", "second")
 		time.Sleep(time.Minute)
 		put(t, dbs[0], "g1", "third")
+
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], o))
 		if got := value(t, dbs[0], "g1"); string(got) != "third" {
 			t.Errorf("%q has won against a write that was made a minute later", got)

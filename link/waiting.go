@@ -26,7 +26,12 @@ func (c *linkedCluster) updateWaiting(key keyOrGroup, change *keyChange, err err
 	defer c.mu.Unlock()
 	switch entry := c.waiting[key]; {
 	case err == errHotKey && entry == nil:
-		c.waiting[key] = &waitingKey{positionBefore: c.processed, change: *change, since: time.Now(), lastTry: time.Now()}
+		c.waiting[key] = &waitingKey{
+			positionBefore: c.processed,
+			change:         *change,
+			since:          time.Now(),
+			lastTry:        time.Now(),
+		}
 		c.waiting[key].change.value = nil // a retry reads the value again
 	case err == errHotKey && change.isRetry:
 		entry.lastTry = time.Now()
@@ -47,6 +52,7 @@ func (c *linkedCluster) addRetries(changes map[keyOrGroup]*keyChange) {
 		} else if time.Since(entry.lastTry) < retryInterval {
 			continue
 		}
+
 		entry.change.isRetry = true
 		entry.change.lowPriority = false
 		changes[key] = new(entry.change) // a copy
@@ -58,10 +64,15 @@ func (c *linkedCluster) addRetries(changes map[keyOrGroup]*keyChange) {
 func (c *linkedCluster) mergedPosition() (merged position, waiting int, oldest *HotKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	merged = c.processed
 	for key, entry := range c.waiting {
 		if oldest == nil || entry.since.Before(oldest.Since) {
-			oldest = &HotKey{Key: []byte(key.name[:min(len(key.name), maxHotKeySize)]), Group: key.isGroup, Since: entry.since}
+			oldest = &HotKey{
+				Key:   []byte(key.name[:min(len(key.name), maxHotKeySize)]),
+				Group: key.isGroup,
+				Since: entry.since,
+			}
 		}
 		if entry.positionBefore.Version <= merged.Version {
 			merged = entry.positionBefore

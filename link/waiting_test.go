@@ -31,8 +31,14 @@ func withWaitingKey(t *testing.T, test func(t *testing.T, p waitingPair)) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				b := remoteCluster(t, wanDelay)
-				p := waitingPair{a: skifftest.New(t, 1).DB(0), b: b.DB(0), remote: b.Client(), options: link.Options{Resolve: link.Greatest, Group: group}}
+				p := waitingPair{
+					a:       skifftest.New(t, 1).DB(0),
+					b:       b.DB(0),
+					remote:  b.Client(),
+					options: link.Options{Resolve: link.Greatest, Group: group},
+				}
 				require.NoError(t, link.Sync(t.Context(), p.a, p.remote, p.options))
+
 				p.pause, p.written = keepPutting(t, p.b, "k"), time.Now()
 				var err error
 				p.version, err = p.a.PutIfAbsent(t.Context(), []byte("k"), []byte("9999"))
@@ -50,8 +56,10 @@ func TestWaitingKeyIsReported(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		put(t, p.a, "other", "v")
 		time.Sleep(7 * time.Second)
+
 		s := stop()
-		if s.A.Waiting != 1 || s.A.Hot == nil || string(s.A.Hot.Key) != "k" || s.A.Hot.Group != (p.options.Group != nil) {
+		if s.A.Waiting != 1 || s.A.Hot == nil || string(s.A.Hot.Key) != "k" ||
+			s.A.Hot.Group != (p.options.Group != nil) {
 			t.Errorf("the status does not name the key: %+v", s.A)
 		}
 		if s.A.Version >= p.version || s.A.Current.After(p.written) {
@@ -69,6 +77,7 @@ func TestWaitingKeyIsRetried(t *testing.T) {
 	withWaitingKey(t, func(t *testing.T, p waitingPair) {
 		stop := runLink(t, p.a, p.remote, p.options)
 		time.Sleep(5 * time.Second)
+
 		p.pause()
 		time.Sleep(2 * time.Second) // a second, and the round trips of the retry
 		clustertest.WantValue(t, p.b, "k", "9999")
@@ -86,10 +95,12 @@ func TestSyncWithWaitingKey(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 6*time.Second)
 			err := link.Sync(ctx, p.a, p.remote, p.options)
 			cancel()
-			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, link.ErrRefused) || !strings.Contains(err.Error(), `hot key "k"`) {
+			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, link.ErrRefused) ||
+				!strings.Contains(err.Error(), `hot key "k"`) {
 				t.Errorf("Sync returned %v", err)
 			}
 		}
+
 		p.pause()
 		require.NoError(t, link.Sync(t.Context(), p.a, p.remote, p.options))
 		clustertest.WantValue(t, p.b, "k", "9999")
@@ -112,10 +123,12 @@ func TestDeletionOfWaitingKey(t *testing.T) {
 func TestWaitingKeyInFirstComparison(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		a, b, o := skifftest.New(t, 1).DB(0), remoteCluster(t, wanDelay), link.Options{Resolve: link.Greatest, Accept: true}
+		a, b, o := skifftest.New(t, 1).DB(0), remoteCluster(t, wanDelay),
+			link.Options{Resolve: link.Greatest, Accept: true}
 		put(t, a, "k", "9999")
 		put(t, a, "other", "v")
 		pause := keepPutting(t, b.DB(0), "k")
+
 		for range 2 {
 			stop := runLink(t, a, b.Client(), o)
 			time.Sleep(8 * time.Second)
@@ -124,6 +137,7 @@ func TestWaitingKeyInFirstComparison(t *testing.T) {
 			}
 		}
 		clustertest.WantValue(t, b.DB(0), "other", "v")
+
 		pause()
 		require.NoError(t, link.Sync(t.Context(), a, b.Client(), o))
 		clustertest.WantValue(t, b.DB(0), "k", "9999")
