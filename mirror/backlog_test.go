@@ -38,6 +38,7 @@ func TestOnlyBacklogIsLowPriority(t *testing.T) {
 		p.to.SlowDisk(0, write)
 		o := mirror.Options{Prefix: []byte("k")}
 		require.NoError(t, p.once(o))
+
 		catchUp := func() time.Duration {
 			for i := range 10 {
 				require.NoError(t, p.source.Put(fmt.Append(nil, "k", i), make([]byte, 1<<20), nil))
@@ -46,6 +47,7 @@ func TestOnlyBacklogIsLowPriority(t *testing.T) {
 			require.NoError(t, p.once(o))
 			return time.Since(begun)
 		}
+
 		alone := catchUp()
 		defer p.keepWriting()()
 		if d := catchUp(); d < 10*5*write {
@@ -66,9 +68,11 @@ func TestOnlyBacklogIsLowPriority(t *testing.T) {
 			p.put(p.source, "k", fmt.Sprint(made)) // after the previous change has arrived
 			made++
 		}
+
 		if d := time.Since(begun); d > changes*4*write {
 			t.Errorf("%d live changes are copied in %v, want no throttling", changes, d)
 		}
+
 		if err := stop(); !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}

@@ -23,6 +23,7 @@ func fill(b *testing.B, db *skiff.DB, keys int) {
 	const perBatch = 3600
 	var wg sync.WaitGroup
 	results := make([]error, 4)
+
 	for w := range results {
 		wg.Go(func() {
 			r := rand.NewChaCha8([32]byte{byte(w)})
@@ -38,6 +39,7 @@ func fill(b *testing.B, db *skiff.DB, keys int) {
 		})
 	}
 	wg.Wait()
+
 	for _, err := range results {
 		require.NoError(b, err)
 	}
@@ -49,12 +51,16 @@ func BenchmarkCopy(b *testing.B) {
 	const keys = 2_000_000
 	source, plain := clustertest.DialOnDisk(b, "source"), clustertest.DialOnDisk(b, "plain")
 	fill(b, source, keys)
+
 	begun := time.Now()
 	fill(b, plain, keys)
 	direct := time.Since(begun)
+
 	for b.Loop() {
-		require.NoError(b, mirror.Run(b.Context(), source, mirror.Cluster(clustertest.DialOnDisk(b, "target")), mirror.Options{Once: true}))
+		require.NoError(b, mirror.Run(b.Context(), source, mirror.Cluster(clustertest.DialOnDisk(b, "target")),
+			mirror.Options{Once: true}))
 	}
+
 	b.ReportMetric(keys/direct.Seconds(), "keys/s-direct")
 	b.ReportMetric(keys*float64(b.N)/b.Elapsed().Seconds(), "keys/s-copied")
 }
@@ -65,6 +71,7 @@ func BenchmarkDelay(b *testing.B) {
 	source, target := clustertest.DialOnDisk(b, "source"), clustertest.DialOnDisk(b, "target")
 	ctx, cancel := context.WithCancel(b.Context())
 	defer cancel()
+
 	var mu sync.Mutex
 	var delays []time.Duration
 	copied := uint64(0)
@@ -79,6 +86,7 @@ func BenchmarkDelay(b *testing.B) {
 			}
 		}})
 	})
+
 	// put writes for the duration d with 64 callers, each paced by pause; 0 means as fast as
 	// possible.
 	put := func(d, pause time.Duration) (rate float64) {
@@ -98,20 +106,24 @@ func BenchmarkDelay(b *testing.B) {
 			})
 		}
 		wg.Wait()
+
 		written := 0
 		for _, n := range counts {
 			written += n
 		}
 		return float64(written) / d.Seconds()
 	}
+
 	full := put(10*time.Second, 0)
 	mu.Lock()
 	delays = nil
 	mu.Unlock()
+
 	half := 0.0
 	for b.Loop() {
 		half = put(10*time.Second, time.Duration(float64(time.Second)*64/(full/2)))
 	}
+
 	mu.Lock()
 	slices.Sort(delays)
 	if n := len(delays); n > 0 {
@@ -121,6 +133,7 @@ func BenchmarkDelay(b *testing.B) {
 	mu.Unlock()
 	b.ReportMetric(full, "puts/s-full")
 	b.ReportMetric(half, "puts/s-half")
+
 	cancel()
 	running.Wait()
 }

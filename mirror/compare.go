@@ -38,6 +38,7 @@ func (c *comparison) eachDifference(ctx context.Context, do func(operation) erro
 	if c.mapping.hasMapFuncs() {
 		return c.eachMappedDifference(ctx, do)
 	}
+
 	for _, s := range c.mapping.sections() {
 		compare := func() error { return c.compareSection(ctx, s, largestPart, do) }
 		if c.targetEmpty {
@@ -66,11 +67,13 @@ func (c *comparison) compareSection(ctx context.Context, s section, partSize int
 		if err != nil {
 			return err
 		}
+
 		more = sourceHash.Next != nil
 		if more { // the part ends where the hash has stopped, and s shrinks to the rest
 			part.keys.Limit = sourceHash.Next
 			s.keys.Start = sourceHash.Next
 		}
+
 		targetRange := c.mapping.targetRange(part.keys)
 		targetHash, err := hashAll(ctx, c.target, targetRange, len(c.mapping.into))
 		if err != nil {
@@ -79,6 +82,7 @@ func (c *comparison) compareSection(ctx context.Context, s section, partSize int
 		if partSize == largestPart { // count only at the top of the recursion
 			c.targetKeys += targetHash.Keys
 		}
+
 		equal := sourceHash.Sum == targetHash.Sum && targetHash.Next == nil
 		worthSplitting := partSize > smallestPart && targetHash.Keys > 0 && sourceHash.Keys > 1
 		switch {
@@ -118,6 +122,7 @@ func (c *comparison) comparePairs(ctx context.Context, s section, do func(operat
 	targetIt := c.target.Iterator(c.mapping.targetRange(s.keys))
 	defer targetIt.Release()
 	targetValid := targetIt.First()
+
 	// deleteWhile advances over the target keys that are missing in the source, and emits a
 	// deletion for each.
 	deleteWhile := func(missing func(key []byte) bool) error {
@@ -128,12 +133,14 @@ func (c *comparison) comparePairs(ctx context.Context, s section, do func(operat
 		}
 		return targetIt.Error()
 	}
+
 	if !s.excluded {
 		err := eachPair(ctx, c.source, s.keys, func(key, value []byte) error {
 			op, _ := c.mapping.toOperation(key, value, false /* deleted */) // s is not excluded
 			if err := deleteWhile(func(key []byte) bool { return bytes.Compare(key, op.key) < 0 }); err != nil {
 				return err
 			}
+
 			if targetValid && bytes.Equal(targetIt.Key(), op.key) {
 				same := bytes.Equal(targetIt.Value(), op.value)
 				targetValid = targetIt.Next()
@@ -142,6 +149,7 @@ func (c *comparison) comparePairs(ctx context.Context, s section, do func(operat
 				}
 				op.overwrites = true
 			}
+
 			if c.lossesOnly && !op.overwrites {
 				return nil
 			}
@@ -151,6 +159,7 @@ func (c *comparison) comparePairs(ctx context.Context, s section, do func(operat
 			return err
 		}
 	}
+
 	return deleteWhile(func([]byte) bool { return true })
 }
 

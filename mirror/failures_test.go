@@ -26,6 +26,7 @@ func (p *pair) supervise(source *skiff.DB, o mirror.Options) (stop func() []erro
 	ctx, cancel := context.WithCancel(p.ctx)
 	var errs []error
 	var running sync.WaitGroup
+
 	running.Go(func() {
 		for ctx.Err() == nil {
 			errs = append(errs, mirror.Run(ctx, source, mirror.Cluster(p.target), o))
@@ -35,6 +36,7 @@ func (p *pair) supervise(source *skiff.DB, o mirror.Options) (stop func() []erro
 			}
 		}
 	})
+
 	return func() []error { cancel(); running.Wait(); return errs }
 }
 
@@ -59,16 +61,19 @@ func TestStatusOfStoppedMirror(t *testing.T) {
 		if s := p.state(); s.Stopped.Sub(ended).Abs() > time.Second {
 			p.t.Errorf("after a run with Once: got %+v, want Stopped at the end of the run", s)
 		}
+
 		stop := p.start(mirror.Options{})
 		time.Sleep(time.Minute)
 		if s := p.state(); !s.Stopped.IsZero() || s.Trouble != nil {
 			p.t.Errorf("while it runs: got %+v, want running without an error", s)
 		}
+
 		p.from.Kill(0)
 		time.Sleep(time.Minute)
 		if s := p.state(); !s.Stopped.IsZero() || s.Trouble == nil {
 			p.t.Errorf("while its source is down: got %+v, want running with an error", s)
 		}
+
 		_ = stop()
 		time.Sleep(10 * time.Minute)
 		if s := p.state(); time.Since(s.Stopped).Round(time.Minute) != 10*time.Minute {
@@ -92,17 +97,21 @@ func TestSourceWithoutQuorum(t *testing.T) {
 				if s := p.state(); s.Copying != (rate > 0) || s.Trouble != nil {
 					p.t.Errorf("before: %+v", s)
 				}
+
 				p.from.Kill(0)
 				p.from.Kill(1)
 				time.Sleep(time.Minute)
-				if s := p.state(); !s.Stopped.IsZero() || s.Trouble == nil || !strings.Contains(s.Trouble.Error(), "2 of 3 voters") {
+				if s := p.state(); !s.Stopped.IsZero() || s.Trouble == nil ||
+					!strings.Contains(s.Trouble.Error(), "2 of 3 voters") {
 					p.t.Errorf("without quorum: got %+v, want running, with an error that names 2 of 3 voters", s)
 				}
+
 				p.from.Restart(0)
 				time.Sleep(time.Minute)
 				if s := p.state(); s.Trouble != nil {
 					p.t.Errorf("afterwards: got %+v, want no error", s)
 				}
+
 				_ = stop()
 			})
 		})
@@ -116,10 +125,12 @@ func TestSourceThatIsNotReady(t *testing.T) {
 		p.from = skifftest.New(p.t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.ReadyVoters = 3 }))
 		p.source = p.from.Client()
 		stop := p.start(mirror.Options{})
+
 		p.from.Kill(0)
 		time.Sleep(time.Minute)
 		p.put(p.source, "a", "1")
 		p.wantSame("")
+
 		if s := p.state(); s.Trouble != nil {
 			p.t.Errorf("got %+v, want no error", s)
 		}
@@ -132,8 +143,10 @@ func TestVerifyWithRestoredSource(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
 		require.NoError(p.t, p.once(mirror.Options{}))
+
 		restored := skifftest.New(p.t, 1).Client()
 		p.put(restored, "a", "1")
+
 		_, err := mirror.Verify(p.ctx, restored, mirror.Cluster(p.target), mirror.Options{})
 		if !errors.Is(err, mirror.ErrRestored) || errors.Is(err, skiff.ErrCursor) {
 			p.t.Error(err)
@@ -148,10 +161,12 @@ func TestEmptySource(t *testing.T) {
 		p.put(p.source, "a", "1", "b", "2")
 		stop := p.start(mirror.Options{})
 		p.wantSame("")
+
 		require.NoError(p.t, p.source.Delete([]byte("a"), nil))
 		require.NoError(p.t, p.source.Delete([]byte("b"), nil))
 		p.wantSame("")
 		p.wantTarget(map[string]string{})
+
 		p.put(p.source, "c", "3")
 		p.wantSame("")
 		_ = stop()
@@ -176,14 +191,17 @@ func TestSecondSource(t *testing.T) {
 		}
 		p.put(p.source, "from", "first")
 		p.put(second, "from", "second")
+
 		from := func() string {
 			p.t.Helper()
 			value, err := p.target.Get([]byte("from"), nil)
 			require.NoError(p.t, err)
 			return string(value)
 		}
+
 		stopFirst := p.supervise(p.source, mirror.Options{})
 		p.wantSame("")
+
 		stopSecond := p.supervise(second, mirror.Options{})
 		for range 120 {
 			time.Sleep(time.Second)
@@ -191,12 +209,14 @@ func TestSecondSource(t *testing.T) {
 				p.t.Fatalf("the replica has the data of the %s source, want the first", got)
 			}
 		}
+
 		if errs := stopFirst(); len(errs) != 1 {
 			p.t.Errorf("the first mirror was interrupted: %v", errs)
 		}
 		time.Sleep(time.Minute)
 		if got := from(); got != "second" {
-			p.t.Errorf("after the first mirror stopped, the replica has the data of the %s source, want the second", got)
+			p.t.Errorf("after the first mirror stopped, the replica has the data of the %s source, want the second",
+				got)
 		}
 		if errs := stopSecond(); !errors.Is(errs[0], mirror.ErrOverlap) {
 			p.t.Errorf("the second mirror: got %v, want mirror.ErrOverlap", errs[0])
@@ -213,10 +233,12 @@ func TestSecondSourceBetweenRuns(t *testing.T) {
 		require.NoError(p.t, err)
 		defer time.Sleep(time.Minute) // a goleveldb goroutine briefly outlives Close
 		defer db.Close()
+
 		const every = 30 * time.Second
 		second := skifftest.New(p.t, 1).Client()
 		p.put(p.source, "a", "1")
 		p.put(second, "a", "1")
+
 		for name, target := range map[string]func() mirror.Target{ // a new Target per run simulates a new process
 			"cluster": func() mirror.Target { return mirror.Cluster(p.target) },
 			"leveldb": func() mirror.Target { return mirror.LevelDB(db) },
@@ -224,14 +246,17 @@ func TestSecondSourceBetweenRuns(t *testing.T) {
 			once := func(source *skiff.DB) error {
 				return mirror.Run(p.ctx, source, target(), mirror.Options{Once: true, Every: every})
 			}
+
 			require.NoError(p.t, once(p.source))
 			p.put(p.source, "a", "1")
 			time.Sleep(3 * every)
 			require.NoError(p.t, once(p.source))
+
 			time.Sleep(every)
 			if err := once(second); !errors.Is(err, mirror.ErrOverlap) {
 				p.t.Errorf("%s: a second source between two runs: got %v, want mirror.ErrOverlap", name, err)
 			}
+
 			time.Sleep(every)
 			if err := once(second); err != nil {
 				p.t.Errorf("%s: when the first mirror has ended: %v", name, err)
@@ -255,7 +280,8 @@ func TestSecondSourceAfterWrongClock(t *testing.T) {
 			require.NoError(p.t, err)
 			now := time.Now()
 			day := func(t time.Time) []byte { return []byte(t.Format(`"At":"2006-01-02`)) }
-			require.NoError(p.t, signs.Put([]byte("life/"), bytes.Replace(sign, day(now), day(now.AddDate(0, 0, 1)), 1), nil))
+			require.NoError(p.t, signs.Put([]byte("life/"),
+				bytes.Replace(sign, day(now), day(now.AddDate(0, 0, 1)), 1), nil))
 
 			err = mirror.Run(p.ctx, second, mirror.Cluster(p.target), mirror.Options{Once: true})
 			if every == 0 {
@@ -266,7 +292,10 @@ func TestSecondSourceAfterWrongClock(t *testing.T) {
 				p.t.Error(err)
 			}
 			require.NoError(p.t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
-			require.NoError(p.t, mirror.Run(p.ctx, second, mirror.Cluster(p.target), mirror.Options{Once: true, OnDifference: mirror.Replace}))
+			require.NoError(p.t, mirror.Run(p.ctx, second, mirror.Cluster(p.target), mirror.Options{
+				Once:         true,
+				OnDifference: mirror.Replace,
+			}))
 		}
 	})
 }
@@ -281,12 +310,14 @@ func TestCopyIntoFullTargetHoldsNoSnapshot(t *testing.T) {
 				p.to.SetDiskFree(0, free)
 				time.Sleep(2 * time.Second)
 				_ = p.target.Delete([]byte("none"), nil) // makes the leader poll its disk
+
 				stop := p.start(mirror.Options{})
 				time.Sleep(time.Minute)
 				if views := p.to.Node(0).Stats().Views.Clients; views.Oldest > 10*time.Second {
 					p.t.Errorf("the target's views are %+v, want none older than 10s", views)
 				}
 				p.wantTarget(map[string]string{})
+
 				p.to.HealDisk(0)
 				p.wantSame("")
 				if err := stop(); !errors.Is(err, context.Canceled) {

@@ -50,9 +50,11 @@ func (m *replicator) follow(ctx context.Context) error {
 		buffer = m.bufferChanges(ctx, m.record.Cursor)
 	}
 	defer buffer.close()
+
 	group, ctx := errgroup.WithContext(ctx)
-	group.Go(func() error { return buffer.wait(ctx) })    // fails if the watch fails
-	group.Go(func() error { return m.watchOrigins(ctx) }) // fails on a replication cycle, or if a peer refuses the connection
+	group.Go(func() error { return buffer.wait(ctx) }) // fails if the watch fails
+	// fails on a replication cycle, or if a peer refuses the connection
+	group.Go(func() error { return m.watchOrigins(ctx) })
 	group.Go(func() error {
 		for {
 			commits, err := buffer.queue.Take(ctx, min(m.limits.MaxBatchSize/2, batchSize))
@@ -67,6 +69,7 @@ func (m *replicator) follow(ctx context.Context) error {
 			}
 		}
 	})
+
 	return group.Wait()
 }
 
@@ -121,6 +124,7 @@ func (m *replicator) queueCommits(ctx context.Context, after skiff.Cursor, q *ba
 	if m.options.Once {
 		options = append(options, skiff.ProgressEvery(0)) // as often as possible, to finish early
 	}
+
 	sections := m.mapping.copiedSections()
 	if len(sections) > maxWatched { // watch the whole prefix; toOperation filters excluded keys
 		sections = []section{{keys: *m.mapping.sourceRange()}}
@@ -128,6 +132,7 @@ func (m *replicator) queueCommits(ctx context.Context, after skiff.Cursor, q *ba
 	for _, s := range sections[1:] {
 		options = append(options, skiff.AndRange(&s.keys))
 	}
+
 	for commit, err := range m.source.Watch(ctx, &sections[0].keys, options...) {
 		if err != nil {
 			return err
@@ -153,6 +158,7 @@ func (m *replicator) watchOrigins(ctx context.Context) error {
 		if !syncutil.Sleep(ctx, originsInterval) {
 			return errs.ContextCause(ctx)
 		}
+
 		timeoutCtx, cancel := context.WithTimeout(ctx, startTimeout)
 		origins, err := m.findOrigins(timeoutCtx)
 		cancel()
@@ -177,6 +183,7 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 	if o := m.currentOrigins.Load(); o != nil {
 		next.Origins = *o // where the data comes from; other mirrors read it to detect cycles
 	}
+
 	for _, c := range commits {
 		for _, ch := range c.Changes {
 			if op, ok := m.mapping.toOperation(ch.Key, ch.Value, ch.Deleted); ok {
@@ -184,16 +191,19 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 				size += op.size()
 			}
 		}
+
 		if changes == 0 && len(c.Changes) > 0 { // the oldest change decides whether this is a backlog
 			lowPriority = m.catchUp.Includes(c.Time)
 		}
 		changes += len(c.Changes)
+
 		next.Cursor, next.Version = c.Cursor, c.Version
 		next.Current = c.Time // the copy has all writes up to this time
 		if len(c.Changes) > 0 {
 			next.Time = c.Time // the time of the latest change
 		}
 	}
+
 	reachedGoal := m.options.Once && next.Version >= m.goalVersion
 	if reachedGoal && next.Current.Before(m.startedAt) {
 		next.Current = m.startedAt // the copy has all writes from before the start of the run
@@ -203,12 +213,14 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 		m.updateStatus(func(s *Status) { s.Version, s.Current = next.Version, next.Current })
 		return nil // a later write of the record covers this progress
 	}
+
 	if err := m.throttle(ctx, size); err != nil {
 		return err
 	}
 	if err := m.save(ctx, batch, next, lowPriority); err != nil {
 		return err
 	}
+
 	m.reportCopied(batch.Len(), size)
 	return nil
 }

@@ -46,6 +46,7 @@ func (m *replicator) startHeartbeats(ctx context.Context) (stop func()) {
 	runCtx, cancel := context.WithCancel(ctx)
 	// A heartbeat in flight is not canceled, because it could then arrive after the final one.
 	writeCtx, cancelWrite := context.WithCancel(context.WithoutCancel(ctx))
+
 	var background sync.WaitGroup
 	background.Go(func() { m.pollStatus(runCtx) })
 	background.Go(func() {
@@ -55,7 +56,8 @@ func (m *replicator) startHeartbeats(ctx context.Context) (stop func()) {
 			beat := m.newHeartbeat()
 			due := time.Since(lastStored) >= idleInterval || beat.Trouble != lastTrouble
 			if due {
-				if m.target.storeHeartbeat(writeCtx, m.initialRecord.Into, &beat) == nil { // fails until the run owns the range
+				// fails until the run owns the range
+				if m.target.storeHeartbeat(writeCtx, m.initialRecord.Into, &beat) == nil {
 					lastStored = beat.At
 					lastTrouble = beat.Trouble
 				}
@@ -63,10 +65,12 @@ func (m *replicator) startHeartbeats(ctx context.Context) (stop func()) {
 			syncutil.Sleep(runCtx, time.Second)
 		}
 	})
+
 	return func() {
 		cancel()
 		defer time.AfterFunc(finalHeartbeatTimeout, cancelWrite).Stop()
 		background.Wait()
+
 		beat := m.newHeartbeat()
 		beat.Ended = true
 		beat.Trouble = ""
@@ -78,6 +82,7 @@ func (m *replicator) startHeartbeats(ctx context.Context) (stop func()) {
 func (m *replicator) newHeartbeat() heartbeat {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	beat := heartbeat{Run: m.initialRecord.Run, Name: m.options.storedName, At: time.Now(), Latest: m.progress.Latest}
 	if m.progress.Trouble != nil {
 		beat.Trouble = m.progress.Trouble.Error()
@@ -100,6 +105,7 @@ func (c cluster) storeHeartbeat(ctx context.Context, into []byte, beat *heartbea
 	if err != nil {
 		return err
 	}
+
 	b := new(leveldb.Batch)
 	b.Put(heartbeatKey(into), encoded)
 	runOwnsRange := c.db.Owners().Also(nil, skiff.IfValue(into, []byte(beat.Run)))
@@ -113,6 +119,7 @@ func (c cluster) lastHeartbeat(ctx context.Context, r *record) (beat heartbeat, 
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return heartbeat{}, nil
 	}
+
 	if err == nil {
 		err = json.Unmarshal(encoded, &beat)
 	}
@@ -130,14 +137,17 @@ func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	timeout := heartbeatTimeout
 	if first.Ended { // a clean stop: wait only for a quick restart
 		timeout = restartGrace
 	}
+
 	for begun := time.Now(); time.Since(begun) < timeout; {
 		if !syncutil.Sleep(ctx, time.Second) {
 			return false, errs.ContextCause(ctx)
 		}
+
 		current, err := c.load(ctx, r.Into)
 		if errors.Is(err, ErrNoMirror) {
 			return true, nil
@@ -149,6 +159,7 @@ func (c cluster) hasStopped(ctx context.Context, r *record) (bool, error) {
 		if err != nil {
 			return false, err
 		}
+
 		if active := current.Writes != r.Writes || !last.At.Equal(first.At); active {
 			return false, nil
 		}
@@ -165,6 +176,7 @@ func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 	if !otherSource && startedManually { // a manual run replaces any run of the same source
 		return nil
 	}
+
 	beat, err := m.target.lastHeartbeat(ctx, r)
 	if err != nil {
 		return err
@@ -172,6 +184,7 @@ func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 	if sameStoredMirror := !otherSource && beat.Name == m.options.storedName; sameStoredMirror {
 		return nil
 	}
+
 	// A periodic mirror (Options.Every) reserves its range between its runs.
 	freeAt := beat.At.Add(2 * min(r.Every, duration.Never)) // At is from another machine's clock
 	reserved := r.Every > 0 && time.Now().Before(freeAt)
@@ -181,9 +194,11 @@ func (m *replicator) checkTakeover(ctx context.Context, r *record) error {
 			"to start it at once, promote the copy, and choose to merge or to replace",
 			ErrOverlap, r.Source, r.Into, r.Every, freeAt.Format(time.RFC3339))
 	}
+
 	m.updateStatus(func(s *Status) {
 		*s = r.status()
-		s.Trouble = fmt.Errorf("a mirror of cluster %s has written to %q: waiting to see whether it still runs", r.Source, r.Into)
+		s.Trouble = fmt.Errorf("a mirror of cluster %s has written to %q: waiting to see whether it still runs",
+			r.Source, r.Into)
 	})
 	stopped, err := m.target.hasStopped(ctx, r)
 	switch {

@@ -19,6 +19,7 @@ type keyMapping struct {
 
 func newKeyMapping(o Options) (keyMapping, error) {
 	m := keyMapping{prefix: o.Prefix, into: o.Into, mapKey: o.MapKey, mapValue: o.MapValue}
+
 	sorted := slices.Clone(o.Exclude)
 	slices.SortFunc(sorted, bytes.Compare)
 	for _, e := range sorted {
@@ -33,6 +34,7 @@ func newKeyMapping(o Options) (keyMapping, error) {
 			m.exclude = append(m.exclude, e)
 		}
 	}
+
 	return m, nil
 }
 
@@ -47,6 +49,7 @@ func (m *keyMapping) targetKey(key []byte) []byte {
 	if m.excluded(key) {
 		return nil
 	}
+
 	rest := key[len(m.prefix):]
 	if m.mapKey != nil {
 		rest = m.mapKey(bytes.Clone(rest))
@@ -71,6 +74,7 @@ func (m *keyMapping) toOperation(key, value []byte, deleted bool) (op operation,
 	if op.key == nil {
 		return op, false
 	}
+
 	op.value = value
 	op.deletes = deleted
 	if !deleted && m.mapValue != nil {
@@ -108,6 +112,7 @@ func (m *keyMapping) sections() (all []section) {
 	if rest.Start != nil || len(m.exclude) == 0 { // without exclusions, nil is the empty prefix
 		all = append(all, section{keys: rest})
 	}
+
 	isEmpty := func(s section) bool { return s.keys.Limit != nil && bytes.Compare(s.keys.Start, s.keys.Limit) >= 0 }
 	return slices.DeleteFunc(all, isEmpty)
 }

@@ -14,9 +14,11 @@ func TestMapInPlace(t *testing.T) {
 	m := keyMapping{mapKey: reverse, mapValue: func(key, value []byte) []byte {
 		return append(reverse(value), reverse(key)...)
 	}}
+
 	key, value := []byte("ab"), []byte("12")
 	for attempt := range 2 {
-		if op, _ := m.toOperation(key, value, false /* deleted */); string(op.key) != "ba" || string(op.value) != "21ba" {
+		if op, _ := m.toOperation(key, value, false /* deleted */); string(op.key) != "ba" ||
+			string(op.value) != "21ba" {
 			t.Errorf("attempt %d: got %s=%s, want ba=21ba", attempt, op.key, op.value)
 		}
 	}

@@ -65,6 +65,7 @@ func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *r
 		return err
 	}
 	data.Put(recordKey(next.Into), encoded)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	current, err := l.db.Get(recordKey(next.Into), nil)
@@ -112,6 +113,7 @@ func (c *reservedKeyFinder) Delete(key []byte) {
 func (l *levelTarget) promote(_ context.Context, last *record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	current, err := l.db.Get(recordKey(last.Into), nil)
 	if err == nil && !bytes.Equal(current, last.stored) {
 		err = ErrTakenOver
@@ -119,6 +121,7 @@ func (l *levelTarget) promote(_ context.Context, last *record) error {
 	if err != nil {
 		return err
 	}
+
 	return l.db.Delete(recordKey(last.Into), &opt.WriteOptions{Sync: true})
 }
 
@@ -128,6 +131,7 @@ func (l *levelTarget) write(ctx context.Context, data *leveldb.Batch, r *record)
 	if err := checkNoReservedKeys(data); err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	current, err := l.load(ctx, r.Into)
@@ -138,6 +142,7 @@ func (l *levelTarget) write(ctx context.Context, data *leveldb.Batch, r *record)
 	if err != nil {
 		return err
 	}
+
 	return l.db.Write(data, nil)
 }
 
@@ -163,6 +168,7 @@ func (l *levelTarget) lastHeartbeat(_ context.Context, r *record) (heartbeat, er
 	if last := l.heartbeats[string(r.Into)]; last.Run == r.Run {
 		return last, nil
 	}
+
 	latest := r.Current       // up to when the copy has all writes
 	if r.Time.After(latest) { // the time of its latest change
 		latest = r.Time

@@ -57,6 +57,7 @@ func (c *comparison) eachMappedDifference(ctx context.Context, do func(operation
 	if err != nil {
 		return err
 	}
+
 	shards := uint64(max(sourceHash.Keys, targetHash.Keys)/maxShardKeys + 1)
 	for shard := range shards {
 		if err := c.compareShard(ctx, shard, shards, do); err != nil {
@@ -78,15 +79,19 @@ func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do 
 	if err != nil {
 		return err
 	}
+
 	c.targetKeys += int64(len(entries))
 	slices.SortFunc(entries, func(a, b targetEntry) int { return a.key.compare(b.key) })
 	find := func(key keyHash) *targetEntry {
-		i, found := slices.BinarySearchFunc(entries, key, func(entry targetEntry, key keyHash) int { return entry.key.compare(key) })
+		i, found := slices.BinarySearchFunc(entries, key, func(entry targetEntry, key keyHash) int {
+			return entry.key.compare(key)
+		})
 		if !found {
 			return nil
 		}
 		return &entries[i]
 	}
+
 	var mappedKeys []keyHash // the target key of each source pair, to find duplicates
 	err = c.eachOperation(ctx, func(_ []byte, op operation) error {
 		h := hashKey(op.key)
@@ -94,6 +99,7 @@ func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do 
 			return nil
 		}
 		mappedKeys = append(mappedKeys, h)
+
 		entry := find(h)
 		if entry != nil {
 			entry.inSource = true
@@ -102,6 +108,7 @@ func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do 
 			}
 			op.overwrites = true
 		}
+
 		if c.lossesOnly && !op.overwrites {
 			return nil
 		}
@@ -110,12 +117,14 @@ func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do 
 	if err != nil {
 		return err
 	}
+
 	slices.SortFunc(mappedKeys, keyHash.compare)
 	for i := 1; i < len(mappedKeys); i++ {
 		if mappedKeys[i] == mappedKeys[i-1] {
 			return c.collisionError(ctx, mappedKeys[i])
 		}
 	}
+
 	if !slices.ContainsFunc(entries, func(entry targetEntry) bool { return !entry.inSource }) {
 		return nil
 	}

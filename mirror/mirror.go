@@ -129,8 +129,10 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 	if err != nil {
 		return wrap("start", err)
 	}
+
 	stopHeartbeats := m.startHeartbeats(ctx)
 	defer stopHeartbeats()
+
 	for {
 		if m.needsComparison || m.record.Copying {
 			err := m.repair(ctx)
@@ -144,6 +146,7 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 			}
 			m.needsComparison = false
 		}
+
 		err := m.follow(ctx)
 		switch {
 		case errors.Is(err, skiff.ErrCompacted), errors.Is(err, skiff.ErrCursor):
@@ -190,6 +193,7 @@ func Promote(ctx context.Context, target Target, into []byte, incomplete bool) e
 		if err == nil {
 			err = target.promote(ctx, &r)
 		}
+
 		if !errors.Is(err, ErrTakenOver) { // retry if the mirror wrote concurrently
 			return wrap("promote", err)
 		}

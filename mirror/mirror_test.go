@@ -38,6 +38,7 @@ func run(t *testing.T, nodes int, test func(p *pair)) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		p := &pair{t: t, ctx: ctx, from: skifftest.New(t, nodes), to: skifftest.New(t, nodes)}
 		p.source, p.target = p.from.Client(), p.to.Client()
 		test(p)
@@ -96,6 +97,7 @@ func (p *pair) wantSame(into string) {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
+
 	r, err := mirror.Verify(p.ctx, p.source, mirror.Cluster(p.target), mirror.Options{Into: []byte(into)})
 	p.t.Fatalf("the copy differs: %+v, %v", r, err)
 }
@@ -116,8 +118,10 @@ func TestMirror(t *testing.T) {
 		if err := p.target.Put([]byte("copy/1"), nil, nil); !errors.Is(err, skiff.ErrReadOnly) {
 			t.Errorf("a client's write to the replica: got %v, want ErrReadOnly", err)
 		}
+
 		statuses, err := mirror.Statuses(p.ctx, mirror.Cluster(p.target))
-		if err != nil || len(statuses) != 1 || string(statuses[0].Into) != "copy/" || statuses[0].Copying || statuses[0].Version == 0 {
+		if err != nil || len(statuses) != 1 || string(statuses[0].Into) != "copy/" ||
+			statuses[0].Copying || statuses[0].Version == 0 {
 			t.Errorf("got %+v, %v, want one mirror into copy/, past its initial snapshot", statuses, err)
 		}
 	})
@@ -134,11 +138,13 @@ func TestNodesFailDuringStart(t *testing.T) {
 				p.put(p.target, "own", "v")
 				p.from.SetLinks(skifftest.Link{Delay: time.Millisecond})
 				p.to.SetLinks(skifftest.Link{Delay: time.Millisecond})
+
 				result := make(chan error)
 				go func() { result <- p.once(mirror.Options{Into: []byte("copy/")}) }()
 				time.Sleep(after)
 				p.from.Kill(p.from.Leader())
 				p.to.Kill(p.to.Leader())
+
 				require.NoError(p.t, <-result)
 			})
 		})
@@ -166,11 +172,13 @@ func TestFollow(t *testing.T) {
 				}
 			case 150:
 				leader := p.from.Leader()
-				p.from.Partition([]int{leader}, slices.DeleteFunc(p.from.Members(), func(n int) bool { return n == leader }))
+				p.from.Partition([]int{leader},
+					slices.DeleteFunc(p.from.Members(), func(n int) bool { return n == leader }))
 			case 180:
 				p.from.Heal()
 			}
 		}
+
 		p.wantSame("")
 		if err := stop(); !errors.Is(err, context.Canceled) {
 			t.Error(err)
@@ -187,6 +195,7 @@ func TestPromote(t *testing.T) {
 		stop := p.start(o)
 		p.put(p.source, "a", "2")
 		time.Sleep(time.Second)
+
 		require.NoError(t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
 		p.put(p.target, "a", "promoted")
 		p.put(p.source, "a", "3")
@@ -198,11 +207,15 @@ func TestPromote(t *testing.T) {
 		if err := p.once(o); !errors.Is(err, mirror.ErrPromoted) {
 			t.Errorf("another run: got %v, want mirror.ErrPromoted", err)
 		}
+
 		p.put(p.target, "b", "promoted")
 		o.OnDifference = mirror.Replace
 		require.NoError(t, p.once(o))
 		p.wantTarget(map[string]string{"a": "3"})
-		if err := mirror.Promote(p.ctx, mirror.Cluster(p.target), []byte("other"), false); !errors.Is(err, mirror.ErrNoMirror) {
+
+		if err := mirror.Promote(
+			p.ctx, mirror.Cluster(p.target), []byte("other"), false,
+		); !errors.Is(err, mirror.ErrNoMirror) {
 			t.Error(err)
 		}
 	})
@@ -215,9 +228,11 @@ func TestTakenOver(t *testing.T) {
 		time.Sleep(time.Second)
 		second := p.start(mirror.Options{})
 		time.Sleep(time.Second)
+
 		p.put(p.source, "a", "1")
 		time.Sleep(time.Second)
 		p.wantTarget(map[string]string{"a": "1"})
+
 		if err := first(); !errors.Is(err, mirror.ErrTakenOver) {
 			t.Error(err)
 		}
@@ -239,6 +254,7 @@ func TestLargeDeletions(t *testing.T) {
 				t.Fatalf("missing or wrong DifferenceError: got %+v, %v", d, err)
 			}
 		}
+
 		difference(p.once(mirror.Options{}), true, 1)
 		p.wantTarget(map[string]string{"precious": "1", "b": "old"})
 		p.put(p.target, "still", "writable")
@@ -266,12 +282,18 @@ func TestOverlap(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		third := skifftest.New(p.t, 1).Client()
 		copyTo := func(from, to *skiff.DB, prefix, into string) error {
-			return mirror.Run(p.ctx, from, mirror.Cluster(to), mirror.Options{Prefix: []byte(prefix), Into: []byte(into), Once: true})
+			return mirror.Run(p.ctx, from, mirror.Cluster(to), mirror.Options{
+				Prefix: []byte(prefix),
+				Into:   []byte(into),
+				Once:   true,
+			})
 		}
+
 		require.NoError(t, copyTo(p.source, p.target, "a/", "from/source/"))
 		require.NoError(t, copyTo(third, p.target, "a/", "from/third/"))
 		require.NoError(t, copyTo(p.target, third, "from/source/", "again/"))
 		require.NoError(t, copyTo(p.target, p.target, "from/third/", "local/"))
+
 		for name, err := range map[string]error{
 			"the same target":          copyTo(third, p.target, "", "from/"),
 			"a part of the target":     copyTo(third, p.target, "", "from/source/b/"),
@@ -292,8 +314,10 @@ func TestMapAndExclude(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "user/1", "ann,1984", "user/2", "bob,1990", "user/tmp/x", "y", "user/3", "secret")
 		o := mirror.Options{
-			Prefix: []byte("user/"), Into: []byte{}, Exclude: [][]byte{[]byte("user/tmp/")},
-			MapKey: func(key []byte) []byte { return append([]byte("name/"), key...) },
+			Prefix:  []byte("user/"),
+			Into:    []byte{},
+			Exclude: [][]byte{[]byte("user/tmp/")},
+			MapKey:  func(key []byte) []byte { return append([]byte("name/"), key...) },
 			MapValue: func(_, value []byte) []byte {
 				if string(value) == "secret" {
 					return nil
@@ -302,11 +326,14 @@ func TestMapAndExclude(t *testing.T) {
 				return []byte(name)
 			},
 		}
+
 		require.NoError(t, p.once(o))
 		p.wantTarget(map[string]string{"name/1": "ann", "name/2": "bob"})
+
 		p.put(p.source, "user/2", "secret", "user/3", "eve,2000", "user/tmp/z", "y")
 		require.NoError(t, p.once(o))
 		p.wantTarget(map[string]string{"name/1": "ann", "name/3": "eve"})
+
 		require.NoError(t, p.source.Delete([]byte("user/1"), nil))
 		o.Compare, o.MaxDeleted = true, 1
 		require.NoError(t, p.once(o))
@@ -325,7 +352,9 @@ func TestOnProgressOwnsItsStatus(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a/1", "1", "a/tmp", "2")
 		require.NoError(p.t, p.once(mirror.Options{
-			Prefix: []byte("a/"), Into: []byte("copy/"), Exclude: [][]byte{[]byte("a/tmp")},
+			Prefix:  []byte("a/"),
+			Into:    []byte("copy/"),
+			Exclude: [][]byte{[]byte("a/tmp")},
 			OnProgress: func(s mirror.Status) {
 				for _, b := range append(s.Exclude, s.Prefix, s.Into) {
 					clear(b)
@@ -344,15 +373,18 @@ func TestExcludeLater(t *testing.T) {
 		}
 		p.put(p.source, "b", "", "c", "1")
 		require.NoError(t, p.once(mirror.Options{}))
+
 		o := mirror.Options{Exclude: [][]byte{[]byte("b")}}
 		if err := p.once(o); !errors.Is(err, mirror.ErrChanged) {
 			t.Errorf("other exclusions by mistake: got %v, want mirror.ErrChanged", err)
 		}
+
 		o.Compare = true
 		require.NoError(t, p.once(o))
 		if got := pairsOf(t, p.target.NewIterator(nil, nil)); len(got) != 21 || got["c"] != "1" {
 			t.Errorf("%d keys, want 21, with c=1", len(got))
 		}
+
 		if err := p.once(mirror.Options{Exclude: [][]byte{[]byte("a/"), []byte("b")}, Compare: true}); err == nil {
 			t.Error("the mirror deleted most keys at once, want a refusal")
 		}
@@ -369,6 +401,7 @@ func TestHistoryIsGone(t *testing.T) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 20, 100*time.Millisecond, 10
 		}))
 		p := &pair{t: t, ctx: ctx, from: from, source: from.Client(), target: skifftest.New(t, 1).Client()}
+
 		for i := range 10 {
 			batch := new(leveldb.Batch)
 			for j := range 1000 {
@@ -377,11 +410,13 @@ func TestHistoryIsGone(t *testing.T) {
 			require.NoError(t, p.source.Write(batch, nil))
 		}
 		require.NoError(t, p.once(mirror.Options{}))
+
 		for i := range 100 {
 			p.put(p.source, "05500", fmt.Sprint(i))
 		}
 		require.NoError(t, p.source.Delete([]byte("06000"), nil))
 		time.Sleep(time.Second)
+
 		var last mirror.Status
 		require.NoError(t, p.once(mirror.Options{OnProgress: func(s mirror.Status) { last = s }}))
 		if last.Keys == 0 || last.Keys > 100 {
@@ -397,6 +432,7 @@ func TestHistoryIsShorterThanCopy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
+
 		from := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 20, 100*time.Millisecond, 10
 		}))
@@ -404,6 +440,7 @@ func TestHistoryIsShorterThanCopy(t *testing.T) {
 		for i := range 10 {
 			p.put(p.source, fmt.Sprint("old/", i), "v")
 		}
+
 		copies := 0
 		o := mirror.Options{MapValue: func(key, value []byte) []byte {
 			if string(key) == "old/0" {
@@ -415,6 +452,7 @@ func TestHistoryIsShorterThanCopy(t *testing.T) {
 			}
 			return value
 		}}
+
 		stop := p.start(o)
 		time.Sleep(time.Minute)
 		p.wantSame("")
@@ -431,27 +469,36 @@ func TestLevelDB(t *testing.T) {
 		require.NoError(t, err)
 		defer time.Sleep(time.Minute) // a goleveldb goroutine briefly outlives Close
 		defer db.Close()
+
 		target := mirror.LevelDB(db)
 		p.put(p.source, "a", "1", "b", "2")
 		run := func() error {
 			return mirror.Run(p.ctx, p.source, target, mirror.Options{Once: true})
 		}
+
 		require.NoError(t, run())
 		p.put(p.source, "b", "3")
 		require.NoError(t, run())
 		if got := pairsOf(t, db.NewIterator(util.BytesPrefix([]byte("a")), nil)); got["a"] != "1" {
 			t.Errorf("got %q, want a=1", got)
 		}
+
 		require.NoError(t, db.Put([]byte("b"), []byte("wrong"), nil))
 		require.NoError(t, db.Put([]byte("c"), []byte("extra"), nil))
 		r, err := mirror.Verify(p.ctx, p.source, target, mirror.Options{})
 		if err != nil || r.Wrong != 1 || r.Extra != 1 || r.Keys != 3 {
 			t.Errorf("got %+v, %v, want 3 keys, 1 wrong and 1 extra", r, err)
 		}
+
 		require.NoError(t, mirror.Promote(p.ctx, target, nil, false))
-		if got, want := pairsOf(t, db.NewIterator(nil, nil)), (map[string]string{"a": "1", "b": "wrong", "c": "extra"}); !maps.Equal(got, want) {
+		if got, want := pairsOf(t, db.NewIterator(nil, nil)), (map[string]string{
+			"a": "1",
+			"b": "wrong",
+			"c": "extra",
+		}); !maps.Equal(got, want) {
 			t.Errorf("after promote: got %q, want a=1, b=wrong and c=extra", got)
 		}
+
 		var differs *mirror.DifferenceError
 		if err := run(); !errors.As(err, &differs) || differs.Deletes != 1 || differs.Changes != 1 {
 			t.Error(err)
@@ -466,6 +513,7 @@ func TestPromoteRunningLevelDB(t *testing.T) {
 		require.NoError(t, err)
 		defer time.Sleep(time.Minute) // a goleveldb goroutine briefly outlives Close
 		defer db.Close()
+
 		target := mirror.LevelDB(db)
 		p.put(p.source, "a", "1")
 		copied, ended := make(chan struct{}), make(chan error)
@@ -478,6 +526,7 @@ func TestPromoteRunningLevelDB(t *testing.T) {
 			}})
 		}()
 		<-copied
+
 		require.NoError(t, mirror.Promote(p.ctx, target, nil, false))
 		p.put(p.source, "a", "2")
 		if err := <-ended; !errors.Is(err, mirror.ErrPromoted) {
@@ -500,7 +549,9 @@ func TestNear(t *testing.T) {
 				t.Errorf("%s: unexpected value %q or error %v", key, got, err)
 			}
 		}
+
 		want("a/1", "1") // there is no copy yet
+
 		stop := p.start(mirror.Options{Prefix: []byte("a/"), Into: []byte("copy/")})
 		for i := range 50 {
 			require.NoError(t, db.Put([]byte("a/2"), fmt.Append(nil, i), nil))
@@ -508,9 +559,13 @@ func TestNear(t *testing.T) {
 		}
 		p.wantSame("copy/")
 		want("b/1", "x") // not mirrored
-		if got, want := pairsOf(t, db.NewIterator(util.BytesPrefix([]byte("a/")), nil)), (map[string]string{"a/1": "1", "a/2": "49"}); !maps.Equal(got, want) {
+		if got, want := pairsOf(t, db.NewIterator(util.BytesPrefix([]byte("a/")), nil)), (map[string]string{
+			"a/1": "1",
+			"a/2": "49",
+		}); !maps.Equal(got, want) {
 			t.Errorf("got %q, want a/1=1 and a/2=49", got)
 		}
+
 		_ = stop()
 		p.put(p.source, "a/1", "later")
 		want("a/1", "1") // from the copy

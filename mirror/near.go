@@ -93,6 +93,7 @@ func (n *Near) NewIterator(slice *util.Range, ro *opt.ReadOptions) (it iterator.
 	if slice == nil {
 		slice = &util.Range{}
 	}
+
 	err := n.read(*slice, func(s *skiff.Snapshot, r util.Range, prefixLen int) error {
 		it = s.NewIterator(&r, ro)
 		if prefixLen >= 0 { // s is a snapshot of the copy; translate its keys back to source keys
@@ -124,13 +125,16 @@ func (n *Near) Delete(key []byte, wo *opt.WriteOptions) error {
 func (n *Near) Write(b *leveldb.Batch, _ *opt.WriteOptions) error {
 	ctx, cancel := context.WithTimeout(n.ctx, writeTimeout)
 	defer cancel()
+
 	version, err := n.source.WriteIf(ctx, b)
 	if err != nil && !errors.Is(err, skiff.ErrNotEverywhere) {
 		return err
 	}
+
 	if mapping := n.shared.mapping.Load(); mapping != nil && !mapping.mirrorsAnyKey(b) {
 		return err // later reads need not wait for this write
 	}
+
 	// Raise lastWritten to version, unless a concurrent write has raised it further.
 	for {
 		last := n.shared.lastWritten.Load()
@@ -149,6 +153,7 @@ func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, pr
 	if keys.Limit != nil && bytes.Compare(keys.Start, keys.Limit) > 0 {
 		keys.Limit = keys.Start // an inverted range is empty
 	}
+
 	// Try the copy first, unless the mirror is known not to cover these keys.
 	if cached := n.shared.mapping.Load(); cached == nil || cached.mirrorsRange(keys) {
 		ctx, cancel := context.WithTimeout(n.ctx, Patience)
@@ -161,6 +166,7 @@ func (n *Near) read(keys util.Range, fn func(s *skiff.Snapshot, r util.Range, pr
 			}
 		}
 	}
+
 	s, err := n.source.GetSnapshot()
 	if err != nil {
 		return err
@@ -196,6 +202,7 @@ func (m *keyMapping) mirrorsRange(r util.Range) bool {
 	if !startsInside || !endsInside {
 		return false
 	}
+
 	return !slices.ContainsFunc(m.exclude, func(prefix []byte) bool {
 		return rangesOverlap(r, *util.BytesPrefix(prefix))
 	})
@@ -219,6 +226,7 @@ func (n *Near) freshSnapshot(ctx context.Context) (*skiff.Snapshot, *keyMapping)
 		}
 		cached := &keyMapping{prefix: r.Prefix, into: n.into, exclude: r.Exclude}
 		n.shared.mapping.Store(cached)
+
 		if r.Version >= n.shared.lastWritten.Load() {
 			return n.completeSnapshot(), cached
 		}
@@ -235,6 +243,7 @@ func (n *Near) completeSnapshot() *skiff.Snapshot {
 	if err != nil {
 		return nil
 	}
+
 	r, err := snapshot{s}.record(n.into)
 	if err != nil || r.Copying || r.Promoted {
 		s.Release()
@@ -248,6 +257,7 @@ func (n *Near) awaitLastWrite(ctx context.Context) error {
 	written := n.shared.lastWritten.Load()
 	key := singleKeyRange(n.into)
 	records := n.copy.Extension(recordExtension)
+
 	// The mirror stores its position under the key n.into. Read it again after each event.
 	for _, err := range records.Watch(ctx, &key) {
 		if err != nil {

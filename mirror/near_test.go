@@ -19,6 +19,7 @@ func TestNearDeleteAndHas(t *testing.T) {
 		defer stop() //nolint:errcheck // it was canceled
 		p.wantSame("copy/")
 		db := mirror.DB(p.target, p.source, []byte("copy/"))
+
 		for _, key := range [][]byte{[]byte("a/1"), []byte("b/1")} {
 			if has, err := db.Has(key, nil); !has || err != nil {
 				t.Errorf("Has(%s) = %v, %v, want true", key, has, err)
@@ -28,6 +29,7 @@ func TestNearDeleteAndHas(t *testing.T) {
 				t.Errorf("after Delete, Has(%s) = %v, %v, want false", key, has, err)
 			}
 		}
+
 		if left := pairsOf(t, p.source.NewIterator(nil, nil)); len(left) > 0 {
 			t.Errorf("the source still has %q, want none", left)
 		}
@@ -42,10 +44,12 @@ func TestNearWithContext(t *testing.T) {
 		ctx, cancel := context.WithCancel(p.ctx)
 		parent, key := mirror.DB(p.target, p.source, []byte("copy/")), []byte("k")
 		db := parent.WithContext(ctx)
+
 		require.NoError(t, parent.Put(key, []byte("new"), nil))
 		if got, err := db.Get(key, nil); string(got) != "new" || err != nil {
 			t.Errorf("Get = %q, %v, want 'new'", got, err)
 		}
+
 		cancel()
 		_, hasErr := db.Has(key, nil)
 		for call, err := range map[string]error{"Has": hasErr, "Delete": db.Delete(key, nil)} {
@@ -65,12 +69,14 @@ func TestNearSeek(t *testing.T) {
 		p.put(p.source, "b/1", "", "b/3", "")
 		require.NoError(t, p.once(mirror.Options{Prefix: []byte("b/"), Into: []byte("copy/")}))
 		p.put(p.source, "b/2", "") // only a read at the source would find it
+
 		into, keys := []byte("copy/"), util.BytesPrefix([]byte("b/"))
 		db := mirror.DB(p.target, p.source, into)
 		clear(into) // the caller may reuse its arguments
 		it := db.NewIterator(keys, nil)
 		clear(keys.Start)
 		defer it.Release()
+
 		for seek, want := range map[string]string{"a": "b/1", "b/1": "b/1", "b/2": "b/3", "b/4": "", "c": ""} {
 			if found := it.Seek([]byte(seek)); found != (want != "") || string(it.Key()) != want {
 				t.Errorf("Seek(%s) = %v at %q, want %q", seek, found, it.Key(), want)

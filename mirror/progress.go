@@ -15,8 +15,10 @@ import (
 func (m *replicator) updateStatus(change func(*Status)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	change(&m.progress)
 	m.progress.Latest = max(m.progress.Latest, m.progress.Version)
+
 	if m.options.OnProgress != nil {
 		s := m.progress
 		s.Prefix, s.Into, s.Exclude = slices.Clone(s.Prefix), slices.Clone(s.Into), sliceutil.DeepClone(s.Exclude)
@@ -52,15 +54,18 @@ func (m *replicator) pollStatus(ctx context.Context) {
 		timeoutCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		stats, err := m.source.NodeStats(timeoutCtx)
 		cancel()
+
 		if err == nil && stats.Leader == "" { // NodeStats also succeeds without a quorum
 			err = fmt.Errorf("the source has no leader: %s", stats.WaitingFor)
 		}
 		if since := m.saveStart.Load(); since != nil && time.Since(*since) > slowWrite {
-			err = errors.Join(err, fmt.Errorf("the target has not answered for %v", time.Since(*since).Round(time.Second)))
+			err = errors.Join(err,
+				fmt.Errorf("the target has not answered for %v", time.Since(*since).Round(time.Second)))
 		}
 		if refused := m.writeRefusal.Load(); refused != nil {
 			err = errors.Join(err, *refused)
 		}
+
 		if ctx.Err() != nil {
 			return
 		}

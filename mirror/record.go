@@ -82,8 +82,15 @@ func (r *record) sameSelection(other *record) bool {
 
 func (r *record) status() Status {
 	return Status{
-		Source: r.Source, Prefix: r.Prefix, Into: r.Into, Exclude: r.Exclude,
-		Version: r.Version, Time: r.Time, Current: r.Current, Copying: r.Copying, Promoted: r.Promoted,
+		Source:   r.Source,
+		Prefix:   r.Prefix,
+		Into:     r.Into,
+		Exclude:  r.Exclude,
+		Version:  r.Version,
+		Time:     r.Time,
+		Current:  r.Current,
+		Copying:  r.Copying,
+		Promoted: r.Promoted,
 	}
 }
 
@@ -110,6 +117,7 @@ func checkLinked(own *record, linked [][]byte) error {
 	if slices.ContainsFunc(own.Exclude, func(excluded []byte) bool { return bytes.HasPrefix(own.Into, excluded) }) {
 		return nil // the mirror does not read the keys that a link would copy back
 	}
+
 	for _, prefix := range linked {
 		// A key loops if the mirror writes it, the link copies it back, and the mirror reads it.
 		if overlap(prefix, own.Into) && overlap(prefix, own.Prefix) && overlap(own.Into, own.Prefix) {
@@ -130,15 +138,19 @@ func originsOf(own *record, targetID string, sourceRecords []record) ([]origin, 
 			continue
 		}
 		for _, o := range r.Origins {
-			isSame := func(other origin) bool { return other.Cluster == o.Cluster && bytes.Equal(other.Prefix, o.Prefix) }
+			isSame := func(other origin) bool {
+				return other.Cluster == o.Cluster && bytes.Equal(other.Prefix, o.Prefix)
+			}
 			if !slices.ContainsFunc(origins, isSame) {
 				origins = append(origins, o)
 			}
 		}
 	}
+
 	inTargetRange := func(o origin) bool { return o.Cluster == targetID && overlap(o.Prefix, own.Into) }
 	if slices.ContainsFunc(origins, inTargetRange) {
-		return nil, fmt.Errorf("%w: the keys %q of the source are a copy of %q in the target", ErrOverlap, own.Prefix, own.Into)
+		return nil, fmt.Errorf("%w: the keys %q of the source are a copy of %q in the target",
+			ErrOverlap, own.Prefix, own.Into)
 	}
 	return origins, nil
 }

@@ -33,10 +33,12 @@ func (e *DifferenceError) Error() string {
 	if e.Foreign {
 		what = "the target range contains data that no mirror has written; " + what
 	}
+
 	examples := make([]string, len(e.Examples))
 	for i, k := range e.Examples {
 		examples[i] = fmt.Sprintf("%.100q", k)
 	}
+
 	return fmt.Sprintf("%s of the %d keys in the target that begin with %q, such as %s; "+
 		"choose to merge (keep keys that the source lacks) or to replace (delete them)",
 		what, e.Keys, e.Into, strings.Join(examples, ", "))
@@ -66,12 +68,14 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	if err := m.reloadRecord(ctx); err != nil {
 		return err
 	}
+
 	snapshotTime := time.Now()
 	sourceSnapshot, err := m.source.WithContext(ctx).GetSnapshot()
 	if err != nil {
 		return err
 	}
 	defer sourceSnapshot.Release()
+
 	cursor, err := sourceSnapshot.Cursor(ctx)
 	if err != nil {
 		return err
@@ -83,9 +87,11 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	if cursor, err = m.addHistoryHash(ctx, cursor); err != nil {
 		return err
 	}
+
 	if err := m.claimRange(ctx, snapshot{sourceSnapshot}, sourceID); err != nil {
 		return err
 	}
+
 	laterCommits := m.bufferChanges(ctx, cursor) // the log may be compacted during the copy
 	defer func() {
 		if m.buffered != laterCommits { // the attempt has failed
@@ -96,6 +102,7 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	next := m.record
 	next.Cursor = cursor
 	next.Version = version
@@ -106,6 +113,7 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	if err := m.save(ctx, nil, next, false /* lowPriority */); err != nil {
 		return err
 	}
+
 	m.buffered = laterCommits
 	m.reportRecord()
 	return nil
@@ -118,6 +126,7 @@ func (m *replicator) reloadRecord(ctx context.Context) error {
 	if !m.ownsRange {
 		return nil
 	}
+
 	r, err := m.target.load(ctx, m.initialRecord.Into)
 	if err == nil && (r.Run != m.record.Run || r.Promoted) {
 		err = ErrTakenOver
@@ -135,6 +144,7 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 	hasRecord := m.record.stored != nil // the target has metadata of a mirror into this range
 	notACopy := !hasRecord || m.record.Promoted
 	otherSource := !notACopy && (m.record.Source != sourceID || !m.record.sameSelection(&m.initialRecord))
+
 	for {
 		if err := m.checkLosses(ctx, source, notACopy, otherSource); err != nil {
 			if notACopy && m.ownsRange { // undo the claim, so that the range is writable again
@@ -142,6 +152,7 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 			}
 			return err
 		}
+
 		next := m.initialRecord
 		next.Source = sourceID
 		next.Version = m.record.Version
@@ -149,6 +160,7 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 		next.Time = time.Now()
 		// The first origin is the source itself, whose ID may have changed since the start.
 		next.Origins = append([]origin{{Cluster: sourceID, Prefix: next.Prefix}}, next.Origins[1:]...)
+
 		wasOwned := m.ownsRange
 		recordIsCurrent := wasOwned && m.record.Copying && m.record.Source == sourceID && m.record.sameSelection(&next)
 		if !recordIsCurrent {
@@ -157,6 +169,7 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 			}
 			m.reportRecord()
 		}
+
 		if wasOwned {
 			return nil
 		}
@@ -197,9 +210,11 @@ func (m *replicator) checkLosses(ctx context.Context, source view, notACopy, oth
 		return err
 	}
 	defer target.Release()
+
 	if m.options.OnDifference != Stop || m.targetIsEmpty(target) {
 		return nil
 	}
+
 	// record.Merged means that the range still has keys of its own, which an earlier Merge kept.
 	diff := DifferenceError{Into: m.initialRecord.Into, Foreign: notACopy || m.record.Merged}
 	c := comparison{mapping: &m.mapping, source: source, target: target, lossesOnly: true}
@@ -220,6 +235,7 @@ func (m *replicator) checkLosses(ctx context.Context, source view, notACopy, oth
 	if err != nil {
 		return err
 	}
+
 	diff.Keys = c.targetKeys
 	lostKeys := diff.Deletes + diff.Changes
 	losesForeignData := diff.Foreign && lostKeys > 0
@@ -266,11 +282,14 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtr
 		return false, err
 	}
 	defer target.Release()
+
 	expected := m.estimateSize(ctx)
 	claim := m.record // each write is conditional on this record's run owning the range
 	m.updateStatus(func(s *Status) { s.Expected = expected })
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentWrites)
+
 	batch, size := new(leveldb.Batch), 0
 	flush := func() error {
 		stopKeepAlive := keepOpen(ctx, source, target) // throttle and group.Go may block for long
@@ -278,6 +297,7 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtr
 		if err := m.throttle(ctx, size); err != nil {
 			return err
 		}
+
 		toWrite, bytes := batch, size
 		group.Go(func() error {
 			if err := m.target.write(ctx, toWrite, &claim); err != nil {
@@ -290,6 +310,7 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtr
 		batch, size = new(leveldb.Batch), 0
 		return nil
 	}
+
 	maxSize := min(batchSize, m.limits.MaxBatchSize/2)
 	c := comparison{mapping: &m.mapping, source: source, target: target, targetEmpty: m.targetIsEmpty(target)}
 	err = c.eachDifference(ctx, func(op operation) error {
@@ -297,6 +318,7 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtr
 			keptExtraKeys = true
 			return nil
 		}
+
 		if size > 0 && size+op.size() > maxSize {
 			if err := flush(); err != nil {
 				return err
@@ -306,6 +328,7 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtr
 		size += op.size()
 		return nil
 	})
+
 	if err == nil && batch.Len() > 0 {
 		err = flush()
 	}

@@ -22,11 +22,13 @@ func (m *replicator) retryWhileFull(ctx context.Context, write func() error) err
 			m.writeRefusal.Store(nil)
 			return err
 		}
+
 		m.writeRefusal.Store(new(fmt.Errorf("the target refuses writes: %w", err)))
 		// An attempt can include a comparison of all keys, so pause longer after a long attempt.
 		if !syncutil.Sleep(ctx, min(max(2*time.Since(start), time.Second), time.Minute)) {
 			return errs.ContextCause(ctx)
 		}
+
 		if !m.ownsRange {
 			continue
 		}
@@ -50,6 +52,7 @@ func (m *replicator) applyWithSpace(ctx context.Context, commits []skiff.Commit)
 		if !errors.Is(err, skiff.ErrNoSpace) {
 			return err
 		}
+
 		if firstPut := slices.IndexFunc(commits, m.hasPut); firstPut > 0 {
 			if err := m.apply(ctx, commits[:firstPut]); err != nil {
 				return err

@@ -53,6 +53,7 @@ const startTimeout = 30 * time.Second
 func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*replicator, error) {
 	preparing, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+
 	m, err := prepare(preparing, source, target, o)
 	for reopen.MayHelp(err) && preparing.Err() == nil {
 		m, err = prepare(preparing, source, target, o)
@@ -73,6 +74,7 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 		o.Into = o.Prefix
 	}
 	o.Compare = o.Compare || o.OnDifference != Stop
+
 	mapping, err := newKeyMapping(o)
 	if err != nil {
 		return nil, err
@@ -90,12 +92,14 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 		burst := min(max(o.Rate/10, 1<<10), 1<<30) // the bytes of 0.1 s, between 1 KiB and 1 GiB
 		m.limiter = rate.NewLimiter(rate.Limit(o.Rate), int(burst))
 	}
+
 	if m.limits, err = target.limits(ctx); err != nil {
 		return nil, fmt.Errorf("target: %w", err)
 	}
 	if err := m.checkLimits(ctx); err != nil {
 		return nil, err
 	}
+
 	sourceID, err := m.probeSource(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("source: %w", err)
@@ -109,6 +113,7 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 		Run:     rand.Text(),
 		Copying: true,
 	}
+
 	targetRecords, err := target.loadAll(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
@@ -116,6 +121,7 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 	if err := checkTargetOverlap(&m.initialRecord, targetRecords); err != nil {
 		return nil, err
 	}
+
 	m.initialRecord.Origins, err = m.findOrigins(ctx)
 	return m, err
 }
@@ -129,6 +135,7 @@ func (m *replicator) probeSource(ctx context.Context) (id string, err error) {
 		return "", err
 	}
 	defer s.Release()
+
 	for _, section := range m.mapping.copiedSections() {
 		it := s.NewIterator(&section.keys, nil)
 		it.First()
@@ -138,6 +145,7 @@ func (m *replicator) probeSource(ctx context.Context) (id string, err error) {
 			return "", err
 		}
 	}
+
 	cursor, err := s.Cursor(ctx)
 	if err != nil {
 		return "", err
@@ -154,6 +162,7 @@ func (m *replicator) checkLimits(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
+
 	// The mirror owns its range in the target, and an owner's writes may exceed the target's limits
 	// by these margins; see skiff.DB.Owners.
 	const (
@@ -165,17 +174,23 @@ func (m *replicator) checkLimits(ctx context.Context) error {
 		smallestPair = 17      // bytes that a key-value pair counts at least
 		recordSize   = 4 << 10 // allowance for the mirror's record, which is in the same batch
 	)
+
 	target := m.limits
 	keyGrowth := len(m.options.Into) - len(m.options.Prefix)
 	maxPairs := source.MaxBatchSize / smallestPair
 	largestBatch := source.MaxBatchSize + maxPairs*max(keyGrowth-uncountedGrowth, 0) + recordSize
+
 	for _, limit := range []struct {
 		name            string
 		needed, allowed int
 	}{
 		{name: "MaxKeySize", needed: source.MaxKeySize + keyGrowth, allowed: target.MaxKeySize + keyMargin},
 		{name: "MaxValueSize", needed: source.MaxValueSize, allowed: target.MaxValueSize},
-		{name: "MaxBatchSize", needed: largestBatch, allowed: target.MaxBatchSize + target.MaxBatchSize/batchMarginDivisor},
+		{
+			name:    "MaxBatchSize",
+			needed:  largestBatch,
+			allowed: target.MaxBatchSize + target.MaxBatchSize/batchMarginDivisor,
+		},
 	} {
 		if limit.needed > limit.allowed {
 			return fmt.Errorf("%w: the source accepts larger writes than the target; raise %s in the target by %d",
@@ -200,20 +215,25 @@ func (m *replicator) resume(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		if m.record.Promoted && m.options.OnDifference == Stop {
 			return fmt.Errorf("%w: %q; to make it a copy again, "+
-				"choose to merge (keep keys that the source lacks) or to replace (delete them)", ErrPromoted, m.record.Into)
+				"choose to merge (keep keys that the source lacks) or to replace (delete them)",
+				ErrPromoted, m.record.Into)
 		}
 		if !m.record.sameSelection(&m.initialRecord) && !m.options.Compare {
 			return fmt.Errorf("%w: %q without %q", ErrChanged, m.record.Prefix, m.record.Exclude)
 		}
+
 		m.needsComparison = m.needsComparison || m.record.Promoted || m.record.Source != m.initialRecord.Source
 		if m.record.Promoted { // not owned; claimRange takes the range later
 			return nil
 		}
+
 		if err := m.checkTakeover(ctx, &m.record); err != nil {
 			return err
 		}
+
 		next := m.record
 		next.Run = m.initialRecord.Run // the run ID that owns the range
 		next.Every = m.initialRecord.Every
@@ -233,10 +253,12 @@ func (m *replicator) findOrigins(ctx context.Context) ([]origin, error) {
 	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
 	}
+
 	sourceRecords, err := Cluster(m.source).loadAll(ctx)
 	if err != nil && !errors.Is(err, skiff.ErrDenied) { // without this permission, cycles go undetected
 		return nil, fmt.Errorf("source: %w", err)
 	}
+
 	if target, ok := m.target.(cluster); ok {
 		linked, err := link.Linked(ctx, m.source, target.db)
 		if err != nil && !errors.Is(err, skiff.ErrDenied) {
@@ -246,6 +268,7 @@ func (m *replicator) findOrigins(ctx context.Context) ([]origin, error) {
 			return nil, err
 		}
 	}
+
 	return originsOf(&m.initialRecord, targetID, sourceRecords)
 }
 
@@ -260,12 +283,14 @@ func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record
 	if last.stored == nil { // the target has no record yet
 		last = nil
 	}
+
 	begun := time.Now()
 	m.saveStart.Store(&begun) // lets pollStatus report a slow target
 	defer m.saveStart.Store(nil)
 	if err := m.target.save(ctx, batch, last, &next, lowPriority); err != nil {
 		return err
 	}
+
 	m.record = next
 	m.ownsRange = true
 	return nil

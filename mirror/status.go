@@ -63,6 +63,7 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all := make([]Status, 0, len(records)+len(stored))
 	for _, r := range records {
 		last, err := target.lastHeartbeat(ctx, &r)
@@ -73,6 +74,7 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 		s.applyHeartbeat(last)
 		all = append(all, s)
 	}
+
 	for _, m := range stored {
 		i := slices.IndexFunc(all, func(s Status) bool { return bytes.Equal(s.Into, m.Into) })
 		if i < 0 { // it has no record yet
@@ -83,6 +85,7 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 		}
 		all[i].addStored(&m)
 	}
+
 	slices.SortFunc(all, func(a, b Status) int { return bytes.Compare(a.Into, b.Into) })
 	return all, nil
 }
@@ -93,6 +96,7 @@ func (s *Status) applyHeartbeat(last heartbeat) {
 	if s.Current.After(lastActive) { // earlier releases send no heartbeats
 		lastActive = s.Current
 	}
+
 	s.Latest = max(last.Latest, s.Version)
 	s.runnerName = last.Name
 	switch {
@@ -112,9 +116,11 @@ func (s *Status) addStored(m *storedMirror) {
 	s.Name = m.Name
 	s.Nodes = m.Nodes
 	s.Paused = m.Paused
+
 	if s.Paused && s.Stopped.IsZero() && s.runnerName == m.Name {
 		s.Stopped = m.Added // the leader stops it within seconds, or has crashed without a final heartbeat
 	}
+
 	running := s.Stopped.IsZero() && s.runnerName == m.Name
 	failedSinceStop := m.failure.Error != "" && !m.failure.At.Before(s.Stopped)
 	if failedSinceStop && !running {

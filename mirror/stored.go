@@ -46,8 +46,13 @@ type Stored struct {
 
 func (s *Stored) options() Options {
 	return Options{
-		Prefix: s.Prefix, Into: s.Into, Exclude: s.Exclude, Rate: s.Rate, Compare: s.Compare, OnDifference: s.OnDifference,
-		storedName: s.Name,
+		Prefix:       s.Prefix,
+		Into:         s.Into,
+		Exclude:      s.Exclude,
+		Rate:         s.Rate,
+		Compare:      s.Compare,
+		OnDifference: s.OnDifference,
+		storedName:   s.Name,
 	}
 }
 
@@ -91,12 +96,14 @@ func add(ctx context.Context, db *skiff.DB, s Stored) error {
 	if s.Name == "" || len(s.Nodes) == 0 {
 		return errors.New("a mirror needs a name, and the address of a node of its source")
 	}
+
 	if s.Into == nil {
 		s.Into = append([]byte{}, s.Prefix...)
 	}
 	if _, err := newKeyMapping(s.options()); err != nil {
 		return err
 	}
+
 	all, err := List(ctx, db.WithConsistency(skiff.LinearizableReads)) // a stale list could lack an overlap
 	if err != nil {
 		return err
@@ -106,11 +113,13 @@ func add(ctx context.Context, db *skiff.DB, s Stored) error {
 			return fmt.Errorf("%w: mirror %s writes to %q", ErrOverlap, other.Name, other.Into)
 		}
 	}
+
 	s.Added = time.Now().UTC()
 	encoded, err := json.Marshal(&s)
 	if err != nil {
 		return err
 	}
+
 	b := new(leveldb.Batch)
 	b.Put(storedKey(s.Name), encoded)
 	b.Delete(failureKey(s.Name))
@@ -123,6 +132,7 @@ func Remove(ctx context.Context, db *skiff.DB, name string) error {
 	b := new(leveldb.Batch)
 	b.Delete(storedKey(name))
 	b.Delete(failureKey(name))
+
 	_, err := db.WithoutTTL().Extension(controlExtension).WriteIf(ctx, b, skiff.IfPresent(storedKey(name)))
 	if errors.Is(err, skiff.ErrConflict) {
 		err = fmt.Errorf("%w: %s", ErrNoMirror, name)
@@ -156,7 +166,9 @@ type DialSource func(ctx context.Context, m Stored) (*skiff.DB, error)
 
 // Serve is [ServeStored] for sources that all accept the same certificate.
 func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger) error {
-	return ServeStored(ctx, node, func(ctx context.Context, m Stored) (*skiff.DB, error) { return dial(ctx, m.Nodes) }, logger)
+	return ServeStored(ctx, node, func(ctx context.Context, m Stored) (*skiff.DB, error) {
+		return dial(ctx, m.Nodes)
+	}, logger)
 }
 
 // ServeStored runs the mirrors stored in the node's cluster whenever the node is the leader, until
@@ -165,9 +177,12 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 func ServeStored(ctx context.Context, node *skiff.Node, dial DialSource, logger *slog.Logger) error {
 	s := storedRunner{db: node.DB(), dial: dial}
 	runner := jobs.Runner[Stored]{
-		Kind: "mirror", Logger: logger,
-		Leads: func() bool { return node.State() == skiff.StateLeader },
-		List:  s.list, Run: s.run, Failed: s.saveFailure,
+		Kind:   "mirror",
+		Logger: logger,
+		Leads:  func() bool { return node.State() == skiff.StateLeader },
+		List:   s.list,
+		Run:    s.run,
+		Failed: s.saveFailure,
 	}
 	return runner.Serve(ctx)
 }
@@ -198,14 +213,17 @@ func (s *storedRunner) run(ctx context.Context, m Stored) error {
 		resolved.Nodes = nodes
 		// The program's dial function may modify its argument. m shares its slices with the job
 		// runner's copy, which would then differ from the stored mirror, and cause a restart.
-		resolved.Prefix, resolved.Into, resolved.Exclude = bytes.Clone(m.Prefix), bytes.Clone(m.Into), sliceutil.DeepClone(m.Exclude)
+		resolved.Prefix, resolved.Into, resolved.Exclude =
+			bytes.Clone(m.Prefix), bytes.Clone(m.Into), sliceutil.DeepClone(m.Exclude)
 		if m.TLS != nil {
 			resolved.TLS = new(*m.TLS)
 		}
+
 		source, err := s.dial(ctx, resolved)
 		if err != nil {
 			return nil, err
 		}
+
 		snapshot, err := source.WithContext(ctx).GetSnapshot() // checks that the source has a quorum
 		if err != nil {
 			return nil, errors.Join(err, source.Close())
@@ -213,12 +231,14 @@ func (s *storedRunner) run(ctx context.Context, m Stored) error {
 		snapshot.Release()
 		return source, nil
 	}
+
 	onFailure := func(err error) { s.saveFailure(ctx, m, fmt.Errorf("connect to the source: %w", err)) }
 	source, err := sources.Connect(ctx, m.Nodes, dial, onFailure)
 	if err != nil {
 		return fmt.Errorf("connect to the source: %w", err)
 	}
 	defer func() { _ = source.Close() }() // a close error does not affect the result
+
 	o := m.options()
 	o.Once = o.Compare || o.OnDifference != Stop
 	if err := Run(ctx, source, Cluster(s.db), o); err != nil {
@@ -242,12 +262,15 @@ func (s *storedRunner) clearFirstRunOptions(ctx context.Context, m Stored) error
 	if !current.Added.Equal(m.Added) {
 		return nil // the mirror was replaced during the run
 	}
+
 	current.Compare = false
 	current.OnDifference = Stop
 	if encoded, err = json.Marshal(&current); err != nil {
 		return err
 	}
-	if _, err = s.db.Extension(controlExtension).CompareAndSwap(ctx, key, version, encoded); errors.Is(err, skiff.ErrConflict) {
+	if _, err = s.db.Extension(controlExtension).CompareAndSwap(
+		ctx, key, version, encoded,
+	); errors.Is(err, skiff.ErrConflict) {
 		return nil
 	}
 	return err
@@ -257,6 +280,7 @@ func (s *storedRunner) clearFirstRunOptions(ctx context.Context, m Stored) error
 func (s *storedRunner) saveFailure(ctx context.Context, m Stored, cause error) {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout/3)
 	defer cancel()
+
 	f := failure{At: time.Now(), Error: cause.Error()}
 	if errors.Is(cause, ErrTakenOver) { // not a failure: the mirror is being run manually
 		f.Error = ""
@@ -265,7 +289,9 @@ func (s *storedRunner) saveFailure(ctx context.Context, m Stored, cause error) {
 	if err != nil {
 		return
 	}
+
 	b := new(leveldb.Batch)
 	b.Put(failureKey(m.Name), encoded)
-	_, _ = s.db.Extension(controlExtension).WriteIf(ctx, b, skiff.IfPresent(storedKey(m.Name))) // the next failure tries again
+	// the next failure tries again
+	_, _ = s.db.Extension(controlExtension).WriteIf(ctx, b, skiff.IfPresent(storedKey(m.Name)))
 }

@@ -45,6 +45,7 @@ func TestServe(t *testing.T) {
 		p.put(p.source, "a", "1")
 		time.Sleep(10 * time.Second)
 		p.wantTarget(map[string]string{"copy/a": "1"})
+
 		p.to.Kill(p.to.Leader())
 		p.put(p.source, "a", "2")
 		time.Sleep(10 * time.Second)
@@ -58,6 +59,7 @@ func TestServe(t *testing.T) {
 		if s := p.state(); s.Name != "berlin" || !s.Paused || s.Stopped.IsZero() {
 			p.t.Errorf("while it is paused: got %+v, want berlin, paused and stopped", s)
 		}
+
 		p.add(mirror.Stored{Into: []byte("copy/")})
 		time.Sleep(10 * time.Second)
 		p.wantTarget(map[string]string{"copy/a": "3"})
@@ -83,6 +85,7 @@ func TestPausedAfterCrash(t *testing.T) {
 		stop := p.serve()
 		p.add(mirror.Stored{})
 		time.Sleep(20 * time.Second)
+
 		p.to.Kill(0)
 		stop()
 		p.to.Restart(0)
@@ -90,6 +93,7 @@ func TestPausedAfterCrash(t *testing.T) {
 		if s := p.state(); !s.Paused || s.Stopped.IsZero() {
 			p.t.Errorf("got %+v, want paused and stopped", s)
 		}
+
 		defer p.start(mirror.Options{})() // a manual run
 		time.Sleep(time.Minute)
 		if s := p.state(); !s.Paused || !s.Stopped.IsZero() {
@@ -111,6 +115,7 @@ func TestChoiceIsForFirstRun(t *testing.T) {
 		if s := p.state(); s.Stopped.IsZero() || s.Trouble == nil {
 			p.t.Errorf("before the choice: got %+v, want stopped with an error", s)
 		}
+
 		p.add(mirror.Stored{OnDifference: mirror.Replace})
 		time.Sleep(20 * time.Second)
 		p.wantTarget(map[string]string{"a": "1", "b": "2"})
@@ -119,9 +124,11 @@ func TestChoiceIsForFirstRun(t *testing.T) {
 		p.put(p.target, "c", "promoted")
 		time.Sleep(20 * time.Second)
 		p.wantTarget(map[string]string{"a": "1", "b": "2", "c": "promoted"})
+
 		p.add(mirror.Stored{OnDifference: mirror.Replace})
 		time.Sleep(20 * time.Second)
 		p.wantTarget(map[string]string{"a": "1", "b": "2"})
+
 		stop()
 		p.from = skifftest.New(p.t, 1)
 		defer p.serve()()
@@ -139,11 +146,13 @@ func TestStoredMirrorIsRunByHand(t *testing.T) {
 		defer p.serve()()
 		p.add(mirror.Stored{})
 		time.Sleep(10 * time.Second)
+
 		stop := p.start(mirror.Options{})
 		time.Sleep(time.Minute)
 		if err := stop(); !errors.Is(err, context.Canceled) {
 			p.t.Errorf("the process was interrupted: got %v, want context.Canceled", err)
 		}
+
 		time.Sleep(20 * time.Second)
 		p.put(p.source, "a", "1")
 		time.Sleep(10 * time.Second)
@@ -158,9 +167,11 @@ func TestStoredMirrorIsRefused(t *testing.T) {
 		p.put(p.source, "a", "1")
 		stop := p.start(mirror.Options{})
 		time.Sleep(10 * time.Second)
+
 		p.from = skifftest.New(p.t, 1)
 		p.add(mirror.Stored{})
 		time.Sleep(time.Minute)
+
 		p.wantTarget(map[string]string{"a": "1"})
 		if s := p.state(); !s.Stopped.IsZero() || s.Trouble == nil {
 			p.t.Errorf("got %+v, want running with an error", s)
@@ -182,6 +193,7 @@ func TestSourceWithAccessControl(t *testing.T) {
 		require.NoError(p.t, admin.Grant(p.ctx, "alice", skiff.Rights{Administer: true}))
 		p.from.Kill(0)
 		defer p.serve()()
+
 		for _, step := range []struct {
 			name, want string
 			change     func()
@@ -194,10 +206,12 @@ func TestSourceWithAccessControl(t *testing.T) {
 			step.change()
 			p.add(step.stored)
 			time.Sleep(9 * time.Second)
-			if s := p.state(); s.Stopped.IsZero() || s.Trouble == nil || !strings.Contains(s.Trouble.Error(), step.want) {
+			if s := p.state(); s.Stopped.IsZero() || s.Trouble == nil ||
+				!strings.Contains(s.Trouble.Error(), step.want) {
 				p.t.Errorf("%s: got %+v, want stopped with this step's error", step.name, s)
 			}
 		}
+
 		p.add(mirror.Stored{Prefix: []byte("sales/"), TLS: p.from.TLS("centre")})
 		time.Sleep(10 * time.Second)
 		p.to.Transfer((p.to.Leader() + 1) % 3)
@@ -215,12 +229,14 @@ func TestDialOwnsItsMirror(t *testing.T) {
 		ctx, cancel := context.WithCancel(p.ctx)
 		defer cancel()
 		p.add(mirror.Stored{Prefix: []byte("a/"), Exclude: [][]byte{[]byte("a/b")}, TLS: &skiff.TLS{CAFile: "ca.pem"}})
+
 		_ = mirror.ServeStored(ctx, p.to.Node(0), func(ctx context.Context, m mirror.Stored) (*skiff.DB, error) {
 			defer cancel()
 			clear(m.Prefix)
 			clear(m.Into)
 			clear(m.Exclude[0])
 			m.TLS.CAFile = "certs/ca.pem"
+
 			<-ctx.Done()
 			if !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				p.t.Errorf("got %v, want a timeout: the mirror must not restart", ctx.Err())

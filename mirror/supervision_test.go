@@ -31,6 +31,7 @@ func TestTakeOverWhileBusy(t *testing.T) {
 				time.Sleep(5 * time.Millisecond)
 			}
 		}()
+
 		for range 5 {
 			time.Sleep(100 * time.Millisecond)
 			next := p.start(mirror.Options{})
@@ -40,6 +41,7 @@ func TestTakeOverWhileBusy(t *testing.T) {
 			}
 			stop = next
 		}
+
 		end()
 		<-ended
 		p.wantSame("")
@@ -54,12 +56,15 @@ func TestConcurrentFirstRuns(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
 		p.put(p.target, "a", "1")
+
 		var other error
 		begin := sync.OnceFunc(func() { other = p.once(mirror.Options{}) })
-		err := p.once(mirror.Options{MapValue: func(_, value []byte) []byte { // first called by the comparison before the copy
+		// first called by the comparison before the copy
+		err := p.once(mirror.Options{MapValue: func(_, value []byte) []byte {
 			begin()
 			return value
 		}})
+
 		if err != nil || other != nil {
 			p.t.Errorf("got %v and %v, want no errors", err, other)
 		}
@@ -77,12 +82,15 @@ func TestCycleCreatedLater(t *testing.T) {
 			go func() { ended <- mirror.Run(ctx, from, mirror.Cluster(to), mirror.Options{}) }()
 			time.Sleep(time.Second)
 		}
+
 		start(p.source, p.target)
 		start(third, p.source)
 		start(p.target, third)
+
 		if err := <-ended; !errors.Is(err, mirror.ErrOverlap) {
 			p.t.Error(err)
 		}
+
 		cancel()
 		<-ended
 		<-ended
@@ -95,6 +103,7 @@ func TestNearFallsBackWithoutWaiting(t *testing.T) {
 		stop := p.start(mirror.Options{Prefix: []byte("a/")})
 		p.put(p.source, "a/1", "1")
 		p.wantSame("a/")
+
 		db := mirror.DB(p.target, p.source, []byte("a/"))
 		get := func(key string, most time.Duration) {
 			p.t.Helper()
@@ -103,13 +112,18 @@ func TestNearFallsBackWithoutWaiting(t *testing.T) {
 				p.t.Errorf("%s: %v, after %v", key, err, time.Since(begun))
 			}
 		}
+
 		get("a/1", time.Second)
 		require.NoError(p.t, db.Put([]byte("b"), nil, nil))
 		get("a/1", time.Second)
 		get("b", time.Second)
-		if got := pairsOf(p.t, db.NewIterator(&util.Range{Start: []byte("a/2"), Limit: []byte("a/1")}, nil)); len(got) != 0 {
+
+		if got := pairsOf(
+			p.t, db.NewIterator(&util.Range{Start: []byte("a/2"), Limit: []byte("a/1")}, nil),
+		); len(got) != 0 {
 			p.t.Errorf("a range that ends before it begins has %q, want none", got)
 		}
+
 		p.to.Kill(0)
 		get("a/1", 2*mirror.Patience)
 		_ = stop()
@@ -124,9 +138,11 @@ func TestTargetIsReplaced(t *testing.T) {
 		go func() { ended <- mirror.Run(p.ctx, p.source, mirror.Cluster(p.target), mirror.Options{}) }()
 		p.put(p.source, "a", "1")
 		p.wantSame("")
+
 		p.to.Kill(0)
 		p.to.Wipe(0)
 		p.to.Restart(0)
+
 		select {
 		case err := <-ended:
 			if err == nil {

@@ -118,7 +118,9 @@ func recordFrom(into, value []byte, err error) (record, error) {
 }
 
 func (c cluster) loadAll(ctx context.Context) ([]record, error) {
-	return reopen.Value(func() ([]record, error) { return allRecords(c.records().WithContext(ctx).NewIterator(nil, nil)) })
+	return reopen.Value(func() ([]record, error) {
+		return allRecords(c.records().WithContext(ctx).NewIterator(nil, nil))
+	})
 }
 
 func allRecords(it iterator.Iterator) (records []record, err error) {
@@ -141,6 +143,7 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 	if err != nil {
 		return err
 	}
+
 	recordUnchanged := skiff.IfAbsent(next.Into)
 	ownerUnchanged := skiff.IfAbsent(next.Into) // a new or promoted range has no owner
 	if last != nil {
@@ -149,6 +152,7 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 			ownerUnchanged = skiff.IfValue(next.Into, []byte(last.Run))
 		}
 	}
+
 	recordBatch, ownerBatch := new(leveldb.Batch), new(leveldb.Batch)
 	recordBatch.Put(next.Into, encoded)
 	hasNewOwner := last == nil || last.Promoted || last.Run != next.Run
@@ -157,15 +161,19 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 	} else if hasNewOwner {
 		ownerBatch.Put(next.Into, []byte(next.Run))
 	}
+
 	db := c.db
 	if lowPriority {
 		db = db.InBackground()
 	}
+
 	return retryUnknownOutcome(ctx, func() error {
-		_, err := db.WriteIf(ctx, data, c.records().Also(recordBatch, recordUnchanged), c.db.Owners().Also(ownerBatch, ownerUnchanged))
+		_, err := db.WriteIf(ctx, data,
+			c.records().Also(recordBatch, recordUnchanged), c.db.Owners().Also(ownerBatch, ownerUnchanged))
 		if !errors.Is(err, skiff.ErrConflict) && !errors.Is(err, skiff.ErrNoSpace) {
 			return err
 		}
+
 		current, readErr := c.load(ctx, next.Into)
 		if readErr == nil && bytes.Equal(current.stored, encoded) { // an earlier attempt was applied
 			return nil
@@ -183,6 +191,7 @@ func (c cluster) promote(ctx context.Context, last *record) error {
 	if last.Promoted {
 		return nil
 	}
+
 	next := *last
 	next.Promoted = true
 	return c.save(ctx, new(leveldb.Batch), last, &next, false /* lowPriority */)
@@ -194,8 +203,10 @@ func (c cluster) remove(ctx context.Context, last *record) error {
 	recordBatch, ownerBatch := new(leveldb.Batch), new(leveldb.Batch)
 	recordBatch.Delete(last.Into)
 	ownerBatch.Delete(last.Into)
+
 	return retryUnknownOutcome(ctx, func() error {
-		_, err := c.db.WriteIf(ctx, nil, c.records().Also(recordBatch, skiff.IfValue(last.Into, last.stored)), c.db.Owners().Also(ownerBatch))
+		_, err := c.db.WriteIf(ctx, nil,
+			c.records().Also(recordBatch, skiff.IfValue(last.Into, last.stored)), c.db.Owners().Also(ownerBatch))
 		return err
 	})
 }

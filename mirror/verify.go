@@ -36,6 +36,7 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 		return nil, err
 	}
 	defer targetSnapshot.Release()
+
 	r, err := targetSnapshot.record(o.Into) // the mirror's configuration and position
 	if err == nil && r.Copying {
 		err = ErrIncomplete
@@ -48,6 +49,7 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 	if err != nil {
 		return nil, err
 	}
+
 	source = source.WithConsistency(skiff.LinearizableReads)
 	s, err := source.WithContext(ctx).GetSnapshot()
 	if err != nil {
@@ -58,6 +60,7 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 	if err != nil {
 		return nil, err
 	}
+
 	report := &Report{}
 	if _, report.Version, err = splitCursor(cursor); err != nil {
 		return nil, err
@@ -65,13 +68,15 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 	changing, err := changedSince(ctx, source, &mapping, r.Cursor, report.Version)
 	switch {
 	case errors.Is(err, skiff.ErrCursor):
-		return nil, fmt.Errorf("%w: the copy is of %s, and the source is at %s", ErrRestored, r.Cursor, cursor) // omit err, which would blame the caller
+		// omit err, which would blame the caller
+		return nil, fmt.Errorf("%w: the copy is of %s, and the source is at %s", ErrRestored, r.Cursor, cursor)
 	case errors.Is(err, skiff.ErrCompacted):
 		return nil, fmt.Errorf("the copy is older than the source's history; run the mirror, and verify again: %w", err)
 	case err != nil:
 		return nil, err
 	}
 	report.Changing = int64(len(changing))
+
 	c := comparison{mapping: &mapping, source: snapshot{s}, target: targetSnapshot}
 	err = c.eachDifference(ctx, func(op operation) error {
 		switch {
@@ -87,13 +92,16 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 		}
 		return nil
 	})
+
 	report.Keys = c.targetKeys
 	return report, err
 }
 
 // changedSince returns the target keys for all source changes after a cursor, up to and including a
 // version.
-func changedSince(ctx context.Context, source *skiff.DB, mapping *keyMapping, after skiff.Cursor, upTo uint64) (map[string]bool, error) {
+func changedSince(
+	ctx context.Context, source *skiff.DB, mapping *keyMapping, after skiff.Cursor, upTo uint64,
+) (map[string]bool, error) {
 	changed := map[string]bool{}
 	options := []skiff.WatchOption{skiff.After(after), skiff.ProgressEvery(100 * time.Millisecond)}
 	for commit, err := range source.Watch(ctx, mapping.sourceRange(), options...) {
@@ -103,6 +111,7 @@ func changedSince(ctx context.Context, source *skiff.DB, mapping *keyMapping, af
 		if commit.Version > upTo {
 			break
 		}
+
 		for _, ch := range commit.Changes {
 			if key := mapping.targetKey(ch.Key); key != nil {
 				changed[string(key)] = true
