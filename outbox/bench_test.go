@@ -34,20 +34,27 @@ const benchWriters = 64
 func BenchmarkPut(b *testing.B) {
 	event := make([]byte, 256)
 	b.Run("outbox", func(b *testing.B) {
-		box, err := Open(benchDir(b), func(context.Context) (*skiff.DB, error) { return nil, errOffline }, Options{MaxBytes: 1 << 40})
+		box, err := Open(benchDir(b), func(context.Context) (*skiff.DB, error) {
+			return nil, errOffline
+		}, Options{MaxBytes: 1 << 40})
 		if err != nil {
 			b.Fatal(err)
 		}
 		defer box.Close()
+
 		callers(b, func(int) error { _, err := box.Put(b.Context(), event); return err })
 	})
+
 	b.Run("goleveldb", func(b *testing.B) {
 		db, err := leveldb.OpenFile(benchDir(b), nil)
 		if err != nil {
 			b.Fatal(err)
 		}
 		defer db.Close()
-		callers(b, func(i int) error { return db.Put(numberedKey("", uint64(i)), event, &opt.WriteOptions{Sync: true}) })
+
+		callers(b, func(i int) error {
+			return db.Put(numberedKey("", uint64(i)), event, &opt.WriteOptions{Sync: true})
+		})
 	})
 }
 
@@ -55,6 +62,7 @@ func BenchmarkPut(b *testing.B) {
 func callers(b *testing.B, do func(i int) error) {
 	b.Helper()
 	b.ResetTimer()
+
 	errs := make(chan error, benchWriters)
 	for w := range benchWriters {
 		go func() {
@@ -65,11 +73,13 @@ func callers(b *testing.B, do func(i int) error) {
 			errs <- err
 		}()
 	}
+
 	for range benchWriters {
 		if err := <-errs; err != nil {
 			b.Error(err)
 		}
 	}
+
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "events/s")
 }
 
@@ -84,11 +94,13 @@ func benchCluster(b *testing.B) *skiff.DB {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	b.Cleanup(func() {
 		if err := node.Stop(context.Background()); err != nil {
 			b.Error(err)
 		}
 	})
+
 	return node.DB()
 }
 
@@ -112,11 +124,13 @@ func BenchmarkDelivery(b *testing.B) {
 			b.Fatal(err)
 		}
 		defer box.Close()
+
 		for events := range slices.Chunk(slices.Repeat([][]byte{event}, b.N), 1000) {
 			if _, err := box.PutAll(b.Context(), events...); err != nil {
 				b.Fatal(err)
 			}
 		}
+
 		b.ResetTimer()
 		close(line)
 		if err := box.Flush(b.Context()); err != nil {
@@ -124,10 +138,12 @@ func BenchmarkDelivery(b *testing.B) {
 		}
 		b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "events/s")
 	})
+
 	b.Run("batches", func(b *testing.B) {
 		db := benchCluster(b)
 		var batch leveldb.Batch
 		part, begun := newPartName(), time.Now()
+
 		b.ResetTimer()
 		for i := range b.N {
 			batch.Put(eventKey(nil, begun.Add(time.Duration(i)), part), event)

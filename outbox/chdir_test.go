@@ -20,6 +20,7 @@ func TestReopenAfterChdir(t *testing.T) {
 		require.NoError(t, err)
 		_, err = b.Put(t.Context(), []byte("before"))
 		require.NoError(t, err)
+
 		t.Chdir(t.TempDir())
 		_ = b.spool.withDB(func(*leveldb.DB) error { return syscall.EIO })
 		_, err = b.Put(t.Context(), []byte("after"))

@@ -42,6 +42,7 @@ func (d *delivery) isFarAhead(ctx context.Context, t time.Time) (now time.Time, 
 	if t.Before(d.spool.clock().Add(maxAhead)) {
 		return now, false, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	// Learn the cluster's time from an empty write, because the latest write can be days old.
@@ -65,8 +66,12 @@ func (d *delivery) correctTime(ctx context.Context) (corrected bool, err error) 
 	if !ahead || err != nil {
 		return false, err
 	}
-	d.options.Logger.Warn("local clock was far ahead and has been corrected; readers may have gone past the timestamps of new events",
-		"outbox", d.spool.dir, "was", last, "is", now)
+
+	d.options.Logger.Warn(
+		"local clock was far ahead and has been corrected; readers may have gone past the timestamps of new events",
+
+		"outbox", d.spool.dir, "was", last, "is", now,
+	)
 	d.position, d.prefetched = nil, nil // the next step reads both again
 	if err := d.spool.resetTimestamps(now); err != nil {
 		return false, err
@@ -92,13 +97,16 @@ func (s *spool) lastTime() time.Time {
 func (s *spool) resetTimestamps(t time.Time) error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
+
 	s.mu.Lock()
 	totals := s.stored
 	s.mu.Unlock()
 	totals.Time = t.UnixNano()
+
 	if err := s.beginPart(totals.Last+1, string(s.options.Prefix)); err != nil {
 		return err
 	}
+
 	return s.withDB(func(db *leveldb.DB) error {
 		err := db.Put(storedKey, encodeCounters(totals), nil)
 		if err == nil {

@@ -54,13 +54,16 @@ func TestClockWasDecadesAhead(t *testing.T) {
 					setClock(b, time.Now().AddDate(40, 0, 0))
 					put(t, b, events...)
 					time.Sleep(2 * reportEvery)
+
 					if again {
 						closed(t, b)
 						b = p.open(o)
 					}
 					defer func() { closed(t, b) }()
+
 					setClock(b, time.Now())
 					time.Sleep(2 * reportEvery)
+
 					if !again || events != nil { // otherwise the wrong time was never stored
 						if !log.has("readers may have gone past") {
 							t.Error("the log lacks the warning that readers may have gone past")
@@ -70,6 +73,7 @@ func TestClockWasDecadesAhead(t *testing.T) {
 					if err != nil || len(all) != 1 || time.Since(all[0].Until).Abs() > 2*reportEvery {
 						t.Errorf("the outboxes are %+v, %v, want one with a current watermark", all, err)
 					}
+
 					if key := put(t, b, "c")[0]; !strings.HasPrefix(string(key), time.Now().UTC().Format("2006-")) {
 						t.Errorf("a new event has the key %s, want the current year", key)
 					}
@@ -89,10 +93,12 @@ func TestClockStartsIn1970(t *testing.T) {
 		key := put(t, b, "a")[0]
 		flushed(t, b)
 		closed(t, b)
+
 		b = p.open(Options{})
 		defer closed(t, b)
 		setClock(b, time.Unix(0, 0))
 		time.Sleep(2 * reportEvery)
+
 		if next := put(t, b, "b")[0]; bytes.Compare(next, key) <= 0 {
 			t.Errorf("got key %s, want one after %s", next, key)
 		}
@@ -107,14 +113,17 @@ func TestClockStartsIn1970AfterQuietDays(t *testing.T) {
 		p.offline.Store(true)
 		b := p.open(Options{})
 		defer func() { closed(t, b) }()
+
 		require.NoError(t, c.Client().Put([]byte("k"), []byte("v"), nil))
 		c.SetClock(0, 2*maxAhead)
 		time.Sleep(2 * time.Minute) // until the cluster's time has caught up with the clock
 		setClock(b, time.Now().Add(2*maxAhead))
 		key := put(t, b, "a")[0]
+
 		setClock(b, time.Unix(0, 0))
 		p.offline.Store(false)
 		flushed(t, b)
+
 		if next := put(t, b, "b")[0]; bytes.Compare(next, key) <= 0 {
 			t.Errorf("got key %s, want one after %s", next, key)
 		}

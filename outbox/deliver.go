@@ -40,6 +40,7 @@ func (b *Outbox) deliver(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		b.recordAttempt(err)
 		if retryPolicy.Pause(ctx, retries, nil) != nil {
 			return
@@ -52,11 +53,13 @@ func (b *Outbox) deliver(ctx context.Context) {
 func (b *Outbox) recordAttempt(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	before := b.lastErr
 	b.lastErr = err
 	b.attemptStart = time.Now()
 	close(b.changed)
 	b.changed = make(chan struct{})
+
 	switch {
 	case err != nil && (before == nil || before.Error() != err.Error()):
 		b.options.Logger.Warn("event delivery is stalled; retrying", "outbox", b.spool.dir, "err", err)
@@ -74,9 +77,11 @@ func (b *Outbox) connectAndDeliver(ctx context.Context, onSuccess func()) (err e
 	}
 	defer func() { _ = db.Close() }()                // keep the original error
 	db = db.WithConsistency(skiff.LinearizableReads) // a stale position looks like a clone's
+
 	if err := checkLeader(ctx, db); err != nil {
 		return err
 	}
+
 	d := &delivery{Outbox: b, db: db}
 	// Clean up first: expired positions (the cluster's records of delivery progress), timestamps
 	// from a wrong clock, and the position of an earlier Open that had no events.
@@ -91,6 +96,7 @@ func (b *Outbox) connectAndDeliver(ctx context.Context, onSuccess func()) (err e
 	if err := d.closeReplacedPosition(ctx); err != nil && !errors.Is(err, skiff.ErrDenied) {
 		return err
 	}
+
 	for {
 		if err := d.step(ctx); err != nil {
 			return err
@@ -169,6 +175,7 @@ func (d *delivery) step(ctx context.Context) error {
 	if oldest, complete := d.spool.firstPart(); complete {
 		return d.finishPart(ctx, oldest)
 	}
+
 	watermark := d.spool.watermark() // events that are not yet on disk have no earlier timestamp
 	next := d.nextBatch()
 	events := next.events
@@ -179,12 +186,14 @@ func (d *delivery) step(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if len(events) == 0 {
 		return d.reportOrWait(ctx, watermark)
 	}
 	if d.isCloned(events) {
 		return d.forkPart()
 	}
+
 	undelivered := events
 	for len(undelivered) > 0 && undelivered[0].number <= d.position.Last {
 		undelivered = undelivered[1:]
@@ -193,13 +202,16 @@ func (d *delivery) step(ctx context.Context) error {
 		d.toDrop = events
 		return d.dropDelivered()
 	}
+
 	return d.writeAndPrefetch(ctx, events, undelivered, watermark)
 }
 
 // writeAndPrefetch writes undelivered, which is a suffix of events, to the cluster. To overlap disk
 // and network, it meanwhile drops the previous batch from the spool and reads the next. watermark
 // is a lower bound for the timestamps of events that are not yet in the spool.
-func (d *delivery) writeAndPrefetch(ctx context.Context, events, undelivered []spooledEvent, watermark time.Time) error {
+func (d *delivery) writeAndPrefetch(
+	ctx context.Context, events, undelivered []spooledEvent, watermark time.Time,
+) error {
 	var prefetched batch
 	var reading sync.WaitGroup
 	maxEvents := d.batchLimit
@@ -209,11 +221,13 @@ func (d *delivery) writeAndPrefetch(ctx context.Context, events, undelivered []s
 			prefetched = d.readBatch(events[len(events)-1].number, maxEvents)
 		}
 	})
+
 	delivered, err := d.writeEvents(ctx, undelivered, watermark)
 	reading.Wait()
 	if !delivered {
 		return err // nil if the next step should simply try again
 	}
+
 	d.toDrop = events
 	if prefetched.err != nil {
 		return prefetched.err
@@ -239,11 +253,14 @@ func (d *delivery) loadPosition(ctx context.Context, eventPart part) error {
 // delivered. It returns false without an error if the step must be retried, with a reloaded
 // position or a smaller batch. watermark is a lower bound for the timestamps of events that are not
 // yet in the spool.
-func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, watermark time.Time) (delivered bool, err error) {
+func (d *delivery) writeEvents(
+	ctx context.Context, events []spooledEvent, watermark time.Time,
+) (delivered bool, err error) {
 	var b leveldb.Batch
 	for _, e := range events {
 		b.Put(e.key, e.event)
 	}
+
 	last := events[len(events)-1]
 	next := position{
 		Last:     last.number,
@@ -256,13 +273,16 @@ func (d *delivery) writeEvents(ctx context.Context, events []spooledEvent, water
 	if next.Pending == 0 && watermark.After(next.Until) {
 		next.Until = watermark // nothing is pending, so all events before watermark are delivered
 	}
+
 	db := d.db
 	if isBacklog := d.catchUp.Includes(time.Unix(0, events[0].time)); isBacklog {
 		db = db.InBackground()
 	}
+
 	d.sentKeys[string(last.key)] = true // lets isCloned recognize this write if its reply is lost
 	d.reportedAt = time.Now()
 	err = next.write(ctx, db, d.part.positionKey(), &b)
+
 	switch {
 	case err == nil:
 		d.position = &next
@@ -291,10 +311,12 @@ func (d *delivery) reportOrWait(ctx context.Context, watermark time.Time) error 
 	if time.Since(d.reportedAt) >= reportEvery || !d.position.exists() {
 		return d.reportIdle(ctx, watermark)
 	}
+
 	timer := time.NewTimer(reportEvery - time.Since(d.reportedAt))
 	defer timer.Stop()
 	d.setAttemptStart(time.Time{}) // idle: Status must not count the wait as a slow attempt
 	defer func() { d.setAttemptStart(time.Now()) }()
+
 	select {
 	case <-d.spool.pendingSignal():
 	case <-timer.C:
@@ -311,16 +333,19 @@ func (d *delivery) reportIdle(ctx context.Context, watermark time.Time) error {
 	if corrected, err := d.correctTime(ctx); corrected || err != nil {
 		return err // after a correction, watermark is wrong; the next step takes a new one
 	}
+
 	d.reportedAt = time.Now()
 	if !next.exists() { // note the new position on disk first, so that a later Open can remove it
 		if err := d.spool.rememberIdlePart(d.part); err != nil {
 			return err
 		}
 	}
+
 	next.Until = watermark
 	next.Reported = watermark
 	next.Pending = 0
 	next.Done = false
+
 	err := next.write(ctx, d.db.InBackground(), d.part.positionKey(), nil)
 	d.position = nil // the next step reads it again
 	if errors.Is(err, skiff.ErrConflict) {
@@ -337,10 +362,12 @@ func (d *delivery) closeReplacedPosition(ctx context.Context) error {
 	if err != nil || key == nil {
 		return err
 	}
+
 	p, err := readPosition(ctx, d.db, key)
 	if err != nil || !p.exists() || p.hasEvents() {
 		return err
 	}
+
 	if err = d.closePosition(ctx, key, p); errors.Is(err, skiff.ErrConflict) {
 		return nil // a clone of this machine uses it
 	}
@@ -353,6 +380,7 @@ func (d *delivery) finishPart(ctx context.Context, finished part) error {
 	if err := d.loadPosition(ctx, finished); err != nil {
 		return err
 	}
+
 	if d.position.exists() && !d.position.Done {
 		err := d.closePosition(ctx, finished.positionKey(), *d.position)
 		if errors.Is(err, skiff.ErrConflict) {
@@ -362,6 +390,7 @@ func (d *delivery) finishPart(ctx context.Context, finished part) error {
 			return err
 		}
 	}
+
 	d.position = nil
 	return d.spool.removeFirstPart()
 }
@@ -377,6 +406,7 @@ func (d *delivery) closePosition(ctx context.Context, key []byte, p position) er
 	if err != nil {
 		return err
 	}
+
 	var positions leveldb.Batch
 	if p.hasEvents() { // keep it: a copy of the directory may still hold these events
 		closed := p
@@ -387,6 +417,7 @@ func (d *delivery) closePosition(ctx context.Context, key []byte, p position) er
 	} else {
 		positions.Delete(key)
 	}
+
 	if !next.exists() {
 		initial := position{Until: p.Until, Reported: now, Pending: d.spool.pending()}
 		_, ahead, err := d.isFarAhead(ctx, p.Until)
@@ -398,6 +429,7 @@ func (d *delivery) closePosition(ctx context.Context, key []byte, p position) er
 		}
 		positions.Put(nextPart.positionKey(), initial.encode())
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	_, err = d.db.Extension(positionExtension).InBackground().WriteIf(ctx, &positions,
@@ -405,6 +437,7 @@ func (d *delivery) closePosition(ctx context.Context, key []byte, p position) er
 	if err != nil {
 		return err
 	}
+
 	return d.spool.rememberIdlePart(nextPart)
 }
 
@@ -415,6 +448,7 @@ func (d *delivery) isCloned(events []spooledEvent) bool {
 	if d.position.hasEvents() && d.spool.isLastPart(d.part) && !d.sentKeys[string(d.position.Key)] {
 		return true // the position has a key that this process never sent
 	}
+
 	for _, e := range events {
 		if e.number == d.position.Last {
 			return !bytes.Equal(e.key, d.position.Key)
@@ -428,6 +462,7 @@ func (d *delivery) isCloned(events []spooledEvent) bool {
 func (d *delivery) forkPart() error {
 	d.options.Logger.Warn("outbox was cloned while running; events that both machines hold may be delivered twice",
 		"outbox", d.spool.dir, "name", d.part.name)
+
 	d.position, d.prefetched = nil, nil
 	if err := d.dropDelivered(); err != nil {
 		return err

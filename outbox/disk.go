@@ -42,13 +42,18 @@ func (s *spool) open() error {
 	if err != nil {
 		return err
 	}
+
 	// Events are read once and in order, soon after they were written.
 	db, err := storage.OpenDB(files, s.dir, &opt.Options{
-		BlockCacheCapacity: 1 << 20, BlockSize: 32 << 10, WriteBuffer: groupBytes, DisableBufferPool: true,
+		BlockCacheCapacity: 1 << 20,
+		BlockSize:          32 << 10,
+		WriteBuffer:        groupBytes,
+		DisableBufferPool:  true,
 	})
 	if err != nil {
 		return errors.Join(err, files.Close())
 	}
+
 	s.db, s.dbFiles = db, files
 	datadir.KeepOwner(s.dir) // the process may drop root before it reopens the database
 	return nil
@@ -58,11 +63,13 @@ func (s *spool) open() error {
 func (s *spool) closeDB() error {
 	s.compaction.Wait()
 	_ = s.reopen() // removes events whose Put has failed
+
 	s.dbMu.Lock()
 	defer s.dbMu.Unlock()
 	if s.db == nil {
 		return nil
 	}
+
 	err := errors.Join(s.db.Close(), s.dbFiles.Close())
 	s.db = nil
 	datadir.KeepOwner(s.dir) // after a run as root, give the new files to the directory's owner
@@ -97,6 +104,7 @@ func (s *spool) withDB(do func(*leveldb.DB) error) error {
 		}
 		s.dbMu.RLock()
 	}
+
 	db := s.db
 	err := leveldb.ErrClosed
 	if db != nil {
@@ -106,6 +114,7 @@ func (s *spool) withDB(do func(*leveldb.DB) error) error {
 	if err == nil {
 		return nil
 	}
+
 	s.dbMu.Lock()
 	defer s.dbMu.Unlock()
 	if s.db == db && db != nil { // no other goroutine has closed it meanwhile
@@ -130,15 +139,18 @@ func (s *spool) reopen() error {
 	if s.db != nil {
 		return nil
 	}
+
 	if err := s.open(); err != nil {
 		return fmt.Errorf("outbox %s: %w", s.dir, err)
 	}
+
 	s.mu.Lock()
 	hasParts := len(s.parts) > 0
 	s.mu.Unlock()
 	if !hasParts {
 		return nil // creation failed; writing keys without a part would make checkEmpty refuse it
 	}
+
 	if err := s.reconcile(); err != nil {
 		_ = errors.Join(s.db.Close(), s.dbFiles.Close())
 		s.db = nil
@@ -152,9 +164,13 @@ func (s *spool) reopen() error {
 // caller holds s.dbMu exclusively, which keeps other writers out.
 func (s *spool) reconcile() error {
 	var storedOnDisk, droppedOnDisk counters
-	if err := errors.Join(getJSON(s.db, storedKey, &storedOnDisk), getJSON(s.db, droppedKey, &droppedOnDisk)); err != nil {
+	if err := errors.Join(
+		getJSON(s.db, storedKey, &storedOnDisk),
+		getJSON(s.db, droppedKey, &droppedOnDisk),
+	); err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	parts := s.parts
 	stored := s.stored
@@ -166,12 +182,14 @@ func (s *spool) reconcile() error {
 	if storedOnDisk.Last < stored.Last { // acknowledged events are missing
 		return errOtherDisk
 	}
+
 	var b leveldb.Batch
 	for _, p := range parts {
 		b.Put(numberedKey(partPrefix, p.first), p.encode())
 	}
 	b.Put(storedKey, encodeCounters(stored))
 	b.Put(droppedKey, encodeCounters(dropped))
+
 	it := s.db.NewIterator(util.BytesPrefix([]byte(eventPrefix)), nil)
 	defer it.Release()
 	lastDroppedKey := numberedKey(eventPrefix, dropped.Last)
@@ -181,6 +199,7 @@ func (s *spool) reconcile() error {
 	for ok := it.Seek(numberedKey(eventPrefix, stored.Last+1)); ok; ok = it.Next() {
 		b.Delete(it.Key()) // an event whose Put has failed
 	}
+
 	err := it.Error()
 	if err == nil {
 		err = s.db.Write(&b, &opt.WriteOptions{Sync: true})

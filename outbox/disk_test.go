@@ -27,20 +27,25 @@ func TestFull(t *testing.T) {
 		p.offline.Store(true)
 		b := p.open(Options{MaxBytes: 203, MaxEvent: 2})
 		put(t, b, "ab")
+
 		if _, err := b.Put(t.Context(), []byte("cd")); !errors.Is(err, ErrFull) {
 			t.Errorf("a full outbox: got %v, want ErrFull", err)
 		}
 		if _, err := b.Put(t.Context(), []byte("efg")); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("a large event: got %v, want ErrTooLarge", err)
 		}
-		if keys, err := b.PutAll(t.Context(), []byte("j"), []byte("kl"), nil); len(keys) != 1 || !errors.Is(err, ErrFull) {
+		if keys, err := b.PutAll(t.Context(), []byte("j"), []byte("kl"), nil); len(keys) != 1 ||
+			!errors.Is(err, ErrFull) {
 			t.Errorf("several events: got %q, %v, want one key and ErrFull", keys, err)
 		}
+
 		p.offline.Store(false)
 		flushed(t, b)
-		if keys, err := b.PutAll(t.Context(), []byte("m"), []byte("nop"), nil); len(keys) != 1 || !errors.Is(err, ErrTooLarge) {
+		if keys, err := b.PutAll(t.Context(), []byte("m"), []byte("nop"), nil); len(keys) != 1 ||
+			!errors.Is(err, ErrTooLarge) {
 			t.Errorf("several events, and one is large: got %q, %v, want one key and ErrTooLarge", keys, err)
 		}
+
 		p.disk.Fill()
 		if keys, err := b.PutAll(t.Context(), []byte("q"), []byte("r")); len(keys) != 0 || err == nil {
 			t.Errorf("several events on a full disk: got %q, %v, want no keys and an error", keys, err)
@@ -48,6 +53,7 @@ func TestFull(t *testing.T) {
 		if _, err := b.Put(t.Context(), []byte("h")); err == nil || errors.Is(err, ErrFull) {
 			t.Errorf("a full disk: got %v, want an error other than ErrFull", err)
 		}
+
 		p.disk.Free()
 		put(t, b, "i")
 		p.offline.Store(false)
@@ -55,6 +61,7 @@ func TestFull(t *testing.T) {
 		if got := arrived(t, c.Client(), ""); got != "ab j m i" {
 			t.Errorf("got events %s, want 'ab j m i'", got)
 		}
+
 		closed(t, b)
 	})
 }
@@ -67,11 +74,13 @@ func TestKeepsDiskReserve(t *testing.T) {
 		room := int64(diskReserve)
 		b.spool.freeSpace = func(string) (int64, bool) { return room, true }
 		put(t, b, "a")
+
 		room--
 		if _, err := b.Put(t.Context(), []byte("b")); !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("a disk that is almost full: got %v, want syscall.ENOSPC", err)
 		}
 		flushed(t, b)
+
 		room++
 		put(t, b, "c")
 		flushed(t, b)
@@ -94,15 +103,19 @@ func TestReclaimsDiskSpace(t *testing.T) {
 			_, _ = random.Read(event) // it never fails
 			put(t, b, string(event))
 		}
+
 		flushed(t, b)
 		closed(t, b)
+
 		b = p.open(Options{})
 		sizes, err := b.spool.db.SizeOf([]util.Range{{Limit: []byte{0xff}}})
 		if err != nil || sizes.Sum() > minCompactBytes {
 			t.Errorf("the tables have %d bytes, %v", sizes.Sum(), err)
 		}
+
 		closed(t, b)
-		time.Sleep(2 * time.Second) // a goleveldb goroutine exits a second after Close, and the fake clock stops with the test
+		// a goleveldb goroutine exits a second after Close, and the fake clock stops with the test
+		time.Sleep(2 * time.Second)
 	})
 }
 
@@ -116,6 +129,7 @@ func TestCrashes(t *testing.T) {
 		seed := rand.Uint64()
 		t.Logf("seed %d", seed)
 		rnd := rand.New(rand.NewPCG(seed, 0))
+
 		var all []string // in the order of the Puts
 		unsure := map[string]bool{}
 		opened := 0
@@ -131,6 +145,7 @@ func TestCrashes(t *testing.T) {
 				running = false
 				return p.files()
 			}, p.connect, Options{})
+
 			for err == nil {
 				event := fmt.Sprintf("%05d", n)
 				n++
@@ -143,9 +158,11 @@ func TestCrashes(t *testing.T) {
 				_ = b.Close() // the disk has crashed
 			}
 		}
+
 		p.offline.Store(false)
 		b := p.open(Options{})
 		flushed(t, b)
+
 		got := strings.Fields(arrived(t, c.Client(), ""))
 		t.Logf("opened %d times", opened)
 		for _, event := range all {
@@ -158,6 +175,7 @@ func TestCrashes(t *testing.T) {
 		if len(got) > 0 {
 			t.Errorf("duplicate or reordered events: %s", got)
 		}
+
 		closed(t, b)
 	})
 }
@@ -172,6 +190,7 @@ func TestAnotherDisk(t *testing.T) {
 		empty := p.disk.Copy()
 		b := p.open(Options{})
 		put(t, b, "a", "b")
+
 		first := p.disk.Copy()
 		p.disk.PutBack(empty)
 		for range 2 {
@@ -182,6 +201,7 @@ func TestAnotherDisk(t *testing.T) {
 		if b.Pending() != 2 {
 			t.Errorf("got %d pending events, want 2", b.Pending())
 		}
+
 		p.disk.PutBack(first)
 		p.offline.Store(false)
 		put(t, b, "d")
@@ -200,16 +220,20 @@ func TestFailedPut(t *testing.T) {
 		p.offline.Store(true)
 		b := p.open(Options{})
 		put(t, b, "a")
+
 		p.disk.Fail(simdisk.Sync, syscall.EIO)
 		if _, err := b.Put(t.Context(), []byte("b")); !errors.Is(err, syscall.EIO) {
 			t.Errorf("a failing disk: got %v, want syscall.EIO", err)
 		}
+
 		p.disk.Fail(simdisk.Sync, nil)
 		closed(t, b)
+
 		p.offline.Store(false)
 		b = p.open(Options{})
 		put(t, b, "b")
 		flushed(t, b)
+
 		if got := arrived(t, c.Client(), ""); got != "a b" {
 			t.Errorf("got events %s, want 'a b'", got)
 		}
@@ -230,17 +254,20 @@ func TestCanceledPut(t *testing.T) {
 			first <- err
 		}()
 		time.Sleep(time.Second)
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		buffer := []byte("one")
 		if _, err := b.Put(ctx, buffer); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a slow disk: got %v, want context.DeadlineExceeded", err)
 		}
+
 		copy(buffer, "two")
 		p.disk.Slow(0)
 		require.NoError(t, <-first)
 		put(t, b, string(buffer))
 		flushed(t, b)
+
 		if got := arrived(t, c.Client(), ""); got != "first two" {
 			t.Errorf("got events %s, want 'first two'", got)
 		}
@@ -279,6 +306,7 @@ func TestDeliveredEventsReappear(t *testing.T) {
 				keys = put(t, b, "c")
 				flushed(t, b)
 				closed(t, b)
+
 				if got := arrived(t, c.Client(), ""); got != "c" {
 					t.Fatalf("after a crash at operation %d with seed %d, the cluster has %s, want 'c'", 1+n, seed, got)
 				}
@@ -297,13 +325,17 @@ func TestRemovalWithAnError(t *testing.T) {
 		b := p.open(Options{})
 		defer closed(t, b)
 		put(t, b, "a", "b")
+
 		var removal leveldb.Batch
 		removal.Delete(numberedKey(eventPrefix, 1))
 		removal.Delete(numberedKey(eventPrefix, 2))
 		removal.Put(droppedKey, encodeCounters(counters{Last: 2, Count: 2, Bytes: 2}))
-		if err := b.spool.withDB(func(db *leveldb.DB) error { return errors.Join(db.Write(&removal, nil), syscall.EIO) }); !errors.Is(err, syscall.EIO) {
+		if err := b.spool.withDB(func(db *leveldb.DB) error {
+			return errors.Join(db.Write(&removal, nil), syscall.EIO)
+		}); !errors.Is(err, syscall.EIO) {
 			t.Fatal(err)
 		}
+
 		p.offline.Store(false)
 		flushed(t, b)
 		if s := b.Status(); s.Pending != 0 || s.Bytes != 0 {

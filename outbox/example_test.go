@@ -17,6 +17,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer box.Close()
+
 	key, err := box.Put(context.Background(), []byte(`{"id": 3, "price": 4}`))
 	if err != nil {
 		log.Fatal(err)

@@ -36,10 +36,12 @@ func TestOutboxesUnderFaults(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithSeed(seed), skifftest.WithOptions(faults.TinyTables))
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
+
 		r := &reader{t: t, db: c.Client(), seen: map[string]int{}, all: map[string]bool{}, begun: make(chan struct{})}
 		var reading, running sync.WaitGroup
 		reading.Go(func() { r.read(ctx) })
 		<-r.begun
+
 		machines := make([]*shaken, 4)
 		working, end := context.WithTimeout(t.Context(), duration)
 		defer end()
@@ -49,10 +51,12 @@ func TestOutboxesUnderFaults(t *testing.T) {
 			machines[i] = m
 			running.Go(func() { m.run(working) })
 		}
+
 		for round := seed; working.Err() == nil && !t.Failed(); round++ {
 			faults.Shake(t, c, round, min(20*time.Second, duration))
 		}
 		running.Wait()
+
 		for _, m := range machines {
 			m.settle()
 		}
@@ -60,9 +64,11 @@ func TestOutboxesUnderFaults(t *testing.T) {
 		for _, m := range machines {
 			m.check(r)
 		}
+
 		stop()
 		reading.Wait()
-		t.Logf("%d events, %d starts of a machine, %d put back, %d copied", r.count, total(machines, 0), total(machines, 1), total(machines, 2))
+		t.Logf("%d events, %d starts of a machine, %d put back, %d copied",
+			r.count, total(machines, 0), total(machines, 1), total(machines, 2))
 	})
 }
 
@@ -87,13 +93,15 @@ type reader struct {
 func (r *reader) read(ctx context.Context) {
 	begin := sync.OnceFunc(func() { close(r.begun) })
 	for cursor := skiff.Cursor(""); ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
-		for c, err := range r.db.Watch(ctx, util.BytesPrefix([]byte("events/")), skiff.After(cursor), skiff.WithState(), skiff.ProgressEvery(100*time.Millisecond)) {
+		for c, err := range r.db.Watch(ctx, util.BytesPrefix([]byte("events/")),
+			skiff.After(cursor), skiff.WithState(), skiff.ProgressEvery(100*time.Millisecond)) {
 			if errors.Is(err, skiff.ErrCompacted) { // happens if all nodes have lost their disks, one after the other
 				cursor = ""
 			}
 			if err != nil {
 				break
 			}
+
 			cursor = c.Cursor
 			begin()
 			for _, change := range c.Changes {
@@ -117,11 +125,13 @@ func (r *reader) has(event string) bool {
 func (r *reader) see(event string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	name, number, _ := strings.Cut(event, "/")
 	n, _ := strconv.Atoi(number)
 	if last := r.seen[name]; n <= last {
 		r.t.Errorf("event %s comes after number %d", event, last)
 	}
+
 	r.seen[name], r.all[event] = n, true
 	r.count++
 }
@@ -146,6 +156,7 @@ func (m *shaken) log(what string) { m.story = append(m.story, fmt.Sprint(m.last,
 func (m *shaken) run(ctx context.Context) {
 	m.sure = map[int]bool{}
 	defer m.copies.Wait()
+
 	for ctx.Err() == nil && !m.t.Failed() {
 		m.offline.Store(m.rnd.IntN(2) == 0)
 		switch m.rnd.IntN(10) {
@@ -167,6 +178,7 @@ func (m *shaken) run(ctx context.Context) {
 			m.offline.Store(false) // so that both deliver the pending events
 			m.beginCopy(ctx)
 		}
+
 		m.disk.CrashAfter(1 + m.rnd.IntN(500))
 		m.process(ctx)
 		m.mishaps[0]++
@@ -187,6 +199,7 @@ func (m *shaken) process(ctx context.Context) {
 		time.Sleep(time.Millisecond)
 		return
 	}
+
 	m.log("begun")
 	for failures := 0; ctx.Err() == nil && failures < 3; {
 		m.last++
@@ -196,6 +209,7 @@ func (m *shaken) process(ctx context.Context) {
 		} else {
 			m.sure[m.last] = true
 		}
+
 		switch m.rnd.IntN(200) {
 		case 0:
 			m.offline.Store(!m.offline.Load())
@@ -206,6 +220,7 @@ func (m *shaken) process(ctx context.Context) {
 		}
 		time.Sleep(time.Duration(m.rnd.IntN(20)) * time.Millisecond)
 	}
+
 	m.disk.Free()
 	err = b.Close() // the disk may have crashed
 	m.log(fmt.Sprint("ended: ", err))
@@ -216,16 +231,19 @@ func (m *shaken) process(ctx context.Context) {
 func (m *shaken) beginCopy(ctx context.Context) {
 	m.mishaps[2]++
 	m.log("a copy runs")
+
 	other := newPlace(m.t, m.cluster)
 	other.node = (m.node + 1) % 3
 	other.disk.PutBack(m.disk.Copy())
 	name, rnd := fmt.Sprintf("%s-copy%d", m.name, m.mishaps[2]), rand.New(rand.NewPCG(m.rnd.Uint64(), 0))
+
 	m.copies.Go(func() {
 		b, err := open("copy", other.files, other.connect, Options{Prefix: []byte("events/")})
 		if err != nil {
 			m.t.Error(err)
 			return
 		}
+
 		for i := range rnd.IntN(20) {
 			if _, err := b.Put(ctx, fmt.Appendf(nil, "%s/%d", name, i+1)); err != nil && ctx.Err() == nil {
 				m.t.Error(err)
@@ -270,6 +288,7 @@ func (m *shaken) check(r *reader) {
 			progressAt = time.Now()
 		}
 	}
+
 	if len(lost) == 0 {
 		return
 	}

@@ -111,6 +111,7 @@ func Open(dir string, connect func(context.Context) (*skiff.DB, error), o Option
 	if warning := datadir.Misplaced(dir); warning != nil && o.Logger != nil {
 		o.Logger.Warn("the outbox is not where its path points", "err", warning)
 	}
+
 	if dir != "" { // "" is the working directory, whose other files must keep their owners
 		dir = path
 	}
@@ -126,6 +127,7 @@ func dirFiles(dir string) (storage.Files, error) {
 	case !errors.Is(err, os.ErrNotExist):
 		return nil, err
 	}
+
 	files, err := storage.DirFiles(dir)
 	if errors.Is(err, syscall.EAGAIN) {
 		return nil, fmt.Errorf("%w: the outbox is open already", skiff.ErrInUse)
@@ -134,7 +136,9 @@ func dirFiles(dir string) (storage.Files, error) {
 }
 
 // open is [Open] with a replaceable file system, for tests.
-func open(dir string, openFiles func() (storage.Files, error), connect func(context.Context) (*skiff.DB, error), o Options) (*Outbox, error) {
+func open(
+	dir string, openFiles func() (storage.Files, error), connect func(context.Context) (*skiff.DB, error), o Options,
+) (*Outbox, error) {
 	if o.MaxBytes == 0 {
 		o.MaxBytes = 1 << 30
 	}
@@ -147,15 +151,24 @@ func open(dir string, openFiles func() (storage.Files, error), connect func(cont
 	if o.MaxBytes < 0 || o.MaxEvent < 0 {
 		return nil, errors.New("outbox: MaxBytes and MaxEvent must not be negative")
 	}
+
 	s, err := openSpool(dir, openFiles, o)
 	if err != nil {
 		return nil, fmt.Errorf("open outbox %s: %w", dir, err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	b := &Outbox{
-		options: s.options, connect: connect, spool: s, cancel: cancel,
-		catchUp: backlog.NewCatchUp(), batchLimit: batchEvents, sentKeys: map[string]bool{}, changed: make(chan struct{}),
+		options:    s.options,
+		connect:    connect,
+		spool:      s,
+		cancel:     cancel,
+		catchUp:    backlog.NewCatchUp(),
+		batchLimit: batchEvents,
+		sentKeys:   map[string]bool{},
+		changed:    make(chan struct{}),
 	}
+
 	b.running.Go(s.runWriter)
 	b.running.Go(func() { b.deliver(ctx) })
 	return b, nil
@@ -181,9 +194,11 @@ func (b *Outbox) Put(ctx context.Context, event []byte) (key []byte, err error) 
 func (b *Outbox) PutAll(ctx context.Context, events ...[]byte) (keys [][]byte, err error) {
 	var tooLargeErr error
 	if i := slices.IndexFunc(events, func(e []byte) bool { return len(e) > b.options.MaxEvent }); i >= 0 {
-		tooLargeErr = fmt.Errorf("%w: the event has %d bytes, and the limit is %d", ErrTooLarge, len(events[i]), b.options.MaxEvent)
+		tooLargeErr = fmt.Errorf("%w: the event has %d bytes, and the limit is %d",
+			ErrTooLarge, len(events[i]), b.options.MaxEvent)
 		events = events[:i]
 	}
+
 	if len(events) > 0 {
 		keys, err = b.spool.addEvents(ctx, events)
 	}
@@ -201,6 +216,7 @@ func (b *Outbox) Flush(ctx context.Context) error {
 		if b.spool.lastDelivered() >= last {
 			return nil
 		}
+
 		select {
 		case <-changed:
 		case <-b.spool.closed:

@@ -47,6 +47,7 @@ func (p *place) files() (storage.Files, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	root, err := volume.State()
 	var files storage.Files
 	if err == nil {
@@ -73,6 +74,7 @@ func (p *place) connect(context.Context) (*skiff.DB, error) {
 	if p.offline.Load() {
 		return nil, errOffline
 	}
+
 	members := p.cluster.Members()
 	if node := p.cluster.Node(members[p.node%len(members)]); node != nil {
 		return node.DB(), nil
@@ -93,6 +95,7 @@ func (p *place) clone(b *Outbox, other *place) *Outbox {
 	p.t.Helper()
 	other.disk.PutBack(p.disk.Copy())
 	same := other.open(Options{})
+
 	same.spool.mu.Lock()
 	defer same.spool.mu.Unlock()
 	same.spool.parts = slices.Clone(b.spool.parts)
@@ -152,21 +155,25 @@ func TestEventsArriveInOrder(t *testing.T) {
 		prefix := []byte("till/")
 		b := p.open(Options{Prefix: prefix})
 		clear(prefix) // the caller may reuse it
+
 		begun := time.Now()
 		keys := put(t, b, "a", "b", "c")
 		if s := b.Status(); s.Pending != 3 || s.Bytes != 3 || s.Oldest.Before(begun) {
 			t.Errorf("the status is %+v, want 3 recent pending events of 3 bytes in all", s)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if err := b.Flush(ctx); !errors.Is(err, errOffline) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("flush: %v", err)
 		}
+
 		closed(t, b)
 		b = p.open(Options{Prefix: []byte("till/")})
 		keys = append(keys, put(t, b, "d")...)
 		p.offline.Store(false)
 		flushed(t, b)
+
 		if got := arrived(t, c.Client(), "till/"); got != "a b c d" || !slices.IsSortedFunc(keys, bytes.Compare) {
 			t.Errorf("got events %s with keys %q, want a b c d in key order", got, keys)
 		}
@@ -177,10 +184,12 @@ func TestEventsArriveInOrder(t *testing.T) {
 		if bytes.Compare(keys[0], between.Start) < 0 || bytes.Compare(keys[3], between.Limit) >= 0 {
 			t.Errorf("%q is not between %q", keys, between)
 		}
+
 		all, err := List(t.Context(), c.Client())
 		if err != nil || len(all) != 1 || string(all[0].Prefix) != "till/" || all[0].Pending != 0 {
 			t.Errorf("the outboxes are %+v, %v, want only till/, with nothing pending", all, err)
 		}
+
 		closed(t, b)
 		if _, err := b.Put(t.Context(), nil); !errors.Is(err, ErrClosed) {
 			t.Errorf("put after close: got %v, want ErrClosed", err)
@@ -218,6 +227,7 @@ func TestCopiedAndRolledBack(t *testing.T) {
 		put(t, copied, "e")
 		flushed(t, b)
 		flushed(t, copied)
+
 		if got := arrived(t, c.Client(), ""); got != "b c d e" {
 			t.Errorf("got events %s, want 'b c d e'", got)
 		}
@@ -244,11 +254,13 @@ func TestCloneOfARunningMachine(t *testing.T) {
 		flushed(t, same)
 		p.offline.Store(false)
 		flushed(t, b)
+
 		got := strings.Fields(arrived(t, c.Client(), ""))
 		slices.Sort(got)
 		if fmt.Sprint(got) != "[a b c x y z]" {
 			t.Errorf("got events %s, want '[a b c x y z]'", got)
 		}
+
 		closed(t, b)
 		closed(t, same)
 	})
@@ -275,11 +287,13 @@ func TestClockGoesBack(t *testing.T) {
 			}
 			return all[0].Until
 		}
+
 		setClock(time.Hour)
 		complete := until()
 		if complete.Before(time.Now().Add(time.Hour / 2)) {
 			t.Fatalf("got watermark %v, want at least 30 minutes ahead", complete)
 		}
+
 		setClock(0)
 		if key := put(t, b, "a")[0]; bytes.Compare(key, Between(nil, complete, complete).Start) < 0 {
 			t.Errorf("the new key %s is before the watermark %v", key, complete)
@@ -303,6 +317,7 @@ func TestOtherDirectories(t *testing.T) {
 			}
 		}
 	}
+
 	dir := t.TempDir()
 	b, err := Open(dir, nobody, Options{})
 	require.NoError(t, err)
@@ -329,14 +344,19 @@ func TestDenied(t *testing.T) {
 		var log bytes.Buffer
 		open := func(prefix string) *Outbox {
 			connect := func(context.Context) (*skiff.DB, error) { return c.Node(0).DB().As("till"), nil }
-			b, err := open("here", till.files, connect, Options{Prefix: []byte(prefix), Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			b, err := open("here", till.files, connect, Options{
+				Prefix: []byte(prefix),
+				Logger: slog.New(slog.NewTextHandler(&log, nil)),
+			})
 			require.NoError(t, err)
 			return b
 		}
+
 		b := open("sales/")
 		put(t, b, "a")
 		flushed(t, b)
 		closed(t, b)
+
 		b = open("prices/")
 		put(t, b, "b")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -345,6 +365,7 @@ func TestDenied(t *testing.T) {
 			t.Errorf("flush: got %v, want ErrDenied", err)
 		}
 		closed(t, b)
+
 		if strings.Count(log.String(), "\n") != 1 {
 			t.Errorf("want one log line, got:\n%s", &log)
 		}
@@ -359,12 +380,14 @@ func TestClusterDoesNotAnswer(t *testing.T) {
 		}, Options{})
 		require.NoError(t, err)
 		defer closed(t, b)
+
 		put(t, b, "a")
 		flushed(t, b)
 		time.Sleep(30 * time.Second)
 		if s := b.Status(); s.Trouble != nil {
 			t.Errorf("without events: %v", s.Trouble)
 		}
+
 		c.Kill(0)
 		put(t, b, "b")
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
@@ -372,6 +395,7 @@ func TestClusterDoesNotAnswer(t *testing.T) {
 		if err := b.Flush(ctx); b.Status().Trouble == nil || !strings.Contains(err.Error(), "has not answered") {
 			t.Errorf("without the cluster: %+v, %v", b.Status(), err)
 		}
+
 		c.Restart(0)
 		flushed(t, b)
 		if s := b.Status(); s.Trouble != nil {
@@ -400,14 +424,17 @@ func TestRefusedEvent(t *testing.T) {
 			b := p.open(Options{Prefix: []byte(prefix)})
 			put(t, b, "before", refusal.event, "after")
 			p.offline.Store(false)
+
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			if err := b.Flush(ctx); !errors.Is(err, refusal.want) {
 				t.Errorf("%s flush: %v", prefix, err)
 			}
 			cancel()
-			if s := b.Status(); !errors.Is(s.Trouble, refusal.want) || strings.Contains(arrived(t, c.Client(), prefix), "after") {
+			if s := b.Status(); !errors.Is(s.Trouble, refusal.want) ||
+				strings.Contains(arrived(t, c.Client(), prefix), "after") {
 				t.Errorf("%s: got status %+v, want the refusal, and no later events delivered", prefix, s)
 			}
+
 			if prefix == "owned/" {
 				require.NoError(t, owners.Delete([]byte("owned/"), nil))
 				flushed(t, b)
@@ -441,10 +468,12 @@ func TestCloneWithManyEvents(t *testing.T) {
 		for i := range 6 {
 			put(t, same, fmt.Sprint("x", i, large))
 		}
+
 		p.offline.Store(false)
 		flushed(t, b)
 		clone.offline.Store(false)
 		flushed(t, same)
+
 		var got []string
 		for _, event := range strings.Fields(arrived(t, c.Client(), "")) {
 			got = append(got, event[:min(2, len(event))])
@@ -452,6 +481,7 @@ func TestCloneWithManyEvents(t *testing.T) {
 		if fmt.Sprint(got) != "[a b0 b1 b2 b3 x0 x1 x2 x3 x4 x5]" {
 			t.Errorf("got events %s, want '[a b0 b1 b2 b3 x0 x1 x2 x3 x4 x5]'", got)
 		}
+
 		closed(t, b)
 		closed(t, same)
 	})
@@ -465,11 +495,14 @@ func TestMissingEvents(t *testing.T) {
 		b := p.open(Options{})
 		defer closed(t, b)
 		put(t, b, "a", "b")
+
 		var lost leveldb.Batch
 		lost.Delete(numberedKey(eventPrefix, 1))
 		lost.Delete(numberedKey(eventPrefix, 2))
 		require.NoError(t, b.spool.withDB(func(db *leveldb.DB) error { return db.Write(&lost, nil) }))
-		if _, _, err := b.spool.read(0, 10, 1000); err == nil || !strings.Contains(err.Error(), "events 1 to 2 are missing") {
+
+		if _, _, err := b.spool.read(0, 10, 1000); err == nil ||
+			!strings.Contains(err.Error(), "events 1 to 2 are missing") {
 			t.Errorf("the error is %v, want an error with 'events 1 to 2 are missing'", err)
 		}
 	})
@@ -482,6 +515,7 @@ func TestBacklogIsLowPriority(t *testing.T) {
 		const write, batches = 10 * time.Millisecond, 20
 		c.SlowDisk(0, write)
 		p := newPlace(t, c)
+
 		deliver := func() time.Duration {
 			p.offline.Store(true)
 			b := p.open(Options{})
@@ -491,6 +525,7 @@ func TestBacklogIsLowPriority(t *testing.T) {
 			closed(t, b)
 			time.Sleep(time.Second) // let the clock pass the timestamps, which were incremented to be unique
 			p.offline.Store(false)
+
 			begun := time.Now()
 			b = p.open(Options{})
 			flushed(t, b)
@@ -498,7 +533,9 @@ func TestBacklogIsLowPriority(t *testing.T) {
 			closed(t, b)
 			return d
 		}
+
 		alone := deliver()
+
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		go func() {
@@ -507,9 +544,11 @@ func TestBacklogIsLowPriority(t *testing.T) {
 				_ = c.Client().WithContext(ctx).Put([]byte("other"), nil, nil)
 			}
 		}()
+
 		if d := deliver(); d < batches*5*write {
 			t.Errorf("the delivery took %v beside other writes and %v alone, want it throttled", d, alone)
 		}
+
 		cancel()
 		<-ended
 		time.Sleep(2 * time.Second) // goleveldb's pool of buffers lives for a second after Close

@@ -55,9 +55,12 @@ func (s *spool) beginPart(first uint64, prefix string) error {
 		if err := db.Put(numberedKey(partPrefix, first), p.encode(), nil); err != nil {
 			return err
 		}
+
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		i, found := slices.BinarySearchFunc(s.parts, first, func(p part, first uint64) int { return cmp.Compare(p.first, first) })
+		i, found := slices.BinarySearchFunc(s.parts, first, func(p part, first uint64) int {
+			return cmp.Compare(p.first, first)
+		})
 		if found {
 			s.parts[i] = p
 		} else {
@@ -108,7 +111,9 @@ func (s *spool) removeFirstPart() error {
 // may never get an event. The next Open replaces a part without events. The note then lets
 // closeReplacedPosition find and delete the leftover position.
 func (s *spool) rememberIdlePart(p part) error {
-	return s.withDB(func(db *leveldb.DB) error { return db.Put(idleKey, p.positionKey(), &opt.WriteOptions{Sync: true}) })
+	return s.withDB(func(db *leveldb.DB) error {
+		return db.Put(idleKey, p.positionKey(), &opt.WriteOptions{Sync: true})
+	})
 }
 
 // replacedPositionKey returns the cluster key of a position (a progress record) that may be left
@@ -121,6 +126,7 @@ func (s *spool) replacedPositionKey() (key []byte, err error) {
 		}
 		return err
 	})
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if slices.ContainsFunc(s.parts, func(p part) bool { return bytes.Equal(key, p.positionKey()) }) {

@@ -55,6 +55,7 @@ func (p *position) encode() []byte {
 func readPosition(ctx context.Context, db *skiff.DB, key []byte) (p position, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	text, version, err := db.Extension(positionExtension).GetVersioned(ctx, key)
 	switch {
 	case errors.Is(err, leveldb.ErrNotFound):
@@ -65,6 +66,7 @@ func readPosition(ctx context.Context, db *skiff.DB, key []byte) (p position, er
 	case err == nil:
 		err = json.Unmarshal(text, &p)
 	}
+
 	p.version = version
 	return p, err
 }
@@ -74,9 +76,11 @@ func readPosition(ctx context.Context, db *skiff.DB, key []byte) (p position, er
 func (p *position) write(ctx context.Context, db *skiff.DB, key []byte, events *leveldb.Batch) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	var positionBatch leveldb.Batch
 	positionBatch.Put(key, p.encode())
-	version, err := db.WriteIf(ctx, events, db.Extension(positionExtension).Also(&positionBatch, skiff.IfVersion(key, p.version)))
+	version, err := db.WriteIf(ctx, events,
+		db.Extension(positionExtension).Also(&positionBatch, skiff.IfVersion(key, p.version)))
 	if err == nil {
 		p.version = version
 	}
@@ -98,26 +102,32 @@ func removeOldPositions(ctx context.Context, db *skiff.DB, prefix []byte) error 
 	const maxChecked = 100
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	now, err := clusterTime(ctx, db)
 	if err != nil || now.IsZero() {
 		return err
 	}
+
 	positions := db.Extension(positionExtension).WithContext(ctx)
 	randomStart := part{prefix: string(prefix), name: newPartName()}.positionKey()
 	it := positions.NewIterator(&util.Range{Start: randomStart, Limit: util.BytesPrefix(prefix).Limit}, nil)
 	defer it.Release()
+
 	for range maxChecked {
 		var p position
 		if !it.Next() || json.Unmarshal(it.Value(), &p) != nil {
 			break
 		}
+
 		clockWasUnset := p.Reported.Before(firstRelease) // the position's age is then unknown
 		if now.Sub(p.Reported) < positionRetention || clockWasUnset {
 			continue
 		}
+
 		var b leveldb.Batch
 		b.Delete(it.Key())
-		_, err := positions.InBackground().WriteIf(ctx, &b, skiff.IfValue(slices.Clone(it.Key()), slices.Clone(it.Value())))
+		_, err := positions.InBackground().WriteIf(ctx, &b,
+			skiff.IfValue(slices.Clone(it.Key()), slices.Clone(it.Value())))
 		if err != nil && !errors.Is(err, skiff.ErrConflict) {
 			return err
 		}
@@ -163,6 +173,7 @@ func listUnder(ctx context.Context, db *skiff.DB, prefixes [][]byte) (all []Info
 			if !isPositionKey || json.Unmarshal(it.Value(), &p) != nil {
 				continue // any client with write permission can store other data here
 			}
+
 			if !p.Done { // otherwise the outbox now reports under a newer name
 				all = append(all, Info{
 					Prefix:   slices.Clone(key[:nameStart-1]),
@@ -173,6 +184,7 @@ func listUnder(ctx context.Context, db *skiff.DB, prefixes [][]byte) (all []Info
 				})
 			}
 		}
+
 		it.Release()
 		if err := it.Error(); err != nil {
 			return nil, err

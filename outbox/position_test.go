@@ -21,13 +21,18 @@ func TestOldPositions(t *testing.T) {
 		c.SetClock(0, time.Until(now))
 		c.Restart(0)
 		synctest.Wait() // timestamps stand still until the node has read its clock
+
 		for name, reported := range map[string]time.Time{
-			"zzzzzzzzzzzz2": now.Add(-positionRetention - time.Hour), "zzzzzzzzzzzz3": now.Add(-positionRetention + time.Hour), "zzzzzzzzzzzz4": time.Unix(0, 0),
+			"zzzzzzzzzzzz2": now.Add(-positionRetention - time.Hour),
+			"zzzzzzzzzzzz3": now.Add(-positionRetention + time.Hour),
+			"zzzzzzzzzzzz4": time.Unix(0, 0),
 		} { // removeOldPositions starts at a random name, which sorts before these
 			p := position{Last: 1, Reported: reported}
 			require.NoError(t, p.write(t.Context(), c.Client(), part{prefix: "till/", name: name}.positionKey(), nil))
 		}
+
 		require.NoError(t, removeOldPositions(t.Context(), c.Client(), []byte("till/")))
+
 		var left []string
 		all, err := List(t.Context(), c.Client())
 		for _, o := range all {
@@ -65,16 +70,19 @@ func TestStaysListed(t *testing.T) {
 		defer begin.Release()
 		cursor, err := begin.Cursor(t.Context())
 		require.NoError(t, err)
+
 		for _, events := range [][]string{{"a"}, {"b"}, nil, nil, {"c"}, nil} {
 			b := p.open(Options{})
 			put(t, b, events...)
 			time.Sleep(time.Second)
 			closed(t, b)
 		}
+
 		listed := map[string]bool{}
 		last, err := c.Client().NodeStats(t.Context())
 		require.NoError(t, err)
-		for commit, err := range c.Client().Extension(positionExtension).Watch(t.Context(), nil, skiff.After(cursor), skiff.ProgressEvery(0)) {
+		for commit, err := range c.Client().Extension(positionExtension).Watch(t.Context(), nil,
+			skiff.After(cursor), skiff.ProgressEvery(0)) {
 			require.NoError(t, err)
 			for _, change := range commit.Changes {
 				var p position
@@ -85,6 +93,7 @@ func TestStaysListed(t *testing.T) {
 					delete(listed, string(change.Key))
 				}
 			}
+
 			if len(commit.Changes) > 0 && len(listed) != 1 {
 				t.Errorf("at version %d, %d are listed", commit.Version, len(listed))
 			}
@@ -106,10 +115,12 @@ func TestPrefixChanges(t *testing.T) {
 			put(t, b, fmt.Sprint(i))
 			closed(t, b)
 		}
+
 		p.offline.Store(false)
 		b := p.open(Options{})
 		put(t, b, "3")
 		flushed(t, b)
+
 		if a, b := arrived(t, c.Client(), "a/"), arrived(t, c.Client(), "b/"); a != "0 1" || b != "2 3" {
 			t.Errorf("got %q in a/ and %q in b/, want '0 1' and '2 3'", a, b)
 		}

@@ -55,9 +55,11 @@ func (s *spool) addEvents(ctx context.Context, events [][]byte) ([][]byte, error
 		request.events = append(request.events, bytes.Clone(event)) // the caller may reuse its buffer once ctx is done
 		request.size += len(event)
 	}
+
 	if err := s.enqueue(request); err != nil {
 		return nil, err
 	}
+
 	select {
 	case <-request.done:
 		return request.keys, request.err
@@ -87,6 +89,7 @@ func (s *spool) runWriter() {
 		for group := s.takeGroup(); len(group) > 0; group = s.takeGroup() {
 			s.writeGroup(group)
 		}
+
 		s.queueMu.Lock()
 		drained := s.stopped && len(s.queued) == 0
 		s.queueMu.Unlock()
@@ -100,6 +103,7 @@ func (s *spool) runWriter() {
 func (s *spool) takeGroup() []*putRequest {
 	s.queueMu.Lock()
 	defer s.queueMu.Unlock()
+
 	n, size := 0, 0
 	for _, request := range s.queued {
 		size += request.size
@@ -108,6 +112,7 @@ func (s *spool) takeGroup() []*putRequest {
 		}
 		n++
 	}
+
 	group := s.queued[:n:n]
 	s.queued = s.queued[n:]
 	return group
@@ -118,6 +123,7 @@ func (s *spool) takeGroup() []*putRequest {
 func (s *spool) writeGroup(group []*putRequest) {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
+
 	s.mu.Lock()
 	totals := s.stored                       // becomes s.stored once the group is on disk
 	partName := s.parts[len(s.parts)-1].name // the random suffix of new keys
@@ -126,6 +132,7 @@ func (s *spool) writeGroup(group []*putRequest) {
 	s.writeStart = s.now() // keeps watermark from passing these events until they are stored
 	now := s.writeStart.UnixNano()
 	s.mu.Unlock()
+
 	var b leveldb.Batch
 	for _, request := range group {
 		for _, event := range request.events {
@@ -134,19 +141,23 @@ func (s *spool) writeGroup(group []*putRequest) {
 				request.err = fmt.Errorf("%w: %d bytes of events are pending", ErrFull, pendingBytes)
 				break
 			}
+
 			pendingBytes += size + eventOverhead
 			totals.Last++
 			totals.Count++
 			totals.Bytes += size
 			totals.Time = max(now, totals.Time+1) // keeps keys ordered if the clock goes back
+
 			key := eventKey(s.options.Prefix, time.Unix(0, totals.Time), partName)
 			request.keys = append(request.keys, key)
 			b.Put(numberedKey(eventPrefix, totals.Last), encodeEvent(totals.Time, key, event))
 		}
 	}
+
 	var err error
 	if free, known := s.freeSpace(s.dir); known && free < diskReserve {
-		err = fmt.Errorf("outbox %s: %w: the last %d MiB are reserved for delivering pending events", s.dir, syscall.ENOSPC, diskReserve>>20)
+		err = fmt.Errorf("outbox %s: %w: the last %d MiB are reserved for delivering pending events",
+			s.dir, syscall.ENOSPC, diskReserve>>20)
 	} else if b.Len() > 0 {
 		b.Put(storedKey, encodeCounters(totals))
 		err = s.withDB(func(db *leveldb.DB) error {
@@ -161,9 +172,11 @@ func (s *spool) writeGroup(group []*putRequest) {
 			return err
 		})
 	}
+
 	s.mu.Lock()
 	s.writeStart = time.Time{}
 	s.mu.Unlock()
+
 	for _, request := range group {
 		if len(request.keys) > 0 && err != nil {
 			request.keys = nil
@@ -181,6 +194,7 @@ func (s *spool) stopAccepting() bool {
 	if s.stopped {
 		return false
 	}
+
 	s.stopped = true
 	close(s.closed)
 	s.wakeWriter()

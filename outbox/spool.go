@@ -104,6 +104,7 @@ func openSpool(dir string, openFiles func() (storage.Files, error), o Options) (
 	if err := s.open(); err != nil {
 		return nil, err
 	}
+
 	err := errors.Join(getJSON(s.db, storedKey, &s.stored), getJSON(s.db, droppedKey, &s.dropped))
 	it := s.db.NewIterator(util.BytesPrefix([]byte(partPrefix)), nil)
 	for it.Next() {
@@ -114,10 +115,12 @@ func openSpool(dir string, openFiles func() (storage.Files, error), o Options) (
 	if err == nil && len(s.parts) == 0 {
 		err = s.checkEmpty()
 	}
+
 	s.compactedBytes = s.dropped.Bytes
 	if o.Prefix == nil && len(s.parts) > 0 {
 		s.options.Prefix = []byte(s.parts[len(s.parts)-1].prefix)
 	}
+
 	if err == nil {
 		err = s.beginPart(s.stored.Last+1, string(s.options.Prefix))
 	}
@@ -163,18 +166,24 @@ func (s *spool) read(after uint64, maxEvents, maxBytes int) (events []spooledEve
 	to := s.stored.Last
 	eventPart, partEnd := s.partAt(from)
 	s.mu.Unlock()
+
 	to = min(to, partEnd)
 	if from > to {
 		return nil, eventPart, nil
 	}
+
 	err = s.withDB(func(db *leveldb.DB) error {
-		it := db.NewIterator(&util.Range{Start: numberedKey(eventPrefix, from), Limit: numberedKey(eventPrefix, to+1)}, nil)
+		it := db.NewIterator(&util.Range{
+			Start: numberedKey(eventPrefix, from),
+			Limit: numberedKey(eventPrefix, to+1),
+		}, nil)
 		defer it.Release()
 		for size := 0; len(events) < maxEvents && size < maxBytes && it.Next(); {
 			e, err := decodeEvent(it.Key(), it.Value())
 			if err != nil {
 				return err
 			}
+
 			const putOverhead = 16 // what the cluster adds to each put when it checks a batch's size
 			size += len(e.key) + len(e.event) + putOverhead
 			if size > maxBytes && len(events) > 0 {
@@ -182,6 +191,7 @@ func (s *spool) read(after uint64, maxEvents, maxBytes int) (events []spooledEve
 			}
 			events = append(events, e)
 		}
+
 		if err := it.Error(); err != nil || len(events) > 0 {
 			return err
 		}
@@ -195,6 +205,7 @@ func (s *spool) drop(events []spooledEvent) error {
 	if len(events) == 0 {
 		return nil
 	}
+
 	s.mu.Lock()
 	dropped := s.dropped
 	s.mu.Unlock()
@@ -206,6 +217,7 @@ func (s *spool) drop(events []spooledEvent) error {
 	}
 	dropped.Last = events[len(events)-1].number
 	b.Put(droppedKey, encodeCounters(dropped))
+
 	startCompaction := false
 	if err := s.withDB(func(db *leveldb.DB) error {
 		err := db.Write(&b, nil)
@@ -220,6 +232,7 @@ func (s *spool) drop(events []spooledEvent) error {
 	}); err != nil {
 		return err // the events remain, but the position prevents a second delivery
 	}
+
 	if startCompaction {
 		s.compaction.Go(s.compact)
 	}
@@ -241,8 +254,12 @@ func (s *spool) compact() {
 		}
 		s.compactedBytes = dropped.Bytes
 		s.mu.Unlock()
+
 		_ = s.withDB(func(db *leveldb.DB) error { // may fail on a full disk; a later compaction covers this range
-			return db.CompactRange(util.Range{Start: []byte(eventPrefix), Limit: numberedKey(eventPrefix, dropped.Last+1)})
+			return db.CompactRange(util.Range{
+				Start: []byte(eventPrefix),
+				Limit: numberedKey(eventPrefix, dropped.Last+1),
+			})
 		})
 	}
 }
@@ -256,6 +273,7 @@ func (s *spool) watermark() time.Time {
 	if !s.writeStart.IsZero() {
 		return s.writeStart
 	}
+
 	now := s.now().UnixNano()
 	s.stored.Time = max(s.stored.Time, now-1) // the next event gets at least s.stored.Time+1
 	return time.Unix(0, max(s.stored.Time, now))
@@ -301,6 +319,7 @@ func (s *spool) status() Status {
 	if status.Pending == 0 {
 		return status
 	}
+
 	_ = s.withDB(func(db *leveldb.DB) error { // on a disk error, omit Oldest; the next Put reports it
 		value, err := db.Get(numberedKey(eventPrefix, firstPending), nil)
 		if errors.Is(err, leveldb.ErrNotFound) {
