@@ -20,6 +20,7 @@ func BenchmarkHoldersByAge(b *testing.B) {
 				require.NoError(b, err)
 				require.NoError(b, l.Close(b.Context()))
 			}
+
 			for b.Loop() {
 				for _, err := range lock.Holders(b.Context(), db, "job") {
 					require.NoError(b, err)

@@ -28,6 +28,7 @@ func TestWaitersWithoutAWatchKeepTheirPlace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
 		ctx := testmode.Context(t)
+
 		var watchers sync.WaitGroup
 		t.Cleanup(watchers.Wait)
 		for range protocol.MaxWatches - 2 {
@@ -40,6 +41,7 @@ func TestWaitersWithoutAWatchKeepTheirPlace(t *testing.T) {
 			})
 		}
 		synctest.Wait()
+
 		first := mustTakeAs(t, c.DB(0), "first")
 		order := make(chan int, 6)
 		var waiters sync.WaitGroup
@@ -56,9 +58,11 @@ func TestWaitersWithoutAWatchKeepTheirPlace(t *testing.T) {
 			})
 			time.Sleep(time.Second)
 		}
+
 		if len(order) > 0 {
 			t.Errorf("%d waiters have returned while the lock is held", len(order))
 		}
+
 		require.NoError(t, first.Close(ctx))
 		waiters.Wait()
 		for want := range cap(order) {
@@ -74,6 +78,7 @@ func followStaleHolders(t *testing.T, db *skiff.DB) (wantNext func(values ...str
 	t.Helper()
 	next, stop := iter.Pull2(lock.Holders(testmode.Context(t), db.WithConsistency(skiff.StaleReads), "job"))
 	t.Cleanup(stop)
+
 	return func(want ...string) {
 		t.Helper()
 		holders, err, _ := next()
@@ -94,17 +99,21 @@ func TestStaleHoldersDoNotGoBack(t *testing.T) {
 		c := skifftest.New(t, 3)
 		leader := c.WaitLeader()
 		serving, lagging := (leader+1)%3, (leader+2)%3
-		db, err := skiff.Dial(t.Context(), []string{c.Address(serving), c.Address(lagging)}, skiff.DialOptions{Transport: c.Transport("client"), Pin: true})
+		db, err := skiff.Dial(t.Context(), []string{c.Address(serving), c.Address(lagging)},
+			skiff.DialOptions{Transport: c.Transport("client"), Pin: true})
 		require.NoError(t, err)
 		t.Cleanup(func() { db.Close() })
+
 		held := mustTakeAs(t, c.DB(leader).WithCommit(skiff.CommitAll), "a")
 		wantNext := followStaleHolders(t, db)
 		wantNext("a")
+
 		c.Partition([]int{leader, serving}, []int{lagging})
 		require.NoError(t, held.Close(t.Context()))
 		held = mustTakeAs(t, c.DB(leader), "b")
 		time.Sleep(time.Second)
 		wantNext("b")
+
 		c.Cut(skifftest.Client, serving)
 		require.NoError(t, held.Close(t.Context()))
 		time.AfterFunc(8*time.Second, c.Heal)

@@ -27,13 +27,16 @@ func TestLocksUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	seed, duration := faults.Setup(t, 10*time.Second)
+
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithSeed(seed), skifftest.WithOptions(faults.TinyTables))
 		c.WaitReady()
+
 		working, end := context.WithTimeout(t.Context(), duration)
 		defer end()
 		var running sync.WaitGroup
 		room, hall := &room{t: t, name: "room", permits: 1}, &room{t: t, name: "hall", permits: 2}
+
 		for i := range 11 {
 			room := room
 			if i >= 6 {
@@ -46,6 +49,7 @@ func TestLocksUnderFaults(t *testing.T) {
 				}
 			})
 		}
+
 		var leases counter
 		for i := range 6 {
 			rnd := rand.New(rand.NewPCG(seed, uint64(100+i)))
@@ -56,16 +60,19 @@ func TestLocksUnderFaults(t *testing.T) {
 				}
 			})
 		}
+
 		for round := seed; working.Err() == nil && !t.Failed(); round++ {
 			faults.Shake(t, c, round, min(5*time.Second, duration))
 			time.Sleep(10 * time.Second) // each new leader restarts the TTL of all leases
 		}
 		running.Wait()
 		time.Sleep(time.Minute)
+
 		db := c.Client()
 		for l, err := range db.Leases().All(t.Context()) {
 			t.Errorf("lease %d with key %s has not ended, %v", l.ID, l.Key, err)
 		}
+
 		it := db.NewIterator(nil, nil)
 		defer it.Release()
 		for it.Next() {
@@ -73,10 +80,12 @@ func TestLocksUnderFaults(t *testing.T) {
 				t.Errorf("key %q is left of a lease", it.Key())
 			}
 		}
+
 		if room.visits+hall.visits == 0 {
 			t.Error("neither the lock nor the semaphore was ever acquired")
 		}
-		t.Logf("%d had the lock, %d of them lost it, %d writes with an old token were refused; %d leases", room.visits, room.lost, room.refused, leases.n)
+		t.Logf("%d had the lock, %d of them lost it, %d writes with an old token were refused; %d leases",
+			room.visits, room.lost, room.refused, leases.n)
 	})
 }
 
@@ -111,21 +120,27 @@ func (r *room) visit(ctx context.Context, c *skifftest.Cluster, rnd *rand.Rand) 
 		db = node
 	}
 	if still {
-		own, err := skiff.Dial(ctx, []string{c.Address(members[0]), c.Address(members[1])}, skiff.DialOptions{Transport: c.Transport("still")})
+		own, err := skiff.Dial(ctx, []string{c.Address(members[0]), c.Address(members[1])},
+			skiff.DialOptions{Transport: c.Transport("still")})
 		if err != nil {
 			return
 		}
 		defer own.Close()
 		db = own
 	}
+
 	// Some waiters give up, which their successors must not take for a release.
 	waiting, giveUp := context.WithTimeout(ctx, time.Duration(1+rnd.IntN(20))*time.Second)
 	defer giveUp()
-	l, err := lock.Take(waiting, db, r.name, lock.Options{TTL: time.Duration(1+rnd.IntN(4)) * time.Second, Places: r.permits})
+	l, err := lock.Take(waiting, db, r.name, lock.Options{
+		TTL:    time.Duration(1+rnd.IntN(4)) * time.Second,
+		Places: r.permits,
+	})
 	if err != nil {
 		time.Sleep(100 * time.Millisecond)
 		return
 	}
+
 	r.enter(l)
 	stay := time.Duration(rnd.IntN(3000)) * time.Millisecond
 	if still {
@@ -139,8 +154,10 @@ func (r *room) visit(ctx context.Context, c *skifftest.Cluster, rnd *rand.Rand) 
 		r.lost++
 		r.mu.Unlock()
 	}
+
 	r.write(ctx, c.Client(), l)
 	r.leave(l)
+
 	closing, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_ = l.Close(closing) // otherwise the lease expires
@@ -157,11 +174,13 @@ func (r *room) enter(l *lock.Lock) {
 	defer r.mu.Unlock()
 	r.inside = slices.DeleteFunc(r.inside, func(other *lock.Lock) bool { return other.Context().Err() != nil })
 	if len(r.inside) >= r.permits {
-		r.t.Errorf("two have the lock, or one permit of %s, with tokens %d and %d", r.name, r.inside[0].Token(), l.Token())
+		r.t.Errorf("two have the lock, or one permit of %s, with tokens %d and %d",
+			r.name, r.inside[0].Token(), l.Token())
 	}
 	if r.permits == 1 && l.Token() <= r.token {
 		r.t.Errorf("token %d comes after %d", l.Token(), r.token)
 	}
+
 	r.inside, r.token = append(r.inside, l), l.Token()
 	r.visits++
 }
@@ -171,9 +190,11 @@ func (r *room) write(ctx context.Context, db *skiff.DB, l *lock.Lock) {
 	r.mu.Lock()
 	latest := r.token
 	r.mu.Unlock()
+
 	batch := new(leveldb.Batch)
 	batch.Put([]byte("written"), fmt.Append(nil, l.Token()))
 	_, err := db.WriteIf(ctx, batch, l.Condition())
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil && r.permits == 1 && latest > l.Token() {
@@ -192,6 +213,7 @@ func checkLease(ctx context.Context, t *testing.T, c *skifftest.Cluster, rnd *ra
 	if err := db.WithContext(ctx).WithTTL(ttl).Put([]byte(key), nil, nil); err != nil {
 		return
 	}
+
 	// The key may share an older lease with a longer TTL. That TTL counts only from a renewal.
 	var id uint64
 	var leaseTTL time.Duration
@@ -200,6 +222,7 @@ func checkLease(ctx context.Context, t *testing.T, c *skifftest.Cluster, rnd *ra
 			id, leaseTTL = l.ID, l.TTL
 		}
 	}
+
 	for range rnd.IntN(10) {
 		time.Sleep(time.Duration(rnd.IntN(1000)) * time.Millisecond)
 		now := time.Now()
@@ -213,6 +236,7 @@ func checkLease(ctx context.Context, t *testing.T, c *skifftest.Cluster, rnd *ra
 			earliestEnd = now.Add(leaseTTL)
 		}
 	}
+
 	for ctx.Err() == nil {
 		there, err := db.WithContext(ctx).Has([]byte(key), nil)
 		if err == nil && !there {

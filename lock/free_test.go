@@ -34,11 +34,13 @@ func TestFreeLockNeedsNoView(t *testing.T) {
 						return serve(ctx, method, payload)
 					}
 				})
+
 				c := clustertest.Prepare(t, 1, nil)
 				c.Nodes[0] = c.NewNode(0)
 				require.NoError(t, c.Node(0).Start(intercepted))
 				c.WaitReady()
 				db := clustertest.Dial(c)
+
 				for range 3 {
 					views.Store(0)
 					held, err := lock.Take(t.Context(), db, "job", lock.Options{})
@@ -46,8 +48,10 @@ func TestFreeLockNeedsNoView(t *testing.T) {
 					if n := views.Load(); (n > 0) != oldLeader {
 						t.Errorf("taking a free lock opened %d views", n)
 					}
+
 					_, err = db.WriteIf(t.Context(), nil, held.Condition())
 					require.NoError(t, err)
+
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 					if _, err := lock.Take(ctx, db, "job", lock.Options{}); !errors.Is(err, context.DeadlineExceeded) {
 						t.Errorf("taking a held lock: %v", err)
@@ -76,14 +80,17 @@ func TestFreeLockWithLateReply(t *testing.T) {
 						return serve(ctx, method, payload)
 					}
 				})
+
 				c := clustertest.Prepare(t, 1, nil)
 				c.Nodes[0] = c.NewNode(0)
 				require.NoError(t, c.Node(0).Start(intercepted))
 				c.WaitReady()
 				db := clustertest.Dial(c)
+
 				held, err := lock.Take(t.Context(), db, "job", lock.Options{TTL: ttl})
 				require.NoError(t, err)
 				defer leave(t, held)
+
 				time.Sleep(2 * ttl)
 				require.NoError(t, context.Cause(held.Context()))
 				_, err = db.WriteIf(t.Context(), nil, held.Condition())

@@ -26,6 +26,7 @@ func TestHandoverWhileWaitersLeave(t *testing.T) {
 			c.WaitReady()
 			c.SetLinks(skifftest.Link{Delay: time.Millisecond, Jitter: time.Millisecond})
 			handles := []*skiff.DB{c.DB(0), c.DB(1), c.DB(2), c.Client()}
+
 			var mu sync.Mutex
 			var holders, taken int
 			var lastToken uint64
@@ -38,6 +39,7 @@ func TestHandoverWhileWaitersLeave(t *testing.T) {
 				taken++
 				lastToken = l.Token()
 			}
+
 			var callers sync.WaitGroup
 			for i := range 12 {
 				db, value := handles[i%len(handles)], []byte{byte(i % 6)}
@@ -46,7 +48,9 @@ func TestHandoverWhileWaitersLeave(t *testing.T) {
 						if rand.N(4) == 0 {
 							require.NoError(t, lock.RemoveWaiters(t.Context(), db, "job", value))
 						}
-						ctx, cancel := context.WithTimeout(t.Context(), rand.N(400*time.Millisecond/time.Duration(places)))
+
+						ctx, cancel := context.WithTimeout(t.Context(),
+							rand.N(400*time.Millisecond/time.Duration(places)))
 						l, err := lock.Take(ctx, db, "job", lock.Options{Places: places, Value: value})
 						expired := ctx.Err() != nil
 						cancel()
@@ -54,10 +58,12 @@ func TestHandoverWhileWaitersLeave(t *testing.T) {
 							continue
 						}
 						require.NoError(t, err)
+
 						enter(l)
 						time.Sleep(rand.N(30 * time.Millisecond))
 						_, err = db.WriteIf(t.Context(), nil, l.Condition())
 						require.NoError(t, err)
+
 						mu.Lock()
 						holders--
 						mu.Unlock()
@@ -65,6 +71,7 @@ func TestHandoverWhileWaitersLeave(t *testing.T) {
 					}
 				})
 			}
+
 			callers.Wait()
 			if taken == 0 {
 				t.Error("no caller got the lock")
@@ -80,6 +87,7 @@ func TestHandoverTakesOneRoundTrip(t *testing.T) {
 			const waiters, trip = 5, 8 * time.Millisecond
 			c := skifftest.New(t, 1)
 			c.SetLinks(skifftest.Link{Delay: trip / 2})
+
 			acquired := make(chan *lock.Lock, places+waiters)
 			var running sync.WaitGroup
 			defer running.Wait()
@@ -91,16 +99,19 @@ func TestHandoverTakesOneRoundTrip(t *testing.T) {
 				})
 				time.Sleep(20 * trip)
 			}
+
 			reads := c.Node(0).Stats().Reads.Total().OK
 			for i := range places + waiters {
 				oldest, begun := <-acquired, time.Now()
 				running.Go(func() { leave(t, oldest) })
 				time.Sleep(trip + trip/5)
 				if want := min(places, places+waiters-i-1); len(acquired) != want {
-					t.Errorf("%d permits: %d holders %v after release %d, want %d", places, len(acquired), time.Since(begun), i, want)
+					t.Errorf("%d permits: %d holders %v after release %d, want %d",
+						places, len(acquired), time.Since(begun), i, want)
 				}
 				time.Sleep(20 * trip)
 			}
+
 			if more := c.Node(0).Stats().Reads.Total().OK - reads; places == 1 && more > 0 {
 				t.Errorf("the handovers took %d reads", more)
 			}
@@ -115,6 +126,7 @@ func TestLockInRestoredCluster(t *testing.T) {
 		db := skifftest.New(t, 1).DB(0)
 		held, err := lock.Take(t.Context(), db, "job", lock.Options{TTL: 10 * time.Second})
 		require.NoError(t, err)
+
 		var archive bytes.Buffer
 		_, err = db.Cluster().Backup(t.Context(), &archive)
 		require.NoError(t, errors.Join(err, held.Close(t.Context())))
@@ -123,12 +135,14 @@ func TestLockInRestoredCluster(t *testing.T) {
 		_, err = backup.Restore(t.Context(), &archive, c.Addrs[0], c.DirOf(0))
 		require.NoError(t, err)
 		c.StartAll()
+
 		begun := time.Now()
 		next, err := lock.Take(t.Context(), c.Node(0).DB(), "job", lock.Options{})
 		require.NoError(t, err)
 		defer leave(t, next)
 		if waited := time.Since(begun); waited < 9*time.Second || next.Token() <= held.Token() {
-			t.Errorf("got the token %d after %v; the backup's holder has %d for 10s", next.Token(), waited, held.Token())
+			t.Errorf("got the token %d after %v; the backup's holder has %d for 10s",
+				next.Token(), waited, held.Token())
 		}
 	})
 }

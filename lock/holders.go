@@ -55,6 +55,7 @@ func (w *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) 
 			continue // a progress notification; only the first one triggers the initial read
 		}
 		isFirstEvent = false
+
 		holders, err := readHolders(ctx, w.queue, w.prefix)
 		if err != nil {
 			return err
@@ -62,6 +63,7 @@ func (w *holderWatcher) follow(ctx context.Context, yield func([]Holder, error) 
 		if w.yielded && slices.EqualFunc(holders, w.last, func(a, b Holder) bool { return a.key == b.key }) {
 			continue // only the waiters have changed
 		}
+
 		w.yielded = true
 		w.last = slices.Clone(holders) // the caller may sort or filter its slice
 		if !yield(holders, nil) {
@@ -92,6 +94,7 @@ func firstHolders(it iterator.Iterator, prefix []byte) (holders []Holder, err er
 		if err != nil {
 			return nil, err
 		}
+
 		permits = min(permits, e.permits)
 		if len(holders) >= permits {
 			break

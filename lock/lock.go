@@ -103,9 +103,11 @@ func acquire(ctx context.Context, db *skiff.DB, name string, o Options, wait boo
 		o.Places = 1
 	}
 	o.Places = min(o.Places, math.MaxInt32) // decodeEntry refuses more
+
 	if name == "" || o.Places < 0 {
 		return nil, errors.New("lock: the name must not be empty, and the number of places must not be negative")
 	}
+
 	for {
 		l, err := acquireOnce(ctx, db, name, o, wait)
 		if !errors.Is(err, skiff.ErrLeaseEnded) || ctx.Err() != nil {
@@ -131,12 +133,16 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 			return nil, ErrTaken
 		}
 	}
+
 	entry := entry{permits: o.Places, value: o.Value}
 	appendLeased := lockhook.Get[*skiff.DB, *skiff.Lease]()
-	lease, key, position, err := appendLeased(queueOf(db), ctx, o.TTL, prefixOf(name), entry.encode(), true /* wantsPosition */)
+	lease, key, position, err := appendLeased(
+		queueOf(db), ctx, o.TTL, prefixOf(name), entry.encode(), true, /* wantsPosition */
+	)
 	if err != nil {
 		return nil, err
 	}
+
 	defer func() {
 		if lease.Context().Err() != nil && ctx.Err() == nil {
 			err = skiff.ErrLeaseEnded // any other error is only a consequence of the expiry
@@ -149,12 +155,14 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 			err = closeErr // another attempt would mistake the remaining entry for a holder
 		}
 	}()
+
 	l.lease = lease
 	l.key = key
 	l.token = command.VersionOf(key)
 	if position.First && lease.Context().Err() == nil { // later keys sort after this one, so it stays first
 		return l, nil
 	}
+
 	// Stop waiting if the lease expires, because that deletes the entry.
 	waitCtx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -23,6 +23,7 @@ func TestOrder(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, rareHeartbeats)
 		c.WaitReady()
+
 		var mu sync.Mutex
 		var order []int
 		var all sync.WaitGroup
@@ -34,6 +35,7 @@ func TestOrder(t *testing.T) {
 					t.Error(err)
 					return
 				}
+
 				mu.Lock()
 				order = append(order, i)
 				if l.Token() <= last {
@@ -41,6 +43,7 @@ func TestOrder(t *testing.T) {
 				}
 				last = l.Token()
 				mu.Unlock()
+
 				time.Sleep(time.Minute)
 				if l.Context().Err() != nil {
 					t.Errorf("%d has lost the lock", i)
@@ -51,6 +54,7 @@ func TestOrder(t *testing.T) {
 			})
 			time.Sleep(time.Second)
 		}
+
 		all.Wait()
 		if !slices.IsSorted(order) || len(order) != 20 {
 			t.Errorf("the order is %v", order)
@@ -64,6 +68,7 @@ func TestTokensOfManyCallers(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.WaitReady()
+
 		var all sync.WaitGroup
 		var last uint64 // guarded by the lock
 		for range 64 {
@@ -73,6 +78,7 @@ func TestTokensOfManyCallers(t *testing.T) {
 					t.Error(err)
 					return
 				}
+
 				if l.Token() <= last {
 					t.Errorf("token %d comes after %d", l.Token(), last)
 				}
@@ -80,6 +86,7 @@ func TestTokensOfManyCallers(t *testing.T) {
 				leave(t, l)
 			})
 		}
+
 		all.Wait()
 	})
 }
@@ -90,6 +97,7 @@ func TestPlaces(t *testing.T) {
 		c := skifftest.New(t, 1, rareHeartbeats)
 		c.WaitReady()
 		db := c.Client()
+
 		seen := make(chan string, 100)
 		ctx, stop := context.WithCancel(t.Context())
 		var watching sync.WaitGroup
@@ -106,11 +114,13 @@ func TestPlaces(t *testing.T) {
 				seen <- names
 			}
 		})
+
 		take := func(name string) *lock.Lock {
 			l, err := lock.Take(t.Context(), db, "places", lock.Options{Places: 2, Value: []byte(name)})
 			require.NoError(t, err)
 			return l
 		}
+
 		var want []string
 		expect := func(next string) {
 			want = append(want, next)
@@ -118,11 +128,13 @@ func TestPlaces(t *testing.T) {
 				t.Errorf("after %q the holders are %q, want %q", want[:len(want)-1], got, next)
 			}
 		}
+
 		expect("")
 		a := take("a")
 		expect("a")
 		b := take("b")
 		expect("ab")
+
 		took := make(chan *lock.Lock)
 		go func() { took <- take("c") }()
 		time.Sleep(time.Hour)
@@ -131,6 +143,7 @@ func TestPlaces(t *testing.T) {
 			t.Fatal("three have two places")
 		default:
 		}
+
 		leave(t, b)
 		third := <-took
 		expect("ac")
@@ -138,6 +151,7 @@ func TestPlaces(t *testing.T) {
 		expect("c")
 		leave(t, third)
 		expect("")
+
 		stop()
 		watching.Wait()
 	})
@@ -156,6 +170,7 @@ func TestDifferentPlaces(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1, rareHeartbeats)
 		c.WaitReady()
+
 		took := make(chan *lock.Lock, 4)
 		for _, places := range []int{3, 3, 1, 3} {
 			go func() {
@@ -167,6 +182,7 @@ func TestDifferentPlaces(t *testing.T) {
 			}()
 			time.Sleep(time.Second)
 		}
+
 		for _, want := range []int{2, 1, 1, 1} { // before each release
 			time.Sleep(time.Hour)
 			if len(took) != want {
@@ -187,17 +203,20 @@ func TestHolderIsCutOff(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.WaitReady()
 		away, db := c.Client(), c.DB(0)
+
 		first, err := lock.Take(t.Context(), away, "job", lock.Options{TTL: 10 * time.Second})
 		require.NoError(t, err)
 		if _, err := db.WriteIf(t.Context(), nil, first.Condition()); err != nil {
 			t.Fatalf("with the lock: %v", err)
 		}
+
 		for i := range 3 {
 			c.Cut(skifftest.Client, i)
 			c.Cut(i, skifftest.Client)
 		}
 		second, err := lock.Take(t.Context(), db, "job", lock.Options{})
 		require.NoError(t, err)
+
 		if first.Context().Err() == nil {
 			t.Error("two have the lock")
 		}
@@ -216,13 +235,16 @@ func TestCloseAtTheEnd(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
 		c.WaitReady()
+
 		ctx, interrupt := context.WithCancel(t.Context())
 		held, err := lock.Take(ctx, c.Client(), "job", lock.Options{})
 		require.NoError(t, err)
+
 		interrupt()
 		if err := held.Close(ctx); err != nil {
 			t.Error(err)
 		}
+
 		begun := time.Now()
 		next, err := lock.Take(t.Context(), c.DB(0), "job", lock.Options{})
 		require.NoError(t, err)
@@ -244,8 +266,10 @@ func TestWaitAtNodeThatIsAway(t *testing.T) {
 		c.WaitReady()
 		leader := c.WaitLeader()
 		away, other := (leader+1)%3, (leader+2)%3
+
 		first, err := lock.Take(t.Context(), c.DB(leader), "job", lock.Options{})
 		require.NoError(t, err)
+
 		got := make(chan error)
 		go func() {
 			next, err := lock.Take(t.Context(), c.DB(away), "job", lock.Options{TTL: time.Minute})
@@ -254,6 +278,7 @@ func TestWaitAtNodeThatIsAway(t *testing.T) {
 			}
 			got <- err
 		}()
+
 		time.Sleep(5 * time.Second)
 		c.Partition([]int{leader, other}, []int{away})
 		for range 1000 {
@@ -262,11 +287,13 @@ func TestWaitAtNodeThatIsAway(t *testing.T) {
 		}
 		c.Heal()
 		time.Sleep(10 * time.Second)
+
 		select {
 		case err := <-got:
 			t.Fatalf("it has given up: %v", err)
 		default:
 		}
+
 		leave(t, first)
 		if err := <-got; err != nil {
 			t.Error(err)
@@ -283,13 +310,16 @@ func TestQueuesAreSeparate(t *testing.T) {
 		}
 		first, err := take(t.Context(), "a")
 		require.NoError(t, err)
+
 		hasty, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if _, err := take(hasty, "a"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a lock that is taken: %v", err)
 		}
+
 		other, err := take(t.Context(), "a\x00b")
 		require.NoError(t, err)
+
 		leave(t, first)
 		again, err := take(t.Context(), "a")
 		require.NoError(t, err)
@@ -321,8 +351,10 @@ func TestCopiesOfAProcess(t *testing.T) {
 					defer cancel()
 					return lock.Take(ctx, c.DB(0), name, lock.Options{})
 				}
+
 				first, err := takeInCopy("a")
 				require.NoError(t, err)
+
 				time.Sleep(second.after)
 				l, err := takeInCopy(second.lock)
 				if !errors.Is(err, second.want) {
@@ -331,6 +363,7 @@ func TestCopiesOfAProcess(t *testing.T) {
 				if err == nil {
 					require.NoError(t, l.Close(t.Context()))
 				}
+
 				time.Sleep(time.Minute)
 				if first.Context().Err() != nil {
 					t.Error("the first copy has lost its lock")

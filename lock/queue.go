@@ -67,10 +67,12 @@ func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, permits int, p leas
 	if p.Head != nil {
 		l.head = p.Head
 	}
+
 	blockerKey := p.Ahead
 	if blockerKey == nil || permits > 1 {
 		blockerKey, err = l.blockerOptimistic(ctx, prefix, permits)
 	}
+
 	for err == nil && blockerKey != nil {
 		if !wait {
 			return ErrTaken
@@ -106,7 +108,9 @@ func (l *Lock) blocker(ctx context.Context, prefix []byte, permits int) (blocker
 
 // blockerIn returns the queue entry that blocks the caller, or nil if the caller holds the lock;
 // see Lock.blocker. It reads through queue, whose consistency level applies.
-func (l *Lock) blockerIn(ctx context.Context, queue *skiff.DB, prefix []byte, permits int) (blockerKey []byte, err error) {
+func (l *Lock) blockerIn(
+	ctx context.Context, queue *skiff.DB, prefix []byte, permits int,
+) (blockerKey []byte, err error) {
 	err = iterateWithRetry(ctx, queue, l.throughOwnKey(l.head), func(it iterator.Iterator) error {
 		blockerKey, err = l.findBlocker(it, prefix, permits)
 		return err
@@ -128,12 +132,14 @@ func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, permits int) (bl
 	if it.First() && bytes.Equal(it.Key(), l.key) {
 		return nil, nil
 	}
+
 	if belongsTo(it.Key(), prefix) {
 		l.head = bytes.Clone(it.Key())
 	}
 	if !it.Last() || !bytes.Equal(it.Key(), l.key) {
 		return nil, cmp.Or(it.Error(), skiff.ErrLeaseEnded)
 	}
+
 	ahead := 0 // entries seen so far, going backwards from the caller
 	for it.Prev() {
 		if !belongsTo(it.Key(), prefix) {
@@ -143,6 +149,7 @@ func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, permits int) (bl
 		if err != nil {
 			return nil, err
 		}
+
 		permits = min(permits, e.permits)
 		ahead++
 		if ahead >= permits {
@@ -163,6 +170,7 @@ func iterateWithRetry(ctx context.Context, queue *skiff.DB, keys *util.Range, fn
 		if !errors.Is(err, skiff.ErrViewLost) {
 			return err
 		}
+
 		if !syncutil.Sleep(ctx, rand.N(100*time.Millisecond)) {
 			return fmt.Errorf("%w: %w", errs.ContextCause(ctx), err)
 		}
@@ -187,8 +195,11 @@ func (l *Lock) awaitChange(ctx context.Context, prefix []byte, permits int, bloc
 		if err != nil {
 			return nil, err
 		}
+
 		deletes := func(key []byte) bool {
-			return slices.ContainsFunc(commit.Changes, func(c skiff.Change) bool { return c.Deleted && bytes.Equal(c.Key, key) })
+			return slices.ContainsFunc(commit.Changes, func(c skiff.Change) bool {
+				return c.Deleted && bytes.Equal(c.Key, key)
+			})
 		}
 		next := blockerKey
 		switch {
@@ -201,6 +212,7 @@ func (l *Lock) awaitChange(ctx context.Context, prefix []byte, permits int, bloc
 		case len(commit.Changes) > 0:
 			next, err = l.blockerOptimistic(ctx, prefix, permits)
 		}
+
 		l.seen = commit.Version
 		if err != nil || !bytes.Equal(next, blockerKey) {
 			return next, err

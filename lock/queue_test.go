@@ -9,7 +9,8 @@ func FuzzEntry(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again, err := decodeEntry(e.encode()); err != nil || again.permits != e.permits || string(again.value) != string(e.value) {
+		if again, err := decodeEntry(e.encode()); err != nil || again.permits != e.permits ||
+			string(again.value) != string(e.value) {
 			t.Errorf("%v, and then %v, %v", e, again, err)
 		}
 	})

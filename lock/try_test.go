@@ -22,8 +22,10 @@ func TestTry(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.WaitReady()
+
 		first, err := lock.Try(t.Context(), c.Client(), "job", lock.Options{})
 		require.NoError(t, err)
+
 		began := time.Now()
 		if _, err := lock.Try(t.Context(), c.DB(0), "job", lock.Options{}); !errors.Is(err, lock.ErrTaken) {
 			t.Errorf("a lock that is taken: %v", err)
@@ -31,9 +33,11 @@ func TestTry(t *testing.T) {
 		if waited := time.Since(began); waited > time.Second {
 			t.Errorf("it has waited for %v", waited)
 		}
-		if second, err := lock.Try(t.Context(), c.DB(0), "job", lock.Options{Places: 2}); !errors.Is(err, lock.ErrTaken) {
+		if second, err := lock.Try(t.Context(), c.DB(0), "job",
+			lock.Options{Places: 2}); !errors.Is(err, lock.ErrTaken) {
 			t.Errorf("it shares a lock of one place: %v, %v", second, err)
 		}
+
 		leave(t, first)
 		c.Kill(0)
 		c.Kill(1)
@@ -42,6 +46,7 @@ func TestTry(t *testing.T) {
 		if _, err := lock.Try(ctx, c.DB(2), "job", lock.Options{}); err == nil || errors.Is(err, lock.ErrTaken) {
 			t.Errorf("without quorum: %v", err)
 		}
+
 		c.Restart(0)
 		c.WaitLeader()
 		again, err := lock.Try(t.Context(), c.DB(2), "job", lock.Options{})
@@ -57,15 +62,18 @@ func TestFailedTryStaysOutOfTheQueue(t *testing.T) {
 		c := skifftest.New(t, 1)
 		c.WaitReady()
 		db := c.DB(0)
+
 		held, err := lock.Take(t.Context(), db, "job", lock.Options{})
 		require.NoError(t, err)
 		before, err := db.PutIfAbsent(t.Context(), []byte("before"), nil)
 		require.NoError(t, err)
+
 		for range 100 {
 			if _, err := lock.Try(t.Context(), db, "job", lock.Options{}); !errors.Is(err, lock.ErrTaken) {
 				t.Errorf("a lock that is taken: %v", err)
 			}
 		}
+
 		after, err := db.PutIfAbsent(t.Context(), []byte("after"), nil)
 		require.NoError(t, err)
 		if written := after - before; written >= 100 {
@@ -81,7 +89,11 @@ func TestManyLocksOfOneClient(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
 		c.WaitReady()
-		take := map[string]func(context.Context, *skiff.DB, string, lock.Options) (*lock.Lock, error){"take": lock.Take, "try": lock.Try}
+
+		take := map[string]func(context.Context, *skiff.DB, string, lock.Options) (*lock.Lock, error){
+			"take": lock.Take,
+			"try":  lock.Try,
+		}
 		for name, take := range take {
 			var all sync.WaitGroup
 			for i := range 3000 {
@@ -107,9 +119,11 @@ func TestTryIsNotBlockedByItself(t *testing.T) {
 		clustertest.MustPut(t, c.Client(), "k", "v")
 		c.SlowDisk(0, 1500*time.Millisecond)
 		defer c.HealDisk(0)
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if _, err := lock.Try(ctx, c.Client(), "job", lock.Options{TTL: time.Second}); err == nil || errors.Is(err, lock.ErrTaken) {
+		if _, err := lock.Try(ctx, c.Client(), "job",
+			lock.Options{TTL: time.Second}); err == nil || errors.Is(err, lock.ErrTaken) {
 			t.Errorf("got %v, want a timeout", err)
 		}
 	})

@@ -25,12 +25,14 @@ func RemoveWaiters(ctx context.Context, db *skiff.DB, name string, value []byte)
 	if err != nil {
 		return err
 	}
+
 	for i, e := range slices.Backward(entries) { // backwards, as conditions refer to earlier entries
 		blockers := blockersOf(entries[:i], e.permits)
 		isHolder := len(blockers) == 0
 		if isHolder || !bytes.Equal(e.value, value) {
 			continue
 		}
+
 		var batch leveldb.Batch
 		batch.Delete(e.key)
 		_, err := queue.WriteIf(ctx, &batch, blockers...)

@@ -41,6 +41,7 @@ func TestRemoveWaiters(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
 		c.WaitReady()
+
 		for _, test := range []struct{ name, before, after string }{
 			{"empty", "", ""},
 			{"holder", "a1 b1", "a1 b1"},
@@ -65,15 +66,18 @@ func TestRemoveWaitersWhileHolderLeaves(t *testing.T) {
 		c.WaitReady()
 		c.SetLinks(skifftest.Link{Delay: delay})
 		db := c.DB(0)
+
 		for step := range time.Duration(12) {
 			name := "job" + step.String()
 			keys := enqueue(t, db, name, "b1 a1")
+
 			done := make(chan error)
 			go func() { done <- RemoveWaiters(t.Context(), c.Client(), name, []byte("a")) }()
 			time.Sleep(step*delay + delay/2)
 			require.NoError(t, queueOf(db).Delete(keys[0], nil))
 			holds, err := queueOf(db).Has(keys[1], nil)
 			require.NoError(t, err)
+
 			require.NoError(t, <-done)
 			if holds {
 				wantQueue(t, db, name, "a1")
@@ -90,9 +94,11 @@ func TestQueueWithLongerName(t *testing.T) {
 		c.WaitReady()
 		db := c.DB(0)
 		enqueue(t, db, "job\x00", "b1") // sorts before the entries of "job"
+
 		held, err := Try(t.Context(), db, "job", Options{Value: []byte("a")})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, held.Close(t.Context())) }()
+
 		require.NoError(t, RemoveWaiters(t.Context(), db, "job", []byte("a")))
 		wantQueue(t, db, "job", "a1")
 	})
@@ -105,12 +111,14 @@ func TestWaiterIsRemovedWithTheHolder(t *testing.T) {
 		c.WaitReady()
 		db := c.DB(0)
 		enqueue(t, db, "job", "a1")
+
 		go func() {
 			time.Sleep(time.Second)
 			if _, err := queueOf(db).DeleteRange(t.Context(), util.BytesPrefix(prefixOf("job"))); err != nil {
 				t.Error(err)
 			}
 		}()
+
 		held, err := Take(t.Context(), db, "job", Options{Value: []byte("b")})
 		require.NoError(t, err)
 		wantQueue(t, db, "job", "b1")
@@ -124,9 +132,14 @@ func TestNoHandoverWithoutAWaiter(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := skifftest.New(t, 1, skifftest.WithTLS()).DB(0)
 		require.NoError(t, db.Cluster().Grant(t.Context(), "admin", skiff.Rights{Administer: true}))
-		require.NoError(t, db.Cluster().Grant(t.Context(), "app", skiff.Rights{Read: clustertest.Prefixes("job"), Write: clustertest.Prefixes("job")}))
+		require.NoError(t, db.Cluster().Grant(t.Context(), "app", skiff.Rights{
+			Read:  clustertest.Prefixes("job"),
+			Write: clustertest.Prefixes("job"),
+		}))
+
 		held, err := Take(t.Context(), db.As("app"), "job", Options{})
 		require.NoError(t, err)
+
 		for commit, err := range queueOf(db).Watch(t.Context(), nil) {
 			require.NoError(t, err)
 			if len(commit.Changes) > 1 {
