@@ -78,11 +78,14 @@ func (m *member) activate(held *lock.Lock) *activeMember {
 	a := &activeMember{member: m, held: held, gate: m.newDamageGate(), mayFail: make(chan struct{})}
 	a.writes = semaphore.NewWeighted(allWrites)
 	a.ctx, a.end = context.WithCancelCause(m.watcher.usable)
+
 	m.DB = m.WithContext(a.ctx)
 	// Fence the writes: they apply only while the lock is held.
 	m.DB = m.While(held.Condition())
+
 	m.active.Store(true)
 	m.log().Info("this machine has the database open")
+
 	context.AfterFunc(held.Context(), func() { a.end(errLockEnded) })
 	m.tasks.Go(func() { m.keepLeadership(held.Context()) })
 	m.tasks.Go(a.supervise)
@@ -92,7 +95,8 @@ func (m *member) activate(held *lock.Lock) *activeMember {
 // supervise waits until the database is closed or lost. After a loss, it lets the calls fail.
 func (a *activeMember) supervise() {
 	if a.awaitStall(a.ctx, &a.stalls) {
-		a.end(fmt.Errorf("a call has waited for %v: check the disk, the network and the program's load", a.replica.stallLimit()))
+		a.end(fmt.Errorf("a call has waited for %v: check the disk, the network and the program's load",
+			a.replica.stallLimit()))
 	}
 	if reason := context.Cause(a.ctx); reason != errClosedByProgram {
 		a.signalLoss(reason)
@@ -116,6 +120,7 @@ func (a *activeMember) signalLoss(reason error) {
 		case <-time.After(releaseTimeout):
 		}
 	}
+
 	if reason == errLockEnded && a.node.Leader() == "" {
 		reason = fmt.Errorf("%w, and its node finds no leader", reason)
 	}
@@ -137,12 +142,14 @@ func (a *activeMember) Close() error {
 		<-a.replica.lost
 		return ErrClosed
 	}
+
 	if err := a.DB.Close(); err != nil {
 		return err // this is a second Close
 	}
 	if err := releaseLock(a.held); err != nil {
 		a.log().Warn("could not release the lock; failover waits until it expires", "reason", err)
 	}
+
 	err := a.stop()
 	a.closed.Store(true)
 	time.AfterFunc(exitGrace, func() { close(a.mayFail) })

@@ -33,6 +33,7 @@ func onMachines(t *testing.T, n int, test func(t *testing.T, m *machines, networ
 		for i := range m.replicas {
 			m.restart(i)
 		}
+
 		test(t, m, network)
 	})
 }
@@ -45,6 +46,7 @@ func (m *machines) restart(i int) {
 		m.t.Error(err)
 		return
 	}
+
 	r.exclusive = true
 	r.reads, r.lockTTL, r.onNode, r.startContext = old.reads, old.lockTTL, old.onNode, old.startContext
 	m.replicas[i] = r
@@ -111,6 +113,7 @@ func TestCounterOfThreeMachines(t *testing.T) {
 			})
 		}
 		running.Wait()
+
 		if n, err := countOf(dbs[0], "n"); n != 3000 || err != nil {
 			t.Errorf("the counter is at %d, %v", n, err)
 		}
@@ -126,6 +129,7 @@ func TestFailoverAfterClose(t *testing.T) {
 		go func() { reader <- m.openOne(2, &opt.Options{ReadOnly: true}) }()
 		first, next := m.openOne(0, nil), make(chan *DB)
 		dbs := []*DB{<-reader}
+
 		var log bytes.Buffer
 		m.replicas[1].logger = slog.New(slog.NewTextHandler(&log, nil))
 		go func() { next <- m.openOne(1, nil) }()
@@ -137,14 +141,17 @@ func TestFailoverAfterClose(t *testing.T) {
 		if text := log.String(); strings.Count(text, "10.0.0.1:9163 has its lock") != 1 {
 			t.Errorf("the log of a machine that waits says: %s", text)
 		}
+
 		if err := increment(first, "n"); err != nil {
 			t.Error(err)
 		}
+
 		closing := time.Now()
 		dbs = append(dbs, m.closeOne(0, first), <-next)
 		if took := time.Since(closing); took > time.Second {
 			t.Errorf("the next machine has the database after %v", took)
 		}
+
 		if err := increment(dbs[2], "n"); err != nil {
 			t.Error(err)
 		}
@@ -165,11 +172,13 @@ func TestLoss(t *testing.T) {
 		var log bytes.Buffer
 		r := m.replicas[0]
 		r.logger = slog.New(slog.NewTextHandler(&log, nil))
+
 		next := make(chan *DB)
 		go func() { next <- m.openOne(2, &opt.Options{ReadOnly: true}) }()
 		db := m.openOne(0, nil)
 		reader := <-next
 		go func() { next <- m.openOne(1, nil) }()
+
 		calls := callsOf(t, db)
 		for name, call := range calls {
 			if err := call(); err != nil {
@@ -177,7 +186,10 @@ func TestLoss(t *testing.T) {
 			}
 		}
 
-		network.Partition([]string{m.replicas[0].address, m.replicas[1].address, m.replicas[2].address}, []string{m.replicas[1].address, m.replicas[2].address})
+		network.Partition(
+			[]string{m.replicas[0].address, m.replicas[1].address, m.replicas[2].address},
+			[]string{m.replicas[1].address, m.replicas[2].address},
+		)
 		cut := time.Now()
 		select {
 		case <-r.lost:
@@ -187,20 +199,24 @@ func TestLoss(t *testing.T) {
 		if took := time.Since(cut); took > 15*time.Second {
 			t.Errorf("the machine has noticed it after %v", took)
 		}
+
 		for name, call := range calls {
 			if err := call(); err != ErrClosed {
 				t.Errorf("%s after the loss: %v", name, err)
 			}
 		}
-		if text := log.String(); !strings.Contains(text, "has lost the database") || !strings.Contains(text, "no leader") {
+		if text := log.String(); !strings.Contains(text, "has lost the database") ||
+			!strings.Contains(text, "no leader") {
 			t.Errorf("the log says: %s", text)
 		}
+
 		if err := db.Close(); err != ErrClosed {
 			t.Errorf("close after the loss: %v", err)
 		}
 		if _, err := r.openFile(m.path(0, "db"), nil); err == nil || !strings.Contains(err.Error(), "start it again") {
 			t.Errorf("open after the loss: %v", err)
 		}
+
 		if err := db.backend.(*activeMember).stop(); err != nil {
 			t.Log(err)
 		}
@@ -216,6 +232,7 @@ func callsOf(t *testing.T, db *DB) map[string]func() error {
 	s, err2 := db.GetSnapshot()
 	tr, err3 := db.OpenTransaction()
 	require.NoError(t, errors.Join(err, err2, err3))
+
 	calls := map[string]func() error{
 		"write: put":            func() error { return db.Put([]byte("other"), nil, nil) },
 		"write: delete":         func() error { return db.Delete([]byte("other"), nil) },
@@ -226,6 +243,7 @@ func callsOf(t *testing.T, db *DB) map[string]func() error {
 		"put in transaction":    func() error { return tr.Put(k, nil, nil) },
 		"delete in transaction": func() error { return tr.Delete([]byte("other"), nil) },
 	}
+
 	for name, r := range map[string]interface {
 		Reader
 		Has(key []byte, ro *opt.ReadOptions) (bool, error)
@@ -238,6 +256,7 @@ func callsOf(t *testing.T, db *DB) map[string]func() error {
 			}
 			return cmp.Or(it.Error(), errors.New("no key and no error"))
 		}
+
 		calls["get from "+name] = func() error { _, err := r.Get(k, nil); return err }
 		calls["has in "+name] = func() error { _, err := r.Has(k, nil); return err }
 		calls["old iterator of "+name] = func() error { return walk(it) }
@@ -265,11 +284,13 @@ func TestRefusedWrite(t *testing.T) {
 				db := m.openOne(0, nil)
 				tr, err := db.OpenTransaction()
 				require.NoError(t, err)
+
 				a := db.backend.(*activeMember)
 				require.NoError(t, revokeLeases(t.Context(), a.node.DB()))
 				if err := write(db, tr); !errors.Is(err, ErrClosed) {
 					t.Errorf("the error is %v", err)
 				}
+
 				select {
 				case <-a.replica.lost:
 				default:
@@ -288,11 +309,13 @@ func TestRefusedWrite(t *testing.T) {
 func TestFailoverAfterQuickRestart(t *testing.T) {
 	onTrio(t, nil, func(t *testing.T, c *trio, p activeProcess) {
 		fence := p.backend.(*activeMember).held.Condition()
+
 		c.kill(p.machine)
 		restarted := time.Now()
 		c.launch(p.machine)
 		next := c.nextActive(defaultLockTTL / 3)
 		t.Logf("a machine is active after %v", time.Since(restarted))
+
 		if err := next.node.DB().While(fence).Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrConditionEnded) {
 			t.Errorf("a late write of the predecessor: got %v, want ErrConditionEnded", err)
 		}
@@ -306,7 +329,9 @@ func TestFailoverAfterQuickRestart(t *testing.T) {
 
 // Without a restart, the failover takes Config.Failover and an election.
 func TestShortFailover(t *testing.T) {
-	onTrio(t, func(c *trio, i int) { c.replicas[i].lockTTL = 5 * time.Second }, func(_ *testing.T, c *trio, p activeProcess) {
+	onTrio(t, func(c *trio, i int) {
+		c.replicas[i].lockTTL = 5 * time.Second
+	}, func(_ *testing.T, c *trio, p activeProcess) {
 		c.kill(p.machine)
 		c.nextActive(12 * time.Second)
 	})
@@ -321,6 +346,7 @@ func TestFailoverAfterRestartOfStandbys(t *testing.T) {
 		}
 		first := m.openOne(0, nil)
 		standbys := []*DB{<-readers, <-readers}
+
 		next := make(chan int)
 		for i := 1; i < 3; i++ {
 			// A killed process leaves a queue entry whose lease is not renewed. The entry holds the
@@ -331,17 +357,20 @@ func TestFailoverAfterRestartOfStandbys(t *testing.T) {
 			require.NoError(t, err)
 		}
 		closeAll(t, standbys)
+
 		dbs := make([]*DB, 3)
 		for i := 1; i < 3; i++ {
 			go func() { dbs[i] = m.openOne(i, nil); next <- i }()
 		}
 		time.Sleep(defaultLockTTL / 3) // the standbys elect a leader, and queue
+
 		closing := time.Now()
 		dbs[0] = m.closeOne(0, first)
 		i := <-next
 		if took := time.Since(closing); took > defaultLockTTL/3 {
 			t.Errorf("the failover took %v", took)
 		}
+
 		dbs[i] = m.closeOne(i, dbs[i])
 		<-next
 		closeAll(t, dbs)
@@ -354,7 +383,8 @@ func TestSecondDatabase(t *testing.T) {
 		for range 2 {
 			closeAll(t, []*DB{m.openOne(0, nil)})
 			_, err := m.replicas[0].openFile(m.path(0, "cache"), nil)
-			if err == nil || !strings.Contains(err.Error(), "SKIFF_LOCAL") || !strings.Contains(err.Error(), m.path(0, "db")) {
+			if err == nil || !strings.Contains(err.Error(), "SKIFF_LOCAL") ||
+				!strings.Contains(err.Error(), m.path(0, "db")) {
 				t.Errorf("a second database: %v", err)
 			}
 		}
@@ -368,9 +398,12 @@ func TestMixedActiveModes(t *testing.T) {
 		reader := make(chan *DB)
 		go func() { reader <- m.openOne(2, &opt.Options{ReadOnly: true}) }()
 		db := m.openOne(0, nil)
-		if _, err := m.replicas[1].openFile(m.path(1, "db"), nil); err == nil || !strings.Contains(err.Error(), "10.0.0.1") {
+
+		if _, err := m.replicas[1].openFile(m.path(1, "db"), nil); err == nil ||
+			!strings.Contains(err.Error(), "10.0.0.1") {
 			t.Errorf("the error is %v", err)
 		}
+
 		closeAll(t, []*DB{m.closeOne(0, db), <-reader})
 	})
 }

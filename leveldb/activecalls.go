@@ -75,11 +75,13 @@ func (a *activeMember) read(do func() error) error {
 	if a.refuses() {
 		return ErrClosed
 	}
+
 	defer a.stalls.end(a.stalls.begin())
 	err := do()
 	if err != nil && err != ErrNotFound {
 		a.examineFailure(err)
 	}
+
 	if a.ended() {
 		return ErrClosed
 	}
@@ -95,12 +97,14 @@ func (a *activeMember) write(do func() error) error {
 		<-a.mayFail
 		return ErrClosed
 	}
+
 	defer a.writes.Release(1)
 	defer a.stalls.end(a.stalls.begin())
 	err := a.gate.pass(a.ctx)
 	if err == nil {
 		err = do()
 	}
+
 	a.loseUnlessExpected(err)
 	if err != nil && a.ended() && !errors.Is(err, skiff.ErrUnknownOutcome) {
 		return ErrClosed
@@ -186,6 +190,7 @@ func (a *activeMember) CompactRange(r util.Range) error {
 	if a.refuses() {
 		return ErrClosed
 	}
+
 	err := a.DB.CompactRange(r)
 	a.loseUnlessExpected(a.node.Err())
 	if a.ended() {
@@ -197,6 +202,7 @@ func (a *activeMember) CompactRange(r util.Range) error {
 func (a *activeMember) snapshot() (snapshot, error) {
 	db, done := a.forCall() // only opening waits for the cluster
 	defer done()
+
 	var s *skiff.Snapshot
 	err := a.read(func() (err error) {
 		s, err = db.GetSnapshot()
@@ -216,6 +222,7 @@ func (a *activeMember) transaction() (transaction, error) {
 		ctx, t.cancel = context.WithCancelCause(a.ctx)
 		db = db.WithContext(ctx)
 	}
+
 	defer t.startTimeout()()
 	err := a.read(func() (err error) {
 		t.tr, err = db.OpenTransaction()

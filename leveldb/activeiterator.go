@@ -26,6 +26,7 @@ func (a *activeMember) openIterator(r Reader, slice *util.Range, ro *opt.ReadOpt
 	if it == nil {
 		return iterator.NewEmptyIterator(err)
 	}
+
 	_, inTransaction := r.(*skiff.Transaction)
 	return activeIterator{Iterator: it, a: a, inTransaction: inTransaction}
 }

@@ -41,6 +41,7 @@ func openOnThree(b *testing.B, reads skiff.Consistency) *DB {
 		if i == 0 {
 			fillMany(b, path, 1) // a read-only open needs an existing database
 		}
+
 		opening.Go(func() {
 			db, err := r.openFile(path, &opt.Options{ReadOnly: i > 0})
 			if err != nil {
@@ -54,6 +55,7 @@ func openOnThree(b *testing.B, reads skiff.Consistency) *DB {
 			}
 		})
 	}
+
 	opening.Wait()
 	if b.Failed() {
 		b.FailNow()
@@ -69,6 +71,7 @@ func benchmarkCalls(b *testing.B, db *DB) {
 	for i := range keys {
 		keys[i] = fmt.Appendf(nil, "%08d", i*7919%keyCount) // a permutation
 	}
+
 	writeBatch := func(i int) error {
 		var batch Batch
 		for j := range batchSize {
@@ -76,10 +79,12 @@ func benchmarkCalls(b *testing.B, db *DB) {
 		}
 		return db.Write(&batch, synced)
 	}
+
 	for i := range keyCount / batchSize {
 		require.NoError(b, writeBatch(i))
 	}
 	require.NoError(b, db.CompactRange(util.Range{}))
+
 	measure := func(name string, call func(i int) error) {
 		b.Run(name, func(b *testing.B) {
 			for i := 0; b.Loop(); i++ {
@@ -89,7 +94,9 @@ func benchmarkCalls(b *testing.B, db *DB) {
 			}
 		})
 	}
+
 	measure("get", func(i int) error { _, err := db.Get(keys[i%keyCount], nil); return err })
+
 	it := db.NewIterator(nil, nil)
 	measure("step", func(int) error {
 		if !it.Next() && !it.First() {
@@ -99,6 +106,7 @@ func benchmarkCalls(b *testing.B, db *DB) {
 		return nil
 	})
 	it.Release()
+
 	measure("put", func(i int) error { return db.Put(keys[i%keyCount], value, synced) })
 	measure("batch", writeBatch)
 }

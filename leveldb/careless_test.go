@@ -33,11 +33,16 @@ func countCarelessly(t *testing.T, reads skiff.Consistency, failover time.Durati
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		seed, duration := faults.Setup(t, 2*time.Minute)
-		c := &carelessProgram{rnd: rand.New(rand.NewPCG(seed, 1)), crash: make(chan struct{}), sigterm: make(chan struct{})}
+		c := &carelessProgram{
+			rnd:     rand.New(rand.NewPCG(seed, 1)),
+			crash:   make(chan struct{}),
+			sigterm: make(chan struct{}),
+		}
 		c.trio = newTrio(t, memnet.NewSeeded(seed), func(c *trio, i int) {
 			c.simulateDisk(i)
 			c.replicas[i].reads, c.replicas[i].lockTTL = reads, failover
 		})
+
 		ctx, cancel := context.WithCancel(t.Context())
 		var supervisors sync.WaitGroup
 		defer supervisors.Wait()
@@ -49,6 +54,7 @@ func countCarelessly(t *testing.T, reads skiff.Consistency, failover time.Durati
 				}
 			})
 		}
+
 		c.awaitProgress("the start", time.Minute)
 		for begun := time.Now(); time.Since(begun) < duration && !t.Failed(); {
 			c.round(failover)
@@ -68,10 +74,12 @@ func (c *carelessProgram) run(ctx context.Context, i int) {
 		}
 		return
 	}
+
 	m := c.member(i)
 	process, exit := context.WithCancel(ctx)
 	var serving sync.WaitGroup
 	serving.Go(func() { c.serve(process, r, path, i) })
+
 	closed := false
 	select {
 	case <-c.sigterm:
@@ -81,6 +89,7 @@ func (c *carelessProgram) run(ctx context.Context, i int) {
 	case <-c.crash:
 	case <-ctx.Done():
 	}
+
 	exit()
 	c.network.Down(r.address)
 	_ = m.node.Stop(process)
@@ -99,14 +108,17 @@ func (c *carelessProgram) serve(process context.Context, r *replica, path string
 		c.t.Errorf("machine %d: %v", i, err)
 		return
 	}
+
 	if missing != nil {
 		_ = db.Put([]byte("n"), []byte("0"), nil)
 	}
+
 	for ; ; time.Sleep(300 * time.Millisecond) {
 		n := incrementCarelessly(db)
 		if process.Err() != nil {
 			return
 		}
+
 		c.mu.Lock()
 		if n <= c.counter && !c.t.Failed() {
 			c.t.Errorf("the counter has fallen: machine %d reports %d after %d", i, n, c.counter)
@@ -134,13 +146,18 @@ func (c *carelessProgram) round(failover time.Duration) {
 		{"a graceful stop in an outage", func(int) { c.split(); c.sigterm <- struct{}{} }},
 		{"an outage", func(int) { c.split() }},
 		{"a stall of the active disk", func(active int) { c.disks[active].Freeze() }},
-		{"a crash, and a stall of a passive disk", func(active int) { c.disks[(active+1+c.rnd.IntN(2))%3].Freeze(); crash() }},
+		{"a crash, and a stall of a passive disk", func(active int) {
+			c.disks[(active+1+c.rnd.IntN(2))%3].Freeze()
+			crash()
+		}},
 	}
+
 	for _, k := range c.rnd.Perm(len(kinds)) {
 		duration := time.Duration(5+c.rnd.IntN(86)) * time.Second
 		_, active := c.state()
 		kinds[k].begin(active)
 		time.Sleep(duration)
+
 		c.network.Heal()
 		for _, d := range c.disks {
 			d.Thaw()

@@ -123,6 +123,7 @@ func configure(c Config) error {
 	if err := c.check(); err != nil {
 		return err
 	}
+
 	r, err := newReplica(c.Address, c.Options, c.Local)
 	if err != nil {
 		return withLimitVariables(err)
@@ -132,6 +133,7 @@ func configure(c Config) error {
 	r.lockTTL = cmp.Or(c.Failover, defaultLockTTL)
 	r.onNode = c.OnNode
 	r.lost = lost // the channel that Lost returns
+
 	if !configured.CompareAndSwap(nil, r) {
 		return errors.New("leveldb: Configure or Replicate was called before")
 	}
@@ -144,9 +146,15 @@ func (c Config) check() error {
 	case c.Active != ActiveOne && c.Active != ActiveAll:
 		return &skiff.OptionError{Field: "Active", Reason: fmt.Sprintf("is %q; set ActiveOne or ActiveAll", c.Active)}
 	case c.Reads != skiff.LinearizableReads && c.Reads != skiff.LeaseReads:
-		return &skiff.OptionError{Field: "Reads", Reason: fmt.Sprintf("is %v; set LinearizableReads or LeaseReads", c.Reads)}
+		return &skiff.OptionError{
+			Field:  "Reads",
+			Reason: fmt.Sprintf("is %v; set LinearizableReads or LeaseReads", c.Reads),
+		}
 	case c.Failover != 0 && !validFailover(c.Failover):
-		return &skiff.OptionError{Field: "Failover", Reason: fmt.Sprintf("is %v; set between one second and 100 years", c.Failover)}
+		return &skiff.OptionError{
+			Field:  "Failover",
+			Reason: fmt.Sprintf("is %v; set between one second and 100 years", c.Failover),
+		}
 	}
 	return nil
 }

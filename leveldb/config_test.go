@@ -31,6 +31,7 @@ func TestInvalidConfig(t *testing.T) {
 		c.Address, c.Options = "10.0.0.1", o
 		clustertest.WantOptionError(t, Configure(c), field)
 	}
+
 	clustertest.WantOptionError(t, Replicate("", o), "address")
 	clustertest.WantOptionError(t, ReplicateOne("", o), "address")
 	if r := configured.Load(); r != nil {
@@ -40,6 +41,7 @@ func TestInvalidConfig(t *testing.T) {
 
 func TestInvalidEnvironment(t *testing.T) {
 	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
+
 	for name, values := range map[string][]string{
 		"SKIFF_READS":          {"stale"},
 		"SKIFF_FAILOVER":       {"5", "0", "10ms", "-3s"},
@@ -59,6 +61,7 @@ func TestTinySizeInEnvironment(t *testing.T) {
 	defer slog.SetDefault(slog.Default())
 	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
 	t.Setenv("SKIFF_ACTIVE", "one")
+
 	for _, test := range []struct {
 		name, value string
 		warns       bool
@@ -74,11 +77,13 @@ func TestTinySizeInEnvironment(t *testing.T) {
 		var log strings.Builder
 		slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 		t.Setenv(test.name, test.value)
+
 		_, err := ConfigFromEnv()
 		require.NoError(t, err)
 		if warns := strings.Contains(log.String(), test.name); warns != test.warns {
 			t.Errorf("%s=%s: got the log %q, want a warning: %t", test.name, test.value, log.String(), test.warns)
 		}
+
 		t.Setenv(test.name, "")
 	}
 }
@@ -88,6 +93,7 @@ func TestShellSyntaxInEnvironment(t *testing.T) {
 	defer slog.SetDefault(slog.Default())
 	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
 	t.Setenv("SKIFF_ACTIVE", "one")
+
 	for _, name := range []string{"SKIFF_DIR", "SKIFF_LOCAL", "SKIFF_TLS_CA", "SKIFF_TLS_CERT", "SKIFF_TLS_KEY"} {
 		for value, warns := range map[string]bool{
 			`"/data"`: true, `'/data'`: true, " /data": true, "/data\r": true, "~/data": true, "$HOME/data": true,
@@ -96,10 +102,12 @@ func TestShellSyntaxInEnvironment(t *testing.T) {
 			var log strings.Builder
 			slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 			t.Setenv(name, value)
+
 			c, err := ConfigFromEnv()
 			require.NoError(t, err)
 			if strings.Contains(log.String(), name) != warns || c.Options.Dir != os.Getenv("SKIFF_DIR") {
-				t.Errorf("%s=%q: got the log %q and Dir %q; want a warning: %t, and no change", name, value, log.String(), c.Options.Dir, warns)
+				t.Errorf("%s=%q: got the log %q and Dir %q; want a warning: %t, and no change",
+					name, value, log.String(), c.Options.Dir, warns)
 			}
 		}
 		t.Setenv(name, "")
@@ -113,6 +121,7 @@ func TestLimitErrorsNameVariables(t *testing.T) {
 	t.Setenv("SKIFF_ACTIVE", "one")
 	t.Setenv("SKIFF_DIR", t.TempDir())
 	t.Setenv("SKIFF_MAX_VALUE_SIZE", "20MiB")
+
 	_, err := ConfigFromEnv()
 	require.NoError(t, err) // the program may still raise MaxBatchSize
 	configErr := ReplicateFromEnv()
@@ -127,8 +136,10 @@ func TestLimitErrorsNameVariables(t *testing.T) {
 		require.NoError(t, errors.Join(db.Put([]byte("k"), make([]byte, 4000), nil), db.Close()))
 		_, importErr = m.replicas[0].openFile(m.path(0, "db"), nil)
 	})
+
 	for _, err := range []error{configErr, importErr} {
-		if got := regexp.MustCompile(`SKIFF_\w+`).FindAllString(fmt.Sprint(err), -1); fmt.Sprint(got) != "[SKIFF_MAX_VALUE_SIZE SKIFF_MAX_BATCH_SIZE]" {
+		if got := regexp.MustCompile(`SKIFF_\w+`).
+			FindAllString(fmt.Sprint(err), -1); fmt.Sprint(got) != "[SKIFF_MAX_VALUE_SIZE SKIFF_MAX_BATCH_SIZE]" {
 			t.Errorf("got %v, want the variables of the value and the batch in it", err)
 		}
 	}
@@ -142,6 +153,7 @@ func TestDefaultReadSetHoldsAnImport(t *testing.T) {
 		defer db.Close()
 		tr, err := db.OpenTransaction()
 		require.NoError(t, err)
+
 		for i := range 30_000 {
 			key := fmt.Appendf(nil, "%032d", i)
 			_, err := tr.Has(key, nil)
@@ -155,11 +167,19 @@ func TestDefaultReadSetHoldsAnImport(t *testing.T) {
 func TestConfigFromEnv(t *testing.T) {
 	defer configured.Store(nil)
 	for name, value := range map[string]string{
-		"SKIFF_ADDRESS": "10.0.0.1", "SKIFF_DIR": t.TempDir(), "SKIFF_ACTIVE": "one", "SKIFF_READS": "lease", "SKIFF_FAILOVER": "5s",
-		"SKIFF_MAX_KEY_SIZE": "100", "SKIFF_MAX_VALUE_SIZE": "2KiB", "SKIFF_MAX_BATCH_SIZE": "32MiB", "SKIFF_MAX_READ_SET": "8MiB",
+		"SKIFF_ADDRESS":        "10.0.0.1",
+		"SKIFF_DIR":            t.TempDir(),
+		"SKIFF_ACTIVE":         "one",
+		"SKIFF_READS":          "lease",
+		"SKIFF_FAILOVER":       "5s",
+		"SKIFF_MAX_KEY_SIZE":   "100",
+		"SKIFF_MAX_VALUE_SIZE": "2KiB",
+		"SKIFF_MAX_BATCH_SIZE": "32MiB",
+		"SKIFF_MAX_READ_SET":   "8MiB",
 	} {
 		t.Setenv(name, value)
 	}
+
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, err := ConfigFromEnv()
 		require.NoError(t, err)
@@ -171,14 +191,22 @@ func TestConfigFromEnv(t *testing.T) {
 				t.Errorf("OnNode got the name %q, want db", database)
 			}
 		}
+
 		require.NoError(t, Configure(c))
-		r, limits := configured.Load(), skiff.Limits{MaxKeySize: 100, MaxValueSize: 2 << 10, MaxBatchSize: 32 << 20, MaxReadSet: 8 << 20}
+		r, limits := configured.Load(), skiff.Limits{
+			MaxKeySize:   100,
+			MaxValueSize: 2 << 10,
+			MaxBatchSize: 32 << 20,
+			MaxReadSet:   8 << 20,
+		}
 		if r.reads != skiff.LeaseReads || r.lockTTL != 5*time.Second || r.options.Limits != limits {
 			t.Errorf("got %v, %v and %+v, want lease, 5s and %+v", r.reads, r.lockTTL, r.options.Limits, limits)
 		}
-		if own, node := r.logger.Enabled(t.Context(), slog.LevelInfo), r.options.Logger.Enabled(t.Context(), slog.LevelInfo); !own || node {
+		if own, node := r.logger.Enabled(t.Context(), slog.LevelInfo),
+			r.options.Logger.Enabled(t.Context(), slog.LevelInfo); !own || node {
 			t.Errorf("info is logged for the migration: %v, and for the node: %v; want true and false", own, node)
 		}
+
 		path := t.TempDir() + "/db"
 		for range 2 {
 			db, err := OpenFile(path, nil)
@@ -188,6 +216,7 @@ func TestConfigFromEnv(t *testing.T) {
 			}
 			require.NoError(t, db.Close())
 		}
+
 		if len(nodes) != 2 {
 			t.Errorf("OnNode got %d nodes, want 2", len(nodes))
 		}

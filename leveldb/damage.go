@@ -30,7 +30,11 @@ type damageGate struct {
 }
 
 func (m *member) newDamageGate() *damageGate {
-	g := &damageGate{monitor: repair.MonitorOf(m.node), timeout: m.replica.options.RequestTimeout, checking: make(chan struct{}, 1)}
+	g := &damageGate{
+		monitor:  repair.MonitorOf(m.node),
+		timeout:  m.replica.options.RequestTimeout,
+		checking: make(chan struct{}, 1),
+	}
 	g.accepted.Store(g.monitor.Reports())
 	return g
 }
@@ -42,11 +46,13 @@ func (g *damageGate) pass(ctx context.Context) error {
 	if reports <= g.accepted.Load() {
 		return nil
 	}
+
 	if g.timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, g.timeout)
 		defer cancel()
 	}
+
 	select {
 	case g.checking <- struct{}{}:
 		defer func() { <-g.checking }()
@@ -56,6 +62,7 @@ func (g *damageGate) pass(ctx context.Context) error {
 	if reports <= g.accepted.Load() { // a concurrent call has checked
 		return nil
 	}
+
 	reports = g.monitor.Reports()
 	switch possible, err := g.monitor.PrepareRepair(ctx); {
 	case err != nil:
@@ -77,6 +84,7 @@ func (m *member) needsRepair(ctx context.Context) bool {
 	if m.node.Stats().Damage == "" {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(m.replica.options.RequestTimeout, defaultRequestTimeout))
 	defer cancel()
 	possible, err := repair.MonitorOf(m.node).PrepareRepair(ctx)

@@ -28,9 +28,15 @@ const coldKey, coldValue = "cold/counter", "the count is 1000"
 func storeCold(t *testing.T, db *DB, nodes ...*skiff.Node) {
 	t.Helper()
 	padding := strings.Repeat(".", 8<<10)
-	for key, value := range map[string]string{"cold/a": padding, coldKey: coldValue, "cold/y": padding, "cold/z": padding} {
+	for key, value := range map[string]string{
+		"cold/a": padding,
+		coldKey:  coldValue,
+		"cold/y": padding,
+		"cold/z": padding,
+	} {
 		require.NoError(t, db.Put([]byte(key), []byte(value), nil))
 	}
+
 	for _, node := range nodes {
 		require.NoError(t, node.ReadConsensus(t.Context()))
 		require.NoError(t, node.DB().CompactRange(util.Range{}))
@@ -55,6 +61,7 @@ func corruptCold(t *testing.T, dir string) {
 		}
 		return nil
 	}))
+
 	if !found {
 		t.Fatal("the value is in no table")
 	}
@@ -103,10 +110,12 @@ func TestCounterSurvivesDamage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onTrio(t, nil, func(t *testing.T, c *trio, p activeProcess) {
 				c.corrupt(p, p.machine)
+
 				if err := misled(p.DB); err != ErrClosed {
 					t.Errorf("the write after a failed read: got %v, want ErrClosed", err)
 				}
 				clustertest.Until(t, "Lost is closed", p.isLost)
+
 				c.kill(p.machine)
 				clustertest.WantValue(t, c.nextActive(defaultLockTTL/2), coldKey, coldValue)
 				c.launch(p.machine)
@@ -125,6 +134,7 @@ func TestReadOfDamageWaitsForLoss(t *testing.T) {
 		defer it.Release()
 		it.Seek(key)
 	}
+
 	for name, read := range map[string]func(*DB, *Snapshot, *Transaction){
 		"get":                       func(db *DB, _ *Snapshot, _ *Transaction) { _, _ = db.Get(key, nil) },
 		"iterator":                  func(db *DB, _ *Snapshot, _ *Transaction) { seek(db) },
@@ -139,16 +149,19 @@ func TestReadOfDamageWaitsForLoss(t *testing.T) {
 			}
 			onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
 				storeCold(t, p.DB, p.node)
+
 				s, err := p.GetSnapshot()
 				require.NoError(t, err)
 				defer s.Release()
 				tr, err := p.OpenTransaction()
 				require.NoError(t, err)
 				defer tr.Discard()
+
 				c.disks[p.machine].FailTables(coldValue, syscall.EIO)
 				address := c.replicas[p.machine].address
 				c.network.Freeze(address)
 				time.AfterFunc(2*defaultRequestTimeout, func() { c.network.Thaw(address) })
+
 				read(p.DB, s, tr)
 				if !p.isLost() {
 					t.Error("the read has returned before Lost")
@@ -167,18 +180,22 @@ func TestCounterSurvivesTransientFaults(t *testing.T) {
 		longFailover(c, i)
 		c.replicas[i].options.RequestTimeout = defaultRequestTimeout
 	}
+
 	onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
 		storeCold(t, p.DB, p.node)
 		s, err := p.GetSnapshot()
 		require.NoError(t, err)
 		defer s.Release()
+
 		c.network.Freeze(c.replicas[p.machine].address)
 		c.disks[p.machine].FailTables(coldValue, syscall.EIO)
 		wantCorrupt(t, s)
 		c.disks[p.machine].FailTables("", nil)
+
 		if err := resetCounter(p.DB); !errors.Is(err, skiff.ErrNotApplied) {
 			t.Errorf("a write during the partition: got %v, want ErrNotApplied", err)
 		}
+
 		c.network.Thaw(c.replicas[p.machine].address)
 		if err := resetCounter(p.DB); err != ErrClosed {
 			t.Errorf("a write after the partition: got %v, want ErrClosed", err)
@@ -194,13 +211,16 @@ func TestDamageWithoutRepair(t *testing.T) {
 	onTrio(t, nil, func(t *testing.T, c *trio, first activeProcess) {
 		storeCold(t, first.DB, c.nodes[first.passive(1)].Load(), c.nodes[first.passive(2)].Load())
 		c.kill(first.machine)
+
 		for n := 1; n <= 2; n++ {
 			corruptCold(t, c.replicas[first.passive(n)].options.Dir)
 			wantCorrupt(t, c.nodes[first.passive(n)].Load().DB())
 		}
+
 		p := c.nextActive(time.Minute)
 		wantCorrupt(t, p)
 		require.NoError(t, p.Put([]byte("k"), nil, nil))
+
 		c.launch(first.machine)
 		clustertest.Until(t, "the damaged machine resigns", p.isLost)
 	})
@@ -212,8 +232,10 @@ func TestPassiveMachineRepairsItself(t *testing.T) {
 		i := p.passive(1)
 		damaged := c.nodes[i].Load()
 		c.corrupt(p, i)
+
 		wantCorrupt(t, damaged.DB())
 		clustertest.Until(t, "OnNode gets a new node", func() bool { return c.nodes[i].Load() != damaged })
+
 		for p.machine != i {
 			require.NoError(t, p.Close())
 			c.launch(p.machine)
@@ -226,6 +248,7 @@ func TestPassiveMachineRepairsItself(t *testing.T) {
 func TestStoppedNodeLosesDatabase(t *testing.T) {
 	onTrio(t, nil, func(t *testing.T, c *trio, p activeProcess) {
 		require.NoError(t, c.nodes[p.passive(1)].Load().Leave(t.Context(), p.node.Address()))
+
 		<-p.node.Done()
 		time.Sleep(time.Millisecond)
 		if _, err := p.Get([]byte("k"), nil); err != ErrClosed || !p.isLost() {
@@ -242,13 +265,16 @@ func TestDamageWithAllActive(t *testing.T) {
 		var log bytes.Buffer
 		r := m.replicas[0]
 		r.options.StateOptions, r.logger = uncached, slog.New(slog.NewTextHandler(&log, nil))
+
 		dbs := m.mustOpen("db")
 		storeCold(t, dbs[0], dbs[0].backend.(*member).node)
 		corruptCold(t, r.options.Dir)
 		wantCorrupt(t, dbs[0])
+
 		time.Sleep(3 * time.Second)
 		require.NoError(t, dbs[0].Put([]byte("k"), nil, nil))
 		closeAll(t, dbs)
+
 		if want := "a restart of this program repairs it"; !strings.Contains(log.String(), want) {
 			t.Errorf("the log is %q, want %q in it", log.String(), want)
 		}

@@ -16,6 +16,7 @@ func TestEmptyValueIsNotNil(t *testing.T) {
 	require.NoError(t, err)
 	defer db.Close()
 	require.NoError(t, db.Put([]byte("k"), nil, nil))
+
 	check := func(from Reader) {
 		t.Helper()
 		if value, err := from.Get([]byte("k"), nil); value == nil || err != nil {
@@ -25,13 +26,16 @@ func TestEmptyValueIsNotNil(t *testing.T) {
 			t.Errorf("%T returns %#v, %v for a missing key", from, value, err)
 		}
 	}
+
 	check(db)
 	require.NoError(t, db.CompactRange(util.Range{}))
 	check(db)
+
 	snapshot, err := db.GetSnapshot()
 	require.NoError(t, err)
 	defer snapshot.Release()
 	check(snapshot)
+
 	tr, err := db.OpenTransaction()
 	require.NoError(t, err)
 	defer tr.Discard()

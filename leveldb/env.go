@@ -57,15 +57,25 @@ func ConfigFromEnv() (Config, error) {
 		}
 		return Config{}, nil
 	}
-	c := Config{Address: addr, Local: filepath.SplitList(os.Getenv("SKIFF_LOCAL")), Options: skiff.Options{
-		Peers: address.Split(os.Getenv("SKIFF_PEERS")), Join: address.Split(os.Getenv("SKIFF_JOIN")),
-		Dir: os.Getenv("SKIFF_DIR"), TLS: tlsFromEnv(), Logger: slog.New(warnFilter{slog.Default().Handler()}),
-	}}
+
+	c := Config{
+		Address: addr,
+		Local:   filepath.SplitList(os.Getenv("SKIFF_LOCAL")),
+		Options: skiff.Options{
+			Peers:  address.Split(os.Getenv("SKIFF_PEERS")),
+			Join:   address.Split(os.Getenv("SKIFF_JOIN")),
+			Dir:    os.Getenv("SKIFF_DIR"),
+			TLS:    tlsFromEnv(),
+			Logger: slog.New(warnFilter{slog.Default().Handler()}),
+		},
+	}
+
 	const size = "a number of bytes, or a size such as 8MiB, up to 32MiB"
 	if err := cmp.Or(
 		readEnv("SKIFF_ACTIVE", &c.Active, parseActive, "one or all"),
 		readEnv("SKIFF_READS", &c.Reads, parseReads, "linearizable or lease"),
-		readEnv("SKIFF_FAILOVER", &c.Failover, parseFailover, "a duration between one second and 100 years, such as 15s"),
+		readEnv("SKIFF_FAILOVER", &c.Failover, parseFailover,
+			"a duration between one second and 100 years, such as 15s"),
 		readEnv("SKIFF_MAX_KEY_SIZE", &c.Options.MaxKeySize, parseSize, size),
 		readEnv("SKIFF_MAX_VALUE_SIZE", &c.Options.MaxValueSize, parseSize, size),
 		readEnv("SKIFF_MAX_BATCH_SIZE", &c.Options.MaxBatchSize, parseSize, size),
@@ -73,6 +83,7 @@ func ConfigFromEnv() (Config, error) {
 	); err != nil {
 		return Config{}, err
 	}
+
 	warnOfShellSyntax("SKIFF_LOCAL", c.Local...)
 	for _, name := range []string{"SKIFF_DIR", "SKIFF_TLS_CA", "SKIFF_TLS_CERT", "SKIFF_TLS_KEY"} {
 		warnOfShellSyntax(name, os.Getenv(name))
@@ -81,6 +92,7 @@ func ConfigFromEnv() (Config, error) {
 	warnIfTiny("SKIFF_MAX_VALUE_SIZE", 1000)
 	warnIfTiny("SKIFF_MAX_BATCH_SIZE", 1000)
 	warnIfTiny("SKIFF_MAX_READ_SET", 1000)
+
 	if c.Active == "" {
 		c.Active = ActiveAll
 		slog.Warn("several machines can have a database open at the same time, and overwrite each other's changes: " +
@@ -102,7 +114,8 @@ func warnIfTiny(name string, limit int) {
 func warnOfShellSyntax(name string, paths ...string) {
 	for _, path := range paths {
 		hasComment := strings.Contains(path, " #") || strings.Contains(path, "\t#")
-		if path != strings.Trim(path, "\"' \t\r\n") || strings.HasPrefix(path, "~") || strings.HasPrefix(path, "$") || hasComment {
+		if path != strings.Trim(path, "\"' \t\r\n") || strings.HasPrefix(path, "~") ||
+			strings.HasPrefix(path, "$") || hasComment {
 			absolute, _ := datadir.Abs(path) // empty after an error, which the path's user reports
 			slog.Warn(fmt.Sprintf("%s is used literally, with its quotes, spaces, #, ~ or $, so it means %q: "+
 				"if that is wrong, move any data from there, and correct the variable", name, absolute))
@@ -117,12 +130,14 @@ func withLimitVariables(err error) error {
 	if !isOption && !errors.Is(err, skiff.ErrTooLarge) {
 		return err
 	}
+
 	hint := ""
 	for _, limit := range []string{"Key_Size", "Value_Size", "Batch_Size", "Read_Set"} {
 		if name := "Max" + strings.ReplaceAll(limit, "_", ""); strings.Contains(err.Error(), name) {
 			hint += "; SKIFF_MAX_" + strings.ToUpper(limit) + " sets " + name
 		}
 	}
+
 	if isOption {
 		return &skiff.OptionError{Field: option.Field, Reason: option.Reason + hint}
 	}
@@ -132,7 +147,9 @@ func withLimitVariables(err error) error {
 // tlsFromEnv returns nil if no TLS variable is set.
 func tlsFromEnv() *skiff.TLS {
 	security := skiff.TLS{
-		CAFile: os.Getenv("SKIFF_TLS_CA"), CertFile: os.Getenv("SKIFF_TLS_CERT"), KeyFile: os.Getenv("SKIFF_TLS_KEY"),
+		CAFile:     os.Getenv("SKIFF_TLS_CA"),
+		CertFile:   os.Getenv("SKIFF_TLS_CERT"),
+		KeyFile:    os.Getenv("SKIFF_TLS_KEY"),
 		MemberName: os.Getenv("SKIFF_TLS_MEMBER_NAME"),
 	}
 	if security == (skiff.TLS{}) {
@@ -147,6 +164,7 @@ func readEnv[T any](name string, field *T, parse func(string) (T, bool), valid s
 	if text == "" {
 		return nil
 	}
+
 	value, ok := parse(text)
 	if !ok {
 		return &skiff.OptionError{Field: name, Reason: fmt.Sprintf("is %q; set %s", text, valid)}

@@ -70,6 +70,7 @@ func (m *member) markIfHasKeys(ctx context.Context) error {
 	if isMarker(m.path) {
 		return nil
 	}
+
 	if hasKeys, err := m.hasKeys(ctx); !hasKeys {
 		return err
 	}

@@ -99,8 +99,10 @@ func TestFirstFailoverIsNoFirstStart(t *testing.T) {
 					})
 				}
 				running.Wait()
+
 				if n, err := countOf(m.member(0), "n"); n != 3-test.wantRefused || len(refused) != test.wantRefused {
-					t.Errorf("the counter is at %d, %v, with %d refusals; want %d refusals, and the others counted", n, err, len(refused), test.wantRefused)
+					t.Errorf("the counter is at %d, %v, with %d refusals; want %d refusals, and the others counted",
+						n, err, len(refused), test.wantRefused)
 				}
 			})
 		})
@@ -133,13 +135,16 @@ func TestOpenOrElseCreate(t *testing.T) {
 				if _, err := late.openFile(path, &opt.Options{ErrorIfMissing: true}); !os.IsNotExist(err) {
 					t.Fatalf("got %v, want an error for os.IsNotExist", err)
 				}
+
 				m.restart(0) // stands for the other machine
 				require.NoError(t, countOnce(m.openOne(0, nil), true))
 				require.NoError(t, os.RemoveAll(path))
+
 				db, err := late.openFile(path, test.next)
 				if os.IsExist(err) != test.wantExist {
 					t.Errorf("the next OpenFile: got %v, want os.IsExist to be %v", err, test.wantExist)
 				}
+
 				require.NoError(t, countOnce(db, false))
 				db, err = late.openFile(path, nil)
 				require.NoError(t, errors.Join(err, countOnce(db, false)))
@@ -168,6 +173,7 @@ func TestWarningOfMissingPath(t *testing.T) {
 			if step.waitActive {
 				require.NoError(t, m.waitActive(t.Context(), 0))
 			}
+
 			require.NoError(t, countOnce(m.openOne(0, nil), false))
 			if strings.Contains(log.String(), "call leveldb.WaitActive") != step.warns {
 				t.Errorf("%s: got the log %q, want a warning: %v", step.name, log.String(), step.warns)
@@ -183,6 +189,7 @@ func TestPathAfterWaitActive(t *testing.T) {
 		require.NoError(m.t, countOnce(m.openOne(0, nil), true))
 		require.NoError(m.t, os.RemoveAll(m.path(0, "db")))
 	}
+
 	for name, test := range map[string]struct {
 		prepare              func(*machines)
 		wantPath, wantMarker bool
@@ -201,10 +208,13 @@ func TestPathAfterWaitActive(t *testing.T) {
 					r, path := m.replicas[0], m.path(0, "db")
 					r.exclusive = active == ActiveOne
 					test.prepare(m)
+
 					require.NoError(t, m.waitActive(t.Context(), 0))
 					if isDir(path) != test.wantPath || isMarker(path) != test.wantMarker {
-						t.Errorf("got path=%v and marker=%v, want %v and %v", isDir(path), isMarker(path), test.wantPath, test.wantMarker)
+						t.Errorf("got path=%v and marker=%v, want %v and %v",
+							isDir(path), isMarker(path), test.wantPath, test.wantMarker)
 					}
+
 					refused, isExpected := []opt.Options{{ErrorIfMissing: true}, {ReadOnly: true}}, os.IsNotExist
 					if test.wantMarker {
 						refused, isExpected = []opt.Options{{ErrorIfExist: true}}, os.IsExist
@@ -214,9 +224,11 @@ func TestPathAfterWaitActive(t *testing.T) {
 							t.Errorf("%+v: got %v with marker=%v", o, err, test.wantMarker)
 						}
 					}
+
 					if got, want := len(m.lockQueue(0)), map[Active]int{ActiveOne: 1}[active]; got != want {
 						t.Errorf("after OpenFile has failed, %d machines have the lock, want %d", got, want)
 					}
+
 					require.NoError(t, countOnce(m.openOne(0, nil), false))
 					wantRefused(t, path)
 				})
@@ -227,11 +239,14 @@ func TestPathAfterWaitActive(t *testing.T) {
 
 // onWaitingMachines runs a test once WaitActive has returned on one of three machines. The others
 // wait until their ctx is canceled, and then send their result.
-func onWaitingMachines(t *testing.T, test func(t *testing.T, m *machines, active int, cancel [3]context.CancelFunc, results <-chan error)) {
+func onWaitingMachines(
+	t *testing.T, test func(t *testing.T, m *machines, active int, cancel [3]context.CancelFunc, results <-chan error),
+) {
 	onNewMachines(t, 3, func(t *testing.T, m *machines) {
 		var cancel [3]context.CancelFunc
 		var waiting sync.WaitGroup
 		defer waiting.Wait()
+
 		first, results := make(chan int, 3), make(chan error, 3)
 		for i := range cancel {
 			var ctx context.Context
@@ -239,6 +254,7 @@ func onWaitingMachines(t *testing.T, test func(t *testing.T, m *machines, active
 			defer cancel[i]()
 			waiting.Go(func() { results <- m.waitActive(ctx, i); first <- i })
 		}
+
 		require.NoError(t, <-results)
 		active := <-first
 		time.Sleep(time.Second)
@@ -249,11 +265,14 @@ func onWaitingMachines(t *testing.T, test func(t *testing.T, m *machines, active
 // The lock of WaitActive outlives its context, and stays until Close, even with a read-only handle.
 func TestWaitActiveKeepsLock(t *testing.T) {
 	testmode.OnlyFull(t)
-	onWaitingMachines(t, func(t *testing.T, m *machines, active int, cancel [3]context.CancelFunc, results <-chan error) {
+	onWaitingMachines(t, func(
+		t *testing.T, m *machines, active int, cancel [3]context.CancelFunc, results <-chan error,
+	) {
 		cancel[active]()
 		require.NoError(t, m.member(active).Put([]byte("k"), nil, nil))
 		require.NoError(t, m.member(active).ensureMarker(t.Context()))
 		time.Sleep(2 * defaultLockTTL)
+
 		begun := time.Now()
 		require.NoError(t, m.waitActive(t.Context(), active))
 		db := m.openOne(active, &opt.Options{ReadOnly: true})
@@ -261,13 +280,16 @@ func TestWaitActiveKeepsLock(t *testing.T) {
 		if took := time.Since(begun); took > 0 {
 			t.Errorf("OpenFile and further calls of WaitActive took %v, want 0", took)
 		}
+
 		if _, err := m.replicas[active].openFile(m.path(active, "db"), nil); !errors.Is(err, skiff.ErrInUse) {
 			t.Errorf("a second OpenFile: got %v, want ErrInUse", err)
 		}
+
 		time.Sleep(2 * defaultLockTTL)
 		if err := db.Put(nil, nil, nil); err != ErrReadOnly || len(results) > 0 {
 			t.Errorf("got %v and %d more active machines, want ErrReadOnly and none", err, len(results))
 		}
+
 		require.NoError(t, db.Close())
 		require.NoError(t, <-results)
 	})
@@ -284,20 +306,26 @@ func TestUnreadableMarkerIsNotMissing(t *testing.T) {
 }
 
 func TestCanceledWaitActive(t *testing.T) {
-	onWaitingMachines(t, func(t *testing.T, m *machines, active int, cancel [3]context.CancelFunc, results <-chan error) {
+	onWaitingMachines(t, func(
+		t *testing.T, m *machines, active int, cancel [3]context.CancelFunc, results <-chan error,
+	) {
 		passive := (active + 1) % 3
 		node := m.member(passive).node
+
 		concurrent, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
-		if err := m.waitActive(concurrent, passive); !errors.Is(err, context.DeadlineExceeded) || len(m.lockQueue(active)) != 3 {
+		if err := m.waitActive(concurrent, passive); !errors.Is(err, context.DeadlineExceeded) ||
+			len(m.lockQueue(active)) != 3 {
 			t.Errorf("a concurrent call: got %v and a queue of %d, want a timeout and 3", err, len(m.lockQueue(active)))
 		}
+
 		cancel[passive]()
 		if err := <-results; !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v, want context.Canceled", err)
 		}
 		if n := len(m.lockQueue(active)); n != 2 || node.Err() == nil || isDir(m.path(passive, "db")) {
-			t.Errorf("got a queue of %d, the node's error %v and path=%v; want 2, a stopped node and false", n, node.Err(), isDir(m.path(passive, "db")))
+			t.Errorf("got a queue of %d, the node's error %v and path=%v; want 2, a stopped node and false",
+				n, node.Err(), isDir(m.path(passive, "db")))
 		}
 	})
 }
@@ -308,8 +336,10 @@ func TestCanceledWaitActiveWithoutQuorum(t *testing.T) {
 		cause := errors.New("a signal")
 		ctx, cancel := context.WithTimeoutCause(t.Context(), 20*time.Second, cause)
 		defer cancel()
-		if err := m.waitActive(ctx, 0); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, cause) || m.member(0) != nil {
-			t.Errorf("got %v and a running member: %v; want the context's error and cause, and false", err, m.member(0) != nil)
+		if err := m.waitActive(ctx, 0); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, cause) ||
+			m.member(0) != nil {
+			t.Errorf("got %v and a running member: %v; want the context's error and cause, and false",
+				err, m.member(0) != nil)
 		}
 	})
 }
@@ -320,6 +350,7 @@ func TestLossAfterWaitActive(t *testing.T) {
 		require.NoError(t, m.waitActive(t.Context(), 0))
 		require.NoError(t, revokeLeases(t.Context(), m.member(0).node.DB()))
 		<-m.replicas[0].lost
+
 		_, openErr := m.replicas[0].openFile(m.path(0, "db"), nil)
 		for _, err := range []error{openErr, m.waitActive(t.Context(), 0)} {
 			if err == nil || !strings.Contains(err.Error(), "has lost the database") {

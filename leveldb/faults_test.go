@@ -23,7 +23,10 @@ import (
 func TestCounterUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	for reads, failover := range map[skiff.Consistency]time.Duration{skiff.LinearizableReads: time.Minute, skiff.LeaseReads: defaultLockTTL} {
+	for reads, failover := range map[skiff.Consistency]time.Duration{
+		skiff.LinearizableReads: time.Minute,
+		skiff.LeaseReads:        defaultLockTTL,
+	} {
 		t.Run(reads.String(), func(t *testing.T) { countUnderFaults(t, reads) })
 		t.Run("careless with "+reads.String(), func(t *testing.T) { countCarelessly(t, reads, failover) })
 	}
@@ -41,10 +44,12 @@ func countUnderFaults(t *testing.T, reads skiff.Consistency) {
 			c.round(i)
 		}
 		c.end()
+
 		if c.acknowledged == 0 {
 			t.Error("no increment was acknowledged")
 		}
-		t.Logf("%d increments were acknowledged, and %d have an unknown result; %d processes have counted", c.acknowledged, c.unknown, c.processes)
+		t.Logf("%d increments were acknowledged, and %d have an unknown result; %d processes have counted",
+			c.acknowledged, c.unknown, c.processes)
 	})
 }
 
@@ -77,9 +82,14 @@ const writeTimeout = 30 * time.Second
 func newCounting(t *testing.T, seed uint64, reads skiff.Consistency) *counting {
 	network := memnet.NewSeeded(seed)
 	c := &counting{
-		machines: newMachinesOn(t, network, 3), network: network, rnd: rand.New(rand.NewPCG(seed, 0)),
-		opened: make(chan *process), done: make(chan struct{}), readers: make([]*DB, 3),
+		machines: newMachinesOn(t, network, 3),
+		network:  network,
+		rnd:      rand.New(rand.NewPCG(seed, 0)),
+		opened:   make(chan *process),
+		done:     make(chan struct{}),
+		readers:  make([]*DB, 3),
 	}
+
 	for i, r := range c.replicas {
 		r.exclusive, r.options.RequestTimeout = true, writeTimeout
 		r.reads, r.options.StateOptions = reads, uncached
@@ -100,6 +110,7 @@ func (c *counting) run(i int) (again bool) {
 		c.t.Errorf("machine %d: %v", i, err)
 		return false
 	}
+
 	again = c.count(p)
 	if again { // it has lost the database, or is killed
 		_ = p.db.backend.(*activeMember).stop()
@@ -107,10 +118,12 @@ func (c *counting) run(i int) (again bool) {
 		c.network.Up(p.address)
 		return true
 	}
+
 	if err := p.db.Close(); err != nil {
 		c.t.Errorf("machine %d: %v", i, err)
 	}
-	if c.readers[i], err = p.openFile(c.path(i, "counter"), &opt.Options{ReadOnly: true}); err != nil { // the others still need a quorum
+	// the others still need a quorum
+	if c.readers[i], err = p.openFile(c.path(i, "counter"), &opt.Options{ReadOnly: true}); err != nil {
 		c.t.Errorf("machine %d: %v", i, err)
 	}
 	return false
@@ -122,9 +135,11 @@ func (c *counting) count(p *process) (again bool) {
 	if err != nil {
 		c.t.Errorf("%s has the database open, and cannot read it: %v", p.address, err)
 	}
+
 	c.mu.Lock()
 	c.processes++
 	c.mu.Unlock()
+
 	for ; ; time.Sleep(100 * time.Millisecond) {
 		select {
 		case c.opened <- p:
@@ -136,6 +151,7 @@ func (c *counting) count(p *process) (again bool) {
 			return false
 		default:
 		}
+
 		err := p.db.Put([]byte("n"), []byte(strconv.Itoa(n+1)), nil)
 		c.mu.Lock()
 		switch {
@@ -180,6 +196,7 @@ func (c *counting) inject(kind fault) {
 	p := <-c.opened
 	node := p.db.backend.(*activeMember).node
 	time.Sleep(time.Duration(c.rnd.IntN(6000)) * time.Millisecond)
+
 	begun, limit, heal := time.Now(), 20*time.Second, func() {}
 	switch kind {
 	case crash:
@@ -207,11 +224,13 @@ func (c *counting) inject(kind fault) {
 		}
 		heal = c.network.Heal
 	}
+
 	for next := p; next == p; next = <-c.opened { // it has not noticed yet
 	}
 	if took := time.Since(begun); took > limit {
 		c.t.Errorf("the failover after a %s took %v, want at most %v", kind, took, limit)
 	}
+
 	if kind != freeze && kind != partition { // no write is still in flight
 		time.Sleep(10 * time.Second) // let the machine rejoin
 		return
@@ -225,6 +244,7 @@ func (c *counting) inject(kind fault) {
 func (c *counting) kill(p *process) {
 	c.network.Down(p.address)
 	close(p.killed)
+
 	now, cancel := context.WithCancel(c.t.Context())
 	cancel()
 	_ = p.db.backend.(*activeMember).node.Stop(now) // cancels its calls
@@ -237,9 +257,11 @@ func (c *counting) end() {
 	if c.t.Failed() {
 		return
 	}
+
 	n, err := countOf(c.readers[0], "n")
 	if err != nil || n < c.acknowledged || n > c.acknowledged+c.unknown {
-		c.t.Errorf("the counter is at %d, %v; %d increments were acknowledged, and %d have an unknown result", n, err, c.acknowledged, c.unknown)
+		c.t.Errorf("the counter is at %d, %v; %d increments were acknowledged, and %d have an unknown result",
+			n, err, c.acknowledged, c.unknown)
 	}
 	closeAll(c.t, c.readers)
 }

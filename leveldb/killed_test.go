@@ -32,6 +32,7 @@ func runChild(path string) {
 		fmt.Println(err)
 		return
 	}
+
 	fmt.Println("open")
 	select {}
 }
@@ -47,7 +48,8 @@ func TestKilledDuringMigration(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "db")
 	fillMany(t, path, keys)
-	environment := append(os.Environ(), childPath+"="+path, "SKIFF_ADDRESS="+addresses[0], "SKIFF_DIR="+filepath.Join(dir, "cluster"))
+	environment := append(os.Environ(),
+		childPath+"="+path, "SKIFF_ADDRESS="+addresses[0], "SKIFF_DIR="+filepath.Join(dir, "cluster"))
 
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -56,12 +58,14 @@ func TestKilledDuringMigration(t *testing.T) {
 	if testmode.Deep() {
 		kills = 30
 	}
+
 	for opened := false; !opened; kills-- {
 		timeout := 5 * time.Minute
 		if kills > 0 {
 			timeout = time.Duration(rnd.IntN(700)) * time.Millisecond
 		}
 		opened = openUntilKilled(t, environment, timeout)
+
 		if _, err := os.Stat(path); err != nil {
 			t.Fatalf("nothing is at the path of the database: %v", err)
 		}
@@ -69,6 +73,7 @@ func TestKilledDuringMigration(t *testing.T) {
 			t.Fatalf("the marker is %v, %v, and the program has opened the database: %v", n, err, opened)
 		}
 	}
+
 	r, err := newReplica(addresses[0], optionsIn(filepath.Join(dir, "cluster")), nil)
 	require.NoError(t, err)
 	db, err := r.openFile(path, nil)
@@ -83,6 +88,7 @@ func fillMany(t testing.TB, path string, n int) {
 	t.Helper()
 	db, err := leveldb.OpenFile(path, nil)
 	require.NoError(t, err)
+
 	var b leveldb.Batch
 	for i := range n {
 		b.Put(fmt.Appendf(nil, "%08d", i), make([]byte, 200))
@@ -101,6 +107,7 @@ func openUntilKilled(t *testing.T, environment []string, timeout time.Duration) 
 		err = child.Start()
 	}
 	require.NoError(t, err)
+
 	kill := time.AfterFunc(timeout, func() { _ = child.Process.Kill() })
 	defer kill.Stop()
 	for lines := bufio.NewScanner(out); !opened && lines.Scan(); {
@@ -108,6 +115,7 @@ func openUntilKilled(t *testing.T, environment []string, timeout time.Duration) 
 			t.Errorf("the program says: %s", lines.Text())
 		}
 	}
+
 	_ = child.Process.Kill()
 	_ = child.Wait()
 	return opened

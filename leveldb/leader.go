@@ -39,6 +39,7 @@ func (m *member) claimLeadership(ctx context.Context) {
 	if !fitToLead(stats) || m.watcher.steppedAsideWithin(stepAsideBackoff) {
 		return
 	}
+
 	attempt, cancel := context.WithTimeout(ctx, claimTimeout)
 	defer cancel()
 	allowed, err := m.placementAllows(attempt, stats)
@@ -63,6 +64,7 @@ func (m *member) placementAllows(ctx context.Context, self skiff.Stats) (bool, e
 	if err != nil {
 		return false, err
 	}
+
 	better := policy.Prefer
 	if i := slices.Index(better, self.Region); i >= 0 {
 		better = better[:i]
@@ -70,6 +72,7 @@ func (m *member) placementAllows(ctx context.Context, self skiff.Stats) (bool, e
 	if len(better) == 0 {
 		return true, nil
 	}
+
 	peers, err := m.node.Peers(ctx)
 	if err != nil {
 		return false, err

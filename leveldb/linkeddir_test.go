@@ -28,6 +28,7 @@ func TestOpenBehindLinkedWorkingDirectory(t *testing.T) {
 		db, err := r.openFile("../db", nil)
 		require.NoError(t, err)
 		defer db.Close()
+
 		if value, err := db.Get([]byte("k"), nil); string(value) != "v" {
 			t.Errorf("got %q, %v; want v", value, err)
 		}

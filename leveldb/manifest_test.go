@@ -18,9 +18,11 @@ func TestCommittedKeysSurviveALargeManifest(t *testing.T) {
 	testmode.NoRetry(t)
 	defer func(size int64) { opt.DefaultMaxManifestFileSize = size }(opt.DefaultMaxManifestFileSize)
 	opt.DefaultMaxManifestFileSize = 1
+
 	dir, memory := t.TempDir(), storage.NewMemStorage()
 	openFile := func() (*DB, error) { return OpenFile(dir, nil) }
 	open := func() (*DB, error) { return Open(memory, nil) }
+
 	for _, test := range []struct {
 		name         string
 		open, reopen func() (*DB, error)

@@ -56,6 +56,7 @@ func readMarker(path string) (*marker, error) {
 	if isDir(path) {
 		path = filepath.Join(path, markerFile)
 	}
+
 	info, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
 		return nil, nil
@@ -66,10 +67,12 @@ func readMarker(path string) (*marker, error) {
 	if info.Size() > maxMarkerSize {
 		return nil, notAMarker(path)
 	}
+
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
+
 	text := strings.TrimSpace(string(data)) // an editor may have added whitespace
 	line := text[strings.LastIndexByte(text, '\n')+1:]
 	var mark marker
@@ -106,6 +109,7 @@ func hasDatabase(dir string) (found bool, err error) {
 	case err != nil: // a database may be there
 		return false, err
 	}
+
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		if !databaseFile.MatchString(e.Name()) || e.IsDir() {
@@ -123,6 +127,7 @@ func checkReplaceable(path string) error {
 	if err == nil && info.Mode()&fs.ModeSymlink != 0 {
 		return fmt.Errorf("%s is a symbolic link, so it cannot be replaced by a marker: open the link's target", path)
 	}
+
 	parent := filepath.Dir(path)
 	if err := os.MkdirAll(parent, 0o755); err != nil {
 		return err
@@ -130,9 +135,11 @@ func checkReplaceable(path string) error {
 	if err == nil && isMount(path, parent) {
 		return fmt.Errorf("%s is a mount point, so it cannot be replaced by a marker: open a directory below it", path)
 	}
+
 	probe, err := os.CreateTemp(parent, ".skiff-*")
 	if err != nil {
-		return fmt.Errorf("%w; the database must be replaced by a marker: give this program write permission for %s", err, parent)
+		return fmt.Errorf("%w; the database must be replaced by a marker: give this program write permission for %s",
+			err, parent)
 	}
 	return errors.Join(probe.Close(), os.Remove(probe.Name()))
 }
@@ -143,6 +150,7 @@ func putMarker(path string, mark marker) error {
 	if old, err := readMarker(path); err != nil || old != nil {
 		return err
 	}
+
 	_ = os.Remove(path) // succeeds only for an empty directory
 	markerPath := path
 	if isDir(path) {
@@ -150,6 +158,7 @@ func putMarker(path string, mark marker) error {
 		mark.Before = markerPath
 		removeMarker(markerPath) // left by an interrupted attempt
 	}
+
 	err := writeMarker(markerPath, mark)
 	if err == nil && markerPath != path {
 		err = exchange(markerPath, path)
@@ -166,6 +175,7 @@ func writeMarker(path string, mark marker) error {
 			return err
 		}
 	}
+
 	if err := datadir.WriteFileAtomic(filepath.Join(temp, markerFile), mark.text()); err != nil { // also syncs temp
 		return err
 	}

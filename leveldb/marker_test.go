@@ -26,11 +26,14 @@ func wantRefused(t *testing.T, path string) {
 		if _, recovered := leveldb.RecoverFile(path, o); opened == nil || recovered == nil {
 			t.Errorf("goleveldb's OpenFile and RecoverFile: got %v and %v, want errors", opened, recovered)
 		}
+
 		_, opened = OpenFile(path, o)
-		if _, recovered := RecoverFile(path, o); !errors.Is(opened, ErrReplicated) || !errors.Is(recovered, ErrReplicated) {
+		if _, recovered := RecoverFile(path, o); !errors.Is(opened, ErrReplicated) ||
+			!errors.Is(recovered, ErrReplicated) {
 			t.Errorf("OpenFile and RecoverFile: got %v and %v, want ErrReplicated", opened, recovered)
 		}
 	}
+
 	if found, err := hasDatabase(path); found || err != nil {
 		t.Errorf("hasDatabase = %v, %v, want false", found, err)
 	}
@@ -43,6 +46,7 @@ func TestMarkerForms(t *testing.T) {
 	m := newMachines(t, 1)
 	m.fill(0, "db", "k")
 	path := m.path(0, "db")
+
 	reopen := func(wantDir bool) {
 		t.Helper()
 		if wantDir {
@@ -55,10 +59,17 @@ func TestMarkerForms(t *testing.T) {
 		closeAll(t, dbs)
 		wantRefused(t, path)
 	}
+
 	reopen(true)
 	reopen(true)
-	require.NoError(t, errors.Join(os.Rename(filepath.Join(path, markerFile), path+".old"), os.RemoveAll(path), os.Rename(path+".old", path)))
+
+	require.NoError(t, errors.Join(
+		os.Rename(filepath.Join(path, markerFile), path+".old"),
+		os.RemoveAll(path),
+		os.Rename(path+".old", path),
+	))
 	reopen(false)
+
 	require.NoError(t, os.Remove(path))
 	reopen(true)
 }
@@ -94,11 +105,14 @@ func TestInterruptedMarker(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "db")
 		fillMany(t, path, 1)
 		require.NoError(t, write(path+".before-skiff", mark))
+
 		require.NoError(t, putMarker(path, mark))
+
 		wantRefused(t, path)
 		entries, _ := os.ReadDir(filepath.Dir(path))
 		if found, err := hasDatabase(path + ".before-skiff"); !found || len(entries) != 2 {
-			t.Errorf("%s: got %v, with database=%v, %v; want the marker and the old database", form, entries, found, err)
+			t.Errorf("%s: got %v, with database=%v, %v; want the marker and the old database",
+				form, entries, found, err)
 		}
 	}
 }

@@ -49,13 +49,16 @@ func (m *member) transaction() (transaction, error) { return m.OpenTransaction()
 func (m *member) start(ctx context.Context, mode openMode) error {
 	defer close(m.started)
 	defer m.replica.flushLog()
+
 	err := m.startOnce(ctx, mode)
 	for ctx.Err() == nil && errors.Is(err, errRepairable) { // the node limits the number of its repairs
 		m.log().Warn("this machine's replica is damaged; restarting its node to repair it")
-		if err = m.stopNode(); err == nil || errors.Is(err, skiff.ErrCorrupt) { // a store may report its damage on closing
+		// a store may report its damage on closing
+		if err = m.stopNode(); err == nil || errors.Is(err, skiff.ErrCorrupt) {
 			err = m.startOnce(ctx, mode)
 		}
 	}
+
 	if err == nil {
 		return nil
 	}
@@ -72,6 +75,7 @@ func (m *member) startOnce(ctx context.Context, mode openMode) error {
 	if err := m.startNode(ctx, failover); err != nil {
 		return err
 	}
+
 	// Each failure cancels watcher.usable, so its cause is the first one, and not a later symptom.
 	watcher := m.watcher
 	giveUp := func() { watcher.cancel(ctx.Err()) }
@@ -80,6 +84,7 @@ func (m *member) startOnce(ctx context.Context, mode openMode) error {
 	if failover && errors.Is(err, skiff.ErrCorrupt) && m.needsRepair(watcher.usable) {
 		err = errRepairable // the damage has hit the migration's or the lock's own keys
 	}
+
 	if !detach() {
 		giveUp()
 	} else if err != nil {
@@ -91,6 +96,7 @@ func (m *member) startOnce(ctx context.Context, mode openMode) error {
 		}
 		return err
 	}
+
 	m.backend = m.newBackend(held)
 	return nil
 }
@@ -104,16 +110,19 @@ func (m *member) startNode(ctx context.Context, failover bool) (err error) {
 	if m.replica.exclusive {
 		options.RetryCount = 0 // a limit would let reads fail during an election
 	}
+
 	if m.node, err = skiff.New(m.network.Address(m.group), options); err != nil {
 		return err
 	}
 	m.watcher = newNodeWatcher(m.node)
+
 	starting, cancel := context.WithCancel(admin.WithActive(m.replica.startContext, m.active.Load))
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)() // a repair makes Start slow
 	if err := m.node.Start(starting); err != nil {
 		return err
 	}
+
 	m.tasks.Go(func() { m.watcher.run(m.log(), failover) })
 	if m.replica.onNode != nil {
 		m.replica.onNode(m.group, m.node)
@@ -129,12 +138,14 @@ func (m *member) awaitDatabase(ctx context.Context, mode openMode) (held *lock.L
 		return nil, err
 	}
 	m.DB = m.node.DB().WithContext(ctx)
+
 	if !m.migrated { // a second check would fail with ErrorIfExist
 		if err := m.ensureMigrated(ctx, mode); err != nil {
 			return nil, err
 		}
 		m.migrated = true
 	}
+
 	switch {
 	case mode.readOnly:
 		return nil, nil
@@ -142,6 +153,7 @@ func (m *member) awaitDatabase(ctx context.Context, mode openMode) (held *lock.L
 		m.tasks.Go(func() { m.trackVoters(ctx) })
 		return m.awaitLock(ctx, mode)
 	}
+
 	if err := checkUnlocked(ctx, m.DB); err != nil {
 		return nil, err
 	}
@@ -185,6 +197,7 @@ func (m *member) stopNode() error {
 	if m.node == nil {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
 	err := m.node.Stop(ctx)

@@ -83,10 +83,12 @@ func (state *migrationState) nextStep(self string, initial []string) step {
 		}
 		return stepWait
 	}
+
 	sources := state.withData()
 	if len(state.unreported(initial)) > 0 && (!state.hasUserKeys || len(sources) > 0) {
 		return stepWait // plain Skiff nodes never report, but then the group already has keys
 	}
+
 	switch {
 	case len(sources) == 0:
 		return stepCreate
@@ -148,12 +150,14 @@ func (m *member) ensureMigrated(ctx context.Context, mode openMode) error {
 	if err != nil {
 		return err
 	}
+
 	if exists := hasMarker || m.localDB.Keys; exists && mode.mustNotExist {
 		return fs.ErrExist
 	}
 	if hasMarker {
 		return nil // an earlier start has completed the migration
 	}
+
 	if err := checkReplaceable(m.path); err != nil {
 		return err
 	}
@@ -163,6 +167,7 @@ func (m *member) ensureMigrated(ctx context.Context, mode openMode) error {
 	if err := m.ensureReported(); err != nil {
 		return err
 	}
+
 	if mode.waitOnly && m.pathWasMissing {
 		return nil // a marker would tell the program that its database exists
 	}
@@ -178,6 +183,7 @@ func (m *member) inspectPath(ctx context.Context) (hasMarker bool, err error) {
 		return false, err
 	}
 	m.clusterID = m.node.Stats().ClusterID
+
 	existing, err := readMarker(m.path)
 	if err != nil {
 		return false, err
@@ -188,6 +194,7 @@ func (m *member) inspectPath(ctx context.Context) (hasMarker bool, err error) {
 		}
 		return true, nil
 	}
+
 	if err := m.checkOnlyPath(report, m.clusterID); err != nil {
 		return false, err
 	}
@@ -214,7 +221,8 @@ func (m *member) ensureMarker(ctx context.Context) error {
 		return err
 	}
 	if current != m.localDB && (current.Keys || m.localDB.Keys) {
-		return fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again", m.path)
+		return fmt.Errorf("a program has written to %s since this one has started: stop it, and start this one again",
+			m.path)
 	}
 
 	mark := marker{Group: m.group, Address: m.node.Address(), ClusterID: m.clusterID}
@@ -231,6 +239,7 @@ func (m *member) checkOnlyPath(report machineReport, cluster string) error {
 	if report.Path == "" || report.Path == m.path {
 		return nil
 	}
+
 	isDB, _ := hasDatabase(report.Path) // an error means that the path now holds other files
 	if mark, _ := readMarker(report.Path); isDB || mark != nil && mark.ClusterID == cluster {
 		return fmt.Errorf("group %s has the database at %s: the last parts of all replicated paths must differ; "+
@@ -248,7 +257,8 @@ func (m *member) otherClusterError(existing *marker, cluster string) error {
 	return fmt.Errorf("the marker %s belongs to cluster %s, but this node is in cluster %s%s. "+
 		"If the cluster was recovered or restored from a backup, delete the marker with 'rm -r' and start again. "+
 		"If the path was renamed, undo that. "+
-		"Otherwise the cluster's data in %s is missing: put it back", m.path, existing.ClusterID, cluster, before, m.replica.options.Dir)
+		"Otherwise the cluster's data in %s is missing: put it back",
+		m.path, existing.ClusterID, cluster, before, m.replica.options.Dir)
 }
 
 // inspect examines the goleveldb in dir, if there is one, without modifying it.
@@ -276,10 +286,12 @@ func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, 
 	reported := false
 	var conflictErr error // while several machines have data
 	var conflictSince time.Time
+
 	for commit, err := range m.metadata().Watch(ctx, nil, skiff.WithResync(), skiff.ProgressEvery(time.Second)) {
 		if err != nil {
 			return err
 		}
+
 		// A progress notification has no changes, so the conflict persists. Fail after the grace
 		// period.
 		if conflictErr != nil && len(commit.Changes) == 0 {
@@ -288,10 +300,12 @@ func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, 
 			}
 			continue
 		}
+
 		state, err := m.readMigrationState()
 		if err != nil {
 			return err
 		}
+
 		// Report this machine's data once, unless the source of the data (origin) is already
 		// decided.
 		if !reported && state.origin == nil {
@@ -301,6 +315,7 @@ func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, 
 			}
 			continue // the watch delivers this write
 		}
+
 		switch state.nextStep(m.replica.address, initial) {
 		case stepConflict:
 			conflictErr = state.conflictError()
@@ -350,6 +365,7 @@ func (state *migrationState) waitingFor(initial []string) string {
 	if state.origin != nil {
 		return address.Short(state.origin.Machine) + " is copying its data into the cluster"
 	}
+
 	missing := state.unreported(initial)
 	for i := range missing {
 		missing[i] = address.Short(missing[i])
@@ -364,10 +380,12 @@ func (m *member) readMigrationState() (*migrationState, error) {
 		return nil, err
 	}
 	defer s.Release()
+
 	state := &migrationState{machines: map[string]machineReport{}}
 	userKeys := s.NewIterator(nil, nil)
 	state.hasUserKeys = userKeys.First()
 	userKeys.Release()
+
 	it := s.Extension(extension).NewIterator(nil, nil)
 	defer it.Release()
 	for it.Next() {
@@ -413,12 +431,14 @@ func (m *member) setOrigin(ctx context.Context, state *migrationState, o origin)
 	if err != nil {
 		return err
 	}
+
 	var b Batch
 	b.Put([]byte(originKey), text)
 	unchanged := skiff.IfAbsent([]byte(originKey))
 	if state.encodedOrigin != nil {
 		unchanged = skiff.IfValue([]byte(originKey), state.encodedOrigin)
 	}
+
 	if _, err = m.metadata().WriteIf(ctx, &b, unchanged); err == nil {
 		state.origin = &o
 		state.encodedOrigin = text
@@ -433,6 +453,7 @@ func (m *member) importData(ctx context.Context, state *migrationState, localDB 
 			"put it back, or move %s away on all machines to start with an empty database",
 			state.origin.Path, m.replica.options.Dir)
 	}
+
 	// The origin records the progress of the import. Start a new attempt if there is no origin, or
 	// if the fingerprint of the local files has changed.
 	o := state.origin
@@ -442,6 +463,7 @@ func (m *member) importData(ctx context.Context, state *migrationState, localDB 
 			return err
 		}
 	}
+
 	// Delete the keys of an earlier attempt, whose files were different.
 	if !o.Cleared {
 		if _, err := m.DeleteRange(ctx, nil); err != nil {
@@ -452,18 +474,24 @@ func (m *member) importData(ctx context.Context, state *migrationState, localDB 
 			return err
 		}
 	}
+
 	log := m.log()
 	log.Info("copying the database into the cluster")
 	lastLogged := time.Now()
-	_, err := importleveldb.Load(ctx, m.DB, m.path, importleveldb.Options{Name: o.Attempt, Progress: func(p importleveldb.Progress) {
-		if time.Since(lastLogged) > 10*time.Second {
-			lastLogged = time.Now()
-			log.Info("copying the database into the cluster", "keys", p.Keys, "bytes", p.Bytes, "total_bytes", p.Total)
-		}
-	}})
+	_, err := importleveldb.Load(ctx, m.DB, m.path, importleveldb.Options{
+		Name: o.Attempt,
+		Progress: func(p importleveldb.Progress) {
+			if time.Since(lastLogged) > 10*time.Second {
+				lastLogged = time.Now()
+				log.Info("copying the database into the cluster",
+					"keys", p.Keys, "bytes", p.Bytes, "total_bytes", p.Total)
+			}
+		},
+	})
 	if err != nil {
 		return err
 	}
+
 	o.Done = true
 	if err := m.setOrigin(ctx, state, *o); err != nil {
 		return err
@@ -479,6 +507,7 @@ func (m *member) checkLocalData(localDB importleveldb.Inspection, o *origin) err
 	if !localDB.Keys || o.Machine == m.replica.address && o.Files == localDB.Files {
 		return nil
 	}
+
 	from := "was created empty"
 	if o.Machine != "" {
 		from = "has the data of " + o.Path + " on " + address.Short(o.Machine)

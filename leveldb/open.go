@@ -83,6 +83,7 @@ func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
 	if r == nil || r.staysLocal(path) {
 		return openLocal(path, o, goleveldb.RecoverFile)
 	}
+
 	if dir := datadir.Locate(path); isDir(dir) && !isMarker(dir) {
 		damaged, err := goleveldb.RecoverFile(dir, o)
 		if err == nil {

@@ -27,15 +27,18 @@ func BenchmarkOpenFile(b *testing.B) {
 					}
 					open = func(path string) (*DB, error) { return r.openFile(path, nil) }
 				}
+
 				for i := 0; b.Loop(); i++ {
 					name := "db"
 					if !existing {
 						name = fmt.Sprint("db", i)
 					}
+
 					db, err := open(filepath.Join(dir, name))
 					if err != nil {
 						b.Fatal(err)
 					}
+
 					b.StopTimer()
 					if err := db.Close(); err != nil {
 						b.Fatal(err)

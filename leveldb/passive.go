@@ -55,6 +55,7 @@ func (m *member) queueOnce(ctx context.Context, mode openMode) (*lock.Lock, erro
 	locks := m.node.DB() // a handle of its own, since closing it stops the lock's renewal
 	var stalls stallDetector
 	ctx, stopWatching := m.watchReplica(ctx, &stalls, locks)
+
 	held, err := m.takeLock(ctx, locks)
 	if err == nil {
 		slot := stalls.begin()
@@ -64,9 +65,11 @@ func (m *member) queueOnce(ctx context.Context, mode openMode) (*lock.Lock, erro
 			err = errRequeue
 		}
 	}
+
 	if cause := stopWatching(); cause != nil {
 		err = cause
 	}
+
 	if err == nil {
 		return held, nil
 	}
@@ -80,8 +83,11 @@ func (m *member) queueOnce(ctx context.Context, mode openMode) (*lock.Lock, erro
 // errRequeue if a probe or another call of stalls takes too long. If stop does not follow a
 // cancellation, watchReplica closes locks. stop returns the cause of an earlier cancellation, or
 // nil.
-func (m *member) watchReplica(ctx context.Context, stalls *stallDetector, locks *skiff.DB) (_ context.Context, stop func() error) {
+func (m *member) watchReplica(
+	ctx context.Context, stalls *stallDetector, locks *skiff.DB,
+) (_ context.Context, stop func() error) {
 	ctx, cancel := context.WithCancelCause(ctx)
+
 	m.tasks.Go(func() {
 		for syncutil.Sleep(ctx, probeInterval) {
 			slot := stalls.begin()
@@ -89,6 +95,7 @@ func (m *member) watchReplica(ctx context.Context, stalls *stallDetector, locks 
 			stalls.end(slot)
 		}
 	})
+
 	stopped := make(chan struct{})
 	var watching sync.WaitGroup
 	watching.Go(func() {
@@ -103,6 +110,7 @@ func (m *member) watchReplica(ctx context.Context, stalls *stallDetector, locks 
 			_ = locks.Close() // the attempt is blocked in the kernel, so let its lease expire
 		}
 	})
+
 	return ctx, func() error {
 		cause := context.Cause(ctx)
 		cancel(nil)
@@ -134,8 +142,10 @@ func (m *member) takeOver(ctx context.Context, mode openMode) error {
 func (m *member) takeLock(ctx context.Context, locks *skiff.DB) (*lock.Lock, error) {
 	self := address.Short(m.replica.address)
 	if err := revokePredecessors(locks.WithContext(ctx), self); err != nil && ctx.Err() == nil {
-		m.log().Warn("could not revoke the lock of this machine's previous process; failover may wait until it expires", "reason", err)
+		m.log().Warn("could not revoke the lock of this machine's previous process; failover may wait until it expires",
+			"reason", err)
 	}
+
 	var logging sync.WaitGroup
 	defer logging.Wait()
 	logCtx, stopLogging := context.WithCancel(ctx)
@@ -148,6 +158,7 @@ func (m *member) takeLock(ctx context.Context, locks *skiff.DB) (*lock.Lock, err
 			}
 		}
 	})
+
 	return lock.Take(ctx, locks, lockName, lock.Options{TTL: m.replica.lockTTL, Value: []byte(self)})
 }
 
@@ -174,12 +185,14 @@ func revokePredecessors(locks *skiff.DB, self string) error {
 	const onePermit = "\x01"
 	it := iterateLockQueue(locks)
 	defer it.Release()
+
 	var stale Batch
 	for it.Next() {
 		if string(it.Value()) == onePermit+self {
 			stale.Delete(it.Key())
 		}
 	}
+
 	if err := it.Error(); err != nil {
 		return err
 	}

@@ -24,6 +24,7 @@ func (m *machines) become(replicate func(string, skiff.Options, ...string) error
 	m.t.Helper()
 	m.t.Cleanup(func() { configured.Store(nil) })
 	require.NoError(m.t, replicate(m.replicas[0].address, m.replicas[0].options, local...))
+
 	opened := make(chan *DB, 2)
 	for i := 1; i <= 2; i++ {
 		go func() { opened <- m.openOne(i, &opt.Options{ReadOnly: true}) }()
@@ -37,10 +38,12 @@ func TestReplicate(t *testing.T) {
 		m := newMachinesOn(t, memnet.New(), 3)
 		m.fill(0, "db", "old")
 		others := m.become(Replicate, m.path(0, "cache"))
+
 		db, err := OpenFile(m.path(0, "db"), nil)
 		require.NoError(t, err)
 		dbs := []*DB{db, <-others, <-others}
 		defer closeAll(t, dbs)
+
 		require.NoError(t, db.Put([]byte("new"), nil, nil))
 		if got := keysOf(t, dbs[1]); got != "new old" {
 			t.Errorf("another machine has the keys %q", got)
@@ -52,6 +55,7 @@ func TestReplicate(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(m.path(0, "cache"), "CURRENT")); err != nil {
 			t.Errorf("the local path has no goleveldb: %v", err)
 		}
+
 		if err := Replicate(m.replicas[0].address, m.replicas[0].options); err == nil {
 			t.Error("a second call succeeds")
 		}
@@ -60,7 +64,10 @@ func TestReplicate(t *testing.T) {
 
 func TestReplicateRefusesInvalidOptions(t *testing.T) {
 	defer configured.Store(nil)
-	for name, replicate := range map[string]func(string, skiff.Options, ...string) error{"Replicate": Replicate, "ReplicateOne": ReplicateOne} {
+	for name, replicate := range map[string]func(string, skiff.Options, ...string) error{
+		"Replicate":    Replicate,
+		"ReplicateOne": ReplicateOne,
+	} {
 		err := replicate("10.0.0.1:port", skiff.Options{Dir: t.TempDir()})
 		if _, ok := errors.AsType[*skiff.OptionError](err); !ok || configured.Load() != nil {
 			t.Errorf("%s: %v, configured: %v", name, err, configured.Load() != nil)
@@ -76,9 +83,11 @@ func TestReplicateOne(t *testing.T) {
 		m.restart(1)
 		t.Cleanup(func() { configured.Store(nil) })
 		require.NoError(t, ReplicateOne(m.replicas[0].address, m.replicas[0].options))
+
 		reader, standby := make(chan *DB), make(chan *DB)
 		go func() { reader <- m.openOne(2, &opt.Options{ReadOnly: true}) }()
 		active := m.openOne(1, nil)
+
 		go func() {
 			waitErr := WaitActive(t.Context(), m.path(0, "db"))
 			db, err := OpenFile(m.path(0, "db"), nil)
@@ -87,11 +96,13 @@ func TestReplicateOne(t *testing.T) {
 			}
 			standby <- db
 		}()
+
 		select {
 		case <-standby:
 			t.Fatal("two machines have the database open")
 		case <-time.After(30 * time.Second):
 		}
+
 		require.NoError(t, active.Put([]byte("k"), nil, nil))
 		dbs := []*DB{m.closeOne(1, active), <-reader, <-standby}
 		defer closeAll(t, dbs)
@@ -106,7 +117,9 @@ func TestWaitActiveWithLocalPath(t *testing.T) {
 	defer configured.Store(nil)
 	path := filepath.Join(t.TempDir(), "cache")
 	require.NoError(t, WaitActive(t.Context(), path))
-	require.NoError(t, ReplicateOne("10.0.0.1", skiff.Options{Dir: t.TempDir(), Transport: memnet.New().Host("unused")}, path))
+
+	require.NoError(t, ReplicateOne("10.0.0.1",
+		skiff.Options{Dir: t.TempDir(), Transport: memnet.New().Host("unused")}, path))
 	require.NoError(t, WaitActive(t.Context(), path))
 	if _, err := os.Stat(path); !os.IsNotExist(err) {
 		t.Errorf("got %v, want a missing path", err)
@@ -121,12 +134,14 @@ func damage(t *testing.T, stor storage.Storage) {
 	require.NoError(t, db.Put([]byte("k"), nil, nil))
 	require.NoError(t, db.CompactRange(util.Range{}))
 	require.NoError(t, db.Close())
+
 	manifest, err := stor.GetMeta()
 	require.NoError(t, err)
 	w, err := stor.Create(manifest)
 	require.NoError(t, err)
 	_, err = w.Write([]byte("not a manifest"))
 	require.NoError(t, errors.Join(err, w.Close()))
+
 	if _, err := Open(stor, nil); err == nil {
 		t.Fatal("the damaged database opens")
 	}
@@ -144,6 +159,7 @@ func TestRecoverLocally(t *testing.T) {
 	stor, path := storage.NewMemStorage(), t.TempDir()
 	damage(t, stor)
 	damageFile(t, path)
+
 	for name, open := range map[string]func() (*DB, error){
 		"Recover":     func() (*DB, error) { return Recover(stor, nil) },
 		"RecoverFile": func() (*DB, error) { return RecoverFile(path, nil) },
@@ -165,6 +181,7 @@ func TestRecoverFileIntoCluster(t *testing.T) {
 		path := m.path(0, "db")
 		damageFile(t, path)
 		others := m.become(Replicate)
+
 		db, err := RecoverFile(path, nil)
 		require.NoError(t, err)
 		dbs := []*DB{<-others, <-others}

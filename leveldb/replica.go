@@ -60,12 +60,19 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 	if o.Network != nil {
 		return nil, &skiff.OptionError{Field: "Network", Reason: "must be empty: Replicate opens its own"}
 	}
+
 	o.MaxReadSet = cmp.Or(o.MaxReadSet, defaultMaxReadSet)
 	r := &replica{
-		address: addr, options: o, logs: newLogHandler(o.Logger), lockTTL: defaultLockTTL, startContext: context.Background(),
-		lost: make(chan struct{}), members: map[string]*member{},
+		address:      addr,
+		options:      o,
+		logs:         newLogHandler(o.Logger),
+		lockTTL:      defaultLockTTL,
+		startContext: context.Background(),
+		lost:         make(chan struct{}),
+		members:      map[string]*member{},
 	}
 	r.logger = slog.New(r.logs)
+
 	for _, path := range local {
 		if path == "" {
 			continue
@@ -78,11 +85,13 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 		}
 		r.local = append(r.local, slices.Compact([]string{actual, lexical})...)
 	}
+
 	if o.Dir != "" {
 		if err := groupopts.CheckDir(o.Dir); err != nil {
 			return nil, &skiff.OptionError{Field: "Dir", Reason: err.Error()}
 		}
 	}
+
 	// Validate the remaining options now, before the first database is opened. The listener's
 	// options are validated when it opens.
 	o.Listen = nil
@@ -120,6 +129,7 @@ func (r *replica) staysLocal(path string) bool {
 	if err != nil {
 		return false // openFile returns the error
 	}
+
 	for _, l := range r.local {
 		if within(l, actual) || within(l, lexical) {
 			return true
@@ -149,8 +159,10 @@ func (r *replica) openFile(path string, o *opt.Options) (*DB, error) {
 		return nil, err
 	}
 	if name := o.GetComparer().Name(); name != comparer.DefaultComparer.Name() {
-		return nil, openError(path, fmt.Errorf("a replicated database sorts keys bytewise, and does not support comparer %s", name))
+		return nil, openError(path,
+			fmt.Errorf("a replicated database sorts keys bytewise, and does not support comparer %s", name))
 	}
+
 	db, err := r.open(path, r.modeOf(path, o))
 	r.recordExistence(path, err)
 	if err != nil {
@@ -170,6 +182,7 @@ func (r *replica) open(path string, mode openMode) (backend, error) {
 			return nil, err
 		}
 	}
+
 	if mode.readOnly {
 		_ = m.backend.SetReadOnly() // fails only if this machine has lost the lock, like all later calls
 	}
@@ -183,6 +196,7 @@ func (r *replica) claim(m *member, mode openMode) error {
 	if m.isOpen {
 		return errOpenAlready
 	}
+
 	err := m.checkMarker(mode)
 	m.isOpen = err == nil
 	return err
@@ -194,6 +208,7 @@ func (r *replica) waitActive(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
+
 	m, _, err := r.ensureMember(ctx, path, openMode{waitOnly: true})
 	if err != nil {
 		return openError(path, err)
@@ -218,6 +233,7 @@ func (r *replica) ensureMember(ctx context.Context, path string, mode openMode) 
 	if err := r.checkPath(path); err != nil {
 		return nil, false, err
 	}
+
 	for {
 		if m, isNew, err = r.register(path, mode); err != nil {
 			return nil, false, err
@@ -225,6 +241,7 @@ func (r *replica) ensureMember(ctx context.Context, path string, mode openMode) 
 		if isNew {
 			return m, true, m.start(ctx, mode)
 		}
+
 		select {
 		case <-m.started:
 		case <-ctx.Done():
@@ -250,9 +267,11 @@ func isClosed(c <-chan struct{}) bool {
 // checkPath returns an error if a database at the absolute path cannot be replicated.
 func (r *replica) checkPath(path string) error {
 	if err := address.CheckGroup(filepath.Base(path)); err != nil {
-		return fmt.Errorf("the last part of a replicated path names its group: %w; rename it, or let it stay local", err)
+		return fmt.Errorf("the last part of a replicated path names its group: %w; rename it, or let it stay local",
+			err)
 	}
-	if dir, err := datadir.Abs(r.options.Dir); err != nil || r.options.Dir != "" && (within(dir, path) || within(path, dir)) {
+	if dir, err := datadir.Abs(r.options.Dir); err != nil ||
+		r.options.Dir != "" && (within(dir, path) || within(path, dir)) {
 		return fmt.Errorf("%s is the cluster's data directory, and neither path may be within the other", r.options.Dir)
 	}
 	return nil
@@ -266,22 +285,33 @@ func (r *replica) register(path string, mode openMode) (m *member, isNew bool, e
 	if err := r.checkExclusive(path); err != nil {
 		return nil, false, err
 	}
+
 	group := filepath.Base(path)
 	switch m = r.members[group]; {
 	case m == nil:
 	case m.path != path:
-		return nil, false, fmt.Errorf("%s is open as group %s, too: the last parts of all replicated paths must differ", m.path, group)
+		return nil, false, fmt.Errorf("%s is open as group %s, too: the last parts of all replicated paths must differ",
+			m.path, group)
 	case m.isOpen && !mode.waitOnly:
 		return nil, false, errOpenAlready
 	default:
 		return m, false, nil
 	}
+
 	if r.network == nil {
 		if r.network, err = skiff.NewNetwork(r.address, groupopts.Network(r.options)); err != nil {
 			return nil, false, err
 		}
 	}
-	m = &member{replica: r, network: r.network, path: path, group: group, started: make(chan struct{}), isOpen: !mode.waitOnly}
+
+	m = &member{
+		replica: r,
+		network: r.network,
+		path:    path,
+		group:   group,
+		started: make(chan struct{}),
+		isOpen:  !mode.waitOnly,
+	}
 	r.members[group] = m
 	return m, true, nil
 }
@@ -296,6 +326,7 @@ func (r *replica) checkExclusive(path string) error {
 	if isClosed(r.lost) {
 		return errors.New("this process has lost the database: stop it, and start it again")
 	}
+
 	r.onlyPath = cmp.Or(r.onlyPath, path)
 	if r.onlyPath != path {
 		return fmt.Errorf("this program already uses %s, and SKIFF_ACTIVE=one allows only one replicated database: "+
@@ -312,6 +343,7 @@ func (r *replica) unregister(group string) error {
 	if len(r.members) > 0 {
 		return nil
 	}
+
 	err := r.network.Close()
 	if err == nil {
 		r.network = nil

@@ -41,7 +41,8 @@ func newMachines(t *testing.T, n int) *machines {
 // newMachinesOn is newMachines for a bubble.
 func newMachinesOn(t *testing.T, network *memnet.Network, n int) *machines {
 	t.Helper()
-	network.SetLinks(memnet.Link{Delay: 100 * time.Microsecond}) // otherwise fake time would not advance while a node retries
+	// otherwise fake time would not advance while a node retries
+	network.SetLinks(memnet.Link{Delay: 100 * time.Microsecond})
 	var addresses []string
 	for i := range n {
 		addresses = append(addresses, fmt.Sprintf("/ip4/10.0.0.%d/tcp/9163", i+1))
@@ -51,6 +52,7 @@ func newMachinesOn(t *testing.T, network *memnet.Network, n int) *machines {
 
 func newMachinesAt(t *testing.T, addresses []string, transport func(host string) skiff.Transport) *machines {
 	t.Helper()
+
 	m := &machines{t: t}
 	for _, a := range addresses {
 		dir := t.TempDir()
@@ -88,6 +90,7 @@ func (m *machines) open(name string, o *opt.Options) (dbs []*DB, errs []error) {
 		opening.Go(func() { dbs[i], errs[i] = r.openFile(m.path(i, name), o) })
 	}
 	opening.Wait()
+
 	for _, db := range dbs {
 		if db != nil {
 			m.t.Cleanup(func() { _ = db.Close() })
@@ -138,16 +141,19 @@ func TestDataIsMigrated(t *testing.T) {
 	m.fill(1, "accounts", "a", "b")
 	neighbour := m.path(1, "accounts.skiff")
 	require.NoError(t, os.WriteFile(neighbour, []byte("a backup"), 0o600))
+
 	dbs := m.mustOpen("accounts")
 	for i, db := range dbs {
 		if got := keysOf(t, db); got != "a b" {
 			t.Errorf("machine %d has the keys %s", i, got)
 		}
 	}
+
 	require.NoError(t, dbs[0].Put([]byte("c"), nil, nil))
 	if got := keysOf(t, dbs[2]); got != "a b c" {
 		t.Errorf("the keys are %s", got)
 	}
+
 	closeAll(t, dbs)
 	if text, err := os.ReadFile(neighbour); err != nil || string(text) != "a backup" {
 		t.Errorf("the file beside the database has %q, %v", text, err)
@@ -162,12 +168,14 @@ func TestDataIsMigrated(t *testing.T) {
 			t.Error("goleveldb has opened the path")
 		}
 	}
+
 	before, err := leveldb.OpenFile(m.path(1, "accounts.before-skiff"), &opt.Options{ErrorIfMissing: true})
 	require.NoError(t, err)
 	if got := keysOf(t, before); got != "a b" {
 		t.Errorf("the old directory has the keys %s", got)
 	}
 	_ = before.Close()
+
 	if got := keysOf(t, m.mustOpen("accounts")[1]); got != "a b c" {
 		t.Errorf("after a restart, the keys are %s", got)
 	}
@@ -182,6 +190,7 @@ func TestDataOfCPPIsMigrated(t *testing.T) {
 	require.NoError(t, err)
 	var want map[string]string
 	require.NoError(t, json.Unmarshal(text, &want))
+
 	m := newMachines(t, 1)
 	require.NoError(t, os.CopyFS(m.path(0, "accounts"), os.DirFS(source+"/db")))
 
@@ -205,12 +214,15 @@ func TestTwoMachinesHaveData(t *testing.T) {
 	m := newMachines(t, 3)
 	m.fill(0, "db", "a")
 	m.fill(2, "db", "c")
+
 	_, errs := m.open("db", nil)
 	for _, err := range errs {
-		if err == nil || !strings.Contains(err.Error(), m.path(0, "db")+" on ") || !strings.Contains(err.Error(), m.path(2, "db")+" on ") {
+		if err == nil || !strings.Contains(err.Error(), m.path(0, "db")+" on ") ||
+			!strings.Contains(err.Error(), m.path(2, "db")+" on ") {
 			t.Errorf("the error is %v", err)
 		}
 	}
+
 	for i, want := range map[int]string{0: "a", 2: "c"} {
 		db, err := leveldb.OpenFile(m.path(i, "db"), nil)
 		require.NoError(t, err)
@@ -219,6 +231,7 @@ func TestTwoMachinesHaveData(t *testing.T) {
 		}
 		_ = db.Close()
 	}
+
 	require.NoError(t, os.Rename(m.path(2, "db"), m.path(2, "old")))
 	if got := keysOf(t, m.mustOpen("db")[2]); got != "a" {
 		t.Errorf("the keys are %s", got)
@@ -241,14 +254,17 @@ func TestExistence(t *testing.T) {
 		{opt.Options{ErrorIfMissing: true}, nil},
 		{opt.Options{ReadOnly: true}, nil},
 	}
+
 	for i, s := range steps {
 		db, err := m.replicas[0].openFile(m.path(0, "db"), &s.options)
-		if !errors.Is(err, s.want) || os.IsExist(err) != (s.want == os.ErrExist) || os.IsNotExist(err) != (s.want == os.ErrNotExist) {
+		if !errors.Is(err, s.want) || os.IsExist(err) != (s.want == os.ErrExist) ||
+			os.IsNotExist(err) != (s.want == os.ErrNotExist) {
 			t.Errorf("step %d: %v, want %v", i, err, s.want)
 		}
 		if err != nil {
 			continue
 		}
+
 		if err := db.Put([]byte("k"), nil, nil); errors.Is(err, ErrReadOnly) != s.options.ReadOnly {
 			t.Errorf("step %d: put: %v", i, err)
 		}
@@ -267,6 +283,7 @@ func TestRefusedPaths(t *testing.T) {
 	for _, file := range []string{"mixed/README.md", "damaged/CURRENT", "notes"} {
 		require.NoError(t, os.WriteFile(m.path(0, file), []byte("hello"), 0o600))
 	}
+
 	for name, want := range map[string]string{
 		"mixed":    "README.md, which is not goleveldb's",
 		"damaged":  "CURRENT",
@@ -278,13 +295,15 @@ func TestRefusedPaths(t *testing.T) {
 			t.Errorf("%s: %v, want %s", name, err, want)
 		}
 	}
+
 	db, err := m.replicas[0].openFile(m.path(0, "text"), nil)
 	require.NoError(t, err)
 	defer db.Close()
 	if _, err := m.replicas[0].openFile(m.path(0, "text"), nil); !errors.Is(err, skiff.ErrInUse) {
 		t.Errorf("opened twice: %v", err)
 	}
-	if _, err := m.replicas[0].openFile(m.path(0, "other/text"), nil); err == nil || !strings.Contains(err.Error(), "must differ") {
+	if _, err := m.replicas[0].openFile(m.path(0, "other/text"), nil); err == nil ||
+		!strings.Contains(err.Error(), "must differ") {
 		t.Errorf("another path with the same name: %v", err)
 	}
 }
@@ -301,10 +320,13 @@ func TestSecondPath(t *testing.T) {
 		}
 		return err
 	}
+
 	require.NoError(t, open("a/db"))
-	if err := open("b/db"); err == nil || !strings.Contains(err.Error(), "must differ") || !strings.Contains(err.Error(), m.path(0, "a/db")) {
+	if err := open("b/db"); err == nil || !strings.Contains(err.Error(), "must differ") ||
+		!strings.Contains(err.Error(), m.path(0, "a/db")) {
 		t.Errorf("the second path: %v", err)
 	}
+
 	require.NoError(t, os.Rename(m.path(0, "a"), m.path(0, "c")))
 	if err := open("c/db"); err != nil {
 		t.Errorf("the path after it was moved: %v", err)
@@ -315,7 +337,8 @@ func TestStaysLocal(t *testing.T) {
 	r, err := newReplica("10.0.0.1", skiff.Options{Dir: t.TempDir()}, []string{"/var/cache/x", ""})
 	require.NoError(t, err)
 	for path, want := range map[string]bool{
-		"/var/cache/x": true, "/var/cache/x/": true, "/var/cache/x/y": true, "/var/cache/xy": false, "/var/cache": false, "/var/lib/x": false,
+		"/var/cache/x": true, "/var/cache/x/": true, "/var/cache/x/y": true,
+		"/var/cache/xy": false, "/var/cache": false, "/var/lib/x": false,
 	} {
 		if got := r.staysLocal(path); got != want {
 			t.Errorf("%s stays local: %v", path, got)
@@ -332,13 +355,15 @@ func TestSymbolicLink(t *testing.T) {
 		if err := os.Symlink(target, m.path(0, name)); err != nil {
 			t.Skip(err)
 		}
-		if _, err := m.replicas[0].openFile(m.path(0, name), nil); err == nil || !strings.Contains(err.Error(), "symbolic link") {
+		if _, err := m.replicas[0].openFile(m.path(0, name), nil); err == nil ||
+			!strings.Contains(err.Error(), "symbolic link") {
 			t.Errorf("%s: %v", name, err)
 		}
 		if _, err := os.Readlink(m.path(0, name)); err != nil {
 			t.Errorf("%s has gone: %v", name, err)
 		}
 	}
+
 	inside := m.replicas[0].options.Dir + "/db"
 	if _, err := m.replicas[0].openFile(inside, nil); err == nil || !strings.Contains(err.Error(), "within the other") {
 		t.Errorf("a database in the cluster's directory: %v", err)
@@ -352,6 +377,7 @@ func TestLostCluster(t *testing.T) {
 	m := newMachines(t, 1)
 	closeAll(t, m.mustOpen("db"))
 	require.NoError(t, os.RemoveAll(m.replicas[0].options.Dir))
+
 	_, errs := m.open("db", nil)
 	if errs[0] == nil || !strings.Contains(errs[0].Error(), "put it back") {
 		t.Errorf("the error is %v", errs[0])
@@ -363,17 +389,24 @@ func TestEnvironment(t *testing.T) {
 	if err := ReplicateFromEnv(); err != nil || configured.Load() != nil {
 		t.Errorf("without SKIFF_ADDRESS: %v, %v", err, configured.Load())
 	}
+
 	dir := t.TempDir()
 	for name, value := range map[string]string{
-		"SKIFF_ADDRESS": "10.0.0.1\n", "SKIFF_PEERS": "10.0.0.1, 10.0.0.2 10.0.0.3", "SKIFF_DIR": dir, "SKIFF_LOCAL": "/a:/b",
+		"SKIFF_ADDRESS": "10.0.0.1\n",
+		"SKIFF_PEERS":   "10.0.0.1, 10.0.0.2 10.0.0.3",
+		"SKIFF_DIR":     dir,
+		"SKIFF_LOCAL":   "/a:/b",
 	} {
 		t.Setenv(name, value)
 	}
+
 	require.NoError(t, ReplicateFromEnv())
 	r := configured.Load()
-	if len(r.options.Peers) != 3 || r.address != "/ip4/10.0.0.1/tcp/9163" || r.options.Dir != dir || fmt.Sprint(r.local) != "[/a /b]" {
+	if len(r.options.Peers) != 3 || r.address != "/ip4/10.0.0.1/tcp/9163" ||
+		r.options.Dir != dir || fmt.Sprint(r.local) != "[/a /b]" {
 		t.Errorf("the options are %+v", r)
 	}
+
 	if err := ReplicateFromEnv(); err == nil {
 		t.Error("called twice")
 	}
@@ -386,6 +419,7 @@ func TestActiveFromEnvironment(t *testing.T) {
 	defer configured.Store(nil)
 	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
 	t.Setenv("SKIFF_DIR", t.TempDir())
+
 	for value, want := range map[string]struct{ one, warns, fails bool }{
 		"": {warns: true}, "all": {}, "one": {one: true}, "two": {fails: true},
 	} {
@@ -393,6 +427,7 @@ func TestActiveFromEnvironment(t *testing.T) {
 		slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 		configured.Store(nil)
 		t.Setenv("SKIFF_ACTIVE", value)
+
 		err := ReplicateFromEnv()
 		if (err != nil) != want.fails || err != nil && !strings.Contains(err.Error(), "SKIFF_ACTIVE") {
 			t.Errorf("%q: %v", value, err)

@@ -36,6 +36,7 @@ func TestStallDetector(t *testing.T) {
 		}
 		d.end(slot)
 	}
+
 	d.begin()
 	ticks := 1
 	for ; !d.tick() && ticks < 3*stallTicks; ticks++ {
@@ -48,23 +49,29 @@ func TestStallDetector(t *testing.T) {
 // The active machine gives up the database once a call has waited for twice Config.Failover, and at
 // least 30 s.
 func TestHungDiskLosesDatabase(t *testing.T) {
-	for failover, want := range map[time.Duration]time.Duration{5 * time.Second: 30 * time.Second, 25 * time.Second: 50 * time.Second} {
+	for failover, want := range map[time.Duration]time.Duration{
+		5 * time.Second:  30 * time.Second,
+		25 * time.Second: 50 * time.Second,
+	} {
 		t.Run(fmt.Sprint("failover=", failover), func(t *testing.T) {
 			prepare := func(c *trio, i int) {
 				c.simulateDisk(i)
 				c.replicas[i].lockTTL = failover
 			}
+
 			onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
 				require.NoError(t, p.node.Weaken(t.Context(), time.Hour)) // so that no election endangers the lock
 				c.disks[p.machine].Freeze()
 				defer c.disks[p.machine].Thaw()
 				require.NoError(t, p.Put([]byte("k"), []byte("v"), nil))
+
 				begun := time.Now()
 				time.AfterFunc(2*want, c.disks[p.machine].Thaw)
 				_, err := p.Get([]byte("k"), nil)
 				if took := time.Since(begun) - exitGrace; err != ErrClosed || took < want || took > want+time.Second {
 					t.Fatalf("got %v and a loss after %v, want ErrClosed and %v", err, took, want)
 				}
+
 				clustertest.WantValue(t, c.nextActive(time.Second), "k", "v")
 			})
 		})
@@ -95,6 +102,7 @@ func TestOnlyVoterOutwaitsHungDisk(t *testing.T) {
 		m.restart(0)
 		db := m.openOne(0, nil)
 		defer db.backend.(*activeMember).stop()
+
 		d.Freeze()
 		time.AfterFunc(3*minStallLimit, d.Thaw)
 		require.NoError(t, db.Put([]byte("k"), nil, nil))
@@ -106,15 +114,21 @@ func TestOnlyVoterOutwaitsHungDisk(t *testing.T) {
 func TestHungPassiveMachineGivesWay(t *testing.T) {
 	onTrio(t, (*trio).simulateDisk, func(t *testing.T, c *trio, p activeProcess) {
 		hung, healthy := c.queueBehind(p)
+
 		c.disks[hung].Freeze()
 		defer c.disks[hung].Thaw()
+
 		require.NoError(t, p.Close())
 		c.launch(p.machine)
 		if p = c.nextActive(minStallLimit + 5*time.Second); p.machine != healthy {
 			t.Fatalf("machine %d is active, want %d", p.machine, healthy)
 		}
+
 		c.disks[hung].Thaw()
-		clustertest.Until(t, "the recovered machine has queued", func() bool { return len(c.lockQueue(p.machine)) == 3 })
+		clustertest.Until(t, "the recovered machine has queued", func() bool {
+			return len(c.lockQueue(p.machine)) == 3
+		})
+
 		for range 2 { // the restarted machine is ahead of it
 			require.NoError(t, p.Close())
 			c.launch(p.machine)
@@ -142,10 +156,12 @@ func TestBlockedHolderGivesWay(t *testing.T) {
 				defer locks.Close()
 				held, err := lock.Take(ctx, locks, "other", lock.Options{})
 				require.NoError(t, err)
+
 				var stalls stallDetector
 				stalls.begin() // the blocked call
 				_, stop := m.watchReplica(ctx, &stalls, locks)
 				defer stop()
+
 				limit := test.wantAfter + 2*releaseTimeout + defaultLockTTL
 				if syncutil.Sleep(held.Context(), limit) {
 					t.Errorf("the lock is still renewed after %v", limit)
@@ -164,11 +180,13 @@ func TestBlockedLog(t *testing.T) {
 		defer unblock()
 		deadline := time.AfterFunc(time.Minute, func() { t.Error("a machine waits for its log"); unblock() })
 		defer deadline.Stop()
+
 		prepare := func(c *trio, i int) { c.replicas[i].options.Logger = slog.New(log) }
 		runTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
 			require.NoError(t, p.Close())
 			c.launch(p.machine)
 			p = c.nextActive(5 * time.Second)
+
 			c.split()
 			<-p.backend.(*activeMember).ctx.Done()
 			begun := time.Now()
@@ -201,6 +219,7 @@ func TestReasonIsLoggedBeforeLost(t *testing.T) {
 		m.restart(0)
 		a := m.openOne(0, nil).backend.(*activeMember)
 		defer a.stop()
+
 		a.end(errRepairable)
 		<-a.replica.lost
 		if !log.hasLoss.Load() {
@@ -224,6 +243,7 @@ func (l *slowLog) Write(p []byte) (int, error) {
 // the leader: a hung machine cannot vote, and so could not renew its entry after an election.
 func (c *trio) queueBehind(p activeProcess) (first, second int) {
 	clustertest.Until(c.t, "all machines have queued", func() bool { return len(c.lockQueue(p.machine)) == 3 })
+
 	c.kill(p.passive(2))
 	before := c.lockQueue(p.machine)
 	c.launch(p.passive(2))
@@ -231,9 +251,13 @@ func (c *trio) queueBehind(p activeProcess) (first, second int) {
 		queue := c.lockQueue(p.machine)
 		return len(queue) == 3 && queue[2] != before[len(before)-1]
 	})
+
 	require.NoError(c.t, p.node.Weaken(c.t.Context(), time.Hour))
 	leader := c.nodes[p.passive(2)].Load()
-	require.NoError(c.t, errors.Join(leader.WaitReady(c.t.Context()), leader.TransferLeadership(c.t.Context(), leader.Address())))
+	require.NoError(c.t, errors.Join(
+		leader.WaitReady(c.t.Context()),
+		leader.TransferLeadership(c.t.Context(), leader.Address()),
+	))
 	require.NoError(c.t, c.nodes[p.passive(1)].Load().ReadConsensus(c.t.Context()))
 	return p.passive(1), p.passive(2)
 }
@@ -255,11 +279,16 @@ func TestBlockedIteratorLosesDatabase(t *testing.T) {
 		storeCold(t, p.DB, p.node)
 		it := p.NewIterator(nil, nil)
 		defer it.Release()
+
 		c.disks[p.machine].Freeze()
 		defer c.disks[p.machine].Thaw()
-		results := startCalls(map[string]func() error{"seek": func() error { it.Seek([]byte(coldKey)); return it.Error() }})
+		results := startCalls(map[string]func() error{
+			"seek": func() error { it.Seek([]byte(coldKey)); return it.Error() },
+		})
+
 		c.nextActive(5 * minStallLimit)
 		<-p.lost
+
 		c.disks[p.machine].Thaw()
 		wantEnded(t, "seek", results()["seek"].err)
 	})
@@ -270,6 +299,7 @@ func TestSlowCompactionKeepsDatabase(t *testing.T) {
 		require.NoError(t, p.node.Weaken(t.Context(), time.Hour)) // a leader would read its disk for each renewal
 		require.NoError(t, p.Put([]byte("k"), nil, nil))
 		require.NoError(t, p.node.ReadConsensus(t.Context()))
+
 		c.disks[p.machine].Freeze()
 		begun := time.Now()
 		time.AfterFunc(2*minStallLimit, c.disks[p.machine].Thaw)
@@ -285,10 +315,12 @@ func TestBlockedPassiveMachineGivesWay(t *testing.T) {
 		blocked, healthy := c.queueBehind(p)
 		node := c.nodes[blocked].Load()
 		require.NoError(t, node.DB().CompactRange(util.Range{})) // moves the queue into a table
+
 		c.disks[blocked].Freeze()
 		defer c.disks[blocked].Thaw()
 		require.NoError(t, p.Close())
 		c.launch(p.machine)
+
 		if p = c.nextActive(5 * minStallLimit); p.machine != healthy {
 			t.Errorf("machine %d is active, want %d", p.machine, healthy)
 		}

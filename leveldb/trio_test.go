@@ -54,6 +54,7 @@ func runTrio(t *testing.T, prepare func(c *trio, i int), test func(t *testing.T,
 		c.launch(i)
 		defer c.kill(i)
 	}
+
 	active := c.nextActive(time.Minute)
 	time.Sleep(time.Second)
 	test(t, c, active)
@@ -65,6 +66,7 @@ func newTrio(t *testing.T, network *memnet.Network, prepare func(c *trio, i int)
 	for i, r := range c.replicas {
 		c.addresses = append(c.addresses, r.address)
 		r.options.Timing, r.options.StateOptions, r.options.Logger = skiff.Timing{}, uncached, clustertest.Logger()
+
 		r.onNode = func(_ string, node *skiff.Node) { c.nodes[i].Store(node) }
 		if prepare != nil {
 			prepare(c, i)
@@ -90,6 +92,7 @@ func (c *trio) launch(i int) {
 	c.restart(i)
 	r, before := c.replicas[i], c.nodes[i].Load()
 	c.network.Up(r.address)
+
 	c.running[i].Go(func() {
 		db, err := r.openFile(c.path(i, "db"), nil)
 		if err != nil {
@@ -98,6 +101,7 @@ func (c *trio) launch(i int) {
 			}
 			return
 		}
+
 		a := db.backend.(*activeMember)
 		c.opened <- activeProcess{DB: db, machine: i, node: a.node, lost: r.lost}
 		<-a.node.Done()
@@ -106,6 +110,7 @@ func (c *trio) launch(i int) {
 		}
 		_ = a.stop()
 	})
+
 	clustertest.Until(c.t, "OnNode is called", func() bool { return c.nodes[i].Load() != before })
 }
 

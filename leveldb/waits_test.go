@@ -30,6 +30,7 @@ func clusterCalls(t *testing.T, db *DB) map[string]func() error {
 	tr, err := db.OpenTransaction()
 	require.NoError(t, err)
 	require.NoError(t, tr.Put([]byte("committed"), nil, nil))
+
 	return map[string]func() error{
 		"get": func() error { _, err := db.Get(k, nil); return err },
 		"has": func() error { _, err := db.Has(k, nil); return err },
@@ -86,7 +87,8 @@ func startCalls(calls map[string]func() error) (results func() map[string]callRe
 // outcome open must not match ErrClosed, which means that nothing was applied.
 func wantEnded(t *testing.T, name string, err error) {
 	t.Helper()
-	wasSent := strings.HasPrefix(name, "write: ") && errors.Is(err, skiff.ErrUnknownOutcome) && !errors.Is(err, ErrClosed)
+	wasSent := strings.HasPrefix(name, "write: ") && errors.Is(err, skiff.ErrUnknownOutcome) &&
+		!errors.Is(err, ErrClosed)
 	if err != ErrClosed && !wasSent {
 		t.Errorf("%s: got %v, want ErrClosed, or ErrUnknownOutcome for a sent write", name, err)
 	}
@@ -100,6 +102,7 @@ func TestCallsWaitThroughOutage(t *testing.T) {
 		longFailover(c, i)
 		c.replicas[i].options.RetryCount = 3
 	}
+
 	onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
 		calls := clusterCalls(t, p.DB)
 		c.split()
@@ -118,12 +121,15 @@ func TestReadOnlyHandleWaits(t *testing.T) {
 		require.NoError(t, p.Put([]byte("k"), []byte("v"), nil))
 		require.NoError(t, p.Close())
 		reader := c.openOne(p.machine, &opt.Options{ReadOnly: true})
+
 		c.split()
 		time.AfterFunc(25*time.Second, c.network.Heal)
 		clustertest.WantValue(t, reader, "k", "v")
 
 		c.split()
-		results := startCalls(map[string]func() error{"get": func() error { _, err := reader.Get(nil, nil); return err }})
+		results := startCalls(map[string]func() error{
+			"get": func() error { _, err := reader.Get(nil, nil); return err },
+		})
 		time.Sleep(time.Second)
 		require.NoError(t, reader.Close())
 		if err := results()["get"].err; err == nil || errors.Is(err, ErrNotFound) {
@@ -139,9 +145,11 @@ func TestRequestTimeout(t *testing.T) {
 		longFailover(c, i)
 		c.replicas[i].options.RequestTimeout = timeout
 	}
+
 	onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
 		calls := clusterCalls(t, p.DB)
 		time.Sleep(2 * timeout) // the age of the transaction does not count
+
 		c.split()
 		begun := time.Now()
 		for name, r := range startCalls(calls)() {
@@ -149,6 +157,7 @@ func TestRequestTimeout(t *testing.T) {
 				t.Errorf("%s: got %v after %v, want a timeout after %v", name, r.err, took, timeout)
 			}
 		}
+
 		c.network.Heal()
 		require.NoError(t, p.node.ReadConsensus(t.Context()))
 		require.NoError(t, p.Put([]byte("k"), nil, nil))
@@ -161,6 +170,7 @@ func TestCloseEndsWaitingCalls(t *testing.T) {
 			prepare := func(c *trio, i int) { c.replicas[i].options.RequestTimeout = timeout }
 			onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
 				calls := clusterCalls(t, p.DB)
+
 				c.split()
 				results := startCalls(calls)
 				time.Sleep(3 * time.Second)
@@ -168,8 +178,10 @@ func TestCloseEndsWaitingCalls(t *testing.T) {
 					"put while draining": func() error { time.Sleep(drainTimeout / 2); return p.Put(nil, nil, nil) },
 					"put while stopping": func() error { time.Sleep(drainTimeout + 1); return p.Put(nil, nil, nil) },
 				})
+
 				require.NoError(t, p.Close())
 				closed := time.Now()
+
 				wantEndAfter := func(want time.Duration, results map[string]callResult) {
 					for name, r := range results {
 						wantEnded(t, name, r.err)
@@ -181,6 +193,7 @@ func TestCloseEndsWaitingCalls(t *testing.T) {
 				wantEndAfter(0, startCalls(calls)())
 				wantEndAfter(exitGrace, results())
 				wantEndAfter(exitGrace, refused())
+
 				if err := p.Close(); err != ErrClosed || p.isLost() {
 					t.Errorf("a second Close: got %v and lost=%v, want ErrClosed and false", err, p.isLost())
 				}
@@ -195,6 +208,7 @@ func TestCloseDrainsWrites(t *testing.T) {
 	testmode.NoRetry(t)
 	onTrio(t, nil, func(t *testing.T, c *trio, p activeProcess) {
 		c.network.SetLinks(memnet.Link{Delay: 10 * time.Millisecond})
+
 		var writers sync.WaitGroup
 		acknowledged := make([]int, 8)
 		for w := range acknowledged {
@@ -208,8 +222,10 @@ func TestCloseDrainsWrites(t *testing.T) {
 			})
 			time.Sleep(53 * time.Millisecond)
 		}
+
 		require.NoError(t, p.Close())
 		writers.Wait()
+
 		next := c.nextActive(time.Minute)
 		for w, want := range acknowledged {
 			clustertest.WantValue(t, next, fmt.Sprint(w), fmt.Sprint(want))
@@ -225,7 +241,10 @@ func TestNoCallFailsBeforeExit(t *testing.T) {
 		releases bool // the machine can release its lock, and does so before Lost
 	}{
 		"no quorum": {cause: func(c *trio, _ activeProcess) { c.split() }},
-		"damage":    {cause: func(c *trio, p activeProcess) { c.disks[p.machine].FailTables(coldValue, syscall.EIO) }, releases: true},
+		"damage": {
+			cause:    func(c *trio, p activeProcess) { c.disks[p.machine].FailTables(coldValue, syscall.EIO) },
+			releases: true,
+		},
 		"hung disk": {cause: func(c *trio, p activeProcess) { c.disks[p.machine].Freeze() }, releases: true},
 		"stopped node": {cause: func(c *trio, p activeProcess) {
 			require.NoError(c.t, c.nodes[p.passive(1)].Load().Leave(c.t.Context(), p.node.Address()))
@@ -235,18 +254,23 @@ func TestNoCallFailsBeforeExit(t *testing.T) {
 			onTrio(t, (*trio).simulateDisk, func(t *testing.T, c *trio, p activeProcess) {
 				defer c.disks[p.machine].Thaw()
 				storeCold(t, p.DB, p.node)
+
 				calls := callsOf(t, p.DB)
 				maps.Copy(calls, clusterCalls(t, p.DB))
 				delete(calls, "write: commit") // it cannot be repeated
-				calls["compact"] = func() error { return p.CompactRange(util.Range{Start: []byte("y"), Limit: []byte("z")}) }
+				calls["compact"] = func() error {
+					return p.CompactRange(util.Range{Start: []byte("y"), Limit: []byte("z")})
+				}
 				calls["cold get"] = func() error { _, err := p.Get([]byte(coldKey), nil); return err }
 				for name, call := range calls {
 					calls[name] = func() error { return repeatUntilError(call) }
 				}
+
 				test.cause(c, p)
 				results := startCalls(calls)
 				<-p.lost
 				lostAt := time.Now()
+
 				if err := p.Close(); err != ErrClosed || time.Since(lostAt) > 0 {
 					t.Errorf("Close: got %v after %v, want ErrClosed at once", err, time.Since(lostAt))
 				}
@@ -254,6 +278,7 @@ func TestNoCallFailsBeforeExit(t *testing.T) {
 					c.network.Down(c.replicas[p.machine].address) // the program exits
 					c.nextActive(defaultLockTTL / 2)
 				}
+
 				for name, r := range results() {
 					wantEnded(t, name, r.err)
 					if after := r.at.Sub(lostAt); after != exitGrace {
@@ -308,6 +333,7 @@ func TestUnexpectedErrorLosesDatabase(t *testing.T) {
 			onMachines(t, 1, func(t *testing.T, m *machines, _ *memnet.Network) {
 				a := m.openOne(0, nil).backend.(*activeMember)
 				defer a.stop()
+
 				want := map[bool]error{false: err, true: ErrClosed}[wantLost]
 				if got := a.read(func() error { return err }); got != want || isClosed(a.replica.lost) != wantLost {
 					t.Errorf("got %v and lost=%v, want %v and %v", got, isClosed(a.replica.lost), want, wantLost)
@@ -322,6 +348,7 @@ func TestMisuseKeepsDatabase(t *testing.T) {
 	onMachines(t, 1, func(t *testing.T, m *machines, _ *memnet.Network) {
 		db := m.openOne(0, nil)
 		inverted := util.Range{Start: []byte("z"), Limit: []byte("a")}
+
 		s, err := db.GetSnapshot()
 		require.NoError(t, err)
 		s.Release()
@@ -330,22 +357,28 @@ func TestMisuseKeepsDatabase(t *testing.T) {
 		it := tr.NewIterator(&inverted, nil)
 		it.Release()
 		tr.Discard()
+
 		for name, test := range map[string]struct {
 			call func() error
 			want error
 		}{
-			"an unknown property":    {func() error { _, err := db.GetProperty("nosuch"); return err }, ErrNotFound},
-			"an inverted range":      {func() error { _, err := db.SizeOf([]util.Range{inverted}); return err }, nil},
-			"a released snapshot":    {func() error { return s.NewIterator(nil, nil).Error() }, ErrSnapshotReleased},
-			"a released iterator":    {func() error { it.Next(); return it.Error() }, ErrIterReleased},
-			"a finished transaction": {func() error { return tr.NewIterator(nil, nil).Error() }, skiff.ErrTransactionDone},
-			"a second commit":        {tr.Commit, skiff.ErrTransactionDone},
-			"a large key":            {func() error { return db.Put(make([]byte, 1<<20), nil, nil) }, skiff.ErrTooLarge},
+			"an unknown property": {func() error { _, err := db.GetProperty("nosuch"); return err }, ErrNotFound},
+			"an inverted range":   {func() error { _, err := db.SizeOf([]util.Range{inverted}); return err }, nil},
+			"a released snapshot": {func() error { return s.NewIterator(nil, nil).Error() }, ErrSnapshotReleased},
+			"a released iterator": {func() error { it.Next(); return it.Error() }, ErrIterReleased},
+			"a finished transaction": {func() error {
+				return tr.NewIterator(nil, nil).Error()
+			}, skiff.ErrTransactionDone},
+			"a second commit": {tr.Commit, skiff.ErrTransactionDone},
+			"a large key": {func() error {
+				return db.Put(make([]byte, 1<<20), nil, nil)
+			}, skiff.ErrTooLarge},
 		} {
 			if err := test.call(); !errors.Is(err, test.want) {
 				t.Errorf("%s: got %v, want %v", name, err, test.want)
 			}
 		}
+
 		require.NoError(t, db.Close())
 	})
 }
@@ -370,8 +403,10 @@ func TestCounterSurvivesStall(t *testing.T) {
 					c.simulateDisk(i)
 					c.replicas[i].reads, c.replicas[i].lockTTL = reads, s.failover
 				}
+
 				onTrio(t, prepare, func(t *testing.T, c *trio, p activeProcess) {
 					require.NoError(t, p.Put([]byte("n"), []byte("1000"), nil))
+
 					disk := c.disks[p.machine]
 					if s.disk {
 						disk.Freeze()
@@ -382,9 +417,11 @@ func TestCounterSurvivesStall(t *testing.T) {
 						disk.Thaw()
 						c.network.Heal()
 					})
+
 					for end := time.Now().Add(s.duration + 10*time.Second); time.Now().Before(end); time.Sleep(700 * time.Millisecond) {
 						incrementCarelessly(p.DB)
 					}
+
 					if p.isLost() {
 						p = c.nextActive(2 * time.Minute)
 					}

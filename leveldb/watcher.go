@@ -28,7 +28,10 @@ type nodeWatcher struct {
 
 // newNodeWatcher returns a watcher for a node that has not started yet.
 func newNodeWatcher(node *skiff.Node) *nodeWatcher {
-	w := &nodeWatcher{node: node, events: node.Subscribe(16, skiff.KindRepairable, skiff.KindLeading, skiff.KindWeakened)}
+	w := &nodeWatcher{
+		node:   node,
+		events: node.Subscribe(16, skiff.KindRepairable, skiff.KindLeading, skiff.KindWeakened),
+	}
 	w.usable, w.cancel = context.WithCancelCause(context.Background())
 	return w
 }
