@@ -18,10 +18,12 @@ func BenchmarkHotKey(b *testing.B) {
 	c := skifftest.New(b, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.HeartbeatTimeout *= 10 }))
 	db := c.DB(c.WaitLeader())
 	counters := table.New[string, int](db, "counter/")
+
 	run := func(name string, add func(key string) error) {
 		b.Run(name, func(b *testing.B) {
 			require.NoError(b, counters.Put(b.Context(), name, 0))
 			b.ResetTimer()
+
 			var started atomic.Int64
 			var callers sync.WaitGroup
 			for range 64 {
@@ -35,12 +37,14 @@ func BenchmarkHotKey(b *testing.B) {
 				})
 			}
 			callers.Wait()
+
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "increments/s")
 			if n, err := counters.Get(b.Context(), name); n != b.N {
 				b.Errorf("the counter is at %d after %d increments: %v", n, b.N, err)
 			}
 		})
 	}
+
 	run("Table.Update", func(key string) error {
 		_, err := counters.Update(b.Context(), key, increment)
 		return err
@@ -60,6 +64,7 @@ func BenchmarkHotKey(b *testing.B) {
 func BenchmarkCount(b *testing.B) {
 	records := table.New[int, record](skifftest.New(b, 1).Client(), "record/")
 	require.NoError(b, errorOf(records.PutAll(b.Context(), slices.All(slices.Repeat([]record{someRecord}, 100_000)))))
+
 	b.Run("Count", func(b *testing.B) {
 		for b.Loop() {
 			require.NoError(b, errorOf(records.Count(b.Context(), table.Range[int]{})))

@@ -34,12 +34,14 @@ func (c valueCodec) encode(pointer any) ([]byte, error) {
 	if err != nil || c.shapeOf(v.Type()).alwaysSafe { // no value of this type needs the checks
 		return b, err
 	}
+
 	bad := c.findDropped(v, 0 /* depth */)
 	if bad == nil {
 		if _, err := c.tryDecode(b, v.Type()); err != nil {
 			bad = c.findUndecodable(v, err, 0 /* depth */)
 		}
 	}
+
 	if bad != nil {
 		return nil, fmt.Errorf("%s: %s: %w%s", c.name, bad.path(v.Type()), bad.err, c.bypass)
 	}
@@ -78,11 +80,13 @@ func (p *badPart) path(root reflect.Type) string {
 	} else {
 		b.WriteString("value")
 	}
+
 	steps := p.steps
 	if len(steps) > maxPathSteps {
 		b.WriteString("…")
 		steps = steps[:maxPathSteps]
 	}
+
 	for _, s := range slices.Backward(steps) { // steps has the innermost first
 		switch {
 		case s.field != "":
@@ -149,6 +153,7 @@ func (c valueCodec) findDropped(v reflect.Value, depth int) *badPart {
 	if c.shapeOf(v.Type()).alwaysSafe || equalsZero(v) {
 		return nil
 	}
+
 	l := c.layoutOfValue(v)
 	for _, fld := range l.dropped {
 		part, err := v.FieldByIndexErr(fld.index)
@@ -162,6 +167,7 @@ func (c valueCodec) findDropped(v reflect.Value, depth int) *badPart {
 			return l.droppedFieldError(v.Type(), fld)
 		}
 	}
+
 	if l.marshaler != nil {
 		return nil // the type's own method decides how its parts are stored
 	}
@@ -192,14 +198,17 @@ func (l *layout) droppedFieldError(t reflect.Type, fld field) *badPart {
 	switch {
 	case l.promotedFrom != nil:
 		return &badPart{steps: []step{{field: fld.name}}, err: fmt.Errorf(
-			"would be lost, because the marshaler of the embedded %s encodes the whole struct; give that field a name", l.promotedFrom.Name)}
+			"would be lost, because the marshaler of the embedded %s encodes the whole struct; give that field a name",
+			l.promotedFrom.Name)}
 	case len(l.stored) > 0: // t stores other fields; fld is an embedded struct that adds none
 		return &badPart{
 			steps: []step{{field: fld.name}},
 			err:   fmt.Errorf("would be lost, because no field of the embedded %v is stored; %s", fld.typ, remedy),
 		}
 	}
-	return &badPart{err: fmt.Errorf("would be lost, because no field of %v is stored, such as %s; %s", t, fld.name, remedy)}
+	return &badPart{
+		err: fmt.Errorf("would be lost, because no field of %v is stored, such as %s; %s", t, fld.name, remedy),
+	}
 }
 
 // hasContent reports whether a value differs from its zero value in more than a lock, a logger,
@@ -255,6 +264,7 @@ func (c valueCodec) findUndecodable(v reflect.Value, err error, depth int) *badP
 			}
 		}
 	}
+
 	remedy := "a type needs both a marshal and an unmarshal method, or neither"
 	if v.Kind() == reflect.Interface {
 		remedy = `use a concrete type, such as string for an error, or omit it with the tag json:"-"`

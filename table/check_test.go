@@ -116,12 +116,14 @@ func TestLossyValuesAreRefused(t *testing.T) {
 	flag.Store(true)
 	queue := list.New()
 	queue.PushBack(1)
+
 	type Created struct{ time.Time }
 	type Updated struct{ time.Time }
 	type Amount big.Int
 	type day time.Time
 	type Birth struct{ day }
 	type Logger struct{ Readings []int }
+
 	for _, test := range []struct {
 		name string
 		got  results
@@ -210,31 +212,37 @@ func TestValuesThatStayValid(t *testing.T) {
 		Hidden struct{ mu sync.Mutex }
 		N      int
 	}
+
 	var locked guarded
 	locked.Lock()
 	locked.Named.RLock()
 	locked.Hidden.mu.Lock()
 	type Dated struct{ Born Day }
+
 	for name, got := range map[string]results{
-		"nil error":             store(Job{Name: "backup"}),
-		"nil oneof":             store(Event{}),
-		"no elements":           store(struct{ Colors []Color }{}),
-		"zero private field":    store(Private{}),
-		"zero named time":       store(struct{ Born Day }{}),
-		"empty private map":     store(struct{ seen map[string]bool }{map[string]bool{}}),
-		"zero sibling":          store(Stamped{Time: someTime}),
-		"embedded alone":        store(struct{ time.Time }{someTime}),
-		"empty struct":          store(struct{}{}),
-		"set":                   store(map[string]struct{}{"a": {}}),
-		"locked mutexes":        store(&locked),
-		"own marshaler":         store(Secret{"x"}),
-		"own marshaler, field":  store([]Secret{{"x"}}),
-		"own, not promoted":     store(Date[string]{someTime, time.DateOnly}),
-		"any":                   store(map[string]any{"a": []any{1, Base{2}, someTime, nil}}),
-		"loggers":               store([]any{slog.Default(), struct{ Log *log.Logger }{log.Default()}}),
-		"empty list":            store(struct{ Queue *list.List }{list.New()}),
-		"UTC":                   store(struct{ Zone *time.Location }{time.UTC}),
-		"used protobuf message": store(&Message{state: struct{ info *int }{new(1)}, unknownFields: []byte{8, 1}, sizeCache: 1}),
+		"nil error":            store(Job{Name: "backup"}),
+		"nil oneof":            store(Event{}),
+		"no elements":          store(struct{ Colors []Color }{}),
+		"zero private field":   store(Private{}),
+		"zero named time":      store(struct{ Born Day }{}),
+		"empty private map":    store(struct{ seen map[string]bool }{map[string]bool{}}),
+		"zero sibling":         store(Stamped{Time: someTime}),
+		"embedded alone":       store(struct{ time.Time }{someTime}),
+		"empty struct":         store(struct{}{}),
+		"set":                  store(map[string]struct{}{"a": {}}),
+		"locked mutexes":       store(&locked),
+		"own marshaler":        store(Secret{"x"}),
+		"own marshaler, field": store([]Secret{{"x"}}),
+		"own, not promoted":    store(Date[string]{someTime, time.DateOnly}),
+		"any":                  store(map[string]any{"a": []any{1, Base{2}, someTime, nil}}),
+		"loggers":              store([]any{slog.Default(), struct{ Log *log.Logger }{log.Default()}}),
+		"empty list":           store(struct{ Queue *list.List }{list.New()}),
+		"UTC":                  store(struct{ Zone *time.Location }{time.UTC}),
+		"used protobuf message": store(&Message{
+			state:         struct{ info *int }{new(1)},
+			unknownFields: []byte{8, 1},
+			sizeCache:     1,
+		}),
 		"embedded private state": store(struct {
 			Private
 			Balance int
@@ -271,6 +279,7 @@ func TestValuesThatStayValid(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	require.NoError(t, storeWith(table.JSON[struct{ N *big.Int }]{}, struct{ N *big.Int }{big.NewInt(7)}))
 }
 
@@ -310,6 +319,7 @@ func TestUncheckedJSON(t *testing.T) {
 	if err := store(event).json; err == nil || !strings.Contains(err.Error(), "table.UncheckedJSON") {
 		t.Errorf("got %v, want a refusal that names UncheckedJSON", err)
 	}
+
 	b, err := table.UncheckedJSON[Event]{}.Encode(event)
 	require.NoError(t, err)
 	read, err := table.UncheckedJSON[struct{ Payload json.RawMessage }]{}.Decode(b)
@@ -337,6 +347,7 @@ func TestCycleThroughIgnoredField(t *testing.T) {
 		Left
 		Right
 	}
+
 	var r ring
 	r.Left.Next = &r
 	if err := storeWith(table.JSON[*ring]{}, &r); err == nil || len(err.Error()) > 200 {
@@ -360,6 +371,7 @@ func TestEachWriteRefusesLossyValues(t *testing.T) {
 		ctx, db := t.Context(), c.DB(0)
 		jobs, failed := table.New[int, Job](db, "job/"), Job{"backup", errors.New("timeout")}
 		require.NoError(t, jobs.Put(ctx, 1, Job{Name: "backup"}))
+
 		for name, err := range map[string]error{
 			"Put":         jobs.Put(ctx, 1, failed),
 			"Insert":      jobs.Insert(ctx, 2, failed),
@@ -370,6 +382,7 @@ func TestEachWriteRefusesLossyValues(t *testing.T) {
 			wantError(t, err, skiff.ErrRejected)
 			wantRefused(t, name, err, "LastError")
 		}
+
 		wantValue(t, jobs, 1, Job{Name: "backup"})
 	})
 }
@@ -379,6 +392,7 @@ func TestStoredRowsStayReadable(t *testing.T) {
 	private, err := table.JSON[Private]{}.Decode([]byte(`{}`))
 	require.NoError(t, err)
 	equal(t, "private", private, Private{})
+
 	stamped, err := table.JSON[Stamped]{}.Decode([]byte(`"2026-01-02T15:04:05.00000006Z"`))
 	require.NoError(t, err)
 	equal(t, "stamped", stamped, Stamped{Time: someTime})
@@ -442,15 +456,30 @@ func TestWhatMsgpackDropsOrReplaces(t *testing.T) {
 		NilSlice     *[]int
 		InInterfaces []any
 	}
+
 	b, err := table.Msgpack[value]{}.Encode(value{
-		base: &base{1}, Left: Left{"l"}, Right: Right{"r"}, private: 1, Func: func() {}, Complex: 1i,
-		Time: someTime.In(time.FixedZone("", 3600)), Empty: []int{}, ZeroTime: new(time.Time), NilSlice: new([]int),
+		base:  &base{1},
+		Left:  Left{"l"},
+		Right: Right{"r"},
+
+		private: 1,
+		Func:    func() {},
+		Complex: 1i,
+
+		Time:     someTime.In(time.FixedZone("", 3600)),
+		Empty:    []int{},
+		ZeroTime: new(time.Time),
+		NilSlice: new([]int),
+
 		InInterfaces: []any{Base{1}, int8(-1), uint8(200), float32(0.5)},
 	})
 	require.NoError(t, err)
+
 	got, err := table.Msgpack[value]{}.Decode(b)
 	require.NoError(t, err)
 	equal(t, "decoded", got, value{
-		Left: Left{"r"}, Time: someTime, InInterfaces: []any{map[any]any{"ID": int64(1)}, int64(-1), uint64(200), 0.5},
+		Left:         Left{"r"},
+		Time:         someTime,
+		InInterfaces: []any{map[any]any{"ID": int64(1)}, int64(-1), uint64(200), 0.5},
 	})
 }

@@ -31,7 +31,11 @@ func (t *Table[K, V]) Key(key K) ([]byte, error) {
 	t.warnOfKeyOrder()
 	k, err := t.keys.Encode(key)
 	if err != nil {
-		return nil, &skiff.Error{Op: fmt.Sprintf("encode a key of table %q", t.prefix), Kind: skiff.ErrRejected, Err: err}
+		return nil, &skiff.Error{
+			Op:   fmt.Sprintf("encode a key of table %q", t.prefix),
+			Kind: skiff.ErrRejected,
+			Err:  err,
+		}
 	}
 	return append([]byte(t.prefix), k...), nil // never nil, which in a range means unbounded
 }
@@ -56,6 +60,7 @@ func (t *Table[K, V]) decodeKey(k []byte) (zero K, _ error) {
 	if !ok {
 		return zero, &DecodeError{Key: k, Err: fmt.Errorf("key: outside table %q", t.prefix)}
 	}
+
 	key, err := t.keys.Decode(encoded)
 	if err != nil {
 		return zero, &DecodeError{Key: k, Err: fmt.Errorf("key: %w", err)}

@@ -59,7 +59,9 @@ type record struct {
 
 var (
 	someTime   = time.Date(2026, 1, 2, 15, 4, 5, 60, time.UTC)
-	someRecord = record{"Ada", -300, 0.5, true, []byte{0, 255}, []string{"a"}, map[string]int{"x": 1}, nil, someTime, ""}
+	someRecord = record{
+		"Ada", -300, 0.5, true, []byte{0, 255}, []string{"a"}, map[string]int{"x": 1}, nil, someTime, "",
+	}
 )
 
 // roundTrip returns the encoding of a value, and checks that it decodes to the value.
@@ -131,6 +133,7 @@ func TestKeysArePlainText(t *testing.T) {
 	equal(t, "bytes", string(ordered(t, "", []byte{0xca, 0xfe}).Bytes), "cafe")
 	equal(t, "pair", string(ordered(t, "", pair("Ada", 7)).Bytes), "Ada#00000000000000000007")
 	equal(t, "escapes", string(ordered(t, "", pair("Ada L", "a b")).Bytes), "Ada%20L#a b")
+
 	b, err := table.Ordered[time.Time]{}.Encode(time.Date(2026, 1, 2, 16, 4, 5, 0, time.FixedZone("", 3600)))
 	require.NoError(t, err)
 	equal(t, "time", string(b), "2026-01-02T15:04:05.000000000Z")
@@ -142,12 +145,14 @@ func TestKeysSortAsTheirValues(t *testing.T) {
 		n := rnd.Uint64() >> rnd.IntN(65)
 		return []uint64{n, ^n, 1<<63 + n, 1<<63 - n}[rnd.IntN(4)]
 	}
+
 	checkOrder(t, cmp.Compare, bits)
 	checkOrder(t, cmp.Compare, func() int64 { return int64(bits()) })
 	checkOrder(t, cmp.Compare, func() int8 { return int8(bits()) })
 	checkOrder(t, cmp.Compare, func() uint16 { return uint16(bits()) })
 	checkOrder(t, cmp.Compare, func() userID { return userID(bits()) })
 	checkOrder(t, cmp.Compare, func() name { return name(big.NewInt(int64(bits())).Bytes()) })
+
 	first, last := time.Date(0, 1, 1, 0, 0, 0, 0, time.UTC).Unix(), time.Date(10000, 1, 1, 0, 0, 0, 0, time.UTC).Unix()
 	checkOrder(t, time.Time.Compare, func() time.Time {
 		zone := time.FixedZone("", rnd.IntN(86400)-43200)
@@ -166,15 +171,23 @@ func TestCompositeKeysSortAsTheirValues(t *testing.T) {
 		return string(b)
 	}
 	number := func() int { return rnd.IntN(5) - 2 }
+
 	checkOrder(t, bytes.Compare, func() []byte { return []byte(text()) })
-	checkOrder(t, func(a, b digest) int { return bytes.Compare(a[:], b[:]) }, func() digest { return digest([]byte(text() + "\x00\x00\x00\x00")) })
+	checkOrder(t, func(a, b digest) int { return bytes.Compare(a[:], b[:]) }, func() digest {
+		return digest([]byte(text() + "\x00\x00\x00\x00"))
+	})
 	checkOrder(t, func(a, b netip.Addr) int { return cmp.Compare(a.String(), b.String()) }, func() netip.Addr {
 		return netip.AddrFrom4([4]byte{byte(rnd.Uint32()), 0, 0, byte(rnd.Uint32())})
 	})
+
 	texts := byParts(strings.Compare, strings.Compare)
 	checkOrder(t, texts, func() table.Pair[string, string] { return pair(text(), text()) })
-	checkOrder(t, byParts(cmp.Compare[int], strings.Compare), func() table.Pair[int, string] { return pair(number(), text()) })
-	checkOrder(t, byParts(bytes.Compare, cmp.Compare[int]), func() table.Pair[[]byte, int] { return pair([]byte(text()), number()) })
+	checkOrder(t, byParts(cmp.Compare[int], strings.Compare), func() table.Pair[int, string] {
+		return pair(number(), text())
+	})
+	checkOrder(t, byParts(bytes.Compare, cmp.Compare[int]), func() table.Pair[[]byte, int] {
+		return pair([]byte(text()), number())
+	})
 	checkOrder(t, byParts(texts, strings.Compare), func() table.Pair[table.Pair[string, string], string] {
 		return pair(pair(text(), text()), text())
 	})
@@ -198,6 +211,7 @@ func TestPairRange(t *testing.T) {
 		for _, key := range all {
 			require.NoError(t, index.Put(ctx, key, struct{}{}))
 		}
+
 		equal(t, "all", keysOf(t, index.Scan(ctx, table.Range[table.Pair[string, int]]{})), all)
 		for i, owner := range owners {
 			equal(t, owner, keysOf(t, index.Scan(ctx, table.PairRange[string, int](owner))), all[2*i:2*i+2])
@@ -229,6 +243,7 @@ func TestKeysThatCouldNotBeReadBack(t *testing.T) {
 		netip.Addr
 		version int
 	}
+
 	for want, err := range map[string]error{
 		"no UnmarshalText":         keyError(writeOnlyID{}),
 		`decodes it to "ada"`:      keyError(caselessID{"Ada"}),
@@ -259,15 +274,18 @@ func checkOrder[K any](t *testing.T, compare func(a, b K) int, random func() K) 
 }
 
 func TestInvalidKeys(t *testing.T) {
-	wantInvalid(t, table.Ordered[int8]{}, "", "7", "00000000000000000128", "-9999999999999999871", "-0000000000000000000", "+0000000000000000007", "000000000000000000007")
+	wantInvalid(t, table.Ordered[int8]{}, "", "7", "00000000000000000128", "-9999999999999999871",
+		"-0000000000000000000", "+0000000000000000007", "000000000000000000007")
 	wantInvalid(t, table.Ordered[int64]{}, "09223372036854775808", "-0776627963145224191", "-10000000000000000000")
 	wantInvalid(t, table.Ordered[uint64]{}, "18446744073709551616", "-9999999999999999999")
-	wantInvalid(t, table.Ordered[time.Time]{}, "", "2026-01-02T15:04:05Z", "2026-02-30T15:04:05.000000000Z", "2026-01-02T15:04:05,000000000Z")
+	wantInvalid(t, table.Ordered[time.Time]{}, "", "2026-01-02T15:04:05Z",
+		"2026-02-30T15:04:05.000000000Z", "2026-01-02T15:04:05,000000000Z")
 	wantInvalid(t, table.Ordered[any]{}, "k")
 	wantInvalid(t, table.Ordered[[]byte]{}, "a", "AB", "zz")
 	wantInvalid(t, table.Ordered[digest]{}, "", "000102", "0001020304")
 	wantInvalid(t, table.Ordered[uuid]{}, "", "01-ab", "01-AB-")
 	wantInvalid(t, table.Ordered[table.Pair[string, string]]{}, "", "a", "a b#c", "%41#", "%0a#", "%#", "%2#", "%zz#")
+
 	for _, year := range []int{-1, 10000} {
 		if b, err := (table.Ordered[time.Time]{}).Encode(time.Date(year, 6, 1, 0, 0, 0, 0, time.UTC)); err == nil {
 			t.Errorf("year %d encodes as %q, want an error", year, b)
@@ -278,7 +296,8 @@ func TestInvalidKeys(t *testing.T) {
 // Corrupt input neither exhausts the memory nor the stack.
 func TestInvalidMsgpack(t *testing.T) {
 	deep := string(bytes.Repeat([]byte{0x91}, 8<<20))
-	wantInvalid(t, table.Msgpack[any]{}, "", "\x01\x02", "\xdd\x7f\xff\xff\xff", "\xdf\x7f\xff\xff\xff", "\xdb\x7f\xff\xff\xff", deep)
+	wantInvalid(t, table.Msgpack[any]{},
+		"", "\x01\x02", "\xdd\x7f\xff\xff\xff", "\xdf\x7f\xff\xff\xff", "\xdb\x7f\xff\xff\xff", deep)
 	wantInvalid(t, table.Msgpack[[]record]{}, "\xdd\x7f\xff\xff\xff", "\x91\x81\xa7unknown"+deep)
 }
 
@@ -293,14 +312,17 @@ func chain(length int) (head *record) {
 func TestValuesThatWouldBeLost(t *testing.T) {
 	pointers, entries, elements := &record{}, map[string]any{}, []any{nil}
 	pointers.Next, entries["a"], entries["b"], elements[0] = pointers, entries, entries, elements
+
 	for name, v := range map[string]any{
 		"cyclic pointer": pointers, "cyclic map": entries, "cyclic slice": elements, "deep": chain(1100),
-		"big.Int": big.NewInt(7), "field": struct{ N big.Rat }{}, "embedded": struct{ big.Float }{}, "element": []*big.Int{big.NewInt(7)},
+		"big.Int": big.NewInt(7), "field": struct{ N big.Rat }{},
+		"embedded": struct{ big.Float }{}, "element": []*big.Int{big.NewInt(7)},
 	} {
 		if _, err := (table.Msgpack[any]{}).Encode(v); err == nil {
 			t.Errorf("%s was encoded, want an error", name)
 		}
 	}
+
 	if _, err := (table.JSON[*record]{}).Encode(chain(10_001)); err == nil {
 		t.Error("a deep value encodes as JSON")
 	}
@@ -310,6 +332,7 @@ func TestValuesThatWouldBeLost(t *testing.T) {
 		Cached  *big.Int   `json:"-"`
 	}
 	roundTrip(t, "deep", table.Msgpack[*record]{}, chain(120))
+
 	b, err := table.Msgpack[host]{}.Encode(host{netip.IPv6Loopback(), big.NewInt(7)})
 	require.NoError(t, err)
 	decoded, err := table.Msgpack[host]{}.Decode(b)
@@ -335,7 +358,9 @@ func wantCanonical[K any](t *testing.T, b []byte) {
 }
 
 func FuzzIntegerKey(f *testing.F) {
-	for _, seed := range []string{"00000000000000000007", "-9999999999999999993", "-0776627963145224192", "18446744073709551615"} {
+	for _, seed := range []string{
+		"00000000000000000007", "-9999999999999999993", "-0776627963145224192", "18446744073709551615",
+	} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -391,6 +416,7 @@ func TestMsgpackMatchesCaseAndIgnoresMsgpackTags(t *testing.T) {
 		Secret string `msgpack:"-"`
 	}
 	type after struct{ UserName, Secret string }
+
 	encoded, err := table.Msgpack[before]{}.Encode(before{Name: "ada", Secret: "stored"})
 	require.NoError(t, err)
 	got, err := table.Msgpack[after]{}.Decode(encoded)

@@ -49,6 +49,7 @@ func (c encryptingCodec[T]) Decode(stored []byte) (T, error) {
 	if len(stored) == 0 {
 		return zero, errors.New("the value is not encrypted")
 	}
+
 	aead, err := c.aead(stored[0])
 	if err != nil {
 		return zero, err
@@ -74,6 +75,7 @@ func ExampleCodec_encrypted() {
 	rand.Read(secret)
 	codec := encryptingCodec[Order]{plain: table.JSON[Order]{}, secrets: map[byte][]byte{1: secret}, current: 1}
 	orders := table.New[string, Order](db, "order/").WithValues(codec)
+
 	check(orders.Put(ctx, "a", Order{Customer: "Ada Lovelace"}))
 	order, err := orders.Get(ctx, "a")
 	check(err)

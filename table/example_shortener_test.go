@@ -59,9 +59,12 @@ func (s *Shortener) Visit(ctx context.Context, code string) (url string, err err
 
 // List returns a page of an owner's links, from one snapshot. after is the last code of the previous
 // page, or "" for the first.
-func (s *Shortener) List(ctx context.Context, owner, after string, size int) (page []table.Row[string, Link], err error) {
+func (s *Shortener) List(
+	ctx context.Context, owner, after string, size int,
+) (page []table.Row[string, Link], err error) {
 	owned := table.PairRange[string, string](owner)
 	owned.Limit = size
+
 	err = s.db.View(ctx, func(tx *skiff.Tx) error {
 		page = nil // View may run this function again
 		for entry, err := range s.byOwner.WithTx(tx).ScanAfter(ownerCode{First: owner, Second: after}, owned) {

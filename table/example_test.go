@@ -105,6 +105,7 @@ func ExampleTable_Update_rateLimiter() {
 		n, err := requests.Update(ctx, user+"/"+window, func(n int, _ bool) (int, error) { return n + 1, nil })
 		return err == nil && n <= 2, err
 	}
+
 	now := time.Now()
 	for range 3 {
 		fmt.Println(allow("ada", now))
@@ -144,6 +145,7 @@ func ExampleTable_WithTx() {
 		}
 		return logins.WithTx(tx).Put("ada", n+1)
 	}))
+
 	fmt.Println(sessions.Get(ctx, "f3a9"))
 	fmt.Println(logins.Get(ctx, "ada"))
 	// Output:
@@ -212,6 +214,7 @@ func ExamplePair() {
 	type customerOrder = table.Pair[string, uint64]
 	orders := table.New[uint64, Order](db, "order/")
 	byCustomer := table.New[customerOrder, struct{}](db, "order-by-customer/")
+
 	for id, customer := range map[uint64]string{9: "Ada", 10: "Ada", 11: "Adam"} {
 		check(db.Update(ctx, func(tx *skiff.Tx) error {
 			if err := orders.WithTx(tx).Insert(id, Order{Customer: customer}); err != nil {
@@ -220,6 +223,7 @@ func ExamplePair() {
 			return byCustomer.WithTx(tx).Put(customerOrder{First: customer, Second: id}, struct{}{})
 		}))
 	}
+
 	for row, err := range byCustomer.Scan(ctx, table.PairRange[string, uint64]("Ada")) {
 		check(err)
 		fmt.Println(row.Key.Second)
@@ -233,6 +237,7 @@ func ExamplePair() {
 func openDB(ctx context.Context) (db *skiff.DB, stop func()) {
 	dir, err := os.MkdirTemp("", "skiff")
 	check(err)
+
 	node, err := skiff.New("/unix"+dir+"/node.sock", skiff.Options{InMemory: true})
 	check(err)
 	check(node.Start(ctx))

@@ -57,13 +57,18 @@ func TestEachWriteKeepsTheDeadline(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		rows, begun := newExpiring(db.WithTTL(20*time.Second)), time.Now()
 		writes := writesOf(t.Context(), db, rows)
-		past, soon, later, tooFar := begun.Add(-time.Hour), begun.Add(10*time.Second), begun.Add(30*time.Second), begun.AddDate(500, 0, 0)
+
+		past, soon, later, tooFar :=
+			begun.Add(-time.Hour), begun.Add(10*time.Second), begun.Add(30*time.Second), begun.AddDate(500, 0, 0)
 		for d, deadline := range []time.Time{past, soon, {}, tooFar, later} {
 			for w, write := range writes {
 				require.NoError(t, write(d*len(writes)+w, expiringRow{deadline}))
 			}
 		}
-		for _, step := range []struct{ second, deadlinesLeft int }{{5, 4}, {9, 4}, {13, 3}, {19, 3}, {26, 1}, {29, 1}, {35, 0}} {
+
+		for _, step := range []struct{ second, deadlinesLeft int }{
+			{5, 4}, {9, 4}, {13, 3}, {19, 3}, {26, 1}, {29, 1}, {35, 0},
+		} {
 			time.Sleep(time.Until(begun.Add(time.Duration(step.second) * time.Second)))
 			wantCount(t, rows, int64(step.deadlinesLeft*len(writes)))
 		}
@@ -75,9 +80,15 @@ func TestUpdateKeepsOrClearsTheDeadline(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		rows, row := newExpiring(db), expiringRow{time.Now().Add(10 * time.Second)}
 		require.NoError(t, errors.Join(rows.Put(t.Context(), 1, row), rows.Put(t.Context(), 2, row)))
+
 		time.Sleep(5 * time.Second)
-		require.NoError(t, errorOf(rows.Update(t.Context(), 1, func(r expiringRow, _ bool) (expiringRow, error) { return r, nil })))
-		require.NoError(t, errorOf(rows.Update(t.Context(), 2, func(expiringRow, bool) (expiringRow, error) { return expiringRow{}, nil })))
+		require.NoError(t, errorOf(rows.Update(t.Context(), 1, func(r expiringRow, _ bool) (expiringRow, error) {
+			return r, nil
+		})))
+		require.NoError(t, errorOf(rows.Update(t.Context(), 2, func(expiringRow, bool) (expiringRow, error) {
+			return expiringRow{}, nil
+		})))
+
 		time.Sleep(7 * time.Second)
 		equal(t, "keys", keysOf(t, rows.Scan(t.Context(), table.Range[int]{})), []int{2})
 	})
@@ -87,13 +98,17 @@ func TestUpdateKeepsOrClearsTheDeadline(t *testing.T) {
 func TestRowsWithDifferentDeadlinesShareLeases(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		rows, random := newExpiring(c.DB(0)), rand.New(rand.NewPCG(1, 2))
+
 		written, err := rows.PutAll(t.Context(), func(yield func(int, expiringRow) bool) {
-			for i := 0; i < 5000 && yield(i, expiringRow{time.Now().Add(time.Hour + time.Duration(random.Int64N(int64(30*24*time.Hour))))}); i++ {
+			for i := 0; i < 5000 && yield(i, expiringRow{
+				time.Now().Add(time.Hour + time.Duration(random.Int64N(int64(30*24*time.Hour)))),
+			}); i++ {
 				continue
 			}
 		})
 		require.NoError(t, err)
 		equal(t, "written", written, 5000)
+
 		leases := 0
 		for _, err := range c.DB(0).Leases().All(t.Context()) {
 			require.NoError(t, err)
@@ -112,6 +127,7 @@ func TestPutAllGrantsItsLeasesTogether(t *testing.T) {
 		c.SetLinks(skifftest.Link{Delay: 10 * time.Millisecond})
 		ctx, cancel := context.WithTimeout(t.Context(), 600*time.Millisecond) // on the fake clock: 30 round trips
 		defer cancel()
+
 		_, err := rows.PutAll(ctx, func(yield func(int, expiringRow) bool) {
 			for i := 0; i < 1000 && yield(i, expiringRow{start.Add(time.Duration(i) * 60 * time.Millisecond)}); i++ {
 				continue
@@ -127,9 +143,11 @@ func TestPutAllIsSlowerThanATTL(t *testing.T) {
 		c.SetLinks(skifftest.Link{Bandwidth: 200 << 10})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		files := table.New[int, []byte](c.Client(), "file/").WithValues(table.Raw{}).WithExpiry(func(v []byte) time.Time {
-			return time.Now().Add(time.Duration(len(v)) * time.Second)
-		})
+		files := table.New[int, []byte](c.Client(), "file/").WithValues(table.Raw{}).
+			WithExpiry(func(v []byte) time.Time {
+				return time.Now().Add(time.Duration(len(v)) * time.Second)
+			})
+
 		require.NoError(t, errorOf(files.PutAll(ctx, maps.All(map[int][]byte{1: {}, 2: make([]byte, 600<<10)}))))
 		time.Sleep(10 * time.Second)
 		wantCount(t, files, 1)
@@ -139,13 +157,16 @@ func TestPutAllIsSlowerThanATTL(t *testing.T) {
 func TestPutAllWithExpiryKeepsOrderAndCount(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		deadline := time.Now().Add(time.Hour)
-		files := table.New[int, []byte](c.DB(0), "file/").WithValues(table.Raw{}).WithExpiry(func([]byte) time.Time { return deadline })
+		files := table.New[int, []byte](c.DB(0), "file/").WithValues(table.Raw{}).
+			WithExpiry(func([]byte) time.Time { return deadline })
+
 		written, err := files.PutAll(t.Context(), func(yield func(int, []byte) bool) {
 			_ = yield(1, []byte("old")) && yield(1, []byte("new")) && yield(2, make([]byte, 9<<20)) && yield(3, nil)
 		})
 		if !errors.Is(err, skiff.ErrTooLarge) || written != 2 {
 			t.Errorf("got %d, %v; want 2 rows and ErrTooLarge", written, err)
 		}
+
 		wantValue(t, files, 1, []byte("new"))
 		wantCount(t, files, 1)
 	})
@@ -157,14 +178,17 @@ func TestCompareAndSwap(t *testing.T) {
 		numbers := table.New[string, int](db, "n/")
 		_, _, err := numbers.GetVersioned(t.Context(), "k")
 		wantError(t, err, skiff.ErrNotFound)
+
 		first, err := numbers.CompareAndSwap(t.Context(), "k", 0, -1)
 		require.NoError(t, err)
+
 		var swaps sync.WaitGroup
 		versions, errs := make([]uint64, 8), make([]error, 8)
 		for i := range versions {
 			swaps.Go(func() { versions[i], errs[i] = numbers.CompareAndSwap(t.Context(), "k", first, i) })
 		}
 		swaps.Wait()
+
 		winner, version, err := numbers.GetVersioned(t.Context(), "k")
 		require.NoError(t, errors.Join(err, errs[winner]))
 		equal(t, "version", versions[winner], version)

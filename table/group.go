@@ -61,6 +61,7 @@ func (g *group) cancel(ctx context.Context) {
 	if g.ctx.err != nil {
 		return
 	}
+
 	g.ctx.err = ctx.Err()
 	if g.ctx.err == nil {
 		g.ctx.err = context.Canceled
@@ -95,16 +96,19 @@ func (g *group) admit() (members []*call, grown bool) {
 	if g.ctx.Err() != nil {
 		return nil, false
 	}
+
 	limit := maxGroupSize
 	if g.sealed { // a retry after errStaleRead takes no new members
 		limit = g.size
 	}
+
 	for e := g.queue.Front(); e != nil && len(members) < limit; e = e.Next() {
 		c := e.Value.(*call)
 		c.group = g
 		c.state = pending
 		members = append(members, c)
 	}
+
 	grown = len(members) > g.size
 	g.size = len(members)
 	return members, grown
@@ -117,6 +121,7 @@ func (g *group) attempt(tx *skiff.Tx) error {
 	if err != nil {
 		return err
 	}
+
 	g.mu.Lock()
 	members, grown := g.admit() // after the read, so that calls which arrived during it are included
 	g.mu.Unlock()
@@ -132,6 +137,7 @@ func (g *group) attempt(tx *skiff.Tx) error {
 			changed = true
 		}
 	}
+
 	switch {
 	case g.ctx.Err() != nil:
 		return updateError(skiff.ErrNotApplied, contextCause(g.ctx))
@@ -149,6 +155,7 @@ func (g *group) runMember(c *call, value rowState) (next rowState, ok bool) {
 	timeout := time.NewTimer(slowFuncTimeout)
 	defer timeout.Stop()
 	c.input <- value
+
 	var r reply
 	state := slow // unless the function replies in time
 	select {
@@ -170,6 +177,7 @@ func (g *group) runMember(c *call, value rowState) (next rowState, ok bool) {
 		return rowState{}, false
 	}
 	c.state = state
+
 	// A slow call leaves the group, and continues in updateAlone. The last member must wait for the
 	// transaction instead (see updater.leaveGroup), so the transaction is canceled.
 	if state == slow && g.size == 1 {
@@ -185,6 +193,7 @@ func (g *group) runMember(c *call, value rowState) (next rowState, ok bool) {
 func (g *group) postpone(rest []*call) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	remaining := g.size
 	for _, c := range rest {
 		if c.element != nil { // a call that has left is no longer counted in g.size
@@ -194,6 +203,7 @@ func (g *group) postpone(rest []*call) bool {
 	if remaining == 0 {
 		return false
 	}
+
 	for _, c := range rest {
 		c.group = nil
 	}
@@ -209,6 +219,7 @@ func (g *group) finish(err error) {
 	for g.size > 0 { // call.finish decrements it
 		g.queue.Front().Value.(*call).finish(err)
 	}
+
 	if g.queue.Len() > 0 {
 		g.startGroup(g.key, g.queue)
 	} else {

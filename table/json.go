@@ -132,6 +132,7 @@ func unmarshalStrictJSON(b []byte, pointer any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	d.UseNumber()
+
 	switch err := d.Decode(pointer); {
 	case err == io.EOF:
 		return errors.New("json: empty input")

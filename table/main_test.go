@@ -56,7 +56,9 @@ func wantError(t *testing.T, err error, targets ...error) {
 			t.Errorf("got %v, want %v", err, target)
 		}
 	}
-	for _, outcome := range []error{skiff.ErrNotApplied, skiff.ErrRejected, skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere} {
+	for _, outcome := range []error{
+		skiff.ErrNotApplied, skiff.ErrRejected, skiff.ErrUnknownOutcome, skiff.ErrNotEverywhere,
+	} {
 		if errors.Is(err, outcome) && !errors.Is(errors.Join(targets...), outcome) {
 			t.Errorf("%v also matches %v", err, outcome)
 		}

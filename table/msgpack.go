@@ -87,6 +87,7 @@ func unmarshalMsgpack(b []byte, pointer any) error {
 	if len(b) == 0 {
 		return errors.New("msgpack: empty input")
 	}
+
 	d := codec.NewDecoderBytes(b, msgpackHandle)
 	if err := d.Decode(pointer); err != nil {
 		return err
@@ -107,6 +108,7 @@ func checkEncodable(v reflect.Value, depth int) error {
 	if !v.IsValid() || isScalar(v.Type()) || implements[binaryCodec](v.Type()) {
 		return nil
 	}
+
 	var err error
 	switch v.Kind() {
 	case reflect.Pointer, reflect.Interface:
@@ -142,11 +144,13 @@ func checkFields(v reflect.Value, depth int) error {
 		if tag == "-" || !f.IsExported() && !f.Anonymous {
 			continue
 		}
+
 		hasStoredField = true
 		if err := checkEncodable(v.Field(i), depth+1); err != nil {
 			return err
 		}
 	}
+
 	if !hasStoredField && (implements[encoding.TextMarshaler](t) || implements[json.Marshaler](t)) {
 		return fmt.Errorf("msgpack: %v has no exported fields and no MarshalBinary; use the JSON codec", t)
 	}

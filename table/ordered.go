@@ -50,6 +50,7 @@ func (c Ordered[K]) Decode(b []byte) (K, error) {
 	if err := parseKey(b, v); err != nil {
 		return zero, err
 	}
+
 	if v.Kind() == reflect.String {
 		return key, nil // any bytes are a valid string key
 	}
@@ -137,10 +138,12 @@ func appendText(dst []byte, v reflect.Value) ([]byte, error) {
 		return nil, fmt.Errorf("%v has only the MarshalText of its embedded %s, so different keys would collide; use a Pair",
 			v.Type(), l.promotedFrom.Name)
 	}
+
 	text, err := marshalText(v)
 	if err != nil {
 		return nil, err
 	}
+
 	decoded := reflect.New(v.Type()).Elem()
 	if err := parseText(bytes.Clone(text), decoded); err != nil {
 		return nil, fmt.Errorf("key %.200q could not be read back: %w", text, err)

@@ -56,6 +56,7 @@ func appendFirst(dst []byte, v reflect.Value) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, c := range first {
 		if c <= pairEscape {
 			dst = fmt.Appendf(dst, "%c%02X", pairEscape, c)
@@ -70,6 +71,7 @@ func appendFirst(dst []byte, v reflect.Value) ([]byte, error) {
 // separator, and the second part. It ignores bad escapes; Ordered.Decode detects them.
 func parsePair(b []byte, v reflect.Value) error {
 	escaped, second, _ := bytes.Cut(b, []byte{pairSeparator})
+
 	first := make([]byte, 0, len(escaped))
 	for i := 0; i < len(escaped); i++ {
 		if escaped[i] == pairEscape && i+2 < len(escaped) {
@@ -79,6 +81,7 @@ func parsePair(b []byte, v reflect.Value) error {
 			first = append(first, escaped[i])
 		}
 	}
+
 	if err := parseKey(first, v.Field(0)); err != nil {
 		return err
 	}

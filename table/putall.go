@@ -39,6 +39,7 @@ func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written
 			err = &skiff.Error{Op: "write", Kind: skiff.ErrNotApplied, Err: contextCause(ctx)}
 			break
 		}
+
 		var k, v []byte
 		if k, v, err = t.encodeRow(key, value); err == nil {
 			err = w.add(k, v, t.deadlineOf(value))
@@ -47,6 +48,7 @@ func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written
 			break
 		}
 	}
+
 	// Flush even after an encoding error, so that all rows before the invalid one are written.
 	if flushErr := w.flush(); flushErr != nil {
 		err = flushErr
@@ -99,6 +101,7 @@ func (w *batchWriter) write(rows []encodedRow) error {
 	if isCommitted(err) {
 		w.written += int64(len(rows))
 	}
+
 	if !errors.Is(err, skiff.ErrTooLarge) || len(rows) == 1 {
 		return err
 	}

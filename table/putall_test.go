@@ -36,6 +36,7 @@ func TestPutAllWritesBatches(t *testing.T) {
 	const rows = 2*table.BatchRows + table.BatchRows/2
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, files := t.Context(), table.New[int, []byte](db, "file/").WithValues(table.Raw{})
+
 		written, err := files.PutAll(ctx, func(yield func(int, []byte) bool) {
 			var reused []byte
 			for i := range rows {
@@ -46,6 +47,7 @@ func TestPutAllWritesBatches(t *testing.T) {
 		})
 		require.NoError(t, err)
 		equal(t, "written", written, rows)
+
 		scanned := 0
 		for row, err := range files.Scan(ctx, table.Range[int]{}) {
 			require.NoError(t, err)
@@ -54,6 +56,7 @@ func TestPutAllWritesBatches(t *testing.T) {
 		}
 		equal(t, "scanned", scanned, rows)
 		wantCount(t, files, rows)
+
 		versionOf := func(i int) uint64 {
 			key, _ := files.Key(i)
 			_, version, err := db.GetVersioned(ctx, key)
@@ -63,6 +66,7 @@ func TestPutAllWritesBatches(t *testing.T) {
 		if versionOf(0) != versionOf(table.BatchRows-1) || versionOf(table.BatchRows-1) >= versionOf(table.BatchRows) {
 			t.Errorf("the first batch does not have %d rows", table.BatchRows)
 		}
+
 		require.NoError(t, errorOf(files.PutAll(ctx, slices.All([][]byte{}))))
 	})
 }
@@ -72,6 +76,7 @@ func TestPutAllStopsAtARowThatDoesNotEncode(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		numbers, values := table.New[int, float64](c.DB(0), "n/"), make([]float64, 2*table.BatchRows)
 		values[badRow] = math.NaN()
+
 		written, err := numbers.PutAll(t.Context(), slices.All(values))
 		wantWritten(t, written, err, badRow, skiff.ErrRejected)
 		wantCount(t, numbers, badRow)
@@ -89,6 +94,7 @@ func TestPutAllAdaptsToLimits(t *testing.T) {
 		files := table.New[int, []byte](c.Client().WithTTL(time.Minute), "file/").WithValues(table.Raw{})
 		values := make([][]byte, rows)
 		values[badRow] = make([]byte, maxValueSize+1)
+
 		written, err := files.PutAll(t.Context(), slices.All(values))
 		wantWritten(t, written, err, badRow, skiff.ErrTooLarge)
 		wantCount(t, files, badRow)
@@ -100,7 +106,9 @@ func TestPutAllDuringAnOutage(t *testing.T) {
 		fault func(*skifftest.Cluster)
 		want  error
 	}{
-		"no quorum":  {func(c *skifftest.Cluster) { c.Partition([]int{0}, []int{1}, []int{2}) }, skiff.ErrUnknownOutcome},
+		"no quorum": {func(c *skifftest.Cluster) {
+			c.Partition([]int{0}, []int{1}, []int{2})
+		}, skiff.ErrUnknownOutcome},
 		"full disks": {fillDisks, skiff.ErrNotApplied},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -108,6 +116,7 @@ func TestPutAllDuringAnOutage(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				numbers := table.New[int, int](c.DB(c.WaitLeader()), "n/")
+
 				written, err := numbers.PutAll(ctx, func(yield func(int, int) bool) {
 					for i := 0; yield(i, i); i++ {
 						if i == table.BatchRows { // the first batch is committed, and the second is not
@@ -136,6 +145,7 @@ func TestSlowLoopsStopAtTheDeadline(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		numbers := table.New[int, int](db, "n/")
 		require.NoError(t, errorOf(numbers.PutAll(t.Context(), slices.All(make([]int, 100)))))
+
 		readSlowly := func(rows iter.Seq2[table.Row[int, int], error]) error {
 			for _, err := range rows {
 				if err != nil {
@@ -145,6 +155,7 @@ func TestSlowLoopsStopAtTheDeadline(t *testing.T) {
 			}
 			return nil
 		}
+
 		for name, loop := range map[string]func(context.Context) error{
 			"PutAll": func(ctx context.Context) error {
 				return errorOf(numbers.PutAll(ctx, func(yield func(int, int) bool) {
@@ -155,7 +166,9 @@ func TestSlowLoopsStopAtTheDeadline(t *testing.T) {
 			},
 			"Scan": func(ctx context.Context) error { return readSlowly(numbers.Scan(ctx, table.Range[int]{})) },
 			"Scan in a transaction": func(ctx context.Context) error {
-				return db.Update(ctx, func(tx *skiff.Tx) error { return readSlowly(numbers.WithTx(tx).Scan(table.Range[int]{})) })
+				return db.Update(ctx, func(tx *skiff.Tx) error {
+					return readSlowly(numbers.WithTx(tx).Scan(table.Range[int]{}))
+				})
 			},
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 4500*time.Millisecond)
@@ -164,6 +177,7 @@ func TestSlowLoopsStopAtTheDeadline(t *testing.T) {
 			cancel()
 			equal(t, name+" took", time.Since(start).Round(time.Second), 5*time.Second)
 		}
+
 		wantCount(t, numbers, 100)
 	})
 }

@@ -40,7 +40,10 @@ type Range[K any] struct {
 // than the caller has asked for.
 func (r Range[K]) refuseLimit() error {
 	if r.Limit != 0 {
-		return &skiff.OptionError{Field: "Range.Limit", Reason: "is not supported by DeleteRange; scan the rows and delete each"}
+		return &skiff.OptionError{
+			Field:  "Range.Limit",
+			Reason: "is not supported by DeleteRange; scan the rows and delete each",
+		}
 	}
 	return nil
 }
@@ -53,25 +56,30 @@ type rawRow interface {
 
 // walk visits the encoded rows in a range, except those that the table hides. If after is not nil, it
 // visits only the rows that follow that key. open creates the iterator. An error is the last item.
-func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(*util.Range) iterator.Iterator) iter.Seq2[rawRow, error] {
+func (t *Table[K, V]) walk(
+	ctx context.Context, r Range[K], after *K, open func(*util.Range) iterator.Iterator,
+) iter.Seq2[rawRow, error] {
 	keys, err := t.encodeRange(r, after)
 	return func(yield func(rawRow, error) bool) {
 		if err != nil {
 			yield(nil, err)
 			return
 		}
+
 		it := open(keys)
 		defer it.Release()
 		move, laterMove := it.First, it.Next
 		if r.Reverse {
 			move, laterMove = it.Last, it.Prev
 		}
+
 		current := rawRow(it)
 		for n := 0; r.Limit == 0 || n < r.Limit; {
 			if !move() {
 				break
 			}
 			move = laterMove
+
 			if ctx.Err() != nil { // a node's own iterator does not check it
 				yield(nil, &skiff.Error{Op: "scan", Kind: skiff.ErrNotApplied, Err: contextCause(ctx)})
 				return
@@ -79,11 +87,13 @@ func (t *Table[K, V]) walk(ctx context.Context, r Range[K], after *K, open func(
 			if t.hidesExpired && t.hidesEncoded(it.Key(), it.Value()) {
 				continue // without counting it: callers take a short page for the last one
 			}
+
 			n++
 			if !yield(current, nil) {
 				return
 			}
 		}
+
 		if err := it.Error(); err != nil {
 			yield(nil, err)
 		}
@@ -122,6 +132,7 @@ func (t *Table[K, V]) encodeRange(r Range[K], after *K) (*util.Range, error) {
 	if r.Limit < 0 {
 		return nil, &skiff.OptionError{Field: "Range.Limit", Reason: fmt.Sprintf("is %d; use 0 for no limit", r.Limit)}
 	}
+
 	keys := util.BytesPrefix([]byte(t.prefix + r.Prefix))
 	from, errFrom := t.encodeBound(r.From)
 	to, errTo := t.encodeBound(r.To)
@@ -129,6 +140,7 @@ func (t *Table[K, V]) encodeRange(r Range[K], after *K) (*util.Range, error) {
 	if err := cmp.Or(errFrom, errTo, errAfter); err != nil {
 		return nil, err
 	}
+
 	narrow(keys, from, to)
 	if r.Reverse {
 		narrow(keys, nil, afterKey)

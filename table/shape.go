@@ -72,11 +72,13 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 	if s, ok := cached.(*shape); ok {
 		return s
 	}
+
 	s := &shape{alwaysSafe: f.isAlwaysSafe(t, map[reflect.Type]bool{}), byPointer: f.layoutOf(t, reflect.PointerTo(t))}
 	s.byValue = s.byPointer
 	if f.needsAddress {
 		s.byValue = f.layoutOf(t, t)
 	}
+
 	f.shapes.Store(t, s)
 	return s
 }
@@ -88,10 +90,13 @@ func (f *format) isAlwaysSafe(t reflect.Type, seen map[reflect.Type]bool) bool {
 		return true
 	}
 	seen[t] = true
+
 	l := f.layoutOf(t, reflect.PointerTo(t))
-	if l.marshaler != nil || len(l.dropped) > 0 || slices.ContainsFunc(f.unmarshalers, reflect.PointerTo(t).Implements) {
+	if l.marshaler != nil || len(l.dropped) > 0 ||
+		slices.ContainsFunc(f.unmarshalers, reflect.PointerTo(t).Implements) {
 		return false
 	}
+
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice, reflect.Array:
 		return f.isAlwaysSafe(t.Elem(), seen)
@@ -127,6 +132,7 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 	if t.Kind() != reflect.Struct {
 		return l
 	}
+
 	stored, emptyEmbeds := f.fieldsOf(t)
 	switch {
 	case l.marshaler != nil:
@@ -161,6 +167,7 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 			fld := field{name: sf.Name, index: slices.Concat(path, sf.Index), typ: sf.Type, embedded: sf.Anonymous}
 			inner := indirect(sf.Type)
 			embedsStruct := sf.Anonymous && inner.Kind() == reflect.Struct
+
 			switch {
 			case omitted, !sf.IsExported() && !embedsStruct, f.skips != nil && f.skips(sf):
 				// The library ignores the field.
@@ -177,6 +184,7 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 			}
 		}
 	}
+
 	collect(t, nil, []reflect.Type{t})
 	return withoutShadowed(stored, keys), emptyEmbeds
 }
@@ -191,6 +199,7 @@ func (f *format) isOpaqueData(t reflect.Type) bool {
 			return true
 		}
 	}
+
 	has := func(m marshaler) bool { return reflect.PointerTo(t).Implements(m.iface) }
 	return f.forKeys || has(textMarshaler) || has(jsonMarshaler) || slices.ContainsFunc(f.marshalers, has)
 }
@@ -204,6 +213,7 @@ func withoutShadowed(fields []field, keys []string) (visible []field) {
 			minDepth[keys[i]] = len(fld.index)
 		}
 	}
+
 	for i, fld := range fields {
 		if len(fld.index) == minDepth[keys[i]] {
 			visible = append(visible, fld)
@@ -218,8 +228,10 @@ func (f *format) unstoredFields(t reflect.Type) (fields []field) {
 	if isLockOrLogger(t) {
 		return nil
 	}
+
 	for sf := range t.Fields() {
-		if _, omitted := f.tagOf(sf); !omitted && !isLockOrLogger(sf.Type) && !isProtobufState(t, sf) && sf.Type.Size() > 0 {
+		if _, omitted := f.tagOf(sf); !omitted && !isLockOrLogger(sf.Type) &&
+			!isProtobufState(t, sf) && sf.Type.Size() > 0 {
 			fields = append(fields, field{name: sf.Name, index: sf.Index, typ: sf.Type, embedded: sf.Anonymous})
 		}
 	}
@@ -246,6 +258,7 @@ func (m *marshaler) origin(t reflect.Type) []int {
 		if m.declaredBy(fld.typ) {
 			return fld.index
 		}
+
 		if fld.typ.Kind() != reflect.Struct || seen[fld.typ] {
 			continue
 		}
@@ -270,6 +283,7 @@ func (m *marshaler) declaredBy(t reflect.Type) bool {
 		if !ok {
 			return false
 		}
+
 		pc := method.Func.Pointer()
 		fn := runtime.FuncForPC(pc)
 		if fn == nil {
@@ -300,7 +314,8 @@ func isLockOrLogger(t reflect.Type) bool {
 // isProtobufState reports whether sf is one of the fields that protoc adds to each message. Other
 // unexported fields of a message are content, as in protobuf's opaque API.
 func isProtobufState(t reflect.Type, sf reflect.StructField) bool {
-	return slices.Contains([]string{"state", "sizeCache", "unknownFields"}, sf.Name) && implements[interface{ ProtoMessage() }](t)
+	return slices.Contains([]string{"state", "sizeCache", "unknownFields"}, sf.Name) &&
+		implements[interface{ ProtoMessage() }](t)
 }
 
 // isScalar reports whether t is a boolean, a number or a string.

@@ -64,7 +64,9 @@ func existence[V any](_ V, err error) (bool, error) {
 }
 
 // replaceExpired repeats an insert that has failed with a conflict, in case the row has expired.
-func (t *Table[K, V]) replaceExpired(ctx context.Context, k, v []byte, deadline time.Time, conflict error) (uint64, error) {
+func (t *Table[K, V]) replaceExpired(
+	ctx context.Context, k, v []byte, deadline time.Time, conflict error,
+) (uint64, error) {
 	return t.checkAndWrite(ctx, k, func(tx *skiff.Tx, exists bool) error {
 		if exists {
 			return conflict
@@ -80,6 +82,7 @@ func (t *Table[K, V]) deleteExpired(ctx context.Context, key K, conflict error) 
 	if err != nil {
 		return err
 	}
+
 	_, err = t.checkAndWrite(ctx, k, func(tx *skiff.Tx, exists bool) error {
 		if exists {
 			return conflict
@@ -95,6 +98,7 @@ func (t *Table[K, V]) deleteUnexpired(ctx context.Context, key K) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = t.checkAndWrite(ctx, k, func(tx *skiff.Tx, exists bool) error {
 		if !exists {
 			return skiff.ErrNotFound
@@ -106,7 +110,9 @@ func (t *Table[K, V]) deleteUnexpired(ctx context.Context, key K) error {
 
 // checkAndWrite runs write in a transaction, and tells it whether an unexpired row exists. The read
 // is linearizable, since no commit validates it if write returns an error.
-func (t *Table[K, V]) checkAndWrite(ctx context.Context, k []byte, write func(tx *skiff.Tx, exists bool) error) (version uint64, err error) {
+func (t *Table[K, V]) checkAndWrite(
+	ctx context.Context, k []byte, write func(tx *skiff.Tx, exists bool) error,
+) (version uint64, err error) {
 	db := hooks.BeforeGet(t.db.WithConsistency(skiff.LinearizableReads), k)
 	return db.UpdateVersioned(ctx, func(tx *skiff.Tx) error {
 		row, err := readRow(tx, k)

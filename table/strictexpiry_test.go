@@ -29,10 +29,12 @@ func TestExpiredRowIsAbsent(t *testing.T) {
 		rows, plain := newStrict(db)
 		for key, write := range writesOf(ctx, db, rows) {
 			require.NoError(t, plain.Put(ctx, key, expiresIn(-time.Second)))
+
 			_, version, err := rows.GetVersioned(ctx, key)
 			wantError(t, err, skiff.ErrNotFound)
 			equal(t, "version", version, 0)
 			wantError(t, rows.DeleteExisting(ctx, key), skiff.ErrNotFound)
+
 			has, errHas := rows.Has(ctx, key)
 			many, errMany := rows.GetMany(ctx, key)
 			kept, errKeep := rows.Update(ctx, key, func(r expiringRow, found bool) (expiringRow, error) {
@@ -43,9 +45,11 @@ func TestExpiredRowIsAbsent(t *testing.T) {
 			if has || len(many) > 0 || !kept.Expires.IsZero() {
 				t.Errorf("Has: %v, GetMany: %v, Update: %v", has, many, kept)
 			}
+
 			require.NoError(t, write(key, expiresIn(10*time.Second)))
 			wantError(t, rows.Insert(ctx, key, expiresIn(time.Hour)), skiff.ErrConflict)
 		}
+
 		time.Sleep(15 * time.Second)
 		wantCount(t, plain, 0) // each replacement has got its TTL
 	})
@@ -54,7 +58,11 @@ func TestExpiredRowIsAbsent(t *testing.T) {
 func TestPlainExpiryHidesNothing(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		strict, plain := newStrict(db)
-		for _, rows := range []*expiringTable{newExpiring(db), strict.WithExpiry(expiringRow.deadline), strict.WithStrictExpiry(nil)} {
+		for _, rows := range []*expiringTable{
+			newExpiring(db),
+			strict.WithExpiry(expiringRow.deadline),
+			strict.WithStrictExpiry(nil),
+		} {
 			require.NoError(t, plain.Put(t.Context(), 0, expiresIn(-time.Second)))
 			require.NoError(t, errorOf(rows.Get(t.Context(), 0)))
 			wantCount(t, rows, 1)
@@ -68,17 +76,20 @@ func TestPagesSkipExpiredRows(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx := t.Context()
 		rows, plain := newStrict(db)
+
 		stored := map[int]expiringRow{}
 		for key := range 1000 {
 			stored[key] = expiresIn(-time.Second)
 		}
 		stored[300], stored[600], stored[900] = expiresIn(time.Hour), expiringRow{}, expiresIn(time.Hour)
 		require.NoError(t, errorOf(plain.PutAll(ctx, maps.All(stored))))
+
 		page := table.Range[int]{Limit: 2}
 		equal(t, "first page", keysOf(t, rows.Scan(ctx, page)), []int{300, 600})
 		equal(t, "last page", keysOf(t, rows.ScanAfter(ctx, 600, page)), []int{900})
 		equal(t, "reverse", keysOf(t, rows.Scan(ctx, table.Range[int]{Limit: 2, Reverse: true})), []int{900, 600})
 		wantCount(t, rows, 3)
+
 		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error {
 			equal(t, "in a transaction", keysOf(t, rows.WithTx(tx).Scan(page)), []int{300, 600})
 			return errorOf(rows.WithTx(tx).DeleteRange(table.Range[int]{}))
@@ -91,6 +102,7 @@ func TestOneCallerReplacesOrRedeemsARow(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		rows, plain := newStrict(db)
 		require.NoError(t, plain.Put(t.Context(), 0, expiresIn(-time.Second)))
+
 		race := func(call func() error, loserError error) {
 			var callers sync.WaitGroup
 			winners := make(chan int, 16)
@@ -106,6 +118,7 @@ func TestOneCallerReplacesOrRedeemsARow(t *testing.T) {
 			callers.Wait()
 			equal(t, "winners", len(winners), 1)
 		}
+
 		race(func() error { return rows.Insert(t.Context(), 0, expiresIn(time.Hour)) }, skiff.ErrConflict)
 		race(func() error { return rows.DeleteExisting(t.Context(), 0) }, skiff.ErrNotFound)
 	})
@@ -118,12 +131,14 @@ func TestInterruptedReplacementIsNoConflict(t *testing.T) {
 		require.NoError(t, plain.Put(t.Context(), 0, expiresIn(-time.Second)))
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
+
 		rows := plain.WithStrictExpiry(func(r expiringRow) time.Time {
 			if time.Now().After(r.Expires) {
 				cancel() // Insert has read the old row
 			}
 			return r.Expires
 		})
+
 		wantError(t, rows.Insert(ctx, 0, expiresIn(time.Hour)), skiff.ErrNotApplied)
 	})
 }

@@ -22,11 +22,17 @@ func TestStrictExpiryEqualsAMapWithDeadlines(t *testing.T) {
 		m := &strictModel{t: t, ctx: t.Context(), db: db, live: map[int]expiringRow{}}
 		m.random = rand.New(rand.NewPCG(clustertest.Seed(t), 0))
 		m.strict, m.plain = newStrict(db)
-		steps := []func(key int){m.put, m.putWithoutTTL, m.insert, m.update, m.compareAndSwap, m.deleteIfAbsent, m.deleteExisting, m.get, m.scan}
+
+		steps := []func(key int){
+			m.put, m.putWithoutTTL, m.insert, m.update,
+			m.compareAndSwap, m.deleteIfAbsent, m.deleteExisting, m.get, m.scan,
+		}
 		for range 1000 {
 			// Steps run at full seconds and deadlines lie between them, so none passes during a step.
 			time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
-			maps.DeleteFunc(m.live, func(_ int, r expiringRow) bool { return !r.Expires.IsZero() && r.Expires.Before(time.Now()) })
+			maps.DeleteFunc(m.live, func(_ int, r expiringRow) bool {
+				return !r.Expires.IsZero() && r.Expires.Before(time.Now())
+			})
 			steps[m.random.IntN(len(steps))](m.random.IntN(6))
 			if t.Failed() {
 				return
@@ -135,6 +141,7 @@ func (m *strictModel) get(key int) {
 	if want.has {
 		want.many = 1
 	}
+
 	err := m.either(func() (err error) {
 		has, hasErr := m.strict.Has(m.ctx, key)
 		many, manyErr := m.strict.GetMany(m.ctx, key)
@@ -148,6 +155,7 @@ func (m *strictModel) get(key int) {
 		got = strictReads{row: row, has: has, many: len(many)}
 		return errors.Join(hasErr, manyErr, getErr)
 	})
+
 	m.wantRefusal("Get", err, !want.has, skiff.ErrNotFound)
 	equal(m.t, "Get, Has and GetMany", got, want)
 }
@@ -161,6 +169,7 @@ func (m *strictModel) scan(limit int) {
 	if limit > 0 {
 		want = want[:min(limit, len(want))]
 	}
+
 	var got []int
 	var count int64
 	require.NoError(m.t, m.either(func() (err error) {
@@ -172,6 +181,7 @@ func (m *strictModel) scan(limit int) {
 		count, err = tx.Count(r)
 		return err
 	}))
+
 	equal(m.t, "Scan", got, want)
 	equal(m.t, "Count", count, int64(len(want)))
 }

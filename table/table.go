@@ -82,6 +82,7 @@ func (t *Table[K, V]) WithKeys(c Codec[K]) *Table[K, V] {
 	if c == nil {
 		table.keys = Ordered[K]{}
 	}
+
 	switch table.keys.(type) {
 	case Ordered[K], *Ordered[K]:
 		table.keyEmbedsTime = embedsTime(reflect.TypeFor[K]())
@@ -119,6 +120,7 @@ func (t *Table[K, V]) Has(ctx context.Context, key K) (bool, error) {
 	if t.hidesExpired {
 		return existence(t.Get(ctx, key))
 	}
+
 	k, err := t.Key(key)
 	if err != nil {
 		return false, err
@@ -141,6 +143,7 @@ func (t *Table[K, V]) Insert(ctx context.Context, key K, value V) error {
 	if err != nil {
 		return err
 	}
+
 	deadline := t.deadlineOf(value)
 	_, err = until(t.db, deadline).PutIfAbsent(ctx, k, v)
 	if t.hidesExpired && errors.Is(err, skiff.ErrConflict) {
@@ -168,6 +171,7 @@ func (t *Table[K, V]) DeleteRange(ctx context.Context, r Range[K]) (deleted int6
 	if err := r.refuseLimit(); err != nil {
 		return 0, err
 	}
+
 	keys, err := t.encodeRange(r, nil)
 	if err != nil {
 		return 0, err
@@ -270,6 +274,7 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 	if err != nil {
 		return zero, err
 	}
+
 	var lastInput rowState // the input of the last run of fn
 	applied, err := t.updates.update(ctx, k, func(old rowState) (rowState, error) {
 		lastInput = old
@@ -277,10 +282,12 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 		if err != nil {
 			return rowState{}, err
 		}
+
 		if old.found && t.hides(value) {
 			value = zero
 			lastInput = rowState{}
 		}
+
 		result, err = fn(value, lastInput.found)
 		switch {
 		case err == Remove:
@@ -289,9 +296,11 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 		case err != nil:
 			return rowState{}, err
 		}
+
 		v, err := t.encodeValue(k, result)
 		return rowState{value: string(v), found: true, deadline: t.deadlineOf(result)}, err
 	})
+
 	if err == Keep {
 		return t.decodeStored(k, lastInput) // again, since fn may have modified its argument
 	}
@@ -317,10 +326,12 @@ func (t *Table[K, V]) getMany(keys []K, read func(...[]byte) ([][]byte, error)) 
 			return nil, err
 		}
 	}
+
 	values, err := read(encoded...)
 	if err != nil {
 		return nil, err
 	}
+
 	for i, v := range values {
 		if v == nil {
 			continue
@@ -342,10 +353,12 @@ func (t *Table[K, V]) get(key K, read func(k []byte) ([]byte, error)) (zero V, _
 	if err != nil {
 		return zero, err
 	}
+
 	v, err := read(k)
 	if err != nil {
 		return zero, err
 	}
+
 	value, err := t.decodeValue(k, v)
 	if err == nil && t.hides(value) {
 		return zero, skiff.ErrNotFound

@@ -25,11 +25,14 @@ func TestRows(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, orders := t.Context(), table.New[uint64, Order](db, "order/")
 		ada, grace := Order{Customer: "Ada"}, Order{Customer: "Grace"}
+
 		require.NoError(t, orders.Insert(ctx, 7, ada))
 		wantError(t, orders.Insert(ctx, 7, grace), skiff.ErrConflict)
 		wantValue(t, orders, 7, ada)
+
 		require.NoError(t, orders.Put(ctx, 7, grace))
 		wantValue(t, orders, 7, grace)
+
 		require.NoError(t, orders.Delete(ctx, 7))
 		require.NoError(t, orders.Delete(ctx, 7))
 		if _, err := orders.Get(ctx, 7); err != skiff.ErrNotFound || err != leveldb.ErrNotFound {
@@ -42,6 +45,7 @@ func TestRawTableIsASublevel(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		sub := table.New[[]byte, []byte](db, "\xff").WithKeys(table.Raw{}).WithValues(table.Raw{})
 		require.NoError(t, db.Put([]byte("\xfe"), nil, nil))
+
 		keys := [][]byte{{}, {0}, {1}, {0xff, 0xff}}
 		for _, k := range keys {
 			require.NoError(t, sub.Put(t.Context(), k, k))
@@ -49,6 +53,7 @@ func TestRawTableIsASublevel(t *testing.T) {
 			require.NoError(t, err)
 			equal(t, "stored", string(stored), string(k))
 		}
+
 		equal(t, "keys, kept after the loop", keysOf(t, sub.Scan(t.Context(), table.Range[[]byte]{})), keys)
 	})
 }
@@ -63,29 +68,44 @@ func TestScanMatchesModel(t *testing.T) {
 			require.NoError(t, numbers.Put(ctx, n, n))
 		}
 		require.NoError(t, errors.Join(db.Put([]byte("n."), nil, nil), db.Put([]byte("n0"), nil, nil))) // neighbours
+
 		rnd := rand.New(rand.NewPCG(1, 2))
 		bound := func() *int { return []*int{nil, new(rnd.IntN(24) - 12), &all[rnd.IntN(len(all))]}[rnd.IntN(3)] }
 		for range 100 {
-			r := table.Range[int]{From: bound(), To: bound(), Reverse: rnd.IntN(2) == 0, Limit: rnd.IntN(6), Prefix: []string{"", "", "-"}[rnd.IntN(3)]}
+			r := table.Range[int]{
+				From:    bound(),
+				To:      bound(),
+				Reverse: rnd.IntN(2) == 0,
+				Limit:   rnd.IntN(6),
+				Prefix:  []string{"", "", "-"}[rnd.IntN(3)],
+			}
+
 			want := slices.DeleteFunc(slices.Clone(all), func(n int) bool {
 				return r.From != nil && n < *r.From || r.To != nil && n >= *r.To || r.Prefix != "" && n >= 0
 			})
 			if r.Reverse {
 				slices.Reverse(want)
 			}
+
 			last := rnd.IntN(24) - 12
-			rest := slices.DeleteFunc(slices.Clone(want), func(n int) bool { return n == last || n < last != r.Reverse })
+			rest := slices.DeleteFunc(slices.Clone(want), func(n int) bool {
+				return n == last || n < last != r.Reverse
+			})
 			if r.Limit > 0 {
 				want, rest = want[:min(r.Limit, len(want))], rest[:min(r.Limit, len(rest))]
 			}
+
 			require.NoError(t, db.View(ctx, func(tx *skiff.Tx) error {
 				inTx := numbers.WithTx(tx)
-				if got, bound := keysOf(t, numbers.Scan(ctx, r)), keysOf(t, inTx.Scan(r)); !slices.Equal(got, want) || !slices.Equal(bound, want) {
+				if got, bound := keysOf(t, numbers.Scan(ctx, r)),
+					keysOf(t, inTx.Scan(r)); !slices.Equal(got, want) || !slices.Equal(bound, want) {
 					t.Errorf("%+v: got %v, in a transaction %v, want %v", r, got, bound, want)
 				}
-				if got, bound := keysOf(t, numbers.ScanAfter(ctx, last, r)), keysOf(t, inTx.ScanAfter(last, r)); !slices.Equal(got, rest) || !slices.Equal(bound, rest) {
+				if got, bound := keysOf(t, numbers.ScanAfter(ctx, last, r)),
+					keysOf(t, inTx.ScanAfter(last, r)); !slices.Equal(got, rest) || !slices.Equal(bound, rest) {
 					t.Errorf("%+v after %d: got %v, in a transaction %v, want %v", r, last, got, bound, rest)
 				}
+
 				n, err := numbers.Count(ctx, r)
 				nInTx, errInTx := inTx.Count(r)
 				equal(t, "counts", []int64{n, nInTx}, []int64{int64(len(want)), int64(len(want))})
@@ -102,6 +122,7 @@ func TestPaginationEnds(t *testing.T) {
 		for _, key := range all {
 			require.NoError(t, words.Put(ctx, key, 0))
 		}
+
 		for _, reverse := range []bool{false, true} {
 			r := table.Range[string]{Limit: 1, Reverse: reverse}
 			var got []string
@@ -118,6 +139,7 @@ func TestHasAndCountDoNotDecode(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, numbers := t.Context(), table.New[string, int](db, "n/")
 		require.NoError(t, db.Put([]byte("n/bad"), []byte("{"), nil))
+
 		require.NoError(t, db.View(ctx, func(tx *skiff.Tx) error {
 			for key, want := range map[string]bool{"bad": true, "missing": false} {
 				has, err := numbers.Has(ctx, key)
@@ -127,6 +149,7 @@ func TestHasAndCountDoNotDecode(t *testing.T) {
 			}
 			return nil
 		}))
+
 		n, err := numbers.Count(ctx, table.Range[string]{})
 		require.NoError(t, err)
 		equal(t, "count", n, 1)
@@ -144,6 +167,7 @@ func TestCountFetchesNoValues(t *testing.T) {
 		}
 		files = files.WithDB(c.Client())
 		c.SetLinks(skifftest.Link{Bandwidth: 100_000})
+
 		begun := time.Now()
 		n, err := files.Count(t.Context(), table.Range[int]{})
 		if took := time.Since(begun); n != 8 || err != nil || took >= time.Second {
@@ -156,6 +180,7 @@ func TestDeleteRange(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
 		require.NoError(t, errors.Join(db.Put([]byte("n."), nil, nil), db.Put([]byte("n0"), nil, nil))) // neighbours
+
 		for name, deleteRange := range map[string]func(table.Range[int]) (int64, error){
 			"table": func(r table.Range[int]) (int64, error) { return numbers.DeleteRange(ctx, r) },
 			"transaction": func(r table.Range[int]) (n int64, err error) {
@@ -168,8 +193,10 @@ func TestDeleteRange(t *testing.T) {
 		} {
 			_, err := numbers.PutAll(ctx, slices.All(make([]int, 6)))
 			require.NoError(t, err)
+
 			_, err = deleteRange(table.Range[int]{Limit: 1})
 			wantError(t, err, skiff.ErrRejected)
+
 			for _, step := range []struct {
 				r       table.Range[int]
 				deleted int64
@@ -185,6 +212,7 @@ func TestDeleteRange(t *testing.T) {
 				equal(t, name+": left", keysOf(t, numbers.Scan(ctx, table.Range[int]{})), step.left)
 			}
 		}
+
 		raw := table.New[[]byte, []byte](db, "").WithKeys(table.Raw{}).WithValues(table.Raw{})
 		equal(t, "neighbours", keysOf(t, raw.Scan(ctx, table.Range[[]byte]{})), [][]byte{[]byte("n."), []byte("n0")})
 	})
@@ -220,6 +248,7 @@ func TestCanceledContext(t *testing.T) {
 			cancel(shutdownError{})
 			return 1, nil
 		})
+
 		for name, err := range map[string]error{
 			"during Update": during,
 			"Update":        errorOf(numbers.Update(ctx, 1, increment)),
@@ -230,7 +259,8 @@ func TestCanceledContext(t *testing.T) {
 			"PutAll":        errorOf(numbers.PutAll(ctx, slices.All([]int{1}))),
 			"Put":           numbers.Put(ctx, 1, 1),
 		} {
-			if !errors.Is(err, context.Canceled) || !errors.As(err, new(shutdownError)) || errors.Is(err, skiff.ErrUnreachable) {
+			if !errors.Is(err, context.Canceled) || !errors.As(err, new(shutdownError)) ||
+				errors.Is(err, skiff.ErrUnreachable) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
@@ -250,6 +280,7 @@ func TestScanReadsOneSnapshot(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
 		require.NoError(t, errors.Join(numbers.Put(ctx, 1, 0), numbers.Put(ctx, 2, 0)))
+
 		rows := numbers.Scan(ctx, table.Range[int]{})
 		var seen []int
 		for row, err := range rows {
@@ -258,6 +289,7 @@ func TestScanReadsOneSnapshot(t *testing.T) {
 		}
 		equal(t, "first loop", seen, []int{1, 2})
 		equal(t, "second loop", keysOf(t, rows), []int{1, 3})
+
 		for range 1100 { // more than a client may have open
 			for range rows {
 				break
@@ -273,6 +305,7 @@ func TestScanEndsWithAnError(t *testing.T) {
 		defer cancel()
 		numbers := table.New[int, int](db, "n/")
 		require.NoError(t, errors.Join(numbers.Put(ctx, 1, 0), numbers.Put(ctx, 2, 0), numbers.Put(ctx, 3, 0)))
+
 		errorsOf := func(r table.Range[int]) (errs []error) {
 			for _, err := range numbers.Scan(ctx, r) {
 				errs = append(errs, err)
@@ -280,13 +313,16 @@ func TestScanEndsWithAnError(t *testing.T) {
 			}
 			return errs
 		}
-		if errs := errorsOf(table.Range[int]{}); len(errs) != 2 || errs[0] != nil || !errors.Is(errs[1], context.Canceled) {
+
+		if errs := errorsOf(table.Range[int]{}); len(errs) != 2 || errs[0] != nil ||
+			!errors.Is(errs[1], context.Canceled) {
 			t.Errorf("canceled in the loop: got %v, want one row, then context.Canceled", errs)
 		}
 		if errs := errorsOf(table.Range[int]{}); len(errs) != 1 || !errors.Is(errs[0], context.Canceled) {
 			t.Errorf("canceled before: got %v, want only context.Canceled", errs)
 		}
-		if errs := errorsOf(table.Range[int]{Limit: -1}); len(errs) != 1 || !errors.As(errs[0], new(*skiff.OptionError)) || !errors.Is(errs[0], skiff.ErrRejected) {
+		if errs := errorsOf(table.Range[int]{Limit: -1}); len(errs) != 1 ||
+			!errors.As(errs[0], new(*skiff.OptionError)) || !errors.Is(errs[0], skiff.ErrRejected) {
 			t.Errorf("a negative limit: got %v, want one OptionError", errs)
 		}
 	})
@@ -296,7 +332,11 @@ func TestRowsThatDoNotDecode(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		const badKey, badValue = "n/0", "n/00000000000000000001"
 		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
-		require.NoError(t, errors.Join(db.Put([]byte(badKey), []byte("1"), nil), db.Put([]byte(badValue), []byte("{"), nil), numbers.Put(ctx, 2, 20)))
+		require.NoError(t, errors.Join(
+			db.Put([]byte(badKey), []byte("1"), nil),
+			db.Put([]byte(badValue), []byte("{"), nil),
+			numbers.Put(ctx, 2, 20),
+		))
 
 		var rows []table.Row[int, int]
 		var errs []error
@@ -313,6 +353,7 @@ func TestRowsThatDoNotDecode(t *testing.T) {
 		if !strings.Contains(err.Error(), badValue) {
 			t.Errorf("%q does not name the key", err)
 		}
+
 		_, err = numbers.Update(ctx, 1, increment)
 		wantDecodeError(t, err, badValue)
 	})
@@ -322,20 +363,26 @@ func TestWhatDoesNotEncodeIsRejected(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		ctx, db := t.Context(), c.DB(0)
 		floats := table.New[float64, int](db, "f/").WithKeys(nil).WithValues(nil)
+
 		_, getErr := floats.Get(ctx, 1)
 		_, updateErr := floats.Update(ctx, 1, increment)
 		_, hasErr := floats.Has(ctx, 1)
 		_, keyErr := floats.Key(1)
-		errs := []error{getErr, updateErr, hasErr, keyErr, floats.Put(ctx, 1, 1), floats.Insert(ctx, 1, 1), floats.Delete(ctx, 1)}
+		errs := []error{
+			getErr, updateErr, hasErr, keyErr, floats.Put(ctx, 1, 1), floats.Insert(ctx, 1, 1), floats.Delete(ctx, 1),
+		}
 		for _, r := range []table.Range[float64]{{From: new(1.0)}, {To: new(1.0)}} {
 			for _, err := range floats.Scan(ctx, r) {
 				errs = append(errs, err)
 			}
 		}
+
 		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error {
-			errs = append(errs, floats.WithTx(tx).Put(1, 1), floats.WithTx(tx).Insert(1, 1), floats.WithTx(tx).Delete(1))
+			errs = append(errs,
+				floats.WithTx(tx).Put(1, 1), floats.WithTx(tx).Insert(1, 1), floats.WithTx(tx).Delete(1))
 			return nil
 		}))
+
 		equal(t, "errors", len(errs), 12)
 		for _, err := range errs {
 			wantError(t, err, skiff.ErrRejected)
@@ -356,6 +403,7 @@ func TestTablesShareATransaction(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, a, b := t.Context(), table.New[string, int](db, "a/"), table.New[string, int](db, "b/")
 		require.NoError(t, errors.Join(a.Put(ctx, "k", 1), b.Put(ctx, "taken", 0)))
+
 		runs := 0
 		move := func(to string) error {
 			return db.Update(ctx, func(tx *skiff.Tx) error {
@@ -366,8 +414,10 @@ func TestTablesShareATransaction(t *testing.T) {
 				return errors.Join(err, a.WithTx(tx).Delete("k"), b.WithTx(tx).Insert(to, n))
 			})
 		}
+
 		wantError(t, move("taken"), skiff.ErrConflict)
 		wantValue(t, a, "k", 1)
+
 		require.NoError(t, move("free"))
 		equal(t, "runs", runs, 3)
 		wantValue(t, b, "free", 2)
@@ -380,10 +430,12 @@ func TestTTL(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, withTTL := t.Context(), db.WithTTL(time.Second)
 		expiring, lasting := table.New[string, int](withTTL, "n/"), table.New[string, int](db, "n/")
+
 		update := func(tb *table.Table[string, int], key string) error {
 			_, err := tb.Update(ctx, key, increment)
 			return err
 		}
+
 		require.NoError(t, errors.Join(
 			expiring.Put(ctx, "put", 1), expiring.Insert(ctx, "insert", 1), update(expiring, "update"),
 			withTTL.Update(ctx, func(tx *skiff.Tx) error { return lasting.WithTx(tx).Put("stays: tx", 1) }),
@@ -391,6 +443,7 @@ func TestTTL(t *testing.T) {
 			lasting.WithDB(withTTL).Put(ctx, "one row", 1), update(lasting.WithDB(withTTL), "one update"),
 			expiring.Put(ctx, "stays: update", 1), update(lasting, "stays: update"),
 		))
+
 		time.Sleep(5 * time.Second)
 		equal(t, "left", keysOf(t, lasting.Scan(ctx, table.Range[string]{})), []string{"stays: tx", "stays: update"})
 	})
@@ -401,7 +454,8 @@ func TestUsesOnlyThePublicAPI(t *testing.T) {
 	pkg, err := build.ImportDir(".", 0)
 	require.NoError(t, err)
 	for _, path := range pkg.Imports {
-		if strings.Contains(path, "/internal/") && !strings.HasSuffix(path, "/internal/kv/tablehook") && !strings.HasSuffix(path, "/internal/kv/reopen") {
+		if strings.Contains(path, "/internal/") && !strings.HasSuffix(path, "/internal/kv/tablehook") &&
+			!strings.HasSuffix(path, "/internal/kv/reopen") {
 			t.Errorf("package table must not import %s", path)
 		}
 	}
@@ -411,8 +465,10 @@ func TestUsesOnlyThePublicAPI(t *testing.T) {
 func TestDecodeErrorOwnsItsKey(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		require.NoError(t, c.DB(0).Put([]byte("t/k"), []byte("not JSON"), nil))
+
 		var last error
-		for row, err := range table.New[[]byte, []byte](c.DB(0), "t/").WithKeys(table.Raw{}).Scan(t.Context(), table.Range[[]byte]{}) {
+		for row, err := range table.New[[]byte, []byte](c.DB(0), "t/").WithKeys(table.Raw{}).
+			Scan(t.Context(), table.Range[[]byte]{}) {
 			clear(row.Key)
 			last = err
 		}

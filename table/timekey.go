@@ -30,6 +30,7 @@ func (t *Table[K, V]) boundsFilter(r Range[K]) func(k []byte) bool {
 	if !t.keyEmbedsTime || r.From == nil && r.To == nil {
 		return nil
 	}
+
 	less := func(a, b *K) bool { return compareByTime(reflect.ValueOf(a).Elem(), reflect.ValueOf(b).Elem()) < 0 }
 	return func(k []byte) bool {
 		key, err := t.decodeKey(bytes.Clone(k))
@@ -57,11 +58,13 @@ func compareByTime(a, b reflect.Value) int {
 	if hasTime && !implements[encoding.TextMarshaler](a.Type()) { // a pair
 		return cmp.Or(compareByTime(a.Field(0), b.Field(0)), compareByTime(a.Field(1), b.Field(1)))
 	}
+
 	textA, _ := appendKey(nil, a)
 	textB, _ := appendKey(nil, b)
 	if !hasTime {
 		return bytes.Compare(textA, textB)
 	}
+
 	timeA, _ := time.Parse(time.RFC3339, string(textA))
 	timeB, _ := time.Parse(time.RFC3339, string(textB))
 	return timeA.Compare(timeB)

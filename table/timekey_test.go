@@ -34,12 +34,14 @@ func testTimeBounds[K any](t *testing.T, db *skiff.DB, keyOf func(embeddedTime) 
 		require.NoError(t, err)
 		return keyOf(embeddedTime{at})
 	}
+
 	kept := map[string]bool{
 		"06:00:00Z": false, "11:59:59.9Z": false, "09:00:00+01:00": false,
 		"12:00:00.5Z": true, "08:00:00-05:00": true, "07:00:00-05:00": true, "07:00:00+02:00": true,
 	}
 	ctx, events := t.Context(), table.New[K, int](db, "event/")
 	morning := table.Range[K]{From: new(key("06:00:00Z")), To: new(key("12:00:00Z"))}
+
 	for name, deleteMorning := range map[string]func() (int64, error){
 		"table": func() (int64, error) { return events.DeleteRange(ctx, morning) },
 		"transaction": func() (deleted int64, err error) {
@@ -53,14 +55,17 @@ func testTimeBounds[K any](t *testing.T, db *skiff.DB, keyOf func(embeddedTime) 
 		for clock := range kept {
 			require.NoError(t, events.Put(ctx, key(clock), 1))
 		}
+
 		deleted, err := deleteMorning()
 		require.NoError(t, err)
 		equal(t, name+": deleted rows", deleted, 3)
+
 		for clock, want := range kept {
 			got, err := events.Has(ctx, key(clock))
 			require.NoError(t, err)
 			equal(t, fmt.Sprintf("%s: %T of %s exists", name, *morning.To, clock), got, want)
 		}
+
 		require.NoError(t, errorOf(events.DeleteRange(ctx, table.Range[K]{})))
 		wantCount(t, events, 0)
 	}
@@ -73,10 +78,13 @@ func TestEmbeddedTimeWarnsOncePerTable(t *testing.T) {
 		options := skiff.DialOptions{Transport: c.Transport("app"), Logger: slog.New(slog.NewTextHandler(&log, nil))}
 		db, err := skiff.Dial(ctx, []string{c.Address(0)}, options)
 		require.NoError(t, err)
+
 		for range 2 {
-			require.NoError(t, table.New[embeddedTime, int](db, "written/").WithKeys(&table.Ordered[embeddedTime]{}).Put(ctx, key, 1))
+			require.NoError(t, table.New[embeddedTime, int](db, "written/").
+				WithKeys(&table.Ordered[embeddedTime]{}).Put(ctx, key, 1))
 			wantCount(t, table.New[table.Pair[string, embeddedTime], int](db, "counted/"), 0)
-			require.NoError(t, table.New[embeddedTime, int](db, "codec/").WithKeys(table.JSON[embeddedTime]{}).Put(ctx, key, 1))
+			require.NoError(t, table.New[embeddedTime, int](db, "codec/").
+				WithKeys(table.JSON[embeddedTime]{}).Put(ctx, key, 1))
 			require.NoError(t, table.New[Day, int](db, "named/").Put(ctx, Day(someTime), 1))
 			require.NoError(t, table.New[time.Time, int](db, "plain/").Put(ctx, someTime, 1))
 		}
@@ -84,6 +92,7 @@ func TestEmbeddedTimeWarnsOncePerTable(t *testing.T) {
 			require.NoError(t, errorOf(table.New[embeddedTime, int](db, fmt.Sprint(user, "/")).Key(key)))
 		}
 		require.NoError(t, db.Close())
+
 		for text, want := range map[string]int{
 			"written/": 1, "counted/": 1, "codec/": 0, "named/": 0, "plain/": 0,
 			"type Stamp time.Time": 100, "must be copied": 100,

@@ -63,6 +63,7 @@ func (t Tx[K, V]) Has(key K) (bool, error) {
 	if t.table.hidesExpired {
 		return existence(t.Get(key))
 	}
+
 	k, err := t.table.Key(key)
 	if err = cmp.Or(t.err, err); err != nil {
 		return false, err
@@ -86,6 +87,7 @@ func (t Tx[K, V]) Insert(key K, value V) error {
 	if err = cmp.Or(t.err, err); err != nil {
 		return err
 	}
+
 	exists, err := t.tx.Has(k)
 	if exists && t.table.hidesExpired {
 		exists, err = t.Has(key)
@@ -96,6 +98,7 @@ func (t Tx[K, V]) Insert(key K, value V) error {
 	case exists:
 		return &skiff.Error{Op: "insert", Kind: skiff.ErrConflict, Err: fmt.Errorf("key %.200q exists", k)}
 	}
+
 	return putRow(t.tx, t.table.db, k, v, t.table.deadlineOf(value))
 }
 
@@ -133,6 +136,7 @@ func (t Tx[K, V]) DeleteRange(r Range[K]) (deleted int64, err error) {
 	if err := r.refuseLimit(); err != nil {
 		return 0, err
 	}
+
 	t.table = t.table.showingExpired() // delete those too, as Table.DeleteRange does
 	inBounds := t.table.boundsFilter(r)
 	for it, err := range t.walk(r, nil) {

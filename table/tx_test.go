@@ -48,7 +48,8 @@ func commit(t *testing.T, db *skiff.DB, steps ...func(*skiff.Tx) error) error {
 
 func TestWithTxKeepsEachTablesTTL(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		users, sessions, tokens := numbersIn(db), numbersIn(db.WithTTL(10*time.Second)), numbersIn(db.WithTTL(time.Minute))
+		users, sessions, tokens :=
+			numbersIn(db), numbersIn(db.WithTTL(10*time.Second)), numbersIn(db.WithTTL(time.Minute))
 		for _, begun := range []*skiff.DB{db, db.WithTTL(10 * time.Second), db.WithTTL(time.Hour)} {
 			require.NoError(t, commit(t, begun,
 				put(users, "user"), put(sessions, "session"), put(tokens, "token"),
@@ -56,6 +57,7 @@ func TestWithTxKeepsEachTablesTTL(t *testing.T) {
 				put(users, "last: session"), put(sessions, "last: session"),
 				put(sessions, "last: user"), put(users, "last: user"),
 			))
+
 			wantKeys(t, users, "last: session", "last: user", "session", "session 2", "token", "user")
 			time.Sleep(20 * time.Second)
 			wantKeys(t, users, "last: user", "token", "user")
@@ -70,6 +72,7 @@ func TestPlainWritesKeepTheTransactionsTTL(t *testing.T) {
 		users := numbersIn(db)
 		plain := func(tx *skiff.Tx) error { return tx.Put([]byte("n/plain"), []byte("1")) }
 		require.NoError(t, commit(t, db.WithTTL(time.Second), put(users, "plain"), put(users, "user"), plain))
+
 		time.Sleep(5 * time.Second)
 		wantKeys(t, users, "user")
 	})
@@ -83,12 +86,15 @@ func TestWithTxKeepsEachTablesLease(t *testing.T) {
 		require.NoError(t, errors.Join(errA, errB))
 		ofA, ofB := numbersIn(a.DB()), numbersIn(b.DB())
 		deleted := func(tx *skiff.Tx) error { return ofB.WithTx(tx).Delete("deleted") }
-		require.NoError(t, commit(t, a.DB(), put(all, "user"), put(ofA, "a"), put(ofB, "b"), put(ofA, "deleted"), deleted))
+		require.NoError(t, commit(t, a.DB(),
+			put(all, "user"), put(ofA, "a"), put(ofB, "b"), put(ofA, "deleted"), deleted))
 
 		require.NoError(t, a.Close(ctx))
 		wantKeys(t, all, "b", "user")
+
 		wantError(t, commit(t, db, put(all, "late"), put(ofB, "late b"), put(ofA, "late a")), skiff.ErrLeaseEnded)
 		wantError(t, commit(t, a.DB(), put(all, "late")), skiff.ErrLeaseEnded)
+
 		require.NoError(t, b.Close(ctx))
 		wantKeys(t, all, "user")
 	})
@@ -99,9 +105,11 @@ func TestWithTxReplacesRevokedLeasesOfTTLs(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, short, long := t.Context(), numbersIn(db.WithTTL(10*time.Second)), numbersIn(db.WithTTL(time.Minute))
 		require.NoError(t, commit(t, db, put(short, "short"), put(long, "long")))
+
 		for l, err := range db.Leases().All(ctx) {
 			require.NoError(t, errors.Join(err, db.Leases().Revoke(ctx, l.ID)))
 		}
+
 		require.NoError(t, commit(t, db, put(short, "short 2"), put(long, "long 2")))
 		wantKeys(t, short, "long 2", "short 2")
 		time.Sleep(20 * time.Second)
@@ -118,7 +126,8 @@ func TestWithTxChecksEachTablesCondition(t *testing.T) {
 		whileLeader := func() *skiff.DB { return db.While(skiff.IfValue(leader, []byte("me"))) }
 		all, fenced := numbersIn(db), numbersIn(whileLeader().WithTTL(time.Hour))
 		require.NoError(t, db.Put(leader, []byte("me"), nil))
-		require.NoError(t, commit(t, whileLeader(), put(fenced, "a"), put(numbersIn(whileLeader()), "b"))) // one condition, three times
+		// one condition, three times
+		require.NoError(t, commit(t, whileLeader(), put(fenced, "a"), put(numbersIn(whileLeader()), "b")))
 
 		require.NoError(t, db.Put(leader, []byte("another"), nil))
 		runs := 0
@@ -137,11 +146,13 @@ func TestWithTxUsesEachTablesKeySpace(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		users, own := numbersIn(db), numbersIn(db.Extension("app"))
 		expiring := own.WithDB(db.Extension("app").WithTTL(time.Second))
+
 		require.NoError(t, commit(t, db, put(users, "a"), put(own, "b"), put(expiring, "a")))
 		require.NoError(t, commit(t, db.Extension("other"), put(users, "c"), put(own, "d"), func(tx *skiff.Tx) error {
 			equal(t, "scan", keysOf(t, own.WithTx(tx).Scan(table.Range[string]{})), []string{"a", "b", "d"})
 			return nil
 		}))
+
 		time.Sleep(5 * time.Second)
 		wantKeys(t, users, "a", "c")
 		wantKeys(t, own, "b", "d")
@@ -154,6 +165,7 @@ func TestWithTxInRetries(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, all, expiring := t.Context(), numbersIn(db), numbersIn(db.WithTTL(10*time.Second))
 		fenced := numbersIn(db.While(skiff.IfAbsent([]byte("n/stop"))))
+
 		runs := 0
 		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error {
 			_, err := all.WithTx(tx).Has("read")
@@ -161,10 +173,13 @@ func TestWithTxInRetries(t *testing.T) {
 			case 1:
 				return errors.Join(err, put(expiring, "plain")(tx), put(fenced, "first")(tx), all.Put(ctx, "read", 1))
 			case 2:
-				return errors.Join(err, all.Put(ctx, "stop", 1), tx.Put([]byte("n/plain"), []byte("1")), put(expiring, "session")(tx))
+				return errors.Join(
+					err, all.Put(ctx, "stop", 1), tx.Put([]byte("n/plain"), []byte("1")), put(expiring, "session")(tx),
+				)
 			}
 			return errors.New("a third run")
 		}))
+
 		wantKeys(t, all, "plain", "read", "session", "stop")
 		time.Sleep(20 * time.Second)
 		wantKeys(t, all, "plain", "read", "stop")
@@ -176,6 +191,7 @@ func TestWithTxFromManyGoroutines(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, c *skifftest.Cluster) {
 		db := c.DB((c.WaitLeader() + 1) % 3)
 		users, sessions := numbersIn(db), numbersIn(db.WithTTL(time.Second))
+
 		require.NoError(t, db.Update(t.Context(), func(tx *skiff.Tx) error {
 			var writers sync.WaitGroup
 			errs := make([]error, 20)
@@ -185,6 +201,7 @@ func TestWithTxFromManyGoroutines(t *testing.T) {
 			writers.Wait()
 			return errors.Join(errs...)
 		}))
+
 		time.Sleep(5 * time.Second)
 		wantKeys(t, users, "0", "10", "12", "14", "16", "18", "2", "4", "6", "8")
 		c.WantSame()
@@ -197,7 +214,8 @@ func TestWithTxAwaitsEachTablesCommitLevel(t *testing.T) {
 		db := c.DB(leader)
 		all, everywhere := numbersIn(db), numbersIn(db.WithCommit(skiff.CommitAll))
 		require.NoError(t, commit(t, db.WithCommit(skiff.CommitAll), put(everywhere, "a"), put(all, "b")))
-		wantError(t, commit(t, db.WithCommit(skiff.CommitQuorum, c.Address(0)), put(everywhere, "c")), skiff.ErrRejected)
+		wantError(t, commit(t, db.WithCommit(skiff.CommitQuorum, c.Address(0)), put(everywhere, "c")),
+			skiff.ErrRejected)
 
 		c.Kill((leader + 1) % 3)
 		time.Sleep(10 * time.Second)
@@ -213,15 +231,18 @@ func wantEachMethodFails(t *testing.T, db *skiff.DB, tb *numberTable, want error
 	require.NoError(t, db.Update(t.Context(), func(tx *skiff.Tx) error {
 		bound, all := tb.WithTx(tx), table.Range[string]{}
 		errs := []error{
-			errorOf(bound.Get("k")), errorOf(bound.Has("k")), bound.Put("k", 1), bound.Insert("k", 1), bound.Delete("k"),
+			errorOf(bound.Get("k")), errorOf(bound.Has("k")),
+			bound.Put("k", 1), bound.Insert("k", 1), bound.Delete("k"),
 			errorOf(bound.Count(all)), errorOf(bound.DeleteRange(all)),
 		}
+
 		for _, err := range bound.Scan(all) {
 			errs = append(errs, err)
 		}
 		for _, err := range bound.ScanAfter("k", all) {
 			errs = append(errs, err)
 		}
+
 		equal(t, "errors", len(errs), 9)
 		for _, err := range errs {
 			wantError(t, err, want)
@@ -235,15 +256,25 @@ func TestWithTxAndRoles(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1, skifftest.WithTLS())
 		cluster := c.DB(0).Cluster()
-		require.NoError(t, cluster.Grant(t.Context(), "client", skiff.Rights{Administer: true, Read: [][]byte{nil}, Write: [][]byte{nil}}))
-		require.NoError(t, cluster.Grant(t.Context(), "writer", skiff.Rights{Read: [][]byte{nil}, Write: [][]byte{[]byte("n/")}}))
+		require.NoError(t, cluster.Grant(t.Context(), "client", skiff.Rights{
+			Administer: true,
+			Read:       [][]byte{nil},
+			Write:      [][]byte{nil},
+		}))
+		require.NoError(t, cluster.Grant(t.Context(), "writer", skiff.Rights{
+			Read:  [][]byte{nil},
+			Write: [][]byte{[]byte("n/")},
+		}))
 		require.NoError(t, cluster.Grant(t.Context(), "reader", skiff.Rights{Read: [][]byte{nil}}))
+
 		for _, db := range []*skiff.DB{c.DB(0), c.Client()} {
 			all := numbersIn(db)
-			require.NoError(t, commit(t, db.As("writer"), put(all, "a"), put(numbersIn(db.As("writer").WithTTL(time.Second)), "b")))
+			require.NoError(t, commit(t, db.As("writer"),
+				put(all, "a"), put(numbersIn(db.As("writer").WithTTL(time.Second)), "b")))
 			wantError(t, commit(t, db.As("reader"), put(all, "c")), skiff.ErrDenied)
 			wantEachMethodFails(t, db, numbersIn(db.As("reader")), skiff.ErrRejected)
 			wantEachMethodFails(t, db.As("writer"), numbersIn(db.As("reader")), skiff.ErrRejected)
+
 			time.Sleep(5 * time.Second)
 			wantKeys(t, all, "a")
 		}
@@ -272,6 +303,7 @@ func TestWithTxDuringAnOutage(t *testing.T) {
 		users, sessions := numbersIn(db), numbersIn(db.WithTTL(time.Hour))
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
+
 		wantError(t, db.Update(ctx, func(tx *skiff.Tx) error {
 			c.Partition([]int{0}, []int{1}, []int{2}) // before the lease is granted
 			return errors.Join(put(users, "user")(tx), put(sessions, "session")(tx))
@@ -288,7 +320,9 @@ func TestWithTxDuringAnOutage(t *testing.T) {
 // With In, a table that is used only in transactions needs no handle.
 func TestInWithoutAHandle(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		require.NoError(t, db.Update(t.Context(), func(tx *skiff.Tx) error { return numbersIn(nil).In(tx).Put("k", 1) }))
+		require.NoError(t, db.Update(t.Context(), func(tx *skiff.Tx) error {
+			return numbersIn(nil).In(tx).Put("k", 1)
+		}))
 		wantKeys(t, numbersIn(db), "k")
 	})
 }
@@ -297,8 +331,11 @@ func TestInUsesTheTransactionsOptions(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, withTTL := t.Context(), db.WithTTL(time.Second)
 		fenced := numbersIn(withTTL.While(skiff.IfPresent([]byte("missing"))))
-		require.NoError(t, withTTL.Update(ctx, func(tx *skiff.Tx) error { return numbersIn(db).In(tx).Put("expires", 1) }))
+		require.NoError(t, withTTL.Update(ctx, func(tx *skiff.Tx) error {
+			return numbersIn(db).In(tx).Put("expires", 1)
+		}))
 		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error { return fenced.In(tx).Put("stays", 1) }))
+
 		time.Sleep(5 * time.Second)
 		wantKeys(t, numbersIn(db), "stays")
 	})
@@ -310,6 +347,7 @@ func TestInWarnsOnce(t *testing.T) {
 	while := func(db *skiff.DB) *skiff.DB { return db.While(skiff.IfAbsent([]byte("stop"))) }
 	everywhere := func(db *skiff.DB) *skiff.DB { return db.WithCommit(skiff.CommitAll) }
 	all := func(db *skiff.DB) *skiff.DB { return everywhere(while(ttl(db.As("app").Extension("app")))) }
+
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		for _, test := range []struct {
 			table, tx func(*skiff.DB) *skiff.DB
@@ -327,9 +365,13 @@ func TestInWarnsOnce(t *testing.T) {
 			{func(*skiff.DB) *skiff.DB { return c.DB(0) }, plain, "cluster"},
 		} {
 			var log strings.Builder
-			options := skiff.DialOptions{Transport: c.Transport("app"), Logger: slog.New(slog.NewTextHandler(&log, nil))}
+			options := skiff.DialOptions{
+				Transport: c.Transport("app"),
+				Logger:    slog.New(slog.NewTextHandler(&log, nil)),
+			}
 			db, err := skiff.Dial(t.Context(), []string{c.Address(0)}, options)
 			require.NoError(t, err)
+
 			for range 2 {
 				require.NoError(t, test.tx(db).Update(t.Context(), func(tx *skiff.Tx) error {
 					numbersIn(test.table(db)).In(tx)
@@ -337,7 +379,9 @@ func TestInWarnsOnce(t *testing.T) {
 				}))
 			}
 			require.NoError(t, db.Close())
-			if got := log.String(); strings.Count(got, "use Table.WithTx") != min(len(test.warning), 1) || !strings.Contains(got, test.warning) {
+
+			if got := log.String(); strings.Count(got, "use Table.WithTx") != min(len(test.warning), 1) ||
+				!strings.Contains(got, test.warning) {
 				t.Errorf("want one warning about %q, or none if that is empty; got %q", test.warning, got)
 			}
 		}

@@ -79,6 +79,7 @@ func (u *updater) update(ctx context.Context, key []byte, modify modifier) (appl
 	if ctx.Err() != nil {
 		return false, updateError(skiff.ErrNotApplied, contextCause(ctx))
 	}
+
 	c := u.enqueue(key)
 	lastRun := u.serveGroup(ctx, c, modify)
 	switch {
@@ -102,13 +103,16 @@ func isCommitted(err error) bool { return err == nil || errors.Is(err, skiff.Err
 // enqueue adds a call to the key's queue, and starts a group if the queue was empty.
 func (u *updater) enqueue(key []byte) *call {
 	c := &call{input: make(chan rowState, 1), output: make(chan reply, 1), done: make(chan struct{})}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	c.queue = u.queues[string(key)]
 	if c.queue == nil {
 		c.queue = list.New()
 		u.queues[string(key)] = c.queue
 	}
+
 	c.element = c.queue.PushBack(c)
 	if c.queue.Len() == 1 {
 		u.startGroup(key, c.queue)
@@ -169,13 +173,16 @@ func (c *call) finish(err error) {
 
 // updateAlone applies modify in a transaction of its own. If the key still has the value of the
 // last run in the group, the first attempt uses that result: a slow function need not run twice.
-func (u *updater) updateAlone(ctx context.Context, key []byte, modify modifier, lastRun *reply) (applied bool, err error) {
+func (u *updater) updateAlone(
+	ctx context.Context, key []byte, modify modifier, lastRun *reply,
+) (applied bool, err error) {
 	var modifyErr error
 	err = hooks.BeforeGet(u.db, key).Update(ctx, func(tx *skiff.Tx) error {
 		current, err := readRow(tx, key)
 		if err != nil {
 			return err
 		}
+
 		run := lastRun
 		lastRun = nil
 		if run == nil || run.input.value != current.value || run.input.found != current.found {
@@ -185,6 +192,7 @@ func (u *updater) updateAlone(ctx context.Context, key []byte, modify modifier, 
 		if modifyErr != nil {
 			return modifyErr
 		}
+
 		return u.writeRow(tx, key, run.output)
 	})
 	return modifyErr == nil && isCommitted(err), err

@@ -61,6 +61,7 @@ func (h hotKey) add(text string, hook func(run int) error) *caller {
 func (h hotKey) addWithin(ctx context.Context, text string, hook func(run int) error) *caller {
 	c := &caller{t: h.t, done: make(chan struct{})}
 	ctx, c.cancel = context.WithCancel(ctx)
+
 	go func() {
 		defer close(c.done)
 		defer func() { c.panicked = recover() }()
@@ -74,6 +75,7 @@ func (h hotKey) addWithin(ctx context.Context, text string, hook func(run int) e
 		})
 		c.returned = time.Now()
 	}()
+
 	synctest.Wait() // it is in the queue
 	return c
 }
@@ -125,6 +127,7 @@ func TestGroupAppliesCallsInOrderInOneCommit(t *testing.T) {
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {
 		w := watch(t, h.table)
 		w.want("progress")
+
 		a, b, c := h.add("a", nil), h.add("b", nil), h.add("c", nil)
 		a.want("a", "")
 		b.want("ab", "a")
@@ -137,12 +140,14 @@ func TestCallsDuringACommitFormTheNextGroup(t *testing.T) {
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {
 		w := watch(t, h.table)
 		w.want("progress")
+
 		committing := make(chan struct{})
 		a := h.add("a", duringCommit(func() { close(committing) }))
 		<-committing
 		b, leaves, c := h.add("b", nil), h.add("-", nil), h.add("c", nil)
 		leaves.cancel()
 		leaves.wantError(skiff.ErrNotApplied, context.Canceled)
+
 		a.want("a", "")
 		b.want("ab", "a")
 		c.want("abc", "ab")
@@ -159,14 +164,17 @@ func TestFunctionThatFailsPanicsOrExitsIsLeftOut(t *testing.T) {
 		panics := h.add("-", func(int) error { panic("boom") })
 		exits := h.add("-", func(int) error { runtime.Goexit(); return nil })
 		h.add("b", nil).want("ab", "a")
+
 		a.want("a", "")
 		fails.wantError(errDeclined)
 		if fails.err != errDeclined {
 			t.Errorf("the error was wrapped: %v", fails.err)
 		}
+
 		<-panics.done
 		<-exits.done
-		if panics.panicked != "boom" || exits.panicked != nil || !exits.returned.IsZero() || time.Since(begun) >= 100*time.Millisecond {
+		if panics.panicked != "boom" || exits.panicked != nil || !exits.returned.IsZero() ||
+			time.Since(begun) >= 100*time.Millisecond {
 			t.Errorf("a panic or Goexit was lost or late: after %v, got %+v, %+v", time.Since(begun), panics, exits)
 		}
 		wantValue(t, h.table, "k", "ab")
@@ -189,6 +197,7 @@ func TestErrorOfALateCallIsLinearizable(t *testing.T) {
 		first := h.add("-", decline)
 		time.Sleep(delay * 3 / 2) // the node has opened the snapshot; the client does not know yet
 		require.NoError(t, table.New[string, string](h.DB(0), "t/").Put(t.Context(), "k", "x"))
+
 		var late *caller
 		declineIfAbsent := func(int) error {
 			if latestInput := late.saw[len(late.saw)-1]; latestInput == "" {
@@ -197,6 +206,7 @@ func TestErrorOfALateCallIsLinearizable(t *testing.T) {
 			return nil
 		}
 		late = h.add("a", declineIfAbsent)
+
 		const result, inputFromOldSnapshot, inputOfRetry = "xa", "", "x"
 		late.want(result, inputFromOldSnapshot, inputOfRetry)
 		first.wantError(errDeclined)
@@ -207,6 +217,7 @@ func TestErrorOfALateCallIsLinearizable(t *testing.T) {
 func TestEachRunGetsAFreshValue(t *testing.T) {
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {
 		blobs := table.New[int, []byte](h.Client(), "b/").WithValues(table.Raw{})
+
 		var calls sync.WaitGroup
 		var results [3][]byte
 		for i, fn := range []func([]byte, bool) ([]byte, error){
@@ -218,6 +229,7 @@ func TestEachRunGetsAFreshValue(t *testing.T) {
 			synctest.Wait()
 		}
 		calls.Wait()
+
 		equal(t, "results", results, [3][]byte{{1}, nil, {2}})
 	})
 }
@@ -226,11 +238,13 @@ func TestSlowFunctionGoesOnAlone(t *testing.T) {
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {
 		begun := time.Now()
 		a, slow, b := h.add("a", sleep(99*time.Millisecond)), h.add("s", sleep(time.Second)), h.add("b", nil)
+
 		a.want("a", "")
 		b.want("ab", "a")
 		if waited := b.returned.Sub(begun); waited < 199*time.Millisecond || waited > 220*time.Millisecond {
 			t.Errorf("the group took %v, want 99 ms, 100 ms and a transaction", waited)
 		}
+
 		slow.want("abs", "a", "ab")
 	})
 }
@@ -257,12 +271,15 @@ func TestFunctionMayUpdateItsOwnKey(t *testing.T) {
 func TestResultsAndErrorsWaitForTheCommit(t *testing.T) {
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {
 		h.SlowDisk(0, 50*time.Millisecond)
+
 		begun := time.Now()
 		fails, a := h.add("-", decline), h.add("a", nil)
+
 		fails.wantError(errDeclined)
 		a.want("a", "")
 		if !fails.returned.Equal(a.returned) || a.returned.Sub(begun) < 50*time.Millisecond {
-			t.Errorf("returned after %v and %v, want both together, after at least 50ms", fails.returned.Sub(begun), a.returned.Sub(begun))
+			t.Errorf("returned after %v and %v, want both together, after at least 50ms",
+				fails.returned.Sub(begun), a.returned.Sub(begun))
 		}
 	})
 }
@@ -272,6 +289,7 @@ func TestAfterAConflictAllRunAgainWithoutThoseThatLeft(t *testing.T) {
 		a, leaves := h.add("a", nil), h.add("-", nil)
 		failsOnce := h.add("b", func(run int) error { return []error{errDeclined, nil}[run-1] })
 		c := h.add("c", func(run int) error { leaves.cancel(); return h.conflict(run) })
+
 		a.want("xa", "", "x")
 		leaves.wantError(skiff.ErrUnknownOutcome, context.Canceled)
 		equal(t, "runs of the caller that left", len(leaves.saw), 1)
@@ -289,7 +307,9 @@ func TestAfterTooLargeEachIsRetriedAlone(t *testing.T) {
 		require.NoError(t, err)
 		defer db.Close()
 		h.table = table.New[string, string](db, "t/")
+
 		a, large, b := h.add("a", nil), h.add(strings.Repeat("-", 2000), nil), h.add("b", nil)
+
 		large.wantError(skiff.ErrTooLarge)
 		<-a.done
 		<-b.done
@@ -304,6 +324,7 @@ func TestCallerThatLeavesDuringTheCommit(t *testing.T) {
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {
 		leaves, failed := h.add("a", nil), h.add("-", decline)
 		stays := h.add("b", duringCommit(func() { leaves.cancel(); failed.cancel() }))
+
 		leaves.wantError(skiff.ErrUnknownOutcome, context.Canceled)
 		failed.wantError(skiff.ErrNotApplied, context.Canceled)
 		stays.want("ab", "a")
@@ -320,10 +341,12 @@ func TestCallerThatLeavesBeforeItsResultIsNotApplied(t *testing.T) {
 		first := h.add("-", nil)
 		inFunction := h.addWithin(ctx, "-", func(int) error { cancel(skiff.ErrLeaseEnded); return nil })
 		a := h.add("a", nil)
+
 		first.cancel() // the call that started the group
 		first.wantError(skiff.ErrNotApplied, context.Canceled)
 		inFunction.wantError(skiff.ErrNotApplied, context.Canceled) // the cause adds no second outcome
 		a.want("a", "")
+
 		h.addWithin(ctx, "-", nil).wantError(skiff.ErrNotApplied, context.Canceled)
 		wantValue(t, h.table, "k", "a")
 	})
@@ -334,11 +357,13 @@ func TestLastCallerGetsTheTokenAndItsOwnDeadline(t *testing.T) {
 		h.SlowDisk(0, 50*time.Millisecond)
 		ctx, cancel := context.WithTimeoutCause(t.Context(), 20*time.Millisecond, errDeclined)
 		defer cancel()
+
 		a := h.addWithin(ctx, "a", nil)
 		a.wantError(skiff.ErrUnknownOutcome, context.DeadlineExceeded, errDeclined)
 		if errors.Is(a.err, context.Canceled) {
 			t.Errorf("%v is also a cancellation", a.err)
 		}
+
 		_, err := h.Client().Resolve(t.Context(), a.token())
 		require.NoError(t, err)
 		wantValue(t, h.table, "k", "a")
@@ -352,6 +377,7 @@ func TestFailedFunctionInAGroupWithUnknownOutcome(t *testing.T) {
 			time.AfterFunc(delay/2, func() { h.Client().Close() })
 			return errDeclined
 		})
+
 		a.wantError(skiff.ErrUnknownOutcome)
 		b.wantError(skiff.ErrUnknownOutcome)
 		failed.wantError(skiff.ErrNotApplied)
@@ -374,6 +400,7 @@ func TestUpdateWithoutQuorum(t *testing.T) {
 		defer cancel()
 		impatient, patient := h.addWithin(ctx, "-", nil), h.add("a", nil)
 		impatient.wantError(skiff.ErrNotApplied, context.DeadlineExceeded)
+
 		h.Heal()
 		patient.want("a", "")
 	})
@@ -385,6 +412,7 @@ func TestUpdateReturnsItsValueWithErrNotEverywhere(t *testing.T) {
 		h.table = table.New[string, string](h.DB(leader).WithCommit(skiff.CommitAll), "t/")
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
+
 		a := h.addWithin(ctx, "a", func(int) error { h.SlowDisk((leader+1)%3, time.Second); return nil })
 		<-a.done
 		wantError(t, a.err, skiff.ErrNotEverywhere)
@@ -404,10 +432,12 @@ func TestGroupsAreBounded(t *testing.T) {
 			onHotKey(t, 1, func(t *testing.T, h hotKey) {
 				w := watch(t, h.table)
 				w.want("progress")
+
 				var callers []*caller
 				for range test.calls {
 					callers = append(callers, h.add("a", test.hook))
 				}
+
 				for i, c := range callers {
 					c.want(strings.Repeat("a", i+1), strings.Repeat("a", i))
 				}
@@ -423,7 +453,11 @@ func TestUpdateUnderRandomCallers(t *testing.T) {
 	testmode.NoRetry(t)
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		const goroutines, calls = 12, 25
-		tables := []*table.Table[int, []int]{table.New[int, []int](c.Client(), "t/"), table.New[int, []int](c.DB(0), "t/")}
+		tables := []*table.Table[int, []int]{
+			table.New[int, []int](c.Client(), "t/"),
+			table.New[int, []int](c.DB(0), "t/"),
+		}
+
 		var results [goroutines * calls][]int
 		var errs [goroutines * calls]error
 		var callers sync.WaitGroup
@@ -437,10 +471,12 @@ func TestUpdateUnderRandomCallers(t *testing.T) {
 			})
 		}
 		callers.Wait()
+
 		time.Sleep(time.Second) // for commits in flight
 		final, err := tables[0].Get(t.Context(), 0)
 		require.NoError(t, err)
 		equal(t, "distinct calls", len(slices.Compact(slices.Sorted(slices.Values(final)))), len(final))
+
 		for id, err := range errs {
 			switch at := slices.Index(final, id); {
 			case err == nil && (at < 0 || !slices.Equal(results[id], final[:at+1])):
@@ -454,13 +490,16 @@ func TestUpdateUnderRandomCallers(t *testing.T) {
 }
 
 func appendAtRandom(ctx context.Context, tb *table.Table[int, []int], id int, rnd *rand.Rand) (_ []int, err error) {
-	ctx, cancel := context.WithTimeout(ctx, []time.Duration{time.Minute, time.Duration(rnd.IntN(30)) * delay / 2}[rnd.IntN(2)])
+	ctx, cancel := context.WithTimeout(ctx,
+		[]time.Duration{time.Minute, time.Duration(rnd.IntN(30)) * delay / 2}[rnd.IntN(2)])
 	defer cancel()
+
 	defer func() {
 		if recover() != nil {
 			err = errDeclined
 		}
 	}()
+
 	return tb.Update(ctx, 0, func(ids []int, _ bool) ([]int, error) {
 		switch rnd.IntN(40) {
 		case 0, 1, 2:
@@ -479,7 +518,8 @@ func keep(int) error   { return table.Keep }
 
 func TestRemoveAndKeepInAGroup(t *testing.T) {
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {
-		a, kept, removed, keptAbsent, b := h.add("a", nil), h.add("x", keep), h.add("y", remove), h.add("z", keep), h.add("b", nil)
+		a, kept, removed, keptAbsent, b :=
+			h.add("a", nil), h.add("x", keep), h.add("y", remove), h.add("z", keep), h.add("b", nil)
 		a.want("a", "")
 		kept.want("a", "a")
 		removed.want("", "a")
@@ -500,6 +540,7 @@ func TestRemoveAndKeepOfASlowFunction(t *testing.T) {
 		slowly := func(result error) func(int) error {
 			return func(int) error { time.Sleep(time.Second); return result }
 		}
+
 		h.add("a", nil).want("a", "")
 		h.add("x", slowly(table.Keep)).want("a", "a")
 		h.add("y", slowly(table.Remove)).want("", "a")
@@ -512,6 +553,7 @@ func TestRemoveRetriesAfterAConflict(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, refs := t.Context(), table.New[string, int](db, "refs/")
 		require.NoError(t, refs.Put(ctx, "k", 1))
+
 		left, err := refs.Update(ctx, "k", func(n int, _ bool) (int, error) {
 			if n == 1 {
 				require.NoError(t, refs.Put(ctx, "k", 2))
@@ -529,6 +571,7 @@ func TestKeepWritesNothing(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, lists := t.Context(), table.New[int, []int](db, "list/")
 		require.NoError(t, lists.WithDB(db.WithTTL(time.Second)).Put(ctx, 7, []int{1}))
+
 		got, err := lists.Update(ctx, 7, func(list []int, _ bool) ([]int, error) {
 			list[0] = 2
 			return list, table.Keep
@@ -536,9 +579,12 @@ func TestKeepWritesNothing(t *testing.T) {
 		require.NoError(t, err)
 		equal(t, "result", got, []int{1})
 
-		_, err = lists.Update(ctx, 7, func([]int, bool) ([]int, error) { return nil, errors.Join(table.Remove, errDeclined) })
+		_, err = lists.Update(ctx, 7, func([]int, bool) ([]int, error) {
+			return nil, errors.Join(table.Remove, errDeclined)
+		})
 		wantError(t, err, errDeclined)
 		wantValue(t, lists, 7, []int{1})
+
 		time.Sleep(5 * time.Second)
 		wantError(t, errorOf(lists.Get(ctx, 7)), skiff.ErrNotFound) // it has kept its TTL
 	})
@@ -549,7 +595,9 @@ func TestDeleteInsideUpdateLeavesTheRow(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, refs := t.Context(), table.New[string, int](db, "refs/")
 		require.NoError(t, refs.Put(ctx, "k", 1))
-		require.NoError(t, errorOf(refs.Update(ctx, "k", func(int, bool) (int, error) { return 0, refs.Delete(ctx, "k") })))
+		require.NoError(t, errorOf(refs.Update(ctx, "k", func(int, bool) (int, error) {
+			return 0, refs.Delete(ctx, "k")
+		})))
 		wantValue(t, refs, "k", 0)
 	})
 }

@@ -25,11 +25,14 @@ func (t *Table[K, V]) GetVersioned(ctx context.Context, key K) (value V, version
 // CompareAndSwap sets the value of key if it has the given version, and returns the new version.
 // Version 0 means that the key does not exist. If the version differs, the error is
 // [skiff.ErrConflict].
-func (t *Table[K, V]) CompareAndSwap(ctx context.Context, key K, version uint64, value V) (newVersion uint64, err error) {
+func (t *Table[K, V]) CompareAndSwap(
+	ctx context.Context, key K, version uint64, value V,
+) (newVersion uint64, err error) {
 	k, v, err := t.encodeRow(key, value)
 	if err != nil {
 		return 0, err
 	}
+
 	deadline := t.deadlineOf(value)
 	newVersion, err = until(t.db, deadline).CompareAndSwap(ctx, k, version, v)
 	if version == 0 && t.hidesExpired && errors.Is(err, skiff.ErrConflict) {
@@ -67,6 +70,7 @@ func (t *Table[K, V]) deleteIf(ctx context.Context, key K, condition func([]byte
 	if err != nil {
 		return err
 	}
+
 	batch := new(leveldb.Batch)
 	batch.Delete(k)
 	_, err = t.db.WriteIf(ctx, batch, condition(k))

@@ -19,6 +19,7 @@ func TestCompareAndDelete(t *testing.T) {
 		require.NoError(t, err)
 		current, err := codes.CompareAndSwap(ctx, "a", outdated, 2)
 		require.NoError(t, err)
+
 		for _, step := range []struct {
 			version uint64
 			want    error
@@ -43,10 +44,12 @@ func TestDeleteExistingSucceedsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		require.NoError(t, table.New[string, int](c.Client(), "code/").Put(t.Context(), "a", 1))
+
 		results := make(chan error)
 		for _, i := range c.Members() {
 			go func() { results <- table.New[string, int](c.DB(i), "code/").DeleteExisting(t.Context(), "a") }()
 		}
+
 		got := map[error]int{}
 		for range c.Members() {
 			got[<-results]++
@@ -62,6 +65,7 @@ func TestDeleteExistingReportsTheFailureOfItsHandle(t *testing.T) {
 		db := skifftest.New(t, 1).Client()
 		codes := table.New[string, int](db, "code/")
 		require.NoError(t, codes.Put(t.Context(), "a", 1))
+
 		for want, handle := range map[error]*skiff.DB{
 			skiff.ErrConditionEnded: db.While(skiff.IfPresent([]byte("absent"))),
 			skiff.ErrLeaseEnded:     db.Leases().DB(1),
@@ -71,6 +75,7 @@ func TestDeleteExistingReportsTheFailureOfItsHandle(t *testing.T) {
 				t.Errorf("got %v, want %v", err, want)
 			}
 		}
+
 		require.NoError(t, codes.DeleteExisting(t.Context(), "a"))
 	})
 }

@@ -125,7 +125,12 @@ func (t *Table[K, V]) yieldCommit(
 	ctx context.Context, commit skiff.Commit, previousCursor skiff.Cursor, yield func(Change[K, V], error) bool,
 ) bool {
 	if len(commit.Changes) == 0 && !commit.Copy {
-		return yield(Change[K, V]{Kind: Progress, Version: commit.Version, Cursor: commit.Cursor, Stale: commit.Stale}, nil)
+		return yield(Change[K, V]{
+			Kind:    Progress,
+			Version: commit.Version,
+			Cursor:  commit.Cursor,
+			Stale:   commit.Stale,
+		}, nil)
 	}
 
 	isStateChunk := commit.Copy && commit.Cursor == "" // the chunks of WithResync have cursors
@@ -159,12 +164,14 @@ func (t *Table[K, V]) decodeChange(raw skiff.Change) (c Change[K, V], err error)
 	if raw.Deleted {
 		c.Kind = Delete
 	}
+
 	if c.Key, err = t.decodeKey(raw.Key); err != nil {
 		return c, err
 	}
 	if !raw.Deleted {
 		c.Value, err = t.decodeValue(raw.Key, raw.Value)
 	}
+
 	if raw.PreviousVersion != 0 && raw.Previous != nil {
 		if previous, decodeErr := t.values.Decode(raw.Previous); decodeErr == nil {
 			c.Previous = &previous

@@ -36,6 +36,7 @@ func (w watcher[K, V]) want(events ...string) (c table.Change[K, V]) {
 		var err error
 		c, err, _ = w.next()
 		require.NoError(w.t, err)
+
 		got := c.Kind.String()
 		switch c.Kind {
 		case table.Put:
@@ -75,14 +76,17 @@ func TestWatchResumesWithoutAGap(t *testing.T) {
 		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
 		w := watch(t, numbers)
 		start := w.want("progress")
+
 		require.NoError(t, db.Put([]byte("other"), nil, nil))
 		putRows(t, db, numbers, 2)
 		require.NoError(t, numbers.Delete(ctx, 0))
 		within, end := w.want("put 0=0 more"), w.want("put 1=1")
 		w.want("delete 0", "progress")
+
 		if end.Version <= start.Version || end.Version != within.Version || end.Time.IsZero() {
 			t.Errorf("got %+v, %+v, %+v, want the last two at one later version, with a time", start, within, end)
 		}
+
 		watch(t, numbers, skiff.After(within.Cursor)).want("progress", "put 0=0 more", "put 1=1", "delete 0")
 		watch(t, numbers, skiff.After(end.Cursor)).want("progress", "delete 0")
 	})
@@ -92,6 +96,7 @@ func TestWatchWithState(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		numbers := table.New[int, int](db, "n/")
 		putRows(t, db, numbers, 2)
+
 		w := watch(t, numbers, skiff.WithState())
 		equal(t, "cursor in the snapshot", w.want("put 0=0 copy more", "put 1=1 copy").Cursor, "")
 		require.NoError(t, numbers.Put(t.Context(), 1, 10))
@@ -105,8 +110,10 @@ func TestWatchResetsWhenTheSnapshotRestarts(t *testing.T) {
 		putRows(t, c.Client(), numbers, 5000)
 		w := watch(t, numbers, skiff.WithState())
 		w.want("put 0=0 copy more")
+
 		c.Kill(0)
 		c.Restart(0)
+
 		for got := (change{}); got.Kind != table.Reset; {
 			var err error
 			if got, err, _ = w.next(); err != nil || got.Kind == table.Progress {
@@ -125,9 +132,11 @@ func TestWatchWithResync(t *testing.T) {
 		putRows(t, db, numbers, 1001) // two parts
 		w := watch(t, numbers, skiff.WithResync(), skiff.After("00000000000000000000000000000000:1"))
 		equal(t, "cursor of the reset", w.want("reset copy").Cursor, "")
+
 		for i := range 999 {
 			equal(t, "cursor in the first part", w.want(fmt.Sprintf("put %d=%d copy more", i, i)).Cursor, "")
 		}
+
 		part := w.want("put 999=999 copy")
 		w.want("put 1000=1000 copy", "progress")
 		watch(t, numbers, skiff.WithResync(), skiff.After(part.Cursor)).want("put 1000=1000 copy", "progress")
@@ -175,8 +184,10 @@ func TestWatchWithPrevious(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, blobs := t.Context(), table.New[int, []byte](db, "b/").WithValues(table.Raw{})
 		require.NoError(t, db.Cluster().KeepPrevious(ctx, []byte("b/")))
+
 		w := watch(t, blobs, skiff.WithPrevious())
 		w.want("progress")
+
 		require.NoError(t, errors.Join(blobs.Put(ctx, 7, nil), blobs.Put(ctx, 7, []byte{1}), blobs.Delete(ctx, 7)))
 		w.want("put 7=[]", "put 7=[1] was []", "delete 7 was [1]")
 	})
@@ -189,6 +200,7 @@ func TestWatchContinuesAfterADecodeError(t *testing.T) {
 		require.NoError(t, db.Cluster().KeepPrevious(ctx, []byte("n/"), []byte("x")))
 		w := watch(t, numbers, skiff.WithPrevious(), skiff.AndRange(util.BytesPrefix([]byte("x"))))
 		w.want("progress")
+
 		for _, test := range []struct {
 			key, value string
 			want       table.Row[int, int]
@@ -205,6 +217,7 @@ func TestWatchContinuesAfterADecodeError(t *testing.T) {
 				t.Errorf("case %+v: wrong key, value or cursor in %+v", test, c)
 			}
 		}
+
 		require.NoError(t, numbers.Put(ctx, 1, 6))
 		w.want("put 1=6 was 5")
 	})
@@ -214,12 +227,14 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
+
 		var cursors []skiff.Cursor
 		var last error
 		for c, err := range table.New[int, int](db, "n/").Watch(ctx) {
 			cursors, last = append(cursors, c.Cursor), err
 			cancel()
 		}
+
 		wantError(t, last, context.Canceled)
 		equal(t, "cursors", cursors, []skiff.Cursor{cursors[0], cursors[0]})
 	})
