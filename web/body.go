@@ -26,6 +26,7 @@ func (q *request) body(w http.ResponseWriter) (content []byte, release func(), e
 	if err != nil {
 		return nil, nil, &statusError{http.StatusUnsupportedMediaType, err}
 	}
+
 	// A body of unknown length (-1) also counts as small at first.
 	b := &bodyReader{request: q, w: w, memory: &allocation{memory: q.s.memory, small: q.ContentLength < budget.Small}}
 	if content, err = b.read(gzipped); err != nil {
@@ -54,6 +55,7 @@ func (b *bodyReader) read(gzipped bool) ([]byte, error) {
 	if !gzipped {
 		return b.receive(limit)
 	}
+
 	// Decompress only after the whole body has arrived. A decompressor that waits for a slow client
 	// would use more memory than many bodies do.
 	b.laterBytes = limit                                               // the most that the decompressed body can need
@@ -61,10 +63,12 @@ func (b *bodyReader) read(gzipped bool) ([]byte, error) {
 	if err != nil || len(compressed) == 0 {
 		return compressed, err
 	}
+
 	decompressed, err := gzip.NewReader(bytes.NewReader(compressed))
 	if err != nil {
 		return nil, bodyError(err, limit)
 	}
+
 	b.earlierBytes = cap(compressed) // the compressed buffer stays in use
 	b.laterBytes = 0
 	const unknownLength = -1
@@ -76,6 +80,7 @@ func (b *bodyReader) receive(limit int) ([]byte, error) {
 	if b.ContentLength > int64(limit) {
 		return nil, tooLarge(limit)
 	}
+
 	// Over HTTP/2, an unread body can fill the connection's flow-control window, and stall other
 	// bodies. Count the bodies on such a connection, so that allocate can detect that.
 	b.sharesWindow = sharesWindow(b.Request)
@@ -95,23 +100,28 @@ func (b *bodyReader) readAll(from io.ReadCloser, announced, limit int) (content 
 	in := http.MaxBytesReader(b.w, from, int64(limit))
 	for size := 0; ; {
 		size = nextSize(size, announced, limit)
+
 		// The claim is the most memory that this buffer can need; see bodyMemory. It is smaller
 		// than the limit while the body keeps to its announced length. One extra byte detects EOF.
 		claim := limit
 		if size <= announced+1 {
 			claim = min(announced+1, limit)
 		}
+
 		// A gzipped body has two buffers. earlierBytes and laterBytes account for the other one.
 		err := b.allocate(b.earlierBytes+size, b.earlierBytes+claim+b.laterBytes)
-		_ = http.NewResponseController(b.w).SetReadDeadline(time.Now().Add(ioTimeout)) // not all writers support deadlines
+		// not all writers support deadlines
+		_ = http.NewResponseController(b.w).SetReadDeadline(time.Now().Add(ioTimeout))
 		b.s.extendWriteDeadline(b.w, ioTimeout)
 		if err != nil {
 			return nil, err
 		}
+
 		larger := make([]byte, size)
 		copied := copy(larger, content)
 		n, err := fill(in, larger[copied:])
 		content = larger[:len(content)+n]
+
 		if err == nil && len(content) == limit {
 			_, err = fill(in, make([]byte, 1)) // at the limit, so this returns EOF or an error
 		}
@@ -141,10 +151,12 @@ func (b *bodyReader) allocate(size, claim int) error {
 	if granted == nil {
 		return nil
 	}
+
 	// The client is not to blame for this wait, and over HTTP/2 deadlines also fire between reads.
 	control := http.NewResponseController(b.w)
 	_ = control.SetReadDeadline(time.Time{}) // not all writers support deadlines
 	_ = control.SetWriteDeadline(time.Time{})
+
 	var timeout, stalled <-chan time.Time
 	if !admitted {
 		timeout = time.After(b.s.options.Timeout)
@@ -152,6 +164,7 @@ func (b *bodyReader) allocate(size, claim int) error {
 	if b.sharesWindow {
 		stalled = time.Tick(maxStall)
 	}
+
 	for {
 		select {
 		case <-granted:
@@ -192,7 +205,8 @@ func fill(r io.Reader, p []byte) (n int, err error) {
 }
 
 func tooLarge(limit int) error {
-	return &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("the request body must be at most %d bytes", limit)}
+	return &statusError{http.StatusRequestEntityTooLarge,
+		fmt.Errorf("the request body must be at most %d bytes", limit)}
 }
 
 // bodyError maps an error from reading or decompressing a body to the status 413, 408 or 400.

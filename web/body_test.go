@@ -33,10 +33,12 @@ func TestCompressedBodies(t *testing.T) {
 	testmode.OnlyFull(t)
 	const most = 256 << 10
 	url := serve(t, clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{Memory: 4 * most})
+
 	random := make([]byte, most)
 	_, _ = rand.Read(random) // never fails
 	text, event := strings.Repeat("21 °C\n", 1000), `{"key":"k","value":"from a transaction"}`
 	packed := gzipped(t, text)
+
 	for _, test := range []struct {
 		name, method, path, coding, body string
 		status                           int
@@ -56,7 +58,9 @@ func TestCompressedBodies(t *testing.T) {
 		{"another encoding", "PUT", "/kv/k", "br", packed, 415, "v"},
 		{"two encodings", "PUT", "/kv/k", "gzip, gzip", packed, 415, "v"},
 	} {
-		if answer, got := call(t, test.method, url+test.path, test.body, "Content-Encoding", test.coding); answer.StatusCode != test.status {
+		if answer, got := call(
+			t, test.method, url+test.path, test.body, "Content-Encoding", test.coding,
+		); answer.StatusCode != test.status {
 			t.Errorf("%s: unexpected response %d %s", test.name, answer.StatusCode, got)
 		}
 		if _, got := call(t, "GET", url+"/kv/k", ""); got != test.want {
@@ -75,7 +79,8 @@ func TestAppend(t *testing.T) {
 			if err := json.Unmarshal([]byte(body), &created); err != nil || answer.StatusCode != http.StatusCreated {
 				t.Fatalf("got %d %s, want status 201", answer.StatusCode, body)
 			}
-			if _, got := call(t, "GET", url+"/kv/"+created.Key, ""); got != value || created.Key <= last || !strings.HasPrefix(created.Key, "event/") {
+			if _, got := call(t, "GET", url+"/kv/"+created.Key, ""); got != value || created.Key <= last ||
+				!strings.HasPrefix(created.Key, "event/") {
 				t.Errorf("%s after %s has %q, want %q", created.Key, last, got, value)
 			}
 			last = created.Key

@@ -48,15 +48,18 @@ func (a *allocation) grow(size, claim int64) (granted <-chan struct{}, admitted 
 	if size <= initialBufferSize { // no more than the request itself costs
 		return nil, false
 	}
+
 	m := a.memory
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	// A small body uses the reserve, a separate pool in which it does not wait.
 	if a.small && a.held == 0 && size <= budget.Small && size-a.reserved <= m.reserve {
 		m.reserve -= size - a.reserved
 		a.reserved = size
 		return nil, false
 	}
+
 	claim = min(claim, m.size)
 	a.admitted = a.admitted && claim <= a.claim // a larger claim must be admitted again
 	a.want = min(size, claim)
@@ -64,6 +67,7 @@ func (a *allocation) grow(size, claim int64) (granted <-chan struct{}, admitted 
 	if a.tryGrant(len(m.queue) > 0) {
 		return nil, true
 	}
+
 	a.granted = make(chan struct{})
 	m.queue = append(m.queue, a)
 	return a.granted, a.admitted
@@ -78,6 +82,7 @@ func (a *allocation) tryGrant(othersWaiting bool) bool {
 	if othersWaiting && !a.admitted || a.claim-a.held > m.free {
 		return false
 	}
+
 	m.free -= a.want - a.held
 	m.reserve += a.reserved // the body moves from the reserve to the main pool
 	a.held = a.want
@@ -92,9 +97,11 @@ func (a *allocation) release() {
 	m := a.memory
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.free += a.held
 	m.reserve += a.reserved
 	a.held, a.reserved = 0, 0
+
 	othersWaiting := false
 	m.queue = slices.DeleteFunc(m.queue, func(next *allocation) bool {
 		if next == a {

@@ -30,6 +30,7 @@ func TestPageInBrowser(t *testing.T) {
 	if browser == "" {
 		t.Skip("there is no browser here that runs without a screen")
 	}
+
 	page, err := os.ReadFile("../examples/http/users.html")
 	require.NoError(t, err)
 
@@ -55,10 +56,13 @@ func TestPageInBrowser(t *testing.T) {
 			api.ServeHTTP(w, r)
 		}
 	}))
+
 	ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
 	//nolint:gosec // the name is one of those above
-	cmd := exec.CommandContext(ctx, browser, "--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-		"--disable-component-update", "--disable-sync", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", // it can reach only the test server
+	cmd := exec.CommandContext(ctx, browser, "--headless=new", "--disable-gpu", "--disable-quic",
+		"--no-first-run", "--disable-background-networking",
+		"--disable-component-update", "--disable-sync",
+		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", // it can reach only the test server
 		"--user-data-dir="+t.TempDir(), "--remote-debugging-port=0")
 	if os.Geteuid() == 0 { // it refuses to start otherwise
 		cmd.Args = append(cmd.Args, "--no-sandbox")
@@ -67,12 +71,14 @@ func TestPageInBrowser(t *testing.T) {
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // lets it stop its child processes
 	cmd.WaitDelay = 10 * time.Second
 	require.NoError(t, cmd.Start())
+
 	defer func() {
 		stop()
 		_ = cmd.Wait() // fails because it was interrupted
 		server.CloseClientConnections()
 		server.Close()
 	}()
+
 	expect := func(want string) { // skips other states: a snapshot starts with an empty list
 		t.Helper()
 		for got := "nothing"; got != want; {
@@ -83,6 +89,7 @@ func TestPageInBrowser(t *testing.T) {
 			}
 		}
 	}
+
 	outage := func(meanwhile func()) {
 		t.Helper()
 		away.Store(true)
@@ -90,19 +97,23 @@ func TestPageInBrowser(t *testing.T) {
 			<-restarts
 		}
 		server.CloseClientConnections()
+
 		select {
 		case <-restarts:
 		case <-ctx.Done():
 			t.Fatal("the browser did not reconnect")
 		}
+
 		meanwhile()
 		away.Store(false)
 	}
+
 	expect("<li>&lt;b&gt;Ada&lt;/b&gt;</li><li>Grace</li>")
 	clustertest.MustPut(t, db, "user/3", "Joan")
 	expect("<li>&lt;b&gt;Ada&lt;/b&gt;</li><li>Grace</li><li>Joan</li>")
 	require.NoError(t, db.Delete([]byte("user/2"), nil))
 	expect("<li>&lt;b&gt;Ada&lt;/b&gt;</li><li>Joan</li>")
+
 	server.CloseClientConnections() // the browser reconnects by itself
 	clustertest.MustPut(t, db, "user/4", "Mary")
 	expect("<li>&lt;b&gt;Ada&lt;/b&gt;</li><li>Joan</li><li>Mary</li>")

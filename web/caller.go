@@ -30,6 +30,7 @@ func (q *request) identify() string {
 			return "name " + name
 		}
 	}
+
 	role, hasCert := roleOf(q.Request)
 	customAuth := q.s.options.DB != nil
 	if token, ok := bearerToken(q.Request); ok && !customAuth {
@@ -38,6 +39,7 @@ func (q *request) identify() string {
 			return "token " + access.RoleOfToken(access.HashToken(token))
 		}
 	}
+
 	host, _, err := net.SplitHostPort(q.RemoteAddr)
 	if err != nil {
 		host = q.RemoteAddr

@@ -19,6 +19,7 @@ func TestCaller(t *testing.T) {
 	plain, secured := (*tls.ConnectionState)(nil), &tls.ConnectionState{}
 	certified := &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: "mail"}}}}}
 	logins := func(*http.Request) (*skiff.DB, error) { return nil, nil }
+
 	for _, test := range []struct {
 		name          string
 		tls           *tls.ConnectionState
@@ -52,6 +53,7 @@ func TestCallersDoNotShareReads(t *testing.T) {
 		r.Header.Set("Authorization", "Bearer "+token)
 		return (&request{Request: r, s: &service{options: o}, db: new(skiff.DB)}).target()
 	}
+
 	logins := Options{DB: func(*http.Request) (*skiff.DB, error) { return nil, nil }}
 	for _, test := range []struct {
 		name        string
@@ -64,7 +66,8 @@ func TestCallersDoNotShareReads(t *testing.T) {
 		{"another token", Options{}, "mail", "2", false},
 		{"another handle from Options.DB", logins, "mail", "1", false},
 	} {
-		if got := targetOf(test.options, "mail", "1") == targetOf(test.options, test.role, test.token); got != test.shared {
+		if got := targetOf(test.options, "mail", "1") ==
+			targetOf(test.options, test.role, test.token); got != test.shared {
 			t.Errorf("%s: shared is %t, want %t", test.name, got, test.shared)
 		}
 	}

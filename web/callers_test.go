@@ -22,7 +22,10 @@ import (
 // Over TLS, each caller has the permissions of its access token or of its certificate's role. A
 // caller with neither is refused.
 func TestRoles(t *testing.T) {
-	c, authority := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"mail": {Read: clustertest.Prefixes("mail/"), Write: clustertest.Prefixes("mail/")}})
+	c, authority := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{
+		"mail": {Read: clustertest.Prefixes("mail/"), Write: clustertest.Prefixes("mail/")},
+	})
+
 	server := httptest.NewUnstartedServer(web.Handler(c.Node(0).DB(), web.Options{}))
 	layer, err := secure.New(secure.Config(*authority.MemberTLS("/ip4/127.0.0.1/tcp/1")))
 	require.NoError(t, err)
@@ -30,13 +33,16 @@ func TestRoles(t *testing.T) {
 	server.Start()
 	defer server.Close()
 	url := strings.Replace(server.URL, "http:", "https:", 1)
+
 	token, err := c.Node(0).DB().Cluster().NewToken(t.Context(), "mail")
 	require.NoError(t, err)
+
 	for _, test := range []struct {
 		role, path string
 		want       int
 	}{
-		{"bearer " + token, "/kv/mail/1", 204}, {"Bearer " + token, "/kv/other", 403}, {"Bearer none", "/kv/mail/1", 401},
+		{"bearer " + token, "/kv/mail/1", 204}, {"Bearer " + token, "/kv/other", 403},
+		{"Bearer none", "/kv/mail/1", 401},
 		{"mail", "/kv/mail/1", 204}, {"mail", "/kv/other", 403}, {"nobody", "/kv/mail/1", 403}, {"", "/kv/mail/1", 401},
 	} {
 		config := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // the test is about the client's certificate
@@ -47,16 +53,19 @@ func TestRoles(t *testing.T) {
 			require.NoError(t, err)
 			config.Certificates = []tls.Certificate{pair}
 		}
+
 		client := &http.Client{Transport: &http.Transport{TLSClientConfig: config}}
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, url+test.path, strings.NewReader("v"))
 		require.NoError(t, err)
 		if byToken {
 			r.Header.Set("Authorization", test.role)
 		}
+
 		answer, err := client.Do(r)
 		require.NoError(t, err)
 		_ = answer.Body.Close()
 		client.CloseIdleConnections()
+
 		if answer.StatusCode != test.want {
 			t.Errorf("%q puts %s: %d, want %d", test.role, test.path, answer.StatusCode, test.want)
 		}
@@ -70,10 +79,13 @@ func TestInventedTokens(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a, token := withoutAccessControl(t)
 		ctx, cluster := clustertest.Context(t), c.Node(0).DB().Cluster()
-		handlers := map[string]http.Handler{"a client": web.Handler(c.As(a, "app"), web.Options{Timeout: 2 * time.Second})}
+		handlers := map[string]http.Handler{
+			"a client": web.Handler(c.As(a, "app"), web.Options{Timeout: 2 * time.Second}),
+		}
 		for i := range 3 {
 			handlers[c.Addrs[i]] = web.Handler(c.Node(i).DB(), web.Options{Timeout: 2 * time.Second})
 		}
+
 		certificate := &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{}}}}
 		check := func(url string, state *tls.ConnectionState, authorization string, status int) {
 			t.Helper()
@@ -83,14 +95,19 @@ func TestInventedTokens(t *testing.T) {
 				r.Header.Set("Authorization", authorization)
 				answer := httptest.NewRecorder()
 				handler.ServeHTTP(answer, r)
-				if asks := answer.Header().Get("WWW-Authenticate") == "Bearer"; answer.Code != status || asks != (status == 401) {
-					t.Errorf("%q for %s on %s: %d %s, want %d", authorization, url, on, answer.Code, answer.Body, status)
+
+				if asks := answer.Header().Get("WWW-Authenticate") == "Bearer"; answer.Code != status ||
+					asks != (status == 401) {
+					t.Errorf("%q for %s on %s: %d %s, want %d",
+						authorization, url, on, answer.Code, answer.Body, status)
 				}
-				if _, secret, _ := strings.Cut(authorization, " "); secret != "" && strings.Contains(answer.Body.String(), secret) {
+				if _, secret, _ := strings.Cut(authorization, " "); secret != "" &&
+					strings.Contains(answer.Body.String(), secret) {
 					t.Errorf("the response leaks the token: %s", answer.Body)
 				}
 			}
 		}
+
 		const key = "https://localhost/kv/k"
 		plain, anybody := (*tls.ConnectionState)(nil), &tls.ConnectionState{}
 		check(key, anybody, "", 401)
@@ -126,18 +143,26 @@ func TestHandlerThatIsRefused(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a, token := withoutAccessControl(t)
 		ctx, cluster := clustertest.Context(t), c.Node(0).DB().Cluster()
+
 		require.NoError(t, cluster.Grant(ctx, "gateway", skiff.Rights{Read: clustertest.Prefixes("")}))
 		own, err := cluster.NewToken(ctx, "gateway")
 		require.NoError(t, err)
-		db, err := skiff.Dial(ctx, c.Addrs, skiff.DialOptions{Transport: c.Net.Host("gateway"), TLS: &skiff.TLS{CAFile: a.CaFile}, Token: own})
+		db, err := skiff.Dial(ctx, c.Addrs, skiff.DialOptions{
+			Transport: c.Net.Host("gateway"),
+			TLS:       &skiff.TLS{CAFile: a.CaFile},
+			Token:     own,
+		})
 		require.NoError(t, err)
 		defer db.Close()
+
 		require.NoError(t, cluster.RevokeTokens(ctx, "gateway"))
 		time.Sleep(time.Second) // until each node has applied it
+
 		r := httptest.NewRequestWithContext(ctx, http.MethodGet, "https://localhost/kv/k", nil)
 		r.Header.Set("Authorization", "Bearer "+token)
 		answer := httptest.NewRecorder()
 		web.Handler(db, web.Options{}).ServeHTTP(answer, r)
+
 		if answer.Code != http.StatusForbidden {
 			t.Errorf("got %d %s, want status 403", answer.Code, answer.Body)
 		}
@@ -148,10 +173,12 @@ func TestHandlerThatIsRefused(t *testing.T) {
 func TestTokenBeforeStart(t *testing.T) {
 	node, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true})
 	require.NoError(t, err)
+
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "https://localhost/kv", nil)
 	r.Header.Set("Authorization", "Bearer invented")
 	answer := httptest.NewRecorder()
 	web.Handler(node.DB(), web.Options{}).ServeHTTP(answer, r)
+
 	if answer.Code != http.StatusServiceUnavailable {
 		t.Errorf("got %d %s, want status 503", answer.Code, answer.Body)
 	}
@@ -163,6 +190,7 @@ func TestWatchWithRevokedToken(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _, token := withoutAccessControl(t)
+
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "https://localhost/watch", nil)
 		r.Header.Set("Authorization", "Bearer "+token)
 		ended := make(chan struct{})
@@ -170,6 +198,7 @@ func TestWatchWithRevokedToken(t *testing.T) {
 			defer close(ended)
 			web.Handler(c.Node(1).DB(), web.Options{}).ServeHTTP(httptest.NewRecorder(), r)
 		}()
+
 		time.Sleep(5 * time.Minute)
 		synctest.Wait()
 		select {
@@ -177,6 +206,7 @@ func TestWatchWithRevokedToken(t *testing.T) {
 			t.Fatal("the request finished too early")
 		default:
 		}
+
 		require.NoError(t, c.Node(0).DB().Cluster().RevokeTokens(clustertest.Context(t), "mail"))
 		time.Sleep(time.Minute)
 		synctest.Wait()
@@ -195,6 +225,7 @@ func withoutAccessControl(t *testing.T) (c *clustertest.Cluster, a *clustertest.
 	a = clustertest.NewAuthority(t)
 	c = clustertest.PrepareTLS(t, a, 3)
 	c.StartAll()
+
 	cluster := c.Node(0).DB().Cluster()
 	require.NoError(t, cluster.Grant(clustertest.Context(t), "mail", skiff.Rights{Read: clustertest.Prefixes("mail/")}))
 	token, err := cluster.NewToken(clustertest.Context(t), "mail")
@@ -207,9 +238,11 @@ func withoutAccessControl(t *testing.T) (c *clustertest.Cluster, a *clustertest.
 func TestRefusedByOptions(t *testing.T) {
 	node, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true}) // not started
 	require.NoError(t, err)
+
 	login := func(db *skiff.DB, err error) web.Options {
 		return web.Options{DB: func(*http.Request) (*skiff.DB, error) { return db, err }}
 	}
+
 	for _, test := range []struct {
 		name    string
 		options web.Options
@@ -220,7 +253,8 @@ func TestRefusedByOptions(t *testing.T) {
 		{"an invalid origin", web.Options{Origins: []string{"app.example"}}, 500},
 	} {
 		answer := httptest.NewRecorder()
-		web.Handler(node.DB(), test.options).ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "http://localhost/kv/k", nil))
+		web.Handler(node.DB(), test.options).ServeHTTP(answer,
+			httptest.NewRequest(http.MethodGet, "http://localhost/kv/k", nil))
 		if answer.Code != test.want {
 			t.Errorf("%s: got %d %s, want %d", test.name, answer.Code, answer.Body, test.want)
 		}

@@ -18,6 +18,7 @@ func TestErrorDoesNotRepeatTheRequest(t *testing.T) {
 		clustertest.MustPut(t, db, "k", "v")
 		handler := web.Handler(db, web.Options{})
 		expand := strings.NewReplacer("LONG", strings.Repeat("x", 100<<10)).Replace
+
 		for _, test := range []struct{ request, header, body string }{
 			{request: "POST /txn", body: `{"op":"LONG"}`},
 			{request: "POST /txn", body: `{"if":"LONG","key":"k"}`},
@@ -51,6 +52,7 @@ func TestErrorDoesNotRepeatTheRequest(t *testing.T) {
 			if test.header != "" {
 				r.Header.Set(test.header, expand("LONG"))
 			}
+
 			w := httptest.NewRecorder()
 			handler.ServeHTTP(w, r)
 			if w.Code < http.StatusBadRequest || w.Body.Len() > 1<<10 {

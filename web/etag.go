@@ -41,7 +41,8 @@ func (q *request) ifMatchHolds(version uint64) bool {
 
 // notModified reports whether the If-None-Match header matches a version.
 func (q *request) notModified(version uint64) bool {
-	return listMatches(strings.Join(q.Header.Values("If-None-Match"), ","), version, func(tag string) string { return tag })
+	return listMatches(strings.Join(q.Header.Values("If-None-Match"), ","), version,
+		func(tag string) string { return tag })
 }
 
 // listMatches reports whether a comma-separated list of ETags contains "*" or the ETag of version.
@@ -70,11 +71,13 @@ func (q *request) conditions() (all []skiff.Condition, err error) {
 		case match[0] == "*":
 			all = append(all, skiff.IfPresent(key))
 		case err != nil:
-			return nil, &statusError{http.StatusPreconditionFailed, fmt.Errorf("no version of a key has the ETag %.100s", match[0])}
+			return nil, &statusError{http.StatusPreconditionFailed,
+				fmt.Errorf("no version of a key has the ETag %.100s", match[0])}
 		default:
 			all = append(all, skiff.IfVersion(key, version))
 		}
 	}
+
 	if none := q.Header.Values("If-None-Match"); len(none) > 0 {
 		if len(none) > 1 || none[0] != "*" {
 			return nil, badRequest(errors.New("for a write, If-None-Match must be *"))

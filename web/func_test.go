@@ -134,8 +134,10 @@ func TestFuncBoundsLogRate(t *testing.T) {
 			}
 			return lines
 		}
+
 		first := fmt.Sprintf("GET \"/0\": %q\n", skiff.ErrNoLeader)
-		summary := fmt.Sprintf("omitted errors of kind unavailable: 999; the last: GET \"/999\": %q\n", skiff.ErrNoLeader)
+		summary := fmt.Sprintf("omitted errors of kind unavailable: 999; the last: GET \"/999\": %q\n",
+			skiff.ErrNoLeader)
 
 		if got, want := outage(), []string{first}; !slices.Equal(got, want) {
 			t.Errorf("the first interval logged %q, want %q", got, want)

@@ -31,6 +31,7 @@ func sharesWindow(r *http.Request) bool {
 	if r.ProtoMajor != 2 {
 		return false
 	}
+
 	server, _ := r.Context().Value(http.ServerContextKey).(*http.Server)
 	if server == nil || server.HTTP2 == nil {
 		return true
@@ -57,6 +58,7 @@ func (s *sharedWindows) add(conn string, n int) int {
 	if s.bodies == nil {
 		s.bodies = map[string]int{}
 	}
+
 	s.bodies[conn] += n
 	if s.bodies[conn] == 0 {
 		delete(s.bodies, conn)

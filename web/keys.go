@@ -37,6 +37,7 @@ func (q *request) get(w http.ResponseWriter) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := q.readContext()
 	defer cancel()
 	result, err := q.readShared(ctx, db)
@@ -44,16 +45,19 @@ func (q *request) get(w http.ResponseWriter) error {
 		return err
 	}
 	defer q.s.responses.release(result)
+
 	value := result.changes[0].Value
 	version := result.changes[0].Version
 	w.Header().Set("ETag", etag(version))
 	if !q.ifMatchHolds(version) {
-		return &statusError{http.StatusPreconditionFailed, fmt.Errorf("the key's ETag does not match %.100s", q.Header.Get("If-Match"))}
+		return &statusError{http.StatusPreconditionFailed,
+			fmt.Errorf("the key's ETag does not match %.100s", q.Header.Get("If-Match"))}
 	}
 	if q.notModified(version) {
 		w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
+
 	w.Header().Set("Content-Length", strconv.Itoa(len(value)))
 	out := newStream(w, "application/octet-stream")
 	defer out.close()
@@ -72,6 +76,7 @@ func (q *request) put(w http.ResponseWriter) error {
 		return err
 	}
 	defer release()
+
 	batch := new(leveldb.Batch)
 	batch.Put([]byte(q.pathParam), value)
 	return q.write(w, batch)
@@ -90,6 +95,7 @@ func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 	if err != nil {
 		return err
 	}
+
 	db := q.db
 	if q.query.Has("lease") {
 		id, err := leaseID(q.query.Get("lease"))
@@ -105,12 +111,14 @@ func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 		}
 		db = db.WithTTL(ttl)
 	}
+
 	ctx, cancel := q.writeContext()
 	defer cancel()
 	version, err := db.WriteIf(ctx, batch, conditions...)
 	if err != nil {
 		return err
 	}
+
 	if q.Method == http.MethodPut {
 		w.Header().Set("ETag", etag(version))
 	}
@@ -125,17 +133,21 @@ func (q *request) list(w http.ResponseWriter) error {
 		return err
 	}
 	if !q.ProtoAtLeast(1, 1) { // an HTTP/1.0 client could not detect a truncated list
-		return &statusError{http.StatusHTTPVersionNotSupported, errors.New(`lists need HTTP/1.1; for nginx, set "proxy_http_version 1.1"`)}
+		return &statusError{http.StatusHTTPVersionNotSupported,
+			errors.New(`lists need HTTP/1.1; for nginx, set "proxy_http_version 1.1"`)}
 	}
+
 	keys, limit, err := q.listRange()
 	if err != nil {
 		return err
 	}
+
 	release, err := q.s.streams.acquire(q.caller(), forList)
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	// An error after the first byte aborts the handler, so only a list that has sent nothing repeats.
 	return reopen.Do(func() error { return q.sendList(w, db, *keys, limit) })
 }
@@ -150,12 +162,21 @@ func (q *request) sendList(w http.ResponseWriter, db *skiff.DB, keys util.Range,
 	if err != nil {
 		return err
 	}
+
 	snapshot, err := db.WithContext(q.Context()).GetSnapshot()
 	if err != nil {
 		return err
 	}
 	defer snapshot.Release()
-	l := &listing{request: q, snapshot: snapshot, keys: &keys, left: limit, out: newStream(w, "application/jsonl"), keptAliveAt: time.Now()}
+
+	l := &listing{
+		request:     q,
+		snapshot:    snapshot,
+		keys:        &keys,
+		left:        limit,
+		out:         newStream(w, "application/jsonl"),
+		keptAliveAt: time.Now(),
+	}
 	defer l.out.close()
 	if err := l.send(); err != nil {
 		return l.out.fail(err)
@@ -199,6 +220,7 @@ func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 	defer func() { reserved.release() }()
 	it := l.snapshot.NewIterator(l.keys, nil)
 	defer it.Release()
+
 	encoder := records.Encoder{Spill: l.spill}
 	for ; l.left != 0 && it.Next(); l.left-- {
 		// Only values larger than one write to the client (pieceSize) are charged to the budget.
@@ -209,12 +231,14 @@ func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 				return size, nil
 			}
 		}
+
 		l.buf = append(encoder.AppendJSON(l.buf, records.Record{Key: it.Key(), Value: it.Value()}), '\n')
 		if len(l.buf) >= pieceSize/2 {
 			if err := l.flush(); err != nil {
 				return 0, err
 			}
 		}
+
 		reserved.release()
 		reserved = nil
 	}
@@ -250,6 +274,7 @@ func (q *request) listRange() (*util.Range, int, error) {
 	if after := q.query.Get("after"); q.query.Has("after") && after >= string(keys.Start) {
 		keys.Start = append([]byte(after), 0) // the smallest key greater than after
 	}
+
 	if q.query.Has("limit") {
 		n, err := strconv.Atoi(q.query.Get("limit"))
 		if err != nil || n < 1 {

@@ -34,7 +34,8 @@ func leaseError(err error) error {
 	case errors.Is(err, skiff.ErrLeaseEnded):
 		return &statusError{http.StatusNotFound, err}
 	case statusOf(err) == http.StatusServiceUnavailable, statusOf(err) == http.StatusGatewayTimeout:
-		return &statusError{http.StatusGatewayTimeout, errors.New(err.Error())} // drop the retry token: the client needs a lease, not the outcome
+		// drop the retry token: the client needs a lease, not the outcome
+		return &statusError{http.StatusGatewayTimeout, errors.New(err.Error())}
 	}
 	return err
 }
@@ -45,12 +46,14 @@ func (q *request) grantLease(w http.ResponseWriter) error {
 	if err != nil {
 		return badRequest(errors.New("ttl must be a duration such as 30s"))
 	}
+
 	ctx, cancel := q.writeContext()
 	defer cancel()
 	l, err := q.db.Leases().Grant(ctx, ttl)
 	if err != nil {
 		return leaseError(err)
 	}
+
 	writeJSON(w, http.StatusCreated, lease{l.ID, l.TTL.Seconds(), l.Left.Seconds()})
 	return nil
 }
@@ -62,17 +65,21 @@ func (q *request) leaseStatus(w http.ResponseWriter) error {
 }
 
 // callLease calls method with the lease ID in the path, and responds with the lease's status.
-func (q *request) callLease(w http.ResponseWriter, method func(skiff.Leases, context.Context, uint64) (skiff.LeaseStatus, error)) error {
+func (q *request) callLease(
+	w http.ResponseWriter, method func(skiff.Leases, context.Context, uint64) (skiff.LeaseStatus, error),
+) error {
 	id, err := leaseID(q.pathParam)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := q.writeContext()
 	defer cancel()
 	l, err := method(q.db.Leases(), ctx, id)
 	if err != nil {
 		return leaseError(err)
 	}
+
 	writeJSON(w, http.StatusOK, lease{l.ID, l.TTL.Seconds(), l.Left.Seconds()})
 	return nil
 }
@@ -83,11 +90,13 @@ func (q *request) revokeLease(w http.ResponseWriter) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := q.writeContext()
 	defer cancel()
 	if err := q.db.Leases().Revoke(ctx, id); err != nil && !errors.Is(err, skiff.ErrLeaseEnded) {
 		return leaseError(err)
 	}
+
 	w.WriteHeader(http.StatusNoContent)
 	return nil
 }

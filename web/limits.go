@@ -37,6 +37,7 @@ const (
 func (s *streamLimiter) acquire(caller string, list bool) (release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	pool := &s.regular
 	switch {
 	case s.regular < s.limit: // a regular slot is free
@@ -48,8 +49,10 @@ func (s *streamLimiter) acquire(caller string, list bool) (release func(), err e
 		return nil, &statusError{http.StatusServiceUnavailable,
 			errors.New("too many lists and watches at a time: close some, or try again at another node")}
 	}
+
 	*pool++
 	s.byCaller[caller]++
+
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -84,6 +87,7 @@ const snapshotPreemptAfter = 10 * time.Minute
 func (s *snapshotLimiter) acquire(ctx context.Context) (_ context.Context, release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if len(s.running) == s.limit {
 		oldest := s.running[0]
 		if time.Since(oldest.started) < snapshotPreemptAfter {
@@ -93,9 +97,11 @@ func (s *snapshotLimiter) acquire(ctx context.Context) (_ context.Context, relea
 		oldest.cancel()
 		s.running = s.running[1:]
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	snapshot := &activeSnapshot{time.Now(), cancel}
 	s.running = append(s.running, snapshot)
+
 	return ctx, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -31,6 +31,7 @@ func wantExample(t *testing.T, start, response string) {
 		require.NoError(t, json.Unmarshal([]byte(placeholders.ReplaceAllString(text, `"$1": 0`)), &object))
 		return fmt.Sprint(object)
 	}
+
 	example := regexp.MustCompile("`(" + regexp.QuoteMeta(start) + ".*?)`").FindStringSubmatch(readManual(t))
 	if example == nil || canonical(example[1]) != canonical(response) {
 		t.Errorf("the server sent %s, and the page has %q", response, example)
@@ -41,6 +42,7 @@ func TestFormatsOfManual(t *testing.T) {
 	t.Parallel()
 	db := skifftest.New(t, 1).DB(0)
 	url := serve(t, db, web.Options{})
+
 	written, _ := call(t, "PUT", url+"/kv/a", "1")
 	_, list := call(t, "GET", url+"/kv?prefix=", "")
 	wantExample(t, `{"key": "a"`, list)
@@ -56,8 +58,10 @@ func TestFormatsOfManual(t *testing.T) {
 	if len(lines) != 6 {
 		t.Fatalf("the page has these lines of a transaction:\n%s", txn)
 	}
+
 	_, result := call(t, "POST", url+"/txn", txn)
 	wantExample(t, `{"applied": true, "version"`, result)
+
 	next := events(t, url+"/watch", cursor)
 	next() // repeats the cursor
 	wantExample(t, `{"version"`, next().data)
@@ -66,6 +70,7 @@ func TestFormatsOfManual(t *testing.T) {
 func TestKindsOfErrors(t *testing.T) {
 	t.Parallel()
 	url := serve(t, skifftest.New(t, 1).DB(0), web.Options{Memory: 4 << 10})
+
 	for _, test := range []struct {
 		method, path, body, kind string
 		headers                  []string

@@ -46,8 +46,10 @@ func (p *originPolicy) admit(w http.ResponseWriter, r *http.Request) error {
 	if !p.isSafeHost(r) {
 		return &statusError{http.StatusForbidden,
 			fmt.Errorf("without TLS, host %.100q is refused to prevent DNS rebinding: "+
-				"use an IP address, or list the origin http://%.100s in Options.Origins (--api-origin)", r.Host, r.Host)}
+				"use an IP address, or list the origin http://%.100s in Options.Origins (--api-origin)",
+				r.Host, r.Host)}
 	}
+
 	httputil.AllowOrigin(w, r, p.origins)
 	if err := p.csrf.Check(r); err != nil {
 		return &statusError{http.StatusForbidden,
@@ -64,5 +66,6 @@ func (p *originPolicy) isSafeHost(r *http.Request) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
 	}
-	return r.TLS != nil || !strings.Contains(host, ".") || net.ParseIP(strings.Trim(host, "[]")) != nil || slices.Contains(p.hosts, host)
+	return r.TLS != nil || !strings.Contains(host, ".") ||
+		net.ParseIP(strings.Trim(host, "[]")) != nil || slices.Contains(p.hosts, host)
 }

@@ -17,7 +17,8 @@ import (
 func ask(t *testing.T, db *skiff.DB, method, path string) (status int, token, body string) {
 	t.Helper()
 	answer := httptest.NewRecorder()
-	web.Handler(db, web.Options{Timeout: 2 * time.Second}).ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), method, "http://localhost"+path, strings.NewReader("v")))
+	web.Handler(db, web.Options{Timeout: 2 * time.Second}).ServeHTTP(answer,
+		httptest.NewRequestWithContext(t.Context(), method, "http://localhost"+path, strings.NewReader("v")))
 	var failure struct{ Token string }
 	_ = json.Unmarshal(answer.Body.Bytes(), &failure) // the body may be a raw value
 	return answer.Code, failure.Token, answer.Body.String()
@@ -31,9 +32,11 @@ func TestOutcomes(t *testing.T) {
 		for i := range 3 { // so that each has it
 			clustertest.WantValue(t, c.Node(i).DB(), "before", "v")
 		}
+
 		for i := range 3 {
 			c.Isolate(i)
 		}
+
 		tokens := map[string]string{}
 		for _, key := range []string{"plain", "brief?ttl=1h"} {
 			status, token, body := ask(t, db, "PUT", "/kv/"+key)
@@ -42,16 +45,22 @@ func TestOutcomes(t *testing.T) {
 			}
 			tokens[key] = token
 		}
+
 		if status, token, body := ask(t, db, "POST", "/lease?ttl=1h"); status != 504 || token != "" {
 			t.Errorf("a lease: got %d, %s, want 504 without a token", status, body)
 		}
-		for path, want := range map[string]int{"/kv/before": 503, "/kv/before?read=stale": 200, "/kv": 503, "/kv?read=stale": 200} {
+
+		for path, want := range map[string]int{
+			"/kv/before": 503, "/kv/before?read=stale": 200, "/kv": 503, "/kv?read=stale": 200,
+		} {
 			if status, _, body := ask(t, db, "GET", path); status != want {
 				t.Errorf("%s: unexpected response %d %s", path, status, body)
 			}
 		}
+
 		c.Net.Heal()
 		c.WaitReady()
+
 		for key, token := range tokens {
 			applied := false
 			if token != "" {
@@ -77,14 +86,18 @@ func TestNotEverywhere(t *testing.T) {
 		leader := c.WaitLeader()
 		db := c.DB(leader).WithCommit(skiff.CommitAll)
 		clustertest.MustPut(t, db, "connects", "")
+
 		c.Pause((leader + 1) % 3)
 		status, token, body := ask(t, db, "PUT", "/kv/k")
 		if status != 504 || !strings.Contains(body, "applied, but not everywhere") {
 			t.Errorf("got %d, %s, want status 504 with 'applied, but not everywhere'", status, body)
 		}
-		if status, _, body := ask(t, db, "GET", "/outcome/"+token); status != 200 || !strings.HasPrefix(body, `{"applied":true`) {
+
+		if status, _, body := ask(t, db, "GET", "/outcome/"+token); status != 200 ||
+			!strings.HasPrefix(body, `{"applied":true`) {
 			t.Errorf("its result: %d, %s", status, body)
 		}
+
 		c.Resume((leader + 1) % 3)
 	})
 }

@@ -21,19 +21,23 @@ import (
 // tell the two apart, or if the proxy is local.
 func TestCallersBehindProxy(t *testing.T) {
 	t.Parallel()
-	certified := &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: "proxy"}}}}}
+	certified := &tls.ConnectionState{
+		VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: "proxy"}}}},
+	}
 	byHeader := func(r *http.Request) string { return r.Header.Get("X-User") }
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.PrepareTLS(t, clustertest.NewAuthority(t), 1)
 		c.StartAll()
 		ctx, db := clustertest.Context(t), c.Node(0).DB()
 		require.NoError(t, db.Cluster().Grant(ctx, "app", skiff.Rights{Read: clustertest.Prefixes("")}))
+
 		tokens, invented := map[string]string{}, map[string]string{"slow": "1", "other": "2"}
 		for user := range invented {
 			token, err := db.Cluster().NewToken(ctx, "app")
 			require.NoError(t, err)
 			tokens[user] = token
 		}
+
 		for i := range 4 { // a caller's share holds three
 			clustertest.MustPut(t, db, fmt.Sprint("picture", i), strings.Repeat("x", picture))
 		}
@@ -54,9 +58,15 @@ func TestCallersBehindProxy(t *testing.T) {
 			{name: "loopback", proxy: "127.0.0.1:1"},
 			{name: "IPv6 loopback with a certificate", proxy: "[::1]:1", tls: certified},
 			{name: "a Unix socket", proxy: "@"},
-			{name: "loopback, one token", proxy: "127.0.0.1:1", tokens: map[string]string{"slow": tokens["slow"], "other": tokens["slow"]}, delayed: true},
+			{
+				name:    "loopback, one token",
+				proxy:   "127.0.0.1:1",
+				tokens:  map[string]string{"slow": tokens["slow"], "other": tokens["slow"]},
+				delayed: true,
+			},
 		} {
 			handler := web.Handler(db, web.Options{Memory: 8 << 20, Caller: test.caller})
+
 			as := func(user string) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					r.RemoteAddr, r.TLS = test.proxy, test.tls
@@ -67,17 +77,20 @@ func TestCallersBehindProxy(t *testing.T) {
 					handler.ServeHTTP(w, r)
 				})
 			}
+
 			var finish []func()
 			for i := range 4 {
 				_, goOn, _ := load(t, as("slow"), fmt.Sprint("/kv/picture", i), 1)
 				finish = append(finish, goOn)
 			}
 			time.Sleep(time.Second) // for token checks
+
 			answer, _ := visit(t.Context(), as("other"), "", "/kv/page")
 			time.Sleep(time.Second)
 			if body, ended := answer(); ended == test.delayed || ended && len(body) != 100_000 {
 				t.Errorf("%s: the read has %d bytes, finished: %v", test.name, len(body), ended)
 			}
+
 			for _, goOn := range finish {
 				goOn()
 			}

@@ -75,10 +75,12 @@ func (r *readCoalescer) join(t target) (*keyReads, *readBatch) {
 		reads = &keyReads{target: t, memoryWait: make(chan struct{}, 1)}
 		r.keys[t] = reads
 	}
+
 	if reads.running < maxRunningReads {
 		reads.running++
 		return reads, nil
 	}
+
 	if reads.next == nil {
 		reads.next = &readBatch{mayRead: make(chan struct{}, 1), done: make(chan struct{})}
 	}
@@ -104,6 +106,7 @@ func (r *readCoalescer) finish(reads *keyReads) {
 func (r *readCoalescer) leave(reads *keyReads, b *readBatch, responses *responseBudget) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	b.waiting--
 	select {
 	case <-b.done:
@@ -113,6 +116,7 @@ func (r *readCoalescer) leave(reads *keyReads, b *readBatch, responses *response
 		return
 	default:
 	}
+
 	switch {
 	case b.waiting > 0: // other requests remain in the batch
 	case reads.next == b: // the batch is empty, and was not told to read yet
@@ -135,6 +139,7 @@ func (q *request) target() target {
 		t.db = q.db
 		return t
 	}
+
 	t.authorization = q.Header.Get("Authorization")
 	t.role, _ = roleOf(q.Request)
 	return t
@@ -147,11 +152,13 @@ func (q *request) readShared(ctx context.Context, db *skiff.DB) (*payload, error
 	if q.Method == http.MethodHead || q.Header.Get("If-None-Match") != "" { // such responses rarely have a body
 		return q.fetch(ctx, db, make(chan struct{}, 1)) // unshared, so with a lock of its own
 	}
+
 	for {
 		reads, b := q.s.reads.join(q.target())
 		if b == nil {
 			return q.readForBatch(ctx, db, reads, nil)
 		}
+
 		select {
 		case <-b.mayRead:
 			return q.readForBatch(ctx, db, reads, b)
@@ -170,7 +177,9 @@ func (q *request) readShared(ctx context.Context, db *skiff.DB) (*payload, error
 // readForBatch reads the value for all requests in b, or only for this request if b is nil. It then
 // passes the result to the waiting requests. An error is passed on only if this request was not
 // canceled; otherwise the others retry.
-func (q *request) readForBatch(ctx context.Context, db *skiff.DB, reads *keyReads, b *readBatch) (result *payload, err error) {
+func (q *request) readForBatch(
+	ctx context.Context, db *skiff.DB, reads *keyReads, b *readBatch,
+) (result *payload, err error) {
 	defer func() {
 		r := q.s.reads
 		r.mu.Lock()
@@ -179,6 +188,7 @@ func (q *request) readForBatch(ctx context.Context, db *skiff.DB, reads *keyRead
 		if b == nil {
 			return
 		}
+
 		if err == nil && result != nil {
 			q.s.responses.addRefs(result, b.waiting-1) // one for each other request in the batch
 			b.result = result
@@ -187,6 +197,7 @@ func (q *request) readForBatch(ctx context.Context, db *skiff.DB, reads *keyRead
 		}
 		close(b.done)
 	}()
+
 	return q.fetch(ctx, db, reads.memoryWait)
 }
 
@@ -197,12 +208,14 @@ func (q *request) fetch(ctx context.Context, db *skiff.DB, memoryWait chan struc
 	if result != nil || err != nil {
 		return result, err
 	}
+
 	select {
 	case memoryWait <- struct{}{}:
 		defer func() { <-memoryWait }()
 	case <-ctx.Done():
 		return nil, errBusy
 	}
+
 	var reserved *reservation
 	for {
 		result, size, err := q.tryFetch(ctx, db, reserved)
@@ -218,9 +231,12 @@ func (q *request) fetch(ctx context.Context, db *skiff.DB, memoryWait chan struc
 // tryFetch reads the value once. If the response budget cannot hold the value, result is nil and
 // size is the memory needed. tryFetch takes ownership of reserved, which is memory from an earlier
 // wait, or nil.
-func (q *request) tryFetch(ctx context.Context, db *skiff.DB, reserved *reservation) (result *payload, size int, err error) {
+func (q *request) tryFetch(
+	ctx context.Context, db *skiff.DB, reserved *reservation,
+) (result *payload, size int, err error) {
 	ctx, slot := q.s.reads.slots.WithSlot(ctx) // limits concurrent reads on a local node
 	defer slot.Release()
+
 	value, version, err := db.GetVersioned(ctx, []byte(q.pathParam))
 	if errors.Is(err, leveldb.ErrNotFound) {
 		err = errNoKey
@@ -229,6 +245,7 @@ func (q *request) tryFetch(ctx context.Context, db *skiff.DB, reserved *reservat
 		reserved.release()
 		return nil, 0, err
 	}
+
 	changes := []skiff.Change{{Key: []byte(q.pathParam), Value: value, Version: version}}
 	key := payloadKey{prefix: q.pathParam, first: q.pathParam, version: version}
 	result = q.s.responses.acquire(q.caller, key, changes, reserved)

@@ -22,18 +22,22 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		follower := c.Follower()
 		service := Handler(c.Node(follower).DB(), Options{}).(*service)
+
 		get := func(path string) (ended chan int) {
 			ended = make(chan int, 1)
 			go func() {
 				answer := httptest.NewRecorder()
-				service.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/kv/"+path, nil))
+				service.ServeHTTP(answer,
+					httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/kv/"+path, nil))
 				ended <- answer.Code
 			}()
 			synctest.Wait()
 			return ended
 		}
+
 		places := service.reads.slots
 		<-get("missing")
+
 		c.Isolate(follower)
 		var waiting []chan int
 		for i := range 20 {
@@ -42,6 +46,7 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 		if held := places.Held(); held != 0 {
 			t.Errorf("%d requests hold a read slot while there is no leader, want 0", held)
 		}
+
 		all := places.NewShare()
 		require.NoError(t, all.Acquire(context.Background(), 8))
 		c.Net.Heal()
@@ -52,6 +57,7 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 				t.Fatalf("a read finished without a slot, with status %d", <-ended)
 			}
 		}
+
 		all.Release(8)
 		for _, ended := range waiting {
 			if status := <-ended; status != 404 {
@@ -70,18 +76,21 @@ func TestPollersShareReads(t *testing.T) {
 		follower := c.Follower()
 		handler := Handler(c.Node(follower).DB(), Options{})
 		before := c.Node(follower).Stats().Reads.Linearizable.OK
+
 		c.Isolate(follower)
 		var polling sync.WaitGroup
 		for range 10 * maxRunningReads {
 			polling.Go(func() {
 				answer := httptest.NewRecorder()
-				handler.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/kv/missing", nil))
+				handler.ServeHTTP(answer,
+					httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/kv/missing", nil))
 				if answer.Code != 404 {
 					t.Errorf("got %d %s, want status 404", answer.Code, answer.Body)
 				}
 			})
 		}
 		synctest.Wait()
+
 		c.Net.Heal()
 		polling.Wait()
 		if reads := c.Node(follower).Stats().Reads.Linearizable.OK - before; reads > maxRunningReads+1 {
@@ -99,6 +108,7 @@ func TestSharedReadSurvivesCancellations(t *testing.T) {
 		follower := c.Follower()
 		clustertest.MustPut(t, c.Node(follower).DB(), "k", strings.Repeat("x", 100<<10))
 		service := Handler(c.Node(follower).DB(), Options{}).(*service)
+
 		c.Isolate(follower)
 		var staying sync.WaitGroup
 		var leave []context.CancelFunc
@@ -111,20 +121,25 @@ func TestSharedReadSurvivesCancellations(t *testing.T) {
 			}
 			staying.Go(func() {
 				answer := httptest.NewRecorder()
-				service.ServeHTTP(answer, httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/kv/k", nil))
+				service.ServeHTTP(answer,
+					httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/kv/k", nil))
 				if stays && (answer.Code != 200 || answer.Body.Len() != 100<<10) {
 					t.Errorf("got status %d and %d bytes, want 200 and 100 KiB", answer.Code, answer.Body.Len())
 				}
 			})
 			synctest.Wait()
 		}
+
 		for _, leave := range leave {
 			leave()
 		}
 		c.Net.Heal()
 		staying.Wait()
-		if held := service.responses.memory.Held(); held != 0 || len(service.reads.keys) != 0 || len(service.responses.quotas) != 0 {
-			t.Errorf("leaked %d bytes, %d quotas and %d keys", held, len(service.responses.quotas), len(service.reads.keys))
+
+		if held := service.responses.memory.Held(); held != 0 ||
+			len(service.reads.keys) != 0 || len(service.responses.quotas) != 0 {
+			t.Errorf("leaked %d bytes, %d quotas and %d keys",
+				held, len(service.responses.quotas), len(service.reads.keys))
 		}
 	})
 }

@@ -67,12 +67,15 @@ const maxUnchargedSize = 4 << 10
 // reserved, which is memory from an earlier wait, or nil. The caller must release the payload after
 // sending it. callerOf names the client whose quota is charged. It is called only for payloads that
 // are charged, because it can cost a round trip.
-func (r *responseBudget) acquire(callerOf func() string, key payloadKey, changes []skiff.Change, reserved *reservation) *payload {
+func (r *responseBudget) acquire(
+	callerOf func() string, key payloadKey, changes []skiff.Change, reserved *reservation,
+) *payload {
 	size := sizeOf(changes)
 	if size <= maxUnchargedSize {
 		reserved.release()
 		return &payload{changes: changes}
 	}
+
 	caller := callerOf()
 	r.mu.Lock()
 	shared := r.payloads[key]
@@ -85,12 +88,14 @@ func (r *responseBudget) acquire(callerOf func() string, key payloadKey, changes
 		}
 		return shared
 	}
+
 	shared.refs++
 	r.mu.Unlock()
 	if slices.EqualFunc(shared.changes, changes, sameChange) {
 		reserved.release()
 		return shared
 	}
+
 	r.release(shared) // same key, but other data (see payloadKey): use an unshared payload
 	return r.add(caller, changes, size, reserved)
 }
@@ -120,12 +125,14 @@ func (r *responseBudget) release(p *payload) {
 	if p.reservation == nil {
 		return // not charged to the budget
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p.refs--
 	if p.refs > 0 {
 		return
 	}
+
 	if r.payloads[p.key] == p {
 		delete(r.payloads, p.key)
 	}
@@ -134,7 +141,8 @@ func (r *responseBudget) release(p *payload) {
 }
 
 func sameChange(a, b skiff.Change) bool {
-	return a.Version == b.Version && a.Deleted == b.Deleted && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
+	return a.Version == b.Version && a.Deleted == b.Deleted &&
+		bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
 }
 
 // sizeOf estimates the memory that changes use, in bytes.
@@ -173,6 +181,7 @@ func (r *responseBudget) newReservation(caller string, size int) *reservation {
 			r.quotas[caller] = quota
 		}
 	}
+
 	quota.reservations++
 	return &reservation{r, caller, quota, size}
 }
@@ -204,7 +213,8 @@ func (r *responseBudget) reserve(ctx context.Context, caller string, size int) (
 	if res.quota.Acquire(ctx, size) != nil {
 		res.drop()
 		return nil, &statusError{http.StatusServiceUnavailable,
-			fmt.Errorf("no memory for a response of %d KiB while others are being sent: try again, here or at another node", size>>10)}
+			fmt.Errorf("no memory for a response of %d KiB while others are being sent: try again, here or at another node",
+				size>>10)}
 	}
 	return res, nil
 }

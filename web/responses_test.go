@@ -60,6 +60,7 @@ func load(t *testing.T, handler http.Handler, path string, phones int) (all []*p
 	resume := make(chan struct{})
 	goOn = sync.OnceFunc(func() { close(resume) })
 	t.Cleanup(goOn)
+
 	for range phones {
 		p := &phone{httptest.NewRecorder(), make(chan struct{}), make(chan struct{}), resume, make(chan struct{}), 0}
 		all = append(all, p)
@@ -105,20 +106,27 @@ func TestManyLoadOneValue(t *testing.T) {
 	testmode.OnlyFull(t)
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	clustertest.MustPut(t, c.Node(0).DB(), "picture", strings.Repeat("x", picture))
-	for kind, db := range map[string]*skiff.DB{"node": c.Node(0).DB(), "client": clustertest.DialFrom(t, c, c.Addrs...)} {
+
+	for kind, db := range map[string]*skiff.DB{
+		"node":   c.Node(0).DB(),
+		"client": clustertest.DialFrom(t, c, c.Addrs...),
+	} {
 		handler, before := web.Handler(db, web.Options{}), live()
 		phones, goOn, _ := load(t, handler, "/kv/picture", 400)
 		for _, p := range phones {
 			p.await(t, p.stalled)
 		}
+
 		if more := live() - before; more > 10*picture {
 			t.Errorf("400 slow clients of a %s hold %d MiB, want at most 10 copies of the value", kind, more>>20)
 		}
+
 		goOn()
 		for _, p := range phones {
 			<-p.ended
 			if p.taken != picture || p.Header().Get("ETag") == "" {
-				t.Fatalf("a slow client got %d bytes and headers %v, want the whole value and an ETag", p.taken, p.Header())
+				t.Fatalf("a slow client got %d bytes and headers %v, want the whole value and an ETag",
+					p.taken, p.Header())
 			}
 		}
 	}
@@ -132,14 +140,17 @@ func TestManyWatchOneValue(t *testing.T) {
 	for _, p := range pages {
 		p.await(t, p.begun)
 	}
+
 	before := live()
 	clustertest.MustPut(t, db, "picture", strings.Repeat("x", picture))
 	for _, p := range pages {
 		p.await(t, p.stalled)
 	}
+
 	if more := live() - before; more > 20*picture { // the node's state and log have it, too
 		t.Errorf("100 watches hold %d MiB, want at most 20 copies of the value", more>>20)
 	}
+
 	leave()
 	goOn()
 	for _, p := range pages {
@@ -156,17 +167,22 @@ func TestListsRespectResponseBudget(t *testing.T) {
 	for _, key := range []string{"list/2", "taken"} {
 		clustertest.MustPut(t, db, key, strings.Repeat("x", picture))
 	}
-	handler := web.Handler(clustertest.DialFrom(t, c, c.Addrs...), web.Options{Memory: 1 << 20, Timeout: time.Hour}) // the response budget holds one picture
+
+	// the response budget holds one picture
+	handler := web.Handler(clustertest.DialFrom(t, c, c.Addrs...), web.Options{Memory: 1 << 20, Timeout: time.Hour})
 	phones, free, _ := load(t, handler, "/kv/taken", 1)
 	phones[0].await(t, phones[0].stalled)
+
 	before := live()
 	phones, goOn, _ := load(t, handler, "/kv?prefix=list/", 50)
 	for _, p := range phones {
 		p.await(t, p.stalled)
 	}
+
 	if more := live() - before; more > 10*picture {
 		t.Errorf("50 lists need %d MiB, want at most 10 copies of the value", more>>20)
 	}
+
 	free()
 	goOn()
 	for _, p := range phones {
@@ -186,6 +202,7 @@ func TestResponseBudgetExhausted(t *testing.T) {
 		clustertest.MustPut(t, db, "begins", "")
 		clustertest.MustPut(t, db, "small", large[:60<<10])
 		handler := web.Handler(db, web.Options{Memory: 1 << 20}) // the response budget holds one large value
+
 		get := func(path string, headers ...string) (*httptest.ResponseRecorder, time.Duration) {
 			begun, answer := time.Now(), httptest.NewRecorder()
 			r := httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost"+path, nil)
@@ -195,18 +212,23 @@ func TestResponseBudgetExhausted(t *testing.T) {
 			handler.ServeHTTP(answer, r)
 			return answer, time.Since(begun)
 		}
+
 		_, goOn, _ := load(t, handler, "/kv/taken", 3)
 		synctest.Wait()
 		for _, path := range []string{"/kv/other", "/kv?prefix=other"} {
-			if answer, took := get(path); answer.Code != 503 || answer.Header().Get("Retry-After") == "" || took != 10*time.Second {
-				t.Errorf("%s at the memory limit: got %d %.200s after %v, want 503, Retry-After, 10s", path, answer.Code, answer.Body, took)
+			if answer, took := get(path); answer.Code != 503 || answer.Header().Get("Retry-After") == "" ||
+				took != 10*time.Second {
+				t.Errorf("%s at the memory limit: got %d %.200s after %v, want 503, Retry-After, 10s",
+					path, answer.Code, answer.Body, took)
 			}
 		}
+
 		for _, path := range []string{"/kv/small", "/kv?prefix=small"} {
 			if answer, took := get(path); answer.Code != 200 || took > 0 {
 				t.Errorf("%s at the memory limit: got %d after %v, want 200 immediately", path, answer.Code, took)
 			}
 		}
+
 		waiting, _ := visit(t.Context(), handler, "10.0.0.1", "/kv/other")
 		if _, ended := waiting(); ended {
 			t.Error("a request did not wait at the memory limit")
@@ -214,11 +236,13 @@ func TestResponseBudgetExhausted(t *testing.T) {
 		if answer, took := get("/kv/other", "If-None-Match", "*"); answer.Code != 304 || took > 0 {
 			t.Errorf("a response without a body: got %d after %v, want 304 immediately", answer.Code, took)
 		}
+
 		list, _ := visit(t.Context(), handler, "10.0.0.1", "/kv")
 		time.Sleep(5 * time.Second)
 		if _, ended := list(); ended {
 			t.Error("a list did not wait at the memory limit")
 		}
+
 		goOn()
 		if waited, ended := list(); !ended || strings.Count(waited, "\n") != 4 {
 			t.Errorf("the list has %d bytes, want a complete list of 4 lines", len(waited))
@@ -226,7 +250,8 @@ func TestResponseBudgetExhausted(t *testing.T) {
 			t.Error("a list that waited for memory differs from one that did not")
 		}
 		if answer, took := get("/kv/other"); answer.Code != 200 || answer.Body.Len() != len(large) || took > 0 {
-			t.Errorf("with free memory: got %d, %d bytes after %v, want 200, all, no wait", answer.Code, answer.Body.Len(), took)
+			t.Errorf("with free memory: got %d, %d bytes after %v, want 200, all, no wait",
+				answer.Code, answer.Body.Len(), took)
 		}
 	})
 }
@@ -240,10 +265,12 @@ func TestSlowClientDoesNotStarveOthers(t *testing.T) {
 		for i := range 13 {
 			clustertest.MustPut(t, db, fmt.Sprint("picture", i), strings.Repeat("x", picture))
 		}
+
 		for i := range 12 {
 			load(t, handler, fmt.Sprint("/kv/picture", i), 1)
 		}
 		synctest.Wait()
+
 		answer, _ := visit(t.Context(), handler, "10.0.0.1", "/kv/picture12")
 		if body, ended := answer(); !ended || len(body) != picture {
 			t.Errorf("another client got %d bytes (finished: %v), want the whole value", len(body), ended)
@@ -261,14 +288,17 @@ func TestManyWaitForMemory(t *testing.T) {
 			clustertest.MustPut(t, db, key, strings.Repeat("x", picture))
 		}
 		handler := web.Handler(db, web.Options{Memory: 1 << 20}) // the response budget holds one picture
+
 		_, free, _ := load(t, handler, "/kv/taken", 1)
 		synctest.Wait()
 		phones, goOn, _ := load(t, handler, "/kv/other", 50)
 		synctest.Wait()
+
 		free()
 		for _, p := range phones {
 			p.await(t, p.stalled)
 		}
+
 		goOn()
 		for _, p := range phones {
 			<-p.ended
@@ -290,18 +320,22 @@ func TestWatchWaitsForMemory(t *testing.T) {
 			goOn()
 			phones, goOn, _ := load(t, handler, "/kv/taken", 1)
 			synctest.Wait()
+
 			clustertest.MustPut(t, db, "new", large)
 			clustertest.MustPut(t, db, "newer", large)
 			time.Sleep(wait)
+
 			goOn()
 			<-phones[0].ended
 			synctest.Wait()
+
 			if got := pages[0].taken / len(large); got != events {
 				t.Errorf("with room after %v, the watch has sent %d large values, want %d", wait, got, events)
 			}
 			if ended := pages[0].hasEnded(); ended != (events == 0) {
 				t.Errorf("with free memory after %v: watch closed = %v, want the opposite", wait, ended)
 			}
+
 			leave()
 			<-pages[0].ended
 		}
@@ -310,7 +344,10 @@ func TestWatchWaitsForMemory(t *testing.T) {
 
 // Concurrent requests share a value only if each may read it, and only within the same database.
 func TestSharedValues(t *testing.T) {
-	c, _ := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"mail": {Read: clustertest.Prefixes("mail/")}, "other": {Read: clustertest.Prefixes("other/")}})
+	c, _ := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{
+		"mail":  {Read: clustertest.Prefixes("mail/")},
+		"other": {Read: clustertest.Prefixes("other/")},
+	})
 	db, value := c.Node(0).DB(), strings.Repeat("x", 100<<10)
 	own, tenants := new(leveldb.Batch), new(leveldb.Batch) // written with the same version
 	own.Put([]byte("mail/1"), []byte(value))
@@ -325,6 +362,7 @@ func TestSharedValues(t *testing.T) {
 		}
 		return db.As("mail"), nil
 	}})
+
 	var all sync.WaitGroup
 	for range 30 {
 		for _, test := range []struct {
@@ -337,7 +375,10 @@ func TestSharedValues(t *testing.T) {
 		} {
 			all.Go(func() {
 				r := httptest.NewRequestWithContext(t.Context(), "GET", "https://localhost/kv/mail/1", nil)
-				r.TLS = &tls.ConnectionState{ServerName: test.name, VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: test.name}}}}}
+				r.TLS = &tls.ConnectionState{
+					ServerName:     test.name,
+					VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: test.name}}}},
+				}
 				answer := httptest.NewRecorder()
 				test.handler.ServeHTTP(answer, r)
 				if answer.Code != test.status || !strings.HasPrefix(answer.Body.String(), test.want) {
@@ -352,15 +393,18 @@ func TestSharedValues(t *testing.T) {
 // A shared value is never older than the request that receives it.
 func TestSharedValuesAreCurrent(t *testing.T) {
 	db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
-	handler, padding := web.Handler(db, web.Options{Memory: 64 << 10}), strings.Repeat("x", 100<<10) // the response budget holds one value
+	// the response budget holds one value
+	handler, padding := web.Handler(db, web.Options{Memory: 64 << 10}), strings.Repeat("x", 100<<10)
 	var written atomic.Int64
 	clustertest.MustPut(t, db, "k", "0"+padding)
+
 	var readers sync.WaitGroup
 	for range 40 {
 		readers.Go(func() {
 			for written.Load() < 100 {
 				least, answer := written.Load(), httptest.NewRecorder()
-				handler.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/kv/k", nil))
+				handler.ServeHTTP(answer,
+					httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/kv/k", nil))
 				number, _, _ := strings.Cut(answer.Body.String(), "x")
 				if n, err := strconv.ParseInt(number, 10, 64); err != nil || n < least {
 					t.Errorf("got %d %.10q, want a value of at least %d", answer.Code, answer.Body, least)
@@ -369,6 +413,7 @@ func TestSharedValuesAreCurrent(t *testing.T) {
 			}
 		})
 	}
+
 	for n := range int64(100) {
 		clustertest.MustPut(t, db, "k", fmt.Sprint(n+1)+padding)
 		written.Store(n + 1)
@@ -387,12 +432,14 @@ func TestReadsThatHang(t *testing.T) {
 		for _, key := range []string{"k", "other", "new"} {
 			clustertest.MustPut(t, connected, key, "v")
 		}
+
 		handler := web.Handler(connected, web.Options{DB: func(r *http.Request) (*skiff.DB, error) {
 			if strings.HasPrefix(r.RemoteAddr, "10.0.0.2:") {
 				return cutOff, nil
 			}
 			return connected, nil
 		}})
+
 		get := func(path string) {
 			t.Helper()
 			answer, _ := visit(t.Context(), handler, "10.0.0.1", path)
@@ -401,12 +448,15 @@ func TestReadsThatHang(t *testing.T) {
 				t.Errorf("%s: finished = %v with body %s, want true and v", path, ended, body)
 			}
 		}
+
 		get("/kv/k")
+
 		c.Isolate(follower)
 		for i := range 100 {
 			visit(t.Context(), handler, "10.0.0.2", fmt.Sprint("/kv/hangs", i))
 		}
 		visit(t.Context(), handler, "10.0.0.2", "/kv/new")
+
 		get("/kv/k")
 		get("/kv/new")
 		get("/kv/other?read=stale")

@@ -278,12 +278,14 @@ func TestStatusOfStarvedUpdate(t *testing.T) {
 		db := clustertest.New(t, 1, nil).Node(0).DB()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		err := db.Update(ctx, func(tx *skiff.Tx) error {
 			_, _ = tx.Get([]byte("k"))
 			clustertest.MustPut(t, db, "k", time.Now().String()) // another writer
 			time.Sleep(300 * time.Millisecond)
 			return tx.Put([]byte("k"), nil)
 		})
+
 		if !errors.Is(err, skiff.ErrRejected) || web.Status(err) != 503 {
 			t.Errorf("%v has status %d; want ErrRejected with 503", err, web.Status(err))
 		}

@@ -42,6 +42,7 @@ func (s *stream) write(part []byte) error {
 	if s.closed {
 		return http.ErrHandlerTimeout
 	}
+
 	for len(part) > pieceSize {
 		s.send(part[:pieceSize])
 		part = part[pieceSize:]
@@ -64,6 +65,7 @@ func (s *stream) send(piece []byte) {
 		return
 	}
 	s.started = true
+
 	// A ResponseWriter wrapped by middleware may support neither deadlines nor Flush.
 	err := s.control.SetWriteDeadline(time.Now().Add(ioTimeout))
 	if err == nil || errors.Is(err, http.ErrNotSupported) {
@@ -72,6 +74,7 @@ func (s *stream) send(piece []byte) {
 	if err == nil {
 		err = s.control.Flush()
 	}
+
 	_ = s.control.SetWriteDeadline(time.Time{})
 	if !errors.Is(err, http.ErrNotSupported) {
 		s.err = err

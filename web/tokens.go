@@ -27,6 +27,7 @@ const (
 func (s *service) withAnyToken(r *http.Request, token string) (*skiff.DB, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), s.options.Timeout) // see writeContext
 	defer cancel()
+
 	status := s.cachedTokenStatus(ctx, token)
 	if status == tokenUnchecked && !s.servesUnknownTokens(ctx) {
 		var err error
@@ -35,6 +36,7 @@ func (s *service) withAnyToken(r *http.Request, token string) (*skiff.DB, error)
 			return nil, err
 		}
 	}
+
 	hash := access.HashToken(token)
 	switch {
 	case status == tokenValid:
@@ -67,6 +69,7 @@ func (s *service) cachedTokenStatus(ctx context.Context, token string) tokenStat
 	if status, cached := s.tokens.get(access.HashToken(token)); cached {
 		return status
 	}
+
 	// Half of Timeout remains for the later steps of withAnyToken. A client that disconnects must
 	// not leave tokenUnchecked in the cache.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), min(tokenCheckTimeout, s.options.Timeout/2))
@@ -79,6 +82,7 @@ func (s *service) cachedTokenStatus(ctx context.Context, token string) tokenStat
 // tokenUnchecked.
 func (s *service) checkToken(ctx context.Context, token string) (tokenStatus, error) {
 	_, err := s.db.AsToken(ctx, token)
+
 	status := tokenUnchecked
 	switch {
 	case err == nil:
@@ -87,6 +91,7 @@ func (s *service) checkToken(ctx context.Context, token string) (tokenStatus, er
 		status = tokenUnknown
 		err = nil
 	}
+
 	s.tokens.put(access.HashToken(token), status)
 	return status, err
 }

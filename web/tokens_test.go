@@ -70,9 +70,11 @@ func TestFailedTokenCheckDoesNotDecideAccess(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, gateway, token := startGateway(t)
+
 		c.Stop(0)
 		wantStatusWithToken(t, gateway, "GET /kv/k", token, http.StatusServiceUnavailable)
 		wantStatusWithToken(t, gateway, "GET /kv/k", "login", http.StatusServiceUnavailable)
+
 		c.Start(0)
 		wantStatusWithToken(t, gateway, "GET /kv/k", token, http.StatusOK)
 		wantStatusWithToken(t, gateway, "GET /kv/k", "login", http.StatusForbidden)
@@ -86,6 +88,7 @@ func TestUnknownTokensWorkWithoutAccessControl(t *testing.T) {
 		gateway := web.Handler(clustertest.Dial(c), web.Options{})
 		wantStatusWithToken(t, gateway, "PUT /kv/k", "login", http.StatusNoContent)
 		c.WantEverywhere("k", "")
+
 		c.Stop(1) // without a leader, no node can tell that a token is unknown
 		for i := range 5 {
 			wantStatusWithToken(t, gateway, "GET /kv/k?read=stale", fmt.Sprint("login-", i), http.StatusOK)
@@ -100,6 +103,7 @@ func TestWatchesOfUnknownTokensExceedOneConnection(t *testing.T) {
 		gateway := web.Handler(clustertest.Dial(clustertest.New(t, 1, nil)), web.Options{})
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
+
 		var watches sync.WaitGroup
 		for i := range protocol.MaxWatches + 1 {
 			watches.Go(func() {

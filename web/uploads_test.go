@@ -53,11 +53,13 @@ func (u upload) run(t *testing.T, client *http.Client) map[int]int {
 	for i := range 16 {
 		all.Go(func() {
 			body := paced{strings.NewReader(u.body), u.takes * (16 << 10) / time.Duration(len(u.body))}
-			r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, fmt.Sprint("https://example.com/kv/", i), body)
+			r, err := http.NewRequestWithContext(t.Context(), http.MethodPut,
+				fmt.Sprint("https://example.com/kv/", i), body)
 			if err != nil {
 				t.Error(err)
 				return
 			}
+
 			r.ContentLength = u.length
 			r.Header.Set("Content-Encoding", u.encoding)
 			answer, err := client.Do(r)
@@ -66,6 +68,7 @@ func (u upload) run(t *testing.T, client *http.Client) map[int]int {
 				return
 			}
 			_ = answer.Body.Close()
+
 			mu.Lock()
 			defer mu.Unlock()
 			statuses[answer.StatusCode]++
@@ -81,21 +84,27 @@ func uploadClient(t *testing.T, memory int64, http2 bool, config *http.HTTP2Conf
 	t.Helper()
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	db := c.Node(0).DB()
+
 	server := httptest.NewUnstartedServer(web.Handler(db, web.Options{
-		Memory: memory, DB: func(*http.Request) (*skiff.DB, error) { return db, nil },
+		Memory: memory,
+		DB:     func(*http.Request) (*skiff.DB, error) { return db, nil },
 	}))
+
 	_ = server.Listener.Close() // a bubble needs an in-memory listener
 	address, err := multiaddr.NewMultiaddr("/ip4/10.0.0.9/tcp/443")
 	require.NoError(t, err)
 	server.Listener, err = c.Net.Host("server").Listen(t.Context(), address)
 	require.NoError(t, err)
+
 	server.EnableHTTP2, server.Config.HTTP2, server.Config.ReadTimeout = http2, config, 10*time.Second
 	server.StartTLS()
 	t.Cleanup(func() { server.CloseClientConnections(); server.Close() })
+
 	client := server.Client()
 	client.Transport.(*http.Transport).DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return c.Net.Host("client").Dial(ctx, address)
 	}
+
 	answer, err := client.Head("https://example.com/kv/none") // opens the connection
 	require.NoError(t, err)
 	require.NoError(t, answer.Body.Close())
@@ -114,6 +123,7 @@ func TestParallelUploads(t *testing.T) {
 	t.Parallel()
 	value := strings.Repeat("x", uploadSize)
 	packed := stored(t, value)
+
 	for _, test := range []struct {
 		name  string
 		http2 bool
@@ -167,12 +177,15 @@ func TestStalledUploadsDoNotBlockOthers(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 				handler := web.Handler(db, web.Options{Memory: uploadMemory})
+
 				for range test.clients {
 					defer stall(t, handler, test.sent, test.length)()
 				}
 				synctest.Wait()
+
 				for _, size := range []int{10, 50_000, uploadSize} {
-					if status := put(t, handler, bytes.NewReader(make([]byte, size)), int64(size)); status != http.StatusNoContent {
+					if status := put(t, handler,
+						bytes.NewReader(make([]byte, size)), int64(size)); status != http.StatusNoContent {
 						t.Errorf("a PUT of %d bytes: got %d, want status 204", size, status)
 					}
 				}
@@ -209,15 +222,19 @@ func stored(t *testing.T, content string) string {
 func TestUploadThatIsNotAdmitted(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		handler := web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{Memory: uploadMemory})
+		handler := web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(),
+			web.Options{Memory: uploadMemory})
+
 		for range 3 {
 			defer stall(t, handler, uploadMemory/4-1, uploadMemory/4)()
 		}
 		synctest.Wait()
+
 		for size, want := range map[int]int{uploadSize: http.StatusServiceUnavailable, 50_000: http.StatusNoContent} {
 			begun := time.Now()
 			status := put(t, handler, bytes.NewReader(make([]byte, size)), int64(size))
-			if waited := time.Since(begun) >= 10*time.Second; status != want || waited != (want == http.StatusServiceUnavailable) {
+			if waited := time.Since(begun) >= 10*time.Second; status != want ||
+				waited != (want == http.StatusServiceUnavailable) {
 				t.Errorf("a PUT of %d bytes: %d after %v", size, status, time.Since(begun))
 			}
 		}
@@ -226,7 +243,8 @@ func TestUploadThatIsNotAdmitted(t *testing.T) {
 
 // put writes the key k, and returns the status code.
 func put(t *testing.T, handler http.Handler, body io.Reader, length int64) int {
-	r, answer := httptest.NewRequestWithContext(t.Context(), "PUT", "http://localhost/kv/k", body), httptest.NewRecorder()
+	r, answer :=
+		httptest.NewRequestWithContext(t.Context(), "PUT", "http://localhost/kv/k", body), httptest.NewRecorder()
 	r.ContentLength = length
 	handler.ServeHTTP(answer, r)
 	return answer.Code

@@ -25,6 +25,7 @@ func (q *request) watch(w http.ResponseWriter) error {
 			errors.New("cannot stream events: middleware hides the Flush method of the ResponseWriter; " +
 				"add an Unwrap method to its writer")}
 	}
+
 	release, err := q.s.streams.acquire(q.caller(), forWatch)
 	if err != nil {
 		return q.askToReconnect(w, err)
@@ -38,12 +39,21 @@ func (q *request) watch(w http.ResponseWriter) error {
 	out := newStream(w, "text/event-stream")
 	w.Header().Set("X-Accel-Buffering", "no") // keeps nginx from buffering events
 	defer out.close()
+
 	// Without a leader, the first commit can take indefinitely. Send a comment early, so that a
 	// proxy does not time out.
 	defer time.AfterFunc(ioTimeout/10, func() { out.sendIfNotStarted(q.endComment(":")) }).Stop()
+
 	cursor := cmp.Or(q.Header.Get("Last-Event-ID"), q.query.Get("lastEventId"), q.query.Get("after"))
-	events := &watchStream{request: q, keys: util.BytesPrefix([]byte(q.query.Get("prefix"))), out: out, tokenCheckedAt: time.Now(), reached: skiff.Cursor(cursor)}
+	events := &watchStream{
+		request:        q,
+		keys:           util.BytesPrefix([]byte(q.query.Get("prefix"))),
+		out:            out,
+		tokenCheckedAt: time.Now(),
+		reached:        skiff.Cursor(cursor),
+	}
 	defer func() { events.reserved.release() }()
+
 	// An initial snapshot is sent if the client asks for the current state, or reconnects during a
 	// snapshot (resetID). It is also sent if the watch cannot resume at the cursor.
 	needsSnapshot := cursor == resetID || cursor == "" && q.query.Has("state")
@@ -55,6 +65,7 @@ func (q *request) watch(w http.ResponseWriter) error {
 			err = events.sendChanges()
 		}
 	}
+
 	if started := out.close(); started || q.Context().Err() != nil {
 		return nil // an EventSource reconnects
 	}
@@ -68,6 +79,7 @@ func (q *request) askToReconnect(w http.ResponseWriter, err error) error {
 	if statusOf(err) != http.StatusServiceUnavailable {
 		return err
 	}
+
 	w.Header().Set("Content-Type", "text/event-stream")
 	retry := time.Second + rand.N(2*time.Second) // with jitter, so that the refused clients do not return together
 	hint := fmt.Sprintf(": %s\nretry: %d", strings.ReplaceAll(err.Error(), "\n", " "), retry.Milliseconds())
@@ -125,12 +137,15 @@ func (w *watchStream) sendSnapshot() error {
 		return err
 	}
 	defer release()
+
 	preamble := resetEvent // sent once, before the first commit
 	notifications := 0
-	for commit, err := range w.db.Watch(ctx, w.keys, skiff.WithState(), skiff.ProgressEvery(0)) { // 0: notify as soon as it has caught up
+	// 0: notify as soon as it has caught up
+	for commit, err := range w.db.Watch(ctx, w.keys, skiff.WithState(), skiff.ProgressEvery(0)) {
 		if err != nil {
 			return err
 		}
+
 		fits, err := w.send(ctx, &commit, preamble)
 		if err == nil && !fits { // a snapshot cannot be resumed, so wait here; snapshotLimiter bounds the waiters
 			if w.reserved, err = w.reserve(sizeOf(commit.Changes)); err == nil {
@@ -140,6 +155,7 @@ func (w *watchStream) sendSnapshot() error {
 		if err != nil {
 			return err
 		}
+
 		preamble = nil
 		if !commit.Copy && len(commit.Changes) == 0 { // a progress notification, not a snapshot chunk
 			notifications++
@@ -190,6 +206,7 @@ func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, preamble [
 			return false, err
 		}
 	}
+
 	if len(commit.Changes) > 0 { // a progress notification needs no memory
 		key := payloadKey{w.query.Get("prefix"), string(commit.Changes[0].Key), commit.Version}
 		shared := w.s.responses.acquire(w.caller, key, commit.Changes, w.reserved)
@@ -200,6 +217,7 @@ func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, preamble [
 		defer w.s.responses.release(shared)
 		commit.Changes = shared.changes
 	}
+
 	w.reached = commit.Cursor
 	return true, w.sendCommit(ctx, *commit, preamble)
 }
@@ -211,12 +229,14 @@ func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, pream
 	if !commit.Copy { // a chunk of the initial snapshot has no cursor
 		id = fmt.Sprintf("id: %s\n", commit.Cursor)
 	}
+
 	encoder := records.Encoder{Spill: func(part []byte) []byte {
 		if ctx.Err() == nil { // otherwise the snapshot was preempted, or the client has left
 			return w.out.spill(part)
 		}
 		return part[:0]
 	}}
+
 	switch {
 	case commit.Copy && len(commit.Changes) == 0: // the snapshot restarts
 		event = append(event, resetEvent...)
@@ -234,6 +254,7 @@ func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, pream
 	default: // a progress notification for other clients: the id, without data
 		event = append(append(event, id...), ":\n\n"...)
 	}
+
 	if err := ctx.Err(); err != nil {
 		return err
 	}

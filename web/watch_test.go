@@ -20,14 +20,17 @@ func watched(t *testing.T, handler http.Handler, query, accept string, during fu
 	ctx, cancel := context.WithCancel(t.Context())
 	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/watch?"+query, nil)
 	r.Header.Set("Accept", accept)
+
 	answer, ended := httptest.NewRecorder(), make(chan struct{})
 	go func() {
 		defer close(ended)
 		handler.ServeHTTP(answer, r)
 	}()
+
 	time.Sleep(time.Second)
 	during()
 	time.Sleep(4 * time.Second)
+
 	cancel()
 	<-ended
 	return answer.Body.String()
@@ -41,11 +44,13 @@ func TestProgressNotifications(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 		handler := web.Handler(db, web.Options{})
+
 		const change = `{"version":\d+,"cursor":"(\S+)","time":"\S+","changes":\[{"key":"k","value":"v"}\]}`
 		for accept, want := range map[string]string{
-			"text/event-stream": `^event: progress\ndata: {"version":\d+,"cursor":"(\S+)","changes":\[\]}\nid: \S+\n\ndata: ` + change + `\nid: \S+\n\n$`,
-			"*/*":               `^id: (\S+)\n:\n\nid: \S+\ndata: ` + change + `\n\n$`,
-			"":                  `^id: (\S+)\n:\n\nid: \S+\ndata: ` + change + `\n\n$`,
+			"text/event-stream": `^event: progress\ndata: {"version":\d+,"cursor":"(\S+)","changes":\[\]}\nid: \S+\n\ndata: ` +
+				change + `\nid: \S+\n\n$`,
+			"*/*": `^id: (\S+)\n:\n\nid: \S+\ndata: ` + change + `\n\n$`,
+			"":    `^id: (\S+)\n:\n\nid: \S+\ndata: ` + change + `\n\n$`,
 		} {
 			put := func() { clustertest.MustPut(t, db, "k", "v") }
 			got := watched(t, handler, "prefix=k", accept, put)
@@ -54,6 +59,7 @@ func TestProgressNotifications(t *testing.T) {
 				t.Errorf("for %q:\n%s\nwant\n%s", accept, got, want)
 				continue
 			}
+
 			for _, parameter := range []string{"after", "lastEventId"} {
 				again := watched(t, handler, "prefix=k&"+parameter+"="+cursors[1], accept, func() {})
 				if !regexp.MustCompile(change).MatchString(again) {
@@ -73,12 +79,14 @@ func TestCommentsOfWatches(t *testing.T) {
 		follower := c.Follower()
 		handler := web.Handler(c.Node(follower).DB(), web.Options{MaxStreams: 1})
 		c.Isolate(follower)
+
 		for accept, end := range map[string]string{"text/event-stream": "\n$", "": "\n\n$"} {
 			var refused string
 			waiting := watched(t, handler, "", accept, func() {
 				visit(t.Context(), handler, "10.0.0.1", "/watch") // takes the extra slot
 				refused = watched(t, handler, "", accept, func() {})
 			})
+
 			if !regexp.MustCompile("^:" + end).MatchString(waiting) {
 				t.Errorf("%q, without a leader: got %q, want a comment line", accept, waiting)
 			}
@@ -97,15 +105,18 @@ func TestReconnectDuringSnapshot(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 		clustertest.MustPut(t, db, "k", "v")
 		handler, ids := web.Handler(db, web.Options{}), regexp.MustCompile(`(?m)^id: (.+)$`)
+
 		for _, accept := range []string{"text/event-stream", "*/*"} {
 			first, _, _ := strings.Cut(watched(t, handler, "state", accept, func() {}), "\n\n")
 			id := ids.FindStringSubmatch(first)
 			if !strings.Contains(first, "event: reset") || id == nil {
 				t.Fatalf("the first event is %q, want a reset with an id", first)
 			}
+
 			for _, query := range []string{"state&lastEventId=", "after="} {
 				again := watched(t, handler, query+id[1], accept, func() {})
-				if !strings.HasPrefix(again, first) || !strings.Contains(again, `"copy":true,"changes":[{"key":"k","value":"v"`) {
+				if !strings.HasPrefix(again, first) ||
+					!strings.Contains(again, `"copy":true,"changes":[{"key":"k","value":"v"`) {
 					t.Errorf("?%s%s starts no new snapshot:\n%s", query, id[1], again)
 				}
 			}

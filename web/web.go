@@ -106,12 +106,14 @@ func Handler(db *skiff.DB, o Options) http.Handler {
 	o.Timeout = min(cmp.Or(o.Timeout, defaultTimeout), duration.Never)
 	o.Memory = min(cmp.Or(o.Memory, 64<<20), math.MaxInt64/4) // responses get four times as much
 	o.MaxStreams = cmp.Or(o.MaxStreams, 1024)
+
 	s := &service{
 		db:        db,
 		options:   o,
 		memory:    newBodyMemory(o.Memory),
 		responses: newResponseBudget(4 * o.Memory),
-		reads:     newReadCoalescer(max(o.Memory/largeValue, 1)), // on a local node, one concurrent read per 8 MiB of o.Memory
+		// on a local node, one concurrent read per 8 MiB of o.Memory
+		reads:     newReadCoalescer(max(o.Memory/largeValue, 1)),
 		streams:   newStreamLimiter(o.MaxStreams),
 		snapshots: &snapshotLimiter{limit: max(o.MaxStreams/64, 1)},
 	}
@@ -124,6 +126,7 @@ func (s *service) database(r *http.Request) (*skiff.DB, error) {
 	if s.options.DB == nil {
 		return s.defaultDB(r)
 	}
+
 	db, err := s.options.DB(r)
 	if err == nil && db == nil {
 		err = errors.New("the caller is not known")
@@ -176,6 +179,7 @@ func (s *service) withToken(ctx context.Context, token string, hasToken bool) (*
 		return nil, &statusError{http.StatusUnauthorized,
 			errors.New("this needs an access token, or a client certificate whose common name is a role")}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, s.options.Timeout)
 	defer cancel()
 	db, err := s.db.AsToken(ctx, token)
@@ -217,6 +221,7 @@ type action func(*request, http.ResponseWriter) error
 func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store, no-transform")
 	w.Header().Set("X-Content-Type-Options", "nosniff") // keeps browsers from treating a value as a page or a script
+
 	awaitStart(r.Context(), s.options.Timeout)
 	if err := s.serve(w, r); err != nil {
 		writeError(w, err)
@@ -232,6 +237,7 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
+
 	s.extendWriteDeadline(w, 0) // 0: reading a body extends the deadline again
 	db, err := s.database(r)
 	// An EventSource gives up after an error status, so a temporary error must ask it to reconnect.
@@ -241,11 +247,13 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	q := &request{Request: r, s: s, db: db}
 	actions, err := q.route()
 	if err != nil {
 		return err
 	}
+
 	do := actions[r.Method]
 	if do == nil {
 		w.Header().Set("Allow", strings.Join(slices.Sorted(maps.Keys(actions)), ", "))
@@ -258,7 +266,8 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 // the body), for Options.Timeout, and for sending the response. The server's WriteTimeout counts
 // from the start of the request, so it could drop the result of a slow write.
 func (s *service) extendWriteDeadline(w http.ResponseWriter, bodyTime time.Duration) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(bodyTime + s.options.Timeout + ioTimeout)) // not all writers support deadlines
+	// not all writers support deadlines
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(bodyTime + s.options.Timeout + ioTimeout))
 }
 
 // endpoint lists the actions at a path by HTTP method, and the allowed query parameters. Other
@@ -270,11 +279,24 @@ type endpoint struct {
 
 // endpoints maps each path to its endpoint. KEY, ID and TOKEN stand for the rest of the path.
 var endpoints = map[string]endpoint{
-	"kv":            {map[string]action{http.MethodGet: (*request).list, http.MethodPost: (*request).appendValue}, []string{"prefix", "after", "limit", "read"}},
-	"txn":           {map[string]action{http.MethodPost: (*request).transact}, nil},
-	"watch":         {map[string]action{http.MethodGet: (*request).watch}, []string{"prefix", "state", "after", "lastEventId"}},
-	"lease":         {map[string]action{http.MethodPost: (*request).grantLease}, []string{"ttl"}},
-	"lease/ID":      {map[string]action{http.MethodGet: (*request).leaseStatus, http.MethodPost: (*request).renewLease, http.MethodDelete: (*request).revokeLease}, nil},
+	"kv": {
+		map[string]action{http.MethodGet: (*request).list, http.MethodPost: (*request).appendValue},
+		[]string{"prefix", "after", "limit", "read"},
+	},
+	"txn": {map[string]action{http.MethodPost: (*request).transact}, nil},
+	"watch": {
+		map[string]action{http.MethodGet: (*request).watch},
+		[]string{"prefix", "state", "after", "lastEventId"},
+	},
+	"lease": {map[string]action{http.MethodPost: (*request).grantLease}, []string{"ttl"}},
+	"lease/ID": {
+		map[string]action{
+			http.MethodGet:    (*request).leaseStatus,
+			http.MethodPost:   (*request).renewLease,
+			http.MethodDelete: (*request).revokeLease,
+		},
+		nil,
+	},
 	"outcome/TOKEN": {map[string]action{http.MethodGet: (*request).outcome}, nil},
 	"kv/KEY": {
 		map[string]action{
@@ -295,6 +317,7 @@ func (q *request) route() (_ map[string]action, err error) {
 	if q.pathParam, err = url.PathUnescape(rest); err != nil {
 		return nil, badRequest(err)
 	}
+
 	// A key is named either in the path, as /kv/KEY, or in the query, as /kv?key=KEY.
 	switch byQuery := q.query.Has("key"); {
 	case name != "kv" || !hasSubpath && !byQuery: // not a request for one key
@@ -304,6 +327,7 @@ func (q *request) route() (_ map[string]action, err error) {
 		q.pathParam = q.query.Get("key")
 		hasSubpath = true
 	}
+
 	// Turn the path into its name in endpoints, such as "kv/KEY".
 	if hasSubpath {
 		placeholders := map[string]string{"kv": "/KEY", "lease": "/ID", "outcome": "/TOKEN"}
@@ -312,8 +336,10 @@ func (q *request) route() (_ map[string]action, err error) {
 	route, ok := endpoints[name]
 	if !ok {
 		return nil, &statusError{http.StatusNotFound,
-			fmt.Errorf("%w; the endpoints are /%s", errUnknownPath, strings.Join(slices.Sorted(maps.Keys(endpoints)), ", /"))}
+			fmt.Errorf("%w; the endpoints are /%s", errUnknownPath,
+				strings.Join(slices.Sorted(maps.Keys(endpoints)), ", /"))}
 	}
+
 	for parameter, values := range q.query {
 		if len(values) > 1 {
 			return nil, badRequest(fmt.Errorf("%.100q is given twice", parameter))
@@ -322,7 +348,8 @@ func (q *request) route() (_ map[string]action, err error) {
 			return nil, badRequest(fmt.Errorf("there is no %.100q here: this path takes no parameters", parameter))
 		}
 		if !slices.Contains(route.query, parameter) {
-			return nil, badRequest(fmt.Errorf("there is no %.100q here, only: %s", parameter, strings.Join(route.query, ", ")))
+			return nil, badRequest(fmt.Errorf("there is no %.100q here, only: %s",
+				parameter, strings.Join(route.query, ", ")))
 		}
 	}
 	return route.actions, nil

@@ -49,6 +49,7 @@ func call(t *testing.T, method, url, body string, headers ...string) (*http.Resp
 			r.Host = headers[i+1]
 		}
 	}
+
 	answer, err := send(t, r)
 	require.NoError(t, err)
 	defer answer.Body.Close()
@@ -60,6 +61,7 @@ func call(t *testing.T, method, url, body string, headers ...string) (*http.Resp
 func TestRequests(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		url := serve(t, db, web.Options{})
+
 		var version string
 		for _, test := range []struct {
 			method, path, body string
@@ -99,10 +101,15 @@ func TestRequests(t *testing.T) {
 			{"PUT", "/kv/x//../y", "a path", nil, 204, ""},
 			{"GET", "/kv?key=x//../y", "", nil, 200, "a path"},
 			{"PUT", "/kv/%ff%00", "\xfe", nil, 204, ""},
-			{"GET", "/kv", "", nil, 200, `{"key":"a","value":"2"}` + "\n" + `{"key":"x//../y","value":"a path"}` + "\n" + `{"key_b64":"/wA=","value_b64":"/g=="}` + "\n"},
+			{"GET", "/kv", "", nil, 200, `{"key":"a","value":"2"}` + "\n" +
+				`{"key":"x//../y","value":"a path"}` + "\n" +
+				`{"key_b64":"/wA=","value_b64":"/g=="}` + "\n"},
 			{"GET", "/kv?prefix=x", "", nil, 200, `{"key":"x//../y","value":"a path"}` + "\n"},
-			{"POST", "/txn", `{"if":"value","key":"a","value":"2"}` + "\r\n" + `{"op":"del","key":"a"}` + "\n\n" + `{"op":"put","key":"b","value":"moved"}`, nil, 200, `{"applied":true,"version":`},
-			{"POST", "/txn", `{"if":"present","key":"a"}` + "\n" + `{"key":"b","value":"lost"}`, nil, 412, "does not exist"},
+			{"POST", "/txn", `{"if":"value","key":"a","value":"2"}` + "\r\n" +
+				`{"op":"del","key":"a"}` + "\n\n" + `{"op":"put","key":"b","value":"moved"}`,
+				nil, 200, `{"applied":true,"version":`},
+			{"POST", "/txn", `{"if":"present","key":"a"}` + "\n" + `{"key":"b","value":"lost"}`,
+				nil, 412, "does not exist"},
 			{"POST", "/txn", `{"key":"b","value":"lost"}` + "\n" + `{"op":"move"}`, nil, 400, "line 2"},
 			{"POST", "/txn", "", nil, 400, "no operations"},
 			{"POST", "/txn", `{"key":"b","value":"lost"}`, []string{"If-Match", `"1"`}, 400, "name no key"},
@@ -140,12 +147,20 @@ func TestRequests(t *testing.T) {
 			{"PUT", "/kv/a", "x", []string{"Content-Range", "bytes 0-0/2"}, 400, "as a whole"},
 		} {
 			for i := range test.headers {
-				test.headers[i] = strings.NewReplacer("VERSION", version, "CHANGED", strings.TrimSuffix(version, `"`), "UNQUOTED", strings.Trim(version, `"`)).Replace(test.headers[i])
+				test.headers[i] = strings.NewReplacer(
+					"VERSION", version,
+					"CHANGED", strings.TrimSuffix(version, `"`),
+					"UNQUOTED", strings.Trim(version, `"`),
+				).Replace(test.headers[i])
 			}
+
 			answer, got := call(t, test.method, url+test.path, test.body, test.headers...)
-			if answer.StatusCode != test.status || !strings.Contains(got, test.want) || test.status == 200 && test.want == "" && got != "" {
-				t.Errorf("%s %s: %d, %.200q, want %d, %q", test.method, test.path, answer.StatusCode, got, test.status, test.want)
+			if answer.StatusCode != test.status || !strings.Contains(got, test.want) ||
+				test.status == 200 && test.want == "" && got != "" {
+				t.Errorf("%s %s: %d, %.200q, want %d, %q",
+					test.method, test.path, answer.StatusCode, got, test.status, test.want)
 			}
+
 			if v := answer.Header.Get("ETag"); v != "" {
 				version = v
 			}
@@ -158,6 +173,7 @@ func TestRequests(t *testing.T) {
 func TestOriginPolicy(t *testing.T) {
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	url := serve(t, c.Node(0).DB(), web.Options{Origins: []string{"https://App.example:443/"}}) + "/kv/k"
+
 	for _, test := range []struct {
 		name, method string
 		headers      []string
@@ -170,15 +186,19 @@ func TestOriginPolicy(t *testing.T) {
 		{"a page with a name for 127.0.0.1", "GET", []string{"Host", "evil.example"}, 403, false},
 		{"a page that is named writes", "PUT", []string{"Origin", "https://app.example"}, 204, true},
 		{"it reads", "GET", []string{"Origin", "https://app.example"}, 200, true},
-		{"its browser asks first", "OPTIONS", []string{"Origin", "https://app.example", "Access-Control-Request-Method", "PUT"}, 204, true},
+		{"its browser asks first", "OPTIONS",
+			[]string{"Origin", "https://app.example", "Access-Control-Request-Method", "PUT"}, 204, true},
 		{"through a proxy", "GET", []string{"Host", "app.Example"}, 200, false},
-		{"another page's browser asks first", "OPTIONS", []string{"Origin", "https://evil.example", "Access-Control-Request-Method", "PUT"}, 204, false},
+		{"another page's browser asks first", "OPTIONS",
+			[]string{"Origin", "https://evil.example", "Access-Control-Request-Method", "PUT"}, 204, false},
 	} {
-		answer, _ := call(t, test.method, url, "", append(test.headers, "Access-Control-Request-Headers", "traceparent,x-other")...)
+		answer, _ := call(t, test.method, url, "",
+			append(test.headers, "Access-Control-Request-Headers", "traceparent,x-other")...)
 		if asked := answer.Header.Get("Access-Control-Allow-Headers") == "traceparent,x-other"; asked != test.readable {
 			t.Errorf("%s: other headers are allowed: %v", test.name, asked)
 		}
-		if readable := answer.Header.Get("Access-Control-Allow-Origin") != ""; answer.StatusCode != test.status || readable != test.readable {
+		if readable := answer.Header.Get("Access-Control-Allow-Origin") != ""; answer.StatusCode != test.status ||
+			readable != test.readable {
 			t.Errorf("%s: %d, readable: %v", test.name, answer.StatusCode, readable)
 		}
 	}
@@ -190,6 +210,7 @@ func TestLease(t *testing.T) {
 	url := serve(t, c.Node(0).DB(), web.Options{})
 	_, granted := call(t, "POST", url+"/lease?ttl=1m", "")
 	id, _, _ := strings.Cut(strings.TrimPrefix(granted, `{"lease":`), ",")
+
 	for _, step := range []struct {
 		method, path string
 		status       int
@@ -202,7 +223,8 @@ func TestLease(t *testing.T) {
 		{"GET", "/kv/k", 404, ""},
 		{"DELETE", "/lease/" + id, 204, ""},
 	} {
-		if answer, got := call(t, step.method, url+step.path, ""); answer.StatusCode != step.status || !strings.Contains(got, step.want) {
+		if answer, got := call(t, step.method, url+step.path, ""); answer.StatusCode != step.status ||
+			!strings.Contains(got, step.want) {
 			t.Errorf("%s %s: unexpected response %d %q", step.method, step.path, answer.StatusCode, got)
 		}
 	}
@@ -220,6 +242,7 @@ func events(t *testing.T, url, last string) func() event {
 	answer, err := send(t, r)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = answer.Body.Close() })
+
 	lines := bufio.NewScanner(answer.Body)
 	return func() (e event) {
 		for lines.Scan() {
@@ -247,17 +270,20 @@ func TestWatch(t *testing.T) {
 	db := c.Node(0).DB()
 	url := serve(t, db, web.Options{}) + "/watch?prefix=k"
 	clustertest.MustPut(t, db, "k0", "before")
+
 	next := events(t, url, "")
 	first := next()
 	if first.id == "" || first.data != "" {
 		t.Errorf("the first event is %+v, want an id and no data", first)
 	}
+
 	clustertest.MustPut(t, db, "other", "")
 	clustertest.MustPut(t, db, "k1", "line 1\nline 2")
 	one := next()
 	if !strings.Contains(one.data, `"changes":[{"key":"k1","value":"line 1\nline 2"}]`) || one.name != "" {
 		t.Errorf("a change is %+v, want an unnamed event with k1", one)
 	}
+
 	for _, last := range []string{first.id, ""} {
 		where := url
 		if last == "" {
@@ -269,24 +295,29 @@ func TestWatch(t *testing.T) {
 			t.Errorf("after %q comes %+v, want %+v", last, again, one)
 		}
 	}
+
 	with := events(t, url+"&state", "")
 	if reset := with(); reset.name != "reset" {
 		t.Errorf("got %+v before the initial snapshot, want a reset", reset)
 	}
-	if copied := with(); !strings.Contains(copied.data, "k0") || !strings.Contains(copied.data, "k1") || copied.id != "" {
+	if copied := with(); !strings.Contains(copied.data, "k0") || !strings.Contains(copied.data, "k1") ||
+		copied.id != "" {
 		t.Errorf("got initial snapshot %+v, want k0 and k1 without an id", copied)
 	}
+
 	clusterID, position, _ := strings.Cut(first.id, ":")
 	lost := events(t, url, strings.Repeat("1", len(clusterID))+":"+position)
 	if reset, copied := lost(), lost(); reset.name != "reset" || !strings.Contains(copied.data, "k0") {
-		t.Errorf("after the cursor of another cluster: got %+v, %+v, want a reset and an initial snapshot", reset, copied)
+		t.Errorf("after the cursor of another cluster: got %+v, %+v, want a reset and an initial snapshot",
+			reset, copied)
 	}
 }
 
 // The handler works under a path prefix, and behind middleware that wraps the ResponseWriter. If
 // the wrapper hides Flush, a watch reports that.
 func TestBehindOtherHandlers(t *testing.T) {
-	handler := http.StripPrefix("/api", web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{}))
+	handler := http.StripPrefix("/api",
+		web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{}))
 	mux := http.NewServeMux()
 	mux.Handle("/api/", handler)
 	mux.HandleFunc("/hidden/", func(w http.ResponseWriter, r *http.Request) {
@@ -295,9 +326,11 @@ func TestBehindOtherHandlers(t *testing.T) {
 	mux.HandleFunc("/wrapped/", func(w http.ResponseWriter, r *http.Request) {
 		http.StripPrefix("/wrapped", handler).ServeHTTP(wrapped{struct{ http.ResponseWriter }{w}, w}, r)
 	})
+
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	defer server.CloseClientConnections()
+
 	for _, test := range []struct {
 		method, path string
 		status       int
@@ -308,10 +341,12 @@ func TestBehindOtherHandlers(t *testing.T) {
 		{"GET", "/hidden/api/kv", 200, `{"key":"a//b c","value":"v"}` + "\n"},
 		{"GET", "/hidden/api/watch", 500, "Unwrap"},
 	} {
-		if answer, got := call(t, test.method, server.URL+test.path, "v"); answer.StatusCode != test.status || !strings.Contains(got, test.want) {
+		if answer, got := call(t, test.method, server.URL+test.path, "v"); answer.StatusCode != test.status ||
+			!strings.Contains(got, test.want) {
 			t.Errorf("%s %s: unexpected response %d %q", test.method, test.path, answer.StatusCode, got)
 		}
 	}
+
 	if first := events(t, server.URL+"/wrapped/api/watch", "")(); first.id == "" {
 		t.Errorf("the first event is %+v, want an id", first)
 	}
@@ -326,14 +361,18 @@ type wrapped struct {
 func (w wrapped) Unwrap() http.ResponseWriter { return w.inner }
 
 // secured returns a client of a handler that is served over TLS, on the network of a cluster in a bubble.
-func secured(t *testing.T, c *clustertest.Cluster, handler http.Handler, http2 bool, timeout time.Duration) *http.Client {
+func secured(
+	t *testing.T, c *clustertest.Cluster, handler http.Handler, http2 bool, timeout time.Duration,
+) *http.Client {
 	t.Helper()
+
 	server := httptest.NewUnstartedServer(handler)
 	_ = server.Listener.Close() // a bubble needs an in-memory listener
 	address, err := multiaddr.NewMultiaddr("/ip4/10.0.0.9/tcp/443")
 	require.NoError(t, err)
 	server.Listener, err = c.Net.Host("server").Listen(t.Context(), address)
 	require.NoError(t, err)
+
 	server.EnableHTTP2, server.Config.WriteTimeout = http2, timeout
 	server.StartTLS()
 	t.Cleanup(func() { server.CloseClientConnections(); server.Close() })
@@ -355,13 +394,17 @@ func TestServerWithWriteTimeout(t *testing.T) {
 				time.Sleep(2 * timeout)
 				return db, nil
 			}}), version == 2, timeout)
-			r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "https://example.com/kv/k", strings.NewReader("v"))
+
+			r, err := http.NewRequestWithContext(t.Context(), http.MethodPut,
+				"https://example.com/kv/k", strings.NewReader("v"))
 			require.NoError(t, err)
 			answer, err := client.Do(r)
 			require.NoError(t, err)
 			_ = answer.Body.Close()
+
 			if answer.StatusCode != http.StatusNoContent || answer.ProtoMajor != version {
-				t.Errorf("HTTP/%d: got %s %s, want the same protocol and status 204", version, answer.Proto, answer.Status)
+				t.Errorf("HTTP/%d: got %s %s, want the same protocol and status 204",
+					version, answer.Proto, answer.Status)
 			}
 		})
 	}
@@ -374,7 +417,9 @@ func TestIdleWatchOverHTTP2(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		follower := c.Follower()
 		db := c.Node(follower).DB()
-		client := secured(t, c, web.Handler(db, web.Options{DB: func(*http.Request) (*skiff.DB, error) { return db, nil }}), true, 0)
+		client := secured(t, c, web.Handler(db, web.Options{
+			DB: func(*http.Request) (*skiff.DB, error) { return db, nil },
+		}), true, 0)
 
 		c.Isolate(follower) // so there is no event yet
 		r, err := http.NewRequestWithContext(clustertest.Context(t), http.MethodGet, "https://example.com/watch", nil)
@@ -382,8 +427,10 @@ func TestIdleWatchOverHTTP2(t *testing.T) {
 		answer, err := client.Do(r)
 		require.NoError(t, err)
 		defer answer.Body.Close()
+
 		time.Sleep(time.Minute)
 		c.Net.Heal()
+
 		lines := bufio.NewScanner(answer.Body)
 		for lines.Scan() && !strings.HasPrefix(lines.Text(), "id: ") {
 		}
@@ -397,13 +444,17 @@ func TestIdleWatchOverHTTP2(t *testing.T) {
 // budget is.
 func TestBodies(t *testing.T) {
 	const memory = 128 << 10
-	handler := web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{Memory: memory, Timeout: time.Second})
+	handler := web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(),
+		web.Options{Memory: memory, Timeout: time.Second})
+
 	for _, test := range []struct {
 		name   string
 		body   func() io.Reader
 		status int
 	}{
-		{"breaks off", func() io.Reader { return io.MultiReader(strings.NewReader("1"), iotest.ErrReader(io.ErrUnexpectedEOF)) }, 400},
+		{"breaks off", func() io.Reader {
+			return io.MultiReader(strings.NewReader("1"), iotest.ErrReader(io.ErrUnexpectedEOF))
+		}, 400},
 		{"too large", func() io.Reader { return strings.NewReader(strings.Repeat("1", memory/4+1)) }, 413},
 		{"as large as may be", func() io.Reader { return strings.NewReader(strings.Repeat("1", memory/4)) }, 204},
 	} {
@@ -425,6 +476,7 @@ func TestHalfSentBodies(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		handler := web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{})
+
 		put := func(body io.Reader, length int64) int {
 			r := httptest.NewRequestWithContext(t.Context(), "PUT", "http://localhost/kv/k", body)
 			r.ContentLength = length
@@ -432,6 +484,7 @@ func TestHalfSentBodies(t *testing.T) {
 			handler.ServeHTTP(answer, r)
 			return answer.Code
 		}
+
 		for _, test := range []struct {
 			sent   int
 			length int64
@@ -444,9 +497,12 @@ func TestHalfSentBodies(t *testing.T) {
 				go func() { _, _ = client.Write(make([]byte, test.sent)) }()
 			}
 			synctest.Wait()
+
 			if status := put(strings.NewReader(strings.Repeat("x", 1<<20)), 1<<20); status != 204 {
-				t.Errorf("while 300 others have sent %d of %d bytes: got %d, want status 204", test.sent, test.length, status)
+				t.Errorf("while 300 others have sent %d of %d bytes: got %d, want status 204",
+					test.sent, test.length, status)
 			}
+
 			for _, client := range clients {
 				_ = client.Close()
 			}
@@ -460,6 +516,7 @@ func TestOptionsAtTheirMaximum(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	url := serve(t, c.Node(0).DB(), web.Options{Timeout: math.MaxInt64, Memory: math.MaxInt64, MaxStreams: math.MaxInt})
+
 	value := strings.Repeat("v", 1<<20)
 	call(t, http.MethodPut, url+"/kv/k", value)
 	if response, body := call(t, http.MethodGet, url+"/kv/k", ""); body != value {

@@ -19,11 +19,13 @@ func (q *request) transact(w http.ResponseWriter) error {
 	if len(q.Header.Values("If-Match"))+len(q.Header.Values("If-None-Match")) > 0 {
 		return badRequest(errors.New(`If-Match and If-None-Match name no key here: add an "if" line to the body`))
 	}
+
 	body, release, err := q.body(w)
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	t := records.Transaction{Conditional: true}
 	lineNumber := 0
 	for line := range bytes.Lines(bytes.TrimPrefix(body, []byte("\ufeff"))) {
@@ -39,12 +41,14 @@ func (q *request) transact(w http.ResponseWriter) error {
 	if len(t.Conditions) == 0 && t.Batch.Len() == 0 {
 		return badRequest(errors.New("the body has no operations"))
 	}
+
 	ctx, cancel := q.writeContext()
 	defer cancel()
 	version, err := q.db.WriteIf(ctx, &t.Batch, t.Conditions...)
 	if err != nil {
 		return err
 	}
+
 	writeJSON(w, http.StatusOK, writeResult{Applied: true, Version: version})
 	return nil
 }
@@ -54,17 +58,20 @@ func (q *request) appendValue(w http.ResponseWriter) error {
 	if len(q.query) != 1 || !q.query.Has("prefix") {
 		return badRequest(errors.New("to store a value under a new key, pass a prefix and nothing else: /kv?prefix=P"))
 	}
+
 	value, release, err := q.body(w)
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	ctx, cancel := q.writeContext()
 	defer cancel()
 	key, err := q.db.Append(ctx, []byte(q.query.Get("prefix")), value)
 	if err != nil {
 		return err
 	}
+
 	writeJSON(w, http.StatusCreated, json.RawMessage(records.AppendJSON(nil, records.Record{Key: key, KeyOnly: true})))
 	return nil
 }
@@ -80,6 +87,7 @@ type writeResult struct {
 func (q *request) outcome(w http.ResponseWriter) error {
 	ctx, cancel := q.readContext()
 	defer cancel()
+
 	version, err := q.db.Resolve(ctx, skiff.Token(q.pathParam))
 	switch {
 	case err == nil:
