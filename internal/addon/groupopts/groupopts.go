@@ -25,6 +25,7 @@ func Check(addr string, o skiff.Options) (string, skiff.Options, error) {
 	if err == nil && o.MovedFrom != "" {
 		o.MovedFrom, err = canonical(o.MovedFrom)
 	}
+
 	o.Listen, o.Tags = slices.Clone(o.Listen), maps.Clone(o.Tags)
 	for _, list := range []*[]string{&o.Peers, &o.Join} {
 		*list = slices.Clone(*list)
@@ -41,6 +42,7 @@ func canonical(text string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	machine, group := address.SplitGroup(c)
 	switch {
 	case group != "":
@@ -63,7 +65,8 @@ func CheckDir(dir string) error {
 		return nil
 	}
 	if err == nil {
-		err = fmt.Errorf("%s %w, %s; name a directory for the folders of all groups", dir, ErrOneNode, address.Short(id.Address))
+		err = fmt.Errorf("%s %w, %s; name a directory for the folders of all groups",
+			dir, ErrOneNode, address.Short(id.Address))
 	}
 	return err
 }
@@ -71,8 +74,12 @@ func CheckDir(dir string) error {
 // Network returns the options of the port that the nodes share.
 func Network(o skiff.Options) skiff.NetworkOptions {
 	return skiff.NetworkOptions{
-		Listen: o.Listen, TLS: o.TLS, Transport: o.Transport, Logger: o.Logger,
-		MaxClients: o.MaxClients, ClientMemory: o.ClientMemory,
+		Listen:       o.Listen,
+		TLS:          o.TLS,
+		Transport:    o.Transport,
+		Logger:       o.Logger,
+		MaxClients:   o.MaxClients,
+		ClientMemory: o.ClientMemory,
 	}
 }
 
@@ -84,6 +91,7 @@ func Group(o skiff.Options, network *skiff.Network, group string) skiff.Options 
 		}
 		return all
 	}
+
 	o.Network = network
 	// The shared Network has these options, so they must be empty for a node that uses it.
 	o.Listen = nil
