@@ -24,9 +24,11 @@ var (
 func NormalizeOrigin(origin string) (string, error) {
 	origin = strings.ToLower(origin)
 	u, _ := url.Parse(origin)
-	if u == nil || u.Host == "" || defaultPort[u.Scheme] == "" { // not an origin, or an app's origin, which can have any form
+	// not an origin, or an app's origin, which can have any form
+	if u == nil || u.Host == "" || defaultPort[u.Scheme] == "" {
 		return origin, nil
 	}
+
 	host := u.Hostname()
 	if ip, err := netip.ParseAddr(host); err == nil && ip.Is6() {
 		host = "[" + ip.String() + "]"
@@ -37,6 +39,7 @@ func NormalizeOrigin(origin string) (string, error) {
 	if port := u.Port(); port != "" && port != defaultPort[u.Scheme] {
 		host += ":" + port
 	}
+
 	u.Host = host
 	u.Path = strings.TrimSuffix(u.Path, "/")
 	return u.String(), nil
@@ -47,17 +50,21 @@ func NormalizeOrigin(origin string) (string, error) {
 func AllowOrigin(w http.ResponseWriter, r *http.Request, origins []string) {
 	w.Header().Add("Vary", "Origin")
 	w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
+
 	origin := r.Header.Get("Origin")
 	if !slices.Contains(origins, origin) {
 		return
 	}
+
 	w.Header().Set("Cross-Origin-Resource-Policy", "cross-origin")
 	w.Header().Set("Access-Control-Allow-Origin", origin)
 	w.Header().Set("Access-Control-Allow-Credentials", "true")
 	w.Header().Set("Access-Control-Expose-Headers", "ETag, Retry-After")
 	w.Header().Set("Access-Control-Allow-Methods", "GET, HEAD, PUT, POST, DELETE")
+
 	// Allow all requested headers. A library can add headers such as traceparent, and the browser
 	// refuses the whole request unless they are allowed.
 	asked := strings.Join(r.Header.Values("Access-Control-Request-Headers"), ", ")
-	w.Header().Set("Access-Control-Allow-Headers", cmp.Or(asked, "Authorization, Content-Type, If-Match, If-None-Match, Last-Event-ID"))
+	w.Header().Set("Access-Control-Allow-Headers",
+		cmp.Or(asked, "Authorization, Content-Type, If-Match, If-None-Match, Last-Event-ID"))
 }
