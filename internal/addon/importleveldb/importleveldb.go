@@ -68,12 +68,14 @@ func Load(ctx context.Context, db *skiff.DB, dir string, o Options) (Progress, e
 	if err != nil {
 		return Progress{}, err
 	}
+
 	if o.Name == "" {
 		o.Name = path
 	}
 	if o.Progress == nil {
 		o.Progress = func(Progress) {}
 	}
+
 	p, err := load(ctx, db, path, o)
 	if err != nil {
 		return p, fmt.Errorf("load %s: %w", path, err)
@@ -88,8 +90,10 @@ func load(ctx context.Context, db *skiff.DB, dir string, o Options) (p Progress,
 		return p, err
 	}
 	defer source.close()
+
 	record := newRecord(db, o, source.files.fingerprint) // the load's state in the cluster
 	l := &loader{source: source, record: record, progress: o.Progress}
+
 	setupCtx, cancel := record.withTimeout(ctx)
 	defer cancel()
 	if l.limits, err = db.Cluster().Limits(setupCtx); err != nil {
@@ -98,6 +102,7 @@ func load(ctx context.Context, db *skiff.DB, dir string, o Options) (p Progress,
 	if l.written, err = record.begin(setupCtx); err != nil { // resumes from the checkpoint, if any
 		return p, err
 	}
+
 	err = l.copyAll(ctx)
 	if err == nil {
 		err = source.checkUnchanged()

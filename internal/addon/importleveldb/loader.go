@@ -76,6 +76,7 @@ func (l *loader) copyAll(ctx context.Context) error {
 			<-b.done // ignore b.err; the first error is already being returned
 		}
 	}()
+
 	l.reportProgress()
 	it := l.source.db.NewIterator(nil, nil)
 	defer it.Release()
@@ -86,6 +87,7 @@ func (l *loader) copyAll(ctx context.Context) error {
 			more = it.Next()
 		}
 	}
+
 	next := newBatch()
 	for ; more; more = it.Next() {
 		size := len(it.Key()) + len(it.Value()) + pairOverhead
@@ -103,6 +105,7 @@ func (l *loader) copyAll(ctx context.Context) error {
 	if err := it.Error(); err != nil {
 		return l.source.explain(err)
 	}
+
 	if next.Len() > 0 {
 		if err := l.startWrite(ctx, next); err != nil {
 			return err
@@ -136,9 +139,11 @@ func (l *loader) checkSize(key, value []byte, size int) error {
 	} {
 		if limit.size > limit.limit {
 			exceeded = append(exceeded,
-				fmt.Sprintf("%s has %d bytes, and the cluster's limit is %d (%s)", limit.what, limit.size, limit.limit, limit.name))
+				fmt.Sprintf("%s has %d bytes, and the cluster's limit is %d (%s)",
+					limit.what, limit.size, limit.limit, limit.name))
 		}
 	}
+
 	if exceeded == nil {
 		return nil
 	}
@@ -152,6 +157,7 @@ func (l *loader) startWrite(ctx context.Context, b *batch) error {
 			return err
 		}
 	}
+
 	written := l.written // the progress before all pending batches; becomes the checkpoint
 	go func() {
 		defer close(b.done)
@@ -171,6 +177,7 @@ func (l *loader) awaitOldest() error {
 	if b.err != nil {
 		return fmt.Errorf("write up to key %.100q: %w", b.last, b.err)
 	}
+
 	l.written.Keys += int64(b.Len())
 	l.written.Bytes += b.bytes
 	l.written.after = b.last

@@ -52,9 +52,12 @@ type position struct {
 
 func newRecord(db *skiff.DB, o Options, fingerprint string) *record {
 	return &record{
-		db:      db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum),
-		timeout: o.Timeout, name: o.Name, fingerprint: fingerprint,
-		runKey: []byte("run/" + o.Name), checkpointKey: []byte("place/" + o.Name),
+		db:            db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum),
+		timeout:       o.Timeout,
+		name:          o.Name,
+		fingerprint:   fingerprint,
+		runKey:        []byte("run/" + o.Name),
+		checkpointKey: []byte("place/" + o.Name),
 	}
 }
 
@@ -82,6 +85,7 @@ func (r *record) begin(ctx context.Context) (position, error) {
 		if err != nil {
 			return position{}, err
 		}
+
 		written, err := r.readCheckpoint(ctx)
 		written.Changed = changed
 		return written, err
@@ -109,6 +113,7 @@ func (r *record) takeOver(ctx context.Context, last run, version uint64) error {
 	if err != nil {
 		return err
 	}
+
 	metadata := new(leveldb.Batch)
 	metadata.Put(r.runKey, encoded)
 	if last.Files != r.fingerprint {
@@ -124,10 +129,12 @@ func (r *record) readCheckpoint(ctx context.Context) (written position, err erro
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return written, nil
 	}
+
 	var saved checkpoint
 	if err == nil {
 		err = json.Unmarshal(stored, &saved)
 	}
+
 	written.Resumed = true
 	written.Keys = saved.Keys
 	written.Bytes = saved.Bytes
@@ -149,6 +156,7 @@ func (r *record) writeBatch(ctx context.Context, b *batch, written position, max
 			metadata.Put(r.checkpointKey, encoded)
 		}
 	}
+
 	_, err := r.write(ctx, &b.Batch, metadata, r.version)
 	if errors.Is(err, skiff.ErrConflict) {
 		err = fmt.Errorf("another load with the name %q has started: %w", r.name, err)
@@ -164,9 +172,11 @@ func (r *record) remove(ctx context.Context) error {
 	metadata := new(leveldb.Batch)
 	metadata.Delete(r.runKey)
 	metadata.Delete(r.checkpointKey)
+
 	_, err := r.write(ctx, nil /* data */, metadata, r.version)
 	if errors.Is(err, skiff.ErrConflict) {
-		if _, _, readErr := r.metadata().GetVersioned(ctx, r.runKey); errors.Is(readErr, leveldb.ErrNotFound) { // deleted by an earlier attempt
+		// deleted by an earlier attempt
+		if _, _, readErr := r.metadata().GetVersioned(ctx, r.runKey); errors.Is(readErr, leveldb.ErrNotFound) {
 			return nil
 		}
 	}
