@@ -65,6 +65,7 @@ func (e Encoder) AppendJSON(dst []byte, r Record) []byte {
 // encoded in base64, and the name gets the suffix _b64.
 func (e Encoder) AppendField(dst []byte, name string, content []byte) []byte {
 	dst = append(append(dst, '"'), name...)
+
 	// A large value is encoded in chunks, so that Spill can flush the buffer in between.
 	appendChunk, chunkEnd := appendText, textChunkEnd
 	if utf8.Valid(content) {
@@ -74,6 +75,7 @@ func (e Encoder) AppendField(dst []byte, name string, content []byte) []byte {
 		appendChunk = base64.StdEncoding.AppendEncode
 		chunkEnd = func([]byte) int { return chunkSize }
 	}
+
 	for len(content) > chunkSize {
 		n := chunkEnd(content)
 		dst = e.spill(appendChunk(dst, content[:n]))
@@ -124,10 +126,12 @@ func DecodeFields(line []byte) (Fields, error) {
 	if !utf8.Valid(line) {
 		return nil, errors.New("not valid UTF-8: use key_b64 and value_b64")
 	}
+
 	d := json.NewDecoder(bytes.NewReader(line))
 	if start, err := d.Token(); err != nil || start != json.Delim('{') {
 		return nil, errors.New("not a JSON object")
 	}
+
 	fields := Fields{}
 	for d.More() {
 		if len(fields) == maxFields {
@@ -137,6 +141,7 @@ func DecodeFields(line []byte) (Fields, error) {
 			return nil, err
 		}
 	}
+
 	if _, err := d.Token(); err != nil {
 		return nil, fmt.Errorf("not a JSON object: %w", invalidJSON(err))
 	}
@@ -159,6 +164,7 @@ func (f Fields) decodeNext(d *json.Decoder) error {
 	if _, twice := f[name]; twice {
 		return fmt.Errorf("%.100q listed twice", name)
 	}
+
 	var raw json.RawMessage
 	if err := d.Decode(&raw); err != nil {
 		return fmt.Errorf("%.100q: %w", name, invalidJSON(err))
@@ -190,6 +196,7 @@ func hasLoneSurrogate(raw []byte) bool {
 		}
 		return rune(n)
 	}
+
 	for i := 0; i < len(raw); i++ {
 		if raw[i] != '\\' {
 			continue
@@ -232,6 +239,7 @@ func (f Fields) Value() ([]byte, error) {
 	case raw[0] == 'n': // jq writes null for a missing field, so storing it would hide a mistake
 		return nil, errors.New(`"value" is null: write "" for an empty value, or "null" for the JSON text`)
 	}
+
 	delete(f, "value")
 	var compact bytes.Buffer
 	err := json.Compact(&compact, raw)
@@ -255,6 +263,7 @@ func (f Fields) Take(name string) ([]byte, error) {
 	case !hasBase64:
 		return nil, fmt.Errorf("no %q", name)
 	}
+
 	content, err := base64.StdEncoding.Strict().DecodeString(encoded)
 	if err != nil {
 		return nil, fmt.Errorf("%q: %w", name+"_b64", err)

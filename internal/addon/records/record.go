@@ -23,6 +23,7 @@ func AppendCommit(dst []byte, c skiff.Commit) []byte { return Encoder{}.AppendCo
 // AppendCommit appends the JSON format of a commit, which the help of "skiff watch" describes.
 func (e Encoder) AppendCommit(dst []byte, c skiff.Commit) []byte {
 	dst = strconv.AppendUint(append(dst, `{"version":`...), c.Version, 10)
+
 	if c.Cursor != "" {
 		dst = strconv.AppendQuote(append(dst, `,"cursor":`...), string(c.Cursor))
 	}
@@ -31,6 +32,7 @@ func (e Encoder) AppendCommit(dst []byte, c skiff.Commit) []byte {
 		dst = c.Time.UTC().AppendFormat(dst, time.RFC3339Nano)
 		dst = append(dst, '"')
 	}
+
 	if c.Copy {
 		dst = append(dst, `,"copy":true`...)
 	}
@@ -44,6 +46,7 @@ func (e Encoder) AppendCommit(dst []byte, c skiff.Commit) []byte {
 	if c.Stale {
 		dst = append(dst, `,"stale":true`...)
 	}
+
 	dst = append(dst, `,"changes":[`...)
 	for i, ch := range c.Changes {
 		dst = e.spill(dst)
