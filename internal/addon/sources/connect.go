@@ -16,7 +16,8 @@ import (
 // tries again. This gives early feedback to an operator who checks the status of a job that was
 // just set up.
 func Connect(
-	ctx context.Context, list []string, dial func(ctx context.Context, nodes []string) (*skiff.DB, error), onTimeout func(error),
+	ctx context.Context, list []string,
+	dial func(ctx context.Context, nodes []string) (*skiff.DB, error), onTimeout func(error),
 ) (*skiff.DB, error) {
 	db, inTime, err := connect(ctx, 5*time.Second, list, dial)
 	if err != nil && !inTime && ctx.Err() == nil {
