@@ -22,7 +22,11 @@ type Pool struct {
 
 // NewPool returns a pool with the capacity total, of which one client may hold at most share.
 func NewPool(total, share int64) *Pool {
-	return &Pool{total: total, perClient: min(share, total), semaphores: []*semaphore.Weighted{semaphore.NewWeighted(total)}}
+	return &Pool{
+		total:      total,
+		perClient:  min(share, total),
+		semaphores: []*semaphore.Weighted{semaphore.NewWeighted(total)},
+	}
 }
 
 // Half returns a child pool for one of several groups of clients. The child draws from p, and is
@@ -44,7 +48,10 @@ type Share struct {
 
 // NewShare returns the quota for a new client.
 func (p *Pool) NewShare() *Share {
-	return &Share{pool: p, semaphores: append([]*semaphore.Weighted{semaphore.NewWeighted(p.perClient)}, p.semaphores...)}
+	return &Share{
+		pool:       p,
+		semaphores: append([]*semaphore.Weighted{semaphore.NewWeighted(p.perClient)}, p.semaphores...),
+	}
 }
 
 // Acquire acquires n units, and blocks until they are free or ctx is done. A request for more than
