@@ -136,6 +136,7 @@ func (w *Window) Quantiles(qs ...float64) []time.Duration {
 			total += n
 		}
 	}
+
 	out := make([]time.Duration, len(qs))
 	seen := uint64(0) // durations in the buckets so far
 	next := 0         // index in qs of the next quantile to find

@@ -35,6 +35,7 @@ func (h *History) Leader(known bool) {
 	if known == h.hasLeader {
 		return
 	}
+
 	now := time.Now()
 	h.hasLeader = known
 	if known {
@@ -69,10 +70,12 @@ type Times struct {
 func (h *History) Of(took time.Duration, index uint64, mayBeLogged bool) Times {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	now := time.Now()
 	request := span{now.Add(-took), now}
 	t := Times{Leader: took - h.withLeader(request)}
 	rest := took - t.Leader
+
 	if b, found := h.batchOf(index); found {
 		t.Apply = min(b.applied.overlap(request), rest)
 		rest -= t.Apply
@@ -82,6 +85,7 @@ func (h *History) Of(took time.Duration, index uint64, mayBeLogged bool) Times {
 			return t
 		}
 	}
+
 	if mayBeLogged {
 		t.Commit = rest
 	} else {
