@@ -29,6 +29,7 @@ func (d *demand) advance(now time.Time) {
 	if age < periodLength {
 		return
 	}
+
 	d.previous = d.current
 	d.current = period{peak: d.pending}
 	if age >= 2*periodLength { // nothing has happened for a whole period
@@ -61,7 +62,8 @@ func (d *demand) excess() int { return max(d.current.peak-d.previous.peak, 0) + 
 // So timeout returns 0 while few callers give up: less than one byte for every eight that were sent,
 // or are in flight. Serving their requests in vain then costs at most an eighth of the capacity.
 func (d *demand) timeout(inFlight int) time.Duration {
-	if 8*(d.current.gaveUpBytes+d.previous.gaveUpBytes) < max(d.current.sentBytes+d.previous.sentBytes, int64(inFlight)) {
+	if 8*(d.current.gaveUpBytes+d.previous.gaveUpBytes) <
+		max(d.current.sentBytes+d.previous.sentBytes, int64(inFlight)) {
 		return 0
 	}
 	return max(d.current.timeout, d.previous.timeout)

@@ -77,16 +77,19 @@ func (l *Lane) Begin(ctx context.Context, size, slots int) (end func(), err erro
 	if l.foregroundIdle() {
 		return func() {}, nil
 	}
+
 	taken := int64(min(slots, l.config.Slots))
 	arrived := time.Now()
 	if err := l.acquireSlots(ctx, size, taken); err != nil {
 		return nil, err
 	}
+
 	release := sync.OnceFunc(func() { l.slots.Release(taken) })
 	if l.foregroundIdle() { // throttling has stopped, so let the other waiters start too
 		release()
 		return func() {}, nil
 	}
+
 	waitedTooLong := l.config.MaxWait > 0 && time.Since(arrived) >= l.config.MaxWait
 	begun := time.Since(l.start)
 	holdTimer := time.AfterFunc(time.Duration(max(slots, l.config.Slots))*l.config.MaxHold, release)
@@ -94,6 +97,7 @@ func (l *Lane) Begin(ctx context.Context, size, slots int) (end func(), err erro
 		if !holdTimer.Stop() { // MaxHold has already released the slots
 			return
 		}
+
 		pause := time.Duration(l.config.Pause) * (time.Since(l.start) - begun)
 		noForegroundSince := time.Duration(l.lastForeground.Load()) < begun
 		if waitedTooLong || noForegroundSince {

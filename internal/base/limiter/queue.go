@@ -119,10 +119,12 @@ func (q *Queue[T]) Next() *Request[T] {
 	if q.oldest == nil || timeout == 0 || q.Unlimited {
 		return q.oldest
 	}
+
 	age := func(r *Request[T]) time.Duration { return q.now.Sub(r.QueuedAt) }
 	if age(q.oldest) > timeout*3/2 {
 		return q.oldest
 	}
+
 	// A write passes two windows, at its writer and at the leader, and each may overshoot its target
 	// twofold. A quarter of the timeout is the margin for callers whose timeout varies.
 	maxAge := timeout*3/4 - 4*q.window.target()
@@ -160,16 +162,20 @@ func (q *Queue[T]) Done(t Ticket, ok bool) {
 	if q.SyncTime != nil {
 		q.window.syncTime = q.SyncTime()
 	}
+
 	now := time.Now()
 	q.review(now)
+
 	took := max(now.Sub(t.sentAt), 1)
 	q.demand.add(-t.requests)
 	if ok {
 		q.demand.current.succeeded += t.requests
 	}
 	q.window.done(t, took, ok)
+
 	switch {
-	case q.window.needsLimit(t, took, sched.Extend(0), ok) && !q.Unlimited && (q.Sole || q.demand.excess() >= minExcess):
+	case q.window.needsLimit(t, took, sched.Extend(0), ok) && !q.Unlimited &&
+		(q.Sole || q.demand.excess() >= minExcess):
 		q.window.start(t, took)
 		q.neededAt = now
 	case q.window.limit > 0 && ok:
@@ -215,8 +221,13 @@ func (q *Queue[T]) Bound() *Bound {
 	if q.oldest == nil || q.now.Sub(q.oldest.QueuedAt) < timeout/4 { // the backlog is gone, as after a stall
 		return nil
 	}
+
 	inTime := scale(succeeded, timeout, periodLength+q.now.Sub(d.began))
-	return &Bound{Requests: max(inTime, MinBound), Timeout: timeout * 3 / 2 /* as in Next */, Expires: q.now.Add(periodLength)}
+	return &Bound{
+		Requests: max(inTime, MinBound),
+		Timeout:  timeout * 3 / 2, /* as in Next */
+		Expires:  q.now.Add(periodLength),
+	}
 }
 
 // review lifts a limit that is no longer needed.
@@ -224,9 +235,11 @@ func (q *Queue[T]) review(now time.Time) {
 	if now.Before(q.now) { // the caller of Push may have waited for a lock
 		now = q.now
 	}
+
 	q.demand.advance(now)
 	q.now = now
 	q.window.ceiling = q.ceiling()
+
 	switch {
 	case q.window.limit == 0:
 	case q.Room() == 0 && (q.Sole || q.demand.excess() > 0):

@@ -277,7 +277,8 @@ func randomOperation(random *rand.Rand, interrupt <-chan struct{}) operation {
 		bytes:   random.IntN(64 * kib),
 		timeout: []time.Duration{0, 300 * ms, time.Second, 24 * time.Hour}[random.IntN(4)],
 		takes:   time.Duration(random.IntN(1<<random.IntN(9))) * 10 * ms,
-		urgent:  random.IntN(20) == 0, ok: random.IntN(10) > 0,
+		urgent:  random.IntN(20) == 0,
+		ok:      random.IntN(10) > 0,
 	}
 	if random.IntN(4) == 0 {
 		o.interrupt = interrupt

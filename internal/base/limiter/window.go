@@ -100,7 +100,13 @@ func (w *window) room() int {
 }
 
 func (w *window) send(requests, bytes int) Ticket {
-	t := Ticket{requests: requests, bytes: bytes, ahead: w.inFlight, alone: w.inFlight == 0 && w.abandonedAt.IsZero(), sentAt: time.Now()}
+	t := Ticket{
+		requests: requests,
+		bytes:    bytes,
+		ahead:    w.inFlight,
+		alone:    w.inFlight == 0 && w.abandonedAt.IsZero(),
+		sentAt:   time.Now(),
+	}
 	w.inFlight += bytes
 	return t
 }
@@ -113,6 +119,7 @@ func (w *window) done(t Ticket, took time.Duration, ok bool) {
 	if ok {
 		w.measure(took, t.alone && w.inFlight == 0)
 	}
+
 	if w.limit == 0 {
 		return
 	}
