@@ -20,10 +20,12 @@ type RepeatFilter struct {
 func (f *RepeatFilter) First(key string, interval time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	now := time.Now()
 	if now.Before(f.suppressedUntil[key]) {
 		return false
 	}
+
 	if len(f.suppressedUntil) >= maxRemembered {
 		for k, until := range f.suppressedUntil {
 			if !now.Before(until) {
@@ -34,6 +36,7 @@ func (f *RepeatFilter) First(key string, interval time.Duration) bool {
 			return false
 		}
 	}
+
 	if f.suppressedUntil == nil {
 		f.suppressedUntil = map[string]time.Time{}
 	}
