@@ -33,8 +33,15 @@ type part struct {
 }
 
 var full = sample{
-	Number: 1 << 40, Signed: -1, Flag: true, Text: "text", Bytes: make([]byte, 300), Fixed: [4]byte{1, 2, 3, 4},
-	Names: []string{"a", "b"}, Parts: []part{{Key: []byte("k"), Version: 7}, {}}, Inner: part{Value: []byte("v")},
+	Number:  1 << 40,
+	Signed:  -1,
+	Flag:    true,
+	Text:    "text",
+	Bytes:   make([]byte, 300),
+	Fixed:   [4]byte{1, 2, 3, 4},
+	Names:   []string{"a", "b"},
+	Parts:   []part{{Key: []byte("k"), Version: 7}, {}},
+	Inner:   part{Value: []byte("v")},
 	Lengths: map[string]int64{"a": 1},
 }
 
