@@ -45,7 +45,9 @@ type call[T any] struct {
 
 // NewCoalescer returns a Coalescer for run. run is called with ctx, the owner's context, on a
 // goroutine of wg. cause returns the error for a caller whose own context is done.
-func NewCoalescer[T any](ctx context.Context, wg *Group, cause func(context.Context) error, run func(context.Context) (T, error)) *Coalescer[T] {
+func NewCoalescer[T any](
+	ctx context.Context, wg *Group, cause func(context.Context) error, run func(context.Context) (T, error),
+) *Coalescer[T] {
 	return &Coalescer[T]{ctx: ctx, wg: wg, cause: cause, run: run}
 }
 
@@ -85,12 +87,14 @@ func (s *Coalescer[T]) DoWhile(ctx context.Context, beforeWait func()) (T, error
 	wasIdle := s.running == 0
 	s.running = max(s.running, 1)
 	s.mu.Unlock()
+
 	if wasIdle && !s.wg.Go(s.work) {
 		s.work() // the owner has stopped, so the run's context is already canceled
 	}
 	if beforeWait != nil {
 		beforeWait()
 	}
+
 	select {
 	case <-c.done:
 		return c.value, c.err
@@ -135,6 +139,7 @@ func (s *Coalescer[T]) work() {
 		if c == nil {
 			return
 		}
+
 		c.value, c.err = s.run(s.ctx)
 		took = 0
 		if s.overlapping && c.err == nil {
@@ -152,6 +157,7 @@ func (s *Coalescer[T]) take(took time.Duration) (c *call[T], start time.Time) {
 	if took > 0 {
 		s.fastest = nextFastest(s.fastest, took)
 	}
+
 	// While others are in progress, a scheduled run waits for its timer. That spaces runs evenly.
 	if s.next == nil || s.next.scheduled && s.running > 1 {
 		s.running--

@@ -24,8 +24,10 @@ type keyQuota struct {
 // NewKeyedSemaphore returns a semaphore with shared+reserve slots.
 func NewKeyedSemaphore(shared, reserve, reservePerKey int) *KeyedSemaphore {
 	return &KeyedSemaphore{
-		shared: make(chan struct{}, shared), reserve: make(chan struct{}, reserve),
-		reservePerKey: reservePerKey, keys: map[string]*keyQuota{},
+		shared:        make(chan struct{}, shared),
+		reserve:       make(chan struct{}, reserve),
+		reservePerKey: reservePerKey,
+		keys:          map[string]*keyQuota{},
 	}
 }
 
@@ -33,6 +35,7 @@ func NewKeyedSemaphore(shared, reserve, reservePerKey int) *KeyedSemaphore {
 func (s *KeyedSemaphore) Do(ctx context.Context, key string, fn func()) bool {
 	permits := s.addCalls(key, 1).permits
 	defer s.addCalls(key, -1)
+
 	held := acquireEither(ctx, s.shared, permits)
 	if held == permits {
 		defer func() { <-permits }()
@@ -41,6 +44,7 @@ func (s *KeyedSemaphore) Do(ctx context.Context, key string, fn func()) bool {
 	if held == nil {
 		return false
 	}
+
 	defer func() { <-held }()
 	fn()
 	return true
@@ -66,11 +70,13 @@ func acquireEither(ctx context.Context, preferred, other chan struct{}) chan str
 func (s *KeyedSemaphore) addCalls(key string, delta int) *keyQuota {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	q := s.keys[key]
 	if q == nil {
 		q = &keyQuota{permits: make(chan struct{}, s.reservePerKey)}
 		s.keys[key] = q
 	}
+
 	if q.calls += delta; q.calls == 0 {
 		delete(s.keys, key)
 	}
