@@ -100,28 +100,44 @@ type Client struct {
 // New returns a client that is not connected yet, see [Client.Connect].
 func New(config Config) *Client {
 	c := &Client{
-		config:         config,
-		retry:          session.RetryPolicy{Wait: config.RetryWait, Count: config.RetryCount, Polling: true, Eager: config.RetryCount == 0},
-		timeout:        config.Timeout,
-		pinned:         config.Pinned,
-		seeds:          config.Nodes,
-		refresh:        make(chan struct{}, 1),
-		cluster:        &clusterIdentity{},
+		config: config,
+		retry: session.RetryPolicy{
+			Wait:    config.RetryWait,
+			Count:   config.RetryCount,
+			Polling: true,
+			Eager:   config.RetryCount == 0,
+		},
+		timeout: config.Timeout,
+		pinned:  config.Pinned,
+		seeds:   config.Nodes,
+
+		refresh: make(chan struct{}, 1),
+		cluster: &clusterIdentity{},
+
 		nodes:          config.Nodes,
 		inOtherCluster: map[string]bool{},
 		corruptSince:   map[string]time.Time{},
 		dials:          map[string]*dialAttempt{},
 	}
+
 	c.slots.free = semaphore.NewWeighted(protocol.MaxViews)
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.stopSampling = sched.Watch(func() {})
+
 	c.peers = rpc.NewClientPool(rpc.ClientConfig{
-		Transport: config.Transport, Security: config.Security, Timeout: config.Timeout, Idle: config.Idle,
-		ClusterID: func() wire.ClusterID { return c.cluster.get() }, KnowsOtherNode: c.hasOtherNodes, Cause: errs.ContextError,
-		Token: config.Token, As: config.As,
+		Transport:      config.Transport,
+		Security:       config.Security,
+		Timeout:        config.Timeout,
+		Idle:           config.Idle,
+		ClusterID:      func() wire.ClusterID { return c.cluster.get() },
+		KnowsOtherNode: c.hasOtherNodes,
+		Cause:          errs.ContextError,
+		Token:          config.Token,
+		As:             config.As,
 	})
 	c.commitQueries = syncutil.NewKeyedSemaphore(maxCommitQueries, commitReserve, commitReservePerGoal)
 	c.lockCalls = protocol.NewLockCalls(protocol.MaxLockCalls)
+
 	// Ordinary, large and low-priority writes each have a writer with its own session.
 	c.writer = c.newWriter(c.send)
 	c.largeWriter = c.newWriter(c.send)
@@ -135,7 +151,10 @@ func New(config Config) *Client {
 // leader changes, so the writer retries by polling.
 func (c *Client) newWriter(send func(context.Context, []byte) (command.Result, error)) *session.Writer {
 	return session.New(c.ctx, session.Config{
-		Send: send, LeaderChanged: func() <-chan struct{} { return nil }, ClusterID: c.tokenClusterID, Retry: c.retry,
+		Send:          send,
+		LeaderChanged: func() <-chan struct{} { return nil },
+		ClusterID:     c.tokenClusterID,
+		Retry:         c.retry,
 	})
 }
 
@@ -146,9 +165,11 @@ func (c *Client) Close() {
 	c.cancel(leveldb.ErrClosed)
 	children := slices.Collect(maps.Values(c.children))
 	c.mu.Unlock()
+
 	for _, child := range children {
 		child.Close()
 	}
+
 	writers := []*session.Writer{c.writer, c.largeWriter, c.backgroundWriter}
 	for _, w := range writers {
 		w.Close(leveldb.ErrClosed)
@@ -157,6 +178,7 @@ func (c *Client) Close() {
 	for _, w := range writers {
 		c.endSession(w)
 	}
+
 	c.peers.Close()
 	c.stopSampling()
 }
@@ -169,6 +191,7 @@ func (c *Client) As(role string) *Client {
 	if child := c.children[role]; child != nil {
 		return child
 	}
+
 	config := c.config
 	config.Nodes = slices.Clone(c.nodes)
 	// config.As lists the roles that restrict the client. Add the new role to it.
@@ -180,6 +203,7 @@ func (c *Client) As(role string) *Client {
 	default:
 		config.As = role
 	}
+
 	child := New(config)
 	child.cluster = c.cluster
 	if c.ctx.Err() != nil {
@@ -187,6 +211,7 @@ func (c *Client) As(role string) *Client {
 		child.stopSampling()
 		return child
 	}
+
 	child.wg.Go(child.followMembers) // keeps the child's member list up to date
 	if c.children == nil {
 		c.children = map[string]*Client{}

@@ -25,6 +25,7 @@ func (c *Client) Connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	c.mu.Lock()
 	c.nodes = slices.Concat(addrs[foundIndex:], addrs[:foundIndex]) // rotate the node that has answered to the front
 	c.mu.Unlock()
@@ -32,11 +33,13 @@ func (c *Client) Connect(ctx context.Context) error {
 	if !knowsMembers(answer) { // a new member may have no usable list yet; try another node
 		c.switchFrom(ctx, addrs[foundIndex], answer.Leader)
 	}
+
 	for _, node := range addrs {
 		if node != c.Node() {
 			c.peers.HangUp(node)
 		}
 	}
+
 	c.wg.Go(c.followMembers)
 	return nil
 }
@@ -56,6 +59,7 @@ func (c *Client) findNode(ctx context.Context) (addrs []string, found int, answe
 		case ctx.Err() != nil && err != nil: // this attempt's errors only repeat ctx's error
 			return nil, 0, answer, fmt.Errorf("%w; last attempt: %w", errs.ContextError(ctx), err)
 		}
+
 		err = errors.Join(append(failures, discoverErr)...)
 		retryMayHelp := len(addrs) == 0 || mayBeStarting(failures)
 		if ctx.Err() != nil || !retryMayHelp || time.Since(begun) >= c.config.WaitTimeout {
@@ -77,6 +81,7 @@ func (c *Client) discover(ctx context.Context) ([]string, error) {
 	if c.config.Discover == nil {
 		return nil, nil
 	}
+
 	ctx, cancel := sched.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	all, err := c.config.Discover(ctx)
@@ -84,6 +89,7 @@ func (c *Client) discover(ctx context.Context) ([]string, error) {
 		err = cmp.Or(err, errors.New("no address was discovered"))
 		return nil, fmt.Errorf("%w: %w", errs.ErrUnreachable, err)
 	}
+
 	slices.Sort(all)
 	all = slices.DeleteFunc(slices.Compact(all), func(a string) bool { return slices.Contains(c.seeds, a) })
 	return sliceutil.Sample(all, maxDiscovered), nil
@@ -96,10 +102,12 @@ func (c *Client) rediscover() {
 	if err != nil {
 		return
 	}
+
 	found, answer, _ := c.firstAnswer(c.ctx, addrs)
 	if found < 0 || !c.cluster.accepts(answer.ClusterID) {
 		return
 	}
+
 	c.mu.Lock()
 	c.nodes = append([]string{addrs[found]}, c.nodes...) // updateMembers keeps the first node
 	c.mu.Unlock()
@@ -110,7 +118,9 @@ func (c *Client) rediscover() {
 // briefly unresponsive: some node is not listening or not answering, and none has refused the
 // client.
 func mayBeStarting(failures []error) bool {
-	anyDown := slices.ContainsFunc(failures, func(err error) bool { return rpc.NotListening(err) || rpc.Unresponsive(err) })
+	anyDown := slices.ContainsFunc(failures, func(err error) bool {
+		return rpc.NotListening(err) || rpc.Unresponsive(err)
+	})
 	anyRefused := slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, errs.ErrPeerRefused) })
 	return anyDown && !anyRefused
 }
@@ -118,10 +128,13 @@ func mayBeStarting(failures []error) bool {
 // firstAnswer probes the addresses in order, as a hedged request (see [rpc.First]), and returns the
 // index and the reply of the first usable node. If no node is usable, found is -1, and failures
 // holds the error of each probed address.
-func (c *Client) firstAnswer(ctx context.Context, addrs []string) (found int, answer protocol.ClusterView, failures []error) {
+func (c *Client) firstAnswer(
+	ctx context.Context, addrs []string,
+) (found int, answer protocol.ClusterView, failures []error) {
 	var first sync.Once
 	found = -1
 	failures = make([]error, len(addrs))
+
 	rpc.First(ctx, addrs, func(ctx context.Context, i int, node string) bool {
 		view, err := c.probe(ctx, node)
 		if err != nil {
@@ -150,6 +163,7 @@ func (c *Client) probe(ctx context.Context, node string) (protocol.ClusterView, 
 func (c *Client) askCluster(ctx context.Context, node string) (v protocol.ClusterView, err error) {
 	ctx, cancel := sched.WithTimeout(ctx, c.timeout)
 	defer cancel()
+
 	begun := time.Now()
 	reply, err := c.peers.Call(ctx, node, protocol.MethodCluster, protocol.WithDeadline(ctx, nil))
 	if err != nil {
@@ -158,6 +172,7 @@ func (c *Client) askCluster(ctx context.Context, node string) (v protocol.Cluste
 		}
 		return v, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, node, protocol.DecodeError(err))
 	}
+
 	c.roundTrip.Store(int64(time.Since(begun)))
 	err = msgpackutil.Unmarshal(reply, &v)
 	return v, err

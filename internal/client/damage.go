@@ -17,7 +17,9 @@ const corruptionExpiry = time.Hour
 
 // readWithFailover is like withFailover, but also retries after ErrCorrupt, once per node, and
 // after a move to a faster node. So attempt may be called again after it has succeeded.
-func (c *Client) readWithFailover(ctx context.Context, consistency byte, attempt func(ctx context.Context, node string) error) error {
+func (c *Client) readWithFailover(
+	ctx context.Context, consistency byte, attempt func(ctx context.Context, node string) error,
+) error {
 	var damaged []string // the nodes that have returned ErrCorrupt
 	for {
 		var lastNode string
@@ -34,6 +36,7 @@ func (c *Client) readWithFailover(ctx context.Context, consistency byte, attempt
 		if err == nil || ctx.Err() != nil || !errors.Is(err, errs.ErrCorrupt) || slices.Contains(damaged, lastNode) {
 			return err
 		}
+
 		c.failOver(lastNode)
 		damaged = append(damaged, lastNode)
 		if len(damaged) >= c.nodeCount() {
@@ -50,12 +53,14 @@ func (c *Client) readWithFailover(ctx context.Context, consistency byte, attempt
 // the plain error, because the client has evidently found no better node.
 func (c *Client) handleViewCorruption(node string, opened time.Time, err error) error {
 	c.failOver(node)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	knownCorrupt := func(node string) bool { return time.Since(c.corruptSince[node]) < corruptionExpiry }
 	if !knownCorrupt(node) {
 		c.corruptSince[node] = time.Now()
 	}
+
 	openedDespiteCorruption := opened.After(c.corruptSince[node])
 	intactNodeRemains := slices.ContainsFunc(c.nodes, func(n string) bool { return !knownCorrupt(n) })
 	if openedDespiteCorruption || !intactNodeRemains {

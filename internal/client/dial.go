@@ -46,6 +46,7 @@ func (c *Client) connTo(ctx context.Context, node string, wait time.Duration) (*
 	if wait <= 0 {
 		return nil, errNotConnectedYet(node)
 	}
+
 	timeout := time.NewTimer(wait)
 	defer timeout.Stop()
 	select {
@@ -71,12 +72,14 @@ func (c *Client) currentDial(node string) *dialAttempt {
 	if dial != nil && !dial.needsRetry() {
 		return dial
 	}
+
 	dial = &dialAttempt{done: make(chan struct{}), err: c.ctx.Err()}
 	c.dials[node] = dial
 	if dial.err != nil { // the client is closed
 		close(dial.done)
 		return dial
 	}
+
 	c.wg.Go(func() {
 		defer close(dial.done)
 		dial.conn, dial.err = c.peers.Conn(c.ctx, node) // has its own timeout

@@ -28,7 +28,13 @@ const (
 // FirstScan returns the first read of a scan that stops after limit pairs; 0 means no limit. It asks
 // for a large page if the caller is unlikely to stop early: it counts keys, or has a small limit.
 func FirstScan(keys util.Range, limit int, backward, keysOnly bool) protocol.FirstRead {
-	page := protocol.ScanRequest{Range: keys, Backward: backward, KeysOnly: keysOnly, MaxPairs: limit, MaxBytes: firstPageBytes}
+	page := protocol.ScanRequest{
+		Range:    keys,
+		Backward: backward,
+		KeysOnly: keysOnly,
+		MaxPairs: limit,
+		MaxBytes: firstPageBytes,
+	}
 	if keysOnly || 0 < limit && limit <= maxPageLimit {
 		page.MaxBytes = listingBytes
 	}
@@ -105,6 +111,7 @@ func (it *iterator) fetchNext() bool {
 	if !ok {
 		page = it.scan(it.context(), r, scanForward, it.pageBytes)
 	}
+
 	ok = it.setPage(page, r, scanForward)
 	if ok && atMaxPageSize && !it.hasLast {
 		it.beginPrefetch()
@@ -125,6 +132,7 @@ func (it *iterator) beginPrefetch() {
 	r := it.remainingRange()
 	result := make(chan scanResult, 1)
 	it.prefetch = &prefetch{cancel: cancel, result: result}
+
 	client := it.view.client
 	started := client.goUnlessClosed(func() {
 		defer context.AfterFunc(client.ctx, cancel)() // Close waits for this goroutine before it closes the connection
@@ -160,10 +168,12 @@ func (it *iterator) setPage(s scanResult, r util.Range, backward bool) bool {
 		it.err = s.err
 		return it.moveOutside(afterLast)
 	}
+
 	it.page = s.pairs
 	it.state = onPair
 	it.pos = 0
 	it.pageBytes = min(2*it.pageBytes, protocol.MaxScanBytes)
+
 	// hasFirst and hasLast say whether the page reaches the two ends of the iterator's range.
 	it.hasFirst = bytes.Equal(r.Start, it.slice.Start)
 	it.hasLast = !s.more
@@ -202,6 +212,7 @@ func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size 
 		_, err := it.view.Has(ctx, r.Start, nil)
 		return scanResult{err: err}
 	}
+
 	r = util.Range{Start: shorten(r.Start), Limit: shorten(r.Limit)}
 	maxPairs := 0
 	if first := it.view.answered.Load(); first != nil && first.Method == protocol.MethodScan {
@@ -209,12 +220,19 @@ func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size 
 		size = first.Scan.MaxBytes
 		maxPairs = first.Scan.MaxPairs
 	}
+
 	payload, err := msgpack.Marshal(&protocol.ScanRequest{
-		View: it.view.id, Range: r, Backward: backward, MaxBytes: size, KeysOnly: it.keysOnly, MaxPairs: maxPairs,
+		View:     it.view.id,
+		Range:    r,
+		Backward: backward,
+		MaxBytes: size,
+		KeysOnly: it.keysOnly,
+		MaxPairs: maxPairs,
 	})
 	if err != nil {
 		return scanResult{err: err}
 	}
+
 	reply, err := it.view.call(ctx, protocol.MethodScan, payload)
 	if err != nil {
 		return scanResult{err: err}
@@ -223,12 +241,15 @@ func (it *iterator) scan(ctx context.Context, r util.Range, backward bool, size 
 	if err != nil {
 		return scanResult{err: err}
 	}
+
 	for _, p := range page.Pairs { // callers strip a prefix from each key, so it must be within the range
 		if bytes.Compare(p.Key, r.Start) < 0 || r.Limit != nil && bytes.Compare(p.Key, r.Limit) >= 0 {
-			return scanResult{err: fmt.Errorf("%w: a reply has key %.100q, which is outside of the range", protocol.ErrMalformed, p.Key)}
+			return scanResult{err: fmt.Errorf("%w: a reply has key %.100q, which is outside of the range",
+				protocol.ErrMalformed, p.Key)}
 		}
 		size -= protocol.ScanSize(p.Key, p.Value)
 	}
+
 	// A full page means that more pairs may follow. With keysOnly, the client cannot tell whether
 	// the page was full, because the node also counts the omitted values.
 	full := size <= 0 || maxPairs > 0 && len(page.Pairs) == maxPairs
@@ -267,7 +288,10 @@ func (it *iterator) Seek(key []byte) bool {
 	if it.slice.Limit != nil && bytes.Compare(key, it.slice.Limit) >= 0 {
 		return it.moveOutside(afterLast) // a request would start outside the range, where a role may not read
 	}
-	i, found := slices.BinarySearchFunc(it.page, key, func(p protocol.Pair, key []byte) int { return bytes.Compare(p.Key, key) })
+
+	i, found := slices.BinarySearchFunc(it.page, key, func(p protocol.Pair, key []byte) int {
+		return bytes.Compare(p.Key, key)
+	})
 	betweenPairs := i > 0 && i < len(it.page)
 	if found || betweenPairs { // the page has no gaps, so it contains the pair to seek
 		return it.moveTo(i)
@@ -275,6 +299,7 @@ func (it *iterator) Seek(key []byte) bool {
 	if i > 0 && it.hasLast {
 		return it.moveOutside(afterLast)
 	}
+
 	// A skip scan seeks forward after it has used most of its page. Its pages keep growing.
 	if skipScan := i > 0 && it.pos > len(it.page)/2; !skipScan {
 		it.pageBytes = firstPageBytes

@@ -51,6 +51,7 @@ func (c *Client) sharedPollAt(node string) *sharedPoll {
 	if dial == nil {
 		return nil
 	}
+
 	select {
 	case <-dial.done:
 		return dial.poll
@@ -86,6 +87,7 @@ func (p *sharedPoll) startRequest() {
 	if p.starting || !needed {
 		return
 	}
+
 	p.starting = p.client.goUnlessClosed(p.runRequest)
 	if p.starting {
 		p.requests++
@@ -98,9 +100,11 @@ func (p *sharedPoll) startRequest() {
 func (p *sharedPoll) runRequest() {
 	sched.Yield() // let the other watches that the same reply has woken join this request
 	reply, decoded, err := p.roundTrip(p.takeUnsent())
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.requests--
+
 	// Fail over only if the node has failed during the request. A connection that was closed
 	// earlier, for example as idle, yields a different error.
 	nodeFailed := errors.Is(err, wire.ErrConnLost) || protocol.RetryElsewhere(err)
@@ -111,6 +115,7 @@ func (p *sharedPoll) runRequest() {
 		p.failAll()
 		return
 	}
+
 	for _, id := range reply.Separate { // watches that must ask with a MethodWatch request of their own
 		p.deliver(id, answer{err: errNeedsSeparateRequest})
 	}
@@ -121,6 +126,7 @@ func (p *sharedPoll) runRequest() {
 			p.deliver(id, answer{reply: watchReply})
 		}
 	}
+
 	p.startRequest()
 }
 
@@ -134,6 +140,7 @@ func (p *sharedPoll) takeUnsent() (r protocol.PollRequest) {
 	r.After = p.unsent.After[:n]
 	p.unsent.IDs = p.unsent.IDs[n:]
 	p.unsent.After = p.unsent.After[n:]
+
 	p.starting = false // watches that ask from now on need another request
 	p.startRequest()
 	return r
@@ -141,15 +148,19 @@ func (p *sharedPoll) takeUnsent() (r protocol.PollRequest) {
 
 // roundTrip sends a request. It returns the node's reply. decoded[i] is the decoded form of
 // reply.Results[i].Reply.
-func (p *sharedPoll) roundTrip(r protocol.PollRequest) (reply protocol.PollReply, decoded []protocol.WatchReply, err error) {
+func (p *sharedPoll) roundTrip(
+	r protocol.PollRequest,
+) (reply protocol.PollReply, decoded []protocol.WatchReply, err error) {
 	payload, err := msgpack.Marshal(&r)
 	if err != nil {
 		return reply, nil, err
 	}
+
 	data, _, err := p.client.callOn(p.client.ctx, p.conn, p.node, protocol.MethodPoll, payload)
 	if err != nil {
 		return reply, nil, err
 	}
+
 	err = msgpackutil.Unmarshal(data, &reply)
 	decoded = make([]protocol.WatchReply, len(reply.Results))
 	for i := 0; i < len(decoded) && err == nil; i++ {

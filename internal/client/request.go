@@ -60,6 +60,7 @@ func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 			return err
 		}
 		_, err = c.callNode(ctx, node, protocol.MethodAdmin, payload)
+
 		// A node that is not yet a member has changed nothing, so Again stays unset.
 		answer := protocol.DecodeError(err)
 		awaitsAdmission := errors.Is(answer, errs.ErrNotMember) && errors.Is(answer, errs.ErrNoLeader)
@@ -77,6 +78,7 @@ func (c *Client) callNode(ctx context.Context, node string, method byte, payload
 	if err := checkRequestSize(payload); err != nil {
 		return nil, err
 	}
+
 	for redialled := false; ; redialled = true {
 		conn, err := c.connTo(ctx, node, c.dialWait())
 		if err != nil {
@@ -92,7 +94,9 @@ func (c *Client) callNode(ctx context.Context, node string, method byte, payload
 
 // callOn sends a request on a connection to node. closed means that the connection was closed before
 // the request was sent.
-func (c *Client) callOn(ctx context.Context, conn *rpc.Conn, node string, method byte, payload []byte) (reply []byte, closed bool, err error) {
+func (c *Client) callOn(
+	ctx context.Context, conn *rpc.Conn, node string, method byte, payload []byte,
+) (reply []byte, closed bool, err error) {
 	if protocol.Waits(method) {
 		conn.GrowWindow()
 	}
@@ -106,6 +110,7 @@ func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Cont
 	if ctx.Err() != nil {
 		return errs.ContextError(ctx)
 	}
+
 	var bestErr error // the most informative error of the earlier attempts
 	for try := 0; ; try++ {
 		node := c.Node()
@@ -126,8 +131,10 @@ func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Cont
 			}
 			return session.GaveUp(errs.ContextError(ctx), cmp.Or(bestErr, err))
 		}
+
 		// Only this node has failed. Remember its error, and try the next node after a backoff.
-		bestErr = session.BetterError(bestErr, &session.NodeError{Node: node, Err: protocol.NoAnswer(node, protocol.DecodeError(err))})
+		bestErr = session.BetterError(bestErr,
+			&session.NodeError{Node: node, Err: protocol.NoAnswer(node, protocol.DecodeError(err))})
 		c.failOver(node)
 		stop := c.retry.Pause(ctx, try, c.ctx.Done())
 		switch {

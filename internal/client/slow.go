@@ -79,6 +79,7 @@ func (c *Client) checkPace(ctx context.Context, consistency byte) {
 	if node := c.Node(); node != p.node { // after a failover
 		p.node, p.search, p.stayUntil = node, latency.Search{}, time.Time{}
 	}
+
 	if time.Now().Before(p.stayUntil) || !p.search.Due(p.typical()) {
 		syncutil.Sleep(ctx, compareSpread/8) // so that not each slow read starts a goroutine
 		return
@@ -86,6 +87,7 @@ func (c *Client) checkPace(ctx context.Context, consistency byte) {
 	if !syncutil.Sleep(ctx, rand.N(compareSpread)) {
 		return
 	}
+
 	current, other := c.pickRival()
 	if other != "" && c.isMuchFaster(ctx, consistency, other, current) && c.moveTo(ctx, other, current) {
 		p.node, p.search, p.stayUntil = other, latency.Search{}, time.Now().Add(stayAfterMove)
@@ -112,8 +114,11 @@ func (c *Client) isMuchFaster(ctx context.Context, consistency byte, other, curr
 	if typical < latency.Margin || !latency.MuchFaster(c.timeRead(ctx, consistency, other), typical) {
 		return false
 	}
+
 	sample := func(node string) latency.Samples {
-		return latency.Sample(ctx, compareReads, compareInterval, func() time.Duration { return c.timeRead(ctx, consistency, node) })
+		return latency.Sample(ctx, compareReads, compareInterval, func() time.Duration {
+			return c.timeRead(ctx, consistency, node)
+		})
 	}
 	var there latency.Samples
 	var sampling sync.WaitGroup
@@ -132,6 +137,7 @@ func (c *Client) timeRead(ctx context.Context, consistency byte, node string) ti
 	if err != nil {
 		return latency.Never
 	}
+
 	begun := time.Now()
 	// Every version serves this request, and every role may make it.
 	noVersion := binary.BigEndian.AppendUint64([]byte{consistency}, math.MaxUint64)
@@ -159,6 +165,7 @@ func (c *Client) moveTo(ctx context.Context, to, from string) (made bool) {
 	m := &move{from: from, decided: make(chan struct{})}
 	defer close(m.decided)
 	c.pace.move.Store(m)
+
 	ctx, cancel := context.WithTimeout(ctx, c.pace.typical())
 	defer cancel()
 	if m.made = c.timeRead(ctx, protocol.LinearizableReads, to) < latency.Never && c.Node() == from; m.made {
@@ -174,6 +181,7 @@ func (c *Client) movedFrom(ctx context.Context, node string) bool {
 	if m == nil || m.from != node || !c.pace.readsStale.Load() {
 		return false
 	}
+
 	select {
 	case <-m.decided:
 	default:

@@ -63,6 +63,7 @@ func (v *View) renewIfDue() {
 	if !v.renewDue.Load() || !v.renewDue.CompareAndSwap(true, false) { // cheaper than reading the clock
 		return
 	}
+
 	v.renewTimer.Reset(RenewView)
 	v.client.goWithTimeout(func(ctx context.Context) {
 		_, _ = v.send(ctx, protocol.MethodViewHas, v.withID(nil)) // any read renews the view
@@ -79,6 +80,7 @@ func (c *Client) View(ctx context.Context, consistency byte, first *protocol.Fir
 			v.Release()
 		}
 	}
+
 	err := c.readWithFailover(ctx, consistency, func(ctx context.Context, node string) (err error) {
 		discard()
 		v, err = c.openView(ctx, node, consistency, first)
@@ -95,14 +97,18 @@ func (c *Client) View(ctx context.Context, consistency byte, first *protocol.Fir
 }
 
 // openView makes one attempt to open a view at a node. The reply starts with the view's log index.
-func (c *Client) openView(ctx context.Context, node string, consistency byte, first *protocol.FirstRead) (*View, error) {
+func (c *Client) openView(
+	ctx context.Context, node string, consistency byte, first *protocol.FirstRead,
+) (*View, error) {
 	conn, err := c.useConn(ctx, node)
 	if err != nil {
 		return nil, err
 	}
+
 	v := &View{client: c, node: node, conn: conn, id: c.lastID.Add(1), opened: time.Now()}
 	v.renewTimer = time.AfterFunc(RenewView, func() { v.renewDue.Store(true) }) // a keep-alive is due
 	v.refs.Store(1)
+
 	reply, err := v.open(ctx, consistency, first)
 	switch {
 	case err == nil && len(reply) < 8:
@@ -117,6 +123,7 @@ func (c *Client) openView(ctx context.Context, node string, consistency byte, fi
 		}
 		return nil, protocol.TooSlow(ctx, err) // marks a node's timeout as a reason to fail over
 	}
+
 	v.index = binary.BigEndian.Uint64(reply)
 	return v, nil
 }
@@ -127,10 +134,12 @@ func (v *View) open(ctx context.Context, consistency byte, first *protocol.First
 	if first == nil || v.client.oldNode.Load() == v.conn {
 		return v.send(ctx, protocol.MethodOpenView, plain)
 	}
+
 	request := first.Request(v.id)
 	if len(request) > longKey { // the read itself deals with that
 		return v.send(ctx, protocol.MethodOpenView, plain)
 	}
+
 	reply, err := v.send(ctx, protocol.MethodOpenView, slices.Concat(plain, []byte{first.Method}, request))
 	if protocol.RefusesFirstRead(err) {
 		v.client.oldNode.Store(v.conn)
@@ -139,6 +148,7 @@ func (v *View) open(ctx context.Context, consistency byte, first *protocol.First
 	if err != nil {
 		return nil, err
 	}
+
 	v.answered.Store(&answeredRead{FirstRead: first, request: request, openReply: reply})
 	return reply, nil
 }
@@ -184,6 +194,7 @@ func (v *View) call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	if err := checkRequestSize(payload); err != nil {
 		return nil, err
 	}
+
 	reply, err := v.sendUnlessAnswered(ctx, method, payload)
 	var remote *wire.RemoteError
 	switch {
@@ -223,6 +234,7 @@ func (v *View) GetMany(ctx context.Context, keys [][]byte) ([]txn.Versioned, err
 	if slices.ContainsFunc(keys, isLong) {
 		return v.getConcurrently(ctx, keys)
 	}
+
 	found := make([]txn.Versioned, 0, len(keys))
 	for len(found) < len(keys) {
 		reply, err := v.call(ctx, protocol.MethodViewGetMany, v.withID(protocol.EncodeKeys(keys[len(found):])))
@@ -231,6 +243,7 @@ func (v *View) GetMany(ctx context.Context, keys [][]byte) ([]txn.Versioned, err
 		} else if err != nil {
 			return nil, err
 		}
+
 		page, err := protocol.DecodeScan(reply)
 		pairs := page.Pairs
 		if err != nil || len(pairs) == 0 || len(pairs) > len(keys)-len(found) {
@@ -249,6 +262,7 @@ func (v *View) getConcurrently(ctx context.Context, keys [][]byte) ([]txn.Versio
 	found := make([]txn.Versioned, len(keys))
 	gets, failed := errgroup.WithContext(context.Background()) // each get reports the end of ctx
 	gets.SetLimit(maxGets)
+
 	for i := 0; i < len(keys) && failed.Err() == nil; i++ {
 		gets.Go(func() error {
 			value, version, err := v.Get(ctx, keys[i], nil)
@@ -325,6 +339,7 @@ func (v *View) Release() {
 	if v.refs.Add(-1) > 0 {
 		return
 	}
+
 	v.renewTimer.Stop()
 	started := v.client.goWithTimeout(func(ctx context.Context) {
 		defer v.client.slots.noteClosed(v) // lets a transaction proceed that waits to open a view

@@ -22,7 +22,8 @@ type viewSlots struct {
 	lastClosed atomic.Pointer[time.Time] // when the client last closed a view of any kind
 }
 
-var errNoSlot = fmt.Errorf("waiting for one of this client's %d open snapshots, iterators and transactions to close", protocol.MaxViews)
+var errNoSlot = fmt.Errorf("waiting for one of this client's %d open snapshots, iterators and transactions to close",
+	protocol.MaxViews)
 
 // AwaitView is like View, but waits if the client has too many open views. It waits as long as
 // views keep closing. If no view closes for Config.WaitTimeout, it returns the node's refusal,
@@ -35,6 +36,7 @@ func (c *Client) AwaitView(ctx context.Context, consistency byte, first *protoco
 		}
 		return c.config.WaitTimeout - time.Since(begun)
 	}
+
 	gotSlot := c.slots.free.TryAcquire(1) || c.slots.acquire(ctx, timeLeft)
 	// Try even without a slot, so that the caller gets either a view or the node's own refusal.
 	v, err := c.openViewWithRetry(ctx, consistency, first, timeLeft)
@@ -54,6 +56,7 @@ func (c *Client) AwaitView(ctx context.Context, consistency byte, first *protoco
 func (s *viewSlots) acquire(ctx context.Context, timeLeft func() time.Duration) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	taken := make(chan bool)
 	go func() { taken <- s.free.Acquire(ctx, 1) == nil }()
 	for wait := timeLeft(); wait > 0; wait = timeLeft() { // the time left grows when a view closes
@@ -63,13 +66,16 @@ func (s *viewSlots) acquire(ctx context.Context, timeLeft func() time.Duration) 
 		case <-time.After(wait):
 		}
 	}
+
 	cancel()
 	return <-taken // Acquire may have succeeded just before the cancellation
 }
 
 // openViewWithRetry opens a view. While the node refuses it because too many views are open, it
 // retries until no time is left.
-func (c *Client) openViewWithRetry(ctx context.Context, consistency byte, first *protocol.FirstRead, timeLeft func() time.Duration) (*View, error) {
+func (c *Client) openViewWithRetry(
+	ctx context.Context, consistency byte, first *protocol.FirstRead, timeLeft func() time.Duration,
+) (*View, error) {
 	retry := session.RetryPolicy{Wait: c.config.RetryWait, Polling: true}
 	for try := 0; ; try++ {
 		v, err := c.View(ctx, consistency, first)

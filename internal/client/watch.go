@@ -55,9 +55,11 @@ func (w *Watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (
 	w.request.Now = atLatest
 	w.request.Begin = true
 	reply, err := w.callWithFailover(ctx)
-	for try := 0; try < maxCloseWaits && w.client.countsClosedWatches(err) && w.client.retry.Pause(ctx, try, nil) == nil; try++ {
+	for try := 0; try < maxCloseWaits && w.client.countsClosedWatches(err) &&
+		w.client.retry.Pause(ctx, try, nil) == nil; try++ {
 		reply, err = w.callWithFailover(ctx)
 	}
+
 	// Later requests continue from w.position.
 	w.request.Now = false
 	w.request.Begin = false
@@ -70,7 +72,8 @@ const maxCloseWaits = 8
 // countsClosedWatches reports whether a node has refused a watch although this client is within the
 // limit. Watches close in the background, so a new one can overtake the close of its predecessor.
 func (c *Client) countsClosedWatches(err error) bool {
-	return err != nil && c.openWatches.Load() <= protocol.MaxWatches && err.Error() == protocol.TooManyWatches(errs.ErrRejected).Error()
+	return err != nil && c.openWatches.Load() <= protocol.MaxWatches &&
+		err.Error() == protocol.TooManyWatches(errs.ErrRejected).Error()
 }
 
 // advance records that the client has all changes up to p.Index, and returns the watch's position.
@@ -98,6 +101,7 @@ func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 			return feed.Commit{Index: position.Index, Hash: position.Hash}, reply.Stale, nil
 		}
 	}
+
 	c = w.buffered[0]
 	w.buffered[0] = feed.Commit{} // do not retain a large commit
 	w.buffered = w.buffered[1:]
@@ -113,6 +117,7 @@ func (w *Watch) awaitReply(ctx context.Context) (protocol.WatchReply, error) {
 		} else {
 			a.reply, a.err = w.callWithFailover(ctx)
 		}
+
 		if a.err == nil && w.client.movedFrom(ctx, w.node) { // the new node may lack these changes yet
 			w.closeAtNode()
 			continue
@@ -171,6 +176,7 @@ func (w *Watch) callWithFailover(ctx context.Context) (reply protocol.WatchReply
 			w.node = node
 			w.request.ID = w.client.lastID.Add(1)
 		}
+
 		w.request.After = w.position.Index
 		w.request.Hash = w.position.Hash
 		payload, err := msgpack.Marshal(&w.request)
@@ -181,6 +187,7 @@ func (w *Watch) callWithFailover(ctx context.Context) (reply protocol.WatchReply
 		if err != nil {
 			return protocol.TooSlow(ctx, err) // marks a node's timeout as a reason to fail over
 		}
+
 		reply = protocol.WatchReply{}
 		if err = msgpackutil.Unmarshal(data, &reply); err == nil && reply.Shared {
 			w.shared = w.client.sharedPollAt(node) // later requests may join the shared long poll
@@ -212,10 +219,12 @@ func (w *Watch) closeAtNode() {
 	if w.node == "" {
 		return
 	}
+
 	node := w.node
 	id := binary.BigEndian.AppendUint64(nil, w.request.ID)
 	w.node = ""
 	w.shared = nil
+
 	// No timeout: a watch that waits in the connection's shared long poll never expires at the
 	// node.
 	w.client.Go(func(ctx context.Context) { _, _ = w.client.callNode(ctx, node, protocol.MethodCloseWatch, id) })
@@ -232,6 +241,7 @@ func (c *Client) ClusterID(ctx context.Context) (wire.ClusterID, error) {
 	if id := c.cluster.get(); !id.IsZero() {
 		return id, nil
 	}
+
 	var v protocol.ClusterView
 	err := c.withFailover(ctx, func(ctx context.Context, node string) error {
 		data, err := c.callNode(ctx, node, protocol.MethodCluster, nil)
@@ -249,6 +259,7 @@ func (c *Client) ClusterID(ctx context.Context) (wire.ClusterID, error) {
 	if err != nil {
 		return wire.ClusterID{}, err
 	}
+
 	c.updateMembers(v)
 	return c.cluster.get(), nil
 }

@@ -47,6 +47,7 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 			target = leader
 		}
 	}
+
 	sentAt := time.Now()
 	reply, err := c.callNode(ctx, target, protocol.MethodSubmit, cmd)
 	if err != nil && ctx.Err() != nil && !rpc.Answered(err) && c.staysWithLeader(target, sentAt) {
@@ -55,6 +56,7 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	if err != nil {
 		return command.Result{}, c.handleWriteFailure(target, err)
 	}
+
 	leader, result, err := protocol.CutLeader(reply) // the reply starts with the leader's address
 	if err != nil {
 		return command.Result{}, fmt.Errorf("%s: %w", target, err)
@@ -77,6 +79,7 @@ func (c *Client) setLeader(leader string) {
 	if leader == c.leader {
 		return
 	}
+
 	c.leader = leader
 	c.dialLeaderAt = time.Now().Add(rand.N(LeaderDialSpread))
 	if leader != "" && !c.pinned && !slices.Contains(c.nodes, leader) {
@@ -95,6 +98,7 @@ func (c *Client) staysWithLeader(target string, sentAt time.Time) bool {
 	if target != c.leader {
 		return false
 	}
+
 	if c.doubtedAt.IsZero() {
 		c.doubtedAt = time.Now()
 		syncutil.Signal(c.refresh)
@@ -111,12 +115,14 @@ func (c *Client) handleWriteFailure(target string, err error) error {
 		c.leader = "" // until a node reports it again
 	}
 	c.mu.Unlock()
+
 	if rpc.Answered(err) && !protocol.RetryElsewhere(err) {
 		return protocol.SendError(err) // every node would return this error
 	}
 	if session.IsPermanent(err) {
 		return err
 	}
+
 	c.failOver(target)
 	return &session.NodeError{Node: target, Err: protocol.SendError(err)}
 }
