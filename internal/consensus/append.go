@@ -18,7 +18,9 @@ const maxSplitBytes = 32 * maxAppendBytes
 // AppendEntries implements raft.Transport. It sends a heartbeat, or entries to a follower that is
 // not on a pipeline. It delays a heartbeat until it is due; see idleIntervals. It holds back other
 // requests while the follower is unreachable; see liveness.
-func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *Transport) AppendEntries(
+	id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	if isHeartbeat(args) {
 		t.awaitHeartbeatDue(id)
 		return t.appendEntries(id, to, t.markIfBusy(args), resp)
@@ -76,7 +78,9 @@ func lastIndexOf(r *raft.AppendEntriesRequest) uint64 { return r.PrevLogEntry + 
 // appendEntries sends a request if this member may still lead. It records whether the follower is
 // reachable (liveness), what it has accepted (Acks), and its match index. It reports accepted
 // entries to raft only after they are on this member's disk too.
-func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *Transport) appendEntries(
+	id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	if err := t.member.MayLead(args.Term); err != nil {
 		return err
 	}
@@ -117,13 +121,16 @@ func (t *Transport) appendEntries(id raft.ServerID, to raft.ServerAddress, args 
 // follower still replies to heartbeats. The follower's disk may be slow, and the follower accepts a
 // duplicate without another write. raft would add new entries to each retry, so that every retry
 // would need a write, and would time out too.
-func (t *Transport) sendEntries(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *Transport) sendEntries(
+	id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	for {
 		sent := time.Now()
 		err := t.NetworkTransport.AppendEntries(id, to, args, resp)
 		if len(args.Entries) == 0 || !t.timedOut(sent, err) {
 			return err
 		}
+
 		mayResend := !t.Unreachable(id) && t.member.MayWait(id, args.Term) && t.member.MayLead(args.Term) == nil
 		if !mayResend {
 			return err
@@ -139,16 +146,25 @@ func (t *Transport) sendEntries(id raft.ServerID, to raft.ServerAddress, args *r
 // are equal up to that entry (Log Matching, Raft paper, section 5.3). skipAhead then rewrites the
 // request and the reply as if the follower had just accepted that entry, and raft continues after
 // it.
-func (t *Transport) skipAhead(id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+func (t *Transport) skipAhead(
+	id raft.ServerID, to raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) {
 	followerIsAhead := resp.Term == args.Term && resp.LastLog > args.PrevLogEntry
 	if !followerIsAhead || !t.recordSkipAttempt(id, Match{Term: args.Term, Index: resp.LastLog}) {
 		return
 	}
+
 	last := new(raft.Log) // this log's entry at the follower's last index
 	if t.log.GetLog(resp.LastLog, last) != nil || t.member.MayLead(args.Term) != nil {
 		return
 	}
-	check := raft.AppendEntriesRequest{RPCHeader: args.RPCHeader, Term: args.Term, PrevLogEntry: last.Index, PrevLogTerm: last.Term}
+
+	check := raft.AppendEntriesRequest{
+		RPCHeader:    args.RPCHeader,
+		Term:         args.Term,
+		PrevLogEntry: last.Index,
+		PrevLogTerm:  last.Term,
+	}
 	var answer raft.AppendEntriesResponse
 	if t.NetworkTransport.AppendEntries(id, to, &check, &answer) == nil && answer.Success {
 		args.PrevLogEntry = last.Index - 1
@@ -163,6 +179,7 @@ func (t *Transport) skipAhead(id raft.ServerID, to raft.ServerAddress, args *raf
 func (t *Transport) recordSkipAttempt(id raft.ServerID, attempt Match) (isNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.skips == nil {
 		t.skips = map[raft.ServerID]Match{}
 	}

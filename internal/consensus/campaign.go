@@ -16,14 +16,20 @@ var ErrDeposed = errors.New("this node no longer leads")
 
 // RequestVote implements raft.Transport. It requests a peer's vote, and reports the outcome to the
 // election timer.
-func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *Transport) RequestVote(
+	id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
 	args = t.dropStaleTransferFlag(args)
 	election := t.elections.electionOfTerm(args.Term)
 	if args.LeadershipTransfer { // a transfer has no pre-vote of its own
 		t.openSpareConnection(id, to, raft.RequestPreVoteRequest{
-			RPCHeader: args.RPCHeader, Term: args.Term, LastLogIndex: args.LastLogIndex, LastLogTerm: args.LastLogTerm,
+			RPCHeader:    args.RPCHeader,
+			Term:         args.Term,
+			LastLogIndex: args.LastLogIndex,
+			LastLogTerm:  args.LastLogTerm,
 		})
 	}
+
 	voter := t.Match.recipient(id)
 	err := t.requestVote(id, to, args, resp)
 	t.elections.voteEnded(election, err == nil, err == nil && resp.Granted)
@@ -36,16 +42,20 @@ func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, args *r
 // requestVote sends a vote request, unless this member may not campaign. It retries after a
 // timeout, until the term has a leader or is over. The voter may still be writing its vote to disk,
 // and gives the same reply to a duplicate (raft.go, requestVote).
-func (t *Transport) requestVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *Transport) requestVote(
+	id raft.ServerID, to raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
 	for start := time.Now(); ; {
 		if err := errors.Join(t.member.Permit(args), t.member.MayCampaign(), t.mayRequestVotes(args)); err != nil {
 			return err
 		}
+
 		sent := time.Now()
 		err := t.retryIfStale(func() error { return t.NetworkTransport.RequestVote(id, to, args, resp) })
 		if !t.timedOut(sent, err) {
 			return err
 		}
+
 		electionOver := t.member.Term() != args.Term || t.member.Leader() != ""
 		if electionOver || time.Since(start) > maxElectionTimeout {
 			return err
@@ -67,11 +77,14 @@ const wakeDelay = 10 * time.Millisecond
 // RequestPreVote implements raft.WithPreVote. It requests a peer's pre-vote, unless this member
 // must not campaign. Once a majority has granted pre-votes, it extends the election timeout if the
 // disks are slow; see election.go.
-func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *Transport) RequestPreVote(
+	id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	election := t.elections.electionOfPreVote(args)
 	if err := t.mayRequestPreVotes(args); err != nil {
 		return err
 	}
+
 	t.openSpareConnection(id, to, *args)
 	err := errors.Join(t.requestPreVote(id, to, args, resp), t.member.MayCampaign())
 	resp.Granted = resp.Granted && !t.yields()
@@ -86,7 +99,9 @@ func (t *Transport) mayRequestPreVotes(r *raft.RequestPreVoteRequest) error {
 }
 
 // requestPreVote sends a pre-vote request. It changes no term or vote, so a retry is safe.
-func (t *Transport) requestPreVote(id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *Transport) requestPreVote(
+	id raft.ServerID, to raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	return t.retryIfStale(func() error { return t.NetworkTransport.RequestPreVote(id, to, args, resp) })
 }
 
@@ -131,6 +146,7 @@ func (t *Transport) Campaign(ctx context.Context, term uint64) error {
 		return fmt.Errorf("%w: %w: the leader of term %d transfers its leadership, and this is term %d",
 			errs.ErrPeerRefused, ErrOtherTerm, term, current)
 	}
+
 	t.transferTerm.Store(term)
 	answer := make(chan raft.RPCResponse, 1)
 	for requests := t.rpcs; ; requests = nil { // send the request once, then wait for the reply
@@ -161,6 +177,7 @@ func (r *Raft) setElectionTimeout(timeout time.Duration) {
 	if instance == nil || r.electionTimeout == timeout {
 		return
 	}
+
 	r.electionTimeout = timeout
 	c := instance.ReloadableConfig()
 	c.ElectionTimeout = max(timeout, c.HeartbeatTimeout) // HeartbeatTimeout includes the grace
@@ -175,6 +192,7 @@ func reloadAndWake(instance *raft.Raft, c raft.ReloadableConfig) error {
 	// ReloadConfig rejects a LeaderLeaseTimeout above HeartbeatTimeout; see setGrace.
 	before := editConfig(instance, func(c *raft.Config) { c.LeaderLeaseTimeout = c.HeartbeatTimeout })
 	defer editConfig(instance, func(c *raft.Config) { c.LeaderLeaseTimeout = before.LeaderLeaseTimeout })
+
 	longer := c
 	longer.HeartbeatTimeout++
 	longer.ElectionTimeout = max(c.ElectionTimeout, longer.HeartbeatTimeout)

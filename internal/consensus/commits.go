@@ -40,6 +40,7 @@ func (t *Transport) Commit(c Committed) {
 	n := &t.commits
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	if n.next == nil || n.next.Index < c.Index {
 		n.next = &c
 	}
@@ -68,6 +69,7 @@ func (n *commitNotifier) run() {
 func (n *commitNotifier) take() *Committed {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	c := n.next
 	if n.t.ctx.Err() != nil {
 		c = nil
@@ -107,13 +109,19 @@ func (t *Transport) injectCommit(c Committed) {
 			return // Stored has taken the notification, and repeats it
 		}
 	}
+
 	address := t.EncodePeer(raft.ServerID(c.Leader), raft.ServerAddress(c.Leader))
 	answer := make(chan raft.RPCResponse, 1) // not read
 	t.Receive(raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
-		RPCHeader:    raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(c.Leader), Addr: address},
-		Term:         c.Term,
-		Leader:       injectedMark, //nolint:staticcheck // see markIfBusy
-		PrevLogEntry: c.Index, PrevLogTerm: c.EntryTerm,
+		RPCHeader: raft.RPCHeader{
+			ProtocolVersion: raft.ProtocolVersionMax,
+			ID:              []byte(c.Leader),
+			Addr:            address,
+		},
+		Term:              c.Term,
+		Leader:            injectedMark, //nolint:staticcheck // see markIfBusy
+		PrevLogEntry:      c.Index,
+		PrevLogTerm:       c.EntryTerm,
 		LeaderCommitIndex: c.Index,
 	}})
 }

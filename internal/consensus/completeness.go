@@ -58,12 +58,16 @@ var errIncomplete = errors.New("the sender lacks entries that this member has ap
 // has already confirmed the entry or was asked recently. It returns a channel that is closed when
 // raft may receive that leader's requests. It returns nil for a deposed leader: raft will reject
 // its requests, and its successor's reply must not be lost. spawn starts a goroutine.
-func (c *completeness) askLeader(ctx context.Context, spawn func(func()) bool, leader string, term uint64) <-chan struct{} {
+func (c *completeness) askLeader(
+	ctx context.Context, spawn func(func()) bool, leader string, term uint64,
+) <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if term < c.term {
 		return nil
 	}
+
 	if isNewLeader := c.term != term || c.leader != leader; isNewLeader {
 		ready := make(chan struct{})
 		c.leader, c.term = leader, term
@@ -73,6 +77,7 @@ func (c *completeness) askLeader(ctx context.Context, spawn func(func()) bool, l
 	} else if confirmed := c.err == nil; confirmed || c.asking || time.Since(c.askedAt) < c.timeout {
 		return c.ready
 	}
+
 	c.asking = true
 	c.askedAt = time.Now()
 	closeReady := c.closeReady
@@ -81,6 +86,7 @@ func (c *completeness) askLeader(ctx context.Context, spawn func(func()) bool, l
 		stopWaiting := time.AfterFunc(c.timeout, closeReady) // a slow leader is followed unchecked
 		defer stopWaiting.Stop()
 		err := c.query(ctx, leader, term)
+
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.leader != leader || c.term != term {
@@ -110,6 +116,7 @@ func (c *completeness) query(ctx context.Context, member string, term uint64) er
 	ctx, cancel := sched.WithTimeout(ctx, c.queryTimeout)
 	defer cancel()
 	err := c.mayFollow(ctx, member, term)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -182,6 +189,7 @@ func (t *Transport) askSender(request any) (ready <-chan struct{}) {
 	default:
 		return nil
 	}
+
 	if term < t.member.Term() {
 		return nil // raft rejects it
 	}
@@ -197,12 +205,14 @@ func (t *Transport) afterSenderCheck(rpc raft.RPC, handle func(raft.RPC)) {
 		handle(rpc)
 		return
 	}
+
 	select {
 	case <-ready: // the common case: the leader was already checked
 		handle(rpc)
 		return
 	default:
 	}
+
 	t.wg.Go(func() {
 		select {
 		case <-ready:

@@ -54,8 +54,13 @@ func Addresses(servers []raft.Server) []string {
 func (r *Raft) Bootstrap(ctx context.Context, voters []string) error {
 	var c raft.Configuration
 	for _, v := range voters {
-		c.Servers = append(c.Servers, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(v), Address: raft.ServerAddress(v)})
+		c.Servers = append(c.Servers, raft.Server{
+			Suffrage: raft.Voter,
+			ID:       raft.ServerID(v),
+			Address:  raft.ServerAddress(v),
+		})
 	}
+
 	err := r.await(ctx, func() error { return r.wait(r.raft.Load().BootstrapCluster(c)) })
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		return nil // the log already has entries from a leader
@@ -89,6 +94,7 @@ func (r *Raft) Reconfigure(ctx context.Context, next func([]raft.Server) (Change
 			return err
 		}
 		defer done()
+
 		c, err := next(r.Servers())
 		if err != nil {
 			return err
@@ -114,6 +120,7 @@ func (r *Raft) commitChange(c Change) error {
 		// committed, because this member has lost its leadership.
 		return r.wait(leader.Barrier(0))
 	}
+
 	changed := make(chan error, 1)
 	go func() { changed <- r.wait(future) }()
 	overdue := time.NewTimer(r.config.HeartbeatTimeout) // no grace: nothing fails
@@ -131,6 +138,7 @@ func (r *Raft) commitChange(c Change) error {
 func (r *Raft) beginChange(leader *raft.Raft, c Change) raft.IndexFuture {
 	id, address := raft.ServerID(c.Server), raft.ServerAddress(c.Server)
 	const anyPrevIndex, noTimeout = 0, 0
+
 	switch c.Kind {
 	case AddNonvoter:
 		return leader.AddNonvoter(id, address, anyPrevIndex, noTimeout)

@@ -57,11 +57,13 @@ func (r *Raft) replaceIfGone() {
 	if !isVoter || r.Leader() != leader || !t.portIsClosed(ctx, leader) {
 		return
 	}
+
 	t.stickiness.leaderGone(heard)
 	turn := time.Duration(earlier) * r.config.HeartbeatTimeout / crashTurnsPerTimeout
 	if !syncutil.Sleep(ctx, turn) || !r.wouldWin(ctx, leader) {
 		return
 	}
+
 	// Dial again: the poll may have outlasted the restart of a proxy.
 	if !t.portIsClosed(ctx, leader) || !r.isGone(leader) {
 		return
@@ -69,6 +71,7 @@ func (r *Raft) replaceIfGone() {
 	if t.yields() || t.ties.hasRival(heard) {
 		return
 	}
+
 	r.config.Logger.Info("the leader has closed its connections, and refuses new ones", "leader", leader)
 	expireContact(r.raft.Load())
 	_ = r.CampaignNow() // after an error, campaignOnTime remains
@@ -100,6 +103,7 @@ func expireContact(instance *raft.Raft) {
 	if contact == nil || mu == nil {
 		return
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
 	*contact = contact.Add(-instance.ReloadableConfig().HeartbeatTimeout)

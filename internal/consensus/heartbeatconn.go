@@ -37,6 +37,7 @@ func (c *heartbeatConn) Read(b []byte) (int, error) {
 		if c.passThrough {
 			return n, err
 		}
+
 		request := c.request // a copy, because c.request is reused for the next heartbeat
 		(*handle)(raft.RPC{Command: &request, RespChan: c.answers})
 		select {
@@ -63,6 +64,7 @@ func (c *heartbeatConn) decodeHeartbeat(b []byte) bool {
 	if bytes.Equal(b, c.input) { // same as the previous heartbeat, which c.request still holds
 		return true
 	}
+
 	c.input = bytes.Clone(b)
 	c.request = raft.AppendEntriesRequest{}
 	d := codec.NewDecoderBytes(c.input[1:], msgpack)
@@ -84,6 +86,7 @@ func (c *heartbeatConn) encode(r raft.RPCResponse) error {
 	if answer != nil && sameAnswer(answer, c.answer) {
 		return nil
 	}
+
 	output := bytes.NewBuffer(c.output[:0])
 	e := codec.NewEncoder(output, msgpack)
 	err := e.Encode(errorText)
@@ -97,6 +100,7 @@ func (c *heartbeatConn) encode(r raft.RPCResponse) error {
 
 // sameAnswer reports whether b, which may be nil, has the same encoding as a.
 func sameAnswer(a, b *raft.AppendEntriesResponse) bool {
-	return b != nil && a.Term == b.Term && a.LastLog == b.LastLog && a.Success == b.Success && a.NoRetryBackoff == b.NoRetryBackoff &&
+	return b != nil && a.Term == b.Term && a.LastLog == b.LastLog && a.Success == b.Success &&
+		a.NoRetryBackoff == b.NoRetryBackoff &&
 		a.ProtocolVersion == b.ProtocolVersion && bytes.Equal(a.ID, b.ID) && bytes.Equal(a.Addr, b.Addr)
 }

@@ -53,10 +53,12 @@ func (p *liveness) stateOf(peer raft.ServerID) *peerLiveness {
 func (p *liveness) recordHeartbeat(peer raft.ServerID, term uint64, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	state := p.stateOf(peer)
 	state.unreachable = err != nil
 	close(state.next)
 	state.next = make(chan struct{})
+
 	if term != state.term { // discard the outage of an earlier term
 		state.term = term
 		state.downSince = time.Time{}
@@ -81,7 +83,8 @@ func (p *liveness) logChange(peer raft.ServerID, state *peerLiveness, err error)
 		state.downSince = now
 	case now.Sub(state.downSince) >= p.logAfter && logDue:
 		state.loggedAt = now
-		p.logger.Warn("peer does not answer", "peer", peer, "away", now.Sub(state.downSince).Round(time.Millisecond), "err", err)
+		p.logger.Warn("peer does not answer",
+			"peer", peer, "away", now.Sub(state.downSince).Round(time.Millisecond), "err", err)
 	}
 }
 

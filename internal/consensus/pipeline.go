@@ -23,6 +23,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddres
 		if current {
 			t.trackCatchUp(id, r)
 		}
+
 		return current
 	}
 	keepalive := func() time.Duration { return t.intervals.betweenAppends(t.Acks.age(id)) }
@@ -70,9 +71,13 @@ type leaderChecks struct {
 
 func newLeaderPipeline(inner raft.AppendPipeline, checks leaderChecks, keepalive func() time.Duration) *leaderPipeline {
 	return &leaderPipeline{
-		AppendPipeline: inner, leaderChecks: checks, latest: latestAppend{keepalive: keepalive},
-		answers: make(chan raft.AppendFuture), closed: make(chan struct{}),
-		window: appendWindow{latestAck: checks.latestAck}, replied: make(chan struct{}, 1),
+		AppendPipeline: inner,
+		leaderChecks:   checks,
+		latest:         latestAppend{keepalive: keepalive},
+		answers:        make(chan raft.AppendFuture),
+		closed:         make(chan struct{}),
+		window:         appendWindow{latestAck: checks.latestAck},
+		replied:        make(chan struct{}, 1),
 	}
 }
 
@@ -93,7 +98,13 @@ type latestAppend struct {
 // keep-alive is due. Otherwise it records the request as the latest.
 func (l *latestAppend) isRedundant(args *raft.AppendEntriesRequest) bool {
 	now := time.Now()
-	next := latestAppend{keepalive: l.keepalive, sentAt: now, last: args.PrevLogEntry, term: args.Term, commit: args.LeaderCommitIndex}
+	next := latestAppend{
+		keepalive: l.keepalive,
+		sentAt:    now,
+		last:      args.PrevLogEntry,
+		term:      args.Term,
+		commit:    args.LeaderCommitIndex,
+	}
 	if n := len(args.Entries); n > 0 {
 		next.last = args.Entries[n-1].Index
 	} else {
@@ -103,6 +114,7 @@ func (l *latestAppend) isRedundant(args *raft.AppendEntriesRequest) bool {
 			return true
 		}
 	}
+
 	*l = next
 	return false
 }
@@ -110,7 +122,9 @@ func (l *latestAppend) isRedundant(args *raft.AppendEntriesRequest) bool {
 // AppendEntries implements raft.AppendPipeline. It splits a large request, because raft would send
 // trimmed entries only with the next write, or after CommitTimeout. It returns no future: raft uses
 // only the error (replication.go, pipelineSend), and reads the replies from Consumer.
-func (p *leaderPipeline) AppendEntries(args *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p *leaderPipeline) AppendEntries(
+	args *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	for sent := 0; ; {
 		trimEntries(args, maxSplitBytes)
 		parts := splitRequest(args)
@@ -119,6 +133,7 @@ func (p *leaderPipeline) AppendEntries(args *raft.AppendEntriesRequest, _ *raft.
 				return nil, err
 			}
 		}
+
 		// raft regains control in between, so that it sends a newer commit index.
 		if sent += len(args.Entries); sent > maxProposals || len(parts) > 1 || !p.advance(args) {
 			return nil, nil
@@ -137,6 +152,7 @@ func (p *leaderPipeline) advance(args *raft.AppendEntriesRequest) bool {
 	if n == 0 || n != p.window.maxEntries {
 		return false
 	}
+
 	last := args.Entries[n-1]
 	var next []*raft.Log
 	for index := last.Index + 1; len(next) < n; index++ {
@@ -146,6 +162,7 @@ func (p *leaderPipeline) advance(args *raft.AppendEntriesRequest) bool {
 		}
 		next = append(next, entry)
 	}
+
 	if len(next) > 0 {
 		args.PrevLogEntry, args.PrevLogTerm, args.Entries = last.Index, last.Term, next
 	}
@@ -160,9 +177,11 @@ func (p *leaderPipeline) send(args *raft.AppendEntriesRequest) error {
 	if p.latest.isRedundant(args) {
 		return nil
 	}
+
 	args.Leader = notBindingMark //nolint:staticcheck // no lease counts a pipeline's replies
 	p.window.sent(len(args.Entries))
 	_, err := p.AppendPipeline.AppendEntries(args, new(raft.AppendEntriesResponse))
+
 	// Wait after the send, so that the entries that arrive meanwhile share the next request.
 	if err == nil {
 		time.Sleep(p.window.gapAfter(len(args.Entries))) // short, so it need not end with the pipeline
@@ -196,6 +215,7 @@ func (p *leaderPipeline) relay() {
 		case <-p.closed:
 			return
 		}
+
 		failed := !answer.Response().Success || answer.Response().Term > answer.Request().Term
 		if !failed && !p.recordMatch(answer.Request()) {
 			failed, answer.Response().Success = true, false
@@ -207,6 +227,7 @@ func (p *leaderPipeline) relay() {
 				break // raft must not count this reply toward a commit
 			}
 		}
+
 		select {
 		case p.answers <- answer:
 		case <-p.closed:

@@ -23,12 +23,19 @@ func (r *Raft) wouldWin(ctx context.Context, leader string) bool {
 	if t.log.GetLog(r.LastIndex(), &last) != nil {
 		return false
 	}
-	request := raft.RequestPreVoteRequest{RPCHeader: t.header(), Term: r.CurrentTerm() + 1, LastLogIndex: last.Index, LastLogTerm: last.Term}
+	request := raft.RequestPreVoteRequest{
+		RPCHeader:    t.header(),
+		Term:         r.CurrentTerm() + 1,
+		LastLogIndex: last.Index,
+		LastLogTerm:  last.Term,
+	}
+
 	others := r.OtherVoters()
 	replies := make(chan bool, len(others))
 	for _, voter := range others {
 		t.wg.Go(func() { replies <- string(voter.ID) != leader && r.awaitPreVote(ctx, voter, leader, request) })
 	}
+
 	missing := (len(others) + 1) / 2 // with this member, a majority
 	for pending := len(others); 0 < missing && missing <= pending; pending-- {
 		select {
@@ -46,7 +53,9 @@ func (r *Raft) wouldWin(ctx context.Context, leader string) bool {
 // awaitPreVote reports whether a voter grants a pre-vote while leader is gone. It repeats a refused
 // request, because the voter may notice the crash later. It gives up after an error, which suggests
 // that the network is at fault.
-func (r *Raft) awaitPreVote(ctx context.Context, voter raft.Server, leader string, request raft.RequestPreVoteRequest) bool {
+func (r *Raft) awaitPreVote(
+	ctx context.Context, voter raft.Server, leader string, request raft.RequestPreVoteRequest,
+) bool {
 	halfATurn := r.config.HeartbeatTimeout / crashTurnsPerTimeout / 2
 	for backoff := halfATurn; r.isGone(leader); backoff *= 2 {
 		granted, err := r.Transport.poll(voter, request)
@@ -62,6 +71,7 @@ func (t *Transport) poll(voter raft.Server, request raft.RequestPreVoteRequest) 
 	if err := t.mayRequestPreVotes(&request); err != nil {
 		return false, err
 	}
+
 	request.Term = pollTerm
 	t.openSpareConnection(voter.ID, voter.Address, request)
 	var reply raft.RequestPreVoteResponse
@@ -78,6 +88,7 @@ func (t *Transport) answerPoll(rpc raft.RPC, request *raft.RequestPreVoteRequest
 		rpc.Respond(&raft.RequestPreVoteResponse{Term: t.member.Term()}, nil)
 		return
 	}
+
 	request.Term = t.member.Term() + 1
 	t.handle(t.yieldIfGranted(rpc, true /* isPoll */))
 }

@@ -60,6 +60,7 @@ func (c *probeConn) send(header raft.RPCHeader, heartbeat Ack) error {
 		c.request = request
 	}
 	c.sent = heartbeat
+
 	if !heartbeat.Sent.Before(c.renewDeadlinesAt) { // reuse recent deadlines: setting a deadline may wake a thread
 		c.renewDeadlinesAt = heartbeat.Sent.Add(probeWait)
 		readDeadline := c.renewDeadlinesAt.Add(probeWait)
@@ -68,6 +69,7 @@ func (c *probeConn) send(header raft.RPCHeader, heartbeat Ack) error {
 			return err
 		}
 	}
+
 	_, err := c.Write(c.request)
 	return err
 }
@@ -88,6 +90,7 @@ func (c *probeConn) receive() (Ack, error) {
 		if err != nil {
 			return Ack{}, err
 		}
+
 		sameAsLastReply := n > 0 && bytes.Equal(c.input, c.lastReply)
 		if !sameAsLastReply {
 			err := checkAnswer(c.input)
@@ -100,6 +103,7 @@ func (c *probeConn) receive() (Ack, error) {
 			}
 			c.lastReply = append(c.lastReply[:0], c.input...)
 		}
+
 		c.input = c.input[:0]
 		return c.sent, nil
 	}

@@ -80,6 +80,7 @@ func (p *probePool) ask(servers []raft.Server, term uint64) bool {
 		}
 		return false
 	}
+
 	// Send all heartbeats before waiting for any reply. Drop the slots whose send has failed.
 	chosen = slices.DeleteFunc(chosen, func(s *probeSlot) bool {
 		err := s.conn.send(p.t.header(), p.t.Acks.begin(term))
@@ -88,6 +89,7 @@ func (p *probePool) ask(servers []raft.Server, term uint64) bool {
 		}
 		return err != nil
 	})
+
 	for _, s := range chosen {
 		err := p.receive(s)
 		if errors.Is(err, os.ErrDeadlineExceeded) && p.t.wg.Go(func() { p.receiveLate(s) }) {
@@ -107,6 +109,7 @@ func (p *probePool) receive(s *probeSlot) error {
 	if err != nil {
 		return err
 	}
+
 	took := time.Since(ack.Sent)
 	average := cmp.Or(s.latency, took) // the first sample starts the moving average
 	s.latency = (3*average + took) / 4
@@ -122,6 +125,7 @@ func (p *probePool) receiveLate(s *probeSlot) {
 	if err == nil {
 		err = p.receive(s)
 	}
+
 	backoff := probeWait << (2 * s.lateReplies) // quadruples with each late reply
 	s.notBefore = time.Now().Add(min(backoff, sweepInterval))
 	s.lateReplies = min(s.lateReplies+1, maxBackoffSteps)
@@ -135,6 +139,7 @@ func (p *probePool) receiveLate(s *probeSlot) {
 func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.rounds++
 	if p.sweepTimer == nil {
 		p.sweepTimer = time.AfterFunc(sweepInterval, p.sweep)
@@ -142,10 +147,12 @@ func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlo
 	if !p.busy && p.rounds-p.roundsAtSweep < BusyRounds {
 		return nil
 	}
+
 	ready, needed := p.usableSlots(buffer, servers)
 	if len(ready) < needed {
 		return nil
 	}
+
 	remeasure := p.rounds%trialInterval == 0 // use the least recently used slots, to update their latency
 	slices.SortFunc(ready, func(a, b *probeSlot) int {
 		if remeasure {
@@ -153,6 +160,7 @@ func (p *probePool) take(buffer []*probeSlot, servers []raft.Server) []*probeSlo
 		}
 		return cmp.Compare(a.latency, b.latency)
 	})
+
 	for _, s := range ready[:needed] {
 		s.taken = true
 		s.lastUsedRound = p.rounds
@@ -211,6 +219,7 @@ func (p *probePool) connect(s *probeSlot) {
 		p.release(s, errors.ErrUnsupported)
 		return
 	}
+
 	conn, err := dialer.DialProbe(p.t.ctx, string(s.peer.Address))
 	if err == nil {
 		s.conn = &probeConn{Conn: conn}
@@ -225,6 +234,7 @@ func (p *probePool) release(s *probeSlot, err error) {
 		p.disconnect(s)
 		s.notBefore = time.Now().Add(sweepInterval)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s.taken = false
@@ -237,12 +247,14 @@ func (p *probePool) release(s *probeSlot, err error) {
 func (p *probePool) sweep() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	for id, s := range p.slots {
 		if !s.taken && s.lastVoterRound <= p.roundsAtSweep {
 			p.disconnect(s)
 			delete(p.slots, id)
 		}
 	}
+
 	p.busy = p.rounds-p.roundsAtSweep >= BusyRounds
 	p.roundsAtSweep = p.rounds
 	if len(p.slots) > 0 && p.t.ctx.Err() == nil {

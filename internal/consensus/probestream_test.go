@@ -37,8 +37,11 @@ func (n pipeNetwork) Dial(context.Context, string) (net.Conn, error) {
 func leaderOnPipes(t *testing.T) (*Transport, <-chan net.Conn) {
 	network := pipeNetwork{noNetwork{make(chan struct{})}, make(chan net.Conn, 10)}
 	tr := NewTransport(TransportConfig{
-		Self: "a", Member: steadyLeader{}, Timeout: time.Minute,
-		RaftLogger: hclog.NewNullLogger(), Logger: slog.New(slog.DiscardHandler),
+		Self:       "a",
+		Member:     steadyLeader{},
+		Timeout:    time.Minute,
+		RaftLogger: hclog.NewNullLogger(),
+		Logger:     slog.New(slog.DiscardHandler),
 	})
 	tr.Open(network, inMemoryLog(t, raft.NewInmemStore()))
 	t.Cleanup(func() {

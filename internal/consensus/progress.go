@@ -76,6 +76,7 @@ func (r *Raft) watchProgress() {
 		if len(stuck) == 0 {
 			continue
 		}
+
 		why := fmt.Errorf("heartbeats are answered, but for %v no log entries have reached %s: check the MTU of this node's network, and the disks there",
 			r.progressTimeout().Round(time.Second), strings.Join(stuck, ", "))
 		switch {
@@ -116,9 +117,11 @@ func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 		*seen = replication{}
 		return nil
 	}
+
 	if seen.term != term || seen.commit != commit {
 		*seen = replication{term: term, commit: commit, peers: map[raft.ServerID]peerProgress{}}
 	}
+
 	// Entries of earlier terms commit only together with an entry of this term. So until the leader
 	// is ready, a follower needs the whole log.
 	neededIndex := commit + 1
@@ -126,7 +129,11 @@ func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 		neededIndex = r.LastIndex()
 	}
 	for _, s := range r.OtherVoters() {
-		current := peerProgress{match: r.Transport.Match.Index(s.ID, term), pieces: r.pieces.countOf(s.ID), since: time.Now()}
+		current := peerProgress{
+			match:  r.Transport.Match.Index(s.ID, term),
+			pieces: r.pieces.countOf(s.ID),
+			since:  time.Now(),
+		}
 		before, known := seen.peers[s.ID]
 		switch {
 		case !known || current.match != before.match || current.pieces != before.pieces:
@@ -135,6 +142,7 @@ func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
 			stuck = append(stuck, string(s.ID))
 		}
 	}
+
 	if voters := len(Voters(r.Servers())); voters-len(stuck) > voters/2 {
 		return nil
 	}

@@ -121,8 +121,9 @@ type Raft struct {
 	Transport *Transport
 
 	config Config
-	stores Stores                    // set by Start
-	raft   atomic.Pointer[raft.Raft] // nil until raft.NewRaft returns; NewRaft already calls methods that read this field
+	stores Stores // set by Start
+	// nil until raft.NewRaft returns; NewRaft already calls methods that read this field
+	raft atomic.Pointer[raft.Raft]
 
 	ctx     context.Context // the context passed to New
 	wg      syncutil.Group  // this member's own goroutines
@@ -178,17 +179,29 @@ func New(ctx context.Context, c Config) *Raft {
 	if c.Cause == nil {
 		c.Cause = context.Cause
 	}
+
 	r := &Raft{
-		config: c, ctx: ctx, muted: make(chan struct{}), leaderHungUp: make(chan struct{}, 1),
-		proposals: limiter.New(maxProposals, c.Timeout), changeLock: make(chan struct{}, 1),
+		config:       c,
+		ctx:          ctx,
+		muted:        make(chan struct{}),
+		leaderHungUp: make(chan struct{}, 1),
+		proposals:    limiter.New(maxProposals, c.Timeout),
+		changeLock:   make(chan struct{}, 1),
 	}
+
 	r.Transport = NewTransport(TransportConfig{
-		Self: c.Self, Member: member{r}, MaxAppendEntries: c.MaxAppendEntries,
-		Timeout: c.Timeout, HeartbeatTimeout: c.HeartbeatTimeout, LeaderLease: c.LeaderLease,
-		RaftLogger: NewLogger(c.Logger), Logger: c.Logger,
+		Self:             c.Self,
+		Member:           member{r},
+		MaxAppendEntries: c.MaxAppendEntries,
+		Timeout:          c.Timeout,
+		HeartbeatTimeout: c.HeartbeatTimeout,
+		LeaderLease:      c.LeaderLease,
+		RaftLogger:       NewLogger(c.Logger),
+		Logger:           c.Logger,
 	})
 	r.Transport.elections = electionTimer{configured: max(c.ElectionTimeout, c.HeartbeatTimeout), member: r}
 	r.electionTimeout = r.Transport.elections.configured
+
 	r.reads = syncutil.NewCoalescer(ctx, &r.wg, c.Cause, r.readIndex).Overlapping()
 	r.epoch, r.endEpoch = context.WithCancel(context.Background())
 	r.memberChanges.Store(1) // 0 would match the empty cache of isSingleNodeLeader
@@ -201,6 +214,7 @@ func (r *Raft) Start(s Stores) error {
 	r.stores = s
 	r.proposals.SetSyncTime(r.writeLatency)
 	r.Transport.Open(s.Network, s.Log)
+
 	var instance *raft.Raft
 	err := s.Log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
 		stable = timedStableStore{StableStore: stable, timer: &r.Transport.elections}
@@ -213,9 +227,11 @@ func (r *Raft) Start(s Stores) error {
 	if err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
+
 	r.shutdown = sync.OnceValue(instance.Shutdown)
 	r.raft.Store(instance)
 	r.observe(instance)
+
 	stopGrace := sched.Watch(r.updateGrace)
 	r.wg.Go(r.watchLeader)
 	r.wg.Go(r.compactLog)
@@ -235,6 +251,7 @@ func (r *Raft) raftConfig() *raft.Config {
 	c.Logger = NewLogger(o.Logger)
 	c.HeartbeatTimeout = o.HeartbeatTimeout
 	c.ElectionTimeout = max(o.ElectionTimeout, c.HeartbeatTimeout)
+
 	// Followers wait this long for a silent leader. Reads do not rely on LeaderLeaseTimeout, because
 	// they count replies. With a shorter value, a leader that is briefly starved of CPU would cause an
 	// election.
@@ -243,6 +260,7 @@ func (r *Raft) raftConfig() *raft.Config {
 	// unless a read needs the commit index sooner; see Transport.Commit. The leader also gets
 	// replies from followers at this interval, in addition to heartbeat replies.
 	c.CommitTimeout = min(o.HeartbeatTimeout/5, o.LeaderLease/4, 100*time.Millisecond)
+
 	c.MaxAppendEntries = o.MaxAppendEntries
 	c.BatchApplyCh = true
 	c.SnapshotInterval = o.SnapshotInterval
@@ -289,6 +307,7 @@ func (r *Raft) Shutdown() error {
 	if !r.Started() {
 		return nil
 	}
+
 	r.BeginShutdown()
 	r.Transport.Interrupt() // raft waits for its requests in flight
 	err := r.shutdown().Error()

@@ -126,9 +126,20 @@ func startMember(t *testing.T, log Log, voters ...string) (*Raft, *testNode) {
 // newMember returns a member whose election and heartbeat timeouts are timeout.
 func newMember(t *testing.T, self string, node Node, timeout time.Duration) *Raft {
 	return New(t.Context(), Config{
-		Self: self, Node: node, Timeout: 10 * time.Second, HeartbeatTimeout: timeout, ElectionTimeout: timeout,
-		LeaderLease: timeout / 2, RetryWait: time.Second, MaxAppendEntries: 64,
-		SnapshotInterval: time.Hour, SnapshotThreshold: 1 << 20, Logger: slog.New(slog.DiscardHandler),
+		Self: self,
+		Node: node,
+
+		Timeout:          10 * time.Second,
+		HeartbeatTimeout: timeout,
+		ElectionTimeout:  timeout,
+		LeaderLease:      timeout / 2,
+		RetryWait:        time.Second,
+
+		MaxAppendEntries:  64,
+		SnapshotInterval:  time.Hour,
+		SnapshotThreshold: 1 << 20,
+
+		Logger: slog.New(slog.DiscardHandler),
 	})
 }
 
@@ -136,7 +147,10 @@ func newMember(t *testing.T, self string, node Node, timeout time.Duration) *Raf
 func runMember(t *testing.T, r *Raft, network Network, log Log, voters []string) {
 	t.Helper()
 	require.NoError(t, r.Start(Stores{
-		Network: network, Log: log, State: new(lastEntry), Snapshots: raft.NewInmemSnapshotStore(),
+		Network:   network,
+		Log:       log,
+		State:     new(lastEntry),
+		Snapshots: raft.NewInmemSnapshotStore(),
 	}))
 	t.Cleanup(func() {
 		require.NoError(t, r.Shutdown())

@@ -30,6 +30,7 @@ func (r *Raft) ReadIndexWhile(ctx context.Context, beforeWait func()) (uint64, e
 	if index, alone := r.singleNodeIndex(); alone {
 		return index, nil
 	}
+
 	if r.reads.Claim() { // no round is running, so try the fast path on this goroutine
 		index, ok := r.indexByProbes()
 		r.reads.Release()
@@ -51,11 +52,13 @@ func (r *Raft) indexByProbes() (index uint64, ok bool) {
 	if index, err = r.lastCommittedWrite(); err != nil {
 		return 0, false
 	}
+
 	t := r.Transport
 	lastSent := t.Acks.Latest()
 	if !t.probes.ask(r.Servers(), term) || !r.majorityAckedAfter(term, lastSent) {
 		return 0, false
 	}
+
 	current, err := r.Term()
 	return index, err == nil && current == term
 }
@@ -66,6 +69,7 @@ func (r *Raft) singleNodeIndex() (index uint64, alone bool) {
 	if !r.isSingleNodeLeader() {
 		return 0, false
 	}
+
 	term, err := r.Term()
 	if err != nil {
 		return 0, false
@@ -73,6 +77,7 @@ func (r *Raft) singleNodeIndex() (index uint64, alone bool) {
 	if index, err = r.lastCommittedWrite(); err != nil || !r.isSingleNodeLeader() {
 		return 0, false
 	}
+
 	current, err := r.Term()
 	return index, err == nil && current == term
 }
@@ -92,6 +97,7 @@ func (r *Raft) isSingleNodeLeader() bool {
 	case r.sharedGeneration.Load():
 		return false // safe if stale: the caller falls back to a heartbeat round
 	}
+
 	servers := r.Servers()
 	alone := len(servers) == 1 && servers[0].Suffrage == raft.Voter && string(servers[0].ID) == r.config.Self
 	if alone {
@@ -107,6 +113,7 @@ func (r *Raft) readIndex(ctx context.Context) (uint64, error) {
 	if index, ok := r.indexByProbes(); ok {
 		return index, nil
 	}
+
 	term, err := r.Term()
 	if err != nil {
 		return 0, err
@@ -144,7 +151,9 @@ func (r *Raft) UnconfirmedIndex(context.Context) (uint64, error) {
 // LeaseIndex, or UnconfirmedIndex if no read depends on it. If the follower is behind the index,
 // the result includes the leader's term and the entry's term. With these, [Transport.Commit] can
 // tell the follower's raft that the entry is committed. Otherwise the terms are 0.
-func (r *Raft) IndexFor(ctx context.Context, applied uint64, read func(context.Context) (uint64, error)) (Committed, error) {
+func (r *Raft) IndexFor(
+	ctx context.Context, applied uint64, read func(context.Context) (uint64, error),
+) (Committed, error) {
 	r.AwaitReady(ctx)
 	term := r.CurrentTerm() // before leadership is confirmed
 	index, err := read(ctx)
@@ -152,6 +161,7 @@ func (r *Raft) IndexFor(ctx context.Context, applied uint64, read func(context.C
 	if err != nil || index <= applied {
 		return c, err
 	}
+
 	var entry raft.Log
 	if r.stores.Log.GetLog(index, &entry) == nil && r.CurrentTerm() == term {
 		c.Term = term
@@ -171,6 +181,7 @@ func (r *Raft) leaseIndex() (index uint64, leased bool, err error) {
 	if index, err = r.lastCommittedWrite(); err != nil {
 		return 0, false, err
 	}
+
 	leased = r.majority(func(a Ack) bool {
 		return a.binding && a.Term == term && time.Since(a.Sent) < r.leaseDuration(a.Stickiness)
 	})
@@ -217,6 +228,7 @@ func (r *Raft) confirmLeadership(ctx context.Context, term uint64) error {
 	lastSent := t.Acks.Latest()
 	epoch := r.Epoch() // canceled when the leader may have changed
 	t.Probe(r.OtherVoters(), term)
+
 	timeout := time.NewTimer(sched.Extend(r.config.Timeout))
 	defer timeout.Stop()
 	for {
@@ -234,6 +246,7 @@ func (r *Raft) confirmLeadership(ctx context.Context, term uint64) error {
 			return r.config.Cause(ctx)
 		}
 	}
+
 	// Check the term again: the only voter of a cluster has sent no heartbeats.
 	if current, err := r.Term(); err != nil || current != term {
 		return ErrNotLeading

@@ -37,11 +37,15 @@ type Hold interface {
 // a token for it from the follower. raft's own request then carries only that token; see
 // [Snapshot]. raft calls it on the peer's replication goroutine. Heartbeats continue during the
 // transfer.
-func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *Transport) InstallSnapshot(
+	id raft.ServerID, to raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
+	data io.Reader,
+) error {
 	snapshot, ok := data.(Snapshot)
 	if !ok {
 		return fmt.Errorf("send a snapshot that is a %T", data)
 	}
+
 	if t.Unreachable(id) && t.member.MayWait(id, args.Term) {
 		// Do not keep a snapshot open while waiting. raft opens the latest one when it retries.
 		_ = snapshot.Close() // nothing was sent
@@ -50,6 +54,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, arg
 		}
 		return fmt.Errorf("%s did not answer", to)
 	}
+
 	token, err := t.SendSnapshot(string(to), snapshot)
 	if err != nil {
 		// A follower in a later term refuses the state. raft ignores the term in replies to heartbeats
@@ -60,6 +65,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, arg
 		}
 		return fmt.Errorf("send snapshot to %s: %w", to, err)
 	}
+
 	if err := t.member.MayLead(args.Term); errors.Is(err, ErrDeposed) {
 		return err // ignore other errors, such as a briefly hung disk: the state is already sent
 	}
@@ -78,7 +84,10 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, arg
 // request's sender, so that the follower's [deposeGuard] applies.
 func (t *Transport) termOf(id raft.ServerID, to raft.ServerAddress, request *raft.InstallSnapshotRequest) uint64 {
 	var reply raft.AppendEntriesResponse
-	if t.appendEntries(id, to, &raft.AppendEntriesRequest{RPCHeader: request.RPCHeader, Term: request.Term}, &reply) != nil {
+	if t.appendEntries(id, to, &raft.AppendEntriesRequest{
+		RPCHeader: request.RPCHeader,
+		Term:      request.Term,
+	}, &reply) != nil {
 		return 0
 	}
 	return reply.Term
@@ -93,6 +102,7 @@ func (t *Transport) SendSnapshot(to string, s Snapshot) ([]byte, error) {
 	}
 	defer func() { _ = c.Close() }() // the token confirms that everything has arrived
 	defer context.AfterFunc(t.ctx, func() { _ = c.Close() })()
+
 	token, err := s.Send(t.ctx, to, c)
 	if errors.Is(err, io.EOF) {
 		err = errors.New("the follower aborted the transfer; see its log for the cause")

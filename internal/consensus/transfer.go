@@ -48,6 +48,7 @@ func (r *Raft) Transfer(ctx context.Context, to string) error {
 	if !r.IsLeader() { // only a leader knows which voters are reachable
 		return fmt.Errorf("%w: %w", errs.ErrNoLeader, raft.ErrLeadershipLost)
 	}
+
 	t := r.Transport
 	candidates := slices.DeleteFunc(t.Acks.Freshest(r.OtherVoters()), func(s raft.Server) bool {
 		requested := to == "" || string(s.ID) == to
@@ -60,11 +61,13 @@ func (r *Raft) Transfer(ctx context.Context, to string) error {
 	slices.SortStableFunc(candidates, func(a, b raft.Server) int {
 		return cmp.Compare(t.Match.Index(b.ID, term), t.Match.Index(a.ID, term))
 	})
+
 	if !r.transferring.CompareAndSwap(false, true) {
 		return ErrTransferring
 	}
 	defer r.transferring.Store(false)
 	r.awaitProposals(ctx)
+
 	var err error
 	for _, c := range candidates {
 		askToCampaign := func(ctx context.Context) <-chan error {
@@ -143,7 +146,9 @@ func (e *TransferError) Unwrap() error { return e.Err }
 // transferTo waits until a voter has all of this leader's entries, and then asks it to campaign. It
 // returns nil when this member is no longer the leader. Each of the two steps may take an election
 // timeout.
-func (r *Raft) transferTo(ctx context.Context, to raft.Server, term uint64, askToCampaign func(context.Context) <-chan error) error {
+func (r *Raft) transferTo(
+	ctx context.Context, to raft.Server, term uint64, askToCampaign func(context.Context) <-chan error,
+) error {
 	withElectionTimeout := func(step func(context.Context) error) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, r.TransferTimeout(), errNotInTime)
 		defer cancel()
@@ -185,12 +190,14 @@ func (r *Raft) awaitMatch(ctx context.Context, voter raft.Server, term uint64) e
 // term was declined.
 func (r *Raft) awaitElection(ctx context.Context, term uint64, askToCampaign func(context.Context) <-chan error) error {
 	earlier := r.transferTerm.Swap(term) // no other transfer runs concurrently
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	answer := askToCampaign(ctx) // nil while no request is in flight
 	attempts := 1
 	retry := time.NewTicker(r.config.ElectionTimeout / 4)
 	defer retry.Stop()
+
 	for {
 		epoch := r.Epoch() // canceled when the leader may have changed
 		if !r.leadsIn(term) {
@@ -198,7 +205,8 @@ func (r *Raft) awaitElection(ctx context.Context, term uint64, askToCampaign fun
 		}
 		select {
 		case err := <-answer:
-			if err != nil && attempts == 1 && r.leadsIn(term) { // a repeated request may fail because the voter is already a candidate
+			// a repeated request may fail because the voter is already a candidate
+			if err != nil && attempts == 1 && r.leadsIn(term) {
 				if errors.Is(err, ErrDeclined) {
 					r.transferTerm.Store(earlier)
 				}

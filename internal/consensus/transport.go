@@ -152,8 +152,13 @@ type Transport struct {
 func (t *Transport) Open(n Network, l EntryLog) {
 	t.network, t.log = n, l
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: stream{t}, MaxPool: maxPool, MaxRPCsInFlight: maxInFlight, Timeout: t.config.Timeout, Logger: t.config.RaftLogger,
+		Stream:          stream{t},
+		MaxPool:         maxPool,
+		MaxRPCsInFlight: maxInFlight,
+		Timeout:         t.config.Timeout,
+		Logger:          t.config.RaftLogger,
 	})
+
 	// TimeoutScale affects only snapshots, for which raft's transport sends a token of a few bytes.
 	// With a scale of 1, the follower gets Timeout per byte of the token to install the state.
 	t.TimeoutScale = 1
@@ -164,8 +169,12 @@ func (t *Transport) Open(n Network, l EntryLog) {
 // called.
 func NewTransport(c TransportConfig) *Transport {
 	t := &Transport{
-		config: c, member: c.Member, rpcs: make(chan raft.RPC), catchUps: map[raft.ServerID]Hold{},
-		heartbeatLock: make(heartbeatLock, 1), cpuDelay: sched.Delay,
+		config:        c,
+		member:        c.Member,
+		rpcs:          make(chan raft.RPC),
+		catchUps:      map[raft.ServerID]Hold{},
+		heartbeatLock: make(heartbeatLock, 1),
+		cpuDelay:      sched.Delay,
 
 		intervals:  newIdleIntervals(c.HeartbeatTimeout, c.LeaderLease),
 		stickiness: stickiness{timeout: c.HeartbeatTimeout},
@@ -174,6 +183,7 @@ func NewTransport(c TransportConfig) *Transport {
 		elections:  electionTimer{member: noopCandidate{}},
 		liveness:   liveness{logger: c.Logger, logAfter: c.HeartbeatTimeout},
 	}
+
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.completeness = completeness{mayFollow: c.Member.MayFollow, timeout: c.HeartbeatTimeout, queryTimeout: c.Timeout}
 	t.commits.t = t
@@ -215,7 +225,8 @@ func (t *Transport) header() raft.RPCHeader {
 	self := t.config.Self
 	return raft.RPCHeader{
 		ProtocolVersion: raft.ProtocolVersionMax,
-		ID:              []byte(self), Addr: t.EncodePeer(raft.ServerID(self), raft.ServerAddress(self)),
+		ID:              []byte(self),
+		Addr:            t.EncodePeer(raft.ServerID(self), raft.ServerAddress(self)),
 	}
 }
 

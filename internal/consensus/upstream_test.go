@@ -161,8 +161,11 @@ func TestUpstreamDeposedLeaderSendsAMixedLog(t *testing.T) {
 		replace := func(index uint64) {
 			if index == x && reachable.CompareAndSwap(false, true) { // c is in sync, so this read is for b
 				peers.appendEntries(t, &raft.AppendEntriesRequest{
-					RPCHeader: from("c"), Term: term + 1, PrevLogEntry: x - 1, PrevLogTerm: term,
-					Entries: entries(term+1, x, "other", "entries"),
+					RPCHeader:    from("c"),
+					Term:         term + 1,
+					PrevLogEntry: x - 1,
+					PrevLogTerm:  term,
+					Entries:      entries(term+1, x, "other", "entries"),
 				})
 			}
 		}
@@ -184,10 +187,18 @@ func TestUpstreamFollowerCommitsWhatWasNotCompared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startPlain(t, inMemory(), newPeers(silent))
 		r.peers.appendEntries(t, &raft.AppendEntriesRequest{
-			RPCHeader: from("b"), Term: 1, PrevLogEntry: 1, PrevLogTerm: 1, Entries: entries(1, 2, "agreed", "stale", "stale too"),
+			RPCHeader:    from("b"),
+			Term:         1,
+			PrevLogEntry: 1,
+			PrevLogTerm:  1,
+			Entries:      entries(1, 2, "agreed", "stale", "stale too"),
 		})
 		r.peers.appendEntries(t, &raft.AppendEntriesRequest{
-			RPCHeader: from("c"), Term: 2, PrevLogEntry: 2, PrevLogTerm: 1, LeaderCommitIndex: 4,
+			RPCHeader:         from("c"),
+			Term:              2,
+			PrevLogEntry:      2,
+			PrevLogTerm:       1,
+			LeaderCommitIndex: 4,
 		})
 		synctest.Wait()
 		if r.CommitIndex() != 4 || !slices.Contains(r.fsm.all(), "stale") {
@@ -203,7 +214,12 @@ func TestUpstreamFollowerReplacesWhatItHasApplied(t *testing.T) {
 		r := startPlain(t, inMemory(), newPeers(silent))
 		for term, data := range []string{1: "applied", 2: "agreed"} {
 			if term > 0 && !r.peers.appendEntries(t, &raft.AppendEntriesRequest{
-				RPCHeader: from("b"), Term: uint64(term), PrevLogEntry: 1, PrevLogTerm: 1, Entries: entries(uint64(term), 2, data), LeaderCommitIndex: 2,
+				RPCHeader:         from("b"),
+				Term:              uint64(term),
+				PrevLogEntry:      1,
+				PrevLogTerm:       1,
+				Entries:           entries(uint64(term), 2, data),
+				LeaderCommitIndex: 2,
 			}).Success {
 				fixed(t, "internal/storage/raftlog/guard.go (guardedLog.DeleteRange)")
 			}

@@ -29,15 +29,29 @@ func TestUpstreamSnapshotIsInstalledForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startPlain(t, inMemory(), newPeers(silent))
 		r.peers.appendEntries(t, &raft.AppendEntriesRequest{
-			RPCHeader: from("b"), Term: 1, PrevLogEntry: 1, PrevLogTerm: 1, Entries: entries(1, 2, "stale", "stale", "stale"),
+			RPCHeader:    from("b"),
+			Term:         1,
+			PrevLogEntry: 1,
+			PrevLogTerm:  1,
+			Entries:      entries(1, 2, "stale", "stale", "stale"),
 		})
 		for range 3 {
 			installed := ask[raft.InstallSnapshotResponse](t, r.peers, &raft.InstallSnapshotRequest{
-				RPCHeader: from("c"), SnapshotVersion: 1, Term: 2, LastLogIndex: 3, LastLogTerm: 2, Size: 5,
-				Configuration: raft.EncodeConfiguration(r.GetConfiguration().Configuration()), ConfigurationIndex: 1,
+				RPCHeader:          from("c"),
+				SnapshotVersion:    1,
+				Term:               2,
+				LastLogIndex:       3,
+				LastLogTerm:        2,
+				Size:               5,
+				Configuration:      raft.EncodeConfiguration(r.GetConfiguration().Configuration()),
+				ConfigurationIndex: 1,
 			}, strings.NewReader("state"))
 			next := r.peers.appendEntries(t, &raft.AppendEntriesRequest{
-				RPCHeader: from("c"), Term: 2, PrevLogEntry: 3, PrevLogTerm: 2, Entries: entries(2, 4, "agreed"),
+				RPCHeader:    from("c"),
+				Term:         2,
+				PrevLogEntry: 3,
+				PrevLogTerm:  2,
+				Entries:      entries(2, 4, "agreed"),
 			})
 			if !installed.Success || next.Success {
 				fixed(t, "internal/storage/raftlog/base.go")
@@ -487,8 +501,14 @@ func TestUpstreamSlowSnapshotBlocksAFollower(t *testing.T) {
 		go func() {
 			defer close(installed)
 			ask[raft.InstallSnapshotResponse](t, r.peers, &raft.InstallSnapshotRequest{
-				RPCHeader: from("b"), SnapshotVersion: 1, Term: 1, LastLogIndex: 9, LastLogTerm: 1, Size: 5,
-				Configuration: raft.EncodeConfiguration(r.GetConfiguration().Configuration()), ConfigurationIndex: 1,
+				RPCHeader:          from("b"),
+				SnapshotVersion:    1,
+				Term:               1,
+				LastLogIndex:       9,
+				LastLogTerm:        1,
+				Size:               5,
+				Configuration:      raft.EncodeConfiguration(r.GetConfiguration().Configuration()),
+				ConfigurationIndex: 1,
 			}, data)
 		}()
 		synctest.Wait()
