@@ -81,6 +81,7 @@ func manifestOf(view *storage.Snapshot) (*Manifest, error) {
 		return nil, err
 	}
 	clusterTime, err := view.Time()
+
 	return &Manifest{
 		Format:    format,
 		ClusterID: hex.EncodeToString(id),
@@ -96,11 +97,14 @@ func manifestOf(view *storage.Snapshot) (*Manifest, error) {
 // Write writes a backup to w: the manifest, the state and a checksum. It gets the backup piece by
 // piece from next, whose argument after is the last key of the previous piece, or empty at first.
 // Write fetches the next piece while it writes the current piece.
-func Write(ctx context.Context, w io.Writer, next func(ctx context.Context, after []byte) (Piece, error)) (m Manifest, err error) {
+func Write(
+	ctx context.Context, w io.Writer, next func(ctx context.Context, after []byte) (Piece, error),
+) (m Manifest, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	fetcher := prefetcher{next: func(after []byte) (Piece, error) { return next(ctx, after) }}
 	defer fetcher.wait()
 	defer cancel()
+
 	first, err := fetcher.get(nil)
 	if err != nil {
 		return m, err
@@ -109,13 +113,16 @@ func Write(ctx context.Context, w io.Writer, next func(ctx context.Context, afte
 		return m, err
 	}
 	if m.Format != format {
-		return m, fmt.Errorf("%w: the node makes backups of format %d, and this program knows format %d", errs.ErrOutdated, m.Format, format)
+		return m, fmt.Errorf("%w: the node makes backups of format %d, and this program knows format %d",
+			errs.ErrOutdated, m.Format, format)
 	}
+
 	sum := sha256.New()
 	hashed := io.MultiWriter(w, sum)
 	if _, err := hashed.Write(append(first.Manifest, '\n')); err != nil {
 		return m, err
 	}
+
 	err = storage.WriteParts(hashed, func(after []byte) (storage.Part, error) {
 		if len(after) == 0 {
 			return first.Part, nil
@@ -123,6 +130,7 @@ func Write(ctx context.Context, w io.Writer, next func(ctx context.Context, afte
 		p, err := fetcher.get(after)
 		return p.Part, err
 	})
+
 	if err == nil {
 		_, err = w.Write(sum.Sum(nil))
 	}

@@ -32,12 +32,14 @@ type Reader struct {
 func NewReader(r io.Reader) (*Reader, error) {
 	b := &Reader{in: bufio.NewReaderSize(r, 64<<10), sum: sha256.New()}
 	b.stream = storage.NewStreamReader(b)
+
 	line, err := b.in.ReadSlice('\n')
 	switch {
 	case len(line) == 0 && errors.Is(err, io.EOF):
 		return nil, fmt.Errorf("%w: it is empty: the command that wrote the backup probably failed", errs.ErrCorrupt)
 	case textfile.IsUTF16(line):
-		return nil, fmt.Errorf("%w: a shell has changed it, as Windows PowerShell does for \">\"; name a file instead", errs.ErrCorrupt)
+		return nil, fmt.Errorf("%w: a shell has changed it, as Windows PowerShell does for \">\"; name a file instead",
+			errs.ErrCorrupt)
 	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull):
 		return nil, err
 	case !Is(line): // the magic prefix is missing
@@ -45,6 +47,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	case err != nil: // the first line has no end
 		return nil, explain(unexpectedEOF(err))
 	}
+
 	b.sum.Write(line)
 	if b.Manifest, err = decodeManifest(line); err != nil {
 		return nil, err
@@ -61,7 +64,8 @@ func (m *Manifest) check() error {
 		return fmt.Errorf("%w: the backup is of a cluster at feature level %d, which needs Skiff %s or later; this program supports level %d",
 			errs.ErrOutdated, m.Level, m.Needs, latest)
 	case m.Format != format:
-		return fmt.Errorf("%w: the backup has format %d, and this program reads format %d", errs.ErrOutdated, m.Format, format)
+		return fmt.Errorf("%w: the backup has format %d, and this program reads format %d",
+			errs.ErrOutdated, m.Format, format)
 	}
 	return nil
 }
