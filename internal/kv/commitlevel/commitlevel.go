@@ -64,8 +64,10 @@ func (g Goal) Check(members []Member, hasApplied func(address string) bool) (r R
 			r.Never = "not a member" // the reason why waiting cannot help
 		}
 	}
+
 	g.checkSpread(&r, "zones", g.Zones, members, func(m Member) string { return m.Zone }, hasApplied)
 	g.checkSpread(&r, "regions", g.Regions, members, func(m Member) string { return m.Region }, hasApplied)
+
 	slices.Sort(r.Missing)
 	r.Missing = slices.Compact(r.Missing)
 	r.Reached = len(r.Missing) == 0 && r.Never == ""
@@ -77,7 +79,8 @@ func (g Goal) Check(members []Member, hasApplied func(address string) bool) (r R
 // write, checkSpread adds the eligible members of the other domains to r.Missing. If fewer than
 // want domains exist, waiting cannot help, and it puts that reason in r.Never.
 func (g Goal) checkSpread(
-	r *Reply, domainKind string, want int, members []Member, domainOf func(Member) string, hasApplied func(address string) bool,
+	r *Reply, domainKind string, want int, members []Member,
+	domainOf func(Member) string, hasApplied func(address string) bool,
 ) {
 	appliedIn := map[string]bool{} // per zone or region: whether a member there has the write
 	for _, m := range members {
@@ -85,6 +88,7 @@ func (g Goal) checkSpread(
 			appliedIn[domain] = appliedIn[domain] || hasApplied(m.Address)
 		}
 	}
+
 	count := 0
 	for _, applied := range appliedIn {
 		if applied {
@@ -97,6 +101,7 @@ func (g Goal) checkSpread(
 	case len(appliedIn) < want:
 		r.Never = fmt.Sprintf("there are voters in %d %s, and not in %d", len(appliedIn), domainKind, want)
 	}
+
 	for _, m := range members {
 		if applied, eligible := appliedIn[domainOf(m)]; eligible && !applied && g.canCount(m) {
 			r.Missing = append(r.Missing, m.Address)
@@ -114,6 +119,7 @@ func (g Goal) canCount(m Member) bool { return m.Voter || slices.Contains(g.Memb
 func (g Goal) Await(ctx context.Context, members []Member, ask func(ctx context.Context, address string) error) Reply {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	type answer struct {
 		address string
 		err     error
@@ -126,6 +132,7 @@ func (g Goal) Await(ctx context.Context, members []Member, ask func(ctx context.
 			go func() { answers <- answer{address: m.Address, err: ask(ctx, m.Address)} }()
 		}
 	}
+
 	applied := map[string]bool{}
 	hasApplied := func(address string) bool { return applied[address] }
 	reply := g.Check(members, hasApplied)
