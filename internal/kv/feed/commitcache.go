@@ -30,7 +30,9 @@ func (cache *commitCache) add(c *Commit) {
 
 // get returns the commit at a log index, or nil if it is not cached.
 func (cache *commitCache) get(index uint64) *Commit {
-	i, found := slices.BinarySearchFunc(cache.commits, index, func(c *Commit, index uint64) int { return cmp.Compare(c.Index, index) })
+	i, found := slices.BinarySearchFunc(cache.commits, index, func(c *Commit, index uint64) int {
+		return cmp.Compare(c.Index, index)
+	})
 	if !found {
 		return nil
 	}
