@@ -79,6 +79,7 @@ func (k *Keeper) Serve(ctx context.Context) {
 			t.running.Wait()
 			continue
 		}
+
 		if errors.Is(err, errs.ErrNoSpace) { // this can persist, so fail the waiting requests
 			k.setTerm(nil, err)
 		}
@@ -118,9 +119,11 @@ func (k *Keeper) Do(ctx context.Context, req Request) (r Reply, err error) {
 	if err != nil {
 		return r, err
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(t.ctx, func() { cancel(context.Cause(t.ctx)) })()
+
 	switch req.Op {
 	case Grant:
 		if len(req.Name) > 0 { // the prefix of a key to append with the lease
@@ -171,6 +174,7 @@ func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
 		takeoverErr := k.takeoverErr
 		changed := k.changed
 		k.mu.Unlock()
+
 		failedSinceRequest := waited && takeoverErr != nil
 		if t != nil || failedSinceRequest {
 			return t, takeoverErr
@@ -192,12 +196,16 @@ func (k *Keeper) needsTakeover(ctx context.Context) (needed bool, err error) {
 	if err := k.config.ConfirmLeadership(ctx); err != nil { // a stale state could miss leases
 		return false, err
 	}
+
 	stopAtFirst := func(uint64, record) (more bool) {
 		needed = true
 		return false
 	}
 	err = k.config.Read(func(s *storage.Store) error {
-		return errors.Join(eachRecord(s, keyspace.AllLeases(0), stopAtFirst), eachRecord(s, util.BytesPrefix(revokingPrefix), stopAtFirst))
+		return errors.Join(
+			eachRecord(s, keyspace.AllLeases(0), stopAtFirst),
+			eachRecord(s, util.BytesPrefix(revokingPrefix), stopAtFirst),
+		)
 	})
 	return needed, err
 }
@@ -209,10 +217,12 @@ func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
 	if needed, err := k.needsTakeover(ctx); err != nil || !needed {
 		return nil, err
 	}
+
 	oldVersion, err := versionOf(k.config, keeperKey)
 	if err != nil {
 		return nil, err
 	}
+
 	// Without the condition, a delayed write of an earlier leader could overwrite this write.
 	version, err := k.config.Write(ctx, command.Write{
 		Conditions: []command.Condition{{Kind: command.CondVersion, Key: keeperKey, Version: oldVersion}},
@@ -224,6 +234,7 @@ func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	t := newTerm(ctx, k.config, version)
 	if err := t.load(); err != nil {
 		t.cancel(err)

@@ -139,7 +139,9 @@ func (l *leader) prove(context.Context) error {
 func (c *cluster) lead() *leader {
 	l := &leader{before: func() {}}
 	l.Keeper = New(Config{
-		Address: "a", Logger: slog.New(slog.DiscardHandler), Read: c.machine.Read,
+		Address:           "a",
+		Logger:            slog.New(slog.DiscardHandler),
+		Read:              c.machine.Read,
 		ConfirmLeadership: l.prove,
 		Write: func(ctx context.Context, w command.Write, priority Priority) (uint64, error) {
 			l.mu.Lock()

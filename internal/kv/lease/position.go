@@ -51,6 +51,7 @@ func (t *term) position(key []byte) (p Position) {
 	if keys.Start == nil || bytes.Compare(keys.Start, key) > 0 {
 		keys.Start = prefixOf(key)
 	}
+
 	err := t.Read(func(s *storage.Store) error {
 		p = Position{}
 		it := s.NewIterator(&keys, nil)
@@ -58,6 +59,7 @@ func (t *term) position(key []byte) (p Position) {
 		if !it.First() || len(it.Key()) != len(key) {
 			return it.Error()
 		}
+
 		first := bytes.Clone(it.Key())
 		if bytes.Equal(first, key) {
 			p.First = true
@@ -103,10 +105,12 @@ func (t *term) markHandover(w *command.Write) {
 	if len(w.Ops) != attachmentAndKey || !lockSpace.Has(w.Ops[1].Key) {
 		return
 	}
+
 	key := w.Ops[1].Key
 	if h := t.headOf(key); h.neverWaited && bytes.Equal(h.key, key) {
 		return
 	}
+
 	if t.hasSuccessor(key) && t.position(key).First {
 		t.setHead(head{key: key})
 		w.Ops = append(w.Ops, deletion(HandoverKey(key)))
@@ -127,6 +131,7 @@ func (t *term) setHead(h head) {
 	if len(h.key) > maxHeadSize {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.heads[string(prefixOf(h.key))] = h

@@ -22,6 +22,7 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 		return Lease{}, err
 	}
 	defer t.unlockLease(l)
+
 	if _, err := t.Write(ctx, t.grantWrite(l), Queued); err != nil {
 		// If the write may still be applied, the lease must stay in memory, so that it expires.
 		if errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied) {
@@ -29,6 +30,7 @@ func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
 		}
 		return Lease{}, t.translateConflict(err)
 	}
+
 	l.since = time.Now()
 	l.recordHasFullTTL = true
 	return l.status(), nil
@@ -42,12 +44,14 @@ func (t *term) addLease(id uint64, ttl time.Duration) (*lease, error) {
 	if ttl < time.Millisecond || ttl > MaxTTL {
 		return nil, errs.WithCause(errs.ErrRejected, fmt.Errorf("a lease TTL of %v is out of range", ttl))
 	}
+
 	ttl = time.Duration(milliseconds(ttl)) * time.Millisecond // round up, as the record does
 	l := &lease{id: id, ttl: ttl, since: time.Now(), left: ttl}
 	limit := MaxLeases
 	if ttl <= shortTTL {
 		limit += extraShortLeases
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.leases[id] != nil {
@@ -57,8 +61,10 @@ func (t *term) addLease(id uint64, ttl time.Duration) (*lease, error) {
 		return nil, errs.ErrLeaseEnded
 	}
 	if len(t.leases) >= limit {
-		return nil, errs.WithCause(errs.ErrTooManyLeases, fmt.Errorf("the cluster has reached its limit of %d leases for a TTL of %v", limit, ttl))
+		return nil, errs.WithCause(errs.ErrTooManyLeases,
+			fmt.Errorf("the cluster has reached its limit of %d leases for a TTL of %v", limit, ttl))
 	}
+
 	t.leases[l.id] = l
 	t.queue.add(l)
 	t.lockLease(l)
@@ -88,6 +94,7 @@ func (t *term) grantWithKey(ctx context.Context, req Request) (status Lease, err
 	if err != nil {
 		return Lease{}, err
 	}
+
 	err = t.Read(func(s *storage.Store) error {
 		status.Key, _ = firstAttachedKey(s, req.ID)
 		return nil
@@ -103,11 +110,13 @@ func (t *term) grantWithKey(ctx context.Context, req Request) (status Lease, err
 // revocation must see the key. After the next takeover of the leases, the write has no effect.
 func (t *term) writeGrantWithKey(l *lease, req Request) (Lease, error) {
 	defer t.unlockLease(l)
+
 	w := t.grantWrite(l)
 	appendKey := command.Op{Kind: command.OpAppend, Key: req.Name, Value: req.Value}
 	attachKey := command.Op{Kind: command.OpAppend, Key: keyspace.Attachment(l.id, req.Name)}
 	markUsed := command.Op{Key: keyspace.LeaseUsed(l.id)} // makes a concurrent revocation conflict
 	w.Ops = append(w.Ops, appendKey, attachKey, markUsed)
+
 	if _, err := t.WriteFor(t.ctx, req.Caller, w); err != nil {
 		refusedForSpace := errors.Is(err, errs.ErrNoSpace) && errors.Is(err, errs.ErrNotApplied)
 		if refusedForSpace || errors.Is(err, errs.ErrRejected) {
@@ -115,6 +124,7 @@ func (t *term) writeGrantWithKey(l *lease, req Request) (Lease, error) {
 		}
 		return Lease{}, t.translateConflict(err)
 	}
+
 	l.since = time.Now()
 	l.recordHasFullTTL = true
 	return l.status(), nil
@@ -157,6 +167,7 @@ func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 	if err != nil {
 		return Lease{}, err
 	}
+
 	l.renewed = true
 	if l.recordHasFullTTL {
 		if l.since.Before(arrived) {
@@ -165,12 +176,14 @@ func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 		t.mu.Unlock()
 		return t.timeToLive(ctx, id)
 	}
+
 	t.lockLease(l)
 	t.mu.Unlock()
 	defer t.unlockLease(l)
 	if err := t.checkpoint(ctx, l, l.ttl, Normal); err != nil {
 		return Lease{}, err
 	}
+
 	if l.since.Before(arrived) {
 		l.since = arrived
 	}
@@ -210,7 +223,8 @@ func (t *term) revokeNow(ctx context.Context, id uint64) error {
 
 // checkpoint writes left, the remaining time, to the record of a lease that the caller has locked.
 func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, priority Priority) error {
-	err := t.updateRecord(ctx, l, priority, command.Op{Key: keyspace.Lease(l.id), Value: record{ttl: l.ttl, left: left}.encode()})
+	err := t.updateRecord(ctx, l, priority,
+		command.Op{Key: keyspace.Lease(l.id), Value: record{ttl: l.ttl, left: left}.encode()})
 	if errors.Is(err, errs.ErrLeaseEnded) { // a revocation was interrupted; resume it at once
 		t.markRevoking(l)
 	}
@@ -231,7 +245,8 @@ func (t *term) updateRecord(ctx context.Context, l *lease, priority Priority, op
 			return cmp.Or(t.confirmKeeper(ctx), errs.ErrLeaseEnded)
 		}
 		err = t.writeFenced(ctx, command.Write{
-			Conditions: []command.Condition{{Kind: command.CondVersion, Key: recordKey, Version: version}}, Ops: ops,
+			Conditions: []command.Condition{{Kind: command.CondVersion, Key: recordKey, Version: version}},
+			Ops:        ops,
 		}, priority)
 		if !errors.Is(err, errs.ErrConflict) {
 			return err
@@ -245,6 +260,7 @@ func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error)
 	if err := t.confirmKeeper(ctx); err != nil {
 		return nil, err
 	}
+
 	err = t.Read(func(s *storage.Store) error {
 		list = nil
 		err := eachRecord(s, keyspace.AllLeases(after), func(id uint64, r record) bool {
@@ -254,6 +270,7 @@ func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error)
 		})
 		return err
 	})
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i := range list { // the remaining time in memory is more recent than that in the record

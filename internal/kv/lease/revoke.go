@@ -46,6 +46,7 @@ func (t *term) revoke(ctx context.Context, l *lease, priority Priority) error {
 		}
 		err = t.writeDeletions(ctx, l, w, priority)
 	}
+
 	tooManyKeys := err == nil && !complete
 	// ErrConflict: a key or the lease was written concurrently. ErrReadOnly: a key is under a
 	// prefix that only its owner, such as a mirror, may write.
@@ -54,6 +55,7 @@ func (t *term) revoke(ctx context.Context, l *lease, priority Priority) error {
 	} else if errors.Is(err, errs.ErrNoSpace) && keys > 1 {
 		err = t.revokeInBatches(ctx, l, fewerKeys(keys))
 	}
+
 	if err == nil {
 		t.ended.Finish(dedup.ID(l.id), struct{}{})
 		t.removeLease(l)
@@ -65,7 +67,9 @@ func (t *term) revoke(ctx context.Context, l *lease, priority Priority) error {
 // usual record. The lease then has none under revokingKey.
 func requiresRecord(w command.Write, id uint64) bool {
 	record := keyspace.Lease(id)
-	return slices.ContainsFunc(w.Conditions, func(c command.Condition) bool { return c.Version != 0 && bytes.Equal(c.Key, record) })
+	return slices.ContainsFunc(w.Conditions, func(c command.Condition) bool {
+		return c.Version != 0 && bytes.Equal(c.Key, record)
+	})
 }
 
 // fewerKeys returns the number of keys for the next batch, after a batch has failed for lack of
@@ -83,10 +87,13 @@ func (t *term) writeFenced(ctx context.Context, w command.Write, priority Priori
 // writeDeletions applies deletions for a lease with a priority, or unthrottled once the lease is
 // overdue. The conditions of w make it safe to send it twice.
 func (t *term) writeDeletions(ctx context.Context, l *lease, w command.Write, priority Priority) error {
-	inTime, err := untilOverdue(ctx, l.deadline(), func(ctx context.Context) error { return t.writeFenced(ctx, w, priority) })
+	inTime, err := untilOverdue(ctx, l.deadline(), func(ctx context.Context) error {
+		return t.writeFenced(ctx, w, priority)
+	})
 	if inTime {
 		return err
 	}
+
 	ops := int64(len(w.Ops))
 	if t.overdueOps.Acquire(ctx, ops) != nil {
 		return errs.ContextError(ctx)
@@ -128,6 +135,7 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease, maxKeys int) error
 	if err == nil {
 		t.markRevoking(l)
 	}
+
 	var from []byte // skips the tombstones of earlier batches
 	for err == nil {
 		batch, keys, complete, readErr := t.buildDeletions(l.id, from, min(maxKeys, l.batchKeys()))
@@ -137,6 +145,7 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease, maxKeys int) error
 		if complete {
 			batch.Ops = append(batch.Ops, deletion(keyspace.LeaseUsed(l.id)), deletion(revokingKey(l.id)))
 		}
+
 		err = t.writeDeletions(ctx, l, batch, Background)
 		switch {
 		case err == nil && complete:
@@ -168,11 +177,14 @@ func deletion(key []byte) command.Op { return command.Op{Kind: command.OpDelete,
 // since it was attached is not deleted. The write fails if one of the keys to delete, or the lease,
 // changes first. count is the number of attachments in the write, and complete reports whether no
 // others remain. If from is not nil, the lease has no attachments before it.
-func (t *term) buildDeletions(id uint64, from []byte, maxKeys int) (w command.Write, count int, complete bool, err error) {
+func (t *term) buildDeletions(
+	id uint64, from []byte, maxKeys int,
+) (w command.Write, count int, complete bool, err error) {
 	err = t.Read(func(s *storage.Store) error {
 		w = command.Write{}
 		count = 0
 		complete = true
+
 		// Every write that attaches a key also sets the key LeaseUsed. Read its version before the
 		// attachments, so that the write fails if the iterator misses a new attachment.
 		usedVersion, err := storedVersion(s, keyspace.LeaseUsed(id))
@@ -185,13 +197,16 @@ func (t *term) buildDeletions(id uint64, from []byte, maxKeys int) (w command.Wr
 		}
 		w.Conditions = append(w.Conditions,
 			command.Condition{Kind: command.CondVersion, Key: keyspace.LeaseUsed(id), Version: usedVersion},
-			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: recordVersion}) // fails after a renewal
+			// fails after a renewal
+			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: recordVersion})
+
 		attachments := keyspace.Attachments(id)
 		if from != nil {
 			attachments.Start = from
 		}
 		it := s.NewIterator(attachments, nil)
 		defer it.Release()
+
 		for size := 0; it.Next(); count++ {
 			attachment := slices.Clone(it.Key())
 			size += len(attachment)
@@ -199,11 +214,13 @@ func (t *term) buildDeletions(id uint64, from []byte, maxKeys int) (w command.Wr
 				complete = false
 				break
 			}
+
 			w.Ops = append(w.Ops, deletion(attachment))
 			key, _ := keyspace.Attached(attachment)
 			if keyspace.IsSystem(key) || keyspace.IsReserved(key) {
 				continue // no DB handle can have written such a key
 			}
+
 			version, err := storedVersion(s, key)
 			if err != nil {
 				return err
@@ -212,7 +229,8 @@ func (t *term) buildDeletions(id uint64, from []byte, maxKeys int) (w command.Wr
 			// the key is overwritten.
 			if version != 0 && version == it.Version() {
 				w.Ops = append(w.Ops, deletion(key))
-				w.Conditions = append(w.Conditions, command.Condition{Kind: command.CondVersion, Key: key, Version: version})
+				w.Conditions = append(w.Conditions,
+					command.Condition{Kind: command.CondVersion, Key: key, Version: version})
 			}
 		}
 		return it.Error()

@@ -115,6 +115,7 @@ func (t *term) load() error {
 		now := time.Now()
 		clear(t.leases)
 		t.queue = nil
+
 		add := func(id uint64, r record) bool {
 			l := &lease{id: id, ttl: r.ttl, since: now, left: r.left, recordHasFullTTL: r.left == r.ttl}
 			l.revoking = r.left == 0 // revokeInBatches stores a record without remaining time
@@ -122,7 +123,10 @@ func (t *term) load() error {
 			t.queue.add(l)
 			return true
 		}
-		return errors.Join(eachRecord(s, keyspace.AllLeases(0), add), eachRecord(s, util.BytesPrefix(revokingPrefix), add))
+		return errors.Join(
+			eachRecord(s, keyspace.AllLeases(0), add),
+			eachRecord(s, util.BytesPrefix(revokingPrefix), add),
+		)
 	})
 }
 
@@ -154,6 +158,7 @@ func (t *term) dispatch() time.Duration {
 		if wait := time.Until(l.queuedDue); wait > 0 {
 			return wait
 		}
+
 		if !time.Now().Before(l.deadline()) {
 			t.expired[l.id] = l.deadline()
 		}
@@ -183,12 +188,14 @@ func (t *term) expireOrCheckpoint(l *lease) {
 			l.checkpointed = true
 		}
 	}
+
 	if err != nil {
 		l.retryAt = time.Now().Add(retryAfter)
 	}
 	if err != nil && !errors.Is(err, errs.ErrLeaseEnded) && t.ctx.Err() == nil && t.warned.First("retry", time.Minute) {
 		t.Logger.Warn("failed to expire or checkpoint a lease; retrying", "lease", l.id, "err", err)
 	}
+
 	t.unlockLease(l)
 	t.mu.Lock()
 	t.workers--
@@ -199,7 +206,9 @@ func (t *term) expireOrCheckpoint(l *lease) {
 // checkpointWhenDue writes a checkpoint in the background, unless it is overdue. It holds a worker
 // and the lease's lock, so it would otherwise delay expiry without bound.
 func (t *term) checkpointWhenDue(l *lease, left time.Duration) error {
-	inTime, err := untilOverdue(t.ctx, l.queuedDue, func(ctx context.Context) error { return t.checkpoint(ctx, l, left, Background) })
+	inTime, err := untilOverdue(t.ctx, l.queuedDue, func(ctx context.Context) error {
+		return t.checkpoint(ctx, l, left, Background)
+	})
 	if inTime {
 		return err
 	}
@@ -214,6 +223,7 @@ func (t *term) overdue() (longest time.Duration) {
 	if l := t.queue.first(); l != nil { // it may be waiting for a worker
 		longest = now.Sub(l.deadline())
 	}
+
 	for _, deadline := range t.expired {
 		longest = max(longest, now.Sub(deadline))
 	}
@@ -283,6 +293,7 @@ func (t *term) awaitLease(ctx context.Context, id uint64) (*lease, error) {
 			}
 			return nil, errs.ErrLeaseEnded
 		}
+
 		unlocked := l.locked
 		t.mu.Unlock()
 		select {
