@@ -65,6 +65,7 @@ func (n *Numbers) DecodeMsgpack(d *msgpack.Decoder) error {
 	if len(b)%8 != 0 {
 		return ErrMalformed
 	}
+
 	*n = make(Numbers, len(b)/8)
 	for i := range *n {
 		(*n)[i] = binary.BigEndian.Uint64(b[8*i:])
@@ -77,6 +78,7 @@ func (n *Numbers) DecodeMsgpack(d *msgpack.Decoder) error {
 func (r *WatchReply) AppendTo(b []byte) []byte {
 	const replyFields, commitFields, changeFields = 5, 4, 5
 	b = append(b, msgpcode.FixedMapLow|replyFields)
+
 	b = appendArrayHeader(appendFieldName(b, "Commits"), len(r.Commits))
 	for _, c := range r.Commits { // commits and changes are encoded as arrays of their fields
 		b = append(b, msgpcode.FixedArrayLow|commitFields)
@@ -93,6 +95,7 @@ func (r *WatchReply) AppendTo(b []byte) []byte {
 		}
 		b = appendBool(b, c.Previous)
 	}
+
 	b = appendArrayHeader(appendFieldName(b, "Hashes"), len(r.Hashes))
 	for _, h := range r.Hashes {
 		b = appendUint(b, h)

@@ -17,7 +17,9 @@ import (
 
 // scanReplyHeader is the start of an encoded ScanReply: a map with the field Pairs. The array's
 // length follows in four bytes.
-var scanReplyHeader = []byte{msgpcode.FixedMapLow | 1, msgpcode.FixedStrLow | 5, 'P', 'a', 'i', 'r', 's', msgpcode.Array32}
+var scanReplyHeader = []byte{
+	msgpcode.FixedMapLow | 1, msgpcode.FixedStrLow | 5, 'P', 'a', 'i', 'r', 's', msgpcode.Array32,
+}
 
 // scanReplyEnd is the field End with the value true. It follows the pairs.
 var scanReplyEnd = []byte{msgpcode.FixedStrLow | 3, 'E', 'n', 'd', msgpcode.True}
@@ -112,9 +114,11 @@ func DecodeScan(b []byte) (ScanReply, error) {
 	if end {
 		fields, known = bytes.CutSuffix(b[1:], scanReplyEnd)
 	}
+
 	if pairs, ok := cutPairs(fields); known && ok {
 		return ScanReply{Pairs: pairs, End: end}, nil
 	}
+
 	var reply ScanReply // encoded by another version, or malformed
 	err := msgpackutil.Unmarshal(b, &reply)
 	return reply, err
@@ -128,6 +132,7 @@ func cutPairs(b []byte) ([]Pair, bool) {
 	if !ok || len(rest) < 4 {
 		return nil, false
 	}
+
 	const versionSize = 1 + 8                   // type code and number
 	const minPairSize = 1 + 1 + 1 + versionSize // array header, nil key, nil value, version
 	count := int64(binary.BigEndian.Uint32(rest))
@@ -135,6 +140,7 @@ func cutPairs(b []byte) ([]Pair, bool) {
 	if count > int64(len(rest)/minPairSize) {
 		return nil, false
 	}
+
 	pairs := make([]Pair, count)
 	for i := range pairs {
 		p := &pairs[i]
@@ -172,6 +178,7 @@ func cutBytes(buf []byte) (b, rest []byte, ok bool) {
 	default:
 		return nil, nil, false
 	}
+
 	if length < 0 || length > len(buf)-headerSize {
 		return nil, nil, false
 	}

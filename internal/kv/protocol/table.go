@@ -40,12 +40,16 @@ func Typed[Server, Request, Reply any](answer func(Server, context.Context, Requ
 }
 
 // NoRequest adapts a function that takes no request for Typed.
-func NoRequest[Server, Reply any](answer func(Server, context.Context) (Reply, error)) func(Server, context.Context, None) (Reply, error) {
+func NoRequest[Server, Reply any](
+	answer func(Server, context.Context) (Reply, error),
+) func(Server, context.Context, None) (Reply, error) {
 	return func(s Server, ctx context.Context, _ None) (Reply, error) { return answer(s, ctx) }
 }
 
 // NoReply adapts a function that returns only an error for Typed.
-func NoReply[Server, Request any](do func(Server, context.Context, Request) error) func(Server, context.Context, Request) (struct{}, error) {
+func NoReply[Server, Request any](
+	do func(Server, context.Context, Request) error,
+) func(Server, context.Context, Request) (struct{}, error) {
 	return func(s Server, ctx context.Context, request Request) (struct{}, error) {
 		return struct{}{}, do(s, ctx, request)
 	}
