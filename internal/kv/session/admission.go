@@ -22,7 +22,8 @@ func (e overloadError) Error() string {
 }
 
 // errRefused is the timeout that the write would have met, without the wait.
-var errRefused = errs.WithCause(errs.ErrNotApplied, overloadError{fmt.Errorf("the write would time out (%w)", context.DeadlineExceeded)})
+var errRefused = errs.WithCause(errs.ErrNotApplied,
+	overloadError{fmt.Errorf("the write would time out (%w)", context.DeadlineExceeded)})
 
 // Callers that retry without a backoff would spin on refusals, and starve the admitted writes. So
 // refusals have a rate limit, beyond which callers wait like the others.
@@ -56,6 +57,7 @@ func (a *admission) enter(now, deadline time.Time) bool {
 	if callers > limiter.MinBound {
 		a.floodEnds.Store(int64(now.Sub(a.created) + floodLasts))
 	}
+
 	switch {
 	case b == nil, callers <= int64(b.Requests), now.After(b.Expires):
 	case deadline.IsZero(), deadline.Sub(now) > b.Timeout:

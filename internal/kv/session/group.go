@@ -45,10 +45,12 @@ func (w *Writer) send(g *group) {
 		if err == nil {
 			return
 		}
+
 		w.mu.Lock()
 		g.lastErr = BetterError(g.lastErr, err)
 		lastErr := g.lastErr
 		w.mu.Unlock()
+
 		if errors.Is(err, errs.ErrTooManyWriters) || errors.Is(err, errs.ErrNoSpace) || IsPermanent(err) {
 			w.failGroup(g, err)
 			return
@@ -67,6 +69,7 @@ func (w *Writer) attempt(g *group) error {
 	if cmd == nil {
 		return err // nil if all callers have withdrawn their writes
 	}
+
 	res, err := w.config.Send(g.ctx, cmd)
 	// A refusal proves only that this attempt had no effect. After a resend, an earlier attempt may
 	// still be in the Raft log, so the group must keep its sequence numbers.
@@ -82,9 +85,11 @@ func (w *Writer) attempt(g *group) error {
 	default:
 		return err
 	}
+
 	if !isForgotten(res) { // the state machine still has the session
 		return w.deliverResults(g, res)
 	}
+
 	w.dropSession(g.session)
 	if !isResend { // nothing was applied, so send can retry the group in a new session
 		w.withdrawNumbers(g)
@@ -119,7 +124,9 @@ func (w *Writer) prepareCommand(g *group) (cmd []byte, isResend bool, err error)
 // assignNumbers assigns sequence numbers to a group and encodes its command. If the command may
 // already be in the Raft log, it is returned unchanged, and isResend is true. If no numbers can be
 // assigned now, available is a channel that is closed when it is worth trying again.
-func (w *Writer) assignNumbers(g *group, session uint64) (cmd []byte, isResend bool, available <-chan struct{}, err error) {
+func (w *Writer) assignNumbers(
+	g *group, session uint64,
+) (cmd []byte, isResend bool, available <-chan struct{}, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
@@ -130,6 +137,7 @@ func (w *Writer) assignNumbers(g *group, session uint64) (cmd []byte, isResend b
 	case session != w.sequencer.session: // another group has found that the session expired
 		return nil, false, nil, errs.ErrSessionExpired
 	}
+
 	encoded := make([][]byte, len(g.writes))
 	for i, p := range g.writes {
 		encoded[i] = p.encoded
@@ -138,6 +146,7 @@ func (w *Writer) assignNumbers(g *group, session uint64) (cmd []byte, isResend b
 	if !ok {
 		return nil, false, w.sequencer.available(), nil
 	}
+
 	g.session = session
 	g.secret = w.sequencer.secret
 	g.span = span
@@ -157,6 +166,7 @@ func (w *Writer) withdrawNumbers(g *group) {
 	keep := g.tokenIssued   // a caller may still look up a result
 	const delivered = false // no caller has a result
 	w.sequencer.retire(g.session, g.span, keep, delivered)
+
 	g.mayBeInLog = false
 	g.tokenIssued = false
 	g.cmd = nil
@@ -174,13 +184,16 @@ func (w *Writer) deliverResults(g *group, res command.Result) error {
 	if !covers(res.Outcomes, g.span) {
 		return fmt.Errorf("%w: it does not cover the command's %d writes", errBadResult, len(g.writes))
 	}
+
 	if g.leaderChanged != w.leaderChanged { // each leader has its own channel
 		w.leaderChanged = g.leaderChanged
 		w.waiting.ReceiverChanged()
 	}
+
 	// Before the callers can write again, or they would count twice and look like a growing backlog.
 	w.waiting.Done(g.ticket, true)
 	g.answered = true
+
 	outcomes := res.Outcomes // each covers one or more consecutive sequence numbers
 	for i, p := range g.writes {
 		seq := g.span.First + uint64(i)

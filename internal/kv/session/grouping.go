@@ -55,6 +55,7 @@ func (w *Write) encode() []byte {
 // delays large writes in favor of small writes, so the two must use separate Writers.
 func (w *Write) IsLarge() bool {
 	isLarge := func(bytes int) bool { return command.Cost(len(w.Conditions), len(w.Ops), bytes) >= command.Large }
+
 	mostBytes := opOverhead // a bound on the encoded size
 	for _, op := range w.Ops {
 		mostBytes += len(op.Key) + len(op.Value) + opOverhead
@@ -89,6 +90,7 @@ func (g *groupBuilder) add(w *pendingWrite) bool {
 			return false
 		}
 	}
+
 	g.writes++
 	g.bytes += len(w.encode())
 	g.reads += reads
@@ -106,6 +108,7 @@ func (g *groupBuilder) overwritesVersionedKey(w *pendingWrite) bool {
 	if len(g.unindexed) > 0 && g.versionedKeys == nil {
 		g.versionedKeys = map[string]bool{}
 	}
+
 	// Index the keys lazily, not in add: a write with thousands of keys often fills its group, and
 	// then the index is never used.
 	for _, v := range g.unindexed {
@@ -116,7 +119,10 @@ func (g *groupBuilder) overwritesVersionedKey(w *pendingWrite) bool {
 		}
 	}
 	g.unindexed = nil
-	return g.versionedKeys != nil && slices.ContainsFunc(w.Ops, func(op command.Op) bool { return g.versionedKeys[string(op.Key)] })
+
+	return g.versionedKeys != nil && slices.ContainsFunc(w.Ops, func(op command.Op) bool {
+		return g.versionedKeys[string(op.Key)]
+	})
 }
 
 // ReadOverhead is the cost, in bytes, that each key in a read set adds to the length of its

@@ -39,6 +39,7 @@ const (
 // not decide anything, and a writer that could not send while there was no leader was not idle.
 func ExpireIdle(ctx context.Context, table Table, capacity int, propose func(ctx context.Context, cmd []byte) error) {
 	var applied []uint64 // applied index at each check, oldest first
+
 	// closeIdleFor returns commands that close the sessions which have been idle for d, but
 	// leaves keep sessions open. The index that was applied d ago stands in for that point in time.
 	closeIdleFor := func(d time.Duration, keep int) [][]byte {
@@ -49,10 +50,12 @@ func ExpireIdle(ctx context.Context, table Table, capacity int, propose func(ctx
 		}
 		return table.CloseIdleCommands(applied[check], keep, maxExpireBatch)
 	}
+
 	for range syncutil.Every(ctx, idleCheckInterval) {
 		applied = append(applied, table.Applied())
 		const maxHistory = int(longIdle/idleCheckInterval) + 1
 		applied = applied[max(0, len(applied)-maxHistory):]
+
 		// Close sessions in batches, until none qualifies or a proposal fails. The fuller the table
 		// is, the shorter the idle timeout.
 		for closedSome := true; closedSome; {
@@ -73,6 +76,7 @@ func proposeAll(ctx context.Context, cmds [][]byte, propose func(ctx context.Con
 		proposing.Go(func() { errs[i] = propose(ctx, cmd) })
 	}
 	proposing.Wait()
+
 	for _, err := range errs {
 		if err != nil {
 			return false // the next check retries

@@ -54,17 +54,20 @@ func (l Limits) Check(w command.Write) error {
 	if _, byOwner := ownerAllowance(w.Conditions); byOwner {
 		l = l.ForOwner()
 	}
+
 	var largestKey, largestValue int
 	for _, op := range w.Ops {
 		largestKey = max(largestKey, keySize(op))
 		largestValue = max(largestValue, len(op.Value))
 	}
+
 	var exceeded []string
 	if largestKey > l.Key {
 		exceeded = append(exceeded, fmt.Sprintf("key of %d bytes, the limit is %d (MaxKeySize)", largestKey, l.Key))
 	}
 	if largestValue > l.Value {
-		exceeded = append(exceeded, fmt.Sprintf("value of %d bytes, the limit is %d (MaxValueSize)", largestValue, l.Value))
+		exceeded = append(exceeded,
+			fmt.Sprintf("value of %d bytes, the limit is %d (MaxValueSize)", largestValue, l.Value))
 	}
 	if ReadCost(w.Conditions) > l.Reads {
 		exceeded = append(exceeded, l.ReadSetError().Error())
@@ -75,6 +78,7 @@ func (l Limits) Check(w command.Write) error {
 	if exceeded != nil {
 		return errors.New(strings.Join(exceeded, "; "))
 	}
+
 	return checkNoDuplicateValueConditions(w.Conditions)
 }
 
@@ -135,7 +139,8 @@ func (l Limits) CheckAll(writes []command.Write) error {
 		reads += CheckCost(w.Conditions)
 	}
 	if len(writes) > 1 && reads > MaxGroupReads {
-		return fmt.Errorf("the conditions of these writes read %d bytes in total, the limit is %d", reads, MaxGroupReads)
+		return fmt.Errorf("the conditions of these writes read %d bytes in total, the limit is %d",
+			reads, MaxGroupReads)
 	}
 	return nil
 }

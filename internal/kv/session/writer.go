@@ -121,9 +121,17 @@ type result struct {
 
 // New returns a writer. To shut it down, cancel ctx and then call Close.
 func New(ctx context.Context, c Config) *Writer {
-	w := &Writer{ctx: ctx, config: c, opening: make(chan struct{}, 1), gap: randomGap, linger: lingerFor, groups: maxGroups}
+	w := &Writer{
+		ctx:     ctx,
+		config:  c,
+		opening: make(chan struct{}, 1),
+		gap:     randomGap,
+		linger:  lingerFor,
+		groups:  maxGroups,
+	}
 	w.waiting.SyncTime = c.SyncTime
 	w.admission.init()
+
 	w.lingerTimer = time.AfterFunc(maxLinger, func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -142,6 +150,7 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	if ctx.Err() != nil {
 		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errs.ContextError(ctx))
 	}
+
 	now, deadline := time.Now(), deadlineOf(ctx)
 	if !w.admission.enter(now, deadline) {
 		if w.config.GaveUp != nil {
@@ -150,12 +159,14 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 		return Receipt{}, errRefused
 	}
 	defer w.admission.exit()
+
 	write.encode()
 	p := &pendingWrite{Write: write, deadline: deadline, done: make(chan result, 1)}
 	p.request.Value, p.request.QueuedAt = p, now
 	if err := w.enqueue(p); err != nil {
 		return Receipt{}, err
 	}
+
 	select {
 	case r := <-p.done:
 		return r.receipt, r.err
@@ -179,6 +190,7 @@ func (w *Writer) enqueue(p *pendingWrite) error {
 	if w.closeReason != nil {
 		return errs.WithCause(errs.ErrNotApplied, w.closeReason)
 	}
+
 	// Background writes are slow by design. The leader paces them per command, so smaller groups would
 	// only slow them down further.
 	w.waiting.Unlimited = p.Background
@@ -193,6 +205,7 @@ func (w *Writer) maybeStartGroup() {
 	if w.waiting.Len() == 0 || w.forming || w.groupsInFlight == w.groups || w.waiting.Room() == 0 {
 		return
 	}
+
 	// The leader pauses after each background group, however small. Many small ones would queue there,
 	// where they cannot merge any more.
 	if oldest := w.waiting.Oldest().Value; oldest.Background && w.groupsInFlight >= maxSmallBackground {
@@ -200,6 +213,7 @@ func (w *Writer) maybeStartGroup() {
 			return
 		}
 	}
+
 	// A write that did not fit into the previous group has waited longer than since its start.
 	now := time.Now()
 	lingerLeft := w.linger(w.waiting.RoundTrip()) - max(now.Sub(w.lastGroupAt), now.Sub(w.waiting.Oldest().QueuedAt))
@@ -209,6 +223,7 @@ func (w *Writer) maybeStartGroup() {
 		w.lingerTimer.Reset(lingerLeft)
 		return
 	}
+
 	w.forming = true
 	w.lastGroupAt = now
 	w.groupsInFlight++
@@ -243,11 +258,13 @@ func (w *Writer) leave(p *pendingWrite, cause error) (*result, limiter.Load) {
 		return &r, limiter.Normal
 	default:
 	}
+
 	w.waiting.GaveUp(waited, len(p.encoded))
 	w.admission.bound.Store(w.waiting.Bound())
 	if w.config.GaveUp != nil {
 		w.config.GaveUp(p.group != nil && p.group.mayBeInLog)
 	}
+
 	if p.group != nil {
 		return &result{err: w.leaveGroup(p, cause)}, limiter.Normal
 	}
@@ -262,6 +279,7 @@ func (w *Writer) leaveGroup(p *pendingWrite, cause error) error {
 	g := p.group
 	index := slices.Index(g.writes, p)
 	cause = GaveUp(cause, g.lastErr)
+
 	err := errs.WithCause(errs.ErrNotApplied, cause)
 	if g.mayBeInLog {
 		err = w.unknownOutcome(g, index, cause)
@@ -270,6 +288,7 @@ func (w *Writer) leaveGroup(p *pendingWrite, cause error) error {
 	} else {
 		g.writes = slices.Delete(g.writes, index, index+1)
 	}
+
 	if g.abandonedWrites >= len(g.writes) { // no caller is waiting any more
 		g.cancel(context.Canceled)
 	}
@@ -310,6 +329,7 @@ func (w *Writer) awaitCallers() {
 func (w *Writer) nextGroup() *group {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	var builder groupBuilder
 	g := &group{writes: make([]*pendingWrite, 0, min(w.waiting.Len(), command.MaxWrites))}
 	now := time.Now()
@@ -322,9 +342,11 @@ func (w *Writer) nextGroup() *group {
 		r.Value.group = g
 		g.writes = append(g.writes, r.Value)
 	}
+
 	g.size = len(g.writes)
 	g.ticket = w.waiting.Send(g.size, builder.bytes)
 	g.ctx, g.cancel = context.WithCancelCause(w.ctx)
+
 	w.admission.bound.Store(w.waiting.Bound())
 	w.forming = false
 	w.writesInFlight += g.size
@@ -349,6 +371,7 @@ func (w *Writer) nextInTime(now time.Time) *limiter.Request[*pendingWrite] {
 // may drop its results unless a caller still needs them. It then lets the next group start.
 func (w *Writer) releaseGroup(g *group) {
 	g.cancel(nil)
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if g.mayBeInLog { // otherwise the group holds no sequence numbers
@@ -360,6 +383,7 @@ func (w *Writer) releaseGroup(g *group) {
 	if !g.answered {
 		w.waiting.Done(g.ticket, false)
 	}
+
 	w.groupsInFlight--
 	w.writesInFlight -= g.size
 	w.expectedWrites = g.size + w.waiting.Len()
@@ -375,6 +399,7 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	case <-ctx.Done():
 		return 0, errs.ContextError(ctx)
 	}
+
 	w.mu.Lock()
 	session := w.sequencer.session
 	exhausted := w.sequencer.last > maxSeq
@@ -382,6 +407,7 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	if session != 0 && !exhausted {
 		return session, nil
 	}
+
 	var secret command.Proof
 	_, _ = rand.Read(secret[:]) // never fails
 	// If the reply is lost, the writer never uses that session, and it eventually expires.
@@ -392,8 +418,10 @@ func (w *Writer) openSession(ctx context.Context) (uint64, error) {
 	case res.Status == command.StatusTooManySessions:
 		return 0, errs.ErrTooManyWriters
 	case res.Status == command.StatusDenied:
-		return 0, errs.WithCause(errs.ErrDenied, errors.New("the caller has no role with any right; a client without TLS has no role"))
+		return 0, errs.WithCause(errs.ErrDenied,
+			errors.New("the caller has no role with any right; a client without TLS has no role"))
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	// Wake the groups that wait for sequence numbers of the old session.
