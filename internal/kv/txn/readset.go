@@ -39,6 +39,7 @@ func (s *readSet) addKey(key string, version uint64) {
 	if s.tooLarge() {
 		return
 	}
+
 	if s.versions == nil {
 		s.versions = map[string]uint64{}
 	}
@@ -52,11 +53,13 @@ func (s *readSet) addInterval(span interval) {
 	if s.tooLarge() || span.lo >= span.hi {
 		return
 	}
+
 	if s.versions[span.lo] != 0 {
 		delete(s.versions, span.lo)
 		s.size -= len(span.lo) + session.ReadOverhead
 		s.passed++
 	}
+
 	// s.intervals[i:j] overlap or touch span.
 	i := sort.Search(len(s.intervals), func(i int) bool { return s.intervals[i].hi >= span.lo })
 	j := sort.Search(len(s.intervals), func(j int) bool { return s.intervals[j].lo > span.hi })
@@ -65,6 +68,7 @@ func (s *readSet) addInterval(span interval) {
 		replacedCost += old.cost()
 		span = span.join(old)
 	}
+
 	s.grow(span.cost() - replacedCost)
 	if !s.tooLarge() {
 		s.intervals = slices.Replace(s.intervals, i, j, span)
@@ -101,10 +105,16 @@ func (s *readSet) conditions(version uint64) []command.Condition {
 			cs = append(cs, command.Condition{Kind: command.CondVersion, Key: []byte(key), Version: s.versions[key]})
 		}
 	}
+
 	for _, span := range s.intervals {
 		before, after := span.split(keys)
 		addKeyConditions(before)
-		cs = append(cs, command.Condition{Kind: command.CondRange, Key: []byte(span.lo), Limit: []byte(span.hi), Version: version})
+		cs = append(cs, command.Condition{
+			Kind:    command.CondRange,
+			Key:     []byte(span.lo),
+			Limit:   []byte(span.hi),
+			Version: version,
+		})
 		keys = after
 	}
 	addKeyConditions(keys)
@@ -140,6 +150,7 @@ func (s *readSet) unchangedIn(iterate func(*util.Range) VersionedIterator) (bool
 			missing++
 		}
 	}
+
 	for _, span := range s.intervals {
 		it := iterate(&util.Range{Start: []byte(span.lo), Limit: []byte(span.hi)})
 		for it.Next() && it.Version() <= s.newest {

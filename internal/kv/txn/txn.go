@@ -94,8 +94,11 @@ type Transaction struct {
 // scanned range, counts as its length plus session.ReadOverhead.
 func New(db Database, view View, maxReadSet int) *Transaction {
 	return &Transaction{
-		db: db, view: view, writes: overlay.New(), iterators: map[*txIterator]struct{}{},
-		reads: readSet{limit: maxReadSet},
+		db:        db,
+		view:      view,
+		writes:    overlay.New(),
+		iterators: map[*txIterator]struct{}{},
+		reads:     readSet{limit: maxReadSet},
 	}
 }
 
@@ -105,6 +108,7 @@ func (t *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 	if value, written, err := t.ownWrite(key); written || err != nil {
 		return value, err
 	}
+
 	value, version, err := t.view.Get(t.db.Context(), key, ro)
 	failure := err // a missing key is a successful read, which is recorded with version 0
 	if err == leveldb.ErrNotFound {
@@ -131,6 +135,7 @@ func (t *Transaction) GetMany(keys [][]byte) ([][]byte, error) {
 			unwritten, positions = append(unwritten, key), append(positions, i)
 		}
 	}
+
 	found, failure := t.view.GetMany(t.db.Context(), unwritten)
 	err := t.recordRead(failure, func(r *readSet) {
 		for i, f := range found {
@@ -154,6 +159,7 @@ func (t *Transaction) ownWrite(key []byte) (value []byte, written bool, err erro
 	if t.isDone() {
 		return nil, false, errs.ErrTransactionDone
 	}
+
 	value, written, err = t.writes.Get(key)
 	if written && err == nil {
 		value = append([]byte{}, value...)
@@ -200,6 +206,7 @@ func (t *Transaction) iterate(r *util.Range, open func() VersionedIterator) iter
 	if t.isDone() {
 		return iterator.NewEmptyIterator(t.iteratorDoneError())
 	}
+
 	it := newTxIterator(t, open(), r)
 	t.iterators[it] = struct{}{}
 	return t.writes.NewIterator(it, r) // merges the buffered writes over the snapshot
@@ -223,6 +230,7 @@ func (t *Transaction) Write(ops ...command.Op) error {
 	if t.isDone() {
 		return errs.ErrTransactionDone
 	}
+
 	for _, op := range ops {
 		if op.Kind == command.OpDelete {
 			t.writes.Delete(op.Key)
