@@ -49,6 +49,7 @@ func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	self := Process{Address: m.config.Address, Identity: m.Identity(), Cluster: cluster}
@@ -60,12 +61,14 @@ func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error
 	if err != nil {
 		return fmt.Errorf("ask %s: %w", leader, err)
 	}
+
 	if err := m.recordAdmission(cluster, entry); err != nil {
 		// Do not retry: each attempt adds an entry to the cluster's log.
 		err = fmt.Errorf("record the admission: %w", err)
 		m.config.Node.Fail(err)
 		return err
 	}
+
 	m.admission.grant(entry)
 	m.config.Node.Changed()
 	m.config.Logger.Info("admitted", "leader", leader, "term", entry.Term, "index", entry.Index)

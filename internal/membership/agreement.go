@@ -27,7 +27,8 @@ import (
 func agreementConflict(self, other Hello) error {
 	return fmt.Errorf("%w: %s has agreed to bootstrap a cluster of %s, and %s a cluster of %s; "+
 		"neither can be bootstrapped: move away the data directories of these nodes, which have no data, and start them again",
-		errs.ErrPeersDisagree, address.Short(self.Address), shortList(self.Initial), address.Short(other.Address), shortList(other.Initial))
+		errs.ErrPeersDisagree, address.Short(self.Address), shortList(self.Initial),
+		address.Short(other.Address), shortList(other.Initial))
 }
 
 // shortList formats addresses for a message.
@@ -46,12 +47,14 @@ func (m *Bootstrapper) loadInitialMembers(id datadir.Identity, empty bool) error
 	if m.discoversInitialMembers() {
 		list = []string{} // decideStep fills it from the discovered nodes
 	}
+
 	// Founders is the agreed list, one address per line. A joining node ignores it.
 	if hasAgreed := id.Founders != ""; hasAgreed && !m.joining.Load() {
 		agreed := strings.Split(id.Founders, "\n") // as stored by agree
 		if empty && !slices.Contains(agreed, m.config.Address) {
 			return fmt.Errorf("%w: this node has agreed to bootstrap a cluster of %s, at its former address; "+
-				"start it there, or move away its directory, which has no data", errs.ErrPeersDisagree, shortList(agreed))
+				"start it there, or move away its directory, which has no data",
+				errs.ErrPeersDisagree, shortList(agreed))
 		}
 		if empty && len(list) > 0 && !slices.Equal(list, agreed) {
 			return fmt.Errorf("%w: this node has agreed to bootstrap a cluster of %s, and Peers (--peer) names %s; "+
@@ -61,6 +64,7 @@ func (m *Bootstrapper) loadInitialMembers(id datadir.Identity, empty bool) error
 		list = agreed
 		m.agreed.Store(true)
 	}
+
 	m.initialList.Store(&list)
 	return nil
 }
@@ -68,7 +72,9 @@ func (m *Bootstrapper) loadInitialMembers(id datadir.Identity, empty bool) error
 // agree durably stores the list of initial members, after all of them have reported the same list.
 func (m *Bootstrapper) agree() error {
 	list := m.initialMembers()
-	if err := m.config.Directory.Update(func(i *datadir.Identity) { i.Founders = strings.Join(list, "\n") }); err != nil {
+	if err := m.config.Directory.Update(func(i *datadir.Identity) {
+		i.Founders = strings.Join(list, "\n")
+	}); err != nil {
 		return fmt.Errorf("store the initial members: %w", err)
 	}
 	m.agreed.Store(true)
@@ -101,6 +107,7 @@ func chooseInitialMembers(self Hello, answers []Hello) (choice discoveryChoice, 
 	if self.Agreed {
 		choice.initial = self.Initial
 	}
+
 	for _, peer := range answers {
 		inCluster := len(peer.Members) > 0 || !peer.Cluster.IsZero()
 		switch {
@@ -120,7 +127,8 @@ func chooseInitialMembers(self Hello, answers []Hello) (choice discoveryChoice, 
 			problem = expectMismatch(self, peer)
 		case peer.Agreed && !slices.Contains(peer.Initial, self.Address):
 			agreedElsewhere = true
-		case peer.Agreed && self.Agreed && slices.Contains(self.Initial, peer.Address) && !slices.Equal(peer.Initial, self.Initial):
+		case peer.Agreed && self.Agreed && slices.Contains(self.Initial, peer.Address) &&
+			!slices.Equal(peer.Initial, self.Initial):
 			problem = agreementConflict(self, peer)
 		case peer.Agreed && !self.Agreed:
 			// Adopt the peer's list. Of several lists take the lowest, so that the choice does not
@@ -133,6 +141,7 @@ func chooseInitialMembers(self Hello, answers []Hello) (choice discoveryChoice, 
 		}
 		emptyNodes = append(emptyNodes, peer.Address)
 	}
+
 	slices.Sort(emptyNodes)
 	switch {
 	case choice.joins:
@@ -175,6 +184,7 @@ func expectMismatch(self, other Hello) error {
 		}
 		return fmt.Sprintf("%s has --expect %d", address.Short(h.Address), h.Expect)
 	}
+
 	return fmt.Errorf("%w: %s, and %s; give all nodes the same --expect, and start them again",
 		errs.ErrPeersDisagree, expects(self), expects(other))
 }
@@ -187,6 +197,7 @@ func decideDiscovered(self Hello, answers []Hello) (choice discoveryChoice, next
 	if err != nil || choice.initial == nil {
 		return choice, Wait, err
 	}
+
 	self.Initial = choice.initial
 	// Ignore nodes outside the chosen list. Also ignore nodes that have not bootstrapped and report
 	// another list, because their discovery may be incomplete.

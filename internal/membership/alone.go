@@ -36,7 +36,9 @@ func (m *Bootstrapper) isAlone() bool {
 	if looksForOthers || !isOnly(c.Address, addresses(c.Raft.Servers())) {
 		return false
 	}
-	return !slices.ContainsFunc(c.State.Members().List, func(s statemachine.Member) bool { return s.Address != c.Address })
+	return !slices.ContainsFunc(c.State.Members().List, func(s statemachine.Member) bool {
+		return s.Address != c.Address
+	})
 }
 
 // RecordUse stores the current time as the last use of the data directory, for campaignAlone at the
@@ -46,6 +48,7 @@ func (m *Bootstrapper) RecordUse() {
 		return
 	}
 	if err := m.config.Directory.Update(func(i *datadir.Identity) { i.Used = time.Now().Unix() }); err != nil {
-		m.config.Node.Warn(err, "cannot record the last use of the data directory; the next start may wait for an election timeout")
+		m.config.Node.Warn(err,
+			"cannot record the last use of the data directory; the next start may wait for an election timeout")
 	}
 }

@@ -21,11 +21,13 @@ func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused e
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	var silent []string
+
 	seeds := m.seeds(ctx)
 	peers := m.peersToAsk(seeds)
 	for _, peer := range peers {
 		wg.Go(func() {
 			h, err := m.requestHello(ctx, peer)
+
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
@@ -47,7 +49,9 @@ func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused e
 	m.unreachableNotifiers = nil
 	if len(answers) == 0 && refused == nil {
 		// A notifier that has arrived during the requests is not in peers, and may be reachable.
-		m.unreachableNotifiers = slices.DeleteFunc(peers, func(p string) bool { return !slices.Contains(m.notifiers, p) })
+		m.unreachableNotifiers = slices.DeleteFunc(peers, func(p string) bool {
+			return !slices.Contains(m.notifiers, p)
+		})
 	}
 	m.mu.Unlock()
 
@@ -84,6 +88,7 @@ func (m *Bootstrapper) peersToAsk(seeds []string) []string {
 	if mayBootstrap {
 		return peersToAsk(m.config.Address, seeds, nil)
 	}
+
 	m.mu.Lock()
 	notifiers := slices.Clone(m.notifiers)
 	m.mu.Unlock()
@@ -125,6 +130,7 @@ func (m *Bootstrapper) Notice(from string) {
 	if !slices.Contains(m.notifiers, from) && len(m.notifiers) < maxNotifiers {
 		m.notifiers = append(m.notifiers, from)
 	}
+
 	close(m.nextNotice) // wakes all callers of pause
 	m.nextNotice = make(chan struct{})
 	syncutil.Signal(m.notices) // wakes watchStatus

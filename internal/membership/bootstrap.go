@@ -44,6 +44,7 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 	listed := false // an established cluster lists this node
 	anyBootstrapped := false
 	clusterExists := self.Established
+
 	for _, peer := range answers {
 		switch {
 		case peer.Established && peer.lists(self.Address):
@@ -58,7 +59,8 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 		case peer.Established && len(peer.Members) == 0 && !slices.Contains(self.Initial, peer.Address):
 			clusterExists = true // the peer is joining or starting, so its list means nothing
 		case !slices.Equal(peer.Initial, self.Initial):
-			return Wait, fmt.Errorf("%w: %s lists %s; %s lists %s; give all nodes the same list, and start them again", errs.ErrPeersDisagree,
+			return Wait, fmt.Errorf("%w: %s lists %s; %s lists %s; give all nodes the same list, and start them again",
+				errs.ErrPeersDisagree,
 				self.Address, strings.Join(self.Initial, ", "), peer.Address, strings.Join(peer.Initial, ", "))
 		case peer.Expect != self.Expect:
 			return Wait, expectMismatch(self, peer)
@@ -70,6 +72,7 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 			}
 		}
 	}
+
 	total := len(self.Initial)
 	switch {
 	case listed:
@@ -159,11 +162,13 @@ func (m *Bootstrapper) becomeMember(ctx context.Context) {
 	if m.RolledBack() {
 		return // seekReadmission handles a node whose data directory was rolled back
 	}
+
 	for try := 0; !m.isAdmittedAndConfigured(); try++ {
 		answers, refused := m.askPeers(ctx)
 		if slices.ContainsFunc(answers, m.showsEstablishedCluster) {
 			m.established.Store(true)
 		}
+
 		next, problem := m.decideStep(answers)
 		switch {
 		case next == Wait && problem == nil && len(answers) == 0:
@@ -176,11 +181,13 @@ func (m *Bootstrapper) becomeMember(ctx context.Context) {
 		case next == AskAdmission:
 			problem = m.tryAdmission(ctx, answers)
 		}
+
 		m.setProblem(problem, answers)
 		if !m.isAdmittedAndConfigured() && m.pause(ctx, try) != nil {
 			return
 		}
 	}
+
 	m.resetProblem(nil) // replies from before the cluster was formed are outdated
 	m.campaignAlone()
 }
@@ -210,6 +217,7 @@ func (m *Bootstrapper) decideStep(answers []Hello) (next Step, err error) {
 		}
 		m.switchToJoining()
 	}
+
 	// Ignore nodes that are neither initial members nor in an established cluster. Their member
 	// lists would otherwise count as a conflict.
 	initial := m.initialMembers()
@@ -217,6 +225,7 @@ func (m *Bootstrapper) decideStep(answers []Hello) (next Step, err error) {
 		onlyWaitsToJoin := func(peer Hello) bool { return !peer.Established && !slices.Contains(initial, peer.Address) }
 		answers = slices.DeleteFunc(slices.Clone(answers), onlyWaitsToJoin)
 	}
+
 	// A joining node has no initial members to compare. That also holds between its admission,
 	// which clears Hello.Waiting, and the arrival of its Raft configuration.
 	self := m.Hello()
@@ -255,6 +264,7 @@ func (m *Bootstrapper) InitialMembers() []string {
 		return nil
 	}
 	initial := m.initialMembers()
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, peer := range m.answers { // a node that joined later may be the leader now

@@ -33,6 +33,7 @@ func (m *Member) SetClusterID(id []byte) error {
 		return fmt.Errorf("%w: cluster id of %d bytes", errs.ErrCorrupt, len(id))
 	}
 	copy(c[:], id)
+
 	if err := m.config.Directory.SetClusterID(c.String()); err != nil {
 		return err
 	}
@@ -62,14 +63,17 @@ func (m *Member) LoggedClusterID() (id wire.ClusterID) {
 	if err != nil {
 		return id
 	}
+
 	const maxScanned = 16 // the ID directly follows the configuration and a new leader's first entry
 	for i := first; i < first+maxScanned; i++ {
 		var entry raft.Log
 		if m.config.Log.GetLog(i, &entry) != nil {
 			return id
 		}
+
 		// KindInit is the command that sets the cluster ID.
-		if c, err := command.Decode(entry.Data); entry.Type == raft.LogCommand && err == nil && c.Kind == command.KindInit {
+		if c, err := command.Decode(entry.Data); entry.Type == raft.LogCommand && err == nil &&
+			c.Kind == command.KindInit {
 			return wire.ClusterID(c.ClusterID)
 		}
 	}

@@ -71,14 +71,19 @@ func splitBrainChecks(c Config, members []string) (checks []splitBrainCheck) {
 			},
 		})
 	}
-	nonMembers := slices.DeleteFunc(slices.Clone(c.Peers), func(p string) bool { return p == c.Address || slices.Contains(members, p) })
+
+	nonMembers := slices.DeleteFunc(slices.Clone(c.Peers), func(p string) bool {
+		return p == c.Address || slices.Contains(members, p)
+	})
 	return append(checks, splitBrainCheck{
 		peers:     nonMembers,
 		conflicts: func(h Hello) bool { return h.lists(c.Address) },
 		describe: func(peers string) string {
-			return "and " + peers + ", which it lists in Peers, have since bootstrapped another cluster that includes this node. " +
+			return "and " + peers +
+				", which it lists in Peers, have since bootstrapped another cluster that includes this node. " +
 				"To keep the data here, stop the others, start this node, " +
-				"move the directories of the others away, and start them with Join: --join " + shell.Quote(c.Address) + ". " +
+				"move the directories of the others away, and start them with Join: --join " +
+				shell.Quote(c.Address) + ". " +
 				"To keep the other cluster, move this directory away, and start this node again"
 		},
 	})
@@ -97,6 +102,7 @@ func (m *Bootstrapper) RefuseSecondCluster(ctx context.Context) error {
 	if !m.holdsCluster() {
 		return nil
 	}
+
 	c, err := m.latestConfiguration()
 	if err != nil {
 		return err
@@ -165,12 +171,14 @@ func (m *Bootstrapper) isInOtherCluster(ctx context.Context, check splitBrainChe
 		needsMembers := check.override != nil && h.isStarting()
 		return needsClusterID || needsMembers
 	}
+
 	h, err := m.config.Network.HelloAnyCluster(ctx, peer)
 	for try := 0; err == nil && inconclusive(h); try++ {
 		if err = m.config.Pause(ctx, try, nil); err == nil {
 			h, err = m.config.Network.HelloAnyCluster(ctx, peer)
 		}
 	}
+
 	inOtherCluster := err == nil && check.conflicts(h) &&
 		isForeign(h.Cluster, m.config.Cluster.Known(), m.config.Directory.Identity().RecoveredFrom)
 	if check.override != nil {
@@ -202,6 +210,7 @@ func (m *Bootstrapper) recordClaim(peer string, other wire.ClusterID) {
 		}
 		return
 	}
+
 	m.mu.Lock()
 	m.claimer = peer
 	warningDue := m.claimWarnedAt.IsZero() || time.Since(m.claimWarnedAt) >= splitBrainInterval
@@ -209,6 +218,7 @@ func (m *Bootstrapper) recordClaim(peer string, other wire.ClusterID) {
 		m.claimWarnedAt = time.Now()
 	}
 	m.mu.Unlock()
+
 	if warningDue {
 		syncutil.Signal(m.claimed)
 		m.config.Node.Warn(m.claimError(peer, other), "two clusters have this address")
@@ -222,6 +232,7 @@ func (m *Bootstrapper) claimError(peer string, other wire.ClusterID) error {
 	if !other.IsZero() {
 		otherName = other.String()
 	}
+
 	self := m.config.Address
 	err := fmt.Errorf("%w: %s is in another cluster, %s, and treats this node as a member, but the data here is of cluster %s. "+
 		"If this cluster was recovered or restored, stop the old node, %s, move its directory away and start it with Join (--join %s). "+
@@ -229,6 +240,7 @@ func (m *Bootstrapper) claimError(peer string, other wire.ClusterID) error {
 		"To keep both clusters, remove this node there (skiff leave %s --node %s)",
 		errs.ErrPeersDisagree, peer, otherName, m.config.Cluster.Known(), peer,
 		shell.Quote(self), shell.Quote(peer), shell.Quote(self), shell.Quote(peer))
+
 	if m.config.Raft.Leader() == "" && m.RollbackDetector.hasOtherVoters() {
 		err = fmt.Errorf("%w. If this node's cluster has lost its quorum for good, %s", err, recoverAsSingleHint(self))
 	}

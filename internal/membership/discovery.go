@@ -56,6 +56,7 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 	if m.config.Discover == nil || time.Since(last.startedAt) < discoverInterval {
 		return last.nodes
 	}
+
 	result := discoveryResult{startedAt: time.Now()}
 	introductions, err := m.introductions(ctx, maxDiscovered)
 	for addr, intro := range introductions {
@@ -67,12 +68,14 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 		}
 		result.nodes = append(result.nodes, nodes...)
 	}
+
 	result.err = err
 	if err != nil && len(result.nodes) == 0 {
 		result.nodes = last.nodes // the previous result may still be valid
 	}
 	slices.Sort(result.nodes)
 	result.nodes = without(slices.Compact(result.nodes), m.config.Address)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.discovered = result
@@ -88,6 +91,7 @@ func (m *Bootstrapper) introductions(ctx context.Context, limit int) (map[string
 	if len(addrs) == 0 {
 		return nil, err
 	}
+
 	// Bootstrap must see every address, or it could miss an existing cluster.
 	if len(addrs) > maxDiscovered && m.discoversInitialMembers() && !m.Admitted() {
 		return nil, fmt.Errorf("discovery returned %d addresses, and the limit for a node with Expect (--expect) is %d; "+
@@ -103,6 +107,7 @@ func (m *Bootstrapper) introduce(ctx context.Context, addrs []string) map[string
 	all := map[string]Introduction{}
 	var queries errgroup.Group
 	queries.SetLimit(maxIntroductions)
+
 	for _, addr := range addrs {
 		queries.Go(func() error {
 			ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
@@ -112,6 +117,7 @@ func (m *Bootstrapper) introduce(ctx context.Context, addrs []string) map[string
 				m.config.Logger.Debug("address is unreachable", "address", addr, "err", err)
 				return nil
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			all[addr] = intro
@@ -132,12 +138,15 @@ func (m *Bootstrapper) warnOfForeignNodes(ctx context.Context) {
 	if err != nil {
 		m.config.Logger.Debug("some addresses were not discovered", "err", err)
 	}
+
 	for addr, intro := range introductions {
 		own := m.config.Cluster.Known()
 		bothHaveIDs := !intro.Cluster.IsZero() && !own.IsZero()
 		if bothHaveIDs && isForeign(intro.Cluster, own, m.config.Directory.Identity().RecoveredFrom) {
-			m.config.Node.Warn(fmt.Errorf("%w: %s belongs to cluster %s, and this is cluster %s; make discovery return only one cluster",
-				errs.ErrPeersDisagree, address.Short(addr), intro.Cluster, own), "discovery returns a node of another cluster")
+			m.config.Node.Warn(
+				fmt.Errorf("%w: %s belongs to cluster %s, and this is cluster %s; make discovery return only one cluster",
+					errs.ErrPeersDisagree, address.Short(addr), intro.Cluster, own),
+				"discovery returns a node of another cluster")
 			return
 		}
 	}

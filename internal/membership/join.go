@@ -31,10 +31,13 @@ type JoinRequest struct {
 //
 // joining means that the node must be added to an existing cluster. movedFrom is the old address of
 // a node that has moved, and movedNonvoter means that it was a nonvoter there.
-func startupJoinRequest(c Config, joining bool, movedFrom string, movedNonvoter, standby bool, members statemachine.Members) (JoinRequest, bool) {
+func startupJoinRequest(
+	c Config, joining bool, movedFrom string, movedNonvoter, standby bool, members statemachine.Members,
+) (JoinRequest, bool) {
 	if movedFrom != "" {
 		return JoinRequest{Address: c.Address, From: movedFrom, Nonvoter: movedNonvoter}, true
 	}
+
 	self, member := members.Find(c.Address)
 	promotable := member && !self.Voter && !c.Nonvoter && !standby
 	needed := c.joins() && (joining || promotable)
@@ -48,7 +51,9 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 	// nonvoter.
 	id := m.config.Directory.Identity()
 	standby := m.config.State.Location(m.config.Address).Standby
-	request, needed := startupJoinRequest(m.config, m.joining.Load(), id.MovedFrom, id.MovedReplica, standby, m.config.State.Members())
+	request, needed := startupJoinRequest(m.config, m.joining.Load(),
+		id.MovedFrom, id.MovedReplica, standby, m.config.State.Members())
+
 	if !needed {
 		m.setJoinGranted(true)
 		select {
@@ -59,6 +64,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 			return
 		}
 	}
+
 	var logLimiter WaitLogLimiter
 	request.Call = dedup.NewID([]byte(request.Address))
 	for try := 0; ; try++ {
@@ -66,6 +72,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 		if err != nil && (m.leaving.Load() || ctx.Err() != nil) {
 			return
 		}
+
 		if !errors.Is(err, errs.ErrNoLeader) { // ErrNoLeader: no leader replied
 			m.mu.Lock()
 			m.joinErr = err
@@ -79,6 +86,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 			}
 			request.Call = dedup.NewID([]byte(request.Address)) // the leader would repeat its refusal
 		}
+
 		request.Again = true // this attempt may have taken effect
 		if m.pause(ctx, try) != nil {
 			return
@@ -110,6 +118,7 @@ func (m *Bootstrapper) sendJoinRequest(ctx context.Context, request JoinRequest)
 	if request.From != "" && m.movedFrom() == "" {
 		return nil // the move is complete; the only member of a cluster has no peer to confirm that
 	}
+
 	answers, refused := m.askPeers(ctx)
 	i := slices.IndexFunc(answers, func(h Hello) bool { return h.Leader != "" })
 	switch {
@@ -117,7 +126,8 @@ func (m *Bootstrapper) sendJoinRequest(ctx context.Context, request JoinRequest)
 		err := m.config.Network.RequestJoin(ctx, answers[i].Leader, request)
 		// An ErrUnreachable without these other causes is the leader's report that it cannot
 		// connect to this node.
-		dialBackFailed := errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrNoLeader) && !errors.Is(err, errs.ErrPeerRefused)
+		dialBackFailed := errors.Is(err, errs.ErrUnreachable) &&
+			!errors.Is(err, errs.ErrNoLeader) && !errors.Is(err, errs.ErrPeerRefused)
 		if dialBackFailed {
 			return &dialBackError{leader: answers[i].Leader, self: request.Address, cause: err}
 		}

@@ -25,6 +25,7 @@ func bootstrapLost(self Hello, answers []Hello) error {
 			lost = append(lost, address.Short(h.Address))
 		}
 	}
+
 	replyMissing := slices.ContainsFunc(self.Initial, func(a string) bool {
 		return !slices.ContainsFunc(all, func(h Hello) bool { return h.Address == a })
 	})
@@ -32,6 +33,7 @@ func bootstrapLost(self Hello, answers []Hello) error {
 	if self.Expect == 0 || !anyBootstrapped || replyMissing || len(lost) <= tolerated {
 		return nil
 	}
+
 	return fmt.Errorf("%s have lost their disks while the cluster was bootstrapped, and there is no data yet: "+
 		"move away the data directories of all initial members, and start them again", strings.Join(lost, ", "))
 }
@@ -56,11 +58,13 @@ func quorumLost(self Hello, answers []Hello) error {
 			lost = append(lost, h.Address)
 		}
 	}
+
 	lost = slices.DeleteFunc(lost, func(a string) bool { return !slices.Contains(voters, a) })
 	tolerated := (len(voters) - 1) / 2
 	if !self.Established || len(lost) <= tolerated {
 		return nil
 	}
+
 	slices.Sort(lost)
 	return fmt.Errorf("%d of %d voters (%s) have an empty data directory or were rolled back, so the cluster has lost its quorum: "+
 		"if the latest data of one of them still exists, for example on an unmounted disk, start that node with it; otherwise stop all nodes, "+

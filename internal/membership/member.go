@@ -178,6 +178,7 @@ func (m *Member) Run(ctx context.Context) {
 		return
 	}
 	m.Bootstrapper.warnAlone()
+
 	var loops sync.WaitGroup
 	for _, loop := range []func(context.Context){
 		m.Bootstrapper.becomeMember,        // bootstraps, or obtains admission
@@ -202,29 +203,35 @@ func (m *Member) Hello() Hello {
 		members = m.Bootstrapper.initialMembers() // the first configuration is about to be written
 	}
 	slices.Sort(members)
+
 	return Hello{
 		Address:     m.config.Address,
 		Incarnation: m.Identity().Incarnation,
 		Initial:     m.Bootstrapper.initialMembers(),
 		Members:     members,
-		Voters:      voters(servers),
-		Cluster:     m.config.Cluster.Known(),
+
+		Voters:  voters(servers),
+		Cluster: m.config.Cluster.Known(),
+
 		Established: m.Established(),
 		Leader:      m.config.Raft.Leader(),
 		Waiting:     m.Waiting(),
 		Leaving:     m.Leaving(),
-		OnDisk:      !m.config.InMemory,
-		InMemory:    m.config.InMemory,
-		MovedFrom:   m.movedFrom(),
-		Start:       m.admittedStart(),
-		Level:       m.config.Level,
-		Version:     m.config.Version,
-		Region:      m.config.Region,
-		Zone:        m.config.Zone,
-		Expect:      m.config.Expect,
-		Agreed:      m.Bootstrapper.agreed.Load(),
-		Serves:      m.Bootstrapper.serves.Load() && isOnly(m.config.Address, members),
-		YieldsTo:    m.config.Directory.Identity().YieldsTo, // nodes in whose favor this node refuses writes
+
+		OnDisk:    !m.config.InMemory,
+		InMemory:  m.config.InMemory,
+		MovedFrom: m.movedFrom(),
+		Start:     m.admittedStart(),
+
+		Level:   m.config.Level,
+		Version: m.config.Version,
+		Region:  m.config.Region,
+		Zone:    m.config.Zone,
+
+		Expect:   m.config.Expect,
+		Agreed:   m.Bootstrapper.agreed.Load(),
+		Serves:   m.Bootstrapper.serves.Load() && isOnly(m.config.Address, members),
+		YieldsTo: m.config.Directory.Identity().YieldsTo, // nodes in whose favor this node refuses writes
 	}
 }
 
@@ -252,6 +259,7 @@ func (m *Member) Copying() bool {
 	if m.copied.Load() || !m.Admitted() {
 		return false
 	}
+
 	me, former := m.Identity(), m.config.Directory.Identity().FormerAdmission
 	target := me.Index // 0 for an initial member
 	// me.Index was the end of the leader's log, and may never be applied. Prefer the entry itself.
@@ -260,6 +268,7 @@ func (m *Member) Copying() bool {
 			target = min(target, a.Index)
 		}
 	}
+
 	if m.config.State.Applied() < target {
 		return true
 	}
@@ -296,7 +305,9 @@ func (c *Config) initialMembers() []string {
 
 // voters returns the addresses of the servers that can vote.
 func voters(servers []raft.Server) []string {
-	return addresses(slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter }))
+	return addresses(slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter
+	}))
 }
 
 // addresses returns the addresses of the servers. Skiff uses a member's address as its Raft ID.

@@ -251,8 +251,14 @@ func (n worldNetwork) RequestJoin(_ context.Context, _ string, p JoinRequest) er
 // follower returns the Hello of a member of a cluster of three, whose leader is C.
 func follower() Hello {
 	return Hello{
-		Address: addrB, Initial: threeAddrs, Members: threeAddrs, Voters: threeAddrs,
-		Cluster: wire.ClusterID{1}, Established: true, Leader: addrC, Start: started,
+		Address:     addrB,
+		Initial:     threeAddrs,
+		Members:     threeAddrs,
+		Voters:      threeAddrs,
+		Cluster:     wire.ClusterID{1},
+		Established: true,
+		Leader:      addrC,
+		Start:       started,
 	}
 }
 
@@ -384,7 +390,8 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 				}
 			}
 			m.RollbackDetector.PeerConnected(addrB, rpc.HandshakeID{ClusterID: wire.ClusterID{1}}, wire.Greeting{
-				Start: started, Recalled: wire.Progress{Incarnation: before.Incarnation, Start: m.thisStart, Term: 1, Index: test.remembered},
+				Start:    started,
+				Recalled: wire.Progress{Incarnation: before.Incarnation, Start: m.thisStart, Term: 1, Index: test.remembered},
 			}, true)
 			if test.committed == 0 && test.remembered > 3 && len(test.servers) > 1 && m.Permit(&raft.AppendEntriesRequest{Term: 9}) == nil {
 				t.Errorf("%s: it takes part before it knows why", test.name)

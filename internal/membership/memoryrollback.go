@@ -31,6 +31,7 @@ func (r *progressReports) record(peer string, p wire.Progress) (before wire.Prog
 	if known && !isAhead(p, before) {
 		return before, known
 	}
+
 	if r.byPeer == nil {
 		r.byPeer = map[string]wire.Progress{}
 	}
@@ -53,6 +54,7 @@ func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Pro
 	if firstProcess := m.thisStart.Number == 1; firstProcess && !known {
 		before, known = wire.Progress{Term: id.Term, Index: id.Index}, true
 	}
+
 	r := m.config.Raft
 	own := wire.Progress{Index: r.LastIndex()}
 	own.Term = r.CurrentTerm() // read last: a later term may have truncated the log
@@ -61,6 +63,7 @@ func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Pro
 		// commit, suspectRollback handles a peer that has recorded more progress.
 		return
 	}
+
 	aboutThisProcess := recorded.Incarnation == id.Incarnation && recorded.Start == m.thisStart
 	progressLost := isAhead(recorded, before) && isAhead(recorded, own)
 	if !aboutThisProcess || !progressLost || m.isOwnLog(recorded, own) {
@@ -69,6 +72,7 @@ func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Pro
 	if !m.Admitted() {
 		return
 	}
+
 	// Revoke the admission immediately, since the peer may be a candidate.
 	if m.hasOtherVoters() {
 		m.markRolledBack(peer) // durably, since the peer may be down at the next start

@@ -21,16 +21,19 @@ func (m *Member) beginMove() error {
 	if from == "" {
 		return nil
 	}
+
 	if old, known := m.config.State.Members().Find(from); known {
 		err := m.config.Directory.Update(func(i *datadir.Identity) { i.MovedReplica = !old.Voter }) // replica: nonvoter
 		if err != nil {
 			return err
 		}
 	}
+
 	c, err := m.latestConfiguration()
 	if err != nil || !moveOnlyVoter(c, from, m.config.Address) {
 		return err
 	}
+
 	term, err := m.config.Log.Term()
 	if err != nil {
 		return err
@@ -39,6 +42,7 @@ func (m *Member) beginMove() error {
 	if err != nil {
 		return err
 	}
+
 	entry := &raft.Log{Index: last + 1, Term: term, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(c)}
 	if err := m.config.Log.StoreLog(entry); err != nil {
 		return fmt.Errorf("record the new address: %w", err)
@@ -69,6 +73,7 @@ func (m *Member) finishMove() {
 	if id.MovedFrom == "" {
 		return
 	}
+
 	members := m.config.State.Members()
 	self, member := members.Find(m.config.Address)
 	_, oldAddressListed := members.Find(id.MovedFrom)
@@ -76,6 +81,7 @@ func (m *Member) finishMove() {
 	if !member || oldAddressListed || wasVoter && !self.Voter {
 		return
 	}
+
 	if err := m.recordMoved(); err != nil {
 		m.config.Node.Warn(err, "cannot record that the node's address change is complete")
 	}
@@ -90,6 +96,7 @@ func (m *Member) recordMoved() error {
 	if err != nil {
 		return err
 	}
+
 	m.admission.advance(at) // first, since only the stored move protects the node until then
 	return m.config.Directory.Update(func(i *datadir.Identity) {
 		if !i.RolledBack && at.Index > i.AdmittedIndex { // otherwise a readmission has the position
@@ -119,11 +126,13 @@ func (m *Member) latestConfiguration() (raft.Configuration, error) {
 	if err != nil {
 		return raft.Configuration{}, err
 	}
+
 	state := m.config.State.Store()
 	marker, err := state.Marker() // the latest snapshot's metadata, with its configuration
 	if err != nil {
 		return raft.Configuration{}, err
 	}
+
 	// The snapshot covers the earlier entries, of which a former leader can have millions.
 	for i := last; i >= first && i > marker.Index; i-- {
 		var entry raft.Log
@@ -136,6 +145,7 @@ func (m *Member) latestConfiguration() (raft.Configuration, error) {
 			return consensus.DecodeConfiguration(entry.Data)
 		}
 	}
+
 	c, err := state.Configuration()
 	if err != nil {
 		return raft.Configuration{}, err

@@ -43,6 +43,7 @@ func (m *Bootstrapper) MayServeAlone(ctx context.Context) error {
 			i.Untried = false // the node serves now, so refuseClaimed no longer applies
 		})
 	}
+
 	m.serves.Store(err == nil)
 	m.resetProblem(err)
 	return err
@@ -65,9 +66,11 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 	if !m.config.Directory.Identity().Untried {
 		return nil // not restored or recovered, or the node has served since
 	}
+
 	if m.claimWaitStart.IsZero() {
 		m.claimWaitStart = time.Now()
 	}
+
 	for try := 0; ; try++ {
 		m.mu.Lock()
 		peer := m.claimer // the latest foreign node that treated this node as a member
@@ -78,8 +81,10 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 				"and %s, which has a leader, lists this address as a member of its cluster, which is still running. "+
 				"To use the data here, remove the address there (skiff leave %s --node %s), or move the data to another one: "+
 				"stop this node, change its address (skiff relocate DIR %s=OTHER), and start it at OTHER",
-				errs.ErrPeersDisagree, peer, shell.Quote(m.config.Address), shell.Quote(peer), shell.Quote(m.config.Address))
+				errs.ErrPeersDisagree, peer,
+				shell.Quote(m.config.Address), shell.Quote(peer), shell.Quote(m.config.Address))
 		}
+
 		if time.Since(m.claimWaitStart) >= m.claimWait() {
 			return nil
 		}
@@ -105,6 +110,7 @@ func (m *Bootstrapper) checkOtherClusters(ctx context.Context) error {
 	if !m.holdsCluster() {
 		return nil
 	}
+
 	checks := splitBrainChecks(m.config, addresses(m.config.Raft.Servers()))
 	return m.refuseSecondCluster(ctx, append(checks, m.onlyMemberCheck(peers)))
 }
@@ -123,10 +129,12 @@ func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 			return peerIsAlone || len(h.Members) > 0 && m.config.Directory.Identity().RecoveredFrom != ""
 		},
 		describe: func(peers string) string {
-			return "whose only member it is, and each of " + peers + ", which it lists in Peers or has discovered, is in another cluster, " +
+			return "whose only member it is, and each of " + peers +
+				", which it lists in Peers or has discovered, is in another cluster, " +
 				"as after 'skiff recover' on several directories, or was when it last answered. " +
 				"Keep one of them; 'skiff check' shows which has the most recent log. " +
-				"To keep the data here, stop the others, move their directories away, and start them with Join: --join " + shell.Quote(self) + ". " +
+				"To keep the data here, stop the others, move their directories away, and start them with Join: --join " +
+				shell.Quote(self) + ". " +
 				"To keep another node's data, move this directory away, and start this node with Join. " +
 				"If the others are permanently lost, or separate clusters on purpose, start this node without Peers (--peer) and discovery"
 		},
@@ -145,10 +153,12 @@ func (m *Bootstrapper) mustYieldTo(peer string, h Hello, err error, inOtherClust
 	if err != nil {
 		return listed
 	}
+
 	peerYieldsToSelf := slices.Contains(strings.Fields(h.YieldsTo), m.config.Address)
 	conflict := inOtherCluster && !peerYieldsToSelf
 	takesWrites := h.Serves || len(h.Members) > 1 && h.Leader != ""
 	mustBeListed := conflict && (listed || takesWrites)
+
 	if !m.serves.Load() && listed != mustBeListed {
 		m.recordYield(peer, mustBeListed)
 	}
@@ -173,9 +183,12 @@ func (m *Bootstrapper) recordYield(peer string, yields bool) {
 // warnAlone warns at startup if the node is the only member of its cluster, although Peers lists
 // other nodes.
 func (m *Bootstrapper) warnAlone() {
-	if listed := len(m.config.initialMembers()); listed > 1 && isOnly(m.config.Address, addresses(m.config.Raft.Servers())) {
-		m.config.Node.Warn(fmt.Errorf("the list of Peers (--peer) has %d nodes, but it is used only to bootstrap a cluster: "+
-			"add the others with 'skiff join', see docs/membership.md, "+
-			"or remove them from the list", listed), "this node is the only member of its cluster")
+	if listed := len(m.config.initialMembers()); listed > 1 &&
+		isOnly(m.config.Address, addresses(m.config.Raft.Servers())) {
+		m.config.Node.Warn(
+			fmt.Errorf("the list of Peers (--peer) has %d nodes, but it is used only to bootstrap a cluster: "+
+				"add the others with 'skiff join', see docs/membership.md, "+
+				"or remove them from the list", listed),
+			"this node is the only member of its cluster")
 	}
 }

@@ -62,6 +62,7 @@ func (m *RollbackDetector) watchSuspicions(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		for _, peer := range m.admission.suspendingPeers() {
 			// A commit index above 0 means that it is too late to revoke; see suspectRollback.
 			if !m.contradicts(ctx, peer) && m.config.Raft.CommitIndex() == 0 {
@@ -81,8 +82,10 @@ func (m *RollbackDetector) markRolledBack(peer string) {
 	if !m.admission.revoke(incarnationOf(id)) {
 		return
 	}
+
 	m.config.Node.Warn(fmt.Errorf("%w: %s has recorded a longer log for this node", errs.ErrRolledBack, peer),
 		"data directory was rolled back; not taking part in Raft until readmitted")
+
 	if err := m.config.Directory.Update(func(i *datadir.Identity) {
 		i.Incarnation = id.Incarnation
 		i.AdmittedTerm, i.AdmittedIndex = 0, 0
@@ -111,9 +114,11 @@ func (m *RollbackDetector) watchRollback(ctx context.Context) {
 	} else if m.hasOtherVoters() {
 		_, _ = m.Bootstrapper.askPeers(ctx) // the handshakes carry the recorded progress
 	}
+
 	stickinessExpired := time.After(m.stickiness)
 	tick := time.NewTimer(time.Second) // later ticks are progressSaveInterval apart
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-m.needsReadmission:
@@ -161,9 +166,11 @@ func (m *RollbackDetector) SaveProgress() {
 	r := m.config.Raft
 	leader, term := r.LatestLeader()
 	committed := r.CommitIndex()
-	if leader != "" && r.CurrentTerm() == term { // read last: the leader of term may lack entries committed in a later term
+	// read last: the leader of term may lack entries committed in a later term
+	if leader != "" && r.CurrentTerm() == term {
 		m.peers.recordIndex(leader, term, committed)
 	}
+
 	members := addresses(r.Servers())
 	for _, peer := range members {
 		m.recordMatch(peer)
@@ -171,6 +178,7 @@ func (m *RollbackDetector) SaveProgress() {
 	if len(members) > 0 {
 		m.peers.retain(members)
 	}
+
 	encoded, err := m.peers.encode()
 	if err == nil && encoded != nil {
 		err = m.config.Log.SetNote(keyPeers, encoded)
@@ -198,6 +206,7 @@ func (m *RollbackDetector) seekReadmission(ctx context.Context) {
 			m.Expel(errs.ErrNodeRemoved)
 			return
 		}
+
 		problem := quorumLost(m.Hello(), answers)
 		if problem == nil {
 			problem = m.Bootstrapper.tryAdmission(ctx, answers)
@@ -209,6 +218,7 @@ func (m *RollbackDetector) seekReadmission(ctx context.Context) {
 				m.config.Node.Warn(problem, "no member can readmit this node")
 			}
 		}
+
 		m.Bootstrapper.setProblem(problem, answers)
 		if m.Bootstrapper.pause(ctx, try) != nil {
 			return

@@ -27,6 +27,7 @@ func Open(c Config) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	id := c.Directory.Identity()
 	joining, joinAddresses, err := decideJoining(id, empty, c)
 	if err != nil {
@@ -46,6 +47,7 @@ func Open(c Config) (*Member, error) {
 	m.Bootstrapper.usedRecently = empty || time.Since(time.Unix(id.Used, 0)).Abs() < recentUseWindow
 	m.admission = &admission{logReaches: m.logReaches, incarnation: incarnationOf(id)}
 	m.RollbackDetector.stickiness = id.Stickiness
+
 	if empty {
 		err = consensus.ForgetBootstrap(c.Log) // undoes an interrupted bootstrap
 	} else {
@@ -54,6 +56,7 @@ func Open(c Config) (*Member, error) {
 		m.RollbackDetector.stickiness = max(m.RollbackDetector.stickiness, c.HeartbeatTimeout)
 		m.admission.noVotesUntil = time.Now().Add(m.RollbackDetector.stickiness)
 	}
+
 	stillAdmitted := !empty && !joining && !id.RolledBack && id.Diverged == 0
 	if stillAdmitted {
 		m.admission.grant(storage.Position{Index: id.AdmittedIndex, Term: id.AdmittedTerm})
@@ -61,6 +64,7 @@ func Open(c Config) (*Member, error) {
 	if empty || joining {
 		err = errors.Join(err, m.forgetMove()) // there is nothing to move
 	}
+
 	for _, step := range []func() error{m.recordNewStart, m.RollbackDetector.loadPeers, m.beginMove, m.loadClusterID} {
 		if err == nil {
 			err = step()
@@ -130,6 +134,7 @@ func decideJoining(id datadir.Identity, empty bool, c Config) (joining bool, joi
 		mayBootstrap := len(c.Peers) > 0 || c.Expect != 0
 		joining = c.AwaitJoin || c.joins() && !mayBootstrap
 	}
+
 	knowsOnlyItself := c.Discover == nil && isOnly(c.Address, joinAddresses)
 	if joining && !c.AwaitJoin && knowsOnlyItself {
 		return false, nil, ErrJoinsItself

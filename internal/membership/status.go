@@ -61,6 +61,7 @@ func (m *Member) watchStatus(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		if askPeers && m.isRemovable() {
 			m.checkWithPeers(ctx)
 		}
@@ -82,10 +83,12 @@ func (m *Member) checkState() {
 // was removed or replaced. It also stores the peers' replies for WaitingFor.
 func (m *Member) checkWithPeers(ctx context.Context) {
 	answers, _ := m.Bootstrapper.askPeers(ctx)
+
 	m.Bootstrapper.mu.Lock()
 	m.Bootstrapper.answers = answers
 	m.Bootstrapper.answeredAt = time.Now()
 	m.Bootstrapper.mu.Unlock()
+
 	me := m.Identity()
 	s, err := m.requestStatus(ctx, answers, me)
 	if err != nil {
@@ -122,6 +125,7 @@ func (m *Member) requestStatus(ctx context.Context, answers []Hello, me wire.Ide
 	if peer == "" {
 		return Status{}, errs.ErrNoLeader
 	}
+
 	ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	return m.config.Network.Status(ctx, peer, Process{Address: m.config.Address, Identity: me})
@@ -152,7 +156,11 @@ func (m *Member) StatusOf(ctx context.Context, p Process) (Status, error) {
 		return Status{}, err
 	}
 	_, member := m.config.State.Members().Find(p.Address)
-	return Status{Member: member, Replaced: m.RollbackDetector.replacedInState(p.Address, p.Identity), Index: index}, nil
+	return Status{
+		Member:   member,
+		Replaced: m.RollbackDetector.replacedInState(p.Address, p.Identity),
+		Index:    index,
+	}, nil
 }
 
 // Expel stops a node that is no longer a member. why is [errs.ErrNodeRemoved] or
@@ -161,11 +169,14 @@ func (m *Member) Expel(why error) {
 	if m.config.Node.Failed() {
 		return
 	}
+
 	if errors.Is(why, errs.ErrNodeReplaced) {
-		why = fmt.Errorf("%w: the cluster has admitted a process with an empty data directory here, as after a start without the volume, "+
-			"so this directory is out of date; stop that process if it still runs, move this directory away and restart the node, "+
-			"which then gets the data from the other members", why)
+		why = fmt.Errorf(
+			"%w: the cluster has admitted a process with an empty data directory here, as after a start without the volume, "+
+				"so this directory is out of date; stop that process if it still runs, move this directory away and restart the node, "+
+				"which then gets the data from the other members", why)
 	}
+
 	gone := datadir.Removed
 	if m.leaving.Load() {
 		gone = datadir.Left
@@ -173,6 +184,7 @@ func (m *Member) Expel(why error) {
 	if err := m.recordGone(gone); err != nil {
 		why = errors.Join(why, err)
 	}
+
 	m.config.Node.Removed()
 	m.config.Node.Fail(why)
 }

@@ -49,12 +49,14 @@ func waitingFor(s waitState) error {
 	if lost := cmp.Or(bootstrapLost(s.Self, s.Answers), quorumLost(s.Self, s.Answers)); lost != nil {
 		return lost
 	}
+
 	self := s.Self
 	notMemberYet := len(self.Voters) == 0 || !s.Admitted
 	switch {
 	case s.RolledBack:
 		return fmt.Errorf("%w: %w", errs.ErrRolledBack,
-			s.describeNodes("a majority of others has to readmit it; waiting for", without(self.Voters, self.Address), "voters"))
+			s.describeNodes("a majority of others has to readmit it; waiting for",
+				without(self.Voters, self.Address), "voters"))
 	case self.Waiting && len(s.Join) == 0 && len(s.Unreachable) > 0:
 		return fmt.Errorf("%s has tried to add this node, but this node cannot connect to it: check the firewall, "+
 			"and move a member that has a loopback address (--moved-from)", shortList(s.Unreachable))
@@ -63,7 +65,8 @@ func waitingFor(s waitState) error {
 	case self.Waiting && len(s.Join) == 0 && s.Discovers:
 		return errors.New("waiting to be added by a member, and no node answers at the discovered addresses")
 	case self.Waiting && len(s.Join) == 0:
-		return fmt.Errorf("waiting until a member adds this node (skiff join %s)", shell.Quote(address.Argument(self.Address)))
+		return fmt.Errorf("waiting until a member adds this node (skiff join %s)",
+			shell.Quote(address.Argument(self.Address)))
 	case self.Waiting && self.Expect > 0:
 		return fmt.Errorf("%w; if the cluster that this node has found is gone, restart the node",
 			s.describeNodes("waiting to be added by", s.Join, "members"))
@@ -73,7 +76,8 @@ func waitingFor(s waitState) error {
 		return s.forInitialMembers()
 	case notMemberYet && self.Expect > 0 && !self.Agreed && s.Discovers:
 		return fmt.Errorf("%w; each of them has to find all others%s%s",
-			s.describeNodes("waiting for", self.Initial, "initial members"), s.discoveryHint(), dataLossHint(self.Expect))
+			s.describeNodes("waiting for", self.Initial, "initial members"),
+			s.discoveryHint(), dataLossHint(self.Expect))
 	case notMemberYet && self.Expect > 0 && !self.Agreed:
 		return fmt.Errorf("%w; all have to answer once, see Expect (--expect): "+
 			"at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later%s",
@@ -85,16 +89,20 @@ func waitingFor(s waitState) error {
 	case notMemberYet:
 		return s.describeNodes("waiting for", self.Initial, "initial members")
 	case self.Leader != "" && s.ReadyVoters > 0:
-		return fmt.Errorf("waiting until %d voters answer the leader, %s (ReadyVoters)", s.ReadyVoters, address.Short(self.Leader))
+		return fmt.Errorf("waiting until %d voters answer the leader, %s (ReadyVoters)",
+			s.ReadyVoters, address.Short(self.Leader))
 	case self.Leader != "":
 		return fmt.Errorf("waiting until the leader, %s, is ready", address.Short(self.Leader))
 	}
+
 	err := s.describeNodes("waiting for", self.Voters, "voters")
 	if other := s.inOtherCluster(self.Voters); other != "" {
-		err = fmt.Errorf("%w; %s is in another cluster; if that was recovered or restored, %s", err, other, s.oldNodeHint(other))
+		err = fmt.Errorf("%w; %s is in another cluster; if that was recovered or restored, %s",
+			err, other, s.oldNodeHint(other))
 	}
 	if self.MovedFrom != "" {
-		err = fmt.Errorf("%w; if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory", err)
+		err = fmt.Errorf("%w; if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory",
+			err)
 	}
 	return err
 }
@@ -110,8 +118,10 @@ func (s waitState) oldNodeHint(other string) string {
 		return ReplaceReplicaText + " by one without data; to save its newer writes first, " +
 			"dump them (skiff dump FILE --consistency stale --node " + shell.Quote(self) + ")"
 	}
-	return "this is an old node: stop it, move its directory away and start it with Join (--join " + shell.Quote(other) + "), " +
-		"which loses what is here only; to make this data the cluster again, and lose what is there only, " + recoverAsSingleHint(self)
+	return "this is an old node: stop it, move its directory away and start it with Join (--join " +
+		shell.Quote(other) + "), " +
+		"which loses what is here only; to make this data the cluster again, and lose what is there only, " +
+		recoverAsSingleHint(self)
 }
 
 // forInitialMembers returns the error for a node that is still discovering its initial members. The
@@ -137,6 +147,7 @@ func (s waitState) forInitialMembers() error {
 			emptyNodes = append(emptyNodes, address.Short(peer.Address))
 		}
 	}
+
 	if n := s.Self.Expect; len(emptyNodes) > n {
 		return fmt.Errorf("%d nodes without data are here, %s, and %d are expected to bootstrap a cluster (--expect): "+
 			"stop the others until it has a leader, then they join it%s%s",
@@ -181,6 +192,7 @@ func (s waitState) describeNodes(prefix string, nodes []string, noun string) err
 			missing = append(missing, address.Short(peer)+" "+why)
 		}
 	}
+
 	if leader := s.unheardLeader(); leader != "" {
 		return fmt.Errorf("%s is the leader, but nothing arrives here: can the others connect to %s?%s",
 			address.Short(leader), address.Short(s.Self.Address), staleDNSHint(s.Self.Address))
@@ -229,6 +241,7 @@ func (s waitState) obstacle(peer string) string {
 	if err := s.Failure(peer); err != nil {
 		return describeDialError(err)
 	}
+
 	i := slices.IndexFunc(s.Answers, func(h Hello) bool { return h.Address == peer })
 	switch {
 	case s.Admitted && s.Recent && i < 0: // a connection to a machine without power stays open
@@ -322,21 +335,25 @@ func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) err
 	joinErr := m.joinErr
 	recent := time.Since(m.answeredAt) < 4*m.config.ElectionTimeout+m.config.RPCTimeout
 	m.mu.Unlock()
+
 	return waitingFor(waitState{
-		Self:         m.Hello(),
-		Admitted:     m.Admitted(),
-		RolledBack:   m.RolledBack(),
-		OutOfCPU:     sched.Delay() > 0,
-		ReadyVoters:  readyVoters,
-		Join:         slices.Concat(m.config.Join, discovered.nodes),
-		Unreachable:  unreachable,
+		Self:        m.Hello(),
+		Admitted:    m.Admitted(),
+		RolledBack:  m.RolledBack(),
+		OutOfCPU:    sched.Delay() > 0,
+		ReadyVoters: readyVoters,
+
+		Join:        slices.Concat(m.config.Join, discovered.nodes),
+		Unreachable: unreachable,
+
 		Discovers:    m.config.Discover != nil,
 		DiscoveryErr: discovered.err,
-		Problem:      cmp.Or(m.Problem(), joinErr),
-		Answers:      answers,
-		Silent:       silent,
-		Recent:       recent,
-		Failure:      failure,
+
+		Problem: cmp.Or(m.Problem(), joinErr),
+		Answers: answers,
+		Silent:  silent,
+		Recent:  recent,
+		Failure: failure,
 	})
 }
 

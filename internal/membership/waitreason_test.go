@@ -50,7 +50,8 @@ func TestWaitingFor(t *testing.T) {
 		{"at an address without a short form", waitState{Self: Hello{Address: "/dns4/a.example/tcp/9490", Waiting: true}}, nil,
 			"waiting until a member adds this node (skiff join /dns4/a.example/tcp/9490)"},
 		{"for those that it is to join", waitState{
-			Self: Hello{Address: addrA, Waiting: true}, Join: threeAddrs[1:],
+			Self:    Hello{Address: addrA, Waiting: true},
+			Join:    threeAddrs[1:],
 			Answers: []Hello{{Address: addrB, Waiting: true}, {Address: addrC, Members: []string{addrC}}},
 		}, nil, "waiting to be added by 2 of 2 members: 10.0.0.2:9490 is in no cluster itself, 10.0.0.3:9490 has no leader"},
 		{"for all initial members", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Answers: []Hello{{Address: addrB}}}, nil,
@@ -66,8 +67,9 @@ func TestWaitingFor(t *testing.T) {
 			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; each of them has to find all others; addresses may be missing: EOF; " + hadData},
 		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil, "waiting for 3 voters: there is no leader yet"},
 		{"after initial members have lost their disks", waitState{
-			Self: Hello{Address: addrA, Initial: threeAddrs, Members: threeAddrs, Voters: threeAddrs, Expect: 3, Agreed: true}, Admitted: true,
-			Answers: []Hello{{Address: addrB, Initial: threeAddrs, Expect: 3}, {Address: addrC, Initial: threeAddrs, Expect: 3}},
+			Self:     Hello{Address: addrA, Initial: threeAddrs, Members: threeAddrs, Voters: threeAddrs, Expect: 3, Agreed: true},
+			Admitted: true,
+			Answers:  []Hello{{Address: addrB, Initial: threeAddrs, Expect: 3}, {Address: addrC, Initial: threeAddrs, Expect: 3}},
 		}, nil, "10.0.0.2:9490, 10.0.0.3:9490 have lost their disks while the cluster was bootstrapped, and there is no data yet…"},
 		{"for addresses", waitState{Self: Hello{Address: addrA, Waiting: true}, Discovers: true, DiscoveryErr: io.EOF}, nil,
 			"waiting for other nodes, and their addresses are not known: EOF"},
@@ -77,7 +79,10 @@ func TestWaitingFor(t *testing.T) {
 			addrB: &net.DNSError{Err: "no such host"}, addrC: context.DeadlineExceeded,
 		}, "waiting for 2 of 3 voters: 10.0.0.2:9490 no such host, 10.0.0.3:9490 does not answer"},
 		{"for an election", waitState{
-			Self: member(Hello{}), Admitted: true, Recent: true, Answers: []Hello{{Address: addrB, Start: started}, {Address: addrC, Start: started}},
+			Self:     member(Hello{}),
+			Admitted: true,
+			Recent:   true,
+			Answers:  []Hello{{Address: addrB, Start: started}, {Address: addrC, Start: started}},
 		}, nil, "waiting for 3 voters: all are reachable, but there is no leader yet"},
 		{"for voters whose connections are still open", waitState{Self: member(Hello{}), Admitted: true, Recent: true}, nil,
 			"waiting for 2 of 3 voters: 10.0.0.2:9490 does not answer, 10.0.0.3:9490 does not answer"},
@@ -94,7 +99,9 @@ func TestWaitingFor(t *testing.T) {
 		{"after a rollback", waitState{Self: member(Hello{Leader: addrB}), RolledBack: true}, map[string]error{addrB: refused},
 			errs.ErrRolledBack.Error() + ": a majority of others has to readmit it; waiting for 2 of 2 voters: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 has not answered yet"},
 		{"for data that is lost", waitState{
-			Self: member(Hello{}), Admitted: true, Answers: []Hello{{Address: addrB}, {Address: addrC}},
+			Self:     member(Hello{}),
+			Admitted: true,
+			Answers:  []Hello{{Address: addrB}, {Address: addrC}},
 		}, nil, "2 of 3 voters (" + addrB + ", " + addrC + ") have an empty data directory or were rolled back…"},
 	} {
 		test.s.Failure = func(peer string) error { return test.down[peer] }
