@@ -75,11 +75,13 @@ func (ctl *Controller) step(ctx context.Context, l Leader) (changed bool) {
 		ctl.forget()
 		return false
 	}
+
 	ctl.observe(time.Now(), p, seen)
 	plan := ctl.Plan(p, nil)
 	if plan.Kind == None || ctl.mustWait(p) {
 		return false
 	}
+
 	err := l.Apply(ctx, plan.Change)
 	ctl.recordResult(time.Now(), p, plan.Change, err)
 	return err == nil
@@ -100,9 +102,12 @@ func (ctl *Controller) forget() {
 func (ctl *Controller) observe(now time.Time, p Policy, seen []Observation) {
 	ctl.mu.Lock()
 	defer ctl.mu.Unlock()
-	if ctl.watchingSince.IsZero() || !sameVoters(ctl.latest, seen) { // an external change to the voters may still be in progress
+
+	// an external change to the voters may still be in progress
+	if ctl.watchingSince.IsZero() || !sameVoters(ctl.latest, seen) {
 		ctl.watchingSince = now
 	}
+
 	before := ctl.members
 	ctl.members = make(map[string]*memberHistory, len(seen))
 	ctl.latest = seen
@@ -132,6 +137,7 @@ func (ctl *Controller) recordResult(now time.Time, p Policy, c Change, err error
 		ctl.latest = expectedAfter(c, ctl.latest)
 		return
 	}
+
 	ctl.retryAt = now.Add(p.ReplaceAfter / 4)
 	favored := c.By // for a demotion, the member that was to replace the voter
 	if c.Kind == Promote || c.Kind == Transfer {
@@ -194,6 +200,7 @@ func (ctl *Controller) Plan(p Policy, votes map[string]bool) Plan {
 	if ctl.watchingSince.IsZero() || votes != nil && !ctl.hasSeen(votes) {
 		return Plan{Waiting: []string{"the leader has not observed these members yet"}}
 	}
+
 	now := time.Now()
 	members := make([]Member, len(ctl.latest))
 	for i, observed := range ctl.latest {
@@ -203,10 +210,13 @@ func (ctl *Controller) Plan(p Policy, votes map[string]bool) Plan {
 	if plan.Degraded == "" {
 		plan.Degraded = p.Misplaced(members)
 	}
+
 	if watched := now.Sub(ctl.watchingSince); watched < p.settleTime() {
 		plan.Waiting = append(plan.Waiting,
-			fmt.Sprintf("the leader has watched the members for %v, and makes no change before %v", round(watched), p.settleTime()))
+			fmt.Sprintf("the leader has watched the members for %v, and makes no change before %v",
+				round(watched), p.settleTime()))
 	}
+
 	for _, observed := range ctl.latest {
 		h := ctl.members[observed.Address]
 		if why := h.unsettled(now, p, observed); why != "" {

@@ -45,11 +45,14 @@ func (p Policy) Check() error {
 	case p.ReplaceAfter < 0:
 		return fmt.Errorf("the time of %v is negative", p.ReplaceAfter)
 	case p.RemoveAfter != 0 && p.RemoveAfter < max(time.Minute, p.ReplaceAfter):
-		return fmt.Errorf("members would be removed after %v; that needs at least a minute, and as long as for a replacement", p.RemoveAfter)
+		return fmt.Errorf("members would be removed after %v; that needs at least a minute, and as long as for a replacement",
+			p.RemoveAfter)
 	}
+
 	for i, region := range p.Prefer {
 		if region == "" || slices.Contains(p.Prefer[:i], region) {
-			return fmt.Errorf("the preferred regions %.200s have an empty or repeated name", fmt.Sprintf("%.100q", p.Prefer))
+			return fmt.Errorf("the preferred regions %.200s have an empty or repeated name",
+				fmt.Sprintf("%.100q", p.Prefer))
 		}
 	}
 	return nil
@@ -109,34 +112,51 @@ func Next(p Policy, members []Member) Decision {
 	slices.SortFunc(members, func(a, b Member) int { return cmp.Compare(a.Address, b.Address) })
 	voters := filter(members, func(m Member) bool { return m.Voter })
 	d := Decision{Degraded: p.degraded(voters)}
+
 	wanted := p.chooseVoters(members)
 	// missing should vote but do not. surplus vote but should not, and can be demoted without
 	// losing the quorum.
 	missing := filter(wanted, func(m Member) bool { return !m.Voter })
-	surplus := filter(voters, func(m Member) bool { return !slices.Contains(wanted, m) && hasQuorum(without(voters, m)) })
-	slices.SortStableFunc(surplus, func(a, b Member) int { return compareBool(a.Healthy, b.Healthy) }) // lost voters first
+	surplus := filter(voters, func(m Member) bool {
+		return !slices.Contains(wanted, m) && hasQuorum(without(voters, m))
+	})
+	// lost voters first
+	slices.SortStableFunc(surplus, func(a, b Member) int { return compareBool(a.Healthy, b.Healthy) })
+
 	switch {
 	case len(missing) > 0 && len(surplus) > 0 && !surplus[0].Healthy && len(voters) >= len(wanted):
 		// Demote the lost voter first. An extra voter could raise the quorum size, and the quorum
 		// would then depend on the standby.
 		d.Change = Change{
-			Kind: Demote, Address: surplus[0].Address, By: missing[0].Address,
-			Reason: fmt.Sprintf("it is lost, and %s takes its place", missing[0].Address),
+			Kind:    Demote,
+			Address: surplus[0].Address,
+			By:      missing[0].Address,
+			Reason:  fmt.Sprintf("it is lost, and %s takes its place", missing[0].Address),
 		}
 		return d
 	case len(missing) > 0:
 		d.Change = Change{Kind: Promote, Address: missing[0].Address, Reason: p.whyPromote(missing[0], voters)}
 		return d
 	case len(surplus) > 0:
-		d.Change = Change{Kind: Demote, Address: surplus[0].Address, Reason: whyDemote(surplus[0], len(voters), len(wanted))}
+		d.Change = Change{
+			Kind:    Demote,
+			Address: surplus[0].Address,
+			Reason:  whyDemote(surplus[0], len(voters), len(wanted)),
+		}
 		return d
 	}
+
 	for _, m := range members {
 		if m.Expired && !m.Voter {
-			d.Change = Change{Kind: Remove, Address: m.Address, Reason: fmt.Sprintf("it was lost for %v", p.RemoveAfter)}
+			d.Change = Change{
+				Kind:    Remove,
+				Address: m.Address,
+				Reason:  fmt.Sprintf("it was lost for %v", p.RemoveAfter),
+			}
 			return d
 		}
 	}
+
 	d.Change = p.leaderTransfer(voters)
 	return d
 }
@@ -158,7 +178,11 @@ func (p Policy) leaderTransfer(voters []Member) Change {
 		}
 		for _, m := range voters {
 			if m.Region == region && m.Stable {
-				return Change{Kind: Transfer, Address: m.Address, Reason: fmt.Sprintf("the leader should be in region %s", region)}
+				return Change{
+					Kind:    Transfer,
+					Address: m.Address,
+					Reason:  fmt.Sprintf("the leader should be in region %s", region),
+				}
 			}
 		}
 	}
@@ -171,6 +195,7 @@ func (p Policy) leaderTransfer(voters []Member) Change {
 func (p Policy) chooseVoters(members []Member) []Member {
 	candidates := filter(members, func(m Member) bool { return m.Voter || m.Healthy && m.Standby })
 	healthy := filter(candidates, func(m Member) bool { return m.Healthy })
+
 	n := p.voterCount(candidates)
 	chosen := p.spread(healthy, min(n, len(healthy)))
 	for _, m := range candidates {
@@ -189,6 +214,7 @@ func (p Policy) voterCount(candidates []Member) int {
 	for i := range candidates {
 		candidates[i].Healthy = true // assume that it returns or is replaced
 	}
+
 	var bestCount, bestFatal, bestTolerated int
 	minVoters := min(2, len(candidates)) // a single voter tolerates no failure, and holds the only copy
 	for n := min(len(candidates), p.Voters); n >= minVoters; n-- {
@@ -259,6 +285,7 @@ func (p Policy) pick(members []Member, n, perRegion, perZone int) (picked []Memb
 		if len(picked) == 0 {
 			eligible = p.preferred(eligible)
 		}
+
 		// Prefer the leader and the current voters, to avoid needless changes. After that, prefer
 		// another zone in the same region, then another region (which is far away), and last the
 		// same zone. Among equal regions, prefer the first member's, so that a majority is near
@@ -274,6 +301,7 @@ func (p Policy) pick(members []Member, n, perRegion, perZone int) (picked []Memb
 				cmp.Compare(a.Address, b.Address),
 			)
 		})
+
 		picked = append(picked, next)
 		remaining = without(remaining, next)
 	}
@@ -337,6 +365,7 @@ func (p Policy) degraded(voters []Member) string {
 	case len(voters) < p.Voters:
 		why = fmt.Sprintf("it has %d of %d voters", len(voters), p.Voters)
 	}
+
 	if lost := addresses(filter(voters, func(m Member) bool { return !m.Healthy })); why != "" && len(lost) > 0 {
 		why += "; lost voters: " + strings.Join(lost, ", ")
 	}
@@ -356,6 +385,7 @@ func (p Policy) Misplaced(members []Member) string {
 			return m.Address + " has no region"
 		}
 	}
+
 	for _, region := range p.Prefer {
 		if !slices.ContainsFunc(members, func(m Member) bool { return m.Region == region }) {
 			return "no member is in region " + region

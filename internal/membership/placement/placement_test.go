@@ -30,7 +30,11 @@ func placements(n int, do func([]Member)) {
 					for zone, count := range zones {
 						for range count {
 							members = append(members, Member{
-								Address: fmt.Sprint("m", len(members)), Region: string(rune('A' + r)), Zone: string(rune('a' + zone)), Standby: true, Healthy: true,
+								Address: fmt.Sprint("m", len(members)),
+								Region:  string(rune('A' + r)),
+								Zone:    string(rune('a' + zone)),
+								Standby: true,
+								Healthy: true,
 							})
 						}
 					}
@@ -195,8 +199,14 @@ func checkLosses(t *testing.T, p Policy, members []Member) {
 func TestNext(t *testing.T) {
 	at := func(region, zone, flags string) Member {
 		return Member{
-			Region: region, Zone: zone, Voter: strings.Contains(flags, "v"), Healthy: !strings.Contains(flags, "lost"), Standby: !strings.Contains(flags, "replica"),
-			Leader: strings.Contains(flags, "leader"), Stable: strings.Contains(flags, "stable"), Expired: strings.Contains(flags, "expired"),
+			Region:  region,
+			Zone:    zone,
+			Voter:   strings.Contains(flags, "v"),
+			Healthy: !strings.Contains(flags, "lost"),
+			Standby: !strings.Contains(flags, "replica"),
+			Leader:  strings.Contains(flags, "leader"),
+			Stable:  strings.Contains(flags, "stable"),
+			Expired: strings.Contains(flags, "expired"),
 		}
 	}
 	europe := Policy{Voters: 3, Survive: Region, Prefer: []string{"eu", "us"}}
