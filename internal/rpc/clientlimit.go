@@ -45,6 +45,7 @@ func (l *clientLimit) admit(t *trackedConn) bool {
 	case l.all.open >= l.max:
 		evicted = l.takeIdle(nil)
 	}
+
 	// Each node always accepts one client, even if the clients of other nodes have used up the
 	// limit.
 	admitted := nodeCount.open == 0 || nodeCount.open < l.perNode && l.all.open < l.max
@@ -56,6 +57,7 @@ func (l *clientLimit) admit(t *trackedConn) bool {
 		nodeCount.refused++
 	}
 	l.mu.Unlock()
+
 	evicted.hangUp()
 	return admitted
 }
@@ -71,6 +73,7 @@ func (l *clientLimit) takeIdle(only *Endpoint) *trackedConn {
 	if time.Since(count.noneIdleAt) < minIdle/2 {
 		return nil // a recent scan found nothing, and scans are expensive
 	}
+
 	var idlest *trackedConn
 	longest := minIdle
 	for t, idleTime := range l.conns {
@@ -86,6 +89,7 @@ func (l *clientLimit) takeIdle(only *Endpoint) *trackedConn {
 		count.noneIdleAt = time.Now()
 		return nil
 	}
+
 	l.removeLocked(idlest)
 	return idlest
 }

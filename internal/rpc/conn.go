@@ -45,8 +45,11 @@ type Conn struct {
 // in flight. cause returns why a context is done, for use in errors.
 func NewConn(c net.Conn, window int, cause func(context.Context) error) *Conn {
 	conn := &Conn{
-		Conn: wire.NewConn(c, wire.Config{}), cause: cause, slots: make(chan struct{}, MaxRequests),
-		closedSlots: MaxRequests - window, idleSince: time.Now(),
+		Conn:        wire.NewConn(c, wire.Config{}),
+		cause:       cause,
+		slots:       make(chan struct{}, MaxRequests),
+		closedSlots: MaxRequests - window,
+		idleSince:   time.Now(),
 	}
 	for range conn.closedSlots { // placeholders that keep the window small; GrowWindow removes them
 		conn.slots <- struct{}{}
@@ -61,14 +64,17 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 		return nil, err
 	}
 	defer c.Release()
+
 	if err := c.acquireSlot(ctx); err != nil {
 		return nil, fmt.Errorf("%w: %w", wire.ErrNotSent, err)
 	}
 	defer func() { <-c.slots }()
+
 	reply, err := c.Conn.Call(ctx, method, payload)
 	if err == nil || Answered(err) {
 		c.GrowWindow()
 	}
+
 	canceled := ctx.Err() != nil && errors.Is(err, ctx.Err())
 	if !canceled {
 		return reply, err
@@ -121,6 +127,7 @@ func (c *Conn) acquireSlot(ctx context.Context) error {
 		return nil
 	default:
 	}
+
 	overdue := time.NewTimer(rand.N(maxSlotWait))
 	defer overdue.Stop()
 	for {

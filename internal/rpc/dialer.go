@@ -40,8 +40,12 @@ type StartingNode struct {
 // Dial connects to another member. The error is ErrUnreachable or ErrPeerRefused.
 func (s StartingNode) Dial(ctx context.Context, to string, kind wire.Kind) (net.Conn, error) {
 	d := dialer{
-		transport: s.Transport, security: s.Security, timeout: s.Timeout, cause: errs.ContextError,
-		from: s.Address, self: func() HandshakeID { return s.Self },
+		transport: s.Transport,
+		security:  s.Security,
+		timeout:   s.Timeout,
+		cause:     errs.ContextError,
+		from:      s.Address,
+		self:      func() HandshakeID { return s.Self },
 	}
 	c, _, err := d.open(ctx, to, kind)
 	return c, err
@@ -53,6 +57,7 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, d.cause(ctx))
 	}
+
 	d.peers.dialling(to)
 	c, remote, err := d.open(ctx, to, kind)
 	switch {
@@ -67,6 +72,7 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 		d.peers.reset(to)
 		return c, nil
 	}
+
 	peer := peerInfo{address: to, id: remote, kind: kind}
 	t, err := d.endpoint.track(c, peer)
 	if err != nil {
@@ -87,11 +93,13 @@ func (d *dialer) open(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 	if err != nil {
 		return nil, HandshakeID{}, err
 	}
+
 	remote, err := d.sendPreface(ctx, c, to, kind)
 	if err != nil {
 		_ = c.Close() // the handshake error is more useful
 		return nil, remote, err
 	}
+
 	if kind == wire.KindRPC {
 		limitSendBuffer(c)
 	}
@@ -128,6 +136,7 @@ func (d *dialer) connect(ctx context.Context, to string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	type result struct {
 		conn net.Conn
 		err  error
@@ -137,6 +146,7 @@ func (d *dialer) connect(ctx context.Context, to string) (net.Conn, error) {
 		c, err := d.transport.Dial(ctx, addr)
 		dialled <- result{c, err}
 	}()
+
 	select {
 	case r := <-dialled:
 		if r.err != nil && ctx.Err() == nil {
@@ -145,6 +155,7 @@ func (d *dialer) connect(ctx context.Context, to string) (net.Conn, error) {
 		return r.conn, r.err
 	case <-ctx.Done():
 	}
+
 	select {
 	case r := <-dialled:
 		return r.conn, r.err

@@ -35,7 +35,8 @@ type Endpoint struct {
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // counts served connections; Add is called in Port.acquireEndpoint, or while the count is above 0
+	// counts served connections; Add is called in Port.acquireEndpoint, or while the count is above 0
+	wg sync.WaitGroup
 
 	memory         *budget.Memory // budget for requests from other nodes
 	clients        clientCount
@@ -127,6 +128,7 @@ func New(c Config) *Endpoint {
 	if c.Cause == nil {
 		c.Cause = context.Cause
 	}
+
 	if c.Services.Token == nil {
 		c.Services.Token = func(string) error { return ErrToken }
 	}
@@ -136,13 +138,21 @@ func New(c Config) *Endpoint {
 	if c.Services.AccessControlOn == nil {
 		c.Services.AccessControlOn = func() bool { return false }
 	}
+
 	port := c.Port
 	if port == nil {
 		port = NewPort(PortConfig{
-			Address: c.Address, Listener: c.Listener, Timeout: c.Timeout, Security: c.Security,
-			MaxClients: c.MaxClients, LargestRequest: c.LargestRequest, Warn: c.Warn, Logger: c.Logger,
+			Address:        c.Address,
+			Listener:       c.Listener,
+			Timeout:        c.Timeout,
+			Security:       c.Security,
+			MaxClients:     c.MaxClients,
+			LargestRequest: c.LargestRequest,
+			Warn:           c.Warn,
+			Logger:         c.Logger,
 		})
 	}
+
 	e := &Endpoint{
 		config:    c,
 		port:      port,
@@ -153,8 +163,13 @@ func New(c Config) *Endpoint {
 	}
 	_, e.group = address.SplitGroup(c.Address)
 	e.dialer = &dialer{
-		transport: c.Transport, security: port.config.Security, timeout: c.Timeout,
-		self: c.Node.Self, cause: c.Cause, peers: e.peers, endpoint: e,
+		transport: c.Transport,
+		security:  port.config.Security,
+		timeout:   c.Timeout,
+		self:      c.Node.Self,
+		cause:     c.Cause,
+		peers:     e.peers,
+		endpoint:  e,
 	}
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	return e
@@ -178,6 +193,7 @@ func (e *Endpoint) Close() (err error) {
 		err = e.port.stop()
 		defer e.port.wg.Wait()
 	}
+
 	e.port.Remove(e.group)
 	e.Disconnect()
 	e.wg.Wait()
@@ -189,6 +205,7 @@ func (e *Endpoint) Disconnect() {
 	e.mu.Lock()
 	open := slices.Collect(maps.Keys(e.conns))
 	e.mu.Unlock()
+
 	for _, c := range open {
 		_ = c.Close() // its owner sees the error
 	}
@@ -205,6 +222,7 @@ func (e *Endpoint) CloseReplaced() {
 		}
 	}
 	e.mu.Unlock()
+
 	for _, t := range outdated {
 		t.hangUp()
 	}
@@ -250,6 +268,7 @@ func (e *Endpoint) handle(t *trackedConn, secured *secure.Accepted, p wire.Prefa
 		_ = t.Close()
 		return
 	}
+
 	switch p.Kind {
 	case wire.KindRaft:
 		var c net.Conn = t

@@ -46,7 +46,8 @@ func NotListening(err error) bool {
 // node, or the DNS lookup may still be running.
 func Unresponsive(err error) bool {
 	return slices.ContainsFunc([]error{
-		context.DeadlineExceeded, os.ErrDeadlineExceeded, wire.ErrConnLost, io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE,
+		context.DeadlineExceeded, os.ErrDeadlineExceeded,
+		wire.ErrConnLost, io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE,
 	}, func(sign error) bool { return errors.Is(err, sign) })
 }
 

@@ -66,18 +66,23 @@ func checkPreface(p wire.Preface, listener listenerState) (why wire.Refusal, tex
 	refuse := func(why wire.Refusal, format string, args ...any) (wire.Refusal, string) {
 		return why, fmt.Sprintf(format, args...)
 	}
+
 	switch ownCluster := listener.clusterID; {
 	case p.To != listener.self && p.Kind != wire.KindClient:
-		return refuse(wire.RefusedAddress, "this is %s, not %s; all have to use the address that it was started with", listener.self, p.To)
+		return refuse(wire.RefusedAddress, "this is %s, not %s; all have to use the address that it was started with",
+			listener.self, p.To)
 	case !ownCluster.IsZero() && !p.ClusterID.IsZero() && ownCluster != p.ClusterID:
 		return refuse(wire.RefusedCluster, "%s belongs to cluster %s, not %s", listener.self, ownCluster, p.ClusterID)
 	case !ownCluster.IsZero() && p.ClusterID.IsZero() && carriesRaftData(p.Kind):
 		// The cluster ID is the first command that a cluster commits, so every member with
 		// something to send has the ID, at least in its log. This dialer belongs to another
 		// cluster, which was just bootstrapped by members that had lost their disks.
-		return refuse(wire.RefusedCluster, "%s is in cluster %s, and %s has no cluster ID yet", listener.self, ownCluster, p.From)
-	case ownCluster.IsZero() && listener.initialMembers != nil && !slices.Contains(listener.initialMembers, p.From) && carriesRaftData(p.Kind):
-		return refuse(wire.RefusedCluster, "%s has not joined a cluster yet, and does not list %s in Peers", listener.self, p.From)
+		return refuse(wire.RefusedCluster, "%s is in cluster %s, and %s has no cluster ID yet",
+			listener.self, ownCluster, p.From)
+	case ownCluster.IsZero() && listener.initialMembers != nil &&
+		!slices.Contains(listener.initialMembers, p.From) && carriesRaftData(p.Kind):
+		return refuse(wire.RefusedCluster, "%s has not joined a cluster yet, and does not list %s in Peers",
+			listener.self, p.From)
 	case listener.replaced:
 		return refuse(wire.RefusedStale, "%s was replaced by a newer process", p.From)
 	case p.Kind < wire.KindRaft || p.Kind > wire.KindRepair:
@@ -92,13 +97,19 @@ func checkPreface(p wire.Preface, listener listenerState) (why wire.Refusal, tex
 func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Preface) (*trackedConn, error) {
 	defer e.pendingReplies.Add(-1)
 	if e.pendingReplies.Add(1) > e.port.maxPendingReplies() {
-		reply := wire.PrefaceReply{Refused: wire.RefusedNotReady, Message: "too many connections wait for the node's answer; its disk may hang"}
-		return nil, errors.Join(fmt.Errorf("%w: %s", errs.ErrPeerRefused, reply.Message), wire.WritePrefaceReply(c, reply), c.Close())
+		reply := wire.PrefaceReply{
+			Refused: wire.RefusedNotReady,
+			Message: "too many connections wait for the node's answer; its disk may hang",
+		}
+		return nil, errors.Join(fmt.Errorf("%w: %s", errs.ErrPeerRefused, reply.Message),
+			wire.WritePrefaceReply(c, reply), c.Close())
 	}
+
 	t, err := e.track(c, peerInfo{})
 	if err != nil {
 		return nil, err
 	}
+
 	reply := e.checkSecurity(t, secured, p)
 	if reply.Refused == wire.Accepted {
 		reply = e.decideReply(t, p)
@@ -106,12 +117,14 @@ func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Pr
 	if err = wire.WritePrefaceReply(t, reply); err == nil && reply.Refused != wire.Accepted {
 		err = fmt.Errorf("%w: %s: %s", errs.ErrPeerRefused, reply.Refused, reply.Message)
 	}
+
 	if err == nil && p.Kind != wire.KindClient {
 		e.config.Node.PeerConnected(p.From, dialerOf(p).id, p.Greeting, false /* dialled */)
 	}
 	if err == nil {
 		err = t.SetDeadline(time.Time{}) // clears the handshake's deadline
 	}
+
 	if err != nil {
 		e.config.Logger.Debug("connection refused", "remote", t.RemoteAddr(), "err", err)
 		_ = t.Close() // no request was accepted on it
@@ -125,21 +138,27 @@ func (e *Endpoint) answerPreface(c net.Conn, secured *secure.Accepted, p wire.Pr
 func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply {
 	self := e.config.Node.Self()
 	reply := wire.PrefaceReply{ClusterID: self.ClusterID, Identity: self.Identity}
+
 	var initial []string
 	if e.config.InitialMembers != nil {
 		initial = e.config.InitialMembers()
 	}
 	reply.Refused, reply.Message = checkPreface(p, listenerState{
-		self: e.config.Address, clusterID: self.ClusterID, initialMembers: initial,
-		replaced: e.isStalePeer(dialerOf(p)),
+		self:           e.config.Address,
+		clusterID:      self.ClusterID,
+		initialMembers: initial,
+		replaced:       e.isStalePeer(dialerOf(p)),
 	})
+
 	if reply.Refused == wire.Accepted {
 		reply.Message = e.group // confirms the group to the dialer; see sendPreface
 	}
 	if reply.Refused == wire.Accepted && p.Kind == wire.KindClient && !e.port.clients.admit(t) {
 		reply.Refused = wire.RefusedOther
-		reply.Message = fmt.Sprintf("%s has too many connections with clients, all in use, and takes no more (MaxClients)", e.config.Address)
+		reply.Message = fmt.Sprintf("%s has too many connections with clients, all in use, and takes no more (MaxClients)",
+			e.config.Address)
 	}
+
 	if p.Kind != wire.KindClient {
 		e.config.Node.PrefaceReceived(p, reply)
 		reply.Greeting = e.config.Node.Greeting(p.From)
@@ -149,7 +168,9 @@ func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply
 
 // sendPreface is the dialer's side of the handshake. It sends the preface, reads the reply, and
 // returns the peer's identity. The error is ErrUnreachable or ErrPeerRefused.
-func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wire.Kind) (remote HandshakeID, err error) {
+func (d *dialer) sendPreface(
+	ctx context.Context, c net.Conn, to string, kind wire.Kind,
+) (remote HandshakeID, err error) {
 	// Abort the handshake when ctx is done, by setting a deadline in the past.
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer func() {
@@ -162,9 +183,11 @@ func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wi
 			err = fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, d.cause(ctx))
 		}
 	}()
+
 	if err := wire.WritePreface(c, d.preface(to, kind)); err != nil {
 		return remote, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
 	}
+
 	reply, err := wire.ReadPrefaceReply(c)
 	_, group := address.SplitGroup(to)
 	remote = HandshakeID{ClusterID: reply.ClusterID, Identity: reply.Identity}
@@ -194,7 +217,8 @@ func (d *dialer) sendPreface(ctx context.Context, c net.Conn, to string, kind wi
 	case d.endpoint == nil: // a client, or a node that is still starting
 		return remote, d.checkCluster(to, reply.ClusterID)
 	case d.endpoint.isStalePeer(peerInfo{address: to, id: remote, kind: kind}):
-		return remote, fmt.Errorf("%w: %s: peer is not admitted, or was replaced by a newer process", errs.ErrPeerRefused, to)
+		return remote, fmt.Errorf("%w: %s: peer is not admitted, or was replaced by a newer process",
+			errs.ErrPeerRefused, to)
 	}
 	d.endpoint.config.Node.PeerConnected(to, remote, reply.Greeting, true /* dialled */)
 	return remote, nil
@@ -210,17 +234,27 @@ func (d *dialer) checkCluster(to string, reported wire.ClusterID) error {
 	case reported.IsZero():
 		return fmt.Errorf("%w: %s does not know its cluster yet", errs.ErrUnreachable, to)
 	default:
-		return fmt.Errorf("%w: %w: %s belongs to cluster %s, not %s", errs.ErrPeerRefused, ErrOtherCluster, to, reported, expected)
+		return fmt.Errorf("%w: %w: %s belongs to cluster %s, not %s",
+			errs.ErrPeerRefused, ErrOtherCluster, to, reported, expected)
 	}
 }
 
 // preface returns the handshake message that opens a connection to a node.
 func (d *dialer) preface(to string, kind wire.Kind) wire.Preface {
 	self := d.self()
-	p := wire.Preface{Kind: kind, ClusterID: self.ClusterID, Identity: self.Identity, From: d.from, To: to, Token: d.token, As: d.as}
+	p := wire.Preface{
+		Kind:      kind,
+		ClusterID: self.ClusterID,
+		Identity:  self.Identity,
+		From:      d.from,
+		To:        to,
+		Token:     d.token,
+		As:        d.as,
+	}
 	if d.endpoint == nil { // a client, or a node that is still starting
 		return p
 	}
+
 	p.From = d.endpoint.config.Address
 	p.Greeting = d.endpoint.config.Node.Greeting(to)
 	if p.ClusterID.IsZero() && carriesRaftData(kind) {

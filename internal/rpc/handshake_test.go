@@ -80,7 +80,8 @@ func TestReplacedProcessIsRefused(t *testing.T) {
 		network := memnet.New()
 		old := newPostOf(t, network, addrB, 0, &someNode{self: HandshakeID{id, older}}, echo)
 		leader := newPostOf(t, network, addrA, 0, &someNode{
-			self: HandshakeID{ClusterID: id}, replaced: func(address string, is HandshakeID) bool { return address == addrB && is.Identity != admitted },
+			self:     HandshakeID{ClusterID: id},
+			replaced: func(address string, is HandshakeID) bool { return address == addrB && is.Identity != admitted },
 		}, echo)
 		for kind, want := range map[wire.Kind]error{wire.KindRaft: errs.ErrPeerRefused, wire.KindSnapshot: errs.ErrPeerRefused, wire.KindRPC: nil} {
 			for _, side := range []struct {

@@ -72,7 +72,13 @@ func newPostOf(t *testing.T, network *memnet.Network, addr string, idle time.Dur
 	l, err := host.Listen(t.Context(), parsed)
 	require.NoError(t, err)
 	p.Endpoint = New(Config{
-		Address: addr, Listener: l, Transport: p.seen.Around(host), Timeout: time.Second, IdleTimeout: 2 * idle, Node: n, Observe: p.record,
+		Address:     addr,
+		Listener:    l,
+		Transport:   p.seen.Around(host),
+		Timeout:     time.Second,
+		IdleTimeout: 2 * idle,
+		Node:        n,
+		Observe:     p.record,
 		Services: Services{
 			Node:     serve,
 			Client:   func(ClientInfo) (wire.Config, Session) { return wire.Config{Handler: serve}, noSession{} },

@@ -108,7 +108,11 @@ func TestConnectedAndDisconnected(t *testing.T) {
 		}
 		// Connections from clients, and from nodes without an address, are not reported.
 		stranger := &dialer{
-			transport: net.Host("client"), timeout: time.Second, self: func() HandshakeID { return HandshakeID{} }, cause: context.Cause, peers: newPeerTable(func(Event) {}),
+			transport: net.Host("client"),
+			timeout:   time.Second,
+			self:      func() HandshakeID { return HandshakeID{} },
+			cause:     context.Cause,
+			peers:     newPeerTable(func(Event) {}),
 		}
 		for _, kind := range []wire.Kind{wire.KindClient, wire.KindRPC} {
 			c, err := stranger.dial(t.Context(), addrA, kind)

@@ -80,11 +80,20 @@ func NewClientPool(c ClientConfig) *Pool {
 	}
 	return &Pool{
 		dialer: &dialer{
-			transport: c.Transport, security: c.Security, timeout: c.Timeout,
-			self:  func() HandshakeID { return HandshakeID{ClusterID: c.ClusterID()} },
-			cause: c.Cause, peers: newPeerTable(func(Event) {}), token: c.Token, as: c.As,
+			transport: c.Transport,
+			security:  c.Security,
+			timeout:   c.Timeout,
+			self:      func() HandshakeID { return HandshakeID{ClusterID: c.ClusterID()} },
+			cause:     c.Cause,
+			peers:     newPeerTable(func(Event) {}),
+			token:     c.Token,
+			as:        c.As,
 		},
-		kind: wire.KindClient, idle: c.Idle, window: initialWindow, knowsOtherNode: c.KnowsOtherNode, nodes: map[string]*poolEntry{},
+		kind:           wire.KindClient,
+		idle:           c.Idle,
+		window:         initialWindow,
+		knowsOtherNode: c.KnowsOtherNode,
+		nodes:          map[string]*poolEntry{},
 	}
 }
 
@@ -108,7 +117,9 @@ func (p *Pool) Call(ctx context.Context, to string, method byte, payload []byte)
 // CallOn is like Call, but uses the given connection and does not retry. closed means that the
 // connection was closed before the request was sent, for example because it was idle. A retry on a
 // new connection may then succeed.
-func (p *Pool) CallOn(ctx context.Context, conn *Conn, to string, method byte, payload []byte) (reply []byte, closed bool, err error) {
+func (p *Pool) CallOn(
+	ctx context.Context, conn *Conn, to string, method byte, payload []byte,
+) (reply []byte, closed bool, err error) {
 	p.uses.Add(1)
 	reply, err = conn.Call(ctx, method, payload)
 	if !errors.Is(err, wire.ErrNotSent) {
@@ -132,12 +143,14 @@ func (p *Pool) Conn(ctx context.Context, to string) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	select {
 	case entry.lock <- struct{}{}:
 		defer func() { <-entry.lock }()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, p.dialer.cause(ctx))
 	}
+
 	if entry.closed {
 		return nil, poolClosedError(to)
 	}
@@ -190,10 +203,12 @@ func (p *Pool) redial(ctx context.Context, to string, entry *poolEntry) (*Conn, 
 		_ = entry.conn.Close() // the error does not matter
 		entry.conn = nil
 	}
+
 	c, err := p.dialer.dial(ctx, to, p.kind)
 	if err != nil {
 		return nil, err
 	}
+
 	// A concurrent Close waits for the lock, and then closes this connection too.
 	conn := NewConn(c, p.window, p.dialer.cause)
 	entry.conn = conn
@@ -223,12 +238,14 @@ func (p *Pool) watch(to string, conn *Conn) {
 		interval = p.dialer.timeout / checksPerTimeout
 		isAlive = p.newIdleDetector(conn).keepWaiting
 	}
+
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	var idleCheck <-chan time.Time
 	if p.idle > 0 {
 		idleCheck = time.After(p.idle)
 	}
+
 	for {
 		select {
 		case <-ticker.C:
@@ -259,6 +276,7 @@ func (p *Pool) ping(to string, conn *Conn) bool {
 	limit := sched.Extend(p.dialer.timeout)
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
+
 	sent := time.Now()
 	receivedBefore := conn.Received()
 	if err := conn.Ping(ctx); err != nil && !Answered(err) {
@@ -266,6 +284,7 @@ func (p *Pool) ping(to string, conn *Conn) bool {
 		selfDelayed := time.Since(sent) > limit*5/4
 		return conn.Err() == nil && (selfDelayed || conn.Received() > receivedBefore)
 	}
+
 	p.dialer.peers.pinged(to, time.Since(sent))
 	return true
 }
@@ -277,6 +296,7 @@ func (p *Pool) Close() {
 	nodes := p.nodes
 	p.nodes = nil
 	p.mu.Unlock()
+
 	for _, entry := range nodes {
 		entry.lock <- struct{}{} // waits for a dial in progress, at most until its timeout
 		if entry.conn != nil {
@@ -285,5 +305,6 @@ func (p *Pool) Close() {
 		entry.closed = true
 		<-entry.lock
 	}
+
 	p.wg.Wait()
 }

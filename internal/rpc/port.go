@@ -87,10 +87,12 @@ func NewPort(c PortConfig) *Port {
 	if c.MaxClients == 0 {
 		c.MaxClients = descriptors.Plan().Clients
 	}
+
 	perNode := c.MaxClients
 	if c.Shared {
 		perNode = (perNode + 1) / 2
 	}
+
 	p := &Port{
 		config:          c,
 		startingUntil:   time.Now().Add(startupPeriod),
@@ -100,11 +102,19 @@ func NewPort(c PortConfig) *Port {
 		nodes:           map[string]*Endpoint{},
 		awaitingPreface: map[net.Conn]struct{}{},
 	}
+
 	// The fallback checks connections that reach no node. Without a node it cannot verify access
 	// tokens, so it accepts any.
-	p.fallback = &Endpoint{port: p, config: Config{Address: c.Address, Warn: c.Warn, Logger: c.Logger, Services: Services{
-		Token: func(string) error { return nil }, AccessControlOn: func() bool { return false },
-	}}}
+	p.fallback = &Endpoint{port: p, config: Config{
+		Address: c.Address,
+		Warn:    c.Warn,
+		Logger:  c.Logger,
+		Services: Services{
+			Token:           func(string) error { return nil },
+			AccessControlOn: func() bool { return false },
+		},
+	}}
+
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
@@ -185,6 +195,7 @@ func (p *Port) acceptLoop() {
 		case <-p.ctx.Done():
 			return
 		}
+
 		c, err := p.config.Listener.Accept()
 		switch {
 		case err == nil:
@@ -194,6 +205,7 @@ func (p *Port) acceptLoop() {
 		case p.ctx.Err() != nil || errors.Is(err, net.ErrClosed):
 			return
 		}
+
 		<-p.handshakes // release the slot; after a successful Accept, handle does that
 		if descriptors.Exhausted(err) {
 			p.clients.evictIdle()
@@ -213,6 +225,7 @@ func (p *Port) handle(c net.Conn) {
 		secured = p.config.Security.Accept(c)
 		c = secured
 	}
+
 	preface, node, err := p.readPreface(c, secured)
 	if err != nil {
 		<-p.handshakes // release the slot that acceptLoop took
@@ -221,6 +234,7 @@ func (p *Port) handle(c net.Conn) {
 		return
 	}
 	defer node.wg.Done() // readPreface has acquired the Endpoint
+
 	t, err := node.answerPreface(c, secured, preface)
 	<-p.handshakes // release the slot that acceptLoop took
 	if err == nil {
@@ -240,6 +254,7 @@ func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.P
 		defer p.mu.Unlock()
 		delete(p.awaitingPreface, c)
 	}()
+
 	timeout := p.config.Timeout
 	if p.backlogged() {
 		timeout /= 8 // other connections are waiting, and a healthy dialer sends its preface immediately
@@ -247,12 +262,14 @@ func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.P
 	if err := errors.Join(p.ctx.Err(), c.SetDeadline(time.Now().Add(sched.Extend(timeout)))); err != nil {
 		return preface, nil, err
 	}
+
 	if secured != nil {
 		if err := secured.Handshake(); err != nil {
 			p.refuseHandshake(c, err)
 			return preface, nil, err
 		}
 	}
+
 	preface, err = wire.ReadPreface(c)
 	var version wire.ErrVersion
 	switch {
@@ -264,6 +281,7 @@ func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.P
 	if err != nil {
 		return preface, nil, err
 	}
+
 	_, group := address.SplitGroup(preface.To)
 	node, starting := p.acquireEndpoint(group)
 	if node == nil {
@@ -278,20 +296,25 @@ func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Pr
 	_, group := address.SplitGroup(preface.To)
 	_, dialerGroup := address.SplitGroup(preface.From)
 	if group == "" && dialerGroup == "" && preface.Kind != wire.KindClient {
-		return fmt.Errorf("%w: there is no node without a group", errs.ErrPeerRefused) // no reply: older versions then treat the node as unreachable
+		// no reply: older versions then treat the node as unreachable
+		return fmt.Errorf("%w: there is no node without a group", errs.ErrPeerRefused)
 	}
+
 	reply := p.fallback.checkSecurity(c, secured, preface)
 	switch {
 	case reply.Refused != wire.Accepted: // keep the refusal of checkSecurity
 	case starting:
 		reply.Refused, reply.Message = wire.RefusedNotReady, "the node starts"
 	case group == "":
-		reply.Refused, reply.Message = wire.RefusedGroup, "only groups are served there; name one, as in HOST:PORT/GROUP"
+		reply.Refused, reply.Message =
+			wire.RefusedGroup, "only groups are served there; name one, as in HOST:PORT/GROUP"
 	default:
 		reply.Refused = wire.RefusedGroup
-		reply.Message = fmt.Sprintf("no node serves the group %q there: it is unknown, stopped or restarting (see the node's log)", group)
+		reply.Message = fmt.Sprintf(
+			"no node serves the group %q there: it is unknown, stopped or restarting (see the node's log)", group)
 	}
-	return errors.Join(fmt.Errorf("%w: %s: %s", errs.ErrPeerRefused, reply.Refused, reply.Message), wire.WritePrefaceReply(c, reply))
+	return errors.Join(fmt.Errorf("%w: %s: %s", errs.ErrPeerRefused, reply.Refused, reply.Message),
+		wire.WritePrefaceReply(c, reply))
 }
 
 // refuseVersion refuses a dialer with a different protocol version. The rest of its preface cannot
@@ -301,6 +324,7 @@ func (p *Port) refuseVersion(c net.Conn) error {
 		Refused: wire.RefusedVersion,
 		Message: fmt.Sprintf("%s speaks protocol version %d", p.config.Address, wire.Version),
 	}
+
 	// The addressed group is unknown, so reply with the identity of the node without a group.
 	if node, _ := p.acquireEndpoint(""); node != nil {
 		defer node.wg.Done()
@@ -312,7 +336,8 @@ func (p *Port) refuseVersion(c net.Conn) error {
 
 // refuseHandshake handles a connection whose TLS handshake has failed.
 func (p *Port) refuseHandshake(c net.Conn, err error) {
-	if errors.Is(err, io.EOF) || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.ECONNRESET) {
+	if errors.Is(err, io.EOF) || errors.Is(err, os.ErrDeadlineExceeded) ||
+		errors.Is(err, net.ErrClosed) || errors.Is(err, syscall.ECONNRESET) {
 		return // for example a load balancer's health check
 	}
 	p.fallback.warnOnce(c, "handshake", err)
@@ -335,6 +360,7 @@ func (p *Port) linger(c net.Conn) {
 	if secured, ok := c.(*secure.Accepted); ok {
 		c = secured.Conn
 	}
+
 	wait := min(maxWait, p.config.Timeout)
 	if p.backlogged() {
 		wait /= 32 // other connections are waiting for this handshake slot

@@ -31,8 +31,12 @@ func shared(t *testing.T, network *memnet.Network, groups ...string) map[string]
 			at += "/http-path/" + group
 		}
 		e := New(Config{
-			Address: at, Port: port, Transport: host, Timeout: time.Second, Node: &someNode{},
-			Services: Services{Client: func(ClientInfo) (wire.Config, Session) { return wire.Config{Handler: echo}, noSession{} }, Node: echo},
+			Address:   at,
+			Port:      port,
+			Transport: host,
+			Timeout:   time.Second,
+			Node:      &someNode{},
+			Services:  Services{Client: func(ClientInfo) (wire.Config, Session) { return wire.Config{Handler: echo}, noSession{} }, Node: echo},
 		})
 		e.Serve()
 		nodes[group] = e
@@ -48,8 +52,10 @@ func shared(t *testing.T, network *memnet.Network, groups ...string) map[string]
 
 func newClient(t *testing.T, network *memnet.Network) *Pool {
 	p := NewClientPool(ClientConfig{
-		Transport: network.Host("client"), Timeout: time.Second,
-		ClusterID: func() wire.ClusterID { return wire.ClusterID{} }, KnowsOtherNode: func() bool { return false },
+		Transport:      network.Host("client"),
+		Timeout:        time.Second,
+		ClusterID:      func() wire.ClusterID { return wire.ClusterID{} },
+		KnowsOtherNode: func() bool { return false },
 	})
 	t.Cleanup(p.Close)
 	return p

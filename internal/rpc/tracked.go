@@ -26,7 +26,12 @@ type peerInfo struct {
 
 // dialerOf describes the node that has opened an inbound connection, from its handshake message.
 func dialerOf(p wire.Preface) peerInfo {
-	return peerInfo{address: p.From, id: HandshakeID{ClusterID: p.ClusterID, Identity: p.Identity}, kind: p.Kind, inbound: true}
+	return peerInfo{
+		address: p.From,
+		id:      HandshakeID{ClusterID: p.ClusterID, Identity: p.Identity},
+		kind:    p.Kind,
+		inbound: true,
+	}
 }
 
 // isStalePeer reports whether p is a Raft, snapshot or repair connection with a process that is no
@@ -39,6 +44,7 @@ func (e *Endpoint) isStalePeer(p peerInfo) bool {
 // registered before its peer is known.
 func (e *Endpoint) track(c net.Conn, peer peerInfo) (*trackedConn, error) {
 	t := &trackedConn{Conn: c, endpoint: e}
+
 	e.mu.Lock()
 	if e.ctx.Err() != nil {
 		e.mu.Unlock()
@@ -46,6 +52,7 @@ func (e *Endpoint) track(c net.Conn, peer peerInfo) (*trackedConn, error) {
 	}
 	e.conns[t] = struct{}{}
 	e.mu.Unlock()
+
 	e.setPeer(t, peer)
 	return t, nil
 }
@@ -84,6 +91,7 @@ func (t *trackedConn) Close() error {
 		}
 	}
 	e.mu.Unlock()
+
 	e.port.clients.remove(t)
 	return t.Conn.Close()
 }
