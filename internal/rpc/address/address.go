@@ -29,8 +29,10 @@ const maxDNSName = 253
 // 0 and unspecified hosts such as 0.0.0.0. An empty host, as in ":9490", means "::".
 func Parse(s string) (multiaddr.Multiaddr, error) {
 	if IsSource(s) {
-		return nil, fmt.Errorf("address %q: it is a source of addresses, for Discover (--join, --node); here, name each node", s)
+		return nil, fmt.Errorf("address %q: it is a source of addresses, for Discover (--join, --node); here, name each node",
+			s)
 	}
+
 	text := s
 	if !strings.HasPrefix(s, "/") {
 		var err error
@@ -42,6 +44,7 @@ func Parse(s string) (multiaddr.Multiaddr, error) {
 	if err != nil {
 		return nil, fmt.Errorf("address %q: %w; %s", s, err, validForms)
 	}
+
 	text, err = canonicalText(m)
 	if err != nil {
 		return nil, fmt.Errorf("address %q: %w; %s", s, err, validForms)
@@ -60,7 +63,8 @@ func Canonical(s string) (string, error) {
 		return "", fmt.Errorf("address %q: port 0 cannot be dialled; name the port", s)
 	}
 	if manet.IsIPUnspecified(m) {
-		return "", fmt.Errorf("address %q: %s means every interface and cannot be dialled from elsewhere; name the host", s, m[0].Value())
+		return "", fmt.Errorf("address %q: %s means every interface and cannot be dialled from elsewhere; name the host",
+			s, m[0].Value())
 	}
 	return m.String(), nil
 }
@@ -106,6 +110,7 @@ func fromHostPort(s string) (string, error) {
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return "", fmt.Errorf("%q is not a port between 0 and 65535", port)
 	}
+
 	if host == "" {
 		host = "::"
 	}
@@ -143,6 +148,7 @@ func canonicalText(m multiaddr.Multiaddr) (string, error) {
 	if host.Protocol().Code == multiaddr.P_UNIX {
 		return canonicalUnix(host.Value())
 	}
+
 	// The components are the host, the TCP port, and optionally a group name as an HTTP path.
 	if len(m) == 3 && m[2].Protocol().Code == multiaddr.P_HTTP_PATH {
 		if err := CheckGroup(m[2].Value()); err != nil {
@@ -154,6 +160,7 @@ func canonicalText(m multiaddr.Multiaddr) (string, error) {
 	if m[1].Protocol().Code != multiaddr.P_TCP {
 		return "", errForm
 	}
+
 	switch host.Protocol().Code {
 	case multiaddr.P_IP4:
 		return m.String(), nil
