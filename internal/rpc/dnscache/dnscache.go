@@ -62,6 +62,7 @@ func (l *Lookups[T]) Get(ctx context.Context, name string) (T, error) {
 	if latest != nil {
 		useCached = time.After(freshWait)
 	}
+
 	select {
 	case <-running.done:
 		if running.err != nil && latest != nil && !isNotFound(running.err) {
@@ -83,10 +84,13 @@ func (l *Lookups[T]) begin(name string) (running, latest *lookup[T]) {
 	e := l.names[name]
 	if e == nil {
 		// Each new name triggers the eviction of names that are no longer used.
-		maps.DeleteFunc(l.names, func(_ string, e *entry[T]) bool { return e.running == nil && time.Since(e.used) > retention })
+		maps.DeleteFunc(l.names, func(_ string, e *entry[T]) bool {
+			return e.running == nil && time.Since(e.used) > retention
+		})
 		e = &entry[T]{}
 		l.names[name] = e
 	}
+
 	e.used = time.Now()
 	if e.running == nil {
 		e.running = &lookup[T]{done: make(chan struct{})}
@@ -100,6 +104,7 @@ func (l *Lookups[T]) run(name string, e *entry[T], r *lookup[T]) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	r.answer, r.err = l.resolve(ctx, name)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	e.running = nil
