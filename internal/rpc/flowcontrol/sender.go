@@ -108,6 +108,7 @@ func (s *sender) Write(b []byte) (written int, err error) {
 		if err != nil {
 			return written, err
 		}
+
 		part := b[written:min(len(b), written+freeBytes)]
 		now := time.Now()
 		s.recordSent(len(part), now)
@@ -187,6 +188,7 @@ func (s *sender) read() error {
 		processing += int64(s.messageSize)
 	}
 	timeout := s.timeout + time.Duration(min(processing, 2*maxMessage))*time.Second/minDiskRate
+
 	s.mu.Unlock()
 	err := s.Conn.SetReadDeadline(time.Now().Add(sched.Extend(timeout)))
 	n := 0
@@ -194,6 +196,7 @@ func (s *sender) read() error {
 		n, err = s.Conn.Read(s.buffer[:])
 	}
 	s.mu.Lock()
+
 	s.input = append(s.input, s.buffer[:n]...)
 	s.parse()
 	if s.replies.Len() > maxUnreadReplies {
@@ -232,6 +235,7 @@ func (s *sender) onAck(pieces int) {
 	if s.progress != nil && (isLarge(s.messageSize) || slices.ContainsFunc(s.unanswered, isLarge)) {
 		s.progress()
 	}
+
 	now := time.Now()
 	windowFull := len(s.inFlight) >= int(s.window)
 	for range min(pieces, len(s.inFlight)) {
@@ -240,6 +244,7 @@ func (s *sender) onAck(pieces int) {
 		if s.minRTT == 0 || rtt < s.minRTT {
 			s.minRTT = rtt
 		}
+
 		// Grow by up to one piece if the round trip was below the target, and shrink if above.
 		targetRTT := s.minRTT + s.delay
 		change := min(float64(targetRTT-rtt)/float64(rtt), 1)
