@@ -31,15 +31,19 @@ func (a *Accepted) Handshake() error {
 	if _, err := io.ReadFull(a.Conn, first); err != nil {
 		return err
 	}
+
 	replay := &prefixed{Conn: a.Conn, prefix: first}
 	if first[0] != handshakeRecord {
 		a.stream = replay
 		return nil
 	}
+
 	creds := a.layer.current()
 	a.tls = tls.Server(replay, &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: creds.certificates,
-		ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: creds.authorities,
+		MinVersion:             tls.VersionTLS13,
+		Certificates:           creds.certificates,
+		ClientAuth:             tls.VerifyClientCertIfGiven,
+		ClientCAs:              creds.authorities,
 		SessionTicketsDisabled: true, // verify the certificate on every connection
 	})
 	a.stream = a.tls
@@ -119,10 +123,14 @@ func (l *Layer) HTTP(protocols ...string) *tls.Config {
 				chosen = append(chosen, p)
 			}
 		}
+
 		return &tls.Config{
-			NextProtos: chosen,
-			MinVersion: tls.VersionTLS12, Certificates: creds.certificates,
-			ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: creds.authorities, SessionTicketsDisabled: true,
+			NextProtos:             chosen,
+			MinVersion:             tls.VersionTLS12,
+			Certificates:           creds.certificates,
+			ClientAuth:             tls.VerifyClientCertIfGiven,
+			ClientCAs:              creds.authorities,
+			SessionTicketsDisabled: true,
 		}, nil
 	}}
 }

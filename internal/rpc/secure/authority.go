@@ -27,8 +27,11 @@ type Pair struct{ Cert, Key []byte }
 // NewAuthority creates a CA. Pass the returned Pair to LoadAuthority to load the CA again.
 func NewAuthority(name string, lifetime time.Duration) (*Authority, Pair, error) {
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
-		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		Subject:               pkix.Name{CommonName: name},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		MaxPathLenZero:        true,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	a := &Authority{}
 	pair, err := a.issue(template, lifetime)
@@ -55,6 +58,7 @@ func (a *Authority) Member(hosts []string, lifetime time.Duration) (Pair, error)
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
+
 	for _, h := range hosts {
 		if ip := net.ParseIP(h); ip != nil {
 			template.IPAddresses = append(template.IPAddresses, ip)
@@ -91,6 +95,7 @@ func (a *Authority) issue(template *x509.Certificate, lifetime time.Duration) (p
 	if err != nil {
 		return p, err
 	}
+
 	serialLimit := new(big.Int).Lsh(big.NewInt(1), 127)
 	if template.SerialNumber, err = rand.Int(rand.Reader, serialLimit); err != nil {
 		return p, err
@@ -98,6 +103,7 @@ func (a *Authority) issue(template *x509.Certificate, lifetime time.Duration) (p
 	now := time.Now()
 	template.NotBefore = now.Add(-clockSkew)
 	template.NotAfter = now.Add(lifetime)
+
 	parent, signer := a.certificate, a.key
 	if parent == nil {
 		parent, signer = template, key
@@ -106,12 +112,14 @@ func (a *Authority) issue(template *x509.Certificate, lifetime time.Duration) (p
 	if err != nil {
 		return p, err
 	}
+
 	if a.certificate == nil {
 		if a.certificate, err = x509.ParseCertificate(der); err != nil {
 			return p, err
 		}
 		a.key = key
 	}
+
 	secret, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return p, err

@@ -38,10 +38,12 @@ func (c Config) load() (*credentials, error) {
 		}
 		certificates = []tls.Certificate{certificate}
 	}
+
 	authorities, err := loadAuthorities(c.CAFile)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c.CAFile, err)
 	}
+
 	creds := &credentials{certificates: certificates, authorities: authorities}
 	if len(certificates) > 0 {
 		creds.expiry = chainExpiry(certificates[0], authorities)
@@ -59,6 +61,7 @@ func ReadPEM(name string) ([]byte, error) {
 	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
 		return nil, fmt.Errorf("%s is encoded in UTF-16: save it as UTF-8", name)
 	}
+
 	hasLineFeeds := bytes.Contains(bytes.TrimSpace(content), []byte("\n"))
 	if !hasLineFeeds {
 		content = bytes.ReplaceAll(content, []byte("\r"), []byte("\n"))
@@ -76,6 +79,7 @@ func LoadPair(certFile, keyFile string) (tls.Certificate, error) {
 	if err != nil {
 		return tls.Certificate{}, err
 	}
+
 	pair, err := tls.X509KeyPair(cert, key)
 	switch {
 	case err != nil && bytes.Contains(key, []byte("ENCRYPTED")):
@@ -93,6 +97,7 @@ func loadAuthorities(name string) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	pool := x509.NewCertPool()
 	parsed := 0
 	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
@@ -106,6 +111,7 @@ func loadAuthorities(name string) (*x509.CertPool, error) {
 		pool.AddCert(c)
 		parsed++
 	}
+
 	switch total := bytes.Count(content, []byte("-----BEGIN CERTIFICATE-----")); {
 	case total == 0:
 		return nil, errNoAuthority
@@ -163,6 +169,7 @@ func (l *Layer) reload(memberAddr string) (*credentials, error) {
 func (l *Layer) Check() error {
 	creds := l.current()
 	certificates := creds.certificates
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.failure != nil {
@@ -171,13 +178,15 @@ func (l *Layer) Check() error {
 	if len(certificates) == 0 {
 		return nil
 	}
+
 	leaf := certificates[0].Leaf
 	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
 	warningPeriod := min(lifetime/4, expiresSoon)
 	if time.Until(leaf.NotAfter) <= warningPeriod {
 		return fmt.Errorf("the certificate %s expires at %s", l.config.CertFile, leaf.NotAfter.Format(time.RFC3339))
 	}
-	if err := verifyAt(time.Now().Add(warningPeriod), certificates[0], creds.authorities, "", x509.ExtKeyUsageAny); err != nil {
+	if err := verifyAt(time.Now().Add(warningPeriod), certificates[0], creds.authorities,
+		"", x509.ExtKeyUsageAny); err != nil {
 		return fmt.Errorf("the certificate %s will not be accepted in %v, because a CA certificate expires: %w",
 			l.config.CertFile, warningPeriod, err)
 	}
@@ -212,9 +221,12 @@ func chainExpiry(c tls.Certificate, authorities *x509.CertPool) time.Time {
 	if err != nil { // expired, or issued by a CA that only the peers trust
 		return c.Leaf.NotAfter
 	}
+
 	var latest time.Time
 	for _, chain := range chains {
-		firstToExpire := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+		firstToExpire := slices.MinFunc(chain, func(a, b *x509.Certificate) int {
+			return a.NotAfter.Compare(b.NotAfter)
+		})
 		if firstToExpire.NotAfter.After(latest) {
 			latest = firstToExpire.NotAfter
 		}
@@ -223,21 +235,30 @@ func chainExpiry(c tls.Certificate, authorities *x509.CertPool) time.Time {
 }
 
 // verifyAt returns an error unless a certificate is valid at a time, for a name and a usage.
-func verifyAt(when time.Time, c tls.Certificate, authorities *x509.CertPool, name string, usage x509.ExtKeyUsage) error {
+func verifyAt(
+	when time.Time, c tls.Certificate, authorities *x509.CertPool, name string, usage x509.ExtKeyUsage,
+) error {
 	_, err := chainsAt(when, c, authorities, name, usage)
 	return err
 }
 
 // chainsAt returns the chains that make a certificate valid at a time, for a name and a usage.
-func chainsAt(when time.Time, c tls.Certificate, authorities *x509.CertPool, name string, usage x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
+func chainsAt(
+	when time.Time, c tls.Certificate, authorities *x509.CertPool, name string, usage x509.ExtKeyUsage,
+) ([][]*x509.Certificate, error) {
 	intermediates := x509.NewCertPool()
 	for _, der := range c.Certificate[1:] {
 		if i, err := x509.ParseCertificate(der); err == nil {
 			intermediates.AddCert(i)
 		}
 	}
+
 	return c.Leaf.Verify(x509.VerifyOptions{
-		DNSName: name, Roots: authorities, Intermediates: intermediates, CurrentTime: when, KeyUsages: []x509.ExtKeyUsage{usage},
+		DNSName:       name,
+		Roots:         authorities,
+		Intermediates: intermediates,
+		CurrentTime:   when,
+		KeyUsages:     []x509.ExtKeyUsage{usage},
 	})
 }
 

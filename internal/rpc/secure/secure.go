@@ -74,11 +74,13 @@ func (l *Layer) checkMember(creds *credentials, memberAddr string) error {
 	if memberAddr == "" || len(creds.certificates) == 0 {
 		return nil
 	}
+
 	leaf := creds.certificates[0].Leaf
 	when := time.Now()
 	if when.After(leaf.NotAfter) {
 		when = leaf.NotAfter // verify an expired certificate as of its last valid moment
 	}
+
 	for _, use := range []struct {
 		name  string // the host name to verify, or ""
 		usage x509.ExtKeyUsage
@@ -88,8 +90,10 @@ func (l *Layer) checkMember(creds *credentials, memberAddr string) error {
 		{name: l.memberName(memberAddr), usage: x509.ExtKeyUsageAny},
 	} {
 		err := verifyAt(when, creds.certificates[0], creds.authorities, use.name, use.usage)
-		if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.IncompatibleUsage {
-			return fmt.Errorf("the certificate %s is not for server and client authentication, as a member's must be", l.config.CertFile)
+		if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok &&
+			invalid.Reason == x509.IncompatibleUsage {
+			return fmt.Errorf("the certificate %s is not for server and client authentication, as a member's must be",
+				l.config.CertFile)
 		}
 		if err != nil {
 			return fmt.Errorf("other members would not accept the certificate %s, with the CAs in %s: %w",
@@ -115,7 +119,9 @@ func (l *Layer) memberName(addr string) string {
 func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, error) {
 	creds := l.current()
 	t := tls.Client(c, &tls.Config{
-		MinVersion: tls.VersionTLS13, ServerName: l.memberName(to), RootCAs: creds.authorities,
+		MinVersion: tls.VersionTLS13,
+		ServerName: l.memberName(to),
+		RootCAs:    creds.authorities,
 		// Send the certificate even if the node does not list its CA, so that the node's refusal
 		// states the real reason.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
@@ -125,10 +131,12 @@ func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, er
 			return &creds.certificates[0], nil
 		},
 	})
+
 	err := t.HandshakeContext(ctx)
 	if err == nil {
 		return &conn{Conn: t, raw: c}, nil
 	}
+
 	_ = c.Close() // the handshake error is more useful
 	if header, ok := errors.AsType[tls.RecordHeaderError](err); ok && string(header.RecordHeader[:]) == plainReply {
 		err = ErrPlain
@@ -173,13 +181,17 @@ func (l *Layer) verify(chain []*x509.Certificate, addr string) error {
 	if len(chain) == 0 {
 		return errors.New("no certificate")
 	}
+
 	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {
 		intermediates.AddCert(c)
 	}
+
 	_, err := chain[0].Verify(x509.VerifyOptions{
-		DNSName: l.memberName(addr), Roots: l.current().authorities, Intermediates: intermediates,
-		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		DNSName:       l.memberName(addr),
+		Roots:         l.current().authorities,
+		Intermediates: intermediates,
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	})
 	return err
 }

@@ -44,7 +44,9 @@ func TestVerify(t *testing.T) {
 	const addr = "/dns/db-1.example/tcp/9490"
 	usage := func(a *Authority, usage ...x509.ExtKeyUsage) (Pair, error) {
 		return a.issue(&x509.Certificate{
-			Subject: pkix.Name{CommonName: "db-1.example"}, DNSNames: []string{"db-1.example"}, ExtKeyUsage: usage,
+			Subject:     pkix.Name{CommonName: "db-1.example"},
+			DNSNames:    []string{"db-1.example"},
+			ExtKeyUsage: usage,
 		}, time.Hour)
 	}
 	pair := func(p Pair, err error) Pair {
