@@ -12,7 +12,11 @@ import (
 )
 
 // lookups holds one DNS cache per network. All connections of the process share the caches.
-var lookups = map[string]*dnscache.Lookups[[]netip.Addr]{"tcp": newLookups("ip"), "tcp4": newLookups("ip4"), "tcp6": newLookups("ip6")}
+var lookups = map[string]*dnscache.Lookups[[]netip.Addr]{
+	"tcp":  newLookups("ip"),
+	"tcp4": newLookups("ip4"),
+	"tcp6": newLookups("ip6"),
+}
 
 // newLookups returns a DNS cache for an address family: "ip", "ip4" or "ip6".
 func newLookups(family string) *dnscache.Lookups[[]netip.Addr] {
@@ -31,6 +35,7 @@ func (Transport) dial(ctx context.Context, network, to string) (net.Conn, error)
 	if _, err := netip.ParseAddr(host); err == nil { // an IP address needs no lookup
 		return d.DialContext(ctx, network, to)
 	}
+
 	ips, err := lookups[network].Get(ctx, host)
 	if err != nil {
 		return nil, err
@@ -43,9 +48,12 @@ func (Transport) dial(ctx context.Context, network, to string) (net.Conn, error)
 const headStart = 250 * time.Millisecond
 
 // dialFirst dials a host's addresses with staggered starts, and returns the first connection.
-func dialFirst(ctx context.Context, d *net.Dialer, network string, ips []netip.Addr, port string) (conn net.Conn, err error) {
+func dialFirst(
+	ctx context.Context, d *net.Dialer, network string, ips []netip.Addr, port string,
+) (conn net.Conn, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	var mu sync.Mutex // guards conn and err
 	var dialling sync.WaitGroup
 	for _, ip := range ips {
@@ -53,6 +61,7 @@ func dialFirst(ctx context.Context, d *net.Dialer, network string, ips []netip.A
 		dialling.Go(func() {
 			defer close(done)
 			c, dialErr := d.DialContext(ctx, network, net.JoinHostPort(ip.Unmap().String(), port))
+
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
@@ -65,6 +74,7 @@ func dialFirst(ctx context.Context, d *net.Dialer, network string, ips []netip.A
 				cancel()
 			}
 		})
+
 		select {
 		case <-done:
 		case <-time.After(headStart):
@@ -73,6 +83,7 @@ func dialFirst(ctx context.Context, d *net.Dialer, network string, ips []netip.A
 			break
 		}
 	}
+
 	dialling.Wait()
 	if conn != nil {
 		return conn, nil

@@ -34,13 +34,15 @@ func (t Transport) Listen(ctx context.Context, address multiaddr.Multiaddr) (net
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", address, err)
 	}
-	if network != "unix" && manet.IsIPUnspecified(address) { // listen on all interfaces, with IPv4 and IPv6 where available
+	// listen on all interfaces, with IPv4 and IPv6 where available
+	if network != "unix" && manet.IsIPUnspecified(address) {
 		_, port, err := net.SplitHostPort(host)
 		if err != nil {
 			return nil, fmt.Errorf("listen on %s: %w", address, err)
 		}
 		network, host = "tcp", ":"+port
 	}
+
 	l, err := t.listen(ctx, network, host) // its error already names the address
 	if network == "unix" && errors.Is(err, syscall.EADDRINUSE) {
 		if err = t.removeStaleSocket(ctx, host); err == nil {
@@ -105,6 +107,7 @@ func (t Transport) removeStaleSocket(ctx context.Context, path string) error {
 	if !errors.Is(err, syscall.ECONNREFUSED) {
 		return fmt.Errorf("%w, maybe by a stale socket: %w", syscall.EADDRINUSE, err)
 	}
+
 	// Dialing a regular file also fails with ECONNREFUSED, and such a file must not be removed.
 	info, err := os.Lstat(path)
 	if err == nil && info.Mode().Type() != fs.ModeSocket {
