@@ -67,8 +67,9 @@ func TestRequestsServedAsBatch(t *testing.T) {
 func TestRequestBeforeAnUnfinishedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, peer := connAndPeer(t, Config{
-			Handler: echo, BatchMethod: 7,
-			Batch: func(context.Context, [][]byte, func(int, []byte, error)) {},
+			Handler:     echo,
+			BatchMethod: 7,
+			Batch:       func(context.Context, [][]byte, func(int, []byte, error)) {},
 		})
 		whole := appendFrame(nil, frame{typ: frameRequest, id: 1, method: 7, payload: []byte("first")})
 		if _, err := peer.nc.Write(append(whole, whole[:len(whole)-1]...)); err != nil {

@@ -125,6 +125,7 @@ func (cfg Config) withDefaults() Config {
 	if cfg.Sent == nil {
 		cfg.Sent = func(byte, []byte) {}
 	}
+
 	cfg.WriteTimeout = cmp.Or(cfg.WriteTimeout, defaultTimeout)
 	cfg.ReadTimeout = cmp.Or(cfg.ReadTimeout, defaultTimeout)
 	return cfg
@@ -192,6 +193,7 @@ func NewConn(nc net.Conn, cfg Config) *Conn {
 		replies:        make(map[uint64]*body),
 		requests:       make(map[uint64]*body),
 	}
+
 	c.workers = workers{wg: &c.wg, done: ctx.Done(), next: make(chan func())}
 	c.outcomes.New = func() any { return make(chan outcome, 1) }
 	c.queue = newSendQueue(ctx.Done(), func() { c.wg.Go(c.writeLoop) })
@@ -271,11 +273,13 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
+
 	id, ch, err := c.register()
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
 	request.id = id
+
 	position, err := c.sendRequest(ctx, request)
 	if err != nil {
 		c.dropPending(id)
@@ -295,6 +299,7 @@ func (c *Conn) Call(ctx context.Context, method byte, payload []byte) ([]byte, e
 		}
 		o = <-ch // the outcome raced with the cancellation
 	}
+
 	c.outcomes.Put(ch) // empty, and no longer pending
 	if o.err == errConnFailed {
 		return nil, c.failedCallError(position)
@@ -321,6 +326,7 @@ func (c *Conn) register() (id uint64, ch chan outcome, err error) {
 	if c.err != nil {
 		return 0, nil, c.err
 	}
+
 	c.lastID++
 	c.pending[c.lastID] = ch
 	return c.lastID, ch, nil
@@ -358,6 +364,7 @@ func (c *Conn) readLoop() {
 		if err == nil {
 			err = c.readNext(r)
 		}
+
 		if err != nil || !holdsFrame(r) {
 			c.flushBatch() // collected requests must not wait while the next read blocks
 		}
@@ -377,6 +384,7 @@ func (c *Conn) readNext(r *bufio.Reader) error {
 	if f.typ == frameRequestPart || f.typ == frameReplyPart {
 		return c.readPart(r, f, n)
 	}
+
 	f.payload = make([]byte, n)
 	if _, err := io.ReadFull(r, f.payload); err != nil {
 		return unexpectedEOF(err)
@@ -441,11 +449,13 @@ func (c *Conn) startServing(f frame, size int) error {
 	if err := c.acquireCapacity(f, size); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(c.ctx)
 	if err := c.reserveID(f, size, cancel); err != nil {
 		cancel()
 		return err
 	}
+
 	c.workers.run(func() {
 		defer cancel()
 		switch {
@@ -505,6 +515,7 @@ func (c *Conn) awaitSlot() error {
 		return nil
 	default:
 	}
+
 	c.flushBatch()
 	// Large requests that are still arriving may hold all slots, and cannot finish until the reader
 	// continues. Unlike awaitMemory, this wait does not extend their ReadTimeout, which then breaks
@@ -527,6 +538,7 @@ func (c *Conn) awaitMemory(size int) error {
 	if c.cfg.Budget.TryAcquire(size) {
 		return nil
 	}
+
 	c.flushBatch()
 	onAlive := func() { c.memoryWaitTicks.Add(1) }
 	return c.whileSendingAlive(onAlive, func(ctx context.Context) error { return c.cfg.Budget.Acquire(ctx, size) })
@@ -567,10 +579,12 @@ func (c *Conn) answer(ctx context.Context, request frame, reply []byte, err erro
 	case err != nil:
 		f = c.errorFrame(request.id, err)
 	case f.size() > c.cfg.MaxMessage:
-		f = c.errorFrame(request.id, fmt.Errorf("wire: the reply's %d bytes exceed the limit of %d", f.size(), c.cfg.MaxMessage))
+		f = c.errorFrame(request.id,
+			fmt.Errorf("wire: the reply's %d bytes exceed the limit of %d", f.size(), c.cfg.MaxMessage))
 	case len(reply) > maxPayload:
 		f = c.sendLargeReply(ctx, f) // queues all parts but the last, which f now holds
 	}
+
 	c.releaseID(request.id) // before the last frame, after which the peer may reuse the ID
 	if ctx.Err() == nil {   // otherwise the caller has canceled
 		_, _ = c.queue.put(c.ctx, f) // fails only if the connection has failed
@@ -613,6 +627,7 @@ func (c *Conn) write(p []byte) error {
 				return err
 			}
 		}
+
 		aliveBefore := c.aliveFrames.Load()
 		n, err := c.nc.Write(p)
 		p = p[n:]

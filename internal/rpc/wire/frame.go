@@ -79,6 +79,7 @@ func readHeader(r *bufio.Reader, limit int) (f frame, n int, err error) {
 		}
 		return frame{}, 0, err
 	}
+
 	length := int64(binary.BigEndian.Uint32(head))
 	if length > int64(limit) {
 		return frame{}, 0, protocolErrorf("a frame of %d bytes exceeds the limit of %d", length, limit)
@@ -86,6 +87,7 @@ func readHeader(r *bufio.Reader, limit int) (f frame, n int, err error) {
 	if length < headerSize {
 		return frame{}, 0, protocolErrorf("a frame of %d bytes is too short", length)
 	}
+
 	head, err = r.Peek(lengthSize + headerSize)
 	if err != nil {
 		return frame{}, 0, unexpectedEOF(err)
@@ -96,6 +98,7 @@ func readHeader(r *bufio.Reader, limit int) (f frame, n int, err error) {
 	}
 	_, _ = r.Discard(len(head)) // cannot fail: the bytes are buffered
 	n = int(length) - headerSize
+
 	if f.typ.hasMethod() {
 		if n == 0 {
 			return frame{}, 0, protocolErrorf("request %d has no method", f.id)
@@ -197,6 +200,7 @@ func decodeRemoteError(payload []byte) (*RemoteError, error) {
 	if int64(length) > int64(len(rest)) {
 		return nil, protocolErrorf("an error frame announces a message of %d bytes and has %d", length, len(rest))
 	}
+
 	e := &RemoteError{Code: code, Message: string(rest[:length])}
 	if detail := rest[length:]; len(detail) > 0 {
 		e.Detail = detail

@@ -54,7 +54,8 @@ func encodeSize(payload []byte) []byte {
 func (c *Conn) announcedSize(f frame) (int, error) {
 	size := binary.BigEndian.Uint32(f.payload)
 	if size <= maxPayload || int64(size) > int64(c.cfg.MaxMessage) {
-		return 0, protocolErrorf("message %d of %d bytes is not between %d and %d", f.id, size, maxPayload+1, c.cfg.MaxMessage)
+		return 0, protocolErrorf("message %d of %d bytes is not between %d and %d",
+			f.id, size, maxPayload+1, c.cfg.MaxMessage)
 	}
 	return int(size), nil
 }
@@ -66,13 +67,20 @@ func (c *Conn) sendRequest(ctx context.Context, f frame) (position int64, err er
 	if len(f.payload) <= maxPayload {
 		return c.queue.put(ctx, f)
 	}
+
 	permitted := make(chan struct{})
 	c.mu.Lock()
 	c.awaitingPermit[f.id] = permitted
 	c.mu.Unlock()
-	if _, err = c.queue.put(ctx, frame{typ: frameAsk, id: f.id, method: f.method, payload: encodeSize(f.payload)}); err != nil {
+	if _, err = c.queue.put(ctx, frame{
+		typ:     frameAsk,
+		id:      f.id,
+		method:  f.method,
+		payload: encodeSize(f.payload),
+	}); err != nil {
 		return 0, err
 	}
+
 	select {
 	case <-permitted:
 		position, err = c.sendParts(ctx, frameRequestPart, f.id, f.payload)
@@ -128,6 +136,7 @@ func (c *Conn) expectReply(f frame) error {
 	if err != nil {
 		return err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if _, ok := c.pending[f.id]; ok {
@@ -144,6 +153,7 @@ func (c *Conn) serveLarge(ctx context.Context, request frame, size int) {
 		return
 	}
 	defer c.cfg.Budget.Release(size)
+
 	var ok bool
 	request.payload, ok = c.receiveRequest(ctx, request.id, size)
 	if ok {
@@ -165,9 +175,11 @@ func (c *Conn) receiveRequest(ctx context.Context, id uint64, size int) (payload
 		delete(c.requests, id)
 		c.mu.Unlock()
 	}()
+
 	if _, err := c.queue.put(ctx, frame{typ: frameGo, id: id}); err != nil {
 		return nil, false
 	}
+
 	progressCheck := time.NewTicker(c.cfg.ReadTimeout)
 	defer progressCheck.Stop()
 	lastProgress := c.progress()
@@ -179,6 +191,7 @@ func (c *Conn) receiveRequest(ctx context.Context, id uint64, size int) (payload
 			return nil, false
 		case <-progressCheck.C:
 		}
+
 		// The request holds memory, so the peer must send at least one full frame per ReadTimeout.
 		progress := c.progress()
 		if gained := progress - lastProgress; gained < maxPayload {
@@ -209,12 +222,14 @@ func (c *Conn) readPart(r *bufio.Reader, f frame, n int) error {
 		_, err := r.Discard(n)
 		return unexpectedEOF(err)
 	}
+
 	if n > b.size-len(b.bytes) {
 		return protocolErrorf("message %d is longer than the %d bytes that were announced", f.id, b.size)
 	}
 	if _, err := io.ReadFull(r, b.next(n)); err != nil {
 		return unexpectedEOF(err)
 	}
+
 	switch {
 	case len(b.bytes) < b.size: // more parts follow
 	case b.complete != nil: // a request, for which receiveRequest is waiting

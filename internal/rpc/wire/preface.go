@@ -33,7 +33,8 @@ func (e ErrVersion) Error() string {
 	if e.Got < Version {
 		program = "Skiff before version 0.1.0"
 	}
-	return fmt.Sprintf("wire: the other side speaks protocol version %d, as %s does, and this side version %d", e.Got, program, Version)
+	return fmt.Sprintf("wire: the other side speaks protocol version %d, as %s does, and this side version %d",
+		e.Got, program, Version)
 }
 
 // ClusterID identifies a cluster. The zero value means that it is not known yet.
@@ -91,7 +92,8 @@ func DecodeIdentity(b []byte) (Identity, error) {
 	}
 	return Identity{
 		Incarnation: Incarnation(b[:16]),
-		Term:        binary.BigEndian.Uint64(b[16:24]), Index: binary.BigEndian.Uint64(b[24:]),
+		Term:        binary.BigEndian.Uint64(b[16:24]),
+		Index:       binary.BigEndian.Uint64(b[24:]),
 	}, nil
 }
 
@@ -126,7 +128,9 @@ const greetingLen = 3*8 + 16 + 4*8 // Start and Stickiness; the incarnation and 
 // append appends the encoded form: seven uint64 values, and then the recalled incarnation.
 func (g Greeting) append(buf []byte) []byte {
 	r := g.Recalled
-	for _, v := range [...]uint64{g.Start.Number, g.Start.Nonce, g.Stickiness, r.Start.Number, r.Start.Nonce, r.Term, r.Index} {
+	for _, v := range [...]uint64{
+		g.Start.Number, g.Start.Nonce, g.Stickiness, r.Start.Number, r.Start.Nonce, r.Term, r.Index,
+	} {
 		buf = binary.BigEndian.AppendUint64(buf, v)
 	}
 	return append(buf, r.Incarnation[:]...)
@@ -138,8 +142,11 @@ func readGreeting(r io.Reader) (g Greeting, err error) {
 	if err := readRest(r, buf[:]); err != nil {
 		return g, err
 	}
+
 	p := &g.Recalled
-	for i, v := range [...]*uint64{&g.Start.Number, &g.Start.Nonce, &g.Stickiness, &p.Start.Number, &p.Start.Nonce, &p.Term, &p.Index} {
+	for i, v := range [...]*uint64{
+		&g.Start.Number, &g.Start.Nonce, &g.Stickiness, &p.Start.Number, &p.Start.Nonce, &p.Term, &p.Index,
+	} {
 		*v = binary.BigEndian.Uint64(buf[8*i:])
 	}
 	copy(p.Incarnation[:], buf[greetingLen-len(p.Incarnation):])
@@ -252,6 +259,7 @@ func WritePreface(w io.Writer, p Preface) error {
 	if n := max(len(p.From), len(p.To), len(p.Token), len(p.As)); n > maxStringLen {
 		return fmt.Errorf("wire: write preface: a string of %d bytes exceeds the limit of %d", n, maxStringLen)
 	}
+
 	buf := appendOpening(nil, byte(p.Kind), p.ClusterID)
 	buf = appendString(buf, p.From)
 	buf = appendString(buf, p.To)
@@ -259,6 +267,7 @@ func WritePreface(w io.Writer, p Preface) error {
 	buf = appendString(buf, p.As)
 	buf = p.Identity.Append(buf)
 	buf = p.Greeting.append(buf)
+
 	if _, err := w.Write(buf); err != nil {
 		return fmt.Errorf("wire: write preface: %w", err)
 	}
@@ -280,6 +289,7 @@ func readPreface(r io.Reader) (p Preface, err error) {
 	if err != nil {
 		return p, err
 	}
+
 	p.Kind = Kind(kind)
 	p.ClusterID = id
 	for _, s := range []*string{&p.From, &p.To, &p.Token, &p.As} {
@@ -300,6 +310,7 @@ func WritePrefaceReply(w io.Writer, p PrefaceReply) error {
 	buf = appendString(buf, clip(p.Message, maxStringLen))
 	buf = p.Identity.Append(buf)
 	buf = p.Greeting.append(buf)
+
 	if _, err := w.Write(buf); err != nil {
 		return fmt.Errorf("wire: write preface reply: %w", err)
 	}
@@ -321,6 +332,7 @@ func readPrefaceReply(r io.Reader) (p PrefaceReply, err error) {
 	if err != nil {
 		return p, err
 	}
+
 	p.Refused = Refusal(refused)
 	p.ClusterID = id
 	if p.Message, err = readString(r); err != nil {
@@ -349,6 +361,7 @@ func readOpening(r io.Reader) (kindOrRefusal byte, id ClusterID, err error) {
 	if _, err := io.ReadFull(r, head); err != nil {
 		return 0, id, err
 	}
+
 	switch {
 	case string(head[:len(magic)]) == magic:
 	case head[0] == handshakeRecord:
@@ -359,6 +372,7 @@ func readOpening(r io.Reader) (kindOrRefusal byte, id ClusterID, err error) {
 	if v := head[len(magic)]; v != Version {
 		return 0, id, ErrVersion{Got: v}
 	}
+
 	if err := readRest(r, buf[:]); err != nil {
 		return 0, id, err
 	}
@@ -376,10 +390,12 @@ func readString(r io.Reader) (string, error) {
 	if err := readRest(r, length[:]); err != nil {
 		return "", err
 	}
+
 	n := binary.BigEndian.Uint16(length[:])
 	if n > maxStringLen {
 		return "", fmt.Errorf("a string of %d bytes exceeds the limit of %d", n, maxStringLen)
 	}
+
 	s := make([]byte, n)
 	if err := readRest(r, s); err != nil {
 		return "", err

@@ -81,6 +81,7 @@ func (q *sendQueue) putWhenFits(ctx context.Context, f frame) (position int64, e
 		q.waiting--
 		q.mu.Unlock()
 	}()
+
 	select {
 	case q.firstWaiter <- struct{}{}:
 		defer func() { <-q.firstWaiter }()
@@ -89,6 +90,7 @@ func (q *sendQueue) putWhenFits(ctx context.Context, f frame) (position int64, e
 	case <-q.done:
 		return 0, errQueueClosed
 	}
+
 	for {
 		q.mu.Lock()
 		if q.fits(f) {
@@ -96,6 +98,7 @@ func (q *sendQueue) putWhenFits(ctx context.Context, f frame) (position int64, e
 			return q.append(f)
 		}
 		q.mu.Unlock()
+
 		select {
 		case <-q.drained:
 		case <-ctx.Done():
@@ -126,6 +129,7 @@ func (q *sendQueue) append(f frame) (position int64, err error) {
 	if q.closed {
 		return 0, errQueueClosed
 	}
+
 	position = q.end
 	if q.in == nil {
 		if b, ok := buffers.Get().(*[]byte); ok {
@@ -134,6 +138,7 @@ func (q *sendQueue) append(f frame) (position int64, err error) {
 	}
 	q.in = appendFrame(q.in, f)
 	q.end += lengthSize + int64(f.size())
+
 	if !q.writing {
 		q.writing = true
 		q.startWriter()
@@ -151,6 +156,7 @@ func (q *sendQueue) next() []byte {
 	if q.waiting > 0 {
 		syncutil.Signal(q.drained)
 	}
+
 	if q.closed {
 		return nil
 	}
@@ -159,11 +165,13 @@ func (q *sendQueue) next() []byte {
 		q.writing = false
 		return nil
 	}
+
 	if len(q.rest) == 0 {
 		// Swap the two buffers: write the collected frames, and collect into the written buffer.
 		q.in, q.out = q.out[:0], q.in
 		q.rest = q.out
 	}
+
 	chunk := q.rest[:min(len(q.rest), maxWrite)]
 	q.rest = q.rest[len(chunk):]
 	q.passedToWrite += int64(len(chunk))
