@@ -29,9 +29,11 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 	if err != nil {
 		return entry, err
 	}
+
 	// Ask the node at that address for its identity, to check that it is the process p.
 	hello, err := l.Hello(ctx, p.Address)
-	if errors.Is(err, errs.ErrUnreachable) && ctx.Err() == nil && l.warned.First(p.Address, time.Hour) { // warn once an hour
+	// warn once an hour
+	if errors.Is(err, errs.ErrUnreachable) && ctx.Err() == nil && l.warned.First(p.Address, time.Hour) {
 		l.config.Warn(membership.CannotReach(p.Address, err), "a member cannot be reached")
 	}
 	if err != nil {
@@ -40,6 +42,7 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 	if hello.Incarnation != p.Identity.Incarnation {
 		return entry, fmt.Errorf("%w: another process runs at %s", errs.ErrPeerRefused, p.Address)
 	}
+
 	// Blocking membership changes ensures that another process at the same address can be admitted
 	// only after the position that Admit returns, see wire.Identity.
 	done, err := l.HoldConfiguration(ctx)
@@ -59,6 +62,7 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 	if err := l.Propose(ctx, command.EncodeAdmit(p.Address, p.Identity.Incarnation[:])); err != nil {
 		return entry, err
 	}
+
 	// The match index belongs to an earlier process, whose log this process may not have.
 	l.config.Raft.Transport.Match.Forget(raft.ServerID(p.Address))
 	entry = storage.Position{Index: l.LastIndex(), Term: term}

@@ -55,6 +55,7 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 		}
 		return l.rejoin(ctx, c.Address)
 	}
+
 	location := l.config.State.Location(c.Address)
 	var hello membership.Hello
 	if !isMember {
@@ -67,11 +68,13 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 		}
 		location.Region, location.Zone = hello.Region, hello.Zone
 	}
+
 	hasPolicy, _ := l.AskPolicy(c.Address, location)
 	location.Standby = hasPolicy && !c.Nonvoter
 	if err := l.recordLocation(ctx, c.Address, location); err != nil {
 		return err
 	}
+
 	if !isMember {
 		if err := l.addNonvoter(ctx, hello); err != nil {
 			return err
@@ -80,6 +83,7 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 			l.config.Warn(errStandbyInMemory, "an in-memory standby has joined voters with disks", "member", c.Address)
 		}
 	}
+
 	if err := l.CatchUp(ctx, c.Address); err != nil || c.Nonvoter {
 		return err
 	}
@@ -100,6 +104,7 @@ func (l *Leader) checkJoiner(ctx context.Context, address string) (membership.He
 	if err := checkGroup(address, l.Servers()); err != nil {
 		return membership.Hello{}, err
 	}
+
 	hello, err := l.HelloToJoiner(ctx, address)
 	if err != nil {
 		return hello, err
@@ -132,7 +137,8 @@ func mayJoin(h membership.Hello) error {
 			"to add it to this one, start it with Join (--join) or AwaitJoin (--await-join) instead of Peers",
 			errs.ErrPeerRefused, h.Address, strings.Join(h.Initial, ", "))
 	case len(h.Members) > 0:
-		return fmt.Errorf("%w: %s does not wait to join: it is a member of a cluster of %v", errs.ErrPeerRefused, h.Address, h.Members)
+		return fmt.Errorf("%w: %s does not wait to join: it is a member of a cluster of %v",
+			errs.ErrPeerRefused, h.Address, h.Members)
 	}
 	return fmt.Errorf("%w: %s is about to bootstrap a cluster of %v; start it with Options.Join or Options.AwaitJoin",
 		errs.ErrPeerRefused, h.Address, h.Initial)
@@ -148,6 +154,7 @@ func checkGroup(node string, members []raft.Server) error {
 			return nil
 		}
 	}
+
 	return fmt.Errorf("%w: %s belongs to another group than the members of this cluster; ask a member of that group to add it",
 		errs.ErrPeerRefused, address.Short(node))
 }
@@ -167,7 +174,9 @@ func (l *Leader) addNonvoter(ctx context.Context, h membership.Hello) error {
 
 // promote makes a member a voter, unless it already is one.
 func (l *Leader) promote(ctx context.Context, address string) error {
-	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) { return promotion(servers, address) })
+	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
+		return promotion(servers, address)
+	})
 }
 
 // promotion returns the configuration change that makes a member a voter. The change is empty if
@@ -276,14 +285,17 @@ func (l *Leader) move(ctx context.Context, c membership.Change) error {
 			return fmt.Errorf("%w: a node is still running at %s", errs.ErrPeerRefused, c.From)
 		}
 	}
+
 	if !newIsMember {
 		if err := l.addMoved(ctx, c); err != nil {
 			return err
 		}
 	}
+
 	if err := l.CatchUp(ctx, c.Address); err != nil {
 		return err
 	}
+
 	err := l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
 		if _, member := consensus.Find(servers, c.From); !member {
 			return consensus.Change{}, nil
@@ -306,15 +318,18 @@ func (l *Leader) addMoved(ctx context.Context, c membership.Change) error {
 	if h.MovedFrom != c.From {
 		return fmt.Errorf("%w: %s has not moved from %s", errs.ErrPeerRefused, c.Address, c.From)
 	}
+
 	// Admit this node's data directory (its incarnation) explicitly: another node may have used the
 	// address before.
 	if err := l.Propose(ctx, command.EncodeAdmit(c.Address, h.Incarnation[:])); err != nil {
 		return err
 	}
+
 	location := l.config.State.Location(c.From)
 	location.Region, location.Zone = h.Region, h.Zone
 	if err := l.recordLocation(ctx, c.Address, location); err != nil {
 		return err
 	}
+
 	return l.addNonvoter(ctx, h)
 }

@@ -178,12 +178,16 @@ func TestChangesOnTheLeader(t *testing.T) {
 		{name: "forced", change: membership.Change{Op: membership.OpLeave, Address: "b", Force: true}, dead: []string{"c"}, want: "remove b, notify b"},
 
 		{
-			name: "move", change: membership.Change{Op: membership.OpMove, From: "b", Address: "d"}, hellos: map[string]membership.Hello{"d": {MovedFrom: "b"}},
-			want: "propose, add d, replicate to d, barrier, replicate to d, remove b, promote d",
+			name:   "move",
+			change: membership.Change{Op: membership.OpMove, From: "b", Address: "d"},
+			hellos: map[string]membership.Hello{"d": {MovedFrom: "b"}},
+			want:   "propose, add d, replicate to d, barrier, replicate to d, remove b, promote d",
 		},
 		{
-			name: "move while the old node runs", change: membership.Change{Op: membership.OpMove, From: "b", Address: "d"},
-			hellos: map[string]membership.Hello{"b": {}, "d": {MovedFrom: "b"}}, err: errs.ErrPeerRefused,
+			name:   "move while the old node runs",
+			change: membership.Change{Op: membership.OpMove, From: "b", Address: "d"},
+			hellos: map[string]membership.Hello{"b": {}, "d": {MovedFrom: "b"}},
+			err:    errs.ErrPeerRefused,
 		},
 		{name: "move of another node", change: membership.Change{Op: membership.OpMove, From: "b", Address: "d"}, hellos: map[string]membership.Hello{"d": {MovedFrom: "c"}}, err: errs.ErrPeerRefused},
 		{name: "move of a stranger", change: membership.Change{Op: membership.OpMove, From: "e", Address: "d"}, err: errs.ErrNotMember},
@@ -238,7 +242,9 @@ func TestLocationsAreUpdated(t *testing.T) {
 	l := &simulatedLeader{hellos: map[string]membership.Hello{"b": {Zone: "b"}, "c": {}}}
 	var started wire.Progress // progress of member b
 	m := &Leader{cluster: l, config: Config{
-		Address: "a", Zone: "a", State: &fakeState{located: map[string]command.Location{"a": {Zone: "a"}}},
+		Address: "a",
+		Zone:    "a",
+		State:   &fakeState{located: map[string]command.Location{"a": {Zone: "a"}}},
 		Progress: func(address string) wire.Progress {
 			if address == "b" {
 				return started

@@ -123,6 +123,7 @@ func (l liveCluster) AskPolicy(address string, at command.Location) (hasPolicy, 
 	if !hasPolicy {
 		return false, false
 	}
+
 	self := placement.Member{Address: address, Region: at.Region, Zone: at.Zone, Standby: true, Healthy: true}
 	return true, p.Wants(append(l.placementMembers(address), self), address)
 }
@@ -133,8 +134,12 @@ func (l *Leader) placementMembers(except string) (members []placement.Member) {
 		if other := string(s.ID); other != except {
 			location := l.config.State.Location(other)
 			members = append(members, placement.Member{
-				Address: other, Region: location.Region, Zone: location.Zone,
-				Voter: s.Suffrage == raft.Voter, Standby: location.Standby, Healthy: true,
+				Address: other,
+				Region:  location.Region,
+				Zone:    location.Zone,
+				Voter:   s.Suffrage == raft.Voter,
+				Standby: location.Standby,
+				Healthy: true,
 			})
 		}
 	}

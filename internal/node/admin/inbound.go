@@ -43,6 +43,7 @@ func (l *Leader) Connections(ctx context.Context, addresses, known []string) ([]
 			return nil, fmt.Errorf("%w: %s does not know %s", errs.ErrNotMember, l.config.Address, a)
 		}
 	}
+
 	ctx, cancel := sched.WithTimeout(ctx, l.config.RPCTimeout)
 	defer cancel()
 	return collectConcurrently(addresses, func(to string) []string {
@@ -85,6 +86,7 @@ func (l *Leader) askConnections(ctx context.Context, voters, addresses []string)
 	defer cancel()
 	return collectConcurrently(voters, func(voter string) []connections {
 		others := slices.DeleteFunc(slices.Clone(addresses), func(a string) bool { return a == voter })
+
 		payload, err := msgpack.Marshal(others)
 		if err != nil {
 			return nil
@@ -106,6 +108,7 @@ func blockedMajority(leader string, voters int, answers []connections) (blocked 
 			blocked = append(blocked, c.from)
 		}
 	}
+
 	if len(blocked) <= voters/2 {
 		return nil
 	}
@@ -143,6 +146,7 @@ func (w *inboundWatch) handover(ctx context.Context) *Handover {
 	if now.Sub(w.checkedAt) < inboundCheckInterval {
 		return nil
 	}
+
 	w.checkedAt = now
 	switch blocked, nextLeader := w.leader.checkInbound(ctx); {
 	case len(blocked) == 0:
@@ -171,27 +175,34 @@ func (l *Leader) checkInbound(ctx context.Context) (blocked []string, nextLeader
 			voters = append(voters, string(s.ID))
 		}
 	}
+
 	total := len(voters) + len(unreachable) + 1 // with this node
 	if total < 3 {
 		return nil, "" // no other voter could form a quorum without this node
 	}
+
 	self := []string{l.config.Address}
 	answers := l.askConnections(ctx, voters, self)
-	anyBlocked := slices.ContainsFunc(answers, func(c connections) bool { return !slices.Contains(c.to, l.config.Address) })
+	anyBlocked := slices.ContainsFunc(answers, func(c connections) bool {
+		return !slices.Contains(c.to, l.config.Address)
+	})
 	if !anyBlocked {
 		return nil, "" // no problem reported, so skip the voters that may be down
 	}
+
 	answers = append(answers, l.askConnections(ctx, unreachable, self)...)
 	voters = append(voters, unreachable...)
 	blocked = blockedMajority(l.config.Address, total, answers)
 	if len(blocked) == 0 {
 		return nil, ""
 	}
+
 	for _, voter := range blocked {
 		if err := l.offerAdmission(ctx, voter); err != nil {
 			l.config.Logger.Debug("cannot admit a voter that cannot connect to this node", "voter", voter, "err", err)
 		}
 	}
+
 	// The blocked voters are the candidates. Ask them which of the other voters they can reach.
 	return blocked, successor(blocked, total, l.askConnections(ctx, blocked, voters))
 }
@@ -204,11 +215,17 @@ func (l *Leader) offerAdmission(ctx context.Context, voter string) error {
 	if err != nil || hello.Start.Number > 0 { // only a node that is already admitted has a start number
 		return err
 	}
-	p := membership.Process{Address: voter, Identity: wire.Identity{Incarnation: hello.Incarnation}, Cluster: l.config.ClusterID()}
+
+	p := membership.Process{
+		Address:  voter,
+		Identity: wire.Identity{Incarnation: hello.Incarnation},
+		Cluster:  l.config.ClusterID(),
+	}
 	entry, err := l.Admit(ctx, p)
 	if err != nil {
 		return err
 	}
+
 	payload, err := msgpack.Marshal(membership.Admission{Process: p, Entry: entry})
 	if err == nil {
 		_, err = l.config.Peers.Call(ctx, voter, protocol.MethodAdmitted, payload)

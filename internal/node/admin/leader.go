@@ -103,6 +103,7 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 	if ctx.Err() != nil {
 		return errs.ContextError(ctx)
 	}
+
 	for try := 0; ; try++ {
 		leaderChanged := l.config.Replica.LeaderChanged()
 		if isTransferWithoutOldLeader(c) {
@@ -113,10 +114,12 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 			}
 			c.From = l.config.Raft.Leader()
 		}
+
 		err := l.tryChange(ctx, c)
 		if err == nil {
 			return nil
 		}
+
 		var retryable retryableError
 		if !errors.As(err, &retryable) {
 			return err
@@ -124,6 +127,7 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 		if !retryable.noEffect {
 			c.Again = true // the retry must succeed even if this attempt has made the change
 		}
+
 		giveUp := l.config.Replica.PauseForLeader(ctx, try, leaderChanged)
 		removesSelf := c.Op == membership.OpLeave && c.Address == l.config.Address
 		switch {
@@ -178,6 +182,7 @@ func (l *Leader) send(ctx context.Context, leader string, c membership.Change) e
 	if err != nil {
 		return err
 	}
+
 	_, err = l.config.Peers.Call(ctx, leader, protocol.MethodChange, payload)
 	switch {
 	case err == nil:
@@ -189,7 +194,9 @@ func (l *Leader) send(ctx context.Context, leader string, c membership.Change) e
 	noEffect := errors.Is(err, errs.ErrUnreachable) || errors.Is(err, errs.ErrPeerRefused)
 	if ctx.Err() != nil && !noEffect && l.config.Raft.Leader() == leader {
 		// The caller has given up while the leader is still at work, as during a long catch-up.
-		return retryableError{error: fmt.Errorf("the leader, %s, has not completed the request: %w", address.Short(leader), err)}
+		return retryableError{
+			error: fmt.Errorf("the leader, %s, has not completed the request: %w", address.Short(leader), err),
+		}
 	}
 
 	// The connection or the leader was lost.
@@ -209,10 +216,18 @@ func markRetryable(err error) error {
 // RequestJoin asks a leader to add this node to its cluster, or to change this node's address if
 // p.From is set. The error is errs.ErrNoLeader if that node is unreachable or no longer the leader.
 func (l *Leader) RequestJoin(ctx context.Context, leader string, p membership.JoinRequest) error {
-	c := membership.Change{Op: membership.OpJoin, Address: p.Address, Nonvoter: p.Nonvoter, Again: p.Again, OnStartup: true, Call: p.Call}
+	c := membership.Change{
+		Op:        membership.OpJoin,
+		Address:   p.Address,
+		Nonvoter:  p.Nonvoter,
+		Again:     p.Again,
+		OnStartup: true,
+		Call:      p.Call,
+	}
 	if p.From != "" {
 		c.Op, c.From = membership.OpMove, p.From
 	}
+
 	err := l.send(ctx, leader, c)
 	if _, retryable := errors.AsType[retryableError](err); retryable && !errors.Is(err, errs.ErrNoLeader) {
 		return fmt.Errorf("%w: %w", errs.ErrNoLeader, err)
@@ -229,11 +244,13 @@ func (l *Leader) Apply(ctx context.Context, c membership.Change) error {
 	if _, err := l.Term(); err != nil {
 		return err
 	}
+
 	for _, a := range []string{c.Address, c.From} {
 		if canonical, err := address.Canonical(a); a != "" && (err != nil || canonical != a) {
 			return fmt.Errorf("%w: address %.400q", protocol.ErrMalformed, a)
 		}
 	}
+
 	err := l.Once(ctx, c.Call, func() error { return l.applyWhileLeading(ctx, c) })
 	if c.Op == membership.OpLeave && c.Again && errors.Is(err, errs.ErrNotMember) {
 		return l.Barrier(ctx) // the first copy was late, and an interrupted retry had removed the member
@@ -265,6 +282,7 @@ func (l *Leader) applyWhileLeading(ctx context.Context, c membership.Change) err
 	}
 	ctx, cancel := l.config.Raft.WhileLeading(ctx)
 	defer cancel()
+
 	err := l.Change(ctx, c)
 	if cause := context.Cause(ctx); err != nil && errors.Is(cause, errs.ErrNoLeader) {
 		return cause // err is only a consequence of the lost leadership

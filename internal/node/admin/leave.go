@@ -57,6 +57,7 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	case !l.mayPassVote(c):
 		return l.handOver(ctx)
 	}
+
 	// Each step decides anew, because another voter that leaves may have used the last promotion.
 	for {
 		var step removalStep
@@ -76,6 +77,7 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 			l.NotifyRemoved(c.Address)
 			return nil
 		}
+
 		l.reportPlacement(step.first)
 	}
 }
@@ -98,6 +100,7 @@ func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving
 	if !hasPolicy || l.isDown(leaving) {
 		return removalStep{}
 	}
+
 	members := l.placementMembers(leaving)
 	giveUp := func(obstacle string) removalStep {
 		if placement.Next(policy, members).Standby() == "" {
@@ -105,31 +108,44 @@ func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving
 		}
 		return removalStep{obstacle: obstacle}
 	}
+
 	commitCtx, cancel := sched.WithTimeout(ctx, min(l.config.RPCTimeout, maxSyncWait))
 	defer cancel()
 	if l.Barrier(commitCtx) != nil { // if nothing commits, only the removal can help
 		return giveUp("commits are slow")
 	}
+
 	barrier := l.config.Raft.CommitIndex()
 	lost := l.lostVoters(ctx, servers, barrier)
 	if slices.Contains(lost, leaving) {
 		return giveUp("the voter was slow or unreachable")
 	}
+
 	for i, m := range members {
 		members[i].Healthy = !slices.Contains(lost, m.Address)
 	}
 	if placement.Next(policy, members).Standby() == "" {
 		return removalStep{}
 	}
+
 	successor, notReady := l.chooseSuccessor(ctx, policy, members, leaving, barrier)
 	switch {
 	case successor == "":
 		return removalStep{obstacle: describeNotReady(notReady)}
 	case len(lost) > 0:
 		reason := fmt.Sprintf("it is slow or unreachable while %s leaves, and %s takes its place", leaving, successor)
-		return removalStep{first: placement.Change{Kind: placement.Demote, Address: lost[0], By: successor, Reason: reason}}
+		return removalStep{first: placement.Change{
+			Kind:    placement.Demote,
+			Address: lost[0],
+			By:      successor,
+			Reason:  reason,
+		}}
 	}
-	return removalStep{first: placement.Change{Kind: placement.Promote, Address: successor, Reason: leaving + " leaves"}}
+	return removalStep{first: placement.Change{
+		Kind:    placement.Promote,
+		Address: successor,
+		Reason:  leaving + " leaves",
+	}}
 }
 
 // isDown reports whether a member has been unreachable for a whole heartbeat timeout.
@@ -189,9 +205,11 @@ func (l *Leader) chooseSuccessor(
 	defer checks.Wait()
 	ctx, cancel := l.withSyncTimeout(ctx)
 	defer cancel()
+
 	onDisk, answered := false, make(chan struct{})
 	checks.Go(func() { onDisk = l.isVoteOnDisk(ctx, leaving); close(answered) })
 	needsDisk := func() bool { <-answered; return onDisk }
+
 	results := map[string]chan error{}
 	for _, m := range members {
 		if isStandby(m) {
@@ -200,6 +218,7 @@ func (l *Leader) chooseSuccessor(
 			checks.Go(func() { result <- l.checkStandby(ctx, m.Address, barrier, needsDisk) })
 		}
 	}
+
 	for {
 		best := placement.Next(policy, members).Standby()
 		if best == "" {
@@ -211,6 +230,7 @@ func (l *Leader) chooseSuccessor(
 		case !errors.Is(err, errIneligible):
 			notReady = append(notReady, best)
 		}
+
 		members[slices.IndexFunc(members, func(m placement.Member) bool { return m.Address == best })].Healthy = false
 	}
 }
@@ -231,6 +251,7 @@ func (l *Leader) checkStandby(ctx context.Context, address string, barrier uint6
 	if l.config.Raft.Transport.Unreachable(raft.ServerID(address)) { // do not wait for the timeout
 		return errs.ErrUnreachable
 	}
+
 	switch h, err := l.Hello(ctx, address); {
 	case err != nil:
 		return err
@@ -239,6 +260,7 @@ func (l *Leader) checkStandby(ctx context.Context, address string, barrier uint6
 	case h.Waiting: // a new process at this address, which is not admitted yet
 		return errs.ErrNotMember
 	}
+
 	if err := l.awaitStored(ctx, address, barrier); err != nil {
 		return err
 	}
@@ -246,7 +268,9 @@ func (l *Leader) checkStandby(ctx context.Context, address string, barrier uint6
 }
 
 // prepareStep returns the configuration change for first, or for the removal c if first is zero.
-func (l *Leader) prepareStep(ctx context.Context, servers []raft.Server, c membership.Change, first placement.Change) (consensus.Change, error) {
+func (l *Leader) prepareStep(
+	ctx context.Context, servers []raft.Server, c membership.Change, first placement.Change,
+) (consensus.Change, error) {
 	removal := consensus.Change{Kind: consensus.RemoveServer, Server: c.Address}
 	switch s, member := consensus.Find(servers, c.Address); {
 	case !member:
@@ -268,6 +292,7 @@ func describeNotReady(standbys []string) string {
 	if len(standbys) == 0 {
 		return ""
 	}
+
 	const maxNamed = 3
 	names := strings.Join(standbys[:min(len(standbys), maxNamed)], ", ")
 	if len(standbys) > maxNamed {
@@ -295,10 +320,12 @@ func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 	if c.Force {
 		return nil
 	}
+
 	quorum := len(remaining)/2 + 1
 	unresponsive, err := l.Unresponsive(ctx, remaining, quorum)
 	if err == nil && votesMissing(len(remaining), len(remaining)-len(unresponsive)) > 0 {
-		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive", errs.ErrQuorum, c.Address, len(remaining))
+		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive",
+			errs.ErrQuorum, c.Address, len(remaining))
 	}
 	return err
 }

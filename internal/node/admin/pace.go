@@ -48,7 +48,9 @@ type Pace struct {
 // ServePace measures this node for the leader. It ignores addresses that are not members, so that a
 // caller cannot make the node dial arbitrary hosts.
 func (l *Leader) ServePace(ctx context.Context, r PaceRequest) Pace {
-	members := slices.DeleteFunc(consensus.Addresses(l.Servers()), func(a string) bool { return !slices.Contains(r.To, a) })
+	members := slices.DeleteFunc(consensus.Addresses(l.Servers()), func(a string) bool {
+		return !slices.Contains(r.To, a)
+	})
 	p := l.measure(ctx, members, min(max(r.Samples, 1), paceSamples)).pace(followerQuantile)
 	p.Disk = max(p.Disk, sched.Delay()) // a busy process can be lucky in a single sample
 	p.Veto = l.config.Vetoes()
@@ -59,6 +61,7 @@ func (l *Leader) ServePace(ctx context.Context, r PaceRequest) Pace {
 func (l *Leader) askPace(ctx context.Context, voter string, to []string, n int) (p Pace, err error) {
 	ctx, cancel := sched.WithTimeout(ctx, l.measureTimeout(n)+l.config.RPCTimeout)
 	defer cancel()
+
 	payload, err := msgpack.Marshal(PaceRequest{To: to, Samples: n})
 	if err != nil {
 		return p, err
@@ -95,6 +98,7 @@ func (l *Leader) measureTimeout(n int) time.Duration {
 func (l *Leader) measure(ctx context.Context, members []string, n int) measurement {
 	ctx, cancel := context.WithTimeout(ctx, l.measureTimeout(n))
 	defer cancel()
+
 	m := measurement{links: map[string]latency.Samples{}}
 	var mu sync.Mutex
 	var running sync.WaitGroup
@@ -109,6 +113,7 @@ func (l *Leader) measure(ctx context.Context, members []string, n int) measureme
 			m.links[to] = samples
 		})
 	}
+
 	m.disk = latency.Sample(ctx, n, paceInterval, l.config.Raft.DiskLatency)
 	running.Wait()
 	return m
@@ -117,7 +122,9 @@ func (l *Leader) measure(ctx context.Context, members []string, n int) measureme
 // drainedLinks returns one round trip to each other member, taken while no entries are on their way.
 // That delays writes by about one commit, plus wait, which precedes the measurement. The result is nil
 // if the entries do not drain in time.
-func (l *Leader) drainedLinks(ctx context.Context, members []string, wait time.Duration) (links map[string]time.Duration) {
+func (l *Leader) drainedLinks(
+	ctx context.Context, members []string, wait time.Duration,
+) (links map[string]time.Duration) {
 	var measuring sync.WaitGroup
 	l.config.Raft.WhileDrained(ctx, func() {
 		syncutil.Sleep(ctx, wait)
@@ -134,6 +141,7 @@ func (l *Leader) measureLink(ctx context.Context, to string, n int) latency.Samp
 	if err != nil {
 		return latency.Samples{latency.Never}
 	}
+
 	return latency.Sample(ctx, n, paceInterval, func() time.Duration {
 		begun := time.Now()
 		if _, _, err := l.config.Peers.CallOn(ctx, conn, to, protocol.MethodPing, nil); err != nil {

@@ -41,7 +41,9 @@ func votesMissing(voters, responsive int) int { return max(0, voters-2*responsiv
 
 // votersWithout returns the voters that are not at these addresses.
 func votersWithout(servers []raft.Server, addresses ...string) []raft.Server {
-	return slices.DeleteFunc(consensus.Voters(servers), func(s raft.Server) bool { return slices.Contains(addresses, string(s.ID)) })
+	return slices.DeleteFunc(consensus.Voters(servers), func(s raft.Server) bool {
+		return slices.Contains(addresses, string(s.ID))
+	})
 }
 
 // promoteOrDefer promotes a node that has joined on startup, if enough voters are responsive.
@@ -52,6 +54,7 @@ func (l *Leader) promoteOrDefer(ctx context.Context, address string) error {
 		if alreadyVoter := promote == (consensus.Change{}); err != nil || alreadyVoter {
 			return promote, err
 		}
+
 		voters := consensus.Voters(servers)
 		needed := responsesNeeded(len(voters))
 		unresponsive, err := l.Unresponsive(ctx, voters, needed)
@@ -69,6 +72,7 @@ func (l *Leader) recordPending(ctx context.Context, address string, unresponsive
 	if slices.Contains(l.PendingVoterAddresses(), address) {
 		return nil
 	}
+
 	admitted, _ := l.config.State.Admitted(address)
 	err := l.UpdatePendingVoters(ctx, func(all map[string]uint64) {
 		l.prunePending(all)
@@ -78,7 +82,9 @@ func (l *Leader) recordPending(ctx context.Context, address string, unresponsive
 	if err != nil {
 		return err
 	}
-	l.config.Warn(VotePending(unresponsive), "a node has joined as a nonvoter; its promotion is deferred", "member", address)
+
+	l.config.Warn(VotePending(unresponsive),
+		"a node has joined as a nonvoter; its promotion is deferred", "member", address)
 	return nil
 }
 
@@ -88,6 +94,7 @@ func VotePending(unresponsive []string) error {
 	if len(unresponsive) == 0 {
 		return errors.New("it will be promoted to a voter soon")
 	}
+
 	short := make([]string, len(unresponsive))
 	for i, s := range unresponsive {
 		short[i] = address.Short(s)
@@ -112,7 +119,8 @@ func (l *Leader) prunePending(pending map[string]uint64) map[string]uint64 {
 	maps.DeleteFunc(pending, func(address string, index uint64) bool {
 		s, member := consensus.Find(servers, address)
 		admitted, _ := l.config.State.Admitted(address)
-		return !member || s.Suffrage == raft.Voter || index != admitted.Index || l.config.State.Location(address).Standby
+		return !member || s.Suffrage == raft.Voter || index != admitted.Index ||
+			l.config.State.Location(address).Standby
 	})
 	return pending
 }
@@ -133,11 +141,13 @@ func (l *Leader) promotePending(ctx context.Context) (unresponsive []string) {
 	if len(pending) == 0 {
 		return nil
 	}
+
 	servers := l.Servers()
 	down, err := l.Unresponsive(ctx, servers, len(servers))
 	if err != nil {
 		return nil
 	}
+
 	responsiveVoters := len(votersWithout(servers, down...))
 	enoughResponsive := responsiveVoters >= responsesNeeded(len(consensus.Voters(servers)))
 	var ready []string
@@ -149,6 +159,7 @@ func (l *Leader) promotePending(ctx context.Context) (unresponsive []string) {
 			ready = append(ready, address)
 		}
 	}
+
 	const onStartup = true // as for a node that joins on startup: the promotion may be deferred again
 	l.retryAdd(ctx, ready, onStartup)
 	return unresponsive
@@ -162,10 +173,12 @@ func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
 	if s, _ := consensus.Find(servers, leaving); len(pending) == 0 || s.Suffrage != raft.Voter {
 		return
 	}
+
 	down, err := l.Unresponsive(ctx, servers, len(servers))
 	if err != nil {
 		return
 	}
+
 	pending = slices.DeleteFunc(pending, func(n string) bool { return slices.Contains(down, n) })
 	remaining := votersWithout(servers, leaving)
 	responsive := votersWithout(servers, append(down, leaving)...)
@@ -183,10 +196,15 @@ func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
 func (l *Leader) retryAdd(ctx context.Context, pending []string, onStartup bool) {
 	ctx, cancel := sched.WithTimeout(ctx, 2*l.config.RPCTimeout)
 	defer cancel()
+
 	var adding sync.WaitGroup
 	for _, address := range pending {
 		adding.Go(func() {
-			if err := l.add(ctx, membership.Change{Op: membership.OpJoin, Address: address, OnStartup: onStartup}); err != nil {
+			if err := l.add(ctx, membership.Change{
+				Op:        membership.OpJoin,
+				Address:   address,
+				OnStartup: onStartup,
+			}); err != nil {
 				l.config.Logger.Info("failed to promote a pending voter", "member", address, "err", err)
 			}
 		})
@@ -205,6 +223,7 @@ type PendingVoters struct {
 func (u *PendingVoters) Update(ctx context.Context, l *Leader) {
 	before := u.unresponsiveSince
 	u.unresponsiveSince = map[string]time.Time{}
+
 	for _, address := range l.promotePending(ctx) {
 		since, known := before[address]
 		if !known {
@@ -214,6 +233,7 @@ func (u *PendingVoters) Update(ctx context.Context, l *Leader) {
 		if time.Since(since) < pendingVoterTimeout {
 			continue
 		}
+
 		if err := l.Change(ctx, membership.Change{Op: membership.OpLeave, Address: address}); err != nil {
 			l.config.Logger.Info("failed to remove an unresponsive pending voter", "member", address, "err", err)
 			continue

@@ -68,7 +68,10 @@ func TestPendingVoters(t *testing.T) {
 		{name: "as skiff join, and from earlier versions", change: membership.Change{Op: membership.OpJoin, Address: "n"}, dead: "c d", want: catchUp + "promote n"},
 		{name: "under a policy that lacks a voter", change: join, dead: "c d", wanted: 5, want: "propose, " + catchUp + "promote n"},
 		{
-			name: "another one has got a vote and died meanwhile", change: join, dead: "d", want: catchUp + "note n",
+			name:   "another one has got a vote and died meanwhile",
+			change: join,
+			dead:   "d",
+			want:   catchUp + "note n",
 			also: func(l *simulatedLeader, _ *fakeState) {
 				l.meanwhile = func() { l.servers, l.dead = append(l.servers, serversOf("e")...), []string{"d", "e"} }
 			},
@@ -87,12 +90,20 @@ func TestPendingVoters(t *testing.T) {
 		{name: "and had left already", change: membership.Change{Op: membership.OpLeave, Address: "e", Again: true}, waits: true, want: "barrier, " + catchUp + "promote n"},
 		{name: "one that is needed leaves", change: membership.Change{Op: membership.OpLeave, Address: "b"}, waits: true, dead: "c d", err: errs.ErrQuorum},
 		{
-			name: "one leaves for the newcomer", change: membership.Change{Op: membership.OpLeave, Address: "b"}, waits: true, dead: "c", want: catchUp + "promote n, remove b, notify b",
-			also: func(l *simulatedLeader, _ *fakeState) { l.servers = slices.Delete(l.servers, 3, 4) },
+			name:   "one leaves for the newcomer",
+			change: membership.Change{Op: membership.OpLeave, Address: "b"},
+			waits:  true,
+			dead:   "c",
+			want:   catchUp + "promote n, remove b, notify b",
+			also:   func(l *simulatedLeader, _ *fakeState) { l.servers = slices.Delete(l.servers, 3, 4) },
 		},
 		{
-			name: "by force", change: membership.Change{Op: membership.OpLeave, Address: "b", Force: true}, waits: true, dead: "c", want: catchUp + "promote n, remove b, notify b",
-			also: func(l *simulatedLeader, _ *fakeState) { l.servers = slices.Delete(l.servers, 3, 4) },
+			name:   "by force",
+			change: membership.Change{Op: membership.OpLeave, Address: "b", Force: true},
+			waits:  true,
+			dead:   "c",
+			want:   catchUp + "promote n, remove b, notify b",
+			also:   func(l *simulatedLeader, _ *fakeState) { l.servers = slices.Delete(l.servers, 3, 4) },
 		},
 	} {
 		m, l, _ := pendingVoterCluster(func(l *simulatedLeader, w *fakeState) {

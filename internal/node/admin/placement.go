@@ -45,18 +45,21 @@ func (p *placer) Observe(ctx context.Context) (observations []placement.Observat
 		p.commits = nil
 		return nil, false
 	}
+
 	minMatchIndex := p.committedEarlier(time.Now())
 	contacts := l.config.Raft.Transport.Acks.Contacts()
 	var responsive []string
 	p.servers = l.Servers()
 	for _, s := range p.servers {
 		address := string(s.ID)
+
 		isSelf := address == l.config.Address
 		sinceContact, known := contacts[address]
 		responds := isSelf || known && sinceContact < sched.Extend(2*l.config.HeartbeatTimeout)
 		if responds {
 			responsive = append(responsive, address)
 		}
+
 		keepsUp := isSelf || l.config.Raft.Transport.Match.Index(s.ID, term) >= minMatchIndex
 		location := l.config.State.Location(address)
 		observations = append(observations, placement.Observation{
@@ -69,6 +72,7 @@ func (p *placer) Observe(ctx context.Context) (observations []placement.Observat
 			Answers: responds && keepsUp,
 		})
 	}
+
 	ctx, cancel := sched.WithTimeout(ctx, l.config.RPCTimeout)
 	defer cancel()
 	if err := p.locations.Update(ctx, l, responsive); err != nil {
@@ -84,10 +88,12 @@ func (p *placer) Observe(ctx context.Context) (observations []placement.Observat
 func (p *placer) committedEarlier(now time.Time) (index uint64) {
 	policy, _ := p.leader.config.Policy()
 	delay := policy.ReplaceAfter / 2
+
 	const maxSamples = 64 // per delay, which may be years
 	if n := len(p.commits); n == 0 || now.Sub(p.commits[n-1].time) >= delay/maxSamples {
 		p.commits = append(p.commits, commitAt{time: now, index: p.leader.config.Raft.CommitIndex()})
 	}
+
 	// Of the samples that are old enough, keep only the newest.
 	for len(p.commits) > 1 && now.Sub(p.commits[1].time) >= delay {
 		p.commits = p.commits[1:]
@@ -103,6 +109,7 @@ func (p *placer) Apply(ctx context.Context, c placement.Change) error {
 	l := p.leader
 	ctx, cancel := sched.WithTimeout(ctx, 2*l.config.RPCTimeout)
 	defer cancel()
+
 	err := p.place(ctx, c)
 	switch {
 	case c.Address == l.config.Address && errors.Is(err, errs.ErrNoLeader): // the next leader makes the change
@@ -118,7 +125,8 @@ func (p *placer) Apply(ctx context.Context, c placement.Change) error {
 
 // reportPlacement logs and announces a change that the policy has made.
 func (l *Leader) reportPlacement(c placement.Change) {
-	l.config.Logger.Info("the placement policy made a change", "change", c.Kind, "member", c.Address, "because", c.Reason)
+	l.config.Logger.Info("the placement policy made a change",
+		"change", c.Kind, "member", c.Address, "because", c.Reason)
 	l.config.OnPlacement(c)
 }
 
@@ -129,8 +137,10 @@ func (p *placer) place(ctx context.Context, c placement.Change) error {
 	if c.Kind == placement.Transfer {
 		return l.TransferTo(ctx, c.Address, l.config.Address)
 	}
+
 	ctx, cancel := l.config.Raft.WhileLeading(ctx)
 	defer cancel()
+
 	switch c.Kind {
 	case placement.Promote:
 		return l.Promote(ctx, c.Address, p.servers)

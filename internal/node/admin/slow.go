@@ -61,9 +61,11 @@ func (w *paceWatch) handover(ctx context.Context) *Handover {
 	if !w.search.Due(estimate) {
 		return nil
 	}
+
 	if !latency.MuchFaster(l.findRival(ctx, quickSurvey).commit, estimate) {
 		return nil
 	}
+
 	stopWriting := l.keepDisksWriting(ctx)
 	r := l.findRival(ctx, fullSurvey)
 	stopWriting()
@@ -71,6 +73,7 @@ func (w *paceWatch) handover(ctx context.Context) *Handover {
 	if !latency.MuchFaster(r.commit, r.leaderCommit) || !stillSlow {
 		return nil
 	}
+
 	if l.mustStay() {
 		l.stay()
 		if l.warned.First("slow leader", time.Hour) {
@@ -94,10 +97,12 @@ func (l *Leader) handoverTo(r rival) *Handover {
 		}
 		why = errOutOfCPU
 	}
+
 	return &Handover{Why: why, Transfer: func(ctx context.Context) error {
 		// Catching up, the request to campaign and the election may each take that long.
 		ctx, cancel := sched.WithTimeout(ctx, 3*l.config.Raft.TransferTimeout()+l.config.RPCTimeout)
 		defer cancel()
+
 		err := l.transferWithRetries(ctx, r.address)
 		if outOfCPU && !l.config.Raft.IsLeader() {
 			l.recordCPUHandover()
@@ -172,9 +177,11 @@ func (l *Leader) findRival(ctx context.Context, kind surveyKind) rival {
 	if len(paces) < 3 || voters < len(paces) { // two voters need each other; or a voter was removed meanwhile
 		return best
 	}
+
 	best.leaderCommit, best.leaderDisk = commitTime(self, paces, voters), paces[self].Disk
 	for _, voter := range slices.Sorted(maps.Keys(paces)) {
-		if took := commitTime(voter, paces, voters); voter != self && took < best.commit && l.rank(voter) <= l.rank(self) {
+		if took := commitTime(voter, paces, voters); voter != self && took < best.commit &&
+			l.rank(voter) <= l.rank(self) {
 			best.address, best.commit = voter, took
 		}
 	}
@@ -200,11 +207,13 @@ func (l *Leader) survey(ctx context.Context, kind surveyKind) map[string]Pace {
 		return nil
 	}
 	voters := append(others, l.config.Address)
+
 	loadSinceStart := l.watchOwnLoad()
 	paces := l.measureVoters(ctx, voters, kind.samples)
 	if paces == nil {
 		return nil
 	}
+
 	// A queue of the leader's own entries would move with the leadership, so it must not count.
 	switch load := loadSinceStart(); {
 	case load == saturated:
@@ -246,6 +255,7 @@ func (l *Leader) watchOwnLoad() func() ownLoad {
 func (l *Leader) measureVoters(ctx context.Context, voters []string, samples int) map[string]Pace {
 	r := l.config.Raft
 	committed := r.CommitIndex()
+
 	var own measurement
 	var measuring sync.WaitGroup
 	measuring.Go(func() { own = l.measure(ctx, voters, samples) })
@@ -254,6 +264,7 @@ func (l *Leader) measureVoters(ctx context.Context, voters []string, samples int
 	if !complete {
 		return nil
 	}
+
 	maps.DeleteFunc(paces, func(voter string, _ Pace) bool {
 		return r.Transport.Match.Index(raft.ServerID(voter), r.CurrentTerm()) < committed
 	})
@@ -271,8 +282,10 @@ func (l *Leader) discountQueues(ctx context.Context, paces map[string]Pace, vote
 		took := commitTime(voter, paces, all)
 		return latency.MuchFaster(took, commitTime(self, paces, all)) && !latency.MuchFaster(took, paces[self].Disk)
 	}
+
 	var inbound time.Duration // how long the forwarded writes need to arrive
-	for begun := time.Now(); slices.ContainsFunc(voters, winsByLinks) && time.Since(begun) < drainFor && ctx.Err() == nil; {
+	for begun := time.Now(); slices.ContainsFunc(voters, winsByLinks) && time.Since(begun) < drainFor &&
+		ctx.Err() == nil; {
 		drained := l.drainedLinks(ctx, voters, inbound)
 		for to, took := range paces[self].Links {
 			paces[self].Links[to] = min(took, drained[to])
@@ -289,10 +302,12 @@ func (l *Leader) askPaces(ctx context.Context, voters []string, n int) (paces ma
 		if voter == l.config.Address {
 			return nil
 		}
+
 		p, err := l.askPace(ctx, voter, voters, n)
 		if err != nil || p.Veto {
 			return []string{voter}
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
 		paces[voter] = p
@@ -321,6 +336,7 @@ func commitTime(leader string, paces map[string]Pace, voters int) time.Duration 
 			acks = append(acks, roundTrip+p.Disk)
 		}
 	}
+
 	needed := voters / 2
 	if len(acks) < needed {
 		return latency.Never

@@ -21,6 +21,7 @@ func (l *Leader) TransferIfLeader(ctx context.Context) {
 	if ctx.Err() != nil || !l.config.Raft.IsLeader() || l.config.Raft.IsOnlyVoter() {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, l.config.Raft.TransferTimeout())
 	defer cancel()
 	if err := l.Transfer(ctx, "" /* any voter */); err != nil {
@@ -32,6 +33,7 @@ func (l *Leader) TransferIfLeader(ctx context.Context) {
 // noteTransfer.
 func (l *Leader) applyTransfer(ctx context.Context, c membership.Change) error {
 	err := l.TransferTo(ctx, c.Address, c.From)
+
 	successor := cmp.Or(c.Address, l.config.Raft.Leader())
 	if err == nil && successor != "" && successor != l.config.Address {
 		ctx, cancel := sched.WithTimeout(ctx, l.config.RPCTimeout)
@@ -67,10 +69,12 @@ func (l *Leader) TransferTo(ctx context.Context, target, oldLeader string) error
 	if s, member := consensus.Find(l.Servers(), target); target != "" && (!member || s.Suffrage != raft.Voter) {
 		return fmt.Errorf("%w: %s is not a voter", errs.ErrNotMember, target)
 	}
+
 	l.recheckUnreachable(ctx, target)
 	if err := l.Transfer(ctx, target); err != nil {
 		return err
 	}
+
 	// Wait for the result of the election.
 	for {
 		changed := l.config.Replica.LeaderChanged()
@@ -105,9 +109,11 @@ func (l *Leader) recheckUnreachable(ctx context.Context, target string) {
 		}
 		unreachable = append(unreachable, s.ID)
 	}
+
 	// One timeout is for the request. raft repeats a failed heartbeat within another one.
 	ctx, cancel := sched.WithTimeout(ctx, 2*l.config.HeartbeatTimeout)
 	defer cancel()
+
 	var checks sync.WaitGroup
 	for _, voter := range unreachable {
 		checks.Go(func() {
