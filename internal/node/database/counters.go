@@ -39,7 +39,13 @@ type SlowRequest struct {
 
 // newCounters returns counters that call slow for each request that has taken slowAfter or more.
 func newCounters(slowAfter time.Duration, slow func(context.Context, SlowRequest)) *Counters {
-	return &Counters{WriteTimes: latency.New(), ReadTimes: latency.New(), created: time.Now(), slowAfter: slowAfter, slow: slow}
+	return &Counters{
+		WriteTimes: latency.New(),
+		ReadTimes:  latency.New(),
+		created:    time.Now(),
+		slowAfter:  slowAfter,
+		slow:       slow,
+	}
 }
 
 // now is a faster time.Now: it reads only the monotonic clock.
@@ -117,6 +123,7 @@ func (c *Counters) Read(ctx context.Context, begun time.Time, consistency byte, 
 	if consistency > protocol.MaxConsistency {
 		consistency = protocol.LinearizableReads // unknown levels are served as linearizable
 	}
+
 	if err != nil && err != leveldb.ErrNotFound {
 		c.Reads[consistency].Failed.Add(1)
 		if took := time.Since(begun); took >= c.slowAfter {
@@ -124,6 +131,7 @@ func (c *Counters) Read(ctx context.Context, begun time.Time, consistency byte, 
 		}
 		return
 	}
+
 	c.Reads[consistency].OK.Add(1)
 	if took := c.ReadTimes.Since(begun, 1); took >= c.slowAfter {
 		c.slow(ctx, SlowRequest{Took: took})

@@ -57,6 +57,7 @@ func (h *Handle) withStore(fn func(*storage.Store) error) error {
 	if err != nil {
 		return err
 	}
+
 	return ReadError(h.State.ReadAs("", access.Any, fn))
 }
 
@@ -83,10 +84,12 @@ func (h *Handle) May(ctx context.Context, need access.Need) error {
 	if h.caller == "" { // the embedding program has all permissions
 		return nil
 	}
+
 	rights, err := h.appliedPermissions()
 	if err != nil || rights.Check(h.caller, need) == nil {
 		return err
 	}
+
 	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
 		return err
 	}
@@ -110,6 +113,7 @@ func (h *Handle) MayAdminister(ctx context.Context) error {
 	if h.caller == "" { // the embedding program has all permissions
 		return nil
 	}
+
 	if h.config.TLS { // access control requires TLS
 		if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
 			return err
@@ -119,7 +123,9 @@ func (h *Handle) MayAdminister(ctx context.Context) error {
 }
 
 // Get returns the value of a key, and the log index that wrote it.
-func (h *Handle) Get(ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions) (value []byte, version uint64, err error) {
+func (h *Handle) Get(
+	ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions,
+) (value []byte, version uint64, err error) {
 	begun := h.Counters.now()
 	var readErr error
 	read := func() { value, version, readErr = h.State.GetAs(h.caller, key, ro) }
@@ -128,6 +134,7 @@ func (h *Handle) Get(ctx context.Context, consistency byte, key []byte, ro *opt.
 	} else {
 		value, version = nil, 0 // discard the result of a speculative read
 	}
+
 	h.Counters.Read(ctx, begun, consistency, err)
 	return value, version, err
 }
@@ -148,6 +155,7 @@ func (h *Handle) readWhenCurrent(ctx context.Context, consistency byte, read fun
 	} else if err = h.Await(ctx, consistency); err == nil {
 		err = slot.Take(ctx)
 	}
+
 	if err == nil && !alreadyRead {
 		read()
 	}
@@ -186,6 +194,7 @@ func (h *Handle) TimeOf(ctx context.Context, consistency byte, version uint64) (
 	if err := h.May(ctx, access.Any); err != nil {
 		return 0, err
 	}
+
 	if version > h.State.Applied() {
 		return 0, leveldb.ErrNotFound
 	}
@@ -216,6 +225,7 @@ func (h *Handle) Property(ctx context.Context, name string) (value string, err e
 	if err := h.MayAdminister(ctx); err != nil {
 		return "", err
 	}
+
 	err = h.withStore(func(s *storage.Store) (err error) {
 		value, err = s.GetProperty(name)
 		return err
@@ -242,6 +252,7 @@ func (h *Handle) SizeOf(ctx context.Context, ranges []util.Range) (sizes leveldb
 	if err := h.May(ctx, access.Any); err != nil {
 		return nil, err
 	}
+
 	err = h.withStore(func(s *storage.Store) (err error) {
 		sizes, err = s.SizeOf(ranges)
 		return err

@@ -38,6 +38,7 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 		return nil, err
 	}
 	defer h.config.Life.Done()
+
 	var entry raft.Log
 	err := h.Log.Committed(index, &entry)
 	switch {
@@ -46,6 +47,7 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 	case err != nil || entry.Type != raft.LogCommand: // raft's own entries yield nil, nil
 		return nil, ReadError(err)
 	}
+
 	stamp, err := command.DecodeStamp(entry.Extensions)
 	if err != nil {
 		return nil, err
@@ -54,6 +56,7 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 	if err != nil || c.Kind != command.KindWrite {
 		return nil, err
 	}
+
 	effectsKnown, err := h.State.ClearSkippedWrites(index, c.Writes) // zeroes writes without effect
 	if err != nil {
 		return nil, ReadError(err)
@@ -65,19 +68,25 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 	if err != nil {
 		return nil, ReadError(err)
 	}
+
 	commit := &feed.Commit{Index: index, Time: stamp.Time, Previous: hasPrevious}
 	if h.returnsHashes() {
 		commit.Hash = hashOf(&entry)
 	}
+
 	for i, w := range c.Writes {
 		for _, op := range w.Ops {
 			before := previous[len(commit.Changes)] // keyed by the change's position in the entry
 			commit.Changes = append(commit.Changes, feed.Change{
-				Name: op.WrittenKey(index, c.Seq+uint64(i)), Value: op.Value, Deleted: op.Kind == command.OpDelete,
-				Previous: before.Value, PreviousVersion: before.Version,
+				Name:            op.WrittenKey(index, c.Seq+uint64(i)),
+				Value:           op.Value,
+				Deleted:         op.Kind == command.OpDelete,
+				Previous:        before.Value,
+				PreviousVersion: before.Version,
 			})
 		}
 	}
+
 	if len(commit.Changes) == 0 {
 		return nil, nil
 	}
@@ -92,9 +101,13 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 	var mu sync.Mutex
 	var found protocol.HistoryReply
 	compacted := &feed.CompactedError{Wanted: index}
-	if own, err := h.History(ctx, protocol.HistoryRequest{From: index, Ranges: ranges}); err == nil && own.Oldest > index {
+	if own, err := h.History(ctx, protocol.HistoryRequest{
+		From:   index,
+		Ranges: ranges,
+	}); err == nil && own.Oldest > index {
 		compacted.Oldest = own.Oldest
 	}
+
 	var lastErr error
 	compactedReplies := 0
 	anyBehind := false
@@ -120,6 +133,7 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 		}
 		return found.Next > index
 	})
+
 	switch {
 	case found.Next > index:
 		feed.SetHashes(found.Commits, found.Hashes)
@@ -138,13 +152,17 @@ func (h history) others() []string {
 }
 
 // fetchFrom sends a history request to one member, see Database.History.
-func (h history) fetchFrom(ctx context.Context, member string, request protocol.HistoryRequest) (r protocol.HistoryReply, err error) {
+func (h history) fetchFrom(
+	ctx context.Context, member string, request protocol.HistoryRequest,
+) (r protocol.HistoryReply, err error) {
 	ctx, cancel := sched.WithTimeout(ctx, h.config.RPCTimeout)
 	defer cancel()
+
 	encoded, err := msgpack.Marshal(&request)
 	if err != nil {
 		return r, err
 	}
+
 	data, err := h.Peers.Call(ctx, member, protocol.MethodHistory, encoded)
 	if err == nil {
 		err = msgpackutil.Unmarshal(data, &r)
@@ -187,6 +205,7 @@ func (h history) hashAt(index uint64) (uint64, error) {
 		return 0, err
 	}
 	defer h.config.Life.Done()
+
 	cached := h.cachedHash.Load() // an idle node is asked for the same position repeatedly
 	hash := uint64(0)
 	for i := index; i > 0 && hash == 0; i-- {
@@ -202,6 +221,7 @@ func (h history) hashAt(index uint64) (uint64, error) {
 		}
 		hash = hashOf(&entry)
 	}
+
 	h.cachedHash.Store(&feed.Position{Index: index, Hash: hash})
 	return hash, nil
 }
@@ -216,9 +236,12 @@ func (h history) verify(ctx context.Context, position feed.Position) error {
 	if err != nil {
 		return err
 	}
+
 	if clusterHash == 0 { // this node's log no longer has that write, so ask the other members
-		ctx, cancel := sched.WithTimeout(ctx, h.config.RPCTimeout/4) // an unresponsive member must not delay every watch
+		// an unresponsive member must not delay every watch
+		ctx, cancel := sched.WithTimeout(ctx, h.config.RPCTimeout/4)
 		defer cancel()
+
 		var remoteHash atomic.Uint64
 		rpc.First(ctx, h.others(), func(ctx context.Context, _ int, member string) bool {
 			reply, _ := h.fetchFrom(ctx, member, protocol.HistoryRequest{From: position.Index + 1, OnlyHash: true})
@@ -227,6 +250,7 @@ func (h history) verify(ctx context.Context, position feed.Position) error {
 		})
 		clusterHash = remoteHash.Load()
 	}
+
 	if clusterHash != 0 && clusterHash != position.Hash {
 		return fmt.Errorf("%w: the history up to version %d differs from the cursor's; the cluster's data was rolled back",
 			feed.ErrUnknownVersion, position.Index)
@@ -247,6 +271,7 @@ func (d *Database) History(ctx context.Context, r protocol.HistoryRequest) (repl
 		}
 		return reply, nil
 	}
+
 	size := 0
 	hasRoom := func() bool { return size < protocol.MaxScanBytes && reply.Next < r.From+maxEntries }
 	for ; hasRoom() && reply.Next <= d.State.Applied() && ctx.Err() == nil; reply.Next++ {
@@ -259,6 +284,7 @@ func (d *Database) History(ctx context.Context, r protocol.HistoryRequest) (repl
 		if err != nil {
 			return reply, err
 		}
+
 		if c == nil {
 			continue
 		}

@@ -105,6 +105,7 @@ func (w *watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (
 			return after, err
 		}
 	}
+
 	if err := w.mayRead(ctx); err != nil {
 		return after, err
 	}
@@ -112,6 +113,7 @@ func (w *watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (
 	if err := w.checkPrevious(feed.Commit{}); err != nil {
 		return after, err
 	}
+
 	if atLatest {
 		after = feed.Position{Index: w.State.Applied()}
 	}
@@ -119,6 +121,7 @@ func (w *watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (
 	if err != nil {
 		return after, err
 	}
+
 	if after.Hash == 0 { // there is no hash to verify, so add it to the position
 		after, err = history{w.Database}.positionAt(after.Index)
 	} else {
@@ -127,6 +130,7 @@ func (w *watch) Begin(ctx context.Context, after feed.Position, atLatest bool) (
 	if err != nil {
 		return after, err
 	}
+
 	w.changes = w.Feed.Watch(w.ranges, after.Index)
 	w.noteNotified()
 	return after, nil
@@ -150,6 +154,7 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 		w.deferred = nil
 		return c, false, nil
 	}
+
 	for {
 		timeout := w.untilNotification()
 		if w.notifyIndex == 0 && timeout <= 0 { // a notification is due
@@ -160,9 +165,11 @@ func (w *watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 				return w.staleNotification(ctx)
 			}
 		}
+
 		if w.notifyIndex > 0 { // a notification is scheduled, so do not wait for new changes
 			timeout = 0
 		}
+
 		c, err = w.nextChange(ctx, timeout)
 		switch {
 		case errors.Is(err, errs.ErrUnreachable) && w.contextError(ctx) == nil: // only other members have the next change
@@ -287,6 +294,7 @@ func (w *watch) nextChange(ctx context.Context, timeout time.Duration) (feed.Com
 	if !errors.Is(err, errs.ErrUnreachable) {
 		return c, err
 	}
+
 	deadline := time.Now().Add(w.requestedInterval)
 	for pause := minFetchPause; errors.Is(err, errs.ErrUnreachable); pause = min(2*pause, maxFetchPause) {
 		w.sleep(ctx, min(pause, time.Until(deadline)))
@@ -314,6 +322,7 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 	if len(c.Changes) == 0 { // a progress notification
 		commits = []feed.Commit{c}
 	}
+
 	for size := 0; len(c.Changes) > 0; {
 		// Permissions and settings may have changed since the commit was read.
 		if err := w.mayDeliver(ctx, c); err != nil {
@@ -323,11 +332,13 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 			w.rewind(commits[len(commits)-1].Index) // the next call of Next returns the error
 			break
 		}
+
 		commits = append(commits, c)
 		size += c.Size()
 		if size >= protocol.MaxScanBytes {
 			break
 		}
+
 		const noWait, anyIndex = 0, 0 // return at once, however far the watcher has read the log
 		c, err = w.changes.Next(ctx, noWait, anyIndex)
 		if errors.Is(err, errs.ErrUnreachable) { // only other members have the next change; Next waits for them
@@ -337,6 +348,7 @@ func (w *watch) Gather(ctx context.Context, c feed.Commit) (commits []feed.Commi
 			return nil, err
 		}
 	}
+
 	if w.deferred != nil || w.changes.HasBuffered() { // drop buffered commits; Next reads them again
 		w.rewind(commits[len(commits)-1].Index)
 	}

@@ -24,6 +24,7 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 		h.Counters.countWrite(begun, err)
 		h.Counters.reportIfSlowWrite(ctx, begun, w.Background, r.Version, err)
 	}()
+
 	if err := h.config.Life.Begin(); err != nil {
 		if w.Token != nil {
 			return r, session.UnknownOutcome(*w.Token, err) // an earlier attempt may have been applied
@@ -31,6 +32,7 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 		return r, errs.WithCause(errs.ErrNotApplied, err)
 	}
 	defer h.config.Life.Done()
+
 	// Reject unknown roles here: the replica keeps one session writer per set of roles, so this
 	// limits their number. Skip the check for a write with a retry token: it may already have been
 	// applied, and its result must be returned even if the role has since been deleted.
@@ -43,6 +45,7 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 			return r, err
 		}
 	}
+
 	r, err = h.Replica.Write(ctx, h.caller, w)
 	if errors.Is(err, errs.ErrDenied) {
 		h.RecordDenial(h.caller, err) // only counts and logs
@@ -58,6 +61,7 @@ func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Re
 	if err != nil && ctx.Err() != nil {
 		h.Replica.ClientGaveUp(writes)
 	}
+
 	h.Counters.countCommand(begun, writes, res, err)
 	exemptFromSlowLog := writes == 0 || command.IsInBackground(cmd)
 	h.Counters.reportIfSlowWrite(ctx, begun, exemptFromSlowLog, res.Index, err)
@@ -80,6 +84,7 @@ func (h *Handle) Reached(ctx context.Context, r commitlevel.Request) (commitleve
 	if err := h.May(ctx, access.Any); err != nil {
 		return commitlevel.Reply{}, err
 	}
+
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
 		return commitlevel.Reply{}, err
@@ -95,6 +100,7 @@ func (h *Handle) LockKey(ctx context.Context, key []byte) (id uint64, err error)
 	if err := h.May(ctx, access.Key(access.Read, key)); err != nil {
 		return 0, err
 	}
+
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
 		return 0, err
@@ -124,11 +130,13 @@ func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error
 	if err := cmp.Or(h.May(ctx, need), h.checkGrantKey(q)); err != nil {
 		return lease.Reply{}, err
 	}
+
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
 		return lease.Reply{}, err
 	}
 	defer done()
+
 	// If q.Name is set, a grant also appends a key, in the same write as the lease record. The
 	// state machine authorizes that write for the caller, and only admins may write lease records.
 	// So other callers get the lease without the key, and append the key themselves.
@@ -139,6 +147,7 @@ func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error
 			return reply, err
 		}
 	}
+
 	q.Name, q.Value = nil, nil // the request without the key
 	return h.Replica.Lease(ctx, q)
 }
@@ -152,6 +161,7 @@ func (h *Handle) checkGrantKey(q lease.Request) error {
 	if !lease.IsID(q.ID) || keyspace.IsReserved(q.Name) {
 		return errs.WithCause(errs.ErrNotApplied, protocol.ErrMalformed)
 	}
+
 	w := command.Write{Ops: []command.Op{{Kind: command.OpAppend, Key: q.Name, Value: q.Value}}}
 	if err := h.config.Limits.Check(w); err != nil {
 		return errs.WithCause(errs.ErrTooLarge, err)
@@ -164,13 +174,16 @@ func (h *Handle) checkGrantKey(q lease.Request) error {
 func (h *Handle) KeepPrevious(ctx context.Context, call protocol.Call[[]byte]) error {
 	prefixes := call.Items
 	if len(prefixes) > command.MaxPrefixes {
-		return errs.WithCause(errs.ErrRejected, fmt.Errorf("%d prefixes, the limit is %d", len(prefixes), command.MaxPrefixes))
+		return errs.WithCause(errs.ErrRejected,
+			fmt.Errorf("%d prefixes, the limit is %d", len(prefixes), command.MaxPrefixes))
 	}
+
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
+
 	status, err := h.sendOnce(ctx, call.ID, command.EncodePrevious(prefixes))
 	if err == nil && status == command.StatusDenied {
 		err = errs.WithCause(errs.ErrDenied, errors.New("it requires the admin permission"))
