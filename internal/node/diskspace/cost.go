@@ -40,17 +40,20 @@ func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bo
 	case command.KindRegister, command.KindWrite, command.KindResolve, command.KindEnd:
 		cost.session = true
 	}
+
 	for _, w := range c.Writes {
 		for _, op := range w.Ops {
 			cost.writes = true
 			if op.Kind == command.OpDelete {
 				continue
 			}
+
 			size := len(op.Key) + len(op.Value)
 			i := slices.IndexFunc(keyspace.ControlRecords, func(s keyspace.Space) bool { return s.Has(op.Key) })
 			if i < 0 || size > maxControlRecord { // not a control record, or too large for one
 				return DataCost
 			}
+
 			if op.Kind == command.OpAppend { // creates a new key, with a generated suffix
 				size += command.SuffixLen
 			} else if oldSize, exists := storedSize(op.Key); exists {
