@@ -93,6 +93,7 @@ func (c *checker) run() error {
 		return err
 	}
 	defer func() { _ = release() }() // nothing was written
+
 	// Files that cannot be listed are reported when they are read.
 	_ = filepath.WalkDir(c.dir, func(path string, _ fs.DirEntry, _ error) error {
 		datadir.DropCache(path)
@@ -106,6 +107,7 @@ func (c *checker) examine() error {
 	if err := c.checkIdentity(); err != nil || c.relocating {
 		return err // during a relocation, the store and the log may belong to different clusters
 	}
+
 	c.runCheck(c.path("state"), c.checkState)
 	defer func() {
 		if c.store != nil {
@@ -115,6 +117,7 @@ func (c *checker) examine() error {
 	if c.outdated != nil {
 		return c.outdated
 	}
+
 	raftDir := c.path("raft")
 	kind := c.report.LogStore
 	logPath := raftlog.LogPath(raftDir, kind)
@@ -126,8 +129,10 @@ func (c *checker) examine() error {
 		defer func() { _ = c.log.Close() }()
 		c.runCheck(logPath, func() error { return c.checkEntries(logPath) })
 	}
+
 	c.runCheck(raftlog.StablePath(raftDir), func() error { return c.checkTerm(raftDir) })
 	c.checkContinuity()
+
 	damaged := slices.ContainsFunc(c.report.Problems, func(p Problem) bool { return !p.Repairable })
 	if c.oldFormat && !damaged { // also report whether the directory can be upgraded
 		return refuseUnapplied(c.dir, c.store, c.log)
@@ -155,6 +160,7 @@ func (c *checker) record(file string, err error, repairable bool) {
 	if c.ctx.Err() != nil {
 		return // the error may be caused by the cancellation
 	}
+
 	text := err.Error()
 	var stateErr *storage.DamageError
 	var logErr *walfile.DamageError
@@ -167,11 +173,13 @@ func (c *checker) record(file string, err error, repairable bool) {
 	case errors.As(err, &identityErr):
 		file, text = identityErr.File, identityErr.Err.Error()
 	}
+
 	for _, redundant := range []string{errs.ErrCorrupt.Error() + ": ", "open " + file + ": ", file + ": "} {
 		text = strings.ReplaceAll(text, redundant, "")
 	}
 	text = strings.ReplaceAll(strings.ReplaceAll(text, "; "+errs.RepairAdvice, ""), "\n", "; ")
 	p := Problem{File: file, Text: text, Repairable: repairable, InState: stateErr != nil && !repairable}
+
 	problemsInFile := 0
 	for _, earlier := range c.report.Problems {
 		if earlier.File == file {
@@ -195,24 +203,37 @@ func (c *checker) checkIdentity() error {
 	case err != nil:
 		return err
 	}
+
 	r := &c.report
 	r.Format = id.Format
 	r.Address = id.Address
 	r.ClusterID = id.ClusterID
 	r.Incarnation = id.Incarnation
 	r.LogStore = raftlog.Kind(id.LogStore)
+
 	c.oldFormat = err == nil && id.Outdated()
 	if c.oldFormat && id.Recovery != nil {
 		return &UpgradeError{Dir: c.dir, Reason: interruptedRecovery}
 	}
+
 	c.recovery = id.Recovery
 	if c.recovery != nil {
-		r.Problems = append(r.Problems, Problem{File: c.path("skiff.json"), Text: datadir.ErrRecovering.Error(), Recovering: true})
+		r.Problems = append(r.Problems, Problem{
+			File:       c.path("skiff.json"),
+			Text:       datadir.ErrRecovering.Error(),
+			Recovering: true,
+		})
 	}
+
 	c.relocating = id.Relocation != nil
 	if c.relocating {
-		r.Problems = append(r.Problems, Problem{File: c.path("skiff.json"), Text: datadir.ErrRelocating.Error(), Recovering: true})
+		r.Problems = append(r.Problems, Problem{
+			File:       c.path("skiff.json"),
+			Text:       datadir.ErrRelocating.Error(),
+			Recovering: true,
+		})
 	}
+
 	if r.LogStore == "" {
 		switch _, err := os.Stat(raftlog.LogPath(c.path("raft"), raftlog.Bolt)); {
 		case err == nil:
@@ -237,19 +258,23 @@ func (c *checker) checkState() (err error) {
 		c.store, err = storage.OpenMemory(nil)
 		return err
 	}
+
 	store, err := storage.OpenReadOnly(storePath, nil)
 	if err != nil {
 		c.addProblem(storePath, err)
 		return nil
 	}
 	c.store = store
+
 	if _, err := statemachine.LevelOf(store, command.SupportedLevels); errors.As(err, new(*statemachine.OutdatedError)) {
 		c.outdated = err
 		return nil
 	}
+
 	if err := store.VerifyTables(c.ctx, func(err error) { c.addProblem(storePath, err) }); err != nil {
 		return err
 	}
+
 	c.runCheck(storePath, c.checkPositions)
 	c.runCheck(storePath, c.checkContent)
 	c.runCheck(storePath, func() error {
@@ -268,6 +293,7 @@ func (c *checker) currentState() (string, error) {
 	if _, err := os.Stat(c.path("state")); errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
+
 	root, err := storage.NewDirRoot(c.path("state"))
 	if err != nil {
 		return "", err
@@ -276,6 +302,7 @@ func (c *checker) currentState() (string, error) {
 	if err != nil || name == "" {
 		return "", err
 	}
+
 	if _, err := os.Stat(root.Path(name)); errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
@@ -291,6 +318,7 @@ func (c *checker) checkPositions() error {
 		return err
 	}
 	c.report.AppliedIndex, c.report.AppliedTerm = applied.Index, applied.Term
+
 	marker, err := c.store.Marker()
 	if err != nil {
 		return err
@@ -301,6 +329,7 @@ func (c *checker) checkPositions() error {
 			return fmt.Errorf("snapshot marker: %w", err)
 		}
 	}
+
 	id, err := c.store.ClusterID()
 	if err != nil {
 		return err
@@ -327,6 +356,7 @@ func (c *checker) checkContent() error {
 		return err
 	}
 	defer view.Release()
+
 	keys := uint64(0)
 	sum, err := view.ChecksumEach(c.ctx, func(key, value []byte) {
 		if keyspace.Users.Has(key) {
@@ -339,6 +369,7 @@ func (c *checker) checkContent() error {
 	if err != nil {
 		return err
 	}
+
 	c.report.Keys = keys
 	c.report.Sum = hex.EncodeToString(sum[:])
 	return nil
@@ -354,6 +385,7 @@ func (c *checker) checkContinuity() {
 			c.addProblem(c.dir, err)
 		}
 	}
+
 	if c.store == nil {
 		return
 	}

@@ -19,6 +19,7 @@ func (c *checker) checkEntries(path string) error {
 		return err
 	}
 	c.report.LogFirst, c.report.LogLast = first, last
+
 	term := uint64(0)
 	for i := first; i <= last && last > 0 && c.ctx.Err() == nil; i++ {
 		var entry raft.Log
@@ -28,10 +29,12 @@ func (c *checker) checkEntries(path string) error {
 			c.addProblem(path, err)
 			continue
 		case entry.Term < term:
-			c.addProblem(path, fmt.Errorf("entry %d has term %d, but follows an entry with term %d", i, entry.Term, term))
+			c.addProblem(path,
+				fmt.Errorf("entry %d has term %d, but follows an entry with term %d", i, entry.Term, term))
 		}
 		term = entry.Term
 	}
+
 	c.report.LogLastTerm = term
 	c.report.Term = term // a lower bound, until checkTerm reads the stored term
 	return nil
@@ -46,6 +49,7 @@ func (c *checker) checkTerm(dir string) error {
 		return err
 	}
 	c.report.Term = term
+
 	if term < lastLogTerm {
 		return fmt.Errorf("the stored term is %d, but the log contains an entry of term %d", term, lastLogTerm)
 	}

@@ -41,12 +41,14 @@ func ParseMoves(given map[string]string) (Moves, error) {
 		if err != nil {
 			return nil, badMoves("%v", err)
 		}
+
 		if _, twice := m[from]; twice || targets[to] {
 			return nil, badMoves("name %s or %s twice", from, to)
 		}
 		m[from] = to
 		targets[to] = true
 	}
+
 	maps.DeleteFunc(m, func(from, to string) bool { return from == to })
 	if len(m) == 0 {
 		return nil, badMoves("have no address that changes")
@@ -79,6 +81,7 @@ func (m Moves) newClusterID(id wire.ClusterID) wire.ClusterID {
 		pairs = append(pairs, min(from, to)+"="+max(from, to))
 	}
 	slices.Sort(pairs)
+
 	sum := sha256.Sum256([]byte(strings.Join(pairs, " ")))
 	for i := range id {
 		id[i] ^= sum[i]
@@ -95,6 +98,7 @@ func (m Moves) rewriteConfiguration(data []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for i, s := range c.Servers {
 		to := m.newAddress(string(s.ID))
 		c.Servers[i].ID = raft.ServerID(to)
@@ -134,6 +138,7 @@ func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
 	if s.movedFrom != "" && slices.Contains(s.members, s.movedFrom) {
 		listedAddress = s.movedFrom
 	}
+
 	id, err := wire.ParseClusterID(s.clusterID)
 	switch {
 	case err != nil || !slices.Contains(s.members, listedAddress):
@@ -145,7 +150,12 @@ func (m Moves) plan(s *survey) (plan datadir.Relocation, err error) {
 	if err := m.check(s); err != nil {
 		return plan, err
 	}
-	plan = datadir.Relocation{Moves: m.String(), ClusterID: m.newClusterID(id).String(), Address: m.newAddress(listedAddress)}
+
+	plan = datadir.Relocation{
+		Moves:     m.String(),
+		ClusterID: m.newClusterID(id).String(),
+		Address:   m.newAddress(listedAddress),
+	}
 	for _, member := range s.members {
 		plan.Members = append(plan.Members, m.newAddress(member))
 	}

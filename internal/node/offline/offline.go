@@ -37,6 +37,7 @@ func refuseDamaged(ctx context.Context, dir string) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+
 	var found []string
 	for _, p := range c.report.Problems {
 		// Ignore damage that the log repairs, and an interrupted recovery or relocation.
@@ -45,7 +46,8 @@ func refuseDamaged(ctx context.Context, dir string) error {
 		}
 	}
 	if len(found) > 0 {
-		return fmt.Errorf("%w: %s; recover another member's directory, or a backup", errs.ErrCorrupt, strings.Join(found, "; "))
+		return fmt.Errorf("%w: %s; recover another member's directory, or a backup",
+			errs.ErrCorrupt, strings.Join(found, "; "))
 	}
 	return nil
 }

@@ -32,19 +32,23 @@ func Recover(ctx context.Context, dir string, newFSM NewFSM) (address string, do
 		return "", done, err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
+
 	if err := refuseDamaged(ctx, dir); err != nil {
 		return "", done, err
 	}
+
 	// Upgrade an old format only if the recovery is possible. The trial plan is discarded.
 	precheck := func(s *survey) error { _, err := planRecovery(s, wire.ClusterID{}, 0); return err }
 	if err := upgradeFor(ctx, d, slog.New(slog.DiscardHandler), precheck); err != nil {
 		return "", done, err
 	}
+
 	r, err := OpenRecovery(d, nil, newFSM)
 	if err != nil {
 		return "", done, err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
+
 	for _, step := range r.Steps() {
 		if ctx.Err() != nil {
 			return "", done, context.Cause(ctx)
@@ -82,6 +86,7 @@ func OpenRecovery(v disk.Volume, o *opt.Options, newFSM NewFSM) (*Recovery, erro
 	if r.self.Relocation != nil {
 		return nil, datadir.ErrRelocating
 	}
+
 	root, err := v.State()
 	if err != nil {
 		return nil, err
@@ -92,6 +97,7 @@ func OpenRecovery(v disk.Volume, o *opt.Options, newFSM NewFSM) (*Recovery, erro
 	if r.log, err = raftlog.Open(v.Raft, raftlog.Config{}); err != nil {
 		return nil, errors.Join(err, r.store.Close())
 	}
+
 	if err = v.SyncDirEntries(); err == nil {
 		err = r.prepare()
 	}
@@ -110,10 +116,12 @@ func (r *Recovery) prepare() error {
 		r.Plan = *r.self.Recovery
 		return disk.CheckContinuity(r.store, r.log)
 	}
+
 	s, err := inspect(r.self, r.store, r.log)
 	if err != nil {
 		return err
 	}
+
 	var id wire.ClusterID
 	rand.Read(id[:]) // never fails, see its documentation
 	r.Plan, err = planRecovery(s, id, clock.Wall())
@@ -127,15 +135,21 @@ func planRecovery(s *survey, id wire.ClusterID, now int64) (datadir.Recovery, er
 	case s.last.Index == 0:
 		return datadir.Recovery{}, notMember("the directory has neither log nor state")
 	case !s.wasMember:
-		return datadir.Recovery{}, notMember("the known members (%s) do not include %s", strings.Join(s.members, ", "), s.address)
+		return datadir.Recovery{}, notMember("the known members (%s) do not include %s",
+			strings.Join(s.members, ", "), s.address)
 	}
 	return datadir.Recovery{
 		ClusterID: id.String(),
 		Index:     startIndex(s.last.Index, s.time, now),
 		Term:      s.term + 1,
+
 		// The remaining fields describe the old cluster.
-		OldClusterID: s.clusterID, Members: s.members,
-		LastIndex: s.last.Index, LastTerm: s.last.Term, Applied: s.applied, Unapplied: s.unapplied,
+		OldClusterID: s.clusterID,
+		Members:      s.members,
+		LastIndex:    s.last.Index,
+		LastTerm:     s.last.Term,
+		Applied:      s.applied,
+		Unapplied:    s.unapplied,
 	}, nil
 }
 
@@ -184,14 +198,17 @@ func (r *Recovery) applyLog(ctx context.Context) error {
 	if err != nil || reached.Index >= r.Plan.Last() { // Last is the old cluster's last log index
 		return err
 	}
+
 	machine, err := r.newFSM(r.store)
 	if err != nil {
 		return err
 	}
+
 	for i := reached.Index + 1; i <= r.Plan.Last(); i++ {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+
 		var entry raft.Log
 		if err := r.log.GetLog(i, &entry); err != nil {
 			return err
@@ -212,16 +229,22 @@ func (r *Recovery) bootstrap(context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	ownAddress := r.self.Address
 	// The admission makes this data directory (its incarnation) the member at ownAddress.
 	admission := statemachine.Admission{Term: r.Plan.Term, Index: r.Plan.Index}
 	if _, err := hex.Decode(admission.Incarnation[:], []byte(r.self.Incarnation)); err != nil {
 		return fmt.Errorf("incarnation of the directory: %w", err)
 	}
+
 	start := r.startPosition()
-	configuration := storage.Configuration{Index: start.Index, Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{
-		{Suffrage: raft.Voter, ID: raft.ServerID(ownAddress), Address: raft.ServerAddress(ownAddress)},
-	}})}
+	configuration := storage.Configuration{
+		Index: start.Index,
+		Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{
+			{Suffrage: raft.Voter, ID: raft.ServerID(ownAddress), Address: raft.ServerAddress(ownAddress)},
+		}}),
+	}
+
 	// Extend the store's history as if it had applied an empty entry at start.
 	history, err := r.store.History()
 	if err != nil {
@@ -230,10 +253,12 @@ func (r *Recovery) bootstrap(context.Context) error {
 	if history.Applied.Position != start { // equal if the step is being repeated
 		history.Follow(start, nil, nil)
 	}
+
 	// The records that watches need for each log entry are useless once the log is emptied.
 	if err := r.store.DeleteEntryRecords(); err != nil {
 		return err
 	}
+
 	var b storage.Batch
 	b.SetClusterID(id)
 	b.SetAdmitted(ownAddress, admission.Encode())

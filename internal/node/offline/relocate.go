@@ -63,11 +63,13 @@ func (r *relocation) run(ctx context.Context) (done datadir.Relocation, err erro
 			return done, err
 		}
 	}
+
 	if interrupted == nil || !interrupted.Written { // the log and the store have not both been rewritten yet
 		if err := r.write(ctx); err != nil {
 			return done, err
 		}
 	}
+
 	done = *r.dir.Identity().Relocation
 	return done, r.complete()
 }
@@ -92,12 +94,14 @@ func (r *relocation) write(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, old.Close()) }()
+
 	if r.plan, err = r.prepare(store, old); err != nil {
 		return err
 	}
 	if err := r.savePlan(); err != nil {
 		return err
 	}
+
 	for _, step := range []func() error{
 		func() error { return r.writeRaft(ctx, old) },
 		func() error { return r.writeState(store) },
@@ -116,6 +120,7 @@ func (r *relocation) prepare(store *storage.Store, log *raftlog.Log) (datadir.Re
 	if id.Relocation != nil {
 		return *id.Relocation, nil
 	}
+
 	s, err := inspect(id, store, log)
 	if err != nil {
 		return datadir.Relocation{}, err
@@ -145,12 +150,14 @@ func (r *relocation) writeRaft(ctx context.Context, old *raftlog.Log) (err error
 	if err := os.RemoveAll(path); err != nil {
 		return err
 	}
+
 	kind := raftlog.Kind(r.dir.Identity().LogStore)
 	next, err := raftlog.Open(func() (*raftlog.Stores, error) { return raftlog.OpenDir(path, kind) }, raftlog.Config{})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, next.Close()) }()
+
 	if err := r.copyVote(old, next); err != nil {
 		return err
 	}
@@ -170,6 +177,7 @@ func (r *relocation) copyVote(old, next *raftlog.Log) error {
 	if err := next.SetTerm(term); err != nil {
 		return err
 	}
+
 	voteTerm, candidate, err := old.Vote()
 	if err != nil || voteTerm == 0 {
 		return err
@@ -189,14 +197,17 @@ func (r *relocation) copyLog(ctx context.Context, old, next raft.LogStore) error
 		defer func() { batch, size = nil, 0 }()
 		return next.StoreLogs(batch)
 	}
+
 	err := eachEntry(old, func(l *raft.Log) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+
 		moved, err := r.moves.rewriteEntry(*l)
 		if err != nil {
 			return fmt.Errorf("log entry %d: %w", l.Index, err)
 		}
+
 		batch = append(batch, moved)
 		size += len(moved.Data)
 		if size < statemachine.MaxBatch && len(batch) < maxBatchEntries {
@@ -218,6 +229,7 @@ func (r *relocation) writeState(store *storage.Store) error {
 	if err != nil {
 		return err
 	}
+
 	configuration, err := store.Configuration()
 	if err != nil {
 		return err
@@ -230,6 +242,7 @@ func (r *relocation) writeState(store *storage.Store) error {
 	if err != nil || bytes.Equal(storedID, newClusterID) {
 		return err // already written
 	}
+
 	var b storage.Batch
 	b.SetClusterID(newClusterID)
 	configuration.Data, err = r.moves.rewriteConfiguration(configuration.Data)
@@ -240,6 +253,7 @@ func (r *relocation) writeState(store *storage.Store) error {
 	if err != nil {
 		return err
 	}
+
 	if err := r.moveMemberRecords(store, &b); err != nil {
 		return err
 	}
@@ -299,6 +313,7 @@ func (r *relocation) complete() error {
 	case !errors.Is(err, fs.ErrNotExist): // if it does not exist, an interrupted run has renamed it
 		return err
 	}
+
 	if err := datadir.SyncDir(r.dir.Path()); err != nil {
 		return err
 	}

@@ -24,6 +24,7 @@ func Restore(ctx context.Context, dir, address string, b *backup.Reader) (err er
 		return err
 	}
 	defer func() { err = errors.Join(err, v.Close()) }()
+
 	r := &Recovery{self: v.Identity(), volume: v, Plan: planRestore(&b.Manifest, clock.Wall())}
 	if r.store, err = importBackup(ctx, v, b); err != nil {
 		return err
@@ -35,6 +36,7 @@ func Restore(ctx context.Context, dir, address string, b *backup.Reader) (err er
 	if err := v.SyncDirEntries(); err != nil {
 		return err
 	}
+
 	for _, step := range r.Steps() {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -53,8 +55,12 @@ func planRestore(m *backup.Manifest, now int64) datadir.Recovery {
 	rand.Read(id[:])                  // never fails, see its documentation
 	backupTime := max(m.Made, m.Time) // its creation time, or the time of its last entry
 	return datadir.Recovery{
-		ClusterID: id.String(), Index: startIndex(m.Index, backupTime, now), Term: m.Term + 1,
-		LastIndex: m.Index, LastTerm: m.Term, Applied: m.Index,
+		ClusterID: id.String(),
+		Index:     startIndex(m.Index, backupTime, now),
+		Term:      m.Term + 1,
+		LastIndex: m.Index,
+		LastTerm:  m.Term,
+		Applied:   m.Index,
 	}
 }
 
@@ -64,12 +70,17 @@ func importBackup(ctx context.Context, v disk.Volume, b *backup.Reader) (*storag
 	if err != nil {
 		return nil, err
 	}
+
 	name := storage.NewStateName()
-	marker := storage.Marker{Position: storage.Position{Index: b.Manifest.Index, Term: b.Manifest.Term}, Applied: b.Manifest.Index}
+	marker := storage.Marker{
+		Position: storage.Position{Index: b.Manifest.Index, Term: b.Manifest.Term},
+		Applied:  b.Manifest.Index,
+	}
 	store, err := storage.Import(ctx, root, name, nil, b, marker)
 	if err != nil {
 		return nil, backup.Explain(err)
 	}
+
 	if err = b.End(); err == nil {
 		err = root.SetCurrent(name)
 	}

@@ -44,6 +44,7 @@ func inspect(id datadir.Identity, store *storage.Store, log *raftlog.Log) (*surv
 	if err != nil {
 		return nil, err
 	}
+
 	term, err := log.Term()
 	s.term = max(s.term, s.last.Term, term)
 	return s, err
@@ -68,6 +69,7 @@ func (s *survey) readState(store *storage.Store) error {
 	if err != nil {
 		return err
 	}
+
 	marker, err := store.Marker()
 	if err != nil {
 		return err
@@ -76,6 +78,7 @@ func (s *survey) readState(store *storage.Store) error {
 	if err != nil {
 		return err
 	}
+
 	id, err := store.ClusterID()
 	if err != nil {
 		return err
@@ -83,22 +86,26 @@ func (s *survey) readState(store *storage.Store) error {
 	if id != nil {
 		s.clusterID = hex.EncodeToString(id)
 	}
+
 	history, err := store.History()
 	if err != nil {
 		return err
 	}
 	s.time = history.Time
+
 	if s.reached, err = disk.Reached(store); err != nil {
 		return err
 	}
 	s.applied = applied.Index
 	s.last = s.reached
 	s.term = max(applied.Term, marker.Term)
+
 	addAdmitted := func(address string, _ []byte) error {
 		s.admitted = append(s.admitted, address)
 		return nil
 	}
-	return errors.Join(s.addConfiguration(marker.Configuration), s.addConfiguration(latest), store.Admitted(addAdmitted))
+	return errors.Join(s.addConfiguration(marker.Configuration), s.addConfiguration(latest),
+		store.Admitted(addAdmitted))
 }
 
 // addConfiguration takes a Raft configuration into account. The one with the highest index
@@ -107,14 +114,17 @@ func (s *survey) addConfiguration(c storage.Configuration) error {
 	if c.Index == 0 {
 		return nil
 	}
+
 	decoded, err := consensus.DecodeConfiguration(c.Data)
 	if err != nil {
 		return err
 	}
+
 	var members []string
 	for _, server := range decoded.Servers {
 		members = append(members, string(server.ID))
 	}
+
 	s.wasMember = s.wasMember || slices.Contains(members, s.address) || slices.Contains(members, s.movedFrom)
 	if c.Index >= s.configIndex {
 		slices.Sort(members)
@@ -142,6 +152,7 @@ func (s *survey) addEntry(entry *raft.Log) error {
 			return err
 		}
 	}
+
 	if entry.Index <= s.reached.Index { // the store already covers the entry
 		return nil
 	}
@@ -149,6 +160,7 @@ func (s *survey) addEntry(entry *raft.Log) error {
 	if !raftlog.IsForState(entry) {
 		return nil
 	}
+
 	s.unapplied++
 	if _, err := command.DecodeStamp(entry.Extensions); err != nil || entry.Type != raft.LogCommand {
 		return err
@@ -157,6 +169,7 @@ func (s *survey) addEntry(entry *raft.Log) error {
 	if err != nil {
 		return err
 	}
+
 	switch latest := command.SupportedLevels.Latest().Number; {
 	case c.Kind == command.KindInit && s.clusterID == "": // only the first such entry sets the ID
 		s.clusterID = hex.EncodeToString(c.ClusterID)
@@ -176,6 +189,7 @@ func eachEntry(log raft.LogStore, fn func(*raft.Log) error) error {
 	if err != nil {
 		return err
 	}
+
 	for i := first; i <= last && last > 0; i++ {
 		var entry raft.Log
 		if err := log.GetLog(i, &entry); err != nil {

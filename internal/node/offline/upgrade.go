@@ -43,10 +43,12 @@ func upgradeFor(ctx context.Context, v disk.Volume, logger *slog.Logger, prechec
 	if err := verifyUpgrade(ctx, d, precheck); err != nil {
 		return err
 	}
+
 	u, err := openUpgrade(d)
 	if err != nil {
 		return err
 	}
+
 	for _, step := range u.steps() {
 		if err = step(); err != nil {
 			break
@@ -55,6 +57,7 @@ func upgradeFor(ctx context.Context, v disk.Volume, logger *slog.Logger, prechec
 	if err = errors.Join(err, u.close()); err != nil {
 		return fmt.Errorf("upgrade data directory %s: %w", d.Path(), err)
 	}
+
 	logger.Info("upgraded the data directory from format 2", "dir", d.Path())
 	return nil
 }
@@ -86,14 +89,17 @@ func verifyUpgrade(ctx context.Context, d disk.Dir, precheck func(*survey) error
 		return err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
+
 	var damaged []error
-	log, err := raftlog.OpenReadOnly(ctx, d.Path("raft"), raftlog.Kind(d.Identity().LogStore), func(file string, err error) {
-		damaged = append(damaged, errs.Corruptf("%s: %w", file, err))
-	})
+	log, err := raftlog.OpenReadOnly(ctx, d.Path("raft"), raftlog.Kind(d.Identity().LogStore),
+		func(file string, err error) {
+			damaged = append(damaged, errs.Corruptf("%s: %w", file, err))
+		})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, log.Close()) }()
+
 	if err := errors.Join(damaged...); err != nil {
 		return err
 	}
@@ -103,6 +109,7 @@ func verifyUpgrade(ctx context.Context, d disk.Dir, precheck func(*survey) error
 	if err := refuseUnapplied(d.Path(), store, log); err != nil || precheck == nil {
 		return err
 	}
+
 	s, err := inspectReadOnly(d.Identity(), store, log)
 	if err != nil {
 		return fmt.Errorf("%s: %w", d.Path(), err)
@@ -133,6 +140,7 @@ func refuseUnapplied(dir string, store *storage.Store, log *raftlog.Log) error {
 	if err != nil {
 		return err
 	}
+
 	for i := reached.Index + 1; i <= last; i++ {
 		if forState, err := log.IsStateMachineEntry(i); err != nil || forState {
 			return cmp.Or(err, error(&UpgradeError{Dir: dir, Reason: fmt.Sprintf(unappliedReason, i)}))
@@ -183,6 +191,7 @@ func (u *upgrade) takeSnapshot() error {
 	if err != nil || applied.Index == 0 {
 		return err
 	}
+
 	marker, err := u.store.Marker()
 	if err != nil {
 		return err
@@ -194,10 +203,12 @@ func (u *upgrade) takeSnapshot() error {
 			return err
 		}
 	}
+
 	// Restart the history at the applied position, so that replicas at the same position get the
 	// same history.
 	var history storage.History
 	history.Follow(applied, nil, nil)
+
 	var b storage.Batch
 	err = u.store.Sessions(func(id uint64, _ []byte) error { b.DeleteSession(id); return nil })
 	const termEndsChanged = false
@@ -221,5 +232,6 @@ func (u *upgrade) compactLog() error {
 	if err != nil || last == 0 || first > marker.Index {
 		return err
 	}
+
 	return u.log.DeleteRange(first, min(last, marker.Index))
 }
