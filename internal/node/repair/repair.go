@@ -64,6 +64,7 @@ func (r *Repair) Run(ctx context.Context) (source string, index uint64, err erro
 	if err := r.prepare(); err != nil {
 		return "", 0, err
 	}
+
 	var failures []error
 	anyReachable := false
 	for _, source := range r.rankSources(ctx) {
@@ -79,6 +80,7 @@ func (r *Repair) Run(ctx context.Context) (source string, index uint64, err erro
 		}
 		failures = append(failures, source.err)
 	}
+
 	if !anyReachable {
 		failures = append([]error{ErrNoSource}, failures...)
 	}
@@ -111,6 +113,7 @@ func (r *Repair) rankSources(ctx context.Context) []candidate {
 		})
 	}
 	asking.Wait()
+
 	slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(b.index, a.index) })
 	return candidates
 }
@@ -124,6 +127,7 @@ func (r *Repair) withConn(ctx context.Context, source string, use func(net.Conn)
 	}
 	defer func() { _ = conn.Close() }() // nothing more is expected
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+
 	if err = use(conn); err != nil && ctx.Err() != nil {
 		return errs.ContextError(ctx)
 	}
@@ -136,6 +140,7 @@ func (r *Repair) prepare() error {
 	if err := Allowed(r.Volume.Identity()); err != nil {
 		return err
 	}
+
 	var storeTerm uint64
 	if r.Old != nil {
 		history, errHistory := r.Old.History()
@@ -147,6 +152,7 @@ func (r *Repair) prepare() error {
 			storeTerm = reached.Term
 		}
 	}
+
 	last, err := r.Log.LastIndex()
 	if err == nil && last == 0 && r.oldHistory == nil {
 		return errors.New("the log is empty, so it is unknown what this node has acknowledged")
@@ -163,10 +169,12 @@ func (r *Repair) fetch(ctx context.Context, source string) (state snapshot.Fetch
 	if err != nil {
 		return state, err
 	}
+
 	err = r.verify(state.Store)
 	if m := r.extend(state.Marker); err == nil && m.Index > state.Marker.Index {
 		state.Marker, err = m, state.Store.Mark(m)
 	}
+
 	if err := errors.Join(err, state.Store.Close()); err != nil {
 		return state, errors.Join(err, r.Root.Remove(state.Name))
 	}
@@ -189,13 +197,15 @@ func (r *Repair) accept(m storage.Marker, size int64) error {
 	if free, known := r.Root.Free(); known && size > free {
 		return snapshot.NoSpace(size, free)
 	}
+
 	first, errFirst := r.Log.FirstIndex()
 	last, errLast := r.Log.LastIndex()
 	if err := errors.Join(errFirst, errLast); err != nil {
 		return err
 	}
 	if !covers(r.extend(m).Index, first, last, r.reached) {
-		return fmt.Errorf("its state is too old: it is at log index %d, and this node's log lacks entries after that index", m.Index)
+		return fmt.Errorf("its state is too old: it is at log index %d, and this node's log lacks entries after that index",
+			m.Index)
 	}
 	return nil
 }
@@ -216,6 +226,7 @@ func (r *Repair) verify(next *storage.Store) error {
 	if own := r.Volume.Identity().ClusterID; hex.EncodeToString(id) != own {
 		return fmt.Errorf("its state belongs to cluster %x, not %s", id, own)
 	}
+
 	theirs, err := next.History()
 	if err != nil {
 		return err
@@ -239,6 +250,7 @@ func (r *Repair) install(state snapshot.Fetched) error {
 	if err != nil {
 		return &InstallError{err}
 	}
+
 	if err := r.Volume.Update(recordRepair); err != nil {
 		return &InstallError{err}
 	}

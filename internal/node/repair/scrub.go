@@ -29,6 +29,7 @@ func (s Scrubber) Run(ctx context.Context) {
 	// Wait no longer than Interval, because the clock may have been set back.
 	timer := time.NewTimer(min(max(untilDue, scrubDelay), s.Interval))
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-timer.C:
@@ -47,11 +48,13 @@ func (s Scrubber) scrubNext(ctx context.Context) (wait time.Duration) {
 	if len(tables) == 0 {
 		return min(s.Interval, time.Hour)
 	}
+
 	table, passEnd := nextTable(tables, id.ScrubTable, id.ScrubEnd)
 	// The store itself reports corruption, so only a cancellation is handled here.
 	if err := state.Scrub(ctx, table); ctx.Err() != nil && err != nil {
 		return s.Interval
 	}
+
 	wait = s.Interval / time.Duration(len(tables))
 	// If the position cannot be saved, the table is simply read again. A write error that matters
 	// stops the node elsewhere.
@@ -68,7 +71,9 @@ func (s Scrubber) scrubNext(ctx context.Context) (wait time.Duration) {
 // that was newest when the pass started. Otherwise a busy store would never have its old tables
 // verified again.
 func nextTable(tables []storage.Table, last, passEnd int64) (storage.Table, int64) {
-	if i := slices.IndexFunc(tables, func(t storage.Table) bool { return t.Number > last }); i >= 0 && tables[i].Number <= passEnd {
+	if i := slices.IndexFunc(tables, func(t storage.Table) bool {
+		return t.Number > last
+	}); i >= 0 && tables[i].Number <= passEnd {
 		return tables[i], passEnd
 	}
 	return tables[0], tables[len(tables)-1].Number // start a new pass
