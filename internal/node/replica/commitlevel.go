@@ -22,6 +22,7 @@ func (r *Replica) Reached(ctx context.Context, req commitlevel.Request) (commitl
 	if len(req.Members) > commitlevel.MaxMembers {
 		return commitlevel.Reply{}, fmt.Errorf("%w: %d members are named", protocol.ErrMalformed, len(req.Members))
 	}
+
 	noneApplied := func(string) bool { return false }
 	if req.Version == 0 {
 		members := r.withLocations(r.state.Members())
@@ -29,15 +30,18 @@ func (r *Replica) Reached(ctx context.Context, req commitlevel.Request) (commitl
 		reply.Needed = req.Check(members, noneApplied).Missing // the members that count towards the level
 		return reply, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, min(req.Wait, commitlevel.MaxWait))
 	defer cancel()
 	if r.applyCommitted(ctx, req.Version) != nil { // the voters at that version are still unknown to this node
 		return req.Check(r.withLocations(r.state.Members()), noneApplied), nil
 	}
+
 	members, known := r.state.MembersAt(req.Version)
 	if !known {
 		return commitlevel.Reply{}, fmt.Errorf("the voters at log index %d are not known any more", req.Version)
 	}
+
 	reply := req.Await(ctx, r.withLocations(members), r.awaitPeerApplied)
 	for _, m := range reply.Missing {
 		_, isMember := r.state.Members().Find(m)
@@ -76,11 +80,13 @@ type progressPoller struct {
 func (p *progressPoller) coalescerFor(r *Replica, peer string) *syncutil.Coalescer[struct{}] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	coalescer := p.peers[peer]
 	if coalescer == nil {
 		coalescer = syncutil.NewCoalescer(r.ctx, p.wg, errs.ContextError, func(ctx context.Context) (struct{}, error) {
 			return struct{}{}, r.WaitAppliedAt(ctx, peer, r.state.Applied())
 		})
+
 		if p.peers == nil {
 			p.peers = map[string]*syncutil.Coalescer[struct{}]{}
 		}
@@ -112,6 +118,7 @@ func (r *Replica) canReach(ctx context.Context, peer string) error {
 	if peer == r.config.Address {
 		return nil
 	}
+
 	ctx, cancel := sched.WithTimeout(ctx, r.config.RPCTimeout)
 	defer cancel()
 	_, err := r.peers.Conn(ctx, peer)

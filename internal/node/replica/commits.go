@@ -46,6 +46,7 @@ func (r *Replica) followCommits() {
 				eagerSince = time.Now()
 			}
 		}
+
 		lastRequest = time.Now()
 		changed := r.LeaderChanged()
 		// The leader has nobody to poll, so it waits for a leader change, as if none were known.
@@ -83,6 +84,7 @@ func (r *Replica) awaitApplyPause() bool {
 func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 	pollCtx, cancel := context.WithTimeout(ctx, r.config.InactivityTimeout)
 	defer cancel()
+
 	nextIndex := r.state.Applied() + 1
 	reply, err := r.peers.Call(pollCtx, leader, protocol.MethodCommitted, binary.BigEndian.AppendUint64(nil, nextIndex))
 	switch {
@@ -91,6 +93,7 @@ func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 	case err != nil:
 		return err
 	}
+
 	commit, err := decodeCommitment(reply)
 	if err == nil && commit.term == 0 { // the leader has changed, or no longer has that entry
 		err = errs.ErrNoLeader
@@ -98,6 +101,7 @@ func (r *Replica) awaitCommit(ctx context.Context, leader string) error {
 	if err != nil {
 		return err
 	}
+
 	r.raft.Transport.Commit(commit.toCommitted(leader)) // advances raft's commit index
 	return r.AwaitApplied(pollCtx, commit.entry.Index)
 }
@@ -109,10 +113,12 @@ func (r *Replica) serveCommitted(ctx context.Context, payload []byte) ([]byte, e
 	if len(payload) != 8 {
 		return nil, protocol.ErrMalformed
 	}
+
 	index := binary.BigEndian.Uint64(payload)
 	if err := r.config.WaitApplied(ctx, index); err != nil {
 		return nil, err
 	}
+
 	followerApplied := index - 1 // the follower asks for the entry after its applied index
 	c, err := r.raft.IndexFor(ctx, followerApplied, r.raft.UnconfirmedIndex)
 	if err != nil {
@@ -124,7 +130,11 @@ func (r *Replica) serveCommitted(ctx context.Context, payload []byte) ([]byte, e
 // commitmentOf returns the reply that tells a follower that entry c is committed. It adds this
 // node's last applied entry, with which the follower can detect that its history has diverged.
 func (r *Replica) commitmentOf(c consensus.Committed) commitment {
-	return commitment{term: c.Term, entry: storage.Position{Index: c.Index, Term: c.EntryTerm}, applied: r.state.Latest()}
+	return commitment{
+		term:    c.Term,
+		entry:   storage.Position{Index: c.Index, Term: c.EntryTerm},
+		applied: r.state.Latest(),
+	}
 }
 
 // commitment is the leader's statement that an entry is committed. It is the reply to
@@ -159,7 +169,8 @@ func decodeCommitment(b []byte) (c commitment, err error) {
 	}
 	number := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
 	return commitment{
-		entry: storage.Position{Index: number(0), Term: number(1)}, term: number(2),
+		entry:   storage.Position{Index: number(0), Term: number(1)},
+		term:    number(2),
 		applied: storage.Point{Position: storage.Position{Index: number(3), Term: number(4)}, Sum: number(5)},
 	}, nil
 }

@@ -61,9 +61,18 @@ const (
 func newLanes(maxHold time.Duration, clientMemory int64) lanes {
 	waitingLimit := min(maxWaiting, clientMemory/backgroundMemoryDivisor)
 	return lanes{
-		background: limiter.NewLane(limiter.LaneConfig{Slots: 1, Pause: backgroundPause, MaxHold: maxHold, MaxQueued: int(waitingLimit)}),
+		background: limiter.NewLane(limiter.LaneConfig{
+			Slots:     1,
+			Pause:     backgroundPause,
+			MaxHold:   maxHold,
+			MaxQueued: int(waitingLimit),
+		}),
 		large: limiter.NewLane(limiter.LaneConfig{
-			Slots: maxLargeCost, Pause: largePause, MaxHold: largeMaxHold, MaxQueued: int(clientMemory / largeMemoryDivisor), MaxWait: largeMaxWait,
+			Slots:     maxLargeCost,
+			Pause:     largePause,
+			MaxHold:   largeMaxHold,
+			MaxQueued: int(clientMemory / largeMemoryDivisor),
+			MaxWait:   largeMaxWait,
 		}),
 		accepted:  budget.NewPool(waitingLimit, waitingLimit).NewShare(),
 		forwarded: budget.NewPool(maxForwarded, maxForwarded).NewShare(),
@@ -76,6 +85,7 @@ func (l *lanes) beginForward(ctx context.Context, cmd []byte) (end func(), err e
 	if !command.IsInBackground(cmd) {
 		return func() {}, nil
 	}
+
 	size := max(len(cmd), minForwarded)
 	if !l.accepted.TryAcquire(size) {
 		return nil, limiter.ErrFull
@@ -111,11 +121,13 @@ func (l *lanes) beginPropose(ctx context.Context, leader *consensus.Raft, cmd []
 		}
 		lane = l.large
 	}
+
 	ctx, cancel := untilLeaderChanges(ctx, leader.Epoch())
 	defer cancel()
 	if _, err := leader.Term(); err != nil { // check after Epoch, so that no leader change is missed
 		return nil, err
 	}
+
 	end, err = lane.Begin(ctx, len(cmd), slots)
 	if ctx.Err() != nil && err != nil {
 		err = errs.ContextError(ctx)

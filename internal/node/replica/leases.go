@@ -23,8 +23,10 @@ import (
 // the leader.
 func (r *Replica) newKeeper() *lease.Keeper {
 	return lease.New(lease.Config{
-		Address: r.config.Address, Logger: r.config.Logger, Read: r.state.Read,
-		Write: r.writeForKeeper,
+		Address: r.config.Address,
+		Logger:  r.config.Logger,
+		Read:    r.state.Read,
+		Write:   r.writeForKeeper,
 		WriteFor: func(ctx context.Context, c access.Caller, w command.Write) (uint64, error) {
 			write := session.NewWrite(w)
 			write.Versioned = true
@@ -44,11 +46,15 @@ func (r *Replica) newKeeper() *lease.Keeper {
 // writeForKeeper implements [lease.Config.Write]. Under overload, renewals and revocations skip the
 // queues, or holders would lose their locks, and could not release them. Otherwise they share groups
 // with the node's other writes, which saves syncs.
-func (r *Replica) writeForKeeper(ctx context.Context, w command.Write, priority lease.Priority) (version uint64, err error) {
+func (r *Replica) writeForKeeper(
+	ctx context.Context, w command.Write, priority lease.Priority,
+) (version uint64, err error) {
 	write := session.NewWrite(w)
 	write.Versioned = true // the keeper needs the write's version
 	write.Background = priority == lease.Background
-	skipsQueues := priority == lease.Normal && !write.IsLarge() && max(r.raft.Load(), r.writers.own.Load()) >= limiter.Limited
+
+	skipsQueues := priority == lease.Normal && !write.IsLarge() &&
+		max(r.raft.Load(), r.writers.own.Load()) >= limiter.Limited
 	var receipt session.Receipt
 	if priority == lease.Overdue || skipsQueues {
 		receipt, err = r.writers.urgent.Write(ctx, write)
@@ -86,6 +92,7 @@ func (r *Replica) awaitLevel(ctx context.Context, level uint64) error {
 func (r *Replica) Lease(ctx context.Context, req lease.Request) (lease.Reply, error) {
 	ctx, cancel := r.config.UntilStopped(ctx)
 	defer cancel()
+
 	for try := 0; ; try++ {
 		changed := r.LeaderChanged()
 		reply, err := r.tryLease(ctx, req)
@@ -111,6 +118,7 @@ func (r *Replica) tryLease(ctx context.Context, req lease.Request) (reply lease.
 		if err != nil {
 			return err
 		}
+
 		answer, err := r.peers.Call(ctx, leader, protocol.MethodLease, payload)
 		if rpc.Answered(err) {
 			return protocol.DecodeError(err)

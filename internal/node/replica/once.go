@@ -13,10 +13,13 @@ import (
 
 // SendOnce is [Replica.Send] for a command without a session. One leader applies the attempts with
 // the same call ID at most once. The ID is no part of the log entry.
-func (r *Replica) SendOnce(ctx context.Context, call dedup.ID, caller access.Caller, cmd []byte) (status command.Status, err error) {
+func (r *Replica) SendOnce(
+	ctx context.Context, call dedup.ID, caller access.Caller, cmd []byte,
+) (status command.Status, err error) {
 	if err := checkCaller(caller); err != nil {
 		return status, err
 	}
+
 	p := protocol.Proposal{Call: call, Caller: string(caller), Command: cmd}
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
 		if clientOf(ctx) != nil {
@@ -29,6 +32,7 @@ func (r *Replica) SendOnce(ctx context.Context, call dedup.ID, caller access.Cal
 		status, err = r.forwardOnce(ctx, leader, p)
 		return err
 	})
+
 	if err == ErrUnknownLeader {
 		err = errs.WithCause(errs.ErrNotApplied, err)
 	}
@@ -36,7 +40,9 @@ func (r *Replica) SendOnce(ctx context.Context, call dedup.ID, caller access.Cal
 }
 
 // forwardOnce sends a proposal to the leader. A leader before 0.15.0 gets it without its ID.
-func (r *Replica) forwardOnce(ctx context.Context, leader string, p protocol.Proposal) (status command.Status, err error) {
+func (r *Replica) forwardOnce(
+	ctx context.Context, leader string, p protocol.Proposal,
+) (status command.Status, err error) {
 	payload, err := protocol.Encode(p, nil)
 	if err != nil {
 		return status, err
@@ -46,6 +52,7 @@ func (r *Replica) forwardOnce(ctx context.Context, leader string, p protocol.Pro
 		err = msgpackutil.Unmarshal(reply, &status)
 		return status, err
 	}
+
 	if !protocol.IsUnknown(protocol.DecodeError(err), protocol.MethodProposeOnce) {
 		return status, forwardError(leader, err)
 	}
@@ -61,6 +68,7 @@ func (r *Replica) serveProposeOnce(ctx context.Context, p protocol.Proposal) (st
 	if _, err := r.Decode(p.Command); err != nil {
 		return status, err
 	}
+
 	r.raft.AwaitReady(ctx)
 	status, err = r.applyOnceForRemote(ctx, p)
 	return status, withOutcome(err)

@@ -55,6 +55,7 @@ func (r *Replica) watchOverload() {
 	for range syncutil.Every(r.ctx, time.Second) {
 		load := max(r.raft.Load(), r.writers.own.Load(), r.writers.byRole.Load(), r.writers.large.Load())
 		overloaded := load == limiter.Overloaded
+
 		differing++
 		switch {
 		case overloaded == r.Overloaded():
@@ -63,7 +64,8 @@ func (r *Replica) watchOverload() {
 			r.overload.active.Store(true)
 			r.config.Logger.Warn("overloaded: writes arrive faster than the cluster commits them, and the excess fails; " +
 				"reduce the load, and retry with a backoff")
-		case load == limiter.Normal && differing >= overloadEndsAfter, load == limiter.Limited && differing >= backlogEndsAfter:
+		case load == limiter.Normal && differing >= overloadEndsAfter,
+			load == limiter.Limited && differing >= backlogEndsAfter:
 			r.overload.active.Store(false)
 			r.config.Logger.Info("no longer overloaded", "after", time.Since(began).Round(time.Second))
 		default:

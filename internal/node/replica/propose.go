@@ -26,6 +26,7 @@ func (r *Replica) Send(ctx context.Context, caller access.Caller, cmd []byte) (r
 	if err := checkCaller(caller); err != nil {
 		return command.Result{}, err
 	}
+
 	err = r.AtLeader(ctx, func(ctx context.Context) (err error) {
 		res, err = r.apply(ctx, caller, cmd)
 		return err
@@ -33,6 +34,7 @@ func (r *Replica) Send(ctx context.Context, caller access.Caller, cmd []byte) (r
 		res, err = r.forward(ctx, leader, caller, cmd)
 		return err
 	})
+
 	if err == ErrUnknownLeader {
 		err = errs.WithCause(errs.ErrNotApplied, err)
 	}
@@ -59,6 +61,7 @@ func (r *Replica) SendForClient(ctx context.Context, caller access.Caller, cmd [
 		if !retryable {
 			return res, withOutcome(err)
 		}
+
 		// No event reports that a new leader is ready to serve, so the pauses stay short.
 		if r.PauseForLeader(ctx, min(try, 2), changed) != nil {
 			return res, err
@@ -68,17 +71,21 @@ func (r *Replica) SendForClient(ctx context.Context, caller access.Caller, cmd [
 
 // forward sends a command to the leader. It has no timeout of its own, because retries would only
 // add load to a slow leader. It fails when the connection is lost or the leader changes.
-func (r *Replica) forward(ctx context.Context, leader string, caller access.Caller, cmd []byte) (command.Result, error) {
+func (r *Replica) forward(
+	ctx context.Context, leader string, caller access.Caller, cmd []byte,
+) (command.Result, error) {
 	end, err := r.lanes.beginForward(ctx, cmd)
 	if err != nil {
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
 	}
 	defer end()
+
 	method := protocol.MethodPropose
 	if caller != "" { // the caller's name is prepended, which copies the command
 		method = protocol.MethodProposeFor
 		cmd = protocol.WithCaller(string(caller), cmd)
 	}
+
 	reply, err := r.peers.Call(ctx, leader, method, cmd)
 	if err != nil {
 		return command.Result{}, forwardError(leader, err)
@@ -99,6 +106,7 @@ func (r *Replica) apply(ctx context.Context, caller access.Caller, cmd []byte) (
 	if _, err := r.raft.Term(); err != nil { // fails unless this node is the leader
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
 	}
+
 	if r.repeatsPrevious(caller, cmd) {
 		if err := r.AwaitReadable(ctx, ByHeartbeats); err != nil {
 			return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
@@ -118,7 +126,8 @@ func (r *Replica) repeatsPrevious(caller access.Caller, cmd []byte) bool {
 		return false
 	}
 	c, err := command.Decode(cmd)
-	return err == nil && r.state.KeepsPreviousOnlyOf(c.Prefixes) && r.state.Rights().Check(caller, access.Administration) == nil
+	return err == nil && r.state.KeepsPreviousOnlyOf(c.Prefixes) &&
+		r.state.Rights().Check(caller, access.Administration) == nil
 }
 
 // Propose appends one of this node's own commands to the Raft log, and waits for the result. It
@@ -136,9 +145,11 @@ func (r *Replica) proposeFor(ctx context.Context, caller access.Caller, cmd []by
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
 	}
 	defer end()
+
 	if err := r.checkSpace(ctx, cmd); err != nil {
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
 	}
+
 	stamp := command.EncodeStamp(command.Stamp{Time: max(r.config.Time.Now(), r.state.Time()), Caller: string(caller)})
 	propose := r.raft.Propose
 	if isUrgent(ctx) {
@@ -151,6 +162,7 @@ func (r *Replica) proposeFor(ctx context.Context, caller access.Caller, cmd []by
 	if err != nil {
 		return command.Result{}, err
 	}
+
 	switch response := response.(type) {
 	case command.Result:
 		return response, nil
@@ -167,6 +179,7 @@ func (r *Replica) applyForwarded(ctx context.Context, caller access.Caller, cmd 
 	if _, err := r.Decode(cmd); err != nil {
 		return nil, err
 	}
+
 	r.raft.AwaitReady(ctx)
 	res, err := r.apply(ctx, caller, cmd)
 	if err != nil {
@@ -186,7 +199,10 @@ func withOutcome(err error) error {
 
 // writerCommands are the kinds of commands that other nodes and clients may send. Only the leader
 // itself creates the others.
-var writerCommands = []command.Kind{command.KindWrite, command.KindRegister, command.KindResolve, command.KindEnd, command.KindAccess, command.KindPrevious}
+var writerCommands = []command.Kind{
+	command.KindWrite, command.KindRegister, command.KindResolve, command.KindEnd,
+	command.KindAccess, command.KindPrevious,
+}
 
 // Decode decodes and validates a command from another node or a client, before it is appended to
 // the Raft log. An entry that cannot be decoded would stop every node.
@@ -201,8 +217,10 @@ func (r *Replica) Decode(cmd []byte) (*command.Command, error) {
 	if err != nil {
 		return nil, errs.WithCause(errs.ErrNotApplied, err)
 	}
+
 	if level, needed := r.state.Level(), r.config.Levels.LowestFor(c.Kind, c.Writes...); needed > level {
-		return nil, errs.WithCause(errs.ErrNotApplied, fmt.Errorf("the command needs feature level %d, and this node is at level %d", needed, level))
+		return nil, errs.WithCause(errs.ErrNotApplied,
+			fmt.Errorf("the command needs feature level %d, and this node is at level %d", needed, level))
 	}
 	return c, nil
 }
@@ -223,10 +241,11 @@ func (r *Replica) expireIdleSessions() {
 	for r.ctx.Err() == nil {
 		ctx, cancel := untilLeaderChanges(r.ctx, r.raft.Epoch())
 		if r.raft.IsLeader() {
-			session.ExpireIdle(ctx, r.state, statemachine.MaxSessions, func(ctx context.Context, endCommand []byte) error {
-				_, err := r.Propose(ctx, endCommand)
-				return err
-			})
+			session.ExpireIdle(ctx, r.state, statemachine.MaxSessions,
+				func(ctx context.Context, endCommand []byte) error {
+					_, err := r.Propose(ctx, endCommand)
+					return err
+				})
 		}
 		<-ctx.Done() // wait for the next leader change
 		cancel()

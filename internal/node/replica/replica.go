@@ -90,7 +90,13 @@ func New(ctx context.Context, wg *syncutil.Group, c Config) *Replica {
 	r.readIndexes = syncutil.NewCoalescer(ctx, wg, errs.ContextError, func(ctx context.Context) (uint64, error) {
 		return r.fetchReadIndex(ctx, ByHeartbeats)
 	}).Overlapping()
-	r.voucher = voucher{address: c.Address, applied: c.State.Applied, self: c.Process.Self, follows: c.Raft.Transport.Follows}
+	r.voucher = voucher{
+		address: c.Address,
+		applied: c.State.Applied,
+		self:    c.Process.Self,
+		follows: c.Raft.Transport.Follows,
+	}
+
 	r.writers = r.newWriters()
 	r.lanes = newLanes(c.RPCTimeout, c.ClientMemory)
 	r.spaceGuard = r.newSpaceGuard(wg)
@@ -104,6 +110,7 @@ func New(ctx context.Context, wg *syncutil.Group, c Config) *Replica {
 func (r *Replica) Run() {
 	var running sync.WaitGroup
 	defer running.Wait()
+
 	running.Go(r.measureClocksLoop)
 	running.Go(r.expireIdleSessions)
 	running.Go(r.followCommits)
@@ -119,7 +126,9 @@ var ErrUnknownLeader = fmt.Errorf("%w", errs.ErrNoLeader)
 // AtLeader runs a request at the leader. If this node is the leader, it calls local. Otherwise it
 // calls remote, which sends the request; the context of remote is canceled when the leader changes.
 // If no leader is known, AtLeader calls neither, and returns [ErrUnknownLeader].
-func (r *Replica) AtLeader(ctx context.Context, local func(context.Context) error, remote func(ctx context.Context, leader string) error) error {
+func (r *Replica) AtLeader(
+	ctx context.Context, local func(context.Context) error, remote func(ctx context.Context, leader string) error,
+) error {
 	epoch := r.raft.Epoch() // before Leader, so that no leader change is missed
 	switch leader := r.raft.Leader(); leader {
 	case "":

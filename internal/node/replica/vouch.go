@@ -33,6 +33,7 @@ func decodeVouch(b []byte) (v vouch, err error) {
 	if len(b) <= vouchHeader {
 		return v, protocol.ErrMalformed
 	}
+
 	v.applied, v.term = binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])
 	v.follower = string(b[vouchHeader:])
 	v.identity, err = wire.DecodeIdentity(b[16:vouchHeader])
@@ -60,6 +61,7 @@ func (s *voucher) vouchFor(leader string, mode ReadMode) vouch {
 	if mode != ByHeartbeats {
 		return v
 	}
+
 	self := s.self()
 	if term := s.follows(leader); term > s.unsupportedIn.Load() && !self.ClusterID.IsZero() {
 		v.term, v.identity = term, self.Identity
@@ -77,7 +79,8 @@ func (r *Replica) askForReadIndex(ctx context.Context, leader string, mode ReadM
 		}
 		r.voucher.unsupportedIn.Store(v.term)
 	}
-	return r.peers.Call(ctx, leader, protocol.MethodReadIndex, binary.BigEndian.AppendUint64([]byte{byte(mode)}, v.applied))
+	return r.peers.Call(ctx, leader, protocol.MethodReadIndex,
+		binary.BigEndian.AppendUint64([]byte{byte(mode)}, v.applied))
 }
 
 // serveVouchedRead is serveReadIndex for a vouch. If the vouch does not prove this node's
@@ -87,6 +90,7 @@ func (r *Replica) serveVouchedRead(ctx context.Context, payload []byte) ([]byte,
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := r.raft.IndexFor(ctx, v.applied, func(ctx context.Context) (uint64, error) {
 		index, ok := r.raft.VouchedIndex(v.follower, v.term)
 		// Unlike Raft connections, this one stays open for a process that was replaced.

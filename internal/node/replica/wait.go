@@ -22,14 +22,17 @@ func (r *Replica) AwaitApplied(ctx context.Context, index uint64) error {
 	if r.state.Applied() >= index {
 		return nil
 	}
+
 	client := clientOf(ctx)
 	if client == nil {
 		return r.config.WaitApplied(ctx, index)
 	}
+
 	for {
 		if err := r.raft.Hung(); err != nil { // the client tries another node
 			return fmt.Errorf("%w: %w", errs.ErrReadFailed, err)
 		}
+
 		err := r.awaitAppliedUntil(ctx, index, r.nextLeaderCheck(client))
 		switch {
 		case !errors.Is(err, errLagging): // index is applied, or the wait has failed
@@ -73,14 +76,17 @@ func (r *Replica) WaitFor(ctx context.Context, peer string) error {
 	if err != nil || peer == r.config.Address {
 		return err
 	}
+
 	for try := 0; ; try++ {
 		if _, member := consensus.Find(r.raft.Servers(), peer); !member {
 			return fmt.Errorf("%w: %s", errs.ErrNotMember, peer)
 		}
+
 		err := r.WaitAppliedAt(ctx, peer, index)
 		if err == nil {
 			return nil
 		}
+
 		if stop := r.config.Retry.Pause(ctx, try, nil); stop != nil {
 			return session.GaveUp(stop, err)
 		}
@@ -101,6 +107,7 @@ func (r *Replica) serveWaitApplied(ctx context.Context, payload []byte) ([]byte,
 	if len(payload) != 8 {
 		return nil, protocol.ErrMalformed
 	}
+
 	err := r.applyCommitted(ctx, binary.BigEndian.Uint64(payload))
 	return binary.BigEndian.AppendUint64(nil, r.state.Applied()), err
 }

@@ -44,8 +44,12 @@ func (r *Replica) newBackgroundWriter(c access.Caller) *session.Writer {
 // newWriterTo returns a session writer that calls send for each attempt to apply a command.
 func (r *Replica) newWriterTo(send func(context.Context, []byte) (command.Result, error)) *session.Writer {
 	return session.New(r.ctx, session.Config{
-		Send: send, LeaderChanged: r.LeaderChanged, ClusterID: r.config.ClusterID, Retry: r.config.Retry,
-		SyncTime: r.raft.SyncTime, GaveUp: r.countGaveUp,
+		Send:          send,
+		LeaderChanged: r.LeaderChanged,
+		ClusterID:     r.config.ClusterID,
+		Retry:         r.config.Retry,
+		SyncTime:      r.raft.SyncTime,
+		GaveUp:        r.countGaveUp,
 	})
 }
 
