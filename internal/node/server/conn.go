@@ -85,6 +85,7 @@ func (c *conn) sent(method byte, reply []byte) {
 			c.quota.sent(len(charged))
 		}
 	}
+
 	if method == protocol.MethodScan {
 		protocol.ReuseScan(reply) // returns the buffer to a pool
 	}
@@ -96,17 +97,20 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 	if method == protocol.MethodPing {
 		return nil, nil
 	}
+
 	c.beginRequest()
 	defer func() {
 		if err != nil { // after a successful reply, sent ends the request
 			c.endRequest()
 		}
 	}()
+
 	ctx, cancel, payload, err := protocol.CutDeadline(ctx, payload)
 	if err != nil {
 		return nil, err
 	}
 	defer cancel()
+
 	ctx, end, err := c.node.Begin(ctx, isLongPoll(method))
 	if err != nil {
 		if method == protocol.MethodSubmit { // tell the client that its write has had no effect
@@ -115,6 +119,7 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 		return nil, protocol.EncodeError(err)
 	}
 	defer end()
+
 	reply, err = c.dispatch(ctx, method, payload)
 	if method == protocol.MethodOpenView && err == nil {
 		reply = c.readFirst(ctx, payload, reply)
@@ -135,6 +140,7 @@ func (c *conn) dispatch(ctx context.Context, method byte, payload []byte) (reply
 			reply, err = nil, c.reportPanic(method, p)
 		}
 	}()
+
 	if handler := requests[method]; handler != nil {
 		return handler(c, ctx, payload)
 	}

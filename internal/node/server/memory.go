@@ -86,8 +86,11 @@ type quota struct {
 // newQuota returns the quota of a new connection.
 func (m *memory) newQuota() *quota {
 	return &quota{
-		requests: m.requests.NewShare(), watches: m.watches.NewShare(), replies: m.replies.NewShare(),
-		reads: m.reads.NewShare(), scans: m.scans.NewShare(),
+		requests: m.requests.NewShare(),
+		watches:  m.watches.NewShare(),
+		replies:  m.replies.NewShare(),
+		reads:    m.reads.NewShare(),
+		scans:    m.scans.NewShare(),
 	}
 }
 
@@ -119,7 +122,9 @@ func (q *quota) sent(n int) {
 // buildWithinBudget calls fn to build a reply, and charges the reply to the budget. If it does not
 // fit, buildWithinBudget drops it, waits to reserve that many bytes, and calls fn again. building
 // limits the concurrent calls of fn.
-func (q *quota) buildWithinBudget(ctx context.Context, building *budget.Share, fn func() ([]byte, error)) ([]byte, error) {
+func (q *quota) buildWithinBudget(
+	ctx context.Context, building *budget.Share, fn func() ([]byte, error),
+) ([]byte, error) {
 	for reserved := 0; ; {
 		reply, fits, err := q.tryBuild(ctx, building, reserved, fn)
 		if reserved > 0 && (err != nil || len(reply) != reserved) {
@@ -128,6 +133,7 @@ func (q *quota) buildWithinBudget(ctx context.Context, building *budget.Share, f
 		if err != nil || fits {
 			return reply, err
 		}
+
 		reserved = len(reply)
 		reply = nil //nolint:ineffassign,wastedassign // free the memory while waiting
 		if err := q.replies.Acquire(ctx, reserved); err != nil {
@@ -146,9 +152,11 @@ func (q *quota) tryBuild(
 		return nil, false, errs.ContextError(ctx)
 	}
 	defer building.Release(1)
+
 	if reply, err = fn(); err != nil {
 		return nil, false, err
 	}
+
 	n := len(reply)
 	needsNoCharge := n <= smallReply || n == reserved
 	return reply, needsNoCharge || q.replies.TryAcquire(n), nil

@@ -44,7 +44,9 @@ type pollResult struct {
 
 func newSharedPoll() *sharedPoll {
 	return &sharedPoll{
-		requests: make(chan struct{}, protocol.MaxPolls), collector: make(chan struct{}, 1), changed: make(chan struct{}, 1),
+		requests:  make(chan struct{}, protocol.MaxPolls),
+		collector: make(chan struct{}, 1),
+		changed:   make(chan struct{}, 1),
 	}
 }
 
@@ -59,6 +61,7 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 	if len(r.IDs) > protocol.MaxWatches || len(r.IDs) != len(r.After) {
 		return nil, protocol.ErrMalformed
 	}
+
 	var reply protocol.PollReply
 	for i, id := range r.IDs {
 		if !c.resume(id, r.After[i]) {
@@ -68,12 +71,14 @@ func (c *conn) poll(ctx context.Context, payload []byte) ([]byte, error) {
 	if len(reply.Separate) > 0 { // reply at once, so that these watches can send MethodWatch requests
 		return msgpack.Marshal(&reply) // at most smallReply bytes
 	}
+
 	select {
 	case c.sharedPoll.requests <- struct{}{}:
 		defer func() { <-c.sharedPoll.requests }() // also bounds the replies that wait for memory
 	default: // MaxPolls requests are already waiting
 		return msgpack.Marshal(&reply)
 	}
+
 	data, err := protocol.Encode(c.sharedPoll.collect(ctx))
 	// Charge a large reply to the connection's memory budget, until conn.sent releases it.
 	if len(data) > smallReply && c.quota.replies.Acquire(ctx, len(data)) != nil {
@@ -89,14 +94,17 @@ func (c *conn) resume(id, after uint64) bool {
 	if results, _ := c.sharedPoll.count(); results >= protocol.MaxWatches {
 		return false // the client resumes watches without collecting their results
 	}
+
 	e, err := c.watches.beginRead(id)
 	if err != nil {
 		return false
 	}
+
 	e.value.startWorker.Do(func() {
 		c.sharedPoll.update(func() { c.sharedPoll.running++ })
 		c.sharedPoll.workers.Go(func() { c.runWorker(id, e) })
 	})
+
 	select {
 	case e.value.resumed <- after:
 		return true
@@ -113,6 +121,7 @@ func (c *conn) runWorker(id uint64, e *entry[*remoteWatch]) {
 	shared := c.sharedPoll
 	w := e.value
 	defer shared.update(func() { shared.running-- })
+
 	for {
 		select {
 		case after := <-w.resumed:
@@ -133,11 +142,13 @@ func (c *conn) runWorker(id uint64, e *entry[*remoteWatch]) {
 func (c *conn) nextResult(w *remoteWatch, after uint64) (reply []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	defer func() {
 		if p := recover(); p != nil {
 			w.failure = c.reportPanic(protocol.MethodPoll, p)
 		}
 	}()
+
 	reply, w.failure = w.pollSmall(after, c.quota)
 	return reply
 }
@@ -166,6 +177,7 @@ func (s *sharedPoll) collect(ctx context.Context) (protocol.PollReply, error) {
 	case <-ctx.Done():
 		return protocol.PollReply{}, errs.ContextError(ctx)
 	}
+
 	for {
 		if results, workers := s.count(); results > 0 || workers == 0 {
 			sched.Yield() // let the other workers that the same commit has woken finish
@@ -183,8 +195,10 @@ func (s *sharedPoll) collect(ctx context.Context) (protocol.PollReply, error) {
 // once.
 func (s *sharedPoll) drain() (reply protocol.PollReply) {
 	const idSize, resultSize = 8, 24 // encoded bytes, without the WatchReply
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	positions := map[string]int{} // index in reply.Results, by encoded result
 	taken := 0
 	for size := 0; taken < len(s.ready) && size < maxPollBytes; taken++ {
@@ -201,6 +215,7 @@ func (s *sharedPoll) drain() (reply protocol.PollReply) {
 			size += resultSize + len(r.reply)
 		}
 	}
+
 	s.ready = slices.Delete(s.ready, 0, taken)
 	return reply
 }

@@ -17,6 +17,7 @@ func (c *conn) get(ctx context.Context, payload []byte) (reply []byte, err error
 	if err != nil {
 		return nil, err
 	}
+
 	begun := time.Now()
 	if err = c.db.Await(ctx, consistency); err == nil {
 		reply, err = c.quota.read(ctx, func() ([]byte, error) { return c.readValue(key) })
@@ -41,11 +42,13 @@ func (c *conn) readValue(key []byte) ([]byte, error) {
 func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(int, []byte, error)) {
 	c.beginRequest()
 	defer c.endRequest()
+
 	defer func() {
 		if p := recover(); p != nil {
 			_ = c.reportPanic(protocol.MethodGet, p)
 		}
 	}()
+
 	// Group the gets by consistency level. Stale reads go first, because they do not wait.
 	var gets [protocol.MaxConsistency + 1][]batchedGet
 	for i, request := range requests {
@@ -53,10 +56,12 @@ func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(i
 			gets[consistency] = append(gets[consistency], batchedGet{index: i, key: key})
 		}
 	}
+
 	c.getWithConsistency(ctx, protocol.StaleReads, gets[protocol.StaleReads], answer)
 	if len(requests) == 1 {
 		return // conn.get serves a single request, with its full deadline
 	}
+
 	// Use only a quarter of the shortest timeout, so that conn.get has time for unanswered
 	// requests.
 	ctx, cancel := context.WithTimeout(ctx, protocol.ShortestLimit(requests, c.node.WaitTimeout)/4)
@@ -75,17 +80,23 @@ type batchedGet struct {
 // getWithConsistency waits once for a state that is recent enough, and then answers the gets. It
 // leaves a get unanswered if the wait fails or the reply does not fit into the budget; conn.get
 // then serves that request on its own.
-func (c *conn) getWithConsistency(ctx context.Context, consistency byte, gets []batchedGet, answer func(int, []byte, error)) {
+func (c *conn) getWithConsistency(
+	ctx context.Context, consistency byte, gets []batchedGet, answer func(int, []byte, error),
+) {
 	begun := time.Now()
 	if len(gets) == 0 || c.awaitReadable(ctx, consistency) != nil {
 		return
 	}
+
 	for _, g := range gets {
-		reply, fits, err := c.quota.tryBuild(ctx, c.quota.reads, 0 /* reserved */, func() ([]byte, error) { return c.readValue(g.key) })
+		reply, fits, err := c.quota.tryBuild(ctx, c.quota.reads, 0 /* reserved */, func() ([]byte, error) {
+			return c.readValue(g.key)
+		})
 		overBudget := err == nil && !fits
 		if overBudget || errors.Is(err, leveldb.ErrClosed) || ctx.Err() != nil {
 			continue
 		}
+
 		c.db.CountRead(ctx, begun, consistency, err)
 		if err == nil {
 			c.beginRequest() // conn.sent ends it
@@ -102,6 +113,7 @@ func (c *conn) awaitReadable(ctx context.Context, consistency byte) error {
 		// ctx has no deadline. If the node still lacks its first copy of the data, conn.get waits.
 		return c.db.Await(noWait, consistency)
 	}
+
 	const longPoll = false
 	ctx, end, err := c.node.Begin(ctx, longPoll)
 	if err != nil {

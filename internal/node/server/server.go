@@ -63,18 +63,32 @@ const maxRequests = 1024
 func (s *Server) Accept(info rpc.ClientInfo) (wire.Config, rpc.Session) {
 	caller := s.callerOf(info)
 	s.trackCredential(info, caller)
+
 	quota := s.memory.newQuota()
 	c := &conn{
-		Server: s, secured: info.Secured, caller: caller, db: s.node.Database(caller),
-		quota:      quota,
-		views:      newRegistry(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
-		watches:    newRegistry(protocol.MaxWatches, s.node.ViewTimeout, func(w *remoteWatch) { w.Close(); quota.watches.Release(w.units) }),
+		Server:  s,
+		secured: info.Secured,
+		caller:  caller,
+		db:      s.node.Database(caller),
+		quota:   quota,
+		views:   newRegistry(protocol.MaxViews, s.node.ViewTimeout, database.View.Release),
+		watches: newRegistry(protocol.MaxWatches, s.node.ViewTimeout, func(w *remoteWatch) {
+			w.Close()
+			quota.watches.Release(w.units)
+		}),
 		sharedPoll: newSharedPoll(),
 		lockCalls:  protocol.NewLockCalls(protocol.MaxLockCallsPerConn),
 		lastUsed:   time.Now(),
 	}
+
 	return wire.Config{
-		Handler: c.serve, Batch: c.getTogether, BatchMethod: protocol.MethodGet, Sent: c.sent, Budget: c.quota.requests,
-		IsLongPoll: isLongPoll, MaxMessage: s.node.MaxMessage, MaxServing: maxRequests,
+		Handler:     c.serve,
+		Batch:       c.getTogether,
+		BatchMethod: protocol.MethodGet,
+		Sent:        c.sent,
+		Budget:      c.quota.requests,
+		IsLongPoll:  isLongPoll,
+		MaxMessage:  s.node.MaxMessage,
+		MaxServing:  maxRequests,
 	}, c
 }

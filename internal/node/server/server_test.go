@@ -47,7 +47,11 @@ func connect(t *testing.T, db Database) (ask func(method byte, payload []byte) (
 func accept(t *testing.T, db Database) (config wire.Config, session rpc.Session, running *atomic.Int32) {
 	running = new(atomic.Int32)
 	s := New(Node{
-		Address: "node", Logger: slog.New(slog.DiscardHandler), Memory: 64 << 20, ViewTimeout: time.Hour, WaitTimeout: time.Minute,
+		Address:     "node",
+		Logger:      slog.New(slog.DiscardHandler),
+		Memory:      64 << 20,
+		ViewTimeout: time.Hour,
+		WaitTimeout: time.Minute,
 		Begin: func(ctx context.Context, _ bool) (context.Context, func(), error) {
 			running.Add(1)
 			return ctx, func() { running.Add(-1) }, nil

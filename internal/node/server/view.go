@@ -32,6 +32,7 @@ func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 	if err != nil || len(first) > 0 && !slices.Contains(firstReads, first[0]) {
 		return nil, protocol.ErrMalformed
 	}
+
 	v, err := c.db.View(ctx, consistency)
 	if err != nil {
 		return nil, err
@@ -41,6 +42,7 @@ func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 		v.Release()
 		return nil, errs.ErrNotRunning
 	}
+
 	version, err := v.Version()
 	if err == nil {
 		err = c.views.add(ctx, id, v)
@@ -57,6 +59,7 @@ func (c *conn) openView(ctx context.Context, payload []byte) ([]byte, error) {
 		err = fmt.Errorf("%w: %w: a client may have %d snapshots and iterators open",
 			errs.ErrRejected, errs.ErrViewLost, protocol.MaxViews)
 	}
+
 	v.Release()
 	return nil, err
 }
@@ -69,6 +72,7 @@ func (c *conn) readFirst(ctx context.Context, payload, version []byte) []byte {
 	if len(first) == 0 {
 		return version
 	}
+
 	method, request := first[0], first[1:]
 	reply, err := c.dispatch(ctx, method, request)
 	if method == protocol.MethodScan {
@@ -112,6 +116,7 @@ func (c *conn) redirectsView() bool {
 	if !c.draining.Load() {
 		return false
 	}
+
 	now := time.Now()
 	c.firstRedirect.CompareAndSwap(nil, &now)
 	return now.Sub(*c.firstRedirect.Load()) < redirectPeriod
@@ -123,6 +128,7 @@ func (c *conn) getInView(ctx context.Context, payload []byte) (reply []byte, err
 	if err != nil {
 		return nil, err
 	}
+
 	err = c.inView(id, func(v database.View) error {
 		value, version, err := v.Get(ctx, key, nil)
 		reply = protocol.EncodeVersioned(value, version)
@@ -142,6 +148,7 @@ func (c *conn) getManyInView(ctx context.Context, payload []byte) ([]byte, error
 	if err != nil {
 		return nil, err
 	}
+
 	reply := protocol.NewScanWriter(0)
 	err = c.inView(id, func(v database.View) error {
 		for i, size := 0, 0; i < len(keys) && size < protocol.MaxScanBytes && ctx.Err() == nil; i++ {
@@ -163,6 +170,7 @@ func (c *conn) hasInView(ctx context.Context, payload []byte) (reply []byte, err
 	if err != nil {
 		return nil, err
 	}
+
 	err = c.inView(id, func(v database.View) error {
 		has, err := v.Has(ctx, key, nil)
 		reply = protocol.EncodeBool(has)
@@ -186,6 +194,7 @@ func (c *conn) backup(ctx context.Context, payload []byte) (reply []byte, err er
 	if err != nil {
 		return nil, err
 	}
+
 	err = c.inView(id, func(v database.View) error {
 		reply, err = protocol.Encode(v.Backup(ctx, after))
 		return err
@@ -199,6 +208,7 @@ func (c *conn) scan(ctx context.Context, payload []byte) (reply []byte, err erro
 	if err := msgpackutil.Unmarshal(payload, &r); err != nil {
 		return nil, fmt.Errorf("%w: %w", protocol.ErrMalformed, err)
 	}
+
 	err = c.inView(r.View, func(v database.View) error {
 		reply, err = scan(ctx, v, r)
 		return err
@@ -211,16 +221,19 @@ func (c *conn) scan(ctx context.Context, payload []byte) (reply []byte, err erro
 func scan(ctx context.Context, v database.View, r protocol.ScanRequest) ([]byte, error) {
 	it := v.Iterator(nil, &r.Range, nil)
 	defer it.Release()
+
 	start, step := it.First, it.Next
 	if r.Backward {
 		start, step = it.Last, it.Prev
 	}
+
 	bytesLeft := max(min(r.MaxBytes, protocol.MaxScanBytes), 0)
 	reply := protocol.NewScanWriter(bytesLeft)
 	for ok := start(); ok && ctx.Err() == nil; ok = step() {
 		if reply.Pairs() > 0 && bytesLeft <= 0 {
 			break
 		}
+
 		value := it.Value()
 		bytesLeft -= protocol.ScanSize(it.Key(), value)
 		if r.KeysOnly {
@@ -231,6 +244,7 @@ func scan(ctx context.Context, v database.View, r protocol.ScanRequest) ([]byte,
 			break // before the next step, which may have to pass many deleted keys
 		}
 	}
+
 	if r.KeysOnly && !it.Valid() {
 		reply.End()
 	}

@@ -65,11 +65,13 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 	if len(r.Ranges) == 0 || r.Progress < 0 {
 		return nil, protocol.ErrMalformed
 	}
+
 	const minProgressInterval = 100 * time.Millisecond
 	r.Progress = max(r.Progress, minProgressInterval)
 	if err := protocol.CheckRanges(r.Ranges); err != nil {
 		return nil, err
 	}
+
 	if r.Begin { // the watch's first request is answered at once, with the starting position
 		return c.openWatch(ctx, r)
 	}
@@ -78,6 +80,7 @@ func (c *conn) watch(ctx context.Context, payload []byte) (reply []byte, err err
 			return nil, err
 		}
 	}
+
 	err = c.watches.read(r.ID, func(w *remoteWatch) (err error) {
 		reply, err = w.poll(ctx, r.After, c.quota)
 		return err
@@ -95,6 +98,7 @@ func (c *conn) openWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, 
 		units:   1 + protocol.RangesSize(r.Ranges)/watchUnitBytes,
 		resumed: make(chan uint64, 1),
 	}
+
 	// With r.Now, the watch starts at the latest entry instead of at r.After.
 	start, err := w.Begin(ctx, feed.Position{Index: r.After, Hash: r.Hash}, r.Now)
 	if err != nil {
@@ -102,8 +106,10 @@ func (c *conn) openWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, 
 	}
 	w.sentUpTo = start.Index
 	w.ctx, w.cancel = context.WithCancel(context.WithoutCancel(ctx))
+
 	c.watches.close(r.ID) // the ID may belong to an expired watch
 	c.watches.evictIdle(abandonedAfter)
+
 	// Limits reject only new watches. An established watch retries or fails over: it reopens under
 	// a new ID, and its old ID counts until the request to close that arrives.
 	kind := errs.ErrRejected
@@ -114,6 +120,7 @@ func (c *conn) openWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, 
 		w.Close()
 		return nil, fmt.Errorf("%w: too many watches for this node's client memory", kind)
 	}
+
 	if err := c.watches.add(ctx, r.ID, w); err != nil {
 		w.Close()
 		c.quota.watches.Release(w.units)
@@ -122,6 +129,7 @@ func (c *conn) openWatch(ctx context.Context, r protocol.WatchRequest) ([]byte, 
 		}
 		return nil, err
 	}
+
 	return msgpack.Marshal(&protocol.WatchReply{Index: start.Index, Hashes: []uint64{start.Hash}, Shared: true})
 }
 
@@ -137,10 +145,12 @@ func (c *conn) closeWatch(_ context.Context, payload []byte) ([]byte, error) {
 func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	first, stale, err := w.nextAfter(ctx, after)
 	if err != nil {
 		return nil, err
 	}
+
 	var replyIndex uint64 // the reply covers all changes up to this index
 	rebuilding := false
 	reply, err := q.scan(ctx, func() ([]byte, error) {
@@ -153,10 +163,12 @@ func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte,
 			}
 		}
 		rebuilding = true
+
 		commits, err := w.Gather(ctx, first)
 		if err != nil {
 			return nil, err
 		}
+
 		r := replyWith(commits, stale)
 		// After a large reply, the client must use separate requests for a while.
 		if !isSmall(commits) {
@@ -171,6 +183,7 @@ func (w *remoteWatch) poll(ctx context.Context, after uint64, q *quota) ([]byte,
 	if err != nil {
 		return nil, err
 	}
+
 	w.sentUpTo = replyIndex
 	w.mustRewind = false
 	return reply, nil
@@ -186,6 +199,7 @@ func (w *remoteWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commi
 	if err != nil {
 		return c, false, err
 	}
+
 	// Between sentUpTo and quietUpTo there are no changes, so these positions are equivalent.
 	inPosition := w.sentUpTo <= after && after <= max(w.sentUpTo, w.quietUpTo)
 	if w.mustRewind || !inPosition {
@@ -193,6 +207,7 @@ func (w *remoteWatch) nextAfter(ctx context.Context, after uint64) (c feed.Commi
 			return c, false, err
 		}
 	}
+
 	w.sentUpTo = after
 	w.quietUpTo = 0
 	w.mustRewind = true
@@ -207,6 +222,7 @@ func (w *remoteWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := q.scans.Acquire(w.ctx, 1); err != nil {
 		return nil, err
 	}
@@ -215,6 +231,7 @@ func (w *remoteWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if !isSmall(commits) {
 		// Rewind only to just before these commits, not to the client's position: the log may no
 		// longer reach back to an idle watch's last change.
@@ -223,6 +240,7 @@ func (w *remoteWatch) pollSmall(after uint64, q *quota) ([]byte, error) {
 		w.mustRewind = err != nil
 		return nil, err
 	}
+
 	r := replyWith(commits, stale)
 	r.Shared = true // the client may keep using the shared long poll
 	w.sentUpTo = r.Index

@@ -22,6 +22,7 @@ func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
 	if err := c.node.Limits.CheckAll(decoded.Writes); err != nil {
 		return nil, errs.WithCause(errs.ErrTooLarge, err)
 	}
+
 	// A new session counts against the connection's quota. recordSession completes that accounting
 	// once the session's ID is known.
 	recordSession := func(uint64) {}
@@ -33,11 +34,13 @@ func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	res, err := c.db.Submit(ctx, cmd, len(decoded.Writes))
 	recordSession(res.Index)
 	if err != nil {
 		return nil, err
 	}
+
 	c.countDenied(decoded, res)
 	return c.encodeResult(res), nil
 }
@@ -56,6 +59,7 @@ func (c *conn) countDenied(cmd *command.Command, res command.Result) {
 			if !denied {
 				continue
 			}
+
 			denial := &access.DeniedError{Caller: c.caller}
 			// A client that reuses a sequence number receives another write's result, so check the
 			// bounds.
