@@ -36,7 +36,8 @@ type Fetched struct {
 // state into root. After an error, the partial store is removed. To abort Fetch, cancel ctx and close
 // conn.
 func Fetch(
-	ctx context.Context, conn net.Conn, root storage.Root, o *opt.Options, accept func(m storage.Marker, size int64) error,
+	ctx context.Context, conn net.Conn, root storage.Root, o *opt.Options,
+	accept func(m storage.Marker, size int64) error,
 ) (Fetched, error) {
 	conn, r, h, err := requestTransfer(conn)
 	if err == nil {
@@ -45,6 +46,7 @@ func Fetch(
 	if err != nil {
 		return Fetched{}, explainEOF(err)
 	}
+
 	state := Fetched{Name: storage.NewStateName(), Marker: h.Marker}
 	stop := keepAlive(conn)
 	state.Store, err = storage.Import(ctx, root, state.Name, o, r, h.Marker)
@@ -52,6 +54,7 @@ func Fetch(
 	if err != nil {
 		return Fetched{}, errors.Join(explainEOF(err), root.Remove(state.Name))
 	}
+
 	_ = writeFrame(conn, []byte(state.Name)) // only tells the sender that the transfer is complete
 	return state, nil
 }
@@ -70,6 +73,7 @@ func requestTransfer(conn net.Conn) (_ net.Conn, r *bufio.Reader, h head, err er
 	if _, err := conn.Write([]byte{fetchRequest}); err != nil {
 		return nil, nil, h, err
 	}
+
 	conn = flowcontrol.Receiver(conn)
 	r = bufio.NewReaderSize(conn, pieceSize)
 	h, err = readHeader(r)
@@ -88,6 +92,7 @@ func explainEOF(err error) error {
 // may delay other connections on the same network link, see [flowcontrol.Sender].
 func (t *Transfers) Serve(ctx context.Context, peer string, conn net.Conn, delay time.Duration) error {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+
 	var request [1]byte
 	switch _, err := io.ReadFull(flowcontrol.WithTimeout(conn, StallTimeout), request[:]); {
 	case errors.Is(err, io.EOF): // the peer has only probed whether this node is available
@@ -97,10 +102,12 @@ func (t *Transfers) Serve(ctx context.Context, peer string, conn net.Conn, delay
 	case request[0] != fetchRequest:
 		return fmt.Errorf("unknown request %d", request[0])
 	}
+
 	defer t.exports.Add(-1)
 	if t.exports.Add(1) > maxExports {
 		return fmt.Errorf("%d members are fetching the state already", maxExports)
 	}
+
 	out, err := t.Open()
 	if err != nil {
 		return err

@@ -28,9 +28,11 @@ func (t *Transfers) track(started Transfer) (count func(n int), end func()) {
 	const step = 1 << 20
 	reported := int64(0)
 	transfer := &started
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.running = append(t.running, transfer)
+
 	count = func(n int) {
 		t.mu.Lock()
 		transfer.Bytes += int64(n)
@@ -41,6 +43,7 @@ func (t *Transfers) track(started Transfer) (count func(n int), end func()) {
 			t.config.OnProgress(current)
 		}
 	}
+
 	end = func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()

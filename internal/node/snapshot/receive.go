@@ -24,11 +24,13 @@ func (t *Transfers) Receive(ctx context.Context, from string, conn io.ReadWriteC
 		_ = conn.Close() // makes the reads fail
 	})
 	defer endReceive()
+
 	r := bufio.NewReaderSize(conn, pieceSize)
 	h, err := readHeader(r)
 	if err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)
 	}
+
 	if err := t.setReceived(nil); err != nil { // an earlier state was never restored; free its space
 		return fmt.Errorf("receive snapshot: remove an unused state: %w", err)
 	}
@@ -37,17 +39,20 @@ func (t *Transfers) Receive(ctx context.Context, from string, conn io.ReadWriteC
 	if err := t.fullDiskBackoff.check(h.Size, free); err != nil {
 		return fmt.Errorf("receive snapshot: %w", err)
 	}
+
 	progress, end := t.track(Transfer{Peer: from, Receiving: true, Index: h.Marker.Index, Total: h.Size})
 	defer end()
 	next := &receivedState{token: rand.Text(), name: storage.NewStateName(), from: from, marker: h.Marker}
 	stop := keepAlive(conn)
-	next.store, err = storage.Import(ctx, t.config.Root, next.name, t.config.StateOptions, meteredReader{r, progress}, h.Marker)
+	next.store, err = storage.Import(ctx, t.config.Root, next.name, t.config.StateOptions,
+		meteredReader{r, progress}, h.Marker)
 	stop()
 	if err != nil {
 		err = errors.Join(err, t.config.Root.Remove(next.name))
 		free, _ = t.config.Root.Free()
 		return t.fullDiskBackoff.record(err, h.Size, free)
 	}
+
 	if err := t.setReceived(next); err != nil {
 		return err
 	}
@@ -78,6 +83,7 @@ func (t *Transfers) preempt(abort func()) (end func()) {
 	earlier := t.incoming
 	t.incoming = r
 	t.mu.Unlock()
+
 	if earlier != nil {
 		earlier.abort()
 		<-earlier.done
@@ -92,6 +98,7 @@ func keepAlive(w io.Writer) (stop func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
+
 		tick := time.NewTicker(StallTimeout / 6)
 		defer tick.Stop()
 		for {

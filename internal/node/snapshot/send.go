@@ -53,6 +53,7 @@ func (t *Transfers) open(hold *raftlog.Hold) (*Outgoing, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m, err := markerOf(view)
 	if err != nil {
 		view.Release()
@@ -76,6 +77,7 @@ func markerOf(view *storage.Snapshot) (storage.Marker, error) {
 	if err != nil {
 		return stored, err
 	}
+
 	m := storage.Marker{Position: applied, Applied: applied.Index, Configuration: c}
 	if stored.Index > applied.Index {
 		// The log may be compacted up to the marker. The entries between the applied index and the
@@ -110,6 +112,7 @@ func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
+
 	o.hold.OnBroken(func() { o.transfers.config.OnOutrun(to) })
 	progress, end := o.transfers.track(Transfer{Peer: to, Index: o.Marker.Index, Total: o.size})
 	defer end()
@@ -117,7 +120,13 @@ func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, 
 		o.hold.Use() // the transfer is making progress, so the hold on the log is still needed
 		progress(n)
 	}
-	w := bufio.NewWriterSize(&limitedWriter{ctx: ctx, w: conn, limiter: o.transfers.limiter, onWritten: onWritten}, pieceSize)
+
+	w := bufio.NewWriterSize(&limitedWriter{
+		ctx:       ctx,
+		w:         conn,
+		limiter:   o.transfers.limiter,
+		onWritten: onWritten,
+	}, pieceSize)
 	if err := writeFrame(w, header); err != nil {
 		return nil, err
 	}
@@ -127,6 +136,7 @@ func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, 
 	if err := w.Flush(); err != nil {
 		return nil, err
 	}
+
 	for {
 		token, err := readFrame(conn, maxToken)
 		if err != nil || len(token) > 0 {
@@ -157,6 +167,7 @@ func (l *limitedWriter) Write(b []byte) (int, error) {
 		if err := l.limiter.WaitN(l.ctx, len(piece)); err != nil {
 			return done, err
 		}
+
 		n, err := l.w.Write(piece)
 		done += n
 		l.onWritten(n)

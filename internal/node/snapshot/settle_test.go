@@ -54,7 +54,10 @@ func TestAbortEndsTheWaitForMoves(t *testing.T) {
 				to.config.Root = slowMoves{to.config.Root}
 				// About 40 tables, which each move down many levels.
 				to.config.StateOptions = &opt.Options{
-					WriteBuffer: 256, WriteL0PauseTrigger: 1000, CompactionTotalSize: 100, CompactionTotalSizeMultiplier: 1.2,
+					WriteBuffer:                   256,
+					WriteL0PauseTrigger:           1000,
+					CompactionTotalSize:           100,
+					CompactionTotalSizeMultiplier: 1.2,
 				}
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()

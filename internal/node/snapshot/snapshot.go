@@ -91,6 +91,7 @@ func New(c Config) *Transfers {
 	if c.OnOutrun == nil {
 		c.OnOutrun = func(string) {}
 	}
+
 	// The sender pauses to read each chunk, and the receiver to sync each table. A burst of 1/8 s
 	// lets a transfer make up for those pauses.
 	burst := int(min(max(c.Rate/8, MinRate), math.MaxInt32))
@@ -114,6 +115,7 @@ func (t *Transfers) setReceived(next *receivedState) error {
 	old := t.received
 	t.received = next
 	t.mu.Unlock()
+
 	if old == nil {
 		return nil
 	}
@@ -125,6 +127,7 @@ func (t *Transfers) setReceived(next *receivedState) error {
 func (t *Transfers) takeReceived(token string) (*receivedState, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	next := t.received
 	if next == nil || next.token != token {
 		return nil, errors.New("no received snapshot has this token; the leader will send it again")
@@ -146,6 +149,7 @@ func (t *Transfers) Restore(token string) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
+
 	// A diverged history, or a feature level that this version lacks, is fatal for the node.
 	if err := t.config.Machine.CheckSuccessor(next.store); err != nil {
 		t.config.Machine.Fail(err)
@@ -153,13 +157,16 @@ func (t *Transfers) Restore(token string) (Restored, error) {
 	}
 	if applied := t.config.Machine.Applied(); next.marker.Applied < applied {
 		return Restored{}, errors.Join(
-			fmt.Errorf("the received snapshot is at log index %d, but this node has already applied index %d", next.marker.Applied, applied),
+			fmt.Errorf("the received snapshot is at log index %d, but this node has already applied index %d",
+				next.marker.Applied, applied),
 			next.store.Retire())
 	}
+
 	if err := t.config.Root.SetCurrent(next.name); err != nil {
 		// Either store may be current on disk now, so keep both. The next start finds out which.
 		return Restored{}, errors.Join(err, next.store.Close())
 	}
+
 	old := t.config.Machine.Store()
 	if err := t.adopt(next); err != nil {
 		// On disk the new store is current, but the machine may still use the old store.
@@ -170,6 +177,7 @@ func (t *Transfers) Restore(token string) (Restored, error) {
 		}
 		return Restored{}, errors.Join(err, unused.Close())
 	}
+
 	// No error may be returned from here on: raft would ignore the new state, but the log already
 	// relies on it.
 	t.retire(old)
