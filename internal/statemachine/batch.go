@@ -52,12 +52,14 @@ func (m *Machine) newBatch() *batch {
 		b = &batch{m: m, dirtySessions: map[uint64]*command.Session{}}
 		m.reusableBatch = b
 	}
+
 	m.Store().Reset(&b.changes)
 	clear(b.dirtySessions)
 	if cap(b.writes) > maxKeptOps {
 		b.writes = nil
 	}
 	clear(b.writes)
+
 	*b = batch{
 		m:             m,
 		store:         m.store.Load(),
@@ -81,18 +83,22 @@ func (b *batch) applyEntry(e Entry) (command.Result, error) {
 	if e.Index <= b.appliedBefore {
 		return command.Result{}, nil // already applied; raft is replaying the log
 	}
+
 	b.last = storage.Position{Index: e.Index, Term: e.Term}
 	b.m.skipped.advance(e.Index, &b.changes) // deletes expired records of skipped writes
 	b.extendHistory(e)
+
 	stamp, err := command.DecodeStamp(e.Stamp) // the time and caller that the leader has attached
 	if err != nil {
 		return command.Result{}, err
 	}
 	b.advanceTime(stamp.Time, e.Index)
 	b.caller = access.Caller(stamp.Caller)
+
 	if e.Kind == Membership {
 		return command.Result{}, b.configure(storage.Configuration{Index: e.Index, Data: e.Data})
 	}
+
 	c, err := command.Decode(e.Data)
 	if err == nil {
 		err = b.checkLevel(c) // the cluster's feature level must allow the command
@@ -100,6 +106,7 @@ func (b *batch) applyEntry(e Entry) (command.Result, error) {
 	if err != nil {
 		return command.Result{}, err
 	}
+
 	switch c.Kind {
 	case command.KindInit:
 		return command.Result{Index: e.Index}, b.initClusterID(c.ClusterID)
@@ -158,6 +165,7 @@ func (b *batch) configure(c storage.Configuration) error {
 	if err != nil {
 		return err
 	}
+
 	next := Members{Index: c.Index, List: members}
 	if b.configured.Index == 0 { // the first configuration in this batch
 		b.configured = b.m.Members()
@@ -167,6 +175,7 @@ func (b *batch) configure(c storage.Configuration) error {
 			b.changes.DeleteLocation(old.Address) // keep locations for members only
 		}
 	}
+
 	b.configured = next
 	b.memberUpdates = append(b.memberUpdates, func(m *membership) { m.configure(next) })
 	return b.changes.SetConfiguration(c)
@@ -199,6 +208,7 @@ func (b *batch) applyWrite(w command.Write, seq, index uint64) (rejection *comma
 			w.Conditions = append(w.Conditions, absent)
 		}
 	}
+
 	if denied := b.checkPermissions(w.Ops, explicitConditions); denied != nil {
 		return denied, nil
 	}
@@ -208,6 +218,7 @@ func (b *batch) applyWrite(w command.Write, seq, index uint64) (rejection *comma
 	if rejection, err = b.checkConditions(w.Conditions); err != nil || rejection != nil {
 		return rejection, err
 	}
+
 	for _, op := range w.Ops {
 		if err := b.recordPrevious(op.Key); err != nil { // the overwritten value, for watches
 			return nil, err
@@ -223,6 +234,7 @@ func (b *batch) applyOp(op command.Op, version uint64) {
 	if op.Kind == command.OpAppend {
 		b.m.versions.forget(op.Key) // the key is new, and conditions rarely refer to appended keys
 	}
+
 	if op.Kind == command.OpDelete {
 		b.changes.Delete(op.Key)
 		b.m.versions.wrote(op.Key, keyInfo{})
@@ -230,10 +242,12 @@ func (b *batch) applyOp(op command.Op, version uint64) {
 		b.changes.Put(op.Key, op.Value, version)
 		b.m.versions.wrote(op.Key, keyInfo{version: version, size: len(op.Value)})
 	}
+
 	b.m.recent.Write(op.Key, version) // for conditions on ranges
 	if keyspace.Owners.Has(op.Key) {  // the operation claims or releases a key prefix
 		b.changeOwner(op)
 	}
+
 	// Later reads in the batch must see this write. The first such read builds the overlay.
 	w := versionedOp{op, version}
 	if b.pending != nil {
@@ -269,10 +283,12 @@ func (b *batch) flush() error {
 	if b.last.Index == 0 { // the batch has no entries
 		return nil
 	}
+
 	// Fail if another replica has reported a different running hash for one of these entries.
 	if !b.m.trail.Add(b.points) {
 		return &DivergedError{Index: b.last.Index}
 	}
+
 	if err := b.changes.SetHistory(b.history, b.newTerm); err != nil {
 		return err
 	}
@@ -283,6 +299,7 @@ func (b *batch) flush() error {
 	if err := b.m.previous.save(&b.changes); err != nil {
 		return err
 	}
+
 	write := func() error { return b.store.Write(&b.changes) }
 	if b.newTerm || len(b.memberUpdates) > 0 {
 		// Sync at the start of each term, so that after a crash this replica still knows every term
@@ -291,6 +308,7 @@ func (b *batch) flush() error {
 		// effects in skiff.json, such as a completed move, and the state must not fall behind that.
 		write = func() error { return b.store.WriteSynced(&b.changes) }
 	}
+
 	permissionsChanged := b.permissions != b.m.permissions.current()
 	if permissionsChanged {
 		b.changes.SetAccess(b.permissions.Encode())
@@ -300,6 +318,7 @@ func (b *batch) flush() error {
 	} else if err := write(); err != nil {
 		return err
 	}
+
 	if b.clusterID != nil {
 		if err := b.m.reportClusterID(b.clusterID); err != nil {
 			return err
@@ -308,11 +327,13 @@ func (b *batch) flush() error {
 	for _, change := range b.memberUpdates {
 		change(&b.m.membership)
 	}
+
 	oldLevel := b.m.level.Swap(b.level)
 	b.m.times.advance(b.history.Time, b.timeRows)
 	b.m.history = b.history
 	b.m.owners = b.owners
 	b.m.applied.advance(b.last.Index)
+
 	b.m.levelChanged(oldLevel)
 	if len(b.memberUpdates) > 0 {
 		b.m.membershipChanged()

@@ -31,7 +31,8 @@ func TestRightToCreateNeedsLevel(t *testing.T) {
 	putIfAbsent := func(role string) (missing int, denied bool) {
 		i := next()
 		e := writeEntry(i, 1, i, i, command.Write{
-			Conditions: []command.Condition{{Kind: command.CondVersion, Key: key}}, Ops: []command.Op{{Key: key}},
+			Conditions: []command.Condition{{Kind: command.CondVersion, Key: key}},
+			Ops:        []command.Op{{Key: key}},
 		})
 		e.Stamp = command.EncodeStamp(command.Stamp{Time: 1, Caller: string(access.Client(role))})
 		if rejected := m.results(t, e)[0].Outcomes[0].Rejected; len(rejected) > 0 {

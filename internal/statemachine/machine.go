@@ -133,10 +133,12 @@ func (m *Machine) Replace(store *storage.Store) error {
 	if err != nil {
 		return err
 	}
+
 	oldLevel := m.Level()
 	if err := m.load(store); err != nil {
 		return err
 	}
+
 	m.levelChanged(oldLevel)
 	m.membershipChanged()
 	m.permissionsChanged()
@@ -150,6 +152,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return err
 	}
+
 	sessions, err := loadSessions(store)
 	if err != nil {
 		return fmt.Errorf("read sessions: %w", err)
@@ -166,6 +169,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return fmt.Errorf("read times: %w", err)
 	}
+
 	previous, err := m.loadPrevious(store)
 	if err != nil {
 		return fmt.Errorf("read previous values: %w", err)
@@ -174,6 +178,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return fmt.Errorf("read records of skipped writes: %w", err)
 	}
+
 	owners, err := loadOwners(store)
 	if err != nil {
 		return fmt.Errorf("read owners: %w", err)
@@ -185,6 +190,7 @@ func (m *Machine) load(store *storage.Store) error {
 	if err := m.membership.load(store, m.config.DecodeMembers); err != nil {
 		return fmt.Errorf("read membership: %w", err)
 	}
+
 	m.sessions.Replace(sessions)
 	m.recent = recent
 	m.history = history
@@ -195,15 +201,18 @@ func (m *Machine) load(store *storage.Store) error {
 	m.prevConfig.Store(previous.saved)
 	m.times.replace(history.Time, timeRows)
 	m.trail.Reset(history.Applied)
+
 	// Switch the store as part of the change of permissions, so that no read sees the new store
 	// with only the old permissions. It cannot fail.
 	_ = m.permissions.change(accessTable, func() error { m.store.Store(store); return nil })
+
 	store.OnFailure(func(err error) { m.writeFailed(store, err) })
 	store.OnDamage(func(err error) {
 		if m.config.OnDamage != nil && m.store.Load() == store {
 			m.config.OnDamage(store.Name(), err)
 		}
 	})
+
 	m.level.Store(level)
 	m.applied.advance(history.Applied.Index)
 	return nil
@@ -249,9 +258,11 @@ func (m *Machine) apply(entries []Entry, results []command.Result) (err error) {
 			}
 			b = m.newBatch()
 		}
+
 		if results[i], err = b.applyEntry(e); err != nil {
 			return fmt.Errorf("apply log entry %d of term %d: %w", e.Index, e.Term, err)
 		}
+
 		if b.changes.Size() < MaxBatch && i < len(entries)-1 {
 			continue
 		}

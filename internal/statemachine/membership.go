@@ -109,6 +109,7 @@ func (m *Machine) Members() Members {
 func (m *Machine) MembersAt(index uint64) (at Members, known bool) {
 	m.membership.mu.Lock()
 	defer m.membership.mu.Unlock()
+
 	if m.membership.members.Index <= index {
 		return m.membership.members, true
 	}
@@ -151,12 +152,14 @@ func (m *membership) load(store *storage.Store, decode func([]byte) ([]Member, e
 	if err != nil {
 		return err
 	}
+
 	var members []Member
 	if c.Index > 0 {
 		if members, err = decode(c.Data); err != nil {
 			return fmt.Errorf("%w: %w", storage.ErrCorrupt, err)
 		}
 	}
+
 	admitted := map[string]Admission{}
 	err = store.Admitted(func(address string, data []byte) (err error) {
 		admitted[address], err = decodeAdmission(data)
@@ -165,11 +168,13 @@ func (m *membership) load(store *storage.Store, decode func([]byte) ([]Member, e
 	if err != nil {
 		return err
 	}
+
 	locations := map[string]command.Location{}
 	err = store.Locations(func(address string, l storage.Location) { locations[address] = command.Location(l) })
 	if err != nil {
 		return err
 	}
+
 	m.configure(Members{Index: c.Index, List: members})
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -182,6 +187,7 @@ func (m *membership) load(store *storage.Store, decode func([]byte) ([]Member, e
 func (m *membership) configure(next Members) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for _, member := range next.List {
 		switch old, wasMember := m.members.Find(member.Address); {
 		case !wasMember:
@@ -192,12 +198,14 @@ func (m *membership) configure(next Members) {
 			m.addChange(Demoted, member)
 		}
 	}
+
 	for _, old := range m.members.List {
 		if _, stays := next.Find(old.Address); !stays {
 			m.addChange(Left, old)
 			delete(m.locations, old.Address)
 		}
 	}
+
 	m.past = append(m.past, m.members)
 	if len(m.past) > pastMembers {
 		m.past = slices.Delete(m.past, 0, 1)
@@ -220,12 +228,14 @@ func (m *membership) recordLocation(address string, l command.Location) {
 func (m *membership) admit(address string, a Admission) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	old, admittedBefore := m.admitted[address]
 	member, isMember := m.members.Find(address)
 	joining := !admittedBefore && !member.Voter
 	if isMember && !joining && old.Incarnation != a.Incarnation {
 		m.addChange(Readmitted, member)
 	}
+
 	if m.admitted == nil {
 		m.admitted = map[string]Admission{}
 	}

@@ -65,8 +65,10 @@ func membershipEntry(index uint64, members ...string) Entry {
 
 func newStateModel() *stateModel {
 	return &stateModel{
-		values: map[string]string{}, versions: map[string]uint64{}, sessions: map[uint64]*sessionModel{},
-		written: map[string]uint64{},
+		values:   map[string]string{},
+		versions: map[string]uint64{},
+		sessions: map[uint64]*sessionModel{},
+		written:  map[string]uint64{},
 	}
 }
 

@@ -79,9 +79,11 @@ func (b *batch) recordPrevious(key []byte) error {
 	p := b.m.previous
 	change := p.changeCount
 	p.changeCount++
+
 	if !retainsPrefix(p.config.Load(), key) {
 		return nil
 	}
+
 	var value []byte
 	var version uint64
 	var err error
@@ -93,6 +95,7 @@ func (b *batch) recordPrevious(key []byte) error {
 	if err != nil || version == 0 { // version 0: the key did not exist
 		return err
 	}
+
 	sizePlusOne := 0 // 0 means that the value is omitted
 	p.entryBytes += len(value)
 	if p.entryBytes <= maxPreviousEntry && value != nil {
@@ -100,6 +103,7 @@ func (b *batch) recordPrevious(key []byte) error {
 	} else {
 		value = nil
 	}
+
 	// Three uvarints precede the value: the change number as a delta, the version, and the size.
 	p.entryRecord = binary.AppendUvarint(p.entryRecord, uint64(change-p.lastChange))
 	p.entryRecord = binary.AppendUvarint(p.entryRecord, version)
@@ -115,10 +119,12 @@ func (p *previousValues) endEntry(index uint64, changes *storage.Batch) {
 		changes.SetPrevious(index, p.entryRecord)
 		p.addRecord(index, len(p.entryRecord))
 	}
+
 	p.changeCount = 0
 	p.lastChange = 0
 	p.entryBytes = 0
 	p.entryRecord = p.entryRecord[:0]
+
 	for p.totalBytes > maxPrevious && len(p.records) > 1 {
 		oldest := p.records[0]
 		changes.DeletePrevious(oldest.index)
@@ -165,6 +171,7 @@ func (m *Machine) Previous(index uint64) (values map[int]Previous, known bool, e
 	if len(m.prevConfig.Load().Prefixes) == 0 {
 		return nil, false, nil
 	}
+
 	var data []byte
 	err = m.Read(func(store *storage.Store) (err error) {
 		data, err = store.Previous(index)
@@ -196,6 +203,7 @@ func (m *Machine) PreviousSince() uint64 { return m.prevConfig.Load().Since }
 func decodePrevious(b []byte) (map[int]Previous, error) {
 	values := map[int]Previous{}
 	change := uint64(0)
+
 	readUvarint := func() uint64 {
 		n, width := binary.Uvarint(b)
 		if width <= 0 {
@@ -205,6 +213,7 @@ func decodePrevious(b []byte) (map[int]Previous, error) {
 		b = b[width:]
 		return n
 	}
+
 	for len(b) > 0 {
 		change += readUvarint()
 		version := readUvarint()
@@ -212,6 +221,7 @@ func decodePrevious(b []byte) (map[int]Previous, error) {
 		if change >= 1<<31 || sizePlusOne > uint64(len(b))+1 {
 			return nil, fmt.Errorf("%w: invalid record of previous values", storage.ErrCorrupt)
 		}
+
 		p := Previous{Version: version}
 		if sizePlusOne > 0 {
 			size := sizePlusOne - 1

@@ -25,10 +25,12 @@ func (m *Machine) HasSession(id uint64) bool {
 	if id > applied { // a session's id is the log index of the entry that opens it
 		return true
 	}
+
 	data, err := m.Store().Session(id)
 	if err != nil || data == nil {
 		return err != nil // true if unreadable, false if absent
 	}
+
 	s, err := command.DecodeSession(data)
 	if err != nil {
 		return true
@@ -55,6 +57,7 @@ func (b *batch) register(c *command.Command, index uint64) command.Result {
 		}
 		b.deleteSession(id)
 	}
+
 	if sessions.Len() >= MaxSessions {
 		id, lastUsed, _ := sessions.Oldest()
 		if index-lastUsed <= minSessionIdle {
@@ -62,6 +65,7 @@ func (b *batch) register(c *command.Command, index uint64) command.Result {
 		}
 		b.deleteSession(id)
 	}
+
 	s := &command.Session{LastIndex: index, Secret: c.Proof}
 	sessions.Add(index, s)
 	b.dirtySessions[index] = s
@@ -83,6 +87,7 @@ func (b *batch) session(c *command.Command, index uint64) (s *command.Session, o
 	if s == nil {
 		return nil, false
 	}
+
 	owner = c.Proof.Equal(s.Secret)
 	if !owner && !hasToken(c, s.Secret) {
 		return nil, false
@@ -91,6 +96,7 @@ func (b *batch) session(c *command.Command, index uint64) (s *command.Session, o
 		b.deleteSession(c.Session)
 		return nil, false
 	}
+
 	b.m.sessions.Use(s, index)
 	b.dirtySessions[c.Session] = s
 	return s, owner
@@ -126,12 +132,15 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 		return r, nil
 	}
 	defer b.m.sessions.Account(s) // limits the memory of the stored outcomes
-	var skipped []int             // positions of the writes without effect
+
+	var skipped []int // positions of the writes without effect
+
 	// Drop the outcomes that the sender no longer needs. Only the session's owner may ask for that,
 	// not the holder of a retry token for a single write.
 	if owner {
 		s.Advance(c.Low, c.Kept)
 	}
+
 	for i := 0; i < len(c.Writes); {
 		// Each iteration handles a run of o.Count writes that are all new, or share a known
 		// outcome.
@@ -153,9 +162,11 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 				skipped = append(skipped, i+int(k))
 			}
 		}
+
 		r.Outcomes = append(r.Outcomes, o)
 		i += int(o.Count)
 	}
+
 	b.m.previous.endEntry(index, &b.changes)
 	if len(skipped) > 0 {
 		b.m.skipped.record(index, skipped, &b.changes)
@@ -188,6 +199,7 @@ func (b *batch) resolve(c *command.Command, index uint64) command.Result {
 		r.Status = command.StatusNoSession
 		return r
 	}
+
 	o, seen := s.Lookup(command.Span{First: c.Seq, Count: 1})
 	if !seen {
 		o.Status = command.StatusCancelled
