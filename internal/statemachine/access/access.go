@@ -144,6 +144,7 @@ func (c Caller) String() string {
 	if c == "" {
 		return "the cluster itself"
 	}
+
 	roles := c.roles()
 	for i, r := range roles {
 		switch {
@@ -215,6 +216,7 @@ func (n Need) lockName() []byte {
 	if !locks.Has(n.Keys.Start) {
 		return nil
 	}
+
 	key := locks.Key(n.Keys.Start)
 	if end := bytes.LastIndexByte(key, 0); end > 0 {
 		return key[:end]
@@ -233,6 +235,7 @@ func (e *DeniedError) Error() string {
 	text := fmt.Sprintf("%v may not %v", e.Caller, e.Need)
 	lock := e.Need.lockName()
 	role := cmp.Or(e.Role, "ROLE")
+
 	switch {
 	case lock == nil:
 		return text
@@ -252,6 +255,7 @@ func (t *Table) Check(c Caller, n Need) error {
 	if c == "" || len(t.Roles) == 0 { // the empty Caller is the node itself
 		return nil
 	}
+
 	for _, name := range c.roles() {
 		role := t.role(name)
 		allowed := role != nil && role.allows(n)
@@ -281,7 +285,9 @@ func (t *Table) role(name string) *Role {
 
 // find returns the position of a role, or where it would be inserted, and whether it exists.
 func (t *Table) find(name string) (int, bool) {
-	return slices.BinarySearchFunc(t.Roles, name, func(r Role, name string) int { return strings.Compare(r.Name, name) })
+	return slices.BinarySearchFunc(t.Roles, name, func(r Role, name string) int {
+		return strings.Compare(r.Name, name)
+	})
 }
 
 // roleOfToken returns the role that has the access token with a hexadecimal hash, or nil.
@@ -306,12 +312,14 @@ func (r *Role) allows(n Need) bool {
 	case !keyspace.Users.Covers(n.Keys):
 		return false // the range is not within one key space; only a faulty client sends that
 	}
+
 	// The role's prefixes are user keys, so strip the key space prefix from the range.
 	start := keyspace.Users.Key(n.Keys.Start)
 	var limit []byte // nil if the range extends to the end of the user keys
 	if keyspace.Users.Has(n.Keys.Limit) {
 		limit = keyspace.Users.Key(n.Keys.Limit)
 	}
+
 	within := func(prefix []byte) bool { return covers(prefix, start, limit) }
 	switch n.Right {
 	case Write:
@@ -329,11 +337,13 @@ func (r *Role) allowsInExtension(n Need) bool {
 	if key, ok := keyspace.Attached(n.Keys.Start); ok {
 		return n.isKey() && !keyspace.Leases.Has(key) && r.allows(Key(n.Right, key))
 	}
+
 	readsLease := n.Right == Read && keyspace.IsLease(n.Keys.Start)
 	isUsageMarker := keyspace.IsLeaseUsed(n.Keys.Start)
 	if n.isKey() && (readsLease || isUsageMarker) {
 		return true // any client that knows a lease's id may use the lease
 	}
+
 	// In an extension named user/…, the permissions for the user keys with the same bytes apply,
 	// and Write also permits reading.
 	userKeys, inUserExtension := keyspace.AsUsers(n.Keys)
@@ -352,6 +362,7 @@ func covers(prefix, start, limit []byte) bool {
 	if !bytes.HasPrefix(start, prefix) {
 		return false
 	}
+
 	// The prefix's exclusive upper bound is stem, with its final byte incremented.
 	stem := prefix
 	for len(stem) > 0 && stem[len(stem)-1] == 0xff {
@@ -374,7 +385,8 @@ func covers(prefix, start, limit []byte) bool {
 // sets, so that a revocation notices newly attached keys. Every role may set it in this way.
 func usesLease(op command.Op, conditions []command.Condition) bool {
 	return len(op.Value) == 0 && slices.ContainsFunc(conditions, func(c command.Condition) bool {
-		return c.Kind == command.CondPresent && keyspace.IsLease(c.Key) && bytes.Equal(keyspace.LeaseUsedOf(c.Key), op.Key)
+		return c.Kind == command.CondPresent && keyspace.IsLease(c.Key) &&
+			bytes.Equal(keyspace.LeaseUsedOf(c.Key), op.Key)
 	})
 }
 
@@ -386,6 +398,7 @@ func usesLease(op command.Op, conditions []command.Condition) bool {
 func Needs(ops []command.Op, conditions []command.Condition) []Need {
 	needs := make([]Need, 0, len(ops)+len(conditions))
 	created := createdBy(ops, conditions)
+
 	for _, op := range ops {
 		need := Key(Write, op.Key)
 		appendsUserKey := op.Kind == command.OpAppend && keyspace.Users.Has(op.Key)
@@ -397,6 +410,7 @@ func Needs(ops []command.Op, conditions []command.Condition) []Need {
 		}
 		needs = append(needs, need)
 	}
+
 	for _, c := range conditions {
 		switch {
 		case c.Kind == command.CondRange:
@@ -421,6 +435,7 @@ func createdBy(ops []command.Op, conditions []command.Condition) map[string]bool
 			created[string(c.Key)] = false
 		}
 	}
+
 	for _, op := range ops {
 		if _, absent := created[string(op.Key)]; absent && op.Kind == command.OpPut {
 			created[string(op.Key)] = true

@@ -52,7 +52,8 @@ func CheckName(name string) error {
 	switch {
 	case name == "" || len(name) > maxName:
 		return fmt.Errorf("%w: the name of a role has 1 to %d bytes", ErrInvalid, maxName)
-	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) || strings.HasPrefix(name, tokenPrefix):
+	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl) ||
+		strings.HasPrefix(name, tokenPrefix):
 		return fmt.Errorf("%w: %q cannot be the name of a role", ErrInvalid, name)
 	}
 	return nil
@@ -66,6 +67,7 @@ func (t *Table) Apply(changes []Change) (*Table, error) {
 		if err := CheckName(c.Role); err != nil {
 			return nil, err
 		}
+
 		var prefixes [][]byte // applying them one by one would take quadratic time
 		for len(changes) > 0 && changes[0].sameButForPrefix(c) {
 			prefixes = append(prefixes, bytes.Clone(changes[0].Prefix))
@@ -75,6 +77,7 @@ func (t *Table) Apply(changes []Change) (*Table, error) {
 			return nil, err
 		}
 	}
+
 	if t.On() && !next.On() {
 		return nil, ErrNoAdministrator
 	}
@@ -103,6 +106,7 @@ func (t *Table) apply(c Change, prefixes [][]byte) error {
 	case !found: // nothing to revoke or remove
 		return nil
 	}
+
 	r := &t.Roles[i]
 	switch c.Op {
 	case Grant, Revoke:
@@ -136,12 +140,14 @@ func (r *Role) set(right Right, changed [][]byte, allowed bool) error {
 	default:
 		return fmt.Errorf("%w: %v", ErrInvalid, right)
 	}
+
 	if allowed {
 		merged := slices.Concat(*prefixes, changed)
 		slices.SortStableFunc(merged, bytes.Compare) // nil equals the empty prefix, but is encoded differently
 		*prefixes = slices.CompactFunc(merged, bytes.Equal)
 		return nil
 	}
+
 	slices.SortFunc(changed, bytes.Compare)
 	*prefixes = slices.DeleteFunc(slices.Clone(*prefixes), func(prefix []byte) bool {
 		_, revoked := slices.BinarySearchFunc(changed, prefix, bytes.Compare)
