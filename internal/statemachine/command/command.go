@@ -174,6 +174,7 @@ func AppendedAt(key []byte) (index uint64) {
 	if !wellFormed || onlyDigits {
 		return 0
 	}
+
 	index = binary.BigEndian.Uint64(b)
 	countedFromOne := index < 1<<40
 	countedFromTime := 1<<49 < index && index < 1<<52 // the years 1987 to 2112
@@ -243,6 +244,7 @@ func EncodeLocation(address string, l Location) []byte {
 		must(e.EncodeBytes([]byte(address)))
 		must(e.EncodeBytes([]byte(l.Region)))
 		must(e.EncodeBytes([]byte(l.Zone)))
+
 		standby := uint64(0)
 		if l.Standby {
 			standby = 1
@@ -306,11 +308,13 @@ func EncodeWrites(session uint64, proof Proof, seq, low uint64, kept []Span, wri
 	for _, w := range writes {
 		size += len(w)
 	}
+
 	var buf bytes.Buffer
 	buf.Grow(size)
 	buf.WriteByte(Version)
 	e := encoderTo(&buf)
 	defer msgpack.PutEncoder(e)
+
 	must(e.EncodeUint(uint64(KindWrite)))
 	must(e.EncodeUint(session))
 	must(e.EncodeBytesLen(len(proof)))
@@ -318,6 +322,7 @@ func EncodeWrites(session uint64, proof Proof, seq, low uint64, kept []Span, wri
 	must(e.EncodeUint(seq))
 	must(e.EncodeUint(low))
 	encodeSpans(e, kept)
+
 	must(e.EncodeArrayLen(len(writes)))
 	for _, w := range writes {
 		buf.Write(w)
@@ -349,14 +354,17 @@ func EncodeWrite(w Write) []byte {
 	for _, op := range w.Ops {
 		size += len(op.Key) + len(op.Value) + opOverhead
 	}
+
 	var buf bytes.Buffer
 	buf.Grow(size)
 	e := encoderTo(&buf)
 	defer msgpack.PutEncoder(e)
+
 	must(e.EncodeArrayLen(len(w.Conditions)))
 	for _, c := range w.Conditions {
 		encodeCondition(e, c)
 	}
+
 	must(e.EncodeArrayLen(len(w.Ops)))
 	for _, op := range w.Ops {
 		encodeOp(e, op)
@@ -407,6 +415,7 @@ func encode(k Kind, body func(*msgpack.Encoder) error) []byte {
 	buf.WriteByte(Version)
 	e := encoderTo(&buf)
 	defer msgpack.PutEncoder(e)
+
 	must(e.EncodeUint(uint64(k)))
 	must(body(e))
 	return buf.Bytes()

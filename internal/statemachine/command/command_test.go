@@ -166,9 +166,12 @@ func resultGen() *rapid.Generator[command.Result] {
 func TestRoundTrip(t *testing.T) {
 	t.Run("commands", rapid.MakeCheck(func(t *rapid.T) {
 		want := &command.Command{
-			Kind: command.KindWrite, Writes: []command.Write{},
-			Session: rapid.Uint64().Draw(t, "session"), Proof: secret, Seq: rapid.Uint64Range(0, math.MaxUint64-5).Draw(t, "seq"),
-			Kept: spansGen(command.MaxKept).Draw(t, "kept"),
+			Kind:    command.KindWrite,
+			Writes:  []command.Write{},
+			Session: rapid.Uint64().Draw(t, "session"),
+			Proof:   secret,
+			Seq:     rapid.Uint64Range(0, math.MaxUint64-5).Draw(t, "seq"),
+			Kept:    spansGen(command.MaxKept).Draw(t, "kept"),
 		}
 		if n := len(want.Kept); n > 0 {
 			want.Low = want.Kept[n-1].End()

@@ -42,16 +42,19 @@ func LargeCost(cmd []byte) (cost int) {
 	if tooShortToBeLarge || cmd[0] != Version {
 		return 0
 	}
+
 	d := newDecoder(cmd[1:])
 	defer d.release() // not d.end, which would create an error for the unread input
 	if Kind(d.uint()) != KindWrite {
 		return 0
 	}
+
 	// Skip the fields that precede the writes.
 	d.uint()               // session
 	d.proof()              // the sender's right to use the session
 	d.uint()               // sequence number
 	d.spansBelow(d.uint()) // low-water mark and kept spans
+
 	large := false
 	for left := d.arrayLen(); left > 0 && d.err == nil; left-- {
 		isLast := left == 1
@@ -59,6 +62,7 @@ func LargeCost(cmd []byte) (cost int) {
 		large = large || writeCost >= Large
 		cost += writeCost
 	}
+
 	if !large || d.err != nil {
 		return 0
 	}
@@ -73,6 +77,7 @@ func (d *decoder) cost(last bool) int {
 	for i := 0; i < conditions && d.err == nil; i++ {
 		d.condition()
 	}
+
 	ops := d.arrayLen()
 	if last {
 		return Cost(conditions, ops, remainingAtStart)

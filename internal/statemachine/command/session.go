@@ -56,19 +56,23 @@ type Session struct {
 // they have a stored outcome, or are so old that it may have been dropped. If seen is false, they
 // are new, and only the span of o is set.
 func (s *Session) Lookup(span Span) (o Outcome, seen bool) {
-	i, found := slices.BinarySearchFunc(s.outcomes, span.First, func(o Outcome, seq uint64) int { return o.compare(seq) })
+	i, found := slices.BinarySearchFunc(s.outcomes, span.First, func(o Outcome, seq uint64) int {
+		return o.compare(seq)
+	})
 	if found {
 		return s.outcomes[i].Slice(span), true
 	}
 	if i < len(s.outcomes) { // stop before the next stored outcome
 		span.Count = min(span.Count, s.outcomes[i].First-span.First)
 	}
+
 	retained := s.retained() // the numbers for which no outcome was dropped
 	i, found = slices.BinarySearchFunc(retained, span.First, Span.compare)
 	if found { // an outcome would have been retained, so the writes are new
 		span.Count = min(span.Count, retained[i].End()-span.First)
 		return Outcome{Span: span}, false
 	}
+
 	// If these writes had an outcome, it was dropped. That holds up to the next retained number.
 	if i < len(retained) {
 		span.Count = min(span.Count, retained[i].First-span.First)
@@ -110,6 +114,7 @@ func (s *Session) mergeCanceled(i int) {
 	if i < 0 || i+1 >= len(s.outcomes) {
 		return
 	}
+
 	a := &s.outcomes[i]
 	b := s.outcomes[i+1]
 	if a.Status == StatusCancelled && b.Status == StatusCancelled && a.End() == b.First {
@@ -125,6 +130,7 @@ func (s *Session) Advance(low uint64, kept []Span) {
 	if low < s.low {
 		return
 	}
+
 	// Only the numbers below low that were retained until now can be kept.
 	retained := append(slices.Clone(s.kept), Span{First: s.low, Count: low - s.low})
 	s.kept = nil
@@ -133,6 +139,7 @@ func (s *Session) Advance(low uint64, kept []Span) {
 	}
 	s.kept = s.kept[max(0, len(s.kept)-MaxKept):] // the highest MaxKept spans
 	s.low = low
+
 	s.dropUnretained()
 	s.trim(MaxRemembered)
 }
@@ -169,6 +176,7 @@ func (s *Session) trim(maxWeight int) {
 	if dropCount == 0 {
 		return
 	}
+
 	droppedEnd := s.outcomes[dropCount-1].End()
 	s.low = max(s.low, droppedEnd)
 	afterDropped := []Span{{First: droppedEnd, Count: math.MaxUint64 - droppedEnd}}
@@ -200,6 +208,7 @@ func (s *Session) Encode() []byte {
 	var buf bytes.Buffer
 	e := encoderTo(&buf)
 	defer msgpack.PutEncoder(e)
+
 	must(e.EncodeUint(s.LastIndex))
 	must(e.EncodeBytesLen(len(s.Secret)))
 	buf.Write(s.Secret[:])
@@ -237,6 +246,7 @@ func (d *decoder) spansBelow(low uint64) (spans []Span) {
 	if n > MaxKept {
 		d.fail("%d kept spans exceed the limit of %d", n, MaxKept)
 	}
+
 	for i := 0; i < n && d.err == nil; i++ {
 		s := d.span(prevEnd)
 		if s.End() > low {
