@@ -88,6 +88,7 @@ type entry struct {
 // the keys of each log entry after the horizon, the index up to which writes are forgotten.
 func Load(s *storage.Store) (*Record, error) {
 	r := &Record{maxKeys: MaxKeys, maxScanned: maxScanned}
+
 	data, err := s.RecentHead()
 	if err != nil || data == nil {
 		return r, err
@@ -95,9 +96,11 @@ func Load(s *storage.Store) (*Record, error) {
 	if len(data) != 3*8 { // the three numbers of a header
 		return nil, fmt.Errorf("%w: invalid record of recent writes", storage.ErrCorrupt)
 	}
+
 	number := func(i int) uint64 { return binary.BigEndian.Uint64(data[8*i:]) }
 	r.header = header{horizon: number(0), olderEnd: number(1), lastQuery: number(2)}
 	r.savedHeader = r.header
+
 	// All dropped entries are at or below the horizon, so the iterator does not have to skip their
 	// tombstones.
 	err = s.RecentEntries(r.horizon+1, func(index uint64, data []byte) error {
@@ -105,6 +108,7 @@ func Load(s *storage.Store) (*Record, error) {
 		if err != nil {
 			return fmt.Errorf("%w: recent writes of log entry %d", err, index)
 		}
+
 		g := &r.newer
 		if index <= r.olderEnd {
 			g = &r.older
@@ -125,10 +129,12 @@ func (r *Record) Save(b *storage.Batch) {
 		b.SetRecentHead(r.encode())
 		r.savedHeader = r.header
 	}
+
 	for _, index := range r.dropped { // log entries whose keys are no longer recorded
 		b.DeleteRecentEntry(index)
 	}
 	r.dropped = nil
+
 	savedBefore := r.savedUpTo
 	for _, g := range []*generation{&r.older, &r.newer} {
 		firstUnsaved := len(g.entries)
@@ -168,6 +174,7 @@ func (r *Record) Write(key []byte, index uint64) {
 	if index <= r.horizon { // restart was called during this entry; none of its writes are recorded
 		return
 	}
+
 	g := &r.newer
 	full := g.keys >= r.maxKeys || g.bytes >= MaxBytes
 	if last := len(g.entries) - 1; full && g.entries[last].index != index {
@@ -178,6 +185,7 @@ func (r *Record) Write(key []byte, index uint64) {
 		r.older = r.newer
 		r.newer = generation{}
 	}
+
 	if e := g.add(string(key), index); len(e.keys) > r.maxKeys || e.bytes > MaxBytes {
 		r.restart(index) // this entry alone is too large to record
 	}
@@ -210,6 +218,7 @@ func (g *generation) add(key string, index uint64) *entry {
 		g.forgetLastKeys()
 		last++
 	}
+
 	e := &g.entries[last]
 	g.scanned = 0
 	g.lastKeys[key] = struct{}{}
@@ -243,6 +252,7 @@ func (g *generation) writtenSince(version uint64, lo, hi string, maxScanned int)
 		}
 		g.list = g.list[:first]
 	}
+
 	inRange := func(w write) bool { return lo <= w.key && w.key < hi }
 	return slices.ContainsFunc(g.list[first:], inRange) || g.tree.newestIn(&lo, &hi) > version
 }
@@ -264,6 +274,7 @@ func (r *Record) Since(version uint64, start, limit []byte, index uint64) Answer
 		r.restart(index)
 	}
 	r.lastQuery = index
+
 	if version < r.horizon { // writes up to the horizon are not recorded
 		return TooOld
 	}
@@ -280,6 +291,7 @@ func encodeKeys(keys []string) []byte {
 	for _, key := range keys {
 		size += binary.MaxVarintLen32 + len(key)
 	}
+
 	data := make([]byte, 0, size)
 	for _, key := range keys {
 		data = append(binary.AppendUvarint(data, uint64(len(key))), key...)
