@@ -68,8 +68,9 @@ func (o *Overlay) Each(fn func(key, value []byte, deleted bool)) {
 func (o *Overlay) NewIterator(base iterator.Iterator, slice *util.Range) iterator.Iterator {
 	o.epoch++ // later writes copy the tree nodes that this iterator can see
 	return &mergeIterator{
-		base: child{Iterator: base}, over: child{Iterator: newTreeIterator(o.root, slice)},
-		key: []byte{}, // Key must not return nil for the empty key
+		base: child{Iterator: base},
+		over: child{Iterator: newTreeIterator(o.root, slice)},
+		key:  []byte{}, // Key must not return nil for the empty key
 	}
 }
 
@@ -162,6 +163,7 @@ func (m *mergeIterator) Next() bool {
 		m.base.ok = m.base.Seek(m.key)
 		m.over.ok = m.over.Seek(m.key)
 	}
+
 	for _, c := range []*child{&m.base, &m.over} {
 		if c.isAt(m.key) {
 			c.ok = c.Next()
@@ -185,6 +187,7 @@ func (m *mergeIterator) Prev() bool {
 		m.over.seekBefore(m.key)
 		return m.findVisible(true /* backward */)
 	}
+
 	for _, c := range []*child{&m.base, &m.over} {
 		if c.isAt(m.key) {
 			c.ok = c.Prev()
@@ -202,9 +205,11 @@ func (m *mergeIterator) findVisible(backward bool) bool {
 		if !m.base.ok && m.base.Error() != nil {
 			break // the next key of base is unknown
 		}
+
 		if !m.overIsNearest() {
 			return m.setCurrent(m.base.Key(), m.base.Value())
 		}
+
 		v := m.over.Value()
 		if v[0] == present {
 			return m.setCurrent(m.over.Key(), v[1:])
@@ -236,6 +241,7 @@ func (m *mergeIterator) skipDeleted() {
 	if m.backward {
 		move = iterator.Iterator.Prev
 	}
+
 	if m.base.isAt(m.over.Key()) {
 		m.base.ok = move(m.base.Iterator)
 	}
