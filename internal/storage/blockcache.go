@@ -148,6 +148,7 @@ func (b *cacheBudget) divide() {
 		wanted += growth
 		extra += c.extra
 	}
+
 	initialFraction, grantedFraction := min(float64(b.initialLimit())/float64(max(initial, 1)), 1), 0.0
 	available := max(b.limit()-initial, 0)
 	forValues := min(b.limit()/cachePerValues, initial, available)
@@ -156,8 +157,10 @@ func (b *cacheBudget) divide() {
 	}
 	valueFraction := min(float64(max(available-wanted, forValues))/float64(max(initial, 1)), 1)
 	extraFraction := min(float64(max(available-wanted-initial, 0))/float64(max(extra, 1)), 1)
+
 	for c, growth := range b.growth {
-		c.SetCapacity(int(initialFraction*float64(c.initial) + grantedFraction*float64(growth) + extraFraction*float64(c.extra)))
+		c.SetCapacity(int(initialFraction*float64(c.initial) + grantedFraction*float64(growth) +
+			extraFraction*float64(c.extra)))
 		c.values.setCapacity(int64(valueFraction * float64(c.initial)))
 	}
 }

@@ -41,29 +41,34 @@ func chunksEnd(data []byte) (end int, torn bool, problem error) {
 			offset += left
 			continue
 		}
+
 		if allZero(data[min(len(data), offset+chunkTypeOffset):]) { // no type, and nothing after it
 			return end, true, fmt.Errorf("torn at offset %d", offset)
 		}
 		if firstSectorUnwritten(data, offset) {
 			return end, true, fmt.Errorf("torn at offset %d: the record's first sector is missing", offset)
 		}
+
 		restOfBlock := data[offset:min(len(data), offset+left)]
 		inLastBlock := len(data)-offset <= left
 		size, torn, err := nextChunk(restOfBlock, offset, inLastBlock)
 		if err != nil {
 			return end, torn, err
 		}
+
 		kind := data[offset+chunkTypeOffset]
 		// A chunk must begin a record exactly if no record is open.
 		if begins := kind == fullChunk || kind == firstChunk; begins == inRecord {
 			return end, false, fmt.Errorf("chunk of type %d at offset %d is out of sequence", kind, offset)
 		}
+
 		inRecord = kind == firstChunk || kind == middleChunk
 		offset += size
 		if !inRecord {
 			end = offset
 		}
 	}
+
 	if inRecord {
 		return end, true, fmt.Errorf("torn at offset %d", end)
 	}
@@ -77,6 +82,7 @@ func nextChunk(rest []byte, offset int, inLastBlock bool) (size int, torn bool, 
 	if len(rest) < chunkHeader {
 		return 0, true, fmt.Errorf("torn at offset %d", offset)
 	}
+
 	size = chunkHeader + int(binary.LittleEndian.Uint16(rest[chunkLengthOffset:]))
 	kind := rest[chunkTypeOffset]
 	switch {
@@ -102,6 +108,7 @@ func firstSectorUnwritten(data []byte, offset int) bool {
 	if sectorEnd > len(data) || !allZero(data[offset:sectorEnd]) {
 		return false
 	}
+
 	// The record's length is lost, so try every later offset as the start of another record.
 	for at := sectorEnd; at+chunkHeader <= len(data); at++ {
 		rest := data[at:min(len(data), at+chunkBlock-at%chunkBlock)]

@@ -25,6 +25,7 @@ func OpenCurrent(root Root, o *opt.Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	current, err := CurrentState(root)
 	if err == nil && current == "" {
 		current = NewStateName()
@@ -33,6 +34,7 @@ func OpenCurrent(root Root, o *opt.Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range states {
 		if name == current {
 			continue
@@ -41,6 +43,7 @@ func OpenCurrent(root Root, o *opt.Options) (*Store, error) {
 			return nil, err
 		}
 	}
+
 	return Open(root, current, o)
 }
 
@@ -52,6 +55,7 @@ func CurrentState(root Root) (string, error) {
 		return "", err
 	}
 	current, err := root.Current()
+
 	damaged := func(format string, args ...any) error {
 		return &DamageError{root.Path(CurrentFile), fmt.Errorf(format, args...)}
 	}

@@ -76,12 +76,14 @@ func (d *deletionCollector) Delete(key []byte) {
 	if keyspace.IsSystem(key) {
 		return
 	}
+
 	d.count.Add(1)
 	d.stride = max(d.stride, 1)
 	d.skipped++
 	if d.skipped < d.stride {
 		return
 	}
+
 	d.skipped = 0
 	d.keys = append(d.keys, string(key))
 	if len(d.keys) == maxDeletionKeys { // full: halve the sample and the sampling rate
@@ -108,6 +110,7 @@ func (d *deletionSample) take(countAtOldestSnapshot uint64) (keys []string, stri
 	if countAtOldestSnapshot+uint64(deletions/2) < d.count.Load() {
 		return nil, 0
 	}
+
 	keys, stride = d.keys, d.stride
 	d.keys, d.stride = nil, 1
 	return keys, stride
@@ -119,6 +122,7 @@ func (d *deletionSample) take(countAtOldestSnapshot uint64) (keys []string, stri
 func (d *deletionSample) restore(keys []string, stride int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	for d.stride < stride {
 		d.keys = dropEverySecond(d.keys)
 		d.stride *= 2
@@ -126,6 +130,7 @@ func (d *deletionSample) restore(keys []string, stride int) {
 	for ; stride < d.stride; stride *= 2 {
 		keys = dropEverySecond(keys)
 	}
+
 	d.keys = append(keys, d.keys...)
 	if len(d.keys) >= maxDeletionKeys {
 		d.keys = dropEverySecond(d.keys)
@@ -150,11 +155,13 @@ func (s *Store) sweep() {
 			}
 			start = time.Now()
 		}
+
 		d := &s.deletions
 		d.mu.Lock()
 		d.sweeping = len(d.keys)*d.stride >= minDeletions
 		more := d.sweeping
 		d.mu.Unlock()
+
 		if !more || !syncutil.Sleep(s.ctx, sweepInterval) {
 			return
 		}
@@ -185,9 +192,11 @@ func (s *Store) rangesToSweep() (ranges []util.Range) {
 	if len(keys) == 0 {
 		return nil
 	}
+
 	// The fixed cost: levels 0 and 1 are rewritten as a whole for any range.
 	cost := stats.LevelSizes[:min(2, len(stats.LevelSizes))].Sum()
 	budgetPerKey := int64(stride) * bytesPerDeletion
+
 	slices.Sort(keys)
 	var dense []string
 	partSize := s.partSize()
@@ -199,6 +208,7 @@ func (s *Store) rangesToSweep() (ranges []util.Range) {
 			lastRangeSize = partSize // too few tombstones: skip this group, and end the range
 			continue
 		}
+
 		dense = append(dense, group...)
 		if lastRangeSize < partSize {
 			ranges[len(ranges)-1].Limit = r.Limit
@@ -208,6 +218,7 @@ func (s *Store) rangesToSweep() (ranges []util.Range) {
 			lastRangeSize = sizes.Sum()
 		}
 	}
+
 	if len(ranges) == 0 || budgetPerKey*int64(len(dense)) < cost {
 		s.deletions.restore(dense, stride)
 		return nil

@@ -38,6 +38,7 @@ func (v *Snapshot) ChecksumEach(ctx context.Context, fn func(key, value []byte))
 	var sum [sha256.Size]byte
 	it := v.newIterator(&util.Range{}, nil)
 	defer it.Release()
+
 	h := sha256.New()
 	for ctx.Err() == nil && it.Next() {
 		key, value := it.key, it.value
@@ -47,6 +48,7 @@ func (v *Snapshot) ChecksumEach(ctx context.Context, fn func(key, value []byte))
 		}
 		hashPair(h, key, value)
 	}
+
 	if err := errors.Join(it.Error(), context.Cause(ctx)); err != nil {
 		return sum, err
 	}
@@ -57,9 +59,10 @@ func (v *Snapshot) ChecksumEach(ctx context.Context, fn func(key, value []byte))
 // isPositionKey reports whether a system key describes the store's position in the log rather than
 // its content.
 func isPositionKey(key []byte) bool {
-	return slices.ContainsFunc([][]byte{keyMarker, keyApplied, keyConfig, keyTerms, keyHistoryHead}, func(k []byte) bool {
-		return bytes.Equal(k, key)
-	})
+	return slices.ContainsFunc([][]byte{keyMarker, keyApplied, keyConfig, keyTerms, keyHistoryHead},
+		func(k []byte) bool {
+			return bytes.Equal(k, key)
+		})
 }
 
 // hashPair adds a key and a value to h. It includes their lengths, so that different sequences of

@@ -40,11 +40,13 @@ func (d dryRun) margin() int64 { return d.size/8 + d.largestSaving }
 func (s *Store) dryRunMerge(limit int64) (result dryRun, err error) {
 	o := *s.options
 	o.Comparer = tableOrder{comparer.DefaultComparer}
+
 	var inputs []iterator.Iterator
 	for _, t := range s.Tables() {
 		if t.Level >= firstDeepLevel {
 			continue
 		}
+
 		fd := storage.FileDesc{Type: storage.TypeTable, Num: t.Number}
 		file, err := s.files.Open(fd)
 		if err != nil {
@@ -54,12 +56,14 @@ func (s *Store) dryRunMerge(limit int64) (result dryRun, err error) {
 		if err := checkFooter(file, fd); err != nil {
 			return dryRun{}, err
 		}
+
 		reader, err := table.NewReader(countingReader{file, &s.samples.bytesRead}, t.Size, fd, nil, nil, &o)
 		if err != nil {
 			return dryRun{}, err
 		}
 		inputs = append(inputs, reader.NewIterator(nil, nil))
 	}
+
 	entries := iterator.NewMergedIterator(inputs, o.Comparer, true)
 	defer entries.Release()
 	output := table.NewWriter(io.Discard, &o, nil, 0)
@@ -69,18 +73,22 @@ func (s *Store) dryRunMerge(limit int64) (result dryRun, err error) {
 			continue // an older entry of the same key
 		}
 		result.lastKey = append(result.lastKey[:0], key...)
+
 		entriesBefore, bytesBefore := output.EntriesLen(), output.BytesLen()
 		if err := s.appendUnlessObsolete(output, entries.Key(), entries.Value()); err != nil {
 			return dryRun{}, err
 		}
+
 		if output.EntriesLen() > entriesBefore {
 			written := output.BytesLen() - bytesBefore // a large value ends its block, so it is written at once
 			result.largestSaving = max(result.largestSaving, int64(len(entries.Value())-written))
 		}
+
 		if int64(output.BytesLen()) > limit {
 			return dryRun{}, errTooLarge
 		}
 	}
+
 	err = cmp.Or(entries.Error(), output.Close())
 	result.size = int64(output.BytesLen())
 	return result, err
@@ -108,5 +116,8 @@ type tableOrder struct{ comparer.Comparer }
 // Compare implements comparer.Comparer.
 func (tableOrder) Compare(a, b []byte) int {
 	i, j := len(a)-keyTrailer, len(b)-keyTrailer
-	return cmp.Or(bytes.Compare(a[:i], b[:j]), cmp.Compare(binary.LittleEndian.Uint64(b[j:]), binary.LittleEndian.Uint64(a[i:])))
+	return cmp.Or(
+		bytes.Compare(a[:i], b[:j]),
+		cmp.Compare(binary.LittleEndian.Uint64(b[j:]), binary.LittleEndian.Uint64(a[i:])),
+	)
 }

@@ -54,8 +54,10 @@ func (s *Store) survey(minLevel int) (result survey, err error) {
 	c := &s.samples
 	c.surveying.Lock()
 	defer c.surveying.Unlock()
+
 	tables, step := s.Tables(), max(min(s.Size()/minSamples, s.tableSize/samplesPerTable), 1)
 	c.refresh(slices.Values(tables))
+
 	for _, t := range tables {
 		if t.Level < minLevel {
 			continue
@@ -69,6 +71,7 @@ func (s *Store) survey(minLevel int) (result survey, err error) {
 		}
 		result = append(result, c.tables[t.id()]...)
 	}
+
 	slices.SortFunc(result, func(a, b sample) int { return strings.Compare(a.key, b.key) })
 	return result, err
 }
@@ -80,16 +83,19 @@ func (s *Store) sampleTable(t Table, step int64) (samples []sample, err error) {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }() // nothing was written
+
 	f := countingReader{file, &s.samples.bytesRead}
 	blocks, err := dataBlocks(f, t.Size)
 	if err != nil || len(blocks) == 0 {
 		return nil, err
 	}
+
 	// The index and the filters grow with the data blocks, so the blocks stand for the whole file.
 	last := blocks[len(blocks)-1]
 	count := max((t.Size+step/2)/step, 1)
 	spacing := float64(last.offset+last.length) / float64(count)
 	start := rand.Float64() // a fixed start would miss the same garbage in each table
+
 	for i := range count {
 		at, previous := uint64((start+float64(i))*spacing), blocks[0]
 		for len(blocks) > 1 && blocks[1].offset <= at {
@@ -114,11 +120,13 @@ func (s *Store) sampleBlock(r io.ReaderAt, h blockHandle) (entry sample, err err
 	if err != nil {
 		return entry, err
 	}
+
 	entry.key = string(key[:len(key)-keyTrailer])
 	if entry.tombstone = isTombstone(key); entry.tombstone {
 		entry.garbage = true
 		return entry, nil
 	}
+
 	entry.writes = s.samples.watch(entry.key) // before the lookup, so that no write is missed
 	entry.garbage, err = s.isObsolete([]byte(entry.key), value, &opt.ReadOptions{DontFillCache: true})
 	return entry, err
@@ -151,6 +159,7 @@ func randomEntry(r io.ReaderAt, h blockHandle) (key, value []byte, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var keys []string
 	var values [][]byte
 	err = eachEntry(block, func(k string, v []byte) error {
@@ -160,6 +169,7 @@ func randomEntry(r io.ReaderAt, h blockHandle) (key, value []byte, err error) {
 	if err != nil || len(keys) == 0 {
 		return nil, nil, cmp.Or(err, errNoKey)
 	}
+
 	// Find the entry that has a random stored byte. Only the last entry can be larger than a block,
 	// and the search never compresses that one.
 	at, compressed := rand.N(int(h.length)), len(block) != int(h.length)
@@ -171,6 +181,7 @@ func randomEntry(r io.ReaderAt, h blockHandle) (key, value []byte, err error) {
 		}
 		return len(upToEntry) > at
 	})
+
 	if len(keys[i]) < keyTrailer {
 		return nil, nil, errNoKey
 	}
@@ -186,6 +197,7 @@ func (s *Store) isObsolete(key, stored []byte, ro *opt.ReadOptions) (bool, error
 		return false, err
 	}
 	defer s.mu.RUnlock()
+
 	current, err := s.db.Get(key, ro)
 	if err == leveldb.ErrNotFound {
 		return true, nil

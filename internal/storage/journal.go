@@ -59,6 +59,7 @@ func (s *crashSafeStorage) Open(fd storage.FileDesc) (storage.Reader, error) {
 	if err != nil {
 		return nil, s.readFailed(fd, err)
 	}
+
 	switch fd.Type {
 	case storage.TypeTable:
 		index := indexSize(r)
@@ -72,10 +73,12 @@ func (s *crashSafeStorage) Open(fd storage.FileDesc) (storage.Reader, error) {
 	default:
 		return r, nil
 	}
+
 	data, err := io.ReadAll(r)
 	if err := errors.Join(err, r.Close()); err != nil {
 		return nil, s.readFailed(fd, err)
 	}
+
 	intact := s.intactManifest
 	if fd.Type == storage.TypeJournal {
 		intact = s.intactJournal
@@ -84,6 +87,7 @@ func (s *crashSafeStorage) Open(fd storage.FileDesc) (storage.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if fd.Type == storage.TypeManifest {
 		s.nextSeq = replayManifest(data, &s.tables)
 		s.seqFromManifest = true
@@ -128,6 +132,7 @@ func (s *crashSafeStorage) intactJournal(fd storage.FileDesc, data []byte) ([]by
 	var intact bytes.Buffer
 	w := journal.NewWriter(&intact)
 	r := journal.NewReader(bytes.NewReader(data), nil /* dropper */, true /* strict */, true /* checksum */)
+
 	for !s.recoveryStopped {
 		record, err := nextRecord(r)
 		if errors.Is(err, io.EOF) {
@@ -142,6 +147,7 @@ func (s *crashSafeStorage) intactJournal(fd storage.FileDesc, data []byte) ([]by
 			s.recordTruncation(fd, problem)
 			break
 		}
+
 		seq := binary.LittleEndian.Uint64(record)
 		// When goleveldb recovers several journals, it records a sequence number in the manifest
 		// that is too high by one. Tolerating that hides no lost batch, because every batch of the
@@ -152,6 +158,7 @@ func (s *crashSafeStorage) intactJournal(fd storage.FileDesc, data []byte) ([]by
 			s.recordTruncation(fd, fmt.Errorf("record has sequence number %d, expected %d", seq, s.nextSeq))
 			break
 		}
+
 		writes := binary.LittleEndian.Uint32(record[8:]) // each takes one sequence number
 		s.nextSeq = seq + uint64(writes)
 		s.seqFromManifest = false
@@ -159,6 +166,7 @@ func (s *crashSafeStorage) intactJournal(fd storage.FileDesc, data []byte) ([]by
 			return nil, err
 		}
 	}
+
 	if err := w.Flush(); err != nil {
 		return nil, err
 	}

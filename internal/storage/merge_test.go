@@ -81,8 +81,12 @@ func TestCompactionsEndDuringALoad(t *testing.T) {
 				files, err := NewMemoryRoot().Open("")
 				require.NoError(t, err)
 				s, err := openFiles(slowDisk{files, 5 * time.Millisecond}, "memory", &opt.Options{
-					WriteBuffer: 256 << 10, CompactionTableSize: 128 << 10, Compression: opt.NoCompression,
-					CompactionL0Trigger: l0CompactionTrigger, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 2000,
+					WriteBuffer:            256 << 10,
+					CompactionTableSize:    128 << 10,
+					Compression:            opt.NoCompression,
+					CompactionL0Trigger:    l0CompactionTrigger,
+					WriteL0SlowdownTrigger: 1000,
+					WriteL0PauseTrigger:    2000,
 				})
 				require.NoError(t, err)
 				defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close

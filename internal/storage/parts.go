@@ -46,6 +46,7 @@ func (v *Snapshot) Part(after []byte) (p Part, err error) {
 	}
 	it := v.newIterator(&start, noCacheFill)
 	defer it.Release()
+
 	content := make([]byte, 0, partSize+partSize/8)
 	for ok := it.Next(); ok; ok = it.Next() {
 		if !skipExcluded(it) {
@@ -57,6 +58,7 @@ func (v *Snapshot) Part(after []byte) (p Part, err error) {
 		if len(content) >= partSize {
 			break
 		}
+
 		content = appendBytes(appendBytes(content, it.key), it.value)
 		p.Pairs++
 		p.Last = append(p.Last[:0], it.key...) // copy: Next overwrites it.key
@@ -64,9 +66,11 @@ func (v *Snapshot) Part(after []byte) (p Part, err error) {
 			p.Keys++
 		}
 	}
+
 	if err := it.Error(); err != nil {
 		return Part{}, fmt.Errorf("export state: %w", err)
 	}
+
 	if len(content) < partSize {
 		p.Last = nil // the keys ran out, so this is the final part
 	}
@@ -101,15 +105,18 @@ func WriteParts(w io.Writer, next func(after []byte) (Part, error)) error {
 		if err != nil {
 			return err
 		}
+
 		noProgress := len(p.Last) > 0 && bytes.Compare(p.Last, after) <= 0
 		if crc32.Checksum(p.Packed, castagnoli) != p.Sum || noProgress {
 			return fmt.Errorf("%w: received an invalid part of the state", ErrCorrupt)
 		}
+
 		if len(p.Packed) > 0 {
 			if err := out.writePacked(p.Packed, p.Sum); err != nil {
 				return err
 			}
 		}
+
 		pairs += p.Pairs
 		after = p.Last
 		if len(after) == 0 {
@@ -137,6 +144,7 @@ func (s *StreamReader) Next(fn func(key, value []byte) error) error {
 	if err != nil {
 		return err
 	}
+
 	pairs, err := eachPair(content, fn)
 	s.pairs += pairs
 	return err

@@ -51,21 +51,25 @@ func (f *plainFiles) Open(fd storage.FileDesc) (storage.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if fd.Type == storage.TypeTable {
 		if err := checkFooter(r, fd); err != nil {
 			return nil, errors.Join(err, r.Close())
 		}
 		return r, nil
 	}
+
 	data, err := io.ReadAll(r)
 	if err := errors.Join(err, r.Close()); err != nil {
 		return nil, err
 	}
+
 	end, torn, problem := chunksEnd(data)
 	if problem != nil && !torn {
 		return nil, ldberrors.NewErrCorrupted(fd, problem)
 	}
 	data = data[:end]
+
 	if fd.Type == storage.TypeManifest {
 		f.fromCPP = hasFormerJournal(data)
 	}
@@ -101,9 +105,11 @@ func hasFormerJournal(manifest []byte) bool {
 // each journal that the manifest names in full, and its writes are newer than all tables.
 func raiseSequences(data []byte) ([]byte, error) {
 	const offset = 1 << 55 // a sequence number has 56 bits, and is the first field of a batch
+
 	var raised bytes.Buffer
 	w := journal.NewWriter(&raised)
 	r := journal.NewReader(bytes.NewReader(data), nil /* dropper */, true /* strict */, true /* checksum */)
+
 	for {
 		batch, err := nextRecord(r)
 		if errors.Is(err, io.EOF) {
@@ -113,6 +119,7 @@ func raiseSequences(data []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		binary.LittleEndian.PutUint64(batch, binary.LittleEndian.Uint64(batch)|offset)
 		if err := appendRecord(w, batch); err != nil {
 			return nil, err

@@ -27,9 +27,11 @@ func OpenReadOnly(path string, o *opt.Options) (*Store, error) {
 	if interrupted {
 		return OpenMemory(o)
 	}
+
 	readOnly := *effectiveOptions(o)
 	readOnly.ReadOnly = true
 	readOnly.BlockCacher = opt.NoCacher // each block is read once
+
 	var stor *crashSafeStorage
 	db, err := openReadOnlyDB(func() storage.Storage {
 		stor = &crashSafeStorage{Files: files, path: path}
@@ -38,6 +40,7 @@ func OpenReadOnly(path string, o *opt.Options) (*Store, error) {
 	if err != nil {
 		return nil, asDamageError(path, err)
 	}
+
 	s := wrapDB(db, files)
 	s.path = path
 	s.truncated = stor.truncated
@@ -76,7 +79,10 @@ func (f readOnlyFiles) List(types storage.FileType) (fds []storage.FileDesc, err
 // parseFileName is the inverse of storage.FileDesc's String.
 func parseFileName(name string) (fd storage.FileDesc, ok bool) {
 	for kind, format := range map[storage.FileType]string{
-		storage.TypeManifest: "MANIFEST-%d", storage.TypeJournal: "%d.log", storage.TypeTable: "%d.ldb", storage.TypeTemp: "%d.tmp",
+		storage.TypeManifest: "MANIFEST-%d",
+		storage.TypeJournal:  "%d.log",
+		storage.TypeTable:    "%d.ldb",
+		storage.TypeTemp:     "%d.tmp",
 	} {
 		fd := storage.FileDesc{Type: kind}
 		if _, err := fmt.Sscanf(name, format, &fd.Num); err == nil && fd.String() == name {
@@ -147,6 +153,7 @@ func CheckPair(key, value []byte, applied uint64) error {
 	default:
 		problem = fmt.Errorf("%w: unknown key", ErrCorrupt)
 	}
+
 	if problem != nil {
 		return fmt.Errorf("key %.100q: %w", key, problem)
 	}

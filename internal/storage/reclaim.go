@@ -128,6 +128,7 @@ func (s *Store) reclaimIfDue() {
 	r := &s.reclaimer
 	lowSpace, written := r.lowSpace.Load(), r.written.Load()
 	busy := written >= r.dueAt.Load()
+
 	last, plan, interval := &r.routine, s.planQuiet, reclaimInterval
 	switch {
 	case lowSpace:
@@ -135,6 +136,7 @@ func (s *Store) reclaimIfDue() {
 	case busy:
 		plan = s.planRoutine
 	}
+
 	if !busy && !last.isDue(written, s.diskWrites()) {
 		return
 	}
@@ -142,6 +144,7 @@ func (s *Store) reclaimIfDue() {
 	if lowSpace && !awaitRelease(s, openViews[*Iterator](s)) { // planEager compacts, see reclaimPolitely
 		return
 	}
+
 	begun, before, writtenBefore := time.Now(), s.DiskUsage(), s.diskWrites()
 	parts, err := plan()
 	idle := last.written == written // otherwise flushes can hide what the compactions free
@@ -152,11 +155,13 @@ func (s *Store) reclaimIfDue() {
 		}
 		return
 	}
+
 	// A compaction keeps what an older snapshot can read. OnFailure and OnDamage report the errors
 	// that matter.
 	if !awaitRelease(s, openViews[*Snapshot](s)) || errors.Is(s.reclaimPolitely(parts), errs.ErrNoSpace) {
 		return
 	}
+
 	freed := before - s.DiskUsage()
 	last.futile = idle && freed <= 0
 	if freed*eagerWorth < s.diskWrites()-writtenBefore {
@@ -189,6 +194,7 @@ func (s *Store) planQuiet() ([]reclaimPart, error) {
 	if parts, err := s.planRoutine(); len(parts) > 0 || deletions == s.reclaimer.drainedAt {
 		return parts, err
 	}
+
 	parts, err := s.planReclaim(s.drainedPolicy())
 	if len(parts) == 0 && err == nil {
 		s.reclaimer.drainedAt = deletions
@@ -202,6 +208,7 @@ func (s *Store) planEager() ([]reclaimPart, error) {
 	if err := s.makeSpace(); err != nil {
 		return nil, err
 	}
+
 	policy, deletions := s.eagerPolicy(), s.deletions.count.Load()
 	if deletions != s.reclaimer.flushedAt && s.Unflushed() >= policy.minGain {
 		if err := s.checkSpace(); err != nil {
@@ -212,6 +219,7 @@ func (s *Store) planEager() ([]reclaimPart, error) {
 		}
 		s.reclaimer.flushedAt = deletions
 	}
+
 	return s.planReclaim(policy)
 }
 
@@ -248,10 +256,12 @@ func (s *Store) reclaimPolitely(parts []reclaimPart) error {
 		if (r.lowSpace.Load() || s.nearlyFull()) && !awaitRelease(s, openViews[*Iterator](s)) {
 			return leveldb.ErrClosed
 		}
+
 		begun, written := time.Now(), r.written.Load()
 		if err := s.reclaim(part); err != nil {
 			return err
 		}
+
 		hurry := func() bool { return r.lowSpace.Load() || r.written.Load()-written >= part.garbage/2 }
 		if !s.pauseUnless(sweepPauseFactor*time.Since(begun), hurry) {
 			return leveldb.ErrClosed
@@ -284,8 +294,10 @@ func (s *Store) rewrite(key []byte) error {
 		return err
 	}
 	defer s.mu.RUnlock()
+
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()
+
 	var b Batch
 	b.b.Delete(keyFirst) // intactJournal relies on batches of more than one key
 	switch stored, err := s.db.Get(key, nil); err {
@@ -296,5 +308,6 @@ func (s *Store) rewrite(key []byte) error {
 	default:
 		return s.checkDamage(err)
 	}
+
 	return s.writeLocked(&b, nil)
 }

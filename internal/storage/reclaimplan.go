@@ -45,6 +45,7 @@ func (v survey) worthCompacting(policy reclaimPolicy) (spans []sampleSpan) {
 				best, span.to = sum, next
 			}
 		}
+
 		if best > 0 && best >= policy.minGain {
 			spans = append(spans, span)
 			next = span.to // the rest may contain a smaller span
@@ -80,6 +81,7 @@ func (v survey) parts(span sampleSpan, maxBytes int64) (parts []reclaimPart) {
 		if i > 0 {
 			part.keys.Start = []byte(v[i-1].key)
 		}
+
 		for live := int64(0); i < span.to && live+part.garbage/garbageDiscount < maxBytes; i++ {
 			if entry := v[i]; entry.garbage {
 				part.garbage += entry.bytes
@@ -88,9 +90,11 @@ func (v survey) parts(span sampleSpan, maxBytes int64) (parts []reclaimPart) {
 				live += entry.bytes
 			}
 		}
+
 		if i < len(v) {
 			part.keys.Limit = []byte(v[i].key) // inclusive, for a compaction
 		}
+
 		if part.garbage > 0 {
 			parts = append(parts, part)
 		}

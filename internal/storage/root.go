@@ -77,6 +77,7 @@ func (r dirRoot) List() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var states []string
 	for _, e := range entries {
 		if IsStateName(e.Name()) {
@@ -153,13 +154,16 @@ func (f dirFiles) Create(fd storage.FileDesc) (storage.Writer, error) {
 	if fd.Type == storage.TypeManifest {
 		return createManifest(filepath.Join(f.path, fd.String()))
 	}
+
 	if fd.Type == storage.TypeTable {
 		f.remover.cancel(fd.Num)
 	}
+
 	w, err := descriptors.Await(func() (storage.Writer, error) { return f.Storage.Create(fd) })
 	if err != nil {
 		return nil, err
 	}
+
 	w = osWriter{writeBack(w, fd)}
 	if fd.Type == storage.TypeTable {
 		w = newTableWriter(w)
@@ -178,7 +182,9 @@ type manifestFile struct{ *os.File }
 
 func createManifest(path string) (storage.Writer, error) {
 	const mode = 0o644 // as goleveldb's other files; the data directory restricts access
-	file, err := descriptors.Await(func() (*os.File, error) { return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode) })
+	file, err := descriptors.Await(func() (*os.File, error) {
+		return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -226,11 +232,13 @@ func readCurrent(dir string) (fd storage.FileDesc, err error) {
 	if err != nil {
 		return fd, err
 	}
+
 	fd.Type = storage.TypeManifest
 	_, err = fmt.Sscanf(string(data), "MANIFEST-%d\n", &fd.Num)
 	if err != nil || string(data) != fd.String()+"\n" {
 		return fd, &DamageError{file, fmt.Errorf("it names %q", data)}
 	}
+
 	if _, err := os.Stat(filepath.Join(dir, fd.String())); errors.Is(err, fs.ErrNotExist) {
 		return fd, &DamageError{file, fmt.Errorf("it names %s, which is not there", fd)}
 	}

@@ -105,6 +105,7 @@ func (s *Store) checkSpace() error {
 	if !known {
 		return nil
 	}
+
 	if need := s.withCaution(s.CompactionSpace()) + s.Unflushed(); need > free && !s.Closed() {
 		caution := ""
 		if s.overrun.Load() {
@@ -132,25 +133,30 @@ func (s *Store) makeSpace() error {
 	if s.checkSpace() == nil {
 		return nil
 	}
+
 	unflushed := s.Unflushed() // before the survey, so that a flush in between is not missed
 	v, err := s.survey(0)
 	upperLevels, allLevels, dropped := v.mergeSizes()
+
 	fits := func(output int64) bool {
 		free, _ := s.free()
 		need := s.withCaution(s.largestStep(output, allLevels-upperLevels+output)) + unflushed
 		// An open snapshot may pin the obsolete values. One that is opened after the dry run cannot.
 		return need <= free && len(openViews[*Snapshot](s)) == 0
 	}
+
 	// The cached samples spare a node that stays full a dry run in each round. The scrub reports a
 	// table that is unreadable.
 	if complete := err == nil; !complete || dropped <= 0 || !fits(upperLevels-dropped) {
 		return nil
 	}
+
 	free, _ := s.free()
 	merge, err := s.dryRunMerge(free)
 	if err != nil || !fits(merge.size+merge.margin()) {
 		return nil //nolint:nilerr // checkSpace gives the reason
 	}
+
 	// Extend level 0 past the last key, so that the merge includes each table of level 1. That key
 	// itself could have a large value, and there is no space for another copy.
 	if err := s.rewrite(append(merge.lastKey, 0)); err != nil {
@@ -171,6 +177,7 @@ func (v survey) mergeSizes() (upperLevels, allLevels, dropped int64) {
 			}
 		}
 	}
+
 	samplingError := upperLevels / 4 // over three standard deviations, with 50 samples
 	return upperLevels, allLevels, dropped - samplingError
 }

@@ -92,10 +92,12 @@ func Open(root Root, name string, o *opt.Options) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open state %s: %w", root.Path(name), err)
 	}
+
 	s, err := openFiles(files, root.Path(name), o)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open state %s: %w", root.Path(name), err), files.Close())
 	}
+
 	s.remove = func() error { return root.Remove(name) }
 	s.free = root.Free
 	return s, nil
@@ -115,11 +117,14 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 	if err != nil {
 		return nil, asDamageError(dir, stor.failure.withCause(err))
 	}
+
 	if d, ok := files.(dirFiles); ok {
 		d.remover.enable()
 	}
+
 	s := wrapDB(db, files)
 	s.options = o
+
 	switch {
 	case growing != nil:
 		s.blockLRU = growing.Cacher
@@ -130,16 +135,19 @@ func openFiles(files Files, dir string, o *opt.Options) (*Store, error) {
 		s.blockLRU = fixed
 		s.values.setCapacity(valueCapacityBeside(fixed))
 	}
+
 	s.path = dir
 	s.truncated = stor.truncated
 	s.throttle = newWriteThrottle(o)
 	s.tableSize = int64(o.GetCompactionTableSize(0))
+
 	// The store shares these with stor, which sees the I/O of goleveldb's background goroutines.
 	s.failure = &stor.failure
 	s.onDamage = &stor.onDamage
 	s.unflushed = &stor.unflushed
 	s.tables = &stor.tables
 	s.indexBytes = &stor.indexBytes
+
 	s.loadOverrun()
 	s.scheduleReclaim()
 	return s, nil
@@ -156,7 +164,14 @@ func openDB(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
 // wrapDB returns a Store for an open database. Its callbacks and counters are placeholders, which
 // the caller may replace.
 func wrapDB(db *leveldb.DB, files storage.Storage) *Store {
-	s := &Store{db: db, files: files, failure: new(failure), onDamage: new(damageHook), remove: func() error { return nil }, views: map[view]struct{}{}}
+	s := &Store{
+		db:       db,
+		files:    files,
+		failure:  new(failure),
+		onDamage: new(damageHook),
+		remove:   func() error { return nil },
+		views:    map[view]struct{}{},
+	}
 	s.free = func() (int64, bool) { return 0, false } // the free space is unknown
 	s.unflushed, s.indexBytes = new(atomic.Int64), new(atomic.Int64)
 	s.tables = new(liveTables)
@@ -179,6 +194,7 @@ func removeOrphanManifests(stor storage.Storage) error {
 	if _, err := stor.GetMeta(); !errors.Is(err, os.ErrNotExist) {
 		return nil // goleveldb returns the error, if there is one
 	}
+
 	fds, err := stor.List(storage.TypeAll)
 	if err != nil {
 		return err
@@ -188,6 +204,7 @@ func removeOrphanManifests(stor storage.Storage) error {
 			return nil
 		}
 	}
+
 	for _, fd := range fds {
 		if err := stor.Remove(fd); err != nil {
 			return err
@@ -242,9 +259,14 @@ func Defaults() *opt.Options {
 		BlockCacheCapacity:     blockCacheSize,
 		OpenFilesCacheCapacity: min(openTables, descriptors.Plan().TablesPerStore()),
 		BlockSize:              blockSize,
-		CompactionTotalSize:    level1Size / levelRatio, CompactionTotalSizeMultiplier: levelRatio,
-		CompactionTableSize: tableSize,
-		CompactionL0Trigger: l0CompactionTrigger, WriteL0SlowdownTrigger: l0SlowdownTrigger, WriteL0PauseTrigger: l0StopTrigger,
+
+		CompactionTotalSize:           level1Size / levelRatio,
+		CompactionTotalSizeMultiplier: levelRatio,
+		CompactionTableSize:           tableSize,
+		CompactionL0Trigger:           l0CompactionTrigger,
+		WriteL0SlowdownTrigger:        l0SlowdownTrigger,
+		WriteL0PauseTrigger:           l0StopTrigger,
+
 		// A block's pooled buffer can be as large as a table, and the block cache is charged for the
 		// whole buffer.
 		DisableBufferPool: true,
@@ -257,10 +279,12 @@ func effectiveOptions(user *opt.Options) *opt.Options {
 	if user == nil {
 		user = Defaults()
 	}
+
 	o := *user
 	if o.OpenFilesCacheCapacity == 0 {
 		o.OpenFilesCacheCapacity = min(opt.DefaultOpenFilesCacheCapacity, descriptors.Plan().Tables)
 	}
+
 	// A rotated manifest can lose the sequence number, and with it committed keys
 	// (TestManifestRotationLosesKeys). manifestWriter bounds the manifest instead.
 	o.MaxManifestFileSize = math.MaxInt64
@@ -275,7 +299,8 @@ func effectiveOptions(user *opt.Options) *opt.Options {
 	o.CompactionL0Trigger = max(o.GetCompactionL0Trigger(), 1)
 	o.WriteL0PauseTrigger = max(o.GetWriteL0PauseTrigger(), o.CompactionL0Trigger)
 	// Report corruption as an error instead of skipping it.
-	o.Strict = opt.StrictManifest | opt.StrictBlockChecksum | opt.StrictCompaction | opt.StrictReader | opt.StrictJournalChecksum
+	o.Strict = opt.StrictManifest | opt.StrictBlockChecksum | opt.StrictCompaction |
+		opt.StrictReader | opt.StrictJournalChecksum
 	return &o
 }
 
@@ -297,12 +322,14 @@ func (s *Store) Close() error {
 	for v := range views {
 		v.abandon()
 	}
+
 	s.cancel()
 	s.compacting.Lock() // waits for running manual compactions
 	s.emptyBlockCache()
 	err := s.checkDamage(s.failure.withCause(s.db.Close()))
 	s.compacting.Unlock()
 	s.background.Wait()
+
 	blockCaches.remove(s.blockCache)
 	s.values.setCapacity(0) // so that gets fail from now on
 	return errors.Join(err, s.files.Close())
@@ -333,6 +360,7 @@ func (s *Store) Retire() error {
 	s.retired = true
 	last := len(s.views) == 0
 	s.viewsMu.Unlock()
+
 	if last {
 		return s.closeAndRemove()
 	}
@@ -371,6 +399,7 @@ func (s *Store) untrack(v view) {
 	delete(s.views, v)
 	last := tracked && s.retired && len(s.views) == 0
 	s.viewsMu.Unlock()
+
 	if last {
 		// There is no caller to return an error to. The next start removes leftover files.
 		_ = s.closeAndRemove()
@@ -396,13 +425,16 @@ func (s *Store) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
 		return nil, 0, err
 	}
 	defer s.mu.RUnlock()
+
 	if keyspace.IsSystem(key) {
 		return nil, 0, leveldb.ErrNotFound
 	}
+
 	s.countRead() // a hit counts too, because iterators rely on the merges that gets trigger
 	if value, version, cached := s.values.get(key); cached {
 		return value, version, nil
 	}
+
 	writes := s.values.writes.Load()
 	stored, err := s.db.Get(key, ro)
 	if err == nil && !ro.GetDontFillCache() {
@@ -418,11 +450,13 @@ func (s *Store) Version(key []byte) (version uint64, size int, err error) {
 		return 0, 0, err
 	}
 	defer s.mu.RUnlock()
+
 	s.countRead()
 	stored, err := s.db.Get(key, nil)
 	if err != nil {
 		return 0, 0, s.checkDamage(err)
 	}
+
 	value, version, err := splitValue(stored)
 	return version, len(value), s.checkDamage(err)
 }
@@ -433,9 +467,11 @@ func (s *Store) Has(key []byte, ro *opt.ReadOptions) (bool, error) {
 		return false, err
 	}
 	defer s.mu.RUnlock()
+
 	if keyspace.IsSystem(key) {
 		return false, nil
 	}
+
 	s.countRead()
 	ret, err := s.db.Has(key, ro)
 	return ret, s.checkDamage(err)
@@ -447,6 +483,7 @@ func (s *Store) GetProperty(name string) (string, error) {
 		return "", err
 	}
 	defer s.mu.RUnlock()
+
 	// goleveldb panics on a level number that overflows an int.
 	if level, ok := strings.CutPrefix(name, "leveldb.num-files-at-level"); ok && len(level) > 9 {
 		return "", leveldb.ErrNotFound
@@ -460,6 +497,7 @@ func (s *Store) Stats(stats *leveldb.DBStats) error {
 		return err
 	}
 	defer s.mu.RUnlock()
+
 	if err := s.db.Stats(stats); err != nil {
 		return err
 	}
@@ -482,6 +520,7 @@ func (s *Store) SizeOf(ranges []util.Range) (leveldb.Sizes, error) {
 		return nil, err
 	}
 	defer s.mu.RUnlock()
+
 	stored := make([]util.Range, len(ranges))
 	for i := range ranges {
 		stored[i] = *withoutSystem(&ranges[i])
@@ -501,6 +540,7 @@ func withoutSystem(r *util.Range) *util.Range {
 	if r == nil {
 		return clipped
 	}
+
 	if !keyspace.IsSystem(r.Start) {
 		clipped.Start = r.Start
 	}

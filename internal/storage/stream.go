@@ -33,6 +33,7 @@ var noCacheFill = &opt.ReadOptions{DontFillCache: true}
 func (v *Snapshot) Export(w io.Writer, chunkSize int) error {
 	it := v.newIterator(&util.Range{}, noCacheFill)
 	defer it.Release()
+
 	out := chunkWriter{w: w}
 	var chunk []byte
 	var pairs uint64
@@ -53,6 +54,7 @@ func (v *Snapshot) Export(w io.Writer, chunkSize int) error {
 	if err := it.Error(); err != nil {
 		return fmt.Errorf("export state: %w", err)
 	}
+
 	if len(chunk) > 0 {
 		if err := out.write(chunk); err != nil {
 			return err
@@ -105,6 +107,7 @@ func Import(ctx context.Context, root Root, name string, o *opt.Options, r io.Re
 	if err != nil {
 		return nil, err
 	}
+
 	err = s.importPairs(r)
 	if err == nil {
 		err = s.checkMarker(m)
@@ -126,7 +129,8 @@ func (s *Store) checkMarker(m Marker) error {
 		return err
 	}
 	if applied.Index != m.Applied || m.Applied > m.Index {
-		return fmt.Errorf("%w: received state is at index %d, but the sender announced %d", ErrCorrupt, applied.Index, m.Applied)
+		return fmt.Errorf("%w: received state is at index %d, but the sender announced %d",
+			ErrCorrupt, applied.Index, m.Applied)
 	}
 	return nil
 }
@@ -139,6 +143,7 @@ func (s *Store) importPairs(r io.Reader) error {
 		return err
 	}
 	defer tr.Discard()
+
 	var pairs uint64
 	in := chunkReader{r: r}
 	for {
@@ -149,12 +154,14 @@ func (s *Store) importPairs(r io.Reader) error {
 		if err != nil {
 			return err
 		}
+
 		n, err := eachPair(content, func(key, value []byte) error { return tr.Put(key, value, nil) })
 		if err != nil {
 			return err
 		}
 		pairs += n
 	}
+
 	if in.pairs != pairs {
 		return fmt.Errorf("%w: %d pairs received of %d", ErrCorrupt, pairs, in.pairs)
 	}
@@ -180,6 +187,7 @@ func (c *chunkReader) next() ([]byte, error) {
 	if _, err := io.ReadFull(c.r, head[:]); err != nil {
 		return nil, fmt.Errorf("chunk header: %w", noEOF(err))
 	}
+
 	length := binary.BigEndian.Uint32(head[:])
 	sum := binary.BigEndian.Uint32(head[4:])
 	switch {
@@ -188,6 +196,7 @@ func (c *chunkReader) next() ([]byte, error) {
 	case length == 0 || length > uint32(snappy.MaxEncodedLen(maxChunk)):
 		return nil, fmt.Errorf("%w: chunk of %d bytes", ErrCorrupt, length)
 	}
+
 	c.packed.Reset()
 	if _, err := io.CopyN(&c.packed, c.r, int64(length)); err != nil {
 		return nil, fmt.Errorf("chunk: %w", noEOF(err))
@@ -246,6 +255,7 @@ func eachPair(b []byte, fn func(key, value []byte) error) (pairs uint64, err err
 		if !ok {
 			return pairs, fmt.Errorf("%w: received chunk does not decode", ErrCorrupt)
 		}
+
 		if err := fn(key, value); err != nil {
 			return pairs, err
 		}

@@ -38,6 +38,7 @@ func cutHandle(b []byte, size int64) (h blockHandle, rest []byte, err error) {
 		}
 		b = b[n:]
 	}
+
 	if h.offset+h.length+blockTrailer > uint64(size) {
 		return h, nil, errors.New("block handle outside the file")
 	}
@@ -54,6 +55,7 @@ func readFooter(r io.ReaderAt, size int64) (metaindex, index blockHandle, err er
 	if _, err := r.ReadAt(footer, size-tableFooter); err != nil && !errors.Is(err, io.EOF) {
 		return metaindex, index, err
 	}
+
 	metaindex, rest, err := cutHandle(footer, size)
 	if err == nil {
 		index, _, err = cutHandle(rest, size)
@@ -70,12 +72,14 @@ func checkFooter(r storage.Reader, fd storage.FileDesc) error {
 	if err != nil {
 		return err
 	}
+
 	switch _, _, err := readFooter(r, size); {
 	case errs.FromOS(err): // not ErrCorrupted, after which goleveldb never retries a compaction
 		return err
 	case err != nil:
 		return ldberrors.NewErrCorrupted(fd, err)
 	}
+
 	_, err = r.Seek(0, io.SeekStart)
 	return err
 }
@@ -90,10 +94,12 @@ func indexSize(r storage.Reader) int64 {
 	if err != nil {
 		return 0
 	}
+
 	var start [binary.MaxVarintLen32]byte // the decoded length, or 0 if the block is not compressed
 	_, _ = r.ReadAt(start[:], int64(index.offset))
 	decoded, _ := binary.Uvarint(start[:])
 	total := min(max(index.length, decoded), maxSnappyRatio*index.length)
+
 	content, _ := readBlock(r, metaindex, maxMetaindexSize)
 	err = eachEntry(content, func(_ string, value []byte) error {
 		filter, _, err := cutHandle(value, size)
@@ -114,6 +120,7 @@ func verifyFilters(r io.ReaderAt, fd storage.FileDesc, size int64) error {
 	if err == nil {
 		content, err = readBlock(r, metaindex, maxMetaindexSize)
 	}
+
 	if err == nil {
 		err = eachEntry(content, func(key string, value []byte) error {
 			if !strings.HasPrefix(key, "filter.") {
@@ -137,6 +144,7 @@ func verifyBlock(r io.ReaderAt, h blockHandle) error {
 	var sum util.CRC
 	var trailer [blockTrailer]byte
 	buf := make([]byte, min(h.length, 64<<10))
+
 	for from, end := h.offset, h.offset+h.length; from < end; {
 		piece := buf[:min(uint64(len(buf)), end-from)]
 		if _, err := r.ReadAt(piece, int64(from)); err != nil {
@@ -145,6 +153,7 @@ func verifyBlock(r io.ReaderAt, h blockHandle) error {
 		sum = sum.Update(piece)
 		from += uint64(len(piece))
 	}
+
 	if _, err := r.ReadAt(trailer[:], int64(h.offset+h.length)); err != nil {
 		return err
 	}
@@ -166,10 +175,12 @@ func dataBlocks(r io.ReaderAt, size int64) (blocks []blockHandle, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	content, err := readBlock(r, index, maxBlockSize)
 	if err != nil {
 		return nil, err
 	}
+
 	err = eachEntry(content, func(_ string, value []byte) error {
 		h, _, err := cutHandle(value, size)
 		blocks = append(blocks, h)
@@ -183,6 +194,7 @@ func readBlock(r io.ReaderAt, h blockHandle, maxSize int) ([]byte, error) {
 	if h.length > uint64(maxSize) {
 		return nil, fmt.Errorf("block of %d bytes", h.length)
 	}
+
 	data := make([]byte, h.length+blockTrailer)
 	if _, err := r.ReadAt(data, int64(h.offset)); err != nil {
 		return nil, err
@@ -190,6 +202,7 @@ func readBlock(r io.ReaderAt, h blockHandle, maxSize int) ([]byte, error) {
 	if err := checkTrailer(h, util.NewCRC(data[:h.length]), data[h.length:]); err != nil {
 		return nil, err
 	}
+
 	content := data[:h.length]
 	compressed := data[h.length] == 1 // the trailer's first byte is the type; 1 means snappy
 	if !compressed {
@@ -214,6 +227,7 @@ func eachEntry(b []byte, fn func(key string, value []byte) error) error {
 		return bad
 	}
 	b = b[:uint64(len(b))-4*(restarts+1)]
+
 	for key := ""; len(b) > 0; {
 		var lengths [3]uint64
 		for i := range lengths {
@@ -224,12 +238,14 @@ func eachEntry(b []byte, fn func(key string, value []byte) error) error {
 			lengths[i] = v
 			b = b[width:]
 		}
+
 		shared := lengths[0]   // bytes that the key has in common with the previous key
 		unshared := lengths[1] // bytes in the rest of the key
 		valueLen := lengths[2]
 		if shared > uint64(len(key)) || unshared > uint64(len(b)) || valueLen > uint64(len(b))-unshared {
 			return bad
 		}
+
 		key = key[:shared] + string(b[:unshared])
 		if err := fn(key, b[unshared:unshared+valueLen]); err != nil {
 			return err

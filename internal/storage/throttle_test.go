@@ -111,8 +111,13 @@ func TestThrottledWriterNeverStalls(t *testing.T) {
 			files, err := NewMemoryRoot().Open("")
 			require.NoError(t, err)
 			s, err := openFiles(slowDisk{files, table}, "memory", &opt.Options{
-				WriteBuffer: 256 << 10, CompactionTableSize: 64 << 10, Compression: opt.NoCompression,
-				CompactionTotalSize: 64 << 10, CompactionL0Trigger: l0CompactionTrigger, WriteL0SlowdownTrigger: l0SlowdownTrigger, WriteL0PauseTrigger: l0StopTrigger,
+				WriteBuffer:            256 << 10,
+				CompactionTableSize:    64 << 10,
+				Compression:            opt.NoCompression,
+				CompactionTotalSize:    64 << 10,
+				CompactionL0Trigger:    l0CompactionTrigger,
+				WriteL0SlowdownTrigger: l0SlowdownTrigger,
+				WriteL0PauseTrigger:    l0StopTrigger,
 			})
 			require.NoError(t, err)
 			var longest time.Duration

@@ -26,9 +26,21 @@ func writeBack(w storage.Writer, fd storage.FileDesc) storage.Writer {
 	file, ok := w.(interface{ Fd() uintptr })
 	switch {
 	case ok && fd.Type == storage.TypeJournal: // writes to the store must not wait for the disk
-		return &writeBackWriter{Writer: w, file: file, syncFileRange: unix.SyncFileRange, supported: true, notBefore: time.Now().Add(journalWriteBackDelay)}
+		return &writeBackWriter{
+			Writer:        w,
+			file:          file,
+			syncFileRange: unix.SyncFileRange,
+			supported:     true,
+			notBefore:     time.Now().Add(journalWriteBackDelay),
+		}
 	case ok && fd.Type == storage.TypeTable:
-		return &writeBackWriter{Writer: w, file: file, syncFileRange: unix.SyncFileRange, supported: true, waits: true}
+		return &writeBackWriter{
+			Writer:        w,
+			file:          file,
+			syncFileRange: unix.SyncFileRange,
+			supported:     true,
+			waits:         true,
+		}
 	}
 	return w
 }
@@ -57,11 +69,13 @@ func (w *writeBackWriter) Write(b []byte) (int, error) {
 	if err != nil || !w.supported || w.size-w.submitted < writeBackSize || time.Now().Before(w.notBefore) {
 		return n, err
 	}
+
 	err = w.syncRange(w.submitted, w.size, unix.SYNC_FILE_RANGE_WRITE)
 	if err == nil && w.supported && w.waits && w.submitted > 0 {
 		// gVisor refuses WAIT_BEFORE without WAIT_AFTER.
 		err = w.syncRange(w.prevStart, w.submitted, unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WAIT_AFTER)
 	}
+
 	w.prevStart = w.submitted
 	w.submitted = w.size
 	return n, err // the kernel reports a write-back error only once, so Sync would miss it
