@@ -61,16 +61,19 @@ func Open(path, address, logStore string) (*Dir, error) {
 	if address == "" {
 		return nil, fmt.Errorf("data directory %s: the address is empty", path)
 	}
+
 	if err := MakeDir(path); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	if err := refuseForeign(path); err != nil {
 		return nil, err
 	}
+
 	lock, err := lockDir(path, address)
 	if err != nil {
 		return nil, err
 	}
+
 	d := &Dir{path: path, lock: lock}
 	if err := d.load(address, logStore); err != nil {
 		_ = lock.Close() // err is the more useful error
@@ -105,10 +108,12 @@ func (d *Dir) change(what string, edit func(*Identity) error) error {
 	if d.closed {
 		return fmt.Errorf("data directory %s: record %s: %w", d.path, what, fs.ErrClosed)
 	}
+
 	next := d.identity
 	if err := edit(&next); err != nil || next == d.identity {
 		return err
 	}
+
 	// A skiff.json on a bare mount point would make that look like this directory without its data.
 	if err := d.checkPresent(); err != nil {
 		return err
@@ -116,6 +121,7 @@ func (d *Dir) change(what string, edit func(*Identity) error) error {
 	if err := d.write(next); err != nil {
 		return err
 	}
+
 	d.identityMu.Lock()
 	defer d.identityMu.Unlock()
 	d.identity = next
@@ -155,7 +161,8 @@ func (d *Dir) checkPresent() error {
 }
 
 func goneError(path string) error {
-	return fmt.Errorf("%w: %s was deleted, moved or unmounted while in use; bring it back before the node restarts", ErrGone, path)
+	return fmt.Errorf("%w: %s was deleted, moved or unmounted while in use; bring it back before the node restarts",
+		ErrGone, path)
 }
 
 // Move changes the node address that a directory belongs to. It does nothing if the directory
@@ -168,12 +175,14 @@ func Move(path, from, to string) error {
 	if _, err := os.Stat(filepath.Join(path, identityName)); err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
+
 	lock, err := lockDir(path, to)
 	if err != nil {
 		return err
 	}
 	d := &Dir{path: path, lock: lock}
 	defer func() { _ = d.Close() }() // all writes are already synced
+
 	if d.identity, err = ReadIdentity(path); err != nil {
 		return err
 	}
@@ -193,6 +202,7 @@ func (d *Dir) Close() error {
 	if d.closed {
 		return nil
 	}
+
 	d.closed = true
 	KeepOwner(d.path)
 	if err := d.lock.Close(); err != nil {
@@ -208,6 +218,7 @@ func (d *Dir) load(address, logStore string) error {
 	if err := os.Remove(file + tempSuffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove temporary file: %w", err)
 	}
+
 	stored, err := ReadIdentity(d.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return d.create(address, logStore)
@@ -251,6 +262,7 @@ func lockDir(dir, address string) (*flock.Flock, error) {
 	if GOOS == "windows" { // every writer of a data directory takes this lock
 		return nil, errWindows
 	}
+
 	file := filepath.Join(dir, lockName)
 	lock := flock.New(file)
 	locked, err := lock.TryLock()
@@ -260,6 +272,7 @@ func lockDir(dir, address string) (*flock.Flock, error) {
 	if !locked {
 		return nil, &InUseError{Dir: dir, Holder: readHolder(file)}
 	}
+
 	// Not synced: after a power loss, no process holds the lock.
 	if err := os.WriteFile(file, fmt.Appendf(nil, "pid %d, %s\n", os.Getpid(), address), 0o600); err != nil {
 		_ = lock.Close()
@@ -305,6 +318,7 @@ func refuseForeign(dir string) error {
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
+
 	var foreign string // name of an entry that counts as content
 	for _, e := range entries {
 		switch name := e.Name(); {
@@ -317,9 +331,11 @@ func refuseForeign(dir string) error {
 	if foreign == "" {
 		return nil
 	}
+
 	child := filepath.Join(dir, foreign)
 	_, errChild := os.Lstat(filepath.Join(child, identityName))
 	childIsDataDir := errChild == nil
+
 	// Checked last, since another process may be creating the directory.
 	switch _, err := os.Lstat(filepath.Join(dir, identityName)); {
 	case errors.Is(err, fs.ErrNotExist) && childIsDataDir:

@@ -152,6 +152,7 @@ func (id Identity) Check(dir, address, logStore string) error {
 			return &MismatchError{Dir: dir, Field: f.field, Have: f.have, Want: f.want}
 		}
 	}
+
 	if id.Recovery != nil {
 		return fmt.Errorf("data directory %s: %w", dir, ErrRecovering)
 	}
@@ -223,6 +224,7 @@ func decode(data []byte) (Identity, error) {
 	if e.Identity == nil || e.CRC32C == "" {
 		return Identity{}, errors.New(`"identity" or "crc32c" is missing`)
 	}
+
 	var raw bytes.Buffer
 	if err := json.Compact(&raw, e.Identity); err != nil {
 		return Identity{}, err
@@ -230,6 +232,7 @@ func decode(data []byte) (Identity, error) {
 	if sum := checksum(raw.Bytes()); sum != e.CRC32C {
 		return Identity{}, fmt.Errorf("the checksum is %s, but %s was written", sum, e.CRC32C)
 	}
+
 	var version struct {
 		Format int `json:"format"`
 	}
@@ -239,6 +242,7 @@ func decode(data []byte) (Identity, error) {
 	if !isKnownFormat(version.Format) {
 		return Identity{Format: version.Format}, nil
 	}
+
 	var id Identity
 	if err := json.Unmarshal(raw.Bytes(), &id); err != nil {
 		return Identity{}, err
