@@ -19,9 +19,12 @@ func CheckContinuity(store *storage.Store, log *raftlog.Log) error {
 	if err != nil {
 		return err
 	}
+
 	if applied.Index < marker.Applied {
-		return errs.Corruptf("the state is at log index %d, behind its own snapshot marker at %d", applied.Index, marker.Applied)
+		return errs.Corruptf("the state is at log index %d, behind its own snapshot marker at %d",
+			applied.Index, marker.Applied)
 	}
+
 	if applied.Index > marker.Index {
 		// The entries after the marker were applied from the log, so the log must still contain the
 		// last of them.
@@ -30,7 +33,8 @@ func CheckContinuity(store *storage.Store, log *raftlog.Log) error {
 			return err
 		}
 		if gone {
-			return errs.Corruptf("the state is at log index %d of term %d, and the log does not have that entry", applied.Index, applied.Term)
+			return errs.Corruptf("the state is at log index %d of term %d, and the log does not have that entry",
+				applied.Index, applied.Term)
 		}
 	}
 	return log.ReconcileSnapshot(raftlog.Position(marker.Position), false /* raftRunning */)
