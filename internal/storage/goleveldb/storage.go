@@ -36,7 +36,8 @@ type checkedTable struct {
 func (t checkedTable) ReadAt(b []byte, offset int64) (int, error) {
 	n, err := t.Reader.ReadAt(b, offset)
 	if n < len(b) && errors.Is(err, io.EOF) {
-		err = ldberrors.NewErrCorrupted(t.fd, fmt.Errorf("the table is truncated before offset %d", offset+int64(len(b))))
+		err = ldberrors.NewErrCorrupted(t.fd,
+			fmt.Errorf("the table is truncated before offset %d", offset+int64(len(b))))
 	}
 	return n, err
 }
