@@ -55,13 +55,16 @@ const UserExtension = "user/"
 func AsUsers(r util.Range) (users util.Range, ok bool) {
 	rest, ok := bytes.CutPrefix(r.Start, []byte(extensions))
 	nameLen, width := binary.Uvarint(rest) // an extension's prefix continues with its name
-	if !ok || width <= 0 || nameLen > uint64(len(rest)-width) || !bytes.HasPrefix(rest[width:width+int(nameLen)], []byte(UserExtension)) {
+	if !ok || width <= 0 || nameLen > uint64(len(rest)-width) ||
+		!bytes.HasPrefix(rest[width:width+int(nameLen)], []byte(UserExtension)) {
 		return users, false
 	}
+
 	space := Space(r.Start[:len(extensions)+width+int(nameLen)])
 	if !space.Covers(r) {
 		return users, false
 	}
+
 	keys := util.Range{Start: space.Key(r.Start)}
 	if space.Has(r.Limit) { // otherwise r reaches the end of the space, and keys has no limit
 		keys.Limit = space.Key(r.Limit)
@@ -159,6 +162,7 @@ func Describe(internalKey []byte) string {
 	if Users.Has(internalKey) {
 		return fmt.Sprintf("%.100q", Users.Key(internalKey))
 	}
+
 	if rest, ok := bytes.CutPrefix(internalKey, []byte(extensions)); ok {
 		nameLen, width := binary.Uvarint(rest)
 		if width > 0 && nameLen <= uint64(len(rest)-width) {
