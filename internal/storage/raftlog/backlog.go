@@ -48,6 +48,7 @@ func (l *Log) Trim(ctx context.Context) {
 	if l.config.Retention.Followers == nil {
 		return
 	}
+
 	l.findOldBacklog()
 	for more := true; more && ctx.Err() == nil; {
 		more = l.trimStep()
@@ -57,10 +58,12 @@ func (l *Log) Trim(ctx context.Context) {
 // trimStep removes one step of the backlog, and reports whether there was any.
 func (l *Log) trimStep() (removed bool) {
 	defer l.lockTruncation()()
+
 	first, end, err := l.retained.bounds()
 	if err != nil || first == 0 { // raft reports a log that is unreadable
 		return false
 	}
+
 	last := l.retained.lastUnneeded(first, end)
 	if last < first {
 		return false
@@ -75,11 +78,13 @@ func (l *Log) findOldBacklog() {
 		return
 	}
 	defer l.searchedBacklog.Store(true)
+
 	base := l.baseIndex()
 	first, err := l.FirstIndex()
 	if err != nil || first == 0 || first >= base {
 		return
 	}
+
 	var removable uint64
 	err = errs.CatchCorruption(func() (err error) {
 		removable, err = l.retained.lastRemovable(first, base-1, base)
@@ -88,6 +93,7 @@ func (l *Log) findOldBacklog() {
 	if err != nil {
 		return // a compaction has just removed an entry, or the next one finds the backlog
 	}
+
 	defer l.lockTruncation()()
 	l.retained.extendBacklog(min(removable, l.baseIndex()))
 }
@@ -112,12 +118,15 @@ func (l *retainedLog) lastUnneeded(first, end uint64) uint64 {
 	l.mu.Lock()
 	last := min(l.backlogEnd, end-1)
 	l.mu.Unlock()
+
 	if last < first || l.policy.Followers == nil {
 		return last
 	}
+
 	// The holds come first: a follower has its match index before its hold is released.
 	needed := l.heldIndexes(first)
 	followers := l.policy.Followers()
+
 	oldest := max(first, l.lastUntracked(end))
 	for _, match := range followers.Matches {
 		// A follower that has accepted nothing in this term may need any entry of an earlier term.
@@ -126,6 +135,7 @@ func (l *retainedLog) lastUnneeded(first, end uint64) uint64 {
 		}
 		needed = append(needed, match)
 	}
+
 	for _, from := range needed {
 		if from >= oldest && from <= last && l.worthReplaying(from, end, followers.MaxBytes) {
 			last = from - 1 // raft reads the follower's last entry for its term

@@ -73,11 +73,13 @@ func (l *basedLog) reconcile(snapshot Position, raftRunning bool) error {
 	if err != nil {
 		return err
 	}
+
 	stale := false
 	switch {
 	case last == 0: // the log is empty
 	case first > snapshot.Index+1:
-		return errs.Corruptf("the snapshot is at log index %d, and the log begins after that, at %d", snapshot.Index, first)
+		return errs.Corruptf("the snapshot is at log index %d, and the log begins after that, at %d",
+			snapshot.Index, first)
 	case last < snapshot.Index:
 		// The snapshot covers all entries. raft-wal would reject the gap before the next entry.
 		err = l.LogStore.DeleteRange(first, last)
@@ -93,6 +95,7 @@ func (l *basedLog) reconcile(snapshot Position, raftRunning bool) error {
 	if err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.base = snapshot
@@ -145,6 +148,7 @@ func (l *basedLog) DeleteRange(first, last uint64) error {
 	if err != nil {
 		return err
 	}
+
 	defer l.lockTruncation()()
 	end, err := l.LastIndex()
 	if err != nil || end == 0 {
@@ -153,6 +157,7 @@ func (l *basedLog) DeleteRange(first, last uint64) error {
 	if last < endBefore { // a compaction must stay one, even if a suffix was removed during the wait
 		last = min(last, end-1)
 	}
+
 	l.mu.Lock()
 	dropAll := l.stale && first == l.base.Index+1
 	l.mu.Unlock()
@@ -161,9 +166,11 @@ func (l *basedLog) DeleteRange(first, last uint64) error {
 			return err
 		}
 	}
+
 	if err := l.LogStore.DeleteRange(first, last); err != nil || !dropAll {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.stale = false

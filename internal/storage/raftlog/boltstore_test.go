@@ -31,7 +31,11 @@ func testBoltFormat(t *testing.T, open boltOpener) {
 	path := filepath.Join(t.TempDir(), "log.db")
 	entries := []*raft.Log{
 		{
-			Index: 300, Term: 7, Type: raft.LogConfiguration, Data: []byte("data"), Extensions: []byte{1, 2},
+			Index:      300,
+			Term:       7,
+			Type:       raft.LogConfiguration,
+			Data:       []byte("data"),
+			Extensions: []byte{1, 2},
 			AppendedAt: time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC),
 		},
 		{Index: 301, Term: 8},

@@ -105,6 +105,7 @@ func (c checkedLog) GetLog(index uint64, l *raft.Log) error {
 	case err != nil:
 		return inFile(c.file, err)
 	}
+
 	if !stripEntryChecksum(l) || l.Index != index {
 		return errs.Corruptf("%s: entry %d does not match its checksum", c.file, index)
 	}
@@ -126,11 +127,13 @@ func stripEntryChecksum(l *raft.Log) bool {
 	if end < 0 {
 		return false
 	}
+
 	sum := binary.BigEndian.Uint32(l.Extensions[end:])
 	l.Extensions = l.Extensions[:end:end]
 	if end == 0 {
 		l.Extensions = nil // restore the original nil
 	}
+
 	// An entry that an earlier version wrote has a different checksum, and no other Extensions.
 	return sum == entryChecksum(l) || end == 0 && sum == oldFormatChecksum(l)
 }
@@ -169,7 +172,9 @@ func stripValueChecksum(file string, key, stored []byte) ([]byte, error) {
 
 // Set implements raft.StableStore.
 func (c checkedStable) Set(key, value []byte) error {
-	return inFile(c.file, errs.CatchCorruption(func() error { return c.StableStore.Set(key, appendValueChecksum(key, value)) }))
+	return inFile(c.file, errs.CatchCorruption(func() error {
+		return c.StableStore.Set(key, appendValueChecksum(key, value))
+	}))
 }
 
 // SetUint64 implements raft.StableStore.

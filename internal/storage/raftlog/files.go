@@ -27,15 +27,18 @@ func OpenDir(dir string, kind Kind) (*Stores, error) {
 	if err := os.MkdirAll(filepath.Join(dir, "wal"), 0o700); err != nil {
 		return nil, err
 	}
+
 	s := &Stores{LogPath: LogPath(dir, kind), StablePath: StablePath(dir)}
 	stable, err := openStable(s.StablePath)
 	if err != nil {
 		return nil, err
 	}
+
 	log, closeLog, err := openLogStore(context.Background(), s.LogPath, kind, false /* readOnly */)
 	if err != nil {
 		return nil, errors.Join(err, stable.Close())
 	}
+
 	s.Log, s.Stable = log, stable
 	s.Size = func() int64 { return sizeOf(s.LogPath) }
 	s.Close = func() error { return errors.Join(closeLog(), stable.Close()) }
@@ -58,11 +61,14 @@ func sizeOf(path string) (bytes int64) {
 
 // openLogStore opens the underlying log store. With readOnly it modifies nothing on disk, and may
 // return a nil log if the file is missing or empty.
-func openLogStore(ctx context.Context, path string, kind Kind, readOnly bool) (log raft.LogStore, closeLog func() error, err error) {
+func openLogStore(
+	ctx context.Context, path string, kind Kind, readOnly bool,
+) (log raft.LogStore, closeLog func() error, err error) {
 	open := openBolt
 	if kind == WAL {
 		open = openWAL
 	}
+
 	err = errs.CatchCorruption(func() error {
 		log, closeLog, err = open(ctx, path, readOnly)
 		return err
@@ -133,6 +139,7 @@ func verifyBoltLog(ctx context.Context, path string) error {
 		if bucket != bucketLogs || len(key) != 8 {
 			return fmt.Errorf("unexpected key %x in bucket %q", key, bucket)
 		}
+
 		index := binary.BigEndian.Uint64(key)
 		if last != 0 && index != last+1 {
 			return fmt.Errorf("entry %d follows entry %d", index, last)
@@ -176,6 +183,7 @@ func openWAL(_ context.Context, path string, readOnly bool) (raft.LogStore, func
 	if err != nil {
 		return nil, nil, errors.Join(err, meta.Close())
 	}
+
 	w := &walLog{Log: log, meta: meta}
 	last, err := log.LastIndex()
 	if err == nil {

@@ -32,13 +32,17 @@ func (l *Log) StartRaft(start func(raft.LogStore, raft.StableStore) error) error
 	done := make(chan struct{})
 	go func() { // separate goroutine, because the stable store may call Goexit
 		defer close(done)
-		err = errs.CatchCorruption(func() error { return start(l.raft, newGuardedStable(l.stable, l.config.GoroutineExited)) })
+		err = errs.CatchCorruption(func() error {
+			return start(l.raft, newGuardedStable(l.stable, l.config.GoroutineExited))
+		})
 	}()
 	<-done
+
 	if err == nil {
 		l.raft.running.Store(true)
 		return nil
 	}
+
 	if cause := l.probeReads(); cause != nil {
 		return cause
 	}
@@ -51,6 +55,7 @@ func (l *Log) probeReads() error {
 	if err != nil {
 		return err
 	}
+
 	for _, readIndex := range []func() (uint64, error){l.FirstIndex, l.LastIndex} {
 		index, err := readIndex()
 		if err == nil && index > 0 {
@@ -86,6 +91,7 @@ func (g *guardedLog) GetLog(index uint64, out *raft.Log) error {
 	if errors.Is(err, raft.ErrLogNotFound) && g.hasGapAt(index) {
 		err = errs.Corruptf("an entry in the middle of the Raft log is missing")
 	}
+
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) && g.running.Load() {
 		err := fmt.Errorf("read log entry %d: %w", index, err)
 		if bytes.Contains(debug.Stack(), []byte("raft.(*Raft).setupAppendEntries")) {
@@ -106,6 +112,7 @@ func (g *guardedLog) hasGapAt(index uint64) bool {
 	if err != nil || index < first {
 		return false
 	}
+
 	last, err := g.LastIndex()
 	if err != nil || index > last {
 		return false

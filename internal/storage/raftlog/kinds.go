@@ -48,13 +48,15 @@ func MemoryStores() *Stores {
 // the other causes: cancellation, operating system errors, and misuse of a store.
 func undecodable(err error) bool {
 	switch {
-	case err == nil, errors.Is(err, errs.ErrCorrupt), errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
+	case err == nil, errors.Is(err, errs.ErrCorrupt),
+		errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return false
 	case errors.Is(err, fs.ErrNotExist):
 		return true
 	case errs.FromOS(err):
 		return false
-	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, types.ErrClosed), errors.Is(err, bbolterrors.ErrDatabaseNotOpen):
+	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, types.ErrClosed),
+		errors.Is(err, bbolterrors.ErrDatabaseNotOpen):
 		return false
 	}
 	return true

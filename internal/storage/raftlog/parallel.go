@@ -52,7 +52,13 @@ type parallelLog struct {
 }
 
 func newParallelLog(store raft.LogStore, leads, onlyVoter func() bool, failed func(error)) *parallelLog {
-	return &parallelLog{LogStore: store, leads: leads, onlyVoter: onlyVoter, failed: failed, progress: make(chan struct{})}
+	return &parallelLog{
+		LogStore:  store,
+		leads:     leads,
+		onlyVoter: onlyVoter,
+		failed:    failed,
+		progress:  make(chan struct{}),
+	}
 }
 
 // StoreLog implements raft.LogStore.
@@ -67,14 +73,17 @@ func (l *parallelLog) StoreLogs(logs []*raft.Log) error {
 		}
 		return l.store(logs)
 	}
+
 	if err := l.waitUntil(nil, func() bool { return l.bytes < maxUnstored }); err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.err != nil {
 		return l.err
 	}
+
 	l.unstored = append(l.unstored, logs...)
 	l.bytes += sizeOfEntries(logs)
 	if !l.running {
@@ -127,6 +136,7 @@ func (l *parallelLog) finishBatch(logs []*raft.Log, err error) {
 		l.unstored = slices.Delete(l.unstored, 0, len(logs))
 		l.bytes -= sizeOfEntries(logs)
 	}
+
 	close(l.progress)
 	l.progress = make(chan struct{})
 }
@@ -136,6 +146,7 @@ func (l *parallelLog) finishBatch(logs []*raft.Log, err error) {
 func (l *parallelLog) store(logs []*raft.Log) error {
 	l.writing.Start(logs)
 	defer l.writing.Stop()
+
 	begun := time.Now()
 	err := l.LogStore.StoreLogs(logs)
 	if err == nil {
@@ -178,6 +189,7 @@ func (l *parallelLog) waitUntil(cancel <-chan struct{}, ok func() bool) error {
 		err := l.err
 		progress := l.progress // closed after the next background write
 		l.mu.Unlock()
+
 		switch {
 		case satisfied:
 			return nil

@@ -21,20 +21,29 @@ func OpenReadOnly(ctx context.Context, dir string, kind Kind, report func(file s
 	if err != nil {
 		return nil, err
 	}
+
 	return Open(func() (*Stores, error) {
 		if empty {
 			return &Stores{Log: raft.NewInmemStore(), InMemory: true, Close: func() error { return nil }}, nil
 		}
+
 		log, closeLog, err := openLogStore(ctx, path, kind, true /* readOnly */)
 		if err != nil {
 			return nil, err
 		}
+
 		file := path
 		if kind == WAL {
 			file = filepath.Join(path, metadb.FileName)
 		}
 		checkBolt(file, report)
-		return &Stores{Log: frozenLog{log}, LogPath: path, Size: func() int64 { return sizeOf(path) }, Close: closeLog}, nil
+
+		return &Stores{
+			Log:     frozenLog{log},
+			LogPath: path,
+			Size:    func() int64 { return sizeOf(path) },
+			Close:   closeLog,
+		}, nil
 	}, Config{})
 }
 
@@ -52,6 +61,7 @@ func ReadTerm(ctx context.Context, dir string, report func(file string, err erro
 		return 0, err
 	}
 	checkBolt(path, report)
+
 	stable, err := openVerified(path, true /* readOnly */)
 	if stable == nil { // an error, or the file is empty or missing
 		return 0, err
@@ -66,6 +76,7 @@ func checkBolt(path string, report func(file string, err error)) {
 	if empty, err := isEmpty(path); empty || err != nil {
 		return
 	}
+
 	db, err := bbolt.Open(path, 0o600, boltReadOnly())
 	if err == nil {
 		err = errors.Join(db.View(func(tx *bbolt.Tx) error {

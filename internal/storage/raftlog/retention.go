@@ -93,6 +93,7 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 	if err := l.LogStore.StoreLogs(logs); err != nil || len(logs) == 0 {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if logs[0].Index != l.first+uint64(len(l.entries)) {
@@ -100,6 +101,7 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 		l.first = logs[0].Index
 		l.entries = nil
 	}
+
 	for _, entry := range logs {
 		l.entries = append(l.entries, trackedEntry{offset: l.endOffset, appendedAt: time.Since(l.opened)})
 		l.endOffset += int64(len(entry.Data))
@@ -109,6 +111,7 @@ func (l *retainedLog) StoreLogs(logs []*raft.Log) error {
 		}
 		l.grown += int64(len(entry.Data))
 	}
+
 	if l.grown >= l.policy.Grown {
 		l.grown = 0
 		syncutil.Signal(l.due)
@@ -155,10 +158,12 @@ func (l *retainedLog) removePrefix(first, last uint64) error {
 	if last < first {
 		return nil
 	}
+
 	if err := l.LogStore.DeleteRange(first, last); err != nil {
 		return err
 	}
 	l.breakHolds(last)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.entries) > 0 && last >= l.first {
@@ -168,6 +173,7 @@ func (l *retainedLog) removePrefix(first, last uint64) error {
 			l.entries = slices.Clone(l.entries)
 		}
 	}
+
 	maps.DeleteFunc(l.raftOnly, func(index uint64, _ bool) bool { return index <= last })
 	return nil
 }
@@ -178,6 +184,7 @@ func (l *retainedLog) removeSuffix(first, last uint64) error {
 		return err
 	}
 	l.limitBacklog(max(first, 1) - 1)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if first > l.first && l.tracks(first) {
@@ -186,6 +193,7 @@ func (l *retainedLog) removeSuffix(first, last uint64) error {
 	} else {
 		l.first, l.entries = 0, nil
 	}
+
 	maps.DeleteFunc(l.raftOnly, func(index uint64, _ bool) bool { return index >= first })
 	return nil
 }
@@ -221,6 +229,7 @@ func (l *retainedLog) isStateMachineEntry(index uint64) (bool, error) {
 		return !l.raftOnly[index], nil
 	}
 	l.mu.Unlock()
+
 	var entry raft.Log
 	err := l.GetLog(index, &entry)
 	return IsForState(&entry), err
@@ -238,17 +247,20 @@ func (l *retainedLog) lastRemovable(first, last, end uint64) (uint64, error) {
 		if err != nil {
 			return 0, err
 		}
+
 		keptByCount := end-index < l.policy.Entries
 		keptByAge := l.policy.Time != 0 && entry.appendedAt > cutoff
 		if !keptByCount && !keptByAge {
 			break
 		}
+
 		bytes += int64(entry.size)
 		if bytes > l.policy.Bytes && index < end {
 			break
 		}
 		firstKept = index
 	}
+
 	l.mu.Lock()
 	// Low disk space overrides the policy. The entry at last stays, because it may be the snapshot's
 	// last entry: raft needs it for the consistency check, if a new leader replaces the later entries.
@@ -268,11 +280,13 @@ func (l *Log) OldestEntries(bytes, keep int64) (upTo uint64) {
 	if errFirst != nil || errLast != nil {
 		return 0
 	}
+
 	// At least one entry stays: the newest one that does not fit into keep.
 	protected := last
 	for ; protected > first && keep > l.retained.diskSize(protected); protected-- {
 		keep -= l.retained.diskSize(protected)
 	}
+
 	for index := first; index < protected && bytes > 0; index++ {
 		bytes -= l.retained.diskSize(index)
 		upTo = index
@@ -311,6 +325,7 @@ func (l *retainedLog) infoAt(index uint64) (entryInfo, error) {
 		return entryInfo{size: int(size), appendedAt: l.entries[index-l.first].appendedAt}, nil
 	}
 	l.mu.Unlock()
+
 	var entry raft.Log
 	err := l.GetLog(index, &entry)
 	return entryInfo{size: len(entry.Data)}, err
@@ -328,6 +343,7 @@ func (l *retainedLog) sizeOfRange(first, last uint64) (bytes int64, ok bool) {
 	if first > last {
 		return 0, true
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.tracks(first) || !l.tracks(last) {
