@@ -37,6 +37,7 @@ func Verify(ctx context.Context, path string, buckets []string, visit Visitor) e
 	if err != nil {
 		return err
 	}
+
 	info, err := f.Stat()
 	if err == nil && info.Size() > 0 {
 		err = verify(ctx, f, info.Size(), buckets, visit)
@@ -112,12 +113,14 @@ func verify(ctx context.Context, file io.ReaderAt, size int64, buckets []string,
 	if err := v.readMeta(); err != nil {
 		return err
 	}
+
 	v.used = make([]bool, v.meta.pages)
 	v.used[0], v.used[1] = true, true // the meta pages
 	v.walkRoot(buckets)
 	if v.meta.freelist != noFreelist {
 		v.checkFreelist()
 	}
+
 	if len(v.problems) == 0 {
 		return nil
 	}
@@ -146,6 +149,7 @@ func (v *verifier) readMeta() error {
 		second, err := v.metaAt(int64(v.pageSize))
 		return v.chooseMeta(first, second, 0 /* validPage */, err)
 	}
+
 	// The first meta page is unreadable, so the page size, and with it the offset of the second
 	// meta page, is unknown. Try every size.
 	for size := minPageSize; size <= maxPageSize; size *= 2 {
@@ -170,6 +174,7 @@ func (v *verifier) chooseMeta(m, other meta, validPage uint64, otherErr error) e
 	case other.txid > m.txid:
 		m = other
 	}
+
 	if m.pages < 2 || m.pages > uint64(v.size)/uint64(v.pageSize) {
 		return damaged("%d pages of %d bytes in a file of %d", m.pages, v.pageSize, v.size)
 	}
@@ -191,12 +196,14 @@ func (v *verifier) metaAt(offset int64) (m meta, err error) {
 		return m, err
 	}
 	flags := order.Uint16(b[pageFlagsOffset:])
+
 	// A meta has these fields, by offset: 0 magic, 4 version, 8 page size, 16 root page,
 	// 32 freelist page, 40 number of pages, 48 transaction id, 56 checksum of the bytes before it.
 	b = b[pageHeader:]
 	sum := fnv.New64a()
 	sum.Write(b[:metaSize-8])
 	pageSize := order.Uint32(b[8:])
+
 	switch {
 	case flags != metaPage:
 		return m, fmt.Errorf("it has flags %#x", flags)
@@ -207,10 +214,13 @@ func (v *verifier) metaAt(offset int64) (m meta, err error) {
 	case pageSize < minPageSize || pageSize > maxPageSize || pageSize&(pageSize-1) != 0:
 		return m, fmt.Errorf("page size is %d", pageSize)
 	}
+
 	v.pageSize = int(pageSize)
 	return meta{
-		root: order.Uint64(b[16:]), freelist: order.Uint64(b[32:]),
-		pages: order.Uint64(b[40:]), txid: order.Uint64(b[48:]),
+		root:     order.Uint64(b[16:]),
+		freelist: order.Uint64(b[32:]),
+		pages:    order.Uint64(b[40:]),
+		txid:     order.Uint64(b[48:]),
 	}, nil
 }
 
@@ -234,6 +244,7 @@ func (v *verifier) readPage(id uint64) (page, bool) {
 		v.reportf("page %d is out of range (%d pages)", id, v.meta.pages)
 		return page{}, false
 	}
+
 	head := make([]byte, pageHeader)
 	if _, err := v.file.ReadAt(head, int64(id)*int64(v.pageSize)); err != nil {
 		v.add(fmt.Errorf("page %d: %w", id, err))
@@ -244,6 +255,7 @@ func (v *verifier) readPage(id uint64) (page, bool) {
 		v.reportf("page %d has id %d and %d more pages", id, order.Uint64(head), overflow)
 		return page{}, false
 	}
+
 	for i := id; i <= id+overflow; i++ {
 		if v.used[i] {
 			v.reportf("page %d is used twice", i)
@@ -251,7 +263,13 @@ func (v *verifier) readPage(id uint64) (page, bool) {
 		}
 		v.used[i] = true
 	}
-	p := page{id: id, flags: order.Uint16(head[pageFlagsOffset:]), count: int(order.Uint16(head[pageCountOffset:])), data: make([]byte, int(overflow+1)*v.pageSize)}
+
+	p := page{
+		id:    id,
+		flags: order.Uint16(head[pageFlagsOffset:]),
+		count: int(order.Uint16(head[pageCountOffset:])),
+		data:  make([]byte, int(overflow+1)*v.pageSize),
+	}
 	if _, err := v.file.ReadAt(p.data, int64(id)*int64(v.pageSize)); err != nil {
 		v.add(fmt.Errorf("page %d: %w", id, err))
 		return page{}, false
@@ -265,6 +283,7 @@ func (v *verifier) checkFreelist() {
 	if !ok {
 		return
 	}
+
 	ids := p.data[pageHeader:] // page ids of 8 bytes each
 	count := uint64(p.count)
 	if p.count == 0xFFFF { // the count overflowed the header, and is the first element
@@ -275,6 +294,7 @@ func (v *verifier) checkFreelist() {
 		v.reportf("the list of free pages, page %d, has flags %#x and %d entries", p.id, p.flags, count)
 		return
 	}
+
 	for i := range count {
 		id := order.Uint64(ids[8*i:])
 		if id < 2 || id >= v.meta.pages || v.used[id] {
@@ -283,6 +303,7 @@ func (v *verifier) checkFreelist() {
 		}
 		v.used[id] = true
 	}
+
 	if len(v.problems) > 0 {
 		return // unreachable pages would only be a follow-on error
 	}
@@ -316,10 +337,12 @@ func (v *verifier) walkBucket(name string, value []byte) {
 			v.add(err)
 		}
 	}}
+
 	if root := order.Uint64(value); root != 0 {
 		tree.walkPage(root, nil /* low */, nil /* limit */, 0 /* depth */)
 		return
 	}
+
 	inline := value[bucketHead:]
 	if len(inline) < pageHeader || order.Uint16(inline[pageFlagsOffset:]) != leafPage {
 		v.reportf("bucket %q has an invalid inline page", name)
@@ -359,6 +382,7 @@ func (w walker) walkBranch(p page, low, limit []byte, depth int) {
 		key []byte
 		id  uint64
 	}
+
 	var all []branch
 	ok := w.eachEntry(p, low, limit, func(head, key, _ []byte) {
 		childID := order.Uint64(head[8:])
@@ -367,6 +391,7 @@ func (w walker) walkBranch(p page, low, limit []byte, depth int) {
 	if !ok {
 		return // the page's child references cannot be trusted
 	}
+
 	for i, b := range all {
 		next := limit
 		if i+1 < len(all) {
@@ -394,6 +419,7 @@ func (w walker) eachEntry(p page, low, limit []byte, fn func(head, key, value []
 		w.v.reportf("%s has %d entries", place, p.count)
 		return false
 	}
+
 	var last []byte
 	for i := range p.count {
 		at := pageHeader + i*elementSize
@@ -406,16 +432,19 @@ func (w walker) eachEntry(p page, low, limit []byte, fn func(head, key, value []
 			ksize = order.Uint32(head[8:])
 			vsize = order.Uint32(head[12:])
 		}
+
 		size := uint64(ksize) + uint64(vsize)
 		if uint64(at)+uint64(pos) != uint64(end) || ksize == 0 || size > uint64(len(p.data)-end) {
 			w.v.reportf("%s: entry %d of %d has an invalid offset or length", place, i, p.count)
 			return false
 		}
+
 		key := p.data[end : end+int(ksize)]
 		value := p.data[end+int(ksize) : end+int(size)]
 		end += int(size)
 		switch {
-		case i > 0 && bytes.Compare(key, last) <= 0, bytes.Compare(key, low) < 0, limit != nil && bytes.Compare(key, limit) >= 0:
+		case i > 0 && bytes.Compare(key, last) <= 0, bytes.Compare(key, low) < 0,
+			limit != nil && bytes.Compare(key, limit) >= 0:
 			w.v.reportf("%s: the key of entry %d is out of order", place, i)
 			return false
 		}
