@@ -38,6 +38,7 @@ func Spans(t testing.TB, l raft.LogStore) []Span {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var spans []Span
 	for i := first; i <= last && last > 0; i++ {
 		var e raft.Log
@@ -100,9 +101,11 @@ func (s *Slow) StoreLogs(logs []*raft.Log) error {
 	s.mu.Lock()
 	held := s.held
 	s.mu.Unlock()
+
 	if held != nil {
 		<-held
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.broken != nil {
