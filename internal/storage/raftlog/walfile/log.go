@@ -90,6 +90,7 @@ func (l *Log) open(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	for i, info := range state.Segments {
 		if info.Codec != entryCodec {
 			return fmt.Errorf("segment %d has entries in the unknown format %d", info.ID, info.Codec)
@@ -102,6 +103,7 @@ func (l *Log) open(dir string) error {
 		}
 		delete(leftOver, info.ID)
 	}
+
 	if l.tail == nil {
 		base := uint64(1)
 		if n := len(l.segments); n > 0 {
@@ -111,6 +113,7 @@ func (l *Log) open(dir string) error {
 			return err
 		}
 	}
+
 	l.remove(leftOver)
 	return nil
 }
@@ -125,6 +128,7 @@ func (l *Log) openSegment(info types.SegmentInfo) error {
 		}
 		return err
 	}
+
 	tail, err := l.filer.RecoverTail(info)
 	if errors.Is(err, os.ErrNotExist) {
 		tail, err = l.filer.Create(info)
@@ -173,6 +177,7 @@ func (l *Log) boundsLocked() (first, last uint64, err error) {
 	if l.closed {
 		return 0, 0, types.ErrClosed
 	}
+
 	last = l.tail.LastIndex()
 	if last == 0 && len(l.segments) > 1 { // the tail is empty, so the log ends in the segment before it
 		last = l.segments[len(l.segments)-1].BaseIndex - 1
@@ -187,6 +192,7 @@ func (l *Log) boundsLocked() (first, last uint64, err error) {
 func (l *Log) GetLog(index uint64, entry *raft.Log) error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+
 	first, last, err := l.boundsLocked()
 	if err != nil {
 		return err
@@ -194,6 +200,7 @@ func (l *Log) GetLog(index uint64, entry *raft.Log) error {
 	if index == 0 || index < first || index > last {
 		return raft.ErrLogNotFound
 	}
+
 	nextSegment := sort.Search(len(l.segments), func(i int) bool { return l.segments[i].BaseIndex > index })
 	data, err := l.segments[nextSegment-1].reader.GetLog(index)
 	if err != nil {
@@ -215,12 +222,14 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
 	}
+
 	l.writeMu.Lock()
 	full, indexOffset, err := l.append(entries)
 	if err != nil || !full {
 		l.writeMu.Unlock()
 		return err
 	}
+
 	go func() { // takes over writeMu, so that the next change waits
 		defer l.writeMu.Unlock()
 		_ = l.seal(indexOffset) // the next append returns the error
@@ -239,10 +248,12 @@ func (l *Log) append(entries []*raft.Log) (full bool, indexOffset uint64, err er
 	if l.tailErr != nil {
 		return false, 0, fmt.Errorf("%w: cannot create the next segment: %w", types.ErrSealed, l.tailErr)
 	}
+
 	empty := last == 0
 	if empty {
 		last = max(entries[0].Index, 1) - 1 // an empty log may start at any index
 	}
+
 	encoded := make([]types.LogEntry, len(entries))
 	for i, entry := range entries {
 		if entry.Index != last+1 {
@@ -258,6 +269,7 @@ func (l *Log) append(entries []*raft.Log) (full bool, indexOffset uint64, err er
 		}
 		encoded[i] = types.LogEntry{Index: entry.Index, Data: data}
 	}
+
 	if empty && l.segments[0].BaseIndex != entries[0].Index {
 		err = l.addSegment(nil, entries[0].Index) // replace the empty tail with one that starts there
 	} else {
@@ -266,6 +278,7 @@ func (l *Log) append(entries []*raft.Log) (full bool, indexOffset uint64, err er
 	if err != nil {
 		return false, 0, err
 	}
+
 	if err := l.tail.Append(encoded); err != nil {
 		return false, 0, err
 	}
@@ -286,6 +299,7 @@ func (l *Log) DeleteRange(from, to uint64) error {
 func (l *Log) dropRange(from, to uint64) (dropped map[uint64]uint64, err error) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
+
 	first, last, err := l.bounds()
 	switch {
 	case err != nil:
@@ -324,6 +338,7 @@ func (l *Log) deleteBefore(first, last uint64) (dropped map[uint64]uint64, err e
 		if len(kept) == 1 { // the tail has no MaxIndex yet
 			end = last
 		}
+
 		if end >= first {
 			kept[0].MinIndex = first
 			if err := l.commit(kept); err != nil {
@@ -343,6 +358,7 @@ func (l *Log) deleteAfter(last uint64) error {
 	for kept[len(kept)-1].BaseIndex > last {
 		kept = kept[:len(kept)-1]
 	}
+
 	end := &kept[len(kept)-1]
 	end.MaxIndex = last
 	if end.SealTime.IsZero() {
@@ -366,20 +382,29 @@ func (l *Log) seal(indexOffset uint64) error {
 // fails, the metadata may already list the new tail, so nothing more is appended to the old tail.
 func (l *Log) addSegment(sealed []logSegment, base uint64) (err error) {
 	defer func() { l.tailErr = err }()
+
 	info := types.SegmentInfo{
-		ID: l.nextID, BaseIndex: base, MinIndex: base, SizeLimit: l.sizeAfter(sealed), Codec: entryCodec, CreateTime: time.Now(),
+		ID:         l.nextID,
+		BaseIndex:  base,
+		MinIndex:   base,
+		SizeLimit:  l.sizeAfter(sealed),
+		Codec:      entryCodec,
+		CreateTime: time.Now(),
 	}
 	l.nextID++ // even on failure, because the file may exist
+
 	segments := append(slices.Clip(sealed), logSegment{SegmentInfo: info})
 	if err := l.commit(segments); err != nil {
 		return err
 	}
+
 	tail, err := l.filer.Create(info)
 	if err != nil {
 		return err
 	}
 	segments[len(segments)-1].reader = tail
 	l.remove(l.replace(segments, tail))
+
 	if len(segments) > maxWriters {
 		l.reopenForReading(len(segments) - 1 - maxWriters)
 	}
@@ -396,10 +421,12 @@ func (l *Log) reopenForReading(i int) {
 	if old.IndexStart == 0 {
 		return // only a writer can read it
 	}
+
 	reader, err := l.filer.Open(old.SegmentInfo)
 	if err != nil {
 		return // the writer still works
 	}
+
 	segments := slices.Clone(l.segments)
 	segments[i].reader = reader
 	l.replace(segments, l.tail)
@@ -476,6 +503,7 @@ func (l *Log) Close() error {
 	defer l.writeMu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.closed {
 		return nil
 	}

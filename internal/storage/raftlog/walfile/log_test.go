@@ -23,7 +23,11 @@ import (
 // raft-wal writes the same bytes.
 func TestEntryFormat(t *testing.T) {
 	entry := &raft.Log{
-		Index: 300, Term: 7, Type: raft.LogConfiguration, Data: []byte("data"), Extensions: []byte{1, 2},
+		Index:      300,
+		Term:       7,
+		Type:       raft.LogConfiguration,
+		Data:       []byte("data"),
+		Extensions: []byte{1, 2},
 		AppendedAt: time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC),
 	}
 	const want = "ac0207050464617461020102010000000ee0e92ca500000006ffff"

@@ -49,6 +49,7 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 	if m.db == nil {
 		return state, nil // read-only, and empty
 	}
+
 	var data, sum, closed []byte
 	err = m.db.View(func(tx *bbolt.Tx) error {
 		b := tx.Bucket([]byte(metadb.MetaBucket))
@@ -63,15 +64,18 @@ func (m *Meta) Load(dir string) (state types.PersistentState, err error) {
 	if err != nil {
 		return state, err
 	}
+
 	if data == nil {
 		return state, checkNoSegments(dir, file)
 	}
+
 	if state, m.lastAtClose, err = decodeState(data, sum, closed); err != nil {
 		return state, &DamageError{file, err}
 	}
 	if n := len(state.Segments); n > 0 {
 		m.tail = filepath.Join(dir, segment.FileName(state.Segments[n-1]))
 	}
+
 	if m.ReadOnly || m.lastAtClose != 0 { // after a clean close, the segment list is durable
 		return state, nil
 	}
@@ -89,9 +93,11 @@ func decodeState(data, sum, closed []byte) (state types.PersistentState, last ui
 	if !bytes.Equal(sum, checksum(keySum, data)) {
 		return state, 0, errors.New("the segment list does not match its checksum")
 	}
+
 	if len(closed) > 0 {
 		const indexSize = 8 // the index is followed by its checksum
-		if len(closed) != indexSize+crc32.Size || !bytes.Equal(closed[indexSize:], checksum(keyClosed, closed[:indexSize])) {
+		if len(closed) != indexSize+crc32.Size ||
+			!bytes.Equal(closed[indexSize:], checksum(keyClosed, closed[:indexSize])) {
 			return state, 0, errors.New("the last index does not match its checksum")
 		}
 		last = binary.BigEndian.Uint64(closed)
@@ -108,6 +114,7 @@ func (m *Meta) open(dir, file string) error {
 	if err != nil {
 		return fileError(file, err)
 	}
+
 	info, err := os.Stat(file)
 	switch {
 	case err == nil && info.Size() > 0: // the file exists
@@ -124,7 +131,12 @@ func (m *Meta) open(dir, file string) error {
 			return err
 		}
 	}
-	m.db, err = bbolt.Open(file, 0o600, &bbolt.Options{ReadOnly: m.ReadOnly, NoSync: fsync.Skipped(), NoGrowSync: fsync.Skipped()})
+
+	m.db, err = bbolt.Open(file, 0o600, &bbolt.Options{
+		ReadOnly:   m.ReadOnly,
+		NoSync:     fsync.Skipped(),
+		NoGrowSync: fsync.Skipped(),
+	})
 	return err
 }
 
@@ -170,10 +182,12 @@ func (m *Meta) CommitState(state types.PersistentState) error {
 	if m.ReadOnly {
 		return nil
 	}
+
 	data, err := json.Marshal(state)
 	if err != nil {
 		return err
 	}
+
 	m.lastAtClose = 0
 	return m.update(func(b *bbolt.Bucket) error {
 		return errors.Join(b.Put(keyState, data), b.Put(keySum, checksum(keySum, data)), b.Delete(keyClosed))
@@ -188,7 +202,8 @@ func (m *Meta) update(fn func(*bbolt.Bucket) error) error {
 // close.
 func (m *Meta) VerifyEnd(last uint64) error {
 	if last < m.lastAtClose {
-		return damaged(m.tail, "the log ends at entry %d, but ended at entry %d when it was closed", last, m.lastAtClose)
+		return damaged(m.tail, "the log ends at entry %d, but ended at entry %d when it was closed",
+			last, m.lastAtClose)
 	}
 	return nil
 }
@@ -211,7 +226,9 @@ func (m *Meta) SetClosed(last uint64) error {
 		return nil
 	}
 	value := binary.BigEndian.AppendUint64(nil, last)
-	return m.update(func(b *bbolt.Bucket) error { return b.Put(keyClosed, append(value, checksum(keyClosed, value)...)) })
+	return m.update(func(b *bbolt.Bucket) error {
+		return b.Put(keyClosed, append(value, checksum(keyClosed, value)...))
+	})
 }
 
 // GetStable implements types.MetaStore. Term and vote are stored elsewhere.

@@ -33,6 +33,7 @@ func (f filer) RecoverTail(info types.SegmentInfo) (_ types.SegmentWriter, err e
 			_ = file.Close() // nothing was written
 		}
 	}()
+
 	end, entries, err := validPrefix(file)
 	if err != nil {
 		return nil, err
@@ -44,6 +45,7 @@ func (f filer) RecoverTail(info types.SegmentInfo) (_ types.SegmentWriter, err e
 	if hasLaterBatch(remains, info.BaseIndex+entries) {
 		return nil, damaged(filepath.Join(f.dir, name), "corrupt data at offset %d, followed by valid batches", end)
 	}
+
 	tail := &recoveredFile{WritableFile: file, validEnd: end, remains: int64(len(remains)), scanning: true}
 	defer func() { tail.scanning = false }()
 	return segment.NewFiler(f.dir, singleFileFS{f.vfs, tail}).RecoverTail(info)
@@ -100,6 +102,7 @@ func readRemains(f io.ReaderAt, from int64) ([]byte, error) {
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
+
 		if !bytes.Equal(block[:n], zeros[:n]) {
 			end = offset + int64(n)
 		}
@@ -128,6 +131,7 @@ func hasLaterBatch(remains []byte, next uint64) bool {
 			start += frameHeader
 			continue
 		}
+
 		size, last := skipBatchContent(remains[start:])
 		end := start + size
 		if kind, sum := parseFrameHeader(remains[end:]); kind == frameCommit {
@@ -147,6 +151,7 @@ func skipBatchContent(b []byte) (size int, last uint64) {
 	for index, n := parseEntryFrame(b); n > 0; index, n = parseEntryFrame(b[size:]) {
 		size, last = size+n, index
 	}
+
 	if kind, length := parseFrameHeader(b[size:]); kind == frameIndex && frameSize(length) <= int64(len(b)-size) {
 		// One flipped bit turns a commit frame into an index frame, whose length would skip batches.
 		if kind, _ := parseFrameHeader(b[size+int(frameSize(length)):]); kind == frameCommit {
@@ -161,7 +166,8 @@ func skipBatchContent(b []byte) (size int, last uint64) {
 func parseEntryFrame(b []byte) (index uint64, size int) {
 	var entry raft.Log
 	kind, length := parseFrameHeader(b)
-	if kind != frameEntry || frameSize(length) > int64(len(b)) || decodeInPlace(b[frameHeader:][:length], &entry) != nil {
+	if kind != frameEntry || frameSize(length) > int64(len(b)) ||
+		decodeInPlace(b[frameHeader:][:length], &entry) != nil {
 		return 0, 0
 	}
 	return entry.Index, int(frameSize(length))

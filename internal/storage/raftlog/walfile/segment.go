@@ -40,11 +40,13 @@ func rewrite(file string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	end, _, err := validPrefix(f)
 	if err != nil {
 		return err
 	}
-	if _, err := io.CopyBuffer(io.NewOffsetWriter(f, 0), io.NewSectionReader(f, 0, end), make([]byte, 1<<20)); err != nil {
+	if _, err := io.CopyBuffer(io.NewOffsetWriter(f, 0), io.NewSectionReader(f, 0, end),
+		make([]byte, 1<<20)); err != nil {
 		return err
 	}
 	return errors.Join(fsync.File(f), datadir.SyncDir(filepath.Dir(file)))
@@ -76,16 +78,19 @@ func validPrefix(f io.ReaderAt) (end int64, entries uint64, err error) {
 	sum := crc32.New(castagnoli)
 	sum.Write(header[:])
 	base := binary.LittleEndian.Uint64(header[baseIndexAt:])
+
 	for offset, next := int64(segmentHeader), base; err == nil; {
 		var head []byte
 		if head, err = r.Peek(frameHeader + binary.MaxVarintLen64); err != nil && !errors.Is(err, io.EOF) {
 			break
 		}
+
 		kind, lengthOrCRC := parseFrameHeader(head)
 		isNextEntry := kind == frameEntry && entryIndex(head[frameHeader:]) == next
 		if isNextEntry {
 			next++
 		}
+
 		switch {
 		case isNextEntry || kind == frameIndex:
 			size := frameSize(lengthOrCRC)
@@ -100,6 +105,7 @@ func validPrefix(f io.ReaderAt) (end int64, entries uint64, err error) {
 			return end, entries, nil
 		}
 	}
+
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = nil
 	}
