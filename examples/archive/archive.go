@@ -93,7 +93,13 @@ func open(l layout, here, dir string) (*archive, error) {
 		if err != nil {
 			return nil, errors.Join(err, a.close())
 		}
-		c := &cluster{name: name, distance: l.distance(l.Machines[here], name), outbox: box, connected: make(chan struct{})}
+
+		c := &cluster{
+			name:      name,
+			distance:  l.distance(l.Machines[here], name),
+			outbox:    box,
+			connected: make(chan struct{}),
+		}
 		a.clusters = append(a.clusters, c)
 		a.connecting.Go(func() { c.connect(ctx, connect) })
 	}
@@ -103,6 +109,7 @@ func open(l layout, here, dir string) (*archive, error) {
 func (a *archive) close() (err error) {
 	a.stop()
 	a.connecting.Wait()
+
 	for _, c := range a.clusters {
 		err = errors.Join(err, c.outbox.Close())
 		if c.db != nil {
@@ -121,6 +128,7 @@ func (c *cluster) connect(ctx context.Context, dial func(context.Context) (*skif
 			close(c.connected)
 			return
 		}
+
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():
@@ -172,10 +180,12 @@ func (a *archive) put(ctx context.Context, e event, level skiff.CommitLevel) err
 func (c *cluster) put(ctx context.Context, e event, level skiff.CommitLevel) error {
 	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
+
 	db, err := c.database(ctx)
 	if err != nil {
 		return err
 	}
+
 	db = db.WithCommit(level)
 	if _, err = db.PutIfAbsent(ctx, e.key, e.value); errors.Is(err, skiff.ErrConflict) {
 		_, err = db.WriteIf(ctx, nil) // already stored; an empty write waits for the commit level
@@ -202,6 +212,7 @@ func (a *archive) events(ctx context.Context, from, to time.Time) iter.Seq2[even
 			delete(next, c)
 			return c.named(it.Error())
 		}
+
 		for _, c := range a.clusters {
 			db, err := c.database(ctx)
 			if err != nil {
@@ -215,6 +226,7 @@ func (a *archive) events(ctx context.Context, from, to time.Time) iter.Seq2[even
 				return
 			}
 		}
+
 		for len(next) > 0 {
 			first := slices.MinFunc(slices.Collect(maps.Values(next)), func(a, b iterator.Iterator) int {
 				return bytes.Compare(a.Key(), b.Key())
@@ -223,6 +235,7 @@ func (a *archive) events(ctx context.Context, from, to time.Time) iter.Seq2[even
 			if !yield(e, nil) {
 				return
 			}
+
 			for c, it := range next { // a retried write can leave the event in two clusters
 				if bytes.Equal(it.Key(), e.key) {
 					if err := move(c, it); err != nil {
@@ -242,6 +255,7 @@ func (a *archive) events(ctx context.Context, from, to time.Time) iter.Seq2[even
 func (a *archive) watch(ctx context.Context, cursors map[string]skiff.Cursor, see func(event) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var (
 		watching sync.WaitGroup
 		mu       sync.Mutex // guards cursors, and serializes calls of see
@@ -263,6 +277,7 @@ func (a *archive) watch(ctx context.Context, cursors map[string]skiff.Cursor, se
 			})))
 		})
 	}
+
 	watching.Wait()
 	return context.Cause(ctx)
 }
@@ -272,6 +287,7 @@ func (c *cluster) watch(ctx context.Context, after skiff.WatchOption, see func(s
 	if err != nil {
 		return err
 	}
+
 	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)), after, skiff.WithState()) {
 		if err == nil {
 			err = see(commit)

@@ -57,8 +57,10 @@ func main() {
 	machine := flag.String("machine", "a1", "`name` of this machine")
 	dir := flag.String("dir", "archive-data", "directory for the data of all machines")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	var l layout
 	text, err := os.ReadFile(*file)
 	if err == nil {
@@ -193,9 +195,11 @@ func (a *archive) handler() http.Handler {
 		commit := r.URL.Query().Get("commit")
 		level, known := levels[commit]
 		if err != nil || !json.Valid(value) || !known && commit != "ONE" {
-			http.Error(w, "want an event in JSON of up to 1 MiB, and ?commit=ONE, QUORUM, ALL, ZONES or REGIONS", http.StatusBadRequest)
+			http.Error(w, "want an event in JSON of up to 1 MiB, and ?commit=ONE, QUORUM, ALL, ZONES or REGIONS",
+				http.StatusBadRequest)
 			return
 		}
+
 		e := event{newKey(), value}
 		if commit == "ONE" {
 			e.key, err = a.putHere(r.Context(), value)
@@ -206,8 +210,10 @@ func (a *archive) handler() http.Handler {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
+
 		fmt.Fprintf(w, "%s\n", e.key)
 	})
+
 	mux.HandleFunc("GET /events", func(w http.ResponseWriter, r *http.Request) {
 		lines := json.NewEncoder(w)
 		for e, err := range a.events(r.Context(), time.Time{}, time.Now().AddDate(1, 0, 0)) {
@@ -220,5 +226,6 @@ func (a *archive) handler() http.Handler {
 			}
 		}
 	})
+
 	return mux
 }

@@ -51,6 +51,7 @@ func startAll(t *testing.T) *machines {
 	text, err := os.ReadFile("layout.json")
 	require.NoError(t, err)
 	require.NoError(t, json.Unmarshal(text, &m.layout))
+
 	m.place(m.names()...)
 	for _, name := range m.names() {
 		m.start(name)
@@ -78,12 +79,14 @@ func (m *machines) start(name string) {
 	require.NoError(m.t, err)
 	file := filepath.Join(m.dir, name+".json") // one file per machine, so none is rewritten while it is read
 	require.NoError(m.t, os.WriteFile(file, text, 0o600))
+
 	binary, err := os.Executable()
 	require.NoError(m.t, err)
 	cmd := exec.Command(binary, "-layout", file, "-machine", name, "-dir", m.dir)
 	cmd.Env = append(os.Environ(), asMachine+"=1")
 	cmd.Stderr = os.Stderr
 	require.NoError(m.t, cmd.Start())
+
 	m.running[name] = cmd
 	m.t.Cleanup(func() { m.kill(name) })
 }
@@ -106,6 +109,7 @@ func (m *machines) post(name, commit, value string) (key string, err error) {
 		return "", err
 	}
 	defer reply.Body.Close()
+
 	text, err := io.ReadAll(reply.Body)
 	if err == nil && reply.StatusCode != http.StatusOK {
 		err = errors.New(string(text))
@@ -120,6 +124,7 @@ func (m *machines) list(name string) (map[string]string, error) {
 		return nil, err
 	}
 	defer reply.Body.Close()
+
 	all, last := map[string]string{}, ""
 	for lines := json.NewDecoder(reply.Body); ; {
 		var line struct {
@@ -155,6 +160,7 @@ func (m *machines) write(commits []string, names ...string) *writers {
 	w := &writers{machines: m, stop: stop, written: map[string]string{}, counts: map[string]int{}}
 	w.mu.Lock() // the first writers count while the others are added
 	defer w.mu.Unlock()
+
 	for _, name := range names {
 		for _, commit := range commits {
 			w.counts[name+" "+commit] = 0
@@ -173,6 +179,7 @@ func (w *writers) run(ctx context.Context, name, commit string) {
 			w.t.Errorf("%s through %s: %v", commit, name, err)
 			return
 		}
+
 		w.mu.Lock()
 		w.written[key] = value
 		w.counts[name+" "+commit]++
@@ -186,6 +193,7 @@ func (w *writers) more(n int) {
 	w.mu.Lock()
 	before := maps.Clone(w.counts)
 	w.mu.Unlock()
+
 	clustertest.Until(w.t, "all have written", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -226,14 +234,21 @@ func (m *machines) wantAll(name string, written map[string]string) {
 func TestLossOfZone(t *testing.T) {
 	testmode.OnlyFull(t)
 	testmode.NoRetry(t)
+
 	m := startAll(t)
 	for _, name := range m.names() {
-		clustertest.Until(t, name+" takes events", func() bool { _, err := m.post(name, "REGIONS", `"first"`); return err == nil })
+		clustertest.Until(t, name+" takes events", func() bool {
+			_, err := m.post(name, "REGIONS", `"first"`)
+			return err == nil
+		})
 	}
+
 	lost, others := []string{"a1", "a2"}, []string{"b1", "b2", "c1", "c2"}
-	before, during := m.write([]string{"ONE", "QUORUM", "ALL", "ZONES"}, lost...), m.write([]string{"ONE", "QUORUM"}, others...)
+	before, during := m.write([]string{"ONE", "QUORUM", "ALL", "ZONES"}, lost...),
+		m.write([]string{"ONE", "QUORUM"}, others...)
 	before.more(10)
 	written := before.end()
+
 	m.kill(lost...)
 	during.more(100)
 	_, err := m.post("b1", "ALL", `"all"`)
@@ -242,6 +257,7 @@ func TestLossOfZone(t *testing.T) {
 			t.Errorf("ALL without %s: %v", name, err)
 		}
 	}
+
 	maps.Copy(written, during.end())
 	for _, name := range lost { // events accepted with ONE may be only on these machines' disks
 		m.start(name)
@@ -265,17 +281,20 @@ func TestLossOfZone(t *testing.T) {
 func TestEventInTwoClusters(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+
 	m := startAll(t)
 	ctx := clustertest.Context(t)
 	a, err := open(m.layout, "a1", t.TempDir())
 	require.NoError(t, err)
 	defer func() { require.NoError(t, a.close()) }()
+
 	e := event{newKey(), []byte(`"v"`)}
 	for _, c := range a.clusters {
 		for range 2 { // the second time, the event already exists
 			clustertest.Until(t, c.name+" takes events", func() bool { return c.put(ctx, e, skiff.CommitAll) == nil })
 		}
 	}
+
 	var keys [][]byte
 	for found, err := range a.events(ctx, time.Now().Add(-time.Hour), time.Now()) {
 		require.NoError(t, err)
@@ -306,20 +325,25 @@ func TestMachineIsReplaced(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	testmode.NoRetry(t)
+
 	m := startAll(t)
 	ctx := clustertest.Context(t)
 	a, err := open(m.layout, "a1", t.TempDir())
 	require.NoError(t, err)
 	defer func() { require.NoError(t, a.close()) }()
+
 	written := map[string]string{}
 	put := func(c *cluster, value string) {
 		e := event{newKey(), []byte(value)}
-		clustertest.Until(t, c.name+" has an event at all members", func() bool { return c.put(ctx, e, skiff.CommitAll) == nil })
+		clustertest.Until(t, c.name+" has an event at all members", func() bool {
+			return c.put(ctx, e, skiff.CommitAll) == nil
+		})
 		written[string(e.key)] = value
 	}
 	for _, c := range a.clusters {
 		put(c, `"old"`)
 	}
+
 	m.kill("c1")
 	m.layout.Machines["c3"] = m.layout.Machines["c1"]
 	m.place("c3")
@@ -329,6 +353,7 @@ func TestMachineIsReplaced(t *testing.T) {
 		}
 	}
 	m.start("c3")
+
 	for _, c := range a.clusters {
 		if slices.Contains(m.layout.Clusters[c.name], "c3") {
 			clustertest.Until(t, "c1 leaves "+c.name, func() bool {
@@ -337,6 +362,7 @@ func TestMachineIsReplaced(t *testing.T) {
 		}
 		put(c, `"new"`)
 	}
+
 	m.wantAll("c3", written)
 }
 
@@ -344,6 +370,7 @@ func TestMachineIsReplaced(t *testing.T) {
 func TestMoreMachines(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+
 	m := startAll(t)
 	written := map[string]string{}
 	for _, name := range m.names() {
@@ -355,6 +382,7 @@ func TestMoreMachines(t *testing.T) {
 			return err == nil
 		})
 	}
+
 	m.layout.Clusters["centre"] = []string{"a3", "b3", "c3"}
 	for _, name := range m.layout.Clusters["centre"] {
 		m.layout.Machines[name] = m.layout.Machines[name[:1]+"1"]
@@ -364,13 +392,17 @@ func TestMoreMachines(t *testing.T) {
 	for _, name := range []string{"a1", "a3", "b3", "c3"} {
 		m.start(name)
 	}
+
 	a, err := open(m.layout, "c3", t.TempDir())
 	require.NoError(t, err)
 	defer func() { require.NoError(t, a.close()) }()
 	i := slices.IndexFunc(a.clusters, func(c *cluster) bool { return c.name == "centre" })
 	e := event{newKey(), []byte(`"new"`)}
-	clustertest.Until(t, "the new cluster takes events", func() bool { return a.clusters[i].put(clustertest.Context(t), e, skiff.CommitAll) == nil })
+	clustertest.Until(t, "the new cluster takes events", func() bool {
+		return a.clusters[i].put(clustertest.Context(t), e, skiff.CommitAll) == nil
+	})
 	written[string(e.key)] = `"new"`
+
 	m.wantAll("a1", written)
 	m.wantAll("c3", written)
 }

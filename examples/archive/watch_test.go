@@ -18,11 +18,13 @@ func TestWatchMovesCursors(t *testing.T) {
 	for range 100 { // unreachable clusters
 		a.clusters = append(a.clusters, &cluster{name: "far", connected: make(chan struct{})})
 	}
+
 	put := func() error {
 		_, err := a.clusters[0].db.PutIfAbsent(t.Context(), newKey(), []byte(`"v"`))
 		return err
 	}
 	require.NoError(t, put())
+
 	cursors, seen, enough := map[string]skiff.Cursor{}, 0, errors.New("enough")
 	err := a.watch(t.Context(), cursors, func(event) error {
 		if seen++; seen == 2 {

@@ -58,12 +58,14 @@ func (b *bank) run(ctx context.Context, out io.Writer, dbs []*skiff.DB) error {
 	if b.accounts < 2 {
 		return fmt.Errorf("%d accounts: transfers need at least 2", b.accounts)
 	}
+
 	if err := b.open(ctx, dbs[0]); err != nil {
 		return err
 	}
 	if err := b.work(ctx, dbs); err != nil {
 		return err
 	}
+
 	fmt.Fprintf(out, "%d transfers done, %d refused\n", b.done.Load(), b.refused.Load())
 	for i, db := range dbs {
 		total, err := sum(ctx, db)
@@ -89,11 +91,13 @@ func (b *bank) open(ctx context.Context, db *skiff.DB) error {
 func (b *bank) work(ctx context.Context, dbs []*skiff.DB) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	check := func(err error) {
 		if err != nil {
 			cancel(err) // stops all others
 		}
 	}
+
 	var tellers, auditors sync.WaitGroup
 	closed := make(chan struct{})
 	for _, db := range dbs {
@@ -102,6 +106,7 @@ func (b *bank) work(ctx context.Context, dbs []*skiff.DB) error {
 		}
 		auditors.Go(func() { check(b.audit(ctx, db, closed)) })
 	}
+
 	tellers.Wait()
 	close(closed)
 	auditors.Wait()
@@ -140,9 +145,11 @@ func transfer(ctx context.Context, db *skiff.DB, from, to, amount int) error {
 		if have < amount {
 			return errFunds
 		}
+
 		if err := balances.Put(from, have-amount); err != nil {
 			return err
 		}
+
 		other, err := balances.Get(to) // sees the Put above, in case both are the same account
 		if err != nil {
 			return err
@@ -159,6 +166,7 @@ func (b *bank) audit(ctx context.Context, db *skiff.DB, closed <-chan struct{}) 
 			open = false
 		default:
 		}
+
 		total, err := sum(ctx, db)
 		if err != nil {
 			return err
@@ -194,10 +202,12 @@ func onThreeNodes(ctx context.Context, do func(dbs []*skiff.DB) error) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	var addresses []string
 	for i := range 3 {
 		addresses = append(addresses, fmt.Sprintf("/unix%s/n%d.sock", dir, i))
 	}
+
 	var dbs []*skiff.DB
 	for i, address := range addresses {
 		peers := slices.Concat(addresses[:i], addresses[i+1:])
@@ -211,5 +221,6 @@ func onThreeNodes(ctx context.Context, do func(dbs []*skiff.DB) error) error {
 		defer func() { _ = node.Stop(context.WithoutCancel(ctx)) }() // in memory, so there is nothing to lose
 		dbs = append(dbs, node.DB())
 	}
+
 	return do(dbs)
 }

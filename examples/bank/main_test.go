@@ -52,6 +52,7 @@ func TestTransfer(t *testing.T) {
 		if err := (&bank{accounts: 2}).open(ctx, dbs[0]); err != nil {
 			return err
 		}
+
 		for i, test := range []struct {
 			from, to, amount int
 			want             error

@@ -29,6 +29,7 @@ var branches = []string{"berlin", "lyon", "porto"}
 func main() {
 	sales := flag.Int("sales", 100, "number of sales in each branch")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, os.Stdout, *sales); err != nil {
@@ -43,6 +44,7 @@ func run(ctx context.Context, out io.Writer, sales int) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
 	clusters := map[string]*skiff.DB{}
 	for _, name := range append([]string{"centre"}, branches...) {
 		node, err := skiff.New("/unix"+filepath.Join(dir, name), skiff.Options{InMemory: true})
@@ -104,9 +106,11 @@ func printTotals(ctx context.Context, out io.Writer, centre *skiff.DB) error {
 		if err := it.Error(); err != nil {
 			return err
 		}
+
 		fmt.Fprintf(out, "%s has sold for %d\n", name, total)
 		all += total
 	}
+
 	_, err := fmt.Fprintf(out, "together: %d\n", all)
 	return err
 }

@@ -67,12 +67,18 @@ func TestCatchUpWithoutHistoryInBrowser(t *testing.T) {
 	check(t, err)
 	tls, err := democert.Create(dir)
 	check(t, err)
+
 	nodeAddress, err := freeAddress()
 	check(t, err)
-	node, err := skiff.New(nodeAddress, skiff.Options{InMemory: true, TLS: tls, Storage: skiff.Storage{TrailingLogs: 1}})
+	node, err := skiff.New(nodeAddress, skiff.Options{
+		InMemory: true,
+		TLS:      tls,
+		Storage:  skiff.Storage{TrailingLogs: 1},
+	})
 	check(t, err)
 	check(t, node.Start(ctx))
 	defer node.Stop(context.Background())
+
 	db := node.DB()
 	token, err := newVisitorToken(ctx, db.Cluster())
 	check(t, err)
@@ -83,6 +89,7 @@ func TestCatchUpWithoutHistoryInBrowser(t *testing.T) {
 	check(t, db.Put([]byte("notes/old"), []byte("text"), nil))
 	reader := openTab(t, devTools, address)
 	reader.await("notes", "old: text")
+
 	reader.click("offline")
 	reader.await("status", "Disconnected")
 	check(t, db.Delete([]byte("notes/old"), nil))
@@ -90,6 +97,7 @@ func TestCatchUpWithoutHistoryInBrowser(t *testing.T) {
 		check(t, db.Put([]byte("notes/new"), []byte("text"), nil))
 	}
 	check(t, node.Snapshot(ctx))
+
 	reader.click("offline")
 	reader.await("status", "Connected")
 	reader.await("notes", "new: text")
@@ -108,6 +116,7 @@ func startExample(t *testing.T, command func(context.Context, io.Writer) error) 
 		io.Copy(io.Discard, printed) // waits for the command
 	}
 	t.Cleanup(stop)
+
 	_, err := fmt.Fscanln(printed, &address)
 	check(t, err)
 	return address, stop
@@ -129,7 +138,9 @@ func startBrowser(t *testing.T) string {
 	if os.Getenv("SKIFF_TEST_DEEP") == "" {
 		t.Skip("it builds the page and starts a browser; set SKIFF_TEST_DEEP=1")
 	}
-	cmd := exec.CommandContext(t.Context(), findBrowser(t), "--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
+
+	cmd := exec.CommandContext(t.Context(), findBrowser(t),
+		"--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
 		"--disable-background-networking", "--disable-component-update", "--disable-sync",
 		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", // it can reach only loopback
 		"--user-data-dir="+t.TempDir(), "--remote-debugging-port=0", "about:blank")
@@ -138,6 +149,7 @@ func startBrowser(t *testing.T) string {
 	}
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // lets it stop its child processes
 	cmd.WaitDelay = 10 * time.Second
+
 	log, stderr := io.Pipe()
 	cmd.Stderr = stderr
 	go func() { stderr.CloseWithError(cmd.Run()) }()
@@ -168,6 +180,7 @@ func openTab(t *testing.T, devTools, address string) tab {
 	response, err := http.DefaultClient.Do(request)
 	check(t, err)
 	defer response.Body.Close()
+
 	var target struct{ WebSocketDebuggerURL string }
 	check(t, json.NewDecoder(response.Body).Decode(&target))
 	socket, _, err := websocket.Dial(t.Context(), target.WebSocketDebuggerURL, nil)

@@ -42,6 +42,7 @@ func run(ctx context.Context, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
+
 	tls, err := democert.Create(dir)
 	if err != nil {
 		return err
@@ -55,6 +56,7 @@ func run(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, node.Stop(context.Background())) }()
+
 	token, err := newVisitorToken(ctx, node.DB().Cluster())
 	if err != nil {
 		return err
@@ -84,6 +86,7 @@ func newVisitorToken(ctx context.Context, cluster skiff.Cluster) (string, error)
 	if err := cluster.Grant(ctx, "visitor", skiff.Rights{Read: notes, Write: notes}); err != nil {
 		return "", err
 	}
+
 	// This turns access control on. Until a role is admin, every client has full access.
 	if err := cluster.Grant(ctx, "admin", skiff.Rights{Administer: true}); err != nil {
 		return "", err
@@ -97,6 +100,7 @@ func serve(ctx context.Context, s site, token string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	origin := "http://" + listener.Addr().String()
 	// A browser sends the fragment to no server, so the token stays out of access logs.
 	fmt.Fprintf(out, "%s/#token=%s\n", origin, token)

@@ -48,6 +48,7 @@ func buildPage(ctx context.Context, dir string) (pageFiles, error) {
 	if out, err := build.CombinedOutput(); err != nil {
 		return pageFiles{}, fmt.Errorf("build ./page, which must be in the working directory: %w\n%s", err, out)
 	}
+
 	root, err := exec.CommandContext(ctx, "go", "env", "GOROOT").Output()
 	if err != nil {
 		return pageFiles{}, fmt.Errorf("go env GOROOT: %w", err)

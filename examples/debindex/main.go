@@ -74,6 +74,7 @@ func verify(addresses []string, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	for _, a := range addresses {
 		if err := verifyNode(a, want); err != nil {
 			return err
@@ -89,9 +90,11 @@ func verifyNode(address string, want map[string][]byte) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
+
 	if s, err := db.NodeStats(context.Background()); err != nil || s.Address != address {
 		return fmt.Errorf("%s answers in the place of %s (%w)", s.Address, address, err)
 	}
+
 	for name, stanza := range want {
 		got, err := db.Get([]byte(name), nil)
 		if err != nil {
@@ -107,6 +110,7 @@ func verifyNode(address string, want map[string][]byte) (err error) {
 func countKeys(db *skiff.DB, address string, want int) error {
 	it := db.NewIterator(nil, nil)
 	defer it.Release()
+
 	n := 0
 	for it.Next() {
 		n++
@@ -125,6 +129,7 @@ const maxLine = 16 << 20
 func stanzas(in io.Reader, fn func(name string, stanza []byte) error) error {
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, maxLine)
+
 	var name string
 	var stanza []byte
 	flush := func() error {
@@ -138,6 +143,7 @@ func stanzas(in io.Reader, fn func(name string, stanza []byte) error) error {
 		name, stanza = "", stanza[:0]
 		return err
 	}
+
 	for lines.Scan() {
 		line := lines.Bytes()
 		if len(line) == 0 {
@@ -151,6 +157,7 @@ func stanzas(in io.Reader, fn func(name string, stanza []byte) error) error {
 		}
 		stanza = append(append(stanza, line...), '\n')
 	}
+
 	if err := lines.Err(); err != nil {
 		return err // the last stanza is incomplete
 	}

@@ -46,18 +46,21 @@ func TestConvertAndVerify(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	verify := func() error {
 		return run([]string{"verify", address}, strings.NewReader(index), &out)
 	}
 	if err := verify(); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := node.DB().Put([]byte("b"), []byte("changed"), nil); err != nil {
 		t.Fatal(err)
 	}
 	if err := verify(); err == nil || !strings.Contains(err.Error(), "package b differs") {
 		t.Fatalf("a changed value: got %v, want an error with 'package b differs'", err)
 	}
+
 	if err := node.DB().Delete([]byte("b"), nil); err != nil {
 		t.Fatal(err)
 	}

@@ -24,6 +24,7 @@ import (
 func main() {
 	doors := flag.Int("doors", 3, "number of doors, at least 3")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, os.Stdout, *doors); err != nil {
@@ -49,6 +50,7 @@ func (d door) opens(badge string) (bool, error) {
 func block(ctx context.Context, doors []door, badge string) (open []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+
 	key, db := []byte("blocked/"+badge), doors[0].DB().WithContext(ctx)
 	err = db.WithCommit(skiff.CommitAll).Put(key, nil, nil)
 	missing, named := errors.AsType[*skiff.CommitError](err)
@@ -58,6 +60,7 @@ func block(ctx context.Context, doors []door, badge string) (open []string, err 
 	case errors.Is(err, skiff.ErrNotEverywhere): // committed; the door applies it when it reconnects
 		return missing.Missing, nil
 	}
+
 	// A door was already known to be unreachable, so nothing was written.
 	var others []string
 	for _, d := range doors {
@@ -74,6 +77,7 @@ func run(ctx context.Context, out io.Writer, n int) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
 	doors, err := start(ctx, dir, n)
 	defer func() {
 		for _, d := range doors {
@@ -83,9 +87,11 @@ func run(ctx context.Context, out io.Writer, n int) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if err := try(ctx, out, doors, "lost badge"); err != nil {
 		return err
 	}
+
 	last := len(doors) - 1
 	if err := doors[last].Stop(ctx); err != nil {
 		return err
@@ -100,10 +106,12 @@ func start(ctx context.Context, dir string, n int) (doors []door, err error) {
 	for i := range n {
 		addresses = append(addresses, "/unix"+filepath.Join(dir, fmt.Sprint(i)))
 	}
+
 	for i, address := range addresses {
 		floor := fmt.Sprint("floor-", i)
 		node, err := skiff.New(address, skiff.Options{
-			InMemory: true, Peers: addresses,
+			InMemory: true,
+			Peers:    addresses,
 		})
 		if err != nil {
 			return doors, err
@@ -113,6 +121,7 @@ func start(ctx context.Context, dir string, n int) (doors []door, err error) {
 		}
 		doors = append(doors, door{node, floor})
 	}
+
 	for _, d := range doors {
 		if err := d.WaitReady(ctx); err != nil {
 			return doors, err
@@ -127,6 +136,7 @@ func try(ctx context.Context, out io.Writer, doors []door, badge string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, d := range doors {
 		if slices.Contains(open, d.Address()) {
 			fmt.Fprintf(out, "%s: watch the %s door\n", badge, d.floor)

@@ -31,6 +31,7 @@ var options = &opt.Options{MaxManifestFileSize: math.MaxInt64, DisableBufferPool
 func main() {
 	places := flag.Int("places", 3, "number of places")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, os.Stdout, *places); err != nil {
@@ -53,6 +54,7 @@ func run(ctx context.Context, out io.Writer, places int) (err error) {
 	if err := centre.Start(ctx); err != nil {
 		return err
 	}
+
 	for i := range 2 { // in the second round, each site resumes its mirror
 		price := fmt.Sprintf("%d.50", 3+i)
 		if err := centre.DB().Put([]byte("config/price"), []byte(price), nil); err != nil {
@@ -62,6 +64,7 @@ func run(ctx context.Context, out io.Writer, places int) (err error) {
 			return err
 		}
 	}
+
 	if err := centre.Stop(ctx); err != nil {
 		return err
 	}

@@ -24,6 +24,7 @@ func TestThreeServices(t *testing.T) {
 	for i := range 3 {
 		nodes = append(nodes, fmt.Sprintf("/unix%s/n%d.sock", dir, i))
 	}
+
 	done := make(chan error, len(nodes))
 	var urls []string
 	for i, address := range nodes {
@@ -48,6 +49,7 @@ func TestThreeServices(t *testing.T) {
 	watch := func(i int) string { return strings.Replace(urls[i], "/kv/", "/watch?prefix=users/", 1) }
 	expect(t, http.MethodPut, urls[0]+"begin", "", http.StatusNoContent, "")
 	_, begin := follow(t, watch(0), "", 0)
+
 	for i, url := range urls {
 		key := fmt.Sprintf("users/%d", i)
 		expect(t, http.MethodPut, url+key, "value of "+key, http.StatusNoContent, "")
@@ -55,9 +57,13 @@ func TestThreeServices(t *testing.T) {
 			expect(t, http.MethodGet, other+key, "", http.StatusOK, "value of "+key)
 		}
 	}
-	expect(t, http.MethodGet, strings.TrimSuffix(urls[1], "/")+"?prefix=users/1", "", http.StatusOK, `{"key":"users/1","value":"value of users/1"}`+"\n")
+	expect(t, http.MethodGet, strings.TrimSuffix(urls[1], "/")+"?prefix=users/1", "", http.StatusOK,
+		`{"key":"users/1","value":"value of users/1"}`+"\n")
+
 	expect(t, http.MethodDelete, urls[2]+"users/1", "", http.StatusNoContent, "")
-	expect(t, http.MethodGet, urls[0]+"users/1", "", http.StatusNotFound, `{"error":"there is no such key","kind":"not_found"}`+"\n")
+	expect(t, http.MethodGet, urls[0]+"users/1", "", http.StatusNotFound,
+		`{"error":"there is no such key","kind":"not_found"}`+"\n")
+
 	data, id := follow(t, watch(1), begin, 2)
 	more, _ := follow(t, watch(2), id, 2)
 	if want := "users/0 users/1 users/2 -users/1 "; data+more != want {
@@ -71,6 +77,7 @@ func follow(t *testing.T, url, lastEvent string, events int) (data, id string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
+
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -81,6 +88,7 @@ func follow(t *testing.T, url, lastEvent string, events int) (data, id string) {
 		t.Fatal(err)
 	}
 	defer response.Body.Close()
+
 	for lines := bufio.NewScanner(response.Body); events >= 0 && lines.Scan(); {
 		switch name, value, _ := strings.Cut(lines.Text(), ": "); name {
 		case "id":
@@ -111,11 +119,13 @@ func expect(t *testing.T, method, url, body string, wantCode int, wantBody strin
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer response.Body.Close()
+
 	got, err := io.ReadAll(response.Body)
 	if err != nil || response.StatusCode != wantCode || string(got) != wantBody {
 		t.Fatalf("%s %s: %s %q (%v), want %d %q", method, url, response.Status, got, err, wantCode, wantBody)

@@ -53,11 +53,13 @@ func nameOf(account int) string {
 func TestThreeProcesses(t *testing.T) {
 	testmode.OnlyFull(t)
 	all := newProcesses(t)
+
 	bootstrap(t, all)
 	loseQuorum(t, all)
 	restartOneByOne(t, all)
 	drain(t, all[2])
 	damage(t, all[2])
+
 	for _, p := range all {
 		p.wantAccounts()
 	}
@@ -75,6 +77,7 @@ func bootstrap(t *testing.T, all []*process) {
 		return status == 503 && strings.Contains(body, "1 of 3 initial members")
 	})
 	all[0].want("GET", "/accounts/0", "", 503)
+
 	all[2].start("-timeout=1s")
 	for i := range accounts {
 		all[i%3].await("PUT", fmt.Sprint("/accounts/", i), fmt.Sprintf(`{"name": %q}`, nameOf(i)), 204)
@@ -82,8 +85,10 @@ func bootstrap(t *testing.T, all []*process) {
 	for _, p := range all {
 		p.await("GET", "/readyz", "", 200)
 	}
+
 	all[0].want("PUT", "/accounts/0", "{", 400)
 	all[1].await("GET", "/accounts/nobody", "", 404)
+
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if _, err := skiff.Dial(ctx, []string{all[0].raft}, skiff.DialOptions{}); !errors.Is(err, skiff.ErrPeerRefused) {
@@ -97,14 +102,17 @@ func loseQuorum(t *testing.T, all []*process) {
 		p.signal(syscall.SIGKILL)
 		p.wantExit(-1)
 	}
+
 	survivor := all[0]
 	survivor.await("GET", "/readyz", "", 503)
 	survivor.want("GET", "/healthz", "", 200)
 	survivor.want("GET", "/accounts/0", "", 503)
 	survivor.want("POST", "/counters/lost", "", 503)
-	if metrics := survivor.want("GET", "/metrics", "", 200); !regexp.MustCompile(`(?m)^skiff_ready\{.*\} 0$`).MatchString(metrics) {
+	if metrics := survivor.want("GET", "/metrics", "", 200); !regexp.MustCompile(`(?m)^skiff_ready\{.*\} 0$`).
+		MatchString(metrics) {
 		t.Errorf("the metrics do not show the outage:\n%s", metrics)
 	}
+
 	for _, p := range all[1:] {
 		p.start()
 	}
@@ -132,6 +140,7 @@ func restartOneByOne(t *testing.T, all []*process) {
 				}
 			}
 		}()
+
 		func() {
 			defer func() { close(restarted); count += <-increments }()
 			p.stop()
@@ -139,6 +148,7 @@ func restartOneByOne(t *testing.T, all []*process) {
 			p.await("GET", "/readyz", "", 200)
 		}()
 	}
+
 	if got := all[0].want("GET", "/counters/rolling", "", 200); got != fmt.Sprintln(count) {
 		t.Errorf("the counter is %s after %d increments", got, count)
 	}
@@ -149,6 +159,7 @@ func drain(t *testing.T, p *process) {
 	watch, err := client.Get("http://" + p.http + "/watch?prefix=none")
 	require.NoError(t, err)
 	defer watch.Body.Close()
+
 	conn, err := net.Dial("tcp", p.http)
 	require.NoError(t, err)
 	defer conn.Close()
@@ -160,6 +171,7 @@ func drain(t *testing.T, p *process) {
 			t.Fatalf("the request in flight: %v, %v, want status %d", response, err, want)
 		}
 	}
+
 	send("PUT /accounts/late HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n", 100)
 	p.signal(syscall.SIGTERM)
 	_, _ = io.Copy(io.Discard, watch.Body) // returns once the shutdown has started
@@ -184,18 +196,21 @@ func damage(t *testing.T, p *process) {
 	if len(largest) < accounts*1000 {
 		t.Fatalf("none of %q has the accounts", tables)
 	}
+
 	largest[len(largest)/2] ^= 0xff
 	require.NoError(t, os.WriteFile(path, largest, 0o600))
 
 	p.start()
 	clustertest.Until(t, "the damaged process exits", func() bool {
 		for i := range accounts {
-			if status, body := p.do("GET", fmt.Sprint("/accounts/", i), ""); status != 0 && status != 503 && !strings.Contains(body, nameOf(i)) {
+			if status, body := p.do("GET", fmt.Sprint("/accounts/", i), ""); status != 0 && status != 503 &&
+				!strings.Contains(body, nameOf(i)) {
 				t.Fatalf("account %d of a damaged replica: %d %s", i, status, body)
 			}
 		}
 		return p.hasExited()
 	})
+
 	p.wantExit(1)
 	p.start()
 	p.await("GET", "/readyz", "", 200)
@@ -217,12 +232,14 @@ func newProcesses(t *testing.T) (all []*process) {
 	address := func(i int) string { return fmt.Sprint("127.0.0.1:", ports[i]) }
 	ca := clustertest.NewAuthority(t)
 	tls := ca.Files(ca.Member([]string{"127.0.0.1"}, 365*24*time.Hour))
+
 	for i := range 3 {
 		p := &process{t: t, http: address(3 + i), raft: address(i), dir: t.TempDir()}
 		p.args = []string{
 			"-http", p.http, "-raft", p.raft, "-dir", p.dir, "-peers", address(0) + "," + address(1) + "," + address(2),
 			"-tls-ca", tls.CAFile, "-tls-cert", tls.CertFile, "-tls-key", tls.KeyFile, "-timeout=1m",
 		}
+
 		p.log, err = os.Create(filepath.Join(t.TempDir(), "log"))
 		require.NoError(t, err)
 		t.Cleanup(func() {
@@ -235,6 +252,7 @@ func newProcesses(t *testing.T) (all []*process) {
 			}
 			p.log.Close()
 		})
+
 		all = append(all, p)
 	}
 	return all
@@ -247,10 +265,12 @@ func (p *process) start(flags ...string) {
 	cmd.Env, cmd.Stderr = append(os.Environ(), "EMBED_PROCESS=1"), p.log
 	require.NoError(p.t, cmd.Start())
 	p.cmd, p.exited = cmd, exited
+
 	go func() {
 		defer close(exited)
 		_ = cmd.Wait() // wantExit checks the result
 	}()
+
 	clustertest.Until(p.t, "the process listens", func() bool {
 		status, _ := p.do("GET", "/healthz", "")
 		return status != 0 || p.hasExited()
@@ -294,11 +314,13 @@ func (p *process) do(method, path, body string) (int, string) {
 	if err != nil {
 		return 0, err.Error()
 	}
+
 	response, err := client.Do(request)
 	if err != nil {
 		return 0, err.Error()
 	}
 	defer response.Body.Close()
+
 	text, err := io.ReadAll(response.Body)
 	if err != nil {
 		return 0, err.Error()

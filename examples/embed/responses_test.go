@@ -31,9 +31,11 @@ func TestUnknownOutcome(t *testing.T) {
 		c.Partition([]int{leader}, []int{(leader + 1) % 3, (leader + 2) % 3})
 		w := do("DELETE", "/accounts/1") // a PUT is a transaction, which fails before its commit
 		var body struct{ Token skiff.Token }
-		if err := json.Unmarshal(w.Body.Bytes(), &body); err != nil || w.Code != http.StatusGatewayTimeout || body.Token == "" {
+		if err := json.Unmarshal(w.Body.Bytes(), &body); err != nil ||
+			w.Code != http.StatusGatewayTimeout || body.Token == "" {
 			t.Fatal(w.Code, w.Body, err)
 		}
+
 		c.Heal()
 		c.WaitReady()
 		if w := do("GET", "/outcome/"+string(body.Token)); !strings.Contains(w.Body.String(), `"applied":false`) {
@@ -50,7 +52,8 @@ func TestETags(t *testing.T) {
 		routes := tableRoutes(skifftest.New(t, 1).DB(0), defaultTimeout)
 		do := func(method string, want int, ifMatch ...string) (etag string) {
 			t.Helper()
-			r, w := httptest.NewRequestWithContext(t.Context(), method, "/accounts/1", strings.NewReader("{}")), httptest.NewRecorder()
+			r, w := httptest.NewRequestWithContext(t.Context(), method, "/accounts/1", strings.NewReader("{}")),
+				httptest.NewRecorder()
 			r.Header["If-Match"] = ifMatch
 			routes.ServeHTTP(w, r)
 			if w.Code != want {
@@ -58,6 +61,7 @@ func TestETags(t *testing.T) {
 			}
 			return w.Header().Get("ETag")
 		}
+
 		first := do("PUT", 204)
 		second := do("PUT", 204, first)
 		do("PUT", 412, first)
@@ -65,6 +69,7 @@ func TestETags(t *testing.T) {
 		if read := do("GET", 200); read != second || second == first {
 			t.Errorf("the ETags are %s and %s, and a read has %s", first, second, read)
 		}
+
 		do("DELETE", 412, first)
 		do("DELETE", 400, "")
 		do("GET", 200)

@@ -85,11 +85,14 @@ func respond(w http.ResponseWriter, result any, err error) error {
 
 // putAccount stores an account, and returns its new version. With If-Match, it replaces only the
 // version that the client has read.
-func putAccount(r *http.Request, db *skiff.DB, accounts *table.Table[string, Account], account Account) (uint64, error) {
+func putAccount(
+	r *http.Request, db *skiff.DB, accounts *table.Table[string, Account], account Account,
+) (uint64, error) {
 	id, tags := r.PathValue("id"), r.Header.Values("If-Match")
 	if len(tags) == 0 {
 		return db.UpdateVersioned(r.Context(), func(tx *skiff.Tx) error { return accounts.WithTx(tx).Put(id, account) })
 	}
+
 	version, err := parseETag(tags)
 	if err != nil {
 		return 0, err
@@ -107,6 +110,7 @@ func deleteAccount(r *http.Request, accounts *table.Table[string, Account]) erro
 	if len(tags) == 0 {
 		return accounts.Delete(r.Context(), id)
 	}
+
 	version, err := parseETag(tags)
 	if err == nil {
 		err = accounts.CompareAndDelete(r.Context(), id, version)

@@ -28,6 +28,7 @@ import (
 func main() {
 	every := flag.Duration("every", 2*time.Second, "time between two measurements")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := start(ctx, *every); err != nil {
@@ -43,6 +44,7 @@ func start(ctx context.Context, every time.Duration) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
 	node, err := skiff.New("/unix"+filepath.Join(dir, "node.sock"), skiff.Options{InMemory: true})
 	if err != nil {
 		return err
@@ -75,10 +77,13 @@ func (s *sensor) connect(context.Context) (*skiff.DB, error) {
 
 // wake stores a measurement. If the sensor is online, wake also delivers all pending measurements.
 func (s *sensor) wake(ctx context.Context) error {
-	box, err := outbox.Open(filepath.Join(s.dir, s.name), s.connect, outbox.Options{Prefix: []byte(prefix + s.name + "/")})
+	box, err := outbox.Open(filepath.Join(s.dir, s.name), s.connect, outbox.Options{
+		Prefix: []byte(prefix + s.name + "/"),
+	})
 	if err != nil {
 		return err
 	}
+
 	_, err = box.Put(ctx, []byte("21.5"))
 	if err == nil && !s.offline {
 		err = box.Flush(ctx)
@@ -100,6 +105,7 @@ func (d *dashboard) update(ctx context.Context, out io.Writer, db *skiff.DB) err
 	if err != nil {
 		return err
 	}
+
 	begun := false // the first commit only confirms that the watch is running
 	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)),
 		skiff.After(d.cursor), skiff.WithResync(), skiff.ProgressEvery(100*time.Millisecond)) {
@@ -113,9 +119,11 @@ func (d *dashboard) update(ctx context.Context, out io.Writer, db *skiff.DB) err
 		}
 		begun = true
 	}
+
 	last := slices.MinFunc(sensors, func(a, b outbox.Info) int { return a.Until.Compare(b.Until) })
 	name := strings.Trim(strings.TrimPrefix(string(last.Prefix), prefix), "/")
-	_, err = fmt.Fprintf(out, "%d measurements, complete up to %s (%s)\n", d.count, last.Until.UTC().Format(time.TimeOnly), name)
+	_, err = fmt.Fprintf(out, "%d measurements, complete up to %s (%s)\n",
+		d.count, last.Until.UTC().Format(time.TimeOnly), name)
 	return err
 }
 
@@ -124,6 +132,7 @@ func run(ctx context.Context, out io.Writer, node *skiff.Node, dir string, every
 	for _, name := range []string{"attic", "cellar", "garden"} {
 		sensors = append(sensors, &sensor{name: name, dir: dir, node: node})
 	}
+
 	var d dashboard
 	for round := range 5 {
 		select {
@@ -131,6 +140,7 @@ func run(ctx context.Context, out io.Writer, node *skiff.Node, dir string, every
 		case <-ctx.Done():
 			return nil
 		}
+
 		garden := sensors[2]
 		garden.offline = round == 2 || round == 3
 		for _, s := range sensors {
@@ -138,6 +148,7 @@ func run(ctx context.Context, out io.Writer, node *skiff.Node, dir string, every
 				return err
 			}
 		}
+
 		if err := d.update(ctx, out, node.DB()); err != nil {
 			return err
 		}

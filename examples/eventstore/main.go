@@ -47,12 +47,14 @@ func run(ctx context.Context, out io.Writer, dbs []*skiff.DB, seats, clerks int)
 			cancel(err) // stops all others
 		}
 	}
+
 	var wg sync.WaitGroup
 	for i := range len(dbs) * clerks {
 		wg.Go(func() { check(serve(selling, store{dbs[i%len(dbs)]}, seats, fmt.Sprintf("clerk %d", i))) })
 	}
 	wg.Go(func() { check(printSales(selling, out, store{dbs[2]}, seats)) })
 	wg.Wait()
+
 	if err := context.Cause(selling); err != nil {
 		return err
 	}
@@ -89,6 +91,7 @@ func sell(ctx context.Context, s store, seats int, order string) error {
 		if err != nil {
 			return err
 		}
+
 		// Check after reading the version, so that any sale of this order up to that version is
 		// found.
 		if has, err := s.has(ctx, "sales", order); has || err != nil {
@@ -97,6 +100,7 @@ func sell(ctx context.Context, s store, seats int, order string) error {
 		if sold == seats {
 			return errSoldOut
 		}
+
 		if err := s.append(ctx, "sales", sold, order, []byte(order)); !errors.Is(err, skiff.ErrConflict) {
 			return err
 		}
@@ -109,6 +113,7 @@ func sellAgain(ctx context.Context, out io.Writer, s store, seats int) error {
 	if err != nil {
 		return err
 	}
+
 	if err := sell(ctx, s, seats, string(order)); err != nil {
 		return err
 	}
@@ -174,6 +179,7 @@ func (s store) append(ctx context.Context, stream string, version int, id string
 	if version > 0 {
 		conditions = append(conditions, skiff.IfPresent(key(stream, version)))
 	}
+
 	batch := new(leveldb.Batch)
 	batch.Put(next, event)
 	batch.Put(idKey(stream, id), next)
@@ -183,11 +189,14 @@ func (s store) append(ctx context.Context, stream string, version int, id string
 
 // replay calls see for each event of a stream after the given key, or for all events if the key is
 // nil. It returns the key of the last event.
-func (s store) replay(ctx context.Context, stream string, after []byte, see func(event []byte) error) (last []byte, err error) {
+func (s store) replay(
+	ctx context.Context, stream string, after []byte, see func(event []byte) error,
+) (last []byte, err error) {
 	events := util.BytesPrefix(prefix(stream))
 	if after != nil {
 		events.Start = slices.Concat(after, []byte{0}) // the next possible key
 	}
+
 	it := s.db.WithContext(ctx).NewIterator(events, nil)
 	defer it.Release()
 	for it.Next() {
@@ -201,7 +210,9 @@ func (s store) replay(ctx context.Context, stream string, after []byte, see func
 
 // follow calls see for each event after cursor, as soon as the event is written. An empty cursor
 // means all events. follow returns when see fails or ctx is done, with the cursor to resume from.
-func (s store) follow(ctx context.Context, stream string, cursor skiff.Cursor, see func(event []byte) error) (skiff.Cursor, error) {
+func (s store) follow(
+	ctx context.Context, stream string, cursor skiff.Cursor, see func(event []byte) error,
+) (skiff.Cursor, error) {
 	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(prefix(stream)), skiff.After(cursor), skiff.WithState()) {
 		if err != nil {
 			return cursor, err
@@ -224,10 +235,12 @@ func onThreeNodes(ctx context.Context, do func(dbs []*skiff.DB) error) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	var addresses []string
 	for i := range 3 {
 		addresses = append(addresses, fmt.Sprintf("/unix%s/n%d.sock", dir, i))
 	}
+
 	var dbs []*skiff.DB
 	for i, address := range addresses {
 		peers := slices.Concat(addresses[:i], addresses[i+1:])
@@ -241,5 +254,6 @@ func onThreeNodes(ctx context.Context, do func(dbs []*skiff.DB) error) error {
 		defer func() { _ = node.Stop(context.WithoutCancel(ctx)) }() // in memory, so there is nothing to lose
 		dbs = append(dbs, node.DB())
 	}
+
 	return do(dbs)
 }

@@ -20,12 +20,14 @@ import (
 func TestNoSeatIsSoldTwice(t *testing.T) {
 	t.Parallel()
 	testmode.NoRetry(t)
+
 	const seats, clerks = 10, 2
 	var out strings.Builder
 	onNodes(t, func(dbs []*skiff.DB) error {
 		if err := run(t.Context(), &out, dbs, seats, clerks); err != nil {
 			return err
 		}
+
 		for i, db := range dbs {
 			sales, orders := events(t, store{db}, "sales", nil), events(t, store{db}, "orders", nil)
 			if len(sales) != seats {
@@ -45,7 +47,9 @@ func TestNoSeatIsSoldTwice(t *testing.T) {
 		}
 		return nil
 	})
-	if strings.Count(out.String(), "is sold to") != seats || !strings.HasSuffix(out.String(), "asks again, and 10 seats are sold\n") {
+
+	if strings.Count(out.String(), "is sold to") != seats ||
+		!strings.HasSuffix(out.String(), "asks again, and 10 seats are sold\n") {
 		t.Error(out.String())
 	}
 }
@@ -66,10 +70,12 @@ func TestAppendWantsTheVersionOfTheStream(t *testing.T) {
 			{2, "3", "three", nil},
 		} {
 			s := store{dbs[i%3]}
-			if err := s.append(t.Context(), "s", test.version, test.id, []byte(test.payload)); !errors.Is(err, test.want) {
+			if err := s.append(t.Context(), "s", test.version, test.id,
+				[]byte(test.payload)); !errors.Is(err, test.want) {
 				t.Errorf("%q at version %d: %v, want %v", test.payload, test.version, err, test.want)
 			}
 		}
+
 		for _, test := range []struct {
 			after []byte
 			want  string
@@ -97,6 +103,7 @@ func TestEventsAreWrittenOnce(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		for _, k := range [][]byte{key("s", 1), placed} {
 			if _, err := dbs[2].PutIfAbsent(t.Context(), k, []byte("forged")); !errors.Is(err, skiff.ErrConflict) {
 				t.Errorf("overwriting %s: got %v, want ErrConflict", k, err)
@@ -113,6 +120,7 @@ func TestEventsAreWrittenOnce(t *testing.T) {
 func TestAnOrderGetsOneSeat(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+
 	const seats = 1000
 	onNodes(t, func(dbs []*skiff.DB) error {
 		orders, unknown := 0, 0
@@ -132,6 +140,7 @@ func TestAnOrderGetsOneSeat(t *testing.T) {
 				}
 			}
 		}
+
 		sales := events(t, store{dbs[0]}, "sales", nil)
 		if len(sales) != orders {
 			t.Errorf("got %d sales, want one for each of %d orders", len(sales), orders)
@@ -158,6 +167,7 @@ func TestFollowerMissesNoAppends(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			if bytes.Compare(k, last) <= 0 {
 				t.Errorf("keys are out of order: %s after %s", k, last)
 			}

@@ -42,6 +42,7 @@ func run(path, address, monitorAddress string) error {
 	if err != nil {
 		return err
 	}
+
 	if monitorAddress != "" {
 		var m monitor
 		stop, err := m.serve(monitorAddress)
@@ -51,6 +52,7 @@ func run(path, address, monitorAddress string) error {
 		defer stop()
 		config.OnNode = m.setNode
 	}
+
 	if err := leveldb.Configure(config); err != nil {
 		return err
 	}
@@ -61,6 +63,7 @@ func run(path, address, monitorAddress string) error {
 func serveNotes(path, address string) (err error) {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
+
 	// A passive machine waits here. It does not listen yet, so it fails health checks.
 	if err := leveldb.WaitActive(ctx, path); errors.Is(err, context.Canceled) {
 		return nil
@@ -77,6 +80,7 @@ func serveNotes(path, address string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	mux := http.NewServeMux()
 	mux.Handle("GET /{$}", handler(db, list))
 	mux.Handle("POST /{$}", handler(db, add))
@@ -84,6 +88,7 @@ func serveNotes(path, address string) (err error) {
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
 	log.Printf("serving %s at http://%s", path, listener.Addr())
+
 	select {
 	case err := <-served:
 		return err
@@ -91,6 +96,7 @@ func serveNotes(path, address string) (err error) {
 		return errors.New("this machine has lost the notes: start this program again, to wait for them")
 	case <-ctx.Done():
 	}
+
 	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	return server.Shutdown(ending)

@@ -46,12 +46,14 @@ func TestNotesSurviveMoveToCluster(t *testing.T) {
 	for _, m := range running {
 		m.await(t)
 	}
+
 	post(t, pages[2], "call Ada")
 	for _, page := range pages {
 		if got := get(t, page); got != "buy milk\ncall Ada\n" {
 			t.Errorf("%s has %q", page, got)
 		}
 	}
+
 	for _, m := range running {
 		stop(t, m)
 	}
@@ -63,12 +65,14 @@ func TestMonitorOnAllMachines(t *testing.T) {
 	addresses := freeAddresses(t, 9)
 	members, pages, monitors := addresses[:3], addresses[3:6], addresses[6:]
 	for i := range 3 {
-		cmd := exec.CommandContext(t.Context(), os.Args[0], "-db", filepath.Join(t.TempDir(), "notes"), "-http", pages[i], "-monitor", monitors[i])
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-db", filepath.Join(t.TempDir(), "notes"),
+			"-http", pages[i], "-monitor", monitors[i])
 		cmd.Env = append(os.Environ(), "GROW=1", "SKIFF_ACTIVE=one", "SKIFF_READS=lease", "SKIFF_ADDRESS="+members[i],
 			"SKIFF_PEERS="+strings.Join(members, ","), "SKIFF_DIR="+t.TempDir())
 		require.NoError(t, cmd.Start())
 		t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context has killed it
 	}
+
 	for _, address := range monitors {
 		clustertest.Until(t, address+" is ready", func() bool {
 			reply, err := http.Get("http://" + address + "/readyz")
@@ -127,6 +131,7 @@ func begin(t *testing.T, path, page string, environment ...string) *machine {
 	t.Helper()
 	m := &machine{Cmd: exec.CommandContext(t.Context(), os.Args[0], "-db", path, "-http", page)}
 	m.Env = append(append(os.Environ(), "GROW=1"), environment...)
+
 	log, err := m.StderrPipe()
 	if err == nil {
 		err = m.Start()

@@ -47,6 +47,7 @@ func (m *monitor) serve(address string) (stop func(), err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	server := &http.Server{Handler: m, ReadTimeout: 10 * time.Second}
 	done := make(chan struct{})
 	go func() {

@@ -46,9 +46,11 @@ func run(ctx context.Context, out io.Writer, dbs []*skiff.DB, jobs, workers int,
 	if err := takeJobAndDie(ctx, newQueue(dbs[0])); err != nil {
 		return err
 	}
+
 	if err := workAll(ctx, out, dbs, workers, effort); err != nil {
 		return err
 	}
+
 	dead, err := newQueue(dbs[1]).requeueOfDead(ctx)
 	if err != nil {
 		return err
@@ -82,6 +84,7 @@ func workAll(ctx context.Context, out io.Writer, dbs []*skiff.DB, workers int, e
 		})
 	}
 	wg.Wait()
+
 	for i, n := range counts {
 		fmt.Fprintf(out, "worker-%d has done %d\n", i, n)
 	}
@@ -100,6 +103,7 @@ func work(ctx context.Context, q queue, worker string, effort time.Duration) (n 
 		if err != nil {
 			return n, err
 		}
+
 		time.Sleep(effort)
 		switch err := q.finish(ctx, worker, j, strings.ToUpper(j.Payload)); {
 		case errors.Is(err, errNotAssigned): // requeued: this worker was considered dead
@@ -151,9 +155,11 @@ func (q queue) whileAlive(ctx context.Context, worker string, work func(context.
 	if err != nil {
 		return err
 	}
+
 	working, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(lease.Context(), func() { cancel(context.Cause(lease.Context())) })()
+
 	if err = newQueue(lease.DB()).alive.Put(ctx, worker, true); err == nil {
 		err = work(working)
 	}
@@ -277,6 +283,7 @@ const writeTimeout = 5 * time.Second
 func (q queue) settle(ctx context.Context, write func(ctx context.Context) error) error {
 	bounded, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
+
 	err := write(bounded)
 	var e *skiff.Error
 	if errors.Is(err, skiff.ErrUnknownOutcome) && errors.As(err, &e) {
@@ -293,10 +300,12 @@ func onThreeNodes(ctx context.Context, do func(dbs []*skiff.DB) error) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
+
 	var addresses []string
 	for i := range 3 {
 		addresses = append(addresses, fmt.Sprintf("/unix%s/n%d.sock", dir, i))
 	}
+
 	var dbs []*skiff.DB
 	for i, address := range addresses {
 		peers := slices.Concat(addresses[:i], addresses[i+1:])
@@ -310,5 +319,6 @@ func onThreeNodes(ctx context.Context, do func(dbs []*skiff.DB) error) error {
 		defer func() { _ = node.Stop(context.WithoutCancel(ctx)) }() // in memory, so there is nothing to lose
 		dbs = append(dbs, node.DB())
 	}
+
 	return do(dbs)
 }

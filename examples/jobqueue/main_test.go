@@ -19,6 +19,7 @@ func TestEachJobIsDoneOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	testmode.NoRetry(t)
+
 	const jobs, workers = 20, 2
 	var out strings.Builder
 	onNodes(t, func(dbs []*skiff.DB) error { return run(t.Context(), &out, dbs, jobs, workers, 0) })
@@ -33,6 +34,7 @@ func TestEachJobIsDoneOnce(t *testing.T) {
 	if perWorker != jobs {
 		t.Errorf("the workers have done %d jobs, want %d", perWorker, jobs)
 	}
+
 	for _, want := range []string{
 		fmt.Sprintf("0 to do, 1 taken, %d done\n", jobs-1), // with the dead worker
 		fmt.Sprintf("0 to do, 0 taken, %d done\n", jobs),   // after requeue
@@ -56,6 +58,7 @@ func TestWorkerConcurrency(t *testing.T) {
 		for i, db := range dbs {
 			q[i] = newQueue(db)
 		}
+
 		take := func(q queue, worker, want string) job {
 			t.Helper()
 			j, err := q.take(ctx, worker)
@@ -70,11 +73,13 @@ func TestWorkerConcurrency(t *testing.T) {
 				t.Errorf("%s finishes %q: %v, want %v", worker, j.Payload, err, want)
 			}
 		}
+
 		for i, payload := range []string{"first", "second"} {
 			if err := q[i].add(ctx, payload); err != nil {
 				return err
 			}
 		}
+
 		first := take(q[0], "slow", "first")
 		take(q[1], "slow", "first") // after a restart
 		second := take(q[2], "quick", "second")
@@ -89,6 +94,7 @@ func TestWorkerConcurrency(t *testing.T) {
 		if dead, err := q[2].requeue(ctx); err != nil || len(dead) > 0 {
 			t.Errorf("requeued the jobs of live workers %q (%v)", dead, err)
 		}
+
 		if err := q[0].alive.Delete(ctx, "slow"); err != nil {
 			return err
 		}
@@ -110,6 +116,7 @@ func TestEachJobIsAddedOnce(t *testing.T) {
 		q := newQueue(dbs[0])
 		jobs, unknown := 0, 0
 		var limit time.Duration
+
 		add := func(ctx context.Context) error {
 			short, cancel := context.WithTimeout(ctx, rand.N(limit))
 			defer cancel()
@@ -119,6 +126,7 @@ func TestEachJobIsAddedOnce(t *testing.T) {
 			}
 			return err
 		}
+
 		for ; unknown < 5; jobs++ {
 			limit = time.Millisecond
 			err := q.settle(t.Context(), add)
@@ -130,6 +138,7 @@ func TestEachJobIsAddedOnce(t *testing.T) {
 				return err
 			}
 		}
+
 		for i := range jobs {
 			j, err := q.take(t.Context(), fmt.Sprint("worker ", i))
 			if err != nil || j.Payload != fmt.Sprint(i) {

@@ -27,6 +27,7 @@ import (
 func main() {
 	nights := flag.Int("nights", 6, "for how many nights the service runs")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, os.Stdout, *nights); err != nil {
@@ -48,6 +49,7 @@ func run(ctx context.Context, out io.Writer, nights int) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
 	node, err := skiff.New("/unix"+filepath.Join(dir, "node"), skiff.Options{InMemory: true})
 	if err != nil {
 		return err
@@ -63,6 +65,7 @@ func run(ctx context.Context, out io.Writer, nights int) (err error) {
 	for _, name := range []string{"a", "b", "c"} {
 		replicas.Go(func() { serve(ctx, node.DB(), name, (nights+1)/2, written) })
 	}
+
 	for range nights {
 		select {
 		case name := <-written:
@@ -70,6 +73,7 @@ func run(ctx context.Context, out io.Writer, nights int) (err error) {
 		case <-ctx.Done():
 		}
 	}
+
 	leader, err := leaderOf(ctx, node.DB())
 	fmt.Fprintf(out, "%s leads at the end\n", leader)
 	cancel()
@@ -85,6 +89,7 @@ func serve(ctx context.Context, db *skiff.DB, name string, nights int, written c
 		if err != nil {
 			return
 		}
+
 		for ; nights > 0 && leadership.Context().Err() == nil && ctx.Err() == nil; nights-- {
 			time.Sleep(night)
 			if work(ctx, db, name, leadership.Condition()) != nil {
@@ -95,6 +100,7 @@ func serve(ctx context.Context, db *skiff.DB, name string, nights int, written c
 			case <-ctx.Done():
 			}
 		}
+
 		_ = leadership.Close(ctx) // otherwise the next leader would have to wait for the TTL
 		if nights == 0 {
 			return

@@ -24,6 +24,7 @@ import (
 func main() {
 	stock := flag.Int64("stock", 3, "number of pieces")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, os.Stdout, *stock); err != nil {
@@ -41,6 +42,7 @@ func run(ctx context.Context, out io.Writer, stock int64) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
 	var shops []*skiff.DB
 	for i := range 2 {
 		node, err := skiff.New("/unix"+filepath.Join(dir, fmt.Sprint(i)), skiff.Options{InMemory: true})
@@ -53,6 +55,7 @@ func run(ctx context.Context, out io.Writer, stock int64) (err error) {
 		defer func() { _ = node.Stop(context.WithoutCancel(ctx)) }() // in memory, so there is nothing to lose
 		shops = append(shops, node.DB())
 	}
+
 	if _, err := link.Add(ctx, shops[0], pieces, stock); err != nil {
 		return err
 	}
@@ -63,6 +66,7 @@ func run(ctx context.Context, out io.Writer, stock int64) (err error) {
 	if err := sync(); err != nil {
 		return err
 	}
+
 	fmt.Fprintln(out, "the line is down, and both shops sell what they see")
 	for i, shop := range shops {
 		sold := 0
@@ -71,12 +75,14 @@ func run(ctx context.Context, out io.Writer, stock int64) (err error) {
 		}
 		fmt.Fprintf(out, "shop %d has sold %d\n", i+1, sold)
 	}
+
 	if err := sync(); err != nil {
 		return err
 	}
 	left, err := inStock(shops[1])
 	if err == nil {
-		_, err = fmt.Fprintf(out, "the line is back: %d pieces in stock, so %d customers have to wait\n", left, max(-left, 0))
+		_, err = fmt.Fprintf(out, "the line is back: %d pieces in stock, so %d customers have to wait\n",
+			left, max(-left, 0))
 	}
 	return err
 }
@@ -92,6 +98,7 @@ func sell(ctx context.Context, shop *skiff.DB) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = link.Add(ctx, shop, pieces, -1)
 	return err
 }

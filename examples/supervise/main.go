@@ -46,7 +46,9 @@ func main() {
 //
 // The loop cannot detect an older copy of the data directory, so leave none under the mount point
 // of its volume.
-func supervise(ctx context.Context, address string, o skiff.Options, delay time.Duration, serve func(*skiff.Node)) error {
+func supervise(
+	ctx context.Context, address string, o skiff.Options, delay time.Duration, serve func(*skiff.Node),
+) error {
 	started := false
 	for {
 		// Start would create an empty directory, for example while the volume is unmounted.

@@ -30,11 +30,16 @@ import (
 func main() {
 	ports := flag.String("ports", "127.0.0.1:9163,127.0.0.1:9164,127.0.0.1:9165", "addresses of the three processes")
 	flag.Parse()
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	dir, err := os.MkdirTemp("", "tenants")
 	if err == nil {
-		err = errors.Join(run(ctx, os.Stdout, dir, strings.Split(*ports, ","), skiff.NetworkOptions{}), os.RemoveAll(dir))
+		err = errors.Join(
+			run(ctx, os.Stdout, dir, strings.Split(*ports, ","), skiff.NetworkOptions{}),
+			os.RemoveAll(dir),
+		)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "tenants:", err)
@@ -61,6 +66,7 @@ func run(ctx context.Context, out io.Writer, dir string, ports []string, o skiff
 			return err
 		}
 	}
+
 	last := len(ports) - 1
 	for _, name := range []string{"acme", "globex"} {
 		if err := processes[0].add(ctx, name); err != nil {
@@ -74,6 +80,7 @@ func run(ctx context.Context, out io.Writer, dir string, ports []string, o skiff
 			return err
 		}
 	}
+
 	if err := processes[last].print(ctx, out); err != nil {
 		return err
 	}
@@ -87,6 +94,7 @@ func run(ctx context.Context, out io.Writer, dir string, ports []string, o skiff
 			return err
 		}
 	}
+
 	if err := begin(last); err != nil {
 		return err
 	}
@@ -149,6 +157,7 @@ func start(port string, ports []string, dir string, o skiff.NetworkOptions) (*pr
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &process{network: network, ports: ports, dir: dir, cancel: cancel}
 	p.running.Go(func() { p.serve(ctx, listGroup) })
@@ -190,6 +199,7 @@ func (p *process) change(ctx context.Context, name string, change func(*customer
 	if err != nil {
 		return err
 	}
+
 	return list.Update(ctx, func(tx *skiff.Tx) error {
 		c, err := parse(tx.Get([]byte(name)))
 		if err == nil {
@@ -198,6 +208,7 @@ func (p *process) change(ctx context.Context, name string, change func(*customer
 		if err != nil {
 			return err
 		}
+
 		value, err := json.Marshal(c)
 		return errors.Join(err, tx.Put([]byte(name), value))
 	})
@@ -220,6 +231,7 @@ func (p *process) database(ctx context.Context, name string) (*skiff.DB, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := parse(list.WithContext(ctx).Get([]byte(name), nil))
 	if err == nil && !c.Active {
 		err = errUnknown
@@ -252,6 +264,7 @@ func (p *process) follow(ctx context.Context) {
 		if err != nil {
 			return err
 		}
+
 		for commit, err := range list.Watch(ctx, nil, skiff.WithState()) {
 			if err != nil {
 				return err
@@ -278,12 +291,14 @@ func (p *process) set(ctx context.Context, cancels map[string]context.CancelCaus
 		ctx, cancel = context.WithCancelCause(ctx)
 		cancels[group] = cancel
 	}
+
 	if !active {
 		cancel(errDropped)
 	}
 	if known {
 		return
 	}
+
 	p.running.Go(func() {
 		p.serve(ctx, group)
 		if context.Cause(ctx) != errDropped {
@@ -324,8 +339,12 @@ func (p *process) node(group string) (*skiff.Node, error) {
 	if group == listGroup {
 		expect = len(peers) // or processes that lost their disks could bootstrap an empty list
 	}
+
 	return skiff.New(p.network.Address(group), skiff.Options{
-		Network: p.network, Dir: filepath.Join(p.dir, group), Peers: peers, Expect: expect,
+		Network: p.network,
+		Dir:     filepath.Join(p.dir, group),
+		Peers:   peers,
+		Expect:  expect,
 		// Without a first role, each client with a certificate could do everything in a new group.
 		Administrator: "operator",
 	})
@@ -338,6 +357,7 @@ func retryUntilDone(ctx context.Context, what string, do func() error) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		slog.Warn("try again in a second", "group", what, "err", err)
 		select {
 		case <-time.After(time.Second):

@@ -29,7 +29,10 @@ func TestNameIsTakenAgain(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		var out strings.Builder
 		dir := t.TempDir()
-		require.NoError(t, run(clustertest.Context(t), &out, dir, ports, skiff.NetworkOptions{Transport: memnet.New().Host("all")}))
+		require.NoError(t, run(clustertest.Context(t), &out, dir, ports, skiff.NetworkOptions{
+			Transport: memnet.New().Host("all"),
+		}))
+
 		const want = `acme has ordered a lamp for acme
 globex has ordered a lamp for globex
 a process is down, acme leaves, and a new customer takes the name
@@ -40,7 +43,8 @@ globex has ordered a lamp for globex
 			t.Errorf("unexpected output:\n%s", out.String())
 		}
 		for i := range ports {
-			if got := fmt.Sprint(databases(t, filepath.Join(dir, fmt.Sprint(i)))); got != "[acme.2 customers globex.1]" {
+			if got := fmt.Sprint(databases(t, filepath.Join(dir, fmt.Sprint(i)))); got !=
+				"[acme.2 customers globex.1]" {
 				t.Errorf("process %d has the databases %s, want '[acme.2 customers globex.1]'", i, got)
 			}
 		}
@@ -67,15 +71,18 @@ func TestDatabaseThatDoesNotStart(t *testing.T) {
 		obstacle := filepath.Join(dir, "acme.1")
 		require.NoError(t, os.WriteFile(obstacle, nil, 0o600))
 		p := begin(t, dir, skiff.NetworkOptions{})
+
 		for _, name := range []string{"acme", "globex"} {
 			require.NoError(t, p.add(ctx, name))
 		}
 		db, err := p.database(ctx, "globex")
 		require.NoError(t, err)
 		clustertest.MustPut(t, db, "k", "v")
+
 		if _, started := p.nodes.Load("acme.1"); started {
 			t.Error("acme's database started although its directory is a file")
 		}
+
 		require.NoError(t, os.Remove(obstacle))
 		db, err = p.database(ctx, "acme")
 		require.NoError(t, err)
@@ -91,6 +98,7 @@ func TestLostDisks(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		dir, o := t.TempDir(), skiff.NetworkOptions{Transport: memnet.New().Host("all")}
 		require.NoError(t, run(clustertest.Context(t), io.Discard, dir, ports, o))
+
 		for i := range 2 {
 			p, err := start(ports[i], ports, filepath.Join(dir, "new", fmt.Sprint(i)), o)
 			require.NoError(t, err)
@@ -118,7 +126,11 @@ func TestNewDatabaseEnforcesPermissions(t *testing.T) {
 		db, err := p.database(ctx, "acme")
 		require.NoError(t, err)
 		clustertest.MustPut(t, db, "k", "v")
-		client, err := skiff.Dial(ctx, []string{ports[0] + "/acme.1"}, skiff.DialOptions{Transport: transport, TLS: a.ClientTLS()})
+
+		client, err := skiff.Dial(ctx, []string{ports[0] + "/acme.1"}, skiff.DialOptions{
+			Transport: transport,
+			TLS:       a.ClientTLS(),
+		})
 		require.NoError(t, err)
 		defer client.Close()
 		clustertest.Until(t, "the client is denied", func() bool {
@@ -149,6 +161,7 @@ func TestAddAndDrop(t *testing.T) {
 				t.Errorf("%v, want %v", err, test.want)
 			}
 		}
+
 		for _, name := range []string{"", "..", "a/b", "Acme", strings.Repeat("a", 63)} {
 			clustertest.WantOptionError(t, p.add(ctx, name), "address")
 		}
@@ -161,6 +174,7 @@ func begin(t *testing.T, dir string, o skiff.NetworkOptions) *process {
 	if o.Transport == nil {
 		o.Transport = memnet.New().Host("all")
 	}
+
 	p, err := start(ports[0], ports[:1], dir, o)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, p.stop()) })

@@ -41,6 +41,7 @@ func run(ctx context.Context, app js.Value) error {
 	if err != nil {
 		return err
 	}
+
 	// mirror.LevelDB requires this option.
 	local, err := leveldb.Open(storage.NewMemStorage(), &opt.Options{MaxManifestFileSize: math.MaxInt64})
 	if err != nil {
@@ -56,6 +57,7 @@ func run(ctx context.Context, app js.Value) error {
 		transport.setOffline(args[0].Bool())
 		return nil, nil
 	})
+
 	return mirror.Run(ctx, cluster, mirror.LevelDB(local), mirror.Options{
 		Prefix: []byte(prefix),
 		// A tab that was offline for longer than the cluster's history compares both sides. By

@@ -44,6 +44,7 @@ func (s *offlineSwitch) Dial(ctx context.Context, address multiaddr.Multiaddr) (
 	if online.Err() != nil {
 		return nil, errors.New("this tab is offline")
 	}
+
 	conn, err := s.Transport.Dial(ctx, address)
 	if err != nil {
 		return nil, err

@@ -40,17 +40,20 @@ func (g Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "this origin is not in Gateway.Origins", http.StatusForbidden)
 		return
 	}
+
 	// InsecureSkipVerify turns off only the library's origin check. That one accepts any origin
 	// that matches the Host header, and with DNS rebinding, another site chooses both.
 	socket, err := websocket.Accept(w, r, &websocket.AcceptOptions{InsecureSkipVerify: true})
 	if err != nil {
 		return // Accept has replied
 	}
+
 	stream := websocket.NetConn(r.Context(), socket, websocket.MessageBinary)
 	if !startsWithTLS(stream) {
 		_ = socket.Close(websocket.StatusPolicyViolation, "the gateway forwards only TLS")
 		return
 	}
+
 	node, err := g.connect(r.Context())
 	if err != nil {
 		_ = socket.Close(websocket.StatusBadGateway, "the node is unreachable")

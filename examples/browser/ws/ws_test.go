@@ -104,10 +104,12 @@ func TestGatewayChecksOrigin(t *testing.T) {
 			if c.origin != "" {
 				options.HTTPHeader = http.Header{"Origin": {c.origin}}
 			}
+
 			socket, response, err := websocket.Dial(testContext(t), url, options)
 			if err == nil {
 				defer socket.CloseNow()
 			}
+
 			want := http.StatusForbidden
 			if c.allowed {
 				want = http.StatusSwitchingProtocols
@@ -149,6 +151,7 @@ func TestConnectionSurvivesDeadline(t *testing.T) {
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Fatalf("got %v, want a timeout", err)
 	}
+
 	check(t, conn.SetDeadline(time.Time{}))
 	_, err = conn.Write([]byte{tlsHandshake})
 	check(t, err)
@@ -201,18 +204,25 @@ func startCluster(t *testing.T, size int, tls *skiff.TLS) cluster {
 	for range size {
 		c.addresses = append(c.addresses, listen(t).Addr().String())
 	}
+
 	var starts sync.WaitGroup
 	for _, address := range c.addresses {
 		listener := listen(t)
 		mux.Handle("/"+address, Gateway{Node: listener.Addr().String(), Origins: []string{NoOrigin}})
 		transport := boundTransport{Transport: c.transport, listener: listener}
-		node, err := skiff.New(address, skiff.Options{InMemory: true, Peers: c.addresses, TLS: tls, Transport: transport})
+		node, err := skiff.New(address, skiff.Options{
+			InMemory:  true,
+			Peers:     c.addresses,
+			TLS:       tls,
+			Transport: transport,
+		})
 		check(t, err)
 		t.Cleanup(func() { node.Stop(context.Background()) })
 		c.nodes = append(c.nodes, node)
 		starts.Go(func() { node.Start(t.Context()) }) // WaitReady reports a failure
 	}
 	starts.Wait()
+
 	for _, node := range c.nodes {
 		check(t, node.WaitReady(testContext(t)))
 	}
@@ -231,6 +241,7 @@ func TestClusterOfThree(t *testing.T) {
 
 	value := bytes.Repeat([]byte("0123456789"), 20_000) // takes many WebSocket messages
 	check(t, db.Put([]byte("before"), value, nil))
+
 	leader := slices.IndexFunc(c.nodes, func(n *skiff.Node) bool { return n.State() == skiff.StateLeader })
 	stopped := max(leader, 0) // during an election, any node will do
 	check(t, c.nodes[stopped].Stop(ctx))
@@ -254,11 +265,16 @@ func TestNodeWithoutTLSIsNotExposed(t *testing.T) {
 	c := startCluster(t, 1, nil)
 	tls, err := democert.Create(t.TempDir())
 	check(t, err)
+
 	_, err = skiff.Dial(testContext(t), c.addresses, skiff.DialOptions{Transport: c.transport, TLS: tls})
 	if !errors.Is(err, skiff.ErrPeerRefused) {
 		t.Errorf("with TLS: got %v, want the node's refusal", err)
 	}
-	_, err = skiff.Dial(testContext(t), c.addresses, skiff.DialOptions{Transport: c.transport, RequestTimeout: 200 * time.Millisecond})
+
+	_, err = skiff.Dial(testContext(t), c.addresses, skiff.DialOptions{
+		Transport:      c.transport,
+		RequestTimeout: 200 * time.Millisecond,
+	})
 	if err == nil {
 		t.Error("a client without TLS has connected")
 	}

@@ -22,6 +22,7 @@ func Create(dir string) (*skiff.TLS, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	template := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: "demo"},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
@@ -37,6 +38,7 @@ func Create(dir string) (*skiff.TLS, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	certFile := filepath.Join(dir, "cert.pem")
 	if err := writePEM(certFile, "CERTIFICATE", cert); err != nil {
 		return nil, err
@@ -45,6 +47,7 @@ func Create(dir string) (*skiff.TLS, error) {
 	if err := writePEM(keyFile, "PRIVATE KEY", key); err != nil {
 		return nil, err
 	}
+
 	return &skiff.TLS{CAFile: certFile, CertFile: certFile, KeyFile: keyFile}, nil
 }
 
