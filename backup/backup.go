@@ -29,6 +29,7 @@ func Verify(ctx context.Context, r io.Reader) (skiff.BackupReport, error) {
 	if err != nil {
 		return report, wrap("verify backup", err)
 	}
+
 	for err == nil {
 		err = backupReader.Next(func(key, _ []byte) error {
 			if keyspace.Users.Has(key) {
@@ -40,6 +41,7 @@ func Verify(ctx context.Context, r io.Reader) (skiff.BackupReport, error) {
 	if !errors.Is(err, io.EOF) {
 		return skiff.BackupReport{}, wrap("verify backup", err)
 	}
+
 	manifest := &backupReader.Manifest
 	report.ClusterID = manifest.ClusterID
 	report.Version = manifest.Index

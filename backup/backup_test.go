@@ -80,6 +80,7 @@ func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 		for i := range 300 {
 			require.NoError(t, db.Put(fmt.Appendf(nil, "key-%03d", i), bytes.Repeat([]byte{'v'}, 10_000), nil))
 		}
+
 		first, err := db.Append(ctx, []byte("queue/"), []byte("old"))
 		require.NoError(t, err)
 		_, version, err := db.GetVersioned(ctx, []byte("key-007"))
@@ -90,6 +91,7 @@ func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 			cursor = commit.Cursor
 			break
 		}
+
 		require.NoError(t, db.Extension("outbox").Put([]byte("next"), []byte("5"), nil))
 		require.NoError(t, db.Cluster().Grant(ctx, "root", skiff.Rights{Administer: true}))
 		require.NoError(t, db.Cluster().SetPlacement(ctx, skiff.Placement{Voters: 3}))
@@ -97,7 +99,8 @@ func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 
 		file, report := take(t, db)
 		require.NoError(t, db.Put([]byte("after"), nil, nil))
-		if verified, err := backup.Verify(ctx, bytes.NewReader(file)); err != nil || verified != report || report.Keys != uint64(len(want)) {
+		if verified, err := backup.Verify(ctx, bytes.NewReader(file)); err != nil ||
+			verified != report || report.Keys != uint64(len(want)) {
 			t.Errorf("Verify: got %+v, %v, want %+v", verified, err, report)
 		}
 
@@ -124,14 +127,17 @@ func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 		if changed < uint64(time.Now().Add(-time.Hour).UnixMicro()) {
 			t.Errorf("the new version is %d, want about the current time in microseconds", changed)
 		}
-		if _, err := next.CompareAndSwap(ctx, []byte("key-007"), version, []byte("old")); !errors.Is(err, skiff.ErrConflict) {
+		if _, err := next.CompareAndSwap(ctx, []byte("key-007"), version,
+			[]byte("old")); !errors.Is(err, skiff.ErrConflict) {
 			t.Errorf("a change with the old version: got %v, want ErrConflict", err)
 		}
+
 		later, err := next.Append(ctx, []byte("queue/"), []byte("new"))
 		require.NoError(t, err)
 		if bytes.Compare(later, first) <= 0 {
 			t.Errorf("got appended key %q, want one after %q", later, first)
 		}
+
 		for _, err := range next.Watch(ctx, nil, skiff.After(cursor), skiff.ProgressEvery(0)) {
 			if !errors.Is(err, skiff.ErrCursor) {
 				t.Errorf("a watch after the old cursor: got %v, want ErrCursor", err)
@@ -151,9 +157,22 @@ func TestRestoredClusterIsIsolated(t *testing.T) {
 		require.NoError(t, link.SetPartner(ctx, partner, there))
 		require.NoError(t, production.Put([]byte("lost"), []byte("v"), nil))
 		require.NoError(t, link.SyncPartner(ctx, partner, production, there))
-		require.NoError(t, link.SetPartner(ctx, production, link.Partner{Name: "paris", Nodes: []string{"/ip4/10.0.0.1/tcp/9163"}}))
-		require.NoError(t, link.SetPartner(ctx, production, link.Partner{Name: "rome", Nodes: []string{"/ip4/10.0.0.3/tcp/9163"}, Paused: true}))
-		require.NoError(t, mirror.Add(ctx, production, mirror.Stored{Name: "berlin", Nodes: []string{"/ip4/10.0.0.2/tcp/9163"}, Into: []byte("berlin/")}))
+
+		require.NoError(t, link.SetPartner(ctx, production, link.Partner{
+			Name:  "paris",
+			Nodes: []string{"/ip4/10.0.0.1/tcp/9163"},
+		}))
+		require.NoError(t, link.SetPartner(ctx, production, link.Partner{
+			Name:   "rome",
+			Nodes:  []string{"/ip4/10.0.0.3/tcp/9163"},
+			Paused: true,
+		}))
+		require.NoError(t, mirror.Add(ctx, production, mirror.Stored{
+			Name:  "berlin",
+			Nodes: []string{"/ip4/10.0.0.2/tcp/9163"},
+			Into:  []byte("berlin/"),
+		}))
+
 		file, _ := take(t, production)
 		require.NoError(t, production.Put([]byte("later"), []byte("v"), nil))
 		require.NoError(t, production.Delete([]byte("lost"), nil)) // by mistake
@@ -187,6 +206,7 @@ func TestRestoreFailsUnlessIsolated(t *testing.T) {
 		db := skifftest.New(t, 1).DB(0)
 		require.NoError(t, db.Extension("mirrors").Put([]byte("mirror/damaged"), []byte("{"), nil))
 		file, _ := take(t, db)
+
 		dir := filepath.Join(t.TempDir(), "restored")
 		_, err := backup.Restore(t.Context(), bytes.NewReader(file), restoredAddress, dir)
 		if _, statErr := os.Stat(dir); err == nil || statErr == nil {

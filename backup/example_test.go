@@ -18,6 +18,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	ctx := context.Background()
 	old := run(ctx, filepath.Join(dir, "old"))
 	if err := old.DB().Put([]byte("user/1"), []byte("Ada"), nil); err != nil {
@@ -44,6 +45,7 @@ func Example() {
 	if _, err := backup.Restore(ctx, file, exampleAddress, filepath.Join(dir, "new")); err != nil {
 		log.Fatal(err)
 	}
+
 	restored := run(ctx, filepath.Join(dir, "new"))
 	defer restored.Stop(context.Background())
 	value, err := restored.DB().Get([]byte("user/1"), nil)

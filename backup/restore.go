@@ -58,6 +58,7 @@ func restore(ctx context.Context, r io.Reader, addr, dir string) (report Restore
 	if err != nil {
 		return report, err
 	}
+
 	stage, err := openStaging(dir)
 	if err != nil {
 		return report, err
@@ -66,7 +67,14 @@ func restore(ctx context.Context, r io.Reader, addr, dir string) (report Restore
 	if err := offline.Restore(ctx, stage.dataDir(), addr, backupReader); err != nil {
 		return report, err
 	}
-	report = RestoreReport{Dir: stage.target, Address: addr, Version: backupReader.Manifest.Index, Links: []string{}, Mirrors: []string{}}
+
+	report = RestoreReport{
+		Dir:     stage.target,
+		Address: addr,
+		Version: backupReader.Manifest.Index,
+		Links:   []string{},
+		Mirrors: []string{},
+	}
 	if err := report.detach(ctx, stage.dataDir()); err != nil {
 		return report, fmt.Errorf("start the restored node: %w", err)
 	}
@@ -79,8 +87,10 @@ func restore(ctx context.Context, r io.Reader, addr, dir string) (report Restore
 // that.
 func (r *RestoreReport) detach(ctx context.Context, dir string) (err error) {
 	node, err := skiff.New(r.Address, skiff.Options{
-		Dir: dir, Transport: noNetwork{}, Logger: slog.New(slog.DiscardHandler),
-		Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}, // there is no other member to wait for
+		Dir:       dir,
+		Transport: noNetwork{},
+		Logger:    slog.New(slog.DiscardHandler),
+		Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}, // there is no other member to wait for
 	})
 	if err != nil {
 		return err
@@ -92,6 +102,7 @@ func (r *RestoreReport) detach(ctx context.Context, dir string) (err error) {
 	if err := node.WaitReady(ctx); err != nil {
 		return err
 	}
+
 	links, err := link.Detach(ctx, node.DB())
 	if err != nil {
 		return err

@@ -30,6 +30,7 @@ func openStaging(dir string) (*staging, error) {
 	if real, err := filepath.EvalSymlinks(target); err == nil {
 		target = real
 	}
+
 	s := &staging{target: target, path: target + ".restoring"}
 	s.oldTarget, err = os.Lstat(target)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -43,6 +44,7 @@ func openStaging(dir string) (*staging, error) {
 			return nil, s.explainUnusableTarget(err)
 		}
 	}
+
 	if err := datadir.MakeDir(s.path); err != nil {
 		return nil, s.explainUnusableTarget(err)
 	}
@@ -50,6 +52,7 @@ func openStaging(dir string) (*staging, error) {
 	if err := s.tryLock(); err != nil {
 		return nil, errors.Join(err, s.lock.Close())
 	}
+
 	if err := s.prepare(); err != nil {
 		return nil, errors.Join(err, s.close())
 	}
@@ -63,11 +66,13 @@ func (s *staging) prepare() error {
 	if err := os.RemoveAll(s.dataDir()); err != nil || s.oldTarget == nil { // nil: no target to replace
 		return err
 	}
+
 	datadir.GiveTo(s.path, s.oldTarget) // the data inherits the owner of the target
 	if err := os.Mkdir(s.dataDir(), 0o700); err != nil {
 		return err
 	}
 	datadir.GiveTo(s.dataDir(), s.oldTarget)
+
 	if err := errors.Join(os.Chmod(s.dataDir(), s.oldTarget.Mode()), replaceDir(s.dataDir(), s.target)); err != nil {
 		return s.explainUnusableTarget(err)
 	}

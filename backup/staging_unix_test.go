@@ -30,9 +30,12 @@ func TestFailedRestoreKeepsTarget(t *testing.T) {
 		}
 		before, err := os.Stat(dir)
 		require.NoError(t, err)
-		if _, err := backup.Restore(t.Context(), bytes.NewReader(file[:len(file)-1]), restoredAddress, dir); !errors.Is(err, skiff.ErrCorrupt) {
+
+		if _, err := backup.Restore(t.Context(), bytes.NewReader(file[:len(file)-1]),
+			restoredAddress, dir); !errors.Is(err, skiff.ErrCorrupt) {
 			t.Errorf("half a backup: got %v, want ErrCorrupt", err)
 		}
+
 		after, err := os.Stat(dir)
 		if err != nil || after.Mode() != before.Mode() || owner(after) != owner(before) {
 			t.Errorf("the directory was %v, and is %v, %v, want the same mode and owner", before, after, err)
