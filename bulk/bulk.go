@@ -77,6 +77,7 @@ func Run(ctx context.Context, db *skiff.DB, fn func(ctx context.Context, w *Writ
 	interrupted := ctx.Err() != nil // fn may have taken that for the end of its input
 	q.close()
 	committer.Wait()
+
 	if interrupted && q.err == nil {
 		q.record(0, errs.MatchContext(ctx, errs.ContextError(ctx)))
 	}
@@ -202,6 +203,7 @@ func (w *write) applyTo(tx *skiff.Tx) error {
 	if err != nil {
 		return err
 	}
+
 	for _, op := range w.ops {
 		if op.isDelete {
 			err = tx.Delete(op.key)

@@ -76,6 +76,7 @@ func TestCommitsWithoutFlush(t *testing.T) {
 			putRows(w, 1, 100)
 			return errInput
 		})
+
 		if !errors.Is(err, errInput) {
 			t.Errorf("got %v, want %v", err, errInput)
 		}
@@ -107,8 +108,12 @@ func TestStopsAtTheRefusedWrite(t *testing.T) {
 			inCluster(t, func(t *testing.T, c *skifftest.Cluster) {
 				admin := c.DB(0).Cluster()
 				require.NoError(t, admin.Grant(t.Context(), "admin", skiff.Rights{Administer: true}))
-				require.NoError(t, admin.Grant(t.Context(), "client", skiff.Rights{Read: clustertest.Prefixes("lock"), Write: clustertest.Prefixes("row/")}))
+				require.NoError(t, admin.Grant(t.Context(), "client", skiff.Rights{
+					Read:  clustertest.Prefixes("lock"),
+					Write: clustertest.Prefixes("row/"),
+				}))
 				db := c.Client().WithTTL(time.Hour)
+
 				err := bulk.Run(t.Context(), db, func(ctx context.Context, w *bulk.Writer) error {
 					putRows(w, 0, badRow)
 					require.NoError(t, refused(w, db))
@@ -116,6 +121,7 @@ func TestStopsAtTheRefusedWrite(t *testing.T) {
 					<-ctx.Done() // like a consumer that waits for its next message
 					return nil
 				})
+
 				wantFailure(t, err, kind, badRow)
 				wantRows(t, c.DB(0), badRow)
 			}, lowLimits, skifftest.WithTLS())
@@ -164,12 +170,14 @@ func TestFullDisksTakeDeletions(t *testing.T) {
 		err := bulk.Run(t.Context(), c.Client(), func(_ context.Context, w *bulk.Writer) error {
 			putRows(w, 0, rows)
 			require.NoError(t, w.Flush())
+
 			for _, i := range c.Members() {
 				c.SetDiskFree(i, 1<<20)
 			}
 			for c.DB(0).Put([]byte("probe"), nil, nil) == nil {
 				time.Sleep(time.Second)
 			}
+
 			for i := range int64(rows) {
 				require.NoError(t, w.Delete(rowKey(i)))
 			}
@@ -191,6 +199,7 @@ func TestOutageBlocksTheLoop(t *testing.T) {
 			require.NoError(t, w.Flush())
 			require.NoError(t, w.Put([]byte("k"), make([]byte, 10*valueSize))) // opens the session for large writes
 			require.NoError(t, w.Flush())
+
 			c.Partition()
 			for range maxQueued / valueSize {
 				if err := w.Put([]byte("k"), make([]byte, valueSize)); err != nil {
@@ -200,6 +209,7 @@ func TestOutageBlocksTheLoop(t *testing.T) {
 			t.Error("the queue has no limit")
 			return nil
 		})
+
 		wantFailure(t, err, skiff.ErrUnknownOutcome, 11)
 	})
 }
@@ -210,12 +220,14 @@ func TestFlushWaitsForTheCommitLevel(t *testing.T) {
 		c.SlowDisk((leader+1)%3, time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer cancel()
+
 		err := bulk.Run(ctx, c.DB(leader).WithCommit(skiff.CommitAll), func(_ context.Context, w *bulk.Writer) error {
 			putRows(w, 0, 1)
 			wantFailure(t, w.Flush(), skiff.ErrNotEverywhere, 1)
 			putRows(w, 1, 2)
 			return nil
 		})
+
 		wantFailure(t, err, skiff.ErrNotEverywhere, 1)
 		wantRows(t, c.DB(leader), 1)
 		c.HealDisk((leader + 1) % 3)
@@ -239,6 +251,7 @@ func TestTablesKeepTheirExpiry(t *testing.T) {
 		db := c.Client()
 		sessions := table.New[string, time.Time](db, "session/").WithExpiry(func(at time.Time) time.Time { return at })
 		users := table.New[string, int](db, "user/")
+
 		require.NoError(t, bulk.Run(t.Context(), db.InBackground(), func(_ context.Context, w *bulk.Writer) error {
 			return errors.Join(
 				users.WithWriter(w).Put("bob", 1),
@@ -247,6 +260,7 @@ func TestTablesKeepTheirExpiry(t *testing.T) {
 				users.WithWriter(w).Delete("bob"),
 			)
 		}))
+
 		_, err := sessions.Get(t.Context(), "ada")
 		require.NoError(t, err)
 		time.Sleep(5 * time.Second)
@@ -261,6 +275,7 @@ func TestExactlyOnceUnderFaults(t *testing.T) {
 		db := c.Client()
 		start, err := db.WriteIf(t.Context(), nil)
 		require.NoError(t, err)
+
 		shaking, stop := context.WithCancel(t.Context())
 		var written, seen int64
 		var running sync.WaitGroup
@@ -273,9 +288,11 @@ func TestExactlyOnceUnderFaults(t *testing.T) {
 			}
 		})
 		running.Go(func() { seen = watchCounter(t, db, start) })
+
 		c.Shake(10 * time.Second)
 		stop()
 		running.Wait()
+
 		t.Logf("%d writes", written)
 		if seen != written || written == 0 {
 			t.Errorf("the watch saw %d writes, and the errors report %d", seen, written)
@@ -305,6 +322,7 @@ func committedBy(t *testing.T, db *skiff.DB, err error) int64 {
 	if failure.Unknown == 0 {
 		return failure.Committed
 	}
+
 	cause, _ := errors.AsType[*skiff.Error](err)
 	for {
 		_, err := db.Resolve(t.Context(), cause.Token)

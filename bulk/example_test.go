@@ -40,6 +40,7 @@ func consume(shutdown context.Context, db *skiff.DB, next source) error {
 		ctx, cancel := context.WithCancel(ctx) // done after a failed write, and on shutdown
 		defer cancel()
 		defer context.AfterFunc(shutdown, cancel)()
+
 		for ; ; offset++ {
 			message, err := next(ctx, offset)
 			if shutdown.Err() != nil {
@@ -68,6 +69,7 @@ func ExampleRun() {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
+
 	node, err := skiff.New("/unix"+dir+"/node.sock", skiff.Options{InMemory: true})
 	if err != nil {
 		log.Fatal(err)
@@ -93,6 +95,7 @@ func ExampleRun() {
 			log.Fatal(err)
 		}
 	}
+
 	fmt.Println(table.New[int, string](node.DB(), "message/").Count(ctx, table.Range[int]{}))
 	// Output:
 	// starting at 0

@@ -53,6 +53,7 @@ func (q *queue) add(w write) error {
 	case q.closed:
 		return leveldb.ErrClosed
 	}
+
 	q.waiting = append(q.waiting, w)
 	q.size += max(w.size, opOverhead) // an empty write takes memory too
 	q.accepted++
@@ -97,6 +98,7 @@ func (q *queue) take() []write {
 	for len(q.waiting) == 0 && !q.closed {
 		q.changed.Wait()
 	}
+
 	writes := q.waiting
 	q.waiting = make([]write, 0, len(writes))
 	q.size = 0
@@ -115,6 +117,7 @@ func (q *queue) commitInParts(ctx context.Context, writes []write) error {
 			count = (count + 1) / 2
 			continue
 		}
+
 		q.record(int64(count), err)
 		if err != nil {
 			return err
@@ -139,6 +142,7 @@ func (q *queue) commit(ctx context.Context, writes []write) error {
 		}
 		return q.db.WithContext(ctx).Write(&batch, nil)
 	}
+
 	// The transaction reads nothing, so a stale snapshot saves a round trip.
 	return q.db.WithConsistency(skiff.StaleReads).Update(ctx, func(tx *skiff.Tx) error {
 		for _, w := range writes {
