@@ -52,6 +52,7 @@ func Open(ctx context.Context, db *skiff.DB, keys *util.Range) (*Cache, error) {
 		defer close(c.done)
 		c.setErr(c.follow(watching, db, keys))
 	}()
+
 	if err := c.Wait(ctx, 1); err != nil { // the version is 0 until the first snapshot is loaded
 		c.Close()
 		return nil, err
@@ -97,6 +98,7 @@ func (c *Cache) Wait(ctx context.Context, version uint64) error {
 		err := c.err
 		changed := c.changed
 		c.mu.RUnlock()
+
 		switch {
 		case caughtUp:
 			return nil
@@ -122,12 +124,14 @@ func (c *Cache) follow(ctx context.Context, db *skiff.DB, keys *util.Range) erro
 	if keys != nil {
 		start = bytes.Clone(keys.Start)
 	}
+
 	var snapshot map[string]string // the snapshot received so far; nil outside a snapshot
 	freshAsOf := time.Now()        // a snapshot includes all writes before this time
 	for commit, err := range db.Watch(ctx, keys, skiff.WithResync(), skiff.ProgressEvery(progressInterval)) {
 		if err != nil {
 			return err
 		}
+
 		if commit.Covers != nil && bytes.Equal(commit.Covers.Start, start) { // a snapshot starts or restarts
 			snapshot = map[string]string{}
 		}
@@ -138,6 +142,7 @@ func (c *Cache) follow(ctx context.Context, db *skiff.DB, keys *util.Range) erro
 		if snapshot == nil { // otherwise this commit completes a snapshot, which keeps the earlier time
 			freshAsOf = time.Now()
 		}
+
 		c.update(commit, snapshot, freshAsOf)
 		snapshot = nil
 	}
@@ -163,6 +168,7 @@ func (c *Cache) update(commit skiff.Commit, snapshot map[string]string, freshAsO
 		c.values = snapshot
 	}
 	apply(c.values, commit.Changes)
+
 	isProgressNotification := len(commit.Changes) == 0
 	if isProgressNotification && !commit.Stale {
 		c.current = freshAsOf

@@ -40,9 +40,11 @@ func TestCache(t *testing.T) {
 		}
 		put("flags/a", "1")
 		put("other", "x")
+
 		c, err := cache.Open(ctx, db, util.BytesPrefix([]byte("flags/")))
 		require.NoError(t, err)
 		defer c.Close()
+
 		want := map[string]string{"flags/a": "1"}
 		check := func(when string, version uint64) {
 			t.Helper()
@@ -52,6 +54,7 @@ func TestCache(t *testing.T) {
 			}
 		}
 		check("at first", 1)
+
 		for i := range 20 {
 			key := fmt.Sprintf("flags/%d", i%7)
 			want[key] = fmt.Sprint(i)
@@ -61,6 +64,7 @@ func TestCache(t *testing.T) {
 				cluster.Kill(0)
 			}
 		}
+
 		require.NoError(t, db.Delete([]byte("flags/a"), nil))
 		delete(want, "flags/a")
 		check("after a deletion", put("other", "y"))
@@ -68,6 +72,7 @@ func TestCache(t *testing.T) {
 		if s := c.Status(); time.Since(s.Current) > 2*time.Second || s.Err != nil {
 			t.Errorf("the status is %+v, want current within 2s, and no error", s)
 		}
+
 		c.Close()
 		if _, exists := c.Get("flags/1"); !exists {
 			t.Error("the values are gone after Close")
@@ -86,6 +91,7 @@ func TestCacheWithoutLeader(t *testing.T) {
 		c, err := cache.Open(ctx, db, nil)
 		require.NoError(t, err)
 		defer c.Close()
+
 		cluster.Kill(1)
 		cluster.Kill(2)
 		time.Sleep(30 * time.Second)
@@ -108,11 +114,13 @@ func TestCacheAfterGap(t *testing.T) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 20, 100*time.Millisecond, 10
 		}))
 		require.NoError(t, cluster.DB(0).Put([]byte("old"), nil, nil))
+
 		keys := &util.Range{Start: []byte("a")}
 		c, err := cache.Open(ctx, cluster.DB(0), keys)
 		require.NoError(t, err)
 		clear(keys.Start) // the caller may reuse its range
 		defer c.Close()
+
 		cluster.Partition([]int{0}, []int{1, 2})
 		db := cluster.DB(1).WithContext(ctx)
 		require.NoError(t, db.Delete([]byte("old"), nil))
@@ -120,6 +128,7 @@ func TestCacheAfterGap(t *testing.T) {
 			require.NoError(t, db.Put([]byte("new"), fmt.Append(nil, i), nil))
 		}
 		time.Sleep(time.Second) // for a snapshot
+
 		cluster.Heal()
 		_, version, err := db.GetVersioned(ctx, []byte("new"))
 		require.NoError(t, err)
