@@ -18,6 +18,7 @@ import (
 func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
 	const maxDelay = 15 * time.Second // healthy mirrors and links report every 10 s
 	db := node.DB().WithConsistency(skiff.StaleReads).WithContext(ctx)
+
 	addLine := func(label, command string, total, behind int) {
 		status := "up to date"
 		if behind > 0 {
@@ -52,7 +53,10 @@ func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
 		events += b.Pending
 	}
 	if len(outboxes) > 0 {
-		lines = append(lines, [2]string{fmt.Sprintf("outboxes: %d", len(outboxes)), formatCount(events) + " events pending"})
+		lines = append(lines, [2]string{
+			fmt.Sprintf("outboxes: %d", len(outboxes)),
+			formatCount(events) + " events pending",
+		})
 	}
 
 	const maxLeases = 1000

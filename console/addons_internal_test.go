@@ -27,14 +27,18 @@ func TestAddonSummary(t *testing.T) {
 			t.Helper()
 			require.NoError(t, err)
 		}
-		must(mirror.Add(ctx, db, mirror.Stored{Name: "archive", Nodes: c.Addrs, Prefix: []byte("a/")})) // stored, but not running
+		// stored, but not running
+		must(mirror.Add(ctx, db, mirror.Stored{Name: "archive", Nodes: c.Addrs, Prefix: []byte("a/")}))
 		must(link.SetPartner(ctx, db, link.Partner{Name: "<b>shop</b>", Nodes: c.Addrs, Prefix: []byte("b/")}))
-		b, err := outbox.Open(t.TempDir(), func(context.Context) (*skiff.DB, error) { return c.Node(0).DB(), nil }, outbox.Options{Prefix: []byte("c/")})
+
+		b, err := outbox.Open(t.TempDir(), func(context.Context) (*skiff.DB, error) { return c.Node(0).DB(), nil },
+			outbox.Options{Prefix: []byte("c/")})
 		must(err)
 		_, err = b.Put(ctx, []byte("event"))
 		must(err)
 		must(b.Flush(ctx))
 		must(b.Close())
+
 		_, err = db.Leases().Grant(ctx, time.Minute)
 		must(err)
 

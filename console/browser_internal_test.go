@@ -34,7 +34,8 @@ func browser(ctx context.Context, t *testing.T, args ...string) *exec.Cmd {
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome", "chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
 			//nolint:gosec // the name is one of those above
-			cmd := exec.CommandContext(ctx, path, "--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
+			cmd := exec.CommandContext(ctx, path, "--headless", "--disable-gpu", "--disable-quic", "--no-first-run",
+				"--disable-background-networking",
 				"--disable-component-update", "--disable-sync", "--hide-scrollbars",
 				"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", // it can reach only the test server
 				"--user-data-dir="+t.TempDir())
@@ -94,6 +95,7 @@ func openPage(t *testing.T, page http.Handler, script string) (says func(want st
 	t.Helper()
 	ctx, stop := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(stop)
+
 	cmd, said := browser(ctx, t, "--remote-debugging-port=0"), make(chan string, 100)
 	server := watched(page, script, map[string]http.HandlerFunc{
 		"/said": func(_ http.ResponseWriter, r *http.Request) {
@@ -104,6 +106,7 @@ func openPage(t *testing.T, page http.Handler, script string) (says func(want st
 			}
 		},
 	})
+
 	cmd.Args = append(cmd.Args, server.URL+"/")
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {
@@ -112,6 +115,7 @@ func openPage(t *testing.T, page http.Handler, script string) (says func(want st
 		server.CloseClientConnections()
 		server.Close()
 	})
+
 	return func(want string) {
 		t.Helper()
 		for begun, latest := time.Now(), ""; ; {
@@ -133,6 +137,7 @@ func openPage(t *testing.T, page http.Handler, script string) (says func(want st
 // polls for that, which is five seconds on an idle machine.
 func TestPageInBrowser(t *testing.T) {
 	testmode.OnlyFull(t)
+
 	p := newPlayground(t)
 	page := Play(p)
 	var asked atomic.Int64
@@ -142,8 +147,10 @@ func TestPageInBrowser(t *testing.T) {
 		}
 		page.ServeHTTP(w, r)
 	}), watch)
+
 	says("Skiff: Healthy: 3 of 3 voters are up")
 	says("colour = <i>green</i>, colour = <i>green</i>, colour = <i>green</i>; next: <i>green</i> 2; dashes: none,none,none")
+
 	leader := p.c.WaitLeader()
 	before := asked.Load()
 	require.NoError(t, p.Stop(leader))
@@ -151,6 +158,7 @@ func TestPageInBrowser(t *testing.T) {
 	if n := asked.Load() - before; n > 5 {
 		t.Errorf("the web UI needed %d polls, want at most 5", n)
 	}
+
 	require.NoError(t, p.Start(t.Context(), leader))
 	says("Skiff: Healthy: 3 of 3 voters are up")
 }
@@ -174,6 +182,7 @@ report(); // the first view may have come before this script
 // node while its poll is still pending, and not only after that has timed out.
 func TestChartsAndFrozenNodeInBrowser(t *testing.T) {
 	testmode.OnlyFull(t)
+
 	s := three()
 	v := newView(s, nil, exampleHistory(s), nil)
 	var frozen atomic.Bool
@@ -195,12 +204,15 @@ func TestChartsAndFrozenNodeInBrowser(t *testing.T) {
 		}
 		pageHandler(nil).ServeHTTP(w, r)
 	}), watchDrawing)
+
 	says("Skiff: Healthy; icons 57,60,540; disk 62")
+
 	frozen.Store(true)
 	says("! Skiff: This node has been unresponsive since 14:13.")
 	if abandoned.Load() > 0 {
 		t.Error("the web UI waited for its poll to time out")
 	}
+
 	close(thawed)
 	says("Skiff: Healthy")
 }
@@ -229,10 +241,13 @@ func TestAddressesStayOnOneLineInBrowser(t *testing.T) {
 }
 
 // picture takes a screenshot of a page after a delay.
-func picture(t *testing.T, server *httptest.Server, width, height int, scheme string, after time.Duration, file string) {
+func picture(
+	t *testing.T, server *httptest.Server, width, height int, scheme string, after time.Duration, file string,
+) {
 	t.Helper()
 	defer server.Close()
 	defer server.CloseClientConnections()
+
 	commands, toBrowser, err := os.Pipe()
 	require.NoError(t, err)
 	fromBrowser, answers, err := os.Pipe()
@@ -242,6 +257,7 @@ func picture(t *testing.T, server *httptest.Server, width, height int, scheme st
 	require.NoError(t, cmd.Start())
 	commands.Close()
 	answers.Close()
+
 	lines, session := bufio.NewReader(fromBrowser), ""
 	call := func(method string, params map[string]any) (result struct{ TargetID, SessionID, Data string }) {
 		t.Helper()
@@ -250,6 +266,7 @@ func picture(t *testing.T, server *httptest.Server, width, height int, scheme st
 			command, _ = json.Marshal(map[string]any{"id": 1, "method": method, "params": params})
 		}
 		toBrowser.Write(append(command, 0))
+
 		for {
 			line, err := lines.ReadBytes(0)
 			if err != nil {
@@ -268,17 +285,24 @@ func picture(t *testing.T, server *httptest.Server, width, height int, scheme st
 			}
 		}
 	}
+
 	target := call("Target.createTarget", map[string]any{"url": "about:blank"}).TargetID
 	session = call("Target.attachToTarget", map[string]any{"targetId": target, "flatten": true}).SessionID
-	call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false})
-	call("Emulation.setEmulatedMedia", map[string]any{"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}}})
+	call("Emulation.setDeviceMetricsOverride", map[string]any{
+		"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false,
+	})
+	call("Emulation.setEmulatedMedia", map[string]any{
+		"features": []map[string]string{{"name": "prefers-color-scheme", "value": scheme}},
+	})
 	call("Page.navigate", map[string]any{"url": server.URL + "/"})
 	time.Sleep(after) // lets the animation advance
+
 	data, err := base64.StdEncoding.DecodeString(call("Page.captureScreenshot", nil).Data)
 	if err == nil {
 		err = os.WriteFile(file, data, 0o600)
 	}
 	require.NoError(t, err)
+
 	session = ""
 	call("Browser.close", nil)
 	if err := cmd.Wait(); err != nil {
@@ -301,8 +325,11 @@ func TestPictures(t *testing.T) {
 			s := e.of()
 			v := newView(s, nil, exampleHistory(s), [][2]string{{"mirror archive", "up to date"}, {"12 leases", ""}})
 			server := func() *httptest.Server {
-				return watched(pageHandler(nil), "", map[string]http.HandlerFunc{"/state": func(w http.ResponseWriter, _ *http.Request) { v.Written++; writeJSON(w, v) }})
+				return watched(pageHandler(nil), "", map[string]http.HandlerFunc{
+					"/state": func(w http.ResponseWriter, _ *http.Request) { v.Written++; writeJSON(w, v) },
+				})
 			}
+
 			file := filepath.Join(*picturesIn, strings.ReplaceAll(e.name, " ", "-"))
 			picture(t, server(), 1280, 900, "light", 2*time.Second, file+"-wide.png")
 			picture(t, server(), 1280, 900, "dark", 2*time.Second, file+"-dark.png")
@@ -326,7 +353,8 @@ func TestPictureOfReadme(t *testing.T) {
 	const file = "../docs/console.png"
 	if *readme {
 		p := newPlayground(t)
-		if err := p.nodes[0].TransferLeadership(t.Context(), p.c.Addrs[1]); err != nil { // the node in the middle of the diagram
+		// the node in the middle of the diagram
+		if err := p.nodes[0].TransferLeadership(t.Context(), p.c.Addrs[1]); err != nil {
 			t.Fatal(err)
 		}
 		clustertest.MustPut(t, p.nodes[0].DB(), "greeting", "hello")

@@ -55,13 +55,16 @@ func pageHandler(o *observer) http.Handler {
 			http.Error(w, "the web UI is read-only", http.StatusMethodNotAllowed)
 			return
 		}
+
 		header := w.Header()
-		header.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; "+
-			"base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
+		header.Set("Content-Security-Policy",
+			"default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; "+
+				"base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
 		header.Set("Cross-Origin-Resource-Policy", "same-origin")
 		header.Set("Referrer-Policy", "no-referrer")
 		header.Set("X-Content-Type-Options", "nosniff")
 		header.Set("Cache-Control", "no-cache")
+
 		switch name := path.Base(r.URL.Path); {
 		case r.URL.Path == "" || r.URL.Path[len(r.URL.Path)-1] == '/':
 			http.ServeFileFS(w, r, files, "page.html")

@@ -37,6 +37,7 @@ func TestPollsOnceASecondForAllPages(t *testing.T) {
 			asked = append(asked, time.Now())
 			return *example("a", "b", "c")
 		}))
+
 		var open sync.WaitGroup
 		for i := range 20 {
 			open.Go(func() {
@@ -48,6 +49,7 @@ func TestPollsOnceASecondForAllPages(t *testing.T) {
 			})
 		}
 		open.Wait()
+
 		for i := range asked[1:] {
 			if wait := asked[i+1].Sub(asked[i]); wait < time.Second {
 				t.Errorf("got a poll interval of %v, want at least 1s", wait)
@@ -56,6 +58,7 @@ func TestPollsOnceASecondForAllPages(t *testing.T) {
 		if len(asked) < 10 {
 			t.Errorf("got %d polls, want at least 10", len(asked))
 		}
+
 		before := len(asked)
 		time.Sleep(time.Hour)
 		if len(asked) != before {
@@ -72,6 +75,7 @@ func TestPagesShareSlowPolls(t *testing.T) {
 			time.Sleep(timeout)
 			return *example("a", "b", "c")
 		}))
+
 		var open sync.WaitGroup
 		for i := range 20 {
 			open.Go(func() {
@@ -116,15 +120,19 @@ func TestReportsFailures(t *testing.T) {
 				t.Errorf("%s: the web UI updated after %v, want at most 5s", what, took)
 			}
 		}
+
 		await(t, h, signOK, "Healthy: 3 of 3 voters are up")
+
 		c.StopAbruptly(2)
 		within("a node is killed", await(t, h, signWarn, "1 of 3 voters down: 10.0.0.3 unreachable since"))
 		c.Start(2)
 		within("it is back", await(t, h, signOK, "Healthy"))
+
 		c.Net.Partition(c.Addrs, c.Addrs[:2], c.Addrs[2:])
 		within("a node is silent", await(t, h, signWarn, "1 of 3 voters down: 10.0.0.3 unreachable since"))
 		c.Net.Heal()
 		await(t, h, signOK, "Healthy")
+
 		c.StopAbruptly(1)
 		c.StopAbruptly(2)
 		within("two nodes are killed", await(t, h, signBad, "No quorum: 10.0.0.2 and 10.0.0.3 unreachable since"))
@@ -150,9 +158,11 @@ func TestRemembersWhileNoPageIsOpen(t *testing.T) {
 			c.Start(i)
 		}
 		c.WantOneCluster()
+
 		begun := time.Now()
 		clustertest.MustPut(t, c.Node(0).DB(), "secret key", "secret value")
 		time.Sleep(5 * time.Minute)
+
 		v := fetch(t, h)
 		if !strings.Contains(v.Head, "has been the leader since "+begun.Format("15:04")) {
 			t.Error(v.Head)
@@ -160,6 +170,7 @@ func TestRemembersWhileNoPageIsOpen(t *testing.T) {
 		if n := len(v.Samples); n < 99 || n > 101 {
 			t.Errorf("got %d samples in five minutes, want 99 to 101", n)
 		}
+
 		writes := 0.
 		for _, s := range v.Samples {
 			writes += s.Writes * sampleEvery.Seconds()
@@ -167,6 +178,7 @@ func TestRemembersWhileNoPageIsOpen(t *testing.T) {
 		if writes < 0.9 {
 			t.Errorf("the chart shows %v writes, want at least 0.9", writes)
 		}
+
 		if text, _ := json.Marshal(v); strings.Contains(string(text), "secret") {
 			t.Errorf("the web UI exposes keys or values: %s", text)
 		}
@@ -178,9 +190,11 @@ func TestNotReadyWithALeader(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.ReadyVoters = 3 })
 		h := Handler(c.Node(0))
+
 		time.Sleep(time.Minute)
 		c.StopAbruptly(2)
 		time.Sleep(time.Minute)
+
 		if c.Node(0).Stats().Ready {
 			t.Error("the node is ready, want not ready")
 		}
@@ -227,7 +241,8 @@ func TestPageIsServedBelowAnyPath(t *testing.T) {
 		if w.Code != test.status || !strings.HasPrefix(w.Header().Get("Content-Type"), test.kind) {
 			t.Errorf("%s %s: %d %s", test.method, test.path, w.Code, w.Header())
 		}
-		if policy := w.Header().Get("Content-Security-Policy"); w.Code == 200 && (!strings.HasPrefix(policy, "default-src 'none';") || strings.Contains(policy, "unsafe")) {
+		if policy := w.Header().Get("Content-Security-Policy"); w.Code == 200 &&
+			(!strings.HasPrefix(policy, "default-src 'none';") || strings.Contains(policy, "unsafe")) {
 			t.Errorf("%s: policy %q", test.path, policy)
 		}
 	}

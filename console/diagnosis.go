@@ -63,9 +63,12 @@ func (s *situation) diagnoseOwnNode() diagnosis {
 	case s.self.State == skiff.StateStopped:
 		return diagnosis{signWait, "This node is not running.", "It is starting or stopping.", noCommand}
 	case s.receivesFirstCopy():
-		return diagnosis{signWait, "This node is receiving its first copy of the data.", sentence(s.self.WaitingFor), noCommand}
-	case strings.Contains(s.self.WaitingFor, membership.ReplaceReplicaText): // it cannot write, so this is no split brain
-		return diagnosis{signBad, "This replica's voters now belong to another cluster.", sentence(s.self.WaitingFor), noCommand}
+		return diagnosis{signWait, "This node is receiving its first copy of the data.",
+			sentence(s.self.WaitingFor), noCommand}
+	case strings.Contains(s.self.WaitingFor, membership.ReplaceReplicaText):
+		// it cannot write, so this is no split brain
+		return diagnosis{signBad, "This replica's voters now belong to another cluster.",
+			sentence(s.self.WaitingFor), noCommand}
 	case len(s.voters()) == 0:
 		return diagnosis{signWait, "This node has not joined a cluster yet.", sentence(s.self.WaitingFor), noCommand}
 	}
@@ -90,9 +93,12 @@ func (s *situation) diagnoseSplitBrain() diagnosis {
 	if len(others) == 0 {
 		return diagnosis{}
 	}
+
 	slices.Sort(others)
-	return diagnosis{signBad, fmt.Sprintf("Split brain: another cluster answers at %s.", joinNames(slices.Compact(others), "and")),
-		`Clients may write to either cluster. Stop the nodes of one of them; see "Split brain" in docs/operations.md.`, noCommand}
+	return diagnosis{signBad,
+		fmt.Sprintf("Split brain: another cluster answers at %s.", joinNames(slices.Compact(others), "and")),
+		`Clients may write to either cluster. Stop the nodes of one of them; see "Split brain" in docs/operations.md.`,
+		noCommand}
 }
 
 // diagnoseNoLeader applies if no reachable member is the leader. It distinguishes a partition, a
@@ -101,14 +107,17 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 	if s.leader() != nil {
 		return diagnosis{}
 	}
+
 	total := len(s.voters())
 	lost := s.lostVoters()
 	takesLong := !s.leaderlessSince.IsZero() && s.now.Sub(s.leaderlessSince) > slowElection
 	d := diagnosis{signWait, "Electing a leader.", "No action is needed. Writes wait for about a second.", noCommand}
+
 	// A member is cutOffFromHere if this node cannot connect to it, but still gets its heartbeats.
 	switch hiddenLeader := s.first(func(m *member) bool { return m.cutOffFromHere }); {
 	case hiddenLeader != nil:
-		return diagnosis{signWarn, fmt.Sprintf("Partition: this node cannot connect to the leader, %s.", hiddenLeader.shortName()),
+		return diagnosis{signWarn,
+			fmt.Sprintf("Partition: this node cannot connect to the leader, %s.", hiddenLeader.shortName()),
 			connectionAdvice("this node", hiddenLeader), noCommand}
 	case s.spareVoters() < 0: // fewer voters are reachable than a quorum
 		return s.diagnoseNoQuorum(lost)
@@ -117,7 +126,8 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 			"Writes are blocked; committed data is safe. Reconnect a link.", noCommand}
 	case takesLong:
 		return diagnosis{signBad,
-			fmt.Sprintf("No leader%s, although %d of %d voters are reachable.", s.sinceSuffix(s.leaderlessSince), total-len(lost), total),
+			fmt.Sprintf("No leader%s, although %d of %d voters are reachable.",
+				s.sinceSuffix(s.leaderlessSince), total-len(lost), total),
 			"Writes are blocked; committed data is safe. " + sentence(s.self.WaitingFor), noCommand}
 	case len(lost) > 0:
 		d.Head = fmt.Sprintf("Electing a leader: %s unreachable.", namesWithVerb(lost))
@@ -156,7 +166,10 @@ func (s *situation) diagnoseNoQuorum(lost []*member) diagnosis {
 	case missing > 1:
 		toRestart = fmt.Sprintf("%d of %s", missing, joinNames(names, "and"))
 	}
-	d := diagnosis{signBad, fmt.Sprintf("No quorum: %s unreachable%s.", joinNames(names, "and"), s.sinceSuffix(lastUnreachableSince(lost))),
+
+	d := diagnosis{signBad,
+		fmt.Sprintf("No quorum: %s unreachable%s.",
+			joinNames(names, "and"), s.sinceSuffix(lastUnreachableSince(lost))),
 		"Writes are blocked; committed data is safe. Restart " + toRestart + ".", noCommand}
 	switch {
 	case s.playground: // a demo cluster needs no further advice
@@ -190,22 +203,28 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 	if len(lost) == 0 {
 		return diagnosis{}
 	}
+
 	names := joinNames(shortNames(lost), "and")
 	d := diagnosis{
 		Sign: signWarn,
-		Head: fmt.Sprintf("%d of %d %s down: %s unreachable%s.", len(lost), total, kind, names, s.sinceSuffix(lastUnreachableSince(lost))),
-		Todo: fmt.Sprintf("Writes continue, with %s as the leader. %s Restart %s.", s.leader().shortName(), s.toleranceText(), names),
+		Head: fmt.Sprintf("%d of %d %s down: %s unreachable%s.",
+			len(lost), total, kind, names, s.sinceSuffix(lastUnreachableSince(lost))),
+		Todo: fmt.Sprintf("Writes continue, with %s as the leader. %s Restart %s.",
+			s.leader().shortName(), s.toleranceText(), names),
 	}
+
 	mayBeGone := kind == "members" && !slices.ContainsFunc(lost, func(m *member) bool { return m.Connected })
 	if mayBeGone { // an orchestrator replaces a pod instead of restarting it
 		advice, command := s.removalAdvice()
-		d.Todo = fmt.Sprintf("Writes continue, with %s as the leader. %s %s", s.leader().shortName(), s.toleranceText(), advice)
+		d.Todo = fmt.Sprintf("Writes continue, with %s as the leader. %s %s",
+			s.leader().shortName(), s.toleranceText(), advice)
 		d.Command = command
 		return d
 	}
 	if s.playground {
 		return d // a demo cluster needs no further advice
 	}
+
 	// These respond, but have stopped themselves.
 	failed := slices.DeleteFunc(slices.Clone(lost), func(m *member) bool { return !m.Connected || m.Error == "" })
 	for _, m := range failed[:min(len(failed), maxNames)] {
@@ -216,7 +235,8 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 			"Add it first, then remove the old one:", lost[i].shortName())
 		d.Command = replaceCommand(lost[i])
 	} else if i := slices.IndexFunc(lost, func(m *member) bool { return !m.Connected }); i >= 0 {
-		d.Todo += fmt.Sprintf(" If %s is running, check that the others can connect to %s.", lost[i].shortName(), hostPort(lost[i].Address))
+		d.Todo += fmt.Sprintf(" If %s is running, check that the others can connect to %s.",
+			lost[i].shortName(), hostPort(lost[i].Address))
 	}
 	return d
 }
@@ -245,12 +265,16 @@ func replaceCommand(m *member) string {
 func (s *situation) diagnosePartition() diagnosis {
 	leader := s.leader().shortName()
 	if m := s.first(func(m *member) bool { return m.partitioned && m.Self }); m != nil {
-		return diagnosis{signWarn, fmt.Sprintf("%s is the leader, but nothing arrives here: can the others connect to %s?", leader, hostPort(m.Address)),
+		return diagnosis{signWarn,
+			fmt.Sprintf("%s is the leader, but nothing arrives here: can the others connect to %s?",
+				leader, hostPort(m.Address)),
 			"Outgoing connections work. If this node's IP address is new, wait for DNS. " +
 				"Otherwise check its firewall, port mapping and listen address. " + s.toleranceText(), noCommand}
 	}
+
 	if m := s.first(func(m *member) bool { return m.partitioned }); m != nil {
-		d := diagnosis{signWarn, fmt.Sprintf("Partition: %s is running, but the leader, %s, cannot reach it.", m.shortName(), leader),
+		d := diagnosis{signWarn,
+			fmt.Sprintf("Partition: %s is running, but the leader, %s, cannot reach it.", m.shortName(), leader),
 			connectionAdvice(leader, m), noCommand}
 		if s.playground {
 			d.Todo = "Reconnect the link, and it catches up."
@@ -258,8 +282,10 @@ func (s *situation) diagnosePartition() diagnosis {
 		d.Todo += " " + s.toleranceText()
 		return d
 	}
+
 	if m := s.first(func(m *member) bool { return m.cutOffFromHere }); m != nil {
-		return diagnosis{signWarn, fmt.Sprintf("Partition: the leader can reach %s, but this node cannot.", m.shortName()),
+		return diagnosis{signWarn,
+			fmt.Sprintf("Partition: the leader can reach %s, but this node cannot.", m.shortName()),
 			connectionAdvice("this node", m), noCommand}
 	}
 	return diagnosis{}
@@ -275,6 +301,7 @@ func (s *situation) diagnoseDamage() diagnosis {
 	if len(damaged) == 0 {
 		return diagnosis{}
 	}
+
 	advice := "A node repairs its state from a healthy replica when it restarts. Check its disk. "
 	if len(damaged[0].Stats.Peers) == 1 {
 		advice = "No other member has a copy. Keep the data directory, and restore a backup. "
@@ -289,18 +316,24 @@ func (s *situation) diagnoseWarnings() diagnosis {
 	const checkSlow = "Writes do not wait for it while the other voters are healthy. Check its disk, CPU load and network."
 	leader := s.leader()
 	if m := s.first((*member).failsToKeepUp); m != nil {
-		return diagnosis{signWarn, fmt.Sprintf("Replication lag: %s cannot keep up with the writes.", m.shortName()), checkSlow, noCommand}
+		return diagnosis{signWarn, fmt.Sprintf("Replication lag: %s cannot keep up with the writes.", m.shortName()),
+			checkSlow, noCommand}
 	}
+
 	if m := s.first(func(m *member) bool { return m.slow }); m != nil {
-		d := diagnosis{signWarn, fmt.Sprintf("High latency: %s responds much more slowly than the others.", m.shortName()), checkSlow, noCommand}
+		d := diagnosis{signWarn,
+			fmt.Sprintf("High latency: %s responds much more slowly than the others.", m.shortName()),
+			checkSlow, noCommand}
 		if m == leader && len(s.voters()) > 1 {
 			d.Todo = "It is the leader, so all writes wait for it. Check its disk, CPU load and network, and transfer the leadership:"
 			d.Command = "skiff transfer"
 		}
 		return d
 	}
+
 	if m := s.first(func(m *member) bool { return m.VotePending != "" }); m != nil {
-		return diagnosis{signWarn, m.shortName() + " has not been promoted to voter yet.", sentence(m.VotePending), noCommand}
+		return diagnosis{signWarn, m.shortName() + " has not been promoted to voter yet.",
+			sentence(m.VotePending), noCommand}
 	}
 	if plan := leader.Stats.Placement; plan != nil && plan.Degraded != "" {
 		return diagnosis{signWarn, "The placement policy is not met.", sentence(plan.Degraded), noCommand}
@@ -314,7 +347,9 @@ func (s *situation) diagnoseCatchUp() diagnosis {
 	if m == nil {
 		return diagnosis{}
 	}
-	d := diagnosis{signWait, fmt.Sprintf("Catching up: %s is replicating the log entries that it missed.", m.shortName()),
+
+	d := diagnosis{signWait,
+		fmt.Sprintf("Catching up: %s is replicating the log entries that it missed.", m.shortName()),
 		"No action is needed.", noCommand}
 	if m.isReceivingSnapshot() {
 		d.Head = fmt.Sprintf("Catching up: %s is receiving a snapshot.", m.shortName())
@@ -335,6 +370,7 @@ func (s *situation) diagnoseNotReady() diagnosis {
 	}
 	d := diagnosis{signWait, m.shortName() + " is not ready.",
 		strings.TrimSpace(sentence(m.Stats.WaitingFor) + " " + s.toleranceText()), noCommand}
+
 	// spareVoters counts all reachable voters beyond a quorum, and tolerance only those that take
 	// part in commits.
 	if s.tolerance() < s.spareVoters() {
@@ -351,6 +387,7 @@ func (s *situation) diagnoseHealthy() diagnosis {
 	if m := s.first(func(m *member) bool { return s.playground && !m.Voter }); m != nil {
 		join = fmt.Sprint("skiff join ", s.indexOf(m)+1) // the demo numbers its nodes
 	}
+
 	switch total {
 	case 1:
 		return diagnosis{signWarn, "No fault tolerance: " + leader.shortName() + " is the only voter.",
@@ -359,11 +396,13 @@ func (s *situation) diagnoseHealthy() diagnosis {
 		return diagnosis{signWarn, "No fault tolerance: a quorum needs both voters.",
 			"Both are healthy, but writes stop if either fails. Add a third voter:", join}
 	}
+
 	leads := leader.shortName() + " is the leader"
 	if since := s.sinceSuffix(s.leaderSince); since != "" {
 		leads = leader.shortName() + " has been the leader" + since
 	}
-	d := diagnosis{signOK, fmt.Sprintf("Healthy: %d of %d voters are up, and %s.", total, total, leads), s.toleranceText(), noCommand}
+	d := diagnosis{signOK, fmt.Sprintf("Healthy: %d of %d voters are up, and %s.", total, total, leads),
+		s.toleranceText(), noCommand}
 	if s.survivesZone() {
 		d.Todo += " It also survives the loss of any one zone."
 	}
@@ -439,7 +478,12 @@ func formatSize(bytes int64) string {
 	for _, unit := range []struct {
 		name string
 		size int64
-	}{{name: "TiB", size: 1 << 40}, {name: "GiB", size: 1 << 30}, {name: "MiB", size: 1 << 20}, {name: "KiB", size: 1 << 10}} {
+	}{
+		{name: "TiB", size: 1 << 40},
+		{name: "GiB", size: 1 << 30},
+		{name: "MiB", size: 1 << 20},
+		{name: "KiB", size: 1 << 10},
+	} {
 		if bytes >= unit.size {
 			tenths := bytes * 10 / unit.size // 15 for 1.59 GiB
 			const digits = 4                 // enough for 1023

@@ -42,17 +42,22 @@ func (s *situation) diagnoseReadOnly() diagnosis {
 	if len(full) == 0 || len(full) <= s.spareVoters() {
 		return diagnosis{}
 	}
+
 	head := fmt.Sprintf("Read-only: the disk is full on %s.", joinNames(shortNames(full), "and"))
 	restart := ""
 	if lost := s.lostVoters(); len(lost) > 0 {
 		restart = "Restart " + joinNames(shortNames(lost), "and") + ". "
 	}
-	if exhausted := s.filter(func(m *member) bool { return m.Voter && m.diskExhausted() }); len(exhausted) > s.spareVoters() {
+
+	if exhausted := s.filter(func(m *member) bool {
+		return m.Voter && m.diskExhausted()
+	}); len(exhausted) > s.spareVoters() {
 		return diagnosis{signBad, head, "Reads still work, but there is no space even for deletions. " + restart +
 			"Free other space on the disks, or enlarge them.", noCommand}
 	}
 	return diagnosis{signBad, head,
-		"Reads and deletions still work, and writes resume when there is space. " + restart + freeSpaceAdvice, "skiff sizes"}
+		"Reads and deletions still work, and writes resume when there is space. " + restart + freeSpaceAdvice,
+		"skiff sizes"}
 }
 
 // diagnoseLowDisk applies if any running member is low on disk space.
@@ -62,5 +67,6 @@ func (s *situation) diagnoseLowDisk() diagnosis {
 		return diagnosis{}
 	}
 	return diagnosis{signWarn, fmt.Sprintf("Low disk space on %s.", joinNames(shortNames(low), "and")),
-		"Writes are refused when no majority of the voters has more free space than its reserve. " + freeSpaceAdvice, "skiff sizes"}
+		"Writes are refused when no majority of the voters has more free space than its reserve. " + freeSpaceAdvice,
+		"skiff sizes"}
 }

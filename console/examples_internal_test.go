@@ -19,18 +19,44 @@ func at(minutesAgo float64) time.Time {
 
 // example returns a healthy cluster, with the second member as the leader.
 func example(names ...string) *situation {
-	s := &situation{now: noon, leaderSince: at(11), tenure: 11 * time.Minute, self: skiff.Stats{State: skiff.StateFollower, Ready: true, Version: skiff.Version}}
+	s := &situation{
+		now:         noon,
+		leaderSince: at(11),
+		tenure:      11 * time.Minute,
+		self:        skiff.Stats{State: skiff.StateFollower, Ready: true, Version: skiff.Version},
+	}
+
 	for i, name := range names {
 		stats := skiff.Stats{
-			Term: 7, CommitIndex: 48211904, LastIndex: 48211904,
-			LogSize: 1 << 30, StateSize: 5 << 30, DiskFree: int64(38+3*i) << 30, DiskSize: 100 << 30,
-			Version: skiff.Version, State: skiff.StateFollower, Ready: true, Uptime: time.Hour,
+			Term:        7,
+			CommitIndex: 48211904,
+			LastIndex:   48211904,
+
+			LogSize:   1 << 30,
+			StateSize: 5 << 30,
+			DiskFree:  int64(38+3*i) << 30,
+			DiskSize:  100 << 30,
+
+			Version: skiff.Version,
+			State:   skiff.StateFollower,
+			Ready:   true,
+			Uptime:  time.Hour,
 		}
-		s.members = append(s.members, member{transferProgress: 1, minLatency: 800 * time.Microsecond, MemberStatus: skiff.MemberStatus{
-			Address: "/dns/" + name + "/tcp/9490", Voter: true, Role: skiff.StateFollower, Connected: true, Stats: &stats, Version: skiff.Version,
-		}})
+		s.members = append(s.members, member{
+			transferProgress: 1,
+			minLatency:       800 * time.Microsecond,
+			MemberStatus: skiff.MemberStatus{
+				Address:   "/dns/" + name + "/tcp/9490",
+				Voter:     true,
+				Role:      skiff.StateFollower,
+				Connected: true,
+				Stats:     &stats,
+				Version:   skiff.Version,
+			},
+		})
 		names[i] = name + ":9490"
 	}
+
 	for i, name := range shorten(names) {
 		s.members[i].name = name
 	}
@@ -81,6 +107,7 @@ func nine() *situation {
 			names = append(names, fmt.Sprintf("db-%s%d.example", zone, i+1))
 		}
 	}
+
 	s := example(names...).elect(3)
 	for i := range s.members {
 		m := &s.members[i]
@@ -97,26 +124,32 @@ var examples = []struct {
 	of   func() *situation
 	diagnosis
 }{
-	{"healthy", three, diagnosis{signOK, "Healthy: 3 of 3 voters are up, and db-2 has been the leader since 14:02.", survivesOne, ""}},
+	{"healthy", three, diagnosis{
+		signOK, "Healthy: 3 of 3 voters are up, and db-2 has been the leader since 14:02.", survivesOne, "",
+	}},
 	{"down", func() *situation { return three().elect(2).kill(3, 1) }, diagnosis{
 		signWarn, "1 of 3 voters down: db-2 unreachable since 14:10.",
-		"Writes continue, with db-3 as the leader. " + survivesNone + " Restart db-2. If db-2 is running, check that the others can connect to db-2.example:9490.", "",
+		"Writes continue, with db-3 as the leader. " + survivesNone +
+			" Restart db-2. If db-2 is running, check that the others can connect to db-2.example:9490.", "",
 	}},
 	{"down for ten minutes", func() *situation { return three().kill(10, 2) }, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 14:03.",
-		"Writes continue, with db-2 as the leader. " + survivesNone + " Restart db-3. If db-3" + replaceIt, "skiff join NEW_ADDRESS && skiff leave db-3.example:9490",
+		"Writes continue, with db-2 as the leader. " + survivesNone + " Restart db-3. If db-3" + replaceIt,
+		"skiff join NEW_ADDRESS && skiff leave db-3.example:9490",
 	}},
 	{"last contact in an earlier term", func() *situation {
 		return three().kill(60, 2).with(func(s *situation) { s.tenure = 5 * time.Second })
 	}, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 13:13.",
-		"Writes continue, with db-2 as the leader. " + survivesNone + " Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+		"Writes continue, with db-2 as the leader. " + survivesNone +
+			" Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
 	}},
 	{"read replica down", func() *situation {
 		return example("a", "b", "c", "d").kill(10, 3).with(func(s *situation) { s.members[3].Voter = false })
 	}, diagnosis{
 		signWarn, "1 of 4 members down: d unreachable since 14:03.",
-		"Writes continue, with b as the leader. " + survivesOne + replacedReplica, "skiff placement set --remove-after 2m",
+		"Writes continue, with b as the leader. " + survivesOne + replacedReplica,
+		"skiff placement set --remove-after 2m",
 	}},
 	{"many replicas down", func() *situation {
 		var names []string
@@ -133,17 +166,22 @@ var examples = []struct {
 		return s
 	}, diagnosis{
 		signWarn, "97 of 103 members down: web-6, web-7, web-8 and 94 others unreachable since 14:10.",
-		"Writes continue, with web-1 as the leader. " + survivesOne + replacedReplica, "skiff placement set --remove-after 2m",
+		"Writes continue, with web-1 as the leader. " + survivesOne + replacedReplica,
+		"skiff placement set --remove-after 2m",
 	}},
 	{"twelve pods", func() *situation { return withPods(12).kill(3, 14) }, diagnosis{
 		signWarn, "1 of 15 members down: 127.0.2.21 unreachable since 14:10.",
-		"Writes continue, with skiff-1.skiff as the leader. " + survivesOne + replacedReplica, "skiff placement set --remove-after 2m",
+		"Writes continue, with skiff-1.skiff as the leader. " + survivesOne + replacedReplica,
+		"skiff placement set --remove-after 2m",
 	}},
 	{"no quorum", func() *situation {
-		return three().elect(-1).kill(8, 0, 2).with(func(s *situation) { s.self.Ready, s.leaderlessSince = false, at(8) })
+		return three().elect(-1).kill(8, 0, 2).with(func(s *situation) {
+			s.self.Ready, s.leaderlessSince = false, at(8)
+		})
 	}, diagnosis{
 		signBad, "No quorum: db-1 and db-3 unreachable since 14:05.",
-		"Writes are blocked; committed data is safe. Restart db-1 or db-3. If the nodes are running, check the network. If their disks are permanently lost:", "skiff help recover",
+		"Writes are blocked; committed data is safe. Restart db-1 or db-3. If the nodes are running, check the network. If their disks are permanently lost:",
+		"skiff help recover",
 	}},
 	{"overloaded", func() *situation {
 		return three().with(func(s *situation) { s.members[1].Stats.Writes.Overloaded = true })
@@ -158,43 +196,62 @@ var examples = []struct {
 		})
 	}, diagnosis{
 		signBad, "Split brain: another cluster answers at db-3.example:9490 and db-4.example:9490.",
-		`Clients may write to either cluster. Stop the nodes of one of them; see "Split brain" in docs/operations.md.`, "",
+		`Clients may write to either cluster. Stop the nodes of one of them; see "Split brain" in docs/operations.md.`,
+		"",
 	}},
 	{"election", func() *situation {
 		return three().elect(-1).kill(0, 1).with(func(s *situation) { s.leaderlessSince = noon })
-	}, diagnosis{signWait, "Electing a leader: db-2 is unreachable.", "No action is needed. Writes wait for about a second.", ""}},
+	}, diagnosis{
+		signWait, "Electing a leader: db-2 is unreachable.", "No action is needed. Writes wait for about a second.", "",
+	}},
 	{"out of CPU", func() *situation {
 		return three().with(func(s *situation) {
-			s.members[2].Stats.SchedulerDelay, s.members[2].partitioned, s.members[0].Stats.Writes.Overloaded = time.Second, true, true
+			s.members[2].Stats.SchedulerDelay, s.members[2].partitioned, s.members[0].Stats.Writes.Overloaded =
+				time.Second, true, true
 		})
-	}, diagnosis{signWarn, "Slow: db-3 is out of CPU.", "Each request waits behind the other goroutines of the process. " +
-		"Limit the program's CPU-bound goroutines to fewer than GOMAXPROCS, or add cores.", ""}},
+	}, diagnosis{
+		signWarn, "Slow: db-3 is out of CPU.",
+		"Each request waits behind the other goroutines of the process. " +
+			"Limit the program's CPU-bound goroutines to fewer than GOMAXPROCS, or add cores.", "",
+	}},
 	{"transfer", func() *situation {
 		return three().with(func(s *situation) { s.members[2].transferProgress, s.members[2].Lag = 0.4, 50000 })
 	}, diagnosis{signWait, "Catching up: db-3 is receiving a snapshot.", waitForIt, "skiff wait db-3.example:9490"}},
 	{"behind", func() *situation {
 		return three().with(func(s *situation) { s.members[2].Lag = 50000 })
-	}, diagnosis{signWait, "Catching up: db-3 is replicating the log entries that it missed.", waitForIt, "skiff wait db-3.example:9490"}},
+	}, diagnosis{
+		signWait, "Catching up: db-3 is replicating the log entries that it missed.",
+		waitForIt, "skiff wait db-3.example:9490",
+	}},
 	{"slow", func() *situation {
-		return three().with(func(s *situation) { s.members[2].slow, s.members[2].minLatency = true, 180*time.Millisecond })
+		return three().with(func(s *situation) {
+			s.members[2].slow, s.members[2].minLatency = true, 180*time.Millisecond
+		})
 	}, diagnosis{signWarn, "High latency: db-3 responds much more slowly than the others.", checkIt, ""}},
 	{"slow disk", func() *situation {
 		return three().with(func(s *situation) { s.members[2].lagging, s.members[2].Lag = true, 50000 })
 	}, diagnosis{signWarn, "Replication lag: db-3 cannot keep up with the writes.", checkIt, ""}},
 	{"not counted by the leader", func() *situation {
 		return three().with(func(s *situation) {
-			s.members[2].Stats.Ready, s.members[2].Stats.WaitingFor, s.members[1].Stats.ReachedVoters = false, "its disk hangs", 2
+			s.members[2].Stats.Ready, s.members[2].Stats.WaitingFor, s.members[1].Stats.ReachedVoters =
+				false, "its disk hangs", 2
 		})
 	}, diagnosis{signWarn, "db-3 is not ready.", "Its disk hangs. " + survivesNone, ""}},
 	{"down and slow", func() *situation {
-		return three().with(func(s *situation) { s.members[1].slow, s.members[1].minLatency = true, 180*time.Millisecond }).elect(0).kill(3, 2)
+		return three().with(func(s *situation) {
+			s.members[1].slow, s.members[1].minLatency = true, 180*time.Millisecond
+		}).elect(0).kill(3, 2)
 	}, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 14:10.",
-		"Writes continue, with db-1 as the leader. " + survivesNone + " Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+		"Writes continue, with db-1 as the leader. " + survivesNone +
+			" Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
 	}},
 	{"partition", func() *situation {
 		return three().with(func(s *situation) { s.members[2].partitioned, s.members[2].Lag = true, 38400 })
-	}, diagnosis{signWarn, "Partition: db-3 is running, but the leader, db-2, cannot reach it.", "Check that db-2 can connect to db-3.example:9490. " + survivesNone, ""}},
+	}, diagnosis{
+		signWarn, "Partition: db-3 is running, but the leader, db-2, cannot reach it.",
+		"Check that db-2 can connect to db-3.example:9490. " + survivesNone, "",
+	}},
 	{"closed port", func() *situation {
 		return three().with(func(s *situation) { s.members[0].partitioned = true })
 	}, diagnosis{
@@ -204,31 +261,43 @@ var examples = []struct {
 	}},
 	{"no connection to the leader", func() *situation {
 		return three().kill(1, 1).with(func(s *situation) { s.self.Leader = s.members[1].Address; s.findPartitions() })
-	}, diagnosis{signWarn, "Partition: this node cannot connect to the leader, db-2.", "Check that this node can connect to db-2.example:9490.", ""}},
+	}, diagnosis{
+		signWarn, "Partition: this node cannot connect to the leader, db-2.",
+		"Check that this node can connect to db-2.example:9490.", "",
+	}},
 	{"damaged", func() *situation {
 		return three().with(func(s *situation) { s.members[2].Stats.Damage = `bad checksum in 000012.ldb at "user/1"` })
 	}, diagnosis{
 		signWarn, "Corruption: db-3 is damaged.",
-		"A node repairs its state from a healthy replica when it restarts. Check its disk. Bad checksum in 000012.ldb at ….", "",
+		"A node repairs its state from a healthy replica when it restarts. Check its disk. Bad checksum in 000012.ldb at ….",
+		"",
 	}},
 	{"low disk", func() *situation { return three().free(500, 2) }, diagnosis{
-		signWarn, "Low disk space on db-3.", "Writes are refused when no majority of the voters has more free space than its reserve. " + freeSpaceAdvice, "skiff sizes",
+		signWarn, "Low disk space on db-3.",
+		"Writes are refused when no majority of the voters has more free space than its reserve. " + freeSpaceAdvice,
+		"skiff sizes",
 	}},
 	{"full disks", func() *situation { return three().free(0, 0).free(200, 2) }, diagnosis{
-		signBad, "Read-only: the disk is full on db-1 and db-3.", "Reads and deletions still work, and writes resume when there is space. " + freeSpaceAdvice, "skiff sizes",
+		signBad, "Read-only: the disk is full on db-1 and db-3.",
+		"Reads and deletions still work, and writes resume when there is space. " + freeSpaceAdvice, "skiff sizes",
 	}},
 	{"no free byte", func() *situation { return three().free(0, 0, 2) }, diagnosis{
 		signBad, "Read-only: the disk is full on db-1 and db-3.",
-		"Reads still work, but there is no space even for deletions. Free other space on the disks, or enlarge them.", "",
+		"Reads still work, but there is no space even for deletions. Free other space on the disks, or enlarge them.",
+		"",
 	}},
 	{"full disk and a voter down", func() *situation { return three().free(200, 0).kill(1, 2) }, diagnosis{
-		signBad, "Read-only: the disk is full on db-1.", "Reads and deletions still work, and writes resume when there is space. Restart db-3. " + freeSpaceAdvice, "skiff sizes",
+		signBad, "Read-only: the disk is full on db-1.",
+		"Reads and deletions still work, and writes resume when there is space. Restart db-3. " + freeSpaceAdvice,
+		"skiff sizes",
 	}},
 	{"one member", func() *situation { return example("db-1.example") }, diagnosis{
-		signWarn, "No fault tolerance: db-1 is the only voter.", "It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS",
+		signWarn, "No fault tolerance: db-1 is the only voter.",
+		"It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS",
 	}},
 	{"two voters", func() *situation { return example("db-1.example", "db-2.example") }, diagnosis{
-		signWarn, "No fault tolerance: a quorum needs both voters.", "Both are healthy, but writes stop if either fails. Add a third voter:", "skiff join NEW_ADDRESS",
+		signWarn, "No fault tolerance: a quorum needs both voters.",
+		"Both are healthy, but writes stop if either fails. Add a third voter:", "skiff join NEW_ADDRESS",
 	}},
 	{"nine members", nine, diagnosis{
 		signOK, "Healthy: 5 of 5 voters are up, and db-b1 has been the leader since 14:02.",
@@ -236,7 +305,8 @@ var examples = []struct {
 	}},
 	{"nine members, some down", func() *situation { return nine().kill(200, 0, 7) }, diagnosis{
 		signWarn, "2 of 5 voters down: db-a1 and db-c2 unreachable since 10:53.",
-		"Writes continue, with db-b1 as the leader. " + survivesNone + " Restart db-a1 and db-c2. If db-a1" + replaceIt, "skiff join NEW_ADDRESS && skiff leave db-a1.example:9490",
+		"Writes continue, with db-b1 as the leader. " + survivesNone + " Restart db-a1 and db-c2. If db-a1" + replaceIt,
+		"skiff join NEW_ADDRESS && skiff leave db-a1.example:9490",
 	}},
 	{"long names", func() *situation {
 		name := "skiff-orders-production-eu-central-1%c-%d.orders.internal"
@@ -247,10 +317,15 @@ var examples = []struct {
 		"skiff join NEW_ADDRESS && skiff leave skiff-orders-production-eu-central-1c-2.orders.internal:9490",
 	}},
 	{"different long names", func() *situation {
-		return example("the-machine-below-the-window-of-the-meeting-room-on-floor-4", "archive-and-reports-for-the-auditors-of-the-northern-region", "Donaudampfschifffahrtselektrizitaetenhauptbetriebswerkbau-1").kill(13, 0)
+		return example(
+			"the-machine-below-the-window-of-the-meeting-room-on-floor-4",
+			"archive-and-reports-for-the-auditors-of-the-northern-region",
+			"Donaudampfschifffahrtselektrizitaetenhauptbetriebswerkbau-1",
+		).kill(13, 0)
 	}, diagnosis{
 		signWarn, "1 of 3 voters down: the-machine-…m-on-floor-4 unreachable since 14:00.",
-		"Writes continue, with archive-and-…thern-region as the leader. " + survivesNone + " Restart the-machine-…m-on-floor-4. If the-machine-…m-on-floor-4" + replaceIt,
+		"Writes continue, with archive-and-…thern-region as the leader. " + survivesNone +
+			" Restart the-machine-…m-on-floor-4. If the-machine-…m-on-floor-4" + replaceIt,
 		"skiff join NEW_ADDRESS && skiff leave the-machine-below-the-window-of-the-meeting-room-on-floor-4:9490",
 	}},
 }
@@ -280,8 +355,17 @@ func exampleHistory(s *situation) *history {
 	for i := range maxSamples {
 		x := float64(i)
 		noise := math.Sin(x*1.3) + math.Sin(x*0.71) + math.Sin(x*2.9)
-		h.samples = append(h.samples, sample{noon.Unix() - 600 + 3*int64(i), 300 + 40*math.Sin(x/17), i < 80, 1240 + 160*math.Sin(x/17) + 30*noise, 8600 + 2400*math.Sin(x/31+2), 1 + 0.1*noise, 4 + noise})
+		h.samples = append(h.samples, sample{
+			noon.Unix() - 600 + 3*int64(i),
+			300 + 40*math.Sin(x/17),
+			i < 80,
+			1240 + 160*math.Sin(x/17) + 30*noise,
+			8600 + 2400*math.Sin(x/31+2),
+			1 + 0.1*noise,
+			4 + noise,
+		})
 	}
+
 	last := s.members[len(s.members)-1].Address
 	h.addNote(at(9), signJoin, last, "joined")
 	for _, m := range s.filter((*member).down) {

@@ -59,6 +59,7 @@ func (h *history) record(node *skiff.Node, events *skiff.Subscription) {
 	h.mu.Lock()
 	h.lastStats = node.Stats()
 	h.mu.Unlock()
+
 	ticker := time.NewTicker(sampleEvery)
 	defer ticker.Stop()
 	for {
@@ -152,6 +153,7 @@ func (h *history) trackLeader(s *situation) {
 		h.onLeader(leader.Address, leader.Stats.Term, s.now)
 		h.leaderlessSince = time.Time{}
 	}
+
 	h.noteLeaderless(s.now)
 	s.leaderSince = h.leaderSince
 	s.leaderlessSince = h.leaderlessSince
@@ -207,6 +209,7 @@ func (h *history) addSample(now time.Time, s skiff.Stats) {
 		h.leaderlessSince = time.Time{}
 	}
 	h.noteLeaderless(now)
+
 	othersLoad, polled := h.peers.take(now)
 	total := loadOf(h.lastStats, s).plus(othersLoad)
 	ms := func(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }

@@ -28,6 +28,7 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 	case m.Role == skiff.StateCandidate && leader == nil:
 		return "candidate", "requesting votes"
 	}
+
 	role = "follower"
 	switch {
 	case m.Standby:
@@ -37,6 +38,7 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 	case m.Role == skiff.StateWeakened:
 		role = "weakened"
 	}
+
 	switch {
 	case m.isReceivingSnapshot():
 		state = "receiving a snapshot"
@@ -64,18 +66,24 @@ func (s *situation) caption() string {
 	quorum := s.majority()
 	for _, m := range s.members {
 		if m.isReceivingSnapshot() {
-			return m.shortName() + " needs entries that the leader's log no longer has, so the leader sends it a snapshot."
+			return m.shortName() +
+				" needs entries that the leader's log no longer has, so the leader sends it a snapshot."
 		}
 	}
+
 	switch {
 	case voters == 0:
 		return ""
 	case s.leader() == nil:
-		return fmt.Sprintf("A candidate needs the votes of %d of %d voters. Writes wait until there is a leader.", quorum, voters)
+		return fmt.Sprintf("A candidate needs the votes of %d of %d voters. Writes wait until there is a leader.",
+			quorum, voters)
 	case voters == 1:
 		return "A write is committed when the only voter has it on disk."
 	}
-	text := fmt.Sprintf("A write, in slow motion: the leader replicates it, and it is committed when %d of %d voters have it on disk.", quorum, voters)
+
+	text := fmt.Sprintf(
+		"A write, in slow motion: the leader replicates it, and it is committed when %d of %d voters have it on disk.",
+		quorum, voters)
 	if len(s.filter(func(m *member) bool { return m.Standby })) > 0 {
 		text += " A standby is promoted when a voter is lost."
 	}
@@ -113,6 +121,7 @@ func (s *situation) raftMetrics() [][2]string {
 	if len(running) == 0 || len(s.voters()) == 0 {
 		return nil
 	}
+
 	var term, commit uint64
 	for _, m := range running {
 		term = max(term, m.Stats.Term)
@@ -121,6 +130,7 @@ func (s *situation) raftMetrics() [][2]string {
 	if leader := s.leader(); leader != nil {
 		term = leader.Stats.Term // a partitioned candidate can have a higher one
 	}
+
 	return [][2]string{
 		{"Term", formatCount(term)},
 		{"Commit index", formatCount(commit)},
@@ -158,14 +168,18 @@ func (m *member) cells(l load) []string {
 	if m.knowsDisk() {
 		free = formatSize(m.Stats.DiskFree)
 	}
+
 	var tags []string
 	for name, value := range m.Tags {
 		tags = append(tags, name+"="+value)
 	}
 	slices.Sort(tags)
+
 	return []string{
-		formatCount(m.Stats.Term), formatCount(m.Stats.CommitIndex), lag, formatMilliseconds(m.minLatency.Round(100 * time.Microsecond)),
-		formatCount(int64(math.Round(l.writes))), formatCount(int64(math.Round(l.reads))), free, m.Version, strings.Join(tags, ", "),
+		formatCount(m.Stats.Term), formatCount(m.Stats.CommitIndex), lag,
+		formatMilliseconds(m.minLatency.Round(100 * time.Microsecond)),
+		formatCount(int64(math.Round(l.writes))), formatCount(int64(math.Round(l.reads))),
+		free, m.Version, strings.Join(tags, ", "),
 	}
 }
 

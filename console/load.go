@@ -27,7 +27,8 @@ func loadOf(before, now skiff.Stats) load {
 	return load{
 		writes: increase(before.Writes.OK, now.Writes.OK) / seconds,
 		reads:  increase(before.Reads.Total().OK, now.Reads.Total().OK) / seconds,
-		p50:    now.Writes.Latency.P50, p99: now.Writes.Latency.P99,
+		p50:    now.Writes.Latency.P50,
+		p99:    now.Writes.Latency.P99,
 	}
 }
 

@@ -49,6 +49,7 @@ func shorten(names []string) [][3]string {
 			break
 		}
 	}
+
 	prefixLen, shorts := clipNames(shorts)
 	for i, p := range parts {
 		prefix, unclipped, suffix := p[0], p[1], p[2]
@@ -80,7 +81,9 @@ func sharedPrefix(names []string) int {
 		return 0
 	}
 	for i, r := range names[0] {
-		if slices.ContainsFunc(names, func(name string) bool { return !strings.HasPrefix(name[min(i, len(name)):], string(r)) }) {
+		if slices.ContainsFunc(names, func(name string) bool {
+			return !strings.HasPrefix(name[min(i, len(name)):], string(r))
+		}) {
 			return i
 		}
 	}
@@ -96,7 +99,8 @@ func sharedWords(names []string) int {
 	}
 	for words := names[0]; len(words) > minPrefixLen; words = words[:len(words)-1] {
 		if strings.HasSuffix(words, "-") && !slices.ContainsFunc(names, func(name string) bool {
-			return !strings.HasPrefix(name, words) || !strings.ContainsFunc(name[len(words):], unicode.IsLetter) // the remainder must be more than a number
+			// the remainder must be more than a number
+			return !strings.HasPrefix(name, words) || !strings.ContainsFunc(name[len(words):], unicode.IsLetter)
 		}) {
 			return len(words)
 		}

@@ -10,6 +10,7 @@ func TestShortNames(t *testing.T) {
 	if got := shorten(nil); len(got) != 0 {
 		t.Errorf("shorten(nil) = %q, want empty", got)
 	}
+
 	long := "skiff-orders-production-eu-central-1"
 	for _, test := range []struct{ names, short string }{
 		{"db-1.example:9490", "db-1"},
@@ -24,7 +25,10 @@ func TestShortNames(t *testing.T) {
 		{"a:1 a:1 a:1", "a:1 a:1 a:1"},
 		{"a bb ab", "a bb ab"},
 		{"db.a.example:1 db.b.example:1", "db.a.example db.b.example"},
-		{"machine-of-the-office-north-on-the-second-floor:1 machine-of-the-office-south-on-the-second-floor:1", "north-on-the-second-floor south-on-the-second-floor"},
+		{
+			"machine-of-the-office-north-on-the-second-floor:1 machine-of-the-office-south-on-the-second-floor:1",
+			"north-on-the-second-floor south-on-the-second-floor",
+		},
 		{"", ""},
 	} {
 		names := strings.Split(test.names, " ")

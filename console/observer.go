@@ -40,7 +40,12 @@ type memberHistory struct {
 }
 
 func newObserver(poll func(context.Context) situation) *observer {
-	return &observer{poll: poll, history: newHistory(), sem: make(chan struct{}, 1), members: map[string]*memberHistory{}}
+	return &observer{
+		poll:    poll,
+		history: newHistory(),
+		sem:     make(chan struct{}, 1),
+		members: map[string]*memberHistory{},
+	}
 }
 
 // Values for the forcePoll argument of [observer.currentView].
@@ -59,7 +64,9 @@ func (o *observer) currentView(ctx context.Context, forcePoll bool) *view {
 	case <-ctx.Done():
 		return nil
 	}
-	if forcePoll || o.latest == nil || calledAt.Sub(o.pollStartedAt) >= pollInterval { // measured from before the wait, or each queued page would poll again
+
+	// measured from before the wait, or each queued page would poll again
+	if forcePoll || o.latest == nil || calledAt.Sub(o.pollStartedAt) >= pollInterval {
 		o.update()
 	}
 	return o.latest
@@ -71,6 +78,7 @@ func (o *observer) update() {
 	o.pollStartedAt = time.Now()
 	s := o.poll(context.Background())
 	loads := o.recordPoll(&s)
+
 	// Mirrors, links, outboxes and leases are polled less often, and only while the node is ready.
 	if o.pollAddons != nil && s.self.Ready && time.Since(o.addonsPolledAt) >= 10*time.Second {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
@@ -78,6 +86,7 @@ func (o *observer) update() {
 		o.addonsPolledAt = time.Now()
 		cancel()
 	}
+
 	o.latest = newView(&s, loads, o.history, o.addonLines)
 }
 
@@ -87,8 +96,10 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 	if !s.playground {
 		s.sortAndNameMembers()
 	}
+
 	o.history.mu.Lock()
 	defer o.history.mu.Unlock()
+
 	loads := map[string]load{}
 	previous := o.members
 	o.members = map[string]*memberHistory{} // drops former members
@@ -100,6 +111,7 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 		}
 		o.members[m.Address] = past
 		m.transferProgress = noTransfer // unless findTransfers finds one
+
 		if !m.isRunning() {
 			m.keys = past.keys // keep showing its last known keys
 			past.latencies = nil
@@ -114,18 +126,21 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 			m.unreachableSince = o.history.unreachableSince[m.Address]
 			continue
 		}
+
 		o.history.onReachable(m.Address, s.now)
 		if past.stats != nil {
 			loads[m.Address] = loadOf(*past.stats, *m.Stats)
 		}
 		past.update(m, s.now)
 	}
+
 	var othersLoad load
 	for _, m := range s.filter(func(m *member) bool { return !m.Self }) {
 		othersLoad = othersLoad.plus(loads[m.Address])
 	}
 	o.history.peers.add(othersLoad, o.polledAt, s.now)
 	o.polledAt = s.now
+
 	o.history.trackLeader(s)
 	s.findSlow()
 	s.findTransfers()
@@ -148,7 +163,11 @@ func (s *situation) sortAndNameMembers() {
 // compareMembers orders members by zone and address, so that their positions on the page are
 // stable.
 func compareMembers(a, b member) int {
-	return cmp.Or(strings.Compare(zone(&a), zone(&b)), cmp.Compare(len(a.Address), len(b.Address)), strings.Compare(a.Address, b.Address))
+	return cmp.Or(
+		strings.Compare(zone(&a), zone(&b)),
+		cmp.Compare(len(a.Address), len(b.Address)),
+		strings.Compare(a.Address, b.Address),
+	)
 }
 
 // update records a member's response, and sets m.lagging, m.minLatency and m.slow. A member is
@@ -156,16 +175,19 @@ func compareMembers(a, b member) int {
 func (past *memberHistory) update(m *member, now time.Time) {
 	const maxLatencies = 5
 	const timeout = 20 * time.Second
+
 	// Restart the timer if the member is in sync, has reduced its lag, or was not observed
 	// recently.
 	if !m.isCatchingUp() || m.Lag < past.lag || now.Sub(past.respondedAt) > timeout {
 		past.lag = m.Lag
 		past.lagAt = now
 	}
+
 	past.respondedAt = now
 	m.lagging = now.Sub(past.lagAt) > timeout
 	past.stats = m.Stats
 	past.keys = m.keys
+
 	past.latencies = append(past.latencies, m.Latency)
 	past.latencies = past.latencies[max(0, len(past.latencies)-maxLatencies):]
 	m.minLatency = slices.Min(past.latencies)
@@ -178,6 +200,7 @@ func (past *memberHistory) update(m *member, now time.Time) {
 func (s *situation) findSlow() {
 	const minSlowLatency = 50 * time.Millisecond
 	const slowFactor = 5
+
 	for _, m := range s.filter(func(m *member) bool { return m.slow }) {
 		others := s.filter(func(other *member) bool {
 			return other != m && other.isRunning() && !other.Self && other.Region == m.Region
@@ -210,6 +233,7 @@ func (s *situation) findTransfers() {
 func (s *situation) findPartitions() {
 	const partitionAfter = 5 * time.Second
 	const recentContact = 3 * time.Second
+
 	leader := s.leader()
 	for _, m := range s.filter(func(m *member) bool { return m != leader }) {
 		switch {
@@ -217,7 +241,8 @@ func (s *situation) findPartitions() {
 			m.partitioned = leader != nil && m.isRunning() && s.isCut(m, leader)
 		case m.isRunning(): // Uptime excludes a member that has just started, and not heard from the leader yet
 			neverContacted := m.LastContact < 0 && m.Stats.Leader == ""
-			m.partitioned = leader != nil && m.Stats.Uptime > partitionAfter && (m.LastContact > partitionAfter || neverContacted)
+			m.partitioned = leader != nil && m.Stats.Uptime > partitionAfter &&
+				(m.LastContact > partitionAfter || neverContacted)
 		case m.unreachableSince.IsZero() || s.now.Sub(m.unreachableSince) <= partitionAfter: // too early to tell
 		case leader != nil:
 			m.cutOffFromHere = m.LastContact >= 0 && m.LastContact < recentContact

@@ -18,7 +18,9 @@ func TestObservesMembers(t *testing.T) {
 	}{
 		{"well", func(*member, int) {}, false, false, 1},
 		{"answers late", func(m *member, _ int) { m.Latency = 180 * time.Millisecond }, true, false, 1},
-		{"is the only one in a distant region", func(m *member, _ int) { m.Region, m.Latency = "far", 180*time.Millisecond }, false, false, 1},
+		{"is the only one in a distant region", func(m *member, _ int) {
+			m.Region, m.Latency = "far", 180*time.Millisecond
+		}, false, false, 1},
 		{"answered late once", func(m *member, second int) {
 			if second == 29 {
 				m.Latency = time.Second
@@ -41,6 +43,7 @@ func TestObservesMembers(t *testing.T) {
 				test.change(last, second)
 				o.recordPoll(s)
 			}
+
 			if last.slow != test.slow || last.failsToKeepUp() != test.late || last.transferProgress != test.received {
 				t.Errorf("slow %v, late %v, received %v", last.slow, last.failsToKeepUp(), last.transferProgress)
 			}

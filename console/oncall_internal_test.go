@@ -24,16 +24,19 @@ func TestAdviceForAFrozenNode(t *testing.T) {
 		leader, frozen := c.WaitLeader(), c.Follower()
 		h := Handler(c.Node(leader))
 		await(t, h, signOK, "Healthy")
+
 		c.Isolate(frozen)
 		await(t, h, signWarn, "1 of 3 voters down")
 		time.Sleep(9 * time.Minute)
 		if v := fetch(t, h); v.Command != "" || !strings.Contains(v.Todo, survivesNone+" Restart ") {
 			t.Errorf("after nine minutes: %q", v.diagnosis)
 		}
+
 		time.Sleep(time.Minute + time.Second)
 		if v := fetch(t, h); v.Command != "skiff join NEW_ADDRESS && skiff leave "+hostPort(c.Addrs[frozen]) {
 			t.Errorf("after ten minutes: %q", v.diagnosis)
 		}
+
 		require.NoError(t, c.Node(leader).DB().Cluster().Leave(t.Context(), c.Addrs[frozen]))
 		await(t, h, signWarn, "No fault tolerance")
 	})
@@ -53,9 +56,12 @@ func TestNodeBehindAClosedPort(t *testing.T) {
 				require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), c.Addrs[leader]))
 				c.Start(closed)
 			}
+
 			address := hostPort(c.Addrs[closed])
-			await(t, Handler(c.Node(closed)), signWarn, " is the leader, but nothing arrives here: can the others connect to "+address+"?")
-			if v := fetch(t, Handler(c.Node(leader))); !strings.HasSuffix(v.Todo, "check that the others can connect to "+address+".") {
+			await(t, Handler(c.Node(closed)), signWarn,
+				" is the leader, but nothing arrives here: can the others connect to "+address+"?")
+			if v := fetch(t, Handler(c.Node(leader))); !strings.HasSuffix(v.Todo,
+				"check that the others can connect to "+address+".") {
 				t.Errorf("the leader's page: %q", v.diagnosis)
 			}
 		})
@@ -68,6 +74,7 @@ func TestRatesOfTheCluster(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, relaxed)
 		h, leader, follower := Handler(c.Node(c.WaitLeader())), c.Node(c.WaitLeader()).DB(), c.Node(c.Follower()).DB()
+
 		run := func(open bool) sample {
 			for range 15 {
 				clustertest.MustPut(t, leader, "k", "v")
@@ -84,6 +91,7 @@ func TestRatesOfTheCluster(t *testing.T) {
 			return samples[len(samples)-2]
 		}
 		near := func(got, want float64) bool { return math.Abs(got-want) <= want/3+0.01 }
+
 		if s := run(false); !s.Local || s.Commits < 3 || !near(s.Writes, 1) || s.Reads != 0 {
 			t.Errorf("without an open browser: got %+v, want this node's rates", s)
 		}
@@ -99,6 +107,7 @@ func TestEmptiedVotersAddNoTolerance(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		c.Put(c.WaitLeader(), "k")
 		c.WantSameState()
+
 		for i := 1; i < 3; i++ {
 			c.StopAbruptly(i)
 			c.Wipe(i)
@@ -107,6 +116,7 @@ func TestEmptiedVotersAddNoTolerance(t *testing.T) {
 		c.Start(1)
 		c.Start(2)
 		c.WantNoLeader()
+
 		v := fetch(t, Handler(c.Node(0)))
 		if want := [2]string{"Failures tolerated", "0"}; !slices.Contains(v.Figures, want) {
 			t.Errorf("got the figures %q, want %q among them", v.Figures, want)
@@ -117,11 +127,22 @@ func TestEmptiedVotersAddNoTolerance(t *testing.T) {
 func TestRaftMetrics(t *testing.T) {
 	s := three().kill(1, 0).with(func(s *situation) { s.members[2].Lag = 12 })
 	v := newView(s, nil, newHistory(), nil)
-	want := [][2]string{{"Term", "7"}, {"Commit index", "48,211,904"}, {"Quorum needs", "2 of 3"}, {"Failures tolerated", "0"}}
+	want := [][2]string{
+		{"Term", "7"},
+		{"Commit index", "48,211,904"},
+		{"Quorum needs", "2 of 3"},
+		{"Failures tolerated", "0"},
+	}
 	if !slices.Equal(v.Figures, want) || v.Members[2].State != "in sync, lag 12" {
 		t.Errorf("figures %q, state %q", v.Figures, v.Members[2].State)
 	}
-	for row, want := range [][]string{{"term", "commit index", "lag"}, {"", "", ""}, {"7", "48,211,904", "0"}, {"7", "48,211,904", "12"}} {
+
+	for row, want := range [][]string{
+		{"term", "commit index", "lag"},
+		{"", "", ""},
+		{"7", "48,211,904", "0"},
+		{"7", "48,211,904", "12"},
+	} {
 		if got := v.Table[row]; len(got) != len(v.Table[0]) || !slices.Equal(got[4:7], want) {
 			t.Errorf("row %d: %q", row, got)
 		}
@@ -136,9 +157,18 @@ func TestDiskBar(t *testing.T) {
 		parts []float64
 		text  string
 	}{
-		{skiff.Stats{DiskSize: 100 * gib, DiskFree: 82 * gib}, []float64{0, 0, 0.18}, "18% of 100 GiB used: log 0 KiB, state 0 KiB, other files 18 GiB; 82 GiB free"},
-		{skiff.Stats{DiskSize: 4 * gib, DiskFree: 2 * gib, LogSize: 3 * gib, StateSize: gib}, []float64{0.25, 0.25, 0}, "50% of 4 GiB used: log 3 GiB, state 1 GiB, other files 0 KiB; 2 GiB free"},
-		{skiff.Stats{DiskFree: 2 * gib, LogSize: gib}, nil, "log 1 GiB, state 0 KiB; 2 GiB free"}, // an earlier release, without DiskSize
+		{
+			skiff.Stats{DiskSize: 100 * gib, DiskFree: 82 * gib},
+			[]float64{0, 0, 0.18},
+			"18% of 100 GiB used: log 0 KiB, state 0 KiB, other files 18 GiB; 82 GiB free",
+		},
+		{
+			skiff.Stats{DiskSize: 4 * gib, DiskFree: 2 * gib, LogSize: 3 * gib, StateSize: gib},
+			[]float64{0.25, 0.25, 0},
+			"50% of 4 GiB used: log 3 GiB, state 1 GiB, other files 0 KiB; 2 GiB free",
+		},
+		// an earlier release, without DiskSize
+		{skiff.Stats{DiskFree: 2 * gib, LogSize: gib}, nil, "log 1 GiB, state 0 KiB; 2 GiB free"},
 	} {
 		d := example("a").with(func(s *situation) { s.members[0].Stats = &test.stats }).disk()
 		if !slices.Equal(d.Parts, test.parts) || d.Text != test.text {
@@ -151,11 +181,13 @@ func TestDiskBarOfARealDisk(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("disk space is known only on Linux")
 	}
+
 	node, err := skiff.New(clustertest.FreeAddresses(t, 1)[0], skiff.Options{Dir: t.TempDir()})
 	require.NoError(t, err)
 	defer node.Stop(t.Context())
 	require.NoError(t, node.Start(t.Context()))
 	require.NoError(t, node.WaitReady(t.Context()))
+
 	if d := fetch(t, Handler(node)).Disk; d == nil || len(d.Parts) != 3 {
 		t.Errorf("got disk %+v, want 3 parts", d)
 	}

@@ -38,19 +38,23 @@ func Play(p Playground) http.Handler {
 	o := newObserver(func(ctx context.Context) situation { return pollPlayground(ctx, p) })
 	page := pageHandler(o)
 	origins := http.NewCrossOriginProtection()
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !httputil.TrustedHost(r, nil) {
-			http.Error(w, "this host name is refused to prevent DNS rebinding: use an IP address or localhost", http.StatusForbidden)
+			http.Error(w, "this host name is refused to prevent DNS rebinding: use an IP address or localhost",
+				http.StatusForbidden)
 			return
 		}
 		if err := origins.Check(r); err != nil {
 			http.Error(w, "cross-origin requests are refused: "+err.Error(), http.StatusForbidden)
 			return
 		}
+
 		if r.Method != http.MethodPost || path.Base(r.URL.Path) != "change" {
 			page.ServeHTTP(w, r)
 			return
 		}
+
 		r.Body = http.MaxBytesReader(w, r.Body, 64<<10)
 		ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)
 		defer cancel()
@@ -68,10 +72,12 @@ func performAction(ctx context.Context, p Playground, r *http.Request) error {
 	if err := r.ParseForm(); err != nil {
 		return err
 	}
+
 	nodes := p.Nodes()
 	node, err := strconv.Atoi(r.PostForm.Get("node"))
 	other, otherErr := strconv.Atoi(r.PostForm.Get("other"))
 	exists := func(i int, err error) bool { return err == nil && i >= 0 && i < len(nodes) }
+
 	switch action := r.PostForm.Get("do"); {
 	case action == "write":
 		return writeKey(ctx, nodes, r.PostForm.Get("key"), r.PostForm.Get("value"))
@@ -94,6 +100,7 @@ func writeKey(ctx context.Context, nodes []*skiff.Node, key, value string) error
 	if len(running) == 0 {
 		return errors.New("no node is running: start one")
 	}
+
 	leader := slices.IndexFunc(running, func(n *skiff.Node) bool { return n.State() == skiff.StateLeader })
 	err := running[max(leader, 0)].DB().WithContext(ctx).Put([]byte(key), []byte(value), nil)
 	if errors.Is(err, context.DeadlineExceeded) {
@@ -123,6 +130,7 @@ func pollPlayground(ctx context.Context, p Playground) situation {
 		}
 		s.members = append(s.members, m)
 	}
+
 	leader := s.leader()
 	peers := s.latestPeers()
 	for i := range s.members {
@@ -144,7 +152,9 @@ func (s *situation) latestPeers() []skiff.Member {
 	if len(running) == 0 {
 		return nil
 	}
-	return slices.MaxFunc(running, func(a, b *member) int { return cmp.Compare(a.Stats.CommitIndex, b.Stats.CommitIndex) }).Stats.Peers
+	return slices.MaxFunc(running, func(a, b *member) int {
+		return cmp.Compare(a.Stats.CommitIndex, b.Stats.CommitIndex)
+	}).Stats.Peers
 }
 
 // A playground reads at most keysRead keys of a node per poll, and shows keysShown of them.
@@ -174,11 +184,13 @@ func newestKeys(ctx context.Context, n *skiff.Node) (l keyList) {
 		version uint64
 	}
 	var entries []entry
+
 	const maxBytes = 200
 	const runesPerEnd = 18
 	displayText := func(b []byte) string {
 		return clip(strings.ToValidUTF8(string(b[:min(len(b), maxBytes)]), "�"), runesPerEnd)
 	}
+
 	db := n.DB().WithConsistency(skiff.StaleReads).WithContext(ctx)
 	keys := db.NewKeyIterator(nil, nil)
 	defer keys.Release()
@@ -191,6 +203,7 @@ func newestKeys(ctx context.Context, n *skiff.Node) (l keyList) {
 			entries = append(entries, entry{[2]string{displayText(keys.Key()), displayText(value)}, version})
 		}
 	}
+
 	slices.SortStableFunc(entries, func(a, b entry) int { return cmp.Compare(b.version, a.version) })
 	for _, e := range entries[:min(len(entries), keysShown)] {
 		l.newest = append(l.newest, e.texts)

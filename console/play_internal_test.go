@@ -27,7 +27,8 @@ type playground struct {
 }
 
 func newPlayground(t *testing.T) *playground {
-	c := clustertest.New(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = time.Second }) // tolerates the CPU load of a starting browser
+	// tolerates the CPU load of a starting browser
+	c := clustertest.New(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = time.Second })
 	return &playground{c: c, nodes: slices.Clone(c.Nodes)}
 }
 
@@ -75,6 +76,7 @@ func post(t *testing.T, h http.Handler, form string) (v view) {
 	r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1:9000/change", strings.NewReader(form))
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	r.Header.Set("Origin", "http://127.0.0.1:9000")
+
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, r)
 	if w.Code != http.StatusOK {
@@ -98,6 +100,7 @@ func TestPlayground(t *testing.T) {
 			}
 			t.Fatalf("node %d has %q, want %q", node+1, got, want)
 		}
+
 		await(t, h, signOK, "Healthy: 3 of 3 voters are up, and node")
 		green, blue := [2]string{"colour", "<b>green</b>"}, [2]string{"boat", "blue"}
 		post(t, h, "do=write&key=colour&value="+url.QueryEscape(green[1]))
@@ -118,7 +121,8 @@ func TestPlayground(t *testing.T) {
 
 		leader = fetch(t, h).Leader
 		other := (leader + 1) % 3
-		v = post(t, h, "do=cut&node="+string(rune('0'+min(leader, other)))+"&other="+string(rune('0'+max(leader, other))))
+		v = post(t, h, "do=cut&node="+string(rune('0'+min(leader, other)))+
+			"&other="+string(rune('0'+max(leader, other))))
 		if v.Sign != signWarn || !strings.HasPrefix(v.Head, "Partition") || len(v.Cuts) != 1 {
 			t.Errorf("after a partition: got %+v, want a warning and one partitioned link", v)
 		}
@@ -131,8 +135,10 @@ func TestPlaygroundShowsWeakenedAndRemovedNodes(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		p := newPlayground(t)
 		h := local(Play(p))
+
 		weakenAndRemove(t, p)
 		await(t, h, signWarn, "No fault tolerance: a quorum needs both voters")
+
 		var roles []string
 		for _, m := range fetch(t, h).Members {
 			roles = append(roles, m.Role)
@@ -183,10 +189,13 @@ func TestShowsKeysThatLookTheSame(t *testing.T) {
 		for _, different := range []string{"1", "2", "3", "4"} {
 			clustertest.MustPut(t, c.Node(0).DB(), half+different+half, "v")
 		}
+
 		same := [2]string{half[:18] + "…" + half[:18], "v"}
-		if got := newestKeys(t.Context(), c.Nodes[0]); !slices.Equal(got.newest, [][2]string{same, same, same}) || got.note() != "latest 3 of 4 keys" {
+		if got := newestKeys(t.Context(), c.Nodes[0]); !slices.Equal(got.newest, [][2]string{same, same, same}) ||
+			got.note() != "latest 3 of 4 keys" {
 			t.Errorf("got %q, %s", got.newest, got.note())
 		}
+
 		for i := range keysRead {
 			clustertest.MustPut(t, c.Node(0).DB(), formatCount(i), "v")
 		}
@@ -227,12 +236,14 @@ func TestOtherPagesCannotUseThePlayground(t *testing.T) {
 		{"a page elsewhere", "POST", "127.0.0.1:9000", "https://evil.example", "cross-site", "do=stop&node=0", 403},
 		{"one of an old browser", "POST", "127.0.0.1:9000", "https://evil.example", "", "do=stop&node=0", 403},
 		{"another port", "POST", "127.0.0.1:9000", "http://127.0.0.1:8000", "same-site", "do=stop&node=0", 403},
-		{"a name that points here", "POST", "evil.example:9000", "http://evil.example:9000", "same-origin", "do=stop&node=0", 403},
+		{"a name that points here", "POST", "evil.example:9000", "http://evil.example:9000", "same-origin",
+			"do=stop&node=0", 403},
 		{"the same, which reads", "GET", "evil.example:9000", "", "same-origin", "", 403},
 		{"a change by GET", "GET", "127.0.0.1:9000", "", "cross-site", "", 404},
 		{"no such node", "POST", "127.0.0.1:9000", "http://127.0.0.1:9000", "same-origin", "do=stop&node=7", 409},
 		{"no node", "POST", "127.0.0.1:9000", "http://127.0.0.1:9000", "same-origin", "do=write&key=a&value=b", 409},
-		{"too much", "POST", "127.0.0.1:9000", "http://127.0.0.1:9000", "same-origin", "do=write&value=" + strings.Repeat("x", 100_000), 409},
+		{"too much", "POST", "127.0.0.1:9000", "http://127.0.0.1:9000", "same-origin",
+			"do=write&value=" + strings.Repeat("x", 100_000), 409},
 	} {
 		path := "/state"
 		if test.method == http.MethodPost || test.status == 404 {
@@ -242,6 +253,7 @@ func TestOtherPagesCannotUseThePlayground(t *testing.T) {
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		r.Header.Set("Origin", test.origin)
 		r.Header.Set("Sec-Fetch-Site", test.site)
+
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		if w.Code != test.status {

@@ -121,12 +121,14 @@ func (s *situation) tolerance() int {
 	if s.cutsPreventQuorum() {
 		return -1
 	}
+
 	up := len(s.filter(func(m *member) bool { return m.Voter && !m.down() && !m.partitioned && !m.awaitsAdmission() }))
 	// The leader's own count also covers a hung disk. It dips with each late heartbeat, so it is
 	// used only if some member is not ready.
 	if leader := s.leader(); leader != nil && leader.Stats.ReachedVoters > 0 && len(s.filter((*member).unready)) > 0 {
 		up = min(up, leader.Stats.ReachedVoters)
 	}
+
 	// The cluster is read-only if its quorum depends on a full disk.
 	fullDisks := len(s.filter(func(m *member) bool { return m.Voter && m.diskFull() }))
 	return up - fullDisks - s.majority()

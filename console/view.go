@@ -74,6 +74,7 @@ func newView(s *situation, loads map[string]load, h *history, addonLines [][2]st
 		Disk:       s.disk(),
 		Also:       addonLines,
 	}
+
 	v.Seen = "demo on this machine"
 	if !s.playground {
 		v.Seen = "seen from " + hostPort(s.self.Address) + ", version " + s.self.Version
@@ -84,12 +85,14 @@ func newView(s *situation, loads map[string]load, h *history, addonLines [][2]st
 		v.Term = leader.Stats.Term
 		v.Written = leader.Stats.CommitIndex
 	}
+
 	displayNames := map[string]string{}
 	for i := range s.members {
 		m := &s.members[i]
 		displayNames[m.Address] = m.shortName()
 		v.Members = append(v.Members, s.memberView(m))
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	v.Samples = append([]sample{}, h.samples...)
@@ -97,7 +100,8 @@ func newView(s *situation, loads map[string]load, h *history, addonLines [][2]st
 		n.Text = strings.TrimSpace(cmp.Or(displayNames[n.Peer], hostPort(n.Peer)) + " " + n.Text)
 		v.Notes = append(v.Notes, n)
 	}
-	slices.SortStableFunc(v.Notes, func(a, b note) int { return cmp.Compare(a.At, b.At) }) // outages are backdated to their start
+	// outages are backdated to their start
+	slices.SortStableFunc(v.Notes, func(a, b note) int { return cmp.Compare(a.At, b.At) })
 	return v
 }
 
@@ -109,6 +113,7 @@ func (s *situation) memberView(m *member) memberView {
 	if m.isRunning() && m.transferProgress == noTransfer && m.Lag > behindThreshold {
 		fillLevel = max(0.1, 1-math.Log10(float64(m.Lag))/6) // logarithmic: half full at a lag of 1,000
 	}
+
 	return memberView{
 		Name:     m.name,
 		Title:    hostPort(m.Address),
@@ -132,12 +137,16 @@ func (s *situation) disk() *diskView {
 	if len(measured) == 0 || s.playground {
 		return nil
 	}
-	fullest := slices.MinFunc(measured, func(a, b *member) int { return cmp.Compare(a.Stats.DiskFree, b.Stats.DiskFree) })
+
+	fullest := slices.MinFunc(measured, func(a, b *member) int {
+		return cmp.Compare(a.Stats.DiskFree, b.Stats.DiskFree)
+	})
 	stats := fullest.Stats
 	d := &diskView{Head: "Disk", Text: "log " + formatSize(stats.LogSize) + ", state " + formatSize(stats.StateSize)}
 	if len(s.members) > 1 {
 		d.Head = "Fullest disk: " + fullest.shortName()
 	}
+
 	if diskSize := float64(stats.DiskSize); diskSize > 0 {
 		used := max(stats.DiskSize-stats.DiskFree, 0)
 		// Sparse and compressed files take less than their size.
