@@ -37,10 +37,12 @@ func From(source string) (skiff.Discoverer, error) {
 	if !address.IsSource(source) {
 		return nil, fmt.Errorf("%q is not a discovery source; use dns:HOST:PORT, srv:NAME, file:PATH or mdns:NAME", source)
 	}
+
 	kind, rest, _ := strings.Cut(source, ":")
 	if kind == "file" {
 		return &file{path: rest}, nil
 	}
+
 	name, group, hasGroup := strings.Cut(rest, "/")
 	if hasGroup {
 		if err := address.CheckGroup(group); err != nil {
@@ -48,12 +50,14 @@ func From(source string) (skiff.Discoverer, error) {
 		}
 		group = "/" + group
 	}
+
 	switch kind {
 	case "dns":
 		return newDNS(name, group)
 	case "srv":
 		return srv{name, group}, nil
 	}
+
 	// The remaining kind is mdns.
 	if !validName.MatchString(name) {
 		return nil, fmt.Errorf("%q cannot be announced: a name has up to 63 letters, digits, '-', '_' and '.'", name)

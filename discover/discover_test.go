@@ -20,16 +20,29 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestFrom(t *testing.T) {
 	for source, want := range map[string]string{
-		"dns:db.example:9490": "", "dns:10.0.0.1:9490": "", "dns:db.example:9163/customers": "",
-		"srv:_skiff._tcp.example": "", "file:/etc/skiff/nodes": "", "file:nodes.txt": "", "mdns:shop": "", "mdns:shop/orders": "",
+		"dns:db.example:9490":           "",
+		"dns:10.0.0.1:9490":             "",
+		"dns:db.example:9163/customers": "",
+		"srv:_skiff._tcp.example":       "",
+		"file:/etc/skiff/nodes":         "",
+		"file:nodes.txt":                "",
+		"mdns:shop":                     "",
+		"mdns:shop/orders":              "",
 
-		"10.0.0.1:9490": "not a discovery source", "dns:9490": "not a discovery source", "mdns:9490/orders": "not a discovery source",
-		"": "not a discovery source", "http://example": "not a discovery source", "file:": "not a discovery source",
-		"dns:db.example": "missing port", "dns:db.example:http": "not a port", "dns:db.example:9163/A B": "not the name of a group",
-		"mdns:a shop": "cannot be announced",
+		"10.0.0.1:9490":           "not a discovery source",
+		"dns:9490":                "not a discovery source",
+		"mdns:9490/orders":        "not a discovery source",
+		"":                        "not a discovery source",
+		"http://example":          "not a discovery source",
+		"file:":                   "not a discovery source",
+		"dns:db.example":          "missing port",
+		"dns:db.example:http":     "not a port",
+		"dns:db.example:9163/A B": "not the name of a group",
+		"mdns:a shop":             "cannot be announced",
 	} {
 		d, err := discover.From(source)
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) || (d == nil) != (err != nil) {
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) ||
+			(d == nil) != (err != nil) {
 			t.Errorf("%q: %v, %v; want %q", source, d, err, want)
 		}
 	}
@@ -62,10 +75,12 @@ func TestFile(t *testing.T) {
 		want    []string
 		err     string
 	}{
-		"lines":                {"10.0.0.1:9490\ndb-2.example:9490\n", addresses, ""},
-		"as Windows saves it":  {"\ufeff10.0.0.1:9490\r\ndb-2.example:9490", addresses, ""},
-		"commas and spaces":    {" 10.0.0.1:9490, ,db-2.example:9490,\n\n", addresses, ""},
-		"comments":             {"# the cluster\n10.0.0.1:9490\n #db-9.example:9490\ndb-2.example:9490\n", addresses, ""},
+		"lines":               {"10.0.0.1:9490\ndb-2.example:9490\n", addresses, ""},
+		"as Windows saves it": {"\ufeff10.0.0.1:9490\r\ndb-2.example:9490", addresses, ""},
+		"commas and spaces":   {" 10.0.0.1:9490, ,db-2.example:9490,\n\n", addresses, ""},
+		"comments": {
+			"# the cluster\n10.0.0.1:9490\n #db-9.example:9490\ndb-2.example:9490\n", addresses, "",
+		},
 		"nothing":              {"\n", nil, ""},
 		"as PowerShell writes": {in16("\ufeff10.0.0.1:9490\r\n"), nil, "UTF-16"},
 	} {
@@ -73,11 +88,14 @@ func TestFile(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, []byte(test.content), 0o600))
 		d, err := discover.From("file:" + path)
 		require.NoError(t, err)
+
 		got, err := d.Discover(t.Context())
-		if !slices.Equal(got, test.want) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
+		if !slices.Equal(got, test.want) || (err == nil) != (test.err == "") ||
+			err != nil && !strings.Contains(err.Error(), test.err) {
 			t.Errorf("%s: unexpected addresses %q or error %v", name, got, err)
 		}
 	}
+
 	missing, err := discover.From("file:" + filepath.Join(t.TempDir(), "none"))
 	if err == nil {
 		_, err = missing.Discover(t.Context())
@@ -100,6 +118,7 @@ func TestSourcesCheckTLS(t *testing.T) {
 	named := &skiff.TLS{CAFile: "ca", CertFile: "c", KeyFile: "k", MemberName: "shop"}
 	unnamed := *named
 	unnamed.MemberName = ""
+
 	for source, want := range map[string][3]string{ // with a name, without one, and without TLS
 		"dns:db.example:9490": {"", "--tls-member-name", ""},
 		"mdns:shop":           {"", "--tls-member-name", "needs TLS"},

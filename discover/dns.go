@@ -78,6 +78,7 @@ func (s srv) Discover(ctx context.Context) ([]string, error) {
 			all = append(all, net.JoinHostPort(strings.TrimSuffix(r.Target, "."), strconv.Itoa(int(r.Port)))+s.group)
 		}
 	}
+
 	if len(records) > 0 && len(all) == 0 {
 		return nil, fmt.Errorf("srv:%s: the name offers no service: its record has the target \".\"", s.name)
 	}

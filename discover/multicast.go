@@ -70,6 +70,7 @@ func (m multicast) Discover(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var found []string
 	var firstErr error
 	succeeded := 0
@@ -82,6 +83,7 @@ func (m multicast) Discover(ctx context.Context) ([]string, error) {
 			}
 			queries.Go(func() {
 				answers, err := sendQuery(ctx, network, &iface.Interface)
+
 				mu.Lock()
 				defer mu.Unlock()
 				if err != nil {
@@ -96,6 +98,7 @@ func (m multicast) Discover(ctx context.Context) ([]string, error) {
 		}
 	}
 	queries.Wait()
+
 	if succeeded > 0 {
 		firstErr = nil // ignore interfaces that failed if any query worked
 	}
@@ -112,6 +115,7 @@ func sendQuery(ctx context.Context, network string, iface *net.Interface) (answe
 		return nil, err
 	}
 	defer func() { _ = conn.Close() }()
+
 	mdnsAddr := &net.UDPAddr{IP: net.IPv4(224, 0, 0, 251), Port: 5353}
 	if network == "udp4" {
 		err = ipv4.NewPacketConn(conn).SetMulticastInterface(iface)
@@ -122,6 +126,7 @@ func sendQuery(ctx context.Context, network string, iface *net.Interface) (answe
 	if err != nil {
 		return nil, err
 	}
+
 	query := new(dns.Msg).SetQuestion(service+".local.", dns.TypePTR)
 	query.RecursionDesired = false
 	packed, err := query.Pack()
@@ -131,6 +136,7 @@ func sendQuery(ctx context.Context, network string, iface *net.Interface) (answe
 	if _, err := conn.WriteToUDP(packed, mdnsAddr); err != nil {
 		return nil, err
 	}
+
 	if err := conn.SetReadDeadline(time.Now().Add(queryTimeout)); err != nil {
 		return nil, err
 	}
@@ -167,6 +173,7 @@ func (m multicast) addressesIn(answer *dns.Msg) (addresses []string) {
 			ips = append(ips, r.AAAA)
 		}
 	}
+
 	for _, ip := range ips {
 		if nameMatches && canBeDialled(ip) {
 			addresses = append(addresses, net.JoinHostPort(ip.String(), strconv.Itoa(port))+m.group)
@@ -197,11 +204,14 @@ func multicastInterfaces() (all []networkInterface, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, iface := range system {
 		addresses, err := iface.Addrs()
-		if err != nil || iface.Flags&net.FlagUp == 0 || iface.Flags&net.FlagMulticast == 0 || iface.Flags&net.FlagLoopback != 0 {
+		if err != nil || iface.Flags&net.FlagUp == 0 ||
+			iface.Flags&net.FlagMulticast == 0 || iface.Flags&net.FlagLoopback != 0 {
 			continue
 		}
+
 		var ips []net.IP
 		for _, a := range addresses {
 			if n, ok := a.(*net.IPNet); ok && canBeDialled(n.IP) {
@@ -212,6 +222,7 @@ func multicastInterfaces() (all []networkInterface, err error) {
 			all = append(all, networkInterface{iface, ips})
 		}
 	}
+
 	if len(all) == 0 {
 		return nil, errNoMulticast
 	}
@@ -230,6 +241,7 @@ func Announce(ctx context.Context, name, addr string) error {
 	if err != nil {
 		return fmt.Errorf("announce %s: %w", name, err)
 	}
+
 	a := announcer{name: name, port: port, servers: map[string]*mdns.Server{}}
 	defer func() { _ = a.update(nil) }() // stops all servers
 	ticker := time.NewTicker(interfaceInterval)
@@ -242,6 +254,7 @@ func Announce(ctx context.Context, name, addr string) error {
 		if err != nil && firstRound { // later errors are retried at the next tick
 			return fmt.Errorf("announce %s: %w", name, err)
 		}
+
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
@@ -282,6 +295,7 @@ func (a *announcer) update(ifaces []networkInterface) (firstErr error) {
 		if a.servers[key] != nil {
 			continue
 		}
+
 		server, err := a.serve(iface)
 		if err != nil {
 			firstErr = cmp.Or(firstErr, err)
@@ -289,12 +303,14 @@ func (a *announcer) update(ifaces []networkInterface) (firstErr error) {
 		}
 		a.servers[key] = server
 	}
+
 	for key, server := range a.servers {
 		if !wanted[key] {
 			_ = server.Shutdown() // always nil
 			delete(a.servers, key)
 		}
 	}
+
 	if len(a.servers) > 0 {
 		return nil
 	}

@@ -27,17 +27,20 @@ func TestSRV(t *testing.T) {
 			t.Error(err)
 		}
 	})}
+
 	ended := make(chan error)
 	go func() { ended <- server.ActivateAndServe() }()
 	defer func() {
 		conn.Close()
 		<-ended
 	}()
+
 	system := net.DefaultResolver
 	defer func() { net.DefaultResolver = system }()
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "udp", conn.LocalAddr().String())
 	}}
+
 	for name, test := range map[string]struct {
 		want []string
 		err  string
@@ -48,7 +51,8 @@ func TestSRV(t *testing.T) {
 		d, err := discover.From("srv:" + name)
 		require.NoError(t, err)
 		got, err := d.Discover(t.Context())
-		if !slices.Equal(got, test.want) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
+		if !slices.Equal(got, test.want) || (err == nil) != (test.err == "") ||
+			err != nil && !strings.Contains(err.Error(), test.err) {
 			t.Errorf("%s: unexpected addresses %q or error %v", name, got, err)
 		}
 	}
