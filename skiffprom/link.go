@@ -50,7 +50,9 @@ type linkCollector struct {
 
 // Describe implements prometheus.Collector.
 func (c *linkCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.up, c.delay, c.behind, c.deletions, c.conflicts, c.refused, c.clocks, c.compare} {
+	for _, d := range []*prometheus.Desc{
+		c.up, c.delay, c.behind, c.deletions, c.conflicts, c.refused, c.clocks, c.compare,
+	} {
 		ch <- d
 	}
 }
@@ -63,8 +65,10 @@ func (c *linkCollector) Collect(ch chan<- prometheus.Metric) {
 	if err != nil {
 		return // for example, the node is not ready, which skiff_ready reports
 	}
+
 	for _, p := range partners {
 		sendGauge(ch, c.up, boolValue(p.Running()), p.Name)
+
 		// Status.A is the direction from this cluster to the partner, and Status.B the reverse.
 		// Current is zero while the lag is unknown.
 		for direction, progress := range map[string]link.Progress{"sent": p.Status.A, "received": p.Status.B} {
@@ -72,6 +76,7 @@ func (c *linkCollector) Collect(ch chan<- prometheus.Metric) {
 				sendGauge(ch, c.delay, p.Delay(progress).Seconds(), p.Name, direction)
 			}
 		}
+
 		sent := p.Status.A
 		sendGauge(ch, c.behind, float64(sent.Latest-min(sent.Version, sent.Latest)), p.Name)
 		sendGauge(ch, c.deletions, float64(sent.Deletions), p.Name)

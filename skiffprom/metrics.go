@@ -29,24 +29,29 @@ var metricsOfAnyNode = []metric{
 		func(m sink, s *scrape) { m.gauge(boolValue(s.Damage != "")) }},
 	{"uptime_seconds", "Time since the node was started.", nil,
 		func(m sink, s *scrape) { m.gauge(s.Uptime.Seconds()) }},
-	{"writes_total", "Writes by local callers and by clients of this node.", []string{"outcome"}, func(m sink, s *scrape) {
-		m.counter(s.Writes.OK, "ok")
-		m.counter(s.Writes.Conflict, "conflict")
-		m.counter(s.Writes.NotApplied, "not_applied")
-		m.counter(s.Writes.Unknown, "unknown")
-	}},
-	{"writes_abandoned_total", "Writes whose callers gave up, before or after they were sent.", []string{"outcome"}, func(m sink, s *scrape) {
-		m.counter(s.Writes.AbandonedUnsent, "not_applied")
-		m.counter(s.Writes.AbandonedSent, "unknown")
-	}},
-	{"reads_total", "Reads by local callers and by clients of this node.", []string{"consistency", "outcome"}, func(m sink, s *scrape) {
-		for consistency, counts := range map[skiff.Consistency]skiff.ReadCounts{
-			skiff.LinearizableReads: s.Reads.Linearizable, skiff.LeaseReads: s.Reads.Lease, skiff.StaleReads: s.Reads.Stale,
-		} {
-			m.counter(counts.OK, consistency.String(), "ok")
-			m.counter(counts.Failed, consistency.String(), "failed")
-		}
-	}},
+	{"writes_total", "Writes by local callers and by clients of this node.", []string{"outcome"},
+		func(m sink, s *scrape) {
+			m.counter(s.Writes.OK, "ok")
+			m.counter(s.Writes.Conflict, "conflict")
+			m.counter(s.Writes.NotApplied, "not_applied")
+			m.counter(s.Writes.Unknown, "unknown")
+		}},
+	{"writes_abandoned_total", "Writes whose callers gave up, before or after they were sent.", []string{"outcome"},
+		func(m sink, s *scrape) {
+			m.counter(s.Writes.AbandonedUnsent, "not_applied")
+			m.counter(s.Writes.AbandonedSent, "unknown")
+		}},
+	{"reads_total", "Reads by local callers and by clients of this node.", []string{"consistency", "outcome"},
+		func(m sink, s *scrape) {
+			for consistency, counts := range map[skiff.Consistency]skiff.ReadCounts{
+				skiff.LinearizableReads: s.Reads.Linearizable,
+				skiff.LeaseReads:        s.Reads.Lease,
+				skiff.StaleReads:        s.Reads.Stale,
+			} {
+				m.counter(counts.OK, consistency.String(), "ok")
+				m.counter(counts.Failed, consistency.String(), "failed")
+			}
+		}},
 	{"write_duration_seconds", "Latency of successful and conflicting writes; quantiles of the last minute.", nil,
 		func(m sink, s *scrape) { m.summary(s.Writes.OK+s.Writes.Conflict, s.Writes.Latency) }},
 	{"read_duration_seconds", "Latency of successful reads; quantiles of the last minute.", nil,
@@ -80,11 +85,12 @@ var metricsOfRunningNode = []metric{
 	}},
 	{"other_cluster_peers", "Members and configured peers that answer for another cluster (split brain).", nil,
 		func(m sink, s *scrape) { m.gauge(float64(len(s.OtherClusterPeers))) }},
-	{"reached_voters", "Voters in recent contact with this leader, including the leader.", nil, func(m sink, s *scrape) {
-		if s.State == skiff.StateLeader {
-			m.gauge(float64(s.ReachedVoters))
-		}
-	}},
+	{"reached_voters", "Voters in recent contact with this leader, including the leader.", nil,
+		func(m sink, s *scrape) {
+			if s.State == skiff.StateLeader {
+				m.gauge(float64(s.ReachedVoters))
+			}
+		}},
 	{"placement_degraded", "1 if the placement policy is not fulfilled, otherwise 0.", nil, func(m sink, s *scrape) {
 		if s.Placement != nil {
 			m.gauge(boolValue(s.Placement.Degraded != ""))
@@ -112,11 +118,12 @@ var metricsOfRunningNode = []metric{
 			m.gauge(float64(s.DiskReserve))
 		}
 	}},
-	{"certificate_expiry_timestamp_seconds", "Unix time at which the node's TLS certificate or its CA expires.", nil, func(m sink, s *scrape) {
-		if !s.CertificateExpiry.IsZero() {
-			m.gauge(float64(s.CertificateExpiry.Unix()))
-		}
-	}},
+	{"certificate_expiry_timestamp_seconds", "Unix time at which the node's TLS certificate or its CA expires.", nil,
+		func(m sink, s *scrape) {
+			if !s.CertificateExpiry.IsZero() {
+				m.gauge(float64(s.CertificateExpiry.Unix()))
+			}
+		}},
 	{"views", "Open snapshots, iterators and transactions.", []string{"holder"}, func(m sink, s *scrape) {
 		m.gauge(float64(s.Views.Process.Open), "process")
 		m.gauge(float64(s.Views.Clients.Open), "client")
@@ -141,16 +148,18 @@ var metricsOfRunningNode = []metric{
 		func(m sink, s *scrape) { m.counter(s.Clients.Denied) }},
 	{"client_memory_bytes", "Requests of clients, and replies to them, that are held in memory.", nil,
 		func(m sink, s *scrape) { m.gauge(float64(s.Clients.Memory)) }},
-	{"snapshot_transfer_bytes", "Bytes sent or received so far in a snapshot transfer.", []string{"peer", "direction"}, func(m sink, s *scrape) {
-		for key, t := range s.transfers() {
-			m.gauge(float64(t.Bytes), key.peer, key.direction)
-		}
-	}},
-	{"snapshot_transfer_size_bytes", "Estimated total size of a snapshot transfer.", []string{"peer", "direction"}, func(m sink, s *scrape) {
-		for key, t := range s.transfers() {
-			m.gauge(float64(t.Total), key.peer, key.direction)
-		}
-	}},
+	{"snapshot_transfer_bytes", "Bytes sent or received so far in a snapshot transfer.", []string{"peer", "direction"},
+		func(m sink, s *scrape) {
+			for key, t := range s.transfers() {
+				m.gauge(float64(t.Bytes), key.peer, key.direction)
+			}
+		}},
+	{"snapshot_transfer_size_bytes", "Estimated total size of a snapshot transfer.", []string{"peer", "direction"},
+		func(m sink, s *scrape) {
+			for key, t := range s.transfers() {
+				m.gauge(float64(t.Total), key.peer, key.direction)
+			}
+		}},
 }
 
 // scrape is what a node reports at one moment.

@@ -14,11 +14,18 @@ func TestMirrors(t *testing.T) {
 	if metrics := gather(t, NewMirrors(node.DB())); len(metrics) != 0 {
 		t.Errorf("without mirrors: %v", metrics)
 	}
+
 	m := mirror.Stored{Name: "berlin", Nodes: []string{"/ip4/127.0.0.1/tcp/1"}, Into: []byte("berlin/"), Paused: true}
 	require.NoError(t, mirror.Add(t.Context(), node.DB(), m))
 	for _, into := range []string{"\xff/", "\xfe/"} { // two different prefixes that are invalid UTF-8
-		require.NoError(t, mirror.Add(t.Context(), node.DB(), mirror.Stored{Name: fmt.Sprintf("%x", into), Nodes: m.Nodes, Into: []byte(into), Paused: true}))
+		require.NoError(t, mirror.Add(t.Context(), node.DB(), mirror.Stored{
+			Name:   fmt.Sprintf("%x", into),
+			Nodes:  m.Nodes,
+			Into:   []byte(into),
+			Paused: true,
+		}))
 	}
+
 	metrics := gather(t, NewMirrors(node.DB()))
 	for _, into := range []string{`"\xff/"`, `"\xfe/"`} {
 		if metrics["skiff_mirror_up "+into] == nil {

@@ -23,7 +23,11 @@ func TestMetricsOfReleasedVersions(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
 	require.NoError(t, node.DB().Cluster().SetPlacement(t.Context(), skiff.Placement{Voters: 3}))
-	require.NoError(t, link.SetPartner(t.Context(), node.DB(), link.Partner{Name: "paris", Nodes: []string{"/ip4/127.0.0.1/tcp/1"}}))
+	require.NoError(t, link.SetPartner(t.Context(), node.DB(), link.Partner{
+		Name:  "paris",
+		Nodes: []string{"/ip4/127.0.0.1/tcp/1"},
+	}))
+
 	golden.Released(t, "testdata/released.txt", offered(t,
 		New(node), NewMemberInfo(node), transfer{New(node).(*collector)}, NewLinks(node.DB()),
 		NewMirror(func() mirror.Status { return mirror.Status{Current: time.Now()} })))
@@ -48,6 +52,7 @@ func TestLabelNamesArePinned(t *testing.T) {
 			t.Errorf("%s has the labels %q, want %q; begin new ones with skiff_", name, got, test.labels)
 		}
 	}
+
 	registry := prometheus.NewPedanticRegistry()
 	prometheus.WrapRegistererWith(prometheus.Labels{"member": "a"}, registry).MustRegister(New(node))
 	if _, err := registry.Gather(); err != nil {
@@ -63,6 +68,7 @@ func labelNames(c prometheus.Collector) (names []string) {
 	descriptions := make(chan *prometheus.Desc, 100)
 	c.Describe(descriptions)
 	close(descriptions)
+
 	for d := range descriptions {
 		lists := labelLists.FindStringSubmatch(d.String())
 		for pair := range strings.SplitSeq(lists[1]+","+lists[2], ",") {
@@ -79,7 +85,10 @@ func labelNames(c prometheus.Collector) (names []string) {
 type transfer struct{ *collector }
 
 func (c transfer) Collect(ch chan<- prometheus.Metric) {
-	transfersOf(c.collector, []skiff.SnapshotTransfer{{Peer: "a", Total: 1}, {Peer: "a", Total: 1, Receiving: true}}).Collect(ch)
+	transfersOf(c.collector, []skiff.SnapshotTransfer{
+		{Peer: "a", Total: 1},
+		{Peer: "a", Total: 1, Receiving: true},
+	}).Collect(ch)
 }
 
 // described finds the name and the labels in the text of a description.
@@ -101,12 +110,14 @@ func offered(t *testing.T, collectors ...prometheus.Collector) (lines []string) 
 			}
 			lines = append(lines, "metric "+found[1]+found[2])
 		}
+
 		registry := prometheus.NewPedanticRegistry()
 		registry.MustRegister(c)
 		families, err := registry.Gather()
 		if err != nil || len(families) == 0 {
 			t.Fatalf("%d metrics, %v", len(families), err)
 		}
+
 		for _, f := range families {
 			for _, m := range f.Metric {
 				var labels []string
@@ -120,7 +131,8 @@ func offered(t *testing.T, collectors ...prometheus.Collector) (lines []string) 
 				for _, q := range m.GetSummary().GetQuantile() {
 					labels = append(labels, fmt.Sprintf("quantile=%q", fmt.Sprint(q.GetQuantile())))
 				}
-				lines = append(lines, fmt.Sprintf("%s %s{%s}", strings.ToLower(f.GetType().String()), f.GetName(), strings.Join(labels, ",")))
+				lines = append(lines, fmt.Sprintf("%s %s{%s}",
+					strings.ToLower(f.GetType().String()), f.GetName(), strings.Join(labels, ",")))
 			}
 		}
 	}

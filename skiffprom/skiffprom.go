@@ -94,7 +94,8 @@ import (
 func New(node *skiff.Node) prometheus.Collector {
 	c := &collector{node: node, metrics: slices.Concat(metricsOfAnyNode, metricsOfRunningNode)}
 	for _, m := range c.metrics {
-		c.descs = append(c.descs, prometheus.NewDesc("skiff_"+m.name, m.help, m.labels, prometheus.Labels{"node": labelValue(node.Address())}))
+		c.descs = append(c.descs, prometheus.NewDesc("skiff_"+m.name, m.help, m.labels,
+			prometheus.Labels{"node": labelValue(node.Address())}))
 	}
 	return c
 }

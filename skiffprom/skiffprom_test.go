@@ -27,6 +27,7 @@ func startNode(t *testing.T) *skiff.Node {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	t.Cleanup(cancel)
+
 	node, err := skiff.New("/unix/"+filepath.Join(testmode.SocketDir(t), "node"), skiff.Options{InMemory: true})
 	require.NoError(t, err)
 	require.NoError(t, node.Start(ctx))
@@ -35,6 +36,7 @@ func startNode(t *testing.T) *skiff.Node {
 			t.Error(err)
 		}
 	})
+
 	require.NoError(t, node.WaitReady(ctx))
 	return node
 }
@@ -48,6 +50,7 @@ func gather(t *testing.T, collectors ...prometheus.Collector) map[string]*dto.Me
 	if err != nil || len(problems) > 0 {
 		t.Fatal(problems, err)
 	}
+
 	families, err := registry.Gather()
 	require.NoError(t, err)
 	metrics := map[string]*dto.Metric{}
@@ -80,6 +83,7 @@ func value(m *dto.Metric) float64 {
 func TestMetricsMatchStats(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
+
 	node := startNode(t)
 	db := node.DB()
 	for range 3 {
@@ -93,14 +97,18 @@ func TestMetricsMatchStats(t *testing.T) {
 	view, err := db.GetSnapshot()
 	require.NoError(t, err)
 	defer view.Release()
+
 	require.NoError(t, db.Cluster().SetPlacement(t.Context(), skiff.Placement{Voters: 3}))
 	for node.Stats().Placement.Degraded == "" { // until the leader has looked at the members
 		time.Sleep(10 * time.Millisecond)
 	}
+
 	got, s := gather(t, New(node), NewMemberInfo(node)), node.Stats()
 	for name, want := range map[string]float64{
 		"skiff_state leader": 1, "skiff_state follower": 0, "skiff_ready": 1,
-		"skiff_term": float64(s.Term), "skiff_feature_level": float64(s.FeatureLevel), "skiff_placement_changes_total": 0, "skiff_placement_degraded": 1, "skiff_members true": 1, "skiff_members false": 0,
+		"skiff_term": float64(s.Term), "skiff_feature_level": float64(s.FeatureLevel),
+		"skiff_placement_changes_total": 0, "skiff_placement_degraded": 1,
+		"skiff_members true": 1, "skiff_members false": 0,
 		"skiff_log_last_index": float64(s.LastIndex), "skiff_log_commit_index": float64(s.CommitIndex),
 		"skiff_applied_index": float64(s.AppliedIndex), "skiff_snapshot_index": float64(s.SnapshotIndex),
 		"skiff_log_size_bytes": float64(s.LogSize), "skiff_state_size_bytes": float64(s.StateSize),
@@ -109,20 +117,23 @@ func TestMetricsMatchStats(t *testing.T) {
 		"skiff_write_duration_seconds": 4, "skiff_read_duration_seconds": 3, // with GetSnapshot
 		"skiff_write_latency_seconds": 4, "skiff_read_latency_seconds": 3, "skiff_reached_voters": 1,
 		"skiff_member_info " + node.Address() + " true": 1, "skiff_peer_info " + node.Address() + " true": 1,
-		"skiff_lease_overdue_seconds": 0,
-		"skiff_connections":           float64(s.Connections), "skiff_watches": 0, "skiff_views process": 1, "skiff_views client": 0,
+		"skiff_lease_overdue_seconds": 0, "skiff_connections": float64(s.Connections),
+		"skiff_watches": 0, "skiff_views process": 1, "skiff_views client": 0,
 	} {
 		m := got[name]
 		if m == nil || value(m) != want {
 			t.Errorf("%s: %v, want %v; there are %v", name, m, want, slices.Sorted(maps.Keys(got)))
 		}
 	}
+
 	for _, name := range []string{"skiff_write_latency_seconds", "skiff_log_sync_latency_seconds"} {
 		h := got[name].GetHistogram()
-		if last := h.Bucket[len(h.Bucket)-1]; last.GetUpperBound() != 10 || last.GetCumulativeCount() == 0 || h.GetSampleSum() <= 0 {
+		if last := h.Bucket[len(h.Bucket)-1]; last.GetUpperBound() != 10 ||
+			last.GetCumulativeCount() == 0 || h.GetSampleSum() <= 0 {
 			t.Errorf("%s: %v", name, h)
 		}
 	}
+
 	writes := got["skiff_write_duration_seconds"].GetSummary()
 	if len(writes.Quantile) == 0 {
 		t.Error("the summary of writes has no quantiles")
@@ -159,12 +170,14 @@ func transfersOf(c *collector, transfers []skiff.SnapshotTransfer) prometheus.Co
 // A gauge is absent where its value is unknown, and a full disk is not unknown.
 func TestDiskAndCertificate(t *testing.T) {
 	t.Parallel()
-	const disk, reserve, certificate = "skiff_disk_free_bytes", "skiff_disk_reserve_bytes", "skiff_certificate_expiry_timestamp_seconds"
+	const disk, reserve, certificate = "skiff_disk_free_bytes", "skiff_disk_reserve_bytes",
+		"skiff_certificate_expiry_timestamp_seconds"
 	node := startNode(t)
 	full := map[string]float64{}
 	if runtime.GOOS == "linux" {
 		full[disk], full[reserve] = 0, 0
 	}
+
 	for name, test := range map[string]struct {
 		stats skiff.Stats
 		want  map[string]float64
@@ -177,7 +190,11 @@ func TestDiskAndCertificate(t *testing.T) {
 		},
 	} {
 		got := map[string]float64{}
-		for metric, m := range gather(t, fromStats{New(node).(*collector), test.stats, []string{"disk_", "certificate_"}}) {
+		for metric, m := range gather(t, fromStats{
+			New(node).(*collector),
+			test.stats,
+			[]string{"disk_", "certificate_"},
+		}) {
 			got[metric] = value(m)
 		}
 		if !maps.Equal(got, test.want) {
@@ -196,7 +213,8 @@ func TestMetricsOfStoppedNodes(t *testing.T) {
 
 	got := gather(t, New(other))
 	if value(got["skiff_state stopped"]) != 1 || value(got["skiff_ready"]) != 0 || got["skiff_log_last_index"] != nil {
-		t.Errorf("got %v, want the state stopped, skiff_ready 0 and no skiff_log_last_index", slices.Sorted(maps.Keys(got)))
+		t.Errorf("got %v, want the state stopped, skiff_ready 0 and no skiff_log_last_index",
+			slices.Sorted(maps.Keys(got)))
 	}
 }
 
@@ -205,11 +223,15 @@ func TestSnapshotTransfers(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
 	c := New(node).(*collector)
+
 	ch := make(chan prometheus.Metric, 10)
 	transfersOf(c, []skiff.SnapshotTransfer{
-		{Peer: "a", Bytes: 5, Total: 10}, {Peer: "a", Bytes: 1, Total: 12}, {Peer: "a", Receiving: true, Bytes: 7, Total: 10},
+		{Peer: "a", Bytes: 5, Total: 10},
+		{Peer: "a", Bytes: 1, Total: 12},
+		{Peer: "a", Receiving: true, Bytes: 7, Total: 10},
 	}).Collect(ch)
 	close(ch)
+
 	got := map[string]float64{}
 	for m := range ch {
 		var out dto.Metric
@@ -225,6 +247,7 @@ func TestSnapshotTransfers(t *testing.T) {
 		}
 		got[name] = value(&out)
 	}
+
 	want := map[string]float64{"of sending a": 1, "size sending a": 12, "of receiving a": 7, "size receiving a": 10}
 	if !maps.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
@@ -244,13 +267,15 @@ func TestOnlySkiffpromImportsPrometheus(t *testing.T) {
 		case f.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go"):
 			return nil
 		}
+
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ImportsOnly)
 		if err != nil {
 			return err
 		}
 		seen++
 		for _, i := range file.Imports {
-			if strings.HasPrefix(i.Path.Value, `"github.com/prometheus/`) || strings.HasSuffix(i.Path.Value, `/skiffprom"`) {
+			if strings.HasPrefix(i.Path.Value, `"github.com/prometheus/`) ||
+				strings.HasSuffix(i.Path.Value, `/skiffprom"`) {
 				t.Errorf("%s imports %s", path, i.Path.Value)
 			}
 		}
@@ -267,7 +292,11 @@ func TestLinks(t *testing.T) {
 	if metrics := gather(t, NewLinks(node.DB())); len(metrics) != 0 {
 		t.Errorf("without links: %v", metrics)
 	}
-	require.NoError(t, link.SetPartner(t.Context(), node.DB(), link.Partner{Name: "paris", Nodes: []string{"/ip4/127.0.0.1/tcp/1"}}))
+
+	require.NoError(t, link.SetPartner(t.Context(), node.DB(), link.Partner{
+		Name:  "paris",
+		Nodes: []string{"/ip4/127.0.0.1/tcp/1"},
+	}))
 	metrics := gather(t, NewLinks(node.DB()))
 	if up := metrics["skiff_link_up paris"]; up == nil || value(up) != 0 {
 		t.Errorf("a link that does not run: %v", metrics)
