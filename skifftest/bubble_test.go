@@ -20,9 +20,11 @@ func TestClusterInBubble(t *testing.T) {
 	if testmode.Deep() {
 		shaken = time.Minute
 	}
+
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		begun := time.Now()
+
 		written := map[string]bool{}
 		done, stop := make(chan struct{}), make(chan struct{})
 		go func() {
@@ -42,9 +44,11 @@ func TestClusterInBubble(t *testing.T) {
 				}
 			}
 		}()
+
 		c.Shake(shaken)
 		close(stop)
 		<-done
+
 		if passed := time.Since(begun); passed < shaken {
 			t.Errorf("%v have passed", passed)
 		}

@@ -58,10 +58,12 @@ func runChurn(t *testing.T, seed uint64) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 16, 200*time.Millisecond, 4
 		}
 	})
+
 	for _, i := range machinesThat(c.isUp) { // only boot exposes a node to checkReports
 		c.Stop(i)
 	}
 	c.settle()
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer c.tasks.Wait()
 	defer cancel()
@@ -104,6 +106,7 @@ func (c *churn) upTo(longest time.Duration) time.Duration {
 func (c *churn) faults() []churnStep {
 	other := func(i int) int { return (i + 1 + c.random.IntN(siteSize-1)) % siteSize }
 	slowLink := func(longest time.Duration) Link { d := c.upTo(longest); return Link{Delay: d, Jitter: d / 4} }
+
 	return []churnStep{
 		{"kill", c.isUp, c.Kill},
 		{"halt", c.isUp, c.halt},
@@ -117,12 +120,18 @@ func (c *churn) faults() []churnStep {
 		{"pause", c.isUp, c.Pause},
 		{"slow disk", c.isUp, func(i int) { c.SlowDisk(i, c.upTo(2*time.Second)) }},
 		{"partition one way", c.isMember, func(i int) { c.Cut(i, other(i)) }},
-		{"isolate", c.isMember, func(i int) { c.Partition([]int{i}, machinesThat(func(j int) bool { return j != i })) }},
+		{"isolate", c.isMember, func(i int) {
+			c.Partition([]int{i}, machinesThat(func(j int) bool { return j != i }))
+		}},
 		{"delay from", c.isMember, func(i int) { c.SetLink(i, other(i), slowLink(5*time.Second)) }},
 		{"delay to", c.isMember, func(i int) { c.SetLink(other(i), i, slowLink(5*time.Second)) }},
 		{"delay all", c.isMember, func(int) { c.SetLinks(slowLink(60 * time.Millisecond)) }},
-		{"transfer", c.isUp, c.request(func(n *skiff.Node, ctx context.Context) error { return n.TransferLeadership(ctx, n.Address()) })},
-		{"weaken", c.isUp, c.request(func(n *skiff.Node, ctx context.Context) error { return n.Weaken(ctx, time.Second) })},
+		{"transfer", c.isUp, c.request(func(n *skiff.Node, ctx context.Context) error {
+			return n.TransferLeadership(ctx, n.Address())
+		})},
+		{"weaken", c.isUp, c.request(func(n *skiff.Node, ctx context.Context) error {
+			return n.Weaken(ctx, time.Second)
+		})},
 		{"snapshot", c.isUp, c.request((*skiff.Node).Snapshot)},
 		{"wait", c.isMember, func(int) { time.Sleep(c.upTo(25 * time.Second)) }},
 	}
@@ -139,6 +148,7 @@ func (c *churn) procedures() []churnStep {
 	}
 	mayLeave := func(i int) bool { return c.isMember(i) && (!c.isVoter(i) || len(machinesThat(c.isVoter)) > 3) }
 	mayJoin := func(i int) bool { return c.isSpare(i) && len(machinesThat(c.isSpare)) > 1 } // a move needs one
+
 	return []churnStep{
 		{"start", c.isDown, c.boot},
 		{"resume", c.isUp, c.Resume},
@@ -198,6 +208,7 @@ func (c *churn) writeAndRead(ctx context.Context, random *rand.Rand) {
 		if db == nil {
 			continue
 		}
+
 		call, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 		db = db.WithContext(call)
 		if found, err := db.Has(acknowledged, nil); acknowledged != nil && err == nil && !found {
@@ -208,6 +219,7 @@ func (c *churn) writeAndRead(ctx context.Context, random *rand.Rand) {
 		}
 		cancel()
 	}
+
 	if acknowledged == nil {
 		c.t.Error("no write was acknowledged")
 	}
@@ -235,6 +247,7 @@ func checkReport(peer, subject *inspectedNode) error {
 	if subject.Member.RolledBack() {
 		return errors.New("it counts as rolled back")
 	}
+
 	report := peer.Member.RollbackDetector.Greeting(subject.node.Address()).Recalled
 	index := subject.Raft.LastIndex()
 	term := subject.Raft.CurrentTerm() // read last: a later term may have truncated the log

@@ -91,6 +91,7 @@ func newMachines(t testing.TB, options []Option) *machines {
 	for _, o := range options {
 		o(&Cluster{machines: m}) // a temporary Cluster: options change only the machines
 	}
+
 	t.Logf("the seed of the cluster is %d", m.seed) // for hangs and panics; needs -v
 	m.rnd = rand.New(rand.NewPCG(m.seed, 0))
 	m.net = memnet.NewSeeded(m.rnd.Uint64())
@@ -104,15 +105,18 @@ func (m *machines) bootstrap(n int, group string) *Cluster {
 	if n < 1 {
 		m.t.Fatalf("a cluster needs at least one node, got %d", n)
 	}
+
 	c := &Cluster{machines: m, group: group}
 	m.clusters = append(m.clusters, c)
 	for range n {
 		c.members.add(c.newDisk())
 	}
+
 	for i := range n {
 		c.members.get(i).peers = c.otherAddresses(i)
 		c.start(i)
 	}
+
 	c.WaitReady()
 	c.dialClient(c.otherAddresses(Client)) // all members, since Client is not a member's number
 	return c
@@ -140,7 +144,10 @@ func (c *Cluster) dialClient(addresses []string) {
 	defer cancel()
 	var err error
 	c.leaks.run(func() {
-		c.client, err = skiff.Dial(ctx, addresses, skiff.DialOptions{Transport: c.Transport(clientHost), TLS: c.TLS("client")})
+		c.client, err = skiff.Dial(ctx, addresses, skiff.DialOptions{
+			Transport: c.Transport(clientHost),
+			TLS:       c.TLS("client"),
+		})
 	})
 	if err != nil {
 		c.t.Fatalf("dial: %v", err)
@@ -153,6 +160,7 @@ func (m *machines) cleanup() {
 	if m.t.Failed() {
 		m.t.Logf("repeat with SKIFFTEST_SEED=%d", m.seed)
 	}
+
 	for _, c := range m.clusters {
 		if c.client != nil {
 			if err := c.client.Close(); err != nil && err != leveldb.ErrClosed {
@@ -160,6 +168,7 @@ func (m *machines) cleanup() {
 			}
 		}
 	}
+
 	for _, c := range m.clusters {
 		for _, i := range c.Members() {
 			m.kill(i, m.clusters)
@@ -168,6 +177,7 @@ func (m *machines) cleanup() {
 	for i := range m.sharedNetworks { // machines whose members were all removed
 		m.kill(i, m.clusters)
 	}
+
 	if err := m.leaks.waitForExit(time.Minute); err != nil {
 		m.t.Error(err)
 	}
@@ -261,6 +271,7 @@ func (c *Cluster) Leader() int {
 	for _, i := range running {
 		votes[c.Node(i).Leader()]++
 	}
+
 	leader := -1
 	for _, i := range running { // a killed node does not lead, although others may still think so
 		if v := votes[c.Address(i)]; v > 0 && (leader < 0 || v > votes[c.Address(leader)]) {
@@ -275,6 +286,7 @@ func (c *Cluster) WaitLeader() int {
 	c.t.Helper()
 	ctx, cancel := operationContext()
 	defer cancel()
+
 	for ctx.Err() == nil {
 		leader := c.leaderOfAnyReadyNode(ctx)
 		for _, i := range c.Members() {
@@ -293,6 +305,7 @@ func (c *Cluster) WaitLeader() int {
 func (c *Cluster) leaderOfAnyReadyNode(ctx context.Context) (leader string) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	leaders := make(chan string)
 	asked := 0
 	for _, i := range c.running() {
@@ -306,6 +319,7 @@ func (c *Cluster) leaderOfAnyReadyNode(ctx context.Context) (leader string) {
 			leaders <- n.Leader()
 		}()
 	}
+
 	// Receive from all goroutines, so that none of them leaks.
 	for range asked {
 		if l := <-leaders; l != "" && leader == "" {
@@ -325,12 +339,14 @@ func (c *Cluster) Settle(i int) {
 	if n == nil {
 		c.t.Fatalf("cannot settle node %d: it is down", i)
 	}
+
 	ctx, cancel := operationContext()
 	defer cancel()
 	err := n.ReadConsensus(ctx) // a linearizable read barrier
 	for err != nil && ctx.Err() == nil && n.Err() == nil {
 		err = n.ReadConsensus(ctx)
 	}
+
 	if err == nil && m.wiped && !m.nonvoter {
 		err = c.leaderAdmin().Join(ctx, c.Address(i)) // returns when it is a voter
 	}
@@ -346,6 +362,7 @@ func (c *Cluster) WantSame() {
 	c.t.Helper()
 	ctx, cancel := operationContext()
 	defer cancel()
+
 	// Ask the nodes that are behind again, until all checksums are at the same index, target.
 	sums := map[int]skiff.Checksum{}
 	for target := uint64(0); ; {
@@ -358,6 +375,7 @@ func (c *Cluster) WantSame() {
 				sums[i] = sum
 			}
 		}
+
 		// A write whose caller has given up may still be applied later.
 		newest := uint64(0)
 		for _, sum := range sums {
@@ -368,6 +386,7 @@ func (c *Cluster) WantSame() {
 		}
 		target = newest
 	}
+
 	nodes := slices.Sorted(maps.Keys(sums))
 	for _, i := range nodes {
 		if first := sums[nodes[0]]; sums[i].Sum != first.Sum {

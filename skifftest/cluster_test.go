@@ -43,11 +43,13 @@ func TestKill(t *testing.T) {
 		for round := range 3 {
 			leader := c.WaitLeader()
 			mustPut(t, c.DB(leader), "k", fmt.Sprint(round))
+
 			c.Kill(leader)
 			if c.Node(leader) != nil || c.DB(leader) != nil {
 				t.Error("a killed node is there")
 			}
 			wantValue(t, c.Client(), "k", fmt.Sprint(round))
+
 			mustPut(t, c.Client(), "all", fmt.Sprint(round))
 			for _, i := range c.Members() {
 				c.Kill(i)
@@ -70,12 +72,14 @@ func TestAcknowledgedWritesSurviveCrashesOfAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.SetLinks(skifftest.Link{Delay: 100 * time.Microsecond}) // or no time would pass while the writer runs
+
 		for round := range 5 {
 			var acknowledged []string
 			var writing sync.WaitGroup
 			ctx, cancel := context.WithCancel(t.Context())
 			wrote := make(chan struct{}, 1000)
 			db := c.DB(round % 3)
+
 			writing.Go(func() {
 				for i := 0; ctx.Err() == nil; i++ {
 					key := fmt.Sprintf("%d.%d", round, i)
@@ -90,6 +94,7 @@ func TestAcknowledgedWritesSurviveCrashesOfAll(t *testing.T) {
 					}
 				}
 			})
+
 			for range 20 {
 				<-wrote
 			}
@@ -98,6 +103,7 @@ func TestAcknowledgedWritesSurviveCrashesOfAll(t *testing.T) {
 			}
 			cancel()
 			writing.Wait()
+
 			for _, i := range c.Members() {
 				c.Restart(i)
 			}
@@ -105,6 +111,7 @@ func TestAcknowledgedWritesSurviveCrashesOfAll(t *testing.T) {
 				wantValue(t, c.Client(), key, "")
 			}
 		}
+
 		c.WaitReady()
 		c.WantSame()
 	})
@@ -153,15 +160,18 @@ func TestPartition(t *testing.T) {
 		leader := c.WaitLeader()
 		minority := []int{leader, (leader + 1) % 5}
 		majority := slices.DeleteFunc(c.Members(), func(i int) bool { return slices.Contains(minority, i) })
+
 		c.Partition(minority, majority)
 		for _, i := range majority {
 			mustPut(t, c.DB(i), "k", fmt.Sprint(i))
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer cancel()
 		if err := c.DB(leader).WithContext(ctx).Put([]byte("k"), nil, nil); err == nil {
 			t.Error("a minority has accepted a write")
 		}
+
 		c.Heal()
 		for _, i := range c.Members() {
 			c.Settle(i)
@@ -176,6 +186,7 @@ func TestCutOneWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
 		mustPut(t, c.Client(), "k", "before")
+
 		c.Cut(0, skifftest.Client)
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer cancel()
@@ -183,6 +194,7 @@ func TestCutOneWay(t *testing.T) {
 		if !errors.Is(err, skiff.ErrUnknownOutcome) {
 			t.Errorf("the answer was lost, and the client is told %v", err)
 		}
+
 		c.Heal()
 		wantValue(t, c.Client(), "k", "after")
 	})
@@ -194,13 +206,22 @@ func TestLinks(t *testing.T) {
 	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
-		c.SetLinks(skifftest.Link{Delay: time.Millisecond, Jitter: 2 * time.Millisecond, Drop: 0.02, Duplicate: 0.1, Reorder: 0.1, Bandwidth: 4 << 20})
+		c.SetLinks(skifftest.Link{
+			Delay:     time.Millisecond,
+			Jitter:    2 * time.Millisecond,
+			Drop:      0.02,
+			Duplicate: 0.1,
+			Reorder:   0.1,
+			Bandwidth: 4 << 20,
+		})
 		for i := range 10 {
 			mustPut(t, c.DB(i%3), "k", fmt.Sprint(i))
 			wantValue(t, c.DB((i+1)%3), "k", fmt.Sprint(i))
 		}
+
 		c.SetLink(c.WaitLeader(), skifftest.Client, skifftest.Link{Drop: 1})
 		wantValue(t, c.Client(), "k", "9") // through another node
+
 		c.Heal()
 		c.WaitReady()
 		c.WantSame()
@@ -237,6 +258,7 @@ func TestAddAndRemove(t *testing.T) {
 			wantValue(t, c.DB(c.Add()), "k", "v")
 			c.Remove(i)
 		}
+
 		if got := c.Members(); !slices.Equal(got, []int{3, 4, 5}) {
 			t.Errorf("members: %v", got)
 		}
@@ -253,6 +275,7 @@ func TestAddAReadReplica(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithOptions(func(i int, o *skiff.Options) { o.Nonvoter = i == 3 }))
 		mustPut(t, c.Client(), "k", "v")
 		i := c.Add()
+
 		for range 2 {
 			wantValue(t, c.DB(i), "k", "v")
 			peers, err := c.DB(i).Cluster().Peers(t.Context())
@@ -264,6 +287,7 @@ func TestAddAReadReplica(t *testing.T) {
 					t.Errorf("got %+v, want every member but %s to be a voter", p, c.Address(i))
 				}
 			}
+
 			c.Kill(i)
 			c.Wipe(i)
 			c.Restart(i)
@@ -288,6 +312,7 @@ func TestDiskFaults(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := skifftest.New(t, 3)
 				leader := c.WaitLeader()
+
 				fault.begin(c, leader)
 				mustPut(t, c.Client(), "k", "v")
 				n := c.Node(leader)
@@ -295,6 +320,7 @@ func TestDiskFaults(t *testing.T) {
 				if err := n.Err(); !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, fault.cause) {
 					t.Errorf("it failed by %v", err)
 				}
+
 				c.HealDisk(leader)
 				c.Restart(leader)
 				c.Settle(leader)
@@ -340,6 +366,7 @@ func TestShake(t *testing.T) {
 	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
+
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var counted, unknown int
@@ -359,9 +386,11 @@ func TestShake(t *testing.T) {
 				time.Sleep(5 * time.Millisecond) // without a pause, no time would pass
 			}
 		})
+
 		c.Shake(2 * time.Second)
 		cancel()
 		counting.Wait()
+
 		value, err := c.Client().Get([]byte("counter"), nil)
 		require.NoError(t, err)
 		n, _ := strconv.Atoi(string(value))
@@ -401,7 +430,9 @@ func TestFailedTestLogsSeed(t *testing.T) {
 			r := &recorder{T: t, fails: fails}
 			skifftest.New(r, 1, skifftest.WithSeed(42))
 			r.end()
-			told := slices.ContainsFunc(r.log, func(line string) bool { return strings.Contains(line, "SKIFFTEST_SEED=42") })
+			told := slices.ContainsFunc(r.log, func(line string) bool {
+				return strings.Contains(line, "SKIFFTEST_SEED=42")
+			})
 			if told != fails {
 				t.Errorf("the test has failed: %t; it tells its seed: %t", fails, told)
 			}
@@ -434,6 +465,7 @@ func TestShakeIsRepeatable(t *testing.T) {
 			}
 			return steps
 		}
+
 		a, b := steps(), steps()
 		n := min(len(a), len(b))
 		if n == 0 || !slices.Equal(a[:n], b[:n]) {

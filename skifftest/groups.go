@@ -36,9 +36,15 @@ func (m *machines) useSharedNetwork(i int, o *skiff.Options) (err error) {
 	if m.sharedNetworks == nil {
 		return nil // a cluster from New
 	}
+
 	if m.sharedNetworks[i] == nil {
 		shared := skiff.NetworkOptions{
-			Listen: o.Listen, TLS: o.TLS, Transport: o.Transport, Logger: o.Logger, MaxClients: o.MaxClients, ClientMemory: o.ClientMemory,
+			Listen:       o.Listen,
+			TLS:          o.TLS,
+			Transport:    o.Transport,
+			Logger:       o.Logger,
+			MaxClients:   o.MaxClients,
+			ClientMemory: o.ClientMemory,
 		}
 		var network *skiff.Network
 		m.leaks.run(func() { network, err = skiff.NewNetwork(machineAddress(i), shared) })
@@ -47,6 +53,7 @@ func (m *machines) useSharedNetwork(i int, o *skiff.Options) (err error) {
 		}
 		m.sharedNetworks[i] = network
 	}
+
 	o.Network = m.sharedNetworks[i]
 	o.Listen = nil
 	o.TLS = nil

@@ -21,9 +21,11 @@ func TestGroupsShareMachines(t *testing.T) {
 		if customers.Address(0) != other.Address(0)+"/http-path/customers" {
 			t.Errorf("the addresses are %s and %s", customers.Address(0), other.Address(0))
 		}
+
 		for _, c := range groups {
 			require.NoError(t, c.Client().Put([]byte("group"), []byte(c.Address(0)), nil))
 		}
+
 		want := func(what string, ofCustomers, ofOther bool) {
 			t.Helper()
 			time.Sleep(time.Second) // time for a node to notice a fault
@@ -34,11 +36,13 @@ func TestGroupsShareMachines(t *testing.T) {
 				}
 			}
 		}
+
 		undisturbed := other.Node(1)
 		customers.Stop(1)
 		want("stopped", false, true)
 		customers.Restart(1)
 		want("restarted", true, true)
+
 		customers.FillDisk(1)
 		require.NoError(t, customers.Client().Put([]byte("k"), nil, nil))
 		want("full disk", false, true)
@@ -53,10 +57,12 @@ func TestGroupsShareMachines(t *testing.T) {
 		want("killed", false, false)
 		customers.Restart(1)
 		want("restarted after a crash", true, true)
+
 		other.Pause(1)
 		want("paused", false, false)
 		customers.Resume(1)
 		want("resumed", true, true)
+
 		other.Partition([]int{0, 2}, []int{1})
 		want("cut off", false, false)
 		customers.Heal()
@@ -66,6 +72,7 @@ func TestGroupsShareMachines(t *testing.T) {
 		other.Kill(1)
 		other.Restart(1)
 		want("restarted, and stopped before", false, true)
+
 		customers.Restart(1)
 		customers.Settle(1)
 		for _, c := range groups {

@@ -29,13 +29,15 @@ func (l leakDetector) waitForExit(timeout time.Duration) error {
 		// goroutine, which costs nothing on the fake clock.
 		time.Sleep(time.Second + time.Millisecond)
 	}
+
 	for begun, wait := time.Now(), time.Millisecond; ; wait *= 2 {
 		stacks := l.remainingStacks()
 		if len(stacks) == 0 {
 			return nil
 		}
 		if time.Since(begun) > timeout {
-			return fmt.Errorf("goroutines leaked by %s, or by a Logger or Transport passed to it:\n%s", l.id, strings.Join(stacks, "\n"))
+			return fmt.Errorf("goroutines leaked by %s, or by a Logger or Transport passed to it:\n%s",
+				l.id, strings.Join(stacks, "\n"))
 		}
 		time.Sleep(wait)
 	}
@@ -49,6 +51,7 @@ func (l leakDetector) remainingStacks() (stacks []string) {
 	if err := pprof.Lookup("goroutine").WriteTo(&profile, 1); err != nil { // 1: text, with labels
 		return []string{err.Error()}
 	}
+
 	bubble := inBubble()
 	for stack := range strings.SplitSeq(profile.String(), "\n\n") {
 		if strings.Contains(stack, fmt.Sprintf("%q:%q", leakLabel, l.id)) && (bubble || !isPoolDrain(stack)) {

@@ -29,10 +29,12 @@ func (c *Cluster) tryStart(i int, o skiff.Options) error {
 	}
 	m.killedWithMachine = false
 	defer c.restartKilled(i)
+
 	n, err := skiff.New(c.Address(i), o)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := operationContext()
 	defer cancel()
 	nodeClock := func() int64 { return clock.Wall() + m.clockOffset.Load() }
@@ -58,9 +60,11 @@ func (c *Cluster) options(i int) skiff.Options {
 	default:
 		o.Peers = m.peers
 	}
+
 	for _, change := range c.optionFuncs {
 		change(i, &o)
 	}
+
 	m.nonvoter = o.Nonvoter
 	o.Nonvoter = o.Nonvoter && !o.AwaitJoin       // with AwaitJoin, Add passes AsNonvoter instead
 	o.Dir = fmt.Sprintf("the disk of node %d", i) // only a name: the disk is simulated
@@ -89,6 +93,7 @@ func (c *Cluster) Stop(i int) {
 	if running == nil {
 		return
 	}
+
 	ctx, cancel := operationContext()
 	defer cancel()
 	// Any other Err means that the node had already failed.
@@ -122,6 +127,7 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 	network := m.sharedNetworks[i]
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel() // with a canceled context, Stop skips the graceful steps
+
 	// Crash all disks and the network before any node stops, so that no node can still write or
 	// send.
 	var stops []func()
@@ -143,6 +149,7 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 		m.net.Down(machineAddress(i))
 		m.net.Thaw(machineAddress(i)) // undoes a Pause
 	}
+
 	for _, stop := range stops {
 		stop()
 	}
@@ -258,6 +265,7 @@ func (c *Cluster) Add() (i int) {
 	c.t.Helper()
 	i = c.members.add(c.newDisk())
 	c.start(i)
+
 	var options []skiff.JoinOption
 	if c.mustMember(i).nonvoter {
 		options = append(options, skiff.AsNonvoter)
@@ -274,11 +282,13 @@ func (c *Cluster) Add() (i int) {
 func (c *Cluster) Remove(i int) {
 	c.t.Helper()
 	c.mustMember(i)
+
 	ctx, cancel := operationContext()
 	defer cancel()
 	if err := c.leaderAdmin().Leave(ctx, c.Address(i)); err != nil {
 		c.t.Fatalf("remove node %d: %v", i, err)
 	}
+
 	c.killNodeOnly(i)
 	c.members.remove(i)
 }
@@ -315,6 +325,7 @@ func (c *Cluster) tryOnLeader(what string, ask func(context.Context, skiff.Clust
 		c.t.Logf("%s: no leader", what)
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 10*heartbeatTimeout)
 	defer cancel()
 	if err := ask(ctx, db.Cluster()); err != nil {

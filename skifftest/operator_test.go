@@ -83,6 +83,7 @@ func (s *site) boot(i int) {
 			o.Join = append(o.Join, s.Address(j))
 		}
 	}
+
 	s.net.Up(machineAddress(i))
 	var hook testhook.Test
 	n, err := skiff.New(s.Address(i), o)
@@ -92,6 +93,7 @@ func (s *site) boot(i int) {
 	if err != nil {
 		s.t.Fatalf("start node %d: %v", i, err)
 	}
+
 	m.instance.Store(&instance{n, n.DB()})
 	s.inspected[i].Store(&inspectedNode{n, hook.Parts})
 }
@@ -128,6 +130,7 @@ func (s *site) leave(i int) {
 		if err == nil {
 			return
 		}
+
 		s.repair()
 		time.Sleep(200 * time.Millisecond)
 	}

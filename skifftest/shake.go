@@ -26,9 +26,11 @@ func (c *Cluster) Shake(d time.Duration) {
 	if c.sharedNetworks != nil {
 		c.t.Fatalf("Shake is for a cluster that New has started; inject faults into groups one by one, with Kill or Partition for example")
 	}
+
 	for _, i := range c.Members() {
 		c.Restart(i)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	// The nemesis injects the faults, in a random schedule of all kinds that this cluster supports.

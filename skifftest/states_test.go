@@ -30,6 +30,7 @@ func TestNodesInAnyState(t *testing.T) {
 		<-c.Node(i).Done()
 		c.WaitReady() // the others
 		c.WantSame()
+
 		c.HealDisk(i)
 		c.Wipe(i)
 		c.Shake(0) // starts the nodes that are down
@@ -47,6 +48,7 @@ func TestPartitionWithTheClient(t *testing.T) {
 		leader := c.WaitLeader()
 		others := []int{(leader + 1) % 3, (leader + 2) % 3}
 		mustPut(t, c.Client(), "k", "before")
+
 		c.Partition([]int{leader, skifftest.Client}, others)
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
@@ -54,6 +56,7 @@ func TestPartitionWithTheClient(t *testing.T) {
 			t.Error("a minority has accepted a write")
 		}
 		mustPut(t, c.DB(others[0]), "k", "after")
+
 		c.Heal()
 		c.WaitReady()
 		wantValue(t, c.Client(), "k", "after")

@@ -30,9 +30,11 @@ func WithTLS() Option {
 		if err != nil {
 			c.t.Fatal(err)
 		}
+
 		c.tls = &tlsFiles{dir: c.t.TempDir(), ca: authority}
 		c.writeTLSFile("ca.pem", pair.Cert)
 		c.ReplaceCertificates()
+
 		options := c.tls.options(memberName)
 		c.optionFuncs = append(c.optionFuncs, func(_ int, o *skiff.Options) { o.TLS = options })
 	}
@@ -71,12 +73,14 @@ func (c *Cluster) TLS(role string) *skiff.TLS {
 	if c.tls == nil {
 		return nil
 	}
+
 	c.tls.mu.Lock()
 	defer c.tls.mu.Unlock()
 	options := c.tls.options("client-" + role)
 	if _, err := os.Stat(options.CertFile); err == nil {
 		return options
 	}
+
 	pair, err := c.tls.ca.Client(role, 365*24*time.Hour)
 	if err != nil {
 		c.t.Fatal(err)
