@@ -528,10 +528,17 @@ func TestFollowerCommitsOnlyMatchingEntries(t *testing.T) {
 		commit   uint64      // the leader's commit index in the request
 		want     uint64
 	}{
-		{"no entries, after an installed state", 5, 10, 10, nil, 12, 10},
-		{"no entries, after the matching entries", 5, 0, 5, nil, 8, 5},
-		{"duplicate entries", 8, 0, 5, history(agreed, 6, 8), 10, 8},
-		{"entries beyond the commit index", 8, 0, 5, history(agreed, 6, 8), 7, 7},
+		{name: "no entries, after an installed state", matching: 5, install: 10, prev: 10, commit: 12, want: 10},
+		{name: "no entries, after the matching entries", matching: 5, prev: 5, commit: 8, want: 5},
+		{name: "duplicate entries", matching: 8, prev: 5, entries: history(agreed, 6, 8), commit: 10, want: 8},
+		{
+			name:     "entries beyond the commit index",
+			matching: 8,
+			prev:     5,
+			entries:  history(agreed, 6, 8),
+			commit:   7,
+			want:     7,
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {

@@ -36,18 +36,29 @@ func TestSubscriptions(t *testing.T) {
 		want   []EventKind
 		missed uint64
 	}{
-		{"all", 10, nil, all, 0},
-		{"buffer just large enough", 6, nil, all, 0},
-		{"buffer too small for the last event", 5, nil, all[:5], 1},
-		{"buffer of one", 1, nil, all[:1], 5},
-		{"zero buffer", 0, nil, all[:1], 5},
-		{"negative buffer", -1, nil, all[:1], 5},
-		{"one kind", 10, []EventKind{ready}, []EventKind{ready, ready}, 0},
-		{"two kinds", 10, []EventKind{stopped, notReady}, []EventKind{notReady, stopped}, 0},
-		{"a kind twice", 10, []EventKind{notReady, notReady}, []EventKind{notReady}, 0},
-		{"a kind that is never emitted", 10, []EventKind{KindLeading}, nil, 0},
-		{"filtered events use no buffer space", 2, []EventKind{ready}, []EventKind{ready, ready}, 0},
-		{"filtered events do not count as missed", 1, []EventKind{ready}, []EventKind{ready}, 1},
+		{name: "all", buffer: 10, want: all},
+		{name: "buffer just large enough", buffer: 6, want: all},
+		{name: "buffer too small for the last event", buffer: 5, want: all[:5], missed: 1},
+		{name: "buffer of one", buffer: 1, want: all[:1], missed: 5},
+		{name: "zero buffer", buffer: 0, want: all[:1], missed: 5},
+		{name: "negative buffer", buffer: -1, want: all[:1], missed: 5},
+		{name: "one kind", buffer: 10, kinds: []EventKind{ready}, want: []EventKind{ready, ready}},
+		{name: "two kinds", buffer: 10, kinds: []EventKind{stopped, notReady}, want: []EventKind{notReady, stopped}},
+		{name: "a kind twice", buffer: 10, kinds: []EventKind{notReady, notReady}, want: []EventKind{notReady}},
+		{name: "a kind that is never emitted", buffer: 10, kinds: []EventKind{KindLeading}, want: nil},
+		{
+			name:   "filtered events use no buffer space",
+			buffer: 2,
+			kinds:  []EventKind{ready},
+			want:   []EventKind{ready, ready},
+		},
+		{
+			name:   "filtered events do not count as missed",
+			buffer: 1,
+			kinds:  []EventKind{ready},
+			want:   []EventKind{ready},
+			missed: 1,
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var e events

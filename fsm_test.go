@@ -243,13 +243,13 @@ func TestWaitApplied(t *testing.T) {
 			to, value uint64
 			want      []uint64
 		}{
-			{0, 0, nil},
-			{1, 1, []uint64{1}},
-			{4, 4, nil},
-			{5, 5, []uint64{5, 5}},
-			{2, 5, nil},
-			{5, 5, nil},
-			{7, 7, []uint64{6}},
+			{to: 0, value: 0},
+			{to: 1, value: 1, want: []uint64{1}},
+			{to: 4, value: 4},
+			{to: 5, value: 5, want: []uint64{5, 5}},
+			{to: 2, value: 5},
+			{to: 5, value: 5},
+			{to: 7, value: 7, want: []uint64{6}},
 		} {
 			m.results(t, registerEntry(step.to))
 			if got := reached(); !slices.Equal(got, step.want) || m.Applied() != step.value {

@@ -408,10 +408,10 @@ func TestFeatureLevelOfNewCluster(t *testing.T) {
 		supports []int // 0: the node starts later
 		want     uint64
 	}{
-		{[]int{2}, 2},
-		{[]int{2, 2, 2}, 2},
-		{[]int{1, 2, 2}, 1},
-		{[]int{2, 2, 0}, 2},
+		{supports: []int{2}, want: 2},
+		{supports: []int{2, 2, 2}, want: 2},
+		{supports: []int{1, 2, 2}, want: 1},
+		{supports: []int{2, 2, 0}, want: 2},
 	} {
 		t.Run(fmt.Sprint(test.supports), func(t *testing.T) {
 			t.Parallel()
