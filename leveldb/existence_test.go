@@ -194,13 +194,25 @@ func TestPathAfterWaitActive(t *testing.T) {
 		prepare              func(*machines)
 		wantPath, wantMarker bool
 	}{
-		"nothing":                     {func(*machines) {}, false, false},
-		"an empty directory":          {mkdir, true, false},
-		"a goleveldb without keys":    {func(m *machines) { m.fill(0, "db") }, true, false},
-		"a goleveldb":                 {func(m *machines) { m.fill(0, "db", "k") }, true, true},
-		"a marker without keys":       {func(m *machines) { closeAll(m.t, m.mustOpen("db")) }, true, true},
-		"keys":                        {keysElsewhere, true, true},
-		"keys and an empty directory": {func(m *machines) { keysElsewhere(m); mkdir(m) }, true, true},
+		"nothing":                  {prepare: func(*machines) {}},
+		"an empty directory":       {prepare: mkdir, wantPath: true},
+		"a goleveldb without keys": {prepare: func(m *machines) { m.fill(0, "db") }, wantPath: true},
+		"a goleveldb": {
+			prepare:    func(m *machines) { m.fill(0, "db", "k") },
+			wantPath:   true,
+			wantMarker: true,
+		},
+		"a marker without keys": {
+			prepare:    func(m *machines) { closeAll(m.t, m.mustOpen("db")) },
+			wantPath:   true,
+			wantMarker: true,
+		},
+		"keys": {prepare: keysElsewhere, wantPath: true, wantMarker: true},
+		"keys and an empty directory": {
+			prepare:    func(m *machines) { keysElsewhere(m); mkdir(m) },
+			wantPath:   true,
+			wantMarker: true,
+		},
 	} {
 		for _, active := range []Active{ActiveOne, ActiveAll} {
 			t.Run(name+"/"+string(active), func(t *testing.T) {

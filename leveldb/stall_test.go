@@ -144,8 +144,8 @@ func TestHungPassiveMachineGivesWay(t *testing.T) {
 // release the lock. It stops renewing it after a stall, and also if WaitActive is canceled.
 func TestBlockedHolderGivesWay(t *testing.T) {
 	for name, test := range map[string]struct{ cancelAfter, wantAfter time.Duration }{
-		"stall":        {time.Hour, minStallLimit},
-		"cancellation": {time.Second, time.Second},
+		"stall":        {cancelAfter: time.Hour, wantAfter: minStallLimit},
+		"cancellation": {cancelAfter: time.Second, wantAfter: time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onTrio(t, nil, func(t *testing.T, c *trio, p activeProcess) {

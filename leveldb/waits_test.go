@@ -391,11 +391,11 @@ func TestCounterSurvivesStall(t *testing.T) {
 		disk               bool // otherwise the network
 		failover, duration time.Duration
 	}{
-		{false, defaultLockTTL, 12 * time.Second},
-		{false, defaultLockTTL, 20 * time.Second},
-		{false, time.Minute, 35 * time.Second},
-		{true, defaultLockTTL, 15 * time.Second},
-		{true, defaultLockTTL, 35 * time.Second},
+		{failover: defaultLockTTL, duration: 12 * time.Second},
+		{failover: defaultLockTTL, duration: 20 * time.Second},
+		{failover: time.Minute, duration: 35 * time.Second},
+		{disk: true, failover: defaultLockTTL, duration: 15 * time.Second},
+		{disk: true, failover: defaultLockTTL, duration: 35 * time.Second},
 	} {
 		for _, reads := range []skiff.Consistency{skiff.LinearizableReads, skiff.LeaseReads} {
 			t.Run(fmt.Sprintf("disk=%v/failover=%v/%v/%v", s.disk, s.failover, s.duration, reads), func(t *testing.T) {
