@@ -67,7 +67,13 @@ func TestEachWriteKeepsTheDeadline(t *testing.T) {
 		}
 
 		for _, step := range []struct{ second, deadlinesLeft int }{
-			{5, 4}, {9, 4}, {13, 3}, {19, 3}, {26, 1}, {29, 1}, {35, 0},
+			{second: 5, deadlinesLeft: 4},
+			{second: 9, deadlinesLeft: 4},
+			{second: 13, deadlinesLeft: 3},
+			{second: 19, deadlinesLeft: 3},
+			{second: 26, deadlinesLeft: 1},
+			{second: 29, deadlinesLeft: 1},
+			{second: 35, deadlinesLeft: 0},
 		} {
 			time.Sleep(time.Until(begun.Add(time.Duration(step.second) * time.Second)))
 			wantCount(t, rows, int64(step.deadlinesLeft*len(writes)))

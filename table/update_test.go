@@ -425,8 +425,8 @@ func TestGroupsAreBounded(t *testing.T) {
 		calls, first int
 		hook         func(int) error
 	}{
-		"in time": {5, 3, sleep(90 * time.Millisecond)},
-		"in size": {1030, 1024, nil},
+		"in time": {calls: 5, first: 3, hook: sleep(90 * time.Millisecond)},
+		"in size": {calls: 1030, first: 1024},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onHotKey(t, 1, func(t *testing.T, h hotKey) {
