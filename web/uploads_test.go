@@ -129,12 +129,22 @@ func TestParallelUploads(t *testing.T) {
 		http2 bool
 		upload
 	}{
-		{"HTTP/1.1", false, upload{value, 2 * time.Second, uploadSize, ""}},
-		{"HTTP/2", true, upload{value, 2 * time.Second, uploadSize, ""}},
-		{"chunked", false, upload{value, 2 * time.Second, -1, ""}},
-		{"gzip", false, upload{packed, 2 * time.Second, int64(len(packed)), "gzip"}},
-		{"HTTP/1.1, waiting longer than all timeouts", false, upload{value, 50 * time.Second, uploadSize, ""}},
-		{"HTTP/2, waiting longer than all timeouts", true, upload{value, 50 * time.Second, uploadSize, ""}},
+		{name: "HTTP/1.1", upload: upload{body: value, takes: 2 * time.Second, length: uploadSize}},
+		{name: "HTTP/2", http2: true, upload: upload{body: value, takes: 2 * time.Second, length: uploadSize}},
+		{name: "chunked", upload: upload{body: value, takes: 2 * time.Second, length: -1}},
+		{
+			name:   "gzip",
+			upload: upload{body: packed, takes: 2 * time.Second, length: int64(len(packed)), encoding: "gzip"},
+		},
+		{
+			name:   "HTTP/1.1, waiting longer than all timeouts",
+			upload: upload{body: value, takes: 50 * time.Second, length: uploadSize},
+		},
+		{
+			name:   "HTTP/2, waiting longer than all timeouts",
+			http2:  true,
+			upload: upload{body: value, takes: 50 * time.Second, length: uploadSize},
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
@@ -169,9 +179,9 @@ func TestStalledUploadsDoNotBlockOthers(t *testing.T) {
 		clients, sent int
 		length        int64
 	}{
-		{"small bodies, more than their reserve holds", 40, 33_000, 33_010},
-		{"large bodies, barely begun", 100, 5000, uploadMemory / 4},
-		{"chunked bodies", 8, 70_000, -1},
+		{name: "small bodies, more than their reserve holds", clients: 40, sent: 33_000, length: 33_010},
+		{name: "large bodies, barely begun", clients: 100, sent: 5000, length: uploadMemory / 4},
+		{name: "chunked bodies", clients: 8, sent: 70_000, length: -1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {

@@ -180,17 +180,53 @@ func TestOriginPolicy(t *testing.T) {
 		status       int
 		readable     bool
 	}{
-		{"a program", "PUT", nil, 204, false},
-		{"another page writes", "PUT", []string{"Origin", "https://evil.example"}, 403, false},
-		{"another page reads", "GET", []string{"Origin", "https://evil.example"}, 200, false},
-		{"a page with a name for 127.0.0.1", "GET", []string{"Host", "evil.example"}, 403, false},
-		{"a page that is named writes", "PUT", []string{"Origin", "https://app.example"}, 204, true},
-		{"it reads", "GET", []string{"Origin", "https://app.example"}, 200, true},
-		{"its browser asks first", "OPTIONS",
-			[]string{"Origin", "https://app.example", "Access-Control-Request-Method", "PUT"}, 204, true},
-		{"through a proxy", "GET", []string{"Host", "app.Example"}, 200, false},
-		{"another page's browser asks first", "OPTIONS",
-			[]string{"Origin", "https://evil.example", "Access-Control-Request-Method", "PUT"}, 204, false},
+		{name: "a program", method: "PUT", status: 204},
+		{
+			name:    "another page writes",
+			method:  "PUT",
+			headers: []string{"Origin", "https://evil.example"},
+			status:  403,
+		},
+		{
+			name:    "another page reads",
+			method:  "GET",
+			headers: []string{"Origin", "https://evil.example"},
+			status:  200,
+		},
+		{
+			name:    "a page with a name for 127.0.0.1",
+			method:  "GET",
+			headers: []string{"Host", "evil.example"},
+			status:  403,
+		},
+		{
+			name:     "a page that is named writes",
+			method:   "PUT",
+			headers:  []string{"Origin", "https://app.example"},
+			status:   204,
+			readable: true,
+		},
+		{
+			name:     "it reads",
+			method:   "GET",
+			headers:  []string{"Origin", "https://app.example"},
+			status:   200,
+			readable: true,
+		},
+		{
+			name:     "its browser asks first",
+			method:   "OPTIONS",
+			headers:  []string{"Origin", "https://app.example", "Access-Control-Request-Method", "PUT"},
+			status:   204,
+			readable: true,
+		},
+		{name: "through a proxy", method: "GET", headers: []string{"Host", "app.Example"}, status: 200},
+		{
+			name:    "another page's browser asks first",
+			method:  "OPTIONS",
+			headers: []string{"Origin", "https://evil.example", "Access-Control-Request-Method", "PUT"},
+			status:  204,
+		},
 	} {
 		answer, _ := call(t, test.method, url, "",
 			append(test.headers, "Access-Control-Request-Headers", "traceparent,x-other")...)
@@ -488,7 +524,12 @@ func TestHalfSentBodies(t *testing.T) {
 		for _, test := range []struct {
 			sent   int
 			length int64
-		}{{10, 20}, {10, 10_000}, {10, -1}, {33_000, 33_010}} {
+		}{
+			{sent: 10, length: 20},
+			{sent: 10, length: 10_000},
+			{sent: 10, length: -1},
+			{sent: 33_000, length: 33_010},
+		} {
 			var clients []*io.PipeWriter
 			for range 300 {
 				body, client := io.Pipe()
