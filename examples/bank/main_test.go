@@ -58,11 +58,11 @@ func TestTransfer(t *testing.T) {
 			want             error
 			balances         string
 		}{
-			{0, 1, 100, nil, "0 200"},
-			{0, 1, 1, errFunds, "0 200"},
-			{1, 0, 201, errFunds, "0 200"},
-			{1, 1, 200, nil, "0 200"},
-			{1, 0, 50, nil, "50 150"},
+			{from: 0, to: 1, amount: 100, balances: "0 200"},
+			{from: 0, to: 1, amount: 1, want: errFunds, balances: "0 200"},
+			{from: 1, to: 0, amount: 201, want: errFunds, balances: "0 200"},
+			{from: 1, to: 1, amount: 200, balances: "0 200"},
+			{from: 1, to: 0, amount: 50, balances: "50 150"},
 		} {
 			err := transfer(ctx, dbs[i%3], test.from, test.to, test.amount)
 			if !errors.Is(err, test.want) {
