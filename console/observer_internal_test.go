@@ -16,22 +16,52 @@ func TestObservesMembers(t *testing.T) {
 		late     bool
 		received float64
 	}{
-		{"well", func(*member, int) {}, false, false, 1},
-		{"answers late", func(m *member, _ int) { m.Latency = 180 * time.Millisecond }, true, false, 1},
-		{"is the only one in a distant region", func(m *member, _ int) {
-			m.Region, m.Latency = "far", 180*time.Millisecond
-		}, false, false, 1},
-		{"answered late once", func(m *member, second int) {
-			if second == 29 {
-				m.Latency = time.Second
-			}
-		}, false, false, 1},
-		{"falls behind", func(m *member, second int) { m.Lag = int64(2000 + 100*second) }, false, true, 1},
-		{"catches up", func(m *member, second int) { m.Lag = int64(50000 - 100*second) }, false, false, 1},
-		{"gets a snapshot", func(m *member, _ int) {
-			m.Lag = 50000
-			m.Stats.SnapshotTransfers = []skiff.SnapshotTransfer{{Receiving: true, Bytes: 40, Total: 100}}
-		}, false, false, 0.4},
+		{
+			name:     "well",
+			change:   func(*member, int) {},
+			received: 1,
+		},
+		{
+			name:     "answers late",
+			change:   func(m *member, _ int) { m.Latency = 180 * time.Millisecond },
+			slow:     true,
+			received: 1,
+		},
+		{
+			name: "is the only one in a distant region",
+			change: func(m *member, _ int) {
+				m.Region, m.Latency = "far", 180*time.Millisecond
+			},
+			received: 1,
+		},
+		{
+			name: "answered late once",
+			change: func(m *member, second int) {
+				if second == 29 {
+					m.Latency = time.Second
+				}
+			},
+			received: 1,
+		},
+		{
+			name:     "falls behind",
+			change:   func(m *member, second int) { m.Lag = int64(2000 + 100*second) },
+			late:     true,
+			received: 1,
+		},
+		{
+			name:     "catches up",
+			change:   func(m *member, second int) { m.Lag = int64(50000 - 100*second) },
+			received: 1,
+		},
+		{
+			name: "gets a snapshot",
+			change: func(m *member, _ int) {
+				m.Lag = 50000
+				m.Stats.SnapshotTransfers = []skiff.SnapshotTransfer{{Receiving: true, Bytes: 40, Total: 100}}
+			},
+			received: 0.4,
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			o := newObserver(nil)
