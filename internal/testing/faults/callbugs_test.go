@@ -29,7 +29,9 @@ var callBugs = []bug{
 		rest, err := db.GetMany(ctx, keys[4:]...)
 		return append(values, rest...), err
 	}`)},
-		says: `bank: get many`, test: "TestAllFaultsAtADistance", only: "packets are late",
+		says: `bank: get many`,
+		test: "TestAllFaultsAtADistance",
+		only: "packets are late",
 	},
 	{
 		name: "GetMany adds nothing to the read set",
@@ -38,7 +40,9 @@ var callBugs = []bug{
 			old:  "r.addKey(string(unwritten[i]), f.Version)",
 			new:  "",
 		}},
-		says: `lists: `, test: "TestAllFaultsAtADistance", only: "packets are late",
+		says: `lists: `,
+		test: "TestAllFaultsAtADistance",
+		only: "packets are late",
 	},
 	{
 		name: "a key iterator adds nothing to the read set",
@@ -47,7 +51,9 @@ var callBugs = []bug{
 			old:  "t.iterate(r, func() VersionedIterator { return t.view.Keys(t.db.Context, r, ro) })",
 			new:  "t.writes.NewIterator(t.view.Keys(t.db.Context, r, ro), r)",
 		}},
-		says: `lists: `, test: "TestAllFaultsAtADistance", only: "packets are late",
+		says: `lists: `,
+		test: "TestAllFaultsAtADistance",
+		only: "packets are late",
 	},
 	{
 		name: "a table's scan is a stale read",
@@ -93,7 +99,8 @@ var callBugs = []bug{
 			old:  "if id == 0 {",
 			new:  "if true {",
 		}},
-		says: `permissions: not linearizable`, test: "TestPermissionsUnderOneWayDelays",
+		says: `permissions: not linearizable`,
+		test: "TestPermissionsUnderOneWayDelays",
 	},
 	{
 		name: "the list of roles is a stale read",
@@ -102,19 +109,26 @@ var callBugs = []bug{
 			old:  "h.Await(ctx, protocol.LinearizableReads)",
 			new:  "h.Await(ctx, protocol.StaleReads)",
 		}},
-		says: `permissions: not linearizable`, test: "TestPermissionsUnderOneWayDelays",
+		says: `permissions: not linearizable`,
+		test: "TestPermissionsUnderOneWayDelays",
 	},
 	{
 		name: "a table's count ignores StaleReads",
 		edits: []edit{prepend("table/table.go", "Count(ctx context.Context, r Range[K]) (int64, error) {",
 			"t = t.WithDB(t.db.WithConsistency(skiff.LinearizableReads))")},
-		says: `Table.Count returned`, of: matrixPackage, test: "TestReads", alone: true,
+		says:  `Table.Count returned`,
+		of:    matrixPackage,
+		test:  "TestReads",
+		alone: true,
 	},
 	{
 		name: "a batch ignores the TTL of its handle",
 		edits: []edit{prepend("db.go", "func (db *DB) Write(batch *leveldb.Batch, wo *opt.WriteOptions) error {",
 			"db = db.WithoutTTL()")},
-		says: `Write: .* is left after the TTL`, of: matrixPackage, test: "TestWrites/WithTTL", alone: true,
+		says:  `Write: .* is left after the TTL`,
+		of:    matrixPackage,
+		test:  "TestWrites/WithTTL",
+		alone: true,
 	},
 }
 
