@@ -225,7 +225,7 @@ var featureBugs = []bug{
 		name: "a browser that connects again misses what was between",
 		edits: []edit{{
 			file: "web/watch.go",
-			old:  "reached: skiff.Cursor(cursor)",
+			old:  "reached:        skiff.Cursor(cursor)",
 			new:  `reached: ""`,
 		}},
 		says: `http: watcher .* has everything|http: .* keys, and there are`,
@@ -427,7 +427,7 @@ var featureBugs = []bug{
 		name: "the end of a lease does not notice a renewal",
 		edits: []edit{{
 			file: "internal/kv/lease/revoke.go",
-			old:  "Key: keyspace.Lease(id), Version: recordVersion}) // fails after a renewal\n",
+			old:  "Key: keyspace.Lease(id), Version: recordVersion})\n",
 			new:  "Key: keyspace.LeaseUsed(id), Version: usedVersion})\n		_ = recordVersion\n",
 		}},
 		says:  `the late end of a lease`,
