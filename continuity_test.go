@@ -269,10 +269,11 @@ func (f *follower) restart(t *testing.T, s *crashLeader) {
 func newRaft(
 	c *raft.Config, f *fsm, log *raftlog.Log, snapshots *snapshotStore, t raft.Transport,
 ) (r *raft.Raft, err error) {
-	return r, log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
+	err = log.StartRaft(func(entries raft.LogStore, stable raft.StableStore) (err error) {
 		r, err = raft.NewRaft(c, f, entries, stable, snapshots, t)
 		return err
 	})
+	return r, err
 }
 
 // quietConfig returns the configuration of a raft that never starts an election.
