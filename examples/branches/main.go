@@ -98,6 +98,7 @@ func printTotals(ctx context.Context, out io.Writer, centre *skiff.DB) error {
 		for it.Next() {
 			amount, err := strconv.Atoi(string(it.Value()))
 			if err != nil {
+				it.Release()
 				return err
 			}
 			total += amount

@@ -91,9 +91,14 @@ func verifyNode(address string, want map[string][]byte) (err error) {
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
 
-	if s, err := db.NodeStats(context.Background()); err != nil || s.Address != address {
-		return fmt.Errorf("%s answers in the place of %s (%w)", s.Address, address, err)
+	stats, err := db.NodeStats(context.Background())
+	if err != nil {
+		return fmt.Errorf("%s: %w", address, err)
 	}
+	if stats.Address != address {
+		return fmt.Errorf("%s answers in the place of %s", stats.Address, address)
+	}
+
 
 	for name, stanza := range want {
 		got, err := db.Get([]byte(name), nil)
@@ -115,10 +120,14 @@ func countKeys(db *skiff.DB, address string, want int) error {
 	for it.Next() {
 		n++
 	}
-	if n != want {
-		return fmt.Errorf("%s: %d keys, want %d (%w)", address, n, want, it.Error())
+	if err := it.Error(); err != nil {
+		return fmt.Errorf("%s: %w", address, err)
 	}
-	return it.Error()
+
+	if n != want {
+		return fmt.Errorf("%s: %d keys, want %d", address, n, want)
+	}
+	return nil
 }
 
 // maxLine is longer than the longest line of an index, a Provides field.
