@@ -6,13 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -77,7 +77,7 @@ func TestMarkerForms(t *testing.T) {
 // HOST:PORT would name a member at /dns, which is not the member at /dns4.
 func TestMarkerAdvisesTheFullAddress(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
 		network := memnet.New()
 		network.SetLinks(memnet.Link{Delay: time.Millisecond})
 		const self = "/dns4/a.example/tcp/9163"
