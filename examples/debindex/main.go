@@ -99,7 +99,6 @@ func verifyNode(address string, want map[string][]byte) (err error) {
 		return fmt.Errorf("%s answers in the place of %s", stats.Address, address)
 	}
 
-
 	for name, stanza := range want {
 		got, err := db.Get([]byte(name), nil)
 		if err != nil {
