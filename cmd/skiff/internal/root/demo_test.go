@@ -153,6 +153,18 @@ leave 3
 	}
 }
 
+// Node 1 can join again only once node 2 has restored the quorum.
+func TestDemoRestartsMembersFirst(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+
+	r := (&clitest.CLI{}).With("leave 1\nkill 2\nrestart\nput k v\nexpect v on 1 get k\n").Run(t, "demo")
+
+	if r.Code != 0 {
+		t.Errorf("got %+v, want exit code 0", r)
+	}
+}
+
 // The demo's notes go to standard error, and JSON output has none.
 func TestDemoNamesItsNodes(t *testing.T) {
 	testmode.OnlyFull(t)

@@ -136,6 +136,20 @@ func (c *DemoCluster) start(ctx context.Context, n *demoNode, nonvoter bool) err
 	return n.waitReady(ctx)
 }
 
+// startOrder returns the nodes, with those that have left the cluster last. start waits for such a
+// node to join, which needs a quorum of the members.
+func (c *DemoCluster) startOrder() []*demoNode {
+	var members, others []*demoNode
+	for _, n := range c.nodes {
+		if c.hasLeft(n) {
+			others = append(others, n)
+		} else {
+			members = append(members, n)
+		}
+	}
+	return append(members, others...)
+}
+
 // hasLeft reports whether the cluster has a leader, and n is not among its members.
 func (c *DemoCluster) hasLeft(n *demoNode) bool {
 	return slices.ContainsFunc(c.nodes, func(other *demoNode) bool {
@@ -216,7 +230,7 @@ func (n *demoNode) restart(ctx context.Context) error {
 // heal heals all network partitions, and restarts the killed nodes.
 func (c *DemoCluster) heal(ctx context.Context) error {
 	c.network.heal()
-	for _, n := range c.nodes {
+	for _, n := range c.startOrder() {
 		if err := c.start(ctx, n, false /* nonvoter */); err != nil {
 			return err
 		}

@@ -200,7 +200,7 @@ func (s *shell) newRestartCmd() *cobra.Command {
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			nodes := s.cluster.nodes
+			nodes := s.cluster.startOrder()
 			if len(args) == 1 {
 				n, err := s.find(cmd.Context(), args[0])
 				if err != nil {
