@@ -15,6 +15,8 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -122,17 +124,22 @@ func TestJoinNamesTheCauseAtAnyDeadline(t *testing.T) {
 // A round of the catch-up must take less than ElectionTimeout, which is 2.5 round trips here.
 func TestJoinOfDistantNode(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := skifftest.New(t, 1)
-		c.SetLinks(skifftest.Link{Delay: 20 * time.Millisecond})
-		startJoiner(t, c.Transport(joinerAddress))
+	const roundTrip = 200 * time.Millisecond
+	clustertest.Bubble(t, func(t *testing.T) {
+		authority := clustertest.NewAuthority(t)
+		c := clustertest.PrepareTLS(t, authority, 1)
+		c.ChangeNode = func(i int, o *skiff.Options) { o.TLS = authority.MemberTLS(c.Addrs[i]) }
+		c.Options.HeartbeatTimeout = roundTrip * 5 / 2
+		c.StartAll()
+		c.Net.SetLinks(memnet.Link{Delay: roundTrip / 2})
+		joiner := c.Addrs[c.Add(clustertest.Standby)]
 
-		err := c.Node(0).Join(contextFor(t, 350*time.Millisecond), joinerAddress)
+		err := c.Node(0).Join(contextFor(t, 8*roundTrip), joiner)
 		if !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "firewall") {
 			t.Errorf("with a short deadline: got %v, want a timeout that does not blame the network", err)
 		}
 
-		require.NoError(t, c.Node(0).Join(contextFor(t, time.Minute), joinerAddress))
+		require.NoError(t, c.Node(0).Join(contextFor(t, time.Minute), joiner))
 	})
 }
 
