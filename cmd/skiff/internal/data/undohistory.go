@@ -65,9 +65,9 @@ func (u *undo) checkRollback(ctx context.Context, m backup.Manifest) error {
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, u.timeout)
+	requestCtx, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()
-	written, err := u.db.TimeOf(ctx, m.Index)
+	written, err := u.db.TimeOf(requestCtx, m.Index)
 	if errors.Is(err, skiff.ErrNotFound) {
 		return nil
 	}
@@ -77,7 +77,14 @@ func (u *undo) checkRollback(ctx context.Context, m backup.Manifest) error {
 
 	// TimeOf is too early by up to a thirtieth of the age: two minutes for a backup of an hour ago.
 	// Commits have exact times, but may have left the history.
-	if limit := time.UnixMicro(m.Time); written.After(limit) || u.lastCommitTime(ctx, m.Index).After(limit) {
+	limit := time.UnixMicro(m.Time)
+	if !written.After(limit) {
+		if written, err = u.lastCommitTime(ctx, m.Index); err != nil {
+			return err
+		}
+	}
+
+	if written.After(limit) {
 		return fmt.Errorf("%w: the cluster's disks were rolled back to before this backup, so its version %d has other data",
 			errWrongBackup, m.Index)
 	}
@@ -110,16 +117,20 @@ func (u *undo) checkPlanRollback(ctx context.Context, p *undoPlan) error {
 		same = c.Time.Equal(p.Mistake.Time)
 		return nil
 	})
+	if errors.Is(err, skiff.ErrCompacted) {
+		return nil
+	}
 	if err == nil && !same {
 		return fmt.Errorf("%w: the cluster's disks were rolled back, so its version %d has other data",
 			errWrongBackup, p.Mistake.Version)
 	}
-	return nil
+	return err
 }
 
-// lastCommitTime returns the time of the last commit up to a version. It is zero if the caller can
-// read none there. That is no error, since an undo needs only the history after its backup.
-func (u *undo) lastCommitTime(ctx context.Context, version uint64) (last time.Time) {
+// lastCommitTime returns the time of the last commit up to a version. It is zero if the history has
+// none there that the caller may read. That is no error, since an undo needs only the history after
+// its backup.
+func (u *undo) lastCommitTime(ctx context.Context, version uint64) (last time.Time, err error) {
 	const lookBack = 64 // log entries; those of elections, sessions and leases change no key
 	after := version - min(version, lookBack)
 	record := func(c skiff.Commit) error {
@@ -129,10 +140,15 @@ func (u *undo) lastCommitTime(ctx context.Context, version uint64) (last time.Ti
 
 	allKeys := *u
 	allKeys.Prefixes = nil
-	if err := allKeys.eachCommit(ctx, after, version, record); errors.Is(err, skiff.ErrDenied) {
-		_ = u.eachCommit(ctx, after, version, record)
+	err = allKeys.eachCommit(ctx, after, version, record)
+	if errors.Is(err, skiff.ErrDenied) {
+		err = u.eachCommit(ctx, after, version, record)
 	}
-	return last
+
+	if errors.Is(err, skiff.ErrCompacted) {
+		return last, nil
+	}
+	return last, err
 }
 
 // history reads the commits under the prefixes of an undo, in order.

@@ -82,38 +82,108 @@ func TestUndoRefusesAnAbandonedHistory(t *testing.T) {
 	})
 }
 
+// leaveAbandonedPlan rolls the cluster back to between a backup and the plan of an interrupted undo.
+// It returns the flags that resume the plan.
+func (s *undoSite) leaveAbandonedPlan() string {
+	s.write("filler")
+	s.want(0, "", "backup", "")
+	s.whileStopped(s.CopyDisk)
+
+	s.write("k=abandoned")
+	interrupted := fmt.Sprint("--from ", s.write("k"))
+	s.leavePlan(interrupted)
+
+	s.whileStopped(s.PutBackDisk)
+	for range 20 {
+		s.write("filler")
+	}
+	return interrupted
+}
+
 func TestUndoRefusesAnAbandonedPlanOfAValidBackup(t *testing.T) {
 	withUndoSite(t, func(s *undoSite) {
-		s.write("filler")
-		s.want(0, "", "backup", "")
-		s.whileStopped(s.CopyDisk)
-		s.write("k=abandoned")
-		interrupted := fmt.Sprint("--from ", s.write("k"))
-		s.leavePlan(interrupted)
-		s.whileStopped(s.PutBackDisk)
-		for range 20 {
-			s.write("filler")
-		}
-		s.want(1, "rolled back", "undo", "--yes %s", interrupted)
+		s.want(1, "rolled back", "undo", "--yes %s", s.leaveAbandonedPlan())
 		s.wantPairs()
 	})
 }
 
-// The backup's last write is moved back within its second, where TimeOf has no further sample.
+// leaveBackdatedBackup makes a backup, and moves its last write back within its second, where
+// TimeOf has no further sample.
+func (s *undoSite) leaveBackdatedBackup() {
+	time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(5100 * time.Millisecond)))
+	s.write("filler")
+	time.Sleep(200 * time.Millisecond)
+	abandoned := fmt.Sprintf(`"time":%d`, time.Now().UnixMicro())
+	time.Sleep(200 * time.Millisecond)
+	s.write("filler")
+
+	s.want(0, "", "backup", "")
+	s.want(0, "", "undo", "--prefix k")
+
+	content, err := os.ReadFile(s.backup)
+	require.NoError(s.t, err)
+	clitest.Write(s.t, s.backup, regexp.MustCompile(`"time":\d+`).ReplaceAllString(string(content), abandoned))
+}
+
 func TestUndoDetectsARollbackThatTimeOfMisses(t *testing.T) {
 	withUndoSite(t, func(s *undoSite) {
-		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(5100 * time.Millisecond)))
-		s.write("filler")
-		time.Sleep(200 * time.Millisecond)
-		abandoned := fmt.Sprintf(`"time":%d`, time.Now().UnixMicro())
-		time.Sleep(200 * time.Millisecond)
-		s.write("filler")
-		s.want(0, "", "backup", "")
-		s.want(0, "", "undo", "--prefix k")
-		content, err := os.ReadFile(s.backup)
-		require.NoError(s.t, err)
-		clitest.Write(s.t, s.backup, regexp.MustCompile(`"time":\d+`).ReplaceAllString(string(content), abandoned))
+		s.leaveBackdatedBackup()
 		s.want(1, "rolled back", "undo", "--prefix k")
+	})
+}
+
+// wantRollbackDespiteTimeouts runs an undo repeatedly, and stalls the cluster later each time, so
+// that each of its requests times out once. No run may succeed, and an undisturbed one must detect
+// the rollback.
+func (s *undoSite) wantRollbackDespiteTimeouts(flags string) {
+	s.t.Helper()
+	const delay, timeout = time.Millisecond, 50 * time.Millisecond // no election during a stall
+	s.SetLinks(skifftest.Link{Delay: delay})
+
+	for start := delay / 2; ; start += delay {
+		resumed := make(chan struct{})
+		stall := time.AfterFunc(start, func() {
+			defer close(resumed)
+			s.pauseAllFor(timeout + 2*delay)
+		})
+		r := s.run(s.t.Context(), nil, "undo", fmt.Sprint(flags, " --timeout ", timeout))
+
+		undisturbed := stall.Stop()
+		if !undisturbed {
+			<-resumed
+		}
+		if r.Code == 0 || undisturbed && !strings.Contains(r.Stderr, "rolled back") {
+			s.t.Fatalf("with a stall after %v: got %+v, want a timeout or the rollback", start, r)
+		}
+		if undisturbed {
+			return
+		}
+	}
+}
+
+func (s *undoSite) pauseAllFor(d time.Duration) {
+	for i := range 3 {
+		s.Pause(i)
+	}
+	time.Sleep(d)
+	for i := range 3 {
+		s.Resume(i)
+	}
+}
+
+func TestUndoSkipsNoRollbackCheckAfterATimeout(t *testing.T) {
+	t.Parallel()
+	t.Run("plan", func(t *testing.T) {
+		withUndoSite(t, func(s *undoSite) {
+			s.wantRollbackDespiteTimeouts("--yes " + s.leaveAbandonedPlan())
+			s.wantPairs()
+		})
+	})
+	t.Run("backup", func(t *testing.T) {
+		withUndoSite(t, func(s *undoSite) {
+			s.leaveBackdatedBackup()
+			s.wantRollbackDespiteTimeouts("--prefix k")
+		})
 	})
 }
 
