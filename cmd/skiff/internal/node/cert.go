@@ -141,11 +141,12 @@ func (f *certFiles) writePair(e *cli.Env, name string, pair secure.Pair, err err
 	if name != filepath.Base(name) || name == "." || name == ".." {
 		return cli.Usagef("%q cannot be the name of a file", name)
 	}
-	if err := os.MkdirAll(f.dir, 0o700); err != nil {
-		return err
-	}
 	if f.days < 0 {
 		return cli.Usagef("--days %d is negative", f.days)
+	}
+
+	if err := os.MkdirAll(f.dir, 0o700); err != nil {
+		return err
 	}
 
 	certFile, keyFile := f.paths(name)

@@ -30,6 +30,15 @@ func TestCert(t *testing.T) {
 	if r := c.Run(t, "cert", "client", "../app", "--dir", dir); r.Code != 2 {
 		t.Errorf("a path as a name: %+v", r)
 	}
+
+	unused := filepath.Join(dir, "unused")
+	if r := c.Run(t, "cert", "ca", "--dir", unused, "--days", "-1"); r.Code != 2 {
+		t.Errorf("negative days: got %+v, want exit code 2", r)
+	}
+	if _, err := os.Stat(unused); err == nil {
+		t.Error("the refused command has created its directory")
+	}
+
 	c.OK(t, "cert", "node", "a.example", "10.0.0.1", "--dir", dir, "--days", "30")
 	c.OK(t, "cert", "node", "a.example", "10.0.0.1", "--dir", dir, "--replace")
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, "a.example.pem"), filepath.Join(dir, "a.example-key.pem"))
