@@ -68,11 +68,13 @@ nodes had:
 
   skiff serve %s --dir %s
   skiff serve OTHER --dir DIR --join %s`, r.Version, shell.Quote(address), shell.Quote(r.Dir), shell.Quote(address))
-	for kind, names := range map[string][]string{"links": r.Links, "mirrors": r.Mirrors} {
-		if len(names) > 0 {
-			text += fmt.Sprintf("\n\nThese %s are paused until 'skiff %s resume': %s",
-				kind, strings.TrimSuffix(kind, "s"), strings.Join(names, ", "))
-		}
+	return text + pausedNote("link", r.Links) + pausedNote("mirror", r.Mirrors)
+}
+
+// pausedNote returns a paragraph that lists the paused links or mirrors, or "" if there are none.
+func pausedNote(command string, names []string) string {
+	if len(names) == 0 {
+		return ""
 	}
-	return text
+	return fmt.Sprintf("\n\nThese %ss are paused until 'skiff %s resume': %s", command, command, strings.Join(names, ", "))
 }
