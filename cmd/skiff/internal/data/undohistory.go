@@ -145,7 +145,7 @@ func (u *undo) lastCommitTime(ctx context.Context, version uint64) (last time.Ti
 		err = u.eachCommit(ctx, after, version, record)
 	}
 
-	if errors.Is(err, skiff.ErrCompacted) {
+	if errors.Is(err, skiff.ErrCompacted) || errors.Is(err, skiff.ErrDenied) {
 		return last, nil
 	}
 	return last, err
