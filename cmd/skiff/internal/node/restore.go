@@ -76,5 +76,6 @@ func pausedNote(command string, names []string) string {
 	if len(names) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("\n\nThese %ss are paused until 'skiff %s resume': %s", command, command, strings.Join(names, ", "))
+	return fmt.Sprintf("\n\nThese %ss are paused until 'skiff %s resume': %s",
+		command, command, strings.Join(names, ", "))
 }
