@@ -37,6 +37,7 @@ var States = []State{
 	{Name: "0.14.0", Commit: "bf010650c63ccf6de57a141bed0f18a79a0234cf"},
 	{Name: "0.15.0", Commit: "adc8df38a0aa46fc11c0fda56d84bbdc4b65d423"},
 	{Name: "0.16.0", Commit: "589bbda3a34a745ccf4cdabfa316b30e8834cd07"},
+	{Name: "0.17.0", Commit: "d08b600d01fdae64b9687e58425fe9bd34def5a4"},
 }
 
 // Sources returns a temporary directory with the sources of s. Each test gets a different
