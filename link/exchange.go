@@ -41,6 +41,9 @@ func (e *exchange) run(ctx context.Context) (bothMerged bool, err error) {
 		if err != nil || sourceChanged {
 			return false, err
 		}
+		if src.snapshotVersion < e.change.version { // the source has lost the change, and not deleted the key
+			return false, handleRollback(ctx, e.source.clusterHandle)
+		}
 
 		var merged state
 		if err = e.recordSourceWrite(ctx, &src); err == nil {

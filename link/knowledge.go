@@ -135,7 +135,8 @@ func (l *link) advance(
 	}
 
 	source.lookahead.dropUpTo(processed.Version)
-	if _, err := source.putJSON(ctx, peerKey(progressPrefix, source.peer.id, l.options.Prefix), &toStore); err != nil {
+	key := peerKey(progressPrefix, source.peer.id, l.options.Prefix)
+	if _, err := modifyJSON(ctx, source.clusterHandle, key, func(progress) progress { return toStore }); err != nil {
 		return err
 	}
 

@@ -297,6 +297,9 @@ func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err erro
 	if l.local.id == l.remote.id {
 		return nil, errors.New("both clusters have the same site id: they are one cluster, or one is a clone; run 'skiff link renew' on a clone")
 	}
+	for _, cluster := range l.clusters() {
+		cluster.countersKey = peerKey(restoreCheckPrefix, cluster.peer.id, o.Prefix)
+	}
 
 	if err := l.loadState(ctx); err != nil {
 		return l, err
@@ -351,14 +354,18 @@ func (l *link) ensureLinked(ctx context.Context) error {
 // refusals must be loaded.
 func (l *link) loadProgress(ctx context.Context) error {
 	for _, cluster := range l.clusters() {
-		if _, err := readJSON(
-			ctx, cluster.meta, peerKey(progressPrefix, cluster.peer.id, l.options.Prefix), &cluster.progress,
-		); err != nil {
+		progressKey := peerKey(progressPrefix, cluster.peer.id, l.options.Prefix)
+		progressVersion, err := readJSON(ctx, cluster.meta, progressKey, &cluster.progress)
+		if err != nil {
 			return err
 		}
 		if err := cluster.loadKnowledge(ctx, l.options.Prefix); err != nil {
 			return err
 		}
+
+		// A rollback can precede this run's first write of these keys, see modifyJSON.
+		cluster.seen.raise(progressKey, progressVersion)
+		cluster.seen.raise(knowledgeKey(l.options.Prefix), cluster.knowledgeVersion)
 
 		cluster.processed = l.resumePosition(cluster)
 		cluster.lookahead = newLookahead(cluster.processed)

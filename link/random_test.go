@@ -2,6 +2,7 @@ package link_test
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -25,8 +26,8 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("link.seed", 1, "first seed of TestRandomHistories")
-	seedCount = flag.Uint64("link.seeds", 0, "number of seeds for TestRandomHistories (default 6, or 40 with SKIFF_TEST_DEEP)")
+	firstSeed = flag.Uint64("link.seed", 1, "first seed of the random tests")
+	seedCount = flag.Uint64("link.seeds", 0, "number of seeds for the random tests (default 6, or 40 with SKIFF_TEST_DEEP)")
 )
 
 // Two to four clusters in a chain, a star or a ring accept writes and deletions, some to hot keys.
@@ -39,7 +40,10 @@ func TestRandomHistories(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	testmode.NoRetry(t)
+	forEachSeed(t, func(w *world) { w.run() })
+}
 
+func forEachSeed(t *testing.T, run func(*world)) {
 	n := *seedCount
 	if n == 0 {
 		n = 6
@@ -51,7 +55,7 @@ func TestRandomHistories(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+n; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { newWorld(t, seed).run() })
+			synctest.Test(t, func(t *testing.T) { run(newWorld(t, seed)) })
 		})
 	}
 }
@@ -107,6 +111,8 @@ type world struct {
 	history  *history
 	lossy    bool // histories are truncated and tombstones expire
 	values   atomic.Int64
+
+	rollsBack bool // a cluster is rolled back, which can remove the session of a link's write
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
@@ -167,12 +173,17 @@ func (w *world) run() {
 	}
 	writers.Wait()
 
+	w.stopLinks()
+	w.syncAll(len(w.clusters) + 1)
+	w.history.checkResult()
+}
+
+// stopLinks stops all links, and waits until their partitions have healed.
+func (w *world) stopLinks() {
 	for _, l := range w.links {
 		l.stop()
 		time.Sleep(time.Until(l.network.healsAt()))
 	}
-	w.syncAll(len(w.clusters) + 1)
-	w.history.checkResult()
 }
 
 // step starts one random write or fault.
@@ -351,6 +362,7 @@ func (l *randomLink) start(w *world, delay time.Duration) {
 		for ctx.Err() == nil {
 			// The crash of a node can fail a scan that a link does not resume.
 			if err := link.Run(ctx, l.near, l.far, w.options); ctx.Err() == nil &&
+				(!w.rollsBack || !errors.Is(err, skiff.ErrSessionExpired)) &&
 				!strings.Contains(err.Error(), skiff.ErrViewLost.Error()) {
 				w.t.Errorf("a link has stopped: %v", err)
 				return

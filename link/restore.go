@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -39,9 +40,7 @@ func (l *link) checkRestore(ctx context.Context) error {
 	inOrder := []*linkedCluster{first, second, first} // for reads and writes, since the counters only grow
 	var counters [3]restoreCheck
 	for i, cluster := range inOrder {
-		if _, err := readJSON(
-			ctx, cluster.meta, peerKey(restoreCheckPrefix, cluster.peer.id, l.options.Prefix), &counters[i],
-		); err != nil {
+		if _, err := cluster.readUnlessRolledBack(ctx, cluster.countersKey, &counters[i]); err != nil {
 			return err
 		}
 	}
@@ -55,22 +54,19 @@ func (l *link) checkRestore(ctx context.Context) error {
 
 	round := counters[2].Begun + 1
 	for i, raised := range []restoreCheck{{Begun: round}, {Done: round}, {Done: round}} {
-		if err := inOrder[i].raiseRestoreCounters(ctx, l.options.Prefix, raised); err != nil {
+		if err := inOrder[i].raiseRestoreCounters(ctx, raised); err != nil {
 			return err // a later write would break the order of the counters, and look like a rollback
 		}
 	}
 	return nil
 }
 
-func (c *linkedCluster) raiseRestoreCounters(ctx context.Context, prefix []byte, atLeast restoreCheck) error {
+func (c *linkedCluster) raiseRestoreCounters(ctx context.Context, atLeast restoreCheck) error {
 	var start time.Time
-	version, err := modifyJSON(
-		ctx, c.clusterHandle, peerKey(restoreCheckPrefix, c.peer.id, prefix),
-		func(old restoreCheck) restoreCheck {
-			start = time.Now()
-			return restoreCheck{Begun: max(old.Begun, atLeast.Begun), Done: max(old.Done, atLeast.Done)}
-		},
-	)
+	version, err := modifyJSON(ctx, c.clusterHandle, c.countersKey, func(old restoreCheck) restoreCheck {
+		start = time.Now()
+		return restoreCheck{Begun: max(old.Begun, atLeast.Begun), Done: max(old.Done, atLeast.Done)}
+	})
 	if err != nil {
 		return err
 	}
@@ -84,6 +80,42 @@ func (c *linkedCluster) raiseRestoreCounters(ctx context.Context, prefix []byte,
 		c.clockOffset.Store(int64(written.Sub(start)))
 	}
 	return ignore(err, leveldb.ErrNotFound)
+}
+
+// readUnlessRolledBack is like readJSON, but reports a rollback if the link has seen a newer version.
+func (c *clusterHandle) readUnlessRolledBack(ctx context.Context, key []byte, value any) (uint64, error) {
+	seen := c.seen.get(key) // before the read, during which another goroutine can write the key
+	version, err := readJSON(ctx, c.meta, key, value)
+	if err != nil {
+		return 0, err
+	}
+	if version < seen {
+		return 0, handleRollback(ctx, c)
+	}
+
+	c.seen.raise(key, version)
+	return version, nil
+}
+
+// seenVersions has the newest version that a link has read or written of some metadata keys.
+type seenVersions struct {
+	mu    sync.Mutex
+	byKey map[string]uint64
+}
+
+func (s *seenVersions) get(key []byte) uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byKey[string(key)]
+}
+
+func (s *seenVersions) raise(key []byte, version uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byKey == nil {
+		s.byKey = map[string]uint64{}
+	}
+	s.byKey[string(key)] = max(s.byKey[string(key)], version)
 }
 
 const clockTolerance = 3 * time.Second // exceeds the error of a measured clock offset

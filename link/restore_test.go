@@ -97,6 +97,38 @@ func TestRestoredWhileRunning(t *testing.T) {
 	})
 }
 
+// Even an idle link stores its cursor and knowledge every minute, so these writes are waiting when a
+// cluster returns from an outage. If it was rolled back, they must not claim keys that it lacks.
+func TestRestoredAfterLongOutage(t *testing.T) {
+	t.Parallel()
+	testmode.NoRetry(t)
+	synctest.Test(t, func(t *testing.T) {
+		restored, other := skifftest.New(t, 1), skifftest.New(t, 1)
+		restored.SetLinks(skifftest.Link{Delay: 100 * time.Millisecond})
+		dbs := []*skiff.DB{restored.Client(), other.Client()}
+
+		ctx, stop := context.WithCancel(t.Context())
+		ended := make(chan error, 1)
+		go func() { ended <- link.Run(ctx, dbs[1], dbs[0], link.Options{}) }()
+		time.Sleep(10 * time.Second)
+
+		restored.CopyDisk(0)
+		put(t, dbs[0], "lost", "1")
+		put(t, dbs[1], "there", "1")
+		time.Sleep(30 * time.Second)
+
+		restored.Kill(0)
+		time.Sleep(2 * time.Minute)
+		restored.PutBackDisk(0)
+		restored.Restart(0)
+		time.Sleep(time.Minute)
+
+		stop()
+		<-ended
+		wantContent(t, dbs, map[string]string{"lost": "1", "there": "1"})
+	})
+}
+
 // In a ring, a rolled-back cluster first syncs with a partner that cannot detect the rollback.
 func TestRestoredInRing(t *testing.T) {
 	t.Parallel()

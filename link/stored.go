@@ -21,6 +21,7 @@ type storedState struct {
 	siteID           string            // id of the cluster
 	snapshotVersion  uint64            // 0 if only the record was read
 	valueVersion     uint64            // of the key, or the greatest in a group; 0 if absent
+	newestKey        []byte            // the key that has valueVersion; nil if absent
 	memberConditions []skiff.Condition // hold while the keys of a group keep their versions
 	recordVersion    uint64            // 0 if there is no record
 	mergedWrites     versionVector     // by the cluster, for all keys; nil if this key has a value or record
@@ -79,6 +80,9 @@ func (c *clusterHandle) readKeyOrGroup(
 func (stored *storedState) readValue(ctx context.Context, from *skiff.Snapshot, key keyOrGroup) (err error) {
 	if !key.isGroup {
 		stored.value, stored.valueVersion, err = readValue(ctx, from, []byte(key.name))
+		if stored.value != nil {
+			stored.newestKey = []byte(key.name)
+		}
 		return err
 	}
 
@@ -87,7 +91,9 @@ func (stored *storedState) readValue(ctx context.Context, from *skiff.Snapshot, 
 			return err
 		}
 		stored.value = appendPair(stored.value, member.Key, member.Value)
-		stored.valueVersion = max(stored.valueVersion, member.Version)
+		if member.Version > stored.valueVersion {
+			stored.valueVersion, stored.newestKey = member.Version, bytes.Clone(member.Key)
+		}
 		stored.memberConditions = append(stored.memberConditions, skiff.IfVersion(member.Key, member.Version))
 	}
 	return nil
@@ -97,7 +103,8 @@ func (stored *storedState) readValue(ctx context.Context, from *skiff.Snapshot, 
 // 0 if it changed a group. The error is [skiff.ErrConflict] if the swap lost, or a refusedError.
 //
 // If old is from a snapshot and its value stays, only the record must be unchanged. The merge then
-// counts as made at the snapshot, and whatever users have written since then follows it.
+// counts as made at the snapshot, and whatever users have written since then follows it. But its newest
+// key must still exist: after a rollback, a record without that key would look like a user's deletion.
 func (c *clusterHandle) compareAndSwap(
 	ctx context.Context, key keyOrGroup, old *storedState, next state, change *keyChange,
 ) (version uint64, err error) {
@@ -127,6 +134,8 @@ func (c *clusterHandle) compareAndSwap(
 	sameRecord := skiff.IfVersion(recordKey(key), old.recordVersion)
 	conditions := []skiff.Condition{c.meta.Also(meta, sameRecord), skiff.IfVersion([]byte(key.name), old.valueVersion)}
 	switch {
+	case keepsValue && old.newestKey != nil && !change.isRetry: // a hot key may be deleted during each attempt
+		conditions[1] = skiff.IfPresent(old.newestKey)
 	case keepsValue && old.snapshotVersion != 0:
 		conditions = conditions[:1] // check only the record
 	case key.isGroup:

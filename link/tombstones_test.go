@@ -159,6 +159,20 @@ func TestLateCopyDoesNotRestoreKey(t *testing.T) {
 	})
 }
 
+// A new cluster replaces the hub while a ship is away. The comparison copies no tombstones, so only
+// the inherited knowledge shows that the ship's key was deleted.
+func TestNewClusterKnowsEarlierDeletions(t *testing.T) {
+	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		hub, ship, newHub, o := dbs[0], dbs[1], dbs[2], link.Options{}
+		put(t, hub, "k", "v")
+		syncPairs(t, o, hub, ship)
+
+		require.NoError(t, hub.Delete([]byte("k"), nil))
+		syncPairs(t, o, hub, newHub, ship, newHub)
+		wantContent(t, dbs, map[string]string{})
+	})
+}
+
 // Releases up to 0.8 stored placeholders in a cluster whose knowledge had passed a postponed write.
 // A placeholder still keeps that knowledge from reading as a deletion.
 func TestPlaceholdersOfReleasedLinks(t *testing.T) {
