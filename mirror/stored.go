@@ -31,7 +31,7 @@ type Stored struct {
 	Rate         int64
 
 	// As in [Options], but for the first run only, so that a source which later loses its data
-	// cannot wipe the copy.
+	// cannot wipe the copy. [Promote] resets them too.
 	Compare      bool
 	OnDifference Choice
 
@@ -175,7 +175,7 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // ctx is done. Call it on every node. Changes to stored mirrors take effect within about two
 // seconds. It logs when a mirror starts and why it stops; a nil logger disables logging.
 func ServeStored(ctx context.Context, node *skiff.Node, dial DialSource, logger *slog.Logger) error {
-	s := storedRunner{db: node.DB(), dial: dial}
+	s := storedRunner{cluster: cluster{node.DB()}, dial: dial}
 	runner := jobs.Runner[Stored]{
 		Kind:   "mirror",
 		Logger: logger,
@@ -189,7 +189,7 @@ func ServeStored(ctx context.Context, node *skiff.Node, dial DialSource, logger 
 
 // storedRunner provides the callbacks with which a jobs.Runner runs the stored mirrors of db.
 type storedRunner struct {
-	db   *skiff.DB
+	cluster
 	dial DialSource
 }
 
@@ -249,9 +249,9 @@ func (s *storedRunner) run(ctx context.Context, m Stored) error {
 
 // clearFirstRunOptions resets Compare and OnDifference in the stored mirror after its first run.
 // This change of the configuration starts the next run.
-func (s *storedRunner) clearFirstRunOptions(ctx context.Context, m Stored) error {
+func (c cluster) clearFirstRunOptions(ctx context.Context, m Stored) error {
 	key := storedKey(m.Name)
-	encoded, version, err := s.db.Extension(controlExtension).GetVersioned(ctx, key)
+	encoded, version, err := c.db.Extension(controlExtension).GetVersioned(ctx, key)
 	if err != nil {
 		return err
 	}
@@ -268,10 +268,22 @@ func (s *storedRunner) clearFirstRunOptions(ctx context.Context, m Stored) error
 	if encoded, err = json.Marshal(&current); err != nil {
 		return err
 	}
-	if _, err = s.db.Extension(controlExtension).CompareAndSwap(
+	if _, err = c.db.Extension(controlExtension).CompareAndSwap(
 		ctx, key, version, encoded,
 	); errors.Is(err, skiff.ErrConflict) {
 		return nil
+	}
+	return err
+}
+
+// cancelChoice resets OnDifference in the stored mirror with the target prefix into. A first run that
+// has not caught up would otherwise start again after a promotion, and overwrite the promoted copy.
+func (c cluster) cancelChoice(ctx context.Context, into []byte) error {
+	all, err := List(ctx, c.db)
+	for _, m := range all {
+		if bytes.Equal(m.Into, into) && m.OnDifference != Stop {
+			return c.clearFirstRunOptions(ctx, m)
+		}
 	}
 	return err
 }

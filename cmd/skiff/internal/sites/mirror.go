@@ -1,6 +1,7 @@
 package sites
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -273,7 +274,8 @@ type mirrorCommand struct {
 	every     time.Duration // --every: pause between two catch-ups; 0 means connect only once
 	http      string        // address for /metrics
 
-	status atomic.Pointer[mirror.Status] // the latest one, for the metrics
+	status   atomic.Pointer[mirror.Status] // the latest one, for the metrics
+	caughtUp bool                          // with --every: an earlier run has succeeded
 }
 
 // run validates the flags, serves the metrics, and runs the mirror. An interrupt is not an error.
@@ -339,6 +341,10 @@ func (r *mirrorCommand) repeat(ctx context.Context) error {
 // are copied, and prints a line when replication stalls and when it continues.
 func (r *mirrorCommand) runOnce(ctx context.Context) error {
 	return r.endpoints.withSourceAndTarget(ctx, true, func(source *skiff.DB, target mirror.Target) error {
+		if err := r.checkNotPromoted(ctx, target); err != nil {
+			return err
+		}
+
 		o := r.options
 		bar := cli.NewProgress(r.e.Stderr, -1)
 		defer bar.Done()
@@ -369,8 +375,25 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 			wasCopying = s.Copying
 		}
 
-		return mirror.Run(ctx, source, target, o)
+		err := mirror.Run(ctx, source, target, o)
+		r.caughtUp = r.caughtUp || err == nil
+		return err
 	})
+}
+
+// checkNotPromoted returns mirror.ErrPromoted if the copy was promoted between two runs of --every.
+// With --merge or --replace, the next run would otherwise overwrite the writes made since.
+func (r *mirrorCommand) checkNotPromoted(ctx context.Context, target mirror.Target) error {
+	if !r.caughtUp {
+		return nil
+	}
+
+	all, err := mirror.Statuses(ctx, target)
+	into := r.latestStatus().Into
+	if slices.ContainsFunc(all, func(s mirror.Status) bool { return s.Promoted && bytes.Equal(s.Into, into) }) {
+		return fmt.Errorf("%w: %q", mirror.ErrPromoted, into)
+	}
+	return err
 }
 
 func newMirrorStatusCmd(e *cli.Env) *cobra.Command {
