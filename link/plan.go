@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 
+	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
@@ -15,10 +18,15 @@ import (
 
 // Plan describes what a first link between two clusters would do.
 type Plan struct {
-	OnlyA, OnlyB int64    // keys that would be copied to the other cluster
+	OnlyA, OnlyB int64    // keys that the other cluster lacks; it would get a copy, but see DeleteA
 	Same         int64    // keys with the same value
 	Different    int64    // keys with different values, for which the last write would win
 	Examples     [][]byte // the first few of those keys
+
+	// DeleteA counts the keys among OnlyA that B has deleted after an earlier link. Linking deletes
+	// them in A too, unless A's write is later. DeleteB is the reverse. Both are 0 without the admin
+	// permission, and leave out keys in groups.
+	DeleteA, DeleteB int64
 
 	// Refusals lists the linked ranges that a mirror owns, and the first few keys or values that
 	// are too large for a cluster. The link would skip them.
@@ -52,6 +60,10 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 		return nil, err
 	}
 
+	pastA, pastB := openEarlierLinks(ctx, a, prefix), openEarlierLinks(ctx, b, prefix)
+	defer pastA.records.Release()
+	defer pastB.records.Release()
+
 	itA := a.WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
 	defer itA.Release()
 	itB := b.WithContext(ctx).NewIterator(util.BytesPrefix(prefix), nil)
@@ -61,10 +73,16 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 		switch order := bytes.Compare(itA.Key(), itB.Key()); {
 		case !hasB || hasA && order < 0:
 			plan.OnlyA++
+			if pastB.hasDeleted(itA.Key(), itA.Value(), pastA) {
+				plan.DeleteA++
+			}
 			checkFitsB(itA.Key(), itA.Value())
 			hasA = itA.Next()
 		case !hasA || order > 0:
 			plan.OnlyB++
+			if pastA.hasDeleted(itB.Key(), itB.Value(), pastB) {
+				plan.DeleteB++
+			}
 			checkFitsA(itB.Key(), itB.Value())
 			hasB = itB.Next()
 		case bytes.Equal(itA.Value(), itB.Value()):
@@ -81,7 +99,7 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 		}
 	}
 
-	if err := cmp.Or(itA.Error(), itB.Error()); err != nil {
+	if err := cmp.Or(itA.Error(), itB.Error(), pastA.error(), pastB.error()); err != nil {
 		return nil, err
 	}
 	return plan, nil
@@ -121,4 +139,58 @@ func (p *Plan) predictRefusals(
 			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(key), There: isB, Reason: reason})
 		}
 	}, nil
+}
+
+// earlierLinks reads what links have left in a cluster. Callers ask for keys in ascending order.
+type earlierLinks struct {
+	siteID    string
+	knowledge versionMatrix
+	records   iterator.Iterator // at the first record that is not before the last key
+	err       error
+}
+
+func openEarlierLinks(ctx context.Context, db *skiff.DB, prefix []byte) *earlierLinks {
+	meta := db.Extension(extension)
+	past := &earlierLinks{
+		records: meta.WithContext(ctx).NewIterator(util.BytesPrefix([]byte(recordPrefix+"k="+string(prefix))), nil),
+	}
+	past.records.Next()
+
+	identity, _, identityErr := readValue(ctx, meta, []byte(identityKey))
+	_, past.siteID, _ = strings.Cut(string(identity), "/")
+	_, knowledgeErr := readJSON(ctx, meta, knowledgeKey(prefix), &past.knowledge)
+	past.err = cmp.Or(identityErr, knowledgeErr)
+	return past
+}
+
+func (past *earlierLinks) error() error {
+	return ignore(cmp.Or(past.err, past.records.Error()), skiff.ErrDenied) // a read-only caller gets a plan too
+}
+
+// recordOf returns a key's record, or nil. It does not find those of keys above maxUnhashedName.
+func (past *earlierLinks) recordOf(key []byte) (r *record) {
+	wanted := []byte(recordPrefix + "k=" + string(key))
+	for past.records.Valid() && bytes.Compare(past.records.Key(), wanted) < 0 {
+		past.records.Next()
+	}
+	if past.records.Valid() && bytes.Equal(past.records.Key(), wanted) {
+		past.err = cmp.Or(past.err, json.Unmarshal(past.records.Value(), &r))
+	}
+	return r
+}
+
+// hasDeleted reports whether the cluster, which lacks key, has a deletion that the other one lacks.
+func (past *earlierLinks) hasDeleted(key, otherValue []byte, other *earlierLinks) bool {
+	own, others := past.recordOf(key), other.recordOf(key)
+	switch {
+	case own != nil && !own.Deleted: // no link has seen the deletion yet
+		return true
+	case own != nil && others != nil:
+		return !others.Writes.includes(own.Writes)
+	case own != nil:
+		return !other.knowledge.includes(other.siteID, own.Writes)
+	}
+
+	// The tombstone may have been removed; see mergeInput.
+	return others != nil && bytes.Equal(others.Sum, hashOf(otherValue)) && past.knowledge.includes(past.siteID, others.Writes)
 }

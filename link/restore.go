@@ -186,7 +186,9 @@ var metadataPrefixes = []string{
 // Detach pauses all partners of a cluster, returns the names of those that were not paused yet, and
 // deletes its replication metadata. Call it after restoring a backup, before the cluster accepts
 // writes. Other clusters' links with it stop with [ErrStranger], and write nothing until the
-// partner is added again. Then the later change of each key wins, even if it is a deletion.
+// partner is added again. Then the later change of each key wins. But a key that was deleted after
+// the backup comes back, unless the partner still has its tombstone: a running link removes that
+// within minutes.
 func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
 	partners, err := Partners(ctx, db.WithConsistency(skiff.LinearizableReads))
 	if err != nil {

@@ -316,6 +316,9 @@ func newLinkPlanCmd(e *cli.Env) *cobra.Command {
 anything. Keys that exist in only one cluster would be copied. Where values
 differ, the later write would win.
 
+A cluster remembers the keys of earlier links. If it has deleted such a key,
+linking deletes it in the other cluster too. A warning counts those keys.
+
 The last lines list what either cluster would refuse, such as keys that a mirror
 owns and values that are too large. The link would skip those.`,
 		Example: `  skiff link plan 10.1.0.1:9490 --prefix stock/`,
@@ -349,6 +352,14 @@ owns and values that are too large. The link would skip those.`,
 				for _, r := range p.Refusals {
 					fmt.Fprintf(e.Stdout, "refused %s: %q\n  %s\n",
 						sideOf(r), r.Key, cli.ForTerminal(e.Stdout, r.Reason))
+				}
+
+				const warning = "warning: linking can delete %d of the keys that are only %s, because they were deleted %s\n"
+				if p.DeleteA > 0 {
+					fmt.Fprintf(e.Stderr, warning, p.DeleteA, "here", "there")
+				}
+				if p.DeleteB > 0 {
+					fmt.Fprintf(e.Stderr, warning, p.DeleteB, "there", "here")
 				}
 				return nil
 			})
@@ -420,7 +431,10 @@ func newLinkRemoveCmd(e *cli.Env) *cobra.Command {
 		Short: "Remove a link",
 		Long: `Remove the link with a partner. Both clusters keep their data. Only the partner
 knows the TTLs of the keys that it wrote, so those keys stay here until they are
-overwritten.`,
+overwritten.
+
+If you link the clusters again, they catch up as after a pause. So keys that you
+have deleted here in the meantime are then deleted in the partner too.`,
 		Example: `  skiff link remove paris`,
 		Args:    cobra.ExactArgs(1),
 	}

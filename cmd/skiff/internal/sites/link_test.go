@@ -53,6 +53,28 @@ func TestLink(t *testing.T) {
 	}
 }
 
+// After a removed link, linking deletes a key in the partner that was deleted here.
+func TestPlanCountsDeletions(t *testing.T) {
+	t.Parallel()
+	here, there := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address()
+	a := clitest.On(here)
+	clitest.On(there).OK(t, "put", "k", "v")
+	a.OK(t, "link", "add", "paris", there)
+	a.OK(t, "link", "pause", "paris")
+	a.OK(t, "link", "sync", "paris")
+	a.OK(t, "link", "remove", "paris")
+
+	a.OK(t, "put", "new", "v")
+	if r := a.Run(t, "link", "plan", there); r.Code != 0 || r.Stderr != "" {
+		t.Errorf("with a new key: got %+v, want no warning", r)
+	}
+
+	a.OK(t, "del", "k")
+	if r := a.Run(t, "link", "plan", there); r.Code != 0 || !strings.Contains(r.Stderr, "1 of the keys that are only there") {
+		t.Errorf("with a deleted key: got %+v, want a warning", r)
+	}
+}
+
 // A mirror owns a prefix in a linked cluster. The partner's keys under that prefix are listed as
 // refused, and all other keys are replicated.
 func TestLinkWithMirroredPrefix(t *testing.T) {
