@@ -252,7 +252,9 @@ func (r *partnerRunner) listUnpaused(ctx context.Context) (map[string]Partner, e
 }
 
 func (r *partnerRunner) run(ctx context.Context, p Partner) error {
+	var dialed []string
 	remote, err := sources.Connect(ctx, p.Nodes, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
+		dialed = slices.Clone(nodes)
 		resolved := p
 		resolved.Nodes = nodes
 		// Copy the rest, because the job runner restarts the link if p changes.
@@ -287,7 +289,9 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 		}
 	}
 
-	return Run(ctx, r.db, remote, o)
+	return sources.UntilMoved(ctx, remote, p.Nodes, dialed, func(ctx context.Context) error {
+		return Run(ctx, r.db, remote, o)
+	})
 }
 
 func (p *Partner) options(ctx context.Context, db *skiff.DB) (Options, error) {

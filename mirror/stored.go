@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -208,7 +209,9 @@ func (s *storedRunner) list(ctx context.Context) (map[string]Stored, error) {
 // run connects to the source and runs a stored mirror. A first run with Compare or OnDifference
 // stops once it has caught up, so that these options can be cleared.
 func (s *storedRunner) run(ctx context.Context, m Stored) error {
+	var dialed []string
 	dial := func(ctx context.Context, nodes []string) (*skiff.DB, error) {
+		dialed = slices.Clone(nodes)
 		resolved := m
 		resolved.Nodes = nodes
 		// The program's dial function may modify its argument. m shares its slices with the job
@@ -241,7 +244,8 @@ func (s *storedRunner) run(ctx context.Context, m Stored) error {
 
 	o := m.options()
 	o.Once = o.Compare || o.OnDifference != Stop
-	if err := Run(ctx, source, Cluster(s.db), o); err != nil {
+	replicate := func(ctx context.Context) error { return Run(ctx, source, Cluster(s.db), o) }
+	if err := sources.UntilMoved(ctx, source, m.Nodes, dialed, replicate); err != nil {
 		return err
 	}
 	return s.clearFirstRunOptions(ctx, m)

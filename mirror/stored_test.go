@@ -3,6 +3,8 @@ package mirror_test
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -264,5 +266,23 @@ func TestDialOwnsItsMirror(t *testing.T) {
 			}
 			return nil, ctx.Err()
 		}, nil)
+	})
+}
+
+// The source's only node is replaced before the mirror has learned of its successor.
+func TestSourceMoves(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		defer p.serve()()
+		file := filepath.Join(t.TempDir(), "berlin")
+		require.NoError(t, os.WriteFile(file, []byte(p.from.Address(0)), 0o600))
+		require.NoError(t, mirror.Add(p.ctx, p.target, mirror.Stored{Name: "berlin", Nodes: []string{"file:" + file}}))
+		time.Sleep(5 * time.Second)
+
+		replacement := p.from.Add()
+		p.from.Remove(0)
+		require.NoError(t, os.WriteFile(file, []byte(p.from.Address(replacement)), 0o600))
+		p.put(p.from.DB(replacement), "a", "1")
+		time.Sleep(time.Minute)
+		p.wantTarget(map[string]string{"a": "1"})
 	})
 }

@@ -2,10 +2,15 @@ package sources
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
 // Connect connects to a remote cluster, given as a list of addresses and discovery sources. It
@@ -40,4 +45,50 @@ func connect(
 		db, err = dial(ctx, nodes)
 	}
 	return db, ctx.Err() == nil, err
+}
+
+const (
+	// moveCheckInterval is how often UntilMoved checks whether a remote cluster has moved.
+	moveCheckInterval = 10 * time.Second
+	// moveCheckTimeout limits each request of such a check.
+	moveCheckTimeout = 5 * time.Second
+)
+
+var errMoved = errors.New("the cluster is unreachable, and has new addresses")
+
+// UntilMoved calls run, and cancels it if db reaches no leader while the discovery sources in list
+// find an address that is not in dialed. The caller can then connect again. db itself would retry its
+// old addresses forever: the program has dialed it, without [skiff.DialOptions.Discover].
+func UntilMoved(ctx context.Context, db *skiff.DB, list, dialed []string, run func(context.Context) error) error {
+	if !slices.ContainsFunc(list, address.IsSource) {
+		return run(ctx)
+	}
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	defer cancel(nil)
+	checking.Go(func() {
+		for syncutil.Sleep(ctx, moveCheckInterval) {
+			if !hasLeader(ctx, db) && findsNewAddress(ctx, list, dialed) {
+				cancel(errMoved)
+			}
+		}
+	})
+	return run(ctx)
+}
+
+// hasLeader is false too if a node of the old addresses answers, but has lost its cluster.
+func hasLeader(ctx context.Context, db *skiff.DB) bool {
+	ctx, cancel := context.WithTimeout(ctx, moveCheckTimeout)
+	defer cancel()
+	stats, err := db.NodeStats(ctx)
+	return err == nil && stats.Leader != ""
+}
+
+func findsNewAddress(ctx context.Context, list, dialed []string) bool {
+	ctx, cancel := context.WithTimeout(ctx, moveCheckTimeout)
+	defer cancel()
+	found, _ := Resolve(ctx, list) // a source that fails has no new address
+	return slices.ContainsFunc(found, func(a string) bool { return !slices.Contains(dialed, a) })
 }
