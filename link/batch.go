@@ -206,6 +206,7 @@ func (c *linkedCluster) noteOwnWrite(key keyOrGroup, version uint64) {
 		c.ownWrites = map[keyOrGroup]uint64{}
 	}
 	c.ownWrites[key] = version
+	c.lastOwnWrite = max(c.lastOwnWrite, version)
 }
 
 // isOwnWrite reports whether a change is only the link's copy of the peer's state.

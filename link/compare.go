@@ -15,6 +15,7 @@ import (
 
 // compareAll merges all keys (anti-entropy) for clusters without a usable cursor. It takes the new
 // cursors first, to miss no deletion, and stores them last, so an interrupted comparison restarts.
+// It opens their feeds at once, because it may outlast the history after the new cursors.
 func (l *link) compareAll(ctx context.Context, withoutCursor ...*linkedCluster) (err error) {
 	starts := make([]skiff.Commit, len(withoutCursor))
 	for i, cluster := range withoutCursor {
@@ -22,6 +23,10 @@ func (l *link) compareAll(ctx context.Context, withoutCursor ...*linkedCluster) 
 			return err
 		}
 		l.addToLookahead(cluster, starts[i]) // the lookahead skips the gap
+
+		cluster.comparing.Store(true)
+		defer cluster.comparing.Store(false)
+		l.openFeed(ctx, cluster, starts[i].Cursor)
 	}
 
 	if err := l.compareKeys(ctx); err != nil {

@@ -22,14 +22,17 @@ type linkedCluster struct {
 	*clusterHandle
 	peer            *linkedCluster
 	lookahead       *lookahead
+	feed            *feed  // nil until followBoth opens it
 	resumeCleanupAt []byte // where the next pass over the tombstones starts; only the cleaner uses it
 
+	comparing      atomic.Bool   // compareAll runs, and the feed's changes wait for it
 	checkedVersion atomic.Uint64 // the cluster's version at the last checkRestore
 	tombstoneCount atomic.Int64  // as of the last cleanMetadata
 	conflictCount  atomic.Int64  // entries that this run has added to the conflict log
 
 	mu               sync.Mutex
 	ownWrites        map[keyOrGroup]uint64      // versions of the link's copies that the feed has not returned yet
+	lastOwnWrite     uint64                     // the greatest version that ownWrites has had
 	waiting          map[keyOrGroup]*waitingKey // hot keys and groups whose exchange will be retried
 	processed        position                   // each change up to here is merged, waiting, or refused
 	progress         progress                   // the latest cursor, which may not be stored yet
@@ -55,6 +58,9 @@ func commitSize(c skiff.Commit) (size int) {
 const noGoal = math.MaxUint64 // as a goalVersion: replicate until canceled
 
 func (l *link) followBoth(ctx context.Context, goalVersion func(*linkedCluster) uint64) error {
+	defer l.local.closeFeed()
+	defer l.remote.closeFeed()
+
 	withoutCursor := slices.DeleteFunc(l.clusters(), func(cluster *linkedCluster) bool {
 		return cluster.processedPosition().Cursor != ""
 	})
@@ -76,11 +82,14 @@ var errGoalReached = errors.New("goal reached")
 // follow merges the change feed of source into its peer, up to goalVersion. If the feed has been
 // compacted past the cursor, it compares all keys instead, and then resumes.
 func (l *link) follow(ctx context.Context, source *linkedCluster, goalVersion uint64) error {
+	if source.feed == nil { // otherwise a comparison has opened it
+		l.openFeed(ctx, source, source.processedPosition().Cursor)
+	}
+
 	for {
 		group, groupCtx := errgroup.WithContext(ctx)
-		queue := backlog.New(maxQueued, commitSize)
-		group.Go(func() error { return l.queueFeed(groupCtx, source, queue, goalVersion != noGoal) })
-		group.Go(func() error { return l.mergeQueued(groupCtx, source, queue, goalVersion) })
+		group.Go(func() error { return source.feed.wait(groupCtx) })
+		group.Go(func() error { return l.mergeQueued(groupCtx, source, source.feed.queue, goalVersion) })
 		switch err := group.Wait(); {
 		case errors.Is(err, errGoalReached):
 			return nil
@@ -90,6 +99,9 @@ func (l *link) follow(ctx context.Context, source *linkedCluster, goalVersion ui
 			return err
 		}
 
+		if merged, _, _ := source.mergedPosition(); merged.Version >= goalVersion {
+			return nil // the gap is after the goal
+		}
 		if err := l.compareAll(ctx, source); err != nil {
 			return err
 		}
@@ -97,9 +109,14 @@ func (l *link) follow(ctx context.Context, source *linkedCluster, goalVersion ui
 }
 
 // mergeQueued merges batches of source's commits into its peer, and retries keys that were too hot.
+// It passes a comparison's copies even after goalVersion, or the next run would check each of them.
 func (l *link) mergeQueued(
 	ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], goalVersion uint64,
 ) error {
+	source.mu.Lock()
+	lastCopy := source.lastOwnWrite
+	source.mu.Unlock()
+
 	for catchUp := backlog.NewCatchUp(); ; {
 		takeCtx, cancel := ctx, func() {}
 		if _, waiting, _ := source.mergedPosition(); waiting > 0 {
@@ -126,7 +143,7 @@ func (l *link) mergeQueued(
 		if err := l.advance(ctx, source, processed, len(changes) > 0, goalVersion); err != nil {
 			return err
 		}
-		if merged, _, _ := source.mergedPosition(); merged.Version >= goalVersion {
+		if merged, _, _ := source.mergedPosition(); merged.Version >= goalVersion && processed.Version >= lastCopy {
 			return errGoalReached
 		}
 	}
@@ -134,16 +151,53 @@ func (l *link) mergeQueued(
 
 func hasChanges(c skiff.Commit) bool { return len(c.Changes) > 0 }
 
+// feed is a watch that queues a cluster's commits in the background.
+type feed struct {
+	queue  *backlog.Queue[skiff.Commit]
+	cancel context.CancelFunc
+	done   chan struct{}
+	err    error // why the watch has stopped; valid once done is closed
+}
+
+// openFeed replaces source's feed by one that starts after a cursor.
+func (l *link) openFeed(ctx context.Context, source *linkedCluster, after skiff.Cursor) {
+	source.closeFeed()
+
+	ctx, cancel := context.WithCancel(ctx)
+	f := &feed{queue: backlog.New(maxQueued, commitSize), cancel: cancel, done: make(chan struct{})}
+	source.feed = f
+	go func() {
+		defer close(f.done)
+		f.err = l.queueFeed(ctx, source, f.queue, after)
+	}()
+}
+
+func (c *linkedCluster) closeFeed() {
+	if c.feed != nil {
+		c.feed.cancel()
+		<-c.feed.done
+	}
+}
+
+func (f *feed) wait(ctx context.Context) error {
+	select {
+	case <-f.done:
+		return f.err
+	case <-ctx.Done():
+		return errs.ContextCause(ctx)
+	}
+}
+
 func (l *link) queueFeed(
-	ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], frequentProgress bool,
+	ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], after skiff.Cursor,
 ) error {
 	interval, lastReceived := time.Second, time.Time{}
-	if frequentProgress {
+	if l.frequentProgress {
 		interval = time.Second / 10
 	}
 
 	for commit, err := range source.db.Watch(ctx, util.BytesPrefix(l.options.Prefix),
-		skiff.After(source.processedPosition().Cursor), skiff.ProgressEvery(interval)) {
+		skiff.After(after), skiff.ProgressEvery(interval)) {
 		if err != nil {
 			return err
 		}
@@ -155,6 +209,12 @@ func (l *link) queueFeed(
 		}
 		if !commit.Stale && !lastReceived.IsZero() {
 			l.addToLookahead(source, commit)
+			if source.comparing.Load() { // its copies would fill the queue
+				commit.Changes = slices.DeleteFunc(commit.Changes, func(ch skiff.Change) bool {
+					return source.isOwnWrite(l.keyOrGroupOf(ch.Key), &keyChange{version: ch.Version})
+				})
+				commit.Changes = slices.Clone(commit.Changes) // the queue does not count spare capacity
+			}
 			if err := queue.Put(ctx, commit); err != nil {
 				return err
 			}

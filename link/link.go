@@ -188,6 +188,7 @@ func runEvery(ctx context.Context, interval time.Duration, do func() error) erro
 
 // sync replicates until each cluster has merged the changes that the other had at openLink.
 func (l *link) sync(ctx context.Context) error {
+	l.frequentProgress = true
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error {
 		return runEvery(groupCtx, time.Second, func() error { l.reportStatus(groupCtx); return nil })
@@ -268,6 +269,7 @@ type link struct {
 	options       Options
 
 	accepted                 bool        // the clusters were linked before, or linking them was accepted
+	frequentProgress         bool        // the feeds report progress often, to reach the goal of Sync sooner
 	maxValueSize             int         // the smaller MaxValueSize of the two clusters
 	changedSinceRestoreCheck atomic.Bool // checkRestore is skipped while the link is idle
 	refusals                 refusalList
