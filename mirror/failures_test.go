@@ -327,3 +327,22 @@ func TestCopyIntoFullTargetHoldsNoSnapshot(t *testing.T) {
 		})
 	}
 }
+
+// The source's clock does not decide how recent the copy looks.
+func TestSourceClockIsAhead(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		p.from.SetClock(0, time.Hour)
+		p.from.Stop(0)
+		p.from.Restart(0)
+		stop := p.start(mirror.Options{})
+		time.Sleep(10 * time.Second)
+		p.put(p.source, "a", "1")
+		time.Sleep(10 * time.Second)
+
+		_ = stop()
+		time.Sleep(time.Minute)
+		if lag := time.Since(p.state().Current); lag < time.Minute {
+			t.Errorf("a minute after the mirror has stopped, its lag is %v", lag)
+		}
+	})
+}

@@ -204,6 +204,10 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 		}
 	}
 
+	if now := time.Now(); next.Current.After(now) {
+		next.Current = now // the source's clock is ahead, which would hide a lag or a crash
+	}
+
 	reachedGoal := m.options.Once && next.Version >= m.goalVersion
 	if reachedGoal && next.Current.Before(m.startedAt) {
 		next.Current = m.startedAt // the copy has all writes from before the start of the run
