@@ -126,10 +126,25 @@ func openDirFiles(path string) (Files, error) {
 
 // Remove implements storage.Storage. It may return before a table is deleted, see [tableRemover].
 func (f dirFiles) Remove(fd storage.FileDesc) error {
+	// goleveldb removes a new manifest if SetMeta fails (session_util.go, newManifest). But if only
+	// the final sync has failed, CURRENT names that manifest, and the store would never open again.
+	if fd.Type == storage.TypeManifest && f.mayBeCurrent(fd) {
+		return nil
+	}
+
 	if fd.Type != storage.TypeTable {
 		return f.Storage.Remove(fd)
 	}
 	return f.remover.remove(fd.Num, func() error { return f.Storage.Remove(fd) })
+}
+
+// mayBeCurrent reports whether CURRENT names a manifest, or cannot be read.
+func (f dirFiles) mayBeCurrent(manifest storage.FileDesc) bool {
+	current, err := readCurrent(f.path)
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	return current == manifest
 }
 
 // unlinkTable deletes a table without the lock that goleveldb's own Remove holds. goleveldb needs
@@ -221,6 +236,11 @@ func (f dirFiles) GetMeta() (storage.FileDesc, error) {
 	if _, err := readCurrent(f.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return storage.FileDesc{}, err
 	}
+
+	// An interrupted creation can leave an empty CURRENT.0, which goleveldb reports as corruption.
+	if interrupted, err := readOnlyFiles(f.path).creationInterrupted(); interrupted && err == nil {
+		return storage.FileDesc{}, fs.ErrNotExist
+	}
 	return f.Storage.GetMeta()
 }
 
@@ -240,9 +260,21 @@ func readCurrent(dir string) (fd storage.FileDesc, err error) {
 	}
 
 	if _, err := os.Stat(filepath.Join(dir, fd.String())); errors.Is(err, fs.ErrNotExist) {
-		return fd, &DamageError{file, fmt.Errorf("it names %s, which is not there", fd)}
+		return fd, &DamageError{file, fmt.Errorf("it names %s, which is not there%s", fd, previousManifestAdvice(dir))}
 	}
 	return fd, nil
+}
+
+// previousManifestAdvice tells how to open a store whose new manifest was removed after a failed
+// SetMeta, as versions up to 0.17.0 did. It returns "" if the previous manifest is missing too. Only
+// the operator knows whether the open has failed; otherwise the previous manifest may lack writes.
+func previousManifestAdvice(dir string) string {
+	previous, _ := os.ReadFile(filepath.Join(dir, CurrentFile+".bak"))
+	if info, err := os.Stat(filepath.Join(dir, strings.TrimSpace(string(previous)))); err != nil || info.IsDir() {
+		return ""
+	}
+	return `. If the previous open failed with "newManifest error", no data is lost: ` +
+		"save a copy of the directory, and copy CURRENT.bak over CURRENT"
 }
 
 func (f dirFiles) SyncDirEntries() error { return datadir.SyncDir(f.path) }
