@@ -82,6 +82,7 @@ func (p Problem) String() string {
 //   - [ErrInUse].
 //   - [ErrMismatch] if dir is not a data directory or has a different format.
 //   - [ErrOutdated] if this version does not support the directory's feature level.
+//   - [io/fs.ErrPermission] if the process may not read a file.
 //   - The error of ctx.
 func Check(ctx context.Context, dir string) (_ CheckReport, err error) {
 	defer matchContext(ctx, &err)

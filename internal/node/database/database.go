@@ -132,10 +132,15 @@ func ReadError(err error) error {
 // StateError wraps a storage.ErrCorrupt in errs.ErrCorrupt, which callers check for, and adds
 // repair advice. The original error already names the file. Other errors pass through.
 func StateError(err error) error {
-	if err != nil && errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, errs.ErrCorrupt) {
-		return fmt.Errorf("%w: %w; a single node needs a backup. If there are other members, a restart repairs the state, "+
-			"and 'skiff serve' restarts the node by itself. Only if that fails: %s",
-			errs.ErrCorrupt, err, errs.RepairAdvice)
+	if !errors.Is(err, storage.ErrCorrupt) || errors.Is(err, errs.ErrCorrupt) {
+		return err
 	}
-	return err
+
+	singleNode := "a single node needs a backup"
+	if storage.IsUnreadable(err) {
+		singleNode = "this can be transient, so check the disk and restart the node. If the error stays, " + singleNode
+	}
+	return fmt.Errorf("%w: %w; %s. If there are other members, a restart repairs the state, "+
+		"and 'skiff serve' restarts the node by itself. Only if that fails: %s",
+		errs.ErrCorrupt, err, singleNode, errs.RepairAdvice)
 }

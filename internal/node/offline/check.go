@@ -79,6 +79,7 @@ type checker struct {
 	log   *raftlog.Log   // nil if it cannot be read
 
 	outdated error // set if the store's feature level is too new for this version to check
+	denied   error // set if this process may not read a file, which says nothing about its content
 
 	recovery   *datadir.Recovery // the interrupted recovery, or nil
 	relocating bool              // a relocation was interrupted
@@ -132,6 +133,9 @@ func (c *checker) examine() error {
 
 	c.runCheck(raftlog.StablePath(raftDir), func() error { return c.checkTerm(raftDir) })
 	c.checkContinuity()
+	if c.denied != nil {
+		return c.denied
+	}
 
 	damaged := slices.ContainsFunc(c.report.Problems, func(p Problem) bool { return !p.Repairable })
 	if c.oldFormat && !damaged { // also report whether the directory can be upgraded
@@ -159,6 +163,10 @@ func (c *checker) addProblem(file string, err error) { c.record(file, err, false
 func (c *checker) record(file string, err error, repairable bool) {
 	if c.ctx.Err() != nil {
 		return // the error may be caused by the cancellation
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		c.denied = err
+		return
 	}
 
 	text := err.Error()

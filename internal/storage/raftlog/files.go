@@ -82,6 +82,7 @@ func openLogStore(
 // openError adds the path to an error. The result matches [errs.ErrCorrupt] if the file's content
 // caused the error.
 func openError(path string, err error) error {
+	err = withErrno(err)
 	if undecodable(err) {
 		return errs.Corruptf("open %s: %w", path, err)
 	}

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -137,5 +139,13 @@ func TestInterruptedFirstVote(t *testing.T) {
 			t.Errorf("%v: Vote() = %d, %q, %v, want no vote", kind, term, candidate, err)
 		}
 		require.NoError(t, l.Close())
+	}
+}
+
+// bbolt returns a failure to grow a new file only as text. That is no corruption.
+func TestFullDiskAtOpenIsNoDamage(t *testing.T) {
+	err := openError("stable.db", errors.New("file sync error: sync stable.db: no space left on device"))
+	if errors.Is(err, errs.ErrCorrupt) || !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("got %v, want ENOSPC and no ErrCorrupt", err)
 	}
 }
