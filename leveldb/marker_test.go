@@ -74,6 +74,19 @@ func TestMarkerForms(t *testing.T) {
 	reopen(true)
 }
 
+// A backup tool may drop the marker's empty directories, and restore its file for another user.
+func TestUnreadableMarker(t *testing.T) {
+	if os.Geteuid() <= 0 {
+		t.Skip("root and Windows ignore a file's mode")
+	}
+	path := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(path, markerFile), marker{ClusterID: "01"}.text(), 0))
+
+	if _, err := OpenFile(path, nil); !errors.Is(err, os.ErrPermission) {
+		t.Errorf("got %v, want os.ErrPermission", err)
+	}
+}
+
 // HOST:PORT would name a member at /dns, which is not the member at /dns4.
 func TestMarkerAdvisesTheFullAddress(t *testing.T) {
 	t.Parallel()

@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/goleveldb"
@@ -103,7 +104,11 @@ var ErrReplicated = errors.New("the database has moved into a cluster")
 // openLocal opens a local goleveldb with open, or returns ErrReplicated if a marker is at path. It
 // does not rely on the marker's empty directories, which some backup tools drop.
 func openLocal(path string, o *opt.Options, open func(string, *opt.Options) (*leveldb.DB, error)) (*DB, error) {
-	if mark, _ := readMarker(filepath.Clean(path)); mark != nil {
+	mark, err := readMarker(filepath.Clean(path))
+	if errs.FromOS(err) { // the file may be a marker, beside which goleveldb would create an empty database
+		return nil, err
+	}
+	if mark != nil {
 		return nil, fmt.Errorf("%w: %s is in group %s at %s; call Replicate before OpenFile, or set SKIFF_ADDRESS for ReplicateFromEnv",
 			ErrReplicated, path, mark.Group, address.Short(mark.Address))
 	}

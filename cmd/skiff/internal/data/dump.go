@@ -8,12 +8,14 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/kv/backup"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
@@ -56,8 +58,8 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 
 			records := 0
 			err := cli.WriteOutput(e, name, func(w io.Writer) (err error) {
-				records, err = dump(ctx, db, w, format.Value, *compress)
-				if err == nil && isBackup(name) {
+				records, err = dump(ctx, db, w, format.Value, *compress, c.Timeout)
+				if err == nil && mayBeBackup(name) {
 					err = keepBackup(e, name)
 				}
 				return err
@@ -73,23 +75,24 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 	return cmd
 }
 
-// isBackup reports whether a name is that of a regular file with a backup.
-func isBackup(name string) bool {
+// mayBeBackup reports whether a name is that of a regular file that has a backup, or is unreadable.
+func mayBeBackup(name string) bool {
 	if !cli.IsReplaced(name) {
 		return false
 	}
 
 	f, err := os.Open(name)
 	if err != nil {
-		return false
+		return !errors.Is(err, os.ErrNotExist)
 	}
 	defer func() { _ = f.Close() }() // nothing was written
 
 	start := make([]byte, backup.MagicLen)
-	if plain, err := cli.Gunzip(f); err == nil {
-		_, _ = io.ReadFull(plain, start) // a shorter file is no backup
+	plain, err := cli.Gunzip(f)
+	if err == nil {
+		_, err = io.ReadFull(plain, start) // a shorter file is no backup
 	}
-	return backup.Is(start)
+	return backup.Is(start) || errs.FromOS(err)
 }
 
 // keepBackup moves a backup to an unused name beside it. Its user probably wanted to look inside.
@@ -106,13 +109,15 @@ func keepBackup(e *cli.Env, name string) error {
 		return err
 	}
 
-	fmt.Fprintf(e.Stderr, "warning: dump writes %s, which was a backup; that backup is now %s, and 'skiff restore' reads it\n",
+	fmt.Fprintf(e.Stderr, "warning: dump writes %s, which was a backup or unreadable; that file is now %s, and 'skiff restore' reads a backup\n",
 		name, kept.Name())
 	return nil
 }
 
 // dump writes all records to w, and returns their number.
-func dump(ctx context.Context, db *skiff.DB, w io.Writer, format string, compress bool) (records int, err error) {
+func dump(
+	ctx context.Context, db *skiff.DB, w io.Writer, format string, compress bool, timeout time.Duration,
+) (records int, err error) {
 	defer func() {
 		if err != nil && ctx.Err() != nil {
 			err = context.Cause(ctx)
@@ -127,8 +132,11 @@ func dump(ctx context.Context, db *skiff.DB, w io.Writer, format string, compres
 
 	it := reopen.Iterator(func() iterator.Iterator { return db.NewIterator(nil, nil) }, iterator.Iterator.First)
 	defer it.Release()
+
 	// read after the iterator was opened, so no record has a later version
-	version, cluster, err := latestVersion(ctx, db)
+	versionCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	version, cluster, err := latestVersion(versionCtx, db)
 	if err != nil {
 		return 0, err
 	}

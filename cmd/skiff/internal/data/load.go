@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -216,7 +217,11 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 		return err
 	}
 
-	o.listOwned = func() ([][]byte, error) { return ownedPrefixes(ctx, db) }
+	o.listOwned = func() ([][]byte, error) {
+		ctx, cancel := context.WithTimeout(ctx, o.timeout)
+		defer cancel()
+		return ownedPrefixes(ctx, db)
+	}
 	identity, err := describeLoad(ctx, db, name, in, o)
 	if err != nil {
 		return err
@@ -278,16 +283,21 @@ func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 		return err
 	}
 
-	if text, err := cli.Gunzip(f); err == nil { // otherwise the load itself reports the error
+	text, err := cli.Gunzip(f)
+	if err == nil {
 		in := cli.NewLines(name, text, o.maxLine)
 		// Find the first record: skip empty lines and the header of a dump.
-		line, err := in.Next()
+		var line []byte
+		line, err = in.Next()
 		for err == nil && (len(line) == 0 || isHeaderOrTrailer(line, headerPrefix)) {
 			line, err = in.Next()
 		}
 		if _, notJSON := records.DecodeJSON(line); notJSON != nil {
 			o.format.Value = extension
 		}
+	}
+	if errs.FromOS(err) { // it may not recur; the load itself reports other errors
+		return err
 	}
 
 	_, err = f.Seek(0, io.SeekStart)

@@ -1,9 +1,12 @@
 package data
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/syndtr/goleveldb/leveldb"
 )
 
@@ -15,5 +18,16 @@ func TestRetryableErrors(t *testing.T) {
 		if got := isRetryable(&skiff.Error{Op: "write", Kind: kind}); got != want {
 			t.Errorf("%v: %v", kind, got)
 		}
+	}
+}
+
+func TestReadErrorChoosesNoFormat(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "users.tsv")
+	writeOnly, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o600)
+	require.NoError(t, err)
+	defer writeOnly.Close()
+
+	if err := new(loadOptions).chooseFormat(writeOnly, name); err == nil {
+		t.Error("the read error is ignored, so the file counts as JSON")
 	}
 }

@@ -1,11 +1,13 @@
 package data_test
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestDelDryRun(t *testing.T) {
@@ -38,6 +40,22 @@ func TestDumpKeepsABackup(t *testing.T) {
 		t.Fatalf("got %q, want both backups", kept)
 	}
 	c.OK(t, "backup", "--verify", kept[0])
+}
+
+// A backup that root has made is readable only by root.
+func TestDumpKeepsAnUnreadableFile(t *testing.T) {
+	if os.Geteuid() <= 0 {
+		t.Skip("root and Windows ignore a file's mode")
+	}
+	t.Parallel()
+	c, file := clitest.Single(t), filepath.Join(t.TempDir(), "cluster.skiff")
+	c.OK(t, "backup", file)
+	require.NoError(t, os.Chmod(file, 0))
+
+	c.OK(t, "dump", file)
+	if kept, _ := filepath.Glob(file + ".kept-*"); len(kept) != 1 {
+		t.Errorf("got %q, want the backup", kept)
+	}
 }
 
 func TestWarningsOfIgnoredSettings(t *testing.T) {

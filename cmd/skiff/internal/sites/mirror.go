@@ -125,6 +125,9 @@ func (m *mirrorEndpoints) withTarget(ctx context.Context, create bool, do func(m
 // missing.
 func checkDir(dir string, create bool) error {
 	entries, err := os.ReadDir(dir)
+	// goleveldb leaves these two behind if it fails to create the database.
+	entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return e.Name() == "LOCK" || e.Name() == "LOG" })
+
 	isDB := slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == "CURRENT" })
 	switch {
 	case isDB || create && (err == nil && len(entries) == 0 || errors.Is(err, os.ErrNotExist)):

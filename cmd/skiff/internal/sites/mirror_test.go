@@ -155,3 +155,11 @@ func TestStoredMirror(t *testing.T) {
 		}
 	}
 }
+
+func TestMirrorToTheLeftoversOfAFailedOpen(t *testing.T) {
+	t.Parallel()
+	source, dir := clitest.StartNodes(t, 1)[0].Address(), t.TempDir()
+	clitest.Write(t, filepath.Join(dir, "LOCK"), "")
+	clitest.Write(t, filepath.Join(dir, "LOG"), "")
+	clitest.On().OK(t, "mirror", "--from", source, "--to-dir", dir, "--once")
+}
