@@ -42,9 +42,12 @@ func (s *oneJournal) List(types storage.FileType) ([]storage.FileDesc, error) {
 		return fds, err
 	}
 	journals, err := s.journals()
+	if err != nil {
+		return nil, err
+	}
 	return slices.DeleteFunc(fds, func(fd storage.FileDesc) bool {
 		return fd.Type == storage.TypeJournal && fd != journals[len(journals)-1]
-	}), err
+	}), nil
 }
 
 // journals returns s.first and all later journals, in order.

@@ -1,7 +1,9 @@
 package storage
 
 import (
+	"errors"
 	"math/rand/v2"
+	"syscall"
 	"testing"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
@@ -52,5 +54,26 @@ func TestReadOnlyOpenAfterCrash(t *testing.T) {
 				t.Errorf("there were %v journals", journals)
 			}
 		})
+	}
+}
+
+// failingList lists one journal, and fails at every later call.
+type failingList struct {
+	storage.Storage
+	listed bool
+}
+
+func (s *failingList) List(storage.FileType) ([]storage.FileDesc, error) {
+	if s.listed {
+		return nil, syscall.EIO
+	}
+	s.listed = true
+	return []storage.FileDesc{{Type: storage.TypeJournal, Num: 1}}, nil
+}
+
+func TestJoinedJournalsReturnTheErrorOfTheirListing(t *testing.T) {
+	joined := &oneJournal{Storage: &failingList{}, join: true}
+	if _, err := joined.List(storage.TypeJournal); !errors.Is(err, syscall.EIO) {
+		t.Errorf("got %v, want EIO", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"unicode/utf16"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -75,6 +76,13 @@ func TestDamagedBackup(t *testing.T) {
 	}
 	if _, _, err := read(bytes.NewReader(append(bytes.Clone(file), '\n'))); !refused(err) {
 		t.Errorf("a line break after the end: got %v, want a refusal", err)
+	}
+}
+
+func TestInterruptAtTheEndIsNoDamage(t *testing.T) {
+	_, _, err := read(io.MultiReader(bytes.NewReader(sample(t)), iotest.ErrReader(context.Canceled)))
+	if !errors.Is(err, context.Canceled) || errors.Is(err, errs.ErrCorrupt) {
+		t.Errorf("got %v, want only the reader's error", err)
 	}
 }
 

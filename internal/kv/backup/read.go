@@ -100,8 +100,12 @@ func (b *Reader) End() error {
 	if !bytes.Equal(want, b.sum.Sum(nil)) {
 		return fmt.Errorf("%w: the backup was changed since it was made: it has another checksum", errs.ErrCorrupt)
 	}
-	if _, err := b.in.ReadByte(); !errors.Is(err, io.EOF) {
-		return errors.Join(err, fmt.Errorf("%w: more follows after the end of the backup", errs.ErrCorrupt))
+
+	switch _, err := b.in.ReadByte(); {
+	case err == nil:
+		return fmt.Errorf("%w: more follows after the end of the backup", errs.ErrCorrupt)
+	case !errors.Is(err, io.EOF):
+		return explain(err) // a gzipped backup may be cut off here
 	}
 	return nil
 }
