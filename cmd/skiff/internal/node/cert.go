@@ -159,26 +159,36 @@ func (f *certFiles) writePair(e *cli.Env, name string, pair secure.Pair, err err
 		}
 	}
 
-	for _, file := range []struct {
-		name    string
-		content []byte
-		mode    fs.FileMode
-	}{{keyFile, pair.Key, 0o600}, {certFile, pair.Cert, 0o644}} {
-		if err := writeFile(file.name, file.content, file.mode); err != nil {
-			return err
-		}
-		fmt.Fprintln(e.Stdout, file.name)
+	// Write both files before either is replaced. On a full disk, the old pair must stay intact.
+	key, err := prepareFile(keyFile, pair.Key, 0o600)
+	if err != nil {
+		return err
 	}
-	return nil
+	cert, err := prepareFile(certFile, pair.Cert, 0o644)
+	if err != nil {
+		key.Discard()
+		return err
+	}
+
+	if err := key.Commit(); err != nil {
+		cert.Discard()
+		return err
+	}
+	if err := cert.Commit(); err != nil {
+		return err
+	}
+
+	_, err = fmt.Fprintf(e.Stdout, "%s\n%s\n", keyFile, certFile)
+	return err
 }
 
-// writeFile replaces a file atomically. An existing certificate keeps its mode. A key (mode 0600)
-// always becomes readable by its owner only.
-func writeFile(name string, content []byte, mode fs.FileMode) error {
+// prepareFile writes the replacement of a file, which the caller commits or discards. An existing
+// certificate keeps its mode. A key (mode 0600) always becomes readable by its owner only.
+func prepareFile(name string, content []byte, mode fs.FileMode) (*cli.OutputFile, error) {
 	_, statErr := os.Stat(name)
 	f, err := cli.CreateOutput(name)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	isRegular := f.Path != "" // not standard output, a device or a pipe
@@ -192,8 +202,7 @@ func writeFile(name string, content []byte, mode fs.FileMode) error {
 	}
 	if err != nil {
 		f.Discard()
-		return err
+		return nil, err
 	}
-
-	return f.Commit()
+	return f, nil
 }

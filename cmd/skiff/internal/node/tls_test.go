@@ -53,6 +53,23 @@ func TestCert(t *testing.T) {
 	}
 }
 
+func TestCertKeepsTheKeyIfItCannotWriteTheCertificate(t *testing.T) {
+	t.Parallel()
+	dir, _, _ := clitest.MakeCertificates(t)
+	certFile, keyFile := filepath.Join(dir, "app.pem"), filepath.Join(dir, "app-key.pem")
+	before, err := os.ReadFile(keyFile)
+	require.NoError(t, err)
+	require.NoError(t, os.Remove(certFile))
+	require.NoError(t, os.Mkdir(certFile, 0o700))
+
+	r := (&clitest.CLI{}).Run(t, "cert", "client", "app", "--dir", dir, "--replace")
+	after, err := os.ReadFile(keyFile)
+	require.NoError(t, err)
+	if kept := string(after) == string(before); r.Code != 1 || !kept {
+		t.Errorf("got %+v, and the key is kept: %t; want exit code 1 and the old key", r, kept)
+	}
+}
+
 func TestServeTLS(t *testing.T) {
 	t.Parallel()
 	dir, node, client := clitest.MakeCertificates(t)
