@@ -74,6 +74,8 @@ func newDumpLines(in *cli.Lines, checkOrigin func(dumpOrigin) error) *dumpLines 
 
 // Next returns the next line, or io.EOF. If the input is a dump, it returns the header and trailer
 // as empty lines, and verifies the record count and checksum in the trailer.
+//
+// Test for the end with ==. An error of checkOrigin can wrap the io.EOF of a closed connection.
 func (d *dumpLines) Next() ([]byte, error) {
 	line, err := d.Lines.Next()
 	switch {
@@ -146,7 +148,7 @@ func (d *dumpLines) verifyAll() error {
 	for {
 		_, err := d.Next()
 		switch {
-		case errors.Is(err, io.EOF), err == nil && !d.isDump:
+		case err == io.EOF, err == nil && !d.isDump:
 			return nil
 		case err != nil:
 			return err

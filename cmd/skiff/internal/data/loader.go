@@ -96,7 +96,7 @@ func (l *loader) skipLoaded(in *dumpLines) error {
 	done := l.resume.state.Line
 	for in.Number < done {
 		_, err := in.Next()
-		if errors.Is(err, io.EOF) {
+		if err == io.EOF {
 			return fmt.Errorf("%s has only %d lines, but %s says that %d are loaded",
 				in.Name, in.Number, l.resume.path, done)
 		}
@@ -113,7 +113,7 @@ func (l *loader) submitAll(ctx context.Context, in *dumpLines) error {
 	for {
 		r, err := l.nextRecord(in)
 		switch {
-		case errors.Is(err, io.EOF):
+		case err == io.EOF:
 			return l.submit(ctx, batch)
 		case err != nil:
 			return errors.Join(l.submit(ctx, batch), err)
