@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"hash"
+	"hash/crc32"
 	"io"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
@@ -66,6 +67,10 @@ type dumpLines struct {
 	complete bool // the trailer has been read and verified
 	records  int  // records read so far
 	sum      hash.Hash
+
+	// crc covers the lines that Next has returned, and identifies them for --resume. It omits the
+	// header of a dump, which differs between two dumps of the same records.
+	crc uint32
 }
 
 func newDumpLines(in *cli.Lines, checkOrigin func(dumpOrigin) error) *dumpLines {
@@ -90,6 +95,7 @@ func (d *dumpLines) Next() ([]byte, error) {
 	case d.Number == 1 && isHeaderOrTrailer(line, headerPrefix):
 		return nil, d.readHeader(line)
 	case !d.isDump, d.complete && len(line) == 0: // nothing to verify
+		d.addToCRC(line)
 		return line, nil
 	case d.complete:
 		return nil, d.Fail(errors.New("unexpected data after the end of the dump"))
@@ -100,8 +106,14 @@ func (d *dumpLines) Next() ([]byte, error) {
 	}
 
 	d.addToChecksum(line)
+	d.addToCRC(line)
 	d.records++
 	return line, nil
+}
+
+func (d *dumpLines) addToCRC(line []byte) {
+	d.crc = crc32.Update(d.crc, crc32.IEEETable, line)
+	d.crc = crc32.Update(d.crc, crc32.IEEETable, []byte{'\n'})
 }
 
 func (d *dumpLines) addToChecksum(line []byte) {

@@ -85,6 +85,7 @@ Progress: the leader gives other writes priority, so an import is slower on a
 busy cluster. A batch with an unknown outcome is retried until it is
 acknowledged or --timeout expires. --resume records the acknowledged lines in a
 state file. Run the same command again to continue after an error or kill -9.
+It fails if those lines have changed, so a new input needs a new state file.
 
 --leveldb imports a plain goleveldb directory, which is opened read-only. Stop
 the program that uses it first. The cluster stores the progress, so the same
@@ -464,6 +465,6 @@ func resumeAdvice(name string, r *resumeFile) string {
 	if r.path == "" {
 		return loaded + "; loading it again from the start does no harm"
 	}
-	return fmt.Sprintf("%s; the same command with --resume %s continues from there, unless the size of the file changes",
-		loaded, shell.Quote(r.path))
+	return fmt.Sprintf("%s; the same command with --resume %s continues from there, "+
+		"unless those lines or the size of the file change", loaded, shell.Quote(r.path))
 }

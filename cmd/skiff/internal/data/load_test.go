@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -155,6 +156,55 @@ func TestResumedLoad(t *testing.T) {
 	clitest.Write(t, state, "{}")
 	if r := c.Run(t, load...); r.Code != 2 {
 		t.Errorf("empty state: %+v", r)
+	}
+}
+
+// A job loads each day's export with the same state file. Neither its name nor its size tells that
+// the input is another one.
+func TestResumeRefusesChangedLines(t *testing.T) {
+	t.Parallel()
+	for name, input := range map[string]string{"a file": filepath.Join(t.TempDir(), "in"), "a pipe": "-"} {
+		t.Run(name, func(t *testing.T) {
+			c, state := clitest.Single(t), filepath.Join(t.TempDir(), "state")
+			load := func(content string) clitest.Result {
+				if input != "-" {
+					clitest.Write(t, input, content)
+				}
+				return c.With(content).Run(t, "load", input, "--format", "tsv", "--resume", state)
+			}
+
+			if r := load("a\t1\nb\t1\n"); r.Code != 0 {
+				t.Fatalf("the first input: %+v", r)
+			}
+			if r := load("a\t2\nb\t1\n"); r.Code != 2 || !strings.Contains(r.Stderr, "another load") {
+				t.Errorf("the second input: got %+v, want exit code 2 and %q", r, "another load")
+			}
+			if r := load("a\t1\nb\t1\n"); r.Code != 0 {
+				t.Errorf("the first input again: %+v", r)
+			}
+		})
+	}
+}
+
+// Versions up to 0.17.0 read and write only the first line of the state file, and refuse a new field.
+func TestResumeAcrossVersions(t *testing.T) {
+	t.Parallel()
+	c, state := clitest.Single(t), filepath.Join(t.TempDir(), "state")
+	load := []string{"load", "-", "--format", "tsv", "--resume", state}
+	c.With("a\t1\n").OK(t, load...)
+
+	content, err := os.ReadFile(state)
+	require.NoError(t, err)
+	firstLine, _, _ := strings.Cut(string(content), "\n")
+	if !regexp.MustCompile(`^{"input":"-","size":-1,"format":"tsv","cluster":"\w+","line":1}$`).MatchString(firstLine) {
+		t.Errorf("older versions cannot read %s", firstLine)
+	}
+
+	clitest.Write(t, state, firstLine+"\n")
+	for _, grown := range []string{"a\t1\nb\t2\n", "a\t1\r\nb\t2\r\nc\t3\r\n"} {
+		if r := c.With(grown).Run(t, load...); r.Code != 0 || !strings.HasPrefix(r.Stderr, "loaded 1 records") {
+			t.Errorf("%q: got %+v, want exit code 0 and one record", grown, r)
+		}
 	}
 }
 

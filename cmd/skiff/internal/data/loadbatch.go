@@ -17,6 +17,7 @@ type loadBatch struct {
 	leveldb.Batch
 	input       string              // name of the input, for errors
 	first, last int64               // line numbers
+	crc         uint32              // of the input up to line last
 	bytes       int                 // total size of keys and values
 	keys        map[string]struct{} // to order batches that share a key
 

@@ -91,7 +91,8 @@ func (l *loader) selectDecoder(in *dumpLines) error {
 	return nil
 }
 
-// skipLoaded skips the lines that are already acknowledged.
+// skipLoaded skips the lines that are already acknowledged. It fails if they are not the lines that
+// were loaded, since the name and size of an input do not identify it.
 func (l *loader) skipLoaded(in *dumpLines) error {
 	done := l.resume.state.Line
 	for in.Number < done {
@@ -103,6 +104,11 @@ func (l *loader) skipLoaded(in *dumpLines) error {
 		if err != nil {
 			return err
 		}
+	}
+
+	if loaded := l.resume.checksum.CRC; loaded != 0 && loaded != in.crc {
+		return cli.Usagef("%s belongs to another load: the first %d lines of %s have changed; remove it to start over",
+			l.resume.path, done, in.Name)
 	}
 	return nil
 }
@@ -124,6 +130,7 @@ func (l *loader) submitAll(ctx context.Context, in *dumpLines) error {
 			batch = newLoadBatch(in.Name)
 		}
 		batch.add(r, in.Number)
+		batch.crc = in.crc
 	}
 }
 
@@ -301,7 +308,7 @@ func (l *loader) finish(b *loadBatch, err error) {
 // advance removes the acknowledged batches at the front of inFlight, and moves the resume point
 // (the line up to which all records are loaded) past them. The caller must hold l.mu.
 func (l *loader) advance() error {
-	line := l.resume.state.Line
+	line, crc := l.resume.state.Line, l.resume.checksum.CRC
 	for len(l.inFlight) > 0 && l.inFlight[0].acked {
 		b := l.inFlight[0]
 		l.inFlight = l.inFlight[1:]
@@ -309,7 +316,7 @@ func (l *loader) advance() error {
 		l.records += int64(b.Len())
 		l.bytes += int64(b.bytes)
 		l.existed += int64(b.existed)
-		line = b.last
+		line, crc = b.last, b.crc
 	}
-	return l.resume.advance(line)
+	return l.resume.advance(line, crc)
 }

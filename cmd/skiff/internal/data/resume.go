@@ -25,11 +25,18 @@ type resumeState struct {
 	Line    int64  `json:"line"`
 }
 
+// resumeChecksum follows the resumeState on a line of its own. Versions up to 0.17.0 ignore that
+// line, but would refuse a new field.
+type resumeChecksum struct {
+	CRC uint32 `json:"crc"` // of the input up to resumeState.Line; 0: unknown
+}
+
 // resumeFile stores a resumeState on disk. With an empty path it stores nothing.
 type resumeFile struct {
-	path  string
-	state resumeState
-	saved time.Time // time of the last save
+	path     string
+	state    resumeState
+	checksum resumeChecksum
+	saved    time.Time // time of the last save
 }
 
 // openResumeFile reads the state file, if it exists, and checks that it belongs to the load that
@@ -61,13 +68,14 @@ func openResumeFile(path string, want resumeState) (*resumeFile, error) {
 			path, found.Input, found.Size, found.Format, found.Cluster)
 	}
 	r.state = found
+	_ = d.Decode(&r.checksum) // older versions write none
 	return r, nil
 }
 
 // advance records that all lines up to line are acknowledged. It saves the file at most once per
 // saveInterval.
-func (r *resumeFile) advance(line int64) error {
-	r.state.Line = line
+func (r *resumeFile) advance(line int64, crc uint32) error {
+	r.state.Line, r.checksum.CRC = line, crc
 	if time.Since(r.saved) < saveInterval {
 		return nil
 	}
@@ -84,7 +92,8 @@ func (r *resumeFile) save() error {
 	if err != nil {
 		return err
 	}
-	if err := json.NewEncoder(f).Encode(r.state); err != nil {
+	lines := json.NewEncoder(f)
+	if err := errors.Join(lines.Encode(r.state), lines.Encode(r.checksum)); err != nil {
 		f.Discard()
 		return err
 	}
