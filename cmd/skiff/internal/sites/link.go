@@ -469,7 +469,7 @@ restore a value, write it again.`,
 	cmd.RunE = cli.Formats{"table", "jsonl"}.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			for lost, err := range link.Conflicts(cmd.Context(), db, *follow) {
-				if errors.Is(err, context.Canceled) {
+				if *follow && errors.Is(err, context.Canceled) {
 					return nil
 				}
 				if err == nil {

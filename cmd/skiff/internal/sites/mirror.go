@@ -281,7 +281,8 @@ type mirrorCommand struct {
 	caughtUp bool                          // with --every: an earlier run has succeeded
 }
 
-// run validates the flags, serves the metrics, and runs the mirror. An interrupt is not an error.
+// run validates the flags, serves the metrics, and runs the mirror. An interrupt is an error only
+// with --once, whose exit code 0 says that the target has caught up.
 func (r *mirrorCommand) run(ctx context.Context) error {
 	o := &r.options
 	if err := r.selection.apply(o); err != nil {
@@ -301,8 +302,9 @@ func (r *mirrorCommand) run(ctx context.Context) error {
 		return err
 	}
 
+	runsUntilInterrupted := !o.Once // repeat also sets Once for --every
 	err = r.repeat(ctx)
-	if ctx.Err() != nil { // interrupted
+	if runsUntilInterrupted && ctx.Err() != nil {
 		err = nil
 	}
 	return errors.Join(err, server.Close())
