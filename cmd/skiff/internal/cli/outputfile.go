@@ -78,6 +78,25 @@ func IsReplaced(name string) bool {
 	return name != "-" && (err != nil || old.Mode().IsRegular() && !isStdout(old))
 }
 
+// GoesToStdout reports whether the named output is standard output.
+func GoesToStdout(name string) bool {
+	file, err := os.Stat(name)
+	return name == "-" || err == nil && isStdout(file)
+}
+
+// MuteIfMerged discards the command's messages until unmute is called, if they would become part of
+// the named output and make it unreadable. That happens with 2>&1, under nohup, and on the terminal
+// of "kubectl exec -t". The command's error is printed after unmute.
+func MuteIfMerged(e *Env, name string) (unmute func()) {
+	stderr := e.Stderr
+	output, outputErr := fileOf(e.Stdout).Stat() // an error for a nil file
+	messages, messagesErr := fileOf(stderr).Stat()
+	if outputErr == nil && messagesErr == nil && os.SameFile(output, messages) && GoesToStdout(name) {
+		e.Stderr = io.Discard
+	}
+	return func() { e.Stderr = stderr }
+}
+
 // CreateOutput opens path for writing. For a regular file, it opens a temporary file that Commit
 // renames to path. The caller must call Commit or Discard. A new file is readable only by its
 // owner.

@@ -47,14 +47,15 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 	c := cli.NewReader(e, cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		name := "-"
+		if len(args) > 0 {
+			name = args[0]
+		}
+
+		defer cli.MuteIfMerged(e, name)()
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			ctx := cmd.Context()
 			defer context.AfterFunc(ctx, func() { _ = db.Close() })() // also interrupts a blocked iterator
-
-			name := "-"
-			if len(args) > 0 {
-				name = args[0]
-			}
 
 			records := 0
 			err := cli.WriteOutput(e, name, func(w io.Writer) (err error) {

@@ -54,8 +54,12 @@ modified.`,
 		case *verify:
 			cli.WarnOfIgnoredFlags(e, cmd, "--verify", "rate")
 			return verifyBackup(cmd.Context(), e, args[0], format)
+		case cli.GoesToStdout(args[0]) && cli.TranslatesNewlines(e.Stdout):
+			return cli.Usagef("standard output is a terminal, which would alter the backup: " +
+				"name a file, or run ssh, 'kubectl exec' or 'docker exec' without -t")
 		}
 
+		defer cli.MuteIfMerged(e, args[0])()
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			report, err := writeBackup(cmd.Context(), e, db, args[0], *perSecond)
 			if err != nil {
@@ -64,7 +68,7 @@ modified.`,
 
 			fmt.Fprintf(e.Stderr, "backed up %d keys at version %d to %s\n",
 				report.Keys, report.Version, cli.OutputName(args[0]))
-			if format == "table" || args[0] == "-" {
+			if format == "table" || cli.GoesToStdout(args[0]) {
 				return nil
 			}
 			return cli.PrintJSON(e.Stdout, report)
