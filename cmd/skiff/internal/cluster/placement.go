@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -114,7 +115,7 @@ func newPlacementShowCmd(e *cli.Env) *cobra.Command {
 			case p.Voters == 0:
 				fmt.Fprintln(e.Stderr, "there is no policy")
 			default:
-				printPlacement(e.Stdout, p)
+				return printPlacement(e.Stdout, p)
 			}
 			return nil
 		})
@@ -122,14 +123,16 @@ func newPlacementShowCmd(e *cli.Env) *cobra.Command {
 	return cmd
 }
 
-func printPlacement(w io.Writer, p skiff.Placement) {
-	fmt.Fprintf(w, "voters        %d\nsurvive       %s\nreplace after %v\n", p.Voters, p.Survive, p.ReplaceAfter)
+func printPlacement(w io.Writer, p skiff.Placement) error {
+	out := bufio.NewWriter(w)
+	fmt.Fprintf(out, "voters        %d\nsurvive       %s\nreplace after %v\n", p.Voters, p.Survive, p.ReplaceAfter)
 	if len(p.Prefer) > 0 {
-		fmt.Fprintf(w, "prefer        %s\n", cli.ForTerminal(w, strings.Join(p.Prefer, ", ")))
+		fmt.Fprintf(out, "prefer        %s\n", cli.ForTerminal(w, strings.Join(p.Prefer, ", ")))
 	}
 	if p.RemoveAfter > 0 {
-		fmt.Fprintf(w, "remove after  %v\n", p.RemoveAfter)
+		fmt.Fprintf(out, "remove after  %v\n", p.RemoveAfter)
 	}
+	return out.Flush()
 }
 
 func newPlacementPlanCmd(e *cli.Env) *cobra.Command {
@@ -158,7 +161,9 @@ are listed on standard error.`,
 				return cli.PrintJSON(e.Stdout, plan)
 			}
 
-			printPlan(e.Stdout, plan)
+			if err := printPlan(e.Stdout, plan); err != nil {
+				return err
+			}
 			for _, m := range plan.Lost { // unreachable or far behind for --replace-after
 				fmt.Fprintf(e.Stderr, "%s is lost\n", m)
 			}
@@ -170,16 +175,18 @@ are listed on standard error.`,
 
 // printPlan prints the leader's next change under the placement policy, what it is waiting for, and
 // why the policy is not satisfied ("degraded"). It prints nothing if all is well.
-func printPlan(w io.Writer, p skiff.PlacementPlan) {
+func printPlan(w io.Writer, p skiff.PlacementPlan) error {
+	out := bufio.NewWriter(w)
 	if p.Change != "" {
-		fmt.Fprintf(w, "%s %s: %s\n", p.Change, p.Address, cli.ForTerminal(w, p.Reason))
+		fmt.Fprintf(out, "%s %s: %s\n", p.Change, p.Address, cli.ForTerminal(w, p.Reason))
 	}
 	for _, what := range p.Waiting {
-		fmt.Fprintf(w, "waiting: %s\n", cli.ForTerminal(w, what))
+		fmt.Fprintf(out, "waiting: %s\n", cli.ForTerminal(w, what))
 	}
 	if p.Degraded != "" {
-		fmt.Fprintf(w, "degraded: %s\n", cli.ForTerminal(w, p.Degraded))
+		fmt.Fprintf(out, "degraded: %s\n", cli.ForTerminal(w, p.Degraded))
 	}
+	return out.Flush()
 }
 
 func newPlacementClearCmd(e *cli.Env) *cobra.Command {

@@ -169,11 +169,13 @@ func printHolders(ctx context.Context, e *cli.Env, db *skiff.DB, name string) er
 		}
 
 		for _, h := range holders {
-			if len(h.Value) == 0 && cli.IsTerminal(e.Stdout) { // scripts get an empty line
-				fmt.Fprintln(e.Stdout, "(no value)")
-				continue
+			line := cli.ForTerminal(e.Stdout, string(h.Value))
+			if line == "" && cli.IsTerminal(e.Stdout) { // scripts get an empty line
+				line = "(no value)"
 			}
-			fmt.Fprintln(e.Stdout, cli.ForTerminal(e.Stdout, string(h.Value)))
+			if _, err := fmt.Fprintln(e.Stdout, line); err != nil {
+				return err
+			}
 		}
 		break // the later results would report changes
 	}

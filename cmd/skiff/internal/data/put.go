@@ -1,6 +1,7 @@
 package data
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -196,7 +197,7 @@ func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, keys *cli.KeyP
 			again = reclaiming || errors.Is(err, context.DeadlineExceeded) && deleted > 0
 		}
 
-		fmt.Fprintln(e.Stdout, total)
-		return err
+		_, printErr := fmt.Fprintln(e.Stdout, total)
+		return cmp.Or(err, printErr)
 	})
 }

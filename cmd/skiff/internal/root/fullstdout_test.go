@@ -1,0 +1,38 @@
+package root_test
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/lock"
+)
+
+// fullFile is a file on a full disk.
+type fullFile struct{}
+
+func (fullFile) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
+
+// To a script, an empty output means that there is no plan, no policy or no holder.
+func TestCommandFailsIfItsOutputIsLost(t *testing.T) {
+	t.Parallel()
+	node := clitest.StartNodes(t, 1)[0]
+	c := clitest.On(node.Address())
+	c.OK(t, "placement", "set", "--voters", "3")
+	held, err := lock.Take(t.Context(), node.DB(), "nightly", lock.Options{TTL: clitest.Timeout})
+	require.NoError(t, err)
+	defer held.Close(t.Context())
+
+	for _, command := range []string{"placement plan", "placement show", "lock nightly --holders", "del --prefix a"} {
+		var stderr strings.Builder
+		getenv := func(name string) string { return c.Getenv[name] }
+		e := &cli.Env{Stdout: fullFile{}, Stderr: &stderr, Getenv: getenv, Open: cli.Dial}
+		if code := root.Run(t.Context(), e, strings.Fields(command)); code != 1 {
+			t.Errorf("%s: got exit code %d and %q, want 1", command, code, stderr.String())
+		}
+	}
+}
