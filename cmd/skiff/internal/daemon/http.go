@@ -22,6 +22,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/httputil"
 	"github.com/skiffdb/skiff/internal/base/descriptors"
+	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/skiffprom"
 	"github.com/skiffdb/skiff/web"
@@ -35,6 +36,10 @@ type HTTPOptions struct {
 	pprof   bool
 	hosts   []string // --http-host: names allowed in the Host header
 	Conns   int      // connection limit; 0 derives it from the file descriptor budget
+
+	// Member is the address of the node whose TLS files the server uses, if any. The server then
+	// ignores the same replaced files as that node, such as another host's certificate.
+	Member string
 
 	Protocols   []string // ALPN protocols in addition to HTTP/1.1
 	corsOrigins []string // normalized origins that may read why a request was refused (CORS)
@@ -98,6 +103,9 @@ func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, tlsOptions *skiff
 		layer, err := secure.New(secure.Config(*tlsOptions))
 		if err != nil {
 			return nil, errors.Join(err, l.Close())
+		}
+		if member, err := address.Parse(o.Member); err == nil {
+			_ = layer.Identify(member.String()) // the node's start returns the same error
 		}
 		l = tls.NewListener(l, layer.HTTP(o.Protocols...))
 	}

@@ -105,6 +105,7 @@ func runServe(ctx context.Context, e *cli.Env, f *serveFlags, address string) er
 		announcing.Go(func() { announce(ctx, e, name, address) })
 	}
 
+	f.http.Member, f.api.Member = address, address
 	s := nodeServer{e: e, address: address, options: o, tls: o.TLS, events: f.events, used: new(usedDir)}
 	return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error {
 		if len(f.groups) > 0 {

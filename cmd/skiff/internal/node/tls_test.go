@@ -3,12 +3,14 @@ package node_test
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
@@ -119,6 +121,36 @@ func TestServeTLS(t *testing.T) {
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
 		t.Errorf("exit code %d", code)
+	}
+}
+
+// A node ignores a replaced certificate that its peers would refuse. So do its HTTP ports.
+func TestHTTPKeepsTheNodesCertificate(t *testing.T) {
+	t.Parallel()
+	dir, node, client := clitest.MakeCertificates(t)
+	ports, err := freeport.Find(3)
+	require.NoError(t, err)
+	at := func(i int) string { return fmt.Sprint("127.0.0.1:", ports[i]) }
+	s := clitest.StartServe(t, append([]string{at(0), "--in-memory", "--http", at(1), "--api", at(2)}, node...)...)
+	defer s.AwaitCode(t)
+	defer s.Stop()
+	s.AwaitLine(t, "ready ")
+
+	caFile, certFile, keyFile := client[1], node[3], node[5]
+	(&clitest.CLI{}).OK(t, "cert", "node", "other.example", "--dir", dir)
+	require.NoError(t, os.Rename(filepath.Join(dir, "other.example.pem"), certFile))
+	require.NoError(t, os.Rename(filepath.Join(dir, "other.example-key.pem"), keyFile))
+	time.Sleep(time.Second) // the files are reloaded at most once a second
+
+	ca, err := os.ReadFile(caFile)
+	require.NoError(t, err)
+	pool := x509.NewCertPool()
+	pool.AppendCertsFromPEM(ca)
+	dialer := tls.Dialer{Config: &tls.Config{RootCAs: pool}}
+	for _, address := range []string{at(1), at(2)} {
+		conn, err := dialer.DialContext(t.Context(), "tcp", address)
+		require.NoError(t, err)
+		require.NoError(t, conn.Close())
 	}
 }
 
