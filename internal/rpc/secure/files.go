@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/textfile"
@@ -30,6 +31,10 @@ func (c Config) absolute() Config {
 
 // load reads and parses the certificate, key and CA files.
 func (c Config) load() (*credentials, error) {
+	if err := checkFileNames(c.CertFile, c.KeyFile, c.CAFile); err != nil {
+		return nil, err
+	}
+
 	var certificates []tls.Certificate
 	if c.CertFile != "" {
 		certificate, err := LoadPair(c.CertFile, c.KeyFile)
@@ -49,6 +54,18 @@ func (c Config) load() (*credentials, error) {
 		creds.expiry = chainExpiry(certificates[0], authorities)
 	}
 	return creds, nil
+}
+
+// checkFileNames fails if a file's content is given as its name. Other errors would print that
+// name, which may be a private key.
+func checkFileNames(names ...string) error {
+	const pemStart, pemStartInBase64 = "-----BEGIN ", "LS0tLS1CRUdJTi"
+	for _, name := range names {
+		if strings.Contains(name, pemStart) || strings.Contains(name, pemStartInBase64) {
+			return errors.New("a key or certificate is given instead of the name of its file")
+		}
+	}
+	return nil
 }
 
 // ReadPEM reads a file in PEM format. It removes a byte-order mark, which would hide the first
@@ -71,6 +88,10 @@ func ReadPEM(name string) ([]byte, error) {
 
 // LoadPair is tls.LoadX509KeyPair, but reads the files with [ReadPEM].
 func LoadPair(certFile, keyFile string) (tls.Certificate, error) {
+	if err := checkFileNames(certFile, keyFile); err != nil {
+		return tls.Certificate{}, err
+	}
+
 	cert, err := ReadPEM(certFile)
 	if err != nil {
 		return tls.Certificate{}, err

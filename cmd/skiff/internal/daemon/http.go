@@ -6,10 +6,12 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"regexp"
 	"strings"
 	"time"
 
@@ -130,8 +132,22 @@ func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 		HTTP2:          web.HTTP2Config(),
 		MaxHeaderBytes: 64 << 10,
 		ConnState:      conns.onStateChange,
-		ErrorLog:       log.New(e.Stderr, "http: ", log.LstdFlags),
+		ErrorLog:       log.New(withoutProbes{e.Stderr}, "http: ", log.LstdFlags),
 	}
+}
+
+// abandonedHandshake matches the line of net/http for a client that has closed its connection before
+// the TLS handshake was complete. The TCP check of a load balancer does that every few seconds.
+var abandonedHandshake = regexp.MustCompile(`TLS handshake error from \S+: (EOF|.*: connection reset by peer)\n$`)
+
+// withoutProbes is a log that omits abandoned handshakes.
+type withoutProbes struct{ to io.Writer }
+
+func (w withoutProbes) Write(line []byte) (int, error) {
+	if abandonedHandshake.Match(line) {
+		return len(line), nil
+	}
+	return w.to.Write(line)
 }
 
 // ListenWithRetry is like Listen, but retries while the booting machine does not have the address

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -45,7 +46,7 @@ nodes: anyone who has it can issue certificates.`,
 	var f certFiles
 	flags := cmd.PersistentFlags()
 	flags.StringVar(&f.dir, "dir", ".", "`directory` of the certificate files")
-	flags.IntVar(&f.days, "days", 0, "validity in days (default 365; 3650 for a CA)")
+	flags.IntVar(&f.days, "days", 0, "validity in days, up to 292 years (default 365; 3650 for a CA)")
 	flags.BoolVar(&f.replace, "replace", false, "overwrite existing files; running nodes reload them immediately")
 
 	cmd.AddCommand(
@@ -105,7 +106,9 @@ func (f *certFiles) lifetime(defaultDays int) time.Duration {
 	if f.days != 0 {
 		days = f.days
 	}
-	return time.Duration(days) * 24 * time.Hour
+
+	const day = 24 * time.Hour
+	return min(time.Duration(days), math.MaxInt64/day) * day // at most 292 years
 }
 
 // paths returns the file names of the certificate and the key with the given name.

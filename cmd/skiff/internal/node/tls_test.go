@@ -262,3 +262,15 @@ func TestAccess(t *testing.T) {
 	s.Stop()
 	s.AwaitCode(t)
 }
+
+func TestCertForAThousandYears(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	(&clitest.CLI{}).OK(t, "cert", "ca", "--dir", dir, "--days", "365000")
+
+	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, "ca.pem"), filepath.Join(dir, "ca-key.pem"))
+	require.NoError(t, err)
+	if years := pair.Leaf.NotAfter.Year() - pair.Leaf.NotBefore.Year(); years < 292 {
+		t.Errorf("the certificate is valid for %d years, want 292", years)
+	}
+}
