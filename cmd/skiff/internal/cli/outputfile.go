@@ -160,7 +160,13 @@ func (f *OutputFile) copyOwnerAndMode(old fs.FileInfo) error {
 	if setOwner(f.File, old) != nil {
 		mode &= 0o700
 	}
-	return f.Chmod(mode)
+
+	// On an SMB share or a FAT disk, all files have one mode, and chmod can fail.
+	err := f.Chmod(mode)
+	if now, statErr := f.Stat(); statErr == nil && now.Mode() == old.Mode() {
+		return nil
+	}
+	return err
 }
 
 // Commit syncs the temporary file and renames it to f.Path. A file that is written directly, such
