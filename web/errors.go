@@ -6,9 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"net/url"
 	"slices"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/table"
 )
@@ -40,6 +42,9 @@ type errorResponse struct {
 //     conflict or a taken lock is 409.
 //   - 500: a stored row does not decode, or the error is unknown, such as one of your own.
 //
+// A context's error has 503, unless it comes from an [http.Client]. If your call to another system
+// times out and may have been applied, format its error with %v, so that it has 500.
+//
 // With 4xx, 503 and 507, the write that failed was not applied. The status says nothing about the
 // request's earlier writes. Those include the earlier batches of DeleteRange, PutAll and package
 // bulk. The status of nil is 200.
@@ -56,6 +61,8 @@ func Status(err error) int {
 		return http.StatusGatewayTimeout
 	case errors.As(err, new(*table.DecodeError)):
 		return http.StatusInternalServerError
+	case errors.As(err, new(*url.Error)) && !errors.As(err, new(*skiff.Error)):
+		return http.StatusInternalServerError // the other server may have applied the request
 	case is(skiff.ErrNoSpace):
 		return http.StatusInsufficientStorage
 	case is(context.DeadlineExceeded, context.Canceled),
@@ -69,7 +76,8 @@ func Status(err error) int {
 		return http.StatusGone
 	case is(skiff.ErrTooLarge), errors.As(err, new(*http.MaxBytesError)):
 		return http.StatusRequestEntityTooLarge
-	case is(skiff.ErrCursor), errors.As(err, new(*skiff.OptionError)):
+	case is(skiff.ErrCursor, session.ErrMalformedToken, session.ErrForeignToken),
+		errors.As(err, new(*skiff.OptionError)):
 		return http.StatusBadRequest
 	case is(skiff.ErrRejected, lock.ErrTaken):
 		return http.StatusConflict

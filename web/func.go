@@ -85,13 +85,14 @@ func publicKind(status int, err error) string {
 	return kindOf(status, err)
 }
 
-// loggedKind returns the kind under which an error is rate-limited. It splits the errors of 503, so
-// that impatient clients hide neither an outage nor a corrupt replica.
+// loggedKind returns the kind under which an error is rate-limited. It splits the errors of 500 and
+// 503, so that impatient clients hide neither a bug, nor an outage, nor a corrupt replica.
 func loggedKind(status int, err error) string {
+	isSplit := status == http.StatusInternalServerError || status == http.StatusServiceUnavailable
 	switch {
 	case errors.Is(err, skiff.ErrCorrupt):
 		return "corrupt"
-	case status == http.StatusServiceUnavailable && errors.Is(err, context.Canceled):
+	case isSplit && errors.Is(err, context.Canceled):
 		return "canceled"
 	}
 	return publicKind(status, err)

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"testing"
 	"time"
@@ -248,7 +249,11 @@ func TestStatus(t *testing.T) {
 		409: {failed(skiff.ErrRejected, nil), failed(skiff.ErrConflict, nil), lock.ErrTaken},
 		410: {failed(nil, skiff.ErrCompacted)},
 		413: {failed(skiff.ErrTooLarge, nil), &http.MaxBytesError{}},
-		500: {&table.DecodeError{Err: skiff.ErrNotFound}, io.ErrUnexpectedEOF},
+		500: {
+			&table.DecodeError{Err: skiff.ErrNotFound},
+			io.ErrUnexpectedEOF,
+			&url.Error{Op: "Post", Err: context.DeadlineExceeded},
+		},
 		503: {
 			failed(skiff.ErrNotApplied, skiff.ErrNoLeader),
 			failed(skiff.ErrCorrupt, nil),
@@ -267,6 +272,27 @@ func TestStatus(t *testing.T) {
 			if got := web.Status(fmt.Errorf("wrapped: %w", err)); got != want {
 				t.Errorf("%v: status %d, want %d", err, got, want)
 			}
+		}
+	}
+}
+
+// 503 would tell the client that its write was not applied.
+func TestStatusOfInvalidToken(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		db := clustertest.New(t, 1, nil).Node(0).DB()
+		if _, err := db.Resolve(t.Context(), ""); web.Status(err) != 400 {
+			t.Errorf("%v has status %d, want 400", err, web.Status(err))
+		}
+	})
+}
+
+// A client that disconnects cancels the handler's own HTTP calls.
+func TestCanceledCallHidesNoOtherError(t *testing.T) {
+	h := newFailingHandler()
+	for _, err := range []error{&url.Error{Op: "Get", Err: context.Canceled}, errors.New("the program's own")} {
+		if lines := h.request(t, "/", err); len(lines) != 1 {
+			t.Errorf("%v: logged %q, want one line", err, lines)
 		}
 	}
 }

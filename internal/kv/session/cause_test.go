@@ -16,7 +16,7 @@ import (
 // mistaken for a reply.
 func TestContextCauseIsNotAReply(t *testing.T) {
 	for _, cause := range []error{
-		leveldb.ErrNotFound, errCancelled, errMalformedToken, errOtherCluster,
+		leveldb.ErrNotFound, errCancelled, ErrMalformedToken, ErrForeignToken,
 		errs.ErrUnreachable, errs.ErrPeerRefused, wire.ErrNotSent, wire.ErrConnLost,
 		errs.ErrNotApplied, errs.ErrUnknownOutcome, errs.ErrConflict,
 	} {

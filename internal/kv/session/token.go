@@ -30,34 +30,38 @@ func (id writeID) token() Token {
 	return Token(fmt.Sprintf("%s-%d-%d-%x", id.cluster, id.session, id.seq, id.proof))
 }
 
-// parse decodes a token of the form cluster-session-sequence-proof. It returns errMalformedToken
+// parse decodes a token of the form cluster-session-sequence-proof. It returns ErrMalformedToken
 // unless the token is exactly what writeID.token produces.
 func (t Token) parse() (id writeID, err error) {
 	parts := strings.Split(string(t), "-")
 	if len(parts) != 4 {
-		return writeID{}, errMalformedToken
+		return writeID{}, ErrMalformedToken
 	}
 	cluster, clusterErr := wire.ParseClusterID(parts[0])
 	session, sessionErr := strconv.ParseUint(parts[1], 10, 64)
 	seq, seqErr := strconv.ParseUint(parts[2], 10, 64)
 	proof, proofErr := hex.DecodeString(parts[3])
 	if errors.Join(clusterErr, sessionErr, seqErr, proofErr) != nil {
-		return writeID{}, errMalformedToken
+		return writeID{}, ErrMalformedToken
 	}
 	id = writeID{cluster: cluster, session: session, seq: seq}
 	copy(id.proof[:], proof)
 	spanOverflows := seq == math.MaxUint64 // the write's range of numbers ends at seq+1
 	if spanOverflows || id.token() != t {
-		return writeID{}, errMalformedToken
+		return writeID{}, ErrMalformedToken
 	}
 	return id, nil
 }
 
+// Errors of a token that identifies no write of this cluster.
 var (
-	errMalformedToken = errs.NewControl("malformed token")
-	errUsedUp         = errors.New("the token is used up: the write was cancelled when its result was requested")
-	errOtherCluster   = errs.NewControl("the token is of another cluster")
-	errNoClusterID    = errors.New("the id of this cluster is not known yet")
+	ErrMalformedToken = errs.NewControl("malformed token")
+	ErrForeignToken   = errs.NewControl("the token is of another cluster")
+)
+
+var (
+	errUsedUp      = errors.New("the token is used up: the write was cancelled when its result was requested")
+	errNoClusterID = errors.New("the id of this cluster is not known yet")
 )
 
 // Resolve returns the result of the write that token identifies. If the write has not reached the
@@ -77,7 +81,7 @@ func (w *Writer) retryWithToken(ctx context.Context, token Token, encoded []byte
 	})
 	switch {
 	case errors.Is(err, errs.ErrUnknownOutcome): // keep this kind, whatever the cause
-	case errors.Is(err, errMalformedToken), errors.Is(err, errOtherCluster):
+	case errors.Is(err, ErrMalformedToken), errors.Is(err, ErrForeignToken):
 		err = errs.WithCause(errs.ErrRejected, err)
 	case errors.Is(err, errCancelled): // every further retry would be canceled too
 		err = errs.WithCause(errs.ErrRejected, errUsedUp)
@@ -102,7 +106,7 @@ func (w *Writer) sendWithToken(ctx context.Context, token Token, buildCommand fu
 		leaderChanged := w.config.LeaderChanged()
 		outcome, err := w.sendWithTokenOnce(ctx, id, buildCommand(id))
 		switch {
-		case errors.Is(err, errOtherCluster):
+		case errors.Is(err, ErrForeignToken):
 			return Receipt{}, err
 		case err == nil:
 			r, err := resultOf(outcome, id.seq, nil)
@@ -130,7 +134,7 @@ func (w *Writer) sendWithTokenOnce(ctx context.Context, id writeID, cmd []byte) 
 	case ownCluster.IsZero():
 		return command.Outcome{}, errNoClusterID
 	default:
-		return command.Outcome{}, fmt.Errorf("%w: %s, this is %s", errOtherCluster, id.cluster, ownCluster)
+		return command.Outcome{}, fmt.Errorf("%w: %s, this is %s", ErrForeignToken, id.cluster, ownCluster)
 	}
 	span := command.Span{First: id.seq, Count: 1}
 	res, err := w.config.Send(ctx, cmd)
