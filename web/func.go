@@ -1,9 +1,12 @@
 package web
 
 import (
+	"bufio"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
+	"net"
 	"net/http"
 	"time"
 
@@ -15,7 +18,9 @@ import (
 // for as long as the cluster has no quorum. Allow about five seconds for an election; a timeout of
 // 0 means 10 s. The server's WriteTimeout must be 0 or longer than that, or the client gets no
 // response. Do not use [http.TimeoutHandler] instead: it responds with 503 while a write may still
-// be applied. The timeout includes the time that fn spends reading the request's body.
+// be applied. The timeout includes the time that fn spends reading the request's body. But it
+// interrupts neither that read nor a write of the response: only the server's ReadTimeout and
+// WriteTimeout do.
 //
 // If fn returns an error, the handler responds with its [Status], and with a JSON body like that of
 // [Handler]: the kind, and a token if the outcome is unknown. The error's text can have keys,
@@ -24,7 +29,9 @@ import (
 // response in fn and return nil.
 //
 // If fn fails after it has begun its response, the handler panics with [http.ErrAbortHandler], so
-// that the client does not take the response for complete. Middleware must pass that panic on.
+// that the client does not take the response for complete. Middleware must pass that panic on. An
+// HTTP/1.0 client notices the failure only by a TCP reset, which a Unix socket or a wrapped
+// connection cannot send. For nginx, set "proxy_http_version 1.1" then.
 //
 // The error goes to the server's ErrorLog, or else to package log, unless the response is a 404.
 // The handler logs each kind of error at most once in 10 s. Its first request after that time logs
@@ -49,7 +56,10 @@ func (h *funcHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 	outerEncoding := w.Header()["Content-Encoding"] // of middleware that compresses all responses
 	response := &trackingWriter{ResponseWriter: w}
-	err := h.fn(response, r.WithContext(ctx))
+	request := r.WithContext(ctx)
+	defer removeUploads(request, r)
+
+	err := h.fn(response.forProtocolOf(r), request)
 	h.log.reportOmitted(ctx)
 	if err == nil {
 		return
@@ -60,6 +70,9 @@ func (h *funcHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.log.add(r, loggedKind(status, err), err)
 	}
 	if response.begun {
+		if !r.ProtoAtLeast(1, 1) { // without chunks, an orderly close marks the end of the response
+			resetConnection(w)
+		}
 		panic(http.ErrAbortHandler)
 	}
 
@@ -69,6 +82,36 @@ func (h *funcHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		Kind:  publicKind(status, err),
 		Token: tokenOf(err),
 	})
+}
+
+// removeUploads removes the temporary files of a multipart form that was parsed in a copy of a
+// request. net/http removes only those of the original.
+func removeUploads(copied, original *http.Request) {
+	if form := copied.MultipartForm; form != nil && form != original.MultipartForm {
+		_ = form.RemoveAll() // as in net/http
+	}
+}
+
+// resetConnection closes the connection of an HTTP/1 response, with a TCP reset if it can.
+func resetConnection(w http.ResponseWriter) {
+	// Hijack flushes the header. Where the reset does not arrive, as over a Unix socket, that header
+	// would pass for a complete, empty response. An expired deadline makes the flush fail.
+	control := http.NewResponseController(w)
+	if control.SetWriteDeadline(time.Now().Add(-time.Second)) != nil {
+		return
+	}
+	conn, _, err := control.Hijack()
+	if err != nil {
+		return
+	}
+
+	if secure, ok := conn.(*tls.Conn); ok {
+		conn = secure.NetConn()
+	}
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0) // can only fail if the connection is closed
+	}
+	_ = conn.Close() // the response has failed anyway
 }
 
 // publicKind returns the kind in an error response of Func. It is the kind that Handler reports,
@@ -120,7 +163,8 @@ type trackingWriter struct {
 }
 
 func (w *trackingWriter) WriteHeader(status int) {
-	w.begun = w.begun || status >= http.StatusOK // another status follows a 1xx
+	// Another status follows a 1xx, except for 101.
+	w.begun = w.begun || status >= http.StatusOK || status == http.StatusSwitchingProtocols
 	w.ResponseWriter.WriteHeader(status)
 }
 
@@ -137,3 +181,21 @@ func (w *trackingWriter) FlushError() error {
 func (w *trackingWriter) Flush() { _ = w.FlushError() } // for code that asserts http.Flusher
 
 func (w *trackingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// forProtocolOf returns w as an [http.Hijacker] for HTTP/1 only, as net/http does. Code asserts that
+// interface to upgrade a connection, as gorilla/websocket v1.5.3 does, or to choose a fallback.
+func (w *trackingWriter) forProtocolOf(r *http.Request) http.ResponseWriter {
+	if r.ProtoMajor == 1 {
+		return trackingHijacker{w}
+	}
+	return w
+}
+
+// trackingHijacker is a trackingWriter whose connection can be hijacked.
+type trackingHijacker struct{ *trackingWriter }
+
+func (w trackingHijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	conn, buffers, err := http.NewResponseController(w.ResponseWriter).Hijack()
+	w.begun = w.begun || err == nil
+	return conn, buffers, err
+}

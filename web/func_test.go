@@ -1,14 +1,18 @@
 package web_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log"
 	"maps"
+	"mime/multipart"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -90,6 +94,105 @@ func TestFuncAbortsBegunResponse(t *testing.T) {
 				t.Errorf("the client got a complete response with the status %d", response.StatusCode)
 			}
 		})
+	}
+}
+
+// HTTP/1.0 has no chunks, so only a reset tells the client that a response is incomplete.
+func TestFuncResetsHTTP10Connection(t *testing.T) {
+	server := httptest.NewServer(web.Func(time.Minute, func(w http.ResponseWriter, _ *http.Request) error {
+		fmt.Fprint(w, strings.Repeat("row\n", 2000)) // more than net/http buffers
+		return skiff.ErrViewLost
+	}))
+	defer server.Close()
+
+	conn, err := net.Dial("tcp", server.Listener.Addr().String())
+	require.NoError(t, err)
+	defer conn.Close()
+
+	fmt.Fprint(conn, "GET / HTTP/1.0\r\n\r\n")
+	if response, err := io.ReadAll(conn); err == nil {
+		t.Errorf("the client got a complete response: %.20q", response)
+	}
+}
+
+// Where no reset arrives, a header alone would pass for a complete, empty response.
+func TestFuncSendsNoHeaderOfAFailedHTTP10Response(t *testing.T) {
+	server := httptest.NewServer(web.Func(time.Minute, func(w http.ResponseWriter, _ *http.Request) error {
+		fmt.Fprintln(w, "row") // stays in the buffer of net/http
+		return skiff.ErrViewLost
+	}))
+	defer server.Close()
+
+	conn, err := net.Dial("tcp", server.Listener.Addr().String())
+	require.NoError(t, err)
+	defer conn.Close()
+
+	fmt.Fprint(conn, "GET / HTTP/1.0\r\n\r\n")
+	if response, _ := io.ReadAll(conn); len(response) > 0 {
+		t.Errorf("the client got %q, want nothing", response)
+	}
+}
+
+func TestFuncOffersNoHijackerOverHTTP2(t *testing.T) {
+	r := httptest.NewRequest(http.MethodGet, "/", nil)
+	r.ProtoMajor, r.ProtoMinor = 2, 0
+	web.Func(time.Minute, func(w http.ResponseWriter, _ *http.Request) error {
+		if _, ok := w.(http.Hijacker); ok {
+			t.Error("the writer is an http.Hijacker")
+		}
+		return nil
+	}).ServeHTTP(httptest.NewRecorder(), r)
+}
+
+// After an upgrade, an error must not write a second response.
+func TestFuncAllowsHijack(t *testing.T) {
+	handler := web.Func(time.Minute, func(w http.ResponseWriter, _ *http.Request) error {
+		hijacker, ok := w.(http.Hijacker)
+		if !ok {
+			return errors.ErrUnsupported
+		}
+		conn, _, err := hijacker.Hijack()
+		if err != nil {
+			return err
+		}
+		return errors.Join(conn.Close(), skiff.ErrViewLost)
+	})
+
+	panicked := make(chan any, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		defer func() { panicked <- recover() }()
+		handler.ServeHTTP(w, r)
+	}))
+	defer server.Close()
+
+	if response, err := server.Client().Get(server.URL); err == nil {
+		require.NoError(t, response.Body.Close())
+	}
+	if got := <-panicked; got != any(http.ErrAbortHandler) {
+		t.Errorf("the handler's panic is %v, want http.ErrAbortHandler", got)
+	}
+}
+
+func TestFuncRemovesUploads(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("TMPDIR", dir)
+
+	var body bytes.Buffer
+	form := multipart.NewWriter(&body)
+	file, err := form.CreateFormFile("photo", "photo.png")
+	require.NoError(t, err)
+	fmt.Fprint(file, "more than one byte")
+	require.NoError(t, form.Close())
+
+	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", &body)
+	r.Header.Set("Content-Type", form.FormDataContentType())
+	parse := func(_ http.ResponseWriter, r *http.Request) error { return r.ParseMultipartForm(1) }
+	web.Func(time.Minute, parse).ServeHTTP(w, r)
+
+	left, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	if w.Code != 200 || len(left) > 0 {
+		t.Errorf("got the status %d and the temporary files %v; want 200 and none", w.Code, left)
 	}
 }
 
