@@ -52,7 +52,7 @@ type funcHandler struct {
 func (h *funcHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), h.timeout)
 	defer cancel()
-	awaitStart(ctx, h.timeout)
+	awaitStart(w, r, h.timeout)
 
 	outerEncoding := w.Header()["Content-Encoding"] // of middleware that compresses all responses
 	response := &trackingWriter{ResponseWriter: w}

@@ -3,6 +3,7 @@ package web
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"net"
 	"net/http"
 	"sync"
@@ -56,7 +57,7 @@ func Serve(ctx context.Context, node *skiff.Node, server *http.Server, l net.Lis
 	defer endServing()
 	starting, endStarting := context.WithCancel(serving)
 	defer endStarting()
-	addPhases(server, &servePhases{starting: starting, serving: serving})
+	addPhases(server, &servePhases{starting: starting, serving: serving, readTimeout: server.ReadTimeout})
 
 	stopServer := sync.OnceFunc(func() {
 		endServing()
@@ -97,8 +98,12 @@ func serveUntilClosed(server *http.Server, l net.Listener) (err error) {
 		err = server.Serve(l)
 	}
 
-	if errors.Is(err, http.ErrServerClosed) {
+	switch {
+	case errors.Is(err, http.ErrServerClosed):
 		return nil
+	case errors.As(err, new(*fs.PathError)) && server.TLSConfig != nil: // ServeTLS has opened the file ""
+		return errors.New("web: the server has a TLSConfig without a certificate; " +
+			"for plain HTTP, leave it nil, and do not call http2.ConfigureServer")
 	}
 	return err
 }
@@ -115,7 +120,10 @@ func drain(ctx context.Context, server *http.Server) {
 
 // servePhases is in the context of each request of Serve. Each phase's context is done when the
 // phase is over.
-type servePhases struct{ starting, serving context.Context }
+type servePhases struct {
+	starting, serving context.Context
+	readTimeout       time.Duration // of the server
+}
 
 type servePhasesKey struct{}
 
@@ -132,10 +140,17 @@ func addPhases(server *http.Server, phases *servePhases) {
 }
 
 // awaitStart holds a request of Serve while the node starts, for at most timeout.
-func awaitStart(ctx context.Context, timeout time.Duration) {
+func awaitStart(w http.ResponseWriter, r *http.Request, timeout time.Duration) {
+	ctx := r.Context()
 	phases, ok := ctx.Value(servePhasesKey{}).(*servePhases)
 	if !ok || phases.starting.Err() != nil {
 		return
+	}
+
+	// The wait must not use up the client's time for its body. A request without a body needs no
+	// deadline, and over HTTP/1 one would cancel it. Not all writers support deadlines.
+	if phases.readTimeout > 0 && r.ContentLength != 0 {
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(timeout).Add(phases.readTimeout))
 	}
 
 	select {

@@ -2,6 +2,7 @@ package web_test
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -94,6 +96,42 @@ func TestServeAnswersDuringStart(t *testing.T) {
 
 		s.signal()
 		require.NoError(t, <-s.result)
+	})
+}
+
+// A request that has waited for the node for longer than ReadTimeout can still read its body.
+func TestServeKeepsBodyDuringStart(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.Prepare(t, 1, nil)
+		c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport = slowStart{o.Transport} }
+		handler := web.Func(2*time.Minute, func(_ http.ResponseWriter, r *http.Request) error {
+			_, err := io.Copy(io.Discard, r.Body)
+			return err
+		})
+		s := serveNode(t, c, c.NewNode(0), &http.Server{Handler: handler, ReadTimeout: 10 * time.Second})
+
+		body := strings.Repeat("x", 8000) // more than net/http buffers with the header
+		response, err := s.client.Post("http://localhost/", "text/plain", strings.NewReader(body))
+		require.NoError(t, err)
+		require.NoError(t, response.Body.Close())
+		if response.StatusCode != http.StatusOK {
+			t.Errorf("got %d, want 200", response.StatusCode)
+		}
+
+		s.signal()
+		require.NoError(t, <-s.result)
+	})
+}
+
+func TestServeNamesMissingCertificate(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.Prepare(t, 1, nil)
+		s := serveNode(t, c, c.NewNode(0), &http.Server{TLSConfig: &tls.Config{MinVersion: tls.VersionTLS13}})
+		if err := <-s.result; err == nil || !strings.Contains(err.Error(), "without a certificate") {
+			t.Errorf("got %v, want an error about the certificate", err)
+		}
 	})
 }
 

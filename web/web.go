@@ -222,7 +222,7 @@ func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store, no-transform")
 	w.Header().Set("X-Content-Type-Options", "nosniff") // keeps browsers from treating a value as a page or a script
 
-	awaitStart(r.Context(), s.options.Timeout)
+	awaitStart(w, r, s.options.Timeout)
 	if err := s.serve(w, r); err != nil {
 		writeError(w, err)
 	}
