@@ -79,8 +79,8 @@ const (
 //
 // The result is an error if Start, fn or Stop fails, or the node does ([Node.Err]). It is an
 // [ErrCorrupt] if the node needs a restart for its repair. fn may return the error or the cause of
-// its canceled context, also wrapped; that is not a failure. Otherwise the result is nil: ctx is
-// done, Stop was called, or fn has returned nil on its own.
+// its canceled context, also wrapped or joined with other errors; Run only logs that. Otherwise the
+// result is nil: ctx is done, Stop was called, or fn has returned nil on its own.
 //
 // After a removal from the cluster, the result is usually nil, whatever fn returns. Node.Err has
 // the reason, [ErrNodeRemoved] or [ErrNodeReplaced]. A removed node that cannot join again also
@@ -152,6 +152,8 @@ func (r *runner) call(ctx context.Context, fn func(context.Context) error) error
 
 	err := fn(ctx)
 	if ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))) {
+		// A failure may be joined with the cancellation, such as that of a deferred Close.
+		r.node.logger.Info("the function of Run was canceled", "err", err)
 		return nil
 	}
 	return err

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/skiffdb/skiff"
@@ -83,6 +85,25 @@ func TestRunResult(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A failure that is joined with the cancellation causes no restart, but must not vanish.
+func TestRunLogsJoinedFailure(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		var logged strings.Builder
+		c := clustertest.Prepare(t, 1, nil)
+		c.ChangeNode = func(_ int, o *skiff.Options) { o.Logger = slog.New(slog.NewTextHandler(&logged, nil)) }
+		ctx, signal := context.WithCancel(t.Context())
+
+		require.NoError(t, c.NewNode(0).Run(ctx, func(ctx context.Context) error {
+			signal()
+			return errors.Join(ctx.Err(), errors.New("close the export file"))
+		}))
+		if !strings.Contains(logged.String(), "close the export file") {
+			t.Errorf("the log lacks the failure:\n%s", &logged)
+		}
+	})
 }
 
 func TestRunReturnsErrorOfStart(t *testing.T) {
