@@ -36,7 +36,7 @@ func (q *request) watch(w http.ResponseWriter) error {
 	defer cancel()
 	q.Request = q.WithContext(ctx)
 
-	out := newStream(w, "text/event-stream")
+	out := newStream(w, q.streamType())
 	w.Header().Set("X-Accel-Buffering", "no") // keeps nginx from buffering events
 	defer out.close()
 
@@ -80,7 +80,7 @@ func (q *request) askToReconnect(w http.ResponseWriter, err error) error {
 		return err
 	}
 
-	w.Header().Set("Content-Type", "text/event-stream")
+	w.Header().Set("Content-Type", q.streamType())
 	retry := time.Second + rand.N(2*time.Second) // with jitter, so that the refused clients do not return together
 	hint := fmt.Sprintf(": %s\nretry: %d", strings.ReplaceAll(err.Error(), "\n", " "), retry.Milliseconds())
 	fmt.Fprint(w, q.endComment(hint)) // the client may have disconnected
@@ -93,6 +93,16 @@ func (q *request) askToReconnect(w http.ResponseWriter, err error) error {
 // that wait for data lines, get progress notifications without data.
 func (q *request) wantsEvents() bool {
 	return strings.Contains(strings.ToLower(strings.Join(q.Header.Values("Accept"), ",")), "text/event-stream")
+}
+
+// streamType returns the Content-Type of a watch. Python's requests decodes text/* without a charset
+// as Latin-1. But SSE clients may compare the whole header, as the README of fetch-event-source 2.0.1
+// does. So they get no charset, and sendCommit sends them only ASCII.
+func (q *request) streamType() string {
+	if q.wantsEvents() {
+		return "text/event-stream"
+	}
+	return "text/event-stream; charset=utf-8"
 }
 
 // endComment appends the line ending to SSE lines that are not an event, such as comments. SSE
@@ -236,6 +246,7 @@ func (w *watchStream) sendCommit(ctx context.Context, commit skiff.Commit, pream
 		}
 		return part[:0]
 	}}
+	encoder.ASCII = w.wantsEvents() // see streamType
 
 	switch {
 	case commit.Copy && len(commit.Changes) == 0: // the snapshot restarts

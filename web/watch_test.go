@@ -70,6 +70,33 @@ func TestProgressNotifications(t *testing.T) {
 	})
 }
 
+// Python's requests decodes text/* without a charset as Latin-1. SSE clients may compare the whole
+// header, and scripts may search the bytes.
+func TestWatchEncoding(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
+		clustertest.MustPut(t, db, "k", "Zoë 🙂")
+
+		for _, c := range []struct{ accept, wantType, wantValue string }{
+			{accept: "*/*", wantType: "text/event-stream; charset=utf-8", wantValue: `"Zoë 🙂"`},
+			{accept: "text/event-stream", wantType: "text/event-stream", wantValue: `"Zo\u00eb \ud83d\ude42"`},
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			r := httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/watch?state", nil)
+			r.Header.Set("Accept", c.accept)
+			answer := httptest.NewRecorder()
+			web.Handler(db, web.Options{}).ServeHTTP(answer, r)
+			cancel()
+
+			gotType, body := answer.Header().Get("Content-Type"), answer.Body.String()
+			if gotType != c.wantType || !strings.Contains(body, c.wantValue) {
+				t.Errorf("for %s: got %q and %s, want %q and %s", c.accept, gotType, body, c.wantType, c.wantValue)
+			}
+		}
+	})
+}
+
 // While there is no leader or no free slot, SSE clients get no empty line, which some of them treat
 // as an event.
 func TestCommentsOfWatches(t *testing.T) {

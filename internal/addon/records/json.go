@@ -20,6 +20,8 @@ type Encoder struct {
 	// value. It returns the slice to continue appending to. This lets a caller stream large values
 	// without holding their whole JSON in memory. If Spill is nil, the buffer keeps growing.
 	Spill func(dst []byte) []byte
+
+	ASCII bool // escape all other characters of keys and values, as in "Zo\u00eb"
 }
 
 // spill passes the buffer to Spill once it holds chunkSize bytes. It returns the slice to continue
@@ -67,7 +69,7 @@ func (e Encoder) AppendField(dst []byte, name string, content []byte) []byte {
 	dst = append(append(dst, '"'), name...)
 
 	// A large value is encoded in chunks, so that Spill can flush the buffer in between.
-	appendChunk, chunkEnd := appendText, textChunkEnd
+	appendChunk, chunkEnd := e.appendText, textChunkEnd
 	if utf8.Valid(content) {
 		dst = append(dst, `":"`...)
 	} else {
@@ -85,13 +87,32 @@ func (e Encoder) AppendField(dst []byte, name string, content []byte) []byte {
 }
 
 // appendText appends valid UTF-8 as the inside of a JSON string.
-func appendText(dst, content []byte) []byte {
+func (e Encoder) appendText(dst, content []byte) []byte {
 	var text bytes.Buffer
-	e := json.NewEncoder(&text)
-	e.SetEscapeHTML(false)
-	_ = e.Encode(string(content)) // a string and a buffer cannot fail
+	quoter := json.NewEncoder(&text)
+	quoter.SetEscapeHTML(false)
+	_ = quoter.Encode(string(content)) // a string and a buffer cannot fail
+
 	// Drop the opening quote, and the closing quote and newline, that Encode has added.
-	return append(dst, text.Bytes()[1:text.Len()-len("\"\n")]...)
+	inside := text.Bytes()[1 : text.Len()-len("\"\n")]
+	if e.ASCII {
+		return appendASCII(dst, inside)
+	}
+	return append(dst, inside...)
+}
+
+// appendASCII appends JSON text, with \uXXXX escapes for all characters outside ASCII.
+func appendASCII(dst, text []byte) []byte {
+	for _, r := range string(text) {
+		if r < utf8.RuneSelf {
+			dst = append(dst, byte(r))
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			dst = fmt.Appendf(dst, `\u%04x`, unit)
+		}
+	}
+	return dst
 }
 
 // textChunkEnd returns the largest offset up to chunkSize at which content can be cut without
