@@ -191,8 +191,11 @@ func (l *Leader) send(ctx context.Context, leader string, c membership.Change) e
 		return markRetryable(protocol.RemoteStopped(errs.ErrNoLeader, leader, protocol.DecodeError(err)))
 	}
 
+	// Only the leader knows why a join does not complete. A client has a tenth of its time left, so it
+	// gets ErrNoLeader, which makes it fail over.
+	askElsewhere := c.Op == membership.OpJoin && replica.IsForClient(ctx)
 	noEffect := errors.Is(err, errs.ErrUnreachable) || errors.Is(err, errs.ErrPeerRefused)
-	if ctx.Err() != nil && !noEffect && l.config.Raft.Leader() == leader {
+	if ctx.Err() != nil && !noEffect && l.config.Raft.Leader() == leader && !askElsewhere {
 		// The caller has given up while the leader is still at work, as during a long catch-up.
 		return retryableError{
 			error: fmt.Errorf("the leader, %s, has not completed the request: %w", address.Short(leader), err),

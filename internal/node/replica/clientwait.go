@@ -23,6 +23,9 @@ func ForClient(ctx context.Context) context.Context {
 	return &clientRequest{Context: ctx, arrived: time.Now()}
 }
 
+// IsForClient reports whether ctx belongs to a remote client's request.
+func IsForClient(ctx context.Context) bool { return clientOf(ctx) != nil }
+
 // ResetClientWait returns a context in which the client's request counts as arriving now. A long
 // poll uses it, so that the time spent waiting for a change does not shorten the wait for a leader.
 // Other contexts are returned unchanged.

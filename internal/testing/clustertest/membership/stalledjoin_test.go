@@ -86,6 +86,52 @@ func TestJoinOfNodeThatCannotConnectNamesTheCause(t *testing.T) {
 	})
 }
 
+// After a follower's timeout, a client fails over until it reaches the leader, which names the cause.
+func TestClientOfFollowerGetsTheCause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		c.SetLinks(skifftest.Link{Delay: time.Millisecond})
+		leader := c.WaitLeader()
+		nonvoter := startJoiner(t, c.Transport(joinerAddress))
+		require.NoError(t, c.Node(leader).Join(contextFor(t, time.Minute), joinerAddress, skiff.AsNonvoter))
+		require.NoError(t, nonvoter.Stop(t.Context()))
+
+		follower := []string{c.Address((leader + 1) % 3)}
+		db, err := skiff.Dial(t.Context(), follower, skiff.DialOptions{Transport: c.Transport("operator")})
+		require.NoError(t, err)
+		defer db.Close()
+
+		err = db.Cluster().Join(contextFor(t, time.Minute), joinerAddress)
+		wantTimeoutWith(t, err, "has not caught up")
+		if !errors.Is(err, skiff.ErrUnreachable) {
+			t.Errorf("got %v, want ErrUnreachable", err)
+		}
+	})
+}
+
+// After ErrNoLeader, 'skiff leave' advises a recovery, which a slow but healthy cluster does not need.
+func TestSlowLeaveThroughFollowerKnowsTheLeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		leader := c.WaitLeader()
+		follower, leaving := c.Address((leader+1)%3), c.Address((leader+2)%3)
+		db, err := skiff.Dial(t.Context(), []string{follower}, skiff.DialOptions{Transport: c.Transport("operator"), Pin: true})
+		require.NoError(t, err)
+		defer db.Close()
+
+		c.SlowDisk(leader, 300*time.Millisecond)
+		err = db.Cluster().Leave(contextFor(t, 200*time.Millisecond), leaving)
+		c.HealDisk(leader)
+
+		wantTimeoutWith(t, err, "has not completed the request")
+		if errors.Is(err, skiff.ErrNoLeader) {
+			t.Errorf("got %v, want no ErrNoLeader", err)
+		}
+	})
+}
+
 func TestJoinThroughFollowerNamesUnreachableLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
