@@ -95,7 +95,8 @@ const (
 //
 // A weakened node does not leave the cluster without a leader: it campaigns after four times
 // [Timing.ElectionTimeout] without contact with a leader. It is therefore safe to weaken all
-// followers, even if the leader then fails.
+// followers, even if the leader then fails. A leader that stops with [Options.LeaveOnStop] needs a
+// successor first. If all other reachable voters are weakened, it ends the weakening of one.
 //
 // A later call replaces the duration. Concurrent calls take turns, and a call that fails leaves an
 // earlier weakening as it was. A d of 0 cancels the effect at once, also that of a running call.

@@ -105,6 +105,8 @@ func (n *Node) newAdmin(active func() bool) *admin.Leader {
 		Hello:      n.helloNow,
 		CheckLevel: n.refuseOutdated,
 
+		OnNoSuccessor: n.endWeakeningToLeave,
+
 		Policy:      n.placementPolicy,
 		OnPlacement: n.reportPlacement,
 		Vetoes:      n.vetoesHandover,

@@ -181,6 +181,28 @@ func (n *Node) leaveOnStop(ctx context.Context) bool {
 	return err == nil
 }
 
+// endWeakeningToLeave ends the weakening of one voter, if only weakenings keep this leader from
+// leaving on Stop. The voters would campaign after the stop anyway, but this node would keep its vote.
+// A damaged voter stays weakened, because this node may have the last intact copy.
+func (n *Node) endWeakeningToLeave(ctx context.Context) {
+	if !n.member.LeavesOnStop() {
+		return
+	}
+
+	voters := slices.DeleteFunc(n.memberList(), func(m Member) bool { return !m.Voter || m.Address == n.address })
+	reachable := slices.DeleteFunc(n.askMembers(ctx, voters), func(a statusAnswer) bool { return a.status == nil })
+	mayLead := func(a statusAnswer) bool { return a.status.Stats.State != StateWeakened }
+	intact := slices.IndexFunc(reachable, func(a statusAnswer) bool { return a.status.Stats.Damage == "" })
+	hasQuorum := len(reachable) > len(voters)/2 // otherwise the successor would refuse the removal
+	if intact < 0 || !hasQuorum || slices.ContainsFunc(reachable, mayLead) {
+		return
+	}
+
+	successor := reachable[intact].member.Address
+	err := n.sendWeaken(ctx, successor, membership.Change{Op: membership.OpWeaken, Address: successor, For: 0}.WithCall())
+	n.logger.Info("ending the weakening of a voter, so that it can take over", "voter", successor, "err", err)
+}
+
 // warnOfDeadVote warns if this node takes a vote with it that LeaveOnStop would have passed to a
 // standby. A voter with a directory is expected to return.
 func (n *Node) warnOfDeadVote() {

@@ -18,6 +18,9 @@ func (m *Member) Leaving() bool { return m.leaving.Load() }
 // SetLeaving sets whether the node has asked to be removed.
 func (m *Member) SetLeaving(leaving bool) { m.leaving.Store(leaving) }
 
+// LeavesOnStop reports whether [Member.LeaveOnStop] has been called.
+func (m *Member) LeavesOnStop() bool { return m.stopping.Load() }
+
 // LeaveOnStop removes the node from the cluster before it stops. It calls remove to send the
 // request to the leader. errRefused is the error with which the leader rejects the removal; the
 // node then remains a member. After any other error, the outcome is unknown until the node's next

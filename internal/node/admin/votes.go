@@ -70,6 +70,9 @@ func (l *Leader) handOver(ctx context.Context) error {
 	if errors.Is(err, errs.ErrQuorum) {
 		return err
 	}
+	if errors.Is(err, errs.ErrPeerRefused) {
+		l.config.OnNoSuccessor(ctx)
+	}
 	return errs.WithCause(consensus.ErrNotLeading, err) // the caller retries
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -61,5 +62,62 @@ func TestAllNodesStopAtOnceWithLeaveOnStop(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// weakenFollowers starts a cluster with LeaveOnStop, and weakens all followers.
+func weakenFollowers(t *testing.T, size int) (c *clustertest.Cluster, leader int, followers []int) {
+	c = clustertest.New(t, size, func(o *skiff.Options) { o.LeaveOnStop = true })
+	leader = c.WaitLeader()
+	for i := range size {
+		if i != leader {
+			require.NoError(t, c.Node(i).Weaken(clustertest.Context(t), forever))
+			followers = append(followers, i)
+		}
+	}
+	return c, leader, followers
+}
+
+// A leader that stopped as one of two voters would take the quorum with it.
+func TestLeaveOnStopBesideWeakenedVoters(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{2, 3} {
+		t.Run(fmt.Sprint(size, " voters"), func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c, leader, followers := weakenFollowers(t, size)
+
+				c.Stop(leader)
+
+				c.WantMembers(followers, nil)
+				c.Put(followers[0], "k")
+			})
+		})
+	}
+}
+
+func TestLeaderEndsNoWeakeningWithoutNeed(t *testing.T) {
+	t.Parallel()
+	for name, act := range map[string]func(c *clustertest.Cluster, leader, other int){
+		"it leaves, but does not stop": func(c *clustertest.Cluster, leader, _ int) {
+			ctx, cancel := context.WithTimeout(c.T.Context(), time.Second)
+			defer cancel()
+			_ = c.Node(leader).Leave(ctx, c.Addrs[leader]) // it finds no successor
+		},
+		"the other voters have no quorum": func(c *clustertest.Cluster, leader, other int) {
+			c.StopAbruptly(other)
+			c.Stop(leader)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c, leader, followers := weakenFollowers(t, 3)
+
+				act(c, leader, followers[1])
+
+				if got := c.Node(followers[0]).State(); got != skiff.StateWeakened {
+					t.Errorf("the follower is %s, want it weakened", got)
+				}
+			})
+		})
 	}
 }

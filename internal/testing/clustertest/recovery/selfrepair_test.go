@@ -596,3 +596,22 @@ func TestRepairPrefersTheMostRecentSource(t *testing.T) {
 		}
 	})
 }
+
+// The leader has the last intact copy, so it must stay a member.
+func TestLeaveOnStopBesideDamagedVoter(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := newCorruptibleCluster(t, 2, func(o *skiff.Options) { o.LeaveOnStop = true })
+		leader, damaged := c.WaitLeader(), c.Follower()
+		c.corruptAndDetect(t, damaged)
+		clustertest.Until(t, "the damaged node is weakened", func() bool {
+			return c.Node(damaged).State() == skiff.StateWeakened
+		})
+
+		c.Stop(leader)
+
+		if members := c.Node(damaged).Stats().Peers; len(members) != 2 {
+			t.Errorf("the members are %v, want both nodes", members)
+		}
+	})
+}
