@@ -51,11 +51,21 @@ func withVoters(ctx context.Context, db *skiff.DB, timeout time.Duration, err er
 	return &noLeaderError{err, voters}
 }
 
+// NoSuccessor reports whether an ErrNoLeader comes from a leader that cannot leave, because the
+// other voters refuse the leadership. Errors from other nodes have that cause only in their text.
+func NoSuccessor(err error) bool {
+	return errors.Is(err, skiff.ErrPeerRefused) && strings.Contains(err.Error(), "does not take leadership")
+}
+
 // noLeader summarizes ErrNoLeader. If withVoters has added the status of the voters, the summary
 // tells a lost quorum from an election in progress.
 func noLeader(err error) string {
 	e, ok := errors.AsType[*noLeaderError](err)
-	if !ok {
+	switch {
+	case !ok && NoSuccessor(err):
+		return "no successor: the leader must hand over first, but no other voter takes over. " +
+			"If one is weakened, run 'skiff weaken ADDRESS --for 0'."
+	case !ok:
 		return "no leader: the cluster has no quorum, or an election is in progress. 'skiff peers' shows which nodes are down."
 	}
 

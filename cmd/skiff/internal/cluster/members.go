@@ -127,7 +127,7 @@ cluster then has no leader and accepts no writes until other members return.
 			if err == nil {
 				warnIfLessTolerant(ctx, e, db, before)
 			}
-			if errors.Is(err, skiff.ErrNoLeader) {
+			if errors.Is(err, skiff.ErrNoLeader) && !cli.NoSuccessor(err) {
 				err = fmt.Errorf("%w; start members that are down until there is a leader, "+
 					"or see 'skiff recover' if a majority is lost permanently", err)
 			}

@@ -120,6 +120,26 @@ func TestLeaveWithoutLeader(t *testing.T) {
 	}
 }
 
+// The cluster is healthy, so the error must not advise a recovery.
+func TestLeaveOfLeaderWithoutSuccessor(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	nodes := clitest.StartNodes(t, 2)
+	leader := nodes[0].Address()
+	require.NoError(t, nodes[1].Weaken(clitest.Bounded(t), time.Hour))
+
+	var r clitest.Result
+	for _, timeout := range []string{"1s", "10s"} { // a busy machine may not answer in time
+		if r = clitest.On(leader).Run(t, "leave", leader, "--timeout", timeout); r.Code == 5 {
+			break
+		}
+	}
+
+	if r.Code != 5 || !strings.HasPrefix(r.Stderr, "skiff: no successor") || strings.Contains(r.Stderr, "recover") {
+		t.Errorf("got %+v, want exit code 5, the missing successor, and no advice to recover", r)
+	}
+}
+
 func wantLine(t *testing.T, lines <-chan string, want string) {
 	t.Helper()
 	for {
