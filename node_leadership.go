@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/address"
@@ -231,8 +232,16 @@ func (n *Node) awaitMembership(ctx context.Context) error {
 			return err
 		}
 	}
-	if !n.member.IsMember() {
-		return fmt.Errorf("%w: %s", ErrNotMember, n.address)
+
+	// raft takes the configuration from a snapshot only after the state has been restored (raft.go,
+	// installSnapshot).
+	for !n.member.IsMember() {
+		if _, isListed := n.fsm.Members().Find(n.address); !isListed || !n.member.Admitted() {
+			return fmt.Errorf("%w: %s", ErrNotMember, n.address)
+		}
+		if !syncutil.Sleep(ctx, time.Millisecond) {
+			return contextError(ctx)
+		}
 	}
 	return nil
 }

@@ -271,3 +271,39 @@ func TestFailedWeakenChangesNothing(t *testing.T) {
 		c.wantLater(successor, skiff.StateWeakened)
 	})
 }
+
+// A member that has moved finds its new address in a snapshot, if it was down for long.
+func TestWeakenRightAfterMove(t *testing.T) {
+	t.Parallel()
+	shortLog := skifftest.WithOptions(func(_ int, o *skiff.Options) {
+		o.SnapshotThreshold = 16
+		o.SnapshotInterval = 100 * time.Millisecond
+		o.TrailingLogs = 4
+	})
+
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3, shortLog)
+		c.SetLinks(skifftest.Link{Delay: time.Millisecond})
+		o := skiff.Options{Dir: t.TempDir(), Join: []string{c.Address(0)}}
+		o.HeartbeatTimeout = 100 * time.Millisecond
+
+		for _, address := range []string{joinerAddress, "/ip4/10.0.1.2/tcp/9490", "/ip4/10.0.1.3/tcp/9490"} {
+			o.Transport = c.Transport(address)
+			n, err := skiff.New(address, o)
+			require.NoError(t, err)
+			require.NoError(t, n.Start(t.Context()))
+			if o.MovedFrom != "" {
+				if err := n.Weaken(contextFor(t, time.Minute), forever); err != nil {
+					t.Error(err)
+				}
+			}
+			require.NoError(t, errors.Join(n.WaitReady(contextFor(t, time.Minute)), n.Stop(t.Context())))
+
+			for i := range 50 {
+				require.NoError(t, c.Client().Put([]byte{byte(i)}, nil, nil))
+			}
+			time.Sleep(2 * time.Second) // for a compaction
+			o.MovedFrom = address
+		}
+	})
+}
