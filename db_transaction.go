@@ -328,7 +328,7 @@ func (tx *Tx) Delete(key []byte) error {
 // transactions per second on a fast network. For a busier counter, use one key per process and sum
 // the keys when reading, or write events with [DB.Append] and let one process count them.
 //
-// The queue does not guarantee fairness; docs/internals/failures.md lists the exceptions. A
+// The queue does not guarantee fairness; docs/performance.md lists the exceptions. A
 // transaction that only reads the key queues after its second conflict. So do all transactions
 // while their retries only read it, as with a timestamp that is renewed when it is old. A call that
 // is still queued when a tenth of its time is left makes one attempt out of turn. So give ctx a

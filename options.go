@@ -192,7 +192,7 @@ type Timing struct {
 	// heartbeats at intervals of about a third of LeaderLease. The default of 500 ms tolerates
 	// scheduling delays of 100 ms. It suffices for round trips of up to 150 ms, or 110 ms with TLS.
 	// Above that, use four times the longest round trip, or five times with TLS. Also increase it
-	// under CPU throttling; see docs/operations.md. While goroutines wait long for a CPU, the node
+	// under CPU throttling; see docs/performance.md. While goroutines wait long for a CPU, the node
 	// adds up to 5 s.
 	//
 	// Followers usually do not wait if the leader's process has died, unless it has served

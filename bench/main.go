@@ -1,5 +1,5 @@
 // Command bench compares Skiff with etcd, NATS, dragonboat, plain hashicorp/raft and a local
-// goleveldb on one machine. docs/performance.md describes the method.
+// goleveldb on one machine. docs/internals/benchmark.md describes the method.
 package main
 
 import (

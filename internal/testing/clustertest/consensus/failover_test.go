@@ -130,7 +130,7 @@ func TestGracefulStopBetweenRegionsCostsOneElection(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyFull(t)
 	stopGracefully(t, 150*time.Millisecond, 0 /* the default */)
-	if testmode.Deep() { // the advice of docs/operations.md
+	if testmode.Deep() { // the advice of docs/performance.md
 		stopGracefully(t, 300*time.Millisecond, 4*300*time.Millisecond)
 	}
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // BenchmarkIdleGroups measures the resources used by each node of an idle group, with default
-// options. It runs 100 groups on three Networks. docs/internals/tuning.md lists the results.
+// options. It runs 100 groups on three Networks.
 func BenchmarkIdleGroups(b *testing.B) {
 	const groups, idle = 100, 20 * time.Second
 	addresses, err := freeport.Addresses(3)

@@ -142,7 +142,7 @@ func TestHotKeyRecoversFromAStall(t *testing.T) {
 	})
 }
 
-// No caller starves with the remedies of docs/internals/failures.md.
+// No caller starves with the remedies of docs/performance.md.
 func TestRemediesForStarvation(t *testing.T) {
 	testmode.OnlyDeep(t)
 	increment := func(n int, _ bool) (int, error) { return n + 1, nil }
