@@ -118,44 +118,6 @@ func (c *clusterHandle) deletePrefixInBatch(ctx context.Context, batch *leveldb.
 	})
 }
 
-// modifyJSON changes a cursor, the knowledge or the rollback counters with a compare-and-swap.
-//
-// A call waits while the cluster is down, so it can be the first to reach a cluster that was rolled
-// back meanwhile. Its value would claim writes that the cluster has lost, which links would take as
-// deleted. So it writes only if neither the key nor the counters are older than the link has seen
-// them. The key alone would not do: it can stay the same for a minute while changes are merged.
-func modifyJSON[T any](ctx context.Context, cluster *clusterHandle, key []byte, change func(T) T) (uint64, error) {
-	for {
-		var value T
-		version, err := cluster.readUnlessRolledBack(ctx, key, &value)
-		if err != nil {
-			return 0, err
-		}
-
-		// A key that is as new as the counters proves as much as they do, and loses fewer swaps.
-		conditions := []skiff.Condition{skiff.IfVersion(key, version)}
-		counters := cluster.seen.get(cluster.countersKey)
-		keyIsOlder := version < counters
-		if keyIsOlder {
-			conditions = append(conditions, skiff.IfVersion(cluster.countersKey, counters))
-		}
-
-		version, err = cluster.putJSON(ctx, key, change(value), conditions...)
-		if err == nil {
-			cluster.seen.raise(key, version)
-		}
-		if !errors.Is(err, skiff.ErrConflict) { // retry only a lost compare-and-swap
-			return version, err
-		}
-
-		if keyIsOlder && cluster.seen.get(cluster.countersKey) == counters { // this link has not raised them
-			if _, err := cluster.readUnlessRolledBack(ctx, cluster.countersKey, new(restoreCheck)); err != nil {
-				return 0, err
-			}
-		}
-	}
-}
-
 func scanJSON[T any](
 	ctx context.Context, cluster *clusterHandle, prefix string, do func(suffix []byte, value T) error,
 ) error {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -82,42 +81,6 @@ func (c *linkedCluster) raiseRestoreCounters(ctx context.Context, atLeast restor
 	return ignore(err, leveldb.ErrNotFound)
 }
 
-// readUnlessRolledBack is like readJSON, but reports a rollback if the link has seen a newer version.
-func (c *clusterHandle) readUnlessRolledBack(ctx context.Context, key []byte, value any) (uint64, error) {
-	seen := c.seen.get(key) // before the read, during which another goroutine can write the key
-	version, err := readJSON(ctx, c.meta, key, value)
-	if err != nil {
-		return 0, err
-	}
-	if version < seen {
-		return 0, handleRollback(ctx, c)
-	}
-
-	c.seen.raise(key, version)
-	return version, nil
-}
-
-// seenVersions has the newest version that a link has read or written of some metadata keys.
-type seenVersions struct {
-	mu    sync.Mutex
-	byKey map[string]uint64
-}
-
-func (s *seenVersions) get(key []byte) uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.byKey[string(key)]
-}
-
-func (s *seenVersions) raise(key []byte, version uint64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.byKey == nil {
-		s.byKey = map[string]uint64{}
-	}
-	s.byKey[string(key)] = max(s.byKey[string(key)], version)
-}
-
 const clockTolerance = 3 * time.Second // exceeds the error of a measured clock offset
 
 func (c *clusterHandle) clockIsSkewed() bool {
@@ -133,9 +96,12 @@ func (c *clusterHandle) timestamp(t time.Time) int64 {
 }
 
 // Renew gives a cluster a new site id. Call it after restoring or cloning the cluster's data
-// directories, before it accepts writes. Links then copy its missing keys back instead of deleting
-// them elsewhere. Links detect most rollbacks, but only when they reconnect; until then, new writes
-// can lose conflicts to older ones. After restoring a backup, use [Detach].
+// directories, before the cluster accepts writes, and before any link reaches it. Links then copy
+// its missing keys back instead of deleting them elsewhere. After restoring a backup, use [Detach].
+//
+// Without Renew, a link detects a rollback if it has replicated changes for ten seconds since the
+// directories were copied. If one link misses the rollback, the keys that the cluster has lost can
+// be deleted everywhere. So can writes that the cluster accepts before it has its new id.
 func Renew(ctx context.Context, db *skiff.DB) error {
 	cluster, err := openCluster(ctx, db)
 	if err == nil {
@@ -189,6 +155,9 @@ var metadataPrefixes = []string{
 // partner is added again. Then the later change of each key wins. But a key that was deleted after
 // the backup comes back, unless the partner still has its tombstone: a running link removes that
 // within minutes.
+//
+// Stop the cluster's links first. A running link can take the missing metadata for a rollback, and
+// give its partner a new site id.
 func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
 	partners, err := Partners(ctx, db.WithConsistency(skiff.LinearizableReads))
 	if err != nil {
