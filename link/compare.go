@@ -34,8 +34,8 @@ func (l *link) compareAll(ctx context.Context, withoutCursor ...*linkedCluster) 
 	}
 
 	for i, cluster := range withoutCursor {
-		// goal version 0: store it now
-		if err := l.advance(ctx, cluster, positionOf(starts[i]), true /* changed */, 0); err != nil {
+		const goalVersion = 0 // each position has reached this goal, so advance stores the cursor at once
+		if err := l.advance(ctx, cluster, positionOf(starts[i]), true /* changed */, goalVersion); err != nil {
 			return err
 		}
 	}

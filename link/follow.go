@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb/util"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff"
@@ -43,17 +42,7 @@ type linkedCluster struct {
 	knowledgeVersion uint64                     // the version at which the cluster had that knowledge
 }
 
-const (
-	maxQueued = 16 << 20 // bytes of changes that are queued for the peer
-	maxBatch  = 1 << 20  // bytes of one batch of them
-)
-
-func commitSize(c skiff.Commit) (size int) {
-	for _, ch := range c.Changes {
-		size += len(ch.Key) + len(ch.Value) + 16 // overhead per change
-	}
-	return size
-}
+const maxBatch = 1 << 20 // bytes of changes that are merged at once
 
 const noGoal = math.MaxUint64 // as a goalVersion: replicate until canceled
 
@@ -150,79 +139,6 @@ func (l *link) mergeQueued(
 }
 
 func hasChanges(c skiff.Commit) bool { return len(c.Changes) > 0 }
-
-// feed is a watch that queues a cluster's commits in the background.
-type feed struct {
-	queue  *backlog.Queue[skiff.Commit]
-	cancel context.CancelFunc
-	done   chan struct{}
-	err    error // why the watch has stopped; valid once done is closed
-}
-
-// openFeed replaces source's feed by one that starts after a cursor.
-func (l *link) openFeed(ctx context.Context, source *linkedCluster, after skiff.Cursor) {
-	source.closeFeed()
-
-	ctx, cancel := context.WithCancel(ctx)
-	f := &feed{queue: backlog.New(maxQueued, commitSize), cancel: cancel, done: make(chan struct{})}
-	source.feed = f
-	go func() {
-		defer close(f.done)
-		f.err = l.queueFeed(ctx, source, f.queue, after)
-	}()
-}
-
-func (c *linkedCluster) closeFeed() {
-	if c.feed != nil {
-		c.feed.cancel()
-		<-c.feed.done
-	}
-}
-
-func (f *feed) wait(ctx context.Context) error {
-	select {
-	case <-f.done:
-		return f.err
-	case <-ctx.Done():
-		return errs.ContextCause(ctx)
-	}
-}
-
-func (l *link) queueFeed(
-	ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], after skiff.Cursor,
-) error {
-	interval, lastReceived := time.Second, time.Time{}
-	if l.frequentProgress {
-		interval = time.Second / 10
-	}
-
-	for commit, err := range source.db.Watch(ctx, util.BytesPrefix(l.options.Prefix),
-		skiff.After(after), skiff.ProgressEvery(interval)) {
-		if err != nil {
-			return err
-		}
-
-		// The first notification only repeats the cursor, and is skipped. A later one may have been
-		// delayed by the network, so date it at most one interval after the previous arrival.
-		if !hasChanges(commit) {
-			commit.Time = time.Now().Add(min(0, time.Until(lastReceived.Add(interval))))
-		}
-		if !commit.Stale && !lastReceived.IsZero() {
-			l.addToLookahead(source, commit)
-			if source.comparing.Load() { // its copies would fill the queue
-				commit.Changes = slices.DeleteFunc(commit.Changes, func(ch skiff.Change) bool {
-					return source.isOwnWrite(l.keyOrGroupOf(ch.Key), &keyChange{version: ch.Version})
-				})
-				commit.Changes = slices.Clone(commit.Changes) // the queue does not count spare capacity
-			}
-			if err := queue.Put(ctx, commit); err != nil {
-				return err
-			}
-		}
-		lastReceived = time.Now()
-	}
-	return errs.ContextCause(ctx)
-}
 
 func (l *link) latestChanges(commits []skiff.Commit, lowPriority bool) map[keyOrGroup]*keyChange {
 	changes := map[keyOrGroup]*keyChange{}

@@ -127,8 +127,8 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 	cursorsErr := scanJSON(ctx, cluster, progressPrefix, func(key []byte, p progress) error {
 		_, prefix, _ := strings.Cut(string(key), "/") // key is PEER/PREFIX, see peerKey
 		lastOldVersion[prefix] = max(lastOldVersion[prefix], p.Version)
-		// no cursor
-		return putJSONInBatch(batch, slices.Concat([]byte(progressPrefix), key), &progress{Linked: p.Linked})
+		withoutCursor := progress{Linked: p.Linked} // the link's next run compares all keys
+		return putJSONInBatch(batch, slices.Concat([]byte(progressPrefix), key), &withoutCursor)
 	})
 	countersErr := cluster.deletePrefixInBatch(ctx, batch, restoreCheckPrefix)
 	knowledgeErr := scanJSON(ctx, cluster, knowledgePrefix, func(prefix []byte, knowledge versionMatrix) error {

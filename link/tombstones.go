@@ -107,7 +107,8 @@ func (c *linkedCluster) removeTombstone(
 
 	batch.Delete(slices.Concat([]byte(tombstonePrefix), indexEntry))
 	if rec.Deleted {
-		// Gone: see exchange.tombstoneMayBeRemoved
+		// The others must also have merged this cluster's feed up to Gone, the link's own deletion.
+		// Otherwise a link could take that deletion for a user's; see exchange.tombstoneMayBeRemoved.
 		receivedByAll := knowledge.allInclude(rec.Writes.with(c.id, rec.Gone))
 		expired := !storedAt.After(expiry) && !time.UnixMicro(rec.Time).After(expiry)
 		// Even an expired tombstone stays until the cluster's own knowledge includes its writes.
