@@ -2,22 +2,16 @@ package link
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
-	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/addon/jobs"
-	"github.com/skiffdb/skiff/internal/addon/sources"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
@@ -206,117 +200,35 @@ func Linked(ctx context.Context, a, b *skiff.DB) (prefixes [][]byte, err error) 
 	return prefixes, nil
 }
 
-// Dial connects to the nodes of a partner.
-type Dial func(ctx context.Context, nodes []string) (*skiff.DB, error)
-
-// DialPartner connects to a partner, with its [Partner.TLS] if there is one.
-type DialPartner func(ctx context.Context, p Partner) (*skiff.DB, error)
-
-// Serve is [ServePartners] for partners that all accept the same certificate.
-func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger) error {
-	return ServePartners(ctx, node, func(ctx context.Context, p Partner) (*skiff.DB, error) {
-		return dial(ctx, p.Nodes)
-	}, logger)
+// lastStatus returns the stored status of the link with a partner; it is zero before the first run.
+func lastStatus(ctx context.Context, db *skiff.DB, name string) (Status, error) {
+	var stored PartnerStatus
+	_, err := readJSON(ctx, newClusterHandle(db).meta, statusKey(name), &stored)
+	return stored.Status, err
 }
 
-// ServePartners runs the links with all partners while the node is the leader, until ctx is done.
-// All nodes should call it. It applies changes to the partners within a second, and waits for
-// unreachable ones. It logs when a link starts, and why it stops; a nil logger logs nothing.
-func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logger *slog.Logger) error {
-	r := partnerRunner{clusterHandle: newClusterHandle(node.DB()), dial: dial}
-	links := jobs.Runner[Partner]{
-		Kind:   "link",
-		Logger: logger,
-		Leads:  func() bool { return node.State() == skiff.StateLeader },
-		List:   r.listUnpaused,
-		Run:    r.run,
-		Failed: func(ctx context.Context, p Partner, err error) { r.saveStatus(ctx, p, nil, err) },
-	}
-	return links.Serve(ctx)
-}
-
-type partnerRunner struct {
-	*clusterHandle
-	dial DialPartner
-}
-
-func (r *partnerRunner) listUnpaused(ctx context.Context) (map[string]Partner, error) {
-	all, err := Partners(ctx, r.db)
-	active := map[string]Partner{}
-	for _, p := range all {
-		if !p.Paused {
-			active[p.Name] = p.Partner
-		}
-	}
-	return active, err
-}
-
-func (r *partnerRunner) run(ctx context.Context, p Partner) error {
-	var dialed []string
-	remote, err := sources.Connect(ctx, p.Nodes, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
-		dialed = slices.Clone(nodes)
-		resolved := p
-		resolved.Nodes = nodes
-		// Copy the rest, because the job runner restarts the link if p changes.
-		resolved.Prefix = bytes.Clone(p.Prefix)
-		if p.TLS != nil {
-			resolved.TLS = new(*p.TLS)
-		}
-
-		remote, err := r.dial(ctx, resolved)
-		if err != nil {
-			return nil, err
-		}
-		if _, err := openCluster(ctx, remote); err != nil { // Run would wait here without reporting why
-			return nil, errors.Join(err, remote.Close())
-		}
-		return remote, nil
-	}, func(err error) { r.saveStatus(ctx, p, nil, err) })
-	if err != nil {
-		return err
-	}
-	defer func() { _ = remote.Close() }() // the link has stopped
-
-	o, err := p.options(ctx, r.db)
-	if err != nil {
-		return err
-	}
-	savedAt, lastTrouble := time.Time{}, error(nil)
-	o.OnProgress = func(s Status) {
-		if time.Since(savedAt) >= 10*time.Second || (s.Trouble == nil) != (lastTrouble == nil) {
-			savedAt, lastTrouble = time.Now(), s.Trouble
-			r.saveStatus(ctx, p, &s, s.Trouble)
-		}
-	}
-
-	return sources.UntilMoved(ctx, remote, p.Nodes, dialed, func(ctx context.Context) error {
-		return Run(ctx, r.db, remote, o)
-	})
-}
-
-func (p *Partner) options(ctx context.Context, db *skiff.DB) (Options, error) {
-	var last PartnerStatus // has the partner's last site id, to detect a replaced cluster
-	_, err := readJSON(ctx, newClusterHandle(db).meta, statusKey(p.Name), &last)
+// options returns the options of the link. last has the partner's site id, to detect a replaced cluster.
+func (p *Partner) options(last Status) Options {
 	return Options{
 		Prefix:      p.Prefix,
 		Resolve:     Resolvers[p.Resolve],
 		Accept:      p.Accept,
-		lastSiteIDs: [2]string{"", last.Status.B.Site},
-	}, err
+		lastSiteIDs: [2]string{"", last.B.Site},
+	}
 }
 
 // SyncPartner is [Sync] with a partner that is stored in db. there is a handle on the partner's
 // cluster. Like [Serve], it returns [ErrStranger] if that cluster has been replaced.
 func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
-	o, err := p.options(ctx, db)
+	last, err := lastStatus(ctx, db, p.Name)
 	if err != nil {
 		return wrap("sync", err)
 	}
 
-	peerID := ""
+	o, peerID := p.options(last), ""
 	o.OnProgress = func(s Status) { peerID = s.B.Site }
 	syncErr := Sync(ctx, db, there, o)
-	if peerID == "" || peerID == o.lastSiteIDs[1] {
+	if peerID == "" || peerID == last.B.Site {
 		return syncErr
 	}
 
@@ -329,47 +241,4 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	}
 	// on a conflict, the running link has stored the id
 	return errors.Join(syncErr, wrap("sync", ignore(err, skiff.ErrConflict)))
-}
-
-func (r *partnerRunner) partnerCursorIsCompacted(ctx context.Context, p Partner, peerID string) bool {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-
-	var stored progress
-	_, err := readJSON(ctx, r.meta, peerKey(progressPrefix, peerID, p.Prefix), &stored)
-	from := cmp.Or(stored.Ahead, &stored.position) // Ahead is set while keys are refused
-	if err != nil || from.Cursor == "" {
-		return false
-	}
-
-	for commit, err := range r.db.Watch(ctx, util.BytesPrefix(p.Prefix),
-		skiff.After(from.Cursor), skiff.ProgressEvery(0)) {
-		if err != nil || commit.Version > from.Version { // the first event only repeats the cursor
-			return errors.Is(err, skiff.ErrCompacted)
-		}
-	}
-	return false
-}
-
-// saveStatus stores a link's status and error, best effort. A nil status keeps the previous one.
-func (r *partnerRunner) saveStatus(ctx context.Context, p Partner, status *Status, trouble error) {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-
-	last, partnerVersion, err := r.loadPartner(ctx, p.Name)
-	if err != nil || !reflect.DeepEqual(last.Partner, p) {
-		return // the next save may succeed; a changed partner stops this link
-	}
-
-	if status != nil {
-		last.Status = *status
-	}
-	last.At = time.Now()
-	last.Error, last.Compare = "", false
-	if trouble != nil {
-		last.Error = trouble.Error()
-		last.Compare = r.partnerCursorIsCompacted(ctx, p, last.Status.B.Site)
-	}
-
-	_, _ = r.putJSON(ctx, statusKey(p.Name), &last, skiff.IfVersion(partnerKey(p.Name), partnerVersion))
 }

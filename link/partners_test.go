@@ -320,3 +320,71 @@ func TestDialOwnsItsPartner(t *testing.T) {
 		}, nil)
 	})
 }
+
+// The partner's only node is replaced before the link has learned of its successor.
+func TestPartnerMoves(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		here, there := skifftest.New(t, 1), skifftest.New(t, 1)
+		defer serve(t, here, there)()
+		file := filepath.Join(t.TempDir(), "paris")
+		require.NoError(t, os.WriteFile(file, []byte(there.Address(0)), 0o600))
+		paris := link.Partner{Name: "paris", Nodes: []string{"file:" + file}}
+		require.NoError(t, link.SetPartner(t.Context(), here.Client(), paris))
+		time.Sleep(5 * time.Second)
+
+		replacement := there.Add()
+		there.Remove(0)
+		require.NoError(t, os.WriteFile(file, []byte(there.Address(replacement)), 0o600))
+		put(t, there.DB(replacement), "a", "1")
+		time.Sleep(time.Minute)
+
+		wantContent(t, []*skiff.DB{here.Client()}, map[string]string{"a": "1"})
+	})
+}
+
+// The status says "running" after a rollback, so only the log tells the operator of it.
+func TestNewSiteIDIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name        string
+		change      func(t *testing.T, here, there *skifftest.Cluster)
+		wantCluster string
+	}{
+		{
+			name:        "the partner is rolled back",
+			change:      func(_ *testing.T, _, there *skifftest.Cluster) { rollBack(there) },
+			wantCluster: `cluster="the partner"`,
+		},
+		{
+			name: "this cluster is renewed",
+			change: func(t *testing.T, here, _ *skifftest.Cluster) {
+				require.NoError(t, link.Renew(t.Context(), here.Client()))
+			},
+			wantCluster: `cluster="this cluster"`,
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var log strings.Builder
+				here, there := skifftest.New(t, 1), skifftest.New(t, 1)
+				stop := serveWithLogger(t, here, there, slog.New(slog.NewTextHandler(&log, nil)))
+				paris := link.Partner{Name: "paris", Nodes: []string{there.Address(0)}}
+				require.NoError(t, link.SetPartner(t.Context(), here.Client(), paris))
+				time.Sleep(5 * time.Second)
+
+				there.CopyDisk(0)
+				put(t, there.Client(), "k", "1")
+				time.Sleep(15 * time.Second)
+				c.change(t, here, there)
+				put(t, here.Client(), "k", "2") // an idle link does not check the ids
+				time.Sleep(3 * time.Minute)
+				stop()
+
+				if got := log.String(); strings.Count(got, "new site id") != 1 || !strings.Contains(got, c.wantCluster) {
+					t.Errorf("got the log\n%swant one warning of a new site id, with %s", got, c.wantCluster)
+				}
+			})
+		})
+	}
+}

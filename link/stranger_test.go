@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -27,12 +28,16 @@ func handleOn(t *testing.T, c *skifftest.Cluster) *skiff.DB {
 
 // serve runs the links of a single-node cluster until stop is called. All partners are in there.
 func serve(t *testing.T, here, there *skifftest.Cluster) (stop func()) {
+	return serveWithLogger(t, here, there, nil)
+}
+
+func serveWithLogger(t *testing.T, here, there *skifftest.Cluster, logger *slog.Logger) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended, node := make(chan error), here.Node(0)
 	go func() {
 		ended <- link.Serve(ctx, node, func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 			return skiff.Dial(ctx, nodes, skiff.DialOptions{Transport: there.Transport("link")})
-		}, nil)
+		}, logger)
 	}()
 	return func() {
 		cancel()

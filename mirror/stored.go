@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -209,32 +208,7 @@ func (s *storedRunner) list(ctx context.Context) (map[string]Stored, error) {
 // run connects to the source and runs a stored mirror. A first run with Compare or OnDifference
 // stops once it has caught up, so that these options can be cleared.
 func (s *storedRunner) run(ctx context.Context, m Stored) error {
-	var dialed []string
-	dial := func(ctx context.Context, nodes []string) (*skiff.DB, error) {
-		dialed = slices.Clone(nodes)
-		resolved := m
-		resolved.Nodes = nodes
-		// The program's dial function may modify its argument. m shares its slices with the job
-		// runner's copy, which would then differ from the stored mirror, and cause a restart.
-		resolved.Prefix, resolved.Into, resolved.Exclude =
-			bytes.Clone(m.Prefix), bytes.Clone(m.Into), sliceutil.DeepClone(m.Exclude)
-		if m.TLS != nil {
-			resolved.TLS = new(*m.TLS)
-		}
-
-		source, err := s.dial(ctx, resolved)
-		if err != nil {
-			return nil, err
-		}
-
-		snapshot, err := source.WithContext(ctx).GetSnapshot() // checks that the source has a quorum
-		if err != nil {
-			return nil, errors.Join(err, source.Close())
-		}
-		snapshot.Release()
-		return source, nil
-	}
-
+	dial := func(ctx context.Context, nodes []string) (*skiff.DB, error) { return s.connect(ctx, m, nodes) }
 	onFailure := func(err error) { s.saveFailure(ctx, m, fmt.Errorf("connect to the source: %w", err)) }
 	source, err := sources.Connect(ctx, m.Nodes, dial, onFailure)
 	if err != nil {
@@ -244,11 +218,34 @@ func (s *storedRunner) run(ctx context.Context, m Stored) error {
 
 	o := m.options()
 	o.Once = o.Compare || o.OnDifference != Stop
-	replicate := func(ctx context.Context) error { return Run(ctx, source, Cluster(s.db), o) }
-	if err := sources.UntilMoved(ctx, source, m.Nodes, dialed, replicate); err != nil {
+	replicate := func(ctx context.Context) error { return Run(ctx, source.DB, Cluster(s.db), o) }
+	if err := source.UntilMoved(ctx, replicate); err != nil {
 		return err
 	}
 	return s.clearFirstRunOptions(ctx, m)
+}
+
+// connect dials a mirror's source at the addresses nodes, and checks that it has a quorum.
+func (s *storedRunner) connect(ctx context.Context, m Stored, nodes []string) (*skiff.DB, error) {
+	// The program's dial function may modify its argument. m shares its slices with the job
+	// runner's copy, which would then differ from the stored mirror, and cause a restart.
+	m.Nodes = nodes
+	m.Prefix, m.Into, m.Exclude = bytes.Clone(m.Prefix), bytes.Clone(m.Into), sliceutil.DeepClone(m.Exclude)
+	if m.TLS != nil {
+		m.TLS = new(*m.TLS)
+	}
+
+	source, err := s.dial(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+
+	snapshot, err := source.WithContext(ctx).GetSnapshot()
+	if err != nil {
+		return nil, errors.Join(err, source.Close())
+	}
+	snapshot.Release()
+	return source, nil
 }
 
 // clearFirstRunOptions resets Compare and OnDifference in the stored mirror after its first run.

@@ -13,38 +13,50 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
+// Remote is a client of a cluster that was given as a list of addresses and discovery sources.
+type Remote struct {
+	*skiff.DB
+
+	list   []string // as given to Connect
+	dialed []string // the addresses that list had then
+}
+
+// Dial connects to the nodes of a cluster. It must make a request on the connection, so that a
+// cluster without a quorum counts as unreachable.
+type Dial func(ctx context.Context, nodes []string) (*skiff.DB, error)
+
 // Connect connects to a remote cluster, given as a list of addresses and discovery sources. It
-// gives up after 30 seconds. dial must make a request on the connection, so that a cluster without
-// a quorum counts as unreachable.
+// gives up after 30 seconds. The caller must close the result.
 //
 // If the first attempt times out after five seconds, Connect calls onTimeout with the error, and
 // tries again. This gives early feedback to an operator who checks the status of a job that was
 // just set up.
-func Connect(
-	ctx context.Context, list []string,
-	dial func(ctx context.Context, nodes []string) (*skiff.DB, error), onTimeout func(error),
-) (*skiff.DB, error) {
-	db, inTime, err := connect(ctx, 5*time.Second, list, dial)
+func Connect(ctx context.Context, list []string, dial Dial, onTimeout func(error)) (*Remote, error) {
+	remote := &Remote{list: list}
+	inTime, err := remote.connect(ctx, 5*time.Second, dial)
 	if err != nil && !inTime && ctx.Err() == nil {
 		onTimeout(err)
-		db, _, err = connect(ctx, 25*time.Second, list, dial)
+		_, err = remote.connect(ctx, 25*time.Second, dial)
 	}
-	return db, err
+
+	if err != nil {
+		return nil, err
+	}
+	return remote, nil
 }
 
 // connect makes one attempt. inTime is false if the timeout has expired, or ctx is done.
-func connect(
-	ctx context.Context, timeout time.Duration, list []string, dial func(context.Context, []string) (*skiff.DB, error),
-) (db *skiff.DB, inTime bool, err error) {
+func (r *Remote) connect(ctx context.Context, timeout time.Duration, dial Dial) (inTime bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	nodes, err := Resolve(ctx, list)
+
+	r.dialed, err = Resolve(ctx, r.list)
 	if err != nil {
 		err = fmt.Errorf("find its addresses: %w", err)
 	} else {
-		db, err = dial(ctx, nodes)
+		r.DB, err = dial(ctx, slices.Clone(r.dialed))
 	}
-	return db, ctx.Err() == nil, err
+	return ctx.Err() == nil, err
 }
 
 const (
@@ -56,11 +68,11 @@ const (
 
 var errMoved = errors.New("the cluster is unreachable, and has new addresses")
 
-// UntilMoved calls run, and cancels it if db reaches no leader while the discovery sources in list
-// find an address that is not in dialed. The caller can then connect again. db itself would retry its
-// old addresses forever: the program has dialed it, without [skiff.DialOptions.Discover].
-func UntilMoved(ctx context.Context, db *skiff.DB, list, dialed []string, run func(context.Context) error) error {
-	if !slices.ContainsFunc(list, address.IsSource) {
+// UntilMoved calls run, and cancels it if the client reaches no leader while the discovery sources
+// find an address that was not dialed. The caller can then connect again. The client itself would
+// retry its old addresses forever: the program has dialed it, without [skiff.DialOptions.Discover].
+func (r *Remote) UntilMoved(ctx context.Context, run func(context.Context) error) error {
+	if !slices.ContainsFunc(r.list, address.IsSource) {
 		return run(ctx)
 	}
 
@@ -68,9 +80,10 @@ func UntilMoved(ctx context.Context, db *skiff.DB, list, dialed []string, run fu
 	var checking sync.WaitGroup
 	defer checking.Wait()
 	defer cancel(nil)
+
 	checking.Go(func() {
 		for syncutil.Sleep(ctx, moveCheckInterval) {
-			if !hasLeader(ctx, db) && findsNewAddress(ctx, list, dialed) {
+			if !r.hasLeader(ctx) && r.hasNewAddress(ctx) {
 				cancel(errMoved)
 			}
 		}
@@ -78,17 +91,19 @@ func UntilMoved(ctx context.Context, db *skiff.DB, list, dialed []string, run fu
 	return run(ctx)
 }
 
-// hasLeader is false too if a node of the old addresses answers, but has lost its cluster.
-func hasLeader(ctx context.Context, db *skiff.DB) bool {
+// hasLeader is false too if a node at an old address answers, but has lost its cluster.
+func (r *Remote) hasLeader(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, moveCheckTimeout)
 	defer cancel()
-	stats, err := db.NodeStats(ctx)
+
+	stats, err := r.NodeStats(ctx)
 	return err == nil && stats.Leader != ""
 }
 
-func findsNewAddress(ctx context.Context, list, dialed []string) bool {
+func (r *Remote) hasNewAddress(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, moveCheckTimeout)
 	defer cancel()
-	found, _ := Resolve(ctx, list) // a source that fails has no new address
-	return slices.ContainsFunc(found, func(a string) bool { return !slices.Contains(dialed, a) })
+
+	found, _ := Resolve(ctx, r.list) // a source that fails has no new address
+	return slices.ContainsFunc(found, func(a string) bool { return !slices.Contains(r.dialed, a) })
 }
