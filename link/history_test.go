@@ -56,12 +56,16 @@ func newHistory(t *testing.T, clusters []*skifftest.Cluster, lossy bool) *histor
 	}
 
 	for _, c := range clusters {
-		db := c.Client().WithContext(t.Context())
-		require.NoError(t, link.CleanTombstones(t.Context(), db, link.Options{})) // creates the id
-		_, id, _ := strings.Cut(string(value(t, db.Extension("link"), "site")), "/")
-		h.dbs, h.sites = append(h.dbs, db), append(h.sites, id)
+		h.addCluster(c)
 	}
 	return h
+}
+
+// addCluster must not be called while checkProgress runs.
+func (h *history) addCluster(c *skifftest.Cluster) {
+	db := c.Client().WithContext(h.t.Context())
+	require.NoError(h.t, link.CleanTombstones(h.t.Context(), db, link.Options{})) // creates the id
+	h.dbs, h.sites = append(h.dbs, db), append(h.sites, siteIDs(h.t, db)...)
 }
 
 func (h *history) begin(cluster int, unit string, remove bool) *operation {
@@ -208,6 +212,10 @@ func (h *history) noErr(err error) {
 
 // checkResult checks the content to which the clusters have converged.
 func (h *history) checkResult() {
+	if ids := siteIDs(h.t, h.dbs...); !slices.Equal(ids, h.sites) {
+		h.t.Errorf("the site ids are %q, want them unchanged: %q", ids, h.sites)
+	}
+
 	for i := range h.dbs {
 		for unit, write := range h.lastWrites(i, 1<<62) {
 			if !h.hasMerged(0, unit, write, false) && !h.mayBeDeleted(unit, write) {

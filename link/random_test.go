@@ -32,10 +32,12 @@ var (
 
 // Two to four clusters in a chain, a star or a ring accept writes and deletions, some to hot keys.
 // Meanwhile links are partitioned and restarted, nodes crash, histories are truncated, and
-// tombstones expire. The seed fixes that schedule, but not the order of concurrent goroutines.
+// tombstones expire. In every fourth run, a cluster that is linked late then replaces one of them.
+// The seed fixes that schedule, but not the order of concurrent goroutines.
 //
 // Whenever a link stores a cursor or knowledge, the test checks the invariant: the other cluster
-// has merged every write up to it. In the end all clusters are equal, and no write is lost.
+// has merged every write up to it. In the end all clusters are equal, no write is lost, and no
+// link has taken a cluster for rolled back.
 func TestRandomHistories(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -112,11 +114,13 @@ type world struct {
 	lossy    bool // histories are truncated and tombstones expire
 	values   atomic.Int64
 
+	linksLate bool // a new cluster replaces another one at the end; it needs lossy
 	rollsBack bool // a cluster is rolled back, which can remove the session of a link's write
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
 	w := &world{t: t, rand: rand.New(rand.NewPCG(seed, 0)), options: randomOptions, lossy: seed%4 != 0}
+	w.linksLate = seed%4 == 1
 	if w.lossy {
 		w.options.KeepDeletions = 3 * time.Second
 	}
@@ -155,11 +159,17 @@ func (w *world) run() {
 		w.syncAll(1) // otherwise the first comparison meets the writes
 	}
 
+	var late *skifftest.Cluster
+	if w.linksLate {
+		late = skifftest.New(w.t, 1, skifftest.WithSeed(w.rand.Uint64()))
+		w.history.addCluster(late)
+	}
+
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var background, writers sync.WaitGroup
 	defer background.Wait()
 	defer cancel()
-	for i := range w.clusters {
+	for i := range w.history.dbs {
 		background.Go(func() { w.history.checkProgress(ctx, i) })
 	}
 
@@ -174,8 +184,27 @@ func (w *world) run() {
 	writers.Wait()
 
 	w.stopLinks()
+	if w.linksLate {
+		w.replaceCluster(1+w.rand.IntN(len(w.clusters)-1), late) // the history's result is that of cluster 0
+	}
 	w.syncAll(len(w.clusters) + 1)
 	w.history.checkResult()
+}
+
+// replaceCluster syncs a new cluster with cluster i, and then makes it the hub of all others. Those
+// still have keys that cluster i has deleted. A comparison copies no tombstones, so the new cluster
+// knows of these deletions only by the knowledge that it has inherited.
+func (w *world) replaceCluster(i int, replacement *skifftest.Cluster) {
+	own := fmt.Sprintf("%s%c%d", randomPrefix, singleWriter, 2*i+1)
+	w.write(w.rand, i, own, true /* remove */)
+	require.NoError(w.t, link.Sync(w.t.Context(), replacement.Client(), w.clusters[i].Client(), w.options))
+
+	w.clusters[i], w.links = replacement, nil
+	for other := range w.clusters {
+		if other != i {
+			w.connect(other, i)
+		}
+	}
 }
 
 // stopLinks stops all links, and waits until their partitions have healed.
