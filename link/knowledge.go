@@ -28,7 +28,11 @@ type position struct { // a point in a cluster's change feed
 }
 
 func positionOf(c skiff.Commit) position {
-	return position{Cursor: c.Cursor, Version: c.Version, Current: c.Time}
+	current := c.Time
+	if now := time.Now(); current.After(now) {
+		current = now // the cluster's clock is ahead, which would hide a lag
+	}
+	return position{Cursor: c.Cursor, Version: c.Version, Current: current}
 }
 
 // versionMatrix is a cluster's knowledge: for each site id, the writes which that cluster has

@@ -482,3 +482,30 @@ func TestVerdictIsWrittenBack(t *testing.T) {
 		wantContent(t, dbs, contentOf(t, b))
 	})
 }
+
+// A cluster's clock does not decide how recent its direction of the link looks.
+func TestClockThatIsAheadHidesNoLag(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ahead, other := skifftest.New(t, 1), skifftest.New(t, 1)
+		ahead.SetClock(0, time.Hour)
+		ahead.Stop(0)
+		ahead.Restart(0)
+		stopWriting := keepWriting(t, 70*time.Millisecond, func(n int) { put(t, ahead.Client(), fmt.Sprint(n), "1") })
+		defer stopWriting()
+
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		reports := 0
+		_ = link.Run(ctx, ahead.Client(), other.Client(), link.Options{OnProgress: func(s link.Status) { // until the timeout
+			reports++
+			if lead := time.Until(s.A.Current); lead > 0 {
+				t.Errorf("the link reports writes as merged up to %v from now, want at most now", lead)
+			}
+		}})
+
+		if reports < 19 {
+			t.Errorf("got %d reports, want one each second", reports)
+		}
+	})
+}
