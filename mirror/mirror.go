@@ -182,6 +182,9 @@ func (e *Error) Unwrap() error { return e.Err }
 // into is [Options.Into]. If the copy is not complete, Promote returns [ErrIncomplete], unless
 // incomplete is true.
 //
+// An earlier choice of [Merge] or [Replace] does not hold after the promotion. That applies to the
+// stored mirrors of these keys, and to a [Run] that is still waiting for its source.
+//
 // In a [LevelDB], Promote removes the mirror's metadata, so that programs see only their own keys.
 // No trace of the mirror remains, and a later run compares both sides like a first run.
 func Promote(ctx context.Context, target Target, into []byte, incomplete bool) error {

@@ -1,9 +1,11 @@
 package mirror
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -241,9 +243,27 @@ func (m *replicator) checkLosses(ctx context.Context, source view, notACopy, oth
 	losesForeignData := diff.Foreign && lostKeys > 0
 	losesTooMany := float64(lostKeys) > m.options.MaxDeleted*float64(diff.Keys)
 	if losesForeignData || losesTooMany {
-		return &diff
+		return m.explainMovedKeys(&diff)
 	}
 	return nil
+}
+
+// explainMovedKeys adds to diff where the keys would go, if Prefix has changed and Into has not. A
+// stored mirror keeps its Into, even if that was only the default.
+func (m *replicator) explainMovedKeys(diff *DifferenceError) error {
+	oldPrefix, prefix, into := m.record.Prefix, m.initialRecord.Prefix, m.initialRecord.Into
+	if m.record.stored == nil || bytes.Equal(oldPrefix, prefix) || bytes.Equal(prefix, into) {
+		return diff
+	}
+
+	// The longer prefix is in both selections if they overlap, so it shows how a copied key moves.
+	example := prefix
+	if bytes.HasPrefix(oldPrefix, prefix) {
+		example = oldPrefix
+	}
+	return fmt.Errorf("%w. The prefix has changed from %q to %q, so either choice copies the source's keys under %q to %q; "+
+		"to copy them to another prefix, set Into (--into)",
+		diff, oldPrefix, prefix, example, slices.Concat(into, example[len(prefix):]))
 }
 
 // keepOpen reads from the views periodically until stop is called, for at most an hour. Nodes close

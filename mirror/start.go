@@ -29,6 +29,7 @@ type replicator struct {
 
 	initialRecord   record    // template for the record when this run claims the range
 	record          record    // the record that the target holds
+	recordAtStart   record    // the target's record before this run waited for its source; may be zero
 	ownsRange       bool      // this run owns the range, and is its only writer
 	needsComparison bool      // a comparison must precede following
 	goalVersion     uint64    // with Once: the source's version at the start of the run
@@ -54,6 +55,14 @@ func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*re
 	preparing, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 
+	if o.Into == nil {
+		o.Into = o.Prefix
+	}
+	recordAtStart, err := target.load(preparing, o.Into)
+	if err != nil && !errors.Is(err, ErrNoMirror) {
+		return nil, fmt.Errorf("target: %w", err)
+	}
+
 	m, err := prepare(preparing, source, target, o)
 	for reopen.MayHelp(err) && preparing.Err() == nil {
 		m, err = prepare(preparing, source, target, o)
@@ -61,6 +70,8 @@ func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*re
 	if err != nil {
 		return nil, err
 	}
+
+	m.recordAtStart = recordAtStart
 	return m, m.resume(ctx)
 }
 
@@ -69,9 +80,6 @@ func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*re
 func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*replicator, error) {
 	if o.MaxDeleted == 0 {
 		o.MaxDeleted = 0.1
-	}
-	if o.Into == nil {
-		o.Into = o.Prefix
 	}
 	o.Compare = o.Compare || o.OnDifference != Stop
 
@@ -208,14 +216,17 @@ func (m *replicator) resume(ctx context.Context) error {
 	for {
 		var err error
 		m.record, err = m.target.load(ctx, m.initialRecord.Into)
-		if errors.Is(err, ErrNoMirror) {
-			m.needsComparison = true
-			return nil
+		if err != nil && !errors.Is(err, ErrNoMirror) {
+			return err
 		}
-		if err != nil {
+		if err := m.dropExpiredConsent(ctx); err != nil {
 			return err
 		}
 
+		if m.record.stored == nil { // the target has no record
+			m.needsComparison = true
+			return nil
+		}
 		if m.record.Promoted && m.options.OnDifference == Stop {
 			return fmt.Errorf("%w: %q; to make it a copy again, "+
 				"choose to merge (keep keys that the source lacks) or to replace (delete them)",

@@ -277,18 +277,6 @@ func (c cluster) clearFirstRunOptions(ctx context.Context, m Stored) error {
 	return err
 }
 
-// cancelChoice resets OnDifference in the stored mirror with the target prefix into. A first run that
-// has not caught up would otherwise start again after a promotion, and overwrite the promoted copy.
-func (c cluster) cancelChoice(ctx context.Context, into []byte) error {
-	all, err := List(ctx, c.db)
-	for _, m := range all {
-		if bytes.Equal(m.Into, into) && m.OnDifference != Stop {
-			return c.clearFirstRunOptions(ctx, m)
-		}
-	}
-	return err
-}
-
 // saveFailure stores the last error of a stored mirror, on a best-effort basis.
 func (s *storedRunner) saveFailure(ctx context.Context, m Stored, cause error) {
 	ctx, cancel := context.WithTimeout(ctx, heartbeatTimeout/3)

@@ -142,27 +142,6 @@ func TestChoiceIsForFirstRun(t *testing.T) {
 	})
 }
 
-// Replace waits for the source to return. A promotion in the meantime cancels it.
-func TestPromotionCancelsChoice(t *testing.T) {
-	run(t, 1, func(p *pair) {
-		defer p.serve()()
-		p.put(p.source, "a", "1")
-		p.add(mirror.Stored{})
-		time.Sleep(10 * time.Second)
-
-		p.from.Kill(0)
-		p.add(mirror.Stored{OnDifference: mirror.Replace})
-		time.Sleep(10 * time.Second)
-		require.NoError(t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
-		p.put(p.target, "a", "promoted", "b", "promoted")
-		time.Sleep(10 * time.Second)
-
-		p.from.Restart(0)
-		time.Sleep(time.Minute)
-		p.wantTarget(map[string]string{"a": "promoted", "b": "promoted"})
-	})
-}
-
 // The leader does not interrupt a manual run of a stored mirror, and resumes the mirror afterwards.
 func TestStoredMirrorIsRunByHand(t *testing.T) {
 	run(t, 1, func(p *pair) {

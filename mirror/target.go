@@ -188,7 +188,7 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 // promote makes the copy writable for all clients: saving a promoted record removes the range's
 // owner. It returns ErrTakenOver unless the stored record is still last.
 func (c cluster) promote(ctx context.Context, last *record) error {
-	if err := c.cancelChoice(ctx, last.Into); err != nil || last.Promoted {
+	if err := c.cancelStoredConsent(ctx, last.Into); err != nil || last.Promoted {
 		return err
 	}
 

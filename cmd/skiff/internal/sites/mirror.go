@@ -1,7 +1,6 @@
 package sites
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -10,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,12 +16,9 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
-	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
-	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/goleveldb"
 	"github.com/skiffdb/skiff/mirror"
-	"github.com/skiffdb/skiff/skiffprom"
 )
 
 // mirrorEndpoints connects a command to the source and the target of a mirror (an asynchronous
@@ -199,7 +194,8 @@ mirror, the later one takes over, also with --once, and the earlier one exits.
 
 The mirror stops and prints what would be lost if the source lacks more than 10%
 of the target's keys, or lacks keys that no mirror wrote. Restart it with
---merge to keep those keys, or with --replace to delete them.`,
+--merge to keep those keys, or with --replace to delete them. If the replica is
+promoted while the command runs, those two flags no longer apply.`,
 		Example: `  skiff mirror --from 10.0.0.1:9490 --to 10.1.0.1:9490
   skiff mirror --from 10.0.0.1:9490 --prefix sales/ --to 10.9.0.1:9490 --into berlin/sales/
   skiff mirror --from 10.0.0.1:9490 --to-dir reports --every 5m`,
@@ -266,139 +262,6 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 		o.OnDifference = mirror.Replace
 	}
 	return nil
-}
-
-// mirrorCommand holds the flags and the state of "skiff mirror", which replicates in this process.
-type mirrorCommand struct {
-	e         *cli.Env
-	endpoints *mirrorEndpoints
-	selection *mirrorSelection
-	options   mirror.Options
-	every     time.Duration // --every: pause between two catch-ups; 0 means connect only once
-	http      string        // address for /metrics
-
-	status   atomic.Pointer[mirror.Status] // the latest one, for the metrics
-	caughtUp bool                          // with --every: an earlier run has succeeded
-}
-
-// run validates the flags, serves the metrics, and runs the mirror. An interrupt is an error only
-// with --once, whose exit code 0 says that the target has caught up.
-func (r *mirrorCommand) run(ctx context.Context) error {
-	o := &r.options
-	if err := r.selection.apply(o); err != nil {
-		return err
-	}
-	if r.endpoints.intoFlag.Changed {
-		o.Into = []byte(r.endpoints.into)
-	}
-	if r.every < 0 || r.every > 0 && o.Once {
-		return cli.Usagef("--every needs a positive interval, and contradicts --once")
-	}
-
-	server, err := (&daemon.HTTPOptions{Address: r.http}).ListenWithRetry(
-		ctx, r.e, daemon.MetricsHandler(skiffprom.NewMirror(r.latestStatus)), nil,
-	)
-	if err != nil {
-		return err
-	}
-
-	runsUntilInterrupted := !o.Once // repeat also sets Once for --every
-	err = r.repeat(ctx)
-	if runsUntilInterrupted && ctx.Err() != nil {
-		err = nil
-	}
-	return errors.Join(err, server.Close())
-}
-
-// latestStatus returns the status that the mirror last reported, or a zero status before that.
-func (r *mirrorCommand) latestStatus() mirror.Status {
-	if s := r.status.Load(); s != nil {
-		return *s
-	}
-	return mirror.Status{}
-}
-
-// repeat runs the mirror once or, with --every, periodically. With --every, an unreachable or
-// leaderless cluster is only reported, and the next run tries again.
-func (r *mirrorCommand) repeat(ctx context.Context) error {
-	for {
-		// With --every, each call of runOnce returns when it has caught up. Options.Every keeps
-		// mirrors of other sources out of the target's keys between the calls.
-		r.options.Once = r.options.Once || r.every > 0
-		r.options.Every = r.every
-		err := r.runOnce(ctx)
-		switch {
-		case r.every == 0:
-			return err
-		case err != nil && !errors.Is(err, skiff.ErrUnreachable) && !errors.Is(err, skiff.ErrNoLeader):
-			return err
-		case err != nil: // the network may be back by the next run
-			cli.Report(r.e.Stderr, err, false)
-		}
-
-		if !syncutil.Sleep(ctx, r.every) {
-			return ctx.Err()
-		}
-	}
-}
-
-// runOnce connects to source and target, and calls mirror.Run. It shows a progress bar while keys
-// are copied, and prints a line when replication stalls and when it continues.
-func (r *mirrorCommand) runOnce(ctx context.Context) error {
-	return r.endpoints.withSourceAndTarget(ctx, true, func(source *skiff.DB, target mirror.Target) error {
-		if err := r.checkNotPromoted(ctx, target); err != nil {
-			return err
-		}
-
-		o := r.options
-		bar := cli.NewProgress(r.e.Stderr, -1)
-		defer bar.Done()
-
-		wasCopying := false
-		lastError := "" // what stalled replication; "" while it is running
-		o.OnProgress = func(s mirror.Status) {
-			r.status.Store(&s)
-			// Print only the transitions between stalled and running.
-			stalled := s.Trouble != nil
-			wasStalled := lastError != ""
-			message := fmt.Sprint(s.Trouble)
-			if stalled != wasStalled {
-				lastError = message
-				if !stalled {
-					lastError = ""
-					message = "it continues"
-				}
-				fmt.Fprintf(r.e.Stderr, "%s %s\n",
-					time.Now().Format(time.DateTime), cli.ForTerminal(r.e.Stderr, message))
-			}
-
-			if s.Copying {
-				bar.Show(s.Bytes, s.Expected)
-			} else if wasCopying {
-				bar.Done()
-			}
-			wasCopying = s.Copying
-		}
-
-		err := mirror.Run(ctx, source, target, o)
-		r.caughtUp = r.caughtUp || err == nil
-		return err
-	})
-}
-
-// checkNotPromoted returns mirror.ErrPromoted if the copy was promoted between two runs of --every.
-// With --merge or --replace, the next run would otherwise overwrite the writes made since.
-func (r *mirrorCommand) checkNotPromoted(ctx context.Context, target mirror.Target) error {
-	if !r.caughtUp {
-		return nil
-	}
-
-	all, err := mirror.Statuses(ctx, target)
-	into := r.latestStatus().Into
-	if slices.ContainsFunc(all, func(s mirror.Status) bool { return s.Promoted && bytes.Equal(s.Into, into) }) {
-		return fmt.Errorf("%w: %q", mirror.ErrPromoted, into)
-	}
-	return err
 }
 
 func newMirrorStatusCmd(e *cli.Env) *cobra.Command {
@@ -518,7 +381,7 @@ func newMirrorPromoteCmd(e *cli.Env) *cobra.Command {
 		Long: `Make a replica writable for all clients. Its mirror stops, and writes that it
 still sends are refused. Promoting an incomplete replica requires --force. To
 make it a replica again, start the mirror with --replace, which discards the
-writes made since.
+writes made since. A --merge or --replace from before the promotion is canceled.
 
 Only the source knows the TTLs of its keys, so those keys stay until they are
 overwritten. A backup of the source ('skiff backup') keeps TTLs.
@@ -572,7 +435,10 @@ func newMirrorVerifyCmd(e *cli.Env) *cobra.Command {
 		Short: "Compare a replica with its source",
 		Long: `Compare a replica with its source at one version, using range hashes. The mirror
 can keep running. The exit code is 5 if they differ. "changing" counts keys that
-changed in the source and are not replicated yet; they are not compared.`,
+changed in the source and are not replicated yet; they are not compared.
+
+--timeout does not limit the comparison. If a cluster fails meanwhile, the
+command can wait for longer.`,
 		Example: `  skiff mirror verify --from 10.0.0.1:9490 --to 10.1.0.1:9490 --into berlin/sales/`,
 		Args:    cobra.NoArgs,
 	}

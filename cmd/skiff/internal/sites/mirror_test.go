@@ -92,33 +92,6 @@ func TestMirrorEvery(t *testing.T) {
 	<-ended
 }
 
-// A periodic mirror exits if its copy is promoted between two runs, also with --replace.
-func TestMirrorEveryIsPromoted(t *testing.T) {
-	t.Parallel()
-	source, target := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address()
-	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
-	defer stop()
-	ended := make(chan int)
-	go func() {
-		e := &cli.Env{Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: io.Discard, Getenv: func(string) string { return "" }, Open: cli.Dial}
-		ended <- root.Run(ctx, e, []string{"mirror", "--from", source, "--to", target, "--every", "3s", "--replace"})
-	}()
-
-	c := clitest.On(target)
-	for !strings.Contains(c.OK(t, "mirror", "status"), "stopped") {
-		time.Sleep(10 * time.Millisecond)
-	}
-	c.OK(t, "mirror", "promote", "--yes")
-	c.OK(t, "put", "k", "promoted")
-
-	if code := <-ended; code != 1 {
-		t.Errorf("got exit code %d, want 1", code)
-	}
-	if got := c.OK(t, "scan"); got != "k\tpromoted\n" {
-		t.Errorf("the promoted copy has %q", got)
-	}
-}
-
 // A mirror can be stored in its target before its source is reachable.
 func TestStoredMirror(t *testing.T) {
 	t.Parallel()

@@ -1,0 +1,181 @@
+package sites
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/mirror"
+	"github.com/skiffdb/skiff/skiffprom"
+)
+
+// mirrorCommand holds the flags and the state of "skiff mirror", which replicates in this process.
+type mirrorCommand struct {
+	e         *cli.Env
+	endpoints *mirrorEndpoints
+	selection *mirrorSelection
+	options   mirror.Options
+	every     time.Duration // --every: pause between two catch-ups; 0 means connect only once
+	http      string        // address for /metrics
+
+	status  atomic.Pointer[mirror.Status] // the latest one, for the metrics
+	wasCopy bool                          // the target has been a read-only copy at some time since the command began
+}
+
+// run validates the flags, serves the metrics, and runs the mirror. An interrupt is an error only
+// with --once, whose exit code 0 says that the target has caught up.
+func (r *mirrorCommand) run(ctx context.Context) error {
+	o := &r.options
+	if err := r.selection.apply(o); err != nil {
+		return err
+	}
+	o.Into = o.Prefix
+	if r.endpoints.intoFlag.Changed {
+		o.Into = []byte(r.endpoints.into)
+	}
+	if r.every < 0 || r.every > 0 && o.Once {
+		return cli.Usagef("--every needs a positive interval, and contradicts --once")
+	}
+
+	server, err := (&daemon.HTTPOptions{Address: r.http}).ListenWithRetry(
+		ctx, r.e, daemon.MetricsHandler(skiffprom.NewMirror(r.latestStatus)), nil,
+	)
+	if err != nil {
+		return err
+	}
+
+	runsUntilInterrupted := !o.Once // repeat also sets Once for --every
+	err = r.repeat(ctx)
+	if runsUntilInterrupted && ctx.Err() != nil {
+		err = nil
+	}
+	return errors.Join(err, server.Close())
+}
+
+// latestStatus returns the status that the mirror last reported, or a zero status before that.
+func (r *mirrorCommand) latestStatus() mirror.Status {
+	if s := r.status.Load(); s != nil {
+		return *s
+	}
+	return mirror.Status{}
+}
+
+// repeat runs the mirror once or, with --every, periodically. With --every, an unreachable or
+// leaderless cluster is only reported, and the next run tries again.
+func (r *mirrorCommand) repeat(ctx context.Context) error {
+	for {
+		// With --every, each call of runOnce returns when it has caught up. Options.Every keeps
+		// mirrors of other sources out of the target's keys between the calls.
+		r.options.Once = r.options.Once || r.every > 0
+		r.options.Every = r.every
+		err := r.runOnce(ctx)
+		switch {
+		case r.every == 0:
+			return err
+		case err != nil && !errors.Is(err, skiff.ErrUnreachable) && !errors.Is(err, skiff.ErrNoLeader):
+			return err
+		case err != nil: // the network may be back by the next run
+			cli.Report(r.e.Stderr, err, false)
+		}
+
+		if !syncutil.Sleep(ctx, r.every) {
+			return ctx.Err()
+		}
+	}
+}
+
+// runOnce connects to source and target, and calls mirror.Run. It shows a progress bar while keys
+// are copied, and prints a line when replication stalls and when it continues.
+func (r *mirrorCommand) runOnce(ctx context.Context) error {
+	if err := r.lookAtTarget(ctx); err != nil {
+		return err
+	}
+
+	return r.endpoints.withSourceAndTarget(ctx, true, func(source *skiff.DB, target mirror.Target) (err error) {
+		o := r.options
+		if o.OnDifference, err = r.currentChoice(ctx, target); err != nil {
+			return err
+		}
+
+		bar := cli.NewProgress(r.e.Stderr, -1)
+		defer bar.Done()
+
+		wasCopying := false
+		lastError := "" // what stalled replication; "" while it is running
+		o.OnProgress = func(s mirror.Status) {
+			r.status.Store(&s)
+			// Print only the transitions between stalled and running.
+			stalled := s.Trouble != nil
+			wasStalled := lastError != ""
+			message := fmt.Sprint(s.Trouble)
+			if stalled != wasStalled {
+				lastError = message
+				if !stalled {
+					lastError = ""
+					message = "it continues"
+				}
+				fmt.Fprintf(r.e.Stderr, "%s %s\n",
+					time.Now().Format(time.DateTime), cli.ForTerminal(r.e.Stderr, message))
+			}
+
+			if s.Copying {
+				bar.Show(s.Bytes, s.Expected)
+			} else if wasCopying {
+				bar.Done()
+			}
+			wasCopying = s.Copying
+		}
+
+		err = mirror.Run(ctx, source, target, o)
+		r.wasCopy = r.wasCopy || err == nil
+		return err
+	})
+}
+
+// lookAtTarget finds out whether the target is a copy, before the command waits for the source. The
+// operator may promote the copy during that wait, see currentChoice.
+func (r *mirrorCommand) lookAtTarget(ctx context.Context) error {
+	if r.options.OnDifference == mirror.Stop || r.wasCopy {
+		return nil
+	}
+
+	err := r.endpoints.withTarget(ctx, false /* create */, func(target mirror.Target) error {
+		_, err := r.currentChoice(ctx, target)
+		return err
+	})
+	if r.endpoints.dir != "" {
+		return nil // the directory may not exist yet, and the run reports any other error
+	}
+	return err
+}
+
+// currentChoice returns --merge or --replace, or mirror.Stop if the copy was promoted after the command
+// began. Those flags would overwrite the writes made since.
+func (r *mirrorCommand) currentChoice(ctx context.Context, target mirror.Target) (mirror.Choice, error) {
+	if r.options.OnDifference == mirror.Stop {
+		return mirror.Stop, nil
+	}
+
+	all, err := r.endpoints.statuses(ctx, target)
+	if err != nil {
+		return mirror.Stop, err
+	}
+	isCopy := slices.ContainsFunc(all, func(s mirror.Status) bool {
+		hasRun := s.Source != "" // a stored mirror has a status before its first run
+		return bytes.Equal(s.Into, r.options.Into) && hasRun && !s.Promoted
+	})
+
+	if r.wasCopy && !isCopy {
+		return mirror.Stop, nil
+	}
+	r.wasCopy = isCopy
+	return r.options.OnDifference, nil
+}

@@ -1,0 +1,138 @@
+package sites_test
+
+import (
+	"context"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// twoSites is a source that has the key "k", and a target cluster, on one simulated network.
+type twoSites struct {
+	t              *testing.T
+	source, target *skifftest.Cluster
+}
+
+func withTwoSites(t *testing.T, test func(s twoSites)) {
+	t.Parallel()
+	testmode.NoRetry(t)
+	synctest.Test(t, func(t *testing.T) {
+		clusters := skifftest.NewGroups(t, 1, []string{"source", "target"})
+		s := twoSites{t: t, source: clusters[0], target: clusters[1]}
+		s.ok("put", "k", "source", "--node", s.source.Address(0))
+		test(s)
+	})
+}
+
+func (s twoSites) run(ctx context.Context, args ...string) clitest.Result {
+	return clitest.RunOn(ctx, skiff.DialOptions{Transport: s.source.Transport("cli")}, nil, args...)
+}
+
+func (s twoSites) ok(args ...string) string {
+	s.t.Helper()
+	r := s.run(s.t.Context(), args...)
+	if r.Code != 0 {
+		s.t.Fatalf("%q: got %+v, want exit code 0", args, r)
+	}
+	return r.Stdout
+}
+
+// startMirror runs "skiff mirror" in the background, and interrupts it after five minutes.
+func (s twoSites) startMirror(args ...string) <-chan clitest.Result {
+	result := make(chan clitest.Result, 1)
+	go func() {
+		ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Minute)
+		defer cancel()
+		result <- s.run(ctx, append([]string{"mirror", "--from", s.source.Address(0)}, args...)...)
+	}()
+	return result
+}
+
+// The operator promotes the copy while a command with --replace waits for its next run.
+func TestPromotionCancelsReplace(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name         string
+		flags        string
+		sourceIsDown bool // from before the command begins, until after the promotion
+		promoteAfter time.Duration
+	}{
+		{name: "between two runs", flags: "--every 1m", promoteAfter: 10 * time.Second},
+		{name: "before any run has succeeded", flags: "--every 1m", sourceIsDown: true, promoteAfter: 45 * time.Second},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			withTwoSites(t, func(s twoSites) {
+				target := s.target.Address(0)
+				s.ok("mirror", "--from", s.source.Address(0), "--to", target, "--once")
+				if c.sourceIsDown {
+					s.source.Stop(0)
+				}
+
+				result := s.startMirror(append(strings.Fields(c.flags), "--replace", "--to", target)...)
+				time.Sleep(c.promoteAfter)
+				s.ok("mirror", "promote", "--yes", "--to", target)
+				s.ok("put", "k", "promoted", "--node", target)
+				if c.sourceIsDown {
+					s.source.Restart(0)
+				}
+
+				if r := <-result; r.Code != 1 || !strings.Contains(r.Stderr, "promoted") {
+					s.t.Errorf("got %+v, want exit code 1 with 'promoted'", r)
+				}
+				if got, want := s.ok("scan", "--node", target), "k\tpromoted\n"; got != want {
+					s.t.Errorf("the promoted copy has %q, want %q", got, want)
+				}
+			})
+		})
+	}
+}
+
+// To fail back, the operator gives --replace after the promotion. That holds until the source is up.
+func TestReplaceAfterPromotion(t *testing.T) {
+	withTwoSites(t, func(s twoSites) {
+		target := s.target.Address(0)
+		s.ok("mirror", "--from", s.source.Address(0), "--to", target, "--once")
+		s.ok("mirror", "promote", "--yes", "--to", target)
+		s.ok("put", "k", "promoted", "--node", target)
+		s.source.Stop(0)
+
+		result := s.startMirror("--every", "1m", "--replace", "--to", target)
+		time.Sleep(2 * time.Minute)
+		s.source.Restart(0)
+		<-result
+
+		if got, want := s.ok("scan", "--node", target), "k\tsource\n"; got != want {
+			s.t.Errorf("the copy has %q, want %q", got, want)
+		}
+	})
+}
+
+// A promotion leaves no trace in a goleveldb. The next run finds data that no mirror has written.
+func TestPromotionOfADirectoryCancelsReplace(t *testing.T) {
+	withTwoSites(t, func(s twoSites) {
+		dir := filepath.Join(s.t.TempDir(), "reports")
+		result := s.startMirror("--every", "1m", "--replace", "--to-dir", dir)
+		time.Sleep(10 * time.Second)
+
+		s.ok("mirror", "promote", "--yes", "--to-dir", dir)
+		db, err := leveldb.OpenFile(dir, nil)
+		require.NoError(s.t, err)
+		require.NoError(s.t, db.Put([]byte("k"), []byte("promoted"), nil))
+		require.NoError(s.t, db.Close())
+
+		if r := <-result; r.Code != 1 || !strings.Contains(r.Stderr, "no mirror has written") {
+			s.t.Errorf("got %+v, want exit code 1 with 'no mirror has written'", r)
+		}
+		time.Sleep(2 * time.Second) // goleveldb's buffer pool exits a second after Close
+	})
+}

@@ -1,0 +1,125 @@
+package mirror_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/mirror"
+)
+
+func (p *pair) promote(into string) {
+	p.t.Helper()
+	require.NoError(p.t, mirror.Promote(p.ctx, mirror.Cluster(p.target), []byte(into), false /* incomplete */))
+}
+
+// A stored Replace waits for the source to return. A promotion in the meantime cancels it.
+func TestPromotionCancelsStoredChoice(t *testing.T) {
+	t.Parallel()
+	testmode.NoRetry(t)
+	for name, pending := range map[string]mirror.Stored{
+		"of the same keys": {Prefix: []byte("eu/"), OnDifference: mirror.Replace},
+		"of a wider range": {OnDifference: mirror.Replace},
+		"to merge":         {Prefix: []byte("eu/"), OnDifference: mirror.Merge},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, func(p *pair) {
+				defer p.serve()()
+				p.put(p.source, "eu/a", "1")
+				p.add(mirror.Stored{Prefix: []byte("eu/")})
+				time.Sleep(10 * time.Second)
+
+				p.from.Kill(0)
+				p.add(pending)
+				time.Sleep(10 * time.Second)
+				p.promote("eu/")
+				p.put(p.target, "eu/a", "promoted", "eu/b", "promoted")
+				time.Sleep(10 * time.Second)
+
+				p.from.Restart(0)
+				time.Sleep(time.Minute)
+				p.wantTarget(map[string]string{"eu/a": "promoted", "eu/b": "promoted"})
+			})
+		})
+	}
+}
+
+// The source returns right after the promotion, before the leader has reread the stored mirror.
+func TestPromotionCancelsChoiceOfAConnectingMirror(t *testing.T) {
+	testmode.NoRetry(t)
+	run(t, 1, func(p *pair) {
+		p.put(p.source, "a", "1")
+		require.NoError(t, p.once(mirror.Options{}))
+		p.add(mirror.Stored{OnDifference: mirror.Replace})
+
+		failOver := sync.OnceFunc(func() {
+			p.promote("")
+			p.put(p.target, "a", "promoted")
+		})
+		dial := func(ctx context.Context, nodes []string) (*skiff.DB, error) {
+			failOver()
+			return skiff.Dial(ctx, nodes, skiff.DialOptions{Transport: p.from.Transport("mirror")})
+		}
+		ctx, cancel := context.WithTimeout(p.ctx, time.Minute)
+		defer cancel()
+		_ = mirror.Serve(ctx, p.to.Node(0), dial, nil) // until the timeout
+
+		p.wantTarget(map[string]string{"a": "promoted"})
+	})
+}
+
+func TestPromotionCancelsChoiceOfAStartingRun(t *testing.T) {
+	testmode.NoRetry(t)
+	run(t, 1, func(p *pair) {
+		p.put(p.source, "a", "1")
+		require.NoError(t, p.once(mirror.Options{}))
+		p.from.Pause(0)
+		stop := p.start(mirror.Options{OnDifference: mirror.Replace})
+		time.Sleep(time.Second)
+
+		p.promote("")
+		p.put(p.target, "a", "promoted")
+		p.from.Resume(0)
+		time.Sleep(time.Minute)
+
+		if err := stop(); !errors.Is(err, mirror.ErrPromoted) {
+			p.t.Errorf("got %v, want ErrPromoted", err)
+		}
+		p.wantTarget(map[string]string{"a": "promoted"})
+	})
+}
+
+// A stored mirror keeps its Into when its Prefix changes. The advice to replace says what that means.
+func TestAdviceAfterAChangeOfPrefix(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ prefix, wantFrom, wantTo string }{
+		{prefix: "conf/", wantFrom: "conf/eu/", wantTo: "conf/eu/eu/"},
+		{prefix: "conf/eu/fr/", wantFrom: "conf/eu/fr/", wantTo: "conf/eu/"},
+		{prefix: "users/", wantFrom: "users/", wantTo: "conf/eu/"},
+	} {
+		t.Run(c.prefix, func(t *testing.T) {
+			run(t, 1, func(p *pair) {
+				p.put(p.source, "conf/eu/fr/a", "1")
+				require.NoError(p.t, p.once(mirror.Options{Prefix: []byte("conf/eu/")}))
+
+				err := p.once(mirror.Options{Prefix: []byte(c.prefix), Into: []byte("conf/eu/"), Compare: true})
+
+				if !errors.As(err, new(*mirror.DifferenceError)) {
+					p.t.Fatalf("got %v, want a DifferenceError", err)
+				}
+				for _, want := range []string{fmt.Sprintf("under %q to %q", c.wantFrom, c.wantTo), "--into"} {
+					if !strings.Contains(err.Error(), want) {
+						p.t.Errorf("got %q, want it to contain %q", err, want)
+					}
+				}
+			})
+		})
+	}
+}
