@@ -4,12 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 
-	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
@@ -24,8 +21,8 @@ type Plan struct {
 	Examples     [][]byte // the first few of those keys
 
 	// DeleteA counts the keys among OnlyA that B has deleted after an earlier link. Linking deletes
-	// them in A too, unless A's write is later. DeleteB is the reverse. Both are 0 without the admin
-	// permission, and leave out keys in groups.
+	// them in A too, unless A's write is later, so this is an upper bound. DeleteB is the reverse. Both
+	// need the admin permission in both clusters, and leave out the keys of an [Options.Group].
 	DeleteA, DeleteB int64
 
 	// Refusals lists the linked ranges that a mirror owns, and the first few keys or values that
@@ -73,14 +70,14 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 		switch order := bytes.Compare(itA.Key(), itB.Key()); {
 		case !hasB || hasA && order < 0:
 			plan.OnlyA++
-			if pastB.hasDeleted(itA.Key(), itA.Value(), pastA) {
+			if pastB.hasDeleted(ctx, itA.Key(), itA.Value(), pastA) {
 				plan.DeleteA++
 			}
 			checkFitsB(itA.Key(), itA.Value())
 			hasA = itA.Next()
 		case !hasA || order > 0:
 			plan.OnlyB++
-			if pastA.hasDeleted(itB.Key(), itB.Value(), pastB) {
+			if pastA.hasDeleted(ctx, itB.Key(), itB.Value(), pastB) {
 				plan.DeleteB++
 			}
 			checkFitsA(itB.Key(), itB.Value())
@@ -139,58 +136,4 @@ func (p *Plan) predictRefusals(
 			p.Refusals = append(p.Refusals, Refusal{Key: bytes.Clone(key), There: isB, Reason: reason})
 		}
 	}, nil
-}
-
-// earlierLinks reads what links have left in a cluster. Callers ask for keys in ascending order.
-type earlierLinks struct {
-	siteID    string
-	knowledge versionMatrix
-	records   iterator.Iterator // at the first record that is not before the last key
-	err       error
-}
-
-func openEarlierLinks(ctx context.Context, db *skiff.DB, prefix []byte) *earlierLinks {
-	meta := db.Extension(extension)
-	past := &earlierLinks{
-		records: meta.WithContext(ctx).NewIterator(util.BytesPrefix([]byte(recordPrefix+"k="+string(prefix))), nil),
-	}
-	past.records.Next()
-
-	identity, _, identityErr := readValue(ctx, meta, []byte(identityKey))
-	_, past.siteID, _ = strings.Cut(string(identity), "/")
-	_, knowledgeErr := readJSON(ctx, meta, knowledgeKey(prefix), &past.knowledge)
-	past.err = cmp.Or(identityErr, knowledgeErr)
-	return past
-}
-
-func (past *earlierLinks) error() error {
-	return ignore(cmp.Or(past.err, past.records.Error()), skiff.ErrDenied) // a read-only caller gets a plan too
-}
-
-// recordOf returns a key's record, or nil. It does not find those of keys above maxUnhashedName.
-func (past *earlierLinks) recordOf(key []byte) (r *record) {
-	wanted := []byte(recordPrefix + "k=" + string(key))
-	for past.records.Valid() && bytes.Compare(past.records.Key(), wanted) < 0 {
-		past.records.Next()
-	}
-	if past.records.Valid() && bytes.Equal(past.records.Key(), wanted) {
-		past.err = cmp.Or(past.err, json.Unmarshal(past.records.Value(), &r))
-	}
-	return r
-}
-
-// hasDeleted reports whether the cluster, which lacks key, has a deletion that the other one lacks.
-func (past *earlierLinks) hasDeleted(key, otherValue []byte, other *earlierLinks) bool {
-	own, others := past.recordOf(key), other.recordOf(key)
-	switch {
-	case own != nil && !own.Deleted: // no link has seen the deletion yet
-		return true
-	case own != nil && others != nil:
-		return !others.Writes.includes(own.Writes)
-	case own != nil:
-		return !other.knowledge.includes(other.siteID, own.Writes)
-	}
-
-	// The tombstone may have been removed; see mergeInput.
-	return others != nil && bytes.Equal(others.Sum, hashOf(otherValue)) && past.knowledge.includes(past.siteID, others.Writes)
 }

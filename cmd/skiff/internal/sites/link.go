@@ -317,7 +317,9 @@ anything. Keys that exist in only one cluster would be copied. Where values
 differ, the later write would win.
 
 A cluster remembers the keys of earlier links. If it has deleted such a key,
-linking deletes it in the other cluster too. A warning counts those keys.
+linking deletes it in the other cluster too, unless it was written there later.
+A warning gives an upper bound of those deletions. It needs the admin permission
+in both clusters, and leaves out keys that a program has linked in groups.
 
 The last lines list what either cluster would refuse, such as keys that a mirror
 owns and values that are too large. The link would skip those.`,
@@ -599,9 +601,9 @@ func newLinkRenewCmd(e *cli.Env) *cobra.Command {
 		Use:   "renew",
 		Short: "Tell links that this cluster was restored from a copy",
 		Long: `Tell links that this cluster was restored from an older copy of its data, or
-cloned from another cluster's data. Run this before the cluster accepts writes.
-Missing keys are then copied back from the partners instead of being deleted
-there.`,
+cloned from another cluster's data. Run this before the cluster accepts writes,
+and keep it and its partners from reaching each other until then. Missing keys
+are then copied back from the partners instead of being deleted there.`,
 		Example: `  skiff link renew`,
 		Args:    cobra.NoArgs,
 	}
