@@ -67,6 +67,7 @@ type site struct {
 	t                     *testing.T
 	ctx                   context.Context
 	address, dir, command string
+	logFile               string // of the current process
 	process               *process.Process
 	db                    *skiff.DB
 }
@@ -85,7 +86,7 @@ func (s *site) restart(command string) {
 	defer log.Close()
 	ready := make(chan struct{})
 	setReady := sync.OnceFunc(func() { close(ready) })
-	s.command = command
+	s.command, s.logFile = command, log.Name()
 	s.process, err = process.Start([]string{command, "serve", s.address, "--dir", filepath.Join(s.dir, "data"), "--events"}, func(line []byte) {
 		var e struct{ Event skiff.EventKind }
 		if json.Unmarshal(line, &e) == nil && e.Event == skiff.KindReady {
