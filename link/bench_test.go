@@ -16,22 +16,69 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
+	"github.com/skiffdb/skiff/mirror"
 )
 
-var benchKeys = flag.Int("keys", 100_000, "number of keys in BenchmarkCompare")
+var benchKeys = flag.Int("keys", 100_000, "number of keys in BenchmarkCompare and BenchmarkFirstCopy")
 
-// BenchmarkCompare measures three steps for two clusters with equal keys: the dry run, the first
-// comparison, which stores the records, and a comparison after a gap in the history.
-func BenchmarkCompare(b *testing.B) {
-	dbs := []*skiff.DB{clustertest.DialOnDisk(b, "a"), clustertest.DialOnDisk(b, "b")}
+// fill writes -keys keys with values of 256 bytes.
+func fill(b *testing.B, db *skiff.DB) {
 	for first := 0; first < *benchKeys; first += 1000 {
 		batch := new(leveldb.Batch)
 		for i := first; i < min(first+1000, *benchKeys); i++ {
 			batch.Put(fmt.Appendf(nil, "key-%012d", i), fmt.Appendf(nil, "%0256d", i))
 		}
-		for _, db := range dbs {
-			require.NoError(b, db.Write(batch, nil))
-		}
+		require.NoError(b, db.Write(batch, nil))
+	}
+}
+
+// BenchmarkFirstCopy measures the first copy into an empty cluster, and the next catch-up without
+// any change, for a link and for a mirror.
+func BenchmarkFirstCopy(b *testing.B) {
+	for _, c := range []struct {
+		name    string
+		catchUp func(ctx context.Context, source, target *skiff.DB) error
+	}{
+		{
+			name: "link",
+			catchUp: func(ctx context.Context, source, target *skiff.DB) error {
+				return link.Sync(ctx, source, target, link.Options{})
+			},
+		},
+		{
+			name: "mirror",
+			catchUp: func(ctx context.Context, source, target *skiff.DB) error {
+				return mirror.Run(ctx, source, mirror.Cluster(target), mirror.Options{Once: true})
+			},
+		},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			var first, next time.Duration
+			for b.Loop() {
+				b.StopTimer()
+				source, target := clustertest.DialOnDisk(b, "source"), clustertest.DialOnDisk(b, "target")
+				fill(b, source)
+				b.StartTimer()
+
+				for _, total := range []*time.Duration{&first, &next} {
+					begun := time.Now()
+					require.NoError(b, c.catchUp(b.Context(), source, target))
+					*total += time.Since(begun)
+				}
+			}
+
+			b.ReportMetric(first.Seconds()/float64(b.N), "s-first")
+			b.ReportMetric(next.Seconds()/float64(b.N), "s-next")
+		})
+	}
+}
+
+// BenchmarkCompare measures three steps for two clusters with equal keys: the dry run, the first
+// comparison, which stores the records, and a comparison after a gap in the history.
+func BenchmarkCompare(b *testing.B) {
+	dbs := []*skiff.DB{clustertest.DialOnDisk(b, "a"), clustertest.DialOnDisk(b, "b")}
+	for _, db := range dbs {
+		fill(b, db)
 	}
 
 	for b.Loop() {
