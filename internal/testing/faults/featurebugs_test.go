@@ -121,6 +121,18 @@ var featureBugs = []bug{
 		alone: true,
 	},
 	{
+		name: "a link's waiting write hides a rollback",
+		edits: []edit{{
+			file: "link/rollback.go",
+			old:  "	if oldVersion >= countersVersion {",
+			new:  "	if true {",
+		}},
+		says:  `cluster . has map`,
+		of:    "link",
+		test:  "TestRollbackThatKeepsTheKnowledge",
+		alone: true,
+	},
+	{
 		name: "a tombstone expires although the knowledge lacks its writes",
 		edits: []edit{{
 			file: "link/tombstones.go",
