@@ -1,5 +1,5 @@
 # Backs up the cluster of kubernetes.yaml every hour, verifies the file, and copies it to object
-# storage with rclone. "Back up every hour" in docs/deployment.md creates the two secrets:
+# storage with rclone. "Back up every hour" in docs/kubernetes.md creates the two secrets:
 # - skiff-backup-tls has a client certificate, whose role needs the admin permission.
 # - rclone has rclone.conf, with a remote named "backups".
 apiVersion: batch/v1

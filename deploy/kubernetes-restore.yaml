@@ -1,6 +1,6 @@
 # Downloads a backup made by kubernetes-backup.yaml, and restores it into a new directory on the
 # volume of skiff-0. Scale the StatefulSet to zero first, and replace BACKUP by the name of the
-# backup without ".skiff". "Restore a backup" in docs/deployment.md has all commands.
+# backup without ".skiff". "Restore a backup" in docs/kubernetes.md has all commands.
 apiVersion: batch/v1
 kind: Job
 metadata:

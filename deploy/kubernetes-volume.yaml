@@ -1,5 +1,5 @@
 # Runs one command on the volume of a pod: "skiff check", "skiff recover", or "mv" from an image that
-# has it. "Work on a volume" in docs/deployment.md fills in the pod, the image and the command.
+# has it. "Work on a volume" in docs/kubernetes.md fills in the pod, the image and the command.
 apiVersion: batch/v1
 kind: Job
 metadata:

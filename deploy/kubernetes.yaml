@@ -1,4 +1,4 @@
-# A cluster of three members. "Run on Kubernetes" in docs/deployment.md has the commands.
+# A cluster of three members. docs/kubernetes.md has the commands.
 #
 # Before you apply it:
 # - Build the image with the Dockerfile, push it, and replace registry.example by your registry.

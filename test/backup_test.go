@@ -73,14 +73,14 @@ func (p *pods) backUp() uploads {
 	return u
 }
 
-// restore follows "Restore a backup" in docs/deployment.md, with the only backup in u.
+// restore follows "Restore a backup" in docs/kubernetes.md, with the only backup in u.
 func (p *pods) restore(u uploads) {
 	t := p.t
 	t.Helper()
 	files, err := os.ReadDir(u.remote)
 	require.NoError(t, err)
 	var edits string
-	for line := range strings.Lines(block(t, "docs/deployment.md", "kubernetes-restore.yaml")) {
+	for line := range strings.Lines(block(t, "docs/kubernetes.md", "kubernetes-restore.yaml")) {
 		if strings.HasPrefix(line, "sed ") {
 			edits += strings.NewReplacer("| kubectl create -f -", ">job.yaml", " &&", "").Replace(line)
 		}

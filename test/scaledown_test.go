@@ -55,7 +55,7 @@ func (p *pods) restart(i int) {
 	p.running[i].awaitReady()
 }
 
-// A Kubernetes cluster is scaled down to one pod with the steps in docs/deployment.md, and accepts
+// A Kubernetes cluster is scaled down to one pod with the steps in docs/kubernetes.md, and accepts
 // writes after each later restart.
 func TestKubernetesScaleDown(t *testing.T) {
 	t.Parallel()
@@ -72,7 +72,7 @@ func TestKubernetesScaleDown(t *testing.T) {
 	for i := range 3 {
 		p.running[i].awaitReady()
 	}
-	for line := range strings.Lines(block(t, "docs/deployment.md", "replicas: 5")) {
+	for line := range strings.Lines(block(t, "docs/kubernetes.md", "replicas: 5")) {
 		if flag, ok := strings.CutPrefix(line, "- "); ok {
 			p.setFlag(strings.TrimSpace(flag))
 		}

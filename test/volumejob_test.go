@@ -9,9 +9,9 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
-// runVolumeJobs runs the jobs that the block of docs/deployment.md with this text creates.
+// runVolumeJobs runs the jobs that the block of docs/kubernetes.md with this text creates.
 func (p *pods) runVolumeJobs(text string) {
-	const page = "docs/deployment.md"
+	const page = "docs/kubernetes.md"
 	script := "kubectl() { if [ $1 = create ]; then cat; echo ---; fi; }\n" + block(p.t, page, "on_volume()") + block(p.t, page, text)
 	for manifest := range strings.SplitSeq(strings.TrimSuffix(shell(p.t, "..", script), "---\n"), "---\n") {
 		var job batchv1.Job
@@ -20,7 +20,7 @@ func (p *pods) runVolumeJobs(text string) {
 	}
 }
 
-// recoversFromOneVolume follows "Recover from a lost quorum" in docs/deployment.md.
+// recoversFromOneVolume follows "Recover from a lost quorum" in docs/kubernetes.md.
 func (p *pods) recoversFromOneVolume() {
 	run := func(i int, args ...string) {
 		if out, err := p.exec(i, append(args, "--timeout=1m")...); err != nil {
