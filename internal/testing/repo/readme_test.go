@@ -208,7 +208,7 @@ func TestReadmeShell(t *testing.T) {
 		t.Fatalf("README's shell blocks are not the two commands, the start of a cluster, and its use: %q", blocks)
 	}
 	for _, page := range pages(t)[1:] {
-		run := []string{"docs/cli.md", "docs/tls.md", "docs/membership.md", "docs/backup.md", "docs/operations.md", "docs/security.md", "docs/watch.md", "docs/mirror.md", "docs/link.md", "docs/placement.md", "docs/groups.md", "docs/discovery.md", "docs/leveldb.md", "docs/outbox.md", "docs/leases.md", "docs/http.md"}
+		run := []string{"docs/cli.md", "docs/tls.md", "docs/membership.md", "docs/backup.md", "docs/operations.md", "docs/security.md", "docs/watch.md", "docs/mirror.md", "docs/link.md", "docs/placement.md", "docs/data.md", "docs/groups.md", "docs/discovery.md", "docs/leveldb.md", "docs/outbox.md", "docs/leases.md", "docs/http.md"}
 		if !slices.Contains(run, page) && len(blocksOf(t, page, "sh")) > 0 {
 			t.Errorf("nothing runs the shell blocks of %s", page)
 		}
@@ -322,7 +322,7 @@ skiff get stock/k
 		}
 	})
 	t.Run("a cluster in zones", func(t *testing.T) {
-		script := strings.Join(blocksOf(t, "docs/placement.md", "sh"), "await 4 ready\n")
+		script := strings.Join(slices.Concat(blocksOf(t, "docs/placement.md", "sh"), blocksOf(t, "docs/data.md", "sh")), "await 4 ready\n")
 		script = strings.Replace(script, "await 4 ready\nuntil", "until", 1)
 		script = strings.NewReplacer(" &\n", " 2>>log &\n", "--survive zone", "--survive zone --replace-after 1s", "await 4 ready\nskiff put", "skiff put").Replace(script)
 		out := string(runReadme(t, dir, script))
