@@ -247,31 +247,30 @@ func (n *Node) awaitMembership(ctx context.Context) error {
 }
 
 // watchWeakness ends a period of weakness at the time until, or after an election; see
-// [membership.Baseline]. It returns when period is closed, which means that the period was canceled
+// [membership.Baseline]. It returns early if period is closed, which means that the period was canceled
 // or replaced.
 func (n *Node) watchWeakness(baseline membership.Baseline, until time.Time, period <-chan struct{}) {
 	defer n.reporter.stateChanged()
 	timer := time.NewTimer(time.Until(until))
 	defer timer.Stop()
 
-	for {
-		changed := n.replica.LeaderChanged()
-		ends, next := baseline.Observe(n.observeLeadership())
-		if ends {
-			n.weakness.End(period)
-		}
-		baseline = next
-
+	changed := n.replica.LeaderChanged() // before each observation, to miss no change after it
+	isOver, baseline := baseline.Observe(n.observeLeadership())
+	for !isOver {
 		select {
 		case <-changed:
+			changed = n.replica.LeaderChanged()
+			isOver, baseline = baseline.Observe(n.observeLeadership())
 		case <-timer.C:
-			n.weakness.End(period)
+			isOver = true
 		case <-period:
 			return
 		case <-n.life.Context.Done():
 			return
 		}
 	}
+
+	n.weakness.End(period)
 }
 
 func (n *Node) observeLeadership() membership.Observation {

@@ -140,45 +140,54 @@ func (m *replicator) reloadRecord(ctx context.Context) error {
 }
 
 // claimRange checks what a repair would destroy, makes this run the exclusive writer of the range,
-// and marks the record as copying. Other clients can write until the claim succeeds, so after a new
-// claim the loop runs a second time, to repeat the check.
+// and marks the record as copying.
 func (m *replicator) claimRange(ctx context.Context, source view, sourceID string) error {
 	hasRecord := m.record.stored != nil // the target has metadata of a mirror into this range
 	notACopy := !hasRecord || m.record.Promoted
 	otherSource := !notACopy && (m.record.Source != sourceID || !m.record.sameSelection(&m.initialRecord))
 
-	for {
+	if !m.ownsRange {
 		if err := m.checkLosses(ctx, source, notACopy, otherSource); err != nil {
-			if notACopy && m.ownsRange { // undo the claim, so that the range is writable again
-				err = errors.Join(err, m.undoClaim(ctx))
-			}
 			return err
 		}
-
-		next := m.initialRecord
-		next.Source = sourceID
-		next.Version = m.record.Version
-		next.Merged = m.record.Merged
-		next.Time = time.Now()
-		// The first origin is the source itself, whose ID may have changed since the start.
-		next.Origins = append([]origin{{Cluster: sourceID, Prefix: next.Prefix}}, next.Origins[1:]...)
-
-		wasOwned := m.ownsRange
-		recordIsCurrent := wasOwned && m.record.Copying && m.record.Source == sourceID && m.record.sameSelection(&next)
-		if !recordIsCurrent {
-			if err := m.save(ctx, nil, next, false /* lowPriority */); err != nil {
-				return err
-			}
-			m.reportRecord()
-		}
-
-		if wasOwned {
-			return nil
+		if err := m.markCopying(ctx, sourceID); err != nil { // this claims the range
+			return err
 		}
 		if err := m.checkConcurrentClaims(ctx); err != nil {
 			return err
 		}
 	}
+
+	// Other clients can write until the claim succeeds, so only a check after it is final.
+	if err := m.checkLosses(ctx, source, notACopy, otherSource); err != nil {
+		if notACopy { // undo the claim, so that the range is writable again
+			err = errors.Join(err, m.undoClaim(ctx))
+		}
+		return err
+	}
+	return m.markCopying(ctx, sourceID)
+}
+
+// markCopying stores a record that says that this run copies from the source, unless the target has
+// that record already.
+func (m *replicator) markCopying(ctx context.Context, sourceID string) error {
+	next := m.initialRecord
+	next.Source = sourceID
+	next.Version = m.record.Version
+	next.Merged = m.record.Merged
+	next.Time = time.Now()
+	// The first origin is the source itself, whose ID may have changed since the start.
+	next.Origins = append([]origin{{Cluster: sourceID, Prefix: next.Prefix}}, next.Origins[1:]...)
+
+	if m.ownsRange && m.record.Copying && m.record.Source == sourceID && m.record.sameSelection(&next) {
+		return nil
+	}
+
+	if err := m.save(ctx, nil, next, false /* lowPriority */); err != nil {
+		return err
+	}
+	m.reportRecord()
+	return nil
 }
 
 // undoClaim removes the mirror's record from the target. A retry then starts like a first attempt.
