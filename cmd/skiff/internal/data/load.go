@@ -207,13 +207,10 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 		return err
 	}
 	defer func() { _ = in.Close() }()
-	if f, ok := in.(*os.File); ok {
-		if info, err := f.Stat(); err == nil && info.IsDir() {
-			return fmt.Errorf("%s is a directory: if it is a plain goleveldb, load it with --leveldb %s",
-				name, shell.Quote(name))
-		}
-	}
 
+	if err := refuseDirectory(in, name); err != nil {
+		return err
+	}
 	if err := o.chooseFormat(in, name); err != nil {
 		return err
 	}
@@ -223,16 +220,16 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 		defer cancel()
 		return ownedPrefixes(ctx, db)
 	}
+
+	// Check the input and the state file before anything is written.
 	identity, err := describeLoad(ctx, db, name, in, o)
 	if err != nil {
 		return err
 	}
-
 	checkOrigin := func(from dumpOrigin) error { return o.checkDumpVersion(ctx, db, cli.InputName(name), from) }
 	if err := o.verifyDumpFile(in, cli.InputName(name), checkOrigin); err != nil {
 		return err
 	}
-
 	resume, err := openResumeFile(o.resumePath, identity)
 	if err != nil {
 		return err
@@ -250,49 +247,67 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	err = l.load(ctx, input)
 	bar.Done()
 
-	switch {
-	case err == nil:
-		fmt.Fprintln(e.Stderr, loadSummary(l.records, l.bytes, time.Since(start)))
-		if o.ifAbsent {
-			fmt.Fprintf(e.Stderr, "%d of them were skipped, since their keys exist\n", l.existed)
-		}
-		if input.isDump {
-			fmt.Fprintln(e.Stderr, "permissions and policies were not loaded: to keep them, use 'skiff backup' and 'skiff restore'")
-			if o.ttl == 0 {
-				fmt.Fprintln(e.Stderr, "keys that had a TTL never expire: "+
-					"'skiff restore' keeps TTLs, and 'skiff load --ttl' sets one for all keys")
-			}
-		}
-		if o.skippedOwned > 0 {
-			fmt.Fprintf(e.Stderr, "skipped %d keys that only their owner can change, such as a mirror's replica\n",
-				o.skippedOwned)
-		}
-		l.appended.warnIfAhead(ctx, e, db, o.timeout)
-	case l.records > 0:
+	if err != nil && l.records > 0 {
 		return fmt.Errorf("%w\n%s", err, resumeAdvice(cli.InputName(name), resume))
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	fmt.Fprintln(e.Stderr, loadSummary(l.records, l.bytes, time.Since(start)))
+	o.printOmissions(e.Stderr, l.existed, input.isDump)
+	l.appended.warnIfAhead(ctx, e, db, o.timeout)
+	return nil
+}
+
+// refuseDirectory returns an error with advice if the input is a directory.
+func refuseDirectory(in io.Reader, name string) error {
+	f, isFile := in.(*os.File)
+	if !isFile {
+		return nil
+	}
+	if info, err := f.Stat(); err == nil && info.IsDir() {
+		return fmt.Errorf("%s is a directory: if it is a plain goleveldb, load it with --leveldb %s",
+			name, shell.Quote(name))
+	}
+	return nil
+}
+
+// printOmissions says what a complete load has left out. existed counts the keys that --if-absent has kept.
+func (o *loadOptions) printOmissions(w io.Writer, existed int64, isDump bool) {
+	if o.ifAbsent {
+		fmt.Fprintf(w, "%d of them were skipped, since their keys exist\n", existed)
+	}
+	if isDump {
+		fmt.Fprintln(w, "permissions and policies were not loaded: to keep them, use 'skiff backup' and 'skiff restore'")
+	}
+	if isDump && o.ttl == 0 {
+		fmt.Fprintln(w, "keys that had a TTL never expire: "+
+			"'skiff restore' keeps TTLs, and 'skiff load --ttl' sets one for all keys")
+	}
+	if o.skippedOwned > 0 {
+		fmt.Fprintf(w, "skipped %d keys that only their owner can change, such as a mirror's replica\n", o.skippedOwned)
+	}
 }
 
 // chooseFormat sets the format from the extension of a regular file, unless --format is given. It
 // ignores the extension if the first record is JSON, since 'skiff dump users.tsv' writes JSON.
 func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 	f, regular, err := regularFile(in)
+	if err != nil {
+		return err
+	}
+
 	extension := strings.TrimPrefix(filepath.Ext(strings.TrimSuffix(strings.ToLower(name), ".gz")), ".")
 	isTable := extension == "csv" || extension == "tsv"
-	if err != nil || !regular || o.formatGiven || !isTable {
-		return err
+	if !regular || o.formatGiven || !isTable {
+		return nil
 	}
 
 	text, err := cli.Gunzip(f)
 	if err == nil {
-		in := cli.NewLines(name, text, o.maxLine)
-		// Find the first record: skip empty lines and the header of a dump.
 		var line []byte
-		line, err = in.Next()
-		for err == nil && (len(line) == 0 || isHeaderOrTrailer(line, headerPrefix)) {
-			line, err = in.Next()
-		}
+		line, err = firstRecord(cli.NewLines(name, text, o.maxLine))
 		if _, notJSON := records.DecodeJSON(line); notJSON != nil {
 			o.format.Value = extension
 		}
@@ -303,6 +318,15 @@ func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 
 	_, err = f.Seek(0, io.SeekStart)
 	return err
+}
+
+// firstRecord returns the first line that is neither empty nor the header of a dump.
+func firstRecord(in *cli.Lines) ([]byte, error) {
+	line, err := in.Next()
+	for err == nil && (len(line) == 0 || isHeaderOrTrailer(line, headerPrefix)) {
+		line, err = in.Next()
+	}
+	return line, err
 }
 
 // regularFile reports whether in is a regular file, which can be read more than once.

@@ -75,42 +75,46 @@ func digestOf(value []byte, exists bool) valueDigest {
 }
 
 // startPlan makes a plan, has it confirmed, and saves it. now is the cluster's latest version.
-func (u *undo) startPlan(ctx context.Context, now uint64) (p *undoPlan, err error) {
+func (u *undo) startPlan(ctx context.Context, now uint64) (*undoPlan, error) {
 	if u.To > now {
 		return nil, cli.Usagef("version %d does not exist yet; the latest is %d", u.To, now)
 	}
-
-	write := func(w io.Writer) error {
-		bar := cli.NewProgress(u.e.Stderr, -1)
-		planner := &undoPlanner{undo: u, file: newPlanWriter(w), bar: bar, keys: map[string]*plannedKey{}}
-		err := u.withBackup(ctx, func(base *backup.Reader) (err error) {
-			p, err = planner.plan(ctx, base, now)
-			return err
-		})
-		bar.Done()
-		if err == nil {
-			err = planner.file.finish(p)
-		}
-		if err != nil {
-			return err
-		}
-		return u.review(ctx, p)
-	}
-
 	if u.dryRun {
-		err = write(io.Discard)
-		return p, err
+		return u.writePlan(ctx, io.Discard, now)
 	}
 
 	file, err := cli.CreateOutput(u.planPath)
 	if err != nil {
 		return nil, fmt.Errorf("cannot save the plan: %w; name another file with --plan", err)
 	}
-	if err := write(file); err != nil {
+
+	p, err := u.writePlan(ctx, file, now)
+	if err != nil {
 		file.Discard()
 		return nil, err
 	}
 	return p, file.Commit()
+}
+
+// writePlan makes a plan from the backup, writes it to w, and has it confirmed.
+func (u *undo) writePlan(ctx context.Context, w io.Writer, now uint64) (*undoPlan, error) {
+	bar := cli.NewProgress(u.e.Stderr, -1)
+	planner := &undoPlanner{undo: u, file: newPlanWriter(w), bar: bar, keys: map[string]*plannedKey{}}
+
+	var p *undoPlan
+	err := u.withBackup(ctx, func(base *backup.Reader) (err error) {
+		p, err = planner.plan(ctx, base, now)
+		return err
+	})
+	bar.Done()
+	if err != nil {
+		return nil, err
+	}
+
+	if err := planner.file.finish(p); err != nil {
+		return nil, err
+	}
+	return p, u.review(ctx, p)
 }
 
 // undoPlanner finds the keys first, and their earlier values afterwards. So it keeps nothing of
