@@ -175,7 +175,7 @@ func (r *record) remove(ctx context.Context) error {
 
 	_, err := r.write(ctx, nil /* data */, metadata, r.version)
 	if errors.Is(err, skiff.ErrConflict) {
-		// deleted by an earlier attempt
+		// An earlier attempt of this write may have deleted the state already.
 		if _, _, readErr := r.metadata().GetVersioned(ctx, r.runKey); errors.Is(readErr, leveldb.ErrNotFound) {
 			return nil
 		}

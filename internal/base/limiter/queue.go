@@ -195,14 +195,19 @@ func (q *Queue[T]) GaveUp(waited time.Duration, bytes int) {
 	q.review(now)
 }
 
-// Bound limits the callers that wait for a [Queue]. Its owner should refuse the others.
+// Bound is an admission limit: the number of callers that may wait for a [Queue]. The code that adds
+// requests to the queue should refuse further callers.
 //
 // A waiting caller costs its process a goroutine and a timer. Tens of thousands of them take the CPU
 // time that the others need to finish.
 type Bound struct {
-	Requests int           // how many may be pending
-	Timeout  time.Duration // callers that wait longer are exempt
-	Expires  time.Time     // an idle owner would otherwise apply it to a burst, much later
+	// Requests is the most requests that may be queued or in flight.
+	Requests int
+	// Timeout is the timeout of the callers that have given up. A caller with a longer one is admitted.
+	Timeout time.Duration
+	// Expires is when the limit lapses. An idle queue does not recompute it, so it would otherwise
+	// refuse a burst of requests long after the overload.
+	Expires time.Time
 }
 
 // Bound returns the current bound, or nil. There is one while many callers give up and others succeed.

@@ -134,7 +134,7 @@ func (t *term) writeGrantWithKey(l *lease, req Request) (Lease, error) {
 // leases. Other errors pass through.
 func (t *term) translateConflict(err error) error {
 	if errors.Is(err, errs.ErrConflict) {
-		if keeperErr := t.checkKeeper(); keeperErr != nil {
+		if keeperErr := t.checkNotFenced(); keeperErr != nil {
 			return keeperErr
 		}
 	}

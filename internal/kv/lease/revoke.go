@@ -195,9 +195,10 @@ func (t *term) buildDeletions(
 		if err != nil {
 			return err
 		}
+
+		// A renewal rewrites the lease's record, so the second condition fails the write after one.
 		w.Conditions = append(w.Conditions,
 			command.Condition{Kind: command.CondVersion, Key: keyspace.LeaseUsed(id), Version: usedVersion},
-			// fails after a renewal
 			command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(id), Version: recordVersion})
 
 		attachments := keyspace.Attachments(id)

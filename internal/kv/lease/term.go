@@ -310,12 +310,13 @@ func (t *term) confirmKeeper(ctx context.Context) error {
 	if err := t.ConfirmLeadership(ctx); err != nil {
 		return err
 	}
-	return t.checkKeeper()
+	return t.checkNotFenced()
 }
 
-// checkKeeper returns ErrNotKeeper, and cancels the term, if the local state shows that another
-// takeover of the leases has overwritten the keeper record.
-func (t *term) checkKeeper() error {
+// checkNotFenced returns ErrNotKeeper if another leader has taken over the leases, and then stops this
+// node's work on them. A takeover overwrites keeperKey, whose version is the fencing token. The check
+// reads only the local replica, so it can miss a recent takeover; confirmKeeper cannot.
+func (t *term) checkNotFenced() error {
 	version, err := versionOf(t.Config, keeperKey)
 	if err == nil && version != t.keeperVersion {
 		t.cancel(ErrNotKeeper)

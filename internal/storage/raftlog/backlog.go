@@ -49,7 +49,7 @@ func (l *Log) Trim(ctx context.Context) {
 		return
 	}
 
-	l.findOldBacklog()
+	l.recomputeBacklog()
 	for more := true; more && ctx.Err() == nil; {
 		more = l.trimStep()
 	}
@@ -71,13 +71,14 @@ func (l *Log) trimStep() (removed bool) {
 	return l.raft.write("truncate the log", func() error { return l.retained.removePrefix(first, last) }) == nil
 }
 
-// findOldBacklog finds the backlog that an earlier process has left, by applying the policy as of
-// the log's base. That reads the trailing entries, so it runs once, and not when the log is opened.
-func (l *Log) findOldBacklog() {
-	if l.searchedBacklog.Load() {
+// recomputeBacklog finds the end of the backlog after a restart, since that index is not stored. It
+// applies the retention policy as a compaction would have done at the latest installed snapshot, the
+// log's base. That reads the trailing entries, so it runs once, and not when the log is opened.
+func (l *Log) recomputeBacklog() {
+	if l.backlogIsKnown.Load() {
 		return
 	}
-	defer l.searchedBacklog.Store(true)
+	defer l.backlogIsKnown.Store(true)
 
 	base := l.baseIndex()
 	first, err := l.FirstIndex()

@@ -121,7 +121,7 @@ type Log struct {
 	stores    *Stores
 	config    Config
 
-	searchedBacklog atomic.Bool // see findOldBacklog
+	backlogIsKnown atomic.Bool // see recomputeBacklog
 }
 
 // Open calls open to get the underlying stores, and wraps them in the layers of a Log. From the
