@@ -120,8 +120,36 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 // toOptions converts the options to a node's Options, fills in the defaults, and validates them. It
 // also returns the canonical addresses without duplicates.
 func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
+	if o.Token != "" && (o.TLS == nil || o.TLS.AllowPlain) {
+		return Options{}, nil, &OptionError{"Token", "needs TLS without AllowPlain, since it would be sent in plain text"}
+	}
+
+	canonical, err := canonicalInOneGroup(addresses)
+	if err != nil {
+		return Options{}, nil, err
+	}
+	if len(canonical) == 0 && o.Discover == nil {
+		return Options{}, nil, &OptionError{"addresses", "is empty; name at least one node, or set Discover"}
+	}
+	if err := checkDiscoverer(o.Discover, o.TLS); err != nil {
+		return Options{}, nil, err
+	}
+
+	opts := o.nodeOptions(addresses)
+	opts.Peers = canonical
+	tokenOnly := o.Token != "" && o.TLS.CertFile == "" && o.TLS.KeyFile == ""
+	if tokenOnly {
+		opts.TLS = nil // skips TLS.validate: a client with a token needs no certificate
+	}
+	err = opts.validate()
+	opts.TLS = o.TLS
+	return opts, canonical, err
+}
+
+// nodeOptions returns the options as those of a node, with the defaults filled in.
+func (o DialOptions) nodeOptions(addresses []string) Options {
 	// InMemory and the loopback address are placeholders that let a node's validation pass.
-	opts := Options{
+	return Options{
 		InMemory:  true,
 		Peers:     addresses,
 		Transport: o.Transport,
@@ -141,25 +169,27 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 			MaxReadSet:   o.MaxReadSet,
 		},
 	}.withDefaults("/ip4/127.0.0.1/tcp/0")
+}
 
-	if o.Token != "" && (o.TLS == nil || o.TLS.AllowPlain) {
-		return opts, nil, &OptionError{"Token", "needs TLS without AllowPlain, since it would be sent in plain text"}
-	}
-
+// canonicalInOneGroup returns Dial's addresses in canonical form, without empty ones and duplicates.
+// All must name the same group.
+func canonicalInOneGroup(addresses []string) ([]string, error) {
 	canonical := make([]string, 0, len(addresses))
 	for i, a := range addresses {
 		if a == "" {
 			continue
 		}
+
+		field := fmt.Sprintf("addresses[%d]", i)
 		c, err := address.Canonical(a)
 		if err != nil {
-			return opts, nil, &OptionError{fmt.Sprintf("addresses[%d]", i), err.Error()}
+			return nil, &OptionError{field, err.Error()}
 		}
 
-		_, group := address.SplitGroup(c)
 		if len(canonical) > 0 {
+			_, group := address.SplitGroup(c)
 			if _, firstGroup := address.SplitGroup(canonical[0]); group != firstGroup {
-				return opts, nil, &OptionError{fmt.Sprintf("addresses[%d]", i),
+				return nil, &OptionError{field,
 					fmt.Sprintf("%s is not in the same group as %s; each group is a separate database", a, canonical[0])}
 			}
 		}
@@ -168,20 +198,5 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 			canonical = append(canonical, c)
 		}
 	}
-	if len(canonical) == 0 && o.Discover == nil {
-		return opts, nil, &OptionError{"addresses", "is empty; name at least one node, or set Discover"}
-	}
-
-	if err := checkDiscoverer(o.Discover, o.TLS); err != nil {
-		return opts, nil, err
-	}
-
-	opts.Peers = canonical
-	tokenOnly := o.Token != "" && o.TLS.CertFile == "" && o.TLS.KeyFile == ""
-	if tokenOnly {
-		opts.TLS = nil // skips TLS.validate: a client with a token needs no certificate
-	}
-	err := opts.validate()
-	opts.TLS = o.TLS
-	return opts, canonical, err
+	return canonical, nil
 }

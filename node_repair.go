@@ -54,44 +54,60 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 		}
 	}
 
-	canStartUnrepaired := loadErr == nil
-	if deadline, ok := ctx.Deadline(); ok && canStartUnrepaired { // keep a quarter of the time for that
+	source, index, err := r.installCopy(ctx, damage, loadErr == nil /* canStartUnrepaired */)
+	if _, installFailed := errors.AsType[*repair.InstallError](err); installFailed {
+		return err // either the old store or the copy may be current on disk now, so the node must not start
+	}
+	if err != nil {
+		r.reportNotRepaired(damage, err)
+		if loadErr != nil {
+			return fmt.Errorf("%w; no automatic repair: %v", loadErr, err) //nolint:errorlint // its kinds are about other nodes
+		}
+		return nil // the node starts with its damaged state
+	}
+
+	r.closeDamagedState()
+	n.logger.Info("the state was repaired", "from", source, "index", index)
+	n.emit(Repaired{Source: source, Index: index})
+	return n.loadState()
+}
+
+// installCopy fetches the state of another member, and makes it the current store on disk. It returns
+// that member's address, and the copy's log index.
+func (r *repairer) installCopy(
+	ctx context.Context, damage *stateDamage, canStartUnrepaired bool,
+) (source string, index uint64, err error) {
+	if deadline, ok := ctx.Deadline(); ok && canStartUnrepaired { // keep a quarter of the time for that start
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/4*3)
 		defer cancel()
 	}
 
-	n.logger.Warn("the state is damaged; looking for a member that has a copy", "damage", damage.err)
+	r.node.logger.Warn("the state is damaged; looking for a member that has a copy", "damage", damage.err)
 	if canStartUnrepaired { // otherwise it is unknown which entries a snapshot covers
-		n.log.Trim(ctx) // the copy may need the space of a former leader's long log
+		r.node.log.Trim(ctx) // the copy may need the space of a former leader's long log
 	}
-	source, index, err := r.newRepair().Run(ctx)
-	if _, installFailed := errors.AsType[*repair.InstallError](err); installFailed {
-		// Either the old store or the copy may be current on disk now, so the node must not start.
-		return err
-	}
-	if err != nil {
-		n.damage.report(damage.storeName, damage.err)
-		n.warn(err, "the damaged state was not repaired")
-		if !errors.Is(err, repair.ErrNoSource) { // no backoff if no member was reachable
-			r.retryAt = time.Now().Add(repairBackoff)
-		}
-		if loadErr != nil {
-			return fmt.Errorf("%w; no automatic repair: %v", loadErr, err) //nolint:errorlint // its kinds are about other nodes
-		}
-		return nil
-	}
+	return r.newRepair().Run(ctx)
+}
 
-	// The repair has succeeded. Close the old store, and load the copy.
+// reportNotRepaired records the damage, warns of the failed repair, and delays the next attempt.
+func (r *repairer) reportNotRepaired(damage *stateDamage, repairErr error) {
+	r.node.damage.report(damage.storeName, damage.err)
+	r.node.warn(repairErr, "the damaged state was not repaired")
+	if !errors.Is(repairErr, repair.ErrNoSource) { // no backoff if no member was reachable
+		r.retryAt = time.Now().Add(repairBackoff)
+	}
+}
+
+// closeDamagedState closes the store that a copy has replaced, if it was open, and forgets its damage.
+func (r *repairer) closeDamagedState() {
+	n := r.node
 	if n.fsm != nil {
 		n.fsm.Store().OnDamage(nil)
 		_ = n.fsm.Store().Close() // the old store is about to be removed
 		n.fsm, n.snapshots = nil, nil
 	}
 	n.damage.current.Store(nil)
-	n.logger.Info("the state was repaired", "from", source, "index", index)
-	n.emit(Repaired{Source: source, Index: index})
-	return n.loadState()
 }
 
 // damageAtStart returns the state store's corruption that needs a repair, or nil. loadErr is the

@@ -73,20 +73,38 @@ func (o *Options) validateStorage() error {
 // validateAddresses canonicalizes Listen, Peers, Join and MovedFrom. It also checks the other
 // options that concern membership: discovery, Nonvoter, Administrator and the node's location.
 func (o *Options) validateAddresses() error {
-	for _, list := range []struct {
-		field string
-		all   *[]string
-		parse func(string) (string, error)
-	}{
-		{"Listen", &o.Listen, canonicalListen},
-		{"Peers", &o.Peers, address.Canonical},
-		{"Join", &o.Join, address.Canonical},
-	} {
-		if err := canonicalList(list.field, list.all, list.parse); err != nil {
-			return err
-		}
+	if err := canonicalList("Listen", &o.Listen, canonicalListen); err != nil {
+		return err
+	}
+	if err := canonicalList("Peers", &o.Peers, address.Canonical); err != nil {
+		return err
+	}
+	if err := canonicalList("Join", &o.Join, address.Canonical); err != nil {
+		return err
 	}
 
+	if err := o.validateJoining(); err != nil {
+		return err
+	}
+	if o.Administrator != "" && access.CheckName(o.Administrator) != nil {
+		return &OptionError{"Administrator", fmt.Sprintf("%q cannot be the name of a role", o.Administrator)}
+	}
+	if err := o.validateLocation(); err != nil {
+		return err
+	}
+
+	if o.MovedFrom != "" {
+		canonical, err := address.Canonical(o.MovedFrom)
+		if err != nil {
+			return &OptionError{"MovedFrom", err.Error()}
+		}
+		o.MovedFrom = canonical
+	}
+	return nil
+}
+
+// validateJoining checks the options that say how a new node becomes a member.
+func (o *Options) validateJoining() error {
 	if len(o.Peers) > 0 && o.AwaitJoin {
 		return &OptionError{"Peers",
 			"bootstraps a new cluster, and cannot be combined with AwaitJoin; set only one of them"}
@@ -97,18 +115,6 @@ func (o *Options) validateAddresses() error {
 	if o.Nonvoter && len(o.Join) == 0 && o.Discover == nil {
 		return &OptionError{"Nonvoter", "needs Join; for a node with AwaitJoin, add it with AsNonvoter instead"}
 	}
-	if o.Administrator != "" && access.CheckName(o.Administrator) != nil {
-		return &OptionError{"Administrator", fmt.Sprintf("%q cannot be the name of a role", o.Administrator)}
-	}
-
-	if err := o.validateLocation(); err != nil || o.MovedFrom == "" {
-		return err
-	}
-	c, err := address.Canonical(o.MovedFrom)
-	if err != nil {
-		return &OptionError{"MovedFrom", err.Error()}
-	}
-	o.MovedFrom = c
 	return nil
 }
 
