@@ -189,39 +189,63 @@ func (d *dialer) sendPreface(
 	}
 
 	reply, err := wire.ReadPrefaceReply(c)
-	_, group := address.SplitGroup(to)
 	remote = HandshakeID{ClusterID: reply.ClusterID, Identity: reply.Identity}
-	var version wire.ErrVersion
-	switch {
-	case errors.Is(err, wire.ErrBadMagic):
-		return remote, fmt.Errorf("%w: %s: the peer does not speak Skiff's protocol", errs.ErrPeerRefused, to)
-	case errors.As(err, &version):
-		return remote, fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)
-	case err != nil && secure.Refused(err):
-		return remote, fmt.Errorf("%w: %s does not accept this certificate: %w", errs.ErrPeerRefused, to, err)
-	case err != nil:
-		return remote, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
-	case reply.Refused == wire.RefusedCluster:
-		return remote, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrOtherCluster, reply.Message)
-	case reply.Refused == wire.RefusedToken:
-		return remote, fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrToken, reply.Message)
-	case reply.Refused == wire.RefusedGroup: // treat like a closed port
-		return remote, fmt.Errorf("%w: %s: %s", errs.ErrUnreachable, to, reply.Message)
-	case reply.Refused == wire.RefusedNotReady:
-		return remote, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, notConnected{errors.New(reply.Message)})
-	case reply.Refused != wire.Accepted:
-		return remote, fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
-	case group != "" && reply.Message != group:
-		// Versions without groups accept a client for any address, but hold different data.
-		return remote, fmt.Errorf("%w: %s: the peer runs a version of Skiff without groups", errs.ErrPeerRefused, to)
-	case d.endpoint == nil: // a client, or a node that is still starting
+	if err != nil {
+		return remote, unreadableReplyError(to, err)
+	}
+	if err := refusalIn(reply, to); err != nil {
+		return remote, err
+	}
+
+	// The peer has accepted this side. Now this side checks the peer.
+	if d.endpoint == nil { // a client, or a node that is still starting
 		return remote, d.checkCluster(to, reply.ClusterID)
-	case d.endpoint.isStalePeer(peerInfo{address: to, id: remote, kind: kind}):
+	}
+	if d.endpoint.isStalePeer(peerInfo{address: to, id: remote, kind: kind}) {
 		return remote, fmt.Errorf("%w: %s: peer is not admitted, or was replaced by a newer process",
 			errs.ErrPeerRefused, to)
 	}
+
 	d.endpoint.config.Node.PeerConnected(to, remote, reply.Greeting, true /* dialled */)
 	return remote, nil
+}
+
+// unreadableReplyError classifies a failure to read the preface's reply from the peer at address to.
+// It is ErrPeerRefused if a retry cannot help, and otherwise ErrUnreachable.
+func unreadableReplyError(to string, err error) error {
+	var version wire.ErrVersion
+	switch {
+	case errors.Is(err, wire.ErrBadMagic):
+		return fmt.Errorf("%w: %s: the peer does not speak Skiff's protocol", errs.ErrPeerRefused, to)
+	case errors.As(err, &version):
+		return fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)
+	case secure.Refused(err):
+		return fmt.Errorf("%w: %s does not accept this certificate: %w", errs.ErrPeerRefused, to, err)
+	}
+	return fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
+}
+
+// refusalIn returns nil if the peer at address to has accepted the connection for that address's group.
+func refusalIn(reply wire.PrefaceReply, to string) error {
+	switch reply.Refused {
+	case wire.Accepted:
+	case wire.RefusedCluster:
+		return fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrOtherCluster, reply.Message)
+	case wire.RefusedToken:
+		return fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrToken, reply.Message)
+	case wire.RefusedGroup: // treat like a closed port
+		return fmt.Errorf("%w: %s: %s", errs.ErrUnreachable, to, reply.Message)
+	case wire.RefusedNotReady:
+		return fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, notConnected{errors.New(reply.Message)})
+	default:
+		return fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
+	}
+
+	// Versions without groups accept a client for any address, but hold different data.
+	if _, group := address.SplitGroup(to); group != "" && reply.Message != group {
+		return fmt.Errorf("%w: %s: the peer runs a version of Skiff without groups", errs.ErrPeerRefused, to)
+	}
+	return nil
 }
 
 // checkCluster returns an error if the node that accepted a client is not in the client's cluster.

@@ -289,6 +289,27 @@ func (b *batch) flush() error {
 		return &DivergedError{Index: b.last.Index}
 	}
 
+	if err := b.addMetadata(); err != nil {
+		return err
+	}
+
+	var err error
+	permissionsChanged := b.permissions != b.m.permissions.current()
+	if permissionsChanged {
+		b.changes.SetAccess(b.permissions.Encode())
+		err = b.m.permissions.change(b.permissions, b.writeToStore)
+	} else {
+		err = b.writeToStore()
+	}
+	if err != nil {
+		return err
+	}
+
+	return b.publish(permissionsChanged)
+}
+
+// addMetadata adds the state machine's own records to the batch's changes, so that one write stores both.
+func (b *batch) addMetadata() error {
 	if err := b.changes.SetHistory(b.history, b.newTerm); err != nil {
 		return err
 	}
@@ -296,29 +317,24 @@ func (b *batch) flush() error {
 		b.changes.SetSession(id, s.Encode())
 	}
 	b.m.recent.Save(&b.changes)
-	if err := b.m.previous.save(&b.changes); err != nil {
-		return err
-	}
+	return b.m.previous.save(&b.changes)
+}
 
-	write := func() error { return b.store.Write(&b.changes) }
+// writeToStore writes the batch's changes, and syncs them only in two cases.
+//
+// It syncs at the start of each term, so that after a crash this replica still knows every term that
+// it has applied. That lets it detect a leader with a different history, see
+// internal/consensus/completeness.go. It also syncs membership changes: the node records their
+// effects in skiff.json, such as a completed move, and the state must not fall behind that.
+func (b *batch) writeToStore() error {
 	if b.newTerm || len(b.memberUpdates) > 0 {
-		// Sync at the start of each term, so that after a crash this replica still knows every term
-		// that it has applied. That lets it detect a leader with a different history, see
-		// internal/consensus/completeness.go. Also sync membership changes: the node records their
-		// effects in skiff.json, such as a completed move, and the state must not fall behind that.
-		write = func() error { return b.store.WriteSynced(&b.changes) }
+		return b.store.WriteSynced(&b.changes)
 	}
+	return b.store.Write(&b.changes)
+}
 
-	permissionsChanged := b.permissions != b.m.permissions.current()
-	if permissionsChanged {
-		b.changes.SetAccess(b.permissions.Encode())
-		if err := b.m.permissions.change(b.permissions, write); err != nil {
-			return err
-		}
-	} else if err := write(); err != nil {
-		return err
-	}
-
+// publish updates the machine's memory after the batch is in the store, and then runs the callbacks.
+func (b *batch) publish(permissionsChanged bool) error {
 	if b.clusterID != nil {
 		if err := b.m.reportClusterID(b.clusterID); err != nil {
 			return err
