@@ -292,12 +292,12 @@ func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, 
 			return err
 		}
 
-		// A progress notification has no changes, so the conflict persists. Fail after the grace
-		// period.
-		if conflictErr != nil && len(commit.Changes) == 0 {
-			if time.Since(conflictSince) > conflictGracePeriod {
-				return conflictErr
-			}
+		// Only a change of the state can resolve a conflict, and a progress notification has none.
+		conflictPersists := conflictErr != nil && len(commit.Changes) == 0
+		if conflictPersists && time.Since(conflictSince) > conflictGracePeriod {
+			return conflictErr
+		}
+		if conflictPersists {
 			continue
 		}
 
@@ -316,32 +316,35 @@ func (m *member) migrate(ctx context.Context, localDB importleveldb.Inspection, 
 			continue // the watch delivers this write
 		}
 
+		conflictErr = nil
 		switch state.nextStep(m.replica.address, initial) {
-		case stepConflict:
-			conflictErr = state.conflictError()
-			conflictSince = time.Now()
-			continue
 		case stepUse:
 			return m.checkLocalData(localDB, state.origin)
+
+		case stepConflict:
+			conflictErr, conflictSince = state.conflictError(), time.Now()
+
 		case stepWait:
 			initial = m.members()
 			if state.origin != nil || len(state.unreported(initial)) > 0 {
 				logWait(state.waitingFor(initial))
 			}
+
 		case stepImport:
-			if err = m.importData(ctx, state, localDB); err == nil {
-				return nil
+			// After ErrConflict, another machine was faster, and the watch delivers its write.
+			if err := m.importData(ctx, state, localDB); !errors.Is(err, skiff.ErrConflict) {
+				return err
 			}
+
 		case stepCreate:
 			if mustExist && !state.hasUserKeys {
 				return fs.ErrNotExist
 			}
-			err = m.setOrigin(ctx, state, origin{Done: true})
+			// The watch delivers this write, or that of a faster machine.
+			if err := m.setOrigin(ctx, state, origin{Done: true}); err != nil && !errors.Is(err, skiff.ErrConflict) {
+				return err
+			}
 		}
-		if err != nil && !errors.Is(err, skiff.ErrConflict) { // on a conflict, another machine was faster
-			return err
-		}
-		conflictErr = nil
 	}
 	return ctx.Err()
 }

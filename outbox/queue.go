@@ -118,14 +118,32 @@ func (s *spool) takeGroup() []*putRequest {
 	return group
 }
 
-// writeGroup assigns sequence numbers, timestamps and keys to the events of a group of requests,
-// stores them with one sync, and completes the requests.
+// writeGroup stores the events of a group of requests with one sync, and completes the requests.
 func (s *spool) writeGroup(group []*putRequest) {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 
+	batch, totals := s.numberEvents(group)
+	err := s.storeEvents(batch, totals)
+
 	s.mu.Lock()
-	totals := s.stored                       // becomes s.stored once the group is on disk
+	s.writeStart = time.Time{}
+	s.mu.Unlock()
+
+	for _, request := range group {
+		if len(request.keys) > 0 && err != nil {
+			request.keys = nil
+			request.err = err
+		}
+		close(request.done)
+	}
+}
+
+// numberEvents assigns sequence numbers, timestamps and keys to the events that fit into the outbox.
+// It returns their batch, and the totals that include them. It sets writeStart, which the caller resets.
+func (s *spool) numberEvents(group []*putRequest) (batch *leveldb.Batch, totals counters) {
+	s.mu.Lock()
+	totals = s.stored
 	partName := s.parts[len(s.parts)-1].name // the random suffix of new keys
 	pendingEvents := s.stored.Count - s.dropped.Count
 	pendingBytes := s.stored.Bytes - s.dropped.Bytes + eventOverhead*pendingEvents
@@ -133,7 +151,7 @@ func (s *spool) writeGroup(group []*putRequest) {
 	now := s.writeStart.UnixNano()
 	s.mu.Unlock()
 
-	var b leveldb.Batch
+	batch = new(leveldb.Batch)
 	for _, request := range group {
 		for _, event := range request.events {
 			size := int64(len(event))
@@ -150,40 +168,36 @@ func (s *spool) writeGroup(group []*putRequest) {
 
 			key := eventKey(s.options.Prefix, time.Unix(0, totals.Time), partName)
 			request.keys = append(request.keys, key)
-			b.Put(numberedKey(eventPrefix, totals.Last), encodeEvent(totals.Time, key, event))
+			batch.Put(numberedKey(eventPrefix, totals.Last), encodeEvent(totals.Time, key, event))
 		}
 	}
+	return batch, totals
+}
 
-	var err error
+// storeEvents writes and syncs a batch of events with the new totals, and then announces the events.
+func (s *spool) storeEvents(batch *leveldb.Batch, totals counters) error {
 	if free, known := s.freeSpace(s.dir); known && free < diskReserve {
-		err = fmt.Errorf("outbox %s: %w: the last %d MiB are reserved for delivering pending events",
+		return fmt.Errorf("outbox %s: %w: the last %d MiB are reserved for delivering pending events",
 			s.dir, syscall.ENOSPC, diskReserve>>20)
-	} else if b.Len() > 0 {
-		b.Put(storedKey, encodeCounters(totals))
-		err = s.withDB(func(db *leveldb.DB) error {
-			err := db.Write(&b, &opt.WriteOptions{Sync: true})
-			if err == nil { // update s.stored before reopen can run, which removes later events
-				s.mu.Lock()
-				s.stored = totals
-				close(s.eventsStored)
-				s.eventsStored = make(chan struct{})
-				s.mu.Unlock()
-			}
+	}
+	if batch.Len() == 0 {
+		return nil
+	}
+
+	batch.Put(storedKey, encodeCounters(totals))
+	return s.withDB(func(db *leveldb.DB) error {
+		if err := db.Write(batch, &opt.WriteOptions{Sync: true}); err != nil {
 			return err
-		})
-	}
-
-	s.mu.Lock()
-	s.writeStart = time.Time{}
-	s.mu.Unlock()
-
-	for _, request := range group {
-		if len(request.keys) > 0 && err != nil {
-			request.keys = nil
-			request.err = err
 		}
-		close(request.done)
-	}
+
+		// Update s.stored before reopen can run, which removes later events.
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.stored = totals
+		close(s.eventsStored)
+		s.eventsStored = make(chan struct{})
+		return nil
+	})
 }
 
 // stopAccepting makes the spool refuse new events. It returns false if the spool had already

@@ -203,8 +203,8 @@ var featureBugs = []bug{
 		name: "an event is acknowledged before it is on the disk",
 		edits: []edit{{
 			file: "outbox/queue.go",
-			old:  "			err := db.Write(&b, &opt.WriteOptions{Sync: true})\n",
-			new:  "			err := db.Write(&b, &opt.WriteOptions{Sync: false})\n",
+			old:  "db.Write(batch, &opt.WriteOptions{Sync: true})",
+			new:  "db.Write(batch, &opt.WriteOptions{Sync: false})",
 		}},
 		says: `have never arrived`,
 		of:   "outbox",
