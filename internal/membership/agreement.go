@@ -99,65 +99,88 @@ type discoveryChoice struct {
 // and bootstrapping. self describes this node, and answers holds the replies of the discovered
 // nodes. A node that has "agreed" has stored a list of initial members, and never bootstraps with
 // another list.
-func chooseInitialMembers(self Hello, answers []Hello) (choice discoveryChoice, problem error) {
-	emptyNodes := []string{self.Address} // the nodes without data that could be initial members
-	agreedElsewhere := false             // a peer has agreed to a list without this node
-	clusterExists := false
-	var conflict error // between other nodes; matters only if no other list is usable
+func chooseInitialMembers(self Hello, answers []Hello) (discoveryChoice, error) {
+	found := discovered{emptyNodes: []string{self.Address}}
 	if self.Agreed {
-		choice.initial = self.Initial
+		found.agreedList = self.Initial
 	}
 
 	for _, peer := range answers {
-		inCluster := len(peer.Members) > 0 || !peer.Cluster.IsZero()
 		switch {
-		case inCluster && peer.lists(self.Address) && !peer.Established:
-			continue // the peer has bootstrapped the cluster that this node agreed to
-		case inCluster && self.Agreed && !overlap(peer.Members, self.Initial):
-			problem = fmt.Errorf("%w: %s belongs to a cluster of %s, and this node has agreed to bootstrap a cluster of %s; "+
-				"to join the existing cluster, move away this node's directory, which has no data",
-				errs.ErrPeersDisagree, address.Short(peer.Address), shortList(peer.Members), shortList(self.Initial))
-		case inCluster:
-			choice.joins = choice.joins || peer.Established && peer.Leader != ""
-			clusterExists = true // a leaderless cluster will soon finish its bootstrap or its election
-			continue
-		case peer.Waiting:
-			continue // the peer only joins, and never bootstraps
-		case peer.Expect != self.Expect:
-			problem = expectMismatch(self, peer)
-		case peer.Agreed && !slices.Contains(peer.Initial, self.Address):
-			agreedElsewhere = true
-		case peer.Agreed && self.Agreed && slices.Contains(self.Initial, peer.Address) &&
-			!slices.Equal(peer.Initial, self.Initial):
-			problem = agreementConflict(self, peer)
-		case peer.Agreed && !self.Agreed:
-			// Adopt the peer's list. Of several lists take the lowest, so that the choice does not
-			// depend on the order of the replies.
-			if other := findConflictingAgreement(peer.Initial, answers); other != nil {
-				conflict = agreementConflict(peer, *other)
-			} else if choice.initial == nil || slices.Compare(peer.Initial, choice.initial) < 0 {
-				choice.initial = peer.Initial
-			}
+		case len(peer.Members) > 0 || !peer.Cluster.IsZero():
+			found.addMember(self, peer)
+		case !peer.Waiting: // a waiting peer only joins, and never bootstraps
+			found.addEmptyNode(self, peer, answers)
 		}
-		emptyNodes = append(emptyNodes, peer.Address)
 	}
+	slices.Sort(found.emptyNodes)
 
-	slices.Sort(emptyNodes)
 	switch {
-	case choice.joins:
+	case found.canJoin:
 		return discoveryChoice{joins: true}, nil
-	case problem != nil:
-		return discoveryChoice{}, problem
-	case clusterExists:
-		return discoveryChoice{}, nil
-	case choice.initial != nil:
-		return choice, nil
-	case conflict != nil:
-		return discoveryChoice{}, conflict
-	case len(emptyNodes) == self.Expect && !agreedElsewhere:
-		return discoveryChoice{initial: emptyNodes}, nil
+	case found.problem != nil:
+		return discoveryChoice{}, found.problem
+	case found.clusterExists:
+		return discoveryChoice{}, nil // a leaderless cluster will soon finish its bootstrap or its election
+	case found.agreedList != nil:
+		return discoveryChoice{initial: found.agreedList}, nil
+	case found.othersConflict != nil:
+		return discoveryChoice{}, found.othersConflict
+	case len(found.emptyNodes) == self.Expect && !found.agreedElsewhere:
+		return discoveryChoice{initial: found.emptyNodes}, nil
 	}
 	return discoveryChoice{}, nil // see waitState.forInitialMembers
+}
+
+// discovered summarizes the answers of the nodes that a node has discovered.
+type discovered struct {
+	clusterExists bool // a peer is a member of a cluster that this node could join
+	canJoin       bool // that cluster is established, and has a leader
+
+	emptyNodes      []string // the nodes without data that could be initial members, with this one
+	agreedList      []string // the initial members that this node has agreed to, or can adopt
+	agreedElsewhere bool     // a peer has agreed to a list without this node
+
+	problem        error // between this node and a peer
+	othersConflict error // between other nodes; matters only if no other list is usable
+}
+
+// addMember adds the answer of a peer that belongs to a cluster.
+func (d *discovered) addMember(self, peer Hello) {
+	switch {
+	case peer.lists(self.Address) && !peer.Established:
+		// The peer has bootstrapped the cluster that this node agreed to.
+	case self.Agreed && !overlap(peer.Members, self.Initial):
+		d.problem = fmt.Errorf("%w: %s belongs to a cluster of %s, and this node has agreed to bootstrap a cluster of %s; "+
+			"to join the existing cluster, move away this node's directory, which has no data",
+			errs.ErrPeersDisagree, address.Short(peer.Address), shortList(peer.Members), shortList(self.Initial))
+	default:
+		d.clusterExists = true
+		d.canJoin = d.canJoin || peer.Established && peer.Leader != ""
+	}
+}
+
+// addEmptyNode adds the answer of a peer that could bootstrap a cluster. answers has all answers.
+func (d *discovered) addEmptyNode(self, peer Hello, answers []Hello) {
+	d.emptyNodes = append(d.emptyNodes, peer.Address)
+
+	switch {
+	case peer.Expect != self.Expect:
+		d.problem = expectMismatch(self, peer)
+	case !peer.Agreed:
+	case !slices.Contains(peer.Initial, self.Address):
+		d.agreedElsewhere = true
+	case !self.Agreed:
+		// Adopt the peer's list. Of several lists take the lowest, so that the choice does not
+		// depend on the order of the replies.
+		if other := findConflictingAgreement(peer.Initial, answers); other != nil {
+			d.othersConflict = agreementConflict(peer, *other)
+		} else if d.agreedList == nil || slices.Compare(peer.Initial, d.agreedList) < 0 {
+			d.agreedList = peer.Initial
+		}
+	case slices.Contains(self.Initial, peer.Address) && !slices.Equal(peer.Initial, self.Initial):
+		d.problem = agreementConflict(self, peer)
+	}
 }
 
 // findConflictingAgreement returns a node in list that has agreed to a different list, or nil.

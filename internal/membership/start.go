@@ -48,29 +48,48 @@ func Open(c Config) (*Member, error) {
 	m.admission = &admission{logReaches: m.logReaches, incarnation: incarnationOf(id)}
 	m.RollbackDetector.stickiness = id.Stickiness
 
-	if empty {
-		err = consensus.ForgetBootstrap(c.Log) // undoes an interrupted bootstrap
-	} else {
+	if !empty {
 		// A leader may hold a lease that this node confirmed before the restart. The node must not
 		// vote until that lease has expired.
 		m.RollbackDetector.stickiness = max(m.RollbackDetector.stickiness, c.HeartbeatTimeout)
 		m.admission.noVotesUntil = time.Now().Add(m.RollbackDetector.stickiness)
 	}
-
 	stillAdmitted := !empty && !joining && !id.RolledBack && id.Diverged == 0
 	if stillAdmitted {
 		m.admission.grant(storage.Position{Index: id.AdmittedIndex, Term: id.AdmittedTerm})
 	}
-	if empty || joining {
-		err = errors.Join(err, m.forgetMove()) // there is nothing to move
-	}
 
-	for _, step := range []func() error{m.recordNewStart, m.RollbackDetector.loadPeers, m.beginMove, m.loadClusterID} {
-		if err == nil {
-			err = step()
-		}
+	if err := m.forgetUnfinished(c, empty, joining); err != nil {
+		return m, err
 	}
-	return m, err
+	return m, m.resumeFromDirectory()
+}
+
+// forgetUnfinished removes what an interrupted bootstrap or move has left in the directory of a node
+// that is not a member yet.
+func (m *Member) forgetUnfinished(c Config, empty, joining bool) error {
+	var bootstrapErr, moveErr error
+	if empty {
+		bootstrapErr = consensus.ForgetBootstrap(c.Log)
+	}
+	if empty || joining {
+		moveErr = m.forgetMove() // there is nothing to move
+	}
+	return errors.Join(bootstrapErr, moveErr)
+}
+
+// resumeFromDirectory stores this start and a pending move, and loads the stored peers and cluster ID.
+func (m *Member) resumeFromDirectory() error {
+	if err := m.recordNewStart(); err != nil {
+		return err
+	}
+	if err := m.RollbackDetector.loadPeers(); err != nil {
+		return err
+	}
+	if err := m.beginMove(); err != nil {
+		return err
+	}
+	return m.loadClusterID()
 }
 
 func newMember(c Config) *Member {
