@@ -51,8 +51,8 @@ type Config struct {
 	// ClusterID returns the cluster's ID, or zero while it is unknown.
 	ClusterID func() wire.ClusterID
 	Retry     RetryPolicy
-	// SyncTime returns how long an fsync of the node's Raft log takes. The writer passes it to its
-	// queue, see [limiter.Queue.SyncTime]. It is nil in a client, which has no log.
+	// SyncTime estimates how long a commit waits for fsyncs. The writer passes it to its queue, see
+	// [limiter.Queue.SyncTime]. It is nil in a client, which has no Raft log to measure.
 	SyncTime func() time.Duration
 	// GaveUp, if not nil, is called for each write whose caller stops waiting or is refused. sent is
 	// false if the write was withdrawn. It must not block, and must be safe for concurrent use.
