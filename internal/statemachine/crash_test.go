@@ -25,6 +25,7 @@ func TestCrashLeavesConsistentState(t *testing.T) {
 	require.NoError(t, err)
 	m := newMachine(t, store)
 	moments := map[uint64]string{0: describe(t, store)}
+
 	for _, batch := range [][]Entry{
 		{entry(1, command.EncodeInit(make([]byte, 16))), registerEntry(2)},
 		{writeEntry(3, 2, 1, 0, ops(putOp("a", "1"), putOp("b", "1")))},
@@ -43,21 +44,25 @@ func TestCrashLeavesConsistentState(t *testing.T) {
 	}
 	journal, err := os.ReadFile(journals[0])
 	require.NoError(t, err)
+
 	seen := map[uint64]bool{}
 	for size := len(journal); size >= 0; size -= 16 { // every record is longer than 16 bytes
 		left := filepath.Join(t.TempDir(), "state")
 		require.NoError(t, os.CopyFS(left, os.DirFS(path)))
 		require.NoError(t, os.WriteFile(filepath.Join(left, filepath.Base(journals[0])), journal[:size], 0o600))
+
 		store, err := openStore(left)
 		require.NoError(t, err)
 		applied, err := store.Applied()
 		require.NoError(t, err)
+
 		if got, want := describe(t, store), moments[applied.Index]; got != want {
 			t.Errorf("%d bytes are left of %d: got\n%s, want\n%s", size, len(journal), got, want)
 		}
 		seen[applied.Index] = true
 		require.NoError(t, store.Close())
 	}
+
 	if len(seen) != len(moments) {
 		t.Errorf("saw the moments %v of %d", seen, len(moments))
 	}

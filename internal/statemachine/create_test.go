@@ -18,6 +18,7 @@ func TestRightToCreateNeedsLevel(t *testing.T) {
 	change := func(changes ...access.Change) command.Status {
 		return m.results(t, entry(next(), command.EncodeAccess(access.EncodeChanges(changes))))[0].Status
 	}
+
 	prefix := []byte("event/")
 	m.results(t, registerEntry(next()))
 	if s := change(
@@ -26,6 +27,7 @@ func TestRightToCreateNeedsLevel(t *testing.T) {
 	); s != command.StatusOK {
 		t.Fatal(s)
 	}
+
 	creates := access.Change{Op: access.Grant, Role: "meter", Right: access.Create, Prefix: prefix}
 	key := keyspace.Users.Name([]byte("event/1"))
 	putIfAbsent := func(role string) (missing int, denied bool) {
@@ -51,6 +53,7 @@ func TestRightToCreateNeedsLevel(t *testing.T) {
 	if missing, denied := putIfAbsent("writer"); !denied || missing != 1 {
 		t.Errorf("below the level, the condition needs no right to read: %d, %v", missing, denied)
 	}
+
 	for _, level := range command.SupportedLevels[1:command.LevelCreate] {
 		m.results(t, entry(next(), command.EncodeLevel(level)))
 	}

@@ -19,6 +19,7 @@ func TestClearSkippedWrites(t *testing.T) {
 		require.NoError(t, err)
 		defer store.Close()
 		m := newMachine(t, store)
+
 		log := []Entry{registerEntry(1)}
 		key := rapid.SampledFrom([]string{"\x01a", "\x01b", "\x01c"})
 		seq := uint64(1)
@@ -47,6 +48,7 @@ func TestClearSkippedWrites(t *testing.T) {
 				seq += uint64(len(writes))
 			}
 		}
+
 		cut := rapid.IntRange(0, len(log)).Draw(t, "restart")
 		m.results(t, log[:cut]...)
 		m = newMachine(t, store)
@@ -71,6 +73,7 @@ func TestClearSkippedWrites(t *testing.T) {
 				}
 			}
 		}
+
 		stored := map[string]string{}
 		it := store.NewIterator(nil, nil)
 		defer it.Release()
@@ -86,7 +89,10 @@ func TestClearSkippedWrites(t *testing.T) {
 // Records that are too old are deleted, and ClearSkippedWrites then reports the entry as unknown.
 func TestOldSkippedWriteRecordsAreDeleted(t *testing.T) {
 	m := freshMachine(t)
-	failing := command.Write{Conditions: []command.Condition{{Kind: command.CondPresent, Key: []byte("\x01k")}}, Ops: []command.Op{putOp("\x01k", "v")}}
+	failing := command.Write{
+		Conditions: []command.Condition{{Kind: command.CondPresent, Key: []byte("\x01k")}},
+		Ops:        []command.Op{putOp("\x01k", "v")},
+	}
 	records := func() (indexes []uint64) {
 		require.NoError(t, m.Store().EachNoEffect(0, func(index uint64) { indexes = append(indexes, index) }))
 		return indexes

@@ -26,7 +26,9 @@ func TestGoldenState(t *testing.T) {
 		stamped(write(5, 1, ops(putOp("\x01k", "v"))), 1_700_000_001*microsPerSecond),
 		write(6, 2, command.Write{Conditions: []command.Condition{unchanged(first, end, 5)}, Ops: []command.Op{putOp("\x01l", "w")}}),
 		write(7, 3, command.Write{Conditions: []command.Condition{unchanged(first, end, 6)}, Ops: []command.Op{putOp("\x02\x01em", "x")}}),
-		write(8, 4, command.Write{Ops: []command.Op{{Kind: command.OpAppend, Key: []byte("\x01q"), Value: []byte("y")}, deleteOp("\x01l")}}),
+		write(8, 4, command.Write{
+			Ops: []command.Op{{Kind: command.OpAppend, Key: []byte("\x01q"), Value: []byte("y")}, deleteOp("\x01l")},
+		}),
 		resolveEntry(9, 3, 9),
 		registerEntry(10),
 		endEntry(11, 10),

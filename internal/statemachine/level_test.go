@@ -57,7 +57,10 @@ func TestFeatureLevel(t *testing.T) {
 		{"rises", 3, []Entry{levelEntry(1, 2)}, 2, []uint64{2}, false, false},
 		{"rises by more than one", 3, []Entry{levelEntry(1, 3)}, 3, []uint64{3}, false, false},
 		{"does not fall", 3, []Entry{levelEntry(1, 3), levelEntry(2, 2)}, 3, []uint64{3}, false, false},
-		{"allows its features from the next entry on", 3, []Entry{registerEntry(1), levelEntry(2, 2), appendEntry(3, 1, 1)}, 2, []uint64{2}, false, false},
+		{
+			"allows its features from the next entry on", 3,
+			[]Entry{registerEntry(1), levelEntry(2, 2), appendEntry(3, 1, 1)}, 2, []uint64{2}, false, false,
+		},
 		{"rejects features of a later level", 3, []Entry{registerEntry(1), appendEntry(2, 1, 1), levelEntry(3, 2)}, 1, nil, true, false},
 		{"fails at an unsupported level", 1, []Entry{levelEntry(1, 2)}, 1, nil, true, true},
 	} {
@@ -71,6 +74,7 @@ func TestFeatureLevel(t *testing.T) {
 					_, err = m.Apply([]Entry{e})
 				}
 			}
+
 			_, outdated := errors.AsType[*OutdatedError](err)
 			if (err != nil) != test.fails || outdated != test.outdated {
 				t.Errorf("%s: %v", test.name, err)
@@ -78,6 +82,7 @@ func TestFeatureLevel(t *testing.T) {
 			if m.Level() != test.want || !slices.Equal(m.levels, test.reported) {
 				t.Errorf("%s: level %d, reported %v; want %d and %v", test.name, m.Level(), m.levels, test.want, test.reported)
 			}
+
 			again, err := openMachine(m.Store(), testLevels)
 			require.NoError(t, err)
 			if again.Level() != test.want || again.levels != nil {

@@ -166,7 +166,8 @@ func summary(r command.Result) string {
 	for _, o := range r.Outcomes {
 		for seq := o.First; seq < o.End(); seq++ {
 			rejection, rejected := o.RejectionOf(seq)
-			words = append(words, fmt.Sprintf("%d:%s", seq, outcomeModel{o.Status, o.Index, rejected, rejection.Condition, rejection.TooOld}))
+			words = append(words, fmt.Sprintf("%d:%s", seq,
+				outcomeModel{o.Status, o.Index, rejected, rejection.Condition, rejection.TooOld}))
 		}
 	}
 	return strings.Join(words, " ")
@@ -205,7 +206,12 @@ const first, end = "\x01", "\xff"
 func TestSameLogGivesSameState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		logs, want, model := drawLog(t)
-		run := func(name string, batch *rapid.Generator[int], restart func(tester, *storage.Store) *storage.Store, changes ...func(*machine, *storage.Store) *machine) *machine {
+		run := func(
+			name string,
+			batch *rapid.Generator[int],
+			restart func(tester, *storage.Store) *storage.Store,
+			changes ...func(*machine, *storage.Store) *machine,
+		) *machine {
 			empty, err := storage.OpenMemory(nil)
 			require.NoError(t, err)
 			t.Cleanup(func() { _ = empty.Close() })
@@ -215,6 +221,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 				open = change
 			}
 			m := open(nil, store)
+
 			for from := 0; from < len(logs); {
 				to := min(from+batch.Draw(t, "batch"), len(logs))
 				replayed := 0
@@ -223,6 +230,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 					m = open(m, store)
 					replayed = rapid.IntRange(0, from).Draw(t, "replayed")
 				}
+
 				got := m.results(t, logs[from-replayed:to]...)
 				for _, r := range got[:replayed] {
 					if !reflect.DeepEqual(r, command.Result{}) {
@@ -234,6 +242,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 				}
 				from = to
 			}
+
 			if got := contents(t, store); !slices.Equal(got, model.contents()) {
 				t.Fatalf("%s: the state is\n%q, want\n%q", name, got, model.contents())
 			}
@@ -245,6 +254,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 			}
 			return m
 		}
+
 		same := func(_ tester, store *storage.Store) *storage.Store { return store }
 		replace := func(m *machine, store *storage.Store) *machine {
 			if m == nil {
@@ -258,6 +268,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 			m.versions = newVersionCache(versionCost + 3)
 			return m
 		}
+
 		one := run("one by one", rapid.Just(1), nil)
 		others := map[string]*machine{
 			"all at once":       run("all at once", rapid.Just(len(logs)), nil),
@@ -266,6 +277,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 			"with transfers":    run("with transfers", rapid.IntRange(1, 10), install, replace),
 			"with a full cache": run("with a full cache", rapid.IntRange(1, 10), same, forgetful),
 		}
+
 		want1, err := one.Store().Configuration()
 		require.NoError(t, err)
 		for name, m := range others {
@@ -291,13 +303,18 @@ func TestCommandIsAppliedOnce(t *testing.T) {
 	testmode.NoRetry(t)
 	m := freshMachine(t)
 	m.results(t, registerEntry(1))
+
 	put := func(index, seq, low uint64, value string) Entry {
 		return writeEntry(index, 1, seq, low, ops(putOp("k", value)))
 	}
 	kept := []command.Span{{First: 5, Count: 1}}
 	unless := func(index uint64, version uint64) Entry {
-		return writeEntry(index, 1, 7, 4, command.Write{Conditions: []command.Condition{versionIs("k", version)}, Ops: []command.Op{putOp("k", "k")}})
+		return writeEntry(index, 1, 7, 4, command.Write{
+			Conditions: []command.Condition{versionIs("k", version)},
+			Ops:        []command.Op{putOp("k", "k")},
+		})
 	}
+
 	for _, test := range []struct {
 		name string
 		log  Entry
@@ -317,19 +334,34 @@ func TestCommandIsAppliedOnce(t *testing.T) {
 		{"one of session 0", writeEntry(12, 0, 1, 0, ops(putOp("k", "j"))), "no session", "k=h@10"},
 		{"one that is rejected", unless(13, 1), "7:rejected@13/0", "k=h@10"},
 		{"one that is rejected, again when it would hold", unless(14, 10), "7:rejected@13/0", "k=h@10"},
-		{"several, of which two have been seen", writeEntry(15, 1, 6, 4, ops(putOp("k", "6")), ops(putOp("k", "7")), ops(putOp("k", "8")), ops(putOp("k", "9"))),
-			"6:@7 7:rejected@13/0 8:@15 9:@15", "k=9@15"},
+		{
+			"several, of which two have been seen",
+			writeEntry(15, 1, 6, 4, ops(putOp("k", "6")), ops(putOp("k", "7")), ops(putOp("k", "8")), ops(putOp("k", "9"))),
+			"6:@7 7:rejected@13/0 8:@15 9:@15", "k=9@15",
+		},
 		{"a resolve of one that was applied", resolveEntry(16, 1, 8), "8:@15", "k=9@15"},
 		{"a resolve of one that was rejected", resolveEntry(17, 1, 7), "7:rejected@13/0", "k=9@15"},
 		{"a resolve of one that has not come", resolveEntry(18, 1, 11), "11:cancelled", "k=9@15"},
 		{"the resolve again", resolveEntry(19, 1, 11), "11:cancelled", "k=9@15"},
-		{"that one, which came after the resolve, among others", writeEntry(20, 1, 10, 4, ops(putOp("k", "10")), ops(putOp("k", "11"))), "10:@20 11:cancelled", "k=10@20"},
+		{
+			"that one, which came after the resolve, among others",
+			writeEntry(20, 1, 10, 4, ops(putOp("k", "10")), ops(putOp("k", "11"))),
+			"10:@20 11:cancelled", "k=10@20",
+		},
 		{"a resolve of one that is forgotten", resolveEntry(21, 1, 3), "3:forgotten", "k=10@20"},
 		{"a resolve of one of a session that does not exist", resolveEntry(22, 2, 1), "no session", "k=10@20"},
-		{"one that raises the low mark, and keeps an outcome", keepingEntry(23, 1, 13, 12, kept, ops(putOp("k", "13"))), "13:@23", "k=13@23"},
+		{
+			"one that raises the low mark, and keeps an outcome",
+			keepingEntry(23, 1, 13, 12, kept, ops(putOp("k", "13"))),
+			"13:@23", "k=13@23",
+		},
 		{"a resolve of the outcome that is kept", resolveEntry(24, 1, 5), "5:@4", "k=13@23"},
 		{"a resolve of one that is not", resolveEntry(25, 1, 6), "6:forgotten", "k=13@23"},
-		{"one that wants to keep what is forgotten", keepingEntry(26, 1, 6, 13, []command.Span{{First: 5, Count: 3}}, ops(putOp("k", "6"))), "6:forgotten", "k=13@23"},
+		{
+			"one that wants to keep what is forgotten",
+			keepingEntry(26, 1, 6, 13, []command.Span{{First: 5, Count: 3}}, ops(putOp("k", "6"))),
+			"6:forgotten", "k=13@23",
+		},
 		{"one that came late and keeps less", keepingEntry(27, 1, 14, 12, nil, ops(putOp("k", "14"))), "14:@27", "k=14@27"},
 		{"one that was kept, and is no more", put(28, 5, 13, "5"), "5:forgotten", "k=14@27"},
 	} {
@@ -343,6 +375,7 @@ func TestCommandIsAppliedOnce(t *testing.T) {
 		if m.Applied() != test.log.Index {
 			t.Errorf("%s: applied %d, want %d", test.name, m.Applied(), test.log.Index)
 		}
+
 		// Restart, to check that the outcome was persisted.
 		m = newMachine(t, m.Store())
 	}
@@ -386,8 +419,10 @@ func TestLongestIdleSessionIsReplaced(t *testing.T) {
 		writeEntry(long+8, second+long+1, 1, 0, ops(putOp("new", "d"))),
 		writeEntry(long+9, first, 1, 0, ops(putOp("first", "e"))),
 	)
+
 	again := fmt.Sprintf("1:@%d", last+1)
 	want := []string{again, "no room", "no room", "", "no session", again, "", "no session", fmt.Sprintf("1:@%d", long+8), again}
+
 	var sum [sha256.Size]byte
 	for i, size := range []int{len(logs), 1, MaxSessions / 7, MaxSessions} {
 		m := freshMachine(t)
@@ -398,6 +433,7 @@ func TestLongestIdleSessionIsReplaced(t *testing.T) {
 				m = newMachine(t, m.Store())
 			}
 		}
+
 		if got := summaries(got[last:]); !slices.Equal(got, want) {
 			t.Errorf("batches of %d: got %q, want %q", size, got, want)
 		}
@@ -457,12 +493,25 @@ func TestConditionsSeeEarlierWrites(t *testing.T) {
 		guarded := command.Write{Conditions: []command.Condition{test.cond}, Ops: []command.Op{putOp("done", "")}}
 		begin := []Entry{registerEntry(1), writeEntry(2, 1, 1, 0, ops(putOp("a", ""), putOp("b", ""), putOp("c", "")), ask)}
 		for how, batches := range map[string][][]Entry{
-			"in the same entry":           {begin, {writeEntry(5, 1, 3, 0, ops(test.earlier...), guarded)}},
-			"in the same batch":           {begin, {writeEntry(5, 1, 3, 0, ops(test.earlier...)), writeEntry(6, 1, 3, 0, ops(), guarded)}},
-			"in the same batch as all":    {append(begin[:2:2], writeEntry(5, 1, 3, 0, ops(test.earlier...)), writeEntry(6, 1, 3, 0, ops(), guarded))},
-			"in an earlier batch":         {begin, {writeEntry(5, 1, 3, 0, ops(test.earlier...))}, {writeEntry(6, 1, 3, 0, ops(), guarded)}},
-			"after a conditional write":   {begin, {writeEntry(4, 1, 3, 0, command.Write{Conditions: []command.Condition{versionIs("x", 0)}}), writeEntry(5, 1, 4, 0, ops(test.earlier...)), writeEntry(6, 1, 5, 0, ops(), guarded)}},
-			"after a write of two halves": {begin, {writeEntry(5, 1, 2, 0, ops(), command.Write{Conditions: []command.Condition{versionIs("x", 0)}, Ops: test.earlier}), writeEntry(6, 1, 4, 0, ops(), guarded)}},
+			"in the same entry": {begin, {writeEntry(5, 1, 3, 0, ops(test.earlier...), guarded)}},
+			"in the same batch": {begin, {writeEntry(5, 1, 3, 0, ops(test.earlier...)), writeEntry(6, 1, 3, 0, ops(), guarded)}},
+			"in the same batch as all": {
+				append(begin[:2:2], writeEntry(5, 1, 3, 0, ops(test.earlier...)), writeEntry(6, 1, 3, 0, ops(), guarded)),
+			},
+			"in an earlier batch": {
+				begin,
+				{writeEntry(5, 1, 3, 0, ops(test.earlier...))},
+				{writeEntry(6, 1, 3, 0, ops(), guarded)},
+			},
+			"after a conditional write": {begin, {
+				writeEntry(4, 1, 3, 0, command.Write{Conditions: []command.Condition{versionIs("x", 0)}}),
+				writeEntry(5, 1, 4, 0, ops(test.earlier...)),
+				writeEntry(6, 1, 5, 0, ops(), guarded),
+			}},
+			"after a write of two halves": {begin, {
+				writeEntry(5, 1, 2, 0, ops(), command.Write{Conditions: []command.Condition{versionIs("x", 0)}, Ops: test.earlier}),
+				writeEntry(6, 1, 4, 0, ops(), guarded),
+			}},
 		} {
 			m := freshMachine(t)
 			var last command.Result
@@ -532,7 +581,10 @@ func TestALargeBatchIsWrittenInParts(t *testing.T) {
 		registerEntry(1),
 		writeEntry(2, 1, 1, 0, ops(putOp("a", large))),
 		writeEntry(3, 1, 2, 0, ops(putOp("b", large))),
-		writeEntry(4, 1, 3, 0, command.Write{Conditions: []command.Condition{versionIs("a", 2), versionIs("b", 3)}, Ops: []command.Op{deleteOp("a")}}),
+		writeEntry(4, 1, 3, 0, command.Write{
+			Conditions: []command.Condition{versionIs("a", 2), versionIs("b", 3)},
+			Ops:        []command.Op{deleteOp("a")},
+		}),
 		writeEntry(5, 1, 3, 0, ops(putOp("again", ""))),
 	)
 	if got, want := summaries(got), []string{"", "1:@2", "2:@3", "3:@4", "3:@4"}; !slices.Equal(got, want) {
@@ -574,8 +626,16 @@ func TestFailedApplyStopsStateMachine(t *testing.T) {
 		{"an empty entry", nil, entry(4, nil), command.ErrMalformed},
 		{"a later version", nil, entry(4, []byte{command.Version + 1, 2}), command.ErrMalformed},
 		{"an unknown kind", nil, entry(4, []byte{command.Version, 99}), command.ErrMalformed},
-		{"an unknown condition", nil, entry(4, append(command.EncodeWrites(1, secretOf(1), 2, 1, nil, [][]byte{{0x91, 9, 0xc4, 0, 0, 0x90}}), []byte(nil)...)), command.ErrMalformed},
-		{"a stamp without a time", nil, Entry{Index: 4, Term: 1, Data: registerEntry(4).Data, Stamp: []byte("stamp")}, command.ErrMalformed},
+		{
+			"an unknown condition", nil,
+			entry(4, append(command.EncodeWrites(1, secretOf(1), 2, 1, nil, [][]byte{{0x91, 9, 0xc4, 0, 0, 0x90}}), []byte(nil)...)),
+			command.ErrMalformed,
+		},
+		{
+			"a stamp without a time", nil,
+			Entry{Index: 4, Term: 1, Data: registerEntry(4).Data, Stamp: []byte("stamp")},
+			command.ErrMalformed,
+		},
 		{"a state that takes no writes", func(m *machine) { _ = m.Store().Close() }, writeEntry(4, 1, 2, 1), leveldb.ErrClosed},
 		{"a cluster id that cannot be kept", func(m *machine) { m.config.OnClusterID = func([]byte) error { return cause } },
 			entry(4, command.EncodeInit(make([]byte, 16))), cause},
@@ -586,12 +646,14 @@ func TestFailedApplyStopsStateMachine(t *testing.T) {
 			if test.prepare != nil {
 				test.prepare(m)
 			}
+
 			good := writeEntry(3, 1, 2, 0, ops(putOp("k", "new")))
 			for i, logs := range [][]Entry{{good, test.bad}, {test.bad}, {writeEntry(5, 1, 3, 0)}, {}} {
 				if results, err := m.Apply(logs); results != nil || !errors.Is(err, test.is) {
 					t.Errorf("batch %d: got %v, %v, want an error that is %v", i, results, err, test.is)
 				}
 			}
+
 			if err := m.Failure(); !errors.Is(err, test.is) {
 				t.Errorf("Failure: %v", err)
 			}
@@ -639,6 +701,7 @@ func TestReadsDuringRestore(t *testing.T) {
 	next, err := storage.OpenMemory(nil)
 	require.NoError(t, err)
 	defer next.Close()
+
 	tries := 0
 	err = m.Read(func(s *storage.Store) error {
 		if tries++; tries == 1 {
@@ -651,6 +714,7 @@ func TestReadsDuringRestore(t *testing.T) {
 	if err != nil || tries != 2 {
 		t.Errorf("%v after %d tries", err, tries)
 	}
+
 	require.NoError(t, next.Close())
 	if err := m.Read(func(s *storage.Store) error { return s.CompactRange(util.Range{}) }); err != leveldb.ErrClosed {
 		t.Errorf("of a closed state: %v", err)

@@ -31,7 +31,10 @@ func TestMembershipChangesAreReported(t *testing.T) {
 		{"a promotion", members("a*", "b*", "c*"), []MemberChange{{Promoted, Member{"c", true}}}},
 		{"an admission with another data directory", admits("c", 2), []MemberChange{{Readmitted, Member{"c", true}}}},
 		{"a demotion", members("a*", "b*", "c"), []MemberChange{{Demoted, Member{"c", false}}}},
-		{"several at once", members("a*", "d*"), []MemberChange{{Joined, Member{"d", true}}, {Left, Member{"b", true}}, {Left, Member{"c", false}}}},
+		{
+			"several at once", members("a*", "d*"),
+			[]MemberChange{{Joined, Member{"d", true}}, {Left, Member{"b", true}}, {Left, Member{"c", false}}},
+		},
 		{"an admission after leaving", admits("c", 1), nil},
 	} {
 		m.changes = nil
@@ -39,12 +42,14 @@ func TestMembershipChangesAreReported(t *testing.T) {
 		if !reflect.DeepEqual(m.changes, step.want) {
 			t.Errorf("%s: reported %+v, want %+v", step.name, m.changes, step.want)
 		}
+
 		// A restart reports nothing, and does not change the membership.
 		again := newMachine(t, m.Store())
 		if len(again.changes) > 0 || !reflect.DeepEqual(again.Members(), m.Members()) {
 			t.Errorf("%s: after a restart %+v, reported %+v; want %+v", step.name, again.Members(), again.changes, m.Members())
 		}
 	}
+
 	if got, want := m.Members(), (Members{10, []Member{{"a", true}, {"d", true}}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("members are %+v, want %+v", got, want)
 	}
@@ -95,7 +100,10 @@ func TestLocationsOfFormerMembers(t *testing.T) {
 		apart.results(t, e)
 	}
 	for name, m := range map[string]*Machine{
-		"one batch": together.Machine, "several": apart.Machine, "restarted": newMachine(t, together.Store()).Machine, "several, restarted": newMachine(t, apart.Store()).Machine,
+		"one batch":          together.Machine,
+		"several":            apart.Machine,
+		"restarted":          newMachine(t, together.Store()).Machine,
+		"several, restarted": newMachine(t, apart.Store()).Machine,
 	} {
 		if left, joined := m.Location("b"), m.Location("c"); left != (command.Location{}) || joined != at {
 			t.Errorf("%s: %+v of a former member, %+v of a new one", name, left, joined)

@@ -80,6 +80,7 @@ func (m *stateModel) apply(t tester, l Entry) string {
 	}
 	c, err := command.Decode(l.Data)
 	require.NoError(t, err)
+
 	s := m.sessions[c.Session]
 	if s != nil && l.Index-s.last > SessionLife {
 		s = nil
@@ -94,6 +95,7 @@ func (m *stateModel) apply(t tester, l Entry) string {
 	case s == nil, !mayUse(c):
 		return "no session"
 	}
+
 	s.last = l.Index
 	if c.Kind == command.KindEnd {
 		delete(m.sessions, c.Session)
@@ -102,6 +104,7 @@ func (m *stateModel) apply(t tester, l Entry) string {
 	if c.Kind == command.KindResolve {
 		return s.once(c.Seq, func() outcomeModel { return outcomeModel{status: command.StatusCancelled} })
 	}
+
 	if c.Proof == secretOf(c.Session) {
 		s.advance(c.Low, c.Kept)
 	}

@@ -16,18 +16,21 @@ func TestOwnersAreBounded(t *testing.T) {
 	for i := range maxOwners + 1 {
 		ops = append(ops, command.Op{Key: keyspace.Owners.Name(fmt.Append(nil, i))})
 	}
+
 	if i, refused := o.firstRejected(ops, nil); !refused || i != maxOwners {
 		t.Errorf("operation %d is refused: %t", i, refused)
 	}
 	if i, refused := o.firstRejected(ops[:maxOwners], nil); refused {
 		t.Errorf("operation %d is refused", i)
 	}
+
 	for _, op := range ops[:maxOwners] {
 		o.apply(op)
 	}
 	if _, refused := o.firstRejected(ops[:1], nil); refused {
 		t.Error("an owner that exists cannot be changed")
 	}
+
 	for _, op := range ops[:maxOwners] {
 		o.apply(command.Op{Kind: command.OpDelete, Key: op.Key})
 	}

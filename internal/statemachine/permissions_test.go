@@ -40,6 +40,7 @@ func TestReadDuringPermissionChange(t *testing.T) {
 			}
 		}
 	}
+
 	require.NoError(t, p.change(tableWith("old"), succeed))
 	err := p.change(tableWith("new"), func() error {
 		check("during the write")

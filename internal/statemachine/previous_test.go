@@ -23,10 +23,12 @@ func TestPreviousValues(t *testing.T) {
 		require.NoError(t, err)
 		defer store.Close()
 		m := newMachine(t, store)
+
 		m.results(t, registerEntry(1), entry(2, command.EncodePrevious([][]byte{[]byte("\x01a"), []byte("\x01b/")})))
 		if !m.KeepsPrevious([]byte("\x01a1")) || m.KeepsPrevious([]byte("\x01b")) || m.PreviousSince() != 2 {
 			t.Fatal("other keys are set")
 		}
+
 		key := rapid.SampledFrom([]string{"\x01a", "\x01a1", "\x01b/", "\x01b"})
 		state, want := map[string]Previous{}, map[uint64]map[int]Previous{}
 		var log []Entry
@@ -45,6 +47,7 @@ func TestPreviousValues(t *testing.T) {
 						op = deleteOp(string(op.Key))
 					}
 					writes[j].Ops = append(writes[j].Ops, op)
+
 					if fails {
 						continue
 					}
@@ -61,10 +64,12 @@ func TestPreviousValues(t *testing.T) {
 			}
 			log = append(log, writeEntry(index, 1, 3*i+1, 1, writes...))
 		}
+
 		cut := rapid.IntRange(0, len(log)).Draw(t, "restart")
 		m.results(t, log[:cut]...)
 		m = newMachine(t, store)
 		m.results(t, log[cut:]...)
+
 		for index, want := range want {
 			got, known, err := m.Previous(index)
 			require.NoError(t, err)
@@ -86,6 +91,7 @@ func TestPreviousValuesAreBounded(t *testing.T) {
 	for i := range uint64(12) {
 		m.results(t, writeEntry(i+3, 1, i+1, i+1, ops(putOp("\x01k", large))))
 	}
+
 	stored := 0
 	require.NoError(t, m.Store().EachPrevious(func(_ uint64, size int) { stored += size }))
 	if _, known, err := m.Previous(4); known || err != nil || stored > maxPrevious || stored < maxPrevious/2 {
@@ -94,6 +100,7 @@ func TestPreviousValuesAreBounded(t *testing.T) {
 	if values, known, err := m.Previous(14); !known || err != nil || len(values[0].Value) != len(large) {
 		t.Errorf("the latest entry: known: %t, %v", known, err)
 	}
+
 	m.results(t, writeEntry(15, 1, 13, 13, ops(putOp("\x01k", ""), putOp("\x01l", large), putOp("\x01m", large), putOp("\x01n", large))))
 	m.results(t, writeEntry(16, 1, 14, 14, ops(deleteOp("\x01l"), deleteOp("\x01m"), deleteOp("\x01n"), deleteOp("\x01k"))))
 	values, known, err := m.Previous(16)

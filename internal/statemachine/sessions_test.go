@@ -53,9 +53,11 @@ func TestIdleSessionExpires(t *testing.T) {
 			for batch := range slices.Chunk(logs, size) {
 				got = append(got, summaries(m.results(t, batch...))...)
 			}
+
 			if !slices.Equal(got[2:], test.want) {
 				t.Errorf("%s, batches of %d: %q, want %q", name, size, got[2:], test.want)
 			}
+
 			var left []uint64
 			require.NoError(t, m.Store().Sessions(func(id uint64, _ []byte) error { left = append(left, id); return nil }))
 			if !slices.Equal(left, test.left) || m.sessions.Len() != len(left) {
@@ -193,6 +195,7 @@ func TestResolveReturnsAppliedWrite(t *testing.T) {
 	t.Parallel()
 	m := freshMachine(t)
 	m.results(t, registerEntry(1))
+
 	s := m.sessions.Get(1)
 	for i := range uint64(command.MaxRemembered / command.MaxWrites) { // fill the session to MaxRemembered
 		o := command.Outcome{Span: command.Span{First: 10 + i*(command.MaxWrites+1), Count: command.MaxWrites}, Index: 1}
@@ -201,12 +204,14 @@ func TestResolveReturnsAppliedWrite(t *testing.T) {
 		}
 		s.Record(o)
 	}
+
 	const behind = 10 + command.MaxWrites // an unused sequence number
 	got := summaries(m.results(t,
 		writeEntry(2, 1, 5, 0, ops(putOp("k", "5")), ops(putOp("k", "6"))),
 		writeEntry(3, 1, 5, 0, ops(putOp("k", "again"))),
 		resolveEntry(4, 1, 4), resolveEntry(5, 1, behind), resolveEntry(6, 1, 10),
 	))
+
 	want := []string{"5:@2 6:@2", "5:forgotten", "4:forgotten", fmt.Sprintf("%d:cancelled", behind), "10:forgotten"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -270,6 +275,7 @@ func benchSessions(b *testing.B, group, entries int, sessions bool) {
 		batch := m.newBatch()
 		for i := range entries {
 			index++
+
 			var encoded [][]byte
 			for range group {
 				w := command.Write{Ops: []command.Op{{Key: fmt.Appendf(nil, "key-%06d", rnd.IntN(100_000)), Value: value}}}
@@ -281,14 +287,17 @@ func benchSessions(b *testing.B, group, entries int, sessions bool) {
 			if !sessions {
 				cmd = command.EncodeWrites(0, command.Proof{}, 0, 0, nil, encoded) // the shortest possible header
 			}
+
 			e := stamped(entry(index, cmd), int64(index)*100)
 			logBytes += len(e.Data) + len(e.Stamp)
 			require.NoError(b, benchEntry(batch, e, sessions))
 			done += group
 		}
+
 		require.NoError(b, batch.flush())
 		stateBytes += batch.changes.Size()
 	}
+
 	b.ReportMetric(float64(logBytes)/float64(b.N), "log-B/write")
 	b.ReportMetric(float64(stateBytes)/float64(b.N), "state-B/write")
 }

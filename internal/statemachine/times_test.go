@@ -46,6 +46,7 @@ func TestTimesOfVersions(t *testing.T) {
 	const begin = 1_700_000_000 * microsPerSecond
 	r := rand.New(rand.NewPCG(1, 1))
 	m := freshMachine(t)
+
 	times := []int64{0} // by version
 	now := int64(begin)
 	var log []Entry
@@ -59,19 +60,23 @@ func TestTimesOfVersions(t *testing.T) {
 		times = append(times, now)
 		log = append(log, stamped(resolveEntry(index, 1, 1), now)) // an entry without effect
 	}
+
 	for len(log) > 0 {
 		n := min(1+r.IntN(1000), len(log))
 		m.results(t, log[:n]...)
 		log = log[n:]
 	}
+
 	rows := m.times.rows
 	if len(rows) > 1024 {
 		t.Errorf("%d rows", len(rows))
 	}
+
 	m = newMachine(t, m.Store()) // after a restart
 	if !maps.Equal(m.times.rows, rows) {
 		t.Errorf("%d rows have become %d, or others", len(rows), len(m.times.rows))
 	}
+
 	check := func(asked string, got, want int64) {
 		t.Helper()
 		if got > want || want-got > microsPerSecond+(now-want)/30 {

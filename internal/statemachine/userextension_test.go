@@ -46,6 +46,7 @@ func TestUserExtensionPermissions(t *testing.T) {
 		{Op: access.Grant, Role: "root", Right: access.Administer},
 		{Op: access.Grant, Role: "till", Right: access.Write, Prefix: []byte("till/")},
 	}))))
+
 	index := uint64(2)
 	denied := func(extension, key string) bool {
 		index++
@@ -53,13 +54,16 @@ func TestUserExtensionPermissions(t *testing.T) {
 		e.Stamp = command.EncodeStamp(command.Stamp{Time: 1, Caller: string(access.Client("till"))})
 		return len(m.results(t, e)[0].Outcomes[0].Rejected) > 0
 	}
+
 	if !denied("user/outbox", "till/1") {
 		t.Error("it is allowed before the level")
 	}
+
 	index++
 	m.results(t, entry(index, command.EncodeLevel(command.SupportedLevels[1])))
 	index++
 	m.results(t, entry(index, command.EncodeLevel(command.SupportedLevels[command.LevelUserExtensions-1])))
+
 	for _, test := range []struct {
 		extension, key string
 		want           bool

@@ -62,6 +62,7 @@ func TestCacheFollowsTheState(t *testing.T) {
 		r := m.results(t, writeEntry(index, 1, index, 1, command.Write{Conditions: []command.Condition{c}}))
 		return summary(r[0]) == fmt.Sprintf("%d:@%d", index, index)
 	}
+
 	for _, c := range []struct {
 		name   string
 		change func(m *machine) // may use the indexes 10 and 11
@@ -81,9 +82,11 @@ func TestCacheFollowsTheState(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			m := freshMachine(t)
 			m.results(t, registerEntry(1), writeEntry(2, 1, 2, 1, ops(putOp(string(key), "old"))))
-			if !holds(m, 3, command.Condition{Kind: command.CondValue, Key: key, Value: []byte("old")}) || !holds(m, 4, versionIs(string(key), 2)) {
+			if !holds(m, 3, command.Condition{Kind: command.CondValue, Key: key, Value: []byte("old")}) ||
+				!holds(m, 4, versionIs(string(key), 2)) {
 				t.Fatal("the first conditions do not hold")
 			}
+
 			c.change(m)
 			if !holds(m, 20, versionIs(string(key), c.want)) {
 				t.Errorf("the version is not %d", c.want)

@@ -17,6 +17,7 @@ func TestViewAt(t *testing.T) {
 			entries = append(entries, writeEntry(i, 1, i, 0, ops(putOp(fmt.Sprint(i), "x"))))
 		}
 	}
+
 	for size := 1; size <= len(entries); size++ {
 		m := freshMachine(t)
 		waiting := map[uint64]<-chan *storage.Snapshot{}
@@ -27,14 +28,17 @@ func TestViewAt(t *testing.T) {
 		}
 		_, cancel := m.ViewAt(3) // canceling a request does not affect other requests
 		cancel()
+
 		for from := 0; from < len(entries); from += size {
 			m.results(t, entries[from:min(from+size, len(entries))]...)
 		}
+
 		for i, at := range waiting {
 			view := <-at
 			if view == nil {
 				t.Fatalf("in batches of %d: no state at %d", size, i)
 			}
+
 			applied, err := view.Applied()
 			require.NoError(t, err)
 			want := i
@@ -46,6 +50,7 @@ func TestViewAt(t *testing.T) {
 			}
 			view.Release()
 		}
+
 		if lowest := m.views.lowest.Load(); lowest != 0 {
 			t.Errorf("a request for %d is left", lowest)
 		}

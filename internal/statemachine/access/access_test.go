@@ -30,10 +30,13 @@ func table(t testing.TB, changes ...Change) *Table {
 func TestCheck(t *testing.T) {
 	token := HashToken("secret")
 	rights := table(t,
-		grant("till", Write, "till/"), grant("app", Read, "a/"), grant("app", Write, "a/b/"), grant("reader", Read, ""), grant("end", Read, "\xff\xff"),
+		grant("till", Write, "till/"),
+		grant("app", Read, "a/"), grant("app", Write, "a/b/"),
+		grant("reader", Read, ""), grant("end", Read, "\xff\xff"),
 		grant("meter", Create, "event/"),
 		Change{Op: AddToken, Role: "app", Token: token},
 	)
+
 	key := func(r Right, k string) Need { return Key(r, keyspace.Users.Name([]byte(k))) }
 	keys := func(r Right, from, to string) Need {
 		limit := []byte(to)
@@ -45,6 +48,7 @@ func TestCheck(t *testing.T) {
 	attached := func(k string) []byte { return keyspace.Attachment(7, keyspace.Users.Name([]byte(k))) }
 	app := Client("app")
 	outbox := keyspace.Extension("user/outbox")
+
 	for _, test := range []struct {
 		name   string
 		caller Caller
@@ -81,15 +85,24 @@ func TestCheck(t *testing.T) {
 		{"to attach a key to a lease", app, Key(Write, keyspace.Attachment(7, keyspace.Users.Name([]byte("a/b/1")))), true},
 		{"to attach a key that is only read", app, Key(Write, keyspace.Attachment(7, keyspace.Users.Name([]byte("a/1")))), false},
 		{"to attach a key of a users' extension", app, Key(Write, keyspace.Attachment(7, outbox.Name([]byte("a/b/1")))), true},
-		{"to attach a key of another extension", app, Key(Write, keyspace.Attachment(7, keyspace.Extension("x").Name([]byte("a/b/1")))), false},
-		{"to attach an attachment", app, Key(Write, keyspace.Attachment(7, keyspace.Attachment(8, keyspace.Users.Name([]byte("a/b/1"))))), false},
+		{
+			"to attach a key of another extension", app,
+			Key(Write, keyspace.Attachment(7, keyspace.Extension("x").Name([]byte("a/b/1")))), false,
+		},
+		{
+			"to attach an attachment", app,
+			Key(Write, keyspace.Attachment(7, keyspace.Attachment(8, keyspace.Users.Name([]byte("a/b/1"))))), false,
+		},
 		{"all attachments of a lease", app, Range(Read, *keyspace.Attachments(7)), false},
 		{"to use a lease", app, Key(Read, keyspace.Lease(7)), true},
 		{"to say that it is used", app, Key(Write, keyspace.LeaseUsed(7)), true},
 		{"to make a lease", app, Key(Write, keyspace.Lease(7)), false},
 		{"all leases", app, Range(Read, *keyspace.AllLeases(0)), false},
 		{"a range that begins with a lease", app, Range(Read, util.Range{Start: keyspace.Lease(7), Limit: keyspace.Lease(9)}), false},
-		{"a range that includes its last lease", app, Range(Read, util.Range{Start: keyspace.Lease(7), Limit: append(keyspace.Lease(9), 0)}), false},
+		{
+			"a range that includes its last lease", app,
+			Range(Read, util.Range{Start: keyspace.Lease(7), Limit: append(keyspace.Lease(9), 0)}), false,
+		},
 		{"a range that begins with an attachment", app, Range(Read, util.Range{Start: attached("a/1"), Limit: attached("z")}), false},
 		{"attachments with a common prefix", app, Range(Read, util.Range{Start: attached("a/"), Limit: attached("a/z")}), false},
 		{"a range over two extensions", Client("reader"), Range(Read, util.Range{Start: outbox.Name(nil), Limit: []byte{3}}), false},
@@ -100,7 +113,10 @@ func TestCheck(t *testing.T) {
 		{"to create another key", Client("meter"), key(Create, "a/b/1"), false},
 		{"to write a key that it may create", Client("meter"), key(Write, "event/1"), false},
 		{"to read a key that it may create", Client("meter"), key(Read, "event/1"), false},
-		{"to attach a key that it may create", Client("meter"), Key(Write, keyspace.Attachment(7, keyspace.Users.Name([]byte("event/1")))), false},
+		{
+			"to attach a key that it may create", Client("meter"),
+			Key(Write, keyspace.Attachment(7, keyspace.Users.Name([]byte("event/1")))), false,
+		},
 		{"a key of a users' extension that it may create", Client("meter"), Key(Write, outbox.Name([]byte("event/1"))), false},
 		{"to create where it may write", app, key(Create, "a/b/1"), true},
 		{"to create where it may read", app, key(Create, "a/1"), false},
@@ -139,19 +155,50 @@ func TestNeeds(t *testing.T) {
 		want       string
 	}{
 		{"an append", []command.Op{{Kind: command.OpAppend, Key: user("a")}}, nil, `[create key "a"]`},
-		{"an append to an extension", []command.Op{{Kind: command.OpAppend, Key: position}}, nil, `[write key "a" of extension "user/outbox"]`},
+		{
+			"an append to an extension", []command.Op{{Kind: command.OpAppend, Key: position}}, nil,
+			`[write key "a" of extension "user/outbox"]`,
+		},
 		{"a put if absent", []command.Op{put(user("a"))}, []command.Condition{absent(user("a"))}, `[create key "a" create key "a"]`},
 		{"a put", []command.Op{put(user("a"))}, nil, `[write key "a"]`},
-		{"a put if another key is absent", []command.Op{put(user("a"))}, []command.Condition{absent(user("b"))}, `[write key "a" read key "b"]`},
-		{"a put of a version", []command.Op{put(user("a"))}, []command.Condition{{Kind: command.CondVersion, Key: user("a"), Version: 7}}, `[write key "a" read key "a"]`},
-		{"a put of a value", []command.Op{put(user("a"))}, []command.Condition{{Kind: command.CondValue, Key: user("a")}}, `[write key "a" read key "a"]`},
+		{
+			"a put if another key is absent", []command.Op{put(user("a"))}, []command.Condition{absent(user("b"))},
+			`[write key "a" read key "b"]`,
+		},
+		{
+			"a put of a version", []command.Op{put(user("a"))},
+			[]command.Condition{{Kind: command.CondVersion, Key: user("a"), Version: 7}},
+			`[write key "a" read key "a"]`,
+		},
+		{
+			"a put of a value", []command.Op{put(user("a"))},
+			[]command.Condition{{Kind: command.CondValue, Key: user("a")}},
+			`[write key "a" read key "a"]`,
+		},
 		{"a range", nil, []command.Condition{{Kind: command.CondRange, Key: user("a"), Limit: user("z")}}, `[read all keys from "a" on]`},
-		{"a put if absent that also compares the value", []command.Op{put(user("a"))}, []command.Condition{{Kind: command.CondValue, Key: user("a")}, absent(user("a"))}, `[create key "a" read key "a" create key "a"]`},
-		{"one of two puts", []command.Op{put(user("a")), put(user("b"))}, []command.Condition{absent(user("b"))}, `[write key "a" create key "b" create key "b"]`},
+		{
+			"a put if absent that also compares the value", []command.Op{put(user("a"))},
+			[]command.Condition{{Kind: command.CondValue, Key: user("a")}, absent(user("a"))},
+			`[create key "a" read key "a" create key "a"]`,
+		},
+		{
+			"one of two puts", []command.Op{put(user("a")), put(user("b"))}, []command.Condition{absent(user("b"))},
+			`[write key "a" create key "b" create key "b"]`,
+		},
 		{"a deletion if absent", []command.Op{remove}, []command.Condition{absent(user("a"))}, `[write key "a" read key "a"]`},
-		{"a put and a deletion", []command.Op{put(user("a")), remove}, []command.Condition{absent(user("a"))}, `[create key "a" write key "a" create key "a"]`},
-		{"a put to an extension if absent", []command.Op{put(position)}, []command.Condition{absent(position)}, `[write key "a" of extension "user/outbox" read key "a" of extension "user/outbox"]`},
-		{"with a lease", []command.Op{put(user("a")), put(keyspace.Attachment(7, user("a")))}, []command.Condition{absent(user("a"))}, `[create key "a" write key "a", which a lease or a TTL would delete create key "a"]`},
+		{
+			"a put and a deletion", []command.Op{put(user("a")), remove}, []command.Condition{absent(user("a"))},
+			`[create key "a" write key "a" create key "a"]`,
+		},
+		{
+			"a put to an extension if absent", []command.Op{put(position)}, []command.Condition{absent(position)},
+			`[write key "a" of extension "user/outbox" read key "a" of extension "user/outbox"]`,
+		},
+		{
+			"with a lease", []command.Op{put(user("a")), put(keyspace.Attachment(7, user("a")))},
+			[]command.Condition{absent(user("a"))},
+			`[create key "a" write key "a", which a lease or a TTL would delete create key "a"]`,
+		},
 	} {
 		if got := fmt.Sprint(Needs(test.ops, test.conditions)); got != test.want {
 			t.Errorf("%s needs to %s, want %s", test.name, got, test.want)
@@ -191,6 +238,7 @@ func TestCovers(t *testing.T) {
 		}
 		return b
 	}
+
 	for range 100_000 {
 		prefix, start, limit := some(), some(), some()
 		if r.IntN(4) == 0 {
@@ -199,6 +247,7 @@ func TestCovers(t *testing.T) {
 		if limit != nil && bytes.Compare(start, limit) >= 0 {
 			continue
 		}
+
 		all := util.BytesPrefix(prefix)
 		want := bytes.Compare(start, all.Start) >= 0 && (all.Limit == nil || limit != nil && bytes.Compare(limit, all.Limit) <= 0)
 		if len(prefix) == 0 {

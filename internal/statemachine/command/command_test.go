@@ -68,7 +68,10 @@ func TestGoldenCommands(t *testing.T) {
 		{Name: "location", Bytes: command.EncodeLocation("a", command.Location{Region: "eu", Zone: "a", Standby: true})},
 		{Name: "write", Bytes: write},
 		{Name: "command without writes", Bytes: command.EncodeWrites(1, secret, 2, 3, nil, nil)},
-		{Name: "command of two writes", Bytes: command.EncodeWrites(70000, secret, 256, 1<<40, []command.Span{span(5, 2), span(300, 1)}, [][]byte{write, {0x90, 0x90}})},
+		{
+			Name:  "command of two writes",
+			Bytes: command.EncodeWrites(70000, secret, 256, 1<<40, []command.Span{span(5, 2), span(300, 1)}, [][]byte{write, {0x90, 0x90}}),
+		},
 		{Name: "resolve", Bytes: command.EncodeResolve(1, secret, 300)},
 		{Name: "end", Bytes: command.EncodeEnd(300, secret)},
 		{Name: "level", Bytes: command.EncodeLevel(command.Level{Number: 2, Since: "1.0"})},
@@ -153,9 +156,17 @@ func resultGen() *rapid.Generator[command.Result] {
 			Index:  rapid.Uint64().Draw(t, "index"),
 		}
 		for _, s := range spansGen(20).Draw(t, "spans") {
-			o := command.Outcome{Span: s, Status: command.Status(rapid.Uint8().Draw(t, "status")), Index: rapid.Uint64Range(0, r.Index).Draw(t, "index")}
+			o := command.Outcome{
+				Span:   s,
+				Status: command.Status(rapid.Uint8().Draw(t, "status")),
+				Index:  rapid.Uint64Range(0, r.Index).Draw(t, "index"),
+			}
 			for seq := s.First; seq < s.End() && rapid.Bool().Draw(t, "rejected"); seq++ {
-				o.Rejected = append(o.Rejected, command.Rejection{Write: seq, Condition: rapid.Uint32().Draw(t, "condition"), TooOld: rapid.Bool().Draw(t, "too old")})
+				o.Rejected = append(o.Rejected, command.Rejection{
+					Write:     seq,
+					Condition: rapid.Uint32().Draw(t, "condition"),
+					TooOld:    rapid.Bool().Draw(t, "too old"),
+				})
 			}
 			r.Outcomes = append(r.Outcomes, o)
 		}
@@ -177,37 +188,47 @@ func TestRoundTrip(t *testing.T) {
 			want.Low = want.Kept[n-1].End()
 		}
 		want.Low += rapid.Uint64Range(0, 300).Draw(t, "low")
+
 		var encoded [][]byte
 		for range rapid.IntRange(0, 5).Draw(t, "writes") {
 			w := writeGen().Draw(t, "write")
 			want.Writes = append(want.Writes, w)
 			encoded = append(encoded, command.EncodeWrite(w))
 		}
+
 		got, err := command.Decode(command.EncodeWrites(want.Session, want.Proof, want.Seq, want.Low, want.Kept, encoded))
 		mustEqual(t, got, want, err)
 	}))
+
 	t.Run("writes", rapid.MakeCheck(func(t *rapid.T) {
 		want := writeGen().Draw(t, "write")
 		got, err := command.DecodeWrite(command.EncodeWrite(want))
 		mustEqual(t, got, want, err)
 	}))
+
 	t.Run("results", rapid.MakeCheck(func(t *rapid.T) {
 		want := resultGen().Draw(t, "result")
 		got, err := command.DecodeResult(command.EncodeResult(want))
 		mustEqual(t, got, want, err)
 	}))
+
 	t.Run("the other commands", func(t *testing.T) {
 		got, err := command.Decode(command.EncodeInit(clusterID))
 		mustEqual(t, got, &command.Command{Kind: command.KindInit, ClusterID: clusterID}, err)
+
 		got, err = command.Decode(command.EncodeRegister(secret))
 		mustEqual(t, got, &command.Command{Kind: command.KindRegister, Proof: secret}, err)
+
 		got, err = command.Decode(command.EncodeResolve(math.MaxUint64, secret, math.MaxUint64-1))
 		mustEqual(t, got, &command.Command{Kind: command.KindResolve, Session: math.MaxUint64, Proof: secret, Seq: math.MaxUint64 - 1}, err)
+
 		got, err = command.Decode(command.EncodeEnd(7, secret))
 		mustEqual(t, got, &command.Command{Kind: command.KindEnd, Session: 7, Proof: secret}, err)
+
 		if command.IsAdmit(nil) || command.IsAdmit(command.EncodeRegister(secret)) || !command.IsAdmit(command.EncodeAdmit("", clusterID)) {
 			t.Error("IsAdmit takes one for the other")
 		}
+
 		got, err = command.Decode(command.EncodeAdmit("/ip4/10.0.0.1/tcp/9490", clusterID))
 		mustEqual(t, got, &command.Command{Kind: command.KindAdmit, Address: "/ip4/10.0.0.1/tcp/9490", Incarnation: clusterID}, err)
 	})
@@ -357,10 +378,16 @@ func TestDecodersRefuseTruncation(t *testing.T) {
 		decode func([]byte) error
 	}{
 		{"init", command.EncodeInit(clusterID), func(b []byte) error { _, err := command.Decode(b); return err }},
-		{"writes", command.EncodeWrites(1000, secret, 2, 30, []command.Span{span(3, 4)}, [][]byte{write, write}), func(b []byte) error { _, err := command.Decode(b); return err }},
+		{
+			"writes", command.EncodeWrites(1000, secret, 2, 30, []command.Span{span(3, 4)}, [][]byte{write, write}),
+			func(b []byte) error { _, err := command.Decode(b); return err },
+		},
 		{"write", write, func(b []byte) error { _, err := command.DecodeWrite(b); return err }},
 		{"resolve", command.EncodeResolve(1000, secret, 1000), func(b []byte) error { _, err := command.Decode(b); return err }},
-		{"result", command.EncodeResult(command.Result{Index: 1000, Outcomes: sampleOutcomes}), func(b []byte) error { _, err := command.DecodeResult(b); return err }},
+		{
+			"result", command.EncodeResult(command.Result{Index: 1000, Outcomes: sampleOutcomes}),
+			func(b []byte) error { _, err := command.DecodeResult(b); return err },
+		},
 		{"session", sampleSession().Encode(), func(b []byte) error { _, err := command.DecodeSession(b); return err }},
 	} {
 		if err := test.decode(test.valid); err != nil {
@@ -465,7 +492,19 @@ func encodeCommand(c *command.Command) []byte {
 
 func FuzzDecode(f *testing.F) {
 	write := command.EncodeWrite(sampleWrite)
-	addSeeds(f, command.EncodeInit(clusterID), command.EncodeRegister(secret), command.EncodeAdmit("/ip4/10.0.0.1/tcp/9490", clusterID), command.EncodeWrites(1, secret, 2, 30, []command.Span{span(3, 4)}, [][]byte{write, write}), command.EncodeResolve(1, secret, 2), command.EncodeEnd(3, secret), command.EncodeLevel(command.Level{Number: 2, Since: "1.0"}), command.EncodeAccess([]byte{1}), command.EncodePrevious([][]byte{{1}, {1, 'a'}}), command.EncodeLocation("a", command.Location{Region: "eu", Standby: true}))
+	addSeeds(f,
+		command.EncodeInit(clusterID),
+		command.EncodeRegister(secret),
+		command.EncodeAdmit("/ip4/10.0.0.1/tcp/9490", clusterID),
+		command.EncodeWrites(1, secret, 2, 30, []command.Span{span(3, 4)}, [][]byte{write, write}),
+		command.EncodeResolve(1, secret, 2),
+		command.EncodeEnd(3, secret),
+		command.EncodeLevel(command.Level{Number: 2, Since: "1.0"}),
+		command.EncodeAccess([]byte{1}),
+		command.EncodePrevious([][]byte{{1}, {1, 'a'}}),
+		command.EncodeLocation("a", command.Location{Region: "eu", Standby: true}),
+	)
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, err := command.Decode(b)
 		if err != nil {

@@ -45,7 +45,8 @@ func TestNeededFeatureLevel(t *testing.T) {
 func TestFeatureLevelsOfReleasedVersions(t *testing.T) {
 	var levels []string
 	for _, l := range command.SupportedLevels {
-		levels = append(levels, fmt.Sprintf("level %d since %s: command %d, condition %d, operation %d", l.Number, l.Since, l.Kind, l.Condition, l.Op))
+		levels = append(levels, fmt.Sprintf("level %d since %s: command %d, condition %d, operation %d",
+			l.Number, l.Since, l.Kind, l.Condition, l.Op))
 	}
 	golden.Released(t, "testdata/released.txt", levels)
 }

@@ -67,13 +67,20 @@ func TestSessionModel(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"record": func(t *rapid.T) {
 				first := seqs.Draw(t, "first")
-				o := command.Outcome{Span: command.Span{First: first}, Index: s.LastIndex + 1, Status: command.Status(rapid.SampledFrom([]uint8{0, 3}).Draw(t, "status"))}
+				o := command.Outcome{
+					Span:   command.Span{First: first},
+					Index:  s.LastIndex + 1,
+					Status: command.Status(rapid.SampledFrom([]uint8{0, 3}).Draw(t, "status")),
+				}
 				for range rapid.IntRange(1, 10).Draw(t, "most") {
 					if m.lookup(o.End()) != "" {
 						break // callers call Lookup before Record
 					}
 					if o.Status == command.StatusOK && rapid.IntRange(0, 3).Draw(t, "rejected") == 0 {
-						o.Rejected = append(o.Rejected, command.Rejection{Write: o.End(), Condition: rapid.Uint32Range(0, 9).Draw(t, "condition")})
+						o.Rejected = append(o.Rejected, command.Rejection{
+							Write:     o.End(),
+							Condition: rapid.Uint32Range(0, 9).Draw(t, "condition"),
+						})
 					}
 					o.Count++
 				}
@@ -139,7 +146,10 @@ func TestSessionResultsAreBounded(t *testing.T) {
 		seqs := rapid.Uint64Range(0, 1<<20)
 		for range 12 {
 			for range rapid.IntRange(0, 9).Draw(t, "commands") {
-				o, known := s.Lookup(command.Span{First: seqs.Draw(t, "seq"), Count: rapid.Uint64Range(1, command.MaxWrites).Draw(t, "count")})
+				o, known := s.Lookup(command.Span{
+					First: seqs.Draw(t, "seq"),
+					Count: rapid.Uint64Range(1, command.MaxWrites).Draw(t, "count"),
+				})
 				if known {
 					continue
 				}
@@ -149,6 +159,7 @@ func TestSessionResultsAreBounded(t *testing.T) {
 				s.Record(o)
 				seen = append(seen, o.Span)
 			}
+
 			low := seqs.Draw(t, "low")
 			var kept []command.Span
 			step := rapid.Uint64Range(1, 10_000).Draw(t, "step")
@@ -156,6 +167,7 @@ func TestSessionResultsAreBounded(t *testing.T) {
 				kept = append(kept, command.Span{First: first, Count: step})
 			}
 			s.Advance(low, kept)
+
 			encoded := s.Encode()
 			if most := 7 * (command.MaxRemembered + command.MaxKept); len(encoded) > most {
 				t.Fatalf("%d bytes are stored, want at most %d", len(encoded), most)
@@ -179,6 +191,7 @@ func TestResultsAboveLowMarkAreKept(t *testing.T) {
 		s := &command.Session{}
 		const low = 1 << 30
 		s.Advance(low, nil)
+
 		last := uint64(low)
 		var seen []command.Span
 		for last < low+command.MaxAhead-1 {
@@ -192,8 +205,10 @@ func TestResultsAboveLowMarkAreKept(t *testing.T) {
 			seen = append(seen, o.Span)
 			last = o.End()
 		}
+
 		// The write with the lowest number was sent first, but arrives last.
 		s.Record(command.Outcome{Span: command.Span{First: low, Count: 1}})
+
 		for _, span := range append(seen, command.Span{First: low, Count: 1}) {
 			if o, known := s.Lookup(span); !known || o.Status != command.StatusOK || o.Span != span {
 				t.Fatalf("%v: %v, %v", span, o, known)

@@ -24,6 +24,7 @@ func TestOldestSessions(t *testing.T) {
 			if _, known := model[id]; known != (s != nil) {
 				t.Fatalf("session %d is %v", id, s)
 			}
+
 			switch rapid.IntRange(0, 3).Draw(t, "what") {
 			case 0, 1:
 				table.Add(index, &command.Session{LastIndex: index})
@@ -37,6 +38,7 @@ func TestOldestSessions(t *testing.T) {
 				table.Remove(id)
 				delete(model, id)
 			}
+
 			if rapid.IntRange(0, 9).Draw(t, "load") == 0 {
 				loaded := map[uint64]*command.Session{}
 				for id, last := range model {
@@ -44,6 +46,7 @@ func TestOldestSessions(t *testing.T) {
 				}
 				table = command.NewSessions(loaded)
 			}
+
 			got, _, ok := table.Oldest()
 			if table.Len() != len(model) || ok != (len(model) > 0) {
 				t.Fatalf("%d sessions, an oldest one: %v; want %d", table.Len(), ok, len(model))
@@ -52,7 +55,9 @@ func TestOldestSessions(t *testing.T) {
 			if ok && got != slices.MinFunc(slices.Collect(maps.Keys(model)), byAge) {
 				t.Fatalf("the oldest of %v is %d", model, got)
 			}
-			silent, keep, most := rapid.Uint64Range(0, index).Draw(t, "silent since"), rapid.IntRange(0, 20).Draw(t, "keep"), rapid.IntRange(0, 9).Draw(t, "most")
+
+			silent, keep, most := rapid.Uint64Range(0, index).Draw(t, "silent since"),
+				rapid.IntRange(0, 20).Draw(t, "keep"), rapid.IntRange(0, 9).Draw(t, "most")
 			var want [][]byte
 			for _, id := range slices.SortedFunc(maps.Keys(model), byAge) {
 				if model[id] <= silent && len(want) < min(most, len(model)-keep) {
@@ -74,6 +79,7 @@ func TestSessionsShareResultLimit(t *testing.T) {
 	modest := &command.Session{LastIndex: 1}
 	table.Add(1, modest)
 	modest.Record(command.Outcome{Span: span(0, 1), Index: 1})
+
 	size := 0
 	for id := uint64(2); id < 2+greedy; id++ {
 		s := &command.Session{LastIndex: id}
@@ -91,6 +97,7 @@ func TestSessionsShareResultLimit(t *testing.T) {
 	if most := 4 * 2 * command.MaxAllRemembered; size > most {
 		t.Errorf("%d bytes are remembered, want at most %d", size, most)
 	}
+
 	table.Account(modest)
 	if _, seen := modest.Lookup(span(0, 1)); !seen {
 		t.Error("a modest session has lost an outcome")

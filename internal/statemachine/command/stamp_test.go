@@ -36,16 +36,19 @@ func TestChecksumRevealsEachFlippedBit(t *testing.T) {
 	for length := range 40 {
 		plain := command.EncodeStamp(command.Stamp{Time: 1, Caller: strings.Repeat("a", length)})
 		stamp := command.AppendChecksum(plain, cmd)
+
 		for _, valid := range [][]byte{nil, plain, stamp, append(stamp, "of a later version"...)} {
 			if !command.Intact(valid, cmd) {
 				t.Errorf("the stamp %x is refused", valid)
 			}
 		}
+
 		for end := 1; end < len(stamp); end++ {
 			if end != len(plain) && command.Intact(stamp[:end], cmd) {
 				t.Errorf("the truncated stamp %x passes", stamp[:end])
 			}
 		}
+
 		for _, part := range [][]byte{stamp, cmd} {
 			for bit := range 8 * len(part) {
 				part[bit/8] ^= 1 << (bit % 8)

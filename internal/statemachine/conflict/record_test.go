@@ -61,6 +61,7 @@ func TestRecordModel(t *testing.T) {
 		store, err := storage.OpenMemory(nil)
 		require.NoError(t, err)
 		defer store.Close()
+
 		bound := rapid.IntRange(1, 12).Draw(t, "bound")
 		load := func() *Record {
 			r, err := Load(store)
@@ -69,6 +70,7 @@ func TestRecordModel(t *testing.T) {
 			r.maxScanned = rapid.IntRange(0, 4).Draw(t, "maxScanned")
 			return r
 		}
+
 		r, m := load(), &model{}
 		key := rapid.SampledFrom([]string{"", "a", "aa", "b", "ba", "c", "d"})
 		index := uint64(0)
@@ -81,12 +83,14 @@ func TestRecordModel(t *testing.T) {
 					m.write(k, index, bound)
 					continue
 				}
+
 				limit := key.Draw(t, "limit")
 				version := index - min(index, rapid.Uint64Range(0, 8).Draw(t, "age"))
 				if got, want := r.Since(version, []byte(k), []byte(limit), index), m.since(version, k, limit, index); got != want {
 					t.Fatalf("at %d, %q to %q since %d is %d, want %d; model %+v", index, k, limit, version, got, want, m)
 				}
 			}
+
 			if rapid.Bool().Draw(t, "save") {
 				var b storage.Batch
 				r.Save(&b)
@@ -96,9 +100,11 @@ func TestRecordModel(t *testing.T) {
 				}
 			}
 		}
+
 		var b storage.Batch
 		r.Save(&b)
 		require.NoError(t, store.Write(&b))
+
 		var stored []write
 		err = store.RecentEntries(0, func(index uint64, data []byte) error {
 			keys, err := decodeKeys(data)
@@ -194,6 +200,7 @@ func BenchmarkQueries(b *testing.B) {
 		Write(key []byte, index uint64)
 		Since(version uint64, start, limit []byte, index uint64) Answer
 	}
+
 	for _, ranges := range []int{1, 5000} {
 		for name, r := range map[string]record{
 			"current":  &Record{maxKeys: MaxKeys, maxScanned: maxScanned},
@@ -224,6 +231,7 @@ func BenchmarkMemory(b *testing.B) {
 		runtime.ReadMemStats(&stats)
 		return float64(stats.HeapAlloc) / 1e6
 	}
+
 	for _, keySize := range []int{16, 256} {
 		b.Run(fmt.Sprint("keys of ", keySize), func(b *testing.B) {
 			for b.Loop() {
@@ -234,6 +242,7 @@ func BenchmarkMemory(b *testing.B) {
 					r.Write(fmt.Appendf(nil, "%0*d", keySize, i), 2+i)
 				}
 				b.ReportMetric(heap()-before, "MB-listed")
+
 				r.Since(r.horizon, nil, nil, 2+2*MaxKeys)
 				b.ReportMetric(heap()-before, "MB-queried")
 				runtime.KeepAlive(r)

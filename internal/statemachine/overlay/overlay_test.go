@@ -89,7 +89,8 @@ func record(o *overlay.Overlay, ops []op) {
 // compareIterators fails unless both are at the same position.
 func compareIterators(t tb, got, want iterator.Iterator) {
 	t.Helper()
-	if got.Valid() != want.Valid() || !bytes.Equal(got.Key(), want.Key()) || !bytes.Equal(got.Value(), want.Value()) || got.Error() != want.Error() {
+	if got.Valid() != want.Valid() || !bytes.Equal(got.Key(), want.Key()) || !bytes.Equal(got.Value(), want.Value()) ||
+		got.Error() != want.Error() {
 		t.Fatalf("stands on %q = %q (valid %v, error %v), goleveldb on %q = %q (valid %v, error %v)",
 			got.Key(), got.Value(), got.Valid(), got.Error(), want.Key(), want.Value(), want.Valid(), want.Error())
 	}
@@ -106,10 +107,12 @@ func TestIteratorModel(t *testing.T) {
 		base, model := openDB(t), openDB(t)
 		defer base.Close()
 		defer model.Close()
+
 		before := rapid.SliceOfN(opGen(), 0, 20).Draw(t, "base")
 		o := overlay.New()
 		apply(t, base, before)
 		apply(t, model, before)
+
 		write := func(t *rapid.T) {
 			pending := rapid.SliceOfN(opGen(), 0, 20).Draw(t, "overlay")
 			record(o, pending)
@@ -132,6 +135,7 @@ func TestIteratorModel(t *testing.T) {
 			compareIterators(t, p.got, p.want)
 		}
 		iterate(t)
+
 		move := func(name string, to func(iterator.Iterator) bool) func(*rapid.T) {
 			return func(t *rapid.T) {
 				p := rapid.SampledFrom(open).Draw(t, "iterator")
@@ -140,6 +144,7 @@ func TestIteratorModel(t *testing.T) {
 				}
 			}
 		}
+
 		t.Repeat(map[string]func(*rapid.T){
 			"write": write,
 			"open":  iterate,
@@ -173,6 +178,7 @@ func TestIteratorsDuringConcurrentWrites(t *testing.T) {
 		}
 	}
 	write(0)
+
 	var wg sync.WaitGroup
 	for value := range byte(10) {
 		it := o.NewIterator(iterator.NewEmptyIterator(nil), nil)
@@ -202,6 +208,7 @@ func BenchmarkOverlay(b *testing.B) {
 		for i := range keys {
 			o.Put(key(i), make([]byte, 100))
 		}
+
 		n := 0
 		b.Run(fmt.Sprintf("keys=%d/put", keys), func(b *testing.B) {
 			b.ReportAllocs()
@@ -210,6 +217,7 @@ func BenchmarkOverlay(b *testing.B) {
 				o.Put(key(n), make([]byte, 100))
 			}
 		})
+
 		b.Run(fmt.Sprintf("keys=%d/open-and-put", keys), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
@@ -275,6 +283,7 @@ func TestReleasedIterator(t *testing.T) {
 	db := openDB(t)
 	defer db.Close()
 	apply(t, db, []op{{key: []byte("a"), value: []byte("1")}})
+
 	for name, move := range map[string]func(iterator.Iterator) bool{
 		"First": iterator.Iterator.First,
 		"Last":  iterator.Iterator.Last,
@@ -288,12 +297,14 @@ func TestReleasedIterator(t *testing.T) {
 		if !it.First() || !it.Valid() {
 			t.Fatal("no first key")
 		}
+
 		var released int
 		it.SetReleaser(util.NoopReleaser{})
 		it.SetReleaser(nil)
 		it.SetReleaser(releaser(func() { released++ }))
 		it.Release()
 		it.Release()
+
 		if it.Valid() || it.Key() != nil || it.Value() != nil || it.Error() != nil {
 			t.Errorf("after Release: valid %v, %q = %q, %v", it.Valid(), it.Key(), it.Value(), it.Error())
 		}
