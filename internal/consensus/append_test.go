@@ -35,7 +35,10 @@ func TestSplitRequest(t *testing.T) {
 	}{
 		"no entries":    {nil, []part{{10, 1, 0}}},
 		"small entries": {[]int{1, 1, 1}, []part{{10, 1, 3}}},
-		"mixed sizes":   {[]int{1, 1, 2 * maxAppendBytes, 1, maxAppendBytes - 1, 1}, []part{{10, 1, 2}, {12, 3, 1}, {13, 4, 2}, {15, 6, 1}}},
+		"mixed sizes": {
+			[]int{1, 1, 2 * maxAppendBytes, 1, maxAppendBytes - 1, 1},
+			[]part{{10, 1, 2}, {12, 3, 1}, {13, 4, 2}, {15, 6, 1}},
+		},
 	} {
 		r := &raft.AppendEntriesRequest{Term: 9, PrevLogEntry: 10, PrevLogTerm: 1, LeaderCommitIndex: 8}
 		for i, size := range test.sizes {

@@ -54,7 +54,8 @@ func TestVoteAfterWeakening(t *testing.T) {
 			if vote == "vote" {
 				return candidate.RequestVote("voter", voter.LocalAddr(), &raft.RequestVoteRequest{Term: 1}, new(raft.RequestVoteResponse))
 			}
-			return candidate.RequestPreVote("voter", voter.LocalAddr(), &raft.RequestPreVoteRequest{Term: 1}, new(raft.RequestPreVoteResponse))
+			return candidate.RequestPreVote("voter", voter.LocalAddr(),
+				&raft.RequestPreVoteRequest{Term: 1}, new(raft.RequestPreVoteResponse))
 		}
 		if err := ask(); !errors.Is(err, errWeak) || asked != 2 {
 			t.Errorf("%s: %v, asked %d times whether it may stand", vote, err, asked)

@@ -20,6 +20,7 @@ func TestMemberFollowsNoIncompleteLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newQuestioned(t)
 		w.answer("incomplete", errors.New("lacks entry 7"))
+
 		for term := uint64(2); term < 8; term += 2 {
 			require.NoError(t, w.request("complete", term))
 			for range 2 { // it asks again
@@ -32,15 +33,18 @@ func TestMemberFollowsNoIncompleteLeader(t *testing.T) {
 				t.Error("it votes for the wrong one")
 			}
 		}
+
 		time.Sleep(time.Hour)
 		if w.vote("incomplete") == nil {
 			t.Error("it votes for one that still lacks entries")
 		}
+
 		w.answer("incomplete", nil)
 		time.Sleep(w.timeout)
 		_ = w.vote("incomplete") // it asks again
 		require.NoError(t, w.vote("incomplete"))
 		require.NoError(t, w.request("incomplete", 9))
+
 		if w.asked["complete"] != 3 {
 			t.Errorf("it has asked %v", w.asked)
 		}
@@ -100,13 +104,17 @@ type fakeCompleteness struct {
 
 func newQuestioned(t *testing.T) *fakeCompleteness {
 	w := &fakeCompleteness{t: t, asked: map[string]int{}, answers: map[string]error{}, delay: time.Millisecond}
-	w.completeness = &completeness{timeout: time.Second, queryTimeout: 10 * time.Second, mayFollow: func(_ context.Context, leader string, _ uint64) error {
-		time.Sleep(w.delay)
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.asked[leader]++
-		return w.answers[leader]
-	}}
+	w.completeness = &completeness{
+		timeout:      time.Second,
+		queryTimeout: 10 * time.Second,
+		mayFollow: func(_ context.Context, leader string, _ uint64) error {
+			time.Sleep(w.delay)
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.asked[leader]++
+			return w.answers[leader]
+		},
+	}
 	t.Cleanup(w.wg.Wait)
 	return w
 }

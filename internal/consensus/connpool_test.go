@@ -30,6 +30,7 @@ func TestRetriesOfStaleConnectionsAreBounded(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				tr := &Transport{}
 				tr.config.Timeout = timeout
+
 				attempts := 0
 				err := tr.retryIfStale(func() error {
 					if attempts++; attempts > test.attempts {
@@ -41,6 +42,7 @@ func TestRetriesOfStaleConnectionsAreBounded(t *testing.T) {
 					}
 					return test.err
 				})
+
 				if attempts != test.attempts || !errors.Is(err, test.err) {
 					t.Errorf("got %v after %d attempts, want %v after %d", err, attempts, test.err, test.attempts)
 				}

@@ -48,7 +48,10 @@ func TestRaftLogger(t *testing.T) {
 		{func(l hclog.Logger) { l.Info("a", "got", hclog.Fmt("%d / %d", 1, 2)) }, `level=INFO msg=a got="1 / 2"`},
 		{func(l hclog.Logger) { l.Info("a", "got", hclog.Format{}) }, `level=INFO msg=a got=[]`},
 		{func(l hclog.Logger) { l.Info("a", "got", hclog.Format{7, 8}) }, `level=INFO msg=a got="[7 8]"`},
-		{func(l hclog.Logger) { l.Info("a", "x", hclog.Hex(17), "o", hclog.Octal(17), "b", hclog.Binary(5)) }, `level=INFO msg=a x=0x11 o=021 b=0b101`},
+		{
+			func(l hclog.Logger) { l.Info("a", "x", hclog.Hex(17), "o", hclog.Octal(17), "b", hclog.Binary(5)) },
+			`level=INFO msg=a x=0x11 o=021 b=0b101`,
+		},
 		{func(l hclog.Logger) { l.Info("a", "follower", &liveState{"xyz"}) }, `level=INFO msg=a follower="Node at x"`},
 		{func(l hclog.Logger) { l.Info("a", "follower", nobody) }, `level=INFO msg=a follower=<nil>`},
 		{func(l hclog.Logger) { l.Info("a", "nothing", nil) }, `level=INFO msg=a nothing=<nil>`},

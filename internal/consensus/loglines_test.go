@@ -32,12 +32,14 @@ func raftMessages(t *testing.T) map[string]hclog.Level {
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
 	}
+
 	levels := map[string]hclog.Level{"Info": hclog.Info, "Warn": hclog.Warn, "Error": hclog.Error}
 	messages := map[string]hclog.Level{}
 	for _, file := range files {
 		if strings.HasSuffix(file, "_test.go") || filepath.Base(file) == "file_snapshot.go" {
 			continue // the latter is not used
 		}
+
 		parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.SkipObjectResolution)
 		require.NoError(t, err)
 		ast.Inspect(parsed, func(node ast.Node) bool {
@@ -50,6 +52,7 @@ func raftMessages(t *testing.T) map[string]hclog.Level {
 			if !isMethod || !isText || levels[method.Sel.Name] == 0 {
 				return true
 			}
+
 			if msg, err := strconv.Unquote(text.Value); err == nil {
 				messages[msg] = max(messages[msg], levels[method.Sel.Name])
 			}

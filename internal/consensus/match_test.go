@@ -87,14 +87,17 @@ func TestRepliesFromBeforeAnAdmissionAreIgnored(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				tr, dialed := leaderOnPipes(t)
 				tr.Match.Forget("b")
+
 				sent := make(chan error, 1)
 				go func() { sent <- test.send(tr) }()
 				peer := <-dialed
+
 				if admittedMeanwhile {
 					tr.Match.Forget("b")
 				}
 				_, err := peer.Write(encodedAnswer(t, test.reply))
 				require.NoError(t, errors.Join(err, <-sent))
+
 				if got := tr.Match.Latest("b"); got != want {
 					t.Errorf("%s, admitted meanwhile: %v: got %+v, want %+v", name, admittedMeanwhile, got, want)
 				}

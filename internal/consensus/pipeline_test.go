@@ -114,17 +114,20 @@ func TestReplyWaitsForDisk(t *testing.T) {
 				}
 				disk := make(chan error)
 				recorded := func(*raft.AppendEntriesRequest) bool { return true }
-				p := newLeaderPipeline(inner, leaderChecks{recordMatch: recorded, awaitStored: func(ended <-chan struct{}, index uint64) error {
-					if index != 8 {
-						t.Errorf("it waits for entry %d", index)
-					}
-					select {
-					case err := <-disk:
-						return err
-					case <-ended:
-						return closed
-					}
-				}}, nil)
+				p := newLeaderPipeline(inner, leaderChecks{
+					recordMatch: recorded,
+					awaitStored: func(ended <-chan struct{}, index uint64) error {
+						if index != 8 {
+							t.Errorf("it waits for entry %d", index)
+						}
+						select {
+						case err := <-disk:
+							return err
+						case <-ended:
+							return closed
+						}
+					},
+				}, nil)
 				ended := make(chan struct{})
 				go func() { defer close(ended); p.relay() }()
 				synctest.Wait()

@@ -163,7 +163,9 @@ func (p *peers) AppendEntriesPipeline(to raft.ServerID, _ raft.ServerAddress) (r
 	return p.pipeline(to)
 }
 
-func (p *peers) AppendEntries(to raft.ServerID, _ raft.ServerAddress, r *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (p *peers) AppendEntries(
+	to raft.ServerID, _ raft.ServerAddress, r *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	return send(p, to, r, resp)
 }
 
@@ -171,11 +173,15 @@ func (p *peers) RequestVote(to raft.ServerID, _ raft.ServerAddress, r *raft.Requ
 	return send(p, to, r, resp)
 }
 
-func (p *peers) RequestPreVote(to raft.ServerID, _ raft.ServerAddress, r *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (p *peers) RequestPreVote(
+	to raft.ServerID, _ raft.ServerAddress, r *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	return send(p, to, r, resp)
 }
 
-func (p *peers) InstallSnapshot(to raft.ServerID, _ raft.ServerAddress, r *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, _ io.Reader) error {
+func (p *peers) InstallSnapshot(
+	to raft.ServerID, _ raft.ServerAddress, r *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, _ io.Reader,
+) error {
 	return send(p, to, r, resp)
 }
 

@@ -28,7 +28,10 @@ func (*scriptedConn) SetWriteDeadline(time.Time) error { return nil }
 
 func encodedHeartbeat(t testing.TB) []byte {
 	conn := new(scriptedConn)
-	require.NoError(t, (&probeConn{Conn: conn}).send(raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("a"), Addr: []byte("a")}, Ack{Term: 3}))
+	require.NoError(t, (&probeConn{Conn: conn}).send(
+		raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("a"), Addr: []byte("a")},
+		Ack{Term: 3},
+	))
 	return conn.output.Bytes()
 }
 
@@ -62,6 +65,7 @@ func FuzzHeartbeatConn(f *testing.F) {
 	f.Add(heartbeat)
 	f.Add(heartbeat[:len(heartbeat)-1])
 	f.Add(append(bytes.Clone(heartbeat), heartbeat...))
+
 	f.Fuzz(func(t *testing.T, input []byte) {
 		transport, handled := &Transport{ctx: t.Context()}, 0
 		handle := func(rpc raft.RPC) {
@@ -72,12 +76,14 @@ func FuzzHeartbeatConn(f *testing.F) {
 			rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
 		}
 		transport.handleHeartbeat.Store(&handle)
+
 		conn := &scriptedConn{input: bytes.NewReader(input), piece: len(input)}
 		var passed bytes.Buffer
 		passed.Grow(len(input) + bytes.MinRead)
 		if _, err := passed.ReadFrom(&heartbeatConn{Conn: conn, t: transport, answers: make(chan raft.RPCResponse, 1)}); err != nil {
 			t.Fatal(err)
 		}
+
 		answered := handled == 1 && passed.Len() == 0 && checkAnswer(conn.output.Bytes()) == nil
 		untouched := handled == 0 && bytes.Equal(passed.Bytes(), input) && conn.output.Len() == 0
 		if !answered && (!untouched || bytes.Equal(input, heartbeat)) {

@@ -98,7 +98,8 @@ func TestProbeFailures(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			if confirmed() != isConfirmed || tr.Unreachable("b") != unreachable {
-				t.Errorf("after %s: confirmed %v and unreachable %v, want %v and %v", after, confirmed(), tr.Unreachable("b"), isConfirmed, unreachable)
+				t.Errorf("after %s: confirmed %v and unreachable %v, want %v and %v",
+					after, confirmed(), tr.Unreachable("b"), isConfirmed, unreachable)
 			}
 		}
 		follower := <-dialed

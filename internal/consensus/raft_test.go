@@ -197,7 +197,8 @@ func TestProposalContinuesWithoutCaller(t *testing.T) {
 // start.
 func TestCallsBeforeStart(t *testing.T) {
 	r := New(t.Context(), Config{Self: "a", Node: new(testNode), Timeout: time.Second, Logger: slog.New(slog.DiscardHandler)})
-	if r.Started() || r.IsLeader() || r.CurrentTerm()+r.LastIndex()+r.CommitIndex()+r.AppliedIndex() > 0 || r.Leader() != "" || len(r.Servers()) > 0 {
+	if r.Started() || r.IsLeader() || r.CurrentTerm()+r.LastIndex()+r.CommitIndex()+r.AppliedIndex() > 0 ||
+		r.Leader() != "" || len(r.Servers()) > 0 {
 		t.Error("it is further than that")
 	}
 	if _, err := r.Term(); !errors.Is(err, ErrNotLeading) {

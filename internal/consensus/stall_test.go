@@ -43,6 +43,7 @@ func TestStallDetection(t *testing.T) {
 						go func() { _ = store([]*raft.Log{{Index: index, Data: make([]byte, bytes)}}) }()
 						synctest.Wait()
 					}
+
 					write(1, 0)
 					time.Sleep(test.before)
 					disk.Release(nil)
@@ -50,6 +51,7 @@ func TestStallDetection(t *testing.T) {
 					if err := r.stalled(); err != nil {
 						t.Errorf("%s, between writes: %v", written, err)
 					}
+
 					write(2, test.bytes)
 					defer disk.Release(nil)
 					time.Sleep(test.after)

@@ -20,6 +20,7 @@ import (
 func TestStickiness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &stickiness{timeout: time.Second}
+
 		// leaves reports whether the node votes for another candidate and, if so, checks that it
 		// has made a promise.
 		leaves := func(term uint64) bool {
@@ -31,21 +32,25 @@ func TestStickiness(t *testing.T) {
 			return may
 		}
 		leader := func(term uint64) error { return l.recordLeader("leader", term, true) }
+
 		if !l.expired() || !leaves(2) {
 			t.Error("it waits for a leader from which it has received nothing")
 		}
 		l.releasePromise()
+
 		require.NoError(t, leader(2))
 		time.Sleep(l.timeout - 1)
 		if l.expired() || leaves(3) {
 			t.Error("it leaves before the timeout")
 		}
+
 		require.NoError(t, leader(2)) // it has promised nothing
 		time.Sleep(l.timeout)
 		if !l.expired() {
 			t.Error("its stickiness has no end")
 		}
 		require.NoError(t, leader(2)) // expired makes no promise
+
 		for name, vote := range map[string]func() (bool, bool){
 			"the leader itself":        func() (bool, bool) { return l.consider("leader", 3, false) },
 			"the target of a transfer": func() (bool, bool) { return l.consider("other", 3, true) },
@@ -54,6 +59,7 @@ func TestStickiness(t *testing.T) {
 				t.Errorf("%s: may vote: %v, promised: %v", name, may, promised)
 			}
 		}
+
 		time.Sleep(l.timeout)
 		if !leaves(4) {
 			t.Fatal("it does not leave")
@@ -61,6 +67,7 @@ func TestStickiness(t *testing.T) {
 		if leader(3) == nil {
 			t.Error("it follows one of an earlier term than it votes in")
 		}
+
 		if !leaves(4) { // a second candidate asks in the same term
 			t.Fatal("it does not leave")
 		}
@@ -146,6 +153,7 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 				t.Errorf("%s: no vote for the leader itself", when)
 			}
 		}
+
 		check("before a request of a leader", false)
 		require.NoError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("leader"), Term: 2}))
 		check("after that", true)
@@ -153,12 +161,14 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 		check("soon after that", true)
 		time.Sleep(1 * time.Nanosecond)
 		check("after a HeartbeatTimeout", false)
+
 		require.NoError(t, tr.recordRequest(&raft.AppendEntriesRequest{RPCHeader: headerFrom("old"), Term: 1}))
 		check("after a request of a replaced leader", false)
 		require.NoError(t, tr.stickiness.recordLeader("old", 1, true)) // it arrived before the new leader's first request
 		if leader, term := tr.LatestLeader(); leader != "leader" || term != 2 {
 			t.Errorf("the latest leader is %s, of term %d", leader, term)
 		}
+
 		time.Sleep(tr.stickiness.timeout)
 		require.NoError(t, tr.recordRequest(&raft.InstallSnapshotRequest{RPCHeader: headerFrom("leader"), Term: 2}))
 		check("after a snapshot transfer", true)

@@ -56,18 +56,22 @@ func TestTermInMemoryNeverFalls(t *testing.T) {
 			answer, _ := (<-reply).Response.(*raft.AppendEntriesResponse)
 			return answer != nil && answer.Success
 		}
+
 		if !accepts("b", 2, 2, 1) {
 			t.Fatal("the first leader is refused, want it accepted")
 		}
 		for r.State() != raft.Candidate {
 			time.Sleep(time.Second)
 		}
+
 		log.pauseNext.Store(true)
 		go (*r.Transport.handleHeartbeat.Load())(raft.RPC{Command: heartbeatFrom("b", 2), RespChan: make(chan raft.RPCResponse, 1)})
 		synctest.Wait()
+
 		if !accepts("c", 3, 3, 2) {
 			t.Fatal("the second leader is refused, want it accepted")
 		}
+
 		time.Sleep(10 * time.Millisecond) // the pause is over
 		if term := r.CurrentTerm(); term != 3 {
 			t.Errorf("the term has fallen to %d, want 3", term)

@@ -98,6 +98,7 @@ func TestUpstreamTermGoesBack(t *testing.T) {
 			}
 			return nil
 		}))
+
 		// The heartbeat blocks where raft notifies observers that the node is a follower again.
 		var armed atomic.Bool
 		goOn := make(chan struct{})
@@ -107,10 +108,12 @@ func TestUpstreamTermGoesBack(t *testing.T) {
 			}
 			return false
 		}))
+
 		r.peers.appendEntries(t, &raft.AppendEntriesRequest{RPCHeader: from("b"), Term: 2})
 		for r.State() != raft.Candidate {
 			time.Sleep(time.Millisecond)
 		}
+
 		armed.Store(true)
 		heartbeat := make(chan struct{})
 		go func() {
@@ -118,10 +121,12 @@ func TestUpstreamTermGoesBack(t *testing.T) {
 			r.peers.appendEntries(t, &raft.AppendEntriesRequest{RPCHeader: from("b"), Term: 2})
 		}()
 		synctest.Wait()
+
 		close(preVotes)
 		asked := <-votes
 		close(goOn)
 		<-heartbeat
+
 		if now := r.CurrentTerm(); now >= asked {
 			fixed(t, "internal/storage/raftlog/stable.go")
 		}

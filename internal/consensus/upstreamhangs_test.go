@@ -73,8 +73,10 @@ func TestUpstreamFollowerGetsNothingAfterARefusal(t *testing.T) {
 		r := startPlain(t, s, peers)
 		t.Cleanup(func() { require.NoError(t, follower.end()) }) // before Shutdown, which would not return
 		r.leads()
+
 		slowly := func(uint64) { time.Sleep(time.Millisecond) } // so that more entries queue up
 		log.afterGet.Store(&slowly)
+
 		for range 100 { // raft chooses between two channels at random
 			for range 10 {
 				r.Apply([]byte("x"), 0)
@@ -174,18 +176,27 @@ func TestUpstreamNoWritesAfterATransfer(t *testing.T) {
 			return agree(to, request)
 		}))
 		r.leads()
+
 		hangs.Store(true)
 		require.NoError(t, r.Apply([]byte("x"), 0).Error())
+
 		for range 2 {
 			if r.LeadershipTransferToServer("b", "b").Error() == nil {
 				t.Fatal("transferred")
 			}
 			time.Sleep(time.Minute)
 		}
-		r.peers.appendEntries(t, &raft.AppendEntriesRequest{RPCHeader: from("c"), Term: r.CurrentTerm() + 1, PrevLogEntry: 1, PrevLogTerm: 1})
+
+		r.peers.appendEntries(t, &raft.AppendEntriesRequest{
+			RPCHeader:    from("c"),
+			Term:         r.CurrentTerm() + 1,
+			PrevLogEntry: 1,
+			PrevLogTerm:  1,
+		})
 		synctest.Wait()
 		close(back)
 		r.leads()
+
 		time.Sleep(time.Minute)
 		if err := r.Apply([]byte("y"), 0).Error(); errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			panic("no writes any more: " + err.Error())
@@ -274,6 +285,7 @@ func TestUpstreamMarkOfATransferOutlivesIt(t *testing.T) {
 			asked <- request
 			return nil
 		}))
+
 		heartbeat := &raft.AppendEntriesRequest{RPCHeader: from("b"), Term: 2}
 		var once atomic.Bool
 		r.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
@@ -282,12 +294,14 @@ func TestUpstreamMarkOfATransferOutlivesIt(t *testing.T) {
 			}
 			return false
 		}))
+
 		r.peers.appendEntries(t, heartbeat)
 		ask[raft.TimeoutNowResponse](t, r.peers, &raft.TimeoutNowRequest{RPCHeader: from("b")}, nil)
 		synctest.Wait()
 		if r.State() != raft.Follower || len(asked) > 0 {
 			t.Fatalf("it is a %v, and has asked %d times", r.State(), len(asked))
 		}
+
 		if vote, ok := (<-asked).(*raft.RequestVoteRequest); !ok || !vote.LeadershipTransfer {
 			fixed(t, "campaign.go (dropStaleTransferFlag)")
 		}
@@ -328,6 +342,7 @@ func electedDuringHeartbeat(t *testing.T) *plainRaft {
 	r := startPlain(t, inMemory(), newPeers(agree))
 	heartbeat := &raft.AppendEntriesRequest{RPCHeader: from("b"), Term: 2}
 	r.peers.appendEntries(t, heartbeat)
+
 	goOn, noted := make(chan struct{}), make(chan struct{})
 	var once atomic.Bool
 	r.peers.decoding = func() {
@@ -340,6 +355,7 @@ func electedDuringHeartbeat(t *testing.T) *plainRaft {
 		r.peers.appendEntries(t, heartbeat)
 	}()
 	synctest.Wait()
+
 	ask[raft.TimeoutNowResponse](t, r.peers, &raft.TimeoutNowRequest{RPCHeader: from("b")}, nil)
 	r.leads()
 	close(goOn)
@@ -386,8 +402,10 @@ func TestUpstreamVerifyLeaderCountsOldHeartbeats(t *testing.T) {
 func TestUpstreamNoVoteForANewVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startPlain(t, inMemory(), newPeers(silent))
-		pre := ask[raft.RequestPreVoteResponse](t, r.peers, &raft.RequestPreVoteRequest{RPCHeader: from("d"), Term: 2, LastLogIndex: 9, LastLogTerm: 1}, nil)
-		vote := ask[raft.RequestVoteResponse](t, r.peers, &raft.RequestVoteRequest{RPCHeader: from("d"), Term: 2, LastLogIndex: 9, LastLogTerm: 1}, nil)
+		pre := ask[raft.RequestPreVoteResponse](t, r.peers,
+			&raft.RequestPreVoteRequest{RPCHeader: from("d"), Term: 2, LastLogIndex: 9, LastLogTerm: 1}, nil)
+		vote := ask[raft.RequestVoteResponse](t, r.peers,
+			&raft.RequestVoteRequest{RPCHeader: from("d"), Term: 2, LastLogIndex: 9, LastLogTerm: 1}, nil)
 		if pre.Granted || vote.Granted {
 			fixed(t, "stickiness.go (bypassVoterCheck)")
 		}
@@ -447,9 +465,11 @@ func TestUpstreamLeaderWithAHangingDisk(t *testing.T) {
 		}))
 		defer close(log.hangs)
 		r.leads()
+
 		log.armed.Store(true)
 		r.Apply([]byte("x"), 0)
 		time.Sleep(10 * time.Minute)
+
 		if r.State() != raft.Leader || time.Since(*latest.Load()) > time.Second {
 			fixed(t, "stall.go")
 		}
@@ -512,6 +532,7 @@ func TestUpstreamSlowSnapshotBlocksAFollower(t *testing.T) {
 			}, data)
 		}()
 		synctest.Wait()
+
 		asked := time.Now()
 		go func() {
 			time.Sleep(time.Hour)
@@ -572,9 +593,21 @@ func TestUpstreamPanics(t *testing.T) {
 			r.peers.appendEntries(t, &raft.AppendEntriesRequest{RPCHeader: from("b"), Term: 2})
 		}},
 		{"log", errSick.Error(), "internal/storage/raftlog/guard.go (guardedLog)", func(t *testing.T, r *plainRaft, d *faultyStores) {
-			r.peers.appendEntries(t, &raft.AppendEntriesRequest{RPCHeader: from("b"), Term: 1, PrevLogEntry: 1, PrevLogTerm: 1, Entries: entries(1, 2, "x")})
+			r.peers.appendEntries(t, &raft.AppendEntriesRequest{
+				RPCHeader:    from("b"),
+				Term:         1,
+				PrevLogEntry: 1,
+				PrevLogTerm:  1,
+				Entries:      entries(1, 2, "x"),
+			})
 			d.unreadable.Store(true)
-			r.peers.appendEntries(t, &raft.AppendEntriesRequest{RPCHeader: from("b"), Term: 1, PrevLogEntry: 2, PrevLogTerm: 1, LeaderCommitIndex: 2})
+			r.peers.appendEntries(t, &raft.AppendEntriesRequest{
+				RPCHeader:         from("b"),
+				Term:              1,
+				PrevLogEntry:      2,
+				PrevLogTerm:       1,
+				LeaderCommitIndex: 2,
+			})
 		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -594,7 +627,8 @@ func TestUpstreamBootstrapAfterACrash(t *testing.T) {
 	require.NoError(t, s.SetUint64([]byte("CurrentTerm"), 1)) // the first write
 	c := raft.DefaultConfig()
 	c.LocalID = "a"
-	err := raft.BootstrapCluster(c, s, s, raft.NewInmemSnapshotStore(), newPeers(silent), raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}})
+	err := raft.BootstrapCluster(c, s, s, raft.NewInmemSnapshotStore(), newPeers(silent),
+		raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}})
 	if !errors.Is(err, raft.ErrCantBootstrap) {
 		fixed(t, "bootstrap.go (ForgetBootstrap)")
 	}
