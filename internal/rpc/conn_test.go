@@ -28,6 +28,7 @@ func TestWindowOfNewConnection(t *testing.T) {
 		defer server.Close()
 		conn := NewConn(near, initialWindow, context.Cause)
 		defer conn.Close()
+
 		var wg sync.WaitGroup
 		for range 2 * MaxRequests {
 			wg.Go(func() { _, _ = conn.Call(t.Context(), methodAny, nil) })
@@ -36,16 +37,19 @@ func TestWindowOfNewConnection(t *testing.T) {
 		if n := asked.Load(); n != initialWindow {
 			t.Errorf("%d requests come at once, want %d", n, initialWindow)
 		}
+
 		answer <- struct{}{}
 		synctest.Wait()
 		if n := asked.Load(); n != initialWindow+2 {
 			t.Errorf("%d requests have come after an answer, want %d", n, initialWindow+2)
 		}
+
 		time.Sleep(maxSlotWait) // no reply arrives
 		synctest.Wait()
 		if n := asked.Load(); n != MaxRequests+1 {
 			t.Errorf("%d requests have come after a while, want %d", n, MaxRequests+1)
 		}
+
 		close(answer)
 		wg.Wait()
 	})

@@ -41,6 +41,7 @@ func TestDialsToUnreachableNodeDoNotQueue(t *testing.T) {
 			if round%2 == 0 {
 				time.Sleep(maxDialWait) // the backoff expires
 			}
+
 			var wg sync.WaitGroup
 			for range 256 {
 				wg.Go(func() {
@@ -50,6 +51,7 @@ func TestDialsToUnreachableNodeDoNotQueue(t *testing.T) {
 				})
 			}
 			wg.Wait()
+
 			if dials := transport.dials.Load(); dials != int64(round/2+1) {
 				t.Errorf("there were %d dials, want %d", dials, round/2+1)
 			}
@@ -66,12 +68,14 @@ func TestCancelledDialFailsAlone(t *testing.T) {
 		lost := errors.New("caller canceled")
 		var wg sync.WaitGroup
 		defer wg.Wait()
+
 		wg.Go(func() {
 			if _, err := p.Call(hasty, addrB, MethodPing, nil); !errors.Is(err, context.Canceled) {
 				t.Errorf("the canceled caller got %v", err)
 			}
 		})
 		synctest.Wait() // it dials
+
 		for range 10 {
 			wg.Go(func() {
 				_, err := p.Call(t.Context(), addrB, MethodPing, nil)
@@ -81,6 +85,7 @@ func TestCancelledDialFailsAlone(t *testing.T) {
 			})
 		}
 		synctest.Wait() // they wait for its dial
+
 		cancel(lost)
 		wg.Wait()
 		if dials := transport.dials.Load(); dials != 2 {

@@ -32,6 +32,7 @@ func TestFirst(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
+
 				var mu sync.Mutex
 				var asked []int
 				begun := time.Now()

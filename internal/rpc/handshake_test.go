@@ -32,17 +32,29 @@ func TestHandshakeDecision(t *testing.T) {
 		want  wire.Refusal
 	}{
 		{"a member", nodes, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, member, wire.Accepted},
-		{"a client that knows the cluster, by another name", []wire.Kind{wire.KindClient}, wire.Preface{To: addrB, ClusterID: mine}, member, wire.Accepted},
+		{
+			"a client that knows the cluster, by another name", []wire.Kind{wire.KindClient},
+			wire.Preface{To: addrB, ClusterID: mine}, member, wire.Accepted,
+		},
 		{"a client that does not yet", []wire.Kind{wire.KindClient}, wire.Preface{To: addrA}, member, wire.Accepted},
 		{"a dialer with the wrong address", nodes, wire.Preface{From: addrB, To: addrB, ClusterID: mine}, member, wire.RefusedAddress},
 		{"a member of another cluster", all, wire.Preface{From: addrB, To: addrA, ClusterID: foreign}, member, wire.RefusedCluster},
-		{"requests without a cluster ID", []wire.Kind{wire.KindRPC}, wire.Preface{From: addrB, To: addrA, ClusterID: none}, member, wire.Accepted},
+		{
+			"requests without a cluster ID", []wire.Kind{wire.KindRPC},
+			wire.Preface{From: addrB, To: addrA, ClusterID: none}, member, wire.Accepted,
+		},
 		{"Raft RPCs without a cluster ID", raftOnly, wire.Preface{From: addrB, To: addrA, ClusterID: none}, member, wire.RefusedCluster},
 		{"a process that was replaced", raftOnly, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, replaced, wire.RefusedStale},
 		{"for what is not known", []wire.Kind{0, 9}, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, member, wire.RefusedOther},
 		{"another initial member", nodes, wire.Preface{From: addrB, To: addrA}, founder, wire.Accepted},
-		{"Raft RPCs from a node that is not an initial member", raftOnly, wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.RefusedCluster},
-		{"requests from a node that is not an initial member", []wire.Kind{wire.KindRPC, wire.KindClient}, wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.Accepted},
+		{
+			"Raft RPCs from a node that is not an initial member", raftOnly,
+			wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.RefusedCluster,
+		},
+		{
+			"requests from a node that is not an initial member", []wire.Kind{wire.KindRPC, wire.KindClient},
+			wire.Preface{From: "stranger", To: addrA, ClusterID: foreign}, founder, wire.Accepted,
+		},
 		{"a leader that dials a joining node", nodes, wire.Preface{From: addrB, To: addrA, ClusterID: mine}, joining, wire.Accepted},
 	} {
 		for _, kind := range test.kinds {
@@ -65,7 +77,8 @@ func TestOtherVersionIsRefused(t *testing.T) {
 		_, err = c.Write([]byte("skiff\x01"))
 		require.NoError(t, err)
 		reply, err := wire.ReadPrefaceReply(c)
-		if err != nil || reply.Refused != wire.RefusedVersion || reply.ClusterID != (wire.ClusterID{1}) || !strings.Contains(reply.Message, "version") {
+		if err != nil || reply.Refused != wire.RefusedVersion || reply.ClusterID != (wire.ClusterID{1}) ||
+			!strings.Contains(reply.Message, "version") {
 			t.Errorf("%+v, %v", reply, err)
 		}
 	})
@@ -83,7 +96,11 @@ func TestReplacedProcessIsRefused(t *testing.T) {
 			self:     HandshakeID{ClusterID: id},
 			replaced: func(address string, is HandshakeID) bool { return address == addrB && is.Identity != admitted },
 		}, echo)
-		for kind, want := range map[wire.Kind]error{wire.KindRaft: errs.ErrPeerRefused, wire.KindSnapshot: errs.ErrPeerRefused, wire.KindRPC: nil} {
+		for kind, want := range map[wire.Kind]error{
+			wire.KindRaft:     errs.ErrPeerRefused,
+			wire.KindSnapshot: errs.ErrPeerRefused,
+			wire.KindRPC:      nil,
+		} {
 			for _, side := range []struct {
 				from *testPeer
 				to   string

@@ -50,13 +50,16 @@ func TestIncomingConnectionClearsBackoff(t *testing.T) {
 				t.Fatalf("%v, want ErrUnreachable", err)
 			}
 		}
+
 		for range 20 {
 			fail()
 			time.Sleep(maxDialWait)
 		}
 		fail() // starts a backoff of at least half a second
+
 		b := newTestPeer(t, net, addrB, 0, echo)
 		fail()
+
 		_, err := b.pool.Call(t.Context(), addrA, MethodPing, nil)
 		require.NoError(t, err)
 		synctest.Wait()
@@ -73,6 +76,7 @@ func TestConnectedAndDisconnected(t *testing.T) {
 		net := memnet.New()
 		a := newTestPeer(t, net, addrA, idle, echo)
 		b := newTestPeer(t, net, addrB, idle, echo)
+
 		want := func(events ...Event) {
 			t.Helper()
 			synctest.Wait()
@@ -86,26 +90,31 @@ func TestConnectedAndDisconnected(t *testing.T) {
 			_, err := from.pool.Call(t.Context(), to.Address(), MethodPing, nil)
 			require.NoError(t, err)
 		}
+
 		for range 2 {
 			call(a, b)
 			want(Event{Kind: Connected, Peer: addrB})
+
 			time.Sleep(idle / 2)
 			call(b, a)
 			want()
 			if !a.Connected(addrB) || a.Connections() != 2 {
 				t.Errorf("%d connections are open", a.Connections())
 			}
+
 			time.Sleep(idle * 3 / 4) // the first connection is closed
 			want()
 			if !a.Connected(addrB) || a.Connections() != 1 {
 				t.Errorf("%d connections are open", a.Connections())
 			}
+
 			time.Sleep(idle)
 			want(Event{Kind: Disconnected, Peer: addrB})
 			if a.Connected(addrB) || a.Connections() != 0 {
 				t.Errorf("%d connections are open", a.Connections())
 			}
 		}
+
 		// Connections from clients, and from nodes without an address, are not reported.
 		stranger := &dialer{
 			transport: net.Host("client"),
@@ -158,6 +167,7 @@ func TestIdleTimeoutLosesNoRequest(t *testing.T) {
 			}
 			return payload, nil
 		})
+
 		const rounds = 200
 		for round := range rounds {
 			var wg sync.WaitGroup
@@ -171,6 +181,7 @@ func TestIdleTimeoutLosesNoRequest(t *testing.T) {
 			wg.Wait()
 			time.Sleep(idle)
 		}
+
 		if n := len(a.seen.Dials(addrB)); n < rounds/10 {
 			t.Errorf("%d dials: it was hardly ever closed", n)
 		}

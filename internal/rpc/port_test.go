@@ -24,6 +24,7 @@ func shared(t *testing.T, network *memnet.Network, groups ...string) map[string]
 	require.NoError(t, err)
 	port := NewPort(PortConfig{Address: addrA, Listener: l, Timeout: time.Second, Shared: true})
 	port.Serve()
+
 	nodes := map[string]*Endpoint{}
 	for _, group := range groups {
 		at := addrA
@@ -36,11 +37,15 @@ func shared(t *testing.T, network *memnet.Network, groups ...string) map[string]
 			Transport: host,
 			Timeout:   time.Second,
 			Node:      &someNode{},
-			Services:  Services{Client: func(ClientInfo) (wire.Config, Session) { return wire.Config{Handler: echo}, noSession{} }, Node: echo},
+			Services: Services{
+				Client: func(ClientInfo) (wire.Config, Session) { return wire.Config{Handler: echo}, noSession{} },
+				Node:   echo,
+			},
 		})
 		e.Serve()
 		nodes[group] = e
 	}
+
 	t.Cleanup(func() {
 		for _, e := range nodes {
 			require.NoError(t, e.Close())
@@ -72,6 +77,7 @@ func TestPortPassesConnectionsToGroups(t *testing.T) {
 			_, err := client.Call(t.Context(), to, methodAny, nil)
 			return err
 		}
+
 		for _, to := range []string{addrA, addrA + "/http-path/a", addrA + "/http-path/b"} {
 			require.NoError(t, call(to))
 		}
@@ -80,6 +86,7 @@ func TestPortPassesConnectionsToGroups(t *testing.T) {
 				t.Errorf("group %q has %d clients", group, open)
 			}
 		}
+
 		require.NoError(t, nodes["a"].Close())
 		synctest.Wait()
 		if err := call(addrA + "/http-path/a"); !errors.Is(err, errs.ErrUnreachable) || NotListening(err) {
@@ -87,11 +94,13 @@ func TestPortPassesConnectionsToGroups(t *testing.T) {
 		} else if want := "stopped or restarting"; !strings.Contains(err.Error(), want) {
 			t.Errorf("after it was closed: got %v, want %q in it", err, want)
 		}
+
 		nodes["b"].port.Expect("a")
 		time.Sleep(time.Second)
 		if err := call(addrA + "/http-path/a"); !errors.Is(err, errs.ErrUnreachable) || !NotListening(err) {
 			t.Errorf("while it starts: %v", err)
 		}
+
 		require.NoError(t, call(addrA+"/http-path/b"))
 		if open, _ := nodes["b"].Clients(); open != 1 {
 			t.Errorf("b has %d clients", open)
@@ -106,7 +115,8 @@ func TestMemberForgetsGroup(t *testing.T) {
 		network := memnet.New()
 		shared(t, network, "a")
 		member := newTestPeer(t, network, addrB+"/http-path/a", time.Minute, echo)
-		if err := member.call(t.Context(), addrA, nil); !errors.Is(err, errs.ErrUnreachable) || !strings.Contains(err.Error(), "HOST:PORT/GROUP") {
+		if err := member.call(t.Context(), addrA, nil); !errors.Is(err, errs.ErrUnreachable) ||
+			!strings.Contains(err.Error(), "HOST:PORT/GROUP") {
 			t.Error(err)
 		}
 	})
@@ -129,6 +139,7 @@ func TestPortWithHangingNode(t *testing.T) {
 		disk := make(chan struct{})
 		defer close(disk)
 		nodes["a"].config.Node = &hangingNode{until: disk}
+
 		var refused int
 		for range cap(nodes["a"].port.handshakes) {
 			c, err := network.Host("peer").Dial(t.Context(), multiaddr.StringCast(addrA))
@@ -144,6 +155,7 @@ func TestPortWithHangingNode(t *testing.T) {
 		if refused == 0 {
 			t.Error("no connection was refused")
 		}
+
 		_, err := newClient(t, network).Call(t.Context(), nodes["b"].Address(), methodAny, nil)
 		require.NoError(t, err)
 	})
@@ -169,8 +181,10 @@ func TestVersionsWithoutGroups(t *testing.T) {
 				defer c.Close()
 			}
 		}()
+
 		client := newClient(t, network)
-		if _, err := client.Conn(t.Context(), addrB+"/http-path/a"); !errors.Is(err, errs.ErrPeerRefused) || !strings.Contains(err.Error(), "without groups") {
+		if _, err := client.Conn(t.Context(), addrB+"/http-path/a"); !errors.Is(err, errs.ErrPeerRefused) ||
+			!strings.Contains(err.Error(), "without groups") {
 			t.Errorf("a client of a group: %v", err)
 		}
 		_, err = client.Conn(t.Context(), addrB)

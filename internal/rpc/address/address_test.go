@@ -88,7 +88,8 @@ func TestCanonicalRefuses(t *testing.T) {
 func TestErrorShowsWhatIsAccepted(t *testing.T) {
 	for _, in := range []string{"localhost", "/ip4/127.0.0.1/udp/1", "/ip4/localhost/tcp/1", "", "9490"} {
 		_, err := Parse(in)
-		if err == nil || !strings.Contains(err.Error(), "such as 127.0.0.1:9490") || !strings.Contains(err.Error(), "such as /ip4/127.0.0.1/tcp/9490") {
+		if err == nil || !strings.Contains(err.Error(), "such as 127.0.0.1:9490") ||
+			!strings.Contains(err.Error(), "such as /ip4/127.0.0.1/tcp/9490") {
 			t.Errorf("Parse(%q): %v; want an example in it", in, err)
 		}
 	}

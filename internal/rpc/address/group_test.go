@@ -7,7 +7,10 @@ import (
 
 func TestGroups(t *testing.T) {
 	for _, test := range []struct{ in, canonical, port, group, short string }{
-		{"10.0.0.1:9163/customers", "/ip4/10.0.0.1/tcp/9163/http-path/customers", "/ip4/10.0.0.1/tcp/9163", "customers", "10.0.0.1:9163/customers"},
+		{
+			"10.0.0.1:9163/customers", "/ip4/10.0.0.1/tcp/9163/http-path/customers",
+			"/ip4/10.0.0.1/tcp/9163", "customers", "10.0.0.1:9163/customers",
+		},
 		{"[::1]:1/a", "/ip6/::1/tcp/1/http-path/a", "/ip6/::1/tcp/1", "a", "[::1]:1/a"},
 		{"DB.example:1/0._-", "/dns/db.example/tcp/1/http-path/0._-", "/dns/db.example/tcp/1", "0._-", "db.example:1/0._-"},
 		{"/ip4/10.0.0.1/tcp/1/http-path/a", "/ip4/10.0.0.1/tcp/1/http-path/a", "/ip4/10.0.0.1/tcp/1", "a", "10.0.0.1:1/a"},

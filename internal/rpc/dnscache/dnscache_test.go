@@ -42,6 +42,7 @@ func TestLateAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &resolver{takes: 5 * time.Second, answer: "10.0.0.1"}
 		l := New(r.lookUp)
+
 		for range 2 {
 			if answer, _, err := get(t, l); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("before the answer: %q, %v", answer, err)
@@ -50,10 +51,12 @@ func TestLateAnswer(t *testing.T) {
 		if answer, took, err := get(t, l); answer != "10.0.0.1" || err != nil || took != time.Second || r.asked != 1 {
 			t.Errorf("after %v and %d look-ups: %q, %v", took, r.asked, answer, err)
 		}
+
 		r.answer = "10.0.0.2"
 		if answer, took, err := get(t, l); answer != "10.0.0.1" || err != nil || took != freshWait {
 			t.Errorf("while the name is looked up again: %q, %v after %v", answer, err, took)
 		}
+
 		time.Sleep(r.takes)
 		if answer, _, err := get(t, l); answer != "10.0.0.2" || err != nil {
 			t.Errorf("after the second look-up: %q, %v", answer, err)

@@ -66,6 +66,7 @@ func TestMessages(t *testing.T) {
 				n.SetLinks(link)
 				s, r := pair(t, n)
 				go echo(r, size.message, size.answer)
+
 				const messages = 5
 				sent := make([]byte, messages*size.message)
 				for i := range sent {
@@ -78,6 +79,7 @@ func TestMessages(t *testing.T) {
 						}
 					}
 				}()
+
 				for i := range messages {
 					got := make([]byte, size.answer)
 					if _, err := io.ReadFull(s, got); err != nil || !bytes.Equal(got, sent[i*size.message:][:size.answer]) {
@@ -96,6 +98,7 @@ func TestNoTimeoutDuringProgress(t *testing.T) {
 		n.SetBuffers(4 << 20)
 		s, r := pair(t, n)
 		n.SetLinks(memnet.Link{Bandwidth: 128 << 10})
+
 		const size = 8 << 20 // takes a minute to send
 		go echo(r, size, 1)
 		if _, err := s.Write(make([]byte, size)); err != nil {
@@ -104,6 +107,7 @@ func TestNoTimeoutDuringProgress(t *testing.T) {
 		if _, err := s.Read(make([]byte, 1)); err != nil {
 			t.Fatal(err)
 		}
+
 		_ = s.SetDeadline(time.Now()) // a new message
 		begun := time.Now()
 		time.AfterFunc(time.Second, func() { n.Freeze("b") })
@@ -145,6 +149,7 @@ func TestOtherConnectionsDoNotWait(t *testing.T) {
 	if !testmode.Deep() {
 		links = links[:1]
 	}
+
 	for _, link := range links {
 		synctest.Test(t, func(t *testing.T) {
 			n := memnet.New()
@@ -153,6 +158,7 @@ func TestOtherConnectionsDoNotWait(t *testing.T) {
 			a, b := connect(t, n)
 			n.SetLinks(link)
 			go echo(b, 1, 1)
+
 			size := 10 * link.Bandwidth
 			go echo(r, size, 1)
 			begun := time.Now()
@@ -164,6 +170,7 @@ func TestOtherConnectionsDoNotWait(t *testing.T) {
 				}
 				_, _ = s.Read(make([]byte, 1))
 			}()
+
 			longest := time.Duration(0)
 			for waiting := true; waiting; {
 				asked := time.Now()
@@ -180,6 +187,7 @@ func TestOtherConnectionsDoNotWait(t *testing.T) {
 				case <-time.After(10 * time.Millisecond):
 				}
 			}
+
 			if allowed := 2*link.Delay + delay*3/2; longest > allowed {
 				t.Errorf("%+v: others waited for %v, allowed are %v", link, longest, allowed)
 			}

@@ -16,6 +16,7 @@ func TestTimeoutOfEachCall(t *testing.T) {
 		defer far.Close()
 		c := WithTimeout(near, time.Minute)
 		defer c.Close()
+
 		go func() {
 			for range 5 {
 				time.Sleep(40 * time.Second)
@@ -28,6 +29,7 @@ func TestTimeoutOfEachCall(t *testing.T) {
 				t.Fatalf("read %d: %v", i, err)
 			}
 		}
+
 		for name, call := range map[string]func([]byte) (int, error){"read": c.Read, "write": c.Write} {
 			begun := time.Now()
 			if _, err := call(b); !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(begun) != time.Minute {

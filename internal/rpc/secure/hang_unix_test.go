@@ -20,10 +20,12 @@ func TestHangingFile(t *testing.T) {
 	c := write(t, dir, p)
 	l, err := New(c)
 	require.NoError(t, err)
+
 	require.NoError(t, os.Remove(c.KeyFile))
 	if err := syscall.Mkfifo(c.KeyFile, 0o600); err != nil {
 		t.Skip("there are no pipes here: ", err)
 	}
+
 	l.checked = time.Time{}
 	done := make(chan *credentials)
 	go func() { done <- l.current() }()                   // opens the pipe, and waits for a writer
@@ -32,6 +34,7 @@ func TestHangingFile(t *testing.T) {
 	if l.current() != l.creds { // must not wait for the blocked caller
 		t.Error("another content is in use")
 	}
+
 	require.NoError(t, writer.Close())
 	if m := <-done; len(m.certificates) != 1 || l.failure == nil {
 		t.Errorf("an empty key is in use: %v", l.failure)

@@ -42,6 +42,7 @@ func TestVerify(t *testing.T) {
 	a, other := newAuthority(t, t.TempDir()), (*Authority)(nil)
 	other, a = a, newAuthority(t, dir)
 	const addr = "/dns/db-1.example/tcp/9490"
+
 	usage := func(a *Authority, usage ...x509.ExtKeyUsage) (Pair, error) {
 		return a.issue(&x509.Certificate{
 			Subject:     pkix.Name{CommonName: "db-1.example"},
@@ -54,6 +55,7 @@ func TestVerify(t *testing.T) {
 		require.NoError(t, err)
 		return p
 	}
+
 	for _, test := range []struct {
 		name       string
 		pair       Pair
@@ -111,11 +113,13 @@ func TestReload(t *testing.T) {
 		require.NoError(t, err)
 		return p
 	}
+
 	c := write(t, dir, load("a.example"))
 	t.Chdir(dir)
 	l, err := New(Config{CertFile: filepath.Base(c.CertFile), KeyFile: filepath.Base(c.KeyFile), CAFile: filepath.Base(c.CAFile)})
 	require.NoError(t, err)
 	t.Chdir(t.TempDir()) // relative paths keep their meaning
+
 	next, wrong := load("a.example"), load("longer.example")
 	names := map[string]string{} // by certificate
 	for name, p := range map[string]Pair{"the next": next, "another host's": wrong} {
@@ -123,12 +127,14 @@ func TestReload(t *testing.T) {
 		names[string(block.Bytes)] = name
 	}
 	require.NoError(t, l.Identify("/dns/a.example/tcp/9490"))
+
 	current := func() string {
 		l.mu.Lock()
 		l.checked = time.Time{} // as if checkEvery had passed
 		l.mu.Unlock()
 		return cmp.Or(names[string(l.current().certificates[0].Leaf.Raw)], "the first")
 	}
+
 	for _, step := range []struct {
 		name, file string
 		content    []byte
@@ -161,14 +167,21 @@ func FuzzHandshake(f *testing.F) {
 	require.NoError(f, err)
 	p, err := a.Member([]string{"localhost"}, time.Hour)
 	require.NoError(f, err)
+
 	c := Config{CertFile: filepath.Join(dir, "cert.pem"), KeyFile: filepath.Join(dir, "key.pem"), CAFile: filepath.Join(dir, "ca.pem")}
-	require.NoError(f, errors.Join(os.WriteFile(c.CertFile, p.Cert, 0o600), os.WriteFile(c.KeyFile, p.Key, 0o600), os.WriteFile(c.CAFile, ca.Cert, 0o600)))
+	require.NoError(f, errors.Join(
+		os.WriteFile(c.CertFile, p.Cert, 0o600),
+		os.WriteFile(c.KeyFile, p.Key, 0o600),
+		os.WriteFile(c.CAFile, ca.Cert, 0o600),
+	))
 	l, err := New(c)
 	require.NoError(f, err)
+
 	f.Add([]byte{})
 	f.Add([]byte("skiff\x03"))
 	f.Add([]byte{handshakeRecord, 3, 1, 0, 5, 1, 0, 0, 1, 0})
 	f.Add(append([]byte{handshakeRecord, 3, '0', 0, 255, 255}, make([]byte, 2000)...)) // more than a record
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		near, far := net.Pipe()
 		defer far.Close()
@@ -177,6 +190,7 @@ func FuzzHandshake(f *testing.F) {
 			_, _ = far.Write(b)
 			_ = far.Close()
 		}()
+
 		accepted := l.Accept(near)
 		defer accepted.Close()
 		if err := accepted.Handshake(); err == nil && !accepted.Plain() {

@@ -16,6 +16,7 @@ func TestJoin(t *testing.T) {
 		all = append(all, l)
 	}
 	joined := Join(all...)
+
 	for _, l := range all {
 		dialled, err := net.Dial("tcp", l.Addr().String())
 		require.NoError(t, err)
@@ -28,6 +29,7 @@ func TestJoin(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	if err := errors.Join(joined.Close(), joined.Close()); err != nil {
 		t.Error(err)
 	}

@@ -50,12 +50,14 @@ func wantEcho(t *testing.T, l net.Listener, address multiaddr.Multiaddr) {
 		l.Close() // unblocks Accept if Dial has failed
 		<-done
 	}()
+
 	conn, err := Transport{}.Dial(t.Context(), address)
 	if err != nil {
 		t.Error(err)
 		return
 	}
 	defer conn.Close()
+
 	message := []byte("hello")
 	if _, err := conn.Write(message); err != nil {
 		t.Error(err)

@@ -34,6 +34,7 @@ func TestRequestsServedAsBatch(t *testing.T) {
 				}
 			},
 		})
+
 		var sent []byte
 		for i, payload := range []string{"quick", "slow", "fail", "given up"} {
 			sent = appendFrame(sent, frame{typ: frameRequest, id: uint64(i), method: get, payload: []byte(payload)})
@@ -44,6 +45,7 @@ func TestRequestsServedAsBatch(t *testing.T) {
 		peer.send(frame{typ: frameCancel, id: 3})
 		synctest.Wait()
 		close(gone)
+
 		got := map[uint64]string{}
 		for range 3 {
 			f := peer.receive()
@@ -52,10 +54,12 @@ func TestRequestsServedAsBatch(t *testing.T) {
 		if got[0] != "quick of 4" || got[1] != "alone slow" || !strings.Contains(got[2], "failed") {
 			t.Errorf("the answers are %v", got)
 		}
+
 		peer.send(frame{typ: frameRequest, id: 3, method: get, payload: []byte("quick")}) // a batch of one
 		if f := peer.receive(); string(f.payload) != "quick of 1" {
 			t.Errorf("a single request is answered with %q", f.payload)
 		}
+
 		synctest.Wait()
 		if memory.Load() != 0 || len(c.slots) != 0 {
 			t.Errorf("requests keep %d bytes and %d slots", memory.Load(), len(c.slots))

@@ -242,6 +242,7 @@ func TestNotSent(t *testing.T) {
 			t.Errorf("Call: %v, want %v", err, ErrNotSent)
 		}
 	})
+
 	t.Run("context already done", func(t *testing.T) {
 		c, _ := connAndPeer(t, Config{})
 		ctx, cancel := context.WithCancel(t.Context())
@@ -250,6 +251,7 @@ func TestNotSent(t *testing.T) {
 			t.Errorf("Call: %v, want %v and %v", err, ErrNotSent, context.Canceled)
 		}
 	})
+
 	t.Run("connection already closed", func(t *testing.T) {
 		c, _ := connAndPeer(t, Config{})
 		c.Close()
@@ -282,12 +284,14 @@ func TestNotSentVersusLost(t *testing.T) {
 					synctest.Wait()
 					return result
 				}
+
 				writing := call(100) // in a Write: the peer does not read
 				var behind []<-chan error
 				for range maxQueued/maxPayload + 1 { // queued; the last request waits for queue space
 					behind = append(behind, call(maxPayload))
 				}
 				behind = append(behind, call(maxPayload+1)) // waits for queue space for its ask frame
+
 				tc.end(c, peer)
 				if err := <-writing; !errors.Is(err, ErrConnLost) || errors.Is(err, ErrNotSent) {
 					t.Errorf("the request in a Write: %v, want %v", err, ErrConnLost)
@@ -573,8 +577,10 @@ func BenchmarkCall(b *testing.B) {
 			c := newConn(b, x, Config{})
 			newConn(b, y, Config{Handler: echo})
 			payload := make([]byte, 128)
+
 			b.ReportAllocs()
 			b.SetBytes(int64(len(payload)))
+
 			var wg sync.WaitGroup
 			b.ResetTimer()
 			for i := range callers {

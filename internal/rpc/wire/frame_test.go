@@ -138,11 +138,19 @@ func FuzzFrames(f *testing.F) {
 	for _, bad := range badFrames {
 		f.Add([]byte(bad.in))
 	}
+
 	size := encodeSize(make([]byte, maxPayload+1))
 	part := []byte("part")
-	f.Add(slices.Concat(appendFrame(nil, frame{typ: frameAsk, id: 1, payload: size}), appendFrame(nil, frame{typ: frameRequestPart, id: 1, payload: part})))
-	f.Add(slices.Concat(appendFrame(nil, frame{typ: frameLargeReply, id: 1, payload: size}), appendFrame(nil, frame{typ: frameReplyPart, id: 1, payload: part})))
+	f.Add(slices.Concat(
+		appendFrame(nil, frame{typ: frameAsk, id: 1, payload: size}),
+		appendFrame(nil, frame{typ: frameRequestPart, id: 1, payload: part}),
+	))
+	f.Add(slices.Concat(
+		appendFrame(nil, frame{typ: frameLargeReply, id: 1, payload: size}),
+		appendFrame(nil, frame{typ: frameReplyPart, id: 1, payload: part}),
+	))
 	f.Add(slices.Concat(appendFrame(nil, frame{typ: frameGo, id: 1}), appendFrame(nil, frame{typ: frameAlive})))
+
 	f.Fuzz(func(t *testing.T, in []byte) {
 		const limit = 1 << 10
 		var out []byte

@@ -15,8 +15,21 @@ func TestGoldenProtocol(t *testing.T) {
 	greeting := Greeting{Start{1, 2}, 3, Progress{Incarnation{0: 4, 15: 5}, Start{6, 7}, 8, 9}}
 	var preface, reply bytes.Buffer
 	require.NoError(t, errors.Join(
-		WritePreface(&preface, Preface{Kind: KindRaft, ClusterID: testCluster, From: "/ip4/127.0.0.1/tcp/1", To: "/unix/tmp/skiff", Identity: identity, Greeting: greeting}),
-		WritePrefaceReply(&reply, PrefaceReply{Refused: RefusedCluster, ClusterID: testCluster, Message: "another cluster", Identity: identity, Greeting: greeting}),
+		WritePreface(&preface, Preface{
+			Kind:      KindRaft,
+			ClusterID: testCluster,
+			From:      "/ip4/127.0.0.1/tcp/1",
+			To:        "/unix/tmp/skiff",
+			Identity:  identity,
+			Greeting:  greeting,
+		}),
+		WritePrefaceReply(&reply, PrefaceReply{
+			Refused:   RefusedCluster,
+			ClusterID: testCluster,
+			Message:   "another cluster",
+			Identity:  identity,
+			Greeting:  greeting,
+		}),
 	))
 	encodings := []golden.Encoding{{Name: "preface", Bytes: preface.Bytes()}, {Name: "preface reply", Bytes: reply.Bytes()}}
 	for _, f := range []struct {

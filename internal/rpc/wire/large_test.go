@@ -61,6 +61,7 @@ func TestSmallRequestsPassLargeOnes(t *testing.T) {
 					}
 					return payload[:min(len(payload), 1)], nil
 				}}, 100e3)
+
 				done := make(chan error, 1)
 				go func() {
 					var payload []byte
@@ -70,6 +71,7 @@ func TestSmallRequestsPassLargeOnes(t *testing.T) {
 					_, err := c.Call(t.Context(), 1, payload)
 					done <- err
 				}()
+
 				for small := 0; ; small++ {
 					begun := time.Now()
 					if _, err := c.Call(t.Context(), 2, nil); err != nil {
@@ -100,6 +102,7 @@ func TestReceiverReportsProgress(t *testing.T) {
 		if f := peer.receive(); f.typ != frameGo || f.id != 1 {
 			t.Fatalf("got %+v, want permission", f)
 		}
+
 		part := appendFrame(nil, frame{typ: frameRequestPart, id: 1, payload: make([]byte, maxPayload)})
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -109,6 +112,7 @@ func TestReceiverReportsProgress(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 		})
+
 		for range 5 {
 			if f := peer.receive(); f.typ != frameAlive {
 				t.Fatalf("got %+v, want a sign of life", f)
@@ -148,12 +152,14 @@ func TestUnfinishedRequestTimesOut(t *testing.T) {
 				var wg sync.WaitGroup
 				defer wg.Wait()
 				wg.Go(func() { _, _ = io.Copy(io.Discard, peer.nc) })
+
 				begun := time.Now()
 				wg.Go(func() { send(peer) })
 				<-c.Done()
 				if err, took := c.Err(), time.Since(begun); !errors.Is(err, os.ErrDeadlineExceeded) || took > 2*defaultTimeout {
 					t.Errorf("after %v: %v, want %v", took, err, os.ErrDeadlineExceeded)
 				}
+
 				_ = c.Close()
 				if n := held.Load(); n != 0 {
 					t.Errorf("%d bytes are held", n)
@@ -183,18 +189,21 @@ func TestLargeRequestWaitsForMemory(t *testing.T) {
 		c, peer := connPair(t, Config{}, Config{Handler: echo, Budget: held})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
+
 		done := make(chan error, 1)
 		go func() {
 			_, err := c.Call(ctx, 1, make([]byte, 1<<20))
 			done <- err
 		}()
 		synctest.Wait()
+
 		if _, err := c.Call(ctx, 1, []byte("small")); err != nil {
 			t.Error(err)
 		}
 		if n := peer.Received(); n > 100 {
 			t.Errorf("received %d bytes of a request that has no memory yet", n)
 		}
+
 		if err := <-done; !errors.Is(err, ErrNotSent) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Call: %v, want %v and %v", err, ErrNotSent, context.DeadlineExceeded)
 		}
@@ -228,9 +237,12 @@ func (*noRoom) TryAcquire(int) bool { return false }
 func TestCancelStopsLargeReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sent := make(chan int, 1)
-		c, _ := slowPair(t, Config{}, Config{Sent: func(_ byte, reply []byte) { sent <- len(reply) }, Handler: func(context.Context, byte, []byte) ([]byte, error) {
-			return make([]byte, 32<<20), nil
-		}}, 100e3)
+		c, _ := slowPair(t, Config{}, Config{
+			Sent: func(_ byte, reply []byte) { sent <- len(reply) },
+			Handler: func(context.Context, byte, []byte) ([]byte, error) {
+				return make([]byte, 32<<20), nil
+			},
+		}, 100e3)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if _, err := c.Call(ctx, 1, nil); !errors.Is(err, context.DeadlineExceeded) {
@@ -351,7 +363,10 @@ func TestLargeRequestsBehindOthers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c, _ := slowPair(t, Config{}, Config{Handler: func(context.Context, byte, []byte) ([]byte, error) { return nil, nil }, Budget: test.budget}, test.bandwidth)
+				c, _ := slowPair(t, Config{}, Config{
+					Handler: func(context.Context, byte, []byte) ([]byte, error) { return nil, nil },
+					Budget:  test.budget,
+				}, test.bandwidth)
 				var wg sync.WaitGroup
 				defer wg.Wait()
 				call := func(size int) {
@@ -361,6 +376,7 @@ func TestLargeRequestsBehindOthers(t *testing.T) {
 						}
 					})
 				}
+
 				call(1 << 20)
 				time.Sleep(time.Millisecond) // let the large request send its ask frame first
 				for range test.before {

@@ -102,6 +102,7 @@ func TestQueuePutHonoursContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newSendQueue(nil, func() {})
 		put(t, q, sized(maxQueued))
+
 		results := make(chan error, 2)
 		ctx, cancel := context.WithCancel(t.Context())
 		for range cap(results) { // one sender waits for space, and the other waits behind it
@@ -111,6 +112,7 @@ func TestQueuePutHonoursContext(t *testing.T) {
 			}()
 		}
 		synctest.Wait()
+
 		cancel()
 		for range cap(results) {
 			if err := <-results; !errors.Is(err, context.Canceled) {

@@ -23,25 +23,30 @@ func TestWorkers(t *testing.T) {
 				return false
 			}
 		}
+
 		w.run(func() { ran++ })
 		time.Sleep(idleWorker / 2)
 		if !isIdle() {
 			t.Error("the worker has gone too soon")
 		}
+
 		time.Sleep(idleWorker / 2)
 		if !isIdle() {
 			t.Error("the worker does not wait anew after each handler")
 		}
+
 		time.Sleep(idleWorker)
 		if isIdle() {
 			t.Error("the worker stays")
 		}
+
 		var both sync.WaitGroup
 		both.Add(2)
 		for range 2 {
 			w.run(func() { both.Done(); both.Wait() })
 		}
 		both.Wait() // concurrent handlers get separate workers
+
 		begun := time.Now()
 		close(done)
 		wg.Wait()
