@@ -12,6 +12,7 @@ func TestMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMemory(64<<20, 10<<20)
 		greedy, other := m.NewShare(), m.NewShare()
+
 		taken := 0
 		for greedy.TryAcquire(1 << 20) {
 			taken++
@@ -19,6 +20,7 @@ func TestMemory(t *testing.T) {
 		if taken < 5 || taken > 10 {
 			t.Errorf("one client has %d MiB, want 5 to 10", taken)
 		}
+
 		if !other.TryAcquire(1<<20) || !greedy.TryAcquire(100) {
 			t.Error("the greedy client blocks other clients, or its own small messages")
 		}
@@ -27,11 +29,13 @@ func TestMemory(t *testing.T) {
 		if err := greedy.Acquire(ctx, 1<<20); err != context.DeadlineExceeded {
 			t.Errorf("more than the share: got %v, want context.DeadlineExceeded", err)
 		}
+
 		other.Release(1 << 20)
 		greedy.Release(100)
 		for range taken {
 			greedy.Release(1 << 20)
 		}
+
 		if err := greedy.Acquire(t.Context(), 1<<30); err != nil { // is reduced to the whole share
 			t.Error(err)
 		}
@@ -52,6 +56,7 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 			t.Fatalf("client %d has to wait", i)
 		}
 	}
+
 	second := 0
 	for second < len(shares) && shares[second].TryAcquire(100) {
 		second++
@@ -59,6 +64,7 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 	if second == 0 || second*perMessage > 1<<20 {
 		t.Errorf("%d clients hold a second message", second)
 	}
+
 	for i, s := range shares {
 		s.Release(maxExempt)
 		if i < second {
@@ -86,14 +92,17 @@ func TestHalf(t *testing.T) {
 			}
 		}
 	}
+
 	fill(greedy)
 	if held := greedy.Held(); held > all/2 || held < all/3 {
 		t.Errorf("one node has %d MiB of %d, want a third to a half", held>>20, all>>20)
 	}
+
 	fill(other)
 	if held := other.Held(); held < all/3 {
 		t.Errorf("the other one gets %d MiB of %d, want at least a third", held>>20, all>>20)
 	}
+
 	third := m.Half(1 << 20)
 	fill(third)
 	if held := greedy.Held() + other.Held() + third.Held(); held > all {

@@ -36,6 +36,7 @@ func TestMinorityOfWrongClocks(t *testing.T) {
 			if c.Now() != 0 {
 				t.Error("got a time before any clock is known, want 0")
 			}
+
 			var others []string
 			for _, hours := range test.hours[1:] {
 				others = append(others, fmt.Sprintf("%d %d", len(others), hours))
@@ -50,6 +51,7 @@ func TestMinorityOfWrongClocks(t *testing.T) {
 				defer time.Sleep(10 * time.Millisecond)
 				return Wall() + hours*hour, nil
 			})
+
 			time.Sleep(time.Minute)
 			want := Wall() + test.want*hour
 			if test.want == silent {

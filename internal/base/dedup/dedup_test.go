@@ -34,12 +34,14 @@ func TestConcurrentCopies(t *testing.T) {
 					}
 					return n, nil
 				}
+
 				got := make([]int, 3)
 				for i := range got {
 					copies.Go(func() { got[i], _ = table.Do(t.Context(), test.id, attempt) })
 					synctest.Wait()
 				}
 				copies.Wait()
+
 				if !slices.Equal(got, test.want) || len(table.running) > 0 {
 					t.Errorf("got %v with %d calls running, want %v with none", got, len(table.running), test.want)
 				}

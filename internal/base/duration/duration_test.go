@@ -21,7 +21,10 @@ func TestParse(t *testing.T) {
 }
 
 func TestParseNamesTheUnits(t *testing.T) {
-	for _, text := range []string{"", "d", ".d", "1w", "7days", "7D", "1ds", "1d5", "1 d", "1..5d", "106752d", "106751d24h", "99999999999999999999d"} {
+	for _, text := range []string{
+		"", "d", ".d", "1w", "7days", "7D", "1ds", "1d5", "1 d", "1..5d",
+		"106752d", "106751d24h", "99999999999999999999d",
+	} {
 		if got, err := duration.Parse(text); err == nil || !strings.Contains(err.Error(), "as in 7d") {
 			t.Errorf("%q: got %v, %v, want an error with 'as in 7d'", text, got, err)
 		}

@@ -11,6 +11,7 @@ import (
 func TestDistribution(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		durations := rapid.SliceOfN(rapid.Int64Range(0, 1<<62), 1, 100).Draw(t, "durations")
+
 		var h, half Distribution
 		for i, d := range durations {
 			if i%2 == 0 {
@@ -23,6 +24,7 @@ func TestDistribution(t *testing.T) {
 		if got := h.Count(); got != int64(len(durations)) {
 			t.Fatalf("count is %d, want %d", got, len(durations))
 		}
+
 		slices.Sort(durations)
 		q := rapid.Float64Range(0, 0.999).Draw(t, "q")
 		want := durations[int(q*float64(len(durations)))]

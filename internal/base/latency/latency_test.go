@@ -18,6 +18,7 @@ func TestQuantileError(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		durations := rapid.SliceOfN(rapid.Int64Range(0, int64(time.Hour)), 1, 100).Draw(t, "durations")
 		slices.Sort(durations)
+
 		w := New()
 		var sum time.Duration
 		for i, d := range durations {
@@ -34,6 +35,7 @@ func TestQuantileError(t *testing.T) {
 		if w.Sum() != sum {
 			t.Fatalf("sum is %v, want %v", w.Sum(), sum)
 		}
+
 		q := rapid.Float64Range(0, 1).Draw(t, "q")
 		got := w.Quantiles(0, q, 1)
 		for i, q := range []float64{0, q, 1} {

@@ -17,7 +17,10 @@ func TestTimesOfSlowRequests(t *testing.T) {
 		want    Times
 	}{
 		"no leader at all": {func(*History) { time.Sleep(3 * s) }, 0, false, Times{Leader: 3 * s}},
-		"a new leader":     {func(h *History) { time.Sleep(2 * s); h.Leader(true); time.Sleep(s) }, 0, false, Times{Leader: 2 * s, Queue: s}},
+		"a new leader": {
+			func(h *History) { time.Sleep(2 * s); h.Leader(true); time.Sleep(s) },
+			0, false, Times{Leader: 2 * s, Queue: s},
+		},
 		"two elections": {func(h *History) {
 			h.Leader(true)
 			time.Sleep(s)

@@ -77,6 +77,7 @@ func TestLaneSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Slots: 4, Pause: 1, MaxHold: time.Second, MaxQueued: 1000})
 		defer others(l)()
+
 		for _, c := range []struct{ places, beside int }{{1, 4}, {2, 2}, {3, 1}, {100, 1}} {
 			begun := time.Now()
 			var all sync.WaitGroup
@@ -92,6 +93,7 @@ func TestLaneSlots(t *testing.T) {
 				})
 			}
 			all.Wait()
+
 			if d, want := time.Since(begun), 2*took*time.Duration(40/c.beside); d < want-2*took || d > want+took {
 				t.Errorf("with %d slots each: the operations took %v, want %v", c.places, d, want)
 			}
@@ -117,6 +119,7 @@ func TestLaneWaitIsCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLane(LaneConfig{Slots: 1, Pause: 9, MaxHold: time.Second, MaxQueued: 1000})
 		defer others(l)()
+
 		end, err := l.Begin(t.Context(), 1, 1)
 		require.NoError(t, err)
 		time.Sleep(100 * time.Millisecond)
@@ -125,12 +128,14 @@ func TestLaneWaitIsCanceled(t *testing.T) {
 		if _, err := l.Begin(ctx, 1, 1); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("while another one runs: got %v, want context.DeadlineExceeded", err)
 		}
+
 		end()
 		ctx, cancel = context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if _, err := l.Begin(ctx, 1, 1); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("during the pause: got %v, want context.DeadlineExceeded", err)
 		}
+
 		if d := run(t, l, 1); d > 10*150*time.Millisecond {
 			t.Errorf("the next operation took %v, want at most 1.5s", d)
 		}

@@ -15,6 +15,7 @@ import (
 func TestOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(1, time.Second)
+
 		var order []int
 		var all sync.WaitGroup
 		for i := range 50 {
@@ -31,6 +32,7 @@ func TestOrder(t *testing.T) {
 			synctest.Wait()
 		}
 		all.Wait()
+
 		for i, got := range order {
 			if i != got {
 				t.Fatalf("the order is %v, want FIFO", order)

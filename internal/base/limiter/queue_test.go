@@ -192,7 +192,8 @@ func (m *model) check() error {
 	case !slices.Equal(listed, m.queued) || m.q.Len() != len(m.queued):
 		return fmt.Errorf("the queue lists %d requests and counts %d, want %d in order", len(listed), m.q.Len(), len(m.queued))
 	case w.inFlight != bytes || m.q.demand.pending != len(m.queued)+len(m.inFlight):
-		return fmt.Errorf("%d bytes in flight and %d pending, want %d and %d", w.inFlight, m.q.demand.pending, bytes, len(m.queued)+len(m.inFlight))
+		return fmt.Errorf("%d bytes in flight and %d pending, want %d and %d",
+			w.inFlight, m.q.demand.pending, bytes, len(m.queued)+len(m.inFlight))
 	case w.limit != 0 && w.limit < minWindow:
 		return fmt.Errorf("the limit is %d, want at least %d", w.limit, minWindow)
 	case m.q.Room() == 0 && len(m.inFlight) == 0:
@@ -212,6 +213,7 @@ func TestQueueInvariants(t *testing.T) {
 			if seed%3 == 0 {
 				m.q.SyncTime = func() time.Duration { return 5 * ms }
 			}
+
 			for i := 0; i < 500 || len(m.queued)+len(m.inFlight) > 0; i++ {
 				if i < 500 {
 					m.step()
@@ -224,12 +226,14 @@ func TestQueueInvariants(t *testing.T) {
 				}
 				limited += min(m.q.window.limit, 1)
 			}
+
 			time.Sleep(limitLasts + 1)
 			if got := m.q.Load(); got != Normal {
 				t.Errorf("seed %d: the load of an idle queue is %d, want Normal", seed, got)
 			}
 		})
 	}
+
 	if limited < 10_000 {
 		t.Errorf("only %d steps ran under a limit, want at least 10,000", limited)
 	}
@@ -244,6 +248,7 @@ func TestLimiterInvariants(t *testing.T) {
 			random, l := rand.New(rand.NewPCG(seed, 0)), New(slots, time.Hour)
 			interrupt := make(chan struct{})
 			time.AfterFunc(time.Duration(random.IntN(5000))*ms, func() { close(interrupt) })
+
 			var running atomic.Int32
 			var all sync.WaitGroup
 			for range 300 {
@@ -257,6 +262,7 @@ func TestLimiterInvariants(t *testing.T) {
 			}
 			all.Wait()
 			<-l.Idle()
+
 			if q := &l.queue; l.free != slots || q.Len() != 0 || q.window.inFlight != 0 || q.demand.pending != 0 {
 				t.Errorf("seed %d: %d free slots and the queue %+v, want %d and an empty one", seed, l.free, *q, slots)
 			}

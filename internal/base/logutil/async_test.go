@@ -77,6 +77,7 @@ func TestHandlerNeverBlocks(t *testing.T) {
 		open := make(chan struct{})
 		h := logutil.NewAsyncHandler(stuck{slog.NewTextHandler(&out, nil), open})
 		log := slog.New(h)
+
 		begun := time.Now()
 		log.Info("first")
 		synctest.Wait() // the first record is now blocked in the handler
@@ -86,10 +87,12 @@ func TestHandlerNeverBlocks(t *testing.T) {
 		if time.Since(begun) > 0 || h.Dropped() != 5 {
 			t.Errorf("waited for %v, dropped %d, want no wait and 5 dropped", time.Since(begun), h.Dropped())
 		}
+
 		h.Flush(time.Second)
 		if took := time.Since(begun); took != time.Second {
 			t.Errorf("Flush took %v, want 1s", took)
 		}
+
 		close(open)
 		h.Flush(time.Second)
 		lines := strings.Split(strings.TrimSpace(out.String()), "\n")

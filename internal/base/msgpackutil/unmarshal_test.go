@@ -68,8 +68,11 @@ func hostile() map[string][]byte {
 		"arrays in arrays":          nested,
 		"maps in maps":              bytes.Repeat([]byte{0x81, 0xa1, 'x'}, depth),
 		"arrays in a field":         append([]byte{0x81, 0xa5, 'P', 'a', 'r', 't', 's'}, nested...),
-		"millions of items":         append(binary.BigEndian.AppendUint32([]byte{0xdd}, 2*maxItems), bytes.Repeat([]byte{0xc0}, 2*maxItems)...),
-		"a code that there is not":  {0xc1},
+		"millions of items": append(
+			binary.BigEndian.AppendUint32([]byte{0xdd}, 2*maxItems),
+			bytes.Repeat([]byte{0xc0}, 2*maxItems)...,
+		),
+		"a code that there is not": {0xc1},
 	}
 }
 
@@ -110,6 +113,7 @@ func FuzzUnmarshal(f *testing.F) {
 	for _, b := range hostile() {
 		f.Add(b[:min(len(b), 100)])
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		for _, fresh := range []func() any{
 			func() any { return new(sample) }, func() any { return new([]part) }, func() any { return new([]byte) },
@@ -123,6 +127,7 @@ func FuzzUnmarshal(f *testing.F) {
 			if err != nil {
 				continue
 			}
+
 			again := fresh()
 			encoded := marshal(t, v)
 			if err := Unmarshal(encoded, again); err != nil {

@@ -39,7 +39,8 @@ func TestGraceFollowsSamples(t *testing.T) {
 	} {
 		record(step.samples, step.took)
 		if Extend(0) != step.grace || Shortage() > 0 != step.shortage {
-			t.Errorf("%s: got the grace %v and the shortage %v, want %v and %t", step.name, Extend(0), Shortage(), step.grace, step.shortage)
+			t.Errorf("%s: got the grace %v and the shortage %v, want %v and %t",
+				step.name, Extend(0), Shortage(), step.grace, step.shortage)
 		}
 	}
 }

@@ -33,6 +33,7 @@ func TestSharedRunBeginsAfterItsCallers(t *testing.T) {
 				return 0, context.Cause(ctx)
 			}
 		})
+
 		type result struct {
 			run int
 			err error
@@ -47,6 +48,7 @@ func TestSharedRunBeginsAfterItsCallers(t *testing.T) {
 			return done
 		}
 		answer := func(err error) { answers <- err; synctest.Wait() }
+
 		gets := func(name string, done chan result, run int, err error) {
 			t.Helper()
 			select {
@@ -68,11 +70,13 @@ func TestSharedRunBeginsAfterItsCallers(t *testing.T) {
 		if runs != 1 {
 			t.Errorf("%d runs at a time", runs)
 		}
+
 		answer(nil)
 		gets("the first", first, 1, nil)
 		if len(second) > 0 {
 			t.Error("one who came during the first run got its result")
 		}
+
 		fourth := call(t.Context())
 		answer(errBadDisk)
 		gets("the second", second, 2, errBadDisk)
@@ -81,6 +85,7 @@ func TestSharedRunBeginsAfterItsCallers(t *testing.T) {
 		gets("the fourth", fourth, 3, nil)
 		synctest.Wait()
 		wg.Wait() // no goroutine runs while there are no callers
+
 		fifth := call(t.Context())
 		end(errStopped)
 		synctest.Wait()
@@ -99,6 +104,7 @@ func TestOverlappingRuns(t *testing.T) {
 				defer time.Sleep(length)
 				return time.Now(), nil
 			}).Overlapping()
+
 			waits := make([]time.Duration, 1000)
 			var callers Group
 			for i := range waits {
@@ -110,6 +116,7 @@ func TestOverlappingRuns(t *testing.T) {
 				time.Sleep(length / 21)
 			}
 			callers.Wait()
+
 			if shortest := slices.Min(waits); shortest < 0 {
 				t.Errorf("runs of %v: a caller joined a run %v after its start", length, -shortest)
 			}

@@ -14,6 +14,7 @@ func TestBusyKeyDoesNotBlockABurstOnAnother(t *testing.T) {
 		const shared, reserve, reservePerKey = 8, 4, 2
 		s := NewKeyedSemaphore(shared, reserve, reservePerKey)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+
 		var busy, burst sync.WaitGroup
 		var running atomic.Int64
 		for range 100 {
@@ -23,6 +24,7 @@ func TestBusyKeyDoesNotBlockABurstOnAnother(t *testing.T) {
 		if running.Load() != shared+reservePerKey {
 			t.Errorf("got %d concurrent calls, want %d", running.Load(), shared+reservePerKey)
 		}
+
 		begun := time.Now()
 		for range 5 * reservePerKey {
 			burst.Go(func() { s.Do(ctx, "other", func() { time.Sleep(time.Second) }) })
@@ -31,6 +33,7 @@ func TestBusyKeyDoesNotBlockABurstOnAnother(t *testing.T) {
 		if time.Since(begun) != 5*time.Second {
 			t.Errorf("the burst took %v, want five rounds of a second", time.Since(begun))
 		}
+
 		cancel()
 		busy.Wait()
 		if len(s.keys)+len(s.shared)+len(s.reserve) > 0 {
