@@ -19,6 +19,7 @@ func TestHandler(t *testing.T) {
 		t.Fatal(err)
 	}
 	require.NoError(t, w.Close())
+
 	for _, test := range []struct {
 		name, body string
 		codings    []string
@@ -34,10 +35,13 @@ func TestHandler(t *testing.T) {
 		{"compressed twice", packed.String(), []string{"gzip", "gzip"}, 415, ""},
 		{"another encoding", "21 °C", []string{"zstd"}, 415, ""},
 	} {
-		r, answer := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", bytes.NewReader([]byte(test.body))), httptest.NewRecorder()
+		r, answer := httptest.NewRequestWithContext(
+			t.Context(), http.MethodPost, "/", bytes.NewReader([]byte(test.body)),
+		), httptest.NewRecorder()
 		for _, coding := range test.codings {
 			r.Header.Add("Content-Encoding", coding)
 		}
+
 		got := ""
 		Decompress(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			content, err := io.ReadAll(r.Body)
@@ -47,6 +51,7 @@ func TestHandler(t *testing.T) {
 			}
 			got = string(content)
 		})).ServeHTTP(answer, r)
+
 		if answer.Code != test.status || got != test.want {
 			t.Errorf("%s: unexpected status %d or body %q", test.name, answer.Code, got)
 		}

@@ -74,6 +74,7 @@ func TestLoad(t *testing.T) {
 		_, _ = random.Read(value)
 		many[fmt.Sprintf("key-%04d", i)] = string(value)
 	}
+
 	for name, test := range map[string]struct {
 		options *opt.Options
 		pairs   map[string]string
@@ -106,9 +107,11 @@ func TestLoad(t *testing.T) {
 						want = pairs(t, db.NewIterator(nil, nil))
 					}
 				})
+
 				db := skifftest.New(t, 1).Client()
 				require.NoError(t, db.Put([]byte("own"), []byte("x"), nil))
 				want["own"] = "x"
+
 				done, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
 				require.NoError(t, err)
 				if done.Keys != int64(len(want)-1) || done.Total != done.Bytes || done.Resumed || done.Changed {

@@ -40,6 +40,7 @@ func interrupted(t *testing.T, db *skiff.DB, dir string, commits int) (importlev
 		}
 	})
 	<-begun
+
 	p, err := importleveldb.Load(ctx, db, dir, importleveldb.Options{Name: "users"})
 	cancel()
 	watching.Wait()
@@ -59,6 +60,7 @@ func TestInterruptedLoad(t *testing.T) {
 			t.Error("no run resumed an interrupted load")
 		}
 	})
+
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -74,6 +76,7 @@ func TestInterruptedLoad(t *testing.T) {
 				}
 				dir := directory(t, nil, change)
 				c := skifftest.New(t, 1, skifftest.WithSeed(seed))
+
 				changed := false // the source has changed, and no run has reported that yet
 				for runs := 1; ; runs++ {
 					p, complete := interrupted(t, c.Client(), dir, 1+r.IntN(30))
@@ -84,12 +87,14 @@ func TestInterruptedLoad(t *testing.T) {
 					if p.Resumed {
 						resumed.Add(1)
 					}
+
 					if complete {
 						if p.Keys != int64(len(want)) {
 							t.Errorf("%d keys are reported, want %d", p.Keys, len(want))
 						}
 						break
 					}
+
 					if runs < 10 && r.IntN(4) == 0 {
 						changed = true
 						db, err := leveldb.OpenFile(dir, nil)
@@ -98,6 +103,7 @@ func TestInterruptedLoad(t *testing.T) {
 						require.NoError(t, db.Close())
 					}
 				}
+
 				wantPairs(t, c.Client(), want)
 				if left := pairs(t, c.Client().Extension("load").NewIterator(nil, nil)); len(left) > 0 {
 					t.Errorf("the cluster still has %q", slices.Collect(maps.Keys(left)))
@@ -117,12 +123,14 @@ func TestTwoLoads(t *testing.T) {
 		}
 		dir := directory(t, nil, func(db *leveldb.DB) { put(t, db, want) })
 		db := skifftest.New(t, 1).Client()
+
 		results := make([]error, 4)
 		var running sync.WaitGroup
 		for i := range results {
 			running.Go(func() { _, results[i] = importleveldb.Load(t.Context(), db, dir, importleveldb.Options{}) })
 		}
 		running.Wait()
+
 		complete := 0
 		for _, err := range results {
 			if err == nil {
@@ -145,7 +153,9 @@ func TestChangedDirectory(t *testing.T) {
 		dir := directory(t, nil, func(db *leveldb.DB) { put(t, db, map[string]string{"a": "1", "b": "2"}) })
 		db := skifftest.New(t, 1).Client()
 		ctx, cancel := context.WithCancel(t.Context())
-		if _, err := importleveldb.Load(ctx, db, dir, importleveldb.Options{Progress: func(importleveldb.Progress) { cancel() }}); !errors.Is(err, context.Canceled) {
+		if _, err := importleveldb.Load(ctx, db, dir, importleveldb.Options{
+			Progress: func(importleveldb.Progress) { cancel() },
+		}); !errors.Is(err, context.Canceled) {
 			t.Errorf("the interrupted load: got %v, want context.Canceled", err)
 		}
 		source, err := leveldb.OpenFile(dir, nil)

@@ -142,18 +142,22 @@ func TestDataOfNode(t *testing.T) {
 	require.NoError(t, node.Start(t.Context()))
 	require.NoError(t, node.WaitReady(t.Context()))
 	require.NoError(t, node.DB().Put([]byte("a"), nil, nil))
+
 	refused := func(dir string, kind error) {
 		t.Helper()
-		if _, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{}); !errors.Is(err, kind) || kind == importleveldb.ErrNotPlain && !strings.Contains(err.Error(), "skiff backup") {
+		if _, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{}); !errors.Is(err, kind) ||
+			kind == importleveldb.ErrNotPlain && !strings.Contains(err.Error(), "skiff backup") {
 			t.Errorf("%s: %v", dir, err)
 		}
 	}
+
 	states, err := filepath.Glob(filepath.Join(dir, "state", "state-*"))
 	if err != nil || len(states) != 1 {
 		t.Fatalf("the states are %q, %v, want exactly 1", states, err)
 	}
 	refused(dir, importleveldb.ErrNotPlain)
 	refused(states[0], skiff.ErrInUse)
+
 	require.NoError(t, node.Stop(t.Context()))
 	refused(dir, importleveldb.ErrNotPlain)
 	refused(states[0], importleveldb.ErrNotPlain)
@@ -187,20 +191,24 @@ func TestKilledWriter(t *testing.T) {
 	out, err := writer.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, writer.Start())
+
 	written := 0
 	lines := bufio.NewScanner(out)
 	for written < 5000 && lines.Scan() {
 		_, _ = fmt.Sscan(lines.Text(), &written)
 	}
+
 	db := skifftest.New(t, 1).Client()
 	if _, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{}); !errors.Is(err, skiff.ErrInUse) {
 		t.Errorf("while the writer runs: got %v, want ErrInUse", err)
 	}
+
 	require.NoError(t, writer.Process.Kill())
 	for lines.Scan() {
 		_, _ = fmt.Sscan(lines.Text(), &written)
 	}
 	_ = writer.Wait()
+
 	p, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
 	require.NoError(t, err)
 	if got := len(pairs(t, db.NewIterator(nil, nil))); got < written+1 || p.Keys != int64(got) {
@@ -229,6 +237,7 @@ func TestTwoJournals(t *testing.T) {
 	slow := &slowTables{files, make(chan struct{})}
 	db, err := leveldb.Open(slow, &opt.Options{WriteBuffer: 10_000})
 	require.NoError(t, err)
+
 	want := map[string]string{}
 	for journals := 0; journals < 2; {
 		key, value := fmt.Sprint(len(want)), string(make([]byte, 1000))
@@ -238,9 +247,11 @@ func TestTwoJournals(t *testing.T) {
 		require.NoError(t, err)
 		journals = len(found)
 	}
+
 	require.NoError(t, os.CopyFS(left, os.DirFS(dir)))
 	close(slow.released)
 	require.NoError(t, errors.Join(db.Close(), files.Close()))
+
 	bubble(t, func(t *testing.T) {
 		db := skifftest.New(t, 1).Client()
 		_, err := importleveldb.Load(t.Context(), db, left, importleveldb.Options{})

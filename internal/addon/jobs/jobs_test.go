@@ -56,6 +56,7 @@ func TestServe(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- s.runner().Serve(ctx) }()
+
 		for _, step := range []struct {
 			name   string
 			change func()
@@ -63,9 +64,17 @@ func TestServe(t *testing.T) {
 		}{
 			{"another node leads", func() {}, nil},
 			{"this one leads", func() { s.leads = true }, []string{"1", "2"}},
-			{"a job changes, and another one is new", func() { s.jobs = map[string]string{"a": "3", "b": "2", "c": "4"} }, []string{"2", "3", "4"}},
+			{
+				"a job changes, and another one is new",
+				func() { s.jobs = map[string]string{"a": "3", "b": "2", "c": "4"} },
+				[]string{"2", "3", "4"},
+			},
 			{"the list cannot be read", func() { s.jobs, s.err = nil, errors.New("no quorum") }, []string{"2", "3", "4"}},
-			{"a job is removed, and another one fails", func() { s.jobs, s.err = map[string]string{"b": "2", "c": "broken"}, nil }, []string{"2"}},
+			{
+				"a job is removed, and another one fails",
+				func() { s.jobs, s.err = map[string]string{"b": "2", "c": "broken"}, nil },
+				[]string{"2"},
+			},
 			{"another node leads again", func() { s.leads = false }, nil},
 		} {
 			s.change(step.change)
@@ -81,6 +90,7 @@ func TestServe(t *testing.T) {
 				}
 			})
 		}
+
 		s.change(func() { s.leads = true })
 		time.Sleep(10 * retryInterval)
 		cancel()

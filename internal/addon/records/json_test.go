@@ -24,6 +24,7 @@ func TestLargeFields(t *testing.T) {
 			if !bytes.Equal(sent, AppendField(nil, "value", content)) {
 				t.Errorf("%s of %d bytes differs if it is sent in parts", name, len(content))
 			}
+
 			fields, err := DecodeFields([]byte("{" + string(sent) + "}"))
 			require.NoError(t, err)
 			if got, err := fields.Take("value"); err != nil || !bytes.Equal(got, content) {
@@ -32,7 +33,8 @@ func TestLargeFields(t *testing.T) {
 			if largest > 2*chunkSize+100 {
 				t.Errorf("%s has a part of %d bytes", name, largest)
 			}
-			if whole, _ := json.Marshal(string(content)); name == "text" && !bytes.Contains(sent, bytes.ReplaceAll(whole, []byte(`\u003c`), []byte("<"))) {
+			if whole, _ := json.Marshal(string(content)); name == "text" &&
+				!bytes.Contains(sent, bytes.ReplaceAll(whole, []byte(`\u003c`), []byte("<"))) {
 				t.Errorf("text of %d bytes is encoded differently than by encoding/json", len(content))
 			}
 		}
