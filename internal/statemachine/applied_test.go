@@ -27,7 +27,8 @@ func TestAdvancedIsClosedWhenTheAppliedIndexGrows(t *testing.T) {
 		before := closed(advanced)
 		m.results(t, registerEntry(step.apply))
 		if after := closed(advanced); before != step.before || after != step.after || m.Applied() != step.want {
-			t.Errorf("%+v: closed before %v, after %v; applied %d", step, before, after, m.Applied())
+			t.Errorf("entry %d, awaiting %d: closed before %v, after %v, applied %d; want %v, %v and %d",
+				step.apply, step.awaited, before, after, m.Applied(), step.before, step.after, step.want)
 		}
 	}
 }

@@ -40,7 +40,7 @@ func TestCrashLeavesConsistentState(t *testing.T) {
 
 	journals, err := filepath.Glob(filepath.Join(path, "*.log"))
 	if err != nil || len(journals) != 1 {
-		t.Fatal(journals, err)
+		t.Fatalf("the journals are %q, %v; want exactly 1", journals, err)
 	}
 	journal, err := os.ReadFile(journals[0])
 	require.NoError(t, err)
@@ -64,7 +64,7 @@ func TestCrashLeavesConsistentState(t *testing.T) {
 	}
 
 	if len(seen) != len(moments) {
-		t.Errorf("saw the moments %v of %d", seen, len(moments))
+		t.Errorf("saw the moments %v, want all %d", seen, len(moments))
 	}
 }
 

@@ -25,7 +25,7 @@ func TestRightToCreateNeedsLevel(t *testing.T) {
 		access.Change{Op: access.Grant, Role: "root", Right: access.Administer},
 		access.Change{Op: access.Grant, Role: "writer", Right: access.Write, Prefix: prefix},
 	); s != command.StatusOK {
-		t.Fatal(s)
+		t.Fatalf("the first grants: %v, want StatusOK", s)
 	}
 
 	creates := access.Change{Op: access.Grant, Role: "meter", Right: access.Create, Prefix: prefix}
@@ -45,20 +45,21 @@ func TestRightToCreateNeedsLevel(t *testing.T) {
 
 	before := m.Rights().Encode()
 	if s := change(creates); s != command.StatusInvalid || !bytes.Equal(m.Rights().Encode(), before) {
-		t.Errorf("the right is given below its level: %v", s)
+		t.Errorf("the right is given below its level: %v, want StatusInvalid and an unchanged table", s)
 	}
 	if s := change(access.Change{Op: access.Revoke, Role: "nobody", Right: access.Create}); s != command.StatusOK {
-		t.Errorf("taken from a role that does not exist: %v", s) // earlier versions accept this too
+		t.Errorf("taken from a role that does not exist: %v, want StatusOK", s) // earlier versions accept this too
 	}
 	if missing, denied := putIfAbsent("writer"); !denied || missing != 1 {
-		t.Errorf("below the level, the condition needs no right to read: %d, %v", missing, denied)
+		t.Errorf("below the level: need %d is missing: %t; want need 1 missing, the condition's read permission",
+			missing, denied)
 	}
 
 	for _, level := range command.SupportedLevels[1:command.LevelCreate] {
 		m.results(t, entry(next(), command.EncodeLevel(level)))
 	}
 	if s := change(creates); s != command.StatusOK {
-		t.Errorf("the right is refused at its level: %v", s)
+		t.Errorf("the right is refused at its level: %v, want StatusOK", s)
 	}
 	if missing, denied := putIfAbsent("meter"); denied {
 		t.Errorf("need %d is missing at the level", missing)

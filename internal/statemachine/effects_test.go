@@ -109,7 +109,8 @@ func TestOldSkippedWriteRecordsAreDeleted(t *testing.T) {
 		known, err := m.ClearSkippedWrites(2, []command.Write{failing})
 		require.NoError(t, err)
 		if got := records(); len(got) != test.left || known != test.known {
-			t.Errorf("at %d: records of %d, known %t", test.index, got, known)
+			t.Errorf("at %d: records of %d, known %t; want %d records, known %t",
+				test.index, got, known, test.left, test.known)
 		}
 	}
 }

@@ -50,11 +50,12 @@ func TestDivergedReplicasAreDetected(t *testing.T) {
 		m.results(t, test.mine...)
 		them.results(t, test.theirs...)
 		if got := m.Compare(them.Latest()); got != test.compares {
-			t.Errorf("%s: Compare returns %v", test.name, got)
+			t.Errorf("%s: Compare returns %v, want %v", test.name, got, test.compares)
 		}
 		err := m.CheckSuccessor(them.Store())
 		if _, diverged := errors.AsType[*DivergedError](err); diverged == test.succeeds || err != nil && !diverged {
-			t.Errorf("%s: CheckSuccessor returns %v", test.name, err)
+			t.Errorf("%s: CheckSuccessor returns %v; want success: %t, or else a DivergedError",
+				test.name, err, test.succeeds)
 		}
 	}
 }
@@ -80,7 +81,7 @@ func TestStateMachineFailsWhereItDiverges(t *testing.T) {
 		}
 		_, err := m.Apply(test.log[2:])
 		if d, diverged := errors.AsType[*DivergedError](err); diverged != test.fail || diverged && d.Index != 3 {
-			t.Errorf("%s: %v", test.name, err)
+			t.Errorf("%s: %v, want a DivergedError at index 3: %t", test.name, err, test.fail)
 		}
 		applied, err := m.Store().Applied()
 		require.NoError(t, err)

@@ -77,7 +77,7 @@ func TestFeatureLevel(t *testing.T) {
 
 			_, outdated := errors.AsType[*OutdatedError](err)
 			if (err != nil) != test.fails || outdated != test.outdated {
-				t.Errorf("%s: %v", test.name, err)
+				t.Errorf("%s: %v; want an error: %t, an OutdatedError: %t", test.name, err, test.fails, test.outdated)
 			}
 			if m.Level() != test.want || !slices.Equal(m.levels, test.reported) {
 				t.Errorf("%s: level %d, reported %v; want %d and %v", test.name, m.Level(), m.levels, test.want, test.reported)
@@ -102,21 +102,27 @@ func TestOutdatedVersionRefusesState(t *testing.T) {
 
 	_, err := openMachine(raised.Store(), testLevels[:1])
 	if got, _ := errors.AsType[*OutdatedError](err); !reflect.DeepEqual(got, want) {
-		t.Errorf("opening it: %v", err)
+		t.Errorf("opening it: %v, want %v", err, want)
 	}
 	behind.results(t, registerEntry(1))
 	own := behind.Store()
 	if got, _ := errors.AsType[*OutdatedError](behind.CheckSuccessor(raised.Store())); !reflect.DeepEqual(got, want) {
-		t.Errorf("as a successor: %v", got)
+		t.Errorf("as a successor: %v, want %v", got, want)
 	}
-	if behind.Replace(raised.Store()) == nil || behind.Store() != own || behind.Level() != 1 {
-		t.Error("it has replaced another state")
+	if behind.Replace(raised.Store()) == nil {
+		t.Error("Replace succeeded, want an error")
+	}
+	if behind.Store() != own || behind.Level() != 1 {
+		t.Errorf("after Replace: level %d, own store: %t; want 1 and true", behind.Level(), behind.Store() == own)
 	}
 	if raised.checksum(t) != before {
 		t.Error("the state has changed")
 	}
-	if again, err := openMachine(raised.Store(), testLevels); err != nil || again.Level() != 2 {
-		t.Errorf("a newer program: %v", err)
+
+	if again, err := openMachine(raised.Store(), testLevels); err != nil {
+		t.Errorf("a newer program: %v, want no error", err)
+	} else if again.Level() != 2 {
+		t.Errorf("a newer program is at level %d, want 2", again.Level())
 	}
 }
 
@@ -126,6 +132,6 @@ func TestRestoredStateReportsFeatureLevel(t *testing.T) {
 	require.NoError(t, behind.CheckSuccessor(ahead.Store()))
 	require.NoError(t, behind.Replace(ahead.Store()))
 	if behind.Level() != 3 || !slices.Equal(behind.levels, []uint64{3}) {
-		t.Errorf("level %d, reported %v", behind.Level(), behind.levels)
+		t.Errorf("level %d, reported %v; want 3 and [3]", behind.Level(), behind.levels)
 	}
 }

@@ -234,7 +234,7 @@ func TestSameLogGivesSameState(t *testing.T) {
 				got := m.results(t, logs[from-replayed:to]...)
 				for _, r := range got[:replayed] {
 					if !reflect.DeepEqual(r, command.Result{}) {
-						t.Fatalf("%s: an entry that was replayed gave %+v", name, r)
+						t.Fatalf("%s: an entry that was replayed gave %+v, want an empty result", name, r)
 					}
 				}
 				if told := summaries(got[replayed:]); !slices.Equal(told, want[from:to]) {
@@ -392,7 +392,7 @@ func TestCommandIsAppliedOnceInOneBatch(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if got := contents(t, m.Store()); !slices.Equal(got, []string{"k=a@2"}) {
-		t.Errorf("the state is %q", got)
+		t.Errorf("the state is %q, want k=a@2", got)
 	}
 }
 
@@ -438,12 +438,12 @@ func TestLongestIdleSessionIsReplaced(t *testing.T) {
 			t.Errorf("batches of %d: got %q, want %q", size, got, want)
 		}
 		if m.sessions.Len() != MaxSessions {
-			t.Errorf("batches of %d: %d sessions", size, m.sessions.Len())
+			t.Errorf("batches of %d: %d sessions, want %d", size, m.sessions.Len(), MaxSessions)
 		}
 		stored := 0
 		require.NoError(t, m.Store().Sessions(func(uint64, []byte) error { stored++; return nil }))
 		if stored != MaxSessions {
-			t.Errorf("batches of %d: %d sessions are stored", size, stored)
+			t.Errorf("batches of %d: %d sessions are stored, want %d", size, stored, MaxSessions)
 		}
 		if i == 0 {
 			sum = m.checksum(t)
@@ -520,10 +520,10 @@ func TestConditionsSeeEarlierWrites(t *testing.T) {
 				last = results[len(results)-1]
 			}
 			if got := summary(last); strings.Contains(got, "/0") == test.holds {
-				t.Errorf("%s, %s: got %s", test.name, how, got)
+				t.Errorf("%s, %s: got %s, want the condition to hold: %t", test.name, how, got, test.holds)
 			}
 			if done, err := m.Store().Has([]byte("done"), nil); done != test.holds || err != nil {
-				t.Errorf("%s, %s: applied: %v, %v", test.name, how, done, err)
+				t.Errorf("%s, %s: applied: %v, %v; want %v", test.name, how, done, err, test.holds)
 			}
 		}
 	}
@@ -543,7 +543,7 @@ func TestRangeConditionReadsNoState(t *testing.T) {
 	for since, want := range map[uint64]bool{4: true, 3: false} {
 		violated, err := b.checkConditions([]command.Condition{unchanged("job/", end, since)})
 		if err != nil || (violated == nil) != want {
-			t.Errorf("since %d: %+v, %v", since, violated, err)
+			t.Errorf("since %d: %+v, %v; want the condition to hold: %t", since, violated, err, want)
 		}
 	}
 }
@@ -591,10 +591,10 @@ func TestALargeBatchIsWrittenInParts(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if before != 0 || m.Applied() != 5 {
-		t.Errorf("applied %d", m.Applied())
+		t.Errorf("the applied index went from %d to %d, want from 0 to 5", before, m.Applied())
 	}
 	if _, _, err := m.Store().Get([]byte("a"), nil); err != leveldb.ErrNotFound {
-		t.Errorf("the deleted key: %v", err)
+		t.Errorf("the deleted key: %v, want ErrNotFound", err)
 	}
 }
 
@@ -609,7 +609,8 @@ func TestOnlyFirstInitCounts(t *testing.T) {
 	got, err := m.Store().ClusterID()
 	require.NoError(t, err)
 	if !bytes.Equal(got, id("a")) || !slices.Equal(m.clusters, []string{string(id("a"))}) || len(m2.clusters) > 0 {
-		t.Errorf("the id is %q; told %q, and after a restart %q", got, m.clusters, m2.clusters)
+		t.Errorf("the id is %q; told %q, and after a restart %q; want %q, told once and not after the restart",
+			got, m.clusters, m2.clusters, id("a"))
 	}
 }
 
@@ -655,7 +656,7 @@ func TestFailedApplyStopsStateMachine(t *testing.T) {
 			}
 
 			if err := m.Failure(); !errors.Is(err, test.is) {
-				t.Errorf("Failure: %v", err)
+				t.Errorf("Failure: %v, want %v", err, test.is)
 			}
 			if len(m.failures) != 1 || !errors.Is(m.failures[0], test.is) {
 				t.Errorf("told of %v, want one error that is %v", m.failures, test.is)
@@ -673,12 +674,13 @@ func TestStateAfterFailureIsUsable(t *testing.T) {
 	logs := []Entry{registerEntry(1), writeEntry(2, 1, 1, 0, ops(putOp("k", "v")))}
 	_, _ = m.Apply(append(logs[:2:2], entry(3, []byte("of a later version"))))
 	if len(m.failures) != 1 {
-		t.Fatal("no failure")
+		t.Fatalf("%d failures are reported, want 1", len(m.failures))
 	}
 	again := newMachine(t, m.Store()) // stands for a version that supports the entry
 	got := again.results(t, append(logs[:2:2], writeEntry(3, 1, 2, 0, ops(putOp("l", "w"))))...)
 	if got[2].Index != 3 || !slices.Equal(contents(t, again.Store()), []string{"k=v@2", "l=w@3"}) {
-		t.Errorf("got %+v, state %q", got, contents(t, again.Store()))
+		t.Errorf("got %+v, state %q; want the last result at index 3, and k=v@2 and l=w@3",
+			got, contents(t, again.Store()))
 	}
 }
 
@@ -690,7 +692,7 @@ func TestDamagedSessionIsCorruption(t *testing.T) {
 	b.SetSession(1, []byte{0xc1})
 	require.NoError(t, store.Write(&b))
 	if _, err := New(store, Config{}); !errors.Is(err, command.ErrMalformed) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrMalformed", err)
 	}
 }
 
@@ -712,12 +714,12 @@ func TestReadsDuringRestore(t *testing.T) {
 		return err
 	})
 	if err != nil || tries != 2 {
-		t.Errorf("%v after %d tries", err, tries)
+		t.Errorf("%v after %d tries, want success after 2, one on each store", err, tries)
 	}
 
 	require.NoError(t, next.Close())
 	if err := m.Read(func(s *storage.Store) error { return s.CompactRange(util.Range{}) }); err != leveldb.ErrClosed {
-		t.Errorf("of a closed state: %v", err)
+		t.Errorf("of a closed state: %v, want ErrClosed", err)
 	}
 }
 

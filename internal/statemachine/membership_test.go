@@ -55,10 +55,10 @@ func TestMembershipChangesAreReported(t *testing.T) {
 	}
 	for _, m := range []*Machine{m.Machine, newMachine(t, m.Store()).Machine} {
 		if got, known := m.Admitted("c"); !known || got != (Admission{[16]byte{15: 1}, 1, 11}) {
-			t.Errorf("admitted at c: %+v, %v", got, known)
+			t.Errorf("admitted at c: %+v, %v; want its last admission, at index 11", got, known)
 		}
 		if got, known := m.Admitted("a"); known {
-			t.Errorf("admitted at a: %+v", got)
+			t.Errorf("admitted at a: %+v, want no admission", got)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestLocationsOfFormerMembers(t *testing.T) {
 		"several, restarted": newMachine(t, apart.Store()).Machine,
 	} {
 		if left, joined := m.Location("b"), m.Location("c"); left != (command.Location{}) || joined != at {
-			t.Errorf("%s: %+v of a former member, %+v of a new one", name, left, joined)
+			t.Errorf("%s: %+v of a former member, %+v of a new one; want none and %+v", name, left, joined, at)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func TestLocations(t *testing.T) {
 	m.results(t, entry(1, command.EncodeLocation("a", command.Location{Region: "us"})), entry(2, command.EncodeLocation("a", want)))
 	for _, m := range []*Machine{m.Machine, newMachine(t, m.Store()).Machine} {
 		if got, none := m.Location("a"), m.Location("b"); got != want || none != (command.Location{}) {
-			t.Errorf("locations %+v and %+v", got, none)
+			t.Errorf("locations %+v and %+v, want %+v and none", got, none, want)
 		}
 	}
 }
@@ -144,7 +144,7 @@ func TestDamagedMembershipIsCorrupt(t *testing.T) {
 		require.NoError(t, store.Write(&b))
 		_, err = New(store, Config{DecodeMembers: func([]byte) ([]Member, error) { return nil, undecodable }})
 		if !errors.Is(err, storage.ErrCorrupt) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: %v, want ErrCorrupt", name, err)
 		}
 	}
 }

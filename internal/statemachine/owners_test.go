@@ -18,10 +18,10 @@ func TestOwnersAreBounded(t *testing.T) {
 	}
 
 	if i, refused := o.firstRejected(ops, nil); !refused || i != maxOwners {
-		t.Errorf("operation %d is refused: %t", i, refused)
+		t.Errorf("operation %d is refused: %t, want operation %d refused", i, refused, maxOwners)
 	}
 	if i, refused := o.firstRejected(ops[:maxOwners], nil); refused {
-		t.Errorf("operation %d is refused", i)
+		t.Errorf("operation %d is refused, want none", i)
 	}
 
 	for _, op := range ops[:maxOwners] {
@@ -35,7 +35,7 @@ func TestOwnersAreBounded(t *testing.T) {
 		o.apply(command.Op{Kind: command.OpDelete, Key: op.Key})
 	}
 	if len(o.prefixes)+len(o.lengths) != 0 {
-		t.Errorf("%d prefixes are left", len(o.prefixes))
+		t.Errorf("%d prefixes and %d lengths are left, want none", len(o.prefixes), len(o.lengths))
 	}
 }
 

@@ -25,8 +25,11 @@ func TestPreviousValues(t *testing.T) {
 		m := newMachine(t, store)
 
 		m.results(t, registerEntry(1), entry(2, command.EncodePrevious([][]byte{[]byte("\x01a"), []byte("\x01b/")})))
-		if !m.KeepsPrevious([]byte("\x01a1")) || m.KeepsPrevious([]byte("\x01b")) || m.PreviousSince() != 2 {
-			t.Fatal("other keys are set")
+		if inside, outside := m.KeepsPrevious([]byte("\x01a1")), m.KeepsPrevious([]byte("\x01b")); !inside || outside {
+			t.Fatalf("previous values are kept for a1: %t, for b: %t; want true and false", inside, outside)
+		}
+		if since := m.PreviousSince(); since != 2 {
+			t.Fatalf("PreviousSince = %d, want 2, the entry that set the prefixes", since)
 		}
 
 		key := rapid.SampledFrom([]string{"\x01a", "\x01a1", "\x01b/", "\x01b"})
@@ -94,18 +97,30 @@ func TestPreviousValuesAreBounded(t *testing.T) {
 
 	stored := 0
 	require.NoError(t, m.Store().EachPrevious(func(_ uint64, size int) { stored += size }))
-	if _, known, err := m.Previous(4); known || err != nil || stored > maxPrevious || stored < maxPrevious/2 {
-		t.Errorf("%d bytes are stored, entry 4 is known: %t, %v", stored, known, err)
+	if stored > maxPrevious || stored < maxPrevious/2 {
+		t.Errorf("%d bytes are stored, want %d to %d", stored, maxPrevious/2, maxPrevious)
+	}
+	if _, known, err := m.Previous(4); known || err != nil {
+		t.Errorf("entry 4 is known: %t, %v; want it dropped", known, err)
 	}
 	if values, known, err := m.Previous(14); !known || err != nil || len(values[0].Value) != len(large) {
-		t.Errorf("the latest entry: known: %t, %v", known, err)
+		t.Errorf("the latest entry: known: %t, %v, %d bytes; want a value of %d bytes",
+			known, err, len(values[0].Value), len(large))
 	}
 
 	m.results(t, writeEntry(15, 1, 13, 13, ops(putOp("\x01k", ""), putOp("\x01l", large), putOp("\x01m", large), putOp("\x01n", large))))
 	m.results(t, writeEntry(16, 1, 14, 14, ops(deleteOp("\x01l"), deleteOp("\x01m"), deleteOp("\x01n"), deleteOp("\x01k"))))
 	values, known, err := m.Previous(16)
-	if !known || err != nil || values[1].Value == nil || values[2].Value != nil || values[2].Version != 15 {
-		t.Errorf("of four deletions: known: %t, %v, %d values", known, err, len(values))
+	if !known || err != nil {
+		t.Fatalf("the entry of four deletions: known: %t, %v; want it known", known, err)
+	}
+
+	// Two large values fill maxPreviousEntry, so the third one keeps only its version.
+	if values[1].Value == nil {
+		t.Error("the second deleted value is omitted, want it kept")
+	}
+	if third := values[2]; third.Value != nil || third.Version != 15 {
+		t.Errorf("the third deleted value has %d bytes and version %d, want nil and 15", len(third.Value), third.Version)
 	}
 }
 

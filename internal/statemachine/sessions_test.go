@@ -183,7 +183,8 @@ func TestAppendSuffixesAreOrdered(t *testing.T) {
 		for _, seq := range []uint64{0, 1, 31, 32, 1<<32 - 1} {
 			suffix := command.AppendSuffix(index, seq)
 			if suffix <= last || len(suffix) != command.SuffixLen {
-				t.Errorf("%q of %d, %d does not follow %q", suffix, index, seq, last)
+				t.Errorf("the suffix of %d, %d is %q, want %d bytes that sort after %q",
+					index, seq, suffix, command.SuffixLen, last)
 			}
 			last = suffix
 		}
@@ -217,7 +218,7 @@ func TestResolveReturnsAppliedWrite(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if got := contents(t, m.Store()); !slices.Equal(got, []string{"k=6@2"}) {
-		t.Errorf("the state is %q", got)
+		t.Errorf("the state is %q, want k=6@2", got)
 	}
 }
 
@@ -238,7 +239,7 @@ func TestResolvingManyWrites(t *testing.T) {
 		}
 	}
 	if got := len(m.sessions.Get(1).Encode()); got > 100 {
-		t.Errorf("the session takes %d bytes", got)
+		t.Errorf("the session takes %d bytes, want at most 100", got)
 	}
 }
 

@@ -68,13 +68,14 @@ func TestTimesOfVersions(t *testing.T) {
 	}
 
 	rows := m.times.rows
-	if len(rows) > 1024 {
-		t.Errorf("%d rows", len(rows))
+	if len(rows) > 1024 { // 32 levels of rowsPerLevel rows
+		t.Errorf("%d rows, want at most 1024", len(rows))
 	}
 
 	m = newMachine(t, m.Store()) // after a restart
 	if !maps.Equal(m.times.rows, rows) {
-		t.Errorf("%d rows have become %d, or others", len(rows), len(m.times.rows))
+		t.Errorf("after a restart there are %d rows, want the same %d as before, with the same content",
+			len(m.times.rows), len(rows))
 	}
 
 	check := func(asked string, got, want int64) {

@@ -74,7 +74,7 @@ func TestUserExtensionPermissions(t *testing.T) {
 		{"skiff/owners", "till/1", true},
 	} {
 		if got := denied(test.extension, test.key); got != test.want {
-			t.Errorf("key %s of extension %s: denied %v", test.key, test.extension, got)
+			t.Errorf("key %s of extension %s: denied %v, want %v", test.key, test.extension, got, test.want)
 		}
 	}
 }

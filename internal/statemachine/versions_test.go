@@ -18,10 +18,10 @@ func TestVersionsAreBounded(t *testing.T) {
 	for i := range 10 * keys {
 		v.add(fmt.Appendf(nil, "%08d", i), keyInfo{version: uint64(i)})
 		if got, known := v.get(hot); !known || got.version != 7 {
-			t.Fatalf("after %d others, the key has %+v, %v", i, got, known)
+			t.Fatalf("after %d others, the key has %+v, %v; want version 7", i, got, known)
 		}
 		if n := len(v.newer) + len(v.older); n > 2*keys {
-			t.Fatalf("there are %d keys", n)
+			t.Fatalf("there are %d keys, want at most %d", n, 2*keys)
 		}
 	}
 	if _, known := v.get([]byte("00000000")); known {
@@ -42,7 +42,7 @@ func TestConditionsReadTheCache(t *testing.T) {
 	m.results(t, writeEntry(3, 1, 2, 1, command.Write{Conditions: []command.Condition{versionIs(small, 2)}}))
 	for i, key := range []string{large, small} {
 		if got, known := m.versions.get([]byte(key)); !known || got.version != 2 {
-			t.Fatalf("%s: %+v, %v", key, got, known)
+			t.Fatalf("%s: %+v, %v; want it cached with version 2", key, got, known)
 		}
 		m.versions.wrote([]byte(key), keyInfo{version: 999})
 		index, seq := uint64(4+i), uint64(3+i)
@@ -92,7 +92,7 @@ func TestCacheFollowsTheState(t *testing.T) {
 				t.Errorf("the version is not %d", c.want)
 			}
 			if got := holds(m, 21, command.Condition{Kind: command.CondValue, Key: key, Value: []byte("new")}); got != (c.want != 0) {
-				t.Errorf("the value is the new one: %v", got)
+				t.Errorf("the value is the new one: %v, want %v", got, c.want != 0)
 			}
 		})
 	}
@@ -110,7 +110,7 @@ func TestAppendAfterCondition(t *testing.T) {
 	}
 	r := m.results(t, writeEntry(4, 1, 3, 1, command.Write{Conditions: []command.Condition{versionIs(key, 3)}}))
 	if got := summary(r[0]); got != "3:@4" {
-		t.Errorf("its version is another one: %s", got)
+		t.Errorf("a condition on the appended key's version: got %s, want 3:@4", got)
 	}
 }
 

@@ -46,13 +46,13 @@ func TestViewAt(t *testing.T) {
 				want = 6
 			}
 			if applied.Index != want {
-				t.Errorf("in batches of %d: the state for %d is at %d", size, i, applied.Index)
+				t.Errorf("in batches of %d: the state for %d is at %d, want %d", size, i, applied.Index, want)
 			}
 			view.Release()
 		}
 
 		if lowest := m.views.lowest.Load(); lowest != 0 {
-			t.Errorf("a request for %d is left", lowest)
+			t.Errorf("a request for %d is left, want none", lowest)
 		}
 	}
 }

@@ -309,7 +309,7 @@ func TestGrantAndRevoke(t *testing.T) {
 			t.Errorf("change %d of %q: got %s, want %s", test.op, test.prefix, got, test.want)
 		}
 		if got := fmt.Sprintf("%s", old.role("app").Read); got != "[b c d]" {
-			t.Errorf("change %d of %q modified the previous table: %s", test.op, test.prefix, got)
+			t.Errorf("change %d of %q modified the previous table: %s, want [b c d]", test.op, test.prefix, got)
 		}
 	}
 }

@@ -260,11 +260,17 @@ func TestEmptyValueIsNotADeletion(t *testing.T) {
 	} {
 		w, err := command.DecodeWrite(command.EncodeWrite(command.Write{Ops: []command.Op{test.op}}))
 		if err != nil || len(w.Ops) != 1 {
-			t.Fatalf("%s: %+v, %v", test.name, w, err)
+			t.Fatalf("%s: %+v, %v; want one operation", test.name, w, err)
 		}
 		got := w.Ops[0]
-		if (got.Kind == command.OpDelete) != test.delete || got.Key == nil || (got.Value == nil) != test.delete || len(got.Value) != 0 {
-			t.Errorf("%s: decoded as %+v", test.name, got)
+		if (got.Kind == command.OpDelete) != test.delete {
+			t.Errorf("%s: decoded as kind %v, want a deletion: %t", test.name, got.Kind, test.delete)
+		}
+		if got.Key == nil {
+			t.Errorf("%s: the key is nil, want non-nil", test.name)
+		}
+		if (got.Value == nil) != test.delete || len(got.Value) != 0 {
+			t.Errorf("%s: the value is %#v, want nil for a deletion, and otherwise empty", test.name, got.Value)
 		}
 	}
 }
@@ -566,7 +572,7 @@ func TestAppendedAt(t *testing.T) {
 	for _, index := range []uint64{1, 12, 70000, 1<<40 - 1, 1_800_000_000_000_000} {
 		for _, prefix := range []string{"", "log/"} {
 			if got := command.AppendedAt([]byte(prefix + command.AppendSuffix(index, 1))); got != index {
-				t.Errorf("a key appended to %q at index %d has index %d", prefix, index, got)
+				t.Errorf("a key appended to %q has index %d, want %d", prefix, got, index)
 			}
 		}
 	}
@@ -575,7 +581,7 @@ func TestAppendedAt(t *testing.T) {
 		command.AppendSuffix(1, 1)[1:], command.AppendSuffix(1, 1) + "1", strings.ToUpper(command.AppendSuffix(1, 1)),
 	} {
 		if got := command.AppendedAt([]byte(key)); got != 0 {
-			t.Errorf("%q was appended at index %d", key, got)
+			t.Errorf("%q was appended at index %d, want 0", key, got)
 		}
 	}
 }

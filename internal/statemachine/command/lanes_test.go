@@ -15,7 +15,7 @@ func TestInBackground(t *testing.T) {
 	} {
 		want, err := Decode(cmd)
 		if err != nil || IsInBackground(cmd) {
-			t.Fatalf("%x: %v, marked %v", cmd, err, IsInBackground(cmd))
+			t.Fatalf("%x: %v, marked %v; want no error and no mark", cmd, err, IsInBackground(cmd))
 		}
 		marked := InBackground(cmd)
 		got, err := Decode(marked)
@@ -86,7 +86,8 @@ func FuzzLargeCost(f *testing.F) {
 			largest, elements = max(largest, n), elements+n
 		}
 		if most := elements + len(cmd)/bytesPerCost; got > most || got < elements && largest >= Large {
-			t.Errorf("%x: %d for %d conditions and operations", cmd, got, elements)
+			t.Errorf("%x: the cost is %d, want at most %d, and at least %d if a write is large",
+				cmd, got, most, elements)
 		}
 	})
 }

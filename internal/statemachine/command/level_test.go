@@ -56,7 +56,7 @@ func TestEveryKindHasFeatureLevel(t *testing.T) {
 	levels := command.SupportedLevels
 	for i, level := range levels {
 		if level.Number != uint64(i)+1 || level.Since == "" || level.Brings == "" {
-			t.Errorf("line %d is %+v", i+1, level)
+			t.Errorf("line %d is %+v, want that number, a version and a description", i+1, level)
 		}
 	}
 	latest := levels.Latest()

@@ -122,7 +122,7 @@ func TestSessionModel(t *testing.T) {
 				for asked.Count > 0 {
 					o, seen := s.Lookup(asked)
 					if o.First != asked.First || o.Count == 0 || o.End() > asked.End() {
-						t.Fatalf("Lookup(%v) = %v", asked, o)
+						t.Fatalf("Lookup(%v) = %v, want a non-empty start of that span", asked, o)
 					}
 					for seq := o.First; seq < o.End(); seq++ {
 						if got, want := one(o.Slice(command.Span{First: seq, Count: 1}), seen), m.lookup(seq); got != want {
@@ -211,7 +211,7 @@ func TestResultsAboveLowMarkAreKept(t *testing.T) {
 
 		for _, span := range append(seen, command.Span{First: low, Count: 1}) {
 			if o, known := s.Lookup(span); !known || o.Status != command.StatusOK || o.Span != span {
-				t.Fatalf("%v: %v, %v", span, o, known)
+				t.Fatalf("Lookup(%v) = %v, %v; want the whole span with StatusOK", span, o, known)
 			}
 		}
 	})
@@ -227,10 +227,10 @@ func TestCancelledWritesAreMerged(t *testing.T) {
 	}
 	whole := command.Span{First: 0, Count: n}
 	if o, seen := s.Lookup(whole); !seen || o.Span != whole || o.Status != command.StatusCancelled {
-		t.Errorf("got %v, %v", o, seen)
+		t.Errorf("got %v, %v; want all of %v with StatusCancelled", o, seen, whole)
 	}
 	if got := len(s.Encode()); got > 40 {
-		t.Errorf("%d bytes are stored", got)
+		t.Errorf("%d bytes are stored, want at most 40", got)
 	}
 }
 

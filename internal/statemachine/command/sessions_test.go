@@ -22,7 +22,7 @@ func TestOldestSessions(t *testing.T) {
 			id := rapid.Uint64Range(1, index).Draw(t, "session")
 			s := table.Get(id)
 			if _, known := model[id]; known != (s != nil) {
-				t.Fatalf("session %d is %v", id, s)
+				t.Fatalf("session %d is %v, want it to exist: %t", id, s, known)
 			}
 
 			switch rapid.IntRange(0, 3).Draw(t, "what") {
@@ -53,7 +53,7 @@ func TestOldestSessions(t *testing.T) {
 			}
 			byAge := func(a, b uint64) int { return cmp.Compare(model[a], model[b]) }
 			if ok && got != slices.MinFunc(slices.Collect(maps.Keys(model)), byAge) {
-				t.Fatalf("the oldest of %v is %d", model, got)
+				t.Fatalf("the oldest of %v is %d, want the one with the lowest index", model, got)
 			}
 
 			silent, keep, most := rapid.Uint64Range(0, index).Draw(t, "silent since"),

@@ -74,7 +74,7 @@ func FuzzDecodeStamp(f *testing.F) {
 			return
 		}
 		if len(s.Caller) > command.MaxCaller {
-			t.Errorf("a caller's name of %d bytes", len(s.Caller))
+			t.Errorf("a caller's name of %d bytes, want at most %d", len(s.Caller), command.MaxCaller)
 		}
 		again, err := command.DecodeStamp(command.EncodeStamp(s))
 		mustEqual(t, again, s, err)

@@ -127,19 +127,19 @@ func TestRecordIsBounded(t *testing.T) {
 		r.Write(fmt.Appendf(nil, "%09d", i), 2+i/10)
 	}
 	if n := r.older.keys + r.newer.keys; n < MaxKeys || n > 2*MaxKeys+20 {
-		t.Errorf("%d keys", n)
+		t.Errorf("%d keys, want %d to %d", n, MaxKeys, 2*MaxKeys+20)
 	}
 	r.Since(r.horizon, nil, nil, MaxKeys)
 	if n := len(r.older.list) + len(r.newer.list); n > 0 {
-		t.Errorf("the next query compares %d writes again", n)
+		t.Errorf("the next query compares %d writes again, want 0", n)
 	}
 	if depth := r.older.tree.depth(); depth > 64 {
-		t.Errorf("the tree is %d nodes deep", depth)
+		t.Errorf("the tree is %d nodes deep, want at most 64", depth)
 	}
 	r.Write(make([]byte, MaxBytes+1), 1<<20)
 	r.Write([]byte("the same log entry goes on"), 1<<20)
 	if len(r.older.entries)+len(r.newer.entries) != 0 || r.horizon != 1<<20 {
-		t.Errorf("after a key that is too large: %+v", r)
+		t.Errorf("after a key that is too large: %+v, want no entries and the horizon %d", r, 1<<20)
 	}
 }
 
@@ -190,7 +190,7 @@ func TestManyRangesDoNotCompareEachWrite(t *testing.T) {
 		r.Since(1, []byte("a"), []byte("b"), maxScanned)
 	}
 	if n := len(r.newer.list); n > 0 {
-		t.Errorf("the next query compares %d writes again", n)
+		t.Errorf("the next query compares %d writes again, want 0", n)
 	}
 }
 

@@ -244,9 +244,9 @@ func TestGetModel(t *testing.T) {
 		want, wantKnown := last[string(key)]
 		switch {
 		case known != wantKnown:
-			t.Fatalf("Get(%q) knows the key: %v", key, known)
+			t.Fatalf("Get(%q) knows the key: %v, want %v", key, known, wantKnown)
 		case known && want.delete && !errors.Is(err, leveldb.ErrNotFound):
-			t.Fatalf("Get(%q) of a deleted key: %q, %v", key, value, err)
+			t.Fatalf("Get(%q) of a deleted key: %q, %v; want ErrNotFound", key, value, err)
 		case known && !want.delete && (err != nil || !bytes.Equal(value, want.value)):
 			t.Fatalf("Get(%q) = %q, %v; want %q", key, value, err, want.value)
 		}
@@ -275,7 +275,7 @@ func TestRecordedKeysAreCopied(t *testing.T) {
 	o.Put(key, value)
 	key[0], value[0] = 'x', 'x'
 	if v, known, err := o.Get([]byte("k")); string(v) != "v" || !known || err != nil {
-		t.Errorf("got %q, %v, %v", v, known, err)
+		t.Errorf("got %q, %v, %v; want v, true and no error", v, known, err)
 	}
 }
 
@@ -305,14 +305,17 @@ func TestReleasedIterator(t *testing.T) {
 		it.Release()
 		it.Release()
 
-		if it.Valid() || it.Key() != nil || it.Value() != nil || it.Error() != nil {
-			t.Errorf("after Release: valid %v, %q = %q, %v", it.Valid(), it.Key(), it.Value(), it.Error())
+		if it.Valid() || it.Key() != nil || it.Value() != nil {
+			t.Errorf("after Release: valid %v, %q = %q; want invalid, with a nil key and value", it.Valid(), it.Key(), it.Value())
+		}
+		if err := it.Error(); err != nil {
+			t.Errorf("after Release: error %v, want nil", err)
 		}
 		if move(it) || !errors.Is(it.Error(), leveldb.ErrIterReleased) {
-			t.Errorf("%s after Release: error %v", name, it.Error())
+			t.Errorf("%s after Release: error %v, want no move and ErrIterReleased", name, it.Error())
 		}
 		if released != 1 {
-			t.Errorf("the releaser was called %d times", released)
+			t.Errorf("the releaser was called %d times, want once", released)
 		}
 	}
 }
@@ -332,7 +335,7 @@ func TestIteratorErrorOfBase(t *testing.T) {
 		o.Put([]byte("k"), []byte("v"))
 		it := o.NewIterator(iterator.NewEmptyIterator(cause), nil)
 		if move(it) || !errors.Is(it.Error(), cause) {
-			t.Errorf("%s: error %v", name, it.Error())
+			t.Errorf("%s: error %v, want no move and %v", name, it.Error(), cause)
 		}
 		if move(it) || it.Valid() {
 			t.Errorf("%s: moves on after an error", name)
