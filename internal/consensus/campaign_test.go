@@ -57,8 +57,9 @@ func TestVoteAfterWeakening(t *testing.T) {
 			return candidate.RequestPreVote("voter", voter.LocalAddr(),
 				&raft.RequestPreVoteRequest{Term: 1}, new(raft.RequestPreVoteResponse))
 		}
+		// The member is asked before the request, and again after the reply.
 		if err := ask(); !errors.Is(err, errWeak) || asked != 2 {
-			t.Errorf("%s: %v, asked %d times whether it may stand", vote, err, asked)
+			t.Errorf("%s: got %v after %d calls of MayCampaign, want %v after 2", vote, err, asked, errWeak)
 		}
 	}
 }
@@ -70,6 +71,6 @@ func TestStandNowNeedsTerm(t *testing.T) {
 		t.Fatal("raft sees it")
 	}
 	if a := <-answers; !errors.Is(a.Error, errNoTerm) {
-		t.Errorf("the answer is %v", a.Error)
+		t.Errorf("the answer is %v, want %v", a.Error, errNoTerm)
 	}
 }

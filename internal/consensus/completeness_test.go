@@ -25,7 +25,7 @@ func TestMemberFollowsNoIncompleteLeader(t *testing.T) {
 			require.NoError(t, w.request("complete", term))
 			for range 2 { // it asks again
 				if err := w.request("incomplete", term+1); !errors.Is(err, errIncomplete) {
-					t.Fatalf("it follows a leader that lacks entries: %v", err)
+					t.Fatalf("a request of a leader that lacks entries: got %v, want %v", err, errIncomplete)
 				}
 				time.Sleep(w.timeout)
 			}
@@ -46,7 +46,7 @@ func TestMemberFollowsNoIncompleteLeader(t *testing.T) {
 		require.NoError(t, w.request("incomplete", 9))
 
 		if w.asked["complete"] != 3 {
-			t.Errorf("it has asked %v", w.asked)
+			t.Errorf("it has asked about the complete leader %d times, want 3, once per term", w.asked["complete"])
 		}
 	})
 }
@@ -65,7 +65,7 @@ func TestLeaderAnswersLate(t *testing.T) {
 		for range 3 {
 			time.Sleep(w.timeout)
 			if err := w.request("late", 2); !errors.Is(err, errIncomplete) {
-				t.Errorf("it follows a leader that lacks entries: %v", err)
+				t.Errorf("a request of a leader that lacks entries: got %v, want %v", err, errIncomplete)
 			}
 			w.answer("late", ErrUnanswered) // a missing reply does not replace the previous reply
 		}
@@ -81,11 +81,11 @@ func TestQueryOutlastsWait(t *testing.T) {
 		start := time.Now()
 		require.NoError(t, w.request("slow", 2))
 		if waited := time.Since(start); waited != w.timeout {
-			t.Errorf("its request waited for %v", waited)
+			t.Errorf("its request waited for %v, want %v", waited, w.timeout)
 		}
 		time.Sleep(w.delay)
 		if err := w.request("slow", 2); !errors.Is(err, errIncomplete) {
-			t.Errorf("it follows a leader that lacks entries: %v", err)
+			t.Errorf("a request of a leader that lacks entries: got %v, want %v", err, errIncomplete)
 		}
 	})
 }

@@ -27,8 +27,8 @@ func TestGraceExtendsAndRestoresTimeouts(t *testing.T) {
 			r.setGrace(grace)
 			c := editConfig(r.raft.Load(), func(*raft.Config) {})
 			if c.HeartbeatTimeout != timeout || c.LeaderLeaseTimeout != timeout || c.ElectionTimeout != election {
-				t.Errorf("grace %v: heartbeat %v, step-down %v, election %v",
-					grace, c.HeartbeatTimeout, c.LeaderLeaseTimeout, c.ElectionTimeout)
+				t.Errorf("grace %v: heartbeat %v, step-down %v, election %v; want %v, %v and %v",
+					grace, c.HeartbeatTimeout, c.LeaderLeaseTimeout, c.ElectionTimeout, timeout, timeout, election)
 			}
 		}
 		want(4*time.Second, 5*time.Second, 5*time.Second)

@@ -12,17 +12,20 @@ func TestHeartbeatsWithoutEntries(t *testing.T) {
 		lease := heartbeat * 4 / 5
 		h := newIdleIntervals(heartbeat, lease)
 		if got := h.betweenAppends(h.interval); got != maxInterval {
-			t.Errorf("%v, with answers: %v", heartbeat, got)
+			t.Errorf("heartbeat timeout %v, with replies: appends every %v, want %v", heartbeat, got, maxInterval)
 		}
 		if got := h.betweenAppends(time.Hour); got > lease/2 || got > maxInterval {
-			t.Errorf("%v, without: %v", heartbeat, got)
+			t.Errorf("heartbeat timeout %v, without replies: appends every %v, want at most %v",
+				heartbeat, got, min(lease/2, maxInterval))
 		}
 		if h.interval > lease/3 || h.interval > maxInterval {
-			t.Errorf("%v: heartbeats each %v", heartbeat, h.interval)
+			t.Errorf("heartbeat timeout %v: heartbeats every %v, want at most %v",
+				heartbeat, h.interval, min(lease/3, maxInterval))
 		}
 	}
 	short := newIdleIntervals(time.Minute, time.Second)
 	if got := short.betweenAppends(0); got > time.Second/2 {
-		t.Errorf("with a lease that is shorter than raft's heartbeats are apart: %v", got)
+		t.Errorf("with a lease shorter than raft's heartbeat interval: appends every %v, want at most half the lease, 500ms",
+			got)
 	}
 }

@@ -11,7 +11,7 @@ import (
 func TestLeaderNamesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if leader := consensus.LeaderOf(electedDuringHeartbeat(t).Raft, "a"); leader != "a" {
-			t.Errorf("the leader is %q", leader)
+			t.Errorf("the leader is %q, want a", leader)
 		}
 	})
 }

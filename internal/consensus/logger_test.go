@@ -94,7 +94,7 @@ func TestRaftLoggerLevel(t *testing.T) {
 			hclog.Trace: l.IsTrace(), hclog.Debug: l.IsDebug(), hclog.Info: l.IsInfo(), hclog.Warn: l.IsWarn(), hclog.Error: l.IsError(),
 		} {
 			if want := is >= level; got != want {
-				t.Errorf("at %v: %v enabled = %v", level, is, got)
+				t.Errorf("at %v: %v enabled = %v, want %v", level, is, got, want)
 			}
 		}
 	}
@@ -109,8 +109,11 @@ func TestRaftLoggerImplied(t *testing.T) {
 	parent := l.With("id", 1)
 	l.With("other", 2)
 	parent.ImpliedArgs()[0] = "changed"
-	if args := parent.ImpliedArgs(); len(args) != 2 || args[0] != "id" || args[1] != 1 || parent.Name() != "raft" {
-		t.Errorf("ImpliedArgs = %v, Name = %s", args, parent.Name())
+	if args := parent.ImpliedArgs(); len(args) != 2 || args[0] != "id" || args[1] != 1 {
+		t.Errorf("ImpliedArgs = %v, want [id 1]", args)
+	}
+	if name := parent.Name(); name != "raft" {
+		t.Errorf("Name = %s, want raft", name)
 	}
 }
 

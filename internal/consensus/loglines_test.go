@@ -30,7 +30,7 @@ func raftMessages(t *testing.T) map[string]hclog.Level {
 	require.NoError(t, err)
 	files, err := filepath.Glob(filepath.Join(pkg.Dir, "*.go"))
 	if err != nil || len(files) == 0 {
-		t.Fatal(files, err)
+		t.Fatalf("raft's source files are %q, %v; want at least one", files, err)
 	}
 
 	levels := map[string]hclog.Level{"Info": hclog.Info, "Warn": hclog.Warn, "Error": hclog.Error}
@@ -133,17 +133,17 @@ func TestHarmlessRaftErrors(t *testing.T) {
 	log.Error("failed to decode incoming command", "error", raft.ErrTransportShutdown)
 	log.Error("failed to get log", "index", 1, "error", raft.ErrLogNotFound)
 	if out.Len() > 0 {
-		t.Errorf("logged: %s", &out)
+		t.Errorf("logged %q, want nothing", &out)
 	}
 	log.Error("failed to take snapshot", "error", errors.New("no space"))
 	if !strings.Contains(out.String(), "no space") {
-		t.Errorf("not logged: %s", &out)
+		t.Errorf("logged %q, want the error \"no space\"", &out)
 	}
 	for leader, want := range map[raft.ServerAddress]string{"": "INFO", "a": "WARN"} {
 		out.Reset()
 		NewLogger(slog.New(slog.NewTextHandler(&out, nil))).Warn("heartbeat timeout reached, starting election", "last-leader-addr", leader)
 		if !strings.Contains(out.String(), want) {
-			t.Errorf("after the leader %q: %s", leader, &out)
+			t.Errorf("after the leader %q: logged %q, want level %s", leader, &out, want)
 		}
 	}
 }

@@ -118,7 +118,7 @@ func TestReplyWaitsForDisk(t *testing.T) {
 					recordMatch: recorded,
 					awaitStored: func(ended <-chan struct{}, index uint64) error {
 						if index != 8 {
-							t.Errorf("it waits for entry %d", index)
+							t.Errorf("it waits for entry %d, want 8, the request's last entry", index)
 						}
 						select {
 						case err := <-disk:
@@ -194,7 +194,7 @@ func TestEmptyAppends(t *testing.T) {
 		} {
 			time.Sleep(step.after)
 			if got := l.isRedundant(&step.request); got != step.nothing {
-				t.Errorf("step %d: %v", i, got)
+				t.Errorf("step %d: isRedundant = %v, want %v", i, got, step.nothing)
 			}
 		}
 	})

@@ -165,14 +165,14 @@ func TestSingleMember(t *testing.T) {
 		answer, err := r.Propose(t.Context(), raft.Log{Data: []byte("written")})
 		require.NoError(t, err)
 		if data, ok := answer.([]byte); !ok || string(data) != "written" {
-			t.Errorf("the state machine's answer is %v", answer)
+			t.Errorf("the state machine's answer is %v, want the bytes \"written\"", answer)
 		}
 		index, err := r.ReadIndex(t.Context())
 		if err != nil || index != r.LastIndex() {
 			t.Errorf("the read index is %d, %v; want %d", index, err, r.LastIndex())
 		}
 		if leader := r.Leader(); leader != "a" || !r.IsOnlyVoter() {
-			t.Errorf("%q leads %v", leader, r.Servers())
+			t.Errorf("%q leads %v, want a as the leader and only voter", leader, r.Servers())
 		}
 	})
 }
@@ -187,7 +187,7 @@ func TestProposalContinuesWithoutCaller(t *testing.T) {
 		defer cancel()
 		_, err := r.Propose(ctx, raft.Log{Data: []byte(takesLong)})
 		if not := new(NotProposedError); !errors.Is(err, raft.ErrNotLeader) || errors.As(err, &not) {
-			t.Errorf("the proposal: %v", err)
+			t.Errorf("the proposal: %v, want ErrNotLeader and no NotProposedError", err)
 		}
 		require.NoError(t, r.Barrier(t.Context()))
 	})
@@ -197,16 +197,23 @@ func TestProposalContinuesWithoutCaller(t *testing.T) {
 // start.
 func TestCallsBeforeStart(t *testing.T) {
 	r := New(t.Context(), Config{Self: "a", Node: new(testNode), Timeout: time.Second, Logger: slog.New(slog.DiscardHandler)})
-	if r.Started() || r.IsLeader() || r.CurrentTerm()+r.LastIndex()+r.CommitIndex()+r.AppliedIndex() > 0 ||
-		r.Leader() != "" || len(r.Servers()) > 0 {
-		t.Error("it is further than that")
+	if r.Started() || r.IsLeader() {
+		t.Errorf("started: %t, leader: %t; want neither", r.Started(), r.IsLeader())
 	}
+	if r.CurrentTerm()+r.LastIndex()+r.CommitIndex()+r.AppliedIndex() > 0 {
+		t.Errorf("term %d, last index %d, commit index %d, applied index %d; want all 0",
+			r.CurrentTerm(), r.LastIndex(), r.CommitIndex(), r.AppliedIndex())
+	}
+	if r.Leader() != "" || len(r.Servers()) > 0 {
+		t.Errorf("leader %q and servers %v, want none", r.Leader(), r.Servers())
+	}
+
 	if _, err := r.Term(); !errors.Is(err, ErrNotLeading) {
-		t.Errorf("it leads: %v", err)
+		t.Errorf("Term: %v, want ErrNotLeading", err)
 	}
 	not := new(NotProposedError)
 	if _, err := r.Propose(t.Context(), raft.Log{}); !errors.As(err, &not) || !errors.Is(err, ErrNotLeading) {
-		t.Errorf("a proposal: %v", err)
+		t.Errorf("a proposal: %v, want a NotProposedError with ErrNotLeading", err)
 	}
 	require.NoError(t, r.Shutdown())
 	require.NoError(t, r.Transport.Close())
@@ -218,7 +225,7 @@ func TestLeadingOncePerTerm(t *testing.T) {
 		r, node := startAlone(t)
 		r.prepareToLead()
 		if led := node.led.Load(); led != 1 {
-			t.Errorf("it began to lead %d times", led)
+			t.Errorf("it began to lead %d times, want once", led)
 		}
 	})
 }

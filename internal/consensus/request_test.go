@@ -15,7 +15,7 @@ func TestEntriesOfLaterTermAreRefused(t *testing.T) {
 			Entries:      []*raft.Log{{Index: 10, Term: entry, Type: raft.LogNoop}},
 		})
 		if (err == nil) != ok {
-			t.Errorf("an entry of term %d in term 3: %v", entry, err)
+			t.Errorf("an entry of term %d in term 3: %v, want accepted: %t", entry, err, ok)
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestStickiness(t *testing.T) {
 			t.Helper()
 			may, promised := l.consider("other", term, false)
 			if may != promised {
-				t.Errorf("a vote is allowed: %v, with a promise: %v", may, promised)
+				t.Errorf("a vote is allowed: %v, with a promise: %v; want both or neither", may, promised)
 			}
 			return may
 		}
@@ -56,7 +56,7 @@ func TestStickiness(t *testing.T) {
 			"the target of a transfer": func() (bool, bool) { return l.consider("other", 3, true) },
 		} {
 			if may, promised := vote(); !may || promised {
-				t.Errorf("%s: may vote: %v, promised: %v", name, may, promised)
+				t.Errorf("%s: may vote: %v, promised: %v; want a vote without a promise", name, may, promised)
 			}
 		}
 
@@ -143,7 +143,7 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 				"stand":    tr.suppressesVote(&raft.RequestVoteRequest{Term: 3}),
 			} {
 				if got != sticky {
-					t.Errorf("%s: %s refused: %v", when, name, got)
+					t.Errorf("%s: %s refused: %v, want %v", when, name, got, sticky)
 				}
 			}
 			if tr.refusesVote(&raft.RequestVoteRequest{RPCHeader: headerFrom("other"), Term: 3, LeadershipTransfer: true}) {
@@ -166,7 +166,7 @@ func TestStickinessDoesNotDependOnRaft(t *testing.T) {
 		check("after a request of a replaced leader", false)
 		require.NoError(t, tr.stickiness.recordLeader("old", 1, true)) // it arrived before the new leader's first request
 		if leader, term := tr.LatestLeader(); leader != "leader" || term != 2 {
-			t.Errorf("the latest leader is %s, of term %d", leader, term)
+			t.Errorf("the latest leader is %s, of term %d; want \"leader\", of term 2", leader, term)
 		}
 
 		time.Sleep(tr.stickiness.timeout)

@@ -26,8 +26,12 @@ func TestLostRequestToCampaign(t *testing.T) {
 			}
 			return answer
 		})
-		if asked < 3 || !errors.Is(err, context.DeadlineExceeded) || time.Since(begun) < r.config.ElectionTimeout {
-			t.Errorf("asked %d times in %v: %v", asked, time.Since(begun), err)
+
+		if asked < 3 {
+			t.Errorf("the voter was asked %d times, want at least 3", asked)
+		}
+		if took := time.Since(begun); !errors.Is(err, context.DeadlineExceeded) || took < r.config.ElectionTimeout {
+			t.Errorf("got %v after %v, want DeadlineExceeded after at least %v", err, took, r.config.ElectionTimeout)
 		}
 	})
 }

@@ -38,7 +38,7 @@ func TestWorkaroundsAreDocumented(t *testing.T) {
 	}
 	named := regexp.MustCompile(`(?:fixed|dies)\(t, "([^ "]+)(?: \((?:\w+\.)?(\w+)\))?"`).FindAllSubmatch(source, -1)
 	if len(named) < 10 {
-		t.Fatalf("only %d workarounds are named", len(named))
+		t.Fatalf("only %d workarounds are named, want at least 10", len(named))
 	}
 	for _, w := range named {
 		file, name := string(w[1]), w[2]

@@ -299,7 +299,7 @@ func TestUpstreamMarkOfATransferOutlivesIt(t *testing.T) {
 		ask[raft.TimeoutNowResponse](t, r.peers, &raft.TimeoutNowRequest{RPCHeader: from("b")}, nil)
 		synctest.Wait()
 		if r.State() != raft.Follower || len(asked) > 0 {
-			t.Fatalf("it is a %v, and has asked %d times", r.State(), len(asked))
+			t.Fatalf("it is a %v, and has asked %d times; want a follower that has not asked", r.State(), len(asked))
 		}
 
 		if vote, ok := (<-asked).(*raft.RequestVoteRequest); !ok || !vote.LeadershipTransfer {

@@ -26,7 +26,8 @@ func TestVoteIsStoredCandidateFirst(t *testing.T) {
 		log := logOver(t, raft.NewInmemStore(), orderedVotes{raft.NewInmemStore(), t})
 		r, _ := startAloneOn(t, log)
 		if term, candidate, err := log.Vote(); err != nil || term != r.CurrentTerm() || string(candidate) != "a" {
-			t.Errorf("in term %d, the vote is for %q in term %d: %v", r.CurrentTerm(), candidate, term, err)
+			t.Errorf("in term %d, the vote is for %q in term %d: %v; want a vote for a in the current term",
+				r.CurrentTerm(), candidate, term, err)
 		}
 	})
 }
