@@ -71,7 +71,7 @@ func TestCancelledDialFailsAlone(t *testing.T) {
 
 		wg.Go(func() {
 			if _, err := p.Call(hasty, addrB, MethodPing, nil); !errors.Is(err, context.Canceled) {
-				t.Errorf("the canceled caller got %v", err)
+				t.Errorf("the canceled caller got %v, want context.Canceled", err)
 			}
 		})
 		synctest.Wait() // it dials

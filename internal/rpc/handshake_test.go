@@ -77,9 +77,16 @@ func TestOtherVersionIsRefused(t *testing.T) {
 		_, err = c.Write([]byte("skiff\x01"))
 		require.NoError(t, err)
 		reply, err := wire.ReadPrefaceReply(c)
-		if err != nil || reply.Refused != wire.RefusedVersion || reply.ClusterID != (wire.ClusterID{1}) ||
-			!strings.Contains(reply.Message, "version") {
-			t.Errorf("%+v, %v", reply, err)
+		require.NoError(t, err)
+
+		if reply.Refused != wire.RefusedVersion {
+			t.Errorf("the refusal is %v, want %v", reply.Refused, wire.RefusedVersion)
+		}
+		if want := (wire.ClusterID{1}); reply.ClusterID != want {
+			t.Errorf("the cluster ID is %v, want %v", reply.ClusterID, want)
+		}
+		if !strings.Contains(reply.Message, "version") {
+			t.Errorf("the message is %q, want it to mention the version", reply.Message)
 		}
 	})
 }
@@ -136,7 +143,7 @@ func TestCloseReplaced(t *testing.T) {
 		}
 		require.NoError(t, leader.call(t.Context(), addrB, nil))
 		if n := len(leader.seen.Dials(addrB)); n != 2 {
-			t.Errorf("%d dials: the connection for requests was closed too", n)
+			t.Errorf("%d dials, want 2: one for raft, and one for requests, whose connection stays open", n)
 		}
 	})
 }

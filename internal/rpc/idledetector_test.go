@@ -49,10 +49,10 @@ func TestSlowNodeIsKept(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if _, err := conn.Call(ctx, methodAny, nil); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("the request ended with %v", err)
+			t.Errorf("the request ended with %v, want DeadlineExceeded", err)
 		}
 		if n := pings.Load(); n > 32 {
-			t.Errorf("%d pings in a minute", n)
+			t.Errorf("%d pings in a minute, want at most 32", n)
 		}
 	})
 }

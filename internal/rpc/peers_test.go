@@ -25,17 +25,20 @@ func TestDialsBackOff(t *testing.T) {
 				t.Fatalf("%v, want ErrUnreachable", err)
 			}
 		}
+
 		dials := a.seen.Dials(addrB)
 		waits := map[time.Duration]bool{}
 		for i := 1; i < len(dials); i++ {
 			wait := dials[i].Sub(dials[i-1])
 			waits[wait] = true
 			if wait > maxDialWait+2*time.Millisecond || i > 10 && wait < maxDialWait/2 {
-				t.Errorf("between dials %d and %d there were %v", i, i+1, wait)
+				t.Errorf("between dials %d and %d there were %v, want at most about %v, and at least half of that after dial 11",
+					i, i+1, wait, maxDialWait)
 			}
 		}
 		if len(waits) < len(dials)/2 {
-			t.Errorf("%d dials, with only %d different waits between them", len(dials), len(waits))
+			t.Errorf("%d dials, with only %d different waits between them, want at least %d",
+				len(dials), len(waits), len(dials)/2)
 		}
 	})
 }
@@ -99,19 +102,20 @@ func TestConnectedAndDisconnected(t *testing.T) {
 			call(b, a)
 			want()
 			if !a.Connected(addrB) || a.Connections() != 2 {
-				t.Errorf("%d connections are open", a.Connections())
+				t.Errorf("connected: %t, with %d connections; want true and 2, one per direction",
+					a.Connected(addrB), a.Connections())
 			}
 
 			time.Sleep(idle * 3 / 4) // the first connection is closed
 			want()
 			if !a.Connected(addrB) || a.Connections() != 1 {
-				t.Errorf("%d connections are open", a.Connections())
+				t.Errorf("connected: %t, with %d connections; want true and 1", a.Connected(addrB), a.Connections())
 			}
 
 			time.Sleep(idle)
 			want(Event{Kind: Disconnected, Peer: addrB})
 			if a.Connected(addrB) || a.Connections() != 0 {
-				t.Errorf("%d connections are open", a.Connections())
+				t.Errorf("connected: %t, with %d connections; want false and 0", a.Connected(addrB), a.Connections())
 			}
 		}
 
@@ -147,7 +151,7 @@ func TestConnectionWithLongRequestIsNotIdle(t *testing.T) {
 		err := a.call(t.Context(), addrB, nil)
 		require.NoError(t, err)
 		if n := len(a.seen.Dials(addrB)); n != 1 {
-			t.Errorf("%d dials", n)
+			t.Errorf("%d dials, want 1", n)
 		}
 	})
 }
@@ -183,10 +187,10 @@ func TestIdleTimeoutLosesNoRequest(t *testing.T) {
 		}
 
 		if n := len(a.seen.Dials(addrB)); n < rounds/10 {
-			t.Errorf("%d dials: it was hardly ever closed", n)
+			t.Errorf("%d dials, want at least %d: the connection was hardly ever closed", n, rounds/10)
 		}
 		for _, e := range a.reported(Reconnecting, Failed) {
-			t.Errorf("told of %#v", e)
+			t.Errorf("told of %#v, want no reconnection or failure", e)
 		}
 	})
 }
@@ -226,7 +230,7 @@ func TestUnsentRequestIsRetried(t *testing.T) {
 			wg.Go(func() {
 				err := a.call(t.Context(), addrB, nil)
 				if errors.Is(err, wire.ErrConnLost) != lost || !lost && err != nil {
-					t.Errorf("%v, of the request that was being written: %v", err, lost)
+					t.Errorf("got %v; want ErrConnLost: %t, or else no error", err, lost)
 				}
 			})
 			synctest.Wait() // the first is being written, the second waits behind it

@@ -83,14 +83,14 @@ func TestPortPassesConnectionsToGroups(t *testing.T) {
 		}
 		for group, e := range nodes {
 			if open, _ := e.Clients(); open != 1 {
-				t.Errorf("group %q has %d clients", group, open)
+				t.Errorf("group %q has %d clients, want 1", group, open)
 			}
 		}
 
 		require.NoError(t, nodes["a"].Close())
 		synctest.Wait()
 		if err := call(addrA + "/http-path/a"); !errors.Is(err, errs.ErrUnreachable) || NotListening(err) {
-			t.Errorf("after it was closed: %v", err)
+			t.Errorf("after it was closed: %v, want ErrUnreachable without NotListening", err)
 		} else if want := "stopped or restarting"; !strings.Contains(err.Error(), want) {
 			t.Errorf("after it was closed: got %v, want %q in it", err, want)
 		}
@@ -98,12 +98,12 @@ func TestPortPassesConnectionsToGroups(t *testing.T) {
 		nodes["b"].port.Expect("a")
 		time.Sleep(time.Second)
 		if err := call(addrA + "/http-path/a"); !errors.Is(err, errs.ErrUnreachable) || !NotListening(err) {
-			t.Errorf("while it starts: %v", err)
+			t.Errorf("while it starts: %v, want ErrUnreachable with NotListening", err)
 		}
 
 		require.NoError(t, call(addrA+"/http-path/b"))
 		if open, _ := nodes["b"].Clients(); open != 1 {
-			t.Errorf("b has %d clients", open)
+			t.Errorf("b has %d clients, want 1", open)
 		}
 	})
 }
@@ -185,7 +185,7 @@ func TestVersionsWithoutGroups(t *testing.T) {
 		client := newClient(t, network)
 		if _, err := client.Conn(t.Context(), addrB+"/http-path/a"); !errors.Is(err, errs.ErrPeerRefused) ||
 			!strings.Contains(err.Error(), "without groups") {
-			t.Errorf("a client of a group: %v", err)
+			t.Errorf("a client of a group: %v, want ErrPeerRefused with \"without groups\" in it", err)
 		}
 		_, err = client.Conn(t.Context(), addrB)
 		require.NoError(t, err)
@@ -196,7 +196,7 @@ func TestVersionsWithoutGroups(t *testing.T) {
 		defer c.Close()
 		require.NoError(t, wire.WritePreface(c, wire.Preface{Kind: wire.KindClient, To: addrA}))
 		if reply, err := wire.ReadPrefaceReply(c); err != nil || reply != (wire.PrefaceReply{}) {
-			t.Errorf("%+v, %v", reply, err)
+			t.Errorf("an older client got %+v, %v; want an empty reply", reply, err)
 		}
 	})
 }

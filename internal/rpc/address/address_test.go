@@ -100,7 +100,7 @@ func TestParseAllowsListenAddresses(t *testing.T) {
 	for _, in := range []string{"/ip4/127.0.0.1/tcp/0", "/ip4/0.0.0.0/tcp/9490", "/ip6/::/tcp/0"} {
 		m, err := Parse(in)
 		if err != nil || m.String() != in {
-			t.Errorf("Parse(%q) = %v, %v", in, m, err)
+			t.Errorf("Parse(%q) = %v, %v; want it unchanged", in, m, err)
 		}
 	}
 }

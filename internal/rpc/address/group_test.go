@@ -23,7 +23,8 @@ func TestGroups(t *testing.T) {
 			continue
 		}
 		if port, group := SplitGroup(got); port != test.port || group != test.group || WithGroup(port, group) != got {
-			t.Errorf("SplitGroup(%q) = %q, %q", got, port, group)
+			t.Errorf("SplitGroup(%q) = %q, %q; want %q, %q, which WithGroup joins again",
+				got, port, group, test.port, test.group)
 		}
 		if short := Short(got); short != test.short {
 			t.Errorf("Short(%q) = %q, want %q", got, short, test.short)
@@ -37,7 +38,7 @@ func TestInvalidGroups(t *testing.T) {
 		"/dns/a/tcp/1/http-path/B", "/dns/a/tcp/1/http-path/a%2Fb", "/dns/a/tcp/1/http-path/a/http-path/b", "/dns/a/http-path/b",
 	} {
 		if got, err := Canonical(in); err == nil {
-			t.Errorf("Canonical(%q) = %q", in, got)
+			t.Errorf("Canonical(%q) = %q, want an error", in, got)
 		}
 	}
 }

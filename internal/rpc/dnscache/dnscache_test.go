@@ -45,21 +45,28 @@ func TestLateAnswer(t *testing.T) {
 
 		for range 2 {
 			if answer, _, err := get(t, l); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("before the answer: %q, %v", answer, err)
+				t.Errorf("before the answer: %q, %v; want DeadlineExceeded", answer, err)
 			}
 		}
-		if answer, took, err := get(t, l); answer != "10.0.0.1" || err != nil || took != time.Second || r.asked != 1 {
-			t.Errorf("after %v and %d look-ups: %q, %v", took, r.asked, answer, err)
+
+		// The look-up takes 5s, of which the two callers above have waited 2s each.
+		answer, took, err := get(t, l)
+		if answer != "10.0.0.1" || err != nil {
+			t.Errorf("the third caller got %q, %v; want 10.0.0.1", answer, err)
+		}
+		if took != time.Second || r.asked != 1 {
+			t.Errorf("the third caller returned after %v and %d look-ups, want 1s and 1", took, r.asked)
 		}
 
 		r.answer = "10.0.0.2"
 		if answer, took, err := get(t, l); answer != "10.0.0.1" || err != nil || took != freshWait {
-			t.Errorf("while the name is looked up again: %q, %v after %v", answer, err, took)
+			t.Errorf("while the name is looked up again: %q, %v after %v; want 10.0.0.1 after %v",
+				answer, err, took, freshWait)
 		}
 
 		time.Sleep(r.takes)
 		if answer, _, err := get(t, l); answer != "10.0.0.2" || err != nil {
-			t.Errorf("after the second look-up: %q, %v", answer, err)
+			t.Errorf("after the second look-up: %q, %v; want 10.0.0.2", answer, err)
 		}
 		time.Sleep(r.takes)
 	})
@@ -79,13 +86,14 @@ func TestFailedLookup(t *testing.T) {
 				r := &resolver{answer: "10.0.0.1"}
 				l := New(r.lookUp)
 				if answer, _, err := get(t, l); answer != "10.0.0.1" || err != nil {
-					t.Fatalf("%q, %v", answer, err)
+					t.Fatalf("the first look-up: %q, %v; want 10.0.0.1", answer, err)
 				}
 				r.answer, r.err = "", test.err
 				for range 2 {
 					answer, _, err := get(t, l)
 					if test.stays && (answer != "10.0.0.1" || err != nil) || !test.stays && !errors.Is(err, test.err) {
-						t.Errorf("then %q, %v", answer, err)
+						t.Errorf("after the failure: %q, %v; want the last result to stay: %t, or else %v",
+							answer, err, test.stays, test.err)
 					}
 				}
 			})
@@ -107,7 +115,7 @@ func TestBounds(t *testing.T) {
 		r.takes = 0
 		time.Sleep(retention)
 		if _, err := l.Get(t.Context(), "db-2"); err != nil || len(l.names) != 1 {
-			t.Errorf("%v; %d names are kept", err, len(l.names))
+			t.Errorf("%v; %d names are kept, want no error and 1", err, len(l.names))
 		}
 	})
 }

@@ -83,7 +83,8 @@ func TestMessages(t *testing.T) {
 				for i := range messages {
 					got := make([]byte, size.answer)
 					if _, err := io.ReadFull(s, got); err != nil || !bytes.Equal(got, sent[i*size.message:][:size.answer]) {
-						t.Errorf("%+v, %+v: answer %d: %v", link, size, i, err)
+						t.Errorf("%+v, %+v: answer %d: %v, want the message's first bytes and no error",
+							link, size, i, err)
 					}
 				}
 			})
@@ -113,7 +114,7 @@ func TestNoTimeoutDuringProgress(t *testing.T) {
 		time.AfterFunc(time.Second, func() { n.Freeze("b") })
 		_, err := s.Write(make([]byte, size))
 		if took := time.Since(begun); !errors.Is(err, os.ErrDeadlineExceeded) || took > time.Second+timeout+time.Second {
-			t.Errorf("%v after %v", err, took)
+			t.Errorf("got %v after %v, want a timeout after at most %v", err, took, time.Second+timeout+time.Second)
 		}
 	})
 }
@@ -133,7 +134,7 @@ func TestEndOfLongTransfer(t *testing.T) {
 		begun := time.Now()
 		_, err := s.Write(make([]byte, 8<<20))
 		if took := time.Since(begun); !errors.Is(err, os.ErrDeadlineExceeded) || took > timeout+time.Second {
-			t.Errorf("%v after %v", err, took)
+			t.Errorf("got %v after %v, want a timeout after at most %v", err, took, timeout+time.Second)
 		}
 	})
 }
@@ -189,10 +190,10 @@ func TestOtherConnectionsDoNotWait(t *testing.T) {
 			}
 
 			if allowed := 2*link.Delay + delay*3/2; longest > allowed {
-				t.Errorf("%+v: others waited for %v, allowed are %v", link, longest, allowed)
+				t.Errorf("%+v: others waited for %v, want at most %v", link, longest, allowed)
 			}
 			if took := time.Since(begun); took > 12*time.Second {
-				t.Errorf("%+v: took %v, and the link takes 10 s", link, took)
+				t.Errorf("%+v: took %v, want at most 12s, of which the link takes 10s", link, took)
 			}
 		})
 	}
@@ -251,7 +252,8 @@ func TestAnswerToHugeMessage(t *testing.T) {
 			}
 			_, err := s.Read(make([]byte, 1))
 			if wait := time.Until(far.deadline); err != nil || wait < timeout || wait > 5*time.Minute {
-				t.Errorf("after %d GiB, the sender waits %v for the answer: %v", gib, wait, err)
+				t.Errorf("after %d GiB, the sender waits %v for the answer: %v; want %v to 5m and no error",
+					gib, wait, err, timeout)
 			}
 		})
 	}

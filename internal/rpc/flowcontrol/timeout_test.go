@@ -33,7 +33,8 @@ func TestTimeoutOfEachCall(t *testing.T) {
 		for name, call := range map[string]func([]byte) (int, error){"read": c.Read, "write": c.Write} {
 			begun := time.Now()
 			if _, err := call(b); !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(begun) != time.Minute {
-				t.Errorf("a %s that makes no progress: %v after %v", name, err, time.Since(begun))
+				t.Errorf("a %s that makes no progress: %v after %v, want a timeout after 1m",
+					name, err, time.Since(begun))
 			}
 		}
 	})

@@ -37,6 +37,7 @@ func TestHangingFile(t *testing.T) {
 
 	require.NoError(t, writer.Close())
 	if m := <-done; len(m.certificates) != 1 || l.failure == nil {
-		t.Errorf("an empty key is in use: %v", l.failure)
+		t.Errorf("after an empty key: %d certificates and the failure %v, want 1 and a failure",
+			len(m.certificates), l.failure)
 	}
 }

@@ -36,7 +36,7 @@ func TestProtocolsOfHTTP(t *testing.T) {
 			t.Errorf("%v, offered %v: %v", test.served, test.offered, err)
 		}
 		if got := client.ConnectionState().NegotiatedProtocol; got != test.want {
-			t.Errorf("%v, offered %v: got %q", test.served, test.offered, got)
+			t.Errorf("%v, offered %v: got %q, want %q", test.served, test.offered, got, test.want)
 		}
 		_ = far.Close()
 		<-served // may be an error, because the client has disconnected

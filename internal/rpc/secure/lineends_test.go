@@ -17,7 +17,7 @@ func TestReadPEMLineEnds(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, []byte(strings.ReplaceAll(encoded, "\n", end)), 0o600))
 		content, err := ReadPEM(file)
 		if block, _ := pem.Decode(content); err != nil || block == nil || string(block.Bytes) != "content" {
-			t.Errorf("line end %q: %v, %v", end, block, err)
+			t.Errorf("line end %q: %v, %v; want a block with \"content\"", end, block, err)
 		}
 	}
 }

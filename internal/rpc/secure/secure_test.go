@@ -77,7 +77,7 @@ func TestVerify(t *testing.T) {
 		l, err := New(c)
 		require.NoError(t, err)
 		if err := l.verify([]*x509.Certificate{l.current().certificates[0].Leaf}, addr); (err == nil) != test.ok {
-			t.Errorf("%s: %v", test.name, err)
+			t.Errorf("%s: %v, want accepted: %t", test.name, err, test.ok)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestByteOrderMark(t *testing.T) {
 	}
 	require.NoError(t, os.WriteFile(c.CAFile, []byte("\xff\xfe-\x00"), 0o600))
 	if _, err := New(c); err == nil || !strings.Contains(err.Error(), "UTF-16") {
-		t.Errorf("in UTF-16: %v", err)
+		t.Errorf("in UTF-16: %v, want an error that mentions the encoding", err)
 	}
 }
 
@@ -155,7 +155,7 @@ func TestReload(t *testing.T) {
 			t.Errorf("%s: the certificate is that of %s, want %s", step.name, got, step.want)
 		}
 		if err := l.Check(); (err != nil) != step.broken {
-			t.Errorf("%s: %v", step.name, err)
+			t.Errorf("%s: Check returns %v, want an error: %t", step.name, err, step.broken)
 		}
 	}
 }
@@ -217,7 +217,7 @@ func testDamagedAuthority(t *testing.T) {
 		require.NoError(t, err)
 		whole := length < len("-----BEGIN CERTIFICATE-----") || length == len(next.Cert)-1 // without the last newline
 		if _, err := New(c); (err == nil) != whole {
-			t.Fatalf("with %d of %d bytes: %v", length, len(next.Cert), err)
+			t.Fatalf("with %d of %d bytes: %v, want accepted: %t", length, len(next.Cert), err, whole)
 		}
 	}
 }
@@ -253,7 +253,7 @@ func TestSubjectIsNotTheIssuer(t *testing.T) {
 		c, err := x509.ParseCertificate(block.Bytes)
 		require.NoError(t, err)
 		if c.Subject.CommonName != "skiff" || c.Subject.String() == c.Issuer.String() {
-			t.Errorf("subject %s, issuer %s", c.Subject, c.Issuer)
+			t.Errorf("subject %s, issuer %s; want the common name skiff, and a different issuer", c.Subject, c.Issuer)
 		}
 	}
 }

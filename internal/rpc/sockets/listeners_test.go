@@ -34,11 +34,11 @@ func TestJoin(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := joined.Accept(); !errors.Is(err, net.ErrClosed) {
-		t.Errorf("after Close: %v", err)
+		t.Errorf("after Close: %v, want net.ErrClosed", err)
 	}
 	for _, l := range all {
 		if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("%s is open: %v", l.Addr(), err)
+			t.Errorf("%s after Close: %v, want net.ErrClosed", l.Addr(), err)
 		}
 	}
 }

@@ -63,7 +63,7 @@ func wantEcho(t *testing.T, l net.Listener, address multiaddr.Multiaddr) {
 		t.Error(err)
 	}
 	if _, err := io.ReadFull(conn, message); err != nil || !bytes.Equal(message, []byte("hello")) {
-		t.Errorf("echo: %q, %v", message, err)
+		t.Errorf("echo: %q, %v; want hello", message, err)
 	}
 }
 
@@ -115,7 +115,7 @@ func TestListenFailsWhereAddressIsInUse(t *testing.T) {
 		}
 	}
 	if data, err := os.ReadFile(file); err != nil || string(data) != "data" {
-		t.Errorf("the file in the way: %q, %v", data, err)
+		t.Errorf("the file in the way: %q, %v; want it unchanged", data, err)
 	}
 
 	probe, err := l.Accept() // the probe from the failed Listen

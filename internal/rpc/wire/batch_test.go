@@ -52,17 +52,17 @@ func TestRequestsServedAsBatch(t *testing.T) {
 			got[f.id] = string(f.payload)
 		}
 		if got[0] != "quick of 4" || got[1] != "alone slow" || !strings.Contains(got[2], "failed") {
-			t.Errorf("the answers are %v", got)
+			t.Errorf("the answers are %v, want \"quick of 4\", \"alone slow\" and a failure", got)
 		}
 
 		peer.send(frame{typ: frameRequest, id: 3, method: get, payload: []byte("quick")}) // a batch of one
 		if f := peer.receive(); string(f.payload) != "quick of 1" {
-			t.Errorf("a single request is answered with %q", f.payload)
+			t.Errorf("a single request is answered with %q, want \"quick of 1\"", f.payload)
 		}
 
 		synctest.Wait()
 		if memory.Load() != 0 || len(c.slots) != 0 {
-			t.Errorf("requests keep %d bytes and %d slots", memory.Load(), len(c.slots))
+			t.Errorf("requests keep %d bytes and %d slots, want none", memory.Load(), len(c.slots))
 		}
 	})
 }
@@ -80,7 +80,7 @@ func TestRequestBeforeAnUnfinishedOne(t *testing.T) {
 			t.Fatal(err)
 		}
 		if f := peer.receive(); string(f.payload) != "first" {
-			t.Errorf("answered with %q", f.payload)
+			t.Errorf("answered with %q, want first", f.payload)
 		}
 	})
 }

@@ -118,7 +118,7 @@ func TestHandlerCallsBack(t *testing.T) {
 	}})
 	close(ready)
 	if got, err := a.Call(t.Context(), 1, []byte("hello")); err != nil || string(got) != "hello!" {
-		t.Errorf("Call = %q, %v", got, err)
+		t.Errorf("Call = %q, %v; want hello!", got, err)
 	}
 }
 
@@ -195,7 +195,7 @@ func TestCancelReachesHandler(t *testing.T) {
 	}
 	<-cancelled
 	if got, err := a.Call(t.Context(), 1, []byte("still here")); err != nil || string(got) != "still here" {
-		t.Errorf("Call = %q, %v", got, err)
+		t.Errorf("Call = %q, %v; want \"still here\"", got, err)
 	}
 }
 
@@ -228,7 +228,7 @@ func TestUnknownIDsAreIgnored(t *testing.T) {
 	peer.send(frame{typ: frameCancel, id: 79})
 	peer.send(frame{typ: frameRequest, id: 1, payload: []byte("ping")})
 	if f := peer.receive(); f.typ != frameReply || string(f.payload) != "ping" {
-		t.Errorf("got %+v", f)
+		t.Errorf("got %+v, want the reply \"ping\"", f)
 	}
 	if err := c.Err(); err != nil {
 		t.Errorf("the connection failed: %v", err)
@@ -482,7 +482,7 @@ func TestIDReuse(t *testing.T) {
 	for range 3 {
 		peer.send(frame{typ: frameRequest, id: 1, payload: []byte("again")})
 		if f := peer.receive(); f.typ != frameReply || f.id != 1 {
-			t.Fatalf("got %+v", f)
+			t.Fatalf("got %+v, want the reply to request 1", f)
 		}
 	}
 }

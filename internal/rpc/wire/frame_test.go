@@ -160,7 +160,7 @@ func FuzzFrames(f *testing.F) {
 				break
 			}
 			if f.size() > limit {
-				t.Errorf("a frame of %d bytes", f.size())
+				t.Errorf("a frame of %d bytes, want at most %d", f.size(), limit)
 			}
 			out = appendFrame(out, f)
 		}
@@ -183,7 +183,7 @@ func FuzzFrames(f *testing.F) {
 			t.Error("the connection ended without an error")
 		}
 		if n := held.Load(); n != 0 {
-			t.Errorf("%d bytes are held after the end", n)
+			t.Errorf("%d bytes are held after the end, want 0", n)
 		}
 	})
 }

@@ -82,8 +82,11 @@ func TestSmallRequestsPassLargeOnes(t *testing.T) {
 					}
 					select {
 					case err := <-done:
-						if err != nil || small < 5 || peer.Err() != nil {
-							t.Errorf("after %d small calls: %v", small, err)
+						if err != nil || peer.Err() != nil {
+							t.Errorf("the large call: %v, the peer: %v; want no errors", err, peer.Err())
+						}
+						if small < 5 {
+							t.Errorf("%d small calls passed the large one, want at least 5", small)
 						}
 						return
 					default:
@@ -162,7 +165,7 @@ func TestUnfinishedRequestTimesOut(t *testing.T) {
 
 				_ = c.Close()
 				if n := held.Load(); n != 0 {
-					t.Errorf("%d bytes are held", n)
+					t.Errorf("%d bytes are held, want 0", n)
 				}
 			})
 		})
@@ -201,7 +204,7 @@ func TestLargeRequestWaitsForMemory(t *testing.T) {
 			t.Error(err)
 		}
 		if n := peer.Received(); n > 100 {
-			t.Errorf("received %d bytes of a request that has no memory yet", n)
+			t.Errorf("received %d bytes of a request that has no memory yet, want at most 100", n)
 		}
 
 		if err := <-done; !errors.Is(err, ErrNotSent) || !errors.Is(err, context.DeadlineExceeded) {
@@ -209,7 +212,7 @@ func TestLargeRequestWaitsForMemory(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := len(peer.serving) + len(peer.slots); n != 0 {
-			t.Errorf("the request is still there")
+			t.Errorf("the canceled request still has %d handlers and slots, want 0", n)
 		}
 	})
 }
@@ -224,7 +227,8 @@ func TestSmallRequestWaitsForMemory(t *testing.T) {
 			t.Errorf("Call: %v, want %v", err, context.DeadlineExceeded)
 		}
 		if n := c.Received(); n < 40*(lengthSize+headerSize) {
-			t.Errorf("%d bytes came in 10 s", n)
+			t.Errorf("%d bytes came in 10 s, want at least %d, which are 40 alive frames",
+				n, 40*(lengthSize+headerSize))
 		}
 	})
 }
@@ -249,12 +253,12 @@ func TestCancelStopsLargeReply(t *testing.T) {
 			t.Errorf("Call: %v, want %v", err, context.DeadlineExceeded)
 		}
 		if n := len(c.replies); n != 0 {
-			t.Errorf("%d parts of replies are held", n)
+			t.Errorf("%d parts of replies are held, want 0", n)
 		}
 		<-sent
 		time.Sleep(10 * time.Second)
 		if n := c.Received(); n > 3e6 {
-			t.Errorf("%d bytes came, most of them after the call", n)
+			t.Errorf("%d bytes came, want at most 3 MB: the reply went on after the call", n)
 		}
 	})
 }
@@ -267,7 +271,7 @@ func TestAnnouncedSizeAllocatesNothing(t *testing.T) {
 	b.next(100)
 	runtime.ReadMemStats(&after)
 	if got := after.TotalAlloc - before.TotalAlloc; got > 1<<20 {
-		t.Errorf("%d bytes allocated for a message of which 100 bytes came", got)
+		t.Errorf("%d bytes allocated for a message of which 100 bytes came, want at most 1 MiB", got)
 	}
 }
 
@@ -283,7 +287,7 @@ func TestBodyGrowsToItsSize(t *testing.T) {
 		}
 	}
 	if allocated > b.size*3/2 {
-		t.Errorf("%d bytes allocated for a payload of %d", allocated, b.size)
+		t.Errorf("%d bytes allocated for a payload of %d, want at most %d", allocated, b.size, b.size*3/2)
 	}
 }
 
@@ -299,7 +303,7 @@ func TestIdleTimeout(t *testing.T) {
 		begun := time.Now()
 		<-c.Done()
 		if took := time.Since(begun); took < 45*time.Second || took > time.Minute {
-			t.Errorf("it ended after %v", took)
+			t.Errorf("it ended after %v, want 45s to 1m", took)
 		}
 	})
 }
@@ -330,7 +334,7 @@ func TestRefusedRequestReleasesMemory(t *testing.T) {
 		<-c.Done()
 		_ = c.Close()
 		if n := held.Load(); n != 0 {
-			t.Errorf("%d bytes are held after the end", n)
+			t.Errorf("%d bytes are held after the end, want 0", n)
 		}
 	})
 }
@@ -402,7 +406,7 @@ func TestUnreadPermissions(t *testing.T) {
 		c.queue.mu.Lock()
 		defer c.queue.mu.Unlock()
 		if n := c.queue.end - c.queue.written; n > maxQueued {
-			t.Errorf("%d bytes wait to be read", n)
+			t.Errorf("%d bytes wait to be read, want at most %d", n, maxQueued)
 		}
 	})
 }

@@ -59,7 +59,7 @@ func TestQueueAfterClose(t *testing.T) {
 		t.Errorf("put: %v, want %v", err, errQueueClosed)
 	}
 	if chunk := q.next(); chunk != nil {
-		t.Errorf("next() returned %d bytes", len(chunk))
+		t.Errorf("next() returned %d bytes, want nil", len(chunk))
 	}
 	if q.mayBeSent(at) {
 		t.Error("a frame that was never handed out may have left")
@@ -135,7 +135,7 @@ func TestQueueReleasesLargeBuffers(t *testing.T) {
 		}
 		q.next()
 		if n := cap(q.in) + cap(q.out); n > keepBuffer {
-			t.Errorf("an empty queue keeps %d bytes", n)
+			t.Errorf("an empty queue keeps %d bytes, want at most %d", n, keepBuffer)
 		}
 		q.close()
 	})

@@ -50,8 +50,11 @@ func TestWorkers(t *testing.T) {
 		begun := time.Now()
 		close(done)
 		wg.Wait()
-		if waited := time.Since(begun); waited > 0 || ran != 3 {
-			t.Errorf("the workers have ended after %v, and %d handlers have run", waited, ran)
+		if waited := time.Since(begun); waited > 0 {
+			t.Errorf("the workers have exited after %v, want at once", waited)
+		}
+		if ran != 3 {
+			t.Errorf("%d handlers have run, want 3: the first one, and one each time the worker was idle", ran)
 		}
 	})
 }
