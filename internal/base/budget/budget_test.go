@@ -62,7 +62,7 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 		second++
 	}
 	if second == 0 || second*perMessage > 1<<20 {
-		t.Errorf("%d clients hold a second message", second)
+		t.Errorf("%d clients hold a second message, want 1 to %d", second, (1<<20)/perMessage)
 	}
 
 	for i, s := range shares {
@@ -106,6 +106,6 @@ func TestHalf(t *testing.T) {
 	third := m.Half(1 << 20)
 	fill(third)
 	if held := greedy.Held() + other.Held() + third.Held(); held > all {
-		t.Errorf("together they have %d MiB of %d", held>>20, all>>20)
+		t.Errorf("together they have %d MiB, want at most %d", held>>20, all>>20)
 	}
 }

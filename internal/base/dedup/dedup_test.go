@@ -74,7 +74,7 @@ func TestTableKeepsOnlyTheLatestCalls(t *testing.T) {
 		table.Finish(id, id)
 		oldest := id - min(id, capacity) + 1
 		if got, _ := table.Result(oldest); got != oldest {
-			t.Fatalf("after %d calls, call %d has the result %d", id, oldest, got)
+			t.Fatalf("after %d calls, call %d has the result %d, want %d", id, oldest, got, oldest)
 		}
 	}
 	if size := len(table.newer) + len(table.older); size > 2*capacity {

@@ -26,7 +26,7 @@ func TestCanceledSampleIsNeverFast(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if got := Sample(ctx, 3, time.Hour, func() time.Duration { return 0 }); got.Quantile(0.5) != Never {
-		t.Errorf("got %v", got)
+		t.Errorf("got %v, want a median of Never", got)
 	}
 }
 

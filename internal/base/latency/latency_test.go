@@ -87,7 +87,8 @@ func bucketTop(d time.Duration) time.Duration {
 // There is a bucket for every duration.
 func TestBucketsHoldAllDurations(t *testing.T) {
 	if b := bucketOf(math.MaxInt64); b != buckets-1 || bucketLimit(b) != math.MaxInt64 {
-		t.Errorf("the longest duration is in bucket %d of %d, which goes to %d", b, buckets, bucketLimit(b))
+		t.Errorf("the longest duration is in bucket %d of %d, which goes to %d; want the last bucket, up to MaxInt64",
+			b, buckets, bucketLimit(b))
 	}
 }
 

@@ -263,8 +263,15 @@ func TestLimiterInvariants(t *testing.T) {
 			all.Wait()
 			<-l.Idle()
 
-			if q := &l.queue; l.free != slots || q.Len() != 0 || q.window.inFlight != 0 || q.demand.pending != 0 {
-				t.Errorf("seed %d: %d free slots and the queue %+v, want %d and an empty one", seed, l.free, *q, slots)
+			if l.free != slots {
+				t.Errorf("seed %d: %d slots are free, want all %d", seed, l.free, slots)
+			}
+			q := &l.queue
+			if q.Len() != 0 {
+				t.Errorf("seed %d: %d operations are queued, want 0", seed, q.Len())
+			}
+			if q.window.inFlight != 0 || q.demand.pending != 0 {
+				t.Errorf("seed %d: %d bytes in flight and %d pending, want 0 and 0", seed, q.window.inFlight, q.demand.pending)
 			}
 		})
 	}

@@ -53,7 +53,7 @@ func TestAttributesAreResolvedEarly(t *testing.T) {
 		copy(b, "new")
 		synctest.Wait()
 		if got := out.String(); !strings.HasSuffix(got, "msg=m value=\"n=1\" g.bytes=\"old\" g.err=broken\n") {
-			t.Error(got)
+			t.Errorf("logged %q, want the values as they were at the call", got)
 		}
 	})
 }
@@ -97,7 +97,8 @@ func TestHandlerNeverBlocks(t *testing.T) {
 		h.Flush(time.Second)
 		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 		if last := lines[len(lines)-1]; len(lines) != logutil.QueueSize+2 || !strings.Contains(last, "lines=5") {
-			t.Errorf("%d lines, the last is %s", len(lines), last)
+			t.Errorf("%d lines, the last is %s; want %d lines, the last with lines=5",
+				len(lines), last, logutil.QueueSize+2)
 		}
 	})
 }

@@ -81,7 +81,8 @@ func TestUnmarshalRefusesExcessiveLengths(t *testing.T) {
 		for _, into := range []any{new(sample), new([]part), new([]byte), new(map[string]any)} {
 			var err error
 			if used := allocated(func() { err = Unmarshal(b, into) }); used > allowance(b) {
-				t.Errorf("%s into %T: %d bytes were allocated for %d", name, into, used, len(b))
+				t.Errorf("%s into %T: %d bytes were allocated for %d, want at most %d",
+					name, into, used, len(b), allowance(b))
 			}
 			if err == nil {
 				t.Errorf("%s into %T: no error", name, into)
@@ -122,7 +123,7 @@ func FuzzUnmarshal(f *testing.F) {
 			v := fresh()
 			var err error
 			if used := allocated(func() { err = Unmarshal(b, v) }); used > allowance(b) {
-				t.Errorf("into %T: %d bytes were allocated for %d", v, used, len(b))
+				t.Errorf("into %T: %d bytes were allocated for %d, want at most %d", v, used, len(b), allowance(b))
 			}
 			if err != nil {
 				continue

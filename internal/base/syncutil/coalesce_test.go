@@ -68,7 +68,7 @@ func TestSharedRunBeginsAfterItsCallers(t *testing.T) {
 		synctest.Wait()
 		gets("one who leaves", gone, 0, errCallerLeft)
 		if runs != 1 {
-			t.Errorf("%d runs at a time", runs)
+			t.Errorf("%d runs at a time, want 1", runs)
 		}
 
 		answer(nil)

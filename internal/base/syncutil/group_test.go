@@ -23,7 +23,7 @@ func TestGoDuringWait(t *testing.T) {
 		}
 		g.Wait()
 		if n := running.Load(); n != 0 {
-			t.Fatalf("%d run after Wait", n)
+			t.Fatalf("%d run after Wait, want 0", n)
 		}
 		callers.Wait()
 		g.Wait()

@@ -37,7 +37,7 @@ func TestBusyKeyDoesNotBlockABurstOnAnother(t *testing.T) {
 		cancel()
 		busy.Wait()
 		if len(s.keys)+len(s.shared)+len(s.reserve) > 0 {
-			t.Errorf("%d keys and %d slots remain", len(s.keys), len(s.shared)+len(s.reserve))
+			t.Errorf("%d keys and %d slots remain, want none", len(s.keys), len(s.shared)+len(s.reserve))
 		}
 	})
 }

@@ -18,7 +18,7 @@ func TestEvery(t *testing.T) {
 			}
 		}
 		if runs != 5 || time.Since(start) != 5*time.Second+1 {
-			t.Errorf("%d runs in %v", runs, time.Since(start))
+			t.Errorf("%d runs in %v, want 5 in %v", runs, time.Since(start), 5*time.Second+1)
 		}
 		for range Every(t.Context(), time.Second) {
 			break
@@ -35,7 +35,8 @@ func TestSleep(t *testing.T) {
 			t.Errorf("a sleep of 1s took %v, or was reported as canceled", time.Since(start))
 		}
 		if Sleep(ctx, time.Hour) || time.Since(start) != 3*time.Second {
-			t.Errorf("a sleep beyond the deadline returned after %v, or was reported as complete", time.Since(start))
+			t.Errorf("a sleep beyond the deadline returned after %v, want 3s and a report that it was canceled",
+				time.Since(start))
 		}
 	})
 }
