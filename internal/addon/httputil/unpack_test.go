@@ -53,7 +53,8 @@ func TestHandler(t *testing.T) {
 		})).ServeHTTP(answer, r)
 
 		if answer.Code != test.status || got != test.want {
-			t.Errorf("%s: unexpected status %d or body %q", test.name, answer.Code, got)
+			t.Errorf("%s: got status %d and body %q, want %d and %q",
+				test.name, answer.Code, got, test.status, test.want)
 		}
 	}
 }

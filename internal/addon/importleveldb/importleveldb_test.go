@@ -114,8 +114,14 @@ func TestLoad(t *testing.T) {
 
 				done, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
 				require.NoError(t, err)
-				if done.Keys != int64(len(want)-1) || done.Total != done.Bytes || done.Resumed || done.Changed {
-					t.Errorf("the result is %+v, want a complete load that is neither resumed nor changed", done)
+				if loaded := int64(len(want) - 1); done.Keys != loaded { // all but the cluster's own key
+					t.Errorf("%d keys are reported, want %d", done.Keys, loaded)
+				}
+				if done.Total != done.Bytes {
+					t.Errorf("%d bytes are reported as loaded, want all %d", done.Bytes, done.Total)
+				}
+				if done.Resumed || done.Changed {
+					t.Errorf("resumed: %t, changed: %t; want neither", done.Resumed, done.Changed)
 				}
 				wantPairs(t, db, want)
 			})

@@ -106,7 +106,7 @@ func TestInterruptedLoad(t *testing.T) {
 
 				wantPairs(t, c.Client(), want)
 				if left := pairs(t, c.Client().Extension("load").NewIterator(nil, nil)); len(left) > 0 {
-					t.Errorf("the cluster still has %q", slices.Collect(maps.Keys(left)))
+					t.Errorf("the cluster still has %q, want no records of the load", slices.Collect(maps.Keys(left)))
 				}
 			})
 		})

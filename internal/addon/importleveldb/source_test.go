@@ -126,7 +126,7 @@ func TestRefusedDirectories(t *testing.T) {
 				dir := test.make(t, db)
 				_, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
 				if !errors.Is(err, test.kind) || !strings.Contains(fmt.Sprint(err), test.text) {
-					t.Errorf("wrong error kind or text: %v", err)
+					t.Errorf("got %v, want %v with %q in it", err, test.kind, test.text)
 				}
 			})
 		})
@@ -147,7 +147,7 @@ func TestDataOfNode(t *testing.T) {
 		t.Helper()
 		if _, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{}); !errors.Is(err, kind) ||
 			kind == importleveldb.ErrNotPlain && !strings.Contains(err.Error(), "skiff backup") {
-			t.Errorf("%s: %v", dir, err)
+			t.Errorf("%s: got %v, want %v (ErrNotPlain must mention skiff backup)", dir, err, kind)
 		}
 	}
 
@@ -212,7 +212,8 @@ func TestKilledWriter(t *testing.T) {
 	p, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})
 	require.NoError(t, err)
 	if got := len(pairs(t, db.NewIterator(nil, nil))); got < written+1 || p.Keys != int64(got) {
-		t.Errorf("%d keys are loaded, and %d reported; %d were written", got, p.Keys, written+1)
+		t.Errorf("%d keys are loaded and %d reported, want equal numbers, and at least the %d written",
+			got, p.Keys, written+1)
 	}
 }
 

@@ -28,10 +28,10 @@ func TestLargeFields(t *testing.T) {
 			fields, err := DecodeFields([]byte("{" + string(sent) + "}"))
 			require.NoError(t, err)
 			if got, err := fields.Take("value"); err != nil || !bytes.Equal(got, content) {
-				t.Errorf("%s of %d bytes: got %d bytes, %v", name, len(content), len(got), err)
+				t.Errorf("%s of %d bytes: got %d bytes, %v; want the same content", name, len(content), len(got), err)
 			}
 			if largest > 2*chunkSize+100 {
-				t.Errorf("%s has a part of %d bytes", name, largest)
+				t.Errorf("%s has a part of %d bytes, want at most %d", name, largest, 2*chunkSize+100)
 			}
 			if whole, _ := json.Marshal(string(content)); name == "text" &&
 				!bytes.Contains(sent, bytes.ReplaceAll(whole, []byte(`\u003c`), []byte("<"))) {
