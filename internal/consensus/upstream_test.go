@@ -217,18 +217,29 @@ func TestUpstreamFollowerCommitsWhatWasNotCompared(t *testing.T) {
 func TestUpstreamFollowerReplacesWhatItHasApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startPlain(t, inMemory(), newPeers(silent))
-		for term, data := range []string{1: "applied", 2: "agreed"} {
-			if term > 0 && !r.peers.appendEntries(t, &raft.AppendEntriesRequest{
+
+		// The leaders of two terms each send their own entry 2, as committed. The follower accepts both.
+		for _, leader := range []struct {
+			term  uint64
+			entry string
+		}{
+			{term: 1, entry: "applied"},
+			{term: 2, entry: "agreed"},
+		} {
+			reply := r.peers.appendEntries(t, &raft.AppendEntriesRequest{
 				RPCHeader:         from("b"),
-				Term:              uint64(term),
+				Term:              leader.term,
 				PrevLogEntry:      1,
 				PrevLogTerm:       1,
-				Entries:           entries(uint64(term), 2, data),
+				Entries:           entries(leader.term, 2, leader.entry),
 				LeaderCommitIndex: 2,
-			}).Success {
+			})
+			if !reply.Success {
 				fixed(t, "internal/storage/raftlog/guard.go (guardedLog.DeleteRange)")
 			}
 		}
+
+		// The state machine keeps the replaced entry, and never gets the second one.
 		synctest.Wait()
 		if !slices.Equal(r.fsm.all(), []string{"applied"}) {
 			fixed(t, "internal/storage/raftlog/guard.go (guardedLog.DeleteRange)")

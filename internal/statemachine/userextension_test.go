@@ -10,31 +10,50 @@ import (
 
 // From LevelLeases on, a role that may write a key may also attach it to a lease.
 func TestLeasePermissions(t *testing.T) {
+	const session, lease = 1, 7 // a session's ID is the index of the entry that registers it
 	m := machineWith(t, command.SupportedLevels...)
-	m.results(t, registerEntry(1), entry(2, command.EncodeAccess(access.EncodeChanges([]access.Change{
+	index := uint64(session)
+	next := func() uint64 { index++; return index }
+	raiseTo := func(level int) Entry { return entry(next(), command.EncodeLevel(command.SupportedLevels[level-1])) }
+	write := func(w command.Write) Entry {
+		seq := next() // the entry's index also serves as sequence number and low-water mark
+		return writeEntry(seq, session, seq, seq, w)
+	}
+
+	// The role till may write its keys, the lease exists, and the cluster is one level short.
+	grants := access.EncodeChanges([]access.Change{
 		{Op: access.Grant, Role: "root", Right: access.Administer},
 		{Op: access.Grant, Role: "till", Right: access.Write, Prefix: []byte("till/")},
-	}))), entry(3, command.EncodeLevel(command.SupportedLevels[1])), entry(4, command.EncodeLevel(command.SupportedLevels[2])))
-	m.results(t, writeEntry(5, 1, 5, 5, command.Write{Ops: []command.Op{{Key: keyspace.Lease(7)}}}))
+	})
+	m.results(t,
+		registerEntry(session),
+		entry(next(), command.EncodeAccess(grants)),
+		raiseTo(command.LevelHashes),
+		raiseTo(command.LevelUserExtensions),
+	)
+	m.results(t, write(command.Write{Ops: []command.Op{{Key: keyspace.Lease(lease)}}}))
+
 	key := keyspace.Users.Name([]byte("till/1"))
-	exists := command.Condition{Kind: command.CondPresent, Key: keyspace.Lease(7)}
-	denied := func(index uint64, conditions ...command.Condition) bool {
-		e := writeEntry(index, 1, index, index, command.Write{
+	leaseExists := command.Condition{Kind: command.CondPresent, Key: keyspace.Lease(lease)}
+	attachIsDenied := func(conditions ...command.Condition) bool {
+		e := write(command.Write{
 			Conditions: conditions,
-			Ops:        []command.Op{{Key: key}, {Key: keyspace.Attachment(7, key)}, {Key: keyspace.LeaseUsed(7)}},
+			Ops:        []command.Op{{Key: key}, {Key: keyspace.Attachment(lease, key)}, {Key: keyspace.LeaseUsed(lease)}},
 		})
 		e.Stamp = command.EncodeStamp(command.Stamp{Time: 1, Caller: string(access.Client("till"))})
 		return len(m.results(t, e)[0].Outcomes[0].Rejected) > 0
 	}
-	if !denied(6, exists) {
-		t.Error("it is allowed before the level")
+
+	if !attachIsDenied(leaseExists) {
+		t.Error("below LevelLeases: attaching the key is allowed, want it denied")
 	}
-	m.results(t, entry(7, command.EncodeLevel(command.SupportedLevels[command.LevelLeases-1])))
-	if denied(8, exists) {
-		t.Error("it is denied at the level")
+
+	m.results(t, raiseTo(command.LevelLeases))
+	if attachIsDenied(leaseExists) {
+		t.Error("at LevelLeases: attaching the key is denied, want it allowed")
 	}
-	if !denied(9) {
-		t.Error("it is allowed for a lease that may not exist")
+	if !attachIsDenied() {
+		t.Error("without the condition that the lease exists: attaching the key is allowed, want it denied")
 	}
 }
 
