@@ -49,9 +49,11 @@ func TestWithoutTTL(t *testing.T) {
 	eachExpiringHandle(t, func(t *testing.T, plain, expiring *skiff.DB, expire func()) {
 		clustertest.MustPut(t, expiring.WithoutTTL(), "permanent", "v")
 		clustertest.MustPut(t, expiring, "temporary", "v")
+
 		expire()
 		clustertest.WantValue(t, plain, "permanent", "v")
 		clustertest.WantAbsent(t, plain, "temporary")
+
 		fenced := expiring.While(skiff.IfPresent([]byte("temporary"))).WithoutTTL()
 		if err := fenced.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrConditionEnded) {
 			t.Errorf("got %v, want ErrConditionEnded", err)
@@ -65,8 +67,10 @@ func TestAddonLinkDoesNotExpire(t *testing.T) {
 		origin := skifftest.New(t, 1).Client()
 		clustertest.MustPut(t, origin, "customer", "Ada")
 		require.NoError(t, link.Sync(t.Context(), origin, expiring, link.Options{}))
+
 		expire()
 		clustertest.WantValue(t, plain, "customer", "Ada")
+
 		require.NoError(t, link.Sync(t.Context(), origin, expiring, link.Options{}))
 		clustertest.WantValue(t, origin, "customer", "Ada")
 	})
@@ -79,6 +83,7 @@ func TestAddonMirrorDoesNotExpire(t *testing.T) {
 		clustertest.MustPut(t, source, "customer", "Ada")
 		require.NoError(t, mirror.Run(t.Context(), source, mirror.Cluster(expiring), mirror.Options{Once: true}))
 		expire()
+
 		clustertest.WantValue(t, plain, "customer", "Ada")
 		if err := plain.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrReadOnly) {
 			t.Errorf("a write to the copy: got %v, want ErrReadOnly", err)
@@ -95,6 +100,7 @@ func TestAddonSettingsDoNotExpire(t *testing.T) {
 		require.NoError(t, link.SetPartner(ctx, expiring, link.Partner{Name: "eu", Nodes: elsewhere}))
 		require.NoError(t, mirror.Add(ctx, expiring, mirror.Stored{Name: "us", Nodes: elsewhere}))
 		require.NoError(t, expiring.Cluster().SetPlacement(ctx, skiff.Placement{Voters: 5}))
+
 		expire()
 		if partners, err := link.Partners(ctx, plain); len(partners) != 1 {
 			t.Errorf("got the partners %v, %v, want one", partners, err)
@@ -114,10 +120,12 @@ func TestAddonSettingsAreCheckedAgainstCurrentOnes(t *testing.T) {
 		c, leader, follower := distantCluster(t)
 		ctx := t.Context()
 		stale := c.DB(follower).WithConsistency(skiff.StaleReads)
+
 		require.NoError(t, mirror.Add(ctx, c.DB(leader), mirror.Stored{Name: "a", Nodes: elsewhere}))
 		if err := mirror.Add(ctx, stale, mirror.Stored{Name: "b", Nodes: elsewhere}); !errors.Is(err, mirror.ErrOverlap) {
 			t.Errorf("a second mirror of all keys: got %v, want ErrOverlap", err)
 		}
+
 		require.NoError(t, link.SetPartner(ctx, c.DB(leader), link.Partner{Name: "a", Nodes: elsewhere}))
 		if err := link.SetPartner(ctx, stale, link.Partner{Name: "b", Nodes: elsewhere, Prefix: []byte("p")}); err == nil {
 			t.Error("a partner with an overlapping prefix was accepted")
@@ -139,9 +147,11 @@ func TestRetryWithTTLKeepsAnUnknownOutcome(t *testing.T) {
 		c, leader, _ := distantCluster(t)
 		db := c.Client().WithTTL(time.Minute)
 		clustertest.MustPut(t, db, "gets a lease for 3 s", "")
+
 		for _, i := range c.Members() {
 			c.Cut(i, skifftest.Client)
 		}
+
 		var claim leveldb.Batch
 		claim.Put([]byte("claim"), []byte("mine"))
 		_, err := db.WriteIf(expiringContext(t, 5*time.Second), &claim)
@@ -149,11 +159,14 @@ func TestRetryWithTTLKeepsAnUnknownOutcome(t *testing.T) {
 		if !ok || unknown.Token == "" {
 			t.Fatalf("got %v, want an error with a token", err)
 		}
+
 		clustertest.WantValue(t, c.DB(leader), "claim", "mine")
+
 		_, err = db.WriteIf(expiringContext(t, 5*time.Second), &claim, skiff.WithToken(unknown.Token))
 		if !errors.Is(err, skiff.ErrUnknownOutcome) || errors.Is(err, skiff.ErrNotApplied) {
 			t.Errorf("the retry: got %v, want ErrUnknownOutcome", err)
 		}
+
 		c.Heal()
 	})
 }
@@ -164,6 +177,7 @@ func TestAppendLeasedThatMissesItsCommitLevel(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, leader, follower := distantCluster(t)
 		c.Cut(leader, follower)
+
 		_, _, err := c.DB(leader).WithCommit(skiff.CommitAll).AppendLeased(expiringContext(t, time.Second), time.Minute, []byte("q/"), nil)
 		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, skiff.ErrNotEverywhere) {
 			t.Errorf("got %v, want a timeout that is not ErrNotEverywhere", err)
@@ -195,6 +209,7 @@ func TestAddonMirrorDBReadsItsOwnWrites(t *testing.T) {
 		replica := skifftest.New(t, 1).Client()
 		mirrored := []byte("m/")
 		require.NoError(t, mirror.Run(t.Context(), source.Client(), mirror.Cluster(replica), mirror.Options{Prefix: mirrored, Once: true}))
+
 		wantOwnWrite := func(near *mirror.Near, key string, want error) {
 			t.Helper()
 			if err := near.WithContext(expiringContext(t, time.Second)).Put([]byte(key), nil, nil); !errors.Is(err, want) {
@@ -204,8 +219,10 @@ func TestAddonMirrorDBReadsItsOwnWrites(t *testing.T) {
 				t.Errorf("get %s: %v", key, err)
 			}
 		}
+
 		source.SlowDisk(follower, 100*time.Millisecond)
 		wantOwnWrite(mirror.DB(replica, source.DB(follower).WithConsistency(skiff.StaleReads), mirrored), "only in the source", nil)
+
 		source.Cut(leader, follower)
 		wantOwnWrite(mirror.DB(replica, source.DB(leader).WithCommit(skiff.CommitAll), mirrored), "m/k", skiff.ErrNotEverywhere)
 	})
@@ -217,6 +234,7 @@ func TestAddonOutboxDeliversOnceThroughALaggingNode(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, leader, follower := distantCluster(t)
 		ctx := clustertest.Context(t)
+
 		first, err := skiff.Dial(ctx, []string{c.Address(leader)}, skiff.DialOptions{Transport: c.Transport("client"), Pin: true})
 		require.NoError(t, err)
 		next := first
@@ -225,6 +243,7 @@ func TestAddonOutboxDeliversOnceThroughALaggingNode(t *testing.T) {
 			next = c.Node(follower).DB()
 			return db.WithConsistency(skiff.StaleReads), nil
 		}
+
 		box, err := outbox.Open(t.TempDir(), connect, outbox.Options{Prefix: []byte("event/")})
 		require.NoError(t, err)
 		put := func() {
@@ -232,17 +251,21 @@ func TestAddonOutboxDeliversOnceThroughALaggingNode(t *testing.T) {
 			require.NoError(t, err)
 			time.Sleep(time.Second)
 		}
+
 		put()
 		c.Cut(leader, follower)
 		put()
 		c.Cut(leader, skifftest.Client)
 		put()
+
 		if consumed, err := deleteWithin(t, time.Minute, c.DB(leader), "event/"); consumed != 3 {
 			t.Errorf("the consumer got %d events, %v, want 3", consumed, err)
 		}
+
 		require.NoError(t, first.Close())
 		time.Sleep(5 * time.Second)
 		c.Heal()
+
 		require.NoError(t, errors.Join(box.Flush(ctx), box.Close()))
 		clustertest.WantPairs(t, c.DB(leader), util.BytesPrefix([]byte("event/")))
 	})

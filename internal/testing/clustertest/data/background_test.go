@@ -31,6 +31,7 @@ func keepWriting(t *testing.T, db *skiff.DB, writers int) (stop func() int64) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
 	var writes atomic.Int64
+
 	for i := range writers {
 		all.Go(func() {
 			for ctx.Err() == nil {
@@ -43,6 +44,7 @@ func keepWriting(t *testing.T, db *skiff.DB, writers int) (stop func() int64) {
 			}
 		})
 	}
+
 	return func() int64 {
 		t.Helper()
 		cancel()
@@ -100,6 +102,7 @@ func TestNormalWritesOvertakeBackgroundWrites(t *testing.T) {
 		leader := c.WaitLeader()
 		db := c.DB((leader + 1) % 3)
 		others := keepWriting(t, c.DB(leader), 1)
+
 		ctx, cancel := context.WithCancel(t.Context())
 		var much leveldb.Batch
 		for i := range 2 {
@@ -117,6 +120,7 @@ func TestNormalWritesOvertakeBackgroundWrites(t *testing.T) {
 			})
 		}
 		time.Sleep(200 * time.Millisecond)
+
 		for _, size := range []int{100, 100 << 10} {
 			begun := time.Now()
 			require.NoError(t, db.Put([]byte("other"), make([]byte, size), nil))
@@ -124,6 +128,7 @@ func TestNormalWritesOvertakeBackgroundWrites(t *testing.T) {
 				t.Errorf("a write of %d bytes took %v, want at most 50ms", size, d)
 			}
 		}
+
 		cancel()
 		importing.Wait()
 		if imported.Load() == 0 {
@@ -144,6 +149,7 @@ func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 			c.Stop(i)
 			require.NoError(t, c.RestartWith(i, func(o *skiff.Options) { o.ClientMemory = 16 << 20 }))
 		}
+
 		leader := c.WaitLeader()
 		others := keepWriting(t, c.DB(leader), 1)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -152,6 +158,7 @@ func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 			require.NoError(t, err)
 			return db
 		}
+
 		var importing sync.WaitGroup
 		var imported atomic.Int64
 		for i := range 5 {
@@ -167,10 +174,12 @@ func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 				})
 			}
 		}
+
 		db := dial("other")
 		defer func() { require.NoError(t, db.Close()) }()
 		require.NoError(t, db.Put([]byte("other"), nil, nil))
 		time.Sleep(time.Second)
+
 		for range 3 {
 			begun := time.Now()
 			require.NoError(t, db.Put([]byte("other"), make([]byte, 100<<10), nil))
@@ -178,6 +187,7 @@ func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 				t.Errorf("a write took %v, want at most 200ms", d)
 			}
 		}
+
 		cancel()
 		importing.Wait()
 		if imported.Load() == 0 {
@@ -208,6 +218,7 @@ func TestQueuedBackgroundWrite(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) || time.Since(begun) > 100*time.Millisecond {
 			t.Errorf("got %v after %v, want DeadlineExceeded within 100ms", err, time.Since(begun))
 		}
+
 		var b leveldb.Batch
 		b.Put([]byte("third"), nil)
 		written := make(chan error, 1)
@@ -237,6 +248,7 @@ func TestLargeWritesDoNotStarveSmallWrites(t *testing.T) {
 		deletions.Delete(key)
 	}
 	value.Put([]byte("large"), make([]byte, 300<<10))
+
 	for _, c := range []struct {
 		name       string
 		batch      *leveldb.Batch
@@ -254,10 +266,12 @@ func TestLargeWritesDoNotStarveSmallWrites(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				cluster := slowCluster(t)
 				db := cluster.DB(cluster.WaitLeader())
+
 				write := func() {
 					_, err := db.WriteIf(t.Context(), c.batch, c.conditions...)
 					require.NoError(t, err)
 				}
+
 				write()
 				begun := time.Now()
 				write()
@@ -271,12 +285,14 @@ func TestLargeWritesDoNotStarveSmallWrites(t *testing.T) {
 				for range writes {
 					all.Go(write)
 				}
+
 				time.Sleep(alone)
 				put := time.Now()
 				require.NoError(t, db.Put([]byte("small"), nil, nil))
 				if d := time.Since(put); d > 5*alone {
 					t.Errorf("a small write beside large ones takes %v", d)
 				}
+
 				all.Wait()
 				if d := time.Since(begun); d < (writes-1)*alone || d > writes*4*alone {
 					t.Errorf("%d writes take %v beside others, and one takes %v alone", writes, d, alone)

@@ -46,17 +46,28 @@ func TestConditions(t *testing.T) {
 		{"another value", all(skiff.IfValue(a, two)), `key "a" has another value`},
 		{"the value of a key that is not there", all(skiff.IfValue(x, nil)), `key "x" has another value or none`},
 		{"version", func(v uint64) []skiff.Condition { return []skiff.Condition{skiff.IfVersion(a, v)} }, ""},
-		{"another version", func(v uint64) []skiff.Condition { return []skiff.Condition{skiff.IfVersion(a, v+1)} }, `key "a" is not of version`},
+		{
+			"another version",
+			func(v uint64) []skiff.Condition { return []skiff.Condition{skiff.IfVersion(a, v+1)} },
+			`key "a" is not of version`,
+		},
 		{"several", all(skiff.IfValue(b, two), skiff.IfAbsent(x), skiff.IfPresent(a)), ""},
-		{"several, and the last does not hold", all(skiff.IfValue(b, two), skiff.IfPresent(a), skiff.IfPresent(x)), `key "x" does not exist`},
+		{
+			"several, and the last does not hold",
+			all(skiff.IfValue(b, two), skiff.IfPresent(a), skiff.IfPresent(x)),
+			`key "x" does not exist`,
+		},
 	}
+
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		for _, test := range tests {
 			require.NoError(t, errors.Join(clustertest.Wipe(db), clustertest.PutKey("a", "1")(db), clustertest.PutKey("b", "2")(db)))
+
 			var batch leveldb.Batch
 			batch.Put([]byte("done"), []byte("v"))
 			batch.Delete(b)
 			version, err := db.WriteIf(clustertest.Context(t), &batch, test.conditions(versionOf(t, db, "a"))...)
+
 			if test.violated == "" {
 				if err != nil || version == 0 || versionOf(t, c.Node(0).DB(), "done") != version {
 					t.Errorf("%s: got %d, %v", test.name, version, err)
@@ -82,6 +93,7 @@ func TestCompareAndSwap(t *testing.T) {
 		if value, version, err := db.GetVersioned(ctx, key); value != nil || version != 0 || err != leveldb.ErrNotFound {
 			t.Fatalf("absent key: got %q, %d, %v, want version 0 and ErrNotFound", value, version, err)
 		}
+
 		first, err := db.CompareAndSwap(ctx, key, 0, []byte("1"))
 		require.NoError(t, err)
 		if _, err := db.PutIfAbsent(ctx, key, []byte("x")); !errors.Is(err, skiff.ErrConflict) {
@@ -90,6 +102,7 @@ func TestCompareAndSwap(t *testing.T) {
 		if _, err := db.CompareAndSwap(ctx, key, 0, []byte("x")); !errors.Is(err, skiff.ErrConflict) {
 			t.Errorf("absent: got %v, want ErrConflict", err)
 		}
+
 		second, err := db.CompareAndSwap(ctx, key, first, []byte("1")) // writing the same value changes the version too
 		if err != nil || second <= first {
 			t.Fatalf("got version %d, want more than %d; error: %v", second, first, err)
@@ -97,11 +110,13 @@ func TestCompareAndSwap(t *testing.T) {
 		if _, err := db.CompareAndSwap(ctx, key, first, []byte("x")); !errors.Is(err, skiff.ErrConflict) {
 			t.Errorf("an old version: got %v, want ErrConflict", err)
 		}
+
 		for i := range c.Nodes {
 			if value, version, err := c.Node(i).DB().GetVersioned(ctx, key); string(value) != "1" || version != second || err != nil {
 				t.Errorf("node %d: %q, %d, %v", i, value, version, err)
 			}
 		}
+
 		require.NoError(t, db.Delete(key, nil))
 		third, err := db.PutIfAbsent(ctx, key, nil)
 		if err != nil || third <= second {
@@ -122,6 +137,7 @@ func TestConditionsCopyTheirKeys(t *testing.T) {
 		if _, err := c.Node(0).DB().WriteIf(clustertest.Context(t), nil, conditions...); err != nil {
 			t.Error(err)
 		}
+
 		conditions = []skiff.Condition{skiff.IfPresent(key), skiff.IfValue(key, append(value[:0], '2'))}
 		key[0], value[0] = 'x', 'x'
 		if _, err := c.Node(0).DB().WriteIf(clustertest.Context(t), nil, conditions...); err != nil {
@@ -168,6 +184,7 @@ func TestAppendOrder(t *testing.T) {
 				}
 			})
 		}
+
 		writers.Wait()
 		slices.Sort(want)
 		after := &util.Range{Start: append(last, 0), Limit: util.BytesPrefix(prefix).Limit}

@@ -37,14 +37,17 @@ func TestContextCauseIsNotTheResult(t *testing.T) {
 						t.Errorf("%s, cause %v: errors.Is(%v, %v) = %v, want the opposite", how, cause, err, kind, kind != want)
 					}
 				}
+
 				var e *skiff.Error
-				if !errors.As(err, &e) || e.Node == "another" || (e.Token != "") != (want == skiff.ErrUnknownOutcome) || e.Token == "its token" {
+				if !errors.As(err, &e) || e.Node == "another" ||
+					(e.Token != "") != (want == skiff.ErrUnknownOutcome) || e.Token == "its token" {
 					t.Errorf("%s, cause %v: wrong node or token in %#v", how, cause, err)
 				}
 				if cause == custom && !errors.Is(err, custom) {
 					t.Errorf("%s: %v does not match the context's cause", how, err)
 				}
 			}
+
 			ended, end := context.WithCancelCause(clustertest.Context(t))
 			end(cause)
 			db := c.Node(0).DB()
@@ -90,11 +93,13 @@ func TestContextCauseIsNotAReply(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		alone := c.Follower()
 		client := clustertest.DialFrom(t, c, c.Addrs[alone])
+
 		clustertest.MustPut(t, client, "k", "v")
 		c.Net.Partition(c.Addrs)
 		ctx, end := context.WithCancelCause(clustertest.Context(t))
 		end(leveldb.ErrNotFound)
 		k := []byte("k")
+
 		reads := map[string]func(db *skiff.DB) error{
 			"get":           func(db *skiff.DB) error { _, err := db.WithContext(ctx).Get(k, nil); return err },
 			"has":           func(db *skiff.DB) error { _, err := db.WithContext(ctx).Has(k, nil); return err },
@@ -110,6 +115,7 @@ func TestContextCauseIsNotAReply(t *testing.T) {
 			},
 			"checksum": func(db *skiff.DB) error { _, err := db.Checksum(ctx); return err },
 		}
+
 		for where, db := range map[string]*skiff.DB{"a client": client, "a node": c.Node(alone).DB()} {
 			for what, read := range reads {
 				err := read(db)
@@ -180,6 +186,7 @@ func TestErrorsMatchTheirContext(t *testing.T) {
 		clustertest.MustPut(t, leader.DB(), "k", "v")
 		client := clustertest.Dial(c)
 		cause := errors.New("another goroutine of the group has failed")
+
 		check := func(after time.Duration) {
 			for where, calls := range map[string]map[string]func(context.Context) error{
 				"leader":   callsWithContext(leader.DB(), leader, c.Addrs[0]),
@@ -205,7 +212,9 @@ func TestErrorsMatchTheirContext(t *testing.T) {
 				}
 			}
 		}
+
 		check(0)
+
 		for i := range c.Addrs {
 			c.Isolate(i)
 		}
@@ -224,6 +233,7 @@ func TestStoppedNodeDoesNotReturnCanceled(t *testing.T) {
 		c.StopAbruptly(1)
 		c.StopAbruptly(2)
 		time.Sleep(time.Minute) // the leader's lease expires
+
 		var calling sync.WaitGroup
 		for what, call := range callsWithContext(node.DB(), node, c.Addrs[0]) {
 			calling.Go(func() {
@@ -232,6 +242,7 @@ func TestStoppedNodeDoesNotReturnCanceled(t *testing.T) {
 				}
 			})
 		}
+
 		synctest.Wait()
 		c.StopAbruptly(0)
 		calling.Wait()

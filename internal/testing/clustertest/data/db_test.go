@@ -36,6 +36,7 @@ func TestBatchIsAtomicOnEveryNode(t *testing.T) {
 	const batches = 30
 	c := clustertest.New(t, 3, clustertest.InMemory)
 	client := clustertest.DialFrom(t, c, c.Addrs...)
+
 	var writers, readers sync.WaitGroup
 	var done atomic.Bool
 	for _, db := range clustertest.Handles(c)[:2] {
@@ -47,6 +48,7 @@ func TestBatchIsAtomicOnEveryNode(t *testing.T) {
 			}
 		})
 	}
+
 	for _, db := range append(clustertest.Handles(c), client) {
 		for _, consistency := range []skiff.Consistency{skiff.LinearizableReads, skiff.StaleReads} {
 			db := db.WithConsistency(consistency)
@@ -59,6 +61,7 @@ func TestBatchIsAtomicOnEveryNode(t *testing.T) {
 			})
 		}
 	}
+
 	writers.Wait()
 	done.Store(true)
 	readers.Wait()
@@ -192,9 +195,11 @@ func TestCancelledContext(t *testing.T) {
 		dbs := map[string]*skiff.DB{c.Addrs[0]: c.Node(c.WaitLeader()).DB(), c.Addrs[1]: c.Node(c.Follower()).DB()}
 		client := clustertest.DialFrom(t, c, c.Addrs...)
 		dbs["client"] = client
+
 		for name, db := range dbs {
 			clustertest.MustPut(t, db, "kept", "v")
 			ended := db.WithContext(cancelled())
+
 			for i := range 20 { // repeated, because a race would not fail each time
 				key := fmt.Sprint(name, i)
 				var b leveldb.Batch
@@ -213,6 +218,7 @@ func TestCancelledContext(t *testing.T) {
 					}
 				}
 			}
+
 			for _, other := range dbs {
 				clustertest.WantValue(t, other, "kept", "v")
 				for i := range 20 {
@@ -265,7 +271,9 @@ func TestKindsOfWriteErrors(t *testing.T) {
 			outcomes[key] = err
 			return err
 		}
+
 		clustertest.WantKinds(t, write(leader, 20*time.Millisecond), c.Addrs[leader], skiff.ErrUnknownOutcome)
+
 		var wg sync.WaitGroup
 		for i := range c.Nodes {
 			for timeout := time.Millisecond; timeout < time.Second; timeout = timeout * 3 / 2 {
@@ -273,6 +281,7 @@ func TestKindsOfWriteErrors(t *testing.T) {
 			}
 		}
 		wg.Wait()
+
 		for c.Node(leader).Leader() != "" { // until it has stepped down
 			_ = c.Node(leader).DB().WithContext(clustertest.ShortContext(t)).Delete([]byte("begin"), nil) // may fail
 		}
@@ -290,6 +299,7 @@ func TestErrorsNameOperationAndNode(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, clustertest.InMemory)
 		db := c.Start(1).DB() // it finds no other node
+
 		ops := map[string]string{
 			"Get": "get", "Has": "has", "NewIterator": "iterate",
 			"GetSnapshot": "open snapshot", "OpenTransaction": "open transaction",
@@ -301,14 +311,17 @@ func TestErrorsNameOperationAndNode(t *testing.T) {
 				t.Errorf("%s: operation %q, want %q", call, e.Op, op)
 			}
 		}
+
 		for call, read := range readCalls {
 			check(call, ops[call], read(db.WithContext(clustertest.ShortContext(t))), skiff.ErrNoLeader)
 		}
+
 		var b leveldb.Batch
 		b.Delete(nil)
 		check("Put", "put", db.WithContext(clustertest.ShortContext(t)).Put(nil, nil, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
 		check("Delete", "delete", db.WithContext(clustertest.ShortContext(t)).Delete(nil, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
 		check("Write", "write", db.WithContext(clustertest.ShortContext(t)).Write(&b, nil), skiff.ErrNotApplied, skiff.ErrNoLeader)
+
 		tr, err := db.WithConsistency(skiff.StaleReads).WithContext(clustertest.ShortContext(t)).OpenTransaction()
 		require.NoError(t, err)
 		clustertest.MustPut(t, tr, "k", "v")
@@ -327,8 +340,10 @@ func TestReadOnly(t *testing.T) {
 			tr, err := db.OpenTransaction()
 			require.NoError(t, err)
 			clustertest.MustPut(t, tr, "k", "in transaction")
+
 			view := db.WithConsistency(skiff.StaleReads).WithContext(clustertest.Context(t))
 			require.NoError(t, view.SetReadOnly())
+
 			for _, db := range []*skiff.DB{db, view} {
 				_, openErr := db.OpenTransaction()
 				var b leveldb.Batch
@@ -347,6 +362,7 @@ func TestReadOnly(t *testing.T) {
 				clustertest.WantValue(t, db, "k", "before")
 			}
 		}
+
 		clustertest.MustPut(t, c.Node(0).DB(), "k", "after")
 	})
 }
@@ -389,6 +405,7 @@ func TestLocalStatistics(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			fillHalves(t, db)
 			require.NoError(t, db.CompactRange(util.Range{}))
+
 			sizes, err := db.SizeOf([]util.Range{
 				{},
 				*util.BytesPrefix([]byte("a/")),
@@ -401,6 +418,7 @@ func TestLocalStatistics(t *testing.T) {
 			if sizes[1] < 20_000 || sizes[2] < 20_000 || sizes[0] < sizes[1]+sizes[2] || sizes[3] != 0 {
 				t.Errorf("sizes of all, two halves and nothing: %v", sizes)
 			}
+
 			var stats leveldb.DBStats
 			if err := db.Stats(&stats); err != nil || stats.LevelSizes.Sum() < 40_000 {
 				t.Errorf("statistics %+v, %v, want level sizes of at least 40,000 bytes", stats, err)
@@ -439,6 +457,7 @@ func TestNodeStatsAndChecksum(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		clustertest.MustPut(t, c.Node(0).DB(), "k", "v")
 		dbs := append(clustertest.Handles(c), clustertest.DialFrom(t, c, c.Addrs[2]))
+
 		var sums []skiff.Checksum
 		for i, db := range dbs {
 			s, err := db.NodeStats(clustertest.Context(t))
@@ -449,6 +468,7 @@ func TestNodeStatsAndChecksum(t *testing.T) {
 			require.NoError(t, err)
 			sums = append(sums, sum)
 		}
+
 		for _, sum := range sums {
 			if sum.Index == sums[0].Index && sum.Sum != sums[0].Sum {
 				t.Errorf("states differ: %v", sums)

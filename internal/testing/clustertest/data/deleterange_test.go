@@ -49,9 +49,13 @@ func TestDeleteRange(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.InMemory, o.MaxBatchSize = true, 1<<10 })
-		client, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), MaxBatchSize: 1 << 10})
+		client, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{
+			Transport:    c.Net.Host("client"),
+			MaxBatchSize: 1 << 10,
+		})
 		require.NoError(t, err)
 		defer func() { _ = client.Close() }()
+
 		for name, db := range map[string]*skiff.DB{"here": c.Node(0).DB(), "client": client} {
 			for _, n := range []int{0, 1, 40, 150} { // 1 KiB is enough for 48
 				for _, prefix := range []string{"a/", "b/", "c/"} {
@@ -61,6 +65,7 @@ func TestDeleteRange(t *testing.T) {
 						}
 					}
 				}
+
 				cursor := cursorOf(t, db)
 				deleted, err := db.DeleteRange(t.Context(), util.BytesPrefix([]byte("b/")))
 				if err != nil || deleted != int64(n) {
@@ -69,12 +74,14 @@ func TestDeleteRange(t *testing.T) {
 				if n == 40 && changedTogether(t, db, cursor) != n {
 					t.Errorf("%s: a range that fits into one batch is not deleted at once", name)
 				}
+
 				left, err := db.DeleteRange(t.Context(), nil)
 				if err != nil || left != int64(2*max(n, 1)) {
 					t.Errorf("%s: %d other keys, want %d: %v", name, left, 2*max(n, 1), err)
 				}
 			}
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := client.DeleteRange(ctx, nil); err == nil {
@@ -97,16 +104,24 @@ func TestDeleteRangeLargeKey(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := clustertest.New(t, 1, func(o *skiff.Options) { o.InMemory, o.MaxBatchSize, o.MaxKeySize = true, test.node, test.node/2 })
+				c := clustertest.New(t, 1, func(o *skiff.Options) {
+					o.InMemory, o.MaxBatchSize, o.MaxKeySize = true, test.node, test.node/2
+				})
 				db := c.Node(0).DB()
 				clustertest.MustPut(t, db, "a", "v")
 				clustertest.MustPut(t, db, "b"+strings.Repeat("x", test.key), "v")
 				for i := range 3 {
 					clustertest.MustPut(t, db, fmt.Sprintf("c%02d", i)+strings.Repeat("y", test.key/2), "v")
 				}
-				client, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), MaxBatchSize: test.limit, MaxKeySize: test.limit / 2})
+
+				client, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{
+					Transport:    c.Net.Host("client"),
+					MaxBatchSize: test.limit,
+					MaxKeySize:   test.limit / 2,
+				})
 				require.NoError(t, err)
 				defer func() { _ = client.Close() }()
+
 				n, err := client.DeleteRange(t.Context(), &util.Range{})
 				if err == nil && n != 5 {
 					t.Errorf("%s: %d of 5 deleted, and no error", test.name, n)
@@ -217,6 +232,7 @@ func TestDeleteRangeLeavesNoOrphan(t *testing.T) {
 		c, leader, _ := distantCluster(t)
 		var line leveldb.Batch
 		line.Put([]byte("order/line"), nil)
+
 		for delay := time.Duration(0); delay < 150*time.Millisecond; delay += 7 * time.Millisecond {
 			clustertest.MustPut(t, c.DB(leader), "order/head", "")
 			var adding sync.WaitGroup
@@ -227,6 +243,7 @@ func TestDeleteRangeLeavesNoOrphan(t *testing.T) {
 					t.Error(err)
 				}
 			})
+
 			_, err := deleteWithin(t, time.Minute, c.Client(), "order/")
 			adding.Wait()
 			require.NoError(t, err)
@@ -240,6 +257,7 @@ func TestConcurrentDeleteRangesCountAKeyOnce(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _, _ := distantCluster(t)
 		clustertest.MustPut(t, c.Client(), "code/7", "")
+
 		var callers sync.WaitGroup
 		var total atomic.Int64
 		for _, i := range c.Members() {
@@ -251,6 +269,7 @@ func TestConcurrentDeleteRangesCountAKeyOnce(t *testing.T) {
 				total.Add(deleted)
 			})
 		}
+
 		callers.Wait()
 		if total.Load() != 1 {
 			t.Errorf("one key was counted %d times", total.Load())
@@ -265,12 +284,14 @@ func TestRepeatedDeleteRangeWaitsForTheCommitLevel(t *testing.T) {
 		everywhere := c.DB(leader).WithCommit(skiff.CommitAll)
 		for _, timeout := range []time.Duration{time.Second, 200 * time.Millisecond} { // a transaction, a plain batch
 			clustertest.MustPut(t, everywhere, "session/ada", "")
+
 			c.Cut(leader, follower)
 			for _, want := range []int64{1, 0} {
 				if got, err := deleteWithin(t, timeout, everywhere, "session/"); got != want || !errors.Is(err, skiff.ErrNotEverywhere) {
 					t.Errorf("within %v: got %d, %v, want %d and ErrNotEverywhere", timeout, got, err, want)
 				}
 			}
+
 			c.Heal()
 			_, err := deleteWithin(t, time.Minute, everywhere, "session/")
 			require.NoError(t, err)
@@ -290,6 +311,7 @@ func TestDeleteRangeOfABusyRangeKeepsItsDeadline(t *testing.T) {
 			return c.Client()
 		})
 	})
+
 	slowDisks := func(c *skifftest.Cluster, leader int) *skiff.DB {
 		for _, i := range c.Members() {
 			c.SlowDisk(i, 30*time.Millisecond)
@@ -298,7 +320,9 @@ func TestDeleteRangeOfABusyRangeKeepsItsDeadline(t *testing.T) {
 	}
 	t.Run("slow disks", func(t *testing.T) { deleteBusyRange(t, 110*time.Millisecond, slowDisks) })
 	t.Run("background", func(t *testing.T) {
-		deleteBusyRange(t, 600*time.Millisecond, func(c *skifftest.Cluster, leader int) *skiff.DB { return slowDisks(c, leader).InBackground() })
+		deleteBusyRange(t, 600*time.Millisecond, func(c *skifftest.Cluster, leader int) *skiff.DB {
+			return slowDisks(c, leader).InBackground()
+		})
 	})
 }
 
@@ -309,6 +333,7 @@ func deleteBusyRange(t *testing.T, firstTimeout time.Duration, prepare func(c *s
 		c, leader, _ := distantCluster(t)
 		db := prepare(c, leader)
 		clustertest.MustPut(t, db, "opens the session", "")
+
 		busy, stop := context.WithCancel(t.Context())
 		var writer sync.WaitGroup
 		defer writer.Wait()
@@ -318,6 +343,7 @@ func deleteBusyRange(t *testing.T, firstTimeout time.Duration, prepare func(c *s
 				_ = c.DB(leader).WithContext(busy).Put([]byte("job/busy"), nil, nil) // fails only at the end
 			}
 		})
+
 		for timeout := firstTimeout; timeout <= 8*firstTimeout; timeout *= 2 {
 			time.Sleep(2 * time.Second) // outlasts the pause after a background write
 			clustertest.MustPut(t, c.DB(leader), "job/old", "")
@@ -336,10 +362,12 @@ func TestDeleteRangeBesideABulkLoadKeepsItsDeadline(t *testing.T) {
 		c := skifftest.New(t, 1)
 		clustertest.MustPut(t, c.Client(), "job/old", "")
 		c.SetLinks(skifftest.Link{Delay: 35 * time.Millisecond})
+
 		var bulk leveldb.Batch
 		for i := range conflict.MaxKeys + 1 {
 			bulk.Put(fmt.Appendf(nil, "other/%06d", i), nil)
 		}
+
 		busy, stop := context.WithCancel(t.Context())
 		var loader sync.WaitGroup
 		defer loader.Wait()
@@ -349,6 +377,7 @@ func TestDeleteRangeBesideABulkLoadKeepsItsDeadline(t *testing.T) {
 				time.Sleep(60 * time.Millisecond)
 			}
 		})
+
 		_, err := deleteWithin(t, 1500*time.Millisecond, c.Client(), "job/")
 		require.NoError(t, err)
 	})
@@ -369,6 +398,7 @@ func TestLargeDeleteRangesOfOtherPrefixesKeepTheirDeadlines(t *testing.T) {
 			require.NoError(t, c.Client().Write(&fill, nil))
 		}
 		c.SetLinks(skifftest.Link{Delay: 10 * time.Millisecond})
+
 		var deleting sync.WaitGroup
 		for caller := range callers {
 			deleting.Go(func() {

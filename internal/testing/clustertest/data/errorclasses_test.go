@@ -83,6 +83,7 @@ func TestCanceledContextIsNotAClusterError(t *testing.T) {
 		for name, call := range callsOf(ctx, db) {
 			wantCanceled(t, name, call())
 		}
+
 		expired, stop := context.WithTimeout(t.Context(), 0)
 		defer stop()
 		for name, call := range callsOf(expired, db) {
@@ -138,6 +139,7 @@ func TestInvalidArgumentsAreRejected(t *testing.T) {
 				wantRejected(t, name+" with "+option, call())
 			}
 		}
+
 		_, _, appendErr := db.AppendLeased(ctx, 0, k, nil)
 		for name, err := range map[string]error{
 			"a large key":        db.Put(make([]byte, 1<<20), nil, nil),

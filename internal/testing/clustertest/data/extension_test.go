@@ -69,12 +69,14 @@ func TestKeySpacesAreSeparate(t *testing.T) {
 			}
 			clustertest.MustPut(t, view, "to "+name, "x")
 		}
+
 		for name, view := range views {
 			want := fmt.Sprintf("=%s irror=%s to %s=x \xff=%s", name, name, name, name)
 			snapshot, err := view.GetSnapshot()
 			require.NoError(t, err)
 			tr, err := view.OpenTransaction()
 			require.NoError(t, err)
+
 			for other := range views {
 				_, err := view.Get([]byte("to "+other), nil)
 				has, err2 := snapshot.Has([]byte("to "+other), nil)
@@ -83,6 +85,7 @@ func TestKeySpacesAreSeparate(t *testing.T) {
 					t.Errorf("%s has a key of %s: %v, %v %v, %v %v", name, other, err, has, err2, has2, err3)
 				}
 			}
+
 			for how, it := range map[string]iterator.Iterator{
 				"all": view.NewIterator(nil, nil), "open range": view.NewIterator(&util.Range{}, nil),
 				"snapshot": snapshot.NewIterator(nil, nil), "transaction": tr.NewIterator(nil, nil),
@@ -91,6 +94,7 @@ func TestKeySpacesAreSeparate(t *testing.T) {
 					t.Errorf("%s, %s: got %q, want %q", name, how, got, want)
 				}
 			}
+
 			snapshot.Release()
 			tr.Discard()
 		}
@@ -103,11 +107,13 @@ func TestSizeOfAndCompactRangeStayInKeySpace(t *testing.T) {
 		for i := range 100 {
 			clustertest.MustPut(t, mirror, fmt.Sprint(i), strings.Repeat(fmt.Sprint(i), 10000))
 		}
+
 		size := func(db *skiff.DB) int64 {
 			sizes, err := db.SizeOf([]util.Range{{}})
 			require.NoError(t, err)
 			return sizes.Sum()
 		}
+
 		require.NoError(t, mirror.CompactRange(util.Range{}))
 		if users, own := size(db), size(mirror); users != 0 || own == 0 {
 			t.Errorf("users' keys take %d bytes, the extension's %d", users, own)
@@ -126,6 +132,7 @@ func TestAlso(t *testing.T) {
 			b.Put(k, []byte(value))
 			return b
 		}
+
 		version, err := db.WriteIf(ctx, batch("user 1"), mirror.Also(batch("own 1"), skiff.IfAbsent(k)), skiff.IfAbsent(k))
 		require.NoError(t, err)
 		for _, view := range []*skiff.DB{db, mirror} {
@@ -133,19 +140,33 @@ func TestAlso(t *testing.T) {
 				t.Errorf("version %d, %v, want %d", v, err, version)
 			}
 		}
+
 		for name, test := range map[string]struct {
 			conditions []skiff.Condition
 			says       string // text in the error; "" if it is applied
 		}{
-			"both hold":                       {[]skiff.Condition{skiff.IfValue(k, []byte("user 1")), mirror.Also(batch("own 2"), skiff.IfValue(k, []byte("own 1")))}, ""},
-			"that on the user's key does not": {[]skiff.Condition{skiff.IfValue(k, []byte("own 1")), mirror.Also(batch("own 2"), skiff.IfPresent(k))}, `key "k" has another value`},
-			"that on the own key does not":    {[]skiff.Condition{skiff.IfPresent(k), mirror.Also(batch("own 2"), skiff.IfVersion(k, 1))}, `key "k" of extension "mirror" is not`},
-			"one without a batch does not":    {[]skiff.Condition{mirror.Also(nil, skiff.IfAbsent(k))}, `key "k" of extension "mirror" exists`},
-			"a part of a part does not":       {[]skiff.Condition{mirror.Also(nil, db.Also(nil, skiff.IfAbsent(k)))}, `key "k" exists`},
+			"both hold": {
+				[]skiff.Condition{skiff.IfValue(k, []byte("user 1")), mirror.Also(batch("own 2"), skiff.IfValue(k, []byte("own 1")))},
+				"",
+			},
+			"that on the user's key does not": {
+				[]skiff.Condition{skiff.IfValue(k, []byte("own 1")), mirror.Also(batch("own 2"), skiff.IfPresent(k))},
+				`key "k" has another value`,
+			},
+			"that on the own key does not": {
+				[]skiff.Condition{skiff.IfPresent(k), mirror.Also(batch("own 2"), skiff.IfVersion(k, 1))},
+				`key "k" of extension "mirror" is not`,
+			},
+			"one without a batch does not": {
+				[]skiff.Condition{mirror.Also(nil, skiff.IfAbsent(k))},
+				`key "k" of extension "mirror" exists`,
+			},
+			"a part of a part does not": {[]skiff.Condition{mirror.Also(nil, db.Also(nil, skiff.IfAbsent(k)))}, `key "k" exists`},
 		} {
 			if _, err := db.WriteIf(ctx, batch("user 1"), mirror.Also(batch("own 1"))); err != nil {
 				t.Fatal(err)
 			}
+
 			_, err := db.WriteIf(ctx, batch("user 2"), test.conditions...)
 			applied := "2"
 			if test.says != "" {
@@ -156,6 +177,7 @@ func TestAlso(t *testing.T) {
 			} else if err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
+
 			clustertest.WantValue(t, db, "k", "user "+applied)
 			clustertest.WantValue(t, mirror, "k", "own "+applied)
 		}
@@ -192,16 +214,22 @@ func TestUpdateTwoKeySpaces(t *testing.T) {
 		ctx := clustertest.Context(t)
 		err := db.Update(ctx, func(tx *skiff.Tx) error {
 			own := tx.Extension("mirror")
-			err := errors.Join(tx.Put([]byte("k"), []byte("user")), own.Put([]byte("k"), []byte("own")), own.Put([]byte("l"), []byte("own")))
+			err := errors.Join(
+				tx.Put([]byte("k"), []byte("user")),
+				own.Put([]byte("k"), []byte("own")),
+				own.Put([]byte("l"), []byte("own")),
+			)
 			if got, want := pairsOf(t, own.NewIterator(nil)), "k=own l=own"; got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}
 			return err
 		})
 		require.NoError(t, err)
+
 		clustertest.WantValue(t, db, "k", "user")
 		clustertest.WantValue(t, db.Extension("mirror"), "k", "own")
 		clustertest.WantAbsent(t, db, "l")
+
 		err = db.View(ctx, func(tx *skiff.Tx) error { return tx.Extension("mirror").Delete([]byte("k")) })
 		if err != leveldb.ErrReadOnly {
 			t.Errorf("a write in a View: got %v, want leveldb.ErrReadOnly", err)
@@ -243,6 +271,7 @@ func TestExtensionKeysAreKept(t *testing.T) {
 		if err != nil || after.Sum == before.Sum {
 			t.Errorf("the checksum does not cover an extension's key; error: %v", err)
 		}
+
 		l.Truncate(l.Leader, l.Other)
 		receiving := l.Node(l.Away).Subscribe(10, skiff.KindSnapshotReceived)
 		l.Net.Heal()
@@ -284,6 +313,7 @@ func TestOwners(t *testing.T) {
 		clustertest.MustPut(t, owners, "eu/", "mirror 1")
 		clustertest.MustPut(t, db, "us/a", "x")
 		clustertest.MustPut(t, db, "eu", "not in the range")
+
 		batch := func(keys ...string) *leveldb.Batch {
 			b := new(leveldb.Batch)
 			for _, k := range keys {
@@ -291,6 +321,7 @@ func TestOwners(t *testing.T) {
 			}
 			return b
 		}
+
 		update := func(fn func(tx *skiff.Tx) error) error { return db.Update(ctx, fn) }
 		_, appended := db.Append(ctx, eu, nil)
 		for name, err := range map[string]error{
@@ -304,6 +335,7 @@ func TestOwners(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
+
 		as := func(owner string) skiff.Condition { return owners.Also(nil, skiff.IfValue(eu, []byte(owner))) }
 		if _, err := db.WriteIf(ctx, batch("eu/a", "us/a"), as("mirror 1")); err != nil {
 			t.Error(err)
@@ -311,12 +343,14 @@ func TestOwners(t *testing.T) {
 		if _, err := db.WriteIf(ctx, batch("eu/a"), as("mirror 2")); !errors.Is(err, skiff.ErrConflict) {
 			t.Errorf("another owner: got %v, want ErrConflict", err)
 		}
+
 		if _, err := db.WriteIf(ctx, batch("eu/a"), owners.Also(batch("eu/"), skiff.IfValue(eu, []byte("mirror 1")))); err != nil {
 			t.Errorf("a write that also changes the owner: %v", err)
 		}
 		if _, err := db.WriteIf(ctx, batch("eu/a"), as("mirror 1")); !errors.Is(err, skiff.ErrConflict) {
 			t.Errorf("the previous owner: got %v, want ErrConflict", err)
 		}
+
 		// With nested owned prefixes, a write must name both owners.
 		clustertest.MustPut(t, owners, "", "all")
 		if _, err := db.WriteIf(ctx, batch("eu/a"), as("new")); !errors.Is(err, skiff.ErrReadOnly) {
@@ -325,6 +359,7 @@ func TestOwners(t *testing.T) {
 		if _, err := db.WriteIf(ctx, batch("eu/a"), as("new"), owners.Also(nil, skiff.IfValue(nil, []byte("all")))); err != nil {
 			t.Errorf("both owners: %v", err)
 		}
+
 		for _, prefix := range []string{"", "eu/"} {
 			require.NoError(t, owners.Delete([]byte(prefix), nil))
 		}
@@ -338,10 +373,12 @@ func TestOwnersAreKept(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		l := clustertest.NewLaggard(t, 1<<20, func(o *skiff.Options) {})
 		clustertest.MustPut(t, l.Node(l.Leader).DB().Owners(), "eu/", "mirror")
+
 		l.Truncate(l.Leader, l.Other)
 		receiving := l.Node(l.Away).Subscribe(10, skiff.KindSnapshotReceived)
 		l.Net.Heal()
 		clustertest.NextOf[skiff.SnapshotReceived](t, receiving)
+
 		check := func() {
 			t.Helper()
 			if err := l.Node(l.Away).DB().Put([]byte("eu/a"), nil, nil); !errors.Is(err, skiff.ErrReadOnly) {
@@ -349,7 +386,9 @@ func TestOwnersAreKept(t *testing.T) {
 			}
 			l.WantSameState() // the restored node has rejected the write too
 		}
+
 		check()
+
 		l.StopAbruptly(l.Away)
 		l.Start(l.Away)
 		l.WaitReady()
@@ -370,18 +409,22 @@ func TestOwnersCopyTheLargestWrites(t *testing.T) {
 		defer db.Close()
 		ctx := clustertest.Context(t)
 		clustertest.MustPut(t, db.Owners(), "copy/", "mirror")
+
 		key := []byte("copy/" + strings.Repeat("x", 100))
 		b, own := new(leveldb.Batch), new(leveldb.Batch)
 		b.Put(key, make([]byte, 32<<20-100))
 		own.Put([]byte("cursor"), make([]byte, 1000))
 		isOwner := db.Owners().Also(nil, skiff.IfValue([]byte("copy/"), []byte("mirror")))
+
 		if _, err := db.WriteIf(ctx, b, isOwner, db.Extension("mirror").Also(own)); err == nil {
 			t.Error("the write bypassed the client's own limits")
 		}
+
 		limits, err := db.Cluster().Limits(ctx)
 		if err != nil || limits.MaxKeySize != 100 {
 			t.Errorf("got %+v, %v, want MaxKeySize 100", limits, err)
 		}
+
 		if _, err := c.Node(0).DB().WriteIf(ctx, b, isOwner, db.Extension("mirror").Also(own)); err != nil {
 			t.Error(err)
 		}
@@ -394,15 +437,18 @@ func TestHashRange(t *testing.T) {
 			clustertest.MustPut(t, db, fmt.Sprintf("a/%02d", i), fmt.Sprint(i))
 			clustertest.MustPut(t, db, fmt.Sprintf("copy/a/%02d", i), fmt.Sprint(i))
 		}
+
 		snapshot, err := db.GetSnapshot()
 		require.NoError(t, err)
 		defer snapshot.Release()
+
 		hash := func(prefix string, size int64) skiff.RangeHash {
 			t.Helper()
 			h, err := snapshot.HashRange(clustertest.Context(t), *util.BytesPrefix([]byte(prefix)), len(prefix), size)
 			require.NoError(t, err)
 			return h
 		}
+
 		whole, part := hash("a/", 1<<20), hash("a/", 50)
 		if again := hash("copy/a/", 1<<20); whole.Sum != again.Sum || whole.Keys != 100 || whole.Next != nil {
 			t.Errorf("got %+v and %+v, want equal, complete hashes of 100 keys", whole, again)
@@ -410,6 +456,7 @@ func TestHashRange(t *testing.T) {
 		if part.Sum == whole.Sum || part.Keys != 15 || string(part.Next) != "a/15" {
 			t.Errorf("partial hash: got %+v, want 15 keys and Next a/15", part)
 		}
+
 		cursor, err := snapshot.Cursor(clustertest.Context(t))
 		require.NoError(t, err)
 		clustertest.MustPut(t, db, "z", "after")

@@ -28,6 +28,7 @@ func TestKeysWithoutValues(t *testing.T) {
 		require.NoError(t, err)
 		defer remote.Close()
 		remote = remote.WithContext(ctx)
+
 		const records, size, bandwidth = 100, 100 << 10, 200e3
 		var want []string
 		for i := range records {
@@ -36,8 +37,10 @@ func TestKeysWithoutValues(t *testing.T) {
 			require.NoError(t, n.DB().Write(&b, nil))
 			want = append(want, fmt.Sprintf("%03d", i))
 		}
+
 		network.SetLinks(memnet.Link{Bandwidth: bandwidth, Delay: time.Millisecond})
 		begun := time.Now()
+
 		for name, db := range map[string]*skiff.DB{"node": n.DB(), "client": remote} {
 			s, err := db.GetSnapshot()
 			require.NoError(t, err)
@@ -57,6 +60,7 @@ func TestKeysWithoutValues(t *testing.T) {
 			}
 			s.Release()
 		}
+
 		deleted, err := remote.DeleteRange(ctx, &util.Range{})
 		if took := time.Since(begun); err != nil || deleted != records || took > size*time.Second/bandwidth {
 			t.Errorf("%d were deleted, %v; it took %v, and a single value takes %v", deleted, err, took, size*time.Second/bandwidth)

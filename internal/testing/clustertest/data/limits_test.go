@@ -80,6 +80,7 @@ func writePairs(db *skiff.DB, p pairs) map[string]error {
 	for i := range p.n {
 		b.Put(append(key[:p.key-1], byte(i)), value)
 	}
+
 	results := map[string]error{"Write": db.Write(&b, nil)}
 	if p.n == 1 {
 		results["Put"] = db.Put(key, value, nil)
@@ -87,6 +88,7 @@ func writePairs(db *skiff.DB, p pairs) map[string]error {
 	if p.n == 1 && p.option != "MaxValueSize" {
 		results["Delete"] = db.Delete(key, nil)
 	}
+
 	tr, err := db.WithConsistency(skiff.StaleReads).OpenTransaction()
 	if err != nil {
 		results["OpenTransaction"] = err

@@ -45,6 +45,7 @@ func TestUncheckedIteratorError(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.Dial(clustertest.New(t, 1, clustertest.InMemory))
+
 		putKeys(t, db, 5000, 100)
 		for name, run := range map[string]func(context.Context, func(*skiff.Tx) error) error{"view": db.View, "update": db.Update} {
 			for _, checks := range []string{"never", "too early", "afterwards"} {
@@ -64,6 +65,7 @@ func TestUncheckedIteratorError(t *testing.T) {
 					return nil
 				})
 				cancel()
+
 				if want := checks != "afterwards"; errors.Is(err, context.Canceled) != want || (err != nil) != want {
 					t.Errorf("%s that checks %s: %v", name, checks, err)
 				}
@@ -89,11 +91,13 @@ func TestUncheckedIteratorError(t *testing.T) {
 func TestForgottenRelease(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		putKeys(t, db, 10, 100)
+
 		snapshot := func() *skiff.Snapshot {
 			s, err := db.GetSnapshot()
 			require.NoError(t, err)
 			return s
 		}
+
 		forget := func() (key, value []byte) {
 			db.NewKeyIterator(nil, nil).Next()
 			snapshot().NewIterator(nil, nil).Next()
@@ -117,6 +121,7 @@ func TestForgottenRelease(t *testing.T) {
 				time.Sleep(3 * time.Second) // simulated time
 			}
 		}
+
 		collect(2)
 		if !iterator.Next() {
 			t.Errorf("an iterator that is still in use: %v", iterator.Error())
@@ -124,6 +129,7 @@ func TestForgottenRelease(t *testing.T) {
 		if _, err := extension.Has(key, nil); err != nil {
 			t.Errorf("a snapshot that is still in use: %v", err)
 		}
+
 		collect(0)
 		putKeys(t, db, 10, 50)
 		if string(key) != "k/00009" || !bytes.Equal(value, bytes.Repeat([]byte{9}, 100)) {
@@ -144,7 +150,8 @@ func TestForgottenReleaseWarnsOnce(t *testing.T) {
 				time.Sleep(3 * time.Second) // simulated time
 			}
 		}
-		if w := clustertest.NextOf[skiff.Warning](t, warnings); !strings.Contains(w.Err.Error(), "missing Release: an iterator") || len(warnings.C) > 0 {
+		if w := clustertest.NextOf[skiff.Warning](t, warnings); !strings.Contains(w.Err.Error(), "missing Release: an iterator") ||
+			len(warnings.C) > 0 {
 			t.Errorf("got warning %v and %d more, want one about a missing Release", w.Err, len(warnings.C))
 		}
 	})
@@ -162,6 +169,7 @@ func TestManyTransactionsOfOneClient(t *testing.T) {
 			require.NoError(t, err)
 			defer s.Release()
 		}
+
 		var updating sync.WaitGroup
 		for i := range 3100 {
 			updating.Go(func() {
@@ -173,6 +181,7 @@ func TestManyTransactionsOfOneClient(t *testing.T) {
 				}
 			})
 		}
+
 		updating.Wait()
 	})
 }
@@ -222,6 +231,7 @@ func TestCloseWithOpenWatchAndLock(t *testing.T) {
 		l, err := lock.Take(t.Context(), db, "l", lock.Options{TTL: 3 * time.Second})
 		require.NoError(t, err)
 		defer l.Close(t.Context())
+
 		ended := make(chan error, 1)
 		go func() {
 			for _, err := range db.Watch(t.Context(), nil) {
@@ -231,11 +241,13 @@ func TestCloseWithOpenWatchAndLock(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
+
 		require.NoError(t, db.Close())
 		closed := time.Now()
 		if err := <-ended; err != leveldb.ErrClosed || time.Since(closed) > 0 {
 			t.Errorf("the watch returned after %v with %v, want ErrClosed immediately", time.Since(closed), err)
 		}
+
 		select {
 		case <-l.Context().Done():
 		case <-time.After(3 * time.Second):

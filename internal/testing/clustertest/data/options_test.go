@@ -47,9 +47,13 @@ var wrongOptions = []struct {
 	{"peer listed twice, spelled differently", "Peers[1]", peers("/dns4/node/tcp/9490", "/dns4/NODE/tcp/9490")},
 
 	{"join is nonsense", "Join[0]", func(o *skiff.Options) { o.Join = []string{"node-2"} }},
-	{"join listed twice, spelled differently", "Join[1]", func(o *skiff.Options) { o.Join = []string{"/ip4/10.0.0.2/tcp/9490", "10.0.0.2:9490"} }},
+	{"join listed twice, spelled differently", "Join[1]", func(o *skiff.Options) {
+		o.Join = []string{"/ip4/10.0.0.2/tcp/9490", "10.0.0.2:9490"}
+	}},
 	{"expects nodes, and names none", "Expect", func(o *skiff.Options) { o.Expect = 3 }},
-	{"expects another number than it names", "Expect", func(o *skiff.Options) { o.Peers, o.Expect = []string{"/ip4/10.0.0.2/tcp/9490"}, 3 }},
+	{"expects another number than it names", "Expect", func(o *skiff.Options) {
+		o.Peers, o.Expect = []string{"/ip4/10.0.0.2/tcp/9490"}, 3
+	}},
 	{"founds without a vote", "Nonvoter", func(o *skiff.Options) {
 		o.Nonvoter, o.Expect, o.Discover = true, 3, discover.Func(func(context.Context) ([]string, error) { return nil, nil })
 	}},
@@ -131,7 +135,8 @@ func (u untouched) Dial(context.Context, multiaddr.Multiaddr) (net.Conn, error) 
 }
 
 var wrongAddresses = []string{
-	"", "localhost", "localhost:", "10.0.0.1:0", "0.0.0.0:9490", "[::]:9490", "10.0.0.1", "/ip4/10.0.0.1", "/ip4/10.0.0.1/udp/9490", "/ip4/10.0.0.300/tcp/9490",
+	"", "localhost", "localhost:", "10.0.0.1:0", "0.0.0.0:9490", "[::]:9490", "10.0.0.1",
+	"/ip4/10.0.0.1", "/ip4/10.0.0.1/udp/9490", "/ip4/10.0.0.300/tcp/9490",
 	"/ip4/10.0.0.1/tcp/0", "/ip4/10.0.0.1/tcp/65536", "/ip4/0.0.0.0/tcp/9490", "/ip6/::/tcp/9490",
 	"/dns4/two..dots/tcp/9490", "/unix", "/ip4/10.0.0.1/tcp/9490/http",
 }
@@ -182,8 +187,10 @@ func TestOptionsAtTheirLimits(t *testing.T) {
 		"wal":                               func(o *skiff.Options) { o.InMemory, o.LogStore = true, skiff.LogStoreWAL },
 		"peers with the node's own address": func(o *skiff.Options) { o.InMemory, o.Peers = true, []string{ownAddress, "10.0.0.2:9490"} },
 		"empty items between peers":         func(o *skiff.Options) { o.InMemory, o.Peers = true, []string{"", "10.0.0.2:9490", ""} },
-		"join with the node's own address":  func(o *skiff.Options) { o.InMemory, o.Join = true, []string{"10.0.0.2:9490", "10.0.0.1:9490"} },
-		"listen on any host":                func(o *skiff.Options) { o.InMemory, o.Listen = true, []string{"/ip4/0.0.0.0/tcp/0"} },
+		"join with the node's own address": func(o *skiff.Options) {
+			o.InMemory, o.Join = true, []string{"10.0.0.2:9490", "10.0.0.1:9490"}
+		},
+		"listen on any host": func(o *skiff.Options) { o.InMemory, o.Listen = true, []string{"/ip4/0.0.0.0/tcp/0"} },
 		"shortest times": func(o *skiff.Options) {
 			o.InMemory = true
 			for _, d := range []*time.Duration{

@@ -28,6 +28,7 @@ func TestLostReplyIsUnknownOutcome(t *testing.T) {
 			leader := c.WaitLeader()
 			db := clustertest.DialOnce(c, leader)
 			clustertest.MustPut(t, db, "first", "") // opens the session
+
 			before := c.Node(leader).Stats().LastIndex
 			var mu sync.Mutex
 			heard := true
@@ -42,7 +43,9 @@ func TestLostReplyIsUnknownOutcome(t *testing.T) {
 					}
 				}
 			})
+
 			wantUnknown(t, db.Put(key, []byte("v"), nil))
+
 			c.Net.OnWrite(nil)
 			c.LeaderAmong((leader+1)%3, (leader+2)%3)
 			c.Net.Heal()
@@ -57,11 +60,13 @@ func TestLostReplyIsUnknownOutcome(t *testing.T) {
 			c := clustertest.New(t, 1, nil)
 			db := clustertest.DialOnce(c, 0)
 			clustertest.MustPut(t, db, "first", "")
+
 			c.Net.Cut(c.Addrs[0], "client")
 			done := make(chan error, 1)
 			go func() { done <- db.Put(key, []byte("v"), nil) }()
 			c.WaitValue(0, key, "v")
 			c.StopAbruptly(0)
+
 			wantUnknown(t, <-done)
 			c.Start(0)
 			c.WaitValue(0, key, "v")
@@ -79,7 +84,10 @@ func TestRestartOfTheForwardingNode(t *testing.T) {
 		leader := c.WaitLeader()
 		first, second := (leader+1)%3, (leader+2)%3
 		c.Net.Cut("client", c.Addrs[leader]) // so that a follower has to forward
-		db, err := skiff.Dial(clustertest.Context(t), []string{c.Addrs[first], c.Addrs[second]}, skiff.DialOptions{Transport: c.Net.Host("client"), RPCTimeout: 500 * time.Millisecond})
+		db, err := skiff.Dial(clustertest.Context(t), []string{c.Addrs[first], c.Addrs[second]}, skiff.DialOptions{
+			Transport:  c.Net.Host("client"),
+			RPCTimeout: 500 * time.Millisecond,
+		})
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = db.Close() })
 		clustertest.MustPut(t, db, "k", "before")
@@ -95,12 +103,14 @@ func TestRestartOfTheForwardingNode(t *testing.T) {
 			version, err := db.CompareAndSwap(clustertest.Context(t), []byte("k"), before, []byte("after"))
 			done <- result{version, err}
 		}()
+
 		c.WaitValue(leader, []byte("k"), "after")
 		version := versionOf(t, c.Node(leader).DB(), "k")
 		c.StopAbruptly(first)
 		if r := <-done; r.err != nil || r.version != version {
 			t.Errorf("version %d, %v; the first attempt was applied at %d", r.version, r.err, version)
 		}
+
 		c.Start(first)
 		c.Net.Heal()
 		for i := range c.Nodes {

@@ -43,10 +43,14 @@ var races = []struct {
 	{"before the first key, found by walking", clustertest.Move("", "m", toLast, back, back, back), clustertest.PutKey("", "new"), true},
 
 	{"range nobody walked over", clustertest.Move("a", "c"), clustertest.PutKey("b", "new"), false},
-	{"behind the first key", clustertest.Move("a", "m", toFirst), clustertest.InOrder(clustertest.PutKey("aa", "new"), clustertest.PutKey("b", "new")), false},
-	{"before the last key", clustertest.Move("a", "m", toLast), clustertest.InOrder(clustertest.PutKey("a", "new"), clustertest.PutKey("bb", "new")), false},
-	{"before where it sought", clustertest.Move("a", "m", to("b")), clustertest.InOrder(clustertest.PutKey("a", "new"), clustertest.PutKey("aa", "new")), false},
-	{"behind the key that was found", clustertest.Move("a", "m", to("aa")), clustertest.InOrder(clustertest.PutKey("ba", "new"), clustertest.PutKey("c", "new")), false},
+	{"behind the first key", clustertest.Move("a", "m", toFirst),
+		clustertest.InOrder(clustertest.PutKey("aa", "new"), clustertest.PutKey("b", "new")), false},
+	{"before the last key", clustertest.Move("a", "m", toLast),
+		clustertest.InOrder(clustertest.PutKey("a", "new"), clustertest.PutKey("bb", "new")), false},
+	{"before where it sought", clustertest.Move("a", "m", to("b")),
+		clustertest.InOrder(clustertest.PutKey("a", "new"), clustertest.PutKey("aa", "new")), false},
+	{"behind the key that was found", clustertest.Move("a", "m", to("aa")),
+		clustertest.InOrder(clustertest.PutKey("ba", "new"), clustertest.PutKey("c", "new")), false},
 	{"before the key it went back to", clustertest.Move("a", "m", toLast, back), clustertest.PutKey("ab", "new"), false},
 	{"nothing read", clustertest.InOrder[*skiff.Transaction](), clustertest.PutKey("a", "new"), false},
 	{"another key", clustertest.GetKey("a"), clustertest.PutKey("b", "new"), false},
@@ -62,11 +66,18 @@ func TestTransactionConflicts(t *testing.T) {
 		for _, race := range races {
 			func() {
 				t.Log(race.name)
-				require.NoError(t, errors.Join(clustertest.Wipe(db), clustertest.PutKey("a", "old")(db), clustertest.PutKey("b", "old")(db), clustertest.PutKey("c", "old")(db)))
+				require.NoError(t, errors.Join(
+					clustertest.Wipe(db),
+					clustertest.PutKey("a", "old")(db),
+					clustertest.PutKey("b", "old")(db),
+					clustertest.PutKey("c", "old")(db),
+				))
+
 				tr := clustertest.MustOpen(t, db)
 				clustertest.MustPut(t, tr, "own", "v")
 				require.NoError(t, errors.Join(race.read(tr), race.write(c.Node(0).DB())))
 				require.NoError(t, tr.Delete([]byte("c"), nil))
+
 				before := clustertest.KeysOf(t, db, nil)
 				err := tr.Commit()
 				if !race.conflict {
@@ -75,6 +86,7 @@ func TestTransactionConflicts(t *testing.T) {
 					clustertest.WantAbsent(t, db, "c")
 					return
 				}
+
 				if !errors.Is(err, skiff.ErrConflict) || !errors.Is(err, skiff.ErrRejected) ||
 					errors.Is(err, skiff.ErrNotApplied) || errors.Is(err, skiff.ErrUnknownOutcome) {
 					t.Fatalf("got %v, want a conflict", err)

@@ -34,6 +34,7 @@ func lostAnswer(c *clustertest.Cluster, write func(context.Context, *skiff.DB) e
 	ctx, cancel := context.WithCancelCause(clustertest.Context(c.T))
 	defer cancel(nil)
 	before := c.Node(leader).Stats().AppliedIndex
+
 	// Replies to earlier requests arrive, the reply to the write does not.
 	var mu sync.Mutex
 	cut := false
@@ -52,6 +53,7 @@ func lostAnswer(c *clustertest.Cluster, write func(context.Context, *skiff.DB) e
 		c.Net.OnWrite(nil)
 		c.Net.Heal()
 	}()
+
 	done := make(chan error, 1)
 	go func() { done <- write(ctx, db.WithContext(ctx)) }()
 	clustertest.Until(c.T, "the write was applied", func() bool { return c.Node(leader).Stats().AppliedIndex > before })
@@ -84,6 +86,7 @@ func wantOutcome(t testing.TB, db *skiff.DB, token skiff.Token, want error) {
 	}
 	version, err := db.Resolve(clustertest.Context(t), token)
 	check("resolved", want, version, err)
+
 	if want == skiff.ErrNotApplied {
 		want = skiff.ErrRejected // the token is used up
 	}
@@ -130,6 +133,7 @@ func TestResolveCancelsWrite(t *testing.T) {
 		for _, db := range clustertest.Handles(c) {
 			clustertest.MustPut(t, db, "session", "is open")
 		}
+
 		c.Net.Partition(c.Addrs, c.Others(leader))
 		ctx, cancel := context.WithCancel(clustertest.Context(t))
 		before := c.Node(leader).Stats().LastIndex
@@ -147,8 +151,10 @@ func TestResolveCancelsWrite(t *testing.T) {
 		if _, err := c.Node(leader).DB().Resolve(clustertest.ShortContext(t), token); wantToken(t, err) != token {
 			t.Errorf("Resolve without a quorum: %v", err)
 		}
+
 		other := c.LeaderAmong((leader+1)%3, (leader+2)%3)
 		wantOutcome(t, c.Node(other).DB(), token, skiff.ErrNotApplied)
+
 		c.Net.Heal()
 		for _, db := range clustertest.Handles(c) {
 			wantOutcome(t, db, token, skiff.ErrNotApplied)
@@ -184,12 +190,14 @@ func TestWithToken(t *testing.T) {
 				versions <- version
 			}()
 		}
+
 		version := <-versions
 		for range cap(versions) - 1 {
 			if v := <-versions; v != version {
 				t.Errorf("got versions %d and %d, want them equal", version, v)
 			}
 		}
+
 		wantOutcome(t, clustertest.Handles(c)[0], token, nil)
 		clustertest.WantValue(t, clustertest.Handles(c)[0], "k", "again")
 		if v := versionOf(t, clustertest.Handles(c)[0], "k"); v != version {
@@ -205,6 +213,7 @@ func TestInvalidTokens(t *testing.T) {
 			id = c.Node(0).Stats().ClusterID
 		}
 		proof := "-" + strings.Repeat("0b", 16)
+
 		for _, test := range []struct {
 			token skiff.Token
 			is    error
@@ -237,6 +246,7 @@ func TestInvalidTokens(t *testing.T) {
 					t.Errorf("%s %q: %v", how, test.token, err)
 				}
 			}
+
 			version, err := db.Resolve(clustertest.Context(t), test.token)
 			check("resolve", version, err)
 			version, err = db.WriteIf(clustertest.Context(t), nil, skiff.WithToken(test.token))
@@ -274,10 +284,12 @@ func TestTokenIsForOneWrite(t *testing.T) {
 				t.Errorf("written by a forged token: got %v, want ErrSessionExpired", err)
 			}
 		}
+
 		for i := range 5 { // these writes get the sequence numbers that were forged above
 			clustertest.MustPut(t, writer, "k", fmt.Sprint(i))
 			clustertest.WantValue(t, other, "k", fmt.Sprint(i))
 		}
+
 		if _, err := other.Resolve(clustertest.Context(t), token); err != nil && !errors.Is(err, skiff.ErrNotApplied) {
 			t.Errorf("the token itself: %v", err)
 		}
@@ -295,6 +307,7 @@ func TestWriteErrorHasOneOfThreeKinds(t *testing.T) {
 		k, ctx := []byte("k"), clustertest.Context(t)
 		ended, cancel := context.WithCancel(ctx)
 		cancel()
+
 		kinds := []error{skiff.ErrNotApplied, skiff.ErrUnknownOutcome, skiff.ErrRejected}
 		check := func(what string, want error, err error) {
 			t.Helper()
@@ -333,16 +346,19 @@ func TestWriteErrorHasOneOfThreeKinds(t *testing.T) {
 		err := db.WithContext(clustertest.ShortContext(t)).Put(k, []byte("lost"), nil)
 		check("a write on its way", skiff.ErrUnknownOutcome, err)
 		check("a question nobody answers", skiff.ErrUnknownOutcome, second(db.Resolve(clustertest.ShortContext(t), wantToken(t, err))))
-		check("a repetition nobody answers", skiff.ErrUnknownOutcome, second(db.WriteIf(clustertest.ShortContext(t), nil, skiff.WithToken(wantToken(t, err)))))
+		check("a repetition nobody answers", skiff.ErrUnknownOutcome,
+			second(db.WriteIf(clustertest.ShortContext(t), nil, skiff.WithToken(wantToken(t, err)))))
 		for c.Node(leader).Leader() != "" { // until it has stepped down
 			_ = db.WithContext(clustertest.ShortContext(t)).Delete([]byte("x"), nil) // may fail
 		}
+
 		check("no leader", skiff.ErrNotApplied, db.WithContext(clustertest.ShortContext(t)).Put(k, nil, nil))
 		check("a transaction without a leader", skiff.ErrNotApplied, func() error {
 			tr := clustertest.MustOpen(t, db.WithConsistency(skiff.StaleReads).WithContext(clustertest.ShortContext(t)))
 			clustertest.MustPut(t, tr, "k", "v")
 			return tr.Commit()
 		}())
+
 		c.StopAbruptly(leader)
 		check("a node that is stopped", skiff.ErrNotApplied, db.Put(k, nil, nil))
 		check("a question to a node that is stopped", skiff.ErrUnknownOutcome, second(db.Resolve(ctx, wantToken(t, err))))

@@ -22,11 +22,13 @@ func TestWhile(t *testing.T) {
 		require.NoError(t, open.Put([]byte("open"), nil, nil))
 		// The condition refers to the extension's key space, regardless of where the handle writes.
 		writing := db.While(open.Also(nil, skiff.IfPresent([]byte("open")))).While(skiff.IfAbsent([]byte("closed")))
+
 		batch := new(leveldb.Batch)
 		batch.Put(k, nil)
 		lease, err := writing.NewLease(ctx, time.Hour)
 		require.NoError(t, err)
 		defer lease.Close(ctx)
+
 		writes := map[string]func() error{
 			"put":       func() error { return writing.Put(k, nil, nil) },
 			"delete":    func() error { return writing.Delete(k, nil) },
@@ -58,6 +60,7 @@ func TestWhile(t *testing.T) {
 				return errors.Join(tr.Put(k, nil, nil), db.Put([]byte("other"), nil, nil), tr.Commit())
 			},
 		}
+
 		check := func(want error) {
 			t.Helper()
 			for name, write := range writes {
@@ -67,7 +70,9 @@ func TestWhile(t *testing.T) {
 				}
 			}
 		}
+
 		check(nil)
+
 		if err := db.Put(k, nil, nil); err != nil { // the last write may have deleted k
 			t.Fatal(err)
 		}
@@ -77,11 +82,13 @@ func TestWhile(t *testing.T) {
 		if _, err := writing.WriteIf(ctx, batch, skiff.WithToken("malformed")); !errors.Is(err, skiff.ErrRejected) {
 			t.Errorf("a token of the write itself: got %v, want ErrRejected", err)
 		}
+
 		require.NoError(t, open.Delete([]byte("open"), nil))
 		check(skiff.ErrConditionEnded)
 		if _, err := writing.Get(k, nil); err != nil {
 			t.Errorf("a read: %v", err)
 		}
+
 		for name, c := range map[string]skiff.Condition{"empty": {}, "token": skiff.WithToken("t"), "batch": db.Also(batch)} {
 			if err := db.While(c).Put(k, nil, nil); !errors.Is(err, skiff.ErrRejected) || errors.Is(err, skiff.ErrConditionEnded) {
 				t.Errorf("%s: got %v, want ErrRejected, not ErrConditionEnded", name, err)
@@ -114,6 +121,7 @@ func TestWhileAndConflictOnOneKey(t *testing.T) {
 		if _, err := present.PutIfAbsent(ctx, k, nil); !errors.Is(err, skiff.ErrConflict) || errors.Is(err, skiff.ErrConditionEnded) {
 			t.Errorf("PutIfAbsent: got %v, want ErrConflict, not ErrConditionEnded", err)
 		}
+
 		attempts := 0
 		err := present.Update(ctx, func(tx *skiff.Tx) error {
 			_, err := tx.Get(k)
