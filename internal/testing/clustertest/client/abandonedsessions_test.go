@@ -47,10 +47,12 @@ func TestAbandonedSessionsExpire(t *testing.T) {
 			})
 		}
 		gone.Wait()
+
 		late := dial()
 		if err := late.Put([]byte("late"), nil, nil); !errors.Is(err, skiff.ErrTooManyWriters) {
 			t.Fatalf("with %d sessions: got %v, want ErrTooManyWriters", statemachine.MaxSessions, err)
 		}
+
 		time.Sleep(time.Minute + 5*time.Second)
 		require.NoError(t, late.Put([]byte("late"), nil, nil))
 

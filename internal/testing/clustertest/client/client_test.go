@@ -54,6 +54,7 @@ func TestClientFailover(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		db := clustertest.DialFrom(t, c, c.Addrs[c.Follower()])
+
 		written := 0
 		write := func() {
 			t.Helper()
@@ -63,6 +64,7 @@ func TestClientFailover(t *testing.T) {
 				clustertest.WantValue(t, db, fmt.Sprint(i), "v")
 			}
 		}
+
 		write()
 		for name, victim := range map[string]func() int{
 			"the node that it talks to": func() int { return c.ServedBy(db) },
@@ -91,16 +93,20 @@ func TestClientSurvivesReplacementOfAllMembers(t *testing.T) {
 			clustertest.MustPut(t, db, "k", "v")
 			time.Sleep(time.Second)
 		}
+
 		for range 3 {
 			c.Join(leader, c.Add(clustertest.Standby))
 		}
 		require.NoError(t, c.Node(leader).TransferLeadership(clustertest.Context(t), c.Addrs[3]))
 		clustertest.MustPut(t, db, "k", "v")
+
 		for old := range 3 {
 			c.Leave(3, old)
 			c.Stop(old)
 		}
+
 		clustertest.MustPut(t, db, "k", "v")
+
 		c.StopAbruptly(c.WaitLeader())
 		clustertest.MustPut(t, db, "k", "v")
 	})
@@ -128,8 +134,10 @@ func TestClientOfFormerCluster(t *testing.T) {
 					c.Start(1)
 					c.Start(2)
 				}
+
 				clustertest.MustPut(t, db, "k", "v")
 				time.Sleep(2 * time.Second)
+
 				watched := make(chan error, 1)
 				go func() {
 					for _, err := range db.Watch(clustertest.Context(t), nil) {
@@ -139,6 +147,7 @@ func TestClientOfFormerCluster(t *testing.T) {
 					}
 				}()
 				synctest.Wait()
+
 				for i := range c.Nodes {
 					c.StopAbruptly(i)
 				}
@@ -146,6 +155,7 @@ func TestClientOfFormerCluster(t *testing.T) {
 					c.Wipe(i)
 					c.Start(i)
 				}
+
 				write := new(leveldb.Batch)
 				write.Put([]byte("k"), []byte("new"))
 				for op, do := range map[string]func(db *skiff.DB) error{
@@ -171,9 +181,11 @@ func TestClientOfFormerCluster(t *testing.T) {
 						}
 					}
 				}
+
 				if err := <-watched; !errors.Is(err, skiff.ErrPeerRefused) {
 					t.Errorf("Watch: got %v, want ErrPeerRefused", err)
 				}
+
 				c.WaitReady()
 				if _, err := clustertest.DialFrom(t, c, c.Addrs[0]).Get([]byte("k"), nil); err != leveldb.ErrNotFound {
 					t.Errorf("a new client: got %v, want leveldb.ErrNotFound", err)
@@ -192,6 +204,7 @@ func TestRemoteIteratorReadsOneSnapshot(t *testing.T) {
 		const keys, rounds = 3000, 8
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		db := clustertest.DialFrom(t, c, c.Addrs...)
+
 		overwrite := func(round int) error {
 			var b leveldb.Batch
 			value := bytes.Repeat([]byte{byte(round)}, 1000)
@@ -200,10 +213,12 @@ func TestRemoteIteratorReadsOneSnapshot(t *testing.T) {
 			}
 			return c.Node(0).DB().Write(&b, nil)
 		}
+
 		require.NoError(t, overwrite(0))
 		forward, backward := db.NewIterator(nil, nil), db.NewIterator(nil, nil)
 		defer forward.Release()
 		defer backward.Release()
+
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			for round := range rounds {
@@ -220,12 +235,14 @@ func TestRemoteIteratorReadsOneSnapshot(t *testing.T) {
 		if forward.Next() || forward.Error() != nil {
 			t.Errorf("past the end: %q, %v", forward.Key(), forward.Error())
 		}
+
 		for n := range keys {
 			wantStep(t, backward.Prev() || n == 0 && backward.Last(), backward, keys-1-n)
 		}
 		if backward.Prev() || backward.Error() != nil {
 			t.Errorf("before the beginning: %q, %v", backward.Key(), backward.Error())
 		}
+
 		for _, n := range []int{2999, 0, 1500, 17} {
 			wantStep(t, forward.Seek(fmt.Appendf(nil, "%06d", n)), forward, n)
 			if n > 0 {
@@ -254,6 +271,7 @@ func TestViewLost(t *testing.T) {
 		for k := range 5 {
 			clustertest.MustPut(t, db, fmt.Sprint(k), strings.Repeat("v", 10_000)) // more than an iterator fetches at once
 		}
+
 		snapshot, err := db.GetSnapshot()
 		require.NoError(t, err)
 		defer snapshot.Release()
@@ -273,6 +291,7 @@ func TestViewLost(t *testing.T) {
 		if it.Valid() || it.Key() != nil || it.Value() != nil || it.First() {
 			t.Errorf("the iterator is still valid, at %q", it.Key())
 		}
+
 		_, getErr := snapshot.Get([]byte("0"), nil)
 		_, hasErr := snapshot.Has([]byte("0"), nil)
 		_, trErr := tr.Get([]byte("0"), nil)
@@ -286,6 +305,7 @@ func TestViewLost(t *testing.T) {
 				t.Errorf("%s: got %v, want ErrViewLost", call, err)
 			}
 		}
+
 		if pairs := clustertest.KeysOf(t, db, nil); len(pairs) != 5 {
 			t.Errorf("a new iterator shows %d keys, want 5", len(pairs))
 		}
@@ -401,12 +421,14 @@ func TestLimitOfOpenViews(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		db := clustertest.DialFrom(t, c, c.Addrs...)
 		clustertest.MustPut(t, db, "k", "v")
+
 		var snapshots []*skiff.Snapshot
 		for range 1024 {
 			s, err := db.GetSnapshot()
 			require.NoError(t, err)
 			snapshots = append(snapshots, s)
 		}
+
 		_, err := db.GetSnapshot()
 		clustertest.WantKinds(t, err, c.Addrs[0])
 		it := db.NewIterator(nil, nil)
@@ -416,6 +438,7 @@ func TestLimitOfOpenViews(t *testing.T) {
 			}
 		}
 		it.Release()
+
 		other := clustertest.DialFrom(t, c, c.Addrs...) // the limit is per client
 		clustertest.WantPairs(t, other, nil, "k=v")
 		clustertest.WantValue(t, snapshots[1023], "k", "v")
@@ -453,6 +476,7 @@ func TestClientClose(t *testing.T) {
 		it := db.NewIterator(&util.Range{}, nil)
 		it.First()
 		tr := clustertest.MustOpen(t, db)
+
 		c.Net.Partition([]string{"client", c.Addrs[0]})
 		results := make(chan error, 2)
 		go func() { _, err := db.Get([]byte("k"), nil); results <- err }()
@@ -467,6 +491,7 @@ func TestClientClose(t *testing.T) {
 		if _, err := snapshot.Get([]byte("k"), nil); err != leveldb.ErrClosed {
 			t.Errorf("snapshot: got %v, want leveldb.ErrClosed", err)
 		}
+
 		snapshot.Release()
 		it.Release()
 		tr.Discard()

@@ -28,8 +28,10 @@ func TestDialSkipsUnresponsiveNodes(t *testing.T) { // not in parallel: it count
 		serveForeign(t, c.Net, frozen, shakeHandsAndWait)
 		serveForeign(t, c.Net, cutOff, stayQuiet)
 		c.Net.Cut(cutOff, "client")
+
 		synctest.Wait() // let the node's short-lived goroutines exit
 		before := goleak.IgnoreCurrent()
+
 		for _, pin := range []bool{false, true} {
 			o := clustertest.ClientOptions(c)
 			o.RPCTimeout, o.Pin = time.Hour, pin
@@ -43,6 +45,7 @@ func TestDialSkipsUnresponsiveNodes(t *testing.T) { // not in parallel: it count
 				t.Error(err)
 			}
 		}
+
 		goleak.VerifyNone(t, before)
 	})
 }
@@ -134,14 +137,17 @@ func TestDialWaitIsBounded(t *testing.T) {
 				if test.refused {
 					serveForeign(t, network, addresses[1], refuse)
 				}
+
 				ctx, cancel := context.WithTimeout(t.Context(), test.context)
 				defer cancel()
 				begun := time.Now()
 				_, err := skiff.Dial(ctx, addresses, skiff.DialOptions{Transport: network.Host("client"), RequestTimeout: test.request})
+
 				if took := time.Since(begun); took < test.takes || took > test.takes+time.Second {
 					t.Errorf("took %v, want %v", took, test.takes)
 				}
-				if !errors.Is(err, test.want) || !errors.Is(err, skiff.ErrUnreachable) || !strings.Contains(err.Error(), addresses[0]) || !strings.Contains(err.Error(), addresses[1]) {
+				if !errors.Is(err, test.want) || !errors.Is(err, skiff.ErrUnreachable) ||
+					!strings.Contains(err.Error(), addresses[0]) || !strings.Contains(err.Error(), addresses[1]) {
 					t.Errorf("got %v, want %v", err, test.want)
 				}
 			})
@@ -157,16 +163,19 @@ func TestDialErrorListsEachAddress(t *testing.T) {
 	addresses := []string{"/ip4/10.0.1.1/tcp/80", "/ip4/10.0.1.2/tcp/80", "/ip4/10.0.1.3/tcp/80"}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	serveForeign(t, network, addresses[0], stayQuiet)
 	serveForeign(t, network, addresses[2], func(c net.Conn) {
 		cancel()
 		stayQuiet(c)
 	})
+
 	for _, asked := range []int{3, 1} { // the second time, the context is already canceled
 		_, err := skiff.Dial(ctx, addresses, skiff.DialOptions{Transport: network.Host("client"), RPCTimeout: time.Hour})
 		if !errors.Is(err, skiff.ErrUnreachable) || !errors.Is(err, context.Canceled) {
 			t.Fatalf("got %v, want ErrUnreachable and context.Canceled", err)
 		}
+
 		lines := strings.Split(err.Error(), "\n")
 		if len(lines) != asked {
 			t.Errorf("%d lines, want one for each of the %d addresses that were asked:\n%v", len(lines), asked, err)

@@ -27,6 +27,7 @@ func TestStopWaitsForRecentViews(t *testing.T) {
 				require.NoError(t, err)
 				defer snapshot.Release()
 				time.Sleep(test.age)
+
 				if test.releaseAfter > 0 {
 					time.AfterFunc(test.releaseAfter, func() {
 						defer snapshot.Release()
@@ -35,6 +36,7 @@ func TestStopWaitsForRecentViews(t *testing.T) {
 						}
 					})
 				}
+
 				begun := time.Now()
 				c.Stop(0)
 				if took := time.Since(begun); took.Round(time.Second) != test.wantWait {
@@ -87,6 +89,7 @@ func TestRollingRestartFailsNoScan(t *testing.T) {
 		for i := range rows { // several pages
 			require.NoError(t, c.Client().Put([]byte{byte(i)}, make([]byte, 32<<10), nil))
 		}
+
 		scanning, stop := context.WithCancel(t.Context())
 		var callers sync.WaitGroup
 		defer callers.Wait()
@@ -101,6 +104,7 @@ func TestRollingRestartFailsNoScan(t *testing.T) {
 			})
 			time.Sleep(50 * time.Millisecond)
 		}
+
 		for stops := range 6 {
 			c.Stop(stops % 3)
 			c.Restart(stops % 3)
@@ -129,10 +133,12 @@ func TestStoppingNodeRedirectsConcurrentViews(t *testing.T) {
 		db, err := skiff.Dial(t.Context(), []string{c.Address(leader)}, skiff.DialOptions{Transport: c.Transport("app")})
 		require.NoError(t, err)
 		defer db.Close()
+
 		var running sync.WaitGroup
 		defer running.Wait()
 		running.Go(func() { c.Stop(leader) })
 		time.Sleep(time.Millisecond)
+
 		for range 10 {
 			running.Go(func() {
 				snapshot, err := db.GetSnapshot()

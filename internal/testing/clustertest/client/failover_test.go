@@ -103,6 +103,7 @@ func TestClientFailsOverFromFrozenNode(t *testing.T) {
 		node := c.Follower()
 		db := clustertest.DialFrom(t, c, c.Addrs[node])
 		clustertest.MustPut(t, db, "k", "v")
+
 		c.Net.Freeze(c.Addrs[node])
 		defer c.Net.Thaw(c.Addrs[node])
 		failed := 0
@@ -115,6 +116,7 @@ func TestClientFailsOverFromFrozenNode(t *testing.T) {
 			}
 			return err == nil
 		})
+
 		if failed > 6 {
 			t.Errorf("%d calls of 500ms failed before the failover, want at most 6", failed)
 		}
@@ -156,6 +158,7 @@ func TestClientBehindAPortForward(t *testing.T) {
 				c.Net.Cut("client", a)
 			}
 		}
+
 		within := func(what string, limit time.Duration, call func(db *skiff.DB) error) {
 			t.Helper()
 			db, err := skiff.Dial(clustertest.Context(t), []string{c.Addrs[node]}, clustertest.ClientOptions(c))
@@ -169,11 +172,13 @@ func TestClientBehindAPortForward(t *testing.T) {
 				}
 			}
 		}
+
 		put := func(db *skiff.DB) error { return db.Put([]byte("k"), []byte("v"), nil) }
 		get := func(db *skiff.DB) error { _, err := db.Get([]byte("k"), nil); return err }
 		const aMoment = 50 * time.Millisecond
 		within("put", aMoment, put)
 		within("get", aMoment, get)
+
 		c.StopAbruptly(leader)
 		within("get during an election", 1500*time.Millisecond, get)
 		within("put after it", aMoment, put)

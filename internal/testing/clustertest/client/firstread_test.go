@@ -39,6 +39,7 @@ func withMeteredTable(t *testing.T, count, valueSize int, test func(*testing.T, 
 		client, err := skiff.Dial(t.Context(), []string{n.Address()}, skiff.DialOptions{Transport: network.Host("client")})
 		require.NoError(t, err)
 		defer client.Close()
+
 		db := client.Extension("test") // a first read must use the handle's key space
 		m.Table = table.New[int, string](db, "row/")
 		for key := range count {
@@ -50,8 +51,10 @@ func withMeteredTable(t *testing.T, count, valueSize int, test func(*testing.T, 
 			}
 			return nil
 		}))
+
 		m.reads.Store(0)
 		test(t, m)
+
 		synctest.Wait()
 		if held, open := n.Clients.MemoryHeld(), n.Stats().Views.Clients.Open; held != 0 || open != 0 {
 			t.Errorf("the node holds %d bytes and %d views, want none", held, open)
@@ -135,16 +138,19 @@ func TestFirstReadFetchesOnlyWhatIsAskedFor(t *testing.T) {
 				m.wantOneRead(t, fmt.Sprintf("Count %+v", r), maxBytes-rows*valueSize)
 			}
 		}
+
 		for _, limit := range []int{0, 2001} {
 			for range m.Scan(ctx, table.Range[int]{Limit: limit}) {
 				break
 			}
 			m.wantOneRead(t, fmt.Sprint("a loop that breaks, with the limit ", limit), 17<<10)
 		}
+
 		if rows, err := m.GetMany(ctx, m.keys[:1000]...); err != nil || len(rows) != 1000 {
 			t.Errorf("GetMany: got %d rows, %v, want 1000", len(rows), err)
 		}
 		m.wantOneRead(t, "GetMany", 1000*rowSize)
+
 		for key, want := range map[int]string{7: "true", -7: "false"} {
 			got, err := m.Update(ctx, key, func(_ string, found bool) (string, error) { return fmt.Sprint(found), nil })
 			if err != nil || got != want {
@@ -195,9 +201,11 @@ func TestFirstReadNeedsPermission(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, authority := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"reader": {Read: clustertest.Prefixes("open/")}})
 		ctx, db := t.Context(), c.As(authority, "reader")
+
 		for prefix, want := range map[string]error{"open/": nil, "secret/": skiff.ErrDenied} {
 			clustertest.MustPut(t, c.Node(0).DB(), prefix+"k", "1")
 			rows := table.New[string, int](db, prefix)
+
 			got := map[string]error{"Scan": errors.New("no row")}
 			for _, err := range rows.Scan(ctx, table.Range[string]{}) {
 				got["Scan"] = err
@@ -205,12 +213,14 @@ func TestFirstReadNeedsPermission(t *testing.T) {
 			_, got["Count"] = rows.Count(ctx, table.Range[string]{})
 			_, got["GetMany"] = rows.GetMany(ctx, "k")
 			_, got["Update"] = rows.Update(ctx, "k", func(int, bool) (int, error) { return 0, table.Keep })
+
 			for call, err := range got {
 				if !errors.Is(err, want) {
 					t.Errorf("%s of %s: got %v, want %v", call, prefix, err, want)
 				}
 			}
 		}
+
 		synctest.Wait()
 		if open := c.Node(0).Stats().Views.Clients.Open; open != 0 {
 			t.Errorf("%d views are open, want none", open)

@@ -27,9 +27,13 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 		defer cancel()
 		n, network := clustertest.StartSingleNode(t, ctx, nil)
 		const idle = time.Minute
-		db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client"), InactivityTimeout: idle})
+		db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{
+			Transport:         network.Host("client"),
+			InactivityTimeout: idle,
+		})
 		require.NoError(t, err)
 		defer db.Close()
+
 		want := func(conns int, when string) {
 			t.Helper()
 			synctest.Wait()
@@ -37,6 +41,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 				t.Errorf("%s: %d connections are open, want %d", when, got, conns)
 			}
 		}
+
 		want(1, "after Dial")
 		for range 3 {
 			time.Sleep(3 * idle)
@@ -44,6 +49,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 			require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 			want(1, "when it is used again")
 		}
+
 		for name, hold := range map[string]func() (read func() error, release func()){
 			"a snapshot": func() (func() error, func()) {
 				s, err := db.GetSnapshot()
@@ -71,6 +77,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 			time.Sleep(3 * idle)
 			want(0, "without "+name)
 		}
+
 		if _, err := db.Get([]byte("none"), nil); err != leveldb.ErrNotFound {
 			t.Error(err)
 		}
@@ -86,6 +93,7 @@ func TestStalledClientsAreDisconnected(t *testing.T) {
 	}
 	const ask, part = 5, 8
 	large := frame(ask, protocol.MethodSubmit, 0x02, 0x10, 0, 0) // 33 MiB
+
 	for name, say := range map[string][]byte{
 		"nothing":              nil,
 		"half of a request":    frame(1, make([]byte, 10e3)...)[:5e3],
@@ -97,6 +105,7 @@ func TestStalledClientsAreDisconnected(t *testing.T) {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 				defer cancel()
 				n, network := clustertest.StartSingleNode(t, ctx, nil)
+
 				for range 20 {
 					c := clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr)
 					go func() { _, _ = io.Copy(io.Discard, c) }()
@@ -107,6 +116,7 @@ func TestStalledClientsAreDisconnected(t *testing.T) {
 					}()
 				}
 				defer cancel()
+
 				synctest.Wait()
 				time.Sleep(5 * time.Minute)
 				if open, held := n.Network.Connections(), n.Clients.MemoryHeld(); open+int(held) != 0 {

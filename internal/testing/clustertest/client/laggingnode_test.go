@@ -26,11 +26,13 @@ func TestLaggingNodeRefusesClients(t *testing.T) {
 				want = limit / 2
 			}
 			defer cancel()
+
 			begun := time.Now()
 			err := protocol.EncodeError(n.Replica.AwaitApplied(replica.ForClient(ctx), never))
 			if took := time.Since(begun); took != want {
 				t.Errorf("with a timeout of %v the wait took %v, want %v", limit, took, want)
 			}
+
 			if err = protocol.TooSlow(ctx, err); !protocol.RetryElsewhere(err) {
 				t.Errorf("the client would not retry at another node after %v", err)
 			}
@@ -53,6 +55,7 @@ func TestIsolatedNodeDoesNotWaitForEntries(t *testing.T) {
 		if node.Raft.IsLeader() {
 			node = a.Nodes[1]
 		}
+
 		for _, other := range a.Nodes {
 			if other != node {
 				a.Net.Cut(node.Address(), other.Address())
@@ -60,6 +63,7 @@ func TestIsolatedNodeDoesNotWaitForEntries(t *testing.T) {
 			}
 		}
 		defer a.Net.Heal()
+
 		begun := time.Now()
 		err := node.Replica.AwaitApplied(replica.ForClient(t.Context()), node.Machine.Applied()+1)
 		if took := time.Since(begun); took > time.Second { // HeartbeatTimeout is 150 ms

@@ -59,13 +59,19 @@ func eachAdminScene(t *testing.T, test func(s adminScene)) {
 
 func (s *adminScene) dial() {
 	var err error
-	s.db, err = skiff.Dial(s.ctx, []string{s.Address(s.serving), s.Address((s.leader + 2) % 4)}, skiff.DialOptions{Transport: s.Transport("client"), TLS: s.TLS("client"), Pin: true})
+	s.db, err = skiff.Dial(s.ctx, []string{s.Address(s.serving), s.Address((s.leader + 2) % 4)}, skiff.DialOptions{
+		Transport: s.Transport("client"),
+		TLS:       s.TLS("client"),
+		Pin:       true,
+	})
 	require.NoError(s.t, err)
 	s.t.Cleanup(func() { s.db.Close() })
+
 	_, err = s.db.Leases().Status(s.ctx, 1) // fetches the feature level, so that a lock's first request is its grant
 	if !errors.Is(err, skiff.ErrLeaseEnded) {
 		s.t.Fatalf("an unknown lease: got %v, want ErrLeaseEnded", err)
 	}
+
 	stats, err := s.db.NodeStats(s.ctx)
 	if stats.Address != s.Address(s.serving) {
 		s.t.Fatalf("the client uses %q, %v, want node %d", stats.Address, err, s.serving)

@@ -26,6 +26,7 @@ func TestLeaseWithDifferentTimeouts(t *testing.T) {
 				lead()
 				old := c.Put(0, "k")
 				c.WantEverywhere("k", old)
+
 				c.ChangeNode = func(i int, o *skiff.Options) {
 					if i > 0 {
 						o.HeartbeatTimeout, o.ElectionTimeout, o.LeaderLease = short, 0, 0
@@ -37,6 +38,7 @@ func TestLeaseWithDifferentTimeouts(t *testing.T) {
 						c.Start(i)
 					}
 				}
+
 				lease := c.Node(0).DB().WithConsistency(skiff.LeaseReads)
 				if restarted == "before" {
 					restart()
@@ -44,21 +46,25 @@ func TestLeaseWithDifferentTimeouts(t *testing.T) {
 					time.Sleep(2 * long) // the longer timeout has passed
 					lead()
 				}
+
 				clustertest.WantValue(t, lease, "k", old)
 				c.Net.Partition(c.Addrs, c.Others(0))
 				if restarted != "before" {
 					restart()
 				}
+
 				for _, i := range []int{1, 2} {
 					require.NoError(t, c.Node(i).WaitReady(clustertest.Context(t)))
 				}
 				next := c.Put(1, "k")
+
 				for range 15 {
 					got, err := lease.WithContext(clustertest.ShortContext(t)).Get([]byte("k"), nil)
 					if err == nil && string(got) != next {
 						t.Errorf("stale lease read: got %q, want %q", got, next)
 					}
 				}
+
 				c.Net.Heal()
 			})
 		})

@@ -29,9 +29,13 @@ func TestMaxClients(t *testing.T) {
 		const aWhile = 400 * time.Millisecond // time after which a connection counts as idle
 		n, network := clustertest.StartSingleNode(t, ctx, func(o *skiff.Options) { o.MaxClients = most })
 		require.NoError(t, n.DB().Put([]byte("k"), []byte("v"), nil))
+
 		var clients []*skiff.DB
 		dial := func() error {
-			db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{Transport: network.Host("client"), InactivityTimeout: time.Hour})
+			db, err := skiff.Dial(ctx, []string{clustertest.SingleNodeAddr}, skiff.DialOptions{
+				Transport:         network.Host("client"),
+				InactivityTimeout: time.Hour,
+			})
 			if err == nil {
 				clients = append(clients, db)
 			}
@@ -42,10 +46,12 @@ func TestMaxClients(t *testing.T) {
 				require.NoError(t, db.Close())
 			}
 		}()
+
 		for range 3 * most {
 			time.Sleep(aWhile)
 			require.NoError(t, dial())
 		}
+
 		for i, db := range clients {
 			time.Sleep(aWhile)
 			if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != "v" {
@@ -64,16 +70,19 @@ func TestMaxClients(t *testing.T) {
 			require.NoError(t, err)
 			held = append(held, s)
 		}
+
 		time.Sleep(time.Minute)
 		if err := dial(); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "takes no more") {
 			t.Errorf("one more: %v, want %v", err, skiff.ErrPeerRefused)
 		}
+
 		for i, s := range held {
 			if v, err := s.Get([]byte("k"), nil); err != nil || string(v) != "v" {
 				t.Errorf("snapshot %d: got %q, %v, want 'v'", i, v, err)
 			}
 			s.Release()
 		}
+
 		time.Sleep(time.Minute)
 		require.NoError(t, dial())
 		if got := n.Stats().Clients; got.Connections != most || got.Refused == 0 {
@@ -96,7 +105,8 @@ func TestLargeReplyIsNotIdle(t *testing.T) {
 		defer conn.Close()
 		got := make(chan error)
 		go func() {
-			_, err := conn.Call(ctx, protocol.MethodGet, protocol.WithDeadline(ctx, append([]byte{byte(skiff.StaleReads)}, clustertest.Name("large")...)))
+			_, err := conn.Call(ctx, protocol.MethodGet,
+				protocol.WithDeadline(ctx, append([]byte{byte(skiff.StaleReads)}, clustertest.Name("large")...)))
 			got <- err
 		}()
 		time.Sleep(5 * time.Second)

@@ -166,6 +166,7 @@ func TestMalformedCommands(t *testing.T) {
 				t.Fatalf("command %.40q: %v", cmd, err)
 			}
 		}
+
 		session := a.OpenSession(conn)
 		for _, cmd := range hostileCommands(session) {
 			submit(cmd)
@@ -179,9 +180,11 @@ func TestMalformedCommands(t *testing.T) {
 				submit(nearly)
 			}
 		}
+
 		for range 100 {
 			submit(append([]byte{command.Version}, noise(r, 60)...))
 		}
+
 		if err := a.Nodes[0].DB().Put([]byte("mine"), []byte("v"), nil); err != nil { // a command may have deleted the key
 			t.Fatal(err)
 		}
@@ -207,12 +210,15 @@ func hostileCommands(session uint64) [][]byte {
 		command.EncodeInit(make([]byte, 16)),
 		write(1, 0),
 		write(1, 0, command.Write{}),
-		write(2, 2, command.Write{Ops: []command.Op{{Key: clustertest.Name("")}, {Key: clustertest.Name(""), Kind: command.OpDelete}, put}}),
+		write(2, 2, command.Write{Ops: []command.Op{
+			{Key: clustertest.Name("")}, {Key: clustertest.Name(""), Kind: command.OpDelete}, put,
+		}}),
 		write(3, 9, command.Write{Ops: []command.Op{put}}), // seq is below low, so the write discards its own result
 		write(math.MaxUint64, 0, command.Write{Ops: []command.Op{put}}),
 		write(11, 0, command.Write{Conditions: []command.Condition{backwards}, Ops: []command.Op{put}}),
 		write(12, 0, command.Write{Conditions: []command.Condition{
-			{Kind: command.CondRange, Key: clustertest.Name("")}, {Kind: command.CondVersion, Key: clustertest.Name(""), Version: math.MaxUint64},
+			{Kind: command.CondRange, Key: clustertest.Name("")},
+			{Kind: command.CondVersion, Key: clustertest.Name(""), Version: math.MaxUint64},
 		}}),
 		write(13, math.MaxUint64, command.Write{Ops: []command.Op{put}}),
 		write(14, 0, command.Write{Ops: []command.Op{put}}),
@@ -222,8 +228,12 @@ func hostileCommands(session uint64) [][]byte {
 		command.EncodeResolve(session, command.Proof{}, 0),
 		command.EncodeResolve(session, command.Proof{}, math.MaxUint64),
 		command.EncodeResolve(math.MaxUint64, command.Proof{}, 1),
-		write(16, 0, command.Write{Conditions: []command.Condition{{Kind: command.CondRange, Key: clustertest.Name(""), Version: math.MaxUint64}}}),
-		write(17, 0, command.Write{Ops: []command.Op{{Kind: command.OpAppend, Key: clustertest.Name("")}, {Kind: command.OpAppend, Key: clustertest.Name("")}, put}}),
+		write(16, 0, command.Write{Conditions: []command.Condition{
+			{Kind: command.CondRange, Key: clustertest.Name(""), Version: math.MaxUint64},
+		}}),
+		write(17, 0, command.Write{Ops: []command.Op{
+			{Kind: command.OpAppend, Key: clustertest.Name("")}, {Kind: command.OpAppend, Key: clustertest.Name("")}, put,
+		}}),
 		write(18, 0, command.Write{Ops: []command.Op{put, {Key: []byte("\x00cluster"), Value: make([]byte, 16)}}}),
 		write(18, 0, command.Write{Ops: []command.Op{{Key: []byte("\x00applied"), Kind: command.OpDelete}}}),
 		write(18, 0, command.Write{Ops: []command.Op{{Kind: command.OpAppend}, put}}),
@@ -242,12 +252,14 @@ func TestBackwardRangeInATransaction(t *testing.T) {
 			b.Put(fmt.Appendf(nil, "b%02d", i), make([]byte, 200))
 		}
 		require.NoError(t, a.Nodes[0].DB().Write(&b, nil))
+
 		for _, n := range a.Nodes {
 			if _, err := n.DB().Has(nil, nil); err != nil { // the node has applied the batch
 				t.Fatal(err)
 			}
 			require.NoError(t, n.DB().CompactRange(util.Range{}))
 		}
+
 		tr, err := a.Nodes[1].DB().OpenTransaction()
 		require.NoError(t, err)
 		it := tr.NewIterator(&util.Range{Start: []byte("z"), Limit: []byte("a")}, nil)
@@ -255,6 +267,7 @@ func TestBackwardRangeInATransaction(t *testing.T) {
 			t.Errorf("the iterator is at %q, %v", it.Key(), it.Error())
 		}
 		it.Release()
+
 		require.NoError(t, tr.Put([]byte("k"), nil, nil))
 		require.NoError(t, tr.Commit())
 	})
@@ -271,7 +284,8 @@ func TestDisconnectedClientsLeaveNoViews(t *testing.T) {
 			conn := a.Client(i%3, wire.KindClient)
 			wg.Go(func() {
 				for id := range uint64(30) {
-					if _, err := a.Call(conn, protocol.MethodOpenView, append(binary.BigEndian.AppendUint64(nil, id), byte(skiff.StaleReads))); err != nil {
+					if _, err := a.Call(conn, protocol.MethodOpenView,
+						append(binary.BigEndian.AppendUint64(nil, id), byte(skiff.StaleReads))); err != nil {
 						t.Error(err)
 					}
 				}
@@ -279,6 +293,7 @@ func TestDisconnectedClientsLeaveNoViews(t *testing.T) {
 			})
 		}
 		wg.Wait()
+
 		for i, n := range a.Nodes {
 			for open := "1"; open != "0"; { // the node notices the disconnect asynchronously
 				var err error

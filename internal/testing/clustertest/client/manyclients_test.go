@@ -44,12 +44,15 @@ func TestThousandsOfClientsOnSlowDisks(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		const clients = 5000
 		c := clustertest.Inspect(t, 3, func(_ int, s *clustertest.Start) {
-			s.Context = clustertest.WithStores(s.Context, disk.Memory{}, func(s *raftlog.Stores) { s.Log = lateLog{s.Log, 20 * time.Millisecond} })
+			s.Context = clustertest.WithStores(s.Context, disk.Memory{}, func(s *raftlog.Stores) {
+				s.Log = lateLog{s.Log, 20 * time.Millisecond}
+			})
 			s.Timing = skiff.Timing{HeartbeatTimeout: 200 * time.Millisecond, RPCTimeout: 500 * time.Millisecond}
 		})
 		for _, n := range c.Nodes {
 			require.NoError(t, n.WaitReady(c.Ctx))
 		}
+
 		leader := c.Nodes[slices.Index(c.Addrs, c.Nodes[0].Leader())]
 		term, begun := leader.Raft.CurrentTerm(), time.Now()
 		var all sync.WaitGroup
@@ -57,12 +60,14 @@ func TestThousandsOfClientsOnSlowDisks(t *testing.T) {
 			all.Go(func() {
 				ctx, cancel := context.WithTimeout(c.Ctx, 9*time.Second)
 				defer cancel()
-				if _, err := leader.Replica.SendForClient(replica.ForClient(ctx), access.Client(""), command.EncodeRegister(command.Proof{})); err != nil {
+				if _, err := leader.Replica.SendForClient(replica.ForClient(ctx), access.Client(""),
+					command.EncodeRegister(command.Proof{})); err != nil {
 					t.Error(err)
 				}
 			})
 		}
 		all.Wait()
+
 		if took := time.Since(begun); took < 2*leader.Options.RPCTimeout {
 			t.Errorf("the load lasted only %v, want at least twice RPCTimeout for a meaningful test", took)
 		}
@@ -105,6 +110,7 @@ func TestClientsConnectToNewLeaderOverTime(t *testing.T) {
 			defer db.Close()
 			dbs = append(dbs, db)
 		}
+
 		atLeader := func() int {
 			for _, db := range dbs {
 				require.NoError(t, db.Put([]byte("k"), nil, nil))
@@ -113,9 +119,11 @@ func TestClientsConnectToNewLeaderOverTime(t *testing.T) {
 			open, _ := c.Nodes[0].Network.Clients()
 			return open
 		}
+
 		if n := atLeader(); n > clients/10 {
 			t.Errorf("%d of %d clients moved to the leader at once, want at most a tenth", n, clients)
 		}
+
 		time.Sleep(client.LeaderDialSpread)
 		if n := atLeader(); n != clients {
 			t.Errorf("%d of %d clients moved to the leader, want all", n, clients)

@@ -52,6 +52,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 	testmode.OnlyDeep(t)
 	const valueSize, room, each = 1 << 20, 16 << 20, 100
 	const view = 1
+
 	for name, request := range map[string]func(key []byte) (method byte, payload []byte){
 		"get": func(key []byte) (byte, []byte) {
 			return protocol.MethodGet, append([]byte{byte(skiff.StaleReads)}, key...)
@@ -72,19 +73,27 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 			clustertest.Bubble(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 				defer cancel()
+
 				n, network := clustertest.StartSingleNode(t, ctx, func(o *skiff.Options) { o.ClientMemory = room })
 				for i := range 20 {
 					require.NoError(t, n.DB().Put(fmt.Append(nil, "k", i), make([]byte, valueSize), nil))
 				}
+
 				before := heap()
 				read := make(chan struct{})
 				var conns []*rpc.Conn
 				for range 4 {
 					mayRead := make(chan struct{})
-					conn := rpc.NewConn(pausedConn{clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr), mayRead}, rpc.MaxRequests, errs.ContextError)
+					conn := rpc.NewConn(
+						pausedConn{clustertest.DialRaw(t, ctx, network, clustertest.SingleNodeAddr), mayRead},
+						rpc.MaxRequests,
+						errs.ContextError,
+					)
+
 					open := make(chan error)
 					go func() {
-						_, err := conn.Call(ctx, protocol.MethodOpenView, protocol.WithDeadline(ctx, append(binary.BigEndian.AppendUint64(nil, view), byte(skiff.StaleReads))))
+						_, err := conn.Call(ctx, protocol.MethodOpenView,
+							protocol.WithDeadline(ctx, append(binary.BigEndian.AppendUint64(nil, view), byte(skiff.StaleReads))))
 						open <- err
 					}()
 					mayRead <- struct{}{} // allows the read of the reply
@@ -92,6 +101,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 					go func() { <-read; close(mayRead) }()
 					conns = append(conns, conn)
 				}
+
 				var wg sync.WaitGroup
 				for i := range 4 * each {
 					wg.Go(func() {
@@ -101,6 +111,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 						}
 					})
 				}
+
 				synctest.Wait()
 				if held := heap() - before; held > 3*room {
 					t.Errorf("%d MiB are held, with a ClientMemory of %d MiB", held>>20, room>>20)
@@ -108,12 +119,14 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 				if held := n.Clients.MemoryHeld(); held < valueSize || held > room {
 					t.Errorf("MemoryHeld() = %d, want between one value and ClientMemory", held)
 				}
+
 				close(read)
 				wg.Wait()
 				synctest.Wait()
 				if held := n.Clients.MemoryHeld(); held != 0 {
 					t.Errorf("MemoryHeld() = %d, want 0", held)
 				}
+
 				for _, conn := range conns {
 					_ = conn.Close()
 				}
@@ -133,9 +146,13 @@ func TestGroupsShareClientMemory(t *testing.T) {
 		const valueSize, room = 1 << 20, 64 << 20
 		const replies = room / 2 // the rest is for requests
 		memory := memnet.New()
-		network, err := skiff.NewNetwork("10.0.0.1", skiff.NetworkOptions{Transport: memory.Host("/ip4/10.0.0.1/tcp/9163"), ClientMemory: room})
+		network, err := skiff.NewNetwork("10.0.0.1", skiff.NetworkOptions{
+			Transport:    memory.Host("/ip4/10.0.0.1/tcp/9163"),
+			ClientMemory: room,
+		})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, network.Close()) })
+
 		var nodes []*clustertest.Node
 		held := func() (all int64) {
 			for _, n := range nodes {
@@ -143,6 +160,7 @@ func TestGroupsShareClientMemory(t *testing.T) {
 			}
 			return all
 		}
+
 		for i := range 5 {
 			n := clustertest.StartNode(t, ctx, network.Address(fmt.Sprint("g", i)), skiff.Options{Network: network, InMemory: true})
 			require.NoError(t, n.WaitReady(ctx))
@@ -151,16 +169,19 @@ func TestGroupsShareClientMemory(t *testing.T) {
 			if i == 0 {
 				continue // group 0 has no greedy clients
 			}
+
 			for range 3 {
 				never := make(chan struct{})
 				conn := rpc.NewConn(pausedConn{clustertest.DialRaw(t, ctx, memory, n.Address()), never}, rpc.MaxRequests, errs.ContextError)
 				t.Cleanup(func() { close(never); _ = conn.Close() })
 				for range 8 {
 					go func() {
-						_, _ = conn.Call(ctx, protocol.MethodGet, protocol.WithDeadline(ctx, append([]byte{byte(skiff.StaleReads)}, clustertest.Name("large")...)))
+						_, _ = conn.Call(ctx, protocol.MethodGet,
+							protocol.WithDeadline(ctx, append([]byte{byte(skiff.StaleReads)}, clustertest.Name("large")...)))
 					}()
 				}
 			}
+
 			synctest.Wait()
 			if i == 1 {
 				if got := held(); got < valueSize || got > replies/2 {
@@ -178,6 +199,7 @@ func TestGroupsShareClientMemory(t *testing.T) {
 				}
 			}
 		}
+
 		if got := held(); got > replies {
 			t.Errorf("the clients of four groups hold %d MiB of %d", got>>20, replies>>20)
 		}
@@ -196,8 +218,10 @@ func TestClientOnSlowLink(t *testing.T) {
 		require.NoError(t, err)
 		defer db.Close()
 		db = db.WithContext(ctx)
+
 		const size, bandwidth = 8 << 20, 200e3
 		network.SetLinks(memnet.Link{Bandwidth: bandwidth, Delay: 50 * time.Millisecond})
+
 		small := func(stop <-chan struct{}) (longest time.Duration) {
 			for {
 				begun := time.Now()
@@ -212,6 +236,7 @@ func TestClientOnSlowLink(t *testing.T) {
 				}
 			}
 		}
+
 		for _, step := range []struct {
 			name string
 			do   func() error
@@ -232,6 +257,7 @@ func TestClientOnSlowLink(t *testing.T) {
 				t.Errorf("%s took %v, want %v", step.name, took, once)
 			}
 		}
+
 		if got := n.Stats().Writes; got.OK != 1 {
 			t.Errorf("the writes are %+v, want one", got)
 		}
@@ -242,12 +268,18 @@ func TestClientOnSlowLink(t *testing.T) {
 func TestCommitLevelRequestIsBounded(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		n, _ := clustertest.StartSingleNode(t, t.Context(), nil)
-		_, err := n.Replica.Reached(t.Context(), commitlevel.Request{Goal: commitlevel.Goal{Members: make([]string, commitlevel.MaxMembers+1)}, Version: 1 << 60, Wait: time.Hour})
+		_, err := n.Replica.Reached(t.Context(), commitlevel.Request{
+			Goal:    commitlevel.Goal{Members: make([]string, commitlevel.MaxMembers+1)},
+			Version: 1 << 60,
+			Wait:    time.Hour,
+		})
 		if !errors.Is(err, protocol.ErrMalformed) {
 			t.Errorf("too many members: %v, want ErrMalformed", err)
 		}
+
 		begun := time.Now()
-		if _, err := n.Replica.Reached(t.Context(), commitlevel.Request{Version: 1 << 60, Wait: time.Hour}); err != nil || time.Since(begun) > 2*commitlevel.MaxWait {
+		if _, err := n.Replica.Reached(t.Context(), commitlevel.Request{Version: 1 << 60, Wait: time.Hour}); err != nil ||
+			time.Since(begun) > 2*commitlevel.MaxWait {
 			t.Errorf("Reached waited for %v, want at most twice MaxWait: %v", time.Since(begun), err)
 		}
 	})

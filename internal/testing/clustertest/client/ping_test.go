@@ -58,13 +58,15 @@ func TestPingWhileReadsWait(t *testing.T) {
 		defer wg.Wait()
 		defer leave()
 		for range readers {
-			wg.Go(func() { _ = ask(patient, protocol.MethodGet, []byte{byte(skiff.LinearizableReads), 'k'}) }) // blocks, because there is no leader
+			// This get blocks, because there is no leader.
+			wg.Go(func() { _ = ask(patient, protocol.MethodGet, []byte{byte(skiff.LinearizableReads), 'k'}) })
 		}
 		select {
 		case <-full:
 		case <-time.After(10 * time.Second):
 			t.Fatalf("the node serves only %d requests at a time", waiting.Load())
 		}
+
 		for range 3 {
 			soon, cancel := context.WithTimeout(ctx, 10*time.Second)
 			err := conn.Ping(soon)
@@ -73,6 +75,7 @@ func TestPingWhileReadsWait(t *testing.T) {
 				t.Fatalf("%d reads wait, and a ping gives %v", readers, err)
 			}
 		}
+
 		leave()
 		wg.Wait()
 		if err := ask(ctx, protocol.MethodViewGet, append(view, 'k')); err != leveldb.ErrNotFound {

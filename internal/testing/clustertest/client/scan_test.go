@@ -40,10 +40,12 @@ func TestScanReplyOutsideOfRange(t *testing.T) {
 				return serve(ctx, method, payload)
 			}
 		})
+
 		clustertest.StartNode(t, changed, addr, skiff.Options{InMemory: true, Transport: network.Host(addr)})
 		db, err := skiff.Dial(ctx, []string{addr}, skiff.DialOptions{Transport: network.Host("client")})
 		require.NoError(t, err)
 		defer db.Close()
+
 		for _, key = range [][]byte{{}, []byte("\x00system"), []byte("\x02extension")} {
 			it := db.NewIterator(nil, nil)
 			if it.First() || it.Error() == nil {
@@ -74,16 +76,19 @@ func TestScanEndsWithItsLastPair(t *testing.T) {
 				return reply, err
 			}
 		})
+
 		clustertest.StartNode(t, counted, addr, skiff.Options{InMemory: true, Transport: network.Host(addr)})
 		db, err := skiff.Dial(t.Context(), []string{addr}, skiff.DialOptions{Transport: network.Host("client")})
 		require.NoError(t, err)
 		defer db.Close()
+
 		for present := 0; present < 3000; present = 3*present + 1 {
 			var batch leveldb.Batch
 			for i := range present {
 				batch.Put(fmt.Appendf(nil, "%05d", i), make([]byte, 100))
 			}
 			require.NoError(t, db.Write(&batch, nil))
+
 			for _, name := range []string{"forward", "backward", "keys forward", "keys backward"} {
 				requests.Store(0)
 				empty.Store(0)
@@ -96,10 +101,12 @@ func TestScanEndsWithItsLastPair(t *testing.T) {
 				if strings.HasSuffix(name, "backward") {
 					start, step = it.Last, it.Prev
 				}
+
 				found := 0
 				for ok := start(); ok; ok = step() {
 					found++
 				}
+
 				if found != present || it.Error() != nil {
 					t.Errorf("%s: %d of %d pairs, %v", name, found, present, it.Error())
 				}
@@ -125,8 +132,10 @@ func TestSkipScan(t *testing.T) {
 			batch.Put(fmt.Appendf(nil, "%03d/%d", i/3, i%3), make([]byte, 2000))
 		}
 		require.NoError(t, db.Write(batch, nil))
+
 		const roundTrip = 10 * time.Millisecond
 		c.Net.SetLinks(memnet.Link{Delay: roundTrip / 2})
+
 		roundTrips := func(want int, step func(iterator.Iterator) bool) int {
 			begun, n := time.Now(), 0
 			it := db.NewKeyIterator(nil, nil)
@@ -139,6 +148,7 @@ func TestSkipScan(t *testing.T) {
 			}
 			return int(time.Since(begun) / roundTrip)
 		}
+
 		all := roundTrips(600, iterator.Iterator.Next)
 		if got := roundTrips(200, func(it iterator.Iterator) bool { return it.Seek(util.BytesPrefix(it.Key()[:4]).Limit) }); got > all {
 			t.Errorf("got %d round trips, want at most the %d of a full scan", got, all)

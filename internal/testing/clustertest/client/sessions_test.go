@@ -54,6 +54,7 @@ func TestCloseRemovesSession(t *testing.T) {
 		if n := sessions(a); n != before {
 			t.Errorf("got %d sessions, want %d", n, before)
 		}
+
 		db := newClient(a)
 		require.NoError(t, db.Put([]byte("k"), nil, nil))
 		a.Net.Cut(a.Addrs[1], "client")
@@ -62,6 +63,7 @@ func TestCloseRemovesSession(t *testing.T) {
 		if err := db.WithContext(ctx).Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrUnknownOutcome) {
 			t.Errorf("a write whose answer is lost: got %v, want ErrUnknownOutcome", err)
 		}
+
 		a.Net.Heal()
 		time.Sleep(5 * time.Second)
 		require.NoError(t, db.Put([]byte("k"), nil, nil)) // so that Close can reach the leader
@@ -83,7 +85,8 @@ func TestSessionsPerClientAreLimited(t *testing.T) {
 		for range session.MaxOpened {
 			last = a.OpenSession(greedy)
 		}
-		if _, err := a.Call(greedy, protocol.MethodSubmit, command.EncodeRegister(command.Proof{})); !errors.Is(protocol.DecodeError(err), skiff.ErrTooManyWriters) {
+		if _, err := a.Call(greedy, protocol.MethodSubmit,
+			command.EncodeRegister(command.Proof{})); !errors.Is(protocol.DecodeError(err), skiff.ErrTooManyWriters) {
 			t.Errorf("beyond the limit: got %v, want ErrTooManyWriters", err)
 		}
 		a.OpenSession(other)
@@ -102,6 +105,7 @@ func TestOneSessionPerClient(t *testing.T) {
 		const clients, writes = 1100, 3
 		a := clustertest.StartForRawConns(t)
 		before, known := a.Nodes[0].Raft.LastIndex(), sessions(a)
+
 		dbs := make([]*skiff.DB, clients)
 		for i := range dbs {
 			dbs[i] = newClient(a)
@@ -111,12 +115,14 @@ func TestOneSessionPerClient(t *testing.T) {
 				require.NoError(t, db.Put(fmt.Append(nil, i), nil, nil))
 			}
 		}
+
 		if n := sessions(a) - known; n != clients {
 			t.Errorf("%d clients have %d sessions, want one each", clients, n)
 		}
 		if n := a.Nodes[0].Raft.LastIndex() - before; n > clients*(writes+1)+10 {
 			t.Errorf("%d log entries for %d writes of %d clients", n, clients*writes, clients)
 		}
+
 		var closing sync.WaitGroup
 		for _, db := range dbs {
 			closing.Go(func() { _ = db.Close() })
@@ -139,33 +145,40 @@ func TestForeignSessionIsRefused(t *testing.T) {
 		victim := newClient(a)
 		defer victim.Close()
 		require.NoError(t, victim.Put([]byte("first"), nil, nil))
+
 		sessions := sessionIDs(a)
 		session := sessions[len(sessions)-1]
 		if len(sessions) != len(before)+1 {
 			t.Fatalf("got sessions %v, want one more than %v", sessions, before)
 		}
+
 		next := uint64(2) // the victim's next sequence number
 		attacker := a.Client(0, wire.KindClient)
 		own, secret := a.OpenSession(attacker), command.Proof{}
 		put := [][]byte{command.EncodeWrite(clustertest.Ops(clustertest.PutOp("theirs", "v")))}
+
 		for name, attack := range map[string]func(seq uint64) []byte{
-			"write":                       func(seq uint64) []byte { return command.EncodeWrites(session, secret, seq, 0, nil, put) },
-			"resolve":                     func(seq uint64) []byte { return command.EncodeResolve(session, secret, seq) },
-			"resolve with a proof of its": func(seq uint64) []byte { return command.EncodeResolve(session, secret.ForWrite(own, seq), seq) },
-			"forget":                      func(seq uint64) []byte { return command.EncodeWrites(session, secret, seq, seq+100, nil, nil) },
-			"end":                         func(uint64) []byte { return command.EncodeEnd(session, secret) },
+			"write":   func(seq uint64) []byte { return command.EncodeWrites(session, secret, seq, 0, nil, put) },
+			"resolve": func(seq uint64) []byte { return command.EncodeResolve(session, secret, seq) },
+			"resolve with a proof of its": func(seq uint64) []byte {
+				return command.EncodeResolve(session, secret.ForWrite(own, seq), seq)
+			},
+			"forget": func(seq uint64) []byte { return command.EncodeWrites(session, secret, seq, seq+100, nil, nil) },
+			"end":    func(uint64) []byte { return command.EncodeEnd(session, secret) },
 		} {
 			reply, err := a.Call(attacker, protocol.MethodSubmit, attack(next))
 			require.NoError(t, err)
 			if r, err := command.DecodeResult(reply[1+reply[0]:]); err != nil || r.Status != command.StatusNoSession {
 				t.Errorf("%s: the attacker gets %+v, %v, want StatusNoSession", name, r, err)
 			}
+
 			require.NoError(t, victim.Put([]byte(name), []byte("mine"), nil))
 			if v, err := victim.Get([]byte(name), nil); err != nil || string(v) != "mine" {
 				t.Errorf("%s: the write was acknowledged, and the key is %q, %v", name, v, err)
 			}
 			next++
 		}
+
 		if got, want := sessionIDs(a), append(sessions, own); !slices.Equal(got, want) {
 			t.Errorf("the sessions are %v, want %v", got, want)
 		}

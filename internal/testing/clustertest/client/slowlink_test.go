@@ -28,6 +28,7 @@ func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
 		from, to := c.Addrs[leader], c.Addrs[behind]
 		c.WantEverywhere("k", c.Put(leader, "k")) // from now on raft pipelines entries to the followers
 		c.Net.Limit(from, to, 4<<20)              // three messages of 1 MiB may be in flight
+
 		for _, stop := range []struct {
 			name string
 			link func() (resume func())
@@ -55,6 +56,7 @@ func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
 				}
 			}
 			resume()
+
 			for i := range entries {
 				has, err := c.Node(behind).DB().WithContext(clustertest.Context(t)).Has(fmt.Append(nil, stop.name, i), nil)
 				if err != nil || !has {
@@ -110,11 +112,13 @@ func TestLargeEntryOnSlowLinks(t *testing.T) {
 				if took := time.Since(begun); took > takes*5/4 {
 					t.Errorf("the transfer took %v, want at most a quarter more than %v", took, takes)
 				}
+
 				for range 10 {
 					if err := db.Put([]byte("small"), nil, nil); err != nil {
 						t.Error(err)
 					}
 				}
+
 				select {
 				case e := <-elections.C:
 					t.Errorf("the leader changed: %+v", e)
@@ -143,8 +147,10 @@ func TestElectionWithALargeEntry(t *testing.T) {
 				require.NoError(t, c.Node(i).Weaken(clustertest.Context(t), time.Hour))
 			}
 		}
+
 		c.Net.SetBuffers(4 << 20)
 		c.Net.SetLinks(memnet.Link{Delay: time.Millisecond, Bandwidth: 25e6 / 8}) // 15 MiB take 5 s
+
 		ctx, cancel := context.WithCancel(clustertest.Context(t))
 		large := make(chan error)
 		go func() {
@@ -155,9 +161,11 @@ func TestElectionWithALargeEntry(t *testing.T) {
 		if err := <-large; !errors.Is(err, skiff.ErrUnknownOutcome) {
 			t.Error(err)
 		}
+
 		c.Net.Freeze(c.Addrs[leader]) // the leader has sent part of the entry, and loses its lease
 		time.Sleep(time.Second)
 		c.Net.Thaw(c.Addrs[leader])
+
 		begun := time.Now()
 		if err := c.Node(leader).DB().WithContext(clustertest.Context(t)).Put([]byte("small"), nil, nil); err != nil {
 			t.Error(err)
@@ -165,6 +173,7 @@ func TestElectionWithALargeEntry(t *testing.T) {
 		if took := time.Since(begun); took > 7500*time.Millisecond { // 10 s if the entry is sent twice
 			t.Errorf("took %v, want at most 7500ms", took)
 		}
+
 		c.Net.SetLinks(memnet.Link{})
 	})
 }
@@ -184,6 +193,7 @@ func TestHeartbeatsPassLargeMessages(t *testing.T) {
 		leader = c.WaitLeader()
 		c.Net.SetBuffers(4 << 20)
 		changes := c.Node(leader).Subscribe(10, skiff.KindStateChanged)
+
 		return c, leader, func() {
 			t.Helper()
 			c.Net.SetLinks(memnet.Link{})
@@ -194,6 +204,7 @@ func TestHeartbeatsPassLargeMessages(t *testing.T) {
 			}
 		}
 	}
+
 	t.Run("writes at followers", func(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c, leader, wantLeader := start(t, func(*skiff.Options) {})
@@ -202,7 +213,8 @@ func TestHeartbeatsPassLargeMessages(t *testing.T) {
 			for i := range c.Nodes {
 				if i != leader {
 					writing.Go(func() {
-						if err := c.Node(i).DB().WithContext(clustertest.Context(t)).Put([]byte{byte(i)}, make([]byte, 8<<20), nil); err != nil {
+						if err := c.Node(i).DB().WithContext(clustertest.Context(t)).Put(
+							[]byte{byte(i)}, make([]byte, 8<<20), nil); err != nil {
 							t.Error(err)
 						}
 					})
@@ -212,6 +224,7 @@ func TestHeartbeatsPassLargeMessages(t *testing.T) {
 			wantLeader()
 		})
 	})
+
 	t.Run("a snapshot transfer", func(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c, leader, wantLeader := start(t, func(o *skiff.Options) { o.TrailingLogs, o.SnapshotThreshold = 1, 8 })
@@ -223,9 +236,11 @@ func TestHeartbeatsPassLargeMessages(t *testing.T) {
 				require.NoError(t, c.Node(leader).DB().WithContext(clustertest.Context(t)).Put([]byte{byte(i)}, value, nil))
 			}
 			require.NoError(t, c.Node(leader).Snapshot(clustertest.Context(t)))
+
 			c.Net.SetLinks(slow)
 			installed := c.Start(away).Subscribe(1, skiff.KindSnapshotReceived)
 			clustertest.NextOf[skiff.SnapshotReceived](t, installed)
+
 			c.WantEverywhere("k", c.Put(leader, "k"))
 			wantLeader()
 		})

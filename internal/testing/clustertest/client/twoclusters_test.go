@@ -96,17 +96,21 @@ func TestJoinGivenCluster(t *testing.T) {
 						o.Peers = c.AddrsOf(mine...)
 					}
 				}
+
 				for i := range 4 {
 					c.Start(i)
 				}
 				c.WaitReady()
+
 				for round := range 20 {
 					value := c.Put(mine[0], fmt.Sprint(round))
 					c.Start(4)
 					require.NoError(t, c.Node(4).WaitReady(clustertest.Context(t)))
 					if got, err := c.Node(4).DB().Get([]byte(fmt.Sprint(round)), nil); err != nil || string(got) != value {
-						t.Fatalf("round %d: got %q, %v, want %q; it is in the cluster of %v", round, got, err, value, c.Node(4).Stats().Peers)
+						t.Fatalf("round %d: got %q, %v, want %q; it is in the cluster of %v",
+							round, got, err, value, c.Node(4).Stats().Peers)
 					}
+
 					c.StopAbruptly(4)
 					c.Wipe(4)
 					mine, other = other, mine
@@ -122,13 +126,15 @@ func TestAddressInTwoClusters(t *testing.T) {
 	t.Parallel()
 	told := func(t *testing.T, n *skiff.Node, events *skiff.Subscription) {
 		t.Helper()
-		if e := clustertest.NextOf[skiff.Warning](t, events); !errors.Is(e.Err, skiff.ErrPeersDisagree) || !strings.Contains(e.Err.Error(), "two clusters") {
+		if e := clustertest.NextOf[skiff.Warning](t, events); !errors.Is(e.Err, skiff.ErrPeersDisagree) ||
+			!strings.Contains(e.Err.Error(), "two clusters") {
 			t.Errorf("warning: got %v, want ErrPeersDisagree with 'two clusters'", e.Err)
 		}
 		if n.Err() != nil {
 			t.Errorf("the node has stopped: %v", n.Err())
 		}
 	}
+
 	t.Run("without peers by mistake", func(t *testing.T) {
 		t.Parallel()
 		clustertest.Bubble(t, func(t *testing.T) {
@@ -141,6 +147,7 @@ func TestAddressInTwoClusters(t *testing.T) {
 			told(t, n, n.Subscribe(10, skiff.KindWarning))
 		})
 	})
+
 	t.Run("a majority was emptied", func(t *testing.T) {
 		t.Parallel()
 		clustertest.Bubble(t, func(t *testing.T) {
@@ -148,11 +155,13 @@ func TestAddressInTwoClusters(t *testing.T) {
 			for i := range 3 {
 				c.Stop(i)
 			}
+
 			c.Wipe(1)
 			c.Wipe(2)
 			c.Start(1)
 			c.Start(2)
 			c.WaitReady()
+
 			n := c.Start(0)
 			told(t, n, n.Subscribe(10, skiff.KindWarning))
 		})
@@ -178,9 +187,11 @@ func TestNodeWithDataDoesNotJoinAnotherCluster(t *testing.T) {
 
 		c.ChangeNode = func(i int, o *skiff.Options) { o.Peers, o.Join = nil, c.AddrsOf(1-i) }
 		n := c.NewNode(1)
-		if err := n.Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrPeersDisagree) || !strings.Contains(err.Error(), "move this directory away") {
+		if err := n.Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrPeersDisagree) ||
+			!strings.Contains(err.Error(), "move this directory away") {
 			t.Fatalf("start with data and Join: %v, want ErrPeersDisagree, and what to do", err)
 		}
+
 		c.Stop(0)
 		c.Start(0) // no reachable node is in another cluster
 		c.Wipe(1)
@@ -201,10 +212,12 @@ func TestPeersOfTwoClusters(t *testing.T) {
 				o.Join = c.AddrsOf(0, 1)
 			}
 		}
+
 		for i := range 2 {
 			c.Start(i)
 		}
 		c.WaitReady()
+
 		c.Start(2)
 		if err := c.WaitProblem(2); !errors.Is(err, skiff.ErrPeersDisagree) {
 			t.Errorf("got %v, want ErrPeersDisagree", err)
@@ -238,11 +251,13 @@ func TestRecoveredNodesStartTogether(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, value := recoveredCluster(t)
+
 		var starts sync.WaitGroup
 		for i := range 3 {
 			starts.Go(func() { c.Start(i) })
 		}
 		starts.Wait()
+
 		for i := range 3 {
 			err := c.WaitProblem(i)
 			for _, want := range []string{"recover", "move their directories away", "--join " + c.Addrs[i]} {
@@ -256,6 +271,7 @@ func TestRecoveredNodesStartTogether(t *testing.T) {
 			}
 			cancel()
 		}
+
 		c.KeepOnly(1)
 		c.WantEverywhere("k", value)
 	})
@@ -289,6 +305,7 @@ func TestRecoveredNodesJoinEachOther(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := recoveredCluster(t)
 		c.ChangeNode = func(i int, o *skiff.Options) { o.Peers, o.Join = nil, c.AddrsOf(1-i) }
+
 		nodes, errs := []*skiff.Node{c.NewNode(0), c.NewNode(1)}, make([]error, 2)
 		var starts sync.WaitGroup
 		for i, n := range nodes {
@@ -296,6 +313,7 @@ func TestRecoveredNodesJoinEachOther(t *testing.T) {
 		}
 		starts.Wait()
 		time.Sleep(10 * time.Second)
+
 		refused := 0
 		for i, n := range nodes {
 			c.Nodes[i] = n
@@ -309,6 +327,7 @@ func TestRecoveredNodesJoinEachOther(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		if refused == 0 {
 			t.Error("split brain: no node refused to form a second cluster")
 		}
@@ -330,7 +349,8 @@ func TestRecoveredNodesMeetLater(t *testing.T) {
 		c.Net.Heal()
 		time.Sleep(time.Minute)
 		for i, e := range events {
-			if e := clustertest.NextOf[skiff.Warning](t, e); !errors.Is(e.Err, skiff.ErrPeersDisagree) || !strings.Contains(e.Err.Error(), "two clusters") {
+			if e := clustertest.NextOf[skiff.Warning](t, e); !errors.Is(e.Err, skiff.ErrPeersDisagree) ||
+				!strings.Contains(e.Err.Error(), "two clusters") {
 				t.Errorf("node %d warns: got %v, want ErrPeersDisagree with 'two clusters'", i, e.Err)
 			}
 		}
@@ -347,26 +367,32 @@ func TestRecoveredNodeRestarts(t *testing.T) {
 		c.Start(0)
 		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		c.Start(1)
+
 		refuses := func() {
 			t.Helper()
 			if err := c.WaitProblem(1); !errors.Is(err, skiff.ErrPeersDisagree) {
 				t.Errorf("node 1: %v, want ErrPeersDisagree", err)
 			}
 		}
+
 		refuses()
 		after := c.Put(0, "after")
+
 		c.Stop(0)
 		time.Sleep(time.Minute)
 		refuses()
+
 		c.Stop(1)
 		c.Start(1)
 		time.Sleep(time.Minute)
 		refuses()
+
 		c.Start(0)
 		if err := c.Node(0).WaitReady(clustertest.Context(t)); err != nil {
 			t.Errorf("the cluster is gone: %v", err)
 		}
 		refuses()
+
 		c.KeepOnly(0)
 		c.WantEverywhere("after", after)
 	})
@@ -382,12 +408,16 @@ func TestRecoveredNodeIsLost(t *testing.T) {
 		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		c.Start(1)
 		_ = c.WaitProblem(1)
+
 		c.StopAbruptly(0)
-		if err := c.WaitProblem(1); !strings.Contains(err.Error(), "permanently lost, or separate clusters on purpose, start this node without Peers") {
+		if err := c.WaitProblem(1); !strings.Contains(err.Error(),
+			"permanently lost, or separate clusters on purpose, start this node without Peers") {
 			t.Errorf("the error lacks the advice: %v", err)
 		}
+
 		peers := c.ChangeNode
-		for _, change := range []func(int, *skiff.Options){func(_ int, o *skiff.Options) { o.Peers = nil }, peers} { // first without Peers, then with Peers again
+		// The node starts first without Peers, then with Peers again.
+		for _, change := range []func(int, *skiff.Options){func(_ int, o *skiff.Options) { o.Peers = nil }, peers} {
 			c.Stop(1)
 			c.ChangeNode = change
 			c.Start(1)

@@ -22,11 +22,13 @@ func TestViewLimitIsNotRetried(t *testing.T) {
 		db := clustertest.Dial(c)
 		defer func() { _ = db.Close() }()
 		clustertest.MustPut(t, db, "k", "v")
+
 		for range 1024 {
 			snapshot, err := db.GetSnapshot()
 			require.NoError(t, err)
 			defer snapshot.Release()
 		}
+
 		watch := func(o skiff.WatchOption) func(context.Context) error {
 			return func(ctx context.Context) error {
 				for _, err := range db.Watch(ctx, nil, o) {
@@ -35,6 +37,7 @@ func TestViewLimitIsNotRetried(t *testing.T) {
 				return nil
 			}
 		}
+
 		for name, read := range map[string]func(context.Context) error{
 			"a snapshot":          func(context.Context) error { _, err := db.GetSnapshot(); return err },
 			"a transaction":       func(ctx context.Context) error { return db.View(ctx, func(*skiff.Tx) error { return nil }) },

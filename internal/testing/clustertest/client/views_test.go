@@ -33,6 +33,7 @@ func TestIdleViewsTimeOut(t *testing.T) {
 		for i := range keys { // they fit in one fetch of an iterator
 			clustertest.MustPut(t, db, fmt.Sprintf("%02d", i), "v")
 		}
+
 		snapshot, err := db.GetSnapshot()
 		require.NoError(t, err)
 		defer snapshot.Release()
@@ -53,6 +54,7 @@ func TestIdleViewsTimeOut(t *testing.T) {
 		if slow.Next() || !slow.First() { // past the end the buffer is empty, so First needs a request
 			t.Error(slow.Error())
 		}
+
 		_, getErr := snapshot.Get([]byte("00"), nil)
 		_, trErr := tr.Get([]byte("00"), nil)
 		forgotten.Last()
@@ -61,6 +63,7 @@ func TestIdleViewsTimeOut(t *testing.T) {
 				t.Errorf("%s: got %v, want ErrViewLost with 'it was idle for 1m0s'", what, err)
 			}
 		}
+
 		slow.Release()
 		clustertest.Until(t, "the last view has gone", func() bool { return c.Node(0).Stats().Views.Clients.Open == 0 })
 	})
@@ -73,6 +76,7 @@ func TestClientIteratorMoves(t *testing.T) {
 	t.Parallel()
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	db := clustertest.Dial(c)
+
 	random := rand.New(rand.NewPCG(clustertest.Seed(t), 0))
 	key := func() []byte {
 		if random.IntN(20) == 0 {
@@ -83,25 +87,31 @@ func TestClientIteratorMoves(t *testing.T) {
 	for range 60 {
 		clustertest.MustPut(t, db, string(key()), strings.Repeat("v", random.IntN(4000)))
 	}
+
 	for range 200 {
 		keys := &util.Range{Start: key(), Limit: key()}
 		if random.IntN(3) == 0 {
 			keys = nil
 		}
 		remote, local := db.NewIterator(keys, nil), c.Node(0).DB().NewIterator(keys, nil)
+
 		var moves []string
 		for range 30 {
 			to := key()
 			name := []string{"First", "Last", "Next", "Next", "Prev", "Prev", "Seek"}[random.IntN(7)]
 			moves = append(moves, name)
 			move := map[string]func(iterator.Iterator) bool{
-				"First": iterator.Iterator.First, "Last": iterator.Iterator.Last, "Next": iterator.Iterator.Next, "Prev": iterator.Iterator.Prev,
+				"First": iterator.Iterator.First, "Last": iterator.Iterator.Last,
+				"Next": iterator.Iterator.Next, "Prev": iterator.Iterator.Prev,
 				"Seek": func(it iterator.Iterator) bool { return it.Seek(to) },
 			}[name]
-			if got, want := move(remote), move(local); got != want || !bytes.Equal(remote.Key(), local.Key()) || !bytes.Equal(remote.Value(), local.Value()) {
-				t.Fatalf("range %s, %v, the last one to %s: %v at %q, want %v at %q; %v", keys, moves, to, got, remote.Key(), want, local.Key(), remote.Error())
+			if got, want := move(remote), move(local); got != want ||
+				!bytes.Equal(remote.Key(), local.Key()) || !bytes.Equal(remote.Value(), local.Value()) {
+				t.Fatalf("range %s, %v, the last one to %s: %v at %q, want %v at %q; %v",
+					keys, moves, to, got, remote.Key(), want, local.Key(), remote.Error())
 			}
 		}
+
 		remote.Release()
 		local.Release()
 	}
@@ -120,12 +130,14 @@ func TestClientIteratorSeeks(t *testing.T) {
 			batch.Put(fmt.Appendf(nil, "%04d", 2*i), make([]byte, 1000))
 		}
 		require.NoError(t, db.Write(&batch, nil))
+
 		var received atomic.Int64
 		c.Net.OnWrite(func(from, _ string, bytes int) {
 			if from == c.Addrs[0] {
 				received.Add(int64(bytes))
 			}
 		})
+
 		it := db.NewIterator(nil, nil)
 		defer it.Release()
 		seek := func(key, want string) {
@@ -134,6 +146,7 @@ func TestClientIteratorSeeks(t *testing.T) {
 				t.Fatalf("seek %s: at %s, want %s, %v", key, it.Key(), want, it.Error())
 			}
 		}
+
 		for name, move := range map[string]func(i int) bool{
 			"Seek":  func(i int) bool { return it.Seek(fmt.Appendf(nil, "%04d", 7919*i%(2*keys))) },
 			"First": func(int) bool { return it.First() },
@@ -162,6 +175,7 @@ func TestClientIteratorSeeks(t *testing.T) {
 		if got := received.Load(); got != 0 {
 			t.Errorf("seeks among the pairs of the iterator: %d bytes, want none", got)
 		}
+
 		for range 10 {
 			time.Sleep(timeout * 3 / 4)
 			seek("1004", "1004")
@@ -184,12 +198,14 @@ func TestClientIteratorPrefetch(t *testing.T) {
 			batch.Put(fmt.Appendf(nil, "%03d", i), make([]byte, valueSize))
 		}
 		require.NoError(t, db.Write(&batch, nil))
+
 		var received atomic.Int64
 		c.Net.OnWrite(func(from, _ string, bytes int) {
 			if from == c.Addrs[0] {
 				received.Add(int64(bytes))
 			}
 		})
+
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		it := db.WithContext(ctx).NewIterator(nil, nil)
@@ -209,18 +225,22 @@ func TestClientIteratorPrefetch(t *testing.T) {
 		if values := received.Load() / valueSize; values != 63 {
 			t.Errorf("%d values were sent for a scan of 63", values)
 		}
+
 		walk(it.Next, 1, 63)
 		if values := received.Load() / valueSize; values != 63+2*64 {
 			t.Errorf("%d values were sent for a scan of 64, want two more pieces", values)
 		}
+
 		walk(it.Next, 1, 200)
 		walk(it.Prev, -1, 100)
 		walk(it.Next, 1, 200)
+
 		at = 10
 		if !it.Seek([]byte("010")) {
 			t.Fatal(it.Error())
 		}
 		walk(it.Next, 1, 100)
+
 		cancel()
 		for it.Next() {
 			at++
@@ -241,6 +261,7 @@ func TestCloseDuringPrefetch(t *testing.T) {
 			batch.Put(fmt.Appendf(nil, "%03d", i), make([]byte, 16<<10))
 		}
 		require.NoError(t, c.Node(0).DB().Write(&batch, nil))
+
 		db, err := skiff.Dial(t.Context(), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client")})
 		require.NoError(t, err)
 		it := db.NewIterator(nil, nil)
@@ -249,17 +270,20 @@ func TestCloseDuringPrefetch(t *testing.T) {
 			it.Next()
 		}
 		synctest.Wait()
+
 		c.Net.Freeze(c.Addrs[0])
 		defer c.Net.Thaw(c.Addrs[0])
 		if !it.Next() {
 			t.Fatal(it.Error())
 		}
 		synctest.Wait()
+
 		begun := time.Now()
 		require.NoError(t, db.Close())
 		if waited := time.Since(begun); waited > 0 {
 			t.Errorf("Close has waited for %v, want 0", waited)
 		}
+
 		for it.Next() {
 		}
 		if it.Error() == nil {
@@ -288,6 +312,7 @@ func TestLocalViewsAreCounted(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		db := c.Node(0).DB()
 		clustertest.MustPut(t, db, "k", "v")
+
 		want := func(open int, oldest time.Duration) {
 			t.Helper()
 			if got := c.Node(0).Stats().Views; got.Process != (skiff.OpenViews{Open: open, Oldest: oldest}) || got.Clients.Open != 0 {
@@ -295,17 +320,20 @@ func TestLocalViewsAreCounted(t *testing.T) {
 			}
 		}
 		want(0, 0)
+
 		snapshot, err := db.GetSnapshot()
 		require.NoError(t, err)
 		time.Sleep(time.Hour)
 		it, other := snapshot.NewIterator(nil, nil), db.NewIterator(nil, nil)
 		want(2, time.Hour)
+
 		snapshot.Release()
 		snapshot.Release()
 		want(2, time.Hour)
 		if !it.Next() || string(it.Value()) != "v" {
 			t.Error(it.Error())
 		}
+
 		it.Release()
 		it.Release()
 		want(1, 0)
