@@ -25,10 +25,13 @@ import (
 func TestPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/", "b/"), Write: clustertest.Prefixes("a/")}})
+		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{
+			"app": {Read: clustertest.Prefixes("a/", "b/"), Write: clustertest.Prefixes("a/")},
+		})
 		for _, k := range []string{"a/1", "b/1", "c/1"} {
 			require.NoError(t, c.Node(0).DB().Put([]byte(k), []byte("v"), nil))
 		}
+
 		ctx := clustertest.Context(t)
 		for name, db := range map[string]*skiff.DB{
 			"a client": c.As(a, "app"), "on a node": c.Node(1).DB().As("app"), "an administrator as": c.As(a, "app").As("app"),
@@ -96,7 +99,10 @@ func TestPermissions(t *testing.T) {
 					_, err = s.Has([]byte("c/1"), nil)
 					return err
 				}, false},
-				{"append with a lease elsewhere", func() error { _, _, err := db.AppendLeased(ctx, time.Minute, []byte("c/"), nil); return err }, false},
+				{"append with a lease elsewhere", func() error {
+					_, _, err := db.AppendLeased(ctx, time.Minute, []byte("c/"), nil)
+					return err
+				}, false},
 				{"the list of leases", func() error {
 					for _, err := range db.Leases().All(ctx) {
 						return err
@@ -124,6 +130,7 @@ func TestPermissions(t *testing.T) {
 				}
 			}
 		}
+
 		denied := c.Node(0).Stats().Clients.Denied + c.Node(1).Stats().Clients.Denied + c.Node(2).Stats().Clients.Denied
 		if denied < 40 {
 			t.Errorf("%d denials are counted, want at least 40", denied)
@@ -165,17 +172,26 @@ func TestDeniedErrorNamesWhatWasMissing(t *testing.T) {
 func TestAccessTokens(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("")}})
+		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{
+			"app": {Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("")},
+		})
 		cluster, ctx := c.Node(0).DB().Cluster(), clustertest.Context(t)
 		token, err := cluster.NewToken(ctx, "app")
 		require.NoError(t, err)
+
 		dial := func(token string) (*skiff.DB, error) {
-			return skiff.Dial(ctx, c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), TLS: &skiff.TLS{CAFile: a.CaFile}, Token: token})
+			return skiff.Dial(ctx, c.Addrs, skiff.DialOptions{
+				Transport: c.Net.Host("client"),
+				TLS:       &skiff.TLS{CAFile: a.CaFile},
+				Token:     token,
+			})
 		}
+
 		db, err := dial(token)
 		require.NoError(t, err)
 		defer db.Close()
 		require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
+
 		if _, err := dial(token + "x"); !errors.Is(err, skiff.ErrPeerRefused) || strings.Contains(err.Error(), token) {
 			t.Errorf("another token: %v", err)
 		}
@@ -186,6 +202,7 @@ func TestAccessTokens(t *testing.T) {
 		if _, err := dial(""); err == nil {
 			t.Error("Dial succeeded with neither a certificate nor a token")
 		}
+
 		require.NoError(t, cluster.RevokeTokens(ctx, "app"))
 		if err := db.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
 			t.Errorf("a revoked token: got %v, want ErrDenied", err)
@@ -200,7 +217,8 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx := clustertest.Context(t)
 		plain := clustertest.New(t, 1, nil)
-		if err := plain.Node(0).DB().Cluster().Grant(ctx, "root", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), "TLS") {
+		if err := plain.Node(0).DB().Cluster().Grant(ctx, "root", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrRejected) ||
+			!strings.Contains(err.Error(), "TLS") {
 			t.Errorf("without TLS: got %v, want ErrRejected with 'TLS'", err)
 		}
 
@@ -211,11 +229,13 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 		c.Start(0)
 		c.Start(1)
 		require.NoError(t, c.Node(0).WaitReady(ctx))
+
 		before := c.As(a, "app")
 		require.NoError(t, before.Put([]byte("k"), nil, nil))
 		if err := before.Cluster().Grant(ctx, "app", skiff.Rights{Administer: true}); err == nil {
 			t.Error("a client made the first grant to itself")
 		}
+
 		c.Start(2) // only now all members are known to require TLS
 		root := c.As(a, "root").Cluster()
 		for {
@@ -225,14 +245,17 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 			require.NoError(t, ctx.Err())
 			time.Sleep(time.Second)
 		}
+
 		if err := before.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
 			t.Errorf("a client without a role: got %v, want ErrDenied", err)
 		}
+
 		for _, err := range []error{root.RemoveRole(ctx, "root"), root.Revoke(ctx, "root", skiff.Rights{Administer: true})} {
 			if !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), "administer") {
 				t.Errorf("the last administrator: got %v, want ErrRejected with 'administer'", err)
 			}
 		}
+
 		// A member's certificate can be used to replace a lost admin.
 		member, err := c.DialWith(a.MemberTLS(c.Addrs[1]))
 		require.NoError(t, err)
@@ -252,19 +275,26 @@ func TestPrepareRoles(t *testing.T) {
 		c.Start(0)
 		ctx := clustertest.Context(t)
 		require.NoError(t, c.Node(0).WaitReady(ctx))
+
 		cluster, app, other := c.Node(0).DB().Cluster(), c.As(a, "app"), c.As(a, "other")
 		require.NoError(t, cluster.Grant(ctx, "app", skiff.Rights{Write: clustertest.Prefixes("a/")}))
 		token, err := cluster.NewToken(ctx, "app")
 		require.NoError(t, err)
-		withToken, err := skiff.Dial(ctx, c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), TLS: &skiff.TLS{CAFile: a.CaFile}, Token: token})
+		withToken, err := skiff.Dial(ctx, c.Addrs, skiff.DialOptions{
+			Transport: c.Net.Host("client"),
+			TLS:       &skiff.TLS{CAFile: a.CaFile},
+			Token:     token,
+		})
 		require.NoError(t, err)
 		defer withToken.Close()
+
 		for _, db := range []*skiff.DB{app, other, withToken} {
 			require.NoError(t, db.Put([]byte("b"), nil, nil))
 			if err := db.Cluster().Grant(ctx, "other", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrDenied) {
 				t.Errorf("grant by a client: %v, want ErrDenied", err)
 			}
 		}
+
 		require.NoError(t, cluster.Grant(ctx, "root", skiff.Rights{Administer: true}))
 		roles, err := cluster.Roles(ctx)
 		require.NoError(t, err)
@@ -273,6 +303,7 @@ func TestPrepareRoles(t *testing.T) {
 				clear(prefix)
 			}
 		}
+
 		for _, db := range []*skiff.DB{app, withToken} {
 			require.NoError(t, db.Put([]byte("a/1"), nil, nil))
 		}
@@ -303,6 +334,7 @@ func TestMembersNeedTLSWithAccessControl(t *testing.T) {
 			c.Start(i)
 			c.WaitReady()
 		}
+
 		stranger := c.Reserve(func(o *skiff.Options) { o.Join = c.Addrs[:3] })
 		n := c.NewNode(stranger)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -314,10 +346,12 @@ func TestMembersNeedTLSWithAccessControl(t *testing.T) {
 			t.Errorf("the node without a certificate has the data: %v", err)
 		}
 		require.NoError(t, n.Stop(clustertest.Context(t)))
+
 		if err := c.Node(0).Join(clustertest.Context(t), c.Addrs[stranger]); err == nil {
 			t.Error("Join added a node without a certificate")
 		}
 		c.WantMembers([]int{0, 1, 2}, nil)
+
 		plain, err := c.DialWith(nil)
 		require.NoError(t, err)
 		defer plain.Close()
@@ -336,7 +370,10 @@ func TestLimitedHandle(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Write: clustertest.Prefixes("")}})
-		for name, db := range map[string]*skiff.DB{"on a node": c.Node(0).DB(), "a member's client": must(c.DialWith(a.MemberTLS(c.Addrs[0])))} {
+		for name, db := range map[string]*skiff.DB{
+			"on a node":         c.Node(0).DB(),
+			"a member's client": must(c.DialWith(a.MemberTLS(c.Addrs[0]))),
+		} {
 			for what, err := range map[string]error{"close": db.As("app").Close(), "read-only": db.As("app").SetReadOnly()} {
 				if !errors.Is(err, skiff.ErrDenied) {
 					t.Errorf("%s, %s: got %v, want ErrDenied", name, what, err)
@@ -371,11 +408,13 @@ func TestPermissionChangesAreLinearizable(t *testing.T) {
 		r := rand.New(rand.NewPCG(clustertest.Seed(t), 1))
 		key, ctx := []byte("k"), clustertest.Context(t)
 		rights := skiff.Rights{Read: clustertest.Prefixes("k"), Write: clustertest.Prefixes("k")}
+
 		var clients []*skiff.DB
 		for range 4 {
 			clients = append(clients, c.As(a, "app"))
 		}
 		clients = append(clients, c.Node(1).DB().As("app"))
+
 		for round := range 30 {
 			allowed := round%2 == 1
 			cluster := c.Node(r.IntN(3)).DB().Cluster()
@@ -386,6 +425,7 @@ func TestPermissionChangesAreLinearizable(t *testing.T) {
 				require.NoError(t, cluster.Revoke(ctx, "app", rights))
 				require.NoError(t, c.Node(0).DB().Put(key, []byte("secret"), nil))
 			}
+
 			var all sync.WaitGroup
 			for i, db := range clients {
 				stale := i%2 == 1
@@ -405,10 +445,12 @@ func TestPermissionChangesAreLinearizable(t *testing.T) {
 				})
 			}
 			all.Wait()
+
 			if round%10 == 5 {
 				require.NoError(t, c.Node(0).TransferLeadership(ctx, ""))
 			}
 		}
+
 		c.WantSameState()
 	})
 }

@@ -49,16 +49,27 @@ func TestRightToCreate(t *testing.T) {
 					_, err := db.WriteIf(ctx, batch(string(key("4")), "event/old"), skiff.IfAbsent(key("4")))
 					return err
 				}, `no right to write key "event/old"`},
-				{"elsewhere", func() error { _, err := db.PutIfAbsent(ctx, []byte("price/1"), nil); return err }, `no right to create key "price/1"`},
+				{
+					"elsewhere",
+					func() error { _, err := db.PutIfAbsent(ctx, []byte("price/1"), nil); return err },
+					`no right to create key "price/1"`,
+				},
 				{"put", func() error { return db.Put(key("5"), nil, nil) }, "no right to write key"},
 				{"delete", func() error { return db.Delete([]byte("event/old"), nil) }, `no right to write key "event/old"`},
 				{"get", func() error { _, err := db.Get([]byte("event/old"), nil); return err }, `may not read key "event/old"`},
 				{"a condition on another key", func() error {
-					_, err := db.WriteIf(ctx, batch(string(key("6"))), skiff.IfAbsent(key("6")), skiff.IfValue([]byte("event/old"), []byte("guess")))
+					_, err := db.WriteIf(ctx, batch(string(key("6"))),
+						skiff.IfAbsent(key("6")), skiff.IfValue([]byte("event/old"), []byte("guess")))
 					return err
 				}, `no right to read key "event/old"`},
-				{"with a lease", func() error { _, err := lease.DB().PutIfAbsent(ctx, key("7"), nil); return err }, `7", which a lease or a TTL would delete`},
-				{"with a TTL", func() error { _, err := db.WithTTL(time.Minute).PutIfAbsent(ctx, key("8"), nil); return err }, `8", which a lease or a TTL would delete`},
+				{"with a lease", func() error {
+					_, err := lease.DB().PutIfAbsent(ctx, key("7"), nil)
+					return err
+				}, `7", which a lease or a TTL would delete`},
+				{"with a TTL", func() error {
+					_, err := db.WithTTL(time.Minute).PutIfAbsent(ctx, key("8"), nil)
+					return err
+				}, `8", which a lease or a TTL would delete`},
 			} {
 				err := test.do()
 				switch denied := errors.Is(err, skiff.ErrDenied); {
@@ -98,11 +109,14 @@ func TestOutboxNeedsMoreThanCreatePermission(t *testing.T) {
 		}, outbox.Options{Prefix: []byte("event/")})
 		require.NoError(t, err)
 		defer box.Close() //nolint:errcheck // the test is over
+
 		_, err = box.Put(clustertest.Context(t), []byte("v"))
 		require.NoError(t, err)
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		if err := box.Flush(ctx); !errors.Is(err, skiff.ErrDenied) || !strings.Contains(err.Error(), `needs write permission for all keys that begin with "event/"`) {
+		if err := box.Flush(ctx); !errors.Is(err, skiff.ErrDenied) ||
+			!strings.Contains(err.Error(), `needs write permission for all keys that begin with "event/"`) {
 			t.Errorf("flush: %v", err)
 		}
 	})

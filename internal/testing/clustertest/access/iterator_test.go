@@ -24,6 +24,7 @@ func TestIteratorMovesInsidePermittedRange(t *testing.T) {
 		own := clustertest.Prefixes("app/")
 		c, ca := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Read: own, Write: own}})
 		random, node := rand.New(rand.NewPCG(clustertest.Seed(t), 0)), c.Node(0).DB()
+
 		inside := func() []byte { return fmt.Appendf(nil, "app/%02d", random.IntN(100)) }
 		anywhere := func() []byte {
 			return [][]byte{nil, []byte("a"), []byte("app/"), []byte("app0"), []byte("zzz"), inside(), inside()}[random.IntN(7)]
@@ -31,6 +32,7 @@ func TestIteratorMovesInsidePermittedRange(t *testing.T) {
 		for range 40 {
 			clustertest.MustPut(t, node, string(anywhere()), strings.Repeat("v", random.IntN(4000)))
 		}
+
 		for _, db := range []*skiff.DB{c.As(ca, "app"), node.As("app")} {
 			for range 30 {
 				keys := []*util.Range{util.BytesPrefix(own[0]), {Start: inside(), Limit: inside()}}[random.IntN(2)]
@@ -52,7 +54,8 @@ func moveAlike(random *rand.Rand, got, want iterator.Iterator, target func() []b
 		name, to := []string{"First", "Last", "Next", "Prev", "Prev", "Seek", "Seek"}[random.IntN(7)], target()
 		moves = append(moves, name+" "+string(to))
 		move := map[string]func(iterator.Iterator) bool{
-			"First": iterator.Iterator.First, "Last": iterator.Iterator.Last, "Next": iterator.Iterator.Next, "Prev": iterator.Iterator.Prev,
+			"First": iterator.Iterator.First, "Last": iterator.Iterator.Last,
+			"Next": iterator.Iterator.Next, "Prev": iterator.Iterator.Prev,
 			"Seek": func(it iterator.Iterator) bool { return it.Seek(to) },
 		}[name]
 		if move(got) != move(want) || !bytes.Equal(got.Key(), want.Key()) || got.Error() != nil {

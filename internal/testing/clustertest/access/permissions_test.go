@@ -25,13 +25,17 @@ import (
 func TestLongRoleHasNoPermissions(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, _ := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"a": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}})
+		c, _ := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{
+			"a": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")},
+		})
 		db, all := c.Node(0).DB(), skiff.Rights{Administer: true}
 		for n := range 300 {
-			if err := db.As(strings.Repeat("x", n)).Cluster().Grant(clustertest.Context(t), "mallory", all); !errors.Is(err, skiff.ErrDenied) {
+			if err := db.As(strings.Repeat("x", n)).Cluster().Grant(clustertest.Context(t),
+				"mallory", all); !errors.Is(err, skiff.ErrDenied) {
 				t.Fatalf("a role of %d bytes: got %v, want ErrDenied", n, err)
 			}
 		}
+
 		for nested := range 130 {
 			db = db.As("a")
 			if err := db.Put([]byte("secret"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
@@ -89,18 +93,21 @@ func TestRevokedAdministratorAtLaggingNode(t *testing.T) {
 		})
 		require.NoError(t, err)
 		defer db.Close()
+
 		time.Sleep(time.Second)
 		require.NoError(t, c.Node(leader).DB().Cluster().RemoveRole(ctx, "ops"))
 		if err := db.Cluster().Leave(ctx, c.Addrs[third]); !errors.Is(err, skiff.ErrDenied) {
 			t.Errorf("Leave by a revoked admin: %v, want ErrDenied", err)
 		}
 		time.Sleep(time.Second)
+
 		// Conversely, a new permission takes effect immediately on every node.
 		again := c.Node(follower).DB().As("ops")
 		require.NoError(t, c.Node(leader).DB().Cluster().Grant(ctx, "ops", skiff.Rights{Administer: true}))
 		require.NoError(t, again.Stats(&leveldb.DBStats{}))
 		_, err = again.GetProperty("leveldb.stats")
 		require.NoError(t, err)
+
 		// A partitioned node cannot rule out a revocation.
 		c.Isolate(follower)
 		short, cancel := context.WithTimeout(ctx, time.Second)
@@ -118,9 +125,14 @@ func TestClientWithCertificateOfFormerMember(t *testing.T) {
 		c, a := clustertest.NewWithRoles(t, 3, nil)
 		ctx, leader := clustertest.Context(t), c.WaitLeader()
 		gone := (leader + 1) % 3
-		db, err := skiff.Dial(ctx, c.Addrs[leader:leader+1], skiff.DialOptions{Transport: c.Net.Host("client"), TLS: a.MemberTLS(c.Addrs[gone]), Pin: true})
+		db, err := skiff.Dial(ctx, c.Addrs[leader:leader+1], skiff.DialOptions{
+			Transport: c.Net.Host("client"),
+			TLS:       a.MemberTLS(c.Addrs[gone]),
+			Pin:       true,
+		})
 		require.NoError(t, err)
 		defer db.Close()
+
 		require.NoError(t, db.Put([]byte("k"), nil, nil))
 		require.NoError(t, c.Node(leader).DB().Cluster().Leave(ctx, c.Addrs[gone]))
 		time.Sleep(time.Second)
@@ -137,8 +149,10 @@ func TestResolveWithoutRole(t *testing.T) {
 		all := skiff.Rights{Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("")}
 		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": all})
 		ctx, leader := clustertest.Context(t), c.WaitLeader()
+
 		for name, db := range map[string]*skiff.DB{"on a node": c.Node(leader).DB().As("app"), "a client": c.As(a, "app")} {
 			require.NoError(t, db.Put([]byte("k"), nil, nil))
+
 			for i, addr := range c.Addrs {
 				if i != leader {
 					c.Net.Cut(addr, c.Addrs[leader])
@@ -152,6 +166,7 @@ func TestResolveWithoutRole(t *testing.T) {
 			if !ok || unknown.Token == "" {
 				t.Fatalf("%s: got %v, want an error with a token", name, err)
 			}
+
 			time.Sleep(time.Second)
 			require.NoError(t, c.Node(0).DB().Cluster().RemoveRole(ctx, "app"))
 			v, err := c.Node(0).DB().Get([]byte("k"), nil)
@@ -159,6 +174,7 @@ func TestResolveWithoutRole(t *testing.T) {
 			if _, err := db.Resolve(ctx, unknown.Token); (err == nil) != (string(v) == name) || errors.Is(err, skiff.ErrRejected) {
 				t.Errorf("%s: the state has %q, and Resolve returns %v", name, v, err)
 			}
+
 			require.NoError(t, c.Node(0).DB().Cluster().Grant(ctx, "app", all))
 		}
 	})
@@ -187,7 +203,10 @@ func TestRoleWriteWithoutQuorumIsNotApplied(t *testing.T) {
 func TestConnectionsOfRoles(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("")}, "b": {Read: clustertest.Prefixes("")}})
+		c, a := clustertest.NewWithRoles(t, 1, map[string]skiff.Rights{
+			"app": {Read: clustertest.Prefixes("")},
+			"b":   {Read: clustertest.Prefixes("")},
+		})
 		member := must(c.DialWith(a.MemberTLS(c.Addrs[0])))
 		defer member.Close()
 		for range 20 {
@@ -228,14 +247,17 @@ func TestRevocationBeforeProgressNotification(t *testing.T) {
 			t.Cleanup(stop)
 			_, err, _ := next()
 			require.NoError(t, err)
+
 			clustertest.MustPut(t, db, "a/1", "v")
 			clustertest.MustPut(t, db, "unwatched", "v")
 			time.Sleep(time.Second)
 			_, err, _ = next() // schedules the notification, and returns a/1
 			require.NoError(t, err)
+
 			require.NoError(t, db.Cluster().RemoveRole(ctx, "app"))
 			clustertest.MustPut(t, db, laterKey, "v")
 			synctest.Wait()
+
 			if commit, err, _ := next(); !errors.Is(err, skiff.ErrDenied) {
 				t.Errorf("after a write of %s: got %+v, %v, want ErrDenied", laterKey, commit, err)
 			}

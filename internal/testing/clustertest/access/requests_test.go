@@ -41,7 +41,9 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 		defer done.Close()
 
 		key, number := clustertest.Name("k"), make([]byte, 8)
-		free := []byte{protocol.MethodPing, protocol.MethodCluster, protocol.MethodCloseView, protocol.MethodUnlockKey, protocol.MethodCloseWatch}
+		free := []byte{
+			protocol.MethodPing, protocol.MethodCluster, protocol.MethodCloseView, protocol.MethodUnlockKey, protocol.MethodCloseWatch,
+		}
 		requests := map[byte][]byte{
 			protocol.MethodSubmit:       command.EncodeRegister(command.Proof{}),
 			protocol.MethodGet:          append([]byte{byte(skiff.StaleReads)}, key...),
@@ -71,7 +73,11 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 			protocol.MethodReached:      clustertest.Marshal(commitlevel.Request{}),
 			protocol.MethodKeepPrevious: clustertest.Marshal([][]byte{key}),
 			protocol.MethodLease:        clustertest.Marshal(lease.Request{Op: lease.Renew, ID: 1}),
-			protocol.MethodWatch:        clustertest.Marshal(protocol.WatchRequest{ID: 1, Ranges: []util.Range{{Start: key, Limit: clustertest.Name("l")}}, Begin: true}),
+			protocol.MethodWatch: clustertest.Marshal(protocol.WatchRequest{
+				ID:     1,
+				Ranges: []util.Range{{Start: key, Limit: clustertest.Name("l")}},
+				Begin:  true,
+			}),
 		}
 		for _, method := range free {
 			requests[method] = number
@@ -155,7 +161,8 @@ func TestRefusedAdminRequests(t *testing.T) {
 			{"permissions as a command", protocol.MethodSubmit, command.EncodeAccess(access.EncodeChanges(nil))},
 			{"previous values as a command", protocol.MethodSubmit, command.EncodePrevious(nil)},
 		} {
-			if _, err := root.Call(ctx, test.method, test.payload); err == nil || !strings.Contains(err.Error(), protocol.ErrMalformed.Error()) {
+			if _, err := root.Call(ctx, test.method, test.payload); err == nil ||
+				!strings.Contains(err.Error(), protocol.ErrMalformed.Error()) {
 				t.Errorf("%s: got %v, want ErrMalformed", test.name, err)
 			}
 		}

@@ -113,12 +113,15 @@ func TestRefusedWithTLS(t *testing.T) {
 				warnings := n.Subscribe(100, skiff.KindWarning)
 				require.NoError(t, n.Start(clustertest.Context(t)))
 				c.Nodes[0] = n
+
 				for range 5 {
-					if _, err := c.DialWith(test.client(a, other, c.Addrs[0])); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), test.clientError) {
+					if _, err := c.DialWith(test.client(a, other, c.Addrs[0])); !errors.Is(err, skiff.ErrPeerRefused) ||
+						!strings.Contains(err.Error(), test.clientError) {
 						t.Errorf("the client gets %v, want %q", err, test.clientError)
 					}
 					time.Sleep(time.Second)
 				}
+
 				synctest.Wait()
 				var told []string
 				for len(warnings.C) > 0 {
@@ -168,24 +171,28 @@ func TestIntroduceTLS(t *testing.T) {
 		a := clustertest.NewAuthority(t)
 		c := clustertest.Prepare(t, 3, nil)
 		c.StartAll()
+
 		write := func() {
 			t.Helper()
 			for i := range 3 {
 				c.Put(i, "k")
 			}
 		}
+
 		round := func(allowPlain bool, modes ...skiff.TLSMode) {
 			t.Helper()
 			c.ChangeNode = func(i int, o *skiff.Options) {
 				o.TLS = a.MemberTLS(c.Addrs[i])
 				o.TLS.AllowPlain = allowPlain
 			}
+
 			for i := range 3 {
 				c.Stop(i)
 				c.Put((i+1)%3, "k")
 				c.Start(i)
 				c.WaitReady()
 				write()
+
 				peers, err := c.Node(i).Peers(clustertest.Context(t))
 				require.NoError(t, err)
 				for j, p := range peers {
@@ -199,12 +206,14 @@ func TestIntroduceTLS(t *testing.T) {
 				}
 			}
 		}
+
 		round(true, skiff.TLSNone, skiff.TLSOptional)
 		if db, err := c.DialWith(nil); err != nil {
 			t.Errorf("a client without TLS: %v", err)
 		} else if err := db.Close(); err != nil {
 			t.Error(err)
 		}
+
 		round(false, skiff.TLSOptional, skiff.TLSRequired)
 		if _, err := c.DialWith(nil); !errors.Is(err, skiff.ErrPeerRefused) {
 			t.Errorf("a client without TLS: got %v, want ErrPeerRefused", err)
@@ -223,10 +232,12 @@ func TestReplaceCertificates(t *testing.T) {
 		change := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) { change(i, o); certificates[i] = o.TLS }
 		c.StartAll()
+
 		before, err := os.ReadFile(old.CaFile)
 		require.NoError(t, err)
 		after, err := os.ReadFile(next.CaFile)
 		require.NoError(t, err)
+
 		reconnect := func() {
 			t.Helper()
 			time.Sleep(2 * time.Second)
@@ -239,8 +250,10 @@ func TestReplaceCertificates(t *testing.T) {
 				c.Put(i, "k")
 			}
 		}
+
 		old.Write(old.CaFile, append(before, after...))
 		reconnect()
+
 		for i, o := range certificates {
 			p, err := next.Member([]string{address.Host(c.Addrs[i])}, 24*time.Hour)
 			require.NoError(t, err)
@@ -248,11 +261,14 @@ func TestReplaceCertificates(t *testing.T) {
 			next.Write(o.KeyFile, p.Key)
 			reconnect()
 		}
+
 		old.Write(old.CaFile, after)
 		reconnect()
+
 		if _, err := c.DialWith(old.ClientTLS()); !errors.Is(err, skiff.ErrPeerRefused) {
 			t.Errorf("a client of the old CA: got %v, want ErrPeerRefused", err)
 		}
+
 		next.CaFile = old.CaFile
 		db, err := c.DialWith(next.ClientTLS())
 		require.NoError(t, err)
@@ -311,21 +327,29 @@ func TestUnknownToken(t *testing.T) {
 		c := clustertest.PrepareTLS(t, a, 1)
 		c.Start(0)
 		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
+
 		dial := func(o skiff.TLS) error {
 			o.CAFile = a.CaFile
-			db, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), TLS: &o, Token: "made up"})
+			db, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{
+				Transport: c.Net.Host("client"),
+				TLS:       &o,
+				Token:     "made up",
+			})
 			if err == nil {
 				_ = db.Close()
 			}
 			return err
 		}
+
 		if err := dial(skiff.TLS{}); !errors.Is(err, skiff.ErrPeerRefused) || !errors.Is(err, skiff.ErrDenied) {
 			t.Errorf("an unknown token without access control: got %v, want ErrPeerRefused and ErrDenied", err)
 		}
+
 		require.NoError(t, c.Node(0).DB().Cluster().Grant(clustertest.Context(t), "root", skiff.Rights{Administer: true}))
 		if err := dial(skiff.TLS{}); !errors.Is(err, skiff.ErrPeerRefused) {
 			t.Errorf("a made-up token: got %v, want ErrPeerRefused", err)
 		}
+
 		if _, wrong := errors.AsType[*skiff.OptionError](dial(skiff.TLS{AllowPlain: true})); !wrong {
 			t.Error("a token with AllowPlain was accepted, and could be sent in plaintext")
 		}
@@ -340,21 +364,29 @@ func TestRevokedTokenWithoutAccessControl(t *testing.T) {
 		a := clustertest.NewAuthority(t)
 		c := clustertest.PrepareTLS(t, a, 3)
 		c.StartAll()
+
 		ctx, cluster := clustertest.Context(t), c.Node(0).DB().Cluster()
 		require.NoError(t, cluster.Grant(ctx, "app", skiff.Rights{Read: clustertest.Prefixes("")}))
 		var clients []*skiff.DB
 		for _, addr := range c.Addrs {
 			token, err := cluster.NewToken(ctx, "app")
 			require.NoError(t, err)
-			db, err := skiff.Dial(ctx, []string{addr}, skiff.DialOptions{Transport: c.Net.Host("client"), TLS: &skiff.TLS{CAFile: a.CaFile}, Token: token, Pin: true})
+			db, err := skiff.Dial(ctx, []string{addr}, skiff.DialOptions{
+				Transport: c.Net.Host("client"),
+				TLS:       &skiff.TLS{CAFile: a.CaFile},
+				Token:     token,
+				Pin:       true,
+			})
 			require.NoError(t, err)
 			defer db.Close()
 			clustertest.MustPut(t, db, "k", "v")
 			clients = append(clients, db)
 		}
+
 		certified := c.As(a, "app")
 		require.NoError(t, cluster.RevokeTokens(ctx, "app"))
 		time.Sleep(time.Second) // until each node has applied the revocation
+
 		for i, db := range clients {
 			if v, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
 				t.Errorf("get at %s: got %q, %v, want ErrDenied", c.Addrs[i], v, err)
@@ -363,6 +395,7 @@ func TestRevokedTokenWithoutAccessControl(t *testing.T) {
 				t.Errorf("put at %s: got %v, want ErrDenied", c.Addrs[i], err)
 			}
 		}
+
 		clustertest.WantValue(t, certified, "k", "v")
 	})
 }
@@ -380,7 +413,11 @@ func TestRevokedTokenAfterRestart(t *testing.T) {
 		require.NoError(t, rights.Grant(clustertest.Context(t), "app", skiff.Rights{Read: [][]byte{{}}, Write: [][]byte{{}}}))
 		token, err := rights.NewToken(clustertest.Context(t), "app")
 		require.NoError(t, err)
-		db, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), TLS: &skiff.TLS{CAFile: a.CaFile}, Token: token})
+		db, err := skiff.Dial(clustertest.Context(t), c.Addrs, skiff.DialOptions{
+			Transport: c.Net.Host("client"),
+			TLS:       &skiff.TLS{CAFile: a.CaFile},
+			Token:     token,
+		})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, db.Close()) }()
 		require.NoError(t, db.Put([]byte("k"), nil, nil))
@@ -428,6 +465,7 @@ func TestGarbageOnTLSPort(t *testing.T) {
 		c := clustertest.PrepareTLS(t, a, 3)
 		c.StartAll()
 		db := c.As(a, "app")
+
 		r := rand.New(rand.NewPCG(1, 2))
 		noise := func() []byte {
 			b := make([]byte, r.IntN(600))
@@ -436,6 +474,7 @@ func TestGarbageOnTLSPort(t *testing.T) {
 			}
 			return b
 		}
+
 		manyNames := make([]string, 5000)
 		for i := range manyNames {
 			manyNames[i] = fmt.Sprintf("host-%d.example", i)
@@ -447,6 +486,7 @@ func TestGarbageOnTLSPort(t *testing.T) {
 			require.NoError(t, err)
 			layers = append(layers, layer)
 		}
+
 		var open []net.Conn
 		for i := range 150 {
 			conn, err := c.Net.Host("stranger").Dial(t.Context(), multiaddr.StringCast(c.Addrs[i%3]))
@@ -467,10 +507,12 @@ func TestGarbageOnTLSPort(t *testing.T) {
 			}
 			_ = conn.Close()
 		}
+
 		for i := range 3 {
 			c.Put(i, "k")
 		}
 		require.NoError(t, db.Put([]byte("k"), nil, nil))
+
 		for _, conn := range open {
 			if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Error("half of a handshake holds a connection for a minute")

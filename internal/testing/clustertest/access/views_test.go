@@ -19,6 +19,7 @@ func TestRevocationReachesOpenViews(t *testing.T) {
 		c, ca := clustertest.NewWithRoles(t, 1, readsAll)
 		node := c.Node(0).DB()
 		clustertest.MustPut(t, node, "k", "v")
+
 		views := map[string]clustertest.LevelReader{}
 		for name, db := range map[string]*skiff.DB{"client": c.As(ca, "app"), "node": node.As("app")} {
 			snapshot, err := db.GetSnapshot()
@@ -30,6 +31,7 @@ func TestRevocationReachesOpenViews(t *testing.T) {
 			defer tx.Discard()
 			views[name+"'s transaction"] = tx
 		}
+
 		require.NoError(t, node.Cluster().Revoke(t.Context(), "app", readsAll["app"]))
 		for name, view := range views {
 			_, getErr := view.Get([]byte("k"), nil)
