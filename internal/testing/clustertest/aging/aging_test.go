@@ -54,11 +54,13 @@ func TestAging(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := newCluster(t, max(w.nodes, 1), w.logStore)
 				step := w.start(c)
+
 				var rounds [3]usage
 				before := c.measureIO()
 				for i := range rounds {
 					rounds[i] = c.runRound(step, i*w.steps, w.steps)
 				}
+
 				for _, name := range slices.Sorted(maps.Keys(rounds[2])) {
 					t.Logf("%-24s %10d %10d %10d", name, rounds[0][name], rounds[1][name], rounds[2][name])
 					if got, want := rounds[2][name], max(c.allowed(name, rounds[1]), c.peaks[name]); got > want {

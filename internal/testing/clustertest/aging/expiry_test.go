@@ -26,6 +26,7 @@ func startWrites(t *testing.T, db *skiff.DB, first, count int, d time.Duration) 
 	var mu sync.Mutex
 	var slowest time.Duration
 	perBatch := count / int(d/interval)
+
 	for next := first; next < first+count && !t.Failed(); next += perBatch {
 		b := new(leveldb.Batch)
 		for i := range perBatch {
@@ -42,6 +43,7 @@ func startWrites(t *testing.T, db *skiff.DB, first, count int, d time.Duration) 
 		})
 		time.Sleep(interval)
 	}
+
 	return func() time.Duration { writers.Wait(); return slowest }
 }
 
@@ -73,6 +75,7 @@ func TestExpiryKeepsUpWithWrites(t *testing.T) {
 				written := test.rate * test.seconds
 				wait := startWrites(t, n.DB().WithTTL(ttl), 0, written, time.Duration(test.seconds)*time.Second)
 				overdue := n.Stats().LeaseOverdue
+
 				it := n.DB().NewIterator(nil, nil)
 				defer it.Release()
 				it.First()
@@ -82,11 +85,13 @@ func TestExpiryKeepsUpWithWrites(t *testing.T) {
 				if overdue < 20*time.Second || overdue > maxDelay {
 					t.Errorf("LeaseOverdue is %v, want about 30s", overdue)
 				}
+
 				slowest := wait()
 				t.Logf("overdue by %v; the slowest write took %v", overdue, slowest)
 				if want := 20 * slowCommit; slowest > want {
 					t.Errorf("a write took %v, want at most %v", slowest, want)
 				}
+
 				time.Sleep(ttl + maxDelay)
 				if got := n.Stats().LeaseOverdue; got != 0 {
 					t.Errorf("after the last expiry LeaseOverdue is %v, want 0", got)
@@ -121,13 +126,18 @@ func TestExpiredValuesFreeAFullDisk(t *testing.T) {
 				c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) {
 					o.StateOptions, o.DiskReserve = &opt.Options{WriteBuffer: writeBuffer}, reserve
 				}))
+
 				db, value := c.DB(0), make([]byte, size)
 				for i := range keys {
 					rand.Read(value)
 					require.NoError(t, db.WithTTL(10*time.Second).Put(ascending(i), value, nil))
 				}
+
 				c.SetDiskFree(0, reserve-1<<20)
-				clustertest.Until(t, "writes are refused", func() bool { return errors.Is(db.Put([]byte("k"), nil, nil), skiff.ErrNoSpace) })
+				clustertest.Until(t, "writes are refused", func() bool {
+					return errors.Is(db.Put([]byte("k"), nil, nil), skiff.ErrNoSpace)
+				})
+
 				time.Sleep(30 * time.Second)
 				// The size is that of the tables, so it is 0 until the journal is flushed.
 				if got := c.Node(0).Stats().StateSize; got == 0 || got > 2*size {
