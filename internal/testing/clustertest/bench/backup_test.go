@@ -26,6 +26,7 @@ func BenchmarkBackup(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer client.Close()
+
 	take := func(w io.Writer) time.Duration {
 		begun := time.Now()
 		if _, err := client.Cluster().Backup(b.Context(), w); err != nil {
@@ -33,23 +34,28 @@ func BenchmarkBackup(b *testing.B) {
 		}
 		return time.Since(begun)
 	}
+
 	var transfers, backups, restores time.Duration
 	var writes float64
 	for b.Loop() {
 		b.StopTimer()
 		transfers += c.transfer().took
 		b.StopTimer()
+
 		w := newWriters(c.nodes[c.leader()].DB(), 8)
 		b.StartTimer()
 		backups += take(io.Discard)
 		b.StopTimer()
+
 		before := w.rate(3 * time.Second)
 		w.reset()
 		take(&throttledWriter{b: b, limiter: rate.NewLimiter(16<<20, 1<<20)})
 		writes += w.stop() / before
+
 		restores += restore(b, client)
 		b.StartTimer()
 	}
+
 	b.ReportMetric(backups.Seconds()/float64(b.N), "backup-s")
 	b.ReportMetric(restores.Seconds()/float64(b.N), "restore-s")
 	b.ReportMetric(transfers.Seconds()/backups.Seconds(), "speed")

@@ -72,11 +72,13 @@ func benchNodesWith(b *testing.B, store skiff.LogStore, security *skiff.TLS) (le
 		b.Cleanup(func() { _ = n.Stop(clustertest.Context(b)) })
 		nodes[i] = n
 	}
+
 	for _, n := range nodes {
 		if err := n.WaitReady(clustertest.Context(b)); err != nil {
 			b.Fatal(err)
 		}
 	}
+
 	for _, n := range nodes {
 		if n.State() == skiff.StateLeader {
 			leader = n
@@ -187,6 +189,7 @@ func BenchmarkManyClients(b *testing.B) {
 				}
 				dbs <- db
 			}
+
 			var slowest atomic.Int64
 			runClients(b, nil, clients, func(_ *skiff.DB, r *rand.Rand) error {
 				db, begun := <-dbs, time.Now()

@@ -34,6 +34,7 @@ func BenchmarkSnapshot(b *testing.B) {
 		b.Run(fmt.Sprintf("keys=%d", keys), func(b *testing.B) {
 			n := benchNode(b, b.TempDir())
 			fillRandom(b, n.DB(), keys)
+
 			var written uint64
 			b.ResetTimer()
 			for range b.N {
@@ -43,6 +44,7 @@ func BenchmarkSnapshot(b *testing.B) {
 						b.Fatal(err)
 					}
 				}
+
 				before := bytesWritten(b)
 				b.StartTimer()
 				if err := n.Snapshot(clustertest.Context(b)); err != nil {
@@ -51,6 +53,7 @@ func BenchmarkSnapshot(b *testing.B) {
 				b.StopTimer()
 				written += bytesWritten(b) - before
 			}
+
 			b.ReportMetric(float64(written)/float64(b.N), "written-B/op")
 		})
 	}
@@ -148,26 +151,34 @@ func (c *benchCluster) transfer() (t transferResult) {
 	b.StopTimer()
 	leader := c.leader()
 	away := (leader + 1) % 3
-	if err := errors.Join(c.nodes[away].Stop(clustertest.Context(b)), os.RemoveAll(c.dirs[away]), c.nodes[leader].Snapshot(clustertest.Context(b))); err != nil {
+	if err := errors.Join(
+		c.nodes[away].Stop(clustertest.Context(b)),
+		os.RemoveAll(c.dirs[away]),
+		c.nodes[leader].Snapshot(clustertest.Context(b)),
+	); err != nil {
 		b.Fatal(err)
 	}
+
 	w := newWriters(c.nodes[leader].DB(), 8)
 	before := w.rate(time.Second)
 	sub := c.nodes[leader].Subscribe(10_000, skiff.KindTransferProgress)
 	heap := watchHeap()
 	w.reset()
+
 	begin := time.Now()
 	b.StartTimer()
 	c.start(away)
 	got := c.nodes[away].Subscribe(1, skiff.KindSnapshotReceived)
 	<-got.C
 	b.StopTimer()
+
 	t.took, t.writes, t.peak = time.Since(begin), w.stop()/before, heap()
 	got.Close()
 	sub.Close()
 	for e := range sub.C {
 		t.bytes = max(t.bytes, e.(skiff.TransferProgress).Bytes)
 	}
+
 	if err := c.nodes[away].ReadConsensus(clustertest.Context(b)); err != nil {
 		b.Fatal(err)
 	}

@@ -24,20 +24,24 @@ func BenchmarkLoadLevelDB(b *testing.B) {
 	source := filepath.Join(b.TempDir(), "source")
 	var plain, loads time.Duration
 	plain += fillLevelDB(b, source, keys, batchSize)
+
 	for b.Loop() {
 		b.StopTimer()
 		plain += fillLevelDB(b, filepath.Join(b.TempDir(), "plain"), keys, batchSize)
 		db, stop := newOne(b)
 		b.StartTimer()
+
 		begun := time.Now()
 		if _, err := importleveldb.Load(b.Context(), db, source, importleveldb.Options{}); err != nil {
 			b.Fatal(err)
 		}
 		loads += time.Since(begun)
+
 		b.StopTimer()
 		stop()
 		b.StartTimer()
 	}
+
 	plain, loads = plain/time.Duration(b.N+1), loads/time.Duration(b.N)
 	b.ReportMetric(plain.Seconds(), "goleveldb-s")
 	b.ReportMetric(loads.Seconds(), "load-s")
@@ -50,6 +54,7 @@ func fillLevelDB(b *testing.B, dir string, keys, batchSize int) time.Duration {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 256)
 	var took time.Duration // excludes generating the random bytes
 	batch := new(leveldb.Batch)
@@ -59,6 +64,7 @@ func fillLevelDB(b *testing.B, dir string, keys, batchSize int) time.Duration {
 		if len(batch.Dump()) < batchSize && i < keys-1 {
 			continue
 		}
+
 		begun := time.Now()
 		if err := db.Write(batch, &opt.WriteOptions{Sync: true}); err != nil {
 			b.Fatal(err)
@@ -66,6 +72,7 @@ func fillLevelDB(b *testing.B, dir string, keys, batchSize int) time.Duration {
 		took += time.Since(begun)
 		batch.Reset()
 	}
+
 	if err := db.Close(); err != nil {
 		b.Fatal(err)
 	}

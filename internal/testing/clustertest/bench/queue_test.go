@@ -27,6 +27,7 @@ func BenchmarkClaim(b *testing.B) {
 					putJobs(b, leader.DB(), i, i+waiting, (*leveldb.Batch).Delete)
 				}
 			}
+
 			ctx, cancel := context.WithCancel(context.Background())
 			var others sync.WaitGroup
 			var puts int
@@ -43,11 +44,13 @@ func BenchmarkClaim(b *testing.B) {
 					slowest = max(slowest, time.Since(begun))
 				}
 			})
+
 			for range b.N {
 				if err := follower.DB().Update(ctx, claim); err != nil {
 					b.Fatal(err)
 				}
 			}
+
 			cancel()
 			others.Wait()
 			b.ReportMetric(b.Elapsed().Seconds()*1000/float64(puts), "put-ms")

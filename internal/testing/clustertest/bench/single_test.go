@@ -47,6 +47,7 @@ func BenchmarkSingleOpen(b *testing.B) {
 			if existing {
 				name = "existing/" + bench.name
 			}
+
 			b.Run(name, func(b *testing.B) {
 				dir := filepath.Join(b.TempDir(), "data")
 				for first := true; b.Loop(); first = false {
@@ -82,6 +83,7 @@ func BenchmarkSingleGet(b *testing.B) {
 			require.NoError(b, err)
 			defer db.Close()
 			handle := benchNode(b, b.TempDir()).DB()
+
 			batch := new(leveldb.Batch)
 			for i := range bench.keys {
 				batch.Put(benchKey(i), make([]byte, benchValueSize))
@@ -93,6 +95,7 @@ func BenchmarkSingleGet(b *testing.B) {
 			if bench.compacted {
 				require.NoError(b, errors.Join(db.CompactRange(util.Range{}), handle.CompactRange(util.Range{})))
 			}
+
 			r := rand.New(rand.NewPCG(1, 1))
 			turn := make([][]byte, 100)
 			measure := func(get func(key []byte, ro *opt.ReadOptions) ([]byte, error)) time.Duration {
@@ -107,11 +110,13 @@ func BenchmarkSingleGet(b *testing.B) {
 				}
 				return time.Since(begun)
 			}
+
 			var plain, skiff time.Duration
 			for b.Loop() {
 				plain += measure(db.Get)
 				skiff += measure(handle.Get)
 			}
+
 			gets := float64(b.N * len(turn))
 			b.ReportMetric(float64(plain.Nanoseconds())/gets, "goleveldb-ns/get")
 			b.ReportMetric(float64(skiff.Nanoseconds())/gets, "skiff-ns/get")
