@@ -168,6 +168,7 @@ func newHandles(t *testing.T, c *skifftest.Cluster, db *skiff.DB) *handles {
 func (h *handles) slowest(t *testing.T, op operation, prefix string, n int) time.Duration {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	var prepared, finished sync.WaitGroup
 	prepared.Add(n)
 	took, errs := make([]time.Duration, n), make([]error, n)
@@ -188,6 +189,7 @@ func (h *handles) slowest(t *testing.T, op operation, prefix string, n int) time
 			}
 		})
 	}
+
 	finished.Wait()
 	if err := cmp.Or(errs...); err != nil {
 		t.Fatalf("%s: %v", prefix, err)

@@ -133,6 +133,7 @@ func TestWaitingRequestsDoNotFillTheSlowStart(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				db := dialWithDelay(t, test.method, time.Second)
+
 				var waiting sync.WaitGroup
 				defer waiting.Wait()
 				ctx, cancel := context.WithCancel(t.Context())
@@ -140,6 +141,7 @@ func TestWaitingRequestsDoNotFillTheSlowStart(t *testing.T) {
 				for range 200 { // the slow start begins with 64
 					waiting.Go(func() { test.call(ctx, db) })
 				}
+
 				synctest.Wait()
 				begun := time.Now()
 				clustertest.WantAbsent(t, db, "k")
@@ -159,6 +161,7 @@ func TestResumedWatchesDoNotFillTheSlowStart(t *testing.T) {
 		follower := (c.WaitLeader() + 1) % 3
 		db, err := skiff.Dial(t.Context(), []string{c.Address(follower)}, skiff.DialOptions{Transport: c.Transport("app")})
 		require.NoError(t, err)
+
 		var watching sync.WaitGroup
 		defer watching.Wait()
 		defer db.Close()
@@ -168,9 +171,11 @@ func TestResumedWatchesDoNotFillTheSlowStart(t *testing.T) {
 				}
 			})
 		}
+
 		time.Sleep(time.Second)
 		c.Stop(follower)
 		time.Sleep(time.Second)
+
 		begun := time.Now()
 		clustertest.WantAbsent(t, db, "k")
 		if time.Since(begun) > 100*time.Millisecond {
