@@ -153,6 +153,7 @@ func TestRepeatedAppendLeased(t *testing.T) {
 		c := clustertest.Inspect(t, 3, nil)
 		c.Put(0, "v")
 		q := lease.Request{Op: lease.Grant, ID: lease.NewID(), TTL: time.Minute, Name: []byte("\x01app/"), Value: []byte("v")}
+
 		var asking sync.WaitGroup
 		keys := make(chan string, 30)
 		for i := range cap(keys) {
@@ -164,6 +165,7 @@ func TestRepeatedAppendLeased(t *testing.T) {
 				keys <- string(reply.Lease.Key)
 			})
 		}
+
 		asking.Wait()
 		first := <-keys
 		for len(keys) > 0 {

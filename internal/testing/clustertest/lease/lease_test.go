@@ -26,6 +26,7 @@ func TestRevokeDeletesLeasedKeys(t *testing.T) {
 		require.NoError(t, err)
 		leased := l.DB()
 		var appended []byte
+
 		for name, write := range map[string]func() error{
 			"put": func() error { return leased.Put([]byte("put"), nil, nil) },
 			"batch": func() error {
@@ -51,17 +52,21 @@ func TestRevokeDeletesLeasedKeys(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
+
 		if has, err := db.Has(appended, nil); !has || err != nil {
 			t.Errorf("%q: %v, %v", appended, has, err)
 		}
+
 		require.NoError(t, l.Close(ctx))
 		clustertest.WantPairs(t, db, nil, "stays=other")
 		if has, err := db.Extension("x").Has([]byte("k"), nil); has || err != nil {
 			t.Errorf("the extension's key is still there, %v", err)
 		}
+
 		if err := leased.Put([]byte("late"), nil, nil); !errors.Is(err, skiff.ErrLeaseEnded) || !errors.Is(err, skiff.ErrRejected) {
 			t.Errorf("a write through a revoked lease: %v", err)
 		}
+
 		if err := l.Close(ctx); err != nil {
 			t.Errorf("closed again: %v", err)
 		}
@@ -79,9 +84,11 @@ func TestLeaseSurvivesLeaderChanges(t *testing.T) {
 		c.WaitReady()
 		db := c.Client()
 		ctx := t.Context()
+
 		l, err := db.NewLease(ctx, 10*time.Second)
 		require.NoError(t, err)
 		require.NoError(t, l.DB().Put([]byte("here"), nil, nil))
+
 		for range 3 {
 			leader := c.WaitLeader()
 			c.Kill(leader)
@@ -89,6 +96,7 @@ func TestLeaseSurvivesLeaderChanges(t *testing.T) {
 			c.Restart(leader)
 			c.WaitReady()
 		}
+
 		if l.Context().Err() != nil {
 			t.Fatalf("the lease has expired: %v", l.Context().Err())
 		}
@@ -109,26 +117,32 @@ func TestWithTTL(t *testing.T) {
 		c.WaitReady()
 		db := c.Client()
 		short := db.WithTTL(10 * time.Minute)
+
 		put := func(db *skiff.DB, keys ...string) {
 			for _, key := range keys {
 				clustertest.MustPut(t, db, key, "")
 			}
 		}
+
 		put(short, "goes", "again", "stays")
 		time.Sleep(9 * time.Minute)
 		clustertest.WantPairs(t, db, nil, "again=", "goes=", "stays=")
+
 		put(short, "again")
 		put(db, "stays")
 		time.Sleep(59 * time.Second)
 		clustertest.WantPairs(t, db, nil, "again=", "goes=", "stays=")
+
 		time.Sleep(time.Minute + 2*time.Second)
 		clustertest.WantPairs(t, db, nil, "again=", "stays=")
 		time.Sleep(10 * time.Minute)
 		clustertest.WantPairs(t, db, nil, "stays=")
+
 		c.Kill(0)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := short.WithContext(ctx).Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNotApplied) || !errors.Is(err, context.DeadlineExceeded) {
+		if err := short.WithContext(ctx).Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNotApplied) ||
+			!errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a write without a leader that could give a lease: %v", err)
 		}
 	})
@@ -157,6 +171,7 @@ func TestKeysUntilMidnight(t *testing.T) {
 		c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.HeartbeatTimeout = time.Minute }))
 		c.WaitReady()
 		db := c.Client()
+
 		midnight := time.Now().Add(24 * time.Hour)
 		written := 0
 		for time.Until(midnight) > time.Minute {
@@ -164,6 +179,7 @@ func TestKeysUntilMidnight(t *testing.T) {
 			written++
 			time.Sleep(5 * time.Minute)
 		}
+
 		leases := 0
 		for _, err := range db.Leases().All(t.Context()) {
 			require.NoError(t, err)
@@ -172,6 +188,7 @@ func TestKeysUntilMidnight(t *testing.T) {
 		if leases > 20 {
 			t.Errorf("%d keys have %d leases", written, leases)
 		}
+
 		if n := len(clustertest.KeysOf(t, db, nil)); n != written {
 			t.Errorf("before midnight %d of %d keys are left", n, written)
 		}
@@ -189,6 +206,7 @@ func TestPermissions(t *testing.T) {
 	l, err := mail.NewLease(ctx, time.Minute)
 	require.NoError(t, err)
 	defer l.Close(ctx) //nolint:errcheck // a second time
+
 	if err := l.DB().Put([]byte("mail/1"), nil, nil); err != nil {
 		t.Error(err)
 	}
@@ -200,6 +218,7 @@ func TestPermissions(t *testing.T) {
 			t.Errorf("%s, which is for the cluster: %v", key, err)
 		}
 	}
+
 	count := func(db *skiff.DB) (n int, failed error) {
 		for _, err := range db.Leases().All(ctx) {
 			if err != nil {
@@ -215,6 +234,7 @@ func TestPermissions(t *testing.T) {
 	if n, err := count(root); n != 1 || err != nil {
 		t.Errorf("%d leases, %v", n, err)
 	}
+
 	if err := l.Close(ctx); err != nil {
 		t.Error(err)
 	}
