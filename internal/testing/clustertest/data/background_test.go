@@ -85,7 +85,7 @@ func TestWritesInBackground(t *testing.T) {
 				time.Sleep(d)
 				// A client is slower until it has connected to the leader.
 				if again := stop(); again < alone*3/4 {
-					t.Errorf("the background rate did not recover: %d writes before, %d after", alone, again)
+					t.Errorf("the background rate did not recover: got %d writes, want at least 3/4 of the %d before", again, alone)
 				}
 			})
 		})
@@ -290,12 +290,13 @@ func TestLargeWritesDoNotStarveSmallWrites(t *testing.T) {
 				put := time.Now()
 				require.NoError(t, db.Put([]byte("small"), nil, nil))
 				if d := time.Since(put); d > 5*alone {
-					t.Errorf("a small write beside large ones takes %v", d)
+					t.Errorf("a small write beside large ones took %v, want at most %v, the time of five large writes", d, 5*alone)
 				}
 
 				all.Wait()
 				if d := time.Since(begun); d < (writes-1)*alone || d > writes*4*alone {
-					t.Errorf("%d writes take %v beside others, and one takes %v alone", writes, d, alone)
+					t.Errorf("%d writes took %v beside others, want %v to %v; one takes %v alone",
+						writes, d, (writes-1)*alone, writes*4*alone, alone)
 				}
 				_ = stop()
 			})

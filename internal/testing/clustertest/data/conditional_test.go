@@ -70,7 +70,7 @@ func TestConditions(t *testing.T) {
 
 			if test.violated == "" {
 				if err != nil || version == 0 || versionOf(t, c.Node(0).DB(), "done") != version {
-					t.Errorf("%s: got %d, %v", test.name, version, err)
+					t.Errorf("%s: got version %d, %v, want success and the nonzero version of the key done", test.name, version, err)
 				}
 				clustertest.WantPairs(t, db, nil, "a=1", "done=v")
 				continue
@@ -113,7 +113,7 @@ func TestCompareAndSwap(t *testing.T) {
 
 		for i := range c.Nodes {
 			if value, version, err := c.Node(i).DB().GetVersioned(ctx, key); string(value) != "1" || version != second || err != nil {
-				t.Errorf("node %d: %q, %d, %v", i, value, version, err)
+				t.Errorf("node %d: got %q at version %d, %v, want \"1\" at version %d", i, value, version, err, second)
 			}
 		}
 

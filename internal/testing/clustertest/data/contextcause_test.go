@@ -39,9 +39,13 @@ func TestContextCauseIsNotTheResult(t *testing.T) {
 				}
 
 				var e *skiff.Error
-				if !errors.As(err, &e) || e.Node == "another" ||
-					(e.Token != "") != (want == skiff.ErrUnknownOutcome) || e.Token == "its token" {
-					t.Errorf("%s, cause %v: wrong node or token in %#v", how, cause, err)
+				switch {
+				case !errors.As(err, &e):
+					t.Errorf("%s, cause %v: got %#v, want a *skiff.Error", how, cause, err)
+				case e.Node == "another" || e.Token == "its token":
+					t.Errorf("%s, cause %v: got %#v, want neither the node nor the token of the cause", how, cause, err)
+				case (e.Token != "") != (want == skiff.ErrUnknownOutcome):
+					t.Errorf("%s, cause %v: got %#v, want a token if and only if the outcome is unknown", how, cause, err)
 				}
 				if cause == custom && !errors.Is(err, custom) {
 					t.Errorf("%s: %v does not match the context's cause", how, err)
@@ -205,8 +209,10 @@ func TestErrorsMatchTheirContext(t *testing.T) {
 					for want, err := range map[error]error{context.DeadlineExceeded: errExpired, context.Canceled: call(canceled)} {
 						switch {
 						case err == nil && after == 0: // the call finished without blocking
-						case !errors.Is(err, want) || !errors.Is(err, cause) || after == 0 && errors.Is(err, skiff.ErrNoLeader):
-							t.Errorf("%s at the %s, %v after %v: %v", what, where, want, after, err)
+						case !errors.Is(err, want) || !errors.Is(err, cause):
+							t.Errorf("%s at the %s, after %v: got %v, want %v and the context's cause", what, where, after, err, want)
+						case after == 0 && errors.Is(err, skiff.ErrNoLeader):
+							t.Errorf("%s at the %s, %v at once: got %v, want no ErrNoLeader", what, where, want, err)
 						}
 					}
 				}

@@ -118,7 +118,7 @@ func TestConsistencyOnIsolatedNode(t *testing.T) {
 
 		clustertest.WantValue(t, stale, "k", "before")
 		if ok, err := stale.Has([]byte("k"), nil); !ok || err != nil {
-			t.Errorf("stale Has: %v, %v", ok, err)
+			t.Errorf("stale Has: got %v, %v, want true", ok, err)
 		}
 		for _, consistency := range []skiff.Consistency{skiff.LinearizableReads, skiff.LeaseReads} {
 			for _, read := range readCalls {
@@ -415,8 +415,15 @@ func TestLocalStatistics(t *testing.T) {
 			if err != nil || len(sizes) != 4 {
 				t.Fatalf("sizes %v, %v, want exactly 4", sizes, err)
 			}
-			if sizes[1] < 20_000 || sizes[2] < 20_000 || sizes[0] < sizes[1]+sizes[2] || sizes[3] != 0 {
-				t.Errorf("sizes of all, two halves and nothing: %v", sizes)
+			all, first, second, empty := sizes[0], sizes[1], sizes[2], sizes[3]
+			if first < 20_000 || second < 20_000 {
+				t.Errorf("the halves have %d and %d bytes, want at least 20,000 each", first, second)
+			}
+			if all < first+second {
+				t.Errorf("all keys have %d bytes, want at least the %d of both halves", all, first+second)
+			}
+			if empty != 0 {
+				t.Errorf("an empty range has %d bytes, want 0", empty)
 			}
 
 			var stats leveldb.DBStats
@@ -462,7 +469,7 @@ func TestNodeStatsAndChecksum(t *testing.T) {
 		for i, db := range dbs {
 			s, err := db.NodeStats(clustertest.Context(t))
 			if want := c.Addrs[min(i, 2)]; err != nil || s.Address != want || len(s.Peers) != 3 {
-				t.Errorf("stats of %s: %+v, %v", want, s, err)
+				t.Errorf("handle %d: got %+v, %v, want the stats of %s with 3 peers", i, s, err, want)
 			}
 			sum, err := db.Checksum(clustertest.Context(t))
 			require.NoError(t, err)

@@ -69,7 +69,7 @@ func TestDeleteRange(t *testing.T) {
 				cursor := cursorOf(t, db)
 				deleted, err := db.DeleteRange(t.Context(), util.BytesPrefix([]byte("b/")))
 				if err != nil || deleted != int64(n) {
-					t.Errorf("%s: %d of %d: %v", name, deleted, n, err)
+					t.Errorf("%s: deleted %d keys, %v, want %d", name, deleted, err, n)
 				}
 				if n == 40 && changedTogether(t, db, cursor) != n {
 					t.Errorf("%s: a range that fits into one batch is not deleted at once", name)
@@ -124,7 +124,7 @@ func TestDeleteRangeLargeKey(t *testing.T) {
 
 				n, err := client.DeleteRange(t.Context(), &util.Range{})
 				if err == nil && n != 5 {
-					t.Errorf("%s: %d of 5 deleted, and no error", test.name, n)
+					t.Errorf("%s: deleted %d keys without an error, want all 5 or an error", test.name, n)
 				} else {
 					t.Logf("%s: %d, %v", test.name, n, err)
 				}
@@ -152,7 +152,7 @@ func TestDeleteRangeExtension(t *testing.T) {
 		db := c.Node(0).DB().Extension("mirror")
 		fillWith(t, db, 40)
 		if n, err := db.DeleteRange(t.Context(), nil); n != 40 || err != nil {
-			t.Errorf("%d of 40: %v", n, err)
+			t.Errorf("deleted %d keys, %v, want all 40", n, err)
 		}
 	})
 }
@@ -167,7 +167,7 @@ func TestDeleteRangeLimitOfNode(t *testing.T) {
 		defer func() { _ = db.Close() }()
 		fillWith(t, db, 100)
 		if n, err := db.DeleteRange(t.Context(), nil); n != 100 || err != nil {
-			t.Errorf("%d of 100: %v", n, err)
+			t.Errorf("deleted %d keys, %v, want all 100", n, err)
 		}
 	})
 }
@@ -191,7 +191,7 @@ func TestDeleteRangeThroughHandles(t *testing.T) {
 				clustertest.MustPut(t, db, fmt.Sprintf("k/%03d", i), "")
 			}
 			if n, err := handle.DeleteRange(t.Context(), nil); err != nil || n != keys {
-				t.Errorf("%s: %d keys are deleted: %v", name, n, err)
+				t.Errorf("%s: deleted %d keys, %v, want all %d", name, n, err, keys)
 			}
 		}
 	})
@@ -272,7 +272,7 @@ func TestConcurrentDeleteRangesCountAKeyOnce(t *testing.T) {
 
 		callers.Wait()
 		if total.Load() != 1 {
-			t.Errorf("one key was counted %d times", total.Load())
+			t.Errorf("one key was counted %d times, want once", total.Load())
 		}
 	})
 }

@@ -78,11 +78,15 @@ func TestKeySpacesAreSeparate(t *testing.T) {
 			require.NoError(t, err)
 
 			for other := range views {
-				_, err := view.Get([]byte("to "+other), nil)
-				has, err2 := snapshot.Has([]byte("to "+other), nil)
-				has2, err3 := tr.Has([]byte("to "+other), nil)
-				if mine := name == other; (err == nil) != mine || has != mine || has2 != mine || err2 != nil || err3 != nil {
-					t.Errorf("%s has a key of %s: %v, %v %v, %v %v", name, other, err, has, err2, has2, err3)
+				mine := name == other
+				if _, err := view.Get([]byte("to "+other), nil); (err == nil) != mine {
+					t.Errorf("%s gets a key of %s: got %v, want success: %t", name, other, err, mine)
+				}
+				if has, err := snapshot.Has([]byte("to "+other), nil); has != mine || err != nil {
+					t.Errorf("a snapshot of %s has a key of %s: got %t, %v, want %t", name, other, has, err, mine)
+				}
+				if has, err := tr.Has([]byte("to "+other), nil); has != mine || err != nil {
+					t.Errorf("a transaction of %s has a key of %s: got %t, %v, want %t", name, other, has, err, mine)
 				}
 			}
 
@@ -116,7 +120,7 @@ func TestSizeOfAndCompactRangeStayInKeySpace(t *testing.T) {
 
 		require.NoError(t, mirror.CompactRange(util.Range{}))
 		if users, own := size(db), size(mirror); users != 0 || own == 0 {
-			t.Errorf("users' keys take %d bytes, the extension's %d", users, own)
+			t.Errorf("users' keys take %d bytes and the extension's %d, want 0 and more than 0", users, own)
 		}
 	})
 }
@@ -200,7 +204,7 @@ func TestConflictsStayInKeySpace(t *testing.T) {
 				require.NoError(t, tr.Extension("result").Put([]byte("k"), nil, nil))
 				clustertest.MustPut(t, written, "k", "v")
 				if err := tr.Commit(); errors.Is(err, skiff.ErrConflict) != (i == j) || err != nil && i != j {
-					t.Errorf("view %d read, view %d was written: %v", i, j, err)
+					t.Errorf("view %d read, view %d was written: got %v, want ErrConflict for the same view, otherwise success", i, j, err)
 				}
 			}
 		}
@@ -251,7 +255,7 @@ func TestLimitsOfExtensionKeys(t *testing.T) {
 			"longer name": db.Extension("mirrors").Put(key(13), nil, nil),
 		} {
 			if errors.Is(err, skiff.ErrTooLarge) != strings.HasPrefix(name, "longer") {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want ErrTooLarge for the longer key and name, and only for those", name, err)
 			}
 		}
 	})
@@ -285,7 +289,7 @@ func TestExtensionKeysAreKept(t *testing.T) {
 		l.WaitReady()
 		clustertest.WantValue(t, mirror(l.Away), "cursor", "42")
 		if keys := walkKeys(t, l.Node(l.Away).DB()); slices.Contains(keys, "cursor") || uint64(len(keys)) != report.Keys {
-			t.Errorf("users' keys are %q, and the check counted %d", keys, report.Keys)
+			t.Errorf("users' keys are %q, want the %d that the check counted, without the extension's cursor", keys, report.Keys)
 		}
 	})
 }
@@ -332,7 +336,7 @@ func TestOwners(t *testing.T) {
 			"transaction": update(func(tx *skiff.Tx) error { return tx.Put([]byte("eu/c"), nil) }),
 		} {
 			if !errors.Is(err, skiff.ErrReadOnly) || !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), `"eu/`) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want ErrReadOnly and ErrRejected that name eu/", name, err)
 			}
 		}
 
@@ -382,7 +386,7 @@ func TestOwnersAreKept(t *testing.T) {
 		check := func() {
 			t.Helper()
 			if err := l.Node(l.Away).DB().Put([]byte("eu/a"), nil, nil); !errors.Is(err, skiff.ErrReadOnly) {
-				t.Error(err)
+				t.Errorf("a write under an owned prefix: got %v, want ErrReadOnly", err)
 			}
 			l.WantSameState() // the restored node has rejected the write too
 		}
@@ -464,7 +468,7 @@ func TestHashRange(t *testing.T) {
 			require.NoError(t, err)
 			if len(commit.Changes) > 0 {
 				if string(commit.Changes[0].Key) != "z" {
-					t.Errorf("%q comes first after the snapshot", commit.Changes[0].Key)
+					t.Errorf("%q comes first after the snapshot, want \"z\"", commit.Changes[0].Key)
 				}
 				break
 			}

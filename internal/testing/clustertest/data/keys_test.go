@@ -55,7 +55,7 @@ func TestKeysWithoutValues(t *testing.T) {
 				require.NoError(t, it.Error())
 				it.Release()
 				if !slices.Equal(got, want) {
-					t.Errorf("%s: the keys are %q", name, got)
+					t.Errorf("%s: the keys are %q, want %q", name, got, want)
 				}
 			}
 			s.Release()
@@ -63,7 +63,8 @@ func TestKeysWithoutValues(t *testing.T) {
 
 		deleted, err := remote.DeleteRange(ctx, &util.Range{})
 		if took := time.Since(begun); err != nil || deleted != records || took > size*time.Second/bandwidth {
-			t.Errorf("%d were deleted, %v; it took %v, and a single value takes %v", deleted, err, took, size*time.Second/bandwidth)
+			t.Errorf("deleted %d keys, %v, after %v; want %d keys within %v, the time of a single value",
+				deleted, err, took, records, size*time.Second/bandwidth)
 		}
 	})
 }

@@ -67,7 +67,7 @@ func TestUncheckedIteratorError(t *testing.T) {
 				cancel()
 
 				if want := checks != "afterwards"; errors.Is(err, context.Canceled) != want || (err != nil) != want {
-					t.Errorf("%s that checks %s: %v", name, checks, err)
+					t.Errorf("%s that checks %s: got %v, want context.Canceled, or success if it checks afterwards", name, checks, err)
 				}
 			}
 		}
@@ -133,7 +133,7 @@ func TestForgottenRelease(t *testing.T) {
 		collect(0)
 		putKeys(t, db, 10, 50)
 		if string(key) != "k/00009" || !bytes.Equal(value, bytes.Repeat([]byte{9}, 100)) {
-			t.Errorf("the pair of a forgotten iterator has changed to %q, %q", key, value)
+			t.Errorf("the pair of a forgotten iterator has changed to %q, %q, want k/00009 with 100 bytes of 9", key, value)
 		}
 	})
 }
@@ -197,8 +197,14 @@ func TestNestedViewsDoNotDeadlock(t *testing.T) {
 		nest = func(*skiff.Tx) error { depth++; return db.View(t.Context(), nest) }
 		begun := time.Now()
 		err := db.View(t.Context(), nest)
-		if !errors.Is(err, skiff.ErrRejected) || !errors.Is(err, skiff.ErrViewLost) || depth != 1024 || time.Since(begun) > time.Minute {
-			t.Errorf("at depth %d, after %v: %v", depth, time.Since(begun), err)
+		if !errors.Is(err, skiff.ErrRejected) || !errors.Is(err, skiff.ErrViewLost) {
+			t.Errorf("got %v, want ErrRejected and ErrViewLost", err)
+		}
+		if depth != 1024 { // protocol.MaxViews
+			t.Errorf("the nesting stopped at depth %d, want 1024", depth)
+		}
+		if took := time.Since(begun); took > time.Minute {
+			t.Errorf("the call took %v, want at most a minute", took)
 		}
 	})
 }

@@ -212,7 +212,7 @@ func TestOptionsAtTheirLimits(t *testing.T) {
 			n, err := skiff.New(ownAddress, o)
 			require.NoError(t, err)
 			if n.Address() != ownAddress {
-				t.Errorf("address %s", n.Address())
+				t.Errorf("got the address %s, want %s", n.Address(), ownAddress)
 			}
 			if o.Dir == "" {
 				return

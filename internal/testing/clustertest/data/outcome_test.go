@@ -108,7 +108,7 @@ func TestRestartOfTheForwardingNode(t *testing.T) {
 		version := versionOf(t, c.Node(leader).DB(), "k")
 		c.StopAbruptly(first)
 		if r := <-done; r.err != nil || r.version != version {
-			t.Errorf("version %d, %v; the first attempt was applied at %d", r.version, r.err, version)
+			t.Errorf("the retry: got version %d, %v, want %d, that of the first attempt", r.version, r.err, version)
 		}
 
 		c.Start(first)

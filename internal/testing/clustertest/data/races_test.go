@@ -87,9 +87,11 @@ func TestTransactionConflicts(t *testing.T) {
 					return
 				}
 
-				if !errors.Is(err, skiff.ErrConflict) || !errors.Is(err, skiff.ErrRejected) ||
-					errors.Is(err, skiff.ErrNotApplied) || errors.Is(err, skiff.ErrUnknownOutcome) {
-					t.Fatalf("got %v, want a conflict", err)
+				if !errors.Is(err, skiff.ErrConflict) || !errors.Is(err, skiff.ErrRejected) {
+					t.Fatalf("got %v, want ErrConflict and ErrRejected", err)
+				}
+				if errors.Is(err, skiff.ErrNotApplied) || errors.Is(err, skiff.ErrUnknownOutcome) {
+					t.Fatalf("got %v, want neither ErrNotApplied nor ErrUnknownOutcome", err)
 				}
 				clustertest.WantPairs(t, db, nil, before...) // nothing was applied
 			}()

@@ -81,7 +81,7 @@ func wantOutcome(t testing.TB, db *skiff.DB, token skiff.Token, want error) {
 			t.Errorf("%s: %v, want %v", how, err, want)
 		}
 		if version != versionOf(t, db, "k") {
-			t.Errorf("%s: version %d, the key has %d", how, version, versionOf(t, db, "k"))
+			t.Errorf("%s: got version %d, want the key's version %d", how, version, versionOf(t, db, "k"))
 		}
 	}
 	version, err := db.Resolve(clustertest.Context(t), token)
@@ -149,7 +149,7 @@ func TestResolveCancelsWrite(t *testing.T) {
 		token := wantToken(t, <-done)
 
 		if _, err := c.Node(leader).DB().Resolve(clustertest.ShortContext(t), token); wantToken(t, err) != token {
-			t.Errorf("Resolve without a quorum: %v", err)
+			t.Errorf("Resolve without a quorum: got %v, want the same token", err)
 		}
 
 		other := c.LeaderAmong((leader+1)%3, (leader+2)%3)
@@ -201,7 +201,7 @@ func TestWithToken(t *testing.T) {
 		wantOutcome(t, clustertest.Handles(c)[0], token, nil)
 		clustertest.WantValue(t, clustertest.Handles(c)[0], "k", "again")
 		if v := versionOf(t, clustertest.Handles(c)[0], "k"); v != version {
-			t.Errorf("version %d, the key has %d", version, v)
+			t.Errorf("the key has version %d, want %d, that of the repetitions", v, version)
 		}
 	})
 }
@@ -237,13 +237,14 @@ func TestInvalidTokens(t *testing.T) {
 		} {
 			check := func(how string, version uint64, err error) {
 				if version != 0 || !errors.Is(err, test.is) && how == "repeat" || !strings.Contains(fmt.Sprint(err), test.text) {
-					t.Errorf("%s %q: %d, %v; want %v", how, test.token, version, err, test.is)
+					t.Errorf("%s %q: got version %d, %v, want 0 and an error with %q (for a repeat: %v)",
+						how, test.token, version, err, test.text, test.is)
 				}
 				if how == "resolve" && errors.Is(err, skiff.ErrRejected) {
-					t.Errorf("%s %q: the write was not rejected: %v", how, test.token, err)
+					t.Errorf("%s %q: got %v, want no ErrRejected, because the write was not rejected", how, test.token, err)
 				}
 				if unknown := errors.Is(err, skiff.ErrUnknownOutcome); unknown != (test.is == skiff.ErrSessionExpired) {
-					t.Errorf("%s %q: %v", how, test.token, err)
+					t.Errorf("%s %q: got %v, want ErrUnknownOutcome: %t", how, test.token, err, !unknown)
 				}
 			}
 
@@ -291,7 +292,7 @@ func TestTokenIsForOneWrite(t *testing.T) {
 		}
 
 		if _, err := other.Resolve(clustertest.Context(t), token); err != nil && !errors.Is(err, skiff.ErrNotApplied) {
-			t.Errorf("the token itself: %v", err)
+			t.Errorf("the token itself: got %v, want success or ErrNotApplied", err)
 		}
 	})
 }
@@ -318,7 +319,7 @@ func TestWriteErrorHasOneOfThreeKinds(t *testing.T) {
 			}
 			var e *skiff.Error
 			if errors.As(err, &e) && (e.Token != "") != (want == skiff.ErrUnknownOutcome) {
-				t.Errorf("%s: %v has the token %q", what, err, e.Token)
+				t.Errorf("%s: %v has the token %q, want a token if and only if the outcome is unknown", what, err, e.Token)
 			}
 		}
 		second := func(_ any, err error) error { return err }

@@ -41,7 +41,7 @@ func TestSnapshotVersions(t *testing.T) {
 				t.Errorf("GetVersioned = %s, %v, want %s", got, err, want[1])
 			}
 			if _, version, err := snapshot.GetVersioned(ctx, []byte("k3")); version != 0 || err != leveldb.ErrNotFound {
-				t.Errorf("GetVersioned of a later key = %d, %v", version, err)
+				t.Errorf("GetVersioned of a later key = %d, %v, want 0 and leveldb.ErrNotFound", version, err)
 			}
 			var got []string
 			for c, err := range snapshot.ScanVersioned(ctx, util.BytesPrefix([]byte("k"))) {
