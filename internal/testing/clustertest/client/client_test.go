@@ -233,14 +233,14 @@ func TestRemoteIteratorReadsOneSnapshot(t *testing.T) {
 			wantStep(t, forward.Next(), forward, n)
 		}
 		if forward.Next() || forward.Error() != nil {
-			t.Errorf("past the end: %q, %v", forward.Key(), forward.Error())
+			t.Errorf("past the end: got %q, %v, want no key and no error", forward.Key(), forward.Error())
 		}
 
 		for n := range keys {
 			wantStep(t, backward.Prev() || n == 0 && backward.Last(), backward, keys-1-n)
 		}
 		if backward.Prev() || backward.Error() != nil {
-			t.Errorf("before the beginning: %q, %v", backward.Key(), backward.Error())
+			t.Errorf("before the beginning: got %q, %v, want no key and no error", backward.Key(), backward.Error())
 		}
 
 		for _, n := range []int{2999, 0, 1500, 17} {
@@ -288,8 +288,14 @@ func TestViewLost(t *testing.T) {
 		for it.Next() {
 		}
 		clustertest.WantKinds(t, it.Error(), c.Addrs[node], skiff.ErrViewLost)
-		if it.Valid() || it.Key() != nil || it.Value() != nil || it.First() {
+		if it.Valid() {
 			t.Errorf("the iterator is still valid, at %q", it.Key())
+		}
+		if it.Key() != nil || it.Value() != nil {
+			t.Errorf("the failed iterator has the key %q and a value of %d bytes, want nil for both", it.Key(), len(it.Value()))
+		}
+		if it.First() {
+			t.Errorf("First moved the failed iterator to %q, want false", it.Key())
 		}
 
 		_, getErr := snapshot.Get([]byte("0"), nil)
@@ -342,7 +348,7 @@ func TestDialOfAnotherService(t *testing.T) {
 					RequestTimeout: 50 * time.Millisecond,
 				})
 				if !errors.Is(err, foreign.want) || !strings.Contains(err.Error(), address) {
-					t.Errorf("got %v, want %v", err, foreign.want)
+					t.Errorf("got %v, want %v with the address %s", err, foreign.want, address)
 				}
 			})
 		})

@@ -144,11 +144,15 @@ func TestDialWaitIsBounded(t *testing.T) {
 				_, err := skiff.Dial(ctx, addresses, skiff.DialOptions{Transport: network.Host("client"), RequestTimeout: test.request})
 
 				if took := time.Since(begun); took < test.takes || took > test.takes+time.Second {
-					t.Errorf("took %v, want %v", took, test.takes)
+					t.Errorf("took %v, want %v to %v", took, test.takes, test.takes+time.Second)
 				}
-				if !errors.Is(err, test.want) || !errors.Is(err, skiff.ErrUnreachable) ||
-					!strings.Contains(err.Error(), addresses[0]) || !strings.Contains(err.Error(), addresses[1]) {
-					t.Errorf("got %v, want %v", err, test.want)
+				if !errors.Is(err, test.want) || !errors.Is(err, skiff.ErrUnreachable) {
+					t.Fatalf("got %v, want %v and ErrUnreachable", err, test.want)
+				}
+				for _, address := range addresses {
+					if !strings.Contains(err.Error(), address) {
+						t.Errorf("got %v, want an error that names %s", err, address)
+					}
 				}
 			})
 		})

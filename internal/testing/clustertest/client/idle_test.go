@@ -79,7 +79,7 @@ func TestIdleClientHasNoConnection(t *testing.T) {
 		}
 
 		if _, err := db.Get([]byte("none"), nil); err != leveldb.ErrNotFound {
-			t.Error(err)
+			t.Errorf("an absent key: got %v, want leveldb.ErrNotFound", err)
 		}
 	})
 }
@@ -120,7 +120,7 @@ func TestStalledClientsAreDisconnected(t *testing.T) {
 				synctest.Wait()
 				time.Sleep(5 * time.Minute)
 				if open, held := n.Network.Connections(), n.Clients.MemoryHeld(); open+int(held) != 0 {
-					t.Errorf("%d connections are open, and hold %d bytes", open, held)
+					t.Errorf("%d connections are open and hold %d bytes, want none", open, held)
 				}
 			})
 		})

@@ -178,7 +178,7 @@ func TestLateCopyUndoesNothing(t *testing.T) {
 				require.NoError(s.t, clustertest.InOrder(calls...)(s))
 				acknowledged := s.state()
 				if took := time.Since(begun); took < time.Second || took >= delay {
-					s.t.Fatalf("the calls took %v, so no copy is under way", took)
+					s.t.Fatalf("the calls took %v, so no copy is under way; want at least 1s and less than %v", took, delay)
 				}
 				time.Sleep(2 * delay)
 				if later := s.state(); later != acknowledged {

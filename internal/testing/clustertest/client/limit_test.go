@@ -60,7 +60,7 @@ func TestMaxClients(t *testing.T) {
 		}
 		synctest.Wait()
 		if got := n.Stats().Clients; got.Connections != most || got.Refused != 0 {
-			t.Errorf("%+v, want %d connections", got, most)
+			t.Errorf("got %+v, want %d connections, and none refused", got, most)
 		}
 
 		var held []*skiff.Snapshot

@@ -145,7 +145,7 @@ func TestNestedRequest(t *testing.T) {
 			for _, method := range []byte{protocol.MethodScan, protocol.MethodSizeOf, protocol.MethodCompact} {
 				_, err := a.Call(conn, method, payload)
 				if err == nil || !strings.Contains(err.Error(), protocol.ErrMalformed.Error()) {
-					t.Errorf("%s, method %d: %v", name, method, err)
+					t.Errorf("%s, method %d: got %v, want ErrMalformed", name, method, err)
 				}
 			}
 		}
@@ -264,7 +264,7 @@ func TestBackwardRangeInATransaction(t *testing.T) {
 		require.NoError(t, err)
 		it := tr.NewIterator(&util.Range{Start: []byte("z"), Limit: []byte("a")}, nil)
 		if it.Next() || it.Error() != nil {
-			t.Errorf("the iterator is at %q, %v", it.Key(), it.Error())
+			t.Errorf("the iterator is at %q, %v, want no key and no error", it.Key(), it.Error())
 		}
 		it.Release()
 
@@ -298,7 +298,7 @@ func TestDisconnectedClientsLeaveNoViews(t *testing.T) {
 			for open := "1"; open != "0"; { // the node notices the disconnect asynchronously
 				var err error
 				if open, err = n.DB().GetProperty("leveldb.alivesnaps"); err != nil || a.Ctx.Err() != nil {
-					t.Fatalf("node %d has %s views open: %v", i, open, err)
+					t.Fatalf("node %d has %s views open, %v, want 0", i, open, err)
 				}
 				time.Sleep(time.Millisecond)
 			}

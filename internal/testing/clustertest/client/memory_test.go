@@ -114,7 +114,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 
 				synctest.Wait()
 				if held := heap() - before; held > 3*room {
-					t.Errorf("%d MiB are held, with a ClientMemory of %d MiB", held>>20, room>>20)
+					t.Errorf("the heap grew by %d MiB, want at most three times the ClientMemory of %d MiB", held>>20, room>>20)
 				}
 				if held := n.Clients.MemoryHeld(); held < valueSize || held > room {
 					t.Errorf("MemoryHeld() = %d, want between one value and ClientMemory", held)
@@ -185,7 +185,8 @@ func TestGroupsShareClientMemory(t *testing.T) {
 			synctest.Wait()
 			if i == 1 {
 				if got := held(); got < valueSize || got > replies/2 {
-					t.Errorf("the clients of one group hold %d MiB of %d", got>>20, replies>>20)
+					t.Errorf("the clients of one group hold %d bytes, want %d to %d: one value to half of the memory for replies",
+						got, valueSize, replies/2)
 				}
 				db, err := skiff.Dial(ctx, []string{nodes[0].Address()}, skiff.DialOptions{Transport: memory.Host("client")})
 				require.NoError(t, err)
@@ -194,14 +195,14 @@ func TestGroupsShareClientMemory(t *testing.T) {
 					begun := time.Now()
 					_, err = db.Get([]byte("large"), nil)
 					if took := time.Since(begun); err != nil || took > 0 {
-						t.Errorf("a client of another group waited for %v: got %v, want 0", took, err)
+						t.Errorf("a client of another group: got %v after %v, want success without a wait", err, took)
 					}
 				}
 			}
 		}
 
 		if got := held(); got > replies {
-			t.Errorf("the clients of four groups hold %d MiB of %d", got>>20, replies>>20)
+			t.Errorf("the clients of four groups hold %d bytes, want at most %d, the memory for replies", got, replies)
 		}
 	})
 }
@@ -226,7 +227,7 @@ func TestClientOnSlowLink(t *testing.T) {
 			for {
 				begun := time.Now()
 				if _, err := db.Get([]byte("small"), nil); err != leveldb.ErrNotFound {
-					t.Error(err)
+					t.Errorf("a small get: got %v, want leveldb.ErrNotFound", err)
 				}
 				longest = max(longest, time.Since(begun))
 				select {
@@ -254,7 +255,7 @@ func TestClientOnSlowLink(t *testing.T) {
 				t.Errorf("%s: a small get took %v meanwhile, want at most 5s", step.name, l)
 			}
 			if once := size * time.Second / bandwidth; took > once*5/4 {
-				t.Errorf("%s took %v, want %v", step.name, took, once)
+				t.Errorf("%s took %v, want at most a quarter more than the %v of one transfer", step.name, took, once)
 			}
 		}
 

@@ -64,7 +64,7 @@ func TestPingWhileReadsWait(t *testing.T) {
 		select {
 		case <-full:
 		case <-time.After(10 * time.Second):
-			t.Fatalf("the node serves only %d requests at a time", waiting.Load())
+			t.Fatalf("the node serves only %d requests at a time, want %d", waiting.Load(), rpc.MaxRequests)
 		}
 
 		for range 3 {

@@ -49,7 +49,7 @@ func TestScanReplyOutsideOfRange(t *testing.T) {
 		for _, key = range [][]byte{{}, []byte("\x00system"), []byte("\x02extension")} {
 			it := db.NewIterator(nil, nil)
 			if it.First() || it.Error() == nil {
-				t.Errorf("the iterator returns %q for %q, and the error %v", it.Key(), key, it.Error())
+				t.Errorf("for a reply with %q, the iterator returns %q, %v, want no key and an error", key, it.Key(), it.Error())
 			}
 			it.Release()
 		}
@@ -108,13 +108,18 @@ func TestScanEndsWithItsLastPair(t *testing.T) {
 				}
 
 				if found != present || it.Error() != nil {
-					t.Errorf("%s: %d of %d pairs, %v", name, found, present, it.Error())
+					t.Errorf("%s: got %d pairs, %v, want %d", name, found, it.Error(), present)
 				}
-				if present > 0 && empty.Load() > 0 || present < 100 && requests.Load() != 1 {
-					t.Errorf("%s: %d requests for %d pairs, and %d were answered with none", name, requests.Load(), present, empty.Load())
+				if present > 0 && empty.Load() > 0 {
+					t.Errorf("%s: got %d empty replies for %d pairs, want none", name, empty.Load(), present)
 				}
-				if again := step(); again || found > 0 && !start() {
-					t.Errorf("%s: after the end of %d pairs, one more: %v", name, present, again)
+				if present < 100 && requests.Load() != 1 {
+					t.Errorf("%s: got %d requests for %d pairs, want 1", name, requests.Load(), present)
+				}
+				if step() {
+					t.Errorf("%s: got one more pair after the last of %d, want none", name, present)
+				} else if found > 0 && !start() {
+					t.Errorf("%s: after the last of %d pairs, the iterator cannot start again: %v", name, present, it.Error())
 				}
 				it.Release()
 			}

@@ -69,7 +69,7 @@ func TestCloseRemovesSession(t *testing.T) {
 		require.NoError(t, db.Put([]byte("k"), nil, nil)) // so that Close can reach the leader
 		require.NoError(t, db.Close())
 		if n := sessions(a); n != before+1 {
-			t.Errorf("there are %d sessions, want the one of which an outcome may be asked for, and %d", n, before)
+			t.Errorf("got %d sessions, want the %d from before and the one with an unknown outcome", n, before)
 		}
 	})
 }
@@ -119,8 +119,9 @@ func TestOneSessionPerClient(t *testing.T) {
 		if n := sessions(a) - known; n != clients {
 			t.Errorf("%d clients have %d sessions, want one each", clients, n)
 		}
-		if n := a.Nodes[0].Raft.LastIndex() - before; n > clients*(writes+1)+10 {
-			t.Errorf("%d log entries for %d writes of %d clients", n, clients*writes, clients)
+		// Each client needs one entry for its session, and one for each write.
+		if n, most := a.Nodes[0].Raft.LastIndex()-before, uint64(clients*(writes+1)+10); n > most {
+			t.Errorf("got %d log entries for %d writes of %d clients, want at most %d", n, clients*writes, clients, most)
 		}
 
 		var closing sync.WaitGroup
@@ -174,7 +175,7 @@ func TestForeignSessionIsRefused(t *testing.T) {
 
 			require.NoError(t, victim.Put([]byte(name), []byte("mine"), nil))
 			if v, err := victim.Get([]byte(name), nil); err != nil || string(v) != "mine" {
-				t.Errorf("%s: the write was acknowledged, and the key is %q, %v", name, v, err)
+				t.Errorf("%s: the write was acknowledged, and the key is %q, %v, want \"mine\"", name, v, err)
 			}
 			next++
 		}
@@ -183,7 +184,7 @@ func TestForeignSessionIsRefused(t *testing.T) {
 			t.Errorf("the sessions are %v, want %v", got, want)
 		}
 		if _, err := victim.Get([]byte("theirs"), nil); !errors.Is(err, leveldb.ErrNotFound) {
-			t.Errorf("the attacker's write was applied: %v", err)
+			t.Errorf("the attacker's key: got %v, want leveldb.ErrNotFound", err)
 		}
 	})
 }

@@ -159,7 +159,7 @@ func TestElectionWithALargeEntry(t *testing.T) {
 		time.Sleep(time.Second)
 		cancel() // otherwise the write would be retried
 		if err := <-large; !errors.Is(err, skiff.ErrUnknownOutcome) {
-			t.Error(err)
+			t.Errorf("the canceled write: got %v, want ErrUnknownOutcome", err)
 		}
 
 		c.Net.Freeze(c.Addrs[leader]) // the leader has sent part of the entry, and loses its lease

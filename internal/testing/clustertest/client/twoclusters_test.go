@@ -465,7 +465,7 @@ func TestRecoveredNodesDiscoverEachOther(t *testing.T) {
 			}
 		}
 		if ready > 1 {
-			t.Errorf("split brain: %d nodes accept writes", ready)
+			t.Errorf("split brain: %d nodes accept writes, want at most 1", ready)
 		}
 	})
 }

@@ -52,7 +52,7 @@ func TestIdleViewsTimeOut(t *testing.T) {
 		}
 		wantViews(t, c, 1, keys*timeout*3/4)
 		if slow.Next() || !slow.First() { // past the end the buffer is empty, so First needs a request
-			t.Error(slow.Error())
+			t.Errorf("the slow reader: want no key after the last, and then a successful First; error: %v", slow.Error())
 		}
 
 		_, getErr := snapshot.Get([]byte("00"), nil)
@@ -161,7 +161,7 @@ func TestClientIteratorSeeks(t *testing.T) {
 				}
 			}
 			if got := received.Load(); got > 100*(20<<10) {
-				t.Errorf("100 times %s: %d bytes, want about 16 KiB for each", name, got)
+				t.Errorf("100 times %s: got %d bytes, want about 16 KiB for each, and at most 20 KiB", name, got)
 			}
 		}
 
@@ -223,12 +223,12 @@ func TestClientIteratorPrefetch(t *testing.T) {
 
 		walk(it.Next, 1, 62) // the last pair of six chunks that double in size
 		if values := received.Load() / valueSize; values != 63 {
-			t.Errorf("%d values were sent for a scan of 63", values)
+			t.Errorf("%d values were sent for a scan of 63, want 63 (no prefetch)", values)
 		}
 
 		walk(it.Next, 1, 63)
 		if values := received.Load() / valueSize; values != 63+2*64 {
-			t.Errorf("%d values were sent for a scan of 64, want two more pieces", values)
+			t.Errorf("%d values were sent for a scan of 64, want 63 and two more chunks of 64", values)
 		}
 
 		walk(it.Next, 1, 200)
@@ -246,7 +246,8 @@ func TestClientIteratorPrefetch(t *testing.T) {
 			at++
 		}
 		if at >= 100+64 || !errors.Is(it.Error(), context.Canceled) {
-			t.Errorf("after its context was canceled at pair 100, the iterator continued to %d: %v", at, it.Error())
+			t.Errorf("after its context was canceled at pair 100, the iterator stopped at %d with %v, "+
+				"want context.Canceled within one chunk of 64", at, it.Error())
 		}
 	})
 }
@@ -331,7 +332,7 @@ func TestLocalViewsAreCounted(t *testing.T) {
 		snapshot.Release()
 		want(2, time.Hour)
 		if !it.Next() || string(it.Value()) != "v" {
-			t.Error(it.Error())
+			t.Errorf("an iterator of a released snapshot: got %q, %v, want \"v\"", it.Value(), it.Error())
 		}
 
 		it.Release()
