@@ -193,7 +193,7 @@ func TestAccessTokens(t *testing.T) {
 		require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 
 		if _, err := dial(token + "x"); !errors.Is(err, skiff.ErrPeerRefused) || strings.Contains(err.Error(), token) {
-			t.Errorf("another token: %v", err)
+			t.Errorf("another token: got %v, want ErrPeerRefused without the token in its text", err)
 		}
 		named := c.As(a, access.RoleOfToken(access.HashToken(token)))
 		if _, err := named.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrDenied) {
@@ -437,10 +437,11 @@ func TestPermissionChangesAreLinearizable(t *testing.T) {
 					}
 					v, err := db.Get(key, nil)
 					if allowed != (err == nil) || string(v) == "secret" || err != nil && !errors.Is(err, skiff.ErrDenied) {
-						t.Errorf("round %d, allowed %t: %q, %v", round, allowed, v, err)
+						t.Errorf("round %d, allowed %t: got %q, %v, want success if allowed, otherwise ErrDenied, and never the secret",
+							round, allowed, v, err)
 					}
 					if err := db.Put([]byte("k/own"), nil, nil); allowed != (err == nil) || err != nil && !errors.Is(err, skiff.ErrDenied) {
-						t.Errorf("round %d, allowed %t: put: %v", round, allowed, err)
+						t.Errorf("round %d, allowed %t: put: got %v, want success if allowed, otherwise ErrDenied", round, allowed, err)
 					}
 				})
 			}

@@ -117,7 +117,7 @@ func TestOutboxNeedsMoreThanCreatePermission(t *testing.T) {
 		defer cancel()
 		if err := box.Flush(ctx); !errors.Is(err, skiff.ErrDenied) ||
 			!strings.Contains(err.Error(), `needs write permission for all keys that begin with "event/"`) {
-			t.Errorf("flush: %v", err)
+			t.Errorf("flush: got %v, want ErrDenied that names the missing write permission", err)
 		}
 	})
 }

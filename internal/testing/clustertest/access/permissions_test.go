@@ -70,7 +70,7 @@ func TestRangeAcrossKeySpaces(t *testing.T) {
 			require.NoError(t, err)
 			it := v.Iterator(func() context.Context { return clustertest.Context(t) }, r, nil)
 			if it.Next() || !errors.Is(it.Error(), skiff.ErrDenied) {
-				t.Errorf("%s reads %q, %v", role, it.Key(), it.Error())
+				t.Errorf("%s reads %q, %v, want ErrDenied", role, it.Key(), it.Error())
 			}
 			it.Release()
 			v.Release()
@@ -172,7 +172,8 @@ func TestResolveWithoutRole(t *testing.T) {
 			v, err := c.Node(0).DB().Get([]byte("k"), nil)
 			require.NoError(t, err)
 			if _, err := db.Resolve(ctx, unknown.Token); (err == nil) != (string(v) == name) || errors.Is(err, skiff.ErrRejected) {
-				t.Errorf("%s: the state has %q, and Resolve returns %v", name, v, err)
+				t.Errorf("%s: the state has %q, and Resolve returns %v; want success if and only if the write was applied, "+
+					"and no ErrRejected", name, v, err)
 			}
 
 			require.NoError(t, c.Node(0).DB().Cluster().Grant(ctx, "app", all))

@@ -108,7 +108,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 				}
 			case payload == nil && !errors.Is(err, skiff.ErrDenied) && reply == nil: // fails because the client cannot have a view
 			case !errors.Is(err, skiff.ErrDenied):
-				t.Errorf("method %d is served: %v", method, err)
+				t.Errorf("method %d is served: got %v, want ErrDenied", method, err)
 			}
 		}
 	})

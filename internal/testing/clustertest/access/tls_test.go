@@ -36,7 +36,7 @@ func TestTLS(t *testing.T) {
 		require.NoError(t, err)
 		defer db.Close()
 		if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != value {
-			t.Errorf("a client reads %q, %v", v, err)
+			t.Errorf("a client reads %q, %v, want %q", v, err, value)
 		}
 		leader := c.WaitLeader()
 		c.StopAbruptly(leader)

@@ -83,7 +83,7 @@ func TestViewCostsTheSameAmongManyRoles(t *testing.T) {
 		}
 		many := testing.AllocsPerRun(50, read)
 		if many > 2*few {
-			t.Errorf("got %v allocations among 102 roles, want about %v, as among 2", many, few)
+			t.Errorf("got %v allocations among 102 roles, want at most twice the %v among 2", many, few)
 		}
 	})
 }

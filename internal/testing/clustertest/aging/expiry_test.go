@@ -83,7 +83,7 @@ func TestExpiryKeepsUpWithWrites(t *testing.T) {
 					t.Errorf("expiry falls behind: the oldest key is %q, want at least %q", it.Key(), want)
 				}
 				if overdue < 20*time.Second || overdue > maxDelay {
-					t.Errorf("LeaseOverdue is %v, want about 30s", overdue)
+					t.Errorf("LeaseOverdue is %v, want 20s to %v", overdue, maxDelay)
 				}
 
 				slowest := wait()

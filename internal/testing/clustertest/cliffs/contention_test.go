@@ -129,7 +129,7 @@ func TestUpdateKeepsUpWithAPlainLoop(t *testing.T) {
 				})
 				t.Logf("%d commits by Update, %d by a plain loop", update, plain)
 				if plain == 0 || 2*update < plain {
-					t.Error("want at least half as many")
+					t.Errorf("got %d commits by Update, want at least half of the %d by a plain loop, which must not be 0", update, plain)
 				}
 			})
 		})

@@ -29,7 +29,7 @@ func wantNoFailure(t *testing.T, rate float64, timeout time.Duration, call func(
 	var count atomic.Int64
 	calls := load.Open(rate, 5*time.Second, timeout, func(ctx context.Context) error { return call(ctx, count.Add(1)) })
 	if failed := calls.Where(func(c load.Call) bool { return c.Err != nil }); len(failed) > 0 {
-		t.Errorf("%d of %d calls failed: %v", len(failed), len(calls), failed[0].Err)
+		t.Errorf("%d of %d calls failed, want none; the first: %v", len(failed), len(calls), failed[0].Err)
 	}
 }
 
@@ -146,7 +146,7 @@ func TestWaitingRequestsDoNotFillTheSlowStart(t *testing.T) {
 				begun := time.Now()
 				clustertest.WantAbsent(t, db, "k")
 				if time.Since(begun) > 0 {
-					t.Errorf("a get has waited for %v", time.Since(begun))
+					t.Errorf("a get has waited for %v, want no wait", time.Since(begun))
 				}
 			})
 		})
@@ -179,7 +179,7 @@ func TestResumedWatchesDoNotFillTheSlowStart(t *testing.T) {
 		begun := time.Now()
 		clustertest.WantAbsent(t, db, "k")
 		if time.Since(begun) > 100*time.Millisecond {
-			t.Errorf("a get has waited for %v", time.Since(begun))
+			t.Errorf("a get has waited for %v, want at most 100ms", time.Since(begun))
 		}
 	})
 }

@@ -31,7 +31,7 @@ func appendAndClose(t *testing.T, db *skiff.DB) uint64 {
 	l, key, err := db.AppendLeased(ctx, time.Minute, []byte("app/"), []byte("v"))
 	require.NoError(t, err)
 	if value, err := db.Get(key, nil); !bytes.HasPrefix(key, []byte("app/")) || string(value) != "v" || err != nil {
-		t.Errorf("key %q has %q, %v", key, value, err)
+		t.Errorf("key %q has %q, %v, want a key below app/ with \"v\"", key, value, err)
 	}
 	require.NoError(t, l.Close(ctx))
 	clustertest.WantPairs(t, db, util.BytesPrefix([]byte("app/")), "app/before=")
@@ -64,7 +64,7 @@ func TestAppendLeasedWithAccessControl(t *testing.T) {
 			t.Errorf("it takes %d log entries, want 3", entries)
 		}
 		if _, _, err := app.AppendLeased(t.Context(), time.Minute, []byte("other/"), nil); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("a key of others: %v", err)
+			t.Errorf("a key of others: got %v, want ErrDenied", err)
 		}
 	})
 }
@@ -160,7 +160,7 @@ func TestRepeatedAppendLeased(t *testing.T) {
 			asking.Go(func() {
 				reply, err := c.Nodes[i%3].Replica.Lease(c.Ctx, q)
 				if err != nil || reply.Lease.ID != q.ID {
-					t.Errorf("%+v, %v", reply, err)
+					t.Errorf("got %+v, %v, want the lease %v", reply, err, q.ID)
 				}
 				keys <- string(reply.Lease.Key)
 			})
@@ -170,7 +170,7 @@ func TestRepeatedAppendLeased(t *testing.T) {
 		first := <-keys
 		for len(keys) > 0 {
 			if another := <-keys; another != first || first == "" {
-				t.Errorf("keys %q and %q", first, another)
+				t.Errorf("got the keys %q and %q, want the same key, not empty", first, another)
 			}
 		}
 	})

@@ -54,17 +54,17 @@ func TestRevokeDeletesLeasedKeys(t *testing.T) {
 		}
 
 		if has, err := db.Has(appended, nil); !has || err != nil {
-			t.Errorf("%q: %v, %v", appended, has, err)
+			t.Errorf("has the appended key %q: got %v, %v, want true", appended, has, err)
 		}
 
 		require.NoError(t, l.Close(ctx))
 		clustertest.WantPairs(t, db, nil, "stays=other")
 		if has, err := db.Extension("x").Has([]byte("k"), nil); has || err != nil {
-			t.Errorf("the extension's key is still there, %v", err)
+			t.Errorf("has the extension's key after the revocation: got %v, %v, want false", has, err)
 		}
 
 		if err := leased.Put([]byte("late"), nil, nil); !errors.Is(err, skiff.ErrLeaseEnded) || !errors.Is(err, skiff.ErrRejected) {
-			t.Errorf("a write through a revoked lease: %v", err)
+			t.Errorf("a write through a revoked lease: got %v, want ErrLeaseEnded and ErrRejected", err)
 		}
 
 		if err := l.Close(ctx); err != nil {
@@ -101,7 +101,7 @@ func TestLeaseSurvivesLeaderChanges(t *testing.T) {
 			t.Fatalf("the lease has expired: %v", l.Context().Err())
 		}
 		if has, err := db.Has([]byte("here"), nil); !has || err != nil {
-			t.Fatalf("the key is gone, %v", err)
+			t.Fatalf("has the leased key: got %v, %v, want true", has, err)
 		}
 		if err := l.Close(ctx); err != nil {
 			t.Error(err)
@@ -143,7 +143,7 @@ func TestWithTTL(t *testing.T) {
 		defer cancel()
 		if err := short.WithContext(ctx).Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNotApplied) ||
 			!errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a write without a leader that could give a lease: %v", err)
+			t.Errorf("a write without a leader that could give a lease: got %v, want ErrNotApplied and DeadlineExceeded", err)
 		}
 	})
 }
@@ -157,7 +157,7 @@ func TestTooShortTTL(t *testing.T) {
 		clustertest.MustPut(t, db.WithTTL(time.Second), "k", "")
 		time.Sleep(525 * time.Millisecond)
 		if err := db.WithTTL(500*time.Millisecond).Put([]byte("k"), nil, nil); !errors.As(err, new(*skiff.OptionError)) {
-			t.Errorf("half a second: %v", err)
+			t.Errorf("half a second: got %v, want an OptionError", err)
 		}
 	})
 }
@@ -186,11 +186,11 @@ func TestKeysUntilMidnight(t *testing.T) {
 			leases++
 		}
 		if leases > 20 {
-			t.Errorf("%d keys have %d leases", written, leases)
+			t.Errorf("%d keys have %d leases, want at most 20", written, leases)
 		}
 
 		if n := len(clustertest.KeysOf(t, db, nil)); n != written {
-			t.Errorf("before midnight %d of %d keys are left", n, written)
+			t.Errorf("before midnight %d keys are left, want all %d", n, written)
 		}
 	})
 }
@@ -211,11 +211,11 @@ func TestPermissions(t *testing.T) {
 		t.Error(err)
 	}
 	if err := l.DB().Put([]byte("other"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
-		t.Errorf("another key: %v", err)
+		t.Errorf("another key: got %v, want ErrDenied", err)
 	}
 	for _, key := range []string{"x", "u12345678", "a12345678"} {
 		if err := mail.Extension("skiff/leases").Put([]byte(key), []byte("much"), nil); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("%s, which is for the cluster: %v", key, err)
+			t.Errorf("%s, which is for the cluster: got %v, want ErrDenied", key, err)
 		}
 	}
 
@@ -229,16 +229,16 @@ func TestPermissions(t *testing.T) {
 		return n, nil
 	}
 	if _, err := count(mail); !errors.Is(err, skiff.ErrDenied) {
-		t.Errorf("listing leases without being an admin: %v", err)
+		t.Errorf("listing leases without being an admin: got %v, want ErrDenied", err)
 	}
 	if n, err := count(root); n != 1 || err != nil {
-		t.Errorf("%d leases, %v", n, err)
+		t.Errorf("an admin lists %d leases, %v, want 1", n, err)
 	}
 
 	if err := l.Close(ctx); err != nil {
 		t.Error(err)
 	}
 	if _, err := mail.Leases().Renew(ctx, l.ID()); !errors.Is(err, skiff.ErrLeaseEnded) {
-		t.Errorf("renewed after its end: %v", err)
+		t.Errorf("renewing a revoked lease: got %v, want ErrLeaseEnded", err)
 	}
 }
