@@ -87,8 +87,13 @@ func WantAbsent(t testing.TB, db LevelReader, key string) {
 func WantKinds(t testing.TB, err error, node string, kinds ...error) {
 	t.Helper()
 	var e *skiff.Error
-	if !errors.As(err, &e) || e.Op == "" || e.Node != node || !strings.Contains(err.Error(), node) {
-		t.Errorf("got %v, which does not name an operation and the node %s", err, node)
+	switch {
+	case !errors.As(err, &e):
+		t.Errorf("got %v, want a *skiff.Error of the node %s", err, node)
+	case e.Op == "":
+		t.Errorf("got %v, want an error that names an operation", err)
+	case e.Node != node || !strings.Contains(err.Error(), node):
+		t.Errorf("got %v with Node %q, want %s in that field and in the text", err, e.Node, node)
 	}
 	for _, kind := range kinds {
 		if !errors.Is(err, kind) {
@@ -139,7 +144,7 @@ func (c *Cluster) CheckOutcomes(outcomes map[string]error) {
 		notApplied, unknown := errors.Is(err, skiff.ErrNotApplied), errors.Is(err, skiff.ErrUnknownOutcome)
 		counts[fmt.Sprintf("failed %v, not applied %v, unknown %v", err != nil, notApplied, unknown)]++
 		if err != nil && notApplied == unknown {
-			t.Errorf("not applied %v, unknown %v: %v", notApplied, unknown, err)
+			t.Errorf("got %v (not applied %v, unknown %v), want exactly one of these kinds", err, notApplied, unknown)
 		}
 	}
 	t.Log(counts)
@@ -170,9 +175,10 @@ func WantTooLarge(t *testing.T, call string, err error, option string) {
 	case option == "" && err != nil:
 		t.Errorf("%s: %v", call, err)
 	case option == "":
-	case !errors.Is(err, skiff.ErrTooLarge) || !errors.Is(err, skiff.ErrRejected) ||
-		errors.Is(err, skiff.ErrUnknownOutcome) || !strings.Contains(err.Error(), option):
+	case !errors.Is(err, skiff.ErrTooLarge) || !strings.Contains(err.Error(), option):
 		t.Errorf("%s: got %v, want ErrTooLarge for %s", call, err, option)
+	case !errors.Is(err, skiff.ErrRejected) || errors.Is(err, skiff.ErrUnknownOutcome):
+		t.Errorf("%s: got %v, want ErrRejected, not ErrUnknownOutcome", call, err)
 	}
 }
 

@@ -105,20 +105,20 @@ func (c *Cluster) WantRemoved(i int) {
 	}
 
 	if err := n.Err(); !errors.Is(err, skiff.ErrNodeRemoved) || errors.Is(err, skiff.ErrFailed) {
-		c.T.Errorf("node %d: Err is %v", i, err)
+		c.T.Errorf("node %d: Err is %v, want ErrNodeRemoved, not ErrFailed", i, err)
 	}
 	if s := n.State(); s != skiff.StateRemoved {
-		c.T.Errorf("node %d is %s", i, s)
+		c.T.Errorf("node %d is %s, want %s", i, s, skiff.StateRemoved)
 	}
 
 	for _, db := range []*skiff.DB{n.DB(), n.DB().WithConsistency(skiff.StaleReads)} {
 		if _, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrNodeRemoved) {
-			c.T.Errorf("node %d answers a read with %v", i, err)
+			c.T.Errorf("node %d answers a read with %v, want ErrNodeRemoved", i, err)
 		}
 	}
 	err := n.DB().Put([]byte("k"), []byte("v"), nil)
 	if !errors.Is(err, skiff.ErrNodeRemoved) || !errors.Is(err, skiff.ErrNotApplied) {
-		c.T.Errorf("node %d answers a write with %v", i, err)
+		c.T.Errorf("node %d answers a write with %v, want ErrNodeRemoved and ErrNotApplied", i, err)
 	}
 }
 

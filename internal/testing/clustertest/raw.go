@@ -44,7 +44,7 @@ func StartForRawConns(t testing.TB) *Inspected {
 	t.Cleanup(func() {
 		for i, n := range c.Nodes {
 			if s := n.State(); s == skiff.StateFailed || s == skiff.StateStopped {
-				t.Errorf("node %d is %s", i, s)
+				t.Errorf("node %d is %s, want it running", i, s)
 			}
 			if err := n.DB().Put(fmt.Appendf(nil, "after %d", i), nil, nil); err != nil {
 				t.Errorf("node %d: %v", i, err)
@@ -89,7 +89,7 @@ func (c *Inspected) RawConn(i int, kind wire.Kind) net.Conn {
 		To:        c.Addrs[i],
 	})
 	if reply.Refused != wire.Accepted {
-		c.T.Fatalf("handshake: %+v", reply)
+		c.T.Fatalf("handshake: got %+v, want it accepted", reply)
 	}
 	return conn
 }

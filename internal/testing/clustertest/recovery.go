@@ -89,7 +89,7 @@ func (c *Cluster) Check(i int) skiff.CheckReport {
 	c.T.Helper()
 	report, err := skiff.Check(Context(c.T), c.DirOf(i))
 	if err != nil || slices.ContainsFunc(report.Problems, func(p skiff.Problem) bool { return !p.Repairable }) {
-		c.T.Errorf("check of node %d: %+v, %v", i, report, err)
+		c.T.Errorf("check of node %d: got %+v, %v, want only repairable problems", i, report, err)
 	}
 	return report
 }
@@ -188,7 +188,7 @@ func (c *Cluster) WantNoLeaderAmong(nodes ...int) {
 	time.Sleep(20 * c.Options.HeartbeatTimeout)
 	for _, i := range nodes {
 		if leader := c.Node(i).Leader(); leader != "" {
-			c.T.Errorf("node %d follows %s", i, leader)
+			c.T.Errorf("node %d follows %s, want it to follow none", i, leader)
 		}
 	}
 }

@@ -73,7 +73,7 @@ func (c *Cluster) WantOneState(i int) {
 	c.T.Helper()
 	states, err := filepath.Glob(filepath.Join(c.Dir, fmt.Sprint(i), "state", "state-*"))
 	if err != nil || len(states) != 1 {
-		c.T.Errorf("states on disk: %v, %v", states, err)
+		c.T.Errorf("states on disk: got %v, %v, want exactly one", states, err)
 	}
 }
 
