@@ -228,45 +228,60 @@ func TestAddonMirrorDBReadsItsOwnWrites(t *testing.T) {
 	})
 }
 
-// The reply to the third event is lost, and the outbox reconnects to a node that has only the first.
+// An outbox delivers each event once, even if a reply is lost and it reconnects to a lagging node.
+// A consumer deletes the events before that, so a second delivery would leave a key.
 func TestAddonOutboxDeliversOnceThroughALaggingNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, leader, follower := distantCluster(t)
 		ctx := clustertest.Context(t)
-
-		first, err := skiff.Dial(ctx, []string{c.Address(leader)}, skiff.DialOptions{Transport: c.Transport("client"), Pin: true})
+		leaderClient, err := skiff.Dial(ctx, []string{c.Address(leader)}, skiff.DialOptions{
+			Transport: c.Transport("client"),
+			Pin:       true,
+		})
 		require.NoError(t, err)
-		next := first
-		connect := func(context.Context) (*skiff.DB, error) {
-			db := next
-			next = c.Node(follower).DB()
-			return db.WithConsistency(skiff.StaleReads), nil
-		}
 
+		connect := connectWithStaleReads(leaderClient, c.Node(follower))
 		box, err := outbox.Open(t.TempDir(), connect, outbox.Options{Prefix: []byte("event/")})
 		require.NoError(t, err)
-		put := func() {
+		putAndWait := func() {
 			_, err := box.Put(ctx, nil)
 			require.NoError(t, err)
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // the outbox delivers in the background
 		}
 
-		put()
+		// The follower receives only the first event, and the reply to the third event is lost.
+		putAndWait()
 		c.Cut(leader, follower)
-		put()
+		putAndWait()
 		c.Cut(leader, skifftest.Client)
-		put()
+		putAndWait()
 
+		// All three events have reached the leader, where the consumer deletes them.
 		if consumed, err := deleteWithin(t, time.Minute, c.DB(leader), "event/"); consumed != 3 {
 			t.Errorf("the consumer got %d events, %v, want 3", consumed, err)
 		}
 
-		require.NoError(t, first.Close())
+		// Without its client, the outbox reconnects to the follower, which still lags.
+		require.NoError(t, leaderClient.Close())
 		time.Sleep(5 * time.Second)
-		c.Heal()
 
+		// After the partition heals, the outbox finishes without delivering any event again.
+		c.Heal()
 		require.NoError(t, errors.Join(box.Flush(ctx), box.Close()))
 		clustertest.WantPairs(t, c.DB(leader), util.BytesPrefix([]byte("event/")))
 	})
+}
+
+// connectWithStaleReads returns a connect function for an outbox. Its first call returns first, and
+// each later call returns a new handle of the node later. All these handles use stale reads.
+func connectWithStaleReads(first *skiff.DB, later *skiff.Node) func(context.Context) (*skiff.DB, error) {
+	calls := 0
+	return func(context.Context) (*skiff.DB, error) {
+		calls++
+		if calls == 1 {
+			return first.WithConsistency(skiff.StaleReads), nil
+		}
+		return later.DB().WithConsistency(skiff.StaleReads), nil
+	}
 }
