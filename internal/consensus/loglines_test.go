@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"go/ast"
-	"go/build"
 	"go/parser"
 	"go/token"
 	"log/slog"
 	"maps"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -26,9 +26,10 @@ import (
 // raftMessages returns the messages in raft's source, with the highest level of each.
 func raftMessages(t *testing.T) map[string]hclog.Level {
 	t.Helper()
-	pkg, err := build.Import("github.com/hashicorp/raft", ".", build.FindOnly)
+	// Package go/build would need GOROOT, which a binary that was built with -trimpath does not know.
+	dir, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Dir}}", "github.com/hashicorp/raft").Output()
 	require.NoError(t, err)
-	files, err := filepath.Glob(filepath.Join(pkg.Dir, "*.go"))
+	files, err := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), "*.go"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("raft's source files are %q, %v; want at least one", files, err)
 	}

@@ -85,14 +85,17 @@ func TestGoroutinesPerIdleConnection(t *testing.T) {
 		a := clustertest.StartForRawConns(t)
 		synctest.Wait()
 		before := runtime.NumGoroutine()
+
 		for range conns {
 			_, err := a.Call(a.Client(0, wire.KindClient), protocol.MethodCluster, nil)
 			require.NoError(t, err)
 		}
 		time.Sleep(time.Second) // idle workers wait briefly for more requests
 		synctest.Wait()
-		if n := runtime.NumGoroutine() - before; n > 2*conns+50 {
-			t.Errorf("%d goroutines for %d connections", n, conns)
+
+		const most = 2*conns + 50 // one on each side, and a margin for the nodes' own work
+		if n := runtime.NumGoroutine() - before; n > most {
+			t.Errorf("got %d goroutines for %d connections, want at most %d", n, conns, most)
 		}
 	})
 }
