@@ -69,7 +69,7 @@ func (m *Bootstrapper) requestJoin(ctx context.Context) {
 	request.Call = dedup.NewID([]byte(request.Address))
 	for try := 0; ; try++ {
 		err := m.sendJoinRequest(ctx, request)
-		if err != nil && (m.leaving.Load() || ctx.Err() != nil) {
+		if err != nil && (m.leaving.Load() || m.config.Node.Failed() || ctx.Err() != nil) {
 			return
 		}
 
@@ -124,6 +124,14 @@ func (m *Bootstrapper) sendJoinRequest(ctx context.Context, request JoinRequest)
 	switch {
 	case i >= 0:
 		err := m.config.Network.RequestJoin(ctx, answers[i].Leader, request)
+
+		// The leader refuses to promote a nonvoter that was removed while it was down. That node must
+		// stop with ErrNodeRemoved, so a member reports a refusal only once it knows its status.
+		mayBeRemoved := errors.Is(err, errs.ErrPeerRefused) && m.isRemovable()
+		if mayBeRemoved && !m.checkStatus(ctx, answers) {
+			return errs.ErrNoLeader
+		}
+
 		// An ErrUnreachable without these other causes is the leader's report that it cannot
 		// connect to this node.
 		dialBackFailed := errors.Is(err, errs.ErrUnreachable) &&

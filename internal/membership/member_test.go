@@ -41,6 +41,7 @@ type world struct {
 	commit       uint64
 	hellos       map[string]Hello // by address; other nodes are unreachable
 	status       Status
+	statusErr    error            // the error for status requests, if any
 	compared     *Comparison      // every node's reply to Compare; nil: no reply
 	admitted     storage.Position // the position that Admit returns; zero: the leader refuses
 	located      map[string]command.Location
@@ -233,7 +234,7 @@ func (n worldNetwork) Compare(context.Context, string, Entry) (Comparison, error
 }
 
 func (n worldNetwork) Status(context.Context, string, Process) (Status, error) {
-	return locked(n.world, func() Status { return n.status }), nil
+	return locked(n.world, func() Status { return n.status }), locked(n.world, func() error { return n.statusErr })
 }
 
 func (n worldNetwork) Admit(context.Context, string, Process) (entry storage.Position, err error) {
@@ -352,6 +353,38 @@ func TestWarningsOfRefusedNode(t *testing.T) {
 			t.Errorf("asked %d times, it warned %d times, the last time of %v", len(w.joinRequests), len(w.warnings), m.Bootstrapper.Problem())
 		}
 	})
+}
+
+// The leader refuses to promote a nonvoter. That is a problem only if the node is still a member.
+func TestRefusedPromotion(t *testing.T) {
+	for name, test := range map[string]struct {
+		status                   Status
+		statusErr                error
+		wantProblem, wantFailure error
+	}{
+		"member":         {status: Status{Member: true, Index: 9}, wantProblem: errs.ErrPeerRefused},
+		"removed":        {status: Status{Index: 9}, wantFailure: errs.ErrNodeRemoved},
+		"unknown status": {statusErr: errs.ErrUnreachable},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t)
+				w.hasLog(3)
+				w.members = statemachine.Members{Index: 1, List: []statemachine.Member{{Address: addrA}}}
+				w.hellos[addrB], w.refusal = follower(), errs.ErrPeerRefused
+				w.status, w.statusErr = test.status, test.statusErr
+
+				m := w.open(Config{Join: threeAddrs[1:2]})
+				w.run(m, time.Second/2) // shorter than the interval of watchStatus
+
+				problem := m.Bootstrapper.Problem()
+				if !errors.Is(problem, test.wantProblem) || !errors.Is(w.failure, test.wantFailure) {
+					t.Errorf("got the problem %v and the failure %v, want %v and %v",
+						problem, w.failure, test.wantProblem, test.wantFailure)
+				}
+			})
+		})
+	}
 }
 
 // A peer has recorded more progress for a node than the node has on disk. From then on the node

@@ -89,13 +89,21 @@ func (m *Member) checkWithPeers(ctx context.Context) {
 	m.Bootstrapper.answeredAt = time.Now()
 	m.Bootstrapper.mu.Unlock()
 
+	m.checkStatus(ctx, answers)
+}
+
+// checkStatus asks the leader that the peers' replies name whether this process is still a member,
+// and stops the node if it was removed or replaced. It reports whether the request was answered.
+func (m *Member) checkStatus(ctx context.Context, answers []Hello) (answered bool) {
 	me := m.Identity()
 	s, err := m.requestStatus(ctx, answers, me)
 	if err != nil {
 		m.config.Logger.Debug("cannot check whether this node is still a member", "err", err)
-		return
+		return false
 	}
+
 	m.expelIfDue(me, s)
+	return true
 }
 
 // expelIfDue stops the node if s says that it was removed or replaced. me is the process that s

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/discover"
@@ -64,6 +65,30 @@ func TestRunAfterRemoval(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A nonvoter that starts without the option Nonvoter asks for its promotion. If it was removed
+// meanwhile, the leader refuses that long before the node would notice its removal.
+func TestRunOfRemovedNonvoterThatWantsAVote(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clusterWithRemovable(t, withNonvoter)
+		c.Joiners[removable] = func(o *skiff.Options) { o.Join = c.AddrsOf(0) }
+		c.Leave(0, removable)
+		time.Sleep(time.Minute) // until the leader no longer tries to notify the node
+
+		var readyErr error
+		node := c.NewNode(removable)
+		err := node.Run(t.Context(), func(context.Context) error {
+			readyErr = node.WaitReady(clustertest.Context(t))
+			return nil
+		})
+
+		if !errors.Is(readyErr, errRemoved) || !errors.Is(err, errRemoved) {
+			t.Fatalf("WaitReady returned %v, and Run %v; want ErrNodeRemoved from both", readyErr, err)
+		}
+		wantRejoin(t, c, withJoin)
+	})
 }
 
 var errRemoved = skiff.ErrNodeRemoved
