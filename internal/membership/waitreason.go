@@ -72,6 +72,8 @@ func waitingFor(s waitState) error {
 			s.describeNodes("waiting to be added by", s.Join, "members"))
 	case self.Waiting:
 		return s.describeNodes("waiting to be added by", s.Join, "members")
+	case notMemberYet && s.knownLeader() != "": // as after a wipe: nothing is left to bootstrap
+		return s.forLeader()
 	case s.Discovers && len(self.Initial) == 0 && len(self.Voters) == 0:
 		return s.forInitialMembers()
 	case notMemberYet && self.Expect > 0 && !self.Agreed && s.Discovers:
@@ -122,6 +124,35 @@ func (s waitState) oldNodeHint(other string) string {
 		shell.Quote(other) + "), " +
 		"which loses what is here only; to make this data the cluster again, and lose what is there only, " +
 		recoverAsSingleHint(self)
+}
+
+// knownLeader returns the leader that this node follows, or that a recent reply names. It returns ""
+// if there is none. After a leader has lost its disk, the replies still name it for a moment.
+func (s waitState) knownLeader() string {
+	if s.Self.Leader != "" || !s.Recent {
+		return s.Self.Leader
+	}
+
+	for _, h := range s.Answers {
+		if h.Leader != "" && h.Leader != s.Self.Address {
+			return h.Leader
+		}
+	}
+	return ""
+}
+
+// forLeader returns the error for a node without data whose cluster has a leader.
+func (s waitState) forLeader() error {
+	if leader := s.unheardLeader(); leader != "" {
+		return s.unheardError(leader)
+	}
+
+	leader := s.knownLeader()
+	text := fmt.Sprintf("waiting for the cluster's data from the leader, %s", address.Short(leader))
+	if err := s.Failure(leader); err != nil {
+		text += ": " + describeDialError(err)
+	}
+	return errors.New(text)
 }
 
 // forInitialMembers returns the error for a node that is still discovering its initial members. The
@@ -194,8 +225,7 @@ func (s waitState) describeNodes(prefix string, nodes []string, noun string) err
 	}
 
 	if leader := s.unheardLeader(); leader != "" {
-		return fmt.Errorf("%s is the leader, but nothing arrives here: can the others connect to %s?%s",
-			address.Short(leader), address.Short(s.Self.Address), staleDNSHint(s.Self.Address))
+		return s.unheardError(leader)
 	}
 	switch {
 	case len(missing) == 0 && s.Recent:
@@ -204,6 +234,12 @@ func (s waitState) describeNodes(prefix string, nodes []string, noun string) err
 		return fmt.Errorf("%s %d %s: there is no leader yet", prefix, len(nodes), noun)
 	}
 	return fmt.Errorf("%s %d of %d %s: %s", prefix, len(missing), len(nodes), noun, strings.Join(missing, ", "))
+}
+
+// unheardError returns the error for a leader whose requests do not reach this node.
+func (s waitState) unheardError(leader string) error {
+	return fmt.Errorf("%s is the leader, but nothing arrives here: can the others connect to %s?%s",
+		address.Short(leader), address.Short(s.Self.Address), staleDNSHint(s.Self.Address))
 }
 
 // staleDNSHint returns an error suffix for a node that the others cannot reach, or "" if they do not

@@ -114,6 +114,49 @@ func TestWaitingFor(t *testing.T) {
 	}
 }
 
+// A wiped node warns of a second bootstrap only while it knows no leader.
+func TestWaitingAfterWipe(t *testing.T) {
+	const warning = "a new, empty cluster"
+	reply := func(leader string) []Hello {
+		h := follower()
+		h.Leader = leader
+		return []Hello{h}
+	}
+
+	for name, test := range map[string]struct {
+		state waitState
+		want  string
+	}{
+		"no reply":       {state: waitState{Recent: true}, want: warning},
+		"no leader":      {state: waitState{Recent: true, Answers: reply("")}, want: warning},
+		"an old reply":   {state: waitState{Answers: reply(addrC)}, want: warning},
+		"it had led":     {state: waitState{Recent: true, Answers: reply(addrA)}, want: warning},
+		"leader's reply": {state: waitState{Recent: true, Answers: reply(addrB)}, want: "10.0.0.2:9490 is the leader"},
+		"follower's reply": {
+			state: waitState{Recent: true, Answers: reply(addrC)},
+			want:  "waiting for the cluster's data from the leader, 10.0.0.3:9490: connection refused",
+		},
+		"admitted": {
+			state: waitState{Self: Hello{Leader: addrB}, Admitted: true},
+			want:  "waiting for the cluster's data from the leader, 10.0.0.2:9490",
+		},
+	} {
+		for _, discovers := range []bool{false, true} {
+			s := test.state
+			s.Self.Address, s.Self.Expect, s.Discovers = addrA, 3, discovers
+			s.Failure = func(peer string) error { return map[string]error{addrC: syscall.ECONNREFUSED}[peer] }
+			if !discovers {
+				s.Self.Initial = threeAddrs
+			}
+
+			got := waitingFor(s).Error()
+			if !strings.Contains(got, test.want) || test.want != warning && strings.Contains(got, warning) {
+				t.Errorf("%s, with discovery %v: got %q, want %q and no other warning", name, discovers, got, test.want)
+			}
+		}
+	}
+}
+
 // The same reason is logged again after ten minutes, and a new reason after ten seconds.
 func TestWaitLogLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
