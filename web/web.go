@@ -1,5 +1,17 @@
-// Package web serves a Skiff database over HTTP, for clients in other languages and for browsers.
-// It is a REST API with conditional writes (ETags), transactions, leases, and watches as
+// Package web connects Skiff to net/http. It has two uses:
+//
+//   - [Serve], [Func] and [Probes] run your own HTTP service on an embedded node.
+//   - [Handler] is a ready-made HTTP API, for clients in other languages and for browsers.
+//
+// # Your own service
+//
+// Serve starts and stops a node and its server in order. Func gives a request a deadline, and turns
+// an error into a response. Probes adds /healthz and /readyz. docs/embedding.md has a complete
+// program.
+//
+// # The HTTP API
+//
+// Handler serves a REST API with conditional writes (ETags), transactions, leases, and watches as
 // server-sent events:
 //
 //	http.Handle("/", web.Handler(node.DB(), web.Options{}))
@@ -11,9 +23,6 @@
 // read consistency of the handler's DB.
 //
 // If-Match accepts an ETag that a proxy has made weak or has extended, as in "5-gzip".
-//
-// For your own HTTP service on an embedded node, use [Serve], [Probes] and [Func]; see
-// docs/embedding.md.
 package web
 
 import (
