@@ -15,8 +15,9 @@ import (
 //   - /healthz is for liveness. It fails only if the node has failed ([skiff.StateFailed]). It
 //     passes during a repair. It also passes without a quorum, or an outage would restart the
 //     surviving nodes.
-//   - /readyz is for readiness. It fails unless [skiff.Stats.Ready] is set. Its text can name the
-//     addresses of other nodes, so a public proxy should not forward this path.
+//   - /readyz is for readiness. It fails unless [skiff.Stats.Ready] is set. Its text has the
+//     reason, such as "starting" during a repair. That can name the addresses of other nodes, so a
+//     public proxy should not forward this path.
 //
 // A program that calls [skiff.Node.Run] must serve the probes before that call, and not from its
 // function: the function runs only after a repair, which can take as long as a snapshot transfer.
@@ -46,10 +47,16 @@ func writeLiveness(w http.ResponseWriter, state skiff.State) {
 
 func writeReadiness(w http.ResponseWriter, node *skiff.Node) {
 	stats := node.Stats()
-	if !stats.Ready {
-		reason := cmp.Or(stats.WaitingFor, string(stats.State))
-		http.Error(w, "not ready: "+reason, http.StatusServiceUnavailable)
+	if stats.Ready {
+		fmt.Fprintln(w, "ready")
 		return
 	}
-	fmt.Fprintln(w, "ready")
+
+	// StateStopped is also the state before Start has returned. A node that is stopping has an uptime,
+	// and one whose Start has failed has an error.
+	reason := cmp.Or(stats.WaitingFor, string(stats.State))
+	if stats.State == skiff.StateStopped && stats.Uptime == 0 && node.Err() == nil {
+		reason = "starting"
+	}
+	http.Error(w, "not ready: "+reason, http.StatusServiceUnavailable)
 }

@@ -13,6 +13,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/multiformats/go-multiaddr"
@@ -240,6 +241,41 @@ func TestLiveness(t *testing.T) {
 		if got := status("/healthz"); got != 503 {
 			t.Errorf("after a failure: got %d, want 503", got)
 		}
+	})
+}
+
+func wantProbeText(t *testing.T, node *skiff.Node, path, want string) {
+	t.Helper()
+	w := httptest.NewRecorder()
+	web.Probes(node, nil).ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+	if got := strings.TrimSpace(w.Body.String()); got != want {
+		t.Errorf("%s: got %q, want %q", path, got, want)
+	}
+}
+
+// A node has StateStopped both before and after its run.
+func TestReadinessTellsStartFromStop(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.Prepare(t, 1, nil)
+		c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport = slowStart{o.Transport} }
+		node := c.NewNode(0)
+
+		started := make(chan error)
+		go func() { started <- node.Start(t.Context()) }()
+		synctest.Wait()
+		wantProbeText(t, node, "/readyz", "not ready: starting")
+		wantProbeText(t, node, "/healthz", "stopped")
+		require.NoError(t, <-started)
+
+		second := c.NewNode(0)
+		if err := second.Start(t.Context()); err == nil {
+			t.Fatal("a second node has started in the same directory")
+		}
+		wantProbeText(t, second, "/readyz", "not ready: stopped")
+
+		require.NoError(t, node.Stop(t.Context()))
+		wantProbeText(t, node, "/readyz", "not ready: stopped")
 	})
 }
 
