@@ -53,6 +53,8 @@ func Status(err error) int {
 		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 	}
 
+	interrupted := is(context.DeadlineExceeded, context.Canceled)
+
 	// The order matters, because an error also matches its cause.
 	switch {
 	case err == nil:
@@ -61,12 +63,11 @@ func Status(err error) int {
 		return http.StatusGatewayTimeout
 	case errors.As(err, new(*table.DecodeError)):
 		return http.StatusInternalServerError
-	case errors.As(err, new(*url.Error)) && !errors.As(err, new(*skiff.Error)):
+	case interrupted && errors.As(err, new(*url.Error)) && !errors.As(err, new(*skiff.Error)):
 		return http.StatusInternalServerError // the other server may have applied the request
 	case is(skiff.ErrNoSpace):
 		return http.StatusInsufficientStorage
-	case is(context.DeadlineExceeded, context.Canceled),
-		is(skiff.ErrViewLost, skiff.ErrTooManyLeases, skiff.ErrUnsupported):
+	case interrupted, is(skiff.ErrViewLost, skiff.ErrTooManyLeases, skiff.ErrUnsupported):
 		return http.StatusServiceUnavailable // these can match ErrRejected, but a later attempt can succeed
 	case is(skiff.ErrNotFound):
 		return http.StatusNotFound

@@ -322,7 +322,7 @@ func TestStatus(t *testing.T) {
 		404: {skiff.ErrNotFound},
 		409: {failed(skiff.ErrRejected, nil), failed(skiff.ErrConflict, nil), lock.ErrTaken},
 		410: {failed(nil, skiff.ErrCompacted)},
-		413: {failed(skiff.ErrTooLarge, nil), &http.MaxBytesError{}},
+		413: {failed(skiff.ErrTooLarge, nil), &http.MaxBytesError{}, &url.Error{Err: &http.MaxBytesError{}}},
 		500: {
 			&table.DecodeError{Err: skiff.ErrNotFound},
 			io.ErrUnexpectedEOF,
