@@ -13,7 +13,9 @@ import (
 	"math/big"
 	"net"
 	"os"
+	"os/signal"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/multiformats/go-multiaddr"
@@ -21,7 +23,69 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/lock"
 )
+
+// This worker runs on one node of a cluster at a time. After an error, it releases its lock, so that
+// a healthy node takes over.
+func ExampleNode_Run() {
+	addresses, err := freeport.Addresses(1) // real programs use a fixed address, a Dir and Peers
+	if err != nil {
+		log.Fatal(err)
+	}
+	node, err := skiff.New(addresses[0], skiff.Options{InMemory: true})
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+
+	// work runs until ctx is done, or until its first error. Its writes fail once the lock is lost.
+	work := func(ctx context.Context, db *skiff.DB) error {
+		if err := db.WithContext(ctx).Put([]byte("report"), []byte("done"), nil); err != nil {
+			return err
+		}
+		fmt.Println("wrote the report")
+
+		stop() // stands for SIGTERM
+		<-ctx.Done()
+		return ctx.Err()
+	}
+
+	workWithLock := func(ctx context.Context) error {
+		db, self := node.DB(), []byte(node.Address())
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+
+		// After a crash, this node's old place in the queue would block the lock for its TTL.
+		if err := lock.RemoveWaiters(ctx, db, "worker", self); err != nil {
+			return err
+		}
+		held, err := lock.Take(ctx, db, "worker", lock.Options{Value: self})
+		if err != nil {
+			return err
+		}
+		defer held.Close(ctx)
+		context.AfterFunc(held.Context(), cancel)
+
+		return work(ctx, db.While(held.Condition()))
+	}
+
+	err = node.Run(ctx, func(ctx context.Context) error {
+		for {
+			err := workWithLock(ctx)
+			if ctx.Err() != nil {
+				return nil
+			}
+			log.Print("queueing for the lock again: ", err)
+			time.Sleep(time.Second)
+		}
+	})
+	if err != nil {
+		log.Fatal(err) // the supervisor restarts the process
+	}
+	// Output: wrote the report
+}
 
 // Subscribe before Start to receive all events. If a subscriber is too slow, events are dropped;
 // the node never blocks.

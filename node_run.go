@@ -41,36 +41,8 @@ const (
 //
 // The context of a lock or a [Lease] is independent of the context of fn, so a worker must watch
 // both. It should release its lock after an error, and queue again. The error may affect only this
-// node, as ErrCorrupt does until the repair, and then another node can do the work:
-//
-//	err := node.Run(ctx, func(ctx context.Context) error {
-//		for {
-//			err := workWithLock(ctx, node.DB(), []byte(node.Address()))
-//			if ctx.Err() != nil {
-//				return nil
-//			}
-//			log.Print("queueing for the lock again: ", err)
-//			time.Sleep(time.Second)
-//		}
-//	})
-//
-//	func workWithLock(ctx context.Context, db *skiff.DB, self []byte) error {
-//		ctx, cancel := context.WithCancel(ctx)
-//		defer cancel()
-//
-//		// After a crash, this node's old place in the queue would block the lock for its TTL.
-//		if err := lock.RemoveWaiters(ctx, db, "worker", self); err != nil {
-//			return err
-//		}
-//		held, err := lock.Take(ctx, db, "worker", lock.Options{Value: self})
-//		if err != nil {
-//			return err
-//		}
-//		defer held.Close(ctx)
-//		context.AfterFunc(held.Context(), cancel)
-//
-//		return work(ctx, db.While(held.Condition())) // until ctx is done, or its first error
-//	}
+// node, as ErrCorrupt does until the repair, and then another node can do the work. The example
+// shows such a worker.
 //
 // A removed node can no longer write, so its locks and its places in their queues stay until their
 // TTL. To hand them over at once, stop the process before you remove its node.

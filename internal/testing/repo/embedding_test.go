@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
-// The program that opens docs/embedding.md runs as three processes with mTLS. It keeps its count
+// The program that opens docs/embedding.md runs as three processes with mTLS. It keeps its flags
 // through a rolling restart, and exits with status 0 on SIGTERM.
 func TestEmbeddingProgram(t *testing.T) {
 	enterRepository(t)
@@ -34,7 +34,14 @@ func TestEmbeddingProgram(t *testing.T) {
 		for _, other := range services {
 			other.awaitReady()
 		}
-		s.wantIncrement(i + 1)
+		for earlier := range i {
+			s.want(http.MethodGet, fmt.Sprint("/flags/", earlier), http.StatusOK, "on\n")
+		}
+
+		flag := fmt.Sprint("/flags/", i)
+		s.want(http.MethodGet, flag, http.StatusNotFound, `"not_found"`)
+		s.want(http.MethodPut, flag+"/maybe", http.StatusBadRequest, "on or off")
+		s.want(http.MethodPut, flag+"/on", http.StatusOK, "")
 
 		s.terminate()
 		s.start()
@@ -60,7 +67,7 @@ type service struct {
 func prepareServices(t *testing.T, n int) (services []*service) {
 	program := blocksOf(t, "docs/embedding.md", "go")[0]
 	program = strings.Replace(program, `":8080"`, `os.Getenv("HTTP")`, 1) // the machines share one host
-	binary := filepath.Join(t.TempDir(), "counters")
+	binary := filepath.Join(t.TempDir(), "flags")
 	goCommand(t, program, "build", "-o", binary)
 
 	addresses, ca := clustertest.FreeAddresses(t, 2*n), clustertest.NewAuthority(t)
@@ -111,14 +118,14 @@ func (s *service) awaitProbe(path string) {
 	})
 }
 
-// wantIncrement increments a counter, and fails unless it then has the value want.
-func (s *service) wantIncrement(want int) {
+// want sends a request, and fails unless the response has the status, and text in its body.
+func (s *service) want(method, path string, status int, text string) {
 	s.t.Helper()
-	status, body, err := s.request(http.MethodPost, "/counters/a")
+	got, body, err := s.request(method, path)
 	require.NoError(s.t, err)
 
-	if status != http.StatusOK || body != fmt.Sprintln(want) {
-		s.t.Fatalf("got %d %q, want 200 and the count %d", status, body, want)
+	if got != status || !strings.Contains(body, text) {
+		s.t.Fatalf("%s %s: got %d %q, want %d and %q", method, path, got, body, status, text)
 	}
 }
 

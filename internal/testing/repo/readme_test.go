@@ -74,6 +74,7 @@ import (
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
+	"github.com/skiffdb/skiff/web"
 )
 
 var (
