@@ -163,10 +163,7 @@ func (n *Node) leaveOnStop(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, n.options.RequestTimeout)
 	defer cancel()
 
-	removeSelf := func(ctx context.Context) error {
-		return n.changeMembership(ctx, "leave", membership.Change{Op: membership.OpLeave, Address: n.address})
-	}
-	err := n.member.LeaveOnStop(ctx, removeSelf, ErrQuorum) // ErrQuorum means that the removal was refused
+	err := n.member.LeaveOnStop(ctx, n.requestOwnRemoval, ErrQuorum) // ErrQuorum means that the removal was refused
 	switch {
 	case err == nil:
 	case !slices.Equal(consensus.Addresses(consensus.Voters(n.servers())), []string{n.address}):
@@ -181,9 +178,29 @@ func (n *Node) leaveOnStop(ctx context.Context) bool {
 	return err == nil
 }
 
+// requestOwnRemoval asks the leader to remove this node. ctx must have a deadline.
+//
+// If this node leads, it hands over first. Its successor gives the other voters one HeartbeatTimeout
+// to reply, which is too short if it must first connect to a distant one. So an ErrQuorum right after
+// the handover gets one retry.
+func (n *Node) requestOwnRemoval(ctx context.Context) error {
+	leave := membership.Change{Op: membership.OpLeave, Address: n.address}
+	wasLeader, began := n.raft.IsLeader(), time.Now()
+	err := n.changeMembership(ctx, "leave", leave)
+
+	// A retry that timed out would turn the refusal into an unknown outcome.
+	deadline, _ := ctx.Deadline()
+	hasTime := time.Until(deadline) > time.Since(began)
+	handedOver := wasLeader && !n.raft.IsLeader()
+	if errors.Is(err, ErrQuorum) && handedOver && hasTime {
+		return n.changeMembership(ctx, "leave", leave)
+	}
+	return err
+}
+
 // endWeakeningToLeave ends the weakening of one voter, if only weakenings keep this leader from
-// leaving on Stop. The voters would campaign after the stop anyway, but this node would keep its vote.
-// A damaged voter stays weakened, because this node may have the last intact copy.
+// leaving on Stop. The voters would campaign after the stop anyway, but this node would keep its
+// vote. A damaged voter stays weakened, because this node may have the last intact copy.
 func (n *Node) endWeakeningToLeave(ctx context.Context) {
 	if !n.member.LeavesOnStop() {
 		return

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -116,6 +119,69 @@ func TestLeaderEndsNoWeakeningWithoutNeed(t *testing.T) {
 
 				if got := c.Node(followers[0]).State(); got != skiff.StateWeakened {
 					t.Errorf("the follower is %s, want it weakened", got)
+				}
+			})
+		})
+	}
+}
+
+// startWithLeaveOnStop starts three voters with LeaveOnStop and a HeartbeatTimeout of one second.
+func startWithLeaveOnStop(t *testing.T) (c *clustertest.Cluster, leader, a, b int) {
+	c = clustertest.New(t, 3, func(o *skiff.Options) {
+		o.LeaveOnStop = true
+		o.Timing = skiff.Timing{HeartbeatTimeout: time.Second}
+	})
+	leader = c.WaitLeader()
+	return c, leader, (leader + 1) % 3, (leader + 2) % 3
+}
+
+// A new leader may need longer than one HeartbeatTimeout to connect to a distant voter.
+func TestLeaveOnStopWaitsForSuccessorToConnect(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, leader, a, b := startWithLeaveOnStop(t)
+		far := memnet.Link{Delay: 180 * time.Millisecond} // a dial and a heartbeat take three round trips
+		for from, to := range map[int]int{a: b, b: a} {
+			c.Net.SetLink(c.Addrs[from], c.Addrs[to], far)
+			c.Net.Reset(c.Addrs[from], c.Addrs[to]) // the connections of the first election
+		}
+
+		c.Stop(leader)
+
+		c.WantMembers([]int{min(a, b), max(a, b)}, nil)
+	})
+}
+
+// A true ErrQuorum ends the attempt soon, and leaves no stored intent to leave.
+func TestRefusedLeaveOnStop(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		leads        bool
+		timeout      time.Duration
+		wantAttempts int // each takes one HeartbeatTimeout
+	}{
+		"leader":            {leads: true, timeout: time.Minute, wantAttempts: 2},
+		"leader in a hurry": {leads: true, timeout: 2 * time.Second, wantAttempts: 1},
+		"follower":          {timeout: time.Minute, wantAttempts: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c, leader, stopping, down := startWithLeaveOnStop(t)
+				if test.leads {
+					stopping = leader
+				}
+				c.StopAbruptly(down)
+				ctx, cancel := context.WithTimeout(t.Context(), test.timeout)
+				defer cancel()
+
+				began := time.Now()
+				c.StopWith(stopping, ctx)
+
+				if got := int(time.Since(began) / time.Second); got != test.wantAttempts {
+					t.Errorf("Stop took %v, want the time of %d attempts", time.Since(began), test.wantAttempts)
+				}
+				if identity := c.Identity(stopping); strings.Contains(identity, datadir.Leaving) {
+					t.Errorf("got the identity %s, want no intent to leave", identity)
 				}
 			})
 		})
