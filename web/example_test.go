@@ -38,7 +38,7 @@ func ExampleServe() {
 		stop := context.AfterFunc(shutdown, cancel)
 		defer stop()
 
-		w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")
+		w.Header().Set("Content-Type", "text/event-stream")
 		w.Header().Set("Cache-Control", "no-store")
 		w.Header().Set("X-Accel-Buffering", "no") // for nginx
 
@@ -52,7 +52,7 @@ func ExampleServe() {
 			}
 
 			// The events are put, delete, progress and reset, at which the client drops its flags.
-			// Escaping keeps a name on one line.
+			// Escaping keeps a name on one line, and in ASCII.
 			fmt.Fprintf(w, "event: %v\ndata: %s=%t\nid: %s\n\n",
 				change.Kind, url.QueryEscape(change.Key), change.Value, change.Cursor)
 			if http.NewResponseController(w).Flush() != nil {
