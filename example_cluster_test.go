@@ -75,7 +75,7 @@ func ExampleNode_Run() {
 		for {
 			err := workWithLock(ctx)
 			if ctx.Err() != nil {
-				return nil
+				return ctx.Err()
 			}
 			log.Print("queueing for the lock again: ", err)
 			time.Sleep(time.Second)
