@@ -67,6 +67,7 @@ func TestLeaderIsDeposedDuringManySmallWrites(t *testing.T) {
 		for i := range 3 {
 			c.SlowDisk(i, 10*time.Millisecond)
 		}
+
 		wait := putOnce(clients)
 		time.Sleep(35 * time.Millisecond) // the followers have a part of the burst
 		for _, follower := range []int{(leader + 1) % 3, (leader + 2) % 3} {
@@ -74,9 +75,11 @@ func TestLeaderIsDeposedDuringManySmallWrites(t *testing.T) {
 		}
 		time.Sleep(3 * time.Second)
 		c.Heal()
+
 		errs := wait()
 		c.WaitReady()
 		c.WantSame()
+
 		if !slices.Contains(errs, nil) {
 			t.Fatalf("no write was acknowledged; the first failed with: %v", errs[0])
 		}

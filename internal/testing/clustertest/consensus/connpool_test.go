@@ -21,16 +21,19 @@ func TestConnectionsToFormerMemberAreFreed(t *testing.T) {
 		for _, to := range []int{0, 2} {
 			require.NoError(t, clustertest.RequestPreVote(c.Nodes[1], c.Nodes[to]))
 		}
+
 		require.NoError(t, c.Nodes[0].Leave(c.Ctx, c.Addrs[2]))
 		require.NoError(t, c.Nodes[2].Stop(context.Background()))
 		time.Sleep(30 * time.Second)
+
 		c.Net.Cut(c.Addrs[1], c.Addrs[0]) // each dial below fails
 		for _, test := range []struct {
 			from, to int
 			pooled   bool
 		}{{0, 2, false}, {1, 2, false}, {1, 0, true}} {
 			to := c.Addrs[test.to]
-			pipeline, err := c.Nodes[test.from].Raft.Transport.NetworkTransport.AppendEntriesPipeline(raft.ServerID(to), raft.ServerAddress(to))
+			pipeline, err := c.Nodes[test.from].Raft.Transport.NetworkTransport.AppendEntriesPipeline(
+				raft.ServerID(to), raft.ServerAddress(to))
 			if err == nil {
 				require.NoError(t, pipeline.Close())
 			}

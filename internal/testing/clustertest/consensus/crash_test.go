@@ -104,6 +104,7 @@ func TestCrashedLeaderIsReplacedAtOnce(t *testing.T) {
 			c.WaitReady()
 		}
 	}
+
 	for name, test := range map[string]struct {
 		voters      int
 		options     []skifftest.Option
@@ -130,12 +131,14 @@ func TestCrashedLeaderIsReplacedAtOnce(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}},
 	} {
+
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newLAN(t, test.voters, test.options...)
 				if test.before != nil {
 					test.before(c)
 				}
+
 				if took := c.timeKill(c.leader, c.DB(c.followers[0])); took < test.least || took > test.most {
 					t.Errorf("the failover took %v, want %v to %v", took, test.least, test.most)
 				}
@@ -153,6 +156,7 @@ func TestAllGroupsReplaceACrashedLeaderAtOnce(t *testing.T) {
 			g.Transfer(0)
 		}
 		time.Sleep(2 * time.Second)
+
 		var puts sync.WaitGroup
 		killed := time.Now()
 		for i, g := range groups {
@@ -163,6 +167,7 @@ func TestAllGroupsReplaceACrashedLeaderAtOnce(t *testing.T) {
 				}
 			})
 		}
+
 		groups[0].Kill(0)
 		puts.Wait()
 	})
@@ -188,6 +193,7 @@ func TestDisturbancesAreNoCrash(t *testing.T) {
 		})
 	}
 	rejectAll := func(c *lan) { c.eachLink(c.net.Reject) }
+
 	for name, test := range map[string]struct {
 		lasts time.Duration
 		begin func(*lan)
@@ -222,6 +228,7 @@ func TestDisturbancesAreNoCrash(t *testing.T) {
 			c.readBusily()
 		}},
 	} {
+
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newLAN(t, 3)
@@ -230,11 +237,13 @@ func TestDisturbancesAreNoCrash(t *testing.T) {
 					changes[i] = c.Node(i).Subscribe(10, skiff.KindStateChanged)
 					defer changes[i].Close()
 				}
+
 				clustertest.MustPut(t, c.DB(c.leader), "k", "v") // restarts the followers' timeouts
 				test.begin(c)
 				time.Sleep(test.lasts)
 				c.heal()
 				time.Sleep(time.Second)
+
 				for i, s := range changes {
 					if len(s.C) > 0 {
 						t.Errorf("node %d changed its state: %+v, want no change", i, <-s.C)

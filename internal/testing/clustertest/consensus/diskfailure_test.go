@@ -85,11 +85,13 @@ func TestLogThatCannotBeRead(t *testing.T) {
 					_, err := n.DB().Get([]byte("k"), nil)
 					require.NoError(t, err)
 				}
+
 				disks[sick].unreadable.Store(true)
 				if role == "follower" { // a follower reads the entries that it applies
 					require.NoError(t, c.Nodes[0].DB().Put([]byte("k"), []byte("after"), nil))
 				}
 				wantFailed(c, c.Nodes[sick], "read log entry")
+
 				if role == "leader" {
 					id, addr := raft.ServerID(c.Addrs[2]), raft.ServerAddress(c.Addrs[2])
 					heartbeat := &raft.AppendEntriesRequest{RPCHeader: c.Header(sick), Term: c.Nodes[sick].Raft.CurrentTerm()}
@@ -98,6 +100,7 @@ func TestLogThatCannotBeRead(t *testing.T) {
 					}
 					c.Elect(1)
 				}
+
 				require.NoError(t, c.Nodes[2].DB().WithContext(c.Ctx).Put([]byte("k"), []byte("later"), nil))
 			})
 		})
@@ -131,12 +134,19 @@ func TestTermThatCannotBeStored(t *testing.T) {
 	for name, ask := range map[string]func(from *raft.NetworkTransport, to string, h raft.RPCHeader, term uint64) (agreed bool){
 		"a heartbeat": func(from *raft.NetworkTransport, to string, h raft.RPCHeader, term uint64) bool {
 			var resp raft.AppendEntriesResponse
-			err := from.AppendEntries(raft.ServerID(to), raft.ServerAddress(to), &raft.AppendEntriesRequest{RPCHeader: h, Term: term}, &resp)
+			err := from.AppendEntries(raft.ServerID(to), raft.ServerAddress(to),
+				&raft.AppendEntriesRequest{RPCHeader: h, Term: term}, &resp)
 			return err == nil && resp.Success
 		},
 		"a candidate": func(from *raft.NetworkTransport, to string, h raft.RPCHeader, term uint64) bool {
 			var resp raft.RequestVoteResponse
-			request := &raft.RequestVoteRequest{RPCHeader: h, Term: term, LastLogIndex: 1 << 30, LastLogTerm: term, LeadershipTransfer: true}
+			request := &raft.RequestVoteRequest{
+				RPCHeader:          h,
+				Term:               term,
+				LastLogIndex:       1 << 30,
+				LastLogTerm:        term,
+				LeadershipTransfer: true,
+			}
 			err := from.RequestVote(raft.ServerID(to), raft.ServerAddress(to), request, &resp)
 			return err == nil && resp.Granted
 		},

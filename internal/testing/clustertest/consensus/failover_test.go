@@ -41,10 +41,12 @@ func TestFailoverTime(t *testing.T) {
 				testmode.OnlyDeep(t)
 				samples = 100 // between regions, the p90 of 40 samples varies by more than a second
 			}
+
 			synctest.Test(t, func(t *testing.T) {
 				c := skifftest.New(t, test.voters, productionTiming)
 				link := skifftest.Link{Delay: test.roundTrip / 2, Jitter: test.roundTrip / 20}
 				c.SetLinks(link)
+
 				random := rand.New(rand.NewPCG(c.Seed(), 0))
 				took := make([]time.Duration, samples)
 				for i := range took {
@@ -52,6 +54,7 @@ func TestFailoverTime(t *testing.T) {
 					c.Heal()
 					c.SetLinks(link)
 				}
+
 				slices.Sort(took)
 				median, p90 := took[len(took)/2], took[len(took)*9/10]
 				t.Logf("median %v, p90 %v, longest %v", median, p90, slices.Max(took))
@@ -96,12 +99,14 @@ func TestCrashBetweenRegionsCostsOneElection(t *testing.T) {
 // takes. It restarts the killed node.
 func timeFailover(t *testing.T, c *skifftest.Cluster, random *rand.Rand, beforeKill func(leader int)) (took time.Duration) {
 	upTo := func(d time.Duration) time.Duration { return time.Duration(random.Int64N(int64(d))) }
+
 	c.WaitReady()
 	time.Sleep(3 * time.Second)
 	leader := c.WaitLeader()
 	follower := c.DB((leader + 1) % len(c.Members()))
 	clustertest.MustPut(t, follower, "k", "v")
 	time.Sleep(time.Second + upTo(time.Second)) // any phase of the timers
+
 	ctx, cancel := context.WithCancel(t.Context())
 	db := c.DB(leader).WithContext(ctx)
 	var writing sync.WaitGroup
@@ -109,6 +114,7 @@ func timeFailover(t *testing.T, c *skifftest.Cluster, random *rand.Rand, beforeK
 		writing.Go(func() { _ = db.Put([]byte("load"), nil, nil) })
 		time.Sleep(upTo(4 * time.Millisecond))
 	}
+
 	beforeKill(leader)
 	killed := time.Now()
 	writing.Go(func() { // concurrently, because Kill waits for the node's goroutines
@@ -120,6 +126,7 @@ func timeFailover(t *testing.T, c *skifftest.Cluster, random *rand.Rand, beforeK
 	c.Kill(leader)
 	cancel()
 	writing.Wait()
+
 	c.Restart(leader)
 	return took
 }
@@ -142,6 +149,7 @@ func stopGracefully(t *testing.T, roundTrip, heartbeatTimeout time.Duration) {
 			o.Timing = skiff.Timing{HeartbeatTimeout: heartbeatTimeout}
 		}))
 		c.SetLinks(skifftest.Link{Delay: roundTrip / 2, Jitter: roundTrip / 20})
+
 		repeated := 0
 		for range stops {
 			c.WaitReady()
@@ -149,6 +157,7 @@ func stopGracefully(t *testing.T, roundTrip, heartbeatTimeout time.Duration) {
 			leader := c.WaitLeader()
 			follower := c.Node((leader + 1) % 3)
 			term := follower.Term()
+
 			var puts sync.WaitGroup
 			puts.Go(func() {
 				for range 20 {
@@ -157,14 +166,17 @@ func stopGracefully(t *testing.T, roundTrip, heartbeatTimeout time.Duration) {
 					}
 				}
 			})
+
 			time.Sleep(time.Second)
 			c.Stop(leader)
 			puts.Wait()
+
 			if follower.Term() > term+1 {
 				repeated++
 			}
 			c.Restart(leader)
 		}
+
 		if repeated > 1 {
 			t.Errorf("%d of %d graceful stops took more than one election, want at most 1", repeated, stops)
 		}

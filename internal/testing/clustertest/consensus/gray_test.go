@@ -44,6 +44,7 @@ func TestLeaderWithSmallMTUStepsDown(t *testing.T) {
 		old := c.WaitLeader()
 		clustertest.MustPut(t, c.DB(old), "small", "v")
 		warnings := c.Node(old).Subscribe(100, skiff.KindWarning)
+
 		c.SetMTU(old, 1000)
 		begun := time.Now()
 		putLarge(t, c.DB(old))
@@ -51,10 +52,12 @@ func TestLeaderWithSmallMTUStepsDown(t *testing.T) {
 		if took := time.Since(begun); took < 10*time.Second || took > 13*time.Second {
 			t.Errorf("the warning came after %v", took)
 		}
+
 		clustertest.MustPut(t, c.DB((old+1)%3), "large", strings.Repeat("v", 2000))
 		if c.Leader() == old {
 			t.Error("the node is still the leader")
 		}
+
 		c.Heal()
 		c.Settle(old)
 		c.WantSame()
@@ -153,6 +156,7 @@ func TestLeadersStepDownOnceAMinute(t *testing.T) {
 		for _, i := range c.Members() {
 			c.SetMTU(i, 1000)
 		}
+
 		for range 120 {
 			if leader := c.Leader(); leader >= 0 {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second/2)
@@ -161,9 +165,11 @@ func TestLeadersStepDownOnceAMinute(t *testing.T) {
 			}
 			time.Sleep(time.Second / 2)
 		}
+
 		if elections := c.Node(0).Term() - term; elections > 12 {
 			t.Errorf("%d elections of three nodes in two minutes", elections)
 		}
+
 		c.Heal()
 		clustertest.MustPut(t, c.Client().WithContext(t.Context()), "k", "v") // raft backs off for up to 10 s
 	})
@@ -201,9 +207,11 @@ func TestFollowerWithHungDiskIsNotReady(t *testing.T) {
 				t.Errorf("ready: %v (%s), and the leader reaches %d voters", s.Ready, s.WaitingFor, got)
 			}
 		}
+
 		c.SlowDisk(hung, time.Minute)
 		clustertest.MustPut(t, c.DB(leader), "k", "v")
 		want(9*time.Second, true, 3)
+
 		// Put returns once the other follower has the entry, which may be before this one has begun
 		// to write it. So heal the disk only now. The write in progress still takes a minute.
 		c.HealDisk(hung)

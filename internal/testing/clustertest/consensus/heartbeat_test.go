@@ -23,15 +23,20 @@ func TestHeartbeatOfLaterTerm(t *testing.T) {
 		c.Net.Cut(next.Address(), old.Address())
 		c.Elect(1)
 		synctest.Wait()
+
 		at := old.Raft.LastIndex() + 1
 		heartbeat := &raft.AppendEntriesRequest{RPCHeader: c.Header(1), Term: next.Raft.CurrentTerm()}
-		require.NoError(t, c.Nodes[2].Raft.Transport.NetworkTransport.AppendEntries(raft.ServerID(old.Address()), raft.ServerAddress(old.Address()), heartbeat, &raft.AppendEntriesResponse{}))
+		require.NoError(t, c.Nodes[2].Raft.Transport.NetworkTransport.AppendEntries(
+			raft.ServerID(old.Address()), raft.ServerAddress(old.Address()), heartbeat,
+			&raft.AppendEntriesResponse{}))
 		if err := addNonvoter(c.Ctx, old, "/ip4/10.0.0.9/tcp/9490"); err == nil {
 			t.Error("the deposed leader added a member")
 		}
+
 		c.Net.Heal()
 		require.NoError(t, next.DB().Put([]byte("k"), nil, nil)) // the new leader's log may not reach index at yet
 		require.NoError(t, old.ReadConsensus(c.Ctx))
+
 		var theirs, its raft.Log
 		require.NoError(t, next.Log.GetLog(at, &theirs))
 		require.NoError(t, old.Log.GetLog(at, &its))

@@ -70,14 +70,17 @@ func TestFaultDuringLargeWrites(t *testing.T) {
 				c := skifftest.New(t, 3, productionTiming)
 				leader := c.WaitLeader()
 				c.SetLinks(skifftest.Link{Delay: time.Millisecond, Bandwidth: 10 << 20})
+
 				wait := startBurst(t, c.DB(leader))
 				time.Sleep(350 * time.Millisecond) // half of the burst has crossed the links
 				undo := fault(c, leader, (leader+1)%3)
 				time.Sleep(3 * time.Second)
 				undo()
+
 				errs := wait()
 				c.WaitReady()
 				c.WantSame()
+
 				if !slices.Contains(errs, nil) {
 					t.Fatalf("got %v, want at least one acknowledged write", errs)
 				}

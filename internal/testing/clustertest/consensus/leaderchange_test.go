@@ -29,7 +29,8 @@ func TestDeposedLeaderSendsNothing(t *testing.T) {
 		clustertest.Until(t, "the next one can win", func() bool { return c.Nodes[1].Raft.LastIndex() == old.Raft.LastIndex() })
 		c.Elect(1)
 		clustertest.Until(t, "the old leader knows", func() bool { return old.Raft.CurrentTerm() > request.Term })
-		if err := old.Raft.Transport.AppendEntries(id, addr, request, &raft.AppendEntriesResponse{}); !errors.Is(err, consensus.ErrDeposed) {
+		if err := old.Raft.Transport.AppendEntries(id, addr, request,
+			&raft.AppendEntriesResponse{}); !errors.Is(err, consensus.ErrDeposed) {
 			t.Errorf("one by one: %v", err)
 		}
 		if _, err := pipeline.AppendEntries(request, &raft.AppendEntriesResponse{}); !errors.Is(err, consensus.ErrDeposed) {

@@ -65,7 +65,9 @@ func wantNoStaleRead(c *clustertest.Inspected, db *skiff.DB) {
 func TestLateHeartbeatReplyDoesNotProveLeadership(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		// The leader's timeout is long, as if its clock had stopped.
-		c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.HeartbeatTimeout, s.RPCTimeout = time.Minute, time.Minute }))
+		c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
+			s.HeartbeatTimeout, s.RPCTimeout = time.Minute, time.Minute
+		}))
 		arrive := holdReplies(c)
 		c.Put(1, "after")
 		if c.Nodes[0].Raft.State() != raft.Leader {
@@ -111,11 +113,13 @@ func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 			s.HeartbeatTimeout, s.LeaderLease, s.RPCTimeout = 10*time.Second, 8*time.Second, time.Minute
 		}))
 		simulateStoppedClock(c)
+
 		require.NoError(t, c.Nodes[0].ReadConsensus(c.Ctx))
 		lease := c.Nodes[0].DB().WithConsistency(skiff.LeaseReads)
 		if v, err := lease.WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "before" {
 			t.Errorf("a read before the transfer returned %q, %v", v, err)
 		}
+
 		synctest.Wait()                   // the followers are in sync, so the transfer reaches its last step
 		c.Net.Cut(c.Addrs[0], c.Addrs[1]) // the node that would be asked to start an election
 		asked, cancel := context.WithTimeout(c.Ctx, time.Second)
@@ -123,6 +127,7 @@ func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 		if err := c.Nodes[0].Raft.Transfer(asked, c.Addrs[1]); err == nil {
 			t.Error("the leadership transfer succeeded")
 		}
+
 		c.Net.Heal()
 		arrive := holdReplies(c)
 		wantNoStaleRead(c, lease)
@@ -144,6 +149,7 @@ func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 			}
 		}))
 		old, next := c.Nodes[0], c.Nodes[1]
+
 		c.Net.Partition(c.Addrs, c.Addrs[:2])
 		stored := old.Raft.LastIndex()
 		var once sync.Once
@@ -153,6 +159,7 @@ func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 				once.Do(func() { c.Net.Cut(old.Address(), next.Address()) })
 			}
 		})
+
 		c.Put(0, "after")
 		crash, cancel := context.WithCancel(c.Ctx)
 		cancel()
@@ -166,6 +173,7 @@ func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		wantNoStaleRead(c, next.DB())
+
 		disk.Release(nil)
 		if v, err := next.DB().WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "after" {
 			t.Errorf("the final read returned %q, %v", v, err)

@@ -104,24 +104,28 @@ func TestReplyWaitsForLeaderDisk(t *testing.T) {
 		entries := []*raft.Log{new(raft.Log), new(raft.Log)}
 		require.NoError(t, leader.Log.GetLog(last-1, entries[0]))
 		require.NoError(t, leader.Log.GetLog(last, entries[1]))
+
 		send := func(entries []*raft.Log) chan error {
 			answered := make(chan error, 1)
 			go func() {
 				var before raft.Log
 				require.NoError(t, leader.Log.GetLog(entries[0].Index-1, &before))
-				answered <- leader.Raft.Transport.AppendEntries(raft.ServerID(to.Address()), raft.ServerAddress(to.Address()), &raft.AppendEntriesRequest{
-					RPCHeader:    c.Header(0),
-					Term:         leader.Raft.CurrentTerm(),
-					PrevLogEntry: before.Index,
-					PrevLogTerm:  before.Term,
-					Entries:      entries,
-				}, &raft.AppendEntriesResponse{})
+				answered <- leader.Raft.Transport.AppendEntries(raft.ServerID(to.Address()), raft.ServerAddress(to.Address()),
+					&raft.AppendEntriesRequest{
+						RPCHeader:    c.Header(0),
+						Term:         leader.Raft.CurrentTerm(),
+						PrevLogEntry: before.Index,
+						PrevLogTerm:  before.Term,
+						Entries:      entries,
+					}, &raft.AppendEntriesResponse{})
 			}()
 			return answered
 		}
+
 		require.NoError(t, <-send(entries[:1])) // this entry is stored already
 		held := send(entries)
 		wantPending(t, "the request", held)
+
 		log.Release(nil)
 		require.NoError(t, <-held)
 		require.NoError(t, <-put)

@@ -27,7 +27,10 @@ func TestPeerCannotProposeLeaderCommands(t *testing.T) {
 				command.EncodeWrite(clustertest.Ops(clustertest.PutOp("k", "v"), command.Op{Key: []byte("\x03k")})),
 			}),
 		} {
-			for method, payload := range map[byte][]byte{protocol.MethodPropose: cmd, protocol.MethodProposeFor: protocol.WithCaller(string(access.Client("")), cmd)} {
+			for method, payload := range map[byte][]byte{
+				protocol.MethodPropose:    cmd,
+				protocol.MethodProposeFor: protocol.WithCaller(string(access.Client("")), cmd),
+			} {
 				_, err := n.Services.Node(c.Ctx, method, payload)
 				if err = protocol.DecodeError(err); !errors.Is(err, skiff.ErrNotApplied) {
 					t.Errorf("%s by method %d: %v", name, method, err)

@@ -45,6 +45,7 @@ func TestManyReadsWithUnresponsiveFollower(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := clustertest.StartWithFixedLeader(t, nil)
 			readOften(c)
+
 			end := make(chan struct{})
 			defer close(end)
 			c.Net.OnWrite(func(from, _ string, _ int) {
@@ -52,6 +53,7 @@ func TestManyReadsWithUnresponsiveFollower(t *testing.T) {
 					<-end
 				}
 			})
+
 			begun := time.Now()
 			for range 1000 {
 				_, err := c.Nodes[0].DB().Get([]byte("k"), nil)
@@ -68,7 +70,9 @@ func TestManyReadsWithUnresponsiveFollower(t *testing.T) {
 // leadership for a later read.
 func TestLateAnswerToOneOfManyReads(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.HeartbeatTimeout, s.RPCTimeout = time.Minute, time.Minute }))
+		c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
+			s.HeartbeatTimeout, s.RPCTimeout = time.Minute, time.Minute
+		}))
 		readOften(c)
 		late, never := make(chan struct{}), make(chan struct{})
 		defer close(never)

@@ -36,9 +36,11 @@ func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 		admitted, err := leader.Replica.Propose(c.Ctx, command.EncodeAdmit(old.Address(), []byte("another process.")))
 		require.NoError(t, err)
 		require.NoError(t, other.Replica.AwaitApplied(c.Ctx, admitted.Index))
+
 		for _, way := range [][2]int{{1, 2}, {2, 1}} {
 			clustertest.Until(t, "it is refused", func() bool { return errors.Is(ask(way[0], way[1]), skiff.ErrPeerRefused) })
 		}
+
 		id, addr := raft.ServerID(old.Address()), raft.ServerAddress(old.Address())
 		err = other.Raft.Transport.RequestPreVote(id, addr, &raft.RequestPreVoteRequest{
 			RPCHeader:    c.Header(1),
@@ -49,6 +51,7 @@ func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 		if !errors.Is(err, skiff.ErrPeerRefused) {
 			t.Errorf("it was asked for a vote: %v", err)
 		}
+
 		c.Net.Heal()
 		clustertest.Until(t, "it is sent no entries", func() bool {
 			return errors.Is(leader.Raft.Transport.AppendEntries(id, addr, &raft.AppendEntriesRequest{
@@ -56,6 +59,7 @@ func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 				Term:      leader.Raft.CurrentTerm(),
 			}, &raft.AppendEntriesResponse{}), skiff.ErrPeerRefused)
 		})
+
 		if err := old.Err(); err != nil {
 			t.Errorf("the old process has already stopped: %v", err)
 		}
@@ -81,7 +85,13 @@ func TestReplacedProcessMayRequestItsStatus(t *testing.T) {
 				if ok {
 					reply = wire.Accepted
 				}
-				p := wire.Preface{Kind: kind, ClusterID: n.Cluster.Known(), From: peer, To: n.Address(), Identity: wire.Identity{Term: term}}
+				p := wire.Preface{
+					Kind:      kind,
+					ClusterID: n.Cluster.Known(),
+					From:      peer,
+					To:        n.Address(),
+					Identity:  wire.Identity{Term: term},
+				}
 				conn, got := clustertest.Handshake(t, c.Net.Host(peer), p)
 				require.NoError(t, conn.Close())
 				if got.Refused != reply {
@@ -107,6 +117,7 @@ func TestReplacedProcessStops(t *testing.T) {
 		old := c.Nodes[2]
 		events := old.Subscribe(10, skiff.KindRemoved)
 		term, last := old.Raft.CurrentTerm(), old.Raft.LastIndex()
+
 		receive := func(address string) error {
 			answer := make(chan raft.RPCResponse, 1)
 			old.Raft.Transport.Receive(raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
@@ -114,16 +125,23 @@ func TestReplacedProcessStops(t *testing.T) {
 				Term:         term,
 				PrevLogEntry: last + 1,
 				PrevLogTerm:  term, // an entry that the node lacks
-				Entries:      []*raft.Log{{Index: last + 2, Term: term, Extensions: command.EncodeStamp(command.Stamp{}), Data: command.EncodeAdmit(address, []byte("another process."))}},
+				Entries: []*raft.Log{{
+					Index:      last + 2,
+					Term:       term,
+					Extensions: command.EncodeStamp(command.Stamp{}),
+					Data:       command.EncodeAdmit(address, []byte("another process.")),
+				}},
 			}})
 			return (<-answer).Error
 		}
+
 		if err := receive(c.Addrs[1]); err != nil {
 			t.Errorf("of another address: %v", err)
 		}
 		if err := receive(old.Address()); !errors.Is(err, skiff.ErrNodeReplaced) {
 			t.Errorf("of its own: %v", err)
 		}
+
 		c.Wait("it has ended", old.Done())
 		if err := old.Err(); !errors.Is(err, skiff.ErrNodeReplaced) {
 			t.Errorf("the node stopped with %v", err)

@@ -81,6 +81,7 @@ func interruptSnapshotTransfer(c *clustertest.Inspected) {
 		c.Put(0, fmt.Sprint(i))
 		require.NoError(t, leader.Snapshot(c.Ctx))
 	}
+
 	c.Net.OnWrite(func(from, to string, n int) {
 		if from == c.Addrs[0] && to == c.Addrs[2] && n == snapshot.MinRate {
 			c.Net.Cut(from, to)
@@ -89,6 +90,7 @@ func interruptSnapshotTransfer(c *clustertest.Inspected) {
 	})
 	c.Net.Heal()
 	time.Sleep(70 * time.Second)
+
 	if behind := c.Nodes[2].Machine.Applied(); behind >= leader.Machine.Applied() {
 		t.Fatal("the follower received the snapshot despite the partition")
 	}
@@ -136,14 +138,18 @@ func TestNoRetryForUnreachablePeer(t *testing.T) {
 		t.Run(end.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				var seen memnet.DialLog
-				c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) { s.Transport = seen.Around(s.Transport) }))
+				c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
+					s.Transport = seen.Around(s.Transport)
+				}))
 				c.Net.Partition(c.Addrs, c.Addrs[:2])
 				for range 30 {
 					c.Put(0, "meanwhile")
 					time.Sleep(time.Second)
 				}
+
 				require.NoError(t, end.do(c))
 				time.Sleep(10 * time.Second)
+
 				dials := len(seen.Dials(c.Addrs[2]))
 				time.Sleep(time.Minute)
 				if n := len(seen.Dials(c.Addrs[2])) - dials; n > 1 {
@@ -163,6 +169,7 @@ func TestTransferLeadershipToUnreachablePeer(t *testing.T) {
 			c.Put(0, "meanwhile")
 			time.Sleep(time.Second)
 		}
+
 		leader := c.Nodes[0]
 		for range 3 {
 			if err := transferOnce(c.Ctx, leader, c.Addrs[2]); !errors.Is(err, skiff.ErrUnreachable) {
@@ -170,6 +177,7 @@ func TestTransferLeadershipToUnreachablePeer(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
+
 		ctx, cancel := context.WithTimeout(c.Ctx, time.Minute)
 		defer cancel()
 		require.NoError(t, leader.DB().WithContext(ctx).Put([]byte("k"), []byte("after"), nil))

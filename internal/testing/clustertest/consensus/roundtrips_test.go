@@ -40,7 +40,15 @@ var tripLimits = []struct {
 	{name: "put", do: putKey, leader: 1.22, followerOf3: 2.25, followerOf5: 2.25, replica: 2.25, client: 1},
 	{name: "table update", do: updateRow, leader: 2.35, followerOf3: 3.35, followerOf5: 4.4, replica: 4.4, client: 2, deep: true},
 	{name: "update", do: updateKey, leader: 2.35, followerOf3: 3.35, followerOf5: 4.4, replica: 4.4, client: 3},
-	{name: "stale update", do: with(skiff.StaleReads, updateKey), leader: 1.22, followerOf3: 2.25, followerOf5: 2.25, replica: 2.25, client: 3},
+	{
+		name:        "stale update",
+		do:          with(skiff.StaleReads, updateKey),
+		leader:      1.22,
+		followerOf3: 2.25,
+		followerOf5: 2.25,
+		replica:     2.25,
+		client:      3,
+	},
 }
 
 func getKeys(db *skiff.DB, key []byte) error {
@@ -103,11 +111,15 @@ func TestRoundTrips(t *testing.T) {
 	if testmode.Deep() {
 		rates = []int{20, 200, 2000}
 	}
+
 	for _, voters := range []int{3, 5} {
 		synctest.Test(t, func(t *testing.T) {
-			c := skifftest.New(t, voters, productionTiming, skifftest.WithOptions(func(i int, o *skiff.Options) { o.Nonvoter = i >= voters }))
+			c := skifftest.New(t, voters, productionTiming, skifftest.WithOptions(func(i int, o *skiff.Options) {
+				o.Nonvoter = i >= voters
+			}))
 			replica, leader := c.Add(), c.WaitLeader()
 			c.SetLinks(skifftest.Link{Delay: roundTrip / 2})
+
 			for _, op := range tripLimits {
 				if op.deep && !testmode.Deep() {
 					continue
@@ -123,6 +135,7 @@ func TestRoundTrips(t *testing.T) {
 						report("%d voters, %s at %s, %d/s: %.2f round trips, want at most %.2f", voters, op.name, role, rate, got, limit)
 					}
 				}
+
 				check("the leader", leader, op.leader)
 				if voters == 3 {
 					check("a follower", (leader+1)%voters, op.followerOf3)
@@ -195,6 +208,7 @@ func TestSequentialWritersTakeOneRoundTrip(t *testing.T) {
 		db := c.DB(c.WaitLeader())
 		c.SetLinks(skifftest.Link{Delay: roundTrip / 2})
 		clustertest.MustPut(t, db, "k", "v") // opens the session
+
 		for _, callers := range []int{4, 16, 64} {
 			time.Sleep(time.Second) // heartbeats measure the idle link
 			var total atomic.Int64
@@ -207,6 +221,7 @@ func TestSequentialWritersTakeOneRoundTrip(t *testing.T) {
 				}
 				total.Add(int64(time.Since(begun)))
 			})
+
 			got := float64(total.Load()) / float64(callers*puts) / float64(roundTrip)
 			if got > limit {
 				t.Errorf("%d callers: a put takes %.2f round trips, want at most %.2f", callers, got, limit)
@@ -232,11 +247,13 @@ func TestPutsBetweenRegionsWithFastSyncs(t *testing.T) {
 			c.SlowDisk(i, 500*time.Microsecond)
 		}
 		clustertest.MustPut(t, db, "k", "v") // opens the session
+
 		for _, rate := range []int{20, 200, 2000} {
 			if got := meanTrips(t, db, rate, putKey); got > maxTrips {
 				t.Errorf("%d/s: a put takes %.2f round trips, want at most %.2f", rate, got, maxTrips)
 			}
 		}
+
 		calls := load.Closed(callers, seconds*time.Second, time.Second, func(context.Context) error { return putKey(db, []byte("k")) })
 		if rate := len(calls.Succeeded()) / seconds; rate < minRate {
 			t.Errorf("%d callers put %d times a second, want at least %d", callers, rate, minRate)
@@ -283,6 +300,7 @@ func TestSyncsSlowDownBetweenRegions(t *testing.T) {
 			defer c.HealDisk(i)
 		}
 		time.Sleep(3 * time.Second) // heartbeats measure the idle link
+
 		var puts sync.WaitGroup
 		puts.Go(func() {
 			arrive(200, 500, func(n int) {
@@ -292,6 +310,7 @@ func TestSyncsSlowDownBetweenRegions(t *testing.T) {
 				}
 			})
 		})
+
 		time.Sleep(500 * time.Millisecond)
 		c.SlowDisk((leader+1)%3, slowSync)
 		c.SlowDisk((leader+2)%3, slowSync)

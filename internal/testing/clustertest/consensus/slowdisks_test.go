@@ -121,9 +121,11 @@ func TestAllDisksAreSlow(t *testing.T) {
 				for i, first := 0, c.leader(); i < test.slow; i++ {
 					c.slowDown(test.fsync, c.disks[(first+i)%test.nodes])
 				}
+
 				defer c.keepWriting(0)()
 				time.Sleep(3 * time.Second) // the leader steps down
 				t.Logf("first write after %v", c.write(1, 20*time.Minute))
+
 				leader := c.Nodes[c.leader()]
 				term := leader.Raft.CurrentTerm()
 				for i := range 2 * test.nodes {
@@ -132,6 +134,7 @@ func TestAllDisksAreSlow(t *testing.T) {
 					clustertest.WantValue(t, c.Nodes[i%test.nodes].DB().WithContext(ctx), "k", "v")
 					cancel()
 				}
+
 				if now, err := leader.Raft.Term(); now != term {
 					t.Errorf("the leader of term %d did not last: %v", term, err)
 				}

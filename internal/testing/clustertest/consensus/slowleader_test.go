@@ -28,24 +28,28 @@ func TestReadYourWritesOnSlowLeader(t *testing.T) {
 		var wg sync.WaitGroup
 		t.Cleanup(wg.Wait)
 		goOn := sync.OnceFunc(func() { close(pause) })
+
 		c := clustertest.StartWithManualElections(t, 3, clustertest.OnlyFirst(func(s *clustertest.Start) {
-			s.Context = disk.With(s.Context, stateDisk{disk.Memory{}, func(files storage.Files, fd leveldb.FileDesc) (leveldb.Writer, error) {
-				w, err := files.Create(fd)
-				if err != nil || fd.Type != leveldb.TypeJournal {
-					return w, err
-				}
-				return heldJournal{w, func() {
-					if armed.Load() {
-						slow.Do(func() { close(pausing); <-pause })
+			s.Context = disk.With(s.Context, stateDisk{disk.Memory{},
+				func(files storage.Files, fd leveldb.FileDesc) (leveldb.Writer, error) {
+					w, err := files.Create(fd)
+					if err != nil || fd.Type != leveldb.TypeJournal {
+						return w, err
 					}
-				}}, nil
-			}})
+					return heldJournal{w, func() {
+						if armed.Load() {
+							slow.Do(func() { close(pausing); <-pause })
+						}
+					}}, nil
+				}})
 		}))
 		t.Cleanup(goOn)
+
 		db := func(i int) *skiff.DB { return c.Nodes[i].DB().WithContext(c.Ctx) }
 		key := []byte("k")
 		require.NoError(t, db(leader).Put(key, []byte("before"), nil))
 		clustertest.WantValue(t, db(leader).WithConsistency(skiff.LeaseReads), "k", "before") // acquires the lease
+
 		armed.Store(true)
 		wg.Go(func() { _, _ = c.Nodes[leader].Replica.Propose(c.Ctx, command.EncodeRegister(command.Proof{})) })
 		c.Wait("the leader is slow", pausing)
@@ -65,6 +69,7 @@ func TestReadYourWritesOnSlowLeader(t *testing.T) {
 				}
 			}
 		}
+
 		goOn()
 		v, err := db(leader).Get(key, nil)
 		require.NoError(t, err)

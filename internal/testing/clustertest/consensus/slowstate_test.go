@@ -79,7 +79,8 @@ func TestOverloadOfASlowStateMachine(t *testing.T) {
 				}
 
 				fell := time.Now().Add(-time.Second) // Open has waited for the last deadline
-				if after := load.Open(capacity/2, 3*time.Second, time.Second, put).Since(fell.Add(2 * time.Second)); len(after.Failed()) > 0 {
+				if after := load.Open(capacity/2, 3*time.Second, time.Second, put).
+					Since(fell.Add(2 * time.Second)); len(after.Failed()) > 0 {
 					t.Errorf("after the overload: %v; want no failure", after)
 				}
 				if got := leader.Term(); got != term {

@@ -69,19 +69,23 @@ func TestFiveVotersDoNotSplitTheVote(t *testing.T) {
 			}))
 			time.Sleep(5 * time.Second) // a voter that has just restarted waits for the timeout
 		}
+
 		for _, i := range c.Members() {
 			c.Stop(i)
 			restart(i)
 		}
+
 		for crash := range 4 {
 			c.findLeader()
 			slowest.Store(&route{from: c.Address(c.followers[0]), to: c.Address(c.followers[3])})
 			c.appendOnlyAt(c.followers[1])
+
 			term := c.Node(c.leader).Term()
 			took := c.timeKill(c.leader, c.DB(c.followers[3]))
 			if elections := c.Node(c.WaitLeader()).Term() - term; elections != 1 || took > 300*time.Millisecond {
 				t.Errorf("crash %d: got %d elections in %v, want one, within 300 ms", crash, elections, took)
 			}
+
 			restart(c.leader)
 		}
 	})

@@ -38,12 +38,14 @@ func TestLeaderWithoutFileDescriptors(t *testing.T) {
 		for _, n := range nodes {
 			require.NoError(t, n.WaitReady(ctx))
 		}
+
 		leader := slices.Index(addrs, nodes[0].Leader())
 		other := nodes[(leader+1)%3]
 		client, err := skiff.Dial(ctx, []string{addrs[leader], other.Address()}, skiff.DialOptions{Transport: c.Net.Host("client")})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, client.Close()) }()
 		require.NoError(t, client.Put([]byte("k"), nil, nil))
+
 		<-disks[leader].free
 		defer func() { disks[leader].free <- struct{}{} }()
 
@@ -67,6 +69,7 @@ func TestLeaderWithoutFileDescriptors(t *testing.T) {
 			})
 		}
 		writers.Wait()
+
 		if now := other.Leader(); now == addrs[leader] {
 			t.Error("the starved node is still the leader")
 		}
@@ -96,6 +99,7 @@ func TestLeaderStaysWhileCompactionsFallBehind(t *testing.T) {
 		for _, n := range nodes {
 			require.NoError(t, n.WaitReady(t.Context()))
 		}
+
 		term := nodes[0].Stats().Term
 		var writers sync.WaitGroup
 		for i := range 12 {
@@ -110,6 +114,7 @@ func TestLeaderStaysWhileCompactionsFallBehind(t *testing.T) {
 			})
 		}
 		writers.Wait()
+
 		if now := nodes[0].Stats().Term; now != term {
 			t.Errorf("term %d, it was %d before the writes", now, term)
 		}

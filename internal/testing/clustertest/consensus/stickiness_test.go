@@ -20,6 +20,7 @@ func TestFirstCandidateIsElected(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithFixedLeader(t, nil)
 		c.EndHeartbeats()
+
 		const rounds = 20
 		elected := 0
 		for range rounds {
@@ -33,6 +34,7 @@ func TestFirstCandidateIsElected(t *testing.T) {
 					synctest.Wait()
 					continue
 				}
+
 				others = append(others, n.Address())
 				sub := n.Subscribe(100, skiff.KindStateChanged)
 				subs = append(subs, sub)
@@ -44,6 +46,7 @@ func TestFirstCandidateIsElected(t *testing.T) {
 					}
 				}()
 			}
+
 			c.Net.Partition(c.Addrs, others)
 			first := <-stands
 			synctest.Wait()
@@ -52,11 +55,13 @@ func TestFirstCandidateIsElected(t *testing.T) {
 					elected++
 				}
 			}
+
 			for _, sub := range subs {
 				sub.Close()
 			}
 			c.Net.Heal()
 		}
+
 		if elected < rounds/2 {
 			t.Errorf("the first candidate was elected in %d of %d rounds", elected, rounds)
 		}
@@ -101,10 +106,13 @@ func TestInitialMemberVotesForInitialMembersOnly(t *testing.T) {
 			require.NoError(t, a.Error)
 			return a.Response.(*raft.RequestPreVoteResponse).Granted
 		}
+
 		const stranger = "/ip4/10.0.0.9/tcp/9490"
 		if founder := c.Addrs[0]; !granted(founder) || granted(stranger) {
-			t.Errorf("before the cluster has a name it may vote for %s: %t, and for %s: %t", founder, granted(founder), stranger, granted(stranger))
+			t.Errorf("before the cluster has a name it may vote for %s: %t, and for %s: %t",
+				founder, granted(founder), stranger, granted(stranger))
 		}
+
 		c.Elect(0)
 		require.NoError(t, n.ReadConsensus(c.Ctx))
 		c.Net.Partition([]string{c.Addrs[0], c.Addrs[1], n.Address()}, []string{n.Address()})

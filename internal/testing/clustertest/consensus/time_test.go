@@ -49,15 +49,18 @@ func TestStampsOfWrites(t *testing.T) {
 				s.Context = clock.With(s.Context, func() int64 { return clock.Wall() + wrong.Microseconds() })
 			}))
 			time.Sleep(time.Second) // until the leader has read all clocks
+
 			for node, n := range c.Nodes {
 				client, err := skiff.Dial(c.Ctx, []string{n.Address()}, skiff.DialOptions{Transport: c.Net.Host("client")})
 				require.NoError(t, err)
 				defer client.Close()
+
 				for caller, db := range map[string]*skiff.DB{"": n.DB(), "client:": client} {
 					written, value := clock.Wall(), caller+" at "+n.Address()
 					require.NoError(t, db.WithContext(c.Ctx).Put([]byte("k"), []byte(value), nil))
 					_, version, err := db.GetVersioned(c.Ctx, []byte("k"))
 					require.NoError(t, err)
+
 					when, err := db.TimeOf(c.Ctx, version)
 					if ago := time.Since(when); err != nil || ago < 0 || ago > 2*time.Second {
 						t.Errorf("a fresh write by %q through node %d has the time %v, %v", caller, node, when, err)
@@ -67,11 +70,13 @@ func TestStampsOfWrites(t *testing.T) {
 							t.Errorf("version %d was written at %v, %v", unknown, when, err)
 						}
 					}
+
 					for i, replica := range c.Nodes {
 						require.NoError(t, replica.ReadConsensus(c.Ctx))
 						s := stampOf(t, replica, value)
 						if s.Caller != caller || s.Time < written || s.Time > clock.Wall() {
-							t.Errorf("at node %d, a write of %q by node %d is stamped %+v; it was written at %d", i, caller, node, s, written)
+							t.Errorf("at node %d, a write of %q by node %d is stamped %+v; it was written at %d",
+								i, caller, node, s, written)
 						}
 						if now := replica.Machine.Time(); now != s.Time {
 							t.Errorf("the time of replica %d is %d; the last entry is of %d", i, now, s.Time)
@@ -114,6 +119,7 @@ func TestTimeOfWriteAfterClockWasSetBack(t *testing.T) {
 				s.Context = clock.With(s.Context, func() int64 { return clock.Wall() + ahead.Load() })
 			})
 			time.Sleep(time.Second) // until the leader has read all clocks
+
 			db := c.Nodes[0].DB().WithContext(c.Ctx)
 			put := func(value string) (version uint64, when time.Time) {
 				require.NoError(t, db.Put([]byte("k"), []byte(value), nil))
@@ -123,9 +129,11 @@ func TestTimeOfWriteAfterClockWasSetBack(t *testing.T) {
 				require.NoError(t, err)
 				return version, when
 			}
+
 			_, before := put("before")
 			ahead.Store(0)
 			c.Nodes[0].Replica.MeasureClocks()
+
 			var watched time.Time
 			for commit, err := range db.Watch(c.Ctx, nil) {
 				require.NoError(t, err)
@@ -139,6 +147,7 @@ func TestTimeOfWriteAfterClockWasSetBack(t *testing.T) {
 				}
 				before = after
 			}
+
 			if off := watched.Sub(before); off.Abs() > 2*time.Second {
 				t.Errorf("%d nodes: the watch and TimeOf differ by %v", size, off)
 			}

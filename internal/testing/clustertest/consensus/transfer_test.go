@@ -50,10 +50,12 @@ func TestTransferLeadershipWithQueuedWrite(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		sizes := []int{5 << 20, 1} // the first fills the log's write queue, so raft cannot append the second
 		for _, size := range sizes {
 			put(size) // opens the session for this size
 		}
+
 		log.Hold()
 		var writers sync.WaitGroup
 		defer writers.Wait()
@@ -61,8 +63,10 @@ func TestTransferLeadershipWithQueuedWrite(t *testing.T) {
 			writers.Go(func() { put(size) })
 			time.Sleep(100 * time.Millisecond)
 		}
+
 		c.Net.SetLinks(memnet.Link{Delay: 4 * time.Millisecond})
 		time.AfterFunc(2*time.Millisecond, func() { log.Release(nil) })
+
 		term := c.Nodes[0].Raft.CurrentTerm()
 		require.NoError(t, c.Nodes[0].TransferLeadership(c.Ctx, c.Addrs[1]))
 		if elections := c.Nodes[1].Raft.CurrentTerm() - term; elections != 1 {
@@ -83,10 +87,12 @@ func TestTransferLeadershipToSilentVoter(t *testing.T) {
 		c.Net.Cut(silent.Address(), n.Address())
 		db := n.DB().WithContext(context.Background())
 		require.NoError(t, db.Put([]byte("k"), []byte("which it does not tell that it has"), nil))
+
 		for range 3 {
 			transferred, put := make(chan error, 1), make(chan error, 1)
 			go func() { transferred <- transferOnce(context.Background(), n, silent.Address()) }()
 			synctest.Wait()
+
 			if n.Raft.Transferring() { // no transfer starts once the follower is considered down
 				if err := n.Raft.Transfer(c.Ctx, c.Addrs[2]); !errors.Is(err, consensus.ErrTransferring) {
 					t.Errorf("a second transfer: %v", err)
@@ -102,14 +108,17 @@ func TestTransferLeadershipToSilentVoter(t *testing.T) {
 			} else {
 				put <- nil
 			}
+
 			if err := <-transferred; !errors.Is(err, skiff.ErrPeerRefused) && !errors.Is(err, skiff.ErrUnreachable) {
 				t.Errorf("leadership transfer: %v", err)
 			}
 			require.NoError(t, <-put)
 		}
+
 		if !n.Raft.IsLeader() {
 			t.Error("it does not lead any more")
 		}
+
 		c.Net.Heal()
 		c.Elect(2)
 		c.Elect(0)

@@ -50,16 +50,19 @@ func TestReplacedProcessCannotVouch(t *testing.T) {
 		leader, old := c.Nodes[0], c.Nodes[2]
 		c.Put(0, "v")
 		clustertest.WantValue(t, old.DB(), "k", "v")
+
 		c.Net.Cut(c.Addrs[0], c.Addrs[2])
 		c.Net.Cut(c.Addrs[2], c.Addrs[0])
 		_, err := leader.Replica.Propose(c.Ctx, command.EncodeAdmit(old.Address(), []byte("another process.")))
 		require.NoError(t, err)
+
 		c.Net.Heal()
 		c.Net.Cut(c.Addrs[0], c.Addrs[1])
 		c.Net.Cut(c.Addrs[1], c.Addrs[0])
 		if old.Raft.Transport.Follows(leader.Address()) == 0 {
 			t.Fatal("the old process no longer follows")
 		}
+
 		ctx, cancel := context.WithTimeout(c.Ctx, time.Second)
 		defer cancel()
 		if _, err := old.Replica.ReadIndex(ctx, replica.ByHeartbeats); err == nil {
@@ -153,6 +156,7 @@ func TestLeaderWithoutVouchedReads(t *testing.T) {
 				}
 			})
 		}))
+
 		for term := range int64(2) {
 			synctest.Wait()
 			outdated.Store(true)
@@ -163,6 +167,7 @@ func TestLeaderWithoutVouchedReads(t *testing.T) {
 			if got := refused.Load(); got != term+1 {
 				t.Errorf("%d refused vouches, want %d: one per term", got, term+1)
 			}
+
 			outdated.Store(false) // the follower's own checks after an election can vouch concurrently
 			c.Elect(1)
 			c.Elect(0)
