@@ -25,6 +25,7 @@ func TestWatchOnFollowerAfterIdlePeriod(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		leader, follower := c.WaitLeader(), c.Follower()
+
 		seen := make(chan time.Time, 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -39,6 +40,7 @@ func TestWatchOnFollowerAfterIdlePeriod(t *testing.T) {
 			}
 		}()
 		time.Sleep(time.Second)
+
 		// The follower renews its request to the leader after 30 s.
 		for silence := 29900 * time.Millisecond; silence < 30100*time.Millisecond; silence += 5 * time.Millisecond {
 			require.NoError(t, c.Node(leader).DB().Put([]byte("k"), nil, nil))
@@ -86,6 +88,7 @@ func TestManyReadReplicas(t *testing.T) {
 				return serve(ctx, method, payload)
 			}
 		})
+
 		c := clustertest.Prepare(t, voters, func(o *skiff.Options) { o.Timing = skiff.Timing{} })
 		for i := range voters {
 			c.Nodes[i] = c.NewNode(i)
@@ -106,6 +109,7 @@ func TestManyReadReplicas(t *testing.T) {
 		if n := asked.Load(); n > 350 {
 			t.Errorf("%d requests for commits in a second, want at most 350", n)
 		}
+
 		for round := range 5 {
 			clustertest.MustPut(t, c.Node(leader).DB(), "k", fmt.Sprint(round))
 			time.Sleep(members*3*time.Millisecond + time.Millisecond)
@@ -162,6 +166,7 @@ func TestProgressDuringElection(t *testing.T) {
 		})
 		leader, follower := c.WaitLeader(), c.Follower()
 		require.NoError(t, c.Node(follower).Weaken(t.Context(), time.Hour)) // the only other candidate wins at once
+
 		marks, marked := 0, time.Now()
 		for commit, err := range clustertest.DialOnce(c, follower).Watch(t.Context(), nil, skiff.ProgressEvery(progress)) {
 			if commit.Stale && time.Since(marked) > progress+time.Second {
@@ -179,6 +184,7 @@ func TestProgressDuringElection(t *testing.T) {
 				c.Net.Down(c.Addrs[leader])
 			}()
 		}
+
 		c.Net.Up(c.Addrs[leader])
 	})
 }

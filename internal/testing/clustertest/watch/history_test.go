@@ -75,6 +75,7 @@ func TestWatchContinuesSoonAfterTheHistoryIsReachable(t *testing.T) {
 				}
 			})
 		})
+
 		n := c.Nodes[1]
 		before := n.Machine.Applied()
 		clustertest.MustPut(t, n.DB(), "a/1", "v")

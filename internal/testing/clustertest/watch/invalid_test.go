@@ -61,12 +61,20 @@ func TestWatchAfterFutureVersion(t *testing.T) {
 			_, err = raw.Call(clustertest.Context(t), protocol.MethodWatch, payload)
 			return err
 		}
-		r := protocol.WatchRequest{ID: 1 << 40, Ranges: []util.Range{*util.BytesPrefix([]byte("\x01x/"))}, Begin: true, Now: true, Progress: time.Second}
+
+		r := protocol.WatchRequest{
+			ID:       1 << 40,
+			Ranges:   []util.Range{*util.BytesPrefix([]byte("\x01x/"))},
+			Begin:    true,
+			Now:      true,
+			Progress: time.Second,
+		}
 		require.NoError(t, ask(r))
 		r.Begin, r.Now, r.After = false, false, 1<<40
 		if err := ask(r); err == nil {
 			t.Error("the node resumed a watch after a version that does not exist")
 		}
+
 		db := c.Node(0).DB()
 		for commit, err := range db.Watch(clustertest.Context(t), nil) {
 			require.NoError(t, err)
@@ -75,6 +83,7 @@ func TestWatchAfterFutureVersion(t *testing.T) {
 			}
 			require.NoError(t, db.Put([]byte("k"), nil, nil))
 		}
+
 		r.Begin, r.Now = true, true
 		for r.Ranges = nil; len(r.Ranges) < 100; {
 			r.Ranges = append(r.Ranges, util.Range{Start: []byte("\x01x/1"), Limit: []byte("\x01x/3")})
@@ -93,12 +102,14 @@ func TestInitialSnapshotRestartsEmpty(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		client := clustertest.DialFrom(t, c, c.Addrs...)
+
 		batch, deletions := new(leveldb.Batch), new(leveldb.Batch)
 		for i := range 3000 {
 			batch.Put(fmt.Appendf(nil, "k/%04d", i), bytes.Repeat([]byte("x"), 3000))
 			deletions.Delete(fmt.Appendf(nil, "k/%04d", i))
 		}
 		require.NoError(t, c.Node(0).DB().Write(batch, nil))
+
 		state, version := map[string]bool{}, uint64(0)
 		for commit, err := range client.Watch(clustertest.Context(t), util.BytesPrefix([]byte("k/")), skiff.WithState()) {
 			require.NoError(t, err)
@@ -118,6 +129,7 @@ func TestInitialSnapshotRestartsEmpty(t *testing.T) {
 			}
 			version = commit.Version
 		}
+
 		if len(state) != 0 {
 			t.Errorf("the cluster has no keys, but the initial snapshot has %d", len(state))
 		}
@@ -134,7 +146,8 @@ func TestProgressIsMonotonic(t *testing.T) {
 		})
 		client := clustertest.DialFrom(t, c, c.Addrs...)
 		last, marks := uint64(0), 0
-		for commit, err := range client.Watch(clustertest.Context(t), util.BytesPrefix([]byte("quiet/")), skiff.ProgressEvery(time.Second)) {
+		for commit, err := range client.Watch(clustertest.Context(t), util.BytesPrefix([]byte("quiet/")),
+			skiff.ProgressEvery(time.Second)) {
 			require.NoError(t, err)
 			if commit.Version < last {
 				t.Errorf("the cursor goes back from %d to %d", last, commit.Version)
@@ -163,6 +176,7 @@ func TestLargestCommitWithPrevious(t *testing.T) {
 		db := c.Node(0).DB()
 		require.NoError(t, db.Cluster().KeepPrevious(clustertest.Context(t), nil))
 		require.NoError(t, db.Put([]byte("k"), make([]byte, 16<<20-100), nil))
+
 		for commit, err := range clustertest.DialFrom(t, c, c.Addrs...).Watch(clustertest.Context(t), nil, skiff.WithPrevious()) {
 			require.NoError(t, err)
 			if len(commit.Changes) > 0 {
@@ -184,27 +198,34 @@ func TestLargestCommitWithPrevious(t *testing.T) {
 func TestFetchedHistoryAfterRevocation(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, _ := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}}, clustertest.ManualSnapshots)
+		c, _ := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{
+			"app": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")},
+		}, clustertest.ManualSnapshots)
 		leader := c.WaitLeader()
 		far := (leader + 1) % 3
 		db := c.Node(leader).DB()
+
 		var begin skiff.Cursor
 		for commit, err := range db.Watch(clustertest.Context(t), nil) {
 			require.NoError(t, err)
 			begin = commit.Cursor
 			break
 		}
+
 		for range 20 {
 			clustertest.MustPut(t, db, "a/old", "")
 		}
 		c.WantSameState()
 		c.Truncate(far)
+
 		c.Net.Cut(c.Addrs[far], c.Addrs[leader])
 		c.Net.Cut(c.Addrs[leader], c.Addrs[far])
 		require.NoError(t, db.Cluster().Revoke(clustertest.Context(t), "app", skiff.Rights{Read: clustertest.Prefixes("a/")}))
 		clustertest.MustPut(t, db, "a/secret", "secret")
 		time.Sleep(300 * time.Millisecond) // lets the third member apply the write
-		for commit, err := range c.Node(far).DB().As("app").Watch(clustertest.Context(t), util.BytesPrefix([]byte("a/")), skiff.After(begin), skiff.ProgressEvery(time.Second)) {
+
+		for commit, err := range c.Node(far).DB().As("app").Watch(clustertest.Context(t), util.BytesPrefix([]byte("a/")),
+			skiff.After(begin), skiff.ProgressEvery(time.Second)) {
 			if err != nil || commit.Stale {
 				break
 			}
@@ -236,12 +257,14 @@ func TestSlowWatchWithProgress(t *testing.T) {
 func testSlowWatch(t *testing.T, db *skiff.DB) {
 	ctx, cancel := context.WithCancel(clustertest.Context(t))
 	defer cancel()
+
 	const writers, writes = 8, 500
 	written := make(chan error, writers)
 	begun, marks := false, 0
 	next, last := make([]int, writers), uint64(0)
 	for commit, err := range db.Watch(ctx, nil, skiff.ProgressEvery(100*time.Millisecond)) {
 		require.NoError(t, err)
+
 		if !begun {
 			begun = true
 			for w := range writers {
@@ -255,10 +278,12 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 				}()
 			}
 		}
+
 		if commit.Version < last || commit.Version == last && len(commit.Changes) > 0 {
 			t.Fatalf("commits are out of order: version %d after %d", commit.Version, last)
 		}
 		last = commit.Version
+
 		done := 0
 		for _, ch := range commit.Changes {
 			if w := ch.Key[0]; string(ch.Value) != fmt.Sprint(next[w]) {
@@ -276,8 +301,10 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 		if done == writers*writes {
 			break
 		}
+
 		time.Sleep(3 * time.Millisecond)
 	}
+
 	for range writers {
 		require.NoError(t, <-written)
 	}
@@ -299,6 +326,7 @@ func TestCursorAtNodeWithoutData(t *testing.T) {
 			cursor = commit.Cursor
 			break
 		}
+
 		const address = "/ip4/10.0.9.9/tcp/9490"
 		waiting, err := skiff.New(address, skiff.Options{InMemory: true, AwaitJoin: true, Transport: c.Net.Host(address)})
 		require.NoError(t, err)
@@ -309,12 +337,14 @@ func TestCursorAtNodeWithoutData(t *testing.T) {
 		client, err := skiff.Dial(ctx, []string{address}, skiff.DialOptions{Transport: c.Net.Host("client"), Pin: true})
 		require.NoError(t, err)
 		defer client.Close()
+
 		for _, err := range client.Watch(ctx, nil, skiff.After(cursor)) {
 			if !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("while the node waits: got %v, want context.DeadlineExceeded", err)
 			}
 			break
 		}
+
 		require.NoError(t, c.Node(0).Join(clustertest.Context(t), address))
 		for commit, err := range client.Watch(clustertest.Context(t), nil, skiff.After(cursor)) {
 			require.NoError(t, err)

@@ -22,6 +22,7 @@ func TestPinnedWatchesSurviveLostQuorum(t *testing.T) {
 		db, err := skiff.Dial(t.Context(), []string{c.Address(0)}, skiff.DialOptions{Transport: c.Transport("app"), Pin: true})
 		require.NoError(t, err)
 		defer db.Close()
+
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		var watches sync.WaitGroup
@@ -39,6 +40,7 @@ func TestPinnedWatchesSurviveLostQuorum(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Second)
+
 		c.Partition([]int{0}, []int{1}, []int{2})
 		time.Sleep(40 * time.Second)
 		c.Heal()

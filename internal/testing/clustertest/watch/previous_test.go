@@ -60,7 +60,8 @@ func TestRepeatedKeepPreviousKeepsTheValues(t *testing.T) {
 				require.NoError(t, c.DB(service).Cluster().KeepPrevious(ctx, []byte("a/")))
 				other := (service + 1) % 3 // the leader may still cache the commit for the first watch
 				c.Settle(other)
-				if _, err := firstChange(t, c.DB(other), skiff.AfterVersion(version), skiff.WithPrevious()); !errors.Is(err, skiff.ErrCompacted) {
+				if _, err := firstChange(t, c.DB(other), skiff.AfterVersion(version),
+					skiff.WithPrevious()); !errors.Is(err, skiff.ErrCompacted) {
 					t.Errorf("after a change of the prefixes: got %v, want ErrCompacted", err)
 				}
 			})

@@ -33,6 +33,7 @@ func TestProgressBetweenChanges(t *testing.T) {
 					_ = c.Node(0).DB().WithContext(ctx).Put([]byte("k"), fmt.Append(nil, i), nil)
 				}
 			})
+
 			marks, changes := 0, 0
 			for commit, err := range db.Watch(ctx, nil, skiff.ProgressEvery(time.Second)) {
 				if ctx.Err() != nil {
@@ -45,6 +46,7 @@ func TestProgressBetweenChanges(t *testing.T) {
 				changes += len(commit.Changes)
 			}
 			writing.Wait()
+
 			if marks < 15 || changes < 1000 {
 				t.Errorf("at %s: %d progress notifications between %d changes in 30 s", name, marks, changes)
 			}
@@ -111,7 +113,12 @@ func TestProgressWithManyWatches(t *testing.T) {
 		for range crowd {
 			defer node.Feed.Watch(nil, node.Machine.Applied()).Close()
 		}
-		for progress, want := range map[time.Duration]time.Duration{time.Second: time.Second, 10 * time.Second: 30 * time.Second, time.Minute: time.Minute} {
+
+		for progress, want := range map[time.Duration]time.Duration{
+			time.Second:      time.Second,
+			10 * time.Second: 30 * time.Second,
+			time.Minute:      time.Minute,
+		} {
 			marks, last := 0, time.Now()
 			for commit, err := range db.Watch(t.Context(), util.BytesPrefix([]byte("k")), skiff.ProgressEvery(progress)) {
 				require.NoError(t, err)

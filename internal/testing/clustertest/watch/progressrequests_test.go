@@ -34,10 +34,12 @@ func TestIdleWatchesShareLongPolls(t *testing.T) {
 				return serve(ctx, method, payload)
 			}
 		})
+
 		clustertest.StartNode(t, counting, addr, skiff.Options{InMemory: true, Transport: network.Host(addr)})
 		db, err := skiff.Dial(t.Context(), []string{addr}, skiff.DialOptions{Transport: network.Host("client")})
 		require.NoError(t, err)
 		defer db.Close()
+
 		ctx, cancel := context.WithTimeout(t.Context(), minutes*time.Minute+30*time.Second)
 		defer cancel()
 		var watching sync.WaitGroup
@@ -55,6 +57,7 @@ func TestIdleWatchesShareLongPolls(t *testing.T) {
 			})
 		}
 		watching.Wait()
+
 		if got, want := notifications.Load(), int64(watches*(1+minutes)); got != want {
 			t.Errorf("got %d progress notifications, want %d", got, want)
 		}

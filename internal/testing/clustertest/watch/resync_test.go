@@ -166,6 +166,7 @@ func testResync(t *testing.T, seed uint64) {
 	program := &localCopy{values: map[string]string{"a/gone": "", "y/gone": ""}}
 	mishaps := &disturbances{rand.New(rand.NewPCG(seed, 1)), c, -1}
 	client, last := clustertest.DialFrom(t, c, c.Addrs...), uint64(math.MaxUint64)
+
 	for commits, done := 0, false; !done; {
 		db := client
 		if i := mishaps.IntN(4); i < 3 && i != mishaps.down {
@@ -175,6 +176,7 @@ func testResync(t *testing.T, seed uint64) {
 		for _, r := range ranges[1:] {
 			options = append(options, skiff.AndRange(r))
 		}
+
 		for commit, err := range db.Watch(ctx, ranges[0], options...) {
 			if err != nil && db != client {
 				break // its node was killed
@@ -184,6 +186,7 @@ func testResync(t *testing.T, seed uint64) {
 			if !commit.Copy {
 				all = append(all, seen{commit.Version, maps.Clone(program.values)})
 			}
+
 			if commits++; commits == 100 {
 				close(stop)
 				require.NoError(t, <-written)
@@ -194,9 +197,11 @@ func testResync(t *testing.T, seed uint64) {
 			}
 		}
 	}
+
 	for i, s := range all {
 		if want := h.at(s.version, ranges); !maps.Equal(s.values, want) {
-			t.Fatalf("seed %d, commit %d: %d keys at version %d, want %d: %s", seed, i, len(s.values), s.version, len(want), difference(s.values, want))
+			t.Fatalf("seed %d, commit %d: %d keys at version %d, want %d: %s",
+				seed, i, len(s.values), s.version, len(want), difference(s.values, want))
 		}
 	}
 }
@@ -258,6 +263,7 @@ func TestResyncCoversRanges(t *testing.T) {
 		}
 		batch.Put([]byte("\xff"), nil)
 		require.NoError(t, db.Write(batch, nil))
+
 		want := []string{`"a/" to "a0": 0`, `"b/" to "b/0999\x00": 1000`, `"b/0999\x00" to "b0": 500`, `"\xff" to "": 1`}
 		options := []skiff.WatchOption{skiff.WithResync()}
 		for _, prefix := range []string{"b/", "a/", "b/1"} { // in any order
@@ -265,7 +271,8 @@ func TestResyncCoversRanges(t *testing.T) {
 		}
 		var cursors []skiff.Cursor
 		parts := func(after skiff.Cursor) (parts []string) {
-			for commit, err := range db.Watch(clustertest.Context(t), &util.Range{Start: []byte("\xff")}, append(options, skiff.After(after))...) {
+			for commit, err := range db.Watch(clustertest.Context(t), &util.Range{Start: []byte("\xff")},
+				append(options, skiff.After(after))...) {
 				require.NoError(t, err)
 				if !commit.Copy {
 					break
@@ -275,20 +282,24 @@ func TestResyncCoversRanges(t *testing.T) {
 			}
 			return parts
 		}
+
 		if got := parts(""); !slices.Equal(got, want) {
 			t.Fatalf("the parts are %s, want %s", got, want)
 		}
+
 		for i, cursor := range cursors[:len(want)] {
 			if got := parts(cursor); !slices.Equal(got, want[i+1:]) {
 				t.Errorf("after part %d come %s, want %s", i, got, want[i+1:])
 			}
 		}
+
 		for _, err := range db.Watch(clustertest.Context(t), nil, skiff.After(cursors[0])) {
 			if !errors.Is(err, skiff.ErrCursor) || !strings.Contains(err.Error(), "WithResync") {
 				t.Errorf("without the option, the cursor of a part: got %v, want ErrCursor with 'WithResync'", err)
 			}
 			break
 		}
+
 		for range 100 {
 			require.NoError(t, db.Put([]byte("other"), bytes.Repeat([]byte("x"), 10), nil))
 		}

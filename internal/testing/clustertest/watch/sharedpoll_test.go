@@ -41,6 +41,7 @@ func record(t *testing.T, db *skiff.DB, prefix string, block <-chan struct{}) *r
 	begun, done := make(chan struct{}), make(chan struct{})
 	begin := sync.OnceFunc(func() { close(begun) })
 	r := &recorder{stop: func() { cancel(); <-done }}
+
 	go func() {
 		defer close(done)
 		for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)), skiff.ProgressEvery(time.Hour)) {
@@ -56,6 +57,7 @@ func record(t *testing.T, db *skiff.DB, prefix string, block <-chan struct{}) *r
 			}
 		}
 	}()
+
 	<-begun
 	t.Cleanup(r.stop)
 	return r
@@ -109,27 +111,32 @@ func TestWatchesShareRequests(t *testing.T) {
 				return serve(ctx, method, payload)
 			}
 		})
+
 		db, unblock := clustertest.Dial(c), make(chan struct{})
 		watches := []*recorder{record(t, db, "k", unblock)}
 		for range 255 {
 			watches = append(watches, record(t, db, "k", nil))
 		}
 		time.Sleep(time.Second)
+
 		separate.Store(0)
 		var versions []uint64
 		for range 10 {
 			versions = append(versions, putNew(t, db, "k", 10))
 			time.Sleep(20 * time.Millisecond)
 		}
+
 		for _, w := range watches[1:] {
 			w.want(t, versions, nil)
 		}
+
 		close(unblock)
 		time.Sleep(20 * time.Millisecond)
 		watches[0].want(t, versions, nil)
 		if n, w := separate.Load(), waiting.Load(); n > 0 || w > protocol.MaxPolls {
 			t.Errorf("%d separate requests were sent, and %d shared ones wait", n, w)
 		}
+
 		for _, w := range watches {
 			w.stop()
 		}
@@ -164,6 +171,7 @@ func TestSharedWatchesThroughFailures(t *testing.T) {
 				return reply, nil
 			}
 		})
+
 		c.Net.SetLinks(memnet.Link{Delay: time.Millisecond})
 		db, rnd := clustertest.Dial(c), rand.New(rand.NewPCG(1, 1))
 		prefixes := []string{"a", "b", "c"}
@@ -171,6 +179,7 @@ func TestSharedWatchesThroughFailures(t *testing.T) {
 		for i := range 12 {
 			watches = append(watches, record(t, db, prefixes[i%3], nil))
 		}
+
 		versions := map[string][]uint64{}
 		for i := range 300 {
 			prefix, size := prefixes[rnd.IntN(3)], rnd.IntN(100)
@@ -188,6 +197,7 @@ func TestSharedWatchesThroughFailures(t *testing.T) {
 				c.StopAbruptly(c.ServedBy(db))
 			}
 		}
+
 		time.Sleep(10 * time.Second)
 		for i, w := range watches {
 			w.want(t, versions[prefixes[i%3]], nil)
@@ -211,6 +221,7 @@ func TestSharedWatchesOnDistantClient(t *testing.T) {
 		}
 		c.Net.SetLinks(memnet.Link{Delay: delay})
 		time.Sleep(time.Second)
+
 		var versions []uint64
 		var written []time.Time
 		for i := range watches {
@@ -218,6 +229,7 @@ func TestSharedWatchesOnDistantClient(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		time.Sleep(time.Second)
+
 		for i, w := range watches {
 			if took := w.want(t, versions[i:i+1], nil).Sub(written[i]); took > delay {
 				t.Errorf("change %d took %v on a link with a delay of %v", i, took, delay)

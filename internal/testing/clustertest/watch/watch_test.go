@@ -56,6 +56,7 @@ func TestWatch(t *testing.T) {
 		client, err := c.DialWith(nil)
 		require.NoError(t, err)
 		defer client.Close()
+
 		var begin skiff.Cursor
 		for commit, err := range c.Node(0).DB().Watch(clustertest.Context(t), nil) {
 			require.NoError(t, err)
@@ -65,6 +66,7 @@ func TestWatch(t *testing.T) {
 			begin = commit.Cursor
 			break
 		}
+
 		db := c.Node(1).DB()
 		require.NoError(t, db.Put([]byte("a/1"), []byte("v"), nil))
 		require.NoError(t, db.Put([]byte("b/1"), []byte("other"), nil))
@@ -91,7 +93,8 @@ func TestWatch(t *testing.T) {
 			if !slices.Equal(got, want) {
 				t.Errorf("%s: %q, want %q", name, got, want)
 			}
-			if got := watchUntil(t, db.Extension("x"), last, nil, skiff.After(begin)); len(got) != 1 || !strings.HasSuffix(got[0], "a/3=hidden") {
+			if got := watchUntil(t, db.Extension("x"), last, nil, skiff.After(begin)); len(got) != 1 ||
+				!strings.HasSuffix(got[0], "a/3=hidden") {
 				t.Errorf("%s: the extension's changes are %q", name, got)
 			}
 		}
@@ -109,6 +112,7 @@ func TestWatchThroughFailures(t *testing.T) {
 		client, writer := clustertest.DialFrom(t, c, c.Addrs...), clustertest.DialFrom(t, c, c.Addrs...)
 		ctx, cancel := context.WithCancel(clustertest.Context(t))
 		defer cancel()
+
 		require.NoError(t, writer.Put([]byte("begin"), nil, nil))
 		begin := func() (cursor skiff.Cursor) {
 			for commit, err := range client.Watch(ctx, nil) {
@@ -134,6 +138,7 @@ func TestWatchThroughFailures(t *testing.T) {
 						}
 						db = n.DB()
 					}
+
 					for commit, err := range db.Watch(ctx, nil, skiff.After(cursor), skiff.ProgressEvery(time.Second)) {
 						if err != nil {
 							break // the node was killed
@@ -146,6 +151,7 @@ func TestWatchThroughFailures(t *testing.T) {
 							}
 						}
 					}
+
 					if ctx.Err() != nil {
 						t.Errorf("watcher %d: %v", i, context.Cause(ctx))
 						return
@@ -154,6 +160,7 @@ func TestWatchThroughFailures(t *testing.T) {
 				}
 			})
 		}
+
 		var writing sync.WaitGroup
 		stop := make(chan struct{})
 		written := make([]int, 4)
@@ -170,6 +177,7 @@ func TestWatchThroughFailures(t *testing.T) {
 				}
 			})
 		}
+
 		for round := range 4 {
 			leader := c.WaitLeader()
 			if round%2 == 0 {
@@ -183,10 +191,12 @@ func TestWatchThroughFailures(t *testing.T) {
 			}
 			c.WaitReady()
 		}
+
 		close(stop)
 		writing.Wait()
 		require.NoError(t, writer.Put([]byte(end), nil, nil))
 		watching.Wait()
+
 		total := 1
 		for _, n := range written {
 			total += n
@@ -198,6 +208,7 @@ func TestWatchThroughFailures(t *testing.T) {
 		if changes != total {
 			t.Errorf("the client's watcher gets %d changes, want %d", changes, total)
 		}
+
 		for i, r := range results[:3] {
 			if !slices.Equal(r, results[3]) {
 				t.Errorf("watcher %d differs from the client's: got %d commits, want %d", i, len(r), len(results[3]))
@@ -222,6 +233,7 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 			}
 		}
 		c.StartAll()
+
 		clustertest.MustPut(t, c.Node(0).DB(), "before", "")
 		var begin skiff.Cursor
 		for commit, err := range c.Node(0).DB().Watch(clustertest.Context(t), nil) {
@@ -229,6 +241,7 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 			begin = commit.Cursor
 			break
 		}
+
 		const writes = 1000
 		for i := range writes {
 			require.NoError(t, c.Node(0).DB().Put(fmt.Appendf(nil, "%04d", i), nil, nil))
@@ -236,20 +249,24 @@ func TestWatchFromBeforeTheLog(t *testing.T) {
 				time.Sleep(time.Second) // lets the nodes take a snapshot
 			}
 		}
+
 		joined := c.Add(func(o *skiff.Options) { o.Join = c.Addrs[:3] })
 		require.NoError(t, c.Node(joined).WaitReady(clustertest.Context(t)))
 		last := c.Node(0).Stats().AppliedIndex
 		for _, i := range []int{0, 1, 2, joined} {
-			if got := watchUntil(t, c.Node(i).DB(), last, nil, skiff.After(begin)); len(got) != writes || !strings.HasSuffix(got[0], ": 0000=") {
+			if got := watchUntil(t, c.Node(i).DB(), last, nil, skiff.After(begin)); len(got) != writes ||
+				!strings.HasSuffix(got[0], ": 0000=") {
 				t.Errorf("node %d returns %d commits, want %d", i, len(got), writes)
 			}
 		}
+
 		for _, err := range c.Node(joined).DB().Watch(clustertest.Context(t), nil, skiff.After(clustertest.WithoutHash(begin)+":1")) {
 			if !errors.Is(err, skiff.ErrCursor) { // the member that has the history knows the hash
 				t.Errorf("after another write: got %v, want ErrCursor", err)
 			}
 			break
 		}
+
 		c.Stop(1)
 		var err error
 		for _, err = range c.Node(joined).DB().Watch(clustertest.Context(t), nil, skiff.After(begin)) {
@@ -271,12 +288,14 @@ func TestWatchWithState(t *testing.T) {
 		client, err := c.DialWith(nil)
 		require.NoError(t, err)
 		defer client.Close()
+
 		batch := new(leveldb.Batch)
 		for i := range 2500 {
 			batch.Put(fmt.Appendf(nil, "k/%04d", i), []byte("old"))
 		}
 		require.NoError(t, c.Node(0).DB().Write(batch, nil))
 		require.NoError(t, c.Node(0).DB().Put([]byte("other"), nil, nil))
+
 		for name, db := range map[string]*skiff.DB{"node": c.Node(1).DB(), "client": client} {
 			state := map[string]string{}
 			for commit, err := range db.Watch(clustertest.Context(t), util.BytesPrefix([]byte("k/")), skiff.WithState()) {
@@ -288,12 +307,14 @@ func TestWatchWithState(t *testing.T) {
 						state[string(ch.Key)] = string(ch.Value)
 					}
 				}
+
 				if commit.Copy != (commit.Cursor == "") {
 					t.Errorf("%s: a commit must have a cursor exactly if it is outside the initial snapshot: %+v", name, commit)
 				}
 				if commit.Copy {
 					continue
 				}
+
 				if len(commit.Changes) > 0 {
 					break
 				}
@@ -302,6 +323,7 @@ func TestWatchWithState(t *testing.T) {
 				}
 				require.NoError(t, client.Put([]byte("k/"+name), []byte("new"), nil))
 			}
+
 			if state["k/"+name] != "new" || state["other"] != "" {
 				t.Errorf("%s: after the change: %q", name, state["k/"+name])
 			}
@@ -343,11 +365,13 @@ func TestSlowInitialSnapshotConsumer(t *testing.T) {
 					}
 					continue
 				}
+
 				if version != 0 && commit.Version != version {
 					t.Fatalf("%s: the initial snapshot restarted after %d keys", name, copied)
 				}
 				version = commit.Version
 				copied += len(commit.Changes)
+
 				for range 50 {
 					written++
 					clustertest.MustPut(t, client, "k/0000", fmt.Sprint(written))
@@ -355,6 +379,7 @@ func TestSlowInitialSnapshotConsumer(t *testing.T) {
 				}
 				time.Sleep(35 * time.Second)
 			}
+
 			if copied != 5000 || len(changes) != written || changes[0] != "1" || changes[written-1] != fmt.Sprint(written) {
 				t.Errorf("%s: %d keys, and %d of %d changes: %q", name, copied, len(changes), written, changes)
 			}
@@ -376,6 +401,7 @@ func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 	}
+
 	for _, c := range []struct {
 		name, bound string
 		option      skiff.WatchOption
@@ -389,6 +415,7 @@ func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				_, client := newShortHistoryCluster(t)
+
 				var end error
 				copies := 0
 				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Hour)
@@ -402,7 +429,9 @@ func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 						c.body(t, client)
 					}
 				}
-				if !errors.Is(end, skiff.ErrRejected) || errors.Is(end, skiff.ErrCompacted) || errors.Is(end, skiff.ErrViewLost) || !strings.Contains(end.Error(), c.bound) {
+
+				if !errors.Is(end, skiff.ErrRejected) || errors.Is(end, skiff.ErrCompacted) ||
+					errors.Is(end, skiff.ErrViewLost) || !strings.Contains(end.Error(), c.bound) {
 					t.Errorf("the watch failed with %v after %d initial snapshots", end, copies)
 				}
 			})
@@ -417,6 +446,7 @@ func TestIdleWatchesDoNotExhaustClientMemory(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, func(o *skiff.Options) { o.ClientMemory = 64 << 20 })
 		client := clustertest.Dial(c)
+
 		ctx, cancel := context.WithCancel(t.Context())
 		var watching sync.WaitGroup
 		for range 256 {
@@ -429,10 +459,12 @@ func TestIdleWatchesDoNotExhaustClientMemory(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Second)
+
 		writing, done := context.WithTimeout(t.Context(), time.Second)
 		defer done()
 		require.NoError(t, client.WithContext(writing).Put([]byte("k"), nil, nil))
 		require.NoError(t, clustertest.Dial(c).WithContext(writing).Put([]byte("k"), nil, nil))
+
 		cancel()
 		watching.Wait()
 	})
@@ -447,6 +479,7 @@ func TestWrongCursor(t *testing.T) {
 		require.NoError(t, err)
 		defer client.Close()
 		clustertest.MustPut(t, client, "k", "")
+
 		var here skiff.Cursor
 		for commit, err := range client.Watch(clustertest.Context(t), nil) {
 			require.NoError(t, err)
@@ -456,6 +489,7 @@ func TestWrongCursor(t *testing.T) {
 			}
 			break
 		}
+
 		for name, db := range map[string]*skiff.DB{"node": c.Node(0).DB(), "client": client} {
 			snapshot, err := db.GetSnapshot()
 			require.NoError(t, err)
@@ -464,8 +498,17 @@ func TestWrongCursor(t *testing.T) {
 			}
 			snapshot.Release()
 		}
+
 		id, _, _ := strings.Cut(string(here), ":")
-		for _, cursor := range []string{"x", id, id + ":", id + ":-1", strings.Repeat("0", len(id)) + ":1", id + ":1000000", string(here) + ":1", string(clustertest.WithoutHash(here)) + ":", string(clustertest.WithoutHash(here)) + ":x", string(clustertest.WithoutHash(here)) + ":1"} {
+		for _, cursor := range []string{
+			"x", id, id + ":", id + ":-1",
+			strings.Repeat("0", len(id)) + ":1",
+			id + ":1000000",
+			string(here) + ":1",
+			string(clustertest.WithoutHash(here)) + ":",
+			string(clustertest.WithoutHash(here)) + ":x",
+			string(clustertest.WithoutHash(here)) + ":1",
+		} {
 			for name, db := range map[string]*skiff.DB{"node": c.Node(0).DB(), "client": client} {
 				for _, err := range db.Watch(clustertest.Context(t), nil, skiff.After(skiff.Cursor(cursor))) {
 					if !errors.Is(err, skiff.ErrCursor) {
@@ -487,6 +530,7 @@ func TestWatchWithPrevious(t *testing.T) {
 		client, err := c.DialWith(nil)
 		require.NoError(t, err)
 		defer client.Close()
+
 		keys := util.BytesPrefix([]byte("a/"))
 		var early skiff.Cursor
 		for commit, err := range client.Watch(clustertest.Context(t), nil) {
@@ -495,6 +539,7 @@ func TestWatchWithPrevious(t *testing.T) {
 			break
 		}
 		require.NoError(t, client.Put([]byte("a/1"), []byte("before"), nil))
+
 		failure := func(db *skiff.DB, keys *util.Range, options ...skiff.WatchOption) (failure error) {
 			for _, err := range db.Watch(clustertest.Context(t), keys, append(options, skiff.WithPrevious())...) {
 				failure = err
@@ -504,9 +549,11 @@ func TestWatchWithPrevious(t *testing.T) {
 			}
 			return failure
 		}
+
 		if err := failure(client, keys); !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), "KeepPrevious") {
 			t.Errorf("before KeepPrevious: got %v, want ErrRejected with 'KeepPrevious'", err)
 		}
+
 		require.NoError(t, client.Cluster().KeepPrevious(clustertest.Context(t), []byte("a/")))
 		for name, db := range map[string]*skiff.DB{"node": c.Node(2).DB(), "client": client} {
 			if err := failure(db, nil); !errors.Is(err, skiff.ErrRejected) {
@@ -515,6 +562,7 @@ func TestWatchWithPrevious(t *testing.T) {
 			if err := failure(db, keys, skiff.After(early)); !errors.Is(err, skiff.ErrCompacted) {
 				t.Errorf("%s, from before KeepPrevious: got %v, want ErrCompacted", name, err)
 			}
+
 			var got []string
 			for commit, err := range db.Watch(clustertest.Context(t), keys, skiff.WithPrevious()) {
 				require.NoError(t, err)
@@ -531,7 +579,13 @@ func TestWatchWithPrevious(t *testing.T) {
 					break
 				}
 			}
-			want := []string{`a/1: "before" (true) to "after"`, `a/new: "" (false) to ""`, `a/new: "" (true) to ""`, `a/1: "after" (true) to "before"`}
+
+			want := []string{
+				`a/1: "before" (true) to "after"`,
+				`a/new: "" (false) to ""`,
+				`a/new: "" (true) to ""`,
+				`a/1: "after" (true) to "before"`,
+			}
 			if !slices.Equal(got, want) {
 				t.Errorf("%s: %q, want %q", name, got, want)
 			}
@@ -543,8 +597,11 @@ func TestWatchWithPrevious(t *testing.T) {
 func TestWatchNeedsPermission(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")}})
+		c, a := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{
+			"app": {Read: clustertest.Prefixes("a/"), Write: clustertest.Prefixes("a/")},
+		})
 		rights := c.Node(0).DB().Cluster()
+
 		for name, db := range map[string]*skiff.DB{"client": c.As(a, "app"), "on a node": c.Node(1).DB().As("app")} {
 			for _, err := range db.Watch(clustertest.Context(t), nil) {
 				if !errors.Is(err, skiff.ErrDenied) {
@@ -552,6 +609,7 @@ func TestWatchNeedsPermission(t *testing.T) {
 				}
 				break
 			}
+
 			begun := false
 			for _, err := range db.Watch(clustertest.Context(t), util.BytesPrefix([]byte("a/")), skiff.ProgressEvery(time.Second)) {
 				if !begun {
@@ -566,6 +624,7 @@ func TestWatchNeedsPermission(t *testing.T) {
 				}
 				break
 			}
+
 			require.NoError(t, rights.Grant(clustertest.Context(t), "app", skiff.Rights{Read: clustertest.Prefixes("a/")}))
 		}
 	})
@@ -580,6 +639,7 @@ func TestSlowAndManyWatches(t *testing.T) {
 		client, err := c.DialWith(nil)
 		require.NoError(t, err)
 		defer client.Close()
+
 		seen, written := 0, 0
 		for commit, err := range client.Watch(t.Context(), nil) {
 			require.NoError(t, err)
@@ -615,6 +675,7 @@ func TestSlowAndManyWatches(t *testing.T) {
 				}
 			})
 		}
+
 		for range cap(begun) {
 			if !<-begun {
 				failed++
@@ -623,6 +684,7 @@ func TestSlowAndManyWatches(t *testing.T) {
 		if failed != cap(begun)-256 {
 			t.Errorf("%d of %d watches fail, want all but 256", failed, cap(begun))
 		}
+
 		cancel()
 		watching.Wait()
 	})
@@ -635,6 +697,7 @@ func TestStopWithWatches(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		client, err := c.DialWith(nil)
 		require.NoError(t, err)
+
 		var watching sync.WaitGroup
 		for _, db := range []*skiff.DB{c.Node(0).DB(), client} {
 			begun := make(chan struct{})
@@ -652,11 +715,13 @@ func TestStopWithWatches(t *testing.T) {
 			})
 			<-begun
 		}
+
 		before := time.Now()
 		c.Stop(0)
 		if took := time.Since(before); took > time.Second {
 			t.Errorf("Stop took %v, want at most 1s", took)
 		}
+
 		require.NoError(t, client.Close())
 		watching.Wait()
 	})
