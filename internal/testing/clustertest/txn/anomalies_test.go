@@ -79,6 +79,7 @@ func TestNoAnomalies(t *testing.T) {
 				for _, key := range a.before {
 					clustertest.MustPut(t, db, key, "")
 				}
+
 				var both, wg sync.WaitGroup
 				both.Add(2)
 				for i, db := range []*skiff.DB{db, c.Node(1).DB()} {
@@ -90,6 +91,7 @@ func TestNoAnomalies(t *testing.T) {
 					})
 				}
 				wg.Wait()
+
 				if left := clustertest.KeysOf(t, db, nil); len(left) != a.after {
 					t.Errorf("left are %v, want %d", left, a.after)
 				}

@@ -52,6 +52,7 @@ func loop(t *testing.T, callers int, call func(caller int) error) (during func(t
 			}
 		})
 	}
+
 	return func(d time.Duration) (counts []int64) {
 		for i := range successes {
 			successes[i].Store(0)
@@ -161,6 +162,7 @@ func TestRemediesForStarvation(t *testing.T) {
 			})
 		}
 	}
+
 	for name, test := range map[string]struct {
 		callers  int
 		byClient bool
@@ -193,6 +195,7 @@ func TestRemediesForStarvation(t *testing.T) {
 				for _, db := range dbs {
 					tables = append(tables, table.New[int, int](db, "rows/"))
 				}
+
 				counts := loop(t, test.callers, func(i int) error {
 					return test.call(t.Context(), dbs[i%len(dbs)], tables[i%len(dbs)], i)
 				})(3 * time.Second)

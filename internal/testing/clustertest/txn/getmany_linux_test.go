@@ -24,6 +24,7 @@ func BenchmarkGetMany(b *testing.B) {
 	keys := putEntries(b, db, 20_000)
 	require.NoError(b, db.CompactRange(util.Range{}))
 	rand.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
+
 	for _, writers := range []int{0, 1} {
 		for _, count := range []int{10, 100, 2000} {
 			b.Run(fmt.Sprintf("writers=%d/keys=%d", writers, count), func(b *testing.B) {
@@ -32,6 +33,7 @@ func BenchmarkGetMany(b *testing.B) {
 				for range writers {
 					writing.Go(func() { keepWriting(b.Context(), db) })
 				}
+
 				var many, each time.Duration
 				for b.Loop() {
 					many += threadTime(b, func() { getTogether(b, db, keys[:count]) })

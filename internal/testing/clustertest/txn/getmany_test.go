@@ -85,11 +85,13 @@ func TestRoundTripsOfGetMany(t *testing.T) {
 					return serve(ctx, method, payload)
 				}
 			}), nil)
+
 			db, err := skiff.Dial(t.Context(), []string{n.Address()}, skiff.DialOptions{Transport: network.Host("app")})
 			require.NoError(t, err)
 			defer db.Close()
 			keys := putEntries(t, db, 1000)
 			network.SetLinks(memnet.Link{Delay: roundTrip / 2})
+
 			begun := time.Now()
 			got, err := db.GetMany(t.Context(), keys...)
 			wantValues(t, got, keys, err)
@@ -152,6 +154,7 @@ func TestLongScanCanCommit(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.MaxReadSet = 1000 })).Client()
 		keys := putEntries(t, db, 3000)
+
 		for name, change := range map[string]func() error{
 			"none":      func() error { return nil },
 			"overwrite": func() error { return db.Put(keys[6], nil, nil) },
@@ -167,10 +170,12 @@ func TestLongScanCanCommit(t *testing.T) {
 			}
 			require.NoError(t, errors.Join(it.Error(), tr.Put([]byte("count"), nil, nil), change()))
 			it.Release()
+
 			const remembered, keySize = 2 * 4 << 20, 60_000 // bytes
 			for i := range remembered/keySize + 10 {
 				require.NoError(t, db.Delete(fmt.Appendf(nil, "other/%*d", keySize, i), nil))
 			}
+
 			if err := tr.Commit(); name == "none" && err != nil || name != "none" && !errors.Is(err, skiff.ErrConflict) {
 				t.Errorf("%s: got %v", name, err)
 			}

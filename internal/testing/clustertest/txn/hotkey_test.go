@@ -27,6 +27,7 @@ func TestContendedCounter(t *testing.T) {
 			dbs[i] = clustertest.DialFrom(t, c, c.Addrs[i%3])
 		}
 		c.Net.SetLinks(memnet.Link{Delay: time.Millisecond})
+
 		var wg sync.WaitGroup
 		var runs atomic.Int64
 		for _, db := range dbs {
@@ -45,6 +46,7 @@ func TestContendedCounter(t *testing.T) {
 			})
 		}
 		wg.Wait()
+
 		if n := runs.Load(); n > 4*clients*each {
 			t.Errorf("%d runs for %d increments, want at most four runs each", n, clients*each)
 		}

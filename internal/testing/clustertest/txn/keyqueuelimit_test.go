@@ -23,6 +23,7 @@ func TestKeyQueueRequestsPerClientAreLimited(t *testing.T) {
 		defer greedy.Close()
 		other := rpc.NewConn(clustertest.DialRaw(t, c.Ctx, c.Net, c.Addrs[1]), rpc.MaxRequests, errs.ContextError)
 		defer other.Close()
+
 		ctx, cancel := context.WithCancel(c.Ctx)
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -33,6 +34,7 @@ func TestKeyQueueRequestsPerClientAreLimited(t *testing.T) {
 			})
 		}
 		time.Sleep(3 * time.Second)
+
 		begun := time.Now()
 		_, err := other.Call(ctx, protocol.MethodLockKey, protocol.WithDeadline(ctx, clustertest.Name("other")))
 		require.NoError(t, err)

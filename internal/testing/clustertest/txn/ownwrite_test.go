@@ -28,6 +28,7 @@ func TestFunctionConflictsWithItself(t *testing.T) {
 		defer client.Close()
 		warnings := c.Node(0).Subscribe(100, skiff.KindWarning)
 		key := []byte("counter")
+
 		for name, slip := range map[string]func(ctx context.Context, db *skiff.DB, tx *skiff.Tx) error{
 			"put": func(_ context.Context, db *skiff.DB, _ *skiff.Tx) error { return db.Put(key, []byte("1"), nil) },
 			"range": func(_ context.Context, db *skiff.DB, tx *skiff.Tx) error {
@@ -54,12 +55,15 @@ func TestFunctionConflictsWithItself(t *testing.T) {
 					return errors.Join(slip(ctx, db, tx), tx.Put([]byte("other"), nil))
 				})
 				cancel()
-				if !errors.Is(err, skiff.ErrConflict) || !strings.Contains(err.Error(), `key "count`) || !strings.Contains(err.Error(), "write it through tx") ||
+
+				if !errors.Is(err, skiff.ErrConflict) || !strings.Contains(err.Error(), `key "count`) ||
+					!strings.Contains(err.Error(), "write it through tx") ||
 					!strings.Contains(err.Error(), "starve") {
 					t.Errorf("%s: %v", name, err)
 				}
 			}
 		}
+
 		for range 3 {
 			if w := clustertest.NextOf[skiff.Warning](t, warnings); !strings.Contains(w.Err.Error(), "conflict with itself") {
 				t.Errorf("a warning of the node: got %v, want text with 'conflict with itself'", w.Err)

@@ -63,12 +63,14 @@ func TestReadSetLimit(t *testing.T) {
 		for i := range 10 {
 			clustertest.MustPut(t, local, fmt.Sprintf("a/%d", i), "v")
 		}
+
 		for name, db := range map[string]*skiff.DB{"local": local, "client": client} {
 			for _, r := range readSets {
 				option := "100 bytes (MaxReadSet)"
 				if r.fits {
 					option = ""
 				}
+
 				err := db.Update(clustertest.Context(t), func(tx *skiff.Tx) error {
 					return errors.Join(r.read(tx), tx.Put([]byte("written"), nil))
 				})
@@ -78,6 +80,7 @@ func TestReadSetLimit(t *testing.T) {
 				}
 				require.NoError(t, local.Delete([]byte("written"), nil))
 			}
+
 			for op, run := range map[string]func(context.Context, func(*skiff.Tx) error) error{"Update": db.Update, "View": db.View} {
 				for range 3 {
 					err := run(clustertest.Context(t), func(tx *skiff.Tx) error {
@@ -105,6 +108,7 @@ func TestNodeChecksReadSetLimit(t *testing.T) {
 		for i := range 10 {
 			clustertest.MustPut(t, client, fmt.Sprintf("a/%d", i), "v")
 		}
+
 		for name, read := range map[string]func(*skiff.Tx) error{
 			"many keys":              readKeys("1", "2", "3", "4", "5", "6"),
 			"a range with long ends": readRange(strings.Repeat("a", 50), strings.Repeat("b", 50)),
@@ -115,6 +119,7 @@ func TestNodeChecksReadSetLimit(t *testing.T) {
 			})
 			clustertest.WantTooLarge(t, name, err, "100 bytes (MaxReadSet)")
 		}
+
 		var conditions []skiff.Condition
 		for i := range 6 {
 			conditions = append(conditions, skiff.IfPresent(fmt.Appendf(nil, "a/%d", i)))
@@ -126,6 +131,7 @@ func TestNodeChecksReadSetLimit(t *testing.T) {
 				t.Error(err)
 			}
 		}
+
 		clustertest.WantAbsent(t, client, "written")
 	})
 }

@@ -77,6 +77,7 @@ func TestUpdateRetriesAfterNodeLoss(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		db := clustertest.DialFrom(t, c, c.Addrs...)
 		clustertest.MustPut(t, db, "k", "v")
+
 		for name, read := range map[string]func(*skiff.Tx) error{
 			"a function that hands the error on": func(tx *skiff.Tx) error { _, err := tx.Get([]byte("k")); return err },
 			"a function that forgets it":         func(tx *skiff.Tx) error { _, _ = tx.Has([]byte("k")); return nil },
@@ -99,6 +100,7 @@ func TestUpdateRetriesAfterNodeLoss(t *testing.T) {
 				if err != nil || runs < 2 {
 					t.Errorf("%s, %s: %v after %d runs, want success after a retry", op, name, err, runs)
 				}
+
 				c.Start(killed)
 				c.WaitReady()
 				if value, err := db.Get([]byte("run"), nil); op == "Update" && (err != nil || value[0] < 2) {
@@ -119,12 +121,14 @@ func TestUpdateWithoutNodes(t *testing.T) {
 			c := clustertest.New(t, 1, clustertest.InMemory)
 			db := clustertest.DialFrom(t, c, c.Addrs...)
 			ctx, cancel := context.WithCancelCause(clustertest.Context(t))
+
 			err := run(db, ctx, func(tx *skiff.Tx) error {
 				c.StopAbruptly(0)
 				_, err := tx.Has([]byte("k"))
 				time.AfterFunc(100*time.Millisecond, func() { cancel(errOwn) })
 				return err
 			})
+
 			clustertest.WantKinds(t, err, c.Addrs[0], skiff.ErrViewLost, errOwn)
 			if e := new(skiff.Error); errors.As(err, &e) && e.Op != op {
 				t.Errorf("%s: operation %q", op, e.Op)
@@ -205,7 +209,10 @@ func TestUpdateOfClosedDB(t *testing.T) {
 			t.Errorf("View, read only: %v", err)
 		}
 		require.NoError(t, db.Close())
-		for op, err := range map[string]error{"Update": db.Update(clustertest.Context(t), never), "View": db.View(clustertest.Context(t), never)} {
+		for op, err := range map[string]error{
+			"Update": db.Update(clustertest.Context(t), never),
+			"View":   db.View(clustertest.Context(t), never),
+		} {
 			if err != leveldb.ErrClosed {
 				t.Errorf("%s, closed: got %v, want leveldb.ErrClosed", op, err)
 			}

@@ -99,12 +99,14 @@ func TestNoWriteSkew(t *testing.T) {
 			first, second := clustertest.MustOpen(t, db), clustertest.MustOpen(t, c.Node(1).DB())
 			require.NoError(t, errors.Join(look(first), look(second)))
 			require.NoError(t, errors.Join(first.Delete([]byte("doctor/1"), nil), second.Delete([]byte("doctor/2"), nil)))
+
 			var wg sync.WaitGroup
 			errs := make([]error, 2)
 			for i, tr := range []*skiff.Transaction{first, second} {
 				wg.Go(func() { errs[i] = tr.Commit() })
 			}
 			wg.Wait()
+
 			if (errs[0] == nil) == (errs[1] == nil) || !errors.Is(errors.Join(errs...), skiff.ErrConflict) {
 				t.Fatalf("the commits gave %v and %v, want one success and one ErrConflict", errs[0], errs[1])
 			}
@@ -210,6 +212,7 @@ func TestLongTransaction(t *testing.T) {
 		for _, key := range []string{"a/1", "a/2", "b/1", "b/2", "c/1"} {
 			clustertest.MustPut(t, db, key, "v")
 		}
+
 		walk := func(prefix string) *skiff.Transaction {
 			tr := clustertest.MustOpen(t, db)
 			clustertest.KeysOf(t, tr, util.BytesPrefix([]byte(prefix)))
@@ -222,6 +225,7 @@ func TestLongTransaction(t *testing.T) {
 			return tr
 		}
 		unchanged, put, deleted, added := walk("a/"), walk("b/1"), walk("b/2"), walk("d/")
+
 		b := new(leveldb.Batch)
 		for i := range conflict.MaxKeys + 1 {
 			b.Put(fmt.Appendf(nil, "other/%d", i), nil)
@@ -230,6 +234,7 @@ func TestLongTransaction(t *testing.T) {
 		b.Delete([]byte("b/2"))
 		b.Put([]byte("d/1"), nil)
 		require.NoError(t, db.Write(b, nil))
+
 		mustCommit(t, unchanged)
 		for name, tr := range map[string]*skiff.Transaction{"put": put, "deleted": deleted, "added": added} {
 			if err := tr.Commit(); !errors.Is(err, skiff.ErrConflict) {

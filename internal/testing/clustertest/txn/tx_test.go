@@ -77,12 +77,14 @@ func TestTxReadsItsOwnWrites(t *testing.T) {
 		for _, key := range []string{"a", "b", "c"} {
 			clustertest.MustPut(t, db, key, "old")
 		}
+
 		outside := sync.OnceFunc(func() { clustertest.MustPut(t, db, "aa", "outside") })
 		err := db.Update(clustertest.Context(t), func(tx *skiff.Tx) error {
 			if err := errors.Join(tx.Put([]byte("b"), []byte("own")), tx.Put([]byte("d"), nil), tx.Delete([]byte("c"))); err != nil {
 				return err
 			}
 			outside()
+
 			wantTxPairs(t, tx, &util.Range{Start: []byte("b")}, "b=own", "d=")
 			value, err := tx.Get([]byte("b"))
 			if _, gone := tx.Get([]byte("c")); err != nil || string(value) != "own" || gone != leveldb.ErrNotFound {
@@ -120,6 +122,7 @@ func TestReadOnlyUpdateRunsOnce(t *testing.T) {
 		} {
 			clustertest.MustPut(t, db, "a", "1")
 			clustertest.MustPut(t, db, "b", "1")
+
 			runs := 0
 			err := run(db, clustertest.Context(t), func(tx *skiff.Tx) error {
 				runs++
@@ -135,6 +138,7 @@ func TestReadOnlyUpdateRunsOnce(t *testing.T) {
 				}
 				return errors.Join(err, hasErr)
 			})
+
 			if err != nil || runs != 1 {
 				t.Errorf("%s ran %d times: got %v, want one successful run", name, runs, err)
 			}
@@ -176,6 +180,7 @@ var errOwn = errors.New("own")
 func TestUpdateWithErrorOrPanic(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		clustertest.MustPut(t, db, "a", "v")
+
 		for name, ending := range endings {
 			runs := 0
 			var kept *skiff.Tx
@@ -191,11 +196,13 @@ func TestUpdateWithErrorOrPanic(t *testing.T) {
 					return ending.end()
 				})
 			})
+
 			if got != ending.want || runs != 1 {
 				t.Errorf("%s: ended with %v after %d runs", name, got, runs)
 			}
 			wantOver(t, name, kept, it)
 		}
+
 		clustertest.WantPairs(t, db, nil, "a=v")
 	})
 }
@@ -239,6 +246,7 @@ func TestUpdateReleasesItsViews(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		db := clustertest.DialFrom(t, c, c.Addrs...)
 		clustertest.MustPut(t, db, "a", "v")
+
 		var kept *skiff.Tx
 		var it iterator.Iterator
 		for i := range 1100 {
@@ -257,6 +265,7 @@ func TestUpdateReleasesItsViews(t *testing.T) {
 				t.Fatal(i, err)
 			}
 		}
+
 		wantOver(t, "success", kept, it)
 	})
 }
@@ -290,6 +299,7 @@ func TestTxFromManyGoroutines(t *testing.T) {
 func TestTxUsedAfterUpdate(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		clustertest.MustPut(t, db, "a", "v")
+
 		for name, run := range map[string]func(context.Context, func(*skiff.Tx) error) error{"Update": db.Update, "View": db.View} {
 			var underWay, wg sync.WaitGroup
 			underWay.Add(2)
@@ -303,6 +313,7 @@ func TestTxUsedAfterUpdate(t *testing.T) {
 						t.Errorf("%s: iterator: got %v, want ErrTransactionDone", name, it.Error())
 					}
 				})
+
 				wg.Go(func() {
 					var err error
 					for started := sync.OnceFunc(underWay.Done); err == nil; started() {
@@ -312,6 +323,7 @@ func TestTxUsedAfterUpdate(t *testing.T) {
 						t.Errorf("%s: Get: got %v, want ErrTransactionDone", name, err)
 					}
 				})
+
 				underWay.Wait()
 				return tx.Put([]byte("b"), nil)
 			})
@@ -388,10 +400,12 @@ func TestWriteWhileIterating(t *testing.T) {
 			return w.Put(key, value)
 		}, []string{"c=old"}},
 	} {
+
 		loop := func(w writer) error {
 			if err := errors.Join(w.Put([]byte("b"), []byte("own")), w.Delete([]byte("d"))); err != nil {
 				return err
 			}
+
 			it := w.NewIterator(nil)
 			defer it.Release()
 			var seen []string
@@ -401,11 +415,13 @@ func TestWriteWhileIterating(t *testing.T) {
 					return err
 				}
 			}
+
 			if want := []string{"a=old", "b=own", "c=old"}; !slices.Equal(seen, want) {
 				t.Errorf("%s: the loop saw %v, want %v", test.name, seen, want)
 			}
 			return it.Error()
 		}
+
 		t.Run(test.name, func(t *testing.T) {
 			clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 				for kind, run := range map[string]func() error{
@@ -421,10 +437,12 @@ func TestWriteWhileIterating(t *testing.T) {
 					for _, key := range []string{"a", "b", "c", "d"} {
 						clustertest.MustPut(t, db, key, "old")
 					}
+
 					if err := run(); err != nil {
 						t.Fatalf("%s: %v", kind, err)
 					}
 					clustertest.WantPairs(t, db, nil, test.want...)
+
 					_, err := db.DeleteRange(clustertest.Context(t), nil)
 					require.NoError(t, err)
 				}

@@ -27,6 +27,7 @@ func TestUpdateVersionedDoesNotShareItsVersion(t *testing.T) {
 				})
 			}
 			updates.Wait()
+
 			distinct := map[uint64]bool{}
 			for _, version := range versions {
 				distinct[version] = true
