@@ -47,21 +47,30 @@ func TestCommitLevels(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const replica = 5
-		c := skifftest.New(t, 5, skifftest.WithZones("a", "a", "a", "b", "c"), skifftest.WithOptions(func(i int, o *skiff.Options) { o.Nonvoter = i == replica }))
+		c := skifftest.New(t, 5, skifftest.WithZones("a", "a", "a", "b", "c"),
+			skifftest.WithOptions(func(i int, o *skiff.Options) { o.Nonvoter = i == replica }))
 		c.Add()
 		time.Sleep(time.Second) // the leader asks each member for its zone
-		for name, db := range map[string]*skiff.DB{"client": c.Client(), "follower": c.DB((c.WaitLeader() + 1) % 5), "leader": c.DB(c.WaitLeader())} {
+
+		for name, db := range map[string]*skiff.DB{
+			"client":   c.Client(),
+			"follower": c.DB((c.WaitLeader() + 1) % 5),
+			"leader":   c.DB(c.WaitLeader()),
+		} {
 			put := func(db *skiff.DB, value string) error { return db.Put([]byte(name), []byte(value), nil) }
 			for n := range 20 {
 				value := fmt.Sprint(n)
 				require.NoError(t, put(db.WithCommit(skiff.CommitAll), value))
 				wantAt(t, c, name, value, 0, 1, 2, 3, 4)
 			}
+
 			require.NoError(t, put(db.WithCommit(skiff.CommitQuorum, c.Address(replica)), "replica"))
 			wantAt(t, c, name, "replica", replica)
 			require.NoError(t, put(db.WithCommit(skiff.CommitZones(3)), "zones"))
 			wantAt(t, c, name, "zones", 3, 4)
-			if err := put(db.WithCommit(skiff.CommitZones(4)), "more zones"); !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "3 zones") {
+
+			if err := put(db.WithCommit(skiff.CommitZones(4)), "more zones"); !errors.Is(err, skiff.ErrNotApplied) ||
+				!strings.Contains(err.Error(), "3 zones") {
 				t.Errorf("%s: four of three zones: got %v, want ErrNotApplied with '3 zones'", name, err)
 			}
 			for _, bad := range []*skiff.DB{db.WithCommit(skiff.CommitZones(0)), db.WithCommit(skiff.CommitAll, "nonsense")} {
@@ -95,10 +104,12 @@ func TestCommitRegions(t *testing.T) {
 				defer cancel()
 				return db.WithContext(ctx).WithCommit(skiff.CommitRegions(regions)).Put([]byte(name), []byte(value), nil)
 			}
+
 			for n := range 20 {
 				require.NoError(t, put(2, fmt.Sprint(n)))
 				wantAt(t, c, name, fmt.Sprint(n), 2)
 			}
+
 			if err := put(3, "too many"); !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "2 regions") {
 				t.Errorf("%s: three of two regions: got %v, want ErrNotApplied with '2 regions'", name, err)
 			}
@@ -107,6 +118,7 @@ func TestCommitRegions(t *testing.T) {
 					t.Errorf("%s: %d regions: %v", name, bad, err)
 				}
 			}
+
 			c.Pause(2)
 			if err := put(1, "one region"); err != nil {
 				t.Errorf("%s: one region: %v", name, err)
@@ -134,11 +146,13 @@ func TestNotEverywhere(t *testing.T) {
 			for i := range 5 { // opens connections between all nodes
 				require.NoError(t, c.DB(i).WithCommit(skiff.CommitAll).Put([]byte(name), nil, nil))
 			}
+
 			c.Pause(away)
 			ctx, cancel := context.WithTimeout(t.Context(), commitTimeout)
 			key, err := everywhere.Append(ctx, []byte(name), []byte("v"))
 			cancel()
-			if !errors.Is(err, skiff.ErrNotEverywhere) || !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(missing(t, c, err), []int{away}) {
+			if !errors.Is(err, skiff.ErrNotEverywhere) || !errors.Is(err, context.DeadlineExceeded) ||
+				!slices.Equal(missing(t, c, err), []int{away}) {
 				t.Fatalf("%s: %v", name, err)
 			}
 			for _, other := range []error{skiff.ErrNotApplied, skiff.ErrUnknownOutcome, skiff.ErrRejected} {
@@ -146,6 +160,7 @@ func TestNotEverywhere(t *testing.T) {
 					t.Errorf("%s: the error also matches %v: %v", name, other, err)
 				}
 			}
+
 			if got, err := db.Get(key, nil); err != nil || string(got) != "v" {
 				t.Errorf("%s: the write was not applied: got %q, %v", name, got, err)
 			}
@@ -154,10 +169,12 @@ func TestNotEverywhere(t *testing.T) {
 			if version, err := db.Resolve(t.Context(), e.Token); err != nil || version != written {
 				t.Errorf("%s: resolved to %d, %v; want %d", name, version, err, written)
 			}
+
 			// Repeated with its token, the write is not applied again, but waits until it reaches
 			// the commit level.
 			c.Resume(away)
-			if version, err := everywhere.WriteIf(t.Context(), new(leveldb.Batch), skiff.WithToken(e.Token)); err != nil || version != written {
+			if version, err := everywhere.WriteIf(t.Context(), new(leveldb.Batch),
+				skiff.WithToken(e.Token)); err != nil || version != written {
 				t.Errorf("%s: repeated: %d, %v; want %d", name, version, err, written)
 			}
 			wantAt(t, c, string(key), "v", away)
@@ -201,6 +218,7 @@ func TestRepeatedWhileAVoterIsDown(t *testing.T) {
 		away := (c.WaitLeader() + 1) % 3
 		db := c.Client().WithCommit(skiff.CommitAll)
 		require.NoError(t, db.Put([]byte("connects"), nil, nil))
+
 		c.Pause(away)
 		ctx, cancel := context.WithTimeout(t.Context(), commitTimeout)
 		defer cancel()
@@ -211,9 +229,11 @@ func TestRepeatedWhileAVoterIsDown(t *testing.T) {
 		if !ok || !errors.Is(err, skiff.ErrNotEverywhere) {
 			t.Fatal(err)
 		}
+
 		c.Kill(away)
 		time.Sleep(5 * time.Second)
-		if _, err = db.WriteIf(t.Context(), batch, skiff.WithToken(e.Token)); !errors.Is(err, skiff.ErrUnknownOutcome) || errors.Is(err, skiff.ErrNotApplied) {
+		if _, err = db.WriteIf(t.Context(), batch, skiff.WithToken(e.Token)); !errors.Is(err, skiff.ErrUnknownOutcome) ||
+			errors.Is(err, skiff.ErrNotApplied) {
 			t.Errorf("repeated: got %v, want ErrUnknownOutcome, not ErrNotApplied", err)
 		}
 	})
@@ -229,18 +249,22 @@ func TestCommitAllWithRemovedVoter(t *testing.T) {
 		away := (leader + 1) % 3
 		db := c.DB(leader).WithCommit(skiff.CommitAll).WithContext(t.Context()) // without a deadline
 		require.NoError(t, db.Put([]byte("connects"), nil, nil))
+
 		c.Pause(away)
 		done := make(chan error, 1)
 		go func() { done <- db.Put([]byte("k"), nil, nil) }()
 		time.Sleep(5 * time.Second)
 		c.Remove(away)
+
 		err := <-done
 		e, _ := errors.AsType[*skiff.Error](err)
 		if !errors.Is(err, skiff.ErrNotEverywhere) || e == nil {
 			t.Fatalf("without the removed voter: %v", err)
 		}
+
 		added := c.Add()
-		_, err = c.DB(leader).WithCommit(skiff.CommitAll, c.Address(added)).WriteIf(t.Context(), new(leveldb.Batch), skiff.WithToken(e.Token))
+		_, err = c.DB(leader).WithCommit(skiff.CommitAll, c.Address(added)).
+			WriteIf(t.Context(), new(leveldb.Batch), skiff.WithToken(e.Token))
 		if !errors.Is(err, skiff.ErrNotEverywhere) {
 			t.Errorf("at a later member: got %v, want ErrNotEverywhere", err)
 		}
@@ -253,6 +277,7 @@ func TestNotEverywhereNamesMembers(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.SetLinks(skifftest.Link{Delay: 10 * time.Millisecond})
+
 		seen := 0
 		for _, base := range []*skiff.DB{c.DB(0), c.DB(1), c.Client()} {
 			db := base.WithCommit(skiff.CommitAll)
@@ -269,6 +294,7 @@ func TestNotEverywhereNamesMembers(t *testing.T) {
 				}
 			}
 		}
+
 		if seen == 0 {
 			t.Error("no write timed out, so this test proves nothing")
 		}

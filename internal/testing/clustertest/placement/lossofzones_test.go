@@ -72,7 +72,8 @@ func TestPolicyIgnoresAMove(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
-		require.NoError(t, c.Node(0).DB().Cluster().SetPlacement(clustertest.Context(t), skiff.Placement{Voters: 3, ReplaceAfter: 2 * time.Second}))
+		require.NoError(t, c.Node(0).DB().Cluster().SetPlacement(clustertest.Context(t),
+			skiff.Placement{Voters: 3, ReplaceAfter: 2 * time.Second}))
 		time.Sleep(5 * time.Second)
 		c.Net.SetLinks(memnet.Link{Delay: 20 * time.Millisecond})
 		for i := range 5 {
@@ -99,13 +100,15 @@ func TestSlowVoterIsNotLost(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := skifftest.New(t, 4, skifftest.WithZones("a", "b", "c", "a"), skifftest.WithOptions(func(_ int, o *skiff.Options) { o.HeartbeatTimeout = 500 * time.Millisecond }))
+		c := skifftest.New(t, 4, skifftest.WithZones("a", "b", "c", "a"),
+			skifftest.WithOptions(func(_ int, o *skiff.Options) { o.HeartbeatTimeout = 500 * time.Millisecond }))
 		setPlacement(t, c, skiff.Placement{Voters: 3, Survive: skiff.SurviveZone, ReplaceAfter: 5 * time.Second})
 		awaitPlacement(t, c, false)
 		before, slow := voters(t, c), c.InZone("c")[0]
 		if c.WaitLeader() == slow {
 			c.Transfer(c.InZone("b")[0])
 		}
+
 		c.SlowDisk(slow, 600*time.Millisecond)
 		for range 3 {
 			for begun := time.Now(); time.Since(begun) < 10*time.Second; time.Sleep(20 * time.Millisecond) {
@@ -190,10 +193,13 @@ func TestPolicyIgnoresFlappingReplicas(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const replica = 4
-		c := skifftest.New(t, 4, skifftest.WithOptions(func(i int, o *skiff.Options) { o.Nonvoter, o.LeaveOnStop = i == replica, i == replica }))
+		c := skifftest.New(t, 4, skifftest.WithOptions(func(i int, o *skiff.Options) {
+			o.Nonvoter, o.LeaveOnStop = i == replica, i == replica
+		}))
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 10 * time.Second})
 		awaitPlacement(t, c, false)
 		lost := voters(t, c)[0]
+
 		c.Add()
 		c.Kill(lost)
 		for range 8 {
@@ -204,6 +210,7 @@ func TestPolicyIgnoresFlappingReplicas(t *testing.T) {
 			}))
 			time.Sleep(5 * time.Second)
 		}
+
 		if now := voters(t, c); slices.Contains(now, lost) || len(now) != 3 {
 			t.Errorf("the voters are %v, and %d is lost", now, lost)
 		}

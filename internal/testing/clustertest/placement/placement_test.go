@@ -31,6 +31,7 @@ func awaitPlacement(t *testing.T, c *skifftest.Cluster, degraded bool) string {
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
+
 	peers, err := c.Client().Cluster().Peers(t.Context())
 	require.NoError(t, err)
 	var zones []string
@@ -59,14 +60,17 @@ func TestPlacementReplacesLostVoters(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 7, skifftest.WithZones("eu/a", "eu/b", "eu/c"))
 		setPlacement(t, c, skiff.Placement{Voters: 5, Survive: skiff.SurviveZone, ReplaceAfter: 2 * time.Second})
-		if zones := awaitPlacement(t, c, false); zones != "eu/a eu/a eu/b eu/b eu/c" && zones != "eu/a eu/a eu/b eu/c eu/c" && zones != "eu/a eu/b eu/b eu/c eu/c" {
+		if zones := awaitPlacement(t, c, false); zones != "eu/a eu/a eu/b eu/b eu/c" && zones != "eu/a eu/a eu/b eu/c eu/c" &&
+			zones != "eu/a eu/b eu/b eu/c eu/c" {
 			t.Fatalf("the voters are in %s, want five voters, at most two per zone", zones)
 		}
+
 		lose := func(nodes ...int) {
 			t.Helper()
 			for _, i := range nodes {
 				c.Kill(i)
 			}
+
 			begun := time.Now()
 			if err := c.Client().Put([]byte("k"), fmt.Append(nil, nodes), nil); err != nil {
 				t.Fatalf("without %v: %v", nodes, err)
@@ -74,11 +78,13 @@ func TestPlacementReplacesLostVoters(t *testing.T) {
 			took := time.Since(begun)
 			zones := awaitPlacement(t, c, len(nodes) > 1)
 			t.Logf("without %v: writes after %v, voters in %s", nodes, took, zones)
+
 			for _, i := range nodes {
 				c.Restart(i)
 			}
 			awaitPlacement(t, c, false)
 		}
+
 		for i := range 7 {
 			lose(i)
 		}
@@ -94,21 +100,36 @@ func TestPlacementPolicies(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		cluster := c.Client().Cluster()
+
 		for _, bad := range []skiff.Placement{
-			{Voters: 2, Survive: skiff.SurviveZone}, {Voters: -1}, {Voters: 3, Survive: "planet"}, {Voters: 3, Prefer: []string{"eu", "eu"}}, {Voters: 3, ReplaceAfter: -1}, {ReplaceAfter: 1},
+			{Voters: 2, Survive: skiff.SurviveZone},
+			{Voters: -1},
+			{Voters: 3, Survive: "planet"},
+			{Voters: 3, Prefer: []string{"eu", "eu"}},
+			{Voters: 3, ReplaceAfter: -1},
+			{ReplaceAfter: 1},
 		} {
 			if err := cluster.SetPlacement(t.Context(), bad); !isOptionError(err) {
 				t.Errorf("%+v: got %v, want an OptionError", bad, err)
 			}
 		}
+
 		if got, err := cluster.Placement(t.Context()); err != nil || !reflect.DeepEqual(got, skiff.Placement{}) {
 			t.Errorf("without a policy: %+v, %v", got, err)
 		}
-		want := skiff.Placement{Voters: 3, Survive: skiff.SurviveNode, Prefer: []string{"eu"}, ReplaceAfter: 10 * time.Second, RemoveAfter: time.Hour}
+
+		want := skiff.Placement{
+			Voters:       3,
+			Survive:      skiff.SurviveNode,
+			Prefer:       []string{"eu"},
+			ReplaceAfter: 10 * time.Second,
+			RemoveAfter:  time.Hour,
+		}
 		require.NoError(t, cluster.SetPlacement(t.Context(), skiff.Placement{Voters: 3, Prefer: want.Prefer, RemoveAfter: time.Hour}))
 		if got, err := cluster.Placement(t.Context()); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%+v, %v; want %+v", got, err, want)
 		}
+
 		require.NoError(t, cluster.SetPlacement(t.Context(), skiff.Placement{}))
 		if got, err := cluster.PlacementPlan(t.Context()); err != nil || !reflect.DeepEqual(got, skiff.PlacementPlan{}) {
 			t.Errorf("the plan without a policy is %+v, %v", got, err)
@@ -141,6 +162,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 		setPlacement(t, c, skiff.Placement{Voters: 3, ReplaceAfter: 10 * time.Second})
 		awaitPlacement(t, c, false)
 		before := voters(t, c)
+
 		absent := func(i int, d time.Duration) {
 			c.Kill(i)
 			time.Sleep(d)
@@ -150,6 +172,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 				t.Fatalf("the voters were %v, and are %v after a restart of %d", before, now, i)
 			}
 		}
+
 		for _, i := range c.Members() {
 			absent(i, 6*time.Second)
 		}
@@ -157,6 +180,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 			absent(before[0], 9*time.Second)
 			time.Sleep(5 * time.Second)
 		}
+
 		// A flapping standby is not promoted either.
 		standby := slices.IndexFunc(c.Members(), func(i int) bool { return !slices.Contains(before, i) })
 		other := slices.IndexFunc(c.Members(), func(i int) bool { return !slices.Contains(before, i) && i != standby })
@@ -169,6 +193,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 			c.Restart(standby)
 			time.Sleep(8 * time.Second)
 		}
+
 		if now := voters(t, c); slices.Contains(now, standby) || !slices.Contains(now, other) || len(now) != 3 {
 			t.Errorf("got voters %v, want three, without the flapping node %d and with the healthy node %d", now, standby, other)
 		}
@@ -186,16 +211,19 @@ func TestStandbysAndReplicas(t *testing.T) {
 		setPlacement(t, c, skiff.Placement{Voters: 3, Survive: skiff.SurviveZone, ReplaceAfter: 2 * time.Second})
 		c.Add()
 		awaitPlacement(t, c, false)
+
 		c.Kill(0)
 		awaitPlacement(t, c, true)
 		if now := voters(t, c); !slices.Equal(now, []int{0, 1, 2}) {
 			t.Fatalf("got voters %v, want [0 1 2]: a read replica must not be promoted", now)
 		}
+
 		c.Add()
 		awaitPlacement(t, c, true)
 		if now := voters(t, c); !slices.Equal(now, []int{1, 2, standby}) {
 			t.Fatalf("got voters %v, want 1, 2 and the standby %d", now, standby)
 		}
+
 		peers, err := c.DB(1).Cluster().Peers(t.Context())
 		require.NoError(t, err)
 		var got []string
@@ -216,6 +244,7 @@ func TestStandbysAndReplicas(t *testing.T) {
 		if !slices.Equal(got, want) {
 			t.Errorf("the members are\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 		}
+
 		c.Restart(0)
 		c.Wipe(mustKill(c, 2))
 		c.Restart(2)
@@ -241,7 +270,14 @@ func TestPreferredRegion(t *testing.T) {
 	}
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 6, skifftest.WithZones("us/a", "eu/a", "asia/a"))
-		setPlacement(t, c, skiff.Placement{Voters: 5, Survive: skiff.SurviveRegion, Prefer: []string{"eu", "us"}, ReplaceAfter: 5 * time.Second, RemoveAfter: time.Minute})
+		setPlacement(t, c, skiff.Placement{
+			Voters:       5,
+			Survive:      skiff.SurviveRegion,
+			Prefer:       []string{"eu", "us"},
+			ReplaceAfter: 5 * time.Second,
+			RemoveAfter:  time.Minute,
+		})
+
 		want := func(region string, degraded bool) {
 			t.Helper()
 			awaitPlacement(t, c, degraded)
@@ -249,6 +285,7 @@ func TestPreferredRegion(t *testing.T) {
 				t.Fatalf("got leader %d, want one in region %s", leader, region)
 			}
 		}
+
 		want("eu", false)
 		for _, i := range c.InZone("eu/a") {
 			c.Kill(i)
@@ -258,6 +295,7 @@ func TestPreferredRegion(t *testing.T) {
 			c.Restart(i)
 		}
 		want("eu", false)
+
 		gone := c.InZone("asia/a")[0]
 		c.Kill(gone)
 		time.Sleep(2 * time.Minute)
