@@ -118,6 +118,7 @@ func extractOne(path string, h *tar.Header, r io.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	block := make([]byte, 64<<10)
 	zeros := string(make([]byte, len(block)))
 	for at := int64(0); at < h.Size && err == nil; {

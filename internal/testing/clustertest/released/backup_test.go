@@ -56,12 +56,14 @@ func restoreKeptBackup(t *testing.T, file string) {
 	f, err := os.Open(file)
 	require.NoError(t, err)
 	defer func() { _ = f.Close() }()
+
 	dir := filepath.Join(t.TempDir(), "restored")
 	report, err := backup.Restore(ctx, f, c.Address, dir)
 	require.NoError(t, err)
 	if !reflect.DeepEqual(report.Links, []string{"bolt"}) {
 		t.Errorf("restored %+v, want the link bolt to be paused", report)
 	}
+
 	c.start(t, backedUpOf, dir, authority, memnet.New())
 	original.open(t, backedUpOf, authority, memnet.New())
 	for _, check := range []func(context.Context, *keptCluster) error{keptRecords, keptRights, keptPlacement, keptOwners} {
@@ -69,6 +71,7 @@ func restoreKeptBackup(t *testing.T, file string) {
 			t.Error(err)
 		}
 	}
+
 	for key := range c.records {
 		_, want, err := original.db.GetVersioned(ctx, []byte(key))
 		require.NoError(t, err)

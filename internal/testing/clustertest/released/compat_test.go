@@ -61,12 +61,14 @@ func TestDeprecatedNames(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		node, ctx := c.Node(0), clustertest.Context(t)
+
 		b := new(leveldb.Batch)
 		b.Put([]byte("k"), []byte("v"))
 		require.NoError(t, node.DB().WithConsistency(skiff.Linearizable).Write(b, nil))
 		if value, err := node.DB().WithConsistency(skiff.Stale).Get([]byte("k"), nil); err != nil || string(value) != "v" {
 			t.Errorf("got %q, %v", value, err)
 		}
+
 		if _, err := node.DB().WriteIf(ctx, b, skiff.Once("no token")); err == nil {
 			t.Error("a write with an invalid token succeeds")
 		}
@@ -80,6 +82,7 @@ func TestDeprecatedNames(t *testing.T) {
 			t.Errorf("the only member leaves: %v", err)
 		}
 	})
+
 	for _, test := range []struct {
 		event skiff.Event
 		want  string
@@ -90,7 +93,9 @@ func TestDeprecatedNames(t *testing.T) {
 			t.Errorf("got %q, want %q", got, test.want)
 		}
 	}
-	if !errors.Is(skiff.ErrNodeRemoved, skiff.ErrRemoved) || !errors.Is(skiff.ErrNodeReplaced, skiff.ErrReplaced) || !errors.Is(skiff.ErrPeerRefused, skiff.ErrRefused) {
+
+	if !errors.Is(skiff.ErrNodeRemoved, skiff.ErrRemoved) || !errors.Is(skiff.ErrNodeReplaced, skiff.ErrReplaced) ||
+		!errors.Is(skiff.ErrPeerRefused, skiff.ErrRefused) {
 		t.Error("errors do not match their former names")
 	}
 }

@@ -86,7 +86,10 @@ func openKeptData(t *testing.T, dir string) {
 			name  string
 			check func(context.Context, *keptCluster) error
 		}{
-			{"members", keptMembers}, {"records", keptRecords}, {"tokens of writes", keptTokens}, {"cursors and previous values", keptChanges},
+			{"members", keptMembers},
+			{"records", keptRecords},
+			{"tokens of writes", keptTokens},
+			{"cursors and previous values", keptChanges},
 			{"rights", keptRights}, {"placement", keptPlacement}, {"owners", keptOwners},
 		} {
 			if err := part.check(clustertest.Context(t), c); err != nil {
@@ -243,12 +246,17 @@ func keptRights(ctx context.Context, c *keptCluster) error {
 	return errors.Join(err, readErr,
 		differ("roles", roles, []skiff.Role{
 			{Name: "root", Rights: skiff.Rights{Administer: true}},
-			{Name: "shop", Rights: skiff.Rights{Read: clustertest.Prefixes("order/", "price/"), Write: clustertest.Prefixes("order/")}, Tokens: 1},
+			{
+				Name:   "shop",
+				Rights: skiff.Rights{Read: clustertest.Prefixes("order/", "price/"), Write: clustertest.Prefixes("order/")},
+				Tokens: 1,
+			},
 		}),
 		c.shop.Put([]byte("order/4"), nil, nil),
 		differ("a write without the right to it is denied", errors.Is(c.shop.Put([]byte("price/1"), nil, nil), skiff.ErrDenied), true),
 		differ("a read without the right to it is denied", errors.Is(secretErr, skiff.ErrDenied), true),
-		differ("changing rights is denied", errors.Is(c.shop.Cluster().Grant(ctx, "shop", skiff.Rights{Administer: true}), skiff.ErrDenied), true))
+		differ("changing rights is denied",
+			errors.Is(c.shop.Cluster().Grant(ctx, "shop", skiff.Rights{Administer: true}), skiff.ErrDenied), true))
 }
 
 func keptPlacement(ctx context.Context, c *keptCluster) error {
@@ -300,16 +308,20 @@ func keptLink(ctx context.Context, a, b *keptCluster) error {
 			return b.node.DB(), differ("addresses of the partner", nodes, []string{b.Address})
 		}, clustertest.Logger())
 	}()
+
 	want := map[string]string{"changed": "after", "both": "won"}
 	var err error
 	for wait := time.Second; wait < time.Minute; wait *= 2 {
 		time.Sleep(wait)
 		inA, errA := keptPairs(a.db, "shared/")
 		inB, errB := keptPairs(b.db, "shared/")
-		if err = errors.Join(errA, errB, differ("the first cluster has", inA, want), differ("the second cluster has", inB, want)); err == nil {
+		if err = errors.Join(errA, errB,
+			differ("the first cluster has", inA, want),
+			differ("the second cluster has", inB, want)); err == nil {
 			break
 		}
 	}
+
 	partners, partnersErr := link.Partners(ctx, a.db)
 	var lost []string
 	for conflict, conflictErr := range link.Conflicts(ctx, a.db, false) {
@@ -319,6 +331,7 @@ func keptLink(ctx context.Context, a, b *keptCluster) error {
 	for i := range partners {
 		err = errors.Join(err, differ("what is wrong with the partner", partners[i].Error, ""))
 	}
+
 	stop()
 	if stopped := <-served; !errors.Is(stopped, context.Canceled) {
 		err = errors.Join(err, stopped)

@@ -48,6 +48,7 @@ func TestFormats(t *testing.T) {
 	if want := strings.Count(page, "From `"); len(examples) != want || want == 0 {
 		t.Errorf("%d of %d examples have text or a table", len(examples), want)
 	}
+
 	for _, e := range examples {
 		file, member, content, table := e[1], e[2], e[3], e[4]
 		for _, row := range exampleRow.FindAllStringSubmatch(table, -1) {
@@ -58,6 +59,7 @@ func TestFormats(t *testing.T) {
 			}
 			content += string(b)
 		}
+
 		if !strings.Contains(contentOf(t, file, member), content) {
 			t.Errorf("%s %s does not have %q", file, member, content)
 		}
@@ -131,9 +133,16 @@ func checkEntry(t *testing.T, table string, frame []byte) {
 	require.NoError(t, err)
 	stamp, err := command.DecodeStamp(entry.Extensions)
 	require.NoError(t, err)
+
 	for name, value := range map[string]any{
-		"log index": entry.Index, "term": entry.Term, "kind: write": c.Kind, "session": c.Session, "number of the first write": c.Seq,
-		"lowest number": c.Low, "time, by the clock of the cluster": stamp.Time, "when the leader has appended": entry.AppendedAt.Unix() - (time.Time{}).Unix(),
+		"log index":                         entry.Index,
+		"term":                              entry.Term,
+		"kind: write":                       c.Kind,
+		"session":                           c.Session,
+		"number of the first write":         c.Seq,
+		"lowest number":                     c.Low,
+		"time, by the clock of the cluster": stamp.Time,
+		"when the leader has appended":      entry.AppendedAt.Unix() - (time.Time{}).Unix(),
 	} {
 		if row := fmt.Sprintf(" | %d | %s", value, name); !strings.Contains(table, row) {
 			t.Errorf("there is no row with%s", row)
@@ -145,6 +154,7 @@ func checkEntry(t *testing.T, table string, frame []byte) {
 func TestFormatsAreComplete(t *testing.T) {
 	t.Parallel()
 	page := formatsPage(t)
+
 	commands, kinds := "\n"+read(t, "internal/statemachine/command/testdata/format.golden"), kindRow.FindAllStringSubmatch(page, -1)
 	for _, row := range kinds {
 		kind, _ := strconv.Atoi(row[1])
@@ -155,11 +165,13 @@ func TestFormatsAreComplete(t *testing.T) {
 	if latest := command.SupportedLevels.Latest().Kind; len(kinds) != int(latest) {
 		t.Errorf("there are %d kinds of commands, not %d", latest, len(kinds))
 	}
+
 	for _, key := range regexp.MustCompile(`x00(\w+/?)`).FindAllStringSubmatch(read(t, "internal/storage/testdata/released.txt"), -1) {
 		if !strings.Contains(page, "\n| `"+key[1]+"` ") {
 			t.Errorf("the system key %s is missing", key[1])
 		}
 	}
+
 	require.NoError(t, fs.WalkDir(os.DirFS(repository), ".", func(path string, _ fs.DirEntry, err error) error {
 		if strings.HasSuffix(path, ".golden") && !strings.Contains(page, "`"+path+"`") {
 			t.Errorf("%s is missing", path)

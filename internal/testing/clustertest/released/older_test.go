@@ -58,6 +58,7 @@ func TestOlderData(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				dir, network := t.TempDir(), memnet.New()
 				extract(t, filepath.Join(olderData, test.archive+".tar.gz"), dir)
+
 				var nodes []*skiff.Node
 				for _, node := range test.nodes {
 					report, err := skiff.Check(t.Context(), olderDir(dir, node))
@@ -68,6 +69,7 @@ func TestOlderData(t *testing.T) {
 					require.NoError(t, err)
 					nodes = append(nodes, n)
 				}
+
 				want := readVersions(t, test.archive)
 				for _, n := range nodes {
 					require.NoError(t, n.WaitReady(clustertest.Context(t)))
@@ -126,11 +128,13 @@ func wantOneHistory(t *testing.T, nodes []*skiff.Node, before map[string]version
 	require.NoError(t, err)
 	_, version, err := nodes[0].DB().GetVersioned(ctx, key)
 	require.NoError(t, err)
+
 	for earlier, record := range before {
 		if record.Version >= version || strings.HasPrefix(earlier, "log/") && earlier >= string(key) {
 			t.Errorf("%s was written at version %d, and %s later at %d", earlier, record.Version, key, version)
 		}
 	}
+
 	for _, n := range nodes[1:] {
 		var first, other skiff.Checksum
 		for first.Index == 0 || first.Index != other.Index { // retry if a new entry is applied in between
@@ -155,12 +159,15 @@ func TestOlderDataOfACrashedCluster(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		dir, network := t.TempDir(), memnet.New()
 		extract(t, filepath.Join(olderData, "crashed.tar.gz"), dir)
+
 		for _, node := range []int{5, 7} {
 			_, err := startOlder(t, network, dir, node)
-			if !errors.Is(err, skiff.ErrMismatch) || !strings.Contains(err.Error(), "start all nodes that have this format with the old version") {
+			if !errors.Is(err, skiff.ErrMismatch) ||
+				!strings.Contains(err.Error(), "start all nodes that have this format with the old version") {
 				t.Errorf("start node %d: %v", node, err)
 			}
 		}
+
 		_, err := skiff.Recover(t.Context(), olderDir(dir, 6))
 		require.NoError(t, err)
 		n, err := startOlder(t, network, dir, 6)
