@@ -87,7 +87,8 @@ func (c *cluster) wantLeft(db *skiff.DB, member int) {
 func TestPinnedClientStays(t *testing.T) {
 	run(t, 3, true, func(c *cluster) {
 		slow := c.Address(c.follower(1))
-		db, err := skiff.Dial(c.t.Context(), []string{slow, c.Address(c.leader)}, skiff.DialOptions{Pin: true, Transport: c.Transport("client")})
+		db, err := skiff.Dial(c.t.Context(), []string{slow, c.Address(c.leader)},
+			skiff.DialOptions{Pin: true, Transport: c.Transport("client")})
 		require.NoError(c.t, err)
 		defer func() { require.NoError(c.t, db.Close()) }()
 		c.isolateBy(c.follower(1), far)
@@ -107,6 +108,7 @@ func TestClientsSpread(t *testing.T) {
 		for range clients {
 			dbs = append(dbs, c.dial(slow, skiff.DialOptions{}))
 		}
+
 		c.isolateBy(slow, far)
 		for _, db := range dbs {
 			c.running.Go(func() { load.Open(5, 10*time.Second, defaultTimeout, get(db)) })
@@ -119,6 +121,7 @@ func TestClientsSpread(t *testing.T) {
 			}
 		}
 		c.running.Wait()
+
 		at := map[string]int{}
 		for _, db := range dbs {
 			at[c.nodeOf(db)]++
@@ -183,6 +186,7 @@ func TestStaleReadAfterMoveSeesWatchedChange(t *testing.T) {
 		db := c.dial(c.leader, skiff.DialOptions{})
 		stale := db.WithConsistency(skiff.StaleReads)
 		c.SetLink(skifftest.Client, c.leader, skifftest.Link{Delay: 30 * ms})
+
 		c.running.Go(func() {
 			for commit, err := range db.Watch(c.t.Context(), nil) {
 				if err == nil && len(commit.Changes) == 0 {
@@ -194,10 +198,12 @@ func TestStaleReadAfterMoveSeesWatchedChange(t *testing.T) {
 				return
 			}
 		})
+
 		for end := time.Now().Add(10 * time.Second); c.nodeOf(db) == c.Address(c.leader) && time.Now().Before(end); {
 			require.NoError(c.t, get(stale)(c.t.Context()))
 		}
 		c.wantLeft(db, c.leader)
+
 		c.count(1)
 		c.running.Wait()
 	})

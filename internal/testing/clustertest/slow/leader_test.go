@@ -205,18 +205,23 @@ func TestNamedLeader(t *testing.T) {
 func TestMemberStopsDuringMeasurement(t *testing.T) {
 	t.Parallel()
 	for n, role := range []string{"leader", "rival"} {
-		for name, stop := range map[string]func(*skifftest.Cluster, int){"stops": (*skifftest.Cluster).Stop, "is killed": (*skifftest.Cluster).Kill} {
+		for name, stop := range map[string]func(*skifftest.Cluster, int){
+			"stops":     (*skifftest.Cluster).Stop,
+			"is killed": (*skifftest.Cluster).Kill,
+		} {
 			t.Run(role+" "+name, func(t *testing.T) {
 				run(t, 3, true, func(c *cluster) {
 					farLeader(c)
 					for idle := c.Node(c.leader).Stats().LastIndex; c.Node(c.leader).Stats().LastIndex == idle; {
 						time.Sleep(100 * ms) // until the measurement's first entry
 					}
+
 					begun := time.Now()
 					stop(c.Cluster, c.follower(n))
 					if took := time.Since(begun); took > 2*time.Second {
 						c.t.Errorf("the stop took %v", took)
 					}
+
 					if calls := load.Open(5, 10*time.Second, defaultTimeout, put(c.DB((c.leader+2)%3), 100)); len(calls.Failed()) > 0 {
 						c.t.Error(calls)
 					}
@@ -274,7 +279,11 @@ func TestLoadCausesNoHandover(t *testing.T) {
 		for _, at := range []string{"leader", "follower", "client"} {
 			t.Run(s.name+" at a "+at, func(t *testing.T) {
 				run(t, 3, false, func(c *cluster) {
-					dbs := map[string]*skiff.DB{"leader": c.DB(c.leader), "follower": c.DB(c.follower(1)), "client": c.dial(c.leader, skiff.DialOptions{})}
+					dbs := map[string]*skiff.DB{
+						"leader":   c.DB(c.leader),
+						"follower": c.DB(c.follower(1)),
+						"client":   c.dial(c.leader, skiff.DialOptions{}),
+					}
 					c.SetLinks(skifftest.Link{Delay: ms, Bandwidth: s.bandwidth})
 					s.offer(dbs[at])
 					c.wantElections(0)
@@ -319,6 +328,7 @@ func TestLeaseReadsAfterFailedTransfer(t *testing.T) {
 		c.isolateBy(c.follower(2), skifftest.Link{Delay: time.Minute})
 		transferFails(c, c.follower(2))
 	}
+
 	for _, s := range []struct {
 		name      string
 		transfers []func(*cluster)
@@ -332,9 +342,11 @@ func TestLeaseReadsAfterFailedTransfer(t *testing.T) {
 			run(t, 3, true, func(c *cluster) {
 				leaseRead := get(c.DB(c.leader).WithConsistency(skiff.LeaseReads))
 				require.NoError(c.t, leaseRead(c.t.Context())) // the first one acquires the lease
+
 				for _, transfer := range s.transfers {
 					transfer(c)
 				}
+
 				begun := time.Now()
 				require.NoError(c.t, leaseRead(c.t.Context()))
 				if took := time.Since(begun); took < 2*near.Delay != s.leased {

@@ -140,12 +140,14 @@ func TestOneSlowMember(t *testing.T) {
 		"delay":       func(c *cluster, i int) { c.isolateBy(i, far) },
 		"packet loss": func(c *cluster, i int) { c.isolateBy(i, lossy) },
 	}
+
 	for n, role := range []string{"leader", "follower"} {
 		for name, fault := range faults {
 			t.Run(role+" with "+name, func(t *testing.T) {
 				run(t, 3, name != "packet loss", func(c *cluster) {
 					embedded, client := c.DB(c.follower(n+1)), c.dial(c.follower(n), skiff.DialOptions{})
 					fault(c, c.follower(n))
+
 					fast := time.Now().Add(10 * time.Second)
 					for name, op := range map[string]load.Op{
 						"put": put(embedded, 100), "get": get(embedded), "client's put": put(client, 100), "client's get": get(client),
@@ -160,6 +162,7 @@ func TestOneSlowMember(t *testing.T) {
 						})
 					}
 					c.running.Wait()
+
 					c.wantElections(uint64(1 - n))
 				})
 			})
