@@ -53,6 +53,7 @@ func withLargeCluster(t *testing.T, test func(*testing.T, *largeCluster)) {
 		c.leader = c.WaitLeader()
 		c.follower = (c.leader + 1) % 3
 		c.fill()
+
 		ctx, cancel := context.WithCancel(t.Context())
 		var writer sync.WaitGroup
 		db := c.DB((c.leader + 2) % 3)
@@ -66,6 +67,7 @@ func withLargeCluster(t *testing.T, test func(*testing.T, *largeCluster)) {
 			writer.Wait()
 		}
 		defer c.stopWrites()
+
 		test(t, c)
 	})
 }

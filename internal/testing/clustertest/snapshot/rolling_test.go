@@ -32,6 +32,7 @@ func TestRollingRestart(t *testing.T) {
 				remotes[n] = clustertest.Dial(c)
 				defer remotes[n].Close()
 			}
+
 			ctx, stop := context.WithCancel(context.Background())
 			var callers sync.WaitGroup
 			defer callers.Wait()
@@ -46,6 +47,7 @@ func TestRollingRestart(t *testing.T) {
 					r.call(ctx, fmt.Sprintf("client %d", n), func(work func(db *skiff.DB, remote bool)) { work(remote, true) })
 				})
 			}
+
 			for range 2 {
 				for i := range c.Nodes {
 					r.await(30)
@@ -53,6 +55,7 @@ func TestRollingRestart(t *testing.T) {
 				}
 			}
 			r.await(30)
+
 			stop()
 			callers.Wait()
 			c.WaitReady()

@@ -27,6 +27,7 @@ func TestLogIsTruncated(t *testing.T) {
 					mode.Change(o)
 				})
 				value := c.Put(0, "k")
+
 				// Write until each node has taken two snapshots. The second snapshot certainly
 				// covers the first writes.
 				for i := range c.Nodes {
@@ -40,6 +41,7 @@ func TestLogIsTruncated(t *testing.T) {
 				if c.Options.InMemory {
 					return
 				}
+
 				for i := range c.Nodes {
 					before := c.Node(i).Stats().SnapshotIndex
 					c.StopAbruptly(i)
@@ -49,6 +51,7 @@ func TestLogIsTruncated(t *testing.T) {
 					}
 					c.WantEverywhere("k", value)
 				}
+
 				for i := range c.Nodes {
 					c.StopAbruptly(i)
 				}
@@ -72,6 +75,7 @@ func TestSnapshotOnDemand(t *testing.T) {
 				c := clustertest.New(t, 1, func(o *skiff.Options) { clustertest.ManualSnapshots(o); mode.Change(o) })
 				value := c.Put(0, "k")
 				applied := c.Node(0).Stats().AppliedIndex
+
 				for range 2 {
 					c.Snapshot(0)
 					if s := c.Node(0).Stats(); s.SnapshotIndex < applied {
@@ -79,6 +83,7 @@ func TestSnapshotOnDemand(t *testing.T) {
 					}
 				}
 				c.WantEverywhere("k", value)
+
 				if !c.Options.InMemory {
 					c.StopAbruptly(0)
 					c.Start(0)
@@ -88,6 +93,7 @@ func TestSnapshotOnDemand(t *testing.T) {
 			})
 		})
 	}
+
 	t.Run("stopped", func(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := clustertest.New(t, 1, nil)
@@ -111,9 +117,11 @@ func TestSnapshotTransfer(t *testing.T) {
 				for i := range 20 {
 					c.Put(0, fmt.Sprintf("old-%02d", i))
 				}
+
 				leader := c.WaitLeader()
 				away := c.Follower()
 				other := 3 - leader - away
+
 				db := c.Node(away).DB()
 				it := db.NewIterator(nil, nil)
 				defer it.Release()
@@ -154,6 +162,7 @@ func TestSnapshotTransfer(t *testing.T) {
 				if mode.Name == "memory" {
 					return
 				}
+
 				// The new state survives a restart. The old state was removed when its last
 				// iterator and snapshot were released.
 				it.Release()
@@ -176,6 +185,7 @@ func TestSnapshotTransferAfterRestart(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.NewWithManualSnapshots(t, mode.Change)
 				away := c.Follower()
+
 				var last uint64
 				for round := range 2 {
 					c.StopAbruptly(away)
@@ -184,6 +194,7 @@ func TestSnapshotTransferAfterRestart(t *testing.T) {
 						value = c.Put(c.WaitLeader(), fmt.Sprintf("%d-%d", round, i))
 					}
 					c.Truncate((away+1)%3, (away+2)%3)
+
 					c.Start(away)
 					c.WantEverywhere(fmt.Sprintf("%d-9", round), value)
 					if now := c.Node(away).Stats().SnapshotIndex; now <= last {
@@ -191,10 +202,12 @@ func TestSnapshotTransferAfterRestart(t *testing.T) {
 					} else {
 						last = now
 					}
+
 					for range 3 { // the node has caught up, so the leader keeps no log entries for it
 						c.WantEverywhere("k", c.Put(away, "k"))
 					}
 				}
+
 				c.WantSameState()
 			})
 		})
@@ -276,6 +289,7 @@ func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 				}
 				old := c.WaitLeader()
 				others := []int{(old + 1) % 3, (old + 2) % 3}
+
 				var clients []*skiff.DB // each has its own pending proposals
 				for range 4 {
 					db := clustertest.Dial(c)
@@ -304,11 +318,13 @@ func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 				for c.Node(old).Leader() == c.Addrs[old] && c.Node(old).Stats().LastIndex < agreed+10 && ctx.Err() == nil {
 					time.Sleep(time.Millisecond)
 				}
+
 				c.LeaderAmong(others...)
 				value := c.Put(others[0], "k")
 				c.Truncate(others...)
 				stale, reached := c.Node(old).Stats().LastIndex, c.Node(others[0]).Stats().AppliedIndex
 				t.Logf("up to %d all agree; the old leader goes on to %d alone, the others have reached %d", agreed, stale, reached)
+
 				// Reconnect the nodes but not the clients, whose writes would soon replace the
 				// stale entries.
 				c.Net.Partition(append(slices.Clone(c.Addrs), "client"), c.Addrs)
@@ -321,11 +337,13 @@ func TestSnapshotTransferOverConflictingLog(t *testing.T) {
 				if now := c.Node(old).Stats().SnapshotIndex; now != at {
 					t.Errorf("a snapshot was installed twice, at indexes %d and %d", at, now)
 				}
+
 				c.Net.Heal()
 				writers.Wait()
 				c.WantEverywhere("k", value)
 				c.WantEverywhere("k", c.Put(old, "k"))
 				c.WantSameState()
+
 				if !c.Options.InMemory {
 					c.StopAbruptly(old)
 					c.Start(old)

@@ -36,9 +36,11 @@ func TestServiceDuringSnapshotTransfer(t *testing.T) {
 				l.Net.Heal()
 
 				progress := clustertest.NextOf[skiff.TransferProgress](t, receiving)
-				if !progress.Receiving || progress.Peer != l.Addrs[l.Leader] || progress.Bytes < 1<<20 || progress.Node != l.Addrs[l.Away] || progress.Index == 0 {
+				if !progress.Receiving || progress.Peer != l.Addrs[l.Leader] || progress.Bytes < 1<<20 ||
+					progress.Node != l.Addrs[l.Away] || progress.Index == 0 {
 					t.Errorf("unexpected progress event at the receiver: %+v", progress)
 				}
+
 				stale := l.Node(l.Away).DB().WithConsistency(skiff.StaleReads)
 				var value string
 				for i := range 50 {
@@ -57,19 +59,24 @@ func TestServiceDuringSnapshotTransfer(t *testing.T) {
 						t.Errorf("stale read of what is not installed yet: got %v, want leveldb.ErrNotFound", err)
 					}
 				}
+
 				installed := clustertest.NextOf[skiff.SnapshotReceived](t, receiving)
 				if installed.Peer != l.Addrs[l.Leader] || installed.Index != progress.Index {
 					t.Errorf("got event %+v, want the leader and the transfer's index", installed)
 				}
+
 				sent := clustertest.NextOf[skiff.TransferProgress](t, sending)
-				if sent.Receiving || sent.Peer != l.Addrs[l.Away] || sent.Index != progress.Index || sent.Term != term || time.Since(sent.Time) > time.Minute {
+				if sent.Receiving || sent.Peer != l.Addrs[l.Away] || sent.Index != progress.Index ||
+					sent.Term != term || time.Since(sent.Time) > time.Minute {
 					t.Errorf("unexpected progress event at the sender: %+v", sent)
 				}
+
 				if now := l.Node(l.Leader).Term(); now != term {
 					t.Errorf("the term was %d and is %d: a follower missed the leader's heartbeats", term, now)
 				}
 				l.WantEverywhere("meanwhile", value)
 				l.WantSameState()
+
 				receiving.Close()
 				for e := range receiving.C {
 					if e.Kind() == skiff.KindSnapshotReceived {
@@ -107,6 +114,7 @@ func TestSubscribe(t *testing.T) {
 	c := clustertest.New(t, 1, clustertest.ManualSnapshots)
 	n := c.Node(0)
 	all, other, slow := n.Subscribe(100), n.Subscribe(10, skiff.KindSnapshotReceived), n.Subscribe(1, skiff.KindSnapshotTaken)
+
 	var indices []uint64
 	for i := range 3 {
 		c.Put(0, fmt.Sprint(i))
@@ -116,9 +124,11 @@ func TestSubscribe(t *testing.T) {
 	if !slices.IsSorted(indices) || indices[0] == indices[2] {
 		t.Errorf("snapshots at %v, want increasing indexes", indices)
 	}
+
 	if e := clustertest.NextOf[skiff.SnapshotTaken](t, slow); e.Index != indices[0] || slow.Missed() != 2 {
 		t.Errorf("a slow subscriber got %+v, and missed %d, want the first event and 2 missed", e, slow.Missed())
 	}
+
 	slow.Close()
 	slow.Close()
 	c.Put(0, "k")
@@ -126,6 +136,7 @@ func TestSubscribe(t *testing.T) {
 	if e, ok := <-slow.C; ok || slow.Missed() != 2 {
 		t.Errorf("after Close: got %+v and %d missed, want no event and 2 missed", e, slow.Missed())
 	}
+
 	c.Stop(0)
 	var last skiff.Event
 	for last = range all.C { // the channel is closed because the node has stopped
@@ -136,6 +147,7 @@ func TestSubscribe(t *testing.T) {
 	if e, ok := <-other.C; ok {
 		t.Errorf("got %+v, which is not a subscribed kind", e)
 	}
+
 	late := n.Subscribe(0)
 	if _, ok := <-late.C; ok {
 		t.Error("a stopped node has events")
