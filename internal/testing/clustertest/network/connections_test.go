@@ -140,10 +140,12 @@ func TestLatencyEvent(t *testing.T) {
 				time.Sleep(delay)
 			}
 		})
+
 		s := c.Nodes[1].Subscribe(10, skiff.KindRPCLatency)
 		c.Put(1, "forwarded")
 		time.Sleep(3 * time.Second) // longer than the ping interval
 		s.Close()
+
 		told := false
 		for e := range s.C {
 			if e := e.(skiff.RPCLatency); e.Peer == c.Addrs[0] {
@@ -174,11 +176,13 @@ func TestIdleConnectionsReconnect(t *testing.T) {
 		})
 		told := watch(c, 1, 2)
 		connected := c.Nodes[1].Network.Connected
+
 		for range 3 {
 			require.NoError(t, clustertest.RequestPreVote(c.Nodes[1], c.Nodes[2]))
 			if !connected(c.Addrs[2]) {
 				t.Error("not connected after a request")
 			}
+
 			for range 2 { // dials are not counted, because a pre-vote may open a spare connection
 				time.Sleep(20 * time.Second)
 				if !connected(c.Addrs[2]) {
@@ -186,16 +190,19 @@ func TestIdleConnectionsReconnect(t *testing.T) {
 				}
 				require.NoError(t, clustertest.RequestPreVote(c.Nodes[1], c.Nodes[2]))
 			}
+
 			time.Sleep(31 * time.Second)
 			if connected(c.Addrs[2]) || c.Nodes[2].Network.Connected(c.Addrs[1]) {
 				t.Error("the idle connection was not closed")
 			}
 		}
+
 		for _, e := range told() {
 			if e.Kind() == skiff.KindReconnecting || e.Kind() == skiff.KindPeerFailed {
 				t.Errorf("unexpected event %#v", e)
 			}
 		}
+
 		// The check for a split brain dials the leader and the other follower alike.
 		extraDials := func() int { return len(seen.Dials(c.Addrs[0])) - len(seen.Dials(c.Addrs[2])) }
 		before := extraDials()
@@ -223,6 +230,7 @@ func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 		c.Net.Partition(c.Addrs, c.Addrs[:2])
 		dead := c.Addrs[2]
 		before := len(seen.Dials(dead))
+
 		var goroutines []int
 		var inVain sync.WaitGroup
 		for range 120 {
@@ -233,6 +241,7 @@ func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 					}
 				})
 			}
+
 			for node := range 2 {
 				began := time.Now()
 				c.Put(node, "meanwhile")
@@ -243,10 +252,12 @@ func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 					t.Errorf("a write on node %d and a read on the other took %v, want at most 200ms", node, took)
 				}
 			}
+
 			time.Sleep(time.Second)
 			goroutines = append(goroutines, runtime.NumGoroutine())
 		}
 		inVain.Wait()
+
 		if early, late := slices.Max(goroutines[:60]), slices.Min(goroutines[60:]); late > early+3 {
 			t.Errorf("%d goroutines at most in the first minute, and %d at least in the second", early, late)
 		}

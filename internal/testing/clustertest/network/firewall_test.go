@@ -24,6 +24,7 @@ func TestUnreachedLeaderGivesWay(t *testing.T) {
 				c := clustertest.New(t, nodes, nil)
 				leader := c.WaitLeader()
 				warnings := c.Node(leader).Subscribe(1000, skiff.KindWarning)
+
 				c.Net.Shield(c.Addrs[leader])
 				time.Sleep(20 * time.Second)
 				for i := range nodes {
@@ -31,12 +32,14 @@ func TestUnreachedLeaderGivesWay(t *testing.T) {
 						c.Put(i, "k")
 					}
 				}
+
 				e := clustertest.NextOf[skiff.Warning](t, warnings)
 				for _, part := range []string{fmt.Sprintf("10.0.0.%d:9490", leader+1), "no data until the port is open"} {
 					if !strings.Contains(e.Err.Error(), part) {
 						t.Errorf("warning: %v, want %q", e.Err, part)
 					}
 				}
+
 				c.Net.Heal()
 				c.WaitReady()
 				c.Put(leader, "k")
@@ -103,6 +106,7 @@ func TestFirstStartWithUnreachedNode(t *testing.T) {
 					require.NoError(t, n.Start(clustertest.Context(t)))
 					c.Nodes[i] = n
 				}
+
 				time.Sleep(20 * time.Second)
 				for _, n := range c.Nodes[1:] {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -111,6 +115,7 @@ func TestFirstStartWithUnreachedNode(t *testing.T) {
 					}
 					cancel()
 				}
+
 				time.Sleep(2 * time.Minute)
 				for i, s := range warnings {
 					s.Close()
@@ -138,9 +143,11 @@ func TestWarningOfMemberBehindFirewall(t *testing.T) {
 			c.Start(i)
 			warnings = append(warnings, c.Node(i).Subscribe(1000, skiff.KindWarning))
 		}
+
 		c.Put(0, "k")
 		c.Start(2)
 		time.Sleep(20 * time.Second)
+
 		said := ""
 		for _, s := range warnings {
 			s.Close()
@@ -148,7 +155,8 @@ func TestWarningOfMemberBehindFirewall(t *testing.T) {
 				said += e.(skiff.Warning).Err.Error() + "\n"
 			}
 		}
-		if want := "10.0.0.3 reaches this node, but cannot be reached at 10.0.0.3:9490"; strings.Count(said, want) != 1 || strings.Contains(said, "two clusters") {
+		if want := "10.0.0.3 reaches this node, but cannot be reached at 10.0.0.3:9490"; strings.Count(said, want) != 1 ||
+			strings.Contains(said, "two clusters") {
 			t.Errorf("want one warning with %q, got\n%s", want, said)
 		}
 	})

@@ -22,8 +22,10 @@ func TestPeersNamesFrozenMember(t *testing.T) {
 		_, err := c.Node(leader).Peers(t.Context()) // opens the connections
 		require.NoError(t, err)
 		time.Sleep(777 * time.Millisecond) // so that requests and pings do not time out together
+
 		c.Pause(frozen)
 		defer c.Resume(frozen)
+
 		for call := range 8 {
 			peers, err := c.Node(leader).Peers(t.Context())
 			require.NoError(t, err)

@@ -49,8 +49,10 @@ func TestWarningOfNameOnLoopback(t *testing.T) {
 		"peers here":          {db1, "127.0.1.1", func(o *skiff.Options) { o.Peers = []string{db1, "db-1.example:9491"} }, false},
 		"alone":               {db1, "127.0.1.1", func(*skiff.Options) {}, false},
 		"can be reached":      {db1, "10.0.0.1", func(o *skiff.Options) { o.Peers = []string{db1, db2} }, false},
-		"behind a proxy":      {db1, "127.0.0.1", func(o *skiff.Options) { o.Peers, o.Listen = []string{db1, db2}, []string{"127.0.0.1:9490"} }, false},
-		"localhost":           {"localhost:9490", "127.0.0.1", func(o *skiff.Options) { o.Peers = []string{"localhost:9490", db2} }, false},
+		"behind a proxy": {db1, "127.0.0.1", func(o *skiff.Options) {
+			o.Peers, o.Listen = []string{db1, db2}, []string{"127.0.0.1:9490"}
+		}, false},
+		"localhost": {"localhost:9490", "127.0.0.1", func(o *skiff.Options) { o.Peers = []string{"localhost:9490", db2} }, false},
 	} {
 		for _, groups := range []bool{false, true} {
 			t.Run(name, func(t *testing.T) {
@@ -65,6 +67,7 @@ func TestWarningOfNameOnLoopback(t *testing.T) {
 						defer port.Close()
 						o.Network, o.Transport, o.Listen = port, nil, nil
 					}
+
 					n, err := skiff.New(address, o)
 					require.NoError(t, err)
 					events := n.Subscribe(100, skiff.KindWarning)
@@ -72,10 +75,12 @@ func TestWarningOfNameOnLoopback(t *testing.T) {
 					ctx, cancel := context.WithCancel(t.Context())
 					cancel()
 					_ = n.Stop(ctx) // ctx is canceled: there may be no peer to take over
+
 					warned := false
 					for e := range events.C {
 						w, _ := e.(skiff.Warning)
-						warned = warned || strings.Contains(w.Err.Error(), "db-1.example resolves to 127.0.1.1 on this machine, so other machines cannot reach the node: add --listen :9490")
+						warned = warned || strings.Contains(w.Err.Error(),
+							"db-1.example resolves to 127.0.1.1 on this machine, so other machines cannot reach the node: add --listen :9490")
 					}
 					if warned != test.warns {
 						t.Errorf("warned: %v, want %v", warned, test.warns)

@@ -29,6 +29,7 @@ func TestRealNetworks(t *testing.T) {
 	testmode.OnlyDeep(t)
 	ports := freePorts(t, 10)
 	sockets := testmode.SocketDir(t)
+
 	for _, network := range []struct {
 		name   string
 		addrs  []string
@@ -62,9 +63,11 @@ func TestRealNetworks(t *testing.T) {
 				}
 			}
 			c.StartAll()
+
 			if got, given := c.Node(0).Address(), network.addrs[0]; given[0] == '/' && got != given {
 				t.Errorf("the node's address is %s, want %s", got, given)
 			}
+
 			c.WantEverywhere("k", c.Put(0, "k"))
 			for i := range c.Nodes {
 				c.StopAbruptly(i)
@@ -101,10 +104,12 @@ func TestListenOnSeveralAddresses(t *testing.T) {
 		l.Close()
 		listen, dial = append(listen, fmt.Sprintf("[::]:%d", port)), append(dial, fmt.Sprintf("[::1]:%d", port))
 	}
+
 	c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport, o.Listen = nil, listen }
 	for range 2 { // Stop closes all listeners
 		c.Start(0)
 		c.WaitReady()
+
 		for _, a := range dial {
 			db, err := skiff.Dial(clustertest.Context(t), []string{a}, skiff.DialOptions{Pin: true})
 			if err != nil {
@@ -115,6 +120,7 @@ func TestListenOnSeveralAddresses(t *testing.T) {
 				t.Errorf("put by %s: %v", a, err)
 			}
 		}
+
 		c.Stop(0)
 	}
 }
@@ -157,6 +163,7 @@ func TestClusterOverTLS(t *testing.T) {
 		c.Addrs = append(c.Addrs, tcp("/ip4/127.0.0.1", port))
 	}
 	c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport = ours }
+
 	c.Start(0)
 	c.Start(1)
 	c.WantOneCluster()
@@ -165,12 +172,14 @@ func TestClusterOverTLS(t *testing.T) {
 	}
 	value := c.Put(0, "k")
 	c.Truncate(0, 1)
+
 	c.Start(2)
 	c.WantOneCluster()
 	c.WantEverywhere("k", value)
 	if c.Node(2).Stats().SnapshotIndex == 0 {
 		t.Error("the state was not installed")
 	}
+
 	leader := c.WaitLeader()
 	c.StopAbruptly(leader)
 	value = c.Put((leader+1)%3, "k")
