@@ -28,7 +28,9 @@ func TestGreedyClientStarvesNobody(t *testing.T) {
 		{"long deadlines", narrow, false, flood(time.Minute)},
 		{"grants of leases", skifftest.Link{Delay: ms, Bandwidth: tenMbit / 25}, true, func(c *cluster) {
 			db := c.dial(1)[0]
-			c.beside(1500, measured+4*time.Second, time.Second, func(ctx context.Context) error { return errOf(db.Leases().Grant(ctx, time.Hour)) })
+			c.beside(1500, measured+4*time.Second, time.Second, func(ctx context.Context) error {
+				return errOf(db.Leases().Grant(ctx, time.Hour))
+			})
 			modest(c, 2*time.Second)
 		}},
 	})

@@ -58,6 +58,7 @@ func run(t *testing.T, scenarios []scenario, options ...skifftest.Option) {
 	t.Parallel()
 	testmode.OnlyFull(t)
 	options = append(options, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Timing = skiff.Timing{} }))
+
 	for i, s := range scenarios {
 		t.Run(s.name, func(t *testing.T) {
 			if !s.quick {
@@ -67,6 +68,7 @@ func run(t *testing.T, scenarios []scenario, options ...skifftest.Option) {
 				t.Skip("the race detector makes a scenario ten times slower, so it sees only the first of each test")
 			}
 			t.Parallel()
+
 			synctest.Test(t, func(t *testing.T) {
 				c := &cluster{Cluster: skifftest.New(t, 3, options...), t: t}
 				defer c.running.Wait()
@@ -74,6 +76,7 @@ func run(t *testing.T, scenarios []scenario, options ...skifftest.Option) {
 				c.linkMembers(s.link)
 				time.Sleep(2 * time.Second) // heartbeats measure the idle links
 				c.leader = c.WaitLeader()
+
 				s.test(c)
 			})
 		})

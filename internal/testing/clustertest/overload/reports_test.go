@@ -51,7 +51,8 @@ func TestOverloadIsReported(t *testing.T) {
 			c.t.Errorf("got %+v, want an overload with %d abandoned writes, %d of them unsent", got, len(failed), len(unsent))
 		}
 		time.Sleep(10 * time.Second)
-		if began, ended := log.count(`"overloaded: `), log.count("no longer overloaded"); began != 1 || ended != 1 || node.Stats().Writes.Overloaded {
+		if began, ended := log.count(`"overloaded: `), log.count("no longer overloaded"); began != 1 || ended != 1 ||
+			node.Stats().Writes.Overloaded {
 			c.t.Errorf("the log has %d starts and %d ends of an overload, want one that is over", began, ended)
 		}
 	}}}, log.option())
