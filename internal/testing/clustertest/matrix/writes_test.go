@@ -59,7 +59,11 @@ var writes = []write{
 	{name: "Table.Insert over an expired row", do: func(c call) error { return c.expiring(1).Insert(c.ctx, "k", 2) }},
 	{name: "Table.DeleteRange", do: func(c call) error { return errOf(c.table().DeleteRange(c.ctx, allRows)) }},
 	{name: "Table.Update", do: func(c call) error { return errOf(c.table().Update(c.ctx, "k", increment)) }},
-	{name: "Table.Update with Keep", do: func(c call) error { return errOf(c.table().Update(c.ctx, "k", removeIfFound)) }, exempt: staleHandles},
+	{
+		name:   "Table.Update with Keep",
+		do:     func(c call) error { return errOf(c.table().Update(c.ctx, "k", removeIfFound)) },
+		exempt: staleHandles,
+	},
 	{name: "table.Tx.DeleteRange", do: deleteRowsInTx, exempt: staleHandles},
 	{name: "bulk.Run", do: func(c call) error {
 		return bulk.Run(c.ctx, c.db, func(_ context.Context, w *bulk.Writer) error { return w.Write(c.batch()) })
