@@ -41,6 +41,7 @@ func newMachines(t testing.TB, n int, change func(i int, o *skiff.NetworkOptions
 		require.NoError(t, err)
 		m.ports = append(m.ports, port)
 	}
+
 	t.Cleanup(func() {
 		for address := range m.nodes {
 			m.stop(address)
@@ -137,7 +138,11 @@ func TestGroupsAreIndependentClusters(t *testing.T) {
 
 		// Add a member without a Network, which has its own port.
 		const joins = "10.0.9.9:9163/orders"
-		node, err := skiff.New(joins, skiff.Options{InMemory: true, Join: m.addresses("orders"), Transport: m.net.Host("/ip4/10.0.9.9/tcp/9163")})
+		node, err := skiff.New(joins, skiff.Options{
+			InMemory:  true,
+			Join:      m.addresses("orders"),
+			Transport: m.net.Host("/ip4/10.0.9.9/tcp/9163"),
+		})
 		require.NoError(t, err)
 		require.NoError(t, node.Start(clustertest.Context(t)))
 		m.nodes[node.Address()] = node
@@ -163,7 +168,8 @@ func TestMissingGroup(t *testing.T) {
 		for _, missing := range []string{"10.0.0.1:9163/orders", "10.0.0.1:9163"} {
 			begun := time.Now()
 			_, err := m.dial(skiff.DialOptions{}, missing)
-			if !errors.Is(err, skiff.ErrUnreachable) || !strings.Contains(err.Error(), "group") || strings.Contains(err.Error(), "customers") {
+			if !errors.Is(err, skiff.ErrUnreachable) || !strings.Contains(err.Error(), "group") ||
+				strings.Contains(err.Error(), "customers") {
 				t.Errorf("%s: %v", missing, err)
 			}
 			if took := time.Since(begun); took > 0 {
@@ -238,7 +244,8 @@ func TestJoinOfAnotherGroup(t *testing.T) {
 		}
 		customers, orders := m.nodes[m.ports[0].Address("customers")], m.nodes[m.ports[0].Address("orders")]
 		waits := m.start(1, "orders", await)
-		if err := customers.Join(clustertest.Context(t), waits.Address()); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "another group") {
+		if err := customers.Join(clustertest.Context(t), waits.Address()); !errors.Is(err, skiff.ErrPeerRefused) ||
+			!strings.Contains(err.Error(), "another group") {
 			t.Error(err)
 		}
 		require.NoError(t, orders.Join(clustertest.Context(t), waits.Address()))
@@ -259,19 +266,23 @@ func TestClusterMovesIntoGroup(t *testing.T) {
 				require.NoError(t, node.WaitReady(clustertest.Context(t)))
 			}
 		}
+
 		for i := range m.ports {
 			start(i, "", "")
 		}
 		clustertest.MustPut(t, m.mustDial(m.addresses("")...), "k", "v")
+
 		for i, old := range m.addresses("") {
 			m.stop(old)
 			start(i, "a", old)
 			moved := m.nodes[m.addresses("a")[i]]
 			clustertest.Until(t, old+" has moved", func() bool {
 				peers := moved.Stats().Peers
-				return len(peers) == len(m.ports) && !slices.ContainsFunc(peers, func(p skiff.Member) bool { return !p.Voter || p.Address == old })
+				return len(peers) == len(m.ports) &&
+					!slices.ContainsFunc(peers, func(p skiff.Member) bool { return !p.Voter || p.Address == old })
 			})
 		}
+
 		clustertest.WantValue(t, m.mustDial(m.addresses("a")...), "k", "v")
 	})
 }
@@ -283,15 +294,18 @@ func TestCloseNamesRunningNodes(t *testing.T) {
 		m := newMachines(t, 1, nil)
 		port := m.ports[0]
 		node := m.start(0, "a", nil)
+
 		if err := port.Close(); err == nil || !strings.Contains(err.Error(), node.Address()) {
 			t.Errorf("Close while a node runs: %v", err)
 		}
+
 		second, err := skiff.New(node.Address(), skiff.Options{Network: port, InMemory: true})
 		require.NoError(t, err)
 		if err := second.Start(t.Context()); err == nil || !strings.Contains(err.Error(), "another node runs") {
 			t.Errorf("a second node at %s: got %v, want an error with 'another node runs'", node.Address(), err)
 		}
 		clustertest.MustPut(t, m.mustDial(node.Address()), "k", "v")
+
 		m.stop(node.Address())
 		require.NoError(t, port.Close())
 		late, err := skiff.New(node.Address(), skiff.Options{Network: port, InMemory: true})
@@ -308,6 +322,7 @@ func TestNodesOfNetworkAreSmall(t *testing.T) {
 		dir, m := t.TempDir(), newMachines(t, 1, nil)
 		node := m.start(0, "a", func(o *skiff.Options) { o.Dir, o.InMemory = dir, false })
 		require.NoError(t, node.WaitReady(clustertest.Context(t)))
+
 		var size int64
 		require.NoError(t, filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
@@ -322,6 +337,7 @@ func TestNodesOfNetworkAreSmall(t *testing.T) {
 		if size > 2<<20 {
 			t.Errorf("an idle node has %d KB on the disk", size>>10)
 		}
+
 		for i := range 8 {
 			require.NoError(t, node.DB().Put(fmt.Append(nil, i), make([]byte, 400_000), nil))
 		}
@@ -367,7 +383,8 @@ func TestGroupsWithTLS(t *testing.T) {
 		require.NoError(t, err)
 		clustertest.MustPut(t, db, "k", "v")
 		for _, group := range []string{"a", "b"} { // a client without TLS cannot tell which groups exist
-			if _, err := m.dial(skiff.DialOptions{}, m.addresses(group)[0]); !errors.Is(err, skiff.ErrPeerRefused) || !strings.Contains(err.Error(), "only connections with TLS") {
+			if _, err := m.dial(skiff.DialOptions{}, m.addresses(group)[0]); !errors.Is(err, skiff.ErrPeerRefused) ||
+				!strings.Contains(err.Error(), "only connections with TLS") {
 				t.Errorf("without TLS, to %s: got %v, want ErrPeerRefused with 'only connections with TLS'", group, err)
 			}
 		}
@@ -376,7 +393,11 @@ func TestGroupsWithTLS(t *testing.T) {
 
 func TestOptionsOfNetworks(t *testing.T) {
 	network := memnet.New()
-	port, err := skiff.NewNetwork("10.0.0.1", skiff.NetworkOptions{Transport: network.Host("/ip4/10.0.0.1/tcp/9163"), MaxClients: 1, ClientMemory: 16 << 20})
+	port, err := skiff.NewNetwork("10.0.0.1", skiff.NetworkOptions{
+		Transport:    network.Host("/ip4/10.0.0.1/tcp/9163"),
+		MaxClients:   1,
+		ClientMemory: 16 << 20,
+	})
 	require.NoError(t, err)
 	defer port.Close()
 	_, err = skiff.New(port.Address("a"), skiff.Options{Network: port, InMemory: true})
@@ -384,6 +405,7 @@ func TestOptionsOfNetworks(t *testing.T) {
 	if got := port.Address("a"); got != "/ip4/10.0.0.1/tcp/9163/http-path/a" {
 		t.Errorf("the address is %s, want '/ip4/10.0.0.1/tcp/9163/http-path/a'", got)
 	}
+
 	for field, o := range map[string]skiff.Options{
 		"Listen":       {Listen: []string{"10.0.0.1:1"}},
 		"TLS":          {TLS: &skiff.TLS{}},
@@ -395,6 +417,7 @@ func TestOptionsOfNetworks(t *testing.T) {
 		_, err := skiff.New(port.Address("a"), o)
 		clustertest.WantOptionError(t, err, field)
 	}
+
 	others := []string{"10.0.0.2:9163/b"}
 	for field, o := range map[string]skiff.Options{"Peers[0]": {Peers: others}, "Join[0]": {Join: others}} {
 		o.InMemory, o.Network = true, port
@@ -404,6 +427,7 @@ func TestOptionsOfNetworks(t *testing.T) {
 		_, err = skiff.New(port.Address("a"), o)
 		require.NoError(t, err)
 	}
+
 	for _, address := range []string{"10.0.0.2:9163/a", port.Address("A"), port.Address("a/b"), "/unix/a"} {
 		_, err := skiff.New(address, skiff.Options{InMemory: true, Network: port})
 		clustertest.WantOptionError(t, err, "address")
@@ -412,6 +436,7 @@ func TestOptionsOfNetworks(t *testing.T) {
 		_, err := skiff.NewNetwork(address, skiff.NetworkOptions{})
 		clustertest.WantOptionError(t, err, "address")
 	}
+
 	_, err = skiff.NewNetwork("10.0.0.1", skiff.NetworkOptions{Listen: []string{"10.0.0.1:1/a"}})
 	clustertest.WantOptionError(t, err, "Listen[0]")
 	_, err = skiff.Dial(t.Context(), []string{"10.0.0.1:9163/a", "10.0.0.2:9163"}, skiff.DialOptions{})

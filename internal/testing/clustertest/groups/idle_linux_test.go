@@ -31,6 +31,7 @@ func BenchmarkIdleGroups(b *testing.B) {
 		defer port.Close()
 		ports = append(ports, port)
 	}
+
 	for b.Loop() {
 		before := use(b, dir)
 		var nodes []*skiff.Node
@@ -51,9 +52,11 @@ func BenchmarkIdleGroups(b *testing.B) {
 		for _, node := range nodes {
 			require.NoError(b, node.WaitReady(ctx))
 		}
+
 		begun := use(b, dir)
 		time.Sleep(idle)
 		after := use(b, dir)
+
 		each := func(total float64) float64 { return total / float64(len(nodes)) }
 		b.ReportMetric(each(float64(after.cpu-begun.cpu))/float64(idle)*100, "%CPU/node")
 		b.ReportMetric(each(float64(after.memory-before.memory))/1e6, "MB-memory/node")
@@ -73,18 +76,22 @@ func use(b *testing.B, dir string) (u used) {
 	b.Helper()
 	runtime.GC()
 	debug.FreeOSMemory()
+
 	var r syscall.Rusage
 	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &r))
 	u.cpu = time.Duration(r.Utime.Nano() + r.Stime.Nano())
+
 	var total, resident int64
 	statm, err := os.ReadFile("/proc/self/statm")
 	require.NoError(b, err)
 	_, err = fmt.Sscan(string(statm), &total, &resident)
 	require.NoError(b, err)
 	u.memory = resident * int64(os.Getpagesize())
+
 	open, err := os.ReadDir("/proc/self/fd")
 	require.NoError(b, err)
 	u.files = len(open)
+
 	require.NoError(b, filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
