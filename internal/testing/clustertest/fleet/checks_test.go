@@ -92,18 +92,21 @@ func (w *world) verify() {
 	if !w.settle() {
 		return
 	}
+
 	for end := time.Now().Add(3 * time.Minute); w.misfit() != "" && time.Now().Before(end) && !w.down(); {
 		w.run(2*time.Second, nil)
 	}
 	if why := w.misfit(); why != "" {
 		w.fail("members", "%s", why)
 	}
+
 	var acked []string
 	w.locked(func() { acked = slices.Clone(w.acked) })
 	for p, node := range w.live() {
 		if node.State() == skiff.StateLeader {
 			w.verifyStandbys(node)
 		}
+
 		stored := map[string]bool{}
 		it := node.DB().NewIterator(nil, nil)
 		for it.Next() {

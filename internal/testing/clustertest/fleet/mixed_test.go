@@ -61,7 +61,13 @@ func TestRandomRestartsKeepTheVotesOnDisks(t *testing.T) {
 func TestVoteInMemoryPassesToStandbyInMemory(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.policy.Survive = skiff.SurviveNode
-		w.add(&workload{name: "web", stateful: true, replicas: 1, unavailable: fixed(1), options: func() skiff.Options { return skiff.Options{} }})
+		w.add(&workload{
+			name:        "web",
+			stateful:    true,
+			replicas:    1,
+			unavailable: fixed(1),
+			options:     func() skiff.Options { return skiff.Options{} },
+		})
 		old := &workload{name: "old"}
 		w.addStandbys(old)
 		w.addStandbys(&workload{name: "new"})

@@ -153,6 +153,7 @@ func (w *world) call(ctx context.Context, p *pod, process *container) {
 		if !ready {
 			continue
 		}
+
 		timed := func(what string, f func(db *skiff.DB) error) bool {
 			ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 			defer cancel()
@@ -168,10 +169,12 @@ func (w *world) call(ctx context.Context, p *pod, process *container) {
 			}
 			return err == nil
 		}
+
 		if !timed("put", func(db *skiff.DB) error { return db.Put([]byte(key), value, nil) }) {
 			continue
 		}
 		w.locked(func() { w.acked, w.lastAck = append(w.acked, key), time.Now() })
+
 		timed("get", func(db *skiff.DB) error {
 			found, err := db.Has([]byte(cmp.Or(latest, key)), nil)
 			if err == nil && !found {

@@ -27,11 +27,13 @@ func TestConnectionsAreLinearInTheMembers(t *testing.T) {
 		w.addStatefulSet(members)
 		w.settle()
 		w.run(35*time.Second, nil)
+
 		before := w.dials.Load()
 		w.run(time.Minute, nil)
 		if dials := w.dials.Load() - before; dials > 20*members {
 			t.Errorf("%d members opened %d connections in a minute", members, dials)
 		}
+
 		voters, _ := w.voters()
 		before = w.dials.Load()
 		w.locked(func() {
@@ -53,6 +55,7 @@ func TestDiscoveringClientsSpread(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		s := w.addStatefulSet(4)
 		w.settle()
+
 		nodesOf := func(addresses []string) map[string]int {
 			clients := map[string]int{}
 			for range 40 {
@@ -68,6 +71,7 @@ func TestDiscoveringClientsSpread(t *testing.T) {
 			}
 			return clients
 		}
+
 		if clients := nodesOf(nil); len(clients) < 3 {
 			t.Errorf("clients by node: %v", clients)
 		}
@@ -111,6 +115,7 @@ func TestGroupLeadersSpreadAfterCrash(t *testing.T) {
 		groups := skifftest.NewGroups(t, 3, names, skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.HeartbeatTimeout, o.StateOptions = 0, &opt.Options{WriteBuffer: 64 << 10, OpenFilesCacheCapacity: 1}
 		}))
+
 		for _, g := range groups {
 			require.NoError(t, g.Node(2).TransferLeadership(t.Context(), g.Address(2)))
 		}
@@ -118,6 +123,7 @@ func TestGroupLeadersSpreadAfterCrash(t *testing.T) {
 		for _, g := range groups { // both followers hear their leader at the same moment
 			require.NoError(t, g.DB(2).Put([]byte("k"), nil, nil))
 		}
+
 		groups[0].Kill(2)
 		var led [3]int
 		for _, g := range groups {

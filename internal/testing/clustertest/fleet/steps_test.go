@@ -28,7 +28,12 @@ func (w *world) addStatefulSet(n int) *workload {
 	s := &workload{name: "web", stateful: true, ungated: true, replicas: n, unavailable: fixed(1)}
 	s.options = func() skiff.Options {
 		initial := w.policy.Voters
-		return skiff.Options{Peers: podNames("web", initial), Expect: initial, Discover: headlessService{w, []*workload{s}}, LeaveOnStop: true}
+		return skiff.Options{
+			Peers:       podNames("web", initial),
+			Expect:      initial,
+			Discover:    headlessService{w, []*workload{s}},
+			LeaveOnStop: true,
+		}
 	}
 	return w.add(s)
 }

@@ -34,9 +34,11 @@ func TestWarningsOfStoppingVoter(t *testing.T) {
 				w.settle()
 				w.scale(s, test.pods)
 				w.verify()
+
 				voters, _ := w.voters()
 				warnings := w.live()[voters[0]].Subscribe(16, skiff.KindWarning)
 				w.terminateOne(voters)
+
 				var got string
 				for e := range warnings.C { // until the node has stopped
 					if warning, ok := e.(skiff.Warning); ok {
