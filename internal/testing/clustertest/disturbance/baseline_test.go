@@ -33,7 +33,8 @@ func buildBaseline(t *testing.T) program {
 		tar -c "$3" internal/testing/load | tar -x -C "$2"
 		go test -C "$2" -trimpath -c -o baseline "./$3"`
 	dir := t.TempDir()
-	if out, err := exec.Command("sh", "-ec", script, "sh", *baseline, dir, "internal/testing/clustertest/disturbance").CombinedOutput(); err != nil {
+	if out, err := exec.Command("sh", "-ec", script, "sh", *baseline, dir,
+		"internal/testing/clustertest/disturbance").CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", *baseline, err, out)
 	}
 	return program(filepath.Join(dir, "baseline"))

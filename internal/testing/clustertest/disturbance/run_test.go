@@ -60,7 +60,11 @@ type cluster struct {
 
 func start(t *testing.T, s scenario) *cluster {
 	defaultTiming := skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Timing = skiff.Timing{} })
-	c := &cluster{Cluster: skifftest.New(t, s.voters, defaultTiming, skifftest.WithSeed(s.seed)), scenario: s, value: make([]byte, s.valueSize)}
+	c := &cluster{
+		Cluster:  skifftest.New(t, s.voters, defaultTiming, skifftest.WithSeed(s.seed)),
+		scenario: s,
+		value:    make([]byte, s.valueSize),
+	}
 	c.Transfer(int(s.seed % uint64(s.voters)))
 	c.restore()
 	t.Cleanup(func() { c.setSyncTime(0, c.Members()...) })
@@ -70,7 +74,8 @@ func start(t *testing.T, s scenario) *cluster {
 		c.dbs = append(c.dbs, c.DB(i))
 	}
 	for i := range map[location]int{atClient: 1, atManyHosts: 50}[s.callers] {
-		db, err := skiff.Dial(t.Context(), []string{c.Address(i % s.voters)}, skiff.DialOptions{Transport: c.Transport(fmt.Sprint("client", i))})
+		db, err := skiff.Dial(t.Context(), []string{c.Address(i % s.voters)},
+			skiff.DialOptions{Transport: c.Transport(fmt.Sprint("client", i))})
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = db.Close() })
 		c.dbs = append(c.dbs, db)
