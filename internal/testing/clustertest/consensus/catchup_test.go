@@ -105,7 +105,7 @@ func TestInterruptedCatchUpReadsTheLogOnce(t *testing.T) {
 
 		// A rejected request costs 64 more reads.
 		if after, _ := log.reads(); after-before > 2*lacked {
-			t.Errorf("the leader read %d entries to send %d", after-before, lacked)
+			t.Errorf("the leader read %d entries to send %d, want at most %d", after-before, lacked, 2*lacked)
 		}
 	})
 }

@@ -270,7 +270,7 @@ func TestDeafLeaderIsNotTakenForGone(t *testing.T) {
 		c.Cut((leader+2)%3, leader)
 		time.Sleep(7 * time.Second)
 		if now := follower.Term(); now != term {
-			t.Errorf("the term rose from %d to %d", term, now)
+			t.Errorf("the term rose from %d to %d, want no election", term, now)
 		}
 	})
 }

@@ -68,7 +68,7 @@ func wantFailed(c *clustertest.Inspected, n *clustertest.Node, why string) {
 		}
 	}
 	if s := n.State(); s != skiff.StateFailed {
-		c.T.Errorf("the node is %q", s)
+		c.T.Errorf("the node is %q, want %q", s, skiff.StateFailed)
 	}
 }
 

@@ -30,7 +30,7 @@ func putLarge(t *testing.T, db *skiff.DB) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if err := db.WithContext(ctx).Put([]byte("large"), make([]byte, 2000), nil); !errors.Is(err, skiff.ErrUnknownOutcome) {
-		t.Fatalf("the large put: %v", err)
+		t.Fatalf("the large put: got %v, want ErrUnknownOutcome", err)
 	}
 }
 
@@ -50,7 +50,7 @@ func TestLeaderWithSmallMTUStepsDown(t *testing.T) {
 		putLarge(t, c.DB(old))
 		awaitWarning(t, warnings, "MTU")
 		if took := time.Since(begun); took < 10*time.Second || took > 13*time.Second {
-			t.Errorf("the warning came after %v", took)
+			t.Errorf("the warning came after %v, want 10s to 13s", took)
 		}
 
 		clustertest.MustPut(t, c.DB((old+1)%3), "large", strings.Repeat("v", 2000))
@@ -78,7 +78,7 @@ func TestLeaderWithSmallMTUStepsDownDespiteReads(t *testing.T) {
 			putLarge(t, c.DB(old))
 			for begun := time.Now(); c.Leader() == old; time.Sleep(pause) {
 				if time.Since(begun) > 15*time.Second {
-					t.Fatalf("with a read every %v, it still leads", pause)
+					t.Fatalf("with a read every %v, the node still leads after 15s, want it to step down", pause)
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				_, _ = c.DB(old).WithContext(ctx).Get([]byte("small"), nil)
@@ -140,7 +140,7 @@ func TestLeaderWithSmallMTUStaysIfOthersHaveNoQuorum(t *testing.T) {
 		awaitWarning(t, warnings, "MTU")
 		time.Sleep(2 * time.Minute)
 		if now := c.Node(leader).Term(); now != term || c.Leader() != leader {
-			t.Errorf("term %d became %d, and node %d leads", term, now, c.Leader())
+			t.Errorf("got leader %d in term %d, want still leader %d in term %d", c.Leader(), now, leader, term)
 		}
 	})
 }
@@ -167,7 +167,7 @@ func TestLeadersStepDownOnceAMinute(t *testing.T) {
 		}
 
 		if elections := c.Node(0).Term() - term; elections > 12 {
-			t.Errorf("%d elections of three nodes in two minutes", elections)
+			t.Errorf("%d elections of three nodes in two minutes, want at most 12", elections)
 		}
 
 		c.Heal()
@@ -186,7 +186,7 @@ func TestSlowLinkIsProgress(t *testing.T) {
 		c.SetLinks(skifftest.Link{Bandwidth: 64 << 10})
 		clustertest.MustPut(t, c.DB(leader).WithContext(t.Context()), "k", strings.Repeat("v", 2<<20))
 		if now := c.Node(leader).Term(); now != term {
-			t.Errorf("term %d became %d", term, now)
+			t.Errorf("term %d became %d, want no election", term, now)
 		}
 	})
 }
@@ -203,8 +203,14 @@ func TestFollowerWithHungDiskIsNotReady(t *testing.T) {
 			t.Helper()
 			time.Sleep(after)
 			s, got := c.Node(hung).Stats(), c.Node(leader).Stats().ReachedVoters
-			if s.Ready != ready || got != reached || !ready && !strings.Contains(s.WaitingFor, "disk hangs") {
-				t.Errorf("ready: %v (%s), and the leader reaches %d voters", s.Ready, s.WaitingFor, got)
+			if s.Ready != ready {
+				t.Errorf("the follower is ready: %v (%s), want %v", s.Ready, s.WaitingFor, ready)
+			}
+			if got != reached {
+				t.Errorf("the leader reaches %d voters, want %d", got, reached)
+			}
+			if !ready && !strings.Contains(s.WaitingFor, "disk hangs") {
+				t.Errorf("the follower waits for %q, want text with 'disk hangs'", s.WaitingFor)
 			}
 		}
 

@@ -41,7 +41,8 @@ func TestHeartbeatOfLaterTerm(t *testing.T) {
 		require.NoError(t, next.Log.GetLog(at, &theirs))
 		require.NoError(t, old.Log.GetLog(at, &its))
 		if its.Type != theirs.Type {
-			t.Errorf("entry %d of term %d is a %v, and of term %d a %v", at, its.Term, its.Type, theirs.Term, theirs.Type)
+			t.Errorf("entry %d of the old leader is a %v of term %d, want a %v, as the new leader has in term %d",
+				at, its.Type, its.Term, theirs.Type, theirs.Term)
 		}
 	})
 }

@@ -31,10 +31,10 @@ func TestDeposedLeaderSendsNothing(t *testing.T) {
 		clustertest.Until(t, "the old leader knows", func() bool { return old.Raft.CurrentTerm() > request.Term })
 		if err := old.Raft.Transport.AppendEntries(id, addr, request,
 			&raft.AppendEntriesResponse{}); !errors.Is(err, consensus.ErrDeposed) {
-			t.Errorf("one by one: %v", err)
+			t.Errorf("a single request of the old term: got %v, want ErrDeposed", err)
 		}
 		if _, err := pipeline.AppendEntries(request, &raft.AppendEntriesResponse{}); !errors.Is(err, consensus.ErrDeposed) {
-			t.Errorf("in a row: %v", err)
+			t.Errorf("a pipelined request of the old term: got %v, want ErrDeposed", err)
 		}
 	})
 }

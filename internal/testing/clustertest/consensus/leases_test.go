@@ -95,7 +95,7 @@ func TestLateHeartbeatReplyShortensLease(t *testing.T) {
 		arrive()
 		synctest.Wait()
 		if v, err := lease.WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "before" {
-			t.Errorf("a read during the lease returned %q, %v", v, err)
+			t.Errorf("a read during the lease returned %q, %v, want 'before'", v, err)
 		}
 		time.Sleep(3 * time.Second)
 		if c.Nodes[0].Raft.State() != raft.Leader {
@@ -117,7 +117,7 @@ func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 		require.NoError(t, c.Nodes[0].ReadConsensus(c.Ctx))
 		lease := c.Nodes[0].DB().WithConsistency(skiff.LeaseReads)
 		if v, err := lease.WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "before" {
-			t.Errorf("a read before the transfer returned %q, %v", v, err)
+			t.Errorf("a read before the transfer returned %q, %v, want 'before'", v, err)
 		}
 
 		synctest.Wait()                   // the followers are in sync, so the transfer reaches its last step
@@ -176,7 +176,7 @@ func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 
 		disk.Release(nil)
 		if v, err := next.DB().WithContext(c.Ctx).Get([]byte("k"), nil); err != nil || string(v) != "after" {
-			t.Errorf("the final read returned %q, %v", v, err)
+			t.Errorf("the final read returned %q, %v, want 'after'", v, err)
 		}
 	})
 }

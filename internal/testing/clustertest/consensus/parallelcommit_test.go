@@ -59,7 +59,7 @@ func wantHeld(c *clustertest.Inspected, i int) {
 	c.T.Helper()
 	got, err := c.Nodes[i].DB().WithContext(c.Ctx).Get([]byte("k"), nil)
 	if err != nil || string(got) != "held" {
-		c.T.Errorf("node %d has %q, %v", i, got, err)
+		c.T.Errorf("node %d has %q, %v, want 'held'", i, got, err)
 	}
 }
 
@@ -72,7 +72,7 @@ func whileHeld(t *testing.T, test func(t *testing.T, c *clustertest.Inspected, l
 		put := putHeld(c, log)
 		for i, n := range c.Nodes {
 			if got, want := n.Raft.LastIndex(), c.Nodes[0].Raft.LastIndex(); got != want {
-				t.Errorf("node %d has entries up to %d, and not %d", i, got, want)
+				t.Errorf("node %d has entries up to %d, want up to %d", i, got, want)
 			}
 		}
 		test(t, c, log, put)
@@ -157,13 +157,16 @@ func TestDeposedLeaderWaitsForItsDisk(t *testing.T) {
 		if next.Machine.Applied() < held {
 			t.Error("the next leader has not applied it")
 		}
-		if old.Raft.State() == raft.Leader || old.Machine.Applied() >= held {
-			t.Errorf("the old leader is %v, and has applied entry %d of %d", old.Raft.State(), old.Machine.Applied(), held)
+		if state := old.Raft.State(); state == raft.Leader {
+			t.Errorf("the old leader is in state %v, want it to have stepped down", state)
+		}
+		if applied := old.Machine.Applied(); applied >= held {
+			t.Errorf("the old leader has applied entry %d, want less than the held entry %d", applied, held)
 		}
 		log.Release(nil)
 		require.NoError(t, old.ReadConsensus(c.Ctx))
 		if err := <-put; err != nil && !errors.Is(err, skiff.ErrUnknownOutcome) {
-			t.Errorf("the write: %v", err)
+			t.Errorf("the write: got %v, want success or ErrUnknownOutcome", err)
 		}
 		wantHeld(c, 0)
 	})

@@ -33,7 +33,7 @@ func TestPeerCannotProposeLeaderCommands(t *testing.T) {
 			} {
 				_, err := n.Services.Node(c.Ctx, method, payload)
 				if err = protocol.DecodeError(err); !errors.Is(err, skiff.ErrNotApplied) {
-					t.Errorf("%s by method %d: %v", name, method, err)
+					t.Errorf("%s by method %d: got %v, want ErrNotApplied", name, method, err)
 				}
 			}
 		}

@@ -34,7 +34,7 @@ func readOften(c *clustertest.Inspected) {
 		}
 	}
 	if n := answers.Load(); n < 200 || n > 220 {
-		c.T.Fatalf("%d answers for 200 reads", n)
+		c.T.Fatalf("%d answers for 200 reads, want 200 to 220: about one follower per read", n)
 	}
 }
 
@@ -60,7 +60,7 @@ func TestManyReadsWithUnresponsiveFollower(t *testing.T) {
 				require.NoError(t, err)
 			}
 			if took := time.Since(begun); took > 5*time.Millisecond {
-				t.Errorf("the reads took %v", took)
+				t.Errorf("the reads took %v, want at most 5ms", took)
 			}
 		})
 	}
@@ -127,7 +127,7 @@ func TestProbesNeedAMajority(t *testing.T) {
 				before := c.Node(leader).Stats().Connections
 				reads(t, c, leader, 300)
 				if opened := c.Node(leader).Stats().Connections - before; opened < 4 {
-					t.Fatalf("%d probe connections to 4 followers", opened)
+					t.Fatalf("%d probe connections to 4 followers, want at least 4", opened)
 				}
 				c.Partition([]int{leader, (leader + 1) % 5, (leader + 2) % 5})
 				reads(t, c, leader, 300)
@@ -160,7 +160,8 @@ func TestProbesWithDistantFollowers(t *testing.T) {
 				}
 				reads(t, c, leader, 300)
 				if each := reads(t, c, leader, 1000) / 1000; each > 2*delays[0]*11/10 {
-					t.Errorf("a read takes %v of simulated time, and a round trip %v", each, 2*delays[0])
+					t.Errorf("a read takes %v of simulated time, want at most 10%% more than a round trip of %v",
+						each, 2*delays[0])
 				}
 			})
 		})

@@ -20,7 +20,7 @@ func TestReadIndexUpdatesCommitIndex(t *testing.T) {
 				t.Fatal(err)
 			}
 			if took := time.Since(begun); took > 0 { // in the bubble, time advances only during waits
-				t.Fatalf("it waited for %v", took)
+				t.Fatalf("the read waited for %v, want no wait", took)
 			}
 			time.Sleep(time.Second)
 		}

@@ -49,7 +49,7 @@ func TestReplacedProcessIsRefusedByRaft(t *testing.T) {
 			LastLogTerm:  leader.Raft.CurrentTerm(),
 		}, &raft.RequestPreVoteResponse{})
 		if !errors.Is(err, skiff.ErrPeerRefused) {
-			t.Errorf("it was asked for a vote: %v", err)
+			t.Errorf("a pre-vote request to the replaced process: got %v, want ErrPeerRefused", err)
 		}
 
 		c.Net.Heal()
@@ -100,8 +100,10 @@ func TestReplacedProcessMayRequestItsStatus(t *testing.T) {
 			}
 			conn, err := n.Network.Dial(c.Ctx, peer, kind)
 			switch {
-			case ok && err != nil, !ok && !errors.Is(err, skiff.ErrPeerRefused):
-				t.Errorf("%s to it: %v", kind, err)
+			case ok && err != nil:
+				t.Errorf("dial the peer for %s: got %v, want success", kind, err)
+			case !ok && !errors.Is(err, skiff.ErrPeerRefused):
+				t.Errorf("dial the peer for %s: got %v, want ErrPeerRefused", kind, err)
 			case err == nil:
 				require.NoError(t, conn.Close())
 			}
@@ -136,15 +138,15 @@ func TestReplacedProcessStops(t *testing.T) {
 		}
 
 		if err := receive(c.Addrs[1]); err != nil {
-			t.Errorf("of another address: %v", err)
+			t.Errorf("an admission at another address: got %v, want no error", err)
 		}
 		if err := receive(old.Address()); !errors.Is(err, skiff.ErrNodeReplaced) {
-			t.Errorf("of its own: %v", err)
+			t.Errorf("an admission at the node's own address: got %v, want ErrNodeReplaced", err)
 		}
 
 		c.Wait("it has ended", old.Done())
 		if err := old.Err(); !errors.Is(err, skiff.ErrNodeReplaced) {
-			t.Errorf("the node stopped with %v", err)
+			t.Errorf("the node stopped with %v, want ErrNodeReplaced", err)
 		}
 		if _, told := <-events.C; !told {
 			t.Error("no Removed event was emitted")
@@ -161,14 +163,15 @@ func TestStandNowFromLeaderOnly(t *testing.T) {
 		term := n.Raft.CurrentTerm()
 		for _, other := range []uint64{term - 1, term + 1} {
 			if err := n.Raft.Transport.Campaign(c.Ctx, other); !errors.Is(err, consensus.ErrOtherTerm) {
-				t.Errorf("in term %d, from the leader of %d: %v", term, other, err)
+				t.Errorf("in term %d, a request from the leader of term %d: got %v, want ErrOtherTerm",
+					term, other, err)
 			}
 		}
 		if _, err := n.Services.Node(c.Ctx, protocol.MethodCampaign, []byte("now")); err == nil {
 			t.Error("a request that does not decode is taken")
 		}
 		if now := n.Raft.CurrentTerm(); now != term || n.Raft.State() != raft.Follower {
-			t.Errorf("%v in term %d", n.Raft.State(), now)
+			t.Errorf("the node is a %v in term %d, want a follower in term %d", n.Raft.State(), now, term)
 		}
 		c.Elect(1) // sends the request with the current term
 	})
@@ -186,7 +189,7 @@ func TestAdmissionReturnsLogPosition(t *testing.T) {
 			membership.Process{Address: member.Address(), Identity: member.Member.Identity(), Cluster: leader.Cluster.Known()})
 		require.NoError(t, err)
 		if entry.Index <= before || entry.Term != leader.Raft.CurrentTerm() {
-			t.Errorf("admitted by entry %d of term %d, and entry %d of term %d was there before",
+			t.Errorf("admitted by entry %d of term %d, want an entry after %d, of term %d",
 				entry.Index, entry.Term, before, leader.Raft.CurrentTerm())
 		}
 		if a, _ := leader.Machine.Admitted(member.Address()); a.Index <= before {
@@ -204,7 +207,7 @@ func TestClusterIDFromLog(t *testing.T) {
 		id := n.Cluster.Known()
 		n.Cluster.Store(nil)
 		if got := n.Member.LoggedClusterID(); got != id || id.IsZero() {
-			t.Errorf("the id is %s, and in the log %s", id, got)
+			t.Errorf("the cluster ID in the log is %s, want %s, which must not be zero", got, id)
 		}
 		conn, err := n.Network.Dial(c.Ctx, c.Addrs[0], wire.KindRaft)
 		require.NoError(t, err)

@@ -44,7 +44,8 @@ func wantSoon(c *clustertest.Inspected, node int, index uint64) {
 	c.T.Helper()
 	for began := time.Now(); c.Nodes[node].Machine.Applied() < index; time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > time.Second {
-			c.T.Errorf("after a second it has applied %d of %d", c.Nodes[node].Machine.Applied(), index)
+			c.T.Errorf("after a second, node %d has applied entry %d, want at least %d",
+				node, c.Nodes[node].Machine.Applied(), index)
 			return
 		}
 	}
@@ -173,7 +174,7 @@ func TestTransferLeadershipToUnreachablePeer(t *testing.T) {
 		leader := c.Nodes[0]
 		for range 3 {
 			if err := transferOnce(c.Ctx, leader, c.Addrs[2]); !errors.Is(err, skiff.ErrUnreachable) {
-				t.Errorf("transfer to an unreachable node: %v", err)
+				t.Errorf("transfer to an unreachable node: got %v, want ErrUnreachable", err)
 			}
 			time.Sleep(time.Second)
 		}

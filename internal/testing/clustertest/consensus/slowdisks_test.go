@@ -136,7 +136,7 @@ func TestAllDisksAreSlow(t *testing.T) {
 				}
 
 				if now, err := leader.Raft.Term(); now != term {
-					t.Errorf("the leader of term %d did not last: %v", term, err)
+					t.Errorf("the leader did not last: got term %d, %v, want term %d", now, err, term)
 				}
 			})
 		})

@@ -65,7 +65,8 @@ func TestReadYourWritesOnSlowLeader(t *testing.T) {
 				v, err := db(i).WithContext(ctx).WithConsistency(consistency).Get(key, nil)
 				cancel()
 				if err == nil && string(v) != "after" {
-					t.Errorf("a %s read on node %d: %s, and after was read elsewhere", consistency, i, v)
+					t.Errorf("a %s read on node %d: got %q, want an error or 'after', which was read elsewhere",
+						consistency, i, v)
 				}
 			}
 		}
@@ -74,7 +75,7 @@ func TestReadYourWritesOnSlowLeader(t *testing.T) {
 		v, err := db(leader).Get(key, nil)
 		require.NoError(t, err)
 		if string(v) != "after" {
-			t.Errorf("in the end it is %s", v)
+			t.Errorf("the final read returned %q, want 'after'", v)
 		}
 	})
 }

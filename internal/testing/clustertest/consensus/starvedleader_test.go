@@ -116,7 +116,7 @@ func TestLeaderStaysWhileCompactionsFallBehind(t *testing.T) {
 		writers.Wait()
 
 		if now := nodes[0].Stats().Term; now != term {
-			t.Errorf("term %d, it was %d before the writes", now, term)
+			t.Errorf("the term is %d, want %d, as before the writes", now, term)
 		}
 	})
 }

@@ -63,7 +63,7 @@ func TestFirstCandidateIsElected(t *testing.T) {
 		}
 
 		if elected < rounds/2 {
-			t.Errorf("the first candidate was elected in %d of %d rounds", elected, rounds)
+			t.Errorf("the first candidate was elected in %d of %d rounds, want at least %d", elected, rounds, rounds/2)
 		}
 		t.Logf("%d of %d", elected, rounds)
 	})
@@ -82,7 +82,8 @@ func TestReturningNodeDoesNotDeposeLeader(t *testing.T) {
 			c.Net.Heal()
 			time.Sleep(3 * time.Second)
 			if now := c.Nodes[0].Raft.CurrentTerm(); c.Nodes[0].State() != skiff.StateLeader || now != term {
-				t.Fatalf("round %d: the leader is %s, in term %d instead of %d", i, c.Nodes[0].State(), now, term)
+				t.Fatalf("round %d: node 0 is %s in term %d, want the leader in term %d",
+					i, c.Nodes[0].State(), now, term)
 			}
 		}
 	})
@@ -109,7 +110,7 @@ func TestInitialMemberVotesForInitialMembersOnly(t *testing.T) {
 
 		const stranger = "/ip4/10.0.0.9/tcp/9490"
 		if founder := c.Addrs[0]; !granted(founder) || granted(stranger) {
-			t.Errorf("before the cluster has a name it may vote for %s: %t, and for %s: %t",
+			t.Errorf("without a cluster ID, the node grants its vote to %s: %t, and to %s: %t, want true and false",
 				founder, granted(founder), stranger, granted(stranger))
 		}
 

@@ -63,11 +63,13 @@ func TestStampsOfWrites(t *testing.T) {
 
 					when, err := db.TimeOf(c.Ctx, version)
 					if ago := time.Since(when); err != nil || ago < 0 || ago > 2*time.Second {
-						t.Errorf("a fresh write by %q through node %d has the time %v, %v", caller, node, when, err)
+						t.Errorf("a fresh write by %q through node %d has the time %v, %v, want one in the last 2s",
+							caller, node, when, err)
 					}
 					for _, unknown := range []uint64{0, version + 1000} {
 						if when, err := db.TimeOf(c.Ctx, unknown); err != leveldb.ErrNotFound {
-							t.Errorf("version %d was written at %v, %v", unknown, when, err)
+							t.Errorf("the time of the unknown version %d: got %v, %v, want ErrNotFound",
+								unknown, when, err)
 						}
 					}
 
@@ -75,11 +77,11 @@ func TestStampsOfWrites(t *testing.T) {
 						require.NoError(t, replica.ReadConsensus(c.Ctx))
 						s := stampOf(t, replica, value)
 						if s.Caller != caller || s.Time < written || s.Time > clock.Wall() {
-							t.Errorf("at node %d, a write of %q by node %d is stamped %+v; it was written at %d",
-								i, caller, node, s, written)
+							t.Errorf("at node %d, a write by node %d is stamped %+v, want caller %q and a time from %d to now",
+								i, node, s, caller, written)
 						}
 						if now := replica.Machine.Time(); now != s.Time {
-							t.Errorf("the time of replica %d is %d; the last entry is of %d", i, now, s.Time)
+							t.Errorf("the time of replica %d is %d, want %d, that of the last entry", i, now, s.Time)
 						}
 					}
 				}
@@ -101,7 +103,7 @@ func TestNewLeaderKeepsClusterTime(t *testing.T) {
 		time.Sleep(time.Second)
 		for _, n := range c.Nodes {
 			if off := clock.Wall() - n.Time.Now(); off < 0 || off > time.Second.Microseconds() {
-				t.Errorf("the time of %s is behind by %d µs", n.Address(), off)
+				t.Errorf("the time of %s is behind by %d µs, want 0 to 1s", n.Address(), off)
 			}
 		}
 	})
@@ -149,7 +151,7 @@ func TestTimeOfWriteAfterClockWasSetBack(t *testing.T) {
 			}
 
 			if off := watched.Sub(before); off.Abs() > 2*time.Second {
-				t.Errorf("%d nodes: the watch and TimeOf differ by %v", size, off)
+				t.Errorf("%d nodes: the watch and TimeOf differ by %v, want at most 2s", size, off)
 			}
 		})
 	}
@@ -174,12 +176,12 @@ func TestCutCaller(t *testing.T) {
 	for _, caller := range []string{"", string(access.Client("")), string(make([]byte, command.MaxCaller))} {
 		got, cmd, err := protocol.CutCaller(protocol.WithCaller(caller, []byte("command")))
 		if got != caller || string(cmd) != "command" || err != nil {
-			t.Errorf("%q became %q, with %q, %v", caller, got, cmd, err)
+			t.Errorf("got %q, %q, %v, want %q and 'command'", got, cmd, err, caller)
 		}
 	}
 	for _, short := range []string{"", "\x01", "\x05name"} {
 		if _, _, err := protocol.CutCaller([]byte(short)); !errors.Is(err, protocol.ErrMalformed) {
-			t.Errorf("%q: %v", short, err)
+			t.Errorf("%q: got %v, want ErrMalformed", short, err)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestTransferLeadershipOnSlowNetwork(t *testing.T) {
 		require.NoError(t, c.Nodes[0].TransferLeadership(c.Ctx, c.Addrs[1]))
 		require.NoError(t, <-put)
 		if leader := c.Nodes[0].Leader(); leader != c.Addrs[1] {
-			t.Errorf("%s leads", leader)
+			t.Errorf("the leader is %s, want %s", leader, c.Addrs[1])
 		}
 	})
 }
@@ -95,13 +95,13 @@ func TestTransferLeadershipToSilentVoter(t *testing.T) {
 
 			if n.Raft.Transferring() { // no transfer starts once the follower is considered down
 				if err := n.Raft.Transfer(c.Ctx, c.Addrs[2]); !errors.Is(err, consensus.ErrTransferring) {
-					t.Errorf("a second transfer: %v", err)
+					t.Errorf("a second transfer: got %v, want ErrTransferring", err)
 				}
 				err := n.Raft.Reconfigure(c.Ctx, func([]raft.Server) (consensus.Change, error) {
 					return consensus.Change{Kind: consensus.RemoveServer, Server: silent.Address()}, nil
 				})
 				if !errors.Is(err, consensus.ErrTransferring) {
-					t.Errorf("members: %v", err)
+					t.Errorf("a membership change during the transfer: got %v, want ErrTransferring", err)
 				}
 				go func() { put <- db.Put([]byte("k"), []byte("meanwhile"), nil) }()
 				wantPending(t, "the write", put)
@@ -110,7 +110,7 @@ func TestTransferLeadershipToSilentVoter(t *testing.T) {
 			}
 
 			if err := <-transferred; !errors.Is(err, skiff.ErrPeerRefused) && !errors.Is(err, skiff.ErrUnreachable) {
-				t.Errorf("leadership transfer: %v", err)
+				t.Errorf("leadership transfer: got %v, want ErrPeerRefused or ErrUnreachable", err)
 			}
 			require.NoError(t, <-put)
 		}
@@ -136,7 +136,8 @@ func TestTransferLeadershipWithLostReply(t *testing.T) {
 		begun := time.Now()
 		require.NoError(t, n.Raft.Transfer(context.Background(), next.Address()))
 		if took := time.Since(begun); took >= n.Options.HeartbeatTimeout {
-			t.Errorf("it took %v", took)
+			t.Errorf("the transfer took %v, want less than the heartbeat timeout of %v",
+				took, n.Options.HeartbeatTimeout)
 		}
 		c.Net.Heal()
 		clustertest.Until(t, "the next one leads", next.Raft.IsLeader)
@@ -158,7 +159,7 @@ func TestStopDuringLeadershipTransfer(t *testing.T) {
 		begun := time.Now()
 		require.NoError(t, n.Stop(atOnce))
 		if took := time.Since(begun); took > time.Second {
-			t.Errorf("it took %v", took)
+			t.Errorf("Stop took %v, want at most 1s", took)
 		}
 		<-transferred
 		c.Net.Thaw(c.Addrs[1])
