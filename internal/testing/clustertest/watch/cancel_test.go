@@ -138,8 +138,13 @@ func TestCanceledTableWatchFinishesItsCommit(t *testing.T) {
 		watch := func(ctx context.Context) iter.Seq[error] { return errorsOf(jobs.Watch(ctx, start)) }
 		const firstChange = 2 // after the progress notification
 		rest := itemsAfterCancel(t, watch, firstChange)
-		if len(rest) != 3 || rest[0] != nil || rest[1] != nil || !errors.Is(rest[2], context.Canceled) {
-			t.Errorf("got %v, want the commit's other two changes, and context.Canceled", rest)
+		switch {
+		case len(rest) != 3:
+			t.Errorf("got %v, want three items: the commit's other two changes, and context.Canceled", rest)
+		case rest[0] != nil || rest[1] != nil:
+			t.Errorf("the first two items have the errors %v, want the commit's other two changes", rest[:2])
+		case !errors.Is(rest[2], context.Canceled):
+			t.Errorf("the last item is %v, want context.Canceled", rest[2])
 		}
 	})
 }

@@ -46,7 +46,8 @@ func TestFollowerRequestsCommitIndex(t *testing.T) {
 			clustertest.MustPut(t, leader, "k", "")
 		}
 		if each := time.Since(begun) / writes; each > 6*delay {
-			t.Errorf("a write and its delivery take %v on links with a delay of %v", each, delay)
+			t.Errorf("a write and its delivery take %v on links with a delay of %v, want at most %v",
+				each, delay, 6*delay)
 		}
 
 		record(t, follower, "idle", nil)

@@ -173,7 +173,8 @@ func TestProgressDuringElection(t *testing.T) {
 				break // the node gave up waiting: the election needed a second round
 			}
 			if err != nil || commit.Stale {
-				t.Fatalf("after %d progress notifications: %+v, %v", marks, commit, err)
+				t.Fatalf("after %d progress notifications: got %+v, %v, want a commit that is not stale",
+					marks, commit, err)
 			}
 			marked = time.Now()
 			if marks++; marks == 2 {

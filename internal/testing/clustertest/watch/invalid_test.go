@@ -131,7 +131,7 @@ func TestInitialSnapshotRestartsEmpty(t *testing.T) {
 		}
 
 		if len(state) != 0 {
-			t.Errorf("the cluster has no keys, but the initial snapshot has %d", len(state))
+			t.Errorf("the initial snapshot has %d keys, want 0, as in the cluster", len(state))
 		}
 	})
 }
@@ -181,7 +181,7 @@ func TestLargestCommitWithPrevious(t *testing.T) {
 			require.NoError(t, err)
 			if len(commit.Changes) > 0 {
 				if n := len(commit.Changes[0].Previous); n != 16<<20-100 {
-					t.Errorf("the previous value has %d bytes", n)
+					t.Errorf("the previous value has %d bytes, want %d", n, 16<<20-100)
 				}
 				return
 			}
@@ -349,7 +349,7 @@ func TestCursorAtNodeWithoutData(t *testing.T) {
 		for commit, err := range client.Watch(clustertest.Context(t), nil, skiff.After(cursor)) {
 			require.NoError(t, err)
 			if commit.Cursor != cursor {
-				t.Errorf("the watch resumed at the wrong cursor %s", commit.Cursor)
+				t.Errorf("the watch resumed at cursor %s, want %s", commit.Cursor, cursor)
 			}
 			break
 		}

@@ -47,8 +47,11 @@ func TestProgressBetweenChanges(t *testing.T) {
 			}
 			writing.Wait()
 
-			if marks < 15 || changes < 1000 {
-				t.Errorf("at %s: %d progress notifications between %d changes in 30 s", name, marks, changes)
+			if marks < 15 {
+				t.Errorf("at %s: %d progress notifications in 30 s, want at least 15", name, marks)
+			}
+			if changes < 1000 {
+				t.Errorf("at %s: %d changes in 30 s, want at least 1000", name, changes)
 			}
 		}
 	})
@@ -69,7 +72,7 @@ func TestIdleWatchLosesPermission(t *testing.T) {
 				begun = true
 				require.NoError(t, c.Node(0).DB().Cluster().Revoke(ctx, "app", mine))
 			} else if err != nil && !errors.Is(err, skiff.ErrDenied) {
-				t.Errorf("after the permission was revoked: %v", err)
+				t.Errorf("after the permission was revoked: got %v, want no error or ErrDenied", err)
 			}
 		}
 		if ctx.Err() != nil {

@@ -133,8 +133,11 @@ func TestWatchesShareRequests(t *testing.T) {
 		close(unblock)
 		time.Sleep(20 * time.Millisecond)
 		watches[0].want(t, versions, nil)
-		if n, w := separate.Load(), waiting.Load(); n > 0 || w > protocol.MaxPolls {
-			t.Errorf("%d separate requests were sent, and %d shared ones wait", n, w)
+		if n := separate.Load(); n > 0 {
+			t.Errorf("%d separate requests were sent, want 0", n)
+		}
+		if n := waiting.Load(); n > protocol.MaxPolls {
+			t.Errorf("%d shared requests wait, want at most %d", n, protocol.MaxPolls)
 		}
 
 		for _, w := range watches {
@@ -203,7 +206,7 @@ func TestSharedWatchesThroughFailures(t *testing.T) {
 			w.want(t, versions[prefixes[i%3]], nil)
 		}
 		if n := polls.Load(); n < 100 {
-			t.Errorf("only %d shared requests were answered", n)
+			t.Errorf("%d shared requests were answered, want at least 100, so that each kind of failure occurs", n)
 		}
 	})
 }
@@ -232,7 +235,7 @@ func TestSharedWatchesOnDistantClient(t *testing.T) {
 
 		for i, w := range watches {
 			if took := w.want(t, versions[i:i+1], nil).Sub(written[i]); took > delay {
-				t.Errorf("change %d took %v on a link with a delay of %v", i, took, delay)
+				t.Errorf("change %d took %v, want at most the link's delay of %v", i, took, delay)
 			}
 		}
 	})

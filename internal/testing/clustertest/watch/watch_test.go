@@ -95,7 +95,7 @@ func TestWatch(t *testing.T) {
 			}
 			if got := watchUntil(t, db.Extension("x"), last, nil, skiff.After(begin)); len(got) != 1 ||
 				!strings.HasSuffix(got[0], "a/3=hidden") {
-				t.Errorf("%s: the extension's changes are %q", name, got)
+				t.Errorf("%s: the extension's changes are %q, want only a/3=hidden", name, got)
 			}
 		}
 	})
@@ -319,13 +319,14 @@ func TestWatchWithState(t *testing.T) {
 					break
 				}
 				if len(state) != 2500-len(name) && len(state) != 2500 {
-					t.Errorf("%s: the initial snapshot has %d keys", name, len(state))
+					t.Errorf("%s: the initial snapshot has %d keys, want 2500 or %d", name, len(state), 2500-len(name))
 				}
 				require.NoError(t, client.Put([]byte("k/"+name), []byte("new"), nil))
 			}
 
 			if state["k/"+name] != "new" || state["other"] != "" {
-				t.Errorf("%s: after the change: %q", name, state["k/"+name])
+				t.Errorf("%s: after the change, the key has %q and 'other' has %q, want 'new' and nothing",
+					name, state["k/"+name], state["other"])
 			}
 			require.NoError(t, client.Delete([]byte("k/"+name), nil))
 		}
@@ -380,8 +381,13 @@ func TestSlowInitialSnapshotConsumer(t *testing.T) {
 				time.Sleep(35 * time.Second)
 			}
 
-			if copied != 5000 || len(changes) != written || changes[0] != "1" || changes[written-1] != fmt.Sprint(written) {
-				t.Errorf("%s: %d keys, and %d of %d changes: %q", name, copied, len(changes), written, changes)
+			if copied != 5000 {
+				t.Errorf("%s: the initial snapshot has %d keys, want 5000", name, copied)
+			}
+			if len(changes) != written {
+				t.Errorf("%s: got %d changes, want %d: %q", name, len(changes), written, changes)
+			} else if changes[0] != "1" || changes[written-1] != fmt.Sprint(written) {
+				t.Errorf("%s: got the changes %q, want 1 first and %d last", name, changes, written)
 			}
 		}
 	})
@@ -430,9 +436,13 @@ func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 					}
 				}
 
-				if !errors.Is(end, skiff.ErrRejected) || errors.Is(end, skiff.ErrCompacted) ||
-					errors.Is(end, skiff.ErrViewLost) || !strings.Contains(end.Error(), c.bound) {
-					t.Errorf("the watch failed with %v after %d initial snapshots", end, copies)
+				switch {
+				case !errors.Is(end, skiff.ErrRejected):
+					t.Errorf("after %d initial snapshots: got %v, want ErrRejected", copies, end)
+				case errors.Is(end, skiff.ErrCompacted) || errors.Is(end, skiff.ErrViewLost):
+					t.Errorf("after %d initial snapshots: got %v, want neither ErrCompacted nor ErrViewLost", copies, end)
+				case !strings.Contains(end.Error(), c.bound):
+					t.Errorf("after %d initial snapshots: got %v, want text with %q", copies, end, c.bound)
 				}
 			})
 		})
@@ -485,7 +495,7 @@ func TestWrongCursor(t *testing.T) {
 			require.NoError(t, err)
 			here = commit.Cursor
 			if plain := clustertest.WithoutHash(here); plain == here || !strings.HasSuffix(string(plain), fmt.Sprint(":", commit.Version)) {
-				t.Errorf("the cursor at version %d is %s", commit.Version, here)
+				t.Errorf("the cursor is %s, want one that ends with version %d and a hash", here, commit.Version)
 			}
 			break
 		}
@@ -645,7 +655,7 @@ func TestSlowAndManyWatches(t *testing.T) {
 			require.NoError(t, err)
 			if len(commit.Changes) > 0 {
 				if got := string(commit.Changes[0].Key); got != fmt.Sprint(seen) {
-					t.Errorf("change %d is %s", seen, got)
+					t.Errorf("change %d has the key %s, want %d", seen, got, seen)
 				}
 				if seen++; seen == 3 {
 					break
