@@ -177,7 +177,7 @@ func TestLongScanCanCommit(t *testing.T) {
 			}
 
 			if err := tr.Commit(); name == "none" && err != nil || name != "none" && !errors.Is(err, skiff.ErrConflict) {
-				t.Errorf("%s: got %v", name, err)
+				t.Errorf("change %q: got %v, want success without a change, and ErrConflict with one", name, err)
 			}
 		}
 	})

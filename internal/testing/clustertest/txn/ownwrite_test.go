@@ -56,10 +56,14 @@ func TestFunctionConflictsWithItself(t *testing.T) {
 				})
 				cancel()
 
-				if !errors.Is(err, skiff.ErrConflict) || !strings.Contains(err.Error(), `key "count`) ||
-					!strings.Contains(err.Error(), "write it through tx") ||
-					!strings.Contains(err.Error(), "starve") {
-					t.Errorf("%s: %v", name, err)
+				if !errors.Is(err, skiff.ErrConflict) {
+					t.Errorf("%s: got %v, want ErrConflict", name, err)
+					continue
+				}
+				for _, part := range []string{`key "count`, "write it through tx", "starve"} {
+					if !strings.Contains(err.Error(), part) {
+						t.Errorf("%s: got %v, want text with %q", name, err, part)
+					}
 				}
 			}
 		}
@@ -70,7 +74,7 @@ func TestFunctionConflictsWithItself(t *testing.T) {
 			}
 		}
 		if n := strings.Count(log.String(), "conflict with itself"); n != 3 {
-			t.Errorf("%d warnings of the client: %s", n, &log)
+			t.Errorf("%d warnings of the client, want 3: %s", n, &log)
 		}
 	})
 }

@@ -76,7 +76,7 @@ func TestReadSetLimit(t *testing.T) {
 				})
 				clustertest.WantTooLarge(t, name+", "+r.name, err, option)
 				if has, err := local.Has([]byte("written"), nil); has != r.fits || err != nil {
-					t.Errorf("%s, %s: written %v, %v", name, r.name, has, err)
+					t.Errorf("%s, %s: the key was written: %v, %v, want %v", name, r.name, has, err, r.fits)
 				}
 				require.NoError(t, local.Delete([]byte("written"), nil))
 			}

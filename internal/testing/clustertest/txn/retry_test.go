@@ -45,9 +45,16 @@ func TestUpdateIsCanceled(t *testing.T) {
 				}
 				return lose(tx)
 			})
+
 			var e *skiff.Error
-			if !errors.As(err, &e) || !errors.Is(err, test.kind) || !errors.Is(err, errOwn) || runs != test.run {
-				t.Errorf("%s: %v after %d runs", test.name, err, runs)
+			if !errors.As(err, &e) {
+				t.Errorf("%s: got %v, want a *skiff.Error", test.name, err)
+			}
+			if !errors.Is(err, test.kind) || !errors.Is(err, errOwn) {
+				t.Errorf("%s: got %v, want both %q and the context's cause", test.name, err, test.kind)
+			}
+			if runs != test.run {
+				t.Errorf("%s: got %d runs, want %d", test.name, runs, test.run)
 			}
 			wantOneKind(t, err)
 		}
@@ -104,7 +111,7 @@ func TestUpdateRetriesAfterNodeLoss(t *testing.T) {
 				c.Start(killed)
 				c.WaitReady()
 				if value, err := db.Get([]byte("run"), nil); op == "Update" && (err != nil || value[0] < 2) {
-					t.Errorf("%s, %s: run %v has been committed, %v", op, name, value, err)
+					t.Errorf("%s, %s: run %v has been committed, %v, want run 2 or later", op, name, value, err)
 				}
 			}
 		}
@@ -131,10 +138,10 @@ func TestUpdateWithoutNodes(t *testing.T) {
 
 			clustertest.WantKinds(t, err, c.Addrs[0], skiff.ErrViewLost, errOwn)
 			if e := new(skiff.Error); errors.As(err, &e) && e.Op != op {
-				t.Errorf("%s: operation %q", op, e.Op)
+				t.Errorf("the error names the operation %q, want %q", e.Op, op)
 			}
 			if errors.Is(err, skiff.ErrNotApplied) != (op == "update") {
-				t.Errorf("%s: %v", op, err)
+				t.Errorf("%s: got %v, want ErrNotApplied from an update, and only from an update", op, err)
 			}
 		}
 	})

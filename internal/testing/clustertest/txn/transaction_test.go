@@ -68,8 +68,11 @@ func TestCommitIsAtomic(t *testing.T) {
 		for _, node := range clustertest.Handles(c) {
 			clustertest.WantPairs(t, node, nil, "a=v", "b=v")
 		}
-		if !it.First() || string(it.Key()) != "a" || !it.Last() || string(it.Key()) != "b" {
-			t.Errorf("the iterator is at %q, %v", it.Key(), it.Error())
+		if !it.First() || string(it.Key()) != "a" {
+			t.Errorf("after First, the iterator is at %q, %v, want a", it.Key(), it.Error())
+		}
+		if !it.Last() || string(it.Key()) != "b" {
+			t.Errorf("after Last, the iterator is at %q, %v, want b", it.Key(), it.Error())
 		}
 	})
 }

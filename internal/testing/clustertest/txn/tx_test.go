@@ -198,7 +198,7 @@ func TestUpdateWithErrorOrPanic(t *testing.T) {
 			})
 
 			if got != ending.want || runs != 1 {
-				t.Errorf("%s: ended with %v after %d runs", name, got, runs)
+				t.Errorf("%s: ended with %v after %d runs, want %v after one run", name, got, runs, ending.want)
 			}
 			wantOver(t, name, kept, it)
 		}
@@ -232,7 +232,7 @@ func wantOver(t *testing.T, after string, tx *skiff.Tx, it iterator.Iterator) {
 		"Put": tx.Put(nil, nil), "Delete": tx.Delete(nil),
 	} {
 		if !errors.Is(err, skiff.ErrTransactionDone) && err != leveldb.ErrReadOnly {
-			t.Errorf("%s after %s: %v", call, after, err)
+			t.Errorf("%s after %s: got %v, want ErrTransactionDone or ErrReadOnly", call, after, err)
 		}
 	}
 	it.Release()
@@ -289,7 +289,7 @@ func TestTxFromManyGoroutines(t *testing.T) {
 		})
 		require.NoError(t, err)
 		if pairs := clustertest.KeysOf(t, db, nil); len(pairs) != n {
-			t.Errorf("wrong number of keys written: %v", pairs)
+			t.Errorf("%d keys were written, want %d: %v", len(pairs), n, pairs)
 		}
 	})
 }

@@ -33,7 +33,7 @@ func TestUpdateVersionedDoesNotShareItsVersion(t *testing.T) {
 				distinct[version] = true
 			}
 			if len(distinct) < len(versions) {
-				t.Errorf("%d different values have %d versions", len(versions), len(distinct))
+				t.Errorf("%d different values have %d versions, want one version each", len(versions), len(distinct))
 			}
 		}
 	})
