@@ -75,7 +75,7 @@ func TestCommitLevels(t *testing.T) {
 			}
 			for _, bad := range []*skiff.DB{db.WithCommit(skiff.CommitZones(0)), db.WithCommit(skiff.CommitAll, "nonsense")} {
 				if err := put(bad, "bad"); !errors.Is(err, skiff.ErrRejected) || !isOptionError(err) {
-					t.Errorf("%s: %v", name, err)
+					t.Errorf("%s: an invalid commit level: got %v, want ErrRejected and an OptionError", name, err)
 				}
 			}
 			if err := put(db.WithCommit(skiff.CommitAll, "10.9.9.9:1"), "stranger"); !errors.Is(err, skiff.ErrNotApplied) {
@@ -115,7 +115,7 @@ func TestCommitRegions(t *testing.T) {
 			}
 			for _, bad := range []int{0, -1, 1 << 15, 1 << 20} {
 				if err := put(bad, "bad"); !errors.Is(err, skiff.ErrRejected) || !isOptionError(err) {
-					t.Errorf("%s: %d regions: %v", name, bad, err)
+					t.Errorf("%s: %d regions: got %v, want ErrRejected and an OptionError", name, bad, err)
 				}
 			}
 
@@ -124,7 +124,7 @@ func TestCommitRegions(t *testing.T) {
 				t.Errorf("%s: one region: %v", name, err)
 			}
 			if err := put(2, "late"); !errors.Is(err, skiff.ErrNotEverywhere) || !slices.Equal(missing(t, c, err), []int{2}) {
-				t.Errorf("%s: without the other region: %v", name, err)
+				t.Errorf("%s: without the other region: got %v, want ErrNotEverywhere that names node 2", name, err)
 			}
 			c.Resume(2)
 			c.WaitReady()
@@ -153,7 +153,7 @@ func TestNotEverywhere(t *testing.T) {
 			cancel()
 			if !errors.Is(err, skiff.ErrNotEverywhere) || !errors.Is(err, context.DeadlineExceeded) ||
 				!slices.Equal(missing(t, c, err), []int{away}) {
-				t.Fatalf("%s: %v", name, err)
+				t.Fatalf("%s: got %v, want ErrNotEverywhere and DeadlineExceeded, naming node %d", name, err, away)
 			}
 			for _, other := range []error{skiff.ErrNotApplied, skiff.ErrUnknownOutcome, skiff.ErrRejected} {
 				if errors.Is(err, other) {
@@ -162,7 +162,7 @@ func TestNotEverywhere(t *testing.T) {
 			}
 
 			if got, err := db.Get(key, nil); err != nil || string(got) != "v" {
-				t.Errorf("%s: the write was not applied: got %q, %v", name, got, err)
+				t.Errorf("%s: the write was not applied: got %q, %v, want 'v'", name, got, err)
 			}
 			e, _ := errors.AsType[*skiff.Error](err)
 			_, written, _ := db.GetVersioned(t.Context(), key)
@@ -189,7 +189,7 @@ func TestNotEverywhere(t *testing.T) {
 			})
 			cancel()
 			if runs != 1 || !errors.Is(err, skiff.ErrNotEverywhere) {
-				t.Errorf("%s: Update ran %d times: %v", name, runs, err)
+				t.Errorf("%s: Update ran %d times and returned %v, want one run and ErrNotEverywhere", name, runs, err)
 			}
 			c.Resume(away)
 
@@ -198,7 +198,8 @@ func TestNotEverywhere(t *testing.T) {
 			before, _, _ := db.GetVersioned(t.Context(), []byte("runs"))
 			err = everywhere.Put([]byte("runs"), nil, nil)
 			if !errors.Is(err, skiff.ErrNotApplied) || !slices.Equal(missing(t, c, err), []int{away}) {
-				t.Errorf("%s: with a member that is down: %v", name, err)
+				t.Errorf("%s: with a member that is down: got %v, want ErrNotApplied that names node %d",
+					name, err, away)
 			}
 			if after, _, _ := db.GetVersioned(t.Context(), []byte("runs")); string(after) != string(before) {
 				t.Errorf("%s: the refused write was applied", name)
@@ -259,7 +260,7 @@ func TestCommitAllWithRemovedVoter(t *testing.T) {
 		err := <-done
 		e, _ := errors.AsType[*skiff.Error](err)
 		if !errors.Is(err, skiff.ErrNotEverywhere) || e == nil {
-			t.Fatalf("without the removed voter: %v", err)
+			t.Fatalf("without the removed voter: got %v, want a *skiff.Error with ErrNotEverywhere", err)
 		}
 
 		added := c.Add()

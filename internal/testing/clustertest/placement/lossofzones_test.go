@@ -134,7 +134,7 @@ func TestPlanIsNotEmptyWhileAVoterIsDown(t *testing.T) {
 		for range 500 {
 			plan, err := c.Client().Cluster().PlacementPlan(t.Context())
 			if err != nil || reflect.DeepEqual(plan, skiff.PlacementPlan{Lost: plan.Lost}) {
-				t.Fatalf("a voter is down, and the plan is %+v, %v", plan, err)
+				t.Fatalf("a voter is down: got the plan %+v, %v, want one with more than Lost", plan, err)
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
@@ -157,7 +157,7 @@ func TestClearedPolicyKeepsVotes(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		peers, err := cluster.Peers(clustertest.Context(t))
 		if err != nil || slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool { return p.Address == c.Addrs[i] && p.Voter }) {
-			t.Errorf("the standby votes now: %+v, %v", peers, err)
+			t.Errorf("got the members %+v, %v, want %s to remain a standby", peers, err, c.Addrs[i])
 		}
 	})
 }
@@ -181,7 +181,8 @@ func TestVoterWithHungDiskIsReplaced(t *testing.T) {
 		}
 		if now := voters(t, c); slices.Contains(now, hung) || len(now) != 3 {
 			plan, err := c.Client().Cluster().PlacementPlan(t.Context())
-			t.Errorf("the voters are %v, %d leads, and the disk of %d hangs: %+v, %v", now, c.Leader(), hung, plan, err)
+			t.Errorf("got voters %v, want three, without node %d, whose disk hangs; %d leads, with the plan %+v, %v",
+				now, hung, c.Leader(), plan, err)
 		}
 	})
 }
@@ -212,7 +213,7 @@ func TestPolicyIgnoresFlappingReplicas(t *testing.T) {
 		}
 
 		if now := voters(t, c); slices.Contains(now, lost) || len(now) != 3 {
-			t.Errorf("the voters are %v, and %d is lost", now, lost)
+			t.Errorf("got voters %v, want three, without the killed node %d", now, lost)
 		}
 	})
 }

@@ -48,7 +48,7 @@ func setPlacement(t *testing.T, c *skifftest.Cluster, p skiff.Placement) {
 	t.Helper()
 	require.NoError(t, c.Client().Cluster().SetPlacement(t.Context(), p))
 	if got, err := c.Client().Cluster().Placement(t.Context()); err != nil || got.Voters != p.Voters {
-		t.Fatalf("the policy is %+v, %v", got, err)
+		t.Fatalf("the policy is %+v, %v, want %d voters", got, err, p.Voters)
 	}
 }
 
@@ -115,7 +115,7 @@ func TestPlacementPolicies(t *testing.T) {
 		}
 
 		if got, err := cluster.Placement(t.Context()); err != nil || !reflect.DeepEqual(got, skiff.Placement{}) {
-			t.Errorf("without a policy: %+v, %v", got, err)
+			t.Errorf("without a policy: got %+v, %v, want the zero Placement", got, err)
 		}
 
 		want := skiff.Placement{
@@ -132,7 +132,7 @@ func TestPlacementPolicies(t *testing.T) {
 
 		require.NoError(t, cluster.SetPlacement(t.Context(), skiff.Placement{}))
 		if got, err := cluster.PlacementPlan(t.Context()); err != nil || !reflect.DeepEqual(got, skiff.PlacementPlan{}) {
-			t.Errorf("the plan without a policy is %+v, %v", got, err)
+			t.Errorf("the plan without a policy is %+v, %v, want an empty plan", got, err)
 		}
 	})
 }
@@ -169,7 +169,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 			c.Restart(i)
 			c.WaitReady()
 			if now := voters(t, c); !slices.Equal(now, before) {
-				t.Fatalf("the voters were %v, and are %v after a restart of %d", before, now, i)
+				t.Fatalf("after a restart of node %d, the voters are %v, want still %v", i, now, before)
 			}
 		}
 
