@@ -76,19 +76,22 @@ func wantOldData(t *testing.T, db *skiff.DB) {
 		value, err := db.Get(oldKey(i), nil)
 		switch {
 		case i%10 == 0 && err == leveldb.ErrNotFound:
-		case i%10 == 0 || err != nil || string(value) != string(oldValue(i)):
-			t.Fatalf("%s: %d bytes, %v", oldKey(i), len(value), err)
+		case i%10 == 0:
+			t.Fatalf("%s: got %d bytes, %v, want ErrNotFound", oldKey(i), len(value), err)
+		case err != nil || string(value) != string(oldValue(i)):
+			t.Fatalf("%s: got %d bytes, %v, want its value of %d bytes", oldKey(i), len(value), err, len(oldValue(i)))
 		}
 	}
 	value, version, err := db.GetVersioned(clustertest.Context(t), []byte("count"))
 	if err != nil || string(value) != fmt.Sprint(oldRecords*9/10) || version < oldRecords {
-		t.Errorf("count is %q, version %d, %v", value, version, err)
+		t.Errorf("count is %q at version %d, %v, want %d at version %d or later",
+			value, version, err, oldRecords*9/10, oldRecords)
 	}
 	if _, err := db.TimeOf(clustertest.Context(t), version); err != nil {
 		t.Errorf("the time of version %d: %v", version, err)
 	}
 	if done, err := db.Extension("counter").Has([]byte("done"), nil); err != nil || !done {
-		t.Errorf("the extension's key: %v, %v", done, err)
+		t.Errorf("the extension's key exists: %v, %v, want true", done, err)
 	}
 }
 

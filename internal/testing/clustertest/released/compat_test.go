@@ -40,7 +40,7 @@ func TestMethodsOfGoleveldb(t *testing.T) {
 			if !found {
 				t.Errorf("%v has no %s", pair.ours, their.Name)
 			} else if want, got := signature(their), signature(our); got != want {
-				t.Errorf("%v has %s as %s, not %s", pair.ours, their.Name, got, want)
+				t.Errorf("%v has %s as %s, want %s", pair.ours, their.Name, got, want)
 			}
 		}
 	}
@@ -66,20 +66,20 @@ func TestDeprecatedNames(t *testing.T) {
 		b.Put([]byte("k"), []byte("v"))
 		require.NoError(t, node.DB().WithConsistency(skiff.Linearizable).Write(b, nil))
 		if value, err := node.DB().WithConsistency(skiff.Stale).Get([]byte("k"), nil); err != nil || string(value) != "v" {
-			t.Errorf("got %q, %v", value, err)
+			t.Errorf("a stale read: got %q, %v, want 'v'", value, err)
 		}
 
 		if _, err := node.DB().WriteIf(ctx, b, skiff.Once("no token")); err == nil {
 			t.Error("a write with an invalid token succeeds")
 		}
 		if peers := peersOf(t, ctx, node); len(peers) != 1 || !peers[0].Self {
-			t.Errorf("peers: %+v", peers)
+			t.Errorf("got the peers %+v, want only the node itself", peers)
 		}
 		if installs := node.Stats().SnapshotTransfers; !slices.Equal(installs, []skiff.Install{}) {
-			t.Errorf("installs: %+v", installs)
+			t.Errorf("got the snapshot transfers %+v, want none", installs)
 		}
 		if err := node.Leave(ctx, node.Address(), skiff.Force); !errors.Is(err, skiff.ErrQuorum) {
-			t.Errorf("the only member leaves: %v", err)
+			t.Errorf("the only member leaves: got %v, want ErrQuorum", err)
 		}
 	})
 

@@ -46,7 +46,7 @@ func TestFormats(t *testing.T) {
 	page := formatsPage(t)
 	examples := example.FindAllStringSubmatch(page, -1)
 	if want := strings.Count(page, "From `"); len(examples) != want || want == 0 {
-		t.Errorf("%d of %d examples have text or a table", len(examples), want)
+		t.Errorf("%d of %d examples have text or a table, want all, and at least one", len(examples), want)
 	}
 
 	for _, e := range examples {
@@ -55,7 +55,7 @@ func TestFormats(t *testing.T) {
 			b, err := hex.DecodeString(row[1])
 			require.NoError(t, err)
 			if got := decodeAs(row[2], b, content); got != strings.Trim(row[3], "`") {
-				t.Errorf("%s is %s", row[0], got)
+				t.Errorf("the row %s decodes to %q, want %q", row[0], got, strings.Trim(row[3], "`"))
 			}
 			content += string(b)
 		}

@@ -63,7 +63,7 @@ func TestOlderData(t *testing.T) {
 				for _, node := range test.nodes {
 					report, err := skiff.Check(t.Context(), olderDir(dir, node))
 					if err != nil || len(report.Problems) > 0 || report.Format != 2 {
-						t.Errorf("check node %d: %+v, %v", node, report, err)
+						t.Errorf("check node %d: got %+v, %v, want format 2 and no problems", node, report, err)
 					}
 					n, err := startOlder(t, network, dir, node)
 					require.NoError(t, err)
@@ -131,7 +131,8 @@ func wantOneHistory(t *testing.T, nodes []*skiff.Node, before map[string]version
 
 	for earlier, record := range before {
 		if record.Version >= version || strings.HasPrefix(earlier, "log/") && earlier >= string(key) {
-			t.Errorf("%s was written at version %d, and %s later at %d", earlier, record.Version, key, version)
+			t.Errorf("%s was written at version %d, and %s later at %d, want a higher version, and a higher key in log/",
+				earlier, record.Version, key, version)
 		}
 	}
 
@@ -144,7 +145,7 @@ func wantOneHistory(t *testing.T, nodes []*skiff.Node, before map[string]version
 			require.NoError(t, err)
 		}
 		if other.Sum != first.Sum {
-			t.Errorf("%s has checksum %v, and %s %v", nodes[0].Address(), first, n.Address(), other)
+			t.Errorf("%s has checksum %v, want %v, as %s has", n.Address(), other, first, nodes[0].Address())
 		}
 	}
 }
@@ -164,7 +165,7 @@ func TestOlderDataOfACrashedCluster(t *testing.T) {
 			_, err := startOlder(t, network, dir, node)
 			if !errors.Is(err, skiff.ErrMismatch) ||
 				!strings.Contains(err.Error(), "start all nodes that have this format with the old version") {
-				t.Errorf("start node %d: %v", node, err)
+				t.Errorf("start node %d: got %v, want ErrMismatch with the advice to start the old version", node, err)
 			}
 		}
 
