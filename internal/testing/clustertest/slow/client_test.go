@@ -94,7 +94,7 @@ func TestPinnedClientStays(t *testing.T) {
 		c.isolateBy(c.follower(1), far)
 		load.Open(10, 15*time.Second, defaultTimeout, get(db))
 		if node := c.nodeOf(db); node != slow {
-			c.t.Errorf("the client has moved to %s", node)
+			c.t.Errorf("the pinned client has moved to %s, want it to stay at %s", node, slow)
 		}
 	})
 }
@@ -117,7 +117,7 @@ func TestClientsSpread(t *testing.T) {
 			c.dials.Store(0)
 			time.Sleep(100 * ms)
 			if burst := c.dials.Load(); burst > clients/7 {
-				c.t.Errorf("%d dials in 100 ms", burst)
+				c.t.Errorf("%d dials in 100 ms, want at most %d", burst, clients/7)
 			}
 		}
 		c.running.Wait()
@@ -127,8 +127,10 @@ func TestClientsSpread(t *testing.T) {
 			at[c.nodeOf(db)]++
 		}
 		for node, n := range at {
-			if node == c.Address(slow) || n > clients*2/5 {
-				c.t.Errorf("%d clients at %s", n, node)
+			if node == c.Address(slow) {
+				c.t.Errorf("%d clients at the slow member %s, want 0", n, node)
+			} else if n > clients*2/5 {
+				c.t.Errorf("%d clients at %s, want at most %d", n, node, clients*2/5)
 			}
 		}
 	})
@@ -174,7 +176,7 @@ func (c *cluster) watchCounter(ctx context.Context, db *skiff.DB, watched *atomi
 		}
 		for _, change := range commit.Changes {
 			if n := binary.BigEndian.Uint64(change.Value); n != watched.Add(1) {
-				c.t.Errorf("the watch has %d as change %d", n, watched.Load())
+				c.t.Errorf("the watch delivered the value %d, want %d", n, watched.Load())
 			}
 		}
 	}

@@ -219,7 +219,7 @@ func TestMemberStopsDuringMeasurement(t *testing.T) {
 					begun := time.Now()
 					stop(c.Cluster, c.follower(n))
 					if took := time.Since(begun); took > 2*time.Second {
-						c.t.Errorf("the stop took %v", took)
+						c.t.Errorf("the stop took %v, want at most 2s", took)
 					}
 
 					if calls := load.Open(5, 10*time.Second, defaultTimeout, put(c.DB((c.leader+2)%3), 100)); len(calls.Failed()) > 0 {
