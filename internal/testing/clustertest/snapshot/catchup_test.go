@@ -152,7 +152,8 @@ func TestMemberNeedsOneTransferUnderSteadyWrites(t *testing.T) {
 
 				time.Sleep(trimInterval)
 				if size := c.Node(c.leader).Stats().LogSize; size > 3*returnTrailing {
-					t.Errorf("the leader's log still has %d KiB, although the member is in sync", size>>10)
+					t.Errorf("the member is in sync, but the leader's log has %d KiB, want at most %d",
+						size>>10, 3*returnTrailing>>10)
 				}
 			})
 		})

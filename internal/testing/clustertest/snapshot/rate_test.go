@@ -31,7 +31,8 @@ func TestWritesDuringTransferOnSlowLink(t *testing.T) {
 						start := time.Now()
 						l.Put(node, "key")
 						if time.Since(start) > 200*time.Millisecond {
-							t.Errorf("a write at node %d took %v, and a round trip takes 10ms", node, time.Since(start))
+							t.Errorf("a write at node %d took %v, want at most 200ms; a round trip takes 10ms",
+								node, time.Since(start))
 						}
 					}
 				}

@@ -29,7 +29,8 @@ func TestSnapshotOnlyFromLeader(t *testing.T) {
 			token, err := test.from.Raft.Transport.SendSnapshot(to.Address(), outgoing{Outgoing: out})
 			require.NoError(t, out.Close())
 			if taken := err == nil; taken != test.taken || taken != (len(token) > 0) {
-				t.Errorf("from %s: token %q, %v", test.name, token, err)
+				t.Errorf("from %s: got the token %q, %v; want it accepted, with a token: %v",
+					test.name, token, err, test.taken)
 			}
 		}
 		for _, nobody := range []string{"", "/ip4/10.0.0.66/tcp/9490"} { // as in a connection from a client, or from a node that is not a member

@@ -47,7 +47,8 @@ func TestLogIsTruncated(t *testing.T) {
 					c.StopAbruptly(i)
 					c.Start(i)
 					if s := c.Node(i).Stats(); s.SnapshotIndex < before {
-						t.Errorf("node %d had a snapshot at %d, and came back with one at %d", i, before, s.SnapshotIndex)
+						t.Errorf("node %d came back with a snapshot at %d, want at least %d, as before",
+							i, s.SnapshotIndex, before)
 					}
 					c.WantEverywhere("k", value)
 				}
@@ -79,7 +80,7 @@ func TestSnapshotOnDemand(t *testing.T) {
 				for range 2 {
 					c.Snapshot(0)
 					if s := c.Node(0).Stats(); s.SnapshotIndex < applied {
-						t.Errorf("the snapshot is at %d, %d had been applied", s.SnapshotIndex, applied)
+						t.Errorf("the snapshot is at %d, want at least the applied index %d", s.SnapshotIndex, applied)
 					}
 				}
 				c.WantEverywhere("k", value)
@@ -151,10 +152,11 @@ func TestSnapshotTransfer(t *testing.T) {
 					keys = append(keys, string(it.Key()))
 				}
 				if err := it.Error(); err != nil || len(keys) != 20 || !slices.IsSorted(keys) {
-					t.Errorf("the iterator opened before the snapshot transfer: %v, %v", keys, err)
+					t.Errorf("the iterator opened before the snapshot transfer: got %v, %v, want 20 sorted keys",
+						keys, err)
 				}
 				if v, err := snap.Get([]byte("old-00"), nil); err != nil || string(v) != string(oldest) {
-					t.Errorf("the snapshot opened before the snapshot transfer: %q, %v", v, err)
+					t.Errorf("the snapshot opened before the snapshot transfer: got %q, %v, want %q", v, err, oldest)
 				}
 				if ok, err := snap.Has([]byte("k"), nil); err != nil || ok {
 					t.Errorf("the snapshot opened before the snapshot transfer has a key from after it: %v, %v", ok, err)
@@ -198,7 +200,7 @@ func TestSnapshotTransferAfterRestart(t *testing.T) {
 					c.Start(away)
 					c.WantEverywhere(fmt.Sprintf("%d-9", round), value)
 					if now := c.Node(away).Stats().SnapshotIndex; now <= last {
-						t.Errorf("round %d: not installed: the snapshot was at %d, and is at %d", round, last, now)
+						t.Errorf("round %d: not installed: the snapshot is at %d, want more than %d", round, now, last)
 					} else {
 						last = now
 					}

@@ -36,9 +36,18 @@ func TestServiceDuringSnapshotTransfer(t *testing.T) {
 				l.Net.Heal()
 
 				progress := clustertest.NextOf[skiff.TransferProgress](t, receiving)
-				if !progress.Receiving || progress.Peer != l.Addrs[l.Leader] || progress.Bytes < 1<<20 ||
-					progress.Node != l.Addrs[l.Away] || progress.Index == 0 {
-					t.Errorf("unexpected progress event at the receiver: %+v", progress)
+				if !progress.Receiving {
+					t.Errorf("progress at the receiver: got %+v, want Receiving", progress)
+				}
+				if progress.Peer != l.Addrs[l.Leader] || progress.Node != l.Addrs[l.Away] {
+					t.Errorf("progress at the receiver: got peer %s and node %s, want %s and %s",
+						progress.Peer, progress.Node, l.Addrs[l.Leader], l.Addrs[l.Away])
+				}
+				if progress.Bytes < 1<<20 {
+					t.Errorf("progress at the receiver: got %d bytes, want at least 1 MiB", progress.Bytes)
+				}
+				if progress.Index == 0 {
+					t.Error("progress at the receiver: got index 0, want the snapshot's index")
 				}
 
 				stale := l.Node(l.Away).DB().WithConsistency(skiff.StaleReads)
@@ -66,9 +75,15 @@ func TestServiceDuringSnapshotTransfer(t *testing.T) {
 				}
 
 				sent := clustertest.NextOf[skiff.TransferProgress](t, sending)
-				if sent.Receiving || sent.Peer != l.Addrs[l.Away] || sent.Index != progress.Index ||
-					sent.Term != term || time.Since(sent.Time) > time.Minute {
-					t.Errorf("unexpected progress event at the sender: %+v", sent)
+				if sent.Receiving || sent.Peer != l.Addrs[l.Away] {
+					t.Errorf("progress at the sender: got %+v, want it to be sending to %s", sent, l.Addrs[l.Away])
+				}
+				if sent.Index != progress.Index || sent.Term != term {
+					t.Errorf("progress at the sender: got index %d and term %d, want %d and %d",
+						sent.Index, sent.Term, progress.Index, term)
+				}
+				if age := time.Since(sent.Time); age > time.Minute {
+					t.Errorf("progress at the sender: the event is %v old, want at most a minute", age)
 				}
 
 				if now := l.Node(l.Leader).Term(); now != term {
@@ -102,8 +117,14 @@ func TestLogTruncationByBytes(t *testing.T) {
 	taken := c.Node(0).Subscribe(10, skiff.KindSnapshotTaken)
 	c.Fill(0, 3<<20)
 	e := clustertest.NextOf[skiff.SnapshotTaken](t, taken)
-	if e.Index == 0 || e.Node != c.Addrs[0] || e.Term == 0 || e.Duration <= 0 {
-		t.Errorf("got %+v, want node 0, with an index, a term and a duration", e)
+	if e.Node != c.Addrs[0] {
+		t.Errorf("the event is of node %s, want %s", e.Node, c.Addrs[0])
+	}
+	if e.Index == 0 || e.Term == 0 {
+		t.Errorf("the event has index %d and term %d, want both above 0", e.Index, e.Term)
+	}
+	if e.Duration <= 0 {
+		t.Errorf("the event has the duration %v, want more than 0", e.Duration)
 	}
 }
 
@@ -142,7 +163,7 @@ func TestSubscribe(t *testing.T) {
 	for last = range all.C { // the channel is closed because the node has stopped
 	}
 	if last.Kind() != skiff.KindStopped || all.Missed() > 0 {
-		t.Errorf("the last event was %+v, and %d were missed", last, all.Missed())
+		t.Errorf("the last event was %+v, and %d were missed, want Stopped and 0 missed", last, all.Missed())
 	}
 	if e, ok := <-other.C; ok {
 		t.Errorf("got %+v, which is not a subscribed kind", e)
