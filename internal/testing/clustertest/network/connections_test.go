@@ -108,7 +108,7 @@ func TestConnectionEvents(t *testing.T) {
 				switch e := e.(type) {
 				case skiff.Reconnecting:
 					if tries++; e.Try != tries || failed == 0 {
-						t.Errorf("attempt %d has Try = %d, after %d failures", tries, e.Try, failed)
+						t.Errorf("got Try = %d after %d failures, want %d after at least one", e.Try, failed, tries)
 					}
 				case skiff.PeerFailed:
 					failed++
@@ -123,8 +123,15 @@ func TestConnectionEvents(t *testing.T) {
 					}
 				}
 			}
-			if tries < 10 || failed < 10 || lost != 1 || back != 1 || !connected(c.Addrs[2]) {
-				t.Errorf("%d tries, %d failures, lost %d times, back %d times", tries, failed, lost, back)
+
+			if tries < 10 || failed < 10 {
+				t.Errorf("got %d Reconnecting and %d PeerFailed events, want at least 10 of each", tries, failed)
+			}
+			if lost != 1 || back != 1 {
+				t.Errorf("got %d Disconnected and %d Connected events, want one of each", lost, back)
+			}
+			if !connected(c.Addrs[2]) {
+				t.Error("the restarted peer is not connected")
 			}
 		}
 	})
@@ -259,7 +266,8 @@ func TestUnreachablePeerDoesNotSlowOthers(t *testing.T) {
 		inVain.Wait()
 
 		if early, late := slices.Max(goroutines[:60]), slices.Min(goroutines[60:]); late > early+3 {
-			t.Errorf("%d goroutines at most in the first minute, and %d at least in the second", early, late)
+			t.Errorf("at least %d goroutines throughout the second minute, want at most 3 more than the first minute's peak of %d",
+				late, early)
 		}
 		if n := seen.AtOnce(dead); n > 6 { // the leader's heartbeats, entries, read indexes and probes, and the requests of both nodes
 			t.Errorf("%d dials at a time, want at most 6", n)

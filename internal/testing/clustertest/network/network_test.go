@@ -191,7 +191,7 @@ func TestClusterOverTLS(t *testing.T) {
 	require.NoError(t, err)
 	defer db.Close()
 	if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != value {
-		t.Errorf("a client with the certificate: %q, %v", v, err)
+		t.Errorf("a client with the certificate: got %q, %v, want %q", v, err, value)
 	}
 
 	for name, transport := range map[string]skiff.Transport{
