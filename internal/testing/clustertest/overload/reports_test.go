@@ -51,9 +51,11 @@ func TestOverloadIsReported(t *testing.T) {
 			c.t.Errorf("got %+v, want an overload with %d abandoned writes, %d of them unsent", got, len(failed), len(unsent))
 		}
 		time.Sleep(10 * time.Second)
-		if began, ended := log.count(`"overloaded: `), log.count("no longer overloaded"); began != 1 || ended != 1 ||
-			node.Stats().Writes.Overloaded {
-			c.t.Errorf("the log has %d starts and %d ends of an overload, want one that is over", began, ended)
+		if began, ended := log.count(`"overloaded: `), log.count("no longer overloaded"); began != 1 || ended != 1 {
+			c.t.Errorf("the log has %d starts and %d ends of an overload, want one of each", began, ended)
+		}
+		if node.Stats().Writes.Overloaded {
+			c.t.Error("the node still reports an overload, want it to be over")
 		}
 	}}}, log.option())
 }

@@ -225,7 +225,7 @@ func TestExcessCallersAreRefusedEarly(t *testing.T) {
 			}
 			time.Sleep(4 * time.Second)
 			if n := len(load.Closed(5000, 0, time.Second, op).Where(atOnce)); n > 0 {
-				c.t.Errorf("%d calls of a later burst were refused", n)
+				c.t.Errorf("%d calls of a later burst were refused, want 0", n)
 			}
 		}},
 	})
