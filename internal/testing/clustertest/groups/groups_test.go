@@ -170,7 +170,7 @@ func TestMissingGroup(t *testing.T) {
 			_, err := m.dial(skiff.DialOptions{}, missing)
 			if !errors.Is(err, skiff.ErrUnreachable) || !strings.Contains(err.Error(), "group") ||
 				strings.Contains(err.Error(), "customers") {
-				t.Errorf("%s: %v", missing, err)
+				t.Errorf("%s: got %v, want ErrUnreachable with 'group', and without 'customers'", missing, err)
 			}
 			if took := time.Since(begun); took > 0 {
 				t.Errorf("%s: refused after %v, want 0", missing, took)
@@ -220,7 +220,8 @@ func TestDiscoveryWithSeveralGroups(t *testing.T) {
 		waits := m.start(1, "bills", func(o *skiff.Options) { o.Discover = leadsTo("customers") })
 		time.Sleep(time.Minute)
 		if s := waits.Stats(); s.ClusterID != "" || !strings.Contains(s.WaitingFor, "is not in the group bills") {
-			t.Errorf("cluster %q, %s", s.ClusterID, s.WaitingFor)
+			t.Errorf("the node has the cluster ID %q and waits for %q, want no ID and 'is not in the group bills'",
+				s.ClusterID, s.WaitingFor)
 		}
 		for _, given := range [][]string{nil, {m.ports[1].Address("bills")}} {
 			_, err := m.dial(skiff.DialOptions{Discover: leadsTo("customers", "orders"), RequestTimeout: time.Second}, given...)
@@ -296,7 +297,7 @@ func TestCloseNamesRunningNodes(t *testing.T) {
 		node := m.start(0, "a", nil)
 
 		if err := port.Close(); err == nil || !strings.Contains(err.Error(), node.Address()) {
-			t.Errorf("Close while a node runs: %v", err)
+			t.Errorf("Close while a node runs: got %v, want an error that names %s", err, node.Address())
 		}
 
 		second, err := skiff.New(node.Address(), skiff.Options{Network: port, InMemory: true})
@@ -335,7 +336,7 @@ func TestNodesOfNetworkAreSmall(t *testing.T) {
 			return err
 		}))
 		if size > 2<<20 {
-			t.Errorf("an idle node has %d KB on the disk", size>>10)
+			t.Errorf("an idle node has %d KiB on the disk, want at most 2 MiB", size>>10)
 		}
 
 		for i := range 8 {
@@ -360,7 +361,7 @@ func TestGreedyClients(t *testing.T) {
 			for i := range 3 {
 				db, err := m.dial(skiff.DialOptions{}, m.addresses(greedy)...)
 				if (err == nil) != (i < 2) {
-					t.Fatalf("client %d of the group %s: %v", i, greedy, err)
+					t.Fatalf("client %d of the group %s: got %v, want only clients 0 and 1 to connect", i, greedy, err)
 				}
 				if err == nil {
 					s, err := db.GetSnapshot() // so that the connection is not idle
