@@ -31,7 +31,7 @@ func TestConnectionsAreLinearInTheMembers(t *testing.T) {
 		before := w.dials.Load()
 		w.run(time.Minute, nil)
 		if dials := w.dials.Load() - before; dials > 20*members {
-			t.Errorf("%d members opened %d connections in a minute", members, dials)
+			t.Errorf("%d members opened %d connections in a minute, want at most %d", members, dials, 20*members)
 		}
 
 		voters, _ := w.voters()
@@ -46,7 +46,8 @@ func TestConnectionsAreLinearInTheMembers(t *testing.T) {
 		})
 		w.run(3*time.Second, nil)
 		if dials := w.dials.Load() - before; dials > 20*members {
-			t.Errorf("%d members opened %d connections in three seconds without a quorum", members, dials)
+			t.Errorf("%d members opened %d connections in three seconds without a quorum, want at most %d",
+				members, dials, 20*members)
 		}
 	})
 }
@@ -73,10 +74,12 @@ func TestDiscoveringClientsSpread(t *testing.T) {
 		}
 
 		if clients := nodesOf(nil); len(clients) < 3 {
-			t.Errorf("clients by node: %v", clients)
+			t.Errorf("got the clients by node %v, want them at 3 nodes or more", clients)
 		}
-		if first := podName("web", 2); nodesOf([]string{first, podName("web", 1)})[first] != 40 {
-			t.Error("some clients did not use the first node of their list")
+
+		first := podName("web", 2)
+		if n := nodesOf([]string{first, podName("web", 1)})[first]; n != 40 {
+			t.Errorf("%d clients used the first node of their list, want all 40", n)
 		}
 	})
 }
@@ -98,7 +101,7 @@ func TestDiscoveryOfManyAddresses(t *testing.T) {
 		w.add(&workload{name: "bootstraps", replicas: 1, surge: fixed(0), unavailable: fixed(0), options: options(3)})
 		w.run(10*time.Second, nil)
 		if why := w.describe(); !strings.Contains(why, "the limit for a node with Expect") {
-			t.Errorf("the node with Expect waits for: %s", why)
+			t.Errorf("the node with Expect waits for %q, want text with 'the limit for a node with Expect'", why)
 		}
 	})
 }
@@ -130,7 +133,7 @@ func TestGroupLeadersSpreadAfterCrash(t *testing.T) {
 			led[g.WaitLeader()]++
 		}
 		if slices.Max(led[:]) > 24 {
-			t.Errorf("leaders by machine: %v", led)
+			t.Errorf("got the leaders by machine %v, want at most 24 on each", led)
 		}
 	})
 }
