@@ -58,8 +58,18 @@ func (p program) start(t *testing.T, seed uint64) (compare func(got outcome)) {
 			return
 		}
 		t.Logf("%s: %v", *baseline, old)
-		if got.Before > old.Before+maxFailed || got.After > old.After+maxFailed || got.Recovery > old.Recovery+recoveryTolerance {
-			t.Errorf("worse than %s; the last error: %s", *baseline, got.LastError)
+
+		if got.Before > old.Before+maxFailed {
+			t.Errorf("worse than %s: %.1f%% failed before the disturbance, want at most %.1f%%; the last error: %s",
+				*baseline, 100*got.Before, 100*(old.Before+maxFailed), got.LastError)
+		}
+		if got.After > old.After+maxFailed {
+			t.Errorf("worse than %s: %.1f%% failed after the recovery, want at most %.1f%%; the last error: %s",
+				*baseline, 100*got.After, 100*(old.After+maxFailed), got.LastError)
+		}
+		if got.Recovery > old.Recovery+recoveryTolerance {
+			t.Errorf("worse than %s: the recovery took %v, want at most %v; the last error: %s",
+				*baseline, got.Recovery, old.Recovery+recoveryTolerance, got.LastError)
 		}
 	}
 }
