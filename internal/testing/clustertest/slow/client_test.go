@@ -29,7 +29,7 @@ func TestClientStays(t *testing.T) {
 		{"2% loss", skifftest.Link{Delay: ms, Drop: 0.02}, 2, 20}, // random loss can make one node look slow
 	} {
 		t.Run(s.name, func(t *testing.T) {
-			run(t, 3, false, func(c *cluster) {
+			run(t, setup{members: 3}, func(c *cluster) {
 				c.SetLinks(s.link)
 				db := c.dial(c.follower(1), skiff.DialOptions{})
 				last, moves := c.nodeOf(db), int64(0)
@@ -49,7 +49,7 @@ func TestClientStays(t *testing.T) {
 
 // Stale reads do not depend on the distance between members, so the comparison must not either.
 func TestClientWithStaleReadsMoves(t *testing.T) {
-	run(t, 3, true, func(c *cluster) {
+	run(t, setup{members: 3, quick: true}, func(c *cluster) {
 		for _, i := range c.Members() {
 			c.isolateBy(i, skifftest.Link{Delay: 20 * ms})
 			c.SetLink(i, skifftest.Client, near)
@@ -64,7 +64,7 @@ func TestClientWithStaleReadsMoves(t *testing.T) {
 
 // If the faster node fails, the client does not settle on the slow one again.
 func TestClientDoesNotReturnToSlowNode(t *testing.T) {
-	run(t, 5, false, func(c *cluster) {
+	run(t, setup{members: 5}, func(c *cluster) {
 		slow := c.follower(1)
 		db := c.dial(slow, skiff.DialOptions{})
 		c.isolateBy(slow, far)
@@ -85,7 +85,7 @@ func (c *cluster) wantLeft(db *skiff.DB, member int) {
 }
 
 func TestPinnedClientStays(t *testing.T) {
-	run(t, 3, true, func(c *cluster) {
+	run(t, setup{members: 3, quick: true}, func(c *cluster) {
 		slow := c.Address(c.follower(1))
 		db, err := skiff.Dial(c.t.Context(), []string{slow, c.Address(c.leader)},
 			skiff.DialOptions{Pin: true, Transport: c.Transport("client")})
@@ -101,7 +101,7 @@ func TestPinnedClientStays(t *testing.T) {
 
 // Many clients leave a slow node evenly, and not at once.
 func TestClientsSpread(t *testing.T) {
-	run(t, 5, false, func(c *cluster) {
+	run(t, setup{members: 5}, func(c *cluster) {
 		const clients = 300
 		slow := c.follower(1)
 		var dbs []*skiff.DB
@@ -184,7 +184,7 @@ func (c *cluster) watchCounter(ctx context.Context, db *skiff.DB, watched *atomi
 
 // A long poll that outlasts the move must not deliver a change that the new node lacks.
 func TestStaleReadAfterMoveSeesWatchedChange(t *testing.T) {
-	run(t, 3, true, func(c *cluster) {
+	run(t, setup{members: 3, quick: true}, func(c *cluster) {
 		db := c.dial(c.leader, skiff.DialOptions{})
 		stale := db.WithConsistency(skiff.StaleReads)
 		c.SetLink(skifftest.Client, c.leader, skifftest.Link{Delay: 30 * ms})
@@ -214,7 +214,7 @@ func TestStaleReadAfterMoveSeesWatchedChange(t *testing.T) {
 // The client moves from the leader, which is ahead, to a follower. Its snapshot stays, its watch
 // follows, and its stale reads do not go back.
 func TestMoveKeepsTheClientsPlace(t *testing.T) {
-	run(t, 3, true, func(c *cluster) {
+	run(t, setup{members: 3, quick: true}, func(c *cluster) {
 		const writes = 1200
 		c.SetLinks(skifftest.Link{Delay: 100 * time.Microsecond})
 		db := c.dial(c.leader, skiff.DialOptions{})

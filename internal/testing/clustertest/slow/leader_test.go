@@ -30,7 +30,7 @@ func wantElectionsIn(t *testing.T, elections uint64, situations []situation) {
 	t.Parallel()
 	for _, s := range situations {
 		t.Run(s.name, func(t *testing.T) {
-			run(t, max(s.members, 3), s.quick, func(c *cluster) {
+			run(t, setup{members: max(s.members, 3), quick: s.quick}, func(c *cluster) {
 				s.fault(c)
 				if s.rate == 0 {
 					time.Sleep(s.lasts)
@@ -147,7 +147,7 @@ func TestSlowLeaderWritesNothingToFullDisks(t *testing.T) {
 	t.Parallel()
 	for n, role := range []string{"leader", "follower"} {
 		t.Run(role, func(t *testing.T) {
-			run(t, 3, true, func(c *cluster) {
+			run(t, setup{members: 3, quick: true}, func(c *cluster) {
 				c.SetDiskFree(c.follower(n), 0)
 				c.FillDisk(c.follower(n))
 				farLeader(c)
@@ -186,7 +186,7 @@ func TestNamedLeader(t *testing.T) {
 		elections   uint64
 	}{{"slow at once", 0, 1}, {"slow later", 11, 2}} {
 		t.Run(s.name, func(t *testing.T) {
-			run(t, 3, s.fastMinutes == 0, func(c *cluster) {
+			run(t, setup{members: 3, quick: s.fastMinutes == 0}, func(c *cluster) {
 				named := c.follower(1)
 				require.NoError(c.t, c.Client().Cluster().TransferLeadership(c.t.Context(), c.Address(named)))
 				for range s.fastMinutes {
@@ -210,7 +210,7 @@ func TestMemberStopsDuringMeasurement(t *testing.T) {
 			"is killed": (*skifftest.Cluster).Kill,
 		} {
 			t.Run(role+" "+name, func(t *testing.T) {
-				run(t, 3, true, func(c *cluster) {
+				run(t, setup{members: 3, quick: true}, func(c *cluster) {
 					farLeader(c)
 					for idle := c.Node(c.leader).Stats().LastIndex; c.Node(c.leader).Stats().LastIndex == idle; {
 						time.Sleep(100 * ms) // until the measurement's first entry
@@ -278,7 +278,7 @@ func TestLoadCausesNoHandover(t *testing.T) {
 	} {
 		for _, at := range []string{"leader", "follower", "client"} {
 			t.Run(s.name+" at a "+at, func(t *testing.T) {
-				run(t, 3, false, func(c *cluster) {
+				run(t, setup{members: 3}, func(c *cluster) {
 					dbs := map[string]*skiff.DB{
 						"leader":   c.DB(c.leader),
 						"follower": c.DB(c.follower(1)),
@@ -294,7 +294,7 @@ func TestLoadCausesNoHandover(t *testing.T) {
 }
 
 func TestHandoverWarningGivesBothTimes(t *testing.T) {
-	run(t, 3, true, func(c *cluster) {
+	run(t, setup{members: 3, quick: true}, func(c *cluster) {
 		events := c.Node(c.leader).Subscribe(100).C
 		farLeader(c)
 		want := regexp.MustCompile(`gave up the leadership: a commit takes 10\d.*ms with this leader, .* would take 2.*ms with `)
@@ -339,7 +339,7 @@ func TestLeaseReadsAfterFailedTransfer(t *testing.T) {
 		{"unanswered, then refused", []func(*cluster){unanswered, refused}, false},
 	} {
 		t.Run(s.name, func(t *testing.T) {
-			run(t, 3, true, func(c *cluster) {
+			run(t, setup{members: 3, quick: true}, func(c *cluster) {
 				leaseRead := get(c.DB(c.leader).WithConsistency(skiff.LeaseReads))
 				require.NoError(c.t, leaseRead(c.t.Context())) // the first one acquires the lease
 

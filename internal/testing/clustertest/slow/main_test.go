@@ -48,16 +48,21 @@ type cluster struct {
 	running sync.WaitGroup
 }
 
-// run runs test on a new cluster, in parallel with other tests. Quick tests run in the gate, and the
-// others only with SKIFF_TEST_DEEP.
-func run(t *testing.T, size int, quick bool, test func(c *cluster)) {
+// setup holds the parameters of run.
+type setup struct {
+	members int
+	quick   bool // quick tests run in the gate, and the others only with SKIFF_TEST_DEEP
+}
+
+// run runs test on a new cluster, in parallel with other tests.
+func run(t *testing.T, s setup, test func(c *cluster)) {
 	testmode.OnlyFull(t)
-	if !quick {
+	if !s.quick {
 		testmode.OnlyDeep(t)
 	}
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{t: t, Cluster: skifftest.New(t, size, skifftest.WithOptions(func(i int, o *skiff.Options) {
+		c := &cluster{t: t, Cluster: skifftest.New(t, s.members, skifftest.WithOptions(func(i int, o *skiff.Options) {
 			o.Timing, o.Region = skiff.Timing{}, fmt.Sprint("r", i)
 		}))}
 		t.Cleanup(c.running.Wait)
@@ -144,7 +149,7 @@ func TestOneSlowMember(t *testing.T) {
 	for n, role := range []string{"leader", "follower"} {
 		for name, fault := range faults {
 			t.Run(role+" with "+name, func(t *testing.T) {
-				run(t, 3, name != "packet loss", func(c *cluster) {
+				run(t, setup{members: 3, quick: name != "packet loss"}, func(c *cluster) {
 					embedded, client := c.DB(c.follower(n+1)), c.dial(c.follower(n), skiff.DialOptions{})
 					fault(c, c.follower(n))
 
@@ -175,7 +180,7 @@ func TestLossyLeaderHandsOverWithoutBackoff(t *testing.T) {
 	t.Parallel()
 	for attempt := range 8 { // the losses are random
 		t.Run(fmt.Sprint(attempt), func(t *testing.T) {
-			run(t, 3, false /* quick */, func(c *cluster) {
+			run(t, setup{members: 3}, func(c *cluster) {
 				const backoff = time.Minute // after a failed handover
 				c.isolateBy(c.leader, skifftest.Link{Delay: ms, Drop: 0.07})
 				for began := time.Now(); c.Node(c.leader).State() == skiff.StateLeader; {
