@@ -155,29 +155,45 @@ func TestFormatsAreComplete(t *testing.T) {
 	t.Parallel()
 	page := formatsPage(t)
 
-	commands, kinds := "\n"+read(t, "internal/statemachine/command/testdata/format.golden"), kindRow.FindAllStringSubmatch(page, -1)
-	for _, row := range kinds {
-		kind, _ := strconv.Atoi(row[1])
-		if !strings.Contains(commands, fmt.Sprintf("\n%s: %02x%02x", row[2], command.Version, kind)) {
-			t.Errorf("%s is of another kind", row[0])
-		}
-	}
-	if latest := command.SupportedLevels.Latest().Kind; len(kinds) != int(latest) {
-		t.Errorf("there are %d kinds of commands, not %d", latest, len(kinds))
-	}
+	t.Run("kinds of commands", func(t *testing.T) {
+		// The golden file has each command in hex, after its name. The first two bytes are the
+		// version and the kind.
+		commands := "\n" + read(t, "internal/statemachine/command/testdata/format.golden")
+		rows := kindRow.FindAllStringSubmatch(page, -1)
 
-	for _, key := range regexp.MustCompile(`x00(\w+/?)`).FindAllStringSubmatch(read(t, "internal/storage/testdata/released.txt"), -1) {
-		if !strings.Contains(page, "\n| `"+key[1]+"` ") {
-			t.Errorf("the system key %s is missing", key[1])
+		for _, row := range rows {
+			kind, _ := strconv.Atoi(row[1])
+			name := row[2]
+			if want := fmt.Sprintf("%s: %02x%02x", name, command.Version, kind); !strings.Contains(commands, "\n"+want) {
+				t.Errorf("the page gives %q the kind %d, but no line of format.golden begins with %q", name, kind, want)
+			}
 		}
-	}
 
-	require.NoError(t, fs.WalkDir(os.DirFS(repository), ".", func(path string, _ fs.DirEntry, err error) error {
-		if strings.HasSuffix(path, ".golden") && !strings.Contains(page, "`"+path+"`") {
-			t.Errorf("%s is missing", path)
+		// Kinds are numbered from 1, so the latest kind is also their count.
+		if want := int(command.SupportedLevels.Latest().Kind); len(rows) != want {
+			t.Errorf("the page lists %d kinds of commands, want %d", len(rows), want)
 		}
-		return err
-	}))
+	})
+
+	t.Run("system keys", func(t *testing.T) {
+		released := read(t, "internal/storage/testdata/released.txt")
+		systemKey := regexp.MustCompile(`x00(\w+/?)`)
+
+		for _, match := range systemKey.FindAllStringSubmatch(released, -1) {
+			if key := match[1]; !strings.Contains(page, "\n| `"+key+"` ") {
+				t.Errorf("the page has no row for the system key %s", key)
+			}
+		}
+	})
+
+	t.Run("golden files", func(t *testing.T) {
+		require.NoError(t, fs.WalkDir(os.DirFS(repository), ".", func(path string, _ fs.DirEntry, err error) error {
+			if strings.HasSuffix(path, ".golden") && !strings.Contains(page, "`"+path+"`") {
+				t.Errorf("the page does not name the golden file %s", path)
+			}
+			return err
+		}))
+	})
 }
 
 // read returns the content of a file in the repository.
