@@ -152,6 +152,7 @@ func TestDeposedLeaderWaitsForItsDisk(t *testing.T) {
 	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		old, next := c.Nodes[0], c.Nodes[1]
 		held := old.Raft.LastIndex()
+
 		c.Elect(1) // needs only the vote of the third node
 		synctest.Wait()
 		if next.Machine.Applied() < held {
@@ -163,6 +164,7 @@ func TestDeposedLeaderWaitsForItsDisk(t *testing.T) {
 		if applied := old.Machine.Applied(); applied >= held {
 			t.Errorf("the old leader has applied entry %d, want less than the held entry %d", applied, held)
 		}
+
 		log.Release(nil)
 		require.NoError(t, old.ReadConsensus(c.Ctx))
 		if err := <-put; err != nil && !errors.Is(err, skiff.ErrUnknownOutcome) {

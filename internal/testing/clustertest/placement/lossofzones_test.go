@@ -173,12 +173,14 @@ func TestVoterWithHungDiskIsReplaced(t *testing.T) {
 		if hung == c.WaitLeader() {
 			hung = voters(t, c)[1]
 		}
+
 		c.SlowDisk(hung, 10*time.Minute)
 		defer c.HealDisk(hung)
 		for range 20 {
 			require.NoError(t, c.Client().Put([]byte("k"), nil, nil))
 			time.Sleep(time.Second)
 		}
+
 		if now := voters(t, c); slices.Contains(now, hung) || len(now) != 3 {
 			plan, err := c.Client().Cluster().PlacementPlan(t.Context())
 			t.Errorf("got voters %v, want three, without node %d, whose disk hangs; %d leads, with the plan %+v, %v",

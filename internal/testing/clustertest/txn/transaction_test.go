@@ -64,6 +64,7 @@ func TestCommitIsAtomic(t *testing.T) {
 		for _, node := range clustertest.Handles(c) {
 			clustertest.WantPairs(t, node, nil, "gone=v")
 		}
+
 		mustCommit(t, tr)
 		for _, node := range clustertest.Handles(c) {
 			clustertest.WantPairs(t, node, nil, "a=v", "b=v")
