@@ -79,6 +79,7 @@ func TestTxReadsItsOwnWrites(t *testing.T) {
 		}
 
 		outside := sync.OnceFunc(func() { clustertest.MustPut(t, db, "aa", "outside") })
+		var sawOutside []bool
 		err := db.Update(clustertest.Context(t), func(tx *skiff.Tx) error {
 			if err := errors.Join(tx.Put([]byte("b"), []byte("own")), tx.Put([]byte("d"), nil), tx.Delete([]byte("c"))); err != nil {
 				return err
@@ -90,12 +91,17 @@ func TestTxReadsItsOwnWrites(t *testing.T) {
 			if _, gone := tx.Get([]byte("c")); err != nil || string(value) != "own" || gone != leveldb.ErrNotFound {
 				t.Errorf("got b = %q, %v and c: %v, want own and ErrNotFound", value, err, gone)
 			}
-			if has, err := tx.Has([]byte("aa")); has || err != nil { // only the first run must not see it
-				return err
-			}
-			return nil
+
+			has, err := tx.Has([]byte("aa"))
+			sawOutside = append(sawOutside, has)
+			return err
 		})
 		require.NoError(t, err)
+
+		// The first run's snapshot lacks the outside write, so that run conflicts with it.
+		if want := []bool{false, true}; !slices.Equal(sawOutside, want) {
+			t.Errorf("the runs saw the outside write: got %v, want %v", sawOutside, want)
+		}
 		clustertest.WantPairs(t, db, nil, "a=old", "aa=outside", "b=own", "d=")
 	})
 }

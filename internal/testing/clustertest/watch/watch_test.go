@@ -318,15 +318,17 @@ func TestWatchWithState(t *testing.T) {
 				if len(commit.Changes) > 0 {
 					break
 				}
-				if len(state) != 2500-len(name) && len(state) != 2500 {
-					t.Errorf("%s: the initial snapshot has %d keys, want 2500 or %d", name, len(state), 2500-len(name))
+				if len(state) != 2500 {
+					t.Errorf("%s: the initial snapshot has %d keys, want 2500", name, len(state))
 				}
 				require.NoError(t, client.Put([]byte("k/"+name), []byte("new"), nil))
 			}
 
-			if state["k/"+name] != "new" || state["other"] != "" {
-				t.Errorf("%s: after the change, the key has %q and 'other' has %q, want 'new' and nothing",
-					name, state["k/"+name], state["other"])
+			if got := state["k/"+name]; got != "new" {
+				t.Errorf("%s: after the change, the key has %q, want 'new'", name, got)
+			}
+			if _, has := state["other"]; has {
+				t.Errorf("%s: the watch has returned a key outside its range", name)
 			}
 			require.NoError(t, client.Delete([]byte("k/"+name), nil))
 		}
