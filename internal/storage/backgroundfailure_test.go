@@ -43,6 +43,7 @@ func TestBackgroundFailureIsReported(t *testing.T) {
 				return s.Write(&b)
 			}
 			require.NoError(t, put("a"))
+
 			told := make(chan error, 2)
 			s.OnFailure(func(err error) { told <- err })
 			test.spoil(d)
@@ -52,10 +53,12 @@ func TestBackgroundFailureIsReported(t *testing.T) {
 			if err := <-told; !errors.Is(err, test.want) {
 				t.Errorf("reported %v, want %v", err, test.want)
 			}
+
 			test.mend(d)
 			if err := put("b"); !errors.Is(err, test.want) {
 				t.Errorf("a write after that: %v, want the error of before", err)
 			}
+
 			again := make(chan error, 1)
 			s.OnFailure(func(err error) { again <- err })
 			if err := <-again; !errors.Is(err, test.want) {

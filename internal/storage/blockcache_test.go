@@ -42,6 +42,7 @@ func TestCacheBudget(t *testing.T) {
 				b.resize(c, size<<20, 0)
 				caches = append(caches, c)
 			}
+
 			var got []int64
 			for _, c := range caches {
 				got = append(got, int64(c.Capacity()+1)>>20) // the division rounds down
@@ -49,6 +50,7 @@ func TestCacheBudget(t *testing.T) {
 			if !slices.Equal(got, test.want) {
 				t.Errorf("the caches have %v MiB, want %v", got, test.want)
 			}
+
 			for _, c := range caches[1:] {
 				b.remove(c)
 			}
@@ -126,12 +128,14 @@ func TestDefaultCacheGrowsWithTheState(t *testing.T) {
 	s, err := OpenMemory(o)
 	require.NoError(t, err)
 	defer s.Close()
+
 	var b Batch
 	for i := range 256 {
 		b.Put(fmt.Appendf(nil, "k%d", i), make([]byte, 4<<10), 1)
 	}
 	require.NoError(t, s.Write(&b))
 	require.NoError(t, s.CompactRange(util.Range{}))
+
 	for range readsPerCheck {
 		_, err := s.Has([]byte("k"), nil)
 		require.NoError(t, err)
@@ -140,6 +144,7 @@ func TestDefaultCacheGrowsWithTheState(t *testing.T) {
 	if got, want := s.blockCache.Capacity(), int(s.Size()/statePerCache); got != want || want < 16<<10 {
 		t.Errorf("the cache has %d bytes, want %d", got, want)
 	}
+
 	require.NoError(t, s.Close())
 	blockCaches.mu.Lock()
 	defer blockCaches.mu.Unlock()
@@ -155,12 +160,14 @@ func TestDefaultCacheHoldsTheFiltersOfSmallRows(t *testing.T) {
 	s, err := OpenMemory(o)
 	require.NoError(t, err)
 	defer s.Close()
+
 	write(t, s, func(b *Batch) {
 		for i := range rows {
 			b.Put(fmt.Appendf(nil, "k%08d", i), nil, 1)
 		}
 	})
 	require.NoError(t, s.CompactRange(util.Range{}))
+
 	for range readsPerCheck {
 		_, err := s.Has([]byte("k00000001"), nil)
 		require.NoError(t, err)
@@ -169,6 +176,7 @@ func TestDefaultCacheHoldsTheFiltersOfSmallRows(t *testing.T) {
 	if got, filters := s.blockCache.Capacity(), rows*10/8; got < filters {
 		t.Errorf("the cache has %d bytes for filters of %d", got, filters)
 	}
+
 	require.NoError(t, s.Close())
 	if n := s.indexBytes.Load(); n != 0 {
 		t.Errorf("closed tables count with %d bytes", n)

@@ -42,11 +42,13 @@ func TestLargeRangeIsCompactedInParts(t *testing.T) {
 	s, err := OpenMemory(&opt.Options{Compression: opt.NoCompression, WriteBuffer: 1 << 20})
 	require.NoError(t, err)
 	defer s.Close()
+
 	const prefix = "a long prefix that all keys have/"
 	const keys, size, most = 1000, 10 << 10, 1 << 20
 	for i := range keys {
 		write(t, s, func(b *Batch) { b.Put(fmt.Appendf(nil, "%s%04d", prefix, i), make([]byte, size), 1) })
 	}
+
 	rest := *withoutSystem(nil)
 	parts := 1
 	for {
@@ -63,6 +65,7 @@ func TestLargeRangeIsCompactedInParts(t *testing.T) {
 	if least, most := keys*size/most, 2*keys*size/most+1; parts < least || parts > most {
 		t.Errorf("%d parts, want %d to %d", parts, least, most)
 	}
+
 	require.NoError(t, s.compactInParts(util.Range{}, most))
 	var stats leveldb.DBStats
 	require.NoError(t, s.Stats(&stats))
@@ -102,6 +105,7 @@ func TestKeyBetween(t *testing.T) {
 	if got := keyBetween(nil, nil); string(got) != "\x80" {
 		t.Errorf("between the ends: %q", got)
 	}
+
 	random := func() []byte {
 		key := make([]byte, rand.IntN(8))
 		for i := range key {

@@ -333,6 +333,7 @@ func (h history) check(t *testing.T, left image, over layer) (Position, error) {
 		return Position{}, err
 	}
 	defer func() { require.NoError(t, s.Close()) }()
+
 	applied, err := s.Applied()
 	if err != nil {
 		return applied, err
@@ -344,6 +345,7 @@ func (h history) check(t *testing.T, left image, over layer) (Position, error) {
 	if applied.Index < m.Applied {
 		return applied, fmt.Errorf("%w: applied up to %d, marked at %d", errHole, applied.Index, m.Applied)
 	}
+
 	it := s.NewIterator(nil, nil)
 	defer it.Release()
 	want := h.content(applied.Index)
@@ -360,6 +362,7 @@ func (h history) check(t *testing.T, left image, over layer) (Position, error) {
 	if err := it.Error(); err != nil {
 		return applied, err
 	}
+
 	for _, missing := range want {
 		if missing != "" {
 			return applied, fmt.Errorf("%w: applied up to %d, and %s is missing", errHole, applied.Index, missing)
@@ -408,6 +411,7 @@ func TestCrashKeepsEverythingBeforeMarker(t *testing.T) {
 			r := rand.New(rand.NewPCG(1, 2))
 			d := newDisk(t, image{files: map[storage.FileDesc]*file{}})
 			marks := h.run(t, d, asSkiffDoes, entries)
+
 			lost := 0
 			type crashed struct {
 				image
@@ -419,6 +423,7 @@ func TestCrashKeepsEverythingBeforeMarker(t *testing.T) {
 				if err != nil {
 					t.Fatalf("crash after %d of %d changes, %s: %v", moment, len(d.changes), loss, err)
 				}
+
 				marked := uint64(0)
 				for _, m := range marks {
 					if m.moment <= moment {
@@ -426,8 +431,10 @@ func TestCrashKeepsEverythingBeforeMarker(t *testing.T) {
 					}
 				}
 				if marked > applied.Index {
-					t.Fatalf("crash after %d of %d changes, %s: applied up to %d, marked at %d", moment, len(d.changes), loss, applied.Index, marked)
+					t.Fatalf("crash after %d of %d changes, %s: applied up to %d, marked at %d",
+						moment, len(d.changes), loss, applied.Index, marked)
 				}
+
 				if applied.Index < entries {
 					lost++
 				}
@@ -439,13 +446,15 @@ func TestCrashKeepsEverythingBeforeMarker(t *testing.T) {
 			if lost == 0 {
 				t.Error("no crash lost anything, so nothing was tested")
 			}
+
 			for _, left := range again {
 				d := newDisk(t, left.image)
 				h.run(t, d, asSkiffDoes, entries)
 				d.eachCrash(r, 5, func(moment int, loss string, again image) bool { // including crashes during Open
 					applied, err := h.check(t, again, asSkiffDoes)
 					if err != nil || applied.Index < left.marked {
-						t.Fatalf("second crash after %d of %d changes, %s: %v, applied up to %d, marked at %d", moment, len(d.changes), loss, err, applied.Index, left.marked)
+						t.Fatalf("second crash after %d of %d changes, %s: %v, applied up to %d, marked at %d",
+							moment, len(d.changes), loss, err, applied.Index, left.marked)
 					}
 					return true
 				})

@@ -57,11 +57,14 @@ func TestOpenCurrentRemovesUnfinishedTransfer(t *testing.T) {
 
 // A CURRENT file that no crash could have left is corruption, and nothing is removed.
 func TestOpenCurrentRefusesInvalidPointer(t *testing.T) {
-	for _, current := range []string{"", "\n", "state", "other", "../state-a", "state-a/..", "state-a/../../x", "/state-a", "state-gone", "missing file"} {
+	for _, current := range []string{
+		"", "\n", "state", "other", "../state-a", "state-a/..", "state-a/../../x", "/state-a", "state-gone", "missing file",
+	} {
 		for _, states := range [][]string{nil, {"state-a"}} {
 			if states == nil && (current == "state-gone" || current == "missing file") {
 				continue // a first start, see below
 			}
+
 			root := t.TempDir()
 			for _, state := range states {
 				require.NoError(t, os.Mkdir(filepath.Join(root, state), 0o700))
@@ -70,6 +73,7 @@ func TestOpenCurrentRefusesInvalidPointer(t *testing.T) {
 				require.NoError(t, os.WriteFile(filepath.Join(root, CurrentFile), []byte(current), 0o600))
 			}
 			before := names(t, root)
+
 			if s, err := OpenCurrent(dirRootAt(t, root), nil); !errors.Is(err, ErrCorrupt) {
 				t.Errorf("%q beside %q: got %v, want ErrCorrupt", current, states, err)
 				if s != nil {

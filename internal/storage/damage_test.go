@@ -29,6 +29,7 @@ func aJournal(t testing.TB) (data []byte, ends []int) {
 	var buf bytes.Buffer
 	w := journal.NewWriter(&buf)
 	rnd := rand.New(rand.NewPCG(3, 4))
+
 	for i := range 30 {
 		record := make([]byte, 1+rnd.IntN(200))
 		if i%7 == 3 {
@@ -37,6 +38,7 @@ func aJournal(t testing.TB) (data []byte, ends []int) {
 		for j := range record {
 			record[j] = byte(1 + rnd.IntN(255))
 		}
+
 		to, err := w.Next()
 		if err == nil {
 			_, err = to.Write(record)
@@ -111,11 +113,13 @@ func TestChunksEndWithLostFirstSector(t *testing.T) {
 			continue
 		}
 		tried++
+
 		lost := bytes.Clone(data)
 		clear(lost[begin:sector])
 		if got, torn, problem := chunksEnd(lost[:end]); got != ends[i] || !torn || problem == nil {
 			t.Errorf("record %d, the last one: ends at %d, torn %v, %v; want %d", i+1, got, torn, problem, ends[i])
 		}
+
 		if end == len(data) {
 			continue
 		}
@@ -123,6 +127,7 @@ func TestChunksEndWithLostFirstSector(t *testing.T) {
 			t.Errorf("record %d, before others: ends at %d, torn %v, %v; want %d", i+1, got, torn, problem, ends[i])
 		}
 	}
+
 	if tried < 5 {
 		t.Errorf("only %d records were tried", tried)
 	}
@@ -208,22 +213,26 @@ func TestOpenReadOnly(t *testing.T) {
 	before := filesOf(t, dir)
 	s, err := OpenReadOnly(dir, nil)
 	require.NoError(t, err)
+
 	if got, err := userContent(s); err != nil || !maps.Equal(got, content) {
 		t.Errorf("%d keys, %v, want %d", len(got), err, len(content))
 	}
 	if err := s.VerifyTables(t.Context(), func(err error) { t.Error(err) }); err != nil || len(s.TruncatedFiles()) > 0 {
 		t.Error(err, s.TruncatedFiles())
 	}
+
 	var b Batch
 	b.Put([]byte("k"), nil, 1)
 	if err := s.Write(&b); err == nil {
 		t.Error("was written to")
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := s.VerifyTables(ctx, func(error) {}); !errors.Is(err, context.Canceled) {
 		t.Errorf("with a context that has ended: %v", err)
 	}
+
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
@@ -246,6 +255,7 @@ func TestOpenReadOnly(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
+
 	if _, err := OpenReadOnly(filepath.Join(dir, "missing"), nil); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("of no state: %v", err)
 	}
@@ -263,6 +273,7 @@ func TestFlippedBytesInATable(t *testing.T) {
 	file := tables[len(tables)-1] // an older table may be obsolete, but not yet removed
 	data, err := os.ReadFile(file)
 	require.NoError(t, err)
+
 	rnd := rand.New(rand.NewPCG(7, 8))
 	offsets := []int{}
 	for i := range tableFooter {
@@ -271,16 +282,19 @@ func TestFlippedBytesInATable(t *testing.T) {
 	for range 40 {
 		offsets = append(offsets, rnd.IntN(len(data)))
 	}
+
 	for _, at := range offsets {
 		flipped := bytes.Clone(data)
 		flipped[at] ^= byte(1 + rnd.IntN(255))
 		require.NoError(t, os.WriteFile(file, flipped, 0o600))
+
 		s, err := OpenReadOnly(dir, nil)
 		if err != nil {
 			t.Fatalf("byte %d: %v", at, err)
 		}
 		seen := 0
 		require.NoError(t, s.VerifyTables(t.Context(), func(err error) { seen++; wantNamed(t, err, file) }))
+
 		got, err := userContent(s)
 		switch {
 		case err != nil:
@@ -291,6 +305,7 @@ func TestFlippedBytesInATable(t *testing.T) {
 		if inFooter := len(data) - at; seen == 0 && (err != nil || inFooter > tableFooter) {
 			t.Errorf("byte %d of %d: not seen by VerifyTables: %v", at, len(data), err)
 		}
+
 		gets := 0
 		for key, value := range content {
 			if gets++; gets > 50 { // map order picks different keys each time
@@ -303,6 +318,7 @@ func TestFlippedBytesInATable(t *testing.T) {
 				t.Errorf("byte %d: %s is %q, want %q", at, key, v, value)
 			}
 		}
+
 		if err := s.Close(); err != nil {
 			t.Error(err)
 		}
@@ -324,6 +340,7 @@ func TestCorruptCurrentOrManifest(t *testing.T) {
 	name, err := os.ReadFile(current)
 	require.NoError(t, err)
 	manifest := filepath.Join(dir, strings.TrimSpace(string(name)))
+
 	wantRefused := func(file string) {
 		t.Helper()
 		for _, open := range []func(string, *opt.Options) (*Store, error){OpenReadOnly, openDir} {
@@ -334,6 +351,7 @@ func TestCorruptCurrentOrManifest(t *testing.T) {
 			wantNamed(t, err, file)
 		}
 	}
+
 	// goleveldb would fall back to an older manifest.
 	old := filepath.Join(dir, "MANIFEST-000999")
 	require.NoError(t, errors.Join(os.WriteFile(old, nil, 0o600), os.WriteFile(current+".bak", []byte("MANIFEST-000999\n"), 0o600)))
@@ -341,6 +359,7 @@ func TestCorruptCurrentOrManifest(t *testing.T) {
 		require.NoError(t, os.WriteFile(current, []byte(content), 0o600))
 		wantRefused(current)
 	}
+
 	require.NoError(t, errors.Join(os.WriteFile(current, name, 0o600), os.Remove(current+".bak"), os.Remove(old)))
 	data, err := os.ReadFile(manifest)
 	require.NoError(t, err)
@@ -350,6 +369,7 @@ func TestCorruptCurrentOrManifest(t *testing.T) {
 		require.NoError(t, os.WriteFile(manifest, flipped, 0o600))
 		wantRefused(manifest)
 	}
+
 	// A torn last record is tolerated, because it never took effect.
 	require.NoError(t, os.WriteFile(manifest, append(data, data[:20]...), 0o600))
 	s, err := OpenReadOnly(dir, nil)

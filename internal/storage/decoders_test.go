@@ -94,9 +94,11 @@ func FuzzIntactPrefix(f *testing.F) {
 	require.NoError(f, err)
 	data := d.image.files[fds[0]].data
 	require.NoError(f, s.Close())
+
 	f.Add(data)
 	f.Add(data[:len(data)-5])
 	f.Add(append(bytes.Clone(data), data...))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		// Correct the checksums, so that the fuzzer gets past them.
 		for _, data := range [][]byte{data, withChunkSums(data)} {
@@ -114,6 +116,7 @@ func FuzzIntactPrefix(f *testing.F) {
 				}
 				next = seq + uint64(binary.LittleEndian.Uint32(record[8:]))
 			}
+
 			if again, cut := intactRecords(t, whole); !bytes.Equal(again, whole) || len(cut) > 0 {
 				t.Errorf("of %d bytes, %d are left: %v", len(whole), len(again), cut)
 			}

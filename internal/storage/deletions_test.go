@@ -26,6 +26,7 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 		require.NoError(t, err)
 		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 		defer s.Close()
+
 		const jobs = 2 * minDeletions
 		each := func(format string, do func(b *Batch, key []byte)) {
 			write(t, s, func(b *Batch) {
@@ -47,6 +48,7 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 		each("z/%06d", put)
 		require.NoError(t, s.CompactRange(util.Range{}))
 		live := size("k/")
+
 		view, err := s.Snapshot()
 		require.NoError(t, err)
 		each("a/%06d", remove)
@@ -55,6 +57,7 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 		if size("a/") == 0 || size("z/") == 0 {
 			t.Error("keys that an open snapshot can read were compacted away")
 		}
+
 		view.Release()
 		time.Sleep(time.Minute)
 		if a, z := size("a/"), size("z/"); a != 0 || z != 0 {
@@ -170,6 +173,7 @@ func TestDeletionScanDoesNotBlockWrites(t *testing.T) {
 	s, err := openFiles(files, "", nil)
 	require.NoError(t, err)
 	defer s.Close()
+
 	write(t, s, func(b *Batch) {
 		for i := range 1000 {
 			b.Put(fmt.Appendf(nil, "%06d", i), make([]byte, 1000), 1)
@@ -181,6 +185,7 @@ func TestDeletionScanDoesNotBlockWrites(t *testing.T) {
 			b.Delete(fmt.Appendf(nil, "%06d", i))
 		}
 	})
+
 	opening := make(chan struct{})
 	files.mu.Lock()
 	files.opening = opening
@@ -191,6 +196,7 @@ func TestDeletionScanDoesNotBlockWrites(t *testing.T) {
 	files.mu.Lock()
 	files.opening = nil
 	files.mu.Unlock()
+
 	written := make(chan error)
 	go func() {
 		var b Batch
@@ -204,6 +210,7 @@ func TestDeletionScanDoesNotBlockWrites(t *testing.T) {
 		t.Error("a write waits")
 		defer func() { <-written }()
 	}
+
 	opening <- struct{}{}
 	if ranges := <-looked; len(ranges) == 0 {
 		t.Error("nothing is to be compacted")
@@ -225,6 +232,7 @@ func TestFullMemtablesAreFlushed(t *testing.T) {
 		require.NoError(t, err)
 		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 		defer s.Close()
+
 		late := 0
 		for i := range rounds {
 			for range 2 { // the second write waits for the flush that the first has started
@@ -235,6 +243,7 @@ func TestFullMemtablesAreFlushed(t *testing.T) {
 			require.NoError(t, err)
 			late += len(journals) - 1
 		}
+
 		if late > rounds/4 {
 			t.Errorf("%d of %d rounds left a full memtable unflushed", late, rounds)
 		}

@@ -109,10 +109,15 @@ func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choi
 func (s *smallStore) fillAndDelete(r *rand.Rand) {
 	columns := make([]column, 1+r.IntN(4))
 	for i := range columns {
-		columns[i] = column{oneOf(r, 20, 200, 800, 2<<10, smallTable), oneOf(r, "noise", "text", "copy", "zeros"), oneOf(r, 0, 0, 50, 100, 100)}
+		columns[i] = column{
+			oneOf(r, 20, 200, 800, 2<<10, smallTable),
+			oneOf(r, "noise", "text", "copy", "zeros"),
+			oneOf(r, 0, 0, 50, 100, 100),
+		}
 	}
 	size, order := oneOf[int64](r, 3, 6, 20)*smallTable, oneOf(r, "ascending", "descending", "random")
 	s.t.Logf("%d bytes of %+v, in %s order", size, columns, order)
+
 	var deleted []string
 	for n := 0; s.Size() < size && n < 500; n++ {
 		id, record := map[string]int{"ascending": n, "descending": 999_999 - n, "random": r.IntN(1e6)}[order], s.noise(smallTable)
@@ -125,6 +130,7 @@ func (s *smallStore) fillAndDelete(r *rand.Rand) {
 		}
 		synctest.Wait()
 	}
+
 	if r.IntN(2) == 0 {
 		require.NoError(s.t, s.CompactRange(util.Range{}))
 	}
@@ -186,6 +192,7 @@ func (s *smallStore) growFreeSpace(disk *smallDisk, r *rand.Rand) {
 		s.surviveNeighbor(disk)
 	}
 	s.fillAndDelete(r)
+
 	s.free = disk.free
 	for free, size := int64(1<<10), s.DiskUsage(); free < 2*size; free += 1 + r.Int64N(size/16+1) {
 		disk.setFree(free)
@@ -193,6 +200,7 @@ func (s *smallStore) growFreeSpace(disk *smallDisk, r *rand.Rand) {
 			s.t.Fatalf("makeSpace with %d bytes free beside %d: %v", free, size, err)
 		}
 		synctest.Wait()
+
 		if onRequest := r.IntN(2) == 0; s.makeSpaceAsNodeDoes(onRequest) {
 			s.t.Logf("a compaction did not fit into %d bytes", free)
 			s.restartOn(disk)
@@ -205,6 +213,7 @@ func (s *smallStore) growFreeSpace(disk *smallDisk, r *rand.Rand) {
 			}
 		}
 	}
+
 	disk.setFree(1 << 30)
 	require.NoError(s.t, s.CompactRange(util.Range{}))
 	s.wantAtMost(2*s.live() + smallTable)
@@ -242,6 +251,7 @@ func TestCompactionThatFilledTheDiskIsNotRepeated(t *testing.T) {
 		require.NoError(t, s.CompactRange(util.Range{}))
 		s.setAll(slices.DeleteFunc(keys, func(key string) bool { return key[len(key)-1]%2 == 0 }), nil)
 		synctest.Wait()
+
 		disk.setFree(smallTable)
 		reported := 2 * s.CompactionSpace()
 		for start, wantFailure := range []bool{true, false, false} {
@@ -251,6 +261,7 @@ func TestCompactionThatFilledTheDiskIsNotRepeated(t *testing.T) {
 			}
 			s.restartOn(disk)
 		}
+
 		disk.setFree(1 << 30)
 		require.NoError(t, s.CompactRange(util.Range{}))
 		s.restartOn(disk)

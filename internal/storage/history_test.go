@@ -64,18 +64,22 @@ func TestTrail(t *testing.T) {
 	if !ta.Compare(tb.Latest()) || !tb.Compare(ta.Latest()) {
 		t.Error("a replica that is behind is reported as diverged")
 	}
+
 	lead(&b, tb, 1, 9, 12, "a")
 	if !tb.Compare(ta.Latest()) {
 		t.Error("a replica that has caught up is reported as diverged")
 	}
+
 	lead(&a, ta, 1, 11, 11, "x")
 	if tb.Compare(ta.Latest()) {
 		t.Error("a different entry at the same index is not detected")
 	}
+
 	lead(&a, ta, 1, 12, 20, "a")
 	if !tb.Compare(ta.Latest()) {
 		t.Error("a point ahead of the trail is reported as diverged")
 	}
+
 	for i := uint64(13); ; i++ {
 		b.Follow(Position{Index: i, Term: 1}, nil, []byte("a"))
 		if ok := tb.Add([]Point{b.Applied}); ok != (i < 20) {

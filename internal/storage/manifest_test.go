@@ -81,6 +81,7 @@ func TestOptionsThatTheStateDependsOn(t *testing.T) {
 		if user != nil {
 			before = *user
 		}
+
 		o := effectiveOptions(user)
 		if o.GetMaxManifestFileSize() != math.MaxInt64 {
 			t.Errorf("%s: MaxManifestFileSize is %d", name, o.GetMaxManifestFileSize())
@@ -91,6 +92,7 @@ func TestOptionsThatTheStateDependsOn(t *testing.T) {
 		if !o.GetBlockCacheEvictRemoved() {
 			t.Errorf("%s: blocks of removed tables stay in the cache", name)
 		}
+
 		if user != nil && !reflect.DeepEqual(*user, before) {
 			t.Errorf("%s: the user's options were changed", name)
 		}

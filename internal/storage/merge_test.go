@@ -18,10 +18,17 @@ import (
 func TestFrequentReadsTriggerLevel0Merge(t *testing.T) {
 	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
-		s, err := OpenMemory(&opt.Options{WriteBuffer: 256 << 10, CompactionL0Trigger: 1000, WriteL0SlowdownTrigger: 1000, WriteL0PauseTrigger: 1000, Compression: opt.NoCompression})
+		s, err := OpenMemory(&opt.Options{
+			WriteBuffer:            256 << 10,
+			CompactionL0Trigger:    1000,
+			WriteL0SlowdownTrigger: 1000,
+			WriteL0PauseTrigger:    1000,
+			Compression:            opt.NoCompression,
+		})
 		require.NoError(t, err)
 		defer time.Sleep(time.Minute) // one goleveldb goroutine briefly outlives Close
 		defer s.Close()
+
 		const keys = 1500
 		key := func(i int) []byte { return fmt.Appendf(nil, "k/%06d", i*7919%keys) }
 		var writes uint64
@@ -34,6 +41,7 @@ func TestFrequentReadsTriggerLevel0Merge(t *testing.T) {
 				})
 			}
 		}
+
 		readAll := func() {
 			for i := range readsPerCheck {
 				_, _, err := s.Get(key(i), nil)
@@ -42,6 +50,7 @@ func TestFrequentReadsTriggerLevel0Merge(t *testing.T) {
 			synctest.Wait()
 			require.NoError(t, s.CompactRange(util.Range{Start: []byte{0xff}})) // waits for goleveldb's running compactions
 		}
+
 		tables := func() int {
 			var stats leveldb.DBStats
 			require.NoError(t, s.Stats(&stats))
@@ -57,6 +66,7 @@ func TestFrequentReadsTriggerLevel0Merge(t *testing.T) {
 			}
 			before = now
 		}
+
 		readAll()
 		if now := tables(); now != 0 {
 			t.Errorf("%d tables are still in level 0, although there are no writes", now)

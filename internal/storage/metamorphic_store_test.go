@@ -130,6 +130,7 @@ func (w *subject) open() error {
 	if err != nil {
 		return err
 	}
+
 	names, err := w.root.List()
 	if err != nil {
 		return err
@@ -141,6 +142,7 @@ func (w *subject) open() error {
 			}
 		}
 	}
+
 	if w.live, err = Open(w.root, current, w.options()); err != nil {
 		return err
 	}
@@ -193,6 +195,7 @@ func (w *subject) write(index uint64, edits []edit, marked bool) error {
 	if err := w.disturb(); err != nil {
 		return err
 	}
+
 	var b Batch
 	for _, e := range edits {
 		if err := e.fill(&b, index); err != nil {
@@ -208,9 +211,11 @@ func (w *subject) write(index uint64, edits []edit, marked bool) error {
 	if err := b.SetApplied(Position{index, term}); err != nil {
 		return err
 	}
+
 	if !marked {
 		return errors.Join(w.live.Write(&b), w.checkValueCache())
 	}
+
 	c, err := w.live.Configuration()
 	for _, e := range edits {
 		if e.what == "configure" {
@@ -460,10 +465,12 @@ func (r *subjectView) content() (string, int, error) {
 		return "", 0, err
 	}
 	defer done()
+
 	applied, err := v.Applied()
 	if err != nil {
 		return "", 0, err
 	}
+
 	pairs := 0
 	var unsound error
 	sum, err := v.ChecksumEach(context.Background(), func(key, value []byte) {

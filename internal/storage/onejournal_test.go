@@ -21,14 +21,17 @@ func TestReadOnlyOpenAfterCrash(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := newDisk(t, image{files: map[storage.FileDesc]*file{}})
 			h.run(t, d, asSkiffDoes, 190)
+
 			journals := map[int]int{} // the number of crashes by number of journals
 			d.eachCrash(rand.New(rand.NewPCG(1, 2)), 10, func(moment int, loss string, left image) bool {
 				if left.meta.Zero() {
 					return true // the state was not created yet
 				}
+
 				onDisk := newDisk(t, left)
 				fds, _ := onDisk.List(storage.TypeJournal)
 				journals[len(fds)]++
+
 				readOnly := effectiveOptions(h.o)
 				readOnly.ReadOnly = true
 				db, err := openReadOnlyDB(func() storage.Storage { return asSkiffDoes(onDisk) }, readOnly)
@@ -50,6 +53,7 @@ func TestReadOnlyOpenAfterCrash(t *testing.T) {
 				}
 				return true
 			})
+
 			if journals[1] == 0 || journals[2] == 0 {
 				t.Errorf("there were %v journals", journals)
 			}

@@ -27,7 +27,13 @@ func partsOf(t tb, s *Store) (stream []byte, parts int) {
 // are.
 func TestParts(t *testing.T) {
 	testmode.OnlyFull(t)
-	for _, test := range []struct{ pairs, size, least int }{{0, 0, 1}, {10, 0, 1}, {5000, 1000, 5}, {7, partSize, 7}, {3, partSize - 200, 2}} {
+	for _, test := range []struct{ pairs, size, least int }{
+		{0, 0, 1},
+		{10, 0, 1},
+		{5000, 1000, 5},
+		{7, partSize, 7},
+		{3, partSize - 200, 2},
+	} {
 		t.Run(fmt.Sprintf("%d values of %d bytes", test.pairs, test.size), func(t *testing.T) {
 			s := sampleStore(t, "")
 			want := sampleStore(t, "")
@@ -38,6 +44,7 @@ func TestParts(t *testing.T) {
 					}
 				})
 			}
+
 			write(t, s, func(b *Batch) {
 				for id := range uint64(2000) {
 					b.SetSession(id, make([]byte, 1000))
@@ -53,11 +60,13 @@ func TestParts(t *testing.T) {
 			if parts < test.least {
 				t.Errorf("%d parts, want %d at least", parts, test.least)
 			}
+
 			got, err := Import(t.Context(), NewMemoryRoot(), "", nil, bytes.NewReader(stream), sampleMarker)
 			require.NoError(t, err)
 			defer func() { require.NoError(t, got.Close()) }()
 			if checksum(t, got) != checksum(t, want) {
-				t.Errorf("the parts have %d keys, want %d", len(list(t, got.NewIterator(nil, nil))), len(list(t, want.NewIterator(nil, nil))))
+				t.Errorf("the parts have %d keys, want %d",
+					len(list(t, got.NewIterator(nil, nil))), len(list(t, want.NewIterator(nil, nil))))
 			}
 		})
 	}

@@ -29,12 +29,15 @@ func BenchmarkRandomGetOptions(b *testing.B) {
 			random := rand.New(rand.NewPCG(2, 2))
 			anyRow := func() int { return random.IntN(shape.rows) }
 			hotRow := func() int { return random.IntN(hotRows) * (shape.rows / hotRows) }
+
 			b.Run("uniform gets", func(b *testing.B) {
 				compareCPU(b, recipe, defaults, func(s *Store) { getRows(b, s, anyRow) })
 			})
+
 			b.Run("hot gets", func(b *testing.B) {
 				compareCPU(b, recipe, defaults, func(s *Store) { getRows(b, s, hotRow) })
 			})
+
 			b.Run("scan", func(b *testing.B) {
 				compareCPU(b, recipe, defaults, func(s *Store) { scanRows(b, s, shape.rows) })
 				b.ReportMetric(float64(recipe.Size())/float64(defaults.Size()), "disk-ratio")

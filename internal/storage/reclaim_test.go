@@ -53,7 +53,11 @@ func withSmallStoreOn(t *testing.T, files Files, test func(*smallStore)) {
 
 func (s *smallStore) open(files Files) {
 	var err error
-	s.Store, err = openFiles(files, "", &opt.Options{WriteBuffer: smallTable, CompactionTableSize: smallTable, CompactionTotalSize: 8 * smallTable / 10})
+	s.Store, err = openFiles(files, "", &opt.Options{
+		WriteBuffer:         smallTable,
+		CompactionTableSize: smallTable,
+		CompactionTotalSize: 8 * smallTable / 10,
+	})
 	require.NoError(s.t, err)
 }
 

@@ -135,6 +135,7 @@ func TestReclaimingKeepsUpWithAWriter(t *testing.T) {
 			scale, size := time.Duration(test.scale), test.size
 			live, total := test.live<<20/test.scale/size, test.total<<20/test.scale/size
 			perTable := tableSize >> 20 * time.Second / time.Duration(test.disk) / scale
+
 			withScaledStore(t, test.scale, slowDisk{newMemoryFiles(), perTable}, func(s scaledStore) {
 				var lag time.Duration
 				var peak int64
@@ -148,6 +149,7 @@ func TestReclaimingKeepsUpWithAWriter(t *testing.T) {
 					})
 					lag, peak = max(lag, scale*time.Since(due)), max(peak, int64(test.scale)*s.Size()>>20)
 				}
+
 				written, maxPeak := float64(s.diskWrites())/float64(total*size), int64(2*test.live+160)
 				t.Logf("the writer fell %v behind; %.1f bytes written per byte; up to %d MiB of tables", lag, written, peak)
 				if lag > test.lag || written > test.written || peak > maxPeak {
@@ -183,6 +185,7 @@ func TestLargeValuesAreNotReadRepeatedly(t *testing.T) {
 						wait(s)
 					}
 				}
+
 				wantReads("the load", 6, func() {
 					for i := range count {
 						s.put(numbered("blob/", i), size)
@@ -234,6 +237,7 @@ func TestDrainedQueueBecomesFast(t *testing.T) {
 					require.NoError(t, s.CompactRange(util.Range{}))
 				}
 				s.idle(2*time.Minute, false)
+
 				for i := range jobs {
 					s.remove(numbered("queue/", i))
 				}
@@ -247,6 +251,7 @@ func TestDrainedQueueBecomesFast(t *testing.T) {
 				} else {
 					s.idle(2*time.Minute, false)
 				}
+
 				got := s.reads(func() {
 					it := s.NewIterator(util.BytesPrefix([]byte("queue/")), nil)
 					defer it.Release()
@@ -258,6 +263,7 @@ func TestDrainedQueueBecomesFast(t *testing.T) {
 				if got > tableSize {
 					t.Errorf("First read %.0f MiB, want at most one table", got/(1<<20))
 				}
+
 				s.idle(2*time.Minute, false)
 				s.wantNoIO(func() { s.idle(time.Hour, false) })
 			})

@@ -43,13 +43,16 @@ func keysBehindOldBlocks(t *testing.T, o *opt.Options, rounds int) (lost int) {
 			require.NoError(t, err)
 		}
 		key, other := []byte("key"), []byte("other")
+
 		must(db.Delete(key, nil))
 		transact(t, db, func(tr *leveldb.Transaction) error { return tr.Delete(key, nil) })
 		_, _ = db.Get(key, nil)
 		must(db.CompactRange(everything)) // leaves no table
+
 		must(db.Put(key, []byte("value"), nil))
 		must(db.Delete(other, nil))
 		transact(t, db, func(*leveldb.Transaction) error { return nil })
+
 		if _, err := db.Get(key, nil); err != nil {
 			lost++
 		}

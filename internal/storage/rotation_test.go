@@ -22,6 +22,7 @@ func TestCrashDuringManifestRotation(t *testing.T) {
 			if limit > 1 {
 				testmode.OnlyDeep(t)
 			}
+
 			h := histories()["many journals"]
 			rotating := func(d *disk) storage.Storage { return &crashSafeStorage{Files: d, manifestLimit: limit} }
 			d := newDisk(t, image{files: map[storage.FileDesc]*file{}})
@@ -29,22 +30,26 @@ func TestCrashDuringManifestRotation(t *testing.T) {
 			if len(marks) == 0 {
 				t.Fatal("the history marked no entry")
 			}
+
 			current := map[storage.FileDesc]bool{}
 			d.eachCrash(rand.New(rand.NewPCG(1, 2)), len(d.changes), func(moment int, loss string, left image) bool {
 				if !left.meta.Zero() {
 					current[left.meta] = true
 				}
+
 				applied, err := h.check(t, left, rotating)
 				if err != nil {
 					t.Fatalf("crash after %d of %d changes, %s: %v", moment, len(d.changes), loss, err)
 				}
 				for _, m := range marks {
 					if m.moment <= moment && m.index > applied.Index {
-						t.Fatalf("crash after %d of %d changes, %s: applied up to %d, marked at %d", moment, len(d.changes), loss, applied.Index, m.index)
+						t.Fatalf("crash after %d of %d changes, %s: applied up to %d, marked at %d",
+							moment, len(d.changes), loss, applied.Index, m.index)
 					}
 				}
 				return true
 			})
+
 			t.Logf("%d changes, %d rotations", len(d.changes), len(current)-1)
 			if len(current) < 2 {
 				t.Error("the manifest was never rotated, so nothing was tested")
@@ -60,12 +65,14 @@ func TestManifestIsBounded(t *testing.T) {
 	o := &opt.Options{WriteBuffer: 64 << 10, MaxManifestFileSize: limit}
 	db, err := OpenDB(d, "", o)
 	require.NoError(t, err)
+
 	key := bytes.Repeat([]byte("k"), 20<<10)
 	for i := range rounds {
 		require.NoError(t, db.Put(key, fmt.Append(nil, i), nil))
 		require.NoError(t, db.CompactRange(util.Range{}))
 	}
 	require.NoError(t, db.Close())
+
 	size := 0
 	for fd, f := range d.image.files {
 		if fd.Type == storage.TypeManifest && !f.removed {
@@ -75,6 +82,7 @@ func TestManifestIsBounded(t *testing.T) {
 	if size > 2*limit {
 		t.Errorf("the manifests have %d bytes, want at most %d", size, 2*limit)
 	}
+
 	db, err = OpenDB(d, "", o)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, db.Close()) }()

@@ -24,6 +24,7 @@ func TestCompactionLargerThanTheFreeSpace(t *testing.T) {
 		s.setAll(keys, nil)
 		return view
 	}
+
 	for _, test := range []struct {
 		name               string
 		keySize, valueSize int
@@ -59,10 +60,12 @@ func TestCompactionLargerThanTheFreeSpace(t *testing.T) {
 						s.set(keys[i], s.noise(test.valueSize))
 					}
 					require.NoError(t, s.CompactRange(util.Range{}))
+
 					test.change(s, keys)
 					synctest.Wait()
 					capacity, before := s.DiskUsage()*(100+test.freePercent)/100, s.diskWrites()
 					s.free = func() (int64, bool) { return capacity - s.DiskUsage(), true }
+
 					compact(s)
 					written := s.diskWrites() - before
 					if test.fits {

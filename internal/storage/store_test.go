@@ -156,6 +156,7 @@ func TestRanges(t *testing.T) {
 		require.NoError(t, b.SetApplied(Position{1, 1}))
 	})
 	require.NoError(t, s.Mark(Marker{}))
+
 	all := []string{"\x01", "\x01\x00", "a", "ab", "b", "\xff", "\xff\xff"}
 	for _, test := range []struct {
 		name  string
@@ -189,6 +190,7 @@ func TestRanges(t *testing.T) {
 				backward = append(backward, string(it.Key()))
 			}
 			require.NoError(t, it.Error())
+
 			slices.Reverse(backward)
 			if !slices.Equal(forward, test.want) || !slices.Equal(backward, test.want) {
 				t.Errorf("%s of the %s: forward %q, backward %q, want %q", test.name, from, forward, backward, test.want)
@@ -244,18 +246,22 @@ func TestSystemValues(t *testing.T) {
 				t.Errorf("%s: applied %v, configuration %v, marker %v", from, gotApplied, gotC, gotM)
 			}
 		}
+
 		gotID, err := s.ClusterID()
 		require.NoError(t, err)
 		if string(gotID) != id || (gotID == nil) != (id == "") {
 			t.Errorf("cluster id %q", gotID)
 		}
+
 		got := map[uint64]string{}
 		require.NoError(t, s.Sessions(func(id uint64, data []byte) error { got[id] = string(data); return nil }))
 		if fmt.Sprint(got) != fmt.Sprint(sessions) {
 			t.Errorf("sessions %v", got)
 		}
 	}
+
 	check(Position{}, Configuration{}, "", nil, Marker{})
+
 	applied, c := Position{300, 2}, Configuration{7, []byte("abc")}
 	write(t, s, func(b *Batch) {
 		require.NoError(t, b.SetApplied(applied))
@@ -270,6 +276,7 @@ func TestSystemValues(t *testing.T) {
 	require.NoError(t, s.Mark(m))
 	sessions := map[uint64]string{1: "one", 1 << 60: "two"}
 	check(applied, c, "id", sessions, m)
+
 	require.NoError(t, s.Close())
 	s = newStore(t, dir)
 	check(applied, c, "id", sessions, m)
@@ -288,7 +295,10 @@ func TestDamagedValuesAreErrors(t *testing.T) {
 		value []byte
 		read  func(*Store) error
 	}{
-		{"a value without a version", []byte("k"), []byte("short"), func(s *Store) error { _, _, err := s.Get([]byte("k"), nil); return err }},
+		{"a value without a version", []byte("k"), []byte("short"), func(s *Store) error {
+			_, _, err := s.Get([]byte("k"), nil)
+			return err
+		}},
 		{"a value without a version, in an iterator", []byte("k"), nil, func(s *Store) error {
 			it := s.NewIterator(nil, nil)
 			defer it.Release()
@@ -297,7 +307,9 @@ func TestDamagedValuesAreErrors(t *testing.T) {
 		}},
 		{"an applied position that does not decode", keyApplied, []byte{0xc1}, func(s *Store) error { _, err := s.Applied(); return err }},
 		{"a marker that does not decode", keyMarker, []byte{0xc1}, func(s *Store) error { _, err := s.Marker(); return err }},
-		{"a session key of another length", append(slices.Clone(prefixSessions), 1), nil, func(s *Store) error { return s.Sessions(func(uint64, []byte) error { return nil }) }},
+		{"a session key of another length", append(slices.Clone(prefixSessions), 1), nil, func(s *Store) error {
+			return s.Sessions(func(uint64, []byte) error { return nil })
+		}},
 	} {
 		s := newStore(t, "")
 		require.NoError(t, s.db.Put(test.key, test.value, nil))
@@ -316,6 +328,7 @@ func TestClosedStore(t *testing.T) {
 	if !it.First() || !viewIt.First() {
 		t.Fatal("no first key")
 	}
+
 	require.NoError(t, s.Close())
 	require.NoError(t, s.Close()) // Close is idempotent
 
@@ -351,6 +364,7 @@ func TestClosedStore(t *testing.T) {
 			t.Errorf("%s: got %v, want ErrClosed", name, err)
 		}
 	}
+
 	for name, i := range map[string]*Iterator{"iterator": it, "view iterator": viewIt, "new iterator": late} {
 		if i.Valid() || i.First() || i.Last() || i.Next() || i.Prev() || i.Seek(nil) {
 			t.Errorf("%s moves after Close", name)
@@ -361,6 +375,7 @@ func TestClosedStore(t *testing.T) {
 		i.Release()
 		i.Release()
 	}
+
 	lateView.Release()
 	v.Release()
 	v.Release()
@@ -379,6 +394,7 @@ func TestReleasedSnapshot(t *testing.T) {
 	it := v.NewIterator(nil, nil)
 	v.Release()
 	v.Release()
+
 	if _, _, err := v.Get([]byte("k"), nil); err != leveldb.ErrSnapshotReleased {
 		t.Errorf("Get: %v", err)
 	}
@@ -390,10 +406,12 @@ func TestReleasedSnapshot(t *testing.T) {
 		t.Errorf("new iterator: %v", late.Error())
 	}
 	late.Release()
+
 	// An iterator stays valid after its snapshot is released.
 	if !it.Next() || string(it.Key()) != "k" {
 		t.Errorf("iterator after the snapshot's release: %v", it.Error())
 	}
+
 	released := 0
 	it.SetReleaser(releaser(func() { released++ }))
 	it.Release()
@@ -427,6 +445,7 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 			return []func(){v.it.Release, v.it.Release, v.snap.Release, v.snap.Release, v.walk.Release}
 		},
 	}
+
 	for name, releases := range order {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "state")
@@ -434,6 +453,7 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 			write(t, s, func(b *Batch) { b.Put([]byte("a"), []byte("1"), 1); b.Put([]byte("b"), []byte("2"), 2) })
 			v := views{snap: snapshot(t, s), walk: s.NewIterator(nil, nil)}
 			v.it = v.snap.NewIterator(nil, nil)
+
 			require.NoError(t, s.Retire())
 			if _, err := s.Snapshot(); err != leveldb.ErrClosed {
 				t.Errorf("a snapshot of what is not the state any more: %v", err)
@@ -453,6 +473,7 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 				}
 				release()
 			}
+
 			if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
 				t.Errorf("the directory is still there: %v", err)
 			}
@@ -461,6 +482,7 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 			}
 		})
 	}
+
 	t.Run("without views", func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "state")
 		s := newStore(t, dir)
@@ -469,6 +491,7 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 			t.Errorf("the directory is still there: %v", err)
 		}
 	})
+
 	t.Run("closed before its views are released", func(t *testing.T) {
 		s := newStore(t, filepath.Join(t.TempDir(), "state"))
 		v := snapshot(t, s)
@@ -492,6 +515,7 @@ func TestCloseAndRetireDuringReads(t *testing.T) {
 					b.Put(fmt.Appendf(nil, "%03d", i), []byte("v"), 1)
 				}
 			})
+
 			var wg sync.WaitGroup
 			underway := make(chan struct{}, 100)
 			reader := func(read func() error) {
@@ -509,6 +533,7 @@ func TestCloseAndRetireDuringReads(t *testing.T) {
 					}
 				})
 			}
+
 			walk := func(it *Iterator) error {
 				defer it.Release()
 				n := 0
@@ -529,6 +554,7 @@ func TestCloseAndRetireDuringReads(t *testing.T) {
 				}
 				return nil
 			}
+
 			readers := []func() error{
 				func() error { return walk(s.NewIterator(nil, nil)) },
 				func() error { return second(s.Get([]byte("007"), nil)) },
@@ -559,6 +585,7 @@ func TestCloseAndRetireDuringReads(t *testing.T) {
 					return first(v.Checksum(t.Context()))
 				},
 			}
+
 			for _, read := range readers {
 				reader(func() error {
 					err := read()
@@ -571,6 +598,7 @@ func TestCloseAndRetireDuringReads(t *testing.T) {
 			for range readers {
 				<-underway
 			}
+
 			require.NoError(t, end(s))
 			if name == "Retire" {
 				require.NoError(t, s.Close()) // the readers may keep some view open at all times
@@ -591,9 +619,11 @@ func TestValueIsCopied(t *testing.T) {
 	if err := errors.Join(s.Write(&b), s.CompactRange(util.Range{})); err != nil { // flush to a table
 		t.Fatal(err)
 	}
+
 	view, err := s.Snapshot()
 	require.NoError(t, err)
 	defer view.Release()
+
 	for range 2 {
 		for i := range 100 {
 			for name, get := range map[string]func([]byte, *opt.ReadOptions) ([]byte, uint64, error){"store": s.Get, "view": view.Get} {

@@ -75,9 +75,11 @@ func TestExportImport(t *testing.T) {
 					root = dirRoot(t.TempDir())
 				}
 				s := sampleStore(t, "")
-				got, err := Import(t.Context(), root, path, nil, iotest.OneByteReader(bytes.NewReader(export(t, s, chunkSize))), sampleMarker)
+				got, err := Import(t.Context(), root, path, nil,
+					iotest.OneByteReader(bytes.NewReader(export(t, s, chunkSize))), sampleMarker)
 				require.NoError(t, err)
 				defer func() { require.NoError(t, got.Close()) }()
+
 				if checksum(t, got) != checksum(t, s) {
 					t.Error("checksums differ")
 				}
@@ -85,11 +87,13 @@ func TestExportImport(t *testing.T) {
 				if pairs := list(t, got.NewIterator(nil, nil)); !slices.Equal(pairs, want) {
 					t.Errorf("got %q, want %q", pairs, want)
 				}
+
 				m, err := got.Marker()
 				require.NoError(t, err)
 				if fmt.Sprint(m) != fmt.Sprint(sampleMarker) {
 					t.Errorf("the marker is %v, want the receiver's, %v", m, sampleMarker)
 				}
+
 				c, err := got.Configuration()
 				require.NoError(t, err)
 				applied, err := got.Applied()
@@ -252,24 +256,29 @@ func FuzzImport(f *testing.F) {
 	})
 	stream := export(f, s, 1)
 	require.NoError(f, s.Close())
+
 	f.Add(stream)
 	f.Add(stream[:len(stream)-1])
 	f.Add(make([]byte, streamChunkHeader+8))
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) > 1<<16 {
 			return
 		}
+
 		// Correct the checksums, so that the fuzzer gets past them.
 		for _, stream := range [][]byte{b, withChecksums(b)} {
 			s, err := Import(t.Context(), NewMemoryRoot(), "", nil, bytes.NewReader(stream), sampleMarker)
 			if err != nil {
 				continue
 			}
+
 			applied, err := s.Applied()
 			require.NoError(t, err)
 			if applied.Index != sampleMarker.Applied {
 				t.Errorf("imported at index %d", applied.Index)
 			}
+
 			// An imported state can be read and exported again.
 			if got, err := Import(t.Context(), NewMemoryRoot(), "", nil, bytes.NewReader(export(t, s, 10)), sampleMarker); err != nil {
 				t.Error(err)
@@ -308,6 +317,7 @@ func TestChecksumOfContent(t *testing.T) {
 				rapid.Uint64Range(1, 5).Draw(t, "version"),
 			}
 		}), 1, 20).Draw(t, "pairs")
+
 		batched := func(label string, o *opt.Options) *Store {
 			s, err := OpenMemory(o)
 			require.NoError(t, err)
@@ -325,6 +335,7 @@ func TestChecksumOfContent(t *testing.T) {
 			require.NoError(t, s.Write(&b))
 			return s
 		}
+
 		a, b := batched("cut", nil), batched("cut", &opt.Options{WriteBuffer: 100})
 		defer a.Close()
 		defer b.Close()
@@ -332,6 +343,7 @@ func TestChecksumOfContent(t *testing.T) {
 		if checksum(t, b) != want {
 			t.Fatal("the same content, written otherwise, has another checksum")
 		}
+
 		write(t, b, func(batch *Batch) {
 			require.NoError(t, batch.SetApplied(Position{7, 7}))
 			require.NoError(t, batch.SetConfiguration(sampleConfig))

@@ -57,6 +57,7 @@ func TestSystemKeysOfReleasedVersions(t *testing.T) {
 			args[i] = sampleOf(method.Type().In(i))
 		}
 		method.Call(args)
+
 		written := pairs{}
 		if err := b.b.Replay(written); err != nil || len(written) == 0 {
 			t.Errorf("%s wrote %d pairs, %v", name, len(written), err)
@@ -68,8 +69,10 @@ func TestSystemKeysOfReleasedVersions(t *testing.T) {
 		}
 		maps.Copy(all, written)
 	}
+
 	var marked Batch // the marker has no setter; only Store.WriteMarked writes it
 	require.NoError(t, errors.Join(marked.setSystem(keyMarker, &Marker{}), marked.b.Replay(all)))
+
 	var names []string
 	for key := range all {
 		names = append(names, strconv.Quote(key))

@@ -51,6 +51,7 @@ func TestTableWriter(t *testing.T) {
 					failed += call
 				}
 			}
+
 			for block := range slices.Chunk(content, 16_500) {
 				if failed == "" {
 					_, err := w.Write(block)
@@ -61,12 +62,14 @@ func TestTableWriter(t *testing.T) {
 				note("Sync", w.Sync())
 			}
 			note("Close", w.Close())
+
 			if failed != c.fails || !file.closed {
 				t.Fatalf("%q failed, want %q; closed: %v", failed, c.fails, file.closed)
 			}
 			if failed != "" || c.dropped {
 				return
 			}
+
 			if !bytes.Equal(file.data, content) || !slices.Equal(file.writes, []int{tableBufferSize, tableBufferSize, rest}) {
 				t.Errorf("the file differs, or was written in parts of %v", file.writes)
 			}

@@ -120,6 +120,7 @@ func TestThrottledWriterNeverStalls(t *testing.T) {
 				WriteL0PauseTrigger:    l0StopTrigger,
 			})
 			require.NoError(t, err)
+
 			var longest time.Duration
 			value := bytes.Repeat([]byte("v"), 4<<10)
 			for i := range uint64(2560) {
@@ -131,6 +132,7 @@ func TestThrottledWriterNeverStalls(t *testing.T) {
 			if longest > 3*max(throttlePause, table) { // a flush writes two tables
 				t.Errorf("with %v for each table, a write took %v", table, longest)
 			}
+
 			require.NoError(t, s.Close())
 			time.Sleep(2 * time.Second) // goleveldb's buffer pool runs for a second after Close
 		})

@@ -31,13 +31,16 @@ func TestValueCacheRefusesWhatAWriteMayHaveChanged(t *testing.T) {
 			t.Errorf("%s: cached is %v, want %v", when, cached, want)
 		}
 	}
+
 	before := c.writes.Load()
 	c.add(key, stored, before)
 	check("without a write", true)
+
 	c.beginWrite(&b)
 	check("before the write is visible", false)
 	c.add(key, stored, c.writes.Load())
 	check("read during the write", false)
+
 	c.endWrite()
 	c.add(key, stored, before)
 	check("read before the write", false)
@@ -76,9 +79,11 @@ func TestValueCacheHeap(t *testing.T) {
 		runtime.ReadMemStats(&stats)
 		return int(stats.HeapAlloc)
 	}
+
 	c, key := new(valueCache), make([]byte, 4)
 	c.setCapacity(capacity)
 	before := heap()
+
 	for _, valueSize := range []int{0, 1 << 10, 16, 256, 64} {
 		stored := EncodeValue(make([]byte, valueSize), 1)
 		fitting := capacity / (valueHeader + len(key) + len(stored) + valueIndexCost)
@@ -86,6 +91,7 @@ func TestValueCacheHeap(t *testing.T) {
 			binary.BigEndian.PutUint32(key, binary.BigEndian.Uint32(key)+1)
 			c.add(key, stored, 0)
 		}
+
 		used, cached := heap()-before, 0
 		for i := range c.shards {
 			cached += len(c.shards[i].offsets)
@@ -112,6 +118,7 @@ func TestValueCacheKeepsHotKeysAndNeverReturnsOldValues(t *testing.T) {
 		}
 		return cached
 	}
+
 	r := rand.New(rand.NewPCG(1, 1))
 	read(0)
 	for range 100_000 {
@@ -157,6 +164,7 @@ func TestGetsSeeWholeBatchesInOrder(t *testing.T) {
 	defer readers.Wait()
 	var stop atomic.Bool
 	defer stop.Store(true)
+
 	for range 4 {
 		readers.Go(func() {
 			for i, seen := 0, uint64(0); !stop.Load(); i++ {
@@ -173,6 +181,7 @@ func TestGetsSeeWholeBatchesInOrder(t *testing.T) {
 			}
 		})
 	}
+
 	for range 2 {
 		readers.Go(func() {
 			for !stop.Load() && !t.Failed() {
@@ -180,6 +189,7 @@ func TestGetsSeeWholeBatchesInOrder(t *testing.T) {
 			}
 		})
 	}
+
 	for version := range uint64(2000) {
 		var b Batch
 		for i := range 8 {
@@ -262,6 +272,7 @@ func TestSnapshotIgnoresValueCachedDuringItsGet(t *testing.T) {
 		write(t, s, func(b *Batch) { b.Put(key, nil, 1) })
 		_, _, err := s.Get(key, nil)
 		require.NoError(t, err)
+
 		v := snapshotUntilCleanup(t, s)
 		got := make(chan uint64)
 		shard.mu.Lock()
@@ -270,12 +281,14 @@ func TestSnapshotIgnoresValueCachedDuringItsGet(t *testing.T) {
 			got <- version
 		}()
 		runtime.Gosched()
+
 		s.values.writes.Add(2)
 		if offset, cached := shard.offsets[hash]; cached {
 			_, stored := shard.entryAt(offset)
 			copy(stored, EncodeValue(nil, 2))
 		}
 		shard.mu.Unlock()
+
 		if version := <-got; version != 1 {
 			t.Fatalf("the snapshot read version %d, want 1", version)
 		}
@@ -312,6 +325,7 @@ func BenchmarkValueCache(b *testing.B) {
 	const keys = 50_000
 	key := func(i int) []byte { return fmt.Appendf(nil, "key-%012d", i) }
 	order := rand.New(rand.NewPCG(1, 1)).Perm(keys)
+
 	readAll := func(s *Store) float64 {
 		begun := time.Now()
 		for _, i := range order {
@@ -332,8 +346,10 @@ func BenchmarkValueCache(b *testing.B) {
 		readAll(s)
 		return s
 	}
+
 	capacity := Defaults().GetBlockCacheCapacity()
 	with, without := open(nil), open(WithBlockCache(nil, capacity))
+
 	var uncached, miss, hit float64
 	for b.Loop() {
 		with.values.setCapacity(0) // empties it
@@ -342,6 +358,7 @@ func BenchmarkValueCache(b *testing.B) {
 		miss += readAll(with)
 		hit += readAll(with)
 	}
+
 	b.ReportMetric(miss/uncached, "miss/uncached")
 	b.ReportMetric(hit/uncached, "hit/uncached")
 }

@@ -25,6 +25,7 @@ func TestWriteBack(t *testing.T) {
 		r, pipe, err := os.Pipe()
 		require.NoError(t, err)
 		go func() { _, _ = io.Copy(io.Discard, r) }() // returns when the pipe is closed
+
 		for _, file := range []*os.File{f, pipe} {
 			w := writeBack(file, storage.FileDesc{Type: kind})
 			w.(*writeBackWriter).notBefore = time.Time{} // skip journalWriteBackDelay
@@ -38,6 +39,7 @@ func TestWriteBack(t *testing.T) {
 			}
 			require.NoError(t, w.Close())
 		}
+
 		got, err := os.ReadFile(f.Name())
 		require.NoError(t, errors.Join(err, r.Close()))
 		if !bytes.Equal(got, content) {

@@ -250,7 +250,8 @@ func TestRefusesFolderOfGroups(t *testing.T) {
 	group := filepath.Join(path, "orders")
 	mustOpen(t, group, addressA)
 	_, err := Open(path, addressA, "bolt")
-	if !errors.Is(err, ErrForeign) || !strings.Contains(err.Error(), "such as "+group+"; name one of them") || strings.Contains(err.Error(), "empty") {
+	if !errors.Is(err, ErrForeign) || !strings.Contains(err.Error(), "such as "+group+"; name one of them") ||
+		strings.Contains(err.Error(), "empty") {
 		t.Error(err)
 	}
 }
@@ -355,6 +356,7 @@ func TestMove(t *testing.T) {
 	if err := Move(path, addressA, addressB); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a directory that does not exist: %v", err)
 	}
+
 	d, err := Open(path, addressA, "bolt")
 	require.NoError(t, err)
 	incarnation := d.Identity().Incarnation
@@ -363,10 +365,12 @@ func TestMove(t *testing.T) {
 		t.Errorf("while it is open: %v", err)
 	}
 	require.NoError(t, d.Close())
+
 	var mismatch *MismatchError
 	if err := Move(path, "/ip4/10.0.0.9/tcp/9490", addressB); !errors.As(err, &mismatch) {
 		t.Errorf("from an address that is not its own: %v", err)
 	}
+
 	for range 2 {
 		require.NoError(t, Move(path, addressA, addressB))
 	}

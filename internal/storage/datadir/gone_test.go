@@ -15,7 +15,12 @@ func TestUpdateLeavesBareMountPointEmpty(t *testing.T) {
 	d, err := Open(path, "/ip4/127.0.0.1/tcp/1", "")
 	require.NoError(t, err)
 	defer d.Close()
-	require.NoError(t, errors.Join(os.Mkdir(d.Path(raftName), 0o700), d.CheckPresent(), os.Rename(path, path+".away"), os.Mkdir(path, 0o700)))
+	require.NoError(t, errors.Join(
+		os.Mkdir(d.Path(raftName), 0o700),
+		d.CheckPresent(),
+		os.Rename(path, path+".away"),
+		os.Mkdir(path, 0o700),
+	))
 	if err := d.Update(func(i *Identity) { i.Start++ }); !errors.Is(err, ErrGone) {
 		t.Errorf("got %v, want ErrGone", err)
 	}

@@ -19,6 +19,7 @@ func TestHold(t *testing.T) {
 		t.Errorf("of an open directory: %v", err)
 	}
 	require.NoError(t, d.Close())
+
 	before, err := os.ReadFile(filepath.Join(dir, lockName))
 	require.NoError(t, err)
 	for range 2 { // two holders at the same time
@@ -30,6 +31,7 @@ func TestHold(t *testing.T) {
 			}
 		}()
 	}
+
 	if _, err := Open(dir, "/ip4/127.0.0.1/tcp/1", "bolt"); !errors.As(err, &inUse) {
 		t.Errorf("of a directory that is held: %v", err)
 	}
@@ -64,6 +66,7 @@ func TestReadIdentity(t *testing.T) {
 	if _, err := ReadIdentity(dir); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("of nothing: %v", err)
 	}
+
 	d, err := Open(dir, "/ip4/127.0.0.1/tcp/1", "wal")
 	require.NoError(t, err)
 	want := d.Identity()
@@ -71,6 +74,7 @@ func TestReadIdentity(t *testing.T) {
 	if got, err := ReadIdentity(dir); err != nil || got != want {
 		t.Errorf("%+v, %v, want %+v", got, err, want)
 	}
+
 	other := want
 	other.Format++
 	data, err := encode(other)
@@ -80,6 +84,7 @@ func TestReadIdentity(t *testing.T) {
 	if _, err := ReadIdentity(dir); !errors.As(err, &mismatch) || mismatch.Field != "format" {
 		t.Errorf("of another format: %v", err)
 	}
+
 	require.NoError(t, os.WriteFile(file, []byte("{}"), 0o600))
 	var damaged *CorruptError
 	if _, err := ReadIdentity(dir); !errors.As(err, &damaged) || damaged.File != file {

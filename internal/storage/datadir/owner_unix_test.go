@@ -17,6 +17,7 @@ func TestRootKeepsOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files away")
 	}
+
 	const service = 12345
 	home := t.TempDir()
 	outside := filepath.Join(home, "outside")
@@ -24,6 +25,7 @@ func TestRootKeepsOwner(t *testing.T) {
 		require.NoError(t, os.Mkdir(filepath.Join(home, name), 0o755))
 	}
 	require.NoError(t, os.Chown(filepath.Join(home, "service"), service, service))
+
 	dir := filepath.Join(home, "service", "nodes", "n0") // neither nodes nor n0 exists yet
 	d, err := Open(dir, addressA, "wal")
 	require.NoError(t, err)
@@ -32,6 +34,7 @@ func TestRootKeepsOwner(t *testing.T) {
 	require.NoError(t, os.Symlink(outside, d.Path("link")))
 	require.NoError(t, errors.Join(os.Mkdir(d.Path("lost+found"), 0o700), os.WriteFile(d.Path(".DS_Store"), nil, 0o600)))
 	require.NoError(t, d.Close())
+
 	files := 0
 	err = filepath.WalkDir(home, func(path string, e fs.DirEntry, err error) error {
 		if err != nil {
@@ -42,6 +45,7 @@ func TestRootKeepsOwner(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		want := uint32(service)
 		if path == home || path == outside || isFileSystemEntry(e.Name()) {
 			want = 0

@@ -18,10 +18,22 @@ func TestRecovery(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node")
 	d := mustOpen(t, path, addressA)
 	before := d.Identity()
-	require.NoError(t, errors.Join(d.SetClusterID("ab"), d.Update(func(i *Identity) { i.AdmittedTerm, i.AdmittedIndex, i.Diverged = 3, 10, 9 })))
+	require.NoError(t, errors.Join(
+		d.SetClusterID("ab"),
+		d.Update(func(i *Identity) { i.AdmittedTerm, i.AdmittedIndex, i.Diverged = 3, 10, 9 }),
+	))
 	mustClose(t, d)
 
-	want := Recovery{ClusterID: "cd", Index: 12, Term: 5, OldClusterID: "ab", Members: []string{addressA, addressB}, LastTerm: 4, Applied: 9, Unapplied: 2}
+	want := Recovery{
+		ClusterID:    "cd",
+		Index:        12,
+		Term:         5,
+		OldClusterID: "ab",
+		Members:      []string{addressA, addressB},
+		LastTerm:     4,
+		Applied:      9,
+		Unapplied:    2,
+	}
 	d = mustOpenExisting(t, path)
 	require.NoError(t, d.Update(func(id *Identity) { id.BeginRecovery(want) }))
 	mustClose(t, d)
@@ -30,7 +42,8 @@ func TestRecovery(t *testing.T) {
 	}
 
 	d = mustOpenExisting(t, path)
-	if got := d.Identity(); got.Recovery == nil || !reflect.DeepEqual(*got.Recovery, want) || got.ClusterID != "ab" || got.AdmittedIndex != 10 {
+	if got := d.Identity(); got.Recovery == nil || !reflect.DeepEqual(*got.Recovery, want) ||
+		got.ClusterID != "ab" || got.AdmittedIndex != 10 {
 		t.Errorf("identity %+v, recovery %+v", got, got.Recovery)
 	}
 	for range 2 {
@@ -72,7 +85,9 @@ func TestOpenExisting(t *testing.T) {
 	d = mustOpenExisting(t, path)
 	wantInUse(t, path, readHolder(filepath.Join(path, lockName)))
 	mustClose(t, d)
-	if err := d.Update(func(id *Identity) { id.BeginRecovery(Recovery{ClusterID: "ab", Index: 1, Term: 1}) }); !errors.Is(err, fs.ErrClosed) {
+	if err := d.Update(func(id *Identity) {
+		id.BeginRecovery(Recovery{ClusterID: "ab", Index: 1, Term: 1})
+	}); !errors.Is(err, fs.ErrClosed) {
 		t.Errorf("BeginRecovery after Close: %v", err)
 	}
 

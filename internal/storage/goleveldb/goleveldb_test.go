@@ -56,7 +56,8 @@ func TestNoOtherCodeOpensGoleveldb(t *testing.T) {
 			return nil
 		}
 		source, err := os.ReadFile(path)
-		if strings.HasPrefix(path, filepath.Join(root, "examples")) && strings.Contains(string(source), "MaxManifestFileSize: math.MaxInt64") {
+		if strings.HasPrefix(path, filepath.Join(root, "examples")) &&
+			strings.Contains(string(source), "MaxManifestFileSize: math.MaxInt64") {
 			return nil
 		}
 		for _, name := range openers(t, source) {

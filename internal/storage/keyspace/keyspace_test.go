@@ -18,12 +18,14 @@ func FuzzSpaces(f *testing.F) {
 	f.Add("mirror", []byte("cursor"), "mirro", []byte("rcursor"), []byte("a"), []byte("z"))
 	f.Add("", []byte(""), "\x00", []byte("\x00"), []byte(""), []byte("\xff"))
 	f.Add("\xff", []byte("\xff"), "\xff\xff", []byte(""), []byte("\xff"), []byte(""))
+
 	f.Fuzz(func(t *testing.T, nameA string, a []byte, nameB string, b, start, limit []byte) {
 		for _, s := range []Space{Users, Extension(nameA)} {
 			name := s.Name(a)
 			if IsSystem(name) || IsReserved(name) || !s.Has(name) || !bytes.Equal(s.Key(name), a) {
 				t.Errorf("key %q in %q is %q", a, s, name)
 			}
+
 			for _, r := range []*util.Range{nil, {}, {Start: start}, {Limit: limit}, {Start: start, Limit: limit}} {
 				names := s.Range(r)
 				if IsSystem(names.Start) || bytes.Compare(names.Start, names.Limit) > 0 {
@@ -32,6 +34,7 @@ func FuzzSpaces(f *testing.F) {
 				if got, want := has(names, name), has(r, a); got != want {
 					t.Errorf("%q has %q: %v, want %v", names, name, got, want)
 				}
+
 				other := Extension(nameB)
 				if other != s && has(names, other.Name(b)) {
 					t.Errorf("%q, which is a range in %q, has key %q in %q", names, s, b, other)
@@ -40,6 +43,7 @@ func FuzzSpaces(f *testing.F) {
 					t.Errorf("%q, which is a range in %q, has the user's key %q", names, s, b)
 				}
 			}
+
 			_ = Describe(name)
 		}
 		_ = Describe(a)
@@ -59,11 +63,13 @@ func TestIteratorShowsKeys(t *testing.T) {
 			require.NoError(t, db.Put(s.Name([]byte(key)), []byte(s)))
 		}
 	}
+
 	it := space.Iterator(db.NewIterator(space.Range(nil)))
 	defer it.Release()
 	if it.Key() != nil {
 		t.Errorf("before the first key: %q", it.Key())
 	}
+
 	var keys []string
 	for it.Next() {
 		if it.Key() == nil || string(it.Value()) != string(space) {
@@ -74,6 +80,7 @@ func TestIteratorShowsKeys(t *testing.T) {
 	if want := []string{"", "a", "c"}; !slices.Equal(keys, want) {
 		t.Errorf("got %q, want %q", keys, want)
 	}
+
 	if !it.Seek([]byte("b")) || string(it.Key()) != "c" || it.Seek([]byte("d")) || it.Key() != nil {
 		t.Errorf("after Seek: %q", it.Key())
 	}

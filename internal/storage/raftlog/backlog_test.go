@@ -199,6 +199,7 @@ func TestBacklogOnlyPostponesRemovals(t *testing.T) {
 		long := openWithFollowers(t, "", "", func() Followers {
 			return Followers{Matches: []uint64{match}, MaxBytes: maxLag * (size + entryOverhead)}
 		})
+
 		onBoth := func(change func(*Log)) {
 			change(plain)
 			change(long)
@@ -219,6 +220,7 @@ func TestBacklogOnlyPostponesRemovals(t *testing.T) {
 				r.Fatalf("the log starts at %d, want %d", got, want)
 			}
 		}
+
 		onBoth(func(l *Log) { appendEntries(t, l, 1, 1, size) })
 		r.Repeat(map[string]func(*rapid.T){
 			"append": func(*rapid.T) {

@@ -38,6 +38,7 @@ func TestReconcileSnapshotAlignsLog(t *testing.T) {
 				t.Run(fmt.Sprintf("%s/%s/running %v", test.name, kind, running), func(t *testing.T) {
 					l := openKind(t, t.TempDir(), kind)
 					logtest.Fill(t, l, test.log...)
+
 					require.NoError(t, l.ReconcileSnapshot(at, running))
 					want := test.stopped
 					if running {
@@ -46,6 +47,7 @@ func TestReconcileSnapshotAlignsLog(t *testing.T) {
 					if got := logtest.Spans(t, l); !slices.Equal(got, want) {
 						t.Fatalf("then the log is %v, want %v", got, want)
 					}
+
 					// Simulate raft's next steps: compact the log, remove a conflict, and append
 					// the entries after the snapshot.
 					if first, err := l.FirstIndex(); err != nil {
@@ -59,6 +61,7 @@ func TestReconcileSnapshotAlignsLog(t *testing.T) {
 						require.NoError(t, l.DeleteRange(at.Index+1, last))
 					}
 					logtest.Fill(t, l, span{at.Index + 1, at.Index + 3, 4})
+
 					for i, s := range logtest.Spans(t, l) {
 						if s.Last() > at.Index && s != (span{at.Index + 1, at.Index + 3, 4}) || s.Term() == 2 {
 							t.Errorf("after the conflict was removed: span %d is %v", i, s)

@@ -40,11 +40,13 @@ func testBoltFormat(t *testing.T, open boltOpener) {
 		},
 		{Index: 301, Term: 8},
 	}
+
 	s := open(t, path, boltOptions())
 	require.NoError(t, s.StoreLogs(entries))
 	require.NoError(t, s.SetUint64(keyCurrentTerm, 8))
 	require.NoError(t, s.Set(keyLastVoteCandidate, []byte("a")))
 	require.NoError(t, s.Close())
+
 	db, err := bbolt.Open(path, 0o600, nil)
 	require.NoError(t, err)
 	var got []string
@@ -56,6 +58,7 @@ func testBoltFormat(t *testing.T, open boltOpener) {
 			})
 		})
 	}))
+
 	want := []string{
 		"conf 43757272656e745465726d 0000000000000008",
 		"conf 4c617374566f746543616e64 61",

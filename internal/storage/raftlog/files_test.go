@@ -68,6 +68,7 @@ func TestDamagedFilesAreNotOpened(t *testing.T) {
 		s := openKind(t, dir, Bolt)
 		logtest.Fill(t, s, span{1, 20, 1})
 		require.NoError(t, s.Close())
+
 		path := filepath.Join(dir, file)
 		sound, err := os.ReadFile(path)
 		require.NoError(t, err)
@@ -76,8 +77,10 @@ func TestDamagedFilesAreNotOpened(t *testing.T) {
 			damaged[page] ^= 1 // the page's id
 		}
 		require.NoError(t, os.WriteFile(path, damaged, 0o600))
+
 		_, err = Open(func() (*Stores, error) { return OpenDir(dir, Bolt) }, Config{})
 		wantCorrupt(t, err, path)
+
 		require.NoError(t, os.WriteFile(path, sound, 0o600)) // as if restored from a backup
 		s = openKind(t, dir, Bolt)
 		if got := logtest.Spans(t, s); len(got) != 1 || got[0] != (span{1, 20, 1}) {

@@ -26,6 +26,7 @@ func TestFailedVoteWriteTerminatesGoroutine(t *testing.T) {
 			if err := set(stable); err != nil || len(failures) > 0 {
 				t.Errorf("a healthy disk: %v, told of %v", err, failures)
 			}
+
 			disk.Broken.Store(true)
 			returned := false
 			done := make(chan struct{})
@@ -68,11 +69,13 @@ func TestGapInLog(t *testing.T) {
 		below := newBasedLog(checkedLog{holedLog{mem, 5, panics}, "raft/log.db"})
 		log := &guardedLog{basedLog: below, config: Config{GoroutineExited: func(err error) { failure = err }}}
 		log.running.Store(true)
+
 		for _, index := range []uint64{2, 10} {
 			if err := log.GetLog(index, new(raft.Log)); err != raft.ErrLogNotFound {
 				t.Errorf("entry %d: %v, want raft's own error", index, err)
 			}
 		}
+
 		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
@@ -90,7 +93,12 @@ func TestStartWithGapInLog(t *testing.T) {
 	mem := raft.NewInmemStore()
 	logtest.Fill(t, mem, span{3, 9, 1})
 	l, err := Open(func() (*Stores, error) {
-		return &Stores{Log: holedLog{mem, 3, false}, LogPath: "raft/log.db", Stable: raft.NewInmemStore(), Close: func() error { return nil }}, nil
+		return &Stores{
+			Log:     holedLog{mem, 3, false},
+			LogPath: "raft/log.db",
+			Stable:  raft.NewInmemStore(),
+			Close:   func() error { return nil },
+		}, nil
 	}, Config{})
 	require.NoError(t, err)
 	err = l.StartRaft(func(entries raft.LogStore, _ raft.StableStore) error {
@@ -124,7 +132,13 @@ func TestErrorsReachTheNode(t *testing.T) {
 	disk := &logtest.Stable{StableStore: raft.NewInmemStore()}
 	disk.Broken.Store(true)
 	l, err := Open(func() (*Stores, error) {
-		return &Stores{Log: panickingLog{}, LogPath: "raft/log.db", Stable: disk, StablePath: "raft/stable.db", Close: func() error { return nil }}, nil
+		return &Stores{
+			Log:        panickingLog{},
+			LogPath:    "raft/log.db",
+			Stable:     disk,
+			StablePath: "raft/stable.db",
+			Close:      func() error { return nil },
+		}, nil
 	}, Config{Failed: func(err error) { t.Errorf("failure: %v", err) }})
 	require.NoError(t, err)
 	for what, err := range map[string]error{

@@ -81,6 +81,7 @@ func TestParallelLogWaits(t *testing.T) {
 	voters := &raft.Log{Index: 5, Term: 1, Type: raft.LogConfiguration}
 	ended := make(chan struct{})
 	close(ended)
+
 	for _, test := range []struct {
 		name  string
 		do    func(*parallelTest) error
@@ -90,7 +91,12 @@ func TestParallelLogWaits(t *testing.T) {
 	}{
 		{name: "a leader's entries", do: store(entries(5, 6, 1)...), leads: true},
 		{name: "a configuration change", do: store(voters), leads: true, waits: true},
-		{name: "a configuration change after an entry", do: store(entries(5, 5, 1)[0], &raft.Log{Index: 6, Term: 1, Type: raft.LogConfiguration}), leads: true, waits: true},
+		{
+			name:  "a configuration change after an entry",
+			do:    store(entries(5, 5, 1)[0], &raft.Log{Index: 6, Term: 1, Type: raft.LogConfiguration}),
+			leads: true,
+			waits: true,
+		},
 		{name: "another leader's entries", do: store(entries(5, 6, 2)...), waits: true},
 		{name: "await a stored entry", do: await(2), leads: true},
 		{name: "await the first queued entry", do: await(3), leads: true, waits: true},
@@ -109,15 +115,18 @@ func TestParallelLogWaits(t *testing.T) {
 				p := newParallelTest(t)
 				require.NoError(t, p.StoreLogs(entries(1, 2, 1)))
 				require.NoError(t, p.flush())
+
 				p.below.Hold()
 				require.NoError(t, p.StoreLogs(entries(3, 3, 1)))
 				require.NoError(t, p.StoreLogs(entries(4, 4, 1)))
 				p.wantLast(4)
+
 				p.leader.Store(test.leads)
 				waited, err := p.waits(func() error { return test.do(p) })
 				if waited != test.waits || !errors.Is(err, test.err) {
 					t.Errorf("it waits: %v, want %v; %v, want %v", waited, test.waits, err, test.err)
 				}
+
 				if !waited {
 					p.below.Release(nil)
 				}
@@ -179,25 +188,32 @@ func TestParallelLogFails(t *testing.T) {
 		p := newParallelTest(t)
 		require.NoError(t, p.StoreLogs(entries(1, 1, 1)))
 		require.NoError(t, p.flush())
+
 		p.below.Hold()
 		require.NoError(t, p.StoreLogs(entries(2, 2, 1)))
 		require.NoError(t, p.StoreLogs(entries(3, 3, 1)))
 		waiting := make(chan error, 1)
 		go func() { waiting <- p.awaitStored(nil, 2) }()
 		synctest.Wait()
+
 		p.below.Release(errBadDisk)
 		p.wg.Wait()
 		if failed := p.failure.Load(); failed == nil || !errors.Is(*failed, errBadDisk) {
 			t.Errorf("the reported failure is %v", failed)
 		}
+
 		p.below.Hold() // any further write would hang the test
 		for name, err := range map[string]error{
-			"an earlier wait": <-waiting, "a later wait": p.awaitStored(nil, 3), "more": p.StoreLogs(entries(4, 4, 1)), "removing": p.DeleteRange(1, 1),
+			"an earlier wait": <-waiting,
+			"a later wait":    p.awaitStored(nil, 3),
+			"more":            p.StoreLogs(entries(4, 4, 1)),
+			"removing":        p.DeleteRange(1, 1),
 		} {
 			if !errors.Is(err, errBadDisk) {
 				t.Errorf("%s: %v, want the disk's error", name, err)
 			}
 		}
+
 		p.leader.Store(false)
 		if err := p.StoreLogs(entries(2, 2, 2)); !errors.Is(err, errBadDisk) {
 			t.Errorf("another leader's entries: %v, want the disk's error", err)
@@ -213,7 +229,12 @@ func TestParallelLogKeepsAcknowledgedEntries(t *testing.T) {
 	testmode.NoRetry(t)
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
-			p := &raftSimulator{parallelTest: newParallelTest(t), rnd: rand.New(rand.NewPCG(seed, 0)), terms: []uint64{0}, promised: map[uint64]uint64{}}
+			p := &raftSimulator{
+				parallelTest: newParallelTest(t),
+				rnd:          rand.New(rand.NewPCG(seed, 0)),
+				terms:        []uint64{0},
+				promised:     map[uint64]uint64{},
+			}
 			for range 40 {
 				p.step()
 				synctest.Wait()

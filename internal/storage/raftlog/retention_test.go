@@ -39,15 +39,31 @@ func TestTrailingLogs(t *testing.T) {
 		{name: "a size limit", policy: Retention{Entries: 50, Bytes: 40}, sizes: tens, first: 7},
 		{name: "a size limit, after a reopen", policy: Retention{Entries: 50, Bytes: 40}, sizes: tens, reopen: true, first: 7},
 		{name: "one byte too many", policy: Retention{Entries: 50, Bytes: 39}, sizes: tens, first: 8},
-		{name: "a large entry among them", policy: Retention{Entries: 50, Bytes: 60}, sizes: []int{1, 1, 1, 1, 1, 50, 10, 1, 1, 1}, first: 7},
-		{name: "the last one, however large", policy: Retention{Entries: 50, Bytes: 60}, sizes: []int{1, 1, 1, 1, 1, 1, 1, 1, 1, 500}, first: 9},
+		{
+			name:   "a large entry among them",
+			policy: Retention{Entries: 50, Bytes: 60},
+			sizes:  []int{1, 1, 1, 1, 1, 50, 10, 1, 1, 1},
+			first:  7,
+		},
+		{
+			name:   "the last one, however large",
+			policy: Retention{Entries: 50, Bytes: 60},
+			sizes:  []int{1, 1, 1, 1, 1, 1, 1, 1, 1, 500},
+			first:  9,
+		},
 		{name: "held entries", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, hold: 3, first: 3},
 		{name: "held entries, after a reopen", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, reopen: true, hold: 3, first: 3},
 		{name: "a released hold", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, hold: 3, release: true, first: 9},
 		{name: "an expired hold", policy: Retention{Entries: 1, Bytes: 10}, sizes: tens, hold: 3, wasted: 3 * time.Minute, first: 9},
 		{name: "a hold above the size limit", policy: Retention{Entries: 1, Bytes: 2}, sizes: tens, hold: 3, first: 9},
 		{name: "young entries", policy: Retention{Entries: 1, Time: 6 * time.Minute, Bytes: 1000}, sizes: tens, first: 5},
-		{name: "young entries, after a reopen", policy: Retention{Entries: 1, Time: 6 * time.Minute, Bytes: 1000}, sizes: tens, reopen: true, first: 1},
+		{
+			name:   "young entries, after a reopen",
+			policy: Retention{Entries: 1, Time: 6 * time.Minute, Bytes: 1000},
+			sizes:  tens,
+			reopen: true,
+			first:  1,
+		},
 		{name: "young entries above the size limit", policy: Retention{Entries: 1, Time: time.Hour, Bytes: 40}, sizes: tens, first: 7},
 		{name: "a hold on entries that are kept anyway", policy: Retention{Entries: 5, Bytes: 1000}, sizes: tens, hold: 9, first: 6},
 	} {
@@ -60,6 +76,7 @@ func TestTrailingLogs(t *testing.T) {
 				l.entries[i].appendedAt = time.Duration(i+1) * time.Minute
 			}
 			l.opened = l.opened.Add(-time.Duration(len(l.entries))*time.Minute - time.Second)
+
 			if test.reopen {
 				l = newRetainedLog(store, test.policy)
 			}
@@ -70,6 +87,7 @@ func TestTrailingLogs(t *testing.T) {
 					h.Release()
 				}
 			}
+
 			require.NoError(t, l.DeleteRange(1, 8))
 			first, err := l.FirstIndex()
 			require.NoError(t, err)

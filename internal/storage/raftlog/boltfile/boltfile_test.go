@@ -28,6 +28,7 @@ func sample(t testing.TB, entries int) (file string, data []byte) {
 	file = filepath.Join(t.TempDir(), "sample.db")
 	db, err := bbolt.Open(file, 0o600, &bbolt.Options{NoSync: true, PageSize: minPageSize})
 	require.NoError(t, err)
+
 	update := func(fn func(logs, conf *bbolt.Bucket) error) {
 		err := db.Update(func(tx *bbolt.Tx) error {
 			logs, err := tx.CreateBucketIfNotExists([]byte("logs"))
@@ -43,6 +44,7 @@ func sample(t testing.TB, entries int) (file string, data []byte) {
 		require.NoError(t, err)
 	}
 	key := func(i int) []byte { return binary.BigEndian.AppendUint64(nil, uint64(i)) }
+
 	for from := 0; from < entries; from += 10 {
 		update(func(logs, _ *bbolt.Bucket) error {
 			for i := from; i < from+10; i++ {
@@ -53,6 +55,7 @@ func sample(t testing.TB, entries int) (file string, data []byte) {
 			return nil
 		})
 	}
+
 	update(func(logs, conf *bbolt.Bucket) error {
 		for i := range entries / 3 {
 			if err := logs.Delete(key(i)); err != nil {
@@ -61,6 +64,7 @@ func sample(t testing.TB, entries int) (file string, data []byte) {
 		}
 		return conf.Put([]byte("term"), []byte("seven"))
 	})
+
 	require.NoError(t, db.Close())
 	data, err = os.ReadFile(file)
 	require.NoError(t, err)
@@ -106,6 +110,7 @@ func TestVerifyAcceptsValidFiles(t *testing.T) {
 			t.Errorf("%d entries: %d pairs, want %d", entries, len(pairs), len(want))
 		}
 	}
+
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "empty"), nil, 0o600))
 	for _, name := range []string{"empty", "missing"} {
@@ -113,6 +118,7 @@ func TestVerifyAcceptsValidFiles(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	fresh := filepath.Join(dir, "fresh")
 	db, err := bbolt.Open(fresh, 0o600, nil)
 	require.NoError(t, err)
@@ -198,6 +204,7 @@ func FuzzVerify(f *testing.F) {
 		f.Add(data, 0, byte(0))
 		f.Add(data, 3*minPageSize, byte(1))
 	}
+
 	f.Fuzz(func(t *testing.T, data []byte, at int, flip byte) {
 		if at >= 0 && at < len(data) {
 			data[at] ^= flip
@@ -205,10 +212,12 @@ func FuzzVerify(f *testing.F) {
 		if len(data) == 0 || len(data) > 1<<20 {
 			return
 		}
+
 		pairs, err := contents(data)
 		if err != nil {
 			return
 		}
+
 		file := filepath.Join(t.TempDir(), "fuzz.db")
 		require.NoError(t, os.WriteFile(file, data, 0o600))
 		if got := byBolt(t, file); !maps.Equal(got, pairs) {

@@ -82,6 +82,7 @@ func (r *failureRun) step() {
 	if r.disk.rand.IntN(3) == 0 {
 		r.disk.failIn = 1 + r.disk.rand.IntN(3)
 	}
+
 	if r.disk.rand.IntN(5) > 0 || len(r.now.entries) == 0 {
 		r.append()
 	} else {
@@ -92,10 +93,12 @@ func (r *failureRun) step() {
 			r.remove(cut, r.now.next()-1)
 		}
 	}
+
 	if r.failed && r.disk.rand.IntN(2) == 0 || r.disk.rand.IntN(20) == 0 {
 		r.stop()
 		r.open()
 	}
+
 	if got := r.read(); !got.equal(r.now) {
 		r.t.Fatalf("the log has %v, want %v", got, r.now)
 	}
@@ -189,6 +192,7 @@ func (r *failureRun) open() {
 		if r.disk.rand.IntN(3) == 0 {
 			r.disk.failIn = 1 + r.disk.rand.IntN(4)
 		}
+
 		r.disk.Meta = &Meta{}
 		log, err := OpenLog(r.disk.dir, r.disk, newFiler(r.disk.dir, r.disk), failureSegmentSize)
 		if err != nil && !r.disk.failed {
@@ -198,12 +202,14 @@ func (r *failureRun) open() {
 			r.log = log
 			break
 		}
+
 		if err == nil {
 			err = log.Close()
 			require.NoError(r.t, err)
 		}
 		r.disk.stop(r.t, r.disk.rand.IntN(2) == 0)
 	}
+
 	r.disk.failIn = 0
 	r.now = r.read()
 	last := uint64(0)
@@ -214,6 +220,7 @@ func (r *failureRun) open() {
 	if last != r.disk.lastAtClose && r.disk.tail != "" {
 		r.disk.sync(filepath.Base(r.disk.tail))
 	}
+
 	if r.possible != nil && !slices.ContainsFunc(r.possible, r.now.equal) {
 		r.t.Fatalf("the log has %v, want one of %v", r.now, r.possible)
 	}
@@ -264,6 +271,7 @@ func (d *disk) stop(t *testing.T, powerFailure bool) {
 	if !powerFailure {
 		return
 	}
+
 	names, err := os.ReadDir(d.dir)
 	require.NoError(t, err)
 	for _, n := range names {
@@ -276,6 +284,7 @@ func (d *disk) stop(t *testing.T, powerFailure bool) {
 			require.NoError(t, os.Remove(file))
 			continue
 		}
+
 		data := readFile(t, file)
 		left := make([]byte, max(len(data), len(durable)))
 		copy(left, durable)
@@ -286,6 +295,7 @@ func (d *disk) stop(t *testing.T, powerFailure bool) {
 		}
 		d.files[n.Name()] = left
 	}
+
 	for name, data := range d.files {
 		require.NoError(t, os.WriteFile(filepath.Join(d.dir, name), data, 0o600))
 	}

@@ -220,6 +220,7 @@ func TestReadWhileTheLogChanges(t *testing.T) {
 	log := mustOpen(t, t.TempDir(), false)
 	defer log.close(t)
 	log.append(t, 1, 10)
+
 	done := make(chan struct{})
 	var readers sync.WaitGroup
 	for range 2 {
@@ -230,6 +231,7 @@ func TestReadWhileTheLogChanges(t *testing.T) {
 					return
 				default:
 				}
+
 				first, last, err := log.bounds()
 				if err != nil {
 					t.Error(err)
@@ -247,6 +249,7 @@ func TestReadWhileTheLogChanges(t *testing.T) {
 			}
 		})
 	}
+
 	for i := uint64(11); i < 500; i += 10 {
 		log.append(t, i, i+9)
 		if err := log.DeleteRange(1, i-5); err != nil {

@@ -121,6 +121,7 @@ func TestRepeatedTearsLoseOnlyTheTornBatches(t *testing.T) {
 			if len(bytes.Trim(rest, "\x00")) > 0 {
 				f.t.Fatal("the remains of a torn batch have outlived an append")
 			}
+
 			torn := bytes.Clone(whole)
 			for at, tears := len(before), r.IntN(3) > 0; tears && at < len(torn); at += sector - at%sector {
 				if r.IntN(3) == 0 {
@@ -128,6 +129,7 @@ func TestRepeatedTearsLoseOnlyTheTornBatches(t *testing.T) {
 				}
 			}
 			f.write(torn)
+
 			if bytes.Equal(torn, whole) {
 				last += 2
 			}

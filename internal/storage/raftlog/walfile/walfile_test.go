@@ -132,12 +132,15 @@ func TestReadOnlyChangesNothing(t *testing.T) {
 	if files := tree(t, dir); len(files) > 0 {
 		t.Errorf("has made %d files", len(files))
 	}
+
 	o = mustOpen(t, dir, false)
 	o.append(t, 1, 300)
 	o.close(t)
+
 	// A crash has left a segment that is not in use.
 	require.NoError(t, os.WriteFile(filepath.Join(dir, fmt.Sprintf("%020d-%016x.wal", 1, 99)), []byte("x"), 0o600))
 	before := tree(t, dir)
+
 	o = mustOpen(t, dir, true)
 	if first, last := entries(t, o); first != 1 || last != 300 {
 		t.Errorf("entries %d to %d", first, last)
@@ -156,6 +159,7 @@ func TestFlippedByteLosesNoEntry(t *testing.T) {
 	if testmode.Deep() {
 		step = 11
 	}
+
 	for _, closed := range []bool{true, false} {
 		dir := t.TempDir()
 		o := mustOpen(t, dir, false)
@@ -165,6 +169,7 @@ func TestFlippedByteLosesNoEntry(t *testing.T) {
 		} else {
 			o.crash(t)
 		}
+
 		segments, err := filepath.Glob(filepath.Join(dir, "*.wal"))
 		if err != nil || len(segments) != 1 {
 			t.Fatal(segments, err)
@@ -172,15 +177,18 @@ func TestFlippedByteLosesNoEntry(t *testing.T) {
 		data, err := os.ReadFile(segments[0])
 		require.NoError(t, err)
 		used := len(bytes.TrimRight(data, "\x00"))
+
 		refused := 0
 		for at := 0; at < used; at += step {
 			damaged := bytes.Clone(data)
 			damaged[at] ^= byte(1 + at%255)
 			require.NoError(t, os.WriteFile(segments[0], damaged, 0o600))
+
 			o, err := open(dir, true)
 			if err != nil {
 				refused++
-				if !errors.Is(err, ErrDamaged) && !errors.Is(err, types.ErrCorrupt) || !strings.Contains(err.Error(), filepath.Base(segments[0])) {
+				if !errors.Is(err, ErrDamaged) && !errors.Is(err, types.ErrCorrupt) ||
+					!strings.Contains(err.Error(), filepath.Base(segments[0])) {
 					t.Errorf("byte %d: %v", at, err)
 				}
 				if o.Log != nil {
@@ -188,11 +196,13 @@ func TestFlippedByteLosesNoEntry(t *testing.T) {
 				}
 				continue
 			}
+
 			if _, last := entries(t, o); last < 100 && (closed || last < 98) {
 				t.Fatalf("byte %d of %d: the log ends at %d, without an error", at, used, last)
 			}
 			o.crash(t)
 		}
+
 		if refused < used/step/2 {
 			t.Errorf("%d of %d refused: this test proves nothing", refused, used/step)
 		}
@@ -208,17 +218,20 @@ func TestTornBatch(t *testing.T) {
 	require.NoError(t, err)
 	before, err := os.ReadFile(segments[0])
 	require.NoError(t, err)
+
 	o.append(t, 21, 22)
 	o.crash(t)
 	after, err := os.ReadFile(segments[0])
 	require.NoError(t, err)
 	from, to := len(bytes.TrimRight(before, "\x00")), len(bytes.TrimRight(after, "\x00"))
+
 	for at := from; at < to; at++ {
 		torn := slices.Concat(after[:at], before[at:])
 		if at%2 == 0 { // the start of the batch is lost
 			torn = slices.Concat(before[:at], after[at:])
 		}
 		require.NoError(t, os.WriteFile(segments[0], torn, 0o600))
+
 		o := mustOpen(t, dir, true)
 		if _, last := entries(t, o); last != 20 && last != 22 {
 			t.Errorf("torn at %d: the log ends at %d", at, last)
@@ -241,9 +254,11 @@ func TestRewriteTail(t *testing.T) {
 		} else {
 			o.crash(t)
 		}
+
 		o = mustOpen(t, dir, true)
 		commits, content := o.commits(t), readFile(t, o.meta.tail)
 		o.crash(t)
+
 		o = mustOpen(t, dir, false)
 		require.NoError(t, o.meta.RewriteTail(1))
 		if again := o.commits(t) != commits; again == inOrder {
@@ -302,13 +317,16 @@ func TestDamagedMetadata(t *testing.T) {
 			o := mustOpen(t, dir, false)
 			o.append(t, 1, 10)
 			o.close(t)
+
 			db, err := bbolt.Open(filepath.Join(dir, metadb.FileName), 0o600, nil)
 			require.NoError(t, err)
 			err = db.Update(func(tx *bbolt.Tx) error { return damage(tx.Bucket([]byte(metadb.MetaBucket))) })
 			require.NoError(t, errors.Join(err, db.Close()))
+
 			wantRefused(t, dir)
 		})
 	}
+
 	t.Run("file", func(t *testing.T) {
 		dir := t.TempDir()
 		o := mustOpen(t, dir, false)
@@ -340,16 +358,19 @@ func FuzzVerifyTail(f *testing.F) {
 		require.NoError(f, o.StoreLog(&raft.Log{Index: i + 1, Data: make([]byte, 10)}))
 	}
 	require.NoError(f, errors.Join(o.Close(), o.meta.Close()))
+
 	segments, _ := filepath.Glob(filepath.Join(dir, "*.wal"))
 	data, err := os.ReadFile(segments[0])
 	require.NoError(f, err)
 	data = bytes.TrimRight(data, "\x00")
+
 	f.Add(data)
 	for range 20 {
 		flipped := bytes.Clone(data)
 		flipped[rand.IntN(len(data))] ^= 1
 		f.Add(flipped)
 	}
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		end, entries, err := validPrefix(bytes.NewReader(data))
 		if err != nil || end < 0 || end > int64(len(data)) {
@@ -361,16 +382,21 @@ func FuzzVerifyTail(f *testing.F) {
 
 // The state and the last index are only decoded if their checksums match.
 func FuzzDecodeState(f *testing.F) {
-	state := types.PersistentState{NextSegmentID: 3, Segments: []types.SegmentInfo{{ID: 1, BaseIndex: 1, MinIndex: 1, MaxIndex: 9, SizeLimit: segmentSize}, {ID: 2, BaseIndex: 10}}}
+	state := types.PersistentState{
+		NextSegmentID: 3,
+		Segments:      []types.SegmentInfo{{ID: 1, BaseIndex: 1, MinIndex: 1, MaxIndex: 9, SizeLimit: segmentSize}, {ID: 2, BaseIndex: 10}},
+	}
 	data, err := json.Marshal(state)
 	require.NoError(f, err)
 	last := binary.BigEndian.AppendUint64(nil, 9)
 	f.Add(data, checksum(keySum, data), []byte{})
 	f.Add(data, checksum(keySum, data), append(last, checksum(keyClosed, last)...))
+
 	f.Fuzz(func(t *testing.T, data, sum, closed []byte) {
 		if _, _, err := decodeState(data, sum, closed); err == nil && !bytes.Equal(sum, checksum(keySum, data)) {
 			t.Errorf("%q was taken with checksum %x", data, sum)
 		}
+
 		closed = bytes.Clone(closed[:min(8, len(closed))])
 		if len(closed) == 8 {
 			closed = append(closed, checksum(keyClosed, closed)...)
@@ -382,6 +408,7 @@ func FuzzDecodeState(f *testing.F) {
 		if len(closed) == 12 && last != binary.BigEndian.Uint64(closed) || len(closed) == 0 && last != 0 {
 			t.Errorf("%x is taken for %d", closed, last)
 		}
+
 		encoded, err := json.Marshal(state)
 		if err != nil {
 			t.Skip() // a time that JSON cannot encode
