@@ -104,7 +104,11 @@ func TestRefusedFiles(t *testing.T) {
 		{"the redirection of PowerShell", wide.String(), errs.ErrCorrupt, "PowerShell"},
 		{"line breaks of Windows", strings.ReplaceAll(file, "\n", "\r\n"), errs.ErrCorrupt, "changed"},
 		{"a later format", strings.Replace(file, `"format":1`, `"format":2`, 1), errs.ErrOutdated, "format 2"},
-		{"a later feature level", strings.Replace(file, `"feature_level":1`, `"feature_level":99,"needs":"9.0.0"`, 1), errs.ErrOutdated, "Skiff 9.0.0"},
+		{
+			"a later feature level",
+			strings.Replace(file, `"feature_level":1`, `"feature_level":99,"needs":"9.0.0"`, 1),
+			errs.ErrOutdated, "Skiff 9.0.0",
+		},
 	} {
 		if _, _, err := read(strings.NewReader(test.file)); !errors.Is(err, test.kind) || !strings.Contains(err.Error(), test.text) {
 			t.Errorf("%s: %v, want %v about %q", test.name, err, test.kind, test.text)

@@ -13,7 +13,12 @@ import (
 // cluster consists of the voters a1, a2, b and c in the zones a, b and c, the voter x without a
 // zone, and the standby s in zone d. Zones a and b are in region eu, c in us, and d in asia.
 var cluster = []Member{
-	{"a1", "a", "eu", true}, {"a2", "a", "eu", true}, {"b", "b", "eu", true}, {"c", "c", "us", true}, {"x", "", "", true}, {"s", "d", "asia", false},
+	{"a1", "a", "eu", true},
+	{"a2", "a", "eu", true},
+	{"b", "b", "eu", true},
+	{"c", "c", "us", true},
+	{"x", "", "", true},
+	{"s", "d", "asia", false},
 }
 
 func TestCheck(t *testing.T) {

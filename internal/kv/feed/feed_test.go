@@ -109,6 +109,7 @@ func TestWatchersGetTheWholeHistory(t *testing.T) {
 	if testmode.Full() {
 		seeds = 20
 	}
+
 	for seed := range seeds {
 		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 1))
@@ -116,8 +117,10 @@ func TestWatchersGetTheWholeHistory(t *testing.T) {
 			var wg syncutil.Group
 			m := newMemory()
 			f := New(ctx, &wg, m)
+
 			const entries = 3000
 			key := func() string { return fmt.Sprintf("%c%d", 'a'+rune(r.IntN(5)), r.IntN(10)) }
+
 			type watcher struct {
 				*Watcher
 				after uint64
@@ -129,6 +132,7 @@ func TestWatchersGetTheWholeHistory(t *testing.T) {
 				after := uint64(r.IntN(int(m.Applied()) + 1))
 				w := &watcher{Watcher: f.Watch(ranges, after), after: after}
 				watchers = append(watchers, w)
+
 				slow := time.Duration(r.IntN(3)) * time.Millisecond
 				reading.Go(func() {
 					for {
@@ -148,12 +152,14 @@ func TestWatchersGetTheWholeHistory(t *testing.T) {
 					}
 				})
 			}
+
 			for i := range entries {
 				if i%500 == 0 {
 					watch(prefix(""))
 					watch(prefix("a"), prefix("b1"))
 					watch(util.Range{Start: []byte("b5"), Limit: []byte("d2")}, prefix("d"))
 				}
+
 				switch r.IntN(4) {
 				case 0:
 					m.apply()
@@ -162,6 +168,7 @@ func TestWatchersGetTheWholeHistory(t *testing.T) {
 				default:
 					m.apply(key())
 				}
+
 				if r.IntN(50) == 0 {
 					time.Sleep(time.Duration(r.IntN(100)) * time.Millisecond)
 				}
@@ -172,6 +179,7 @@ func TestWatchersGetTheWholeHistory(t *testing.T) {
 				}
 			}
 			reading.Wait()
+
 			for i, w := range watchers {
 				var want []string
 				for index := w.after + 1; index <= entries; index++ {
@@ -190,6 +198,7 @@ func TestWatchersGetTheWholeHistory(t *testing.T) {
 				}
 				w.Close()
 			}
+
 			cancel()
 			wg.Wait()
 		})
@@ -212,6 +221,7 @@ func TestNextReturnsOnCancel(t *testing.T) {
 		caller, leave := context.WithCancel(t.Context())
 		var wg syncutil.Group
 		f := New(node, &wg, newMemory())
+
 		ended := make(chan error, 3)
 		next := func(ctx context.Context) *Watcher {
 			w := f.Watch([]util.Range{prefix("")}, 0)
@@ -222,21 +232,25 @@ func TestNextReturnsOnCancel(t *testing.T) {
 			synctest.Wait()
 			return w
 		}
+
 		closed := next(t.Context())
 		closed.Close()
 		if err := <-ended; err != ErrClosed {
 			t.Errorf("after Close: got %v, want ErrClosed", err)
 		}
+
 		defer next(caller).Close()
 		leave()
 		if err := <-ended; err != context.Canceled {
 			t.Errorf("after its context was canceled: got %v, want context.Canceled", err)
 		}
+
 		defer next(t.Context()).Close()
 		stop()
 		if err := <-ended; err != context.Canceled {
 			t.Errorf("after the node stopped: got %v, want context.Canceled", err)
 		}
+
 		wg.Wait()
 		if f.live != nil {
 			t.Errorf("%d watchers are attached", len(f.live.attached.all))
@@ -251,6 +265,7 @@ func TestManyWatchers(t *testing.T) {
 		var wg syncutil.Group
 		m := newMemory()
 		f := New(ctx, &wg, m)
+
 		watchers := make([]*Watcher, 10_000)
 		for i := range watchers {
 			watchers[i] = f.Watch([]util.Range{prefix(fmt.Sprintf("%05d/", i))}, 0)
@@ -258,6 +273,7 @@ func TestManyWatchers(t *testing.T) {
 				t.Fatal(c, err)
 			}
 		}
+
 		m.apply("00007/a", "09999/b", "other")
 		synctest.Wait()
 		woken := 0
@@ -270,12 +286,14 @@ func TestManyWatchers(t *testing.T) {
 		if c, err := watchers[7].Next(ctx, 0, 0); err != nil || len(c.Changes) != 1 || c.Index != 1 {
 			t.Errorf("got %+v, %v, want one change at index 1", c, err)
 		}
+
 		for _, w := range watchers {
 			w.Close()
 		}
 		if n := len(f.live.attached.prefixes) + len(f.live.attached.lengths) + len(f.live.attached.all); n != 0 {
 			t.Errorf("the watcher index has %d entries left, want 0", n)
 		}
+
 		cancel()
 		wg.Wait()
 	})
@@ -289,6 +307,7 @@ func TestMarksCostNoReads(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		m := newMemory()
 		f, stop := newFeed(ctx, m)
+
 		const entries = 1000
 		var waiting sync.WaitGroup
 		for i := range 500 {
@@ -307,14 +326,17 @@ func TestMarksCostNoReads(t *testing.T) {
 				}
 			})
 		}
+
 		for range entries {
 			m.apply("busy")
 			time.Sleep(50 * time.Microsecond)
 		}
 		waiting.Wait()
+
 		if m.reads > 2*entries {
 			t.Errorf("%d entries were read %d times, want at most twice each", entries, m.reads)
 		}
+
 		cancel()
 		stop()
 	})
@@ -338,6 +360,7 @@ func TestWatchersResumeTogether(t *testing.T) {
 				}
 				m.first, m.others = left.log, left.others
 				f, stop := newFeed(ctx, m)
+
 				var back sync.WaitGroup
 				for i := range watchers {
 					back.Go(func() {
@@ -348,12 +371,14 @@ func TestWatchersResumeTogether(t *testing.T) {
 						}
 						w := f.Watch([]util.Range{prefix(fmt.Sprintf("%03d/", i))}, uint64(after))
 						defer w.Close()
+
 						if i == 0 && left.others > 1 {
 							if _, err := w.Next(ctx, 0, entries); !errors.Is(err, ErrCompacted) {
 								t.Errorf("the error is %v, want ErrCompacted", err)
 							}
 							return
 						}
+
 						for want := after + 1; ; want++ {
 							for want <= entries && (want-1)%watchers != i {
 								want++
@@ -370,9 +395,11 @@ func TestWatchersResumeTogether(t *testing.T) {
 					})
 				}
 				back.Wait()
+
 				if most := 10 * entries; m.reads > most || m.fetched > most {
 					t.Errorf("%d entries were read %d times, and fetched in %d parts", entries, m.reads, m.fetched)
 				}
+
 				cancel()
 				stop()
 			})
@@ -392,6 +419,7 @@ func TestRecentWatcherDoesNotWaitForAReplay(t *testing.T) {
 		}
 		m.apply("lock")
 		f, stop := newFeed(ctx, m)
+
 		var replaying sync.WaitGroup
 		replaying.Go(func() {
 			w := f.Watch([]util.Range{prefix("rare")}, 0)
@@ -399,10 +427,12 @@ func TestRecentWatcherDoesNotWaitForAReplay(t *testing.T) {
 			_, _ = w.Next(ctx, time.Hour, 0)
 		})
 		synctest.Wait()
+
 		w, begun := f.Watch([]util.Range{prefix("lock")}, m.Applied()-3), time.Now()
 		if _, err := w.Next(ctx, time.Hour, 0); err != nil || time.Since(begun) > 10*m.takes {
 			t.Errorf("three entries took %v: %v", time.Since(begun), err)
 		}
+
 		w.Close()
 		cancel()
 		replaying.Wait()
@@ -421,6 +451,7 @@ func BenchmarkFanOut(b *testing.B) {
 	var wg syncutil.Group
 	m := newMemory()
 	f := New(ctx, &wg, m)
+
 	const watchers = 10_000
 	var got sync.WaitGroup
 	for range watchers {
@@ -438,6 +469,7 @@ func BenchmarkFanOut(b *testing.B) {
 			}
 		})
 	}
+
 	b.ReportAllocs()
 	for b.Loop() {
 		got.Add(watchers)
@@ -445,6 +477,7 @@ func BenchmarkFanOut(b *testing.B) {
 		got.Wait()
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/watchers, "ns/watcher")
+
 	cancel()
 	wg.Wait()
 }

@@ -206,7 +206,9 @@ func TestLeaderWithoutLeases(t *testing.T) {
 		if c.index != before {
 			t.Errorf("it has made %d writes", c.index-before)
 		}
-		if _, err := c.write(command.Write{Ops: []command.Op{{Key: keyspace.Lease(1), Value: record{time.Minute, time.Minute}.encode()}}}); err != nil {
+		if _, err := c.write(command.Write{
+			Ops: []command.Op{{Key: keyspace.Lease(1), Value: record{time.Minute, time.Minute}.encode()}},
+		}); err != nil {
 			t.Fatal(err)
 		}
 		require.NoError(t, c.put("k", 1))
@@ -232,10 +234,12 @@ func TestShortLeasesHaveExtraCapacity(t *testing.T) {
 				leader.term.leases[id] = &lease{id: id}
 			}
 		}
+
 		fill(MaxLeases)
 		if _, err := leader.Do(t.Context(), Request{Op: Grant, TTL: time.Hour}); !errors.Is(err, errs.ErrTooManyLeases) {
 			t.Errorf("one more for an hour: %v", err)
 		}
+
 		leader.do(t, Request{Op: Grant, TTL: time.Minute})
 		fill(MaxLeases + extraShortLeases)
 		if _, err := leader.Do(t.Context(), Request{Op: Grant, TTL: time.Second}); !errors.Is(err, errs.ErrTooManyLeases) {
@@ -271,12 +275,14 @@ func TestLateEndHasNoEffect(t *testing.T) {
 		old.inFlight = true
 		l := old.do(t, Request{Op: Grant, TTL: 10 * time.Second})
 		require.NoError(t, c.put("k", l.ID))
+
 		late := make(chan struct{})
 		old.beforeWrites(func() { <-late })
 		time.Sleep(11 * time.Second)
 		if !c.has("k") {
 			t.Fatal("the expiry was not delayed")
 		}
+
 		old.depose()
 		next := c.lead()
 		next.do(t, Request{Op: Renew, ID: l.ID})
@@ -285,6 +291,7 @@ func TestLateEndHasNoEffect(t *testing.T) {
 		if !c.has("k") {
 			t.Error("the lease has ended after its renewal was confirmed")
 		}
+
 		time.Sleep(11 * time.Second)
 		if c.has("k") {
 			t.Error("the lease has not ended")
@@ -336,21 +343,25 @@ func TestGivenUpEnd(t *testing.T) {
 			for i := range keys {
 				require.NoError(t, c.put(fmt.Sprint("k", i), l.ID))
 			}
+
 			ctx, leave := context.WithCancel(t.Context())
 			leader.beforeWrites(leave)
 			if _, err := leader.Do(ctx, Request{Op: Revoke, ID: l.ID}); err == nil {
 				t.Error("the revocation was not abandoned")
 			}
+
 			leader.beforeWrites(func() {})
 			leader.do(t, Request{Op: Renew, ID: l.ID})
 			if len(leader.late) == 0 {
 				t.Fatal("the revocation left no write in flight")
 			}
+
 			for _, w := range leader.late {
 				if _, err := c.write(w); !errors.Is(err, errs.ErrConflict) {
 					t.Errorf("the late end of a lease with %d keys: %v", keys, err)
 				}
 			}
+
 			leader.do(t, Request{Op: Renew, ID: l.ID})
 			if !c.has("k0") {
 				t.Error("the lease has lost a key")
@@ -377,6 +388,7 @@ func testLeaderChanges(t *testing.T, ttl, term time.Duration) {
 		for name, l := range map[string]Lease{"forgotten": forgotten, "kept": kept} {
 			require.NoError(t, c.put(name, l.ID))
 		}
+
 		for n := 1; n < 30; n++ {
 			time.Sleep(term)
 			if n%3 == 0 {
@@ -384,6 +396,7 @@ func testLeaderChanges(t *testing.T, ttl, term time.Duration) {
 			}
 			leader.stop()
 			leader = c.lead()
+
 			lived := time.Since(begun)
 			if !c.has("kept") {
 				t.Fatalf("the lease that is renewed has ended after %v", lived)
@@ -408,6 +421,7 @@ func TestManyKeys(t *testing.T) {
 		if _, err := c.write(command.Write{Ops: []command.Op{{Key: keyspace.Users.Name([]byte("k7"))}}}); err != nil {
 			t.Fatal(err)
 		}
+
 		parts := 0
 		leader.beforeWrites(func() {
 			if parts++; parts > 1 {
@@ -419,12 +433,14 @@ func TestManyKeys(t *testing.T) {
 				}
 			}
 		})
+
 		if _, err := leader.Do(t.Context(), Request{Op: Revoke, ID: l.ID}); err != nil {
 			t.Fatal(err)
 		}
 		if parts < 3 {
 			t.Errorf("it was %d writes", parts)
 		}
+
 		left := 0
 		for i := range 3 * maxDeleteKeys {
 			if c.has(fmt.Sprint("k", i)) {
@@ -434,6 +450,7 @@ func TestManyKeys(t *testing.T) {
 		if left != 1 || !c.has("k7") {
 			t.Errorf("%d keys are left, want the one that another client has written", left)
 		}
+
 		if _, err := leader.Do(t.Context(), Request{Op: Renew, ID: l.ID}); !errors.Is(err, errs.ErrLeaseEnded) {
 			t.Errorf("renewed: %v", err)
 		}
@@ -451,6 +468,7 @@ func TestInterruptedRevoke(t *testing.T) {
 			for i := range 2 * maxDeleteKeys {
 				require.NoError(t, c.put(fmt.Sprint("k", i), l.ID))
 			}
+
 			ctx, leave := context.WithCancel(t.Context())
 			parts := 0
 			leader.beforeWrites(func() {
@@ -461,12 +479,14 @@ func TestInterruptedRevoke(t *testing.T) {
 			if _, err := leader.Do(ctx, Request{Op: Revoke, ID: l.ID}); err == nil {
 				t.Error("the revocation was not interrupted")
 			}
+
 			leader.beforeWrites(func() {})
 			if then != 0 {
 				if _, err := leader.Do(t.Context(), Request{Op: then, ID: l.ID}); !errors.Is(err, errs.ErrLeaseEnded) {
 					t.Errorf("request %d: %v", then, err)
 				}
 			}
+
 			time.Sleep(5 * time.Second)
 			for i := range 2 * maxDeleteKeys {
 				if c.has(fmt.Sprint("k", i)) {

@@ -24,10 +24,12 @@ func TestRevokeSkipsProtectedKeys(t *testing.T) {
 		for _, key := range keys {
 			require.NoError(t, c.put(key, l.ID))
 		}
+
 		c.set(keyspace.Owners.Name([]byte("owned")), []byte("mirror"))
 		reserved := []byte("\xffreserved")
 		_, err := c.write(command.Write{Ops: []command.Op{{Key: reserved}, {Key: keyspace.Attachment(l.ID, reserved)}}})
 		require.NoError(t, err)
+
 		leader.do(t, Request{Op: Revoke, ID: l.ID})
 		_, _, err = c.machine.Get(reserved, nil)
 		require.NoError(t, err)
@@ -50,6 +52,7 @@ func TestNextLeaderResumesRevoke(t *testing.T) {
 			l := old.do(t, Request{Op: Grant, TTL: time.Hour})
 			require.NoError(t, c.put(long+"1", l.ID))
 			require.NoError(t, c.put(long+"2", l.ID))
+
 			writes := 0
 			old.beforeWrites(func() {
 				if writes++; writes == lostWrite {
@@ -58,6 +61,7 @@ func TestNextLeaderResumesRevoke(t *testing.T) {
 				}
 			})
 			old.wantError(t, Request{Op: Revoke, ID: l.ID}, errs.ErrUnknownOutcome)
+
 			next := c.lead()
 			defer next.stop()
 			if c.has(long+"1") || c.has(long+"2") {

@@ -18,9 +18,11 @@ func FuzzDecodeError(f *testing.F) {
 	f.Add("text", []byte{3, 20, 255, 0})
 	f.Add("text", []byte{5, 10})
 	f.Add("text", []byte{11, 11, 255})
+
 	f.Fuzz(func(t *testing.T, text string, codes []byte) {
 		err := DecodeError(&wire.RemoteError{Message: text, Detail: codes})
 		again := DecodeError(EncodeError(err))
+
 		for code, known := range remoteErrors {
 			if known == nil {
 				continue
@@ -32,6 +34,7 @@ func FuzzDecodeError(f *testing.F) {
 				t.Errorf("codes %v: %v is not %v", codes, err, known)
 			}
 		}
+
 		if err.Error() != again.Error() {
 			t.Errorf("%q became %q", err, again)
 		}

@@ -179,6 +179,7 @@ func TestClosedLoopRecoversFromStall(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const callers, capacity, timeout = 6000, 3000, 4 * time.Second
 			w := newSteadyWriter(t, capacity)
+
 			var loops sync.WaitGroup
 			var done atomic.Bool
 			for range callers {
@@ -192,6 +193,7 @@ func TestClosedLoopRecoversFromStall(t *testing.T) {
 			}
 			defer loops.Wait()
 			defer done.Store(true)
+
 			callsFail := func() bool {
 				got := w.during(func() { time.Sleep(2 * timeout) })
 				return got.refused+got.timedOut > 0
@@ -199,6 +201,7 @@ func TestClosedLoopRecoversFromStall(t *testing.T) {
 			if callsFail() {
 				t.Fatal("calls fail before the stall")
 			}
+
 			w.occupy(timeout)
 			for stalledAt := time.Now(); callsFail(); {
 				if time.Since(stalledAt) > 30*timeout {
@@ -215,17 +218,20 @@ func TestBoundSparesPatientAndLaterCallers(t *testing.T) {
 		var calls sync.WaitGroup
 		w.offer(&calls, 15_000, 2*time.Second)
 		defer calls.Wait()
+
 		full := func(timeout time.Duration) (admitted bool) {
 			w.admission.callers.Add(100_000)
 			defer w.admission.callers.Add(-100_000)
 			return w.during(func() { _ = w.put(timeout) }).refused == 0
 		}
+
 		if full(time.Second) {
 			t.Error("a caller with the timeout of the others was admitted")
 		}
 		if !full(2 * time.Second) {
 			t.Error("a more patient caller was refused")
 		}
+
 		time.Sleep(time.Hour)
 		if !full(time.Second) {
 			t.Error("a caller was refused after an idle hour")

@@ -127,6 +127,7 @@ func (c *chaos) endSessions() {
 func TestAtMostOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	testmode.NoRetry(t)
+
 	kinds := map[string]int{}
 	for seed := range uint64(60) {
 		m := freshMachine(t) // outside the synctest bubble, since goleveldb has goroutines
@@ -135,6 +136,7 @@ func TestAtMostOnce(t *testing.T) {
 			c := &chaos{t: t, r: rand.New(rand.NewPCG(seed, 1)), m: m, applied: map[string]int{}, version: map[string]uint64{}}
 			ctx, end := context.WithCancelCause(context.Background())
 			p := newWriter(ctx, c, RetryPolicy{Wait: 50 * time.Millisecond})
+
 			outcomes := map[string]result{}
 			var mu sync.Mutex
 			var wg sync.WaitGroup
@@ -144,6 +146,7 @@ func TestAtMostOnce(t *testing.T) {
 				if i%5 == 0 { // a condition that always fails
 					w.Conditions = []command.Condition{versionIs(key, 1)}
 				}
+
 				start := time.Duration(r.IntN(20000)) * time.Millisecond
 				timeout := time.Duration(r.IntN(10000)) * time.Millisecond
 				wg.Go(func() {
@@ -156,6 +159,7 @@ func TestAtMostOnce(t *testing.T) {
 					outcomes[key] = result{r, err}
 				})
 			}
+
 			if seed%2 == 0 {
 				time.Sleep(15 * time.Second)
 				end(errStopped)
@@ -164,6 +168,7 @@ func TestAtMostOnce(t *testing.T) {
 			wg.Wait()
 			end(errStopped)
 			p.Close(errStopped)
+
 			resolveAll(t, c, outcomes, kinds)
 			c.mu.Lock()
 			defer c.mu.Unlock()
@@ -184,11 +189,13 @@ func TestAtMostOnce(t *testing.T) {
 					ok = times == 0
 				}
 				if !ok {
-					t.Errorf("seed %d: %s got %d, %v, and was applied %d times, at %d at last", seed, key, o.receipt.Version, o.err, times, c.version[key])
+					t.Errorf("seed %d: %s got %d, %v, and was applied %d times, at %d at last",
+						seed, key, o.receipt.Version, o.err, times, c.version[key])
 				}
 			}
 		})
 	}
+
 	if len(kinds) != 9 {
 		t.Errorf("not all kinds of outcomes came about: %v", kinds)
 	}

@@ -45,6 +45,7 @@ func TestGrouping(t *testing.T) {
 	}
 	large := put(strings.Repeat("x", maxGroupBytes/2+1))
 	const most = MaxGroupReads / (valueCost + ReadOverhead)
+
 	for _, test := range []struct {
 		name    string
 		waiting []*pendingWrite
@@ -89,6 +90,7 @@ func TestReturnedVersionsAreUnique(t *testing.T) {
 			p.write("x")
 			p.next()
 		}
+
 		put := func(versioned bool) *caller {
 			w := NewWrite(ops(putOp("lock", "")))
 			w.Versioned = versioned
@@ -96,6 +98,7 @@ func TestReturnedVersionsAreUnique(t *testing.T) {
 		}
 		callers := []*caller{put(true), put(false), put(false), put(true), put(true)}
 		first.ok(2)
+
 		// The two unversioned writes can share a group with the versioned write that follows them.
 		for i, n := range []int{1, 3, 1} {
 			a := p.next()
@@ -104,6 +107,7 @@ func TestReturnedVersionsAreUnique(t *testing.T) {
 			}
 			a.ok(uint64(10 + i))
 		}
+
 		var versions []uint64
 		for _, c := range callers {
 			o := <-c.done

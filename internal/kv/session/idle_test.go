@@ -73,6 +73,7 @@ func TestIdleSessionsExpire(t *testing.T) {
 					}
 					require.NoError(t, sessions.apply(ctx, command.EncodeRegister(command.Proof{1})))
 				}
+
 				time.Sleep(test.silent)
 				synctest.Wait()
 				if left := sessions.sessions.Len(); left != test.left {
@@ -95,6 +96,7 @@ func TestIdleTimeCountsFromElection(t *testing.T) {
 			require.NoError(t, sessions.apply(t.Context(), command.EncodeRegister(command.Proof{1})))
 		}
 		time.Sleep(time.Hour)
+
 		var tries []time.Duration
 		elected := time.Now()
 		go ExpireIdle(t.Context(), sessions, 1000, func(ctx context.Context, end []byte) error {
@@ -109,6 +111,7 @@ func TestIdleTimeCountsFromElection(t *testing.T) {
 		})
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
+
 		if earliest := slices.Min(tries); earliest < shortIdle {
 			t.Errorf("the first session was ended after %v", earliest)
 		}

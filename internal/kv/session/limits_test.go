@@ -37,6 +37,7 @@ func TestReadCostIsBounded(t *testing.T) {
 		}
 		return w
 	}
+
 	w := compares(150)
 	if err := errors.Join(l.CheckAll(nil), l.CheckAll([]command.Write{w}), l.CheckAll([]command.Write{w, {}})); err != nil {
 		t.Error(err)
@@ -44,6 +45,7 @@ func TestReadCostIsBounded(t *testing.T) {
 	if err := l.CheckAll([]command.Write{w, w}); err == nil {
 		t.Error("two of them together are let through")
 	}
+
 	large := compares(300)
 	if err := l.CheckAll([]command.Write{large}); err != nil {
 		t.Error(err)

@@ -239,7 +239,8 @@ func (p *writerTest) noAttempt() {
 func (p *writerTest) nextWrite(session, seq, low uint64, keys ...string) *attempt {
 	p.t.Helper()
 	a := p.next()
-	if a.cmd.Kind != command.KindWrite || a.cmd.Session != session || a.cmd.Seq != seq || a.cmd.Low != low || !slices.Equal(a.keys(), keys) {
+	if a.cmd.Kind != command.KindWrite || a.cmd.Session != session || a.cmd.Seq != seq || a.cmd.Low != low ||
+		!slices.Equal(a.keys(), keys) {
 		p.t.Fatalf("an attempt of kind %d with session %d, number %d, low %d, keys %q; want %d, %d, %d, %q",
 			a.cmd.Kind, a.cmd.Session, a.cmd.Seq, a.cmd.Low, a.keys(), session, seq, low, keys)
 	}

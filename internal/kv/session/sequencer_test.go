@@ -57,15 +57,18 @@ func TestUnreceivedResultsAreKept(t *testing.T) {
 				g.callers[1].leaves()
 				g.callers[1].hasToken(7, 6)
 				end(p, g)
+
 				for range maxInFlight - 1 { // finish the groups that grouped left in flight
 					a := <-p.left
 					a.ok(10)
 				}
+
 				d := p.write("d")
 				p.next().keeps(numbers(5, 3)).ok(11)
 				d.gets(11)
 				p.write("e")
 				p.next().keeps(numbers(5, 3)).ok(12)
+
 				time.Sleep(resultRetention + time.Second) // no caller will ask any more
 				p.write("f")
 				p.next().keeps().ok(13)
@@ -135,6 +138,7 @@ func TestOneWriteOfGroupFails(t *testing.T) {
 			g.callers[2].gets(0, errs.ErrConflict, errs.ErrRejected)
 		})
 	})
+
 	t.Run("forgotten", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			g := p.grouped("a", "b")
@@ -145,6 +149,7 @@ func TestOneWriteOfGroupFails(t *testing.T) {
 			g.callers[1].gets(9)
 		})
 	})
+
 	t.Run("too large", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			g := p.grouped("a", "b", "c")
@@ -157,6 +162,7 @@ func TestOneWriteOfGroupFails(t *testing.T) {
 			g.callers[2].gets(10)
 		})
 	})
+
 	t.Run("and the answer is nonsense", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			g := p.grouped("a", "b")
@@ -194,6 +200,7 @@ func TestResolveIsRetried(t *testing.T) {
 			synctest.Wait()
 			return c
 		}
+
 		asked := ask()
 		for _, err := range []error{errLost, errNotLeader, errLost} {
 			a := p.next()
@@ -212,6 +219,7 @@ func TestResolveIsRetried(t *testing.T) {
 		if asked.hasToken(3, 9) != token {
 			t.Error("another token")
 		}
+
 		asked = ask()
 		p.next()
 		p.end(errStopped)
@@ -255,12 +263,14 @@ func TestNumbersInFlightAreBounded(t *testing.T) {
 			spans = append(spans, span)
 			ns.retire(7, span, false, false)
 		}
+
 		if want := min(maxOvertaking, command.MaxAhead/size-1); len(spans) != want {
 			t.Errorf("%s: %d have passed, want %d", name, len(spans), want)
 		}
 		if low, _ := ns.retention(); low != 1 || oldest.First != 1+1<<30 {
 			t.Errorf("%s: low mark %d before %v", name, low, oldest)
 		}
+
 		ns.retire(7, oldest, false, false)
 		if span, ok := ns.assign(size, 1<<30); !ok || span.First != spans[len(spans)-1].End()+1<<30 {
 			t.Errorf("%s: then %v, %v", name, span, ok)

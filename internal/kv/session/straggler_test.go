@@ -60,6 +60,7 @@ func TestDelayedWrite(t *testing.T) {
 			m := freshMachine(t) // outside the synctest bubble, since goleveldb has goroutines
 			bubble(t, func(t *testing.T) {
 				ctx, end := context.WithCancelCause(context.Background())
+
 				r := &slowRouter{t: t, m: m, held: make(chan struct{}), lose: lose}
 				p := newWriter(ctx, r, RetryPolicy{Wait: time.Millisecond})
 				slow := make(chan error, 1)
@@ -68,6 +69,7 @@ func TestDelayedWrite(t *testing.T) {
 					slow <- err
 				}()
 				synctest.Wait()
+
 				passed := make(chan int, 1)
 				go func() {
 					for range others {
@@ -78,11 +80,13 @@ func TestDelayedWrite(t *testing.T) {
 					passed <- others
 				}()
 				time.Sleep(time.Minute) // fake time: let the other writes finish or block
+
 				close(r.held)
 				if err := <-slow; err != nil {
 					t.Errorf("%d others, lost %v: %v", others, lose, err)
 				}
 				<-passed
+
 				end(errStopped)
 				p.Close(errStopped)
 			})
@@ -108,6 +112,7 @@ func TestDelayedWriteUsesNoRetries(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
+
 		for range cap(done) {
 			write()
 		}
@@ -115,6 +120,7 @@ func TestDelayedWriteUsesNoRetries(t *testing.T) {
 		if held := cap(done) - len(done); held == 0 {
 			t.Error("nothing is held up")
 		}
+
 		begin := time.Now()
 		close(r.held)
 		synctest.Wait()
@@ -124,6 +130,7 @@ func TestDelayedWriteUsesNoRetries(t *testing.T) {
 		for range len(done) {
 			require.NoError(t, <-done)
 		}
+
 		end(errStopped)
 		p.Close(errStopped)
 	})

@@ -55,15 +55,18 @@ func TestGroupsWaitForWrites(t *testing.T) {
 		p.nextWrite(7, 1, 1, "a")
 		p.write("b")
 		p.nextWrite(7, 2, 1, "b")
+
 		p.write("c")
 		p.noAttempt()
 		p.write("d")
 		third := p.nextWrite(7, 3, 1, "c", "d")
+
 		p.write("e")
 		p.noAttempt()
 		time.Sleep(maxLinger)
 		synctest.Wait()
 		p.nextWrite(7, 5, 1, "e")
+
 		p.write("f")
 		third.ok(11)
 		p.noAttempt()
@@ -85,6 +88,7 @@ func TestGroupSizeIsBounded(t *testing.T) {
 			p.write("b")
 			p.next()
 		}
+
 		half := strings.Repeat("x", maxGroupBytes/2-100)
 		callers := []*caller{p.write(half + "1"), p.write(half + "2"), p.write(half + "3"), p.write(half + half + half), p.write("small")}
 		first.ok(5)
@@ -95,6 +99,7 @@ func TestGroupSizeIsBounded(t *testing.T) {
 			}
 			a.ok(6)
 		}
+
 		for _, c := range callers {
 			c.gets(6)
 		}
@@ -181,16 +186,19 @@ func TestCancelBeforeSend(t *testing.T) {
 				p.write("x")
 				p.next()
 			}
+
 			b, c := p.write("b"), p.write("c")
 			b.leaves()
 			b.gets(0, errs.ErrNotApplied, errCallerLeft)
 			c.leaves()
 			c.gets(0, errs.ErrNotApplied, errCallerLeft)
+
 			p.end(errStopped)
 			synctest.Wait()
 			p.noAttempt()
 		})
 	})
+
 	t.Run("while the session is opened", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			a, b := p.write("a"), p.write("b")
@@ -203,6 +211,7 @@ func TestCancelBeforeSend(t *testing.T) {
 			p.noAttempt()
 		})
 	})
+
 	t.Run("all of them while the session is opened", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			a := p.write("a")
@@ -214,12 +223,14 @@ func TestCancelBeforeSend(t *testing.T) {
 			if register.ctx.Err() == nil {
 				t.Error("the session is still being opened, although no caller waits")
 			}
+
 			b := p.write("b")
 			p.opens(7)
 			p.nextWrite(7, 1, 1, "b").ok(8)
 			b.gets(8)
 		})
 	})
+
 	t.Run("between attempts that had no effect", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			group := p.grouped("a", "b", "c")
@@ -334,6 +345,7 @@ func TestExpiredSession(t *testing.T) {
 			a.gets(9)
 		})
 	})
+
 	t.Run("after attempts that had no effect", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			a := p.write("a")
@@ -347,6 +359,7 @@ func TestExpiredSession(t *testing.T) {
 			a.gets(9)
 		})
 	})
+
 	t.Run("after an attempt that may have had an effect", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			a := p.write("a")
@@ -357,12 +370,14 @@ func TestExpiredSession(t *testing.T) {
 			a.gets(0, errs.ErrUnknownOutcome, errs.ErrSessionExpired)
 			p.retries()
 			p.noAttempt()
+
 			b := p.write("b")
 			p.opens(8)
 			p.nextWrite(8, 1, 1, "b").ok(9)
 			b.gets(9)
 		})
 	})
+
 	t.Run("whose numbers alone are gone", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			a := p.write("a")
@@ -372,12 +387,14 @@ func TestExpiredSession(t *testing.T) {
 			again := p.nextWrite(7, 1, 1, "a")
 			again.replyWith(8, command.Outcome{Span: again.span(), Status: command.StatusForgotten})
 			a.gets(0, errs.ErrUnknownOutcome, errs.ErrSessionExpired)
+
 			b := p.write("b")
 			p.opens(8)
 			p.nextWrite(8, 1, 1, "b").ok(9)
 			b.gets(9)
 		})
 	})
+
 	t.Run("whose numbers another user of the session has invalidated", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			a := p.write("a")
@@ -391,6 +408,7 @@ func TestExpiredSession(t *testing.T) {
 			a.gets(10)
 		})
 	})
+
 	t.Run("for a command that may be in the log under it", func(t *testing.T) {
 		inBubble(t, 0, func(p *writerTest) {
 			a := p.write("a")
@@ -399,6 +417,7 @@ func TestExpiredSession(t *testing.T) {
 			b := p.write("b")
 			p.nextWrite(7, 2, 1, "b").noSession()
 			p.retries()
+
 			// b continues under a new session, a under the old one.
 			var attempts []*attempt
 			for range 2 {
@@ -409,6 +428,7 @@ func TestExpiredSession(t *testing.T) {
 				}
 				attempts = append(attempts, a)
 			}
+
 			for _, at := range attempts {
 				want := map[string]uint64{"a": 7, "b": 8}[at.keys()[0]]
 				if at.cmd.Session != want {

@@ -33,6 +33,7 @@ func TestWriters(t *testing.T) {
 		}
 		return got
 	}
+
 	first, second := writer(0), writer(1)
 	second.sequencer.session = 17
 	for i := range maxWriters {
@@ -40,17 +41,20 @@ func TestWriters(t *testing.T) {
 			writer(i)
 		}
 	}
+
 	writer(maxWriters)
 	w.retired.Wait()
 	if writer(0) != first || ended.Load() != 1 {
 		t.Errorf("the evicted writer was not the least recently used; %d sessions were closed", ended.Load())
 	}
+
 	for _, u := range w.byCaller {
 		u.groupsInFlight++ // simulate a write in flight
 	}
 	if _, err := w.Of(access.Client("late")); !errors.Is(err, errs.ErrTooManyWriters) || !errors.Is(err, errs.ErrNotApplied) {
 		t.Errorf("one more, while all are busy: %v", err)
 	}
+
 	cancel()
 	w.Close(errors.New("the end"))
 	if _, err := w.Of(access.Client("late")); !errors.Is(err, errs.ErrNotApplied) {

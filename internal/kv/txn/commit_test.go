@@ -33,6 +33,7 @@ func TestRefresh(t *testing.T) {
 			s := newSolo(t)
 			defer s.store.Close()
 			s.apply(t, putOp("a", "old"), putOp("b", "old"), putOp("single", "old"))
+
 			tr := s.begin(t)
 			it := tr.iterator(nil)
 			for ok := it.First(); ok && string(it.Key()) != "b"; ok = it.Next() {
@@ -41,6 +42,7 @@ func TestRefresh(t *testing.T) {
 			_, err := tr.get("single")
 			require.NoError(t, err)
 			require.NoError(t, tr.Write(putOp("written", "own")))
+
 			test.change(s)
 			s.tooOld = test.tooOld
 			if err := tr.Commit(); !errors.Is(err, test.want) {
@@ -93,16 +95,19 @@ func TestNoCommitAfterFailedRead(t *testing.T) {
 			require.NoError(t, err)
 			view := &faultyView{View: v, err: test.err}
 			tr := userTransaction{New(s, view, test.limit)}
+
 			_, _ = tr.get("key")
 			if test.write {
 				require.NoError(t, tr.Write(putOp("written", "own")))
 			}
+
 			if err := tr.Commit(); !errors.Is(err, test.result) || test.result == errs.ErrNotApplied && !errors.Is(err, failed) {
 				t.Errorf("Commit returned %v, want %v", err, test.result)
 			}
 			if has, err := s.store.Has(named("written"), nil); has != (test.write && test.result == nil) || err != nil {
 				t.Errorf("Has(written) = %v, %v, want true only after a committed write", has, err)
 			}
+
 			if err := tr.Commit(); err != errs.ErrTransactionDone {
 				t.Errorf("a second Commit returned %v, want errs.ErrTransactionDone", err)
 			}

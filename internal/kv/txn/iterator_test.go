@@ -57,6 +57,7 @@ func TestIteratorsIgnoreLaterWrites(t *testing.T) {
 				state[key] = "old"
 			}
 		}
+
 		tr := s.begin(rt)
 		defer tr.Discard()
 		var open []*iteratorModel
@@ -70,9 +71,11 @@ func TestIteratorsIgnoreLaterWrites(t *testing.T) {
 			open = append(open, copyOf(tr.iterator(r), state, r))
 		}
 		iterate(rt)
+
 		on := func(move func(*rapid.T, *iteratorModel)) func(*rapid.T) {
 			return func(t *rapid.T) { move(t, rapid.SampledFrom(open).Draw(t, "iterator")) }
 		}
+
 		rt.Repeat(map[string]func(*rapid.T){
 			"open": iterate,
 			"put": func(t *rapid.T) {

@@ -64,6 +64,7 @@ func TestConflictIffReadSetChanged(t *testing.T) {
 				state = append(state, key)
 			}
 		}
+
 		tr := s.begin(rt)
 		defer tr.Discard()
 		seen := map[string]bool{}
@@ -81,14 +82,17 @@ func TestConflictIffReadSetChanged(t *testing.T) {
 		if !s.holds(rt, tr) {
 			rt.Fatal("a conflict without a change")
 		}
+
 		// A node accepts every read set that the transaction accepts.
 		if cost := session.ReadCost(tr.reads.conditions(1)); cost > tr.reads.size {
 			rt.Fatalf("a read set of %d bytes costs a node %d", tr.reads.size, cost)
 		}
+
 		changed := s.change(rt)
 		if s.holds(rt, tr) == seen[changed] {
 			rt.Fatalf("%q changed, seen were %v: conflict %v", changed, seen, !seen[changed])
 		}
+
 		// Reading the ranges again gives the same answer.
 		conditions, err := tr.revalidateRanges(t.Context())
 		if err == nil {

@@ -43,6 +43,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 		s := newSolo(t)
 		defer s.store.Close()
 		var hotKeys HotKeys
+
 		needed := func(lock RetryLock, read string, ops ...command.Op) bool {
 			tr := s.begin(t)
 			defer tr.Discard()
@@ -62,11 +63,13 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			}
 			return lock
 		}
+
 		none, write := NewRetryLock(&fakeQueue{}, &hotKeys), putOp("key", "")
 		take(alone)
 		if needed(none, "key", write) {
 			t.Error("the lock is required on an uncontended key")
 		}
+
 		held := take(crowded)
 		for _, test := range []struct {
 			name string
@@ -86,6 +89,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 				t.Errorf("%s: the lock is required: %v", test.name, got)
 			}
 		}
+
 		reader, tr := none, s.begin(t)
 		defer tr.Discard()
 		for i, key := range []string{"key", "key", "second"} {
@@ -94,6 +98,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 				t.Errorf("a reader's conflict %d, on %s: it skips the queue: %t; all readers queue: %t", i, key, skips, queues)
 			}
 		}
+
 		time.Sleep(readersTTL)
 		if needed(none, "key", putOp("other", "")) {
 			t.Error("readers queue for good")

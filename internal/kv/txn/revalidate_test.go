@@ -19,6 +19,7 @@ func TestRevalidationComparesExactly(t *testing.T) {
 		s, random := newSolo(t), rand.New(rand.NewPCG(seed, 0))
 		key := func() string { return keySpace[random.IntN(len(keySpace))] }
 		op := func() command.Op { return []command.Op{putOp(key(), "v"), deleteOp(key())}[random.IntN(2)] }
+
 		for range 100 {
 			s.apply(t, op(), op(), op())
 			tr := s.begin(t)
@@ -33,6 +34,7 @@ func TestRevalidationComparesExactly(t *testing.T) {
 					[]func() bool{it.First, it.Last, it.Next, it.Next, it.Prev, it.Prev, seek, get}[random.IntN(8)]()
 				}
 			}
+
 			scanned := func() map[string]uint64 {
 				versions := map[string]uint64{}
 				for _, k := range keySpace {
@@ -43,6 +45,7 @@ func TestRevalidationComparesExactly(t *testing.T) {
 				return versions
 			}
 			before := scanned()
+
 			for range random.IntN(4) {
 				s.apply(t, op())
 			}

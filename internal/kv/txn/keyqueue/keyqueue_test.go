@@ -36,6 +36,7 @@ func TestTurnsAreFair(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		take(t.Context(), 1, "first", 100*time.Millisecond)
@@ -45,6 +46,7 @@ func TestTurnsAreFair(t *testing.T) {
 		take(t.Context(), 1, "fourth", 0)
 		time.Sleep(2 * time.Hour)
 		synctest.Wait()
+
 		want := []string{"first at 0", "elsewhere at 0", "second gave up at 10", "third, in a crowd, at 100", "fourth, in a crowd, at 600"}
 		if !slices.Equal(order, want) {
 			t.Errorf("got %q, want %q", order, want)
