@@ -24,6 +24,7 @@ func BenchmarkPingPong(b *testing.B) {
 					}
 				}
 			}()
+
 			buf := make([]byte, size)
 			b.SetBytes(2 * int64(size))
 			b.ReportAllocs()
@@ -52,6 +53,7 @@ func BenchmarkStream(b *testing.B) {
 					}
 				}
 			}()
+
 			buf := make([]byte, size)
 			b.SetBytes(int64(size))
 			b.ReportAllocs()

@@ -48,11 +48,20 @@ func TestClose(t *testing.T) {
 	}{
 		{"open", func(*memnet.Network, net.Conn, net.Conn) {}, expired, nil, expired, nil},
 		{"closed by a", func(_ *memnet.Network, a, _ net.Conn) { a.Close() }, net.ErrClosed, net.ErrClosed, io.EOF, syscall.EPIPE},
-		{"closed by both", func(_ *memnet.Network, a, b net.Conn) { a.Close(); b.Close() }, net.ErrClosed, net.ErrClosed, net.ErrClosed, net.ErrClosed},
+		{"closed by both", func(_ *memnet.Network, a, b net.Conn) {
+			a.Close()
+			b.Close()
+		}, net.ErrClosed, net.ErrClosed, net.ErrClosed, net.ErrClosed},
 		{"a is down", func(n *memnet.Network, _, _ net.Conn) { n.Down("a") }, reset, reset, reset, reset},
 		{"a is down and up again", func(n *memnet.Network, _, _ net.Conn) { n.Down("a"); n.Up("a") }, reset, reset, reset, reset},
-		{"closed by a, which is down", func(n *memnet.Network, a, _ net.Conn) { a.Close(); n.Down("a") }, net.ErrClosed, net.ErrClosed, reset, reset},
-		{"closed by a, and b is down", func(n *memnet.Network, a, _ net.Conn) { a.Close(); n.Down("b") }, net.ErrClosed, net.ErrClosed, reset, reset},
+		{"closed by a, which is down", func(n *memnet.Network, a, _ net.Conn) {
+			a.Close()
+			n.Down("a")
+		}, net.ErrClosed, net.ErrClosed, reset, reset},
+		{"closed by a, and b is down", func(n *memnet.Network, a, _ net.Conn) {
+			a.Close()
+			n.Down("b")
+		}, net.ErrClosed, net.ErrClosed, reset, reset},
 		{"cut off and healed", func(n *memnet.Network, _, _ net.Conn) { n.Cut("a", "b"); n.Heal() }, reset, reset, reset, reset},
 		{"cut off and healed for others", func(n *memnet.Network, _, _ net.Conn) {
 			n.Cut("a", "b")
@@ -60,7 +69,10 @@ func TestClose(t *testing.T) {
 		}, reset, reset, reset, reset},
 		{"healed", func(n *memnet.Network, _, _ net.Conn) { n.Heal() }, expired, nil, expired, nil},
 		{"others are cut off and healed", func(n *memnet.Network, _, _ net.Conn) { n.Cut("a", "c"); n.Heal() }, expired, nil, expired, nil},
-		{"too much without an answer", func(n *memnet.Network, a, _ net.Conn) { n.Limit("a", "b", 3); a.Write(make([]byte, 4)) }, reset, reset, reset, reset},
+		{"too much without an answer", func(n *memnet.Network, a, _ net.Conn) {
+			n.Limit("a", "b", 3)
+			a.Write(make([]byte, 4))
+		}, reset, reset, reset, reset},
 		{"much with an answer", func(n *memnet.Network, a, b net.Conn) {
 			n.Limit("a", "b", 3)
 			a.Write([]byte("ask"))
@@ -74,6 +86,7 @@ func TestClose(t *testing.T) {
 				n := memnet.New()
 				a, b := connect(t, n)
 				test.end(n, a, b)
+
 				for _, end := range []struct {
 					name        string
 					conn        net.Conn
@@ -84,6 +97,7 @@ func TestClose(t *testing.T) {
 						t.Errorf("reading at %s: %v, want %v", end.name, err, end.read)
 					}
 				}
+
 				for _, end := range []struct {
 					name string
 					conn net.Conn
@@ -109,7 +123,9 @@ func TestCloseUnblocksPendingCalls(t *testing.T) {
 		{"closed there", func(_ *memnet.Network, _, b net.Conn) { b.Close() }, io.EOF, syscall.EPIPE},
 		{"crashed here", func(n *memnet.Network, _, _ net.Conn) { n.Down("a") }, syscall.ECONNRESET, syscall.ECONNRESET},
 		{"crashed there", func(n *memnet.Network, _, _ net.Conn) { n.Down("b") }, syscall.ECONNRESET, syscall.ECONNRESET},
-		{"deadline", func(_ *memnet.Network, a, _ net.Conn) { a.SetDeadline(time.Now().Add(time.Hour)) }, os.ErrDeadlineExceeded, os.ErrDeadlineExceeded},
+		{"deadline", func(_ *memnet.Network, a, _ net.Conn) {
+			a.SetDeadline(time.Now().Add(time.Hour))
+		}, os.ErrDeadlineExceeded, os.ErrDeadlineExceeded},
 		{"deadline moved", func(_ *memnet.Network, a, _ net.Conn) {
 			a.SetDeadline(time.Now().Add(2 * time.Hour))
 			synctest.Wait()
@@ -126,11 +142,13 @@ func TestCloseUnblocksPendingCalls(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := memnet.New()
 				a, b := connect(t, n)
+
 				reading, writing, behind := beginRead(a), beginWrite(a), beginWrite(a)
 				synctest.Wait()
 				waits(t, "Read", reading)
 				waits(t, "Write", writing)
 				waits(t, "the Write behind it", behind)
+
 				test.end(n, a, b)
 				if err := <-reading; !errors.Is(err, test.read) {
 					t.Errorf("Read: %v, want %v", err, test.read)
@@ -190,24 +208,29 @@ func TestFullBuffer(t *testing.T) {
 		if _, err := a.Write(make([]byte, buffer)); err != nil {
 			t.Fatal(err)
 		}
+
 		require.NoError(t, a.SetWriteDeadline(time.Now().Add(time.Second)))
 		if n, err := a.Write([]byte("more")); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("wrote %d, %v", n, err)
 		}
+
 		require.NoError(t, a.SetWriteDeadline(time.Time{}))
 		writing := begin(func() error { _, err := a.Write([]byte("more")); return err })
 		synctest.Wait()
 		waits(t, "Write", writing)
+
 		if _, err := io.ReadFull(b, make([]byte, 3)); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		waits(t, "Write", writing)
+
 		if _, err := io.ReadFull(b, make([]byte, buffer-3)); err != nil {
 			t.Fatal(err)
 		}
 		require.NoError(t, <-writing)
 		read(t, b, "more")
+
 		require.NoError(t, a.SetWriteDeadline(time.Now().Add(time.Second)))
 		if n, err := a.Write(make([]byte, 2*buffer)); n != buffer || !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("wrote %d, %v", n, err)
@@ -232,12 +255,14 @@ func TestConcurrentReads(t *testing.T) {
 			}
 		}()
 	}
+
 	for i := range uint32(records) {
 		if _, err := a.Write(binary.BigEndian.AppendUint32(nil, i+1)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	require.NoError(t, a.Close())
+
 	seen := map[uint32]bool{}
 	for ended := 0; ended < 4; {
 		switch i := <-got; {
@@ -287,6 +312,7 @@ func TestWritesDoNotMix(t *testing.T) {
 			return err
 		}))
 	}
+
 	for range writing {
 		got := make([]byte, size)
 		for i := 0; i < size; i += 32 << 10 { // while all writes wait
@@ -300,6 +326,7 @@ func TestWritesDoNotMix(t *testing.T) {
 			}
 		}
 	}
+
 	for _, result := range writing {
 		require.NoError(t, <-result)
 	}

@@ -33,16 +33,19 @@ func TestCutLosesDataInFlight(t *testing.T) {
 				write(t, a, "arrived")
 				n.SetLinks(memnet.Link{Delay: time.Second})
 				write(t, a, "on its way")
+
 				cut.cut(n)
 				require.NoError(t, b.SetReadDeadline(time.Now().Add(time.Hour)))
 				got, err := io.ReadAll(b)
 				if string(got) != "arrived" || !errors.Is(err, os.ErrDeadlineExceeded) {
 					t.Errorf("read %q, %v", got, err)
 				}
+
 				require.NoError(t, b.SetReadDeadline(time.Time{}))
 				reading, writing := beginRead(b), begin(func() error { _, err := a.Write([]byte("x")); return err })
 				synctest.Wait()
 				waits(t, "Write", writing)
+
 				n.Heal()
 				for _, result := range []<-chan error{reading, writing} {
 					if err := <-result; !errors.Is(err, syscall.ECONNRESET) {
@@ -77,6 +80,7 @@ func TestCutHidesPeerClose(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := memnet.New()
 				a, b := connect(t, n)
+
 				n.Cut("a", "b")
 				test.end(n, a)
 				write(t, b, "are you there?")
@@ -84,6 +88,7 @@ func TestCutHidesPeerClose(t *testing.T) {
 				synctest.Wait()
 				waits(t, "Read", reading)
 				waits(t, "Write", writing)
+
 				n.Heal()
 				for _, result := range []<-chan error{reading, writing} {
 					if err := <-result; !errors.Is(err, syscall.ECONNRESET) {
@@ -167,10 +172,12 @@ func TestShield(t *testing.T) {
 			defer cancel()
 			return n.Host(from).Dial(ctx, address[to])
 		}
+
 		in, err := dial("b", "a")
 		require.NoError(t, err)
 		out, err := dial("a", "b")
 		require.NoError(t, err)
+
 		n.Shield("a")
 		if _, err := in.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
 			t.Errorf("the connection from outside: %v", err)
@@ -183,6 +190,7 @@ func TestShield(t *testing.T) {
 			_, err := dial("a", to)
 			require.NoError(t, err)
 		}
+
 		n.Heal()
 		_, err = dial("b", "a")
 		require.NoError(t, err)

@@ -40,10 +40,12 @@ func TestConnectionsAreReleased(t *testing.T) {
 			far, err := l.Accept()
 			require.NoError(t, err)
 			a, b := near.(*conn), far.(*conn)
+
 			test.do(n, a, b)
 			if got := len(n.conns); got != test.want {
 				t.Errorf("%d ends, want %d", got, test.want)
 			}
+
 			a.Close()
 			b.Close()
 			for _, s := range []*stream{a.out, b.out} {

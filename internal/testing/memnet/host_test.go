@@ -78,6 +78,7 @@ func TestDialInProgress(t *testing.T) {
 	cut := func(n *memnet.Network) { n.Cut("a", "b") }
 	freeze := func(n *memnet.Network) { n.Freeze("a") }
 	delay := func(n *memnet.Network) { n.SetLinks(memnet.Link{Delay: time.Second}) }
+
 	for _, test := range []struct {
 		name   string
 		before func(*memnet.Network)
@@ -161,11 +162,13 @@ func TestDialInProgress(t *testing.T) {
 				n := memnet.New()
 				l := listen(t, n)
 				test.before(n)
+
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				dialing := beginDial(ctx, n)
 				synctest.Wait()
 				waits(t, "Dial", dialing)
+
 				test.during(pendingDial{network: n, listener: l, cancel: cancel})
 				if err := <-dialing; !errors.Is(err, test.want) {
 					t.Errorf("%v, want %v", err, test.want)
@@ -209,15 +212,18 @@ func TestListen(t *testing.T) {
 				l := listen(t, n)
 				accepting := begin(func() error { _, err := l.Accept(); return err })
 				synctest.Wait()
+
 				test.state(n, l)
 				next, err := n.Host("b").Listen(t.Context(), addressB)
 				if !errors.Is(err, test.want) {
 					t.Errorf("%v, want %v", err, test.want)
 				}
+
 				synctest.Wait()
 				if test.open {
 					waits(t, "Accept", accepting)
 				}
+
 				require.NoError(t, l.Close()) // some are already closed
 				if err := <-accepting; !errors.Is(err, net.ErrClosed) {
 					t.Errorf("Accept: %v", err)
@@ -237,6 +243,7 @@ func TestFreeze(t *testing.T) {
 		n := memnet.New()
 		a, b := connect(t, n)
 		write(t, a, "before, ")
+
 		n.Freeze("b")
 		begun := time.Now()
 		write(t, a, "during, ")
@@ -250,14 +257,17 @@ func TestFreeze(t *testing.T) {
 		}()
 		writing, filling := begin(func() error { _, err := b.Write([]byte("answer")); return err }), beginWrite(a)
 		answered := beginRead(a)
+
 		time.Sleep(time.Hour)
 		for what, result := range map[string]<-chan error{"Write": writing, "filling the buffer": filling, "its peer's Read": answered} {
 			waits(t, what, result)
 		}
+
 		n.Thaw("b")
 		for _, result := range []<-chan error{writing, filling, answered} {
 			require.NoError(t, <-result)
 		}
+
 		write(t, a, "after")
 		require.NoError(t, a.Close())
 		if all, want := <-got, "before, during, "+string(make([]byte, 1<<20))+"after"; all != want {
@@ -314,6 +324,7 @@ func TestFreezeHidesWhatHappens(t *testing.T) {
 				n.Freeze("b")
 				deadline := time.Now().Add(time.Hour)
 				require.NoError(t, errors.Join(a.SetDeadline(deadline), b.SetDeadline(deadline)))
+
 				test.happen(n, a, b)
 				reading, writing, peer := beginRead(b), begin(func() error { _, err := b.Write(nil); return err }), beginRead(a)
 				synctest.Wait()
@@ -324,6 +335,7 @@ func TestFreezeHidesWhatHappens(t *testing.T) {
 				if test.peer == io.EOF {
 					waits(t, "the peer's Read", peer)
 				}
+
 				n.Thaw("b")
 				if err := <-reading; !errors.Is(err, test.want) {
 					t.Errorf("Read: %v, want %v", err, test.want)
@@ -351,6 +363,7 @@ func TestFreezeStopsAccept(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := memnet.New()
 				l := listen(t, n)
+
 				n.Freeze("b")
 				accepting := begin(func() error {
 					c, err := l.Accept()
@@ -362,6 +375,7 @@ func TestFreezeStopsAccept(t *testing.T) {
 				dial(t, n)
 				synctest.Wait()
 				waits(t, "Accept", accepting)
+
 				test.end(n)
 				if err := <-accepting; !errors.Is(err, test.want) {
 					t.Errorf("Accept: %v, want %v", err, test.want)

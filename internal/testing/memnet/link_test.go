@@ -112,6 +112,7 @@ func TestTransitTimeDistribution(t *testing.T) {
 				n := memnet.New()
 				a, b := connect(t, n)
 				n.SetLinks(test.link)
+
 				count := 0.
 				for range messages {
 					took := arrivals(t, a, b, 10)[0]
@@ -122,6 +123,7 @@ func TestTransitTimeDistribution(t *testing.T) {
 						count++
 					}
 				}
+
 				if got := count / messages; got < test.part-0.03 || got > test.part+0.03 {
 					t.Errorf("a part of %v, want %v", got, test.part)
 				}
@@ -278,11 +280,13 @@ func TestLinkThatLosesAll(t *testing.T) {
 		n := memnet.New()
 		a, b := connect(t, n)
 		n.SetLinks(memnet.Link{Drop: 1})
+
 		begun := time.Now()
 		require.NoError(t, a.SetWriteDeadline(begun.Add(time.Minute)))
 		if _, err := a.Write(make([]byte, 1<<20)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("Write: %v", err)
 		}
+
 		require.NoError(t, a.SetWriteDeadline(time.Time{}))
 		writing, reading, far := beginWrite(a), beginRead(a), beginRead(b)
 		for _, result := range []<-chan error{writing, reading} {
@@ -291,11 +295,13 @@ func TestLinkThatLosesAll(t *testing.T) {
 			}
 		}
 		took(t, "giving up", begun, 200*ms*(1<<9-1))
+
 		synctest.Wait()
 		waits(t, "Read at the other end", far)
 		write(t, b, "hello?")
 		synctest.Wait()
 		waits(t, "Read at the other end", far)
+
 		n.Heal()
 		if err := <-far; !errors.Is(err, syscall.ECONNRESET) {
 			t.Errorf("Read at the other end: %v", err)
@@ -318,6 +324,7 @@ func TestSeed(t *testing.T) {
 				write(t, ac, "a few words")
 				require.NoError(t, errors.Join(c.Close(), ac.Close()))
 			}
+
 			for range 20 {
 				times = append(times, arrivals(t, a, b, 10, 100)...)
 				times = append(times, arrivals(t, b, a, 10)...)
@@ -325,6 +332,7 @@ func TestSeed(t *testing.T) {
 		})
 		return times
 	}
+
 	want := times(1, false)
 	if got := times(1, false); !slices.Equal(got, want) {
 		t.Errorf("the same seed: %v, then %v", want, got)
@@ -346,6 +354,7 @@ func TestStreamsArriveIntact(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			n := memnet.NewSeeded(seed)
 			a, b := connect(t, n)
+
 			some := func(max float64) float64 { return max * random.Float64() * float64(random.IntN(2)) }
 			duration := func() time.Duration { return time.Duration(some(float64(100 * ms))) }
 			change := func() {
@@ -358,10 +367,12 @@ func TestStreamsArriveIntact(t *testing.T) {
 					Bandwidth: int(some(1 << 20)),
 				})
 			}
+
 			sent := make([]byte, 1<<20)
 			for i := range sent {
 				sent[i] = byte(random.Uint32())
 			}
+
 			writing := begin(func() error {
 				for p := sent; len(p) > 0; {
 					size := min(len(p), 1+random.IntN(100_000))
@@ -378,6 +389,7 @@ func TestStreamsArriveIntact(t *testing.T) {
 				}
 				return a.Close()
 			})
+
 			got, err := io.ReadAll(b)
 			if err != nil || !bytes.Equal(got, sent) {
 				t.Errorf("seed %d: %d bytes, %v; want %d", seed, len(got), err, len(sent))

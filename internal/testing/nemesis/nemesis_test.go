@@ -150,6 +150,7 @@ func TestEachFaultHeals(t *testing.T) {
 					if len(Possible(p, []Fault{f})) == 0 {
 						t.Skip("it is not possible")
 					}
+
 					n := Nemesis{System: p, Unit: time.Second, Log: t.Logf, Wrong: t.Errorf}
 					for seed := range uint64(20) {
 						n.Do(t.Context(), Step{Faults: []Fault{f}, Hold: 1, seeds: []uint64{seed}})
@@ -157,6 +158,7 @@ func TestEachFaultHeals(t *testing.T) {
 							t.Fatalf("afterwards %v, members %v", p.active, p.members)
 						}
 					}
+
 					if p.events == 0 && p.next == size && p.leads == size-1 && size > 1 {
 						t.Error("nothing happened")
 					}
@@ -172,6 +174,7 @@ func TestStepsHeal(t *testing.T) {
 		p := newPatient(t, 5)
 		n := Nemesis{System: p, Unit: time.Second, Log: func(string, ...any) {}, Wrong: t.Errorf}
 		s := NewSchedule(1, Possible(p, All()))
+
 		combined := 0
 		for range 500 {
 			step := s.Next()
@@ -185,11 +188,13 @@ func TestStepsHeal(t *testing.T) {
 			if len(step.Faults) > 1 {
 				combined++
 			}
+
 			n.Do(t.Context(), step)
 			if len(p.active) > 0 || len(p.members) != 5 {
 				t.Fatalf("after %s: %v, members %v", step, p.active, p.members)
 			}
 		}
+
 		if combined < 50 {
 			t.Errorf("%d of 500 steps combine faults", combined)
 		}
@@ -285,6 +290,7 @@ func TestRing(t *testing.T) {
 	for _, size := range []int{3, 4, 5, 6, 7, 9} {
 		p := newPatient(t, size)
 		ring(&Scene{System: p, Rand: newRand()})
+
 		seen := map[string]int{}
 		for i := range size {
 			var reached []int
@@ -298,6 +304,7 @@ func TestRing(t *testing.T) {
 			}
 			seen[fmt.Sprint(reached)]++
 		}
+
 		if size >= 5 && len(seen) < size {
 			t.Errorf("of %d nodes, some reach the same others: %v", size, seen)
 		}

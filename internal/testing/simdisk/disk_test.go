@@ -49,6 +49,7 @@ func use(t *testing.T, d *Disk) *opened {
 	var err error
 	o.volume, err = d.Open(address, logStore)
 	require.NoError(t, err)
+
 	o.root, err = o.volume.State()
 	require.NoError(t, err)
 	require.NoError(t, o.root.SetCurrent(state))
@@ -56,6 +57,7 @@ func use(t *testing.T, d *Disk) *opened {
 	require.NoError(t, err)
 	o.w, err = o.files.Create(journal)
 	require.NoError(t, err)
+
 	o.raft, err = o.volume.Raft()
 	require.NoError(t, err)
 	last, err := o.raft.Log.LastIndex()
@@ -65,6 +67,7 @@ func use(t *testing.T, d *Disk) *opened {
 		require.NoError(t, o.raft.Log.StoreLog(&raft.Log{Index: last, Term: 1, Data: []byte("first")}))
 	}
 	o.next = last + 1
+
 	require.NoError(t, o.raft.Stable.Set([]byte("term"), []byte("1")))
 	require.NoError(t, o.volume.SyncDirEntries())
 	require.NoError(t, o.files.SyncDirEntries())
@@ -194,15 +197,18 @@ func TestCrashClosesFiles(t *testing.T) {
 			r, err := before.files.Open(journal)
 			require.NoError(t, err)
 			require.NoError(t, before.w.Sync())
+
 			d.Crash()
 			after := before.again()
 			size := d.Size()
+
 			if err := op.do(before); !errors.Is(err, ErrCrashed) {
 				t.Errorf("after the crash: %v", err)
 			}
 			if _, err := r.ReadAt(make([]byte, 1), 0); !errors.Is(err, ErrCrashed) {
 				t.Errorf("read after the crash: %v", err)
 			}
+
 			require.NoError(t, errors.Join(before.files.Close(), before.raft.Close(), before.volume.Close()))
 			if _, err := d.Open(address, logStore); err == nil {
 				t.Error("closing what was open before has closed what is open now")
@@ -391,15 +397,18 @@ func TestCopy(t *testing.T) {
 	o.write([]byte("early"))
 	require.NoError(t, o.w.Sync())
 	c := d.Copy()
+
 	for range 2 {
 		o.write([]byte(" and late"))
 		require.NoError(t, o.w.Sync())
 		require.NoError(t, o.raft.Log.StoreLog(&raft.Log{Index: 2, Term: 1}))
 		require.NoError(t, o.raft.Stable.Set([]byte("term"), []byte("2")))
+
 		d.PutBack(c)
 		if err := o.w.Sync(); !errors.Is(err, ErrCrashed) {
 			t.Errorf("the previously open volume returns %v", err)
 		}
+
 		o = o.again()
 		if got, _ := o.content(journal); string(got) != "early" {
 			t.Errorf("the file holds %q", got)
@@ -410,6 +419,7 @@ func TestCopy(t *testing.T) {
 		if term, err := o.raft.Stable.Get([]byte("term")); err != nil || string(term) != "1" {
 			t.Errorf("the term is %q, %v", term, err)
 		}
+
 		require.NoError(t, o.volume.Close())
 		o = use(t, d)
 	}

@@ -65,6 +65,7 @@ func TestContentAfterFailedWrite(t *testing.T) {
 	for seed := range uint64(50) {
 		o := use(t, New(seed))
 		o.disk.Fill()
+
 		err := o.raft.Log.StoreLogs([]*raft.Log{{Index: 2, Term: 1}, {Index: 3, Term: 1}})
 		n, appendErr := o.w.Write(make([]byte, 10))
 		setErr := o.raft.Stable.Set([]byte("term"), []byte("2"))
@@ -73,6 +74,7 @@ func TestContentAfterFailedWrite(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		last, err := o.raft.Log.LastIndex()
 		require.NoError(t, err)
 		term, err := o.raft.Stable.Get([]byte("term"))
@@ -83,6 +85,7 @@ func TestContentAfterFailedWrite(t *testing.T) {
 		}
 		entries[last], parts[n], terms[string(term)] = true, true, true
 	}
+
 	if len(entries) != 2 || !entries[1] || !entries[3] {
 		t.Errorf("the log ends at %v", entries)
 	}
@@ -103,6 +106,7 @@ func TestLog(t *testing.T) {
 		logs[0].Term = 99
 		return o
 	}
+
 	for _, test := range []struct {
 		name        string
 		do          func(raft.LogStore) error
@@ -126,6 +130,7 @@ func TestLog(t *testing.T) {
 			if err := test.do(log); (err != nil) != test.fails {
 				t.Error(err)
 			}
+
 			first, err := log.FirstIndex()
 			require.NoError(t, err)
 			last, err := log.LastIndex()
@@ -133,6 +138,7 @@ func TestLog(t *testing.T) {
 			if first != test.first || last != test.last {
 				t.Fatalf("from %d to %d, want %d to %d", first, last, test.first, test.last)
 			}
+
 			for i := max(first, 2); i <= last; i++ {
 				var l raft.Log
 				if err := log.GetLog(i, &l); err != nil || l.Index != i || l.Term != i || !bytes.Equal(l.Data, fmt.Append(nil, i)) {
@@ -144,6 +150,7 @@ func TestLog(t *testing.T) {
 			}
 		})
 	}
+
 	stable := fill().raft.Stable
 	if _, err := stable.Get([]byte("none")); err == nil || err.Error() != "not found" {
 		t.Errorf("for a missing key: %v, but raft compares the error with another text", err)
