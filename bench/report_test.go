@@ -16,7 +16,16 @@ func steadyCase(workload string, rates map[string]float64) caseResult {
 }
 
 func sampleResults() results {
-	rates := map[string]float64{"skiff": 6000, "control": 5000, "dragonboat": 2000, "raft": 8000, "skiff-dial": 500, "etcd": 100, "nats": 200, "baseline": 7500}
+	rates := map[string]float64{
+		"skiff":      6000,
+		"control":    5000,
+		"dragonboat": 2000,
+		"raft":       8000,
+		"skiff-dial": 500,
+		"etcd":       100,
+		"nats":       200,
+		"baseline":   7500,
+	}
 	return results{Runs: []runInfo{{Part: "throughput"}}, Throughput: &throughputResult{
 		Baseline: "abc",
 		Cases:    []caseResult{steadyCase("get, leader", rates), steadyCase("put, leader", rates)},
@@ -71,7 +80,16 @@ func TestReport(t *testing.T) {
 }
 
 func TestSig3(t *testing.T) {
-	for x, want := range map[float64]string{0: "0", 0.01234: "0.0123", 1: "1.00", 9.996: "10.0", 99.96: "100", 1005.1: "1,010", 1_234_567: "1,230,000", -5888: "-5,890"} {
+	for x, want := range map[float64]string{
+		0:         "0",
+		0.01234:   "0.0123",
+		1:         "1.00",
+		9.996:     "10.0",
+		99.96:     "100",
+		1005.1:    "1,010",
+		1_234_567: "1,230,000",
+		-5888:     "-5,890",
+	} {
 		if got := sig3(x); got != want {
 			t.Errorf("%v: %s, want %s", x, got, want)
 		}

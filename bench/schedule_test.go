@@ -73,11 +73,19 @@ func entrantsOf(log *[]string, all ...*scripted) (entrants []namedSubject) {
 func TestRunPairsSlicesByRound(t *testing.T) {
 	var log []string
 	s, c := schedule{Seed: 7, Rounds: 6}, benchCase{"put, leader", 1}
-	entrants := entrantsOf(&log, &scripted{name: "a"}, &scripted{name: "unable", beginErr: errUnsupported}, &scripted{name: "b"}, &scripted{name: "c"})
+	entrants := entrantsOf(
+		&log,
+		&scripted{name: "a"},
+		&scripted{name: "unable", beginErr: errUnsupported},
+		&scripted{name: "b"},
+		&scripted{name: "c"},
+	)
+
 	result, err := s.run(t.Context(), c, entrants)
 	if err != nil || len(result.Systems) != 3 {
 		t.Fatalf("%+v, %v", result, err)
 	}
+
 	for round, order := range s.turns(c.String(), 3) {
 		for at, i := range order {
 			m := result.Systems[i]

@@ -43,6 +43,7 @@ func TestPairedRatioCoversTheTruth(t *testing.T) {
 		}
 		return rate * math.Exp(0.05*r.NormFloat64())
 	}
+
 	const trials, truth = 2000, 1.3
 	var covered int
 	var widths []float64
@@ -58,6 +59,7 @@ func TestPairedRatioCoversTheTruth(t *testing.T) {
 		}
 		widths = append(widths, e.high-e.low)
 	}
+
 	if covered < trials*95/100 || covered > trials*98/100 {
 		t.Errorf("%d of %d intervals cover the true ratio, want about 96%%", covered, trials)
 	}
