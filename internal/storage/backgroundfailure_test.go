@@ -62,7 +62,7 @@ func TestBackgroundFailureIsReported(t *testing.T) {
 			again := make(chan error, 1)
 			s.OnFailure(func(err error) { again <- err })
 			if err := <-again; !errors.Is(err, test.want) {
-				t.Errorf("a callback that was set later got %v", err)
+				t.Errorf("a callback that was set later got %v, want %v", err, test.want)
 			}
 			if len(told) > 0 {
 				t.Error("the failure was reported twice")

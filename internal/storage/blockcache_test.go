@@ -111,7 +111,7 @@ func TestValueCacheBesideAFixedBlockCache(t *testing.T) {
 func TestCacheLimitRespectsGOMEMLIMIT(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(512 << 20))
 	if got := cacheLimit(); got > 64<<20 {
-		t.Errorf("the caches may take %d bytes of 512 MiB", got)
+		t.Errorf("the caches may take %d bytes of 512 MiB, want at most 64 MiB", got)
 	}
 }
 
@@ -174,12 +174,12 @@ func TestDefaultCacheHoldsTheFiltersOfSmallRows(t *testing.T) {
 	}
 	s.background.Wait()
 	if got, filters := s.blockCache.Capacity(), rows*10/8; got < filters {
-		t.Errorf("the cache has %d bytes for filters of %d", got, filters)
+		t.Errorf("the cache has %d bytes, want at least the %d of the filters", got, filters)
 	}
 
 	require.NoError(t, s.Close())
 	if n := s.indexBytes.Load(); n != 0 {
-		t.Errorf("closed tables count with %d bytes", n)
+		t.Errorf("closed tables count with %d bytes, want 0", n)
 	}
 }
 
@@ -194,7 +194,7 @@ func TestDamagedIndexDoesNotInflateTheCache(t *testing.T) {
 
 	binary.PutUvarint(file.Bytes()[index.offset:], 1<<30) // the block's decoded length
 	if got := indexSize(r); got > 1<<10 {
-		t.Errorf("the index of one key counts as %d bytes", got)
+		t.Errorf("the index of one key counts as %d bytes, want at most 1 KiB", got)
 	}
 }
 

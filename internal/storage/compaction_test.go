@@ -57,7 +57,7 @@ func TestLargeRangeIsCompactedInParts(t *testing.T) {
 			break
 		}
 		if bytes.Compare(limit, rest.Start) <= 0 {
-			t.Fatalf("part from %q to %q", rest.Start, limit)
+			t.Fatalf("part from %q to %q, want a limit after the start", rest.Start, limit)
 		}
 		rest.Start = limit
 		parts++
@@ -70,7 +70,7 @@ func TestLargeRangeIsCompactedInParts(t *testing.T) {
 	var stats leveldb.DBStats
 	require.NoError(t, s.Stats(&stats))
 	if stats.LevelTablesCounts[0] != 0 {
-		t.Errorf("%d tables are left in level 0", stats.LevelTablesCounts[0])
+		t.Errorf("%d tables are left in level 0, want 0", stats.LevelTablesCounts[0])
 	}
 }
 
@@ -103,7 +103,7 @@ func TestKeyBetween(t *testing.T) {
 		}
 	}
 	if got := keyBetween(nil, nil); string(got) != "\x80" {
-		t.Errorf("between the ends: %q", got)
+		t.Errorf("between the ends: %q, want %q", got, "\x80")
 	}
 
 	random := func() []byte {
@@ -119,7 +119,7 @@ func TestKeyBetween(t *testing.T) {
 			low, high = high, low
 		}
 		if got := keyBetween(low, high); !bytes.Equal(low, high) && (bytes.Compare(got, low) <= 0 || bytes.Compare(got, high) >= 0) {
-			t.Fatalf("between %x and %x: %x", low, high, got)
+			t.Fatalf("between %x and %x: %x, want a key strictly between them", low, high, got)
 		}
 	}
 }

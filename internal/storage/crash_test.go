@@ -530,14 +530,14 @@ func TestFailedSyncStopsWrites(t *testing.T) {
 	require.NoError(t, s.Mark(Marker{}))
 	broken = true
 	if err := s.Mark(Marker{}); !errors.Is(err, errSync) {
-		t.Errorf("Mark: %v", err)
+		t.Errorf("Mark: %v, want errSync", err)
 	}
 	var failed error
 	for i := uint64(1); i <= 100 && failed == nil; i++ {
 		failed = s.Write(h.entry(t, i))
 	}
 	if !errors.Is(failed, errSync) {
-		t.Errorf("100 writes of several journals: %v", failed)
+		t.Errorf("100 writes of several journals: %v, want errSync", failed)
 	}
 	_ = s.Close() // goleveldb's error does not matter
 }

@@ -48,10 +48,10 @@ func TestOpenCurrentRemovesUnfinishedTransfer(t *testing.T) {
 	require.NoError(t, err)
 	defer s.Close()
 	if got := list(t, s.NewIterator(nil, nil)); !slices.Equal(got, []string{"k=v@1"}) {
-		t.Errorf("the state is %q", got)
+		t.Errorf("the state is %q, want only k=v@1", got)
 	}
 	if got := names(t, root); !slices.Equal(slices.Sorted(slices.Values(append(want, "other"))), got) {
-		t.Errorf("there are %q", got)
+		t.Errorf("there are %q, want %q and \"other\"", got, want)
 	}
 }
 
@@ -81,7 +81,7 @@ func TestOpenCurrentRefusesInvalidPointer(t *testing.T) {
 				}
 			}
 			if got := names(t, root); !slices.Equal(got, before) {
-				t.Errorf("%q beside %q: then there are %q", current, states, got)
+				t.Errorf("%q beside %q: then there are %q, want %q", current, states, got, before)
 			}
 		}
 	}
@@ -95,6 +95,6 @@ func TestOpenCurrentAfterInterruptedFirstStart(t *testing.T) {
 	require.NoError(t, err)
 	defer s.Close()
 	if got := names(t, root); !slices.Equal(got, []string{CurrentFile, "state-a"}) {
-		t.Errorf("there are %q", got)
+		t.Errorf("there are %q, want only %s and state-a", got, CurrentFile)
 	}
 }

@@ -65,7 +65,7 @@ func TestChunksEnd(t *testing.T) {
 	testmode.OnlyFull(t)
 	data, ends := aJournal(t)
 	if end, _, problem := chunksEnd(data); problem != nil || end != len(data) {
-		t.Fatalf("%d of %d, %v", end, len(data), problem)
+		t.Fatalf("the intact journal ends at %d, %v, want %d and no error", end, problem, len(data))
 	}
 	rnd := rand.New(rand.NewPCG(5, 6))
 	for range 2000 {
@@ -93,7 +93,8 @@ func TestChunksEnd(t *testing.T) {
 			continue // the flipped byte is block padding
 		}
 		if end > at || isTorn || problem == nil {
-			t.Fatalf("flipped at %d of %d: ends at %d, torn %v, %v", at, len(data), end, isTorn, problem)
+			t.Fatalf("flipped at %d of %d: ends at %d, torn %v, %v; want an error, no tear, and an end at or before the flip",
+				at, len(data), end, isTorn, problem)
 		}
 	}
 }
@@ -129,7 +130,7 @@ func TestChunksEndWithLostFirstSector(t *testing.T) {
 	}
 
 	if tried < 5 {
-		t.Errorf("only %d records were tried", tried)
+		t.Errorf("only %d records were tried, want at least 5", tried)
 	}
 }
 
@@ -218,7 +219,7 @@ func TestOpenReadOnly(t *testing.T) {
 		t.Errorf("%d keys, %v, want %d", len(got), err, len(content))
 	}
 	if err := s.VerifyTables(t.Context(), func(err error) { t.Error(err) }); err != nil || len(s.TruncatedFiles()) > 0 {
-		t.Error(err, s.TruncatedFiles())
+		t.Errorf("VerifyTables returned %v, with the truncated files %v; want neither", err, s.TruncatedFiles())
 	}
 
 	var b Batch
@@ -230,7 +231,7 @@ func TestOpenReadOnly(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := s.VerifyTables(ctx, func(error) {}); !errors.Is(err, context.Canceled) {
-		t.Errorf("with a context that has ended: %v", err)
+		t.Errorf("with a context that has ended: %v, want context.Canceled", err)
 	}
 
 	if err := s.Close(); err != nil {
@@ -257,7 +258,7 @@ func TestOpenReadOnly(t *testing.T) {
 	}
 
 	if _, err := OpenReadOnly(filepath.Join(dir, "missing"), nil); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("of no state: %v", err)
+		t.Errorf("of no state: %v, want fs.ErrNotExist", err)
 	}
 }
 
@@ -375,7 +376,7 @@ func TestCorruptCurrentOrManifest(t *testing.T) {
 	s, err := OpenReadOnly(dir, nil)
 	require.NoError(t, err)
 	if cut := s.TruncatedFiles(); len(cut) != 1 {
-		t.Errorf("cut: %v", cut)
+		t.Errorf("got the truncated files %v, want 1, the manifest", cut)
 	} else {
 		wantNamed(t, cut[0], manifest)
 	}
@@ -412,7 +413,7 @@ func TestCheckPair(t *testing.T) {
 		{"no key", nil, EncodeValue(nil, 1), false},
 	} {
 		if err := CheckPair(test.key, test.value, 7); (err == nil) != test.sound {
-			t.Errorf("%s: %v", test.name, err)
+			t.Errorf("%s: %v, want success: %t", test.name, err, test.sound)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func FuzzCheckPair(f *testing.F) {
 		case !keyspace.IsSystem(key):
 			_, version, damage := splitValue(value)
 			if sound := damage == nil && 0 < version && version <= applied; sound != (err == nil) {
-				t.Errorf("version %d, %v, at index %d: %v", version, damage, applied, err)
+				t.Errorf("version %d, %v, at index %d: %v, want success: %t", version, damage, applied, err, sound)
 			}
 			if damage == nil && !bytes.Equal(EncodeValue(DecodeValue(value)), value) {
 				t.Errorf("%x does not become what it was", value)
@@ -118,7 +118,7 @@ func FuzzIntactPrefix(f *testing.F) {
 			}
 
 			if again, cut := intactRecords(t, whole); !bytes.Equal(again, whole) || len(cut) > 0 {
-				t.Errorf("of %d bytes, %d are left: %v", len(whole), len(again), cut)
+				t.Errorf("of %d bytes, %d are left: %v; want all of them", len(whole), len(again), cut)
 			}
 		}
 	})

@@ -65,7 +65,7 @@ func TestDeletedKeysAreCompactedAway(t *testing.T) {
 			t.Errorf("the deleted ranges take %d and %d bytes, want 0; tables:\n%s", a, z, tables)
 		}
 		if now := size("k/"); now < live/2 {
-			t.Errorf("the live range takes %d bytes, of %d", now, live)
+			t.Errorf("the live range takes %d bytes, of %d; want at least half", now, live)
 		}
 	})
 }
@@ -95,7 +95,7 @@ func TestSweepOnAFullDisk(t *testing.T) {
 		begun := time.Now()
 		time.AfterFunc(time.Second, func() { free.Store(1) })
 		if !s.pauseUnless(time.Hour, s.nearlyFull) || time.Since(begun) > sweepInterval {
-			t.Errorf("the pause took %v on a full disk", time.Since(begun))
+			t.Errorf("the pause took %v on a full disk, want true after at most %v", time.Since(begun), sweepInterval)
 		}
 
 		each(func(b *Batch, key []byte) { b.Delete(key) })
@@ -106,7 +106,8 @@ func TestSweepOnAFullDisk(t *testing.T) {
 		free.Store(1 << 30)
 		time.Sleep(time.Minute)
 		if s.Size() > before/4 {
-			t.Errorf("the store has %d bytes, and had %d before the deletions", s.Size(), before)
+			t.Errorf("the store has %d bytes, and had %d before the deletions; want at most a quarter",
+				s.Size(), before)
 		}
 	})
 }
@@ -141,7 +142,8 @@ func TestDeletionCountsAreBounded(t *testing.T) {
 		(*deletionCollector)(&d).Delete(fmt.Appendf(nil, "%09d", i))
 	}
 	if len(d.keys) >= maxDeletionKeys || len(d.keys)*d.stride < n*9/10 || len(d.keys)*d.stride > n*11/10 {
-		t.Errorf("%d keys, each for %d, of %d deletions", len(d.keys), d.stride, n)
+		t.Errorf("%d keys, each for %d, of %d deletions; want fewer than %d keys that stand for all deletions, within 10%%",
+			len(d.keys), d.stride, n, maxDeletionKeys)
 	}
 	(*deletionCollector)(&d).Delete([]byte("\x00system"))
 	if d.count.Load() != n {
@@ -245,7 +247,7 @@ func TestFullMemtablesAreFlushed(t *testing.T) {
 		}
 
 		if late > rounds/4 {
-			t.Errorf("%d of %d rounds left a full memtable unflushed", late, rounds)
+			t.Errorf("%d of %d rounds left a full memtable unflushed, want at most %d", late, rounds, rounds/4)
 		}
 	})
 }

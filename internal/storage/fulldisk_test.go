@@ -287,7 +287,8 @@ func TestMarkerGoesWhenTheDiskHasHadSpace(t *testing.T) {
 			synctest.Wait()
 			s.restartOn(disk)
 			if s.overrun.Load() != (factor < overrunFactor) {
-				t.Errorf("with %d times the space, the marker exists: %v", factor, s.overrun.Load())
+				t.Errorf("with %d times the space, the marker exists: %v, want %v",
+					factor, s.overrun.Load(), factor < overrunFactor)
 			}
 		}
 	})

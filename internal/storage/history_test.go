@@ -83,7 +83,7 @@ func TestTrail(t *testing.T) {
 	for i := uint64(13); ; i++ {
 		b.Follow(Position{Index: i, Term: 1}, nil, []byte("a"))
 		if ok := tb.Add([]Point{b.Applied}); ok != (i < 20) {
-			t.Fatalf("at %d: %v", i, ok)
+			t.Fatalf("at index %d, Add returned %v, want %v", i, ok, i < 20)
 		} else if !ok {
 			break
 		}

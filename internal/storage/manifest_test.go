@@ -63,11 +63,11 @@ func TestManifestRotationLosesKeys(t *testing.T) {
 	ours := effectiveOptions(user)
 	ours.DisableLargeBatchTransaction = false // the limit alone is enough
 	if found := keysAfterReopening(t, ours, n); found != n {
-		t.Errorf("with our limit %d of %d keys are left", found, n)
+		t.Errorf("with our limit %d of %d keys are left, want all", found, n)
 	}
 	ours = effectiveOptions(user)
 	if found := keysAfterReopening(t, ours, n); found != n {
-		t.Errorf("with our options %d of %d keys are left", found, n)
+		t.Errorf("with our options %d of %d keys are left, want all", found, n)
 	}
 }
 
@@ -84,7 +84,7 @@ func TestOptionsThatTheStateDependsOn(t *testing.T) {
 
 		o := effectiveOptions(user)
 		if o.GetMaxManifestFileSize() != math.MaxInt64 {
-			t.Errorf("%s: MaxManifestFileSize is %d", name, o.GetMaxManifestFileSize())
+			t.Errorf("%s: MaxManifestFileSize is %d, want math.MaxInt64", name, o.GetMaxManifestFileSize())
 		}
 		if !o.GetDisableLargeBatchTransaction() {
 			t.Errorf("%s: large batches do not go through the journal", name)
@@ -97,7 +97,7 @@ func TestOptionsThatTheStateDependsOn(t *testing.T) {
 			t.Errorf("%s: the user's options were changed", name)
 		}
 		if user != nil && o.WriteBuffer != user.WriteBuffer {
-			t.Errorf("%s: WriteBuffer is %d", name, o.WriteBuffer)
+			t.Errorf("%s: WriteBuffer is %d, want %d", name, o.WriteBuffer, user.WriteBuffer)
 		}
 	}
 }
@@ -107,7 +107,7 @@ func TestStateIsLocked(t *testing.T) {
 	dir := t.TempDir()
 	newStore(t, dir)
 	if _, err := openDir(dir, nil); err == nil || errors.Is(err, ErrCorrupt) {
-		t.Errorf("a second Open: %v", err)
+		t.Errorf("a second Open: %v, want an error other than ErrCorrupt", err)
 	}
 }
 

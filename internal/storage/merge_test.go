@@ -62,14 +62,15 @@ func TestFrequentReadsTriggerLevel0Merge(t *testing.T) {
 			readAll()
 			now := tables()
 			if now < before+4 {
-				t.Fatalf("level 0 had %d tables, and %d after some more flushes and a few reads", before, now)
+				t.Fatalf("level 0 had %d tables, and %d after some more flushes and a few reads, want at least %d",
+					before, now, before+4)
 			}
 			before = now
 		}
 
 		readAll()
 		if now := tables(); now != 0 {
-			t.Errorf("%d tables are still in level 0, although there are no writes", now)
+			t.Errorf("%d tables are still in level 0, although there are no writes; want 0", now)
 		}
 	})
 }

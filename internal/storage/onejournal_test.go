@@ -55,7 +55,7 @@ func TestReadOnlyOpenAfterCrash(t *testing.T) {
 			})
 
 			if journals[1] == 0 || journals[2] == 0 {
-				t.Errorf("there were %v journals", journals)
+				t.Errorf("got %v crashes by number of journals, want some with 1 and some with 2", journals)
 			}
 		})
 	}

@@ -102,7 +102,7 @@ func TestWrongParts(t *testing.T) {
 		calls := 0
 		err := WriteParts(io.Discard, func([]byte) (Part, error) { calls++; return p, nil })
 		if !errors.Is(err, ErrCorrupt) || calls > 2 {
-			t.Errorf("%s: %v after %d parts", name, err, calls)
+			t.Errorf("%s: %v after %d parts, want ErrCorrupt after at most 2", name, err, calls)
 		}
 	}
 }

@@ -95,7 +95,7 @@ func TestOpenDeletesLeftoverTablesBeforeItReturns(t *testing.T) {
 
 		s = open()
 		if got := tableFiles(t, path); got != 0 {
-			t.Errorf("%d tables are left", got)
+			t.Errorf("%d tables are left, want 0", got)
 		}
 		require.NoError(t, s.Close())
 	})
@@ -138,7 +138,7 @@ func TestBurstOfDeletionsContinuesInTheBackground(t *testing.T) {
 		}
 		files.remover.worker.Wait()
 		if got := tableFiles(t, files.path); got != 0 {
-			t.Errorf("in the end, %d tables are left", got)
+			t.Errorf("in the end, %d tables are left, want 0", got)
 		}
 	})
 }
@@ -150,7 +150,7 @@ func TestDeletionAfterABurstFreesSpaceAtOnce(t *testing.T) {
 		createTable(t, files, 4)
 		require.NoError(t, files.Remove(tableNumbered(4)))
 		if got := tableFiles(t, files.path); got != 0 {
-			t.Errorf("%d tables are left", got)
+			t.Errorf("%d tables are left, want 0", got)
 		}
 	})
 }
@@ -190,7 +190,7 @@ func TestNoDeletionIsDeferredOnANearlyFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		files := removeBurst(t, ampleSpace-1)
 		if got := tableFiles(t, files.path); got != 0 {
-			t.Errorf("right after the burst, %d tables are left", got)
+			t.Errorf("right after the burst, %d tables are left, want 0", got)
 		}
 	})
 }
@@ -201,7 +201,7 @@ func TestCloseDeletesQueuedTablesOnANearlyFullDisk(t *testing.T) {
 		files.remover.free = freeSpace(ampleSpace - 1)
 		require.NoError(t, files.Close())
 		if got := tableFiles(t, files.path); got != 0 {
-			t.Errorf("after Close, %d tables are left", got)
+			t.Errorf("after Close, %d tables are left, want 0", got)
 		}
 	})
 }

@@ -52,7 +52,8 @@ func TestCrashDuringManifestRotation(t *testing.T) {
 
 			t.Logf("%d changes, %d rotations", len(d.changes), len(current)-1)
 			if len(current) < 2 {
-				t.Error("the manifest was never rotated, so nothing was tested")
+				t.Errorf("the crashes saw %d manifests, want at least 2: without a rotation, nothing was tested",
+					len(current))
 			}
 		})
 	}

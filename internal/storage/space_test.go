@@ -48,7 +48,7 @@ func TestCompactionLargerThanTheFreeSpace(t *testing.T) {
 			"by itself": func(s *smallStore) { s.idle(time.Minute, false) },
 			"on request": func(s *smallStore) {
 				if err := s.CompactRange(util.Range{}); test.fits && err != nil || !test.fits && !errors.Is(err, errs.ErrNoSpace) {
-					s.t.Errorf("got %v, although fits is %t", err, test.fits)
+					s.t.Errorf("CompactRange returned %v; want success: %t (otherwise ErrNoSpace)", err, test.fits)
 				}
 			},
 		} {
@@ -91,7 +91,7 @@ func TestMakeSpaceCopiesALargeValueOnce(t *testing.T) {
 		before := s.diskWrites()
 		require.NoError(t, s.makeSpace())
 		if written := s.diskWrites() - before; written > free {
-			t.Errorf("the store wrote %d bytes, with %d free", written, free)
+			t.Errorf("the store wrote %d bytes, want at most the %d that are free", written, free)
 		}
 		s.wantAtMost(s.live() + smallTable/8)
 	})

@@ -38,7 +38,7 @@ func TestLaterSyncDoesNotHideLostWrites(t *testing.T) {
 
 	broken = true
 	if err := s.Mark(marker(2)); !errors.Is(err, errSync) {
-		t.Fatalf("a mark that cannot be synced: %v", err)
+		t.Fatalf("a mark that cannot be synced: %v, want errSync", err)
 	}
 	broken = false
 	if err := s.Write(put("later", 3)); !errors.Is(err, errSync) {
@@ -61,9 +61,9 @@ func TestLaterSyncDoesNotHideLostWrites(t *testing.T) {
 	require.NoError(t, err)
 	defer s.Close()
 	if m, err := s.Marker(); err != nil || m.Index != 1 {
-		t.Errorf("the marker is at %d, %v", m.Index, err)
+		t.Errorf("the marker is at %d, %v, want 1", m.Index, err)
 	}
 	if _, _, err := s.Get([]byte("later"), nil); err != leveldb.ErrNotFound {
-		t.Errorf("a write after the failure is there: %v", err)
+		t.Errorf("a write after the failure is there: %v, want ErrNotFound", err)
 	}
 }

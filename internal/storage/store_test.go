@@ -110,13 +110,14 @@ func TestValuesHaveVersions(t *testing.T) {
 	} {
 		value, version, err := test.from.Get([]byte(test.key))
 		if string(value) != test.value || version != test.version || err != test.err {
-			t.Errorf("%s: got %q, %d, %v", test.name, value, version, err)
+			t.Errorf("%s: got %q, %d, %v, want %q, %d, %v",
+				test.name, value, version, err, test.value, test.version, test.err)
 		}
 		if err == nil && value == nil {
 			t.Errorf("%s: the value is nil", test.name)
 		}
 		if has, err := test.from.Has([]byte(test.key)); has != (test.err == nil) || err != nil {
-			t.Errorf("%s: Has gives %v, %v", test.name, has, err)
+			t.Errorf("%s: Has gives %v, %v, want %v", test.name, has, err, test.err == nil)
 		}
 	}
 }
@@ -139,7 +140,7 @@ func TestGetReturnsCopy(t *testing.T) {
 	require.NoError(t, err)
 	v[0] = 'x'
 	if v, _, err = s.Get([]byte("k"), nil); string(v) != "v" || err != nil {
-		t.Errorf("got %q, %v", v, err)
+		t.Errorf("got %q, %v, want \"v\"", v, err)
 	}
 }
 
@@ -217,11 +218,11 @@ func TestSeek(t *testing.T) {
 		{"", "\x01", true}, {"\x00", "\x01", true}, {"a", "a", true}, {"b", "c", true}, {"d", "", false},
 	} {
 		if found := it.Seek([]byte(test.to)); found != test.found || it.Valid() != found || string(it.Key()) != test.want {
-			t.Errorf("Seek(%q) = %v, on %q", test.to, found, it.Key())
+			t.Errorf("Seek(%q) = %v, on %q, want %v, on %q", test.to, found, it.Key(), test.found, test.want)
 		}
 	}
 	if it.Value() != nil || it.Version() != 0 {
-		t.Errorf("past the end: %q, version %d", it.Value(), it.Version())
+		t.Errorf("past the end: %q, version %d, want nil and 0", it.Value(), it.Version())
 	}
 }
 
@@ -241,22 +242,29 @@ func TestSystemValues(t *testing.T) {
 			gotC, err2 := r.Configuration()
 			gotM, err3 := r.Marker()
 			require.NoError(t, errors.Join(err1, err2, err3))
-			if gotApplied != applied || gotC.Index != c.Index || !bytes.Equal(gotC.Data, c.Data) ||
-				gotM.Position != m.Position || gotM.Applied != m.Applied || !bytes.Equal(gotM.Configuration.Data, m.Configuration.Data) {
-				t.Errorf("%s: applied %v, configuration %v, marker %v", from, gotApplied, gotC, gotM)
+
+			if gotApplied != applied {
+				t.Errorf("%s: applied %v, want %v", from, gotApplied, applied)
+			}
+			if gotC.Index != c.Index || !bytes.Equal(gotC.Data, c.Data) {
+				t.Errorf("%s: configuration %v, want %v", from, gotC, c)
+			}
+			if gotM.Position != m.Position || gotM.Applied != m.Applied ||
+				!bytes.Equal(gotM.Configuration.Data, m.Configuration.Data) {
+				t.Errorf("%s: marker %v, want %v", from, gotM, m)
 			}
 		}
 
 		gotID, err := s.ClusterID()
 		require.NoError(t, err)
 		if string(gotID) != id || (gotID == nil) != (id == "") {
-			t.Errorf("cluster id %q", gotID)
+			t.Errorf("cluster id %q, want %q (nil if empty)", gotID, id)
 		}
 
 		got := map[uint64]string{}
 		require.NoError(t, s.Sessions(func(id uint64, data []byte) error { got[id] = string(data); return nil }))
 		if fmt.Sprint(got) != fmt.Sprint(sessions) {
-			t.Errorf("sessions %v", got)
+			t.Errorf("sessions %v, want %v", got, sessions)
 		}
 	}
 
@@ -366,11 +374,24 @@ func TestClosedStore(t *testing.T) {
 	}
 
 	for name, i := range map[string]*Iterator{"iterator": it, "view iterator": viewIt, "new iterator": late} {
-		if i.Valid() || i.First() || i.Last() || i.Next() || i.Prev() || i.Seek(nil) {
-			t.Errorf("%s moves after Close", name)
+		for _, call := range []struct {
+			name string
+			got  bool
+		}{
+			{"Valid", i.Valid()},
+			{"First", i.First()},
+			{"Last", i.Last()},
+			{"Next", i.Next()},
+			{"Prev", i.Prev()},
+			{"Seek", i.Seek(nil)},
+		} {
+			if call.got {
+				t.Errorf("%s: %s returned true after Close, want false", name, call.name)
+			}
 		}
+
 		if i.Key() != nil || i.Value() != nil || i.Version() != 0 {
-			t.Errorf("%s: %q = %q@%d after Close", name, i.Key(), i.Value(), i.Version())
+			t.Errorf("%s: %q = %q@%d after Close, want nil, nil and 0", name, i.Key(), i.Value(), i.Version())
 		}
 		i.Release()
 		i.Release()
@@ -396,20 +417,20 @@ func TestReleasedSnapshot(t *testing.T) {
 	v.Release()
 
 	if _, _, err := v.Get([]byte("k"), nil); err != leveldb.ErrSnapshotReleased {
-		t.Errorf("Get: %v", err)
+		t.Errorf("Get: %v, want ErrSnapshotReleased", err)
 	}
 	if _, err := v.Has([]byte("k"), nil); err != leveldb.ErrSnapshotReleased {
-		t.Errorf("Has: %v", err)
+		t.Errorf("Has: %v, want ErrSnapshotReleased", err)
 	}
 	late := v.NewIterator(nil, nil)
 	if late.Next() || late.Error() != leveldb.ErrSnapshotReleased {
-		t.Errorf("new iterator: %v", late.Error())
+		t.Errorf("new iterator: %v, want no key and ErrSnapshotReleased", late.Error())
 	}
 	late.Release()
 
 	// An iterator stays valid after its snapshot is released.
 	if !it.Next() || string(it.Key()) != "k" {
-		t.Errorf("iterator after the snapshot's release: %v", it.Error())
+		t.Errorf("after the snapshot's release, the iterator is on %q, %v, want k", it.Key(), it.Error())
 	}
 
 	released := 0
@@ -417,13 +438,13 @@ func TestReleasedSnapshot(t *testing.T) {
 	it.Release()
 	it.Release()
 	if it.Next() || it.Error() != leveldb.ErrIterReleased {
-		t.Errorf("iterator: %v", it.Error())
+		t.Errorf("released iterator: %v, want no key and ErrIterReleased", it.Error())
 	}
 	if released != 1 {
-		t.Errorf("the releaser was called %d times", released)
+		t.Errorf("the releaser was called %d times, want 1", released)
 	}
 	if len(s.views) != 0 {
-		t.Errorf("%d views left", len(s.views))
+		t.Errorf("%d views left, want 0", len(s.views))
 	}
 }
 
@@ -456,10 +477,10 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 
 			require.NoError(t, s.Retire())
 			if _, err := s.Snapshot(); err != leveldb.ErrClosed {
-				t.Errorf("a snapshot of what is not the state any more: %v", err)
+				t.Errorf("a snapshot of what is not the state any more: %v, want ErrClosed", err)
 			}
 			if err := s.NewIterator(nil, nil).Error(); err != leveldb.ErrClosed {
-				t.Errorf("an iterator: %v", err)
+				t.Errorf("an iterator: %v, want ErrClosed", err)
 			}
 
 			for i, release := range releases(v) {
@@ -468,7 +489,7 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 				}
 				for _, it := range []*Iterator{v.it, v.walk} {
 					if !it.released && (!it.First() || string(it.Key()) != "a" || it.Version() != 1) {
-						t.Fatalf("before release %d: iterator on %q, %v", i, it.Key(), it.Error())
+						t.Fatalf("before release %d: iterator on %q, %v, want a@1", i, it.Key(), it.Error())
 					}
 				}
 				release()
@@ -478,7 +499,7 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 				t.Errorf("the directory is still there: %v", err)
 			}
 			if _, err := s.Snapshot(); err != leveldb.ErrClosed {
-				t.Errorf("a view after the end: %v", err)
+				t.Errorf("a view after the end: %v, want ErrClosed", err)
 			}
 		})
 	}
@@ -498,7 +519,7 @@ func TestRetiredStoreClosesWithItsLastSnapshot(t *testing.T) {
 		require.NoError(t, s.Retire())
 		require.NoError(t, s.Close())
 		if _, _, err := v.Get(nil, nil); err != leveldb.ErrClosed {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrClosed", err)
 		}
 		v.Release()
 	})
@@ -526,7 +547,7 @@ func TestCloseAndRetireDuringReads(t *testing.T) {
 						}
 						if err := read(); err != nil {
 							if err != leveldb.ErrClosed {
-								t.Errorf("got %v", err)
+								t.Errorf("got %v, want ErrClosed", err)
 							}
 							return
 						}
@@ -539,10 +560,10 @@ func TestCloseAndRetireDuringReads(t *testing.T) {
 				n := 0
 				for it.Next() {
 					if key := it.Key(); key != nil && (string(key) != fmt.Sprintf("%03d", n) || it.Version() > 1) {
-						t.Errorf("key %d is %q@%d", n, key, it.Version())
+						t.Errorf("key %d is %q@%d, want %03d with a version of at most 1", n, key, it.Version(), n)
 					}
 					if v := it.Value(); v != nil && string(v) != "v" {
-						t.Errorf("value of key %d is %q", n, v)
+						t.Errorf("value of key %d is %q, want \"v\"", n, v)
 					}
 					n++
 				}
@@ -550,7 +571,7 @@ func TestCloseAndRetireDuringReads(t *testing.T) {
 					return err
 				}
 				if n != 500 {
-					t.Errorf("%d keys and no error", n)
+					t.Errorf("%d keys and no error, want 500", n)
 				}
 				return nil
 			}

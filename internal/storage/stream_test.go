@@ -99,7 +99,7 @@ func TestExportImport(t *testing.T) {
 				applied, err := got.Applied()
 				require.NoError(t, err)
 				if fmt.Sprint(c) != fmt.Sprint(sampleConfig) || applied != (Position{10, 2}) {
-					t.Errorf("configuration %v, applied %v", c, applied)
+					t.Errorf("configuration %v, applied %v, want %v and %v", c, applied, sampleConfig, Position{10, 2})
 				}
 			})
 		}
@@ -216,7 +216,7 @@ func TestImportMemoryIsProportional(t *testing.T) {
 		t.Error("no error")
 	}
 	if got := after.TotalAlloc - before.TotalAlloc; got > 1<<20 {
-		t.Errorf("%d bytes allocated for %d that came", got, len(stream))
+		t.Errorf("%d bytes allocated for %d that came, want at most 1 MiB", got, len(stream))
 	}
 }
 
@@ -229,7 +229,7 @@ func TestExportReturnsWriteErrors(t *testing.T) {
 	full := len(export(t, s, 50))
 	for room := range full {
 		if err := v.Export(iotestWriter(room), 50); !errors.Is(err, errDisk) {
-			t.Fatalf("after %d of %d bytes: %v", room, full, err)
+			t.Fatalf("after %d of %d bytes: %v, want errDisk", room, full, err)
 		}
 	}
 }
@@ -276,7 +276,7 @@ func FuzzImport(f *testing.F) {
 			applied, err := s.Applied()
 			require.NoError(t, err)
 			if applied.Index != sampleMarker.Applied {
-				t.Errorf("imported at index %d", applied.Index)
+				t.Errorf("imported at index %d, want %d", applied.Index, sampleMarker.Applied)
 			}
 
 			// An imported state can be read and exported again.
@@ -390,7 +390,7 @@ func TestChecksumStopsOnCancel(t *testing.T) {
 	cause := errors.New("enough")
 	cancel(cause)
 	if _, err := v.Checksum(ctx); !errors.Is(err, cause) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want the context's cause, %v", err, cause)
 	}
 }
 
@@ -403,6 +403,6 @@ func TestFailedImportReleasesDirectory(t *testing.T) {
 	require.NoError(t, os.RemoveAll(dir))
 	s := newStore(t, dir)
 	if _, _, err := s.Get(nil, nil); err != leveldb.ErrNotFound {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want ErrNotFound", err)
 	}
 }

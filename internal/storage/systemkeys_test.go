@@ -60,7 +60,7 @@ func TestSystemKeysOfReleasedVersions(t *testing.T) {
 
 		written := pairs{}
 		if err := b.b.Replay(written); err != nil || len(written) == 0 {
-			t.Errorf("%s wrote %d pairs, %v", name, len(written), err)
+			t.Errorf("%s wrote %d pairs, %v, want at least 1", name, len(written), err)
 		}
 		for key, value := range written {
 			if err := CheckPair([]byte(key), value, 10); err != nil {

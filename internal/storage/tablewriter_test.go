@@ -70,11 +70,14 @@ func TestTableWriter(t *testing.T) {
 				return
 			}
 
-			if !bytes.Equal(file.data, content) || !slices.Equal(file.writes, []int{tableBufferSize, tableBufferSize, rest}) {
-				t.Errorf("the file differs, or was written in parts of %v", file.writes)
+			if !bytes.Equal(file.data, content) {
+				t.Errorf("the file's %d bytes differ from the %d that were written", len(file.data), len(content))
+			}
+			if want := []int{tableBufferSize, tableBufferSize, rest}; !slices.Equal(file.writes, want) {
+				t.Errorf("the file was written in parts of %v, want %v", file.writes, want)
 			}
 			if file.synced != len(content) {
-				t.Errorf("%d bytes were synced, of %d", file.synced, len(content))
+				t.Errorf("%d bytes were synced, want %d", file.synced, len(content))
 			}
 		})
 	}

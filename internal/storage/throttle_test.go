@@ -39,7 +39,7 @@ func TestThrottleDelay(t *testing.T) {
 		}
 		p.written = written
 		if got, longest := p.delay(test.tables, 0, test.leads, time.Millisecond), min(test.slowest, time.Millisecond); got != longest {
-			t.Errorf("%s: %v with %d tables, and at most %v are allowed", test.name, got, test.tables, longest)
+			t.Errorf("%s: %v with %d tables and a limit of 1ms, want %v", test.name, got, test.tables, longest)
 		}
 	}
 }
@@ -52,11 +52,11 @@ func TestThrottleWithCustomOptions(t *testing.T) {
 		p := newWriteThrottle(effectiveOptions(o))
 		p.written = 1 << 20
 		if got := p.delay(o.GetCompactionL0Trigger()-1, 0, true, time.Second); got != 0 {
-			t.Errorf("%+v: %v while no compaction is due", *o, got)
+			t.Errorf("%+v: %v while no compaction is due, want 0", *o, got)
 		}
 		p.written = 1 << 20
 		if got := p.delay(1000, 0, false, time.Minute); got != 4*time.Second {
-			t.Errorf("%+v: %v with a thousand tables", *o, got)
+			t.Errorf("%+v: %v with a thousand tables, want 4s", *o, got)
 		}
 	}
 }
@@ -130,7 +130,8 @@ func TestThrottledWriterNeverStalls(t *testing.T) {
 				longest = max(longest, time.Since(begun))
 			}
 			if longest > 3*max(throttlePause, table) { // a flush writes two tables
-				t.Errorf("with %v for each table, a write took %v", table, longest)
+				t.Errorf("with %v for each table, a write took %v, want at most %v",
+					table, longest, 3*max(throttlePause, table))
 			}
 
 			require.NoError(t, s.Close())

@@ -56,7 +56,8 @@ func TestValueCacheKeepsItsCapacity(t *testing.T) {
 			c.add(key, EncodeValue(want, uint64(i)), 0)
 			got, version, cached := c.get(key)
 			if cached != (capacity > 0) || cached && (!bytes.Equal(got, want) || version != uint64(i)) {
-				t.Fatalf("%s is %q in version %d (cached: %v)", key, got, version, cached)
+				t.Fatalf("%s is %q in version %d (cached: %v), want %q in version %d (cached: %v)",
+					key, got, version, cached, want, i, capacity > 0)
 			}
 		}
 		size := 0
@@ -64,7 +65,7 @@ func TestValueCacheKeepsItsCapacity(t *testing.T) {
 			size += c.shards[i].memory()
 		}
 		if size > capacity {
-			t.Errorf("the cache takes %d bytes of %d", size, capacity)
+			t.Errorf("the cache takes %d bytes, want at most %d", size, capacity)
 		}
 	}
 }
@@ -151,7 +152,8 @@ func TestRewrittenKeysNeitherGrowTheValueCacheNorEvictOthers(t *testing.T) {
 		size += c.shards[i].memory()
 	}
 	if _, _, cached := c.get([]byte("idle")); !cached || size > 5*keys*valueSize {
-		t.Errorf("the cache takes %d bytes; the idle key is cached: %v", size, cached)
+		t.Errorf("the cache takes %d bytes; the idle key is cached: %v; want at most %d bytes, and true",
+			size, cached, 5*keys*valueSize)
 	}
 }
 

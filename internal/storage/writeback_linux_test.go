@@ -35,7 +35,7 @@ func TestWriteBack(t *testing.T) {
 				rest = rest[n:]
 			}
 			if early := w.(*writeBackWriter).supported; early != (file == f) {
-				t.Errorf("%v: is %s written back: %v", kind, file.Name(), early)
+				t.Errorf("%v: is %s written back: %v, want %v", kind, file.Name(), early, file == f)
 			}
 			require.NoError(t, w.Close())
 		}

@@ -74,9 +74,17 @@ func TestIdentitySurvivesReopen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "missing", "parents", "node")
 	d := mustOpen(t, path, addressA)
 	first := d.Identity()
-	if first.Format != format || first.Address != addressA || first.LogStore != "bolt" || first.ClusterID != "" {
-		t.Fatalf("identity %+v", first)
+	if first.Format != format {
+		t.Fatalf("the new identity has the format %d, want %d", first.Format, format)
 	}
+	if first.Address != addressA || first.LogStore != "bolt" {
+		t.Fatalf("the new identity has the address %q and the log store %q, want %q and bolt",
+			first.Address, first.LogStore, addressA)
+	}
+	if first.ClusterID != "" {
+		t.Fatalf("the new identity has the cluster id %q, want none", first.ClusterID)
+	}
+
 	require.NoError(t, d.SetClusterID("00c0ffee"))
 	if got, want := d.Path("raft", "stable.db"), filepath.Join(path, "raft", "stable.db"); got != want {
 		t.Errorf("Path = %s, want %s", got, want)
@@ -138,7 +146,7 @@ func TestLockOfKilledProcess(t *testing.T) {
 	path := t.TempDir()
 	holder, line := startHolder(t, path)
 	if line != "open" {
-		t.Fatal(line)
+		t.Fatalf("got the line %q, want \"open\"", line)
 	}
 	wantInUse(t, path, fmt.Sprintf("pid %d, %s", holder.Process.Pid, addressB))
 	require.NoError(t, holder.Process.Kill())
@@ -190,7 +198,7 @@ func TestSetClusterID(t *testing.T) {
 	d := mustOpen(t, t.TempDir(), addressA)
 	for _, id := range []string{"", "abc", "no hex"} {
 		if err := d.SetClusterID(id); err == nil {
-			t.Errorf("SetClusterID(%q) = nil", id)
+			t.Errorf("SetClusterID(%q) = nil, want an error", id)
 		}
 	}
 	for range 2 {
@@ -201,7 +209,7 @@ func TestSetClusterID(t *testing.T) {
 	}
 	mustClose(t, d)
 	if err := d.SetClusterID("ef"); !errors.Is(err, fs.ErrClosed) {
-		t.Errorf("SetClusterID after Close: %v", err)
+		t.Errorf("SetClusterID after Close: %v, want fs.ErrClosed", err)
 	}
 }
 
@@ -211,7 +219,7 @@ func TestSetClusterIDFails(t *testing.T) {
 	d := mustOpen(t, path, addressA)
 	require.NoError(t, os.Mkdir(filepath.Join(path, identityName+tempSuffix), 0o700))
 	if err := d.SetClusterID("ab"); err == nil || d.Identity().ClusterID != "" {
-		t.Fatalf("SetClusterID = %v, identity %+v", err, d.Identity())
+		t.Fatalf("SetClusterID = %v, identity %+v; want an error and no cluster id", err, d.Identity())
 	}
 	// The failed write cleaned up, so the same call now succeeds.
 	require.NoError(t, d.SetClusterID("ab"))
@@ -264,7 +272,7 @@ func TestRootOfAVolume(t *testing.T) {
 		writeFile(t, filepath.Join(path, name), "")
 	}
 	if id := mustOpen(t, path, addressA).Identity(); id.Address != addressA {
-		t.Errorf("the new identity is %+v", id)
+		t.Errorf("the new identity is %+v, want the address %s", id, addressA)
 	}
 }
 
@@ -278,7 +286,7 @@ func TestOpenRefusesInvalidIdentity(t *testing.T) {
 	} {
 		if d, err := Open(test.path, test.address, test.logStore); err == nil {
 			d.Close()
-			t.Errorf("Open(%q, %q, %q) = nil", test.path, test.address, test.logStore)
+			t.Errorf("Open(%q, %q, %q) = nil, want an error", test.path, test.address, test.logStore)
 		}
 	}
 }
@@ -292,13 +300,13 @@ func TestCrashLeftovers(t *testing.T) {
 	writeFile(t, filepath.Join(path, lockName), "pid 1, "+addressB)
 	d := mustOpen(t, path, addressA)
 	if err := d.SetClusterID("ab"); err != nil || d.Identity().Address != addressA {
-		t.Fatalf("after a crash in the first start: %+v, %v", d.Identity(), err)
+		t.Fatalf("after a crash in the first start: %+v, %v, want the address %s", d.Identity(), err, addressA)
 	}
 	mustClose(t, d)
 
 	writeFile(t, temp, "")
 	if id := mustOpen(t, path, addressA).Identity().ClusterID; id != "ab" {
-		t.Errorf("after a crash in a later write: cluster id %q", id)
+		t.Errorf("after a crash in a later write: cluster id %q, want \"ab\"", id)
 	}
 	if _, err := os.Lstat(temp); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the leftover is still there: %v", err)
@@ -319,10 +327,10 @@ func TestWriteFileAtomic(t *testing.T) {
 	blocked := filepath.Join(dir, "directory")
 	writeFile(t, filepath.Join(blocked, "file"), "")
 	if err := WriteFileAtomic(blocked, nil); err == nil || !strings.Contains(err.Error(), blocked) {
-		t.Errorf("WriteFileAtomic over a directory: %v", err)
+		t.Errorf("WriteFileAtomic over a directory: %v, want an error that names it", err)
 	}
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 2 {
-		t.Errorf("left behind: %v, %v", entries, err)
+		t.Errorf("got the entries %v, %v, want 2: the file and the directory", entries, err)
 	}
 }
 
@@ -340,13 +348,13 @@ func TestUpdate(t *testing.T) {
 	require.NoError(t, d.Update(func(i *Identity) { i.AdmittedTerm, i.AdmittedIndex = 3, 10 }))
 	require.NoError(t, d.Close())
 	if err := d.Update(func(i *Identity) { i.Gone = Left }); !errors.Is(err, fs.ErrClosed) {
-		t.Errorf("Update after Close: %v", err)
+		t.Errorf("Update after Close: %v, want fs.ErrClosed", err)
 	}
 	d, err = Open(path, addressA, "bolt")
 	require.NoError(t, err)
 	defer d.Close()
 	if id := d.Identity(); id.AdmittedTerm != 3 || id.AdmittedIndex != 10 {
-		t.Errorf("read back as %+v", id)
+		t.Errorf("read back as %+v, want AdmittedTerm 3 and AdmittedIndex 10", id)
 	}
 }
 
@@ -354,7 +362,7 @@ func TestUpdate(t *testing.T) {
 func TestMove(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "data")
 	if err := Move(path, addressA, addressB); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("a directory that does not exist: %v", err)
+		t.Errorf("a directory that does not exist: %v, want fs.ErrNotExist", err)
 	}
 
 	d, err := Open(path, addressA, "bolt")
@@ -362,13 +370,13 @@ func TestMove(t *testing.T) {
 	incarnation := d.Identity().Incarnation
 	var inUse *InUseError
 	if err := Move(path, addressA, addressB); !errors.As(err, &inUse) {
-		t.Errorf("while it is open: %v", err)
+		t.Errorf("while it is open: %v, want an InUseError", err)
 	}
 	require.NoError(t, d.Close())
 
 	var mismatch *MismatchError
 	if err := Move(path, "/ip4/10.0.0.9/tcp/9490", addressB); !errors.As(err, &mismatch) {
-		t.Errorf("from an address that is not its own: %v", err)
+		t.Errorf("from an address that is not its own: %v, want a MismatchError", err)
 	}
 
 	for range 2 {
@@ -379,6 +387,6 @@ func TestMove(t *testing.T) {
 	}
 	defer d.Close()
 	if id := d.Identity(); id.MovedFrom != addressA || id.Incarnation != incarnation {
-		t.Errorf("moved, it is %+v", id)
+		t.Errorf("moved, it is %+v, want MovedFrom %s and the incarnation %v", id, addressA, incarnation)
 	}
 }

@@ -33,10 +33,10 @@ const exampleFile = `{
 func TestEncode(t *testing.T) {
 	data, err := encode(example)
 	if err != nil || string(data) != exampleFile {
-		t.Fatalf("encode: %v\n%s", err, data)
+		t.Fatalf("encode: %v\n%s\nwant\n%s", err, data, exampleFile)
 	}
 	if id, err := decode(data); err != nil || id != example {
-		t.Fatalf("decode: %+v, %v", id, err)
+		t.Fatalf("decode: %+v, %v, want %+v", id, err, example)
 	}
 }
 

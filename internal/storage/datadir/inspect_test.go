@@ -16,7 +16,7 @@ func TestHold(t *testing.T) {
 	require.NoError(t, err)
 	var inUse *InUseError
 	if _, err := Hold(dir); !errors.As(err, &inUse) {
-		t.Errorf("of an open directory: %v", err)
+		t.Errorf("of an open directory: %v, want an InUseError", err)
 	}
 	require.NoError(t, d.Close())
 
@@ -33,7 +33,7 @@ func TestHold(t *testing.T) {
 	}
 
 	if _, err := Open(dir, "/ip4/127.0.0.1/tcp/1", "bolt"); !errors.As(err, &inUse) {
-		t.Errorf("of a directory that is held: %v", err)
+		t.Errorf("of a directory that is held: %v, want an InUseError", err)
 	}
 	if after, err := os.ReadFile(filepath.Join(dir, lockName)); err != nil || string(after) != string(before) {
 		t.Errorf("the lock file was %q and is %q, %v", before, after, err)
@@ -52,11 +52,11 @@ func TestHoldACopy(t *testing.T) {
 		t.Errorf("a lock file was made: %v", err)
 	}
 	if _, err := Hold(filepath.Join(dir, "missing")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("of no directory: %v", err)
+		t.Errorf("of no directory: %v, want fs.ErrNotExist", err)
 	}
 	require.NoError(t, os.Rename(filepath.Join(dir, identityName), filepath.Join(dir, "other")))
 	if _, err := Hold(dir); !errors.Is(err, ErrForeign) {
-		t.Errorf("of something else's directory: %v", err)
+		t.Errorf("of something else's directory: %v, want ErrForeign", err)
 	}
 }
 
@@ -64,7 +64,7 @@ func TestReadIdentity(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, identityName)
 	if _, err := ReadIdentity(dir); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("of nothing: %v", err)
+		t.Errorf("of nothing: %v, want fs.ErrNotExist", err)
 	}
 
 	d, err := Open(dir, "/ip4/127.0.0.1/tcp/1", "wal")
@@ -82,12 +82,12 @@ func TestReadIdentity(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, data, 0o600))
 	var mismatch *MismatchError
 	if _, err := ReadIdentity(dir); !errors.As(err, &mismatch) || mismatch.Field != "format" {
-		t.Errorf("of another format: %v", err)
+		t.Errorf("of another format: %v, want a MismatchError of the format", err)
 	}
 
 	require.NoError(t, os.WriteFile(file, []byte("{}"), 0o600))
 	var damaged *CorruptError
 	if _, err := ReadIdentity(dir); !errors.As(err, &damaged) || damaged.File != file {
-		t.Errorf("of a damaged file: %v", err)
+		t.Errorf("of a damaged file: %v, want a CorruptError for %s", err, file)
 	}
 }

@@ -56,6 +56,6 @@ func TestRootKeepsOwner(t *testing.T) {
 		return nil
 	})
 	if err != nil || files < 12 {
-		t.Errorf("%d files, %v", files, err)
+		t.Errorf("the walk found %d files, %v, want at least 12", files, err)
 	}
 }

@@ -42,10 +42,14 @@ func TestRecovery(t *testing.T) {
 	}
 
 	d = mustOpenExisting(t, path)
-	if got := d.Identity(); got.Recovery == nil || !reflect.DeepEqual(*got.Recovery, want) ||
-		got.ClusterID != "ab" || got.AdmittedIndex != 10 {
-		t.Errorf("identity %+v, recovery %+v", got, got.Recovery)
+	pending := d.Identity()
+	if pending.Recovery == nil || !reflect.DeepEqual(*pending.Recovery, want) {
+		t.Errorf("the pending recovery is %+v, want %+v", pending.Recovery, want)
 	}
+	if pending.ClusterID != "ab" || pending.AdmittedIndex != 10 {
+		t.Errorf("during the recovery, the identity is %+v, want the old cluster id ab and AdmittedIndex 10", pending)
+	}
+
 	for range 2 {
 		require.NoError(t, d.Update((*Identity).EndRecovery))
 	}
@@ -73,13 +77,13 @@ func TestOpenExisting(t *testing.T) {
 		}
 	}
 	if entries, err := os.ReadDir(empty); err != nil || len(entries) > 0 {
-		t.Errorf("it made %v, %v", entries, err)
+		t.Errorf("it made %v, %v, want no entries", entries, err)
 	}
 
 	path := t.TempDir()
 	d := mustOpen(t, path, addressA)
 	if _, err := OpenExisting(path); !errors.As(err, new(*InUseError)) {
-		t.Errorf("of an open directory: %v", err)
+		t.Errorf("of an open directory: %v, want an InUseError", err)
 	}
 	mustClose(t, d)
 	d = mustOpenExisting(t, path)
@@ -88,12 +92,12 @@ func TestOpenExisting(t *testing.T) {
 	if err := d.Update(func(id *Identity) {
 		id.BeginRecovery(Recovery{ClusterID: "ab", Index: 1, Term: 1})
 	}); !errors.Is(err, fs.ErrClosed) {
-		t.Errorf("BeginRecovery after Close: %v", err)
+		t.Errorf("BeginRecovery after Close: %v, want fs.ErrClosed", err)
 	}
 
 	writeFile(t, filepath.Join(path, identityName), "{}")
 	if _, err := OpenExisting(path); !errors.As(err, new(*CorruptError)) {
-		t.Errorf("of a damaged identity: %v", err)
+		t.Errorf("of a damaged identity: %v, want a CorruptError", err)
 	}
 }
 

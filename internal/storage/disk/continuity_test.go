@@ -123,7 +123,7 @@ func TestContinuityOfStateAndLog(t *testing.T) {
 
 				err = CheckContinuity(store, l)
 				if test.ok && err != nil || !test.ok && !errors.Is(err, errs.ErrCorrupt) {
-					t.Errorf("got %v; is it all right: %v", err, test.ok)
+					t.Errorf("CheckContinuity returned %v; want success: %t (otherwise ErrCorrupt)", err, test.ok)
 				}
 
 				want := test.log

@@ -29,7 +29,8 @@ func TestSafeOptions(t *testing.T) {
 	} {
 		got := withWorkarounds(test.user)
 		if got.MaxManifestFileSize != test.want || !got.BlockCacheEvictRemoved {
-			t.Errorf("%+v becomes %+v", test.user, got)
+			t.Errorf("%+v becomes %+v, want MaxManifestFileSize %d and BlockCacheEvictRemoved",
+				test.user, got, test.want)
 		}
 		if got == test.user {
 			t.Errorf("the caller's options were changed: %+v", got)
@@ -68,7 +69,7 @@ func TestNoOtherCodeOpensGoleveldb(t *testing.T) {
 	require.NoError(t, err)
 	own, err := os.ReadFile("goleveldb.go")
 	if found := openers(t, own); err != nil || !slices.Equal(found, []string{"Open", "Recover"}) {
-		t.Errorf("the check finds %q in this package: %v", found, err)
+		t.Errorf("the check finds %q in this package: %v, want Open and Recover", found, err)
 	}
 }
 

@@ -22,14 +22,19 @@ func FuzzSpaces(f *testing.F) {
 	f.Fuzz(func(t *testing.T, nameA string, a []byte, nameB string, b, start, limit []byte) {
 		for _, s := range []Space{Users, Extension(nameA)} {
 			name := s.Name(a)
-			if IsSystem(name) || IsReserved(name) || !s.Has(name) || !bytes.Equal(s.Key(name), a) {
-				t.Errorf("key %q in %q is %q", a, s, name)
+			if IsSystem(name) || IsReserved(name) {
+				t.Errorf("key %q in %q is %q, want neither a system name nor a reserved one", a, s, name)
+			}
+			if !s.Has(name) {
+				t.Errorf("key %q in %q is %q, want a name in that space", a, s, name)
+			} else if got := s.Key(name); !bytes.Equal(got, a) {
+				t.Errorf("name %q in %q has the key %q, want %q", name, s, got, a)
 			}
 
 			for _, r := range []*util.Range{nil, {}, {Start: start}, {Limit: limit}, {Start: start, Limit: limit}} {
 				names := s.Range(r)
 				if IsSystem(names.Start) || bytes.Compare(names.Start, names.Limit) > 0 {
-					t.Errorf("range %q in %q is %q", r, s, names)
+					t.Errorf("range %q in %q is %q, want an ordered range that starts at no system key", r, s, names)
 				}
 				if got, want := has(names, name), has(r, a); got != want {
 					t.Errorf("%q has %q: %v, want %v", names, name, got, want)
@@ -67,13 +72,13 @@ func TestIteratorShowsKeys(t *testing.T) {
 	it := space.Iterator(db.NewIterator(space.Range(nil)))
 	defer it.Release()
 	if it.Key() != nil {
-		t.Errorf("before the first key: %q", it.Key())
+		t.Errorf("before the first key: %q, want nil", it.Key())
 	}
 
 	var keys []string
 	for it.Next() {
 		if it.Key() == nil || string(it.Value()) != string(space) {
-			t.Errorf("%q is %q", it.Key(), it.Value())
+			t.Errorf("%q is %q, want a key other than nil with the value %q", it.Key(), it.Value(), space)
 		}
 		keys = append(keys, string(it.Key()))
 	}
@@ -81,8 +86,11 @@ func TestIteratorShowsKeys(t *testing.T) {
 		t.Errorf("got %q, want %q", keys, want)
 	}
 
-	if !it.Seek([]byte("b")) || string(it.Key()) != "c" || it.Seek([]byte("d")) || it.Key() != nil {
-		t.Errorf("after Seek: %q", it.Key())
+	if found := it.Seek([]byte("b")); !found || string(it.Key()) != "c" {
+		t.Errorf("Seek(b) = %t, on %q, want true, on c", found, it.Key())
+	}
+	if found := it.Seek([]byte("d")); found || it.Key() != nil {
+		t.Errorf("Seek(d) = %t, on %q, want false and a nil key", found, it.Key())
 	}
 }
 

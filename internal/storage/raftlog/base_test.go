@@ -64,7 +64,8 @@ func TestReconcileSnapshotAlignsLog(t *testing.T) {
 
 					for i, s := range logtest.Spans(t, l) {
 						if s.Last() > at.Index && s != (span{at.Index + 1, at.Index + 3, 4}) || s.Term() == 2 {
-							t.Errorf("after the conflict was removed: span %d is %v", i, s)
+							t.Errorf("after the conflict was removed: span %d is %v, want no entry of term 2, and only the three new entries after the snapshot",
+								i, s)
 						}
 					}
 				})
@@ -86,7 +87,8 @@ func TestReconcileSnapshotRejectsGap(t *testing.T) {
 					t.Errorf("%q, state at %d, running %v: got %v, want ErrCorrupt", kind, at.Index, running, err)
 				}
 				if got := logtest.Spans(t, l); !slices.Equal(got, []span{log}) {
-					t.Errorf("%q, state at %d, running %v: then the log is %v", kind, at.Index, running, got)
+					t.Errorf("%q, state at %d, running %v: then the log is %v, want %v",
+						kind, at.Index, running, got, []span{log})
 				}
 			}
 		}

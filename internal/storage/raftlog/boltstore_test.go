@@ -82,7 +82,7 @@ func testBoltFormat(t *testing.T, open boltOpener) {
 		}
 	}
 	if term, err := s.GetUint64(keyCurrentTerm); err != nil || term != 8 {
-		t.Errorf("term %d, %v", term, err)
+		t.Errorf("term %d, %v, want 8", term, err)
 	}
 	require.NoError(t, s.Close())
 }
@@ -123,7 +123,7 @@ func testBoltWithoutBuckets(t *testing.T, open boltOpener) {
 	require.NoError(t, db.Close())
 	s := open(t, path, boltReadOnly())
 	if last, err := s.LastIndex(); err != nil || last != 0 {
-		t.Errorf("the log ends at %d, %v", last, err)
+		t.Errorf("the log ends at %d, %v, want 0", last, err)
 	}
 	if _, err := s.Get(keyCurrentTerm); !isNotFound(err) {
 		t.Errorf("%v, want that there is no term", err)

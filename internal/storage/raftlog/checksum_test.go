@@ -43,7 +43,7 @@ func TestLogEntryWithFlippedByte(t *testing.T) {
 			err := checkedLog{damagedStore{store, stored}, "raft/log.db"}.GetLog(7, &got)
 			if name == "nothing" {
 				if err != nil || string(got.Data) != "entry" || string(got.Extensions) != "stamp" {
-					t.Errorf("got %+v, %v", got, err)
+					t.Errorf("got %+v, %v, want the data \"entry\" and the extensions \"stamp\"", got, err)
 				}
 				return
 			}
@@ -151,7 +151,8 @@ func TestExtensionsAreKept(t *testing.T) {
 			var got raft.Log
 			require.NoError(t, log.GetLog(index, &got))
 			if string(got.Extensions) != "stamp" || string(got.Data) != "entry" {
-				t.Errorf("%s: entry %d has %q and %q", kind, index, got.Data, got.Extensions)
+				t.Errorf("%s: entry %d has %q and %q, want \"entry\" and \"stamp\"",
+					kind, index, got.Data, got.Extensions)
 			}
 		}
 	}

@@ -39,10 +39,10 @@ func TestDamagedTermAndVote(t *testing.T) {
 			require.NoError(t, s.Close())
 			s = openKind(t, dir, Bolt)
 			if term, err := s.stable.GetUint64([]byte("CurrentTerm")); err != nil || term != 7 {
-				t.Errorf("term %d, %v", term, err)
+				t.Errorf("term %d, %v, want 7", term, err)
 			}
 			if vote, err := s.stable.Get([]byte("LastVoteCand")); err != nil || string(vote) != "/ip4/10.0.0.1/tcp/1" {
-				t.Errorf("vote %q, %v", vote, err)
+				t.Errorf("vote %q, %v, want /ip4/10.0.0.1/tcp/1", vote, err)
 			}
 			if _, err := s.stable.Get([]byte("LastVoteTerm")); err == nil || err.Error() != "not found" {
 				t.Errorf("of what was not stored: %v, and raft wants another text", err)
@@ -84,7 +84,7 @@ func TestDamagedFilesAreNotOpened(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, sound, 0o600)) // as if restored from a backup
 		s = openKind(t, dir, Bolt)
 		if got := logtest.Spans(t, s); len(got) != 1 || got[0] != (span{1, 20, 1}) {
-			t.Errorf("then the log is %v", got)
+			t.Errorf("then the log is %v, want entries 1 to 20 of term 1", got)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func TestRemovedEntriesAreDeleted(t *testing.T) {
 			for index := uint64(1); index <= 20; index++ {
 				err := log.GetLog(index, new(raft.Log))
 				if removed := errors.Is(err, raft.ErrLogNotFound); removed != (index <= 10) {
-					t.Errorf("entry %d: %v", index, err)
+					t.Errorf("entry %d: %v, want ErrLogNotFound exactly for the entries up to 10", index, err)
 				}
 			}
 		})
@@ -128,7 +128,7 @@ func TestInterruptedRemoval(t *testing.T) {
 	s = open()
 	defer s.Close()
 	if last, err := s.Log.LastIndex(); err != nil || last != 5 && last != 10 {
-		t.Errorf("the log ends at %d, %v", last, err)
+		t.Errorf("the log ends at %d, %v, want 5 or 10", last, err)
 	}
 }
 

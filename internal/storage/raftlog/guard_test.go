@@ -24,7 +24,7 @@ func TestFailedVoteWriteTerminatesGoroutine(t *testing.T) {
 			disk := &logtest.Stable{StableStore: raft.NewInmemStore()}
 			stable := newGuardedStable(disk, func(err error) { failures = append(failures, err) })
 			if err := set(stable); err != nil || len(failures) > 0 {
-				t.Errorf("a healthy disk: %v, told of %v", err, failures)
+				t.Errorf("a healthy disk: %v, told of %v; want no errors", err, failures)
 			}
 
 			disk.Broken.Store(true)
@@ -37,7 +37,7 @@ func TestFailedVoteWriteTerminatesGoroutine(t *testing.T) {
 			}()
 			<-done
 			if returned || len(failures) != 1 || !errors.Is(failures[0], errBadDisk) {
-				t.Errorf("returned: %v, told of %v", returned, failures)
+				t.Errorf("returned: %v, told of %v; want no return, and errBadDisk once", returned, failures)
 			}
 		})
 	}
@@ -123,7 +123,7 @@ func TestTermNeverDecreases(t *testing.T) {
 	<-ended
 	require.NoError(t, s.SetUint64(keyCurrentTerm, 8))
 	if term, err := below.GetUint64(keyCurrentTerm); err != nil || term != 8 {
-		t.Errorf("term %d, %v", term, err)
+		t.Errorf("term %d, %v, want 8", term, err)
 	}
 }
 
@@ -179,7 +179,8 @@ func TestAppliedEntriesAreNotReplaced(t *testing.T) {
 		}}
 		err := log.DeleteRange(test.first, test.last)
 		if (err == nil) != test.ok || !test.ok && !errors.Is(err, errApplied) {
-			t.Errorf("remove %d to %d: %v", test.first, test.last, err)
+			t.Errorf("remove %d to %d: %v; want success: %t (otherwise errApplied)",
+				test.first, test.last, err, test.ok)
 		}
 		require.NoError(t, log.StoreLog(&raft.Log{Index: 10, Term: 1}))
 	}

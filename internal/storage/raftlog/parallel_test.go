@@ -171,11 +171,11 @@ func TestParallelLogIsBounded(t *testing.T) {
 		require.NoError(t, p.StoreLogs(large(2)))
 		waited, err := p.waits(func() error { return p.StoreLogs(large(3)) })
 		if !waited || err != nil {
-			t.Errorf("it waits: %v; %v", waited, err)
+			t.Errorf("it waits: %v; %v; want a wait and no error", waited, err)
 		}
 		p.wg.Wait()
 		if p.bytes != 0 || len(p.unstored) != 0 {
-			t.Errorf("%d entries of %d bytes are left", len(p.unstored), p.bytes)
+			t.Errorf("%d entries of %d bytes are left, want none", len(p.unstored), p.bytes)
 		}
 	})
 }
@@ -199,7 +199,7 @@ func TestParallelLogFails(t *testing.T) {
 		p.below.Release(errBadDisk)
 		p.wg.Wait()
 		if failed := p.failure.Load(); failed == nil || !errors.Is(*failed, errBadDisk) {
-			t.Errorf("the reported failure is %v", failed)
+			t.Errorf("the reported failure is %v, want errBadDisk", failed)
 		}
 
 		p.below.Hold() // any further write would hang the test

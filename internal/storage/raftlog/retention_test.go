@@ -129,7 +129,7 @@ func TestHoldMovesWithLog(t *testing.T) {
 	}
 	require.NoError(t, l.DeleteRange(20, 29))
 	if first, err := l.FirstIndex(); err != nil || first != 30 {
-		t.Errorf("the log begins at %d, %v", first, err)
+		t.Errorf("the log begins at %d, %v, want 30", first, err)
 	}
 	h.Release()
 }
@@ -145,7 +145,7 @@ func TestHoldJustBeforeLog(t *testing.T) {
 		h := l.hold(held)
 		require.NoError(t, l.DeleteRange(held+1, held+9))
 		if first, err := l.FirstIndex(); err != nil || first != held+1 {
-			t.Errorf("with a hold at %d, the log begins at %d, %v", held, first, err)
+			t.Errorf("with a hold at %d, the log begins at %d, %v, want %d", held, first, err, held+1)
 		}
 		h.Release()
 	}
@@ -159,11 +159,11 @@ func TestTruncationOfConflictingEntries(t *testing.T) {
 	l.hold(1)
 	require.NoError(t, l.DeleteRange(4, 5))
 	if last, err := l.LastIndex(); err != nil || last != 3 {
-		t.Errorf("the log ends at %d, %v", last, err)
+		t.Errorf("the log ends at %d, %v, want 3", last, err)
 	}
 	require.NoError(t, l.DeleteRange(1, 3))
 	if last, err := l.LastIndex(); err != nil || last != 0 {
-		t.Errorf("the log ends at %d, %v", last, err)
+		t.Errorf("the log ends at %d, %v, want 0", last, err)
 	}
 }
 
@@ -256,7 +256,7 @@ func TestSheddingKeepsTheSnapshotsEntry(t *testing.T) {
 	l.setShedUpTo(9)
 	require.NoError(t, l.DeleteRange(1, 6))
 	if first, err := l.FirstIndex(); err != nil || first != 6 {
-		t.Errorf("the log begins at %d, %v", first, err)
+		t.Errorf("the log begins at %d, %v, want 6, the snapshot's entry", first, err)
 	}
 }
 

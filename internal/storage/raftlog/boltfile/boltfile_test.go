@@ -168,13 +168,13 @@ func TestVerifyFindsADamagedMetaPage(t *testing.T) {
 			damaged := bytes.Clone(data)
 			damaged[page*minPageSize+at] ^= 1
 			if _, err := contents(damaged); !errors.Is(err, ErrDamaged) {
-				t.Fatalf("byte %d of meta page %d: %v", at, page, err)
+				t.Fatalf("byte %d of meta page %d: %v, want ErrDamaged", at, page, err)
 			}
 		}
 	}
 	clear(data[minPageSize : 2*minPageSize])
 	if _, err := contents(data); !errors.Is(err, ErrDamaged) {
-		t.Errorf("a meta page of zeros: %v", err)
+		t.Errorf("a meta page of zeros: %v, want ErrDamaged", err)
 	}
 }
 
@@ -188,12 +188,12 @@ func TestVerifyReportsAll(t *testing.T) {
 	}
 	_, err := contents(data)
 	if n := strings.Count(fmt.Sprint(err), "has id"); n < 2 || strings.Contains(err.Error(), "\n") {
-		t.Errorf("%d problems in %q", n, err)
+		t.Errorf("%d problems in %q, want at least 2, on one line", n, err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if err := verify(ctx, bytes.NewReader(data), int64(len(data)), buckets, nil); !errors.Is(err, context.Canceled) {
-		t.Errorf("with a context that has ended: %v", err)
+		t.Errorf("with a context that has ended: %v, want context.Canceled", err)
 	}
 }
 

@@ -113,7 +113,7 @@ func TestLogLikeModel(t *testing.T) {
 				}
 				for _, index := range []uint64{0, first - 1, last + 1} {
 					if err := log.GetLog(index, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
-						r.Fatalf("entry %d, which does not exist: %v", index, err)
+						r.Fatalf("entry %d, which does not exist: %v, want ErrLogNotFound", index, err)
 					}
 				}
 			},
@@ -181,7 +181,7 @@ func TestRefusedEntries(t *testing.T) {
 		t.Error("an entry with index 0 was stored")
 	}
 	if err := o.StoreLog(&raft.Log{Index: 1, Data: make([]byte, segment.MaxEntrySize)}); !errors.Is(err, segment.ErrTooBig) {
-		t.Errorf("%v for an entry that is too large to be read", err)
+		t.Errorf("%v for an entry that is too large to be read, want ErrTooBig", err)
 	}
 	o.crash(t)
 	o = mustOpen(t, dir, false)
@@ -189,7 +189,7 @@ func TestRefusedEntries(t *testing.T) {
 	o.append(t, 1, 10)
 	require.NoError(t, o.DeleteRange(0, math.MaxUint64))
 	if first, last := entries(t, o); first != 0 || last != 0 {
-		t.Errorf("entries %d to %d after all were removed", first, last)
+		t.Errorf("entries %d to %d after all were removed, want 0 to 0", first, last)
 	}
 }
 
@@ -242,7 +242,7 @@ func TestReadWhileTheLogChanges(t *testing.T) {
 					if err := log.GetLog(i, &l); errors.Is(err, raft.ErrLogNotFound) {
 						continue // removed concurrently
 					} else if err != nil || l.Index != i {
-						t.Errorf("entry %d: %d, %v", i, l.Index, err)
+						t.Errorf("GetLog(%d) returned entry %d, %v", i, l.Index, err)
 						return
 					}
 				}

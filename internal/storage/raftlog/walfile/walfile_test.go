@@ -116,7 +116,7 @@ func TestEndRemovedAndOpenedAgain(t *testing.T) {
 	for _, readOnly := range []bool{true, false} {
 		o := mustOpen(t, dir, readOnly)
 		if first, last := entries(t, o); first != 4 || last != 300 {
-			t.Errorf("read-only %v: entries %d to %d", readOnly, first, last)
+			t.Errorf("read-only %v: entries %d to %d, want 4 to 300", readOnly, first, last)
 		}
 		o.close(t)
 	}
@@ -126,11 +126,11 @@ func TestReadOnlyChangesNothing(t *testing.T) {
 	dir := t.TempDir()
 	o := mustOpen(t, dir, true)
 	if first, last := entries(t, o); first != 0 || last != 0 {
-		t.Errorf("of nothing: entries %d to %d", first, last)
+		t.Errorf("of nothing: entries %d to %d, want 0 to 0", first, last)
 	}
 	o.close(t)
 	if files := tree(t, dir); len(files) > 0 {
-		t.Errorf("has made %d files", len(files))
+		t.Errorf("a read-only open created %d files, want none", len(files))
 	}
 
 	o = mustOpen(t, dir, false)
@@ -143,7 +143,7 @@ func TestReadOnlyChangesNothing(t *testing.T) {
 
 	o = mustOpen(t, dir, true)
 	if first, last := entries(t, o); first != 1 || last != 300 {
-		t.Errorf("entries %d to %d", first, last)
+		t.Errorf("entries %d to %d, want 1 to 300", first, last)
 	}
 	o.close(t)
 	if after := tree(t, dir); fmt.Sprint(after) != fmt.Sprint(before) {
@@ -189,7 +189,7 @@ func TestFlippedByteLosesNoEntry(t *testing.T) {
 				refused++
 				if !errors.Is(err, ErrDamaged) && !errors.Is(err, types.ErrCorrupt) ||
 					!strings.Contains(err.Error(), filepath.Base(segments[0])) {
-					t.Errorf("byte %d: %v", at, err)
+					t.Errorf("byte %d: %v, want ErrDamaged or ErrCorrupt with the segment's name", at, err)
 				}
 				if o.Log != nil {
 					o.crash(t)
@@ -204,7 +204,7 @@ func TestFlippedByteLosesNoEntry(t *testing.T) {
 		}
 
 		if refused < used/step/2 {
-			t.Errorf("%d of %d refused: this test proves nothing", refused, used/step)
+			t.Errorf("%d of %d refused, want at least half: this test proves nothing", refused, used/step)
 		}
 	}
 }
@@ -234,7 +234,7 @@ func TestTornBatch(t *testing.T) {
 
 		o := mustOpen(t, dir, true)
 		if _, last := entries(t, o); last != 20 && last != 22 {
-			t.Errorf("torn at %d: the log ends at %d", at, last)
+			t.Errorf("torn at %d: the log ends at %d, want 20 or 22", at, last)
 		}
 		o.crash(t)
 	}
@@ -262,7 +262,7 @@ func TestRewriteTail(t *testing.T) {
 		o = mustOpen(t, dir, false)
 		require.NoError(t, o.meta.RewriteTail(1))
 		if again := o.commits(t) != commits; again == inOrder {
-			t.Errorf("closed in order: %t; committed again: %t", inOrder, again)
+			t.Errorf("closed in order: %t; committed again: %t, want %t", inOrder, again, !inOrder)
 		}
 		if !bytes.Equal(readFile(t, o.meta.tail), content) {
 			t.Error("the segment has changed")

@@ -82,7 +82,7 @@ func TestLargeBatchesAreNotWrittenTwice(t *testing.T) {
 		}
 	}
 	if perRound := (disk.written - size) / rounds; perRound > 2*zeroPage {
-		t.Errorf("a lone small batch writes %d zeros", perRound)
+		t.Errorf("a lone small batch writes %d zeros, want at most %d", perRound, 2*zeroPage)
 	}
 }
 
@@ -97,7 +97,7 @@ func TestFullDiskFailsOnlyBatchesThatDoNotFit(t *testing.T) {
 		require.NoError(t, err)
 	}
 	if _, err := f.WriteAt(batch, fitting*smallPut); !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("a batch beyond the free space returned %v", err)
+		t.Errorf("a batch beyond the free space returned %v, want ENOSPC", err)
 	}
 	if !bytes.Equal(disk.content, bytes.Repeat(batch, fitting)) {
 		t.Error("the batches have changed")
