@@ -53,8 +53,14 @@ func read(r io.Reader) (m Manifest, pairs int, err error) {
 
 func TestRead(t *testing.T) {
 	m, pairs, err := read(bytes.NewReader(sample(t)))
-	if err != nil || m.ClusterID != "ab" || m.Index != 5 || m.Term != 2 || pairs != 3 {
-		t.Errorf("%+v, %d pairs, %v, want cluster ab, index 5, term 2 and 3 pairs", m, pairs, err)
+	if err != nil {
+		t.Errorf("read: %v", err)
+	}
+	if m.ClusterID != "ab" || m.Index != 5 || m.Term != 2 {
+		t.Errorf("got the header %+v, want cluster ab, index 5 and term 2", m)
+	}
+	if pairs != 3 {
+		t.Errorf("got %d pairs, want 3", pairs)
 	}
 }
 

@@ -253,7 +253,7 @@ func TestNextReturnsOnCancel(t *testing.T) {
 
 		wg.Wait()
 		if f.live != nil {
-			t.Errorf("%d watchers are attached", len(f.live.attached.all))
+			t.Errorf("%d watchers are attached, want none", len(f.live.attached.all))
 		}
 	})
 }
@@ -397,7 +397,8 @@ func TestWatchersResumeTogether(t *testing.T) {
 				back.Wait()
 
 				if most := 10 * entries; m.reads > most || m.fetched > most {
-					t.Errorf("%d entries were read %d times, and fetched in %d parts", entries, m.reads, m.fetched)
+					t.Errorf("%d entries were read %d times, and fetched in %d parts, want at most %d of each",
+						entries, m.reads, m.fetched, most)
 				}
 
 				cancel()
@@ -430,7 +431,7 @@ func TestRecentWatcherDoesNotWaitForAReplay(t *testing.T) {
 
 		w, begun := f.Watch([]util.Range{prefix("lock")}, m.Applied()-3), time.Now()
 		if _, err := w.Next(ctx, time.Hour, 0); err != nil || time.Since(begun) > 10*m.takes {
-			t.Errorf("three entries took %v: %v", time.Since(begun), err)
+			t.Errorf("three entries took %v: %v; want at most %v and no error", time.Since(begun), err, 10*m.takes)
 		}
 
 		w.Close()

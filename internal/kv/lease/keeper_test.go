@@ -204,7 +204,7 @@ func TestLeaderWithoutLeases(t *testing.T) {
 		defer leader.stop()
 		time.Sleep(time.Hour)
 		if c.index != before {
-			t.Errorf("it has made %d writes", c.index-before)
+			t.Errorf("it has made %d writes, want none", c.index-before)
 		}
 		if _, err := c.write(command.Write{
 			Ops: []command.Op{{Key: keyspace.Lease(1), Value: record{time.Minute, time.Minute}.encode()}},
@@ -237,13 +237,13 @@ func TestShortLeasesHaveExtraCapacity(t *testing.T) {
 
 		fill(MaxLeases)
 		if _, err := leader.Do(t.Context(), Request{Op: Grant, TTL: time.Hour}); !errors.Is(err, errs.ErrTooManyLeases) {
-			t.Errorf("one more for an hour: %v", err)
+			t.Errorf("one more for an hour: %v, want ErrTooManyLeases", err)
 		}
 
 		leader.do(t, Request{Op: Grant, TTL: time.Minute})
 		fill(MaxLeases + extraShortLeases)
 		if _, err := leader.Do(t.Context(), Request{Op: Grant, TTL: time.Second}); !errors.Is(err, errs.ErrTooManyLeases) {
-			t.Errorf("one more for a second, when the extra capacity is used up: %v", err)
+			t.Errorf("one more for a second, when the extra capacity is used up: %v, want ErrTooManyLeases", err)
 		}
 	})
 }
@@ -260,7 +260,7 @@ func TestRenewalNeedsProof(t *testing.T) {
 		leader.mu.Unlock()
 		for _, q := range []Request{{Op: Renew, ID: l.ID}, {Op: TimeToLive, ID: l.ID}, {Op: Renew, ID: 1}, {Op: List}} {
 			if _, err := leader.Do(t.Context(), q); !errors.Is(err, cutOff) {
-				t.Errorf("request %d about lease %d: %v", q.Op, q.ID, err)
+				t.Errorf("request %d about lease %d: %v, want %v", q.Op, q.ID, err, cutOff)
 			}
 		}
 		leader.stop()
@@ -358,7 +358,7 @@ func TestGivenUpEnd(t *testing.T) {
 
 			for _, w := range leader.late {
 				if _, err := c.write(w); !errors.Is(err, errs.ErrConflict) {
-					t.Errorf("the late end of a lease with %d keys: %v", keys, err)
+					t.Errorf("the late end of a lease with %d keys: %v, want ErrConflict", keys, err)
 				}
 			}
 
@@ -426,10 +426,10 @@ func TestManyKeys(t *testing.T) {
 		leader.beforeWrites(func() {
 			if parts++; parts > 1 {
 				if err := c.put("late", l.ID); !errors.Is(err, errs.ErrConflict) {
-					t.Errorf("a write in part %d: %v", parts, err)
+					t.Errorf("a write in part %d: %v, want ErrConflict", parts, err)
 				}
 				if _, err := leader.Do(t.Context(), Request{Op: Renew, ID: l.ID}); !errors.Is(err, errs.ErrLeaseEnded) {
-					t.Errorf("renewed in part %d: %v", parts, err)
+					t.Errorf("renewed in part %d: %v, want ErrLeaseEnded", parts, err)
 				}
 			}
 		})
@@ -438,7 +438,7 @@ func TestManyKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 		if parts < 3 {
-			t.Errorf("it was %d writes", parts)
+			t.Errorf("the revocation took %d writes, want at least 3", parts)
 		}
 
 		left := 0
@@ -452,7 +452,7 @@ func TestManyKeys(t *testing.T) {
 		}
 
 		if _, err := leader.Do(t.Context(), Request{Op: Renew, ID: l.ID}); !errors.Is(err, errs.ErrLeaseEnded) {
-			t.Errorf("renewed: %v", err)
+			t.Errorf("renewal after the revocation: %v, want ErrLeaseEnded", err)
 		}
 		leader.stop()
 	})
@@ -483,7 +483,7 @@ func TestInterruptedRevoke(t *testing.T) {
 			leader.beforeWrites(func() {})
 			if then != 0 {
 				if _, err := leader.Do(t.Context(), Request{Op: then, ID: l.ID}); !errors.Is(err, errs.ErrLeaseEnded) {
-					t.Errorf("request %d: %v", then, err)
+					t.Errorf("request %d: %v, want ErrLeaseEnded", then, err)
 				}
 			}
 

@@ -16,7 +16,7 @@ import (
 // The hand-written encoding of a WatchReply is valid msgpack, and covers every field.
 func TestWatchReplyIsMsgpack(t *testing.T) {
 	if n := reflect.TypeFor[WatchReply]().NumField(); n != 5 {
-		t.Fatalf("WatchReply has %d fields: update AppendTo and this test", n)
+		t.Fatalf("WatchReply has %d fields, want 5: update AppendTo and this test", n)
 	}
 	for _, want := range []WatchReply{
 		{Commits: []feed.Commit{}, Hashes: []uint64{7}, Index: 3, Stale: true},

@@ -54,7 +54,7 @@ func TestScanReplyFits(t *testing.T) {
 		w := NewScanWriter(1 << 20)
 		w.Add([]byte("k"), make([]byte, size), 1)
 		if reply := w.Bytes(); cap(reply) > 2*len(reply)+64 {
-			t.Errorf("a reply of %d bytes takes %d", len(reply), cap(reply))
+			t.Errorf("a reply of %d bytes takes %d, want at most %d", len(reply), cap(reply), 2*len(reply)+64)
 		}
 	}
 }

@@ -127,7 +127,8 @@ func TestOverloadAfterAbandonedGroups(t *testing.T) {
 			defer calls.Wait()
 			w.offer(&calls, 3*capacity, 3*time.Second)
 			if got := w.during(func() { w.offer(&calls, 3*capacity, 6*time.Second) }); got.succeeded < int64(6*capacity*8/10) {
-				t.Errorf("got %+v in 6 s, at a capacity of %d per second", got, capacity)
+				t.Errorf("got %+v in 6 s, at a capacity of %d per second; want at least %d successes",
+					got, capacity, int64(6*capacity*8/10))
 			}
 		})
 	}

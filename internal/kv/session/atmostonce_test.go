@@ -196,8 +196,10 @@ func TestAtMostOnce(t *testing.T) {
 		})
 	}
 
+	// The kinds are: applied; unknown, applied 0 or 1 times; not applied, with or without a conflict;
+	// and the four results of resolveAll.
 	if len(kinds) != 9 {
-		t.Errorf("not all kinds of outcomes came about: %v", kinds)
+		t.Errorf("got %d kinds of outcomes, want all 9: %v", len(kinds), kinds)
 	}
 	t.Log(kinds)
 }
@@ -226,7 +228,7 @@ func resolveAll(t *testing.T, c *chaos, outcomes map[string]result, kinds map[st
 			kinds["resolved: expired"]++
 			continue
 		case errors.Is(err, errs.ErrUnknownOutcome):
-			t.Errorf("%s: %v", key, err)
+			t.Errorf("%s: %v, want a known outcome", key, err)
 		case errors.Is(err, errs.ErrNotApplied):
 			kinds["resolved: not applied"]++
 		case errors.Is(err, errs.ErrConflict):

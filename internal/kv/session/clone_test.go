@@ -85,11 +85,11 @@ func TestClonedWriters(t *testing.T) {
 		case err == nil:
 			locked++
 		case !errors.Is(err, errs.ErrConflict):
-			t.Errorf("copy %d: %v", i, err)
+			t.Errorf("copy %d: %v, want success or ErrConflict", i, err)
 		}
 	}
 	if locked != 1 {
-		t.Errorf("%d copies have the lock", locked)
+		t.Errorf("%d copies have the lock, want 1", locked)
 	}
 	for k := range orders {
 		for i, vm := range copies {

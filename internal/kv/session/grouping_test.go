@@ -20,7 +20,7 @@ func TestIsLargeCountsEncodedBytes(t *testing.T) {
 		} {
 			cost := command.Cost(len(w.Conditions), len(w.Ops), len(command.EncodeWrite(w)))
 			if got := NewWrite(w).IsLarge(); got != (cost >= command.Large) {
-				t.Fatalf("IsLarge is %v at a cost of %d", got, cost)
+				t.Fatalf("IsLarge is %v at a cost of %d, want true from %d on", got, cost, command.Large)
 			}
 		}
 	}
@@ -115,7 +115,7 @@ func TestReturnedVersionsAreUnique(t *testing.T) {
 			versions = append(versions, o.receipt.Version)
 		}
 		if versions[0] == versions[1] || versions[3] == versions[4] {
-			t.Errorf("versions %v", versions)
+			t.Errorf("got the versions %v, want the first two to differ, and the last two", versions)
 		}
 		p.end(errStopped)
 	})

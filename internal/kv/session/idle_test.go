@@ -80,7 +80,7 @@ func TestIdleSessionsExpire(t *testing.T) {
 					t.Errorf("%d sessions are left, want %d", left, test.left)
 				}
 				if id, _, _ := sessions.sessions.Oldest(); id != uint64(test.older+test.newer-test.left+1) {
-					t.Errorf("the oldest one left is %d", id)
+					t.Errorf("the oldest one left is %d, want %d", id, test.older+test.newer-test.left+1)
 				}
 			})
 		})
@@ -113,10 +113,10 @@ func TestIdleTimeCountsFromElection(t *testing.T) {
 		synctest.Wait()
 
 		if earliest := slices.Min(tries); earliest < shortIdle {
-			t.Errorf("the first session was ended after %v", earliest)
+			t.Errorf("the first session was ended after %v, want at least %v", earliest, shortIdle)
 		}
-		if left := sessions.sessions.Len(); left != 900 {
-			t.Errorf("%d sessions are left", left)
+		if left := sessions.sessions.Len(); left != 900 { // shortIdle applies above 90% of the capacity
+			t.Errorf("%d sessions are left, want 900", left)
 		}
 	})
 }

@@ -73,7 +73,7 @@ func TestOneComparisonPerKey(t *testing.T) {
 		{"one key's version twice", []command.Condition{version("a", 1), version("a", 2)}, true},
 	} {
 		if err := checkNoDuplicateValueConditions(test.conditions); (err == nil) != test.ok {
-			t.Errorf("%s: %v", test.name, err)
+			t.Errorf("%s: %v, want success: %t", test.name, err, test.ok)
 		}
 	}
 }

@@ -149,7 +149,8 @@ func inBubble(t *testing.T, retries int, test func(*writerTest)) {
 		end(errStopped)
 		p.Close(errStopped)
 		if p.groupsInFlight != 0 || len(p.sequencer.outstanding) != 0 || p.waiting.Len() != 0 {
-			t.Errorf("left over: %d groups, numbers %v, %d writes", p.groupsInFlight, p.sequencer.outstanding, p.waiting.Len())
+			t.Errorf("left over: %d groups, numbers %v, %d writes; want none",
+				p.groupsInFlight, p.sequencer.outstanding, p.waiting.Len())
 		}
 	})
 }
@@ -229,7 +230,7 @@ func (p *writerTest) noAttempt() {
 	p.t.Helper()
 	select {
 	case a := <-p.router.attempts:
-		p.t.Fatalf("an attempt of kind %d with %q", a.cmd.Kind, a.keys())
+		p.t.Fatalf("an attempt of kind %d with %q, want no attempt", a.cmd.Kind, a.keys())
 	default:
 	}
 }
@@ -239,10 +240,15 @@ func (p *writerTest) noAttempt() {
 func (p *writerTest) nextWrite(session, seq, low uint64, keys ...string) *attempt {
 	p.t.Helper()
 	a := p.next()
-	if a.cmd.Kind != command.KindWrite || a.cmd.Session != session || a.cmd.Seq != seq || a.cmd.Low != low ||
-		!slices.Equal(a.keys(), keys) {
-		p.t.Fatalf("an attempt of kind %d with session %d, number %d, low %d, keys %q; want %d, %d, %d, %q",
-			a.cmd.Kind, a.cmd.Session, a.cmd.Seq, a.cmd.Low, a.keys(), session, seq, low, keys)
+	if a.cmd.Kind != command.KindWrite {
+		p.t.Fatalf("an attempt of kind %d, want a write of %q", a.cmd.Kind, keys)
+	}
+	if a.cmd.Session != session || a.cmd.Seq != seq || a.cmd.Low != low {
+		p.t.Fatalf("the write of %q has session %d, number %d, low %d; want %d, %d, %d",
+			a.keys(), a.cmd.Session, a.cmd.Seq, a.cmd.Low, session, seq, low)
+	}
+	if !slices.Equal(a.keys(), keys) {
+		p.t.Fatalf("a write of the keys %q, want %q", a.keys(), keys)
 	}
 	if a.cmd.Proof != p.router.secrets[session] {
 		p.t.Errorf("%q carries another proof than the secret of session %d", a.keys(), session)
@@ -255,7 +261,7 @@ func (p *writerTest) opens(session uint64) {
 	p.t.Helper()
 	a := p.next()
 	if a.cmd.Kind != command.KindRegister {
-		p.t.Fatalf("an attempt of kind %d with %q", a.cmd.Kind, a.keys())
+		p.t.Fatalf("an attempt of kind %d with %q, want a registration", a.cmd.Kind, a.keys())
 	}
 	a.ok(session)
 }

@@ -244,7 +244,7 @@ func TestUnknownResultsAreKeptLongest(t *testing.T) {
 	}
 	ns.forget(7, latest)
 	if _, kept := ns.retention(); len(kept) != command.MaxKept-1 {
-		t.Errorf("%d are kept after one was forgotten", len(kept))
+		t.Errorf("%d are kept after one was forgotten, want %d", len(kept), command.MaxKept-1)
 	}
 }
 
@@ -268,12 +268,13 @@ func TestNumbersInFlightAreBounded(t *testing.T) {
 			t.Errorf("%s: %d have passed, want %d", name, len(spans), want)
 		}
 		if low, _ := ns.retention(); low != 1 || oldest.First != 1+1<<30 {
-			t.Errorf("%s: low mark %d before %v", name, low, oldest)
+			t.Errorf("%s: low mark %d before %v, want 1 before a span from %d", name, low, oldest, 1+1<<30)
 		}
 
 		ns.retire(7, oldest, false, false)
 		if span, ok := ns.assign(size, 1<<30); !ok || span.First != spans[len(spans)-1].End()+1<<30 {
-			t.Errorf("%s: then %v, %v", name, span, ok)
+			t.Errorf("%s: after the oldest span was retired, got %v, %v, want a span from %d",
+				name, span, ok, spans[len(spans)-1].End()+1<<30)
 		}
 	}
 }

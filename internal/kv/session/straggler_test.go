@@ -91,7 +91,7 @@ func TestDelayedWrite(t *testing.T) {
 				p.Close(errStopped)
 			})
 			if got := m.contents(t); len(got) != 1 || !strings.HasPrefix(got[0], "slow/") {
-				t.Errorf("%d others, lost %v: the state is %q", others, lose, got)
+				t.Errorf("%d others, lost %v: the state is %q, want one key under slow/", others, lose, got)
 			}
 		}
 	}
@@ -125,7 +125,7 @@ func TestDelayedWriteUsesNoRetries(t *testing.T) {
 		close(r.held)
 		synctest.Wait()
 		if passed := time.Since(begin); passed != 0 || len(done) != cap(done) {
-			t.Errorf("%d of %d go on after %v", len(done), cap(done), passed)
+			t.Errorf("%d of %d go on after %v, want all at once", len(done), cap(done), passed)
 		}
 		for range len(done) {
 			require.NoError(t, <-done)

@@ -171,7 +171,7 @@ func TestRetryAfterLeaderChange(t *testing.T) {
 		p.nextWrite(7, 2, 2, "a").ok(8)
 		a.gets(8)
 		if passed := time.Since(begin); passed != 0 {
-			t.Errorf("after %v", passed) // fake time, which advances only during a backoff
+			t.Errorf("the retry came after %v, want 0", passed) // fake time, which advances only during a backoff
 		}
 	})
 }
@@ -432,7 +432,7 @@ func TestExpiredSession(t *testing.T) {
 			for _, at := range attempts {
 				want := map[string]uint64{"a": 7, "b": 8}[at.keys()[0]]
 				if at.cmd.Session != want {
-					t.Errorf("%q goes on under session %d", at.keys(), at.cmd.Session)
+					t.Errorf("%q goes on under session %d, want %d", at.keys(), at.cmd.Session, want)
 				}
 				at.ok(9)
 			}
@@ -493,7 +493,7 @@ func TestCanceledContextSendsNothing(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(context.Background())
 		cancel(errCallerLeft)
 		if _, err := p.Write(ctx, NewWrite(command.Write{})); !errors.Is(err, errs.ErrNotApplied) || !errors.Is(err, errCallerLeft) {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrNotApplied and errCallerLeft", err)
 		}
 		synctest.Wait()
 		p.noAttempt()
@@ -514,10 +514,10 @@ func TestRetriesBackOff(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(errCallerLeft)
 		if err := p.Pause(ctx, 0, nil); !errors.Is(err, errCallerLeft) {
-			t.Errorf("after the context's end: %v", err)
+			t.Errorf("after the context's end: %v, want errCallerLeft", err)
 		}
 		if err := (RetryPolicy{Wait: time.Second, Count: 3}).Pause(t.Context(), 3, nil); !errors.Is(err, ErrRetriesUsedUp) {
-			t.Errorf("the fourth repetition of three: %v", err)
+			t.Errorf("the fourth repetition of three: %v, want ErrRetriesUsedUp", err)
 		}
 	})
 }

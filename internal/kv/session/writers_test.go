@@ -20,7 +20,7 @@ func TestWriters(t *testing.T) {
 	w := NewWriters(func(access.Caller) *Writer {
 		return New(ctx, Config{Send: func(_ context.Context, cmd []byte) (command.Result, error) {
 			if c, err := command.Decode(cmd); err != nil || c.Kind != command.KindEnd {
-				t.Errorf("it sends %+v, %v", c, err)
+				t.Errorf("it sends %+v, %v, want a command of KindEnd", c, err)
 			}
 			ended.Add(1)
 			return command.Result{}, nil
@@ -44,20 +44,23 @@ func TestWriters(t *testing.T) {
 
 	writer(maxWriters)
 	w.retired.Wait()
-	if writer(0) != first || ended.Load() != 1 {
-		t.Errorf("the evicted writer was not the least recently used; %d sessions were closed", ended.Load())
+	if writer(0) != first {
+		t.Error("writer 0 was evicted, want the least recently used one")
+	}
+	if got := ended.Load(); got != 1 {
+		t.Errorf("%d sessions were closed, want 1", got)
 	}
 
 	for _, u := range w.byCaller {
 		u.groupsInFlight++ // simulate a write in flight
 	}
 	if _, err := w.Of(access.Client("late")); !errors.Is(err, errs.ErrTooManyWriters) || !errors.Is(err, errs.ErrNotApplied) {
-		t.Errorf("one more, while all are busy: %v", err)
+		t.Errorf("one more, while all are busy: %v, want ErrTooManyWriters and ErrNotApplied", err)
 	}
 
 	cancel()
 	w.Close(errors.New("the end"))
 	if _, err := w.Of(access.Client("late")); !errors.Is(err, errs.ErrNotApplied) {
-		t.Errorf("after Close: %v", err)
+		t.Errorf("after Close: %v, want ErrNotApplied", err)
 	}
 }

@@ -85,7 +85,7 @@ func TestConflictIffReadSetChanged(t *testing.T) {
 
 		// A node accepts every read set that the transaction accepts.
 		if cost := session.ReadCost(tr.reads.conditions(1)); cost > tr.reads.size {
-			rt.Fatalf("a read set of %d bytes costs a node %d", tr.reads.size, cost)
+			rt.Fatalf("a read set of %d bytes costs a node %d, want at most its size", tr.reads.size, cost)
 		}
 
 		changed := s.change(rt)
@@ -280,9 +280,14 @@ func TestReadSetIsBounded(t *testing.T) {
 	r.addInterval(interval{lo: "a", hi: "b"})
 	r.addInterval(interval{lo: "a", hi: "b"})
 	r.addInterval(interval{lo: "b", hi: "a"}) // is empty
-	if r.tooLarge() || r.size != r.limit || len(r.conditions(1)) != 2 {
-		t.Errorf("at the limit of %d: %+v", r.limit, r)
+
+	if r.tooLarge() || r.size != r.limit {
+		t.Errorf("got the size %d (too large: %t), want exactly the limit of %d", r.size, r.tooLarge(), r.limit)
 	}
+	if got := len(r.conditions(1)); got != 2 {
+		t.Errorf("got %d conditions, want 2: one key and one interval", got)
+	}
+
 	for name, more := range map[string]func(*readSet){
 		"a key":        func(r *readSet) { r.addKey("", 1) },
 		"a range":      func(r *readSet) { r.addInterval(interval{lo: "x", hi: "y"}) },

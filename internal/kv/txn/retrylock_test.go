@@ -52,7 +52,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			err := lock.CheckHotKeys(tr.Transaction)
 			var at *session.Conflict
 			if err != nil && (!errors.Is(err, errs.ErrConflict) || !errors.As(err, &at) || at.Key != string(named(read))) {
-				t.Errorf("after reading %q: %v", read, err)
+				t.Errorf("after reading %q: %v, want success or a conflict on that key", read, err)
 			}
 			return err != nil
 		}
@@ -86,7 +86,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			{"the lock was refused", take(0), "key", []command.Op{write}, false},
 		} {
 			if got := needed(test.lock, test.read, test.ops...); got != test.want {
-				t.Errorf("%s: the lock is required: %v", test.name, got)
+				t.Errorf("%s: the lock is required: %v, want %v", test.name, got, test.want)
 			}
 		}
 
@@ -95,7 +95,8 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 		for i, key := range []string{"key", "key", "second"} {
 			skips := reader.SkipOnce(tr.Transaction, conflictOn(string(named(key))))
 			if queues := needed(none, "key", putOp("other", "")); skips != (i == 0) || queues != (key == "second") {
-				t.Errorf("a reader's conflict %d, on %s: it skips the queue: %t; all readers queue: %t", i, key, skips, queues)
+				t.Errorf("a reader's conflict %d, on %s: it skips the queue: %t; all readers queue: %t; want %t and %t",
+					i, key, skips, queues, i == 0, key == "second")
 			}
 		}
 
