@@ -193,7 +193,7 @@ func TestCloseAfterTheLastByte(t *testing.T) {
 			write(t, a, "the last words")
 			require.NoError(t, a.Close())
 			if got, err := io.ReadAll(b); err != nil || string(got) != "the last words" {
-				t.Errorf("%+v: %q, %v", link, got, err)
+				t.Errorf("%+v: %q, %v, want \"the last words\"", link, got, err)
 			}
 		})
 	}
@@ -211,7 +211,7 @@ func TestFullBuffer(t *testing.T) {
 
 		require.NoError(t, a.SetWriteDeadline(time.Now().Add(time.Second)))
 		if n, err := a.Write([]byte("more")); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("wrote %d, %v", n, err)
+			t.Errorf("wrote %d, %v, want 0 and ErrDeadlineExceeded", n, err)
 		}
 
 		require.NoError(t, a.SetWriteDeadline(time.Time{}))
@@ -233,7 +233,7 @@ func TestFullBuffer(t *testing.T) {
 
 		require.NoError(t, a.SetWriteDeadline(time.Now().Add(time.Second)))
 		if n, err := a.Write(make([]byte, 2*buffer)); n != buffer || !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("wrote %d, %v", n, err)
+			t.Errorf("wrote %d, %v, want %d and ErrDeadlineExceeded", n, err, buffer)
 		}
 	})
 }
@@ -291,7 +291,7 @@ func TestWriteBehindAWrite(t *testing.T) {
 		waits(t, "the first", first)
 		waits(t, "the second", second)
 		if n, err := b.Read(make([]byte, 15)); n != 15 || err != nil {
-			t.Fatal(n, err)
+			t.Fatalf("read %d bytes, %v, want 15", n, err)
 		}
 		require.NoError(t, errors.Join(<-first, <-second))
 	})

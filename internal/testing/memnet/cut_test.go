@@ -38,7 +38,7 @@ func TestCutLosesDataInFlight(t *testing.T) {
 				require.NoError(t, b.SetReadDeadline(time.Now().Add(time.Hour)))
 				got, err := io.ReadAll(b)
 				if string(got) != "arrived" || !errors.Is(err, os.ErrDeadlineExceeded) {
-					t.Errorf("read %q, %v", got, err)
+					t.Errorf("read %q, %v, want \"arrived\" and ErrDeadlineExceeded", got, err)
 				}
 
 				require.NoError(t, b.SetReadDeadline(time.Time{}))
@@ -112,7 +112,7 @@ func TestPartitionAfterPartition(t *testing.T) {
 		waits(t, "Read", reading)
 		n.Partition([]string{"a", "b", "c"}, []string{"a", "b"})
 		if err := <-reading; !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("Read: %v", err)
+			t.Errorf("Read: %v, want ECONNRESET", err)
 		}
 	})
 }
@@ -130,12 +130,12 @@ func TestOnWriteCuts(t *testing.T) {
 	write(t, b, "two")
 	require.NoError(t, a.SetWriteDeadline(time.Now().Add(time.Millisecond)))
 	if _, err := a.Write([]byte("one")); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("Write: %v", err)
+		t.Errorf("Write: %v, want ErrDeadlineExceeded", err)
 	}
 	read(t, b, "four")
 	require.NoError(t, b.SetReadDeadline(time.Now()))
 	if _, err := b.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("Read: %v", err)
+		t.Errorf("Read: %v, want ErrDeadlineExceeded", err)
 	}
 }
 
@@ -148,7 +148,7 @@ func TestLimitResetsConnections(t *testing.T) {
 		write(t, b, "the other direction has no limit")
 		write(t, a, "3 b")
 		if _, err := a.Write([]byte("1")); !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("Write: %v", err)
+			t.Errorf("Write: %v, want ECONNRESET", err)
 		}
 	}
 	if got := n.Exceeded(); got != 2 {
@@ -180,11 +180,11 @@ func TestShield(t *testing.T) {
 
 		n.Shield("a")
 		if _, err := in.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("the connection from outside: %v", err)
+			t.Errorf("the connection from outside: %v, want ECONNRESET", err)
 		}
 		write(t, out, "still here")
 		if _, err := dial("b", "a"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("from outside: %v", err)
+			t.Errorf("from outside: %v, want context.DeadlineExceeded", err)
 		}
 		for _, to := range []string{"a", "b"} {
 			_, err := dial("a", to)

@@ -188,7 +188,7 @@ func TestBacklog(t *testing.T) {
 	read(t, accept(t, l), "hello")
 	require.NoError(t, l.Close())
 	if _, err := second.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("the connection that was never accepted: %v", err)
+		t.Errorf("the connection that was never accepted: %v, want ECONNRESET", err)
 	}
 	write(t, first, "and on")
 }
@@ -226,7 +226,7 @@ func TestListen(t *testing.T) {
 
 				require.NoError(t, l.Close()) // some are already closed
 				if err := <-accepting; !errors.Is(err, net.ErrClosed) {
-					t.Errorf("Accept: %v", err)
+					t.Errorf("Accept: %v, want net.ErrClosed", err)
 				}
 				if next != nil { // closing the previous listener does not close it
 					dial(t, n)
@@ -291,12 +291,12 @@ func TestFreezeStopsARead(t *testing.T) {
 		synctest.Wait()
 		waits(t, "Read", reading)
 		if got[0] != 0 {
-			t.Errorf("it has read %q", got)
+			t.Errorf("it has read %q, want nothing", got)
 		}
 		n.Thaw("b")
 		write(t, a, "second")
 		if err := <-reading; err != nil || string(got) != "first, second" {
-			t.Errorf("%q, %v", got, err)
+			t.Errorf("read %q, %v, want \"first, second\"", got, err)
 		}
 	})
 }

@@ -69,7 +69,7 @@ func TestTimesOfArrival(t *testing.T) {
 				}
 				for _, back := range arrivals(t, b, a, test.sizes...) {
 					if back != 0 {
-						t.Errorf("the other direction took %v", back)
+						t.Errorf("the other direction took %v, want 0", back)
 					}
 				}
 			})
@@ -117,7 +117,7 @@ func TestTransitTimeDistribution(t *testing.T) {
 				for range messages {
 					took := arrivals(t, a, b, 10)[0]
 					if !test.may(took) {
-						t.Fatalf("one took %v", took)
+						t.Fatalf("a message took %v, which this link does not allow", took)
 					}
 					if test.kind(took) {
 						count++
@@ -247,7 +247,7 @@ func TestHealMakesLinksPerfect(t *testing.T) {
 		n.Heal()
 		for _, took := range append(arrivals(t, a, b, 1), arrivals(t, b, a, 1)...) {
 			if took != 0 {
-				t.Errorf("it took %v", took)
+				t.Errorf("it took %v, want 0", took)
 			}
 		}
 	})
@@ -261,7 +261,7 @@ func TestSetLinksIsTheDefault(t *testing.T) {
 		n.SetLink("a", "b", memnet.Link{Delay: time.Minute})
 		n.SetLinks(memnet.Link{Delay: time.Second})
 		if there, back := arrivals(t, a, b, 1)[0], arrivals(t, b, a, 1)[0]; there != time.Minute || back != time.Second {
-			t.Errorf("%v there, %v back", there, back)
+			t.Errorf("%v there, %v back, want 1m and 1s", there, back)
 		}
 		n.SetLink("a", "b", memnet.Link{Bandwidth: 1})
 		begun := time.Now()
@@ -284,7 +284,7 @@ func TestLinkThatLosesAll(t *testing.T) {
 		begun := time.Now()
 		require.NoError(t, a.SetWriteDeadline(begun.Add(time.Minute)))
 		if _, err := a.Write(make([]byte, 1<<20)); !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("Write: %v", err)
+			t.Errorf("Write: %v, want ErrDeadlineExceeded", err)
 		}
 
 		require.NoError(t, a.SetWriteDeadline(time.Time{}))
@@ -304,7 +304,7 @@ func TestLinkThatLosesAll(t *testing.T) {
 
 		n.Heal()
 		if err := <-far; !errors.Is(err, syscall.ECONNRESET) {
-			t.Errorf("Read at the other end: %v", err)
+			t.Errorf("Read at the other end: %v, want ECONNRESET", err)
 		}
 	})
 }

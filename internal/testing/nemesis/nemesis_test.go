@@ -155,7 +155,8 @@ func TestEachFaultHeals(t *testing.T) {
 					for seed := range uint64(20) {
 						n.Do(t.Context(), Step{Faults: []Fault{f}, Hold: 1, seeds: []uint64{seed}})
 						if len(p.active) > 0 || len(p.members) != size {
-							t.Fatalf("afterwards %v, members %v", p.active, p.members)
+							t.Fatalf("afterwards, the faults are %v and the members %v, want no faults and %d members",
+								p.active, p.members, size)
 						}
 					}
 
@@ -191,12 +192,13 @@ func TestStepsHeal(t *testing.T) {
 
 			n.Do(t.Context(), step)
 			if len(p.active) > 0 || len(p.members) != 5 {
-				t.Fatalf("after %s: %v, members %v", step, p.active, p.members)
+				t.Fatalf("after %s, the faults are %v and the members %v, want no faults and 5 members",
+					step, p.active, p.members)
 			}
 		}
 
 		if combined < 50 {
-			t.Errorf("%d of 500 steps combine faults", combined)
+			t.Errorf("%d of 500 steps combine faults, want at least 50", combined)
 		}
 		t.Logf("\n%s", n.Report())
 	})
@@ -273,7 +275,7 @@ func TestScheduleOmitsNothing(t *testing.T) {
 func TestPossible(t *testing.T) {
 	p := newPatient(t, 3)
 	if all := Possible(p, All()); len(all) != len(All()) {
-		t.Errorf("%d of %d faults are possible", len(all), len(All()))
+		t.Errorf("%d of %d faults are possible, want all", len(all), len(All()))
 	}
 	plain := struct{ System }{p}
 	for _, f := range Possible(plain, All()) {
@@ -300,7 +302,7 @@ func TestRing(t *testing.T) {
 				}
 			}
 			if len(reached) <= size/2 && size != 3 {
-				t.Errorf("of %d nodes, %d reaches only %v", size, i, reached)
+				t.Errorf("of %d nodes, %d reaches only %v, want a majority", size, i, reached)
 			}
 			seen[fmt.Sprint(reached)]++
 		}
@@ -324,7 +326,8 @@ func TestRunIsCanceled(t *testing.T) {
 		begun := time.Now()
 		steps := n.Run(ctx, NewSchedule(1, All()))
 		if steps != 1 || time.Since(begun) != time.Minute || len(p.active) > 0 {
-			t.Errorf("%d steps in %v, then %v", steps, time.Since(begun), p.active)
+			t.Errorf("got %d steps in %v, and then the faults %v; want 1 step in 1m, and no faults",
+				steps, time.Since(begun), p.active)
 		}
 	})
 }

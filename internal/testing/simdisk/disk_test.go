@@ -147,12 +147,12 @@ func TestDiskOwner(t *testing.T) {
 	first := v.Identity()
 	var inUse *datadir.InUseError
 	if _, err := d.Open(address, logStore); !errors.As(err, &inUse) {
-		t.Errorf("opened twice: %v", err)
+		t.Errorf("opened twice: %v, want an InUseError", err)
 	}
 	require.NoError(t, v.SetClusterID("abcd"))
 	var mismatch *datadir.MismatchError
 	if err := v.SetClusterID("ef01"); !errors.As(err, &mismatch) {
-		t.Errorf("another cluster: %v", err)
+		t.Errorf("another cluster: %v, want a MismatchError", err)
 	}
 	require.NoError(t, errors.Join(v.Close(), v.Close()))
 
@@ -162,28 +162,32 @@ func TestDiskOwner(t *testing.T) {
 		"moved from":        func() error { return d.Move("/ip4/10.0.0.9/tcp/1", elsewhere) },
 	} {
 		if err := open(); !errors.As(err, &mismatch) {
-			t.Errorf("%s: %v", what, err)
+			t.Errorf("%s: %v, want a MismatchError", what, err)
 		}
 	}
 	if err := New(1).Move(address, elsewhere); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("an empty disk has moved: %v", err)
+		t.Errorf("an empty disk has moved: %v, want fs.ErrNotExist", err)
 	}
 	require.NoError(t, d.Move(address, elsewhere))
 	v, err = d.Open(elsewhere, logStore)
 	require.NoError(t, err)
 	id := v.Identity()
-	if id.Address != elsewhere || id.MovedFrom != address || id.ClusterID != "abcd" || id.Incarnation != first.Incarnation {
-		t.Errorf("moved, it is %+v, was %+v", id, first)
+	if id.Address != elsewhere || id.MovedFrom != address {
+		t.Errorf("after the move, Address is %s and MovedFrom %s, want %s and %s", id.Address, id.MovedFrom, elsewhere, address)
+	}
+	if id.ClusterID != "abcd" || id.Incarnation != first.Incarnation {
+		t.Errorf("after the move, the cluster id is %q and the incarnation %v, want abcd and %v",
+			id.ClusterID, id.Incarnation, first.Incarnation)
 	}
 
 	d.Wipe() // while it is open
 	if err := v.Update(func(i *datadir.Identity) { i.Gone = datadir.Left }); !errors.Is(err, ErrCrashed) {
-		t.Errorf("a write to the disk that was wiped: %v", err)
+		t.Errorf("a write to the disk that was wiped: %v, want ErrCrashed", err)
 	}
 	v, err = d.Open(address, logStore)
 	require.NoError(t, err)
 	if got := v.Identity(); got.Incarnation == first.Incarnation || got.ClusterID != "" {
-		t.Errorf("wiped, it is %+v", got)
+		t.Errorf("wiped, it is %+v, want a new incarnation and no cluster id", got)
 	}
 	require.NoError(t, v.Close())
 }
@@ -203,10 +207,10 @@ func TestCrashClosesFiles(t *testing.T) {
 			size := d.Size()
 
 			if err := op.do(before); !errors.Is(err, ErrCrashed) {
-				t.Errorf("after the crash: %v", err)
+				t.Errorf("after the crash: %v, want ErrCrashed", err)
 			}
 			if _, err := r.ReadAt(make([]byte, 1), 0); !errors.Is(err, ErrCrashed) {
-				t.Errorf("read after the crash: %v", err)
+				t.Errorf("read after the crash: %v, want ErrCrashed", err)
 			}
 
 			require.NoError(t, errors.Join(before.files.Close(), before.raft.Close(), before.volume.Close()))
@@ -258,17 +262,20 @@ func TestContentAfterCrash(t *testing.T) {
 		}
 		data, found := o.content(table)
 		if found && string(data) != "table" {
-			t.Fatalf("seed %d: what was synced of the second file is %q", seed, data)
+			t.Fatalf("seed %d: what was synced of the second file is %q, want \"table\"", seed, data)
 		}
 		seen[map[bool]string{true: "a new name", false: "no new name"}[found]] = true
 		var entry raft.Log
 		require.NoError(t, o.raft.Log.GetLog(2, &entry))
 		if term, err := o.raft.Stable.GetUint64([]byte("term")); err != nil || term != 2 || string(entry.Data) != "second" {
-			t.Fatalf("seed %d: term %d, %v, entry %q", seed, term, err, entry.Data)
+			t.Fatalf("seed %d: term %d, %v, entry %q; want term 2 and the entry \"second\"",
+				seed, term, err, entry.Data)
 		}
 	}
+
+	// The tail has four outcomes, and the new name two.
 	if len(seen) != 6 {
-		t.Errorf("seen: %v", seen)
+		t.Errorf("got %d outcomes, want all 6: %v", len(seen), seen)
 	}
 }
 
@@ -357,12 +364,12 @@ func TestOnlyLogWaits(t *testing.T) {
 		o.write([]byte("state"))
 		require.NoError(t, errors.Join(o.w.Sync(), o.raft.Stable.SetUint64([]byte("term"), 2), o.raft.Log.GetLog(1, new(raft.Log))))
 		if took := time.Since(start); took > 0 {
-			t.Errorf("operations other than log writes took %v", took)
+			t.Errorf("operations other than log writes took %v, want 0", took)
 		}
 		time.AfterFunc(time.Minute, d.Thaw)
 		require.NoError(t, o.raft.Log.StoreLog(&raft.Log{Index: o.next, Term: 1}))
 		if took := time.Since(start); took < time.Minute {
-			t.Errorf("the log took %v", took)
+			t.Errorf("the log took %v, want at least 1m", took)
 		}
 	})
 }
@@ -385,7 +392,8 @@ func TestRemovedFilesUseNoMemory(t *testing.T) {
 		t.Errorf("%d bytes are on the disk, want %d", got, size)
 	}
 	if d := o.disk.content.states.Now[state].files; len(d.pending) > 1 || len(d.Now) != 1 {
-		t.Errorf("%d names, %d changes that are not synced", len(d.Now), len(d.pending))
+		t.Errorf("%d names, %d changes that are not synced, want 1 name and at most 1 change",
+			len(d.Now), len(d.pending))
 	}
 }
 
@@ -406,18 +414,18 @@ func TestCopy(t *testing.T) {
 
 		d.PutBack(c)
 		if err := o.w.Sync(); !errors.Is(err, ErrCrashed) {
-			t.Errorf("the previously open volume returns %v", err)
+			t.Errorf("the previously open volume returns %v, want ErrCrashed", err)
 		}
 
 		o = o.again()
 		if got, _ := o.content(journal); string(got) != "early" {
-			t.Errorf("the file holds %q", got)
+			t.Errorf("the file holds %q, want \"early\"", got)
 		}
 		if last, err := o.raft.Log.LastIndex(); err != nil || last != 1 {
-			t.Errorf("the log ends at %d, %v", last, err)
+			t.Errorf("the log ends at %d, %v, want 1", last, err)
 		}
 		if term, err := o.raft.Stable.Get([]byte("term")); err != nil || string(term) != "1" {
-			t.Errorf("the term is %q, %v", term, err)
+			t.Errorf("the term is %q, %v, want \"1\"", term, err)
 		}
 
 		require.NoError(t, o.volume.Close())

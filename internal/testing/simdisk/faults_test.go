@@ -71,7 +71,7 @@ func TestContentAfterFailedWrite(t *testing.T) {
 		setErr := o.raft.Stable.Set([]byte("term"), []byte("2"))
 		for _, err := range []error{err, appendErr, setErr} {
 			if !errors.Is(err, syscall.ENOSPC) {
-				t.Fatal(err)
+				t.Fatalf("a write to the full disk returned %v, want ENOSPC", err)
 			}
 		}
 
@@ -87,10 +87,13 @@ func TestContentAfterFailedWrite(t *testing.T) {
 	}
 
 	if len(entries) != 2 || !entries[1] || !entries[3] {
-		t.Errorf("the log ends at %v", entries)
+		t.Errorf("the logs end at %v, want 1 and 3: a failed batch is stored fully or not at all", entries)
 	}
-	if len(parts) < 3 || len(terms) != 2 {
-		t.Errorf("parts of files %v, terms %v", parts, terms)
+	if len(parts) < 3 {
+		t.Errorf("the failed appends wrote %v bytes, want at least 3 different lengths", parts)
+	}
+	if len(terms) != 2 {
+		t.Errorf("got the terms %v, want 2: the old one and the new one", terms)
 	}
 }
 
@@ -128,7 +131,7 @@ func TestLog(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			log := fill().raft.Log
 			if err := test.do(log); (err != nil) != test.fails {
-				t.Error(err)
+				t.Errorf("got %v, want an error: %t", err, test.fails)
 			}
 
 			first, err := log.FirstIndex()
@@ -141,12 +144,14 @@ func TestLog(t *testing.T) {
 
 			for i := max(first, 2); i <= last; i++ {
 				var l raft.Log
-				if err := log.GetLog(i, &l); err != nil || l.Index != i || l.Term != i || !bytes.Equal(l.Data, fmt.Append(nil, i)) {
-					t.Errorf("entry %d: %+v, %v", i, l, err)
+				if err := log.GetLog(i, &l); err != nil {
+					t.Errorf("entry %d: %v", i, err)
+				} else if l.Index != i || l.Term != i || !bytes.Equal(l.Data, fmt.Append(nil, i)) {
+					t.Errorf("entry %d is %+v, want %d as its index, term and data", i, l, i)
 				}
 			}
 			if err := log.GetLog(last+1, new(raft.Log)); err != raft.ErrLogNotFound {
-				t.Errorf("an entry that is not there: %v", err)
+				t.Errorf("an entry that is not there: %v, want ErrLogNotFound", err)
 			}
 		})
 	}
