@@ -66,7 +66,7 @@ func TestTransferCounterCountsRetries(t *testing.T) {
 	} {
 		c.addProgress(time.Now(), event.index, event.bytes)
 		if got := c.total().Count; got != event.want {
-			t.Errorf("got %d transfers after %+v", got, event)
+			t.Errorf("got %d transfers after %+v, want %d", got, event, event.want)
 		}
 	}
 }

@@ -52,8 +52,17 @@ func TestQuickMeasuresTheHeadline(t *testing.T) {
 func TestFlagsOverridePresets(t *testing.T) {
 	c, err := parse(strings.Fields("-quick -baseline HEAD -rounds 7"))
 	hasBaseline := slices.ContainsFunc(c.systems, func(s system) bool { return s.baseline })
-	if err != nil || c.schedule.Rounds != 7 || !hasBaseline || len(c.cases()) != 8 {
-		t.Errorf("%+v, %v", c, err)
+	if err != nil {
+		t.Fatalf("parse: %v", err)
+	}
+	if c.schedule.Rounds != 7 {
+		t.Errorf("got %d rounds, want the 7 of -rounds", c.schedule.Rounds)
+	}
+	if !hasBaseline {
+		t.Errorf("got the systems %+v, want a baseline among them", c.systems)
+	}
+	if got := c.cases(); len(got) != 8 {
+		t.Errorf("got %d cases, want the 8 of -quick: %v", len(got), got)
 	}
 }
 

@@ -12,8 +12,15 @@ func TestOrderedWritersRun(t *testing.T) {
 	require.NoError(t, err)
 	var r results
 	require.NoError(t, measureOrdered(t.Context(), c, t.TempDir(), &r))
-	if len(r.Ordered) != 2 || len(r.Ordered[0].Rates) != 2 || len(r.Ordered[0].OthersMillis) != 2 || r.Ordered[1].Rates[1] <= 0 {
-		t.Errorf("got %+v, want two rounds of two writers", r.Ordered)
+	if len(r.Ordered) != 2 {
+		t.Fatalf("got %+v, want the results of 2 writers", r.Ordered)
+	}
+	if first := r.Ordered[0]; len(first.Rates) != 2 || len(first.OthersMillis) != 2 {
+		t.Fatalf("the first writer has the rates %v and the latencies %v, want 2 of each, one per round",
+			first.Rates, first.OthersMillis)
+	}
+	if rate := r.Ordered[1].Rates[1]; rate <= 0 {
+		t.Errorf("the second writer has the rate %v in the second round, want more than 0", rate)
 	}
 }
 

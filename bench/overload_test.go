@@ -87,8 +87,20 @@ func TestPausedGenerator(t *testing.T) {
 			left = time.Until(deadline)
 			return nil
 		})[0]
-		if p.Due != 2 || p.Offered != 1 || !p.fellBehind() || p.Latency.MaxMicros != 50_000 || left != 950*ms {
-			t.Errorf("got %+v and %v until the deadline; want one skipped call, and one that is 50 ms late", p, left)
+
+		if p.Due != 2 || p.Offered != 1 {
+			t.Errorf("%d calls were due and %d offered, want 2 and 1: the first is skipped", p.Due, p.Offered)
+		}
+		if !p.fellBehind() {
+			t.Errorf("fellBehind is false for %+v, want true", p)
+		}
+
+		// The second call is due at 950 ms, and is sent at 1 s.
+		if p.Latency.MaxMicros != 50_000 {
+			t.Errorf("the longest latency is %v µs, want 50000", p.Latency.MaxMicros)
+		}
+		if left != 950*ms {
+			t.Errorf("the call had %v until its deadline, want 950ms", left)
 		}
 	})
 }

@@ -27,7 +27,8 @@ func TestRepeatFor(t *testing.T) {
 			repeatFor(100*ms, op, workers) // must not affect the next run
 			b := repeatFor(100*ms, op, workers)
 			if b.ops != c.ops || b.elapsed != c.elapsed || workers[0].took[0] != c.latency {
-				t.Errorf("%s: %+v, latencies %v", c.name, b, workers[0].took)
+				t.Errorf("%s: got %d operations in %v, and the first latency %v; want %d in %v, and %v",
+					c.name, b.ops, b.elapsed, workers[0].took[0], c.ops, c.elapsed, c.latency)
 			}
 		})
 	}
@@ -40,8 +41,11 @@ func TestRepeatForCountsErrorsApart(t *testing.T) {
 			time.Sleep(10 * ms)
 			return []error{nil, broken}[w.id]
 		}, []*worker{{id: 0}, {id: 1}})
+
+		// Each worker makes 10 calls in 100 ms, and those of the second worker fail.
 		if b.rate() != 100 || b.errors != 10 || b.lastError != broken {
-			t.Errorf("%+v", b)
+			t.Errorf("got the rate %v and %d errors, the last one %v; want 100, 10 and %v",
+				b.rate(), b.errors, b.lastError, broken)
 		}
 	})
 }
@@ -99,14 +103,24 @@ func TestRunnerFollowsTheLeader(t *testing.T) {
 	}
 	r := &runner{cluster: c, keys: scanned}
 	if err := r.begin(benchCase{"put, follower", 1}, ms); err != errUnsupported {
-		t.Errorf("puts at a follower: %v", err)
+		t.Errorf("puts at a follower: %v, want errUnsupported", err)
 	}
 	err := errors.Join(r.begin(benchCase{"put, leader", 1}, ms), r.slice())
 	leader = 2
 	err = errors.Join(err, r.slice())
 	m, endErr := r.end()
-	if err != nil || endErr != nil || len(m.Rates) != 2 || m.Errors != 0 || m.LeaderChanges != 1 {
-		t.Errorf("%+v, %v, %v", m, err, endErr)
+
+	if err != nil || endErr != nil {
+		t.Errorf("the slices returned %v and end returned %v, want no errors", err, endErr)
+	}
+	if len(m.Rates) != 2 {
+		t.Errorf("got the rates %v, want 2, one per slice", m.Rates)
+	}
+	if m.Errors != 0 {
+		t.Errorf("got %d failed operations, want 0", m.Errors)
+	}
+	if m.LeaderChanges != 1 {
+		t.Errorf("got %d leader changes, want 1", m.LeaderChanges)
 	}
 }
 

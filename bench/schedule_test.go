@@ -83,7 +83,7 @@ func TestRunPairsSlicesByRound(t *testing.T) {
 
 	result, err := s.run(t.Context(), c, entrants)
 	if err != nil || len(result.Systems) != 3 {
-		t.Fatalf("%+v, %v", result, err)
+		t.Fatalf("got %+v, %v, want the 3 systems that support the case", result, err)
 	}
 
 	for round, order := range s.turns(c.String(), 3) {
@@ -92,7 +92,8 @@ func TestRunPairsSlicesByRound(t *testing.T) {
 			turn := len(order)*round + at // counted over all rounds
 			wantRate := float64(turn)     // a scripted subject reports the number of its turn as its rate
 			if log[turn] != m.System || m.Rates[round] != wantRate {
-				t.Errorf("turn %d went to %s, and %s has the rates %v", turn, log[turn], m.System, m.Rates)
+				t.Errorf("turn %d went to %s, and %s has the rates %v; want that system, and the rate %v in round %d",
+					turn, log[turn], m.System, m.Rates, wantRate, round)
 			}
 		}
 	}
@@ -111,6 +112,6 @@ func TestRunStops(t *testing.T) {
 	cancel()
 	var log []string
 	if _, err := s.run(ctx, benchCase{}, entrantsOf(&log, &scripted{})); !errors.Is(err, context.Canceled) || len(log) > 0 {
-		t.Errorf("cancelled: %v, after %d slices", err, len(log))
+		t.Errorf("cancelled: %v, after %d slices; want context.Canceled and no slice", err, len(log))
 	}
 }

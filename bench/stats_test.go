@@ -64,12 +64,12 @@ func TestPairedRatioCoversTheTruth(t *testing.T) {
 		t.Errorf("%d of %d intervals cover the true ratio, want about 96%%", covered, trials)
 	}
 	if w := median(widths); w > 0.25 {
-		t.Errorf("the median interval is %.2f wide: the drift does not cancel out", w)
+		t.Errorf("the median interval is %.2f wide, want at most 0.25: the drift does not cancel out", w)
 	}
 }
 
 func TestPairedRatioWithFailedSlices(t *testing.T) {
 	if got := pairedRatio([]float64{0, 0, 4, 1}, []float64{0, 1, 2, 0}).median; got != 2 {
-		t.Errorf("median of 0, 2 and infinity: %v", got)
+		t.Errorf("median of 0, 2 and infinity: %v, want 2", got)
 	}
 }

@@ -33,7 +33,7 @@ func TestReportShowsTheLaterRunOfTenfoldCases(t *testing.T) {
 
 		text := strings.Join(strings.Fields(report(all)), " ")
 		if !strings.Contains(text, test.want) || strings.Contains(text, test.unwanted) {
-			t.Errorf("%+v: got %s", test, text)
+			t.Errorf("%+v: got %s, want %q and no %q", test, text, test.want, test.unwanted)
 		}
 		if !strings.Contains(text, "| put, leader | 1 | 6,000 |") {
 			t.Errorf("got %s, want the other cases unchanged", text)
