@@ -60,6 +60,7 @@ func TestValueCacheKeepsItsCapacity(t *testing.T) {
 					key, got, version, cached, want, i, capacity > 0)
 			}
 		}
+
 		size := 0
 		for i := range c.shards {
 			size += c.shards[i].memory()
