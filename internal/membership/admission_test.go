@@ -113,12 +113,14 @@ func TestNoVoteDuringPossibleLease(t *testing.T) {
 			if err := a.check(test.request); (err == nil) != test.within {
 				t.Errorf("%s, after the start: %v, want it seen: %v", test.name, err, test.within)
 			}
+
 			a.noVotesUntil = time.Now()
 			if err := a.check(test.request); (err == nil) != test.after {
 				t.Errorf("%s, later: %v, want it seen: %v", test.name, err, test.after)
 			}
 		}
 	}
+
 	tooEarly := admission{logReaches: logTo(9), noVotesUntil: time.Now().Add(silent)}
 	tooEarly.grant(storage.Position{Index: 10, Term: 3})
 	if tooEarly.check(handedOver) == nil {

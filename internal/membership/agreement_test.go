@@ -94,22 +94,71 @@ func TestChooseInitialMembers(t *testing.T) {
 		{"too many", expecting("a"), []Hello{expecting("c"), expecting("b"), expecting("d")}, discoveryChoice{}, ""},
 		{"some only join", expecting("a"), []Hello{expecting("b"), {Address: "c", Waiting: true}}, discoveryChoice{}, ""},
 		{"a cluster", expecting("a"), []Hello{expecting("b"), expecting("c"), others}, discoveryChoice{joins: true}, ""},
-		{"a cluster without a leader", expecting("a"), []Hello{expecting("b"), expecting("c"), bootstrapped(expecting("x", "x", "y", "z"))}, discoveryChoice{}, ""},
-		{"a cluster that lists this node", expecting("a"), []Hello{established(expecting("b", "a", "b", "c"))}, discoveryChoice{joins: true}, ""},
+		{
+			"a cluster without a leader",
+			expecting("a"),
+			[]Hello{expecting("b"), expecting("c"), bootstrapped(expecting("x", "x", "y", "z"))},
+			discoveryChoice{},
+			"",
+		},
+		{
+			"a cluster that lists this node",
+			expecting("a"),
+			[]Hello{established(expecting("b", "a", "b", "c"))},
+			discoveryChoice{joins: true},
+			"",
+		},
 		{"another number", expecting("a"), []Hello{{Address: "b", Expect: 5}}, discoveryChoice{}, "a has --expect 3, and b has --expect 5"},
 		{"no number", expecting("a"), []Hello{{Address: "b"}}, discoveryChoice{}, "b has no --expect"},
 
-		{"others have agreed with this node", expecting("a"), []Hello{agreed(expecting("b", "a", "b", "c")), expecting("d"), expecting("c")}, discoveryChoice{initial: list("a", "b", "c")}, ""},
-		{"others have agreed without this node", expecting("a"), []Hello{agreed(expecting("b", "b", "c", "d")), expecting("e")}, discoveryChoice{}, ""},
-		{"this node has agreed", agreed(expecting("a", "a", "b", "c")), []Hello{expecting("d"), expecting("e")}, discoveryChoice{initial: list("a", "b", "c")}, ""},
+		{
+			"others have agreed with this node",
+			expecting("a"),
+			[]Hello{agreed(expecting("b", "a", "b", "c")), expecting("d"), expecting("c")},
+			discoveryChoice{initial: list("a", "b", "c")},
+			"",
+		},
+		{
+			"others have agreed without this node",
+			expecting("a"),
+			[]Hello{agreed(expecting("b", "b", "c", "d")), expecting("e")},
+			discoveryChoice{},
+			"",
+		},
+		{
+			"this node has agreed",
+			agreed(expecting("a", "a", "b", "c")),
+			[]Hello{expecting("d"), expecting("e")},
+			discoveryChoice{initial: list("a", "b", "c")},
+			"",
+		},
 		{"one of its list is in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{others}, discoveryChoice{joins: true}, ""},
-		{"the others of its list have agreed elsewhere, and are in a cluster", agreed(expecting("a", "a", "b", "y")), []Hello{agreed(expecting("b", "b", "x", "y")), others}, discoveryChoice{joins: true}, ""},
-		{"no node of its list is in the cluster", agreed(expecting("a", "a", "b", "c")), []Hello{others}, discoveryChoice{}, "to join the existing cluster, move away this node's directory"},
-		{"one of its list has agreed to another one", agreed(expecting("a", "a", "b", "c")), []Hello{agreed(expecting("b", "a", "b", "d"))}, discoveryChoice{}, "neither can be bootstrapped"},
+		{
+			"the others of its list have agreed elsewhere, and are in a cluster",
+			agreed(expecting("a", "a", "b", "y")),
+			[]Hello{agreed(expecting("b", "b", "x", "y")), others},
+			discoveryChoice{joins: true},
+			"",
+		},
+		{
+			"no node of its list is in the cluster",
+			agreed(expecting("a", "a", "b", "c")),
+			[]Hello{others},
+			discoveryChoice{},
+			"to join the existing cluster, move away this node's directory",
+		},
+		{
+			"one of its list has agreed to another one",
+			agreed(expecting("a", "a", "b", "c")),
+			[]Hello{agreed(expecting("b", "a", "b", "d"))},
+			discoveryChoice{},
+			"neither can be bootstrapped",
+		},
 	} {
 		for answers := range permutations(test.answers) {
 			got, err := chooseInitialMembers(test.self, answers)
-			if got.joins != test.want.joins || !slices.Equal(got.initial, test.want.initial) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
+			if got.joins != test.want.joins || !slices.Equal(got.initial, test.want.initial) ||
+				(err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
 				t.Errorf("%s: %+v, %v; want %+v, %s", test.name, got, err, test.want, test.err)
 			}
 		}
@@ -156,6 +205,7 @@ func TestNeverTwoClustersWithExpect(t *testing.T) {
 		if !discovers || rapid.Bool().Draw(t, "three nodes") {
 			names = names[:expect]
 		}
+
 		fresh := func(name string) *simulated {
 			f := &simulated{Hello: expecting(name)}
 			if !discovers {
@@ -168,6 +218,7 @@ func TestNeverTwoClustersWithExpect(t *testing.T) {
 			nodes[name] = fresh(name)
 			starts++
 		}
+
 		for range rapid.IntRange(20, 200).Draw(t, "steps") {
 			name := rapid.SampledFrom(names).Draw(t, "node")
 			reached := rapid.SliceOfNDistinct(rapid.SampledFrom(names), 0, len(names), rapid.ID).Draw(t, "reached")
@@ -187,6 +238,7 @@ func TestNeverTwoClustersWithExpect(t *testing.T) {
 				if len(voters) <= expect/2 {
 					continue
 				}
+
 				for _, f := range nodes {
 					if f.Established && !continues {
 						t.Fatalf("a second cluster begins, of %v, and %s has the data of the first one", nodes[name].Members, f.Address)
@@ -221,6 +273,7 @@ func TestAgreedListSurvivesError(t *testing.T) {
 				w.hellos[addrB] = b // c is down for now
 				w.hellos["10.0.0.9:1"] = Hello{Address: "10.0.0.9:1", Expect: 5, Initial: []string{}}
 				m := w.open(Config{Expect: 3, Discover: func(context.Context) ([]string, error) { return places, nil }})
+
 				w.run(m, 5*time.Second)
 				w.mu.Lock()
 				delete(w.hellos, "10.0.0.9:1") // the operator has fixed the conflict
@@ -232,9 +285,11 @@ func TestAgreedListSurvivesError(t *testing.T) {
 					w.admitted.Index, w.admitted.Term = 9, 2
 				}
 				w.mu.Unlock()
+
 				w.run(m, time.Minute)
 				if !m.Admitted() {
-					t.Errorf("bootstrapped by the others: %v; list %v, agreed %v, problem %v; waiting for: %v", founded, m.Bootstrapper.initialMembers(), m.Bootstrapper.agreed.Load(), m.Bootstrapper.Problem(),
+					t.Errorf("bootstrapped by the others: %v; list %v, agreed %v, problem %v; waiting for: %v",
+						founded, m.Bootstrapper.initialMembers(), m.Bootstrapper.agreed.Load(), m.Bootstrapper.Problem(),
 						m.Bootstrapper.WaitingFor(0, func(string) error { return nil }))
 				}
 			})

@@ -48,14 +48,23 @@ func TestDecideBootstrap(t *testing.T) {
 		{"a peer has an empty list", three, []Hello{fresh("b", nil)}, Wait, errs.ErrPeersDisagree},
 		{"one does not list this node", three, []Hello{fresh("b", []string{"b", "c"})}, Wait, errs.ErrPeersDisagree},
 		{"one disagrees, and a majority agrees", three, []Hello{fresh("b", three), fresh("c", five)}, Wait, errs.ErrPeersDisagree},
-		{"one of five disagrees", five, []Hello{fresh("b", five), fresh("c", five), fresh("d", five), fresh("e", three)}, Wait, errs.ErrPeersDisagree},
+		{
+			"one of five disagrees", five,
+			[]Hello{fresh("b", five), fresh("c", five), fresh("d", five), fresh("e", three)}, Wait, errs.ErrPeersDisagree,
+		},
 
 		{"one is in a cluster with this node", three, []Hello{member("b", three...)}, AskAdmission, nil},
 		{"all are", three, []Hello{member("b", three...), member("c", three...)}, AskAdmission, nil},
 		{"one is, and the other starts too", three, []Hello{member("b", three...), fresh("c", three)}, AskAdmission, nil},
-		{"one is, of five that else would form one", five, []Hello{member("b", five...), fresh("c", five), fresh("d", five)}, AskAdmission, nil},
+		{
+			"one is, of five that else would form one", five,
+			[]Hello{member("b", five...), fresh("c", five), fresh("d", five)}, AskAdmission, nil,
+		},
 		{"it has grown since", three, []Hello{member("b", five...)}, AskAdmission, nil},
-		{"it has other initial members", three, []Hello{{Address: "b", Initial: five, Members: three, Established: true}}, AskAdmission, nil},
+		{
+			"it has other initial members", three,
+			[]Hello{{Address: "b", Initial: five, Members: three, Established: true}}, AskAdmission, nil,
+		},
 
 		{"another node joins this node's cluster", three, []Hello{member("b", three...), joiner}, AskAdmission, nil},
 		{"another node joins a cluster without this node", three, []Hello{member("b", "b"), joiner}, Wait, errs.ErrNotMember},
@@ -66,12 +75,21 @@ func TestDecideBootstrap(t *testing.T) {
 		{"one of five has bootstrapped", five, []Hello{founder("b", five...)}, Wait, nil},
 		{"a peer has bootstrapped another cluster", three, []Hello{founder("b", five...)}, Wait, errs.ErrPeersDisagree},
 		{"a peer has bootstrapped without this node", three, []Hello{founder("b", "b", "c")}, Wait, errs.ErrNotMember},
-		{"one peer has bootstrapped, the other is established", three, []Hello{founder("b", three...), member("c", three...)}, AskAdmission, nil},
+		{
+			"one peer has bootstrapped, the other is established", three,
+			[]Hello{founder("b", three...), member("c", three...)}, AskAdmission, nil,
+		},
 
 		{"one is in a cluster without this node", three, []Hello{member("b", "b", "c")}, Wait, errs.ErrNotMember},
 		{"both are", three, []Hello{member("b", "b", "c"), member("c", "b", "c")}, Wait, errs.ErrNotMember},
-		{"one is in another cluster, and a majority agrees", three, []Hello{fresh("b", three), member("c", "c", "d")}, Wait, errs.ErrNotMember},
-		{"one is in another cluster, one in this node's", three, []Hello{member("b", three...), member("c", "c", "d")}, Wait, errs.ErrNotMember},
+		{
+			"one is in another cluster, and a majority agrees", three,
+			[]Hello{fresh("b", three), member("c", "c", "d")}, Wait, errs.ErrNotMember,
+		},
+		{
+			"one is in another cluster, one in this node's", three,
+			[]Hello{member("b", three...), member("c", "c", "d")}, Wait, errs.ErrNotMember,
+		},
 	} {
 		for answers := range permutations(test.answers) {
 			self := Hello{Address: "a", Initial: test.initial}
@@ -151,7 +169,8 @@ func TestNeverTwoClusters(t *testing.T) {
 
 func TestDecideBootstrapErrors(t *testing.T) {
 	_, err := DecideBootstrap(Hello{Address: "a", Initial: []string{"a", "b"}}, []Hello{{Address: "b", Initial: []string{"b", "c"}}})
-	if want := fmt.Sprintf("%v: a lists a, b; b lists b, c; give all nodes the same list, and start them again", errs.ErrPeersDisagree); err == nil || err.Error() != want {
+	if want := fmt.Sprintf("%v: a lists a, b; b lists b, c; give all nodes the same list, and start them again",
+		errs.ErrPeersDisagree); err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
 }
@@ -179,7 +198,8 @@ func TestDecideBootstrapWithKnownCluster(t *testing.T) {
 		{"one lists others", []Hello{{Address: "b", Initial: three[:2]}}, Wait, errs.ErrPeersDisagree},
 	} {
 		for answers := range permutations(test.answers) {
-			if got, err := DecideBootstrap(self, answers); got != test.want || !errors.Is(err, test.err) || (err == nil) != (test.err == nil) {
+			if got, err := DecideBootstrap(self, answers); got != test.want ||
+				!errors.Is(err, test.err) || (err == nil) != (test.err == nil) {
 				t.Errorf("%s: answers %v: got %v, %v; want %v, %v", test.name, answers, got, err, test.want, test.err)
 			}
 		}

@@ -38,7 +38,10 @@ func TestDecideJoining(t *testing.T) {
 		{"removed, and waits", datadir.Removed, false, Config{AwaitJoin: true}, true, nil, nil},
 		{"left", datadir.Left, false, Config{Peers: peers}, false, nil, errs.ErrNodeRemoved},
 		{"left because it stopped", datadir.Left, false, Config{Peers: peers, LeaveOnStop: true}, true, peers, nil},
-		{"removed, and leaves when it stops", datadir.Removed, false, Config{Peers: peers, LeaveOnStop: true}, false, nil, errs.ErrNodeRemoved},
+		{
+			"removed, and leaves when it stops", datadir.Removed, false,
+			Config{Peers: peers, LeaveOnStop: true}, false, nil, errs.ErrNodeRemoved,
+		},
 		{"may have left", datadir.Leaving, false, Config{Peers: peers}, false, nil, nil},
 	} {
 		test.config.Address = addrA
@@ -216,6 +219,7 @@ func TestSplitBrainChecks(t *testing.T) {
 			t.Errorf("%s: %v, want %v", test.name, refuses, test.refuses)
 		}
 	}
+
 	own, other, before := wire.ClusterID{1}, wire.ClusterID{2}, wire.ClusterID{3}
 	for id, foreign := range map[wire.ClusterID]bool{own: false, other: true, before: false} {
 		if got := isForeign(id, own, before.String()); got != foreign {

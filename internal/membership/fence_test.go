@@ -20,12 +20,14 @@ func TestFenceObservesLog(t *testing.T) {
 	cuts := 0
 	store, f := raft.NewInmemStore(), NewFence(func() { cuts++ })
 	l := logOver(t, store, raftlog.Config{Retention: raftlog.Retention{Entries: 1, Bytes: 1 << 30, Grown: 1 << 30}, Observer: f})
+
 	wantLatest := func(address string, index uint64) {
 		t.Helper()
 		if got, known := f.latest(address); known != (index != 0) || got.Index != index {
 			t.Errorf("%s: entry %d counts, want %d", address, got.Index, index)
 		}
 	}
+
 	require.NoError(t, l.StoreLogs([]*raft.Log{{Index: 1, Term: 1, Data: command.EncodeRegister(command.Proof{})}, admission(2, 1, a, 1)}))
 	require.NoError(t, l.StoreLog(admission(3, 1, b, 1)))
 	require.NoError(t, l.StoreLog(admission(4, 2, a, 2)))
@@ -34,8 +36,10 @@ func TestFenceObservesLog(t *testing.T) {
 	if cuts != 3 {
 		t.Errorf("connections were cut %d times, want 3", cuts)
 	}
+
 	require.NoError(t, l.DeleteRange(4, 4)) // truncated by another leader
 	wantLatest(a, 2)
+
 	require.NoError(t, l.DeleteRange(1, 2)) // compacted: the admission has been applied
 	wantLatest(a, 0)
 	wantLatest(b, 3)

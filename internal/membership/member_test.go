@@ -350,7 +350,8 @@ func TestWarningsOfRefusedNode(t *testing.T) {
 		m := w.open(Config{Join: threeAddrs[1:2]})
 		w.run(m, sameReasonEvery+time.Minute)
 		if len(w.joinRequests) < 100 || len(w.warnings) != 2 || !errors.Is(m.Bootstrapper.Problem(), errs.ErrPeerRefused) {
-			t.Errorf("asked %d times, it warned %d times, the last time of %v", len(w.joinRequests), len(w.warnings), m.Bootstrapper.Problem())
+			t.Errorf("asked %d times, it warned %d times, the last time of %v",
+				len(w.joinRequests), len(w.warnings), m.Bootstrapper.Problem())
 		}
 	})
 }
@@ -402,7 +403,10 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 		{"further", 9, 0, threeAddrs, nil, false},
 		{"further, with the same history", 9, 0, threeAddrs, &Comparison{Has: Same, Applied: Entry{Index: 9, Term: 1}}, false},
 		{"further, and the peer has another history", 9, 0, threeAddrs, &Comparison{Has: Other, Applied: Entry{Index: 9, Term: 2}}, true},
-		{"further, and the peer has a shorter other history", 9, 0, threeAddrs, &Comparison{Has: Missing, Applied: Entry{Index: 2, Term: 2}}, true},
+		{
+			"further, and the peer has a shorter other history", 9, 0, threeAddrs,
+			&Comparison{Has: Missing, Applied: Entry{Index: 2, Term: 2}}, true,
+		},
 		{"further, and the peer is behind", 9, 0, threeAddrs, &Comparison{Has: Missing, Applied: Entry{Index: 2, Term: 1}}, false},
 		{"not further", 3, 0, threeAddrs, nil, true},
 		{"something was committed since", 9, 3, threeAddrs, nil, true},
@@ -417,6 +421,7 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 			w.commit, w.servers, w.identity.ClusterID = test.committed, serversOf(test.servers...), wire.ClusterID{1}.String()
 			m := w.open(Config{Peers: threeAddrs[1:]})
 			before := m.Identity()
+
 			w.updating = func() { // the update can be slow on a slow disk
 				if m.Admitted() || m.Identity().Incarnation == before.Incarnation {
 					t.Errorf("%s: it could be readmitted as what it was", test.name)
@@ -426,9 +431,11 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 				Start:    started,
 				Recalled: wire.Progress{Incarnation: before.Incarnation, Start: m.thisStart, Term: 1, Index: test.remembered},
 			}, true)
+
 			if test.committed == 0 && test.remembered > 3 && len(test.servers) > 1 && m.Permit(&raft.AppendEntriesRequest{Term: 9}) == nil {
 				t.Errorf("%s: it takes part before it knows why", test.name)
 			}
+
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			m.RollbackDetector.watchSuspicions(ctx)
@@ -452,7 +459,8 @@ func TestRefusedRolledBackNode(t *testing.T) {
 		w.hellos[addrB], w.status, w.refused = follower(), Status{Member: true, Index: 20}, errs.ErrPeerRefused
 		m := w.open(Config{Peers: threeAddrs[1:]})
 		w.run(m, 20*time.Second)
-		if err := m.Bootstrapper.Problem(); !errors.Is(err, errs.ErrPeerRefused) || !errors.Is(err, errs.ErrRolledBack) || len(w.warnings) != 1 {
+		if err := m.Bootstrapper.Problem(); !errors.Is(err, errs.ErrPeerRefused) || !errors.Is(err, errs.ErrRolledBack) ||
+			len(w.warnings) != 1 {
 			t.Errorf("it reports %v, and has warned of %v", err, w.warnings)
 		}
 	})

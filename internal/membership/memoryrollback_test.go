@@ -41,12 +41,15 @@ func TestMemoryRollback(t *testing.T) {
 				w.led = 1
 			}
 			m := w.open(Config{Peers: threeAddrs[1:]})
+
 			for _, r := range test.reports {
 				m.RollbackDetector.PeerConnected(addrB, rpc.HandshakeID{ClusterID: wire.ClusterID{1}}, wire.Greeting{
 					Recalled: wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: r.term, Index: r.index},
 				}, false)
 			}
-			if errors.Is(w.failure, errMemoryRolledBack) != test.stops || (m.Permit(&raft.AppendEntriesRequest{Term: 9}) != nil) != test.stops {
+
+			if errors.Is(w.failure, errMemoryRolledBack) != test.stops ||
+				(m.Permit(&raft.AppendEntriesRequest{Term: 9}) != nil) != test.stops {
 				t.Errorf("%s: it stops with %v, and takes part: %v", test.name, w.failure, m.Permit(&raft.AppendEntriesRequest{Term: 9}))
 			}
 		})

@@ -13,9 +13,11 @@ func TestIsBehind(t *testing.T) {
 		remembered wire.Progress
 		want       bool
 	}{
-		"nothing":                     {wire.Progress{}, false},
-		"another directory":           {wire.Progress{Incarnation: other, Start: wire.Start{Number: 9}, Term: 9}, false},
-		"the start before":            {wire.Progress{Incarnation: here, Start: wire.Start{Number: 4, Nonce: 40}, Term: 3, Index: 100}, false},
+		"nothing":           {wire.Progress{}, false},
+		"another directory": {wire.Progress{Incarnation: other, Start: wire.Start{Number: 9}, Term: 9}, false},
+		"the start before": {
+			wire.Progress{Incarnation: here, Start: wire.Start{Number: 4, Nonce: 40}, Term: 3, Index: 100}, false,
+		},
 		"this start":                  {own, false},
 		"a later start":               {wire.Progress{Incarnation: here, Start: wire.Start{Number: 6, Nonce: 60}}, true},
 		"this start, of another copy": {wire.Progress{Incarnation: here, Start: wire.Start{Number: 5, Nonce: 51}}, true},
@@ -33,10 +35,14 @@ func TestPeerProgress(t *testing.T) {
 	var m peerProgress
 	const a = "/ip4/10.0.0.1/tcp/9490"
 	first, second := wire.Incarnation{1}, wire.Incarnation{2}
+
 	m.recordIndex(a, 9, 9) // ignored: the node has no recorded start
-	if m.recordStart(a, first, wire.Start{}) || !m.recordStart(a, first, wire.Start{Number: 2, Nonce: 7}) || m.recordStart(a, first, wire.Start{Number: 2, Nonce: 8}) {
+	if m.recordStart(a, first, wire.Start{}) ||
+		!m.recordStart(a, first, wire.Start{Number: 2, Nonce: 7}) ||
+		m.recordStart(a, first, wire.Start{Number: 2, Nonce: 8}) {
 		t.Error("what is news is another thing")
 	}
+
 	m.recordIndex(a, 3, 10)
 	m.recordIndex(a, 3, 9)
 	m.recordIndex(a, 2, 99)
@@ -44,6 +50,7 @@ func TestPeerProgress(t *testing.T) {
 	if got := m.of(a); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
+
 	saved, err := m.encode()
 	if again, errAgain := m.encode(); err != nil || errAgain != nil || again != nil {
 		t.Errorf("%v, and again %q, %v", err, again, errAgain)
@@ -52,12 +59,14 @@ func TestPeerProgress(t *testing.T) {
 	if err := loaded.decode(saved); err != nil || loaded.of(a) != want {
 		t.Errorf("loaded %+v, %v", loaded.of(a), err)
 	}
+
 	const gone = "/ip4/10.0.0.2/tcp/9490"
 	m.recordStart(gone, first, wire.Start{Number: 1})
 	m.retain([]string{a})
 	if m.of(gone) != (wire.Progress{}) || m.of(a) != want {
 		t.Error("it keeps others than members")
 	}
+
 	m.recordStart(a, second, wire.Start{Number: 1})
 	if got := m.of(a); got != (wire.Progress{Incarnation: second, Start: wire.Start{Number: 1}}) {
 		t.Errorf("of an emptied directory: %+v", got)

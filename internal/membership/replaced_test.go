@@ -32,8 +32,16 @@ func TestReplacedProcesses(t *testing.T) {
 	at := func(incarnation byte, term, index uint64) wire.Identity {
 		return wire.Identity{Incarnation: wire.Incarnation{incarnation}, Term: term, Index: index}
 	}
-	inState := newMember(Config{Cluster: &ClusterID{}, State: admissions{"a": {Incarnation: [16]byte{2}, Term: 3, Index: 10}}, Fence: NewFence(func() {})})
-	inLog := newMember(Config{Cluster: &ClusterID{}, State: admissions{"a": {Incarnation: [16]byte{9}, Term: 1, Index: 7}}, Fence: NewFence(func() {})})
+	inState := newMember(Config{
+		Cluster: &ClusterID{},
+		State:   admissions{"a": {Incarnation: [16]byte{2}, Term: 3, Index: 10}},
+		Fence:   NewFence(func() {}),
+	})
+	inLog := newMember(Config{
+		Cluster: &ClusterID{},
+		State:   admissions{"a": {Incarnation: [16]byte{9}, Term: 1, Index: 7}},
+		Fence:   NewFence(func() {}),
+	})
 	inLog.config.Fence.Appending([]*raft.Log{{Index: 10, Term: 3, Data: command.EncodeAdmit("a", []byte{0: 2, 15: 0})}})
 	for _, test := range []struct {
 		name string

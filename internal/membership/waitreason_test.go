@@ -44,7 +44,8 @@ func TestWaitingFor(t *testing.T) {
 	}{
 		{"no replies", waitState{Self: Hello{Address: addrA, Initial: threeAddrs}}, map[string]error{addrB: refused},
 			"waiting for 2 of 3 initial members: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 has not answered yet"},
-		{"a problem is known", waitState{Self: Hello{Address: addrA, Initial: threeAddrs}, Problem: errs.ErrPeersDisagree}, nil, errs.ErrPeersDisagree.Error()},
+		{"a problem is known", waitState{Self: Hello{Address: addrA, Initial: threeAddrs}, Problem: errs.ErrPeersDisagree}, nil,
+			errs.ErrPeersDisagree.Error()},
 		{"for whoever takes it in", waitState{Self: Hello{Address: addrA, Waiting: true}}, nil,
 			"waiting until a member adds this node (skiff join 10.0.0.1:9490)"},
 		{"at an address without a short form", waitState{Self: Hello{Address: "/dns4/a.example/tcp/9490", Waiting: true}}, nil,
@@ -54,18 +55,36 @@ func TestWaitingFor(t *testing.T) {
 			Join:    threeAddrs[1:],
 			Answers: []Hello{{Address: addrB, Waiting: true}, {Address: addrC, Members: []string{addrC}}},
 		}, nil, "waiting to be added by 2 of 2 members: 10.0.0.2:9490 is in no cluster itself, 10.0.0.3:9490 has no leader"},
-		{"for all initial members", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Answers: []Hello{{Address: addrB}}}, nil,
+		{"for all initial members", waitState{
+			Self:    Hello{Address: addrA, Initial: threeAddrs, Expect: 3},
+			Answers: []Hello{{Address: addrB}},
+		}, nil,
 			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; all have to answer once, see Expect (--expect): " +
 				"at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later; " + hadData},
-		{"for other initial members", waitState{Self: Hello{Address: addrA, Expect: 3}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC, Waiting: true}}}, nil,
+		{"for other initial members", waitState{
+			Self:      Hello{Address: addrA, Expect: 3},
+			Discovers: true,
+			Answers:   []Hello{{Address: addrB}, {Address: addrC, Waiting: true}},
+		}, nil,
 			"waiting until 3 nodes without data find each other (--expect), or a cluster; so far: 10.0.0.1:9490, 10.0.0.2:9490; 10.0.0.3:9490 only joins a cluster, since it has no --expect; " +
 				hadData},
-		{"while there are too many initial members", waitState{Self: Hello{Address: addrA, Expect: 2}, Discovers: true, Answers: []Hello{{Address: addrB}, {Address: addrC}}}, nil,
+		{"while there are too many initial members", waitState{
+			Self:      Hello{Address: addrA, Expect: 2},
+			Discovers: true,
+			Answers:   []Hello{{Address: addrB}, {Address: addrC}},
+		}, nil,
 			"3 nodes without data are here, 10.0.0.1:9490, 10.0.0.2:9490, 10.0.0.3:9490, and 2 are expected to bootstrap a cluster (--expect): stop the others until it has a leader, then they join it; " +
 				"if there was data before, add no spare machine: any 2 nodes without data bootstrap a new, empty cluster; start a machine that still has the data"},
-		{"while an address has a typo", waitState{Self: Hello{Address: addrA, Initial: threeAddrs, Expect: 3}, Discovers: true, DiscoveryErr: io.EOF, Join: threeAddrs[1:2], Answers: []Hello{{Address: addrB}}}, nil,
+		{"while an address has a typo", waitState{
+			Self:         Hello{Address: addrA, Initial: threeAddrs, Expect: 3},
+			Discovers:    true,
+			DiscoveryErr: io.EOF,
+			Join:         threeAddrs[1:2],
+			Answers:      []Hello{{Address: addrB}},
+		}, nil,
 			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; each of them has to find all others; addresses may be missing: EOF; " + hadData},
-		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil, "waiting for 3 voters: there is no leader yet"},
+		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil,
+			"waiting for 3 voters: there is no leader yet"},
 		{"after initial members have lost their disks", waitState{
 			Self:     Hello{Address: addrA, Initial: threeAddrs, Members: threeAddrs, Voters: threeAddrs, Expect: 3, Agreed: true},
 			Admitted: true,
@@ -93,7 +112,8 @@ func TestWaitingFor(t *testing.T) {
 				"stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join 10.0.0.1:9490)"},
 		{"after it has moved", waitState{Self: member(Hello{MovedFrom: "/ip4/10.0.0.9/tcp/9490"}), Admitted: true}, nil,
 			"…if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory"},
-		{"for the leader", waitState{Self: member(Hello{Leader: addrB}), Admitted: true}, nil, "waiting until the leader, 10.0.0.2:9490, is ready"},
+		{"for the leader", waitState{Self: member(Hello{Leader: addrB}), Admitted: true}, nil,
+			"waiting until the leader, 10.0.0.2:9490, is ready"},
 		{"for more voters", waitState{Self: member(Hello{Leader: addrB}), Admitted: true, ReadyVoters: 3}, nil,
 			"waiting until 3 voters answer the leader, 10.0.0.2:9490 (ReadyVoters)"},
 		{"after a rollback", waitState{Self: member(Hello{Leader: addrB}), RolledBack: true}, map[string]error{addrB: refused},

@@ -20,8 +20,10 @@ func TestWeakness(t *testing.T) {
 			}
 		}
 		want("never weakened", false)
+
 		first := w.Begin(time.Now().Add(time.Minute), time.Second)
 		want("weakened", true)
+
 		second := w.Begin(time.Now().Add(time.Hour), time.Second)
 		<-first
 		w.End(first)
@@ -29,9 +31,11 @@ func TestWeakness(t *testing.T) {
 		w.End(second)
 		<-second
 		want("after the end of the second one", false)
+
 		w.Begin(time.Now().Add(time.Minute), time.Second)
 		time.Sleep(time.Minute)
 		want("when the time is over", false)
+
 		third := w.Begin(time.Now().Add(time.Minute), time.Second)
 		w.Cancel()
 		<-third

@@ -54,12 +54,20 @@ func keep(t *testing.T, s *simulated, script string) (changes string) {
 	synctest.Test(t, func(t *testing.T) {
 		s.policy, s.leads = Policy{Voters: 3, Survive: Node, ReplaceAfter: 5 * time.Second}, true
 		for _, address := range strings.Split("abcde", "") {
-			s.members = append(s.members, Observation{Address: address, Voter: address < "d", Leader: address == "a", Standby: true, Answers: true})
+			s.members = append(s.members, Observation{
+				Address: address,
+				Voter:   address < "d",
+				Leader:  address == "a",
+				Standby: true,
+				Answers: true,
+			})
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		var k Controller
 		ended := make(chan struct{})
 		go func() { k.Run(ctx, s, time.Second); close(ended) }()
+
 		for _, away := range script {
 			synctest.Wait()
 			s.mu.Lock()
@@ -69,6 +77,7 @@ func keep(t *testing.T, s *simulated, script string) (changes string) {
 			s.mu.Unlock()
 			time.Sleep(time.Second)
 		}
+
 		cancel()
 		<-ended
 	})
@@ -101,7 +110,11 @@ func TestPlanSaysWhatItWaitsFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var k Controller
 		p := Policy{Voters: 3, Survive: Node, ReplaceAfter: 5 * time.Second}
-		seen := []Observation{{Address: "a", Voter: true, Answers: true}, {Address: "b", Voter: true, Answers: true}, {Address: "c", Voter: true, Answers: true}}
+		seen := []Observation{
+			{Address: "a", Voter: true, Answers: true},
+			{Address: "b", Voter: true, Answers: true},
+			{Address: "c", Voter: true, Answers: true},
+		}
 		check := func(want string) {
 			t.Helper()
 			plan := k.Plan(p, nil)
@@ -110,12 +123,14 @@ func TestPlanSaysWhatItWaitsFor(t *testing.T) {
 			}
 		}
 		look := func() { k.observe(time.Now(), p, seen) }
+
 		check("the leader has not observed these members yet; ")
 		look()
 		time.Sleep(2 * time.Second)
 		check("the leader has watched the members for 2s, and makes no change before 8.75s; ")
 		time.Sleep(7 * time.Second)
 		check("")
+
 		seen[2].Answers = false
 		look()
 		time.Sleep(time.Second)
@@ -123,12 +138,15 @@ func TestPlanSaysWhatItWaitsFor(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		look()
 		check("the cluster would not survive the loss of node a or b; lost voters: c")
+
 		seen[2].Answers = true
 		look()
 		check("c has been reachable for 0s, and counts as healthy after 5s; the cluster would not survive the loss of node a or b; lost voters: c")
+
 		if plan := k.Plan(p, map[string]bool{"a": true, "b": true}); len(plan.Waiting) == 0 {
 			t.Error("a change of the membership counts at once")
 		}
+
 		k.forget()
 		check("the leader has not observed these members yet; ")
 	})

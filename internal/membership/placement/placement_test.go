@@ -22,6 +22,7 @@ func placements(n int, do func([]Member)) {
 			}
 		}
 	}
+
 	for i, x := range regions {
 		for j, y := range regions[:i+1] {
 			for _, z := range regions[:j+1] {
@@ -39,6 +40,7 @@ func placements(n int, do func([]Member)) {
 						}
 					}
 				}
+
 				if len(members) > 0 && len(members) <= n {
 					do(members)
 				}
@@ -76,6 +78,7 @@ func fewestChanges(p Policy, members []Member, n int) (changes int, best [3]int)
 		if bits.OnesCount(uint(set)) != n {
 			continue
 		}
+
 		var voters []Member
 		differ := 0
 		for i, m := range members {
@@ -87,6 +90,7 @@ func fewestChanges(p Policy, members []Member, n int) (changes int, best [3]int)
 				differ++
 			}
 		}
+
 		c := cost(p, voters)
 		if changes < 0 || slices.Compare(c[:], best[:]) < 0 || c == best && differ < changes {
 			changes, best = differ, c
@@ -139,6 +143,7 @@ func TestAllPlacements(t *testing.T) {
 	if testmode.Deep() {
 		most = 9
 	}
+
 	for _, p := range []Policy{
 		{Voters: 3, Survive: Node},
 		{Voters: 3, Survive: Zone},
@@ -154,19 +159,24 @@ func TestAllPlacements(t *testing.T) {
 				for _, i := range r.Perm(len(members))[:1+r.IntN(len(members))] {
 					members[i].Voter = true
 				}
+
 				before := describe(members)
 				n := p.voterCount(members)
 				want, best := fewestChanges(p, members, n)
+
 				got := follow(t, p, members)
 				voters := filter(members, func(m Member) bool { return m.Voter })
 				if got != want || len(voters) != n || cost(p, voters) != best {
-					t.Fatalf("%+v: %s became %s by %d changes, want %d changes to %d voters of cost %v", p, before, describe(members), got, want, n, best)
+					t.Fatalf("%+v: %s became %s by %d changes, want %d changes to %d voters of cost %v",
+						p, before, describe(members), got, want, n, best)
 				}
+
 				checkLosses(t, p, members)
 				cases++
 			}
 		})
 	}
+
 	t.Logf("%d cases", cases)
 }
 
@@ -177,6 +187,7 @@ func checkLosses(t *testing.T, p Policy, members []Member) {
 	if d := Next(p, members); survives != (d.Degraded == "" || strings.Contains(d.Degraded, "it has")) {
 		t.Fatalf("%+v: %s: %+v", p, describe(members), d)
 	}
+
 	for _, lost := range members {
 		after := slices.Clone(members)
 		for i := range after {
@@ -188,6 +199,7 @@ func checkLosses(t *testing.T, p Policy, members []Member) {
 			}
 			continue
 		}
+
 		follow(t, p, after)
 		live := len(filter(after, func(m Member) bool { return m.Voter && m.Healthy }))
 		if want := min(p.voterCount(members), p.voterCount(filter(after, func(m Member) bool { return m.Healthy }))); live < want {
@@ -216,24 +228,96 @@ func TestNext(t *testing.T) {
 		members []Member
 		want    Change // without the reason
 	}{
-		{"all is well", Policy{Voters: 3, Survive: Zone}, []Member{at("eu", "a", "v"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "a", "")}, Change{}},
-		{"a lost voter without a standby stays", Policy{Voters: 3, Survive: Zone}, []Member{at("eu", "a", "v lost"), at("eu", "b", "v"), at("eu", "c", "v")}, Change{}},
-		{"a read replica is no standby", Policy{Voters: 3, Survive: Zone}, []Member{at("eu", "a", "v lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "a", "replica")}, Change{}},
-		{"a lost voter goes first", Policy{Voters: 3, Survive: Zone}, []Member{at("eu", "a", "v lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "a", "")}, Change{Kind: Demote, Address: "0"}},
-		{"its zone is best", Policy{Voters: 3, Survive: Zone}, []Member{at("eu", "a", "lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "b", ""), at("eu", "a", "")}, Change{Kind: Promote, Address: "4"}},
-		{"another zone before another region", Policy{Voters: 3, Survive: Zone}, []Member{at("eu", "a", "lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("us", "a", ""), at("eu", "d", "")}, Change{Kind: Promote, Address: "4"}},
-		{"another region before the same zone", Policy{Voters: 3, Survive: Zone}, []Member{at("eu", "a", "lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "b", ""), at("us", "a", "")}, Change{Kind: Promote, Address: "4"}},
-		{"the same zone before none", Policy{Voters: 3, Survive: Zone}, []Member{at("eu", "a", "lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "b", "")}, Change{Kind: Promote, Address: "3"}},
-		{"then the lost one leaves", Policy{Voters: 3, Survive: Zone}, []Member{at("eu", "a", "v lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "b", "v")}, Change{Kind: Demote, Address: "0"}},
-		{"three of four members in three zones", Policy{Voters: 5, Survive: Zone}, []Member{at("eu", "a", "v"), at("eu", "a", "v"), at("eu", "b", "v"), at("eu", "c", "v")}, Change{Kind: Demote, Address: "1"}},
-		{"another member where there are enough already", Policy{Voters: 5, Survive: Zone}, []Member{at("eu", "a", "v"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "a", ""), at("eu", "a", "")}, Change{}},
-		{"the leader keeps its vote", Policy{Voters: 3, Survive: Node}, []Member{at("", "", "v"), at("", "", "v"), at("", "", "v"), at("", "", "v leader")}, Change{Kind: Demote, Address: "2"}},
-		{"the leader moves", europe, []Member{at("us", "a", "v leader"), at("eu", "a", "v"), at("eu", "b", "v stable")}, Change{Kind: Transfer, Address: "2"}},
-		{"the leader stays until its region has been well", europe, []Member{at("us", "a", "v leader"), at("eu", "a", "v"), at("eu", "b", "v")}, Change{}},
-		{"the second best region", europe, []Member{at("asia", "a", "v leader"), at("us", "a", "v stable"), at("eu", "b", "v lost")}, Change{Kind: Transfer, Address: "1"}},
-		{"the preferred region gets a voter", Policy{Voters: 3, Survive: Node, Prefer: []string{"eu"}}, []Member{at("us", "a", "v"), at("us", "b", "v"), at("us", "c", "v"), at("eu", "a", "")}, Change{Kind: Promote, Address: "3"}},
-		{"a member is removed", Policy{Voters: 3, Survive: Zone}, []Member{at("eu", "a", "v"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "a", "lost expired")}, Change{Kind: Remove, Address: "3"}},
-		{"a voter without a replacement is not removed", Policy{Voters: 3, Survive: Zone}, []Member{at("eu", "a", "v"), at("eu", "b", "v"), at("eu", "c", "v lost expired")}, Change{}},
+		{
+			"all is well", Policy{Voters: 3, Survive: Zone},
+			[]Member{at("eu", "a", "v"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "a", "")},
+			Change{},
+		},
+		{
+			"a lost voter without a standby stays", Policy{Voters: 3, Survive: Zone},
+			[]Member{at("eu", "a", "v lost"), at("eu", "b", "v"), at("eu", "c", "v")},
+			Change{},
+		},
+		{
+			"a read replica is no standby", Policy{Voters: 3, Survive: Zone},
+			[]Member{at("eu", "a", "v lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "a", "replica")},
+			Change{},
+		},
+		{
+			"a lost voter goes first", Policy{Voters: 3, Survive: Zone},
+			[]Member{at("eu", "a", "v lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "a", "")},
+			Change{Kind: Demote, Address: "0"},
+		},
+		{
+			"its zone is best", Policy{Voters: 3, Survive: Zone},
+			[]Member{at("eu", "a", "lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "b", ""), at("eu", "a", "")},
+			Change{Kind: Promote, Address: "4"},
+		},
+		{
+			"another zone before another region", Policy{Voters: 3, Survive: Zone},
+			[]Member{at("eu", "a", "lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("us", "a", ""), at("eu", "d", "")},
+			Change{Kind: Promote, Address: "4"},
+		},
+		{
+			"another region before the same zone", Policy{Voters: 3, Survive: Zone},
+			[]Member{at("eu", "a", "lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "b", ""), at("us", "a", "")},
+			Change{Kind: Promote, Address: "4"},
+		},
+		{
+			"the same zone before none", Policy{Voters: 3, Survive: Zone},
+			[]Member{at("eu", "a", "lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "b", "")},
+			Change{Kind: Promote, Address: "3"},
+		},
+		{
+			"then the lost one leaves", Policy{Voters: 3, Survive: Zone},
+			[]Member{at("eu", "a", "v lost"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "b", "v")},
+			Change{Kind: Demote, Address: "0"},
+		},
+		{
+			"three of four members in three zones", Policy{Voters: 5, Survive: Zone},
+			[]Member{at("eu", "a", "v"), at("eu", "a", "v"), at("eu", "b", "v"), at("eu", "c", "v")},
+			Change{Kind: Demote, Address: "1"},
+		},
+		{
+			"another member where there are enough already", Policy{Voters: 5, Survive: Zone},
+			[]Member{at("eu", "a", "v"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "a", ""), at("eu", "a", "")},
+			Change{},
+		},
+		{
+			"the leader keeps its vote", Policy{Voters: 3, Survive: Node},
+			[]Member{at("", "", "v"), at("", "", "v"), at("", "", "v"), at("", "", "v leader")},
+			Change{Kind: Demote, Address: "2"},
+		},
+		{
+			"the leader moves", europe,
+			[]Member{at("us", "a", "v leader"), at("eu", "a", "v"), at("eu", "b", "v stable")},
+			Change{Kind: Transfer, Address: "2"},
+		},
+		{
+			"the leader stays until its region has been well", europe,
+			[]Member{at("us", "a", "v leader"), at("eu", "a", "v"), at("eu", "b", "v")},
+			Change{},
+		},
+		{
+			"the second best region", europe,
+			[]Member{at("asia", "a", "v leader"), at("us", "a", "v stable"), at("eu", "b", "v lost")},
+			Change{Kind: Transfer, Address: "1"},
+		},
+		{
+			"the preferred region gets a voter", Policy{Voters: 3, Survive: Node, Prefer: []string{"eu"}},
+			[]Member{at("us", "a", "v"), at("us", "b", "v"), at("us", "c", "v"), at("eu", "a", "")},
+			Change{Kind: Promote, Address: "3"},
+		},
+		{
+			"a member is removed", Policy{Voters: 3, Survive: Zone},
+			[]Member{at("eu", "a", "v"), at("eu", "b", "v"), at("eu", "c", "v"), at("eu", "a", "lost expired")},
+			Change{Kind: Remove, Address: "3"},
+		},
+		{
+			"a voter without a replacement is not removed", Policy{Voters: 3, Survive: Zone},
+			[]Member{at("eu", "a", "v"), at("eu", "b", "v"), at("eu", "c", "v lost expired")},
+			Change{},
+		},
 	} {
 		for i := range test.members {
 			test.members[i].Address = fmt.Sprint(i)
