@@ -153,29 +153,111 @@ func TestChangesOnTheLeader(t *testing.T) {
 		want   string // the steps
 		err    error
 	}{
-		{name: "join", change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: waiting, want: "add d, replicate to d, barrier, replicate to d, promote d"},
-		{name: "join without a vote", change: membership.Change{Op: membership.OpJoin, Address: "d", Nonvoter: true}, hellos: waiting, want: "add d, replicate to d, barrier, replicate to d"},
+		{
+			name:   "join",
+			change: membership.Change{Op: membership.OpJoin, Address: "d"},
+			hellos: waiting,
+			want:   "add d, replicate to d, barrier, replicate to d, promote d",
+		},
+		{
+			name:   "join without a vote",
+			change: membership.Change{Op: membership.OpJoin, Address: "d", Nonvoter: true},
+			hellos: waiting,
+			want:   "add d, replicate to d, barrier, replicate to d",
+		},
 		{name: "join of a member that is down", change: membership.Change{Op: membership.OpJoin, Address: "b"}, want: "barrier"},
-		{name: "join of a member", change: membership.Change{Op: membership.OpJoin, Address: "b"}, hellos: map[string]membership.Hello{"b": {}}, want: "barrier, replicate to b"},
-		{name: "join of a member without data", change: membership.Change{Op: membership.OpJoin, Address: "b"}, hellos: map[string]membership.Hello{"b": {Waiting: true}}, want: "replicate to b, barrier, replicate to b"},
-		{name: "a vote for a nonvoter", change: membership.Change{Op: membership.OpJoin, Address: "r"}, want: "replicate to r, barrier, replicate to r, promote r"},
+		{
+			name:   "join of a member",
+			change: membership.Change{Op: membership.OpJoin, Address: "b"},
+			hellos: map[string]membership.Hello{"b": {}},
+			want:   "barrier, replicate to b",
+		},
+		{
+			name:   "join of a member without data",
+			change: membership.Change{Op: membership.OpJoin, Address: "b"},
+			hellos: map[string]membership.Hello{"b": {Waiting: true}},
+			want:   "replicate to b, barrier, replicate to b",
+		},
+		{
+			name:   "a vote for a nonvoter",
+			change: membership.Change{Op: membership.OpJoin, Address: "r"},
+			want:   "replicate to r, barrier, replicate to r, promote r",
+		},
 		{name: "join of an unreachable node", change: membership.Change{Op: membership.OpJoin, Address: "d"}, err: errs.ErrUnreachable},
-		{name: "join of a bootstrapping node", change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: map[string]membership.Hello{"d": {Initial: []string{"d"}}}, err: errs.ErrPeerRefused},
-		{name: "join of another cluster's member", change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: map[string]membership.Hello{"d": {Members: []string{"d"}}}, err: errs.ErrPeerRefused},
+		{
+			name:   "join of a bootstrapping node",
+			change: membership.Change{Op: membership.OpJoin, Address: "d"},
+			hellos: map[string]membership.Hello{"d": {Initial: []string{"d"}}},
+			err:    errs.ErrPeerRefused,
+		},
+		{
+			name:   "join of another cluster's member",
+			change: membership.Change{Op: membership.OpJoin, Address: "d"},
+			hellos: map[string]membership.Hello{"d": {Members: []string{"d"}}},
+			err:    errs.ErrPeerRefused,
+		},
 
-		{name: "join under a placement policy", wanted: 3, change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: waiting, want: "propose, add d, replicate to d, barrier, replicate to d"},
-		{name: "join under a policy that lacks a voter", wanted: 5, change: membership.Change{Op: membership.OpJoin, Address: "d"}, hellos: waiting, want: "propose, add d, replicate to d, barrier, replicate to d, promote d"},
-		{name: "join of a read replica under a policy", wanted: 3, change: membership.Change{Op: membership.OpJoin, Address: "d", Nonvoter: true}, hellos: waiting, want: "add d, replicate to d, barrier, replicate to d"},
-		{name: "a replica becomes a standby", wanted: 3, change: membership.Change{Op: membership.OpJoin, Address: "r"}, want: "propose, replicate to r, barrier, replicate to r"},
-		{name: "join from a zone", change: membership.Change{Op: membership.OpJoin, Address: "d", Nonvoter: true}, hellos: map[string]membership.Hello{"d": {Waiting: true, Zone: "a"}}, want: "propose, add d, replicate to d, barrier, replicate to d"},
+		{
+			name:   "join under a placement policy",
+			wanted: 3,
+			change: membership.Change{Op: membership.OpJoin, Address: "d"},
+			hellos: waiting,
+			want:   "propose, add d, replicate to d, barrier, replicate to d",
+		},
+		{
+			name:   "join under a policy that lacks a voter",
+			wanted: 5,
+			change: membership.Change{Op: membership.OpJoin, Address: "d"},
+			hellos: waiting,
+			want:   "propose, add d, replicate to d, barrier, replicate to d, promote d",
+		},
+		{
+			name:   "join of a read replica under a policy",
+			wanted: 3,
+			change: membership.Change{Op: membership.OpJoin, Address: "d", Nonvoter: true},
+			hellos: waiting,
+			want:   "add d, replicate to d, barrier, replicate to d",
+		},
+		{
+			name:   "a replica becomes a standby",
+			wanted: 3,
+			change: membership.Change{Op: membership.OpJoin, Address: "r"},
+			want:   "propose, replicate to r, barrier, replicate to r",
+		},
+		{
+			name:   "join from a zone",
+			change: membership.Change{Op: membership.OpJoin, Address: "d", Nonvoter: true},
+			hellos: map[string]membership.Hello{"d": {Waiting: true, Zone: "a"}},
+			want:   "propose, add d, replicate to d, barrier, replicate to d",
+		},
 
 		{name: "leave", change: membership.Change{Op: membership.OpLeave, Address: "b"}, want: "remove b, notify b"},
-		{name: "leave of a nonvoter", change: membership.Change{Op: membership.OpLeave, Address: "r"}, dead: []string{"b"}, want: "remove r, notify r"},
-		{name: "leave of the leader", change: membership.Change{Op: membership.OpLeave, Address: "a"}, want: "hand over", err: consensus.ErrNotLeading},
+		{
+			name:   "leave of a nonvoter",
+			change: membership.Change{Op: membership.OpLeave, Address: "r"},
+			dead:   []string{"b"},
+			want:   "remove r, notify r",
+		},
+		{
+			name:   "leave of the leader",
+			change: membership.Change{Op: membership.OpLeave, Address: "a"},
+			want:   "hand over",
+			err:    consensus.ErrNotLeading,
+		},
 		{name: "leave of a stranger", change: membership.Change{Op: membership.OpLeave, Address: "d"}, err: errs.ErrNotMember},
 		{name: "leave again", change: membership.Change{Op: membership.OpLeave, Address: "d", Again: true}, want: "barrier"},
-		{name: "leave with the loss of the quorum", change: membership.Change{Op: membership.OpLeave, Address: "b"}, dead: []string{"c"}, err: errs.ErrQuorum},
-		{name: "forced", change: membership.Change{Op: membership.OpLeave, Address: "b", Force: true}, dead: []string{"c"}, want: "remove b, notify b"},
+		{
+			name:   "leave with the loss of the quorum",
+			change: membership.Change{Op: membership.OpLeave, Address: "b"},
+			dead:   []string{"c"},
+			err:    errs.ErrQuorum,
+		},
+		{
+			name:   "forced",
+			change: membership.Change{Op: membership.OpLeave, Address: "b", Force: true},
+			dead:   []string{"c"},
+			want:   "remove b, notify b",
+		},
 
 		{
 			name:   "move",
@@ -189,7 +271,12 @@ func TestChangesOnTheLeader(t *testing.T) {
 			hellos: map[string]membership.Hello{"b": {}, "d": {MovedFrom: "b"}},
 			err:    errs.ErrPeerRefused,
 		},
-		{name: "move of another node", change: membership.Change{Op: membership.OpMove, From: "b", Address: "d"}, hellos: map[string]membership.Hello{"d": {MovedFrom: "c"}}, err: errs.ErrPeerRefused},
+		{
+			name:   "move of another node",
+			change: membership.Change{Op: membership.OpMove, From: "b", Address: "d"},
+			hellos: map[string]membership.Hello{"d": {MovedFrom: "c"}},
+			err:    errs.ErrPeerRefused,
+		},
 		{name: "move of a stranger", change: membership.Change{Op: membership.OpMove, From: "e", Address: "d"}, err: errs.ErrNotMember},
 	} {
 		l := &simulatedLeader{servers: serversOf("a", "b", "c"), hellos: maps.Clone(test.hellos), dead: test.dead, wanted: test.wanted}
@@ -281,10 +368,15 @@ func TestMayJoin(t *testing.T) {
 		{"it waits", membership.Hello{Waiting: true}, ""},
 		{"it bootstraps a cluster", membership.Hello{Initial: []string{"d", "e"}}, "about to bootstrap a cluster of [d e]"},
 		{"it has a cluster", membership.Hello{Established: true, Members: []string{"d", "e"}}, "a member of a cluster of [d e]"},
-		{"its peers have a cluster", membership.Hello{Established: true, Initial: []string{"d", "e"}}, "the cluster of d, e; to add it to this one, start it with Join"},
+		{
+			"its peers have a cluster",
+			membership.Hello{Established: true, Initial: []string{"d", "e"}},
+			"the cluster of d, e; to add it to this one, start it with Join",
+		},
 	} {
 		err := mayJoin(test.node)
-		if test.want == "" && err != nil || test.want != "" && (!errors.Is(err, errs.ErrPeerRefused) || !strings.Contains(err.Error(), test.want)) {
+		if test.want == "" && err != nil ||
+			test.want != "" && (!errors.Is(err, errs.ErrPeerRefused) || !strings.Contains(err.Error(), test.want)) {
 			t.Errorf("%s: %v, want %q", test.name, err, test.want)
 		}
 	}
@@ -303,7 +395,8 @@ func TestMayAdmit(t *testing.T) {
 		{"a member of another cluster", membership.Process{Address: "a", Cluster: other}, own, errs.ErrPeerRefused},
 		{"before the leader knows its cluster", membership.Process{Address: "a", Cluster: own}, wire.ClusterID{}, consensus.ErrNotLeading},
 	} {
-		if err := mayAdmit(test.process, test.own, []string{"a", "b", "c"}); !errors.Is(err, test.wantKind) || (err == nil) != (test.wantKind == nil) {
+		if err := mayAdmit(test.process, test.own, []string{"a", "b", "c"}); !errors.Is(err, test.wantKind) ||
+			(err == nil) != (test.wantKind == nil) {
 			t.Errorf("%s: %v, want %v", test.name, err, test.wantKind)
 		}
 	}

@@ -19,7 +19,12 @@ func TestSuccessor(t *testing.T) {
 		{"one cannot connect", 3, []connections{{"b", []string{"c"}}, {"c", []string{"a", "b"}}}, ""},
 		{"one cannot connect, and the other one is down or of an earlier version", 3, []connections{{"b", []string{"c"}}}, ""},
 		{"nobody can connect to anybody", 3, []connections{{"b", nil}, {"c", nil}}, ""},
-		{"the best of five", 5, []connections{{"b", []string{"c", "d"}}, {"c", []string{"b", "d", "e"}}, {"d", []string{"b", "c"}}, {"e", []string{"a", "b", "c", "d"}}}, "c"},
+		{"the best of five", 5, []connections{
+			{"b", []string{"c", "d"}},
+			{"c", []string{"b", "d", "e"}},
+			{"d", []string{"b", "c"}},
+			{"e", []string{"a", "b", "c", "d"}},
+		}, "c"},
 		{"half of four", 4, []connections{{"b", []string{"c", "d"}}, {"c", []string{"b", "d"}}, {"d", []string{"a", "b", "c"}}}, ""},
 	} {
 		by := blockedMajority("a", test.voters, test.answers)

@@ -44,7 +44,14 @@ func pendingVoterCluster(change func(*simulatedLeader, *fakeState)) (*Leader, *s
 	l := &simulatedLeader{servers: serversOf("a", "b", "c", "d"), hellos: map[string]membership.Hello{"e": {Waiting: true}}}
 	l.servers = append(l.servers, raft.Server{ID: "n", Suffrage: raft.Nonvoter}, raft.Server{ID: "r", Suffrage: raft.Nonvoter})
 	change(l, w)
-	return &Leader{cluster: l, config: Config{Address: "a", ElectionTimeout: time.Hour, RPCTimeout: time.Hour, State: w, Warn: w.Warn, Logger: slog.New(slog.DiscardHandler)}}, l, w
+	return &Leader{cluster: l, config: Config{
+		Address:         "a",
+		ElectionTimeout: time.Hour,
+		RPCTimeout:      time.Hour,
+		State:           w,
+		Warn:            w.Warn,
+		Logger:          slog.New(slog.DiscardHandler),
+	}}, l, w
 }
 
 // Each case checks the steps of a request, or of PendingVoters.Update if the case has no request. n
@@ -65,7 +72,12 @@ func TestPendingVoters(t *testing.T) {
 		{name: "one voter is dead", change: join, dead: "d", want: catchUp + "promote n"},
 		{name: "two voters are dead", change: join, dead: "c d", want: catchUp + "note n"},
 		{name: "again", change: join, waits: true, dead: "c d", want: strings.TrimSuffix(catchUp, ", ")},
-		{name: "as skiff join, and from earlier versions", change: membership.Change{Op: membership.OpJoin, Address: "n"}, dead: "c d", want: catchUp + "promote n"},
+		{
+			name:   "as skiff join, and from earlier versions",
+			change: membership.Change{Op: membership.OpJoin, Address: "n"},
+			dead:   "c d",
+			want:   catchUp + "promote n",
+		},
 		{name: "under a policy that lacks a voter", change: join, dead: "c d", wanted: 5, want: "propose, " + catchUp + "promote n"},
 		{
 			name:   "another one has got a vote and died meanwhile",
@@ -76,7 +88,13 @@ func TestPendingVoters(t *testing.T) {
 				l.meanwhile = func() { l.servers, l.dead = append(l.servers, serversOf("e")...), []string{"d", "e"} }
 			},
 		},
-		{name: "it shall be a read replica", change: membership.Change{Op: membership.OpJoin, Address: "n", Nonvoter: true}, waits: true, dead: "c d", want: "note , barrier"},
+		{
+			name:   "it shall be a read replica",
+			change: membership.Change{Op: membership.OpJoin, Address: "n", Nonvoter: true},
+			waits:  true,
+			dead:   "c d",
+			want:   "note , barrier",
+		},
 
 		{name: "the dead are still there", waits: true, dead: "c d"},
 		{name: "one is back", waits: true, dead: "d", want: catchUp + "promote n"},
@@ -84,11 +102,32 @@ func TestPendingVoters(t *testing.T) {
 		{name: "nobody waits", dead: "d"},
 		{name: "there is a policy by now", waits: true, dead: "c d", wanted: 4, want: "propose, " + strings.TrimSuffix(catchUp, ", ")},
 		{name: "another node has the address", waits: true, also: func(_ *simulatedLeader, w *fakeState) { w.readmits["n"] = 8 }},
-		{name: "it is a standby", waits: true, also: func(_ *simulatedLeader, w *fakeState) { w.located = map[string]command.Location{"n": {Standby: true}} }},
+		{
+			name:  "it is a standby",
+			waits: true,
+			also:  func(_ *simulatedLeader, w *fakeState) { w.located = map[string]command.Location{"n": {Standby: true}} },
+		},
 
-		{name: "a dead voter leaves", change: membership.Change{Op: membership.OpLeave, Address: "c"}, waits: true, dead: "c", want: "remove c, notify c, " + catchUp + "promote n"},
-		{name: "and had left already", change: membership.Change{Op: membership.OpLeave, Address: "e", Again: true}, waits: true, want: "barrier, " + catchUp + "promote n"},
-		{name: "one that is needed leaves", change: membership.Change{Op: membership.OpLeave, Address: "b"}, waits: true, dead: "c d", err: errs.ErrQuorum},
+		{
+			name:   "a dead voter leaves",
+			change: membership.Change{Op: membership.OpLeave, Address: "c"},
+			waits:  true,
+			dead:   "c",
+			want:   "remove c, notify c, " + catchUp + "promote n",
+		},
+		{
+			name:   "and had left already",
+			change: membership.Change{Op: membership.OpLeave, Address: "e", Again: true},
+			waits:  true,
+			want:   "barrier, " + catchUp + "promote n",
+		},
+		{
+			name:   "one that is needed leaves",
+			change: membership.Change{Op: membership.OpLeave, Address: "b"},
+			waits:  true,
+			dead:   "c d",
+			err:    errs.ErrQuorum,
+		},
 		{
 			name:   "one leaves for the newcomer",
 			change: membership.Change{Op: membership.OpLeave, Address: "b"},
@@ -135,7 +174,11 @@ func TestLeaveDoesNotWaitForStuckPendingVoters(t *testing.T) {
 		want   string // the steps
 	}{
 		{"a dead member", membership.Change{Op: membership.OpLeave, Address: "c"}, "remove c, notify c"},
-		{"a member whose place the newcomer would take", membership.Change{Op: membership.OpLeave, Address: "b", Force: true}, "remove b, notify b"},
+		{
+			"a member whose place the newcomer would take",
+			membership.Change{Op: membership.OpLeave, Address: "b", Force: true},
+			"remove b, notify b",
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m, l, _ := pendingVoterCluster(func(l *simulatedLeader, _ *fakeState) {
@@ -159,6 +202,7 @@ func TestUnresponsivePendingVotersAreRemoved(t *testing.T) {
 		m, l, _ := pendingVoterCluster(func(l *simulatedLeader, _ *fakeState) {
 			l.dead, l.newcomers = []string{"c", "d", "n", "r"}, map[string]uint64{"n": 7}
 		})
+
 		var u PendingVoters
 		after := func(d time.Duration, want string) {
 			t.Helper()
@@ -168,10 +212,13 @@ func TestUnresponsivePendingVotersAreRemoved(t *testing.T) {
 				t.Errorf("%q, want %q", done, want)
 			}
 		}
+
 		after(0, "")
 		after(23*time.Hour, "")
+
 		l.dead = []string{"c", "d"}
 		after(time.Minute, "")
+
 		l.dead = []string{"c", "d", "n", "r"}
 		after(time.Minute, "")
 		after(23*time.Hour, "")
@@ -183,7 +230,8 @@ func TestUnresponsivePendingVotersAreRemoved(t *testing.T) {
 func TestPendingVoterWarningGivesAdvice(t *testing.T) {
 	m, _, w := pendingVoterCluster(func(l *simulatedLeader, _ *fakeState) { l.dead = []string{"c", "d"} })
 	require.NoError(t, m.Change(t.Context(), membership.Change{Op: membership.OpJoin, Address: "n", OnStartup: true}))
-	if len(w.warnings) != 1 || !strings.Contains(w.warnings[0].Error(), "c, d; remove") || !strings.Contains(w.warnings[0].Error(), "skiff leave c") {
+	if len(w.warnings) != 1 || !strings.Contains(w.warnings[0].Error(), "c, d; remove") ||
+		!strings.Contains(w.warnings[0].Error(), "skiff leave c") {
 		t.Errorf("got %v, want one warning that names c and d, and advises skiff leave c", w.warnings)
 	}
 }

@@ -191,17 +191,19 @@ func TestCostOf(t *testing.T) {
 		ops    []command.Op
 		growth int64
 	}{
-		"a deletion":              {[]command.Op{{Kind: command.OpDelete, Key: user}}, 0},
-		"a deletion and a put":    {[]command.Op{{Kind: command.OpDelete, Key: user}, {Key: user}}, data},
-		"an append":               {[]command.Op{{Kind: command.OpAppend, Key: user}}, data},
-		"another extension":       {[]command.Op{put("mine", "k", 1)}, data},
-		"a link's record":         {[]command.Op{put("link", "record/k", 1)}, data},
-		"a link's conflict":       {[]command.Op{put("link", "conflict/k", 1)}, data},
-		"a large control record":  {[]command.Op{put("mirror", "exists", maxControlRecord)}, data},
-		"a new control record":    {[]command.Op{put("link", "partner/a", 10)}, 6 + 9 + 10},
-		"a record that shrinks":   {[]command.Op{put("mirror", "exists", 90)}, 0},
-		"a record that grows":     {[]command.Op{put("mirror", "exists", 130)}, 30},
-		"an append to a lock key": {[]command.Op{{Kind: command.OpAppend, Key: put("user/lock", "exists", 0).Key}}, 11 + 6 + command.SuffixLen},
+		"a deletion":             {[]command.Op{{Kind: command.OpDelete, Key: user}}, 0},
+		"a deletion and a put":   {[]command.Op{{Kind: command.OpDelete, Key: user}, {Key: user}}, data},
+		"an append":              {[]command.Op{{Kind: command.OpAppend, Key: user}}, data},
+		"another extension":      {[]command.Op{put("mine", "k", 1)}, data},
+		"a link's record":        {[]command.Op{put("link", "record/k", 1)}, data},
+		"a link's conflict":      {[]command.Op{put("link", "conflict/k", 1)}, data},
+		"a large control record": {[]command.Op{put("mirror", "exists", maxControlRecord)}, data},
+		"a new control record":   {[]command.Op{put("link", "partner/a", 10)}, 6 + 9 + 10},
+		"a record that shrinks":  {[]command.Op{put("mirror", "exists", 90)}, 0},
+		"a record that grows":    {[]command.Op{put("mirror", "exists", 130)}, 30},
+		"an append to a lock key": {
+			[]command.Op{{Kind: command.OpAppend, Key: put("user/lock", "exists", 0).Key}}, 11 + 6 + command.SuffixLen,
+		},
 	} {
 		cost, growth := costOf(test.ops...), int64(0)
 		for _, bytes := range cost.growth {
@@ -262,9 +264,11 @@ func TestDeletionsAreRefusedAtTheFloor(t *testing.T) {
 		remove := func(size int) error {
 			return d.Admit(t.Context(), size, func() Cost { return Cost{writes: true} })
 		}
+
 		if small, bulk := remove(100), remove(mib); small != nil || !errors.Is(bulk, errs.ErrNoSpace) {
 			t.Errorf("without room for a compaction: %v, and in bulk: %v", small, bulk)
 		}
+
 		d.set(Report{Free: mib, Reserve: 100 * mib, Floor: 2 * mib})
 		time.Sleep(pollInterval)
 		_ = d.put(t, 1)
@@ -272,6 +276,7 @@ func TestDeletionsAreRefusedAtTheFloor(t *testing.T) {
 		if err := remove(100); !errors.Is(err, errs.ErrNoSpace) || time.Since(begun) > maxWait {
 			t.Errorf("below the floor, after %v: %v", time.Since(begun), err)
 		}
+
 		d.set(disk)
 		time.Sleep(pollInterval)
 		if err := remove(100); err != nil {

@@ -68,6 +68,7 @@ func contents(t *testing.T, path string) (list []string) {
 	require.NoError(t, err)
 	defer d.Close()
 	list = append(list, d.Identity().Address, d.Identity().ClusterID)
+
 	log, err := raftlog.Open(d.Raft, raftlog.Config{})
 	require.NoError(t, err)
 	defer log.Close()
@@ -78,6 +79,7 @@ func contents(t *testing.T, path string) (list []string) {
 		list = append(list, fmt.Sprintf("%d %d %v %q", l.Index, l.Term, l.Type, l.Data))
 		return nil
 	}))
+
 	root, err := d.State()
 	require.NoError(t, err)
 	store, err := storage.OpenCurrent(root, nil)
@@ -89,7 +91,9 @@ func contents(t *testing.T, path string) (list []string) {
 	require.NoError(t, err)
 	c, err := store.Configuration()
 	require.NoError(t, err)
-	require.NoError(t, store.Locations(func(address string, l storage.Location) { list = append(list, fmt.Sprintf("%s in %+v", address, l)) }))
+	require.NoError(t, store.Locations(func(address string, l storage.Location) {
+		list = append(list, fmt.Sprintf("%s in %+v", address, l))
+	}))
 	return append(list, fmt.Sprintf("k is %s@%d in cluster %x of %q", value, version, id, c.Data))
 }
 
@@ -99,6 +103,7 @@ func TestInterruptedRelocation(t *testing.T) {
 	testmode.OnlyFull(t)
 	whole := newDir(t)
 	before := contents(t, whole)
+
 	done, err := Relocate(t.Context(), whole, Moves{from: to})
 	if err != nil || done.Address != to || !slices.Equal(done.Members, []string{to}) || done.ClusterID == clusterID.String() {
 		t.Fatalf("got %+v, %v", done, err)
@@ -122,6 +127,7 @@ func TestInterruptedRelocation(t *testing.T) {
 			}
 			return nil
 		}}
+
 		_, err = r.run(t.Context())
 		require.NoError(t, d.Close())
 		if err == nil {
@@ -133,6 +139,7 @@ func TestInterruptedRelocation(t *testing.T) {
 		if !errors.Is(err, interrupted) {
 			t.Fatal(err)
 		}
+
 		for _, address := range []string{from, to} {
 			if _, err := datadir.Open(dir, address, ""); !errors.Is(err, errs.ErrRecovering) && !errors.Is(err, errs.ErrMismatch) {
 				t.Errorf("after %d steps a node starts at %s: %v", steps, address, err)
@@ -144,6 +151,7 @@ func TestInterruptedRelocation(t *testing.T) {
 		if _, err := Relocate(t.Context(), dir, Moves{to: from}); !errors.Is(err, datadir.ErrRelocating) {
 			t.Errorf("after %d steps, other moves: %v", steps, err)
 		}
+
 		again, err := Relocate(t.Context(), dir, Moves{from: to})
 		if err != nil || again.Address != to || again.ClusterID != done.ClusterID {
 			t.Fatalf("after %d steps: %+v, %v", steps, again, err)

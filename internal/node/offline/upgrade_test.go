@@ -75,7 +75,8 @@ func TestInterruptedUpgrade(t *testing.T) {
 			t.Errorf("after %d steps and another upgrade:\n got %q\nwant %q", done, got, want)
 		}
 		report, err := Check(t.Context(), killed)
-		if err != nil || len(report.Problems) > 0 || report.Format != 3 || report.SnapshotIndex != 3 || report.LogLast != 4 || report.Term != 1 {
+		if err != nil || len(report.Problems) > 0 ||
+			report.Format != 3 || report.SnapshotIndex != 3 || report.LogLast != 4 || report.Term != 1 {
 			t.Errorf("after %d steps and another upgrade: %+v, %v", done, report, err)
 		}
 	}
@@ -105,13 +106,22 @@ func TestInterruptedUpgradeKeepsOlderNodesOut(t *testing.T) {
 // Unapplied entries may be committed. If there are any, neither a node nor an offline command
 // changes the directory.
 func TestUpgradeRefusesUnappliedEntries(t *testing.T) {
-	for name, dir := range map[string]string{"after a kill": newOlderDir(t, 2, 5), "after a power loss": loseLastWrite(t, newOlderDir(t, 5, 5))} {
+	for name, dir := range map[string]string{
+		"after a kill":       newOlderDir(t, 2, 5),
+		"after a power loss": loseLastWrite(t, newOlderDir(t, 5, 5)),
+	} {
 		before := files(t, dir)
 		_, checkErr := Check(t.Context(), dir)
 		_, _, recoverErr := Recover(t.Context(), dir, nil)
 		_, relocateErr := Relocate(t.Context(), dir, Moves{from: to})
-		for what, err := range map[string]error{"upgrade": runUpgrade(t, dir), "check": checkErr, "recover": recoverErr, "relocate": relocateErr} {
-			if !errors.Is(err, errs.ErrMismatch) || !strings.Contains(err.Error(), "format 2") || !strings.Contains(err.Error(), "entries from 3 on") ||
+		for what, err := range map[string]error{
+			"upgrade":  runUpgrade(t, dir),
+			"check":    checkErr,
+			"recover":  recoverErr,
+			"relocate": relocateErr,
+		} {
+			if !errors.Is(err, errs.ErrMismatch) || !strings.Contains(err.Error(), "format 2") ||
+				!strings.Contains(err.Error(), "entries from 3 on") ||
 				!strings.Contains(err.Error(), "stop all writers") || !strings.Contains(err.Error(), `"skiff recover" of the old version`) {
 				t.Errorf("%s %s: %v", what, name, err)
 			}

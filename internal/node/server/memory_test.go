@@ -15,6 +15,7 @@ func TestValueChangesWhileReadWaits(t *testing.T) {
 		r := newMemory(16<<20, 16<<20, 9<<20)
 		mine, other := r.newQuota(), r.newQuota()
 		require.NoError(t, other.replies.Acquire(t.Context(), all))
+
 		for _, size := range []int{1 << 20, 2 << 20, 3 << 20, 100} {
 			done := make(chan int)
 			sizes := []int{2 << 20, size}
@@ -30,14 +31,17 @@ func TestValueChangesWhileReadWaits(t *testing.T) {
 			if len(sizes) != 1 {
 				t.Fatalf("it does not wait")
 			}
+
 			other.sent(all)
 			if got := <-done; got != size {
 				t.Errorf("%d bytes come, want %d", got, size)
 			}
+
 			mine.sent(size)
 			if held := r.held(); held != 0 {
 				t.Errorf("%d bytes are counted after %d", held, size)
 			}
+
 			require.NoError(t, other.replies.Acquire(t.Context(), all))
 		}
 	})

@@ -94,11 +94,14 @@ func TestPollIsolatesWatches(t *testing.T) {
 // Replies stay within the budget for small messages, and each resumption yields one result.
 func TestPollRepliesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		poll := openWatches(t, scripted{gather: func(_ context.Context, id uint64) []feed.Commit { return commitOf(id, 3800) }}, protocol.MaxWatches)
+		poll := openWatches(t, scripted{gather: func(_ context.Context, id uint64) []feed.Commit {
+			return commitOf(id, 3800)
+		}}, protocol.MaxWatches)
 		var all, got []uint64
 		for id := range uint64(protocol.MaxWatches) {
 			all = append(all, id)
 		}
+
 		for ids := all; len(got) < len(all); ids = nil {
 			reply, size := poll(ids...)
 			if size > budget.Small || len(reply.Separate) > 0 {
@@ -109,6 +112,7 @@ func TestPollRepliesAreBounded(t *testing.T) {
 			}
 			synctest.Wait()
 		}
+
 		slices.Sort(got)
 		if !slices.Equal(got, all) {
 			t.Errorf("results for %v", got)

@@ -44,6 +44,7 @@ func TestBatchedGets(t *testing.T) {
 		get := func(consistency byte, key string) []byte {
 			return append([]byte{0, 0, 4000 >> 8, 4000 & 255, consistency}, key...) // within 4 s
 		}
+
 		begun := time.Now()
 		answers := map[int]error{}
 		config.Batch(t.Context(), [][]byte{
@@ -55,6 +56,7 @@ func TestBatchedGets(t *testing.T) {
 			if running.Load() != 0 {
 				t.Error("the node could not stop while a client does not read its reply")
 			}
+
 			answers[i] = protocol.DecodeError(err)
 			if err == nil {
 				if value, version, err := protocol.DecodeVersioned(reply, nil); string(value) != "v" || version != 1 || err != nil {
@@ -63,12 +65,15 @@ func TestBatchedGets(t *testing.T) {
 				config.Sent(protocol.MethodGet, reply)
 			}
 		})
-		if stale, ok := answers[1]; !ok || stale != nil || !errors.Is(answers[2], leveldb.ErrNotFound) || len(answers) != 2 || counted != 2 {
+
+		if stale, ok := answers[1]; !ok || stale != nil || !errors.Is(answers[2], leveldb.ErrNotFound) ||
+			len(answers) != 2 || counted != 2 {
 			t.Errorf("the answers are %v, and %d reads are counted", answers, counted)
 		}
 		if waited := time.Since(begun); waited != time.Second {
 			t.Errorf("they have waited for %v, of which each may need the rest", waited)
 		}
+
 		time.Sleep(time.Minute)
 		if idle := session.Idle(); idle != time.Minute {
 			t.Errorf("the connection is idle for %v: a request has not ended", idle)

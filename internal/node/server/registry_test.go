@@ -26,6 +26,7 @@ func TestIdleViewTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, released := newRegistryOfTwo()
 		require.NoError(t, errors.Join(h.add(t.Context(), 1, "read"), h.add(t.Context(), 2, "unread")))
+
 		for range 3 {
 			time.Sleep(timeout * 2 / 3)
 			require.NoError(t, read(h, 1))
@@ -33,6 +34,7 @@ func TestIdleViewTimesOut(t *testing.T) {
 		if !slices.Equal(*released, []string{"unread"}) || !errors.Is(read(h, 2), errs.ErrViewLost) {
 			t.Errorf("released are %q, and reading returns %v", *released, read(h, 2))
 		}
+
 		// A view does not expire during a read.
 		_ = h.read(1, func(string) error {
 			time.Sleep(3 * timeout)
@@ -41,11 +43,13 @@ func TestIdleViewTimesOut(t *testing.T) {
 			}
 			return nil
 		})
+
 		time.Sleep(timeout + time.Second)
 		synctest.Wait() // for the timer's goroutine, which releases the view
 		if !slices.Equal(*released, []string{"unread", "read"}) || h.hasOpen() {
 			t.Errorf("released are %q, and any is %v", *released, h.hasOpen())
 		}
+
 		// Closing an expired view does not release it again.
 		h.close(1)
 		if err := read(h, 1); !errors.Is(err, errUnknown) || len(*released) != 2 {
@@ -63,7 +67,11 @@ func TestRegistryIsLimited(t *testing.T) {
 		id   uint64
 		want error
 	}{
-		{gaveUp, 1, context.Canceled}, {t.Context(), 1, nil}, {t.Context(), 1, errDuplicate}, {t.Context(), 2, nil}, {t.Context(), 3, errFull},
+		{gaveUp, 1, context.Canceled},
+		{t.Context(), 1, nil},
+		{t.Context(), 1, errDuplicate},
+		{t.Context(), 2, nil},
+		{t.Context(), 3, errFull},
 	} {
 		if err := h.add(test.ctx, test.id, "view"); !errors.Is(err, test.want) {
 			t.Errorf("view %d: %v, want %v", test.id, err, test.want)

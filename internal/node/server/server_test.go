@@ -157,12 +157,14 @@ func TestErrorsAtTheLimits(t *testing.T) {
 			_, err = ask(protocol.MethodWatch, payload)
 			return err
 		}
+
 		for id := range uint64(protocol.MaxViews) {
 			require.NoError(t, openView(id))
 		}
 		if err := openView(protocol.MaxViews); !errors.Is(err, errs.ErrRejected) || !errors.Is(err, errs.ErrViewLost) {
 			t.Errorf("a view: got %v, want ErrRejected and ErrViewLost", err)
 		}
+
 		for id := range uint64(protocol.MaxWatches) {
 			require.NoError(t, openWatch(id, true))
 		}
@@ -217,6 +219,7 @@ func TestWatchResumesAtClientPosition(t *testing.T) {
 	w := &fakeWatch{}
 	ask, _ := connect(t, fake{watch: w})
 	failure := errors.New("no room")
+
 	for i, test := range []struct {
 		after   uint64
 		fails   error
@@ -238,12 +241,14 @@ func TestWatchResumesAtClientPosition(t *testing.T) {
 		if err == nil {
 			require.NoError(t, msgpackutil.Unmarshal(data, &reply))
 		}
+
 		var got []uint64
 		for _, c := range reply.Commits {
 			got = append(got, c.Index)
 		}
 		if fmt.Sprint(err) != fmt.Sprint(test.fails) || !slices.Equal(got, test.want) || w.rewinds != test.rewinds {
-			t.Errorf("request %d after %d: commits %d, %d rewinds, %v; want %d, %d, %v", i, test.after, got, w.rewinds, err, test.want, test.rewinds, test.fails)
+			t.Errorf("request %d after %d: commits %d, %d rewinds, %v; want %d, %d, %v",
+				i, test.after, got, w.rewinds, err, test.want, test.rewinds, test.fails)
 		}
 	}
 }

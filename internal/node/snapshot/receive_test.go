@@ -36,6 +36,7 @@ func TestInterruptedTransferLeavesNoFiles(t *testing.T) {
 	if got := names(t, dir); !slices.Equal(got, before) {
 		t.Fatalf("a state that was never restored leaves %q", got)
 	}
+
 	r := rand.New(rand.NewPCG(1, 2))
 	for at := 0; at < size; at += 1 + r.IntN(60) {
 		for _, flip := range []bool{false, true} {
@@ -48,6 +49,7 @@ func TestInterruptedTransferLeavesNoFiles(t *testing.T) {
 			}
 		}
 	}
+
 	if to.checksum(t) != sum || to.received != nil {
 		t.Error("something is left of a broken transfer")
 	}

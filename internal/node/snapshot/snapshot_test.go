@@ -54,7 +54,8 @@ func TestRestoreReplacesState(t *testing.T) {
 				t.Errorf("cluster ids %q were reported", to.clusters)
 			}
 			m, err := to.state().Marker()
-			if err != nil || m.Position != (storage.Position{Index: 10, Term: 1}) || m.Configuration.Index != 1 || string(m.Configuration.Data) != "a" {
+			if err != nil || m.Position != (storage.Position{Index: 10, Term: 1}) ||
+				m.Configuration.Index != 1 || string(m.Configuration.Data) != "a" {
 				t.Errorf("the marker is %+v, %v", m, err)
 			}
 			// The session of entry 2 is in the new state: its commands are not applied again.
@@ -108,22 +109,27 @@ func TestRestoreRequiresLatestToken(t *testing.T) {
 			t.Fatalf("%s changed the state", name)
 		}
 	}
+
 	refused("a token without a state", []byte("token"))
 	refused("an empty token without a state", nil)
+
 	first := send(t, sender(t, 5), to)
 	refused("an empty token", nil)
 	refused("a wrong token", bytes.Repeat([]byte("0"), len(first)))
 	refused("a token with something after it", append(slices.Clone(first), '0'))
 	refused("a long token", bytes.Repeat([]byte("0"), 1000))
+
 	second := send(t, sender(t, 6), to)
 	if states := to.states(t); len(states) != 2 {
 		t.Errorf("there are %q, want the current state and the latest received", states)
 	}
 	refused("the token of an earlier state", first)
+
 	require.NoError(t, to.restore(second))
 	if to.applied() != 6 {
 		t.Errorf("applied %d", to.applied())
 	}
+
 	if err := to.restore(second); err == nil {
 		t.Error("a token is accepted twice")
 	}
@@ -169,6 +175,7 @@ func TestFailedRestoreStopsStateMachine(t *testing.T) {
 			token := send(t, from, to)
 			next, old := to.received, to.state()
 			spoil(to, next)
+
 			if err := to.restore(token); err == nil {
 				t.Error("no error")
 			}
@@ -178,6 +185,7 @@ func TestFailedRestoreStopsStateMachine(t *testing.T) {
 			if to.config.Log.AtBase(7, 1) {
 				t.Error("the log says that the entries before are in the state")
 			}
+
 			unused := next.store
 			if to.state() == unused {
 				unused = old
