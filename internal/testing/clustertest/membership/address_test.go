@@ -32,6 +32,7 @@ func TestJoinUsesGivenAddress(t *testing.T) {
 		})
 		n := clustertest.StartNode(t, t.Context(), self, skiff.Options{InMemory: true, Transport: net.Host(self)})
 		require.NoError(t, n.WaitReady(t.Context()))
+
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if err := n.Join(ctx, peer); !errors.Is(err, context.DeadlineExceeded) {

@@ -37,14 +37,17 @@ func TestLostDisk(t *testing.T) {
 					})
 					id := c.WantOneCluster()
 					value := c.Put(0, "k")
+
 					lost := c.WaitLeader()
 					if role == "follower" {
 						lost = c.Follower()
 					}
+
 					c.StopAbruptly(lost)
 					c.Wipe(lost)
 					other := (lost + 1) % 3
 					second := c.Put(other, "second")
+
 					c.Start(lost)
 					if got := c.WantOneCluster(); got != id {
 						t.Errorf("the cluster was %s and is %s", id, got)
@@ -55,6 +58,7 @@ func TestLostDisk(t *testing.T) {
 					c.StopAbruptly(other)
 					third := c.Put(lost, "third")
 					c.WantEverywhere("second", second)
+
 					if store != "" {
 						c.StopAbruptly(lost) // the node keeps its data this time
 						c.Start(lost)
@@ -186,13 +190,16 @@ func TestReturningMemberFollowsReadmittedLeader(t *testing.T) {
 			c.WaitReady()
 			c.WantEverywhere("k", c.Put(lost, "k"))
 		}
+
 		forget() // every node receives this admission
 		away := (lost + 1) % 5
 		c.StopAbruptly(away)
 		forget()
 		require.NoError(t, c.Node(lost).TransferLeadership(clustertest.Context(t), c.Addrs[lost]))
+
 		c.Start(away)
 		c.WaitReady()
+
 		for i := range c.Nodes { // make the returned node's vote necessary
 			if i != away && i != lost && len(c.Running()) > 3 {
 				c.StopAbruptly(i)
@@ -237,6 +244,7 @@ func TestWipedMemberWithoutPeersStaysSeparate(t *testing.T) {
 		c.Join(0, b)
 		id := c.WantOneCluster()
 		value := c.Put(0, "k")
+
 		c.StopAbruptly(0)
 		c.Wipe(0)
 		c.WaitLeader()
@@ -245,11 +253,13 @@ func TestWipedMemberWithoutPeersStaysSeparate(t *testing.T) {
 		if got := c.Node(0).Stats(); got.ClusterID == id || len(got.Peers) != 1 {
 			t.Errorf("it is in %s with %v", got.ClusterID, got.Peers)
 		}
+
 		c.Stop(0)
 		if got := c.WantOneCluster(); got != id {
 			t.Errorf("the others are in %s", got)
 		}
 		c.WantEverywhere("k", value)
+
 		c.Wipe(0)
 		c.Joiners[0] = func(o *skiff.Options) { o.Join = []string{c.Addrs[a]} }
 		c.Start(0)
@@ -348,6 +358,7 @@ func testReplacement(t *testing.T, leads bool) {
 	w := newTwins(t)
 	value := w.Put(0, "k")
 	others := []string{w.Addrs[1], w.Addrs[2]}
+
 	w.Net.Partition(append(w.Addrs, w.host), w.Addrs[:1], append(others, w.host))
 	w.on.Store(true)
 	second := w.second()
@@ -359,6 +370,7 @@ func testReplacement(t *testing.T, leads bool) {
 		require.NoError(t, w.Node(1).TransferLeadership(clustertest.Context(t), second.Address()))
 	}
 	term := second.Term()
+
 	events := w.Node(0).Subscribe(10, skiff.KindRemoved)
 	w.Net.Heal()
 	clustertest.NextOf[skiff.Removed](t, events)
@@ -366,6 +378,7 @@ func testReplacement(t *testing.T, leads bool) {
 	if err := w.Node(0).Err(); !errors.Is(err, skiff.ErrNodeReplaced) {
 		t.Errorf("the first process stopped with %v", err)
 	}
+
 	w.Stop(0)
 	if err := w.NewNode(0).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrNodeRemoved) {
 		t.Errorf("the first started again: %v", err)
@@ -373,6 +386,7 @@ func testReplacement(t *testing.T, leads bool) {
 	if now := second.Term(); now != term {
 		t.Errorf("the first process caused an election: the term went from %d to %d", term, now)
 	}
+
 	w.StopAbruptly(1) // makes the second process's vote necessary
 	if err := second.DB().Put([]byte("k"), []byte("last"), nil); err != nil {
 		t.Error(err)

@@ -31,6 +31,7 @@ func TestFirstStartInAnyOrder(t *testing.T) {
 			})
 		})
 	}
+
 	t.Run("at once", func(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := clustertest.Prepare(t, 3, nil)
@@ -176,6 +177,7 @@ func TestPeersDisagree(t *testing.T) {
 				o.Peers = c.Addrs[1:2] // the others list three
 			}
 		}
+
 		c.Start(0)
 		c.Start(1)
 		for i := range 2 {
@@ -187,6 +189,7 @@ func TestPeersDisagree(t *testing.T) {
 				t.Errorf("node %d is in a cluster: %+v", i, s)
 			}
 		}
+
 		// After the list was corrected, they bootstrap the cluster.
 		c.StopAbruptly(0)
 		c.ChangeNode = nil
@@ -345,16 +348,19 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 		theirs := clustertest.New(t, 1, nil)
 		value := ours.Put(0, "k")
 		theirs.Put(0, "k")
+
 		db := clustertest.Dial(ours)
 		defer db.Close()
 		if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != value {
 			t.Fatalf("got %q, %v", v, err)
 		}
+
 		ours.StopAbruptly(0)
 		theirs.Stop(0)
 		theirs.Net = ours.Net
 		theirs.Start(0)
 		theirs.WaitReady()
+
 		ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 		defer cancel()
 		if v, err := db.WithContext(ctx).Get([]byte("k"), nil); !errors.Is(err, skiff.ErrPeerRefused) {
@@ -378,12 +384,14 @@ func TestLateInitialMember(t *testing.T) {
 				for i := range 3 {
 					c.Start(i)
 				}
+
 				for len(c.Node(0).Stats().Peers) == 0 {
 					time.Sleep(time.Millisecond)
 				}
 				if id := c.Node(0).Stats().ClusterID; id != "" {
 					t.Fatal("too late")
 				}
+
 				c.Isolate(0)
 				require.NoError(t, c.Node(1).WaitReady(clustertest.Context(t)))
 				c.Add(func(o *skiff.Options) { o.Join = c.Addrs[1:3] })
@@ -392,6 +400,7 @@ func TestLateInitialMember(t *testing.T) {
 				for c.Node(1).TransferLeadership(clustertest.Context(t), c.Addrs[3]) != nil {
 					time.Sleep(time.Second)
 				}
+
 				c.Net.Heal()
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 				defer cancel()

@@ -48,9 +48,11 @@ func TestExpectKeepsData(t *testing.T) {
 		c.Start(0)
 		c.Start(1)
 		wantNotReady(t, c, "10.0.0.3:9490")
+
 		c.Start(2)
 		id, value := c.WantOneCluster(), c.Put(0, "k")
 		c.WantEverywhere("k", value)
+
 		for i := range c.Nodes {
 			c.Stop(i)
 		}
@@ -59,9 +61,11 @@ func TestExpectKeepsData(t *testing.T) {
 				o.Dir += "-new"
 			}
 		}
+
 		c.Start(0)
 		c.Start(1)
 		wantNotReady(t, c, "start a machine that still has the data")
+
 		c.Start(2)
 		wantNotReady(t, c, "skiff recover")
 		kept, err := c.Node(2).DB().WithConsistency(skiff.StaleReads).Get([]byte("k"), nil)
@@ -110,17 +114,20 @@ func TestDiscoveredNodesBootstrap(t *testing.T) {
 		c := clustertest.Prepare(t, 5, nil)
 		registry := discover.Func(func(context.Context) ([]string, error) { return c.Addrs, nil })
 		c.ChangeNode = func(_ int, o *skiff.Options) { o.Peers, o.Discover, o.Expect = nil, registry, 3 }
+
 		c.Start(0)
 		c.Start(1)
 		wantNotReady(t, c, "waiting until 3 nodes without data find each other")
 		c.Start(2)
 		id := c.WantOneCluster()
+
 		c.Start(3)
 		c.Start(4)
 		c.WantOneCluster()
 		for i := range c.Nodes {
 			c.WantMembersOf(i, 5)
 		}
+
 		c.StopAbruptly(1)
 		same := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) {
@@ -146,12 +153,14 @@ func TestSpareMachineBootstrapsNewCluster(t *testing.T) {
 		c := clustertest.Prepare(t, 4, nil)
 		registry := discover.Func(func(context.Context) ([]string, error) { return c.Addrs, nil })
 		c.ChangeNode = func(_ int, o *skiff.Options) { o.Peers, o.Discover, o.Expect = nil, registry, 3 }
+
 		for i := range 3 {
 			c.Start(i)
 		}
 		c.WantOneCluster()
 		value := c.Put(0, "k")
 		c.WantEverywhere("k", value)
+
 		for i := range 3 {
 			c.Stop(i)
 		}
@@ -160,12 +169,15 @@ func TestSpareMachineBootstrapsNewCluster(t *testing.T) {
 			c.Start(i)
 		}
 		wantNotReady(t, c, "add no spare machine: any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data")
+
 		c.Start(3)
 		c.WantOneCluster()
+
 		c.Start(2)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if err := c.Node(2).WaitReady(ctx); err == nil || !strings.Contains(err.Error(), "to make this data the cluster again, and lose what is there only, stop all nodes, run 'skiff recover") {
+		if err := c.Node(2).WaitReady(ctx); err == nil ||
+			!strings.Contains(err.Error(), "to make this data the cluster again, and lose what is there only, stop all nodes, run 'skiff recover") {
 			t.Errorf("the node with the data: %v", err)
 		}
 
@@ -251,6 +263,7 @@ func TestDialDiscovers(t *testing.T) {
 		require.NoError(t, err)
 		defer func() { _ = db.Close() }()
 		clustertest.MustPut(t, db, "k", "v")
+
 		for range 2 {
 			c.Add(func(o *skiff.Options) { o.Join = c.Addrs[:2] })
 		}
@@ -260,6 +273,7 @@ func TestDialDiscovers(t *testing.T) {
 			require.NoError(t, c.Node(3).Leave(clustertest.Context(t), c.Addrs[i]))
 			c.Stop(i)
 		}
+
 		if value, err := db.Get([]byte("k"), nil); err != nil || string(value) != "v" {
 			t.Errorf("%q, %v", value, err)
 		}
@@ -278,12 +292,14 @@ func TestClientDiscoversAnotherCluster(t *testing.T) {
 		c.WaitReady()
 		clustertest.MustPut(t, c.Node(0).DB(), "k", "own")
 		clustertest.MustPut(t, c.Node(1).DB(), "k", "other")
+
 		var s source
 		s.set(c.Addrs[0])
 		db, err := skiff.Dial(clustertest.Context(t), nil, skiff.DialOptions{Transport: c.Net.Host("client"), Discover: &s})
 		require.NoError(t, err)
 		defer func() { _ = db.Close() }()
 		clustertest.WantValue(t, db, "k", "own")
+
 		s.set(c.Addrs[1])
 		c.Stop(0)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -291,6 +307,7 @@ func TestClientDiscoversAnotherCluster(t *testing.T) {
 		if value, err := db.WithContext(ctx).Get([]byte("k"), nil); !errors.Is(err, skiff.ErrUnreachable) {
 			t.Errorf("while the cluster is down: %q, %v", value, err)
 		}
+
 		c.Start(0)
 		clustertest.WantValue(t, db, "k", "own")
 	})
@@ -337,9 +354,11 @@ func bootstrapWhilePartitioned(t *testing.T, rnd *rand.Rand) int {
 			return found, nil
 		})
 	}
+
 	for i := range c.Nodes {
 		c.Start(i)
 	}
+
 	written := map[string]string{}
 	for step := range 40 {
 		hosts := slices.Clone(c.Addrs)
@@ -347,17 +366,20 @@ func bootstrapWhilePartitioned(t *testing.T, rnd *rand.Rand) int {
 		at := 1 + rnd.IntN(4)
 		c.Net.Partition(c.Addrs, hosts[:at], hosts[at:])
 		time.Sleep(time.Duration(rnd.IntN(4000)) * time.Millisecond)
+
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		key, i := fmt.Sprint(step), rnd.IntN(5)
 		if err := c.Node(i).DB().WithContext(ctx).Put([]byte(key), []byte("v"), nil); err == nil {
 			written[key] = "v"
 		}
 		cancel()
+
 		c.Net.Heal()
 		if rnd.IntN(3) == 0 {
 			time.Sleep(time.Duration(rnd.IntN(4000)) * time.Millisecond)
 		}
 	}
+
 	time.Sleep(10 * time.Second) // lets nodes that have agreed to bootstrap finish
 	ids := map[string]int{}
 	for i := range c.Nodes {
@@ -368,6 +390,7 @@ func bootstrapWhilePartitioned(t *testing.T, rnd *rand.Rand) int {
 	if len(ids) > 1 {
 		t.Fatalf("%d clusters: %v", len(ids), ids)
 	}
+
 	if len(ids) == 0 {
 		// Exactly three nodes were never connected for long enough to bootstrap. Stop two nodes so
 		// that the rest can, and then let those two join.
@@ -380,6 +403,7 @@ func bootstrapWhilePartitioned(t *testing.T, rnd *rand.Rand) int {
 		c.Start(3)
 		c.Start(4)
 	}
+
 	c.WantOneCluster()
 	for key := range written {
 		if value, err := c.Node(0).DB().Get([]byte(key), nil); errors.Is(err, leveldb.ErrNotFound) || string(value) != "v" {
@@ -422,13 +446,16 @@ func TestDiscoveryBrieflyReturnsWrongAddress(t *testing.T) {
 			}
 			o.Peers, o.Discover, o.Expect = nil, &s, 3
 		}
+
 		c.Start(3)
 		c.Start(4)
 		c.WaitReady()
 		c.Stop(4)
+
 		s.set(c.Addrs[3])
 		c.Start(0)
 		time.Sleep(10 * time.Second)
+
 		s.set(c.Addrs[:3]...)
 		c.Stop(3)
 		c.Start(1)
@@ -439,6 +466,7 @@ func TestDiscoveryBrieflyReturnsWrongAddress(t *testing.T) {
 				t.Errorf("node %d: %s", i, why)
 			}
 		}
+
 		c.Stop(0)
 		c.Start(0)
 		c.WaitReady()
@@ -497,6 +525,7 @@ func TestHangingDiscoverer(t *testing.T) {
 				return nil, nil
 			})
 		})
+
 		c.Start(1)
 		time.Sleep(time.Hour)
 		mu.Lock()
@@ -504,6 +533,7 @@ func TestHangingDiscoverer(t *testing.T) {
 			t.Errorf("%d calls hang at the same time after an hour", calls)
 		}
 		mu.Unlock()
+
 		begun := time.Now()
 		c.Stop(1)
 		t.Logf("stop took %v", time.Since(begun))
@@ -546,6 +576,7 @@ func TestMoveAfterBootstrapAgreement(t *testing.T) {
 				o.Dir, o.MovedFrom = c.DirOf(0), c.Addrs[0]
 			}
 		}
+
 		c.Start(1)
 		c.Start(2)
 		n := c.NewNode(3)
@@ -553,6 +584,7 @@ func TestMoveAfterBootstrapAgreement(t *testing.T) {
 			return // refusing to start is acceptable
 		}
 		defer func() { _ = n.Stop(context.Background()) }()
+
 		time.Sleep(time.Minute)
 		if why := n.Stats().WaitingFor; strings.Contains(why, "not a voter") {
 			t.Errorf("%s has bootstrapped a cluster without itself: %s", c.Addrs[3], why)

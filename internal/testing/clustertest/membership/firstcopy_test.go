@@ -110,16 +110,19 @@ func TestStaleReadsWaitForTheFirstCopy(t *testing.T) {
 				if test.snapshot {
 					require.NoError(t, c.Node(c.WaitLeader()).Snapshot(t.Context()))
 				}
+
 				startBehindSlowLinks(t, c, i)
 				time.Sleep(6 * time.Second)
 				if test.crashes {
 					c.Kill(i)
 					startBehindSlowLinks(t, c, i)
 				}
+
 				if reason := c.Node(i).Stats().WaitingFor; !strings.Contains(reason, "catching up") {
 					t.Errorf("the node reports %q, want its progress", reason)
 				}
 				wantInWebUI(t, c.Node(i), "Catching up with the leader")
+
 				clustertest.Until(t, "a stale read succeeds", func() bool {
 					value, err := staleAda(c.DB(i), time.Second)
 					if errors.Is(err, skiff.ErrNotFound) || err == nil && value != "banned" {
@@ -127,6 +130,7 @@ func TestStaleReadsWaitForTheFirstCopy(t *testing.T) {
 					}
 					return err == nil
 				})
+
 				for n := range readReplica + 1 {
 					c.Kill(n)
 				}
@@ -147,6 +151,7 @@ func TestStaleReadsNeedNoQuorumAtANewAddress(t *testing.T) {
 			clustertest.MustPut(t, c.Node(0).DB(), "ada", "banned")
 			i := c.Add(func(o *skiff.Options) { o.Join, o.Nonvoter = c.AddrsOf(0), true })
 			c.WaitReady()
+
 			for _, n := range c.Running() {
 				c.StopAbruptly(n)
 			}
@@ -156,6 +161,7 @@ func TestStaleReadsNeedNoQuorumAtANewAddress(t *testing.T) {
 			} else {
 				c.ChangeNode = func(_ int, o *skiff.Options) { o.MovedFrom = "/ip4/10.0.0.4/tcp/9490" }
 			}
+
 			if value, err := staleAda(c.Start(i).DB(), time.Second); value != "banned" {
 				t.Errorf("relocated: %t; got %q, %v", relocate, value, err)
 			}
@@ -173,7 +179,10 @@ func TestCopyingNodeStaysResponsive(t *testing.T) {
 		c.Wipe(readReplica)
 		banAda(t, c.DB(0))
 		startBehindSlowLinks(t, c, readReplica)
-		client, err := skiff.Dial(t.Context(), []string{c.Address(readReplica)}, skiff.DialOptions{Pin: true, Transport: c.Transport("app")})
+		client, err := skiff.Dial(t.Context(), []string{c.Address(readReplica)}, skiff.DialOptions{
+			Pin:       true,
+			Transport: c.Transport("app"),
+		})
 		require.NoError(t, err)
 		defer client.Close()
 		for range 2 * rpc.MaxRequests {

@@ -32,6 +32,7 @@ func TestAllNodesStopAtOnceWithLeaveOnStop(t *testing.T) {
 						o.HeartbeatTimeout, o.LeaveOnStop = 500*time.Millisecond, true
 					})
 					value := c.Put(0, "k")
+
 					var stops sync.WaitGroup
 					for i := range size {
 						stops.Go(func() {
@@ -57,6 +58,7 @@ func TestAllNodesStopAtOnceWithLeaveOnStop(t *testing.T) {
 							c.Start(i)
 						}
 					}
+
 					c.WantOneCluster()
 					c.WantEverywhere("k", value)
 					if term := c.Node(0).Term(); term > 20 {

@@ -25,6 +25,7 @@ func TestGrowFromOneToFive(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.New(t, 1, func(o *skiff.Options) { o.LogStore = store })
+
 				stop := c.WriteInBackground(0)
 				voters := []int{0}
 				for i := 1; i < 5; i++ {
@@ -43,14 +44,17 @@ func TestGrowFromOneToFive(t *testing.T) {
 					events.Close()
 				}
 				stop()
+
 				c.WantMembers(voters, nil)
 				value := c.Put(4, "k")
 				c.WantEverywhere("k", value)
 				c.WantSameState()
+
 				c.StopAbruptly(0)
 				c.StopAbruptly(1)
 				c.WantEverywhere("k", value)
 				c.WantEverywhere("k", c.Put(2, "k"))
+
 				for i := 2; i < 5; i++ { // all restart as members
 					c.StopAbruptly(i)
 				}
@@ -160,6 +164,7 @@ func TestJoinAgainAndAtOnce(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		a, b := c.Add(clustertest.Standby), c.Add(clustertest.Standby)
+
 		errs := make(chan error)
 		for range 3 {
 			for _, i := range []int{a, b} {
@@ -172,6 +177,7 @@ func TestJoinAgainAndAtOnce(t *testing.T) {
 			}
 		}
 		c.WantMembers([]int{0, a, b}, nil)
+
 		last := c.Node(0).Stats().LastIndex
 		c.Join(a, b)
 		if now := c.Node(0).Stats(); now.LastIndex > last+1 { // one entry for a barrier
@@ -228,6 +234,7 @@ func TestLeave(t *testing.T) {
 				through, gone := test.of(leader, follower, 3-leader-follower)
 				left := []int{(gone + 1) % 3, (gone + 2) % 3}
 				c.Put(gone, "k")
+
 				onGone := c.Node(gone).Subscribe(100, skiff.KindRemoved)
 				onLeft := c.Node(left[0]).Subscribe(100, skiff.KindLeft)
 				c.Leave(through, gone)
@@ -236,6 +243,7 @@ func TestLeave(t *testing.T) {
 				if e := clustertest.NextOf[skiff.Left](t, onLeft); e.Peer != c.Addrs[gone] {
 					t.Errorf("unexpected event %+v", e)
 				}
+
 				removed := c.Node(gone)
 				c.Mu.Lock()
 				c.Nodes[gone] = nil // it continues to run, and must not disturb the cluster
@@ -247,9 +255,11 @@ func TestLeave(t *testing.T) {
 				if now := c.Node(c.WaitLeader()).Term(); now != term {
 					t.Errorf("the term went from %d to %d", term, now)
 				}
+
 				if err := c.Node(left[0]).Leave(clustertest.Context(t), c.Addrs[gone]); !errors.Is(err, skiff.ErrNotMember) {
 					t.Errorf("removing it again: %v", err)
 				}
+
 				if err := removed.Stop(clustertest.Context(t)); err != nil {
 					t.Error(err)
 				}
@@ -270,21 +280,25 @@ func TestLeaveRefused(t *testing.T) {
 					t.Errorf("with %v: %v", options, err)
 				}
 			}
+
 			c.WantMembers([]int{0}, []int{1})
 			c.Leave(0, 1) // it is not a voter
 			c.WantMembers([]int{0}, nil)
 		})
 	})
+
 	t.Run("one of two that are alive", func(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := clustertest.New(t, 3, nil)
 			dead := c.Follower()
 			c.StopAbruptly(dead)
 			leader, alive := c.WaitLeader(), c.Follower()
+
 			if err := c.Node(alive).Leave(clustertest.Context(t), c.Addrs[alive]); !errors.Is(err, skiff.ErrQuorum) {
 				t.Errorf("refused with %v", err)
 			}
 			c.WantMembers([]int{0, 1, 2}, nil)
+
 			c.Leave(alive, dead)
 			c.WantMembers([]int{leader, alive}, nil)
 			c.WantEverywhere("k", c.Put(alive, "k"))
@@ -292,12 +306,14 @@ func TestLeaveRefused(t *testing.T) {
 			c.WantMembers([]int{alive}, nil)
 		})
 	})
+
 	t.Run("forced", func(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := clustertest.New(t, 3, nil)
 			dead := c.Follower()
 			c.StopAbruptly(dead)
 			leader, alive := c.WaitLeader(), c.Follower()
+
 			removed := make(chan error)
 			go func() { removed <- c.Node(leader).Leave(clustertest.Context(t), c.Addrs[alive], skiff.ForceLeave) }()
 			c.Start(dead) // only now is there a quorum
@@ -403,10 +419,12 @@ func TestLeaveOnStop(t *testing.T) {
 		c := clustertest.New(t, 2, nil)
 		value := c.Put(0, "k")
 		i := c.Add(func(o *skiff.Options) { o.Join, o.LeaveOnStop = []string{c.Addrs[0], c.Addrs[1]}, true })
+
 		for range 2 {
 			c.WaitReady()
 			c.WantEverywhere("k", value)
 			value = c.Put(i, "k")
+
 			told := c.Node(i).Subscribe(100, skiff.KindRemoved, skiff.KindWarning)
 			c.Stop(i)
 			if e := clustertest.NextOf[skiff.Removed](t, told); e.Node != c.Addrs[i] {
@@ -415,9 +433,11 @@ func TestLeaveOnStop(t *testing.T) {
 			for e := range told.C {
 				t.Errorf("unexpected additional event %#v", e)
 			}
+
 			c.WantMembers([]int{0, 1}, nil)
 			c.Start(i)
 		}
+
 		c.WaitReady()
 		c.WantEverywhere("k", value)
 		c.StopAbruptly(i) // a kill does not remove the node
@@ -449,6 +469,7 @@ func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
 		c.WaitReady()
 		c.Join(0, i)
 		removed := c.Node(0).Subscribe(10, skiff.KindLeft)
+
 		for _, answer := range []string{"lost", "none"} {
 			own := c.Node(i).Subscribe(100, skiff.KindRemoved)
 			if answer == "lost" { // the node is removed, and the reply is lost
@@ -463,6 +484,7 @@ func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
 			} else {
 				c.Net.Partition(c.Addrs, c.Addrs[:3], c.Addrs[i:])
 			}
+
 			asked := time.Now()
 			if err := c.Node(i).Stop(context.Background()); err != nil {
 				t.Error(err)
@@ -470,12 +492,14 @@ func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
 			if took := time.Since(asked); took > time.Minute {
 				t.Errorf("it took %v", took)
 			}
+
 			if answer == "lost" {
 				clustertest.NextOf[skiff.Left](t, removed)
 			}
 			for range own.C {
 				t.Error("the node emitted Removed without having received a reply")
 			}
+
 			c.Net.Heal()
 			for range 2 { // the first start may fail with ErrNodeRemoved
 				c.Start(i)
@@ -492,6 +516,7 @@ func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
 				}
 				c.Stop(i)
 			}
+
 			c.WaitReady()
 			c.WantEverywhere("k", c.Put(i, "k"))
 		}
@@ -547,7 +572,11 @@ func TestJoinOnNodeThatWaits(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
-		waiting, err := skiff.New("/ip4/10.0.9.9/tcp/9490", skiff.Options{InMemory: true, AwaitJoin: true, Transport: c.Net.Host("/ip4/10.0.9.9/tcp/9490")})
+		waiting, err := skiff.New("/ip4/10.0.9.9/tcp/9490", skiff.Options{
+			InMemory:  true,
+			AwaitJoin: true,
+			Transport: c.Net.Host("/ip4/10.0.9.9/tcp/9490"),
+		})
 		require.NoError(t, err)
 		require.NoError(t, waiting.Start(clustertest.Context(t)))
 		defer func() { require.NoError(t, waiting.Stop(clustertest.Context(t))) }()

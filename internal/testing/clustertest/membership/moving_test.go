@@ -22,6 +22,7 @@ func TestMove(t *testing.T) {
 		c.StopAbruptly(moved)
 		through := c.WaitLeader()
 		old := c.Addrs[moved]
+
 		c.Addrs[moved] = "/ip4/10.0.1.1/tcp/9490"
 		if err := c.NewNode(moved).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrMismatch) {
 			t.Errorf("at a new address, without a word: %v", err)
@@ -30,6 +31,7 @@ func TestMove(t *testing.T) {
 		if err := c.NewNode(moved).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrMismatch) {
 			t.Errorf("with an empty directory: %v", err)
 		}
+
 		c.Joiners[moved] = func(o *skiff.Options) { o.MovedFrom = old }
 		events := c.Node(through).Subscribe(100, skiff.KindJoined, skiff.KindLeft, skiff.KindPromoted)
 		for range 2 { // the move resumes if the node is killed during it
@@ -40,12 +42,15 @@ func TestMove(t *testing.T) {
 		clustertest.NextOf[skiff.Joined](t, events)
 		clustertest.NextOf[skiff.Left](t, events)
 		clustertest.NextOf[skiff.Promoted](t, events)
+
 		c.WaitReady()
 		c.WantMembers([]int{0, 1, 2}, nil)
 		c.WantEverywhere("k", value)
+
 		c.StopAbruptly(through)
 		c.WantEverywhere("k", c.Put(moved, "k"))
 		c.Start(through)
+
 		c.StopAbruptly(moved)
 		delete(c.Joiners, moved) // MovedFrom may stay set, but need not
 		c.Start(moved)
@@ -62,16 +67,19 @@ func TestMoveToAnAddressThatWasUsed(t *testing.T) {
 		a, b := c.Add(clustertest.Standby), c.Add(clustertest.Standby)
 		c.Join(0, a)
 		c.Join(0, b)
+
 		used := c.Addrs[b]
 		c.Leave(0, b)
 		c.WantRemoved(b)
 		c.Stop(b)
+
 		c.StopAbruptly(a)
 		old := c.Addrs[a]
 		c.Addrs[a] = used
 		c.Joiners[a] = func(o *skiff.Options) { o.MovedFrom = old }
 		c.Start(a)
 		c.WaitReady()
+
 		c.WantEverywhere("k", c.Put(a, "k"))
 		c.Join(0, a) // waits until the node is a voter
 		clustertest.Until(t, "the node's former address is removed", func() bool { return len(c.Node(0).Stats().Peers) == 3 })
@@ -91,14 +99,17 @@ func TestMoveOnlyMember(t *testing.T) {
 					replica := c.Add(clustertest.Standby)
 					c.Join(0, replica, skiff.AsNonvoter)
 					value := c.Put(0, "k")
+
 					if how == "stopped" { // then the whole log is applied
 						c.Stop(0)
 					} else {
 						c.StopAbruptly(0)
 					}
+
 					old := c.Addrs[0]
 					c.Addrs[0] = "/ip4/10.0.1.1/tcp/9490"
 					c.Joiners[0] = func(o *skiff.Options) { o.MovedFrom = old }
+
 					for range 2 {
 						c.Start(0)
 						c.WaitReady()

@@ -65,6 +65,7 @@ func TestNewVoterCanVoteAtOnce(t *testing.T) {
 			c := skifftest.New(t, 3)
 			c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond}) // so that many entries are in flight
 			c.WaitReady()
+
 			ctx, cancel := context.WithCancel(t.Context())
 			var written atomic.Int64
 			var writing sync.WaitGroup
@@ -80,6 +81,7 @@ func TestNewVoterCanVoteAtOnce(t *testing.T) {
 					}
 				})
 			}
+
 			time.Sleep(time.Duration(i) * time.Millisecond)
 			added := c.Add()
 			leader := c.Leader()
@@ -88,6 +90,7 @@ func TestNewVoterCanVoteAtOnce(t *testing.T) {
 			c.Kill(lost)
 			c.Wipe(lost)
 			time.Sleep(400 * time.Millisecond)
+
 			c.Heal()
 			c.Restart(lost)
 			c.Settle(lost)

@@ -23,6 +23,7 @@ func TestPeersWithUnresponsiveMember(t *testing.T) {
 		defer cancel()
 		addrs := []string{"/ip4/10.0.0.1/tcp/9490", "/ip4/10.0.0.2/tcp/9490"}
 		network := memnet.New()
+
 		var isSilent atomic.Bool // false at first: the node must respond to bootstrap
 		silent := clustertest.WithNodeHandler(ctx, func(serve wire.Handler) wire.Handler {
 			return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
@@ -32,6 +33,7 @@ func TestPeersWithUnresponsiveMember(t *testing.T) {
 				return serve(ctx, method, payload)
 			}
 		})
+
 		options := func(i int) skiff.Options {
 			return skiff.Options{
 				InMemory:  true,
@@ -40,9 +42,11 @@ func TestPeersWithUnresponsiveMember(t *testing.T) {
 				Timing:    skiff.Timing{RPCTimeout: 500 * time.Millisecond},
 			}
 		}
+
 		clustertest.StartNode(t, silent, addrs[0], options(0))
 		n := clustertest.StartNode(t, ctx, addrs[1], options(1))
 		require.NoError(t, n.WaitReady(ctx))
+
 		isSilent.Store(true)
 		asked := time.Now()
 		peers, err := n.Peers(ctx)

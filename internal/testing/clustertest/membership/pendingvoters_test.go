@@ -28,6 +28,7 @@ func TestDeadContainersDoNotTakeTheQuorum(t *testing.T) {
 			c.StopAbruptly(container(c))
 			clustertest.MustPut(t, c.Node(0).DB(), "k", "v")
 		}
+
 		warnings := c.Node(c.WaitLeader()).Subscribe(100, skiff.KindWarning)
 		defer warnings.Close()
 		last := container(c)
@@ -35,6 +36,7 @@ func TestDeadContainersDoNotTakeTheQuorum(t *testing.T) {
 		remove := "skiff leave " + address.Short(c.Addrs[3])
 		for !strings.Contains(clustertest.NextOf[skiff.Warning](t, warnings).Err.Error(), remove) {
 		}
+
 		peers, err := c.Node(1).Peers(t.Context())
 		require.NoError(t, err)
 		if len(peers) != len(c.Addrs) {

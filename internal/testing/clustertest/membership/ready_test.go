@@ -28,6 +28,7 @@ func TestRollingRestartWaitsForCatchUp(t *testing.T) {
 				if wipe {
 					c.Wipe(first)
 				}
+
 				c.Fill(c.WaitLeader(), 16<<20)
 				var next, stays int
 				for i := range 3 {
@@ -36,8 +37,10 @@ func TestRollingRestartWaitsForCatchUp(t *testing.T) {
 					}
 				}
 				c.Truncate(next, stays) // the first node now needs a snapshot transfer
+
 				c.Start(first)
 				require.NoError(t, c.Node(first).WaitReady(clustertest.Context(t)))
+
 				c.StopAbruptly(next)
 				start := time.Now()
 				clustertest.MustPut(t, c.Node(stays).DB(), "k", "v")
@@ -69,6 +72,7 @@ func TestNodeCatchesUp(t *testing.T) {
 				c.Truncate(i)
 			}
 		}
+
 		n := c.Start(behind)
 		warnings := n.Subscribe(100, skiff.KindWarning, skiff.KindReady)
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
@@ -76,6 +80,7 @@ func TestNodeCatchesUp(t *testing.T) {
 		if err := n.WaitReady(ctx); err != nil || n.Stats().Ready {
 			t.Errorf("it has waited with %v, and is ready: %v", err, n.Stats().Ready)
 		}
+
 		e := clustertest.NextOf[skiff.Warning](t, warnings)
 		for !strings.Contains(e.Err.Error(), "WaitReady timed out") { // earlier warnings may precede the snapshot transfer
 			e = clustertest.NextOf[skiff.Warning](t, warnings)
@@ -83,6 +88,7 @@ func TestNodeCatchesUp(t *testing.T) {
 		if text := e.Err.Error(); !strings.Contains(text, "catching up with the leader") || !strings.Contains(text, "MiB") {
 			t.Errorf("got the warning %q, want the progress of the catch-up in MiB", text)
 		}
+
 		clustertest.MustPut(t, n.DB(), "k", "v")
 		clustertest.NextOf[skiff.Ready](t, warnings)
 		if behind := c.Node(c.WaitLeader()).Stats().AppliedIndex - n.Stats().AppliedIndex; behind > 1 {

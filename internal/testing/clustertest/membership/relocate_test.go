@@ -25,6 +25,7 @@ func TestRelocate(t *testing.T) {
 					c.WipeAndReturn(2) // so that the log contains an admission for its address
 					first := slices.Clone(c.Addrs)
 					value := c.Put(0, "k")
+
 					for round, next := range [][]string{
 						{"/ip4/10.0.1.1/tcp/9490", "/ip4/10.0.1.2/tcp/9490", "/ip4/10.0.1.3/tcp/9490"},
 						{"/ip4/10.0.1.2/tcp/9490", "/ip4/10.0.1.3/tcp/9490", "/ip4/10.0.1.1/tcp/9490"},
@@ -37,11 +38,13 @@ func TestRelocate(t *testing.T) {
 								c.StopAbruptly(i)
 							}
 						}
+
 						moves := c.MoveTo(next)
 						c.Relocate(moves, 0, 1, 2)
 						for i := range 3 {
 							c.Start(i)
 						}
+
 						c.WaitReady()
 						c.WantMembers([]int{0, 1, 2}, nil)
 						c.WantEverywhere("k", value)
@@ -107,10 +110,12 @@ func TestMoveAndMoveBack(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		value := c.Put(0, "k")
 		first := slices.Clone(c.Addrs)
+
 		for _, next := range [][]string{{"/ip4/10.0.1.1/tcp/9490", "/ip4/10.0.1.2/tcp/9490", "/ip4/10.0.1.3/tcp/9490"}, first} {
 			for i := range 3 {
 				c.Stop(i)
 			}
+
 			before := maps.Collect(slices.All(c.Addrs))
 			copy(c.Addrs, next)
 			for i := range 3 {
@@ -121,6 +126,7 @@ func TestMoveAndMoveBack(t *testing.T) {
 				c.WantNoLeaderAmong(0, 1, 2)
 			}
 		}
+
 		c.WaitReady()
 		c.WantMembers([]int{0, 1, 2}, nil)
 		c.WantEverywhere("k", value)
@@ -134,6 +140,7 @@ func TestRelocateAfterMoves(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		value := c.Put(0, "k")
+
 		for i := range 3 {
 			c.Stop(i)
 		}
@@ -144,6 +151,7 @@ func TestRelocateAfterMoves(t *testing.T) {
 			c.Start(i)
 		}
 		c.WantNoLeaderAmong(0, 1, 2)
+
 		for i := range 3 {
 			c.Stop(i)
 		}
@@ -151,6 +159,7 @@ func TestRelocateAfterMoves(t *testing.T) {
 		for i := range 3 {
 			c.Start(i)
 		}
+
 		c.WaitReady()
 		c.WantEverywhere("k", value)
 	})

@@ -49,6 +49,7 @@ func TestPowerLossAfterJoinKeepsClusterID(t *testing.T) {
 				Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
 			}
 		}
+
 		var nodes []*clustertest.Node
 		for i := range 2 {
 			nodes = append(nodes, clustertest.StartNode(t, ctx, threeAddrs[i], options(i)))
@@ -57,6 +58,7 @@ func TestPowerLossAfterJoinKeepsClusterID(t *testing.T) {
 		require.NoError(t, nodes[0].DB().Put([]byte("k"), []byte("v"), nil))
 		require.NoError(t, nodes[0].ReadConsensus(ctx))
 		id := nodes[0].Cluster.Known()
+
 		atOnce, crash := context.WithCancel(ctx)
 		crash()
 		for _, n := range nodes {
@@ -74,10 +76,12 @@ func TestPowerLossAfterJoinKeepsClusterID(t *testing.T) {
 		if lost, err := n.Machine.Store().ClusterID(); lost != nil || err != nil {
 			t.Fatalf("the state has cluster id %x, %v, so nothing is tested", lost, err)
 		}
+
 		said := n.Member.Hello()
 		if !said.Established || n.Cluster.Known() != id {
 			t.Errorf("it says %+v, and knows of cluster %s; it was in %s", said, n.Cluster.Known(), id)
 		}
+
 		wiped := membership.Hello{Address: threeAddrs[2], Initial: threeAddrs}
 		if d, err := membership.DecideBootstrap(wiped, []membership.Hello{said}); d != membership.AskAdmission || err != nil {
 			t.Errorf("a node without a log that hears it decides %v, %v; want to join", d, err)
@@ -134,7 +138,12 @@ func TestNodeDoesNotBootstrapSecondCluster(t *testing.T) {
 		defer cancel()
 		net := memnet.New()
 		self, peer, withData := threeAddrs[0], threeAddrs[1], threeAddrs[2]
-		asker := rpc.New(rpc.Config{Address: withData, Transport: net.Host(withData), Timeout: time.Second, Node: rpctest.InNoCluster}).NewPool(0)
+		asker := rpc.New(rpc.Config{
+			Address:   withData,
+			Transport: net.Host(withData),
+			Timeout:   time.Second,
+			Node:      rpctest.InNoCluster,
+		}).NewPool(0)
 		defer asker.Close()
 		var asked atomic.Int64
 		started, again := make(chan struct{}), make(chan struct{})

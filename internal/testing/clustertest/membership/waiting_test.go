@@ -69,7 +69,8 @@ func TestJoinRetriesUntilTheLeaderCanConnect(t *testing.T) {
 			t.Fatalf("WaitReady has given up: %v", err)
 		case <-time.After(20 * time.Second):
 		}
-		c.WantWaiting(joining, fmt.Sprintf("the leader, 10.0.0.%d:9490, cannot connect to this node at 10.0.0.4:9490 yet; retrying", c.WaitLeader()+1))
+		c.WantWaiting(joining, fmt.Sprintf("the leader, 10.0.0.%d:9490, cannot connect to this node at 10.0.0.4:9490 yet; retrying",
+			c.WaitLeader()+1))
 
 		c.Net.Heal()
 		require.NoError(t, <-ready)

@@ -73,11 +73,13 @@ func TestAllFollowersWeakened(t *testing.T) {
 					require.NoError(t, c.Node(i).Weaken(clustertest.Context(t), test.d))
 				}
 				c.WantEverywhere("k", c.Put(strong, "k")) // so that the logs of both are recent enough to be elected
+
 				c.StopAbruptly(strong)
 				killed := time.Now()
 				if test.ended {
 					require.NoError(t, c.Node(a).Weaken(clustertest.Context(t), 0))
 				}
+
 				leader := c.WaitLeader()
 				if early := time.Since(killed) < 3*c.Options.ElectionTimeout; early != test.early {
 					t.Errorf("%d leads after %v, with an election timeout of %v", leader, time.Since(killed), c.Options.ElectionTimeout)
@@ -86,6 +88,7 @@ func TestAllFollowersWeakened(t *testing.T) {
 				if test.ended && leader != a {
 					t.Errorf("%d leads", leader)
 				}
+
 				c.WantEverywhere("k", c.Put(other, "k"))
 				waitForState(t, c.Node(other), skiff.StateFollower)
 			})
@@ -167,6 +170,7 @@ func TestWeakenedNodeIsNotElected(t *testing.T) {
 						require.NoError(t, c.Node(i).Weaken(clustertest.Context(t), forever))
 					}
 				}
+
 				leaders := c.Node(strong).Subscribe(10, skiff.KindNewLeader)
 				require.NoError(t, give(c, leader))
 				// A new leader clears the weakening of all nodes.
@@ -257,6 +261,7 @@ func TestTransferLeadership(t *testing.T) {
 		})
 		replica := c.Add(clustertest.Standby)
 		c.Join(0, replica, skiff.AsNonvoter)
+
 		for through := range 4 {
 			for to := range 3 {
 				if err := c.Node(through).TransferLeadership(clustertest.Context(t), c.Addrs[to]); err != nil {
@@ -267,16 +272,19 @@ func TestTransferLeadership(t *testing.T) {
 				}
 			}
 		}
+
 		before := c.WaitLeader()
 		require.NoError(t, c.Node(replica).TransferLeadership(clustertest.Context(t), ""))
 		if now := c.WaitLeader(); now == before || now == replica {
 			t.Errorf("%d leads, and %d did before", now, before)
 		}
+
 		for _, address := range []string{c.Addrs[replica], "/ip4/10.0.0.77/tcp/9490"} {
 			if err := c.Node(0).TransferLeadership(clustertest.Context(t), address); !errors.Is(err, skiff.ErrNotMember) {
 				t.Errorf("to %s: %v", address, err)
 			}
 		}
+
 		c.WantEverywhere("k", c.Put(0, "k"))
 	})
 }
@@ -294,21 +302,25 @@ func TestTransferLeadershipWithUnreachableVoter(t *testing.T) {
 			c.StopAbruptly(dead)
 			leader := c.WaitLeader()
 			c.Put(leader, "k")
+
 			err := c.Node(leader).TransferLeadership(clustertest.Context(t), c.Addrs[dead])
 			if !errors.Is(err, skiff.ErrPeerRefused) && !errors.Is(err, skiff.ErrUnreachable) {
 				t.Errorf("first transfer to the dead voter: got %v, want ErrPeerRefused or ErrUnreachable", err)
 			}
+
 			begun := time.Now()
 			err = c.Node(leader).TransferLeadership(clustertest.Context(t), c.Addrs[dead])
 			if took := time.Since(begun); !errors.Is(err, skiff.ErrUnreachable) || took > 0 {
 				t.Errorf("second transfer to the dead voter: got %v after %v, want ErrUnreachable at once", err, took)
 			}
+
 			if err := c.Node(leader).TransferLeadership(clustertest.Context(t), ""); err != nil {
 				t.Error(err)
 			}
 			if now := c.WaitLeader(); now == leader {
 				t.Errorf("%d still leads", now)
 			}
+
 			c.Start(dead)
 			c.WaitReady()
 		}
