@@ -37,6 +37,7 @@ func testAllocations(t *testing.T) {
 		return func() error { _, err := db.Get(key, nil); return err }
 	}
 	require.NoError(t, leader.Write(batch, nil))
+
 	for _, test := range []struct {
 		what  string
 		do    func() error

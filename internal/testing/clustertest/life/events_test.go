@@ -62,7 +62,9 @@ func TestEventsOfFailedNode(t *testing.T) {
 				}
 			}
 		}
-		if want := []skiff.EventKind{skiff.KindWarning, skiff.KindStateChanged, skiff.KindNotReady, skiff.KindStopped}; !slices.Equal(kinds, want) {
+		if want := []skiff.EventKind{
+			skiff.KindWarning, skiff.KindStateChanged, skiff.KindNotReady, skiff.KindStopped,
+		}; !slices.Equal(kinds, want) {
 			t.Errorf("got %v, want %v", kinds, want)
 		}
 	})

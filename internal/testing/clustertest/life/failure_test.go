@@ -157,6 +157,7 @@ func TestRandomBytesFromPeer(t *testing.T) {
 		value := c.Put(0, "k")
 		c.WantEverywhere("k", value) // so that all nodes know the cluster ID
 		victim := c.Follower()
+
 		for _, kind := range []wire.Kind{wire.KindRaft, wire.KindRPC, wire.KindClient, wire.KindSnapshot} {
 			for n := range 100 {
 				payload := make([]byte, rnd.IntN(200))
@@ -169,6 +170,7 @@ func TestRandomBytesFromPeer(t *testing.T) {
 				attack(c, victim, kind, payload, 0)
 			}
 		}
+
 		// Lengths that far exceed the data, and very deep nesting.
 		huge := []byte{0xc6, 0xff, 0xff, 0xff, 0xff, 1, 2, 3}
 		for request := range byte(6) {
@@ -184,12 +186,14 @@ func TestRandomBytesFromPeer(t *testing.T) {
 				attack(c, victim, wire.KindRaft, append([]byte{request}, body...), 0)
 			}
 		}
+
 		for _, head := range []uint32{0, 1, 1 << 20, 1<<20 + 1, 1 << 31} {
 			payload := binary.BigEndian.AppendUint32(nil, head)
 			attack(c, victim, wire.KindSnapshot, append(payload, huge...), 0)
 			attack(c, victim, wire.KindRPC, append(payload, huge...), 0)
 			attack(c, victim, wire.KindClient, append(payload, huge...), 0)
 		}
+
 		c.WantEverywhere("k", value)
 		c.WantEverywhere("k", c.Put(victim, "k"))
 		c.WantSameState()
@@ -205,6 +209,7 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 		value := c.Put(0, "k")
 		c.WantEverywhere("k", value) // so that all nodes know the cluster ID
 		victim := c.Follower()
+
 		header := raft.RPCHeader{
 			ProtocolVersion: raft.ProtocolVersionMax,
 			ID:              []byte(c.Addrs[c.WaitLeader()]),
@@ -217,6 +222,7 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 			rpcTimeoutNow
 			rpcRequestPreVote
 		)
+
 		s := c.Node(victim).Stats()
 		appendEntries := func(commit uint64, entries ...*raft.Log) *raft.AppendEntriesRequest {
 			last := c.Node(victim).Stats()
@@ -229,6 +235,7 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 				LeaderCommitIndex: commit,
 			}
 		}
+
 		far := s.LastIndex + 1000
 		next := func(kind raft.LogType, data []byte) *raft.Log {
 			last := c.Node(victim).Stats()
@@ -247,7 +254,10 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 				Size:               size,
 			}
 		}
-		members := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(c.Addrs[0]), Address: raft.ServerAddress(c.Addrs[0])}}})
+		members := raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{
+			{ID: raft.ServerID(c.Addrs[0]), Address: raft.ServerAddress(c.Addrs[0])},
+		}})
+
 		for _, attempt := range []struct {
 			name    string
 			kind    byte
@@ -256,10 +266,16 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 		}{
 			{"no entry", rpcAppendEntries, func() any { return appendEntries(far, nil) }, ""},
 			{"unknown type", rpcAppendEntries, func() any { return appendEntries(far, next(200, nil)) }, ""},
-			{"membership that does not decode", rpcAppendEntries, func() any { return appendEntries(far, next(raft.LogConfiguration, []byte("?"))) }, ""},
+			{"membership that does not decode", rpcAppendEntries, func() any {
+				return appendEntries(far, next(raft.LogConfiguration, []byte("?")))
+			}, ""},
 			{"no membership", rpcAppendEntries, func() any { return appendEntries(far, next(raft.LogConfiguration, nil)) }, ""},
-			{"membership of old, add", rpcAppendEntries, func() any { return appendEntries(far, next(raft.LogAddPeerDeprecated, []byte("?"))) }, ""},
-			{"membership of old, remove", rpcAppendEntries, func() any { return appendEntries(far, next(raft.LogRemovePeerDeprecated, []byte("?"))) }, ""},
+			{"membership of old, add", rpcAppendEntries, func() any {
+				return appendEntries(far, next(raft.LogAddPeerDeprecated, []byte("?")))
+			}, ""},
+			{"membership of old, remove", rpcAppendEntries, func() any {
+				return appendEntries(far, next(raft.LogRemovePeerDeprecated, []byte("?")))
+			}, ""},
 			{"gap before an entry", rpcAppendEntries, func() any {
 				e := next(raft.LogNoop, nil)
 				e.Index = far
@@ -281,7 +297,9 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 			{"unknown token", rpcInstallSnapshot, func() any { return install(1, 5, members, nil) }, "token"},
 			{"no token", rpcInstallSnapshot, func() any { return install(1, 0, members, nil) }, ""},
 			{"negative size", rpcInstallSnapshot, func() any { return install(1, -1, members, nil) }, ""},
-			{"data instead of a token", rpcInstallSnapshot, func() any { return install(1, 1<<20, members, nil) }, string(make([]byte, 1<<20))},
+			{"data instead of a token", rpcInstallSnapshot, func() any {
+				return install(1, 1<<20, members, nil)
+			}, string(make([]byte, 1<<20))},
 			{"snapshot of old", rpcInstallSnapshot, func() any { return install(0, 5, nil, []byte("?")) }, "token"},
 			{"snapshot of the future", rpcInstallSnapshot, func() any { return install(9, 5, members, nil) }, "token"},
 			{"candidate without a name", rpcRequestVote, func() any { return &raft.RequestVoteRequest{} }, ""},
@@ -296,13 +314,16 @@ func TestInvalidMessageFromPeer(t *testing.T) {
 			require.NoError(t, codec.NewEncoder(&payload, &codec.MsgpackHandle{}).Encode(attempt.request()))
 			payload.WriteString(attempt.data)
 			attack(c, victim, wire.KindRaft, payload.Bytes(), 1)
+
 			c.WantEverywhere("k", value)
 			value = c.Put(victim, "k")
 		}
+
 		c.WantEverywhere("k", value)
 		if peers := c.Node(victim).Stats().Peers; len(peers) != 3 {
 			t.Errorf("the members are now %v, want exactly 3", peers)
 		}
+
 		// Restart the node, because an invalid entry in its log would show only then.
 		c.StopAbruptly(victim)
 		c.Start(victim)
@@ -333,11 +354,13 @@ func TestNoVoteBeforeMembership(t *testing.T) {
 			if reply.Refused != wire.Accepted {
 				t.Fatalf("the handshake was refused: %+v", reply)
 			}
+
 			payload := bytes.NewBuffer([]byte{request.kind})
 			require.NoError(t, codec.NewEncoder(payload, &codec.MsgpackHandle{}).Encode(request.request))
 			if _, err := conn.Write(payload.Bytes()); err != nil {
 				t.Fatal(err)
 			}
+
 			var problem string
 			var vote struct{ Granted, Success bool }
 			if _, err := io.ReadFull(conn, make([]byte, 2)); err != nil { // see internal/rpc/flowcontrol
@@ -348,6 +371,7 @@ func TestNoVoteBeforeMembership(t *testing.T) {
 			if vote.Granted || vote.Success || problem == "" {
 				t.Errorf("%T was granted", request.request)
 			}
+
 			if err := conn.Close(); err != nil {
 				t.Error(err)
 			}

@@ -83,7 +83,8 @@ func TestStatsNeedsNoDescriptor(t *testing.T) {
 		defer exhaust.Now(t)()
 		begun := time.Now()
 		if s := c.Node(0).Stats(); s.SnapshotIndex == 0 || s.Placement == nil || time.Since(begun) > time.Millisecond {
-			t.Errorf("got the snapshot index %d and the plan %v after %v, want both at once", s.SnapshotIndex, s.Placement, time.Since(begun))
+			t.Errorf("got the snapshot index %d and the plan %v after %v, want both at once",
+				s.SnapshotIndex, s.Placement, time.Since(begun))
 		}
 	})
 }

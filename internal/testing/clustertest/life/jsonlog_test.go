@@ -85,6 +85,7 @@ func TestKeysOfLogRecordsKeepTheirType(t *testing.T) {
 	}) {
 		var record map[string]any
 		require.NoError(t, json.Unmarshal([]byte(line), &record))
+
 		for key, value := range record {
 			if value == nil {
 				continue

@@ -30,9 +30,11 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 						i := c.Follower()
 						db, host = c.Node(i).DB(), c.Addrs[i]
 					}
+
 					if err := db.Put(key, []byte("before"), nil); err != nil { // opens the session and the connection to the leader
 						t.Fatal(err)
 					}
+
 					tr, err := db.OpenTransaction()
 					require.NoError(t, err)
 					defer tr.Discard()
@@ -52,6 +54,7 @@ func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 					}()
 					c.WaitValue(leader, key, "repeated")
 					require.NoError(t, c.Node(leader).DB().Put(key, []byte("after"), nil))
+
 					c.Net.Heal()
 					if err := <-done; err != nil {
 						t.Errorf("the write was applied, but returned %v", err)
@@ -80,6 +83,7 @@ func TestDeposedLeaderServesNoReads(t *testing.T) {
 			c.Start(i)
 		}
 		c.WaitReady()
+
 		// Make the slow node the leader, by leaving it as the only possible target of a leadership
 		// transfer.
 		for c.WaitLeader() != slow {
@@ -91,16 +95,19 @@ func TestDeposedLeaderServesNoReads(t *testing.T) {
 			c.Start(leader)
 			c.Start(other)
 		}
+
 		old := c.Node(slow)
 		c.Put(slow, "k")
 		c.Net.Partition(c.Addrs, []string{c.Addrs[slow]}, []string{c.Addrs[1], c.Addrs[2]})
 		value := c.Put(c.LeaderAmong(1, 2), "k")
+
 		ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 		defer cancel()
 		if v, err := old.DB().WithContext(ctx).Get([]byte("k"), nil); err == nil && string(v) != value {
 			t.Errorf("stale read: got %q, want the acknowledged %q", v, value)
 		}
 		t.Logf("the old leader still considered itself the leader: %v", old.Leader() == c.Addrs[slow])
+
 		c.Net.Heal()
 		c.WantEverywhere("k", value)
 	})

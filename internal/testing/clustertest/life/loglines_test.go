@@ -28,17 +28,20 @@ func TestLogLinesOfDownPeer(t *testing.T) {
 		})
 		time.Sleep(time.Second) // until each node has logged that it is ready
 		leader, away := c.WaitLeader(), c.Follower()
+
 		c.Stop(away)
 		lines.take()
 		time.Sleep(25 * time.Minute)
 		if told := lines.take(); len(told) != 3 {
 			t.Errorf("got log lines %q in 25 minutes, want 3", told)
 		}
+
 		c.Start(away)
 		time.Sleep(time.Second)
 		if told := lines.take(); !slices.Contains(told, "INFO peer answers again") {
 			t.Errorf("the peer's return was not logged: %q", told)
 		}
+
 		for i := range c.Nodes {
 			if i != leader {
 				c.Stop(i)
@@ -48,6 +51,7 @@ func TestLogLinesOfDownPeer(t *testing.T) {
 		if told := lines.take(); len(told) > 40 {
 			t.Errorf("without a quorum: got log lines %q, want at most 40", told)
 		}
+
 		c.Stop(leader)
 		for _, line := range lines.all {
 			if strings.HasPrefix(line, "ERROR") {
@@ -69,8 +73,10 @@ func TestFollowerLogsNewLeader(t *testing.T) {
 		for _, log := range logs {
 			log.take()
 		}
+
 		c.StopAbruptly(old)
 		time.Sleep(time.Minute)
+
 		for i, log := range logs {
 			want := 1
 			if i == old || i == c.WaitLeader() {

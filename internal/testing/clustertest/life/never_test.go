@@ -74,11 +74,13 @@ func TestNodeOptionsOfNever(t *testing.T) {
 					clustertest.WantOptionError(t, err, name)
 					return
 				}
+
 				c.StartAll()
 				c.WaitReady()
 				for _, db := range clustertest.Handles(c) {
 					wantWorking(t, clustertest.Context(t), db)
 				}
+
 				client := clustertest.Dial(c)
 				c.Stop(c.WaitLeader())
 				wantWorking(t, clustertest.Context(t), c.Node(c.WaitLeader()).DB())

@@ -42,12 +42,14 @@ func TestReadyWithQuorum(t *testing.T) {
 			}
 			n := c.Node(away)
 			s := n.Subscribe(1000, skiff.KindReady, skiff.KindNotReady)
+
 			c.Net.Partition(c.Addrs, []string{c.Addrs[away]}, c.Others(away))
 			waitReadiness(t, n, s, false)
 			c.Put((away+1)%3, "k") // the others have quorum
 			if n.Stats().Ready {
 				t.Errorf("the %s is ready although it is partitioned", role)
 			}
+
 			c.Net.Heal()
 			waitReadiness(t, n, s, true)
 			c.WaitReady()
@@ -68,6 +70,7 @@ func TestReadyWhileLeaderChangesHands(t *testing.T) {
 		for _, n := range c.Nodes {
 			subs = append(subs, n.Subscribe(1000, skiff.KindNotReady))
 		}
+
 		var writing sync.WaitGroup
 		ctx, cancel := context.WithCancel(clustertest.Context(t))
 		for _, n := range c.Nodes {
@@ -77,6 +80,7 @@ func TestReadyWhileLeaderChangesHands(t *testing.T) {
 				}
 			})
 		}
+
 		for range 20 {
 			if err := c.Node(0).TransferLeadership(ctx, c.Addrs[c.Follower()]); err != nil {
 				t.Error(err)
@@ -85,6 +89,7 @@ func TestReadyWhileLeaderChangesHands(t *testing.T) {
 		}
 		cancel()
 		writing.Wait()
+
 		for i, s := range subs {
 			s.Close()
 			for range s.C {
@@ -104,10 +109,12 @@ func TestReadyVoters(t *testing.T) {
 			lives = append(lives, c.StartSubscribed(i))
 		}
 		c.WaitReady()
+
 		var turns []*skiff.Subscription
 		for _, n := range c.Nodes {
 			turns = append(turns, n.Subscribe(1000, skiff.KindReady, skiff.KindNotReady))
 		}
+
 		away := c.Follower()
 		c.StopAbruptly(away)
 		for i := range c.Nodes {
@@ -116,6 +123,7 @@ func TestReadyVoters(t *testing.T) {
 				c.Put(i, "k")
 			}
 		}
+
 		lives = append(lives, c.StartSubscribed(away))
 		for i := range c.Nodes {
 			if i != away {
@@ -123,6 +131,7 @@ func TestReadyVoters(t *testing.T) {
 			}
 		}
 		c.WaitReady()
+
 		for i := range c.Nodes {
 			c.Stop(i)
 		}
@@ -141,18 +150,22 @@ func TestReadyVotersAboveNumberOfVoters(t *testing.T) {
 		for i := range c.Nodes {
 			subs = append(subs, c.StartSubscribed(i))
 		}
+
 		for i, n := range c.Nodes {
 			c.Put(i, "k")
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			err := n.WaitReady(ctx)
 			cancel()
-			if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "3 voters answer the leader") || !strings.Contains(err.Error(), "ReadyVoters is 4") {
+			if !errors.Is(err, context.DeadlineExceeded) ||
+				!strings.Contains(err.Error(), "3 voters answer the leader") ||
+				!strings.Contains(err.Error(), "ReadyVoters is 4") {
 				t.Errorf("node %d: got %v, want context.DeadlineExceeded with '3 voters answer the leader' and 'ReadyVoters is 4'", i, err)
 			}
 			if n.Stats().Ready {
 				t.Errorf("node %d says that it is ready", i)
 			}
 		}
+
 		for i := range c.Nodes {
 			c.Stop(i)
 			for _, e := range allEvents(t, subs[i]) {

@@ -22,15 +22,19 @@ func TestSlowRequestWithoutLeader(t *testing.T) {
 		if s := c.Node(0).Stats(); s.SlowRequest != nil {
 			t.Errorf("got slow request %+v, want none yet", s.SlowRequest)
 		}
+
 		c.StopAbruptly(1)
 		c.StopAbruptly(2)
 		time.Sleep(time.Second) // until node 0 notices the loss of quorum
 		time.AfterFunc(3*time.Second, func() { c.Start(1) })
 		c.Put(0, "k")
+
 		r := clustertest.NextOf[skiff.SlowRequest](t, reports).Times
-		if r.Request != "write" || r.Leader < 3*time.Second || r.Total-r.Leader > time.Second || r.Leader+r.Queue+r.Commit+r.Apply != r.Total {
+		if r.Request != "write" || r.Leader < 3*time.Second || r.Total-r.Leader > time.Second ||
+			r.Leader+r.Queue+r.Commit+r.Apply != r.Total {
 			t.Errorf("got %+v, want a write that mainly waited for a leader, with parts that add up", r)
 		}
+
 		time.Sleep(time.Minute)
 		if s := c.Node(0).Stats().SlowRequest; s == nil || s.RequestTimes != r || s.Ago < time.Minute {
 			t.Errorf("%+v, want %+v", s, r)
@@ -46,11 +50,13 @@ func TestSlowRequestsAreReportedRarely(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout, o.RPCTimeout = 20*time.Second, 30*time.Second })
 		leader := c.WaitLeader()
 		reports := c.Node(leader).Subscribe(100, skiff.KindSlowRequest)
+
 		c.Net.SetLinks(memnet.Link{Delay: time.Second})
 		begun := time.Now()
 		for time.Since(begun) < 2*time.Minute {
 			c.Put(leader, "k")
 		}
+
 		r := clustertest.NextOf[skiff.SlowRequest](t, reports)
 		if r.Times.Commit < time.Second || r.Times.Commit < r.Times.Total/2 || r.Others != 0 {
 			t.Errorf("first report: got %+v, want mostly commit time, and Others = 0", r)
@@ -77,9 +83,11 @@ func TestSlowRequestThatFails(t *testing.T) {
 		}
 		c.StartAll()
 		reports, none := c.Node(0).Subscribe(10, skiff.KindSlowRequest), c.Node(1).Subscribe(10, skiff.KindSlowRequest)
+
 		if _, err := c.Node(0).DB().Get([]byte("k"), nil); err != leveldb.ErrNotFound || len(reports.C) > 0 {
 			t.Errorf("%v, and %d reports, want ErrNotFound and no report", err, len(reports.C))
 		}
+
 		c.StopAbruptly(2)
 		c.Isolate(0)
 		for i := range 2 {
@@ -87,6 +95,7 @@ func TestSlowRequestThatFails(t *testing.T) {
 				t.Error("a read without quorum succeeded")
 			}
 		}
+
 		if r := clustertest.NextOf[skiff.SlowRequest](t, reports).Times; r.Request != "read" || !strings.Contains(r.Error, "leader") {
 			t.Errorf("got %+v, want a read with an error about the leader", r)
 		}

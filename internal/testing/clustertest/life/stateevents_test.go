@@ -112,9 +112,11 @@ func TestEventsOfNode(t *testing.T) {
 				if !c.Node(0).Stats().Ready {
 					t.Error("WaitReady has returned, and Stats does not say ready")
 				}
+
 				way.end(c)
 				events := allEvents(t, s)
 				wantValidLifecycle(t, events, skiff.StateStopped)
+
 				want := []string{
 					"started", "stopped→follower", "follower→candidate", "candidate→leader", "new leader " + c.Addrs[0],
 					"leading", "ready", "not ready", "leader→stopped", "stopped",
@@ -122,6 +124,7 @@ func TestEventsOfNode(t *testing.T) {
 				if got := describe(events); !slices.Equal(got, want) {
 					t.Errorf("got  %v\nwant %v", got, want)
 				}
+
 				for _, e := range events {
 					if e.Info().Node != c.Addrs[0] || e.Info().Time.IsZero() {
 						t.Errorf("%s: wrong node or no time in %+v", e.Kind(), e.Info())
@@ -180,6 +183,7 @@ func TestEventsOfCluster(t *testing.T) {
 		for i := range c.Nodes {
 			subs = append(subs, c.StartSubscribed(i))
 		}
+
 		for round, end := range []func(int){c.Stop, c.StopAbruptly} {
 			leader := c.WaitLeader()
 			c.Put(leader, "k")
@@ -189,10 +193,12 @@ func TestEventsOfCluster(t *testing.T) {
 			}
 			subs = append(subs, c.StartSubscribed(leader))
 		}
+
 		c.WaitReady()
 		for i := range c.Nodes {
 			c.Stop(i)
 		}
+
 		for _, s := range subs {
 			events := allEvents(t, s)
 			t.Log(describe(events))

@@ -77,6 +77,7 @@ func operate(t *testing.T, db *skiff.DB) {
 	t.Helper()
 	clustertest.MustPut(t, db, "a", "1")
 	clustertest.MustPut(t, db, "b", "1")
+
 	tr, err := db.OpenTransaction() // counts as a read
 	require.NoError(t, err)
 	if _, err := tr.Get([]byte("a"), nil); err != nil { // does not count: it reads from the transaction's view
@@ -87,6 +88,7 @@ func operate(t *testing.T, db *skiff.DB) {
 	if err := tr.Commit(); !errors.Is(err, skiff.ErrConflict) {
 		t.Fatalf("commit: got %v, want ErrConflict", err)
 	}
+
 	require.NoError(t, db.Delete([]byte("b"), nil))
 	if ok, err := db.Has([]byte("b"), nil); ok || err != nil {
 		t.Fatal(ok, err)
@@ -94,6 +96,7 @@ func operate(t *testing.T, db *skiff.DB) {
 	if _, err := db.Get([]byte("b"), nil); err != leveldb.ErrNotFound {
 		t.Fatal(err)
 	}
+
 	it := db.NewIterator(nil, nil)
 	it.Release()
 	for consistency, n := range map[skiff.Consistency]int{skiff.LeaseReads: 1, skiff.StaleReads: 2} {
@@ -111,6 +114,7 @@ func TestFailureCounts(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)
 		n := c.Node(0)
+
 		ctx, cancel := context.WithCancel(clustertest.Context(t))
 		cancel()
 		db := n.DB().WithContext(ctx)
@@ -120,6 +124,7 @@ func TestFailureCounts(t *testing.T) {
 		if _, err := db.Get([]byte("k"), nil); err == nil {
 			t.Fatal("a read with a canceled context succeeded")
 		}
+
 		c.Stop(0)
 		if err := n.DB().Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNotApplied) {
 			t.Fatal(err)
@@ -127,6 +132,7 @@ func TestFailureCounts(t *testing.T) {
 		if _, err := n.DB().WithConsistency(skiff.StaleReads).Get([]byte("k"), nil); !errors.Is(err, skiff.ErrNotRunning) {
 			t.Fatal(err)
 		}
+
 		s := n.Stats()
 		if w := (skiff.WriteStats{NotApplied: 2}); s.Writes != w {
 			t.Errorf("writes: got %+v, want only NotApplied = 2", s.Writes)
@@ -153,6 +159,7 @@ func TestDiskStats(t *testing.T) {
 				c.Fill(0, size)
 				c.Snapshot(0)
 				time.Sleep(time.Second)
+
 				s := c.Node(0).Stats()
 				if s.LogSize < size {
 					t.Errorf("the log has %d bytes after %d were written", s.LogSize, size)
@@ -160,6 +167,7 @@ func TestDiskStats(t *testing.T) {
 				if files := logFiles(t, c.Dir); !c.Options.InMemory && s.LogSize != files {
 					t.Errorf("the log has %d bytes, and its files %d", s.LogSize, files)
 				}
+
 				if s.SnapshotIndex == 0 || s.SnapshotIndex > s.LastIndex || s.SnapshotTerm != s.Term {
 					t.Errorf("snapshot at index %d of term %d, in %+v", s.SnapshotIndex, s.SnapshotTerm, s)
 				}
@@ -225,6 +233,7 @@ func TestSnapshotTransfersAreInTheStats(t *testing.T) {
 				l.Net.Cut(from, to)
 			}
 		})
+
 		l.Net.Heal()
 		onItsWay := func(node int) (in skiff.SnapshotTransfer) {
 			clustertest.Until(t, "a state is on its way", func() bool {
@@ -240,6 +249,7 @@ func TestSnapshotTransfersAreInTheStats(t *testing.T) {
 			}
 			return in
 		}
+
 		received := onItsWay(l.Away)
 		sender := slices.Index(l.Addrs, received.Peer)
 		if !received.Receiving || sender < 0 || sender == l.Away {
@@ -248,6 +258,7 @@ func TestSnapshotTransfersAreInTheStats(t *testing.T) {
 		if sent := onItsWay(sender); sent.Receiving || sent.Peer != l.Addrs[l.Away] || sent.Index != received.Index {
 			t.Errorf("sent %+v, received %+v", sent, received)
 		}
+
 		l.Net.OnWrite(nil)
 		l.Net.Heal()
 		clustertest.NextOf[skiff.SnapshotReceived](t, installed)
@@ -270,6 +281,7 @@ func TestPeers(t *testing.T) {
 		value := c.Put(c.Follower(), "k")
 		c.WantEverywhere("k", value)
 		leader := c.WaitLeader()
+
 		for i, db := range append(clustertest.Handles(c), clustertest.DialFrom(t, c, c.Addrs[2])) {
 			peers, err := db.Cluster().Peers(clustertest.Context(t))
 			if err != nil || len(peers) != 3 {
@@ -297,6 +309,7 @@ func TestPeers(t *testing.T) {
 			if i == down {
 				continue
 			}
+
 			peers, err := c.Node(i).Peers(clustertest.Context(t))
 			if err != nil || len(peers) != 3 {
 				t.Fatalf("node %d: got %+v, %v, want 3 peers", i, peers, err)
@@ -306,6 +319,7 @@ func TestPeers(t *testing.T) {
 					t.Errorf("node %d, peer %d: wrong Connected or Error in %+v", i, j, p)
 				}
 			}
+
 			p := peers[down]
 			if p.Role != "" || p.Lag != -1 || p.LagBytes != -1 || p.Stats != nil || same && p.LastContact <= 0 {
 				t.Errorf("node %d: got %+v for the stopped peer, want no role, lag or stats", i, p)
@@ -321,11 +335,13 @@ func TestPeersWithoutALeader(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		c.Net.Partition(c.Addrs, c.Addrs[:1], c.Addrs[1:2], c.Addrs[2:])
 		clustertest.Until(t, "no leader is known", func() bool { return c.Node(0).Leader() == "" })
+
 		ctx, cancel := context.WithCancel(clustertest.Context(t))
 		cancel()
 		if peers, err := c.Node(0).Peers(ctx); !errors.Is(err, context.Canceled) {
 			t.Errorf("with a canceled context: got %v, %v, want context.Canceled", peers, err)
 		}
+
 		peers, err := c.Node(0).Peers(clustertest.Context(t))
 		if err != nil || len(peers) != 3 {
 			t.Fatal(peers, err)
@@ -335,6 +351,7 @@ func TestPeersWithoutALeader(t *testing.T) {
 				t.Errorf("peer %d: got %+v, want unknown lag, and only peer 0 connected", i, p)
 			}
 		}
+
 		if _, err := c.NewNode(0).Peers(clustertest.Context(t)); !errors.Is(err, skiff.ErrNotRunning) {
 			t.Errorf("of a node that does not run: got %v, want ErrNotRunning", err)
 		}

@@ -104,6 +104,7 @@ func TestStopReturnsWithItsContext(t *testing.T) {
 				node := c.Node(leader)
 				release := test.hang(c, leader, transport, log)
 				time.Sleep(100 * time.Millisecond)
+
 				ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 				defer cancel()
 				begun := time.Now()
@@ -114,6 +115,7 @@ func TestStopReturnsWithItsContext(t *testing.T) {
 				if test.unable && !errors.Is(err, skiff.ErrStopping) || !test.unable && err != nil {
 					t.Error(err)
 				}
+
 				release()
 				if err := node.Stop(clustertest.Context(t)); err != nil {
 					t.Errorf("Stop after the hang has cleared: %v", err)
@@ -208,7 +210,8 @@ func TestStopWithADoneContextWarnsOfTheSkippedLeave(t *testing.T) {
 		events := c.Node(0).Subscribe(16, skiff.KindWarning)
 		defer events.Close()
 		c.StopAbruptly(0)
-		if warning := clustertest.NextOf[skiff.Warning](t, events); !strings.Contains(warning.Err.Error(), "context of Stop is already done") {
+		if warning := clustertest.NextOf[skiff.Warning](t, events); !strings.Contains(warning.Err.Error(),
+			"context of Stop is already done") {
 			t.Errorf("got %v, want a warning about the context", warning.Err)
 		}
 		c.Start(0)

@@ -54,7 +54,8 @@ func TestWarningOfFailedAccept(t *testing.T) {
 		require.NoError(t, n.Start(clustertest.Context(t)))
 		c.Nodes[0] = n
 		c.Start(1)
-		if e := clustertest.NextOf[skiff.Warning](t, s); !errors.Is(e.Err, syscall.EMFILE) || !strings.Contains(e.Err.Error(), "accept failed") {
+		if e := clustertest.NextOf[skiff.Warning](t, s); !errors.Is(e.Err, syscall.EMFILE) ||
+			!strings.Contains(e.Err.Error(), "accept failed") {
 			t.Errorf("warning: got %v, want syscall.EMFILE with 'accept failed'", e.Err)
 		}
 		c.WaitReady()
@@ -76,7 +77,8 @@ func TestWarningOfNonMemberPeers(t *testing.T) {
 		s := n.Subscribe(100)
 		require.NoError(t, n.Start(clustertest.Context(t)))
 		c.Nodes[0] = n
-		if e := clustertest.NextOf[skiff.Warning](t, s); !strings.Contains(e.Err.Error(), "has 3 nodes") || !strings.Contains(e.Err.Error(), "skiff join") {
+		if e := clustertest.NextOf[skiff.Warning](t, s); !strings.Contains(e.Err.Error(), "has 3 nodes") ||
+			!strings.Contains(e.Err.Error(), "skiff join") {
 			t.Errorf("warning: got %v, want text with 'has 3 nodes' and 'skiff join'", e.Err)
 		}
 		c.WaitReady()
