@@ -26,10 +26,12 @@ func TestArchitectureIsComplete(t *testing.T) {
 	enterRepository(t)
 	page, err := os.ReadFile("docs/internals/architecture.md")
 	require.NoError(t, err)
+
 	named := map[string]bool{}
 	for _, m := range regexp.MustCompile("`([a-z0-9_]+\\.go|(?:cmd/skiff/)?internal/[a-z0-9_/.]+)`").FindAllSubmatch(page, -1) {
 		named[string(m[1])] = true
 	}
+
 	exist := map[string]bool{}
 	for _, pattern := range []string{"*.go", "cmd/skiff/internal/*"} {
 		paths, err := filepath.Glob(pattern)
@@ -40,6 +42,7 @@ func TestArchitectureIsComplete(t *testing.T) {
 			}
 		}
 	}
+
 	for _, path := range slices.Sorted(maps.Keys(exist)) {
 		if !named[path] {
 			t.Errorf("docs/internals/architecture.md does not say what %s is for", path)
@@ -80,12 +83,14 @@ func TestPackageCommentIsComplete(t *testing.T) {
 	enterRepository(t)
 	comment, err := os.ReadFile("doc.go")
 	require.NoError(t, err)
+
 	var names []string
 	for _, path := range goList(t, "-f", `{{if ne .Name "main"}}{{.ImportPath}}{{end}}`, "./...") {
 		if path != module && !strings.Contains(path, "/internal/") && !strings.Contains(path, "/examples") {
 			names = append(names, path)
 		}
 	}
+
 	for _, name := range goList(t, "-f", `{{join .GoFiles "\n"}}`, ".") {
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
 		require.NoError(t, err)
@@ -96,6 +101,7 @@ func TestPackageCommentIsComplete(t *testing.T) {
 			return true
 		})
 	}
+
 	for _, name := range names {
 		if !strings.Contains(string(comment), "["+name+"]") {
 			t.Errorf("doc.go does not name [%s]", name)
@@ -196,6 +202,7 @@ func TestPagesNameExistingTests(t *testing.T) {
 		}
 		return err
 	}))
+
 	use := regexp.MustCompile("\\b(Test[A-Z]\\w+)[`$' /]|[ `]-([a-z]{2,}\\.[a-z]+)\\b|\\b(SKIFF_TEST_\\w+)")
 	for _, page := range append(pages(t), "CONTRIBUTING.md") {
 		text, err := os.ReadFile(page)

@@ -16,7 +16,8 @@ func TestNoticeNamesEachModule(t *testing.T) {
 	notice, err := os.ReadFile("NOTICE")
 	require.NoError(t, err)
 	words := strings.Fields(string(notice))
-	list := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}", ".", "./cmd/skiff", "./skiffprom")
+	list := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}",
+		".", "./cmd/skiff", "./skiffprom")
 	list.Stderr = os.Stderr
 	modules, err := list.Output()
 	require.NoError(t, err)

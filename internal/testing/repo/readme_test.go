@@ -98,6 +98,7 @@ func use(...any) {}
 func TestReadmeGo(t *testing.T) {
 	enterRepository(t)
 	buildsPrograms(t)
+
 	var blocks []string
 	for _, page := range pages(t) {
 		for _, block := range blocksOf(t, page, "go") {
@@ -110,6 +111,7 @@ func TestReadmeGo(t *testing.T) {
 	if len(blocks) == 0 {
 		t.Fatal("README has no Go blocks")
 	}
+
 	topLevel := regexp.MustCompile("(?m)^(func|type) ")
 	program := fragments
 	for i, block := range blocks {
@@ -120,6 +122,7 @@ func TestReadmeGo(t *testing.T) {
 			program += "\n" + block
 			continue
 		}
+
 		if strings.Contains(block, "web.Serve(") {
 			continue // see TestEmbeddingProgram
 		}
@@ -128,6 +131,7 @@ func TestReadmeGo(t *testing.T) {
 			block = strings.ReplaceAll(block, fmt.Sprintf("127.0.0.1:949%d", n), hostPort(a))
 		}
 		goCommand(t, block, "build", "-o", binary)
+
 		run := exec.CommandContext(t.Context(), binary)
 		run.Dir = t.TempDir()
 		run.Stderr = os.Stderr
@@ -135,6 +139,7 @@ func TestReadmeGo(t *testing.T) {
 			t.Fatalf("%v\n%s", err, out)
 		}
 	}
+
 	goCommand(t, program, "build", "-o", os.DevNull)
 }
 
@@ -204,16 +209,23 @@ func TestReadmeShell(t *testing.T) {
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("the README's shell blocks need bash, which is not here")
 	}
+
 	blocks, members, backup := blocksOf(t, "README.md", "sh"), blocksOf(t, "docs/membership.md", "sh"), blocksOf(t, "docs/backup.md", "sh")
 	if len(blocks) != 4 || blocks[0] != "go run ./cmd/skiff demo\n" || blocks[1] != "go test ./...\n" {
 		t.Fatalf("README's shell blocks are not the two commands, the start of a cluster, and its use: %q", blocks)
 	}
 	for _, page := range pages(t)[1:] {
-		run := []string{"docs/cli.md", "docs/tls.md", "docs/membership.md", "docs/backup.md", "docs/operations.md", "docs/security.md", "docs/watch.md", "docs/mirror.md", "docs/link.md", "docs/placement.md", "docs/data.md", "docs/groups.md", "docs/discovery.md", "docs/leveldb.md", "docs/outbox.md", "docs/leases.md", "docs/http.md"}
+		run := []string{
+			"docs/cli.md", "docs/tls.md", "docs/membership.md", "docs/backup.md",
+			"docs/operations.md", "docs/security.md", "docs/watch.md", "docs/mirror.md", "docs/link.md",
+			"docs/placement.md", "docs/data.md", "docs/groups.md", "docs/discovery.md",
+			"docs/leveldb.md", "docs/outbox.md", "docs/leases.md", "docs/http.md",
+		}
 		if !slices.Contains(run, page) && len(blocksOf(t, page, "sh")) > 0 {
 			t.Errorf("nothing runs the shell blocks of %s", page)
 		}
 	}
+
 	demo := exec.CommandContext(t.Context(), "go", "run", "./cmd/skiff", "demo")
 	demo.Stdin = strings.NewReader("put k v\nget k\n")
 	if out, err := demo.Output(); err != nil || string(out) != "v\n" {
@@ -221,7 +233,8 @@ func TestReadmeShell(t *testing.T) {
 	}
 
 	dir := t.TempDir()
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", dir, "./cmd/skiff", "./examples/grow").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", dir,
+		"./cmd/skiff", "./examples/grow").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 
@@ -234,6 +247,7 @@ func TestReadmeShell(t *testing.T) {
 			t.Errorf("want two removed nodes, and no failed transfer:\n%s", out)
 		}
 	})
+
 	t.Run("a small cluster", func(t *testing.T) {
 		use, _, _ := strings.Cut(blocks[3], "skiff leave") // the other pages need three members
 		others := slices.Concat(
@@ -249,10 +263,12 @@ func TestReadmeShell(t *testing.T) {
 			}
 		}
 	})
+
 	t.Run("a cluster with TLS", func(t *testing.T) {
 		if runtime.GOOS != "linux" {
 			t.Skip("the three machines are 127.0.0.1 to 127.0.0.3")
 		}
+
 		secure := blocksOf(t, "docs/tls.md", "sh") // make certificates, start a node, use the cluster
 		script := secure[0]
 		for i := range 3 {
@@ -266,20 +282,24 @@ func TestReadmeShell(t *testing.T) {
 			script = strings.ReplaceAll(script, name+":9490", strings.Replace(hostPort(a), "127.0.0.1", host, 1))
 			script = strings.ReplaceAll(script, name, host)
 		}
+
 		if out := runReadme(t, dir, script); bytes.Count(out, []byte("required")) != 3 || !bytes.Contains(out, []byte("\nyes\n")) {
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("a growing cluster", func(t *testing.T) {
 		script := strings.Join(members, "echo and then\n")
 		script = strings.ReplaceAll(script, " --await-join &\n", " --await-join 2>>log &\n")
 		script = strings.ReplaceAll(script, " m0 &\n", " m0 2>>log &\nawait 1 ready\n")
 		out := runReadme(t, dir, script)
 		parts := strings.Split(string(out), "and then\n")
-		if len(parts) != 3 || strings.Count(parts[1], " voter") != 3 || strings.Count(parts[2], " voter") != 3 || !strings.HasPrefix(parts[2], "Ada") {
+		if len(parts) != 3 || strings.Count(parts[1], " voter") != 3 || strings.Count(parts[2], " voter") != 3 ||
+			!strings.HasPrefix(parts[2], "Ada") {
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("a mirror", func(t *testing.T) {
 		script := `skiff serve 127.0.0.1:9490 --dir old 2>>log &
 skiff serve 127.0.0.1:9491 --dir new 2>>log &
@@ -291,6 +311,7 @@ skiff put k v --node 127.0.0.1:9490
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("a link", func(t *testing.T) {
 		script := `skiff serve 127.0.0.1:9490 --dir old 2>>log &
 skiff serve 127.0.0.1:9491 --dir new 2>>log &
@@ -302,6 +323,7 @@ skiff put k v --node 127.0.0.1:9490
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("a link with TLS", func(t *testing.T) {
 		secure := blocksOf(t, "docs/link.md", "sh")[1:3] // the partner's side, and the local side
 		script := `use() { export SKIFF_NODES=$1 SKIFF_TLS_CA=$2/ca.pem SKIFF_TLS_CERT=$2/127.0.0.1.pem SKIFF_TLS_KEY=$2/127.0.0.1-key.pem; }
@@ -322,15 +344,21 @@ skiff get stock/k
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("a cluster in zones", func(t *testing.T) {
 		script := strings.Join(slices.Concat(blocksOf(t, "docs/placement.md", "sh"), blocksOf(t, "docs/data.md", "sh")), "await 4 ready\n")
 		script = strings.Replace(script, "await 4 ready\nuntil", "until", 1)
-		script = strings.NewReplacer(" &\n", " 2>>log &\n", "--survive zone", "--survive zone --replace-after 1s", "await 4 ready\nskiff put", "skiff put").Replace(script)
+		script = strings.NewReplacer(
+			" &\n", " 2>>log &\n",
+			"--survive zone", "--survive zone --replace-after 1s",
+			"await 4 ready\nskiff put", "skiff put",
+		).Replace(script)
 		out := string(runReadme(t, dir, script))
 		if strings.Count(out, " voter ") != 3 || strings.Count(out, " standby ") != 1 {
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("groups", func(t *testing.T) {
 		script := strings.Join(blocksOf(t, "docs/groups.md", "sh"), "") + "skiff scan --node 127.0.0.1:9163/orders\n"
 		script = strings.NewReplacer(" &\n", " 2>>log &\nawait 2 ready\n", "127.0.0.1:9163", "127.0.0.1:9490").Replace(script)
@@ -338,8 +366,10 @@ skiff get stock/k
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("HTTP", func(t *testing.T) {
-		script := strings.Join(blocksOf(t, "docs/http.md", "sh"), "curl -s --retry 20 --retry-all-errors -o /dev/null 127.0.0.1:8080/kv?prefix=none\n") + "curl -s $api/kv\n"
+		script := strings.Join(blocksOf(t, "docs/http.md", "sh"),
+			"curl -s --retry 20 --retry-all-errors -o /dev/null 127.0.0.1:8080/kv?prefix=none\n") + "curl -s $api/kv\n"
 		want := `Ada{"key":"user/1","value":"Ada"}` + "\n" + `{"key":"user/1","value":"Ada Lovelace"}` + "\n"
 		if _, err := exec.LookPath("python3"); err == nil {
 			client, err := os.ReadFile("examples/http/client.py")
@@ -353,6 +383,7 @@ skiff get stock/k
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("leases", func(t *testing.T) {
 		script := "skiff serve 127.0.0.1:9490 --dir data 2>>log &\nawait 1 ready\nexport SKIFF_NODES=127.0.0.1:9490\n" +
 			strings.Join(blocksOf(t, "docs/leases.md", "sh"), "")
@@ -360,17 +391,21 @@ skiff get stock/k
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("an outbox", func(t *testing.T) {
 		script := "skiff serve 127.0.0.1:9490 --dir data 2>>log &\nawait 1 ready\nexport SKIFF_NODES=127.0.0.1:9490\n" +
 			strings.Join(blocksOf(t, "docs/outbox.md", "sh"), "") + "until skiff scan | grep '22}'; do :; done\n"
 		script = strings.NewReplacer(" &\ncurl", " 2>>log &\nawait 1 http\ncurl", "127.0.0.1:9480", "127.0.0.1:9491").Replace(script)
-		if out := runReadme(t, dir, script); bytes.Count(out, []byte("measured/attic/2")) != 2 || !bytes.Contains(out, []byte(`"trouble":""`)) {
+		if out := runReadme(t, dir, script); bytes.Count(out, []byte("measured/attic/2")) != 2 ||
+			!bytes.Contains(out, []byte(`"trouble":""`)) {
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("a program with goleveldb", func(t *testing.T) {
 		run := blocksOf(t, "docs/leveldb.md", "sh")
-		script := "trap 'nodes=$(jobs -p); kill $nodes; wait $nodes || true' EXIT # a signal ends those that wait\n" + run[0] + `until for page in 127.0.0.1:9503 127.0.0.1:9504 127.0.0.1:9505; do (exec 4<>/dev/tcp/${page/:/\/}) && break; done 2>/dev/null; do sleep 0.1; done
+		script := "trap 'nodes=$(jobs -p); kill $nodes; wait $nodes || true' EXIT # a signal ends those that wait\n" +
+			run[0] + `until for page in 127.0.0.1:9503 127.0.0.1:9504 127.0.0.1:9505; do (exec 4<>/dev/tcp/${page/:/\/}) && break; done 2>/dev/null; do sleep 0.1; done
 skiff put k v --node 10.0.0.1:9163/notes
 ` + run[1]
 		for i := range 3 {
@@ -382,6 +417,7 @@ skiff put k v --node 10.0.0.1:9163/notes
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("nodes that find each other", func(t *testing.T) {
 		script := blocksOf(t, "docs/discovery.md", "sh")[0] + "skiff peers --node file:nodes.txt\n"
 		script = strings.NewReplacer(" &\n", " 2>>log &\n", "skiff put", "await 3 ready\nskiff put").Replace(script)
@@ -389,16 +425,19 @@ skiff put k v --node 10.0.0.1:9163/notes
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("a goleveldb", func(t *testing.T) {
 		moves := blocksOf(t, "docs/leveldb.md", "sh")[2:] // into a cluster, and back
 		script := `skiff serve 127.0.0.1:9490 --dir node 2>>log &
 await 1 ready
 skiff put user/1 Ada --node 127.0.0.1:9490
 ` + moves[1] + "mv back db\nskiff del user/1 --node 127.0.0.1:9490\n" + moves[0] + "skiff get user/1 --node 127.0.0.1:9490\n"
-		if out := runReadme(t, dir, strings.ReplaceAll(script, "10.0.0.1:9490", "127.0.0.1:9490")); strings.TrimSpace(string(out)) != "Ada" {
+		if out := runReadme(t, dir, strings.ReplaceAll(script,
+			"10.0.0.1:9490", "127.0.0.1:9490")); strings.TrimSpace(string(out)) != "Ada" {
 			t.Errorf("%s", out)
 		}
 	})
+
 	t.Run("a backup", func(t *testing.T) {
 		script := `skiff serve 127.0.0.1:9490 --dir old 2>>log &
 await 1 ready
@@ -409,7 +448,10 @@ skiff del user/1
 mistake=$(skiff undo cluster.skiff | awk 'END { print $1 }')
 ` + backup[3] + "echo yes | {\n" + backup[4] + "}\n" + backup[5] + "skiff get user/1\n"
 		script = strings.NewReplacer("5120", "$mistake", "5127", "$mistake").Replace(script)
-		script = strings.NewReplacer("restored &\n", "restored 2>>log &\nawait 1 ready\n", "10.0.0.1:9490", "127.0.0.1:9490").Replace(script)
+		script = strings.NewReplacer(
+			"restored &\n", "restored 2>>log &\nawait 1 ready\n",
+			"10.0.0.1:9490", "127.0.0.1:9490",
+		).Replace(script)
 		if out := runReadme(t, dir, script); !strings.HasSuffix(strings.TrimSpace(string(out)), "\nAda") {
 			t.Errorf("%s", out)
 		}
@@ -433,6 +475,7 @@ func TestLinks(t *testing.T) {
 		}
 		return list.String()
 	}
+
 	for _, page := range append(pages(t), "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "examples/README.md", "internal/README.md") {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
@@ -445,6 +488,7 @@ func TestLinks(t *testing.T) {
 			if path != "" {
 				target = filepath.Join(filepath.Dir(page), path)
 			}
+
 			if _, err := os.Stat(target); err != nil {
 				t.Errorf("%s: %v", page, err)
 			} else if anchor != "" && !strings.Contains(anchors(target), "#"+anchor+"\n") {
@@ -502,6 +546,7 @@ func runReadme(t *testing.T, bin, script string) []byte {
 		script = strings.ReplaceAll(script, fmt.Sprintf("127.0.0.1:949%d", i), hostPort(a))
 		script = strings.ReplaceAll(script, fmt.Sprintf("127.0.0.1:950%d", i), hostPort(a))
 	}
+
 	cmd := exec.CommandContext(t.Context(), "bash", "-c", script)
 	cmd.Dir = t.TempDir()
 	cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"))
@@ -512,6 +557,7 @@ func runReadme(t *testing.T, bin, script string) []byte {
 			t.Logf("standard error:\n%s", stderr.Bytes())
 		}
 	})
+
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("%v\n%s\n%s", err, script, out)

@@ -53,7 +53,10 @@ func TestScriptsRetry(t *testing.T) {
 		{"failed test in deep", deep, []string{flaky + failed}, []string{all}, false},
 		{"failed test in the gate", gate, []string{flaky + failed, flaky + failed, ok}, []string{all, someOfIt, someOfIt}, true},
 		{"wrong data", gate, []string{flaky + testmode.NoRetryMarker + "\n" + failed}, []string{all}, false},
-		{"wrong data in the retry", gate, []string{flaky + failed, flaky + testmode.NoRetryMarker + "\n" + failed}, []string{all, someOfIt}, false},
+		{
+			"wrong data in the retry", gate,
+			[]string{flaky + failed, flaky + testmode.NoRetryMarker + "\n" + failed}, []string{all, someOfIt}, false,
+		},
 		{"failed property", gate, []string{flaky + "a_test.go:1: [rapid] failed after 3 tests\n" + failed}, []string{all}, false},
 		{"data race", gate, []string{"WARNING: DATA RACE\n" + flaky + failed}, []string{all}, false},
 		{"panic", gate, []string{flaky + "panic: nil map\n" + failed}, []string{all}, false},
