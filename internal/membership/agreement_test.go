@@ -157,9 +157,11 @@ func TestChooseInitialMembers(t *testing.T) {
 	} {
 		for answers := range permutations(test.answers) {
 			got, err := chooseInitialMembers(test.self, answers)
-			if got.joins != test.want.joins || !slices.Equal(got.initial, test.want.initial) ||
-				(err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
-				t.Errorf("%s: %+v, %v; want %+v, %s", test.name, got, err, test.want, test.err)
+			if got.joins != test.want.joins || !slices.Equal(got.initial, test.want.initial) {
+				t.Errorf("%s: got the choice %+v, want %+v", test.name, got, test.want)
+			}
+			if (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
+				t.Errorf("%s: got the error %v, want %q", test.name, err, test.err)
 			}
 		}
 	}
@@ -314,7 +316,8 @@ func TestPeersAfterBootstrap(t *testing.T) {
 				m := w.open(Config{Peers: []string{addrD}})
 				w.run(m, 10*time.Minute)
 				if !errors.Is(w.failure, errs.ErrNodeRemoved) || w.identity.Gone != datadir.Removed {
-					t.Errorf("it does not learn that it was removed: %v", w.failure)
+					t.Errorf("got the failure %v and Gone = %v, want ErrNodeRemoved and %v",
+						w.failure, w.identity.Gone, datadir.Removed)
 				}
 			})
 		})

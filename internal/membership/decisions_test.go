@@ -185,7 +185,7 @@ func TestMoveOnlyVoter(t *testing.T) {
 
 func TestPeersToAsk(t *testing.T) {
 	if got := peersToAsk(addrA, threeAddrs, []string{addrB, "elsewhere"}); !slices.Equal(got, []string{addrB, addrC, "elsewhere"}) {
-		t.Errorf("got %v", got)
+		t.Errorf("got %v, want %s, %s and elsewhere", got, addrB, addrC)
 	}
 }
 
@@ -223,7 +223,7 @@ func TestSplitBrainChecks(t *testing.T) {
 	own, other, before := wire.ClusterID{1}, wire.ClusterID{2}, wire.ClusterID{3}
 	for id, foreign := range map[wire.ClusterID]bool{own: false, other: true, before: false} {
 		if got := isForeign(id, own, before.String()); got != foreign {
-			t.Errorf("cluster %s is foreign: %v", id, got)
+			t.Errorf("cluster %s is foreign: %v, want %v", id, got, foreign)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func TestFenceObservesLog(t *testing.T) {
 	again := NewFence(func() {})
 	require.NoError(t, logOver(t, store, raftlog.Config{Observer: again}).Replay(2))
 	if got, known := again.latest(b); !known || got.Index != 3 || got.Term != 1 {
-		t.Errorf("read from the log: %+v, %v", got, known)
+		t.Errorf("replayed from the log: got %+v, known: %v; want a known admission at index 3 of term 1", got, known)
 	}
 }
 

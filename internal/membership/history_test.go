@@ -65,8 +65,14 @@ func TestMayFollow(t *testing.T) {
 			w.compared = test.answer
 			m := w.open(Config{Peers: threeAddrs[1:]})
 			err := m.RollbackDetector.MayFollow(t.Context(), addrB, test.term)
-			if (err == nil) != test.follows || errors.Is(err, consensus.ErrUnanswered) != (test.answer == nil) || w.Failed() != test.ends {
-				t.Errorf("%s: %v, node failure: %v", test.name, err, w.failure)
+			if (err == nil) != test.follows {
+				t.Errorf("%s: got %v, want permission to follow: %v", test.name, err, test.follows)
+			}
+			if errors.Is(err, consensus.ErrUnanswered) != (test.answer == nil) {
+				t.Errorf("%s: got %v, want ErrUnanswered: %v", test.name, err, test.answer == nil)
+			}
+			if w.Failed() != test.ends {
+				t.Errorf("%s: got the node failure %v, want a failure: %v", test.name, w.failure, test.ends)
 			}
 		})
 	}
@@ -87,7 +93,7 @@ func TestDivergedNode(t *testing.T) {
 		m = w.open(Config{Peers: threeAddrs[1:]})
 		m.RollbackDetector.peers.recordStart(addrB, m.Identity().Incarnation, started)
 		if g := m.RollbackDetector.Greeting(addrB); m.Admitted() || g.Recalled.Start.Number > 0 || g.Start.Number > 0 {
-			t.Errorf("it is admitted: %v, and greets with %+v", m.Admitted(), g)
+			t.Errorf("got admitted: %v, and the greeting %+v; want no admission, and no start numbers", m.Admitted(), g)
 		}
 		m.Run(t.Context())
 		if !w.Failed() {

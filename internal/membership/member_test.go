@@ -337,7 +337,8 @@ func TestFailedWriteOfAdmission(t *testing.T) {
 		w.full = true
 		w.run(m, time.Second/2)
 		if !errors.Is(w.failure, syscall.ENOSPC) || w.admits != 1 || m.Admitted() {
-			t.Errorf("it was admitted %d times, and has failed with %v", w.admits, w.failure)
+			t.Errorf("got the failure %v after %d admissions, admitted: %v; want ENOSPC after 1, and not admitted",
+				w.failure, w.admits, m.Admitted())
 		}
 	})
 }
@@ -349,9 +350,14 @@ func TestWarningsOfRefusedNode(t *testing.T) {
 		w.hellos[addrB], w.refusal = follower(), errs.ErrPeerRefused
 		m := w.open(Config{Join: threeAddrs[1:2]})
 		w.run(m, sameReasonEvery+time.Minute)
-		if len(w.joinRequests) < 100 || len(w.warnings) != 2 || !errors.Is(m.Bootstrapper.Problem(), errs.ErrPeerRefused) {
-			t.Errorf("asked %d times, it warned %d times, the last time of %v",
-				len(w.joinRequests), len(w.warnings), m.Bootstrapper.Problem())
+		if len(w.joinRequests) < 100 {
+			t.Errorf("got %d join requests, want at least 100", len(w.joinRequests))
+		}
+		if len(w.warnings) != 2 { // one at once, and one after sameReasonEvery
+			t.Errorf("got %d warnings, want 2", len(w.warnings))
+		}
+		if err := m.Bootstrapper.Problem(); !errors.Is(err, errs.ErrPeerRefused) {
+			t.Errorf("got the problem %v, want ErrPeerRefused", err)
 		}
 	})
 }
@@ -440,10 +446,17 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 			defer cancel()
 			m.RollbackDetector.watchSuspicions(ctx)
 			if (m.Permit(&raft.AppendEntriesRequest{Term: 9}) == nil) != test.takesPart {
-				t.Errorf("%s: does it take part? %v", test.name, m.Permit(&raft.AppendEntriesRequest{Term: 9}))
+				t.Errorf("%s: Permit returned %v, want permission: %v",
+					test.name, m.Permit(&raft.AppendEntriesRequest{Term: 9}), test.takesPart)
 			}
-			if m.Admitted() != test.takesPart || m.RolledBack() == test.takesPart || (m.Identity() == before) != test.takesPart {
-				t.Errorf("%s: admitted %v, rolled back %v", test.name, m.Admitted(), m.RolledBack())
+			if m.Admitted() != test.takesPart {
+				t.Errorf("%s: got Admitted = %v, want %v", test.name, m.Admitted(), test.takesPart)
+			}
+			if m.RolledBack() == test.takesPart {
+				t.Errorf("%s: got RolledBack = %v, want %v", test.name, m.RolledBack(), !test.takesPart)
+			}
+			if (m.Identity() == before) != test.takesPart {
+				t.Errorf("%s: got the identity %+v after %+v, want it unchanged: %v", test.name, m.Identity(), before, test.takesPart)
 			}
 		})
 	}
@@ -461,7 +474,8 @@ func TestRefusedRolledBackNode(t *testing.T) {
 		w.run(m, 20*time.Second)
 		if err := m.Bootstrapper.Problem(); !errors.Is(err, errs.ErrPeerRefused) || !errors.Is(err, errs.ErrRolledBack) ||
 			len(w.warnings) != 1 {
-			t.Errorf("it reports %v, and has warned of %v", err, w.warnings)
+			t.Errorf("got the problem %v and the warnings %v, want ErrPeerRefused with ErrRolledBack, and 1 warning",
+				err, w.warnings)
 		}
 	})
 }

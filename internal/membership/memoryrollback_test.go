@@ -48,9 +48,11 @@ func TestMemoryRollback(t *testing.T) {
 				}, false)
 			}
 
-			if errors.Is(w.failure, errMemoryRolledBack) != test.stops ||
-				(m.Permit(&raft.AppendEntriesRequest{Term: 9}) != nil) != test.stops {
-				t.Errorf("%s: it stops with %v, and takes part: %v", test.name, w.failure, m.Permit(&raft.AppendEntriesRequest{Term: 9}))
+			if errors.Is(w.failure, errMemoryRolledBack) != test.stops {
+				t.Errorf("%s: got the failure %v, want errMemoryRolledBack: %v", test.name, w.failure, test.stops)
+			}
+			if err := m.Permit(&raft.AppendEntriesRequest{Term: 9}); (err != nil) != test.stops {
+				t.Errorf("%s: Permit returned %v, want a refusal: %v", test.name, err, test.stops)
 			}
 		})
 	}
@@ -82,7 +84,7 @@ func TestMemoryRollbackOfFirstProcess(t *testing.T) {
 				Recalled: wire.Progress{Incarnation: m.Identity().Incarnation, Start: m.thisStart, Term: 1, Index: test.reported},
 			}, false)
 			if errors.Is(w.failure, errMemoryRolledBack) != test.stops {
-				t.Errorf("%s: the node's failure is %v", test.name, w.failure)
+				t.Errorf("%s: the node's failure is %v, want errMemoryRolledBack: %v", test.name, w.failure, test.stops)
 			}
 		})
 	}
@@ -102,7 +104,7 @@ func TestProgressOfAnOldLeader(t *testing.T) {
 			require.NoError(t, w.log.SetTerm(term))
 			m.RollbackDetector.SaveProgress()
 			if got := m.RollbackDetector.peers.of(addrB); got.Term != 1 || got.Index != 3 {
-				t.Errorf("in term %d, the progress of the leader of term 1 is %+v", term, got)
+				t.Errorf("in term %d, the progress of the leader of term 1 is %+v, want index 3 of term 1", term, got)
 			}
 		}
 	})

@@ -20,7 +20,7 @@ func TestRestoredNodeWaitsForRareCalls(t *testing.T) {
 		m.config.HeartbeatTimeout = 20 * time.Second
 		time.AfterFunc(15*time.Second, func() { m.Bootstrapper.recordClaim(addrB, wire.ClusterID{1}) })
 		if err := m.Bootstrapper.refuseClaimed(t.Context()); !errors.Is(err, errs.ErrPeersDisagree) {
-			t.Errorf("it serves beside the cluster: %v", err)
+			t.Errorf("beside a cluster that claims the node: got %v, want ErrPeersDisagree", err)
 		}
 	})
 }

@@ -37,10 +37,14 @@ func TestPeerProgress(t *testing.T) {
 	first, second := wire.Incarnation{1}, wire.Incarnation{2}
 
 	m.recordIndex(a, 9, 9) // ignored: the node has no recorded start
-	if m.recordStart(a, first, wire.Start{}) ||
-		!m.recordStart(a, first, wire.Start{Number: 2, Nonce: 7}) ||
-		m.recordStart(a, first, wire.Start{Number: 2, Nonce: 8}) {
-		t.Error("what is news is another thing")
+	if m.recordStart(a, first, wire.Start{}) {
+		t.Error("recordStart reports an empty start as new")
+	}
+	if !m.recordStart(a, first, wire.Start{Number: 2, Nonce: 7}) {
+		t.Error("recordStart does not report the first start as new")
+	}
+	if m.recordStart(a, first, wire.Start{Number: 2, Nonce: 8}) {
+		t.Error("recordStart reports a start with the same number as new")
 	}
 
 	m.recordIndex(a, 3, 10)
@@ -53,22 +57,22 @@ func TestPeerProgress(t *testing.T) {
 
 	saved, err := m.encode()
 	if again, errAgain := m.encode(); err != nil || errAgain != nil || again != nil {
-		t.Errorf("%v, and again %q, %v", err, again, errAgain)
+		t.Errorf("encode returned %v, and then %q, %v; want no errors, and no data the second time", err, again, errAgain)
 	}
 	var loaded peerProgress
 	if err := loaded.decode(saved); err != nil || loaded.of(a) != want {
-		t.Errorf("loaded %+v, %v", loaded.of(a), err)
+		t.Errorf("loaded %+v, %v, want %+v", loaded.of(a), err, want)
 	}
 
 	const gone = "/ip4/10.0.0.2/tcp/9490"
 	m.recordStart(gone, first, wire.Start{Number: 1})
 	m.retain([]string{a})
 	if m.of(gone) != (wire.Progress{}) || m.of(a) != want {
-		t.Error("it keeps others than members")
+		t.Errorf("got %+v for a former member and %+v for a member, want nothing and %+v", m.of(gone), m.of(a), want)
 	}
 
 	m.recordStart(a, second, wire.Start{Number: 1})
 	if got := m.of(a); got != (wire.Progress{Incarnation: second, Start: wire.Start{Number: 1}}) {
-		t.Errorf("of an emptied directory: %+v", got)
+		t.Errorf("of an emptied directory: got %+v, want only the second incarnation and start 1", got)
 	}
 }

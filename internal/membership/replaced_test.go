@@ -59,7 +59,7 @@ func TestReplacedProcesses(t *testing.T) {
 	} {
 		for _, m := range []*Member{inState, inLog} {
 			if got := m.RollbackDetector.Replaced("a", rpc.HandshakeID{Identity: test.who}); got != test.want {
-				t.Errorf("%s is replaced: %v", test.name, got)
+				t.Errorf("%s is replaced: %v, want %v", test.name, got, test.want)
 			}
 			if m.RollbackDetector.Replaced("b", rpc.HandshakeID{Identity: test.who}) {
 				t.Errorf("%s is replaced at an address without admissions", test.name)
@@ -94,7 +94,7 @@ func TestInitialMemberThatLostItsData(t *testing.T) {
 		}
 		process := rpc.HandshakeID{ClusterID: test.cluster, Identity: wire.Identity{Incarnation: test.process}}
 		if got := m.RollbackDetector.Replaced("a", process); got != test.replaced {
-			t.Errorf("%s: replaced is %v", test.name, got)
+			t.Errorf("%s: replaced is %v, want %v", test.name, got, test.replaced)
 		}
 	}
 }

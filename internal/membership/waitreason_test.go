@@ -199,8 +199,14 @@ func TestWaitLogLimiter(t *testing.T) {
 				t.Errorf("%s after %v: due %v, want %v", step.reason, step.after, got, step.due)
 			}
 		}
-		if !r.Stop() || r.Stop() || !r.Due("a") {
-			t.Error("it does not begin anew")
+		if !r.Stop() {
+			t.Error("the first Stop returned false, want true")
+		}
+		if r.Stop() {
+			t.Error("the second Stop returned true, want false")
+		}
+		if !r.Due("a") {
+			t.Error("a reason is not due at once after Stop")
 		}
 	})
 }
@@ -251,7 +257,7 @@ func TestOneCluster(t *testing.T) {
 		{"the other was not named by the operator", []Hello{in(addrB, one), in("elsewhere", other)}, true},
 	} {
 		if err := checkOneCluster(threeAddrs, test.answers); errors.Is(err, errs.ErrPeersDisagree) == test.ok {
-			t.Errorf("%s: %v", test.name, err)
+			t.Errorf("%s: got %v, want ErrPeersDisagree: %v", test.name, err, !test.ok)
 		}
 	}
 }

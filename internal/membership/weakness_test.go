@@ -16,7 +16,8 @@ func TestWeakness(t *testing.T) {
 		want := func(when string, active bool) {
 			t.Helper()
 			if err := w.Check(time.Now()); w.Active() != active || (err != nil) != active {
-				t.Errorf("%s: active %v, %v", when, w.Active(), err)
+				t.Errorf("%s: got active: %v, and the error %v; want active with an error: %v",
+					when, w.Active(), err, active)
 			}
 		}
 		want("never weakened", false)
@@ -64,7 +65,7 @@ func TestWeaknessWithoutLeader(t *testing.T) {
 				heard = time.Now()
 			}
 			if err := w.Check(heard); (err == nil) != step.may || !w.Active() {
-				t.Errorf("%+v: %v, active: %v", step, err, w.Active())
+				t.Errorf("%+v: got %v, active: %v; want permission: %v, and active", step, err, w.Active(), step.may)
 			}
 		}
 	})

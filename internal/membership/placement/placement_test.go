@@ -118,6 +118,7 @@ func follow(t *testing.T, p Policy, members []Member) (changes int) {
 	t.Helper()
 	healthy := filter(members, func(m Member) bool { return m.Healthy })
 	fewest := min(len(filter(healthy, func(m Member) bool { return m.Voter })), p.voterCount(members), p.voterCount(healthy))
+
 	for ; ; changes++ {
 		d := Next(p, members)
 		if d.Kind == None {
@@ -125,9 +126,17 @@ func follow(t *testing.T, p Policy, members []Member) (changes int) {
 		}
 		i := slices.IndexFunc(members, func(m Member) bool { return m.Address == d.Address })
 		members[i].Voter = d.Kind == Promote
+
 		voters := filter(members, func(m Member) bool { return m.Voter })
-		if len(filter(voters, func(m Member) bool { return m.Healthy })) < fewest || !hasQuorum(voters) || changes > 2*len(members) {
-			t.Fatalf("%+v: %s: after %+v", p, describe(members), d)
+		if live := len(filter(voters, func(m Member) bool { return m.Healthy })); live < fewest {
+			t.Fatalf("%+v: %s: got %d healthy voters after %+v, want at least %d", p, describe(members), live, d, fewest)
+		}
+		if !hasQuorum(voters) {
+			t.Fatalf("%+v: %s: no quorum after %+v", p, describe(members), d)
+		}
+		if changes > 2*len(members) {
+			t.Fatalf("%+v: %s: got %+v after %d changes, want none after more than %d",
+				p, describe(members), d, changes, 2*len(members))
 		}
 	}
 }
@@ -185,7 +194,7 @@ func checkLosses(t *testing.T, p Policy, members []Member) {
 	voters := filter(members, func(m Member) bool { return m.Voter })
 	survives := len(p.fatalLosses(voters)) == 0
 	if d := Next(p, members); survives != (d.Degraded == "" || strings.Contains(d.Degraded, "it has")) {
-		t.Fatalf("%+v: %s: %+v", p, describe(members), d)
+		t.Fatalf("%+v: %s: got %+v, want Degraded to name a fatal loss: %v", p, describe(members), d, !survives)
 	}
 
 	for _, lost := range members {
