@@ -320,7 +320,7 @@ func TestVotes(t *testing.T) {
 	l := &simulatedLeader{servers: serversOf("a", "b", "c", "d")}
 	m := &Leader{cluster: l, config: Config{Address: "a", State: &fakeState{}}}
 	if err := m.Demote(t.Context(), "b", serversOf("a", "b", "c")); !errors.Is(err, errMembersChanged) {
-		t.Errorf("a decision about other members was carried out: %v", err)
+		t.Errorf("a decision about other members: got %v, want errMembersChanged", err)
 	}
 }
 
@@ -353,7 +353,7 @@ func TestLocationsAreUpdated(t *testing.T) {
 	started = wire.Progress{Incarnation: wire.Incarnation{1}, Start: wire.Start{Number: 2}}
 	update("propose")
 	if err := u.Update(t.Context(), m, []string{"d"}); !errors.Is(err, errs.ErrUnreachable) {
-		t.Errorf("a member that does not answer: %v", err)
+		t.Errorf("a member that does not answer: got %v, want ErrUnreachable", err)
 	}
 }
 

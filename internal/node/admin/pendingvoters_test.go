@@ -240,6 +240,6 @@ func TestPendingVoterWarningGivesAdvice(t *testing.T) {
 func TestVotePendingAdvisesTheFullAddress(t *testing.T) {
 	const lost = "/dns4/a.example/tcp/9490"
 	if err := VotePending([]string{lost}); !strings.HasSuffix(err.Error(), "skiff leave "+lost) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want the suffix %q", err, "skiff leave "+lost)
 	}
 }

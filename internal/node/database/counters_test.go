@@ -58,7 +58,7 @@ func TestCountingAllocatesNothing(t *testing.T) {
 		c.Read(context.Background(), begun, 9, err)
 		c.countCommand(begun, 10, command.Result{}, nil)
 	}); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("%v allocations, want 0", n)
 	}
 }
 

@@ -117,7 +117,7 @@ func TestMajorityNeedsSpace(t *testing.T) {
 				d := newDisks(t, test.voters...)
 				_ = d.put(t, 1) // the first poll
 				if err := d.put(t, 1); errors.Is(err, errs.ErrNoSpace) != test.refuses {
-					t.Errorf("put: %v", err)
+					t.Errorf("put: got %v, want ErrNoSpace: %v", err, test.refuses)
 				}
 				if err := d.Admit(t.Context(), 1, func() Cost { return Cost{writes: true} }); err != nil {
 					t.Errorf("delete: %v", err)
@@ -139,7 +139,7 @@ func TestFastWriterStopsAtTheReserve(t *testing.T) {
 			d.set(disk)
 		}
 		if disk.Free < 90*mib || disk.Free > 110*mib || !strings.Contains(err.Error(), "a reserve of 100 MiB") {
-			t.Errorf("with %v: %v", disk, err)
+			t.Errorf("the writer stopped at %v with %v, want 90 to 110 MiB free, and 'a reserve of 100 MiB'", disk, err)
 		}
 	})
 }
@@ -167,8 +167,8 @@ func TestVotersAreAskedOnceASecondWhileWriting(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 			time.Sleep(time.Hour)
-			if d.asked != 10 {
-				t.Errorf("%v: asked %d times in 10 s", disk, d.asked)
+			if d.asked != 10 { // once per pollInterval during the 10 s of writes, and never afterwards
+				t.Errorf("%v: asked %d times, want 10", disk, d.asked)
 			}
 		})
 	}
@@ -213,7 +213,7 @@ func TestCostOf(t *testing.T) {
 			growth = data
 		}
 		if growth != test.growth || !cost.writes {
-			t.Errorf("%s: %+v", name, cost)
+			t.Errorf("%s: got the growth %d from %+v, want %d, and writes = true", name, growth, cost, test.growth)
 		}
 	}
 }
@@ -242,7 +242,7 @@ func TestControlRecordsHaveABudget(t *testing.T) {
 			d := newDisks(t, &Report{Free: test.free, Reserve: 100 * mib, Floor: mib})
 			_ = d.put(t, 1) // the first poll
 			if bytes := d.flood(t, "user/lock"); bytes < controlBudget*9/10 || bytes > controlBudget {
-				t.Errorf("%d bytes were admitted", bytes)
+				t.Errorf("%d bytes were admitted, want %d to %d", bytes, controlBudget*9/10, controlBudget)
 			}
 			if err := errors.Join(d.write(t, put("user/lock", "exists", 100)), d.write(t, put("mirrors", "new", 100))); err != nil {
 				t.Errorf("an overwrite, and another prefix: %v", err)
@@ -266,7 +266,7 @@ func TestDeletionsAreRefusedAtTheFloor(t *testing.T) {
 		}
 
 		if small, bulk := remove(100), remove(mib); small != nil || !errors.Is(bulk, errs.ErrNoSpace) {
-			t.Errorf("without room for a compaction: %v, and in bulk: %v", small, bulk)
+			t.Errorf("without room for a compaction: got %v, and in bulk %v; want nil and ErrNoSpace", small, bulk)
 		}
 
 		d.set(Report{Free: mib, Reserve: 100 * mib, Floor: 2 * mib})
@@ -274,7 +274,7 @@ func TestDeletionsAreRefusedAtTheFloor(t *testing.T) {
 		_ = d.put(t, 1)
 		begun := time.Now()
 		if err := remove(100); !errors.Is(err, errs.ErrNoSpace) || time.Since(begun) > maxWait {
-			t.Errorf("below the floor, after %v: %v", time.Since(begun), err)
+			t.Errorf("below the floor: got %v after %v, want ErrNoSpace within %v", err, time.Since(begun), maxWait)
 		}
 
 		d.set(disk)
@@ -301,7 +301,7 @@ func TestNodesOnOneFileSystemAddUpTheirReserves(t *testing.T) {
 	b.Close()
 	b.Total(own, floorWhenFull)
 	if got := a.Total(own, floorWhenFull); got != own {
-		t.Errorf("after the other node has stopped: %+v", got)
+		t.Errorf("after the other node has stopped: got %+v, want %+v", got, own)
 	}
 }
 

@@ -41,7 +41,8 @@ func TestLifecyclePhases(t *testing.T) {
 			l.Done()
 		}
 		if l.phase != step.phase || l.IsRunning() != step.running || (err == nil) != step.begins {
-			t.Errorf("%s: it is in phase %d, and an operation gets %v", step.name, l.phase, err)
+			t.Errorf("%s: got phase %d, running: %v, and the error %v; want phase %d, running: %v, and success: %v",
+				step.name, l.phase, l.IsRunning(), err, step.phase, step.running, step.begins)
 		}
 	}
 }
@@ -57,7 +58,7 @@ func TestLifecycleOfFailedNode(t *testing.T) {
 	l.Fail(errors.New("another one"))
 	<-l.Failed()
 	if err := l.Begin(); !errors.Is(err, errs.ErrFailed) || !errors.Is(err, why) || reports != 1 {
-		t.Errorf("got %v after %d reports", err, reports)
+		t.Errorf("got %v after %d reports, want ErrFailed with %q after 1", err, reports, why)
 	}
 }
 
@@ -71,7 +72,7 @@ func TestLifecycleAwaitClose(t *testing.T) {
 		defer cancel()
 		begun := time.Now()
 		if _, closed := l.AwaitClose(ctx, begun.Add(5*time.Second)); closed || time.Since(begun) != 5*time.Second {
-			t.Errorf("it gave up after %v", time.Since(begun))
+			t.Errorf("AwaitClose returned closed = %v after %v, want false after 5s", closed, time.Since(begun))
 		}
 		time.AfterFunc(time.Minute, func() { l.Close(nil) })
 		if _, closed := l.AwaitClose(t.Context(), time.Now()); !closed {

@@ -135,7 +135,8 @@ func TestPlanOfARelocation(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
 		}
 		if err == nil && (plan.ClusterID == id.String() || plan.ClusterID != test.moves.newClusterID(id).String()) {
-			t.Errorf("%s: the cluster is %s then", test.name, plan.ClusterID)
+			t.Errorf("%s: got the cluster ID %s, want %s, which must differ from %s",
+				test.name, plan.ClusterID, test.moves.newClusterID(id), id)
 		}
 	}
 }
@@ -145,7 +146,7 @@ func TestReverseMovesRestoreClusterID(t *testing.T) {
 	id := wire.ClusterID{1}
 	moves, back := Moves{"a": "x", "b": "c", "c": "b"}, Moves{"x": "a", "b": "c", "c": "b"}
 	if got := back.newClusterID(moves.newClusterID(id)); got != id {
-		t.Errorf("it is %s, and was %s", got, id)
+		t.Errorf("after the reverse moves: got the cluster ID %s, want %s", got, id)
 	}
 }
 
@@ -159,7 +160,7 @@ func TestMovedEntriesKeepTheirStamps(t *testing.T) {
 		stamp := command.AppendChecksum(command.EncodeStamp(command.Stamp{Time: 1}), data)
 		moved, err := Moves{"a": "b"}.rewriteEntry(raft.Log{Index: 1, Term: 1, Data: data, Extensions: stamp})
 		if err != nil || !bytes.Equal(moved.Extensions, stamp) || !command.Intact(stamp, moved.Data) {
-			t.Errorf("%x became %+v, %v", data, moved, err)
+			t.Errorf("%x became %+v, %v, want an entry with the same, valid stamp", data, moved, err)
 		}
 	}
 }

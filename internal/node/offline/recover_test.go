@@ -29,7 +29,7 @@ func TestRecoverRefusesALogOfANewerVersion(t *testing.T) {
 
 	_, _, err = Recover(t.Context(), dir, func(*storage.Store) (raft.FSM, error) { return nil, errors.New("the log is applied") })
 	if !errors.As(err, new(*statemachine.OutdatedError)) {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an OutdatedError", err)
 	}
 	if id, err := datadir.ReadIdentity(dir); err != nil || id.Recovery != nil {
 		t.Errorf("a recovery has begun: %+v, %v", id.Recovery, err)

@@ -105,8 +105,12 @@ func TestInterruptedRelocation(t *testing.T) {
 	before := contents(t, whole)
 
 	done, err := Relocate(t.Context(), whole, Moves{from: to})
-	if err != nil || done.Address != to || !slices.Equal(done.Members, []string{to}) || done.ClusterID == clusterID.String() {
-		t.Fatalf("got %+v, %v", done, err)
+	require.NoError(t, err)
+	if done.Address != to || !slices.Equal(done.Members, []string{to}) {
+		t.Fatalf("got %+v, want %s as the address and the only member", done, to)
+	}
+	if done.ClusterID == clusterID.String() {
+		t.Fatalf("got the old cluster ID %s, want a new one", done.ClusterID)
 	}
 	want := contents(t, whole)
 	for _, line := range want {
@@ -132,29 +136,30 @@ func TestInterruptedRelocation(t *testing.T) {
 		require.NoError(t, d.Close())
 		if err == nil {
 			if steps < 5 {
-				t.Errorf("it has %d steps only", steps)
+				t.Errorf("the relocation has %d steps, want at least 5", steps)
 			}
 			break
 		}
 		if !errors.Is(err, interrupted) {
-			t.Fatal(err)
+			t.Fatalf("after %d steps: got %v, want the injected interruption", steps, err)
 		}
 
 		for _, address := range []string{from, to} {
 			if _, err := datadir.Open(dir, address, ""); !errors.Is(err, errs.ErrRecovering) && !errors.Is(err, errs.ErrMismatch) {
-				t.Errorf("after %d steps a node starts at %s: %v", steps, address, err)
+				t.Errorf("after %d steps, a start at %s: got %v, want ErrRecovering or ErrMismatch", steps, address, err)
 			}
 		}
 		if r, err := Check(t.Context(), dir); err != nil || len(r.Problems) != 1 || !r.Problems[0].Recovering {
-			t.Errorf("after %d steps, check: %+v, %v", steps, r.Problems, err)
+			t.Errorf("after %d steps, check: got %+v, %v, want 1 problem, with Recovering set", steps, r.Problems, err)
 		}
 		if _, err := Relocate(t.Context(), dir, Moves{to: from}); !errors.Is(err, datadir.ErrRelocating) {
-			t.Errorf("after %d steps, other moves: %v", steps, err)
+			t.Errorf("after %d steps, other moves: got %v, want ErrRelocating", steps, err)
 		}
 
 		again, err := Relocate(t.Context(), dir, Moves{from: to})
 		if err != nil || again.Address != to || again.ClusterID != done.ClusterID {
-			t.Fatalf("after %d steps: %+v, %v", steps, again, err)
+			t.Fatalf("after %d steps: got %+v, %v, want the address %s in cluster %s",
+				steps, again, err, to, done.ClusterID)
 		}
 		if got := contents(t, dir); !slices.Equal(got, want) {
 			t.Errorf("after %d steps there is %q, want %q", steps, got, want)
@@ -165,6 +170,6 @@ func TestInterruptedRelocation(t *testing.T) {
 	_, err = Relocate(t.Context(), whole, Moves{to: from})
 	require.NoError(t, err)
 	if got := contents(t, whole); !slices.Equal(got, before) {
-		t.Errorf("taken back there is %q, and was %q", got, before)
+		t.Errorf("after the reverse moves: got %q, want %q", got, before)
 	}
 }

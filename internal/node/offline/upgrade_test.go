@@ -75,9 +75,14 @@ func TestInterruptedUpgrade(t *testing.T) {
 			t.Errorf("after %d steps and another upgrade:\n got %q\nwant %q", done, got, want)
 		}
 		report, err := Check(t.Context(), killed)
-		if err != nil || len(report.Problems) > 0 ||
-			report.Format != 3 || report.SnapshotIndex != 3 || report.LogLast != 4 || report.Term != 1 {
-			t.Errorf("after %d steps and another upgrade: %+v, %v", done, report, err)
+		if err != nil || len(report.Problems) > 0 {
+			t.Errorf("after %d steps and another upgrade: got %+v, %v, want no problems", done, report.Problems, err)
+		}
+		if report.Format != 3 {
+			t.Errorf("after %d steps and another upgrade: got format %d, want 3", done, report.Format)
+		}
+		if report.SnapshotIndex != 3 || report.LogLast != 4 || report.Term != 1 {
+			t.Errorf("after %d steps and another upgrade: got %+v, want SnapshotIndex 3, LogLast 4 and Term 1", done, report)
 		}
 	}
 }
@@ -120,10 +125,14 @@ func TestUpgradeRefusesUnappliedEntries(t *testing.T) {
 			"recover":  recoverErr,
 			"relocate": relocateErr,
 		} {
-			if !errors.Is(err, errs.ErrMismatch) || !strings.Contains(err.Error(), "format 2") ||
-				!strings.Contains(err.Error(), "entries from 3 on") ||
-				!strings.Contains(err.Error(), "stop all writers") || !strings.Contains(err.Error(), `"skiff recover" of the old version`) {
-				t.Errorf("%s %s: %v", what, name, err)
+			if !errors.Is(err, errs.ErrMismatch) {
+				t.Errorf("%s %s: got %v, want ErrMismatch", what, name, err)
+				continue
+			}
+			for _, want := range []string{"format 2", "entries from 3 on", "stop all writers", `"skiff recover" of the old version`} {
+				if !strings.Contains(err.Error(), want) {
+					t.Errorf("%s %s: got %v, want text with %q", what, name, err, want)
+				}
 			}
 		}
 		if after := files(t, dir); !slices.Equal(after, before) {
@@ -137,7 +146,7 @@ func loseLastWrite(t *testing.T, dir string) string {
 	t.Helper()
 	journals, err := filepath.Glob(filepath.Join(dir, "state", "*", "*.log"))
 	if err != nil || len(journals) != 1 {
-		t.Fatalf("journals: %q, %v", journals, err)
+		t.Fatalf("got the journals %q, %v, want 1", journals, err)
 	}
 	info, err := os.Stat(journals[0])
 	require.NoError(t, err)
@@ -194,7 +203,7 @@ func TestUpgradeRefusesAnInterruptedRecovery(t *testing.T) {
 	require.NoError(t, d.Close())
 	_, _, err = Recover(t.Context(), dir, nil)
 	if !errors.As(err, new(*UpgradeError)) || !strings.Contains(err.Error(), "skiff recover") {
-		t.Errorf("got %v", err)
+		t.Errorf("got %v, want an UpgradeError with 'skiff recover'", err)
 	}
 }
 
@@ -207,6 +216,6 @@ func TestUpgradeWithoutData(t *testing.T) {
 	require.NoError(t, v.Close())
 	require.NoError(t, runUpgrade(t, dir))
 	if id, err := datadir.ReadIdentity(dir); err != nil || id.Outdated() {
-		t.Errorf("%+v, %v", id, err)
+		t.Errorf("got %+v, %v, want an identity that is not outdated", id, err)
 	}
 }

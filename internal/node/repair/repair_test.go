@@ -22,7 +22,7 @@ func TestCovers(t *testing.T) {
 		"the old state's position is unknown": {50, 40, 60, 0, true},
 	} {
 		if got := covers(test.index, test.first, test.last, test.reached); got != test.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: got %v, want %v", name, got, test.want)
 		}
 	}
 }

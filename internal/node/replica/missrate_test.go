@@ -25,7 +25,7 @@ func TestMissRate(t *testing.T) {
 			}
 		}
 		if m.isLow() != c.seldom {
-			t.Errorf("%s: seldom is %v", c.name, !c.seldom)
+			t.Errorf("%s: got isLow = %v, want %v", c.name, !c.seldom, c.seldom)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func TestRequestFailsWhenLeaderChanges(t *testing.T) {
 		elected()
 	}()
 	if _, err := conn.Call(ctx, protocol.MethodPropose, nil); !errors.Is(err, errs.ErrNoLeader) || errors.Is(err, context.Canceled) {
-		t.Errorf("when another one leads: %v", err)
+		t.Errorf("when another node leads: got %v, want ErrNoLeader without context.Canceled", err)
 	}
 }
 

@@ -29,7 +29,7 @@ func TestValueChangesWhileReadWaits(t *testing.T) {
 			}()
 			synctest.Wait()
 			if len(sizes) != 1 {
-				t.Fatalf("it does not wait")
+				t.Fatalf("the value was read %d times, want 1 read that waits for memory", 2-len(sizes))
 			}
 
 			other.sent(all)
@@ -39,7 +39,7 @@ func TestValueChangesWhileReadWaits(t *testing.T) {
 
 			mine.sent(size)
 			if held := r.held(); held != 0 {
-				t.Errorf("%d bytes are counted after %d", held, size)
+				t.Errorf("%d bytes are counted after %d, want 0", held, size)
 			}
 
 			require.NoError(t, other.replies.Acquire(t.Context(), all))
@@ -57,7 +57,7 @@ func TestSharedMemory(t *testing.T) {
 		}
 	}
 	if held := greedy.MemoryHeld(); held == 0 || held > all/4 { // half of the node's part is for replies
-		t.Errorf("the greedy ones hold %d MiB of %d", held>>20, all>>20)
+		t.Errorf("the greedy ones hold %d MiB of %d, want more than 0 bytes, and at most a quarter", held>>20, all>>20)
 	}
 	if !other.memory.newQuota().requests.TryAcquire(1 << 20) {
 		t.Error("there is nothing left for the others")

@@ -86,7 +86,8 @@ func TestPollIsolatesWatches(t *testing.T) {
 		}
 		slices.Sort(separate)
 		if !slices.Equal(shared, []uint64{small}) || !slices.Equal(separate, []uint64{panics, large, unknown}) {
-			t.Errorf("results for %v, and separate requests for %v", shared, separate)
+			t.Errorf("results for %v, and separate requests for %v, want %v and %v",
+				shared, separate, []uint64{small}, []uint64{panics, large, unknown})
 		}
 	})
 }
@@ -105,7 +106,8 @@ func TestPollRepliesAreBounded(t *testing.T) {
 		for ids := all; len(got) < len(all); ids = nil {
 			reply, size := poll(ids...)
 			if size > budget.Small || len(reply.Separate) > 0 {
-				t.Fatalf("a reply of %d bytes, with separate requests for %v", size, reply.Separate)
+				t.Fatalf("a reply of %d bytes, with separate requests for %v, want at most %d bytes and no separate requests",
+					size, reply.Separate, budget.Small)
 			}
 			for _, r := range reply.Results {
 				got = append(got, r.IDs...)
@@ -115,7 +117,7 @@ func TestPollRepliesAreBounded(t *testing.T) {
 
 		slices.Sort(got)
 		if !slices.Equal(got, all) {
-			t.Errorf("results for %v", got)
+			t.Errorf("results for %v, want one for each of the %d watches", got, len(all))
 		}
 	})
 }

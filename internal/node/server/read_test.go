@@ -51,7 +51,7 @@ func TestBatchedGets(t *testing.T) {
 			get(0, "k"), get(2, "k"), get(2, "missing"), {}, get(7, "k"),
 		}, func(i int, reply []byte, err error) {
 			if time.Since(begun) > 0 {
-				t.Errorf("answer %d took %v", i, time.Since(begun))
+				t.Errorf("answer %d took %v, want it at once", i, time.Since(begun))
 			}
 			if running.Load() != 0 {
 				t.Error("the node could not stop while a client does not read its reply")
@@ -60,23 +60,28 @@ func TestBatchedGets(t *testing.T) {
 			answers[i] = protocol.DecodeError(err)
 			if err == nil {
 				if value, version, err := protocol.DecodeVersioned(reply, nil); string(value) != "v" || version != 1 || err != nil {
-					t.Errorf("answer %d is %q at %d, %v", i, value, version, err)
+					t.Errorf(`answer %d is %q at version %d, %v, want "v" at version 1`, i, value, version, err)
 				}
 				config.Sent(protocol.MethodGet, reply)
 			}
 		})
 
-		if stale, ok := answers[1]; !ok || stale != nil || !errors.Is(answers[2], leveldb.ErrNotFound) ||
-			len(answers) != 2 || counted != 2 {
-			t.Errorf("the answers are %v, and %d reads are counted", answers, counted)
+		if stale, ok := answers[1]; !ok || stale != nil {
+			t.Errorf("the stale read of an existing key: got %v, answered: %v; want success", stale, ok)
+		}
+		if !errors.Is(answers[2], leveldb.ErrNotFound) {
+			t.Errorf("the stale read of a missing key: got %v, want ErrNotFound", answers[2])
+		}
+		if len(answers) != 2 || counted != 2 { // the two stale reads
+			t.Errorf("got the answers %v and %d counted reads, want 2 of each", answers, counted)
 		}
 		if waited := time.Since(begun); waited != time.Second {
-			t.Errorf("they have waited for %v, of which each may need the rest", waited)
+			t.Errorf("the batch returned after %v, want 1s: each read may need the rest of its time", waited)
 		}
 
 		time.Sleep(time.Minute)
 		if idle := session.Idle(); idle != time.Minute {
-			t.Errorf("the connection is idle for %v: a request has not ended", idle)
+			t.Errorf("the connection is idle for %v, want 1m: a request has not ended", idle)
 		}
 	})
 }
@@ -93,7 +98,8 @@ func TestBatchOfOneGet(t *testing.T) {
 				config.Sent(protocol.MethodGet, reply)
 			})
 			if now := time.Since(begun) == 0; !now || (answers == 1) != (consistency == protocol.StaleReads) {
-				t.Errorf("consistency %d: %d answers after %v", consistency, answers, time.Since(begun))
+				t.Errorf("consistency %d: %d answers after %v, want an immediate return, with 1 answer only for a stale read",
+					consistency, answers, time.Since(begun))
 			}
 		}
 	})

@@ -32,14 +32,15 @@ func TestIdleViewTimesOut(t *testing.T) {
 			require.NoError(t, read(h, 1))
 		}
 		if !slices.Equal(*released, []string{"unread"}) || !errors.Is(read(h, 2), errs.ErrViewLost) {
-			t.Errorf("released are %q, and reading returns %v", *released, read(h, 2))
+			t.Errorf(`got the released views %q and the read error %v, want only "unread", and ErrViewLost`,
+				*released, read(h, 2))
 		}
 
 		// A view does not expire during a read.
 		_ = h.read(1, func(string) error {
 			time.Sleep(3 * timeout)
 			if len(*released) != 1 {
-				t.Error("it has ended during a read")
+				t.Errorf("during a read: got the released views %q, want only the unread one", *released)
 			}
 			return nil
 		})
@@ -47,13 +48,14 @@ func TestIdleViewTimesOut(t *testing.T) {
 		time.Sleep(timeout + time.Second)
 		synctest.Wait() // for the timer's goroutine, which releases the view
 		if !slices.Equal(*released, []string{"unread", "read"}) || h.hasOpen() {
-			t.Errorf("released are %q, and any is %v", *released, h.hasOpen())
+			t.Errorf(`got the released views %q, open views: %v; want "unread" and "read", and none open`,
+				*released, h.hasOpen())
 		}
 
 		// Closing an expired view does not release it again.
 		h.close(1)
 		if err := read(h, 1); !errors.Is(err, errUnknown) || len(*released) != 2 {
-			t.Errorf("after Close: %v, released are %q", err, *released)
+			t.Errorf("after close: got %v and the released views %q, want errUnknown and still 2 views", err, *released)
 		}
 	})
 }
@@ -80,10 +82,10 @@ func TestRegistryIsLimited(t *testing.T) {
 	h.close(1)
 	h.closeAll()
 	if len(*released) != 2 || h.hasOpen() {
-		t.Errorf("released are %q, and any is %v", *released, h.hasOpen())
+		t.Errorf("got the released views %q, open views: %v; want 2, and none open", *released, h.hasOpen())
 	}
 	if err := h.add(t.Context(), 1, "late"); !errors.Is(err, errFull) {
-		t.Errorf("a view after the end: %v", err)
+		t.Errorf("a view after closeAll: got %v, want errFull", err)
 	}
 }
 
@@ -95,7 +97,7 @@ func TestRegistryEvictsIdleView(t *testing.T) {
 		h.evictIdle(time.Second)
 		time.Sleep(2 * time.Second)
 		if len(*released) > 0 {
-			t.Fatalf("released at once: %q", *released)
+			t.Fatalf("released at once: %q, want none", *released)
 		}
 		_ = h.read(2, func(string) error {
 			h.evictIdle(time.Second)
@@ -104,7 +106,7 @@ func TestRegistryEvictsIdleView(t *testing.T) {
 		})
 		h.evictIdle(time.Second)
 		if !slices.Equal(*released, []string{"left"}) || read(h, 3) != nil {
-			t.Errorf("released are %q", *released)
+			t.Errorf(`got the released views %q, want only "left", and view 3 still readable`, *released)
 		}
 		h.closeAll()
 	})

@@ -89,11 +89,11 @@ func TestPanicIsAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ask, session := connect(t, fake{})
 		if _, err := ask(protocol.MethodStats, nil); err == nil || !strings.Contains(err.Error(), "node: internal error: a bug") {
-			t.Errorf("the client gets %v", err)
+			t.Errorf("the client gets %v, want 'node: internal error: a bug'", err)
 		}
 		time.Sleep(time.Minute)
 		if idle := session.Idle(); idle != time.Minute {
-			t.Errorf("the connection is idle for %v: the request has not ended", idle)
+			t.Errorf("the connection is idle for %v, want 1m: the request has not ended", idle)
 		}
 	})
 }
@@ -105,17 +105,17 @@ func TestConnectionWithViewIsInUse(t *testing.T) {
 		id := binary.BigEndian.AppendUint64(nil, 1)
 		version, err := ask(protocol.MethodOpenView, append(slices.Clone(id), 0))
 		if err != nil || binary.BigEndian.Uint64(version) != 7 {
-			t.Fatalf("%x, %v", version, err)
+			t.Fatalf("got the version %x, %v, want 7", version, err)
 		}
 		time.Sleep(time.Minute)
 		if idle := session.Idle(); idle != 0 {
-			t.Errorf("with a view it is idle for %v", idle)
+			t.Errorf("with a view it is idle for %v, want 0", idle)
 		}
 		_, err = ask(protocol.MethodCloseView, id)
 		require.NoError(t, err)
 		time.Sleep(time.Minute)
 		if idle := session.Idle(); idle != time.Minute {
-			t.Errorf("without a view it is idle for %v", idle)
+			t.Errorf("without a view it is idle for %v, want 1m", idle)
 		}
 	})
 }
@@ -137,7 +137,8 @@ func TestOpenWhileNodeStops(t *testing.T) {
 		config, _, running := accept(t, fake{watch: &fakeWatch{opening: stop}, opening: stop})
 		_, err := config.Handler(ctx, test.method, protocol.WithDeadline(ctx, test.payload))
 		if !protocol.RetryElsewhere(err) || running.Load() != 0 {
-			t.Errorf("%s: the client gets %v, and %d requests have not ended", test.what, err, running.Load())
+			t.Errorf("%s: the client gets %v, and %d requests have not ended; want an error to retry elsewhere, and 0",
+				test.what, err, running.Load())
 		}
 	}
 }
@@ -268,10 +269,11 @@ func TestWatchQuota(t *testing.T) {
 	for ; err == nil && id < protocol.MaxWatches; id++ {
 		err = begin(id, true)
 	}
+	// Each watch costs 257 of the connection's 1,024 units (maxWatchUnits), so three fit.
 	if id != 4 || !errors.Is(err, errs.ErrRejected) {
-		t.Errorf("watch %d of a client with 1 MiB of ranges in each: %v", id, err)
+		t.Errorf("with 1 MiB of ranges in each watch: got %v at watch %d, want ErrRejected at watch 4", err, id)
 	}
 	if err := begin(id, false); !protocol.RetryElsewhere(err) {
-		t.Errorf("a watch that continues here: %v", err)
+		t.Errorf("a watch that continues here: got %v, want an error to retry elsewhere", err)
 	}
 }

@@ -20,7 +20,7 @@ func TestRateIsReachedDespitePauses(t *testing.T) {
 			}
 		}
 		if got := chunks << 20 / time.Since(start).Seconds() / rate; got < 0.98 || got > 1.02 {
-			t.Errorf("the transfer ran at %.2f of its rate", got)
+			t.Errorf("the transfer ran at %.2f of its rate, want 0.98 to 1.02", got)
 		}
 	})
 }

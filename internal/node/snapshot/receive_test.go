@@ -30,11 +30,11 @@ func TestInterruptedTransferLeavesNoFiles(t *testing.T) {
 	size := 0
 	token, sent, received := transfer(t, from, to, func(c net.Conn) net.Conn { return counter{c, &size} })
 	if sent != nil || received != nil || len(token) == 0 {
-		t.Fatal(sent, received)
+		t.Fatalf("sender: %v, receiver: %v, token %q; want no errors, and a token", sent, received, token)
 	}
 	require.NoError(t, to.Close())
 	if got := names(t, dir); !slices.Equal(got, before) {
-		t.Fatalf("a state that was never restored leaves %q", got)
+		t.Fatalf("a state that was never restored leaves %q, want %q", got, before)
 	}
 
 	r := rand.New(rand.NewPCG(1, 2))
@@ -42,16 +42,20 @@ func TestInterruptedTransferLeavesNoFiles(t *testing.T) {
 		for _, flip := range []bool{false, true} {
 			_, sent, received := transfer(t, from, to, func(c net.Conn) net.Conn { return &corruptingConn{c, at, flip} })
 			if received == nil || sent == nil {
-				t.Errorf("byte %d of %d, flipped %v: sender %v, receiver %v", at, size, flip, sent, received)
+				t.Errorf("byte %d of %d, flipped %v: sender %v, receiver %v, want errors from both",
+					at, size, flip, sent, received)
 			}
 			if got := names(t, dir); !slices.Equal(got, before) {
-				t.Fatalf("byte %d of %d, flipped %v: there are %q", at, size, flip, got)
+				t.Fatalf("byte %d of %d, flipped %v: there are %q, want %q", at, size, flip, got, before)
 			}
 		}
 	}
 
-	if to.checksum(t) != sum || to.received != nil {
-		t.Error("something is left of a broken transfer")
+	if to.checksum(t) != sum {
+		t.Error("a broken transfer changed the state")
+	}
+	if to.received != nil {
+		t.Error("a broken transfer left a received state")
 	}
 }
 
@@ -90,7 +94,7 @@ func TestReceiveRefusesInvalidHeaders(t *testing.T) {
 			t.Errorf("%s: no error", name)
 		}
 		if got := names(t, dir); !slices.Equal(got, before) {
-			t.Errorf("%s: there are %q", name, got)
+			t.Errorf("%s: there are %q, want %q", name, got, before)
 		}
 	}
 }
@@ -118,10 +122,10 @@ func FuzzReceive(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		to := newNode(t, "")
 		if err := to.Receive(t.Context(), "leader", stream{bytes.NewReader(b)}); (err == nil) != (to.received != nil) {
-			t.Errorf("received %v, %v", to.received, err)
+			t.Errorf("received %v, %v, want either a state or an error", to.received, err)
 		}
 		if to.applied() != 0 {
-			t.Errorf("applied %d", to.applied())
+			t.Errorf("applied %d, want 0", to.applied())
 		}
 	})
 }
@@ -139,7 +143,7 @@ func FuzzReadFrame(f *testing.F) {
 		got, err := readFrame(r, maxHeader)
 		runtime.ReadMemStats(&after)
 		if used := after.TotalAlloc - before.TotalAlloc; used > 64<<10+4*uint64(len(b)) {
-			t.Errorf("%d bytes were allocated for %d", used, len(b))
+			t.Errorf("%d bytes were allocated for %d, want at most %d", used, len(b), 64<<10+4*len(b))
 		}
 		var again bytes.Buffer
 		require.NoError(t, writeFrame(&again, got))
@@ -204,7 +208,7 @@ func TestNewTransferAbortsPreviousTransfer(t *testing.T) {
 			}
 			require.NoError(t, to.restore(token))
 			if got := to.applied(); got != 9 {
-				t.Errorf("applied %d", got)
+				t.Errorf("applied %d, want 9", got)
 			}
 		})
 	}

@@ -72,7 +72,7 @@ func TestAbortEndsTheWaitForMoves(t *testing.T) {
 				abort(to, cancel)
 				<-returned
 				if took := time.Since(begun); took > 5*time.Second {
-					t.Errorf("Receive returned %v after the abort", took)
+					t.Errorf("Receive returned %v after the abort, want at most 5s", took)
 				}
 			})
 		})

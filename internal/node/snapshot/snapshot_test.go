@@ -43,45 +43,53 @@ func TestRestoreReplacesState(t *testing.T) {
 				t.Error("the state has changed before it is replaced")
 			}
 			if m, err := to.state().Marker(); err != nil || m.Index != 0 {
-				t.Errorf("before the state is replaced the marker is %+v, %v", m, err)
+				t.Errorf("before the state is replaced the marker is %+v, %v, want index 0", m, err)
 			}
 			require.NoError(t, to.restore(token))
 
-			if to.checksum(t) != from.checksum(t) || to.applied() != 10 {
-				t.Errorf("the checksums differ, or it has applied %d of 10", to.applied())
+			if to.checksum(t) != from.checksum(t) {
+				t.Error("the checksums of the sender and the receiver differ")
+			}
+			if to.applied() != 10 {
+				t.Errorf("applied %d, want the sender's 10", to.applied())
 			}
 			if !slices.Equal(to.clusters, []string{strings.Repeat("i", 16)}) {
-				t.Errorf("cluster ids %q were reported", to.clusters)
+				t.Errorf("cluster ids %q were reported, want only the sender's", to.clusters)
 			}
+
 			m, err := to.state().Marker()
-			if err != nil || m.Position != (storage.Position{Index: 10, Term: 1}) ||
-				m.Configuration.Index != 1 || string(m.Configuration.Data) != "a" {
-				t.Errorf("the marker is %+v, %v", m, err)
+			if err != nil || m.Position != (storage.Position{Index: 10, Term: 1}) {
+				t.Errorf("the marker is %+v, %v, want index 10 of term 1", m, err)
 			}
+			if m.Configuration.Index != 1 || string(m.Configuration.Data) != "a" {
+				t.Errorf(`the marker's configuration is %q at index %d, want "a" at index 1`,
+					m.Configuration.Data, m.Configuration.Index)
+			}
+
 			// The session of entry 2 is in the new state: its commands are not applied again.
 			repeated := to.apply(t, statemachine.Entry{Index: 11, Term: 1, Data: put(9, "again")})[0]
 			if o := repeated.Outcomes; len(o) != 1 || o[0].First != 9 || o[0].Index != 9 {
-				t.Errorf("a repeated command gives %+v", repeated)
+				t.Errorf("a repeated command gives %+v, want 1 outcome, with First and Index 9", repeated)
 			}
 
 			if v, version, err := snap.Get([]byte("04"), nil); string(v) != "value" || version != 4 || err != nil {
-				t.Errorf("the old view has %q@%d, %v", v, version, err)
+				t.Errorf(`the old view has %q@%d, %v, want "value"@4`, v, version, err)
 			}
 			if has, err := snap.Has([]byte("05"), nil); has || err != nil {
 				t.Errorf("the old view has a new key: %v, %v", has, err)
 			}
 			snap.Release()
 			if !it.Next() || string(it.Key()) != "04" || it.Next() {
-				t.Errorf("the old iterator is on %q, %v", it.Key(), it.Error())
+				t.Errorf(`the old iterator is on %q, %v, want "04" as its next and last key`, it.Key(), it.Error())
 			}
 			if kind == "disk" {
 				if states := to.states(t); len(states) != 2 {
-					t.Errorf("while a view is open there are %q", states)
+					t.Errorf("while a view is open there are %q, want 2 states: the old and the new one", states)
 				}
 			}
 			it.Release()
 			if states := to.states(t); kind == "disk" && (len(states) != 1 || states[0] == before[0]) {
-				t.Errorf("after the last release there are %q; at first there was %q", states, before)
+				t.Errorf("after the last release there are %q, want 1 state, other than the first of %q", states, before)
 			}
 
 			if kind == "disk" { // the new state survives a restart
@@ -89,7 +97,7 @@ func TestRestoreReplacesState(t *testing.T) {
 				require.NoError(t, to.state().Close())
 				again := newNode(t, dir)
 				if again.checksum(t) != sum || again.applied() != 11 {
-					t.Errorf("after a restart: applied %d", again.applied())
+					t.Errorf("after a restart: applied %d, want 11 and an unchanged checksum", again.applied())
 				}
 			}
 		})
@@ -106,7 +114,7 @@ func TestRestoreRequiresLatestToken(t *testing.T) {
 			t.Fatalf("%s is accepted", name)
 		}
 		if to.checksum(t) != sum || to.applied() != 3 {
-			t.Fatalf("%s changed the state", name)
+			t.Fatalf("%s changed the state: applied %d, want 3 and an unchanged checksum", name, to.applied())
 		}
 	}
 
@@ -127,14 +135,14 @@ func TestRestoreRequiresLatestToken(t *testing.T) {
 
 	require.NoError(t, to.restore(second))
 	if to.applied() != 6 {
-		t.Errorf("applied %d", to.applied())
+		t.Errorf("applied %d, want the latest state's 6", to.applied())
 	}
 
 	if err := to.restore(second); err == nil {
 		t.Error("a token is accepted twice")
 	}
 	if states := to.states(t); len(states) != 1 {
-		t.Errorf("there are %q", states)
+		t.Errorf("there are %q, want only the current state", states)
 	}
 }
 
@@ -148,7 +156,8 @@ func TestRestoreOfOlderStateIsRefused(t *testing.T) {
 		t.Error("an older state is accepted")
 	}
 	if to.checksum(t) != sum || len(to.failures) > 0 || len(to.states(t)) != 1 {
-		t.Errorf("the state was changed; failures %v, there are %q", to.failures, to.states(t))
+		t.Errorf("got the failures %v and the states %q, want no failure, and 1 state with an unchanged checksum",
+			to.failures, to.states(t))
 	}
 	// The same state, or a newer state, is accepted.
 	require.NoError(t, to.restore(send(t, sender(t, 8), to)))
@@ -180,7 +189,7 @@ func TestFailedRestoreStopsStateMachine(t *testing.T) {
 				t.Error("no error")
 			}
 			if len(to.failures) != 1 {
-				t.Errorf("reported failures %v", to.failures)
+				t.Errorf("reported failures %v, want 1", to.failures)
 			}
 			if to.config.Log.AtBase(7, 1) {
 				t.Error("the log says that the entries before are in the state")
@@ -191,7 +200,7 @@ func TestFailedRestoreStopsStateMachine(t *testing.T) {
 				unused = old
 			}
 			if _, _, err := unused.Get(nil, nil); err != leveldb.ErrClosed {
-				t.Errorf("the state that is not used is still open: %v", err)
+				t.Errorf("a read of the unused state: got %v, want ErrClosed", err)
 			}
 		})
 	}
@@ -210,7 +219,7 @@ func TestCloseClosesReplacedState(t *testing.T) {
 		t.Fatalf("before the node closes: %v", err)
 	}
 	if states := to.states(t); len(states) != 2 {
-		t.Fatalf("while the view is open there are %q", states)
+		t.Fatalf("while the view is open there are %q, want 2 states: the old and the new one", states)
 	}
 
 	require.NoError(t, to.Close())
@@ -219,7 +228,7 @@ func TestCloseClosesReplacedState(t *testing.T) {
 		t.Error("the replaced state is open")
 	}
 	if _, _, err := snap.Get([]byte("04"), nil); err != leveldb.ErrClosed {
-		t.Errorf("the view answers with %v", err)
+		t.Errorf("the view answers with %v, want ErrClosed", err)
 	}
 	snap.Release()
 	for _, name := range to.states(t) { // the closed node holds no lock on the remaining stores

@@ -29,11 +29,11 @@ func TestTransferThatDidNotFitIsNotRepeated(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var last noSpaceBackoff
 			if err := last.record(test.failure, size, free); !errors.Is(err, test.failure) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: record returned %v, want %v", name, err, test.failure)
 			}
 			time.Sleep(test.after)
 			if err := last.check(test.size, test.free); errors.Is(err, errs.ErrNoSpace) != test.refused {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: check returned %v, want ErrNoSpace: %v", name, err, test.refused)
 			}
 		})
 	}
