@@ -36,10 +36,10 @@ func TestJoinUsesGivenAddress(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if err := n.Join(ctx, peer); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Join: %v", err)
+			t.Errorf("Join: got %v, want context.DeadlineExceeded", err)
 		}
 		if members := consensus.Addresses(n.Raft.Servers()); !slices.Equal(members, []string{self, peer}) {
-			t.Errorf("the members are %v", members)
+			t.Errorf("the members are %v, want %s and %s", members, self, peer)
 		}
 	})
 }

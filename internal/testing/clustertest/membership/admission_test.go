@@ -167,7 +167,7 @@ func TestLateInitialMemberHadNoData(t *testing.T) {
 		require.NoError(t, c.Nodes[2].Start(clustertest.Context(t)))
 		for i, s := range events {
 			if e := clustertest.NextOf[skiff.Readmitted](t, s); e.Peer != c.Addrs[2] || e.HadData {
-				t.Errorf("node %d: %+v", i, e)
+				t.Errorf("node %d: got %+v, want the readmission of %s without data", i, e, c.Addrs[2])
 			}
 		}
 	})
@@ -251,12 +251,13 @@ func TestWipedMemberWithoutPeersStaysSeparate(t *testing.T) {
 		c.Start(0)
 		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		if got := c.Node(0).Stats(); got.ClusterID == id || len(got.Peers) != 1 {
-			t.Errorf("it is in %s with %v", got.ClusterID, got.Peers)
+			t.Errorf("the node is in cluster %s with %v, want it alone in another cluster than %s",
+				got.ClusterID, got.Peers, id)
 		}
 
 		c.Stop(0)
 		if got := c.WantOneCluster(); got != id {
-			t.Errorf("the others are in %s", got)
+			t.Errorf("the others are in %s, want %s", got, id)
 		}
 		c.WantEverywhere("k", value)
 
@@ -330,7 +331,7 @@ func TestSecondProcessAtAddressIsRefused(t *testing.T) {
 		w := newTwins(t)
 		second := w.second()
 		if err := second.WaitReady(clustertest.Context(t)); !errors.Is(err, skiff.ErrPeerRefused) {
-			t.Errorf("WaitReady: %v", err)
+			t.Errorf("WaitReady: got %v, want ErrPeerRefused", err)
 		}
 		w.WantEverywhere("k", w.Put(0, "k"))
 		if err := w.Node(0).Err(); err != nil {
@@ -364,7 +365,7 @@ func testReplacement(t *testing.T, leads bool) {
 	second := w.second()
 	require.NoError(t, second.WaitReady(clustertest.Context(t)))
 	if got, err := second.DB().Get([]byte("k"), nil); err != nil || string(got) != value {
-		t.Errorf("the second has %q, %v", got, err)
+		t.Errorf("the second has %q, %v, want %q", got, err, value)
 	}
 	if leads {
 		require.NoError(t, w.Node(1).TransferLeadership(clustertest.Context(t), second.Address()))
@@ -376,12 +377,12 @@ func testReplacement(t *testing.T, leads bool) {
 	clustertest.NextOf[skiff.Removed](t, events)
 	<-w.Node(0).Done()
 	if err := w.Node(0).Err(); !errors.Is(err, skiff.ErrNodeReplaced) {
-		t.Errorf("the first process stopped with %v", err)
+		t.Errorf("the first process stopped with %v, want ErrNodeReplaced", err)
 	}
 
 	w.Stop(0)
 	if err := w.NewNode(0).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrNodeRemoved) {
-		t.Errorf("the first started again: %v", err)
+		t.Errorf("a restart of the first process: got %v, want ErrNodeRemoved", err)
 	}
 	if now := second.Term(); now != term {
 		t.Errorf("the first process caused an election: the term went from %d to %d", term, now)

@@ -229,7 +229,7 @@ func TestNotMember(t *testing.T) {
 			t.Errorf("the cluster was %s and is %s", id, got)
 		}
 		if peers := c.Node(0).Stats().Peers; len(peers) != 3 {
-			t.Errorf("the members are now %v", peers)
+			t.Errorf("the members are now %v, want 3", peers)
 		}
 		c.WantEverywhere("k", value)
 	})
@@ -261,7 +261,7 @@ func TestStoredMembershipOverridesPeers(t *testing.T) {
 		}
 		for i := range c.Nodes {
 			if peers := c.Node(i).Stats().Peers; len(peers) != 3 {
-				t.Errorf("node %d: the members are %v", i, peers)
+				t.Errorf("node %d: the members are %v, want 3", i, peers)
 			}
 		}
 		c.WantEverywhere("k", value)
@@ -352,7 +352,7 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 		db := clustertest.Dial(ours)
 		defer db.Close()
 		if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != value {
-			t.Fatalf("got %q, %v", v, err)
+			t.Fatalf("got %q, %v, want %q", v, err, value)
 		}
 
 		ours.StopAbruptly(0)

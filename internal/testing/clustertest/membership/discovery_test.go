@@ -69,8 +69,11 @@ func TestExpectKeepsData(t *testing.T) {
 		c.Start(2)
 		wantNotReady(t, c, "skiff recover")
 		kept, err := c.Node(2).DB().WithConsistency(skiff.StaleReads).Get([]byte("k"), nil)
-		if err != nil || string(kept) != value || c.Node(2).Stats().ClusterID != id {
-			t.Errorf("%q, %v", kept, err)
+		if err != nil || string(kept) != value {
+			t.Errorf("the node with the data has %q, %v, want %q", kept, err, value)
+		}
+		if got := c.Node(2).Stats().ClusterID; got != id {
+			t.Errorf("the node with the data is in cluster %s, want %s", got, id)
 		}
 	})
 }
@@ -138,7 +141,7 @@ func TestDiscoveredNodesBootstrap(t *testing.T) {
 		}
 		c.Start(1)
 		if again := c.WantOneCluster(); again != id {
-			t.Errorf("cluster %s, before %s", again, id)
+			t.Errorf("got cluster %s, want still %s", again, id)
 		}
 	})
 }
@@ -178,7 +181,7 @@ func TestSpareMachineBootstrapsNewCluster(t *testing.T) {
 		defer cancel()
 		if err := c.Node(2).WaitReady(ctx); err == nil ||
 			!strings.Contains(err.Error(), "to make this data the cluster again, and lose what is there only, stop all nodes, run 'skiff recover") {
-			t.Errorf("the node with the data: %v", err)
+			t.Errorf("the node with the data: got %v, want the advice to run 'skiff recover'", err)
 		}
 
 		for i := range c.Nodes {
@@ -275,7 +278,7 @@ func TestDialDiscovers(t *testing.T) {
 		}
 
 		if value, err := db.Get([]byte("k"), nil); err != nil || string(value) != "v" {
-			t.Errorf("%q, %v", value, err)
+			t.Errorf(`got %q, %v, want "v"`, value, err)
 		}
 	})
 }
@@ -305,7 +308,7 @@ func TestClientDiscoversAnotherCluster(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if value, err := db.WithContext(ctx).Get([]byte("k"), nil); !errors.Is(err, skiff.ErrUnreachable) {
-			t.Errorf("while the cluster is down: %q, %v", value, err)
+			t.Errorf("while the cluster is down: got %q, %v, want ErrUnreachable", value, err)
 		}
 
 		c.Start(0)
@@ -388,7 +391,7 @@ func bootstrapWhilePartitioned(t *testing.T, rnd *rand.Rand) int {
 		}
 	}
 	if len(ids) > 1 {
-		t.Fatalf("%d clusters: %v", len(ids), ids)
+		t.Fatalf("%d clusters: %v, want at most 1", len(ids), ids)
 	}
 
 	if len(ids) == 0 {
@@ -463,7 +466,7 @@ func TestDiscoveryBrieflyReturnsWrongAddress(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		for i := range 3 {
 			if why := c.Node(i).Stats().WaitingFor; !strings.Contains(why, "is gone, restart") {
-				t.Errorf("node %d: %s", i, why)
+				t.Errorf("node %d reports %q, want 'is gone, restart'", i, why)
 			}
 		}
 
@@ -530,7 +533,7 @@ func TestHangingDiscoverer(t *testing.T) {
 		time.Sleep(time.Hour)
 		mu.Lock()
 		if calls > 10 {
-			t.Errorf("%d calls hang at the same time after an hour", calls)
+			t.Errorf("%d calls hang at the same time after an hour, want at most 10", calls)
 		}
 		mu.Unlock()
 
@@ -605,7 +608,7 @@ func TestAdviceAfterBootstrapAgreement(t *testing.T) {
 		time.Sleep(time.Minute)
 		for _, i := range []int{1, 2, 3} {
 			if why := c.Node(i).Stats().WaitingFor; !strings.Contains(why, "move away the data directories") {
-				t.Errorf("node %d: %s", i, why)
+				t.Errorf("node %d reports %q, want 'move away the data directories'", i, why)
 			}
 		}
 	})

@@ -136,7 +136,7 @@ func TestStaleReadsWaitForTheFirstCopy(t *testing.T) {
 				}
 				startBehindSlowLinks(t, c, i)
 				if value, err := staleAda(c.DB(i), time.Second); value != "banned" {
-					t.Errorf("after a power cut, without a quorum: got %q, %v", value, err)
+					t.Errorf(`after a power cut, without a quorum: got %q, %v, want "banned"`, value, err)
 				}
 			})
 		})
@@ -163,7 +163,7 @@ func TestStaleReadsNeedNoQuorumAtANewAddress(t *testing.T) {
 			}
 
 			if value, err := staleAda(c.Start(i).DB(), time.Second); value != "banned" {
-				t.Errorf("relocated: %t; got %q, %v", relocate, value, err)
+				t.Errorf(`relocated: %t; got %q, %v, want "banned"`, relocate, value, err)
 			}
 		})
 	}
@@ -208,7 +208,7 @@ func TestReadReplicaOfAReplacedClusterAsksToBeReplaced(t *testing.T) {
 		clustertest.Until(t, "the advice", func() bool { return strings.Contains(c.Node(i).Stats().WaitingFor, "replace this replica") })
 		wantInWebUI(t, c.Node(i), "replace this replica")
 		if value, err := staleAda(clustertest.DialFrom(t, c, c.Addrs[i]), time.Second); value != "banned" {
-			t.Errorf("a client's stale read: got %q, %v", value, err)
+			t.Errorf(`a client's stale read: got %q, %v, want "banned"`, value, err)
 		}
 	})
 }

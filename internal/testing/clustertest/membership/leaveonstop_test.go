@@ -42,7 +42,7 @@ func TestAllNodesStopAtOnceWithLeaveOnStop(t *testing.T) {
 							defer cancel()
 							c.StopWith(i, ctx)
 							if took := time.Since(begun); took > 3*time.Second {
-								t.Errorf("node %d has stopped after %v", i, took)
+								t.Errorf("node %d has stopped after %v, want at most 3s", i, took)
 							}
 						})
 					}
@@ -62,7 +62,7 @@ func TestAllNodesStopAtOnceWithLeaveOnStop(t *testing.T) {
 					c.WantOneCluster()
 					c.WantEverywhere("k", value)
 					if term := c.Node(0).Term(); term > 20 {
-						t.Errorf("the term is %d: too many leadership transfers", term)
+						t.Errorf("the term is %d, want at most 20: too many leadership transfers", term)
 					}
 				})
 			})

@@ -30,7 +30,7 @@ func TestGrowFromOneToFive(t *testing.T) {
 				voters := []int{0}
 				for i := 1; i < 5; i++ {
 					if added := c.Add(clustertest.Standby); added != i {
-						t.Fatalf("node %d is called %d", i, added)
+						t.Fatalf("the added node has the index %d, want %d", added, i)
 					}
 					events := c.Node(0).Subscribe(100, skiff.KindJoined, skiff.KindPromoted)
 					c.Join(i-1, i)
@@ -80,7 +80,7 @@ func TestJoinOnStartup(t *testing.T) {
 		i := c.Add(func(o *skiff.Options) { o.Join = []string{c.Addrs[down], c.Addrs[other]} })
 		c.WaitReady()
 		if got, err := c.Node(i).DB().Get([]byte("k"), nil); err != nil || string(got) != value {
-			t.Errorf("got %q, %v", got, err)
+			t.Errorf("got %q, %v, want %q", got, err, value)
 		}
 		events := c.Node(i).Subscribe(100, skiff.KindPromoted)
 		c.Start(down) // while it is down, a fourth voter could cost the quorum
@@ -154,7 +154,7 @@ func TestJoinRefused(t *testing.T) {
 	}
 	var option *skiff.OptionError
 	if err := c.Node(0).Join(clustertest.Context(t), "nonsense"); !errors.As(err, &option) {
-		t.Errorf("an address that is none: %v", err)
+		t.Errorf("an invalid address: got %v, want an OptionError", err)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestJoinAgainAndAtOnce(t *testing.T) {
 		last := c.Node(0).Stats().LastIndex
 		c.Join(a, b)
 		if now := c.Node(0).Stats(); now.LastIndex > last+1 { // one entry for a barrier
-			t.Errorf("joining again has written %d log entries", now.LastIndex-last)
+			t.Errorf("joining again has written %d log entries, want at most 1", now.LastIndex-last)
 		}
 		c.WantMembers([]int{0, a, b}, nil)
 	})
@@ -253,11 +253,11 @@ func TestLeave(t *testing.T) {
 				c.WantEverywhere("k", c.Put(left[1], "k"))
 				c.WantSameState()
 				if now := c.Node(c.WaitLeader()).Term(); now != term {
-					t.Errorf("the term went from %d to %d", term, now)
+					t.Errorf("the term went from %d to %d, want no election", term, now)
 				}
 
 				if err := c.Node(left[0]).Leave(clustertest.Context(t), c.Addrs[gone]); !errors.Is(err, skiff.ErrNotMember) {
-					t.Errorf("removing it again: %v", err)
+					t.Errorf("removing it again: got %v, want ErrNotMember", err)
 				}
 
 				if err := removed.Stop(clustertest.Context(t)); err != nil {
@@ -277,7 +277,7 @@ func TestLeaveRefused(t *testing.T) {
 			c.Join(0, c.Add(clustertest.Standby), skiff.AsNonvoter)
 			for _, options := range [][]skiff.LeaveOption{nil, {skiff.ForceLeave}} {
 				if err := c.Node(1).Leave(clustertest.Context(t), c.Addrs[0], options...); !errors.Is(err, skiff.ErrQuorum) {
-					t.Errorf("with %v: %v", options, err)
+					t.Errorf("with %v: got %v, want ErrQuorum", options, err)
 				}
 			}
 
@@ -295,7 +295,7 @@ func TestLeaveRefused(t *testing.T) {
 			leader, alive := c.WaitLeader(), c.Follower()
 
 			if err := c.Node(alive).Leave(clustertest.Context(t), c.Addrs[alive]); !errors.Is(err, skiff.ErrQuorum) {
-				t.Errorf("refused with %v", err)
+				t.Errorf("Leave: got %v, want ErrQuorum", err)
 			}
 			c.WantMembers([]int{0, 1, 2}, nil)
 
@@ -333,7 +333,7 @@ func TestLeaveBeforeStart(t *testing.T) {
 		n := c.NewNode(0)
 		for _, address := range c.Addrs {
 			if err := n.Leave(clustertest.Context(t), address); !errors.Is(err, skiff.ErrNotRunning) {
-				t.Errorf("%s: %v", address, err)
+				t.Errorf("%s: got %v, want ErrNotRunning", address, err)
 			}
 		}
 	})
@@ -362,14 +362,14 @@ func TestRemovedWhileStopped(t *testing.T) {
 		}
 		c.Stop(gone)
 		if err := c.NewNode(gone).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrNodeRemoved) {
-			t.Errorf("started again: %v", err)
+			t.Errorf("started again: got %v, want ErrNodeRemoved", err)
 		}
 		value := c.Put(through, "k")
 
 		c.Joiners[gone] = clustertest.Standby
 		c.Start(gone)
 		if _, err := c.Node(gone).DB().WithConsistency(skiff.StaleReads).Get([]byte("k"), nil); !errors.Is(err, skiff.ErrNotMember) {
-			t.Errorf("waiting, it answers a stale read with %v", err)
+			t.Errorf("waiting, it answers a stale read with %v, want ErrNotMember", err)
 		}
 		c.Join(left[0], gone)
 		c.WantMembers([]int{0, 1, 2}, nil)
@@ -490,7 +490,7 @@ func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
 				t.Error(err)
 			}
 			if took := time.Since(asked); took > time.Minute {
-				t.Errorf("it took %v", took)
+				t.Errorf("Stop took %v, want at most 1m", took)
 			}
 
 			if answer == "lost" {
@@ -537,11 +537,11 @@ func TestWaitFor(t *testing.T) {
 			}
 			got, err := c.Node(f).DB().WithConsistency(skiff.StaleReads).Get(fmt.Append(nil, "k", i), nil)
 			if err != nil || string(got) != value {
-				t.Errorf("it has %q, %v", got, err)
+				t.Errorf("it has %q, %v, want %q", got, err, value)
 			}
 		}
 		if err := c.Node(f).WaitFor(clustertest.Context(t), "/ip4/10.0.0.77/tcp/9490"); !errors.Is(err, skiff.ErrNotMember) {
-			t.Errorf("for a stranger: %v", err)
+			t.Errorf("for a stranger: got %v, want ErrNotMember", err)
 		}
 
 		c.Net.Partition(c.Addrs, []string{c.Addrs[f]}, []string{c.Addrs[leader], c.Addrs[other]})
@@ -550,7 +550,7 @@ func TestWaitFor(t *testing.T) {
 		go func() { result <- c.Node(leader).WaitFor(clustertest.Context(t), c.Addrs[f]) }()
 		stale := c.Node(f).DB().WithConsistency(skiff.StaleReads)
 		if _, err := stale.Get([]byte("late"), nil); !errors.Is(err, leveldb.ErrNotFound) {
-			t.Errorf("the partitioned follower has the write: %v", err)
+			t.Errorf("a stale read on the partitioned follower: got %v, want ErrNotFound", err)
 		}
 		select {
 		case err := <-result:
@@ -562,7 +562,7 @@ func TestWaitFor(t *testing.T) {
 			t.Error(err)
 		}
 		if got, err := stale.Get([]byte("late"), nil); err != nil || string(got) != value {
-			t.Errorf("it has %q, %v", got, err)
+			t.Errorf("it has %q, %v, want %q", got, err, value)
 		}
 	})
 }
@@ -581,7 +581,7 @@ func TestJoinOnNodeThatWaits(t *testing.T) {
 		require.NoError(t, waiting.Start(clustertest.Context(t)))
 		defer func() { require.NoError(t, waiting.Stop(clustertest.Context(t))) }()
 		if err := waiting.Join(t.Context(), c.Addrs[0]); !errors.Is(err, skiff.ErrNotMember) {
-			t.Error(err)
+			t.Errorf("Join through a waiting node: got %v, want ErrNotMember", err)
 		}
 		require.NoError(t, c.Node(0).Join(clustertest.Context(t), waiting.Address()))
 	})

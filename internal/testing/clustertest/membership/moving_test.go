@@ -25,11 +25,11 @@ func TestMove(t *testing.T) {
 
 		c.Addrs[moved] = "/ip4/10.0.1.1/tcp/9490"
 		if err := c.NewNode(moved).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrMismatch) {
-			t.Errorf("at a new address, without a word: %v", err)
+			t.Errorf("at a new address, without MovedFrom: got %v, want ErrMismatch", err)
 		}
 		c.Joiners[moved] = func(o *skiff.Options) { o.Dir, o.MovedFrom = t.TempDir(), old }
 		if err := c.NewNode(moved).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrMismatch) {
-			t.Errorf("with an empty directory: %v", err)
+			t.Errorf("with an empty directory: got %v, want ErrMismatch", err)
 		}
 
 		c.Joiners[moved] = func(o *skiff.Options) { o.MovedFrom = old }
@@ -137,7 +137,7 @@ func TestMoveOfRunningMember(t *testing.T) {
 		c.WaitReady()
 		thief := c.Add(func(o *skiff.Options) { o.Dir, o.MovedFrom = copied, c.Addrs[f] })
 		if err := c.Node(thief).WaitReady(clustertest.Context(t)); !errors.Is(err, skiff.ErrPeerRefused) {
-			t.Errorf("WaitReady: %v", err)
+			t.Errorf("WaitReady: got %v, want ErrPeerRefused", err)
 		}
 		c.WantMembers([]int{0, 1, 2}, nil)
 	})

@@ -52,10 +52,16 @@ func TestPeersWithUnresponsiveMember(t *testing.T) {
 		peers, err := n.Peers(ctx)
 		require.NoError(t, err)
 		if took := time.Since(asked); took > 500*time.Millisecond {
-			t.Errorf("it took %v", took)
+			t.Errorf("Peers took %v, want at most the RPCTimeout of 500ms", took)
 		}
-		if len(peers) != 2 || peers[0].Connected || peers[0].Error == "" || !peers[1].Connected {
-			t.Errorf("got %+v, want 2 peers: the first disconnected with an error, the second connected", peers)
+		if len(peers) != 2 {
+			t.Fatalf("got %+v, want 2 peers", peers)
+		}
+		if peers[0].Connected || peers[0].Error == "" {
+			t.Errorf("got %+v for the unresponsive peer, want it disconnected, with an error", peers[0])
+		}
+		if !peers[1].Connected {
+			t.Errorf("got %+v for the node itself, want it connected", peers[1])
 		}
 	})
 }

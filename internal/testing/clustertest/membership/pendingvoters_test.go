@@ -44,7 +44,7 @@ func TestDeadContainersDoNotTakeTheQuorum(t *testing.T) {
 		}
 		for _, p := range peers {
 			if waits := p.Address == c.Addrs[last]; strings.Contains(p.VotePending, remove) != waits {
-				t.Errorf("%s: %q", p.Address, p.VotePending)
+				t.Errorf("%s: got VotePending = %q, want %q in it: %v", p.Address, p.VotePending, remove, waits)
 			}
 		}
 
@@ -71,7 +71,7 @@ func TestPendingVoterIsPromotedWhenAllRespond(t *testing.T) {
 		defer promotions.Close()
 		c.Start(2)
 		if p := clustertest.NextOf[skiff.Promoted](t, promotions); p.Peer != c.Addrs[i] {
-			t.Errorf("%s has a vote", p.Peer)
+			t.Errorf("%s was promoted, want %s", p.Peer, c.Addrs[i])
 		}
 	})
 }

@@ -48,7 +48,7 @@ func TestRollingRestartWaitsForCatchUp(t *testing.T) {
 					t.Error(err)
 				}
 				if took := time.Since(start); took > 5*time.Second { // an election takes less
-					t.Errorf("a write took %v", took)
+					t.Errorf("a write and a read took %v, want at most 5s", took)
 				}
 			})
 		})
@@ -78,7 +78,7 @@ func TestNodeCatchesUp(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 		defer cancel()
 		if err := n.WaitReady(ctx); err != nil || n.Stats().Ready {
-			t.Errorf("it has waited with %v, and is ready: %v", err, n.Stats().Ready)
+			t.Errorf("WaitReady returned %v, and Ready is %v; want nil and false", err, n.Stats().Ready)
 		}
 
 		e := clustertest.NextOf[skiff.Warning](t, warnings)
@@ -92,7 +92,7 @@ func TestNodeCatchesUp(t *testing.T) {
 		clustertest.MustPut(t, n.DB(), "k", "v")
 		clustertest.NextOf[skiff.Ready](t, warnings)
 		if behind := c.Node(c.WaitLeader()).Stats().AppliedIndex - n.Stats().AppliedIndex; behind > 1 {
-			t.Errorf("it is ready, and %d entries behind", behind)
+			t.Errorf("it is ready, and %d entries behind, want at most 1", behind)
 		}
 	})
 }
@@ -131,7 +131,7 @@ func TestJoiningNodeIsReadyWithItsVote(t *testing.T) {
 		defer cancel()
 		time.Sleep(10 * time.Second)
 		if err := c.Node(added).WaitReady(ctx); !errors.Is(err, skiff.ErrNoLeader) {
-			t.Errorf("without a leader: %v", err)
+			t.Errorf("without a leader: got %v, want ErrNoLeader", err)
 		}
 	})
 }

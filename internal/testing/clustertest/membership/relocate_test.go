@@ -96,7 +96,7 @@ func TestRelocateWithoutOneMember(t *testing.T) {
 		} {
 			_, err := skiff.Relocate(clustertest.Context(t), c.DirOf(0), test.moves)
 			if _, option := errors.AsType[*skiff.OptionError](err); !option && (test.want == nil || !errors.Is(err, test.want)) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want an OptionError or the case's error (%v)", name, err, test.want)
 			}
 		}
 	})

@@ -79,7 +79,8 @@ func TestPowerLossAfterJoinKeepsClusterID(t *testing.T) {
 
 		said := n.Member.Hello()
 		if !said.Established || n.Cluster.Known() != id {
-			t.Errorf("it says %+v, and knows of cluster %s; it was in %s", said, n.Cluster.Known(), id)
+			t.Errorf("the node says %+v, and knows of cluster %s; want Established, and cluster %s",
+				said, n.Cluster.Known(), id)
 		}
 
 		wiped := membership.Hello{Address: threeAddrs[2], Initial: threeAddrs}

@@ -77,7 +77,7 @@ func TestJoinOfNodeThatCannotConnectNamesTheCause(t *testing.T) {
 		}
 
 		if got := joiner.Stats().WaitingFor; !strings.HasPrefix(got, leaderAddress+" has tried to add this node") {
-			t.Errorf("the new node reports %q", got)
+			t.Errorf("the new node reports %q, want that %s has tried to add it", got, leaderAddress)
 		}
 
 		// Join keeps waiting, because the firewall may still open.

@@ -24,7 +24,7 @@ func TestWaitingForNamesNodes(t *testing.T) {
 		const founding = "waiting for 2 of 3 initial members: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 connection refused"
 		c.WantWaiting(0, founding)
 		if e := clustertest.NextOf[skiff.Warning](t, warnings); !strings.Contains(e.Err.Error(), founding) {
-			t.Errorf("warning: %v", e.Err)
+			t.Errorf("got the warning %v, want text with %q", e.Err, founding)
 		}
 		time.Sleep(5 * time.Minute)
 		select {
@@ -37,7 +37,7 @@ func TestWaitingForNamesNodes(t *testing.T) {
 		c.Start(2)
 		c.WantOneCluster()
 		if got := c.Node(0).Stats().WaitingFor; got != "" {
-			t.Errorf("ready, it waits for %q", got)
+			t.Errorf("ready, it waits for %q, want nothing", got)
 		}
 		c.StopAbruptly(1)
 		c.StopAbruptly(2)
@@ -90,7 +90,7 @@ func TestWaitingForSilentVoters(t *testing.T) {
 		for range 100 {
 			time.Sleep(100 * time.Millisecond)
 			if reason = c.Node(survivor).Stats().WaitingFor; strings.Contains(reason, "all are reachable") {
-				t.Fatalf("got %q", reason)
+				t.Fatalf("got %q, want no claim that all are reachable", reason)
 			}
 		}
 		if !strings.HasPrefix(reason, "waiting for 2 of 3 voters: ") {

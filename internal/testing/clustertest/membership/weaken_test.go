@@ -30,7 +30,7 @@ func TestWeakened(t *testing.T) {
 			t.Errorf("unexpected event %+v", e)
 		}
 		if s := n.State(); s != skiff.StateWeakened {
-			t.Errorf("the node is %s", s)
+			t.Errorf("the node is %s, want %s", s, skiff.StateWeakened)
 		}
 		c.WantEverywhere("k", c.Put(weak, "k")) // it serves requests
 
@@ -40,7 +40,7 @@ func TestWeakened(t *testing.T) {
 		c.Start(other) // its log is complete, and it can win only with the vote of the weakened node
 		value := c.Put(other, "k")
 		if got := n.Leader(); got != c.Addrs[other] {
-			t.Errorf("%s leads", got)
+			t.Errorf("%s leads, want %s", got, c.Addrs[other])
 		}
 		if n.Term() <= term {
 			t.Error("there was no election")
@@ -82,11 +82,12 @@ func TestAllFollowersWeakened(t *testing.T) {
 
 				leader := c.WaitLeader()
 				if early := time.Since(killed) < 3*c.Options.ElectionTimeout; early != test.early {
-					t.Errorf("%d leads after %v, with an election timeout of %v", leader, time.Since(killed), c.Options.ElectionTimeout)
+					t.Errorf("%d leads after %v, want it within 3 election timeouts of %v: %v",
+						leader, time.Since(killed), c.Options.ElectionTimeout, test.early)
 				}
 				other := a + b - leader
 				if test.ended && leader != a {
-					t.Errorf("%d leads", leader)
+					t.Errorf("%d leads, want %d, which is no longer weakened", leader, a)
 				}
 
 				c.WantEverywhere("k", c.Put(other, "k"))
@@ -126,7 +127,7 @@ func TestWeakenedLeader(t *testing.T) {
 		require.NoError(t, n.Weaken(clustertest.Context(t), forever))
 		now := n.Leader()
 		if now == "" || now == c.Addrs[leader] || n.State() != skiff.StateWeakened {
-			t.Errorf("%q leads, and the node is %s", now, n.State())
+			t.Errorf("%q leads, and the node is %s, want another leader, and the node weakened", now, n.State())
 		}
 		c.WantEverywhere("k", c.Put(leader, "k"))
 		// It does not accept a leadership transfer either.
@@ -179,7 +180,7 @@ func TestWeakenedNodeIsNotElected(t *testing.T) {
 					got = clustertest.NextOf[skiff.NewLeader](t, leaders)
 				}
 				if got.Leader != c.Addrs[strong] {
-					t.Errorf("%s leads", got.Leader)
+					t.Errorf("%s leads, want %s", got.Leader, c.Addrs[strong])
 				}
 				c.Put(strong, "k")
 			})
@@ -198,7 +199,7 @@ func TestWeakenedWhileACandidate(t *testing.T) {
 		waitForState(t, n, skiff.StateCandidate)
 		require.NoError(t, n.Weaken(clustertest.Context(t), forever))
 		if s := n.State(); s != skiff.StateWeakened {
-			t.Errorf("the node is %s", s)
+			t.Errorf("the node is %s, want %s", s, skiff.StateWeakened)
 		}
 		leader := c.LeaderAmong((alone+1)%3, (alone+2)%3)
 		c.Net.Heal()
@@ -220,10 +221,10 @@ func TestWeakenWithZeroDuration(t *testing.T) {
 		}
 		var option *skiff.OptionError
 		if err := c.Node(leader).Weaken(clustertest.Context(t), -time.Minute); !errors.As(err, &option) {
-			t.Errorf("for less than nothing: %v", err)
+			t.Errorf("for a negative duration: got %v, want an OptionError", err)
 		}
 		if now := c.WaitLeader(); now != leader {
-			t.Errorf("%d leads, and %d did", now, leader)
+			t.Errorf("%d leads, want still %d", now, leader)
 		}
 	})
 }
@@ -235,7 +236,7 @@ func TestWeakenBeforeStart(t *testing.T) {
 		n := c.NewNode(0)
 		for _, address := range c.Addrs {
 			if err := n.DB().Cluster().Weaken(clustertest.Context(t), address, forever); !errors.Is(err, skiff.ErrNotRunning) {
-				t.Errorf("%s: %v", address, err)
+				t.Errorf("%s: got %v, want ErrNotRunning", address, err)
 			}
 		}
 	})
@@ -246,7 +247,7 @@ func TestOnlyVoterCannotBeWeakened(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		if err := c.Node(0).Weaken(clustertest.Context(t), forever); !errors.Is(err, skiff.ErrQuorum) {
-			t.Errorf("Weaken: %v", err)
+			t.Errorf("Weaken: got %v, want ErrQuorum", err)
 		}
 		c.Put(0, "k")
 	})
@@ -276,12 +277,12 @@ func TestTransferLeadership(t *testing.T) {
 		before := c.WaitLeader()
 		require.NoError(t, c.Node(replica).TransferLeadership(clustertest.Context(t), ""))
 		if now := c.WaitLeader(); now == before || now == replica {
-			t.Errorf("%d leads, and %d did before", now, before)
+			t.Errorf("%d leads, want a voter other than %d", now, before)
 		}
 
 		for _, address := range []string{c.Addrs[replica], "/ip4/10.0.0.77/tcp/9490"} {
 			if err := c.Node(0).TransferLeadership(clustertest.Context(t), address); !errors.Is(err, skiff.ErrNotMember) {
-				t.Errorf("to %s: %v", address, err)
+				t.Errorf("to %s: got %v, want ErrNotMember", address, err)
 			}
 		}
 
