@@ -46,7 +46,7 @@ func TestFailedWriteToState(t *testing.T) {
 				// Replace the state directory with a file, so that no file can be created in it.
 				dirs, err := filepath.Glob(filepath.Join(c.Dir, fmt.Sprint(sick), "state", "state-*"))
 				if err != nil || len(dirs) != 1 {
-					t.Fatal(dirs, err)
+					t.Fatalf("got the directories %q, %v, want 1", dirs, err)
 				}
 				require.NoError(t, os.Rename(dirs[0], dirs[0]+".away"))
 				require.NoError(t, os.WriteFile(dirs[0], nil, 0o600))
@@ -369,7 +369,7 @@ func TestNoVoteBeforeMembership(t *testing.T) {
 			answer := codec.NewDecoder(conn, &codec.MsgpackHandle{})
 			require.NoError(t, errors.Join(answer.Decode(&problem), answer.Decode(&vote)))
 			if vote.Granted || vote.Success || problem == "" {
-				t.Errorf("%T was granted", request.request)
+				t.Errorf("%T: got %+v and the error %q, want a refusal with an error", request.request, vote, problem)
 			}
 
 			if err := conn.Close(); err != nil {

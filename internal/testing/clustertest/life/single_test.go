@@ -47,7 +47,8 @@ func TestSingleNodeStartsAtOnce(t *testing.T) {
 				c.Start(0)
 				c.WaitReady()
 				if took := time.Since(begun); took >= c.Options.HeartbeatTimeout != test.waits {
-					t.Errorf("ready after %v, and HeartbeatTimeout is %v", took, c.Options.HeartbeatTimeout)
+					t.Errorf("ready after %v, and HeartbeatTimeout is %v, want a wait of at least that: %v",
+						took, c.Options.HeartbeatTimeout, test.waits)
 				}
 				c.Put(0, "k")
 			})

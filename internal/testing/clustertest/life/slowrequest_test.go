@@ -30,9 +30,14 @@ func TestSlowRequestWithoutLeader(t *testing.T) {
 		c.Put(0, "k")
 
 		r := clustertest.NextOf[skiff.SlowRequest](t, reports).Times
-		if r.Request != "write" || r.Leader < 3*time.Second || r.Total-r.Leader > time.Second ||
-			r.Leader+r.Queue+r.Commit+r.Apply != r.Total {
-			t.Errorf("got %+v, want a write that mainly waited for a leader, with parts that add up", r)
+		if r.Request != "write" {
+			t.Errorf("got a report of a %q, want a write", r.Request)
+		}
+		if r.Leader < 3*time.Second || r.Total-r.Leader > time.Second { // the quorum returns after 3 s
+			t.Errorf("got %+v, want at least 3s of waiting for a leader, and at most 1s for the rest", r)
+		}
+		if parts := r.Leader + r.Queue + r.Commit + r.Apply; parts != r.Total {
+			t.Errorf("the parts of %+v add up to %v, want the total", r, parts)
 		}
 
 		time.Sleep(time.Minute)
@@ -116,7 +121,7 @@ func TestStatsOmitSlowRequestError(t *testing.T) {
 		time.Sleep(time.Minute) // so that the next slow request is reported
 		_, err := c.Node(0).DB().WriteIf(t.Context(), new(leveldb.Batch), skiff.IfPresent([]byte("secret")))
 		if r := clustertest.NextOf[skiff.SlowRequest](t, reports).Times; err == nil || !strings.Contains(r.Error, "secret") {
-			t.Errorf("%v, reported as %+v", err, r)
+			t.Errorf("got %v, reported as %+v, want an error, and a report with 'secret'", err, r)
 		}
 		if s := c.Node(0).Stats().SlowRequest; s == nil || s.Error != "" {
 			t.Errorf("the node's stats have %+v, want a slow request without its error text", s)

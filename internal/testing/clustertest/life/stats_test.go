@@ -60,7 +60,8 @@ func TestOperationCounts(t *testing.T) {
 					"writes": {before.Writes.Latency, after.Writes.Latency}, "reads": {before.Reads.Latency, after.Reads.Latency},
 				} {
 					if l[1].P50 <= 0 || l[1].P99 < l[1].P50 || l[1].Sum <= l[0].Sum {
-						t.Errorf("latency of %s: %+v after %+v", what, l[1], l[0])
+						t.Errorf("latency of %s: got %+v after %+v, want 0 < P50 <= P99, and a larger Sum",
+							what, l[1], l[0])
 					}
 				}
 				now := c.Node(other).Stats()
@@ -91,10 +92,10 @@ func operate(t *testing.T, db *skiff.DB) {
 
 	require.NoError(t, db.Delete([]byte("b"), nil))
 	if ok, err := db.Has([]byte("b"), nil); ok || err != nil {
-		t.Fatal(ok, err)
+		t.Fatalf("Has of a deleted key: got %v, %v, want false", ok, err)
 	}
 	if _, err := db.Get([]byte("b"), nil); err != leveldb.ErrNotFound {
-		t.Fatal(err)
+		t.Fatalf("Get of a deleted key: got %v, want ErrNotFound", err)
 	}
 
 	it := db.NewIterator(nil, nil)
@@ -119,7 +120,7 @@ func TestFailureCounts(t *testing.T) {
 		cancel()
 		db := n.DB().WithContext(ctx)
 		if err := db.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNotApplied) {
-			t.Fatal(err)
+			t.Fatalf("a write with a canceled context: got %v, want ErrNotApplied", err)
 		}
 		if _, err := db.Get([]byte("k"), nil); err == nil {
 			t.Fatal("a read with a canceled context succeeded")
@@ -127,10 +128,10 @@ func TestFailureCounts(t *testing.T) {
 
 		c.Stop(0)
 		if err := n.DB().Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNotApplied) {
-			t.Fatal(err)
+			t.Fatalf("a write on a stopped node: got %v, want ErrNotApplied", err)
 		}
 		if _, err := n.DB().WithConsistency(skiff.StaleReads).Get([]byte("k"), nil); !errors.Is(err, skiff.ErrNotRunning) {
-			t.Fatal(err)
+			t.Fatalf("a stale read on a stopped node: got %v, want ErrNotRunning", err)
 		}
 
 		s := n.Stats()
@@ -139,7 +140,7 @@ func TestFailureCounts(t *testing.T) {
 		}
 		failed := skiff.ReadCounts{Failed: 1}
 		if r := (skiff.ReadStats{Linearizable: failed, Stale: failed}); s.Reads != r {
-			t.Errorf("reads: %+v", s.Reads)
+			t.Errorf("reads: got %+v, want %+v", s.Reads, r)
 		}
 		if s.State != skiff.StateStopped || s.Address != c.Addrs[0] {
 			t.Errorf("of a node that has stopped: got %+v, want the state stopped, and the node's address", s)
@@ -162,17 +163,24 @@ func TestDiskStats(t *testing.T) {
 
 				s := c.Node(0).Stats()
 				if s.LogSize < size {
-					t.Errorf("the log has %d bytes after %d were written", s.LogSize, size)
+					t.Errorf("the log has %d bytes, want at least the %d that were written", s.LogSize, size)
 				}
 				if files := logFiles(t, c.Dir); !c.Options.InMemory && s.LogSize != files {
-					t.Errorf("the log has %d bytes, and its files %d", s.LogSize, files)
+					t.Errorf("the log has %d bytes, want the %d of its files", s.LogSize, files)
 				}
 
 				if s.SnapshotIndex == 0 || s.SnapshotIndex > s.LastIndex || s.SnapshotTerm != s.Term {
-					t.Errorf("snapshot at index %d of term %d, in %+v", s.SnapshotIndex, s.SnapshotTerm, s)
+					t.Errorf("snapshot at index %d of term %d, want index 1 to %d of term %d",
+						s.SnapshotIndex, s.SnapshotTerm, s.LastIndex, s.Term)
 				}
-				if !s.Ready || s.State != skiff.StateLeader || s.Leader != s.Address || s.Uptime <= 0 || s.Version != skiff.Version {
-					t.Errorf("got %+v, want a ready leader with its uptime and version", s)
+				if !s.Ready || s.State != skiff.StateLeader || s.Leader != s.Address {
+					t.Errorf("got ready: %v, state %s, leader %q; want a ready leader at %s", s.Ready, s.State, s.Leader, s.Address)
+				}
+				if s.Uptime <= 0 {
+					t.Errorf("got the uptime %v, want more than 0", s.Uptime)
+				}
+				if s.Version != skiff.Version {
+					t.Errorf("got the version %q, want %q", s.Version, skiff.Version)
 				}
 				if want := []skiff.Member{{Address: c.Addrs[0], Voter: true}}; len(s.Peers) != 1 || s.Peers[0] != want[0] {
 					t.Errorf("members: got %+v, want only this node, as a voter", s.Peers)
@@ -256,7 +264,7 @@ func TestSnapshotTransfersAreInTheStats(t *testing.T) {
 			t.Fatalf("got %+v, want a transfer from another member", received)
 		}
 		if sent := onItsWay(sender); sent.Receiving || sent.Peer != l.Addrs[l.Away] || sent.Index != received.Index {
-			t.Errorf("sent %+v, received %+v", sent, received)
+			t.Errorf("sent %+v, received %+v, want the sending side of the same transfer", sent, received)
 		}
 
 		l.Net.OnWrite(nil)
@@ -295,7 +303,8 @@ func TestPeers(t *testing.T) {
 				case !p.Connected || p.Error != "" || !p.Voter || p.Version != skiff.Version || p.Stats == nil:
 					t.Errorf("handle %d, peer %d: got %+v, want a connected voter with version and stats", i, j, p)
 				case p.LastContact < 0 || leads != (p.LastContact == 0) || p.Self != (p.Latency == 0):
-					t.Errorf("handle %d, peer %d: contact %v ago, latency %v", i, j, p.LastContact, p.Latency)
+					t.Errorf("handle %d, peer %d: contact %v ago, latency %v, want 0 only for the leader and for Self, respectively",
+						i, j, p.LastContact, p.Latency)
 				case p.Lag < 0 || p.Stats.Address != p.Address || p.Stats.AppliedIndex == 0:
 					t.Errorf("handle %d, peer %d: wrong lag or stats in %+v", i, j, p)
 				}
@@ -321,8 +330,14 @@ func TestPeers(t *testing.T) {
 			}
 
 			p := peers[down]
-			if p.Role != "" || p.Lag != -1 || p.LagBytes != -1 || p.Stats != nil || same && p.LastContact <= 0 {
-				t.Errorf("node %d: got %+v for the stopped peer, want no role, lag or stats", i, p)
+			if p.Role != "" || p.Stats != nil {
+				t.Errorf("node %d: got %+v for the stopped peer, want no role or stats", i, p)
+			}
+			if p.Lag != -1 || p.LagBytes != -1 {
+				t.Errorf("node %d: the stopped peer lags by %d entries and %d bytes, want -1 (unknown)", i, p.Lag, p.LagBytes)
+			}
+			if same && p.LastContact <= 0 {
+				t.Errorf("node %d: the last contact with the stopped peer was %v ago, want more than 0", i, p.LastContact)
 			}
 		}
 	})
@@ -344,7 +359,7 @@ func TestPeersWithoutALeader(t *testing.T) {
 
 		peers, err := c.Node(0).Peers(clustertest.Context(t))
 		if err != nil || len(peers) != 3 {
-			t.Fatal(peers, err)
+			t.Fatalf("got %+v, %v, want 3 peers", peers, err)
 		}
 		for i, p := range peers {
 			if p.Connected != (i == 0) || p.Lag != -1 || p.LagBytes != -1 {

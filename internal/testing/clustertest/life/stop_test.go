@@ -113,7 +113,7 @@ func TestStopReturnsWithItsContext(t *testing.T) {
 					t.Errorf("took %v, want at most 5s", took)
 				}
 				if test.unable && !errors.Is(err, skiff.ErrStopping) || !test.unable && err != nil {
-					t.Error(err)
+					t.Errorf("Stop: got %v, want ErrStopping: %v, and otherwise nil", err, test.unable)
 				}
 
 				release()
@@ -192,7 +192,7 @@ func TestStartCanceledAtEachStep(t *testing.T) {
 			n := c.NewNode(0)
 			err := n.Start(cancelAfter{t.Context(), &asked})
 			if failed = err != nil; failed && !errors.Is(err, context.Canceled) {
-				t.Fatalf("after %d steps: %v", steps, err)
+				t.Fatalf("after %d steps: got %v, want nil or context.Canceled", steps, err)
 			}
 			if !failed {
 				require.NoError(t, n.WaitReady(clustertest.Context(t)))
