@@ -63,7 +63,7 @@ func TestArchitectureNamesFunctions(t *testing.T) {
 	require.NoError(t, err)
 	rows := regexp.MustCompile("(?m)^\\| `(\\w+)\\.(\\w+)` \\| `([a-z_/]+\\.go)` \\|").FindAllStringSubmatch(string(page), -1)
 	if len(rows) < 40 {
-		t.Errorf("only %d rows name a function", len(rows))
+		t.Errorf("only %d rows name a function, want at least 40", len(rows))
 	}
 	for _, row := range rows {
 		source, err := os.ReadFile(row[3])
@@ -137,7 +137,7 @@ func TestDocLinks(t *testing.T) {
 		}
 	}
 	if links < 500 {
-		t.Errorf("only %d links were found", links)
+		t.Errorf("only %d links were found, want at least 500", links)
 	}
 }
 

@@ -136,7 +136,7 @@ func TestReadmeGo(t *testing.T) {
 		run.Dir = t.TempDir()
 		run.Stderr = os.Stderr
 		if out, err := run.Output(); err != nil || string(out) != "hello <nil>\n" {
-			t.Fatalf("%v\n%s", err, out)
+			t.Fatalf("the program returned %v, want success and the output 'hello <nil>':\n%s", err, out)
 		}
 	}
 
@@ -212,7 +212,8 @@ func TestReadmeShell(t *testing.T) {
 
 	blocks, members, backup := blocksOf(t, "README.md", "sh"), blocksOf(t, "docs/membership.md", "sh"), blocksOf(t, "docs/backup.md", "sh")
 	if len(blocks) != 4 || blocks[0] != "go run ./cmd/skiff demo\n" || blocks[1] != "go test ./...\n" {
-		t.Fatalf("README's shell blocks are not the two commands, the start of a cluster, and its use: %q", blocks)
+		t.Fatalf("want 4 shell blocks in README: the demo, the tests, the start of a cluster, and its use; got %q",
+			blocks)
 	}
 	for _, page := range pages(t)[1:] {
 		run := []string{
@@ -229,7 +230,7 @@ func TestReadmeShell(t *testing.T) {
 	demo := exec.CommandContext(t.Context(), "go", "run", "./cmd/skiff", "demo")
 	demo.Stdin = strings.NewReader("put k v\nget k\n")
 	if out, err := demo.Output(); err != nil || string(out) != "v\n" {
-		t.Errorf("demo: %v\n%s", err, out)
+		t.Errorf("demo: got %q, %v, want the line 'v'", out, err)
 	}
 
 	dir := t.TempDir()
@@ -284,7 +285,7 @@ func TestReadmeShell(t *testing.T) {
 		}
 
 		if out := runReadme(t, dir, script); bytes.Count(out, []byte("required")) != 3 || !bytes.Contains(out, []byte("\nyes\n")) {
-			t.Errorf("%s", out)
+			t.Errorf("want 'required' 3 times, and the line 'yes', in the output:\n%s", out)
 		}
 	})
 
@@ -294,9 +295,14 @@ func TestReadmeShell(t *testing.T) {
 		script = strings.ReplaceAll(script, " m0 &\n", " m0 2>>log &\nawait 1 ready\n")
 		out := runReadme(t, dir, script)
 		parts := strings.Split(string(out), "and then\n")
-		if len(parts) != 3 || strings.Count(parts[1], " voter") != 3 || strings.Count(parts[2], " voter") != 3 ||
-			!strings.HasPrefix(parts[2], "Ada") {
-			t.Errorf("%s", out)
+		if len(parts) != 3 {
+			t.Fatalf("got %d parts, want 3:\n%s", len(parts), out)
+		}
+		if strings.Count(parts[1], " voter") != 3 || strings.Count(parts[2], " voter") != 3 {
+			t.Errorf("want 3 voters in both the second and the third part:\n%s", out)
+		}
+		if !strings.HasPrefix(parts[2], "Ada") {
+			t.Errorf("want 'Ada' at the start of the third part:\n%s", out)
 		}
 	})
 
@@ -308,7 +314,7 @@ skiff put k v --node 127.0.0.1:9490
 ` + strings.Join(blocksOf(t, "docs/mirror.md", "sh"), "") + "skiff get k --node 127.0.0.1:9491\n"
 		script = strings.NewReplacer("10.0.0.1:9490", "127.0.0.1:9490", "10.1.0.1:9490", "127.0.0.1:9491").Replace(script)
 		if out := runReadme(t, dir, script); !strings.HasSuffix(strings.TrimSpace(string(out)), "\nw") {
-			t.Errorf("%s", out)
+			t.Errorf("want 'w' as the last line of the output:\n%s", out)
 		}
 	})
 
@@ -320,7 +326,7 @@ skiff put k v --node 127.0.0.1:9490
 ` + strings.Join(slices.Delete(blocksOf(t, "docs/link.md", "sh"), 1, 3), "") + "skiff get k --node 127.0.0.1:9491\n"
 		script = strings.NewReplacer("10.0.0.1:9490", "127.0.0.1:9490", "10.1.0.1:9490", "127.0.0.1:9491").Replace(script)
 		if out := runReadme(t, dir, script); !strings.HasSuffix(strings.TrimSpace(string(out)), "\nv") {
-			t.Errorf("%s", out)
+			t.Errorf("want 'v' as the last line of the output:\n%s", out)
 		}
 	})
 
@@ -341,7 +347,7 @@ skiff get stock/k
 `
 		script = strings.NewReplacer("10.1.0.1:9490", "127.0.0.1:9491", "/etc/skiff/paris", "$PWD/certs").Replace(script)
 		if out := runReadme(t, dir, script); !strings.HasSuffix(strings.TrimSpace(string(out)), "\nv") {
-			t.Errorf("%s", out)
+			t.Errorf("want 'v' as the last line of the output:\n%s", out)
 		}
 	})
 
@@ -355,7 +361,7 @@ skiff get stock/k
 		).Replace(script)
 		out := string(runReadme(t, dir, script))
 		if strings.Count(out, " voter ") != 3 || strings.Count(out, " standby ") != 1 {
-			t.Errorf("%s", out)
+			t.Errorf("want 3 voters and 1 standby in the output:\n%s", out)
 		}
 	})
 
@@ -363,7 +369,7 @@ skiff get stock/k
 		script := strings.Join(blocksOf(t, "docs/groups.md", "sh"), "") + "skiff scan --node 127.0.0.1:9163/orders\n"
 		script = strings.NewReplacer(" &\n", " 2>>log &\nawait 2 ready\n", "127.0.0.1:9163", "127.0.0.1:9490").Replace(script)
 		if out := runReadme(t, dir, script); string(out) != "order/1\tuser/1\n" {
-			t.Errorf("%s", out)
+			t.Errorf("want only the key order/1 with the value user/1 in the output:\n%s", out)
 		}
 	})
 
@@ -380,7 +386,7 @@ skiff get stock/k
 		script = strings.NewReplacer(" &\n", " 2>>log &\nawait 1 ready\n", "127.0.0.1:8080", "127.0.0.1:9491").Replace(script)
 		out := regexp.MustCompile(`\{"applied":true,"version":\d+\}\n`).ReplaceAll(runReadme(t, dir, script), nil)
 		if string(out) != want {
-			t.Errorf("%s", out)
+			t.Errorf("got:\n%s\nwant:\n%s", out, want)
 		}
 	})
 
@@ -388,7 +394,7 @@ skiff get stock/k
 		script := "skiff serve 127.0.0.1:9490 --dir data 2>>log &\nawait 1 ready\nexport SKIFF_NODES=127.0.0.1:9490\n" +
 			strings.Join(blocksOf(t, "docs/leases.md", "sh"), "")
 		if out := runReadme(t, dir, script); string(out) != "one machine does this each night\n" {
-			t.Errorf("%s", out)
+			t.Errorf("want only the line 'one machine does this each night' in the output:\n%s", out)
 		}
 	})
 
@@ -398,7 +404,7 @@ skiff get stock/k
 		script = strings.NewReplacer(" &\ncurl", " 2>>log &\nawait 1 http\ncurl", "127.0.0.1:9480", "127.0.0.1:9491").Replace(script)
 		if out := runReadme(t, dir, script); bytes.Count(out, []byte("measured/attic/2")) != 2 ||
 			!bytes.Contains(out, []byte(`"trouble":""`)) {
-			t.Errorf("%s", out)
+			t.Errorf("want 'measured/attic/2' twice, and an empty trouble field, in the output:\n%s", out)
 		}
 	})
 
@@ -414,7 +420,7 @@ skiff put k v --node 10.0.0.1:9163/notes
 			script = strings.ReplaceAll(strings.ReplaceAll(script, machine+":9163", machine), machine, fmt.Sprintf("127.0.0.1:949%d", i))
 		}
 		if out := runReadme(t, dir, script); !strings.HasSuffix(string(out), "k\tv\n") {
-			t.Errorf("%s", out)
+			t.Errorf("want the key k with the value v at the end of the output:\n%s", out)
 		}
 	})
 
@@ -422,7 +428,7 @@ skiff put k v --node 10.0.0.1:9163/notes
 		script := blocksOf(t, "docs/discovery.md", "sh")[0] + "skiff peers --node file:nodes.txt\n"
 		script = strings.NewReplacer(" &\n", " 2>>log &\n", "skiff put", "await 3 ready\nskiff put").Replace(script)
 		if out := runReadme(t, dir, script); strings.Count(string(out), " voter ") != 3 {
-			t.Errorf("%s", out)
+			t.Errorf("want 3 voters in the output:\n%s", out)
 		}
 	})
 
@@ -434,7 +440,7 @@ skiff put user/1 Ada --node 127.0.0.1:9490
 ` + moves[1] + "mv back db\nskiff del user/1 --node 127.0.0.1:9490\n" + moves[0] + "skiff get user/1 --node 127.0.0.1:9490\n"
 		if out := runReadme(t, dir, strings.ReplaceAll(script,
 			"10.0.0.1:9490", "127.0.0.1:9490")); strings.TrimSpace(string(out)) != "Ada" {
-			t.Errorf("%s", out)
+			t.Errorf("got the output %q, want 'Ada'", out)
 		}
 	})
 
@@ -453,7 +459,7 @@ mistake=$(skiff undo cluster.skiff | awk 'END { print $1 }')
 			"10.0.0.1:9490", "127.0.0.1:9490",
 		).Replace(script)
 		if out := runReadme(t, dir, script); !strings.HasSuffix(strings.TrimSpace(string(out)), "\nAda") {
-			t.Errorf("%s", out)
+			t.Errorf("want 'Ada' as the last line of the output:\n%s", out)
 		}
 	})
 }
