@@ -64,7 +64,8 @@ func TestCompressedBodies(t *testing.T) {
 			t.Errorf("%s: unexpected response %d %s", test.name, answer.StatusCode, got)
 		}
 		if _, got := call(t, "GET", url+"/kv/k", ""); got != test.want {
-			t.Errorf("%s: the key has %d bytes: %.100q", test.name, len(got), got)
+			t.Errorf("%s: the key has %d bytes: %.100q, want %d bytes: %.100q",
+				test.name, len(got), got, len(test.want), test.want)
 		}
 	}
 }

@@ -58,12 +58,14 @@ func TestBodyMemoryNeverDeadlocks(t *testing.T) {
 				}
 			}
 			if used > total || m.free < 0 || m.reserve < 0 {
-				t.Fatalf("seed %d: %d bytes in use, %d and %d free", seed, used, m.free, m.reserve)
+				t.Fatalf("seed %d: %d bytes in use, %d and %d free, want at most %d in use, and no negative count",
+					seed, used, m.free, m.reserve, total)
 			}
 		}
 
 		if m.free+m.reserve != total || len(m.queue) > 0 {
-			t.Fatalf("seed %d: %d bytes are free at the end, and %d bodies wait", seed, m.free+m.reserve, len(m.queue))
+			t.Fatalf("seed %d: %d bytes are free at the end, and %d bodies wait, want %d and 0",
+				seed, m.free+m.reserve, len(m.queue), total)
 		}
 	}
 }

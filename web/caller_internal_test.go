@@ -40,7 +40,8 @@ func TestCaller(t *testing.T) {
 			return (&request{Request: r, s: &service{db: node.DB(), options: Options{DB: test.db}}}).caller()
 		}
 		if first, second := caller(test.first), caller(test.second); first == "" || (first == second) != test.same {
-			t.Errorf("%s: %q and %q are callers %q and %q", test.name, test.first, test.second, first, second)
+			t.Errorf("%s: %q and %q are callers %q and %q, want a non-empty caller, and the same one: %v",
+				test.name, test.first, test.second, first, second, test.same)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func TestManyTabs(t *testing.T) {
 		for _, address := range []string{"10.0.0.1", "10.0.0.2"} {
 			answer, _ := visit(t.Context(), handler, address, "/kv")
 			if body, _ := answer(); !strings.HasPrefix(body, `{"key":"k"`) {
-				t.Errorf("a list for %s: %s", address, body)
+				t.Errorf("a list for %s: got %s, want it to start with the key k", address, body)
 			}
 		}
 
@@ -164,7 +164,8 @@ func TestSlowLink(t *testing.T) {
 					httptest.NewRequestWithContext(ctx, "GET", "http://localhost"+path, nil))
 				cancel()
 				if !strings.Contains(link.Body.String(), value) || !strings.Contains(link.Body.String(), last) {
-					t.Errorf("%s of a %s: %d bytes have arrived", path, kind, link.Body.Len())
+					t.Errorf("%s of a %s: %d bytes have arrived, want the whole value and %q",
+						path, kind, link.Body.Len(), last)
 				}
 			}
 		}

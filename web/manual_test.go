@@ -56,7 +56,7 @@ func TestFormatsOfManual(t *testing.T) {
 	lines := regexp.MustCompile(`\{"(if|op)": "\w+", "key": "[ab]".*?\}`).FindAllString(readManual(t), -1)
 	txn := strings.Replace(strings.Join(lines, "\n"), "7", strings.Trim(written.Header.Get("ETag"), `"`), 1)
 	if len(lines) != 6 {
-		t.Fatalf("the page has these lines of a transaction:\n%s", txn)
+		t.Fatalf("the page has %d lines of a transaction, want 6:\n%s", len(lines), txn)
 	}
 
 	_, result := call(t, "POST", url+"/txn", txn)

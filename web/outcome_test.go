@@ -72,7 +72,8 @@ func TestOutcomes(t *testing.T) {
 			}
 			path, _, _ := strings.Cut(key, "?")
 			if status, _, _ := ask(t, db, "GET", "/kv/"+path); (status == 200) != applied {
-				t.Errorf("%s has the token %q, applied %v, and then status %d", key, token, applied, status)
+				t.Errorf("%s has the token %q, applied %v, and then status %d, want 200 exactly if it was applied",
+					key, token, applied, status)
 			}
 		}
 	})
@@ -95,7 +96,7 @@ func TestNotEverywhere(t *testing.T) {
 
 		if status, _, body := ask(t, db, "GET", "/outcome/"+token); status != 200 ||
 			!strings.HasPrefix(body, `{"applied":true`) {
-			t.Errorf("its result: %d, %s", status, body)
+			t.Errorf("the outcome: got %d, %s, want status 200 with applied = true", status, body)
 		}
 
 		c.Resume((leader + 1) % 3)

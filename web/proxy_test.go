@@ -88,7 +88,8 @@ func TestCallersBehindProxy(t *testing.T) {
 			answer, _ := visit(t.Context(), as("other"), "", "/kv/page")
 			time.Sleep(time.Second)
 			if body, ended := answer(); ended == test.delayed || ended && len(body) != 100_000 {
-				t.Errorf("%s: the read has %d bytes, finished: %v", test.name, len(body), ended)
+				t.Errorf("%s: the read has %d bytes, finished: %v; want finished: %v, and then 100000 bytes",
+					test.name, len(body), ended, !test.delayed)
 			}
 
 			for _, goOn := range finish {

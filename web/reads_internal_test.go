@@ -94,7 +94,7 @@ func TestPollersShareReads(t *testing.T) {
 		c.Net.Heal()
 		polling.Wait()
 		if reads := c.Node(follower).Stats().Reads.Linearizable.OK - before; reads > maxRunningReads+1 {
-			t.Errorf("%d requests need %d reads", 10*maxRunningReads, reads)
+			t.Errorf("%d requests need %d reads, want at most %d", 10*maxRunningReads, reads, maxRunningReads+1)
 		}
 	})
 }

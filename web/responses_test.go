@@ -382,7 +382,8 @@ func TestSharedValues(t *testing.T) {
 				answer := httptest.NewRecorder()
 				test.handler.ServeHTTP(answer, r)
 				if answer.Code != test.status || !strings.HasPrefix(answer.Body.String(), test.want) {
-					t.Errorf("%q gets %d, %.100s", test.name, answer.Code, answer.Body)
+					t.Errorf("%q gets %d, %.100s, want %d, %.100s",
+						test.name, answer.Code, answer.Body, test.status, test.want)
 				}
 			})
 		}

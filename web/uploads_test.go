@@ -245,7 +245,8 @@ func TestUploadThatIsNotAdmitted(t *testing.T) {
 			status := put(t, handler, bytes.NewReader(make([]byte, size)), int64(size))
 			if waited := time.Since(begun) >= 10*time.Second; status != want ||
 				waited != (want == http.StatusServiceUnavailable) {
-				t.Errorf("a PUT of %d bytes: %d after %v", size, status, time.Since(begun))
+				t.Errorf("a PUT of %d bytes: %d after %v, want %d, with a wait of at least 10s only for 503",
+					size, status, time.Since(begun), want)
 			}
 		}
 	})

@@ -231,11 +231,12 @@ func TestOriginPolicy(t *testing.T) {
 		answer, _ := call(t, test.method, url, "",
 			append(test.headers, "Access-Control-Request-Headers", "traceparent,x-other")...)
 		if asked := answer.Header.Get("Access-Control-Allow-Headers") == "traceparent,x-other"; asked != test.readable {
-			t.Errorf("%s: other headers are allowed: %v", test.name, asked)
+			t.Errorf("%s: other headers are allowed: %v, want %v", test.name, asked, test.readable)
 		}
 		if readable := answer.Header.Get("Access-Control-Allow-Origin") != ""; answer.StatusCode != test.status ||
 			readable != test.readable {
-			t.Errorf("%s: %d, readable: %v", test.name, answer.StatusCode, readable)
+			t.Errorf("%s: got status %d, readable: %v; want %d, %v",
+				test.name, answer.StatusCode, readable, test.status, test.readable)
 		}
 	}
 }
