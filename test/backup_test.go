@@ -110,6 +110,7 @@ func (p *pods) runJob(pod corev1.PodSpec, u uploads) (output string) {
 	t.Helper()
 	host, err := p.lab.AddHost()
 	require.NoError(t, err)
+
 	volumes := map[string]string{}
 	for _, v := range pod.Volumes {
 		switch {
@@ -125,6 +126,7 @@ func (p *pods) runJob(pod corev1.PodSpec, u uploads) (output string) {
 			volumes[v.Name] = t.TempDir()
 		}
 	}
+
 	for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
 		var mounts []string
 		for _, m := range c.VolumeMounts {
@@ -133,11 +135,13 @@ func (p *pods) runJob(pod corev1.PodSpec, u uploads) (output string) {
 			}
 			mounts = append(mounts, m.MountPath+"/", volumes[m.Name]+"/")
 		}
+
 		command := slices.Concat(c.Command, c.Args)
 		for i, a := range command {
 			command[i] = strings.NewReplacer(mounts...).Replace(a)
 		}
 		command = host.In(withResolver(p.resolver, command...)...)
+
 		cmd := exec.Command(command[0], command[1:]...)
 		cmd.Env = append(os.Environ(), u.path())
 		out, err := cmd.CombinedOutput()

@@ -23,6 +23,7 @@ func TestDamagedReplicasRepairThemselves(t *testing.T) {
 	l := newLedger()
 	stop := l.write("meanwhile", c.Client(), c.Client())
 	defer stop()
+
 	repair := func(during func(), nodes ...int) {
 		t.Helper()
 		var repaired []<-chan struct{}
@@ -30,6 +31,7 @@ func TestDamagedReplicasRepairThemselves(t *testing.T) {
 			repaired = append(repaired, c.Await(i, func(e cluster.Event) bool { return e.Event == skiff.KindRepaired }))
 			damageTables(t, c, i)
 		}
+
 		during()
 		for n, i := range nodes {
 			c.Wait(repaired[n], "node %d is repaired", i)
@@ -37,6 +39,7 @@ func TestDamagedReplicasRepairThemselves(t *testing.T) {
 		}
 		l.await(t, 20)
 	}
+
 	repair(func() {}, (c.Leader()+1)%3)
 	repair(func() {}, c.Leader())
 	repair(func() {}, 0, 1)

@@ -64,18 +64,22 @@ func sickLeader(t *testing.T, c *cluster.Cluster, says string, ail, heal func(i 
 	stop := l.write("before and after", c.Client(), c.Client())
 	defer stop()
 	l.await(t, 20)
+
 	sick := c.Leader()
 	said := c.Await(sick, func(e cluster.Event) bool { return e.Event == skiff.KindWarning && strings.Contains(e.Err, says) })
 	ail(sick)
 	c.Wait(said, "node %d says %q", sick, says)
+
 	l.await(t, 20)
 	if leader := c.Leader(); leader == sick {
 		t.Errorf("node %d leads with a sick disk", sick)
 	}
+
 	heal(sick) // the node then recovers by itself
 	for _, i := range c.Members() {
 		c.Settle(i)
 	}
+
 	stop()
 	for _, i := range c.Members() {
 		if missing := l.missing(t, c.DB(i)); len(missing) > 0 {

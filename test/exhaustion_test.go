@@ -23,13 +23,16 @@ func TestLargeReadsWithLittleMemory(t *testing.T) {
 		t.Skip("the race detector needs more")
 	}
 	t.Parallel()
+
 	c := cluster.New(t, cluster.Options{Flags: small, Limit: "-v 3000000"})
 	require.NoError(t, c.Client().Put([]byte("large"), make([]byte, 8<<20), nil))
 	greedy, err := skiff.Dial(t.Context(), []string{c.Address(0), c.Address(1), c.Address(2)}, skiff.DialOptions{})
 	require.NoError(t, err)
+
 	l := newLedger()
 	stop := l.write("meanwhile", c.Client())
 	defer stop()
+
 	var readers sync.WaitGroup
 	for range 400 {
 		readers.Go(func() { _, _ = greedy.Get([]byte("large"), nil) })
@@ -37,6 +40,7 @@ func TestLargeReadsWithLittleMemory(t *testing.T) {
 	l.await(t, 100)
 	readers.Wait()
 	l.await(t, 100)
+
 	if err := greedy.Close(); err != nil {
 		t.Error(err)
 	}
@@ -71,6 +75,7 @@ func TestMoreProbesThanDescriptors(t *testing.T) {
 	l := newLedger()
 	stop := l.write("meanwhile", c.Client())
 	defer stop()
+
 	ctx, end := context.WithCancel(t.Context())
 	var probes sync.WaitGroup
 	defer probes.Wait()
@@ -88,12 +93,15 @@ func TestMoreProbesThanDescriptors(t *testing.T) {
 			})
 		}
 	}
+
 	writeMegabytes(t, c.Client(), 30) // creates tables, which need file descriptors
 	l.await(t, 100)
 	end()
 	probes.Wait()
+
 	for _, i := range c.Members() {
-		if err := probe(t.Context(), &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}, "http://"+c.IP(i)+":9489/readyz"); err != nil {
+		if err := probe(t.Context(), &http.Client{Transport: &http.Transport{DisableKeepAlives: true}},
+			"http://"+c.IP(i)+":9489/readyz"); err != nil {
 			t.Errorf("node %d: %v", i, err)
 		}
 	}

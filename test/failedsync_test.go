@@ -27,12 +27,15 @@ func TestContentAfterFailedSync(t *testing.T) {
 				value := failSync(t, c, unsure)
 				c.Settle(0) // the node has recovered by itself
 				seen := bytes.Equal(get(c.DB(0), unsure), value)
+
 				for i := range 5 {
 					require.NoError(t, c.DB(0).Put(fmt.Append(nil, round, i), []byte("y"), nil))
 				}
+
 				c.Kill(0)
 				c.Restart(0)
 				c.Settle(0)
+
 				if seen && !bytes.Equal(get(c.DB(0), unsure), value) {
 					t.Errorf("%s was read, and is gone", unsure)
 				}

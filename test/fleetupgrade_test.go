@@ -34,6 +34,7 @@ func TestFleetUpgrade(t *testing.T) {
 			append(flags, host.IP().String()+":9490", "--insecure", "--in-memory", "--leave-on-stop", "--join=dns:web:9490")...))
 		nodes[len(nodes)-1].awaitReady()
 	}
+
 	add("--expect=1")
 	db, err := skiff.Dial(testmode.Context(t), nil, skiff.DialOptions{Discover: h.service("web")})
 	require.NoError(t, err)
@@ -42,6 +43,7 @@ func TestFleetUpgrade(t *testing.T) {
 	for range 5 {
 		add()
 	}
+
 	l := newLedger()
 	stop := l.write("fleet", db)
 	defer stop()
@@ -60,9 +62,11 @@ func TestFleetUpgrade(t *testing.T) {
 		l.await(t, 20)
 	}
 	stop()
+
 	for _, err := range l.failures {
 		t.Error(err)
 	}
+
 	peers, err := db.Cluster().Peers(t.Context())
 	require.NoError(t, err)
 	got := fmt.Sprintf("%d members", len(peers))

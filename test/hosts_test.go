@@ -42,6 +42,7 @@ func newHosts(t *testing.T) *hosts {
 	if err := netlab.Missing(); err != nil {
 		t.Skip(err)
 	}
+
 	lab, err := netlab.New()
 	require.NoError(t, err)
 	t.Cleanup(func() {
@@ -49,10 +50,12 @@ func newHosts(t *testing.T) *hosts {
 			t.Error(err)
 		}
 	})
+
 	h := &hosts{t: t, lab: lab, certs: t.TempDir(), names: map[string][]string{}}
 	if h.binary, err = process.Binary(); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, args := range []string{"ca", "node skiff"} {
 		cmd := exec.Command(h.binary, append([]string{"cert", "--dir", h.certs}, strings.Fields(args)...)...)
 		if out, err := cmd.CombinedOutput(); err != nil {

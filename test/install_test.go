@@ -44,15 +44,18 @@ func TestSystemdOrdering(t *testing.T) {
 	if _, err := exec.LookPath("systemd-analyze"); err != nil {
 		t.Skip(err)
 	}
+
 	dir := t.TempDir()
 	wants := filepath.Join(dir, "multi-user.target.wants")
 	unit := strings.ReplaceAll(source(t, "deploy/skiff.service"), "/usr/local/bin/skiff", "/bin/true")
 	require.NoError(t, errors.Join(os.WriteFile(filepath.Join(dir, "skiff.service"), []byte(unit), 0o600),
 		os.Mkdir(wants, 0o700), os.Symlink("../skiff.service", filepath.Join(wants, "skiff.service"))))
+
 	verify := exec.Command("systemd-analyze", "verify", "--man=no", "multi-user.target", "skiff.service")
 	verify.Dir, verify.Env = dir, append(os.Environ(), "SYSTEMD_UNIT_PATH="+dir+":", "SYSTEMD_LOG_LEVEL=debug")
 	out, err := verify.Output() // at debug level, dumps both units; unrelated units may be invalid
 	_, dump, _ := strings.Cut(string(out), "Unit skiff.service:")
+
 	for _, line := range []string{
 		"WantedBy: multi-user.target", "TimeoutStartSec: infinity", "RestartSec: 5s",
 		"After: basic.target", "Requires: sysinit.target", "Conflicts: shutdown.target", "Before: shutdown.target",

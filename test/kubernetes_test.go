@@ -53,6 +53,7 @@ func template(t *testing.T) (corev1.Service, policyv1.PodDisruptionBudget, appsv
 func TestKubernetesTemplate(t *testing.T) {
 	service, budget, set := template(t)
 	pod := set.Spec.Template
+
 	volumes := map[string]bool{}
 	for _, v := range pod.Spec.Volumes {
 		volumes[v.Name] = true
@@ -65,12 +66,19 @@ func TestKubernetesTemplate(t *testing.T) {
 			t.Errorf("no volume %s", m.Name)
 		}
 	}
-	for name, selector := range map[string]map[string]string{"service": service.Spec.Selector, "budget": budget.Spec.Selector.MatchLabels, "set": set.Spec.Selector.MatchLabels} {
+
+	for name, selector := range map[string]map[string]string{
+		"service": service.Spec.Selector,
+		"budget":  budget.Spec.Selector.MatchLabels,
+		"set":     set.Spec.Selector.MatchLabels,
+	} {
 		if len(selector) == 0 || pod.Labels["app"] != selector["app"] {
 			t.Errorf("the %s selects %v, and pods are %v", name, selector, pod.Labels)
 		}
 	}
-	if service.Name != set.Spec.ServiceName || service.Spec.ClusterIP != corev1.ClusterIPNone || !service.Spec.PublishNotReadyAddresses || set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement {
+
+	if service.Name != set.Spec.ServiceName || service.Spec.ClusterIP != corev1.ClusterIPNone ||
+		!service.Spec.PublishNotReadyAddresses || set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement {
 		t.Error("pods cannot find each other before they are ready")
 	}
 }
@@ -82,16 +90,22 @@ func TestKubernetesScheduling(t *testing.T) {
 	if set.Spec.UpdateStrategy.Type != appsv1.OnDeleteStatefulSetStrategyType {
 		t.Error("a RollingUpdate of Parallel pods can lose the quorum")
 	}
-	if !slices.ContainsFunc(pod.Spec.Affinity.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution, func(w corev1.WeightedPodAffinityTerm) bool {
-		return w.PodAffinityTerm.TopologyKey == corev1.LabelHostname && maps.Equal(w.PodAffinityTerm.LabelSelector.MatchLabels, pod.Labels)
-	}) {
+
+	if !slices.ContainsFunc(
+		pod.Spec.Affinity.PodAntiAffinity.PreferredDuringSchedulingIgnoredDuringExecution,
+		func(w corev1.WeightedPodAffinityTerm) bool {
+			return w.PodAffinityTerm.TopologyKey == corev1.LabelHostname &&
+				maps.Equal(w.PodAffinityTerm.LabelSelector.MatchLabels, pod.Labels)
+		}) {
 		t.Error("the pods do not avoid each other's machines")
 	}
+
 	r := pod.Spec.Containers[0].Resources
 	if r.Requests.Cpu().IsZero() || r.Requests.Memory().IsZero() || r.Limits.Memory().IsZero() || !r.Limits.Cpu().IsZero() {
 		t.Errorf("want requests, a memory limit and no CPU limit: %v", r)
 	}
-	if env, want := (&pods{hosts: &hosts{t: t}, dirs: []string{""}}).env(0), fmt.Sprint("GOMEMLIMIT=", r.Limits.Memory().Value()); !slices.Contains(env, want) {
+	if env, want := (&pods{hosts: &hosts{t: t}, dirs: []string{""}}).env(0),
+		fmt.Sprint("GOMEMLIMIT=", r.Limits.Memory().Value()); !slices.Contains(env, want) {
 		t.Errorf("%q lacks %s", env, want)
 	}
 }
@@ -100,7 +114,10 @@ func TestKubernetesScheduling(t *testing.T) {
 // version.
 func TestImageNames(t *testing.T) {
 	image := regexp.MustCompile(`(?m)^ +image: (\S+)|(registry\.example/\S+)`)
-	for _, name := range []string{"deploy/kubernetes.yaml", "deploy/kubernetes-backup.yaml", "deploy/kubernetes-restore.yaml", "deploy/kubernetes-volume.yaml", "docs/deployment.md", "docs/kubernetes.md"} {
+	for _, name := range []string{
+		"deploy/kubernetes.yaml", "deploy/kubernetes-backup.yaml", "deploy/kubernetes-restore.yaml",
+		"deploy/kubernetes-volume.yaml", "docs/deployment.md", "docs/kubernetes.md",
+	} {
 		found := image.FindAllStringSubmatch(source(t, name), -1)
 		if len(found) == 0 {
 			t.Errorf("%s names no image", name)
@@ -223,6 +240,7 @@ func (p *pods) scrape(i int) string {
 	}
 	require.NoError(t, yaml.Unmarshal([]byte(source(t, "deploy/prometheus.yaml")), &config))
 	job := config.Jobs[0]
+
 	service, _, _ := template(t)
 	port := slices.IndexFunc(service.Spec.Ports, func(port corev1.ServicePort) bool {
 		return strings.HasPrefix(job.DNS[0].Names[0], "_"+port.Name+"._tcp."+service.Name+".")
@@ -230,6 +248,7 @@ func (p *pods) scrape(i int) string {
 	if port < 0 || job.Scheme != "https" {
 		t.Fatalf("the service has no port for %+v", job)
 	}
+
 	file := func(name string) string { return filepath.Join(p.certs, filepath.Base(name)) }
 	require.NoError(t, os.Link(file("ca.crt"), file("ca.pem")))
 	want(t, exec.Command(p.binary, "cert", "client", "prometheus", "--dir", p.certs), "")
@@ -237,6 +256,7 @@ func (p *pods) scrape(i int) string {
 	ca, caErr := os.ReadFile(file(job.TLS["ca_file"]))
 	security := &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: x509.NewCertPool(), ServerName: job.TLS["server_name"]}
 	security.RootCAs.AppendCertsFromPEM(ca)
+
 	_, metrics, err := p.get(i, security, fmt.Sprint(service.Spec.Ports[port].Port), "/metrics")
 	require.NoError(t, errors.Join(pairErr, caErr, err))
 	return metrics
@@ -251,12 +271,14 @@ func (p *pods) upgrade(down int) (deleted []int) {
 	probe := set.Spec.Template.Spec.Containers[0].ReadinessProbe
 	deadline := time.Now().Add(10 * time.Minute)
 	k := kubernetes{replicas: len(p.running), exec: p.exec}
+
 	k.pods = func() (all []podStatus) {
 		for i := range p.running {
 			all = append(all, podStatus{outdated: !slices.Contains(deleted, i), ready: i == down || p.passes(i, probe)})
 		}
 		return all
 	}
+
 	k.delete = func(i int) {
 		if down >= 0 {
 			t.Fatalf("the script deletes pod %d while pod %d is down", i, down)
@@ -265,6 +287,7 @@ func (p *pods) upgrade(down int) (deleted []int) {
 		p.running[i].stop()
 		p.start(i)
 	}
+
 	k.sleep = func() bool {
 		if sleeps++; sleeps == 2 && down >= 0 {
 			p.start(down)
@@ -277,6 +300,7 @@ func (p *pods) upgrade(down int) (deleted []int) {
 		}
 		return time.Now().Before(deadline)
 	}
+
 	if output, ok := k.upgrade(t); !ok || !strings.Contains(output, "waiting for member /dns/skiff-1.skiff/tcp/9490") {
 		t.Fatal(output)
 	}
@@ -312,6 +336,7 @@ func TestKubernetesPods(t *testing.T) {
 	container := set.Spec.Template.Spec.Containers[0]
 	p := &pods{hosts: newHosts(t), args: container.Args[1:]} // without "serve"
 	p.resolver = p.serveDNS()
+
 	for _, i := range []int{2, 0, 1} {
 		p.start(i)
 	}
@@ -327,13 +352,16 @@ func TestKubernetesPods(t *testing.T) {
 	stop := l.write("pods", db)
 	defer stop()
 	l.await(t, 10)
+
 	p.running[1].stop()
 	if deleted := p.upgrade(1); !slices.Equal(deleted, []int{2, 1, 0}) {
 		t.Errorf("the upgrade has deleted the pods %v", deleted)
 	}
+
 	p.startBeforeDNS(3)
 	p.running[3].awaitReady()
 	l.await(t, 10)
+
 	stop()
 	for _, err := range l.failures {
 		t.Error(err)
@@ -341,23 +369,28 @@ func TestKubernetesPods(t *testing.T) {
 	if missing := l.missing(t, db); len(missing) > 0 {
 		t.Errorf("%d of %d writes are missing", len(missing), l.len())
 	}
+
 	if out, err := p.exec(0, "peers"); err != nil || strings.Count(out, " voter ") != 4 {
 		t.Errorf("%v\n%s", err, out)
 	}
+
 	p.name("skiff-0.skiff")
 	if out, err := p.exec(0, "peers"); err != nil {
 		t.Errorf("a command in a pod without a DNS record: %v\n%s", err, out)
 	}
 	p.publish(0)
+
 	metrics := p.scrape(3)
 	for _, name := range []string{"skiff_ready", "skiff_disk_free_bytes", "skiff_certificate_expiry_timestamp_seconds"} {
 		if !regexp.MustCompile(`(?m)^` + name + `\{.*\} [1-9]`).MatchString(metrics) {
 			t.Errorf("%s is missing or 0:\n%s", name, metrics)
 		}
 	}
+
 	if !p.passes(3, container.ReadinessProbe) || !p.passes(3, container.LivenessProbe) {
 		t.Error("a probe fails")
 	}
+
 	p.restoresItsBackup()
 }
 
@@ -387,6 +420,7 @@ func TestServiceRecords(t *testing.T) {
 	resolver, certs := h.serveDNS(), t.TempDir()
 	names := []string{"db-0.shop", "db-1.shop", "db-2.shop"}
 	h.name("_skiff._tcp.shop", names...)
+
 	cert := func(args ...string) {
 		t.Helper()
 		if out, err := exec.Command(h.binary, append([]string{"cert", "--dir", certs}, args...)...).CombinedOutput(); err != nil {
@@ -395,8 +429,13 @@ func TestServiceRecords(t *testing.T) {
 	}
 	cert("ca")
 	security := func(name string) []string {
-		return []string{"--tls-ca", filepath.Join(certs, "ca.pem"), "--tls-cert", filepath.Join(certs, name+".pem"), "--tls-key", filepath.Join(certs, name+"-key.pem")}
+		return []string{
+			"--tls-ca", filepath.Join(certs, "ca.pem"),
+			"--tls-cert", filepath.Join(certs, name+".pem"),
+			"--tls-key", filepath.Join(certs, name+"-key.pem"),
+		}
 	}
+
 	var host *netlab.Host
 	var all []*served
 	for _, name := range names {
@@ -412,8 +451,10 @@ func TestServiceRecords(t *testing.T) {
 	for _, node := range all {
 		node.awaitReady()
 	}
+
 	cert("client", "app")
-	command := host.In(withResolver(resolver, append([]string{h.binary, "peers", "--node", "srv:_skiff._tcp.shop"}, security("app")...)...)...)
+	command := host.In(withResolver(resolver,
+		append([]string{h.binary, "peers", "--node", "srv:_skiff._tcp.shop"}, security("app")...)...)...)
 	if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil || strings.Count(string(out), " voter ") != 3 {
 		t.Errorf("%v\n%s", err, out)
 	}
@@ -435,12 +476,14 @@ func TestMulticast(t *testing.T) {
 			serve = strings.NewReplacer("\\\n", "", " &\n", "").Replace(block[1])
 		}
 	}
+
 	dir := t.TempDir()
 	making := exec.Command("sh", "-ec", certs)
 	making.Dir = dir
 	if out, err := making.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+
 	args := strings.Fields(serve)
 	if len(args) < 7 || strings.Join(args[:2], " ") != "skiff serve" {
 		t.Fatalf("docs/discovery.md has no command for multicast: %q", args)
@@ -452,6 +495,7 @@ func TestMulticast(t *testing.T) {
 		}
 	}
 	security := args[slices.Index(args, "--tls-ca"):]
+
 	start := func() (*netlab.Host, *served) {
 		host, err := h.lab.AddHost()
 		require.NoError(t, err)
@@ -459,6 +503,7 @@ func TestMulticast(t *testing.T) {
 		own[0], own[slices.Index(own, "--dir")+1] = host.IP().String()+":9490", t.TempDir()
 		return host, h.serve(host, "", own...)
 	}
+
 	var all []*served
 	for range 3 {
 		_, node := start()
@@ -467,8 +512,10 @@ func TestMulticast(t *testing.T) {
 	for _, node := range all {
 		node.awaitReady()
 	}
+
 	host, fourth := start()
 	fourth.awaitReady()
+
 	command := host.In(append([]string{h.binary, "peers", "--node", "mdns:shop"}, security...)...)
 	out, err := exec.Command(command[0], command[1:]...).CombinedOutput()
 	if err != nil || strings.Count(string(out), " voter ") != 4 {

@@ -75,13 +75,16 @@ func TestChecksReadTheMedium(t *testing.T) {
 			if name == "scrub" {
 				o.ScrubInterval = time.Second
 			}
+
 			n, err := skiff.New("/unix/"+filepath.Join(t.TempDir(), "node"), o)
 			require.NoError(t, err)
 			defer n.Stop(t.Context())
+
 			err = errors.Join(n.Start(t.Context()), n.DB().Put([]byte("k"), value, nil), n.DB().CompactRange(util.Range{}))
 			if _, errGet := n.DB().Get([]byte("k"), nil); err != nil || errGet != nil { // fills both caches
 				t.Fatal(err, errGet)
 			}
+
 			disk.zero(t, value)
 			if !finds(t, n, o.Dir) {
 				t.Error("the damage was not found")

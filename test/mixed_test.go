@@ -168,6 +168,7 @@ func (m *mixed) useTable(name string) {
 		_, err := rows.Update(ctx, key, func(n int, _ bool) (int, error) { return n + 1, nil })
 		require.NoError(m.t, err)
 	}
+
 	want := []table.Row[string, int]{{Key: "c", Value: 1}, {Key: "b", Value: 2}}
 	var scanned []table.Row[string, int]
 	for row, err := range rows.Scan(ctx, table.Range[string]{Reverse: true, Limit: 2}) {
@@ -177,6 +178,7 @@ func (m *mixed) useTable(name string) {
 	if !reflect.DeepEqual(scanned, want) {
 		m.t.Errorf("Scan of %q: got %v, want %v", name, scanned, want)
 	}
+
 	if got, err := rows.GetMany(ctx, "c", "absent", "b"); !reflect.DeepEqual(got, want) {
 		m.t.Errorf("GetMany of %q: got %v, %v, want %v", name, got, err, want)
 	}
@@ -196,21 +198,25 @@ func (m *mixed) upgradeAndDowngrade() {
 	m.getMany()
 	m.useTable("released ")
 	m.importRows("imported ")
+
 	m.lead(2)
 	m.wipe(0, currentVersion)
 	m.work("with a node of today that follows nodes of %s", m.release)
 	m.callWithIDs(1)
+
 	m.lead(0)
 	m.work("with a leader of today and followers of %s", m.release)
 	m.readBusily(0)
 	m.callWithIDs(1)
 	m.useTable("upgraded ")
 	m.commitRangeTransactions()
+
 	m.SwapBinary(1, currentVersion)
 	m.crash(0) // node 1 polls the released node
 	m.wipe(2, m.old)
 	m.lead(2)
 	m.work("with a leader of %s and followers of today", m.release)
+
 	m.writeInBackground()
 	m.SwapBinary(0, m.old)
 	m.lead(0)
@@ -285,6 +291,7 @@ func (m *mixed) upgradeLast() {
 	m.t.Helper()
 	before := m.stats(0).FeatureLevel
 	m.SwapBinary(2, currentVersion)
+
 	for _, i := range m.Members() {
 		for ctx := testmode.Context(m.t); ; m.work("while the feature level rises") {
 			stats := m.stats(i)
@@ -297,9 +304,11 @@ func (m *mixed) upgradeLast() {
 			}
 		}
 	}
+
 	if cursor := m.cursor(0); strings.Count(cursor, ":") != 2 {
 		m.t.Errorf("the cursor %s has no hash, although all nodes are of today", cursor)
 	}
+
 	m.lead(1)
 	m.work("with nodes of today")
 	m.notify("with nodes of today")
@@ -326,6 +335,7 @@ func (m *mixed) wantNothingLost() {
 	if count, err := m.Client().Get([]byte("count"), nil); err != nil || string(count) != fmt.Sprint(increments) {
 		m.t.Errorf("the counter is %s after %d increments, %v", count, increments, err)
 	}
+
 	require.NoError(m.t, m.Client().Put([]byte("end"), nil, nil))
 	for _, watcher := range m.clients {
 		watcher.end()
@@ -336,6 +346,7 @@ func (m *mixed) wantNothingLost() {
 			}
 		}
 	}
+
 	m.t.Logf("%d increments; if nodes differ, an entry of the log changes the state in another way than in %s", increments, m.release)
 	wantSameState(m.t, m.Cluster)
 }
@@ -370,7 +381,8 @@ func (m *mixed) useOldCommand() {
 		var object map[string]any
 		err = json.NewDecoder(bytes.NewReader(out)).Decode(&object)
 		if got, has := object[test.field]; err != nil || !has || test.want != nil && got != test.want {
-			m.t.Errorf("skiff %q of %s prints %.300s on nodes of today: %s is %v, want %v; %v", test.args, m.release, out, test.field, got, test.want, err)
+			m.t.Errorf("skiff %q of %s prints %.300s on nodes of today: %s is %v, want %v; %v",
+				test.args, m.release, out, test.field, got, test.want, err)
 		}
 	}
 }

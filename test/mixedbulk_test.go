@@ -18,6 +18,7 @@ func (m *mixed) importRows(prefix string) {
 	const rows = 4000 // more than one batch
 	ctx, db := testmode.Context(m.t), m.DB(0)
 	typed := table.New[int, int](db.InBackground(), prefix+"typed ")
+
 	require.NoError(m.t, bulk.Run(ctx, db, func(_ context.Context, w *bulk.Writer) error {
 		for i := range rows {
 			if err := w.Put([]byte(prefix+"last"), fmt.Append(nil, i, strings.Repeat(" ", 100))); err != nil {
@@ -31,6 +32,7 @@ func (m *mixed) importRows(prefix string) {
 		}
 		return nil
 	}))
+
 	last, err := db.Get([]byte(prefix+"last"), nil)
 	if got := strings.TrimSpace(string(last)); got != fmt.Sprint(rows-1) {
 		m.t.Errorf("the last of the writes to one key is %q (%v), want %d", got, err, rows-1)

@@ -19,16 +19,19 @@ import (
 func TestLockWithReleasedCallers(t *testing.T) {
 	testmode.OnlyDeep(t)
 	t.Parallel()
+
 	old, inside := filepath.Join(t.TempDir(), "skiff"), filepath.Join(t.TempDir(), "inside")
 	require.NoError(t, process.BuildWithin(released.Sources(t, released.States[len(released.States)-1]), "", old))
 	current, err := process.Binary()
 	require.NoError(t, err)
 	c := cluster.New(t, cluster.Options{Command: old})
 	c.SwapBinary(0, currentVersion)
+
 	for _, leader := range []int{1, 0} {
 		for ctx := testmode.Context(t); c.Leader() != leader && ctx.Err() == nil; {
 			c.Transfer(leader)
 		}
+
 		var callers sync.WaitGroup
 		for i := range 6 {
 			callers.Go(func() {

@@ -38,10 +38,12 @@ func TestEqualDisksFillUp(t *testing.T) {
 			if testmode.Race && size > 512<<20 {
 				t.Skip("it takes eight minutes under the race detector")
 			}
+
 			c, _ := onTmpfs(t, size)
 			wantNoneFull := watchFullDisks(c)
 			warned := c.Await(0, func(e cluster.Event) bool { return e.Event == skiff.KindDiskLow })
 			db := c.Client().WithContext(t.Context())
+
 			for round := range 3 {
 				written := fillCluster(t, db)
 				t.Logf("round %d: %d MiB were written", round, written>>20)
@@ -53,6 +55,7 @@ func TestEqualDisksFillUp(t *testing.T) {
 				}
 				compactAll(t, c)
 			}
+
 			c.Wait(warned, "node 0 warns")
 			wantNoneFull(t)
 		})
@@ -97,10 +100,12 @@ func TestRefusalsOnDisksWithoutAFreeByte(t *testing.T) {
 	for i := range disks {
 		c.Settle(i)
 	}
+
 	time.Sleep(3 * time.Second) // an idle period, which outdates the leader's reports
 	for _, disk := range disks {
 		require.NoError(t, disk.Fill())
 	}
+
 	for range 30 {
 		db, err := skiff.Dial(testmode.Context(t), []string{c.Address(0)}, skiff.DialOptions{})
 		require.NoError(t, err)
@@ -110,6 +115,7 @@ func TestRefusalsOnDisksWithoutAFreeByte(t *testing.T) {
 		require.NoError(t, db.Close())
 	}
 	wantNoneFull(t)
+
 	for _, disk := range disks {
 		require.NoError(t, disk.Free())
 	}
@@ -169,6 +175,7 @@ func TestDeletionsLargerThanTheFreeSpace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c, _ := onTmpfs(t, 64<<20)
 			wantNoneFull := watchFullDisks(c)
+
 			db, keys := c.Client(), 0
 			for ; keys < 340_000; keys += 1000 {
 				var b leveldb.Batch
@@ -182,11 +189,13 @@ func TestDeletionsLargerThanTheFreeSpace(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			begun := time.Now()
 			if deleted, err := db.DeleteRange(testmode.Context(t), util.BytesPrefix([]byte("p/"))); err != nil || deleted != int64(keys) {
 				t.Fatalf("%d of %d keys were deleted: %v", deleted, keys, err)
 			}
 			t.Logf("%d keys were deleted in %v", keys, time.Since(begun))
+
 			compactAll(t, c)
 			// The leader's reports of free space can be a second old.
 			c.Eventually("writes resume", func(ctx context.Context) error {
@@ -242,6 +251,7 @@ func TestGroupsShareADisk(t *testing.T) {
 func fillAndEmptySharedDisk(t *testing.T, groups int) {
 	disk := cluster.NewTmpfsOf(t, 300<<20)
 	t.Cleanup(func() { _ = disk.Close() })
+
 	var nodes []*skiff.Node
 	for i := range groups {
 		n, err := skiff.New("/unix/"+filepath.Join(t.TempDir(), "node"), skiff.Options{Dir: filepath.Join(disk.Path(), fmt.Sprint(i))})
@@ -252,11 +262,13 @@ func fillAndEmptySharedDisk(t *testing.T, groups int) {
 		defer n.Stop(t.Context())
 		nodes = append(nodes, n)
 	}
+
 	var writers sync.WaitGroup
 	for _, n := range nodes {
 		writers.Go(func() { fillCluster(t, n.DB()) })
 	}
 	writers.Wait()
+
 	for i, n := range nodes {
 		writers.Go(func() {
 			if _, err := n.DB().DeleteRange(testmode.Context(t), nil); err != nil || n.Err() != nil {

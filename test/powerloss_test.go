@@ -75,6 +75,7 @@ func TestPowerLossOnLyingDisks(t *testing.T) {
 			t.Parallel()
 			c := cluster.NewLossy(t, cluster.Options{LogStore: store, Flags: withLog(4000, 20)})
 			c.IgnoreSyncs()
+
 			l := newLedger()
 			for round := range 20 {
 				powerLoss(t, c, l, round)
@@ -82,6 +83,7 @@ func TestPowerLossOnLyingDisks(t *testing.T) {
 					t.Logf("round %d: not all come back", round)
 					return
 				}
+
 				for _, i := range c.Members() {
 					if missing := l.missing(t, c.DB(i)); len(missing) > 0 {
 						t.Logf("round %d: node %d lacks %d of %d", round, i, len(missing), l.len())

@@ -15,6 +15,7 @@ func TestRollingRestart(t *testing.T) {
 	l := newLedger()
 	stop := l.write("rolling", c.Client(), c.Client(), c.Client())
 	defer stop()
+
 	for range 2 {
 		for _, i := range c.Members() {
 			l.await(t, 20)
@@ -25,6 +26,7 @@ func TestRollingRestart(t *testing.T) {
 		}
 	}
 	stop()
+
 	for _, err := range l.failures {
 		t.Error(err)
 	}

@@ -66,12 +66,14 @@ func TestKubernetesScaleDown(t *testing.T) {
 	if p.admin, err = p.lab.AddHost(); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 3 {
 		p.start(i)
 	}
 	for i := range 3 {
 		p.running[i].awaitReady()
 	}
+
 	for line := range strings.Lines(block(t, "docs/kubernetes.md", "replicas: 5")) {
 		if flag, ok := strings.CutPrefix(line, "- "); ok {
 			p.setFlag(strings.TrimSpace(flag))
@@ -81,6 +83,7 @@ func TestKubernetesScaleDown(t *testing.T) {
 		p.start(i)
 		p.running[i].awaitReady()
 	}
+
 	members := func(want int) {
 		t.Helper()
 		if out := p.mustRun("peers"); strings.Count(out, " voter ") != want {
@@ -88,6 +91,7 @@ func TestKubernetesScaleDown(t *testing.T) {
 		}
 	}
 	members(5)
+
 	for size := 4; size >= 2; size-- {
 		p.mustRun("leave", p.scaleDown())
 		members(size)

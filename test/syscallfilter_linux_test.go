@@ -40,7 +40,8 @@ func TestSystemdSystemCallFilter(t *testing.T) {
 	// Check that the filter works: a node dies if a system call that it needs is removed.
 	calls := allowed["skiff.service"]
 	delete(calls, "fsync")
-	cmd := underFilter(t, calls, newMachines(t, 3, 3)[0].command("skiff.service", settings(t, "skiff.service", "ExecStart")[0], "PATH="+os.Getenv("PATH")))
+	cmd := underFilter(t, calls,
+		newMachines(t, 3, 3)[0].command("skiff.service", settings(t, "skiff.service", "ExecStart")[0], "PATH="+os.Getenv("PATH")))
 	require.NoError(t, cmd.Start())
 	defer time.AfterFunc(time.Minute, func() { _ = cmd.Process.Kill() }).Stop()
 	waitErr := cmd.Wait()
@@ -60,6 +61,7 @@ func allowedCalls(t *testing.T, unit string) map[string]uint32 {
 		number, _ := strconv.ParseUint(m[2], 10, 32)
 		numbers[strings.ToLower(m[1])] = uint32(number)
 	}
+
 	allowed := map[string]uint32{}
 	for _, filter := range settings(t, unit, "SystemCallFilter") {
 		list, deny := strings.CutPrefix(filter, "~")
@@ -105,6 +107,7 @@ func init() {
 	if json.Unmarshal([]byte(os.Getenv(filterVariable)), &allowed) != nil {
 		return
 	}
+
 	filter := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}} // loads the call's number
 	for _, number := range allowed {
 		filter = append(filter,
@@ -113,6 +116,7 @@ func init() {
 	}
 	filter = append(filter, unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_KILL_PROCESS})
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+
 	err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
 	if err == nil {
 		if _, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, 0, uintptr(unsafe.Pointer(&program))); errno != 0 {
@@ -122,6 +126,7 @@ func init() {
 	if err == nil {
 		err = syscall.Exec(os.Args[1], os.Args[1:], os.Environ())
 	}
+
 	fmt.Fprintln(os.Stderr, "run a command under a seccomp filter:", err)
 	os.Exit(1)
 }

@@ -49,7 +49,8 @@ func newMachines(t *testing.T, n, initial int) (all []machine) {
 			"/usr/local/bin/skiff", binary, "/etc/skiff", dir, "/var/lib", dir, "%%", "%",
 			"${SKIFF_JOIN}", `"${SKIFF_JOIN}"`, // systemd passes an empty variable as an empty argument
 		)}
-		shell(t, dir, `cp "$1/ca.pem" "$1"/127.0.0.1*.pem .; printf %s "$2" >env`, certs, m.localize.Replace(block(t, "docs/deployment.md", "SKIFF_ADDRESS=")))
+		shell(t, dir, `cp "$1/ca.pem" "$1"/127.0.0.1*.pem .; printf %s "$2" >env`, certs,
+			m.localize.Replace(block(t, "docs/deployment.md", "SKIFF_ADDRESS=")))
 		all = append(all, m)
 	}
 	return all
@@ -122,7 +123,8 @@ func TestSystemdUnitsAreValid(t *testing.T) {
 	dir, args := t.TempDir(), []string{"verify"}
 	for _, unit := range []string{"skiff.service", "skiff-backup.service", "skiff-backup.timer"} {
 		file := filepath.Join(dir, unit)
-		require.NoError(t, os.WriteFile(file, []byte(strings.ReplaceAll(source(t, "deploy/"+unit), "/usr/local/bin/skiff", "/bin/true")), 0o600))
+		require.NoError(t, os.WriteFile(file,
+			[]byte(strings.ReplaceAll(source(t, "deploy/"+unit), "/usr/local/bin/skiff", "/bin/true")), 0o600))
 		args = append(args, file)
 	}
 	if out, err := exec.Command("systemd-analyze", args...).CombinedOutput(); err != nil || strings.Contains(string(out), "skiff") {

@@ -25,10 +25,12 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 	ctx, db := startReleasedNode(t)
 	lease, err := db.Leases().Grant(ctx, time.Hour)
 	require.NoError(t, err)
+
 	users := table.New[string, int](db, "row/")
 	sessions := users.WithDB(db.WithTTL(time.Second))
 	workers := users.WithDB(db.Leases().DB(lease.ID).While(skiff.IfAbsent([]byte("stop"))))
 	private := users.WithDB(db.Extension("app"))
+
 	login := func(tx *skiff.Tx) error {
 		return errors.Join(users.WithTx(tx).Put("user", 1), sessions.WithTx(tx).Put("session", 1),
 			workers.WithTx(tx).Put("worker", 1), private.WithTx(tx).Put("private", 1))

@@ -93,6 +93,7 @@ func wantSameState(t *testing.T, c *cluster.Cluster) {
 			sums[i] = sum
 		}
 	}
+
 	for i, sum := range sums {
 		if sum.Sum != sums[0].Sum {
 			t.Errorf("nodes 0 and %d differ at index %d", i, sum.Index)

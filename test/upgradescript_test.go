@@ -104,12 +104,30 @@ func TestUpgradeScript(t *testing.T) {
 		deleted []int
 		says    string // expected once in the output; if it starts with "waiting", the script does not finish
 	}{
-		"all pods are outdated":     {replicas: 3, voters: 3, pods: []podStatus{old, old, old}, deleted: []int{2, 1, 0}, says: "all 3 pods"},
-		"one pod is outdated":       {replicas: 3, voters: 3, pods: []podStatus{current, old, current}, deleted: []int{1}, says: "all 3 pods"},
-		"no pod is outdated":        {replicas: 3, voters: 3, pods: []podStatus{current, current, current}, says: "all 3 pods"},
-		"an old pod does not start": {replicas: 3, voters: 3, pods: []podStatus{{outdated: true}, old, old}, deleted: []int{0, 2, 1}, says: "all 3 pods"},
-		"a new pod does not start":  {replicas: 3, voters: 3, pods: []podStatus{old, old, {}}, says: "waiting for pod skiff-2 to be ready"},
-		"a pod is missing":          {replicas: 3, voters: 3, pods: []podStatus{old, old}, says: "waiting for pod skiff-2 to be ready"},
+		"all pods are outdated": {
+			replicas: 3,
+			voters:   3,
+			pods:     []podStatus{old, old, old},
+			deleted:  []int{2, 1, 0},
+			says:     "all 3 pods",
+		},
+		"one pod is outdated": {
+			replicas: 3,
+			voters:   3,
+			pods:     []podStatus{current, old, current},
+			deleted:  []int{1},
+			says:     "all 3 pods",
+		},
+		"no pod is outdated": {replicas: 3, voters: 3, pods: []podStatus{current, current, current}, says: "all 3 pods"},
+		"an old pod does not start": {
+			replicas: 3,
+			voters:   3,
+			pods:     []podStatus{{outdated: true}, old, old},
+			deleted:  []int{0, 2, 1},
+			says:     "all 3 pods",
+		},
+		"a new pod does not start": {replicas: 3, voters: 3, pods: []podStatus{old, old, {}}, says: "waiting for pod skiff-2 to be ready"},
+		"a pod is missing":         {replicas: 3, voters: 3, pods: []podStatus{old, old}, says: "waiting for pod skiff-2 to be ready"},
 		"a pod is being evicted": {
 			replicas: 3,
 			voters:   3,
@@ -123,17 +141,39 @@ func TestUpgradeScript(t *testing.T) {
 			behind:   "skiff-1",
 			says:     "waiting for member /dns/skiff-1.skiff/tcp/9490",
 		},
-		"an apply is removing two pods": {replicas: 3, voters: 5, pods: []podStatus{old, old, old, old, old}, says: "waiting for pod skiff-3 to terminate"},
-		"an apply has removed two pods": {replicas: 3, voters: 5, pods: []podStatus{old, old, old}, says: "waiting for member /dns/skiff-3.skiff/tcp/9490"},
+		"an apply is removing two pods": {
+			replicas: 3,
+			voters:   5,
+			pods:     []podStatus{old, old, old, old, old},
+			says:     "waiting for pod skiff-3 to terminate",
+		},
+		"an apply has removed two pods": {
+			replicas: 3,
+			voters:   5,
+			pods:     []podStatus{old, old, old},
+			says:     "waiting for member /dns/skiff-3.skiff/tcp/9490",
+		},
 		"the same, with nothing to replace": {
 			replicas: 3,
 			voters:   5,
 			pods:     []podStatus{current, current, current},
 			says:     "waiting for member /dns/skiff-3.skiff/tcp/9490",
 		},
-		"the controller lags": {replicas: 3, voters: 3, pods: []podStatus{current, current, current}, unobserved: true, says: "waiting for Kubernetes"},
-		"two voters":          {replicas: 2, voters: 2, pods: []podStatus{old, current}, deleted: []int{0}, says: "warning: with 2 of the 3 voters"},
-		"one voter":           {replicas: 1, voters: 1, pods: []podStatus{old}, deleted: []int{0}, says: "warning: with 1 of the 3 voters"},
+		"the controller lags": {
+			replicas:   3,
+			voters:     3,
+			pods:       []podStatus{current, current, current},
+			unobserved: true,
+			says:       "waiting for Kubernetes",
+		},
+		"two voters": {
+			replicas: 2,
+			voters:   2,
+			pods:     []podStatus{old, current},
+			deleted:  []int{0},
+			says:     "warning: with 2 of the 3 voters",
+		},
+		"one voter": {replicas: 1, voters: 1, pods: []podStatus{old}, deleted: []int{0}, says: "warning: with 1 of the 3 voters"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var deleted []int
@@ -149,7 +189,8 @@ func TestUpgradeScript(t *testing.T) {
 				},
 			}
 			output, finished := k.upgrade(t)
-			if !slices.Equal(deleted, test.deleted) || strings.Count(output, test.says) != 1 || finished == strings.HasPrefix(test.says, "waiting") {
+			if !slices.Equal(deleted, test.deleted) || strings.Count(output, test.says) != 1 ||
+				finished == strings.HasPrefix(test.says, "waiting") {
 				t.Errorf("deleted %v, want %v; finished: %t; want %q once in:\n%s", deleted, test.deleted, finished, test.says, output)
 			}
 		})

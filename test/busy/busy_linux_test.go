@@ -95,6 +95,7 @@ func testBusyGroups(t *testing.T, program string) {
 	const groups, longestFailover = 200, 25 * time.Second // the manual's 20 s, and the time for a put
 	c := start(t, slices.Repeat([]string{program}, 3), false, "-groups", strconv.Itoa(groups))
 	term := c.hosts[0].Term
+
 	elections := c.phase("Lf", workers, 30)
 	t.Logf("%d elections, %d of them in the group that gets the calls", elections, c.hosts[0].Term-term)
 	if elections > groups {
@@ -103,6 +104,7 @@ func testBusyGroups(t *testing.T, program string) {
 	if !slices.ContainsFunc(c.hosts, c.namesCause) {
 		t.Error("no log names the cause")
 	}
+
 	if c.hosts[0].Term == term {
 		c.wantServed(int(elections))
 		return

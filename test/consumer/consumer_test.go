@@ -46,11 +46,13 @@ func TestProgram(t *testing.T) {
 		}
 		return string(out)
 	}
+
 	if err := os.CopyFS(dir, os.DirFS("testdata")); err != nil {
 		t.Fatal(err)
 	}
 	run("go", "mod", "init", "example.com/program")
 	run("go", "mod", "edit", "-require=github.com/skiffdb/skiff@v0.0.0", "-replace=github.com/skiffdb/skiff="+checkout)
+
 	get := append([]string{"get"}, limited...)
 	for _, library := range others {
 		if testmode.Deep() {
@@ -61,12 +63,15 @@ func TestProgram(t *testing.T) {
 	}
 	run("go", get...)
 	run("go", "mod", "tidy")
-	t.Log(run("go", "list", "-m", "github.com/hashicorp/...", "github.com/multiformats/go-multiaddr", "github.com/syndtr/goleveldb", "github.com/vmihailenco/msgpack/v5"))
+	t.Log(run("go", "list", "-m", "github.com/hashicorp/...", "github.com/multiformats/go-multiaddr",
+		"github.com/syndtr/goleveldb", "github.com/vmihailenco/msgpack/v5"))
+
 	// raft-boltdb v2.3.1 imports compat, and would keep a program from using go-metrics v0.7.0.
 	imports := run("go", "list", "-f", "{{.Imports}}", "github.com/hashicorp/raft-boltdb/v2")
 	if strings.Contains(imports, "go-metrics/compat") {
 		t.Errorf("raft-boltdb imports %s, want no go-metrics/compat; see docs/internals/upstream.md", imports)
 	}
+
 	for _, mod := range []string{"mod", "vendor"} {
 		if mod == "vendor" {
 			run("go", "mod", "vendor")

@@ -75,6 +75,7 @@ func (p *published) compare(t *testing.T, test string, want results, table map[s
 			return differing
 		}
 	}
+
 	where := "on one machine"
 	if cluster {
 		where = "in a cluster"
@@ -106,12 +107,14 @@ func (p *published) run(t *testing.T, binary, test string, cluster bool) (r resu
 	const timeout = 5 * time.Minute
 	ctx, cancel := context.WithTimeout(t.Context(), timeout+10*time.Second)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, binary, "-test.v=test2json", "-test.timeout="+timeout.String())
 	cmd.Dir = filepath.Dir(binary)
 	cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
 	if test != "" {
 		cmd.Args = append(cmd.Args, "-test.run=^"+test+"$")
 	}
+
 	skipped := slices.Collect(maps.Keys(p.unstable))
 	if !testmode.Deep() {
 		skipped = append(skipped, p.slowTests...)
@@ -120,6 +123,7 @@ func (p *published) run(t *testing.T, binary, test string, cluster bool) (r resu
 	if len(skipped) > 0 {
 		cmd.Args = append(cmd.Args, "-test.skip=^("+strings.Join(skipped, "|")+")$")
 	}
+
 	if cluster {
 		addresses, err := freeport.Addresses(1)
 		if err != nil {
@@ -127,6 +131,7 @@ func (p *published) run(t *testing.T, binary, test string, cluster bool) (r resu
 		}
 		cmd.Env = append(cmd.Env, "SKIFF_ADDRESS="+addresses[0], "SKIFF_DIR="+t.TempDir())
 	}
+
 	out, err := cmd.CombinedOutput() // also fails if a test fails
 	r = results{}
 	for _, match := range resultLine.FindAllSubmatch(out, -1) {

@@ -46,6 +46,7 @@ func useSkiff(t *testing.T, module, dir string) {
 		if err != nil || e.IsDir() || filepath.Ext(path) != ".go" {
 			return err
 		}
+
 		source, err := os.ReadFile(path)
 		if err != nil {
 			return err
@@ -54,9 +55,11 @@ func useSkiff(t *testing.T, module, dir string) {
 		if err != nil || bytes.Equal(source, rewritten) {
 			return err
 		}
+
 		changed++
 		return os.WriteFile(path, rewritten, 0o600)
 	})
+
 	if err != nil {
 		t.Fatal(err)
 	}

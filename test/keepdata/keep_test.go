@@ -32,6 +32,7 @@ func TestKeep(t *testing.T) {
 		require.NoError(t, keep(t.Context(), command, dir))
 		return
 	}
+
 	i := slices.IndexFunc(released.States, func(s released.State) bool { return s.Name == *state })
 	if i < 0 {
 		t.Fatalf("%s is not in released.States", *state)
@@ -40,12 +41,14 @@ func TestKeep(t *testing.T) {
 	if _, err := os.Stat(target); err == nil {
 		t.Fatalf("%s exists: what was kept is never written again", target)
 	}
+
 	sources, programs := released.Sources(t, released.States[i]), t.TempDir()
 	command, keepdata := filepath.Join(programs, "skiff"), filepath.Join(programs, "keepdata")
 	require.NoError(t, errors.Join(process.BuildWithin(sources, "", command), process.BuildWithin(sources, "../keepdata", keepdata)))
 	if out, err := exec.Command(keepdata, command, dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+
 	for _, store := range []string{"wal", "bolt"} {
 		require.NoError(t, errors.Join(compress(filepath.Join(dir, store)), os.RemoveAll(filepath.Join(dir, store))))
 	}

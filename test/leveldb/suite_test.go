@@ -46,7 +46,8 @@ func TestGoleveldbSuite(t *testing.T) {
 	single := clustertest.New(t, 1, patient(true))
 	onDisk := clustertest.New(t, 1, patient(false))
 	three := clustertest.New(t, 3, patient(true))
-	client, err := skiff.Dial(clustertest.Context(t), three.Addrs, skiff.DialOptions{Transport: three.Net.Host("client"), RPCTimeout: time.Minute})
+	client, err := skiff.Dial(clustertest.Context(t), three.Addrs,
+		skiff.DialOptions{Transport: three.Net.Host("client"), RPCTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,9 +83,11 @@ func describeDB(db *skiff.DB) {
 			testutil.DoDBTesting(&testutil.DBTesting{DB: newSuiteDB(db), Deleted: manyKeys(6)})
 		})
 	})
+
 	if testmode.Race {
 		return // too slow with -race, and other tests cover concurrent snapshots and transactions
 	}
+
 	ginkgo.Describe("in a snapshot that is not the present", func() {
 		describeReads(func(kv testutil.KeyValue) testutil.DB {
 			replaceContent(db, kv)
@@ -94,6 +97,7 @@ func describeDB(db *skiff.DB) {
 			return suiteSnapshot{suiteReader{snapshot}, snapshot}
 		})
 	})
+
 	ginkgo.Describe("in a transaction", func() {
 		describeReads(func(kv testutil.KeyValue) testutil.DB { return openMixed(db, kv) })
 		ginkgo.It("takes random writes, and commits them", func() { commitsRandomWrites(db) })

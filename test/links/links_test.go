@@ -87,12 +87,14 @@ func (s *site) restart(command string) {
 	ready := make(chan struct{})
 	setReady := sync.OnceFunc(func() { close(ready) })
 	s.command, s.logFile = command, log.Name()
-	s.process, err = process.Start([]string{command, "serve", s.address, "--dir", filepath.Join(s.dir, "data"), "--events"}, func(line []byte) {
-		var e struct{ Event skiff.EventKind }
-		if json.Unmarshal(line, &e) == nil && e.Event == skiff.KindReady {
-			setReady()
-		}
-	}, log)
+	s.process, err = process.Start(
+		[]string{command, "serve", s.address, "--dir", filepath.Join(s.dir, "data"), "--events"},
+		func(line []byte) {
+			var e struct{ Event skiff.EventKind }
+			if json.Unmarshal(line, &e) == nil && e.Event == skiff.KindReady {
+				setReady()
+			}
+		}, log)
 	require.NoError(s.t, err)
 	select {
 	case <-ready:
@@ -163,6 +165,7 @@ func (p *pair) add() (inA, inB int64) {
 func (p *pair) converge(phase string) {
 	p.t.Helper()
 	p.round++
+
 	want := map[string]string{}
 	for name, s := range map[string]*site{"a": p.a, "b": p.b} {
 		key := fmt.Sprint("k/", name, p.round)
@@ -176,6 +179,7 @@ func (p *pair) converge(phase string) {
 	for range 5 {
 		p.add()
 	}
+
 	for poll := time.Tick(20 * time.Millisecond); ; <-poll {
 		x, y := p.a.content("k/"), p.b.content("k/")
 		want[counter], want["k/both"] = x[counter], x["k/both"]

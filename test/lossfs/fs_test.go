@@ -40,6 +40,7 @@ func TestContent(t *testing.T) {
 	file, err := os.Create(filepath.Join(path, "a"))
 	require.NoError(t, err)
 	defer file.Close()
+
 	random := rand.New(rand.NewPCG(1, 2))
 	var want []byte
 	for range 200 {
@@ -49,6 +50,7 @@ func TestContent(t *testing.T) {
 			want = append(want, make([]byte, max(0, at-int64(len(want))))...)[:at:at]
 			continue
 		}
+
 		b := make([]byte, random.IntN(1<<random.IntN(18)))
 		for i := range b {
 			b[i] = byte(random.Uint32())
@@ -60,6 +62,7 @@ func TestContent(t *testing.T) {
 		require.NoError(t, err)
 		copy(want[min(at, int64(len(want))):], b)
 	}
+
 	got, err := os.ReadFile(file.Name())
 	require.NoError(t, err)
 	mapped, err := unix.Mmap(int(file.Fd()), 0, len(want), unix.PROT_READ, unix.MAP_SHARED)
@@ -67,6 +70,7 @@ func TestContent(t *testing.T) {
 	if !bytes.Equal(got, want) || !bytes.Equal(mapped, want) {
 		t.Error("differs from what was written")
 	}
+
 	_, err = file.WriteAt([]byte("later"), 0)
 	require.NoError(t, err)
 	if string(mapped[:5]) != "later" {
@@ -148,6 +152,7 @@ func TestInjectedFaults(t *testing.T) {
 	_, err = file.WriteString("1")
 	require.NoError(t, err)
 	require.NoError(t, unix.Fallocate(int(file.Fd()), 0, 0, 1<<20))
+
 	overwrite := func() error { return errorOf(file.WriteAt([]byte("2"), 0)) }
 	reserved := func() error { return errorOf(file.WriteAt([]byte("2"), 1<<20-1)) }
 	extend := func() error { return errorOf(file.WriteAt([]byte("2"), 1<<20)) }
@@ -156,6 +161,7 @@ func TestInjectedFaults(t *testing.T) {
 		return errors.Join(err, b.Close(), os.Remove(filepath.Join(path, "b")))
 	}
 	remove := func() error { return os.Remove(filepath.Join(path, "c")) }
+
 	for _, test := range []struct {
 		name    string
 		trouble func()
@@ -173,8 +179,10 @@ func TestInjectedFaults(t *testing.T) {
 			require.NoError(t, file.Truncate(1<<20))
 			require.NoError(t, unix.Fallocate(int(file.Fd()), 0, 0, 1<<20))
 			require.NoError(t, os.WriteFile(filepath.Join(path, "c"), nil, 0o600))
+
 			test.trouble()
 			defer f.Heal()
+
 			for what, do := range map[string]func() error{
 				"overwrite": overwrite, "reserved": reserved, "extend": extend, "create": create, "remove": remove, "sync": file.Sync,
 			} {

@@ -121,6 +121,7 @@ func TestContentAfterCrash(t *testing.T) {
 					if s.loss != "" && s.loss != l.name {
 						continue
 					}
+
 					d.crash(l)
 					first := d.show()
 					d.crash(losses[seed%uint64(len(losses))])
@@ -130,6 +131,7 @@ func TestContentAfterCrash(t *testing.T) {
 					left[first] = true
 				}
 			}
+
 			slices.Sort(test.leave)
 			if got := slices.Sorted(maps.Keys(left)); !slices.Equal(got, test.leave) {
 				t.Errorf("leaves %q, want %q", got, test.leave)

@@ -57,8 +57,14 @@ var troubles = map[string]scenario{
 			"SkiffWritesFail critical",
 		},
 	},
-	"10% of the writes fail":                                   {nodes: 1, lasts: 12 * time.Minute, writes: 1000, failures: 100, alerts: []string{"SkiffWritesFail critical"}},
-	"1% of the writes fail":                                    {nodes: 1, lasts: 12 * time.Minute, writes: 1000, failures: 10},
+	"10% of the writes fail": {
+		nodes:    1,
+		lasts:    12 * time.Minute,
+		writes:   1000,
+		failures: 100,
+		alerts:   []string{"SkiffWritesFail critical"},
+	},
+	"1% of the writes fail": {nodes: 1, lasts: 12 * time.Minute, writes: 1000, failures: 10},
 	"two writes in five minutes fail, and there are no others": {nodes: 1, lasts: 20 * time.Minute, writes: 2, failures: 2},
 	"a disk fails": {
 		nodes:   3,
@@ -103,7 +109,13 @@ var troubles = map[string]scenario{
 	},
 	"a busy cluster is scraped at different times": {nodes: 3, lasts: 13 * time.Minute, entryRate: 5000},
 	"a rollout of pods":                            {nodes: 3, readReplica: true, lasts: 16 * time.Minute, each: rollPod},
-	"a pod crashes, and is replaced":               {nodes: 3, readReplica: true, lasts: 13 * time.Minute, prepare: replaceCrashedPod, each: put},
+	"a pod crashes, and is replaced": {
+		nodes:       3,
+		readReplica: true,
+		lasts:       13 * time.Minute,
+		prepare:     replaceCrashedPod,
+		each:        put,
+	},
 	"a pod cannot join": {
 		nodes:   3,
 		lasts:   13 * time.Minute,
@@ -191,10 +203,12 @@ var troubles = map[string]scenario{
 func TestAlertsFire(t *testing.T) {
 	t.Parallel()
 	all, covered := rules(t), map[string]bool{}
+
 	for name, test := range troubles {
 		for _, alert := range test.alerts {
 			covered[strings.Join(strings.Fields(alert)[:2], " ")] = true
 		}
+
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			fired := test.observe(t).fired(t, all)
@@ -209,6 +223,7 @@ func TestAlertsFire(t *testing.T) {
 			}
 		})
 	}
+
 	for _, rule := range all {
 		if !covered[nameOf(rule)] {
 			t.Errorf("no trouble raises %s", nameOf(rule))
@@ -236,7 +251,8 @@ func TestAlertsAreExplained(t *testing.T) {
 		anchors = append(anchors, strings.ReplaceAll(strings.ToLower(heading[1]), " ", "-"))
 	}
 	for _, rule := range rules(t) {
-		anchor, found := strings.CutPrefix(rule.Annotations["runbook_url"], "https://github.com/skiffdb/skiff/blob/main/docs/operations.md#")
+		anchor, found := strings.CutPrefix(rule.Annotations["runbook_url"],
+			"https://github.com/skiffdb/skiff/blob/main/docs/operations.md#")
 		if !found || !slices.Contains(anchors, anchor) {
 			t.Errorf("%s links to %s", rule.Alert, rule.Annotations["runbook_url"])
 		}
@@ -288,6 +304,7 @@ func TestDashboard(t *testing.T) {
 			require.NoError(c.T, c.Node(0).TransferLeadership(clustertest.Context(c.T), third))
 		}
 	}}.observe(t)
+
 	engine, end := newEngine(t), s.times[len(s.times)-1]
 	for _, c := range slices.Concat(troubled, healthy) {
 		queries := panels(t, c)
@@ -300,9 +317,11 @@ func TestDashboard(t *testing.T) {
 				}
 			}
 		}
+
 		if lag := s.query(t, engine, "max("+queries["Log entries behind"][0]+")", end); len(lag) != 1 || lag[0].F != 0 {
 			t.Errorf("%v: the lag is %v, want 0", c, lag)
 		}
+
 		want := 0.0
 		if slices.Contains(troubled, c) {
 			want = 1
@@ -330,6 +349,7 @@ func panels(t *testing.T, c cluster) map[string][]string {
 	t.Helper()
 	file, err := os.ReadFile("../../deploy/grafana.json")
 	require.NoError(t, err)
+
 	var dashboard struct {
 		Panels []struct {
 			Title, Description string
@@ -337,6 +357,7 @@ func panels(t *testing.T, c cluster) map[string][]string {
 		}
 	}
 	require.NoError(t, json.Unmarshal(file, &dashboard))
+
 	variables := strings.NewReplacer("$__rate_interval", "5m", "$job", c.job, "$group", c.group)
 	all := map[string][]string{}
 	for _, panel := range dashboard.Panels {
@@ -347,6 +368,7 @@ func panels(t *testing.T, c cluster) map[string][]string {
 			all[panel.Title] = append(all[panel.Title], variables.Replace(target.Expr))
 		}
 	}
+
 	if len(all) == 0 {
 		t.Error("the dashboard has no queries")
 	}

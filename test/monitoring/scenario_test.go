@@ -66,10 +66,12 @@ func (tr scenario) observe(t *testing.T) *scrapes {
 			bad, good := tr.metrics(t, c, time.Since(begun)), busy.metrics(t, neighbor, time.Since(begun))
 			s.store(map[cluster]model.Vector{troubled[0]: bad, troubled[1]: bad, healthy[0]: good, healthy[1]: good})
 		}
+
 		scrape()
 		if tr.prepare != nil {
 			tr.prepare(c)
 		}
+
 		for time.Since(begun) < tr.lasts {
 			if tr.each != nil {
 				tr.each(c)
@@ -94,12 +96,14 @@ func (tr scenario) start(t *testing.T) *clustertest.Cluster {
 		c.Options.TLS = files.Files(ca.Member([]string{"skiff"}, tr.certificates))
 		c.Options.TLS.MemberName = "skiff"
 	}
+
 	c.StartAll()
 	if tr.readReplica {
 		i := addPod(c, first)
 		require.NoError(t, c.Node(i).WaitReady(clustertest.Context(t)))
 		c.WantMembers([]int{0, 1, 2}, []int{i})
 	}
+
 	if leader := c.WaitLeader(); leader != 0 {
 		require.NoError(t, c.Node(leader).TransferLeadership(clustertest.Context(t), first))
 	}
@@ -183,7 +187,8 @@ func rollPod(c *clustertest.Cluster) {
 
 // replaceCrashedPod uses the policy of docs/scaling.md.
 func replaceCrashedPod(c *clustertest.Cluster) {
-	require.NoError(c.T, c.Node(0).DB().Cluster().SetPlacement(clustertest.Context(c.T), skiff.Placement{Voters: 3, RemoveAfter: 2 * time.Minute}))
+	require.NoError(c.T, c.Node(0).DB().Cluster().SetPlacement(clustertest.Context(c.T),
+		skiff.Placement{Voters: 3, RemoveAfter: 2 * time.Minute}))
 	c.StopAbruptly(3)
 	addPod(c, first)
 }

@@ -73,6 +73,7 @@ func (s *scrapes) store(clusters map[cluster]model.Vector) {
 	now := time.Now()
 	s.times = append(s.times, now)
 	at := model.TimeFromUnixNano(now.UnixNano())
+
 	here := map[model.Fingerprint]bool{}
 	for c, samples := range clusters {
 		for _, one := range samples {
@@ -81,6 +82,7 @@ func (s *scrapes) store(clusters map[cluster]model.Vector) {
 			if c.group != "" {
 				metric["group"] = model.LabelValue(c.group)
 			}
+
 			id := metric.Fingerprint()
 			if s.series[id] == nil {
 				name := string(metric[model.MetricNameLabel])
@@ -91,6 +93,7 @@ func (s *scrapes) store(clusters map[cluster]model.Vector) {
 			here[id] = true
 		}
 	}
+
 	for id, one := range s.series {
 		if !here[id] {
 			one.add(at, math.Float64frombits(value.StaleNaN)) // staleness marker: queries no longer return the series

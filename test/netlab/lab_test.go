@@ -15,6 +15,7 @@ func TestLinks(t *testing.T) {
 	if err := Missing(); err != nil {
 		t.Skip(err)
 	}
+
 	l, err := New()
 	require.NoError(t, err)
 	t.Cleanup(func() {
@@ -23,6 +24,7 @@ func TestLinks(t *testing.T) {
 		}
 	})
 	a, b := addHost(t, l), addHost(t, l)
+
 	for name, test := range map[string]struct {
 		from, to    *Host
 		trouble     func() error
@@ -39,12 +41,14 @@ func TestLinks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			near, far := connect(t, test.from, test.to)
+
 			require.NoError(t, test.trouble())
 			send(t, near)
 			send(t, far)
 			if arrives(t, far, 100*time.Millisecond) != test.there || arrives(t, near, 100*time.Millisecond) != test.back {
 				t.Errorf("want %v there, %v back", test.there, test.back)
 			}
+
 			require.NoError(t, l.Heal())
 			if !test.there && !arrives(t, far, 5*time.Minute) || !test.back && !arrives(t, near, 30*time.Second) {
 				t.Error("does not arrive later")

@@ -134,6 +134,7 @@ func (m *vm) run(task string, flags ...string) int {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), bootTimeout)
 	defer cancel()
+
 	guestFlags := fmt.Sprintf("-task=%s -writes=%d -system=%s -options=%s %s",
 		task, writes, m.system.kind, m.system.options, strings.Join(flags, " "))
 	qemu := exec.CommandContext(ctx, "qemu-system-x86_64", "-m", "768", "-nographic", "-no-reboot", "-nic", "none",
@@ -144,6 +145,7 @@ func (m *vm) run(task string, flags ...string) int {
 			"-drive", fmt.Sprintf("file=%s,format=raw,if=none,id=disk%d", strings.ReplaceAll(path, ",", ",,"), i),
 			"-device", fmt.Sprintf("nvme-ns,drive=disk%d", i))
 	}
+
 	console := output(m.t, qemu)
 	match := resultLine.FindStringSubmatch(console)
 	if match == nil {

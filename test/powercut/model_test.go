@@ -91,6 +91,7 @@ func countBatches(db *skiff.DB, writer int) (count uint64, err error) {
 	if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
 		return 0, err
 	}
+
 	want := map[string]change{}
 	for number := range count {
 		for _, c := range changesOf(writer, number+1) {
@@ -101,6 +102,7 @@ func countBatches(db *skiff.DB, writer int) (count uint64, err error) {
 			}
 		}
 	}
+
 	it := db.NewIterator(util.BytesPrefix(fmt.Append(nil, writer, "/")), nil)
 	defer it.Release()
 	for it.Next() {

@@ -142,7 +142,8 @@ func (s *site) cutAtFlush(perDisk int, from func(report) bool) {
 			s.rack.CutAtFlush(flush, kill)
 		}
 	}))
-	s.t.Logf("cut at flush %d of %d; acknowledged: %v; recovery or restore pending: %v", flush, among, s.next.Acknowledged, s.next.createsCluster())
+	s.t.Logf("cut at flush %d of %d; acknowledged: %v; recovery or restore pending: %v",
+		flush, among, s.next.Acknowledged, s.next.createsCluster())
 	require.NoError(s.t, s.rack.PowerOn())
 }
 

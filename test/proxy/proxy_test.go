@@ -26,6 +26,7 @@ func TestProxy(t *testing.T) {
 	if err := netlab.Missing(); err != nil {
 		t.Skip(err)
 	}
+
 	for name, link := range map[string]memnet.Link{
 		"perfect":   {},
 		"delayed":   {Delay: 20 * time.Millisecond, Jitter: 10 * time.Millisecond},
@@ -41,6 +42,7 @@ func TestProxy(t *testing.T) {
 			defer func() { require.NoError(t, p.Close()) }()
 			require.NoError(t, p.Serve(to, 9490))
 			p.Degrade(link)
+
 			near, far := connect(t, from, to)
 			if got := l.ByIP(ipOf(near.RemoteAddr())); got != l.Outside() {
 				t.Errorf("connected with host %d", got.Number())

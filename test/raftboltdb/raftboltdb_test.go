@@ -52,6 +52,7 @@ func TestFilesOfRaftBoltDB(t *testing.T) {
 func rewrite(t *testing.T, path string) {
 	t.Helper()
 	from, to := open(t, path), open(t, path+".new")
+
 	first, err := from.FirstIndex()
 	require.NoError(t, err)
 	last, err := from.LastIndex()
@@ -63,6 +64,7 @@ func rewrite(t *testing.T, path string) {
 		}
 		require.NoError(t, to.StoreLog(&entry))
 	}
+
 	for _, key := range []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"} { // raft's names
 		value, err := from.Get([]byte(key))
 		if err != nil {
@@ -70,6 +72,7 @@ func rewrite(t *testing.T, path string) {
 		}
 		require.NoError(t, to.Set([]byte(key), value))
 	}
+
 	closed(t, from)
 	closed(t, to)
 	require.NoError(t, os.Rename(path+".new", path))

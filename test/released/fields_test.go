@@ -22,7 +22,8 @@ import (
 //
 // The name of the Go type is not encoded. If you rename a type, rename it in that file too.
 func TestEncodedFields(t *testing.T) {
-	const mode = packages.NeedName | packages.NeedTypes | packages.NeedTypesInfo | packages.NeedImports | packages.NeedDeps | packages.NeedSyntax
+	const mode = packages.NeedName | packages.NeedTypes | packages.NeedTypesInfo |
+		packages.NeedImports | packages.NeedDeps | packages.NeedSyntax
 	all, err := packages.Load(&packages.Config{Mode: mode, Dir: "../.."}, module+"/...")
 	if err != nil || packages.PrintErrors(all) > 0 {
 		t.Fatal("cannot load the module: ", err)

@@ -25,6 +25,7 @@ func TestKilledTests(t *testing.T) {
 	if os.Getenv("SKIFF_TEST_HANGS") != "" {
 		hang(t)
 	}
+
 	tests := exec.Command("/proc/self/exe", "-test.run", "^TestKilledTests$")
 	tests.Env = append(os.Environ(), "SKIFF_TEST_HANGS=1", "TMPDIR="+dir)
 	out, err := tests.StdoutPipe()
@@ -34,12 +35,14 @@ func TestKilledTests(t *testing.T) {
 	if line, err := lines.ReadString('\n'); line != "hangs\n" {
 		t.Fatalf("%q, %v", line, err)
 	}
+
 	require.NoError(t, tests.Process.Kill())
 	// The output reaches EOF once all processes have closed the pipe.
 	if rest, err := io.ReadAll(lines); len(rest) != 0 || err != nil {
 		t.Errorf("%q, %v", rest, err)
 	}
 	_ = tests.Wait() // it was killed
+
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil || strings.Contains(string(mounts), dir) {
 		t.Errorf("mounts are left: %s, %v", mounts, err)
