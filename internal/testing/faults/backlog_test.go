@@ -117,6 +117,7 @@ func TestAllFaultsWithABacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seed := faults.Seed()
 		c := newBacklogCluster(t, seed)
+
 		counter := replayCounter{laggers: map[*skiff.Node]lagger{}}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -127,10 +128,18 @@ func TestAllFaultsWithABacklog(t *testing.T) {
 				counter.sample(c)
 			}
 		})
+
 		c.partitionFollowerDuringWrites()
-		faults.Run(t, c, faults.RunOptions{Seed: seed, Duration: faults.Duration(2 * time.Second), Faults: chosen(), Rest: rest, Leases: true})
+		faults.Run(t, c, faults.RunOptions{
+			Seed:     seed,
+			Duration: faults.Duration(2 * time.Second),
+			Faults:   chosen(),
+			Rest:     rest,
+			Leases:   true,
+		})
 		cancel()
 		sampler.Wait()
+
 		t.Logf("nodes have caught up from a backlog %d times", counter.replays)
 		if counter.replays == 0 {
 			t.Error("no node has caught up from a backlog, so nothing was tested")

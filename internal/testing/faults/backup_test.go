@@ -27,26 +27,32 @@ func TestBackupsUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	seed, duration := faults.Setup(t, 5*time.Second)
+
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithSeed(seed))
 		b := &backups{t: t, db: c.Client()}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		watching, stop := context.WithCancel(t.Context())
 		defer stop()
+
 		var writers, watcher sync.WaitGroup
 		begun := make(chan struct{})
 		watcher.Go(func() { b.watch(watching, begun) })
 		<-begun
 		writers.Go(func() { (&mirrorTest{t: t, source: b.db}).write(ctx) })
 		writers.Go(func() { b.take(ctx) })
+
 		shakeAll(t, duration, c)
 		cancel()
 		writers.Wait()
+
 		b.taken = append(b.taken, b.one(t.Context()))
 		b.awaitWatch()
 		stop()
 		watcher.Wait()
+
 		for _, file := range b.taken {
 			b.compare(file)
 		}
@@ -164,6 +170,7 @@ func (b *backups) restored(file []byte) map[string]string {
 		t.Helper()
 		require.NoError(t, err)
 	}
+
 	dir := filepath.Join(t.TempDir(), "restored")
 	_, err := backup.Restore(t.Context(), bytes.NewReader(file), address, dir)
 	fail(err)
@@ -172,6 +179,7 @@ func (b *backups) restored(file []byte) map[string]string {
 	fail(node.Start(t.Context()))
 	defer func() { fail(node.Stop(t.Context())) }()
 	fail(node.WaitReady(t.Context()))
+
 	pairs := map[string]string{}
 	it := node.DB().NewIterator(nil, nil)
 	defer it.Release()

@@ -86,7 +86,8 @@ func TestRegistersAreChecked(t *testing.T) {
 		return op(call, end, registerInput{action: hasRegister}, registerOutput{present: present})
 	}
 	swap := func(call, end int64, expect, value string, swapped bool) porcupine.Operation {
-		return op(call, end, registerInput{action: swapRegister, expect: expect, value: value}, registerOutput{swapped: swapped, unknown: end == never})
+		return op(call, end, registerInput{action: swapRegister, expect: expect, value: value},
+			registerOutput{swapped: swapped, unknown: end == never})
 	}
 	for _, test := range []struct {
 		name string
@@ -94,10 +95,16 @@ func TestRegistersAreChecked(t *testing.T) {
 		ops  []porcupine.Operation
 	}{
 		{"nothing", porcupine.Ok, nil},
-		{"one after the other", porcupine.Ok, []porcupine.Operation{get(1, 2, ""), put(3, 4, "a"), get(5, 6, "a"), put(7, 8, ""), get(9, 10, "")}},
+		{"one after the other", porcupine.Ok, []porcupine.Operation{
+			get(1, 2, ""), put(3, 4, "a"), get(5, 6, "a"), put(7, 8, ""), get(9, 10, ""),
+		}},
 		{"at the same time", porcupine.Ok, []porcupine.Operation{put(1, 10, "a"), get(2, 3, ""), get(4, 5, "a")}},
-		{"another key", porcupine.Ok, []porcupine.Operation{put(1, 2, "a"), op(3, 4, registerInput{action: readRegister, key: 1}, registerOutput{})}},
-		{"swapped", porcupine.Ok, []porcupine.Operation{swap(1, 2, "", "a", true), swap(3, 4, "", "b", false), swap(5, 6, "a", "c", true), get(7, 8, "c")}},
+		{"another key", porcupine.Ok, []porcupine.Operation{
+			put(1, 2, "a"), op(3, 4, registerInput{action: readRegister, key: 1}, registerOutput{}),
+		}},
+		{"swapped", porcupine.Ok, []porcupine.Operation{
+			swap(1, 2, "", "a", true), swap(3, 4, "", "b", false), swap(5, 6, "a", "c", true), get(7, 8, "c"),
+		}},
 		{"unknown, and applied", porcupine.Ok, []porcupine.Operation{put(1, never, "a"), get(2, 3, ""), get(4, 5, "a")}},
 		{"unknown, and not applied", porcupine.Ok, []porcupine.Operation{put(1, never, "a"), get(2, 3, ""), get(4, 5, "")}},
 		{"unknown, and swapped", porcupine.Ok, []porcupine.Operation{swap(1, never, "", "a", false), get(2, 3, "a")}},
@@ -110,7 +117,9 @@ func TestRegistersAreChecked(t *testing.T) {
 		{"a read of the future", porcupine.Illegal, []porcupine.Operation{get(1, 2, "a"), put(3, 4, "a")}},
 		{"a read that goes back", porcupine.Illegal, []porcupine.Operation{put(1, 10, "a"), get(2, 3, "a"), get(4, 5, "")}},
 		{"a lost write", porcupine.Illegal, []porcupine.Operation{put(1, 2, "a"), get(3, 4, "")}},
-		{"a write that comes again", porcupine.Illegal, []porcupine.Operation{put(1, 2, "a"), put(3, 4, "b"), get(5, 6, "b"), get(7, 8, "a")}},
+		{"a write that comes again", porcupine.Illegal, []porcupine.Operation{
+			put(1, 2, "a"), put(3, 4, "b"), get(5, 6, "b"), get(7, 8, "a"),
+		}},
 		{"a deleted value", porcupine.Illegal, []porcupine.Operation{put(1, 2, "a"), put(3, 4, ""), get(5, 6, "a")}},
 		{"two have swapped", porcupine.Illegal, []porcupine.Operation{swap(1, 5, "", "a", true), swap(2, 6, "", "b", true)}},
 		{"swapped without reason", porcupine.Illegal, []porcupine.Operation{put(1, 2, "x"), swap(3, 4, "", "a", true)}},
@@ -214,7 +223,9 @@ func TestCountersAreChecked(t *testing.T) {
 }
 
 func TestTokensAreChecked(t *testing.T) {
-	yes, no, conflict := writeAnswer{outcome: applied, version: 5}, writeAnswer{outcome: notApplied}, writeAnswer{outcome: notApplied, rejected: true}
+	yes, no, conflict := writeAnswer{outcome: applied, version: 5},
+		writeAnswer{outcome: notApplied},
+		writeAnswer{outcome: notApplied, rejected: true}
 	for _, test := range []struct {
 		name     string
 		want     string
@@ -301,6 +312,7 @@ func TestHeldViewsAreChecked(t *testing.T) {
 	older := func(i int) func([]pair) []pair {
 		return func(pairs []pair) []pair { pairs[i].value = []byte("6\x00"); return pairs }
 	}
+
 	for _, test := range []struct {
 		name  string
 		want  string
@@ -318,6 +330,7 @@ func TestHeldViewsAreChecked(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) { wantFound(t, test.want, checkView(test.pairs, "p/", test.stale)) })
 	}
+
 	for want, again := range map[string][]pair{
 		"": state(7, nil), "it showed": state(8, nil), "and now": state(7, drop(0)), "now []": nil,
 	} {

@@ -40,16 +40,19 @@ func TestMajorityForgetsWrites(t *testing.T) {
 func forgetWrites(t *testing.T, c *skifftest.Cluster) {
 	rnd := rand.New(rand.NewPCG(c.Seed(), 1))
 	pause := func(most time.Duration) { time.Sleep(time.Duration(rnd.Int64N(int64(most)))) }
+
 	put(t, c, "old")
 	c.WantSame()
 	for _, i := range c.Members() {
 		c.CopyDisk(i)
 	}
+
 	for range 1 + rnd.IntN(4) {
 		c.Transfer(rnd.IntN(3))
 		put(t, c, "forgotten")
 	}
 	pause(20 * time.Second)
+
 	third := rnd.IntN(3)
 	for _, i := range rnd.Perm(3) {
 		if rnd.IntN(2) == 0 {
@@ -58,19 +61,23 @@ func forgetWrites(t *testing.T, c *skifftest.Cluster) {
 			c.Kill(i)
 		}
 	}
+
 	for _, i := range c.Members() {
 		if i != third {
 			c.PutBackDisk(i)
 			c.Restart(i)
 		}
 	}
+
 	last := 1 + rnd.IntN(50)
 	for i := range last {
 		require.NoError(t, c.Client().Put([]byte("last"), fmt.Append(nil, i+1), nil))
 	}
 	pause(time.Second)
+
 	c.Restart(third)
 	pause(5 * time.Second)
+
 	for _, i := range rnd.Perm(3) {
 		c.Kill(i)
 	}
@@ -82,12 +89,14 @@ func forgetWrites(t *testing.T, c *skifftest.Cluster) {
 	case <-c.Node(third).Done():
 	case <-time.After(30 * time.Second):
 	}
+
 	// A crash may have reset the third node's state to a point before the histories diverge. In
 	// that case it rejoins normally.
 	diverged := c.Node(third).Err()
 	if diverged != nil && !errors.Is(diverged, skiff.ErrDiverged) {
 		t.Errorf("node %d has ended: %v", third, diverged)
 	}
+
 	c.WaitReady() // waits for the other two nodes
 	for _, i := range c.Members() {
 		if i == third {
@@ -100,6 +109,7 @@ func forgetWrites(t *testing.T, c *skifftest.Cluster) {
 		}
 	}
 	c.WantSame()
+
 	if t.Failed() || diverged == nil {
 		return
 	}

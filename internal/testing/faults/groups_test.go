@@ -134,11 +134,13 @@ func faultsOf(c *skifftest.Cluster) (all []nemesis.Fault) {
 	} {
 		begin := func(*nemesis.Scene) (end func()) {
 			f.begin()
+
 			ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 			var crowd sync.WaitGroup
 			for range 200 {
 				crowd.Go(func() { _ = c.Client().WithContext(ctx).Put([]byte("k"), make([]byte, 10_000), nil) }) // may fail
 			}
+
 			return func() {
 				crowd.Wait()
 				cancel()
@@ -151,6 +153,7 @@ func faultsOf(c *skifftest.Cluster) (all []nemesis.Fault) {
 				}
 			}
 		}
+
 		all = append(all, nemesis.Fault{Name: f.name, Kind: nemesis.OnNodes, Spares: nemesis.AllClients, Begin: begin})
 	}
 	return all

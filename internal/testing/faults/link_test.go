@@ -30,6 +30,7 @@ func TestLinksUnderFaults(t *testing.T) {
 	t.Parallel()
 	faults.OnlyForLong(t)
 	seed, duration := faults.Setup(t, 5*time.Second)
+
 	synctest.Test(t, func(t *testing.T) {
 		little := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 200, time.Second, 200
@@ -39,9 +40,11 @@ func TestLinksUnderFaults(t *testing.T) {
 			l.clusters = append(l.clusters, skifftest.New(t, 3, little, skifftest.WithSeed(seed+i)))
 			l.own = append(l.own, map[string]string{})
 		}
+
 		owner := l.clusters[refusing].Client().Owners()
 		require.NoError(t, owner.Put([]byte("own-mirrored-"), []byte("a mirror"), nil))
 		fresh := skifftest.New(t, 1).Client()
+
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		var all sync.WaitGroup
@@ -50,16 +53,19 @@ func TestLinksUnderFaults(t *testing.T) {
 			all.Go(func() { l.link(ctx, i) })
 		}
 		all.Go(func() { l.reinstallPartner(ctx, fresh) })
+
 		shakeAll(t, duration, l.clusters...)
 		cancel()
 		all.Wait()
 		if l.writes == [3]int{} {
 			t.Error("no write was acknowledged during the faults")
 		}
+
 		require.NoError(t, owner.Delete([]byte("own-mirrored-"), nil))
 		l.sync(t.Context())
 		l.createConflicts(t.Context())
 		l.sync(t.Context())
+
 		l.check(t.Context())
 		l.checkConflicts(t.Context())
 	})
@@ -98,6 +104,7 @@ func (l *linkTest) reinstallPartner(ctx context.Context, fresh *skiff.DB) {
 	for link.SetPartner(ctx, db, p) != nil && ctx.Err() == nil {
 		time.Sleep(time.Second)
 	}
+
 	settings := new(leveldb.Batch)
 	for i := range 500 {
 		for c := range l.clusters {
@@ -107,6 +114,7 @@ func (l *linkTest) reinstallPartner(ctx context.Context, fresh *skiff.DB) {
 	if err := fresh.Write(settings, nil); err != nil {
 		l.t.Error(err)
 	}
+
 	for met := false; ctx.Err() == nil; time.Sleep(time.Second) {
 		run, cancel := context.WithTimeout(ctx, 10*time.Second)
 		if !met {
@@ -272,6 +280,7 @@ func (l *linkTest) check(ctx context.Context) {
 		require.NoError(l.t, it.Error())
 		contents = append(contents, pairs)
 	}
+
 	for i := range 3 {
 		if !maps.Equal(contents[i], contents[(i+1)%3]) {
 			for k := range contents[i] {
@@ -281,14 +290,17 @@ func (l *linkTest) check(ctx context.Context) {
 			}
 			l.t.Errorf("clusters %d and %d differ: %d and %d keys", i, (i+1)%3, len(contents[i]), len(contents[(i+1)%3]))
 		}
+
 		for key, want := range l.own[i] {
 			if got := contents[0][key]; want != "?" && got != want && key[0] == 'o' {
 				l.t.Errorf("%s is %q, and the last write was %q", key, got, want)
 			}
 		}
 	}
+
 	for key, writes := range l.shared {
 		l.checkShared(key, contents[0][key], writes)
 	}
+
 	l.t.Logf("%v writes, %v runs of the links, %d keys", l.writes, l.runs, len(contents[0]))
 }

@@ -60,7 +60,9 @@ func TestAnomaliesAreFound(t *testing.T) {
 		{"a write into the past", "G0 in real time", []listTxn{at(1, 2, add(x, 1)), at(3, 4, add(x, 2)), at(5, 6, read(x, 2, 1))}},
 		{"a write is lost", "G0 in real time", []listTxn{at(1, 2, add(x, 1)), at(3, 4, add(x, 2)), at(5, 6, read(x, 2))}},
 		{"a read of the future", "G1c in real time", []listTxn{at(1, 2, read(x, 1)), at(3, 4, add(x, 1))}},
-		{"reads that go back, with an unknown write", "G-single in real time", []listTxn{maybe(1, add(x, 1)), at(2, 3, read(x, 1)), at(4, 5, read(x))}},
+		{"reads that go back, with an unknown write", "G-single in real time", []listTxn{
+			maybe(1, add(x, 1)), at(2, 3, read(x, 1)), at(4, 5, read(x)),
+		}},
 		{"write skew with a third between", "G2 in real time", []listTxn{
 			at(1, 20, read(x), add(y, 1)), at(2, 3, add(x, 1)), at(4, 5, read(y)), at(21, 22, read(x, 1), read(y, 1)),
 		}},

@@ -66,7 +66,8 @@ func TestMirrorUnderFaults(t *testing.T) {
 			for _, c := range []*skifftest.Cluster{from, to} {
 				for _, i := range c.Members() {
 					s := c.Node(i).Stats()
-					t.Logf("%d: %s, term %d, leader %s, applied %d of %d, ready %t, %s", i, s.State, s.Term, s.Leader, s.AppliedIndex, s.LastIndex, s.Ready, s.WaitingFor)
+					t.Logf("%d: %s, term %d, leader %s, applied %d of %d, ready %t, %s",
+						i, s.State, s.Term, s.Leader, s.AppliedIndex, s.LastIndex, s.Ready, s.WaitingFor)
 				}
 			}
 		}
@@ -151,6 +152,7 @@ func (m *mirrorTest) mirror(ctx context.Context, r *rand.Rand) {
 			m.runStored(ctx, time.Duration(r.IntN(20_000))*time.Millisecond, second)
 			continue
 		}
+
 		run, cancel := context.WithTimeout(ctx, time.Duration(r.IntN(3000))*time.Millisecond)
 		var mistake sync.WaitGroup
 		if second {
@@ -163,10 +165,12 @@ func (m *mirrorTest) mirror(ctx context.Context, r *rand.Rand) {
 		cancel()
 		mistake.Wait()
 		m.runs++
+
 		o.OnDifference = mirror.Stop
 		if _, ok := errors.AsType[*mirror.DifferenceError](err); ok { // the source has deleted many keys
 			o.OnDifference = mirror.Replace
 		}
+
 		if r.IntN(10) == 0 {
 			m.mirrorEmptySource(ctx)
 		}
@@ -182,7 +186,8 @@ func (m *mirrorTest) clone(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	_, copying, err := m.copied(ctx)
-	return err == nil && !copying && mirror.Run(ctx, m.source, mirror.Cluster(m.staging), mirror.Options{Once: true, OnDifference: mirror.Replace}) == nil
+	return err == nil && !copying &&
+		mirror.Run(ctx, m.source, mirror.Cluster(m.staging), mirror.Options{Once: true, OnDifference: mirror.Replace}) == nil
 }
 
 // mirrorSecondSource mirrors the staging cluster into the same range by mistake, while the mirror of the source runs.
@@ -205,7 +210,8 @@ func (m *mirrorTest) mirrorEmptySource(ctx context.Context) {
 		return
 	}
 	m.mistakes++
-	if err := mirror.Run(ctx, m.reinstalled.Client(), mirror.Cluster(m.target), mirror.Options{Into: []byte(mirrorInto), Once: true}); err == nil {
+	if err := mirror.Run(ctx, m.reinstalled.Client(), mirror.Cluster(m.target),
+		mirror.Options{Into: []byte(mirrorInto), Once: true}); err == nil {
 		m.t.Error("an empty source has emptied the copy")
 	}
 }
@@ -220,11 +226,13 @@ func (m *mirrorTest) watch(ctx context.Context) {
 		if err != nil || copying {
 			continue
 		}
+
 		n, _ := strconv.Atoi(got[countKey])
 		if n < count {
 			m.t.Errorf("the copy goes back from transaction %d to %d", count, n)
 			return
 		}
+
 		for count < n {
 			count++
 			transact(count, func(key, value string) {
@@ -235,10 +243,12 @@ func (m *mirrorTest) watch(ctx context.Context) {
 				}
 			})
 		}
+
 		if !maps.Equal(got, want) {
 			m.t.Errorf("the copy is not the source after transaction %d: it has %d keys, want %d", n, len(got), len(want))
 			return
 		}
+
 		if m.seen++; m.seen == 1 {
 			close(m.compared)
 		}
@@ -257,6 +267,7 @@ func (m *mirrorTest) copied(ctx context.Context) (pairs map[string]string, copyi
 		if pairs != nil {
 			return pairs, false, nil
 		}
+
 		pairs = map[string]string{}
 		it := m.target.WithContext(ctx).NewIterator(nil, nil)
 		for it.Next() {
@@ -274,15 +285,18 @@ func (m *mirrorTest) copied(ctx context.Context) (pairs map[string]string, copyi
 func (m *mirrorTest) check(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
+
 	// A canceled transaction could still commit after the mirror's last run. Once this one has changed
 	// the count, it can only conflict.
 	require.NoError(m.t, m.source.Update(ctx, nextTransaction))
+
 	o := mirror.Options{Into: []byte(mirrorInto), Once: true}
 	err := mirror.Run(ctx, m.source, mirror.Cluster(m.target), o)
 	if _, ok := errors.AsType[*mirror.DifferenceError](err); ok {
 		o.OnDifference = mirror.Replace
 		err = mirror.Run(ctx, m.source, mirror.Cluster(m.target), o)
 	}
+
 	var r *mirror.Report
 	if err == nil {
 		r, err = mirror.Verify(ctx, m.source, mirror.Cluster(m.target), o)
@@ -291,12 +305,15 @@ func (m *mirrorTest) check(ctx context.Context) {
 		m.t.Errorf("in the end the copy differs: %+v, %v", r, err)
 		return
 	}
+
 	if _, err := mirror.Verify(ctx, m.reinstalled.Client(), mirror.Cluster(m.target), o); !errors.Is(err, mirror.ErrRestored) {
 		m.t.Errorf("compared with another source: %v", err)
 	}
+
 	if all, err := mirror.Statuses(ctx, mirror.Cluster(m.target)); err != nil || len(all) != 1 || all[0].Stopped.IsZero() {
 		m.t.Errorf("nobody runs the mirror, and its status is %+v, %v", all, err)
 	}
+
 	value, err := m.source.WithContext(ctx).Get([]byte(countKey), nil)
 	if m.written, _ = strconv.Atoi(string(value)); err != nil || m.written <= 1 || m.seen == 0 {
 		m.t.Errorf("%d transactions, %d comparisons, %v", m.written, m.seen, err)

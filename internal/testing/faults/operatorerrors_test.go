@@ -178,17 +178,20 @@ func TestOperatorMistakes(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	testmode.NoRetry(t)
+
 	for _, b := range operatorErrors {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				said := &divergenceLog{}
 				c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Logger = slog.New(said) }))
+
 				put(t, c, "old")
 				for _, i := range c.Members() {
 					c.CopyDisk(i)
 				}
 				put(t, c, "new")
+
 				b.do(t, c)
 				lost := wantOneState(t, c)
 				if lost && !b.undetectable && !said.any() {
@@ -234,6 +237,7 @@ func put(t *testing.T, c *skifftest.Cluster, key string) {
 func wantOneState(t *testing.T, c *skifftest.Cluster) (lost bool) {
 	t.Helper()
 	time.Sleep(10 * time.Second)
+
 	clusters, ready := map[string]bool{}, 0
 	for _, i := range c.Members() {
 		n := c.Node(i)
@@ -245,6 +249,7 @@ func wantOneState(t *testing.T, c *skifftest.Cluster) (lost bool) {
 			c.Kill(i)
 			continue
 		}
+
 		_, err = c.DB(i).Get([]byte("new9"), nil)
 		if err != nil && err != leveldb.ErrNotFound {
 			t.Errorf("node %d is ready, and cannot be read: %v", i, err)
@@ -253,6 +258,7 @@ func wantOneState(t *testing.T, c *skifftest.Cluster) (lost bool) {
 		ready++
 		clusters[n.Stats().ClusterID] = true
 	}
+
 	if len(clusters) > 1 {
 		t.Errorf("there are %d clusters", len(clusters))
 	}
@@ -284,6 +290,7 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 					copyOnce := func() {
 						require.NoError(t, mirror.Run(ctx, db, target, mirror.Options{Into: []byte("once/"), Once: true}))
 					}
+
 					write("old", 300)
 					for _, i := range c.Members() {
 						c.CopyDisk(i)
@@ -304,6 +311,7 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 					cached, err := cache.Open(ctx, db, nil)
 					require.NoError(t, err)
 					defer cached.Close()
+
 					var cursor skiff.Cursor
 					watched := make(chan error, 1)
 					others.Go(func() {
@@ -320,6 +328,7 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 					replaceDisks(c, c.PutBackDisk, c.Members()...)
 					c.WaitReady()
 					write("later", later)
+
 					if err := <-watched; !errors.Is(err, skiff.ErrCursor) {
 						t.Errorf("a watch through all this ends with %v", err)
 					}
@@ -331,6 +340,7 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 							break
 						}
 					}
+
 					copyOnce()
 					time.Sleep(30 * time.Second)
 					if got := len(cached.All()); got != 300+later || cached.Status().Err != nil {

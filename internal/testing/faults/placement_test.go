@@ -23,6 +23,7 @@ func TestPlacementUnderFaults(t *testing.T) {
 	t.Parallel()
 	faults.OnlyForLong(t)
 	seed, duration := faults.Setup(t, 5*time.Second)
+
 	synctest.Test(t, func(t *testing.T) {
 		little := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 200, time.Second, 200
@@ -32,6 +33,7 @@ func TestPlacementUnderFaults(t *testing.T) {
 		require.NoError(t, c.Client().Cluster().SetPlacement(t.Context(), policy))
 		p := &placementTest{Delayed: faults.Delayed{Cluster: c, Delay: faults.Delay()}, t: t, last: time.Now()}
 		p.Heal()
+
 		ctx, cancel := context.WithCancel(t.Context())
 		var writers sync.WaitGroup
 		for i := range 3 {
@@ -39,6 +41,7 @@ func TestPlacementUnderFaults(t *testing.T) {
 			writers.Go(func() { p.writeEverywhere(ctx, i) })
 		}
 		p.settle(nil)
+
 		r := rand.New(rand.NewPCG(c.Seed(), 1))
 		steps := 0
 		for end := time.Now().Add(duration); (time.Now().Before(end) || !p.triedBoth() && steps < 100) && !t.Failed(); steps++ {
@@ -46,8 +49,10 @@ func TestPlacementUnderFaults(t *testing.T) {
 		}
 		cancel()
 		writers.Wait()
+
 		c.WantSame()
-		t.Logf("%d losses, %d writes, %d of them everywhere and %d not; the longest wait was %v", steps, p.writes, p.everywhere, p.notEverywhere, p.longest)
+		t.Logf("%d losses, %d writes, %d of them everywhere and %d not; the longest wait was %v",
+			steps, p.writes, p.everywhere, p.notEverywhere, p.longest)
 		if !p.triedBoth() {
 			t.Error("writes to all voters were not tested")
 		}
@@ -187,6 +192,7 @@ func (p *placementTest) writeEverywhere(ctx context.Context, i int) {
 		short, cancel := context.WithTimeout(ctx, 3*time.Second)
 		err := p.Client().WithCommit(skiff.CommitAll).WithContext(short).Put(key, []byte(value), nil)
 		cancel()
+
 		stale := map[int]string{}
 		for _, i := range p.Members() {
 			if db := p.DB(i); db != nil && err == nil {
@@ -195,12 +201,14 @@ func (p *placementTest) writeEverywhere(ctx context.Context, i int) {
 				}
 			}
 		}
+
 		after := p.voters()
 		for voter, got := range stale {
 			if slices.Contains(before, voter) && slices.Contains(after, voter) {
 				p.t.Errorf("node %d votes and has %s, and %s is said to be at all voters", voter, got, value)
 			}
 		}
+
 		p.mu.Lock()
 		switch {
 		case err == nil:

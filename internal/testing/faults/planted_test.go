@@ -70,14 +70,17 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	if !*planted {
 		t.Skip("set -faults.planted")
 	}
+
 	turn := faults.Seed() % *plantedEvery
 	for _, b := range bugs {
 		if turn++; turn%*plantedEvery != 0 {
 			continue
 		}
+
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 			binary := build(t, b.of, plant(t, b.edits))
+
 			// Faults are random, so a run can miss the bug. A bug can also cause different
 			// failures, and only a failure that names the broken guarantee counts.
 			for range 3 {
@@ -87,6 +90,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 					t.Log("this run found nothing")
 					continue
 				}
+
 				if said := regexp.MustCompile(`.*(?:` + b.says + `).*`).Find(out); said != nil {
 					t.Logf("found after %v: %s", time.Since(begun).Round(100*time.Millisecond), said)
 					return
@@ -125,6 +129,7 @@ func (b bug) run(t *testing.T, binary string) (out []byte, failed bool) {
 	if b.late {
 		d = "20s"
 	}
+
 	args := []string{"-test.run=^" + test + "$", "-test.timeout=4m"}
 	if !b.alone {
 		args = append(args, "-faults.duration="+d)
@@ -132,6 +137,7 @@ func (b bug) run(t *testing.T, binary string) (out []byte, failed bool) {
 	if b.only != "" {
 		args = append(args, "-faults.only="+b.only)
 	}
+
 	cmd := exec.CommandContext(t.Context(), binary, args...)
 	cmd.Env = append(os.Environ(), "SKIFF_TEST_DEEP=1", "TMPDIR="+t.TempDir()) // a failed run leaves files there
 	out, err := cmd.CombinedOutput()

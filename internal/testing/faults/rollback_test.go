@@ -47,6 +47,7 @@ func thirdReturns(t *testing.T, round int, down bool) {
 			c.Stop(i)
 		}
 	}
+
 	write("old")
 	stop()
 	c.CopyDisk(0)
@@ -54,6 +55,7 @@ func thirdReturns(t *testing.T, round int, down bool) {
 	for i := range 3 {
 		c.Restart(i)
 	}
+
 	for i := range 50 {
 		write(fmt.Sprint("new", i))
 	}
@@ -61,18 +63,21 @@ func thirdReturns(t *testing.T, round int, down bool) {
 		c.Transfer((c.Leader() + 1) % 3)
 		c.WaitReady()
 	}
+
 	stop()
 	for i := range 2 {
 		c.PutBackDisk(i)
 		c.Restart(i)
 	}
 	write("since")
+
 	leader := c.Leader()
 	if down {
 		time.Sleep(time.Second) // until both have applied it
 		c.Kill(leader)
 	}
 	term := c.Node(1 - leader).Stats().Term
+
 	c.Restart(2)
 	time.Sleep(time.Second)
 	if down {
@@ -81,6 +86,7 @@ func thirdReturns(t *testing.T, round int, down bool) {
 	} else if now := c.Node(leader).Stats().Term; now != term {
 		t.Errorf("the third one has deposed the leader: the term was %d, and is %d", term, now)
 	}
+
 	write("the third one is back")
 	for _, key := range []string{"old", "since"} {
 		if _, err := c.Client().Get([]byte(key), nil); err != nil {

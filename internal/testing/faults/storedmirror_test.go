@@ -16,20 +16,24 @@ import (
 func (m *mirrorTest) runStored(ctx context.Context, d time.Duration, second bool) {
 	run, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
+
 	stored := mirror.Stored{Name: "copy", Nodes: []string{m.from.Address(0)}, Into: []byte(mirrorInto)}
-	if all, err := mirror.Statuses(run, mirror.Cluster(m.target)); err == nil && len(all) == 1 && all[0].Trouble != nil && !all[0].Stopped.IsZero() {
+	if all, err := mirror.Statuses(run, mirror.Cluster(m.target)); err == nil && len(all) == 1 &&
+		all[0].Trouble != nil && !all[0].Stopped.IsZero() {
 		stored.OnDifference = mirror.Replace // the source has deleted many keys
 	}
 	if mirror.Add(run, m.target, stored) != nil {
 		return // there is no leader
 	}
 	m.runs++
+
 	var mistake sync.WaitGroup
 	if second {
 		mistake.Go(func() { m.mirrorSecondSource(run) })
 	}
 	m.serve(run, m.from)
 	mistake.Wait()
+
 	if m.isProtected(ctx) {
 		m.mistakes++
 		run, cancel := context.WithTimeout(ctx, 20*time.Second)
@@ -57,6 +61,7 @@ func (m *mirrorTest) serve(ctx context.Context, source *skifftest.Cluster) {
 	dial := func(ctx context.Context, nodes []string) (*skiff.DB, error) {
 		return skiff.Dial(ctx, nodes, skiff.DialOptions{Transport: source.Transport("mirror")})
 	}
+
 	var all sync.WaitGroup
 	defer all.Wait()
 	serving := map[int]*skiff.Node{}
@@ -67,6 +72,7 @@ func (m *mirrorTest) serve(ctx context.Context, source *skifftest.Cluster) {
 				continue
 			}
 			serving[i] = node
+
 			while, cancel := context.WithCancel(ctx)
 			all.Go(func() { _ = mirror.Serve(while, node, dial, nil) })
 			all.Go(func() {
