@@ -48,7 +48,7 @@ func (u uploads) want(t *testing.T) {
 	t.Helper()
 	files, err := os.ReadDir(u.remote)
 	if err != nil || len(files) != 1 || !regexp.MustCompile(`^20\d\d-\d\d-\d\dT\d\d\d\d\.skiff$`).MatchString(files[0].Name()) {
-		t.Fatalf("uploaded were %v, %v", files, err)
+		t.Fatalf("the uploads are %v, %v, want one file, named after its time", files, err)
 	}
 	out, err := exec.Command(filepath.Join(u.bin, "skiff"), "backup", "--verify", filepath.Join(u.remote, files[0].Name())).CombinedOutput()
 	if err != nil {
@@ -63,8 +63,10 @@ func (p *pods) backUp() uploads {
 	var cron batchv1.CronJob
 	require.NoError(t, yaml.UnmarshalStrict([]byte(source(t, "deploy/kubernetes-backup.yaml")), &cron))
 	job, u := cron.Spec.JobTemplate.Spec, newUploads(t)
-	if deadline := job.ActiveDeadlineSeconds; deadline == nil || *deadline >= 3600 {
-		t.Error("a job that hangs prevents the next one")
+	if deadline := job.ActiveDeadlineSeconds; deadline == nil {
+		t.Error("the job has no activeDeadlineSeconds, so a job that hangs prevents the next one")
+	} else if *deadline >= 3600 {
+		t.Errorf("activeDeadlineSeconds is %d, want less than 3600: a job that hangs prevents the next one", *deadline)
 	}
 	if out := p.runJob(job.Template.Spec, u); !strings.Contains(out, "complete: ") {
 		t.Errorf("the job does not verify its backup:\n%s", out)

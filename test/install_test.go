@@ -132,7 +132,7 @@ func want(t *testing.T, cmd *exec.Cmd, text string) {
 	t.Helper()
 	out, err := cmd.CombinedOutput()
 	if err != nil || !strings.Contains(string(out), text) {
-		t.Fatalf("%s: %v\n%s", cmd, err, out)
+		t.Fatalf("%s: %v, want success and %q in:\n%s", cmd, err, text, out)
 	}
 }
 
@@ -157,7 +157,7 @@ func build(t *testing.T) *image {
 		switch instruction := words[0]; instruction {
 		case "FROM", "ARG", "ENTRYPOINT":
 			if instruction == "FROM" && words[1] != "scratch" {
-				t.Errorf("%s", line)
+				t.Errorf("got %s, want FROM scratch", line)
 			}
 		case "COPY":
 			i.copy(t, words[1], words[2])

@@ -41,7 +41,7 @@ func template(t *testing.T) (corev1.Service, policyv1.PodDisruptionBudget, appsv
 	var set appsv1.StatefulSet
 	objects := bytes.Split(file, []byte("\n---\n"))
 	if len(objects) != 3 {
-		t.Fatalf("%d objects", len(objects))
+		t.Fatalf("the template has %d objects, want 3: a service, a budget and a set", len(objects))
 	}
 	for i, object := range []any{&service, &budget, &set} {
 		require.NoError(t, yaml.UnmarshalStrict(objects[i], object))
@@ -77,9 +77,18 @@ func TestKubernetesTemplate(t *testing.T) {
 		}
 	}
 
-	if service.Name != set.Spec.ServiceName || service.Spec.ClusterIP != corev1.ClusterIPNone ||
-		!service.Spec.PublishNotReadyAddresses || set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement {
-		t.Error("pods cannot find each other before they are ready")
+	// Pods must find each other before they are ready.
+	if service.Name != set.Spec.ServiceName {
+		t.Errorf("the set's serviceName is %q, want %q", set.Spec.ServiceName, service.Name)
+	}
+	if service.Spec.ClusterIP != corev1.ClusterIPNone {
+		t.Errorf("clusterIP is %q, want %q", service.Spec.ClusterIP, corev1.ClusterIPNone)
+	}
+	if !service.Spec.PublishNotReadyAddresses {
+		t.Error("publishNotReadyAddresses is false, want true")
+	}
+	if set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement {
+		t.Errorf("podManagementPolicy is %q, want %q", set.Spec.PodManagementPolicy, appsv1.ParallelPodManagement)
 	}
 }
 
@@ -101,8 +110,11 @@ func TestKubernetesScheduling(t *testing.T) {
 	}
 
 	r := pod.Spec.Containers[0].Resources
-	if r.Requests.Cpu().IsZero() || r.Requests.Memory().IsZero() || r.Limits.Memory().IsZero() || !r.Limits.Cpu().IsZero() {
-		t.Errorf("want requests, a memory limit and no CPU limit: %v", r)
+	if r.Requests.Cpu().IsZero() || r.Requests.Memory().IsZero() {
+		t.Errorf("the requests are %v, want CPU and memory", r.Requests)
+	}
+	if r.Limits.Memory().IsZero() || !r.Limits.Cpu().IsZero() {
+		t.Errorf("the limits are %v, want memory and no CPU", r.Limits)
 	}
 	if env, want := (&pods{hosts: &hosts{t: t}, dirs: []string{""}}).env(0),
 		fmt.Sprint("GOMEMLIMIT=", r.Limits.Memory().Value()); !slices.Contains(env, want) {
@@ -302,7 +314,7 @@ func (p *pods) upgrade(down int) (deleted []int) {
 	}
 
 	if output, ok := k.upgrade(t); !ok || !strings.Contains(output, "waiting for member /dns/skiff-1.skiff/tcp/9490") {
-		t.Fatal(output)
+		t.Fatalf("the upgrade finished: %t, want it to wait for skiff-1 and then finish:\n%s", ok, output)
 	}
 	return deleted
 }
@@ -355,7 +367,7 @@ func TestKubernetesPods(t *testing.T) {
 
 	p.running[1].stop()
 	if deleted := p.upgrade(1); !slices.Equal(deleted, []int{2, 1, 0}) {
-		t.Errorf("the upgrade has deleted the pods %v", deleted)
+		t.Errorf("the upgrade has deleted the pods %v, want [2 1 0]", deleted)
 	}
 
 	p.startBeforeDNS(3)
@@ -371,7 +383,7 @@ func TestKubernetesPods(t *testing.T) {
 	}
 
 	if out, err := p.exec(0, "peers"); err != nil || strings.Count(out, " voter ") != 4 {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("peers: %v, want 4 voters in:\n%s", err, out)
 	}
 
 	p.name("skiff-0.skiff")
@@ -388,7 +400,7 @@ func TestKubernetesPods(t *testing.T) {
 	}
 
 	if !p.passes(3, container.ReadinessProbe) || !p.passes(3, container.LivenessProbe) {
-		t.Error("a probe fails")
+		t.Error("the readiness or the liveness probe of pod 3 fails, want both to pass")
 	}
 
 	p.restoresItsBackup()
@@ -408,7 +420,8 @@ func (p *pods) restoresItsBackup() {
 	run(0, "put", "k", "after the backup")
 	p.restore(u)
 	if value, peers := run(2, "get", "k"), run(0, "peers"); value != "in the backup" || strings.Count(peers, " voter ") != len(p.running) {
-		p.t.Errorf("the restored cluster has %q, and these members:\n%s", value, peers)
+		p.t.Errorf("the restored cluster has %q, want 'in the backup', and %d voters in:\n%s",
+			value, len(p.running), peers)
 	}
 }
 
@@ -456,7 +469,7 @@ func TestServiceRecords(t *testing.T) {
 	command := host.In(withResolver(resolver,
 		append([]string{h.binary, "peers", "--node", "srv:_skiff._tcp.shop"}, security("app")...)...)...)
 	if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil || strings.Count(string(out), " voter ") != 3 {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("peers: %v, want 3 voters in:\n%s", err, out)
 	}
 }
 
@@ -486,7 +499,8 @@ func TestMulticast(t *testing.T) {
 
 	args := strings.Fields(serve)
 	if len(args) < 7 || strings.Join(args[:2], " ") != "skiff serve" {
-		t.Fatalf("docs/discovery.md has no command for multicast: %q", args)
+		t.Fatalf("the multicast command in docs/discovery.md is %q, want 'skiff serve' and at least 7 words in all",
+			args)
 	}
 	args = args[2:]
 	for i, a := range args {
@@ -519,6 +533,6 @@ func TestMulticast(t *testing.T) {
 	command := host.In(append([]string{h.binary, "peers", "--node", "mdns:shop"}, security...)...)
 	out, err := exec.Command(command[0], command[1:]...).CombinedOutput()
 	if err != nil || strings.Count(string(out), " voter ") != 4 {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("peers: %v, want 4 voters in:\n%s", err, out)
 	}
 }

@@ -142,7 +142,7 @@ func (m *mixed) readBusily(leader int) {
 			require.NoError(m.t, db.Put(key, []byte(want), nil))
 		}
 		if got, err := db.Get(key, nil); err != nil || string(got) != want {
-			m.t.Fatalf("read %d: %q, %v", i, got, err)
+			m.t.Fatalf("read %d: %q, %v, want %q", i, got, err, want)
 		}
 	}
 }
@@ -249,8 +249,10 @@ func (m *mixed) wantRefused() {
 		"the right to create":                db.Cluster().Grant(testmode.Context(m.t), "till", skiff.Rights{Create: [][]byte{nil}}),
 	} {
 		level, ok := errors.AsType[*skiff.LevelError](err)
-		if !ok || !errors.Is(err, skiff.ErrUnsupported) || len(level.Behind) != 1 || level.Behind[0].Address != m.Address(2) {
-			m.t.Errorf("%s, with a member of %s: %v", what, m.release, err)
+		if !ok || !errors.Is(err, skiff.ErrUnsupported) {
+			m.t.Errorf("%s, with a member of %s: got %v, want a LevelError that matches ErrUnsupported", what, m.release, err)
+		} else if len(level.Behind) != 1 || level.Behind[0].Address != m.Address(2) {
+			m.t.Errorf("%s, with a member of %s: Behind is %+v, want only %s", what, m.release, level.Behind, m.Address(2))
 		}
 	}
 }
@@ -268,7 +270,8 @@ func (m *mixed) writeInBackground() {
 				m.t.Fatalf("write %d in the background by the %s, with a leader of %s: %v", i, name, m.release, err)
 			}
 			if got, err := db.Get(key, nil); err != nil || !bytes.Equal(got, value) {
-				m.t.Fatalf("after write %d in the background by the %s, with a leader of %s: %q, %v", i, name, m.release, got, err)
+				m.t.Fatalf("after write %d in the background by the %s, with a leader of %s: %q, %v, want %q",
+					i, name, m.release, got, err, value)
 			}
 		}
 	}
@@ -306,7 +309,7 @@ func (m *mixed) upgradeLast() {
 	}
 
 	if cursor := m.cursor(0); strings.Count(cursor, ":") != 2 {
-		m.t.Errorf("the cursor %s has no hash, although all nodes are of today", cursor)
+		m.t.Errorf("the cursor is %s, want 2 colons: it has a hash once all nodes are upgraded", cursor)
 	}
 
 	m.lead(1)

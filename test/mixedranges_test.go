@@ -55,7 +55,7 @@ func (m *mixed) commitRangeTransaction(others int, conflicts bool) {
 	tr.Discard()
 	for _, i := range m.Members() {
 		if has, err := m.DB(i).Has([]byte(prefix+"committed"), nil); has == conflicts || err != nil {
-			m.t.Errorf("node %d has committed the scan of %q: %t, %v", i, prefix, has, err)
+			m.t.Errorf("node %d has committed the scan of %q: %t, %v, want %t", i, prefix, has, err, !conflicts)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestEqualDisksFillUp(t *testing.T) {
 				written := fillCluster(t, db)
 				t.Logf("round %d: %d MiB were written", round, written>>20)
 				if written < size/16 {
-					t.Errorf("only %d MiB fit", written>>20)
+					t.Errorf("only %d MiB fit, want at least %d", written>>20, size/16>>20)
 				}
 				if _, err := db.DeleteRange(t.Context(), nil); err != nil {
 					t.Fatal(err)
@@ -129,7 +129,7 @@ func TestCompactionOnATightDisk(t *testing.T) {
 	c.Settle(0)
 	require.NoError(t, disks[0].Leave(12<<20))
 	if err := c.DB(0).CompactRange(util.Range{}); !errors.Is(err, skiff.ErrNoSpace) {
-		t.Errorf("with 12 MiB free: %v", err)
+		t.Errorf("with 12 MiB free: got %v, want ErrNoSpace", err)
 	}
 	if err := errors.Join(disks[0].Free(), disks[0].Leave(48<<20), c.DB(0).CompactRange(util.Range{})); err != nil {
 		t.Errorf("with 48 MiB free: %v", err)
@@ -155,7 +155,7 @@ func TestSnapshotThatDoesNotFit(t *testing.T) {
 	c.Restart(follower)
 	c.Wait(refused, "node %d refuses the state", follower)
 	if received.Load() > 30<<20 {
-		t.Errorf("%d MiB were received", received.Load()>>20)
+		t.Errorf("%d MiB were received, want at most 30", received.Load()>>20)
 	}
 	require.NoError(t, disks[follower].Free())
 	c.Settle(follower)

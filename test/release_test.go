@@ -54,7 +54,7 @@ func TestTagsOfReleases(t *testing.T) {
 		t.Errorf("tags:\n%swant:\n%s", got, &want)
 	}
 	if got := strings.Fields(shell(t, dir, "cat pushes")); !slices.Equal(got, slices.Repeat([]string{"1"}, len(released.States))) {
-		t.Errorf("tags per push: %v", got)
+		t.Errorf("tags per push: %v, want 1 in each of %d pushes", got, len(released.States))
 	}
 }
 
@@ -64,7 +64,7 @@ func TestWorkflowsUseLatestGo(t *testing.T) {
 	version := regexp.MustCompile(`(?m)^go (\d+\.\d+)`).FindStringSubmatch(source(t, "go.mod"))[1]
 	files, err := os.ReadDir("../.github/workflows")
 	if err != nil || len(files) == 0 {
-		t.Fatal(files, err)
+		t.Fatalf("got the files %v, %v, want at least one", files, err)
 	}
 	for _, f := range files {
 		text := source(t, ".github/workflows/"+f.Name())

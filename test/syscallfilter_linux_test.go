@@ -46,7 +46,7 @@ func TestSystemdSystemCallFilter(t *testing.T) {
 	defer time.AfterFunc(time.Minute, func() { _ = cmd.Process.Kill() }).Stop()
 	waitErr := cmd.Wait()
 	if cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGSYS {
-		t.Errorf("without fsync: %v", waitErr)
+		t.Errorf("without fsync: got %v, want SIGSYS", waitErr)
 	}
 }
 

@@ -62,7 +62,7 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 
 	require.NoError(t, errors.Join(db.Leases().Revoke(ctx, lease.ID), db.Put([]byte("stop"), nil, nil)))
 	if err := db.Update(ctx, login); !errors.Is(err, skiff.ErrConditionEnded) {
-		t.Errorf("after the condition has failed: %v", err)
+		t.Errorf("after the condition has failed: got %v, want ErrConditionEnded", err)
 	}
 	wantKeys(users, "user")
 }

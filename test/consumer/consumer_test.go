@@ -79,7 +79,7 @@ func TestProgram(t *testing.T) {
 		// -trimpath lets the build cache reuse the packages, although the directory changes.
 		run("go", "build", "-trimpath", "-mod="+mod, "-o", "program", ".")
 		if out := run("./program"); !strings.HasSuffix(out, "hello\n") {
-			t.Errorf("with -mod=%s the program prints\n%s", mod, out)
+			t.Errorf("with -mod=%s, want hello at the end of the output; got:\n%s", mod, out)
 		}
 	}
 }

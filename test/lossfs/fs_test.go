@@ -74,7 +74,7 @@ func TestContent(t *testing.T) {
 	_, err = file.WriteAt([]byte("later"), 0)
 	require.NoError(t, err)
 	if string(mapped[:5]) != "later" {
-		t.Errorf("the mapping has %q", mapped[:5])
+		t.Errorf("the mapping has %q, want 'later'", mapped[:5])
 	}
 	require.NoError(t, unix.Munmap(mapped))
 }
@@ -86,6 +86,7 @@ func TestNames(t *testing.T) {
 	require.NoError(t, os.Mkdir(dir, 0o700))
 	require.NoError(t, os.Rename(a, b))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "c"), nil, 0o600))
+
 	for what, failure := range map[string]struct{ got, want error }{
 		"open what was renamed":    {errorOf(os.Stat(a)), fs.ErrNotExist},
 		"make again":               {os.Mkdir(dir, 0o700), fs.ErrExist},
@@ -93,16 +94,19 @@ func TestNames(t *testing.T) {
 		"move elsewhere":           {os.Rename(b, filepath.Join(dir, "b")), syscall.EXDEV},
 	} {
 		if !errors.Is(failure.got, failure.want) {
-			t.Errorf("%s: %v", what, failure.got)
+			t.Errorf("%s: got %v, want %v", what, failure.got, failure.want)
 		}
 	}
+
 	entries, err := os.ReadDir(path)
 	require.NoError(t, err)
-	if len(entries) != 2 || entries[0].Name() != "b" || entries[1].Name() != "dir" || !entries[1].IsDir() {
+	if len(entries) != 2 {
+		t.Errorf("got %v, want two entries", entries)
+	} else if entries[0].Name() != "b" || entries[1].Name() != "dir" || !entries[1].IsDir() {
 		t.Errorf("got %v, want b and the directory dir", entries)
 	}
 	if got, err := os.ReadFile(b); err != nil || string(got) != "1" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("the renamed file has %q, %v, want 1", got, err)
 	}
 	require.NoError(t, os.RemoveAll(dir))
 }
@@ -116,16 +120,16 @@ func TestCrashAndWipe(t *testing.T) {
 	require.NoError(t, os.WriteFile(other, []byte("2"), 0o600))
 	require.NoError(t, f.remount(func() { f.disk.crash(losses[1]) }))
 	if got, err := os.ReadFile(synced); err != nil || string(got) != "1" {
-		t.Errorf("synced: %q, %v", got, err)
+		t.Errorf("synced: %q, %v, want 1", got, err)
 	}
 	if _, err := os.Stat(other); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("not synced: %v", err)
+		t.Errorf("not synced: got %v, want ErrNotExist", err)
 	}
 	_, err := f.Crash()
 	require.NoError(t, err)
 	require.NoError(t, f.Wipe())
 	if entries, err := os.ReadDir(path); err != nil || len(entries) > 0 {
-		t.Errorf("wiped: %v, %v", entries, err)
+		t.Errorf("wiped: %v, %v, want no entries", entries, err)
 	}
 }
 
@@ -187,7 +191,7 @@ func TestInjectedFaults(t *testing.T) {
 				"overwrite": overwrite, "reserved": reserved, "extend": extend, "create": create, "remove": remove, "sync": file.Sync,
 			} {
 				if err := do(); !errors.Is(err, test.fails[what]) {
-					t.Errorf("%s: %v", what, err)
+					t.Errorf("%s: got %v, want %v", what, err, test.fails[what])
 				}
 			}
 		})

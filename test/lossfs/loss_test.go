@@ -185,7 +185,7 @@ func (s *script) failSync(name string) {
 	s.t.Helper()
 	s.d.faults.failSyncs = true
 	if failure := s.d.sync(s.file(name)); failure != syscall.EIO {
-		s.t.Fatal(failure)
+		s.t.Fatalf("got %v, want EIO", failure)
 	}
 	s.d.faults.failSyncs = false
 }

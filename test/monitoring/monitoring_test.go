@@ -27,7 +27,7 @@ func rules(t *testing.T) []rulefmt.Rule {
 	require.NoError(t, err)
 	groups, errs := rulefmt.Parse(file, false, model.UTF8Validation, newParser(), slog.New(slog.DiscardHandler))
 	if len(errs) > 0 || len(groups.Groups) != 1 {
-		t.Fatal(errs)
+		t.Fatalf("the rules have the errors %v, want none, and exactly one group", errs)
 	}
 	return groups.Groups[0].Rules
 }
@@ -237,7 +237,7 @@ func TestAlertWithoutAnyMetrics(t *testing.T) {
 	s := newScrapes()
 	s.times = []time.Time{time.Unix(0, 0), time.Unix(300, 0)}
 	if got := s.fired(t, rules(t)); len(got) != 1 || !slices.Equal(got[cluster{}], []string{"SkiffNoNodeAnswers critical"}) {
-		t.Errorf("%q", got)
+		t.Errorf("the alerts are %q, want only SkiffNoNodeAnswers critical", got)
 	}
 }
 
@@ -254,7 +254,8 @@ func TestAlertsAreExplained(t *testing.T) {
 		anchor, found := strings.CutPrefix(rule.Annotations["runbook_url"],
 			"https://github.com/skiffdb/skiff/blob/main/docs/operations.md#")
 		if !found || !slices.Contains(anchors, anchor) {
-			t.Errorf("%s links to %s", rule.Alert, rule.Annotations["runbook_url"])
+			t.Errorf("%s links to %s, want a heading of docs/operations.md",
+				rule.Alert, rule.Annotations["runbook_url"])
 		}
 		if rule.Annotations["summary"] == "" || rule.Labels["severity"] == "" {
 			t.Errorf("%s has no summary or severity", rule.Alert)
@@ -312,7 +313,7 @@ func TestDashboard(t *testing.T) {
 			for _, selector := range selectors(t, text) {
 				for _, one := range s.query(t, engine, selector.String(), end) {
 					if (cluster{one.Metric.Get("job"), one.Metric.Get("group")}) != c {
-						t.Fatalf("%s selects %s", text, one.Metric)
+						t.Fatalf("%s selects %s, want only series of %v", text, one.Metric, c)
 					}
 				}
 			}

@@ -76,7 +76,7 @@ func TestCutsApplyToAliases(t *testing.T) {
 		t.Error("it arrived")
 	}
 	if got := l.ByIP(far.RemoteAddr().(*net.TCPAddr).AddrPort().Addr()); got != a {
-		t.Errorf("from host %d", got.Number())
+		t.Errorf("from host %d, want host %d", got.Number(), a.Number())
 	}
 }
 
@@ -92,11 +92,11 @@ func TestNoLeftovers(t *testing.T) {
 	require.NoError(t, err)
 	for _, name := range left {
 		if len(name) >= len(l.prefix) && name[:len(l.prefix)] == l.prefix {
-			t.Error(name)
+			t.Errorf("the namespace %s is left", name)
 		}
 	}
 	if _, err := net.InterfaceByName(l.port); err == nil {
-		t.Error(l.port)
+		t.Errorf("the interface %s is left", l.port)
 	}
 }
 

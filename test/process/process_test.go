@@ -36,13 +36,13 @@ func TestOutput(t *testing.T) {
 		"sh", "-c", "echo one; printf tw; sleep 0.01; echo o; printf thr; echo log >&2; exit 3")
 	<-p.Done()
 	if exit, ok := errors.AsType[*exec.ExitError](p.Err()); !ok || exit.ExitCode() != 3 {
-		t.Errorf("ended with %v", p.Err())
+		t.Errorf("ended with %v, want exit code 3", p.Err())
 	}
 	if want := []string{"one", "two"}; !slices.Equal(got, want) {
 		t.Errorf("printed %q, want %q", got, want)
 	}
 	if text, err := os.ReadFile(log.Name()); err != nil || string(text) != "log\n" {
-		t.Errorf("logged %q, %v", text, err)
+		t.Errorf("logged %q, %v, want %q", text, err, "log\n")
 	}
 }
 
@@ -72,17 +72,17 @@ func TestStartOnAThreadThatExits(t *testing.T) {
 func TestSignals(t *testing.T) {
 	p, _ := start(t, func([]byte) {}, "sleep", "1000")
 	if files, err := p.Files(); err != nil || files < 3 {
-		t.Errorf("%d files, %v", files, err)
+		t.Errorf("%d files, %v, want at least 3", files, err)
 	}
 	if memory, err := p.Memory(); err != nil || memory < 4096 {
-		t.Errorf("%d bytes of memory, %v", memory, err)
+		t.Errorf("%d bytes of memory, %v, want at least 4096", memory, err)
 	}
 	for _, s := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGKILL} {
 		require.NoError(t, p.Signal(s))
 	}
 	<-p.Done()
 	if exit, ok := errors.AsType[*exec.ExitError](p.Err()); !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
-		t.Errorf("ended with %v", p.Err())
+		t.Errorf("ended with %v, want SIGKILL", p.Err())
 	}
 	if err := p.Signal(syscall.SIGTERM); err != nil {
 		t.Errorf("one that has ended: %v", err)
@@ -92,7 +92,7 @@ func TestSignals(t *testing.T) {
 func TestStartErrors(t *testing.T) {
 	_, err := Start([]string{"/nowhere/skiff", "serve"}, func([]byte) {}, nil)
 	if !errors.Is(err, os.ErrNotExist) || !strings.Contains(err.Error(), "/nowhere/skiff serve") {
-		t.Error(err)
+		t.Errorf("got %v, want ErrNotExist with the command", err)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestBinary(t *testing.T) {
 	path, err := Binary()
 	require.NoError(t, err)
 	if again, err := Binary(); err != nil || again != path {
-		t.Errorf("%s and then %s, %v", path, again, err)
+		t.Errorf("%s and then %s, %v, want the same path", path, again, err)
 	}
 	if out, err := exec.Command(path, "version").CombinedOutput(); err != nil {
 		t.Errorf("%s: %v", out, err)

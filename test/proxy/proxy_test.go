@@ -45,7 +45,7 @@ func TestProxy(t *testing.T) {
 
 			near, far := connect(t, from, to)
 			if got := l.ByIP(ipOf(near.RemoteAddr())); got != l.Outside() {
-				t.Errorf("connected with host %d", got.Number())
+				t.Errorf("connected with host %d, want host %d", got.Number(), l.Outside().Number())
 			}
 			if got := ipOf(far.RemoteAddr()); got != from.Alias() {
 				t.Errorf("connected from %v, want %v", got, from.Alias())
@@ -126,7 +126,7 @@ func wantEnd(t *testing.T, c net.Conn) {
 	t.Helper()
 	require.NoError(t, c.SetReadDeadline(time.Now().Add(5*time.Minute)))
 	if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("it goes on: %v", err)
+		t.Errorf("the read returned %v, want a closed connection", err)
 	}
 	c.Close()
 }

@@ -60,7 +60,7 @@ func rewrite(t *testing.T, path string) {
 	for i := first; i <= last && last > 0; i++ {
 		var entry raft.Log
 		if err := from.GetLog(i, &entry); err != nil || entry.Index != i {
-			t.Fatalf("entry %d: %+v, %v", i, entry, err)
+			t.Fatalf("entry %d: %+v, %v, want that index", i, entry, err)
 		}
 		require.NoError(t, to.StoreLog(&entry))
 	}

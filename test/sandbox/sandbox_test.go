@@ -33,13 +33,13 @@ func TestKilledTests(t *testing.T) {
 	require.NoError(t, tests.Start())
 	lines := bufio.NewReader(out)
 	if line, err := lines.ReadString('\n'); line != "hangs\n" {
-		t.Fatalf("%q, %v", line, err)
+		t.Fatalf("the first line is %q, %v, want 'hangs'", line, err)
 	}
 
 	require.NoError(t, tests.Process.Kill())
 	// The output reaches EOF once all processes have closed the pipe.
 	if rest, err := io.ReadAll(lines); len(rest) != 0 || err != nil {
-		t.Errorf("%q, %v", rest, err)
+		t.Errorf("after the kill, the output is %q, %v, want none", rest, err)
 	}
 	_ = tests.Wait() // it was killed
 
