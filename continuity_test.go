@@ -354,7 +354,7 @@ func TestAppendAfterSnapshotTransfer(t *testing.T) {
 			before(t, s, f)
 			require.NoError(t, f.raft.Snapshot().Error())
 			if first, err := f.log.FirstIndex(); err != nil || first != 6 {
-				t.Fatalf("the log begins at %d, %v", first, err)
+				t.Fatalf("the log begins at %d, %v, want 6", first, err)
 			}
 		}
 	}
@@ -471,7 +471,7 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 				r, err := newRaft(quietConfig(), m.fsm, log, m.snapshots, e.transport)
 				if atStart {
 					if err == nil || r != nil {
-						t.Errorf("raft started: %v", err)
+						t.Errorf("got a raft instance: %t, and the error %v, want only an error", r != nil, err)
 					}
 					if err := <-failed; !errors.Is(err, errBadDisk) {
 						t.Errorf("reported failure %v, want errBadDisk", err)
@@ -500,7 +500,7 @@ func TestFailedWriteOfTermStopsRaft(t *testing.T) {
 					t.Error("the follower acknowledged the request")
 				}
 				if term, err := log.Term(); err != nil || term != 0 {
-					t.Errorf("term %d is stored, %v", term, err)
+					t.Errorf("term %d is stored, %v, want 0", term, err)
 				}
 			})
 		})

@@ -31,7 +31,7 @@ func (n *crashNode) check(t *testing.T, l *recording, p promise) {
 	states, err := n.root.List()
 	require.NoError(t, err)
 	if current, err := n.root.Current(); err != nil || !slices.Equal(states, []string{current}) {
-		t.Errorf("there are states %q, and the current one is %q, %v", states, current, err)
+		t.Errorf("there are states %q, and the current one is %q, %v, want only the current one", states, current, err)
 	}
 
 	store := n.fsm.Store()

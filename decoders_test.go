@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -89,7 +90,7 @@ func FuzzPlacement(f *testing.F) {
 	f.Fuzz(func(t *testing.T, encoded []byte) {
 		p, err := decodePlacement(encoded)
 		if err == nil && (p.Voters < 3 || p.ReplaceAfter < 0) {
-			t.Errorf("%q was accepted as %+v", encoded, p)
+			t.Errorf("%q was accepted as %+v, want at least 3 voters and no negative ReplaceAfter", encoded, p)
 		}
 	})
 }
@@ -107,7 +108,8 @@ func FuzzMessages(f *testing.F) {
 			var err error
 			used := allocated(func() { err = msgpackutil.Unmarshal(b, m) })
 			if used > 64<<10+2000*uint64(len(b)) { // a large struct can be encoded in one byte
-				t.Errorf("%v: %d bytes were allocated for %d", kind, used, len(b))
+				t.Errorf("%v: %d bytes were allocated for %d, want at most 64 KiB and 2,000 per byte",
+					kind, used, len(b))
 			}
 			if err != nil {
 				continue
@@ -118,7 +120,7 @@ func FuzzMessages(f *testing.F) {
 				t.Fatalf("%+v does not decode: %v", m, err)
 			}
 			if len(mustMarshal(again)) != len(encoded) { // compares lengths only, because the order of maps is random
-				t.Errorf("%+v became %+v", m, again)
+				t.Errorf("%+v became %+v in a round trip, want the same encoded length", m, again)
 			}
 		}
 	})
@@ -134,7 +136,7 @@ func FuzzDecodeConfiguration(f *testing.F) {
 		var c raft.Configuration
 		var err error
 		if used := allocated(func() { c, err = consensus.DecodeConfiguration(data) }); used > 1<<20+1000*uint64(len(data)) {
-			t.Errorf("%d bytes were allocated for %d", used, len(data))
+			t.Errorf("%d bytes were allocated for %d, want at most 1 MiB and 1,000 per byte", used, len(data))
 		}
 		if err != nil {
 			return
@@ -143,7 +145,7 @@ func FuzzDecodeConfiguration(f *testing.F) {
 		again, err := consensus.DecodeConfiguration(raft.EncodeConfiguration(c))
 		require.NoError(t, err)
 		if len(again.Servers) != len(c.Servers) || len(c.Servers) > 0 && !reflect.DeepEqual(again, c) {
-			t.Errorf("%+v became %+v", c, again)
+			t.Errorf("%+v became %+v in a round trip, want no change", c, again)
 		}
 	})
 }
@@ -236,7 +238,7 @@ func FuzzServe(f *testing.F) {
 		default:
 		}
 		if s := n.State(); s != StateLeader {
-			t.Fatalf("after method %d the node is %s", method, s)
+			t.Fatalf("after method %d the node is %s, want %s", method, s, StateLeader)
 		}
 	})
 }
@@ -388,10 +390,14 @@ func TestFlippedBitsInRaftRequest(t *testing.T) {
 				continue
 			}
 			accepted++
-			if got.Index != want.Index || got.Type != want.Type ||
-				!bytes.Equal(got.Data, want.Data) || !bytes.Equal(got.Extensions, want.Extensions) {
-				t.Errorf("bit %d of byte %d, after %q: got the entry %+v",
-					bit%8, bit/8, message[max(0, bit/8-12):bit/8], got)
+
+			where := fmt.Sprintf("bit %d of byte %d, after %q", bit%8, bit/8, message[max(0, bit/8-12):bit/8])
+			if got.Index != want.Index || got.Type != want.Type {
+				t.Errorf("%s: got index %d and type %v, want %d and %v", where, got.Index, got.Type, want.Index, want.Type)
+			}
+			if !bytes.Equal(got.Data, want.Data) || !bytes.Equal(got.Extensions, want.Extensions) {
+				t.Errorf("%s: got the data %q and the extensions %q, want %q and %q",
+					where, got.Data, got.Extensions, want.Data, want.Extensions)
 			}
 		}
 	}

@@ -42,14 +42,14 @@ func TestAttemptOutcomeDoesNotLeakIntoWriteError(t *testing.T) {
 
 			for _, kind := range kinds {
 				if errors.Is(err, kind) != (kind == want) {
-					t.Errorf("%v: is it %v: %v", err, kind, kind != want)
+					t.Errorf("errors.Is(%v, %v) is %t, want %t", err, kind, kind != want, kind == want)
 				}
 			}
 			if errors.Is(err, ErrConflict) || errors.Is(err, ErrTooLarge) {
 				t.Errorf("%v: matches the error of one attempt", err)
 			}
 			if !errors.Is(err, context.Canceled) || !errors.Is(err, ErrNoLeader) {
-				t.Errorf("%v: lacks its cause", err)
+				t.Errorf("got %v, want context.Canceled and ErrNoLeader", err)
 			}
 		}
 	}
@@ -92,11 +92,12 @@ func TestUpdateErrorHasOneKind(t *testing.T) {
 
 			for _, kind := range []error{ErrNotApplied, ErrUnknownOutcome, ErrRejected} {
 				if errors.Is(err, kind) != (kind == want) {
-					t.Errorf("because %v: %v; is it %v: %v", cause, err, kind, kind != want)
+					t.Errorf("because %v: errors.Is(%v, %v) is %t, want %t",
+						cause, err, kind, kind != want, kind == want)
 				}
 			}
 			if e, ok := errors.AsType[*Error](err); !ok || e.Node != "node" || e.Token != "" {
-				t.Errorf("because %v: %#v", cause, err)
+				t.Errorf("because %v: got %#v, want an *Error with Node node and no token", cause, err)
 			}
 		}
 	}
@@ -108,8 +109,10 @@ func TestReadErrorHidesOutcomeOfContextCause(t *testing.T) {
 	cause := &Error{Op: "put", Node: "another", Kind: ErrUnknownOutcome, Token: "its token", Err: ErrNoLeader}
 	err := wrapError(t.Context(), "get", "node", gaveUp(cause, ErrUnreachable))
 	e, ok := errors.AsType[*Error](err)
-	if !ok || e.Op != "get" || e.Node != "node" || e.Token != "" {
-		t.Errorf("got %#v, want an *Error with Op get, Node node and no token", err)
+	if !ok {
+		t.Errorf("got %#v, want an *Error", err)
+	} else if e.Op != "get" || e.Node != "node" || e.Token != "" {
+		t.Errorf("got Op %q, Node %q and Token %q, want get, node and no token", e.Op, e.Node, e.Token)
 	}
 	if errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, ErrNoLeader) || !errors.Is(err, ErrUnreachable) {
 		t.Errorf("got %v, want ErrNoLeader and ErrUnreachable, but not ErrUnknownOutcome", err)
@@ -128,7 +131,7 @@ func TestContextErrorIsNotAReply(t *testing.T) {
 	} {
 		err = wrapError(t.Context(), "get", "node", err)
 		if err == nil || errors.Is(err, leveldb.ErrNotFound) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want an error other than ErrNotFound", name, err)
 		}
 	}
 
@@ -136,9 +139,18 @@ func TestContextErrorIsNotAReply(t *testing.T) {
 		for _, sent := range []bool{false, true} {
 			err := canceledCall(t, fmt.Errorf("%w: %w", cause, &wire.RemoteError{}), sent)
 			notSent := cause == wire.ErrNotSent && !sent
-			if err == nil || errors.Is(err, cause) && !notSent ||
-				rpc.Answered(err) || errors.Is(err, wire.ErrNotSent) == sent {
-				t.Errorf("because %v, sent: %t: %v", cause, sent, err)
+			if err == nil {
+				t.Errorf("because %v, sent: %t: got nil, want an error", cause, sent)
+				continue
+			}
+			if errors.Is(err, cause) && !notSent {
+				t.Errorf("because %v, sent: %t: got %v, want no match with the context's cause", cause, sent, err)
+			}
+			if rpc.Answered(err) {
+				t.Errorf("because %v, sent: %t: got %v, want an error that is not a node's answer", cause, sent, err)
+			}
+			if errors.Is(err, wire.ErrNotSent) == sent {
+				t.Errorf("because %v, sent: %t: got %v, want ErrNotSent exactly if it was not sent", cause, sent, err)
 			}
 		}
 	}
@@ -179,7 +191,8 @@ func TestStoppedLeaderGivesErrNoLeader(t *testing.T) {
 			err := protocol.RemoteStopped(ErrNoLeader, "leader", protocol.DecodeError(protocol.EncodeError(answer)))
 			if protocol.HasStopped(err) || !errors.Is(err, ErrNoLeader) ||
 				errors.Is(err, ErrNotApplied) != errors.Is(answer, ErrNotApplied) {
-				t.Errorf("after %v: %v", answer, err)
+				t.Errorf("after %v: got %v, want ErrNoLeader, no sign of a stopped node, and the answer's outcome",
+					answer, err)
 			}
 		}
 	}
@@ -187,7 +200,7 @@ func TestStoppedLeaderGivesErrNoLeader(t *testing.T) {
 	third := fmt.Errorf("%w: who is to join: %w", ErrUnreachable, ErrNotRunning)
 	for _, err := range []error{ErrConflict, third} {
 		if got := protocol.RemoteStopped(ErrNoLeader, "leader", err); got != err {
-			t.Errorf("%v became %v", err, got)
+			t.Errorf("%v became %v, want no change", err, got)
 		}
 	}
 }
@@ -298,12 +311,12 @@ func TestFailedReadDuringIteration(t *testing.T) {
 
 		if test.ok {
 			if err != nil || b.written != 1 {
-				t.Errorf("%s: %v, %d writes", name, err, b.written)
+				t.Errorf("%s: %v, %d writes, want no error and 1 write", name, err, b.written)
 			}
 			continue
 		}
 		if !errors.Is(err, ErrNotApplied) || !errors.Is(err, test.fails) || b.written != 0 {
-			t.Errorf("%s: %v, %d writes", name, err, b.written)
+			t.Errorf("%s: %v, %d writes, want ErrNotApplied, %v and no write", name, err, b.written, test.fails)
 		}
 	}
 }
@@ -322,18 +335,19 @@ func TestKindOfFailedRead(t *testing.T) {
 		err := database.ReadError(test.err)
 		for _, kind := range kinds {
 			if errors.Is(err, kind) != (kind == test.kind) {
-				t.Errorf("%v becomes %v; is it %v: %t", test.err, err, kind, kind != test.kind)
+				t.Errorf("%v becomes %v: errors.Is with %v is %t, want %t",
+					test.err, err, kind, kind != test.kind, kind == test.kind)
 			}
 		}
 
 		if got, want := protocol.RetryElsewhere(protocol.EncodeError(err)),
 			test.kind == ErrReadFailed || test.kind == ErrNotRunning; got != want {
-			t.Errorf("after %v, does a client ask another node: %t", err, got)
+			t.Errorf("after %v, RetryElsewhere is %t, want %t", err, got, want)
 		}
 	}
 
 	if err := database.ReadError(failed); !errors.Is(err, syscall.EIO) {
-		t.Errorf("%v lacks its cause", err)
+		t.Errorf("got %v, want EIO as its cause", err)
 	}
 	if err := database.ReadError(nil); err != nil {
 		t.Error(err)

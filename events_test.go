@@ -144,7 +144,7 @@ func TestConcurrentSubscribers(t *testing.T) {
 			}
 
 			if got+s.Missed() != emitters*each+1 {
-				t.Errorf("%d events with a buffer of %d, and %d missed, of %d",
+				t.Errorf("%d events with a buffer of %d, and %d missed, want %d in all",
 					got, buffer, s.Missed(), emitters*each+1)
 			}
 			if buffer > emitters*each && s.Missed() > 0 {
@@ -176,7 +176,7 @@ func TestConcurrentSubscribers(t *testing.T) {
 	subscribing.Wait()
 
 	if blocked.Missed() != emitters*each {
-		t.Errorf("a blocked subscriber missed %d of %d", blocked.Missed(), emitters*each)
+		t.Errorf("a blocked subscriber missed %d events, want all %d", blocked.Missed(), emitters*each)
 	}
 }
 
@@ -210,9 +210,11 @@ func TestEventsOfFailedStart(t *testing.T) {
 				states = append(states, e.New)
 			}
 		}
-		if last.Kind() != KindStopped || len(states) < 3 || states[1] != StateFollower ||
-			states[len(states)-1] != StateStopped {
-			t.Errorf("states %v, last event %s", states, last.Kind())
+		if last.Kind() != KindStopped {
+			t.Errorf("the last event is %s, want %s", last.Kind(), KindStopped)
+		}
+		if len(states) < 3 || states[1] != StateFollower || states[len(states)-1] != StateStopped {
+			t.Errorf("the states are %v, want at least 3, with follower second and stopped last", states)
 		}
 
 		// raft may have changed its state just before it was shut down.

@@ -102,7 +102,7 @@ func (m *machine) results(t tester, logs ...*raft.Log) []command.Result {
 	for i, r := range m.ApplyBatch(logs) {
 		var ok bool
 		if results[i], ok = r.(command.Result); !ok {
-			t.Fatalf("entry %d: %v", logs[i].Index, r)
+			t.Fatalf("entry %d: got %v, want a command.Result", logs[i].Index, r)
 		}
 	}
 	return results
@@ -163,14 +163,16 @@ func TestRaftAppliesEntries(t *testing.T) {
 	m := freshMachine(t)
 	results := m.results(t,
 		registerEntry(1), configurationEntry(2, "a", "b"), writeEntry(3, 1, 1, 0, ops(putOp("k", "v"))))
-	if results[0].Index != 1 || len(results[2].Outcomes) != 1 ||
-		!slices.Equal(contents(t, m.Store()), []string{"k=v@3"}) {
-		t.Errorf("results %+v, state %q", results, contents(t, m.Store()))
+	if results[0].Index != 1 || len(results[2].Outcomes) != 1 {
+		t.Errorf("the results are %+v, want index 1 in the first, and one outcome in the third", results)
+	}
+	if got, want := contents(t, m.Store()), []string{"k=v@3"}; !slices.Equal(got, want) {
+		t.Errorf("the state is %q, want %q", got, want)
 	}
 	members := []statemachine.Member{{Address: "a", Voter: true}, {Address: "b", Voter: true}}
 	for _, m := range []*machine{m, newMachine(t, m.Store())} {
 		if got := m.Members(); got.Index != 2 || !slices.Equal(got.List, members) {
-			t.Errorf("members are %+v", got)
+			t.Errorf("members are %+v, want %+v at index 2", got, members)
 		}
 	}
 
@@ -178,17 +180,17 @@ func TestRaftAppliesEntries(t *testing.T) {
 	batch := []*raft.Log{writeEntry(3, 1, 1, 0), bad}
 	responses := m.ApplyBatch(batch)
 	if len(responses) != len(batch) {
-		t.Errorf("got %d responses for %d entries", len(responses), len(batch))
+		t.Errorf("got %d responses for %d entries, want one for each", len(responses), len(batch))
 	}
 	for _, r := range responses {
 		if _, failed := r.(error); !failed {
-			t.Errorf("after an entry that cannot be applied: %v", r)
+			t.Errorf("after an entry that cannot be applied: got %v, want an error", r)
 		}
 	}
 
 	if err, _ := m.Apply(writeEntry(5, 1, 2, 0)).(error); err == nil || len(m.failures) != 1 ||
 		err.Error() != m.failures[0].Error() {
-		t.Errorf("Apply: %v; reported %v", err, m.failures)
+		t.Errorf("Apply returned %v, and reported %v, want the same error, reported once", err, m.failures)
 	}
 	if _, err := m.Snapshot(); err == nil {
 		t.Error("Snapshot succeeded on a failed state machine")
@@ -261,7 +263,7 @@ func TestWaitApplied(t *testing.T) {
 		require.NoError(t, m.waitApplied(ctx, 7))
 		cancel(errCallerCanceled)
 		if got := reached(); !slices.Equal(got, []uint64{109}) {
-			t.Errorf("after the cancellation: %v", got)
+			t.Errorf("after the cancellation: got %v, want [109]", got)
 		}
 		require.NoError(t, m.waitApplied(ctx, 7)) // does not wait for an index that is reached
 	})
@@ -280,7 +282,8 @@ func TestBackpressureIsShorterThanHangTimeout(t *testing.T) {
 				Timing:    Timing{HeartbeatTimeout: heartbeat},
 			})
 			if pause := n.fsm.longestPause; pause <= 0 || pause > min(2*heartbeat, time.Second) {
-				t.Errorf("pauses of %v with a HeartbeatTimeout of %v", pause, heartbeat)
+				t.Errorf("pauses of %v with a HeartbeatTimeout of %v, want more than 0 and at most %v",
+					pause, heartbeat, min(2*heartbeat, time.Second))
 			}
 		}
 	})

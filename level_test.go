@@ -93,16 +93,19 @@ func (c *mixedCluster) wantBehind(db *skiff.DB, want ...int) {
 	c.T.Helper()
 	_, err := db.Append(clustertest.Context(c.T), []byte("list/"), []byte("v"))
 	level, ok := errors.AsType[*skiff.LevelError](err)
-	if !ok || !errors.Is(err, skiff.ErrUnsupported) || !errors.Is(err, skiff.ErrRejected) ||
-		level.Level != 2 || level.Since != "0.2.0" || level.Current != 1 {
-		c.T.Fatalf("append: %v", err)
+	if !ok || !errors.Is(err, skiff.ErrUnsupported) || !errors.Is(err, skiff.ErrRejected) {
+		c.T.Fatalf("append: got %v, want a LevelError that matches ErrUnsupported and ErrRejected", err)
+	}
+	if level.Level != 2 || level.Since != "0.2.0" || level.Current != 1 {
+		c.T.Fatalf("append: got Level %d, Since %s and Current %d, want 2, 0.2.0 and 1",
+			level.Level, level.Since, level.Current)
 	}
 
 	var behind []int
 	for _, m := range level.Behind {
 		i := slices.Index(c.Addrs, m.Address)
 		if isAway := c.Node(i) == nil; isAway != (m.Version == "") {
-			c.T.Errorf("node %d: down is %v: %+v", i, isAway, m)
+			c.T.Errorf("node %d: down is %v: %+v, want no version exactly if it is down", i, isAway, m)
 		}
 		behind = append(behind, i)
 	}
@@ -165,7 +168,7 @@ func TestRollingUpgrade(t *testing.T) {
 		c.mustAppend(c.Node(0).DB())
 		c.wantLevel(2)
 		if e := (<-raised.C).(skiff.LevelRaised); e.Level != 2 {
-			t.Errorf("got %+v", e)
+			t.Errorf("got %+v, want level 2", e)
 		}
 
 		stop()
@@ -211,7 +214,7 @@ func TestCursorsOfRollingUpgrade(t *testing.T) {
 			}
 			for _, err := range db.Watch(clustertest.Context(t), nil, skiff.After(early[name][1]+":1")) {
 				if !errors.Is(err, skiff.ErrCursor) {
-					t.Errorf("%s: after another write: %v", name, err)
+					t.Errorf("%s: after another write: got %v, want ErrCursor", name, err)
 				}
 				break
 			}
@@ -223,7 +226,8 @@ func TestCursorsOfRollingUpgrade(t *testing.T) {
 			for _, before := range early[name] {
 				for i, cursor := range cursors(db, skiff.After(before)) {
 					if cursor == clustertest.WithoutHash(cursor) {
-						t.Errorf("%s: after the upgrade, cursor %d after %s is %s", name, i, before, cursor)
+						t.Errorf("%s: after the upgrade, cursor %d after %s is %s, want one with a hash",
+							name, i, before, cursor)
 					}
 				}
 			}
@@ -243,7 +247,7 @@ func TestClientCommandAboveFeatureLevel(t *testing.T) {
 
 		_, err := client.Append(ctx, []byte("list/"), []byte("v"))
 		if !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "needs feature level 2") {
-			t.Errorf("append: %v", err)
+			t.Errorf("append: got %v, want ErrNotApplied with 'needs feature level 2'", err)
 		}
 
 		if err := client.Put([]byte("k"), []byte("v"), nil); err != nil {
@@ -288,7 +292,7 @@ func TestUnreachableMemberKeepsFeatureLevel(t *testing.T) {
 func wantOutdated(t *testing.T, what string, err error) {
 	t.Helper()
 	if !errors.Is(err, skiff.ErrOutdated) || !strings.Contains(err.Error(), "0.2.0 or later") {
-		t.Errorf("%s: %v", what, err)
+		t.Errorf("%s: got %v, want ErrOutdated with '0.2.0 or later'", what, err)
 	}
 }
 
@@ -335,7 +339,7 @@ func TestMemberInGroupNeedsFeatureLevel(t *testing.T) {
 
 		if err := c.Node(0).Join(clustertest.Context(t), c.Addrs[i]); !errors.Is(err, skiff.ErrPeerRefused) ||
 			!strings.Contains(err.Error(), "0.2.0 or later") {
-			t.Errorf("join: %v", err)
+			t.Errorf("join: got %v, want ErrPeerRefused with '0.2.0 or later'", err)
 		}
 
 		c.restart(0, 2)
@@ -360,7 +364,7 @@ func TestCheckBelowFeatureLevel(t *testing.T) {
 
 		_, err := skiff.Check(clustertest.Context(t), filepath.Join(c.Dir, "0"))
 		if !errors.Is(err, skiff.ErrOutdated) || !strings.Contains(err.Error(), "9.0.0 or later") {
-			t.Errorf("got %v", err)
+			t.Errorf("got %v, want ErrOutdated with '9.0.0 or later'", err)
 		}
 	})
 }
@@ -432,7 +436,7 @@ func TestFeatureLevelOfNewCluster(t *testing.T) {
 					err := c.tryStart(last, 1)
 					wantOutdated(t, "an initial member that starts late", err)
 					if !errors.Is(err, skiff.ErrPeerRefused) {
-						t.Errorf("it was admitted: %v", err)
+						t.Errorf("it was admitted: %v, want ErrPeerRefused", err)
 					}
 					c.restart(last, 2)
 					c.WaitReady()
@@ -454,7 +458,7 @@ func TestLinkPartnerDiscoveryNeedsFeatureLevel(t *testing.T) {
 		}
 
 		if err := set("srv:skiff.paris.example"); !errors.Is(err, skiff.ErrUnsupported) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrUnsupported", err)
 		}
 		require.NoError(t, set("10.1.0.1:9490"))
 
@@ -508,7 +512,7 @@ func TestLeaderIsReportedAheadByItsSuccessor(t *testing.T) {
 
 				if tc.stops {
 					if err := c.WantStopped(leader); !strings.Contains(err.Error(), "rolled back") {
-						t.Errorf("the node stopped with %v", err)
+						t.Errorf("the node stopped with %v, want 'rolled back'", err)
 					}
 				} else if err := node.Err(); err != nil {
 					t.Errorf("the node stopped with %v", err)

@@ -185,7 +185,7 @@ func TestLargestWriteFitsIntoFrame(t *testing.T) {
 	}
 
 	if room := maxClientMessage - maxBatchSizeLimit; room < head {
-		t.Errorf("a frame is only %d bytes larger than the largest batch", room)
+		t.Errorf("a frame is only %d bytes larger than the largest batch, want at least %d", room, head)
 	}
 }
 
@@ -215,7 +215,7 @@ func TestBatchOfTinyPairsIsTooLarge(t *testing.T) {
 		pair := bytes.Repeat([]byte("p"), 8)
 		w := command.Write{Ops: slices.Repeat([]command.Op{{Key: pair, Value: pair}}, maxBatchSizeLimit/16)}
 		if err := db.write("write", w); !errors.Is(err, ErrTooLarge) || errors.Is(err, ErrUnknownOutcome) {
-			t.Errorf("%d pairs: %v", len(w.Ops), err)
+			t.Errorf("%d pairs: got %v, want ErrTooLarge, and not ErrUnknownOutcome", len(w.Ops), err)
 		}
 	})
 }
@@ -247,7 +247,7 @@ func TestWatchReplyValidatesEveryCommit(t *testing.T) {
 		require.NoError(t, db.Cluster().KeepPrevious(t.Context()))
 		require.NoError(t, db.Put([]byte("k"), []byte("2"), nil))
 		if _, err := w.Gather(t.Context(), first); !errors.Is(err, ErrRejected) {
-			t.Errorf("the client gets changes without previous values: %v", err)
+			t.Errorf("the client gets changes without previous values: %v, want ErrRejected", err)
 		}
 	})
 }

@@ -20,10 +20,10 @@ func TestOneNode(t *testing.T) {
 		db := skifftest.New(t, 1).DB(0)
 		require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 		if v, err := db.Get([]byte("k"), nil); err != nil || string(v) != "v" {
-			t.Fatalf("got %q, %v", v, err)
+			t.Fatalf("got %q, %v, want v", v, err)
 		}
 		if _, err := db.Get([]byte("absent"), nil); err != leveldb.ErrNotFound {
-			t.Fatalf("got %v", err)
+			t.Fatalf("got %v, want ErrNotFound", err)
 		}
 	})
 }
@@ -43,7 +43,7 @@ func TestEveryNodeServes(t *testing.T) {
 					require.NoError(t, c.DB(i).Put(key, key, nil))
 					for j := range 3 {
 						if v, err := c.DB(j).Get(key, nil); err != nil || string(v) != string(key) {
-							t.Fatalf("node %d: got %q, %v", j, v, err)
+							t.Fatalf("node %d: got %q, %v, want %q", j, v, err, key)
 						}
 					}
 				}
@@ -65,7 +65,7 @@ func TestLeaderLoss(t *testing.T) {
 
 			c.Restart(leader)
 			if v, err := c.DB(leader).Get(key, nil); err != nil || string(v) != "v" {
-				t.Fatalf("got %q, %v", v, err)
+				t.Fatalf("got %q, %v, want v", v, err)
 			}
 		}
 	})
@@ -78,11 +78,11 @@ func TestStoppedNode(t *testing.T) {
 		c.Stop(0)
 
 		if _, err := db.Get([]byte("k"), nil); !errors.Is(err, skiff.ErrNotRunning) {
-			t.Errorf("Get after Stop: %v", err)
+			t.Errorf("Get after Stop: got %v, want ErrNotRunning", err)
 		}
 		err := db.Put([]byte("k"), nil, nil)
 		if !errors.Is(err, skiff.ErrNotRunning) || !errors.Is(err, skiff.ErrNotApplied) {
-			t.Errorf("Put after Stop: %v", err)
+			t.Errorf("Put after Stop: got %v, want ErrNotRunning and ErrNotApplied", err)
 		}
 	})
 }

@@ -109,7 +109,7 @@ func (r *recoveredDisk) checkNew(t *testing.T, on *crashDisk) {
 	want.RecoveredFrom = r.plan.OldClusterID
 	want.Untried = true
 	if id := disk.Identity(); id != want {
-		t.Errorf("the identity is %+v", id)
+		t.Errorf("the identity is %+v, want %+v", id, want)
 	}
 
 	n, err := openCrashNode(disk, disk.root, r.options)
@@ -119,7 +119,7 @@ func (r *recoveredDisk) checkNew(t *testing.T, on *crashDisk) {
 		t.Errorf("the state is not the result of all entries: %s", difference(got, want))
 	}
 	if first, last := logBounds(disk.now()); last > 0 {
-		t.Errorf("the log has entries from %d to %d", first, last)
+		t.Errorf("the log has entries from %d to %d, want none", first, last)
 	}
 
 	n.start(t, memnet.New(), crashConfig())
@@ -221,7 +221,7 @@ func TestRepeatedRecovery(t *testing.T) {
 
 					check, err := Check(t.Context(), o.Dir)
 					if err != nil || len(check.Problems) != 1 || !check.Problems[0].Recovering {
-						t.Errorf("check: %+v, %v", check, err)
+						t.Errorf("check: %+v, %v, want one problem, marked as Recovering", check, err)
 					}
 
 					report, err := Recover(t.Context(), o.Dir)
@@ -231,7 +231,7 @@ func TestRepeatedRecovery(t *testing.T) {
 
 					n = startedNode(t, t.Context(), realNode, o)
 					if v, err := n.DB().Get([]byte("k"), nil); err != nil || string(v) != "v" {
-						t.Errorf("got %q, %v", v, err)
+						t.Errorf("got %q, %v, want v", v, err)
 					}
 					if s := n.Stats(); s.ClusterID != report.ClusterID {
 						t.Errorf("stats %+v do not match the report %+v", s, report)
@@ -294,7 +294,7 @@ func TestRecoverDirectoryOfNonmember(t *testing.T) {
 			switch {
 			case test.want == "":
 				if err != nil || !slices.Equal(report.OldMembers, []string{scriptedNode}) || report.Unapplied != 2 {
-					t.Errorf("got %+v, %v", report, err)
+					t.Errorf("got %+v, %v, want the old member %s and 2 unapplied entries", report, err, scriptedNode)
 				}
 				return
 			case err == nil || !bytes.Contains([]byte(err.Error()), []byte(test.want)):

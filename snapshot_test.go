@@ -98,10 +98,11 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 					f.restart(t, s)
 
 					if f.fsm.Applied() != 10 {
-						t.Fatalf("applied %d", f.fsm.Applied())
+						t.Fatalf("the applied index is %d, want 10", f.fsm.Applied())
 					}
 					if got := names(t, filepath.Join(f.dir, "state")); !slices.Equal(got, []string{storage.CurrentFile, current}) {
-						t.Errorf("the state directory contains %q", got)
+						t.Errorf("the state directory contains %q, want only %s and %s",
+							got, storage.CurrentFile, current)
 					}
 
 					if !s.appendAgreed(t, 11, 16) {
@@ -119,7 +120,7 @@ func TestCrashAfterSnapshotRestore(t *testing.T) {
 func TestSnapshotIsAMarker(t *testing.T) {
 	i := machineAt(t, 7)
 	if list, err := i.snapshots.List(); err != nil || len(list) != 0 {
-		t.Fatalf("before the first snapshot, List returns %v, %v", list, err)
+		t.Fatalf("before the first snapshot, List returns %v, %v, want nothing", list, err)
 	}
 
 	snap, err := i.Snapshot()
@@ -134,9 +135,14 @@ func TestSnapshotIsAMarker(t *testing.T) {
 
 	list, err := i.snapshots.List()
 	require.NoError(t, err)
-	if len(list) != 1 || list[0].Index != 9 || list[0].Term != 5 ||
-		list[0].ConfigurationIndex != 3 || !reflect.DeepEqual(list[0].Configuration, c) {
-		t.Errorf("List returns %+v", list)
+	if len(list) != 1 {
+		t.Fatalf("List returns %+v, want one snapshot", list)
+	}
+	if got := list[0]; got.Index != 9 || got.Term != 5 {
+		t.Errorf("the snapshot is at index %d of term %d, want 9 of term 5", got.Index, got.Term)
+	}
+	if got := list[0]; got.ConfigurationIndex != 3 || !reflect.DeepEqual(got.Configuration, c) {
+		t.Errorf("the configuration is %+v at index %d, want %+v at 3", got.Configuration, got.ConfigurationIndex, c)
 	}
 	m, err := i.Store().Marker()
 	require.NoError(t, err)
@@ -149,7 +155,7 @@ func TestSnapshotIsAMarker(t *testing.T) {
 	}
 	_ = i.Store().Close()
 	if err := snap.Persist(s); !errors.Is(err, leveldb.ErrClosed) {
-		t.Errorf("a snapshot of a closed state: %v", err)
+		t.Errorf("a snapshot of a closed state: got %v, want ErrClosed", err)
 	}
 }
 
@@ -180,9 +186,15 @@ func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 		meta, src, err := i.snapshots.Open("any")
 		require.NoError(t, err)
 		m := src.(outgoingSnapshot).Marker
-		if meta.Index != test.want.Index || meta.Term != test.want.Term || m.Position != test.want || m.Applied != 7 ||
-			meta.ID != "any" || meta.ConfigurationIndex != 1 || len(meta.Configuration.Servers) != 2 {
-			t.Errorf("%s: raft gets the metadata %+v, the follower the marker %+v", test.name, meta, m)
+		if meta.Index != test.want.Index || meta.Term != test.want.Term || meta.ID != "any" {
+			t.Errorf("%s: raft gets the metadata %+v, want the position %+v and the ID 'any'", test.name, meta, test.want)
+		}
+		if meta.ConfigurationIndex != 1 || len(meta.Configuration.Servers) != 2 {
+			t.Errorf("%s: raft gets the configuration %+v at index %d, want 2 servers at index 1",
+				test.name, meta.Configuration, meta.ConfigurationIndex)
+		}
+		if m.Position != test.want || m.Applied != 7 {
+			t.Errorf("%s: the follower gets the marker %+v, want the position %+v and Applied = 7", test.name, m, test.want)
 		}
 		if _, err := src.Read(make([]byte, 1)); err == nil {
 			t.Errorf("%s: the state can be read as a stream", test.name)
@@ -192,8 +204,10 @@ func TestSentSnapshotHasItsOwnMetadata(t *testing.T) {
 		to := machineAt(t, 0)
 		require.NoError(t, to.Restore(io.NopCloser(sendTo(t, i.fsm, to.fsm))))
 		list, err := to.snapshots.List()
-		if err != nil || len(list) != 1 || list[0].Index != test.want.Index || list[0].Term != test.want.Term {
-			t.Errorf("%s: after the restore, List returns %+v, %v", test.name, list, err)
+		if err != nil || len(list) != 1 {
+			t.Errorf("%s: after the restore, List returns %+v, %v, want one snapshot", test.name, list, err)
+		} else if list[0].Index != test.want.Index || list[0].Term != test.want.Term {
+			t.Errorf("%s: after the restore, the snapshot is %+v, want the position %+v", test.name, list[0], test.want)
 		}
 		require.NoError(t, disk.CheckContinuity(to.Store(), to.log))
 	}
@@ -217,14 +231,14 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	require.NoError(t, err)
 	token, err := io.ReadAll(r)
 	if string(token) != "token" || err != nil || meta.Size != 5 {
-		t.Errorf("got %q, %v, size %d", token, err, meta.Size)
+		t.Errorf("got %q, %v, size %d, want 'token' and its size, 5", token, err, meta.Size)
 	}
 	require.NoError(t, r.Close())
 
 	_, r, err = i.snapshots.Open(s.ID())
 	require.NoError(t, err)
 	if _, ok := r.(outgoingSnapshot); !ok {
-		t.Errorf("the second Open returned a %T", r)
+		t.Errorf("the second Open returned a %T, want an outgoingSnapshot", r)
 	}
 	require.NoError(t, r.Close())
 
@@ -236,7 +250,7 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 	_, r, err = i.snapshots.Open(cancelled.ID())
 	require.NoError(t, err)
 	if _, ok := r.(outgoingSnapshot); !ok {
-		t.Errorf("Open of a canceled sink returned a %T", r)
+		t.Errorf("Open of a canceled sink returned a %T, want an outgoingSnapshot", r)
 	}
 	require.NoError(t, r.Close())
 }
@@ -249,7 +263,7 @@ func TestDamagedConfigurationInMarker(t *testing.T) {
 		Configuration: storage.Configuration{Index: 1, Data: []byte{0xc1}},
 	}))
 	if _, err := i.snapshots.List(); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("List: %v", err)
+		t.Errorf("List: got %v, want ErrCorrupt", err)
 	}
 }
 

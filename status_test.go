@@ -116,7 +116,8 @@ func TestPeersWithFailedMember(t *testing.T) {
 	} {
 		p := describePeers([]statusAnswer{{err: test.err}}, nil)[0]
 		if p.Connected != test.connected || p.Role != test.role || p.Error != test.err.Error() {
-			t.Errorf("%v: %+v", test.err, p)
+			t.Errorf("%v: got %+v, want that error, Connected = %t and Role = %v",
+				test.err, p, test.connected, test.role)
 		}
 	}
 }
