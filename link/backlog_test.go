@@ -45,7 +45,8 @@ func TestBacklogHasLowPriority(t *testing.T) {
 		}()
 
 		if d := catchUp(); d < 5*alone {
-			t.Errorf("the backlog takes %v beside other writes, and %v without them", d, alone)
+			t.Errorf("the backlog takes %v beside other writes, and %v without them, want at least 5 times as long beside them",
+				d, alone)
 		}
 
 		cancel()

@@ -27,7 +27,7 @@ func TestOwnWriteIsSkippedOnlyAlone(t *testing.T) {
 		l, key := new(link), keyOrGroup{name: "k"}
 		l.local.noteOwnWrite(key, 6)
 		if got := l.local.isOwnWrite(key, l.latestChanges(c.batch, false)[key]); got != c.skipped {
-			t.Errorf("%s: skipped is %v", name, got)
+			t.Errorf("%s: skipped is %v, want %v", name, got, c.skipped)
 		}
 	}
 }

@@ -32,7 +32,8 @@ func TestSyncAfterFirstCopyReadsNoKeys(t *testing.T) {
 		before := readsOf(from) + readsOf(to)
 		require.NoError(t, link.Sync(t.Context(), from.Client(), to.Client(), link.Options{}))
 		if reads := readsOf(from) + readsOf(to) - before; reads >= keys/4 {
-			t.Errorf("a sync without changes makes %d reads after a copy of %d keys", reads, keys)
+			t.Errorf("a sync without changes makes %d reads after a copy of %d keys, want fewer than %d",
+				reads, keys, keys/4)
 		}
 	})
 }

@@ -40,8 +40,11 @@ func TestHotKeyEvictsOnlyItsOwnConflicts(t *testing.T) {
 			require.NoError(t, err)
 			left[string(lost.Key)]++
 		}
+
+		// The 50 rare keys keep their entries, and the hot key fills the rest of the log.
 		if left["hot"] != maxConflicts-50 || len(left) != 51 {
-			t.Errorf("%d keys are listed, and the hot one %d times", len(left), left["hot"])
+			t.Errorf("%d keys are listed, and the hot one %d times, want 51 keys and %d times",
+				len(left), left["hot"], maxConflicts-50)
 		}
 	})
 }

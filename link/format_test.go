@@ -52,10 +52,10 @@ func TestStoredRecords(t *testing.T) {
 	} {
 		got, err := decodeRecord([]byte(stored))
 		if err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%s decodes incorrectly: got %+v, %v", stored, got, err)
+			t.Errorf("%s decodes incorrectly: got %+v, %v, want %+v", stored, got, err, want)
 		}
 		if encoded, err := want.encode(); err != nil || string(encoded) != stored {
-			t.Errorf("%s is stored as %s, %v", stored, encoded, err)
+			t.Errorf("%s is stored as %s, %v, want no change", stored, encoded, err)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func TestStoredProgress(t *testing.T) {
 			t.Errorf("%s: got %+v, %v, want version 7, linked", stored, p, err)
 		}
 		if encoded, err := json.Marshal(&p); err != nil || string(encoded) != stored {
-			t.Errorf("%s is stored as %s, %v", stored, encoded, err)
+			t.Errorf("%s is stored as %s, %v, want no change", stored, encoded, err)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func TestNewerFormat(t *testing.T) {
 		a, b := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
 		require.NoError(t, a.Extension(extension).Put([]byte(identityKey), []byte("2/A"), nil))
 		if err := Sync(t.Context(), b, a, Options{}); !errors.Is(err, ErrFormat) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrFormat", err)
 		}
 	})
 }
@@ -182,7 +182,7 @@ func TestSkewedClockIsMeasuredAgain(t *testing.T) {
 
 		cancel()
 		if err := <-ended; !errors.Is(err, context.Canceled) {
-			t.Error(err)
+			t.Errorf("got %v, want context.Canceled", err)
 		}
 	})
 }

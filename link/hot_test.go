@@ -87,7 +87,7 @@ func TestHotCounterInBothClusters(t *testing.T) {
 				runFor(t, 20*time.Second, a, b.Client(), o)
 				x, y := sumOf(t, a, "k"), sumOf(t, b.DB(0), "k")
 				if fromA, fromB := y%million, x/million; 2*fromA < x%million || 2*fromB < y/million {
-					t.Errorf("%d of %d additions have reached b, and %d of %d have reached a",
+					t.Errorf("%d of %d additions have reached b, and %d of %d have reached a, want at least half of each",
 						fromA, x%million, fromB, y/million)
 				}
 
@@ -118,7 +118,8 @@ func TestHotGroupInOneCluster(t *testing.T) {
 		runFor(t, 10*time.Second, a, b.Client(), o)
 
 		if got := contentOf(t, a)["hot"]; synced["cold"] != "v" || synced["hot"] == "" || got < "0150" {
-			t.Errorf("a has %q after Sync, and write %q ten seconds later", synced, got)
+			t.Errorf("a has %q after Sync, and write %q ten seconds later, want cold and hot, and then 0150 or later",
+				synced, got)
 		}
 	})
 }
@@ -261,7 +262,8 @@ func TestHotKeyIsReplicated(t *testing.T) {
 					put(t, a, "hot", fmt.Sprint(written))
 					n, _ := strconv.Atoi(contentOf(t, b)["hot"]) // 0 if it is missing
 					if n < received || n < written-100 {
-						t.Fatalf("after write %d, b has %d, and had %d", written, n, received)
+						t.Fatalf("after write %d, b has %d, and had %d, want no decrease, and a lag of at most 100",
+							written, n, received)
 					}
 					received = n
 				}
@@ -380,7 +382,7 @@ func TestComparisonDeliversBothDirections(t *testing.T) {
 
 		require.NoError(t, link.Sync(t.Context(), a, b.Client(), link.Options{Accept: true, Resolve: link.Counters}))
 		if x, y := sumOf(t, a, "k"), sumOf(t, b.DB(0), "k"); x <= million || y <= million {
-			t.Errorf("after Sync, the sums are %d and %d", x, y)
+			t.Errorf("after Sync, the sums are %d and %d, want both above %d", x, y, million)
 		}
 	})
 }

@@ -311,7 +311,7 @@ func TestSlowStartKeepsClockOffset(t *testing.T) {
 			OnProgress: func(s link.Status) { status = s },
 		}))
 		if got := value(t, dbs[0], "k"); string(got) != "later" || status.Clocks.Abs() > time.Second {
-			t.Errorf("%s wins; the reported clock offset is %v", got, status.Clocks)
+			t.Errorf("%s wins; the reported clock offset is %v, want 'later' and at most 1s", got, status.Clocks)
 		}
 	})
 }

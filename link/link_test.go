@@ -181,7 +181,7 @@ func TestKeepBoth(t *testing.T) {
 		o := link.Options{Resolve: link.KeepBoth}
 		syncAll(t, ctx, dbs, o)
 		if got := link.Values(value(t, dbs[1], "k")); fmt.Sprintf("%s", got) != "[0 1 2]" {
-			t.Errorf("got %q", got)
+			t.Errorf("got %q, want [0 1 2]", got)
 		}
 
 		put(t, dbs[1], "k", "decided")
@@ -274,9 +274,10 @@ func TestFirstRunNeedsAccept(t *testing.T) {
 		put(t, dbs[1], "d", "1")
 
 		var p *link.PlanError
-		if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{}); !errors.As(err, &p) ||
-			p.Plan.OnlyA != 1 || p.Plan.OnlyB != 2 || p.Plan.Different != 1 {
-			t.Errorf("got %v, want a PlanError with OnlyA = 1, OnlyB = 2 and Different = 1", err)
+		if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{}); !errors.As(err, &p) {
+			t.Errorf("got %v, want a PlanError", err)
+		} else if p.Plan.OnlyA != 1 || p.Plan.OnlyB != 2 || p.Plan.Different != 1 {
+			t.Errorf("the plan is %+v, want OnlyA = 1, OnlyB = 2 and Different = 1", p.Plan)
 		}
 		if got := contentOf(t, dbs[0]); len(got) != 2 {
 			t.Errorf("the cluster has %q, want 2 keys", got)
@@ -304,7 +305,7 @@ func TestFaultyResolver(t *testing.T) {
 		} {
 			if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true, Resolve: r}); err == nil ||
 				!strings.Contains(err.Error(), name) {
-				t.Errorf("a resolver that %s: %v", name, err)
+				t.Errorf("a resolver that %s: got %v, want an error that says so", name, err)
 			}
 		}
 
@@ -329,7 +330,7 @@ func TestOfflineLongerThanKeepDeletions(t *testing.T) {
 		defer stop()
 		err := link.Run(running, dbs[0], dbs[1], link.Options{KeepDeletions: time.Minute})
 		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Error(err)
+			t.Errorf("got %v, want DeadlineExceeded", err)
 		}
 
 		it := dbs[0].Extension("link").NewIterator(util.BytesPrefix([]byte("deleted/")), nil)
@@ -405,10 +406,10 @@ func TestResolversWithPlainValues(t *testing.T) {
 
 				got := value(t, dbs[0], key)
 				if string(got) != v && name != "greatest" && name != "both" {
-					t.Errorf("%s: %q became %q", name, v, got)
+					t.Errorf("%s: %q became %q, want no change", name, v, got)
 				}
 				if want := int64(1); status.Conflicts != want && name != "both" {
-					t.Errorf("%s: %d conflicts are counted", name, status.Conflicts)
+					t.Errorf("%s: %d conflicts are counted, want %d", name, status.Conflicts, want)
 				}
 			}
 		}

@@ -45,9 +45,19 @@ func TestMerge(t *testing.T) {
 			got, err := merge(inputs[0], inputs[1], func(a, b Version) (Version, error) {
 				return Latest(t.Context(), Conflict{A: a, B: b})
 			})
-			if err != nil || compareRecords(&got.record, &c.want.record) != identical ||
-				string(got.value) != string(c.want.value) || len(got.lost) != c.lost {
-				t.Errorf("%s: got %+v, %v, want %+v with %d lost", name, got, err, c.want, c.lost)
+			if err != nil {
+				t.Errorf("%s: %v", name, err)
+				continue
+			}
+
+			if compareRecords(&got.record, &c.want.record) != identical {
+				t.Errorf("%s: the record is %+v, want %+v", name, got.record, c.want.record)
+			}
+			if string(got.value) != string(c.want.value) {
+				t.Errorf("%s: the value is %q, want %q", name, got.value, c.want.value)
+			}
+			if len(got.lost) != c.lost {
+				t.Errorf("%s: %d versions lost the conflict, want %d", name, len(got.lost), c.lost)
 			}
 		}
 	}

@@ -152,7 +152,8 @@ func TestLinkDeletesItsOffer(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		if after, sum := metadata(t, b.DB(0), "offer/"), sumOf(t, b.DB(0), "k"); len(before) != 1 ||
 			len(after) != 0 || sum != million+1 {
-			t.Errorf("the offers were %q and are %q; the sum is %d", before, after, sum)
+			t.Errorf("the offers were %q and are %q; the sum is %d, want one offer, then none, and the sum %d",
+				before, after, sum, million+1)
 		}
 	})
 }
@@ -176,7 +177,7 @@ func TestNoOfferWithOtherResolver(t *testing.T) {
 		})
 
 		if sum := sumOf(t, b.DB(0), "k"); sum >= million {
-			t.Errorf("b has merged the counters: %d", sum)
+			t.Errorf("b has merged the counters: %d, want less than %d", sum, million)
 		}
 	})
 }

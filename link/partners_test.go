@@ -111,13 +111,15 @@ func TestServe(t *testing.T) {
 
 		time.Sleep(20 * time.Second)
 		partners, err := link.Partners(ctx, db)
-		if err != nil || len(partners) != 1 || partners[0].Error != "" || partners[0].Status.A.Version == 0 {
-			t.Errorf("got %+v, %v, want one partner with progress and no error", partners, err)
+		if err != nil || len(partners) != 1 {
+			t.Errorf("got %+v, %v, want one partner", partners, err)
+		} else if partners[0].Error != "" || partners[0].Status.A.Version == 0 {
+			t.Errorf("the partner is %+v, want progress and no error", partners[0])
 		}
 
 		require.NoError(t, link.RemovePartner(ctx, db, "paris"))
 		if err := link.RemovePartner(ctx, db, "paris"); !errors.Is(err, link.ErrNoPartner) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrNoPartner", err)
 		}
 		time.Sleep(5 * time.Second)
 		put(t, db, "c", "1")

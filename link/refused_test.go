@@ -69,12 +69,13 @@ func TestRefusedKeyIsRetried(t *testing.T) {
 		time.Sleep(10 * time.Second)
 
 		if n := len(contentOf(t, a)); n != 100 {
-			t.Errorf("%d of 100 other keys have arrived", n)
+			t.Errorf("%d other keys have arrived, want 100", n)
 		}
 		wantRefused(t, a, "read-only", "conf/1")
-		if status := stop(); status.Refused != 1 || status.Refusal == nil ||
-			string(status.Refusal.Key) != "conf/1" || status.Refusal.There {
-			t.Errorf("got %+v, want one local refusal, of conf/1", status)
+		if status := stop(); status.Refused != 1 || status.Refusal == nil {
+			t.Errorf("got %+v, want one refusal", status)
+		} else if string(status.Refusal.Key) != "conf/1" || status.Refusal.There {
+			t.Errorf("the refusal is %+v, want a local one, of conf/1", status.Refusal)
 		}
 
 		for _, dbs := range [][]*skiff.DB{{a, b}, {b, a}} { // each has its own list
@@ -148,7 +149,7 @@ func TestRefusedInRing(t *testing.T) {
 			t.Helper()
 			if err := link.Sync(t.Context(), x, y, link.Options{}); errors.Is(err, link.ErrRefused) != refused ||
 				!refused && err != nil {
-				t.Error(brief(err))
+				t.Errorf("got %v, want ErrRefused: %t, and otherwise no error", brief(err), refused)
 			}
 		}
 
@@ -185,11 +186,11 @@ func TestRefusedGroup(t *testing.T) {
 		put(t, a, "order2/sum", "2")
 
 		if err := link.Sync(t.Context(), a, b, o); !errors.Is(err, link.ErrRefused) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrRefused", err)
 		}
 		put(t, a, "order1/sum", "3")
 		if err := link.Sync(t.Context(), a, b, o); !errors.Is(err, link.ErrRefused) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrRefused", err)
 		}
 		wantContent(t, []*skiff.DB{b}, map[string]string{"order2/sum": "2"})
 		wantRefused(t, a, "read-only", "order1/")
@@ -239,7 +240,7 @@ func TestTooManyRefusals(t *testing.T) {
 		err := link.Run(t.Context(), a, b, link.Options{})
 		if !errors.Is(err, link.ErrRefused) || !errors.Is(err, skiff.ErrReadOnly) ||
 			!strings.Contains(err.Error(), "conf/") {
-			t.Error(err)
+			t.Errorf("got %v, want ErrRefused and ErrReadOnly, with the prefix conf/", err)
 		}
 
 		it := a.Extension("link").NewIterator(util.BytesPrefix([]byte("refused/")), nil)

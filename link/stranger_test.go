@@ -138,7 +138,7 @@ func TestSyncWithReinstalledPartner(t *testing.T) {
 		writeSettings(t, fresh, "default")
 
 		if err := link.SyncPartner(t.Context(), db, fresh, p); !errors.Is(err, link.ErrStranger) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrStranger", err)
 		}
 		wantTuned(t, db)
 	})
@@ -156,7 +156,7 @@ func TestReinstallDuringRun(t *testing.T) {
 		reinstall(there)
 		writeSettings(t, handleOn(t, there), "default")
 		if err := <-ended; !errors.Is(err, link.ErrStranger) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrStranger", err)
 		}
 		wantTuned(t, db)
 
@@ -177,7 +177,7 @@ func TestRestoredBeforeAccept(t *testing.T) {
 			t.Helper()
 			var differ *link.PlanError
 			if err := link.Sync(t.Context(), here, there.Client(), link.Options{}); !errors.As(err, &differ) {
-				t.Fatal(err)
+				t.Fatalf("got %v, want a %T", err, differ)
 			}
 		}
 

@@ -40,13 +40,13 @@ func TestTombstoneOutlivesItsAge(t *testing.T) {
 		put(t, a, "k-refused", "v")
 		put(t, a, "k", "v")
 		if err := link.Sync(t.Context(), a, b, o); !errors.Is(err, link.ErrRefused) {
-			t.Fatal(err)
+			t.Fatalf("got %v, want ErrRefused", err)
 		}
 		syncPairs(t, o, b, c)
 
 		require.NoError(t, b.Delete([]byte("k"), nil))
 		if err := link.Sync(t.Context(), a, b, o); !errors.Is(err, link.ErrRefused) {
-			t.Fatal(err)
+			t.Fatalf("got %v, want ErrRefused", err)
 		}
 
 		require.NoError(t, link.CleanTombstones(t.Context(), b, link.Options{Prefix: o.Prefix}))

@@ -42,8 +42,8 @@ func TestLongKey(t *testing.T) {
 		if err := link.Sync(ctx, dbs[0], dbs[1], link.Options{Accept: true}); err != nil {
 			t.Error(brief(err))
 		}
-		if len(contentOf(t, dbs[1])) != 2 {
-			t.Error("a key is missing")
+		if got := len(contentOf(t, dbs[1])); got != 2 {
+			t.Errorf("%d keys have arrived, want 2", got)
 		}
 	})
 }
@@ -95,7 +95,7 @@ func TestCounterDeletedAndAddedAgain(t *testing.T) {
 		sum, err := link.Sum(value(t, dbs[0], "k"))
 		require.NoError(t, err)
 		if sum != 9 && sum != 4 {
-			t.Errorf("the sum is %d: an addition of 3 is lost", sum)
+			t.Errorf("the sum is %d, want 9 or 4: an addition of 3 is lost", sum)
 		}
 	})
 }

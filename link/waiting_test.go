@@ -58,15 +58,20 @@ func TestWaitingKeyIsReported(t *testing.T) {
 		time.Sleep(7 * time.Second)
 
 		s := stop()
-		if s.A.Waiting != 1 || s.A.Hot == nil || string(s.A.Hot.Key) != "k" ||
-			s.A.Hot.Group != (p.options.Group != nil) {
-			t.Errorf("the status does not name the key: %+v", s.A)
+		if s.A.Waiting != 1 {
+			t.Errorf("%d keys wait in direction A, want 1", s.A.Waiting)
+		}
+		if grouped := p.options.Group != nil; s.A.Hot == nil || string(s.A.Hot.Key) != "k" || s.A.Hot.Group != grouped {
+			t.Errorf("the hot key is %+v, want k with Group = %t", s.A.Hot, grouped)
 		}
 		if s.A.Version >= p.version || s.A.Current.After(p.written) {
 			t.Errorf("the status has passed the write of version %d at %v: %+v", p.version, p.written, s.A)
 		}
-		if s.B.Waiting != 0 || time.Since(s.B.Current) > 5*time.Second || s.Refused != 0 || s.Trouble != nil {
-			t.Errorf("more than one direction is affected: %+v", s)
+		if s.B.Waiting != 0 || time.Since(s.B.Current) > 5*time.Second {
+			t.Errorf("direction B is %+v, want no waiting key, and a lag of at most 5s", s.B)
+		}
+		if s.Refused != 0 || s.Trouble != nil {
+			t.Errorf("%d keys are refused, and the trouble is %v, want neither", s.Refused, s.Trouble)
 		}
 		wantRefused(t, p.a, "")
 		clustertest.WantValue(t, p.b, "other", "v")
@@ -83,7 +88,7 @@ func TestWaitingKeyIsRetried(t *testing.T) {
 		clustertest.WantValue(t, p.b, "k", "9999")
 		time.Sleep(3 * time.Second)
 		if s := stop(); s.A.Waiting != 0 || s.A.Hot != nil || s.A.Version < p.version {
-			t.Errorf("the key still waits: %+v", s.A)
+			t.Errorf("the key still waits: %+v, want no waiting or hot key, and at least version %d", s.A, p.version)
 		}
 	})
 }
@@ -97,7 +102,7 @@ func TestSyncWithWaitingKey(t *testing.T) {
 			cancel()
 			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, link.ErrRefused) ||
 				!strings.Contains(err.Error(), `hot key "k"`) {
-				t.Errorf("Sync returned %v", err)
+				t.Errorf("Sync returned %v, want DeadlineExceeded with the hot key k, and not ErrRefused", err)
 			}
 		}
 
