@@ -115,7 +115,7 @@ func TestCounterOfThreeMachines(t *testing.T) {
 		running.Wait()
 
 		if n, err := countOf(dbs[0], "n"); n != 3000 || err != nil {
-			t.Errorf("the counter is at %d, %v", n, err)
+			t.Errorf("the counter is at %d, %v, want 3000 (3 machines, 1000 increments each)", n, err)
 		}
 		closeAll(t, dbs)
 	})
@@ -139,7 +139,7 @@ func TestFailoverAfterClose(t *testing.T) {
 		case <-time.After(4 * minStallLimit):
 		}
 		if text := log.String(); strings.Count(text, "10.0.0.1:9163 has its lock") != 1 {
-			t.Errorf("the log of a machine that waits says: %s", text)
+			t.Errorf("want '10.0.0.1:9163 has its lock' once in the log of a machine that waits; got: %s", text)
 		}
 
 		if err := increment(first, "n"); err != nil {
@@ -149,7 +149,7 @@ func TestFailoverAfterClose(t *testing.T) {
 		closing := time.Now()
 		dbs = append(dbs, m.closeOne(0, first), <-next)
 		if took := time.Since(closing); took > time.Second {
-			t.Errorf("the next machine has the database after %v", took)
+			t.Errorf("the next machine has the database after %v, want at most 1s", took)
 		}
 
 		if err := increment(dbs[2], "n"); err != nil {
@@ -157,7 +157,7 @@ func TestFailoverAfterClose(t *testing.T) {
 		}
 		for _, db := range dbs {
 			if n, err := countOf(db, "n"); n != 2 || err != nil {
-				t.Errorf("the counter is at %d, %v", n, err)
+				t.Errorf("the counter is at %d, %v, want 2", n, err)
 			}
 		}
 		closeAll(t, dbs)
@@ -197,24 +197,24 @@ func TestLoss(t *testing.T) {
 			t.Fatal("another machine has the database before the loss")
 		}
 		if took := time.Since(cut); took > 15*time.Second {
-			t.Errorf("the machine has noticed it after %v", took)
+			t.Errorf("the machine has noticed it after %v, want at most 15s", took)
 		}
 
 		for name, call := range calls {
 			if err := call(); err != ErrClosed {
-				t.Errorf("%s after the loss: %v", name, err)
+				t.Errorf("%s after the loss: got %v, want ErrClosed", name, err)
 			}
 		}
 		if text := log.String(); !strings.Contains(text, "has lost the database") ||
 			!strings.Contains(text, "no leader") {
-			t.Errorf("the log says: %s", text)
+			t.Errorf("want 'has lost the database' and 'no leader' in the log; got: %s", text)
 		}
 
 		if err := db.Close(); err != ErrClosed {
-			t.Errorf("close after the loss: %v", err)
+			t.Errorf("close after the loss: got %v, want ErrClosed", err)
 		}
 		if _, err := r.openFile(m.path(0, "db"), nil); err == nil || !strings.Contains(err.Error(), "start it again") {
-			t.Errorf("open after the loss: %v", err)
+			t.Errorf("open after the loss: got %v, want an error with 'start it again'", err)
 		}
 
 		if err := db.backend.(*activeMember).stop(); err != nil {
@@ -288,7 +288,7 @@ func TestRefusedWrite(t *testing.T) {
 				a := db.backend.(*activeMember)
 				require.NoError(t, revokeLeases(t.Context(), a.node.DB()))
 				if err := write(db, tr); !errors.Is(err, ErrClosed) {
-					t.Errorf("the error is %v", err)
+					t.Errorf("the error is %v, want ErrClosed", err)
 				}
 
 				select {
@@ -368,7 +368,7 @@ func TestFailoverAfterRestartOfStandbys(t *testing.T) {
 		dbs[0] = m.closeOne(0, first)
 		i := <-next
 		if took := time.Since(closing); took > defaultLockTTL/3 {
-			t.Errorf("the failover took %v", took)
+			t.Errorf("the failover took %v, want at most %v", took, defaultLockTTL/3)
 		}
 
 		dbs[i] = m.closeOne(i, dbs[i])
@@ -385,7 +385,7 @@ func TestSecondDatabase(t *testing.T) {
 			_, err := m.replicas[0].openFile(m.path(0, "cache"), nil)
 			if err == nil || !strings.Contains(err.Error(), "SKIFF_LOCAL") ||
 				!strings.Contains(err.Error(), m.path(0, "db")) {
-				t.Errorf("a second database: %v", err)
+				t.Errorf("a second database: got %v, want an error that names SKIFF_LOCAL and the first path", err)
 			}
 		}
 	})
@@ -401,7 +401,7 @@ func TestMixedActiveModes(t *testing.T) {
 
 		if _, err := m.replicas[1].openFile(m.path(1, "db"), nil); err == nil ||
 			!strings.Contains(err.Error(), "10.0.0.1") {
-			t.Errorf("the error is %v", err)
+			t.Errorf("the error is %v, want one that names 10.0.0.1", err)
 		}
 
 		closeAll(t, []*DB{m.closeOne(0, db), <-reader})

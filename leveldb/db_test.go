@@ -20,10 +20,10 @@ func TestEmptyValueIsNotNil(t *testing.T) {
 	check := func(from Reader) {
 		t.Helper()
 		if value, err := from.Get([]byte("k"), nil); value == nil || err != nil {
-			t.Errorf("%T returns %#v, %v", from, value, err)
+			t.Errorf("%T returns %#v, %v, want a value that is not nil", from, value, err)
 		}
 		if value, err := from.Get([]byte("missing"), nil); value != nil || err != ErrNotFound {
-			t.Errorf("%T returns %#v, %v for a missing key", from, value, err)
+			t.Errorf("%T returns %#v, %v for a missing key, want nil and ErrNotFound", from, value, err)
 		}
 	}
 

@@ -113,7 +113,7 @@ func TestDistantActiveMachineKeepsLeading(t *testing.T) {
 
 		time.Sleep(3 * time.Minute)
 		if elections := p.node.Stats().Term - term; elections > 0 {
-			t.Errorf("%d elections", elections)
+			t.Errorf("%d elections, want none", elections)
 		}
 	})
 }

@@ -47,7 +47,7 @@ func TestCommittedKeysSurviveALargeManifest(t *testing.T) {
 		db, err = test.reopen()
 		require.NoError(t, err)
 		if got, err := db.Get(key, nil); !bytes.Equal(got, key) {
-			t.Errorf("%s: the last committed key has %q: %v", test.name, got, err)
+			t.Errorf("%s: the last committed key has %q: %v, want %q", test.name, got, err, key)
 		}
 		require.NoError(t, db.Close())
 	}

@@ -101,7 +101,7 @@ func TestMarkerAdvisesTheFullAddress(t *testing.T) {
 		text, err := os.ReadFile(filepath.Join(m.path(0, "db"), markerFile))
 		require.NoError(t, err)
 		if !strings.Contains(string(text), "skiff scan --node "+self+"/") { // the group follows
-			t.Errorf("the marker of %s says:\n%s", self, text)
+			t.Errorf("the marker of %s lacks the command 'skiff scan --node' for that node:\n%s", self, text)
 		}
 	})
 }

@@ -46,7 +46,7 @@ func TestReplicate(t *testing.T) {
 
 		require.NoError(t, db.Put([]byte("new"), nil, nil))
 		if got := keysOf(t, dbs[1]); got != "new old" {
-			t.Errorf("another machine has the keys %q", got)
+			t.Errorf("another machine has the keys %q, want 'new old'", got)
 		}
 
 		local, err := OpenFile(m.path(0, "cache"), nil)
@@ -70,7 +70,8 @@ func TestReplicateRefusesInvalidOptions(t *testing.T) {
 	} {
 		err := replicate("10.0.0.1:port", skiff.Options{Dir: t.TempDir()})
 		if _, ok := errors.AsType[*skiff.OptionError](err); !ok || configured.Load() != nil {
-			t.Errorf("%s: %v, configured: %v", name, err, configured.Load() != nil)
+			t.Errorf("%s: %v, configured: %v, want an OptionError and no configuration",
+				name, err, configured.Load() != nil)
 		}
 	}
 }
@@ -107,7 +108,7 @@ func TestReplicateOne(t *testing.T) {
 		dbs := []*DB{m.closeOne(1, active), <-reader, <-standby}
 		defer closeAll(t, dbs)
 		if got := keysOf(t, dbs[2]); got != "k" {
-			t.Errorf("after the failover, the keys are %q", got)
+			t.Errorf("after the failover, the keys are %q, want 'k'", got)
 		}
 	})
 }
@@ -167,7 +168,7 @@ func TestRecoverLocally(t *testing.T) {
 		db, err := open()
 		require.NoError(t, err)
 		if got := keysOf(t, db); got != "k" {
-			t.Errorf("%s: the keys are %q", name, got)
+			t.Errorf("%s: the keys are %q, want 'k'", name, got)
 		}
 		require.NoError(t, db.Close())
 	}
@@ -187,14 +188,14 @@ func TestRecoverFileIntoCluster(t *testing.T) {
 		dbs := []*DB{<-others, <-others}
 		defer closeAll(t, dbs)
 		if got := keysOf(t, dbs[0]); got != "k" {
-			t.Errorf("another machine has the keys %q", got)
+			t.Errorf("another machine has the keys %q, want 'k'", got)
 		}
 		require.NoError(t, db.Close())
 
 		db, err = RecoverFile(path, nil)
 		require.NoError(t, err)
 		if got := keysOf(t, db); got != "k" {
-			t.Errorf("after a second call, the keys are %q", got)
+			t.Errorf("after a second call, the keys are %q, want 'k'", got)
 		}
 		require.NoError(t, db.Close())
 

@@ -145,24 +145,24 @@ func TestDataIsMigrated(t *testing.T) {
 	dbs := m.mustOpen("accounts")
 	for i, db := range dbs {
 		if got := keysOf(t, db); got != "a b" {
-			t.Errorf("machine %d has the keys %s", i, got)
+			t.Errorf("machine %d has the keys %s, want a b", i, got)
 		}
 	}
 
 	require.NoError(t, dbs[0].Put([]byte("c"), nil, nil))
 	if got := keysOf(t, dbs[2]); got != "a b c" {
-		t.Errorf("the keys are %s", got)
+		t.Errorf("the keys are %s, want a b c", got)
 	}
 
 	closeAll(t, dbs)
 	if text, err := os.ReadFile(neighbour); err != nil || string(text) != "a backup" {
-		t.Errorf("the file beside the database has %q, %v", text, err)
+		t.Errorf("the file beside the database has %q, %v, want 'a backup'", text, err)
 	}
 
 	for i := range m.dirs {
 		path := m.path(i, "accounts")
 		if _, err := OpenFile(path, nil); !errors.Is(err, ErrReplicated) {
-			t.Errorf("without Replicate: %v", err)
+			t.Errorf("without Replicate: got %v, want ErrReplicated", err)
 		}
 		if _, err := leveldb.OpenFile(path, nil); err == nil {
 			t.Error("goleveldb has opened the path")
@@ -172,12 +172,12 @@ func TestDataIsMigrated(t *testing.T) {
 	before, err := leveldb.OpenFile(m.path(1, "accounts.before-skiff"), &opt.Options{ErrorIfMissing: true})
 	require.NoError(t, err)
 	if got := keysOf(t, before); got != "a b" {
-		t.Errorf("the old directory has the keys %s", got)
+		t.Errorf("the old directory has the keys %s, want a b", got)
 	}
 	_ = before.Close()
 
 	if got := keysOf(t, m.mustOpen("accounts")[1]); got != "a b c" {
-		t.Errorf("after a restart, the keys are %s", got)
+		t.Errorf("after a restart, the keys are %s, want a b c", got)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestTwoMachinesHaveData(t *testing.T) {
 	for _, err := range errs {
 		if err == nil || !strings.Contains(err.Error(), m.path(0, "db")+" on ") ||
 			!strings.Contains(err.Error(), m.path(2, "db")+" on ") {
-			t.Errorf("the error is %v", err)
+			t.Errorf("the error is %v, want one that names the paths of machines 0 and 2", err)
 		}
 	}
 
@@ -227,14 +227,14 @@ func TestTwoMachinesHaveData(t *testing.T) {
 		db, err := leveldb.OpenFile(m.path(i, "db"), nil)
 		require.NoError(t, err)
 		if got := keysOf(t, db); got != want {
-			t.Errorf("machine %d has the keys %s", i, got)
+			t.Errorf("machine %d has the keys %s, want %s", i, got, want)
 		}
 		_ = db.Close()
 	}
 
 	require.NoError(t, os.Rename(m.path(2, "db"), m.path(2, "old")))
 	if got := keysOf(t, m.mustOpen("db")[2]); got != "a" {
-		t.Errorf("the keys are %s", got)
+		t.Errorf("the keys are %s, want a", got)
 	}
 }
 
@@ -266,7 +266,7 @@ func TestExistence(t *testing.T) {
 		}
 
 		if err := db.Put([]byte("k"), nil, nil); errors.Is(err, ErrReadOnly) != s.options.ReadOnly {
-			t.Errorf("step %d: put: %v", i, err)
+			t.Errorf("step %d: put: got %v, want ErrReadOnly: %t", i, err, s.options.ReadOnly)
 		}
 		closeAll(t, []*DB{db})
 	}
@@ -300,11 +300,11 @@ func TestRefusedPaths(t *testing.T) {
 	require.NoError(t, err)
 	defer db.Close()
 	if _, err := m.replicas[0].openFile(m.path(0, "text"), nil); !errors.Is(err, skiff.ErrInUse) {
-		t.Errorf("opened twice: %v", err)
+		t.Errorf("opened twice: got %v, want ErrInUse", err)
 	}
 	if _, err := m.replicas[0].openFile(m.path(0, "other/text"), nil); err == nil ||
 		!strings.Contains(err.Error(), "must differ") {
-		t.Errorf("another path with the same name: %v", err)
+		t.Errorf("another path with the same name: got %v, want an error with 'must differ'", err)
 	}
 }
 
@@ -324,7 +324,7 @@ func TestSecondPath(t *testing.T) {
 	require.NoError(t, open("a/db"))
 	if err := open("b/db"); err == nil || !strings.Contains(err.Error(), "must differ") ||
 		!strings.Contains(err.Error(), m.path(0, "a/db")) {
-		t.Errorf("the second path: %v", err)
+		t.Errorf("the second path: got %v, want an error with 'must differ' and the first path", err)
 	}
 
 	require.NoError(t, os.Rename(m.path(0, "a"), m.path(0, "c")))
@@ -341,7 +341,7 @@ func TestStaysLocal(t *testing.T) {
 		"/var/cache/xy": false, "/var/cache": false, "/var/lib/x": false,
 	} {
 		if got := r.staysLocal(path); got != want {
-			t.Errorf("%s stays local: %v", path, got)
+			t.Errorf("%s stays local: %v, want %v", path, got, want)
 		}
 	}
 }
@@ -357,7 +357,7 @@ func TestSymbolicLink(t *testing.T) {
 		}
 		if _, err := m.replicas[0].openFile(m.path(0, name), nil); err == nil ||
 			!strings.Contains(err.Error(), "symbolic link") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got %v, want an error with 'symbolic link'", name, err)
 		}
 		if _, err := os.Readlink(m.path(0, name)); err != nil {
 			t.Errorf("%s has gone: %v", name, err)
@@ -366,7 +366,7 @@ func TestSymbolicLink(t *testing.T) {
 
 	inside := m.replicas[0].options.Dir + "/db"
 	if _, err := m.replicas[0].openFile(inside, nil); err == nil || !strings.Contains(err.Error(), "within the other") {
-		t.Errorf("a database in the cluster's directory: %v", err)
+		t.Errorf("a database in the cluster's directory: got %v, want an error with 'within the other'", err)
 	}
 }
 
@@ -380,14 +380,14 @@ func TestLostCluster(t *testing.T) {
 
 	_, errs := m.open("db", nil)
 	if errs[0] == nil || !strings.Contains(errs[0].Error(), "put it back") {
-		t.Errorf("the error is %v", errs[0])
+		t.Errorf("the error is %v, want one with 'put it back'", errs[0])
 	}
 }
 
 func TestEnvironment(t *testing.T) {
 	defer configured.Store(nil)
 	if err := ReplicateFromEnv(); err != nil || configured.Load() != nil {
-		t.Errorf("without SKIFF_ADDRESS: %v, %v", err, configured.Load())
+		t.Errorf("without SKIFF_ADDRESS: %v, %v, want no error and no configuration", err, configured.Load())
 	}
 
 	dir := t.TempDir()
@@ -402,13 +402,21 @@ func TestEnvironment(t *testing.T) {
 
 	require.NoError(t, ReplicateFromEnv())
 	r := configured.Load()
-	if len(r.options.Peers) != 3 || r.address != "/ip4/10.0.0.1/tcp/9163" ||
-		r.options.Dir != dir || fmt.Sprint(r.local) != "[/a /b]" {
-		t.Errorf("the options are %+v", r)
+	if len(r.options.Peers) != 3 {
+		t.Errorf("the peers are %v, want 3", r.options.Peers)
+	}
+	if want := "/ip4/10.0.0.1/tcp/9163"; r.address != want {
+		t.Errorf("the address is %s, want %s", r.address, want)
+	}
+	if r.options.Dir != dir {
+		t.Errorf("Dir is %s, want %s", r.options.Dir, dir)
+	}
+	if fmt.Sprint(r.local) != "[/a /b]" {
+		t.Errorf("the local paths are %v, want [/a /b]", r.local)
 	}
 
 	if err := ReplicateFromEnv(); err == nil {
-		t.Error("called twice")
+		t.Error("a second call succeeded, want an error")
 	}
 }
 
@@ -430,13 +438,13 @@ func TestActiveFromEnvironment(t *testing.T) {
 
 		err := ReplicateFromEnv()
 		if (err != nil) != want.fails || err != nil && !strings.Contains(err.Error(), "SKIFF_ACTIVE") {
-			t.Errorf("%q: %v", value, err)
+			t.Errorf("%q: got %v, want an error that names SKIFF_ACTIVE: %t", value, err, want.fails)
 		}
 		if warns := strings.Count(log.String(), "SKIFF_ACTIVE=one") == 1; warns != want.warns {
-			t.Errorf("%q: the log says %q", value, log.String())
+			t.Errorf("%q: the log says %q, want one warning: %t", value, log.String(), want.warns)
 		}
 		if r := configured.Load(); !want.fails && (r.exclusive != want.one || r.lost != lost) {
-			t.Errorf("%q: %+v", value, r)
+			t.Errorf("%q: got %+v, want exclusive to be %t, and the given lost", value, r, want.one)
 		}
 	}
 }

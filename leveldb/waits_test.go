@@ -426,7 +426,7 @@ func TestCounterSurvivesStall(t *testing.T) {
 						p = c.nextActive(2 * time.Minute)
 					}
 					if n, err := countOf(p, "n"); err != nil || n < 1000 {
-						t.Errorf("the counter has gone from 1000 to %d, %v", n, err)
+						t.Errorf("the counter has gone from 1000 to %d, %v, want at least 1000", n, err)
 					}
 				})
 			})
