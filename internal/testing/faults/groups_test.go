@@ -100,7 +100,7 @@ func keepWriting(t *testing.T, c *skifftest.Cluster, limit time.Duration) (stop 
 				begun := time.Now()
 				err := db.Put(fmt.Append(nil, "writer ", i), fmt.Append(nil, n), nil)
 				if took := time.Since(begun); err != nil || took > limit {
-					t.Errorf("write %d of writer %d took %v: %v", n, i, took, err)
+					t.Errorf("write %d of writer %d took %v: %v, want success within %v", n, i, took, err, limit)
 				}
 				time.Sleep(20 * time.Millisecond)
 			}

@@ -307,15 +307,16 @@ func (m *mirrorTest) check(ctx context.Context) {
 	}
 
 	if _, err := mirror.Verify(ctx, m.reinstalled.Client(), mirror.Cluster(m.target), o); !errors.Is(err, mirror.ErrRestored) {
-		m.t.Errorf("compared with another source: %v", err)
+		m.t.Errorf("compared with another source: got %v, want ErrRestored", err)
 	}
 
 	if all, err := mirror.Statuses(ctx, mirror.Cluster(m.target)); err != nil || len(all) != 1 || all[0].Stopped.IsZero() {
-		m.t.Errorf("nobody runs the mirror, and its status is %+v, %v", all, err)
+		m.t.Errorf("nobody runs the mirror, and its status is %+v, %v, want one stopped mirror", all, err)
 	}
 
 	value, err := m.source.WithContext(ctx).Get([]byte(countKey), nil)
 	if m.written, _ = strconv.Atoi(string(value)); err != nil || m.written <= 1 || m.seen == 0 {
-		m.t.Errorf("%d transactions, %d comparisons, %v", m.written, m.seen, err)
+		m.t.Errorf("%d transactions, %d comparisons, %v, want more than 1 transaction and at least 1 comparison",
+			m.written, m.seen, err)
 	}
 }

@@ -119,7 +119,8 @@ var operatorErrors = []operatorError{
 			}
 			written, err := c.Client().TimeOf(t.Context(), commit.Version)
 			if off := commit.Time.Sub(written); err != nil || off.Abs() > 2*time.Second {
-				t.Errorf("the watch says %v, and TimeOf %v, %v", commit.Time, written, err)
+				t.Errorf("the watch says %v, and TimeOf %v, %v, want at most 2s between them",
+					commit.Time, written, err)
 			}
 			return
 		}
@@ -260,7 +261,7 @@ func wantOneState(t *testing.T, c *skifftest.Cluster) (lost bool) {
 	}
 
 	if len(clusters) > 1 {
-		t.Errorf("there are %d clusters", len(clusters))
+		t.Errorf("there are %d clusters, want at most 1", len(clusters))
 	}
 	if ready > 0 && !t.Failed() {
 		c.WantSame()
@@ -330,12 +331,12 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 					write("later", later)
 
 					if err := <-watched; !errors.Is(err, skiff.ErrCursor) {
-						t.Errorf("a watch through all this ends with %v", err)
+						t.Errorf("a watch through all this ends with %v, want ErrCursor", err)
 					}
 					for _, after := range []skiff.Cursor{cursor, place} {
 						for _, err := range db.Watch(ctx, nil, skiff.After(after)) {
 							if !errors.Is(err, skiff.ErrCursor) {
-								t.Errorf("a watch after %s begins with %v", after, err)
+								t.Errorf("a watch after %s begins with %v, want ErrCursor", after, err)
 							}
 							break
 						}
@@ -349,7 +350,7 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 					for _, into := range []string{"once/", "running/"} {
 						r, err := mirror.Verify(ctx, db, target, mirror.Options{Into: []byte(into)})
 						if err != nil || r.Keys != int64(300+later) || r.Wrong+r.Extra+r.Changing > 0 {
-							t.Errorf("the copy in %s: %+v, %v", into, r, err)
+							t.Errorf("the copy in %s: %+v, %v, want %d keys and no difference", into, r, err, 300+later)
 						}
 					}
 				})

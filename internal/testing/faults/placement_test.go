@@ -155,7 +155,7 @@ func (p *placementTest) write(ctx context.Context, i int) {
 			p.writes++
 			p.mu.Unlock()
 			if wait > 5*time.Second {
-				p.t.Errorf("the cluster took no write for %v", wait)
+				p.t.Errorf("the cluster took no write for %v, want at most 5s", wait)
 			}
 		}
 		p.count()
