@@ -183,8 +183,10 @@ func TestRestoredClusterIsIsolated(t *testing.T) {
 			t.Errorf("got paused links %q and mirrors %q, want paris and berlin", report.Links, report.Mirrors)
 		}
 		partners, err := link.Partners(ctx, db)
-		if err != nil || len(partners) != 2 || !partners[0].Paused || !partners[1].Paused {
-			t.Errorf("the partners are %+v, %v, want two paused partners", partners, err)
+		if err != nil || len(partners) != 2 {
+			t.Errorf("the partners are %+v, %v, want two", partners, err)
+		} else if !partners[0].Paused || !partners[1].Paused {
+			t.Errorf("the partners are %+v, want both paused", partners)
 		}
 		mirrors, err := mirror.List(ctx, db)
 		if err != nil || len(mirrors) != 1 || !mirrors[0].Paused {

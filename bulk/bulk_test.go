@@ -82,7 +82,7 @@ func TestCommitsWithoutFlush(t *testing.T) {
 		}
 		wantRows(t, c.DB(0), 100)
 		if err := escaped.Delete(rowKey(0)); !errors.Is(err, leveldb.ErrClosed) {
-			t.Errorf("got %v after Run", err)
+			t.Errorf("got %v after Run, want ErrClosed", err)
 		}
 	})
 }
@@ -141,7 +141,7 @@ func TestReportsBothErrors(t *testing.T) {
 			})
 			wantFailure(t, err, skiff.ErrConditionEnded, 0)
 			if errors.Is(err, fnErr) != wantMatch {
-				t.Errorf("got %v after %v", err, fnErr)
+				t.Errorf("got %v after %v, want errors.Is to be %t", err, fnErr, wantMatch)
 			}
 		}
 	})
@@ -295,7 +295,7 @@ func TestExactlyOnceUnderFaults(t *testing.T) {
 
 		t.Logf("%d writes", written)
 		if seen != written || written == 0 {
-			t.Errorf("the watch saw %d writes, and the errors report %d", seen, written)
+			t.Errorf("the watch saw %d writes, and the errors report %d, want the same number, above 0", seen, written)
 		}
 	})
 }

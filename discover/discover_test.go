@@ -101,7 +101,7 @@ func TestFile(t *testing.T) {
 		_, err = missing.Discover(t.Context())
 	}
 	if !os.IsNotExist(err) {
-		t.Error(err)
+		t.Errorf("got %v, want an error for a missing file", err)
 	}
 }
 

@@ -46,7 +46,7 @@ func TestFreeLockNeedsNoView(t *testing.T) {
 					held, err := lock.Take(t.Context(), db, "job", lock.Options{})
 					require.NoError(t, err)
 					if n := views.Load(); (n > 0) != oldLeader {
-						t.Errorf("taking a free lock opened %d views", n)
+						t.Errorf("taking a free lock opened %d views, want any: %t", n, oldLeader)
 					}
 
 					_, err = db.WriteIf(t.Context(), nil, held.Condition())
@@ -54,7 +54,7 @@ func TestFreeLockNeedsNoView(t *testing.T) {
 
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 					if _, err := lock.Take(ctx, db, "job", lock.Options{}); !errors.Is(err, context.DeadlineExceeded) {
-						t.Errorf("taking a held lock: %v", err)
+						t.Errorf("taking a held lock: got %v, want DeadlineExceeded", err)
 					}
 					cancel()
 					leave(t, held)

@@ -113,7 +113,7 @@ func TestHandoverTakesOneRoundTrip(t *testing.T) {
 			}
 
 			if more := c.Node(0).Stats().Reads.Total().OK - reads; places == 1 && more > 0 {
-				t.Errorf("the handovers took %d reads", more)
+				t.Errorf("the handovers took %d reads, want none", more)
 			}
 		})
 	}
@@ -141,7 +141,7 @@ func TestLockInRestoredCluster(t *testing.T) {
 		require.NoError(t, err)
 		defer leave(t, next)
 		if waited := time.Since(begun); waited < 9*time.Second || next.Token() <= held.Token() {
-			t.Errorf("got the token %d after %v; the backup's holder has %d for 10s",
+			t.Errorf("got the token %d after %v; the backup's holder has %d for 10s, want a higher token after at least 9s",
 				next.Token(), waited, held.Token())
 		}
 	})

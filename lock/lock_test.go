@@ -57,7 +57,7 @@ func TestOrder(t *testing.T) {
 
 		all.Wait()
 		if !slices.IsSorted(order) || len(order) != 20 {
-			t.Errorf("the order is %v", order)
+			t.Errorf("the order is %v, want 20 callers in ascending order", order)
 		}
 	})
 }
@@ -221,7 +221,7 @@ func TestHolderIsCutOff(t *testing.T) {
 			t.Error("two have the lock")
 		}
 		if _, err := db.WriteIf(t.Context(), nil, first.Condition()); !errors.Is(err, skiff.ErrConflict) {
-			t.Errorf("with a lost lock: %v", err)
+			t.Errorf("with a lost lock: got %v, want ErrConflict", err)
 		}
 		if second.Token() <= first.Token() {
 			t.Errorf("token %d comes after %d", second.Token(), first.Token())
@@ -249,7 +249,7 @@ func TestCloseAtTheEnd(t *testing.T) {
 		next, err := lock.Take(t.Context(), c.DB(0), "job", lock.Options{})
 		require.NoError(t, err)
 		if waited := time.Since(begun); waited > time.Second {
-			t.Errorf("the next one has waited for %v", waited)
+			t.Errorf("the next one has waited for %v, want at most 1s", waited)
 		}
 		leave(t, next)
 	})
@@ -314,7 +314,7 @@ func TestQueuesAreSeparate(t *testing.T) {
 		hasty, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if _, err := take(hasty, "a"); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a lock that is taken: %v", err)
+			t.Errorf("a lock that is taken: got %v, want DeadlineExceeded", err)
 		}
 
 		other, err := take(t.Context(), "a\x00b")

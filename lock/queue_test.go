@@ -11,7 +11,7 @@ func FuzzEntry(f *testing.F) {
 		}
 		if again, err := decodeEntry(e.encode()); err != nil || again.permits != e.permits ||
 			string(again.value) != string(e.value) {
-			t.Errorf("%v, and then %v, %v", e, again, err)
+			t.Errorf("got %v, %v after a round trip, want %v", again, err, e)
 		}
 	})
 }

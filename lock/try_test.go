@@ -28,14 +28,14 @@ func TestTry(t *testing.T) {
 
 		began := time.Now()
 		if _, err := lock.Try(t.Context(), c.DB(0), "job", lock.Options{}); !errors.Is(err, lock.ErrTaken) {
-			t.Errorf("a lock that is taken: %v", err)
+			t.Errorf("a lock that is taken: got %v, want ErrTaken", err)
 		}
 		if waited := time.Since(began); waited > time.Second {
-			t.Errorf("it has waited for %v", waited)
+			t.Errorf("it has waited for %v, want at most 1s", waited)
 		}
 		if second, err := lock.Try(t.Context(), c.DB(0), "job",
 			lock.Options{Places: 2}); !errors.Is(err, lock.ErrTaken) {
-			t.Errorf("it shares a lock of one place: %v, %v", second, err)
+			t.Errorf("it shares a lock of one place: %v, %v, want ErrTaken", second, err)
 		}
 
 		leave(t, first)
@@ -44,7 +44,7 @@ func TestTry(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if _, err := lock.Try(ctx, c.DB(2), "job", lock.Options{}); err == nil || errors.Is(err, lock.ErrTaken) {
-			t.Errorf("without quorum: %v", err)
+			t.Errorf("without quorum: got %v, want an error other than ErrTaken", err)
 		}
 
 		c.Restart(0)
@@ -70,14 +70,14 @@ func TestFailedTryStaysOutOfTheQueue(t *testing.T) {
 
 		for range 100 {
 			if _, err := lock.Try(t.Context(), db, "job", lock.Options{}); !errors.Is(err, lock.ErrTaken) {
-				t.Errorf("a lock that is taken: %v", err)
+				t.Errorf("a lock that is taken: got %v, want ErrTaken", err)
 			}
 		}
 
 		after, err := db.PutIfAbsent(t.Context(), []byte("after"), nil)
 		require.NoError(t, err)
 		if written := after - before; written >= 100 {
-			t.Errorf("100 tries have made %d log entries", written)
+			t.Errorf("100 tries have made %d log entries, want fewer than 100", written)
 		}
 		leave(t, held)
 	})

@@ -74,7 +74,7 @@ func TestOnlyBacklogIsLowPriority(t *testing.T) {
 		}
 
 		if err := stop(); !errors.Is(err, context.Canceled) {
-			t.Error(err)
+			t.Errorf("got %v, want context.Canceled", err)
 		}
 	})
 }

@@ -95,7 +95,7 @@ func TestSourceWithoutQuorum(t *testing.T) {
 				stop := p.start(mirror.Options{Rate: rate})
 				time.Sleep(20 * time.Second)
 				if s := p.state(); s.Copying != (rate > 0) || s.Trouble != nil {
-					p.t.Errorf("before: %+v", s)
+					p.t.Errorf("before: %+v, want Copying = %t and no trouble", s, rate > 0)
 				}
 
 				p.from.Kill(0)
@@ -149,7 +149,7 @@ func TestVerifyWithRestoredSource(t *testing.T) {
 
 		_, err := mirror.Verify(p.ctx, restored, mirror.Cluster(p.target), mirror.Options{})
 		if !errors.Is(err, mirror.ErrRestored) || errors.Is(err, skiff.ErrCursor) {
-			p.t.Error(err)
+			p.t.Errorf("got %v, want ErrRestored, and not ErrCursor", err)
 		}
 	})
 }
@@ -211,7 +211,7 @@ func TestSecondSource(t *testing.T) {
 		}
 
 		if errs := stopFirst(); len(errs) != 1 {
-			p.t.Errorf("the first mirror was interrupted: %v", errs)
+			p.t.Errorf("the first mirror was interrupted: got the errors %v, want exactly one", errs)
 		}
 		time.Sleep(time.Minute)
 		if got := from(); got != "second" {
@@ -289,7 +289,7 @@ func TestSecondSourceAfterWrongClock(t *testing.T) {
 				continue
 			}
 			if !errors.Is(err, mirror.ErrOverlap) || !strings.Contains(err.Error(), "promote") {
-				p.t.Error(err)
+				p.t.Errorf("got %v, want ErrOverlap with 'promote'", err)
 			}
 			require.NoError(p.t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
 			require.NoError(p.t, mirror.Run(p.ctx, second, mirror.Cluster(p.target), mirror.Options{
@@ -342,7 +342,7 @@ func TestSourceClockIsAhead(t *testing.T) {
 		_ = stop()
 		time.Sleep(time.Minute)
 		if lag := time.Since(p.state().Current); lag < time.Minute {
-			t.Errorf("a minute after the mirror has stopped, its lag is %v", lag)
+			t.Errorf("a minute after the mirror has stopped, its lag is %v, want at least 1m", lag)
 		}
 	})
 }

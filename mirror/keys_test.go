@@ -86,7 +86,7 @@ func TestMergedKeysAreKept(t *testing.T) {
 
 		require.NoError(p.t, p.once(mirror.Options{OnDifference: mirror.Replace}))
 		if _, err := p.target.Get([]byte("precious"), nil); err != leveldb.ErrNotFound {
-			p.t.Error(err)
+			p.t.Errorf("got %v, want ErrNotFound", err)
 		}
 	})
 }

@@ -120,9 +120,10 @@ func TestMirror(t *testing.T) {
 		}
 
 		statuses, err := mirror.Statuses(p.ctx, mirror.Cluster(p.target))
-		if err != nil || len(statuses) != 1 || string(statuses[0].Into) != "copy/" ||
-			statuses[0].Copying || statuses[0].Version == 0 {
-			t.Errorf("got %+v, %v, want one mirror into copy/, past its initial snapshot", statuses, err)
+		if err != nil || len(statuses) != 1 {
+			t.Errorf("got %+v, %v, want one mirror", statuses, err)
+		} else if s := statuses[0]; string(s.Into) != "copy/" || s.Copying || s.Version == 0 {
+			t.Errorf("the status is %+v, want a mirror into copy/, past its initial snapshot", s)
 		}
 	})
 }
@@ -181,7 +182,7 @@ func TestFollow(t *testing.T) {
 
 		p.wantSame("")
 		if err := stop(); !errors.Is(err, context.Canceled) {
-			t.Error(err)
+			t.Errorf("got %v, want context.Canceled", err)
 		}
 	})
 }
@@ -216,7 +217,7 @@ func TestPromote(t *testing.T) {
 		if err := mirror.Promote(
 			p.ctx, mirror.Cluster(p.target), []byte("other"), false,
 		); !errors.Is(err, mirror.ErrNoMirror) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrNoMirror", err)
 		}
 	})
 }
@@ -234,10 +235,10 @@ func TestTakenOver(t *testing.T) {
 		p.wantTarget(map[string]string{"a": "1"})
 
 		if err := first(); !errors.Is(err, mirror.ErrTakenOver) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrTakenOver", err)
 		}
 		if err := second(); !errors.Is(err, context.Canceled) {
-			t.Error(err)
+			t.Errorf("got %v, want context.Canceled", err)
 		}
 	})
 }
@@ -251,7 +252,8 @@ func TestLargeDeletions(t *testing.T) {
 			t.Helper()
 			d, ok := errors.AsType[*mirror.DifferenceError](err)
 			if !ok || d.Foreign != foreign || d.Deletes != deletes {
-				t.Fatalf("missing or wrong DifferenceError: got %+v, %v", d, err)
+				t.Fatalf("got %+v, %v, want a DifferenceError with Foreign = %v and Deletes = %v",
+					d, err, foreign, deletes)
 			}
 		}
 
@@ -342,7 +344,7 @@ func TestMapAndExclude(t *testing.T) {
 		o.MapKey = func([]byte) []byte { return []byte("same") }
 		p.put(p.source, "user/4", "joe")
 		if err := p.once(o); err == nil || !strings.Contains(err.Error(), `"user/3"`) {
-			t.Errorf("two keys become one: %v", err)
+			t.Errorf("two keys become one: got %v, want an error that names user/3", err)
 		}
 	})
 }
@@ -486,8 +488,10 @@ func TestLevelDB(t *testing.T) {
 		require.NoError(t, db.Put([]byte("b"), []byte("wrong"), nil))
 		require.NoError(t, db.Put([]byte("c"), []byte("extra"), nil))
 		r, err := mirror.Verify(p.ctx, p.source, target, mirror.Options{})
-		if err != nil || r.Wrong != 1 || r.Extra != 1 || r.Keys != 3 {
-			t.Errorf("got %+v, %v, want 3 keys, 1 wrong and 1 extra", r, err)
+		if err != nil {
+			t.Errorf("Verify: %v", err)
+		} else if r.Wrong != 1 || r.Extra != 1 || r.Keys != 3 {
+			t.Errorf("got %+v, want 3 keys, 1 wrong and 1 extra", r)
 		}
 
 		require.NoError(t, mirror.Promote(p.ctx, target, nil, false))
@@ -501,7 +505,7 @@ func TestLevelDB(t *testing.T) {
 
 		var differs *mirror.DifferenceError
 		if err := run(); !errors.As(err, &differs) || differs.Deletes != 1 || differs.Changes != 1 {
-			t.Error(err)
+			t.Errorf("got %v, want a DifferenceError with 1 delete and 1 change", err)
 		}
 	})
 }
@@ -530,7 +534,7 @@ func TestPromoteRunningLevelDB(t *testing.T) {
 		require.NoError(t, mirror.Promote(p.ctx, target, nil, false))
 		p.put(p.source, "a", "2")
 		if err := <-ended; !errors.Is(err, mirror.ErrPromoted) {
-			t.Error(err)
+			t.Errorf("got %v, want ErrPromoted", err)
 		}
 		if got, want := pairsOf(t, db.NewIterator(nil, nil)), (map[string]string{"a": "1"}); !maps.Equal(got, want) {
 			t.Errorf("got %q, want only a=1", got)

@@ -75,7 +75,7 @@ func TestServe(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		p.wantTarget(map[string]string{"copy/a": "3"})
 		if err := mirror.Remove(p.ctx, p.target, "berlin"); !errors.Is(err, mirror.ErrNoMirror) {
-			p.t.Error(err)
+			p.t.Errorf("got %v, want ErrNoMirror", err)
 		}
 	})
 }

@@ -46,7 +46,7 @@ func TestTakeOverWhileBusy(t *testing.T) {
 		<-ended
 		p.wantSame("")
 		if err := stop(); !errors.Is(err, context.Canceled) {
-			p.t.Error(err)
+			p.t.Errorf("got %v, want context.Canceled", err)
 		}
 	})
 }
@@ -88,7 +88,7 @@ func TestCycleCreatedLater(t *testing.T) {
 		start(p.target, third)
 
 		if err := <-ended; !errors.Is(err, mirror.ErrOverlap) {
-			p.t.Error(err)
+			p.t.Errorf("got %v, want ErrOverlap", err)
 		}
 
 		cancel()
@@ -109,7 +109,7 @@ func TestNearFallsBackWithoutWaiting(t *testing.T) {
 			p.t.Helper()
 			begun := time.Now()
 			if _, err := db.Get([]byte(key), nil); err != nil || time.Since(begun) > most {
-				p.t.Errorf("%s: %v, after %v", key, err, time.Since(begun))
+				p.t.Errorf("%s: %v, after %v, want the key within %v", key, err, time.Since(begun), most)
 			}
 		}
 

@@ -110,7 +110,7 @@ func TestReclaimsDiskSpace(t *testing.T) {
 		b = p.open(Options{})
 		sizes, err := b.spool.db.SizeOf([]util.Range{{Limit: []byte{0xff}}})
 		if err != nil || sizes.Sum() > minCompactBytes {
-			t.Errorf("the tables have %d bytes, %v", sizes.Sum(), err)
+			t.Errorf("the tables have %d bytes, %v, want at most %d", sizes.Sum(), err, minCompactBytes)
 		}
 
 		closed(t, b)
@@ -333,7 +333,7 @@ func TestRemovalWithAnError(t *testing.T) {
 		if err := b.spool.withDB(func(db *leveldb.DB) error {
 			return errors.Join(db.Write(&removal, nil), syscall.EIO)
 		}); !errors.Is(err, syscall.EIO) {
-			t.Fatal(err)
+			t.Fatalf("got %v, want EIO", err)
 		}
 
 		p.offline.Store(false)

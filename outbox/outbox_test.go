@@ -165,7 +165,7 @@ func TestEventsArriveInOrder(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if err := b.Flush(ctx); !errors.Is(err, errOffline) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("flush: %v", err)
+			t.Errorf("flush: got %v, want errOffline and DeadlineExceeded", err)
 		}
 
 		closed(t, b)
@@ -186,8 +186,10 @@ func TestEventsArriveInOrder(t *testing.T) {
 		}
 
 		all, err := List(t.Context(), c.Client())
-		if err != nil || len(all) != 1 || string(all[0].Prefix) != "till/" || all[0].Pending != 0 {
-			t.Errorf("the outboxes are %+v, %v, want only till/, with nothing pending", all, err)
+		if err != nil || len(all) != 1 {
+			t.Errorf("the outboxes are %+v, %v, want one", all, err)
+		} else if string(all[0].Prefix) != "till/" || all[0].Pending != 0 {
+			t.Errorf("the outbox is %+v, want till/, with nothing pending", all[0])
 		}
 
 		closed(t, b)
@@ -385,7 +387,7 @@ func TestClusterDoesNotAnswer(t *testing.T) {
 		flushed(t, b)
 		time.Sleep(30 * time.Second)
 		if s := b.Status(); s.Trouble != nil {
-			t.Errorf("without events: %v", s.Trouble)
+			t.Errorf("without events: the trouble is %v, want none", s.Trouble)
 		}
 
 		c.Kill(0)
@@ -393,13 +395,14 @@ func TestClusterDoesNotAnswer(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 		defer cancel()
 		if err := b.Flush(ctx); b.Status().Trouble == nil || !strings.Contains(err.Error(), "has not answered") {
-			t.Errorf("without the cluster: %+v, %v", b.Status(), err)
+			t.Errorf("without the cluster: %+v, %v, want trouble, and an error with 'has not answered'",
+				b.Status(), err)
 		}
 
 		c.Restart(0)
 		flushed(t, b)
 		if s := b.Status(); s.Trouble != nil {
-			t.Errorf("afterwards: %v", s.Trouble)
+			t.Errorf("afterwards: the trouble is %v, want none", s.Trouble)
 		}
 	})
 }
@@ -427,7 +430,7 @@ func TestRefusedEvent(t *testing.T) {
 
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			if err := b.Flush(ctx); !errors.Is(err, refusal.want) {
-				t.Errorf("%s flush: %v", prefix, err)
+				t.Errorf("%s flush: got %v, want %v", prefix, err, refusal.want)
 			}
 			cancel()
 			if s := b.Status(); !errors.Is(s.Trouble, refusal.want) ||

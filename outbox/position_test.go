@@ -95,7 +95,7 @@ func TestStaysListed(t *testing.T) {
 			}
 
 			if len(commit.Changes) > 0 && len(listed) != 1 {
-				t.Errorf("at version %d, %d are listed", commit.Version, len(listed))
+				t.Errorf("at version %d, %d are listed, want 1", commit.Version, len(listed))
 			}
 			if commit.Version >= last.AppliedIndex {
 				break

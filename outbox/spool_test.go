@@ -13,8 +13,11 @@ func FuzzDecodeEvent(f *testing.F) {
 			return
 		}
 		again, err := decodeEvent(spoolKey, encodeEvent(e.time, e.key, e.event))
-		if err != nil || again.time != e.time || !bytes.Equal(again.key, e.key) || !bytes.Equal(again.event, e.event) {
-			t.Errorf("got %+v, %v after a round trip, want %+v", again, err, e)
+		if err != nil {
+			t.Fatalf("the round trip of %+v fails: %v", e, err)
+		}
+		if again.time != e.time || !bytes.Equal(again.key, e.key) || !bytes.Equal(again.event, e.event) {
+			t.Errorf("got %+v after a round trip, want %+v", again, e)
 		}
 	})
 }

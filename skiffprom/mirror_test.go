@@ -12,7 +12,7 @@ func TestMirrors(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
 	if metrics := gather(t, NewMirrors(node.DB())); len(metrics) != 0 {
-		t.Errorf("without mirrors: %v", metrics)
+		t.Errorf("without mirrors: got %v, want no metrics", metrics)
 	}
 
 	m := mirror.Stored{Name: "berlin", Nodes: []string{"/ip4/127.0.0.1/tcp/1"}, Into: []byte("berlin/"), Paused: true}
@@ -33,6 +33,6 @@ func TestMirrors(t *testing.T) {
 		}
 	}
 	if up := metrics["skiff_mirror_up berlin/"]; up == nil || value(up) != 0 {
-		t.Errorf("a mirror that does not run: %v", metrics)
+		t.Errorf("a mirror that does not run: got %v, want skiff_mirror_up to be 0", metrics)
 	}
 }

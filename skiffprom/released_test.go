@@ -115,7 +115,7 @@ func offered(t *testing.T, collectors ...prometheus.Collector) (lines []string) 
 		registry.MustRegister(c)
 		families, err := registry.Gather()
 		if err != nil || len(families) == 0 {
-			t.Fatalf("%d metrics, %v", len(families), err)
+			t.Fatalf("%d metrics, %v, want at least one", len(families), err)
 		}
 
 		for _, f := range families {

@@ -48,7 +48,7 @@ func gather(t *testing.T, collectors ...prometheus.Collector) map[string]*dto.Me
 	registry.MustRegister(collectors...)
 	problems, err := testutil.GatherAndLint(registry)
 	if err != nil || len(problems) > 0 {
-		t.Fatal(problems, err)
+		t.Fatalf("got the problems %v, %v, want none", problems, err)
 	}
 
 	families, err := registry.Gather()
@@ -130,7 +130,7 @@ func TestMetricsMatchStats(t *testing.T) {
 		h := got[name].GetHistogram()
 		if last := h.Bucket[len(h.Bucket)-1]; last.GetUpperBound() != 10 ||
 			last.GetCumulativeCount() == 0 || h.GetSampleSum() <= 0 {
-			t.Errorf("%s: %v", name, h)
+			t.Errorf("%s: got %v, want a last bucket of 10 s with samples, and a positive sum", name, h)
 		}
 	}
 
@@ -140,7 +140,7 @@ func TestMetricsMatchStats(t *testing.T) {
 	}
 	for _, q := range writes.Quantile {
 		if seconds := q.GetValue(); !(seconds > 0 && seconds < 60) {
-			t.Errorf("quantile %v of writes: %v", q.GetQuantile(), seconds)
+			t.Errorf("quantile %v of writes: %v, want more than 0 and less than 60", q.GetQuantile(), seconds)
 		}
 	}
 	if writes.GetSampleSum() != s.Writes.Latency.Sum.Seconds() {
@@ -282,7 +282,7 @@ func TestOnlySkiffpromImportsPrometheus(t *testing.T) {
 		return nil
 	})
 	if err != nil || seen < 50 {
-		t.Fatalf("looked at %d files: %v", seen, err)
+		t.Fatalf("looked at %d files, %v, want at least 50", seen, err)
 	}
 }
 
@@ -290,7 +290,7 @@ func TestLinks(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
 	if metrics := gather(t, NewLinks(node.DB())); len(metrics) != 0 {
-		t.Errorf("without links: %v", metrics)
+		t.Errorf("without links: got %v, want no metrics", metrics)
 	}
 
 	require.NoError(t, link.SetPartner(t.Context(), node.DB(), link.Partner{
@@ -299,9 +299,9 @@ func TestLinks(t *testing.T) {
 	}))
 	metrics := gather(t, NewLinks(node.DB()))
 	if up := metrics["skiff_link_up paris"]; up == nil || value(up) != 0 {
-		t.Errorf("a link that does not run: %v", metrics)
+		t.Errorf("a link that does not run: got %v, want skiff_link_up to be 0", metrics)
 	}
 	if behind := metrics["skiff_link_behind_versions paris"]; behind == nil || value(behind) == 0 {
-		t.Errorf("a partner without anything: %v", metrics)
+		t.Errorf("a partner without anything: got %v, want a nonzero skiff_link_behind_versions", metrics)
 	}
 }

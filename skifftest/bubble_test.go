@@ -35,7 +35,7 @@ func TestClusterInBubble(t *testing.T) {
 				if err == nil {
 					written[key] = true
 				} else if !errors.Is(err, skiff.ErrUnknownOutcome) && !errors.Is(err, skiff.ErrNotApplied) {
-					t.Error(err)
+					t.Errorf("got %v, want ErrUnknownOutcome or ErrNotApplied", err)
 				}
 				select {
 				case <-stop:
@@ -50,7 +50,7 @@ func TestClusterInBubble(t *testing.T) {
 		<-done
 
 		if passed := time.Since(begun); passed < shaken {
-			t.Errorf("%v have passed", passed)
+			t.Errorf("%v have passed, want at least %v", passed, shaken)
 		}
 		for key := range written {
 			if _, err := c.Client().Get([]byte(key), nil); err != nil {

@@ -192,7 +192,7 @@ func TestCutOneWay(t *testing.T) {
 		defer cancel()
 		err := c.Client().WithContext(ctx).Put([]byte("k"), []byte("after"), nil)
 		if !errors.Is(err, skiff.ErrUnknownOutcome) {
-			t.Errorf("the answer was lost, and the client is told %v", err)
+			t.Errorf("the answer was lost, and the client is told %v, want ErrUnknownOutcome", err)
 		}
 
 		c.Heal()
@@ -260,7 +260,7 @@ func TestAddAndRemove(t *testing.T) {
 		}
 
 		if got := c.Members(); !slices.Equal(got, []int{3, 4, 5}) {
-			t.Errorf("members: %v", got)
+			t.Errorf("the members are %v, want [3 4 5]", got)
 		}
 		wantValue(t, c.DB(c.WaitLeader()), "k", "v")
 		c.WaitReady()
@@ -280,7 +280,7 @@ func TestAddAReadReplica(t *testing.T) {
 			wantValue(t, c.DB(i), "k", "v")
 			peers, err := c.DB(i).Cluster().Peers(t.Context())
 			if err != nil || len(peers) != 4 {
-				t.Fatalf("%v, %v", peers, err)
+				t.Fatalf("the peers are %v, %v, want 4", peers, err)
 			}
 			for _, p := range peers {
 				if p.Voter != (p.Address != c.Address(i)) {
@@ -318,7 +318,7 @@ func TestDiskFaults(t *testing.T) {
 				n := c.Node(leader)
 				<-n.Done()
 				if err := n.Err(); !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, fault.cause) {
-					t.Errorf("it failed by %v", err)
+					t.Errorf("it failed by %v, want ErrFailed and %v", err, fault.cause)
 				}
 
 				c.HealDisk(leader)
@@ -354,7 +354,7 @@ func TestOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.MaxValueSize = 10 }))
 		if err := c.DB(0).Put(nil, make([]byte, 11), nil); !errors.Is(err, skiff.ErrTooLarge) {
-			t.Errorf("the option has no effect: %v", err)
+			t.Errorf("the option has no effect: %v, want ErrTooLarge", err)
 		}
 	})
 }
@@ -434,7 +434,7 @@ func TestFailedTestLogsSeed(t *testing.T) {
 				return strings.Contains(line, "SKIFFTEST_SEED=42")
 			})
 			if told != fails {
-				t.Errorf("the test has failed: %t; it tells its seed: %t", fails, told)
+				t.Errorf("the test has failed: %t; it tells its seed: %t, want both or neither", fails, told)
 			}
 		}
 	})
@@ -444,7 +444,7 @@ func TestSeedFromEnvironment(t *testing.T) {
 	t.Setenv("SKIFFTEST_SEED", "42")
 	synctest.Test(t, func(t *testing.T) {
 		if c := skifftest.New(t, 1); c.Seed() != 42 {
-			t.Errorf("the seed is %d", c.Seed())
+			t.Errorf("the seed is %d, want 42", c.Seed())
 		}
 	})
 }

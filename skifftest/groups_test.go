@@ -19,7 +19,8 @@ func TestGroupsShareMachines(t *testing.T) {
 		groups := skifftest.NewGroups(t, 3, []string{"customers", ""})
 		customers, other := groups[0], groups[1]
 		if customers.Address(0) != other.Address(0)+"/http-path/customers" {
-			t.Errorf("the addresses are %s and %s", customers.Address(0), other.Address(0))
+			t.Errorf("the addresses are %s and %s, want the first to be the second with /http-path/customers",
+				customers.Address(0), other.Address(0))
 		}
 
 		for _, c := range groups {
@@ -32,7 +33,7 @@ func TestGroupsShareMachines(t *testing.T) {
 			for i, up := range []bool{ofCustomers, ofOther} {
 				n := groups[i].Node(1)
 				if runs := n != nil && n.Err() == nil && n.Stats().Ready; runs != up {
-					t.Errorf("%s: node 1 of %q works: %t", what, groups[i].Address(1), runs)
+					t.Errorf("%s: node 1 of %q works: %t, want %t", what, groups[i].Address(1), runs, up)
 				}
 			}
 		}
@@ -78,7 +79,7 @@ func TestGroupsShareMachines(t *testing.T) {
 		for _, c := range groups {
 			c.WantSame()
 			if got, err := c.DB(1).Get([]byte("group"), nil); err != nil || string(got) != c.Address(0) {
-				t.Errorf("%s has %s, %v", c.Address(0), got, err)
+				t.Errorf("%s has %s, %v, want its own address", c.Address(0), got, err)
 			}
 		}
 	})

@@ -15,7 +15,7 @@ func TestLeaks(t *testing.T) {
 	<-run
 	<-run
 	if err := mine.waitForExit(50 * time.Millisecond); err == nil || !strings.Contains(err.Error(), "skifftest.leave") {
-		t.Errorf("found: %v", err)
+		t.Errorf("found: %v, want an error that names skifftest.leave", err)
 	}
 	close(done)
 	if err := mine.waitForExit(time.Minute); err != nil {

@@ -362,7 +362,7 @@ func TestPlainStructsPayForNoCheck(t *testing.T) {
 	})
 	checked := testing.AllocsPerRun(100, func() { table.JSON[record]{}.Encode(someRecord) })
 	if checked > plain+2 { // the race detector drops pooled buffers at random
-		t.Errorf("Encode makes %v allocations, json.Marshal %v", checked, plain)
+		t.Errorf("Encode makes %v allocations, json.Marshal %v, want at most 2 more", checked, plain)
 	}
 }
 

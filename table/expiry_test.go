@@ -121,7 +121,7 @@ func TestRowsWithDifferentDeadlinesShareLeases(t *testing.T) {
 			leases++
 		}
 		if leases > 145 { // their expiry times are at least 4.76% apart, over a range of 1 to 721 hours
-			t.Errorf("got %d leases", leases)
+			t.Errorf("got %d leases, want at most 145", leases)
 		}
 	})
 }

@@ -43,7 +43,7 @@ func TestExpiredRowIsAbsent(t *testing.T) {
 			})
 			require.NoError(t, errors.Join(errHas, errMany, errKeep))
 			if has || len(many) > 0 || !kept.Expires.IsZero() {
-				t.Errorf("Has: %v, GetMany: %v, Update: %v", has, many, kept)
+				t.Errorf("Has: %v, GetMany: %v, Update: %v, want no row from any of them", has, many, kept)
 			}
 
 			require.NoError(t, write(key, expiresIn(10*time.Second)))
@@ -111,7 +111,7 @@ func TestOneCallerReplacesOrRedeemsARow(t *testing.T) {
 					if err := call(); err == nil {
 						winners <- i
 					} else if !errors.Is(err, loserError) {
-						t.Error(err)
+						t.Errorf("got %v, want %v", err, loserError)
 					}
 				})
 			}

@@ -261,7 +261,7 @@ func TestCanceledContext(t *testing.T) {
 		} {
 			if !errors.Is(err, context.Canceled) || !errors.As(err, new(shutdownError)) ||
 				errors.Is(err, skiff.ErrUnreachable) {
-				t.Errorf("%s: %v", name, err)
+				t.Errorf("%s: got %v, want context.Canceled and a shutdownError, and not ErrUnreachable", name, err)
 			}
 		}
 	})

@@ -173,9 +173,14 @@ func TestFunctionThatFailsPanicsOrExitsIsLeftOut(t *testing.T) {
 
 		<-panics.done
 		<-exits.done
-		if panics.panicked != "boom" || exits.panicked != nil || !exits.returned.IsZero() ||
-			time.Since(begun) >= 100*time.Millisecond {
-			t.Errorf("a panic or Goexit was lost or late: after %v, got %+v, %+v", time.Since(begun), panics, exits)
+		if panics.panicked != "boom" {
+			t.Errorf("the call whose function panics has panicked with %v, want boom", panics.panicked)
+		}
+		if exits.panicked != nil || !exits.returned.IsZero() {
+			t.Errorf("the call whose function calls Goexit is %+v, want neither a panic nor a return", exits)
+		}
+		if took := time.Since(begun); took >= 100*time.Millisecond {
+			t.Errorf("the calls took %v, want less than 100ms", took)
 		}
 		wantValue(t, h.table, "k", "ab")
 	})
@@ -314,8 +319,11 @@ func TestAfterTooLargeEachIsRetriedAlone(t *testing.T) {
 		<-a.done
 		<-b.done
 		require.NoError(t, errors.Join(a.err, b.err))
-		if got := a.value + " " + b.value; got != "a ab" && got != "ba b" || len(b.saw[0]) != 2001 {
-			t.Errorf("results %q; in the group b saw %d bytes", got, len(b.saw[0]))
+		if got := a.value + " " + b.value; got != "a ab" && got != "ba b" {
+			t.Errorf("the results are %q, want 'a ab' or 'ba b'", got)
+		}
+		if got := len(b.saw[0]); got != 2001 { // the 1 byte of a, and the 2,000 of large
+			t.Errorf("in the group, b saw %d bytes, want 2001", got)
 		}
 	})
 }
@@ -381,8 +389,11 @@ func TestFailedFunctionInAGroupWithUnknownOutcome(t *testing.T) {
 		a.wantError(skiff.ErrUnknownOutcome)
 		b.wantError(skiff.ErrUnknownOutcome)
 		failed.wantError(skiff.ErrNotApplied)
-		if a.token() == "" || a.token() != b.token() || failed.token() != "" || errors.Is(failed.err, errDeclined) {
-			t.Errorf("wrong tokens or causes: got %v; %v; %v", a.err, b.err, failed.err)
+		if a.token() == "" || a.token() != b.token() {
+			t.Errorf("the tokens are %q and %q, want the same one, not empty", a.token(), b.token())
+		}
+		if failed.token() != "" || errors.Is(failed.err, errDeclined) {
+			t.Errorf("the failed call has %v with the token %q, want neither errDeclined nor a token", failed.err, failed.token())
 		}
 	})
 }

@@ -254,7 +254,7 @@ func TestLossOfZone(t *testing.T) {
 	_, err := m.post("b1", "ALL", `"all"`)
 	for _, name := range lost {
 		if err == nil || !strings.Contains(err.Error(), m.layout.Machines[name].Address) {
-			t.Errorf("ALL without %s: %v", name, err)
+			t.Errorf("ALL without %s: %v, want an error that names its address", name, err)
 		}
 	}
 
@@ -316,7 +316,7 @@ func TestEventInTwoClusters(t *testing.T) {
 		return nil
 	})
 	if !errors.Is(err, enough) || len(cursors) == 0 {
-		t.Errorf("watch: %v, with the cursors %v", err, cursors)
+		t.Errorf("watch: %v, with the cursors %v, want %v and at least one cursor", err, cursors, enough)
 	}
 }
 

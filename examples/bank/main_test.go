@@ -66,10 +66,10 @@ func TestTransfer(t *testing.T) {
 		} {
 			err := transfer(ctx, dbs[i%3], test.from, test.to, test.amount)
 			if !errors.Is(err, test.want) {
-				t.Errorf("transfer %+v: %v", test, err)
+				t.Errorf("transfer %+v: got %v, want %v", test, err, test.want)
 			}
 			if got := balances(t, dbs[(i+1)%3]); got != test.balances {
-				t.Errorf("after transfer %+v: %s", test, got)
+				t.Errorf("after transfer %+v: the balances are %s, want %s", test, got, test.balances)
 			}
 		}
 		return nil

@@ -351,7 +351,7 @@ func (p *process) wantAccounts() {
 	p.t.Helper()
 	for i := range accounts {
 		if body := p.want("GET", fmt.Sprint("/accounts/", i), "", 200); !strings.Contains(body, nameOf(i)) {
-			p.t.Fatalf("account %d is %s", i, body)
+			p.t.Fatalf("account %d is %s, want the name %s", i, body, nameOf(i))
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestUnknownOutcome(t *testing.T) {
 			return w
 		}
 		if w := do("PUT", "/accounts/1"); w.Code != http.StatusNoContent {
-			t.Fatal(w.Code, w.Body)
+			t.Fatalf("PUT: got %d %s, want 204", w.Code, w.Body)
 		}
 
 		c.Partition([]int{leader}, []int{(leader + 1) % 3, (leader + 2) % 3})
@@ -33,16 +33,16 @@ func TestUnknownOutcome(t *testing.T) {
 		var body struct{ Token skiff.Token }
 		if err := json.Unmarshal(w.Body.Bytes(), &body); err != nil ||
 			w.Code != http.StatusGatewayTimeout || body.Token == "" {
-			t.Fatal(w.Code, w.Body, err)
+			t.Fatalf("got %d %s, %v, want 504 with a token", w.Code, w.Body, err)
 		}
 
 		c.Heal()
 		c.WaitReady()
 		if w := do("GET", "/outcome/"+string(body.Token)); !strings.Contains(w.Body.String(), `"applied":false`) {
-			t.Error(w.Code, w.Body)
+			t.Errorf(`the outcome is %d %s, want "applied":false`, w.Code, w.Body)
 		}
 		if w := do("GET", "/accounts/1"); w.Code != http.StatusOK {
-			t.Error(w.Code, w.Body)
+			t.Errorf("GET: got %d %s, want 200", w.Code, w.Body)
 		}
 	})
 }
@@ -67,7 +67,8 @@ func TestETags(t *testing.T) {
 		do("PUT", 412, first)
 		do("PUT", 400, "")
 		if read := do("GET", 200); read != second || second == first {
-			t.Errorf("the ETags are %s and %s, and a read has %s", first, second, read)
+			t.Errorf("the ETags are %s and %s, and a read has %s, want two different ones, and the second in the read",
+				first, second, read)
 		}
 
 		do("DELETE", 412, first)

@@ -50,7 +50,7 @@ func TestNoSeatIsSoldTwice(t *testing.T) {
 
 	if strings.Count(out.String(), "is sold to") != seats ||
 		!strings.HasSuffix(out.String(), "asks again, and 10 seats are sold\n") {
-		t.Error(out.String())
+		t.Errorf("want %d sales, and 10 sold seats in the last line; got:\n%s", seats, out.String())
 	}
 }
 
@@ -110,7 +110,7 @@ func TestEventsAreWrittenOnce(t *testing.T) {
 			}
 		}
 		if got := events(t, s, "s", nil); slices.Contains(got, "forged") || len(got) != 2 {
-			t.Error(got)
+			t.Errorf("the events are %q, want the 2 that were appended, and no forged one", got)
 		}
 		return nil
 	})
@@ -147,7 +147,7 @@ func TestAnOrderGetsOneSeat(t *testing.T) {
 		}
 		for i, order := range sales {
 			if order != fmt.Sprint(i) {
-				t.Errorf("seat %d is sold to %s", i, order)
+				t.Errorf("seat %d is sold to %s, want %d", i, order, i)
 			}
 		}
 		return nil

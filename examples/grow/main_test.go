@@ -50,7 +50,7 @@ func TestNotesSurviveMoveToCluster(t *testing.T) {
 	post(t, pages[2], "call Ada")
 	for _, page := range pages {
 		if got := get(t, page); got != "buy milk\ncall Ada\n" {
-			t.Errorf("%s has %q", page, got)
+			t.Errorf("%s has %q, want %q", page, got, "buy milk\ncall Ada\n")
 		}
 	}
 
@@ -176,7 +176,7 @@ func post(t *testing.T, page, note string) {
 	}
 	_ = reply.Body.Close()
 	if reply.StatusCode != http.StatusOK {
-		t.Errorf("post: %s", reply.Status)
+		t.Errorf("post: got %s, want 200", reply.Status)
 	}
 }
 

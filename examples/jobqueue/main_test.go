@@ -142,7 +142,7 @@ func TestEachJobIsAddedOnce(t *testing.T) {
 		for i := range jobs {
 			j, err := q.take(t.Context(), fmt.Sprint("worker ", i))
 			if err != nil || j.Payload != fmt.Sprint(i) {
-				t.Fatalf("job %d is %q (%v)", i, j.Payload, err)
+				t.Fatalf("job %d is %q (%v), want %d", i, j.Payload, err, i)
 			}
 		}
 		if j, err := q.take(t.Context(), "late"); !errors.Is(err, errEmpty) {

@@ -18,8 +18,11 @@ func TestRun(t *testing.T) {
 	for line := range strings.Lines(out.String()) {
 		names += line[:1]
 	}
-	if len(names) != 5 || names[0] != names[1] || names[1] == names[2] || names[2] != names[3] {
-		t.Errorf("want five runs, with a failover after the second; got:\n%s", out.String())
+	if len(names) != 5 {
+		t.Fatalf("want five runs; got:\n%s", out.String())
+	}
+	if names[0] != names[1] || names[1] == names[2] || names[2] != names[3] {
+		t.Errorf("want two runs on one leader, and then two on another; got:\n%s", out.String())
 	}
 }
 
