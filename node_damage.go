@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/node/admin"
 	"github.com/skiffdb/skiff/internal/node/repair"
@@ -260,6 +261,9 @@ const maxWaitForOtherRepairs = 2 * damageReminderInterval
 var (
 	errOtherRepairFirst = errors.New("waiting for another damaged node to restart first")
 	errOnlyMember       = errors.New("no other member has a copy; keep the directory, and restore a backup")
+
+	errOnlyMemberCannotRead = errors.New(errs.RetryAdvice("restart the node") +
+		"keep the directory, and restore a backup: no other member has a copy")
 )
 
 // sourceIfRepairable returns a member from which a restart would repair this node now. Otherwise it
@@ -268,9 +272,12 @@ func (p *repairPlan) sourceIfRepairable(ctx context.Context) string {
 	source, err := p.findSource(ctx)
 	if err != nil && ctx.Err() == nil && err.Error() != p.lastReason {
 		p.lastReason = err.Error()
-		if errors.Is(err, errOnlyMember) {
+		switch {
+		case errors.Is(err, errOnlyMember):
 			p.node.logger.Warn("the damaged state cannot be repaired", "reason", p.lastReason)
-		} else {
+		case errors.Is(err, errOnlyMemberCannotRead):
+			p.node.logger.Warn("the state cannot be read", "reason", p.lastReason)
+		default:
 			p.node.logger.Warn("the repair of the damaged state is postponed", "reason", p.lastReason)
 		}
 	}
@@ -282,6 +289,9 @@ func (p *repairPlan) sourceIfRepairable(ctx context.Context) string {
 func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 	n := p.node
 	if len(n.servers()) == 1 {
+		if errs.MayBeTransient(n.damage.description()) {
+			return "", errOnlyMemberCannotRead
+		}
 		return "", errOnlyMember
 	}
 	if time.Now().Before(n.repairer.retryAt) {

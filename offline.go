@@ -41,7 +41,8 @@ type CheckReport struct {
 	Problems []Problem `json:"problems"` // empty if the directory is healthy
 }
 
-// Problem is one problem in a data directory.
+// Problem is one problem in a data directory. If Text names an I/O error, the file may be intact:
+// check the disk and call [Check] again before you repair anything.
 type Problem struct {
 	File string `json:"file"` // the affected file or directory
 	Text string `json:"text"`
@@ -62,17 +63,22 @@ type Problem struct {
 
 // String returns the file, the problem, and how to repair it.
 func (p Problem) String() string {
+	retry := ""
+	if errs.MayBeTransient(p.Text) {
+		retry = errs.RetryAdvice("run the check again")
+	}
+
 	switch {
 	case p.Recovering:
 		return fmt.Sprintf("%s: %s", p.File, p.Text)
 	case p.Repairable:
 		return fmt.Sprintf("%s: %s; the next start repairs it from the log", p.File, p.Text)
 	case p.InState:
-		return fmt.Sprintf("%s: %s; a single node needs a backup. If there are other members, start the node and run 'skiff checksum', "+
+		return fmt.Sprintf("%s: %s; %sa single node needs a backup. If there are other members, start the node and run 'skiff checksum', "+
 			"so that it finds the damage and repairs its state. Only if that fails: %s",
-			p.File, p.Text, errs.RepairAdvice)
+			p.File, p.Text, retry, errs.RepairAdvice)
 	}
-	return fmt.Sprintf("%s: %s; %s", p.File, p.Text, errs.RepairAdvice)
+	return fmt.Sprintf("%s: %s; %s%s", p.File, p.Text, retry, errs.RepairAdvice)
 }
 
 // Check verifies the data directory of a stopped node. It reads all files and changes nothing. No

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -302,12 +303,19 @@ func (s *situation) diagnoseDamage() diagnosis {
 		return diagnosis{}
 	}
 
-	advice := "A node repairs its state from a healthy replica when it restarts. Check its disk. "
-	if len(damaged[0].Stats.Peers) == 1 {
+	var advice string
+	headline := fmt.Sprintf("Corruption: %s damaged.", namesWithVerb(damaged))
+	switch stats := damaged[0].Stats; {
+	case len(stats.Peers) != 1:
+		advice = "A node repairs its state from a healthy replica when it restarts. Check its disk. "
+	case errs.MayBeTransient(stats.Damage):
+		headline = fmt.Sprintf("Read error on %s.", damaged[0].shortName())
+		advice = "It can be transient. Check the disk, and restart the node. " +
+			"If the error stays, keep the data directory, and restore a backup. "
+	default:
 		advice = "No other member has a copy. Keep the data directory, and restore a backup. "
 	}
-	return diagnosis{signWarn, fmt.Sprintf("Corruption: %s damaged.", namesWithVerb(damaged)),
-		advice + sentence(withoutKeys(damaged[0].Stats.Damage)), noCommand}
+	return diagnosis{signWarn, headline, advice + sentence(withoutKeys(damaged[0].Stats.Damage)), noCommand}
 }
 
 // diagnoseWarnings returns a diagnosis for a cluster that works, but needs an operator: a member

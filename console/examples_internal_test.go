@@ -272,6 +272,17 @@ var examples = []struct {
 		"A node repairs its state from a healthy replica when it restarts. Check its disk. Bad checksum in 000012.ldb at ….",
 		"",
 	}},
+	{"read error at a single node", func() *situation {
+		return example("db-1.example").with(func(s *situation) {
+			s.members[0].Stats.Peers = make([]skiff.Member, 1)
+			s.members[0].Stats.Damage = "read 000012.ldb: input/output error"
+		})
+	}, diagnosis{
+		signWarn, "Read error on db-1.example.",
+		"It can be transient. Check the disk, and restart the node. " +
+			"If the error stays, keep the data directory, and restore a backup. Read 000012.ldb: input/output error.",
+		"",
+	}},
 	{"low disk", func() *situation { return three().free(500, 2) }, diagnosis{
 		signWarn, "Low disk space on db-3.",
 		"Writes are refused when no majority of the voters has more free space than its reserve. " + freeSpaceAdvice,

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"regexp"
 	"runtime/debug"
 	"syscall"
 )
@@ -14,6 +15,20 @@ import (
 // readmit the others.
 const RepairAdvice = "if the other members have a leader while this node is down, move the data directory away and restart the node; " +
 	"otherwise keep it, and restore a backup"
+
+// RetryAdvice precedes any advice to restore a backup, which loses writes, if the damage
+// [MayBeTransient]. It takes the action to repeat, such as "restart the node".
+func RetryAdvice(action string) string {
+	return "this can be transient, so check the disk and " + action + ". If the error stays, "
+}
+
+// diskErrors matches Go's texts of EIO, EBADMSG, ESTALE, ENOLCK, ENOSPC, EDQUOT and EACCES.
+var diskErrors = regexp.MustCompile(`input/output error|bad message|stale (NFS )?file handle|` +
+	`no locks available|no space left on device|dis[ck] quota exceeded|permission denied`)
+
+// MayBeTransient reports whether a description of damage names an I/O error, a full disk or denied
+// access. The data may then be intact. It takes a text because statistics and reports have no more.
+func MayBeTransient(damage string) bool { return diskErrors.MatchString(damage) }
 
 // Corruptf returns an ErrCorrupt with a description of the damage, and RepairAdvice.
 func Corruptf(format string, args ...any) error {

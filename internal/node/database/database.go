@@ -138,7 +138,7 @@ func StateError(err error) error {
 
 	singleNode := "a single node needs a backup"
 	if storage.IsUnreadable(err) {
-		singleNode = "this can be transient, so check the disk and restart the node. If the error stays, " + singleNode
+		singleNode = errs.RetryAdvice("restart the node") + singleNode
 	}
 	return fmt.Errorf("%w: %w; %s. If there are other members, a restart repairs the state, "+
 		"and 'skiff serve' restarts the node by itself. Only if that fails: %s",

@@ -45,9 +45,13 @@ func refuseDamaged(ctx context.Context, dir string) error {
 			found = append(found, p.File+": "+p.Text)
 		}
 	}
-	if len(found) > 0 {
-		return fmt.Errorf("%w: %s; recover another member's directory, or a backup",
-			errs.ErrCorrupt, strings.Join(found, "; "))
+	if len(found) == 0 {
+		return nil
 	}
-	return nil
+
+	damage, advice := strings.Join(found, "; "), "recover another member's directory, or a backup"
+	if errs.MayBeTransient(damage) {
+		advice = errs.RetryAdvice("try again") + advice
+	}
+	return fmt.Errorf("%w: %s; %s", errs.ErrCorrupt, damage, advice)
 }

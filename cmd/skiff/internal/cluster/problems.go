@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -46,11 +47,7 @@ func nodeProblems(s *skiff.Stats) (lines []string) {
 			s.Address, sched.OutOfCPU, cli.TimeCell(s.SchedulerDelay), sched.Advice))
 	}
 	if s != nil && s.Damage != "" {
-		remedy := "a restart repairs it from another member"
-		if len(s.Peers) == 1 {
-			remedy = "no other member has a copy; keep the directory, and restore a backup"
-		}
-		lines = append(lines, fmt.Sprintf("%s: its state is damaged, and %s: %s", s.Address, remedy, s.Damage))
+		lines = append(lines, fmt.Sprintf("%s: %s: %s", s.Address, damageAdvice(s), s.Damage))
 	}
 	if diskFull(s) {
 		lines = append(lines, fmt.Sprintf("%s: its disk is full: %s are free, and --disk-reserve is %s",
@@ -61,6 +58,18 @@ func nodeProblems(s *skiff.Stats) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s: %s", s.Address, s.WaitingFor))
 	}
 	return lines
+}
+
+// damageAdvice says what to do about a node's damaged state.
+func damageAdvice(s *skiff.Stats) string {
+	const restore = "keep the directory, and restore a backup"
+	switch {
+	case len(s.Peers) != 1:
+		return "its state is damaged, and a restart repairs it from another member"
+	case errs.MayBeTransient(s.Damage):
+		return "it cannot read its state; " + errs.RetryAdvice("restart the node") + restore
+	}
+	return "its state is damaged, and no other member has a copy; " + restore
 }
 
 // diskFull reports whether a node's free space is below its --disk-reserve. s may be nil.

@@ -22,6 +22,16 @@ func TestRemedyForDamagedState(t *testing.T) {
 	}
 }
 
+// A restore loses writes, and the data may be intact.
+func TestRemedyForAReadError(t *testing.T) {
+	s := &skiff.Stats{Address: "a", Damage: "7.ldb: input/output error", Peers: make([]skiff.Member, 1)}
+	const want = "a: it cannot read its state; this can be transient, so check the disk and restart the node. " +
+		"If the error stays, keep the directory, and restore a backup: 7.ldb: input/output error"
+	if got := nodeProblems(s); !slices.Equal(got, []string{want}) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestSplitBrainWarning(t *testing.T) {
 	reports := func(others ...string) skiff.MemberStatus {
 		return skiff.MemberStatus{Stats: &skiff.Stats{OtherClusterPeers: others}}

@@ -30,6 +30,9 @@ applied entry, and the checksum of the data. The checksum matches that of
 Problems go to standard error, or to "problems" with -o json, each with its file
 and remedy. The exit code is 1 if there are problems, otherwise 0.
 
+An I/O error can be transient: check the disk, and run the command again before
+you repair anything. If it may not read a file, it fails without a report.
+
 The next start fixes problems marked "repairable", such as a torn last record
 after a power loss. For a damaged state ("in_state"), start the node and run
 'skiff checksum': the node finds the damage, and repairs it from another member.

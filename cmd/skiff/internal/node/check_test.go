@@ -2,9 +2,11 @@ package node_test
 
 import (
 	"encoding/json"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/skiffdb/skiff"
@@ -58,5 +60,30 @@ func TestCheck(t *testing.T) {
 func TestCheckCompletesDirectories(t *testing.T) {
 	if got := (&clitest.CLI{}).OK(t, "__complete", "check", ""); !strings.Contains(got, ":16") { // ShellCompDirectiveFilterDirs
 		t.Errorf("%q", got)
+	}
+}
+
+// A restore loses writes, so it is not the first advice for a file that may be intact.
+func TestCheckAdvisesARetryAfterADiskError(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		cause     error
+		wantRetry bool
+	}{
+		{cause: syscall.EIO, wantRetry: true},
+		{cause: syscall.EBADMSG, wantRetry: true},
+		{cause: syscall.ESTALE, wantRetry: true},
+		{cause: syscall.ENOLCK, wantRetry: true},
+		{cause: syscall.ENOSPC, wantRetry: true},
+		{cause: syscall.EDQUOT, wantRetry: true},
+		{cause: syscall.EACCES, wantRetry: true},
+		{cause: errors.New("checksum mismatch"), wantRetry: false},
+	} {
+		for _, inState := range []bool{false, true} {
+			got := skiff.Problem{File: "f", Text: c.cause.Error(), InState: inState}.String()
+			if strings.Contains(got, "check the disk and run the check again") != c.wantRetry {
+				t.Errorf("got %q; want the advice to retry: %t", got, c.wantRetry)
+			}
+		}
 	}
 }

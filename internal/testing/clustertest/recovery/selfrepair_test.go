@@ -159,7 +159,7 @@ func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 type repairLog chan string
 
 func (l repairLog) Write(line []byte) (int, error) {
-	if text := string(line); strings.Contains(text, "damaged state") {
+	if text := string(line); strings.Contains(text, "damaged state") || strings.Contains(text, "cannot be read") {
 		select {
 		case l <- text:
 		default:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -131,6 +132,33 @@ func TestLeaveOnStopAfterTransientDamage(t *testing.T) {
 		c.Stop(i)
 		if members := c.Node(c.WaitLeader()).Stats().Peers; len(members) != 2 {
 			t.Errorf("the members are %v, want exactly 2", members)
+		}
+	})
+}
+
+// A restore loses writes, so the only member advises it only for a read error that stays.
+func TestUnreadableSingleNodeAdvisesRestart(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		log := make(repairLog, 1)
+		c := clustertest.OnDisks(t, 1, 1)
+		c.Options.StateOptions = &opt.Options{BlockCacher: opt.NoCacher}
+		c.Options.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		c.StartAll()
+		c.Put(0, "k")
+		require.NoError(t, c.Node(0).DB().CompactRange(util.Range{}))
+
+		c.Disks[0].FailTables("", syscall.EIO)
+		_, _ = c.Node(0).DB().Get([]byte("k"), nil)
+
+		const want = "check the disk and restart the node"
+		select {
+		case line := <-log:
+			if !strings.Contains(line, want) || strings.Contains(line, "cannot be repaired") {
+				t.Errorf("got the warning %q, want only the advice to %s", line, want)
+			}
+		case <-clustertest.Context(t).Done():
+			t.Fatal("got no warning about the read error, want one")
 		}
 	})
 }
