@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -28,6 +29,7 @@ type Client struct {
 	commit        []string // values of --commit, see NewWriter
 	TLS           skiff.TLS
 	TokenFile     string
+	pipeTokens    *sync.Map // by name of the pipe, see AccessToken; copies of the client share it
 	getenv        func(string) string
 	reportWaiting func(waitsFor string) // called if connecting takes more than a second
 
@@ -52,11 +54,18 @@ func NewClient(e *Env, cmd *cobra.Command, timeout time.Duration) *Client {
 // BareClient returns a client for cmd without adding any flags.
 func BareClient(e *Env, cmd *cobra.Command) *Client {
 	wantsJSON := func() bool { return WantsJSON(cmd) }
-	return &Client{Open: e.Open, getenv: e.Getenv, wantsJSON: wantsJSON, reportWaiting: func(waitsFor string) {
+	reportWaiting := func(waitsFor string) {
 		if !wantsJSON() { // with JSON output, stderr must contain only JSON errors
 			fmt.Fprintf(e.Stderr, "skiff: waiting for %s\n", waitsFor)
 		}
-	}}
+	}
+	return &Client{
+		Open:          e.Open,
+		pipeTokens:    new(sync.Map),
+		getenv:        e.Getenv,
+		wantsJSON:     wantsJSON,
+		reportWaiting: reportWaiting,
+	}
 }
 
 // NewReader returns a client for a command that reads keys, and adds its flags to cmd, including
@@ -235,7 +244,7 @@ func (c *Client) Dial(ctx context.Context, nodes []string, o skiff.DialOptions, 
 // timeout, it gets the value of --timeout. It gets the highest size limits, so that the node
 // decides.
 func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error) {
-	token, err := c.accessToken()
+	token, err := c.AccessToken()
 	if err != nil {
 		return o, err
 	}
@@ -275,13 +284,22 @@ func (c *Client) ReportWaiting(nodes string) (stop func()) {
 	return func() { close(stopped); reporting.Wait() }
 }
 
-// accessToken returns the access token from --token-file or SKIFF_TOKEN. No flag takes the token
+// AccessToken returns the access token from --token-file or SKIFF_TOKEN. No flag takes the token
 // itself, because other users can see the arguments of a process.
-func (c *Client) accessToken() (string, error) {
+//
+// A regular file is read for each connection, so that its token can be rotated. A pipe, as from
+// <(command), has its content only once.
+func (c *Client) AccessToken() (string, error) {
 	if c.TokenFile == "" {
 		return strings.TrimSpace(c.getenv("SKIFF_TOKEN")), nil // nodes up to 0.14.0 do not trim it
 	}
-	return ReadToken("--token-file", c.TokenFile)
+
+	read := func() (string, error) { return ReadToken("--token-file", c.TokenFile) }
+	if info, err := os.Stat(c.TokenFile); err != nil || info.Mode().IsRegular() {
+		return read()
+	}
+	readOnce, _ := c.pipeTokens.LoadOrStore(c.TokenFile, sync.OnceValues(read))
+	return readOnce.(func() (string, error))()
 }
 
 // ReadToken returns the token in the named file. flag is used in the error message.

@@ -137,8 +137,7 @@ func (s *clusterShell) newEnv(stdout io.Writer) *cli.Env {
 func (s *clusterShell) getenv(name string) string {
 	setting, isSetting := strings.CutPrefix(name, "SKIFF_")
 	if name == "SKIFF_TOKEN" && s.client.TokenFile != "" {
-		// already read successfully when the shell started
-		token, _ := cli.ReadToken("--token-file", s.client.TokenFile)
+		token, _ := s.client.AccessToken() // it was readable when the shell started
 		return token
 	}
 
