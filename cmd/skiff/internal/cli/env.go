@@ -23,6 +23,7 @@ type Env struct {
 	logs           []*logutil.AsyncWriter // see NewLog
 	logsJSON       bool                   // see StartLog
 	flagWarnings   []string               // see warnOfFlag
+	mutedStderr    io.Writer              // see MuteIfMerged
 }
 
 // Opener connects to the database at the given nodes. The caller must call release.

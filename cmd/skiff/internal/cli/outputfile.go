@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
@@ -84,17 +86,30 @@ func GoesToStdout(name string) bool {
 	return name == "-" || err == nil && isStdout(file)
 }
 
-// MuteIfMerged discards the command's messages until unmute is called, if they would become part of
-// the named output and make it unreadable. That happens with 2>&1, under nohup, and on the terminal
-// of "kubectl exec -t". The command's error is printed after unmute.
-func MuteIfMerged(e *Env, name string) (unmute func()) {
-	stderr := e.Stderr
-	output, outputErr := fileOf(e.Stdout).Stat() // an error for a nil file
-	messages, messagesErr := fileOf(stderr).Stat()
-	if outputErr == nil && messagesErr == nil && os.SameFile(output, messages) && GoesToStdout(name) {
-		e.Stderr = io.Discard
+// MuteIfMerged makes cmd discard its messages if they would become part of its output and make it
+// unreadable. That happens with 2>&1, under nohup, and on the terminal of "kubectl exec -t". The
+// first argument names the output; the default is "-". The command's error is printed after
+// [Env.Unmute].
+func MuteIfMerged(e *Env, cmd *cobra.Command) {
+	validate := cmd.Args
+	cmd.Args = func(cmd *cobra.Command, args []string) error { // before any warning about flags and settings
+		output, outputErr := fileOf(e.Stdout).Stat() // an error for a nil file
+		messages, messagesErr := fileOf(e.Stderr).Stat()
+		isMerged := outputErr == nil && messagesErr == nil && os.SameFile(output, messages)
+
+		if isMerged && (len(args) == 0 || GoesToStdout(args[0])) {
+			e.mutedStderr, e.Stderr = e.Stderr, io.Discard
+			cmd.SetErr(io.Discard)
+		}
+		return validate(cmd, args)
 	}
-	return func() { e.Stderr = stderr }
+}
+
+// Unmute ends the effect of [MuteIfMerged].
+func (e *Env) Unmute() {
+	if e.mutedStderr != nil {
+		e.Stderr, e.mutedStderr = e.mutedStderr, nil
+	}
 }
 
 // CreateOutput opens path for writing. For a regular file, it opens a temporary file that Commit
@@ -171,20 +186,39 @@ func (f *OutputFile) copyOwnerAndMode(old fs.FileInfo) error {
 
 // Commit syncs the temporary file and renames it to f.Path. A file that is written directly, such
 // as a pipe, has no Path and is only closed.
-func (f *OutputFile) Commit() error {
-	if f.Path == "" {
-		return f.Close()
+func (f *OutputFile) Commit() error { return CommitAll(f) }
+
+// CommitAll commits files that belong together. It syncs all of them before it renames any, so that
+// only a failed rename can leave some replaced and others not.
+func CommitAll(files ...*OutputFile) error {
+	var err error
+	var temporary []*OutputFile
+	for _, f := range files {
+		if f.Path != "" {
+			temporary = append(temporary, f)
+			err = errors.Join(err, f.Sync())
+		}
+		err = errors.Join(err, f.Close())
 	}
 
-	err := errors.Join(f.Sync(), f.Close())
-	if err == nil {
-		err = os.Rename(f.Name(), f.Path)
+	for i, f := range temporary {
+		if err == nil {
+			if err = os.Rename(f.Name(), f.Path); err != nil && i > 0 {
+				err = fmt.Errorf("%w; %s is already replaced, so run the command again", err, temporary[i-1].Path)
+			}
+		}
+		if err != nil {
+			_ = os.Remove(f.Name())
+		}
 	}
 	if err != nil {
-		_ = os.Remove(f.Name())
 		return err
 	}
-	return datadir.SyncDir(filepath.Dir(f.Path))
+
+	for _, f := range temporary {
+		err = errors.Join(err, datadir.SyncDir(filepath.Dir(f.Path)))
+	}
+	return err
 }
 
 // Discard closes the file, and removes it if it is a temporary file. The old file at Path is left

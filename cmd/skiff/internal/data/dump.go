@@ -45,6 +45,7 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 	cmd.Flags().Var(&format, "format", "line format")
 	compress := cmd.Flags().Bool("gzip", false, "compress with gzip")
 	c := cli.NewReader(e, cmd)
+	cli.MuteIfMerged(e, cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		name := "-"
@@ -52,7 +53,6 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 			name = args[0]
 		}
 
-		defer cli.MuteIfMerged(e, name)()
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			ctx := cmd.Context()
 			defer context.AfterFunc(ctx, func() { _ = db.Close() })() // also interrupts a blocked iterator
@@ -110,8 +110,8 @@ func keepBackup(e *cli.Env, name string) error {
 		return err
 	}
 
-	fmt.Fprintf(e.Stderr, "warning: dump writes %s, which was a backup or unreadable; that file is now %s, and 'skiff restore' reads a backup\n",
-		name, kept.Name())
+	fmt.Fprintf(e.Stderr, "warning: dump writes %s, which was a backup or unreadable; "+
+		"that file is now %s, and 'skiff restore' reads a backup\n", name, kept.Name())
 	return nil
 }
 

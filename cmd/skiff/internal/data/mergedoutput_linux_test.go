@@ -38,12 +38,25 @@ func TestOutputHasNoMessages(t *testing.T) {
 	for _, command := range []string{"backup", "dump"} {
 		file, err := os.Create(filepath.Join(t.TempDir(), command))
 		require.NoError(t, err)
-		code := runWithOutput(t, c, file, file, command, "-")
+		code := runWithOutput(t, c, file, file, command, "-", "--timeout", "9m", "--timeout", "8m") // causes a warning
 		require.NoError(t, file.Close())
 
 		if r := c.Run(t, "load", file.Name()); code != 0 || r.Code != 0 {
 			t.Errorf("%s exits with %d, and its load gives %+v", command, code, r)
 		}
+	}
+}
+
+func TestMergedOutputHasTheError(t *testing.T) {
+	t.Parallel()
+	file, err := os.Create(filepath.Join(t.TempDir(), "output"))
+	require.NoError(t, err)
+	code := runWithOutput(t, clitest.On(), file, file, "backup", "-")
+	require.NoError(t, file.Close())
+
+	const want = "no node is named"
+	if output, _ := os.ReadFile(file.Name()); code != 2 || !strings.Contains(string(output), want) {
+		t.Errorf("got exit code %d and %q, want 2 and %q", code, output, want)
 	}
 }
 

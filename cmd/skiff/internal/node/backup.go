@@ -35,6 +35,12 @@ keys into a running cluster.
 FILE is created or replaced only when the backup is complete. If the node stops
 meanwhile, the command fails: run it again.
 
+--timeout limits the wait for a connection and a leader, not the backup itself.
+If the cluster fails during the backup, the command can wait longer.
+
+A terminal would alter the backup, so run ssh, 'kubectl exec' and 'docker exec'
+without -t.
+
 --verify checks an existing backup offline, and fails if it is truncated or
 modified.`,
 		Example: `  skiff backup cluster.skiff
@@ -46,12 +52,14 @@ modified.`,
 	verify := cmd.Flags().Bool("verify", false, "verify FILE instead of writing a backup")
 	perSecond := cmd.Flags().Int64("rate", backupRate, "rate limit in `bytes` per second (0: no limit)")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
+	cli.MuteIfMerged(e, cmd)
 
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) error {
 		switch {
 		case *perSecond < 0:
 			return cli.Usagef("--rate %d is negative", *perSecond)
 		case *verify:
+			e.Unmute() // the argument is an input
 			cli.WarnOfIgnoredFlags(e, cmd, "--verify", "rate")
 			return verifyBackup(cmd.Context(), e, args[0], format)
 		case cli.GoesToStdout(args[0]) && cli.TranslatesNewlines(e.Stdout):
@@ -59,7 +67,6 @@ modified.`,
 				"name a file, or run ssh, 'kubectl exec' or 'docker exec' without -t")
 		}
 
-		defer cli.MuteIfMerged(e, args[0])()
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			report, err := writeBackup(cmd.Context(), e, db, args[0], *perSecond)
 			if err != nil {

@@ -173,11 +173,7 @@ func (f *certFiles) writePair(e *cli.Env, name string, pair secure.Pair, err err
 		return err
 	}
 
-	if err := key.Commit(); err != nil {
-		cert.Discard()
-		return err
-	}
-	if err := cert.Commit(); err != nil {
+	if err := cli.CommitAll(key, cert); err != nil {
 		return err
 	}
 

@@ -63,6 +63,8 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	}
 
 	cmd, err := root.ExecuteContextC(ctx)
+	e.Unmute()
+
 	var invalid *skiff.OptionError
 	switch {
 	case err != nil && !ranCommand:
