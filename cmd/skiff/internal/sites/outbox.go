@@ -302,7 +302,7 @@ func (p *eventPutter) putLines(ctx context.Context, e *cli.Env, maxEvent int) er
 			if r.err != nil {
 				err = r.err
 			}
-			if errors.Is(err, io.EOF) {
+			if err == io.EOF { // an error of the outbox can wrap io.EOF
 				return nil
 			}
 			return err
