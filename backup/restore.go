@@ -63,7 +63,12 @@ func restore(ctx context.Context, r io.Reader, addr, dir string) (report Restore
 	if err != nil {
 		return report, err
 	}
-	defer func() { err = errors.Join(err, stage.close()) }()
+	defer func() {
+		// A complete restore cannot be repeated, so it must not fail over a leftover lock file.
+		if closeErr := stage.close(); err != nil {
+			err = errors.Join(err, closeErr)
+		}
+	}()
 	if err := offline.Restore(ctx, stage.dataDir(), addr, backupReader); err != nil {
 		return report, err
 	}

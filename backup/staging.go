@@ -129,7 +129,13 @@ func (s *staging) finish() error {
 	if err := replaceDir(s.dataDir(), s.target); err != nil {
 		return err
 	}
-	return datadir.SyncDir(filepath.Dir(s.target))
+
+	// The rename is not undone, because a node may already have started in the target.
+	if err := datadir.SyncDir(filepath.Dir(s.target)); err != nil {
+		return fmt.Errorf("the directory is complete, but a power loss can still remove it: %w; "+
+			"check the disk, and run 'sync' before you start the node", err)
+	}
+	return nil
 }
 
 // close removes the staging directory and releases the lock.
