@@ -28,7 +28,7 @@ for tool; do
     mksquashfs) debian+=(squashfs-tools) ;;
     mkfs.erofs) debian+=(erofs-utils) ;;
     qemu-system-x86_64) debian+=(qemu-system-x86) ;;
-    shellcheck | buildah | openssl | chromium | cpio) debian+=("$tool") ;;
+    shellcheck | buildah | openssl | chromium | cpio | strace) debian+=("$tool") ;;
     actionlint) conda+=(actionlint=1.7.12) ;;
     etcd) conda+=(etcd) ;;
     kube-apiserver | kubectl) conda+=(kubernetes-server=1.34 kubernetes-client=1.34) ;;
