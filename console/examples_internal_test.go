@@ -278,7 +278,7 @@ var examples = []struct {
 			s.members[0].Stats.Damage = "read 000012.ldb: input/output error"
 		})
 	}, diagnosis{
-		signWarn, "Read error on db-1.example.",
+		signWarn, "Read error on db-1.",
 		"It can be transient. Check the disk, and restart the node. " +
 			"If the error stays, keep the data directory, and restore a backup. Read 000012.ldb: input/output error.",
 		"",
