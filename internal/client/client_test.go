@@ -92,3 +92,11 @@ func TestLearn(t *testing.T) {
 		c.Close()
 	}
 }
+
+// A node accepts requests shortly before its start is complete, and answers ErrNotRunning.
+func TestDialRetriesAtANodeThatIsNotRunningYet(t *testing.T) {
+	answer := fmt.Errorf("%w: node: %w", errs.ErrUnreachable, errs.ErrNotRunning)
+	if !mayBeStarting([]error{answer}) {
+		t.Errorf("got no retry after %q, want one", answer)
+	}
+}

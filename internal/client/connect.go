@@ -115,11 +115,11 @@ func (c *Client) rediscover() {
 }
 
 // mayBeStarting reports whether the errors are consistent with a cluster that is starting or
-// briefly unresponsive: some node is not listening or not answering, and none has refused the
-// client.
+// briefly unresponsive: some node is not listening, not answering or not running yet, and none has
+// refused the client.
 func mayBeStarting(failures []error) bool {
 	anyDown := slices.ContainsFunc(failures, func(err error) bool {
-		return rpc.NotListening(err) || rpc.Unresponsive(err)
+		return rpc.NotListening(err) || rpc.Unresponsive(err) || errors.Is(err, errs.ErrNotRunning)
 	})
 	anyRefused := slices.ContainsFunc(failures, func(err error) bool { return errors.Is(err, errs.ErrPeerRefused) })
 	return anyDown && !anyRefused
