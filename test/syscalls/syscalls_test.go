@@ -89,19 +89,25 @@ func TestOneFailedCallRuinsNothing(t *testing.T) {
 	}
 }
 
-// The second sync of a store's directory follows the replacement of CURRENT. If it fails, goleveldb
-// removes the manifest that CURRENT names. The sweep can miss that call; this test cannot.
+// If the sync that follows the replacement of CURRENT fails, goleveldb removes the manifest that
+// CURRENT names. The sweep can miss that call; this test cannot.
 func TestFailedSyncOfCurrent(t *testing.T) {
 	needStrace(t)
 	m, recovery := newMachine(t), scenario{before: (*machine).serve, step: (*machine).recover}
 
-	const attempts = 20
-	for range attempts {
-		if output := m.failNthCall(recovery, stateSync, 2); strings.Contains(output, "newManifest error") {
+	const attempts = 30
+	for i := range attempts {
+		m.failNthCall(recovery, stateSync, 1+i%3) // it is among the first three of its thread
+
+		logs, err := filepath.Glob(filepath.Join(m.dir, stateSync.path, "LOG"))
+		require.NoError(t, err)
+		log, err := os.ReadFile(logs[0])
+		require.NoError(t, err)
+		if strings.Contains(string(log), "syncDir: ") { // from setMeta in goleveldb's file_storage.go
 			return
 		}
 	}
-	t.Errorf("got no %q in %d attempts, want strace to fail that sync", "newManifest error", attempts)
+	t.Errorf("got no failure of that sync in %d attempts, want one", attempts)
 }
 
 // restoreAdvice matches the advice to give up a directory, and retryAdvice what must precede it.
