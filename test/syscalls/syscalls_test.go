@@ -95,9 +95,9 @@ func TestFailedSyncOfCurrent(t *testing.T) {
 	needStrace(t)
 	m, recovery := newMachine(t), scenario{before: (*machine).serve, step: (*machine).recover}
 
-	const attempts = 30
+	const attempts = 60
 	for i := range attempts {
-		m.failNthCall(recovery, stateSync, 1+i%3) // it is among the first three of its thread
+		m.failNthCall(recovery, stateSync, 3+i%2) // hits it in about 40% of the attempts
 
 		logs, err := filepath.Glob(filepath.Join(m.dir, stateSync.path, "LOG"))
 		require.NoError(t, err)
