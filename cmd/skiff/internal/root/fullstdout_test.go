@@ -27,12 +27,24 @@ func TestCommandFailsIfItsOutputIsLost(t *testing.T) {
 	require.NoError(t, err)
 	defer held.Close(t.Context())
 
-	for _, command := range []string{"placement plan", "placement show", "lock nightly --holders", "del --prefix a"} {
+	other := clitest.StartNodes(t, 1)[0].Address()
+	c.OK(t, "mirror", "--from", other, "--to", node.Address(), "--into", "copy/", "--once")
+
+	for _, command := range []string{
+		"placement plan",
+		"placement show",
+		"lock nightly --holders",
+		"del --prefix a",
+		"link plan " + other,
+		"mirror verify --from " + other,
+	} {
 		var stderr strings.Builder
 		getenv := func(name string) string { return c.Getenv[name] }
 		e := &cli.Env{Stdout: fullFile{}, Stderr: &stderr, Getenv: getenv, Open: cli.Dial}
-		if code := root.Run(t.Context(), e, strings.Fields(command)); code != 1 {
-			t.Errorf("%s: got exit code %d and %q, want 1", command, code, stderr.String())
+
+		code := root.Run(t.Context(), e, strings.Fields(command))
+		if code != 1 || !strings.Contains(stderr.String(), "no space") {
+			t.Errorf("%s: got exit code %d and %q, want 1 and the cause", command, code, stderr.String())
 		}
 	}
 }

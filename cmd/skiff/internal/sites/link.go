@@ -1,6 +1,7 @@
 package sites
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -345,29 +346,34 @@ owns and values that are too large. The link would skip those.`,
 				if err != nil {
 					return err
 				}
-
-				fmt.Fprintf(e.Stdout, "only here: %d keys\nonly there: %d keys\nsame value: %d keys\nother values: %d keys\n",
-					p.OnlyA, p.OnlyB, p.Same, p.Different)
-				for _, k := range p.Examples {
-					fmt.Fprintf(e.Stdout, "  %q\n", k)
-				}
-				for _, r := range p.Refusals {
-					fmt.Fprintf(e.Stdout, "refused %s: %q\n  %s\n",
-						sideOf(r), r.Key, cli.ForTerminal(e.Stdout, r.Reason))
-				}
-
-				const warning = "warning: linking can delete %d of the keys that are only %s, because they were deleted %s\n"
-				if p.DeleteA > 0 {
-					fmt.Fprintf(e.Stderr, warning, p.DeleteA, "here", "there")
-				}
-				if p.DeleteB > 0 {
-					fmt.Fprintf(e.Stderr, warning, p.DeleteB, "there", "here")
-				}
-				return nil
+				return printPlan(e, p)
 			})
 		})
 	}
 	return cmd
+}
+
+// printPlan prints the result of "link plan", and warns of the keys that linking can delete.
+func printPlan(e *cli.Env, p *link.Plan) error {
+	out := bufio.NewWriter(e.Stdout)
+	fmt.Fprintf(out, "only here: %d keys\nonly there: %d keys\nsame value: %d keys\nother values: %d keys\n",
+		p.OnlyA, p.OnlyB, p.Same, p.Different)
+	for _, k := range p.Examples {
+		fmt.Fprintf(out, "  %q\n", k)
+	}
+	for _, r := range p.Refusals {
+		fmt.Fprintf(out, "refused %s: %q\n  %s\n", sideOf(r), r.Key, cli.ForTerminal(e.Stdout, r.Reason))
+	}
+	err := out.Flush()
+
+	const warning = "warning: linking can delete %d of the keys that are only %s, because they were deleted %s\n"
+	if p.DeleteA > 0 {
+		fmt.Fprintf(e.Stderr, warning, p.DeleteA, "here", "there")
+	}
+	if p.DeleteB > 0 {
+		fmt.Fprintf(e.Stderr, warning, p.DeleteB, "there", "here")
+	}
+	return err
 }
 
 func newLinkPauseCmd(e *cli.Env) *cobra.Command {

@@ -1,6 +1,7 @@
 package sites
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -484,10 +485,14 @@ func PrintMirrorReport(e *cli.Env, format string, r *mirror.Report) error {
 			return err
 		}
 	} else {
-		fmt.Fprintf(e.Stdout, "version %d: %d keys, %d wrong, %d extra, %d changing\n",
+		out := bufio.NewWriter(e.Stdout)
+		fmt.Fprintf(out, "version %d: %d keys, %d wrong, %d extra, %d changing\n",
 			r.Version, r.Keys, r.Wrong, r.Extra, r.Changing)
 		for _, k := range examples {
-			fmt.Fprintf(e.Stdout, "differs: %q\n", k)
+			fmt.Fprintf(out, "differs: %q\n", k)
+		}
+		if err := out.Flush(); err != nil {
+			return err
 		}
 	}
 
