@@ -583,14 +583,10 @@ func TestMoveAfterBootstrapAgreement(t *testing.T) {
 		c.Start(1)
 		c.Start(2)
 		n := c.NewNode(3)
-		if n.Start(clustertest.Context(t)) != nil {
-			return // refusing to start is acceptable
-		}
 		defer func() { _ = n.Stop(context.Background()) }()
 
-		time.Sleep(time.Minute)
-		if why := n.Stats().WaitingFor; strings.Contains(why, "not a voter") {
-			t.Errorf("%s has bootstrapped a cluster without itself: %s", c.Addrs[3], why)
+		if err := n.Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrPeersDisagree) {
+			t.Errorf("got %v, want ErrPeersDisagree", err)
 		}
 	})
 }
