@@ -18,6 +18,7 @@ func TestAppend(t *testing.T) {
 	t.Parallel()
 	nodes := clitest.AddressesOf(clitest.StartNodes(t, 3))
 	c := clitest.On(nodes...)
+
 	var keys, values []string
 	for i, value := range []string{"first", "second", "", "fourth"} {
 		out := clitest.On(nodes[i%3]).With(value).OK(t, "append", "event/", "-")
@@ -30,9 +31,11 @@ func TestAppend(t *testing.T) {
 			t.Errorf("%s: %q, want %q", key, got, value)
 		}
 	}
+
 	if !slices.IsSorted(keys) {
 		t.Errorf("keys are not in order: %q", keys)
 	}
+
 	var want strings.Builder
 	for i, key := range keys {
 		want.WriteString(key + "\t" + values[i] + "\n")
@@ -56,6 +59,7 @@ func TestAppendedKeyInEachFormat(t *testing.T) {
 			t.Errorf("%s: %q", format, got)
 		}
 	}
+
 	var records []map[string]string
 	if err := json.Unmarshal([]byte(c.OK(t, "scan", "-o", "json")), &records); err != nil || len(records) != 5 {
 		t.Errorf("%v, %v", records, err)

@@ -59,16 +59,22 @@ func TestGetVersionOfAbsentKey(t *testing.T) {
 		"json":  `{"key":"k","value":"","version":0}` + "\n",
 		"jsonl": `{"key":"k","value":"","version":0}` + "\n",
 	} {
-		if r := c.Run(t, "get", "k", "--versions", "-o", format); r.Code != 3 || r.Stdout != want || !strings.Contains(r.Stderr, "not found") {
+		if r := c.Run(t, "get", "k", "--versions", "-o", format); r.Code != 3 || r.Stdout != want ||
+			!strings.Contains(r.Stderr, "not found") {
 			t.Errorf("%s: %+v, want %q", format, r, want)
 		}
 	}
+
 	version, _, _ := strings.Cut(c.Run(t, "get", "k", "--versions").Stdout, "\t")
 	c.OK(t, "cas", "k", "new", "--version", version)
 	if got := c.OK(t, "get", "k"); got != "new" {
 		t.Errorf("%q", got)
 	}
-	if r := c.Run(t, "get", "nosuch"); r != (clitest.Result{Stderr: "skiff: not found: key \"nosuch\" does not exist.\nskiff: \"nosuch\": leveldb: not found\n", Code: 3}) {
+
+	if r := c.Run(t, "get", "nosuch"); r != (clitest.Result{
+		Stderr: "skiff: not found: key \"nosuch\" does not exist.\nskiff: \"nosuch\": leveldb: not found\n",
+		Code:   3,
+	}) {
 		t.Errorf("without --versions: %+v", r)
 	}
 }
@@ -80,6 +86,7 @@ func TestConditionalWrites(t *testing.T) {
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "old")
 	version := versionOf(t, c, "k")
+
 	for _, test := range []struct {
 		args  []string
 		stdin string
@@ -108,7 +115,13 @@ func TestConditionalWrites(t *testing.T) {
 		{args: []string{"txn", "if k value 5", "put k 6"}, want: "6"},
 		{args: []string{"txn"}, stdin: "put k 7 # anywhere\n\nif k present\nif nosuch absent\n", want: "7"},
 		{args: []string{"txn"}, stdin: `{"key":"k","value":"8"}` + "\n" + `{"if":"value","key_b64":"aw==","value_b64":"Nw=="}`, want: "8"},
-		{args: []string{"txn", `{"if":"absent","key":"nosuch"}`, `{"if":"present","key":"k"}`, `{"if":"version","key":"nosuch","version":0}`, "put k 9"}, want: "9"},
+		{
+			args: []string{
+				"txn", `{"if":"absent","key":"nosuch"}`, `{"if":"present","key":"k"}`,
+				`{"if":"version","key":"nosuch","version":0}`, "put k 9",
+			},
+			want: "9",
+		},
 		{args: []string{"txn", "if k value 9"}, want: "9"},
 		{args: []string{"put", "written once", "-", "--if-absent"}, stdin: "x", want: "9"},
 		{args: []string{"put", "written once", "-", "--if-absent"}, stdin: "x", code: 4, want: "9"},
@@ -121,6 +134,7 @@ func TestConditionalWrites(t *testing.T) {
 			t.Errorf("after skiff %q: %q, want %q", test.args, got, test.want)
 		}
 	}
+
 	if r := c.Run(t, "cas", "k", "other", "new"); !strings.Contains(r.Stderr, "\n"+`skiff: "k": `) {
 		t.Errorf("the key is not named: %q", r.Stderr)
 	}
@@ -136,6 +150,7 @@ func TestVersionsChain(t *testing.T) {
 		require.NoError(t, json.Unmarshal([]byte(s), &got))
 		return got.Version.String()
 	}
+
 	version := line(c.OK(t, "cas", "k", "a", "--version", "0"))
 	version = inJSON(c.OK(t, "cas", "k", "b", "--version", version, "-o", "json"))
 	version = line(c.OK(t, "cas", "k", "c", "--version", version, "-o", "raw"))
@@ -144,6 +159,7 @@ func TestVersionsChain(t *testing.T) {
 	if got, want := c.OK(t, "get", "k", "--versions"), version+"\te"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
+
 	c.OK(t, "del", "k")
 	if r := c.Run(t, "cas", "k", "f", "--version", version); r.Code != 4 {
 		t.Errorf("deleted meanwhile: %+v", r)
@@ -182,8 +198,10 @@ func TestMistakesInTransactions(t *testing.T) {
 			t.Errorf("%q: %+v, want an error with %q", line, r, want)
 		}
 	}
+
 	for _, line := range []string{"if k present", `{"if":"present","key":"k"}`} {
-		if r := c.With("del k\n"+line).Run(t, "batch"); r.Code != 1 || !strings.Contains(r.Stderr, `standard input:2: a batch has no conditions: use "skiff txn"`) {
+		if r := c.With("del k\n"+line).Run(t, "batch"); r.Code != 1 ||
+			!strings.Contains(r.Stderr, `standard input:2: a batch has no conditions: use "skiff txn"`) {
 			t.Errorf("batch with %q: %+v", line, r)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 func TestPutGetHasDel(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
+
 	file := filepath.Join(t.TempDir(), "value")
 	require.NoError(t, os.WriteFile(file, []byte("from\na file\n"), 0o600))
 	c.OK(t, "put", "plain", "value")
@@ -22,6 +23,7 @@ func TestPutGetHasDel(t *testing.T) {
 	c.OK(t, "put", "file", "--file", file)
 	c.With("\xff\x00\n").OK(t, "put", "binary", "-")
 	c.OK(t, "put", "--hex-keys", "ff00", "hex key")
+
 	for _, test := range []struct {
 		args []string
 		want string
@@ -43,8 +45,12 @@ func TestPutGetHasDel(t *testing.T) {
 			t.Errorf("skiff %q: %q, want %q", test.args, got, test.want)
 		}
 	}
+
 	c.OK(t, "del", "plain", "empty", "never was")
-	if r := c.Run(t, "get", "plain"); r != (clitest.Result{Stderr: "skiff: not found: key \"plain\" does not exist.\nskiff: \"plain\": leveldb: not found\n", Code: 3}) {
+	if r := c.Run(t, "get", "plain"); r != (clitest.Result{
+		Stderr: "skiff: not found: key \"plain\" does not exist.\nskiff: \"plain\": leveldb: not found\n",
+		Code:   3,
+	}) {
 		t.Errorf("get of a deleted key: %+v", r)
 	}
 	if r := c.Run(t, "has", "plain"); r != (clitest.Result{Stdout: "false\n", Code: 3}) {
@@ -53,6 +59,7 @@ func TestPutGetHasDel(t *testing.T) {
 	if r := c.Run(t, "has", "plain", "-o", "json"); r != (clitest.Result{Stdout: `{"key":"plain","found":false}` + "\n", Code: 3}) {
 		t.Errorf("has of a deleted key: %+v", r)
 	}
+
 	if r := c.Run(t, "put", strings.Repeat("k", 1<<20), "v"); r.Code != 1 || !strings.Contains(r.Stderr, "too large") {
 		t.Errorf("put of a large key: %+v", r)
 	}
@@ -103,14 +110,18 @@ func TestDeleteScannedKeys(t *testing.T) {
 	for _, key := range []string{`back\slash`, "line\nbreak", "tab\t", "\xff", " -x", "-x", "\\x41"} {
 		c.OK(t, "put", "--", key, "v")
 	}
+
 	names := strings.Split(strings.TrimSuffix(c.OK(t, "scan", "--keys-only", "--null"), "\x00"), "\x00")
-	if r := c.Run(t, append([]string{"del", "--if-present", "--", "no such key"}, names...)...); r.Code != 4 || !strings.Contains(r.Stderr, "no such key") {
+	if r := c.Run(t, append([]string{"del", "--if-present", "--", "no such key"}, names...)...); r.Code != 4 ||
+		!strings.Contains(r.Stderr, "no such key") {
 		t.Errorf("a missing key: %+v", r)
 	}
+
 	c.OK(t, append([]string{"del", "--if-present", "--"}, names...)...)
 	if left := c.OK(t, "scan"); left != "" {
 		t.Errorf("left: %q", left)
 	}
+
 	for _, args := range [][]string{{"scan", "-0"}, {"scan", "--keys-only", "-0", "-o", "json"}, {"del", "--if-present", "--prefix", "a"}} {
 		if r := c.Run(t, args...); r.Code != 2 {
 			t.Errorf("%q: %+v", args, r)

@@ -19,10 +19,12 @@ func TestDumpIntoANewCluster(t *testing.T) {
 	for i := range 30 {
 		old.OK(t, "append", "event/", fmt.Sprint(i))
 	}
+
 	file := filepath.Join(t.TempDir(), "dump")
 	for _, format := range []string{"jsonl", "tsv"} {
 		old.OK(t, "dump", file, "--format", format)
 		load := []string{"load", "--format", format}
+
 		for input, c := range map[string]*clitest.CLI{file: fresh, "-": fresh.With(old.OK(t, "dump", "--format", format))} {
 			r := c.Run(t, append(load, input)...)
 			if r.Code != 2 || !strings.Contains(r.Stderr, "--new-versions") || !strings.Contains(r.Stderr, "could be reused") {
@@ -32,11 +34,13 @@ func TestDumpIntoANewCluster(t *testing.T) {
 		if left := fresh.OK(t, "scan"); left != "" {
 			t.Fatalf("refused, and still there is %q", left)
 		}
+
 		old.OK(t, append(load, file)...) // the old cluster's versions are ahead of the dump
 		fresh.OK(t, append(load, file, "--new-versions")...)
 		if got, want := fresh.OK(t, "scan"), old.OK(t, "scan"); got != want {
 			t.Errorf("%s: loaded %q, want %q", format, got, want)
 		}
+
 		deleteAll(t, fresh)
 	}
 }
@@ -70,9 +74,11 @@ func TestTruncatedDump(t *testing.T) {
 	}
 	dump := c.OK(t, "dump")
 	deleteAll(t, c)
+
 	lines := strings.SplitAfter(strings.TrimSuffix(dump, "\n"), "\n")
 	without := func(n int) string { return strings.Join(append(append([]string{}, lines[:n]...), lines[n+1:]...), "") }
 	file := filepath.Join(t.TempDir(), "dump")
+
 	for name, test := range map[string]struct {
 		text, want string
 		loaded     int // number of records loaded from a pipe
@@ -102,6 +108,7 @@ func TestTruncatedDump(t *testing.T) {
 			}
 		})
 	}
+
 	c.With(strings.Join(lines[1:3], "")).OK(t, "load", "-") // without header and trailer, it is not a dump
 	c.With(strings.ReplaceAll(dump, "\n", "\r\n")).OK(t, "load", "-")
 }

@@ -20,12 +20,15 @@ func TestImports(t *testing.T) {
 			t.Skipf("the imports need %s, which is not here", tool)
 		}
 	}
+
 	page, err := os.ReadFile("../../../../docs/backup.md")
 	require.NoError(t, err)
+
 	bin := t.TempDir()
 	binary, err := os.Executable()
 	require.NoError(t, err)
 	require.NoError(t, os.Symlink(binary, filepath.Join(bin, "skiff")))
+
 	for tool, test := range map[string]struct{ export, want string }{
 		"consul": {`[
 	{
@@ -55,9 +58,14 @@ func TestImports(t *testing.T) {
 			if line == nil {
 				t.Fatal("docs/backup.md has no such line")
 			}
+
 			c := clitest.Single(t)
-			script := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c", tool+`() { printf '%s\n' "$EXPORT"; }`+"\n"+string(line))
-			script.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), clitest.AsCommand+"=1", "SKIFF_NODES="+c.Getenv["SKIFF_NODES"], "EXPORT="+test.export)
+			script := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c",
+				tool+`() { printf '%s\n' "$EXPORT"; }`+"\n"+string(line))
+			script.Env = append(os.Environ(),
+				"PATH="+bin+":"+os.Getenv("PATH"), clitest.AsCommand+"=1",
+				"SKIFF_NODES="+c.Getenv["SKIFF_NODES"], "EXPORT="+test.export)
+
 			if out, err := script.CombinedOutput(); err != nil {
 				t.Fatalf("%v\n%s", err, out)
 			}

@@ -28,6 +28,7 @@ func TestWindowsEncodings(t *testing.T) {
 	c := clitest.Single(t)
 	file := filepath.Join(t.TempDir(), "file")
 	settings := `{"nodes": ["` + c.Getenv["SKIFF_NODES"] + `"]}`
+
 	for _, test := range []struct {
 		text string
 		args []string
@@ -45,20 +46,24 @@ func TestWindowsEncodings(t *testing.T) {
 			t.Errorf("%s: got %q", test.args, got)
 		}
 		deleteAll(t, c)
+
 		for name, text := range map[string]string{
 			"as PowerShell writes it": inUTF16(textfile.ByteOrderMark+test.text, binary.LittleEndian),
 			"big endian":              inUTF16(textfile.ByteOrderMark+test.text, binary.BigEndian),
 			"without a mark":          inUTF16(test.text, binary.LittleEndian),
 		} {
 			clitest.Write(t, file, text)
-			if r := c.Run(t, test.args...); r.Code == 0 || !strings.Contains(r.Stderr, "UTF-16") || strings.Contains(r.Stderr, "skiff dump FILE") != (test.args[0] == "load") {
+			if r := c.Run(t, test.args...); r.Code == 0 || !strings.Contains(r.Stderr, "UTF-16") ||
+				strings.Contains(r.Stderr, "skiff dump FILE") != (test.args[0] == "load") {
 				t.Errorf("%s, %s: %+v", test.args, name, r)
 			}
 		}
 	}
+
 	if got := c.OK(t, "scan"); got != "" {
 		t.Errorf("of refused files there is %q", got)
 	}
+
 	c.With(textfile.ByteOrderMark+"a\t1\n"+textfile.ByteOrderMark+"b\t2\n").OK(t, "load", "-", "--format", "tsv") // two concatenated files
 	clitest.Write(t, file, textfile.ByteOrderMark+"value")
 	c.OK(t, "put", "c", "--file", file) // a value is stored verbatim
@@ -85,7 +90,8 @@ func TestValuesInJSON(t *testing.T) {
 			c.OK(t, "txn", `{"if": "value", "key": "k", "value": `+value+"}")
 		}
 		for fields, want := range map[string]string{`"value": null`: `write ""`, `"value": {}, "value_b64": ""`: "both"} {
-			if r := c.With(`{"key": "k", `+fields+"}\n").Run(t, strings.Fields(command)...); r.Code == 0 || !strings.Contains(r.Stderr, want) {
+			if r := c.With(`{"key": "k", `+fields+"}\n").Run(t, strings.Fields(command)...); r.Code == 0 ||
+				!strings.Contains(r.Stderr, want) {
 				t.Errorf("%s of %s: %+v", command, fields, r)
 			}
 		}
@@ -101,6 +107,7 @@ func TestDurationsInDays(t *testing.T) {
 	if err := json.Unmarshal([]byte(c.OK(t, "lease", "list", "-o", "jsonl")), &lease); err != nil || lease.TTL/(24*time.Hour) != 7 {
 		t.Errorf("the lease lasts %v: %v", lease.TTL, err)
 	}
+
 	c.With("put k v --ttl 1d12h\n").OK(t, "shell")
 	if help := c.OK(t, "lock", "--once", "1d", "--help"); strings.Contains(help, "(default 0") {
 		t.Errorf("the help shows a default of zero:\n%s", help)

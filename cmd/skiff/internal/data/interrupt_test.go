@@ -32,11 +32,14 @@ func TestInterruptedWatch(t *testing.T) {
 		want     string // output
 		ok       bool
 	}{
-		"it finishes":            {`echo begun; read line <"$FIFO"; echo "$line"`, time.Hour, "end", true},
-		"it fails":               {`echo begun; read line <"$FIFO"; exit 3`, time.Hour, "", false},
-		"it takes too long":      {`echo begun; sleep 1000`, time.Millisecond, "", false},
-		"so does what it starts": {`(trap "echo cleaned; exit" TERM; echo begun; while :; do sleep 0.01; done) & wait`, 2 * time.Second, "cleaned", false},
-		"it ignores SIGTERM":     {`trap "" TERM; echo begun; sleep 1000`, time.Millisecond, "", false},
+		"it finishes":       {`echo begun; read line <"$FIFO"; echo "$line"`, time.Hour, "end", true},
+		"it fails":          {`echo begun; read line <"$FIFO"; exit 3`, time.Hour, "", false},
+		"it takes too long": {`echo begun; sleep 1000`, time.Millisecond, "", false},
+		"so does what it starts": {
+			`(trap "echo cleaned; exit" TERM; echo begun; while :; do sleep 0.01; done) & wait`,
+			2 * time.Second, "cleaned", false,
+		},
+		"it ignores SIGTERM": {`trap "" TERM; echo begun; sleep 1000`, time.Millisecond, "", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -45,20 +48,27 @@ func TestInterruptedWatch(t *testing.T) {
 			out, in, err := os.Pipe()
 			require.NoError(t, err)
 			defer out.Close()
+
 			ctx, interrupt := context.WithCancel(t.Context())
-			p := commitPrinter{e: &cli.Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: io.Discard}, command: "FIFO=" + fifo + "; " + test.command, gracePeriod: test.patience}
+			p := commitPrinter{
+				e:           &cli.Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: io.Discard},
+				command:     "FIFO=" + fifo + "; " + test.command,
+				gracePeriod: test.patience,
+			}
 			done := make(chan error, 1)
 			go func() { done <- p.runCommand(ctx, skiff.Commit{Version: 7}); in.Close() }()
 			lines := bufio.NewReader(out)
 			if line, err := lines.ReadString('\n'); line != "begun\n" {
 				t.Fatal(line, err)
 			}
+
 			interrupt()
 			if test.patience == time.Hour {
 				if err := os.WriteFile(fifo, []byte("end\n"), 0); err != nil {
 					t.Error(err)
 				}
 			}
+
 			rest, err := io.ReadAll(lines) // until all processes have closed the pipe
 			if strings.TrimSpace(string(rest)) != test.want || err != nil {
 				t.Errorf("it prints %q, %v", rest, err)

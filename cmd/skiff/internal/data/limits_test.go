@@ -45,7 +45,12 @@ func TestRefusalNamesSettings(t *testing.T) {
 	t.Parallel()
 	c := clitest.On(clitest.StartWithLimits(t, skiff.Limits{MaxValueSize: 2000, MaxBatchSize: 3000}))
 	r := c.Run(t, "put", "k", strings.Repeat("v", 4000))
-	for _, want := range []string{"the limit is 2000", "the limit is 3000", "--max-value-size", "SKIFF_MAX_VALUE_SIZE", "SKIFF_MAX_BATCH_SIZE", "was not applied"} {
+
+	for _, want := range []string{
+		"the limit is 2000", "the limit is 3000",
+		"--max-value-size", "SKIFF_MAX_VALUE_SIZE", "SKIFF_MAX_BATCH_SIZE",
+		"was not applied",
+	} {
 		if r.Code != 1 || !strings.Contains(r.Stderr, want) || strings.Contains(r.Stderr, "MaxKeySize") {
 			t.Errorf("got exit code %d and %q, want 1 and %q, without MaxKeySize", r.Code, r.Stderr, want)
 		}

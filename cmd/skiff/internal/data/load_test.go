@@ -25,16 +25,19 @@ func TestDumpAndLoad(t *testing.T) {
 	t.Parallel()
 	nodes := clitest.StartNodes(t, 1)
 	from, to := clitest.On(clitest.AddressesOf(nodes)...), clitest.Single(t)
+
 	want := anyContent(t)
 	batch := new(leveldb.Batch)
 	for key, value := range want {
 		batch.Put([]byte(key), []byte(value))
 	}
 	require.NoError(t, nodes[0].DB().Write(batch, nil))
+
 	original := from.OK(t, "scan", "-o", "hex")
 	if got := strings.Count(original, "\n"); got != len(want) {
 		t.Fatalf("%d records, want %d", got, len(want))
 	}
+
 	file := filepath.Join(t.TempDir(), "dump")
 	for _, format := range []string{"jsonl", "tsv"} {
 		for _, compress := range []bool{false, true} {
@@ -46,6 +49,7 @@ func TestDumpAndLoad(t *testing.T) {
 				t.Errorf("%s: the content differs", name)
 			}
 			deleteAll(t, to)
+
 			to.With(from.OK(t, dump...)).OK(t, "load", "-", "--format", format, "--batch-bytes", "1", "--new-versions")
 			if got := to.OK(t, "scan", "-o", "hex"); got != original {
 				t.Errorf("%s, through a pipe: the content differs", name)
@@ -123,12 +127,14 @@ func TestResumedLoad(t *testing.T) {
 	load := []string{"load", file, "--batch", "8", "--resume", state}
 
 	r := c.Run(t, load...)
-	if r.Code != 1 || !strings.Contains(r.Stderr, file+":51: ") || !strings.Contains(r.Stderr, "up to line 50 ") || !strings.Contains(r.Stderr, "--resume "+state) {
+	if r.Code != 1 || !strings.Contains(r.Stderr, file+":51: ") || !strings.Contains(r.Stderr, "up to line 50 ") ||
+		!strings.Contains(r.Stderr, "--resume "+state) {
 		t.Fatalf("got %+v, want exit code 1, and stderr naming line 51, line 50 and --resume %s", r, state)
 	}
 	if got := strings.Count(c.OK(t, "scan"), "\n"); got != 50 {
 		t.Fatalf("%d records before the bad line, want 50", got)
 	}
+
 	c.OK(t, "del", "000")
 	clitest.Write(t, file, good.String())
 	if r := c.Run(t, load...); r.Code != 0 || !strings.HasPrefix(r.Stderr, "loaded 50 records") {
@@ -137,6 +143,7 @@ func TestResumedLoad(t *testing.T) {
 	if got := strings.Count(c.OK(t, "scan"), "\n"); got != 99 {
 		t.Errorf("%d records, want 99: all but the first, which was not loaded again", got)
 	}
+
 	if r := c.Run(t, load...); r.Code != 0 || !strings.HasPrefix(r.Stderr, "loaded 0 records") {
 		t.Errorf("once more: %+v", r)
 	}
@@ -212,6 +219,7 @@ func TestLoadFailures(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	dir := t.TempDir()
+
 	var cut bytes.Buffer
 	z := gzip.NewWriter(&cut)
 	if _, err := z.Write([]byte(`{"key":"k","value":"v"}`)); err != nil {
@@ -220,6 +228,7 @@ func TestLoadFailures(t *testing.T) {
 	require.NoError(t, z.Flush())
 	large, err := json.Marshal(strings.Repeat("k", 1<<20))
 	require.NoError(t, err)
+
 	for name, test := range map[string]struct{ content, want string }{
 		"long line":   {`{"key":"` + strings.Repeat("k", 2<<20), ":1: line is longer than 1500000 bytes"},
 		"cut gzip":    {cut.String(), "unexpected EOF"},
@@ -238,6 +247,7 @@ func TestLoadFailures(t *testing.T) {
 			}
 		})
 	}
+
 	if r := c.Run(t, "load", filepath.Join(dir, "nosuch")); r.Code != 1 || !strings.Contains(r.Stderr, "no such file") {
 		t.Errorf("no file: %+v", r)
 	}
@@ -254,9 +264,15 @@ func TestLoadOfAppendedKeys(t *testing.T) {
 		keys  []string
 		warns string
 	}{
-		"of a cluster with later versions": {[]string{"log/0000000000010000000g", "log/000000008000000000vg", "log/0000000000014000000g"}, "log/000000008000000000vg"},
-		"of this cluster":                  {[]string{own}, ""},
-		"others":                           {[]string{"a", "time/00001766260123450000", "hash/d6f0c7c1b0e14b3fa2f7d9cbb1e9a5d0", "0000-0000-8000-abcdefg"}, ""},
+		"of a cluster with later versions": {
+			[]string{"log/0000000000010000000g", "log/000000008000000000vg", "log/0000000000014000000g"},
+			"log/000000008000000000vg",
+		},
+		"of this cluster": {[]string{own}, ""},
+		"others": {
+			[]string{"a", "time/00001766260123450000", "hash/d6f0c7c1b0e14b3fa2f7d9cbb1e9a5d0", "0000-0000-8000-abcdefg"},
+			"",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "in.jsonl")
@@ -286,8 +302,13 @@ func TestLoadByName(t *testing.T) {
 		c.OK(t, "load", dump)
 	}
 	for name, content := range map[string]string{
-		"a.csv": "key,value\nk,v\n", "B.CSV": "key;value\nk;v\n", "c.tsv": "k\tv\n", "d": `{"key":"k","value":"v"}`, "e.csv": `{"key":"k","value":"v"}`,
-		"f.tsv.gz": compressed(t, "k\tv\n"), "g.csv.gz": compressed(t, "key,value\nk,v\n"),
+		"a.csv":    "key,value\nk,v\n",
+		"B.CSV":    "key;value\nk;v\n",
+		"c.tsv":    "k\tv\n",
+		"d":        `{"key":"k","value":"v"}`,
+		"e.csv":    `{"key":"k","value":"v"}`,
+		"f.tsv.gz": compressed(t, "k\tv\n"),
+		"g.csv.gz": compressed(t, "key,value\nk,v\n"),
 	} {
 		deleteAll(t, c)
 		file := filepath.Join(dir, name)

@@ -20,6 +20,7 @@ func TestConcurrentLoadsOfAbsentKeys(t *testing.T) {
 		c.SetLinks(skifftest.Link{Delay: time.Millisecond}) // both loads read before either commits
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
+
 		var skipped [2]int
 		var loads sync.WaitGroup
 		for i := range skipped {
@@ -33,6 +34,7 @@ func TestConcurrentLoadsOfAbsentKeys(t *testing.T) {
 			})
 		}
 		loads.Wait()
+
 		if skipped[0]+skipped[1] != 1 {
 			t.Errorf("the loads skipped %v keys, want 1 in total", skipped)
 		}

@@ -19,6 +19,7 @@ func TestLoadLevelDB(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	dir := filepath.Join(t.TempDir(), "db")
+
 	fill := func(dir string, change func(db *leveldb.DB) error) {
 		t.Helper()
 		db, err := leveldb.OpenFile(dir, nil)
@@ -30,6 +31,7 @@ func TestLoadLevelDB(t *testing.T) {
 		}
 		require.NoError(t, err)
 	}
+
 	fill(dir, func(db *leveldb.DB) error {
 		for i := range 100 {
 			if err := db.Put(fmt.Appendf(nil, "%03d", i), []byte("v"), nil); err != nil {
@@ -38,6 +40,7 @@ func TestLoadLevelDB(t *testing.T) {
 		}
 		return nil
 	})
+
 	if r := c.Run(t, "load", "--leveldb", dir); r.Code != 0 || !strings.HasPrefix(r.Stderr, "loaded 100 records, 400 B in ") {
 		t.Errorf("got %+v, want exit code 0 and stderr starting with %q", r, "loaded 100 records, 400 B in ")
 	}
@@ -51,6 +54,7 @@ func TestLoadLevelDB(t *testing.T) {
 	if r := c.Run(t, "load", "--leveldb", back); r.Code != 1 || !strings.Contains(r.Stderr, "skiff mirror promote --to-dir") {
 		t.Errorf("a load of a mirror's copy: %+v", r)
 	}
+
 	c.OK(t, "mirror", "promote", "--to-dir", back, "--yes")
 	fill(back, func(db *leveldb.DB) error {
 		it := db.NewIterator(nil, nil)

@@ -17,12 +17,16 @@ func TestLock(t *testing.T) {
 	address := clustertest.FreeAddresses(t, 1)[0]
 	clitest.StartNode(t, address, skiff.Options{InMemory: true})
 	c := clitest.On(address)
+
 	for _, test := range []struct {
 		args []string
 		code int
 		out  string
 	}{
-		{[]string{"lock", "job", "--value", "here", "--", "sh", "-c", `test $SKIFF_LOCK_TOKEN -gt 1 && echo "$0"`, "it ran"}, 0, "it ran\n"},
+		{
+			[]string{"lock", "job", "--value", "here", "--", "sh", "-c", `test $SKIFF_LOCK_TOKEN -gt 1 && echo "$0"`, "it ran"},
+			0, "it ran\n",
+		},
 		{[]string{"lock", "job", "--", "sh", "-c", "exit 7"}, 7, ""},
 		{[]string{"lock", "job", "--", "sh", "-c", "kill $$"}, 143, ""},
 		{[]string{"lock", "job", "true"}, 2, ""},
@@ -48,6 +52,7 @@ func TestLock(t *testing.T) {
 		}
 		began <- r.Code
 	}()
+
 	var id string
 	clustertest.Until(t, "a lease with the lock's key", func() bool {
 		for line := range strings.Lines(c.OK(t, "lease", "list")) {
@@ -57,6 +62,7 @@ func TestLock(t *testing.T) {
 		}
 		return id != ""
 	})
+
 	for _, how := range []string{"--wait=50ms", "--try"} {
 		if r := c.Run(t, "lock", "job", how, "--", "true"); r.Code != 4 {
 			t.Errorf("%s with a lock that is taken: %+v", how, r)
@@ -65,6 +71,7 @@ func TestLock(t *testing.T) {
 	if r := c.Run(t, "lock", "job", "--", "there-is-no-such-command"); r.Code != 2 {
 		t.Errorf("a command that cannot run waits for the lock: %+v", r)
 	}
+
 	c.OK(t, "lease", "revoke", id)
 	if code := <-began; code != 143 {
 		t.Errorf("the command has ended with exit code %d", code)

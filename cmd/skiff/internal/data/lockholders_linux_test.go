@@ -29,8 +29,15 @@ func TestHolderWithoutValue(t *testing.T) {
 	if got := c.OK(t, "lock", "job", "--holders"); got != "\n" {
 		t.Errorf("to a pipe: %q", got)
 	}
+
 	user, program := clitest.OpenTerminal(t)
-	e := &cli.Env{Stdin: strings.NewReader(""), Stdout: program, Stderr: io.Discard, Getenv: func(name string) string { return c.Getenv[name] }, Open: cli.Dial}
+	e := &cli.Env{
+		Stdin:  strings.NewReader(""),
+		Stdout: program,
+		Stderr: io.Discard,
+		Getenv: func(name string) string { return c.Getenv[name] },
+		Open:   cli.Dial,
+	}
 	if code := root.Run(t.Context(), e, []string{"lock", "job", "--holders"}); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}

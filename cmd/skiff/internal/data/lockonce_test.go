@@ -32,11 +32,13 @@ func (c onceCaller) run(t *testing.T, db *skiff.DB, within time.Duration, runs *
 	time.Sleep(c.start)
 	record := newOnceRecord(db, "job")
 	time.Sleep(c.requeued)
+
 	held, err := lock.Take(t.Context(), db, "job", lock.Options{})
 	if err != nil {
 		t.Error(err)
 		return
 	}
+
 	err = record.runOnce(t.Context(), &cli.Env{Stderr: io.Discard}, held, within, time.Minute, func() error {
 		runs.Add(1)
 		time.Sleep(c.job)
@@ -48,6 +50,7 @@ func (c onceCaller) run(t *testing.T, db *skiff.DB, within time.Duration, runs *
 	if err != nil && !errors.Is(err, errJob) {
 		t.Error(err)
 	}
+
 	if err := held.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -96,6 +99,7 @@ func TestOnceOnFullDisks(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.DiskReserve = 10 << 20 }))
 				db := c.Client()
+
 				c.SetDiskFree(0, 2<<20) // less than half of the reserve, so the budget is not renewed
 				clustertest.Until(t, "the disk is full", func() bool { return errors.Is(db.Put([]byte("k"), nil, nil), skiff.ErrNoSpace) })
 				for size := 8 << 10; test.floods && size > 0; {
@@ -103,17 +107,20 @@ func TestOnceOnFullDisks(t *testing.T) {
 						size /= 2
 					}
 				}
+
 				runs := 0
 				for range 3 {
 					held, err := lock.Take(t.Context(), db, "a job with a long name", lock.Options{})
 					require.NoError(t, err)
-					err = newOnceRecord(db, "a job with a long name").runOnce(t.Context(), &cli.Env{Stderr: io.Discard}, held, time.Hour, time.Minute,
+					err = newOnceRecord(db, "a job with a long name").runOnce(
+						t.Context(), &cli.Env{Stderr: io.Discard}, held, time.Hour, time.Minute,
 						func() error { runs++; return nil })
 					if errors.Is(err, skiff.ErrNoSpace) != test.floods {
 						t.Errorf("once: %v", err)
 					}
 					require.NoError(t, held.Close(t.Context()))
 				}
+
 				if runs != test.runs {
 					t.Errorf("the job ran %d times, want %d", runs, test.runs)
 				}

@@ -44,6 +44,7 @@ func signalToLock(t *testing.T, signal os.Signal) {
 	lines := bufio.NewReader(out)
 	_, err = lines.ReadString('\n')
 	require.NoError(t, err)
+
 	waitErr := clitest.SignalAndWait(t, lock, signal)
 	if lock.ProcessState.ExitCode() != 6 {
 		t.Errorf("it ends with %v", waitErr)

@@ -23,6 +23,7 @@ func TestLostLockOfCommandByAnotherUser(t *testing.T) {
 	if err != nil || os.Geteuid() != 0 {
 		t.Skip("it needs root and setpriv, to take the right to send signals from skiff")
 	}
+
 	c := clitest.Single(t)
 	out, in, err := os.Pipe()
 	require.NoError(t, err)
@@ -30,14 +31,17 @@ func TestLostLockOfCommandByAnotherUser(t *testing.T) {
 	lock := clitest.StartProcess(t, func(cmd *exec.Cmd) {
 		cmd.Args = append([]string{"setpriv", "--bounding-set", "-kill", cmd.Path}, cmd.Args[1:]...)
 		cmd.Path, cmd.Stderr = setpriv, in
-	}, "lock", "job", "--ttl", "1s", "--node", c.Getenv["SKIFF_NODES"], "--", setpriv, "--reuid", "65534", "sh", "-c", "echo $$ >&2; exec sleep 1000")
+	}, "lock", "job", "--ttl", "1s", "--node", c.Getenv["SKIFF_NODES"], "--",
+		setpriv, "--reuid", "65534", "sh", "-c", "echo $$ >&2; exec sleep 1000")
 	in.Close()
+
 	lines, pid := bufio.NewReader(out), 0
 	if _, err := fmt.Fscanln(lines, &pid); err != nil {
 		t.Fatal(err)
 	}
 	kill := sync.OnceFunc(func() { _ = syscall.Kill(pid, syscall.SIGKILL) })
 	defer kill() // if the test has failed
+
 	clustertest.Until(t, "the end of the lock's lease", func() bool {
 		for line := range strings.Lines(c.OK(t, "lease", "list")) {
 			if strings.Contains(line, "job") {
@@ -47,11 +51,13 @@ func TestLostLockOfCommandByAnotherUser(t *testing.T) {
 		}
 		return false
 	})
+
 	for said := ""; !strings.Contains(said, "could not be killed"); {
 		if said, err = lines.ReadString('\n'); err != nil || strings.Contains(said, "is ended") {
 			t.Fatalf("%q, %v", said, err)
 		}
 	}
+
 	kill()
 	waitErr := clitest.SignalAndWait(t, lock)
 	if lock.ProcessState.ExitCode() != 128+int(syscall.SIGKILL) {

@@ -39,6 +39,7 @@ func TestLockOnce(t *testing.T) {
 	if r := c.Run(t, "lock", "job", "--once", "1h", "--", "sh", "-c", "echo failed; exit 3"); r.Code != 3 || r.Stdout != "failed\n" {
 		t.Errorf("a command that fails: %+v", r)
 	}
+
 	results := make(chan clitest.Result)
 	for range 3 {
 		go func() { results <- c.Run(t, "lock", "job", "--once", "1h", "--", "echo", "done") }()
@@ -58,11 +59,13 @@ func TestLockOnce(t *testing.T) {
 	if ran != 1 {
 		t.Errorf("%d of three have run the command", ran)
 	}
+
 	for _, args := range [][]string{{"--once", "0s"}, {"--once", "-1h"}, {"--once", "1h", "--places", "2"}, {"--try", "--wait", "1s"}} {
 		if r := c.Run(t, append(append([]string{"lock", "job"}, args...), "--", "true")...); r.Code != 2 {
 			t.Errorf("%q: %+v", args, r)
 		}
 	}
+
 	for until := time.Now().Add(clitest.Timeout); c.OK(t, "lock", "job", "--once", "1ms", "--", "echo", "next") != "next\n"; {
 		if time.Now().After(until) {
 			t.Fatal("the command does not run when the time is over")

@@ -114,18 +114,25 @@ func lostRequest(t *testing.T, node *skiff.Node, write func(context.Context, *sk
 // interrupted makes a write through a lossy transport, cancels it, and returns its token. lose
 // configures what the transport drops, and returns a function that blocks until it is time to
 // cancel the write.
-func interrupted(t *testing.T, node *skiff.Node, write func(context.Context, *skiff.DB) error, lose func(*lossy) (wait func())) skiff.Token {
+func interrupted(
+	t *testing.T,
+	node *skiff.Node,
+	write func(context.Context, *skiff.DB) error,
+	lose func(*lossy) (wait func()),
+) skiff.Token {
 	t.Helper()
 	l := newLossy()
 	db, release, err := l.dial(t.Context(), []string{node.Address()}, skiff.DialOptions{})
 	require.NoError(t, err)
 	defer release()
+
 	wait := lose(l)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- write(ctx, db) }()
 	wait()
 	cancel()
+
 	err = <-done
 	var e *skiff.Error
 	if !errors.Is(err, skiff.ErrUnknownOutcome) || !errors.As(err, &e) || e.Token == "" {

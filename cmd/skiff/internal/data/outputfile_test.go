@@ -24,11 +24,13 @@ func TestDumpIntoExistingFiles(t *testing.T) {
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v")
 	want, dir := c.OK(t, "dump"), t.TempDir()
+
 	file, link := filepath.Join(dir, "elsewhere", "backup"), filepath.Join(dir, "link")
 	require.NoError(t, os.Mkdir(filepath.Dir(file), 0o700))
 	for target, name := range map[string]string{"elsewhere/backup": link, "link": link + "2"} {
 		require.NoError(t, os.Symlink(target, name))
 	}
+
 	check := func(what string, mode fs.FileMode) {
 		t.Helper()
 		content, err := os.ReadFile(file)
@@ -44,14 +46,17 @@ func TestDumpIntoExistingFiles(t *testing.T) {
 			}
 		}
 	}
+
 	c.OK(t, "dump", link+"2")
 	check("through links to nothing", 0o600)
+
 	for _, mode := range []fs.FileMode{0o644, 0o640} {
 		clitest.Write(t, file, "old")
 		require.NoError(t, os.Chmod(file, mode))
 		c.OK(t, "dump", link+"2")
 		check("through links to a file", mode)
 	}
+
 	if os.Geteuid() == 0 {
 		require.NoError(t, os.Chown(file, 1234, 2345))
 		c.OK(t, "dump", file)
@@ -60,6 +65,7 @@ func TestDumpIntoExistingFiles(t *testing.T) {
 			t.Errorf("the owner is %d:%d, %v", stat.Uid, stat.Gid, err)
 		}
 	}
+
 	if r := c.Run(t, "dump", dir); r.Code != 1 || !strings.Contains(r.Stderr, "is a directory") {
 		t.Errorf("got %+v, want exit code 1 and %q in stderr", r, "is a directory")
 	}
@@ -97,22 +103,26 @@ func TestDumpIntoStdout(t *testing.T) {
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v")
 	want := "begin\n" + c.OK(t, "dump")
+
 	dir := t.TempDir()
 	link := filepath.Join(dir, "stdout") // stands in for /dev/stdout, which a bug must not replace
 	require.NoError(t, os.Symlink("/proc/self/fd/1", link))
 	if _, err := os.Stat(link); err != nil {
 		t.Skip("there is no /proc/self/fd")
 	}
+
 	out, err := os.Create(filepath.Join(dir, "out"))
 	require.NoError(t, err)
 	defer out.Close()
 	if _, err := io.WriteString(out, "begin\n"); err != nil {
 		t.Fatal(err)
 	}
+
 	dump := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stdout = out }, "dump", link, "--node", c.Getenv["SKIFF_NODES"])
 	if err := clitest.SignalAndWait(t, dump); err != nil {
 		t.Error(err)
 	}
+
 	if got, err := os.ReadFile(out.Name()); err != nil || string(got) != want {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}

@@ -25,9 +25,11 @@ func TestHangupDuringDump(t *testing.T) {
 	addresses, err := freeport.Addresses(2)
 	require.NoError(t, err)
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Peers: addresses}) // waits for its missing peer, so the dump blocks
+
 	dir := t.TempDir()
 	var log bytes.Buffer
-	dump := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stderr = &log }, "dump", filepath.Join(dir, "dump"), "--node", addresses[0], "--timeout", "1m")
+	dump := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stderr = &log },
+		"dump", filepath.Join(dir, "dump"), "--node", addresses[0], "--timeout", "1m")
 	for {
 		if begun, err := os.ReadDir(dir); err != nil {
 			t.Fatal(err)
@@ -36,6 +38,7 @@ func TestHangupDuringDump(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 	}
+
 	if err := clitest.SignalAndWait(t, dump, syscall.SIGHUP); err == nil || !strings.Contains(log.String(), "hangup") {
 		t.Errorf("%v: %s", err, &log)
 	}

@@ -17,6 +17,7 @@ func TestProgressOnATerminal(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", strings.Repeat("v", 1<<10))
+
 	for name, test := range map[string]struct {
 		args     []string
 		toScreen bool
@@ -31,22 +32,31 @@ func TestProgressOnATerminal(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			user, program := clitest.OpenTerminal(t)
-			e := &cli.Env{Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: program, Getenv: func(name string) string { return c.Getenv[name] }, Open: cli.Dial}
+			e := &cli.Env{
+				Stdin:  strings.NewReader(""),
+				Stdout: io.Discard,
+				Stderr: program,
+				Getenv: func(name string) string { return c.Getenv[name] },
+				Open:   cli.Dial,
+			}
 			if test.toScreen {
 				e.Stdout = program
 			}
 			if last := len(test.args) - 1; test.args[last] == "/dev/tty" {
 				test.args[last] = program.Name()
 			}
+
 			shown := make(chan string)
 			go func() {
 				screen, _ := bufio.NewReader(user).ReadString('!')
 				shown <- screen
 			}()
+
 			if code := root.Run(t.Context(), e, test.args); code != 0 {
 				t.Errorf("exit code %d", code)
 			}
 			_, _ = program.WriteString("!")
+
 			screen := <-shown
 			if got := strings.Contains(strings.ReplaceAll(screen, "\r\n", ""), "\r"); got != test.want {
 				t.Errorf("progress: %v, want %v\n%q", got, test.want, screen)

@@ -21,6 +21,7 @@ func TestResolve(t *testing.T) {
 	t.Parallel()
 	node := clitest.StartNodes(t, 1)[0]
 	c := clitest.On(node.Address())
+
 	put := func(key string, conditions ...skiff.Condition) func(context.Context, *skiff.DB) error {
 		return func(ctx context.Context, db *skiff.DB) error {
 			batch := new(leveldb.Batch)
@@ -29,10 +30,12 @@ func TestResolve(t *testing.T) {
 			return err
 		}
 	}
+
 	applied := lostAnswer(t, node, put("k"))
 	rejected := lostAnswer(t, node, put("k", skiff.IfAbsent([]byte("k"))))
 	never := lostRequest(t, node, put("l"))
 	version := versionOf(t, c, "k")
+
 	for _, test := range []struct {
 		token  skiff.Token
 		format string
@@ -51,6 +54,7 @@ func TestResolve(t *testing.T) {
 			t.Errorf("%s: %+v, want %+v", test.format, got, test.want)
 		}
 	}
+
 	// The token of a write that was not applied cannot be reused.
 	if err := put("l", skiff.WithToken(never))(t.Context(), node.DB()); !errors.Is(err, skiff.ErrRejected) {
 		t.Errorf("got %v, want ErrRejected", err)
@@ -75,6 +79,7 @@ func TestResolveWithoutReply(t *testing.T) {
 			t.Errorf("token %q: %+v, want an error with %q", token, r, want)
 		}
 	}
+
 	if r := clitest.On("/ip4/127.0.0.1/tcp/1").Run(t, "resolve", "any", "--timeout", "100ms"); r.Code != 6 || r.Stdout != "" {
 		t.Errorf("nobody there: %+v", r)
 	}
@@ -93,6 +98,7 @@ func TestUnknownOutcomeIsResolved(t *testing.T) {
 		Getenv: func(name string) string { return c.Getenv[name] },
 		Open:   dialDeaf,
 	}
+
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	code := make(chan int, 1)
@@ -102,10 +108,12 @@ func TestUnknownOutcomeIsResolved(t *testing.T) {
 			t.Fatalf("ended with exit code %d: %s", <-code, stderr.String())
 		}
 	}
+
 	interrupt()
 	if got := <-code; got != 8 {
 		t.Errorf("exit code %d, want 8", got)
 	}
+
 	var got struct {
 		Error, Token   string
 		UnknownOutcome bool `json:"unknown_outcome"`
@@ -114,6 +122,7 @@ func TestUnknownOutcomeIsResolved(t *testing.T) {
 	if !got.UnknownOutcome || got.Token == "" || !strings.Contains(got.Error, "skiff resolve "+got.Token) {
 		t.Fatalf("got %+v, want an unknown outcome with a token, and an error that advises skiff resolve", got)
 	}
+
 	r := c.Run(t, "resolve", got.Token)
 	want := clitest.Result{Stdout: "applied " + versionOf(t, c, "k") + "\n"}
 	if r != want {

@@ -21,6 +21,7 @@ func TestSizes(t *testing.T) {
 	} {
 		c.With(large).OK(t, args...)
 	}
+
 	for _, test := range []struct {
 		args []string
 		want []string
@@ -38,6 +39,7 @@ func TestSizes(t *testing.T) {
 			_, part, _ := strings.Cut(line, "B  ")
 			got = append(got, strings.TrimSpace(part))
 		}
+
 		test.want = append(test.want, "(total)")
 		slices.Sort(got)
 		slices.Sort(test.want)
@@ -45,8 +47,10 @@ func TestSizes(t *testing.T) {
 			t.Errorf("skiff %q: %q, want %q", test.args, got, test.want)
 		}
 	}
+
 	c.OK(t, "compact") // flush the keys to table files
-	if out := c.OK(t, "sizes", "user/", "-o", "jsonl"); !strings.HasPrefix(out, `{"prefix":"user/1/","bytes":`) || strings.HasPrefix(out, `{"prefix":"user/1/","bytes":0}`) {
+	if out := c.OK(t, "sizes", "user/", "-o", "jsonl"); !strings.HasPrefix(out, `{"prefix":"user/1/","bytes":`) ||
+		strings.HasPrefix(out, `{"prefix":"user/1/","bytes":0}`) {
 		t.Errorf("the largest part does not come first: %s", out)
 	}
 	if out := c.OK(t, "sizes", "--hex-keys", "ff", "-o", "json"); !strings.HasPrefix(out, `[{"prefix_b64":"/y8=","bytes":`) {
@@ -65,12 +69,14 @@ func TestSizesOfManyPrefixes(t *testing.T) {
 	}
 	c.With(lines.String()).OK(t, "load", "-", "--format", "tsv")
 	c.OK(t, "compact")
+
 	table := c.OK(t, "sizes", "--separator", ":")
 	rows := strings.Split(strings.TrimSpace(table), "\n")[1:]
 	if n := len(rows); n < 3 || n > 22 || !strings.HasSuffix(rows[0], "KiB  zoo:") || strings.HasPrefix(rows[n-3], "0 B") ||
 		!strings.HasSuffix(rows[n-2], "(rest)") || !strings.HasSuffix(rows[n-1], "KiB  (total)") {
 		t.Errorf("got\n%s", table)
 	}
+
 	if r := c.Run(t, "sizes", "--separator", ""); r.Code != 2 {
 		t.Errorf("an empty separator: %+v", r)
 	}

@@ -62,11 +62,13 @@ func TestSizeQueryMatchesFullScan(t *testing.T) {
 			}
 			return b
 		}
+
 		q := sizeQuery{prefix: text(0, 1), separator: text(1, 2), top: 1 + random.IntN(40)}
 		sizes, byPrefix, total := map[string]int64{}, map[string]int64{}, int64(0)
 		for range random.IntN(100) {
 			sizes[string(text(0, 11))] = random.Int64N(1000)
 		}
+
 		for key, size := range sizes {
 			if rest, ok := strings.CutPrefix(key, string(q.prefix)); ok {
 				byPrefix[string(q.prefix)+strings.SplitAfter(rest, string(q.separator))[0]] += size
@@ -96,8 +98,10 @@ func TestSizeQueryFindsLargestOfMany(t *testing.T) {
 		for i := range 20 * maxPrefixes {
 			sizes[fmt.Sprintf("item%06d/k", i)] = 10
 		}
+
 		got, err := sizeQuery{separator: []byte("/"), top: sizeTableRows}.run(t.Context(), newExactSizes(sizes))
-		if err != nil || len(got.rows) != maxPrefixes || !bytes.Equal(got.rows[0].prefix, []byte(large)) || got.missed < 10 || got.missed >= 2000 {
+		if err != nil || len(got.rows) != maxPrefixes || !bytes.Equal(got.rows[0].prefix, []byte(large)) ||
+			got.missed < 10 || got.missed >= 2000 {
 			t.Errorf("%s: %d rows, the first is %s, missed %d, %v", large, len(got.rows), got.rows[0].prefix, got.missed, err)
 		}
 	}

@@ -50,7 +50,8 @@ func withUndoSite(t *testing.T, test func(s *undoSite)) {
 
 func (s *undoSite) run(ctx context.Context, stdin io.Reader, command, flags string) clitest.Result {
 	args := []string{command, s.backup, "--node", s.Address(0) + "," + s.Address(1) + "," + s.Address(2)}
-	return clitest.RunOn(ctx, skiff.DialOptions{Transport: s.Transport("cli"), TLS: s.TLS("cli")}, stdin, append(args, strings.Fields(flags)...)...)
+	return clitest.RunOn(ctx, skiff.DialOptions{Transport: s.Transport("cli"), TLS: s.TLS("cli")}, stdin,
+		append(args, strings.Fields(flags)...)...)
 }
 
 // want runs a command on the backup file, and checks its exit code and a part of its standard error.
@@ -115,7 +116,9 @@ func TestUndo(t *testing.T) {
 		s.write("a/later=3")
 
 		const prefixes = "--prefix a/ --prefix b/ --prefix a/s "
-		for filter, want := range map[string]int{"": 3, "--since 30s": 2, "--until 30s": 1, "--min-keys 2": 1, "--since 2100-01-01T00:00:00Z": 0} {
+		for filter, want := range map[string]int{
+			"": 3, "--since 30s": 2, "--until 30s": 1, "--min-keys 2": 1, "--since 2100-01-01T00:00:00Z": 0,
+		} {
 			var commits []struct{ Puts, Deletes int }
 			clitest.Unmarshal(t, s.want(0, "", "undo", prefixes+"-o json %s", filter), &commits)
 			if len(commits) != want {
@@ -133,7 +136,8 @@ func TestUndo(t *testing.T) {
 		s.wantPairs("a/later=3", "a/new=x", "a/same=1", "b/\xff=x", "c=x")
 		s.wantNoPlan()
 
-		if got := s.want(0, "complete", "undo", prefixes+"--from %d --yes", mistake); got != "ACTION   KEY\nnewer    \"a/later\"\nleased   \"a/session\"\n" {
+		if got := s.want(0, "complete", "undo", prefixes+"--from %d --yes", mistake); got !=
+			"ACTION   KEY\nnewer    \"a/later\"\nleased   \"a/session\"\n" {
 			t.Errorf("got\n%swant the keys that stay", got)
 		}
 		s.wantPairs("a/empty=", "a/later=3", "a/same=1", "b/\xff=2", "c=x")
@@ -221,6 +225,7 @@ func TestUndoResumesWithoutHistoryAndBackup(t *testing.T) {
 		s.write(pairs...)
 		s.want(0, "", "backup", "")
 		mistake := s.write(keys...)
+
 		s.SetLinks(skifftest.Link{Delay: 10 * time.Millisecond})
 		ctx, interrupt := context.WithCancel(s.t.Context())
 		go func() {
@@ -233,10 +238,12 @@ func TestUndoResumesWithoutHistoryAndBackup(t *testing.T) {
 		if info, err := os.Stat(s.backup + ".undo"); err != nil || info.Mode().Perm() != 0o600 {
 			s.t.Fatalf("got %v, %v, want a private plan", info, err)
 		}
+
 		pairs[69] = "69=newer"
 		s.write(keys[0], pairs[69])
 		s.truncateLogs()
 		require.NoError(s.t, os.Remove(s.backup))
+
 		s.want(2, "unfinished undo", "undo", "--yes --prefix 0 --from %d", mistake)
 		s.want(0, "2  newer", "undo", "--yes --from %d", mistake)
 		s.wantPairs(pairs[1:]...)
@@ -268,6 +275,7 @@ func TestUndoAgainstAModel(t *testing.T) {
 	if testmode.Deep() {
 		seeds = 200
 	}
+
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			withUndoSite(t, func(s *undoSite) {
@@ -277,15 +285,20 @@ func TestUndoAgainstAModel(t *testing.T) {
 				for range r.IntN(4) {
 					model.writeRandom(s, r, 40, true)
 				}
-				flags := fmt.Sprintf("--yes --prefix a/ --prefix c/ --from %d --to %d", mistake.writeRandom(s, r, 150, true), mistake.writeRandom(s, r, 50, true))
+
+				flags := fmt.Sprintf("--yes --prefix a/ --prefix c/ --from %d --to %d",
+					mistake.writeRandom(s, r, 150, true), mistake.writeRandom(s, r, 50, true))
 				maps.DeleteFunc(mistake, func(key, _ string) bool { return key[0] != 'b' })
 				maps.Copy(model, mistake)
+
 				s.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond})
 				for attempt := 1; !s.attemptUndo(r, model, flags, attempt); attempt++ {
 					time.Sleep(5 * time.Second) // the interrupted write has committed, or never will
 					model.writeRandom(s, r, 5, true)
 				}
-				s.wantPairs(slices.DeleteFunc(slices.Sorted(maps.Values(model)), func(change string) bool { return !strings.Contains(change, "=") })...)
+
+				s.wantPairs(slices.DeleteFunc(slices.Sorted(maps.Values(model)),
+					func(change string) bool { return !strings.Contains(change, "=") })...)
 				s.wantNoPlan()
 			})
 		})

@@ -62,14 +62,17 @@ func TestUndoRefusesAnAbandonedHistory(t *testing.T) {
 	withUndoSite(t, func(s *undoSite) {
 		s.write("k=old")
 		s.whileStopped(s.CopyDisk)
+
 		for range 10 {
 			s.write("k=abandoned")
 		}
 		s.want(0, "", "backup", "")
 		interrupted := fmt.Sprintf("--plan %s-plan --from %d", s.backup, s.write("k"))
 		s.leavePlan(interrupted)
+
 		s.whileStopped(s.PutBackDisk)
 		s.want(1, "rolled back", "undo", "--prefix k") // the backup is ahead of the cluster
+
 		for range 20 {
 			s.write("filler")
 		}

@@ -14,6 +14,7 @@ import (
 func TestWatch(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
+
 	var stats []struct {
 		ClusterID    string `json:"cluster_id"`
 		AppliedIndex uint64 `json:"applied_index"`
@@ -24,6 +25,7 @@ func TestWatch(t *testing.T) {
 		}
 		return fmt.Sprintf("%s:%d", stats[0].ClusterID, stats[0].AppliedIndex)
 	}
+
 	now()
 	begin := stats[0].ClusterID + ":0"
 	c.OK(t, "put", "a/1", "v\t1")
@@ -60,10 +62,12 @@ func TestWatch(t *testing.T) {
 	if len(lines) != 4 || len(last.Changes) != 1 || !last.Changes[0].Deleted || last.Changes[0].Key != "a/1" {
 		t.Errorf("the lines are %q", lines)
 	}
+
 	next := c.OK(t, "watch", "--after", last.Cursor, "--limit", "1")
 	if !strings.HasSuffix(next, "put\tb\tw\n") || strings.Count(next, "\n") != 1 {
 		t.Errorf("after %s comes %q", last.Cursor, next)
 	}
+
 	if r := c.Run(t, "watch", "--after", "x"); r.Code == 0 || !strings.Contains(r.Stderr, "wrong cursor") {
 		t.Errorf("with a wrong cursor: %+v", r)
 	}
@@ -71,14 +75,18 @@ func TestWatch(t *testing.T) {
 	c.OK(t, "keep-previous", "b")
 	kept := now()
 	c.OK(t, "put", "b", "x")
-	if got := c.OK(t, "watch", "b", "--previous", "--after", kept, "--limit", "1", "-o", "jsonl"); !strings.Contains(got, `"value":"x","previous":"w"`) {
+	if got := c.OK(t, "watch", "b", "--previous", "--after", kept, "--limit", "1", "-o", "jsonl"); !strings.Contains(
+		got, `"value":"x","previous":"w"`,
+	) {
 		t.Errorf("with the value before: %s", got)
 	}
 
 	if _, err := exec.LookPath("sh"); err != nil {
 		t.Skip("--exec needs sh, which is not here")
 	}
-	if got := c.OK(t, "watch", "b", "--after", begin, "--limit", "1", "--exec", `cat; echo "$SKIFF_CURSOR"`); !strings.Contains(got, `"key":"b"`) || strings.Count(got, stats[0].ClusterID) != 2 {
+	if got := c.OK(t, "watch", "b", "--after", begin, "--limit", "1",
+		"--exec", `cat; echo "$SKIFF_CURSOR"`); !strings.Contains(got, `"key":"b"`) ||
+		strings.Count(got, stats[0].ClusterID) != 2 {
 		t.Errorf("--exec prints %q", got)
 	}
 	if r := c.Run(t, "watch", "b", "--after", begin, "--exec", "exit 3"); r.Code != 1 || !strings.Contains(r.Stderr, "exit status 3") {
@@ -93,9 +101,11 @@ func TestWatchWithResync(t *testing.T) {
 	if _, err := exec.LookPath("sh"); err != nil {
 		t.Skip("--exec needs sh, which is not here")
 	}
+
 	c := clitest.Single(t)
 	c.OK(t, "put", "a", "1")
 	c.OK(t, "put", "c", "2")
+
 	run := func(after, then string) (lines []string) {
 		r := c.Run(t, "watch", "a", "b", "c", "--resync", "--after", after, "--exec", `cat; echo "$SKIFF_CURSOR"; `+then)
 		if r.Code != 1 || !strings.Contains(r.Stderr, "exit status 3") {
@@ -103,14 +113,19 @@ func TestWatchWithResync(t *testing.T) {
 		}
 		return strings.Split(strings.TrimSpace(r.Stdout), "\n")
 	}
+
 	first := run("", "exit 3")
-	if len(first) != 2 || !strings.Contains(first[0], `"copy":true,"covers":{"start":"a","limit":"d"},"changes":[{"key":"a","value":"1","version":`) {
+	if len(first) != 2 ||
+		!strings.Contains(first[0], `"copy":true,"covers":{"start":"a","limit":"d"},"changes":[{"key":"a","value":"1","version":`) {
 		t.Errorf("the copy is %q", first)
 	}
+
 	c.OK(t, "put", "b", "3")
-	if next := run(first[1], "exit 3"); len(next) != 2 || strings.Contains(next[0], "covers") || !strings.Contains(next[0], `"key":"b","value":"3"`) {
+	if next := run(first[1], "exit 3"); len(next) != 2 || strings.Contains(next[0], "covers") ||
+		!strings.Contains(next[0], `"key":"b","value":"3"`) {
 		t.Errorf("after the copy comes %q", next)
 	}
+
 	if r := c.Run(t, "watch", "--resync"); r.Code != 2 || !strings.Contains(r.Stderr, "--exec") {
 		t.Errorf("in a table: %+v", r)
 	}
