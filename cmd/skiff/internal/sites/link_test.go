@@ -19,13 +19,17 @@ func TestLink(t *testing.T) {
 	a.OK(t, "put", "a", "1")
 	a.OK(t, "put", "both", "1")
 	b.OK(t, "put", "both", "2")
-	if got := a.OK(t, "link", "plan", there); !strings.Contains(got, "only here: 1 keys") || !strings.Contains(got, "other values: 1 keys") {
+
+	if got := a.OK(t, "link", "plan", there); !strings.Contains(got, "only here: 1 keys") ||
+		!strings.Contains(got, "other values: 1 keys") {
 		t.Errorf("plan prints %q, want text with 'only here: 1 keys' and 'other values: 1 keys'", got)
 	}
+
 	a.OK(t, "link", "add", "paris", there)
 	if r := a.Run(t, "link", "sync", "paris"); r.Code != 1 || !strings.Contains(r.Stderr, "use 'skiff link add NAME ADDRESS --accept'") {
 		t.Errorf("the first sync: %+v", r)
 	}
+
 	a.OK(t, "link", "add", "paris", there, "--accept", "--resolve", "greatest")
 	a.OK(t, "link", "sync", "paris")
 	if got := b.OK(t, "scan"); got != "a\t1\nboth\t2\n" {
@@ -34,17 +38,21 @@ func TestLink(t *testing.T) {
 	if got := a.OK(t, "link", "conflicts"); !strings.Contains(got, `"both"	lost "1"`) {
 		t.Errorf("conflicts prints %q", got)
 	}
+
 	a.OK(t, "link", "pause", "paris")
 	if got := a.OK(t, "link", "status"); !strings.Contains(got, "paris") || !strings.Contains(got, "paused") {
 		t.Errorf("status prints %q, want text with 'paris' and 'paused'", got)
 	}
+
 	a.OK(t, "link", "resume", "paris")
 	a.OK(t, "link", "add", "paris", there)
 	if got := a.OK(t, "link", "status"); !strings.Contains(got, "greatest") || strings.Contains(got, "paused") {
 		t.Errorf("status prints %q", got)
 	}
+
 	a.OK(t, "link", "renew")
 	a.OK(t, "link", "sync", "paris")
+
 	if r := a.Run(t, "link", "remove", "paris"); r.Code != 0 || !strings.Contains(r.Stderr, "with a TTL never expire here") {
 		t.Errorf("remove: got %+v, want exit code 0 with 'with a TTL never expire here'", r)
 	}
@@ -79,14 +87,18 @@ func TestPlanCountsDeletions(t *testing.T) {
 // refused, and all other keys are replicated.
 func TestLinkWithMirroredPrefix(t *testing.T) {
 	t.Parallel()
-	source, here, there := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address()
+	source, here, there := clitest.StartNodes(t, 1)[0].Address(),
+		clitest.StartNodes(t, 1)[0].Address(),
+		clitest.StartNodes(t, 1)[0].Address()
 	a, b := clitest.On(here), clitest.On(there)
 	a.OK(t, "mirror", "--from", source, "--to", here, "--prefix", "conf/", "--once")
 	b.OK(t, "put", "conf/1", "x")
 	b.OK(t, "put", "k", "v")
+
 	if got := a.OK(t, "link", "plan", there); !strings.Contains(got, `refused here: "conf/"`) {
 		t.Errorf("plan prints %q", got)
 	}
+
 	a.OK(t, "link", "add", "paris", there)
 	if r := a.Run(t, "link", "sync", "paris"); r.Code != 1 || !strings.Contains(r.Stderr, "conf/1") {
 		t.Errorf("sync: got %+v, want exit code 1 with 'conf/1'", r)
@@ -136,12 +148,14 @@ func TestRemoteClusterWithOtherCA(t *testing.T) {
 	}
 	here, there := clitest.On(addresses[0]), clitest.On(addresses[1])
 	there.OK(t, append([]string{"put", "k", "v"}, clients[1]...)...)
+
 	files := func(prefix string) (flags []string) {
 		for _, f := range clients[1] {
 			flags = append(flags, strings.Replace(f, "--tls-", prefix, 1))
 		}
 		return flags
 	}
+
 	copied := []string{"mirror", "--once", "--from", addresses[1], "--to", addresses[0]}
 	for _, test := range []struct {
 		prefix string
@@ -160,6 +174,7 @@ func TestRemoteClusterWithOtherCA(t *testing.T) {
 			t.Errorf("%q with only a CA: got %+v, want exit code 2", args, r)
 		}
 	}
+
 	here.OK(t, slices.Concat([]string{"mirror", "add", "all", "--from", addresses[1]}, clients[0], files("--from-"))...)
 	there.OK(t, append([]string{"put", "k", "new"}, clients[1]...)...)
 	for here.OK(t, append([]string{"get", "k"}, clients[0]...)...) != "new" {

@@ -10,7 +10,8 @@ import (
 
 // The state of a link names flags, not Go options.
 func TestStateOfLinkNamesFlags(t *testing.T) {
-	if r := linkRowOf(link.PartnerStatus{Error: (&link.PlanError{}).Error()}); !strings.Contains(r.State, "--accept") || strings.Contains(r.State, "Options") {
+	if r := linkRowOf(link.PartnerStatus{Error: (&link.PlanError{}).Error()}); !strings.Contains(r.State, "--accept") ||
+		strings.Contains(r.State, "Options") {
 		t.Errorf("the state is %q, want it to name --accept, not Options", r.State)
 	}
 }

@@ -33,18 +33,23 @@ func TestMirror(t *testing.T) {
 	if r := to.Run(t, "put", "copy/2", "z"); r.Code != 1 || !strings.Contains(r.Stderr, "read-only") {
 		t.Errorf("a write to the copy: got %+v, want exit code 1 with 'read-only'", r)
 	}
+
 	if got := both.OK(t, mirror("verify")...); !strings.Contains(got, "1 keys, 0 wrong, 0 extra, 0 changing") {
 		t.Errorf("verify prints %q, want text with '1 keys, 0 wrong, 0 extra, 0 changing'", got)
 	}
 	var rows []sites.MirrorRow
-	if err := json.Unmarshal([]byte(both.OK(t, "mirror", "status", "--to", target, "-o", "json")), &rows); err != nil || len(rows) != 1 || rows[0].State != "stopped" || rows[0].Stopped == nil {
+	if err := json.Unmarshal([]byte(both.OK(t, "mirror", "status", "--to", target, "-o", "json")), &rows); err != nil ||
+		len(rows) != 1 || rows[0].State != "stopped" || rows[0].Stopped == nil {
 		t.Errorf("status prints %+v, %v, want one stopped mirror", rows, err)
 	}
+
 	restored := clitest.StartNodes(t, 1)[0].Address()
 	if r := both.Run(t, "mirror", "verify", "--from", restored, "--to", target); r.Code != 1 || !strings.Contains(r.Stderr, "restored") {
 		t.Errorf("verify with a restored source: got %+v, want exit code 1 with 'restored'", r)
 	}
-	if r := both.Run(t, "mirror", "promote", "--yes", "--to", target, "--into", "copy/"); r.Code != 0 || !strings.Contains(r.Stderr, "with a TTL never expire here") {
+
+	if r := both.Run(t, "mirror", "promote", "--yes", "--to", target, "--into", "copy/"); r.Code != 0 ||
+		!strings.Contains(r.Stderr, "with a TTL never expire here") {
 		t.Errorf("promote: got %+v, want exit code 0 with 'with a TTL never expire here'", r)
 	}
 	to.OK(t, "put", "copy/2", "z")
@@ -60,6 +65,7 @@ func TestMirror(t *testing.T) {
 	if got := both.OK(t, "mirror", "verify", "--from", source, "--to-dir", dir); !strings.Contains(got, "2 keys, 0 wrong") {
 		t.Errorf("verify prints %q, want text with '2 keys, 0 wrong'", got)
 	}
+
 	for _, wrong := range [][]string{
 		{"mirror", "--to", target}, {"mirror", "--from", source}, {"mirror", "--from", source, "--to", target, "--to-dir", dir},
 		{"mirror", "--from", source, "--to", target, "--merge", "--replace"},
@@ -75,19 +81,31 @@ func TestMirror(t *testing.T) {
 // target.
 func TestMirrorEvery(t *testing.T) {
 	t.Parallel()
-	source, other, target := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address()
+	source, other, target := clitest.StartNodes(t, 1)[0].Address(),
+		clitest.StartNodes(t, 1)[0].Address(),
+		clitest.StartNodes(t, 1)[0].Address()
+
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan int)
 	go func() {
-		e := &cli.Env{Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: io.Discard, Getenv: func(string) string { return "" }, Open: cli.Dial}
+		e := &cli.Env{
+			Stdin:  strings.NewReader(""),
+			Stdout: io.Discard,
+			Stderr: io.Discard,
+			Getenv: func(string) string { return "" },
+			Open:   cli.Dial,
+		}
 		ended <- root.Run(ctx, e, []string{"mirror", "--from", source, "--to", target, "--every", "1h"})
 	}()
+
 	for c := clitest.On(target); !strings.Contains(c.OK(t, "mirror", "status"), "stopped"); {
 		time.Sleep(10 * time.Millisecond)
 	}
-	if r := clitest.On().Run(t, "mirror", "--from", other, "--to", target, "--once"); r.Code != 1 || !strings.Contains(r.Stderr, "every 1h") {
+	if r := clitest.On().Run(t, "mirror", "--from", other, "--to", target, "--once"); r.Code != 1 ||
+		!strings.Contains(r.Stderr, "every 1h") {
 		t.Errorf("got %+v, want exit code 1 with 'every 1h'", r)
 	}
+
 	stop()
 	<-ended
 }
@@ -97,32 +115,44 @@ func TestStoredMirror(t *testing.T) {
 	t.Parallel()
 	node := clitest.StartNodes(t, 1)[0].Address()
 	c := clitest.On(node)
+
 	row := func(name, state string, exclude ...string) {
 		t.Helper()
 		var rows []sites.MirrorRow
 		err := json.Unmarshal([]byte(c.OK(t, "mirror", "status", "-o", "json")), &rows)
-		if err != nil || len(rows) != 1 || rows[0].Name != name || rows[0].Into != "berlin/" || rows[0].State != state || !slices.Equal(rows[0].Exclude, exclude) {
+		if err != nil || len(rows) != 1 || rows[0].Name != name || rows[0].Into != "berlin/" ||
+			rows[0].State != state || !slices.Equal(rows[0].Exclude, exclude) {
 			t.Errorf("status prints %+v, %v", rows, err)
 		}
 	}
+
 	wrongName := func(want string) {
 		t.Helper()
 		if r := c.Run(t, "mirror", "promote", "--to", node, "--into", "nowhere/"); r.Code != 2 || !strings.Contains(r.Stderr, want) {
 			t.Errorf("promote of a mirror that does not exist: %+v, want %q", r, want)
 		}
 	}
+
 	wrongName("the target has no mirror; ")
 	c.OK(t, "mirror", "add", "berlin", "--from", "127.0.0.1:1", "--prefix", "sales/", "--into", "berlin/")
 	row("berlin", "copying")
 	wrongName(`no mirror with --into "nowhere/", but with "berlin/"`)
+
 	c.OK(t, "mirror", "pause", "berlin")
 	row("berlin", "paused")
+
 	clitest.On().OK(t, "mirror", "add", "berlin", "--exclude", "sales/tmp/", "--to", node)
 	row("berlin", "paused", "sales/tmp/")
+
 	c.OK(t, "mirror", "resume", "berlin")
 	row("berlin", "copying", "sales/tmp/")
+
 	c.OK(t, "mirror", "remove", "berlin")
-	for code, args := range map[int][]string{3: {"pause", "berlin"}, 2: {"add", "paris"}, 1: {"add", "paris", "--from", node, "--prefix", "a/", "--exclude", "b/"}} {
+	for code, args := range map[int][]string{
+		3: {"pause", "berlin"},
+		2: {"add", "paris"},
+		1: {"add", "paris", "--from", node, "--prefix", "a/", "--exclude", "b/"},
+	} {
 		if r := c.Run(t, append([]string{"mirror"}, args...)...); r.Code != code {
 			t.Errorf("%q: %+v", args, r)
 		}

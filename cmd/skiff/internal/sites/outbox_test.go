@@ -33,15 +33,18 @@ func TestOutbox(t *testing.T) {
 	require.NoError(t, err)
 	dir := filepath.Join(t.TempDir(), "outbox")
 	c := clitest.On(addresses...)
+
 	keys := (&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "--prefix", "s/", "a")
 	c.OK(t, "outbox", "status", "--dir", dir, "--prefix", "t") // this filter must not change the outbox's prefix
 	keys += c.With("\ufeffb\r\n\r\nc").OK(t, "outbox", "put", "--dir", dir, "--lines")
 	if got := c.OK(t, "outbox", "status", "--dir", dir, "-o", "json"); !strings.HasPrefix(got, `{"pending":3,"bytes":3,"oldest":"2`) {
 		t.Errorf("the status is %s", got)
 	}
+
 	if r := c.Run(t, "outbox", "flush", "--dir", dir, "--timeout", "100ms"); r.Code != 6 {
 		t.Errorf("flush without a node: got %+v, want exit code 6", r)
 	}
+
 	if r := c.With("d\ntoo large\ne").Run(t, "outbox", "put", "--dir", dir, "--lines", "--max-event", "5"); r.Code != 1 ||
 		!strings.Contains(r.Stderr, "standard input:2: ") || strings.Count(r.Stdout, "\n") != 1 {
 		t.Errorf("a large line: %+v", r)
@@ -61,6 +64,7 @@ func TestOutbox(t *testing.T) {
 	if got := c.OK(t, "scan"); got != want.String() || strings.Count("\n"+got, "\ns/") != 4 {
 		t.Errorf("the cluster has\n%swant\n%s", got, &want)
 	}
+
 	if got := c.OK(t, "outbox", "status", "--prefix", "s"); !strings.Contains(got, "\n\"s/\"") {
 		t.Errorf("the outboxes are %s", got)
 	}
@@ -145,6 +149,7 @@ func TestOutboxFlushYields(t *testing.T) {
 	(&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "0")
 	flush := clitest.On(addresses...).Start(t, "outbox", "flush", "--dir", dir, "--timeout", "6s")
 	flush.Mute()
+
 	puts := 1
 	for ended := false; !ended; puts++ {
 		(&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "event")
@@ -157,7 +162,10 @@ func TestOutboxFlushYields(t *testing.T) {
 		case <-time.After(500 * time.Millisecond): // pause between two competing commands
 		}
 	}
-	if got := (&clitest.CLI{}).OK(t, "outbox", "status", "--dir", dir, "-o", "json"); !strings.HasPrefix(got, fmt.Sprintf(`{"pending":%d,`, puts)) {
+
+	if got := (&clitest.CLI{}).OK(t, "outbox", "status", "--dir", dir, "-o", "json"); !strings.HasPrefix(
+		got, fmt.Sprintf(`{"pending":%d,`, puts),
+	) {
 		t.Errorf("the status is %s, want %d events", got, puts)
 	}
 }
@@ -172,6 +180,7 @@ func TestOutboxFlushOverSlowConnection(t *testing.T) {
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true})
 	dir := filepath.Join(t.TempDir(), "outbox")
 	(&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "0")
+
 	slowly := func(ctx context.Context, nodes []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
 		select {
 		case <-time.After(500 * time.Millisecond):
@@ -180,11 +189,19 @@ func TestOutboxFlushOverSlowConnection(t *testing.T) {
 			return nil, nil, ctx.Err()
 		}
 	}
+
 	c, code := clitest.On(addresses...), make(chan int, 1)
 	go func() {
-		e := &cli.Env{Stdin: strings.NewReader(""), Stdout: io.Discard, Stderr: io.Discard, Getenv: func(name string) string { return c.Getenv[name] }, Open: slowly}
+		e := &cli.Env{
+			Stdin:  strings.NewReader(""),
+			Stdout: io.Discard,
+			Stderr: io.Discard,
+			Getenv: func(name string) string { return c.Getenv[name] },
+			Open:   slowly,
+		}
 		code <- root.Run(t.Context(), e, []string{"outbox", "flush", "--dir", dir})
 	}()
+
 	for range 50 {
 		(&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "event")
 		select {
@@ -221,20 +238,25 @@ func TestOutboxServe(t *testing.T) {
 	s := c.Start(t, "outbox", "serve", "--dir", dir, "--http", "127.0.0.1:0", "--max-event", "4", "--max-bytes", "205")
 	address := s.HTTPAddress(t)
 	s.Mute()
+
 	status, answer := post(t, address, "ab")
 	key := answer["key"]
 	if status != 201 || key == "" {
 		t.Errorf("an event: %d %s", status, answer)
 	}
+
 	for event, want := range map[string]int{"": 400, "large": 413, "full": 507} {
 		if status, answer := post(t, address, event); status != want || answer["error"] == "" {
 			t.Errorf("%q: %d %s, want %d", event, status, answer, want)
 		}
 	}
-	if status, body := clitest.Fetch(t, "http://"+address+"/status"); status != 200 || !strings.HasPrefix(body, `{"pending":1,"bytes":2,"oldest":"2`) {
+
+	if status, body := clitest.Fetch(t, "http://"+address+"/status"); status != 200 ||
+		!strings.HasPrefix(body, `{"pending":1,"bytes":2,"oldest":"2`) {
 		t.Errorf("the status is %d %s", status, body)
 	}
-	if r := c.Run(t, "outbox", "put", "--dir", dir, "c"); r.Code != 1 || !strings.Contains(r.Stderr, "in use") || !strings.Contains(r.Stderr, "POST") {
+	if r := c.Run(t, "outbox", "put", "--dir", dir, "c"); r.Code != 1 ||
+		!strings.Contains(r.Stderr, "in use") || !strings.Contains(r.Stderr, "POST") {
 		t.Errorf("another process: got %+v, want exit code 1 with 'in use' and 'POST'", r)
 	}
 
@@ -248,6 +270,7 @@ func TestOutboxServe(t *testing.T) {
 			break
 		}
 	}
+
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
 		t.Errorf("exit code %d, want 0", code)

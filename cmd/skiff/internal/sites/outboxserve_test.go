@@ -109,12 +109,14 @@ func TestOutboxServeIsProtected(t *testing.T) {
 			t.Errorf("case %+v: got status %d", test, w.Code)
 		}
 	}
+
 	r, w := httptest.NewRequest(http.MethodGet, "/nothing", nil), httptest.NewRecorder()
 	r.Host = "evil.example:9480" // DNS rebinding: a foreign name that resolves to this machine
 	(&outboxServer{}).handler().ServeHTTP(w, r)
 	if w.Code != 401 {
 		t.Errorf("foreign Host header: got status %d, want 401", w.Code)
 	}
+
 	r, w = httptest.NewRequest(http.MethodPost, "/", strings.NewReader("e")), httptest.NewRecorder()
 	r.Header.Set("Origin", "http://elsewhere.example")
 	(&outboxServer{maxEvent: 100}).handler().ServeHTTP(w, r)
