@@ -32,7 +32,8 @@ func TestCells(t *testing.T) {
 // Each table row is one line, even if a name contains line-ending characters.
 func TestRowsAreLines(t *testing.T) {
 	var out bytes.Buffer
-	err := PrintRows(&out, "table", []string{"paris\r", "ro\nme", "Zürich \xff"}, "NAME\tSTATE", func(name string) string { return name + "\trunning" })
+	err := PrintRows(&out, "table", []string{"paris\r", "ro\nme", "Zürich \xff"}, "NAME\tSTATE",
+		func(name string) string { return name + "\trunning" })
 	want := "NAME         STATE\nparis\\r      running\nro\\nme       running\nZürich \\xff  running\n"
 	if err != nil || out.String() != want {
 		t.Errorf("%q, %v; want %q", out.String(), err, want)

@@ -22,7 +22,10 @@ func TestOutcomes(t *testing.T) {
 		{Usagef("wrong"), Outcome{2, "usage"}},
 		{&skiff.OptionError{Field: "Dir", Reason: "is empty"}, Outcome{2, "usage"}},
 		{&skiff.Error{Op: "put", Kind: skiff.ErrUnknownOutcome, Err: skiff.ErrNoLeader}, Outcome{8, "unknown_outcome"}},
-		{fmt.Errorf("line 1: %w", &skiff.Error{Op: "put", Kind: skiff.ErrUnknownOutcome, Err: skiff.ErrUnreachable}), Outcome{8, "unknown_outcome"}},
+		{
+			fmt.Errorf("line 1: %w", &skiff.Error{Op: "put", Kind: skiff.ErrUnknownOutcome, Err: skiff.ErrUnreachable}),
+			Outcome{8, "unknown_outcome"},
+		},
 		{&skiff.Error{Op: "put", Kind: skiff.ErrNotApplied, Err: skiff.ErrNoLeader}, Outcome{5, "no_leader"}},
 		{&skiff.Error{Op: "put", Kind: skiff.ErrNotApplied, Err: context.DeadlineExceeded}, Outcome{1, "error"}},
 		{leveldb.ErrNotFound, Outcome{3, "not_found"}},
@@ -50,8 +53,14 @@ func TestKindsOfWriteErrorsInJSON(t *testing.T) {
 		{&skiff.Error{Kind: skiff.ErrNotApplied, Err: skiff.ErrNoLeader}, `"kind":"no_leader","exit":5,"not_applied":true}`},
 		{&skiff.Error{Kind: skiff.ErrConflict}, `"kind":"conflict","exit":4}`},
 		{&skiff.Error{Kind: skiff.ErrTooLarge}, `"kind":"error","exit":1}`},
-		{&skiff.Error{Kind: skiff.ErrUnknownOutcome, Token: "T1"}, `"kind":"unknown_outcome","exit":8,"unknown_outcome":true,"token":"T1"}`},
-		{&skiff.Error{Kind: skiff.ErrUnknownOutcome, Err: skiff.ErrNotApplied}, `"kind":"unknown_outcome","exit":8,"unknown_outcome":true}`},
+		{
+			&skiff.Error{Kind: skiff.ErrUnknownOutcome, Token: "T1"},
+			`"kind":"unknown_outcome","exit":8,"unknown_outcome":true,"token":"T1"}`,
+		},
+		{
+			&skiff.Error{Kind: skiff.ErrUnknownOutcome, Err: skiff.ErrNotApplied},
+			`"kind":"unknown_outcome","exit":8,"unknown_outcome":true}`,
+		},
 	} {
 		var out strings.Builder
 		Report(&out, test.err, true)

@@ -22,12 +22,14 @@ func FuzzLines(f *testing.F) {
 		f.Fatal(err)
 	}
 	require.NoError(f, w.Close())
+
 	f.Add([]byte(content))
 	f.Add(packed.Bytes())
 	f.Add(packed.Bytes()[:packed.Len()-5])
 	f.Add(bytes.Repeat([]byte("x"), 100))
 	f.Add([]byte(textfile.ByteOrderMark + "one\n" + textfile.ByteOrderMark + "two"))
 	f.Add([]byte("0\x000\x00"))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		const longest = 50
 		r, err := Gunzip(bytes.NewReader(data))
@@ -36,6 +38,7 @@ func FuzzLines(f *testing.F) {
 		}
 		content, _ := io.ReadAll(r) // up to the first error
 		want := strings.Split(string(content), "\n")
+
 		in := NewLines("f", bytes.NewReader(content), longest)
 		for i := 0; ; i++ {
 			line, err := in.Next()
