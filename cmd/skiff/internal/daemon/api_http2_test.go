@@ -31,6 +31,7 @@ func TestWaitingUploadsLeaveHTTP2WindowOpen(t *testing.T) {
 	server.EnableHTTP2 = true
 	server.StartTLS()
 	defer server.Close()
+
 	client, body := server.Client(), strings.Repeat("x", 2<<20)
 	client.Timeout = time.Minute
 	post := func(path string) (status int, err error) {
@@ -40,6 +41,7 @@ func TestWaitingUploadsLeaveHTTP2WindowOpen(t *testing.T) {
 		}
 		return answer.StatusCode, answer.Body.Close()
 	}
+
 	for range waiting {
 		go func() {
 			_, _ = post("/wait") // fails when the connection is closed
@@ -47,9 +49,11 @@ func TestWaitingUploadsLeaveHTTP2WindowOpen(t *testing.T) {
 		}()
 		<-arrived
 	}
+
 	if status, err := post("/read"); status != http.StatusOK {
 		t.Errorf("status %d, %v", status, err)
 	}
+
 	server.CloseClientConnections()
 	for range waiting {
 		<-done

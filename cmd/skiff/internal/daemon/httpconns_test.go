@@ -29,6 +29,7 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 				<-release
 			}
 		}))
+
 		idle := make(chan struct{}, clients)
 		server.Config.ConnState = func(c net.Conn, state http.ConnState) {
 			conns.onStateChange(c, state)
@@ -36,11 +37,13 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 				idle <- struct{}{}
 			}
 		}
+
 		if secured {
 			server.StartTLS()
 		} else {
 			server.Start()
 		}
+
 		get := func(c *http.Client, path string) error {
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL+path, nil)
 			if err != nil {
@@ -57,6 +60,7 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 			}
 			return err
 		}
+
 		client := func() *http.Client {
 			transport := server.Client().Transport.(*http.Transport).Clone()
 			transport.DialContext = (&net.Dialer{}).DialContext
@@ -68,6 +72,7 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 		for range clients {
 			all = append(all, client())
 		}
+
 		for range 3 {
 			for i, c := range all {
 				if err := get(c, "/"); err != nil {
@@ -95,6 +100,7 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 		if err := get(client(), "/"); err == nil {
 			t.Error("there was room for one more than are busy")
 		}
+
 		close(release)
 		for range most {
 			if err := <-ended; err != nil {
@@ -123,6 +129,7 @@ func TestHTTPRequestsAreBounded(t *testing.T) {
 	server.EnableHTTP2 = true
 	server.StartTLS()
 	defer server.Close()
+
 	get := func(path string) (status int, err error) {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL+path, nil)
 		if err != nil {
@@ -134,6 +141,7 @@ func TestHTTPRequestsAreBounded(t *testing.T) {
 		}
 		return answer.StatusCode, answer.Body.Close()
 	}
+
 	var running sync.WaitGroup
 	for range most {
 		running.Go(func() {
@@ -143,6 +151,7 @@ func TestHTTPRequestsAreBounded(t *testing.T) {
 		})
 		<-holds
 	}
+
 	if status, err := get("/kv"); status != http.StatusServiceUnavailable {
 		t.Errorf("one more: %d, %v", status, err)
 	}
@@ -152,6 +161,7 @@ func TestHTTPRequestsAreBounded(t *testing.T) {
 	if status, err := get("/watch"); err == nil {
 		t.Errorf("a watch more: %d", status)
 	}
+
 	close(release)
 	running.Wait()
 	for _, path := range []string{"/kv", "/watch"} {
@@ -167,6 +177,7 @@ func TestPagesCanReadRefusals(t *testing.T) {
 	api := AddAPIFlags(pflag.NewFlagSet("", pflag.ContinueOnError))
 	api.Address, api.Origins, api.Conns = "127.0.0.1:0", []string{"https://App.example:443/"}, 1
 	require.NoError(t, api.Check(&skiff.Options{}, false, false))
+
 	var handler http.Handler
 	refused := func(method, path, origin string) http.Header {
 		r, w := httptest.NewRequestWithContext(t.Context(), method, path, nil), httptest.NewRecorder()
@@ -180,6 +191,7 @@ func TestPagesCanReadRefusals(t *testing.T) {
 		}
 		return w.Header()
 	}
+
 	admitted := 0
 	// The checks run inside the first request, while that holds the only slot.
 	handler = api.NewServer(&cli.Env{Stderr: io.Discard}, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
@@ -199,6 +211,7 @@ func TestPagesCanReadRefusals(t *testing.T) {
 			}
 		}
 	})).Handler
+
 	handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/kv/k", nil))
 	if admitted != 1 {
 		t.Errorf("the handler ran for %d requests, want only the first", admitted)

@@ -23,6 +23,7 @@ func TestProbesOfNodesThatAreNotReady(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(3)
 	require.NoError(t, err)
+
 	alone, err := skiff.New(addresses[0], skiff.Options{InMemory: true, Peers: addresses[1:2]})
 	if err == nil {
 		err = alone.Start(t.Context())
@@ -33,8 +34,10 @@ func TestProbesOfNodesThatAreNotReady(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+
 	idle, err := skiff.New(addresses[2], skiff.Options{InMemory: true})
 	require.NoError(t, err)
+
 	for _, test := range []struct {
 		node    ProbeTarget
 		state   string
