@@ -24,7 +24,7 @@ func TestAppend(t *testing.T) {
 		out := clitest.On(nodes[i%3]).With(value).OK(t, "append", "event/", "-")
 		key := strings.TrimSuffix(out, "\n")
 		if !regexp.MustCompile(`^event/[0-9a-v]{20}$`).MatchString(key) {
-			t.Errorf("key %q", out)
+			t.Errorf("append prints %q, want event/ and 20 digits of base 32", out)
 		}
 		keys, values = append(keys, key), append(values, value)
 		if got := c.OK(t, "get", key); got != value {
@@ -56,12 +56,12 @@ func TestAppendedKeyInEachFormat(t *testing.T) {
 		"jsonl": `^\{"key":"a\\tb[0-9a-v]{20}"\}` + "\n$",
 	} {
 		if got := c.OK(t, "append", "--hex-keys", "610962", "value", "-o", format); !regexp.MustCompile(want).MatchString(got) {
-			t.Errorf("%s: %q", format, got)
+			t.Errorf("%s: append prints %q, want a match of %q", format, got, want)
 		}
 	}
 
 	var records []map[string]string
 	if err := json.Unmarshal([]byte(c.OK(t, "scan", "-o", "json")), &records); err != nil || len(records) != 5 {
-		t.Errorf("%v, %v", records, err)
+		t.Errorf("scan prints %v, %v; want 5 records, one per format", records, err)
 	}
 }

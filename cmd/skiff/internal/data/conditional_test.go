@@ -35,7 +35,7 @@ func TestGetVersions(t *testing.T) {
 		if before, rest, found := strings.Cut(got, `,"written":"`); found {
 			written, end, _ := strings.Cut(rest, `"`)
 			if when, err := time.Parse(time.RFC3339, written); err != nil || time.Since(when).Abs() > time.Hour {
-				t.Errorf("%s: written %s, %v", format, written, err)
+				t.Errorf("%s: written at %s, %v; want a time within an hour of now", format, written, err)
 			}
 			got = before + end
 		}
@@ -44,7 +44,7 @@ func TestGetVersions(t *testing.T) {
 		}
 	}
 	if got := c.OK(t, "get", "k", "--versions", "--consistency", "stale"); got != version+"\ta\tb" {
-		t.Errorf("stale: %q", got)
+		t.Errorf("stale read: got %q, want %q", got, version+"\ta\tb")
 	}
 }
 
@@ -61,21 +61,21 @@ func TestGetVersionOfAbsentKey(t *testing.T) {
 	} {
 		if r := c.Run(t, "get", "k", "--versions", "-o", format); r.Code != 3 || r.Stdout != want ||
 			!strings.Contains(r.Stderr, "not found") {
-			t.Errorf("%s: %+v, want %q", format, r, want)
+			t.Errorf("%s: got %+v, want exit code 3, %q in stdout and 'not found' in stderr", format, r, want)
 		}
 	}
 
 	version, _, _ := strings.Cut(c.Run(t, "get", "k", "--versions").Stdout, "\t")
 	c.OK(t, "cas", "k", "new", "--version", version)
 	if got := c.OK(t, "get", "k"); got != "new" {
-		t.Errorf("%q", got)
+		t.Errorf("after the cas: got %q, want %q", got, "new")
 	}
 
 	if r := c.Run(t, "get", "nosuch"); r != (clitest.Result{
 		Stderr: "skiff: not found: key \"nosuch\" does not exist.\nskiff: \"nosuch\": leveldb: not found\n",
 		Code:   3,
 	}) {
-		t.Errorf("without --versions: %+v", r)
+		t.Errorf("without --versions: got %+v, want exit code 3 and only the error that the key is not found", r)
 	}
 }
 
@@ -162,7 +162,7 @@ func TestVersionsChain(t *testing.T) {
 
 	c.OK(t, "del", "k")
 	if r := c.Run(t, "cas", "k", "f", "--version", version); r.Code != 4 {
-		t.Errorf("deleted meanwhile: %+v", r)
+		t.Errorf("cas of a deleted key: got %+v, want exit code 4", r)
 	}
 }
 
@@ -194,15 +194,18 @@ func TestMistakesInTransactions(t *testing.T) {
 		`{"op":1,"key":"k"}`:                        `"op" is not a string`,
 	} {
 		r := c.With("del k\n"+line+"\n").Run(t, "txn")
-		if r.Code != 1 || r.Stdout != "" || !strings.Contains(r.Stderr, "standard input:2: ") || !strings.Contains(r.Stderr, want) {
-			t.Errorf("%q: %+v, want an error with %q", line, r, want)
+		if r.Code != 1 || r.Stdout != "" {
+			t.Errorf("%q: got %+v, want exit code 1 and an empty stdout", line, r)
+		}
+		if !strings.Contains(r.Stderr, "standard input:2: ") || !strings.Contains(r.Stderr, want) {
+			t.Errorf("%q: stderr is %q, want an error at line 2 with %q", line, r.Stderr, want)
 		}
 	}
 
 	for _, line := range []string{"if k present", `{"if":"present","key":"k"}`} {
 		if r := c.With("del k\n"+line).Run(t, "batch"); r.Code != 1 ||
 			!strings.Contains(r.Stderr, `standard input:2: a batch has no conditions: use "skiff txn"`) {
-			t.Errorf("batch with %q: %+v", line, r)
+			t.Errorf("batch with %q: got %+v, want exit code 1 with 'a batch has no conditions' for line 2", line, r)
 		}
 	}
 	c.OK(t, "has", "k") // a transaction with an error has no effect

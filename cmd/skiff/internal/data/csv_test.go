@@ -65,6 +65,6 @@ func TestResumedCSV(t *testing.T) {
 		t.Errorf("got %+v, want exit code 0 and stderr starting with %q", r, "loaded 1 records")
 	}
 	if got := c.OK(t, "scan"); got != "a\t1\\n2\nb\t3 4\n" {
-		t.Errorf("got %q", got)
+		t.Errorf("scan prints %q, want %q", got, "a\t1\\n2\nb\t3 4\n")
 	}
 }

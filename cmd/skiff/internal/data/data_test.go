@@ -51,17 +51,17 @@ func TestPutGetHasDel(t *testing.T) {
 		Stderr: "skiff: not found: key \"plain\" does not exist.\nskiff: \"plain\": leveldb: not found\n",
 		Code:   3,
 	}) {
-		t.Errorf("get of a deleted key: %+v", r)
+		t.Errorf("get of a deleted key: got %+v, want exit code 3 and only the error that the key is not found", r)
 	}
 	if r := c.Run(t, "has", "plain"); r != (clitest.Result{Stdout: "false\n", Code: 3}) {
-		t.Errorf("has of a deleted key: %+v", r)
+		t.Errorf("has of a deleted key: got %+v, want exit code 3 and only 'false'", r)
 	}
 	if r := c.Run(t, "has", "plain", "-o", "json"); r != (clitest.Result{Stdout: `{"key":"plain","found":false}` + "\n", Code: 3}) {
-		t.Errorf("has of a deleted key: %+v", r)
+		t.Errorf("has of a deleted key in JSON: got %+v, want exit code 3 and only found:false", r)
 	}
 
 	if r := c.Run(t, "put", strings.Repeat("k", 1<<20), "v"); r.Code != 1 || !strings.Contains(r.Stderr, "too large") {
-		t.Errorf("put of a large key: %+v", r)
+		t.Errorf("put of a large key: got %+v, want exit code 1 with 'too large'", r)
 	}
 }
 
@@ -69,7 +69,7 @@ func TestScan(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	if got := c.OK(t, "scan", "-o", "json"); got != "[]\n" {
-		t.Errorf("empty database: %q", got)
+		t.Errorf("empty database: got %q, want an empty array", got)
 	}
 	c.With("put a 1\nput b/1 2\nput b/2 'x\ty'\nput c 4\n").OK(t, "batch")
 	for _, test := range []struct {
@@ -114,17 +114,17 @@ func TestDeleteScannedKeys(t *testing.T) {
 	names := strings.Split(strings.TrimSuffix(c.OK(t, "scan", "--keys-only", "--null"), "\x00"), "\x00")
 	if r := c.Run(t, append([]string{"del", "--if-present", "--", "no such key"}, names...)...); r.Code != 4 ||
 		!strings.Contains(r.Stderr, "no such key") {
-		t.Errorf("a missing key: %+v", r)
+		t.Errorf("a missing key: got %+v, want exit code 4 with 'no such key'", r)
 	}
 
 	c.OK(t, append([]string{"del", "--if-present", "--"}, names...)...)
 	if left := c.OK(t, "scan"); left != "" {
-		t.Errorf("left: %q", left)
+		t.Errorf("after del, scan prints %q, want nothing", left)
 	}
 
 	for _, args := range [][]string{{"scan", "-0"}, {"scan", "--keys-only", "-0", "-o", "json"}, {"del", "--if-present", "--prefix", "a"}} {
 		if r := c.Run(t, args...); r.Code != 2 {
-			t.Errorf("%q: %+v", args, r)
+			t.Errorf("%q: got %+v, want exit code 2", args, r)
 		}
 	}
 }
@@ -136,10 +136,10 @@ func TestOutputFormatForAllCommands(t *testing.T) {
 	c.OK(t, "put", "k", "v")
 	c.Getenv["SKIFF_OUTPUT"] = "table"
 	if got := c.OK(t, "get", "k"); got != "v" {
-		t.Errorf("get prints %q", got)
+		t.Errorf("get prints %q, want %q", got, "v")
 	}
 	if r := c.Run(t, "get", "k", "-o", "table"); r.Code != 2 {
-		t.Errorf("on the command line: %+v", r)
+		t.Errorf("with -o table on the command line: got %+v, want exit code 2", r)
 	}
 }
 
@@ -177,15 +177,15 @@ func TestDelPrefix(t *testing.T) {
 	c := clitest.Single(t)
 	c.OK(t, "batch", "put a/1 x", "put a/2 x", "put b x")
 	if got := c.OK(t, "del", "--prefix", "a/"); got != "2\n" {
-		t.Errorf("deleted %q", got)
+		t.Errorf("del prints %q, want the count 2", got)
 	}
 	if got := c.OK(t, "scan"); got != "b\tx\n" {
-		t.Errorf("left: %q", got)
+		t.Errorf("after del, scan prints %q, want only the key b", got)
 	}
 	c.OK(t, "compact")
 	for _, args := range [][]string{{"del"}, {"del", "--prefix", ""}, {"del", "--prefix", "a", "b"}} {
 		if r := c.Run(t, args...); r.Code != 2 {
-			t.Errorf("%q: %+v", args, r)
+			t.Errorf("%q: got %+v, want exit code 2", args, r)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func FuzzStates(f *testing.F) {
 		require.NoError(t, os.WriteFile(file, data, 0o600))
 		r, err := openResumeFile(file, state)
 		if err == nil && (r.state.Line < 0 || r.state.Cluster != state.Cluster) {
-			t.Errorf("%q goes on with %+v", data, r.state)
+			t.Errorf("%q resumes with %+v, want a line of at least 0 and the cluster %v", data, r.state, state.Cluster)
 		}
 		key, err := (&cli.KeyParser{Hex: true}).Parse(string(data))
 		if err == nil && !strings.EqualFold(hex.EncodeToString(key), string(data)) {

@@ -28,11 +28,11 @@ func TestDumpIntoANewCluster(t *testing.T) {
 		for input, c := range map[string]*clitest.CLI{file: fresh, "-": fresh.With(old.OK(t, "dump", "--format", format))} {
 			r := c.Run(t, append(load, input)...)
 			if r.Code != 2 || !strings.Contains(r.Stderr, "--new-versions") || !strings.Contains(r.Stderr, "could be reused") {
-				t.Errorf("%s from %s: %+v", format, input, r)
+				t.Errorf("%s from %s: got %+v, want exit code 2 with '--new-versions' and 'could be reused'", format, input, r)
 			}
 		}
 		if left := fresh.OK(t, "scan"); left != "" {
-			t.Fatalf("refused, and still there is %q", left)
+			t.Fatalf("after the refused loads, scan prints %q, want nothing", left)
 		}
 
 		old.OK(t, append(load, file)...) // the old cluster's versions are ahead of the dump
@@ -56,11 +56,12 @@ func TestDumpAndLoadNameWhatIsMissing(t *testing.T) {
 		"dump": dump, "dump FILE": save, "load -": c.With(dump.Stdout).Run(t, "load", "-"), "load FILE": c.Run(t, "load", file),
 	} {
 		if r.Code != 0 || !strings.Contains(r.Stderr, "permissions and policies") || !strings.Contains(r.Stderr, "'skiff backup'") {
-			t.Errorf("%s: exit code %d, %q", name, r.Code, r.Stderr)
+			t.Errorf("%s: got exit code %d and %q, want 0 with 'permissions and policies' and 'skiff backup'",
+				name, r.Code, r.Stderr)
 		}
 	}
 	if r := c.With(`{"key": "k", "value": "v"}`).Run(t, "load", "-"); r.Code != 0 || strings.Contains(r.Stderr, "rights") {
-		t.Errorf("a file that is no dump: %+v", r)
+		t.Errorf("a file that is no dump: got %+v, want exit code 0 without 'rights'", r)
 	}
 }
 
@@ -97,7 +98,7 @@ func TestTruncatedDump(t *testing.T) {
 			for input, loaded := range map[string]int{file: 0, "-": test.loaded} {
 				r := c.With(test.text).Run(t, "load", input)
 				if r.Code != 1 || !strings.Contains(r.Stderr, test.want) {
-					t.Errorf("from %s: %+v, want %q", input, r, test.want)
+					t.Errorf("from %s: got %+v, want exit code 1 with %q", input, r, test.want)
 				}
 				if got := strings.Count(c.OK(t, "scan"), "\n"); got != loaded {
 					t.Errorf("from %s: %d records were loaded, want %d", input, got, loaded)

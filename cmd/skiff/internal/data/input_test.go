@@ -43,7 +43,7 @@ func TestWindowsEncodings(t *testing.T) {
 		clitest.Write(t, file, textfile.ByteOrderMark+test.text)
 		c.OK(t, test.args...)
 		if got := c.OK(t, "scan"); got != "k\tv\n" {
-			t.Errorf("%s: got %q", test.args, got)
+			t.Errorf("%s with a byte-order mark: scan prints %q, want %q", test.args, got, "k\tv\n")
 		}
 		deleteAll(t, c)
 
@@ -61,14 +61,14 @@ func TestWindowsEncodings(t *testing.T) {
 	}
 
 	if got := c.OK(t, "scan"); got != "" {
-		t.Errorf("of refused files there is %q", got)
+		t.Errorf("after the refused files, scan prints %q, want nothing", got)
 	}
 
 	c.With(textfile.ByteOrderMark+"a\t1\n"+textfile.ByteOrderMark+"b\t2\n").OK(t, "load", "-", "--format", "tsv") // two concatenated files
 	clitest.Write(t, file, textfile.ByteOrderMark+"value")
 	c.OK(t, "put", "c", "--file", file) // a value is stored verbatim
 	if got := c.OK(t, "scan"); got != "a\t1\nb\t2\nc\t\\xef\\xbb\\xbfvalue\n" {
-		t.Errorf("got %q", got)
+		t.Errorf("scan prints %q, want a, b and c, with a byte-order mark only in the value of c", got)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestValuesInJSON(t *testing.T) {
 		for fields, want := range map[string]string{`"value": null`: `write ""`, `"value": {}, "value_b64": ""`: "both"} {
 			if r := c.With(`{"key": "k", `+fields+"}\n").Run(t, strings.Fields(command)...); r.Code == 0 ||
 				!strings.Contains(r.Stderr, want) {
-				t.Errorf("%s of %s: %+v", command, fields, r)
+				t.Errorf("%s of %s: got %+v, want a failure with %q", command, fields, r, want)
 			}
 		}
 	}
@@ -105,7 +105,7 @@ func TestDurationsInDays(t *testing.T) {
 	c.OK(t, "put", "k", "v", "--ttl", "7d")
 	var lease struct{ TTL time.Duration }
 	if err := json.Unmarshal([]byte(c.OK(t, "lease", "list", "-o", "jsonl")), &lease); err != nil || lease.TTL/(24*time.Hour) != 7 {
-		t.Errorf("the lease lasts %v: %v", lease.TTL, err)
+		t.Errorf("the lease lasts %v, %v; want 7 days", lease.TTL, err)
 	}
 
 	c.With("put k v --ttl 1d12h\n").OK(t, "shell")

@@ -59,7 +59,7 @@ func TestInterruptedWatch(t *testing.T) {
 			go func() { done <- p.runCommand(ctx, skiff.Commit{Version: 7}); in.Close() }()
 			lines := bufio.NewReader(out)
 			if line, err := lines.ReadString('\n'); line != "begun\n" {
-				t.Fatal(line, err)
+				t.Fatalf("the first line is %q, %v; want %q", line, err, "begun\n")
 			}
 
 			interrupt()
@@ -71,10 +71,10 @@ func TestInterruptedWatch(t *testing.T) {
 
 			rest, err := io.ReadAll(lines) // until all processes have closed the pipe
 			if strings.TrimSpace(string(rest)) != test.want || err != nil {
-				t.Errorf("it prints %q, %v", rest, err)
+				t.Errorf("after the interrupt, the command prints %q, %v; want %q", rest, err, test.want)
 			}
 			if err := <-done; (err == nil) != test.ok {
-				t.Errorf("it ends with %v", err)
+				t.Errorf("runCommand returns %v, want success: %v", err, test.ok)
 			}
 		})
 	}

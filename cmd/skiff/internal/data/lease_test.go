@@ -36,7 +36,7 @@ func TestLeaseHelpWarnsOfSharedLeases(t *testing.T) {
 	for _, command := range []string{"help lease", "help lease list", "help lease revoke"} {
 		help := (&clitest.CLI{}).OK(t, strings.Fields(command)...)
 		if !strings.Contains(help, "share leases") || !strings.Contains(help, "skiff del") || strings.Contains(help, "xargs") {
-			t.Errorf("skiff %s:\n%s", command, help)
+			t.Errorf("skiff %s: want 'share leases' and 'skiff del', and no 'xargs', in:\n%s", command, help)
 		}
 	}
 }

@@ -73,7 +73,7 @@ func deleteAll(t *testing.T, c *clitest.CLI) {
 	keys := strings.Split(c.OK(t, "scan", "--keys-only", "-o", "hex"), "\n")
 	c.OK(t, append([]string{"del", "--hex-keys"}, keys...)...)
 	if got := c.OK(t, "scan", "--keys-only", "-o", "hex"); got != "" {
-		t.Fatalf("left: %q", got)
+		t.Fatalf("after deleting all keys, scan prints %q, want nothing", got)
 	}
 }
 
@@ -127,9 +127,13 @@ func TestResumedLoad(t *testing.T) {
 	load := []string{"load", file, "--batch", "8", "--resume", state}
 
 	r := c.Run(t, load...)
-	if r.Code != 1 || !strings.Contains(r.Stderr, file+":51: ") || !strings.Contains(r.Stderr, "up to line 50 ") ||
-		!strings.Contains(r.Stderr, "--resume "+state) {
-		t.Fatalf("got %+v, want exit code 1, and stderr naming line 51, line 50 and --resume %s", r, state)
+	if r.Code != 1 {
+		t.Fatalf("with a bad line: got %+v, want exit code 1", r)
+	}
+	for _, want := range []string{file + ":51: ", "up to line 50 ", "--resume " + state} {
+		if !strings.Contains(r.Stderr, want) {
+			t.Fatalf("with a bad line: stderr is %q, want %q in it", r.Stderr, want)
+		}
 	}
 	if got := strings.Count(c.OK(t, "scan"), "\n"); got != 50 {
 		t.Fatalf("%d records before the bad line, want 50", got)
@@ -145,24 +149,24 @@ func TestResumedLoad(t *testing.T) {
 	}
 
 	if r := c.Run(t, load...); r.Code != 0 || !strings.HasPrefix(r.Stderr, "loaded 0 records") {
-		t.Errorf("once more: %+v", r)
+		t.Errorf("after a complete load: got %+v, want exit code 0 with 'loaded 0 records'", r)
 	}
 
 	clitest.Write(t, file, good.String()+"\n")
 	if r := c.Run(t, load...); r.Code != 2 || !strings.Contains(r.Stderr, "another load") {
-		t.Errorf("of another size: %+v", r)
+		t.Errorf("a file of another size: got %+v, want exit code 2 with 'another load'", r)
 	}
 	clitest.Write(t, file, good.String())
 	if r := clitest.Single(t).Run(t, load...); r.Code != 2 || !strings.Contains(r.Stderr, "another load") {
-		t.Errorf("into another cluster: %+v", r)
+		t.Errorf("into another cluster: got %+v, want exit code 2 with 'another load'", r)
 	}
 	clitest.Write(t, file, strings.Repeat("\n", 10)+strings.Repeat(" ", good.Len()-11)+"\n")
 	if r := c.Run(t, load...); r.Code != 1 || !strings.Contains(r.Stderr, "has only 11 lines") {
-		t.Errorf("fewer lines: %+v", r)
+		t.Errorf("fewer lines: got %+v, want exit code 1 with 'has only 11 lines'", r)
 	}
 	clitest.Write(t, state, "{}")
 	if r := c.Run(t, load...); r.Code != 2 {
-		t.Errorf("empty state: %+v", r)
+		t.Errorf("empty state: got %+v, want exit code 2", r)
 	}
 }
 
@@ -181,13 +185,13 @@ func TestResumeRefusesChangedLines(t *testing.T) {
 			}
 
 			if r := load("a\t1\nb\t1\n"); r.Code != 0 {
-				t.Fatalf("the first input: %+v", r)
+				t.Fatalf("the first input: got %+v, want exit code 0", r)
 			}
 			if r := load("a\t2\nb\t1\n"); r.Code != 2 || !strings.Contains(r.Stderr, "another load") {
 				t.Errorf("the second input: got %+v, want exit code 2 and %q", r, "another load")
 			}
 			if r := load("a\t1\nb\t1\n"); r.Code != 0 {
-				t.Errorf("the first input again: %+v", r)
+				t.Errorf("the first input again: got %+v, want exit code 0", r)
 			}
 		})
 	}
@@ -249,7 +253,7 @@ func TestLoadFailures(t *testing.T) {
 	}
 
 	if r := c.Run(t, "load", filepath.Join(dir, "nosuch")); r.Code != 1 || !strings.Contains(r.Stderr, "no such file") {
-		t.Errorf("no file: %+v", r)
+		t.Errorf("a missing file: got %+v, want exit code 1 with 'no such file'", r)
 	}
 }
 
@@ -315,7 +319,7 @@ func TestLoadByName(t *testing.T) {
 		clitest.Write(t, file, content)
 		c.OK(t, "load", file)
 		if got := c.OK(t, "scan"); got != "k\tv\n" {
-			t.Errorf("%s: got %q", name, got)
+			t.Errorf("%s: scan prints %q, want %q", name, got, "k\tv\n")
 		}
 	}
 }
@@ -349,7 +353,7 @@ func TestAdviceAfterFailedLoad(t *testing.T) {
 		`{"value":{"kvs":[]}}`:                                `skiff: standard input:1: no "key"` + "\n",
 	} {
 		if r := c.With(content).Run(t, "load", "-"); r.Code != 1 || r.Stderr != want {
-			t.Errorf("%q: %+v, want %q", content, r, want)
+			t.Errorf("%q: got %+v, want exit code 1 with %q", content, r, want)
 		}
 	}
 }
@@ -360,6 +364,6 @@ func TestFailedDumpLeavesNoFile(t *testing.T) {
 		t.Errorf("got %+v, want exit code 6", r)
 	}
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) != 0 {
-		t.Errorf("left %v, %v", entries, err)
+		t.Errorf("the directory has %v, %v; want no files", entries, err)
 	}
 }

@@ -16,7 +16,7 @@ func TestRetryableErrors(t *testing.T) {
 		skiff.ErrTooLarge: false, skiff.ErrPeerRefused: false, skiff.ErrFailed: false, leveldb.ErrClosed: false,
 	} {
 		if got := isRetryable(&skiff.Error{Op: "write", Kind: kind}); got != want {
-			t.Errorf("%v: %v", kind, got)
+			t.Errorf("isRetryable(%v) = %v, want %v", kind, got, want)
 		}
 	}
 }

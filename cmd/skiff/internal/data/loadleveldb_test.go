@@ -46,13 +46,13 @@ func TestLoadLevelDB(t *testing.T) {
 	}
 	before := c.OK(t, "scan")
 	if n := strings.Count(before, "\n"); n != 100 {
-		t.Errorf("%d keys are there", n)
+		t.Errorf("the cluster has %d keys, want 100", n)
 	}
 
 	back := filepath.Join(t.TempDir(), "back")
 	c.OK(t, "mirror", "--from", c.Getenv["SKIFF_NODES"], "--to-dir", back, "--once")
 	if r := c.Run(t, "load", "--leveldb", back); r.Code != 1 || !strings.Contains(r.Stderr, "skiff mirror promote --to-dir") {
-		t.Errorf("a load of a mirror's copy: %+v", r)
+		t.Errorf("a load of a mirror's copy: got %+v, want exit code 1 with 'skiff mirror promote --to-dir'", r)
 	}
 
 	c.OK(t, "mirror", "promote", "--to-dir", back, "--yes")
@@ -64,7 +64,7 @@ func TestLoadLevelDB(t *testing.T) {
 			fmt.Fprintf(&after, "%s\t%s\n", it.Key(), it.Value())
 		}
 		if after.String() != before {
-			t.Errorf("the directory has %q", after.String())
+			t.Errorf("the directory has %q, want %q", after.String(), before)
 		}
 		return it.Error()
 	})
@@ -78,7 +78,7 @@ func TestLoadLevelDB(t *testing.T) {
 	} {
 		for _, args := range all {
 			if r := c.Run(t, append([]string{"load"}, args...)...); r.Code != code {
-				t.Errorf("%q: %+v", args, r)
+				t.Errorf("%q: got %+v, want exit code %d", args, r, code)
 			}
 		}
 	}

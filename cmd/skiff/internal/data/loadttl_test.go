@@ -54,7 +54,7 @@ func TestEmptyRowsOfTSV(t *testing.T) {
 		c.Run(t, "del", "")
 		c.OK(t, "load", table)
 		if got := c.OK(t, "scan"); got != want {
-			t.Errorf("%q is loaded as %q", content, got)
+			t.Errorf("%q is loaded as %q, want %q", content, got, want)
 		}
 	}
 }

@@ -39,7 +39,7 @@ func TestLock(t *testing.T) {
 		{[]string{"lease", "list"}, 0, "LEASE  TTL  LEFT  FIRST KEY\n"},
 	} {
 		if r := c.Run(t, test.args...); r.Code != test.code || r.Stdout != test.out {
-			t.Errorf("%q: exit code %d, %q, %q", test.args, r.Code, r.Stdout, r.Stderr)
+			t.Errorf("%q: got %+v, want exit code %d and %q in stdout", test.args, r, test.code, test.out)
 		}
 	}
 
@@ -65,16 +65,16 @@ func TestLock(t *testing.T) {
 
 	for _, how := range []string{"--wait=50ms", "--try"} {
 		if r := c.Run(t, "lock", "job", how, "--", "true"); r.Code != 4 {
-			t.Errorf("%s with a lock that is taken: %+v", how, r)
+			t.Errorf("%s with a lock that is taken: got %+v, want exit code 4", how, r)
 		}
 	}
 	if r := c.Run(t, "lock", "job", "--", "there-is-no-such-command"); r.Code != 2 {
-		t.Errorf("a command that cannot run waits for the lock: %+v", r)
+		t.Errorf("a missing command, with a lock that is taken: got %+v, want exit code 2", r)
 	}
 
 	c.OK(t, "lease", "revoke", id)
 	if code := <-began; code != 143 {
-		t.Errorf("the command has ended with exit code %d", code)
+		t.Errorf("after the lock is lost: got exit code %d, want 143 (128 + SIGTERM)", code)
 	}
 }
 
@@ -90,6 +90,6 @@ func TestPutWithTTL(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 	}
 	if got := c.OK(t, "scan", "-o", "raw"); got != "long" && !strings.HasPrefix(got, "long") {
-		t.Errorf("%q is left", got)
+		t.Errorf("scan prints %q, want it to start with the key long", got)
 	}
 }

@@ -27,7 +27,7 @@ func TestHolderWithoutValue(t *testing.T) {
 
 	c := clitest.On(address)
 	if got := c.OK(t, "lock", "job", "--holders"); got != "\n" {
-		t.Errorf("to a pipe: %q", got)
+		t.Errorf("to a pipe: got %q, want an empty line", got)
 	}
 
 	user, program := clitest.OpenTerminal(t)
@@ -39,9 +39,9 @@ func TestHolderWithoutValue(t *testing.T) {
 		Open:   cli.Dial,
 	}
 	if code := root.Run(t.Context(), e, []string{"lock", "job", "--holders"}); code != 0 {
-		t.Fatalf("exit code %d", code)
+		t.Fatalf("on a terminal: got exit code %d, want 0", code)
 	}
 	if got, err := bufio.NewReader(user).ReadString('\n'); got != "(no value)\r\n" {
-		t.Errorf("on a terminal: %q, %v", got, err)
+		t.Errorf("on a terminal: got %q, %v; want the line '(no value)'", got, err)
 	}
 }

@@ -116,7 +116,7 @@ func TestOnceOnFullDisks(t *testing.T) {
 						t.Context(), &cli.Env{Stderr: io.Discard}, held, time.Hour, time.Minute,
 						func() error { runs++; return nil })
 					if errors.Is(err, skiff.ErrNoSpace) != test.floods {
-						t.Errorf("once: %v", err)
+						t.Errorf("runOnce returns %v, want ErrNoSpace: %v", err, test.floods)
 					}
 					require.NoError(t, held.Close(t.Context()))
 				}

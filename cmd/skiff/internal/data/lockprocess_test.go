@@ -47,10 +47,10 @@ func signalToLock(t *testing.T, signal os.Signal) {
 
 	waitErr := clitest.SignalAndWait(t, lock, signal)
 	if lock.ProcessState.ExitCode() != 6 {
-		t.Errorf("it ends with %v", waitErr)
+		t.Errorf("skiff lock exits with %v, want the command's exit code 6", waitErr)
 	}
 	if line, err := lines.ReadString('\n'); line != "cleaned\n" {
-		t.Errorf("%q, %v", line, err)
+		t.Errorf("after the signal, the command prints %q, %v; want %q", line, err, "cleaned\n")
 	}
 	c.OK(t, "lock", "job", "--wait", "10s", "--", "true")
 }

@@ -54,13 +54,13 @@ func TestLostLockOfCommandByAnotherUser(t *testing.T) {
 
 	for said := ""; !strings.Contains(said, "could not be killed"); {
 		if said, err = lines.ReadString('\n'); err != nil || strings.Contains(said, "is ended") {
-			t.Fatalf("%q, %v", said, err)
+			t.Fatalf("stderr has %q, %v; want 'could not be killed', and no 'is ended' before it", said, err)
 		}
 	}
 
 	kill()
 	waitErr := clitest.SignalAndWait(t, lock)
 	if lock.ProcessState.ExitCode() != 128+int(syscall.SIGKILL) {
-		t.Errorf("it ends with %v", waitErr)
+		t.Errorf("skiff lock exits with %v, want exit code 137 (128 + SIGKILL)", waitErr)
 	}
 }

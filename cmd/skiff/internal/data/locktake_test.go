@@ -26,7 +26,7 @@ func TestLockWithoutQuorum(t *testing.T) {
 		{"lock", "job", "--holders"},
 	} {
 		if r := c.RunConnected(t, args...); r.Code != 5 {
-			t.Errorf("%q: exit code %d, %s", args, r.Code, r.Stderr)
+			t.Errorf("%q: got %+v, want exit code 5", args, r)
 		}
 	}
 }
@@ -37,7 +37,7 @@ func TestLockOnce(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	if r := c.Run(t, "lock", "job", "--once", "1h", "--", "sh", "-c", "echo failed; exit 3"); r.Code != 3 || r.Stdout != "failed\n" {
-		t.Errorf("a command that fails: %+v", r)
+		t.Errorf("a command that fails: got %+v, want its exit code 3 and its output 'failed'", r)
 	}
 
 	results := make(chan clitest.Result)
@@ -53,16 +53,16 @@ func TestLockOnce(t *testing.T) {
 		case r.Stdout == "done\n":
 			ran++
 		case !strings.Contains(r.Stderr, "not run"):
-			t.Errorf("it does not say why it does nothing: %+v", r)
+			t.Errorf("a caller that skips the command: got %+v, want 'not run' in stderr", r)
 		}
 	}
 	if ran != 1 {
-		t.Errorf("%d of three have run the command", ran)
+		t.Errorf("%d of 3 callers ran the command, want 1", ran)
 	}
 
 	for _, args := range [][]string{{"--once", "0s"}, {"--once", "-1h"}, {"--once", "1h", "--places", "2"}, {"--try", "--wait", "1s"}} {
 		if r := c.Run(t, append(append([]string{"lock", "job"}, args...), "--", "true")...); r.Code != 2 {
-			t.Errorf("%q: %+v", args, r)
+			t.Errorf("%q: got %+v, want exit code 2", args, r)
 		}
 	}
 

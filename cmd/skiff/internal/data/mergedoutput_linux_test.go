@@ -42,7 +42,7 @@ func TestOutputHasNoMessages(t *testing.T) {
 		require.NoError(t, file.Close())
 
 		if r := c.Run(t, "load", file.Name()); code != 0 || r.Code != 0 {
-			t.Errorf("%s exits with %d, and its load gives %+v", command, code, r)
+			t.Errorf("%s exits with %d, and its load gives %+v; want exit code 0 from both", command, code, r)
 		}
 	}
 }

@@ -96,7 +96,7 @@ func TestWarningOfSecondConfigObject(t *testing.T) {
 		r := c.Run(t, "scan", "--config", config)
 		warns := strings.Contains(r.Stderr, "after the first JSON object is ignored")
 		if r.Code != 0 || warns != test.warns {
-			t.Errorf("%+v: got exit code %d and %q", test, r.Code, r.Stderr)
+			t.Errorf("%q: got exit code %d and %q, want 0, and a warning: %v", test.content, r.Code, r.Stderr, test.warns)
 		}
 	}
 }

@@ -35,14 +35,14 @@ func TestDumpIntoExistingFiles(t *testing.T) {
 		t.Helper()
 		content, err := os.ReadFile(file)
 		if err != nil || string(content) != want {
-			t.Errorf("%s: %q, %v", what, content, err)
+			t.Errorf("%s: the file has %q, %v; want %q", what, content, err, want)
 		}
 		if info, err := os.Stat(file); err != nil || info.Mode() != mode {
 			t.Errorf("%s: %v, %v; want mode %v", what, info, err, mode)
 		}
 		for _, l := range []string{link, link + "2"} {
 			if _, err := os.Readlink(l); err != nil {
-				t.Errorf("%s: %v", what, err)
+				t.Errorf("%s: %v; want the symbolic link to remain", what, err)
 			}
 		}
 	}
@@ -62,7 +62,7 @@ func TestDumpIntoExistingFiles(t *testing.T) {
 		c.OK(t, "dump", file)
 		info, err := os.Stat(file)
 		if stat := info.Sys().(*syscall.Stat_t); err != nil || stat.Uid != 1234 || stat.Gid != 2345 {
-			t.Errorf("the owner is %d:%d, %v", stat.Uid, stat.Gid, err)
+			t.Errorf("the owner is %d:%d, %v; want 1234:2345", stat.Uid, stat.Gid, err)
 		}
 	}
 
@@ -92,7 +92,7 @@ func TestDumpIntoPipe(t *testing.T) {
 		t.Errorf("got %q, want %q", text, want)
 	}
 	if info, err := os.Lstat(pipe); err != nil || info.Mode().Type() != fs.ModeNamedPipe {
-		t.Errorf("the pipe is %v, %v", info, err)
+		t.Errorf("after the dump, the pipe is %v, %v; want a named pipe", info, err)
 	}
 }
 
@@ -158,7 +158,7 @@ func TestMakePrivate(t *testing.T) {
 	defer f.Close()
 	require.NoError(t, cli.MakePrivate(f))
 	if info, err := f.Stat(); err != nil || info.Mode() != 0o600 {
-		t.Errorf("%v, %v", info, err)
+		t.Errorf("the file is %v, %v; want mode 0600", info, err)
 	}
 	if err := cli.MakePrivate(io.Discard); err != nil {
 		t.Error(err)

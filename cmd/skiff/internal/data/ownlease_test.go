@@ -16,6 +16,6 @@ func TestRefusedPutWithTTL(t *testing.T) {
 		t.Errorf("got %+v, want exit code 4", r)
 	}
 	if leases := c.OK(t, "lease", "list", "-o", "jsonl"); strings.Count(leases, "\n") != 1 || c.OK(t, "get", "k") != "v" {
-		t.Errorf("the leases are:\n%s", leases)
+		t.Errorf("want 1 lease, and k=v; the leases are:\n%s", leases)
 	}
 }

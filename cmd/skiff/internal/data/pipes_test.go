@@ -40,10 +40,10 @@ func TestHangupDuringDump(t *testing.T) {
 	}
 
 	if err := clitest.SignalAndWait(t, dump, syscall.SIGHUP); err == nil || !strings.Contains(log.String(), "hangup") {
-		t.Errorf("%v: %s", err, &log)
+		t.Errorf("the dump exits with %v and prints %q, want a failure with 'hangup'", err, &log)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
-		t.Errorf("left %v, %v", left, err)
+		t.Errorf("the directory has %v, %v; want no files", left, err)
 	}
 }
 
@@ -58,7 +58,7 @@ func TestScanWithoutReader(t *testing.T) {
 		cmd := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stdout = closed }, append(args, "--node", c.Getenv["SKIFF_NODES"])...)
 		exit, ok := errors.AsType[*exec.ExitError](clitest.SignalAndWait(t, cmd))
 		if !ok || exit.Sys().(syscall.WaitStatus).Signal() != syscall.SIGPIPE {
-			t.Errorf("%s: %v", args, exit)
+			t.Errorf("%s exits with %v, want SIGPIPE", args, exit)
 		}
 	}
 }

@@ -53,7 +53,7 @@ func TestProgressOnATerminal(t *testing.T) {
 			}()
 
 			if code := root.Run(t.Context(), e, test.args); code != 0 {
-				t.Errorf("exit code %d", code)
+				t.Errorf("got exit code %d, want 0", code)
 			}
 			_, _ = program.WriteString("!")
 

@@ -16,7 +16,7 @@ func TestUnknownResultIsNotPrinted(t *testing.T) {
 	} {
 		var out strings.Builder
 		if got := printResolved(&out, "table", 0, err); got != err || out.Len() > 0 {
-			t.Errorf("%v: %v, %q", err, got, out.String())
+			t.Errorf("%v: got %v and the output %q, want the same error and no output", err, got, out.String())
 		}
 	}
 }

@@ -60,7 +60,7 @@ func TestResolve(t *testing.T) {
 		t.Errorf("got %v, want ErrRejected", err)
 	}
 	if r := c.Run(t, "has", "l"); r.Code != 3 {
-		t.Errorf("what was told not to be applied is there: %+v", r)
+		t.Errorf("has of the key that was reported as not applied: got %+v, want exit code 3", r)
 	}
 }
 
@@ -75,13 +75,16 @@ func TestResolveWithoutReply(t *testing.T) {
 		strings.Repeat("0a", 16) + "-1-1-" + strings.Repeat("00", 16): "the token is of another cluster",
 	} {
 		r := c.Run(t, "resolve", token)
-		if r.Code != 1 || r.Stdout != "" || !strings.Contains(r.Stderr, want) || strings.Contains(r.Stderr, "rejected") {
-			t.Errorf("token %q: %+v, want an error with %q", token, r, want)
+		if r.Code != 1 || r.Stdout != "" {
+			t.Errorf("token %q: got %+v, want exit code 1 and an empty stdout", token, r)
+		}
+		if !strings.Contains(r.Stderr, want) || strings.Contains(r.Stderr, "rejected") {
+			t.Errorf("token %q: stderr is %q, want %q and no 'rejected'", token, r.Stderr, want)
 		}
 	}
 
 	if r := clitest.On("/ip4/127.0.0.1/tcp/1").Run(t, "resolve", "any", "--timeout", "100ms"); r.Code != 6 || r.Stdout != "" {
-		t.Errorf("nobody there: %+v", r)
+		t.Errorf("an unreachable node: got %+v, want exit code 6 and an empty stdout", r)
 	}
 }
 

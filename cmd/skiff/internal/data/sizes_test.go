@@ -51,10 +51,10 @@ func TestSizes(t *testing.T) {
 	c.OK(t, "compact") // flush the keys to table files
 	if out := c.OK(t, "sizes", "user/", "-o", "jsonl"); !strings.HasPrefix(out, `{"prefix":"user/1/","bytes":`) ||
 		strings.HasPrefix(out, `{"prefix":"user/1/","bytes":0}`) {
-		t.Errorf("the largest part does not come first: %s", out)
+		t.Errorf("sizes prints %s, want the largest prefix user/1/ first, with more than 0 bytes", out)
 	}
 	if out := c.OK(t, "sizes", "--hex-keys", "ff", "-o", "json"); !strings.HasPrefix(out, `[{"prefix_b64":"/y8=","bytes":`) {
-		t.Errorf("got %s", out)
+		t.Errorf("sizes prints %s, want the binary prefix first, as prefix_b64 /y8=", out)
 	}
 }
 
@@ -72,12 +72,24 @@ func TestSizesOfManyPrefixes(t *testing.T) {
 
 	table := c.OK(t, "sizes", "--separator", ":")
 	rows := strings.Split(strings.TrimSpace(table), "\n")[1:]
-	if n := len(rows); n < 3 || n > 22 || !strings.HasSuffix(rows[0], "KiB  zoo:") || strings.HasPrefix(rows[n-3], "0 B") ||
-		!strings.HasSuffix(rows[n-2], "(rest)") || !strings.HasSuffix(rows[n-1], "KiB  (total)") {
-		t.Errorf("got\n%s", table)
+	n := len(rows)
+	if n < 3 || n > 22 { // up to sizeTableRows prefixes, the rest and the total
+		t.Fatalf("got %d rows, want 3 to 22:\n%s", n, table)
+	}
+	if !strings.HasSuffix(rows[0], "KiB  zoo:") {
+		t.Errorf("the first row is %q, want zoo: with a size in KiB", rows[0])
+	}
+	if strings.HasPrefix(rows[n-3], "0 B") {
+		t.Errorf("the row of the last prefix is %q, want more than 0 B", rows[n-3])
+	}
+	if !strings.HasSuffix(rows[n-2], "(rest)") {
+		t.Errorf("the last row but one is %q, want the rest", rows[n-2])
+	}
+	if !strings.HasSuffix(rows[n-1], "KiB  (total)") {
+		t.Errorf("the last row is %q, want the total in KiB", rows[n-1])
 	}
 
 	if r := c.Run(t, "sizes", "--separator", ""); r.Code != 2 {
-		t.Errorf("an empty separator: %+v", r)
+		t.Errorf("an empty separator: got %+v, want exit code 2", r)
 	}
 }

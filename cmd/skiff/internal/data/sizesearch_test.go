@@ -78,8 +78,18 @@ func TestSizeQueryMatchesFullScan(t *testing.T) {
 		want := slices.SortedFunc(maps.Values(byPrefix), func(a, b int64) int { return cmp.Compare(b, a) })
 
 		got, err := q.run(t.Context(), newExactSizes(sizes))
-		if err != nil || got.total != total || got.complete != (len(got.rows) == len(want)) || len(got.rows) < min(q.top, len(want)) {
-			t.Fatalf("seed %d: %+v, %v; want %d prefixes of %d bytes", seed, got, err, len(want), total)
+		if err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+		if got.total != total {
+			t.Fatalf("seed %d: the total is %d bytes, want %d", seed, got.total, total)
+		}
+		if got.complete != (len(got.rows) == len(want)) {
+			t.Fatalf("seed %d: complete is %v with %d of %d prefixes, want %v",
+				seed, got.complete, len(got.rows), len(want), !got.complete)
+		}
+		if least := min(q.top, len(want)); len(got.rows) < least {
+			t.Fatalf("seed %d: got %d rows, want at least %d", seed, len(got.rows), least)
 		}
 		for i, row := range got.rows {
 			if size, ok := byPrefix[string(row.prefix)]; !ok || size != row.bytes || i < q.top && size != want[i] {
@@ -100,9 +110,17 @@ func TestSizeQueryFindsLargestOfMany(t *testing.T) {
 		}
 
 		got, err := sizeQuery{separator: []byte("/"), top: sizeTableRows}.run(t.Context(), newExactSizes(sizes))
-		if err != nil || len(got.rows) != maxPrefixes || !bytes.Equal(got.rows[0].prefix, []byte(large)) ||
-			got.missed < 10 || got.missed >= 2000 {
-			t.Errorf("%s: %d rows, the first is %s, missed %d, %v", large, len(got.rows), got.rows[0].prefix, got.missed, err)
+		if err != nil || len(got.rows) != maxPrefixes {
+			t.Errorf("%s: got %d rows, %v; want %d", large, len(got.rows), err, maxPrefixes)
+			continue
+		}
+		if !bytes.Equal(got.rows[0].prefix, []byte(large)) {
+			t.Errorf("the first row is %s, want %s", got.rows[0].prefix, large)
+		}
+
+		// missed bounds each unmeasured prefix, which has 10 bytes. The large prefix has 2000.
+		if got.missed < 10 || got.missed >= 2000 {
+			t.Errorf("%s: missed is %d, want at least 10 and less than 2000", large, got.missed)
 		}
 	}
 }

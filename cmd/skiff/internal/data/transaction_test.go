@@ -32,7 +32,7 @@ func TestConditionsInJSON(t *testing.T) {
 		}
 		want := []skiff.Condition{skiff.IfAbsent(key), skiff.IfPresent(key), skiff.IfValue(key, value), skiff.IfVersion(key, version)}
 		if !reflect.DeepEqual(got.Conditions, want) || got.Batch.Len() != 0 {
-			t.Fatalf("%q gave %+v", in, got)
+			t.Fatalf("%q gave %+v, want the conditions %+v and no operations", in, got, want)
 		}
 	})
 }
@@ -51,7 +51,8 @@ func FuzzTransactionLine(f *testing.F) {
 		err, batchErr := txn.decodeLine(line), batch.decodeLine(line)
 		conditions, operations := len(txn.Conditions), txn.Batch.Len()
 		if conditions+operations > 1 || (err != nil && conditions+operations > 0) {
-			t.Errorf("%q gave %d conditions and %d operations, %v", line, conditions, operations, err)
+			t.Errorf("%q gave %d conditions and %d operations, %v; want at most 1 in total, and none with an error",
+				line, conditions, operations, err)
 		}
 		if len(batch.Conditions) > 0 || !bytes.Equal(batch.Batch.Dump(), txn.Batch.Dump()) {
 			t.Errorf("%q gave another batch than transaction: %+v, %+v", line, batch, txn)

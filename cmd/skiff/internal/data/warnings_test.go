@@ -25,7 +25,8 @@ func TestBackslashWarning(t *testing.T) {
 			r := c.With("put first 1\nput k "+test.word+"\n").Run(t, command)
 			warned := strings.HasPrefix(r.Stderr, "warning: standard input:2: the backslash in "+test.escape+" is dropped")
 			if r.Code != 0 || test.escape == "" && r.Stderr != "" || test.escape != "" && !warned {
-				t.Errorf("%s of %s: %+v", command, test.word, r)
+				t.Errorf("%s of %s: got %+v, want exit code 0 and a warning about %q (none if empty)",
+					command, test.word, r, test.escape)
 			}
 			if got := c.OK(t, "get", "k"); got != test.stored {
 				t.Errorf("%s stores %s as %s, want %s", command, test.word, got, test.stored)
@@ -33,7 +34,7 @@ func TestBackslashWarning(t *testing.T) {
 		}
 	}
 	if r := c.Run(t, "txn", `if a\b absent`); !strings.Contains(r.Stderr, `arguments:1: the backslash in \b`) {
-		t.Errorf("a condition in an argument: %+v", r)
+		t.Errorf("a condition in an argument: got %+v, want a warning about its backslash", r)
 	}
 	if r := c.With(strings.Repeat("put k a\\b\n", 100)).Run(t, "batch"); strings.Count(r.Stderr, "\n") != 11 {
 		t.Errorf("want ten warnings and a note: %s", r.Stderr)
@@ -54,7 +55,7 @@ func TestRepeatedHeaderWarning(t *testing.T) {
 		r := c.With(test.in).Run(t, "load", "-", "--format", test.format)
 		warned := strings.HasPrefix(r.Stderr, "warning: standard input:"+test.line+": this line looks like a header")
 		if r.Code != 0 || test.line == "" && strings.Contains(r.Stderr, "warning") || test.line != "" && !warned {
-			t.Errorf("%s: %+v", test.name, r)
+			t.Errorf("%s: got %+v, want exit code 0 and a warning about line %q (none if empty)", test.name, r, test.line)
 		}
 		if got := c.OK(t, "scan"); got != test.stored {
 			t.Errorf("%s: stored %q, want %q", test.name, got, test.stored)
@@ -83,7 +84,7 @@ func TestInvalidJSONWarning(t *testing.T) {
 			r := c.With("put first 1\nput k "+test.word+"\n").Run(t, command)
 			warned := strings.Contains(r.Stderr, "warning: standard input:2: ") && strings.Contains(r.Stderr, "not valid JSON")
 			if r.Code != 0 || warned != test.warns || !test.warns && strings.Contains(r.Stderr, "warning") {
-				t.Errorf("%s of %s: %+v", command, test.word, r)
+				t.Errorf("%s of %s: got %+v, want exit code 0, and a warning: %v", command, test.word, r, test.warns)
 			}
 			if got := c.OK(t, "get", "k"); got != test.stored {
 				t.Errorf("%s stores %s as %s, want %s", command, test.word, got, test.stored)
@@ -106,11 +107,11 @@ func TestRefusalNamesInvalidJSON(t *testing.T) {
 		for _, line := range lines {
 			r := c.With(line+"\n").Run(t, strings.Fields(command)...)
 			if r.Code == 0 || !strings.Contains(r.Stderr, "standard input:1: ") || strings.Count(r.Stderr, "not valid JSON") != 1 {
-				t.Errorf("%s of %s: %+v", command, line, r)
+				t.Errorf("%s of %s: got %+v, want a failure at line 1 that says 'not valid JSON' once", command, line, r)
 			}
 		}
 	}
 	if got := c.OK(t, "scan"); got != "" {
-		t.Errorf("stored %q", got)
+		t.Errorf("after the refused lines, scan prints %q, want nothing", got)
 	}
 }
