@@ -27,16 +27,16 @@ func TestLink(t *testing.T) {
 
 	a.OK(t, "link", "add", "paris", there)
 	if r := a.Run(t, "link", "sync", "paris"); r.Code != 1 || !strings.Contains(r.Stderr, "use 'skiff link add NAME ADDRESS --accept'") {
-		t.Errorf("the first sync: %+v", r)
+		t.Errorf("the first sync: got %+v, want exit code 1 with the advice to use --accept", r)
 	}
 
 	a.OK(t, "link", "add", "paris", there, "--accept", "--resolve", "greatest")
 	a.OK(t, "link", "sync", "paris")
 	if got := b.OK(t, "scan"); got != "a\t1\nboth\t2\n" {
-		t.Errorf("the partner has %q", got)
+		t.Errorf("the partner has %q, want a=1 and both=2", got)
 	}
 	if got := a.OK(t, "link", "conflicts"); !strings.Contains(got, `"both"	lost "1"`) {
-		t.Errorf("conflicts prints %q", got)
+		t.Errorf("conflicts prints %q, want the losing value 1 of the key both", got)
 	}
 
 	a.OK(t, "link", "pause", "paris")
@@ -47,7 +47,7 @@ func TestLink(t *testing.T) {
 	a.OK(t, "link", "resume", "paris")
 	a.OK(t, "link", "add", "paris", there)
 	if got := a.OK(t, "link", "status"); !strings.Contains(got, "greatest") || strings.Contains(got, "paused") {
-		t.Errorf("status prints %q", got)
+		t.Errorf("status prints %q, want text with 'greatest' and without 'paused'", got)
 	}
 
 	a.OK(t, "link", "renew")
@@ -96,7 +96,7 @@ func TestLinkWithMirroredPrefix(t *testing.T) {
 	b.OK(t, "put", "k", "v")
 
 	if got := a.OK(t, "link", "plan", there); !strings.Contains(got, `refused here: "conf/"`) {
-		t.Errorf("plan prints %q", got)
+		t.Errorf("plan prints %q, want conf/ to be refused here", got)
 	}
 
 	a.OK(t, "link", "add", "paris", there)
@@ -107,7 +107,7 @@ func TestLinkWithMirroredPrefix(t *testing.T) {
 		t.Errorf("got %q, want 'v'", got)
 	}
 	if got := a.OK(t, "link", "refused"); !strings.Contains(got, `paris    "conf/1"  here`) || !strings.Contains(got, "read-only") {
-		t.Errorf("refused prints %q", got)
+		t.Errorf("refused prints %q, want conf/1 of paris to be refused here as read-only", got)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestRemoteClusterWithOtherCA(t *testing.T) {
 	} {
 		args := append(test.args, clients[0]...)
 		if r := here.Run(t, args...); r.Code != 7 || !strings.Contains(r.Stderr, "use "+test.prefix+"cert") {
-			t.Errorf("%q: %+v", args, r)
+			t.Errorf("%q: got %+v, want exit code 7 with 'use %scert'", args, r, test.prefix)
 		}
 		here.OK(t, append(args, files(test.prefix)...)...)
 		if r := here.Run(t, append(args, files(test.prefix)[:2]...)...); r.Code != 2 {

@@ -28,7 +28,7 @@ func TestMirror(t *testing.T) {
 	mirror := func(args ...string) []string { return append(append([]string{"mirror"}, args...), ends...) }
 	both.OK(t, mirror("--prefix", "a/", "--once")...)
 	if got := to.OK(t, "scan"); got != "copy/1\t1\nown\ty\n" {
-		t.Errorf("the target has %q", got)
+		t.Errorf("the target has %q, want copy/1=1 and own=y", got)
 	}
 	if r := to.Run(t, "put", "copy/2", "z"); r.Code != 1 || !strings.Contains(r.Stderr, "read-only") {
 		t.Errorf("a write to the copy: got %+v, want exit code 1 with 'read-only'", r)
@@ -38,9 +38,11 @@ func TestMirror(t *testing.T) {
 		t.Errorf("verify prints %q, want text with '1 keys, 0 wrong, 0 extra, 0 changing'", got)
 	}
 	var rows []sites.MirrorRow
-	if err := json.Unmarshal([]byte(both.OK(t, "mirror", "status", "--to", target, "-o", "json")), &rows); err != nil ||
-		len(rows) != 1 || rows[0].State != "stopped" || rows[0].Stopped == nil {
-		t.Errorf("status prints %+v, %v, want one stopped mirror", rows, err)
+	err := json.Unmarshal([]byte(both.OK(t, "mirror", "status", "--to", target, "-o", "json")), &rows)
+	if err != nil || len(rows) != 1 {
+		t.Errorf("status prints %+v, %v; want 1 mirror", rows, err)
+	} else if rows[0].State != "stopped" || rows[0].Stopped == nil {
+		t.Errorf("status prints %+v, want the state 'stopped', with Stopped set", rows[0])
 	}
 
 	restored := clitest.StartNodes(t, 1)[0].Address()
@@ -120,16 +122,27 @@ func TestStoredMirror(t *testing.T) {
 		t.Helper()
 		var rows []sites.MirrorRow
 		err := json.Unmarshal([]byte(c.OK(t, "mirror", "status", "-o", "json")), &rows)
-		if err != nil || len(rows) != 1 || rows[0].Name != name || rows[0].Into != "berlin/" ||
-			rows[0].State != state || !slices.Equal(rows[0].Exclude, exclude) {
-			t.Errorf("status prints %+v, %v", rows, err)
+		if err != nil || len(rows) != 1 {
+			t.Errorf("status prints %+v, %v; want 1 mirror", rows, err)
+			return
+		}
+
+		got := rows[0]
+		if got.Name != name || got.Into != "berlin/" {
+			t.Errorf("the mirror is %q into %q, want %q into %q", got.Name, got.Into, name, "berlin/")
+		}
+		if got.State != state {
+			t.Errorf("the state is %q, want %q", got.State, state)
+		}
+		if !slices.Equal(got.Exclude, exclude) {
+			t.Errorf("the mirror excludes %q, want %q", got.Exclude, exclude)
 		}
 	}
 
 	wrongName := func(want string) {
 		t.Helper()
 		if r := c.Run(t, "mirror", "promote", "--to", node, "--into", "nowhere/"); r.Code != 2 || !strings.Contains(r.Stderr, want) {
-			t.Errorf("promote of a mirror that does not exist: %+v, want %q", r, want)
+			t.Errorf("promote of a mirror that does not exist: got %+v, want exit code 2 with %q", r, want)
 		}
 	}
 
@@ -154,7 +167,7 @@ func TestStoredMirror(t *testing.T) {
 		1: {"add", "paris", "--from", node, "--prefix", "a/", "--exclude", "b/"},
 	} {
 		if r := c.Run(t, append([]string{"mirror"}, args...)...); r.Code != code {
-			t.Errorf("%q: %+v", args, r)
+			t.Errorf("%q: got %+v, want exit code %d", args, r, code)
 		}
 	}
 }

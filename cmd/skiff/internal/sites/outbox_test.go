@@ -38,7 +38,7 @@ func TestOutbox(t *testing.T) {
 	c.OK(t, "outbox", "status", "--dir", dir, "--prefix", "t") // this filter must not change the outbox's prefix
 	keys += c.With("\ufeffb\r\n\r\nc").OK(t, "outbox", "put", "--dir", dir, "--lines")
 	if got := c.OK(t, "outbox", "status", "--dir", dir, "-o", "json"); !strings.HasPrefix(got, `{"pending":3,"bytes":3,"oldest":"2`) {
-		t.Errorf("the status is %s", got)
+		t.Errorf("the status is %s, want 3 pending events of 3 bytes in total, and the time of the oldest", got)
 	}
 
 	if r := c.Run(t, "outbox", "flush", "--dir", dir, "--timeout", "100ms"); r.Code != 6 {
@@ -47,7 +47,7 @@ func TestOutbox(t *testing.T) {
 
 	if r := c.With("d\ntoo large\ne").Run(t, "outbox", "put", "--dir", dir, "--lines", "--max-event", "5"); r.Code != 1 ||
 		!strings.Contains(r.Stderr, "standard input:2: ") || strings.Count(r.Stdout, "\n") != 1 {
-		t.Errorf("a large line: %+v", r)
+		t.Errorf("a large line: got %+v, want exit code 1, an error at line 2, and the key of line 1", r)
 	} else {
 		keys += r.Stdout
 	}
@@ -66,10 +66,10 @@ func TestOutbox(t *testing.T) {
 	}
 
 	if got := c.OK(t, "outbox", "status", "--prefix", "s"); !strings.Contains(got, "\n\"s/\"") {
-		t.Errorf("the outboxes are %s", got)
+		t.Errorf("the outboxes are %s, want one with the prefix s/", got)
 	}
 	if got := c.OK(t, "outbox", "status", "--prefix", "t", "-o", "json"); got != "[]\n" {
-		t.Errorf("the outboxes of others are %s", got)
+		t.Errorf("the outboxes under another prefix are %s, want none", got)
 	}
 }
 
@@ -114,7 +114,7 @@ func TestConcurrentOutboxPuts(t *testing.T) {
 		t.Errorf("the puts took %v, want at most 30s", took)
 	}
 	if got := c.OK(t, "outbox", "status", "--dir", dir, "-o", "json"); !strings.HasPrefix(got, `{"pending":40,`) {
-		t.Errorf("the status is %s", got)
+		t.Errorf("the status is %s, want 40 pending events", got)
 	}
 }
 
@@ -242,7 +242,7 @@ func TestOutboxServe(t *testing.T) {
 	status, answer := post(t, address, "ab")
 	key := answer["key"]
 	if status != 201 || key == "" {
-		t.Errorf("an event: %d %s", status, answer)
+		t.Errorf("an event: got %d %s, want status 201 and a key", status, answer)
 	}
 
 	for event, want := range map[string]int{"": 400, "large": 413, "full": 507} {
@@ -253,7 +253,7 @@ func TestOutboxServe(t *testing.T) {
 
 	if status, body := clitest.Fetch(t, "http://"+address+"/status"); status != 200 ||
 		!strings.HasPrefix(body, `{"pending":1,"bytes":2,"oldest":"2`) {
-		t.Errorf("the status is %d %s", status, body)
+		t.Errorf("/status: got %d %s, want status 200, 1 pending event of 2 bytes, and its time", status, body)
 	}
 	if r := c.Run(t, "outbox", "put", "--dir", dir, "c"); r.Code != 1 ||
 		!strings.Contains(r.Stderr, "in use") || !strings.Contains(r.Stderr, "POST") {

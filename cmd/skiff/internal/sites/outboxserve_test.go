@@ -106,7 +106,7 @@ func TestOutboxServeIsProtected(t *testing.T) {
 		r.Header.Set("Authorization", test.sent)
 		(&outboxServer{token: test.token}).handler().ServeHTTP(w, r)
 		if w.Code != test.want {
-			t.Errorf("case %+v: got status %d", test, w.Code)
+			t.Errorf("case %+v: got status %d, want %d", test, w.Code, test.want)
 		}
 	}
 
