@@ -25,7 +25,8 @@ func TestCells(t *testing.T) {
 		}
 	}
 	if NumberCell(-1)+SizeCell(-1)+RateCell(-1) != "---" {
-		t.Error("what is not known")
+		t.Errorf("unknown number, size and rate: got %q, %q and %q, want a dash each",
+			NumberCell(-1), SizeCell(-1), RateCell(-1))
 	}
 }
 

@@ -31,7 +31,7 @@ func TestCodecsRoundTrip(t *testing.T) {
 			}
 			got, err := c.decode(line)
 			if err != nil || !bytes.Equal(got.Key, want.Key) || !bytes.Equal(got.Value, want.Value) {
-				t.Fatalf("%q became %+v, %v", line, got, err)
+				t.Fatalf("%q became %+v, %v; want %+v", line, got, err, want)
 			}
 		}))
 	}
@@ -83,7 +83,7 @@ func TestLooseLines(t *testing.T) {
 	} {
 		got, err := codecs()[test.format].decode([]byte(test.line))
 		if err != nil || string(got.Key) != "k" || string(got.Value) != `v𝄞\ud800` {
-			t.Errorf("%q: %q, %q, %v", test.line, got.Key, got.Value, err)
+			t.Errorf("%q: got %q, %q, %v; want %q, %q", test.line, got.Key, got.Value, err, "k", `v𝄞\ud800`)
 		}
 	}
 }
@@ -101,7 +101,7 @@ func FuzzDecodeLine(f *testing.F) {
 			}
 			again, err := c.decode(c.encode(nil, r))
 			if err != nil || !bytes.Equal(r.Key, again.Key) || !bytes.Equal(r.Value, again.Value) {
-				t.Errorf("%s: %q gave %+v, then %+v, %v", name, line, r, again, err)
+				t.Errorf("%s: %q gave %+v, then %+v, %v; want the same record", name, line, r, again, err)
 			}
 		}
 	})

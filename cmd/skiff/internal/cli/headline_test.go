@@ -72,7 +72,7 @@ func FuzzHeadlineIsOneLine(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, kind := range []error{skiff.ErrDenied, skiff.ErrConflict, skiff.ErrInUse, skiff.ErrUnreachable, skiff.ErrPeerRefused} {
 			if got := headline(fmt.Errorf("%w: %s", kind, text)); strings.Contains(got, "\n") {
-				t.Errorf("%q", got)
+				t.Errorf("the headline is %q, want a single line", got)
 			}
 		}
 	})

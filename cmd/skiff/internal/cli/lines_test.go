@@ -46,17 +46,18 @@ func FuzzLines(f *testing.F) {
 			switch {
 			case errors.Is(err, io.EOF):
 				if i < len(want)-1 {
-					t.Errorf("%d lines of %d", i, len(want))
+					t.Errorf("EOF after %d lines, want at least %d", i, len(want)-1)
 				}
 				return
 			case errors.Is(err, textfile.ErrUTF16):
 				if i > 0 || !textfile.IsUTF16([]byte(want[0])) {
-					t.Errorf("line %d, %q: %v", i+1, want[i], err)
+					t.Errorf("line %d, %q: got %v, want that error only for a first line in UTF-16", i+1, want[i], err)
 				}
 				return
 			case errors.As(err, &wrong):
 				if wrong.line != int64(i+1) || len(want[i]) < longest-1 {
-					t.Errorf("line %d, %q: %v", i+1, want[i], err)
+					t.Errorf("line %d, %q: got %v, want that error only with this line's number, and for at least %d bytes",
+						i+1, want[i], err, longest-1)
 				}
 				return
 			case err != nil:
@@ -76,9 +77,9 @@ func TestLines(t *testing.T) {
 		}
 	}
 	if _, err := in.Next(); err == nil || err.Error() != "f:3: line is longer than 50 bytes" {
-		t.Errorf("long line: %v", err)
+		t.Errorf("long line: got %v, want the error that line 3 is longer than 50 bytes", err)
 	}
 	if _, err := NewLines("f", strings.NewReader(""), 50).Next(); !errors.Is(err, io.EOF) {
-		t.Errorf("end: %v", err)
+		t.Errorf("empty input: got %v, want io.EOF", err)
 	}
 }
