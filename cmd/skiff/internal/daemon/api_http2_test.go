@@ -51,7 +51,7 @@ func TestWaitingUploadsLeaveHTTP2WindowOpen(t *testing.T) {
 	}
 
 	if status, err := post("/read"); status != http.StatusOK {
-		t.Errorf("status %d, %v", status, err)
+		t.Errorf("an upload beside the waiting ones: got status %d, %v; want 200", status, err)
 	}
 
 	server.CloseClientConnections()

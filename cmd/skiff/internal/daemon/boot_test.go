@@ -39,7 +39,7 @@ func TestRetryDuringBoot(t *testing.T) {
 					return test.last
 				})
 				if !errors.Is(err, test.last) || time.Since(begun) != test.took {
-					t.Errorf("after %v: %v", time.Since(begun), err)
+					t.Errorf("got %v after %v, want %v after %v", err, time.Since(begun), test.last, test.took)
 				}
 			})
 		})

@@ -69,7 +69,7 @@ func TestCheckHosts(t *testing.T) {
 		"--http :1 --http-host *.example":     false,
 	} {
 		if err := parseHTTPFlags(t, line).CheckHosts(); (err == nil) != valid {
-			t.Errorf("%q: %v", line, err)
+			t.Errorf("%q: got %v, want valid: %v", line, err, valid)
 		}
 	}
 }

@@ -80,7 +80,7 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 				}
 				conns.mu.Lock()
 				if len(conns.conns) > most {
-					t.Errorf("%d connections are open", len(conns.conns))
+					t.Errorf("%d connections are open, want at most %d", len(conns.conns), most)
 				}
 				conns.mu.Unlock()
 			}
@@ -98,7 +98,7 @@ func TestHTTPConnectionsAreBounded(t *testing.T) {
 			}
 		}
 		if err := get(client(), "/"); err == nil {
-			t.Error("there was room for one more than are busy")
+			t.Error("a request succeeded while all connections were busy, want an error")
 		}
 
 		close(release)
@@ -146,27 +146,27 @@ func TestHTTPRequestsAreBounded(t *testing.T) {
 	for range most {
 		running.Go(func() {
 			if status, err := get("/long"); status != http.StatusOK {
-				t.Errorf("a request under way: %d, %v", status, err)
+				t.Errorf("a request under way: got status %d, %v; want 200", status, err)
 			}
 		})
 		<-holds
 	}
 
 	if status, err := get("/kv"); status != http.StatusServiceUnavailable {
-		t.Errorf("one more: %d, %v", status, err)
+		t.Errorf("a request above the limit: got status %d, %v; want 503", status, err)
 	}
 	if status, err := get("/healthz"); status != http.StatusOK {
-		t.Errorf("a probe: %d, %v", status, err)
+		t.Errorf("a probe above the limit: got status %d, %v; want 200", status, err)
 	}
 	if status, err := get("/watch"); err == nil {
-		t.Errorf("a watch more: %d", status)
+		t.Errorf("a watch above the limit: got status %d, want a connection error", status)
 	}
 
 	close(release)
 	running.Wait()
 	for _, path := range []string{"/kv", "/watch"} {
 		if status, err := get(path); status != http.StatusOK {
-			t.Errorf("%s when they have ended: %d, %v", path, status, err)
+			t.Errorf("%s after the long requests: got status %d, %v; want 200", path, status, err)
 		}
 	}
 }
@@ -184,7 +184,7 @@ func TestPagesCanReadRefusals(t *testing.T) {
 		r.Header.Set("Origin", origin)
 		handler.ServeHTTP(w, r)
 		if want := map[string]int{"PUT": http.StatusServiceUnavailable, "OPTIONS": http.StatusNoContent}[method]; w.Code != want {
-			t.Errorf("%s %s of %s: %d", method, path, origin, w.Code)
+			t.Errorf("%s %s of %s: got status %d, want %d", method, path, origin, w.Code, want)
 		}
 		if method == http.MethodPut && !strings.Contains(w.Body.String(), `"kind":"unavailable"`) {
 			t.Errorf("the refusal is %s, want its kind in it", w.Body)
@@ -206,7 +206,7 @@ func TestPagesCanReadRefusals(t *testing.T) {
 		} {
 			for origin, want := range map[string]string{"https://app.example": "https://app.example", "https://evil.example": ""} {
 				if got := refused(request.method, request.path, origin).Get("Access-Control-Allow-Origin"); got != want {
-					t.Errorf("%s of %s: allowed is %q", request, origin, got)
+					t.Errorf("%s of %s: the allowed origin is %q, want %q", request, origin, got, want)
 				}
 			}
 		}

@@ -57,7 +57,8 @@ func TestProbesOfNodesThatAreNotReady(t *testing.T) {
 			w := httptest.NewRecorder()
 			mux.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 			if w.Code != want.status || w.Body.String() != want.body {
-				t.Errorf("%s of a node that is %s: %d %q", path, test.state, w.Code, w.Body)
+				t.Errorf("%s of a node that is %s: got %d %q, want %d %q",
+					path, test.state, w.Code, w.Body, want.status, want.body)
 			}
 		}
 	}
