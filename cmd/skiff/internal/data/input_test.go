@@ -22,7 +22,8 @@ func inUTF16(text string, order binary.AppendByteOrder) string {
 	return string(b)
 }
 
-// TestWindowsEncodings checks each kind of input with a byte-order mark, and in UTF-16.
+// TestWindowsEncodings checks that each kind of input is accepted with a byte-order mark, and
+// refused in UTF-16.
 func TestWindowsEncodings(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -30,15 +31,16 @@ func TestWindowsEncodings(t *testing.T) {
 	settings := `{"nodes": ["` + c.Getenv["SKIFF_NODES"] + `"]}`
 
 	for _, test := range []struct {
-		text string
-		args []string
+		text           string
+		args           []string
+		wantDumpAdvice bool // the refusal of UTF-16 recommends "skiff dump FILE"
 	}{
-		{"k\tv\n", []string{"load", file, "--format", "tsv"}},
-		{"key,value\nk,v\n", []string{"load", file, "--format", "csv"}},
-		{`{"key":"k","value":"v"}` + "\n", []string{"load", file}},
-		{"put k v\n", []string{"batch", "--file", file}},
-		{"put k v\n", []string{"txn", "--file", file}},
-		{settings, []string{"put", "k", "v", "--config", file}},
+		{text: "k\tv\n", args: []string{"load", file, "--format", "tsv"}, wantDumpAdvice: true},
+		{text: "key,value\nk,v\n", args: []string{"load", file, "--format", "csv"}, wantDumpAdvice: true},
+		{text: `{"key":"k","value":"v"}` + "\n", args: []string{"load", file}, wantDumpAdvice: true},
+		{text: "put k v\n", args: []string{"batch", "--file", file}},
+		{text: "put k v\n", args: []string{"txn", "--file", file}},
+		{text: settings, args: []string{"put", "k", "v", "--config", file}},
 	} {
 		clitest.Write(t, file, textfile.ByteOrderMark+test.text)
 		c.OK(t, test.args...)
@@ -53,9 +55,13 @@ func TestWindowsEncodings(t *testing.T) {
 			"without a mark":          inUTF16(test.text, binary.LittleEndian),
 		} {
 			clitest.Write(t, file, text)
-			if r := c.Run(t, test.args...); r.Code == 0 || !strings.Contains(r.Stderr, "UTF-16") ||
-				strings.Contains(r.Stderr, "skiff dump FILE") != (test.args[0] == "load") {
-				t.Errorf("%s, %s: %+v", test.args, name, r)
+			r := c.Run(t, test.args...)
+			if r.Code == 0 || !strings.Contains(r.Stderr, "UTF-16") {
+				t.Errorf("%s, %s: got %+v, want a failure with 'UTF-16'", test.args, name, r)
+			}
+			if got := strings.Contains(r.Stderr, "skiff dump FILE"); got != test.wantDumpAdvice {
+				t.Errorf("%s, %s: advice on dumps: got %v, want %v; stderr is %q",
+					test.args, name, got, test.wantDumpAdvice, r.Stderr)
 			}
 		}
 	}
