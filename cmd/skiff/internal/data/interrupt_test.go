@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -52,7 +53,7 @@ func TestInterruptedWatch(t *testing.T) {
 			ctx, interrupt := context.WithCancel(t.Context())
 			p := commitPrinter{
 				e:           &cli.Env{Stdin: strings.NewReader(""), Stdout: in, Stderr: io.Discard},
-				command:     "FIFO=" + fifo + "; " + test.command,
+				command:     "FIFO=" + shell.Quote(fifo) + "; " + test.command,
 				gracePeriod: test.patience,
 			}
 			done := make(chan error, 1)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/generate"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -130,7 +131,7 @@ func TestResumedLoad(t *testing.T) {
 	if r.Code != 1 {
 		t.Fatalf("with a bad line: got %+v, want exit code 1", r)
 	}
-	for _, want := range []string{file + ":51: ", "up to line 50 ", "--resume " + state} {
+	for _, want := range []string{file + ":51: ", "up to line 50 ", "--resume " + shell.Quote(state)} {
 		if !strings.Contains(r.Stderr, want) {
 			t.Fatalf("with a bad line: stderr is %q, want %q in it", r.Stderr, want)
 		}

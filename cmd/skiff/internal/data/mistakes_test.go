@@ -62,6 +62,8 @@ func TestWarningsOfIgnoredSettings(t *testing.T) {
 	t.Parallel()
 	c, config := clitest.Single(t), filepath.Join(t.TempDir(), "staging.json")
 	clitest.Write(t, config, `{"nodes": ["127.0.0.1:1"]}`)
+	placeholders := strings.NewReplacer("CONFIG", config, "NODE", c.Getenv["SKIFF_NODES"])
+
 	for line, want := range map[string]string{
 		"scan --prefix a/ --prefix=b/":            `warning: --prefix "a/" is ignored`,
 		"-o hex scan -o raw":                      `warning: --output "hex" is ignored`,
@@ -72,7 +74,12 @@ func TestWarningsOfIgnoredSettings(t *testing.T) {
 		"put -- --ttl=1h --ttl=2h":                "",
 		"serve NODE --expect 3 --expect 5 --dir=": "",
 	} {
-		r := c.Run(t, strings.Fields(strings.NewReplacer("CONFIG", config, "NODE", c.Getenv["SKIFF_NODES"]).Replace(line))...)
+		args := strings.Fields(line)
+		for i, arg := range args {
+			args[i] = placeholders.Replace(arg) // after the split, since a path can contain spaces
+		}
+
+		r := c.Run(t, args...)
 		if want == "" && strings.Contains(r.Stderr, "warning") || want != "" && (r.Code != 0 || !strings.Contains(r.Stderr, want)) {
 			t.Errorf("%s: got %+v, want the warning %q", line, r, want)
 		}

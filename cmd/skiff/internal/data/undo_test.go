@@ -48,10 +48,14 @@ func withUndoSite(t *testing.T, test func(s *undoSite)) {
 	})
 }
 
+// run runs a command on the backup file. It splits flags at spaces, so they must contain no path:
+// BACKUP stands for that of the backup file.
 func (s *undoSite) run(ctx context.Context, stdin io.Reader, command, flags string) clitest.Result {
 	args := []string{command, s.backup, "--node", s.Address(0) + "," + s.Address(1) + "," + s.Address(2)}
-	return clitest.RunOn(ctx, skiff.DialOptions{Transport: s.Transport("cli"), TLS: s.TLS("cli")}, stdin,
-		append(args, strings.Fields(flags)...)...)
+	for flag := range strings.FieldsSeq(flags) {
+		args = append(args, strings.ReplaceAll(flag, "BACKUP", s.backup))
+	}
+	return clitest.RunOn(ctx, skiff.DialOptions{Transport: s.Transport("cli"), TLS: s.TLS("cli")}, stdin, args...)
 }
 
 // want runs a command on the backup file, and checks its exit code and a part of its standard error.

@@ -67,7 +67,7 @@ func TestUndoRefusesAnAbandonedHistory(t *testing.T) {
 			s.write("k=abandoned")
 		}
 		s.want(0, "", "backup", "")
-		interrupted := fmt.Sprintf("--plan %s-plan --from %d", s.backup, s.write("k"))
+		interrupted := fmt.Sprint("--plan BACKUP-plan --from ", s.write("k"))
 		s.leavePlan(interrupted)
 
 		s.whileStopped(s.PutBackDisk)
