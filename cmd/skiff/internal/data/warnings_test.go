@@ -33,9 +33,11 @@ func TestBackslashWarning(t *testing.T) {
 			}
 		}
 	}
+
 	if r := c.Run(t, "txn", `if a\b absent`); !strings.Contains(r.Stderr, `arguments:1: the backslash in \b`) {
 		t.Errorf("a condition in an argument: got %+v, want a warning about its backslash", r)
 	}
+
 	if r := c.With(strings.Repeat("put k a\\b\n", 100)).Run(t, "batch"); strings.Count(r.Stderr, "\n") != 11 {
 		t.Errorf("want ten warnings and a note: %s", r.Stderr)
 	}

@@ -51,6 +51,7 @@ func TestWatch(t *testing.T) {
 			Deleted    bool
 		}
 	}
+
 	lines := strings.Split(strings.TrimSpace(c.OK(t, "watch", "--after", begin, "--limit", "3", "-o", "jsonl")), "\n")
 	var last commit
 	for _, line := range lines {
@@ -59,6 +60,7 @@ func TestWatch(t *testing.T) {
 			t.Fatalf("decode %q: %v", line, err)
 		}
 	}
+
 	if len(lines) != 4 {
 		t.Errorf("got %d lines, want 4: %q", len(lines), lines)
 	}
