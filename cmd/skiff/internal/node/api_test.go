@@ -15,8 +15,10 @@ import (
 func TestServeAPI(t *testing.T) {
 	t.Parallel()
 	address := clustertest.FreeAddresses(t, 1)[0]
-	s := clitest.StartServe(t, address, "--in-memory", "--api", "127.0.0.1:0", "--api-origin", "https://app.example:443", "--api-origin", "https://*.example")
+	s := clitest.StartServe(t, address, "--in-memory", "--api", "127.0.0.1:0",
+		"--api-origin", "https://app.example:443", "--api-origin", "https://*.example")
 	defer s.Stop()
+
 	url, warnings := "", ""
 	for url == "" && s.Log.Scan() {
 		if strings.HasPrefix(s.Log.Text(), "warning: --api-origin") {
@@ -27,13 +29,16 @@ func TestServeAPI(t *testing.T) {
 		}
 	}
 	s.AwaitReady(t, address)
+
 	clitest.On(address).OK(t, "put", "k", "v")
 	if status, body := clitest.Fetch(t, url); status != 200 || body != `{"key":"k","value":"v"}`+"\n" {
 		t.Errorf("%d, %q", status, body)
 	}
+
 	if !strings.Contains(warnings, "https://*.example") || strings.Contains(warnings, "app.example") {
 		t.Errorf("the warnings are %q", warnings)
 	}
+
 	for path, want := range map[string]int{"/readyz": 200, "/healthz": 200, "/kv": 403} {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, strings.TrimSuffix(url, "/kv")+path, nil)
 		require.NoError(t, err)
@@ -45,6 +50,7 @@ func TestServeAPI(t *testing.T) {
 			t.Errorf("a load balancer gets %s for %s, want %d", answer.Status, path, want)
 		}
 	}
+
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, url+"/a//b", strings.NewReader("v"))
 	require.NoError(t, err)
 	answer, err := http.DefaultClient.Do(r)
@@ -53,8 +59,10 @@ func TestServeAPI(t *testing.T) {
 	if answer.StatusCode != http.StatusNoContent || clitest.On(address).OK(t, "get", "a//b") != "v" {
 		t.Errorf("a key with two slashes: %s", answer.Status)
 	}
+
 	for _, args := range [][]string{
-		{"--api", ":8080"}, {"--api", "8080"}, {"--api-origin", "https://app.example"}, {"--api", "127.0.0.1:0", "--api-origin", "app.example"},
+		{"--api", ":8080"}, {"--api", "8080"}, {"--api-origin", "https://app.example"},
+		{"--api", "127.0.0.1:0", "--api-origin", "app.example"},
 		{"--api", "127.0.0.1:0", "--group", "a", "--dir", t.TempDir()},
 	} {
 		if r := (&clitest.CLI{}).Run(t, append([]string{"serve", "127.0.0.1:9163", "--in-memory"}, args...)...); r.Code != 2 {

@@ -63,7 +63,9 @@ func TestBackupCommands(t *testing.T) {
 	r := clitest.On().Run(t, "restore", file, addresses[0], "--dir", restored, "-o", "json")
 	var report backup.RestoreReport
 	decode(t, r.Stdout, &report)
-	for _, text := range []string{"skiff serve " + addresses[0] + " --dir '" + restored + "'", "--join " + addresses[0], "'skiff link resume': paris"} {
+	for _, text := range []string{
+		"skiff serve " + addresses[0] + " --dir '" + restored + "'", "--join " + addresses[0], "'skiff link resume': paris",
+	} {
 		if !strings.Contains(r.Stderr, text) {
 			t.Errorf("%q is not in %q", text, r.Stderr)
 		}
@@ -95,6 +97,7 @@ func TestInvalidBackupFiles(t *testing.T) {
 	whole, err := os.ReadFile(file)
 	require.NoError(t, err)
 	c.OK(t, "del", "k")
+
 	for name, test := range map[string]struct{ text, want string }{
 		"cut off":        {string(whole[:len(whole)-1]), "cut off"},
 		"changed":        {string(bytes.Replace(whole, []byte{'v'}, []byte{'w'}, 1)), "damaged"},
@@ -110,6 +113,7 @@ func TestInvalidBackupFiles(t *testing.T) {
 			}
 		}
 	}
+
 	if got := c.OK(t, "scan"); got != "" {
 		t.Errorf("%q was loaded", got)
 	}
@@ -137,6 +141,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 	c := clitest.On(node.Address())
 	dir := t.TempDir()
 	file, restored := filepath.Join(dir, "cluster.skiff"), filepath.Join(dir, "restored")
+
 	c.OK(t, "put", "k", "old")
 	c.OK(t, "backup", file)
 	old, err := os.ReadFile(file)
@@ -148,6 +153,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 	slow := clitest.StartProcess(t, func(*exec.Cmd) {}, "backup", file, "--rate", "1000", "-n", node.Address())
 	await(t, func() bool { left, _ := filepath.Glob(file + ".*.tmp"); return len(left) > 0 && size(left[0]) > 0 })
 	_ = clitest.SignalAndWait(t, slow, syscall.SIGKILL)
+
 	if now, err := os.ReadFile(file); err != nil || !bytes.Equal(now, old) {
 		t.Errorf("the old backup has changed: %v", err)
 	}
@@ -155,6 +161,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 	if err != nil || len(left) != 1 {
 		t.Fatalf("left are %q, %v", left, err)
 	}
+
 	yesterday := time.Now().Add(-24 * time.Hour)
 	clitest.Write(t, file+".mine.tmp", "of the user")
 	require.NoError(t, errors.Join(os.Chtimes(left[0], yesterday, yesterday), os.Chtimes(file+".mine.tmp", yesterday, yesterday)))
@@ -169,6 +176,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 	if _, err := out.Write(whole[:len(whole)/2]); err != nil {
 		t.Fatal(err)
 	}
+
 	await(t, func() bool {
 		_, err := os.Stat(filepath.Join(restored+".restoring", "data", "state"))
 		return err == nil
@@ -176,11 +184,13 @@ func TestKilledBackupAndRestore(t *testing.T) {
 	if r := c.Run(t, "restore", file, "127.0.0.1:9490", "--dir", restored); r.Code == 0 || !strings.Contains(r.Stderr, "in use") {
 		t.Errorf("two restores into one directory: %+v", r)
 	}
+
 	_ = clitest.SignalAndWait(t, half, syscall.SIGKILL)
 	_, _ = in.Close(), out.Close()
 	if _, err := os.Stat(restored); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("there is %s: %v", restored, err)
 	}
+
 	c.OK(t, "restore", file, "127.0.0.1:9490", "--dir", restored)
 	if report, err := skiff.Check(t.Context(), restored); err != nil || len(report.Problems) > 0 || report.Keys != 4 {
 		t.Errorf("restored %+v, %v", report, err)

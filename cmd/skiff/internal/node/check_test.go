@@ -37,7 +37,8 @@ func TestCheck(t *testing.T) {
 
 	var report skiff.CheckReport
 	clitest.Unmarshal(t, c.OK(t, "check", dir, "-o", "json"), &report)
-	if report.Address != addresses[0] || report.Keys != 1 || report.Sum != sums[0].Sum || report.AppliedIndex != sums[0].Index || len(report.Problems) != 0 {
+	if report.Address != addresses[0] || report.Keys != 1 ||
+		report.Sum != sums[0].Sum || report.AppliedIndex != sums[0].Index || len(report.Problems) != 0 {
 		t.Errorf("%+v, and the node had %+v", report, sums)
 	}
 	r := c.Run(t, "check", dir)
@@ -48,11 +49,13 @@ func TestCheck(t *testing.T) {
 	file := filepath.Join(dir, "state", "CURRENT")
 	require.NoError(t, os.WriteFile(file, []byte("state-x"), 0o600))
 	r = c.Run(t, "check", dir)
-	if r.Code != 1 || !strings.Contains(r.Stderr, file) || !strings.Contains(r.Stderr, "otherwise keep it, and restore a backup") || !strings.Contains(r.Stdout, addresses[0]) {
+	if r.Code != 1 || !strings.Contains(r.Stderr, file) ||
+		!strings.Contains(r.Stderr, "otherwise keep it, and restore a backup") || !strings.Contains(r.Stdout, addresses[0]) {
 		t.Errorf("of a damaged directory: %+v", r)
 	}
 	r = c.Run(t, "check", dir, "-o", "json")
-	if err := json.Unmarshal([]byte(r.Stdout), &report); err != nil || r.Code != 1 || r.Stderr != "" || len(report.Problems) != 1 || report.Problems[0].File != file {
+	if err := json.Unmarshal([]byte(r.Stdout), &report); err != nil ||
+		r.Code != 1 || r.Stderr != "" || len(report.Problems) != 1 || report.Problems[0].File != file {
 		t.Errorf("of a damaged directory: %+v, %v", r, err)
 	}
 }

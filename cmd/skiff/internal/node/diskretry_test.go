@@ -26,12 +26,14 @@ func TestKeepServing(t *testing.T) {
 	}
 	full, broken, other := failed(syscall.ENOSPC), failed(syscall.EIO), failed(errors.New("unknown command"))
 	files, memory := failed(syscall.EMFILE), failed(syscall.ENOMEM)
+
 	type life struct {
 		started bool
 		lasts   time.Duration
 		err     error
 	}
 	never := time.Duration(1 << 62)
+
 	for _, test := range []struct {
 		name   string
 		lives  []life          // the runs of the node, in order
@@ -77,7 +79,10 @@ func TestKeepServing(t *testing.T) {
 		},
 		{
 			"out of memory for good",
-			[]life{{true, time.Hour, full}, {true, 5 * time.Second, memory}, {true, 0, memory}, {false, 0, memory}, {false, 0, memory}, {false, 0, memory}, {false, 0, memory}, {false, 0, memory}},
+			[]life{
+				{true, time.Hour, full}, {true, 5 * time.Second, memory}, {true, 0, memory},
+				{false, 0, memory}, {false, 0, memory}, {false, 0, memory}, {false, 0, memory}, {false, 0, memory},
+			},
 			never,
 			[]time.Duration{
 				0, time.Hour + 1*time.Second, time.Hour + 8*time.Second, time.Hour + 12*time.Second, time.Hour + 20*time.Second,
@@ -123,6 +128,7 @@ func TestKeepServing(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), test.signal)
 				defer cancel()
+
 				var stderr bytes.Buffer
 				var begins []time.Duration
 				start := time.Now()
@@ -132,6 +138,7 @@ func TestKeepServing(t *testing.T) {
 					time.Sleep(l.lasts)
 					return l.started, l.err
 				})
+
 				if err != test.want {
 					t.Errorf("it ends with %v, want %v", err, test.want)
 				}

@@ -23,6 +23,7 @@ func TestServeDiverged(t *testing.T) {
 	require.NoError(t, err)
 	dir := t.TempDir()
 	dirOf := func(i int) string { return filepath.Join(dir, string(rune('0'+i))) }
+
 	start := func(i int) *clitest.Serving {
 		args := []string{addresses[i], "--dir", dirOf(i), "--heartbeat-timeout", "200ms"}
 		for j, a := range addresses {
@@ -32,6 +33,7 @@ func TestServeDiverged(t *testing.T) {
 		}
 		return clitest.StartServe(t, args...)
 	}
+
 	nodes := make([]*clitest.Serving, 3)
 	run := func(started ...int) {
 		for _, i := range started {
@@ -47,14 +49,17 @@ func TestServeDiverged(t *testing.T) {
 		nodes[i].Stop()
 		nodes[i].AwaitCode(t)
 	}
+
 	run(0, 1, 2)
 	clitest.On(addresses[0]).OK(t, "put", "before", "v")
+
 	stop(2)
 	stop(1)
 	require.NoError(t, os.CopyFS(filepath.Join(dir, "copy"), os.DirFS(dirOf(1))))
 	run(1)
 	clitest.On(addresses[0]).OK(t, "put", "lost", "v")
 	clitest.On(addresses[1]).OK(t, "get", "lost")
+
 	stop(0)
 	stop(1)
 	require.NoError(t, os.RemoveAll(dirOf(1)))
@@ -69,6 +74,7 @@ func TestServeDiverged(t *testing.T) {
 	if line := nodes[0].AwaitLine(t, "failed "+addresses[0]); !strings.Contains(line, "skiff recover") {
 		t.Errorf("it says %q", line)
 	}
+
 	r := clitest.On(addresses[1]).Run(t, "checksum")
 	if r.Code != 5 || !strings.Contains(r.Stdout, "differs") || !strings.Contains(r.Stderr, addresses[0]+" differs") {
 		t.Errorf("checksum: %+v", r)
@@ -76,6 +82,7 @@ func TestServeDiverged(t *testing.T) {
 	if r := clitest.On(addresses[1]).OK(t, "peers"); !strings.Contains(r, "failed") {
 		t.Errorf("peers: %s", r)
 	}
+
 	nodes[0].Stop()
 	if code := nodes[0].AwaitCode(t); code != 1 {
 		t.Errorf("exit code %d", code)

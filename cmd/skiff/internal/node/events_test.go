@@ -22,11 +22,13 @@ func TestServeEvents(t *testing.T) {
 	e := &cli.Env{Stdout: &out, Stderr: &out}
 	node, err := skiff.New("/ip4/127.0.0.1/tcp/9490", skiff.Options{Dir: filepath.Join(t.TempDir(), "missing", "\x00")})
 	require.NoError(t, err)
+
 	events := node.Subscribe(eventBuffer)
 	if err := node.Start(t.Context()); err == nil {
 		t.Fatal("a directory without a possible name")
 	}
 	printEvents(e, events)
+
 	var kinds []string
 	for line := range strings.Lines(out.String()) {
 		var event struct{ Event, Node, Time string }
@@ -47,7 +49,8 @@ func TestServeEvents(t *testing.T) {
 	for _, event := range []skiff.Event{skiff.Warning{Err: cause}, skiff.PeerFailed{Peer: "b", Err: cause}, skiff.Damaged{Err: cause}} {
 		out.Reset()
 		require.NoError(t, PrintEvent(&out, event))
-		if got := out.String(); !strings.Contains(got, `"Err":"disk on fire"`) || !strings.Contains(got, fmt.Sprintf(`"Event":%q`, event.Kind())) {
+		if got := out.String(); !strings.Contains(got, `"Err":"disk on fire"`) ||
+			!strings.Contains(got, fmt.Sprintf(`"Event":%q`, event.Kind())) {
 			t.Errorf("printed %s", got)
 		}
 	}

@@ -66,11 +66,13 @@ func serviceManager(t *testing.T) (c *clitest.CLI, received func() string) {
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	require.NoError(t, err)
 	t.Cleanup(func() { l.Close() })
+
 	return &clitest.CLI{Getenv: map[string]string{"NOTIFY_SOCKET": socket}}, func() string {
 		const end = "END" // sentinel, queued behind all earlier messages
 		if _, err := l.WriteTo([]byte(end), l.LocalAddr()); err != nil {
 			t.Fatal(err)
 		}
+
 		var all []string
 		message := make([]byte, 100)
 		for {
@@ -180,7 +182,8 @@ func TestServeGroupsWhenOneFails(t *testing.T) {
 	resp, err := http.Get("http://" + address.Short(machines[1]) + "/healthz")
 	require.NoError(t, err)
 	body, err := io.ReadAll(resp.Body)
-	if want := "customers: leader\norders: failed\n"; err != nil || resp.StatusCode != http.StatusServiceUnavailable || string(body) != want {
+	if want := "customers: leader\norders: failed\n"; err != nil ||
+		resp.StatusCode != http.StatusServiceUnavailable || string(body) != want {
 		t.Errorf("/healthz: %s %q, %v", resp.Status, body, err)
 	}
 	_ = resp.Body.Close() // already read

@@ -48,6 +48,7 @@ func TestServeHTTP(t *testing.T) {
 		s := clitest.StartServe(t, args...)
 		address := s.HTTPAddress(t)
 		s.AwaitReady(t, addresses[0])
+
 		for path, want := range map[string]struct {
 			status int
 			body   string
@@ -66,6 +67,7 @@ func TestServeHTTP(t *testing.T) {
 			}
 		}
 		awaitPage(t, "http://"+address+"/state", "is the only voter") // a busy machine first reports its lack of CPU
+
 		s.Stop()
 		if code := s.AwaitCode(t); code != 0 {
 			t.Errorf("exit code %d", code)
@@ -133,12 +135,14 @@ func apiClient(t *testing.T, handler http.Handler, http2 bool, deaf <-chan struc
 	network := memnet.New()
 	listener, err := network.Host("server").Listen(t.Context(), to)
 	require.NoError(t, err)
+
 	api := daemon.AddAPIFlags(pflag.NewFlagSet("", pflag.ContinueOnError))
 	server, ended, end := api.NewServer(&cli.Env{Stderr: io.Discard}, handler), make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
 		_ = server.Serve(tls.NewListener(listener, layer.HTTP(api.Protocols...)))
 	}()
+
 	transport := &http.Transport{
 		ForceAttemptHTTP2: http2,
 		MaxConnsPerHost:   6,                                     // as in browsers
@@ -151,6 +155,7 @@ func apiClient(t *testing.T, handler http.Handler, http2 bool, deaf <-chan struc
 	if deaf == nil { // an unread response fills this
 		transport.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10}
 	}
+
 	t.Cleanup(func() {
 		close(end)
 		transport.CloseIdleConnections()
@@ -189,7 +194,9 @@ func TestClientsThatReadNothing(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 				clustertest.MustPut(t, db, "k", strings.Repeat("x", 2<<20))
-				keys, begun, ended := web.Handler(db, web.Options{DB: func(*http.Request) (*skiff.DB, error) { return db, nil }}), make(chan struct{}), make(chan int, 1)
+
+				keys, begun, ended := web.Handler(db, web.Options{DB: func(*http.Request) (*skiff.DB, error) { return db, nil }}),
+					make(chan struct{}), make(chan int, 1)
 				var deaf <-chan struct{}
 				if test.deaf {
 					deaf = begun
@@ -199,6 +206,7 @@ func TestClientsThatReadNothing(t *testing.T) {
 					defer func() { _ = recover(); ended <- r.ProtoMajor }()
 					keys.ServeHTTP(w, r)
 				}), test.http2, deaf)
+
 				r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://10.0.0.9"+path, nil)
 				require.NoError(t, err)
 				go func() {
@@ -207,6 +215,7 @@ func TestClientsThatReadNothing(t *testing.T) {
 						_ = answer.Body.Close()
 					}
 				}()
+
 				time.Sleep(time.Minute + time.Second)
 				synctest.Wait()
 				select {
@@ -253,7 +262,9 @@ func TestIdleConnectionsStay(t *testing.T) {
 			client := apiClient(t, http.NotFoundHandler(), http2, nil)
 			for i := range 3 {
 				reused := false
-				ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) { reused = c.Reused }})
+				ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{
+					GotConn: func(c httptrace.GotConnInfo) { reused = c.Reused },
+				})
 				r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://10.0.0.9", nil)
 				require.NoError(t, err)
 				answer, err := client.Do(r)
@@ -275,9 +286,11 @@ func TestCompressedEvents(t *testing.T) {
 	t.Parallel()
 	addresses, err := freeport.Addresses(1)
 	require.NoError(t, err)
-	s := clitest.On(addresses...).Start(t, "outbox", "serve", "--dir", filepath.Join(t.TempDir(), "outbox"), "--http", "127.0.0.1:0", "--max-event", "4")
+	s := clitest.On(addresses...).Start(t, "outbox", "serve",
+		"--dir", filepath.Join(t.TempDir(), "outbox"), "--http", "127.0.0.1:0", "--max-event", "4")
 	address := s.HTTPAddress(t)
 	s.Mute()
+
 	for _, test := range []struct {
 		event, coding string
 		want          int
@@ -286,19 +299,23 @@ func TestCompressedEvents(t *testing.T) {
 		out := gzip.NewWriter(&packed)
 		_, err := io.WriteString(out, test.event)
 		require.NoError(t, errors.Join(err, out.Close()))
+
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+address, &packed)
 		require.NoError(t, err)
 		r.Header.Set("Content-Encoding", test.coding)
 		answer, err := http.DefaultClient.Do(r)
 		require.NoError(t, err)
+
 		if body, err := io.ReadAll(answer.Body); err != nil || answer.StatusCode != test.want {
 			t.Errorf("%q with %s: %s %s, %v", test.event, test.coding, answer.Status, body, err)
 		}
 		require.NoError(t, answer.Body.Close())
 	}
+
 	if _, body := clitest.Fetch(t, "http://"+address+"/status"); !strings.HasPrefix(body, `{"pending":1,"bytes":2,`) {
 		t.Errorf("the status is %s", body)
 	}
+
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
 		t.Errorf("exit code %d", code)

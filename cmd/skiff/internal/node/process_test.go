@@ -41,16 +41,19 @@ func TestServeWithoutReaderOfItsLog(t *testing.T) {
 			if test.pipe == full {
 				testmode.OnlyDeep(t) // slow: the process waits before it drops the last lines
 			}
+
 			addresses, err := freeport.Addresses(1)
 			require.NoError(t, err)
 			args := append([]string{"serve", addresses[0], "--in-memory", "--log-level", "debug", "--peer", ""}, test.args...)
 			node := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stdout, cmd.Stderr = test.pipe, test.pipe }, args...)
+
 			c := clitest.On(addresses...)
 			for begin := time.Now(); c.Run(t, "put", "k", "v").Code != 0; {
 				if time.Since(begin) > clitest.Timeout {
 					t.Fatal("the node takes no writes")
 				}
 			}
+
 			if err := clitest.SignalAndWait(t, node, syscall.SIGTERM); err != nil {
 				t.Error(err)
 			}
@@ -82,6 +85,7 @@ func runUnderSystemd(t *testing.T, args ...string) {
 	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	require.NoError(t, err)
 	defer manager.Close()
+
 	next := func() string {
 		message := make([]byte, 100)
 		if err := manager.SetReadDeadline(time.Now().Add(clitest.Timeout)); err != nil {
@@ -96,6 +100,7 @@ func runUnderSystemd(t *testing.T, args ...string) {
 		}
 		return string(message[:n])
 	}
+
 	stuck, _ := clitest.BrokenPipes(t) // delays the exit of the process
 	node := clitest.StartProcess(t, func(cmd *exec.Cmd) {
 		cmd.Env, cmd.Stderr = append(cmd.Env, "NOTIFY_SOCKET="+socket), stuck
@@ -103,10 +108,12 @@ func runUnderSystemd(t *testing.T, args ...string) {
 	if got := next(); got != "READY=1" {
 		t.Errorf("got %q", got)
 	}
+
 	require.NoError(t, node.Process.Signal(syscall.SIGHUP))
 	if got := next(); got != "STOPPING=1" {
 		t.Errorf("got %q", got)
 	}
+
 	var again sync.WaitGroup
 	defer again.Wait()
 	again.Go(func() {

@@ -25,6 +25,7 @@ func stoppedNode(t *testing.T) (address, dir string) {
 	addresses, err := freeport.Addresses(3)
 	require.NoError(t, err)
 	dir = filepath.Join(t.TempDir(), "node")
+
 	var nodes []*skiff.Node
 	for i, a := range addresses {
 		o := skiff.Options{InMemory: i > 0, Peers: append(append([]string{}, addresses[:i]...), addresses[i+1:]...)}
@@ -33,14 +34,18 @@ func stoppedNode(t *testing.T) (address, dir string) {
 		}
 		nodes = append(nodes, clitest.StartNode(t, a, o))
 	}
+
 	require.NoError(t, nodes[0].WaitReady(clitest.Bounded(t)))
 	require.NoError(t, nodes[0].DB().Put([]byte("k"), []byte("v"), nil))
 	if err := nodes[0].ReadConsensus(clitest.Bounded(t)); err != nil { // this node may not have applied the key yet
 		t.Fatal(err)
 	}
-	if r := clitest.On(addresses[0]).With("yes\n").Run(t, "recover", dir, "--as-single"); r.Code != 1 || r.Stdout != "" || !strings.Contains(r.Stderr, "in use") {
+
+	if r := clitest.On(addresses[0]).With("yes\n").Run(t, "recover", dir, "--as-single"); r.Code != 1 ||
+		r.Stdout != "" || !strings.Contains(r.Stderr, "in use") {
 		t.Errorf("of a running node: %+v", r)
 	}
+
 	for _, n := range nodes {
 		require.NoError(t, n.Stop(clitest.Bounded(t)))
 	}
@@ -59,7 +64,8 @@ func TestRecover(t *testing.T) {
 	}
 	for answer, code := range map[string]int{"": 2, "no\n": 1, "y": 1, "\n": 1} {
 		r := c.With(answer).Run(t, "recover", dir, "--as-single")
-		if r.Code != code || r.Stdout != "" || !strings.Contains(r.Stderr, "nothing was changed") || !strings.Contains(r.Stderr, "LOST") || !strings.Contains(r.Stderr, "COPY") {
+		if r.Code != code || r.Stdout != "" || !strings.Contains(r.Stderr, "nothing was changed") ||
+			!strings.Contains(r.Stderr, "LOST") || !strings.Contains(r.Stderr, "COPY") {
 			t.Errorf("the answer is %q: %+v, want code %d", answer, r, code)
 		}
 	}
@@ -72,7 +78,8 @@ func TestRecover(t *testing.T) {
 	if r.Code != 0 || !strings.Contains(r.Stderr, "Move the data directories") || !strings.Contains(r.Stderr, "--join "+address) {
 		t.Errorf("it does not tell what to do with the other members: %+v", r)
 	}
-	if report.Address != address || report.OldClusterID != before.ClusterID || len(report.OldMembers) != 3 || report.LastIndex != before.LogLast && report.LastIndex != before.SnapshotIndex {
+	if report.Address != address || report.OldClusterID != before.ClusterID || len(report.OldMembers) != 3 ||
+		report.LastIndex != before.LogLast && report.LastIndex != before.SnapshotIndex {
 		t.Errorf("%+v, and the directory was %+v", report, before)
 	}
 	clitest.Unmarshal(t, c.OK(t, "check", dir, "-o", "json"), &after)
@@ -81,7 +88,8 @@ func TestRecover(t *testing.T) {
 	}
 
 	r = c.With("yes\n").Run(t, "recover", dir, "--as-single")
-	if r.Code != 0 || !strings.Contains(r.Stdout, address) || !strings.Contains(r.Stdout, report.ClusterID) || !strings.Contains(r.Stderr, "LOST") {
+	if r.Code != 0 || !strings.Contains(r.Stdout, address) ||
+		!strings.Contains(r.Stdout, report.ClusterID) || !strings.Contains(r.Stderr, "LOST") {
 		t.Errorf("again: %+v", r)
 	}
 
@@ -103,17 +111,21 @@ func TestRepairByRootKeepsOwner(t *testing.T) {
 	if os.Geteuid() != 0 || runtime.GOOS == "windows" {
 		t.Skip("only root can give files away")
 	}
+
 	const service = 12345
 	_, dir := stoppedNode(t)
 	err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error { return os.Chown(path, service, service) })
 	require.NoError(t, err)
+
 	c := clitest.Single(t)
 	backup := filepath.Join(t.TempDir(), "backup")
 	c.OK(t, "backup", backup)
 	restored := filepath.Join(t.TempDir(), "restored")
 	require.NoError(t, errors.Join(os.Mkdir(restored, 0o700), os.Chown(restored, service, service)))
+
 	c.OK(t, "recover", dir, "--as-single", "--yes")
 	c.OK(t, "restore", backup, "127.0.0.1:9490", "--dir", restored)
+
 	for _, dir := range []string{dir, restored} {
 		files := 0
 		err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {

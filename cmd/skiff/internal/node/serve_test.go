@@ -17,6 +17,7 @@ func TestServe(t *testing.T) {
 	address, dir := addresses[0], filepath.Join(t.TempDir(), "node")
 	args := []string{address, "--dir", dir, "--log-store", "wal", "--heartbeat-timeout", "100ms"}
 	c := clitest.On(address)
+
 	for round := range 2 {
 		s := clitest.StartServe(t, args...)
 		s.AwaitReady(t, address)
@@ -26,10 +27,12 @@ func TestServe(t *testing.T) {
 		if got := c.OK(t, "get", "k"); got != "v" {
 			t.Errorf("round %d: got %q", round, got)
 		}
+
 		r := (&clitest.CLI{}).Run(t, "serve", address, "--dir", dir, "--log-store", "wal")
 		if r.Code != 1 || !strings.Contains(r.Stderr, "in use") {
 			t.Errorf("a second node: %+v", r)
 		}
+
 		s.Stop()
 		if code := s.AwaitCode(t); code != 0 {
 			t.Errorf("round %d: exit code %d", round, code)
@@ -38,6 +41,7 @@ func TestServe(t *testing.T) {
 			t.Errorf("after the end: %+v", r)
 		}
 	}
+
 	r := (&clitest.CLI{}).Run(t, "serve", address, "--dir", dir, "--log-store", "bolt")
 	if r.Code != 1 || !strings.Contains(r.Stderr, `has log store "wal", not "bolt"`) {
 		t.Errorf("with another log store: %+v", r)

@@ -120,8 +120,12 @@ func TestServeWaitsForItsDirectory(t *testing.T) {
 			if test.group != "" {
 				address, args = address+"/http-path/"+test.group, append(args, "--group", test.group)
 			}
+
 			stopCleanly(t, serveIn(t, "ready", dir, args...))
-			require.NoError(t, errors.Join(os.CopyFS(filepath.Join(work, "older"), os.DirFS(dir)), os.Symlink("loop", filepath.Join(work, "loop"))))
+			require.NoError(t, errors.Join(
+				os.CopyFS(filepath.Join(work, "older"), os.DirFS(dir)),
+				os.Symlink("loop", filepath.Join(work, "loop")),
+			))
 			s := serveIn(t, "ready", dir, args...)
 			defer stopCleanly(t, s)
 			c := clitest.On(address)
@@ -138,6 +142,7 @@ func TestServeWaitsForItsDirectory(t *testing.T) {
 			if r := c.Run(t, "put", "k", "hidden", "--timeout", "2500ms"); r.Code == 0 { // spans a restart
 				t.Error("a put succeeds without the directory")
 			}
+
 			if test.inPlace != "" {
 				require.NoError(t, os.Remove(path))
 			}

@@ -19,18 +19,21 @@ func TestLogFormatJSON(t *testing.T) {
 	type record struct{ Level, Msg, Node string }
 	s := clitest.StartServe(t, clustertest.FreeAddresses(t, 1)[0], "--in-memory", "--log-format", "json")
 	defer s.Stop()
+
 	var r record // keeps Node from an earlier line
 	for !strings.HasPrefix(r.Msg, "ready /") || r.Node == "" {
 		if !s.Log.Scan() || json.Unmarshal(s.Log.Bytes(), &r) != nil {
 			t.Fatalf("not JSON: %s", s.Log.Text())
 		}
 	}
+
 	for _, command := range []string{"mirror", "watch", "lock", "outbox serve"} {
 		help := (&clitest.CLI{}).Run(t, append(strings.Fields(command), "--help")...)
 		if !strings.Contains(help.Stdout, "--log-format") {
 			t.Errorf("%s has no --log-format", command)
 		}
 	}
+
 	failed := (&clitest.CLI{}).Run(t, "serve", "127.0.0.1:9163", "--log-format", "json")
 	first, _, _ := strings.Cut(failed.Stderr, "\n")
 	if json.Unmarshal([]byte(first), &r) != nil || r.Level != "ERROR" || !strings.Contains(r.Msg, "--dir") {
@@ -45,6 +48,7 @@ func TestSizeFlags(t *testing.T) {
 	if testmode.Race {
 		t.Skip("with -race, a write of 17 MiB can outlast the HTTP API's timeout")
 	}
+
 	address := clustertest.FreeAddresses(t, 1)[0]
 	s := clitest.StartServe(t, address, "--in-memory", "--api", "127.0.0.1:0",
 		"--max-key-size", "10", "--max-value-size", "17MiB", "--max-batch-size", "18MiB", "--max-read-set", "2MiB")
@@ -54,6 +58,7 @@ func TestSizeFlags(t *testing.T) {
 		api, found = strings.CutPrefix(s.Log.Text(), "api on ")
 	}
 	s.AwaitReady(t, address)
+
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+api+"/kv/k", strings.NewReader(strings.Repeat("v", 17<<20)))
 	require.NoError(t, err)
 	answer, err := http.DefaultClient.Do(r)
@@ -62,6 +67,7 @@ func TestSizeFlags(t *testing.T) {
 	if answer.StatusCode != http.StatusNoContent {
 		t.Errorf("a value of 17 MiB: %s", answer.Status)
 	}
+
 	if r := clitest.On(address).Run(t, "put", "eleven-long", "v"); r.Code != 1 || !strings.Contains(r.Stderr, "--max-key-size") {
 		t.Errorf("a long key: exit code %d, %s", r.Code, r.Stderr)
 	}
@@ -145,7 +151,8 @@ func TestChangedPlacementFlagsAreReported(t *testing.T) {
 	args, err := cli.SplitWords(strings.TrimSuffix(command, `"`))
 	require.NoError(t, err)
 	clitest.On(address).OK(t, args...)
-	if got, want := clitest.On(address).OK(t, "placement", "show"), "voters        5\nsurvive       node\nreplace after 10s\n"; got != want {
+	if got, want := clitest.On(address).OK(t, "placement", "show"),
+		"voters        5\nsurvive       node\nreplace after 10s\n"; got != want {
 		t.Errorf("after %s, the policy is\n%s\nwant\n%s", command, got, want)
 	}
 }

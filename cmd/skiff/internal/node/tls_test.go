@@ -80,20 +80,24 @@ func TestServeTLS(t *testing.T) {
 	s := clitest.StartServe(t, append([]string{addresses[0], "--in-memory", "--http", "127.0.0.1:0"}, node...)...)
 	web := s.HTTPAddress(t)
 	s.AwaitReady(t, addresses[0])
+
 	c := clitest.On(addresses[0])
 	c.OK(t, append([]string{"put", "k", "v"}, client...)...)
 	if got := c.OK(t, append([]string{"peers"}, client...)...); !strings.Contains(got, "required") {
 		t.Errorf("peers: %s", got)
 	}
+
 	if r := c.Run(t, "get", "k"); r.Code != 7 || !strings.Contains(r.Stderr, "accepts only connections with TLS") {
 		t.Errorf("without TLS: %+v", r)
 	}
+
 	config := filepath.Join(dir, "config.json")
 	content := `{"tls_ca": "` + client[1] + `", "tls_cert": "` + client[3] + `", "tls_key": "` + client[5] + `"}`
 	require.NoError(t, os.WriteFile(config, []byte(content), 0o600))
 	if got := c.OK(t, "get", "k", "--config", config); got != "v" {
 		t.Errorf("with a configuration file: %q", got)
 	}
+
 	c.Getenv["SKIFF_TLS_CA"], c.Getenv["SKIFF_TLS_CERT"], c.Getenv["SKIFF_TLS_KEY"] = client[1], client[3], client[5]
 	if got := c.OK(t, "get", "k"); got != "v" {
 		t.Errorf("with environment variables: %q", got)
@@ -105,6 +109,7 @@ func TestServeTLS(t *testing.T) {
 	require.NoError(t, err)
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(ca)
+
 	for path, want := range map[string][2]int{"/readyz": {200, 200}, "/metrics": {403, 200}, "/": {403, 200}, "/state": {403, 200}} {
 		for i, certificates := range [][]tls.Certificate{nil, {pair}} {
 			transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool, Certificates: certificates}}
@@ -118,6 +123,7 @@ func TestServeTLS(t *testing.T) {
 			}
 		}
 	}
+
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
 		t.Errorf("exit code %d", code)
@@ -180,6 +186,7 @@ func TestAccess(t *testing.T) {
 	require.NoError(t, err)
 	s := clitest.StartServe(t, append([]string{addresses[0], "--in-memory"}, node...)...)
 	s.AwaitReady(t, addresses[0])
+
 	c := clitest.On(addresses[0])
 	with := func(flags []string, args ...string) clitest.Result { return c.Run(t, append(args, flags...)...) }
 	ok := func(flags []string, args ...string) string {
@@ -190,29 +197,36 @@ func TestAccess(t *testing.T) {
 		}
 		return r.Stdout
 	}
+
 	if r := with(client, "access", "grant", "app", "--administer"); r.Code != 9 {
 		t.Errorf("a client grants itself the first permissions: got %+v, want exit code 9", r)
 	}
 	for _, first := range []bool{true, false} {
-		if r := with(node, "access", "grant", "root", "--administer"); r.Code != 0 || strings.Contains(r.Stderr, "permissions are enforced from now on") != first {
+		if r := with(node, "access", "grant", "root", "--administer"); r.Code != 0 ||
+			strings.Contains(r.Stderr, "permissions are enforced from now on") != first {
 			t.Errorf("the first administrator: %v, %+v", first, r)
 		}
 	}
+
 	ok(node, "access", "grant", "app", "--read", "a/", "--write", "a/")
-	if r := with(node, "access", "grant", "all", "--write", "", "--read", "a/"); r.Code != 0 || !strings.Contains(r.Stderr, "all may write all keys") || strings.Contains(r.Stderr, "may read") {
+	if r := with(node, "access", "grant", "all", "--write", "", "--read", "a/"); r.Code != 0 ||
+		!strings.Contains(r.Stderr, "all may write all keys") || strings.Contains(r.Stderr, "may read") {
 		t.Errorf("an empty prefix: %+v", r)
 	}
 	if r := with(node, "access", "grant", "all", "--write-all", "--read-all"); r.Code != 0 || strings.Contains(r.Stderr, "may") {
 		t.Errorf("all keys: %+v", r)
 	}
+
 	ok(node, "access", "revoke", "all", "--write", "", "--read-all")
 	if r := with(node, "access", "check", "all", "write", "b"); r.Code != 9 {
 		t.Errorf("after revoke: %+v", r)
 	}
+
 	ok(client, "put", "a/1", "v")
 	if r := with(client, "get", "b"); r.Code != 9 || !strings.Contains(r.Stderr, `may not read key "b"`) {
 		t.Errorf("another key: %+v", r)
 	}
+
 	if got := ok(node, "access", "list"); !strings.Contains(got, `"a/"`) || !strings.Contains(got, "root") {
 		t.Errorf("the list is %s", got)
 	}
@@ -222,43 +236,53 @@ func TestAccess(t *testing.T) {
 	if r := with(node, "access", "check", "app", "administer"); r.Code != 9 {
 		t.Errorf("check: %+v", r)
 	}
+
 	ok(node, "access", "grant", "till", "--create", "event/")
 	if got := ok(node, "access", "check", "till", "create", "event/1"); got != "yes\n" {
 		t.Errorf("check: %q", got)
 	}
-	if r := with(node, "access", "check", "till", "write", "event/1"); r.Code != 9 || !strings.Contains(r.Stderr, `may not write key "event/1"`) {
+	if r := with(node, "access", "check", "till", "write", "event/1"); r.Code != 9 ||
+		!strings.Contains(r.Stderr, `may not write key "event/1"`) {
 		t.Errorf("a role that may only create writes: %+v", r)
 	}
 	if got := ok(node, "access", "list", "-o", "jsonl"); !strings.Contains(got, `"create":["event/"]`) {
 		t.Errorf("the list is %s", got)
 	}
-	if r := with(node, "access", "revoke", "till", "--create", "events/"); r.Code == 0 || !strings.Contains(r.Stderr, `no permission to create "events/"; it has "event/"`) {
+
+	if r := with(node, "access", "revoke", "till", "--create", "events/"); r.Code == 0 ||
+		!strings.Contains(r.Stderr, `no permission to create "events/"; it has "event/"`) {
 		t.Errorf("a misspelt prefix: %+v", r)
 	}
 	ok(node, "access", "revoke", "till", "--create", "event/")
+
 	ok(node, "access", "grant", "app", "--create", "event/")
 	ok(client, "append", "event/", "v")
 	ok(client, "put", "event/1", "v", "--if-absent")
 	if r := with(client, "put", "event/1", "w"); r.Code != 9 || !strings.Contains(r.Stderr, `no right to write key "event/1"`) {
 		t.Errorf("an event is changed: %+v", r)
 	}
+
 	file := filepath.Join(dir, "token")
 	require.NoError(t, os.WriteFile(file, []byte(ok(node, "access", "token", "app")), 0o600))
 	token := []string{"--tls-ca", client[1], "--token-file", file}
 	if got := ok(token, "get", "a/1"); got != "v" {
 		t.Errorf("with a token: %q", got)
 	}
+
 	ok(node, "access", "token", "app", "--revoke")
 	if r := with(token, "get", "a/1"); r.Code != 9 {
 		t.Errorf("with a revoked token: %+v", r)
 	}
+
 	ok(node, "access", "revoke", "app", "--write", "a/")
 	if r := with(client, "put", "a/1", "v"); r.Code != 9 {
 		t.Errorf("after revoke: %+v", r)
 	}
+
 	if r := with(node, "access", "remove", "root"); r.Code != 1 || !strings.Contains(r.Stderr, "administer") {
 		t.Errorf("the last administrator: %+v", r)
 	}
+
 	s.Stop()
 	s.AwaitCode(t)
 }
