@@ -23,6 +23,7 @@ func TestShellAtATerminal(t *testing.T) {
 	}, "shell")
 	_ = program.Close() // so that the terminal reaches EOF when the process exits
 	defer time.AfterFunc(clitest.Timeout, func() { _ = cmd.Process.Kill() }).Stop()
+
 	shown := bufio.NewReader(user)
 	await := func(text string) {
 		t.Helper()
@@ -41,16 +42,20 @@ func TestShellAtATerminal(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	await("skiff> ")
 	enter("put k v\r")
 	await("skiff> ")
+
 	enter("watch k --with-state\r")
 	await("k\tv\r\n") // the command is running
 	enter("\x03")
 	await("skiff> ")
+
 	enter("get k\r")
 	await("v\r\n")
 	await("skiff> ")
+
 	enter("quit\r")
 	if err := cmd.Wait(); err != nil {
 		t.Error(err)

@@ -77,7 +77,8 @@ var features = []feature{
 		return err
 	}},
 	{"mirror from this cluster", func(ctx context.Context, s *site, db *skiff.DB) error {
-		return mirror.Run(ctx, db, mirror.Cluster(s.remote.DB()), mirror.Options{Prefix: []byte("cold/"), Into: newKey("from/"), Once: true})
+		return mirror.Run(ctx, db, mirror.Cluster(s.remote.DB()),
+			mirror.Options{Prefix: []byte("cold/"), Into: newKey("from/"), Once: true})
 	}},
 	{"mirror into this cluster", func(ctx context.Context, s *site, db *skiff.DB) error {
 		prefix := newKey("into/")
@@ -253,10 +254,12 @@ func TestFeaturesInDegradedModes(t *testing.T) {
 				s.ok("mirror", "add", "remote", "--from", s.remote.Address(), "--prefix", "stored/")
 				s.ok("link", "add", "remote", s.remote.Address(), "--prefix", "partner/")
 				time.Sleep(5 * time.Second) // let both start
+
 				var clients []*skiff.DB
 				for range features {
 					clients = append(clients, s.dial("main"))
 				}
+
 				mode.begin(s)
 				time.Sleep(15 * time.Second) // a disk counts as hung after 10 s
 				for i, f := range features {
@@ -264,7 +267,9 @@ func TestFeaturesInDegradedModes(t *testing.T) {
 						t.Errorf("%s: %s, and the manual says: %s", f.name, got, want)
 					}
 				}
+
 				mode.status(s)
+
 				mode.remedy(s)
 				s.waitReady()
 				time.Sleep(3 * time.Second) // a hung-disk report stays valid this long
@@ -273,6 +278,7 @@ func TestFeaturesInDegradedModes(t *testing.T) {
 						t.Errorf("%s after the remedy: %s", f.name, got)
 					}
 				}
+
 				s.says("peers", "survives 1 more failure")
 				s.ok("checksum")
 			})
@@ -292,12 +298,14 @@ func TestDelPrefixWaitsForSpace(t *testing.T) {
 		for i := range 300 { // 18 MB, more than one batch can hold
 			clustertest.MustPut(t, db, fmt.Sprintf("old/%060000d", i), "")
 		}
+
 		for _, m := range s.machines {
 			disk := m.disks["main"]
 			disk.Slow(500 * time.Millisecond)
 			time.AfterFunc(3*time.Second, func() { disk.ReportFree(1) })
 			defer time.AfterFunc(fullFor, func() { disk.ReportFree(1 << 30) }).Stop()
 		}
+
 		begun := time.Now()
 		if r := s.run("del", "--prefix", "old/"); r.Code != 0 || time.Since(begun) < fullFor {
 			t.Errorf("after %v: %+v", time.Since(begun), r)

@@ -53,8 +53,14 @@ func newSite(t *testing.T) *site {
 	ca := clustertest.NewAuthority(t)
 	s := &site{t: t, net: memnet.New(), tls: ca.Files(ca.Member([]string{"skiff"}, 365*24*time.Hour))}
 	s.tls.MemberName = "skiff"
+
 	for i := range 3 {
-		m := &machine{host: fmt.Sprintf("/ip4/10.0.0.%d/tcp/9490", i+1), disks: map[string]*simdisk.Disk{}, stops: map[string]func(){}, nodes: map[string]*skiff.Node{}}
+		m := &machine{
+			host:  fmt.Sprintf("/ip4/10.0.0.%d/tcp/9490", i+1),
+			disks: map[string]*simdisk.Disk{},
+			stops: map[string]func(){},
+			nodes: map[string]*skiff.Node{},
+		}
 		var err error
 		m.port, err = skiff.NewNetwork(m.host, skiff.NetworkOptions{Transport: s.net.Host(m.host), TLS: s.tls})
 		require.NoError(t, err)
@@ -65,6 +71,7 @@ func newSite(t *testing.T) *site {
 		}
 		s.machines = append(s.machines, m)
 	}
+
 	s.remote = s.startAlone("/ip4/10.1.0.1/tcp/9490", nil)
 	for i := range s.machines {
 		s.start(i)
@@ -79,6 +86,7 @@ func (s *site) fill() {
 	s.waitReady()
 	ctx, db := s.t.Context(), s.dial("main")
 	require.NoError(s.t, db.Cluster().Grant(ctx, "admin", skiff.Rights{Administer: true}))
+
 	for _, key := range []string{"cold/a", badKey, "cold/z"} {
 		value := strings.Repeat(".", 8<<10)
 		if key == badKey {
@@ -86,10 +94,12 @@ func (s *site) fill() {
 		}
 		clustertest.MustPut(s.t, db, key, value)
 	}
+
 	for _, m := range s.machines {
 		require.NoError(s.t, m.nodes["main"].ReadConsensus(ctx))
 		require.NoError(s.t, m.nodes["main"].DB().CompactRange(util.Range{}))
 	}
+
 	for _, group := range siteGroups {
 		first := s.machines[0].nodes[group]
 		if first.Leader() != first.Address() {

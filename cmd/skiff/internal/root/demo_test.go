@@ -200,18 +200,24 @@ func TestDemoScriptFailures(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	dir := t.TempDir()
+
 	c := (&clitest.CLI{}).With("put k v\nexpect w get k\nget nosuch\nput k 'w\nhas k\n")
 	r := c.Run(t, "demo", "--dir", dir)
 	if want := "skiff: standard input:2: got \"v\", expected \"w\"\n"; r.Code != 1 || r.Stderr != want || r.Stdout != "v\n" {
 		t.Errorf("got %+v, want exit code 1, stdout \"v\\n\" and stderr %q", r, want)
 	}
-	if r := c.With("help\nwatch k\n").Run(t, "demo", "--dir", dir); r.Code != 2 || !strings.Contains(r.Stderr, "standard input:2: 'skiff watch' is not in the demo: run it in another shell") {
+
+	if r := c.With("help\nwatch k\n").Run(t, "demo", "--dir", dir); r.Code != 2 ||
+		!strings.Contains(r.Stderr, "standard input:2: 'skiff watch' is not in the demo: run it in another shell") {
 		t.Errorf("watch: %+v", r)
 	}
+
 	r = c.With("expect v get k\nget nosuch\nput k 'w\nhas k\n").Run(t, "demo", "--dir", dir, "--keep-going")
-	if r.Code != 3 || !strings.HasPrefix(r.Stderr, "skiff: standard input:2: \"nosuch\"") || !strings.Contains(r.Stderr, "skiff: standard input:3: a quote is not closed") || r.Stdout != "v\ntrue\n" {
+	if r.Code != 3 || !strings.HasPrefix(r.Stderr, "skiff: standard input:2: \"nosuch\"") ||
+		!strings.Contains(r.Stderr, "skiff: standard input:3: a quote is not closed") || r.Stdout != "v\ntrue\n" {
 		t.Errorf("--keep-going: %+v", r)
 	}
+
 	stop, err := root.StartDemo(t.Context(), dir)
 	require.NoError(t, err)
 	if r := c.Run(t, "demo", "--dir", dir); r.Code == 0 || !strings.Contains(r.Stderr, "in use") {
@@ -220,10 +226,12 @@ func TestDemoScriptFailures(t *testing.T) {
 	if err := stop(); err != nil {
 		t.Error(err)
 	}
+
 	clitest.Write(t, filepath.Join(dir, "addresses.json"), "[]")
 	if r := c.Run(t, "demo", "--dir", dir); r.Code != 1 || !strings.Contains(r.Stderr, "damaged") {
 		t.Errorf("damaged directory: %+v", r)
 	}
+
 	if r := c.Run(t, "demo", "--script", filepath.Join(dir, "nosuch")); r.Code != 1 {
 		t.Errorf("no script: %+v", r)
 	}

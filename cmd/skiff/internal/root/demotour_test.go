@@ -69,17 +69,20 @@ func TestDemoSaysThatItWaits(t *testing.T) {
 		code <- root.Run(t.Context(), e, []string{"demo"})
 	}()
 	defer typing.Close()
+
 	notice, err := bufio.NewReader(log).ReadString('\n')
 	_, url, found := strings.Cut(strings.TrimSpace(notice), "Web UI: ")
 	if err != nil || !found || !strings.Contains(notice, "waiting for commands on standard input") {
 		t.Fatalf("%q, %v", notice, err)
 	}
+
 	response, err := http.Post(url+"/change", "application/x-www-form-urlencoded", strings.NewReader("do=stop&node=0"))
 	require.NoError(t, err)
 	response.Body.Close()
 	if response.StatusCode != http.StatusOK {
 		t.Errorf("stop a node: %s", response.Status)
 	}
+
 	typing.Close()
 	rest, _ := io.ReadAll(log)
 	if got := <-code; got != 0 {

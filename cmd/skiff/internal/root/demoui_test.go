@@ -27,6 +27,7 @@ func TestDemoPage(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+
 	page, end, err := root.ServeDemo(cli.ProcessEnv(), cluster)
 	require.NoError(t, err)
 	defer func() {
@@ -34,6 +35,7 @@ func TestDemoPage(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+
 	press := func(form string) {
 		t.Helper()
 		response, err := http.Post(page+"/change", "application/x-www-form-urlencoded", strings.NewReader(form))
@@ -43,6 +45,7 @@ func TestDemoPage(t *testing.T) {
 			t.Fatalf("%s: %s", form, response.Status)
 		}
 	}
+
 	await := func(head string, copies int) (leader int) {
 		t.Helper()
 		for begun := time.Now(); ; time.Sleep(100 * time.Millisecond) {
@@ -67,8 +70,10 @@ func TestDemoPage(t *testing.T) {
 	press(line)
 	press("do=write&key=colour&value=green")
 	await("Partition", 2)
+
 	press(line)
 	leader = await("Healthy", 3)
+
 	press(fmt.Sprintf("do=stop&node=%d", leader))
 	await(fmt.Sprintf("1 of 3 voters down: node %d unreachable", leader+1), 3) // the web UI remembers the node's last state
 	press(fmt.Sprintf("do=start&node=%d", leader))

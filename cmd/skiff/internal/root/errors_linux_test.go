@@ -19,6 +19,7 @@ func TestErrorsOnATerminal(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v")
+
 	command := func(args ...string) func(io.Writer) {
 		return func(stderr io.Writer) {
 			getenv := func(name string) string { return c.Getenv[name] }
@@ -28,6 +29,7 @@ func TestErrorsOnATerminal(t *testing.T) {
 	report := func(err error) func(io.Writer) {
 		return func(stderr io.Writer) { cli.Report(stderr, err, false) }
 	}
+
 	for name, test := range map[string]struct {
 		fail  func(stderr io.Writer)
 		lines int // on a terminal
@@ -44,6 +46,7 @@ func TestErrorsOnATerminal(t *testing.T) {
 			test.fail(&pipe)
 			test.fail(program)
 			_, _ = program.WriteString("\x00")
+
 			screen, _ := bufio.NewReader(user).ReadString(0)
 			screen = clitest.WithoutWaitNotices(strings.NewReplacer("\r", "", "\x00", "").Replace(screen))
 			piped := clitest.WithoutWaitNotices(pipe.String())

@@ -21,10 +21,12 @@ func TestExamples(t *testing.T) {
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("the examples need bash, which is not here")
 	}
+
 	bin := t.TempDir()
 	binary, err := os.Executable()
 	require.NoError(t, err)
 	require.NoError(t, os.Symlink(binary, filepath.Join(bin, "skiff")))
+
 	for name, test := range map[string]struct {
 		before string
 		want   string // pattern for the content of the database afterwards
@@ -47,12 +49,15 @@ func TestExamples(t *testing.T) {
 			c := clitest.Single(t)
 			cmd, _, err := root.NewRootCmd(cli.ProcessEnv()).Find([]string{name})
 			require.NoError(t, err)
+
 			script := exec.CommandContext(t.Context(), "bash", "-e", "-c", test.before+"\n"+cmd.Example)
 			script.Dir = t.TempDir()
-			script.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), clitest.AsCommand+"=1", "SKIFF_NODES="+c.Getenv["SKIFF_NODES"])
+			script.Env = append(os.Environ(),
+				"PATH="+bin+":"+os.Getenv("PATH"), clitest.AsCommand+"=1", "SKIFF_NODES="+c.Getenv["SKIFF_NODES"])
 			if out, err := script.CombinedOutput(); err != nil {
 				t.Fatalf("%v\n%s", err, out)
 			}
+
 			if got := c.OK(t, "scan"); !regexp.MustCompile("^" + test.want + "$").MatchString(got) {
 				t.Errorf("got %q, want %q", got, test.want)
 			}

@@ -80,8 +80,10 @@ func TestHeadlinesOfTLS(t *testing.T) {
 	wantHeadline(t, put(), 7, "certificate required: "+node+" accepts only TLS connections."+notApplied, "only connections with TLS")
 	wantHeadline(t, put(stranger), 7, "wrong certificate: the certificate of "+node+" is not signed by a trusted CA."+notApplied, "x509")
 	wantHeadline(t, put(client[:2], stranger[2:]), 7, "wrong certificate: "+node+" rejects the client certificate…", "does not accept")
-	wantHeadline(t, put(client, []string{"--tls-member-name", "other"}), 7, "wrong certificate: …is for another host name."+notApplied, "x509")
-	wantHeadline(t, clitest.Single(t).Run(t, append([]string{"get", "k"}, client...)...), 7, "TLS mismatch: 127.0.0.1:… does not use TLS.", "without TLS")
+	wantHeadline(t, put(client, []string{"--tls-member-name", "other"}), 7,
+		"wrong certificate: …is for another host name."+notApplied, "x509")
+	wantHeadline(t, clitest.Single(t).Run(t, append([]string{"get", "k"}, client...)...), 7,
+		"TLS mismatch: 127.0.0.1:… does not use TLS.", "without TLS")
 
 	c.OK(t, append([]string{"access", "grant", "app", "--read", "a"}, member...)...)
 	c.OK(t, append([]string{"access", "grant", "ops", "--administer"}, member...)...)
@@ -152,7 +154,8 @@ func TestHeadlineWithoutQuorum(t *testing.T) {
 			fault(c, 1)
 			fault(c, 2)
 			awaitNoLeader(c, 0)
-			want := fmt.Sprintf("no quorum: 1 of 3 voters is reachable (%s, %s: %s).", address.Short(c.Address(1)), address.Short(c.Address(2)), cause)
+			want := fmt.Sprintf("no quorum: 1 of 3 voters is reachable (%s, %s: %s).",
+				address.Short(c.Address(1)), address.Short(c.Address(2)), cause)
 			wantHeadline(t, runAt(t, c, 0, "put", "k", "v"), 5, want+notApplied, "not applied: ")
 			wantHeadline(t, runAt(t, c, 0, "get", "k"), 5, want, "no leader")
 		})
@@ -213,6 +216,7 @@ func TestHeadlineOfReadOnlyCluster(t *testing.T) {
 			time.Sleep(time.Second) // simulated time
 		}
 		wantHeadline(t, runAt(t, c, 0, "put", "k", "v"), 1, "disk full: the cluster is read-only. …"+notApplied, "not enough disk space")
-		wantHeadline(t, runAt(t, c, 0, "del", "k"), 1, "disk full: the cluster is read-only. There is no space even for deletions: …", "not enough disk space")
+		wantHeadline(t, runAt(t, c, 0, "del", "k"), 1,
+			"disk full: the cluster is read-only. There is no space even for deletions: …", "not enough disk space")
 	})
 }

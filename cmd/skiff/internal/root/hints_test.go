@@ -80,7 +80,8 @@ func TestConfigHints(t *testing.T) {
 		`{"node": ["127.0.0.1:9490"]}`: `unknown field "node"`,
 	} {
 		clitest.Write(t, file, content)
-		if r := (&clitest.CLI{}).Run(t, "get", "k", "--config", file); r.Code != 2 || !strings.Contains(r.Stderr, "config "+file+": ") || !strings.Contains(r.Stderr, want) {
+		if r := (&clitest.CLI{}).Run(t, "get", "k", "--config", file); r.Code != 2 ||
+			!strings.Contains(r.Stderr, "config "+file+": ") || !strings.Contains(r.Stderr, want) {
 			t.Errorf("%s: %+v, want %q", content, r, want)
 		}
 	}

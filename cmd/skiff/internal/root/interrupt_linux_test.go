@@ -26,6 +26,7 @@ func TestInterruptInDemo(t *testing.T) {
 	}, "demo")
 	program.Close() // so that the terminal reaches EOF when the demo exits
 	defer time.AfterFunc(clitest.Timeout, func() { _ = demo.Process.Kill() }).Stop()
+
 	screen := bufio.NewReader(user)
 	await := func(pattern string) {
 		t.Helper()
@@ -45,12 +46,15 @@ func TestInterruptInDemo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	enter("put greeting hello")
 	enter("get greeting") // so that node 1 has it, too
 	await("hello")
+
 	enter("kill 2")
 	enter("kill 3")
 	enter("put k v --timeout 1h") // there is no quorum
+
 	ended := make(chan struct{})
 	var interrupting sync.WaitGroup
 	interrupting.Go(func() { // repeatedly, since the start of the command is not observable
@@ -66,6 +70,7 @@ func TestInterruptInDemo(t *testing.T) {
 	await("interrupt signal")
 	close(ended)
 	interrupting.Wait()
+
 	enter("get greeting --consistency stale")
 	await("hello")
 	enter("quit")

@@ -17,6 +17,7 @@ func TestDirectoriesBehindLinkedWorkingDirectory(t *testing.T) {
 	actual, lexical := testmode.EnterLinkedDir(t)
 	address := clustertest.FreeAddresses(t, 1)[0]
 	c := clitest.On(address)
+
 	serve := func(args ...string) (warned bool) {
 		s := clitest.StartServe(t, address, "--dir", "../node", "--heartbeat-timeout", "50ms")
 		for s.Log.Scan() && !strings.HasPrefix(s.Log.Text(), "ready ") {
@@ -28,9 +29,11 @@ func TestDirectoriesBehindLinkedWorkingDirectory(t *testing.T) {
 		s.AwaitCode(t)
 		return warned
 	}
+
 	if serve("put", "k", "v") {
 		t.Error("got a warning for a new directory")
 	}
+
 	(&clitest.CLI{}).OK(t, "outbox", "put", "--dir", "../outbox", "event")
 	for _, name := range []string{"/node", "/outbox"} {
 		require.NoError(t, os.Rename(actual+name, lexical+name))
@@ -39,6 +42,7 @@ func TestDirectoriesBehindLinkedWorkingDirectory(t *testing.T) {
 	if !serve("get", "k") {
 		t.Error("got no warning for a misplaced directory")
 	}
+
 	for _, args := range [][]string{
 		{"check", "../node"},
 		{"recover", "../node", "--as-single", "--yes"},

@@ -27,9 +27,11 @@ func TestAddressesOnLines(t *testing.T) {
 	for i, a := range addresses {
 		nodes[i].AwaitReady(t, a)
 	}
+
 	nobody := "/ip4/127.0.0.1/tcp/1 "
 	config := filepath.Join(t.TempDir(), "skiff.json")
 	clitest.Write(t, config, `{"nodes": ["`+nobody+addresses[0]+`", ""]}`)
+
 	for name, c := range map[string]*clitest.CLI{
 		"variable": {Getenv: map[string]string{"SKIFF_NODES": nobody + "\n" + addresses[1]}},
 		"config":   {Getenv: map[string]string{"SKIFF_CONFIG": config}},
@@ -38,6 +40,7 @@ func TestAddressesOnLines(t *testing.T) {
 			t.Errorf("%s: %d members", name, got)
 		}
 	}
+
 	for _, n := range nodes {
 		n.Stop()
 	}

@@ -40,6 +40,7 @@ func TestReadersStartOverAfterLostView(t *testing.T) {
 			return reply, err
 		}
 	})
+
 	addresses := clustertest.FreeAddresses(t, 1)
 	clustertest.StartNode(t, lossy, addresses[0], skiff.Options{InMemory: true})
 	db, err := skiff.Dial(t.Context(), addresses, skiff.DialOptions{})
@@ -63,6 +64,7 @@ func TestReadersStartOverAfterLostView(t *testing.T) {
 		}
 		return command("load", "--if-absent", dump)()
 	}
+
 	for name, test := range map[string]struct {
 		read func() string
 		want string // a regular expression
@@ -90,6 +92,7 @@ func TestReadersStartOverAfterLostView(t *testing.T) {
 			return fmt.Sprint(w.Code, " ", w.Body)
 		}, "^200 .*rows/k.*\n$"},
 	} {
+
 		for n, succeeds := range map[int64]bool{2: true, math.MaxInt64: false} {
 			losses.Store(n)
 			if got := test.read(); regexp.MustCompile(test.want).MatchString(got) != succeeds {

@@ -27,15 +27,19 @@ func TestNodeThatOnlyTheLeaderCannotReach(t *testing.T) {
 				leader := c.WaitLeader()
 				other := (leader + 1) % 3
 				node := address.Short(c.Address(other))
+
 				c.Cut(leader, other)
 				c.Cut(other, leader)
 				time.Sleep(test.after)
+
 				r := runAt(t, c, leader, test.command, node)
 				if want := "skiff: partition: " + node + " is running, but"; r.Code != 6 || !strings.HasPrefix(r.Stderr, want) {
 					t.Errorf("got %+v, want exit code 6 and %q", r, want)
 				}
+
 				c.Kill(other)
-				wantHeadline(t, runAt(t, c, leader, test.command, node), 6, "cannot reach "+node+": …that the node is running.", "unreachable")
+				wantHeadline(t, runAt(t, c, leader, test.command, node), 6,
+					"cannot reach "+node+": …that the node is running.", "unreachable")
 			})
 		})
 	}

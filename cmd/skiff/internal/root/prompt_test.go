@@ -22,6 +22,7 @@ func TestDemoWelcomeAndCompletion(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+
 	var out strings.Builder
 	e := cli.ProcessEnv()
 	e.Stdout = &out
@@ -33,6 +34,7 @@ func TestDemoWelcomeAndCompletion(t *testing.T) {
 	if want := "SKIFF_NODES=" + strings.Join(cluster.addresses(), ",") + "\n"; !strings.Contains(out.String(), want) {
 		t.Errorf("no %q in:\n%s", want, out.String())
 	}
+
 	for _, m := range regexp.MustCompile(`(?m)^  (.*?)   +`).FindAllStringSubmatch(out.String(), -1) {
 		if err := s.run(t.Context(), m[1]); err != nil {
 			t.Errorf("%s: %v", m[1], err)
@@ -41,6 +43,7 @@ func TestDemoWelcomeAndCompletion(t *testing.T) {
 	if !regexp.MustCompile(`\nhello\nkilled node (\d)\nrestarted node \d\npartitioned .*\nhealed .*\n$`).MatchString(out.String()) {
 		t.Errorf("the commands print:\n%s", out.String())
 	}
+
 	for line, want := range map[string][]string{
 		"sc":                     {"scan "},
 		"tx":                     {"txn "},

@@ -71,11 +71,13 @@ func offeredCommands() (lines []string) {
 				lines = append(lines, fmt.Sprintf("command %s, %d arguments", path, n))
 			}
 		}
+
 		cmd.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
 			name := fmt.Sprintf("flag %s --%s", path, f.Name)
 			if f.Shorthand != "" {
 				lines = append(lines, fmt.Sprintf("%s, also -%s", name, f.Shorthand))
 			}
+
 			kind := f.Value.Type()
 			if c, ok := f.Value.(*cli.Choice); ok {
 				kind = "word"
@@ -86,6 +88,7 @@ func offeredCommands() (lines []string) {
 			if f.Name == "commit" {
 				kind = "stringSlice" // commitWords splits its values
 			}
+
 			value := f.DefValue
 			if kind == "stringSlice" {
 				value = "[" + strings.Trim(value, "[]") + "]" // pflag's format for a list
@@ -106,14 +109,16 @@ func offeredSettings(t *testing.T) (lines []string) {
 		cmd.InheritedFlags() // merges them into the command's flags
 		require.NoError(t, root.ApplySettings(cmd, getenv))
 	}
-	if _, err := cli.NewClient(&cli.Env{Getenv: getenv}, &cobra.Command{}, cli.RequestTimeout).CompleteOptions(skiff.DialOptions{}); err != nil {
+	if _, err := cli.NewClient(&cli.Env{Getenv: getenv}, &cobra.Command{}, cli.RequestTimeout).
+		CompleteOptions(skiff.DialOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v")
 	var stats []skiff.Stats
 	clitest.Unmarshal(t, c.OK(t, "stats", "-o", "json"), &stats)
-	lines = append(lines, strings.TrimSpace(c.OK(t, "watch", "--after", stats[0].ClusterID+":0", "--limit", "1", "--exec", `echo "${SKIFF_CURSOR+variable SKIFF_CURSOR of --exec}"`)))
+	lines = append(lines, strings.TrimSpace(c.OK(t, "watch", "--after", stats[0].ClusterID+":0", "--limit", "1",
+		"--exec", `echo "${SKIFF_CURSOR+variable SKIFF_CURSOR of --exec}"`)))
 	return append(lines, fields(t, "setting", jsonOf(t, filled(root.Config{})))...)
 }
 
@@ -207,25 +212,43 @@ func printed(t *testing.T) map[string][]any {
 
 	binary := []byte{0xff}
 	shown := []any{
-		json.RawMessage(records.AppendJSON(nil, records.Record{Key: []byte("k"), Value: []byte("v"), Versioned: true, Version: 1, Written: time.Unix(1, 0)})),
+		json.RawMessage(records.AppendJSON(nil, records.Record{
+			Key:       []byte("k"),
+			Value:     []byte("v"),
+			Versioned: true,
+			Version:   1,
+			Written:   time.Unix(1, 0),
+		})),
 		json.RawMessage(records.AppendJSON(nil, records.Record{Key: binary, Value: binary})),
 	}
 	dump := strings.Split(strings.TrimSpace(c.OK(t, "dump")), "\n")
 	damaged := errors.New("damaged")
 	failure := func(err error) any { return text(func(w *bytes.Buffer) error { cli.Report(w, err, true); return nil }) }
 	change := skiff.Change{Key: []byte("k"), Value: []byte("v"), Previous: []byte("u"), Version: 1}
-	commit := skiff.Commit{Version: 1, Cursor: "c", Time: time.Unix(1, 0), Copy: true, Stale: true, Changes: []skiff.Change{change, {Key: binary, Deleted: true}}}
+	commit := skiff.Commit{
+		Version: 1,
+		Cursor:  "c",
+		Time:    time.Unix(1, 0),
+		Copy:    true,
+		Stale:   true,
+		Changes: []skiff.Change{change, {Key: binary, Deleted: true}},
+	}
 	var events []any
 	for _, event := range []skiff.Event{
-		skiff.Started{}, skiff.Stopped{}, skiff.Warning{Err: damaged}, skiff.StateChanged{}, skiff.Leading{}, skiff.NewLeader{}, skiff.Ready{},
-		skiff.NotReady{}, skiff.Weakened{}, skiff.Removed{}, skiff.LevelRaised{}, skiff.Connected{}, skiff.Disconnected{}, skiff.Reconnecting{},
+		skiff.Started{}, skiff.Stopped{}, skiff.Warning{Err: damaged}, skiff.StateChanged{},
+		skiff.Leading{}, skiff.NewLeader{}, skiff.Ready{},
+		skiff.NotReady{}, skiff.Weakened{}, skiff.Removed{}, skiff.LevelRaised{},
+		skiff.Connected{}, skiff.Disconnected{}, skiff.Reconnecting{},
 		skiff.PeerFailed{Err: damaged}, skiff.RPCLatency{}, skiff.Joined{}, skiff.Left{}, skiff.Promoted{}, skiff.Demoted{}, skiff.Placed{},
 		skiff.Readmitted{}, skiff.SnapshotTaken{}, skiff.TransferProgress{}, skiff.SnapshotReceived{}, skiff.SlowRequest{},
 	} {
 		events = append(events, text(func(w *bytes.Buffer) error { return node.PrintEvent(w, event) }))
 	}
 	return map[string][]any{
-		"an error":             {failure(&skiff.Error{Kind: skiff.ErrUnknownOutcome, Token: "T1"}), failure(&skiff.Error{Kind: skiff.ErrNotApplied})},
+		"an error": {
+			failure(&skiff.Error{Kind: skiff.ErrUnknownOutcome, Token: "T1"}),
+			failure(&skiff.Error{Kind: skiff.ErrNotApplied}),
+		},
 		"skiff access list":    {filled(cluster.RoleRow{})},
 		"skiff append":         shown,
 		"skiff backup":         {filled(skiff.BackupReport{})},

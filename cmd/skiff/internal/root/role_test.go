@@ -74,8 +74,10 @@ func (a *tenant) useCommands() {
 	for _, line := range []string{
 		"put app/k v", "put app/t v --ttl 1h", "put app/n v --if-absent", "get app/k", "has app/none", "cas app/k v w", "append app/log/ v",
 		"scan --prefix app/", "scan --prefix app/ --reverse", "scan --prefix app/ --count", "scan --prefix app/ --keys-only --limit 3",
-		"scan --prefix app/ --after app/b", "scan --prefix app/ --after app/\xff", "scan --prefix app/ --after zzz", "scan --prefix app/ --from a",
-		"scan --prefix app/ --from zzz", "scan --prefix app/ --to a", "scan --prefix app/ --reverse --after a", "scan --prefix app/ --reverse --after zzz",
+		"scan --prefix app/ --after app/b", "scan --prefix app/ --after app/\xff",
+		"scan --prefix app/ --after zzz", "scan --prefix app/ --from a",
+		"scan --prefix app/ --from zzz", "scan --prefix app/ --to a",
+		"scan --prefix app/ --reverse --after a", "scan --prefix app/ --reverse --after zzz",
 		"scan --from app/ --to app0", "sizes app/", "sizes app/a/", "sizes app/none/", "dump app/", "watch app/ --with-state --limit 1",
 		"lock app/job --holders", "del app/n --if-present", "del --prefix app/c/",
 	} {
@@ -98,8 +100,10 @@ func (a *tenant) useCommands() {
 
 func (a *tenant) useHTTP() {
 	for _, line := range []string{
-		"PUT /kv/app/h?ttl=1h", "GET /kv/app/h", "POST /kv?prefix=app/log/", "DELETE /kv/app/h", "POST /txn", "GET /kv?prefix=app/&limit=50",
-		"GET /kv?prefix=app/&after=app/b", "GET /kv?prefix=app/&after=app/%ff", "GET /kv?prefix=app/&after=zzz", "GET /kv?prefix=app/&after=a",
+		"PUT /kv/app/h?ttl=1h", "GET /kv/app/h", "POST /kv?prefix=app/log/", "DELETE /kv/app/h",
+		"POST /txn", "GET /kv?prefix=app/&limit=50",
+		"GET /kv?prefix=app/&after=app/b", "GET /kv?prefix=app/&after=app/%ff",
+		"GET /kv?prefix=app/&after=zzz", "GET /kv?prefix=app/&after=a",
 		"GET /watch?prefix=app/",
 	} {
 		method, path, _ := strings.Cut(line, " ")
@@ -115,9 +119,11 @@ func (a *tenant) useTable() {
 	ctx := a.t.Context()
 	_, err := a.db.DeleteRange(ctx, util.BytesPrefix([]byte("app/")))
 	rows := table.New[string, int](a.db, "app/") // the table is the role's whole prefix
+
 	a.note("write", err, rows.Put(ctx, "a", 1), rows.Insert(ctx, "b", 2), rows.Delete(ctx, "none"))
 	a.note("PutAll", fmt.Sprint(rows.PutAll(ctx, func(yield func(string, int) bool) { yield("\xff", 3) })))
 	a.note("Update", fmt.Sprint(rows.Update(ctx, "c", func(n int, _ bool) (int, error) { return n + 1, nil })))
+
 	for _, r := range []table.Range[string]{{}, {Reverse: true}, {From: new("\xff\xff")}, {To: new("")}, {From: new("b"), To: new("a")}} {
 		for _, after := range []string{"", "b", "\xff", "\xff\xff"} {
 			for row, err := range rows.ScanAfter(ctx, after, r) {
@@ -132,10 +138,12 @@ func (a *tenant) useTable() {
 		}
 		a.note("Count", fmt.Sprint(rows.Count(ctx, r)))
 	}
+
 	for change, err := range rows.Watch(ctx, skiff.WithState()) {
 		a.note("Watch", change.Kind, err)
 		break
 	}
+
 	a.note("DeleteRange", fmt.Sprint(rows.DeleteRange(ctx, table.Range[string]{From: new("b")})))
 }
 
@@ -187,7 +195,10 @@ func TestDeniedLockNamesTheGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newTenant(t, "app/")
 		const want = `role "app" may not use lock "job"; allow it with: skiff access grant app --write "job"`
-		for name, acquire := range map[string]func(context.Context, *skiff.DB, string, lock.Options) (*lock.Lock, error){"Take": lock.Take, "Try": lock.Try} {
+		for name, acquire := range map[string]func(context.Context, *skiff.DB, string, lock.Options) (*lock.Lock, error){
+			"Take": lock.Take,
+			"Try":  lock.Try,
+		} {
 			if _, err := acquire(t.Context(), a.db, "job", lock.Options{}); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: got %v, want %s", name, err, want)
 			}

@@ -112,6 +112,7 @@ func TestSettings(t *testing.T) {
 	}
 	file := write(fmt.Sprintf(`{"nodes": [%q], "timeout": "5s", "consistency": "stale", "output": "hex"}`, nodes))
 	c.OK(t, "put", "k", "A")
+
 	const inJSON, inHex = `{"key":"k","value":"A"}` + "\n", "41\n"
 	for _, test := range []struct {
 		name   string
@@ -131,6 +132,7 @@ func TestSettings(t *testing.T) {
 			}
 		})
 	}
+
 	for name, getenv := range map[string]map[string]string{
 		"no file":       {"SKIFF_CONFIG": file + ".gone"},
 		"no JSON":       {"SKIFF_CONFIG": write("nodes: x")},
@@ -172,6 +174,7 @@ func TestHelp(t *testing.T) {
 func TestOverview(t *testing.T) {
 	c := &clitest.CLI{}
 	overview := c.OK(t)
+
 	lines := strings.Split(strings.TrimSuffix(overview, "\n"), "\n")
 	if len(lines) > 23 { // one line is for the prompt
 		t.Errorf("%d lines", len(lines))
@@ -181,11 +184,13 @@ func TestOverview(t *testing.T) {
 			t.Errorf("%d columns: %s", len(line), line)
 		}
 	}
+
 	for _, args := range [][]string{{"--help"}, {"help"}} {
 		if got := c.OK(t, args...); got != overview {
 			t.Errorf("skiff %s: %s", args, got)
 		}
 	}
+
 	words, list := strings.Fields(overview), c.OK(t, "help", "commands")
 	for _, cmd := range root.NewRootCmd(cli.ProcessEnv()).Commands() {
 		if !slices.Contains(words, cmd.Name()) {
@@ -215,17 +220,21 @@ func TestCommandWaitsForNode(t *testing.T) {
 	require.NoError(t, err)
 	c := clitest.On(addresses...)
 	c.KeepWaitNotices = true
+
 	r := c.Run(t, "get", "k", "--timeout", "1500ms")
 	waits := "skiff: waiting for " + addresses[0] + "\n"
 	if failure, told := strings.CutPrefix(r.Stderr, waits); r.Code != 6 || !told || !strings.Contains(failure, addresses[0]) {
 		t.Errorf("exit code %d: %s", r.Code, r.Stderr)
 	}
+
 	if r := c.Run(t, "get", "k", "--timeout", "1500ms", "-o", "json"); !json.Valid([]byte(r.Stderr)) {
 		t.Errorf("not JSON alone: %s", r.Stderr)
 	}
+
 	if r := c.Run(t, "mirror", "status", "--to", addresses[0], "--timeout", "1500ms"); r.Code != 6 || !strings.HasPrefix(r.Stderr, waits) {
 		t.Errorf("a mirror's target: exit code %d: %s", r.Code, r.Stderr)
 	}
+
 	done := make(chan clitest.Result)
 	go func() { done <- c.Run(t, "put", "k", "v", "--timeout", "1m") }()
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true})

@@ -17,11 +17,13 @@ func TestTildeInFlag(t *testing.T) { // not in parallel: it changes the current 
 	t.Setenv("HOME", "/home/ada")
 	c := &clitest.CLI{}
 	r := c.Run(t, "serve", "127.0.0.1:9490", "--dir=~/data")
-	if _, err := os.Lstat("~"); r.Code != 2 || !strings.Contains(r.Stderr, "use --dir=/home/ada/data\n") || !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Lstat("~"); r.Code != 2 ||
+		!strings.Contains(r.Stderr, "use --dir=/home/ada/data\n") || !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("%v: %+v", err, r)
 	}
 	require.NoError(t, os.MkdirAll(filepath.Join("~", "data"), 0o700))
-	if r := c.Run(t, "cert", "ca", "--dir=~/data"); r.Code != 0 || !strings.HasPrefix(r.Stderr, "warning: --dir=~/data is below the current directory") {
+	if r := c.Run(t, "cert", "ca", "--dir=~/data"); r.Code != 0 ||
+		!strings.HasPrefix(r.Stderr, "warning: --dir=~/data is below the current directory") {
 		t.Errorf("got %+v, want exit code 0 and a warning about --dir=~/data", r)
 	}
 	if _, err := os.Stat("~/data/ca.pem"); err != nil {

@@ -35,11 +35,13 @@ func TestTroubleshooting(t *testing.T) {
 	literals := stringLiterals(t)
 	_, byText, _ := strings.Cut(readTroubleshooting(t), "\n## By error text\n")
 	quotes := 0
+
 	for _, row := range tableRows(readTroubleshooting(t)) {
 		if !strings.Contains(row, "](") {
 			t.Errorf("no link to a cure: %s", row)
 		}
 	}
+
 	for _, row := range tableRows(byText) {
 		for _, quote := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(strings.Split(row, "|")[1], -1) {
 			quotes++

@@ -46,7 +46,8 @@ func TestPortOfAnotherService(t *testing.T) {
 			t.Errorf("--node: got %s", &out)
 		}
 
-		n := clustertest.StartNode(t, t.Context(), joiner, skiff.Options{InMemory: true, Join: []string{server}, Transport: network.Host(joiner)})
+		n := clustertest.StartNode(t, t.Context(), joiner,
+			skiff.Options{InMemory: true, Join: []string{server}, Transport: network.Host(joiner)})
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if err := n.WaitReady(ctx); err == nil || !strings.Contains(err.Error(), want) {
