@@ -30,6 +30,7 @@ func TestSlowChecksum(t *testing.T) {
 	}
 	config := filepath.Join(t.TempDir(), "config.json")
 	require.NoError(t, os.WriteFile(config, []byte(`{"timeout": "30s"}`), 0o600))
+
 	for name, test := range map[string]struct {
 		flags    []string
 		lifetime time.Duration // of the node
@@ -46,10 +47,12 @@ func TestSlowChecksum(t *testing.T) {
 				n, network := clustertest.StartSingleNode(t, clustertest.WithClientHandler(t.Context(), slowly), nil)
 				stop := time.AfterFunc(test.lifetime, func() { _ = n.Stop(clitest.CanceledContext()) })
 				defer stop.Stop()
+
 				args := append([]string{"checksum", "--node", n.Address()}, test.flags...)
 				begun := time.Now()
 				r := clitest.RunOn(t.Context(), skiff.DialOptions{Transport: network.Host("cli")}, nil, args...)
 				took := time.Since(begun)
+
 				if r.Code != test.wantCode || (took-test.wantTime).Abs() > 5*time.Second {
 					t.Errorf("got %+v after %v, want exit code %d after %v", r, took, test.wantCode, test.wantTime)
 				}

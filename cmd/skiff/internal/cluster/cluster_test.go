@@ -38,11 +38,14 @@ func TestCluster(t *testing.T) {
 				t.Errorf("got %+v, want a voter among %q that leads only if it is %s", p, addresses, leader)
 			}
 		}
+
 		table := c.OK(t, "peers")
-		if len(peers) != 3 || strings.Count(table, "  voter  ") != 3 || strings.Count(table, "follower") != 2 || strings.Count(table, skiff.Version) != 3 {
+		if len(peers) != 3 || strings.Count(table, "  voter  ") != 3 ||
+			strings.Count(table, "follower") != 2 || strings.Count(table, skiff.Version) != 3 {
 			t.Errorf("%s", table)
 		}
 	})
+
 	t.Run("stats", func(t *testing.T) {
 		var stats []skiff.Stats
 		clitest.Unmarshal(t, c.OK(t, "stats", "-o", "json"), &stats)
@@ -51,10 +54,12 @@ func TestCluster(t *testing.T) {
 				t.Errorf("got %+v, want address %s, leader %s and version %s", s, addresses[i], leader, skiff.Version)
 			}
 		}
+
 		lines := strings.Split(c.OK(t, "stats"), "\n") // one column per node
 		if got := strings.Fields(lines[0]); !slices.Equal(got, append([]string{"ADDRESS"}, addresses...)) {
 			t.Errorf("%q", got)
 		}
+
 		for _, s := range stats {
 			at := clitest.On(s.Address)
 			before := at.OK(t, "stats")
@@ -65,10 +70,12 @@ func TestCluster(t *testing.T) {
 			}
 		}
 	})
+
 	t.Run("top", func(t *testing.T) {
 		if got := strings.Count(c.OK(t, "top", "--count", "2", "--interval", "1ms"), "ADDRESS"); got != 2 {
 			t.Errorf("%d tables", got)
 		}
+
 		var rows []cluster.TopRow
 		for line := range strings.Lines(c.OK(t, "top", "--count", "2", "--interval", "1ms", "-o", "jsonl")) {
 			var r cluster.TopRow
@@ -83,12 +90,14 @@ func TestCluster(t *testing.T) {
 				t.Errorf("got %+v, want address %s, and rates of -1 only in the first 3 rows (this is row %d)", r, rows[i%3].Address, i)
 			}
 		}
+
 		for _, args := range [][]string{{"--interval", "0s"}, {"--count", "-1"}} {
 			if r := c.Run(t, append(args, "top")...); r.Code != 2 {
 				t.Errorf("%q: %+v", args, r)
 			}
 		}
 	})
+
 	t.Run("checksum", func(t *testing.T) {
 		var rows []cluster.ChecksumRow
 		clitest.Unmarshal(t, c.OK(t, "checksum", "-o", "json"), &rows)
@@ -96,14 +105,17 @@ func TestCluster(t *testing.T) {
 			t.Errorf("got %+v, want 3 equal sums of 64 digits", rows)
 		}
 	})
+
 	t.Run("bench", func(t *testing.T) {
 		var rows []cluster.BenchRow
-		clitest.Unmarshal(t, c.OK(t, "bench", "--count", "20", "--clients", "1,4", "--keys", "50", "--batch", "5", "--scan", "5", "-o", "json"), &rows)
+		clitest.Unmarshal(t, c.OK(t, "bench", "--count", "20", "--clients", "1,4",
+			"--keys", "50", "--batch", "5", "--scan", "5", "-o", "json"), &rows)
 		for _, r := range rows {
 			if r.Count != 20 || r.PerSecond <= 0 || r.P99 < r.P50 || (r.At == "leader") != (r.Address == leader) {
 				t.Errorf("got %+v, want a count of 20, a positive rate, P99 >= P50, and \"leader\" only at %s", r, leader)
 			}
 		}
+
 		if len(rows) != 4*2*2 {
 			t.Errorf("%d rows", len(rows))
 		}
@@ -111,18 +123,22 @@ func TestCluster(t *testing.T) {
 			t.Errorf("left: %q", got)
 		}
 	})
+
 	t.Run("one node down", func(t *testing.T) {
 		require.NoError(t, nodes[0].Stop(clitest.CanceledContext()))
 		if got := c.OK(t, "get", "k"); got != "v" {
 			t.Errorf("got %q", got)
 		}
+
 		r := c.Run(t, "stats", "-o", "jsonl")
 		if r.Code != 6 || strings.Count(r.Stdout, "\n") != 3 || !strings.Contains(r.Stdout, `"state":"unreachable"`) {
 			t.Errorf("stats: %+v", r)
 		}
+
 		if table := lineOf(clitest.On(addresses[1:]...).OK(t, "peers"), addresses[0]); !strings.Contains(table, "unreachable") {
 			t.Errorf("peers: %q", table)
 		}
+
 		r = c.Run(t, "checksum")
 		if r.Code != 6 || !strings.Contains(r.Stdout, addresses[0]+"  -") {
 			t.Errorf("checksum: %+v", r)
@@ -165,6 +181,7 @@ func TestChecksumDuringWrites(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	nodes := clitest.StartNodes(t, 3)
+
 	ctx, stop := context.WithCancel(t.Context())
 	var writers sync.WaitGroup
 	var written atomic.Int64
@@ -180,6 +197,7 @@ func TestChecksumDuringWrites(t *testing.T) {
 	}
 	defer writers.Wait()
 	defer stop()
+
 	c := clitest.On(clitest.AddressesOf(nodes)...)
 	for before := written.Load(); written.Load() == before; { // repeat until a write has overlapped the command
 		before = written.Load()

@@ -109,12 +109,14 @@ func TestCommandsDuringLogReplay(t *testing.T) {
 			_, _ = rand.Read(value) // it never fails
 			require.NoError(t, c.DB(leader).Put([]byte(strconv.Itoa(i)), value, nil))
 		}
+
 		added := c.Add()
 		c.Kill(added)
 		c.Wipe(added)
 		c.SetLink(leader, added, skifftest.Link{Bandwidth: 1 << 20})
 		c.Restart(added)
 		clustertest.Until(t, "the initial member list", func() bool { return len(c.Node(added).Stats().Peers) == 3 })
+
 		c.SetLink(leader, added, skifftest.Link{Bandwidth: 20 << 10})
 		r := runIn(t, c, false, "compact --node "+c.Address(added))
 		if r.Code != 0 || strings.Count(r.Stderr, "compacted") != 4 {

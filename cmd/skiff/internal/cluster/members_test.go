@@ -22,33 +22,40 @@ func TestMembership(t *testing.T) {
 	first, second, third := addresses[0], addresses[1], addresses[2]
 	clitest.StartNode(t, first, skiff.Options{InMemory: true})
 	clitest.StartNode(t, second, skiff.Options{InMemory: true, Join: []string{first}})
+
 	dir := filepath.Join(t.TempDir(), "third")
 	s := clitest.StartServe(t, third, "--dir", dir, "--await-join")
 	lines := s.Lines()
 	c := clitest.On(first)
+
 	wantLine(t, lines, "waiting "+third)
 	c.OK(t, "join", third, "--nonvoter")
 	voters := func() string { return c.OK(t, "peers") }
 	if got := voters(); strings.Count(got, "nonvoter") == 0 {
 		t.Errorf("peers:\n%s", got)
 	}
+
 	c.OK(t, "join", third)
 	if r := c.Run(t, "join", third, "--nonvoter"); r.Code != 0 || !strings.Contains(r.Stderr, "stays a voter") {
 		t.Errorf("a voter with --nonvoter: got %+v, want a warning", r)
 	}
+
 	c.OK(t, "join", second) // waits until the node is a voter
 	if got := voters(); strings.Contains(got, "nonvoter") || strings.Count(got, "voter") != 3 {
 		t.Errorf("peers:\n%s", got)
 	}
+
 	c.OK(t, "put", "k", "v")
 	c.OK(t, "wait", third)
 	if got := clitest.On(third).OK(t, "get", "k", "--consistency", "stale"); got != "v" {
 		t.Errorf("got %q", got)
 	}
+
 	c.Transfer(t, third)
 	if got := c.Leader(t); got != third {
 		t.Errorf("%s leads", got)
 	}
+
 	c.OK(t, "weaken", third, "--for", "1h")
 	if got := c.Leader(t); got == third {
 		t.Errorf("%s leads, and is weakened", got)
@@ -63,9 +70,11 @@ func TestMembership(t *testing.T) {
 	if code := s.AwaitCode(t); code != 0 {
 		t.Errorf("exit code %d", code)
 	}
+
 	if r := (&clitest.CLI{}).Run(t, "serve", third, "--dir", dir); r.Code != 1 || !strings.Contains(r.Stderr, "removed") {
 		t.Errorf("started again: %+v", r)
 	}
+
 	for _, test := range []struct {
 		args []string
 		code int
@@ -83,6 +92,7 @@ func TestMembership(t *testing.T) {
 			t.Errorf("%v: %+v, want code %d", test.args, r, test.code)
 		}
 	}
+
 	c.OK(t, "leave", second, "--force", "--yes")
 	for _, args := range [][]string{{"leave", first}, {"weaken", first}, {"transfer"}} {
 		if r := c.Run(t, args...); r.Code != 5 {
@@ -98,6 +108,7 @@ func TestLeaveWithoutLeader(t *testing.T) {
 	nodes := clitest.StartNodes(t, 2)
 	ctx := clitest.Bounded(t)
 	states := nodes[0].Subscribe(100, skiff.KindStateChanged)
+
 	// A leader could still remove the other node, so this node must lead and then step down. After
 	// that it cannot be re-elected. As a follower, it could still be elected by a vote in transit.
 	for nodes[0].State() != skiff.StateLeader {
@@ -105,10 +116,12 @@ func TestLeaveWithoutLeader(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	require.NoError(t, nodes[1].Stop(ctx))
 	for nodes[0].State() == skiff.StateLeader {
 		<-states.C
 	}
+
 	var r clitest.Result
 	for _, timeout := range []string{"1s", "10s", "1m"} { // the node responds just before the timeout, unless the machine is busy
 		if r = clitest.On(nodes[0].Address()).Run(t, "leave", nodes[1].Address(), "--force", "--yes", "--timeout", timeout); r.Code == 5 {

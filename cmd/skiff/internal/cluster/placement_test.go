@@ -27,21 +27,28 @@ func TestPlacement(t *testing.T) {
 		nodes[i] = clitest.StartNode(t, addresses[i], o)
 	}
 	c := clitest.On(addresses...)
+
 	for args, want := range map[string]string{
-		"set --voters 2 --survive zone": "cannot survive", "set --survive planet": "want one of", "set --prefer eu,eu": "repeated", "plans": "unknown command",
+		"set --voters 2 --survive zone": "cannot survive",
+		"set --survive planet":          "want one of",
+		"set --prefer eu,eu":            "repeated",
+		"plans":                         "unknown command",
 	} {
 		if r := c.Run(t, append([]string{"placement"}, strings.Fields(args)...)...); r.Code != 2 || !strings.Contains(r.Stderr, want) {
 			t.Errorf("placement %s: exit code %d: %s", args, r.Code, r.Stderr)
 		}
 	}
+
 	if got := c.OK(t, "placement", "show") + c.OK(t, "placement", "plan"); got != "" {
 		t.Errorf("without a policy: %s", got)
 	}
+
 	c.OK(t, "placement", "set", "--survive", "zone", "--replace-after", "1s")
 	c.OK(t, "placement", "set", "--prefer", "eu")
 	if got, want := c.OK(t, "placement", "show"), "voters        3\nsurvive       zone\nreplace after 1s\nprefer        eu\n"; got != want {
 		t.Errorf("the policy is\n%s\nwant\n%s", got, want)
 	}
+
 	done := func() {
 		for c.OK(t, "placement", "plan") != "" {
 			time.Sleep(50 * time.Millisecond)
@@ -55,10 +62,12 @@ func TestPlacement(t *testing.T) {
 			t.Errorf("got %+v, want region eu, rack %s1, and a voter (or a standby in zone c)", p, p.Zone)
 		}
 	}
+
 	table := c.OK(t, "peers")
 	if strings.Count(table, "standby") != 1 || strings.Count(table, "eu/c") != 2 {
 		t.Errorf("the members are\n%s", table)
 	}
+
 	// One of the two nodes in zone c is the standby.
 	lost := slices.IndexFunc(addresses, func(a string) bool {
 		return slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool {
@@ -70,13 +79,18 @@ func TestPlacement(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 	}
 	done()
+
 	c.OK(t, "put", "k", "v", "--commit", "all")
 	c.OK(t, "put", "k", "v", "--commit", "zones=3,"+addresses[0])
-	for commit, code := range map[string]int{"zones=4": 1, "zones=x": 2, "regions=9": 1, "regions=x": 2, "regions=2,zones=2": 2, "nowhere": 2, addresses[lost]: 6} {
+	for commit, code := range map[string]int{
+		"zones=4": 1, "zones=x": 2, "regions=9": 1, "regions=x": 2, "regions=2,zones=2": 2,
+		"nowhere": 2, addresses[lost]: 6,
+	} {
 		if r := c.Run(t, "put", "k", "w", "--commit", commit); r.Code != code {
 			t.Errorf("put --commit %s: exit code %d, want %d: %s", commit, r.Code, code, r.Stderr)
 		}
 	}
+
 	c.OK(t, "placement", "clear")
 	if got := c.OK(t, "placement", "show"); got != "" {
 		t.Errorf("it is not cleared: %s", got)

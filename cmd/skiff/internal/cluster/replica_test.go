@@ -17,6 +17,7 @@ func TestReplicaOfARecoveredClusterIsToBeReplaced(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		replica := c.Add(func(o *skiff.Options) { o.Join, o.Nonvoter = c.AddrsOf(0), true })
 		c.WaitReady()
+
 		c.Stop(0)
 		c.Recover(0)
 		c.Start(0)
@@ -25,6 +26,7 @@ func TestReplicaOfARecoveredClusterIsToBeReplaced(t *testing.T) {
 			s := c.Node(replica).Stats()
 			return len(s.OtherClusterPeers) > 0 && strings.Contains(s.WaitingFor, "another cluster")
 		})
+
 		for _, command := range []string{"peers", "stats", "top --count 1"} {
 			r := clitest.RunOn(t.Context(), clustertest.ClientOptions(c), nil,
 				append(strings.Fields(command), "--node", c.Addrs[replica])...)

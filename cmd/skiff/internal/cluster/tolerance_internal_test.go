@@ -13,7 +13,11 @@ func TestFaultTolerance(t *testing.T) {
 	t.Parallel()
 	type peers = []skiff.MemberStatus
 	leader := func(term uint64, reached int) skiff.MemberStatus {
-		return skiff.MemberStatus{Voter: true, Role: skiff.StateLeader, Stats: &skiff.Stats{LastIndex: 1, Term: term, ReachedVoters: reached}}
+		return skiff.MemberStatus{
+			Voter: true,
+			Role:  skiff.StateLeader,
+			Stats: &skiff.Stats{LastIndex: 1, Term: term, ReachedVoters: reached},
+		}
 	}
 	up := skiff.MemberStatus{Voter: true, Role: skiff.StateFollower, Stats: &skiff.Stats{LastIndex: 1}}
 	rolledBack := skiff.MemberStatus{Voter: true, Role: skiff.StateWaiting, Stats: &skiff.Stats{LastIndex: 1}}
@@ -37,7 +41,11 @@ func TestFaultTolerance(t *testing.T) {
 		{"a leader that does not count", peers{leader(1, 0), up, down}, none + "(voters available: 2 of 3)"},
 		{"no leader", peers{up, up, up}, "warning: no leader (voters available: 3 of 3); if that lasts, the logs of the nodes say why"},
 		{"one full disk", peers{leader(1, 3), up, full}, "warning: the cluster cannot survive another failure (voters available: 3 of 3, 1 with a full disk)"},
-		{"one full, one down", peers{leader(1, 2), down, full}, "warning: the cluster is read-only, because too many disks are full (voters available: 2 of 3)"},
+		{
+			"one full, one down",
+			peers{leader(1, 2), down, full},
+			"warning: the cluster is read-only, because too many disks are full (voters available: 2 of 3)",
+		},
 		{"no quorum", peers{up, rolledBack, down, replica}, "warning: no quorum (voters available: 1 of 3, 2 needed)"},
 	} {
 		if got := faultTolerance(test.peers); got != test.want {
@@ -58,7 +66,8 @@ func TestDiskProblemsAreShown(t *testing.T) {
 	} {
 		var notes strings.Builder
 		err := show(&cli.Env{Stdout: io.Discard, Stderr: &notes, Getenv: func(string) string { return "" }})
-		if got := notes.String(); err != nil || !strings.Contains(got, stats.Damage) || !strings.Contains(got, "a: its disk is full: 1.0 MiB are free") {
+		if got := notes.String(); err != nil || !strings.Contains(got, stats.Damage) ||
+			!strings.Contains(got, "a: its disk is full: 1.0 MiB are free") {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
 	}
@@ -66,7 +75,10 @@ func TestDiskProblemsAreShown(t *testing.T) {
 
 func TestNotesCountManyUnreachableNonvoters(t *testing.T) {
 	t.Parallel()
-	peers := []skiff.MemberStatus{{Address: "voter", Voter: true, Error: "refused"}, {Address: "failed", Connected: true, Error: "disk error"}}
+	peers := []skiff.MemberStatus{
+		{Address: "voter", Voter: true, Error: "refused"},
+		{Address: "failed", Connected: true, Error: "disk error"},
+	}
 	for range 100 {
 		peers = append(peers, skiff.MemberStatus{Address: "replica", Error: "refused"})
 	}

@@ -17,7 +17,8 @@ func TestPeersPrintsFaultTolerance(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	r := c.Run(t, "peers")
-	if r.Code != 0 || strings.Count(r.Stdout, "\n") != 2 || !strings.Contains(r.Stderr, "warning: the cluster cannot survive another failure") {
+	if r.Code != 0 || strings.Count(r.Stdout, "\n") != 2 ||
+		!strings.Contains(r.Stderr, "warning: the cluster cannot survive another failure") {
 		t.Errorf("table: %+v", r)
 	}
 	if r := c.Run(t, "peers", "-o", "json"); r.Code != 0 || strings.Contains(r.Stderr, "survive") {

@@ -44,6 +44,7 @@ func TestTopOnATerminal(t *testing.T) {
 	if !leader {
 		t.Error("no leader on the screen")
 	}
+
 	go func() { _, _ = io.Copy(io.Discard, screen) }()
 	if _, err := user.WriteString("q"); err != nil {
 		t.Fatal(err)

@@ -29,6 +29,7 @@ func TestTopContinuesAfterErrors(t *testing.T) {
 		out.Close()
 		errs.Close()
 	}()
+
 	looked := bufio.NewScanner(stdout)
 	failed := make(chan string, 2) // two errors are enough; one may come before the node stops
 	go func() {
@@ -45,6 +46,7 @@ func TestTopContinuesAfterErrors(t *testing.T) {
 			}
 		}
 	}()
+
 	for range 7 { // header, member, an empty line, and so on
 		if !looked.Scan() {
 			t.Fatal("ends early")
@@ -53,6 +55,7 @@ func TestTopContinuesAfterErrors(t *testing.T) {
 	if !strings.HasPrefix(looked.Text(), "ADDRESS") {
 		t.Errorf("line 7 is %q", looked.Text())
 	}
+
 	go func() { _, _ = io.Copy(io.Discard, stdout) }()
 	require.NoError(t, nodes[0].Stop(clitest.CanceledContext()))
 	for range 2 {
@@ -60,6 +63,7 @@ func TestTopContinuesAfterErrors(t *testing.T) {
 			t.Fatalf("on standard error: %q", line)
 		}
 	}
+
 	interrupt()
 	if got := <-code; got != 0 {
 		t.Errorf("exit code %d", got)

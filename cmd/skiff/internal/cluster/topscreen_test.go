@@ -24,7 +24,10 @@ func TestTopRates(t *testing.T) {
 	down := func(address string) skiff.MemberStatus { return skiff.MemberStatus{Address: address} }
 	rows := topRows(
 		[]skiff.MemberStatus{peer("a", time.Minute, 10, 100), peer("b", time.Minute, 10, 100), down("c"), peer("d", time.Minute, 1, 1)},
-		[]skiff.MemberStatus{peer("a", time.Minute+2*time.Second, 30, 105), peer("b", time.Second, 5, 5), peer("c", time.Hour, 1, 1), down("d"), peer("e", time.Hour, 1, 1)},
+		[]skiff.MemberStatus{
+			peer("a", time.Minute+2*time.Second, 30, 105), peer("b", time.Second, 5, 5),
+			peer("c", time.Hour, 1, 1), down("d"), peer("e", time.Hour, 1, 1),
+		},
 	)
 	for i, want := range [][2]float64{
 		{10, 2.5},
@@ -55,6 +58,7 @@ func TestTopInPlace(t *testing.T) {
 			require.NoError(t, s.show(rows, nil))
 		}
 		require.NoError(t, s.show(nil, errors.New("nobody there")))
+
 		if !strings.HasPrefix(lastLine(out.String()), "skiff: nobody there") && !live {
 			t.Errorf("%q", out.String())
 		}
@@ -64,6 +68,7 @@ func TestTopInPlace(t *testing.T) {
 		if !live {
 			continue
 		}
+
 		if got := strings.Count(out.String(), cursorHome); got != 3 {
 			t.Errorf("%d views", got)
 		}
@@ -74,6 +79,7 @@ func TestTopInPlace(t *testing.T) {
 			}
 		}
 	}
+
 	if newScreen(&cli.Env{Stdout: &strings.Builder{}, Getenv: func(string) string { return "" }}, "table").live {
 		t.Error("got a live screen for output that is not a terminal, want plain output")
 	}
@@ -100,7 +106,8 @@ func TestTopColumns(t *testing.T) {
 	row.Stats.Reads.Latency = skiff.Latency{P50: 4 * time.Millisecond, P99: 5 * time.Millisecond}
 
 	narrow := map[string]string{
-		"ADDRESS": row.Address, "ROLE": "follower", "LAG": "12", "WRITES/S": "12345", "WRITE P99": "3ms", "READS/S": "123456", "READ P99": "5ms",
+		"ADDRESS": row.Address, "ROLE": "follower", "LAG": "12",
+		"WRITES/S": "12345", "WRITE P99": "3ms", "READS/S": "123456", "READ P99": "5ms",
 	}
 	wide := map[string]string{
 		"ZONE": "eu-1", "CONTACT": "20ms", "LAG BYTES": "1.5 KiB", "LATENCY": "1ms", "WRITE P50": "2ms", "READ P50": "4ms", "TRANSFER": "-",
@@ -127,14 +134,18 @@ func lastLine(text string) string {
 // The line below the table shows the most recent slow request on any member, and its slowest phase.
 func TestSlowRequestInTop(t *testing.T) {
 	member := func(address string, ago time.Duration, r skiff.RequestTimes) TopRow {
-		return TopRow{MemberStatus: skiff.MemberStatus{Address: address, Stats: &skiff.Stats{SlowRequest: &skiff.LatestSlowRequest{RequestTimes: r, Ago: ago}}}}
+		return TopRow{MemberStatus: skiff.MemberStatus{
+			Address: address,
+			Stats:   &skiff.Stats{SlowRequest: &skiff.LatestSlowRequest{RequestTimes: r, Ago: ago}},
+		}}
 	}
 	const s = time.Second
 	write := skiff.RequestTimes{Request: "write", Total: 5 * s, Queue: 2 * s, Commit: 3 * s}
 	none := []TopRow{{}, {MemberStatus: skiff.MemberStatus{Stats: &skiff.Stats{}}}}
 	for want, rows := range map[string][]TopRow{
-		"":                                       none,
-		"slow write: 5s (commit), 3s ago at b":   append(none, member("a", time.Hour, write), member("b", 3*s, write), member("c", 4*s, write)),
+		"": none,
+		"slow write: 5s (commit), 3s ago at b": append(none,
+			member("a", time.Hour, write), member("b", 3*s, write), member("c", 4*s, write)),
 		"slow read: 1m10s (leader), 0s ago at a": {member("a", 0, skiff.RequestTimes{Request: "read", Total: 70 * s, Leader: 70 * s})},
 		"slow write: 1s (apply), 0s ago at a":    {member("a", 0, skiff.RequestTimes{Request: "write", Total: s, Apply: s})},
 	} {
@@ -142,7 +153,8 @@ func TestSlowRequestInTop(t *testing.T) {
 			t.Errorf("%q, want %q", got, want)
 		}
 		var out strings.Builder
-		if err := newScreen(&cli.Env{Stdout: &out, Getenv: func(string) string { return "" }}, "table").show(rows, nil); err != nil || lastLine(out.String()) != want && want != "" {
+		if err := newScreen(&cli.Env{Stdout: &out, Getenv: func(string) string { return "" }}, "table").show(rows, nil); err != nil ||
+			lastLine(out.String()) != want && want != "" {
 			t.Errorf("%v:\n%s", err, out.String())
 		}
 	}
