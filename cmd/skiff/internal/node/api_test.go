@@ -32,11 +32,11 @@ func TestServeAPI(t *testing.T) {
 
 	clitest.On(address).OK(t, "put", "k", "v")
 	if status, body := clitest.Fetch(t, url); status != 200 || body != `{"key":"k","value":"v"}`+"\n" {
-		t.Errorf("%d, %q", status, body)
+		t.Errorf(`GET /kv: got %d %q, want 200 and key "k" with value "v"`, status, body)
 	}
 
 	if !strings.Contains(warnings, "https://*.example") || strings.Contains(warnings, "app.example") {
-		t.Errorf("the warnings are %q", warnings)
+		t.Errorf("got the warnings %q, want one for https://*.example and none for app.example", warnings)
 	}
 
 	for path, want := range map[string]int{"/readyz": 200, "/healthz": 200, "/kv": 403} {
@@ -57,7 +57,7 @@ func TestServeAPI(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, answer.Body.Close())
 	if answer.StatusCode != http.StatusNoContent || clitest.On(address).OK(t, "get", "a//b") != "v" {
-		t.Errorf("a key with two slashes: %s", answer.Status)
+		t.Errorf(`a key with two slashes: got %s, want 204 and the value "v" under a//b`, answer.Status)
 	}
 
 	for _, args := range [][]string{
@@ -66,7 +66,7 @@ func TestServeAPI(t *testing.T) {
 		{"--api", "127.0.0.1:0", "--group", "a", "--dir", t.TempDir()},
 	} {
 		if r := (&clitest.CLI{}).Run(t, append([]string{"serve", "127.0.0.1:9163", "--in-memory"}, args...)...); r.Code != 2 {
-			t.Errorf("%q: exit code %d, %s", args, r.Code, r.Stderr)
+			t.Errorf("%q: got exit code %d, want 2: %s", args, r.Code, r.Stderr)
 		}
 	}
 }

@@ -41,21 +41,21 @@ func TestBackupCommands(t *testing.T) {
 	decode(t, c.OK(t, "backup", file, "-o", "json"), &made)
 	decode(t, c.OK(t, "backup", "--verify", file, "-o", "json"), &verified)
 	if made != verified || made.Keys != 2 || made.ClusterID != node.Stats().ClusterID {
-		t.Errorf("made %+v, verified %+v", made, verified)
+		t.Errorf("made %+v, verified %+v, want equal reports of 2 keys in cluster %s", made, verified, node.Stats().ClusterID)
 	}
 
 	c.OK(t, "put", "k", "changed")
 	c.OK(t, "del", "l")
 	require.NoError(t, node.DB().Owners().Put([]byte("k"), []byte("a mirror"), nil))
 	if r := c.Run(t, "load", file); r.Code != 0 || !strings.Contains(r.Stderr, "skipped 1 keys") {
-		t.Errorf("load: %+v", r)
+		t.Errorf(`load: got %+v, want exit code 0 and "skipped 1 keys" in stderr`, r)
 	}
 	if got := c.OK(t, "scan"); got != "k\tchanged\nl\tw\n" {
-		t.Errorf("loaded %q", got)
+		t.Errorf(`after load: got %q, want "k\tchanged\nl\tw\n"`, got)
 	}
 	fresh := clitest.Single(t)
 	if r := fresh.Run(t, "load", file); r.Code != 2 || !strings.Contains(r.Stderr, "skiff restore") {
-		t.Errorf("a new cluster loads old versions: %+v", r)
+		t.Errorf(`a new cluster loads old versions: got %+v, want exit code 2 and "skiff restore" in stderr`, r)
 	}
 
 	addresses, err := freeport.Addresses(1)
@@ -71,7 +71,7 @@ func TestBackupCommands(t *testing.T) {
 		}
 	}
 	if report.Version != made.Version || report.Dir != restored {
-		t.Errorf("restored %+v", report)
+		t.Errorf("restore: got %+v, want version %v and directory %s", report, made.Version, restored)
 	}
 	clitest.StartNode(t, report.Address, skiff.Options{Dir: restored})
 	if got := clitest.On(report.Address).OK(t, "get", "--versions", "k"); got != want {
@@ -115,7 +115,7 @@ func TestInvalidBackupFiles(t *testing.T) {
 	}
 
 	if got := c.OK(t, "scan"); got != "" {
-		t.Errorf("%q was loaded", got)
+		t.Errorf("got %q after loading invalid files, want no keys", got)
 	}
 	wantFiles(t, dir, "cluster.skiff")
 }
@@ -159,7 +159,7 @@ func TestKilledBackupAndRestore(t *testing.T) {
 	}
 	left, err := filepath.Glob(file + ".*.tmp")
 	if err != nil || len(left) != 1 {
-		t.Fatalf("left are %q, %v", left, err)
+		t.Fatalf("got the temporary files %q, %v, want 1", left, err)
 	}
 
 	yesterday := time.Now().Add(-24 * time.Hour)
@@ -182,18 +182,18 @@ func TestKilledBackupAndRestore(t *testing.T) {
 		return err == nil
 	})
 	if r := c.Run(t, "restore", file, "127.0.0.1:9490", "--dir", restored); r.Code == 0 || !strings.Contains(r.Stderr, "in use") {
-		t.Errorf("two restores into one directory: %+v", r)
+		t.Errorf(`two restores into one directory: got %+v, want a failure and "in use" in stderr`, r)
 	}
 
 	_ = clitest.SignalAndWait(t, half, syscall.SIGKILL)
 	_, _ = in.Close(), out.Close()
 	if _, err := os.Stat(restored); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("there is %s: %v", restored, err)
+		t.Errorf("stat %s after a killed restore: got %v, want %v", restored, err, fs.ErrNotExist)
 	}
 
 	c.OK(t, "restore", file, "127.0.0.1:9490", "--dir", restored)
 	if report, err := skiff.Check(t.Context(), restored); err != nil || len(report.Problems) > 0 || report.Keys != 4 {
-		t.Errorf("restored %+v, %v", report, err)
+		t.Errorf("restored directory: got %+v, %v, want no problems and 4 keys (k and 3 large ones)", report, err)
 	}
 }
 

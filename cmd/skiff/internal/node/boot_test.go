@@ -37,10 +37,10 @@ func TestServeBeforeItsCertificate(t *testing.T) {
 				begun := time.Now()
 				r := (&clitest.CLI{}).Run(t, append([]string{"serve", "127.0.0.1:9490", "--in-memory"}, test.args...)...)
 				if took := time.Since(begun); took != test.want || r.Code != 2 {
-					t.Errorf("after %v: %+v", took, r)
+					t.Errorf("got %+v after %v, want exit code 2 after %v", r, took, test.want)
 				}
 				if warnings := strings.Count(r.Stderr, "warning: the clock"); warnings != min(1, int(test.want)) {
-					t.Errorf("%d warnings: %s", warnings, r.Stderr)
+					t.Errorf("got %d warnings about the clock, want %d: %s", warnings, min(1, int(test.want)), r.Stderr)
 				}
 			})
 		})
@@ -63,7 +63,7 @@ func TestServeBeforeItsAddress(t *testing.T) {
 			s.AwaitLine(t, "warning: this machine does not have the address yet: ")
 			s.Stop()
 			if code := s.AwaitCode(t); code != 0 {
-				t.Errorf("exit code %d", code)
+				t.Errorf("got exit code %d, want 0", code)
 			}
 		})
 	}

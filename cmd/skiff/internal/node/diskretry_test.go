@@ -169,7 +169,7 @@ func TestKeepServingWaitIsBounded(t *testing.T) {
 			return lives == 1, syscall.EDQUOT
 		})
 		if err != nil || lives < 120 {
-			t.Errorf("%d lives in an hour, %v", lives, err)
+			t.Errorf("got %d starts in an hour, %v, want at least 120 (one per 30 s) and no error", lives, err)
 		}
 	})
 }

@@ -72,20 +72,20 @@ func TestServeDiverged(t *testing.T) {
 
 	nodes[0] = start(0)
 	if line := nodes[0].AwaitLine(t, "failed "+addresses[0]); !strings.Contains(line, "skiff recover") {
-		t.Errorf("it says %q", line)
+		t.Errorf(`got the line %q, want "skiff recover" in it`, line)
 	}
 
 	r := clitest.On(addresses[1]).Run(t, "checksum")
 	if r.Code != 5 || !strings.Contains(r.Stdout, "differs") || !strings.Contains(r.Stderr, addresses[0]+" differs") {
-		t.Errorf("checksum: %+v", r)
+		t.Errorf(`checksum: got %+v, want exit code 5, "differs" in stdout, and "%s differs" in stderr`, r, addresses[0])
 	}
 	if r := clitest.On(addresses[1]).OK(t, "peers"); !strings.Contains(r, "failed") {
-		t.Errorf("peers: %s", r)
+		t.Errorf("peers: got %s, want a failed member", r)
 	}
 
 	nodes[0].Stop()
 	if code := nodes[0].AwaitCode(t); code != 1 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("got exit code %d, want 1", code)
 	}
 	stop(1)
 	stop(2)

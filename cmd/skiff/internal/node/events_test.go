@@ -36,12 +36,12 @@ func TestServeEvents(t *testing.T) {
 			t.Fatalf("%q: %v", line, err)
 		}
 		if _, err := time.Parse(time.RFC3339Nano, event.Time); err != nil || event.Node != node.Address() {
-			t.Errorf("%q", line)
+			t.Errorf("got %q, want an RFC 3339 time and the node %s", line, node.Address())
 		}
 		kinds = append(kinds, event.Event)
 	}
 	if len(kinds) == 0 || kinds[len(kinds)-1] != "stopped" {
-		t.Errorf("events: %q", kinds)
+		t.Errorf(`got the events %q, want "stopped" as the last`, kinds)
 	}
 
 	out.Reset()
@@ -51,7 +51,7 @@ func TestServeEvents(t *testing.T) {
 		require.NoError(t, PrintEvent(&out, event))
 		if got := out.String(); !strings.Contains(got, `"Err":"disk on fire"`) ||
 			!strings.Contains(got, fmt.Sprintf(`"Event":%q`, event.Kind())) {
-			t.Errorf("printed %s", got)
+			t.Errorf("got %s, want the event %q with the error %q", got, event.Kind(), cause)
 		}
 	}
 }

@@ -39,22 +39,22 @@ func TestCommandsWithGroups(t *testing.T) {
 	customers, orders := clitest.On(address.Short(network.Address("customers"))), clitest.On(address.Short(network.Address("orders")))
 	customers.OK(t, "put", "k", "v")
 	if r := orders.Run(t, "get", "k"); r.Code == 0 {
-		t.Errorf("the other group has %q", r.Stdout)
+		t.Errorf("get in the other group: got %q, want a failure", r.Stdout)
 	}
 
 	second := address.Short(addresses[1]) + "/customers"
 	s := clitest.StartServe(t, second, "--in-memory", "--join", address.Short(network.Address("customers")))
 	s.AwaitReady(t, address.WithGroup(addresses[1], "customers"))
 	if got := clitest.On(second).OK(t, "get", "k"); got != "v" {
-		t.Errorf("the second member has %q", got)
+		t.Errorf(`get at the second member: got %q, want "v"`, got)
 	}
 	if got := customers.OK(t, "peers"); strings.Count(got, "voter") != 2 {
-		t.Errorf("peers:\n%s", got)
+		t.Errorf("peers: got\n%s\nwant 2 voters", got)
 	}
 	customers.OK(t, "leave", second)
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("got exit code %d, want 0", code)
 	}
 }
 
@@ -127,7 +127,7 @@ func TestServeGroups(t *testing.T) {
 	for _, group := range []string{"customers", "orders"} {
 		clitest.On(at(0, group)).OK(t, "put", "group", group)
 		if got := clitest.On(at(1, group)).OK(t, "get", "group"); got != group {
-			t.Errorf("%s has %q", group, got)
+			t.Errorf("get in group %s: got %q, want %q", group, got, group)
 		}
 		awaitPage(t, pages+"/metrics", `skiff_ready{group="`+group+`",node="`+at(1, group)+`"} 1`)
 		awaitPage(t, pages+"/readyz", group+": ready, the leader is ")
@@ -158,7 +158,7 @@ func TestServeGroups(t *testing.T) {
 	first.Mute()
 	first.Stop()
 	if code := first.AwaitCode(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("got exit code %d, want 0", code)
 	}
 }
 
@@ -184,17 +184,17 @@ func TestServeGroupsWhenOneFails(t *testing.T) {
 	body, err := io.ReadAll(resp.Body)
 	if want := "customers: leader\norders: failed\n"; err != nil ||
 		resp.StatusCode != http.StatusServiceUnavailable || string(body) != want {
-		t.Errorf("/healthz: %s %q, %v", resp.Status, body, err)
+		t.Errorf("/healthz: got %s %q, %v, want 503 %q", resp.Status, body, err, want)
 	}
 	_ = resp.Body.Close() // already read
 	s.Stop()
 	if code := s.AwaitCode(t); code != 1 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("got exit code %d, want 1", code)
 	}
 
 	r := (&clitest.CLI{}).Run(t, append([]string{"serve"}, append(serve, "orders")...)...)
 	if r.Code != 1 || !strings.Contains(r.Stderr, "skiff: group orders: ") || !strings.Contains(r.Stderr, `it holds "letter"`) {
-		t.Errorf("no group runs: %+v", r)
+		t.Errorf(`no group runs: got %+v, want exit code 1 and an error that group orders holds "letter"`, r)
 	}
 }
 
@@ -231,10 +231,10 @@ func TestServeGroupsUsage(t *testing.T) {
 		args := strings.Fields(strings.ReplaceAll(test.args, "DIR", dir))
 		r := (&clitest.CLI{}).Run(t, slices.Insert(args, 0, "serve")...)
 		if r.Code != 2 || strings.Count(r.Stderr, test.want) != 1 {
-			t.Errorf("%s: exit code %d: %s", test.args, r.Code, r.Stderr)
+			t.Errorf("%s: got exit code %d and %q, want 2 and %q once", test.args, r.Code, r.Stderr, test.want)
 		}
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
-		t.Errorf("left %v, %v", left, err)
+		t.Errorf("got %v, %v in the directory, want it empty", left, err)
 	}
 }

@@ -63,14 +63,14 @@ func TestServeHTTP(t *testing.T) {
 			"/nothing/":            {404, ""},
 		} {
 			if status, body := clitest.Fetch(t, "http://"+address+path); status != want.status || !strings.Contains(body, want.body) {
-				t.Errorf("pprof %v: %s: %d %.200s", pprof, path, status, body)
+				t.Errorf("pprof %v: %s: got %d %.200s, want %d with %q", pprof, path, status, body, want.status, want.body)
 			}
 		}
 		awaitPage(t, "http://"+address+"/state", "is the only voter") // a busy machine first reports its lack of CPU
 
 		s.Stop()
 		if code := s.AwaitCode(t); code != 0 {
-			t.Errorf("exit code %d", code)
+			t.Errorf("got exit code %d, want 0", code)
 		}
 		if c, err := net.Dial("tcp", address); err == nil {
 			c.Close()
@@ -99,7 +99,7 @@ func TestServeRejectsInvalidHTTPAddress(t *testing.T) {
 	} {
 		r := (&clitest.CLI{}).Run(t, append([]string{"serve", addresses[0], "--dir", dir}, test.args...)...)
 		if r.Code != test.code || !strings.Contains(r.Stderr, test.text) {
-			t.Errorf("%q: %+v", test.args, r)
+			t.Errorf("%q: got %+v, want exit code %d and %q in stderr", test.args, r, test.code, test.text)
 		}
 	}
 	if left, _ := filepath.Glob(dir); left != nil {
@@ -221,7 +221,7 @@ func TestClientsThatReadNothing(t *testing.T) {
 				select {
 				case version := <-ended:
 					if (version == 2) != test.http2 {
-						t.Errorf("%s was sent over HTTP/%d", path, version)
+						t.Errorf("%s: got HTTP/%d, want %s", path, version, test.name)
 					}
 				default:
 					t.Errorf("%s, %s: the request is still held", path, test.name)
@@ -247,7 +247,7 @@ func TestManyPagesWatch(t *testing.T) {
 			require.NoError(t, err)
 			defer answer.Body.Close()
 			if answer.StatusCode != http.StatusOK {
-				t.Errorf("%s: %s", path, answer.Status)
+				t.Errorf("%s: got %s, want 200", path, answer.Status)
 			}
 		}
 	})
@@ -272,7 +272,7 @@ func TestIdleConnectionsStay(t *testing.T) {
 				_, err = io.Copy(io.Discard, answer.Body)
 				require.NoError(t, errors.Join(err, answer.Body.Close()))
 				if reused != (i > 0) {
-					t.Errorf("HTTP/2 %v: request %d is on an old connection: %v", http2, i, reused)
+					t.Errorf("HTTP/2 %v: request %d reuses a connection: got %v, want %v", http2, i, reused, i > 0)
 				}
 				time.Sleep(10 * time.Minute)
 			}
@@ -307,17 +307,17 @@ func TestCompressedEvents(t *testing.T) {
 		require.NoError(t, err)
 
 		if body, err := io.ReadAll(answer.Body); err != nil || answer.StatusCode != test.want {
-			t.Errorf("%q with %s: %s %s, %v", test.event, test.coding, answer.Status, body, err)
+			t.Errorf("%q with %s: got %s %s, %v, want %d", test.event, test.coding, answer.Status, body, err, test.want)
 		}
 		require.NoError(t, answer.Body.Close())
 	}
 
 	if _, body := clitest.Fetch(t, "http://"+address+"/status"); !strings.HasPrefix(body, `{"pending":1,"bytes":2,`) {
-		t.Errorf("the status is %s", body)
+		t.Errorf("got the status %s, want 1 pending event of 2 bytes", body)
 	}
 
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("got exit code %d, want 0", code)
 	}
 }

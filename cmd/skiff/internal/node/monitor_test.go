@@ -78,10 +78,10 @@ func TestHTTPOutlivesNodeRestarts(t *testing.T) {
 			})
 			<-d.refused
 			if status, body := clitest.Fetch(t, url+"/metrics"); status != http.StatusOK || !strings.Contains(body, state("failed")) {
-				t.Errorf("after a failed restart: %d %s", status, body)
+				t.Errorf("/metrics after a failed restart: got %d %s, want 200 with %s", status, body, state("failed"))
 			}
 			if status, body := clitest.Fetch(t, url+"/readyz"); status != http.StatusServiceUnavailable {
-				t.Errorf("/readyz: %d %s", status, body)
+				t.Errorf("/readyz: got %d %s, want 503", status, body)
 			}
 			awaitPage(t, url+ui, "no space left")
 

@@ -106,12 +106,12 @@ func runUnderSystemd(t *testing.T, args ...string) {
 		cmd.Env, cmd.Stderr = append(cmd.Env, "NOTIFY_SOCKET="+socket), stuck
 	}, args...)
 	if got := next(); got != "READY=1" {
-		t.Errorf("got %q", got)
+		t.Errorf("after the start: got %q, want READY=1", got)
 	}
 
 	require.NoError(t, node.Process.Signal(syscall.SIGHUP))
 	if got := next(); got != "STOPPING=1" {
-		t.Errorf("got %q", got)
+		t.Errorf("after SIGHUP: got %q, want STOPPING=1", got)
 	}
 
 	var again sync.WaitGroup
@@ -160,6 +160,6 @@ func TestServeMoreGroupsThanFilesAllow(t *testing.T) {
 		cmd.Path, cmd.Stderr = "/bin/sh", &log
 	}, "serve", machines[0], "--in-memory", "--group", "a,b,c,d")
 	if err := clitest.SignalAndWait(t, cmd); err == nil || !strings.Contains(log.String(), "raise its limit (ulimit -n)") {
-		t.Errorf("%v\n%s", err, log.String())
+		t.Errorf("got %v, want a failure with the advice to raise ulimit -n:\n%s", err, log.String())
 	}
 }

@@ -43,7 +43,7 @@ func stoppedNode(t *testing.T) (address, dir string) {
 
 	if r := clitest.On(addresses[0]).With("yes\n").Run(t, "recover", dir, "--as-single"); r.Code != 1 ||
 		r.Stdout != "" || !strings.Contains(r.Stderr, "in use") {
-		t.Errorf("of a running node: %+v", r)
+		t.Errorf(`a running node: got %+v, want exit code 1, no stdout, and "in use" in stderr`, r)
 	}
 
 	for _, n := range nodes {
@@ -60,13 +60,17 @@ func TestRecover(t *testing.T) {
 
 	// Without a confirmation nothing is changed.
 	if r := c.With("yes\n").Run(t, "recover", dir); r.Code != 2 || r.Stdout != "" || !strings.Contains(r.Stderr, "--as-single") {
-		t.Errorf("without --as-single: %+v", r)
+		t.Errorf("without --as-single: got %+v, want exit code 2, no stdout, and the flag in stderr", r)
 	}
 	for answer, code := range map[string]int{"": 2, "no\n": 1, "y": 1, "\n": 1} {
 		r := c.With(answer).Run(t, "recover", dir, "--as-single")
-		if r.Code != code || r.Stdout != "" || !strings.Contains(r.Stderr, "nothing was changed") ||
-			!strings.Contains(r.Stderr, "LOST") || !strings.Contains(r.Stderr, "COPY") {
-			t.Errorf("the answer is %q: %+v, want code %d", answer, r, code)
+		if r.Code != code || r.Stdout != "" {
+			t.Errorf("answer %q: got %+v, want exit code %d and no stdout", answer, r, code)
+		}
+		for _, want := range []string{"nothing was changed", "LOST", "COPY"} {
+			if !strings.Contains(r.Stderr, want) {
+				t.Errorf("answer %q: got stderr %q, want %q in it", answer, r.Stderr, want)
+			}
 		}
 	}
 	var before, after skiff.CheckReport
@@ -76,31 +80,45 @@ func TestRecover(t *testing.T) {
 	r := c.Run(t, "recover", dir, "--as-single", "--yes", "-o", "json")
 	clitest.Unmarshal(t, r.Stdout, &report)
 	if r.Code != 0 || !strings.Contains(r.Stderr, "Move the data directories") || !strings.Contains(r.Stderr, "--join "+address) {
-		t.Errorf("it does not tell what to do with the other members: %+v", r)
+		t.Errorf("got %+v, want exit code 0 and the advice to move the other members' directories and --join %s", r, address)
 	}
-	if report.Address != address || report.OldClusterID != before.ClusterID || len(report.OldMembers) != 3 ||
-		report.LastIndex != before.LogLast && report.LastIndex != before.SnapshotIndex {
-		t.Errorf("%+v, and the directory was %+v", report, before)
+	if report.Address != address || report.OldClusterID != before.ClusterID {
+		t.Errorf("got address %s and old cluster %s, want %s and %s", report.Address, report.OldClusterID, address, before.ClusterID)
 	}
+	if len(report.OldMembers) != 3 {
+		t.Errorf("got the old members %v, want 3", report.OldMembers)
+	}
+	if report.LastIndex != before.LogLast && report.LastIndex != before.SnapshotIndex {
+		t.Errorf("got last index %d, want the log's %d or the snapshot's %d", report.LastIndex, before.LogLast, before.SnapshotIndex)
+	}
+
 	clitest.Unmarshal(t, c.OK(t, "check", dir, "-o", "json"), &after)
-	if after.ClusterID != report.ClusterID || after.AppliedIndex <= before.AppliedIndex || after.Term <= before.Term || after.Keys != 1 {
-		t.Errorf("%+v, and was %+v", after, before)
+	if after.ClusterID != report.ClusterID || after.Keys != 1 {
+		t.Errorf("after recovery: got cluster %s with %d keys, want %s with 1", after.ClusterID, after.Keys, report.ClusterID)
+	}
+	if after.AppliedIndex <= before.AppliedIndex {
+		t.Errorf("after recovery: got applied index %d, want more than %d", after.AppliedIndex, before.AppliedIndex)
+	}
+	if after.Term <= before.Term {
+		t.Errorf("after recovery: got term %d, want more than %d", after.Term, before.Term)
 	}
 
 	r = c.With("yes\n").Run(t, "recover", dir, "--as-single")
-	if r.Code != 0 || !strings.Contains(r.Stdout, address) ||
-		!strings.Contains(r.Stdout, report.ClusterID) || !strings.Contains(r.Stderr, "LOST") {
-		t.Errorf("again: %+v", r)
+	if r.Code != 0 || !strings.Contains(r.Stderr, "LOST") {
+		t.Errorf(`second recovery: got %+v, want exit code 0 and "LOST" in stderr`, r)
+	}
+	if !strings.Contains(r.Stdout, address) || !strings.Contains(r.Stdout, report.ClusterID) {
+		t.Errorf("second recovery: got stdout %q, want %s and %s in it", r.Stdout, address, report.ClusterID)
 	}
 
 	s := clitest.StartServe(t, address, "--dir", dir, "--heartbeat-timeout", "100ms")
 	s.AwaitReady(t, address)
 	if got := c.OK(t, "get", "k"); got != "v" {
-		t.Errorf("got %q", got)
+		t.Errorf(`get after recovery: got %q, want "v"`, got)
 	}
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("got exit code %d, want 0", code)
 	}
 }
 
@@ -135,12 +153,12 @@ func TestRepairByRootKeepsOwner(t *testing.T) {
 			info, err := e.Info()
 			files++
 			if err == nil && !strings.Contains(fmt.Sprintf("%+v", info.Sys()), "Uid:12345") {
-				t.Errorf("%s belongs to another user", path)
+				t.Errorf("%s: got %+v, want Uid:%d", path, info.Sys(), service)
 			}
 			return err
 		})
 		if err != nil || files < 5 {
-			t.Errorf("%s has %d files, %v", dir, files, err)
+			t.Errorf("%s: got %d files, %v, want at least 5", dir, files, err)
 		}
 	}
 }
@@ -149,6 +167,6 @@ func TestRecoverErrorsInJSON(t *testing.T) {
 	r := (&clitest.CLI{}).Run(t, "recover", t.TempDir(), "--as-single", "--yes", "-o", "json")
 	var got struct{ Kind string }
 	if err := json.Unmarshal([]byte(r.Stderr), &got); err != nil || got.Kind != "usage" || r.Code != 2 {
-		t.Errorf("%+v, %v", r, err)
+		t.Errorf("got %+v, %v, want exit code 2 and a JSON error of kind usage", r, err)
 	}
 }

@@ -20,14 +20,14 @@ func TestRelocate(t *testing.T) {
 	s.AwaitReady(t, from)
 	clitest.On(from).OK(t, "put", "k", "v")
 	if r := (&clitest.CLI{}).Run(t, "relocate", dir, from+"="+to); r.Code != 1 || !strings.Contains(r.Stderr, "in use") {
-		t.Errorf("of a running node: %+v", r)
+		t.Errorf(`a running node: got %+v, want exit code 1 and "in use" in stderr`, r)
 	}
 	s.Stop()
 	s.AwaitCode(t)
 
 	for _, moves := range [][]string{{from}, {from + "=" + to, from + "=" + to}, {"nonsense=" + to}, {from + "=" + from}} {
 		if r := (&clitest.CLI{}).Run(t, append([]string{"relocate", dir}, moves...)...); r.Code != 2 {
-			t.Errorf("%v: %+v", moves, r)
+			t.Errorf("%v: got %+v, want exit code 2", moves, r)
 		}
 	}
 	var report skiff.RelocateReport
@@ -38,7 +38,7 @@ func TestRelocate(t *testing.T) {
 	s = clitest.StartServe(t, to, "--dir", dir)
 	s.AwaitReady(t, to)
 	if got := clitest.On(to).OK(t, "get", "k"); got != "v" {
-		t.Errorf("got %q", got)
+		t.Errorf(`get at the new address: got %q, want "v"`, got)
 	}
 	s.Stop()
 	s.AwaitCode(t)

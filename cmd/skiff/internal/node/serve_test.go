@@ -25,26 +25,26 @@ func TestServe(t *testing.T) {
 			c.OK(t, "put", "k", "v")
 		}
 		if got := c.OK(t, "get", "k"); got != "v" {
-			t.Errorf("round %d: got %q", round, got)
+			t.Errorf(`round %d: got %q, want "v"`, round, got)
 		}
 
 		r := (&clitest.CLI{}).Run(t, "serve", address, "--dir", dir, "--log-store", "wal")
 		if r.Code != 1 || !strings.Contains(r.Stderr, "in use") {
-			t.Errorf("a second node: %+v", r)
+			t.Errorf(`a second node: got %+v, want exit code 1 and "in use" in stderr`, r)
 		}
 
 		s.Stop()
 		if code := s.AwaitCode(t); code != 0 {
-			t.Errorf("round %d: exit code %d", round, code)
+			t.Errorf("round %d: got exit code %d, want 0", round, code)
 		}
 		if r := c.Run(t, "get", "k", "--timeout", "100ms"); r.Code != 6 {
-			t.Errorf("after the end: %+v", r)
+			t.Errorf("after the node has stopped: got %+v, want exit code 6", r)
 		}
 	}
 
 	r := (&clitest.CLI{}).Run(t, "serve", address, "--dir", dir, "--log-store", "bolt")
 	if r.Code != 1 || !strings.Contains(r.Stderr, `has log store "wal", not "bolt"`) {
-		t.Errorf("with another log store: %+v", r)
+		t.Errorf("with another log store: got %+v, want exit code 1 and an error that names both stores", r)
 	}
 }
 
@@ -66,7 +66,7 @@ func TestDeprecatedServeFlags(t *testing.T) {
 	s.AwaitLine(t, "waiting")
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("got exit code %d, want 0", code)
 	}
 }
 
@@ -85,6 +85,6 @@ func TestServeWithoutQuorum(t *testing.T) {
 	}()
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("got exit code %d, want 0", code)
 	}
 }

@@ -23,7 +23,7 @@ func TestLogFormatJSON(t *testing.T) {
 	var r record // keeps Node from an earlier line
 	for !strings.HasPrefix(r.Msg, "ready /") || r.Node == "" {
 		if !s.Log.Scan() || json.Unmarshal(s.Log.Bytes(), &r) != nil {
-			t.Fatalf("not JSON: %s", s.Log.Text())
+			t.Fatalf("got the log line %q, want JSON", s.Log.Text())
 		}
 	}
 
@@ -37,7 +37,7 @@ func TestLogFormatJSON(t *testing.T) {
 	failed := (&clitest.CLI{}).Run(t, "serve", "127.0.0.1:9163", "--log-format", "json")
 	first, _, _ := strings.Cut(failed.Stderr, "\n")
 	if json.Unmarshal([]byte(first), &r) != nil || r.Level != "ERROR" || !strings.Contains(r.Msg, "--dir") {
-		t.Errorf("the error is %s", failed.Stderr)
+		t.Errorf("got stderr %q, want a JSON record of level ERROR that names --dir", failed.Stderr)
 	}
 }
 
@@ -65,11 +65,11 @@ func TestSizeFlags(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, answer.Body.Close())
 	if answer.StatusCode != http.StatusNoContent {
-		t.Errorf("a value of 17 MiB: %s", answer.Status)
+		t.Errorf("a value of 17 MiB: got %s, want 204", answer.Status)
 	}
 
 	if r := clitest.On(address).Run(t, "put", "eleven-long", "v"); r.Code != 1 || !strings.Contains(r.Stderr, "--max-key-size") {
-		t.Errorf("a long key: exit code %d, %s", r.Code, r.Stderr)
+		t.Errorf(`a long key: got %+v, want exit code 1 and "--max-key-size" in stderr`, r)
 	}
 }
 
@@ -126,7 +126,7 @@ func TestRemoveAfterNever(t *testing.T) {
 	for _, value := range []string{"1h", "never"} {
 		clitest.On(address).OK(t, "placement", "set", "--remove-after", value)
 		if got := clitest.On(address).OK(t, "placement", "show"); strings.Contains(got, "remove after") == (value == "never") {
-			t.Errorf("with %s, the policy is\n%s", value, got)
+			t.Errorf(`with %s: got the policy %q, want "remove after" in it: %t`, value, got, value != "never")
 		}
 	}
 }

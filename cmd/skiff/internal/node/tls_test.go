@@ -21,7 +21,7 @@ func TestCert(t *testing.T) {
 	t.Parallel()
 	c, dir := &clitest.CLI{}, t.TempDir()
 	if r := c.Run(t, "cert", "node", "a.example", "--dir", dir); r.Code != 1 || !strings.Contains(r.Stderr, "skiff cert ca") {
-		t.Errorf("without a CA: %+v", r)
+		t.Errorf(`without a CA: got %+v, want exit code 1 and "skiff cert ca" in stderr`, r)
 	}
 	if got, want := c.OK(t, "cert", "ca", "--dir", dir), dir+"/ca-key.pem\n"+dir+"/ca.pem\n"; got != want {
 		t.Errorf("the files are %q, want %q", got, want)
@@ -30,7 +30,7 @@ func TestCert(t *testing.T) {
 		t.Errorf("a second CA: got %+v, want exit code 1 and \"exists\" in stderr", r)
 	}
 	if r := c.Run(t, "cert", "client", "../app", "--dir", dir); r.Code != 2 {
-		t.Errorf("a path as a name: %+v", r)
+		t.Errorf("a path as a name: got %+v, want exit code 2", r)
 	}
 
 	unused := filepath.Join(dir, "unused")
@@ -51,7 +51,7 @@ func TestCert(t *testing.T) {
 		}
 	}
 	if info, err := os.Stat(filepath.Join(dir, "a.example-key.pem")); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("the key has %v, %v", info.Mode(), err)
+		t.Errorf("the key file: got mode %v, %v, want 0600", info.Mode(), err)
 	}
 }
 
@@ -84,23 +84,23 @@ func TestServeTLS(t *testing.T) {
 	c := clitest.On(addresses[0])
 	c.OK(t, append([]string{"put", "k", "v"}, client...)...)
 	if got := c.OK(t, append([]string{"peers"}, client...)...); !strings.Contains(got, "required") {
-		t.Errorf("peers: %s", got)
+		t.Errorf(`peers: got %s, want "required" in it`, got)
 	}
 
 	if r := c.Run(t, "get", "k"); r.Code != 7 || !strings.Contains(r.Stderr, "accepts only connections with TLS") {
-		t.Errorf("without TLS: %+v", r)
+		t.Errorf("without TLS: got %+v, want exit code 7 and an error that the node accepts only TLS", r)
 	}
 
 	config := filepath.Join(dir, "config.json")
 	content := `{"tls_ca": "` + client[1] + `", "tls_cert": "` + client[3] + `", "tls_key": "` + client[5] + `"}`
 	require.NoError(t, os.WriteFile(config, []byte(content), 0o600))
 	if got := c.OK(t, "get", "k", "--config", config); got != "v" {
-		t.Errorf("with a configuration file: %q", got)
+		t.Errorf(`with a configuration file: got %q, want "v"`, got)
 	}
 
 	c.Getenv["SKIFF_TLS_CA"], c.Getenv["SKIFF_TLS_CERT"], c.Getenv["SKIFF_TLS_KEY"] = client[1], client[3], client[5]
 	if got := c.OK(t, "get", "k"); got != "v" {
-		t.Errorf("with environment variables: %q", got)
+		t.Errorf(`with environment variables: got %q, want "v"`, got)
 	}
 
 	pair, err := tls.LoadX509KeyPair(client[3], client[5])
@@ -126,7 +126,7 @@ func TestServeTLS(t *testing.T) {
 
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("got exit code %d, want 0", code)
 	}
 }
 
@@ -170,7 +170,7 @@ func TestServeRefusesExposure(t *testing.T) {
 		{"serve", "127.0.0.1:9490", "--listen", "[::]:9490", "--dir", dir},
 	} {
 		if r := c.Run(t, args...); r.Code != 2 || !strings.Contains(r.Stderr, "--insecure") {
-			t.Errorf("%q: %+v", args, r)
+			t.Errorf("%q: got %+v, want exit code 2 and --insecure in stderr", args, r)
 		}
 	}
 	// With --insecure, serve passes the check, and fails on the directory.
@@ -193,7 +193,7 @@ func TestAccess(t *testing.T) {
 		t.Helper()
 		r := with(flags, args...)
 		if r.Code != 0 {
-			t.Fatalf("%q: %+v", args, r)
+			t.Fatalf("%q: got %+v, want exit code 0", args, r)
 		}
 		return r.Stdout
 	}
@@ -204,54 +204,54 @@ func TestAccess(t *testing.T) {
 	for _, first := range []bool{true, false} {
 		if r := with(node, "access", "grant", "root", "--administer"); r.Code != 0 ||
 			strings.Contains(r.Stderr, "permissions are enforced from now on") != first {
-			t.Errorf("the first administrator: %v, %+v", first, r)
+			t.Errorf("granting admin: got %+v, want exit code 0, and a notice that enforcement begins: %t", r, first)
 		}
 	}
 
 	ok(node, "access", "grant", "app", "--read", "a/", "--write", "a/")
 	if r := with(node, "access", "grant", "all", "--write", "", "--read", "a/"); r.Code != 0 ||
 		!strings.Contains(r.Stderr, "all may write all keys") || strings.Contains(r.Stderr, "may read") {
-		t.Errorf("an empty prefix: %+v", r)
+		t.Errorf("an empty prefix: got %+v, want exit code 0 and a notice about writing all keys, but none about reading", r)
 	}
 	if r := with(node, "access", "grant", "all", "--write-all", "--read-all"); r.Code != 0 || strings.Contains(r.Stderr, "may") {
-		t.Errorf("all keys: %+v", r)
+		t.Errorf("all keys: got %+v, want exit code 0 and no notice", r)
 	}
 
 	ok(node, "access", "revoke", "all", "--write", "", "--read-all")
 	if r := with(node, "access", "check", "all", "write", "b"); r.Code != 9 {
-		t.Errorf("after revoke: %+v", r)
+		t.Errorf("check after revoke: got %+v, want exit code 9", r)
 	}
 
 	ok(client, "put", "a/1", "v")
 	if r := with(client, "get", "b"); r.Code != 9 || !strings.Contains(r.Stderr, `may not read key "b"`) {
-		t.Errorf("another key: %+v", r)
+		t.Errorf("another key: got %+v, want exit code 9 and %q in stderr", r, `may not read key "b"`)
 	}
 
 	if got := ok(node, "access", "list"); !strings.Contains(got, `"a/"`) || !strings.Contains(got, "root") {
-		t.Errorf("the list is %s", got)
+		t.Errorf(`got the list %s, want "a/" and root in it`, got)
 	}
 	if got := ok(node, "access", "check", "app", "write", "a/2"); got != "yes\n" {
-		t.Errorf("check: %q", got)
+		t.Errorf(`check app write: got %q, want "yes\n"`, got)
 	}
 	if r := with(node, "access", "check", "app", "administer"); r.Code != 9 {
-		t.Errorf("check: %+v", r)
+		t.Errorf("check app administer: got %+v, want exit code 9", r)
 	}
 
 	ok(node, "access", "grant", "till", "--create", "event/")
 	if got := ok(node, "access", "check", "till", "create", "event/1"); got != "yes\n" {
-		t.Errorf("check: %q", got)
+		t.Errorf(`check till create: got %q, want "yes\n"`, got)
 	}
 	if r := with(node, "access", "check", "till", "write", "event/1"); r.Code != 9 ||
 		!strings.Contains(r.Stderr, `may not write key "event/1"`) {
-		t.Errorf("a role that may only create writes: %+v", r)
+		t.Errorf("a role that may only create writes: got %+v, want exit code 9 and %q in stderr", r, `may not write key "event/1"`)
 	}
 	if got := ok(node, "access", "list", "-o", "jsonl"); !strings.Contains(got, `"create":["event/"]`) {
-		t.Errorf("the list is %s", got)
+		t.Errorf("got the list %s, want the permission to create event/ in it", got)
 	}
 
 	if r := with(node, "access", "revoke", "till", "--create", "events/"); r.Code == 0 ||
 		!strings.Contains(r.Stderr, `no permission to create "events/"; it has "event/"`) {
-		t.Errorf("a misspelt prefix: %+v", r)
+		t.Errorf("a misspelt prefix: got %+v, want a failure that names both prefixes", r)
 	}
 	ok(node, "access", "revoke", "till", "--create", "event/")
 
@@ -259,28 +259,28 @@ func TestAccess(t *testing.T) {
 	ok(client, "append", "event/", "v")
 	ok(client, "put", "event/1", "v", "--if-absent")
 	if r := with(client, "put", "event/1", "w"); r.Code != 9 || !strings.Contains(r.Stderr, `no right to write key "event/1"`) {
-		t.Errorf("an event is changed: %+v", r)
+		t.Errorf("overwriting an event: got %+v, want exit code 9 and %q in stderr", r, `no right to write key "event/1"`)
 	}
 
 	file := filepath.Join(dir, "token")
 	require.NoError(t, os.WriteFile(file, []byte(ok(node, "access", "token", "app")), 0o600))
 	token := []string{"--tls-ca", client[1], "--token-file", file}
 	if got := ok(token, "get", "a/1"); got != "v" {
-		t.Errorf("with a token: %q", got)
+		t.Errorf(`with a token: got %q, want "v"`, got)
 	}
 
 	ok(node, "access", "token", "app", "--revoke")
 	if r := with(token, "get", "a/1"); r.Code != 9 {
-		t.Errorf("with a revoked token: %+v", r)
+		t.Errorf("with a revoked token: got %+v, want exit code 9", r)
 	}
 
 	ok(node, "access", "revoke", "app", "--write", "a/")
 	if r := with(client, "put", "a/1", "v"); r.Code != 9 {
-		t.Errorf("after revoke: %+v", r)
+		t.Errorf("put after revoke: got %+v, want exit code 9", r)
 	}
 
 	if r := with(node, "access", "remove", "root"); r.Code != 1 || !strings.Contains(r.Stderr, "administer") {
-		t.Errorf("the last administrator: %+v", r)
+		t.Errorf(`removing the last administrator: got %+v, want exit code 1 and "administer" in stderr`, r)
 	}
 
 	s.Stop()
