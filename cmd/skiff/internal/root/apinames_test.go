@@ -72,7 +72,7 @@ func TestNoErrorNamesGoOptions(t *testing.T) {
 	}
 
 	if texts < 1000 {
-		t.Errorf("found only %d texts", texts)
+		t.Errorf("found %d texts, want at least 1000", texts)
 	}
 }
 

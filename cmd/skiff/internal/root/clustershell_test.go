@@ -26,16 +26,16 @@ func TestShellOfARunningCluster(t *testing.T) {
 		"--node and --output":      nobody.With(script).OK(t, "shell", "--node", "file:"+file),
 	} {
 		if got != "hello world\ngreeting\thello world\n" {
-			t.Errorf("%s: %q", name, got)
+			t.Errorf(`%s: got %q, want "hello world\ngreeting\thello world\n"`, name, got)
 		}
 	}
 	if got := c.With("scan\n").OK(t, "shell", "-o", "jsonl"); got != `{"key":"greeting","value":"hello world"}`+"\n" {
-		t.Errorf("--output is not that of the commands: %q", got)
+		t.Errorf("shell -o jsonl: got %q, want the greeting as a JSON line", got)
 	}
 	wrong := clitest.On(nodes)
 	wrong.Getenv["SKIFF_TIMEOUT"] = "soon"
 	if got := wrong.With("get greeting\n").OK(t, "shell", "--timeout", cli.RequestTimeout.String()); got != "hello world\n" {
-		t.Errorf("--timeout with its default value: %q", got)
+		t.Errorf(`--timeout with its default value: got %q, want "hello world\n"`, got)
 	}
 }
 
@@ -55,14 +55,14 @@ func TestShellScriptStopsAtFailure(t *testing.T) {
 		"put 'k v\n":                {2, "standard input:1: "},
 	} {
 		if r := c.With(script).Run(t, "shell"); r.Code != want.code || !strings.Contains(r.Stderr, want.text) {
-			t.Errorf("%q: %+v", script, r)
+			t.Errorf("%q: got %+v, want exit code %d and %q in stderr", script, r, want.code, want.text)
 		}
 	}
 	if r := c.Run(t, "has", "never"); r.Code != 3 {
-		t.Errorf("a command after a failed one ran: %+v", r)
+		t.Errorf("the key of a command after a failed one: got %+v, want exit code 3", r)
 	}
 	if r := clitest.On("127.0.0.1:1").Run(t, "shell", "--timeout", "100ms"); r.Code != 6 {
-		t.Errorf("without a cluster: %+v", r)
+		t.Errorf("without a cluster: got %+v, want exit code 6", r)
 	}
 }
 
@@ -71,6 +71,6 @@ func TestLockInShellScript(t *testing.T) {
 	t.Parallel()
 	const script = "lock job --once 1h -- echo hi\nlock job --once 1h -- echo again\nlock other -- cat\nlock other -- echo end\n"
 	if got := clitest.Single(t).With(script).OK(t, "shell"); got != "hi\nend\n" {
-		t.Errorf("got %q", got)
+		t.Errorf(`got %q, want "hi\nend\n"`, got)
 	}
 }

@@ -39,7 +39,7 @@ func TestCommandTreeIsFreed(t *testing.T) {
 	get, _, _ := root.Find([]string{"get"})
 	flag := weak.Make(get.Flag("consistency"))
 	if _, err := execute(t.Context(), e, root, []string{"version"}); err != nil || flag.Value() == nil {
-		t.Fatalf("got %v and the flag %v", err, flag.Value())
+		t.Fatalf("got %v and the flag %v, want no error and a flag", err, flag.Value())
 	}
 	runtime.KeepAlive(root)
 	runtime.GC()

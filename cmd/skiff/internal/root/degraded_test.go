@@ -264,7 +264,7 @@ func TestFeaturesInDegradedModes(t *testing.T) {
 				time.Sleep(15 * time.Second) // a disk counts as hung after 10 s
 				for i, f := range features {
 					if got, want := s.outcome(f, clients[i]), documented[f.name][mode.name]; got != want {
-						t.Errorf("%s: %s, and the manual says: %s", f.name, got, want)
+						t.Errorf("%s: got %q, want %q, as the manual says", f.name, got, want)
 					}
 				}
 
@@ -275,7 +275,7 @@ func TestFeaturesInDegradedModes(t *testing.T) {
 				time.Sleep(3 * time.Second) // a hung-disk report stays valid this long
 				for i, f := range features {
 					if got := s.outcome(f, clients[i]); got != "works" {
-						t.Errorf("%s after the remedy: %s", f.name, got)
+						t.Errorf(`%s after the remedy: got %q, want "works"`, f.name, got)
 					}
 				}
 
@@ -308,10 +308,10 @@ func TestDelPrefixWaitsForSpace(t *testing.T) {
 
 		begun := time.Now()
 		if r := s.run("del", "--prefix", "old/"); r.Code != 0 || time.Since(begun) < fullFor {
-			t.Errorf("after %v: %+v", time.Since(begun), r)
+			t.Errorf("got %+v after %v, want exit code 0 after at least %v", r, time.Since(begun), fullFor)
 		}
 		if has, err := db.Has(fmt.Appendf(nil, "old/%060000d", 299), nil); has || err != nil {
-			t.Errorf("the last key is left: %v", err)
+			t.Errorf("Has of the last key: got %t, %v, want false", has, err)
 		}
 	})
 }

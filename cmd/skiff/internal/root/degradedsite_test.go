@@ -202,7 +202,7 @@ func (s *site) run(args ...string) clitest.Result {
 func (s *site) ok(args ...string) {
 	s.t.Helper()
 	if r := s.run(args...); r.Code != 0 {
-		s.t.Errorf("skiff %s: exit code %d: %s", strings.Join(args, " "), r.Code, r.Stderr)
+		s.t.Errorf("skiff %s: got exit code %d, want 0: %s", strings.Join(args, " "), r.Code, r.Stderr)
 	}
 }
 

@@ -80,7 +80,7 @@ frobnicate
 		t.Errorf("got %+v, want exit code 0, no warning, and the quoted value at the end of stdout", r)
 	}
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 0 {
-		t.Errorf("left %v, %v", left, err)
+		t.Errorf("got %v, %v in the directory, want it empty", left, err)
 	}
 }
 
@@ -209,19 +209,24 @@ func TestDemoScriptFailures(t *testing.T) {
 
 	if r := c.With("help\nwatch k\n").Run(t, "demo", "--dir", dir); r.Code != 2 ||
 		!strings.Contains(r.Stderr, "standard input:2: 'skiff watch' is not in the demo: run it in another shell") {
-		t.Errorf("watch: %+v", r)
+		t.Errorf("watch: got %+v, want exit code 2 and the advice, for line 2, to run it in another shell", r)
 	}
 
 	r = c.With("expect v get k\nget nosuch\nput k 'w\nhas k\n").Run(t, "demo", "--dir", dir, "--keep-going")
-	if r.Code != 3 || !strings.HasPrefix(r.Stderr, "skiff: standard input:2: \"nosuch\"") ||
-		!strings.Contains(r.Stderr, "skiff: standard input:3: a quote is not closed") || r.Stdout != "v\ntrue\n" {
-		t.Errorf("--keep-going: %+v", r)
+	if r.Code != 3 || r.Stdout != "v\ntrue\n" {
+		t.Errorf(`--keep-going: got %+v, want exit code 3 and stdout "v\ntrue\n"`, r)
+	}
+	if want := "skiff: standard input:2: \"nosuch\""; !strings.HasPrefix(r.Stderr, want) {
+		t.Errorf("--keep-going: got stderr %q, want the prefix %q", r.Stderr, want)
+	}
+	if want := "skiff: standard input:3: a quote is not closed"; !strings.Contains(r.Stderr, want) {
+		t.Errorf("--keep-going: got stderr %q, want %q in it", r.Stderr, want)
 	}
 
 	stop, err := root.StartDemo(t.Context(), dir)
 	require.NoError(t, err)
 	if r := c.Run(t, "demo", "--dir", dir); r.Code == 0 || !strings.Contains(r.Stderr, "in use") {
-		t.Errorf("a second demo in the same directory: %+v", r)
+		t.Errorf(`a second demo in the same directory: got %+v, want a failure and "in use" in stderr`, r)
 	}
 	if err := stop(); err != nil {
 		t.Error(err)
@@ -229,10 +234,10 @@ func TestDemoScriptFailures(t *testing.T) {
 
 	clitest.Write(t, filepath.Join(dir, "addresses.json"), "[]")
 	if r := c.Run(t, "demo", "--dir", dir); r.Code != 1 || !strings.Contains(r.Stderr, "damaged") {
-		t.Errorf("damaged directory: %+v", r)
+		t.Errorf(`damaged directory: got %+v, want exit code 1 and "damaged" in stderr`, r)
 	}
 
 	if r := c.Run(t, "demo", "--script", filepath.Join(dir, "nosuch")); r.Code != 1 {
-		t.Errorf("no script: %+v", r)
+		t.Errorf("no script: got %+v, want exit code 1", r)
 	}
 }

@@ -32,9 +32,9 @@ func TestDemoAddress(t *testing.T) {
 	require.NoError(t, err)
 	defer response.Body.Close()
 	if url != "http://127.0.0.1:"+port || response.StatusCode != http.StatusOK {
-		t.Errorf("%s: %s", url, response.Status)
+		t.Errorf("got %s at %s, want 200 at http://127.0.0.1:%s", response.Status, url, port)
 	}
 	if _, _, err := root.ServeDemo(e, cluster); err == nil || !strings.Contains(err.Error(), "SKIFF_DEMO_HTTP") {
-		t.Errorf("with a port that is in use: %v", err)
+		t.Errorf("with a port that is in use: got %v, want an error that names SKIFF_DEMO_HTTP", err)
 	}
 }

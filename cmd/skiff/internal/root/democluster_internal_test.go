@@ -30,6 +30,6 @@ func TestFindsLeaderDuringPartition(t *testing.T) {
 	defer cancel()
 	leader, err := cluster.find(ctx, "leader")
 	if err != nil || leader.number == 1 {
-		t.Errorf("got %v, %v", leader, err)
+		t.Errorf("got the leader %v, %v, want a node other than the partitioned node 1", leader, err)
 	}
 }

@@ -19,8 +19,11 @@ func wantTour(t *testing.T, stdout string) {
 	t.Helper()
 	steps := `(?s)> put greeting hello\n.*killed node \d\n.*> get greeting\nhello\n.*restarted node \d\n.*> weaken leader\n.*> leave 3\n.*> join 3\n.*> checksum\n`
 	sums := regexp.MustCompile(`\b[0-9a-f]{64}\b`).FindAllString(stdout, -1)
-	if !regexp.MustCompile(steps).MatchString(stdout) || len(sums) != 3 || sums[0] != sums[1] || sums[0] != sums[2] {
-		t.Errorf("not the tour:\n%s", stdout)
+	if !regexp.MustCompile(steps).MatchString(stdout) {
+		t.Errorf("got\n%s\nwant the steps of the tour: %s", stdout, steps)
+	}
+	if len(sums) != 3 || sums[0] != sums[1] || sums[0] != sums[2] {
+		t.Errorf("got the checksums %q, want 3 equal ones:\n%s", sums, stdout)
 	}
 }
 
@@ -73,20 +76,20 @@ func TestDemoSaysThatItWaits(t *testing.T) {
 	notice, err := bufio.NewReader(log).ReadString('\n')
 	_, url, found := strings.Cut(strings.TrimSpace(notice), "Web UI: ")
 	if err != nil || !found || !strings.Contains(notice, "waiting for commands on standard input") {
-		t.Fatalf("%q, %v", notice, err)
+		t.Fatalf("got %q, %v, want a notice that the demo waits for commands, with the URL of the web UI", notice, err)
 	}
 
 	response, err := http.Post(url+"/change", "application/x-www-form-urlencoded", strings.NewReader("do=stop&node=0"))
 	require.NoError(t, err)
 	response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		t.Errorf("stop a node: %s", response.Status)
+		t.Errorf("stop a node: got %s, want 200", response.Status)
 	}
 
 	typing.Close()
 	rest, _ := io.ReadAll(log)
 	if got := <-code; got != 0 {
-		t.Fatalf("exit code %d: %s", got, rest)
+		t.Fatalf("got exit code %d, want 0: %s", got, rest)
 	}
 	wantTour(t, stdout.String())
 }

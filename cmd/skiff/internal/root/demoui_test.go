@@ -42,7 +42,7 @@ func TestDemoPage(t *testing.T) {
 		require.NoError(t, err)
 		defer response.Body.Close()
 		if response.StatusCode != http.StatusOK {
-			t.Fatalf("%s: %s", form, response.Status)
+			t.Fatalf("%s: got %s, want 200", form, response.Status)
 		}
 	}
 

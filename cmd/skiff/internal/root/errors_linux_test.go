@@ -50,8 +50,14 @@ func TestErrorsOnATerminal(t *testing.T) {
 			screen, _ := bufio.NewReader(user).ReadString(0)
 			screen = clitest.WithoutWaitNotices(strings.NewReplacer("\r", "", "\x00", "").Replace(screen))
 			piped := clitest.WithoutWaitNotices(pipe.String())
-			if strings.Count(piped, "\n") != 2 || strings.Count(screen, "\n") != test.lines || !strings.HasPrefix(piped, screen) {
-				t.Errorf("a pipe gets:\n%sa terminal gets:\n%s", piped, screen)
+			if got := strings.Count(piped, "\n"); got != 2 {
+				t.Errorf("got %d lines in a pipe, want 2 (the summary and the full error):\n%s", got, piped)
+			}
+			if got := strings.Count(screen, "\n"); got != test.lines {
+				t.Errorf("got %d lines on a terminal, want %d:\n%s", got, test.lines, screen)
+			}
+			if !strings.HasPrefix(piped, screen) {
+				t.Errorf("got %q on a terminal, want a prefix of the pipe's %q", screen, piped)
 			}
 		})
 	}

@@ -56,12 +56,12 @@ func TestHints(t *testing.T) {
 		}
 	}
 	if r := (&clitest.CLI{}).Run(t, "put", "-x"); r.Code != 2 || strings.Contains(r.Stderr, "come after --") {
-		t.Errorf("for a flag that is misspelt: %+v", r)
+		t.Errorf("a misspelt flag: got %+v, want exit code 2 and no hint about --", r)
 	}
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "--", "-5")
 	if got := c.OK(t, "get", "k"); got != "-5" {
-		t.Errorf("got %q", got)
+		t.Errorf(`got %q, want "-5"`, got)
 	}
 }
 

@@ -35,13 +35,13 @@ func TestCRLineEnds(t *testing.T) {
 		}
 		r := c.With(test.in).Run(t, args...)
 		if r.Code != test.code || !strings.Contains(r.Stderr, "standard input:1: ") || strings.Count(r.Stderr, "carriage return") != 1 {
-			t.Errorf("%s of %q: %+v", test.command, test.in, r)
+			t.Errorf("%s of %q: got %+v, want exit code %d, and one mention of a carriage return in line 1", test.command, test.in, r, test.code)
 		}
 	}
 	c.With("put a 'x\ry'\r\r\n").OK(t, "batch")
 	c.With("b\tx\ry").OK(t, "load", "-", "--format", "tsv")
 	if got := c.OK(t, "get", "a") + c.OK(t, "get", "b"); got != "x\ryx\ry" {
-		t.Errorf("a CR within a value: %q", got)
+		t.Errorf(`a CR within a value: got %q, want "x\ryx\ry"`, got)
 	}
 }
 

@@ -37,7 +37,7 @@ func TestAddressesOnLines(t *testing.T) {
 		"config":   {Getenv: map[string]string{"SKIFF_CONFIG": config}},
 	} {
 		if got := strings.Count(c.OK(t, "peers", "-o", "jsonl"), "\n"); got != 2 {
-			t.Errorf("%s: %d members", name, got)
+			t.Errorf("%s: got %d members, want 2", name, got)
 		}
 	}
 
@@ -60,6 +60,6 @@ func TestEmptyPeerList(t *testing.T) {
 	}
 	s.Stop()
 	if code := s.AwaitCode(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("got exit code %d, want 0", code)
 	}
 }

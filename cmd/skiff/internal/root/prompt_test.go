@@ -29,7 +29,7 @@ func TestDemoWelcomeAndCompletion(t *testing.T) {
 	s := newShell(e, cluster)
 	s.welcome("http://127.0.0.1:1")
 	if first, _, _ := strings.Cut(out.String(), "\n"); !strings.HasSuffix(first, " http://127.0.0.1:1") {
-		t.Errorf("the first line is %q", first)
+		t.Errorf("got the first line %q, want the URL of the web UI at its end", first)
 	}
 	if want := "SKIFF_NODES=" + strings.Join(cluster.addresses(), ",") + "\n"; !strings.Contains(out.String(), want) {
 		t.Errorf("no %q in:\n%s", want, out.String())
@@ -41,7 +41,7 @@ func TestDemoWelcomeAndCompletion(t *testing.T) {
 		}
 	}
 	if !regexp.MustCompile(`\nhello\nkilled node (\d)\nrestarted node \d\npartitioned .*\nhealed .*\n$`).MatchString(out.String()) {
-		t.Errorf("the commands print:\n%s", out.String())
+		t.Errorf("got\n%s\nwant hello, then a kill, a restart, a partition and its healing", out.String())
 	}
 
 	for line, want := range map[string][]string{
@@ -59,6 +59,6 @@ func TestDemoWelcomeAndCompletion(t *testing.T) {
 		}
 	}
 	if got := fmt.Sprint(completeLine(s, "")); !strings.Contains(got, "restart ") || strings.Contains(got, "serve ") {
-		t.Errorf("commands: %s", got)
+		t.Errorf("got the commands %s, want restart but not serve", got)
 	}
 }

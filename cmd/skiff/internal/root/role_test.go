@@ -84,7 +84,7 @@ func (a *tenant) useCommands() {
 		result := a.run("", strings.Fields(line)...)
 		a.note(line, result)
 		if strings.HasPrefix(result, "2 ") {
-			a.t.Errorf("%s: %s", line, result) // a usage error
+			a.t.Errorf("%s: got %s, want no usage error", line, result)
 		}
 	}
 	const records = "app/a/00\told\napp/new\tv\napp/\xfe\tv\n"
@@ -93,7 +93,7 @@ func (a *tenant) useCommands() {
 		"load - --format tsv --if-absent": records, "load - --format tsv --ttl 1h": "app/l\tv\n",
 	} {
 		if got := a.run(stdin, strings.Fields(line)...); !strings.HasPrefix(got, "0 ") {
-			a.t.Errorf("%s: %s", line, got)
+			a.t.Errorf("%s: got %s, want exit code 0", line, got)
 		}
 	}
 }

@@ -81,11 +81,11 @@ func TestUsageErrors(t *testing.T) {
 		{"recover", ".", "--as-single", "--yes", "-o", "raw"},
 	} {
 		if r := nobody.Run(t, args...); r.Code != 2 || r.Stdout != "" || !strings.Contains(r.Stderr, "--help' for usage") {
-			t.Errorf("skiff %q: %+v", args, r)
+			t.Errorf("skiff %q: got %+v, want exit code 2, no stdout, and a hint at --help", args, r)
 		}
 	}
 	if r := (&clitest.CLI{}).Run(t, "get", "k"); r.Code != 2 || !strings.Contains(r.Stderr, "SKIFF_NODES") {
-		t.Errorf("without nodes: %+v", r)
+		t.Errorf(`without nodes: got %+v, want exit code 2 and "SKIFF_NODES" in stderr`, r)
 	}
 }
 
@@ -96,8 +96,11 @@ func TestErrorsInJSON(t *testing.T) {
 		Exit        int
 	}
 	require.NoError(t, json.Unmarshal([]byte(r.Stderr), &got))
-	if got.Kind != "unreachable" || got.Exit != 6 || r.Code != 6 || got.Error == "" || r.Stdout != "" {
-		t.Errorf("got %+v, want exit code 6, no stdout, and a JSON error of kind unreachable with exit 6", r)
+	if r.Code != 6 || r.Stdout != "" {
+		t.Errorf("got %+v, want exit code 6 and no stdout", r)
+	}
+	if got.Kind != "unreachable" || got.Exit != 6 || got.Error == "" {
+		t.Errorf("got the error %+v, want kind unreachable, exit 6 and a message", got)
 	}
 }
 
@@ -141,7 +144,7 @@ func TestSettings(t *testing.T) {
 		"bad variable":  {"SKIFF_TIMEOUT": "soon"},
 	} {
 		if r := (&clitest.CLI{Getenv: getenv}).Run(t, "get", "k"); r.Code != 2 {
-			t.Errorf("%s: %+v", name, r)
+			t.Errorf("%s: got %+v, want exit code 2", name, r)
 		}
 	}
 }
@@ -162,7 +165,7 @@ func TestHelp(t *testing.T) {
 		t.Errorf("--version: %q, want %q", got, want)
 	}
 	if got := c.OK(t, "version", "-o", "json"); !strings.Contains(got, `"version":"`+skiff.Version+`"`) {
-		t.Errorf("version: %q", got)
+		t.Errorf("version: got %q, want %s in it", got, skiff.Version)
 	}
 	if got := c.OK(t, "completion", "bash"); !strings.Contains(got, "__start_skiff") {
 		t.Error("no completion for bash")
@@ -177,17 +180,17 @@ func TestOverview(t *testing.T) {
 
 	lines := strings.Split(strings.TrimSuffix(overview, "\n"), "\n")
 	if len(lines) > 23 { // one line is for the prompt
-		t.Errorf("%d lines", len(lines))
+		t.Errorf("got %d lines, want at most 23", len(lines))
 	}
 	for _, line := range lines {
 		if len(line) > 79 {
-			t.Errorf("%d columns: %s", len(line), line)
+			t.Errorf("got %d columns, want at most 79: %s", len(line), line)
 		}
 	}
 
 	for _, args := range [][]string{{"--help"}, {"help"}} {
 		if got := c.OK(t, args...); got != overview {
-			t.Errorf("skiff %s: %s", args, got)
+			t.Errorf("skiff %s: got\n%s\nwant the overview\n%s", args, got, overview)
 		}
 	}
 
@@ -206,7 +209,7 @@ func TestHelpTopics(t *testing.T) {
 	c := &clitest.CLI{}
 	for topic, want := range map[string]string{"exit-codes": root.ExitCodesHelp, "json": root.JSONHelp, "settings": root.SettingsHelp} {
 		if got := c.OK(t, "help", topic); strings.TrimSpace(got) != want {
-			t.Errorf("skiff help %s: %s", topic, got)
+			t.Errorf("skiff help %s: got\n%s\nwant\n%s", topic, got, want)
 		}
 	}
 }
@@ -224,21 +227,21 @@ func TestCommandWaitsForNode(t *testing.T) {
 	r := c.Run(t, "get", "k", "--timeout", "1500ms")
 	waits := "skiff: waiting for " + addresses[0] + "\n"
 	if failure, told := strings.CutPrefix(r.Stderr, waits); r.Code != 6 || !told || !strings.Contains(failure, addresses[0]) {
-		t.Errorf("exit code %d: %s", r.Code, r.Stderr)
+		t.Errorf("got %+v, want exit code 6, the notice %q, and then an error that names the node", r, waits)
 	}
 
 	if r := c.Run(t, "get", "k", "--timeout", "1500ms", "-o", "json"); !json.Valid([]byte(r.Stderr)) {
-		t.Errorf("not JSON alone: %s", r.Stderr)
+		t.Errorf("got stderr %q, want only JSON", r.Stderr)
 	}
 
 	if r := c.Run(t, "mirror", "status", "--to", addresses[0], "--timeout", "1500ms"); r.Code != 6 || !strings.HasPrefix(r.Stderr, waits) {
-		t.Errorf("a mirror's target: exit code %d: %s", r.Code, r.Stderr)
+		t.Errorf("a mirror's target: got %+v, want exit code 6 and first the notice %q", r, waits)
 	}
 
 	done := make(chan clitest.Result)
 	go func() { done <- c.Run(t, "put", "k", "v", "--timeout", "1m") }()
 	clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true})
 	if r := <-done; r.Code != 0 {
-		t.Errorf("the node has started: exit code %d: %s", r.Code, r.Stderr)
+		t.Errorf("after the node has started: got %+v, want exit code 0", r)
 	}
 }

@@ -17,10 +17,13 @@ func TestTildeInFlag(t *testing.T) { // not in parallel: it changes the current 
 	t.Setenv("HOME", "/home/ada")
 	c := &clitest.CLI{}
 	r := c.Run(t, "serve", "127.0.0.1:9490", "--dir=~/data")
-	if _, err := os.Lstat("~"); r.Code != 2 ||
-		!strings.Contains(r.Stderr, "use --dir=/home/ada/data\n") || !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("%v: %+v", err, r)
+	if want := "use --dir=/home/ada/data\n"; r.Code != 2 || !strings.Contains(r.Stderr, want) {
+		t.Errorf("got %+v, want exit code 2 and %q in stderr", r, want)
 	}
+	if _, err := os.Lstat("~"); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("lstat ~: got %v, want %v", err, os.ErrNotExist)
+	}
+
 	require.NoError(t, os.MkdirAll(filepath.Join("~", "data"), 0o700))
 	if r := c.Run(t, "cert", "ca", "--dir=~/data"); r.Code != 0 ||
 		!strings.HasPrefix(r.Stderr, "warning: --dir=~/data is below the current directory") {

@@ -25,10 +25,10 @@ func TestNodeCommandsFailOnWindows(t *testing.T) {
 		cmd.SetArgs([]string{"127.0.0.1:9490"})
 		err := cmd.Execute()
 		if ran == refused || (err != nil) != refused {
-			t.Errorf("%s: ran %v, %v", system, ran, err)
+			t.Errorf("%s: got ran = %t and error %v, want refused = %t", system, ran, err, refused)
 		}
 		if refused && (!strings.Contains(err.Error(), "WSL") || !strings.Contains(cmd.Short, "not on Windows")) {
-			t.Errorf("%s: %q, %v", system, cmd.Short, err)
+			t.Errorf(`%s: got help %q and error %v, want "not on Windows" in the help and "WSL" in the error`, system, cmd.Short, err)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func TestPortOfAnotherService(t *testing.T) {
 			},
 		}, []string{"get", "k", "--node", server})
 		if !strings.Contains(out.String(), want+". Check that the address is not that of --http") {
-			t.Errorf("--node: got %s", &out)
+			t.Errorf("--node: got %s, want %q and a hint at --http", &out, want)
 		}
 
 		n := clustertest.StartNode(t, t.Context(), joiner,
