@@ -27,7 +27,7 @@ func TestCluster(t *testing.T) {
 	c.OK(t, "put", "k", "v")
 	leader := c.Leader(t)
 	if !slices.Contains(addresses, leader) {
-		t.Fatalf("leader is %q", leader)
+		t.Fatalf("got the leader %q, want one of %q", leader, addresses)
 	}
 
 	t.Run("peers", func(t *testing.T) {
@@ -40,9 +40,13 @@ func TestCluster(t *testing.T) {
 		}
 
 		table := c.OK(t, "peers")
-		if len(peers) != 3 || strings.Count(table, "  voter  ") != 3 ||
-			strings.Count(table, "follower") != 2 || strings.Count(table, skiff.Version) != 3 {
-			t.Errorf("%s", table)
+		if len(peers) != 3 {
+			t.Errorf("got %d peers, want 3", len(peers))
+		}
+		for text, want := range map[string]int{"  voter  ": 3, "follower": 2, skiff.Version: 3} {
+			if got := strings.Count(table, text); got != want {
+				t.Errorf("got %q %d times, want %d:\n%s", text, got, want, table)
+			}
 		}
 	})
 
@@ -57,7 +61,7 @@ func TestCluster(t *testing.T) {
 
 		lines := strings.Split(c.OK(t, "stats"), "\n") // one column per node
 		if got := strings.Fields(lines[0]); !slices.Equal(got, append([]string{"ADDRESS"}, addresses...)) {
-			t.Errorf("%q", got)
+			t.Errorf("got the header %q, want ADDRESS and %q", got, addresses)
 		}
 
 		for _, s := range stats {
@@ -66,14 +70,14 @@ func TestCluster(t *testing.T) {
 			at.OK(t, "get", "k")
 			after := at.OK(t, "stats")
 			if b, a := lineOf(before, "READS"), lineOf(after, "READS"); a == b || !strings.Contains(a, "0 failed") {
-				t.Errorf("%q after %q", a, b)
+				t.Errorf("got %q after a read, want a change from %q, and 0 failed", a, b)
 			}
 		}
 	})
 
 	t.Run("top", func(t *testing.T) {
 		if got := strings.Count(c.OK(t, "top", "--count", "2", "--interval", "1ms"), "ADDRESS"); got != 2 {
-			t.Errorf("%d tables", got)
+			t.Errorf("got %d tables, want 2", got)
 		}
 
 		var rows []cluster.TopRow
@@ -83,7 +87,7 @@ func TestCluster(t *testing.T) {
 			rows = append(rows, r)
 		}
 		if len(rows) != 6 {
-			t.Fatalf("%d rows", len(rows))
+			t.Fatalf("got %d rows, want 6 (2 samples of 3 nodes)", len(rows))
 		}
 		for i, r := range rows {
 			if r.Address != rows[i%3].Address || (r.WritesPerSecond == -1) != (i < 3) || (r.ReadsPerSecond == -1) != (i < 3) {
@@ -93,7 +97,7 @@ func TestCluster(t *testing.T) {
 
 		for _, args := range [][]string{{"--interval", "0s"}, {"--count", "-1"}} {
 			if r := c.Run(t, append(args, "top")...); r.Code != 2 {
-				t.Errorf("%q: %+v", args, r)
+				t.Errorf("%q: got %+v, want exit code 2", args, r)
 			}
 		}
 	})
@@ -101,8 +105,14 @@ func TestCluster(t *testing.T) {
 	t.Run("checksum", func(t *testing.T) {
 		var rows []cluster.ChecksumRow
 		clitest.Unmarshal(t, c.OK(t, "checksum", "-o", "json"), &rows)
-		if len(rows) != 3 || rows[0].Sum != rows[1].Sum || rows[0].Sum != rows[2].Sum || len(rows[0].Sum) != 64 {
-			t.Errorf("got %+v, want 3 equal sums of 64 digits", rows)
+		if len(rows) != 3 {
+			t.Fatalf("got %+v, want 3 rows", rows)
+		}
+		if rows[0].Sum != rows[1].Sum || rows[0].Sum != rows[2].Sum {
+			t.Errorf("got %+v, want equal sums", rows)
+		}
+		if len(rows[0].Sum) != 64 {
+			t.Errorf("got the sum %q, want 64 digits", rows[0].Sum)
 		}
 	})
 
@@ -111,37 +121,43 @@ func TestCluster(t *testing.T) {
 		clitest.Unmarshal(t, c.OK(t, "bench", "--count", "20", "--clients", "1,4",
 			"--keys", "50", "--batch", "5", "--scan", "5", "-o", "json"), &rows)
 		for _, r := range rows {
-			if r.Count != 20 || r.PerSecond <= 0 || r.P99 < r.P50 || (r.At == "leader") != (r.Address == leader) {
-				t.Errorf("got %+v, want a count of 20, a positive rate, P99 >= P50, and \"leader\" only at %s", r, leader)
+			if r.Count != 20 {
+				t.Errorf("got %+v, want a count of 20", r)
+			}
+			if r.PerSecond <= 0 || r.P99 < r.P50 {
+				t.Errorf("got %+v, want a positive rate, and P99 at least P50", r)
+			}
+			if (r.At == "leader") != (r.Address == leader) {
+				t.Errorf(`got %+v, want "leader" at %s and only there`, r, leader)
 			}
 		}
 
 		if len(rows) != 4*2*2 {
-			t.Errorf("%d rows", len(rows))
+			t.Errorf("got %d rows, want 16 (4 operations, 2 client counts, at a leader and a follower)", len(rows))
 		}
 		if got := c.OK(t, "scan"); got != "k\tv\n" {
-			t.Errorf("left: %q", got)
+			t.Errorf(`after bench: got %q, want only "k\tv\n"`, got)
 		}
 	})
 
 	t.Run("one node down", func(t *testing.T) {
 		require.NoError(t, nodes[0].Stop(clitest.CanceledContext()))
 		if got := c.OK(t, "get", "k"); got != "v" {
-			t.Errorf("got %q", got)
+			t.Errorf(`got %q, want "v"`, got)
 		}
 
 		r := c.Run(t, "stats", "-o", "jsonl")
 		if r.Code != 6 || strings.Count(r.Stdout, "\n") != 3 || !strings.Contains(r.Stdout, `"state":"unreachable"`) {
-			t.Errorf("stats: %+v", r)
+			t.Errorf("stats: got %+v, want exit code 6 and 3 lines, with an unreachable node", r)
 		}
 
 		if table := lineOf(clitest.On(addresses[1:]...).OK(t, "peers"), addresses[0]); !strings.Contains(table, "unreachable") {
-			t.Errorf("peers: %q", table)
+			t.Errorf(`peers: got %q for the stopped node, want "unreachable" in it`, table)
 		}
 
 		r = c.Run(t, "checksum")
 		if r.Code != 6 || !strings.Contains(r.Stdout, addresses[0]+"  -") {
-			t.Errorf("checksum: %+v", r)
+			t.Errorf("checksum: got %+v, want exit code 6 and a dash for %s", r, addresses[0])
 		}
 	})
 }
@@ -171,7 +187,7 @@ func TestNoLeader(t *testing.T) {
 			r = clitest.On(addresses[0]).Run(t, append(args, "--timeout", enough.String())...)
 		}
 		if r.Code != 5 {
-			t.Errorf("%v: %+v", args, r)
+			t.Errorf("%v: got %+v, want exit code 5", args, r)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestCompareChecksums(t *testing.T) {
 	} {
 		verdict, final := compareChecksums(test.answers)
 		if !errors.Is(verdict, test.verdict) || final != test.final {
-			t.Errorf("%s: %v, %v", name, verdict, final)
+			t.Errorf("%s: got %v, final %v, want %v, final %v", name, verdict, final, test.verdict, test.final)
 		}
 	}
 }

@@ -62,14 +62,14 @@ func TestCommandsDuringFirstSnapshot(t *testing.T) {
 			for _, nodes := range []string{first, first + "," + next} {
 				r := runIn(t, c, false, test.command+" --node "+nodes)
 				if (r.Code != 0) != test.fails || !strings.Contains(r.Stdout+r.Stderr, test.want) {
-					t.Errorf("%s at %s: %+v", test.command, nodes, r)
+					t.Errorf("%s at %s: got %+v, want failure = %t and %q in the output", test.command, nodes, r, test.fails, test.want)
 				}
 			}
 		}
 		for _, command := range []string{"peers", "top --count 1", "compact", "checksum"} {
 			r := runIn(t, c, true, command+" --node "+first)
 			if r.Code != 3 || !strings.Contains(r.Stdout+r.Stderr, "no member list yet") {
-				t.Errorf("%s without another node: %+v", command, r)
+				t.Errorf(`%s without another node: got %+v, want exit code 3 and "no member list yet"`, command, r)
 			}
 		}
 	})
@@ -79,7 +79,7 @@ func TestClientDuringFirstSnapshot(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, empty, follower := receivingSnapshot(t)
 		if peers, err := c.DB(empty).Cluster().Peers(t.Context()); !errors.Is(err, skiff.ErrNotMember) {
-			t.Errorf("the node's own handle: %v, %v", peers, err)
+			t.Errorf("the node's own handle: got %v, %v, want %v", peers, err, skiff.ErrNotMember)
 		}
 		dial := func(nodes ...string) *skiff.DB {
 			db, err := skiff.Dial(t.Context(), nodes, skiff.DialOptions{Transport: c.Transport("app")})
@@ -88,12 +88,12 @@ func TestClientDuringFirstSnapshot(t *testing.T) {
 			return db
 		}
 		if stats, err := dial(c.Address(empty)).NodeStats(t.Context()); err != nil || len(stats.Peers) != 3 {
-			t.Errorf("after Dial: %v, %v", stats.Peers, err)
+			t.Errorf("after Dial: got %v, %v, want 3 peers", stats.Peers, err)
 		}
 		db := dial(c.Address(follower), c.Address(empty))
 		c.Kill(follower)
 		if peers, err := db.Cluster().Peers(t.Context()); err != nil || len(peers) != 3 {
-			t.Errorf("after a failover to the empty node: %v, %v", peers, err)
+			t.Errorf("after a failover to the empty node: got %v, %v, want 3 peers", peers, err)
 		}
 	})
 }

@@ -22,14 +22,14 @@ func TestTablesOnATerminal(t *testing.T) {
 		user, program := clitest.OpenTerminal(t)
 		e := &cli.Env{Stdin: program, Stdout: program, Stderr: program, Getenv: func(string) string { return "" }, Open: cli.Dial}
 		if code := root.Run(t.Context(), e, []string{command, "--node", node, "--timeout", clitest.Timeout.String()}); code != 0 {
-			t.Errorf("%s: exit code %d", command, code)
+			t.Errorf("%s: got exit code %d, want 0", command, code)
 		}
 		screen := bufio.NewReader(user)
 		for range 4 {
 			line, err := screen.ReadString('\n')
 			require.NoError(t, err)
 			if line = strings.TrimRight(line, "\r\n"); utf8.RuneCountInString(line) > 80 {
-				t.Errorf("%s: longer than 80 columns: %q", command, line)
+				t.Errorf("%s: got %d columns, want at most 80: %q", command, utf8.RuneCountInString(line), line)
 			}
 		}
 	}

@@ -32,7 +32,7 @@ func TestMembership(t *testing.T) {
 	c.OK(t, "join", third, "--nonvoter")
 	voters := func() string { return c.OK(t, "peers") }
 	if got := voters(); strings.Count(got, "nonvoter") == 0 {
-		t.Errorf("peers:\n%s", got)
+		t.Errorf("peers: got\n%s\nwant a nonvoter", got)
 	}
 
 	c.OK(t, "join", third)
@@ -42,37 +42,37 @@ func TestMembership(t *testing.T) {
 
 	c.OK(t, "join", second) // waits until the node is a voter
 	if got := voters(); strings.Contains(got, "nonvoter") || strings.Count(got, "voter") != 3 {
-		t.Errorf("peers:\n%s", got)
+		t.Errorf("peers: got\n%s\nwant 3 voters and no nonvoter", got)
 	}
 
 	c.OK(t, "put", "k", "v")
 	c.OK(t, "wait", third)
 	if got := clitest.On(third).OK(t, "get", "k", "--consistency", "stale"); got != "v" {
-		t.Errorf("got %q", got)
+		t.Errorf(`stale read at the new member: got %q, want "v"`, got)
 	}
 
 	c.Transfer(t, third)
 	if got := c.Leader(t); got != third {
-		t.Errorf("%s leads", got)
+		t.Errorf("after the transfer: got the leader %s, want %s", got, third)
 	}
 
 	c.OK(t, "weaken", third, "--for", "1h")
 	if got := c.Leader(t); got == third {
-		t.Errorf("%s leads, and is weakened", got)
+		t.Errorf("got the weakened node %s as the leader, want another", got)
 	}
 	if got := c.OK(t, "stats", "--node", third); !strings.Contains(got, "weakened") {
-		t.Errorf("stats:\n%s", got)
+		t.Errorf("stats: got\n%s\nwant \"weakened\" in it", got)
 	}
 	c.OK(t, "weaken", third, "--for", "0s")
 
 	clitest.On(third).OK(t, "leave", third)
 	wantLine(t, lines, "removed "+third)
 	if code := s.AwaitCode(t); code != 0 {
-		t.Errorf("exit code %d", code)
+		t.Errorf("got exit code %d, want 0", code)
 	}
 
 	if r := (&clitest.CLI{}).Run(t, "serve", third, "--dir", dir); r.Code != 1 || !strings.Contains(r.Stderr, "removed") {
-		t.Errorf("started again: %+v", r)
+		t.Errorf(`restarting a removed node: got %+v, want exit code 1 and "removed" in stderr`, r)
 	}
 
 	for _, test := range []struct {
@@ -96,7 +96,7 @@ func TestMembership(t *testing.T) {
 	c.OK(t, "leave", second, "--force", "--yes")
 	for _, args := range [][]string{{"leave", first}, {"weaken", first}, {"transfer"}} {
 		if r := c.Run(t, args...); r.Code != 5 {
-			t.Errorf("%v of the only voter: %+v", args, r)
+			t.Errorf("%v of the only voter: got %+v, want exit code 5", args, r)
 		}
 	}
 }

@@ -35,12 +35,12 @@ func TestPlacement(t *testing.T) {
 		"plans":                         "unknown command",
 	} {
 		if r := c.Run(t, append([]string{"placement"}, strings.Fields(args)...)...); r.Code != 2 || !strings.Contains(r.Stderr, want) {
-			t.Errorf("placement %s: exit code %d: %s", args, r.Code, r.Stderr)
+			t.Errorf("placement %s: got %+v, want exit code 2 and %q in stderr", args, r, want)
 		}
 	}
 
 	if got := c.OK(t, "placement", "show") + c.OK(t, "placement", "plan"); got != "" {
-		t.Errorf("without a policy: %s", got)
+		t.Errorf("without a policy: got %q, want no output", got)
 	}
 
 	c.OK(t, "placement", "set", "--survive", "zone", "--replace-after", "1s")
@@ -58,14 +58,20 @@ func TestPlacement(t *testing.T) {
 	var peers []skiff.MemberStatus
 	require.NoError(t, json.Unmarshal([]byte(c.OK(t, "peers", "-o", "json")), &peers))
 	for _, p := range peers {
-		if p.Region != "eu" || p.Tags["rack"] != p.Zone+"1" || p.Standby == p.Voter || p.Zone != "c" && !p.Voter {
-			t.Errorf("got %+v, want region eu, rack %s1, and a voter (or a standby in zone c)", p, p.Zone)
+		if p.Region != "eu" || p.Tags["rack"] != p.Zone+"1" {
+			t.Errorf("got %+v, want region eu and rack %s1", p, p.Zone)
+		}
+		if p.Standby == p.Voter {
+			t.Errorf("got %+v, want either a voter or a standby", p)
+		}
+		if p.Zone != "c" && !p.Voter {
+			t.Errorf("got %+v, want only voters outside zone c", p)
 		}
 	}
 
 	table := c.OK(t, "peers")
 	if strings.Count(table, "standby") != 1 || strings.Count(table, "eu/c") != 2 {
-		t.Errorf("the members are\n%s", table)
+		t.Errorf("peers: got\n%s\nwant 1 standby, and 2 members in eu/c", table)
 	}
 
 	// One of the two nodes in zone c is the standby.
@@ -93,6 +99,6 @@ func TestPlacement(t *testing.T) {
 
 	c.OK(t, "placement", "clear")
 	if got := c.OK(t, "placement", "show"); got != "" {
-		t.Errorf("it is not cleared: %s", got)
+		t.Errorf("after clear: got the policy %q, want none", got)
 	}
 }

@@ -35,7 +35,7 @@ func TestHelpWithoutSettings(t *testing.T) {
 	}
 	for _, line := range []string{"help nope", "help access nope", "get k"} {
 		if r := c.Run(t, strings.Fields(line)...); r.Code != 2 || r.Stdout != "" || strings.Count(r.Stderr, "\n") > 3 {
-			t.Errorf("%s: %+v", line, r)
+			t.Errorf("%s: got %+v, want exit code 2, no stdout, and at most 3 lines of stderr", line, r)
 		}
 	}
 }

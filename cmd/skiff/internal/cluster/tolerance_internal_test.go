@@ -68,7 +68,7 @@ func TestDiskProblemsAreShown(t *testing.T) {
 		err := show(&cli.Env{Stdout: io.Discard, Stderr: &notes, Getenv: func(string) string { return "" }})
 		if got := notes.String(); err != nil || !strings.Contains(got, stats.Damage) ||
 			!strings.Contains(got, "a: its disk is full: 1.0 MiB are free") {
-			t.Errorf("%s: %q, %v", name, got, err)
+			t.Errorf("%s: got %q, %v, want notes about the full disk and about %q", name, got, err, stats.Damage)
 		}
 	}
 }

@@ -19,10 +19,10 @@ func TestPeersPrintsFaultTolerance(t *testing.T) {
 	r := c.Run(t, "peers")
 	if r.Code != 0 || strings.Count(r.Stdout, "\n") != 2 ||
 		!strings.Contains(r.Stderr, "warning: the cluster cannot survive another failure") {
-		t.Errorf("table: %+v", r)
+		t.Errorf("table: got %+v, want exit code 0, 2 lines (header and node), and a warning about fault tolerance", r)
 	}
 	if r := c.Run(t, "peers", "-o", "json"); r.Code != 0 || strings.Contains(r.Stderr, "survive") {
-		t.Errorf("JSON: %+v", r)
+		t.Errorf("JSON: got %+v, want exit code 0 and no note about fault tolerance", r)
 	}
 }
 

@@ -34,7 +34,7 @@ func TestTopOnATerminal(t *testing.T) {
 		require.NoError(t, err)
 		line = strings.TrimRight(escapes.ReplaceAllString(line, ""), "\r\n")
 		if utf8.RuneCountInString(line) > 80 {
-			t.Errorf("longer than 80 columns: %q", line)
+			t.Errorf("got %d columns, want at most 80: %q", utf8.RuneCountInString(line), line)
 		}
 		if strings.HasPrefix(line, "ADDRESS") {
 			headers++
@@ -50,6 +50,6 @@ func TestTopOnATerminal(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := <-code; got != 0 {
-		t.Errorf("exit code %d", got)
+		t.Errorf("got exit code %d, want 0", got)
 	}
 }

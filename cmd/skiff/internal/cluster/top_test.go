@@ -53,19 +53,19 @@ func TestTopContinuesAfterErrors(t *testing.T) {
 		}
 	}
 	if !strings.HasPrefix(looked.Text(), "ADDRESS") {
-		t.Errorf("line 7 is %q", looked.Text())
+		t.Errorf("got %q in line 7, want the header", looked.Text())
 	}
 
 	go func() { _, _ = io.Copy(io.Discard, stdout) }()
 	require.NoError(t, nodes[0].Stop(clitest.CanceledContext()))
 	for range 2 {
 		if line := <-failed; !strings.HasPrefix(line, "skiff: list peers on ") {
-			t.Fatalf("on standard error: %q", line)
+			t.Fatalf("got %q on standard error, want an error about listing the peers", line)
 		}
 	}
 
 	interrupt()
 	if got := <-code; got != 0 {
-		t.Errorf("exit code %d", got)
+		t.Errorf("got exit code %d, want 0", got)
 	}
 }

@@ -60,22 +60,22 @@ func TestTopInPlace(t *testing.T) {
 		require.NoError(t, s.show(nil, errors.New("nobody there")))
 
 		if !strings.HasPrefix(lastLine(out.String()), "skiff: nobody there") && !live {
-			t.Errorf("%q", out.String())
+			t.Errorf("got %q, want the error in the last line", out.String())
 		}
 		if got := strings.Contains(out.String(), "\x1b"); got != live {
-			t.Errorf("live %v: %q", live, out.String())
+			t.Errorf("escape sequences: got %t, want %t: %q", got, live, out.String())
 		}
 		if !live {
 			continue
 		}
 
 		if got := strings.Count(out.String(), cursorHome); got != 3 {
-			t.Errorf("%d views", got)
+			t.Errorf("got %d views, want 3 (2 tables and an error)", got)
 		}
 		view := strings.Split(out.String(), "\r\n")
 		for i, colour := range []string{cursorHome + bold, green, "b", yellow, red} {
 			if !strings.HasPrefix(view[i], colour) {
-				t.Errorf("line %d: %q", i, view[i])
+				t.Errorf("line %d: got %q, want the prefix %q", i, view[i], colour)
 			}
 		}
 	}
@@ -155,7 +155,7 @@ func TestSlowRequestInTop(t *testing.T) {
 		var out strings.Builder
 		if err := newScreen(&cli.Env{Stdout: &out, Getenv: func(string) string { return "" }}, "table").show(rows, nil); err != nil ||
 			lastLine(out.String()) != want && want != "" {
-			t.Errorf("%v:\n%s", err, out.String())
+			t.Errorf("got %v and\n%s\nwant no error and the last line %q", err, out.String(), want)
 		}
 	}
 }
