@@ -219,7 +219,7 @@ func TestServeGroupsUsage(t *testing.T) {
 		{here + " --dir DIR --group a --peer 10.0.0.2:9163/a", "is the address of one group; name the machine: 10.0.0.2:9163"},
 		{here + " --dir DIR --group a --join 10.0.0.2/a", "missing port"},
 		{here + " --dir DIR --group a --moved-from 10.0.0.2:9163/a", "is the address of one group; name the machine: 10.0.0.2:9163"},
-		{here + " --dir " + used + " --group a", "has the data of one node, " + here},
+		{here + " --dir USED --group a", "has the data of one node, " + here},
 		{here + " --dir DIR --peer 10.0.0.2", "as in 127.0.0.1:9490/customers"},
 		{here + " --dir DIR --peer dns:db.example:9490 --expect 3", "it is a source of addresses, for --join, --node"},
 		{here + " --group a,b", "--dir is empty"},
@@ -228,7 +228,17 @@ func TestServeGroupsUsage(t *testing.T) {
 		{here + " --dir DIR --group a --client-memory 1", "--client-memory"},
 		{"10.0.0.1 --dir DIR --group a", "use --tls-ca"}, // its port is 9163
 	} {
-		args := strings.Fields(strings.ReplaceAll(test.args, "DIR", dir))
+		// Insert the paths after splitting, since they may contain spaces.
+		args := strings.Fields(test.args)
+		for i, arg := range args {
+			switch arg {
+			case "DIR":
+				args[i] = dir
+			case "USED":
+				args[i] = used
+			}
+		}
+
 		r := (&clitest.CLI{}).Run(t, slices.Insert(args, 0, "serve")...)
 		if r.Code != 2 || strings.Count(r.Stderr, test.want) != 1 {
 			t.Errorf("%s: got exit code %d and %q, want 2 and %q once", test.args, r.Code, r.Stderr, test.want)
