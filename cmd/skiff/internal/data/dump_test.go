@@ -60,8 +60,8 @@ func TestDumpAndLoadNameWhatIsMissing(t *testing.T) {
 				name, r.Code, r.Stderr)
 		}
 	}
-	if r := c.With(`{"key": "k", "value": "v"}`).Run(t, "load", "-"); r.Code != 0 || strings.Contains(r.Stderr, "rights") {
-		t.Errorf("a file that is no dump: got %+v, want exit code 0 without 'rights'", r)
+	if r := c.With(`{"key": "k", "value": "v"}`).Run(t, "load", "-"); r.Code != 0 || strings.Contains(r.Stderr, "permissions") {
+		t.Errorf("a file that is no dump: got %+v, want exit code 0 without 'permissions'", r)
 	}
 }
 
