@@ -213,10 +213,12 @@ func (s *shell) newRestartCmd() *cobra.Command {
 	}
 }
 
-// restart restarts those of the nodes that are killed, and prints a line for each.
+// restart restarts those of the nodes that are killed or have left, and prints a line for each.
 func (s *shell) restart(ctx context.Context, nodes []*demoNode) error {
 	for _, n := range nodes {
-		if !n.isDown() {
+		// A node that has left runs until it learns that, as after an interrupted restart.
+		mustRejoin := s.cluster.connected(n) && s.cluster.hasLeft(n)
+		if !n.isDown() && !mustRejoin {
 			continue
 		}
 		if err := s.cluster.start(ctx, n, false /* nonvoter */); err != nil {
