@@ -41,6 +41,7 @@ func newBacklog(t *testing.T, dir string) *clustertest.Cluster {
 		}
 	}
 	c.StartAll()
+
 	// Node 0 gets the state by a transfer, so that its log starts with small segments.
 	c.Stop(0)
 	c.Fill(1, 5*backlogSize)
@@ -49,6 +50,7 @@ func newBacklog(t *testing.T, dir string) *clustertest.Cluster {
 	require.NoError(t, c.Node(0).DB().CompactRange(util.Range{}))
 	require.NoError(t, c.Node(0).TransferLeadership(t.Context(), c.Addrs[0]))
 	c.WantEverywhere("before", c.Put(0, "before"))
+
 	c.Stop(2)
 	for range backlogWrites {
 		require.NoError(t, c.Node(0).DB().Put([]byte("hot"), make([]byte, backlogSize/backlogWrites), nil))
@@ -84,9 +86,11 @@ func TestBacklogGoesWhenTheDiskFills(t *testing.T) {
 				d := newSmallDisk(t, 4096)
 				dir := filepath.Join(d.path, "node")
 				c := newBacklog(t, dir)
+
 				d.shrink(free)
 				time.Sleep(afterTrim)
 				wantSegments(t, dir, 1)
+
 				d.shrink(2 << 30)
 				c.Start(2)
 				c.WantEverywhere("after", c.Put(0, "after"))
@@ -106,10 +110,12 @@ func TestGroupsShareTheSpaceForBacklogs(t *testing.T) {
 		a, b := filepath.Join(d.path, "a"), filepath.Join(d.path, "b")
 		newBacklog(t, a)
 		newBacklog(t, b)
+
 		d.shrink(reserves + 5*backlogSize)
 		time.Sleep(afterTrim)
 		wantSegments(t, a, backlogFiles)
 		wantSegments(t, b, backlogFiles)
+
 		d.shrink(reserves + 3*backlogSize)
 		time.Sleep(afterTrim)
 		wantSegments(t, a, 1)
@@ -123,9 +129,11 @@ func TestStopLeavesTheBacklogInPlace(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		dir := filepath.Join(newSmallDisk(t, 4096).path, "node")
 		c := newBacklog(t, dir)
+
 		c.Stop(0)
 		time.Sleep(afterTrim)
 		wantSegments(t, dir, backlogFiles-1) // the last snapshot removes one step, of 1 MiB
+
 		c.Start(0)
 		wantSegments(t, dir, backlogFiles-1)
 		time.Sleep(afterTrim)
@@ -140,6 +148,7 @@ func TestRepairFreesTheBacklog(t *testing.T) {
 		d := newSmallDisk(t, 4096)
 		dir := filepath.Join(d.path, "node")
 		c := newBacklog(t, dir)
+
 		c.StopAbruptly(0)
 		volume, err := disk.Directory(dir).Open(c.Addrs[0], "")
 		require.NoError(t, err)
@@ -149,6 +158,7 @@ func TestRepairFreesTheBacklog(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, volume.Update(func(i *datadir.Identity) { i.DamagedState, i.Damage = current, "found by the scrub" }))
 		require.NoError(t, volume.Close())
+
 		d.shrink(5*backlogSize - 1<<20) // the copy needs the backlog's space
 		if damage := c.Start(0).Stats().Damage; damage != "" {
 			t.Errorf("the state was not repaired: %s", damage)
@@ -175,12 +185,14 @@ func TestStartDoesNotReadTheBacklog(t *testing.T) {
 		dir := filepath.Join(newSmallDisk(t, 4096).path, "node")
 		c := newBacklog(t, dir)
 		c.StopAbruptly(0)
+
 		var reads atomic.Int64
 		ctx := clustertest.WithStores(t.Context(), disk.Directory(dir), func(s *raftlog.Stores) {
 			s.Log = countingLog{LogStore: s.Log, reads: &reads}
 		})
 		n := c.NewNode(0)
 		require.NoError(t, n.Start(ctx))
+
 		if got := reads.Load(); got > backlogWrites/2 {
 			t.Errorf("Start has read %d entries, of about %d", got, backlogWrites)
 		}

@@ -25,19 +25,27 @@ func TestCrashDuringBootstrap(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
+
 		const addr = "/ip4/10.0.0.1/tcp/9490"
 		for _, kind := range []skiff.LogStore{skiff.LogStoreBolt, skiff.LogStoreWAL} {
 			dir := filepath.Join(t.TempDir(), "node")
 			d, err := datadir.Open(dir, addr, string(kind))
 			require.NoError(t, err)
 			require.NoError(t, d.Close())
+
 			log, err := raftlog.Open(func() (*raftlog.Stores, error) {
 				return raftlog.OpenDir(filepath.Join(dir, "raft"), raftlog.Kind(kind))
 			}, raftlog.Config{})
 			require.NoError(t, err)
 			require.NoError(t, log.SetTerm(1))
 			require.NoError(t, log.Close())
-			o := skiff.Options{Dir: dir, Storage: skiff.Storage{LogStore: kind}, Transport: memnet.New().Host(addr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
+			o := skiff.Options{
+				Dir:       dir,
+				Storage:   skiff.Storage{LogStore: kind},
+				Transport: memnet.New().Host(addr),
+				Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+			}
+
 			require.NoError(t, clustertest.StartNode(t, ctx, addr, o).WaitReady(ctx))
 		}
 	})
@@ -51,7 +59,11 @@ func TestMissingStateFilesAreCorruption(t *testing.T) {
 		const addr = "/ip4/10.0.0.1/tcp/9490"
 		for _, pattern := range []string{"MANIFEST-*", "*.ldb", "CURRENT"} {
 			dir := filepath.Join(t.TempDir(), "node")
-			o := skiff.Options{Dir: dir, Transport: memnet.New().Host(addr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
+			o := skiff.Options{
+				Dir:       dir,
+				Transport: memnet.New().Host(addr),
+				Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+			}
 			for range 2 { // the second start writes the first one's journal to a table
 				n, err := skiff.New(addr, o)
 				require.NoError(t, err)
@@ -60,11 +72,13 @@ func TestMissingStateFilesAreCorruption(t *testing.T) {
 				require.NoError(t, n.DB().Put([]byte("k"), []byte("v"), nil))
 				require.NoError(t, n.Stop(t.Context()))
 			}
+
 			files, err := filepath.Glob(filepath.Join(dir, "state", "state-*", pattern))
 			require.NoError(t, err)
 			for _, file := range files {
 				require.NoError(t, os.Remove(file))
 			}
+
 			n, err := skiff.New(addr, o)
 			require.NoError(t, err)
 			if err := n.Start(t.Context()); len(files) == 0 || !errors.Is(err, skiff.ErrCorrupt) {

@@ -64,6 +64,7 @@ func newSpecimen(t *testing.T, store skiff.LogStore, late bool) *specimen {
 	}}
 	s.c = clustertest.New(t, 1, s.change)
 	s.dir = filepath.Join(s.c.Dir, "0")
+
 	s.write(0, 20)
 	s.c.Snapshot(0)
 	s.write(20, 30)
@@ -75,6 +76,7 @@ func newSpecimen(t *testing.T, store skiff.LogStore, late bool) *specimen {
 		s.c.Snapshot(0)
 	}
 	s.write(36, 38)
+
 	sum, err := s.c.Node(0).Checksum(clustertest.Context(t))
 	require.NoError(t, err)
 	s.c.StopAbruptly(0)
@@ -168,6 +170,7 @@ func flip(t *testing.T, rnd *rand.Rand, file string) (offset int64, undo func())
 	for tries := 0; data[at] == 0 && tries < 20; tries++ {
 		at = rnd.IntN(len(data))
 	}
+
 	was, now := data[at], data[at]^byte(1+rnd.IntN(255))
 	if rnd.IntN(2) == 0 {
 		now = was ^ 1<<rnd.IntN(8)
@@ -203,20 +206,25 @@ func TestCheckDetectsFlippedBytes(t *testing.T) {
 						offset, undo := flip(t, rnd, file)
 						report := s.check()
 						undo()
+
 						switch {
 						case len(report.Problems) > 0:
 							seen++
-							if !slices.ContainsFunc(report.Problems, func(p skiff.Problem) bool { return p.File == file || p.File == filepath.Dir(file) }) {
+							if !slices.ContainsFunc(report.Problems, func(p skiff.Problem) bool {
+								return p.File == file || p.File == filepath.Dir(file)
+							}) {
 								t.Errorf("byte %d of %s: %v", offset, file, report.Problems)
 							}
 						case fmt.Sprint(report) != fmt.Sprint(s.report):
 							t.Errorf("byte %d of %s: undetected corruption: got %+v, want %+v", offset, file, report, s.report)
 						}
 					}
-					if seen == 0 && slices.Contains([]string{"MANIFEST", "CURRENT", "state's CURRENT", "journal", "segment", "skiff.json"}, kind) {
+					if seen == 0 &&
+						slices.Contains([]string{"MANIFEST", "CURRENT", "state's CURRENT", "journal", "segment", "skiff.json"}, kind) {
 						t.Errorf("no flipped byte was detected in %s", kind)
 					}
 				}
+
 				if got := s.check(); fmt.Sprint(got) != fmt.Sprint(s.report) {
 					t.Errorf("final check: got %+v, want %+v", got, s.report)
 				}
@@ -232,6 +240,7 @@ func (s *specimen) copyTo(t *testing.T, dir string) {
 		if err != nil {
 			return err
 		}
+
 		rel, err := filepath.Rel(s.dir, path)
 		if err != nil {
 			return err
@@ -240,6 +249,7 @@ func (s *specimen) copyTo(t *testing.T, dir string) {
 		if d.IsDir() {
 			return os.MkdirAll(target, 0o700)
 		}
+
 		info, err := d.Info()
 		if err != nil {
 			return err
@@ -279,6 +289,7 @@ func TestStartWithFlippedBytes(t *testing.T) {
 			t.Parallel()
 			s := newSpecimen(t, store, false)
 			seed := clustertest.Seed(t)
+
 			for kind := range s.files() {
 				t.Run(kind, func(t *testing.T) {
 					t.Parallel()
@@ -302,6 +313,7 @@ func TestStartWithFlippedBytes(t *testing.T) {
 func TestOnlyMemberWithDamagedOldEntry(t *testing.T) {
 	t.Parallel()
 	s := newSpecimen(t, skiff.LogStoreBolt, true).copyOf(t)
+
 	file := s.files()["log.db"][0]
 	content, err := os.ReadFile(file)
 	require.NoError(t, err)
@@ -310,6 +322,7 @@ func TestOnlyMemberWithDamagedOldEntry(t *testing.T) {
 	if len(s.check().Problems) == 0 {
 		t.Fatal("no entry is damaged")
 	}
+
 	s.c.Start(0)
 	s.c.WaitReady()
 	if got, err := contentOf(s.c.Node(0).DB().NewIterator(nil, nil)); err != nil || !maps.Equal(got, s.content) {
@@ -327,6 +340,7 @@ func (s *specimen) use(file string) {
 		}
 		return
 	}
+
 	defer func() {
 		if err := n.Stop(clustertest.Context(t)); err != nil && !strings.Contains(err.Error(), filepath.Base(file)) {
 			t.Errorf("stop: %v", err)
@@ -338,12 +352,14 @@ func (s *specimen) use(file string) {
 		}
 		return
 	}
+
 	for range 2 {
 		s.readAll(n.DB(), file)
 		if err := n.DB().CompactRange(util.Range{}); err != nil && !isClearError(err, file) {
 			t.Errorf("compact: %v", err)
 		}
 	}
+
 	if err := n.DB().Put([]byte("new"), nil, nil); err != nil && (!errors.Is(err, skiff.ErrFailed) || !isClearError(err, file)) {
 		t.Errorf("put: %v", err)
 	}
@@ -358,6 +374,7 @@ func (s *specimen) readAll(db *skiff.DB, file string) {
 	case err == nil && !maps.Equal(got, s.content):
 		s.t.Errorf("iterate: %d keys, want %d, or other values", len(got), len(s.content))
 	}
+
 	db = db.WithConsistency(skiff.StaleReads)
 	for key, value := range s.content {
 		v, err := db.Get([]byte(key), nil)
@@ -389,6 +406,7 @@ func TestTruncatedJournal(t *testing.T) {
 			d := s.copyOf(t)
 			file := d.files()["journal"][0]
 			change(t, file)
+
 			report := d.check()
 			if len(report.Problems) == 0 || report.AppliedIndex >= s.report.AppliedIndex {
 				t.Fatalf("got %+v, want problems and a lower applied index", report)
@@ -398,6 +416,7 @@ func TestTruncatedJournal(t *testing.T) {
 					t.Errorf("wrong Repairable in %+v", p)
 				}
 			}
+
 			n := d.c.NewNode(0)
 			told := n.Subscribe(100)
 			err := n.Start(clustertest.Context(t))
@@ -407,13 +426,16 @@ func TestTruncatedJournal(t *testing.T) {
 				}
 				return
 			}
+
 			require.NoError(t, err)
-			if e := clustertest.NextOf[skiff.Warning](t, told); !strings.Contains(e.Err.Error(), "state store has a torn tail; replaying the Raft log: ") {
+			if e := clustertest.NextOf[skiff.Warning](t, told); !strings.Contains(e.Err.Error(),
+				"state store has a torn tail; replaying the Raft log: ") {
 				t.Errorf("warning: %v", e.Err)
 			}
 			if got, err := contentOf(n.DB().NewIterator(nil, nil)); err != nil || !maps.Equal(got, s.content) {
 				t.Errorf("%d keys, %v, want %d", len(got), err, len(s.content))
 			}
+
 			if err := n.Stop(clustertest.Context(t)); err != nil {
 				t.Error(err)
 			}
@@ -422,6 +444,7 @@ func TestTruncatedJournal(t *testing.T) {
 			}
 		})
 	}
+
 	cut("torn", func(t *testing.T, file string) {
 		require.NoError(t, os.Truncate(file, int64(len(used(t, file))-10)))
 	}, true)
@@ -443,6 +466,7 @@ func TestDamagedTableOfRunningNode(t *testing.T) {
 		s.c.Start(0)
 		s.c.WaitReady()
 		synctest.Wait() // the compaction after the start replaces tables
+
 		tables := s.files()["table"]
 		var file string
 		for _, table := range tables {
@@ -458,9 +482,11 @@ func TestDamagedTableOfRunningNode(t *testing.T) {
 		if file == "" {
 			t.Fatal("no table is large")
 		}
+
 		isClear := func(what string, err error) {
 			t.Helper()
-			if !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), ".ldb") || !strings.Contains(err.Error(), errs.RepairAdvice) {
+			if !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), ".ldb") ||
+				!strings.Contains(err.Error(), errs.RepairAdvice) {
 				t.Errorf("%s: %v, want ErrCorrupt, the file and the repair advice", what, err)
 			}
 		}
@@ -470,25 +496,30 @@ func TestDamagedTableOfRunningNode(t *testing.T) {
 			isClear(where+" iterate", err)
 			_, err = contentOf(db.NewIterator(nil, &opt.ReadOptions{Strict: opt.StrictOverride}))
 			isClear(where+" iterate, and never mind", err)
+
 			snap, err := db.GetSnapshot()
 			require.NoError(t, err)
 			_, err = contentOf(snap.NewIterator(nil, nil))
 			isClear(where+" iterate over a snapshot", err)
+
 			tr, err := db.OpenTransaction()
 			require.NoError(t, err)
 			_, err = contentOf(tr.NewIterator(nil, nil))
 			isClear(where+" iterate in a transaction", err)
 			tr.Discard()
+
 			_, err = db.Checksum(clustertest.Context(t))
 			isClear(where+" checksum", err)
 			isClear(where+" get", firstError(s.content, db.Get))
 			isClear(where+" get from a snapshot", firstError(s.content, snap.Get))
 			snap.Release()
 		}
+
 		err := n.DB().CompactRange(util.Range{})
 		if err != nil { // it may return before goleveldb reads the damaged blocks
 			isClear("compact", err)
 		}
+
 		err = nil
 		for ctx := clustertest.Context(t); err == nil && ctx.Err() == nil; { // goleveldb reports the damage asynchronously
 			err = n.DB().WithContext(ctx).Put([]byte("k"), nil, nil)
@@ -498,6 +529,7 @@ func TestDamagedTableOfRunningNode(t *testing.T) {
 		if !errors.Is(err, skiff.ErrFailed) {
 			t.Fatalf("put: %v, want ErrFailed", err)
 		}
+
 		<-n.Done()
 		isClear("the node", n.Err())
 		_ = n.Stop(clustertest.Context(t)) // the error was checked above
@@ -567,16 +599,20 @@ func TestCheckRefuses(t *testing.T) {
 				t.Errorf("%v, want %v", err, want)
 			}
 		}
+
 		check(dir, skiff.ErrInUse)
 		c.StopAbruptly(0)
+
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
 		if _, err := skiff.Check(ctx, dir); !errors.Is(err, context.Canceled) {
 			t.Errorf("with a canceled context: got %v, want context.Canceled", err)
 		}
+
 		check(filepath.Join(dir, "missing"), fs.ErrNotExist)
 		check(t.TempDir(), skiff.ErrMismatch)
 		check(filepath.Join(dir, "raft"), skiff.ErrMismatch)
+
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "skiff.json"), identityOfFormat(t, 1), 0o600))
 		check(dir, skiff.ErrMismatch)
 	})
@@ -600,6 +636,7 @@ func TestCheckReportsAll(t *testing.T) {
 			}
 			overwrite(t, file, int64(at), data[at]^1)
 		}
+
 		report := s.check()
 		for _, file := range damaged {
 			if !slices.ContainsFunc(report.Problems, func(p skiff.Problem) bool { return p.File == file }) {

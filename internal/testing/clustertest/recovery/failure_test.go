@@ -37,19 +37,26 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 				defer cancel()
 				const addr = "/ip4/10.0.0.1/tcp/9490"
-				o := skiff.Options{Dir: filepath.Join(t.TempDir(), "node"), Transport: memnet.New().Host(addr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
+				o := skiff.Options{
+					Dir:       filepath.Join(t.TempDir(), "node"),
+					Transport: memnet.New().Host(addr),
+					Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+				}
 				n := clustertest.StartNode(t, ctx, addr, o)
 				require.NoError(t, n.WaitReady(ctx))
 				require.NoError(t, n.DB().Put([]byte("k"), []byte("v"), nil))
+
 				if _, err := n.Raft.Propose(ctx, raft.Log{Data: data}); err != nil {
 					t.Fatal(err)
 				}
+
 				for round := range 2 {
 					select {
 					case <-n.Done():
 					case <-ctx.Done():
 						t.Fatal("the node is still running")
 					}
+
 					err := n.DB().Put([]byte("k"), nil, nil)
 					if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrNotApplied) {
 						t.Errorf("round %d: %v, want ErrFailed and ErrNotApplied", round, err)
@@ -59,17 +66,20 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 							t.Errorf("round %d: %v does not say %q", round, err, word)
 						}
 					}
-					if name == "version" && !strings.Contains(err.Error(), fmt.Sprintf("version 99, this program knows %d", command.Version)) {
+					if name == "version" &&
+						!strings.Contains(err.Error(), fmt.Sprintf("version 99, this program knows %d", command.Version)) {
 						t.Errorf("round %d: %v does not say which version", round, err)
 					}
 					if state := n.State(); state != skiff.StateFailed {
 						t.Errorf("round %d: the node is %q, want failed", round, state)
 					}
+
 					if err := n.Stop(ctx); err != nil {
 						t.Errorf("round %d: stop: %v", round, err)
 					}
 					n = clustertest.StartNode(t, ctx, addr, o)
 				}
+
 				// The state store contains no later entry.
 				v, _, err := n.Machine.Store().Get(clustertest.Name("k"), nil)
 				if err != nil || string(v) != "v" {
@@ -87,6 +97,7 @@ func TestVoteCannotBeStored(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
+
 		network, dir := memnet.New(), t.TempDir()
 		addrs := []string{"/ip4/10.0.0.1/tcp/9490", "/ip4/10.0.0.2/tcp/9490", "/ip4/10.0.0.3/tcp/9490"}
 		options := func(i int) skiff.Options {
@@ -98,11 +109,13 @@ func TestVoteCannotBeStored(t *testing.T) {
 				Timing:    skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
 			}
 		}
+
 		var nodes []*clustertest.Node
 		var votes []io.Closer
 		for i, addr := range addrs {
 			stores := func(s *raftlog.Stores) { votes = append(votes, s.Stable.(io.Closer)) }
-			nodes = append(nodes, clustertest.StartNode(t, clustertest.WithStores(ctx, disk.Directory(options(i).Dir), stores), addr, options(i)))
+			nodes = append(nodes,
+				clustertest.StartNode(t, clustertest.WithStores(ctx, disk.Directory(options(i).Dir), stores), addr, options(i)))
 		}
 		for _, n := range nodes {
 			require.NoError(t, n.WaitReady(ctx))
@@ -116,17 +129,20 @@ func TestVoteCannotBeStored(t *testing.T) {
 		if err := nodes[leader].Stop(ctx); err != nil { // the others have to elect a leader
 			t.Fatal(err)
 		}
+
 		select {
 		case <-n.Done():
 		case <-ctx.Done():
 			t.Fatal("the node is still running")
 		}
-		if err := n.DB().Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "vote") {
+		if err := n.DB().Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrFailed) ||
+			!errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "vote") {
 			t.Errorf("%v, want ErrFailed, ErrNotApplied and why", err)
 		}
 		if state := n.State(); state != skiff.StateFailed {
 			t.Errorf("the node is %q, want failed", state)
 		}
+
 		if err := n.Stop(ctx); err != nil {
 			t.Logf("stop: %v", err) // its store is already closed
 		}

@@ -84,6 +84,7 @@ func TestStoresOnFullDisk(t *testing.T) {
 			}
 			r, err := open("raft")
 			require.NoError(t, err)
+
 			d.fill(test.left)
 			stored := uint64(0)
 			for err == nil {
@@ -118,12 +119,18 @@ func TestNodeOnFullDisk(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				d := newSmallDisk(t, 8)
 				dir := filepath.Join(t.TempDir(), "node")
-				o := skiff.Options{Dir: dir, Storage: skiff.Storage{LogStore: skiff.LogStoreBolt}, Transport: memnet.New().Host(addr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
+				o := skiff.Options{
+					Dir:       dir,
+					Storage:   skiff.Storage{LogStore: skiff.LogStoreBolt},
+					Transport: memnet.New().Host(addr),
+					Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+				}
 				o.DiskReserve = -1 // otherwise the leader usually refuses the write first
 				first := clustertest.StartNode(t, t.Context(), addr, o)
 				require.NoError(t, first.WaitReady(t.Context()))
 				require.NoError(t, first.DB().Put([]byte("k"), []byte("v"), nil))
 				require.NoError(t, first.Stop(t.Context()))
+
 				moved := filepath.Join(d.path, full)
 				require.NoError(t, os.CopyFS(moved, os.DirFS(filepath.Join(dir, full))))
 				require.NoError(t, errors.Join(os.RemoveAll(filepath.Join(dir, full)), os.Symlink(moved, filepath.Join(dir, full))))
@@ -136,6 +143,7 @@ func TestNodeOnFullDisk(t *testing.T) {
 				for err == nil {
 					err = n.DB().Put([]byte("more"), make([]byte, 256<<10), nil)
 				}
+
 				select {
 				case <-n.Done():
 				case <-time.After(time.Minute):
@@ -153,6 +161,7 @@ func TestNodeOnFullDisk(t *testing.T) {
 						wantFull(t, "a start", err)
 					}
 				}
+
 				d.free()
 				n = clustertest.StartNode(t, t.Context(), addr, o).Node
 				require.NoError(t, n.WaitReady(t.Context()))

@@ -21,6 +21,7 @@ func TestMajorityLostItsDisks(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		value := c.Put(0, "k")
 		c.WantEverywhere("k", value)
+
 		for _, i := range []int{1, 2} {
 			c.StopAbruptly(i)
 			c.Wipe(i)
@@ -42,6 +43,7 @@ func TestMajorityLostItsDisks(t *testing.T) {
 			c.Wipe(i)
 			c.Joiners[i] = func(o *skiff.Options) { o.Join = c.AddrsOf(0) }
 		}
+
 		for i := range 3 {
 			c.Start(i)
 		}
@@ -64,6 +66,7 @@ func TestRebootstrappedNodesDoNotElectOldMember(t *testing.T) {
 			time.Sleep(50 * time.Millisecond) // the members record each other's data directories
 			c.StopAbruptly(2)
 			c.Put(0, "acknowledged")
+
 			for _, i := range []int{0, 1} {
 				c.StopAbruptly(i)
 				c.Wipe(i)
@@ -71,9 +74,11 @@ func TestRebootstrappedNodesDoNotElectOldMember(t *testing.T) {
 			for _, i := range []int{0, 1} {
 				c.Start(i)
 			}
+
 			time.Sleep(late)
 			old := c.Start(2)
 			time.Sleep(10 * time.Second)
+
 			if old.Stats().Ready {
 				t.Errorf("%s after the others, the old member is ready with leader %s", late, old.Leader())
 			}

@@ -26,9 +26,15 @@ func newStoppedNode(t *testing.T, store skiff.LogStore) skiff.Options {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	o := skiff.Options{Dir: filepath.Join(t.TempDir(), "node"), Storage: skiff.Storage{LogStore: store}, Transport: memnet.New().Host(clustertest.SingleNodeAddr), Timing: skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}}
+	o := skiff.Options{
+		Dir:       filepath.Join(t.TempDir(), "node"),
+		Storage:   skiff.Storage{LogStore: store},
+		Transport: memnet.New().Host(clustertest.SingleNodeAddr),
+		Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+	}
 	n := clustertest.StartNode(t, ctx, clustertest.SingleNodeAddr, o)
 	require.NoError(t, n.WaitReady(ctx))
+
 	for i := range 20 {
 		require.NoError(t, n.DB().Put([]byte(fmt.Sprint(i)), make([]byte, 500), nil))
 	}
@@ -65,6 +71,7 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 				size := os.Getpagesize()
 				sound, err := os.ReadFile(filepath.Join(o.Dir, "raft", file))
 				require.NoError(t, err)
+
 				damaged := 0
 				for at := 2 * size; at < len(sound); at += size { // after the two meta pages
 					if binary.LittleEndian.Uint16(sound[at+8:]) == 0 {
@@ -80,6 +87,7 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 						content := bytes.Clone(sound)
 						damage(content[at : at+size])
 						require.NoError(t, os.WriteFile(filepath.Join(other.Dir, "raft", file), content, 0o600))
+
 						n, err := skiff.New(clustertest.SingleNodeAddr, other)
 						require.NoError(t, err)
 						if err := n.Start(t.Context()); err != nil { // no error: the page is free
@@ -92,6 +100,7 @@ func TestDamagedPagesDoNotPanic(t *testing.T) {
 						}
 					}
 				}
+
 				if damaged == 0 {
 					t.Error("no start has met a damaged page")
 				}
@@ -114,14 +123,17 @@ func TestNodeStopsWithoutItsLog(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
 		n := c.Node(0)
+
 		require.NoError(t, os.RemoveAll(filepath.Join(c.DirOf(0), "raft")))
 		time.Sleep(2 * time.Second) // the node checks once a second
 		if err := n.Err(); !errors.Is(err, skiff.ErrFailed) || !strings.Contains(err.Error(), "raft was deleted") {
 			t.Errorf("got %v, want ErrFailed about raft/", err)
 		}
+
 		if err := n.DB().Put([]byte("k"), nil, nil); err == nil {
 			t.Error("a write is acknowledged")
 		}
+
 		c.Forget(0)
 		_ = n.Stop(clustertest.Context(t)) // returns the node's failure
 	})

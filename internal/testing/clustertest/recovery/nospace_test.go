@@ -51,11 +51,14 @@ func TestFullDisksMakeTheClusterReadOnly(t *testing.T) {
 			clustertest.MustPut(t, c.Client(), fmt.Sprint("key", i), "v")
 		}
 		clustertest.MustPut(t, c.Client().WithTTL(5*time.Second), "expires", "v")
+
 		events := c.Node(0).Subscribe(10, skiff.KindDiskLow)
 		fillDisks(c, 900<<10)
-		if e := clustertest.NextOf[skiff.DiskLow](t, events); e.Free != 900<<10 || e.Reserve < 1<<20 || c.Node(0).Stats().DiskReserve < 1<<20 {
+		if e := clustertest.NextOf[skiff.DiskLow](t, events); e.Free != 900<<10 ||
+			e.Reserve < 1<<20 || c.Node(0).Stats().DiskReserve < 1<<20 {
 			t.Errorf("got %+v, want 900 KiB free, and a reserve of at least 1 MiB here and in Stats", e)
 		}
+
 		for i, db := range handles {
 			begun, key := time.Now(), fmt.Sprint("key", i)
 			err := db.Put([]byte("new"), nil, nil)
@@ -65,12 +68,14 @@ func TestFullDisksMakeTheClusterReadOnly(t *testing.T) {
 					t.Errorf("%q lacks %q", err, part)
 				}
 			}
+
 			_, _, err = db.AppendLeased(ctx, time.Minute, []byte("leased/"), nil)
 			wantNoSpace(t, err)
 			wantNoSpace(t, db.Update(ctx, func(tx *skiff.Tx) error { return tx.Put([]byte("new"), nil) }))
 			if took := time.Since(begun); took > time.Second {
 				t.Errorf("the refusals took %v", took)
 			}
+
 			clustertest.WantValue(t, db, key, "v")
 			_, err = db.DeleteRange(ctx, util.BytesPrefix([]byte(key)))
 			require.NoError(t, err)
@@ -79,6 +84,7 @@ func TestFullDisksMakeTheClusterReadOnly(t *testing.T) {
 			require.NoError(t, held.Close(ctx))
 			require.NoError(t, db.CompactRange(util.Range{}))
 		}
+
 		c.Remove(c.Add())
 		time.Sleep(10 * time.Second)
 		clustertest.WantPairs(t, c.Client(), nil)
@@ -119,13 +125,16 @@ func TestRefusedRetryHasAnUnknownOutcome(t *testing.T) {
 		ctx, c := t.Context(), skifftest.New(t, 3)
 		db := c.Client()
 		clustertest.MustPut(t, db, "session", "open")
+
 		for _, i := range c.Members() {
 			c.Cut(i, skifftest.Client)
 		}
+
 		result := make(chan error)
 		go func() { result <- db.WithContext(ctx).Put([]byte("k"), []byte("once"), nil) }()
 		time.Sleep(100 * time.Millisecond)
 		clustertest.WantValue(t, c.DB(0), "k", "once")
+
 		for _, i := range c.Members() {
 			c.SetDiskFree(i, 900<<10)
 		}
@@ -140,6 +149,7 @@ func TestRefusedRetryHasAnUnknownOutcome(t *testing.T) {
 		if e == nil || !errors.Is(e, skiff.ErrUnknownOutcome) || !errors.Is(e, skiff.ErrNoSpace) || errors.Is(e, skiff.ErrNotApplied) {
 			t.Fatalf("%v, want ErrUnknownOutcome with ErrNoSpace", e)
 		}
+
 		var again leveldb.Batch
 		again.Put([]byte("k"), []byte("once"))
 		_, err := db.WriteIf(ctx, &again, skiff.WithToken(e.Token))
@@ -202,14 +212,17 @@ func TestRefusalsOnFullDisksStopNoNode(t *testing.T) {
 			t.Cleanup(func() { db.Close() })
 			return db
 		}
+
 		withSession := dial()
 		clustertest.MustPut(t, withSession, "k", "v")
 		time.Sleep(time.Minute)
+
 		for _, i := range c.Members() {
 			c.SetDiskFree(i, 0)
 			c.FillDisk(i)
 			defer c.HealDisk(i)
 		}
+
 		for _, db := range []*skiff.DB{dial(), withSession, c.DB(0), c.DB(1), dial()} {
 			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 			wantNoSpace(t, db.WithContext(ctx).Put([]byte("k"), nil, nil))
@@ -219,6 +232,7 @@ func TestRefusalsOnFullDisksStopNoNode(t *testing.T) {
 			require.NoError(t, db.Close())
 			time.Sleep(5 * time.Second)
 		}
+
 		for _, i := range c.Members() {
 			require.NoError(t, c.Node(i).Err())
 		}
@@ -234,9 +248,20 @@ func TestDeleteRangeWaitsForSpace(t *testing.T) {
 		fullFor, timeout time.Duration
 		want             []error
 	}{
-		"space is reclaimed": {fullFor: 40 * time.Second, timeout: time.Hour},
-		"disks stay full":    {fullFor: 2 * time.Minute, timeout: time.Hour, want: []error{skiff.ErrNoSpace, skiff.ErrNotApplied}},
-		"timeout":            {fullFor: 2 * time.Minute, timeout: 30 * time.Second, want: []error{skiff.ErrNoSpace, context.DeadlineExceeded}},
+		"space is reclaimed": {
+			fullFor: 40 * time.Second,
+			timeout: time.Hour,
+		},
+		"disks stay full": {
+			fullFor: 2 * time.Minute,
+			timeout: time.Hour,
+			want:    []error{skiff.ErrNoSpace, skiff.ErrNotApplied},
+		},
+		"timeout": {
+			fullFor: 2 * time.Minute,
+			timeout: 30 * time.Second,
+			want:    []error{skiff.ErrNoSpace, context.DeadlineExceeded},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if test.want != nil {
@@ -251,6 +276,7 @@ func TestDeleteRangeWaitsForSpace(t *testing.T) {
 				for i := range keys {
 					clustertest.MustPut(t, db, fmt.Sprintf("%010000d", i), "")
 				}
+
 				setFree := func(free int64) {
 					for _, i := range c.Members() {
 						c.SetDiskFree(i, free)
@@ -301,12 +327,14 @@ func TestFullDiskTruncatesTheLog(t *testing.T) {
 		for i := range 40 {
 			clustertest.MustPut(t, c.DB(leader), fmt.Sprint(i), strings.Repeat(".", 100<<10))
 		}
+
 		c.SetDiskFree(leader, 900<<10)
 		time.Sleep(30 * time.Second)
 		require.NoError(t, c.Node(leader).Snapshot(t.Context())) // an ordinary snapshot keeps them too
 		if size := c.Node(leader).Stats().LogSize; size < 3<<20 {
 			t.Errorf("the log has %d bytes while a member lacks entries", size)
 		}
+
 		c.HealDisk(lagging)
 		time.Sleep(2 * time.Minute)
 		if size := c.Node(leader).Stats().LogSize; size > 1<<20 || len(transfers.C) > 0 {

@@ -41,6 +41,7 @@ func TestRestartKeepsAcknowledgedWrites(t *testing.T) {
 					var writers sync.WaitGroup
 					var written atomic.Int64
 					enough := make(chan struct{})
+
 					for i := range c.Nodes {
 						db := c.Node(i).DB()
 						writers.Go(func() {
@@ -57,14 +58,17 @@ func TestRestartKeepsAcknowledgedWrites(t *testing.T) {
 							}
 						})
 					}
+
 					select {
 					case <-enough:
 					case <-clustertest.Context(t).Done():
 						t.Error("no progress")
 					}
+
 					interrupt()
 					writers.Wait()
 				}
+
 				check := func() {
 					t.Helper()
 					for i := range c.Nodes {
@@ -90,6 +94,7 @@ func TestRestartKeepsAcknowledgedWrites(t *testing.T) {
 					c.Start(i)
 				}
 				check()
+
 				write(1, func() {
 					for i := range c.Nodes {
 						c.StopAbruptly(i)
@@ -117,19 +122,23 @@ func TestDataDirectoryMismatch(t *testing.T) {
 		}
 		c.WantEverywhere("k", value)
 	})
+
 	c.StopAbruptly(0)
+
 	t.Run("address", func(t *testing.T) {
 		err := startNode(t, c, "/ip4/10.0.0.9/tcp/9490", skiff.Options{Dir: dir})
 		if !errors.Is(err, skiff.ErrMismatch) || !strings.Contains(err.Error(), c.Addrs[0]) {
 			t.Errorf("%v, want ErrMismatch and whose it is", err)
 		}
 	})
+
 	t.Run("log store", func(t *testing.T) {
 		err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir, Storage: skiff.Storage{LogStore: skiff.LogStoreBolt}})
 		if !errors.Is(err, skiff.ErrMismatch) || !strings.Contains(err.Error(), "wal") {
 			t.Errorf("%v, want ErrMismatch and what it has", err)
 		}
 	})
+
 	t.Run("something else's", func(t *testing.T) {
 		foreign := t.TempDir()
 		require.NoError(t, os.WriteFile(filepath.Join(foreign, "thesis.tex"), []byte("Abstract"), 0o600))
@@ -138,20 +147,25 @@ func TestDataDirectoryMismatch(t *testing.T) {
 			t.Errorf("%v, want ErrMismatch and what is in the way", err)
 		}
 	})
+
 	t.Run("format", func(t *testing.T) {
 		file := filepath.Join(dir, "skiff.json")
 		before, err := os.ReadFile(file)
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(file, identityOfFormat(t, 1), 0o600))
-		if err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir}); !errors.Is(err, skiff.ErrMismatch) || !strings.Contains(err.Error(), "format") {
+		if err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir}); !errors.Is(err, skiff.ErrMismatch) ||
+			!strings.Contains(err.Error(), "format") {
 			t.Errorf("%v, want ErrMismatch for the format", err)
 		}
+
 		require.NoError(t, os.WriteFile(file, []byte("{}"), 0o600))
-		if err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir}); !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), file) {
+		if err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir}); !errors.Is(err, skiff.ErrCorrupt) ||
+			!strings.Contains(err.Error(), file) {
 			t.Errorf("%v, want ErrCorrupt and the file", err)
 		}
 		require.NoError(t, os.WriteFile(file, before, 0o600))
 	})
+
 	// The data is unharmed.
 	c.Start(0)
 	c.WantEverywhere("k", value)
@@ -222,7 +236,8 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 				name, err := os.ReadFile(current)
 				require.NoError(t, err)
 				require.NoError(t, os.WriteFile(current, []byte("../../etc"), 0o600))
-				if err := c.NewNode(0).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), current) {
+				if err := c.NewNode(0).Start(clustertest.Context(t)); !errors.Is(err, skiff.ErrCorrupt) ||
+					!strings.Contains(err.Error(), current) {
 					t.Errorf("%v, want ErrCorrupt and the file", err)
 				}
 				require.NoError(t, os.WriteFile(current, name, 0o600))
@@ -233,6 +248,7 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 				if err := c.NewNode(0).Start(ended); !errors.Is(err, context.Canceled) {
 					t.Errorf("%v, want the context's error", err)
 				}
+
 				stuck := stuckTransport{c.Net.Host(c.Addrs[0]), make(chan struct{}), make(chan struct{})}
 				c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport = stuck }
 				n := c.NewNode(0)
@@ -241,6 +257,7 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 				started := make(chan error, 1)
 				go func() { started <- n.Start(ctx) }()
 				<-stuck.listening
+
 				// During Start, the node can be neither stopped nor started again.
 				if err := n.Stop(clustertest.Context(t)); err == nil || !strings.Contains(err.Error(), "Start has not returned") {
 					t.Errorf("Stop during Start: got %v, want an error with 'Start has not returned'", err)
@@ -251,6 +268,7 @@ func TestFailedStartLeavesNothingOpen(t *testing.T) {
 				if err := n.DB().Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrNotRunning) {
 					t.Errorf("Put during Start: got %v, want ErrNotRunning", err)
 				}
+
 				cancel()
 				close(stuck.release)
 				if err := <-started; !errors.Is(err, context.Canceled) {
@@ -286,6 +304,7 @@ func TestNodeLifecycle(t *testing.T) {
 			t.Error("a node was started twice")
 		}
 		value := c.Put(0, "k")
+
 		var stops sync.WaitGroup
 		var one sync.Mutex
 		for range 4 {
@@ -305,12 +324,14 @@ func TestNodeLifecycle(t *testing.T) {
 			})
 		}
 		stops.Wait()
+
 		if err := n.Start(clustertest.Context(t)); err == nil {
 			t.Error("a stopped node was started again")
 		}
 		if s := n.Stats(); s.State != skiff.StateStopped || s.Address != c.Addrs[0] {
 			t.Errorf("stopped: %+v", s)
 		}
+
 		c.Start(0)
 		c.WantEverywhere("k", value)
 	})
@@ -359,9 +380,11 @@ func TestStopTransfersLeadership(t *testing.T) {
 		leader := c.WaitLeader()
 		c.WantEverywhere("k", c.Put(leader, "k"))
 		term, timeouts := c.Node(leader).Term(), log.of(timeout)
+
 		c.Stop(leader)
 		follower := (leader + 1) % 3
 		value := c.Put(follower, "k")
+
 		if now := c.Node(follower).Term(); now != term+1 {
 			t.Errorf("the leadership transfer changed the term from %d to %d, want one more", term, now)
 		}
@@ -401,6 +424,7 @@ func TestStateOptionsAreUsed(t *testing.T) {
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			o.StateOptions = &opt.Options{Filter: countingFilter{filter.NewBloomFilter(10), &tables[i]}}
 		}
+
 		used := func(i int, when string) {
 			t.Helper()
 			before := tables[i].Load()
@@ -410,15 +434,18 @@ func TestStateOptionsAreUsed(t *testing.T) {
 				t.Errorf("%s, node %d does not use the filter that it was given", when, i)
 			}
 		}
+
 		c.Start(0)
 		c.Start(1)
 		c.WaitReady()
 		c.Put(0, "k")
 		used(0, "at first")
+
 		c.Snapshot(0, 1)
 		c.Start(2)
 		c.Put(2, "k")
 		used(2, "after a snapshot transfer")
+
 		c.StopAbruptly(0)
 		c.Start(0)
 		c.Put(0, "k")

@@ -44,8 +44,10 @@ func TestRecover(t *testing.T) {
 				}
 
 				report := c.Recover(0)
-				if want := slices.Sorted(slices.Values(c.Addrs)); report.Dir != c.DirOf(0) || report.Address != c.Addrs[0] || !slices.Equal(report.OldMembers, want) ||
-					report.OldClusterID != oldID || report.ClusterID == oldID || report.AppliedIndex != applied || report.LastIndex < applied || report.LastTerm == 0 {
+				if want := slices.Sorted(slices.Values(c.Addrs)); report.Dir != c.DirOf(0) ||
+					report.Address != c.Addrs[0] || !slices.Equal(report.OldMembers, want) ||
+					report.OldClusterID != oldID || report.ClusterID == oldID ||
+					report.AppliedIndex != applied || report.LastIndex < applied || report.LastTerm == 0 {
 					t.Errorf("the cluster was %s of %v, at %d; got %+v", oldID, want, applied, report)
 				}
 
@@ -108,6 +110,7 @@ func TestRestoreBesideRunningCluster(t *testing.T) {
 				value := c.Put(0, "k")
 				c.WantEverywhere("k", value)
 				c.ChangeNode = func(_ int, o *skiff.Options) { o.Peers = nil } // as 'skiff restore' advises; with Peers, Start would fail
+
 				var file bytes.Buffer
 				_, err := c.Node(0).DB().Cluster().Backup(clustertest.Context(t), &file)
 				require.NoError(t, err)
@@ -119,13 +122,15 @@ func TestRestoreBesideRunningCluster(t *testing.T) {
 					t.Helper()
 					ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 					defer cancel()
-					if err := c.Node(2).WaitReady(ctx); !errors.Is(err, skiff.ErrPeersDisagree) || !strings.Contains(err.Error(), "skiff leave "+c.Addrs[2]) {
+					if err := c.Node(2).WaitReady(ctx); !errors.Is(err, skiff.ErrPeersDisagree) ||
+						!strings.Contains(err.Error(), "skiff leave "+c.Addrs[2]) {
 						t.Errorf("beside the cluster: %v", err)
 					}
 					if err := c.Node(2).DB().WithContext(ctx).Put([]byte("k"), nil, nil); err == nil {
 						t.Error("it takes writes beside the cluster")
 					}
 				}
+
 				for range 2 {
 					c.Start(2)
 					refused()
@@ -133,6 +138,7 @@ func TestRestoreBesideRunningCluster(t *testing.T) {
 				}
 				c.Start(2)
 				refused()
+
 				leader := c.LeaderAmong(0, 1)
 				c.Stop(leader) // the cluster is briefly without a leader
 				time.Sleep(time.Second)
@@ -162,6 +168,7 @@ func TestRecoveredNodeServesAlone(t *testing.T) {
 		}
 		c.Start(1) // it has no leader
 		c.Recover(0)
+
 		for start, most := range []time.Duration{4 * time.Second, time.Second} {
 			begun := time.Now()
 			c.Start(0)
@@ -171,6 +178,7 @@ func TestRecoveredNodeServesAlone(t *testing.T) {
 			}
 			c.Stop(0)
 		}
+
 		c.Start(2)
 		require.NoError(t, c.Node(1).WaitReady(clustertest.Context(t)))
 		c.Start(0)
@@ -190,8 +198,10 @@ func TestJoinRecoveredCluster(t *testing.T) {
 		for i := range c.Nodes {
 			c.StopAbruptly(i)
 		}
+
 		c.Recover(0)
 		c.Start(0)
+
 		c.Wipe(1)
 		c.Joiners[1] = func(o *skiff.Options) { o.Join = []string{c.Addrs[0]} }
 		c.Start(1)
@@ -202,6 +212,7 @@ func TestJoinRecoveredCluster(t *testing.T) {
 		c.Join(0, 1) // waits until the node is a voter
 		c.WantMembers([]int{0, 1, 2}, nil)
 		c.WantEverywhere("k", value)
+
 		c.StopAbruptly(0)
 		c.WantEverywhere("k", c.Put(1, "k"))
 		c.Start(0)
@@ -224,6 +235,7 @@ func TestRecoverReportsMissingData(t *testing.T) {
 				})
 				leader := c.WaitLeader()
 				value := c.Put(leader, "k")
+
 				large := bytes.Repeat([]byte("v"), 64<<10)
 				others := []int{(leader + 1) % 3, (leader + 2) % 3}
 				alone := make(chan struct{})
@@ -236,6 +248,7 @@ func TestRecoverReportsMissingData(t *testing.T) {
 						cut()
 					}
 				})
+
 				outcome := make(chan error)
 				db := c.Node(leader).DB()
 				go func() { outcome <- db.Put([]byte("uncertain"), large, nil) }()
@@ -244,6 +257,7 @@ func TestRecoverReportsMissingData(t *testing.T) {
 				if err := <-outcome; !errors.Is(err, skiff.ErrUnknownOutcome) {
 					t.Fatalf("%v, want ErrUnknownOutcome", err)
 				}
+
 				c.Put(others[0], "lost")
 				for i := range c.Nodes {
 					c.StopAbruptly(i)
@@ -255,6 +269,7 @@ func TestRecoverReportsMissingData(t *testing.T) {
 				if mine.LogLastTerm >= theirs.LogLastTerm || mine.LogLastTerm == 0 {
 					t.Errorf("the log of the old leader ends with term %d, that of another with %d", mine.LogLastTerm, theirs.LogLastTerm)
 				}
+
 				report := c.Recover(leader)
 				if report.LastIndex != mine.LogLast || report.LastTerm != mine.LogLastTerm {
 					t.Errorf("got report %+v, want the last index and term of %+v", report, mine)
@@ -262,6 +277,7 @@ func TestRecoverReportsMissingData(t *testing.T) {
 				if report.Unapplied == 0 || report.LastIndex < report.AppliedIndex+report.Unapplied {
 					t.Errorf("got %+v, want unapplied entries, within LastIndex", report)
 				}
+
 				c.Start(leader)
 				c.WantEverywhere("k", value)
 				c.WantEverywhere("uncertain", string(large))
@@ -282,16 +298,19 @@ func TestRecoverAReadmittedNode(t *testing.T) {
 		c.Wipe(0)
 		c.Start(0)
 		c.WantEverywhere("k", value)
+
 		for i := range c.Nodes {
 			c.StopAbruptly(i)
 		}
 		if !strings.Contains(c.Identity(0), "admitted_index") {
 			t.Fatalf("the node was not admitted again: %s", c.Identity(0))
 		}
+
 		c.Recover(0)
 		if strings.Contains(c.Identity(0), "admitted_index") {
 			t.Errorf("the node still waits for an entry of the old cluster: %s", c.Identity(0))
 		}
+
 		c.Start(0)
 		c.WaitReady()
 		c.WantEverywhere("k", value)
@@ -305,11 +324,13 @@ func TestRecoverRefuses(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { clustertest.ManualSnapshots(o); o.LogStore = skiff.LogStoreBolt })
 		value := c.Put(0, "k")
 		c.WantEverywhere("k", value)
+
 		refuse := func(dir string, want error, text string) {
 			t.Helper()
 			before := filesIn(t, dir)
 			_, err := skiff.Recover(clustertest.Context(t), dir)
-			if !errors.Is(err, want) || !strings.Contains(err.Error(), text) || strings.Contains(err.Error(), "move the data directory away") {
+			if !errors.Is(err, want) || !strings.Contains(err.Error(), text) ||
+				strings.Contains(err.Error(), "move the data directory away") {
 				t.Errorf("%v, want %v with %q", err, want, text)
 			}
 			if after := filesIn(t, dir); !slices.Equal(after, before) {
@@ -328,7 +349,8 @@ func TestRecoverRefuses(t *testing.T) {
 		c.Wipe(1)
 		c.Start(1) // it finds no other node
 		c.Stop(1)
-		if _, err := skiff.Recover(clustertest.Context(t), c.DirOf(1)); !errors.Is(err, skiff.ErrNotMember) || !strings.Contains(err.Error(), "neither log nor state") {
+		if _, err := skiff.Recover(clustertest.Context(t), c.DirOf(1)); !errors.Is(err, skiff.ErrNotMember) ||
+			!strings.Contains(err.Error(), "neither log nor state") {
 			t.Errorf("of a directory without anything: %v, want ErrNotMember", err)
 		}
 
@@ -385,10 +407,12 @@ func TestRecoverTwice(t *testing.T) {
 		for i := range c.Nodes {
 			c.StopAbruptly(i)
 		}
+
 		c.Start(1)
 		for range 3 {
 			c.Recover(0)
 		}
+
 		c.Start(0)
 		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		c.WantOnly("k", value, []int{0}, nil)

@@ -30,11 +30,13 @@ func TestRepairOfDamagedLog(t *testing.T) {
 				sick := c.WaitLeader()
 				away := (sick + 1) % 3
 				c.Net.Partition(c.Addrs, []string{c.Addrs[away]}, []string{c.Addrs[sick], c.Addrs[(sick+2)%3]})
+
 				c.Put(sick, "damaged")
 				for i := range 150 { // more entries than the log keeps in memory
 					c.Put(sick, fmt.Sprint(i))
 				}
 				file := flipInLog(t, filepath.Join(c.Dir, fmt.Sprint(sick)), "damaged by")
+
 				n := c.Node(sick)
 				c.Net.Heal() // the leader must read the entry to send it
 				select {
@@ -42,10 +44,13 @@ func TestRepairOfDamagedLog(t *testing.T) {
 				case <-clustertest.Context(t).Done():
 					t.Fatal("the node is still running")
 				}
+
 				err := n.Err()
-				if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "move the data directory away") {
+				if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrCorrupt) ||
+					!strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "move the data directory away") {
 					t.Errorf("%v, want ErrFailed, ErrCorrupt, the file and the repair advice", err)
 				}
+
 				value := c.Put(away, "k")
 				c.Stop(sick)
 				report, err := skiff.Check(clustertest.Context(t), filepath.Join(c.Dir, fmt.Sprint(sick)))
@@ -77,6 +82,7 @@ func flipInLog(t *testing.T, dir, text string) string {
 	} else {
 		files = []string{place}
 	}
+
 	found := false
 	for _, file := range files {
 		f, err := os.OpenFile(file, os.O_RDWR, 0)
@@ -96,6 +102,7 @@ func flipInLog(t *testing.T, dir, text string) string {
 		}
 		require.NoError(t, f.Close())
 	}
+
 	if !found {
 		t.Fatal("the entry is not in the log")
 	}

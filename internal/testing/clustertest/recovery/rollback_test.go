@@ -40,11 +40,13 @@ func TestAppliedEntriesAreNeverDropped(t *testing.T) {
 				c.Put(0, "before")
 				c.Stop(2)
 				c.Stop(1)
+
 				older := filepath.Join(t.TempDir(), "copy")
 				copyDir(t, older, c.DirOf(1))
 				c.Start(1)
 				c.Put(0, "lost")
 				require.NoError(t, c.Node(1).ReadConsensus(clustertest.Context(t)))
+
 				if how == "a term counted twice" {
 					c.Stop(0) // node 1 leads in the next term, and then in the same term again
 				} else {
@@ -62,6 +64,7 @@ func TestAppliedEntriesAreNeverDropped(t *testing.T) {
 						require.NoError(t, c.Node(i).Snapshot(clustertest.Context(t)))
 					}
 				}
+
 				c.Start(0)
 				if err := c.WantStopped(0); !errors.Is(err, skiff.ErrDiverged) || !errors.Is(err, skiff.ErrFailed) {
 					t.Errorf("node 0 has stopped with %v, want ErrDiverged and ErrFailed", err)
@@ -99,6 +102,7 @@ func TestIdleNodeDetectsDivergence(t *testing.T) {
 				c.Put(0, "before")
 				c.Stop(2)
 				c.Stop(1)
+
 				older := filepath.Join(t.TempDir(), "copy")
 				copyDir(t, older, c.DirOf(1))
 				c.Start(1)
@@ -106,6 +110,7 @@ func TestIdleNodeDetectsDivergence(t *testing.T) {
 					c.Put(0, "lost")
 				}
 				c.TransferBetween(0, 1, 2)
+
 				c.Stop(0)
 				c.Stop(1)
 				copyDir(t, c.DirOf(1), older)
@@ -115,6 +120,7 @@ func TestIdleNodeDetectsDivergence(t *testing.T) {
 					c.Put(1, "after")
 				}
 				c.TransferBetween(1, 2, 6) // so that nodes 1 and 2 have the highest term
+
 				c.Start(0)
 				if err := c.WantStopped(0); !errors.Is(err, skiff.ErrDiverged) {
 					t.Errorf("node 0 has stopped with %v, want ErrDiverged", err)
@@ -138,6 +144,7 @@ func TestRollbackIsDetected(t *testing.T) {
 				time.Sleep(20 * time.Second) // all nodes have stored the positions of the others
 				leader := c.WaitLeader()
 				back, away := (leader+1)%3, (leader+2)%3
+
 				c.WantEverywhere("before", c.Put(leader, "before"))
 				if how == "copied while down" {
 					c.Stop(back)
@@ -147,6 +154,7 @@ func TestRollbackIsDetected(t *testing.T) {
 				} else {
 					copyDir(t, older, c.DirOf(back))
 				}
+
 				c.Stop(away)
 				for i := range 3 {
 					c.Put(leader, fmt.Sprint("kept", i))
@@ -154,6 +162,7 @@ func TestRollbackIsDetected(t *testing.T) {
 				if how == "copied while down" {
 					c.Stop(leader) // the third node's record is enough
 				}
+
 				c.StopAbruptly(back)
 				copyDir(t, c.DirOf(back), older)
 				var events *skiff.Subscription
@@ -167,6 +176,7 @@ func TestRollbackIsDetected(t *testing.T) {
 					c.WantNoLeaderAmong(back, away)
 					c.Start(leader)
 				}
+
 				c.WaitReady()
 				if events != nil {
 					clustertest.NextOf[skiff.Readmitted](t, events)
@@ -175,6 +185,7 @@ func TestRollbackIsDetected(t *testing.T) {
 					c.WantEverywhereBut(-1, fmt.Sprint("kept", i))
 				}
 				c.WantSameState()
+
 				// The rolled-back node can vote again.
 				c.StopAbruptly(leader)
 				c.WaitReady()
@@ -195,11 +206,13 @@ func TestMajorityIsRolledBack(t *testing.T) {
 		}
 		copyDir(t, filepath.Join(older, "1"), c.DirOf(1))
 		copyDir(t, filepath.Join(older, "2"), c.DirOf(2))
+
 		for i := range 3 {
 			c.Start(i)
 		}
 		value := c.Put(0, "k")
 		c.WantEverywhere("k", value)
+
 		for i := range 3 {
 			c.Stop(i)
 		}
@@ -208,6 +221,7 @@ func TestMajorityIsRolledBack(t *testing.T) {
 		for i := range 3 {
 			c.Start(i)
 		}
+
 		c.WantNoLeaderAmong(0, 1, 2)
 		for i := 1; i < 3; i++ {
 			err := c.Node(i).WaitReady(clustertest.Context(t))
@@ -215,6 +229,7 @@ func TestMajorityIsRolledBack(t *testing.T) {
 				t.Errorf("node %d: got %v, want ErrRolledBack with 'skiff recover'", i, err)
 			}
 		}
+
 		for i := range 3 {
 			c.Stop(i)
 		}
@@ -234,12 +249,14 @@ func TestRollbackOfRemovedMember(t *testing.T) {
 		gone := c.Follower()
 		through := (gone + 1) % 3
 		time.Sleep(20 * time.Second) // all nodes have stored the positions of the others
+
 		c.Stop(gone)
 		older := filepath.Join(t.TempDir(), "copy")
 		copyDir(t, older, c.DirOf(gone))
 		c.Start(gone)
 		c.WaitReady()
 		value := c.Put(through, "k")
+
 		c.Stop(gone)
 		c.Leave(through, gone)
 		copyDir(t, c.DirOf(gone), older)
@@ -267,16 +284,19 @@ func TestRollbackWithoutPeers(t *testing.T) {
 		c.Join(0, back)
 		c.WantMembers([]int{0, 1, 2, back}, nil)
 		time.Sleep(20 * time.Second) // all nodes have stored the positions of the others
+
 		older := filepath.Join(t.TempDir(), "copy")
 		c.Stop(back)
 		copyDir(t, older, c.DirOf(back))
 		c.Start(back)
 		c.WaitReady()
 		c.WantEverywhere("k", c.Put(0, "k"))
+
 		c.StopAbruptly(back)
 		copyDir(t, c.DirOf(back), older)
 		events := c.Node(0).Subscribe(10, skiff.KindReadmitted)
 		c.Start(back)
+
 		c.WaitReady()
 		clustertest.NextOf[skiff.Readmitted](t, events)
 		c.WantSameState()
@@ -292,16 +312,19 @@ func TestRolledBackMemberMoves(t *testing.T) {
 		time.Sleep(20 * time.Second) // all nodes have stored the positions of the others
 		leader := c.WaitLeader()
 		back, away := (leader+1)%3, (leader+2)%3
+
 		older := filepath.Join(t.TempDir(), "copy")
 		copyDir(t, older, c.DirOf(back))
 		c.WantEverywhere("k", c.Put(leader, "k"))
 		c.Stop(away)
 		value := c.Put(leader, "k")
+
 		c.StopAbruptly(back)
 		copyDir(t, c.DirOf(back), older)
 		c.Start(back)
 		c.WantNoLeaderAmong(back)
 		c.Stop(back)
+
 		before := c.Addrs[back]
 		c.Addrs[back] = "/ip4/10.0.1.1/tcp/9490"
 		c.Joiners[back] = func(o *skiff.Options) {
@@ -311,6 +334,7 @@ func TestRolledBackMemberMoves(t *testing.T) {
 		c.Start(back)
 		c.WaitReady()
 		time.Sleep(20 * time.Second) // until the new address has replaced the old as a voter
+
 		c.WantMembers([]int{0, 1, 2}, nil)
 		c.WantEverywhere("k", value)
 	})
@@ -326,14 +350,17 @@ func TestReturningMemberWithOutdatedPeerRecord(t *testing.T) {
 		time.Sleep(12 * time.Second) // all nodes have stored the positions of the others
 		through := c.WaitLeader()
 		gone, down := (through+1)%4, (through+2)%4
+
 		c.Leave(through, gone)
 		require.NoError(t, c.Node(down).ReadConsensus(clustertest.Context(t)))
 		c.StopAbruptly(down)
+
 		c.Stop(gone)
 		c.Wipe(gone)
 		c.Joiners[gone] = func(o *skiff.Options) { o.Join = []string{c.Addrs[through]} }
 		c.Start(gone)
 		c.WaitReady()
+
 		c.Start(down)
 		c.WaitReady()
 		c.Join(through, gone) // the node has joined by itself; this waits for its promotion
@@ -350,11 +377,13 @@ func TestRollbackToSingleMember(t *testing.T) {
 		c.Stop(0)
 		older := filepath.Join(t.TempDir(), "copy")
 		copyDir(t, older, c.DirOf(0))
+
 		c.Start(0)
 		for range 2 {
 			c.Join(0, c.Add(clustertest.Standby))
 		}
 		value := c.Put(0, "k")
+
 		for i := range 3 {
 			c.Stop(i)
 		}
@@ -363,10 +392,12 @@ func TestRollbackToSingleMember(t *testing.T) {
 		c.Start(1)
 		c.Start(2)
 		time.Sleep(time.Minute) // nodes 1 and 2 elect a leader, and their dials to node 0 back off
+
 		c.Start(0)
 		c.WaitReady()
 		c.WantEverywhere("k", value)
 		c.WantSameState()
+
 		if leader := c.WaitLeader(); leader == 0 {
 			t.Error("the rolled-back node is the leader")
 		}

@@ -39,11 +39,13 @@ func newCorruptibleCluster(t *testing.T, size int, change func(*skiff.Options)) 
 			change(o)
 		}
 	})}
+
 	var b leveldb.Batch
 	for i := range rottingKeys {
 		b.Put([]byte(rottingKey(i)), []byte("value of "+rottingKey(i)+strings.Repeat(".", 40)))
 	}
 	require.NoError(t, c.Node(0).DB().Write(&b, nil))
+
 	for i := range size {
 		require.NoError(t, c.Node(i).ReadConsensus(t.Context()))
 		require.NoError(t, c.Node(i).DB().CompactRange(util.Range{}))
@@ -124,19 +126,26 @@ func TestRunAsksForRepair(t *testing.T) {
 
 func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 	t.Parallel()
-	for name, choose := range map[string]func(*clustertest.Cluster) int{"follower": (*clustertest.Cluster).Follower, "leader": (*clustertest.Cluster).WaitLeader} {
+	for name, choose := range map[string]func(*clustertest.Cluster) int{
+		"follower": (*clustertest.Cluster).Follower,
+		"leader":   (*clustertest.Cluster).WaitLeader,
+	} {
 		t.Run(name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := newCorruptibleCluster(t, 3, nil)
 				i := choose(c.Cluster)
-				events, others := c.Node(i).Subscribe(100, skiff.KindDamaged, skiff.KindRepairable), c.Node((i+1)%3).Subscribe(10, skiff.KindReadmitted)
+				events, others := c.Node(i).Subscribe(100, skiff.KindDamaged, skiff.KindRepairable),
+					c.Node((i+1)%3).Subscribe(10, skiff.KindReadmitted)
+
 				c.corruptAndDetect(t, i)
-				if e := clustertest.NextOf[skiff.Damaged](t, events); !errors.Is(e.Err, skiff.ErrCorrupt) || !strings.Contains(e.Err.Error(), ".ldb") {
+				if e := clustertest.NextOf[skiff.Damaged](t, events); !errors.Is(e.Err, skiff.ErrCorrupt) ||
+					!strings.Contains(e.Err.Error(), ".ldb") {
 					t.Errorf("the event has %v, want ErrCorrupt with '.ldb'", e.Err)
 				}
 				clustertest.NextOf[skiff.Repairable](t, events)
 				time.Sleep(3 * time.Second)
-				if s := c.Node(i).Stats(); !s.Ready || s.State != skiff.StateWeakened || s.Damage == "" || !strings.Contains(c.Identity(i), ".ldb") {
+				if s := c.Node(i).Stats(); !s.Ready || s.State != skiff.StateWeakened ||
+					s.Damage == "" || !strings.Contains(c.Identity(i), ".ldb") {
 					t.Errorf("ready: %v, state %s, damage %q, identity %s", s.Ready, s.State, s.Damage, c.Identity(i))
 				}
 				c.Put(i, "meanwhile")
@@ -198,6 +207,7 @@ func TestTwoDamagedReplicasRestartInSequence(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newCorruptibleCluster(t, 3, nil)
 		first, second := c.Node(0).Subscribe(10, skiff.KindRepairable), c.Node(1).Subscribe(10, skiff.KindRepairable)
+
 		c.Stop(2)
 		c.corruptAndDetect(t, 0)
 		c.corruptAndDetect(t, 1)
@@ -205,15 +215,18 @@ func TestTwoDamagedReplicasRestartInSequence(t *testing.T) {
 		if len(first.C)+len(second.C) > 0 {
 			t.Fatal("repairable without a healthy member")
 		}
+
 		c.Start(2)
 		clustertest.NextOf[skiff.Repairable](t, first)
 		time.Sleep(10 * time.Second)
 		if len(second.C) > 0 {
 			t.Fatal("both would restart at once")
 		}
+
 		if e := c.restart(0); e == nil || e.Source != c.Addrs[2] {
 			t.Fatalf("got repair %+v, want one from node 2", e)
 		}
+
 		clustertest.NextOf[skiff.Repairable](t, second)
 		if c.restart(1) == nil {
 			t.Fatal("the second one is not repaired")
@@ -231,6 +244,7 @@ func TestRepairAfterElectionsInIdleCluster(t *testing.T) {
 			leader := c.WaitLeader()
 			require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), c.Addrs[1+leader%2]))
 		}
+
 		c.corruptAndDetect(t, 0)
 		time.Sleep(time.Second)
 		if c.restart(0) == nil {
@@ -259,6 +273,7 @@ func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
 				value := c.Put(third, "late")
 				c.StopAbruptly(third)
 				c.StopAbruptly(damaged + from - stopped)
+
 				manifests, _ := filepath.Glob(filepath.Join(c.DirOf(damaged), "state", "*", "MANIFEST-*"))
 				require.NoError(t, os.Remove(manifests[0]))
 				if err := c.NewNode(damaged).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) {
@@ -289,10 +304,12 @@ func TestNoRepairWithAnEmptyLog(t *testing.T) {
 		if s := c.Node(c.Away).Stats(); s.LastIndex != s.SnapshotIndex {
 			t.Fatalf("the log ends at %d, after the snapshot at %d", s.LastIndex, s.SnapshotIndex)
 		}
+
 		c.StopAbruptly(c.Away)
 		manifests, _ := filepath.Glob(filepath.Join(c.DirOf(c.Away), "state", "*", "MANIFEST-*"))
 		require.NoError(t, os.Remove(manifests[0]))
-		if err := c.NewNode(c.Away).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), "the log is empty") {
+		if err := c.NewNode(c.Away).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) ||
+			!strings.Contains(err.Error(), "the log is empty") {
 			t.Fatalf("Start returns %v, want ErrCorrupt with 'the log is empty'", err)
 		}
 
@@ -314,11 +331,13 @@ func TestRepairedNodeNeedsNoSnapshot(t *testing.T) {
 			c.Put(leader, fmt.Sprint(n))
 		}
 		c.Snapshot(leader)
+
 		c.corruptAndDetect(t, i)
 		c.Stop(i)
 		for n := range 100 {
 			c.Put(leader, fmt.Sprint(n))
 		}
+
 		snapshots := c.Start(i).Subscribe(1, skiff.KindSnapshotReceived)
 		clustertest.WantValue(t, c.Node(i).DB(), "after", c.Put(leader, "after"))
 		if len(snapshots.C) > 0 || c.Node(i).Stats().Damage != "" {
@@ -353,10 +372,12 @@ func TestDamagedNodeDoesNotWaitForeverForAnother(t *testing.T) {
 		events := c.Node(1).Subscribe(10, skiff.KindRepairable)
 		c.corruptAndDetect(t, 0)
 		c.corruptAndDetect(t, 1)
+
 		time.Sleep(time.Minute)
 		if len(events.C) > 0 {
 			t.Error("both nodes would restart together")
 		}
+
 		time.Sleep(90 * time.Second)
 		if len(events.C) == 0 {
 			t.Error("the second node still waits")
@@ -376,10 +397,12 @@ func TestSourceBehindTheLogIsNotUsed(t *testing.T) {
 			c.Put(0, fmt.Sprint(i))
 		}
 		c.Truncate(0)
+
 		c.corruptAndDetect(t, 0)
 		c.StopAbruptly(2)
 		c.Stop(0)
 		c.Start(1)
+
 		n := c.NewNode(0)
 		warnings := n.Subscribe(100, skiff.KindWarning)
 		require.NoError(t, n.Start(t.Context()))
@@ -410,6 +433,7 @@ func TestAtMostThreeRepairsInADay(t *testing.T) {
 				t.Fatalf("round %d: repaired: got %v, want true only in the first three rounds", round, repaired)
 			}
 		}
+
 		for i := range 3 {
 			c.Stop(i)
 		}
@@ -450,6 +474,7 @@ func TestClientReadsAroundDamage(t *testing.T) {
 				return db.View(t.Context(), func(tx *skiff.Tx) error { _, err := tx.Get(key); return err })
 			},
 		}
+
 		for i := range 3 {
 			c.corrupt(t, i, damagedKey)
 			for name, read := range reads {
@@ -495,12 +520,14 @@ func TestCrashAtEachStepOfARepair(t *testing.T) {
 		c := clustertest.OnDisks(t, 3, seed)
 		c.Options.TrailingLogs = 1000 // a snapshot from the leader would leave the log empty
 		c.StartAll()
+
 		for n, crashed := 1+int(seed%uint64(step)), true; crashed; n += step {
 			value := c.Put(0, "k")
 			clustertest.WantValue(t, c.Node(0).DB(), "k", value)
 			c.Stop(0)
 			c.Start(0) // writes the journal to a table
 			c.Stop(0)
+
 			disk := c.Disks[0]
 			disk.CorruptTables()
 			disk.CrashAfter(n)
@@ -510,6 +537,7 @@ func TestCrashAtEachStepOfARepair(t *testing.T) {
 			ended, cancel := context.WithCancel(t.Context())
 			cancel()
 			_ = node.Stop(ended)
+
 			if c.Start(0).Stats().Damage != "" {
 				t.Fatalf("after a crash at operation %d: %s", n, c.Node(0).Stats().Damage)
 			}
@@ -526,17 +554,21 @@ func TestReplacedNodeErrorHasAdvice(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		value, dir := c.Put(0, "k"), c.DirOf(2)
+
 		c.Stop(2)
 		require.NoError(t, os.Rename(dir, dir+".volume"))
 		c.Start(2)
 		c.WaitReady()
+
 		c.Stop(2)
 		require.NoError(t, errors.Join(os.Rename(dir, dir+".empty"), os.Rename(dir+".volume", dir)))
 		c.Start(2)
 		err := c.WantStopped(2)
-		if !errors.Is(err, skiff.ErrNodeReplaced) || !strings.Contains(err.Error(), "without the volume") || !strings.Contains(err.Error(), "move this directory away") {
+		if !errors.Is(err, skiff.ErrNodeReplaced) || !strings.Contains(err.Error(), "without the volume") ||
+			!strings.Contains(err.Error(), "move this directory away") {
 			t.Fatal(err)
 		}
+
 		c.Stop(2)
 		require.NoError(t, os.Rename(dir, dir+".old"))
 		clustertest.WantValue(t, c.Start(2).DB(), "k", value)
@@ -556,11 +588,13 @@ func TestRepairNeverFallsBackToPlaintext(t *testing.T) {
 				o.TLS.AllowPlain = true
 			}
 		}
+
 		c.corruptAndDetect(t, damaged)
 		c.Stop(trusted)
 		if e := c.restart(damaged); e != nil {
 			t.Fatalf("repaired from %s, which has no certificate", e.Source)
 		}
+
 		events := c.Node(damaged).Subscribe(1, skiff.KindRepairable)
 		c.Start(trusted)
 		if e := clustertest.NextOf[skiff.Repairable](t, events); e.Source != c.Addrs[trusted] {
@@ -581,14 +615,17 @@ func TestRepairPrefersTheMostRecentSource(t *testing.T) {
 		c.Stop(lagging)
 		value := c.Put(damaged, "late")
 		clustertest.WantValue(t, c.Node(recent).DB(), "late", value)
+
 		c.corruptAndDetect(t, damaged)
 		c.StopAbruptly(damaged)
 		c.Net.Partition([]string{c.Addrs[lagging]}, []string{c.Addrs[recent]})
 		warnings := c.Start(lagging).Subscribe(100, skiff.KindWarning)
+
 		if e := c.restart(damaged); e == nil || e.Source != c.Addrs[recent] {
 			t.Errorf("got repair %+v, want one from the most recent replica", e)
 		}
 		clustertest.WantValue(t, c.Node(damaged).DB().WithConsistency(skiff.StaleReads), "late", value)
+
 		for synctest.Wait(); len(warnings.C) > 0; {
 			if w := (<-warnings.C).(skiff.Warning); strings.Contains(w.Err.Error(), "repair") {
 				t.Errorf("the source that was not chosen warns: %v", w.Err)

@@ -72,6 +72,7 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 	seed := clustertest.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 0))
 	c := clustertest.OnDisks(t, 3, seed)
+
 	older := &clustertest.AwaitedText{Text: skiff.ErrRolledBack.Error(), Seen: make(chan struct{})}
 	c.Options.Logger = slog.New(slog.NewTextHandler(older, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	defer func() {
@@ -81,10 +82,12 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 		default:
 		}
 	}()
+
 	for i := range c.Disks {
 		c.Start(i)
 	}
 	c.WaitReady()
+
 	ctx, stop := context.WithCancel(clustertest.Context(t))
 	written := &acknowledged{more: make(chan struct{}, 1)}
 	var writers sync.WaitGroup
@@ -93,6 +96,7 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 	}
 	defer writers.Wait()
 	defer stop()
+
 	for range 10 {
 		for enough := len(written.all()) + r.IntN(40); len(written.all()) < enough; {
 			select {
@@ -109,6 +113,7 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 			c.Start(i)
 		}
 	}
+
 	stop()
 	writers.Wait()
 	for i := range c.Disks { // finally, all at once
@@ -118,6 +123,7 @@ func TestCrashesLoseNothingAcknowledged(t *testing.T) {
 		c.Start(i)
 	}
 	c.WaitReady()
+
 	for i := range c.Disks {
 		for _, key := range written.all() {
 			if _, err := c.Node(i).DB().Get([]byte(key), nil); err != nil {
@@ -175,11 +181,16 @@ func TestDiskWithFailingWrites(t *testing.T) {
 					case <-clustertest.Context(t).Done():
 						t.Fatal("the node is still running")
 					}
+
 					warning := clustertest.NextOf[skiff.Warning](t, events).Err
 					for !errors.Is(warning, skiff.ErrFailed) { // storing a record about the peers may fail first
 						warning = clustertest.NextOf[skiff.Warning](t, events).Err
 					}
-					for what, err := range map[string]error{"Err": n.Err(), "the warning": warning, "a put": n.DB().Put([]byte("k"), nil, nil)} {
+					for what, err := range map[string]error{
+						"Err":         n.Err(),
+						"the warning": warning,
+						"a put":       n.DB().Put([]byte("k"), nil, nil),
+					} {
 						if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, fault.err) {
 							t.Errorf("%s: %v, want ErrFailed and %v", what, err, fault.err)
 						}
@@ -197,6 +208,7 @@ func TestDiskWithFailingWrites(t *testing.T) {
 					} else if !errors.Is(err, fault.err) {
 						t.Errorf("a start on this disk: %v, want %v", err, fault.err)
 					}
+
 					fault.end(c.Disks[sick])
 					c.Start(sick)
 					c.WantEverywhere("before", before)
@@ -224,6 +236,7 @@ func TestStartOnFullDisk(t *testing.T) {
 					value = c.Put(0, "k")
 					c.Crash(0)
 				}
+
 				d := c.Disks[0]
 				d.Fill()
 				for range 3 {
@@ -231,6 +244,7 @@ func TestStartOnFullDisk(t *testing.T) {
 						t.Errorf("start: %v, want ENOSPC", err)
 					}
 				}
+
 				d.Free()
 				c.Start(0)
 				c.WaitReady()
@@ -252,6 +266,7 @@ func TestCrashDuringStart(t *testing.T) {
 		c.WaitReady()
 		value := c.Put(0, "k")
 		c.Crash(0)
+
 		d, started := c.Disks[0], false
 		for n := 1; !started; n++ {
 			d.CrashAfter(n)
@@ -266,6 +281,7 @@ func TestCrashDuringStart(t *testing.T) {
 				t.Fatalf("crash instead of operation %d: %v", n, err)
 			}
 		}
+
 		c.Start(0)
 		c.WaitReady()
 		c.WantEverywhere("k", value)
@@ -296,6 +312,7 @@ func TestLeaderWithHangingDisk(t *testing.T) {
 		sick := c.WaitLeader()
 		other := (sick + 1) % 3
 		before := c.Put(other, "before")
+
 		events := c.Node(sick).Subscribe(100, skiff.KindWarning)
 		c.Disks[sick].Freeze()
 		thaw := sync.OnceFunc(c.Disks[sick].Thaw)
@@ -308,6 +325,7 @@ func TestLeaderWithHangingDisk(t *testing.T) {
 			t.Error("the node is still the leader")
 		}
 		clustertest.NextOf[skiff.Warning](t, events)
+
 		thaw()
 		c.WantEverywhere("before", before)
 		c.WantEverywhere(during, during)

@@ -33,6 +33,7 @@ func TestReturningMajorityIsReported(t *testing.T) {
 				var file bytes.Buffer
 				_, err := c.Node(0).DB().Cluster().Backup(clustertest.Context(t), &file)
 				require.NoError(t, err)
+
 				for i := range c.Nodes {
 					c.StopAbruptly(i)
 				}
@@ -74,11 +75,13 @@ func TestSplitBrainIsReportedAfterPartition(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		c.WantEverywhere("k", c.Put(0, "k"))
+
 		c.Stop(0)
 		c.Isolate(0)
 		c.Recover(0)
 		c.Start(0)
 		c.WaitReady()
+
 		c.Net.Heal()
 		time.Sleep(time.Minute + 10*time.Second)
 		wantOtherCluster(c, 0, 1, 2)

@@ -48,7 +48,8 @@ func TestBadSectorIsRepaired(t *testing.T) {
 			}
 		},
 		"a conditional write": func(t *testing.T, c corruptibleCluster, i int) {
-			if _, err := c.Node(c.WaitLeader()).DB().WriteIf(t.Context(), nil, skiff.IfValue([]byte("k"), nil)); !errors.Is(err, skiff.ErrConflict) {
+			if _, err := c.Node(c.WaitLeader()).DB().WriteIf(t.Context(), nil,
+				skiff.IfValue([]byte("k"), nil)); !errors.Is(err, skiff.ErrConflict) {
 				t.Error(err)
 			}
 			if err := c.WantStopped(i); !errors.Is(err, skiff.ErrCorrupt) {
@@ -66,11 +67,13 @@ func TestBadSectorIsRepaired(t *testing.T) {
 				c, value := onBadSectors(t)
 				i := c.Follower()
 				events := c.Node(i).Subscribe(10, skiff.KindDamaged)
+
 				c.Disks[i].FailTables("", syscall.EIO)
 				find(t, c, i)
 				if e := clustertest.NextOf[skiff.Damaged](t, events); !strings.Contains(e.Err.Error(), ".ldb") {
 					t.Errorf("the event has %v, want text with '.ldb'", e.Err)
 				}
+
 				_ = c.Node(i).Stop(t.Context()) // goleveldb may return the error of its compaction
 				c.Forget(i)
 				c.Disks[i].FailTables("", nil) // new files get other sectors
@@ -99,15 +102,18 @@ func TestTransientReadErrorsOnAllNodes(t *testing.T) {
 				}
 			}
 		}
+
 		for i := range 3 {
 			c.Disks[i].FailTables("", syscall.EIO)
 			_, _ = c.Node(i).DB().Get([]byte("k"), nil)
 		}
 		wantDamage(true)
+
 		for i := range 3 {
 			c.Disks[i].FailTables("", nil)
 		}
 		wantDamage(false)
+
 		if c.restart(0) != nil {
 			t.Error("the damage is still recorded in the data directory")
 		}
@@ -123,10 +129,12 @@ func TestLeaveOnStopAfterTransientDamage(t *testing.T) {
 		i := c.Follower()
 		c.Options.LeaveOnStop = true
 		c.restart(i)
+
 		events := c.Node(i).Subscribe(10, skiff.KindRepairable)
 		c.Disks[i].FailTables("", syscall.EIO)
 		_, _ = c.Node(i).DB().Get([]byte("k"), nil)
 		clustertest.NextOf[skiff.Repairable](t, events)
+
 		c.Disks[i].FailTables("", nil)
 		time.Sleep(time.Minute)
 		c.Stop(i)
@@ -170,12 +178,14 @@ func TestFailedStartKeepsTheDamageRecord(t *testing.T) {
 		c := newCorruptibleCluster(t, 1, nil)
 		c.corruptAndDetect(t, 0)
 		c.Stop(0)
+
 		manifests, _ := filepath.Glob(filepath.Join(c.DirOf(0), "state", "*", "MANIFEST-*"))
 		aside := filepath.Join(t.TempDir(), "manifest")
 		require.NoError(t, os.Rename(manifests[0], aside))
 		if err := c.NewNode(0).Start(t.Context()); !errors.Is(err, skiff.ErrCorrupt) {
 			t.Fatalf("without a manifest: got %v, want ErrCorrupt", err)
 		}
+
 		require.NoError(t, os.Rename(aside, manifests[0]))
 		if c.Start(0).Stats().Damage == "" {
 			t.Error("the damage was forgotten")
@@ -204,6 +214,7 @@ func TestDeletedTableIsRepaired(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.StateOptions.OpenFilesCacheCapacity = 1 })
 		events := c.Node(0).Subscribe(10, skiff.KindDamaged, skiff.KindRepairable)
+
 		synctest.Wait()
 		tables, _ := filepath.Glob(filepath.Join(c.DirOf(0), "state", "*", "*.ldb"))
 		for _, table := range tables {
@@ -211,6 +222,7 @@ func TestDeletedTableIsRepaired(t *testing.T) {
 				require.NoError(t, os.Remove(table))
 			}
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		cluster := clustertest.DialFrom(t, c.Cluster, c.Addrs[0]).Cluster()
@@ -220,6 +232,7 @@ func TestDeletedTableIsRepaired(t *testing.T) {
 		if report, err := cluster.Backup(ctx, io.Discard); err != nil || report.Keys != rottingKeys {
 			t.Errorf("the second backup: %+v, %v", report, err)
 		}
+
 		if e := clustertest.NextOf[skiff.Damaged](t, events); !strings.Contains(e.Err.Error(), ".ldb: is missing") {
 			t.Errorf("the event has %v, want text with '.ldb: is missing'", e.Err)
 		}
