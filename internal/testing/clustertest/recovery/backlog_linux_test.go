@@ -194,7 +194,7 @@ func TestStartDoesNotReadTheBacklog(t *testing.T) {
 		require.NoError(t, n.Start(ctx))
 
 		if got := reads.Load(); got > backlogWrites/2 {
-			t.Errorf("Start has read %d entries, of about %d", got, backlogWrites)
+			t.Errorf("Start has read %d entries, want at most half of the backlog's %d", got, backlogWrites)
 		}
 		require.NoError(t, n.Stop(context.Background()))
 	})

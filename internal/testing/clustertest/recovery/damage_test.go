@@ -81,8 +81,15 @@ func newSpecimen(t *testing.T, store skiff.LogStore, late bool) *specimen {
 	require.NoError(t, err)
 	s.c.StopAbruptly(0)
 	s.report = s.check()
-	if r := s.report; len(r.Problems) > 0 || r.Sum != sum.String() || r.AppliedIndex != sum.Index || r.Keys != uint64(len(s.content)) {
-		t.Fatalf("before any damage: %+v, the node had %v at %d and %d keys", r, sum, sum.Index, len(s.content))
+	r := s.report
+	if len(r.Problems) > 0 {
+		t.Fatalf("before any damage: got the problems %v, want none", r.Problems)
+	}
+	if r.Sum != sum.String() || r.AppliedIndex != sum.Index {
+		t.Fatalf("before any damage: got checksum %s at index %d, want the node's %v at %d", r.Sum, r.AppliedIndex, sum, sum.Index)
+	}
+	if r.Keys != uint64(len(s.content)) {
+		t.Fatalf("before any damage: got %d keys, want %d", r.Keys, len(s.content))
 	}
 	return s
 }
@@ -141,7 +148,7 @@ func (s *specimen) files() map[string][]string {
 	})
 	require.NoError(s.t, err)
 	if len(files) < 8 {
-		s.t.Errorf("files of %d kinds only", len(files))
+		s.t.Errorf("got files of %d kinds, want at least 8", len(files))
 	}
 	return files
 }
@@ -213,7 +220,8 @@ func TestCheckDetectsFlippedBytes(t *testing.T) {
 							if !slices.ContainsFunc(report.Problems, func(p skiff.Problem) bool {
 								return p.File == file || p.File == filepath.Dir(file)
 							}) {
-								t.Errorf("byte %d of %s: %v", offset, file, report.Problems)
+								t.Errorf("byte %d of %s: got %v, want a problem in that file or its directory",
+									offset, file, report.Problems)
 							}
 						case fmt.Sprint(report) != fmt.Sprint(s.report):
 							t.Errorf("byte %d of %s: undetected corruption: got %+v, want %+v", offset, file, report, s.report)
@@ -336,19 +344,19 @@ func (s *specimen) use(file string) {
 	n := s.c.NewNode(0)
 	if err := n.Start(clustertest.Context(t)); err != nil {
 		if !isClearError(err, file) {
-			t.Errorf("start: %v", err)
+			t.Errorf("start: got %v, want nil, or ErrCorrupt with %s and the repair advice", err, file)
 		}
 		return
 	}
 
 	defer func() {
 		if err := n.Stop(clustertest.Context(t)); err != nil && !strings.Contains(err.Error(), filepath.Base(file)) {
-			t.Errorf("stop: %v", err)
+			t.Errorf("stop: got %v, want nil, or an error that names %s", err, file)
 		}
 	}()
 	if err := n.WaitReady(clustertest.Context(t)); err != nil {
 		if !errors.Is(err, skiff.ErrFailed) || !isClearError(err, file) {
-			t.Errorf("wait until ready: %v", err)
+			t.Errorf("wait until ready: got %v, want nil, or ErrFailed and ErrCorrupt with %s and the repair advice", err, file)
 		}
 		return
 	}
@@ -356,12 +364,12 @@ func (s *specimen) use(file string) {
 	for range 2 {
 		s.readAll(n.DB(), file)
 		if err := n.DB().CompactRange(util.Range{}); err != nil && !isClearError(err, file) {
-			t.Errorf("compact: %v", err)
+			t.Errorf("compact: got %v, want nil, or ErrCorrupt with %s and the repair advice", err, file)
 		}
 	}
 
 	if err := n.DB().Put([]byte("new"), nil, nil); err != nil && (!errors.Is(err, skiff.ErrFailed) || !isClearError(err, file)) {
-		t.Errorf("put: %v", err)
+		t.Errorf("put: got %v, want nil, or ErrFailed and ErrCorrupt with %s and the repair advice", err, file)
 	}
 }
 
@@ -370,7 +378,7 @@ func (s *specimen) readAll(db *skiff.DB, file string) {
 	got, err := contentOf(db.NewIterator(nil, nil))
 	switch {
 	case err != nil && !isClearError(err, file):
-		s.t.Errorf("iterate: %v", err)
+		s.t.Errorf("iterate: got %v, want nil, or ErrCorrupt with %s and the repair advice", err, file)
 	case err == nil && !maps.Equal(got, s.content):
 		s.t.Errorf("iterate: %d keys, want %d, or other values", len(got), len(s.content))
 	}
@@ -413,7 +421,7 @@ func TestTruncatedJournal(t *testing.T) {
 			}
 			for _, p := range report.Problems {
 				if p.Repairable != repairable {
-					t.Errorf("wrong Repairable in %+v", p)
+					t.Errorf("got %+v, want Repairable to be %t", p, repairable)
 				}
 			}
 
@@ -430,7 +438,7 @@ func TestTruncatedJournal(t *testing.T) {
 			require.NoError(t, err)
 			if e := clustertest.NextOf[skiff.Warning](t, told); !strings.Contains(e.Err.Error(),
 				"state store has a torn tail; replaying the Raft log: ") {
-				t.Errorf("warning: %v", e.Err)
+				t.Errorf("got the warning %v, want one about replaying the Raft log after a torn tail", e.Err)
 			}
 			if got, err := contentOf(n.DB().NewIterator(nil, nil)); err != nil || !maps.Equal(got, s.content) {
 				t.Errorf("%d keys, %v, want %d", len(got), err, len(s.content))
@@ -671,11 +679,12 @@ func TestCheckIncomplete(t *testing.T) {
 			require.NoError(t, os.RemoveAll(filepath.Join(dir, step.remove)))
 			report, err := skiff.Check(clustertest.Context(t), dir)
 			if err != nil || (len(report.Problems) > 0) != step.problems || report.Address != c.Addrs[0] {
-				t.Errorf("without %s: %+v, %v", step.remove, report, err)
+				t.Errorf("without %s: got %+v, %v; want address %s, and problems: %t",
+					step.remove, report, err, c.Addrs[0], step.problems)
 			}
 			if step.remove == filepath.Join("raft", "stable.db") {
 				if err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir}); !isClearError(err, step.remove) {
-					t.Errorf("start without %s: %v", step.remove, err)
+					t.Errorf("start without %s: got %v, want ErrCorrupt with that file and the repair advice", step.remove, err)
 				}
 			}
 		}

@@ -103,7 +103,7 @@ func TestStoresOnFullDisk(t *testing.T) {
 			r, err = open("raft")
 			require.NoError(t, err)
 			if last, err := r.Log.LastIndex(); err != nil || last < stored || last > stored+1 {
-				t.Errorf("the log ends at %d, %v; %d entries were stored", last, err, stored)
+				t.Errorf("the log ends at %d, %v; want %d, or one more if the failed entry was stored", last, err, stored)
 			}
 			require.NoError(t, r.Close())
 		})

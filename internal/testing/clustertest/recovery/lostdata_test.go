@@ -31,7 +31,7 @@ func TestMajorityLostItsDisks(t *testing.T) {
 		for i := range 3 {
 			const lost = "2 of 3 voters (/ip4/10.0.0.2/tcp/9490, /ip4/10.0.0.3/tcp/9490) have an empty data directory"
 			if got := c.Node(i).Stats().WaitingFor; !strings.Contains(got, lost) || !strings.Contains(got, "skiff recover") {
-				t.Errorf("node %d waits for %q, want %q", i, got, lost)
+				t.Errorf("node %d waits for %q, want %q and 'skiff recover'", i, got, lost)
 			}
 		}
 
@@ -80,7 +80,7 @@ func TestRebootstrappedNodesDoNotElectOldMember(t *testing.T) {
 			time.Sleep(10 * time.Second)
 
 			if old.Stats().Ready {
-				t.Errorf("%s after the others, the old member is ready with leader %s", late, old.Leader())
+				t.Errorf("%s after the others, the old member is ready with leader %s, want not ready", late, old.Leader())
 			}
 		})
 	}

@@ -131,7 +131,7 @@ func TestNodeStopsWithoutItsLog(t *testing.T) {
 		}
 
 		if err := n.DB().Put([]byte("k"), nil, nil); err == nil {
-			t.Error("a write is acknowledged")
+			t.Error("a write is acknowledged, want an error")
 		}
 
 		c.Forget(0)

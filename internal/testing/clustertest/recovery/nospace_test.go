@@ -35,7 +35,7 @@ func fillDisks(c *skifftest.Cluster, free int64) {
 func wantNoSpace(t *testing.T, err error) {
 	t.Helper()
 	if !errors.Is(err, skiff.ErrNoSpace) || !errors.Is(err, skiff.ErrNotApplied) || errors.Is(err, skiff.ErrRejected) {
-		t.Errorf("%v, want ErrNoSpace with ErrNotApplied", err)
+		t.Errorf("got %v, want ErrNoSpace with ErrNotApplied, and not ErrRejected", err)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestFullDisksMakeTheClusterReadOnly(t *testing.T) {
 			wantNoSpace(t, err)
 			wantNoSpace(t, db.Update(ctx, func(tx *skiff.Tx) error { return tx.Put([]byte("new"), nil) }))
 			if took := time.Since(begun); took > time.Second {
-				t.Errorf("the refusals took %v", took)
+				t.Errorf("the refusals took %v, want at most 1s", took)
 			}
 
 			clustertest.WantValue(t, db, key, "v")
@@ -146,15 +146,21 @@ func TestRefusedRetryHasAnUnknownOutcome(t *testing.T) {
 		c.Heal()
 
 		e, _ := errors.AsType[*skiff.Error](<-result)
-		if e == nil || !errors.Is(e, skiff.ErrUnknownOutcome) || !errors.Is(e, skiff.ErrNoSpace) || errors.Is(e, skiff.ErrNotApplied) {
-			t.Fatalf("%v, want ErrUnknownOutcome with ErrNoSpace", e)
+		if e == nil {
+			t.Fatal("got no *skiff.Error, want ErrUnknownOutcome with ErrNoSpace")
+		}
+		if !errors.Is(e, skiff.ErrUnknownOutcome) || !errors.Is(e, skiff.ErrNoSpace) {
+			t.Fatalf("got %v, want ErrUnknownOutcome with ErrNoSpace", e)
+		}
+		if errors.Is(e, skiff.ErrNotApplied) {
+			t.Fatalf("got %v, want no ErrNotApplied: the first attempt was applied", e)
 		}
 
 		var again leveldb.Batch
 		again.Put([]byte("k"), []byte("once"))
 		_, err := db.WriteIf(ctx, &again, skiff.WithToken(e.Token))
 		if !errors.Is(err, skiff.ErrUnknownOutcome) || !errors.Is(err, skiff.ErrNoSpace) {
-			t.Errorf("with the token: %v", err)
+			t.Errorf("with the token: got %v, want ErrUnknownOutcome with ErrNoSpace", err)
 		}
 		_, err = db.Resolve(ctx, e.Token)
 		require.NoError(t, err)
@@ -168,7 +174,7 @@ func TestDiskReserveOption(t *testing.T) {
 			c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.DiskReserve = reserve }))
 			fillDisks(c, 100<<20)
 			if err := c.DB(0).Put([]byte("k"), nil, nil); errors.Is(err, skiff.ErrNoSpace) != refused {
-				t.Errorf("with a reserve of %d: %v", reserve, err)
+				t.Errorf("with a reserve of %d: got %v, want ErrNoSpace: %t", reserve, err, refused)
 			}
 		})
 	}
@@ -301,11 +307,12 @@ func TestDeleteRangeWaitsForSpace(t *testing.T) {
 				begun := time.Now()
 				deleted, err := db.DeleteRange(ctx, nil)
 				if test.want == nil && (err != nil || deleted != keys || time.Since(begun) < test.fullFor) {
-					t.Errorf("%d of %d keys were deleted in %v: %v", deleted, keys, time.Since(begun), err)
+					t.Errorf("got %d deleted keys after %v, %v; want %d after at least %v",
+						deleted, time.Since(begun), err, keys, test.fullFor)
 				}
 				for _, want := range test.want {
 					if !errors.Is(err, want) || deleted == 0 {
-						t.Errorf("after %d keys: %v, want %v", deleted, err, want)
+						t.Errorf("after %d keys: got %v, want %v after at least one key", deleted, err, want)
 					}
 				}
 			})
@@ -332,13 +339,13 @@ func TestFullDiskTruncatesTheLog(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		require.NoError(t, c.Node(leader).Snapshot(t.Context())) // an ordinary snapshot keeps them too
 		if size := c.Node(leader).Stats().LogSize; size < 3<<20 {
-			t.Errorf("the log has %d bytes while a member lacks entries", size)
+			t.Errorf("the log has %d bytes while a member lacks entries, want at least 3 MiB", size)
 		}
 
 		c.HealDisk(lagging)
 		time.Sleep(2 * time.Minute)
 		if size := c.Node(leader).Stats().LogSize; size > 1<<20 || len(transfers.C) > 0 {
-			t.Errorf("the log has %d bytes, and there were %d snapshot transfers", size, len(transfers.C))
+			t.Errorf("got a log of %d bytes and %d snapshot transfers, want at most 1 MiB and none", size, len(transfers.C))
 		}
 	})
 }

@@ -62,7 +62,7 @@ func TestRestartKeepsAcknowledgedWrites(t *testing.T) {
 					select {
 					case <-enough:
 					case <-clustertest.Context(t).Done():
-						t.Error("no progress")
+						t.Error("timed out, want 20 acknowledged writes")
 					}
 
 					interrupt()
@@ -329,7 +329,7 @@ func TestNodeLifecycle(t *testing.T) {
 			t.Error("a stopped node was started again")
 		}
 		if s := n.Stats(); s.State != skiff.StateStopped || s.Address != c.Addrs[0] {
-			t.Errorf("stopped: %+v", s)
+			t.Errorf("after Stop: got state %s and address %q, want stopped and %q", s.State, s.Address, c.Addrs[0])
 		}
 
 		c.Start(0)

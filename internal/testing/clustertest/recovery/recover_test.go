@@ -44,11 +44,27 @@ func TestRecover(t *testing.T) {
 				}
 
 				report := c.Recover(0)
-				if want := slices.Sorted(slices.Values(c.Addrs)); report.Dir != c.DirOf(0) ||
-					report.Address != c.Addrs[0] || !slices.Equal(report.OldMembers, want) ||
-					report.OldClusterID != oldID || report.ClusterID == oldID ||
-					report.AppliedIndex != applied || report.LastIndex < applied || report.LastTerm == 0 {
-					t.Errorf("the cluster was %s of %v, at %d; got %+v", oldID, want, applied, report)
+				if report.Dir != c.DirOf(0) || report.Address != c.Addrs[0] {
+					t.Errorf("got directory %s of %s, want %s of %s", report.Dir, report.Address, c.DirOf(0), c.Addrs[0])
+				}
+				if want := slices.Sorted(slices.Values(c.Addrs)); !slices.Equal(report.OldMembers, want) {
+					t.Errorf("got the old members %v, want %v", report.OldMembers, want)
+				}
+				if report.OldClusterID != oldID {
+					t.Errorf("got the old cluster ID %s, want %s", report.OldClusterID, oldID)
+				}
+				if report.ClusterID == oldID {
+					t.Errorf("got the cluster ID %s again, want a new one", report.ClusterID)
+				}
+
+				if report.AppliedIndex != applied {
+					t.Errorf("got applied index %d, want %d", report.AppliedIndex, applied)
+				}
+				if report.LastIndex < applied {
+					t.Errorf("got last index %d, want at least the applied index %d", report.LastIndex, applied)
+				}
+				if report.LastTerm == 0 {
+					t.Error("got last term 0, want at least 1")
 				}
 
 				refused := c.Refusals(0)
@@ -61,7 +77,7 @@ func TestRecover(t *testing.T) {
 				}
 				c.Put(0, "key0")
 				if applied := c.Node(0).Stats().AppliedIndex; applied <= report.LastIndex {
-					t.Errorf("applied is %d, and the old cluster ended at %d", applied, report.LastIndex)
+					t.Errorf("got applied index %d, want more than the old cluster's last index %d", applied, report.LastIndex)
 				}
 
 				// One old member has no quorum. Two old members form the old cluster.
@@ -124,7 +140,7 @@ func TestRestoreBesideRunningCluster(t *testing.T) {
 					defer cancel()
 					if err := c.Node(2).WaitReady(ctx); !errors.Is(err, skiff.ErrPeersDisagree) ||
 						!strings.Contains(err.Error(), "skiff leave "+c.Addrs[2]) {
-						t.Errorf("beside the cluster: %v", err)
+						t.Errorf("beside the cluster: got %v, want ErrPeersDisagree with 'skiff leave %s'", err, c.Addrs[2])
 					}
 					if err := c.Node(2).DB().WithContext(ctx).Put([]byte("k"), nil, nil); err == nil {
 						t.Error("it takes writes beside the cluster")
@@ -267,7 +283,8 @@ func TestRecoverReportsMissingData(t *testing.T) {
 				// Before the recovery, Check shows which node has more of the acknowledged writes.
 				mine, theirs := c.Check(leader), c.Check(others[0])
 				if mine.LogLastTerm >= theirs.LogLastTerm || mine.LogLastTerm == 0 {
-					t.Errorf("the log of the old leader ends with term %d, that of another with %d", mine.LogLastTerm, theirs.LogLastTerm)
+					t.Errorf("the old leader's log ends with term %d, want more than 0 and less than another node's %d",
+						mine.LogLastTerm, theirs.LogLastTerm)
 				}
 
 				report := c.Recover(leader)
@@ -331,7 +348,7 @@ func TestRecoverRefuses(t *testing.T) {
 			_, err := skiff.Recover(clustertest.Context(t), dir)
 			if !errors.Is(err, want) || !strings.Contains(err.Error(), text) ||
 				strings.Contains(err.Error(), "move the data directory away") {
-				t.Errorf("%v, want %v with %q", err, want, text)
+				t.Errorf("got %v, want %v with %q, and no advice to move the directory away", err, want, text)
 			}
 			if after := filesIn(t, dir); !slices.Equal(after, before) {
 				t.Errorf("%v: the directory held %q, and holds %q", want, before, after)

@@ -46,16 +46,17 @@ func TestRepairOfDamagedLog(t *testing.T) {
 				}
 
 				err := n.Err()
-				if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrCorrupt) ||
-					!strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "move the data directory away") {
-					t.Errorf("%v, want ErrFailed, ErrCorrupt, the file and the repair advice", err)
+				if !errors.Is(err, skiff.ErrFailed) || !errors.Is(err, skiff.ErrCorrupt) {
+					t.Errorf("the node stopped with %v, want ErrFailed and ErrCorrupt", err)
+				} else if !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "move the data directory away") {
+					t.Errorf("the node stopped with %q, want %s and the repair advice in it", err, file)
 				}
 
 				value := c.Put(away, "k")
 				c.Stop(sick)
 				report, err := skiff.Check(clustertest.Context(t), filepath.Join(c.Dir, fmt.Sprint(sick)))
 				if err != nil || len(report.Problems) == 0 || !strings.HasPrefix(report.Problems[0].File, file) {
-					t.Errorf("Check: %v, %v", report.Problems, err)
+					t.Errorf("Check: got %v, %v; want a first problem in %s", report.Problems, err, file)
 				}
 
 				c.Wipe(sick)

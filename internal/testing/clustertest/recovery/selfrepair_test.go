@@ -144,14 +144,20 @@ func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
 				}
 				clustertest.NextOf[skiff.Repairable](t, events)
 				time.Sleep(3 * time.Second)
-				if s := c.Node(i).Stats(); !s.Ready || s.State != skiff.StateWeakened ||
-					s.Damage == "" || !strings.Contains(c.Identity(i), ".ldb") {
-					t.Errorf("ready: %v, state %s, damage %q, identity %s", s.Ready, s.State, s.Damage, c.Identity(i))
+				s := c.Node(i).Stats()
+				if !s.Ready || s.State != skiff.StateWeakened {
+					t.Errorf("got state %s, ready: %t; want weakened and ready", s.State, s.Ready)
+				}
+				if s.Damage == "" {
+					t.Error("got no damage in Stats, want some")
+				}
+				if identity := c.Identity(i); !strings.Contains(identity, ".ldb") {
+					t.Errorf("got the identity %s, want the damaged .ldb file in it", identity)
 				}
 				c.Put(i, "meanwhile")
 
 				if c.restart(i) == nil || c.Node(i).Stats().Damage != "" {
-					t.Fatalf("not repaired: %s", c.Node(i).Stats().Damage)
+					t.Fatalf("after the restart: got damage %q, want a Repaired event and no damage", c.Node(i).Stats().Damage)
 				}
 				c.Put(i, "after")
 				c.WantSameState()
@@ -302,7 +308,7 @@ func TestNoRepairWithAnEmptyLog(t *testing.T) {
 		c.WaitInstalled(c.Away)
 		synctest.Wait() // until raft has finished the installation
 		if s := c.Node(c.Away).Stats(); s.LastIndex != s.SnapshotIndex {
-			t.Fatalf("the log ends at %d, after the snapshot at %d", s.LastIndex, s.SnapshotIndex)
+			t.Fatalf("the log ends at %d, want the snapshot's index %d", s.LastIndex, s.SnapshotIndex)
 		}
 
 		c.StopAbruptly(c.Away)
@@ -341,7 +347,7 @@ func TestRepairedNodeNeedsNoSnapshot(t *testing.T) {
 		snapshots := c.Start(i).Subscribe(1, skiff.KindSnapshotReceived)
 		clustertest.WantValue(t, c.Node(i).DB(), "after", c.Put(leader, "after"))
 		if len(snapshots.C) > 0 || c.Node(i).Stats().Damage != "" {
-			t.Errorf("%d snapshots, damage %q", len(snapshots.C), c.Node(i).Stats().Damage)
+			t.Errorf("got %d snapshots and damage %q, want neither", len(snapshots.C), c.Node(i).Stats().Damage)
 		}
 	})
 }
@@ -358,7 +364,7 @@ func TestRestartForRepairDoesNotLeave(t *testing.T) {
 		clustertest.NextOf[skiff.Repairable](t, events)
 		c.restart(i)
 		if s := c.Node(i).Stats(); s.Damage != "" || len(s.Peers) != 3 {
-			t.Errorf("%d members, damage %q", len(s.Peers), s.Damage)
+			t.Errorf("got %d members and damage %q, want all 3 and no damage", len(s.Peers), s.Damage)
 		}
 	})
 }
@@ -408,7 +414,7 @@ func TestSourceBehindTheLogIsNotUsed(t *testing.T) {
 		require.NoError(t, n.Start(t.Context()))
 		c.Nodes[0] = n
 		if err := awaitText(t, warnings, "was not repaired"); !strings.Contains(err.Error(), "lacks entries") {
-			t.Error(err)
+			t.Errorf("got the warning %v, want 'lacks entries' in it", err)
 		}
 	})
 }
@@ -456,7 +462,8 @@ func TestDamageOfTheOnlyNode(t *testing.T) {
 			c.restart(0)
 			time.Sleep(5 * time.Second)
 			if s := c.Node(0).Stats(); !s.Ready || (s.Damage != "") != damaged || strings.Contains(c.Identity(0), "damage") != damaged {
-				t.Errorf("ready: %v, damage %q, identity %s", s.Ready, s.Damage, c.Identity(0))
+				t.Errorf("got ready: %t, damage %q, identity %s; want ready, and damage in both: %t",
+					s.Ready, s.Damage, c.Identity(0), damaged)
 			}
 			undo()
 		}
@@ -480,7 +487,7 @@ func TestClientReadsAroundDamage(t *testing.T) {
 			for name, read := range reads {
 				db := clustertest.DialFrom(t, c.Cluster, c.Addrs[0])
 				if err := read(db); errors.Is(err, skiff.ErrCorrupt) != (i == 2) || err != nil && i < 2 {
-					t.Errorf("%s with %d damaged nodes: %v", name, i+1, err)
+					t.Errorf("%s with %d damaged nodes: got %v, want ErrCorrupt if all 3 are damaged, and nil otherwise", name, i+1, err)
 				}
 			}
 		}
@@ -501,7 +508,7 @@ func TestScrubFindsDamageAcrossRestarts(t *testing.T) {
 				time.Sleep(3 * time.Minute)
 			}
 			if damage := c.Node(0).Stats().Damage; strings.Contains(damage, ".ldb") != found {
-				t.Errorf("with an interval of %v: %q", interval, damage)
+				t.Errorf("with an interval of %v: got damage %q, want a .ldb file in it: %t", interval, damage, found)
 			}
 		})
 	}
@@ -539,7 +546,7 @@ func TestCrashAtEachStepOfARepair(t *testing.T) {
 			_ = node.Stop(ended)
 
 			if c.Start(0).Stats().Damage != "" {
-				t.Fatalf("after a crash at operation %d: %s", n, c.Node(0).Stats().Damage)
+				t.Fatalf("after a crash at operation %d: got damage %q, want none", n, c.Node(0).Stats().Damage)
 			}
 			clustertest.WantValue(t, c.Node(0).DB(), "k", value)
 			c.WantSameState()
@@ -566,7 +573,7 @@ func TestReplacedNodeErrorHasAdvice(t *testing.T) {
 		err := c.WantStopped(2)
 		if !errors.Is(err, skiff.ErrNodeReplaced) || !strings.Contains(err.Error(), "without the volume") ||
 			!strings.Contains(err.Error(), "move this directory away") {
-			t.Fatal(err)
+			t.Fatalf("got %v, want ErrNodeReplaced with 'without the volume' and 'move this directory away'", err)
 		}
 
 		c.Stop(2)
@@ -598,7 +605,7 @@ func TestRepairNeverFallsBackToPlaintext(t *testing.T) {
 		events := c.Node(damaged).Subscribe(1, skiff.KindRepairable)
 		c.Start(trusted)
 		if e := clustertest.NextOf[skiff.Repairable](t, events); e.Source != c.Addrs[trusted] {
-			t.Errorf("would repair from %s", e.Source)
+			t.Errorf("would repair from %s, want the trusted node %s", e.Source, c.Addrs[trusted])
 		}
 		if e := c.restart(damaged); e == nil || e.Source != c.Addrs[trusted] {
 			t.Errorf("got repair %+v, want one from the trusted node", e)

@@ -278,7 +278,7 @@ func TestCrashDuringStart(t *testing.T) {
 				started = true
 				_ = node.Stop(clustertest.Context(t)) // the crash may have happened during Stop
 			case !errors.Is(err, simdisk.ErrCrashed):
-				t.Fatalf("crash instead of operation %d: %v", n, err)
+				t.Fatalf("crash instead of operation %d: got %v, want nil or ErrCrashed", n, err)
 			}
 		}
 

@@ -50,7 +50,7 @@ func TestBadSectorIsRepaired(t *testing.T) {
 		"a conditional write": func(t *testing.T, c corruptibleCluster, i int) {
 			if _, err := c.Node(c.WaitLeader()).DB().WriteIf(t.Context(), nil,
 				skiff.IfValue([]byte("k"), nil)); !errors.Is(err, skiff.ErrConflict) {
-				t.Error(err)
+				t.Errorf("got %v, want ErrConflict", err)
 			}
 			if err := c.WantStopped(i); !errors.Is(err, skiff.ErrCorrupt) {
 				t.Errorf("the node has stopped with %v, want ErrCorrupt", err)
@@ -98,7 +98,8 @@ func TestTransientReadErrorsOnAllNodes(t *testing.T) {
 			time.Sleep(30 * time.Second)
 			for i := range 3 {
 				if s := c.Node(i).Stats(); (s.Damage != "") != want || !want && s.State == skiff.StateWeakened {
-					t.Errorf("node %d is %s, with the damage %q", i, s.State, s.Damage)
+					t.Errorf("node %d is %s, with the damage %q; want damage: %t, and not weakened without it",
+						i, s.State, s.Damage, want)
 				}
 			}
 		}
@@ -230,7 +231,7 @@ func TestDeletedTableIsRepaired(t *testing.T) {
 			t.Errorf("the first backup: %v, want an error after which it can begin again", err)
 		}
 		if report, err := cluster.Backup(ctx, io.Discard); err != nil || report.Keys != rottingKeys {
-			t.Errorf("the second backup: %+v, %v", report, err)
+			t.Errorf("the second backup: got %+v, %v; want %d keys", report, err, rottingKeys)
 		}
 
 		if e := clustertest.NextOf[skiff.Damaged](t, events); !strings.Contains(e.Err.Error(), ".ldb: is missing") {
