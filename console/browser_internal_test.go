@@ -360,7 +360,12 @@ func TestPictureOfReadme(t *testing.T) {
 		clustertest.MustPut(t, p.nodes[0].DB(), "greeting", "hello")
 		picture(t, watched(Play(p), pauseWrite, nil), 1120, 675, "light", 10*time.Second, file)
 	}
-	if info, err := os.Stat(file); err != nil || info.Size() > 200_000 {
-		t.Errorf("README.md needs a picture of less than 200 kB: %v, %v", info, err)
+
+	info, err := os.Stat(file)
+	if err != nil {
+		t.Fatalf("README.md needs its picture: %v", err)
+	}
+	if info.Size() > 200_000 {
+		t.Errorf("the picture in README.md has %d bytes, want at most 200,000", info.Size())
 	}
 }

@@ -164,8 +164,8 @@ func TestRemembersWhileNoPageIsOpen(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 
 		v := fetch(t, h)
-		if !strings.Contains(v.Head, "has been the leader since "+begun.Format("15:04")) {
-			t.Error(v.Head)
+		if want := "has been the leader since " + begun.Format("15:04"); !strings.Contains(v.Head, want) {
+			t.Errorf("got the headline %q, want %q in it", v.Head, want)
 		}
 		if n := len(v.Samples); n < 99 || n > 101 {
 			t.Errorf("got %d samples in five minutes, want 99 to 101", n)
@@ -239,11 +239,12 @@ func TestPageIsServedBelowAnyPath(t *testing.T) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(test.method, test.path, nil))
 		if w.Code != test.status || !strings.HasPrefix(w.Header().Get("Content-Type"), test.kind) {
-			t.Errorf("%s %s: %d %s", test.method, test.path, w.Code, w.Header())
+			t.Errorf("%s %s: got %d %s, want %d with content type %s",
+				test.method, test.path, w.Code, w.Header(), test.status, test.kind)
 		}
 		if policy := w.Header().Get("Content-Security-Policy"); w.Code == 200 &&
 			(!strings.HasPrefix(policy, "default-src 'none';") || strings.Contains(policy, "unsafe")) {
-			t.Errorf("%s: policy %q", test.path, policy)
+			t.Errorf("%s: got the policy %q, want default-src 'none' first, and nothing unsafe", test.path, policy)
 		}
 	}
 }

@@ -75,7 +75,8 @@ func TestObservesMembers(t *testing.T) {
 			}
 
 			if last.slow != test.slow || last.failsToKeepUp() != test.late || last.transferProgress != test.received {
-				t.Errorf("slow %v, late %v, received %v", last.slow, last.failsToKeepUp(), last.transferProgress)
+				t.Errorf("got slow %v, late %v, received %v; want %v, %v, %v",
+					last.slow, last.failsToKeepUp(), last.transferProgress, test.slow, test.late, test.received)
 			}
 		})
 	}

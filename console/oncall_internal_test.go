@@ -29,12 +29,12 @@ func TestAdviceForAFrozenNode(t *testing.T) {
 		await(t, h, signWarn, "1 of 3 voters down")
 		time.Sleep(9 * time.Minute)
 		if v := fetch(t, h); v.Command != "" || !strings.Contains(v.Todo, survivesNone+" Restart ") {
-			t.Errorf("after nine minutes: %q", v.diagnosis)
+			t.Errorf("after nine minutes: got %q, want the advice to restart, and no command", v.diagnosis)
 		}
 
 		time.Sleep(time.Minute + time.Second)
 		if v := fetch(t, h); v.Command != "skiff join NEW_ADDRESS && skiff leave "+hostPort(c.Addrs[frozen]) {
-			t.Errorf("after ten minutes: %q", v.diagnosis)
+			t.Errorf("after ten minutes: got %q, want the command that replaces the frozen node", v.diagnosis)
 		}
 
 		require.NoError(t, c.Node(leader).DB().Cluster().Leave(t.Context(), c.Addrs[frozen]))
@@ -62,7 +62,7 @@ func TestNodeBehindAClosedPort(t *testing.T) {
 				" is the leader, but nothing arrives here: can the others connect to "+address+"?")
 			if v := fetch(t, Handler(c.Node(leader))); !strings.HasSuffix(v.Todo,
 				"check that the others can connect to "+address+".") {
-				t.Errorf("the leader's page: %q", v.diagnosis)
+				t.Errorf("the leader's page: got %q, want the advice to check connections to %s", v.diagnosis, address)
 			}
 		})
 	}
@@ -92,11 +92,27 @@ func TestRatesOfTheCluster(t *testing.T) {
 		}
 		near := func(got, want float64) bool { return math.Abs(got-want) <= want/3+0.01 }
 
-		if s := run(false); !s.Local || s.Commits < 3 || !near(s.Writes, 1) || s.Reads != 0 {
-			t.Errorf("without an open browser: got %+v, want this node's rates", s)
+		// Each second, the leader gets 1 write, and the follower gets 4 writes and 4 reads.
+		s := run(false)
+		if !s.Local {
+			t.Errorf("without an open browser: got %+v, want a local sample", s)
 		}
-		if s := run(true); s.Local || s.Commits < 3 || !near(s.Writes, 5) || !near(s.Reads, 4) {
-			t.Errorf("with an open browser: got %+v, want the cluster's rates", s)
+		if s.Commits < 3 {
+			t.Errorf("without an open browser: got %v commits/s, want at least 3", s.Commits)
+		}
+		if !near(s.Writes, 1) || s.Reads != 0 {
+			t.Errorf("without an open browser: got %v writes/s and %v reads/s, want about 1 and exactly 0", s.Writes, s.Reads)
+		}
+
+		s = run(true)
+		if s.Local {
+			t.Errorf("with an open browser: got %+v, want a sample of the whole cluster", s)
+		}
+		if s.Commits < 3 {
+			t.Errorf("with an open browser: got %v commits/s, want at least 3", s.Commits)
+		}
+		if !near(s.Writes, 5) || !near(s.Reads, 4) {
+			t.Errorf("with an open browser: got %v writes/s and %v reads/s, want about 5 and 4", s.Writes, s.Reads)
 		}
 	})
 }
@@ -133,8 +149,11 @@ func TestRaftMetrics(t *testing.T) {
 		{"Quorum needs", "2 of 3"},
 		{"Failures tolerated", "0"},
 	}
-	if !slices.Equal(v.Figures, want) || v.Members[2].State != "in sync, lag 12" {
-		t.Errorf("figures %q, state %q", v.Figures, v.Members[2].State)
+	if !slices.Equal(v.Figures, want) {
+		t.Errorf("got the figures %q, want %q", v.Figures, want)
+	}
+	if got, want := v.Members[2].State, "in sync, lag 12"; got != want {
+		t.Errorf("got the state %q, want %q", got, want)
 	}
 
 	for row, want := range [][]string{
@@ -144,7 +163,7 @@ func TestRaftMetrics(t *testing.T) {
 		{"7", "48,211,904", "12"},
 	} {
 		if got := v.Table[row]; len(got) != len(v.Table[0]) || !slices.Equal(got[4:7], want) {
-			t.Errorf("row %d: %q", row, got)
+			t.Errorf("row %d: got %q, want %d cells, with %q from index 4", row, got, len(v.Table[0]), want)
 		}
 	}
 }

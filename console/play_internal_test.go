@@ -111,7 +111,7 @@ func TestPlayground(t *testing.T) {
 		leader := fetch(t, h).Leader
 		v := post(t, h, "do=stop&node="+string(rune('0'+leader)))
 		if v.Members[leader].Runs || !slices.Equal(v.Members[leader].Keys, [][2]string{green}) {
-			t.Errorf("the stopped node: %+v", v.Members[leader])
+			t.Errorf("the stopped node: got %+v, want it not running, with only %q", v.Members[leader], green)
 		}
 		await(t, h, signWarn, "1 of 3 voters down: node")
 		post(t, h, "do=write&key=boat&value=blue")
@@ -193,7 +193,7 @@ func TestShowsKeysThatLookTheSame(t *testing.T) {
 		same := [2]string{half[:18] + "…" + half[:18], "v"}
 		if got := newestKeys(t.Context(), c.Nodes[0]); !slices.Equal(got.newest, [][2]string{same, same, same}) ||
 			got.note() != "latest 3 of 4 keys" {
-			t.Errorf("got %q, %s", got.newest, got.note())
+			t.Errorf("got %q, %q; want %q three times, and 'latest 3 of 4 keys'", got.newest, got.note(), same)
 		}
 
 		for i := range keysRead {

@@ -30,7 +30,7 @@ func TestReadWithoutReplyIsUnreachable(t *testing.T) {
 			return fmt.Errorf("%w: %w", lost, syscall.ECONNRESET)
 		})
 		if !errors.Is(err, errs.ErrUnreachable) || attempts != 3 {
-			t.Errorf("after %d attempts: %v", attempts, err)
+			t.Errorf("got %v after %d attempts, want ErrUnreachable after 3: the first, and RetryCount more", err, attempts)
 		}
 	}
 }

@@ -35,8 +35,16 @@ func TestClientStaysUnlessNewNodeCatchesUp(t *testing.T) {
 
 		begun, attempts := time.Now(), 0
 		err := c.readWithFailover(t.Context(), protocol.StaleReads, func(context.Context, string) error { attempts++; return nil })
-		if took := time.Since(begun); err != nil || attempts != 1 || took != typical || c.Node() != slow {
-			t.Errorf("got %v after %d attempts and %v, at %s; want one attempt and %v, at %s", err, attempts, took, c.Node(), typical, slow)
+		took := time.Since(begun)
+
+		if err != nil || attempts != 1 {
+			t.Errorf("got %v after %d attempts, want success after 1", err, attempts)
+		}
+		if took != typical {
+			t.Errorf("the read took %v, want the typical %v", took, typical)
+		}
+		if node := c.Node(); node != slow {
+			t.Errorf("the client uses %s, want it to stay at %s", node, slow)
 		}
 	})
 }
