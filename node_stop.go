@@ -216,7 +216,8 @@ func (n *Node) endWeakeningToLeave(ctx context.Context) {
 	}
 
 	successor := reachable[intact].member.Address
-	err := n.sendWeaken(ctx, successor, membership.Change{Op: membership.OpWeaken, Address: successor, For: 0}.WithCall())
+	cancelWeakening := membership.Change{Op: membership.OpWeaken, Address: successor, For: 0}
+	err := n.sendWeaken(ctx, successor, cancelWeakening.WithCall())
 	n.logger.Info("ending the weakening of a voter, so that it can take over", "voter", successor, "err", err)
 }
 

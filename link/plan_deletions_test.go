@@ -68,7 +68,8 @@ func TestPlanPredictsDeletions(t *testing.T) {
 					want = 1
 				}
 				if plan.DeleteA != 0 || plan.DeleteB != want {
-					t.Errorf("the plan has %d deletions in a and %d in b, want 0 and %d", plan.DeleteA, plan.DeleteB, want)
+					t.Errorf("the plan has %d deletions in a and %d in b, want 0 and %d",
+						plan.DeleteA, plan.DeleteB, want)
 				}
 				if _, kept := contentOf(t, b)[tc.key]; kept == tc.wantDeletion {
 					t.Errorf("linking has deleted the key: got %t, want %t", !kept, tc.wantDeletion)
