@@ -18,12 +18,17 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// blocksOf returns a page's code blocks in one language. It fails the test for a block in an
-// unknown language, because all blocks in README.md and docs, except text, must be compiled or run.
+// blocksOf returns a page's code blocks in one language. It fails the test for a block that is
+// indented or in an unknown language, because all blocks in README.md and docs, except text, must
+// be compiled or run.
 func blocksOf(t *testing.T, page, language string) []string {
 	t.Helper()
 	text, err := os.ReadFile(page)
 	require.NoError(t, err)
+	if regexp.MustCompile("(?m)^[ \t]+```").Match(text) {
+		t.Errorf("%s has an indented block, which no test compiles or runs", page)
+	}
+
 	var blocks []string
 	for _, m := range regexp.MustCompile("(?sm)^```([a-z]*)\n(.*?)^```").FindAllSubmatch(text, -1) {
 		switch string(m[1]) {
