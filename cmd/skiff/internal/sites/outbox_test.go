@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -82,6 +83,26 @@ func TestOutboxKeepsOtherFiles(t *testing.T) {
 	(&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "event")
 	if _, err := os.Stat(note); err != nil {
 		t.Error(err)
+	}
+}
+
+// Only the end of the input ends "outbox put --lines" with success, not an error that wraps io.EOF.
+func TestOutboxPutReportsWrappedEOF(t *testing.T) {
+	t.Parallel()
+	e := &cli.Env{
+		Stdin:  io.MultiReader(strings.NewReader("a\n"), iotest.ErrReader(fmt.Errorf("read: %w", io.EOF))),
+		Stdout: io.Discard,
+		Stderr: io.Discard,
+		Getenv: func(string) string { return "" },
+		Open: func(context.Context, []string, skiff.DialOptions) (*skiff.DB, func(), error) {
+			return nil, nil, skiff.ErrUnreachable
+		},
+	}
+
+	code := root.Run(t.Context(), e, []string{"outbox", "put", "--dir", t.TempDir(), "--lines"})
+
+	if code != 1 {
+		t.Errorf("got exit code %d, want 1", code)
 	}
 }
 
