@@ -249,8 +249,7 @@ func TestSystemValues(t *testing.T) {
 			if gotC.Index != c.Index || !bytes.Equal(gotC.Data, c.Data) {
 				t.Errorf("%s: configuration %v, want %v", from, gotC, c)
 			}
-			if gotM.Position != m.Position || gotM.Applied != m.Applied ||
-				!bytes.Equal(gotM.Configuration.Data, m.Configuration.Data) {
+			if fmt.Sprint(gotM) != fmt.Sprint(m) {
 				t.Errorf("%s: marker %v, want %v", from, gotM, m)
 			}
 		}

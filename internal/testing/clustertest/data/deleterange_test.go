@@ -97,10 +97,12 @@ func TestDeleteRangeLargeKey(t *testing.T) {
 	for _, test := range []struct {
 		name        string
 		node, limit int // MaxBatchSize of the node and of the client
-		key         int
+		key         int // size of the second of five keys
+		wantDeleted int64
+		wantErr     error
 	}{
-		{"a client with a smaller MaxBatchSize", 1 << 20, 100, 200},
-		{"a key larger than 1 MiB", 16 << 20, 16 << 20, 2 << 20},
+		{"a client with a smaller MaxBatchSize", 1 << 20, 100, 200, 1, skiff.ErrTooLarge},
+		{"a key larger than 1 MiB", 16 << 20, 16 << 20, 2 << 20, 5, nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
@@ -123,10 +125,8 @@ func TestDeleteRangeLargeKey(t *testing.T) {
 				defer func() { _ = client.Close() }()
 
 				n, err := client.DeleteRange(t.Context(), &util.Range{})
-				if err == nil && n != 5 {
-					t.Errorf("%s: deleted %d keys without an error, want all 5 or an error", test.name, n)
-				} else {
-					t.Logf("%s: %d, %v", test.name, n, err)
+				if n != test.wantDeleted || !errors.Is(err, test.wantErr) {
+					t.Errorf("got %d deleted keys and %v, want %d and %v", n, err, test.wantDeleted, test.wantErr)
 				}
 			})
 		})

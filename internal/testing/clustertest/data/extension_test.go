@@ -248,14 +248,15 @@ func TestLimitsOfExtensionKeys(t *testing.T) {
 		c := clustertest.New(t, 1, func(o *skiff.Options) { o.InMemory, o.MaxKeySize = true, 20 })
 		db := c.Node(0).DB()
 		key := func(n int) []byte { return make([]byte, n) }
-		for name, err := range map[string]error{
-			"key":         db.Put(key(20), nil, nil),
-			"longer key":  db.Put(key(21), nil, nil),
-			"name":        db.Extension("mirror").Put(key(13), nil, nil),
-			"longer name": db.Extension("mirrors").Put(key(13), nil, nil),
+
+		for name, test := range map[string]struct{ got, want error }{
+			"key":         {db.Put(key(20), nil, nil), nil},
+			"longer key":  {db.Put(key(21), nil, nil), skiff.ErrTooLarge},
+			"name":        {db.Extension("mirror").Put(key(13), nil, nil), nil},
+			"longer name": {db.Extension("mirrors").Put(key(13), nil, nil), skiff.ErrTooLarge},
 		} {
-			if errors.Is(err, skiff.ErrTooLarge) != strings.HasPrefix(name, "longer") {
-				t.Errorf("%s: got %v, want ErrTooLarge for the longer key and name, and only for those", name, err)
+			if !errors.Is(test.got, test.want) {
+				t.Errorf("%s: got %v, want %v", name, test.got, test.want)
 			}
 		}
 	})

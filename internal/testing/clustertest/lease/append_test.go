@@ -173,6 +173,11 @@ func TestRepeatedAppendLeased(t *testing.T) {
 				t.Errorf("got the keys %q and %q, want the same key, not empty", first, another)
 			}
 		}
+
+		stored := clustertest.KeysOf(t, c.Nodes[0].DB(), util.BytesPrefix([]byte("app/")))
+		if len(stored) != 1 {
+			t.Errorf("got the stored keys %q, want one", stored)
+		}
 	})
 }
 

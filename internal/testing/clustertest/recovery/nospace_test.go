@@ -169,12 +169,13 @@ func TestRefusedRetryHasAnUnknownOutcome(t *testing.T) {
 
 func TestDiskReserveOption(t *testing.T) {
 	t.Parallel()
-	for reserve, refused := range map[int64]bool{-1: false, 0: false, 200 << 20: true} {
+	for reserve, want := range map[int64]error{-1: nil, 0: nil, 200 << 20: skiff.ErrNoSpace} {
 		synctest.Test(t, func(t *testing.T) {
 			c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.DiskReserve = reserve }))
 			fillDisks(c, 100<<20)
-			if err := c.DB(0).Put([]byte("k"), nil, nil); errors.Is(err, skiff.ErrNoSpace) != refused {
-				t.Errorf("with a reserve of %d: got %v, want ErrNoSpace: %t", reserve, err, refused)
+
+			if err := c.DB(0).Put([]byte("k"), nil, nil); !errors.Is(err, want) {
+				t.Errorf("with a reserve of %d: got %v, want %v", reserve, err, want)
 			}
 		})
 	}
