@@ -29,7 +29,8 @@ func StartForRawConns(t testing.TB) *Inspected {
 	t.Helper()
 	c := Inspect(t, 3, func(_ int, s *Start) {
 		s.RPCTimeout = time.Second
-		s.MaxClients = 1000 // the default depends on the limit of open files, which simulated connections do not use
+		// The highest default. It depends on the limit of open files, which simulated connections do not use.
+		s.MaxClients = 16 << 10
 		// Creates many tables, even with little data.
 		s.StateOptions = &opt.Options{CompactionTableSize: 1 << 10, Compression: opt.NoCompression}
 	})
