@@ -166,6 +166,35 @@ func TestRolloutBesideALostPod(t *testing.T) {
 	}
 }
 
+// A voter is evicted before the probes notice that another one is partitioned. That needs a fourth
+// pod. With three, calls fail until the partition heals, but no write is lost.
+func TestEvictionBesideAPartitionedPod(t *testing.T) {
+	testmode.OnlyFull(t)
+	for pods, wantOutage := range map[int]bool{3: true, 4: false} {
+		t.Run(fmt.Sprint(pods), func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				s := w.grow(pods)
+				w.run(30*time.Second, nil)
+				voters, _ := w.voters()
+
+				w.locked(func() {
+					w.isolate(voters[0], time.Minute)
+					voters[1].evicted = true
+				})
+				outage := w.run(time.Minute, func() bool { return s.available() == 0 })
+
+				if outage != wantOutage {
+					t.Errorf("all pods were unready: %t, want %t", outage, wantOutage)
+				}
+				w.verify()
+				if wantOutage {
+					w.locked(func() { delete(w.failures, "call") })
+				}
+			})
+		})
+	}
+}
+
 // Pods join while the first ones set the policy. Each must be able to take over a vote.
 func TestPodsThatJoinFirstAreStandbys(t *testing.T) {
 	testmode.OnlyFull(t)

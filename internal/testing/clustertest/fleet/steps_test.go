@@ -111,6 +111,7 @@ func (w *world) shake(s *workload, least int, zonesFail bool) {
 			}
 			w.scale(s, n)
 		case kind == 6:
+			w.awaitProbeOfIsolated()
 			w.drain(pick%machines, d)
 		case kind == 7:
 			w.withVictim(s, pick, func(p *pod) { w.slowDown(p, d) })
@@ -149,6 +150,15 @@ func (w *world) awaitRedundancy(zoneFails bool, d time.Duration) bool {
 	}
 	w.failedAt, w.recoveredAt = time.Now(), time.Now().Add(d)
 	return ok
+}
+
+// awaitProbeOfIsolated waits until a partitioned pod is unready, if there is no standby. Until then,
+// the disruption budget allows the eviction of a second voter; see TestEvictionBesideAPartitionedPod.
+func (w *world) awaitProbeOfIsolated() {
+	w.run(time.Minute, func() bool {
+		hasStandby := w.sets[0].replicas > w.policy.Voters
+		return hasStandby || w.isolated == nil || !w.isolated.ready
+	})
 }
 
 // rollAny rolls s with one of the usual strategies, or sometimes the permanent voters.
