@@ -53,16 +53,19 @@ var errLeaderless = fmt.Errorf("%w for a full election period: the others may be
 
 // whileLeaderKnown returns a context that is canceled when there has been no leader for as long as
 // an election can take.
+//
+// A new term restarts the wait. Only a transfer or a majority of pre-votes begins one, so the cluster
+// had a quorum. Its leader may have handed over again between two samples.
 func (m *Member) whileLeaderKnown(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	timeout := 2*m.config.HeartbeatTimeout + m.config.ElectionTimeout
 	var watch sync.WaitGroup
 	watch.Go(func() {
-		leaderSeenAt := time.Now()
+		quorumSeenAt, lastTerm := time.Now(), m.config.Raft.CurrentTerm()
 		for range syncutil.Every(ctx, timeout/10) {
-			if m.config.Raft.Leader() != "" {
-				leaderSeenAt = time.Now()
-			} else if time.Since(leaderSeenAt) >= timeout {
+			if term := m.config.Raft.CurrentTerm(); m.config.Raft.Leader() != "" || term != lastTerm {
+				quorumSeenAt, lastTerm = time.Now(), term
+			} else if time.Since(quorumSeenAt) >= timeout {
 				cancel(errLeaderless)
 			}
 		}

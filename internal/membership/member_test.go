@@ -480,6 +480,33 @@ func TestRefusedRolledBackNode(t *testing.T) {
 	})
 }
 
+// A leader that hands over at once leads too briefly to be seen. Its term still shows that a quorum
+// runs, so a node that leaves must keep waiting.
+func TestLeaveOnStopWaitsAnewInEachTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const patience = 3 * time.Second // two heartbeat timeouts and an election timeout
+		const electedAfter = 2 * time.Second
+		w := newWorld(t)
+		w.hasLog(3)
+		m := w.open(Config{})
+		begun := time.Now()
+
+		err := m.LeaveOnStop(t.Context(), func(ctx context.Context) error {
+			time.Sleep(electedAfter)
+			require.NoError(t, w.log.SetTerm(2))
+			<-ctx.Done()
+			return context.Cause(ctx)
+		}, errs.ErrQuorum)
+
+		if !errors.Is(err, errLeaderless) {
+			t.Errorf("got %v, want errLeaderless", err)
+		}
+		if waited := time.Since(begun); waited < electedAfter+patience {
+			t.Errorf("gave up after %v, want at least %v", waited, electedAfter+patience)
+		}
+	})
+}
+
 // TestLeaveOnStop checks what a node records when it leaves because it stops.
 func TestLeaveOnStop(t *testing.T) {
 	errRefused := errors.New("refused")
