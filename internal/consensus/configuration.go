@@ -99,10 +99,7 @@ func (r *Raft) Reconfigure(ctx context.Context, next func([]raft.Server) (Change
 		if err != nil {
 			return err
 		}
-		if r.Transferring() {
-			return ErrTransferring
-		}
-		return r.commitChange(c)
+		return r.unlessTransferring(func() error { return r.commitChange(c) })
 	})
 }
 

@@ -348,9 +348,12 @@ func lostLeadership(err error) error {
 	return err
 }
 
-// Barrier returns when this leader has committed and applied all earlier entries.
+// Barrier returns when this leader has committed and applied all earlier entries. It appends an
+// entry, so it returns [ErrTransferring] during a leadership transfer.
 func (r *Raft) Barrier(ctx context.Context) error {
-	return r.await(ctx, func() error { return r.wait(r.raft.Load().Barrier(0)) })
+	return r.await(ctx, func() error {
+		return r.unlessTransferring(func() error { return r.wait(r.raft.Load().Barrier(0)) })
+	})
 }
 
 // Snapshot takes a snapshot, if there is anything new, and truncates the log behind it.

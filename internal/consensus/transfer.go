@@ -104,6 +104,16 @@ func (r *Raft) AwaitReachable(ctx context.Context, peer raft.ServerID) bool {
 	}
 }
 
+// unlessTransferring calls commit, which appends an entry other than a proposal, or returns
+// ErrTransferring. It holds a ticket, so that a transfer either waits for the entry or refuses it.
+func (r *Raft) unlessTransferring(commit func() error) error {
+	defer r.proposals.End(r.proposals.BeginUrgent(), false)
+	if r.Transferring() {
+		return ErrTransferring
+	}
+	return commit()
+}
+
 // awaitProposals waits for the proposals that were accepted before the transfer. If raft appended
 // one after the request to campaign, the target would lack it, and lose the election.
 //

@@ -63,7 +63,9 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 		var step removalStep
 		err := l.Reconfigure(ctx, func(servers []raft.Server) (change consensus.Change, err error) {
 			if s, member := consensus.Find(servers, c.Address); member && s.Suffrage == raft.Voter && l.mayPassVote(c) {
-				step = l.planRemoval(ctx, servers, c.Address)
+				if step, err = l.planRemoval(ctx, servers, c.Address); err != nil {
+					return consensus.Change{}, err
+				}
 			}
 			return l.prepareStep(ctx, servers, c, step.first)
 		})
@@ -94,11 +96,11 @@ func (l *Leader) mayPassVote(c membership.Change) bool {
 func isStandby(m placement.Member) bool { return m.Standby && !m.Voter }
 
 // planRemoval returns the next step in the removal of the voter leaving. It asks the policy what it
-// would do without that voter.
-func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving string) removalStep {
+// would do without that voter. The only error is consensus.ErrTransferring.
+func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving string) (removalStep, error) {
 	policy, hasPolicy := l.config.Policy()
 	if !hasPolicy || l.isDown(leaving) {
-		return removalStep{}
+		return removalStep{}, nil
 	}
 
 	members := l.placementMembers(leaving)
@@ -111,27 +113,30 @@ func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving
 
 	commitCtx, cancel := sched.WithTimeout(ctx, min(l.config.RPCTimeout, maxSyncWait))
 	defer cancel()
-	if l.Barrier(commitCtx) != nil { // if nothing commits, only the removal can help
-		return giveUp("commits are slow")
+	switch err := l.Barrier(commitCtx); {
+	case errors.Is(err, consensus.ErrTransferring):
+		return removalStep{}, err
+	case err != nil: // if nothing commits, only the removal can help
+		return giveUp("commits are slow"), nil
 	}
 
 	barrier := l.config.Raft.CommitIndex()
 	lost := l.lostVoters(ctx, servers, barrier)
 	if slices.Contains(lost, leaving) {
-		return giveUp("the voter was slow or unreachable")
+		return giveUp("the voter was slow or unreachable"), nil
 	}
 
 	for i, m := range members {
 		members[i].Healthy = !slices.Contains(lost, m.Address)
 	}
 	if placement.Next(policy, members).Standby() == "" {
-		return removalStep{}
+		return removalStep{}, nil
 	}
 
 	successor, notReady := l.chooseSuccessor(ctx, policy, members, leaving, barrier)
 	switch {
 	case successor == "":
-		return removalStep{obstacle: describeNotReady(notReady)}
+		return removalStep{obstacle: describeNotReady(notReady)}, nil
 	case len(lost) > 0:
 		reason := fmt.Sprintf("it is slow or unreachable while %s leaves, and %s takes its place", leaving, successor)
 		return removalStep{first: placement.Change{
@@ -139,13 +144,13 @@ func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving
 			Address: lost[0],
 			By:      successor,
 			Reason:  reason,
-		}}
+		}}, nil
 	}
 	return removalStep{first: placement.Change{
 		Kind:    placement.Promote,
 		Address: successor,
 		Reason:  leaving + " leaves",
-	}}
+	}}, nil
 }
 
 // isDown reports whether a member has been unreachable for a whole heartbeat timeout.

@@ -126,13 +126,13 @@ func (l *Leader) transferWithRetries(ctx context.Context, to string) (err error)
 	return err
 }
 
-// keepDisksWriting commits empty entries until stop is called. An idle cluster would otherwise be
-// judged by its last write.
+// keepDisksWriting commits empty entries until stop is called, or a transfer begins. An idle cluster
+// would otherwise be judged by its last write.
 func (l *Leader) keepDisksWriting(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var writer sync.WaitGroup
 	writer.Go(func() {
-		for !l.config.Raft.Transferring() && l.Barrier(ctx) == nil && syncutil.Sleep(ctx, 10*paceInterval) {
+		for l.Barrier(ctx) == nil && syncutil.Sleep(ctx, 10*paceInterval) {
 		}
 	})
 	return func() { cancel(); writer.Wait() }

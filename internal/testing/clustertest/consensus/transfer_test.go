@@ -216,3 +216,43 @@ func TestChangeWithoutEffectNeedsACommit(t *testing.T) {
 		}
 	})
 }
+
+// A leader appends nothing after it has asked a voter to campaign, not even a barrier. The voter
+// would lack that entry, and lose the election.
+func TestNoEntryDuringTransfer(t *testing.T) {
+	t.Parallel()
+	for name, appendEntry := range map[string]func(*consensus.Raft, context.Context) error{
+		"barrier": (*consensus.Raft).Barrier,
+		"configuration change": func(r *consensus.Raft, ctx context.Context) error {
+			return r.Reconfigure(ctx, func([]raft.Server) (consensus.Change, error) { return consensus.Change{}, nil })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c := clustertest.Inspect(t, 3, nil)
+				for _, n := range c.Nodes {
+					require.NoError(t, n.WaitReady(c.Ctx))
+				}
+				require.NoError(t, c.Nodes[0].TransferLeadership(c.Ctx, c.Addrs[0]))
+				c.Net.SetLinks(memnet.Link{Delay: 5 * time.Millisecond})
+				time.Sleep(time.Second) // the followers catch up
+				leader := c.Nodes[0].Raft
+				term := leader.CurrentTerm()
+
+				transferred := make(chan error, 1)
+				go func() { transferred <- leader.Transfer(c.Ctx, c.Addrs[1]) }()
+				synctest.Wait() // the request to campaign is in flight
+				err := appendEntry(leader, c.Ctx)
+
+				if !errors.Is(err, consensus.ErrTransferring) {
+					t.Errorf("got %v, want ErrTransferring", err)
+				}
+				require.NoError(t, <-transferred)
+				c.Put(1, "afterwards")
+				if got := leader.Leader(); got != c.Addrs[1] || leader.CurrentTerm() != term+1 {
+					t.Errorf("%s leads in term %d, want %s in term %d", got, leader.CurrentTerm(), c.Addrs[1], term+1)
+				}
+			})
+		})
+	}
+}
