@@ -20,7 +20,9 @@ import (
 
 func needStrace(t *testing.T) {
 	testmode.OnlyDeep(t)
-	if output, err := exec.CommandContext(t.Context(), "strace", "-D", "--trace=none", "true").CombinedOutput(); err != nil {
+
+	probe := exec.CommandContext(t.Context(), "strace", "-D", "--trace=none", "true")
+	if output, err := probe.CombinedOutput(); err != nil {
 		t.Skipf("strace does not work: %v %s", err, output)
 	}
 }
