@@ -40,7 +40,8 @@ func TestDivergedReplicasAreDetected(t *testing.T) {
 		{"another term at the same index", logOf(1, 1, 2), logOf(1, 1, 3), false, false},
 		{"another entry at the same index and term", logOf(1, 1, 2), other(logOf(1, 1, 2)), false, false},
 		{"another stamp at the same index and term", logOf(1, 1, 2), append(logOf(1, 1), stamped(logOf(1, 1, 2)[2], 1)), false, false},
-		{"another entry before, where theirs ends", logOf(1, 1, 2), other(logOf(1, 1)), false, true}, // a store keeps no hashes from within a term
+		// CheckSuccessor accepts the next case, because a store keeps no hashes from within a term.
+		{"another entry before, where theirs ends", logOf(1, 1, 2), other(logOf(1, 1)), false, true},
 		{
 			"another entry before, at the end of a term",
 			logOf(1, 1, 2, 2), append(other(logOf(1, 1)), logOf(1, 1, 2, 2)[2:]...), false, false,

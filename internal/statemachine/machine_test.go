@@ -355,7 +355,8 @@ func TestConditionsSeeEarlierWrites(t *testing.T) {
 func TestRangeConditionReadsNoState(t *testing.T) {
 	m := freshMachine(t)
 	m.results(t, registerEntry(1),
-		writeEntry(2, 1, 1, 0, command.Write{Conditions: []command.Condition{unchanged(first, end, 0)}}), // starts the record of recent writes
+		// This condition starts the record of recent writes.
+		writeEntry(2, 1, 1, 0, command.Write{Conditions: []command.Condition{unchanged(first, end, 0)}}),
 		writeEntry(3, 1, 2, 0, ops(putOp("job/1", ""))),
 		writeEntry(4, 1, 3, 0, ops(deleteOp("job/1"))))
 	require.NoError(t, m.Store().Close())

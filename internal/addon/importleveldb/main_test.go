@@ -10,5 +10,6 @@ import (
 
 func TestMain(m *testing.M) {
 	testmode.Quick()
-	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain")) // which lives for a second after Close
+	// mpoolDrain lives for a second after Close.
+	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/syndtr/goleveldb/leveldb.(*DB).mpoolDrain"))
 }

@@ -152,6 +152,7 @@ func (r *releasedRecord) Write(key []byte, index uint64) {
 	if index <= r.horizon {
 		return
 	}
+
 	g := &r.newer
 	full := g.keys >= r.maxKeys || g.bytes >= MaxBytes
 	if last := len(g.entries) - 1; full && g.entries[last].index != index {
@@ -161,6 +162,7 @@ func (r *releasedRecord) Write(key []byte, index uint64) {
 		r.older = r.newer
 		r.newer = releasedGeneration{}
 	}
+
 	if e := g.add(string(key), index); len(e.keys) > r.maxKeys || e.bytes > MaxBytes {
 		r.restart(index)
 	}

@@ -14,7 +14,10 @@ func TestErrorTexts(t *testing.T) {
 		want string
 	}{
 		{&InUseError{"/d", "pid 1, /unix/a"}, `data directory /d: in use by pid 1, /unix/a`},
-		{&MismatchError{"/d", "format", "4", "3"}, `data directory /d: has format "4", not "3"; run a later version of Skiff, which wrote it`},
+		{
+			&MismatchError{"/d", "format", "4", "3"},
+			`data directory /d: has format "4", not "3"; run a later version of Skiff, which wrote it`,
+		},
 		{
 			&MismatchError{"/d", "format", "1", "3"},
 			`data directory /d: has format "1", not "3"; run commit e128fe1 of Skiff, the last one that reads it`,

@@ -96,7 +96,8 @@ var coreBugs = []bug{
 		edits: []edit{{
 			file: "internal/node/snapshot/receive.go",
 			old:  "	stop := keepAlive(conn)\n",
-			new:  "	_ = t.config.Machine.Store().Mark(h.Marker)\n	stop := keepAlive(conn)\n	time.Sleep(time.Second)\n", // a large state takes longer
+			// The sleep stands for a large state, which takes longer.
+			new: "	_ = t.config.Machine.Store().Mark(h.Marker)\n	stop := keepAlive(conn)\n	time.Sleep(time.Second)\n",
 		}},
 		says: `behind its own snapshot marker`,
 		only: "catches up",

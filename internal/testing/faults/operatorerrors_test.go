@@ -35,19 +35,22 @@ var operatorErrors = []operatorError{
 	{name: "older copies of two disks are put back", do: func(t *testing.T, c *skifftest.Cluster) {
 		replaceDisks(c, c.PutBackDisk, 0, 1)
 	}},
-	{name: "older copies of two disks are put back, and are written to before the third node comes", do: func(t *testing.T, c *skifftest.Cluster) {
-		for i := range 3 {
-			c.Stop(i)
-		}
-		for i := range 2 {
-			c.PutBackDisk(i)
-			c.Restart(i)
-		}
-		for i := range 20 {
-			_ = c.Client().Put(fmt.Append(nil, "later", i), nil, nil) // may be refused
-		}
-		c.Restart(2)
-	}},
+	{
+		name: "older copies of two disks are put back, and are written to before the third node comes",
+		do: func(t *testing.T, c *skifftest.Cluster) {
+			for i := range 3 {
+				c.Stop(i)
+			}
+			for i := range 2 {
+				c.PutBackDisk(i)
+				c.Restart(i)
+			}
+			for i := range 20 {
+				_ = c.Client().Put(fmt.Append(nil, "later", i), nil, nil) // may be refused
+			}
+			c.Restart(2)
+		},
+	},
 	{name: "an older copy is put back, and goes on with a node that was away", do: func(t *testing.T, c *skifftest.Cluster) {
 		c.Kill(0)
 		put(t, c, "new")

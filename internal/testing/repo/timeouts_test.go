@@ -14,7 +14,8 @@ import (
 // A line that must not do so gives its reason after "no grace:".
 func TestTimeoutsHaveGrace(t *testing.T) {
 	enterRepository(t)
-	timer := regexp.MustCompile(`(context\.WithTimeout\w*|time\.(After|NewTimer)|time\.Now\(\)\.Add)\(.*\b(RPCTimeout|HeartbeatTimeout|[tT]imeout)\b`)
+	timer := regexp.MustCompile(
+		`(context\.WithTimeout\w*|time\.(After|NewTimer)|time\.Now\(\)\.Add)\(.*\b(RPCTimeout|HeartbeatTimeout|[tT]imeout)\b`)
 	for _, path := range goList(t, ".", "./internal/client/...", "./internal/consensus/...", "./internal/membership/...",
 		"./internal/node/...", "./internal/rpc/...") {
 		files, err := filepath.Glob(filepath.Join(".", strings.TrimPrefix(path, module), "*.go"))

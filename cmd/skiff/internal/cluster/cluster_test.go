@@ -183,7 +183,8 @@ func TestNoLeader(t *testing.T) {
 	}
 	for _, args := range [][]string{{"get", "k"}, {"put", "k", "v"}, {"scan"}} {
 		var r clitest.Result
-		for enough := 300 * time.Millisecond; r.Code != 5 && enough < 5*time.Minute; enough *= 4 { // grow the timeout until the node responds in time
+		// Grow the timeout until the node responds in time.
+		for enough := 300 * time.Millisecond; r.Code != 5 && enough < 5*time.Minute; enough *= 4 {
 			r = clitest.On(addresses[0]).Run(t, append(args, "--timeout", enough.String())...)
 		}
 		if r.Code != 5 {

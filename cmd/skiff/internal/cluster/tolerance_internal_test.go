@@ -40,7 +40,10 @@ func TestFaultTolerance(t *testing.T) {
 		{"a deposed leader", peers{leader(2, 2), leader(1, 1), up}, none + "(voters available: 2 of 3)"},
 		{"a leader that does not count", peers{leader(1, 0), up, down}, none + "(voters available: 2 of 3)"},
 		{"no leader", peers{up, up, up}, "warning: no leader (voters available: 3 of 3); if that lasts, the logs of the nodes say why"},
-		{"one full disk", peers{leader(1, 3), up, full}, "warning: the cluster cannot survive another failure (voters available: 3 of 3, 1 with a full disk)"},
+		{
+			"one full disk", peers{leader(1, 3), up, full},
+			"warning: the cluster cannot survive another failure (voters available: 3 of 3, 1 with a full disk)",
+		},
 		{
 			"one full, one down",
 			peers{leader(1, 2), down, full},

@@ -30,7 +30,8 @@ func FuzzDump(f *testing.F) {
 		accepted := 0
 		d := newDumpLines(cli.NewLines("f", bytes.NewReader(data), 1000), func(dumpOrigin) error { accepted++; return nil })
 		if err := d.verifyAll(); err == nil && d.isDump && (!d.complete || accepted != 1) {
-			t.Errorf("%q: got no error, complete %t and %d headers, want an error or a complete dump with 1 header", data, d.complete, accepted)
+			t.Errorf("%q: got no error, complete %t and %d headers, want an error or a complete dump with 1 header",
+				data, d.complete, accepted)
 		}
 	})
 }

@@ -190,7 +190,9 @@ func TestHeadlineOfUnknownOutcome(t *testing.T) {
 		c.SlowDisk(0, 200*time.Millisecond)
 		// The first sync opens the session. The timeout expires during the second, which is the write's.
 		r := runAt(t, c, 0, "put", "k", "v", "--timeout", "300ms")
-		wantHeadline(t, r, 8, "unknown outcome: the write may or may not have been applied. Before you retry, run 'skiff resolve …'.", "outcome unknown")
+		wantHeadline(t, r, 8,
+			"unknown outcome: the write may or may not have been applied. Before you retry, run 'skiff resolve …'.",
+			"outcome unknown")
 	})
 }
 

@@ -35,7 +35,8 @@ func TestCRLineEnds(t *testing.T) {
 		}
 		r := c.With(test.in).Run(t, args...)
 		if r.Code != test.code || !strings.Contains(r.Stderr, "standard input:1: ") || strings.Count(r.Stderr, "carriage return") != 1 {
-			t.Errorf("%s of %q: got %+v, want exit code %d, and one mention of a carriage return in line 1", test.command, test.in, r, test.code)
+			t.Errorf("%s of %q: got %+v, want exit code %d, and one mention of a carriage return in line 1",
+				test.command, test.in, r, test.code)
 		}
 	}
 	c.With("put a 'x\ry'\r\r\n").OK(t, "batch")

@@ -16,9 +16,10 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("disturbance.seed", 0, "run this seed, and the following ones for -disturbance.duration (default: a fixed sample)")
-	duration  = flag.Duration("disturbance.duration", 0, "for how long to run further seeds")
-	baseline  = flag.String("disturbance.baseline", "", "also run each seed at this `commit`, and fail the cases that have become worse")
+	firstSeed = flag.Uint64("disturbance.seed", 0,
+		"run this seed, and the following ones for -disturbance.duration (default: a fixed sample)")
+	duration = flag.Duration("disturbance.duration", 0, "for how long to run further seeds")
+	baseline = flag.String("disturbance.baseline", "", "also run each seed at this `commit`, and fail the cases that have become worse")
 )
 
 // sample lists the seeds that the gate runs. In 0.11.0, the first two never recover.

@@ -171,7 +171,8 @@ func TestSpareMachineBootstrapsNewCluster(t *testing.T) {
 			c.Wipe(i)
 			c.Start(i)
 		}
-		wantNotReady(t, c, "add no spare machine: any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data")
+		wantNotReady(t, c,
+			"add no spare machine: any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data")
 
 		c.Start(3)
 		c.WantOneCluster()
@@ -180,7 +181,8 @@ func TestSpareMachineBootstrapsNewCluster(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if err := c.Node(2).WaitReady(ctx); err == nil ||
-			!strings.Contains(err.Error(), "to make this data the cluster again, and lose what is there only, stop all nodes, run 'skiff recover") {
+			!strings.Contains(err.Error(),
+				"to make this data the cluster again, and lose what is there only, stop all nodes, run 'skiff recover") {
 			t.Errorf("the node with the data: got %v, want the advice to run 'skiff recover'", err)
 		}
 

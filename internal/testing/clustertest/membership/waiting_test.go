@@ -49,7 +49,8 @@ func TestWaitingForNamesNodes(t *testing.T) {
 		standing := c.Add(clustertest.Standby)
 		c.WantWaiting(standing, "waiting until a member adds this node (skiff join 10.0.0.4:9490)")
 		joining := c.Add(func(o *skiff.Options) { o.Join = c.AddrsOf(1, standing) })
-		c.WantWaiting(joining, "waiting to be added by 2 of 2 members: 10.0.0.2:9490 connection refused, 10.0.0.4:9490 is in no cluster itself")
+		c.WantWaiting(joining,
+			"waiting to be added by 2 of 2 members: 10.0.0.2:9490 connection refused, 10.0.0.4:9490 is in no cluster itself")
 	})
 }
 

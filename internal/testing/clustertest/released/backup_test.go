@@ -75,7 +75,8 @@ func restoreKeptBackup(t *testing.T, file string) {
 	for key := range c.records {
 		_, want, err := original.db.GetVersioned(ctx, []byte(key))
 		require.NoError(t, err)
-		if _, got, err := c.db.GetVersioned(ctx, []byte(key)); key != "owned/1" && (err != nil || got != want) { // keptOwners overwrites that key
+		// keptOwners overwrites owned/1.
+		if _, got, err := c.db.GetVersioned(ctx, []byte(key)); key != "owned/1" && (err != nil || got != want) {
 			t.Errorf("%s has version %d, %v, want %d", key, got, err, want)
 		}
 	}

@@ -33,7 +33,8 @@ func TestSnapshotOnlyFromLeader(t *testing.T) {
 					test.name, token, err, test.taken)
 			}
 		}
-		for _, nobody := range []string{"", "/ip4/10.0.0.66/tcp/9490"} { // as in a connection from a client, or from a node that is not a member
+		// The senders are a client, and a node that is not a member.
+		for _, nobody := range []string{"", "/ip4/10.0.0.66/tcp/9490"} {
 			if err := to.Services.Snapshot(nobody, hungUp()); !errors.Is(err, skiff.ErrPeerRefused) {
 				t.Errorf("from %q: %v, want ErrPeerRefused", nobody, err)
 			}
