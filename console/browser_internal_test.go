@@ -81,12 +81,15 @@ func (w unsized) WriteHeader(status int) {
 // watch reports each title of a page, and the keys and links that it shows. It retries writing a
 // key until each node has it, since an election can interrupt the write.
 const watch = `{
-const say = text => fetch("said", { method: "POST", body: text }), keys = () => [...document.querySelectorAll(".keys")].map(e => e.textContent);
-const input = document.getElementById("value"), write = () => { input.value = "<i>green</i>"; document.querySelector("#play button").click(); };
+const say = text => fetch("said", { method: "POST", body: text });
+const keys = () => [...document.querySelectorAll(".keys")].map(e => e.textContent);
+const input = document.getElementById("value");
+const write = () => { input.value = "<i>green</i>"; document.querySelector("#play button").click(); };
 setInterval(() => keys().every(k => k) || write(), 2000);
 new MutationObserver(() => say(document.title)).observe(document.querySelector("title"), { childList: true });
 const dashes = () => [...document.querySelectorAll("#still > path")].map(e => e.getAttribute("stroke-dasharray"));
-new MutationObserver(() => say(keys().join(", ") + "; next: " + input.value + "; dashes: " + dashes())).observe(document.getElementById("zones"), { childList: true, subtree: true });
+new MutationObserver(() => say(keys().join(", ") + "; next: " + input.value + "; dashes: " + dashes()))
+  .observe(document.getElementById("zones"), { childList: true, subtree: true });
 }`
 
 // openPage opens a page with a script in a browser, for the rest of the test. says waits until the
@@ -225,7 +228,8 @@ const watchNames = `const loading = setInterval(() => {
   for (let width = 360; width < 2400; width += 20) {
     $("picture").parentElement.style.cssText = "max-width: none; width: " + width + "px";
     build();
-    if ([...document.querySelectorAll(".name b")].some(b => b.offsetHeight > 2 * parseFloat(getComputedStyle(b).fontSize))) broken.push(width);
+    const names = [...document.querySelectorAll(".name b")];
+    if (names.some(b => b.offsetHeight > 2 * parseFloat(getComputedStyle(b).fontSize))) broken.push(width);
   }
   fetch("said", { method: "POST", body: parts.length + " names, broken at [" + broken + "]" });
 }, 100);`

@@ -180,7 +180,8 @@ var examples = []struct {
 		})
 	}, diagnosis{
 		signBad, "No quorum: db-1 and db-3 unreachable since 14:05.",
-		"Writes are blocked; committed data is safe. Restart db-1 or db-3. If the nodes are running, check the network. If their disks are permanently lost:",
+		"Writes are blocked; committed data is safe. Restart db-1 or db-3. " +
+			"If the nodes are running, check the network. If their disks are permanently lost:",
 		"skiff help recover",
 	}},
 	{"overloaded", func() *situation {

@@ -152,7 +152,8 @@ func (h *history) checkStored(i int, key string, stored []byte) {
 func (h *history) checkMerged(claim string, source, target int, upTo uint64) {
 	for unit, write := range h.lastWrites(source, upTo) {
 		if !h.hasMerged(target, unit, write, claim != "knowledge") && !h.mayBeDeleted(unit, write) {
-			h.t.Errorf("the invariant is broken: the %s says that cluster %d has merged cluster %d up to version %d, but it lacks %s of version %d",
+			h.t.Errorf("the invariant is broken: the %s says that cluster %d has merged cluster %d up to version %d, "+
+				"but it lacks %s of version %d",
 				claim, target, source, upTo, unit, write.version)
 		}
 	}

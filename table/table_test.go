@@ -126,9 +126,12 @@ func TestPaginationEnds(t *testing.T) {
 		for _, reverse := range []bool{false, true} {
 			r := table.Range[string]{Limit: 1, Reverse: reverse}
 			var got []string
-			for page := keysOf(t, words.Scan(ctx, r)); len(page) > 0 && len(got) <= len(all); page = keysOf(t, words.ScanAfter(ctx, page[0], r)) {
+			page := keysOf(t, words.Scan(ctx, r))
+			for len(page) > 0 && len(got) <= len(all) {
 				got = append(got, page...)
+				page = keysOf(t, words.ScanAfter(ctx, page[0], r))
 			}
+
 			equal(t, "pages", got, all)
 			slices.Reverse(all)
 		}

@@ -43,7 +43,8 @@ func TestPageInBrowser(t *testing.T) {
 		switch r.URL.Path {
 		case "/page":
 			_, _ = w.Write(page)
-			_, _ = io.WriteString(w, `<script>new MutationObserver(() => fetch("/shown", {method: "POST", body: list.innerHTML})).observe(list, {childList: true})</script>`)
+			_, _ = io.WriteString(w, `<script>new MutationObserver(() => fetch("/shown", {method: "POST", body: list.innerHTML}))`+
+				`.observe(list, {childList: true})</script>`)
 		case "/shown":
 			body, _ := io.ReadAll(r.Body)
 			shown <- string(body)

@@ -87,7 +87,8 @@ func FuzzHeartbeatConn(f *testing.F) {
 		answered := handled == 1 && passed.Len() == 0 && checkAnswer(conn.output.Bytes()) == nil
 		untouched := handled == 0 && bytes.Equal(passed.Bytes(), input) && conn.output.Len() == 0
 		if !answered && (!untouched || bytes.Equal(input, heartbeat)) {
-			t.Errorf("%d heartbeats handled, %x passed on, %x answered; want either one heartbeat answered, or other input passed on unchanged",
+			t.Errorf("%d heartbeats handled, %x passed on, %x answered; "+
+				"want either one heartbeat answered, or other input passed on unchanged",
 				handled, passed.Bytes(), conn.output.Bytes())
 		}
 	})

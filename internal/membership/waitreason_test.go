@@ -35,7 +35,8 @@ func TestWaitingFor(t *testing.T) {
 		h.Address, h.Members, h.Voters, h.Established, h.Start = addrA, threeAddrs, threeAddrs, true, started
 		return h
 	}
-	const hadData = "if there was data before, add no spare machine: any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data"
+	const hadData = "if there was data before, add no spare machine: " +
+		"any 3 nodes without data bootstrap a new, empty cluster; start a machine that still has the data"
 	for _, test := range []struct {
 		name string
 		s    waitState
@@ -66,15 +67,18 @@ func TestWaitingFor(t *testing.T) {
 			Discovers: true,
 			Answers:   []Hello{{Address: addrB}, {Address: addrC, Waiting: true}},
 		}, nil,
-			"waiting until 3 nodes without data find each other (--expect), or a cluster; so far: 10.0.0.1:9490, 10.0.0.2:9490; 10.0.0.3:9490 only joins a cluster, since it has no --expect; " +
+			"waiting until 3 nodes without data find each other (--expect), or a cluster; so far: 10.0.0.1:9490, 10.0.0.2:9490; " +
+				"10.0.0.3:9490 only joins a cluster, since it has no --expect; " +
 				hadData},
 		{"while there are too many initial members", waitState{
 			Self:      Hello{Address: addrA, Expect: 2},
 			Discovers: true,
 			Answers:   []Hello{{Address: addrB}, {Address: addrC}},
 		}, nil,
-			"3 nodes without data are here, 10.0.0.1:9490, 10.0.0.2:9490, 10.0.0.3:9490, and 2 are expected to bootstrap a cluster (--expect): stop the others until it has a leader, then they join it; " +
-				"if there was data before, add no spare machine: any 2 nodes without data bootstrap a new, empty cluster; start a machine that still has the data"},
+			"3 nodes without data are here, 10.0.0.1:9490, 10.0.0.2:9490, 10.0.0.3:9490, " +
+				"and 2 are expected to bootstrap a cluster (--expect): stop the others until it has a leader, then they join it; " +
+				"if there was data before, add no spare machine: " +
+				"any 2 nodes without data bootstrap a new, empty cluster; start a machine that still has the data"},
 		{"while an address has a typo", waitState{
 			Self:         Hello{Address: addrA, Initial: threeAddrs, Expect: 3},
 			Discovers:    true,
@@ -82,7 +86,8 @@ func TestWaitingFor(t *testing.T) {
 			Join:         threeAddrs[1:2],
 			Answers:      []Hello{{Address: addrB}},
 		}, nil,
-			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; each of them has to find all others; addresses may be missing: EOF; " + hadData},
+			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; " +
+				"each of them has to find all others; addresses may be missing: EOF; " + hadData},
 		{"for voters, after it has joined", waitState{Self: member(Hello{Expect: 3}), Admitted: true, Discovers: true}, nil,
 			"waiting for 3 voters: there is no leader yet"},
 		{"after initial members have lost their disks", waitState{
@@ -109,7 +114,8 @@ func TestWaitingFor(t *testing.T) {
 			"…; 10.0.0.2:9490 is in another cluster; if that was recovered or restored, this is an old node: " +
 				"stop it, move its directory away and start it with Join (--join 10.0.0.2:9490), which loses what is here only; " +
 				"to make this data the cluster again, and lose what is there only, " +
-				"stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, move the others' directories away, and let them join it (--join 10.0.0.1:9490)"},
+				"stop all nodes, run 'skiff recover DIR --as-single' on this node's directory, start it, " +
+				"move the others' directories away, and let them join it (--join 10.0.0.1:9490)"},
 		{"after it has moved", waitState{Self: member(Hello{MovedFrom: "/ip4/10.0.0.9/tcp/9490"}), Admitted: true}, nil,
 			"…if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory"},
 		{"for the leader", waitState{Self: member(Hello{Leader: addrB}), Admitted: true}, nil,
@@ -117,7 +123,8 @@ func TestWaitingFor(t *testing.T) {
 		{"for more voters", waitState{Self: member(Hello{Leader: addrB}), Admitted: true, ReadyVoters: 3}, nil,
 			"waiting until 3 voters answer the leader, 10.0.0.2:9490 (ReadyVoters)"},
 		{"after a rollback", waitState{Self: member(Hello{Leader: addrB}), RolledBack: true}, map[string]error{addrB: refused},
-			errs.ErrRolledBack.Error() + ": a majority of others has to readmit it; waiting for 2 of 2 voters: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 has not answered yet"},
+			errs.ErrRolledBack.Error() + ": a majority of others has to readmit it; " +
+				"waiting for 2 of 2 voters: 10.0.0.2:9490 connection refused, 10.0.0.3:9490 has not answered yet"},
 		{"for data that is lost", waitState{
 			Self:     member(Hello{}),
 			Admitted: true,

@@ -30,7 +30,8 @@ func TestAPI(t *testing.T) {
 		}
 		if len(changes) > 0 {
 			t.Errorf("programs for %s do not compile any more, or mean something else:\n\n%s\n\n"+
-				"Keep each name as it was, with a comment \"Deprecated: use ...\", and add what is new beside it.", s.Name, strings.Join(changes, "\n"))
+				"Keep each name as it was, with a comment \"Deprecated: use ...\", and add what is new beside it.",
+				s.Name, strings.Join(changes, "\n"))
 		}
 	}
 }

@@ -23,9 +23,11 @@ var losesMonotonic = []string{
 
 // readsWallClock lists the files that may read the wall clock, each with the reason.
 var readsWallClock = map[string]string{
-	"internal/membership/alone.go":           "how long a directory was not in use: a wrong clock costs the only member an election timeout",
-	"internal/node/repair/record.go":         "repairs within a day, across restarts: a wrong clock allows one more, or one less",
-	"internal/node/repair/scrub.go":          "when the next table is due after a restart: a wrong clock moves that by at most the interval",
+	"internal/membership/alone.go": "how long a directory was not in use: " +
+		"a wrong clock costs the only member an election timeout",
+	"internal/node/repair/record.go": "repairs within a day, across restarts: a wrong clock allows one more, or one less",
+	"internal/node/repair/scrub.go": "when the next table is due after a restart: " +
+		"a wrong clock moves that by at most the interval",
 	"internal/membership/start.go":           "the same",
 	"internal/addon/records/json.go":         "prints times for users",
 	"internal/addon/records/record.go":       "the same",

@@ -15,14 +15,24 @@ func TestErrorNamesEachLimit(t *testing.T) {
 	put := func(key, value int) command.Op {
 		return command.Op{Key: keyspace.Users.Name(make([]byte, key)), Value: make([]byte, value)}
 	}
-	for want, ops := range map[string][]command.Op{
-		"<nil>": {put(10, 100)},
-		"value of 200 bytes, the limit is 100 (MaxValueSize)":                                                      {put(1, 101), put(1, 200)},
-		"key of 11 bytes, the limit is 10 (MaxKeySize); value of 101 bytes, the limit is 100 (MaxValueSize)":       {put(1, 101), put(11, 1)},
-		"value of 500 bytes, the limit is 100 (MaxValueSize); batch of 517 bytes, the limit is 500 (MaxBatchSize)": {put(1, 500)},
+
+	for _, test := range []struct {
+		ops  []command.Op
+		want string
+	}{
+		{[]command.Op{put(10, 100)}, "<nil>"},
+		{[]command.Op{put(1, 101), put(1, 200)}, "value of 200 bytes, the limit is 100 (MaxValueSize)"},
+		{
+			[]command.Op{put(1, 101), put(11, 1)},
+			"key of 11 bytes, the limit is 10 (MaxKeySize); value of 101 bytes, the limit is 100 (MaxValueSize)",
+		},
+		{
+			[]command.Op{put(1, 500)},
+			"value of 500 bytes, the limit is 100 (MaxValueSize); batch of 517 bytes, the limit is 500 (MaxBatchSize)",
+		},
 	} {
-		if got := fmt.Sprint(l.Check(command.Write{Ops: ops})); got != want {
-			t.Errorf("got %s, want %s", got, want)
+		if got := fmt.Sprint(l.Check(command.Write{Ops: test.ops})); got != test.want {
+			t.Errorf("got %s, want %s", got, test.want)
 		}
 	}
 }

@@ -141,7 +141,8 @@ func TestPlanSaysWhatItWaitsFor(t *testing.T) {
 
 		seen[2].Answers = true
 		look()
-		check("c has been reachable for 0s, and counts as healthy after 5s; the cluster would not survive the loss of node a or b; lost voters: c")
+		check("c has been reachable for 0s, and counts as healthy after 5s; " +
+			"the cluster would not survive the loss of node a or b; lost voters: c")
 
 		if plan := k.Plan(p, map[string]bool{"a": true, "b": true}); len(plan.Waiting) == 0 {
 			t.Error("a change of the membership counts at once")

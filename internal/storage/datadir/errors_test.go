@@ -24,11 +24,13 @@ func TestErrorTexts(t *testing.T) {
 		},
 		{
 			&MismatchError{"/d", "address", "/unix/a", "/unix/b"},
-			`data directory /d: has address "/unix/a", not "/unix/b"; give each node its own directory, if two were swapped; or say that the node has moved (MovedFrom, --moved-from); another node begins with an empty directory`,
+			`data directory /d: has address "/unix/a", not "/unix/b"; give each node its own directory, if two were swapped; ` +
+				`or say that the node has moved (MovedFrom, --moved-from); another node begins with an empty directory`,
 		},
 		{
 			&MismatchError{"/d", "log store", "bolt", "wal"},
-			`data directory /d: has log store "bolt", not "wal"; open it with its own log store; or, if the other members have a leader, move the directory away and let the node join again`,
+			`data directory /d: has log store "bolt", not "wal"; open it with its own log store; ` +
+				`or, if the other members have a leader, move the directory away and let the node join again`,
 		},
 		{
 			&MismatchError{"/d", "cluster id", "ab", "cd"},

@@ -64,7 +64,8 @@ func TestReconcileSnapshotAlignsLog(t *testing.T) {
 
 					for i, s := range logtest.Spans(t, l) {
 						if s.Last() > at.Index && s != (span{at.Index + 1, at.Index + 3, 4}) || s.Term() == 2 {
-							t.Errorf("after the conflict was removed: span %d is %v, want no entry of term 2, and only the three new entries after the snapshot",
+							t.Errorf("after the conflict was removed: span %d is %v, "+
+								"want no entry of term 2, and only the three new entries after the snapshot",
 								i, s)
 						}
 					}

@@ -64,7 +64,10 @@ var coreBugs = []bug{
 `,
 			new: `	var response any
 	committed := make(chan struct{})
-	r.peerProgress.wg.Go(func() { response, err = propose(ctx, raft.Log{Data: cmd, Extensions: command.AppendChecksum(stamp, cmd)}); close(committed) })
+	r.peerProgress.wg.Go(func() {
+		response, err = propose(ctx, raft.Log{Data: cmd, Extensions: command.AppendChecksum(stamp, cmd)})
+		close(committed)
+	})
 	hasty, cancel := context.WithTimeout(context.Background(), r.config.HeartbeatTimeout/5)
 	defer cancel()
 	c, _ := command.Decode(cmd)

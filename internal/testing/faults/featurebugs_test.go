@@ -57,7 +57,11 @@ var featureBugs = []bug{
 		edits: []edit{{
 			file: "link/follow.go",
 			old:  "		source.addRetries(changes)\n",
-			new:  "		if len(commits) > 0 {\n			_ = l.advance(ctx, source, positionOf(commits[len(commits)-1]), true, 0)\n			time.Sleep(300 * time.Millisecond)\n		}\n		source.addRetries(changes)\n",
+			new: "		if len(commits) > 0 {\n" +
+				"			_ = l.advance(ctx, source, positionOf(commits[len(commits)-1]), true, 0)\n" +
+				"			time.Sleep(300 * time.Millisecond)\n" +
+				"		}\n" +
+				"		source.addRetries(changes)\n",
 		}},
 		says: `differ|and the last write was`,
 		test: "TestLinksUnderFaults",
@@ -79,7 +83,10 @@ var featureBugs = []bug{
 		edits: []edit{{
 			file: "link/stored.go",
 			old:  "knowledge[c.id].with(c.id, stored.snapshotVersion)",
-			new:  "knowledge[c.id].with(c.id, stored.snapshotVersion)\n		for siteID := range stored.mergedWrites {\n			stored.mergedWrites[siteID] = 1 << 62\n		}",
+			new: "knowledge[c.id].with(c.id, stored.snapshotVersion)\n" +
+				"		for siteID := range stored.mergedWrites {\n" +
+				"			stored.mergedWrites[siteID] = 1 << 62\n" +
+				"		}",
 		}},
 		says: `and the last write was`,
 		test: "TestLinksUnderFaults",
@@ -149,7 +156,11 @@ var featureBugs = []bug{
 		edits: []edit{{
 			file: "mirror/follow.go",
 			old:  "	if err := m.save(ctx, batch, next, lowPriority); err != nil {\n",
-			new:  "	if err := m.save(ctx, new(leveldb.Batch), next, lowPriority); err != nil {\n		return err\n	}\n	time.Sleep(10 * time.Millisecond) // until the data is on its way\n	if err := m.target.write(ctx, batch, &m.record); err != nil {\n",
+			new: "	if err := m.save(ctx, new(leveldb.Batch), next, lowPriority); err != nil {\n" +
+				"		return err\n" +
+				"	}\n" +
+				"	time.Sleep(10 * time.Millisecond) // until the data is on its way\n" +
+				"	if err := m.target.write(ctx, batch, &m.record); err != nil {\n",
 		}},
 		says: `the copy is not the source|the copy differs`,
 		test: "TestMirrorUnderFaults",
@@ -159,7 +170,10 @@ var featureBugs = []bug{
 		edits: []edit{{
 			file: "mirror/follow.go",
 			old:  "				op.add(batch)\n",
-			new:  "				if op.add(batch); batch.Len() == 3 {\n					_ = m.target.write(ctx, batch, &m.record)\n					batch = new(leveldb.Batch)\n				}\n",
+			new: "				if op.add(batch); batch.Len() == 3 {\n" +
+				"					_ = m.target.write(ctx, batch, &m.record)\n" +
+				"					batch = new(leveldb.Batch)\n" +
+				"				}\n",
 		}},
 		says: `the copy is not the source`,
 		test: "TestMirrorUnderFaults",
@@ -415,8 +429,9 @@ var featureBugs = []bug{
 		name: "a leader that was deposed confirms a renewal",
 		edits: []edit{{
 			file: "internal/kv/lease/requests.go",
-			old:  "func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {\n	if err := t.confirmKeeper(ctx); err != nil {\n",
-			new:  "func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {\n	if err := ctx.Err(); err != nil {\n",
+			old: "func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {\n" +
+				"	if err := t.confirmKeeper(ctx); err != nil {\n",
+			new: "func (t *term) timeToLive(ctx context.Context, id uint64) (Lease, error) {\n	if err := ctx.Err(); err != nil {\n",
 		}},
 		says:  `request \d about lease`,
 		of:    "internal/kv/lease",
@@ -548,7 +563,11 @@ var featureBugs = []bug{
 		edits: []edit{{
 			file: "internal/storage/manifest.go",
 			old:  "		case fieldJournal:\n",
-			new:  "		case fieldSequence:\n			if m.summary[key] != nil {\n				continue\n			}\n		case fieldJournal:\n",
+			new: "		case fieldSequence:\n" +
+				"			if m.summary[key] != nil {\n" +
+				"				continue\n" +
+				"			}\n" +
+				"		case fieldJournal:\n",
 		}},
 		says:  `crash after \d+ of`,
 		of:    "internal/storage",

@@ -337,7 +337,9 @@ skiff put k v --node 127.0.0.1:9490
 
 	t.Run("a link with TLS", func(t *testing.T) {
 		secure := blocksOf(t, "docs/link.md", "sh")[1:3] // the partner's side, and the local side
-		script := `use() { export SKIFF_NODES=$1 SKIFF_TLS_CA=$2/ca.pem SKIFF_TLS_CERT=$2/127.0.0.1.pem SKIFF_TLS_KEY=$2/127.0.0.1-key.pem; }
+		script := `use() {
+  export SKIFF_NODES=$1 SKIFF_TLS_CA=$2/ca.pem SKIFF_TLS_CERT=$2/127.0.0.1.pem SKIFF_TLS_KEY=$2/127.0.0.1-key.pem
+}
 for dir in certs own; do skiff cert ca --dir $dir; skiff cert node 127.0.0.1 --dir $dir; done
 use 127.0.0.1:9491 certs
 skiff serve 127.0.0.1:9491 --dir paris 2>>log &
@@ -416,7 +418,9 @@ skiff get stock/k
 	t.Run("a program with goleveldb", func(t *testing.T) {
 		run := blocksOf(t, "docs/leveldb.md", "sh")
 		script := "trap 'nodes=$(jobs -p); kill $nodes; wait $nodes || true' EXIT # a signal ends those that wait\n" +
-			run[0] + `until for page in 127.0.0.1:9503 127.0.0.1:9504 127.0.0.1:9505; do (exec 4<>/dev/tcp/${page/:/\/}) && break; done 2>/dev/null; do sleep 0.1; done
+			run[0] + `until for page in 127.0.0.1:9503 127.0.0.1:9504 127.0.0.1:9505; do
+  (exec 4<>/dev/tcp/${page/:/\/}) && break
+done 2>/dev/null; do sleep 0.1; done
 skiff put k v --node 10.0.0.1:9163/notes
 ` + run[1]
 		for i := range 3 {

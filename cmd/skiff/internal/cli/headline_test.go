@@ -40,7 +40,8 @@ func TestHeadline(t *testing.T) {
 		},
 		"many nodes": {
 			errors.Join(refused(1), refused(2), refused(1), refused(3), refused(4), refused(5)),
-			"cannot reach 10.0.0.1:1, 10.0.0.1:2, 10.0.0.1:3 and 2 more: connection refused. Check the address, and that the node is running.",
+			"cannot reach 10.0.0.1:1, 10.0.0.1:2, 10.0.0.1:3 and 2 more: connection refused. " +
+				"Check the address, and that the node is running.",
 		},
 		"a group that is not served": {
 			fmt.Errorf(`%w: /ip4/10.0.0.1/tcp/1/http-path/x: no node serves the group "x" there`, skiff.ErrUnreachable),

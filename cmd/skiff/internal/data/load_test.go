@@ -346,8 +346,10 @@ func TestAdviceAfterFailedLoad(t *testing.T) {
 		"{\"key\"\n": "skiff: standard input:1: \"key\": not valid JSON: unexpected EOF\n",
 		`{"key":"k","value":"v"}` + "\nk\tv\n": "skiff: standard input:2: not a JSON object\n" +
 			"everything up to line 1 of standard input is loaded; loading it again from the start does no harm\n",
-		"{\n  \"key\": \"k\"\n}\n":                  "skiff: standard input:1: a JSON object of several lines: load needs each record on a line of its own, as jq -c . writes them" + exports,
-		"[\n  {\"key\":\"k\",\"value\":\"v\"}\n]\n": "skiff: standard input:1: a JSON array: load needs each record on a line of its own, as jq -c '.[]' writes them" + exports,
+		"{\n  \"key\": \"k\"\n}\n": "skiff: standard input:1: a JSON object of several lines: " +
+			"load needs each record on a line of its own, as jq -c . writes them" + exports,
+		"[\n  {\"key\":\"k\",\"value\":\"v\"}\n]\n": "skiff: standard input:1: a JSON array: " +
+			"load needs each record on a line of its own, as jq -c '.[]' writes them" + exports,
 
 		// The output of etcdctl get -w json, and a record that only lacks its key.
 		`{"header":{},"kvs":[{"key":"aw==","value":"dg=="}]}`: `skiff: standard input:1: no "key"` + exports,

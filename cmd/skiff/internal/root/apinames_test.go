@@ -23,18 +23,42 @@ import (
 // The library's errors name Go options. Commands print the equivalent flags instead.
 func TestErrorsNameFlags(t *testing.T) {
 	t.Parallel()
-	for text, want := range map[string]string{
-		"10.0.0.1:1 is about to found a cluster; start it with Options.Join or Options.AwaitJoin": "10.0.0.1:1 is about to found a cluster; start it with --join or --await-join",
-		"start it with Options.Join or Options.AwaitJoin (--await-join)":                          "start it with --join or --await-join",
-		"start with Join (--join MEMBER) to become a member again":                                "start with --join MEMBER to become a member again",
-		"and start them with Join: --join 10.0.0.1:1. To keep":                                    "and start them with --join 10.0.0.1:1. To keep",
-		"say that the node has moved (MovedFrom, --moved-from)":                                   "say that the node has moved (--moved-from)",
-		"value of 9000000 bytes, the limit is 8388608 (MaxValueSize)":                             "value of 9000000 bytes, the limit is 8388608",
-		"to accept that, use Options.Accept, 'skiff link add NAME ADDRESS --accept'":              "to accept that, use 'skiff link add NAME ADDRESS --accept'",
-		`the key "with Join or \" Peers" and open /srv/Peers/Join: is a directory`:                `the key "with Join or \" Peers" and open /srv/Peers/Join: is a directory`,
+	for _, test := range []struct{ text, want string }{
+		{
+			"10.0.0.1:1 is about to found a cluster; start it with Options.Join or Options.AwaitJoin",
+			"10.0.0.1:1 is about to found a cluster; start it with --join or --await-join",
+		},
+		{
+			"start it with Options.Join or Options.AwaitJoin (--await-join)",
+			"start it with --join or --await-join",
+		},
+		{
+			"start with Join (--join MEMBER) to become a member again",
+			"start with --join MEMBER to become a member again",
+		},
+		{
+			"and start them with Join: --join 10.0.0.1:1. To keep",
+			"and start them with --join 10.0.0.1:1. To keep",
+		},
+		{
+			"say that the node has moved (MovedFrom, --moved-from)",
+			"say that the node has moved (--moved-from)",
+		},
+		{
+			"value of 9000000 bytes, the limit is 8388608 (MaxValueSize)",
+			"value of 9000000 bytes, the limit is 8388608",
+		},
+		{
+			"to accept that, use Options.Accept, 'skiff link add NAME ADDRESS --accept'",
+			"to accept that, use 'skiff link add NAME ADDRESS --accept'",
+		},
+		{
+			`the key "with Join or \" Peers" and open /srv/Peers/Join: is a directory`,
+			`the key "with Join or \" Peers" and open /srv/Peers/Join: is a directory`,
+		},
 	} {
-		if got := cli.Messages(errors.New(text))[0]; got != want {
-			t.Errorf("got  %s\nwant %s", got, want)
+		if got := cli.Messages(errors.New(test.text))[0]; got != test.want {
+			t.Errorf("got  %s\nwant %s", got, test.want)
 		}
 	}
 }

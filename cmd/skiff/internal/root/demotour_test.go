@@ -17,7 +17,8 @@ import (
 
 func wantTour(t *testing.T, stdout string) {
 	t.Helper()
-	steps := `(?s)> put greeting hello\n.*killed node \d\n.*> get greeting\nhello\n.*restarted node \d\n.*> weaken leader\n.*> leave 3\n.*> join 3\n.*> checksum\n`
+	steps := `(?s)> put greeting hello\n.*killed node \d\n.*> get greeting\nhello\n` +
+		`.*restarted node \d\n.*> weaken leader\n.*> leave 3\n.*> join 3\n.*> checksum\n`
 	sums := regexp.MustCompile(`\b[0-9a-f]{64}\b`).FindAllString(stdout, -1)
 	if !regexp.MustCompile(steps).MatchString(stdout) {
 		t.Errorf("got\n%s\nwant the steps of the tour: %s", stdout, steps)

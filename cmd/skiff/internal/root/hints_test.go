@@ -40,16 +40,19 @@ func TestHints(t *testing.T) {
 		"put k v --ttl 2w":              "use the units d, h, m, s and ms, as in 7d",
 		"set a 1":                       "\tput\n\tget\n",
 
-		"serve 127.0.0.1:1 --dir d --nonvoter":                      "--nonvoter needs --join; for a node with --await-join, add it with 'skiff join --nonvoter' instead",
-		"serve 127.0.0.1:1":                                         "--dir is empty; name a data directory, or set --in-memory",
-		"serve 127.0.0.1:1 --dir d --peer x:y":                      "--peer address",
-		"serve 127.0.0.1:1 --dir d --peer 127.0.0.1:2 --await-join": "--peer bootstraps a new cluster, and cannot be combined with --await-join",
-		"serve 127.0.0.1:1 --dir d --expect 3":                      "--expect needs --peer, or a discovery source that finds the other nodes",
-		"serve 127.0.0.1:1 --dir d --join dns:db":                   "missing port",
-		"serve 127.0.0.1:1 --dir d --join mdns:shop":                "mdns:shop needs TLS",
-		"serve 127.0.0.1:1 --dir d --heartbeat-timeout 1us":         "--heartbeat-timeout 1µs is below",
-		"serve nowhere --dir d":                                     `address "nowhere"`,
-		"serve 127.0.0.1:1 --dir d --zone a/b":                      "--region or --zone",
+		"serve 127.0.0.1:1 --dir d --nonvoter": "--nonvoter needs --join; " +
+			"for a node with --await-join, add it with 'skiff join --nonvoter' instead",
+		"serve 127.0.0.1:1":                    "--dir is empty; name a data directory, or set --in-memory",
+		"serve 127.0.0.1:1 --dir d --peer x:y": "--peer address",
+		"serve 127.0.0.1:1 --dir d --peer 127.0.0.1:2 --await-join": "--peer bootstraps a new cluster, " +
+			"and cannot be combined with --await-join",
+		"serve 127.0.0.1:1 --dir d --expect 3": "--expect needs --peer, " +
+			"or a discovery source that finds the other nodes",
+		"serve 127.0.0.1:1 --dir d --join dns:db":           "missing port",
+		"serve 127.0.0.1:1 --dir d --join mdns:shop":        "mdns:shop needs TLS",
+		"serve 127.0.0.1:1 --dir d --heartbeat-timeout 1us": "--heartbeat-timeout 1µs is below",
+		"serve nowhere --dir d":                             `address "nowhere"`,
+		"serve 127.0.0.1:1 --dir d --zone a/b":              "--region or --zone",
 	} {
 		r := (&clitest.CLI{}).Run(t, strings.Fields(line)...)
 		if r.Code != 2 || !strings.Contains(r.Stderr, want) || strings.Contains(r.Stderr, "option ") {

@@ -98,7 +98,8 @@ func (s scenario) timeout(roundTrips time.Duration) time.Duration {
 const deadlineFactor = 3
 
 func (s scenario) String() string {
-	return fmt.Sprintf("%d voters %v apart (neighbors: %t), %.0f Mbit/s, syncs of %v; %.0f writes/s of %d bytes at %s, timeout %v; %s for %v",
+	return fmt.Sprintf("%d voters %v apart (neighbors: %t), %.0f Mbit/s, syncs of %v; "+
+		"%.0f writes/s of %d bytes at %s, timeout %v; %s for %v",
 		s.voters, s.roundTrip, s.neighbors, float64(s.bandwidth)/125e3, s.syncTime,
 		s.writeRate, s.valueSize, s.callers, s.timeout(putRoundTrips).Round(ms), s.disturbance.name, s.lasts.Round(ms))
 }

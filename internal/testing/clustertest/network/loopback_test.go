@@ -80,7 +80,8 @@ func TestWarningOfNameOnLoopback(t *testing.T) {
 					for e := range events.C {
 						w, _ := e.(skiff.Warning)
 						warned = warned || strings.Contains(w.Err.Error(),
-							"db-1.example resolves to 127.0.1.1 on this machine, so other machines cannot reach the node: add --listen :9490")
+							"db-1.example resolves to 127.0.1.1 on this machine, "+
+								"so other machines cannot reach the node: add --listen :9490")
 					}
 					if warned != test.warns {
 						t.Errorf("warned: %v, want %v", warned, test.warns)
