@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // raft drops a request to campaign if a heartbeat arrives at the same moment. So the leader repeats
@@ -32,6 +34,32 @@ func TestLostRequestToCampaign(t *testing.T) {
 		}
 		if took := time.Since(begun); !errors.Is(err, context.DeadlineExceeded) || took < r.config.ElectionTimeout {
 			t.Errorf("got %v after %v, want DeadlineExceeded after at least %v", err, took, r.config.ElectionTimeout)
+		}
+	})
+}
+
+// A transfer waits for a barrier or configuration change that began before it. If raft appended
+// that entry after the request to campaign, the target would lack it, and lose the election.
+func TestTransferWaitsForEntryInFlight(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, _ := startAlone(t)
+		commitLatency := r.TransferTimeout() / 8 // half of the longest wait
+		committed := make(chan error, 1)
+		go func() {
+			committed <- r.unlessTransferring(func() error {
+				time.Sleep(commitLatency)
+				return nil
+			})
+		}()
+		synctest.Wait()
+
+		begun := time.Now()
+		r.awaitProposals(t.Context())
+		waited := time.Since(begun)
+
+		require.NoError(t, <-committed)
+		if waited != commitLatency {
+			t.Errorf("the transfer waited for %v, want %v, until the entry is committed", waited, commitLatency)
 		}
 	})
 }
