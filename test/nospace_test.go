@@ -126,11 +126,16 @@ func TestCompactionOnATightDisk(t *testing.T) {
 	t.Parallel()
 	c, disks := onTmpfs(t, 256<<20)
 	writeMegabytes(t, c.Client(), 30)
+	// The log preallocates its next segment in the background, which would take the space that the
+	// test leaves. The next append waits for that segment.
+	require.NoError(t, c.Client().Put([]byte("last"), nil, nil))
 	c.Settle(0)
+
 	require.NoError(t, disks[0].Leave(12<<20))
 	if err := c.DB(0).CompactRange(util.Range{}); !errors.Is(err, skiff.ErrNoSpace) {
 		t.Errorf("with 12 MiB free: got %v, want ErrNoSpace", err)
 	}
+
 	if err := errors.Join(disks[0].Free(), disks[0].Leave(48<<20), c.DB(0).CompactRange(util.Range{})); err != nil {
 		t.Errorf("with 48 MiB free: %v", err)
 	}
