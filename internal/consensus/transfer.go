@@ -107,7 +107,9 @@ func (r *Raft) AwaitReachable(ctx context.Context, peer raft.ServerID) bool {
 // unlessTransferring calls commit, which appends an entry other than a proposal, or returns
 // ErrTransferring. It holds a ticket, so that a transfer either waits for the entry or refuses it.
 func (r *Raft) unlessTransferring(commit func() error) error {
-	defer r.proposals.End(r.proposals.BeginUrgent(), false)
+	ticket := r.proposals.BeginUrgent()
+	defer r.proposals.End(ticket, false)
+
 	if r.Transferring() {
 		return ErrTransferring
 	}

@@ -63,7 +63,8 @@ func (m *Member) whileLeaderKnown(ctx context.Context) (context.Context, context
 	watch.Go(func() {
 		quorumSeenAt, lastTerm := time.Now(), m.config.Raft.CurrentTerm()
 		for range syncutil.Every(ctx, timeout/10) {
-			if term := m.config.Raft.CurrentTerm(); m.config.Raft.Leader() != "" || term != lastTerm {
+			term := m.config.Raft.CurrentTerm()
+			if m.config.Raft.Leader() != "" || term != lastTerm {
 				quorumSeenAt, lastTerm = time.Now(), term
 			} else if time.Since(quorumSeenAt) >= timeout {
 				cancel(errLeaderless)

@@ -68,8 +68,8 @@ func (d *Tmpfs) Fill() error {
 	return errors.Join(err, f.Close())
 }
 
-// Leave uses up all free space except the given number of bytes, until Free. Whatever the node
-// writes meanwhile comes out of those bytes; if that is more, Leave fails with ENOSPC.
+// Leave uses up all free space except the given number of bytes, until Free. Concurrent writes
+// use those bytes. If they need more, Leave fails with ENOSPC.
 func (d *Tmpfs) Leave(bytes int64) error {
 	var stat syscall.Statfs_t
 	f, err := os.Create(d.ballast())

@@ -35,7 +35,8 @@ func TestWatchWithState(t *testing.T) {
 
 		for name, db := range map[string]*skiff.DB{"node": c.Node(1).DB(), "client": client} {
 			state := map[string]string{}
-			for commit, err := range db.Watch(clustertest.Context(t), util.BytesPrefix([]byte("k/")), skiff.WithState()) {
+			commits := db.Watch(clustertest.Context(t), util.BytesPrefix([]byte("k/")), skiff.WithState())
+			for commit, err := range commits {
 				require.NoError(t, err)
 				for _, ch := range commit.Changes {
 					if ch.Deleted {
@@ -75,7 +76,10 @@ func TestWatchWithState(t *testing.T) {
 // newShortHistoryCluster returns a cluster with little history, which closes idle views soon, and a client.
 func newShortHistoryCluster(t *testing.T) (*clustertest.Cluster, *skiff.DB) {
 	c := clustertest.New(t, 1, func(o *skiff.Options) {
-		o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs, o.ViewTimeout = 20, 100*time.Millisecond, 10, 30*time.Second
+		o.SnapshotThreshold = 20
+		o.SnapshotInterval = 100 * time.Millisecond
+		o.TrailingLogs = 10
+		o.ViewTimeout = 30 * time.Second
 	})
 	batch := new(leveldb.Batch)
 	for i := range 5000 {
@@ -146,6 +150,7 @@ func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 	}
+	tooLong := func(*testing.T, *skiff.DB) { time.Sleep(61 * time.Minute) }
 
 	for _, c := range []struct {
 		name, bound string
@@ -153,7 +158,7 @@ func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 		body        func(t *testing.T, db *skiff.DB)
 		copies      int
 	}{
-		{"one part for too long", "1h0m0s", skiff.WithState(), func(*testing.T, *skiff.DB) { time.Sleep(61 * time.Minute) }, 1},
+		{"one part for too long", "1h0m0s", skiff.WithState(), tooLong, 1},
 		{"too many changes", "64 MiB", skiff.WithState(), tooMuch, 1},
 		{"too many changes with WithResync", "64 MiB", skiff.WithResync(), tooMuch, 3},
 	} {
@@ -167,7 +172,8 @@ func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 				defer cancel()
 				for commit, err := range client.Watch(ctx, util.BytesPrefix([]byte("k/")), c.option) {
 					end = err
-					if err == nil && commit.Copy && len(commit.Changes) > 1 && string(commit.Changes[0].Key) == "k/0000" {
+					if err == nil && commit.Copy && len(commit.Changes) > 1 &&
+						string(commit.Changes[0].Key) == "k/0000" {
 						if copies++; copies > c.copies {
 							break
 						}
