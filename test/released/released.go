@@ -38,6 +38,7 @@ var States = []State{
 	{Name: "0.15.0", Commit: "adc8df38a0aa46fc11c0fda56d84bbdc4b65d423"},
 	{Name: "0.16.0", Commit: "589bbda3a34a745ccf4cdabfa316b30e8834cd07"},
 	{Name: "0.17.0", Commit: "d08b600d01fdae64b9687e58425fe9bd34def5a4"},
+	{Name: "0.18.0", Commit: "6d9dc1f5fa46802728e955e958fa6eb38da8eb44"},
 }
 
 // Sources returns a temporary directory with the sources of s. Each test gets a different
