@@ -1,5 +1,5 @@
 // Command soak runs three skiff processes with constant live data, and plots their disk use and
-// memory over time. It needs Linux. docs/sizing.md describes the load.
+// memory over time. It needs Linux. docs/performance-results.md describes the load.
 package main
 
 import (

@@ -98,6 +98,8 @@ var (
 func main() {}
 
 func use(...any) {}
+
+func check(error) {} // as in the README's program
 `
 
 func TestReadmeGo(t *testing.T) {
