@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"math"
 	"os"
 	"path/filepath"
 	"strconv"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -304,7 +306,8 @@ func ExampleErrUnknownOutcome() {
 	// Output: applied, and on disk at a majority
 }
 
-// A lock. The first writer takes it, and only the owner can release it.
+// A claim. The first writer takes it, and only the owner can release it. It never expires, even if
+// the owner crashes; package lock has locks that do.
 func ExampleDB_WriteIf() {
 	ctx := context.Background()
 	node, stop := startExample(ctx)
@@ -386,6 +389,9 @@ func ExampleDB_Append() {
 	defer it.Release()
 	for it.Next() {
 		fmt.Printf("%s\n", it.Value())
+	}
+	if err := it.Error(); err != nil {
+		log.Fatal(err)
 	}
 	// Output:
 	// paid
@@ -504,7 +510,8 @@ func ExampleWithResync() {
 		log.Fatal(err)
 	}
 
-	local, err := leveldb.Open(storage.NewMemStorage(), nil)
+	// goleveldb can lose committed keys when it rotates its manifest.
+	local, err := leveldb.Open(storage.NewMemStorage(), &opt.Options{MaxManifestFileSize: math.MaxInt64})
 	if err != nil {
 		log.Fatal(err)
 	}

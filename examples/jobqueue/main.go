@@ -1,5 +1,6 @@
-// Command jobqueue assigns each job of a queue to exactly one worker. Jobs are added and taken
-// through all nodes of a cluster, and one worker dies while it has a job:
+// Command jobqueue assigns each job of a queue to one worker at a time. A job can run twice, but its
+// result is stored once. Jobs are added and taken through all nodes of a cluster, and one worker dies
+// while it has a job:
 //
 //	jobqueue -jobs 60 -workers 2 -effort 50ms
 package main
