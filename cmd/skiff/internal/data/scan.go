@@ -35,7 +35,7 @@ the range, but no values.`,
   skiff scan --prefix user/ --count
   skiff scan --keys-only -o hex
   skiff scan --prefix user/ --keys-only -0 | xargs -0 -r skiff del --if-present --
-  skiff scan --prefix user/ -o jsonl | skiff load - --node OTHER`,
+  skiff scan --prefix user/ -o jsonl >users.jsonl && skiff load users.jsonl --node OTHER`,
 		Args: cobra.NoArgs,
 	}
 

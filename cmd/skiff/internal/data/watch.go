@@ -55,7 +55,7 @@ func NewWatchCmd(e *cli.Env) *cobra.Command {
 		Long:  watchHelp,
 		Example: `  skiff watch order/ --limit 1
   skiff watch order/ price/ --with-state -o jsonl
-  skiff watch order/ --after "$(cat cursor)" --exec 'cat >>orders.jsonl; echo "$SKIFF_CURSOR" >new; mv new cursor'
+  skiff watch order/ --after "$(cat cursor)" --exec 'cat >>orders.jsonl && echo "$SKIFF_CURSOR" >new && mv new cursor'
   skiff watch flags/ --resync --after "$(cat cursor)" --exec './apply && echo "$SKIFF_CURSOR" >new && mv new cursor'`,
 	}
 

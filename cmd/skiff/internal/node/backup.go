@@ -45,7 +45,7 @@ without -t.
 modified.`,
 		Example: `  skiff backup cluster.skiff
   skiff backup --verify cluster.skiff
-  skiff backup - --rate 0 | ssh backups 'cat > cluster.skiff'`,
+  skiff backup - --rate 0 | ssh backups 'cat >new && skiff backup --verify new && mv new cluster.skiff'`,
 		Args: cobra.ExactArgs(1),
 	}
 
