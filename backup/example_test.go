@@ -2,6 +2,7 @@ package backup_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -10,6 +11,22 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
 )
+
+// backUp replaces the file at path only when the new backup is complete and on disk, so a failed
+// backup leaves the previous one.
+func backUp(ctx context.Context, db *skiff.DB, path string) error {
+	file, err := os.CreateTemp(filepath.Dir(path), ".incomplete-") // readable only by its owner
+	if err != nil {
+		return err
+	}
+	defer os.Remove(file.Name())
+
+	_, err = db.Cluster().Backup(ctx, file)
+	if err := errors.Join(err, file.Sync(), file.Close()); err != nil {
+		return err
+	}
+	return os.Rename(file.Name(), path)
+}
 
 // A service backs up its cluster to a file, and restores a new cluster from the file.
 func Example() {
@@ -25,23 +42,18 @@ func Example() {
 		log.Fatal(err)
 	}
 
-	file, err := os.Create(filepath.Join(dir, "cluster.skiff"))
+	path := filepath.Join(dir, "cluster.skiff")
+	fmt.Println("backed up:", backUp(ctx, old.DB(), path) == nil)
+	if err := old.Stop(ctx); err != nil { // all machines are lost
+		log.Fatal(err)
+	}
+	fmt.Println("backed up again:", backUp(ctx, old.DB(), path) == nil)
+
+	file, err := os.Open(path)
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer file.Close()
-	report, err := old.DB().Cluster().Backup(ctx, file)
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println("backed up:", report.Keys)
-	if err := old.Stop(ctx); err != nil { // all machines are lost
-		log.Fatal(err)
-	}
-
-	if _, err := file.Seek(0, 0); err != nil {
-		log.Fatal(err)
-	}
 	if _, err := backup.Restore(ctx, file, exampleAddress, filepath.Join(dir, "new")); err != nil {
 		log.Fatal(err)
 	}
@@ -51,7 +63,8 @@ func Example() {
 	value, err := restored.DB().Get([]byte("user/1"), nil)
 	fmt.Printf("restored: %s %v\n", value, err)
 	// Output:
-	// backed up: 1
+	// backed up: true
+	// backed up again: false
 	// restored: Ada <nil>
 }
 

@@ -250,8 +250,8 @@ func (a *archive) events(ctx context.Context, from, to time.Time) iter.Seq2[even
 
 // watch calls see at least once for each event, as soon as the event is stored. Duplicates have the
 // same key. cursors maps each cluster's name to the cursor to resume after; without a cursor, watch
-// starts at the cluster's oldest event. watch updates cursors, so the caller can store them to
-// resume later.
+// starts at the cluster's oldest event. So it does if the cursor has expired. watch updates cursors,
+// so the caller can store them to resume later.
 func (a *archive) watch(ctx context.Context, cursors map[string]skiff.Cursor, see func(event) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -288,7 +288,7 @@ func (c *cluster) watch(ctx context.Context, after skiff.WatchOption, see func(s
 		return err
 	}
 
-	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)), after, skiff.WithState()) {
+	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)), after, skiff.WithResync()) {
 		if err == nil {
 			err = see(commit)
 		}

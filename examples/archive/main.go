@@ -25,6 +25,9 @@
 //	ZONES    members in two zones have applied it
 //	REGIONS  members in two regions have applied it
 //
+// After the status 504, the event may be stored. A repeated POST gets a new key, so put an ID into
+// the event if readers must recognize it.
+//
 // The constant copies is the replication factor. layout.json gives each machine a zone and a region,
 // and places each cluster's members on machines.
 //
@@ -206,12 +209,15 @@ func (a *archive) handler() http.Handler {
 		} else {
 			err = a.put(r.Context(), e, level)
 		}
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
 
-		fmt.Fprintf(w, "%s\n", e.key)
+		switch {
+		case err == nil:
+			fmt.Fprintf(w, "%s\n", e.key)
+		case errors.Is(err, skiff.ErrUnknownOutcome), errors.Is(err, skiff.ErrNotEverywhere):
+			http.Error(w, "the event may be stored: "+err.Error(), http.StatusGatewayTimeout)
+		default:
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		}
 	})
 
 	mux.HandleFunc("GET /events", func(w http.ResponseWriter, r *http.Request) {

@@ -42,33 +42,36 @@ type door struct {
 // opens reports whether the door opens for a badge. It reads only the local replica.
 func (d door) opens(badge string) (bool, error) {
 	blocked, err := d.DB().WithConsistency(skiff.StaleReads).Has([]byte("blocked/"+badge), nil)
-	return !blocked, err
+	return err == nil && !blocked, err
 }
 
-// block blocks a badge at all doors. If some doors are unreachable, it blocks the badge at the
-// other doors, and returns the addresses of the unreachable doors.
+// block blocks a badge, and returns the addresses of the doors that have not confirmed it. They
+// apply the write when they reconnect. After an error, call block again.
 func block(ctx context.Context, doors []door, badge string) (open []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	// Write at the default level first. A write that requires an unreachable door would not be
+	// applied anywhere.
+	db := doors[0].DB()
+	writing, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-
-	key, db := []byte("blocked/"+badge), doors[0].DB().WithContext(ctx)
-	err = db.WithCommit(skiff.CommitAll).Put(key, nil, nil)
-	missing, named := errors.AsType[*skiff.CommitError](err)
-	switch {
-	case err == nil || !named:
+	if err := db.WithContext(writing).Put([]byte("blocked/"+badge), nil, nil); err != nil {
 		return nil, err
-	case errors.Is(err, skiff.ErrNotEverywhere): // committed; the door applies it when it reconnects
-		return missing.Missing, nil
 	}
 
-	// A door was already known to be unreachable, so nothing was written.
-	var others []string
 	for _, d := range doors {
-		if !slices.Contains(missing.Missing, d.Address()) {
-			others = append(others, d.Address())
+		if d.awaitWrites(ctx, db) != nil {
+			open = append(open, d.Address())
 		}
 	}
-	return missing.Missing, db.WithCommit(skiff.CommitQuorum, others...).Put(key, nil, nil)
+	return open, nil
+}
+
+// awaitWrites waits until the door has applied all earlier writes. It names the door's node, because
+// skiff.CommitAll covers only voters.
+func (d door) awaitWrites(ctx context.Context, db *skiff.DB) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	_, err := db.WithCommit(skiff.CommitQuorum, d.Address()).WriteIf(ctx, nil /* no changes */)
+	return err
 }
 
 func run(ctx context.Context, out io.Writer, n int) (err error) {

@@ -6,6 +6,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -105,12 +106,20 @@ func (d *dashboard) update(ctx context.Context, out io.Writer, db *skiff.DB) err
 	if err != nil {
 		return err
 	}
+	if len(sensors) == 0 {
+		_, err = fmt.Fprintln(out, "no sensor has reported yet")
+		return err
+	}
 
+	measurements := util.BytesPrefix([]byte(prefix))
 	begun := false // the first commit only confirms that the watch is running
-	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)),
+	for commit, err := range db.Watch(ctx, measurements,
 		skiff.After(d.cursor), skiff.WithResync(), skiff.ProgressEvery(100*time.Millisecond)) {
 		if err != nil {
 			return err
+		}
+		if commit.Covers != nil && bytes.Equal(commit.Covers.Start, measurements.Start) {
+			d.count = 0 // a snapshot of all measurements begins, for example after a gap in the history
 		}
 		d.count += len(commit.Changes)
 		d.cursor = commit.Cursor

@@ -125,7 +125,7 @@ func sellAgain(ctx context.Context, out io.Writer, s store, seats int) error {
 // printSales prints all sales, from the first to the last.
 func printSales(ctx context.Context, out io.Writer, s store, seats int) error {
 	sold := 0
-	_, err := s.follow(ctx, "sales", "", func(order []byte) error {
+	_, err := s.follow(ctx, "sales", nil, func(order []byte) error {
 		sold++
 		fmt.Fprintf(out, "seat %d is sold to %s\n", sold, order)
 		if sold == seats {
@@ -187,17 +187,21 @@ func (s store) append(ctx context.Context, stream string, version int, id string
 	return err
 }
 
+// eventsAfter returns the keys of a stream's events after the given key, or of all if it is nil.
+func eventsAfter(stream string, after []byte) *util.Range {
+	events := util.BytesPrefix(prefix(stream))
+	if after != nil {
+		events.Start = slices.Concat(after, []byte{0}) // the next possible key
+	}
+	return events
+}
+
 // replay calls see for each event of a stream after the given key, or for all events if the key is
 // nil. It returns the key of the last event.
 func (s store) replay(
 	ctx context.Context, stream string, after []byte, see func(event []byte) error,
 ) (last []byte, err error) {
-	events := util.BytesPrefix(prefix(stream))
-	if after != nil {
-		events.Start = slices.Concat(after, []byte{0}) // the next possible key
-	}
-
-	it := s.db.WithContext(ctx).NewIterator(events, nil)
+	it := s.db.WithContext(ctx).NewIterator(eventsAfter(stream, after), nil)
 	defer it.Release()
 	for it.Next() {
 		if err := see(it.Value()); err != nil {
@@ -208,23 +212,26 @@ func (s store) replay(
 	return after, it.Error()
 }
 
-// follow calls see for each event after cursor, as soon as the event is written. An empty cursor
-// means all events. follow returns when see fails or ctx is done, with the cursor to resume from.
+// follow is like replay, but continues with each new event as soon as it is written. It returns when
+// see fails or ctx is done, with the key to resume from. Unlike a cursor, that key never expires.
 func (s store) follow(
-	ctx context.Context, stream string, cursor skiff.Cursor, see func(event []byte) error,
-) (skiff.Cursor, error) {
-	for commit, err := range s.db.Watch(ctx, util.BytesPrefix(prefix(stream)), skiff.After(cursor), skiff.WithState()) {
+	ctx context.Context, stream string, after []byte, see func(event []byte) error,
+) (last []byte, err error) {
+	for commit, err := range s.db.Watch(ctx, eventsAfter(stream, after), skiff.WithResync()) {
 		if err != nil {
-			return cursor, err
+			return after, err
 		}
 		for _, c := range commit.Changes {
-			if err := see(c.Value); err != nil {
-				return cursor, err
+			if bytes.Compare(c.Key, after) <= 0 {
+				continue // a new snapshot starts at the first event again
 			}
+			if err := see(c.Value); err != nil {
+				return after, err
+			}
+			after = bytes.Clone(c.Key)
 		}
-		cursor = commit.Cursor
 	}
-	return cursor, ctx.Err()
+	return after, ctx.Err()
 }
 
 // onThreeNodes calls do with the databases of three nodes. They run in this process and in memory,

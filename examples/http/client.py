@@ -17,7 +17,9 @@ def call(method, path, body=None, **headers):
         if error.code != 504:
             raise
         failure = json.load(error)  # a write may have been applied
-    while "token" in failure:
+        if "token" not in failure:  # a proxy's response, so the outcome stays unknown
+            raise
+    while True:
         try:
             with urllib.request.urlopen("http://127.0.0.1:8080/outcome/" + failure["token"]) as answer:
                 if json.load(answer)["applied"]:

@@ -1,0 +1,79 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// archiveOn returns an archive with one cluster.
+func archiveOn(db *skiff.DB) *archive {
+	c := &cluster{name: "north", connected: make(chan struct{}), db: db}
+	close(c.connected)
+	return &archive{clusters: []*cluster{c}}
+}
+
+// Clients and proxies repeat a request after a 503, so a stored event must not get that status.
+func TestStatusOfEventThatMissesItsLevel(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		leader := c.WaitLeader()
+		a := archiveOn(c.DB(leader))
+		c.SlowDisk((leader+1)%3, time.Minute)
+
+		response := httptest.NewRecorder()
+		a.handler().ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/events?commit=ALL", strings.NewReader("{}")))
+		stored := 0
+		for _, err := range a.events(t.Context(), time.Time{}, time.Now()) {
+			require.NoError(t, err)
+			stored++
+		}
+		if response.Code != http.StatusGatewayTimeout || stored != 1 {
+			t.Errorf("got the status %d and %d stored events, want 504 and 1: %s", response.Code, stored, response.Body)
+		}
+	})
+}
+
+func TestWatchResumesAfterLostHistory(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.TrailingLogs = 1 }))
+		a := archiveOn(c.Client())
+		cursors, seen := map[string]skiff.Cursor{}, map[string]bool{}
+		watchBriefly := func() {
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			err := a.watch(ctx, cursors, func(e event) error {
+				seen[string(e.key)] = true
+				return nil
+			})
+			if !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatalf("watch: got %v, want it to run until its deadline", err)
+			}
+		}
+		watchBriefly()
+
+		const missed = 10
+		for range missed {
+			require.NoError(t, a.put(t.Context(), event{newKey(), []byte("{}")}, skiff.CommitQuorum))
+		}
+		require.NoError(t, c.Node(0).Snapshot(t.Context()))
+		c.Stop(0) // a running node also has recent changes in memory
+		c.Restart(0)
+
+		watchBriefly()
+		if len(seen) != missed {
+			t.Errorf("the watch delivered %d events, want %d", len(seen), missed)
+		}
+	})
+}
