@@ -60,6 +60,9 @@ const (
 //
 // Before each write, the handle checks that the required members are reachable. If they are not, it
 // writes nothing and returns [ErrNotApplied], or [ErrUnknownOutcome] for a write with [WithToken].
+// The check takes [Timing.RPCTimeout] if a member does not respond, so give a fallback write a
+// deadline of its own.
+//
 // If the write is applied but its context is done before it reaches the level, the error is
 // [ErrNotEverywhere]; do not repeat the write. A [*CommitError] lists the missing members. Invalid
 // arguments make every write fail with [ErrRejected] and an [*OptionError].
@@ -127,6 +130,9 @@ type commitGoal struct {
 // checkReachable returns the members that must apply a write. It fails if the commit level cannot
 // be met, for example because one of these members is known to be unreachable.
 func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
+	if ctx.Err() != nil { // each dial would fail, and blame a healthy member
+		return nil, contextError(ctx)
+	}
 	if db.commitGoal.Regions > 0 { // older members would ignore the regions
 		if err := db.requireLevel(ctx, command.LevelRegions); err != nil {
 			return nil, err

@@ -301,3 +301,23 @@ func TestNotEverywhereNamesMembers(t *testing.T) {
 		}
 	})
 }
+
+// A dial with a context that is done fails at once, which says nothing about the member.
+func TestCommitLevelWithDoneContextBlamesNoMember(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		done, cancel := context.WithCancel(t.Context())
+		cancel()
+
+		for i := range 3 {
+			err := c.DB(i).WithCommit(skiff.CommitAll).WithContext(done).Put([]byte("k"), nil, nil)
+			if !errors.Is(err, skiff.ErrNotApplied) || !errors.Is(err, context.Canceled) {
+				t.Errorf("node %d: got %v, want ErrNotApplied and context.Canceled", i, err)
+			}
+			if errors.Is(err, skiff.ErrUnreachable) {
+				t.Errorf("node %d: got %v, although all members are reachable", i, err)
+			}
+		}
+	})
+}
