@@ -5,6 +5,7 @@ package discover
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
 
@@ -25,8 +26,9 @@ func (f Func) Discover(ctx context.Context) ([]string, error) { return f(ctx) }
 //   - srv:NAME: the hosts and ports in the SRV records of a name. With TLS it also needs
 //     MemberName, unless the members' certificates contain these host names. A registry such as
 //     Consul generates host names that the certificates do not contain.
-//   - file:PATH: the addresses in a text file, separated by newlines, commas or spaces. Lines that
-//     start with # are comments. A relative PATH is resolved at the first lookup.
+//   - file:PATH: the addresses in a text file, separated by newlines, commas or spaces. A # at the
+//     start of a line or after a space begins a comment. A relative PATH is resolved at the first
+//     lookup.
 //   - mdns:NAME: the nodes in the local network that [Announce] the name. It needs TLS with
 //     MemberName.
 //
@@ -71,9 +73,13 @@ type file struct {
 	path    string
 }
 
+// trailingComment matches the comment in a line such as "10.0.0.1:9490 # was 10.0.0.9:9490". Nodes
+// and clients skip words that are not addresses, so they would use the second address unnoticed.
+var trailingComment = regexp.MustCompile(`[ \t]#[^\r\n]*`)
+
 // Discover implements skiff.Discoverer.
 func (f *file) Discover(context.Context) ([]string, error) {
 	f.resolve.Do(func() { f.path = textfile.Absolute(f.path) })
 	content, err := textfile.Read(f.path)
-	return address.Split(string(content)), err
+	return address.Split(trailingComment.ReplaceAllString(string(content), "")), err
 }

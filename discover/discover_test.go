@@ -81,6 +81,9 @@ func TestFile(t *testing.T) {
 		"comments": {
 			"# the cluster\n10.0.0.1:9490\n #db-9.example:9490\ndb-2.example:9490\n", addresses, "",
 		},
+		"comments after addresses": {
+			"10.0.0.1:9490 # was 10.0.0.9:9490\r\ndb-2.example:9490\t#Paris", addresses, "",
+		},
 		"nothing":              {"\n", nil, ""},
 		"as PowerShell writes": {in16("\ufeff10.0.0.1:9490\r\n"), nil, "UTF-16"},
 	} {
