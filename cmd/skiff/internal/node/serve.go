@@ -147,15 +147,15 @@ func announcedNames(list []string) (names []string) {
 	return names
 }
 
-// announce announces a node by mDNS until ctx is done. If that fails, for example in a network
-// without multicast, it warns once, and retries every minute.
+// announce announces a node by mDNS until ctx is done. If that fails, for example before DHCP has
+// assigned an address, it warns once, and retries every five seconds.
 func announce(ctx context.Context, e *cli.Env, name, address string) {
 	for warned := false; ctx.Err() == nil; warned = true {
 		err := discover.Announce(ctx, name, address)
 		if ctx.Err() == nil && !warned {
 			fmt.Fprintf(e.Stderr, "warning: %v; others find this node by its address only\n", err)
 		}
-		syncutil.Sleep(ctx, time.Minute)
+		syncutil.Sleep(ctx, 5*time.Second)
 	}
 }
 
