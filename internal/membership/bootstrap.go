@@ -212,6 +212,9 @@ func (m *Bootstrapper) decideStep(answers []Hello) (next Step, err error) {
 			list := append([]string{}, choice.initial...) // never nil; see initialMembers
 			m.initialList.Store(&list)
 		}
+		if next == Agree && m.mayHaveFoundCluster() {
+			return Wait, nil // not a Problem, because it may end by itself, as a refusal for MaxClients does
+		}
 		if !choice.joins {
 			return next, err
 		}

@@ -1,7 +1,9 @@
 package membership
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -12,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/sliceutil"
+	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -27,7 +30,38 @@ type Introduction struct {
 type discoveryResult struct {
 	startedAt time.Time // when the round started
 	nodes     []string
-	err       error // why nodes may be missing
+	err       error  // why nodes may be missing
+	member    string // the first of nodes that has introduced itself with a cluster ID, or ""
+	failure   contactFailure
+}
+
+// contactFailure is a discovered address at which no node has introduced itself. Of several such
+// addresses, a discovery round keeps the first by compareFailures. err is nil if there is none.
+type contactFailure struct {
+	address string
+	err     error
+}
+
+// compareFailures orders failures by how much they tell an operator: a refusal says more than a
+// stale address does. Ties are broken by address, so that the log does not change in each round.
+func compareFailures(a, b contactFailure) int {
+	rank := func(err error) int {
+		switch {
+		case rpc.TurnedAway(err):
+			return 0
+		case errors.Is(err, errs.ErrPeerRefused):
+			return 1
+		}
+		return 2
+	}
+	return cmp.Or(cmp.Compare(rank(a.err), rank(b.err)), cmp.Compare(a.address, b.address))
+}
+
+func (f contactFailure) String() string {
+	if errors.Is(f.err, errs.ErrPeerRefused) {
+		return f.err.Error() // it names the address
+	}
+	return address.Short(f.address) + " " + describeDialError(f.err)
 }
 
 const (
@@ -58,7 +92,8 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 	}
 
 	result := discoveryResult{startedAt: time.Now()}
-	introductions, err := m.introductions(ctx, maxDiscovered)
+	introductions, failures, err := m.introductions(ctx, maxDiscovered)
+	var members []string
 	for addr, intro := range introductions {
 		nodes := intro.Members
 		if intro.Address != "" {
@@ -67,11 +102,23 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 			nodes = []string{addr}
 		}
 		result.nodes = append(result.nodes, nodes...)
+		if !intro.Cluster.IsZero() {
+			members = append(members, without(nodes, m.config.Address)...)
+		}
+	}
+	if len(members) > 0 {
+		result.member = slices.Min(members)
 	}
 
 	result.err = err
-	if err != nil && len(result.nodes) == 0 {
-		result.nodes = last.nodes // the previous result may still be valid
+	if err != nil && len(result.nodes) == 0 { // the previous result may still be valid
+		result.nodes, result.member = last.nodes, last.member
+		if rpc.TurnedAway(last.failure.err) {
+			failures = append(failures, last.failure)
+		}
+	}
+	if len(failures) > 0 {
+		result.failure = slices.MinFunc(failures, compareFailures)
 	}
 	slices.Sort(result.nodes)
 	result.nodes = without(slices.Compact(result.nodes), m.config.Address)
@@ -82,29 +129,42 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 	return result.nodes
 }
 
+// mayHaveFoundCluster reports whether the latest discovery round has seen a sign of a cluster. This
+// node must not bootstrap then, even if no member answers its hello request, because a client of the
+// same source could reach either cluster.
+//
+// An address that is silent or not trusted is no such sign. It may be stale, or a stranger's.
+func (m *Bootstrapper) mayHaveFoundCluster() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.discovered.member != "" || rpc.TurnedAway(m.discovered.failure.err)
+}
+
 // introductions calls introduce for the addresses from Config.Discover, or for a random sample if
 // there are more than limit. With an error, the result may be incomplete.
-func (m *Bootstrapper) introductions(ctx context.Context, limit int) (map[string]Introduction, error) {
+func (m *Bootstrapper) introductions(ctx context.Context, limit int) (map[string]Introduction, []contactFailure, error) {
 	discoverCtx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	addrs, err := m.config.Discover(discoverCtx)
 	cancel()
 	if len(addrs) == 0 {
-		return nil, err
+		return nil, nil, err
 	}
 
 	// Bootstrap must see every address, or it could miss an existing cluster.
 	if len(addrs) > maxDiscovered && m.discoversInitialMembers() && !m.Admitted() {
-		return nil, fmt.Errorf("discovery returned %d addresses, and the limit for a node with Expect (--expect) is %d; "+
+		return nil, nil, fmt.Errorf("discovery returned %d addresses, and the limit for a node with Expect (--expect) is %d; "+
 			"to join an existing cluster, remove that option", len(addrs), maxDiscovered)
 	}
-	return m.introduce(ctx, sliceutil.Sample(addrs, limit)), err
+	replies, failures := m.introduce(ctx, sliceutil.Sample(addrs, limit))
+	return replies, failures, err
 }
 
-// introduce asks the node at each address to identify itself, and returns the replies by address.
-// It omits nodes that do not reply.
-func (m *Bootstrapper) introduce(ctx context.Context, addrs []string) map[string]Introduction {
+// introduce asks the node at each address to identify itself. It returns the replies by address,
+// and the errors of the other addresses.
+func (m *Bootstrapper) introduce(ctx context.Context, addrs []string) (map[string]Introduction, []contactFailure) {
 	var mu sync.Mutex
 	all := map[string]Introduction{}
+	var failures []contactFailure
 	var queries errgroup.Group
 	queries.SetLimit(maxIntroductions)
 
@@ -113,19 +173,20 @@ func (m *Bootstrapper) introduce(ctx context.Context, addrs []string) map[string
 			ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 			defer cancel()
 			intro, err := m.config.Network.Introduce(ctx, addr)
-			if err != nil {
-				m.config.Logger.Debug("address is unreachable", "address", addr, "err", err)
-				return nil
-			}
 
 			mu.Lock()
 			defer mu.Unlock()
+			if err != nil {
+				m.config.Logger.Debug("address is unreachable", "address", addr, "err", err)
+				failures = append(failures, contactFailure{address: addr, err: err})
+				return nil
+			}
 			all[addr] = intro
 			return nil
 		})
 	}
 	_ = queries.Wait() // no query returns an error
-	return all
+	return all, failures
 }
 
 // warnOfForeignNodes warns if a node of another cluster responds at a discovered address. Any other
@@ -134,7 +195,7 @@ func (m *Bootstrapper) warnOfForeignNodes(ctx context.Context) {
 	if m.config.Discover == nil {
 		return
 	}
-	introductions, err := m.introductions(ctx, maxWatched)
+	introductions, _, err := m.introductions(ctx, maxWatched)
 	if err != nil {
 		m.config.Logger.Debug("some addresses were not discovered", "err", err)
 	}

@@ -57,7 +57,8 @@ func (m *Bootstrapper) findOtherClusterPeers(ctx context.Context) (found []strin
 		return nil
 	}
 	peers := peersToAsk(m.config.Address, m.config.Peers, m.contacts())
-	for peer, intro := range m.introduce(ctx, peers) {
+	introductions, _ := m.introduce(ctx, peers) // an unreachable peer is not known to be in another cluster
+	for peer, intro := range introductions {
 		if !intro.Cluster.IsZero() && intro.Cluster != own {
 			found = append(found, peer)
 		}

@@ -30,6 +30,10 @@ type waitState struct {
 	DiscoveryErr error    // the latest discovery error, if any
 	ReadyVoters  int      // how many voters the leader must reach; 0 means a majority
 
+	DiscoversPeers bool           // see discoversInitialMembers
+	Member         string         // a discovered node that is in a cluster, if any
+	Contact        contactFailure // a discovered address at which no node has introduced itself, if any
+
 	Problem error    // why the node cannot become a member, if known
 	Answers []Hello  // the peers' latest replies
 	Silent  []string // the peers that accepted a connection, but did not answer its handshake
@@ -62,8 +66,10 @@ func waitingFor(s waitState) error {
 			"and move a member that has a loopback address (--moved-from)", shortList(s.Unreachable))
 	case s.Discovers && !s.Admitted && len(s.Join) == 0 && s.DiscoveryErr != nil:
 		return fmt.Errorf("waiting for other nodes, and their addresses are not known: %w", s.DiscoveryErr)
+	case self.Waiting && len(s.Join) == 0 && s.Contact.err != nil:
+		return fmt.Errorf("waiting to be added by a member, and no discovered address leads to one: %s", s.Contact)
 	case self.Waiting && len(s.Join) == 0 && s.Discovers:
-		return errors.New("waiting to be added by a member, and no node answers at the discovered addresses")
+		return errors.New("waiting to be added by a member, and discovery finds no address of another node")
 	case self.Waiting && len(s.Join) == 0:
 		return fmt.Errorf("waiting until a member adds this node (skiff join %s)",
 			shell.Quote(address.Argument(self.Address)))
@@ -74,6 +80,8 @@ func waitingFor(s waitState) error {
 		return s.describeNodes("waiting to be added by", s.Join, "members")
 	case notMemberYet && s.knownLeader() != "": // as after a wipe: nothing is left to bootstrap
 		return s.forLeader()
+	case notMemberYet && s.DiscoversPeers && !self.Agreed && s.hiddenMember() != "":
+		return fmt.Errorf("not bootstrapping a cluster, because a discovered node may belong to one: %s", s.hiddenMember())
 	case s.Discovers && len(self.Initial) == 0 && len(self.Voters) == 0:
 		return s.forInitialMembers()
 	case notMemberYet && self.Expect > 0 && !self.Agreed && s.Discovers:
@@ -155,6 +163,18 @@ func (s waitState) forLeader() error {
 	return errors.New(text)
 }
 
+// hiddenMember describes a discovered node that may be in a cluster, but does not answer this node's
+// hello request. It returns "" if there is none.
+func (s waitState) hiddenMember() string {
+	switch {
+	case rpc.TurnedAway(s.Contact.err):
+		return s.Contact.String()
+	case s.Member != "" && !slices.ContainsFunc(s.Answers, func(h Hello) bool { return h.Address == s.Member }):
+		return address.Short(s.Member) + " " + s.obstacle(s.Member)
+	}
+	return ""
+}
+
 // forInitialMembers returns the error for a node that is still discovering its initial members. The
 // error lists the nodes found so far. It needs exactly Expect nodes without data, and adds a hint
 // for each node that does not count.
@@ -199,12 +219,15 @@ func dataLossHint(expect int) string {
 		"start a machine that still has the data", expect)
 }
 
-// discoveryHint returns an error suffix that describes the discovery error, or "".
-func (s waitState) discoveryHint() string {
-	if s.DiscoveryErr == nil {
-		return ""
+// discoveryHint returns an error suffix that says why discovery may have missed nodes, or "".
+func (s waitState) discoveryHint() (hint string) {
+	if s.DiscoveryErr != nil {
+		hint = "; addresses may be missing: " + s.DiscoveryErr.Error()
 	}
-	return "; addresses may be missing: " + s.DiscoveryErr.Error()
+	if s.Contact.err != nil {
+		hint += "; a discovered address has failed: " + s.Contact.String()
+	}
+	return hint
 }
 
 // recoverAsSingleHint returns instructions for creating a new cluster from the data of the node at
@@ -384,6 +407,10 @@ func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) err
 
 		Discovers:    m.config.Discover != nil,
 		DiscoveryErr: discovered.err,
+
+		DiscoversPeers: m.discoversInitialMembers(),
+		Member:         discovered.member,
+		Contact:        discovered.failure,
 
 		Problem: cmp.Or(m.Problem(), joinErr),
 		Answers: answers,

@@ -98,7 +98,12 @@ func TestWaitingFor(t *testing.T) {
 		{"for addresses", waitState{Self: Hello{Address: addrA, Waiting: true}, Discovers: true, DiscoveryErr: io.EOF}, nil,
 			"waiting for other nodes, and their addresses are not known: EOF"},
 		{"for anybody at them", waitState{Self: Hello{Address: addrA, Waiting: true}, Discovers: true}, nil,
-			"waiting to be added by a member, and no node answers at the discovered addresses"},
+			"waiting to be added by a member, and discovery finds no address of another node"},
+		{"for a discovered host", waitState{
+			Self:      Hello{Address: addrA, Waiting: true},
+			Discovers: true,
+			Contact:   contactFailure{address: addrB, err: context.DeadlineExceeded},
+		}, nil, "waiting to be added by a member, and no discovered address leads to one: 10.0.0.2:9490 does not answer"},
 		{"for voters", waitState{Self: member(Hello{}), Admitted: true}, map[string]error{
 			addrB: &net.DNSError{Err: "no such host"}, addrC: context.DeadlineExceeded,
 		}, "waiting for 2 of 3 voters: 10.0.0.2:9490 no such host, 10.0.0.3:9490 does not answer"},

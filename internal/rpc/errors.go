@@ -41,6 +41,19 @@ func NotListening(err error) bool {
 	return ok && !errors.Is(err, fs.ErrPermission)
 }
 
+// turnedAway is a refusal by a peer that this side has accepted, and that may be in a cluster.
+type turnedAway struct{ error }
+
+func (e turnedAway) Unwrap() error { return e.error }
+
+// TurnedAway reports whether the connection was refused by a node that may be in a cluster. Either
+// the refusal has a cluster ID, as for too many clients. Or the node's certificate is trusted, and
+// the node has rejected this side's certificate before it could send an ID.
+func TurnedAway(err error) bool {
+	_, ok := errors.AsType[turnedAway](err)
+	return ok
+}
+
 // Unresponsive reports whether a request timed out, or its connection was closed without a reply.
 // The node may be suspended, overloaded or shutting down, a proxy may hold the port of a starting
 // node, or the DNS lookup may still be running.

@@ -220,7 +220,7 @@ func unreadableReplyError(to string, err error) error {
 	case errors.As(err, &version):
 		return fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)
 	case secure.Refused(err):
-		return fmt.Errorf("%w: %s does not accept this certificate: %w", errs.ErrPeerRefused, to, err)
+		return turnedAway{fmt.Errorf("%w: %s does not accept this certificate: %w", errs.ErrPeerRefused, to, err)}
 	}
 	return fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
 }
@@ -238,7 +238,11 @@ func refusalIn(reply wire.PrefaceReply, to string) error {
 	case wire.RefusedNotReady:
 		return fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, notConnected{errors.New(reply.Message)})
 	default:
-		return fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
+		err := fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
+		if reply.ClusterID.IsZero() { // the peer is in no cluster, or requires TLS and has proved nothing
+			return err
+		}
+		return turnedAway{err}
 	}
 
 	// Versions without groups accept a client for any address, but hold different data.

@@ -1,0 +1,194 @@
+package membership_test
+
+import (
+	"context"
+	"io"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/discover"
+	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+)
+
+// discoverAll makes a node find all nodes of c, and bootstrap a cluster if it finds none.
+func discoverAll(c *clustertest.Cluster, o *skiff.Options) { discoverUnless(c, o, new(atomic.Bool)) }
+
+// discoverUnless is discoverAll with a source that returns an error while fails is set.
+func discoverUnless(c *clustertest.Cluster, o *skiff.Options, fails *atomic.Bool) {
+	o.Peers, o.Expect = nil, 1
+	o.Discover = discover.Func(func(context.Context) ([]string, error) {
+		if fails.Load() {
+			return nil, io.ErrUnexpectedEOF
+		}
+		return c.Addrs, nil
+	})
+}
+
+// wantWaiting checks that node i is in no cluster after ten seconds, and gives this reason.
+func wantWaiting(t *testing.T, c *clustertest.Cluster, i int, reason string) {
+	t.Helper()
+	time.Sleep(10 * time.Second)
+	if s := c.Node(i).Stats(); s.ClusterID != "" || !strings.Contains(s.WaitingFor, reason) {
+		t.Fatalf("got cluster %q and the reason %q, want no cluster and %q", s.ClusterID, s.WaitingFor, reason)
+	}
+}
+
+// A new node bootstraps no second cluster while the existing one has no room for a client. It joins
+// once there is room.
+func TestNoBootstrapBesideFullCluster(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.Prepare(t, 2, func(o *skiff.Options) { o.MaxClients = 1 })
+		c.ChangeNode = func(_ int, o *skiff.Options) { discoverAll(c, o) }
+		c.Start(0)
+		c.WaitReady()
+		snapshot, err := clustertest.DialFrom(t, c, c.Addrs[0]).GetSnapshot() // keeps the connection in use
+		require.NoError(t, err)
+
+		c.Start(1)
+		wantWaiting(t, c, 1, "takes no more (MaxClients)")
+
+		snapshot.Release()
+		c.WantOneCluster()
+	})
+}
+
+// The source lists the node itself, and is so slow that waiting clients have filled the node before.
+func TestBootstrapOfFullNode(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.Prepare(t, 1, func(o *skiff.Options) { o.MaxClients = 1 })
+		c.ChangeNode = func(_ int, o *skiff.Options) {
+			o.Peers, o.Expect = nil, 1
+			o.Discover = discover.Func(func(context.Context) ([]string, error) {
+				time.Sleep(100 * time.Millisecond)
+				return c.Addrs, nil
+			})
+		}
+		c.Start(0)
+
+		db := clustertest.Dial(c).WithContext(clustertest.Context(t))
+		require.NoError(t, db.Put([]byte("k"), nil, nil))
+	})
+}
+
+// A stale address leads to a cluster with TLS. No client of a new cluster without TLS can reach it.
+func TestBootstrapWithoutTLSBesideClusterWithTLS(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.Prepare(t, 2, nil)
+		c.ChangeNode = func(i int, o *skiff.Options) {
+			discoverAll(c, o)
+			if i == 0 {
+				o.TLS = clustertest.NewAuthority(t).MemberTLS(c.Addrs[i])
+			}
+		}
+		c.Start(0)
+		c.WaitReady()
+
+		c.Start(1)
+		c.WaitReady()
+	})
+}
+
+// The cluster accepts the new node as a client, but not as a member: its certificate lacks the
+// member name. The node keeps waiting while its source fails.
+func TestNoBootstrapBesideClusterThatRefusesAMember(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		ca, c := clustertest.NewAuthority(t), clustertest.Prepare(t, 2, nil)
+		var sourceFails atomic.Bool
+		c.ChangeNode = func(i int, o *skiff.Options) {
+			discoverUnless(c, o, &sourceFails)
+			o.TLS = ca.MemberTLS(c.Addrs[i])
+			if i == 0 {
+				o.TLS = ca.Files(ca.Member([]string{"db", address.Host(c.Addrs[i])}, time.Hour))
+				o.TLS.MemberName = "db"
+			}
+		}
+		c.Start(0)
+		c.WaitReady()
+
+		c.Start(1)
+		wantWaiting(t, c, 1, "not that of a member")
+		sourceFails.Store(true)
+		wantWaiting(t, c, 1, "not that of a member")
+	})
+}
+
+// The member's advertised address is unreachable, and the source has its second address.
+func TestNoBootstrapBesideUnreachableMember(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		const second = "/ip4/10.0.0.99/tcp/9490"
+		c := clustertest.Prepare(t, 2, nil)
+		c.ChangeNode = func(i int, o *skiff.Options) {
+			o.Peers, o.Expect = nil, 1
+			o.Discover = discover.Func(func(context.Context) ([]string, error) { return []string{second}, nil })
+			if i == 0 {
+				o.Listen = []string{second}
+			}
+		}
+		c.Start(0)
+		c.WaitReady()
+
+		c.Start(1)
+		wantWaiting(t, c, 1, "a discovered node may belong to one: "+address.Short(c.Addrs[0]))
+	})
+}
+
+// A new node has a certificate of another CA than the cluster's. It waits if it trusts the cluster,
+// as during a rotation of the CA. Otherwise that cluster is a stranger's, and the node ignores it.
+func TestDiscoveryAcrossAuthorities(t *testing.T) {
+	t.Parallel()
+	start := func(t *testing.T, trustsCluster bool, change func(*clustertest.Cluster, *skiff.Options)) *clustertest.Cluster {
+		old, next := clustertest.NewAuthority(t), clustertest.NewAuthority(t)
+		if trustsCluster {
+			oldCA, err := os.ReadFile(old.CaFile)
+			require.NoError(t, err)
+			nextCA, err := os.ReadFile(next.CaFile)
+			require.NoError(t, err)
+			next.Write(next.CaFile, append(oldCA, nextCA...))
+		}
+
+		c := clustertest.Prepare(t, 2, nil)
+		c.ChangeNode = func(i int, o *skiff.Options) {
+			discoverAll(c, o)
+			o.TLS = old.MemberTLS(c.Addrs[i])
+			if i == 1 {
+				o.TLS = next.MemberTLS(c.Addrs[i])
+				change(c, o)
+			}
+		}
+		c.Start(0)
+		c.WaitReady()
+		c.Start(1)
+		return c
+	}
+
+	t.Run("waits for a trusted cluster", func(t *testing.T) {
+		clustertest.Bubble(t, func(t *testing.T) {
+			var sourceFails atomic.Bool
+			c := start(t, true, func(c *clustertest.Cluster, o *skiff.Options) { discoverUnless(c, o, &sourceFails) })
+			wantWaiting(t, c, 1, "does not accept this certificate")
+
+			sourceFails.Store(true)
+			wantWaiting(t, c, 1, "their addresses are not known")
+		})
+	})
+	t.Run("bootstraps beside a stranger", func(t *testing.T) {
+		clustertest.Bubble(t, func(t *testing.T) { start(t, false, discoverAll).WaitReady() })
+	})
+	t.Run("says why it cannot join", func(t *testing.T) {
+		clustertest.Bubble(t, func(t *testing.T) {
+			onlyJoin := func(_ *clustertest.Cluster, o *skiff.Options) { o.Expect = 0 }
+			wantWaiting(t, start(t, false, onlyJoin), 1, "has signed the node's certificate")
+		})
+	})
+}
