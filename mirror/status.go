@@ -31,7 +31,7 @@ type Status struct {
 	Promoted bool
 
 	// Stopped is when the mirror stopped running, or zero while it runs. A crash is detected after
-	// 30 seconds.
+	// 30 seconds. For a promoted copy, it is the time of the latest promotion.
 	Stopped time.Time
 	// Trouble is the error that stalls the mirror, or that stopped a stored mirror. Otherwise it is
 	// nil.
@@ -72,6 +72,9 @@ func statuses(ctx context.Context, target Target) ([]Status, error) {
 		}
 		s := r.status()
 		s.applyHeartbeat(last)
+		if r.Promoted && !r.PromotedAt.IsZero() {
+			s.Stopped = r.PromotedAt
+		}
 		all = append(all, s)
 	}
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/iterator"
@@ -188,12 +189,13 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 // promote makes the copy writable for all clients: saving a promoted record removes the range's
 // owner. It returns ErrTakenOver unless the stored record is still last.
 func (c cluster) promote(ctx context.Context, last *record) error {
-	if err := c.cancelStoredConsent(ctx, last.Into); err != nil || last.Promoted {
+	if err := c.cancelStoredConsent(ctx, last.Into); err != nil {
 		return err
 	}
 
+	// A repeated promotion changes the record too, so that a waiting run drops its consent.
 	next := *last
-	next.Promoted = true
+	next.Promoted, next.PromotedAt = true, time.Now().UTC()
 	return c.save(ctx, new(leveldb.Batch), last, &next, false /* lowPriority */)
 }
 

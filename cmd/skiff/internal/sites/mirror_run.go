@@ -28,6 +28,7 @@ type mirrorCommand struct {
 
 	status  atomic.Pointer[mirror.Status] // the latest one, for the metrics
 	wasCopy bool                          // the target has been a read-only copy at some time since the command began
+	atStart *[]mirror.Status              // of the mirrors of the target's keys; nil until the target has answered
 }
 
 // run validates the flags, serves the metrics, and runs the mirror. An interrupt is an error only
@@ -157,8 +158,8 @@ func (r *mirrorCommand) lookAtTarget(ctx context.Context) error {
 	return err
 }
 
-// currentChoice returns --merge or --replace, or mirror.Stop if the copy was promoted after the command
-// began. Those flags would overwrite the writes made since.
+// currentChoice returns --merge or --replace, or mirror.Stop if a copy of any of the target's keys was
+// promoted after the command began. Those flags would overwrite the writes made since.
 func (r *mirrorCommand) currentChoice(ctx context.Context, target mirror.Target) (mirror.Choice, error) {
 	if r.options.OnDifference == mirror.Stop {
 		return mirror.Stop, nil
@@ -168,14 +169,28 @@ func (r *mirrorCommand) currentChoice(ctx context.Context, target mirror.Target)
 	if err != nil {
 		return mirror.Stop, err
 	}
+	all = slices.DeleteFunc(all, func(s mirror.Status) bool {
+		return !bytes.HasPrefix(s.Into, r.options.Into) && !bytes.HasPrefix(r.options.Into, s.Into)
+	})
+	if r.atStart == nil {
+		r.atStart = &all
+	}
+
 	isCopy := slices.ContainsFunc(all, func(s mirror.Status) bool {
 		hasRun := s.Source != "" // a stored mirror has a status before its first run
-		return bytes.Equal(s.Into, r.options.Into) && hasRun && !s.Promoted
+		return hasRun && !s.Promoted
 	})
-
-	if r.wasCopy && !isCopy {
+	// In a goleveldb, a promotion shows only in that the copy is gone.
+	if r.wasCopy && !isCopy || slices.ContainsFunc(all, r.isNewPromotion) {
 		return mirror.Stop, nil
 	}
 	r.wasCopy = isCopy
 	return r.options.OnDifference, nil
+}
+
+// isNewPromotion reports whether a copy was promoted, or promoted again, after the command began.
+func (r *mirrorCommand) isNewPromotion(s mirror.Status) bool {
+	return s.Promoted && !slices.ContainsFunc(*r.atStart, func(old mirror.Status) bool {
+		return old.Promoted && bytes.Equal(old.Into, s.Into) && old.Stopped.Equal(s.Stopped)
+	})
 }

@@ -97,6 +97,51 @@ func TestPromotionCancelsReplace(t *testing.T) {
 	}
 }
 
+// A mirror of all keys waits for its source, and the operator promotes the copy of some of them.
+func TestPromotionCancelsReplaceOfAWiderMirror(t *testing.T) {
+	withTwoSites(t, func(s twoSites) {
+		target := s.target.Address(0)
+		s.ok("mirror", "--from", s.source.Address(0), "--prefix", "k", "--to", target, "--once")
+		s.source.Stop(0)
+
+		result := s.startMirror("--every", "1m", "--replace", "--to", target)
+		time.Sleep(45 * time.Second)
+		s.ok("mirror", "promote", "--yes", "--to", target)
+		s.ok("put", "k", "promoted", "--node", target)
+		s.source.Restart(0)
+
+		if r := <-result; r.Code != 1 || !strings.Contains(r.Stderr, "no mirror has written") {
+			s.t.Errorf("got %+v, want exit code 1 with 'no mirror has written'", r)
+		}
+		if got, want := s.ok("scan", "--node", target), "k\tpromoted\n"; got != want {
+			s.t.Errorf("the promoted copy has %q, want %q", got, want)
+		}
+	})
+}
+
+// A failback waits for its source, and the operator calls it off.
+func TestSecondPromotionCancelsReplace(t *testing.T) {
+	withTwoSites(t, func(s twoSites) {
+		target := s.target.Address(0)
+		s.ok("mirror", "--from", s.source.Address(0), "--to", target, "--once")
+		s.ok("mirror", "promote", "--yes", "--to", target)
+		s.source.Stop(0)
+
+		result := s.startMirror("--every", "1m", "--replace", "--to", target)
+		time.Sleep(45 * time.Second)
+		s.ok("mirror", "promote", "--yes", "--to", target)
+		s.ok("put", "k", "promoted", "--node", target)
+		s.source.Restart(0)
+
+		if r := <-result; r.Code != 1 || !strings.Contains(r.Stderr, "was promoted") {
+			s.t.Errorf("got %+v, want exit code 1 with 'was promoted'", r)
+		}
+		if got, want := s.ok("scan", "--node", target), "k\tpromoted\n"; got != want {
+			s.t.Errorf("the promoted copy has %q, want %q", got, want)
+		}
+	})
+}
+
 // To fail back, the operator gives --replace after the promotion. That holds until the source is up.
 func TestReplaceAfterPromotion(t *testing.T) {
 	withTwoSites(t, func(s twoSites) {
