@@ -139,7 +139,7 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int)
 	}
 
 	// Block membership changes while the new level is proposed.
-	done, err := n.raft.HoldConfiguration(ctx)
+	done, err := n.raft.HoldConfiguration(ctx, "" /* no member */)
 	if err != nil {
 		return err
 	}

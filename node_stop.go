@@ -1,6 +1,7 @@
 package skiff
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -158,9 +159,13 @@ func (n *Node) saveMembershipState(ctx context.Context) {
 	}
 }
 
+// minLeaveTimeout keeps a short RequestTimeout, which is chosen for reads and writes, from costing the
+// quorum. A shorter deadline of Stop still applies.
+const minLeaveTimeout = 15 * time.Second
+
 // leaveOnStop removes the node from the cluster, and reports whether the removal was committed.
 func (n *Node) leaveOnStop(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, n.options.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, max(n.options.RequestTimeout, minLeaveTimeout))
 	defer cancel()
 
 	err := n.member.LeaveOnStop(ctx, n.requestOwnRemoval, ErrQuorum) // ErrQuorum means that the removal was refused
@@ -180,22 +185,33 @@ func (n *Node) leaveOnStop(ctx context.Context) bool {
 
 // requestOwnRemoval asks the leader to remove this node. ctx must have a deadline.
 //
-// If this node leads, it hands over first. Its successor gives the other voters one HeartbeatTimeout
-// to reply, which is too short if it must first connect to a distant one. So an ErrQuorum right after
-// the handover gets one retry.
+// ErrQuorum means that the cluster would stop with this voter. The leader refuses after a moment,
+// although a standby may only be slow, or a distant voter not yet connected. So this node asks again
+// while it has time, unless no member could change the answer.
 func (n *Node) requestOwnRemoval(ctx context.Context) error {
 	leave := membership.Change{Op: membership.OpLeave, Address: n.address}
-	wasLeader, began := n.raft.IsLeader(), time.Now()
-	err := n.changeMembership(ctx, "leave", leave)
-
-	// A retry that timed out would turn the refusal into an unknown outcome.
 	deadline, _ := ctx.Deadline()
-	hasTime := time.Until(deadline) > time.Since(began)
-	handedOver := wasLeader && !n.raft.IsLeader()
-	if errors.Is(err, ErrQuorum) && handedOver && hasTime {
-		return n.changeMembership(ctx, "leave", leave)
+
+	var refusal error
+	for try := 0; ; try++ {
+		began := time.Now()
+		err := n.changeMembership(ctx, "leave", leave)
+		took := time.Since(began)
+		if err != nil && ctx.Err() != nil && n.raft.IsLeader() {
+			return cmp.Or(refusal, err) // a leader does not remove itself, so the refusal still holds
+		}
+		if !errors.Is(err, ErrQuorum) {
+			return err
+		}
+
+		refusal, leave.RefusedAt = err, cmp.Or(leave.RefusedAt, n.raft.LastIndex())
+		if !n.admin.HasSuccessors(ctx) || n.options.ownRetries().Pause(ctx, try, nil) != nil {
+			return refusal
+		}
+		if !n.raft.IsLeader() && time.Until(deadline) < took {
+			return refusal // a retry that timed out would turn it into an unknown outcome
+		}
 	}
-	return err
 }
 
 // endWeakeningToLeave ends the weakening of one voter, if only weakenings keep this leader from

@@ -72,6 +72,7 @@ func (r *Raft) Bootstrap(ctx context.Context, voters []string) error {
 type Change struct {
 	Kind   ChangeKind
 	Server string // its address
+	More   bool   // Reconfigure makes another change after this one
 }
 
 // ChangeKind is the kind of a [Change].
@@ -85,21 +86,26 @@ const (
 	DemoteVoter
 )
 
-// Reconfigure makes one configuration change on the leader, and returns when it is committed. next
-// chooses the change from the current configuration. No other change can happen in between.
-func (r *Raft) Reconfigure(ctx context.Context, next func([]raft.Server) (Change, error)) error {
+// Reconfigure makes a configuration change on the leader, and returns when it is committed. next
+// chooses the change from the current configuration, and is called again after a change with More.
+// No other change can happen in between. member is as for HoldConfiguration.
+func (r *Raft) Reconfigure(ctx context.Context, member string, next func([]raft.Server) (Change, error)) error {
 	return r.await(ctx, func() error {
-		done, err := r.HoldConfiguration(ctx)
+		done, err := r.HoldConfiguration(ctx, member)
 		if err != nil {
 			return err
 		}
 		defer done()
 
-		c, err := next(r.Servers())
-		if err != nil {
-			return err
+		for {
+			c, err := next(r.Servers())
+			if err != nil {
+				return err
+			}
+			if err := r.unlessTransferring(func() error { return r.commitChange(c) }); err != nil || !c.More {
+				return err
+			}
 		}
-		return r.unlessTransferring(func() error { return r.commitChange(c) })
 	})
 }
 
@@ -150,12 +156,17 @@ func (r *Raft) beginChange(leader *raft.Raft, c Change) raft.IndexFuture {
 }
 
 // HoldConfiguration waits until no configuration change is in progress on this leader, and blocks
-// further changes until done is called.
-func (r *Raft) HoldConfiguration(ctx context.Context) (done func(), err error) {
+// further changes until done is called. member is the address on whose behalf the caller acts, or
+// "". Voters go first; see changeQueue.
+func (r *Raft) HoldConfiguration(ctx context.Context, member string) (done func(), err error) {
+	t := r.changes.enter(member)
+	done = func() { r.changes.exit(t, r.Servers()) }
+
 	select {
-	case r.changeLock <- struct{}{}:
-		return func() { <-r.changeLock }, nil
+	case <-t.granted:
+		return done, nil
 	case <-ctx.Done():
+		done()
 		return nil, r.config.Cause(ctx)
 	}
 }

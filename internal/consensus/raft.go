@@ -138,7 +138,7 @@ type Raft struct {
 	applyWatch    raftlog.Stopwatch           // times the state machine's batches
 	leaderStalled atomic.Bool                 // this leader is stalled, and other voters exist
 	proposals     *limiter.Limiter            // limits the proposals in flight
-	changeLock    chan struct{}               // mutex, held during a configuration change
+	changes       changeQueue                 // mutex, held during a configuration change
 	leaderHungUp  chan struct{}               // signaled by HungUp
 	reads         *syncutil.Coalescer[uint64] // batches leadership confirmations for ReadIndex
 
@@ -186,7 +186,6 @@ func New(ctx context.Context, c Config) *Raft {
 		muted:        make(chan struct{}),
 		leaderHungUp: make(chan struct{}, 1),
 		proposals:    limiter.New(maxProposals, c.Timeout),
-		changeLock:   make(chan struct{}, 1),
 	}
 
 	r.Transport = NewTransport(TransportConfig{

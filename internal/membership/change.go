@@ -22,6 +22,9 @@ type Change struct {
 	// OnStartup marks an OpJoin that the joining node sent itself; see Config.Join. Older versions
 	// never set it.
 	OnStartup bool
+	// RefusedAt is the end of the log when a stopping voter's OpLeave was first refused. A standby that
+	// has this entry may take the vote, however far it lags. Versions up to 0.17 ignore it.
+	RefusedAt uint64 `msgpack:",omitempty"`
 	// Call is the same in all attempts, so that a late copy does not undo a later change.
 	Call dedup.ID
 }

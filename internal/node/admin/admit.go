@@ -45,7 +45,7 @@ func (l *Leader) Admit(ctx context.Context, p membership.Process) (entry storage
 
 	// Blocking membership changes ensures that another process at the same address can be admitted
 	// only after the position that Admit returns, see wire.Identity.
-	done, err := l.HoldConfiguration(ctx)
+	done, err := l.HoldConfiguration(ctx, p.Address)
 	if err != nil {
 		return entry, err
 	}

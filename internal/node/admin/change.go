@@ -161,7 +161,7 @@ func checkGroup(node string, members []raft.Server) error {
 
 // addNonvoter adds the node that has sent h as a nonvoter, unless it is already a member.
 func (l *Leader) addNonvoter(ctx context.Context, h membership.Hello) error {
-	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
+	return l.Reconfigure(ctx, h.Address, func(servers []raft.Server) (consensus.Change, error) {
 		if _, member := consensus.Find(servers, h.Address); member {
 			return consensus.Change{}, nil
 		}
@@ -174,7 +174,7 @@ func (l *Leader) addNonvoter(ctx context.Context, h membership.Hello) error {
 
 // promote makes a member a voter, unless it already is one.
 func (l *Leader) promote(ctx context.Context, address string) error {
-	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
+	return l.Reconfigure(ctx, address, func(servers []raft.Server) (consensus.Change, error) {
 		return promotion(servers, address)
 	})
 }
@@ -296,7 +296,7 @@ func (l *Leader) move(ctx context.Context, c membership.Change) error {
 		return err
 	}
 
-	err := l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
+	err := l.Reconfigure(ctx, c.From, func(servers []raft.Server) (consensus.Change, error) {
 		if _, member := consensus.Find(servers, c.From); !member {
 			return consensus.Change{}, nil
 		}

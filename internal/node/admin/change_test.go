@@ -56,14 +56,16 @@ func (l *simulatedLeader) Barrier(context.Context) error {
 	return nil
 }
 
-func (l *simulatedLeader) HoldConfiguration(context.Context) (func(), error) { return func() {}, nil }
+func (l *simulatedLeader) HoldConfiguration(context.Context, string) (func(), error) {
+	return func() {}, nil
+}
 
 func (l *simulatedLeader) HandOver(context.Context) error {
 	l.record("hand over")
 	return nil
 }
 
-func (l *simulatedLeader) Reconfigure(_ context.Context, next func([]raft.Server) (consensus.Change, error)) error {
+func (l *simulatedLeader) Reconfigure(_ context.Context, _ string, next func([]raft.Server) (consensus.Change, error)) error {
 	if l.meanwhile != nil {
 		l.meanwhile()
 	}

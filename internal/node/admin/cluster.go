@@ -29,10 +29,10 @@ type cluster interface {
 	// Barrier returns when all earlier entries are committed and applied.
 	Barrier(ctx context.Context) error
 	// HoldConfiguration waits until there is no other membership change, and blocks further ones
-	// until done is called.
-	HoldConfiguration(ctx context.Context) (done func(), err error)
+	// until done is called. If member is a voter, it waits only for the changes of other voters.
+	HoldConfiguration(ctx context.Context, member string) (done func(), err error)
 	// Reconfigure makes the change that next chooses from the current configuration.
-	Reconfigure(ctx context.Context, next func([]raft.Server) (consensus.Change, error)) error
+	Reconfigure(ctx context.Context, member string, next func([]raft.Server) (consensus.Change, error)) error
 	// Unresponsive probes servers, and returns the addresses of the servers that have not
 	// responded. It returns early once the number of responses reaches enough.
 	Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error)

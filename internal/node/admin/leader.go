@@ -61,7 +61,7 @@ type Config struct {
 	// Hello requests a node's identity and status. It dials immediately, even if earlier
 	// connections to the node have failed.
 	Hello func(ctx context.Context, peer string) (membership.Hello, error)
-	// OnNoSuccessor is called when no voter takes over from a leader that is to give up its vote.
+	// OnNoSuccessor is called when no voter takes over from a leader that is to be removed.
 	OnNoSuccessor func(ctx context.Context)
 	// CheckLevel returns an error if a node does not support the cluster's feature level.
 	CheckLevel func(membership.Hello) error

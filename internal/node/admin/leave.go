@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,19 +23,17 @@ import (
 // policy's controller would be too late: it acts only after the voters have been unchanged for 1.75
 // times ReplaceAfter, and during a rollout they change more often. Two rules hold:
 //   - No removal waits for a standby for more than a moment. If none is ready, the voter is removed
-//     without a successor.
+//     without a successor, or the removal is refused. A stopping voter then asks again, as long as
+//     HasSuccessors is true.
 //   - No standby is promoted while a voter is lost, because the quorum would then depend on the
 //     standby. The lost voter is demoted first.
 //
-// A member is in sync if it stores a barrier, a new log entry, in time. Heartbeats would not do: a
-// member with a hung disk acknowledges them.
+// A member is in sync if it stores a barrier, a recent log entry, in time. Heartbeats would not do:
+// a member with a hung disk acknowledges them.
 
 // maxSyncWait bounds each wait of a removal, whatever the timeouts are. A stopping node has about
 // ten seconds to leave.
 const maxSyncWait = 2 * time.Second
-
-// errRemovesLeader aborts a configuration change that the next leader has to make.
-var errRemovesLeader = errors.New("the leader cannot remove itself")
 
 // A removalStep is one configuration change of a removal.
 type removalStep struct {
@@ -54,55 +53,63 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	case c.Address != l.config.Address:
 		// If the remaining voters would have no quorum, first make the promotions that were deferred.
 		l.promoteToReplace(ctx, c.Address)
-	case !l.mayPassVote(c):
-		return l.handOver(ctx)
 	}
 
-	// Each step decides anew, because another voter that leaves may have used the last promotion.
-	for {
-		var step removalStep
-		err := l.Reconfigure(ctx, func(servers []raft.Server) (change consensus.Change, err error) {
-			if s, member := consensus.Find(servers, c.Address); member && s.Suffrage == raft.Voter && l.mayPassVote(c) {
-				if step, err = l.planRemoval(ctx, servers, c.Address); err != nil {
-					return consensus.Change{}, err
-				}
-			}
-			return l.prepareStep(ctx, servers, c, step.first)
-		})
-		switch {
-		case errors.Is(err, errRemovesLeader):
-			return l.handOver(ctx)
-		case err != nil:
-			return err
-		case step.first.Kind == placement.None:
-			l.warnOfLostVote(c.Address, step.obstacle)
-			l.NotifyRemoved(c.Address)
-			return nil
+	// No other change comes between the steps, or another voter that leaves could use this one's
+	// promotion. Each step decides anew, because a member may have failed meanwhile.
+	var step removalStep
+	requested := l.LastIndex()
+	err := l.Reconfigure(ctx, c.Address, func(servers []raft.Server) (_ consensus.Change, err error) {
+		if step.first.Kind != placement.None {
+			l.reportPlacement(step.first) // it is committed
 		}
+		if step, err = l.planRemoval(ctx, servers, c, requested); err != nil {
+			return consensus.Change{}, err
+		}
+		return l.prepareStep(ctx, servers, c, step.first)
+	})
 
-		l.reportPlacement(step.first)
+	// This follows a refused handover. It may wait for a voter that is down, so it blocks no change.
+	if errors.Is(err, errs.ErrPeerRefused) {
+		l.config.OnNoSuccessor(ctx)
 	}
+	if err != nil {
+		return err
+	}
+
+	l.warnOfLostVote(c.Address, step.obstacle)
+	l.NotifyRemoved(c.Address)
+	return nil
 }
 
-// mayPassVote reports whether the removal c may be preceded by the promotion of a standby.
-func (l *Leader) mayPassVote(c membership.Change) bool {
-	if c.Force || !slices.ContainsFunc(l.placementMembers(c.Address), isStandby) {
-		return false
-	}
-	_, hasPolicy := l.config.Policy()
-	return hasPolicy
+// mayPassVote reports whether the removal c may be preceded by the promotion of a standby, if there
+// is a policy.
+func (l *Leader) mayPassVote(servers []raft.Server, c membership.Change) bool {
+	s, member := consensus.Find(servers, c.Address)
+	return member && s.Suffrage == raft.Voter && !c.Force &&
+		slices.ContainsFunc(l.placementMembers(c.Address), isStandby) && !l.isDown(c.Address)
 }
 
 func isStandby(m placement.Member) bool { return m.Standby && !m.Voter }
 
-// planRemoval returns the next step in the removal of the voter leaving. It asks the policy what it
-// would do without that voter. The only error is consensus.ErrTransferring.
-func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving string) (removalStep, error) {
-	policy, hasPolicy := l.config.Policy()
-	if !hasPolicy || l.isDown(leaving) {
+// planRemoval returns the next step in the removal c. It asks the policy what it would do without
+// that member. It fails only during a leadership transfer, or if ctx is done.
+func (l *Leader) planRemoval(
+	ctx context.Context, servers []raft.Server, c membership.Change, requested uint64,
+) (removalStep, error) {
+	if ctx.Err() != nil { // all members would seem slow
+		return removalStep{}, errs.ContextError(ctx)
+	}
+	if !l.mayPassVote(servers, c) {
 		return removalStep{}, nil
 	}
 
+	policy, hasPolicy := l.config.Policy()
+	if !hasPolicy {
+		return removalStep{}, nil
+	}
+
+	leaving := c.Address
 	members := l.placementMembers(leaving)
 	giveUp := func(obstacle string) removalStep {
 		if placement.Next(policy, members).Standby() == "" {
@@ -111,17 +118,19 @@ func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving
 		return removalStep{obstacle: obstacle}
 	}
 
-	commitCtx, cancel := sched.WithTimeout(ctx, min(l.config.RPCTimeout, maxSyncWait))
-	defer cancel()
-	switch err := l.Barrier(commitCtx); {
+	index, err := l.barrierIndex(ctx, c, requested)
+	switch {
 	case errors.Is(err, consensus.ErrTransferring):
 		return removalStep{}, err
 	case err != nil: // if nothing commits, only the removal can help
 		return giveUp("commits are slow"), nil
 	}
 
-	barrier := l.config.Raft.CommitIndex()
-	lost := l.lostVoters(ctx, servers, barrier)
+	inTime, cancel := l.withSyncTimeout(ctx)
+	defer cancel()
+	b := barrier{index: index, overdue: inTime.Done()}
+
+	lost := l.lostVoters(ctx, servers, b)
 	if slices.Contains(lost, leaving) {
 		return giveUp("the voter was slow or unreachable"), nil
 	}
@@ -133,7 +142,7 @@ func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving
 		return removalStep{}, nil
 	}
 
-	successor, notReady := l.chooseSuccessor(ctx, policy, members, leaving, barrier)
+	successor, notReady := l.chooseSuccessor(ctx, policy, members, leaving, b)
 	switch {
 	case successor == "":
 		return removalStep{obstacle: describeNotReady(notReady)}, nil
@@ -153,6 +162,30 @@ func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, leaving
 	}}, nil
 }
 
+// A barrier is the log entry that a member must store in time to be in sync.
+type barrier struct {
+	index uint64
+	// overdue is the same for all members. A standby that got more time than the voter it replaces
+	// could be just as slow, and the two would replace each other forever.
+	overdue <-chan struct{}
+}
+
+// barrierIndex returns the index of the barrier for a step of the removal c. requested is the end of
+// the log when the removal began. Any later entry will do, so barrierIndex appends one only if none
+// is committed: each commit uses up a stopping voter's time.
+func (l *Leader) barrierIndex(ctx context.Context, c membership.Change, requested uint64) (uint64, error) {
+	if l.config.Raft.CommitIndex() <= requested {
+		ctx, cancel := sched.WithTimeout(ctx, min(l.config.RPCTimeout, maxSyncWait))
+		defer cancel()
+		if err := l.Barrier(ctx); err != nil {
+			return 0, err
+		}
+	}
+
+	index := l.config.Raft.CommitIndex()
+	return min(index, cmp.Or(c.RefusedAt, index)), nil
+}
+
 // isDown reports whether a member has been unreachable for a whole heartbeat timeout.
 func (l *Leader) isDown(address string) bool {
 	transport := l.config.Raft.Transport
@@ -166,30 +199,30 @@ func (l *Leader) withSyncTimeout(ctx context.Context) (context.Context, context.
 	return sched.WithTimeout(ctx, min(2*l.config.ElectionTimeout, maxSyncWait))
 }
 
-// lostVoters returns the voters that do not store the log up to barrier in time.
-func (l *Leader) lostVoters(ctx context.Context, servers []raft.Server, barrier uint64) (lost []string) {
-	ctx, cancel := l.withSyncTimeout(ctx)
-	defer cancel()
+// lostVoters returns the voters that do not store the log up to b in time.
+func (l *Leader) lostVoters(ctx context.Context, servers []raft.Server, b barrier) (lost []string) {
 	for _, s := range consensus.Voters(servers) {
 		address := string(s.ID)
-		if address != l.config.Address && (l.isDown(address) || l.awaitStored(ctx, address, barrier) != nil) {
+		if address != l.config.Address && (l.isDown(address) || l.awaitStored(ctx, address, b) != nil) {
 			lost = append(lost, address)
 		}
 	}
 	return lost
 }
 
-// awaitStored returns nil once a member has stored the log up to index. If it has already, ctx may
-// be done.
-func (l *Leader) awaitStored(ctx context.Context, address string, index uint64) error {
+// awaitStored returns nil once a member has stored the log up to b. If it has already, b may be
+// overdue.
+func (l *Leader) awaitStored(ctx context.Context, address string, b barrier) error {
 	for match := &l.config.Raft.Transport.Match; ; {
 		changed := match.Changed()
 		term, err := l.Term()
-		if err != nil || match.Index(raft.ServerID(address), term) >= index {
+		if err != nil || match.Index(raft.ServerID(address), term) >= b.index {
 			return err
 		}
 		select {
 		case <-changed:
+		case <-b.overdue:
+			return context.DeadlineExceeded
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -200,11 +233,16 @@ func (l *Leader) awaitStored(ctx context.Context, address string, index uint64) 
 // has no disk although the leaving voter has one. Neither is worth a warning.
 var errIneligible = errors.New("the standby must not take this vote")
 
+// isIneligible reports whether errIneligible applies to the standby that has sent h.
+func isIneligible(h membership.Hello, needsDisk func() bool) bool {
+	return h.Leaving || h.InMemory && needsDisk() // a restart must not move the votes off the disks
+}
+
 // chooseSuccessor returns the policy's choice among the standbys that can vote now, or "". It checks
 // all standbys at once, and returns as soon as the best remaining one has passed. notReady lists
 // those that have failed the check, unless they are ineligible. chooseSuccessor modifies members.
 func (l *Leader) chooseSuccessor(
-	ctx context.Context, policy placement.Policy, members []placement.Member, leaving string, barrier uint64,
+	ctx context.Context, policy placement.Policy, members []placement.Member, leaving string, b barrier,
 ) (successor string, notReady []string) {
 	var checks sync.WaitGroup
 	defer checks.Wait()
@@ -220,7 +258,7 @@ func (l *Leader) chooseSuccessor(
 		if isStandby(m) {
 			result := make(chan error, 1)
 			results[m.Address] = result
-			checks.Go(func() { result <- l.checkStandby(ctx, m.Address, barrier, needsDisk) })
+			checks.Go(func() { result <- l.checkStandby(ctx, m.Address, b, needsDisk) })
 		}
 	}
 
@@ -250,9 +288,8 @@ func (l *Leader) isVoteOnDisk(ctx context.Context, voter string) bool {
 	return err == nil && h.OnDisk
 }
 
-// checkStandby returns nil if a standby is eligible, and has stored and applied the log up to
-// barrier.
-func (l *Leader) checkStandby(ctx context.Context, address string, barrier uint64, needsDisk func() bool) error {
+// checkStandby returns nil if a standby is eligible, and has stored and applied the log up to b.
+func (l *Leader) checkStandby(ctx context.Context, address string, b barrier, needsDisk func() bool) error {
 	if l.config.Raft.Transport.Unreachable(raft.ServerID(address)) { // do not wait for the timeout
 		return errs.ErrUnreachable
 	}
@@ -260,16 +297,19 @@ func (l *Leader) checkStandby(ctx context.Context, address string, barrier uint6
 	switch h, err := l.Hello(ctx, address); {
 	case err != nil:
 		return err
-	case h.Leaving, h.InMemory && needsDisk(): // a restart must not move the votes off the disks
+	case isIneligible(h, needsDisk):
 		return errIneligible
 	case h.Waiting: // a new process at this address, which is not admitted yet
 		return errs.ErrNotMember
 	}
 
-	if err := l.awaitStored(ctx, address, barrier); err != nil {
+	if err := l.awaitStored(ctx, address, b); err != nil {
 		return err
 	}
-	return l.AwaitReplicated(ctx, address) // its admission too, see awaitCanVote
+
+	applied := min(b.index, l.config.State.Applied()) // the state machine does not see raft's barriers
+	admitted, _ := l.config.State.Admitted(address)   // it cannot vote without that, see awaitCanVote
+	return l.config.Replica.WaitAppliedAt(ctx, address, max(applied, admitted.Index))
 }
 
 // prepareStep returns the configuration change for first, or for the removal c if first is zero.
@@ -281,11 +321,13 @@ func (l *Leader) prepareStep(
 	case !member:
 		return consensus.Change{}, nil
 	case first.Kind == placement.Promote:
-		return consensus.Change{Kind: consensus.AddVoter, Server: first.Address}, nil
+		return consensus.Change{Kind: consensus.AddVoter, Server: first.Address, More: true}, nil
 	case first.Kind == placement.Demote:
-		return consensus.Change{Kind: consensus.DemoteVoter, Server: first.Address}, l.recordStandby(ctx, first.Address)
+		demotion := consensus.Change{Kind: consensus.DemoteVoter, Server: first.Address, More: true}
+		return demotion, l.recordStandby(ctx, first.Address)
 	case c.Address == l.config.Address:
-		return consensus.Change{}, errRemovesLeader
+		// The handover takes its turn like a change. Otherwise it would abort another voter's step.
+		return consensus.Change{}, l.handOver(ctx)
 	case s.Suffrage == raft.Voter:
 		return removal, l.checkQuorumWithout(ctx, servers, c)
 	}
@@ -333,4 +375,43 @@ func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 			errs.ErrQuorum, c.Address, len(remaining))
 	}
 	return err
+}
+
+// HasSuccessors reports whether the other members could form a quorum without this voter, given
+// time. It counts the voters and the eligible standbys that are reachable, even if they lag. It works
+// on any node.
+func (l *Leader) HasSuccessors(ctx context.Context) bool {
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	ctx, cancel := l.withSyncTimeout(ctx)
+	defer cancel()
+
+	_, hasPolicy := l.config.Policy()
+	members := l.placementMembers(l.config.Address)
+	results, pending := make(chan bool, len(members)), 0
+	for _, m := range members {
+		if m.Voter || m.Standby && hasPolicy {
+			pending++
+			checks.Go(func() { results <- l.couldVote(ctx, m) })
+		}
+	}
+
+	missing := len(votersWithout(l.Servers(), l.config.Address))/2 + 1
+	for ; missing > 0 && missing <= pending; pending-- {
+		if <-results {
+			missing--
+		}
+	}
+	return missing == 0
+}
+
+// couldVote reports whether a member is reachable, and has a vote or may take this node's.
+func (l *Leader) couldVote(ctx context.Context, m placement.Member) bool {
+	if l.config.Raft.IsLeader() && l.config.Raft.Transport.Unreachable(raft.ServerID(m.Address)) {
+		return false // do not wait for the timeout
+	}
+
+	h, err := l.Hello(ctx, m.Address)
+	needsDisk := func() bool { return !l.config.InMemory }
+	return err == nil && (m.Voter || !isIneligible(h, needsDisk))
 }

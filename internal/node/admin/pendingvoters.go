@@ -49,7 +49,7 @@ func votersWithout(servers []raft.Server, addresses ...string) []raft.Server {
 // promoteOrDefer promotes a node that has joined on startup, if enough voters are responsive.
 // Otherwise it records the node as a pending voter: a nonvoter that the leader promotes later.
 func (l *Leader) promoteOrDefer(ctx context.Context, address string) error {
-	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
+	return l.Reconfigure(ctx, address, func(servers []raft.Server) (consensus.Change, error) {
 		promote, err := promotion(servers, address)
 		if alreadyVoter := promote == (consensus.Change{}); err != nil || alreadyVoter {
 			return promote, err

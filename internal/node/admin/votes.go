@@ -24,7 +24,7 @@ func (l *Leader) Promote(ctx context.Context, address string, expected []raft.Se
 	if err := l.CatchUp(ctx, address); err != nil {
 		return err
 	}
-	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
+	return l.Reconfigure(ctx, address, func(servers []raft.Server) (consensus.Change, error) {
 		if !slices.Equal(servers, expected) {
 			return consensus.Change{}, errMembersChanged
 		}
@@ -47,7 +47,7 @@ func (l *Leader) Demote(ctx context.Context, address string, expected []raft.Ser
 	if err := l.recordStandby(ctx, address); err != nil {
 		return err
 	}
-	return l.Reconfigure(ctx, func(servers []raft.Server) (consensus.Change, error) {
+	return l.Reconfigure(ctx, address, func(servers []raft.Server) (consensus.Change, error) {
 		if !slices.Equal(servers, expected) {
 			return consensus.Change{}, errMembersChanged
 		}
@@ -69,9 +69,6 @@ func (l *Leader) handOver(ctx context.Context) error {
 	err := l.HandOver(ctx)
 	if errors.Is(err, errs.ErrQuorum) {
 		return err
-	}
-	if errors.Is(err, errs.ErrPeerRefused) {
-		l.config.OnNoSuccessor(ctx)
 	}
 	return errs.WithCause(consensus.ErrNotLeading, err) // the caller retries
 }

@@ -49,7 +49,7 @@ func TestHeartbeatOfLaterTerm(t *testing.T) {
 
 // addNonvoter adds a nonvoter that is not running.
 func addNonvoter(ctx context.Context, leader *clustertest.Node, address string) error {
-	return leader.Raft.Reconfigure(ctx, func([]raft.Server) (consensus.Change, error) {
+	return leader.Raft.Reconfigure(ctx, "", func([]raft.Server) (consensus.Change, error) {
 		return consensus.Change{Kind: consensus.AddNonvoter, Server: address}, nil
 	})
 }

@@ -128,7 +128,7 @@ func TestNoRetryForUnreachablePeer(t *testing.T) {
 		do   func(c *clustertest.Inspected) error
 	}{
 		{"removed", func(c *clustertest.Inspected) error {
-			return c.Nodes[0].Raft.Reconfigure(c.Ctx, func([]raft.Server) (consensus.Change, error) {
+			return c.Nodes[0].Raft.Reconfigure(c.Ctx, "", func([]raft.Server) (consensus.Change, error) {
 				return consensus.Change{Kind: consensus.RemoveServer, Server: c.Addrs[2]}, nil
 			})
 		}},

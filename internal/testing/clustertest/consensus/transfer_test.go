@@ -97,7 +97,7 @@ func TestTransferLeadershipToSilentVoter(t *testing.T) {
 				if err := n.Raft.Transfer(c.Ctx, c.Addrs[2]); !errors.Is(err, consensus.ErrTransferring) {
 					t.Errorf("a second transfer: got %v, want ErrTransferring", err)
 				}
-				err := n.Raft.Reconfigure(c.Ctx, func([]raft.Server) (consensus.Change, error) {
+				err := n.Raft.Reconfigure(c.Ctx, "", func([]raft.Server) (consensus.Change, error) {
 					return consensus.Change{Kind: consensus.RemoveServer, Server: silent.Address()}, nil
 				})
 				if !errors.Is(err, consensus.ErrTransferring) {
@@ -209,9 +209,9 @@ func TestChangeWithoutEffectNeedsACommit(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithManualElections(t, 3, nil)
 		unchanged := func([]raft.Server) (consensus.Change, error) { return consensus.Change{}, nil }
-		require.NoError(t, c.Nodes[0].Raft.Reconfigure(c.Ctx, unchanged))
+		require.NoError(t, c.Nodes[0].Raft.Reconfigure(c.Ctx, "", unchanged))
 		require.NoError(t, c.Nodes[0].TransferLeadership(c.Ctx, c.Addrs[1]))
-		if err := c.Nodes[0].Raft.Reconfigure(c.Ctx, unchanged); !errors.Is(err, skiff.ErrNoLeader) {
+		if err := c.Nodes[0].Raft.Reconfigure(c.Ctx, "", unchanged); !errors.Is(err, skiff.ErrNoLeader) {
 			t.Errorf("at the former leader: got %v, want ErrNoLeader", err)
 		}
 	})
@@ -224,7 +224,7 @@ func TestNoEntryDuringTransfer(t *testing.T) {
 	for name, appendEntry := range map[string]func(*consensus.Raft, context.Context) error{
 		"barrier": (*consensus.Raft).Barrier,
 		"configuration change": func(r *consensus.Raft, ctx context.Context) error {
-			return r.Reconfigure(ctx, func([]raft.Server) (consensus.Change, error) { return consensus.Change{}, nil })
+			return r.Reconfigure(ctx, "", func([]raft.Server) (consensus.Change, error) { return consensus.Change{}, nil })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -154,33 +154,25 @@ func TestLeaveOnStopWaitsForSuccessorToConnect(t *testing.T) {
 	})
 }
 
-// A true ErrQuorum ends the attempt soon, and leaves no stored intent to leave.
+// If no member could change a refusal, the node does not ask again, and stores no intent to leave.
 func TestRefusedLeaveOnStop(t *testing.T) {
 	t.Parallel()
-	for name, test := range map[string]struct {
-		leads        bool
-		timeout      time.Duration
-		wantAttempts int // each takes one HeartbeatTimeout
-	}{
-		"leader":            {leads: true, timeout: time.Minute, wantAttempts: 2},
-		"leader in a hurry": {leads: true, timeout: 2 * time.Second, wantAttempts: 1},
-		"follower":          {timeout: time.Minute, wantAttempts: 1},
-	} {
+	for name, leads := range map[string]bool{"leader": true, "follower": false} {
 		t.Run(name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c, leader, stopping, down := startWithLeaveOnStop(t)
-				if test.leads {
+				if leads {
 					stopping = leader
 				}
 				c.StopAbruptly(down)
-				ctx, cancel := context.WithTimeout(t.Context(), test.timeout)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 
 				began := time.Now()
 				c.StopWith(stopping, ctx)
 
-				if got := int(time.Since(began) / time.Second); got != test.wantAttempts {
-					t.Errorf("Stop took %v, want the time of %d attempts", time.Since(began), test.wantAttempts)
+				if took := time.Since(began); took >= 2*time.Second {
+					t.Errorf("Stop took %v, want one attempt, which takes the HeartbeatTimeout of 1s", took)
 				}
 				if identity := c.Identity(stopping); strings.Contains(identity, datadir.Leaving) {
 					t.Errorf("got the identity %s, want no intent to leave", identity)

@@ -5,8 +5,12 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
@@ -88,6 +92,32 @@ func TestLeavingVotersPassOnTheirVotes(t *testing.T) {
 		require.NoError(t, c.leave(c.leader))
 		c.leader = c.WaitLeader()
 		c.wantVoters(3, 4, 5)
+	})
+}
+
+// A stopping voter has only seconds to leave, so it must not queue behind the standbys of a scale-down.
+func TestVoterLeavesAheadOfStandbys(t *testing.T) {
+	const leavingStandbys = 16
+	testLeave(t, 1+leavingStandbys, func(t *testing.T, c withStandbys) {
+		c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond})
+		var removals errgroup.Group
+		var removed atomic.Int32
+		for i := range leavingStandbys {
+			removals.Go(func() error {
+				defer removed.Add(1)
+				return c.leave(firstStandby + 1 + i)
+			})
+		}
+		synctest.Wait() // their requests are queued
+
+		require.NoError(t, c.leave(c.x))
+
+		// About one standby is removed before each of the voter's steps, and one after the last.
+		if n, most := int(removed.Load()), leavingStandbys/2; n > most {
+			t.Errorf("%d standbys were removed before the voter, want at most %d", n, most)
+		}
+		require.NoError(t, removals.Wait())
+		c.wantVoters(c.leader, c.y, firstStandby)
 	})
 }
 

@@ -1,0 +1,145 @@
+package placement_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// leavingOnStop also sets the default timeouts, and a RequestTimeout that must not limit Stop.
+var leavingOnStop = skifftest.WithOptions(func(_ int, o *skiff.Options) {
+	o.LeaveOnStop, o.HeartbeatTimeout, o.RequestTimeout = true, 0, 4*time.Second
+})
+
+// threeStandbys are the numbers of the standbys, in a cluster that has three.
+var threeStandbys = []int{firstStandby, firstStandby + 1, firstStandby + 2}
+
+// stopTogether stops nodes with the ten seconds of Node.Run, and returns how long that took.
+func (c withStandbys) stopTogether(nodes ...int) time.Duration {
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
+	defer cancel()
+
+	var stops sync.WaitGroup
+	for _, i := range nodes {
+		node := c.Node(i)
+		stops.Go(func() {
+			if err := node.Stop(ctx); err != nil {
+				c.t.Errorf("stop node %d: %v", i, err)
+			}
+		})
+	}
+	stops.Wait()
+	return time.Since(began)
+}
+
+// stall makes the next sync of a node's log take d.
+func (c withStandbys) stall(i int, d time.Duration) {
+	c.SlowDisk(i, d)
+	time.AfterFunc(d/2, func() { c.HealDisk(i) })
+}
+
+// keepWriting puts ten keys a second, until stop is called.
+func (c withStandbys) keepWriting() (stop func()) {
+	ctx, cancel := context.WithCancel(c.t.Context())
+	db := c.Client().WithContext(ctx)
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+			_ = db.Put([]byte("load"), nil, nil)
+		}
+	})
+	return func() { cancel(); writer.Wait() }
+}
+
+func (c withStandbys) wantQuorumAt(i int) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
+	defer cancel()
+	require.NoError(c.t, c.DB(i).WithContext(ctx).Put([]byte("k"), nil, nil))
+}
+
+func TestLastVoterWaitsForStalledStandbys(t *testing.T) {
+	testLeave(t, 3, func(t *testing.T, c withStandbys) {
+		for _, i := range threeStandbys {
+			c.stall(i, 6*time.Second)
+		}
+		c.stopTogether(c.leader, c.x, c.y)
+		c.wantQuorumAt(firstStandby)
+	}, leavingOnStop)
+}
+
+// With syncs of 400 ms, a standby lags by about the second that a removal waits for it. With 700 ms,
+// it is never in time.
+func TestVotesPassToLaggingStandbys(t *testing.T) {
+	for _, sync := range []time.Duration{400 * time.Millisecond, 700 * time.Millisecond} {
+		t.Run(sync.String(), func(t *testing.T) {
+			testLeave(t, 3, func(t *testing.T, c withStandbys) {
+				for _, i := range threeStandbys {
+					c.SlowDisk(i, sync)
+					defer c.HealDisk(i)
+				}
+				defer c.keepWriting()()
+				time.Sleep(time.Second)
+
+				c.stopTogether(c.leader, c.x, c.y)
+				c.wantQuorumAt(firstStandby)
+			}, leavingOnStop)
+		})
+	}
+}
+
+func TestFollowerBesideLostVoterWaitsForStalledStandby(t *testing.T) {
+	testLeave(t, 1, func(t *testing.T, c withStandbys) {
+		c.Kill(c.y)
+		c.stall(firstStandby, 4*time.Second)
+		c.stopTogether(c.x)
+		c.wantVoters(c.leader, firstStandby)
+	}, leavingOnStop)
+}
+
+// The voter keeps its vote and stores no intent to leave, so its restart restores the quorum.
+func TestStoppingVoterGivesUpOnHungStandby(t *testing.T) {
+	for name, leads := range map[string]bool{"last voter": true, "follower beside a lost voter": false} {
+		t.Run(name, func(t *testing.T) {
+			testLeave(t, 1, func(t *testing.T, c withStandbys) {
+				stopping := c.x
+				c.Kill(c.y)
+				if leads {
+					stopping = c.leader
+					require.NoError(t, c.leave(c.y, skiff.ForceLeave))
+					require.NoError(t, c.leave(c.x, skiff.ForceLeave))
+				}
+				c.Settle(firstStandby) // it lacks no write when it hangs
+				c.SlowDisk(firstStandby, time.Minute)
+				defer c.HealDisk(firstStandby)
+				warnings := c.Node(stopping).Subscribe(16, skiff.KindWarning)
+
+				c.stopTogether(stopping)
+
+				if err := clustertest.NextOf[skiff.Warning](t, warnings).Err; !errors.Is(err, skiff.ErrQuorum) {
+					t.Errorf("got the warning %q, want ErrQuorum, which clears the intent", err)
+				}
+				if votes := c.votes(); slices.Contains(votes, firstStandby) {
+					t.Errorf("the voters are %v, want the hung standby not among them", votes)
+				}
+			}, leavingOnStop)
+		})
+	}
+}
+
+func TestLastVoterDoesNotWaitForStoppingStandbys(t *testing.T) {
+	testLeave(t, 3, func(t *testing.T, c withStandbys) {
+		if took := c.stopTogether(c.Members()...); took > 2*time.Second {
+			t.Errorf("all nodes have stopped after %v, want at most 2s", took)
+		}
+	}, leavingOnStop)
+}
