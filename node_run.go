@@ -11,6 +11,11 @@ import (
 const (
 	runStopTimeout = 10 * time.Second // for the leadership transfer and the last fsync
 	runRepairGrace = time.Minute      // for the function of Run to return before a repair
+
+	// runLeaveTimeout replaces runStopTimeout if the node may have a vote to pass on, because giving up
+	// can cost the quorum. With the 11 s that web.Serve gives to requests, it fits into the 30 s of a
+	// Kubernetes pod.
+	runLeaveTimeout = 18 * time.Second
 )
 
 // Run starts the node, calls fn, and stops the node when fn has returned or panicked. Use it
@@ -31,8 +36,8 @@ const (
 // fn must then wait for its goroutines and return, because Run waits for it without a limit. Unless
 // the node has stopped, it serves until fn returns. So fn can finish its work, with a context from
 // [context.WithoutCancel] that has a timeout. Stop then gets a new context with a deadline of ten
-// seconds. If fn delays a repair for a minute, the node fails ([ErrFailed]), so that a liveness
-// probe notices.
+// seconds, or 18 with [Options.LeaveOnStop] and without [Options.Nonvoter]. If fn delays a repair for
+// a minute, the node fails ([ErrFailed]), so that a liveness probe notices.
 //
 // If fn returns before its context is canceled, that also ends Run. A restart takes a voter down
 // for a while, so fn should retry after temporary errors, such as [ErrNotApplied] or [ErrCorrupt].
@@ -216,7 +221,11 @@ func (r *runner) rejoinsAfter(removal error) bool {
 
 // stop stops the node, and adds the error of that to the result of Run.
 func (r *runner) stop(ctx context.Context, result error) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), runStopTimeout)
+	timeout := runStopTimeout
+	if o := r.node.options; o.LeaveOnStop && !o.Nonvoter {
+		timeout = runLeaveTimeout
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout) // no grace: the supervisor gives none
 	defer cancel()
 	result = errors.Join(result, r.node.Stop(ctx))
 

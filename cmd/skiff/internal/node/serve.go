@@ -20,8 +20,14 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// stopTimeout bounds a node's graceful shutdown, including its leadership transfer.
-const stopTimeout = 10 * time.Second
+// stopTimeout bounds a node's graceful shutdown, including its leadership transfer. As in
+// skiff.Node.Run, a node that may have a vote to pass on gets longer.
+func stopTimeout(o skiff.Options) time.Duration {
+	if o.LeaveOnStop && !o.Nonvoter {
+		return 18 * time.Second
+	}
+	return 10 * time.Second
+}
 
 const serveHelp = `Run a node at ADDRESS, a HOST:PORT or multiaddr that the other nodes can reach. On SIGINT, SIGTERM
 or SIGHUP the node transfers its leadership and stops. A second SIGINT or SIGTERM exits at once,
@@ -257,7 +263,7 @@ func (s *nodeServer) runNode(ctx context.Context) (started bool, err error) {
 
 	cancelJobs()
 	jobs.Wait()
-	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout(o))
 	defer cancel()
 	return true, errors.Join(err, node.Stop(stopCtx))
 }
