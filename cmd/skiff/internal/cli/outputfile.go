@@ -118,6 +118,8 @@ func (e *Env) Unmute() {
 func CreateOutput(path string) (*OutputFile, error) {
 	old, err := os.Stat(path)
 	switch {
+	case path == "": // an unset shell variable; Commit would take the file for a device
+		return nil, Usagef("the name of the output file is empty")
 	case errors.Is(err, fs.ErrNotExist): // a new file; old is nil
 	case err != nil:
 		return nil, err

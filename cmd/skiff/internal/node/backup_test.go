@@ -214,3 +214,18 @@ func size(file string) int64 {
 	}
 	return info.Size()
 }
+
+// A script runs 'skiff backup "$FILE"', and FILE is not set.
+func TestOutputWithAnEmptyName(t *testing.T) {
+	t.Chdir(t.TempDir())
+	c := clitest.Single(t)
+
+	for _, command := range []string{"backup", "dump"} {
+		if r := c.Run(t, command, ""); r.Code != 2 || !strings.Contains(r.Stderr, "is empty") {
+			t.Errorf("%s: got %+v, want exit code 2 and an error that the name is empty", command, r)
+		}
+	}
+	if files, err := os.ReadDir("."); err != nil || len(files) > 0 {
+		t.Errorf("the working directory has %v, %v; want no file", files, err)
+	}
+}
