@@ -82,7 +82,11 @@ func newDumpLines(in *cli.Lines, checkOrigin func(dumpOrigin) error) *dumpLines 
 //
 // Test for the end with ==. An error of checkOrigin can wrap the io.EOF of a closed connection.
 func (d *dumpLines) Next() ([]byte, error) {
+	// On Windows, Python's csv module ends a row with CR CR LF, unless the file has newline="". Each
+	// format has a way to quote or escape a CR that belongs to a key or a value.
 	line, err := d.Lines.Next()
+	line = bytes.TrimRight(line, "\r")
+
 	switch {
 	case errors.Is(err, io.EOF) && d.Number == 0:
 		return nil, fmt.Errorf("%s is empty: the dump that should be there has failed", d.Name)

@@ -54,8 +54,8 @@ input.
 
 Without --format, the extension .tsv or .csv (also before .gz) selects the
 format, unless the content is JSON. FILE can also be a backup from
-'skiff backup'; only its keys are imported. Empty lines are skipped, and a
-trailing carriage return is removed.
+'skiff backup'; only its keys are imported. Empty lines are skipped, and
+trailing carriage returns are removed.
 
 Existing keys: those in the file are overwritten, even if their values are
 newer. Others are kept. --if-absent writes only missing keys, including those

@@ -56,3 +56,32 @@ func TestNodeFileWithSpacesAndCRLineEnds(t *testing.T) {
 	clitest.On("file:"+file).OK(t, "get", "k")
 	clitest.On().With("get k\n").OK(t, "shell", "--node", "file:"+file)
 }
+
+// On Windows, Python's csv.writer ends each row with CR CR LF unless its file has newline="".
+func TestDoubledCRLineEnds(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ name, format, in string }{
+		{name: "the value is last", format: "csv", in: "key,value\r\r\na,1\r\r\n"},
+		{name: "the key is last", format: "csv", in: "value,key\r\r\n1,a\r\r\n"},
+		{name: "quoted cells", format: "csv", in: "\"key\",\"value\"\r\r\n\"a\",\"1\"\r\r\n"},
+		{name: "tabs", format: "tsv", in: "a\t1\r\r\n"},
+	} {
+		c := clitest.Single(t)
+		c.With(test.in).OK(t, "load", "-", "--format", test.format)
+		if got, want := c.OK(t, "scan"), "a\t1\n"; got != want {
+			t.Errorf("%s: scan prints %q, want %q", test.name, got, want)
+		}
+	}
+}
+
+// A CR that is quoted or escaped is part of the value, also at the end of a line.
+func TestValueThatEndsInCR(t *testing.T) {
+	t.Parallel()
+	for format, in := range map[string]string{"csv": "key,value\r\r\na,\"1\r\"\r\r\n", "tsv": "a\t1\\r\r\r\n"} {
+		c := clitest.Single(t)
+		c.With(in).OK(t, "load", "-", "--format", format)
+		if got, want := c.OK(t, "get", "a", "-o", "raw"), "1\r"; got != want {
+			t.Errorf("%s: the value is %q, want %q", format, got, want)
+		}
+	}
+}
