@@ -8,6 +8,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/web"
 )
 
 // failedNode is a node that has failed.
@@ -59,6 +60,24 @@ func TestProbesOfNodesThatAreNotReady(t *testing.T) {
 			if w.Code != want.status || w.Body.String() != want.body {
 				t.Errorf("%s of a node that is %s: got %d %q, want %d %q",
 					path, test.state, w.Code, w.Body, want.status, want.body)
+			}
+		}
+	}
+}
+
+// HAProxy 2.6 sends OPTIONS for "option httpchk /readyz".
+func TestProbesAtTheAPIPortWithEachMethod(t *testing.T) {
+	t.Parallel()
+	unstarted, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true})
+	require.NoError(t, err)
+	handler := withProbes(failedNode{}, web.Handler(unstarted.DB(), web.Options{}))
+
+	for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodOptions} {
+		for _, path := range []string{"/healthz", "/readyz"} {
+			w := httptest.NewRecorder()
+			handler.ServeHTTP(w, httptest.NewRequest(method, "http://localhost"+path, nil))
+			if w.Code != http.StatusServiceUnavailable {
+				t.Errorf("%s %s of a failed node: got %d, want 503", method, path, w.Code)
 			}
 		}
 	}
