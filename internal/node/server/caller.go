@@ -38,12 +38,13 @@ func (s *Server) callerOf(info rpc.ClientInfo) access.Caller {
 	return caller
 }
 
-// isMember reports whether a client has presented a member's certificate.
+// isMember reports whether a client has presented a member's certificate. The node's own counts even
+// before the node knows the members, because a connection keeps the identity that it starts with.
 func (s *Server) isMember(c *secure.Accepted) bool {
 	if !c.HasCertificate() {
 		return false
 	}
-	for _, addr := range s.node.Members() {
+	for _, addr := range append([]string{s.node.Address}, s.node.Members()...) {
 		if c.CheckMember(addr) == nil {
 			return true
 		}

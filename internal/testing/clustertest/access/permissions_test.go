@@ -142,6 +142,26 @@ func TestClientWithCertificateOfFormerMember(t *testing.T) {
 	})
 }
 
+// A backup job uses its machine's certificate, and connects while that node is still empty.
+func TestClientWithCertificateOfAnEmptyNode(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, a := clustertest.NewWithRoles(t, 3, nil)
+		c.StopAbruptly(0)
+		c.Wipe(0)
+		c.Isolate(0)
+		c.Start(0)
+
+		db, err := c.DialWith(a.MemberTLS(c.Addrs[0]))
+		require.NoError(t, err)
+		defer db.Close()
+
+		c.Net.Heal()
+		c.WaitReady()
+		require.NoError(t, db.Put([]byte("k"), nil, nil))
+	})
+}
+
 // A write's token can still be resolved after the writer's role has been removed.
 func TestResolveWithoutRole(t *testing.T) {
 	t.Parallel()
