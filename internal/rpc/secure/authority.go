@@ -51,6 +51,9 @@ func LoadAuthority(p Pair) (*Authority, error) {
 	return &Authority{c.Leaf, key}, nil
 }
 
+// Until returns when the CA's certificate expires.
+func (a *Authority) Until() time.Time { return a.certificate.NotAfter }
+
 // Member issues a member certificate that is valid for hosts, which are DNS names or IP addresses.
 func (a *Authority) Member(hosts []string, lifetime time.Duration) (Pair, error) {
 	template := &x509.Certificate{

@@ -74,7 +74,7 @@ nodes: anyone who has it can issue certificates.`,
 					}
 				}
 
-				ca, err := f.loadCA()
+				ca, err := f.loadIssuer(e, hosts[0])
 				if err != nil {
 					return err
 				}
@@ -88,7 +88,7 @@ nodes: anyone who has it can issue certificates.`,
 			Args:    cobra.ExactArgs(1),
 			Example: "  skiff cert client app --days 90",
 			RunE: func(_ *cobra.Command, args []string) error {
-				ca, err := f.loadCA()
+				ca, err := f.loadIssuer(e, args[0])
 				if err != nil {
 					return err
 				}
@@ -116,8 +116,13 @@ func (f *certFiles) paths(name string) (cert, key string) {
 	return filepath.Join(f.dir, name+".pem"), filepath.Join(f.dir, name+"-key.pem")
 }
 
-// loadCA reads the certificate authority from ca.pem and ca-key.pem.
-func (f *certFiles) loadCA() (*secure.Authority, error) {
+// loadIssuer reads the certificate authority from ca.pem and ca-key.pem, to issue the pair with the
+// given name.
+func (f *certFiles) loadIssuer(e *cli.Env, name string) (*secure.Authority, error) {
+	if lower := strings.ToLower(name); lower == "ca" || lower == "ca-key" { // macOS and Windows ignore the case
+		return nil, cli.Usagef("the files of %q would overwrite the CA's key: choose another name", name)
+	}
+
 	certFile, keyFile := f.paths("ca")
 	cert, err := secure.ReadPEM(certFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -131,6 +136,12 @@ func (f *certFiles) loadCA() (*secure.Authority, error) {
 	a, err := secure.LoadAuthority(secure.Pair{Cert: cert, Key: key})
 	if err != nil {
 		return nil, fmt.Errorf("%s with %s: %w", certFile, keyFile, err)
+	}
+
+	// This is no error, because the nodes may trust a newer CA certificate with the same key.
+	if time.Now().After(a.Until()) {
+		fmt.Fprintf(e.Stderr, "warning: the CA in %s expired at %s; unless it was renewed with the same key, "+
+			"create a new CA, and replace all certificates\n", certFile, a.Until().Format(time.RFC3339))
 	}
 	return a, nil
 }

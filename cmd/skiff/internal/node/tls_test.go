@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -296,5 +297,36 @@ func TestCertForAThousandYears(t *testing.T) {
 	require.NoError(t, err)
 	if years := pair.Leaf.NotAfter.Year() - pair.Leaf.NotBefore.Year(); years < 292 {
 		t.Errorf("the certificate is valid for %d years, want 292", years)
+	}
+}
+
+// A renewal script loops over the sites us, ca and eu.
+func TestCertNamedLikeTheCA(t *testing.T) {
+	t.Parallel()
+	dir, _, _ := clitest.MakeCertificates(t)
+	c := &clitest.CLI{}
+
+	for _, kind := range []string{"client", "node"} {
+		for _, name := range []string{"ca", "CA", "ca-key"} {
+			if r := c.Run(t, "cert", kind, name, "--dir", dir, "--replace"); r.Code != 2 {
+				t.Errorf("cert %s %s: got %+v, want exit code 2", kind, name, r)
+			}
+		}
+	}
+	c.OK(t, "cert", "client", "eu", "--dir", dir) // needs the CA's key
+}
+
+// The certificate is still issued, because the CA may have been renewed with the same key.
+func TestCertFromAnExpiredCA(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	_, ca, err := secure.NewAuthority("old", -time.Minute)
+	require.NoError(t, err)
+	clitest.Write(t, filepath.Join(dir, "ca.pem"), string(ca.Cert))
+	clitest.Write(t, filepath.Join(dir, "ca-key.pem"), string(ca.Key))
+
+	r := (&clitest.CLI{}).Run(t, "cert", "node", "a.example", "--dir", dir)
+	if r.Code != 0 || !strings.Contains(r.Stderr, "expired at") {
+		t.Errorf("got %+v, want exit code 0, and a warning that the CA has expired", r)
 	}
 }
