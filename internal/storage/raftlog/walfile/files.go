@@ -6,6 +6,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft-wal/types"
@@ -18,12 +19,14 @@ import (
 // osFiles implements types.VFS. If no file descriptor is free, it waits for one.
 type osFiles struct{}
 
-// ListDir implements types.VFS.
-func (osFiles) ListDir(dir string) ([]string, error) {
+// ListDir implements types.VFS. It omits hidden files. macOS adds an AppleDouble file ._NAME.wal in
+// archives and on some volumes, which raft-wal v0.4.2 reports as corruption (segment/filer.go).
+func (osFiles) ListDir(dir string) (names []string, _ error) {
 	entries, err := os.ReadDir(dir)
-	names := make([]string, len(entries))
-	for i, e := range entries {
-		names[i] = e.Name()
+	for _, e := range entries {
+		if !strings.HasPrefix(e.Name(), ".") {
+			names = append(names, e.Name())
+		}
 	}
 	return names, err
 }

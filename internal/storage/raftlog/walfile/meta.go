@@ -162,10 +162,10 @@ func checkKey(bucket string, key, _ []byte) error {
 // checkNoSegments is called when the metadata is empty. It returns an error if dir contains segment
 // files nevertheless, which would otherwise be deleted as leftovers.
 func checkNoSegments(dir, file string) error {
-	entries, err := os.ReadDir(dir) // filepath.Glob would hide an I/O error
-	for _, e := range entries {
-		if filepath.Ext(e.Name()) == ".wal" {
-			return damaged(file, "the metadata does not list segment %s", filepath.Join(dir, e.Name()))
+	names, err := osFiles{}.ListDir(dir) // filepath.Glob would hide an I/O error
+	for _, name := range names {
+		if filepath.Ext(name) == ".wal" {
+			return damaged(file, "the metadata does not list segment %s", filepath.Join(dir, name))
 		}
 	}
 	return err

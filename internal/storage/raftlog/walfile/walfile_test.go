@@ -419,3 +419,23 @@ func FuzzDecodeState(f *testing.F) {
 		}
 	})
 }
+
+// GNU tar extracts an archive from macOS with a file ._NAME beside each file that had attributes.
+func TestAppleDoubleFilesAreIgnored(t *testing.T) {
+	dir := t.TempDir()
+	o := mustOpen(t, dir, false)
+	o.append(t, 1, 20)
+	o.close(t)
+
+	for name := range tree(t, dir) {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "._"+name), []byte("attributes"), 0o600))
+	}
+
+	for _, readOnly := range []bool{true, false} {
+		o := mustOpen(t, dir, readOnly)
+		if first, last := entries(t, o); first != 1 || last != 20 {
+			t.Errorf("read-only %v: entries %d to %d, want 1 to 20", readOnly, first, last)
+		}
+		o.close(t)
+	}
+}
