@@ -32,6 +32,7 @@ var noisyMessages = map[string]struct{ debugOnly bool }{
 	"pipelining replication":                    {debugOnly: true},
 	"aborting pipeline replication":             {debugOnly: true},
 	"peer has newer term, stopping replication": {debugOnly: true},
+	"skipping application of old log":           {debugOnly: true}, // after a restart, if no entry is new
 
 	"heartbeat timeout reached, starting election":           {},
 	"Election timeout reached, restarting election":          {},

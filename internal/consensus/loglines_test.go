@@ -113,7 +113,6 @@ func TestRedundantRaftLogLines(t *testing.T) {
 		"pre-vote is disabled because it is not supported by the Transport",
 		"previous log term mis-match",
 		"restore committed logs enabled but log store does not support it",
-		"skipping application of old log",
 		"target does not support pre-vote RPC, treating as granted",
 		"unable to get address for server, using fallback address",
 	} {

@@ -266,12 +266,13 @@ func (s waitState) unheardError(leader string) error {
 }
 
 // staleDNSHint returns an error suffix for a node that the others cannot reach, or "" if they do not
-// find it through DNS.
+// find it through DNS. A node resolves its own name only once, when it starts to listen.
 func staleDNSHint(self string) string {
 	if !strings.HasPrefix(self, "/dns") {
 		return ""
 	}
-	return " If its IP address is new, as in a replaced pod, wait until their DNS caches expire; otherwise open its port"
+	return " If its IP address has changed since it started, restart it." +
+		" If the address is new, as in a replaced pod, wait until their DNS caches expire; otherwise open its port"
 }
 
 // unheardLeader returns a peer that claims to lead a cluster that includes this node, although this

@@ -285,7 +285,8 @@ func TestUnreachableNodeWithAHostNameSuspectsDNS(t *testing.T) {
 			Recent:   true,
 			Failure:  func(string) error { return nil },
 		}).Error()
-		if !strings.Contains(got, "nothing arrives here") || strings.Contains(got, "DNS") != want {
+		if !strings.Contains(got, "nothing arrives here") || strings.Contains(got, "DNS") != want ||
+			strings.Contains(got, "restart it") != want {
 			t.Errorf("got %q, want a hint about DNS: %t", got, want)
 		}
 	}

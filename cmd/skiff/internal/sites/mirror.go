@@ -206,7 +206,7 @@ promoted while the command runs, those two flags no longer apply.`,
 	flags := cmd.Flags()
 	endpoints := addTargetFlags(e, cmd)
 	endpoints.addSourceFlags(flags)
-	r := mirrorCommand{e: e, endpoints: endpoints, selection: addSelectionFlags(flags)}
+	r := mirrorCommand{e: e, endpoints: endpoints, selection: addSelectionFlags(e, flags)}
 	flags.BoolVar(&r.options.Once, "once", false,
 		"exit when the target has everything that the source had at the start")
 	flags.DurationVar(&r.every, "every", 0, "connect at this `interval`, catch up, and disconnect")
@@ -225,14 +225,15 @@ promoted while the command runs, those two flags no longer apply.`,
 // mirrorSelection holds the flags that select which keys a mirror copies, and whether it may delete
 // keys in the target.
 type mirrorSelection struct {
+	e              *cli.Env
 	flags          *pflag.FlagSet
 	prefix         string
 	exclude        []string
 	merge, replace bool
 }
 
-func addSelectionFlags(flags *pflag.FlagSet) *mirrorSelection {
-	s := &mirrorSelection{flags: flags}
+func addSelectionFlags(e *cli.Env, flags *pflag.FlagSet) *mirrorSelection {
+	s := &mirrorSelection{e: e, flags: flags}
 	flags.StringVar(&s.prefix, "prefix", "", "replicate the keys with this `prefix`")
 	flags.StringArrayVar(&s.exclude, "exclude", nil, "skip the keys with this `prefix`; may be repeated")
 	flags.BoolVar(&s.merge, "merge", false, "keep target keys that the source does not have")
@@ -248,6 +249,9 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 	if s.flags.Changed("exclude") {
 		o.Exclude = nil
 		for _, x := range s.exclude {
+			if strings.HasSuffix(x, "*") || strings.Contains(x, ",") { // the mirror would copy what should stay behind
+				fmt.Fprintf(s.e.Stderr, "warning: --exclude %q is one literal prefix, not a pattern or a list\n", x)
+			}
 			o.Exclude = append(o.Exclude, []byte(x))
 		}
 	}

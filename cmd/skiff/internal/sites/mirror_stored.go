@@ -90,7 +90,7 @@ To update a mirror, add it again. Omitted flags keep their values, except
 	var from []string
 	cli.AddList(flags, &from, "from", "", "node `addresses` of the source cluster")
 	tlsFlags := addRemoteTLSFlags(flags, "from", "source")
-	selection := addSelectionFlags(flags)
+	selection := addSelectionFlags(e, flags)
 	into := flags.String("into", "", "key `prefix` in the target (default: the same as in the source)")
 	rate := flags.Int64("rate", 0, "rate limit in `bytes` per second (0: no limit)")
 
