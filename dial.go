@@ -23,7 +23,8 @@ type DialOptions struct {
 	TLS       *TLS // CertFile and KeyFile may be empty if Token is set
 
 	// Token is an access token, which authenticates the client as a role without a certificate; see
-	// [Cluster.NewToken]. It requires TLS.
+	// [Cluster.NewToken]. It requires TLS, and takes precedence over a client's certificate. With a
+	// member's certificate it is ignored: the client has full access, and the node logs a warning.
 	Token string
 
 	// RPCTimeout is as in [Options]. If a node does not respond to a request for about this long,

@@ -2,8 +2,10 @@ package server
 
 import (
 	"maps"
+	"net"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
@@ -20,6 +22,7 @@ func (s *Server) callerOf(info rpc.ClientInfo) access.Caller {
 		caller = access.Client("")
 	case s.isMember(info.Secured): // a member's certificate grants all permissions
 		caller = ""
+		s.warnOfIgnoredToken(info)
 	case info.Token != "":
 		caller = access.ClientWithToken(access.HashToken(info.Token))
 	case access.CheckName(info.Secured.Name()) == nil: // the certificate's name is the role
@@ -50,6 +53,24 @@ func (s *Server) isMember(c *secure.Accepted) bool {
 		}
 	}
 	return false
+}
+
+// warnOfIgnoredToken warns, once per hour for each host, if a client with a member's certificate has
+// sent an access token too. Its operator probably expects the token's permissions. But released
+// versions grant all, and scripts may rely on that.
+func (s *Server) warnOfIgnoredToken(info rpc.ClientInfo) {
+	if info.Token == "" {
+		return
+	}
+
+	from := info.Secured.RemoteAddr().String()
+	if host, _, err := net.SplitHostPort(from); err == nil {
+		from = host
+	}
+	if s.warned.First(from, time.Hour) {
+		s.node.Logger.Warn("access token is ignored: a client with a member's certificate has full access; "+
+			"to restrict it to the token's role, remove its certificate", "from", from, "certificate", info.Secured.Name())
+	}
 }
 
 // credentialChecks tracks the connections whose credentials can become invalid without a change to

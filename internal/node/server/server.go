@@ -24,6 +24,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/node/database"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -35,7 +36,8 @@ type Server struct {
 	node        Node
 	memory      *memory
 	credentials credentialChecks
-	draining    atomic.Bool // see RedirectViews
+	draining    atomic.Bool          // see RedirectViews
+	warned      logutil.RepeatFilter // see warnOfIgnoredToken
 }
 
 // New returns a server without connections.

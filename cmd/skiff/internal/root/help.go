@@ -47,7 +47,8 @@ override variables, and variables override the file.
 
 --tls-member-name and --tls-allow-plain work the same way. SKIFF_TOKEN holds an
 access token. There is no flag for the token itself; --token-file reads it from
-a file. In address lists, lines that start with # are comments.
+a file. A token does not restrict a client that has a member's certificate.
+In address lists, lines that start with # are comments.
 
 Durations have the units d (24 hours), h, m, s and ms, as in 7d or 1m30s.
 
