@@ -37,13 +37,24 @@ groups:
         annotations:
           summary: The nodes of {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }} are in different clusters, and each may accept writes
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#split-brain
-      # The minimum count keeps an idle cluster from alerting on one or two failures.
+      # Two clusters with the same labels hide each other's failures from the other rules. Only
+      # leaders export this metric, and the inner count merges a leader that is scraped twice.
+      - alert: SkiffSeveralLeaders
+        expr: count by (job, group) (count by (job, group, node, namespace) (skiff_reached_voters)) > 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Several clusters have the labels of {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }}, or it has a split brain
+          runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#several-leaders
+      # The minimum count keeps an idle cluster from alerting on one or two failures. A short outage
+      # stays in the windows for five minutes, so "for" has to be longer.
       - alert: SkiffWritesFail
         expr: |
           sum by (job, group) (rate(skiff_writes_total{outcome=~"not_applied|unknown"}[5m]))
             / sum by (job, group) (rate(skiff_writes_total[5m])) > 0.05
           and sum by (job, group) (increase(skiff_writes_total{outcome=~"not_applied|unknown"}[5m])) >= 5
-        for: 5m
+        for: 7m
         labels:
           severity: critical
         annotations:
@@ -72,6 +83,26 @@ groups:
         annotations:
           summary: The node {{ $labels.node }} of the cluster {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }} is down
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-node-is-down
+      # Each start resets the "for" of the other rules, so they miss a crash loop.
+      - alert: SkiffNodeRestarts
+        expr: resets(skiff_uptime_seconds[30m]) > 3
+        labels:
+          severity: warning
+        annotations:
+          summary: The node {{ $labels.node }} has restarted {{ $value }} times in 30 minutes
+          runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-node-keeps-restarting
+      # A rollout takes up to one election per member, because standbys become voters. The last line
+      # ignores a single jump of the term, as after a restore.
+      - alert: SkiffFrequentElections
+        expr: |
+          max by (job, group) (skiff_term) - max by (job, group) (skiff_term offset 15m)
+            > 10 + max by (job, group) (sum without (voter) (skiff_members offset 15m))
+          and max by (job, group) (changes(skiff_term[15m])) > 3
+        labels:
+          severity: warning
+        annotations:
+          summary: The cluster {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }} has had {{ $value }} elections in 15 minutes
+          runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#frequent-elections
       - alert: SkiffVoterAway
         expr: skiff_reached_voters < ignoring (voter) skiff_members{voter="true"}
         for: 5m
@@ -109,6 +140,14 @@ groups:
         annotations:
           summary: The node {{ $labels.node }} has only {{ humanize1024 $value }}B of free disk space
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#disk-space-is-low
+      - alert: SkiffDiskSlow
+        expr: histogram_quantile(0.99, rate(skiff_log_sync_latency_seconds_bucket[5m])) > 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The node {{ $labels.node }} takes up to {{ humanizeDuration $value }} to sync its log
+          runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-disk-is-slow
       - alert: SkiffStateDamaged
         expr: skiff_state_damaged == 1
         for: 10m

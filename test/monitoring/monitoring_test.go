@@ -66,6 +66,31 @@ var troubles = map[string]scenario{
 	},
 	"1% of the writes fail": {nodes: 1, lasts: 12 * time.Minute, writes: 1000, failures: 10},
 	"two writes in five minutes fail, and there are no others": {nodes: 1, lasts: 20 * time.Minute, writes: 2, failures: 2},
+	"a client retries during a short outage":                   {nodes: 3, lasts: 10 * time.Minute, prepare: writeDuringOutage},
+	"a rolling restart":                                        {nodes: 3, lasts: 10 * time.Minute, prepare: restartAll},
+	"a node is in a crash loop": {
+		nodes:  3,
+		lasts:  10 * time.Minute,
+		each:   crashThirdEachMinute,
+		alerts: []string{"SkiffNodeRestarts warning " + third},
+	},
+	"the leader changes all the time": {
+		nodes:  3,
+		lasts:  16 * time.Minute,
+		each:   isolateLeader,
+		alerts: []string{"SkiffFrequentElections warning"},
+	},
+	"the term jumps, as after a restore": {
+		nodes:   1,
+		lasts:   16 * time.Minute,
+		prepare: restartRapidly,
+	},
+	"two clusters share a job": {
+		nodes:   1,
+		lasts:   6 * time.Minute,
+		prepare: addOtherCluster,
+		alerts:  []string{"SkiffSeveralLeaders warning"},
+	},
 	"a disk fails": {
 		nodes:   3,
 		lasts:   10 * time.Minute,
@@ -135,6 +160,13 @@ var troubles = map[string]scenario{
 		lasts:   2 * time.Minute,
 		prepare: splitOffThird,
 		alerts:  []string{"SkiffSplitBrain critical"},
+	},
+	"a disk is slow": {
+		nodes:     1,
+		lasts:     11 * time.Minute,
+		syncDelay: 1500 * time.Millisecond,
+		each:      func(c *clustertest.Cluster) { c.Put(0, "k") },
+		alerts:    []string{"SkiffDiskSlow warning " + first},
 	},
 	"a state is corrupt": {
 		nodes:  1,
@@ -330,6 +362,19 @@ func TestDashboard(t *testing.T) {
 		if got := s.query(t, engine, queries["Elections"][0], end); len(got) != 1 || got[0].F != want {
 			t.Errorf("%v: %v elections, want %v", c, got, want)
 		}
+	}
+}
+
+// A member that is down must show as a gap between the two lines of the panel.
+func TestDashboardCountsMembersThatAreDown(t *testing.T) {
+	t.Parallel()
+	s := scenario{nodes: 3, lasts: time.Minute, prepare: kill(2)}.observe(t)
+
+	engine, end := newEngine(t), s.times[len(s.times)-1]
+	queries := panels(t, troubled[0])["Ready nodes"]
+	ready, all := s.query(t, engine, queries[0], end), s.query(t, engine, queries[1], end)
+	if len(ready) != 1 || ready[0].F != 2 || len(all) != 1 || all[0].F != 3 {
+		t.Errorf("%v of %v nodes are ready, want 2 of 3", ready, all)
 	}
 }
 

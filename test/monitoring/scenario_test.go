@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -34,6 +35,7 @@ type scenario struct {
 	nodes        int           // voters
 	readReplica  bool          // add a read replica
 	certificates time.Duration // certificate lifetime; 0 for no TLS
+	syncDelay    time.Duration // added to each sync of the first node's log
 	lasts        time.Duration
 
 	prepare func(c *clustertest.Cluster) // called after the first scrape
@@ -97,6 +99,11 @@ func (tr scenario) start(t *testing.T) *clustertest.Cluster {
 		c.Options.TLS.MemberName = "skiff"
 	}
 
+	if tr.syncDelay > 0 {
+		c.Disks[0].OnlyLogWaits()
+		c.Disks[0].Slow(tr.syncDelay)
+	}
+
 	c.StartAll()
 	if tr.readReplica {
 		i := addPod(c, first)
@@ -149,6 +156,64 @@ func put(c *clustertest.Cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = c.Node(0).DB().WithContext(ctx).Put([]byte("k"), []byte("v"), nil)
+}
+
+// writeDuringOutage has a client write twice a second. After two minutes, the cluster has no quorum
+// for 45 s. The client retries, so none of its writes fails.
+func writeDuringOutage(c *clustertest.Cluster) {
+	var running sync.WaitGroup
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+	db := clustertest.Dial(c).WithContext(ctx)
+	c.T.Cleanup(func() { running.Wait(); cancel() })
+
+	running.Go(func() {
+		for range 600 {
+			if err := db.Put([]byte("k"), []byte("v"), nil); err != nil {
+				c.T.Error(err)
+			}
+			time.Sleep(500 * time.Millisecond)
+		}
+	})
+	running.Go(func() {
+		time.Sleep(2 * time.Minute)
+		c.Net.Partition(c.Addrs) // without groups, each node is alone
+		time.Sleep(45 * time.Second)
+		c.Net.Heal()
+	})
+}
+
+func restartAll(c *clustertest.Cluster) {
+	for i := range c.Nodes {
+		c.Stop(i)
+		require.NoError(c.T, c.Start(i).WaitReady(clustertest.Context(c.T)))
+	}
+}
+
+// restartRapidly raises the term of a single node by 20 between two scrapes.
+func restartRapidly(c *clustertest.Cluster) {
+	for range 20 {
+		restartAll(c)
+	}
+}
+
+func crashThirdEachMinute(c *clustertest.Cluster) {
+	if c.Node(2).Stats().Uptime >= time.Minute {
+		c.Crash(2)
+		c.Start(2)
+	}
+}
+
+// isolateLeader partitions the leader for long enough that the others elect a new one.
+func isolateLeader(c *clustertest.Cluster) {
+	c.Isolate(c.WaitLeader())
+	time.Sleep(10 * time.Second)
+	c.Net.Heal()
+}
+
+// addOtherCluster starts a node without peers, which bootstraps a cluster of its own.
+func addOtherCluster(c *clustertest.Cluster) {
+	c.Disks = append(c.Disks, simdisk.New(9))
+	c.Add(func(*skiff.Options) {})
 }
 
 // failDisk stops the third node with an I/O error.
