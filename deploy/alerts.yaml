@@ -181,6 +181,35 @@ groups:
         annotations:
           summary: The cluster {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }} does not fulfil its placement policy
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#the-placement-policy-is-not-fulfilled
+      # Each node reports links from its own state, which may be behind. So the rule takes the best
+      # value of any node.
+      - alert: SkiffLinkStalled
+        expr: |
+          (
+            max by (job, group, partner) (skiff_link_up) == 0
+            or min by (job, group, partner) (skiff_link_refused) > 0
+            or max by (job, group, partner) (min by (job, group, partner, direction) (skiff_link_delay_seconds)) > 300
+          )
+          and min by (job, group, partner) (skiff_link_enabled) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The link of {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }} with {{ $labels.partner }} does not replicate all writes
+          runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-link-has-stalled
+      - alert: SkiffMirrorStalled
+        expr: |
+          (
+            max by (job, group, into) (skiff_mirror_up) == 0
+            or min by (job, group, into) (skiff_mirror_delay_seconds) > 300
+          )
+          and min by (job, group, into) (skiff_mirror_enabled) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The mirror into "{{ $labels.into }}" of {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }} does not follow its source
+          runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-mirror-has-stalled
       - alert: SkiffViewLeaked
         expr: skiff_view_oldest_seconds > 1800
         labels:

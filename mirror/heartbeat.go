@@ -113,9 +113,14 @@ func (c cluster) storeHeartbeat(ctx context.Context, into []byte, beat *heartbea
 	return err
 }
 
-// lastHeartbeat returns the latest heartbeat of the run that wrote r, or the zero value.
-func (c cluster) lastHeartbeat(ctx context.Context, r *record) (beat heartbeat, err error) {
-	encoded, _, err := c.db.Extension(controlExtension).GetVersioned(ctx, heartbeatKey(r.Into))
+// lastHeartbeat implements Target.
+func (c cluster) lastHeartbeat(ctx context.Context, r *record) (heartbeat, error) {
+	return readHeartbeat(ctx, c.db.Extension(controlExtension), r)
+}
+
+// readHeartbeat returns the latest heartbeat of the run that wrote r, or the zero value.
+func readHeartbeat(ctx context.Context, control controlReader, r *record) (beat heartbeat, err error) {
+	encoded, _, err := control.GetVersioned(ctx, heartbeatKey(r.Into))
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return heartbeat{}, nil
 	}

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // Status describes a mirror, as recorded in its target.
@@ -48,13 +50,48 @@ type Status struct {
 
 // Statuses returns the status of each mirror into a target, sorted by Into.
 func Statuses(ctx context.Context, target Target) ([]Status, error) {
-	all, err := statuses(ctx, target)
+	all, err := target.statuses(ctx)
 	return all, wrap("get status", err)
+}
+
+// statuses implements Target. It reads from a snapshot, which takes one round trip to the quorum.
+// Linearizable reads would take two more for each mirror, and a scrape of the metrics has a second.
+func (c cluster) statuses(ctx context.Context) ([]Status, error) {
+	return reopen.Value(func() ([]Status, error) {
+		s, err := c.db.WithContext(ctx).GetSnapshot()
+		if err != nil {
+			return nil, err
+		}
+		defer s.Release()
+		return statuses(ctx, snapshot{s})
+	})
+}
+
+// statuses implements Target.
+func (l *levelTarget) statuses(ctx context.Context) ([]Status, error) { return statuses(ctx, l) }
+
+// statusSource has the methods of a Target from which statuses reads.
+type statusSource interface {
+	loadAll(ctx context.Context) ([]record, error)
+	storedMirrors(ctx context.Context) ([]storedMirror, error)
+	lastHeartbeat(ctx context.Context, r *record) (heartbeat, error)
+}
+
+func (s snapshot) loadAll(context.Context) ([]record, error) {
+	return allRecords(s.Extension(recordExtension).NewIterator(nil, nil))
+}
+
+func (s snapshot) storedMirrors(ctx context.Context) ([]storedMirror, error) {
+	return readStoredMirrors(ctx, s.Extension(controlExtension))
+}
+
+func (s snapshot) lastHeartbeat(ctx context.Context, r *record) (heartbeat, error) {
+	return readHeartbeat(ctx, s.Extension(controlExtension), r)
 }
 
 // statuses joins two lists by target prefix: the records that runs have written, and the
 // configurations that [Add] has stored. A mirror can be in either list or in both.
-func statuses(ctx context.Context, target Target) ([]Status, error) {
+func statuses(ctx context.Context, target statusSource) ([]Status, error) {
 	records, err := target.loadAll(ctx)
 	if err != nil {
 		return nil, err

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/iterator"
+	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
@@ -72,13 +74,25 @@ type storedMirror struct {
 	failure failure
 }
 
-// storedMirrors returns the configurations that [Add] has stored, each with its last error.
+// controlReader is a [skiff.DB] or a [skiff.Snapshot] for controlExtension.
+type controlReader interface {
+	GetVersioned(ctx context.Context, key []byte) (value []byte, version uint64, err error)
+	NewIterator(keys *util.Range, o *opt.ReadOptions) iterator.Iterator
+}
+
+// storedMirrors implements Target.
 func (c cluster) storedMirrors(ctx context.Context) ([]storedMirror, error) {
-	all, err := List(ctx, c.db)
+	control := c.db.Extension(controlExtension).WithContext(ctx)
+	return reopen.Value(func() ([]storedMirror, error) { return readStoredMirrors(ctx, control) })
+}
+
+// readStoredMirrors returns the configurations that [Add] has stored, each with its last error.
+func readStoredMirrors(ctx context.Context, control controlReader) ([]storedMirror, error) {
+	all, err := listStored(control)
 	mirrors := make([]storedMirror, len(all))
 	for i, m := range all {
 		mirrors[i].Stored = m
-		encoded, _, err := c.db.Extension(controlExtension).GetVersioned(ctx, failureKey(m.Name))
+		encoded, _, err := control.GetVersioned(ctx, failureKey(m.Name))
 		if err == nil {
 			err = json.Unmarshal(encoded, &mirrors[i].failure)
 		}
@@ -142,11 +156,12 @@ func Remove(ctx context.Context, db *skiff.DB, name string) error {
 
 // List returns the stored mirrors of a target, sorted by name. Use [Statuses] for their state.
 func List(ctx context.Context, db *skiff.DB) (all []Stored, err error) {
-	return reopen.Value(func() ([]Stored, error) { return listStored(ctx, db) })
+	control := db.Extension(controlExtension).WithContext(ctx)
+	return reopen.Value(func() ([]Stored, error) { return listStored(control) })
 }
 
-func listStored(ctx context.Context, db *skiff.DB) (all []Stored, err error) {
-	it := db.Extension(controlExtension).WithContext(ctx).NewIterator(util.BytesPrefix(storedKey("")), nil)
+func listStored(control controlReader) (all []Stored, err error) {
+	it := control.NewIterator(util.BytesPrefix(storedKey("")), nil)
 	defer it.Release()
 	for it.Next() {
 		var s Stored

@@ -50,6 +50,8 @@ type Target interface {
 	hasStopped(ctx context.Context, r *record) (bool, error)
 	// storedMirrors returns the mirror configurations that [Add] has stored in the target.
 	storedMirrors(ctx context.Context) ([]storedMirror, error)
+	// statuses implements [Statuses].
+	statuses(ctx context.Context) ([]Status, error)
 }
 
 // targetView is a view that can also read mirror records.

@@ -14,6 +14,7 @@ import (
 // [link.Partners]. All nodes report the same links, each from its own, possibly stale, state:
 //
 //	skiff_link_up{partner}                          1 while the link runs, otherwise 0
+//	skiff_link_enabled{partner}                     0 if the link is paused, otherwise 1
 //	skiff_link_delay_seconds{partner,direction}     replication lag: direction="sent" or "received"
 //	skiff_link_behind_versions{partner}             versions of this cluster that the partner does not have yet
 //	skiff_link_deletions{partner}                   tombstones kept for clusters that may not have received them
@@ -32,6 +33,7 @@ func NewLinks(db *skiff.DB) prometheus.Collector {
 	return &linkCollector{
 		db:        db.WithConsistency(skiff.StaleReads),
 		up:        describe("up", "1 while the link runs, otherwise 0."),
+		enabled:   describe("enabled", "0 if the link is paused, otherwise 1."),
 		delay:     describe("delay_seconds", "Replication lag of one direction.", "direction"),
 		behind:    describe("behind_versions", "Versions of this cluster that the partner does not have yet."),
 		deletions: describe("deletions", "Tombstones that this cluster keeps."),
@@ -44,14 +46,14 @@ func NewLinks(db *skiff.DB) prometheus.Collector {
 
 // linkCollector exports the stored status of a cluster's links; see [NewLinks].
 type linkCollector struct {
-	db                                                                *skiff.DB
-	up, delay, behind, deletions, conflicts, refused, clocks, compare *prometheus.Desc
+	db                                                                         *skiff.DB
+	up, enabled, delay, behind, deletions, conflicts, refused, clocks, compare *prometheus.Desc
 }
 
 // Describe implements prometheus.Collector.
 func (c *linkCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		c.up, c.delay, c.behind, c.deletions, c.conflicts, c.refused, c.clocks, c.compare,
+		c.up, c.enabled, c.delay, c.behind, c.deletions, c.conflicts, c.refused, c.clocks, c.compare,
 	} {
 		ch <- d
 	}
@@ -68,6 +70,7 @@ func (c *linkCollector) Collect(ch chan<- prometheus.Metric) {
 
 	for _, p := range partners {
 		sendGauge(ch, c.up, boolValue(p.Running()), p.Name)
+		sendGauge(ch, c.enabled, boolValue(!p.Paused), p.Name)
 
 		// Status.A is the direction from this cluster to the partner, and Status.B the reverse.
 		// Current is zero while the lag is unknown.

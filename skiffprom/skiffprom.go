@@ -57,6 +57,7 @@
 //
 // [NewMirror] exports the metrics of a mirror, each with the label into:
 //
+//	skiff_mirror_up                1 while the mirror runs and reaches its source, else 0
 //	skiff_mirror_version           the source version that the copy reflects
 //	skiff_mirror_behind_versions   versions of the source that the copy does not have yet
 //	skiff_mirror_delay_seconds     replication lag; about a second for a healthy mirror

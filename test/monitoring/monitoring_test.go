@@ -222,6 +222,14 @@ var troubles = map[string]scenario{
 		prepare: requireFiveVoters,
 		alerts:  []string{"SkiffPlacementDegraded warning"},
 	},
+	"a link and a mirror do not run": {
+		nodes:   1,
+		lasts:   6 * time.Minute,
+		prepare: addLinkAndMirror(false /* paused */),
+		alerts:  []string{"SkiffLinkStalled warning", "SkiffMirrorStalled warning"},
+	},
+	"a link and a mirror are paused": {nodes: 1, lasts: 6 * time.Minute, prepare: addLinkAndMirror(true /* paused */)},
+	"a link and a mirror run":        {nodes: 3, lasts: 12 * time.Minute, prepare: replicateFromOtherCluster},
 	"a snapshot is not released": {
 		nodes:   1,
 		lasts:   32 * time.Minute,
@@ -298,7 +306,10 @@ func TestAlertsAreExplained(t *testing.T) {
 // The alerts and the dashboard use metrics and labels that exist.
 func TestMetricsExist(t *testing.T) {
 	t.Parallel()
-	s := scenario{nodes: 1, lasts: time.Minute, certificates: day, prepare: requireFiveVoters}.observe(t)
+	s := scenario{nodes: 1, lasts: time.Minute, certificates: day, prepare: func(c *clustertest.Cluster) {
+		requireFiveVoters(c)
+		replicateFromOtherCluster(c)
+	}}.observe(t)
 	expressions := slices.Concat(slices.Collect(maps.Values(panels(t, troubled[0])))...)
 	for _, rule := range rules(t) {
 		expressions = append(expressions, rule.Expr)

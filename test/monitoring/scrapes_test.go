@@ -57,6 +57,9 @@ func gather(t *testing.T, nodes ...*skiff.Node) model.Vector {
 	registry := prometheus.NewRegistry()
 	for _, n := range nodes {
 		registry.MustRegister(skiffprom.New(n), skiffprom.NewMemberInfo(n))
+		// These collectors have no label node, and store derives the label instance from it.
+		prometheus.WrapRegistererWith(prometheus.Labels{"node": n.Address()}, registry).
+			MustRegister(skiffprom.NewLinks(n.DB()), skiffprom.NewMirrors(n.DB()))
 	}
 	families, err := registry.Gather()
 	require.NoError(t, err)

@@ -61,12 +61,12 @@ func (r *mirrorCommand) run(ctx context.Context) error {
 	return errors.Join(err, server.Close())
 }
 
-// latestStatus returns the status that the mirror last reported, or a zero status before that.
+// latestStatus returns the status that the mirror last reported, or only its prefix before that.
 func (r *mirrorCommand) latestStatus() mirror.Status {
 	if s := r.status.Load(); s != nil {
 		return *s
 	}
-	return mirror.Status{}
+	return mirror.Status{Into: r.options.Into}
 }
 
 // repeat runs the mirror once or, with --every, periodically. With --every, an unreachable or
@@ -85,6 +85,9 @@ func (r *mirrorCommand) repeat(ctx context.Context) error {
 			return err
 		case err != nil: // the network may be back by the next run
 			cli.Report(r.e.Stderr, err, false)
+			failed := r.latestStatus()
+			failed.Trouble = err
+			r.status.Store(&failed)
 		}
 
 		if !syncutil.Sleep(ctx, r.every) {
