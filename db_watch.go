@@ -203,6 +203,10 @@ const (
 // ProgressEvery sets how long a watch may be idle before it returns a progress notification.
 // Default 10 s, at least 100 ms. On a node with more than 5,000 watches, an interval of 10 s or
 // more may be extended up to 30 s.
+//
+// A notification can wait behind a backlog, so its arrival does not prove that the watch is up to
+// date. Unless it is stale, it covers all writes that were acknowledged before the watch returned
+// the previous notification.
 func ProgressEvery(d time.Duration) WatchOption { return func(o *watchOptions) { o.progress = d } }
 
 // Watch returns the change feed of a key range, in log order; nil means all keys. Each [Commit]

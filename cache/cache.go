@@ -6,6 +6,7 @@ package cache
 import (
 	"bytes"
 	"context"
+	"errors"
 	"maps"
 	"sync"
 	"time"
@@ -14,7 +15,10 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/freshness"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/kv/session"
 )
 
 // Cache is an in-memory copy of a key range, consistent as of one version of the cluster. It is
@@ -26,7 +30,7 @@ type Cache struct {
 	mu      sync.RWMutex
 	values  map[string]string
 	version uint64
-	current time.Time     // when the cache was last known to contain all earlier writes
+	current time.Time     // as in Status
 	changed chan struct{} // closed when version or err changes
 	err     error         // why the watch has stopped
 }
@@ -35,22 +39,28 @@ type Cache struct {
 type Status struct {
 	// Version is the cluster version that the cache reflects.
 	Version uint64
-	// Current is when the cache was last known to contain all earlier writes. It overstates
-	// freshness by about one network delay. For a healthy cache it is at most two seconds old.
+	// Current is the time up to which the cache contains all acknowledged writes, by this process's
+	// clock. For a healthy cache on a fast network, it is at most two seconds old.
 	Current time.Time
 	// Err is why the cache is no longer updated, or nil while it is.
 	Err error
 }
 
 // Open loads all keys in a range and returns the cache; nil means all keys. The cache follows the
-// cluster until Close is called, db is closed, or db loses its read permission. ctx applies only to
-// Open itself.
+// cluster through outages, whatever the RetryCount of db. It stops when Close is called, or when db
+// can no longer watch: db is closed, loses its read permission, or is on a node that has stopped.
+// [Status.Err] then has the reason. ctx applies only to Open itself.
 func Open(ctx context.Context, db *skiff.DB, keys *util.Range) (*Cache, error) {
+	var keysCopy util.Range // the caller may reuse its range once Open has returned
+	if keys != nil {
+		keysCopy = util.Range{Start: bytes.Clone(keys.Start), Limit: bytes.Clone(keys.Limit)}
+	}
+
 	watching, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	c := &Cache{cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
 	go func() {
 		defer close(c.done)
-		c.setErr(c.follow(watching, db, keys))
+		c.setErr(c.run(watching, db, &keysCopy))
 	}()
 
 	if err := c.Wait(ctx, 1); err != nil { // the version is 0 until the first snapshot is loaded
@@ -113,37 +123,41 @@ func (c *Cache) Wait(ctx context.Context, version uint64) error {
 	}
 }
 
-// progressInterval is the interval of the progress notifications that confirm that the cache is
-// current.
-const progressInterval = time.Second
+// reloadPause is the pause before a cache replaces a watch that has used up its retries.
+const reloadPause = time.Second
+
+// run follows the cluster, and returns why it has stopped. Once the cache is loaded, it starts a new
+// watch whenever an outage has used up the RetryCount of db.
+func (c *Cache) run(ctx context.Context, db *skiff.DB, keys *util.Range) error {
+	err := c.follow(ctx, db, keys)
+	for errors.Is(err, session.ErrRetriesUsedUp) && c.Status().Version > 0 {
+		if !syncutil.Sleep(ctx, reloadPause) {
+			return ctx.Err()
+		}
+		err = c.follow(ctx, db, keys)
+	}
+	return err
+}
 
 // follow updates the cache until the watch fails or is canceled. After a gap in the history, a new
 // snapshot replaces all values.
 func (c *Cache) follow(ctx context.Context, db *skiff.DB, keys *util.Range) error {
-	var start []byte // a copy, because the caller may reuse its range once Open has returned
-	if keys != nil {
-		start = bytes.Clone(keys.Start)
-	}
-
 	var snapshot map[string]string // the snapshot received so far; nil outside a snapshot
-	freshAsOf := time.Now()        // a snapshot includes all writes before this time
-	for commit, err := range db.Watch(ctx, keys, skiff.WithResync(), skiff.ProgressEvery(progressInterval)) {
+	commits := db.Watch(ctx, keys, skiff.WithResync(), skiff.ProgressEvery(freshness.Interval))
+	for commit, err := range freshness.DateNotifications(commits) {
 		if err != nil {
 			return err
 		}
 
-		if commit.Covers != nil && bytes.Equal(commit.Covers.Start, start) { // a snapshot starts or restarts
+		if commit.Covers != nil && bytes.Equal(commit.Covers.Start, keys.Start) { // a snapshot starts or restarts
 			snapshot = map[string]string{}
 		}
 		if commit.Copy { // part of a snapshot that is still incomplete
 			apply(snapshot, commit.Changes)
 			continue
 		}
-		if snapshot == nil { // otherwise this commit completes a snapshot, which keeps the earlier time
-			freshAsOf = time.Now()
-		}
 
-		c.update(commit, snapshot, freshAsOf)
+		c.update(commit, snapshot)
 		snapshot = nil
 	}
 	return leveldb.ErrClosed
@@ -159,9 +173,8 @@ func apply(values map[string]string, changes []skiff.Change) {
 	}
 }
 
-// update applies a commit. If snapshot is not nil, it first replaces all values. A progress
-// notification that is not stale proves that the cache contains all writes before freshAsOf.
-func (c *Cache) update(commit skiff.Commit, snapshot map[string]string, freshAsOf time.Time) {
+// update applies a commit. If snapshot is not nil, it first replaces all values.
+func (c *Cache) update(commit skiff.Commit, snapshot map[string]string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if snapshot != nil {
@@ -169,9 +182,9 @@ func (c *Cache) update(commit skiff.Commit, snapshot map[string]string, freshAsO
 	}
 	apply(c.values, commit.Changes)
 
-	isProgressNotification := len(commit.Changes) == 0
-	if isProgressNotification && !commit.Stale {
-		c.current = freshAsOf
+	// The time of a change does not count, because the cluster's clock may be ahead.
+	if len(commit.Changes) == 0 && commit.Time.After(c.current) {
+		c.current = commit.Time
 	}
 	if commit.Version > c.version || snapshot != nil { // a snapshot of another history can have a lower version
 		c.version = commit.Version

@@ -138,3 +138,72 @@ func TestCacheAfterGap(t *testing.T) {
 		}
 	})
 }
+
+// A cache whose link is slower than the writes falls behind, and its status shows how far.
+func TestCacheWithBacklog(t *testing.T) {
+	bubble(t, func(t *testing.T, ctx context.Context, cluster *skifftest.Cluster) {
+		c, err := cache.Open(ctx, cluster.Client(), nil)
+		require.NoError(t, err)
+		defer c.Close()
+		for _, i := range cluster.Members() {
+			cluster.SetLink(i, skifftest.Client, skifftest.Link{Bandwidth: 50_000})
+		}
+
+		type write struct {
+			version      uint64
+			acknowledged time.Time
+		}
+		var writes []write
+		for range 200 { // 100 kB/s, for 20 s
+			batch := new(leveldb.Batch)
+			batch.Put([]byte("k"), make([]byte, 10_000))
+			version, err := cluster.DB(0).WriteIf(ctx, batch)
+			require.NoError(t, err)
+			writes = append(writes, write{version, time.Now()})
+			time.Sleep(100 * time.Millisecond)
+
+			s := c.Status()
+			for _, w := range writes {
+				if overstated := s.Current.Sub(w.acknowledged); w.version > s.Version && overstated > 0 {
+					t.Fatalf("the cache lacks a write from %v before Current", overstated)
+				}
+			}
+		}
+
+		cluster.Heal()
+		time.Sleep(5 * time.Second)
+		if age := time.Since(c.Status().Current); age > 2*time.Second {
+			t.Errorf("after the backlog, Current is %v old, want at most 2s", age)
+		}
+	})
+}
+
+// An outage that uses up a client's RetryCount fails its calls, but does not stop its cache.
+func TestCacheWithRetryCount(t *testing.T) {
+	bubble(t, func(t *testing.T, ctx context.Context, cluster *skifftest.Cluster) {
+		db, err := skiff.Dial(ctx, []string{cluster.Address(0)}, skiff.DialOptions{
+			Transport:  cluster.Transport("service"),
+			RetryCount: 5,
+		})
+		require.NoError(t, err)
+		defer db.Close()
+		c, err := cache.Open(ctx, db, nil)
+		require.NoError(t, err)
+		defer c.Close()
+
+		for _, i := range cluster.Members() {
+			cluster.Kill(i)
+		}
+		time.Sleep(5 * time.Second)
+		for _, i := range cluster.Members() {
+			cluster.Restart(i)
+		}
+
+		version, err := cluster.Client().PutIfAbsent(ctx, []byte("k"), nil)
+		require.NoError(t, err)
+		require.NoError(t, c.Wait(ctx, version))
+		if _, exists := c.Get("k"); !exists {
+			t.Error("the cache lacks a key that was written after the outage")
+		}
+	})
+}

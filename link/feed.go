@@ -8,6 +8,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/freshness"
 	"github.com/skiffdb/skiff/internal/base/backlog"
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
@@ -64,33 +65,27 @@ func (f *feed) wait(ctx context.Context) error {
 func (l *link) queueFeed(
 	ctx context.Context, source *linkedCluster, queue *backlog.Queue[skiff.Commit], after skiff.Cursor,
 ) error {
-	interval, lastReceived := time.Second, time.Time{}
+	interval := freshness.Interval
 	if l.frequentProgress {
 		interval = time.Second / 10
 	}
 
-	keys := util.BytesPrefix(l.options.Prefix)
-	for commit, err := range source.db.Watch(ctx, keys, skiff.After(after), skiff.ProgressEvery(interval)) {
+	commits := source.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(after), skiff.ProgressEvery(interval))
+	for commit, err := range freshness.DateNotifications(commits) {
 		if err != nil {
 			return err
 		}
-
-		// The first notification only repeats the cursor, and is skipped. A later one may have been
-		// delayed by the network, so date it at most one interval after the previous arrival.
-		if !hasChanges(commit) {
-			commit.Time = time.Now().Add(min(0, time.Until(lastReceived.Add(interval))))
+		if !hasChanges(commit) && commit.Time.IsZero() { // it is stale, or only repeats the cursor
+			continue
 		}
+
 		if source.comparing.Load() { // the comparison's copies would fill the queue and the lookahead
 			commit.Changes = l.withoutOwnWrites(source, commit.Changes)
 		}
-
-		if !commit.Stale && !lastReceived.IsZero() {
-			l.addToLookahead(source, commit)
-			if err := queue.Put(ctx, commit); err != nil {
-				return err
-			}
+		l.addToLookahead(source, commit)
+		if err := queue.Put(ctx, commit); err != nil {
+			return err
 		}
-		lastReceived = time.Now()
 	}
 	return errs.ContextCause(ctx)
 }

@@ -126,8 +126,8 @@ func (l *link) mergeQueued(
 			return err
 		}
 
-		if len(commits) > 0 {
-			processed = positionOf(commits[len(commits)-1])
+		for _, commit := range commits {
+			processed = processed.after(commit)
 		}
 		if err := l.advance(ctx, source, processed, len(changes) > 0, goalVersion); err != nil {
 			return err

@@ -35,6 +35,15 @@ func positionOf(c skiff.Commit) position {
 	return position{Cursor: c.Cursor, Version: c.Version, Current: current}
 }
 
+// after returns the position after the next commit. It keeps the later time, because a progress
+// notification can be older than the changes before it.
+func (p position) after(c skiff.Commit) position {
+	if c.Time.Before(p.Current) {
+		c.Time = p.Current
+	}
+	return positionOf(c)
+}
+
 // versionMatrix is a cluster's knowledge: for each site id, the writes which that cluster has
 // merged. In cluster B, {B: {A: 70}, C: {A: 50}} means that B has merged all writes of A up to
 // version 70, and C at least those up to 50. If B has neither value nor record for a key that A

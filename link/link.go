@@ -61,10 +61,13 @@ type Status struct {
 
 // Progress is the state of one direction: from this cluster to the other one.
 type Progress struct {
-	Site    string    // this cluster's site id
-	Version uint64    // the other cluster has merged all changes up to this version
-	Latest  uint64    // this cluster's latest known version
-	Current time.Time // the other cluster has merged all writes before this time
+	Site    string // this cluster's site id
+	Version uint64 // the other cluster has merged all changes up to this version
+	Latest  uint64 // this cluster's latest known version
+
+	// Current is the time before which the other cluster has merged all writes. If this cluster's
+	// clock is ahead, a lagging link can overstate it by as much.
+	Current time.Time
 
 	// Deletions counts this cluster's tombstones under the link's prefix, up to 100,000. It is
 	// updated after each complete cleanup pass, normally once a minute.

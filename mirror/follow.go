@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/freshness"
 	"github.com/skiffdb/skiff/internal/base/backlog"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
@@ -120,7 +121,7 @@ func (b *changeBuffer) close() {
 // queueCommits watches the mirrored keys, and queues the commits and progress notifications after a
 // cursor. It drops notifications that are marked as stale.
 func (m *replicator) queueCommits(ctx context.Context, after skiff.Cursor, q *backlog.Queue[skiff.Commit]) error {
-	options := []skiff.WatchOption{skiff.After(after), skiff.ProgressEvery(time.Second)}
+	options := []skiff.WatchOption{skiff.After(after), skiff.ProgressEvery(freshness.Interval)}
 	if m.options.Once {
 		options = append(options, skiff.ProgressEvery(0)) // as often as possible, to finish early
 	}
@@ -133,15 +134,12 @@ func (m *replicator) queueCommits(ctx context.Context, after skiff.Cursor, q *ba
 		options = append(options, skiff.AndRange(&s.keys))
 	}
 
-	for commit, err := range m.source.Watch(ctx, &sections[0].keys, options...) {
+	for commit, err := range freshness.DateNotifications(m.source.Watch(ctx, &sections[0].keys, options...)) {
 		if err != nil {
 			return err
 		}
-		switch {
-		case commit.Stale:
+		if commit.Stale {
 			continue
-		case len(commit.Changes) == 0: // a progress notification
-			commit.Time = time.Now()
 		}
 		if err := q.Put(ctx, commit); err != nil {
 			return err
@@ -198,7 +196,9 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 		changes += len(c.Changes)
 
 		next.Cursor, next.Version = c.Cursor, c.Version
-		next.Current = c.Time // the copy has all writes up to this time
+		if c.Time.After(next.Current) { // a notification can be older than the changes before it
+			next.Current = c.Time // the copy has all writes up to this time
+		}
 		if len(c.Changes) > 0 {
 			next.Time = c.Time // the time of the latest change
 		}

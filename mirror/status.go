@@ -24,7 +24,8 @@ type Status struct {
 	Version uint64    // the source version that the copy reflects
 	Time    time.Time // when the latest change in the copy was made
 	// Current is the time up to which the copy contains all of the source's writes. For a healthy
-	// mirror it is at most ten seconds old, and about one second in [Options.OnProgress].
+	// mirror it is at most ten seconds old, and about one second in [Options.OnProgress]. If the
+	// source's clock is ahead, a lagging mirror can overstate it by as much.
 	Current time.Time
 
 	// Copying is true during the initial copy and during a repair. The copy then mixes keys of
