@@ -43,9 +43,9 @@ const noCommand = ""
 // apply. The rules after diagnoseNoLeader assume that there is a leader.
 func (s *situation) diagnose() diagnosis {
 	for _, rule := range []func() diagnosis{
-		s.diagnoseOwnNode, s.diagnoseSplitBrain, s.diagnoseNoLeader, s.diagnoseReadOnly, s.diagnoseDownMembers,
-		s.diagnoseCPU, s.diagnosePartition, s.diagnoseOverload, s.diagnoseDamage, s.diagnoseLowDisk,
-		s.diagnoseWarnings, s.diagnoseCatchUp, s.diagnoseNotReady,
+		s.diagnoseOwnNode, s.diagnoseSplitBrain, s.diagnoseNoLeader, s.diagnoseReadOnly, s.diagnoseStalledVoters,
+		s.diagnoseDownVoters, s.diagnoseCPU, s.diagnosePartition, s.diagnoseOverload, s.diagnoseDamage,
+		s.diagnoseLowDisk, s.diagnoseWarnings, s.diagnoseDownMembers, s.diagnoseCatchUp, s.diagnoseNotReady,
 	} {
 		if d := rule(); d.Head != "" {
 			return d
@@ -114,7 +114,7 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 	takesLong := !s.leaderlessSince.IsZero() && s.now.Sub(s.leaderlessSince) > slowElection
 	d := diagnosis{signWait, "Electing a leader.", "No action is needed. Writes wait for about a second.", noCommand}
 
-	// A member is cutOffFromHere if this node cannot connect to it, but still gets its heartbeats.
+	// A member is cutOffFromHere if this node cannot connect to it, but some member gets its heartbeats.
 	switch hiddenLeader := s.first(func(m *member) bool { return m.cutOffFromHere }); {
 	case hiddenLeader != nil:
 		return diagnosis{signWarn,
@@ -189,6 +189,40 @@ const slowElection = 10 * time.Second
 // replaceAfter is how long a member is down before the page offers to replace it. Most outages are
 // shorter, and removing a voter lowers the fault tolerance for good.
 const replaceAfter = 10 * time.Minute
+
+// diagnoseStalledVoters applies if a voter answers the leader's heartbeats, but stores no entries.
+// The leader then stays in office, even if it cannot commit.
+func (s *situation) diagnoseStalledVoters() diagnosis {
+	stalled := s.filter(func(m *member) bool { return m.Voter && m.isStalled() })
+	if len(stalled) == 0 {
+		return diagnosis{}
+	}
+
+	problem := namesWithVerb(stalled) + " not storing log entries"
+	advice := "Check the disk, and the MTU of the network between it and the leader."
+	if stalled[0].diskHangs() {
+		advice = sentence(stalled[0].Stats.WaitingFor)
+	}
+	if lost := s.lostVoters(); len(lost) > 0 {
+		problem += ", and " + namesWithVerb(lost) + " unreachable"
+		advice += " Restart " + joinNames(shortNames(lost), "and") + "."
+	}
+
+	if len(s.filter((*member).takesPartInCommits)) < s.majority() {
+		return diagnosis{signBad, "No quorum: " + problem + ".",
+			"Writes are blocked; committed data is safe. " + advice, noCommand}
+	}
+	return diagnosis{signWarn, "Stalled: " + problem + ".", advice + " " + s.toleranceText(), noCommand}
+}
+
+// diagnoseDownVoters applies if voters are down while the cluster has a leader. A nonvoter that is
+// down ranks lower: it can stay listed for days, and must not hide the problems of the voters.
+func (s *situation) diagnoseDownVoters() diagnosis {
+	if len(s.lostVoters()) == 0 {
+		return diagnosis{}
+	}
+	return s.diagnoseDownMembers()
+}
 
 // diagnoseDownMembers applies if members are down while the cluster has a leader. It mentions
 // nonvoters only if no voter is down.

@@ -238,6 +238,31 @@ var examples = []struct {
 				false, "its disk hangs", 2
 		})
 	}, diagnosis{signWarn, "db-3 is not ready.", "Its disk hangs. " + survivesNone, ""}},
+	{"stuck log", func() *situation {
+		return three().with(func(s *situation) { s.members[2].logIsStuck, s.members[2].Lag = true, 120 })
+	}, diagnosis{
+		signWarn, "Stalled: db-3 is not storing log entries.",
+		"Check the disk, and the MTU of the network between it and the leader. " + survivesNone, "",
+	}},
+	{"hung disk and a voter down", func() *situation {
+		return three().kill(3, 2).with(func(s *situation) { s.members[0].Stats.WaitingFor = "the disk hangs" })
+	}, diagnosis{
+		signBad, "No quorum: db-1 is not storing log entries, and db-3 is unreachable.",
+		"Writes are blocked; committed data is safe. The disk hangs. Restart db-3.", "",
+	}},
+	{"hung disk of the only voter", func() *situation {
+		return example("db-1.example").with(func(s *situation) { s.members[0].Stats.WaitingFor = "the disk hangs" })
+	}, diagnosis{
+		signBad, "No quorum: db-1 is not storing log entries.",
+		"Writes are blocked; committed data is safe. The disk hangs.", "",
+	}},
+	{"low disk and a read replica down", func() *situation {
+		return example("a", "b", "c", "d").free(500, 2).kill(10, 3).with(func(s *situation) { s.members[3].Voter = false })
+	}, diagnosis{
+		signWarn, "Low disk space on c.",
+		"Writes are refused when no majority of the voters has more free space than its reserve. " + freeSpaceAdvice,
+		"skiff sizes",
+	}},
 	{"down and slow", func() *situation {
 		return three().with(func(s *situation) {
 			s.members[1].slow, s.members[1].minLatency = true, 180*time.Millisecond

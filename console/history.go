@@ -194,7 +194,7 @@ func (h *history) noteLeaderless(now time.Time) {
 	leaderless := !h.leaderlessSince.IsZero() && now.Sub(h.leaderlessSince) > 5*time.Second
 	switch {
 	case leaderless && !h.leaderlessNoted:
-		h.addNote(h.leaderlessSince, signBad, "", "no leader: writes are blocked")
+		h.addNote(h.leaderlessSince, signBad, "", "this node has no leader: its writes are blocked")
 	case h.leaderlessNoted && h.leaderlessSince.IsZero():
 		h.addNote(now, signOK, "", "writes resumed")
 	}

@@ -68,6 +68,38 @@ func TestNodeBehindAClosedPort(t *testing.T) {
 	}
 }
 
+// A node that is partitioned only from the leader learns from the third voter that there is a leader.
+func TestPartitionFromTheLeader(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, nil)
+		leader, here := c.WaitLeader(), c.Follower()
+		h := Handler(c.Node(here))
+
+		c.Net.Cut(c.Addrs[here], c.Addrs[leader])
+		c.Net.Cut(c.Addrs[leader], c.Addrs[here])
+		await(t, h, signWarn, "Partition: this node cannot connect to the leader")
+
+		c.Net.Heal()
+		await(t, h, signOK, "Healthy")
+	})
+}
+
+// A voter whose network drops large packets answers heartbeats, and its lag can stay small.
+func TestVoterThatReceivesNoEntries(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, nil)
+		leader := c.Node(c.WaitLeader())
+		h := Handler(leader)
+
+		c.Net.SetMTU(c.Addrs[c.Follower()], 3000) // enough for a status reply
+		clustertest.MustPut(t, leader.DB(), "k", strings.Repeat("v", 10_000))
+		await(t, h, signWarn, "is not storing log entries")
+
+		c.Net.Heal()
+		await(t, h, signOK, "Healthy")
+	})
+}
+
 // The leader's page counts requests that came through a follower. While no page is open, samples
 // still have the cluster's commit rate, and mark the other metrics as local.
 func TestRatesOfTheCluster(t *testing.T) {

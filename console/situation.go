@@ -3,9 +3,11 @@ package console
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/consensus"
 )
 
 // situation is the observed state of a cluster at one moment. The page's diagnosis is a function of
@@ -32,6 +34,7 @@ type member struct {
 	minLatency       time.Duration // the lowest of its recent response times
 	slow             bool          // it responds much more slowly than the others
 	lagging          bool          // it is far behind, and is not catching up
+	logIsStuck       bool          // it lacks entries, and its log has stopped growing
 	partitioned      bool          // it is running, but the leader cannot reach it
 	cutOffFromHere   bool          // the page's node cannot reach it, but it is the leader or responds to the leader
 	transferProgress float64       // progress of its snapshot transfer, from 0 to 0.99, or noTransfer
@@ -122,7 +125,7 @@ func (s *situation) tolerance() int {
 		return -1
 	}
 
-	up := len(s.filter(func(m *member) bool { return m.Voter && !m.down() && !m.partitioned && !m.awaitsAdmission() }))
+	up := len(s.filter((*member).takesPartInCommits))
 	// The leader's own count also covers a hung disk. It dips with each late heartbeat, so it is
 	// used only if some member is not ready.
 	if leader := s.leader(); leader != nil && leader.Stats.ReachedVoters > 0 && len(s.filter((*member).unready)) > 0 {
@@ -130,7 +133,7 @@ func (s *situation) tolerance() int {
 	}
 
 	// The cluster is read-only if its quorum depends on a full disk.
-	fullDisks := len(s.filter(func(m *member) bool { return m.Voter && m.diskFull() }))
+	fullDisks := len(s.filter(func(m *member) bool { return m.takesPartInCommits() && m.diskFull() }))
 	return up - fullDisks - s.majority()
 }
 
@@ -142,6 +145,21 @@ func (s *situation) downFor(m *member) time.Duration {
 		return s.tenure
 	}
 	return min(m.LastContact, s.tenure)
+}
+
+// takesPartInCommits reports whether a member is a voter that stores the leader's entries.
+func (m *member) takesPartInCommits() bool {
+	return m.Voter && !m.down() && !m.partitioned && !m.awaitsAdmission() && !m.isStalled()
+}
+
+// isStalled reports whether a member is in contact with the leader, but stores no entries. That
+// happens if its disk hangs, or if its network drops large packets.
+func (m *member) isStalled() bool {
+	return m.diskHangs() || m.logIsStuck && !m.partitioned && !m.awaitsAdmission() && !m.isReceivingSnapshot()
+}
+
+func (m *member) diskHangs() bool {
+	return m.isRunning() && strings.HasPrefix(m.Stats.WaitingFor, consensus.HungText)
 }
 
 // awaitsAdmission reports whether a member has yet to join or be readmitted. That includes an

@@ -40,7 +40,7 @@ type memberView struct {
 	Zone        string
 	Votes       bool // it is a voter
 	Runs        bool // it responds to this node, or is known to be running behind a partition
-	Reached     bool // the leader can reach it
+	Reached     bool // the leader's entries reach it
 	Slow        bool
 	Full        float64     // fill level of its circle in the diagram: how far it has caught up, 0 to 1
 	Transfer    bool        // it is receiving a snapshot
@@ -122,7 +122,7 @@ func (s *situation) memberView(m *member) memberView {
 		Zone:     zone(m),
 		Votes:    m.Voter,
 		Runs:     m.isRunning() || m.cutOffFromHere,
-		Reached:  !m.down() && !m.partitioned,
+		Reached:  !m.down() && !m.partitioned && !m.isStalled(),
 		Slow:     m.slow || m.failsToKeepUp(),
 		Full:     fillLevel,
 		Transfer: m.isReceivingSnapshot(),
