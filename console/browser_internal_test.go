@@ -211,13 +211,65 @@ func TestChartsAndFrozenNodeInBrowser(t *testing.T) {
 	says("Skiff: Healthy; icons 57,60,540; disk 62")
 
 	frozen.Store(true)
-	says("! Skiff: This node has been unresponsive since 14:13.")
+	says("! Skiff: No data from this node since 14:13.")
 	if abandoned.Load() > 0 {
 		t.Error("the web UI waited for its poll to time out")
 	}
 
 	close(thawed)
 	says("Skiff: Healthy")
+}
+
+// watchChanges shows a series of views, and reports the roles and the quorum counter after each.
+const watchChanges = `const loading = setInterval(async () => {
+  if (!v) return;
+  clearInterval(loading);
+  receive = () => {}; // only this script changes the view
+  const all = query => [...document.querySelectorAll(query)], sleep = ms => new Promise(wake => setTimeout(wake, ms));
+  const next = change => { const view = structuredClone(v); change(view); show(view); };
+  const report = async () => {
+    while (flights.length) await sleep(50);
+    const filled = all(".count:not([hidden]) rect:not([fill=none])").length;
+    await fetch("said", { method: "POST", body: all(".role").map(e => e.textContent) + "; filled " + filled });
+  };
+
+  next(view => view.Members.push({ ...view.Members[0], Title: "replica", Votes: false }));
+  begin(false);
+  while (!all("#moving *").length) await sleep(10);
+  next(view => view.Members.pop());
+  await new Promise(requestAnimationFrame);
+  next(view => view.Term++);
+  await report();
+
+  begin(false);
+  await report();
+  next(view => view.Members[0].Reached = false);
+  await report();
+}, 100);`
+
+// The animation survives the removal of a member to which a write is in flight. After an animation,
+// the quorum counter shows the voters that the leader reaches now.
+func TestMembersChangeInBrowser(t *testing.T) {
+	testmode.OnlyFull(t)
+	v := newView(three(), nil, newHistory(), nil)
+	mux := http.NewServeMux()
+	mux.HandleFunc("/state", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, v) })
+	mux.Handle("/", pageHandler(nil))
+
+	says := openPage(t, mux, watchChanges)
+	says("follower,leader,follower; filled 3")
+	says("follower,leader,follower; filled 2")
+}
+
+// A proxy's refusal is shown with its status.
+func TestRefusedPollInBrowser(t *testing.T) {
+	testmode.OnlyFull(t)
+	mux := http.NewServeMux()
+	mux.HandleFunc("/state", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) })
+	mux.Handle("/", pageHandler(nil))
+
+	const watchCause = `setInterval(() => fetch("said", { method: "POST", body: document.title.split(": ").at(-1) }), 100);`
+	openPage(t, mux, watchCause)("HTTP status 403.")
 }
 
 // watchNames lays the members out in many widths, and reports those in which a name takes two lines.

@@ -14,6 +14,8 @@ const set = (e, text) => { if (e.textContent !== text) e.textContent = text; };
 const swap = (e, ...kids) => { if (e.textContent !== kids.map(k => k.textContent).join("")) e.replaceChildren(...kids); };
 const num = n => n < 10 && n % 1 ? n.toFixed(1) : Math.round(n).toLocaleString("en");
 const clock = t => new Date((t + v.Offset) * 1000).toISOString().slice(11, 16); // in the server's time zone, like its texts
+const day = t => new Date((t + v.Offset) * 1000).toUTCString().slice(5, 11); // such as "04 May"
+const urlOf = name => location.origin + location.pathname.replace(/[^/]*$/, name); // fetch refuses the credentials that the page's URL may have
 const still = matchMedia("(prefers-reduced-motion: reduce)");
 
 // The icons differ in shape, not only in colour. Each is 16 by 16.
@@ -41,7 +43,7 @@ let round = { have: 0 }, flights = [], drawing = false, term = 0; // term is the
 function begin(votes) {
   const hub = v.Leader, now = performance.now(), others = v.Members.map((m, i) => i).filter(i => i !== hub && v.Members[i].Reached);
   round = { votes, have: 1, at: now };
-  if (still.matches) { round.have = others.filter(i => v.Members[i].Votes).length + 1; flights = []; return others.forEach(arrive); }
+  if (still.matches) { flights = []; return others.forEach(arrive); }
   const yes = (from, at, took) => ({ kind: "yes", from, to: hub, at, took, land: () => round.have++ });
   if (votes) {
     flights = others.filter(i => v.Members[i].Votes).slice(0, v.Majority - 1).map((i, n) => yes(i, now + 700 + n * 350, 1200));
@@ -126,7 +128,7 @@ function drawMoving(now) { // a write is a dot, an ack or vote is a tick, a snap
   }));
 }
 function drawCount() { // the quorum counter at the leader, for both acks and votes
-  const n = v.Voters, k = v.Majority, have = round.have || v.Members.filter(m => m.Votes && m.Reached).length, w = n > 5 ? 5 : n > 3 || R < 32 ? 8 : 12, step = w + (n > 5 ? 3 : 4);
+  const n = v.Voters, k = v.Majority, have = flights.length ? round.have : v.Members.filter(m => m.Votes && m.Reached).length, w = n > 5 ? 5 : n > 3 || R < 32 ? 8 : 12, step = w + (n > 5 ? 3 : 4);
   parts.forEach((p, i) => {
     p.count.hidden = i !== v.Leader || n < 2;
     p.state.hidden = !p.count.hidden;
@@ -224,13 +226,12 @@ function show(next) {
     if (p.button) { set(p.button, m.Runs ? "Stop" : "Start"); p.button.setAttribute("aria-label", p.button.textContent + " " + m.Name[1]); }
   });
   follow(old);
-  if (!flights.length && !round.at) round.have = 0;
   set($("caption"), v.Caption); set($("hint"), performance.now() < failure[1] ? failure[0] : v.Hint);
   drawStill(); drawCount();
   if (!v.Playground) drawCurves();
   $("events").parentElement.hidden = !v.Notes;
   swap($("events"), ...(v.Notes || []).slice(-6).reverse().map(e => {
-    const li = el("li", {}, sign(e.Sign), el("time", { text: clock(e.At) }), el("span", { text: e.Text }));
+    const li = el("li", {}, sign(e.Sign), el("time", { text: e.At > v.Now - 12 * 3600 ? clock(e.At) : day(e.At) }), el("span", { text: e.Text }));
     li.onpointerenter = () => point(v.Now - e.At); // marks its time in the charts
     li.onpointerleave = () => point(null);
     return li;
@@ -259,6 +260,7 @@ function build() { // called when the members or the window change
   $("picture").className = (column ? "column" : "") + (longest > 20 || !column && each < 200 ? " small" : "");
   $("picture").style.paddingTop = column ? "" : n < 2 ? "0" : rise(n - 1) * .75 + 12 + "px";
   document.querySelectorAll(".cut").forEach(b => b.remove());
+  flights = []; // they refer to the members by their positions
   parts = v.Members.map((m, i) => {
     const p = { i, spot: el("span", { class: "spot" }), role: el("p", { class: "role" }), state: el("p", { class: "state" }), count: el("p", { class: "count", hidden: "" }) };
     p.li = el("li", { title: m.Title }, p.spot, el("p", { class: "name" }, el("span", { text: m.Name[0] }), el("b", { text: m.Name[1] }), el("span", { text: m.Name[2] })), p.role, p.state, p.count);
@@ -285,7 +287,7 @@ function build() { // called when the members or the window change
 }
 
 async function change(what) { // only in a playground
-  const mine = ++asked, answer = await fetch("change", { method: "POST", body: new URLSearchParams(what) }).catch(e => ({ text: () => e.message }));
+  const mine = ++asked, answer = await fetch(urlOf("change"), { method: "POST", body: new URLSearchParams(what) }).catch(e => ({ text: () => e.message }));
   if (answer.ok) return receive(mine, await answer.json());
   failure = [await answer.text(), performance.now() + 5000];
   set($("hint"), failure[0]);
@@ -299,18 +301,20 @@ $("play").onsubmit = e => {
 $("curves").onpointermove = e => point((1 - (e.clientX - $("curves").getBoundingClientRect().x) / $("curves").clientWidth) * 600);
 $("curves").onpointerleave = $("curves").onblur = () => point(null);
 $("curves").onkeydown = e => { const by = { ArrowLeft: 3, ArrowRight: -3, PageUp: 60, PageDown: -60 }[e.key]; if (by) { e.preventDefault(); point((cursor ?? 0) + by); } };
-addEventListener("resize", () => { if (v) { build(); const now = v; v = null; show(now); } });
+addEventListener("resize", () => { if (v) { build(); const now = v; v = null; show(now); if (silent) unanswered(); } });
 
-let asked = 0, shown = 0, failure = ["", 0], silent = null; // silent is when the page's own node became unresponsive
+let asked = 0, shown = 0, failure = ["", 0], silent = null; // silent is when the page's own node last answered, if it has stopped
+let refusal = ""; // the HTTP status of the latest poll, if that was an error
 function receive(number, view) { // responses can arrive out of order
   if (number < shown) return;
   shown = number;
   show(view);
 }
-function unresponsive() {
+function unanswered() { // the page cannot tell a failed node from a failed proxy, or from its own network
   silent ??= v ? clock(v.Now) : new Date().toTimeString().slice(0, 5);
   document.body.className = "stale";
-  say("bad", `This node has been unresponsive since ${silent}.`, "The data below is stale. Restart the node, or open the web UI of another member.", "");
+  say("bad", `No data from this node since ${silent}${refusal && ": HTTP status " + refusal}.`,
+    "The data below is stale. Check your connection, and open the web UI of another member before you restart this one.", "");
 }
 async function ask() {
   const mine = ++asked;
@@ -320,16 +324,17 @@ async function ask() {
     for (;;) {
       await new Promise(wake => setTimeout(wake, 500));
       if (!pending) return;
-      await fetch("ping", { signal: AbortSignal.timeout(1500) }).catch(() => pending && unresponsive());
+      await fetch(urlOf("ping"), { signal: AbortSignal.timeout(1500) }).catch(() => pending && unanswered());
     }
   })();
   try {
-    const answer = await fetch("state", { signal: AbortSignal.timeout(10000) });
+    const answer = await fetch(urlOf("state"), { signal: AbortSignal.timeout(10000) });
+    refusal = answer.ok ? "" : answer.status;
     if (answer.ok) view = await answer.json();
-  } catch { /* handled below */ }
+  } catch { refusal = ""; }
   pending = false;
   setTimeout(ask, 1000);
-  if (!view) return unresponsive();
+  if (!view) return unanswered();
   silent = null;
   receive(mine, view);
 }

@@ -77,7 +77,8 @@ func newView(s *situation, loads map[string]load, h *history, addonLines [][2]st
 
 	v.Seen = "demo on this machine"
 	if !s.playground {
-		v.Seen = "seen from " + hostPort(s.self.Address) + ", version " + s.self.Version
+		v.Seen = "seen from " + hostPort(s.self.Address) + ", version " + s.self.Version +
+			"; times in " + s.now.Format("MST")
 	} else {
 		v.Hint = s.hint()
 	}
