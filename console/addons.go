@@ -3,6 +3,8 @@ package console
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -16,36 +18,13 @@ import (
 // are unused or cannot be read in time. The count of leases stops at 1,000, and is too low if ctx
 // expires while they are listed.
 func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
-	const maxDelay = 15 * time.Second // healthy mirrors and links report every 10 s
 	db := node.DB().WithConsistency(skiff.StaleReads).WithContext(ctx)
 
-	addLine := func(label, command string, total, behind int) {
-		status := "up to date"
-		if behind > 0 {
-			status = fmt.Sprintf("%d behind, see %s", behind, command)
-		}
-		if total > 0 {
-			lines = append(lines, [2]string{fmt.Sprintf("%s: %d", label, total), status})
-		}
-	}
-
-	behind := 0
 	mirrors, _ := mirror.Statuses(ctx, mirror.Cluster(db))
-	for _, m := range mirrors {
-		if !m.Paused && !m.Promoted && time.Since(m.Current) > maxDelay {
-			behind++
-		}
-	}
-	addLine("mirrors", "skiff mirror status", len(mirrors), behind)
+	lines = appendReplication(lines, "mirrors", "skiff mirror status", mirrors, mirrorProblem)
 
-	behind = 0
 	partners, _ := link.Partners(ctx, db)
-	for _, p := range partners {
-		if !p.Paused && (!p.Running() || p.Delay(p.Status.A) > maxDelay) { // A: from this cluster
-			behind++
-		}
-	}
-	addLine("links", "skiff link status", len(partners), behind)
+	lines = appendReplication(lines, "links", "skiff link status", partners, linkProblem)
 
 	events := int64(0)
 	outboxes, _ := outbox.List(ctx, db)
@@ -74,4 +53,58 @@ func addonSummary(ctx context.Context, node *skiff.Node) (lines [][2]string) {
 		lines[len(lines)-1][1] = "or more"
 	}
 	return lines
+}
+
+// appendReplication appends the line for all mirrors or all links, if there are any. problemOf
+// returns why one of them is not up to date, or "".
+func appendReplication[T any](lines [][2]string, label, command string, all []T, problemOf func(T) string) [][2]string {
+	if len(all) == 0 {
+		return lines
+	}
+
+	counts := map[string]int{}
+	for _, one := range all {
+		if problem := problemOf(one); problem != "" {
+			counts[problem]++
+		}
+	}
+
+	status := "up to date"
+	if len(counts) > 0 {
+		status = ""
+		for _, problem := range slices.Sorted(maps.Keys(counts)) {
+			status += fmt.Sprintf("%d %s, ", counts[problem], problem)
+		}
+		status += "see " + command
+	}
+	return append(lines, [2]string{fmt.Sprintf("%s: %d", label, len(all)), status})
+}
+
+// maxDelay is the lag above which a mirror or a link is behind. Healthy ones report every 10 s.
+const maxDelay = 15 * time.Second
+
+func mirrorProblem(m mirror.Status) string {
+	switch {
+	case m.Promoted:
+		return "promoted"
+	case m.Paused:
+		return "paused"
+	case m.Copying || time.Since(m.Current) > maxDelay:
+		return "behind"
+	}
+	return ""
+}
+
+func linkProblem(p link.PartnerStatus) string {
+	// Current is zero until a direction has caught up for the first time.
+	isBehind := func(direction link.Progress) bool { return direction.Current.IsZero() || p.Delay(direction) > maxDelay }
+	switch {
+	case p.Paused:
+		return "paused"
+	case !p.Running() || isBehind(p.Status.A) || isBehind(p.Status.B):
+		return "behind"
+	case p.Status.Refused > 0:
+		return "with refused keys"
+	}
+	return ""
 }

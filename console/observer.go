@@ -81,7 +81,10 @@ func (o *observer) update() {
 	loads := o.recordPoll(&s)
 
 	// Mirrors, links, outboxes and leases are polled less often, and only while the node is ready.
-	if o.pollAddons != nil && s.self.Ready && time.Since(o.addonsPolledAt) >= 10*time.Second {
+	if !s.self.Ready {
+		o.addonLines = nil // they would stay "up to date" for the whole outage
+		o.addonsPolledAt = time.Time{}
+	} else if o.pollAddons != nil && time.Since(o.addonsPolledAt) >= 10*time.Second {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		o.addonLines = o.pollAddons(ctx)
 		o.addonsPolledAt = time.Now()
