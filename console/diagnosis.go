@@ -353,7 +353,8 @@ func (s *situation) diagnoseDamage() diagnosis {
 }
 
 // diagnoseWarnings returns a diagnosis for a cluster that works, but needs an operator: a member
-// lags or is slow, a promotion to voter is pending, or the placement policy is not met.
+// lags or is slow, a promotion to voter is pending, the placement policy is not met, a certificate
+// has expired, or writes fail.
 func (s *situation) diagnoseWarnings() diagnosis {
 	const checkSlow = "Writes do not wait for it while the other voters are healthy. Check its disk, CPU load and network."
 	leader := s.leader()
@@ -379,6 +380,23 @@ func (s *situation) diagnoseWarnings() diagnosis {
 	}
 	if plan := leader.Stats.Placement; plan != nil && plan.Degraded != "" {
 		return diagnosis{signWarn, "The placement policy is not met.", sentence(plan.Degraded), noCommand}
+	}
+
+	// There is no earlier warning, because a certificate's whole lifetime can be a few hours.
+	expired := s.filter(func(m *member) bool {
+		return m.isRunning() && !m.Stats.CertificateExpiry.IsZero() && s.now.After(m.Stats.CertificateExpiry)
+	})
+	if len(expired) > 0 {
+		return diagnosis{signBad,
+			fmt.Sprintf("The TLS certificate has expired on %s.", joinNames(shortNames(expired), "and")),
+			"Open connections still work, but new ones fail. Replace the files; a node reloads them without a restart.",
+			noCommand}
+	}
+
+	if failing := s.filter(func(m *member) bool { return m.writesFail }); len(failing) > 0 {
+		return diagnosis{signWarn,
+			fmt.Sprintf("More than 5%% of the recent writes through %s have failed.", joinNames(shortNames(failing), "and")),
+			`The callers' errors say why; see "Writes fail" in docs/operations.md.`, noCommand}
 	}
 	return diagnosis{}
 }

@@ -328,6 +328,21 @@ var examples = []struct {
 		"Reads and deletions still work, and writes resume when there is space. Restart db-3. " + freeSpaceAdvice,
 		"skiff sizes",
 	}},
+	{"failing writes", func() *situation {
+		return three().with(func(s *situation) { s.members[2].writesFail = true })
+	}, diagnosis{
+		signWarn, "More than 5% of the recent writes through db-3 have failed.",
+		`The callers' errors say why; see "Writes fail" in docs/operations.md.`, "",
+	}},
+	{"expired certificate", func() *situation {
+		return three().with(func(s *situation) {
+			s.members[0].Stats.CertificateExpiry = at(1)
+			s.members[1].Stats.CertificateExpiry = noon.Add(time.Hour)
+		})
+	}, diagnosis{
+		signBad, "The TLS certificate has expired on db-1.",
+		"Open connections still work, but new ones fail. Replace the files; a node reloads them without a restart.", "",
+	}},
 	{"one member", func() *situation { return example("db-1.example") }, diagnosis{
 		signWarn, "No fault tolerance: db-1 is the only voter.",
 		"It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS",

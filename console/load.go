@@ -50,6 +50,29 @@ func (l load) plus(other load) load {
 	return load{l.writes + other.writes, l.reads + other.reads, max(l.p50, other.p50), max(l.p99, other.p99)}
 }
 
+// failureWindow counts a member's failed writes in consecutive periods.
+type failureWindow struct {
+	start   time.Time
+	before  skiff.WriteStats // the counters at start
+	failing bool             // the result of the last complete period
+}
+
+// update records a member's counters, and reports whether too many of its writes failed in the last
+// complete period. The limits are those of the alert SkiffWritesFail: five writes, and 5%.
+func (w *failureWindow) update(writes skiff.WriteStats, now time.Time) (failing bool) {
+	const period = 20 * time.Second
+	age := now.Sub(w.start)
+	if age < period {
+		return w.failing
+	}
+
+	failed := increase(w.before.NotApplied+w.before.Unknown, writes.NotApplied+writes.Unknown)
+	total := failed + increase(w.before.OK+w.before.Conflict, writes.OK+writes.Conflict)
+	isRecent := age < period+maxPollGap // otherwise no page was open
+	*w = failureWindow{start: now, before: writes, failing: isRecent && failed >= 5 && failed > total/20}
+	return w.failing
+}
+
 // peerLoad averages the load of the other members from one sample to the next. It is known only
 // while a page is open, since nothing polls them otherwise.
 type peerLoad struct {

@@ -31,6 +31,7 @@ type observer struct {
 
 // memberHistory is the observer's data about one member from earlier polls.
 type memberHistory struct {
+	failures    failureWindow
 	latencies   []time.Duration // of the most recent responses
 	stats       *skiff.Stats    // the latest stats; nil if it has never responded
 	keys        keyList
@@ -135,6 +136,7 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 		if past.stats != nil {
 			loads[m.Address] = loadOf(*past.stats, *m.Stats)
 		}
+		m.writesFail = past.failures.update(m.Stats.Writes, s.now)
 		past.update(m, s.now)
 	}
 

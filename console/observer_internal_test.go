@@ -81,3 +81,33 @@ func TestObservesMembers(t *testing.T) {
 		})
 	}
 }
+
+// Failed writes count only if they are recent, and more than 5% of a member's writes.
+func TestObservesFailedWrites(t *testing.T) {
+	for _, test := range []struct {
+		name       string
+		ok, failed uint64 // per poll
+		interval   time.Duration
+		want       bool
+	}{
+		{name: "all fail", failed: 1, interval: time.Second, want: true},
+		{name: "one in ten", ok: 9, failed: 1, interval: time.Second, want: true},
+		{name: "one in a hundred", ok: 99, failed: 1, interval: time.Second, want: false},
+		{name: "while no page was open", failed: 100, interval: time.Hour, want: false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			o := newObserver(nil)
+			var s *situation
+			for poll := range uint64(30) {
+				s = three()
+				s.now = noon.Add(time.Duration(poll) * test.interval)
+				s.members[2].Stats.Writes = skiff.WriteStats{OK: poll * test.ok, Unknown: poll * test.failed}
+				o.recordPoll(s)
+			}
+
+			if got := s.members[2].writesFail; got != test.want {
+				t.Errorf("got writesFail %v, want %v", got, test.want)
+			}
+		})
+	}
+}

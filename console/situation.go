@@ -40,6 +40,7 @@ type member struct {
 	transferProgress float64       // progress of its snapshot transfer, from 0 to 0.99, or noTransfer
 	removed          bool          // it is a playground's node that is not a member of the cluster
 	keys             keyList       // set only in a playground
+	writesFail       bool          // many of the recent writes through it have failed
 }
 
 // shortName returns the member's display name, without the prefix and suffix that shorten splits
