@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/backup"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -159,6 +160,10 @@ type MemberStatus struct {
 	// unless the node that was asked has itself written all these entries since it started.
 	Lag      int64 `json:"lag"`
 	LagBytes int64 `json:"lag_bytes"`
+	// Stalled means that the member is running, but has stored no log entries for 10 s although it
+	// lacks some. Its disk hangs, or its network drops large packets. A stalled voter does not count
+	// towards the quorum. Leaders before version 0.18 report only hung disks.
+	Stalled bool `json:"stalled,omitempty"`
 	// Latency is the round-trip time of the status request, or 0 for the node itself.
 	Latency time.Duration `json:"latency"`
 	Version string        `json:"version"`
@@ -185,6 +190,8 @@ type status struct {
 	// Contacts is set on a leader. It maps each other member to the age of the newest request that
 	// the member has acknowledged, measured from when the request was sent.
 	Contacts map[string]time.Duration
+	// Stalled is set on a leader. It lists the members that store no entries.
+	Stalled []string
 }
 
 // status returns the node's health. The caller must keep the node from closing, for example with
@@ -195,6 +202,11 @@ func (n *Node) status() *status {
 	case s.Stats.State == StateLeader:
 		s.LastContact = 0
 		s.Contacts = n.raft.Transport.Acks.Contacts()
+		for _, server := range n.servers() {
+			if n.raft.IsStalled(server) {
+				s.Stalled = append(s.Stalled, string(server.ID))
+			}
+		}
 	case !lastContact.IsZero():
 		s.LastContact = time.Since(lastContact)
 	}
@@ -302,9 +314,11 @@ func describePeers(answers []statusAnswer, log *raftlog.Log) []MemberStatus {
 			p.Role = p.Stats.State
 			p.Version = p.Stats.Version
 			p.LastContact = a.status.LastContact
+			p.Stalled = strings.HasPrefix(p.Stats.WaitingFor, consensus.HungText)
 		}
 
 		if leader != nil {
+			p.Stalled = p.Stalled || slices.Contains(leader.Stalled, p.Address)
 			p.setLag(leader, log)
 		}
 		peers[i] = p

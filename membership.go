@@ -66,9 +66,10 @@ func joinChange(address string, options []JoinOption) membership.Change {
 // promotes no standby.
 //
 // The error is [ErrNotMember] if address is not a member. It is [ErrQuorum] if no standby takes the
-// vote, and the member is the only voter or the remaining live voters would have no quorum.
-// ForceLeave removes the member in the latter case. After a failover during the call, Leave returns
-// nil instead of ErrNotMember, because its own first attempt may have removed the member.
+// vote, and the member is the only voter or the remaining live voters would have no quorum. A
+// stalled voter ([MemberStatus.Stalled]) does not count as live. ForceLeave removes the member even
+// without that quorum. After a failover during the call, Leave returns nil instead of ErrNotMember,
+// because its own first attempt may have removed the member.
 func (n *Node) Leave(ctx context.Context, address string, options ...LeaveOption) error {
 	return n.leave(ctx, leaveChange(address, options))
 }

@@ -3,6 +3,7 @@ package skiff
 import (
 	"maps"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
 
@@ -105,8 +106,8 @@ type Stats struct {
 	CertificateExpiry time.Time `json:"certificate_expiry,omitzero"`
 
 	// ReachedVoters is the number of voters, including this leader, that have responded within
-	// [Timing.HeartbeatTimeout]. Voters with a hung disk do not count. It is 0 on nodes that do not
-	// lead.
+	// [Timing.HeartbeatTimeout]. Voters that cannot help to commit do not count: those that are
+	// stalled ([MemberStatus.Stalled]), or receive a snapshot. It is 0 on nodes that do not lead.
 	ReachedVoters int `json:"reached_voters"`
 
 	// LogDropped is the number of log records that were dropped because [Options.Logger] was too
@@ -208,7 +209,7 @@ func (n *Node) Stats() Stats {
 	}
 	s.Peers = n.memberList()
 	s.OtherClusterPeers = n.member.Bootstrapper.OtherClusterPeers()
-	s.ReachedVoters, _ = n.raft.Reached(n.servers()) // 0 if this node does not lead
+	s.ReachedVoters, _ = n.raft.Reached(n.storingServers()) // 0 if this node does not lead
 
 	s.LastIndex = n.raft.LastIndex()
 	s.CommitIndex = n.raft.CommitIndex()
@@ -240,6 +241,15 @@ func (n *Node) Stats() Stats {
 	s.SnapshotIndex, s.SnapshotTerm = snapshot.Index, snapshot.Term
 	s.StateSize = store.Size()
 	return s
+}
+
+// storingServers returns the members that are neither stalled nor receive a snapshot from this node.
+func (n *Node) storingServers() []raft.Server {
+	transfers := n.snapshotTransfers()
+	return slices.DeleteFunc(slices.Clone(n.servers()), func(s raft.Server) bool {
+		isRecipient := func(t SnapshotTransfer) bool { return !t.Receiving && t.Peer == string(s.ID) }
+		return n.raft.IsStalled(s) || slices.ContainsFunc(transfers, isRecipient)
+	})
 }
 
 // memberList returns the latest membership in this node's log.

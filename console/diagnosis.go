@@ -208,7 +208,7 @@ func (s *situation) diagnoseStalledVoters() diagnosis {
 		advice += " Restart " + joinNames(shortNames(lost), "and") + "."
 	}
 
-	if len(s.filter((*member).takesPartInCommits)) < s.majority() {
+	if len(s.filter((*member).takesPartInCommits)) < s.majority() || s.leader().isStalled() {
 		return diagnosis{signBad, "No quorum: " + problem + ".",
 			"Writes are blocked; committed data is safe. " + advice, noCommand}
 	}

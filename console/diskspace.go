@@ -38,8 +38,9 @@ func (m *member) diskLow() bool {
 // accepted while a majority of the voters is reachable and has more free space than its reserve.
 func (s *situation) diagnoseReadOnly() diagnosis {
 	full := s.filter(func(m *member) bool { return m.Voter && m.diskFull() })
-	// spareVoters is the number of reachable voters beyond a quorum.
-	if len(full) == 0 || len(full) <= s.spareVoters() {
+	committing := s.filter((*member).takesPartInCommits)
+	withSpace := s.filter(func(m *member) bool { return m.takesPartInCommits() && !m.diskFull() })
+	if len(committing) < s.majority() || len(withSpace) >= s.majority() {
 		return diagnosis{}
 	}
 

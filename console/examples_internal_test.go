@@ -85,6 +85,12 @@ func (s *situation) kill(minutesAgo float64, members ...int) *situation {
 	return s
 }
 
+// hang makes a member report a hung disk.
+func (s *situation) hang(member int) *situation {
+	s.members[member].Stalled, s.members[member].Stats.WaitingFor = true, "the disk hangs"
+	return s
+}
+
 // free gives members a reserve of 300 MiB, and mib MiB of free space.
 func (s *situation) free(mib int64, members ...int) *situation {
 	for _, i := range members {
@@ -239,19 +245,19 @@ var examples = []struct {
 		})
 	}, diagnosis{signWarn, "db-3 is not ready.", "Its disk hangs. " + survivesNone, ""}},
 	{"stuck log", func() *situation {
-		return three().with(func(s *situation) { s.members[2].logIsStuck, s.members[2].Lag = true, 120 })
+		return three().with(func(s *situation) { s.members[2].Stalled, s.members[2].Lag = true, 120 })
 	}, diagnosis{
 		signWarn, "Stalled: db-3 is not storing log entries.",
 		"Check the disk, and the MTU of the network between it and the leader. " + survivesNone, "",
 	}},
 	{"hung disk and a voter down", func() *situation {
-		return three().kill(3, 2).with(func(s *situation) { s.members[0].Stats.WaitingFor = "the disk hangs" })
+		return three().kill(3, 2).hang(0)
 	}, diagnosis{
 		signBad, "No quorum: db-1 is not storing log entries, and db-3 is unreachable.",
 		"Writes are blocked; committed data is safe. The disk hangs. Restart db-3.", "",
 	}},
 	{"hung disk of the only voter", func() *situation {
-		return example("db-1.example").with(func(s *situation) { s.members[0].Stats.WaitingFor = "the disk hangs" })
+		return example("db-1.example").hang(0)
 	}, diagnosis{
 		signBad, "No quorum: db-1 is not storing log entries.",
 		"Writes are blocked; committed data is safe. The disk hangs.", "",
@@ -316,6 +322,10 @@ var examples = []struct {
 	}},
 	{"full disks", func() *situation { return three().free(0, 0).free(200, 2) }, diagnosis{
 		signBad, "Read-only: the disk is full on db-1 and db-3.",
+		"Reads and deletions still work, and writes resume when there is space. " + freeSpaceAdvice, "skiff sizes",
+	}},
+	{"full disk and a stalled voter", func() *situation { return three().free(200, 0).hang(2) }, diagnosis{
+		signBad, "Read-only: the disk is full on db-1.",
 		"Reads and deletions still work, and writes resume when there is space. " + freeSpaceAdvice, "skiff sizes",
 	}},
 	{"no free byte", func() *situation { return three().free(0, 0, 2) }, diagnosis{

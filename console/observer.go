@@ -38,7 +38,6 @@ type memberHistory struct {
 	respondedAt time.Time // time of the latest response
 	lag         int64     // the lowest lag observed since it was last in sync
 	lagAt       time.Time // when lag was recorded
-	progressAt  time.Time // when it was last seen to store entries, or to need none
 }
 
 func newObserver(poll func(context.Context) situation) *observer {
@@ -176,28 +175,21 @@ func compareMembers(a, b member) int {
 	)
 }
 
-// update records a member's response, and sets m.lagging, m.logIsStuck, m.minLatency and m.slow. A
-// member is lagging if it is far behind, and its lag has not reached a new low within timeout.
+// update records a member's response, and sets m.lagging, m.minLatency and m.slow. A member is
+// lagging if it is far behind, and its lag has not reached a new low within timeout.
 func (past *memberHistory) update(m *member, now time.Time) {
 	const maxLatencies = 5
 	const timeout = 20 * time.Second
 
 	// Restart the timer if the member is in sync, has reduced its lag, or was not observed
 	// recently.
-	unobserved := now.Sub(past.respondedAt) > timeout
-	if !m.isCatchingUp() || m.Lag < past.lag || unobserved {
+	if !m.isCatchingUp() || m.Lag < past.lag || now.Sub(past.respondedAt) > timeout {
 		past.lag = m.Lag
 		past.lagAt = now
 	}
 
-	// A log does not grow during a snapshot transfer.
-	if unobserved || m.Lag <= 0 || m.Stats.LastIndex != past.stats.LastIndex || len(m.Stats.SnapshotTransfers) > 0 {
-		past.progressAt = now
-	}
-
 	past.respondedAt = now
 	m.lagging = now.Sub(past.lagAt) > timeout
-	m.logIsStuck = now.Sub(past.progressAt) > timeout
 	past.stats = m.Stats
 	past.keys = m.keys
 

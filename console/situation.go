@@ -34,7 +34,6 @@ type member struct {
 	minLatency       time.Duration // the lowest of its recent response times
 	slow             bool          // it responds much more slowly than the others
 	lagging          bool          // it is far behind, and is not catching up
-	logIsStuck       bool          // it lacks entries, and its log has stopped growing
 	partitioned      bool          // it is running, but the leader cannot reach it
 	cutOffFromHere   bool          // the page's node cannot reach it, but it is the leader or responds to the leader
 	transferProgress float64       // progress of its snapshot transfer, from 0 to 0.99, or noTransfer
@@ -153,11 +152,9 @@ func (m *member) takesPartInCommits() bool {
 	return m.Voter && !m.down() && !m.partitioned && !m.awaitsAdmission() && !m.isStalled()
 }
 
-// isStalled reports whether a member is in contact with the leader, but stores no entries. That
-// happens if its disk hangs, or if its network drops large packets.
-func (m *member) isStalled() bool {
-	return m.diskHangs() || m.logIsStuck && !m.partitioned && !m.awaitsAdmission() && !m.isReceivingSnapshot()
-}
+// isStalled is [skiff.MemberStatus.Stalled], except while the member imports a snapshot. That can
+// take minutes after the last byte has arrived.
+func (m *member) isStalled() bool { return m.Stalled && !m.isReceivingSnapshot() }
 
 func (m *member) diskHangs() bool {
 	return m.isRunning() && strings.HasPrefix(m.Stats.WaitingFor, consensus.HungText)

@@ -18,6 +18,9 @@ import (
 // too small. Followers then keep a leader that commits nothing. A leadership transfer fails too,
 // because no follower can catch up. So such a leader steps aside: it stops sending for the rest of
 // its term, and the followers elect a new leader.
+//
+// If only a minority is affected, the cluster works, but those followers are as good as down. The
+// leader reports them as stalled.
 
 const (
 	// noProgressTimeout is how long entries may wait without progress towards a majority.
@@ -57,13 +60,14 @@ type peerProgress struct {
 	match  uint64 // the match index
 	pieces uint64 // how often it has acknowledged parts of large messages
 	since  time.Time
+
+	unreachableAt time.Time // when its latest heartbeat was last seen to have failed
 }
 
-// replication tracks the progress of a leader's followers while entries are waiting to be
-// committed.
+// replication tracks the progress of a leader's followers that lack entries.
 type replication struct {
-	term, commit uint64 // the leader's term and commit index; a change restarts the tracking
-	peers        map[raft.ServerID]peerProgress
+	term  uint64 // the leader's term; a change restarts the tracking
+	peers map[raft.ServerID]peerProgress
 }
 
 // watchProgress warns if this leader cannot replicate entries to a majority. If the other voters
@@ -72,7 +76,10 @@ func (r *Raft) watchProgress() {
 	var seen replication
 	var warnedAt, steppedAsideAt time.Time
 	for range syncutil.Every(r.ctx, time.Second) {
-		stuck := r.stuckVoters(&seen)
+		seen = r.observeProgress(seen)
+		r.noProgress.Store(r.stalledFollowers(seen))
+
+		stuck := r.stuckVoters(seen)
 		if len(stuck) == 0 {
 			continue
 		}
@@ -105,40 +112,67 @@ func (r *Raft) progressTimeout() time.Duration {
 	return sched.Extend(max(noProgressTimeout, min(writeMargin*r.writeLatency(), maxElectionTimeout)))
 }
 
-// stuckVoters returns the voters that lack the oldest uncommitted entry and have made no progress
-// for progressTimeout. It returns nil if the remaining voters are a majority. seen holds the
-// followers' progress at the previous call, and is updated. A follower makes progress when its
-// match index rises, or when it acknowledges a piece of a large message.
-func (r *Raft) stuckVoters(seen *replication) (stuck []string) {
-	term, commit := r.CurrentTerm(), r.CommitIndex()
-	// The followers are not to blame if nothing is uncommitted, or if this node's own disk has
-	// stalled.
-	if !r.IsLeader() || r.LastIndex() <= commit || r.stalled() != nil {
-		*seen = replication{}
-		return nil
+// observeProgress returns the progress of the followers that lack entries. before is the result of
+// the previous call. A follower makes progress when its match index rises, or when it acknowledges
+// a piece of a large message, such as a snapshot.
+func (r *Raft) observeProgress(before replication) replication {
+	if !r.IsLeader() || r.stalled() != nil { // the followers are not to blame for this node's disk
+		return replication{}
 	}
 
-	if seen.term != term || seen.commit != commit {
-		*seen = replication{term: term, commit: commit, peers: map[raft.ServerID]peerProgress{}}
+	now := replication{term: r.CurrentTerm(), peers: map[raft.ServerID]peerProgress{}}
+	for _, s := range r.Servers() {
+		match, pieces := r.Transport.Match.Index(s.ID, now.term), r.pieces.countOf(s.ID)
+		if string(s.ID) == r.config.Self || match >= r.LastIndex() {
+			continue
+		}
+
+		p, known := before.peers[s.ID]
+		if !known || before.term != now.term || match != p.match || pieces != p.pieces {
+			p = peerProgress{match: match, pieces: pieces, since: time.Now()}
+		}
+		if r.Transport.Unreachable(s.ID) {
+			p.unreachableAt = time.Now()
+		}
+		now.peers[s.ID] = p
+	}
+	return now
+}
+
+// stalledFollowers returns the followers that have answered heartbeats for progressTimeout, and
+// have made no progress.
+func (r *Raft) stalledFollowers(seen replication) *[]raft.ServerID {
+	var stalled []raft.ServerID
+	for id, p := range seen.peers {
+		if min(time.Since(p.since), time.Since(p.unreachableAt)) >= r.progressTimeout() {
+			stalled = append(stalled, id)
+		}
+	}
+	return &stalled
+}
+
+// IsStalled reports whether a follower of this leader answers heartbeats, but stores no entries. Its
+// disk hangs, or its network drops large packets. It cannot help to commit.
+func (r *Raft) IsStalled(s raft.Server) bool {
+	noProgress := r.noProgress.Load()
+	return r.hung.has(s.ID) || noProgress != nil && slices.Contains(*noProgress, s.ID)
+}
+
+// stuckVoters returns the voters that lack the oldest uncommitted entry and have made no progress
+// for progressTimeout. It returns nil if the remaining voters are a majority.
+func (r *Raft) stuckVoters(seen replication) (stuck []string) {
+	if r.LastIndex() <= r.CommitIndex() {
+		return nil
 	}
 
 	// Entries of earlier terms commit only together with an entry of this term. So until the leader
 	// is ready, a follower needs the whole log.
-	neededIndex := commit + 1
-	if r.readyTerm.Load() != term {
+	neededIndex := r.CommitIndex() + 1
+	if r.readyTerm.Load() != seen.term {
 		neededIndex = r.LastIndex()
 	}
 	for _, s := range r.OtherVoters() {
-		current := peerProgress{
-			match:  r.Transport.Match.Index(s.ID, term),
-			pieces: r.pieces.countOf(s.ID),
-			since:  time.Now(),
-		}
-		before, known := seen.peers[s.ID]
-		switch {
-		case !known || current.match != before.match || current.pieces != before.pieces:
-			seen.peers[s.ID] = current
-		case current.match < neededIndex && time.Since(before.since) >= r.progressTimeout():
+		if p, lacks := seen.peers[s.ID]; lacks && p.match < neededIndex && time.Since(p.since) >= r.progressTimeout() {
 			stuck = append(stuck, string(s.ID))
 		}
 	}

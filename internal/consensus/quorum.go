@@ -27,9 +27,20 @@ func (r *Raft) Reached(servers []raft.Server) (int, error) {
 	return reached, nil
 }
 
-// Unresponsive returns the addresses of the servers that do not reply to this leader. It returns as
-// soon as the given number (enough) of servers have replied, or after HeartbeatTimeout.
+// Unresponsive returns the addresses of the servers that do not reply to this leader, or are
+// stalled. It returns as soon as the given number (enough) of other servers have replied, or after
+// HeartbeatTimeout.
 func (r *Raft) Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error) {
+	var stalled []string
+	var working []raft.Server
+	for _, s := range servers {
+		if r.IsStalled(s) {
+			stalled = append(stalled, string(s.ID))
+		} else {
+			working = append(working, s)
+		}
+	}
+
 	acks := &r.Transport.Acks
 	lastSent := acks.Latest()
 	deadline := time.Now().Add(sched.Extend(r.config.HeartbeatTimeout))
@@ -37,14 +48,24 @@ func (r *Raft) Unresponsive(ctx context.Context, servers []raft.Server, enough i
 		if _, err := r.ReadIndex(ctx); err != nil { // sends heartbeats
 			return nil, err
 		}
-		unresponsive := acks.Unresponsive(raft.ServerID(r.config.Self), servers, lastSent)
-		if len(servers)-len(unresponsive) >= enough || time.Now().After(deadline) {
-			return unresponsive, nil
+		unresponsive := acks.Unresponsive(raft.ServerID(r.config.Self), working, lastSent)
+		if len(working)-len(unresponsive) >= enough || time.Now().After(deadline) {
+			return append(unresponsive, stalled...), nil
 		}
 		if err := r.pause(ctx, r.config.RetryWait); err != nil {
 			return nil, err
 		}
 	}
+}
+
+// CountStored returns how many of the servers, this leader included, have stored its log up to index.
+func (r *Raft) CountStored(servers []raft.Server, index uint64) (count int) {
+	for _, s := range servers {
+		if string(s.ID) == r.config.Self || r.Transport.Match.Index(s.ID, r.CurrentTerm()) >= index {
+			count++
+		}
+	}
+	return count
 }
 
 // pause sleeps for d. It returns an error if ctx is done first.

@@ -150,6 +150,8 @@ type Raft struct {
 	hung           hungPeers     // followers that report a hung disk
 	steppedAsideIn atomic.Uint64 // the latest term in which this leader stepped aside
 
+	noProgress atomic.Pointer[[]raft.ServerID] // the latest result of stalledFollowers
+
 	// readyTerm is the latest term in which this member, as the leader, has applied all entries of
 	// earlier terms, or 0. Only then does its applied index include everything that was ever
 	// acknowledged (Ongaro's thesis, section 6.4, step 1).

@@ -100,6 +100,8 @@ func (l *simulatedLeader) Unresponsive(_ context.Context, servers []raft.Server,
 	return silent, nil
 }
 
+func (l *simulatedLeader) CountStored(servers []raft.Server, _ uint64) int { return len(servers) }
+
 func (l *simulatedLeader) StoredPendingVoters() map[string]uint64 { return maps.Clone(l.newcomers) }
 
 func (l *simulatedLeader) UpdatePendingVoters(_ context.Context, change func(map[string]uint64)) error {

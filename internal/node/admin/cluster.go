@@ -34,8 +34,10 @@ type cluster interface {
 	// Reconfigure makes the change that next chooses from the current configuration.
 	Reconfigure(ctx context.Context, member string, next func([]raft.Server) (consensus.Change, error)) error
 	// Unresponsive probes servers, and returns the addresses of the servers that have not
-	// responded. It returns early once the number of responses reaches enough.
+	// responded or are stalled. It returns early once the number of responses reaches enough.
 	Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error)
+	// CountStored returns how many of the servers have stored the log up to index.
+	CountStored(servers []raft.Server, index uint64) int
 	// HandOver transfers leadership to another voter, and waits until that voter is the leader. The
 	// error is errs.ErrQuorum if there is no other voter.
 	HandOver(ctx context.Context) error

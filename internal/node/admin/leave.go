@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
+	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/membership/placement"
 )
@@ -359,6 +360,9 @@ func (l *Leader) warnOfLostVote(left, obstacle string) {
 
 // checkQuorumWithout returns ErrQuorum unless a quorum of the voters other than c.Address is
 // responsive. With c.Force, it only requires that another voter exists.
+//
+// It also waits until that quorum has stored the log. The removal takes effect when it is appended,
+// so all writes would wait for those voters, and no change could undo it.
 func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, c membership.Change) error {
 	remaining := votersWithout(servers, c.Address)
 	if len(remaining) == 0 {
@@ -368,13 +372,22 @@ func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 		return nil
 	}
 
-	quorum := len(remaining)/2 + 1
-	unresponsive, err := l.Unresponsive(ctx, remaining, quorum)
-	if err == nil && votesMissing(len(remaining), len(remaining)-len(unresponsive)) > 0 {
-		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive",
-			errs.ErrQuorum, c.Address, len(remaining))
+	quorum, applied := len(remaining)/2+1, l.config.State.Applied()
+	for try := 0; ; try++ {
+		switch unresponsive, err := l.Unresponsive(ctx, remaining, quorum); {
+		case err != nil:
+			return err
+		case len(remaining)-len(unresponsive) < quorum:
+			return fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive; down or stalled: %s",
+				errs.ErrQuorum, c.Address, len(remaining), strings.Join(unresponsive, ", "))
+		case l.CountStored(remaining, applied) >= quorum:
+			return nil
+		}
+
+		if stop := l.config.Pause(ctx, try, nil); stop != nil {
+			return session.GaveUp(stop, fmt.Errorf("%s stays a voter, because too few of the others are in sync", c.Address))
+		}
 	}
-	return err
 }
 
 // HasSuccessors reports whether the other members could form a quorum without this voter, given

@@ -32,7 +32,8 @@ answers for another cluster.
 
 After the table, standard error has the fault tolerance: how many more voters can fail before the
 cluster loses its quorum. It is a warning if none can. Standard error also has the errors of members,
-damaged or full disks, and what to do about a joined node that is still waiting for its vote.`,
+stalled members, damaged or full disks, and what to do about a joined node that is still waiting for
+its vote.`,
 		Example: `  skiff peers
   skiff peers -o jsonl | jq -r .address`,
 		Args: cobra.NoArgs,
@@ -102,7 +103,7 @@ func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 					strings.Replace(problem, "unreachable: "+p.Address, "unreachable", 1))
 			}
 		}
-		for _, line := range nodeProblems(p.Stats) {
+		for _, line := range memberProblems(p) {
 			fmt.Fprintln(w, line)
 		}
 	}

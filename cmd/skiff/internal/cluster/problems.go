@@ -39,6 +39,21 @@ func orphanedReplica(s *skiff.Stats) bool {
 	return strings.Contains(s.WaitingFor, membership.ReplaceReplicaText)
 }
 
+// memberProblems is nodeProblems, with what the leader knows about the member.
+func memberProblems(p skiff.MemberStatus) []string {
+	lines := nodeProblems(p.Stats)
+	if p.Stalled && !diskHangs(p.Stats) {
+		lines = append(lines, p.Address+": it is stalled: it answers heartbeats, but stores no log entries; "+
+			"check its disk, and the MTU of the network between it and the leader")
+	}
+	return lines
+}
+
+// diskHangs reports whether a node is not ready because of a hung disk. s may be nil.
+func diskHangs(s *skiff.Stats) bool {
+	return s != nil && strings.HasPrefix(s.WaitingFor, consensus.HungText)
+}
+
 // nodeProblems returns a line for each problem of a node: a lack of CPU, a damaged, full or hung
 // disk, or voters that now belong to another cluster. s may be nil.
 func nodeProblems(s *skiff.Stats) (lines []string) {
@@ -53,8 +68,7 @@ func nodeProblems(s *skiff.Stats) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s: its disk is full: %s are free, and --disk-reserve is %s",
 			s.Address, cli.SizeCell(s.DiskFree), cli.SizeCell(s.DiskReserve)))
 	}
-	// WaitingFor says why the node is not ready. A hung disk is recognized by its text.
-	if s != nil && (strings.HasPrefix(s.WaitingFor, consensus.HungText) || orphanedReplica(s)) {
+	if diskHangs(s) || s != nil && orphanedReplica(s) {
 		lines = append(lines, fmt.Sprintf("%s: %s", s.Address, s.WaitingFor))
 	}
 	return lines

@@ -19,7 +19,7 @@ func faultTolerance(peers []skiff.MemberStatus) string {
 		return ""
 	case spare < 0:
 		return fmt.Sprintf("warning: no quorum (%s, %d needed)", count, quorum)
-	case !slices.ContainsFunc(peers, knowsLeader):
+	case !slices.ContainsFunc(peers, knowsLeader), leaderOf(peers).Stalled:
 		return fmt.Sprintf("warning: no leader (%s); if that lasts, the logs of the nodes say why", count)
 	case readOnly(peers):
 		return fmt.Sprintf("warning: the cluster is read-only, because too many disks are full (%s)", count)
@@ -42,26 +42,32 @@ func knowsLeader(p skiff.MemberStatus) bool {
 	return p.Role == skiff.StateLeader || p.Stats != nil && p.Stats.Leader != ""
 }
 
+// leaderOf returns the leader with the highest term, or the zero value.
+func leaderOf(peers []skiff.MemberStatus) (leader skiff.MemberStatus) {
+	for _, p := range peers {
+		if p.Role == skiff.StateLeader && p.Stats != nil && (leader.Stats == nil || p.Stats.Term > leader.Stats.Term) {
+			leader = p
+		}
+	}
+	return leader
+}
+
 // availableVoters returns the number of voters that can take part in a commit, and the number of
 // all voters. For the former it prefers the leader's count, because a voter may be reachable from
 // the connected node but not from the leader, or vice versa.
 func availableVoters(peers []skiff.MemberStatus) (up, all int) {
-	var leader *skiff.Stats
 	for _, p := range peers {
-		if p.Role == skiff.StateLeader && p.Stats != nil && (leader == nil || p.Stats.Term > leader.Term) {
-			leader = p.Stats
-		}
 		if !p.Voter {
 			continue
 		}
 		all++
 		// Stats is nil if the member did not respond. A waiting member has yet to join or be
 		// readmitted. So has an initial member with an empty log, although its role is follower.
-		if p.Stats != nil && p.Role != skiff.StateWaiting && p.Stats.LastIndex > 0 {
+		if p.Stats != nil && p.Role != skiff.StateWaiting && p.Stats.LastIndex > 0 && !p.Stalled {
 			up++
 		}
 	}
-	if leader != nil && leader.ReachedVoters > 0 { // older versions report 0
+	if leader := leaderOf(peers).Stats; leader != nil && leader.ReachedVoters > 0 { // older versions report 0
 		up = min(leader.ReachedVoters, all)
 	}
 	return up, all

@@ -24,6 +24,7 @@ func TestFaultTolerance(t *testing.T) {
 	replica := skiff.MemberStatus{Role: skiff.StateFollower, Stats: &skiff.Stats{}}
 	down := skiff.MemberStatus{Voter: true}
 	full := skiff.MemberStatus{Voter: true, Role: skiff.StateFollower, Stats: &skiff.Stats{LastIndex: 1, DiskFree: 1, DiskReserve: 2}}
+	stalled := func(p skiff.MemberStatus) skiff.MemberStatus { p.Stalled = true; return p }
 	const none = "warning: the cluster cannot survive another failure "
 	for _, test := range []struct {
 		name  string
@@ -49,6 +50,11 @@ func TestFaultTolerance(t *testing.T) {
 			peers{leader(1, 2), down, full},
 			"warning: the cluster is read-only, because too many disks are full (voters available: 2 of 3)",
 		},
+		{"a stalled voter, and a leader that does not count", peers{leader(1, 0), up, stalled(up)}, none + "(voters available: 2 of 3)"},
+		{
+			"a stalled leader", peers{stalled(leader(1, 0)), up, up},
+			"warning: no leader (voters available: 2 of 3); if that lasts, the logs of the nodes say why",
+		},
 		{"no quorum", peers{up, rolledBack, down, replica}, "warning: no quorum (voters available: 1 of 3, 2 needed)"},
 	} {
 		if got := faultTolerance(test.peers); got != test.want {
@@ -73,6 +79,16 @@ func TestDiskProblemsAreShown(t *testing.T) {
 			!strings.Contains(got, "a: its disk is full: 1.0 MiB are free") {
 			t.Errorf("%s: got %q, %v, want notes about the full disk and about %q", name, got, err, stats.Damage)
 		}
+	}
+}
+
+// The leader's verdict is shown even if the member's own status does not arrive.
+func TestStalledMemberIsShown(t *testing.T) {
+	t.Parallel()
+	var notes strings.Builder
+	printPeerNotes(&notes, []skiff.MemberStatus{{Address: "a", Stalled: true}})
+	if got, want := notes.String(), "a: it is stalled"; !strings.HasPrefix(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

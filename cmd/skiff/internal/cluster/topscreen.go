@@ -142,7 +142,7 @@ func (s *screen) showProblems(text io.Writer, rows []TopRow) {
 		text = s.e.Stderr
 	}
 	for _, r := range rows {
-		for _, line := range nodeProblems(r.Stats) {
+		for _, line := range memberProblems(r.MemberStatus) {
 			fmt.Fprintf(text, "%.*s\n", min(s.maxWidth(), maxLine), line)
 		}
 	}
@@ -221,9 +221,12 @@ func redrawInPlace(table string, rows []TopRow) string {
 }
 
 // rowColour returns green for the leader, no colour for a healthy follower, yellow for a candidate
-// or for a follower with an unknown lag or a snapshot transfer, and red for any other member.
+// or for a follower with an unknown lag or a snapshot transfer, and red for a stalled or any other
+// member.
 func rowColour(r TopRow) string {
 	switch {
+	case r.Stalled:
+		return red
 	case r.Role == skiff.StateLeader:
 		return green
 	case r.Role == skiff.StateFollower && r.Lag >= 0 && (r.Stats == nil || len(r.Stats.SnapshotTransfers) == 0):
