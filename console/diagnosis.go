@@ -156,28 +156,30 @@ func (s *situation) diagnoseOverload() diagnosis {
 		"The excess fails at its deadline. Reduce the load, and retry with a backoff.", noCommand}
 }
 
-// diagnoseNoQuorum names the lost voters, and how many of them must be restarted for a quorum.
+// diagnoseNoQuorum names the lost voters, and how many of them a quorum needs. It must not advise a
+// restart: if the page's node is the partitioned one, those voters are the quorum.
 func (s *situation) diagnoseNoQuorum(lost []*member) diagnosis {
 	names := shortNames(lost)
 	missing := -s.spareVoters() // how many more voters a quorum needs
-	toRestart := joinNames(names, "or")
+	toStart := joinNames(names, "or")
 	switch {
 	case missing == len(lost):
-		toRestart = joinNames(names, "and")
+		toStart = joinNames(names, "and")
 	case missing > 1:
-		toRestart = fmt.Sprintf("%d of %s", missing, joinNames(names, "and"))
+		toStart = fmt.Sprintf("%d of %s", missing, joinNames(names, "and"))
 	}
 
 	d := diagnosis{signBad,
 		fmt.Sprintf("No quorum: %s unreachable%s.",
 			joinNames(names, "and"), s.sinceSuffix(lastUnreachableSince(lost))),
-		"Writes are blocked; committed data is safe. Restart " + toRestart + ".", noCommand}
+		"Writes are blocked; committed data is safe. Start " + toStart + ".", noCommand}
 	switch {
 	case s.playground: // a demo cluster needs no further advice
 	case strings.Contains(s.self.WaitingFor, "skiff "): // the node has more specific advice, such as for lost disks
 		d.Todo = sentence(s.self.WaitingFor)
 	default:
-		d.Todo += " If the nodes are running, check the network. If their disks are permanently lost:"
+		d.Todo += " If the nodes are running, do not restart them: they may have a quorum without this node, " +
+			"so check its network. If their disks are permanently lost:"
 		d.Command = "skiff help recover"
 	}
 	return d

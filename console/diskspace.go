@@ -45,19 +45,19 @@ func (s *situation) diagnoseReadOnly() diagnosis {
 	}
 
 	head := fmt.Sprintf("Read-only: the disk is full on %s.", joinNames(shortNames(full), "and"))
-	restart := ""
+	start := "" // not "restart": a voter may be unreachable only from here
 	if lost := s.lostVoters(); len(lost) > 0 {
-		restart = "Restart " + joinNames(shortNames(lost), "and") + ". "
+		start = "Start " + joinNames(shortNames(lost), "and") + ", if not running. "
 	}
 
 	if exhausted := s.filter(func(m *member) bool {
 		return m.Voter && m.diskExhausted()
 	}); len(exhausted) > s.spareVoters() {
-		return diagnosis{signBad, head, "Reads still work, but there is no space even for deletions. " + restart +
+		return diagnosis{signBad, head, "Reads still work, but there is no space even for deletions. " + start +
 			"Free other space on the disks, or enlarge them.", noCommand}
 	}
 	return diagnosis{signBad, head,
-		"Reads and deletions still work, and writes resume when there is space. " + restart + freeSpaceAdvice,
+		"Reads and deletions still work, and writes resume when there is space. " + start + freeSpaceAdvice,
 		"skiff sizes"}
 }
 

@@ -186,8 +186,8 @@ var examples = []struct {
 		})
 	}, diagnosis{
 		signBad, "No quorum: db-1 and db-3 unreachable since 14:05.",
-		"Writes are blocked; committed data is safe. Restart db-1 or db-3. " +
-			"If the nodes are running, check the network. If their disks are permanently lost:",
+		"Writes are blocked; committed data is safe. Start db-1 or db-3. If the nodes are running, do not restart them: " +
+			"they may have a quorum without this node, so check its network. If their disks are permanently lost:",
 		"skiff help recover",
 	}},
 	{"overloaded", func() *situation {
@@ -335,7 +335,7 @@ var examples = []struct {
 	}},
 	{"full disk and a voter down", func() *situation { return three().free(200, 0).kill(1, 2) }, diagnosis{
 		signBad, "Read-only: the disk is full on db-1.",
-		"Reads and deletions still work, and writes resume when there is space. Restart db-3. " + freeSpaceAdvice,
+		"Reads and deletions still work, and writes resume when there is space. Start db-3, if not running. " + freeSpaceAdvice,
 		"skiff sizes",
 	}},
 	{"failing writes", func() *situation {

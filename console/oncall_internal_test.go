@@ -68,6 +68,24 @@ func TestNodeBehindAClosedPort(t *testing.T) {
 	}
 }
 
+// An isolated node must not advise restarting the two voters that hold the quorum.
+func TestIsolatedNodeAdvisesNoRestart(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, nil)
+		here := c.Follower()
+		h := Handler(c.Node(here))
+
+		c.Isolate(here)
+		await(t, h, signBad, "No quorum")
+		if advice := fetch(t, h).Todo; strings.Contains(advice, "Restart") || !strings.Contains(advice, "do not restart") {
+			t.Errorf("got the advice %q, want a warning against a restart", advice)
+		}
+
+		c.Net.Heal()
+		await(t, h, signOK, "Healthy")
+	})
+}
+
 // A node that is partitioned only from the leader learns from the third voter that there is a leader.
 func TestPartitionFromTheLeader(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
