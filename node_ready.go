@@ -115,7 +115,9 @@ func (r *readiness) isReady() bool {
 //   - A node that is meant to be a voter has its vote. The exception is a node that joins on
 //     startup and whose promotion is deferred; see [Options.Join].
 //
-// In a rolling restart, it is therefore safe to stop the next voter once WaitReady returns nil.
+// In a rolling restart, wait for that before you stop the next voter. It does not prove that the
+// remaining voters can commit: a node stays ready if it falls behind later, or if its disk is full.
+// [Node.WaitFor] checks that a member is in sync now.
 //
 // WaitReady returns an error when ctx is done, or when this node cannot become a member (see
 // [ErrPeersDisagree], [ErrNotMember]). The error lists the nodes that it is waiting for. A

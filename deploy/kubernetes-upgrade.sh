@@ -79,11 +79,23 @@ check_members() {
   done
 }
 
+# check_disks waits if writes would depend on a voter with a full disk, which is ready and in sync.
+# It does not hold up a cluster that is read-only already.
+check_disks() {
+  notes=$(kubectl "$@" exec "$via" -- skiff peers -o table 2>&1 >/dev/null || true)
+  full=$(echo "$notes" | awk '/: its disk is full/ { printf " %s", substr($1, 1, length($1) - 1) }')
+  case $full in */"$target".skiff/*) return ;; esac
+  case $notes in *'cannot survive another failure'*'with a full disk'*)
+    reason="free disk space on$full, or writes would fail while $target restarts" ;;
+  esac
+}
+
 reported=''
 while :; do
   reason=''
   check_pods "$@"
   [ -n "$reason" ] || [ "$replicas" = 0 ] || check_members "$@"
+  [ -n "$reason" ] || [ -z "$target" ] || check_disks "$@"
   if [ -n "$reason" ]; then
     [ "$reason" = "$reported" ] || echo "waiting for $reason" >&2
     reported=$reason

@@ -61,10 +61,12 @@ func (k *kubernetes) answer(t *testing.T, call string) (output string, ok bool) 
 // upgrade runs the script, and returns its output and whether it has succeeded. Its kubectl and
 // sleep send their arguments to the test on descriptor 3, and read their results from descriptor 4.
 // At STDERR in a result, they write to standard error: "kubectl exec" interleaves the two streams.
+// What follows NOTES goes to standard error too.
 func (k *kubernetes) upgrade(t *testing.T) (output string, ok bool) {
 	const relay = `#!/bin/sh
 printf '%s\n' "${0##*/} $*" >&3
 read -r code out <&4
+case $out in *NOTES*) printf %b "${out#*NOTES}" >&2; out=${out%%NOTES*} ;; esac
 printf %b "${out%%STDERR*}"
 case $out in *STDERR*) echo warning >&2; printf %b "${out#*STDERR}" ;; esac
 exit "$code"
@@ -99,6 +101,7 @@ func TestUpgradeScript(t *testing.T) {
 		replicas, voters int
 		pods             []podStatus
 		behind           string // the member that is not in sync, besides those without a pod
+		full             string // the member whose disk is full
 		unobserved       bool
 
 		deleted []int
@@ -140,6 +143,14 @@ func TestUpgradeScript(t *testing.T) {
 			pods:     []podStatus{old, old, old},
 			behind:   "skiff-1",
 			says:     "waiting for member /dns/skiff-1.skiff/tcp/9490",
+		},
+		"a ready pod has a full disk": {
+			replicas: 3,
+			voters:   3,
+			pods:     []podStatus{old, old, old},
+			full:     "skiff-2",
+			deleted:  []int{2},
+			says:     "waiting for free disk space on /dns/skiff-2.skiff/tcp/9490,",
 		},
 		"an apply is removing two pods": {
 			replicas: 3,
@@ -185,7 +196,12 @@ func TestUpgradeScript(t *testing.T) {
 				delete:     func(pod int) { deleted, test.pods[pod] = append(deleted, pod), current },
 				sleep:      func() bool { sleeps++; return sleeps < 3 },
 				exec: func(_ int, args ...string) (string, error) {
-					return fakeSkiff(test.voters, test.pods, test.behind, args)
+					output, err := fakeSkiff(test.voters, test.pods, test.behind, args)
+					if test.full != "" && args[0] == "peers" {
+						output += "NOTES/dns/" + test.full + ".skiff/tcp/9490: its disk is full: 1.0 MiB are free\n" +
+							"warning: the cluster cannot survive another failure (voters available: 3 of 3, 1 with a full disk)\n"
+					}
+					return output, err
 				},
 			}
 			output, finished := k.upgrade(t)
