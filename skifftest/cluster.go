@@ -9,6 +9,8 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -50,7 +52,9 @@ type Cluster struct {
 type machines struct {
 	t              testing.TB
 	seed           uint64
+	replaySeed     uint64     // the value of SKIFFTEST_SEED that gives these machines their seed
 	rnd            *rand.Rand // generates further seeds
+	shakeSeed      uint64     // the seed of the last Shake; 0 before the first
 	net            *memnet.Network
 	optionFuncs    []func(i int, o *skiff.Options) // applied to a node's options before each start
 	tls            *tlsFiles                       // nil without TLS
@@ -70,9 +74,9 @@ func WithOptions(change func(i int, o *skiff.Options)) Option {
 }
 
 // WithSeed sets the seed of all random decisions. The default is the environment variable
-// SKIFFTEST_SEED, or else a random seed.
+// SKIFFTEST_SEED, or else a random seed. Further clusters of the same test count up from it.
 func WithSeed(seed uint64) Option {
-	return func(c *Cluster) { c.seed = seed }
+	return func(c *Cluster) { c.seed, c.replaySeed = seed, seed }
 }
 
 // New starts a cluster of n nodes, and waits until all are ready. The cluster is stopped when the
@@ -86,7 +90,8 @@ func New(t testing.TB, n int, options ...Option) *Cluster {
 // clean-up.
 func newMachines(t testing.TB, options []Option) *machines {
 	t.Helper()
-	m := &machines{t: t, seed: newSeed(t)}
+	m := &machines{t: t}
+	m.seed, m.replaySeed = nextSeed(t)
 	m.leaks.id = fmt.Sprintf("%s's cluster %p", t.Name(), m) // labels the cluster's goroutines
 	for _, o := range options {
 		o(&Cluster{machines: m}) // a temporary Cluster: options change only the machines
@@ -120,6 +125,26 @@ func (m *machines) bootstrap(n int, group string) *Cluster {
 	c.WaitReady()
 	c.dialClient(c.otherAddresses(Client)) // all members, since Client is not a member's number
 	return c
+}
+
+// seedsByTest maps the name of a running test to its *seeds.
+var seedsByTest sync.Map
+
+// seeds are the seeds of one test's clusters. They differ, so that each cluster gets other faults.
+// They count up from the first, because SKIFFTEST_SEED is a single number.
+type seeds struct {
+	first uint64
+	used  atomic.Uint64
+}
+
+// nextSeed returns the seeds of a test's next cluster, and of its first one.
+func nextSeed(t testing.TB) (next, first uint64) {
+	t.Helper()
+	stored, _ := seedsByTest.LoadOrStore(t.Name(), &seeds{first: newSeed(t)})
+	t.Cleanup(func() { seedsByTest.Delete(t.Name()) })
+
+	s := stored.(*seeds)
+	return s.first + s.used.Add(1) - 1, s.first
 }
 
 // newSeed returns the value of SKIFFTEST_SEED, or a random seed if the variable is not set.
@@ -158,7 +183,7 @@ func (c *Cluster) dialClient(addresses []string) {
 func (m *machines) cleanup() {
 	m.t.Helper()
 	if m.t.Failed() {
-		m.t.Logf("repeat with SKIFFTEST_SEED=%d", m.seed)
+		m.t.Logf("repeat with SKIFFTEST_SEED=%d", m.replaySeed)
 	}
 
 	for _, c := range m.clusters {

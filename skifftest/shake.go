@@ -2,6 +2,7 @@ package skifftest
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
@@ -13,9 +14,12 @@ import (
 // fault, its duration in heartbeat timeouts (100 ms each), and the nodes with their roles.
 // Acknowledged writes are safe throughout.
 //
-// Shake first starts the nodes that are down. When it returns, all nodes are up and have recovered.
-// The test fails if a node does not recover; see [Cluster] for the timeout. Clusters of three or
-// more nodes may have different members afterwards; see [Cluster.Members].
+// Shake first heals cut links, and starts the nodes that are down or paused. Its network faults
+// also undo SetLink and SetLinks. When it returns, all nodes are up and have recovered. The test
+// fails if a node does not recover; see [Cluster] for the timeout.
+//
+// Disks are lost only in clusters of three or more voters. Such a cluster may have different members
+// afterwards; see [Cluster.Members]. It keeps its oldest member, and its number of voters.
 //
 // Run the code under test in other goroutines during Shake. The DB of a node is not available while
 // that node is down; see [Cluster.DB].
@@ -27,7 +31,9 @@ func (c *Cluster) Shake(d time.Duration) {
 		c.t.Fatalf("Shake is for a cluster that New has started; inject faults into groups one by one, with Kill or Partition for example")
 	}
 
+	c.Partition(c.Members()) // one group: heals the cuts, and keeps the quality of the links
 	for _, i := range c.Members() {
+		c.Resume(i)
 		c.Restart(i)
 	}
 
@@ -36,11 +42,44 @@ func (c *Cluster) Shake(d time.Duration) {
 	// The nemesis injects the faults, in a random schedule of all kinds that this cluster supports.
 	s := nemesisSystem{c}
 	n := nemesis.Nemesis{System: s, Unit: heartbeatTimeout, Log: c.t.Logf, Wrong: c.t.Errorf}
-	n.Run(ctx, nemesis.NewSchedule(c.rnd.Uint64(), nemesis.Possible(s, nemesis.All())))
+	n.Run(ctx, nemesis.NewSchedule(c.nextShakeSeed(), nemesis.Possible(votersOnly{s}, nemesis.All())))
 	c.t.Logf("injected faults and recovery times:\n%s", n.Report())
+}
+
+// nextShakeSeed returns the seed of a schedule. Only the first one comes from rnd, because Add also
+// draws from rnd, and the speed of the machine decides how many members a Shake adds.
+func (c *Cluster) nextShakeSeed() uint64 {
+	if c.shakeSeed == 0 {
+		c.shakeSeed = c.rnd.Uint64()
+	} else {
+		c.shakeSeed++
+	}
+	return c.shakeSeed
 }
 
 // nemesisSystem adapts a Cluster to nemesis.System.
 type nemesisSystem struct{ *Cluster }
 
 func (s nemesisSystem) Degrade(l nemesis.Link) { s.SetLinks(Link(l)) }
+
+// Remove completes the replacement of member i by the newest member. It removes the newest member
+// instead in two cases:
+//   - i is the oldest member. An idle client does not learn of new members, so it needs one that it
+//     has always known.
+//   - The options have made only one of the two a read replica.
+func (s nemesisSystem) Remove(i int) {
+	members := s.Members()
+	oldest, newest := members[0], members[len(members)-1]
+	if i == oldest || s.mustMember(i).nonvoter != s.mustMember(newest).nonvoter {
+		s.t.Logf("node %d stays, and node %d is removed instead", i, newest)
+		i = newest
+	}
+	s.Cluster.Remove(i)
+}
+
+// votersOnly is a system whose read replicas do not count as members.
+type votersOnly struct{ nemesisSystem }
+
+func (s votersOnly) Members() []int {
+	return slices.DeleteFunc(s.Cluster.Members(), func(i int) bool { return s.mustMember(i).nonvoter })
+}
