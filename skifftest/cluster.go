@@ -215,7 +215,8 @@ func (c *Cluster) Seed() uint64 { return c.seed }
 // down.
 func (c *Cluster) Members() []int { return c.members.numbers() }
 
-// Address returns the address of a node.
+// Address returns the address of a node in the simulated network. Use it only together with
+// [Cluster.Transport], because a real machine can have the same address.
 func (c *Cluster) Address(i int) string { return address.WithGroup(machineAddress(i), c.group) }
 
 // otherAddresses returns the addresses of all members except i. The result is never nil.

@@ -18,6 +18,9 @@
 //
 //	c.Shake(10 * time.Second)
 //
+// A client outlasts those faults by retrying. To make its calls fail and its locks expire, also call
+// [Cluster.Outages].
+//
 // [NewGroups] starts several clusters on the same machines, for services whose nodes share a
 // [skiff.Network].
 //

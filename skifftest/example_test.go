@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
@@ -57,4 +60,40 @@ func testTickets(t *testing.T) {
 func Example() {
 	var t *testing.T // passed to TestTickets by go test
 	testTickets(t)
+}
+
+// testTicketsUnderFaults is the body of your test: a workload, the faults, and an invariant.
+func testTicketsUnderFaults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		service := Tickets{c.Client()}
+
+		running, stop := context.WithCancel(t.Context())
+		var workload sync.WaitGroup
+		defer workload.Wait()
+		defer stop()
+		workload.Go(func() {
+			for calls, last := 1, 0; running.Err() == nil; calls++ {
+				ctx, cancel := context.WithTimeout(running, 10*time.Second)
+				if n, err := service.Next(ctx); err == nil {
+					if n <= last || n > calls { // a call that fails may use up a number, but only one
+						t.Errorf("call %d has returned %d, after %d", calls, n, last)
+					}
+					last = n
+				}
+				cancel()
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
+
+		c.Shake(20 * time.Second)   // short faults of all kinds
+		c.Outages(10 * time.Second) // partitions that outlast the timeout
+	})
+}
+
+// A test that makes the calls of a service fail. It finds a retry that applies a write twice, for
+// example.
+func ExampleCluster_Outages() {
+	var t *testing.T // passed to TestTicketsUnderFaults by go test
+	testTicketsUnderFaults(t)
 }

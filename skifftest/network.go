@@ -28,7 +28,8 @@ type Link struct {
 
 // Transport returns the network as seen from a host, for nodes and clients that the test creates
 // itself. The test must close them before it returns. Each name is a separate host. A client whose
-// host is a node's [Cluster.Address] uses that node's links.
+// host is a node's [Cluster.Address] uses that node's links, and the host "client" is [Client]. Only
+// [Cluster.Outages] cuts the links of other hosts.
 func (c *Cluster) Transport(host string) skiff.Transport {
 	name, _ := address.SplitGroup(host)
 	return c.net.Host(name)

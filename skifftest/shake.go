@@ -12,7 +12,8 @@ import (
 // lose their disks and restart, links are cut or degraded, disks are full or fail, members are
 // added and removed, and leadership is transferred. The faults depend on the seed. Shake logs each
 // fault, its duration in heartbeat timeouts (100 ms each), and the nodes with their roles.
-// Acknowledged writes are safe throughout.
+// Acknowledged writes are safe throughout. A fault lasts about a second, so with the default timeouts
+// no call of a client fails; see [Cluster.Outages] for that.
 //
 // Shake first heals cut links, and starts the nodes that are down or paused. Its network faults
 // also undo SetLink and SetLinks. When it returns, all nodes are up and have recovered. The test
@@ -27,15 +28,7 @@ import (
 // Shake supports only clusters from [New], not from [NewGroups].
 func (c *Cluster) Shake(d time.Duration) {
 	c.t.Helper()
-	if c.sharedNetworks != nil {
-		c.t.Fatalf("Shake is for a cluster that New has started; inject faults into groups one by one, with Kill or Partition for example")
-	}
-
-	c.Partition(c.Members()) // one group: heals the cuts, and keeps the quality of the links
-	for _, i := range c.Members() {
-		c.Resume(i)
-		c.Restart(i)
-	}
+	c.prepareRandomFaults("Shake")
 
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
@@ -44,6 +37,20 @@ func (c *Cluster) Shake(d time.Duration) {
 	n := nemesis.Nemesis{System: s, Unit: heartbeatTimeout, Log: c.t.Logf, Wrong: c.t.Errorf}
 	n.Run(ctx, nemesis.NewSchedule(c.nextShakeSeed(), nemesis.Possible(votersOnly{s}, nemesis.All())))
 	c.t.Logf("injected faults and recovery times:\n%s", n.Report())
+}
+
+// prepareRandomFaults heals cut links, and starts the nodes that are down or paused.
+func (c *Cluster) prepareRandomFaults(method string) {
+	c.t.Helper()
+	if c.sharedNetworks != nil {
+		c.t.Fatalf("%s is for a cluster that New has started; inject faults into groups one by one, with Kill or Partition for example", method)
+	}
+
+	c.Partition(c.Members()) // one group: heals the cuts, and keeps the quality of the links
+	for _, i := range c.Members() {
+		c.Resume(i)
+		c.Restart(i)
+	}
 }
 
 // nextShakeSeed returns the seed of a schedule. Only the first one comes from rnd, because Add also

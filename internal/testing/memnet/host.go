@@ -3,7 +3,9 @@ package memnet
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 
 	"github.com/multiformats/go-multiaddr"
 )
@@ -33,6 +35,13 @@ func (n *Network) host(name string) *host {
 
 // Host returns the network as seen from the named host. The result implements skiff.Transport.
 func (n *Network) Host(name string) *Host { return &Host{n, name} }
+
+// Hosts returns the sorted names of all hosts that have listened or dialled, or have had a fault.
+func (n *Network) Hosts() []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Sorted(maps.Keys(n.hosts))
+}
 
 // Network returns the host's network.
 func (h *Host) Network() *Network { return h.network }

@@ -29,6 +29,7 @@ type Disk struct {
 	content *content
 	holder  *volume // the open volume, or nil
 	faults  faults
+	delayed int // syncs that Slow is delaying
 
 	onChange func(o Op, path string, after Copy) // set by Record
 

@@ -106,6 +106,13 @@ func (d *Disk) FailTables(text string, err error) {
 // Slow makes each sync take longer by delay.
 func (d *Disk) Slow(delay time.Duration) { d.set(func(f *faults) { f.delay = delay }) }
 
+// IsSyncing reports whether Slow is delaying a sync.
+func (d *Disk) IsSyncing() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.delayed > 0
+}
+
 // Freeze makes all operations block, until Thaw or the next crash.
 func (d *Disk) Freeze() {
 	d.set(func(f *faults) {

@@ -64,12 +64,14 @@ func (v *volume) enter(o Op, elem string) error {
 	if delay := d.faults.delay; waits && o&Sync != 0 && delay > 0 {
 		timer := time.NewTimer(delay)
 		defer timer.Stop()
+		d.delayed++
 		d.mu.Unlock()
 		select {
 		case <-timer.C:
 		case <-v.ended:
 		}
 		d.mu.Lock()
+		d.delayed--
 	}
 
 	for waits && d.faults.thawed != nil && v.closeErr == nil {
