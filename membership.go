@@ -65,6 +65,9 @@ func joinChange(address string, options []JoinOption) membership.Change {
 // [Warning]. If the standby fails between these steps, a single voter can remain. [ForceLeave]
 // promotes no standby.
 //
+// If the remaining quorum is catching up, the voter stays a member until that quorum is in sync.
+// [ForceLeave] and [Options.LeaveOnStop] do not wait for that.
+//
 // The error is [ErrNotMember] if address is not a member. It is [ErrQuorum] if no standby takes the
 // vote, and the member is the only voter or the remaining live voters would have no quorum. A
 // stalled voter ([MemberStatus.Stalled]) does not count as live. ForceLeave removes the member even
@@ -94,6 +97,7 @@ func (n *Node) leave(ctx context.Context, c membership.Change) error {
 		n.member.SetLeaving(true)
 	}
 
+	c.AwaitSync = true
 	err = n.changeMembership(ctx, "leave", c)
 	if isSelf && errors.Is(n.life.Failure(), ErrNodeRemoved) {
 		return nil // the node learned of its removal before the reply arrived

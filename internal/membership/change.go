@@ -25,6 +25,10 @@ type Change struct {
 	// RefusedAt is the end of the log when a stopping voter's OpLeave was first refused. A standby that
 	// has this entry may take the vote, however far it lags. Versions up to 0.17 ignore it.
 	RefusedAt uint64 `msgpack:",omitempty"`
+	// AwaitSync makes an OpLeave wait until the remaining quorum is in sync. A stopping voter does not
+	// set it: writes would wait for that quorum anyway, and the voter would stay a member for good.
+	// Versions up to 0.17 ignore it.
+	AwaitSync bool `msgpack:",omitempty"`
 	// Call is the same in all attempts, so that a late copy does not undo a later change.
 	Call dedup.ID
 }

@@ -60,15 +60,25 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	// promotion. Each step decides anew, because a member may have failed meanwhile.
 	var step removalStep
 	requested := l.LastIndex()
-	err := l.Reconfigure(ctx, c.Address, func(servers []raft.Server) (_ consensus.Change, err error) {
+	next := func(servers []raft.Server) (_ consensus.Change, err error) {
 		if step.first.Kind != placement.None {
 			l.reportPlacement(step.first) // it is committed
 		}
 		if step, err = l.planRemoval(ctx, servers, c, requested); err != nil {
 			return consensus.Change{}, err
 		}
-		return l.prepareStep(ctx, servers, c, step.first)
-	})
+		return l.prepareStep(ctx, servers, c, step.first, requested)
+	}
+
+	// A voter can need minutes to catch up. Other changes go ahead meanwhile, such as its own removal.
+	err := l.Reconfigure(ctx, c.Address, next)
+	for try := 0; errors.Is(err, errNotInSync); try++ {
+		_, _ = l.barrierIndex(ctx, c, requested) // gives them an entry to store; it need not commit
+		if stop := l.config.Pause(ctx, try, nil); stop != nil {
+			return session.GaveUp(stop, err)
+		}
+		err = l.Reconfigure(ctx, c.Address, next)
+	}
 
 	// This follows a refused handover. It may wait for a voter that is down, so it blocks no change.
 	if errors.Is(err, errs.ErrPeerRefused) {
@@ -314,8 +324,9 @@ func (l *Leader) checkStandby(ctx context.Context, address string, b barrier, ne
 }
 
 // prepareStep returns the configuration change for first, or for the removal c if first is zero.
+// requested is the end of the log when the removal began.
 func (l *Leader) prepareStep(
-	ctx context.Context, servers []raft.Server, c membership.Change, first placement.Change,
+	ctx context.Context, servers []raft.Server, c membership.Change, first placement.Change, requested uint64,
 ) (consensus.Change, error) {
 	removal := consensus.Change{Kind: consensus.RemoveServer, Server: c.Address}
 	switch s, member := consensus.Find(servers, c.Address); {
@@ -330,7 +341,10 @@ func (l *Leader) prepareStep(
 		// The handover takes its turn like a change. Otherwise it would abort another voter's step.
 		return consensus.Change{}, l.handOver(ctx)
 	case s.Suffrage == raft.Voter:
-		return removal, l.checkQuorumWithout(ctx, servers, c)
+		if err := l.checkQuorumWithout(ctx, servers, c); err != nil {
+			return consensus.Change{}, err
+		}
+		return removal, l.checkSyncWithout(servers, c, requested)
 	}
 	return removal, nil
 }
@@ -360,9 +374,6 @@ func (l *Leader) warnOfLostVote(left, obstacle string) {
 
 // checkQuorumWithout returns ErrQuorum unless a quorum of the voters other than c.Address is
 // responsive. With c.Force, it only requires that another voter exists.
-//
-// It also waits until that quorum has stored the log. The removal takes effect when it is appended,
-// so all writes would wait for those voters, and no change could undo it.
 func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, c membership.Change) error {
 	remaining := votersWithout(servers, c.Address)
 	if len(remaining) == 0 {
@@ -372,22 +383,27 @@ func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 		return nil
 	}
 
-	quorum, applied := len(remaining)/2+1, l.config.State.Applied()
-	for try := 0; ; try++ {
-		switch unresponsive, err := l.Unresponsive(ctx, remaining, quorum); {
-		case err != nil:
-			return err
-		case len(remaining)-len(unresponsive) < quorum:
-			return fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive; down or stalled: %s",
-				errs.ErrQuorum, c.Address, len(remaining), strings.Join(unresponsive, ", "))
-		case l.CountStored(remaining, applied) >= quorum:
-			return nil
-		}
-
-		if stop := l.config.Pause(ctx, try, nil); stop != nil {
-			return session.GaveUp(stop, fmt.Errorf("%s stays a voter, because too few of the others are in sync", c.Address))
-		}
+	quorum := len(remaining)/2 + 1
+	unresponsive, err := l.Unresponsive(ctx, remaining, quorum)
+	if err == nil && len(remaining)-len(unresponsive) < quorum {
+		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive; down or stalled: %s",
+			errs.ErrQuorum, c.Address, len(remaining), strings.Join(unresponsive, ", "))
 	}
+	return err
+}
+
+var errNotInSync = errors.New("the member stays a voter, because too few of the others are in sync")
+
+// checkSyncWithout returns errNotInSync if c.AwaitSync is set, until a quorum of the other voters has
+// stored an entry after requested. The removal takes effect when it is appended, so all writes would
+// wait for those voters, and no change could undo it. Only a new entry reveals a hung disk in an idle
+// cluster.
+func (l *Leader) checkSyncWithout(servers []raft.Server, c membership.Change, requested uint64) error {
+	remaining := votersWithout(servers, c.Address)
+	if c.AwaitSync && !c.Force && l.CountStored(remaining, requested+1) <= len(remaining)/2 {
+		return errNotInSync
+	}
+	return nil
 }
 
 // HasSuccessors reports whether the other members could form a quorum without this voter, given

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -140,4 +141,72 @@ func TestLeaveKeepsQuorumOfVotersThatStore(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A hung disk shows only when it is written to, so Leave does not rely on an idle cluster's log.
+func TestLeaveFindsHungDiskInIdleCluster(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startLedByFirst(t)
+		time.Sleep(time.Second)
+		stalls["hung disk"](c)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := c.Node(0).Leave(ctx, c.Address(1)); !errors.Is(err, skiff.ErrQuorum) {
+			t.Fatalf("got %v, want ErrQuorum", err)
+		}
+		require.NoError(t, c.DB(0).WithContext(ctx).Put([]byte("k"), nil, nil))
+	})
+}
+
+// startWithLaggingVoter starts three voters, of which node 2 needs 32 s to catch up with node 0.
+func startWithLaggingVoter(t *testing.T, leaveOnStop bool) *skifftest.Cluster {
+	c := startLedByFirst(t, skifftest.WithOptions(func(i int, o *skiff.Options) {
+		o.Timing = skiff.Timing{}
+		o.LeaveOnStop = leaveOnStop && i == 1
+	}))
+	c.SetLink(0, 2, skifftest.Link{Bandwidth: 128 << 10})
+
+	value := make([]byte, 4<<20)
+	rand.Read(value)
+	require.NoError(t, c.DB(0).Put([]byte("k"), value, nil))
+	return c
+}
+
+// A stopping voter cannot wait for a lagging one. It would remain as a member that never returns.
+func TestLeaveOnStopDoesNotWaitForLaggingVoter(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startWithLaggingVoter(t, true)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		require.NoError(t, c.Node(1).Stop(ctx))
+
+		time.Sleep(time.Minute)
+		if members := c.Node(0).Stats().Peers; len(members) != 2 {
+			t.Errorf("got the members %v, want nodes 0 and 2", members)
+		}
+	})
+}
+
+// While Leave waits for a lagging voter, writes commit, and that voter can be removed.
+func TestWaitingLeaveBlocksNoOtherChange(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := startWithLaggingVoter(t, false)
+		var waiting sync.WaitGroup
+		defer waiting.Wait()
+		waiting.Go(func() {
+			if err := c.Node(0).Leave(t.Context(), c.Address(1)); err != nil {
+				t.Error(err)
+			}
+		})
+		time.Sleep(time.Second)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		require.NoError(t, c.DB(0).WithContext(ctx).Put([]byte("k"), nil, nil))
+		require.NoError(t, c.Node(0).Leave(ctx, c.Address(2)))
+	})
 }

@@ -215,14 +215,32 @@ func TestNoPromotionBesideHungVoter(t *testing.T) {
 	})
 }
 
-func TestLeaveDuringStalledCommitsWarns(t *testing.T) {
-	testLeave(t, 3, func(t *testing.T, c withStandbys) {
+// Leave waits for the remaining quorum, and then passes the vote on. A stopping voter does not wait.
+func TestLeaveDuringStalledCommits(t *testing.T) {
+	stallCommits := func(c withStandbys) {
 		for _, i := range []int{c.x, c.y} {
 			c.SlowDisk(i, 2200*time.Millisecond)
 			time.AfterFunc(time.Second, func() { c.HealDisk(i) })
 		}
-		require.NoError(t, c.leave(c.x))
-		awaitWarning(t, c.events, "because commits are slow")
+	}
+
+	t.Run("leave", func(t *testing.T) {
+		testLeave(t, 3, func(t *testing.T, c withStandbys) {
+			stallCommits(c)
+			require.NoError(t, c.leave(c.x))
+			c.wantVoters(c.leader, c.y, firstStandby)
+		})
+	})
+	t.Run("stop", func(t *testing.T) {
+		testLeave(t, 3, func(t *testing.T, c withStandbys) {
+			c.Kill(c.x)
+			require.NoError(t, c.RestartWith(c.x, func(o *skiff.Options) { o.LeaveOnStop = true }))
+			c.WaitReady()
+
+			stallCommits(c)
+			c.Stop(c.x)
+			awaitWarning(t, c.events, "because commits are slow")
+		})
 	})
 }
 
