@@ -204,7 +204,7 @@ func (n *Node) requestOwnRemoval(ctx context.Context) error {
 			return err
 		}
 
-		refusal, leave.RefusedAt = err, cmp.Or(leave.RefusedAt, n.raft.LastIndex())
+		refusal, leave.RefusedAt = err, cmp.Or(leave.RefusedAt, n.raft.LastIndex()+1)
 		if !n.admin.HasSuccessors(ctx) || n.options.ownRetries().Pause(ctx, try, nil) != nil {
 			return refusal
 		}

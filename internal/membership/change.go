@@ -22,8 +22,9 @@ type Change struct {
 	// OnStartup marks an OpJoin that the joining node sent itself; see Config.Join. Older versions
 	// never set it.
 	OnStartup bool
-	// RefusedAt is the end of the log when a stopping voter's OpLeave was first refused. A standby that
-	// has this entry may take the vote, however far it lags. Versions up to 0.17 ignore it.
+	// RefusedAt is the index after the end of a stopping voter's log, when its OpLeave was first refused.
+	// A standby that has this entry may take the vote, however far it lags. An earlier entry would not
+	// do: a standby that hangs in an idle cluster has them all. Versions up to 0.17 ignore the field.
 	RefusedAt uint64 `msgpack:",omitempty"`
 	// AwaitSync makes an OpLeave wait until the remaining quorum is in sync. A stopping voter does not
 	// set it: writes would wait for that quorum anyway, and the voter would stay a member for good.

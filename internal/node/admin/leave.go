@@ -372,6 +372,26 @@ func (l *Leader) warnOfLostVote(left, obstacle string) {
 		len(consensus.Voters(l.Servers())), obstacle), "a voter has left without a successor", "member", left)
 }
 
+// awaitQuorumStored returns nil once a quorum of voters has stored all that is committed now.
+func (l *Leader) awaitQuorumStored(ctx context.Context, voters []raft.Server) error {
+	index := l.config.Raft.CommitIndex()
+	for match := &l.config.Raft.Transport.Match; ; {
+		changed := match.Changed()
+		term, err := l.Term()
+		stored := slices.DeleteFunc(slices.Clone(voters), func(s raft.Server) bool {
+			return string(s.ID) != l.config.Address && match.Index(s.ID, term) < index
+		})
+		if err != nil || votesMissing(len(voters), len(stored)) == 0 {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return errs.ContextError(ctx)
+		}
+	}
+}
+
 // checkQuorumWithout returns ErrQuorum unless a quorum of the voters other than c.Address is
 // responsive. With c.Force, it only requires that another voter exists.
 func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, c membership.Change) error {
@@ -388,6 +408,12 @@ func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 	if err == nil && len(remaining)-len(unresponsive) < quorum {
 		err = fmt.Errorf("%w: without %s there are %d voters, and too few of them are responsive; down or stalled: %s",
 			errs.ErrQuorum, c.Address, len(remaining), strings.Join(unresponsive, ", "))
+	}
+
+	// A successor that was chosen by an old barrier may have hung since. As long as c.Address has its
+	// vote, a restart restores the quorum. After the removal, only that successor could.
+	if err == nil && c.RefusedAt != 0 {
+		return l.awaitQuorumStored(ctx, remaining)
 	}
 	return err
 }

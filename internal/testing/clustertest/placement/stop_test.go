@@ -136,6 +136,43 @@ func TestStoppingVoterGivesUpOnHungStandby(t *testing.T) {
 	}
 }
 
+// The refusal comes before the voter has stored the barrier, so the standby has all of the voter's log.
+func TestStalledLastVoterKeepsItsVoteFromHungStandby(t *testing.T) {
+	testLeave(t, 1, func(t *testing.T, c withStandbys) {
+		require.NoError(t, c.leave(c.y, skiff.ForceLeave))
+		require.NoError(t, c.leave(c.x, skiff.ForceLeave))
+		time.Sleep(time.Second) // the standby lacks no entry when it hangs
+		c.SlowDisk(firstStandby, time.Hour)
+		defer c.HealDisk(firstStandby)
+		c.stall(c.leader, 3*time.Second)
+
+		c.Stop(c.leader)
+		c.Restart(c.leader)
+
+		c.wantQuorumAt(c.leader)
+	}, leavingOnStop)
+}
+
+// The standby gets a vote, because it has stored the first barrier. The quorum must not depend on it.
+func TestVoterStaysIfLaggingSuccessorHangs(t *testing.T) {
+	testLeave(t, 1, func(t *testing.T, c withStandbys) {
+		c.Kill(c.y)
+		time.Sleep(3 * time.Second)
+		c.SetLinks(skifftest.Link{Delay: time.Millisecond})
+		c.SlowDisk(firstStandby, 2500*time.Millisecond)
+		defer c.HealDisk(firstStandby)
+		time.AfterFunc(4*time.Second, func() { c.SlowDisk(firstStandby, time.Hour) }) // the third sync
+		defer c.keepWriting()()
+
+		c.Stop(c.x)
+		c.wantPlaced("demote", c.y)
+		c.wantPlaced("promote", firstStandby)
+		c.Restart(c.x)
+
+		c.wantQuorumAt(c.leader)
+	}, leavingOnStop)
+}
+
 func TestLastVoterDoesNotWaitForStoppingStandbys(t *testing.T) {
 	testLeave(t, 3, func(t *testing.T, c withStandbys) {
 		if took := c.stopTogether(c.Members()...); took > 2*time.Second {
