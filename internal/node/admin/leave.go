@@ -36,6 +36,15 @@ import (
 // ten seconds to leave.
 const maxSyncWait = 2 * time.Second
 
+// A removal is one attempt to remove a member.
+type removal struct {
+	membership.Change
+	requested uint64 // the end of the log when the attempt began
+	// demoted lists the voters that its steps have demoted. They get no second chance: a member that is
+	// in time for every other barrier would be promoted and demoted forever.
+	demoted []string
+}
+
 // A removalStep is one configuration change of a removal.
 type removalStep struct {
 	first    placement.Change // must precede the removal; the zero value means the removal itself
@@ -59,21 +68,24 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	// No other change comes between the steps, or another voter that leaves could use this one's
 	// promotion. Each step decides anew, because a member may have failed meanwhile.
 	var step removalStep
-	requested := l.LastIndex()
+	r := removal{Change: c, requested: l.LastIndex()}
 	next := func(servers []raft.Server) (_ consensus.Change, err error) {
 		if step.first.Kind != placement.None {
 			l.reportPlacement(step.first) // it is committed
 		}
-		if step, err = l.planRemoval(ctx, servers, c, requested); err != nil {
+		if step.first.Kind == placement.Demote {
+			r.demoted = append(r.demoted, step.first.Address)
+		}
+		if step, err = l.planRemoval(ctx, servers, r); err != nil {
 			return consensus.Change{}, err
 		}
-		return l.prepareStep(ctx, servers, c, step.first, requested)
+		return l.prepareStep(ctx, servers, c, step.first, r.requested)
 	}
 
 	// A voter can need minutes to catch up. Other changes go ahead meanwhile, such as its own removal.
 	err := l.Reconfigure(ctx, c.Address, next)
 	for try := 0; errors.Is(err, errNotInSync); try++ {
-		_, _ = l.barrierIndex(ctx, c, requested) // gives them an entry to store; it need not commit
+		_, _ = l.barrierIndex(ctx, r) // gives them an entry to store; it need not commit
 		if stop := l.config.Pause(ctx, try, nil); stop != nil {
 			return session.GaveUp(stop, err)
 		}
@@ -103,15 +115,13 @@ func (l *Leader) mayPassVote(servers []raft.Server, c membership.Change) bool {
 
 func isStandby(m placement.Member) bool { return m.Standby && !m.Voter }
 
-// planRemoval returns the next step in the removal c. It asks the policy what it would do without
-// that member. It fails only during a leadership transfer, or if ctx is done.
-func (l *Leader) planRemoval(
-	ctx context.Context, servers []raft.Server, c membership.Change, requested uint64,
-) (removalStep, error) {
+// planRemoval returns the next step of r. It asks the policy what it would do without the leaving
+// member. It fails only during a leadership transfer, or if ctx is done.
+func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, r removal) (removalStep, error) {
 	if ctx.Err() != nil { // all members would seem slow
 		return removalStep{}, errs.ContextError(ctx)
 	}
-	if !l.mayPassVote(servers, c) {
+	if !l.mayPassVote(servers, r.Change) {
 		return removalStep{}, nil
 	}
 
@@ -120,7 +130,7 @@ func (l *Leader) planRemoval(
 		return removalStep{}, nil
 	}
 
-	leaving := c.Address
+	leaving := r.Address
 	members := l.placementMembers(leaving)
 	giveUp := func(obstacle string) removalStep {
 		if placement.Next(policy, members).Standby() == "" {
@@ -129,7 +139,7 @@ func (l *Leader) planRemoval(
 		return removalStep{obstacle: obstacle}
 	}
 
-	index, err := l.barrierIndex(ctx, c, requested)
+	index, err := l.barrierIndex(ctx, r)
 	switch {
 	case errors.Is(err, consensus.ErrTransferring):
 		return removalStep{}, err
@@ -153,7 +163,7 @@ func (l *Leader) planRemoval(
 		return removalStep{}, nil
 	}
 
-	successor, notReady := l.chooseSuccessor(ctx, policy, members, leaving, b)
+	successor, notReady := l.chooseSuccessor(ctx, policy, members, r, b)
 	switch {
 	case successor == "":
 		return removalStep{obstacle: describeNotReady(notReady)}, nil
@@ -177,15 +187,14 @@ func (l *Leader) planRemoval(
 type barrier struct {
 	index uint64
 	// overdue is the same for all members. A standby that got more time than the voter it replaces
-	// could be just as slow, and the two would replace each other forever.
+	// could be just as slow.
 	overdue <-chan struct{}
 }
 
-// barrierIndex returns the index of the barrier for a step of the removal c. requested is the end of
-// the log when the removal began. Any later entry will do, so barrierIndex appends one only if none
-// is committed: each commit uses up a stopping voter's time.
-func (l *Leader) barrierIndex(ctx context.Context, c membership.Change, requested uint64) (uint64, error) {
-	if l.config.Raft.CommitIndex() <= requested {
+// barrierIndex returns the index of the barrier for a step of r. Any entry after r.requested will do,
+// so barrierIndex appends one only if none is committed: each commit uses up a stopping voter's time.
+func (l *Leader) barrierIndex(ctx context.Context, r removal) (uint64, error) {
+	if l.config.Raft.CommitIndex() <= r.requested {
 		ctx, cancel := sched.WithTimeout(ctx, min(l.config.RPCTimeout, maxSyncWait))
 		defer cancel()
 		if err := l.Barrier(ctx); err != nil {
@@ -194,7 +203,7 @@ func (l *Leader) barrierIndex(ctx context.Context, c membership.Change, requeste
 	}
 
 	index := l.config.Raft.CommitIndex()
-	return min(index, cmp.Or(c.RefusedAt, index)), nil
+	return min(index, cmp.Or(r.RefusedAt, index)), nil
 }
 
 // isDown reports whether a member has been unreachable for a whole heartbeat timeout.
@@ -253,7 +262,7 @@ func isIneligible(h membership.Hello, needsDisk func() bool) bool {
 // all standbys at once, and returns as soon as the best remaining one has passed. notReady lists
 // those that have failed the check, unless they are ineligible. chooseSuccessor modifies members.
 func (l *Leader) chooseSuccessor(
-	ctx context.Context, policy placement.Policy, members []placement.Member, leaving string, b barrier,
+	ctx context.Context, policy placement.Policy, members []placement.Member, r removal, b barrier,
 ) (successor string, notReady []string) {
 	var checks sync.WaitGroup
 	defer checks.Wait()
@@ -261,14 +270,17 @@ func (l *Leader) chooseSuccessor(
 	defer cancel()
 
 	onDisk, answered := false, make(chan struct{})
-	checks.Go(func() { onDisk = l.isVoteOnDisk(ctx, leaving); close(answered) })
+	checks.Go(func() { onDisk = l.isVoteOnDisk(ctx, r.Address); close(answered) })
 	needsDisk := func() bool { <-answered; return onDisk }
 
 	results := map[string]chan error{}
 	for _, m := range members {
-		if isStandby(m) {
-			result := make(chan error, 1)
-			results[m.Address] = result
+		result := make(chan error, 1)
+		results[m.Address] = result
+		switch {
+		case slices.Contains(r.demoted, m.Address):
+			result <- context.DeadlineExceeded // it has missed an earlier barrier
+		case isStandby(m):
 			checks.Go(func() { result <- l.checkStandby(ctx, m.Address, b, needsDisk) })
 		}
 	}
@@ -328,7 +340,7 @@ func (l *Leader) checkStandby(ctx context.Context, address string, b barrier, ne
 func (l *Leader) prepareStep(
 	ctx context.Context, servers []raft.Server, c membership.Change, first placement.Change, requested uint64,
 ) (consensus.Change, error) {
-	removal := consensus.Change{Kind: consensus.RemoveServer, Server: c.Address}
+	remove := consensus.Change{Kind: consensus.RemoveServer, Server: c.Address}
 	switch s, member := consensus.Find(servers, c.Address); {
 	case !member:
 		return consensus.Change{}, nil
@@ -344,9 +356,9 @@ func (l *Leader) prepareStep(
 		if err := l.checkQuorumWithout(ctx, servers, c); err != nil {
 			return consensus.Change{}, err
 		}
-		return removal, l.checkSyncWithout(servers, c, requested)
+		return remove, l.checkSyncWithout(servers, c, requested)
 	}
-	return removal, nil
+	return remove, nil
 }
 
 // describeNotReady names the first few standbys that have failed the check. It returns "" for none.

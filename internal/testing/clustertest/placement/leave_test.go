@@ -121,6 +121,28 @@ func TestVoterLeavesAheadOfStandbys(t *testing.T) {
 	})
 }
 
+// Under these writes, the first standby is in time for a barrier as a standby, and late for the next
+// one as a voter. Which barrier it misses first depends on when the removal begins.
+func TestLeaveGivesUpOnStandbyThatIsSometimesLate(t *testing.T) {
+	for after := time.Second; after < 1400*time.Millisecond; after += 50 * time.Millisecond {
+		t.Run(after.String(), func(t *testing.T) {
+			testLeave(t, 2, func(t *testing.T, c withStandbys) {
+				c.SetLinks(skifftest.Link{Delay: time.Millisecond})
+				c.SlowDisk(firstStandby, 350*time.Millisecond)
+				defer c.HealDisk(firstStandby)
+				defer c.keepWriting()()
+				time.Sleep(after)
+
+				require.NoError(t, c.leave(c.x))
+
+				if votes := c.votes(); len(votes) != 3 {
+					t.Errorf("the voters are %v, want three", votes)
+				}
+			}, leavingOnStop)
+		})
+	}
+}
+
 func TestLeaveReplacesLostVoterFirst(t *testing.T) {
 	testLeave(t, 3, func(t *testing.T, c withStandbys) {
 		c.SlowDisk(firstStandby, 20*time.Second)
