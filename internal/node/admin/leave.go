@@ -472,12 +472,9 @@ func (l *Leader) HasSuccessors(ctx context.Context) bool {
 	return missing == 0
 }
 
-// couldVote reports whether a member is reachable, and has a vote or may take this node's.
+// couldVote reports whether a member is reachable, and has a vote or may take this node's. Failed
+// heartbeats do not tell: a member with a stalled disk answers none until it has stored a new term.
 func (l *Leader) couldVote(ctx context.Context, m placement.Member) bool {
-	if l.config.Raft.IsLeader() && l.config.Raft.Transport.Unreachable(raft.ServerID(m.Address)) {
-		return false // do not wait for the timeout
-	}
-
 	h, err := l.Hello(ctx, m.Address)
 	needsDisk := func() bool { return !l.config.InMemory }
 	return err == nil && (m.Voter || !isIneligible(h, needsDisk))

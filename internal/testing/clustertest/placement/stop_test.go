@@ -77,6 +77,26 @@ func TestLastVoterWaitsForStalledStandbys(t *testing.T) {
 	}, leavingOnStop)
 }
 
+// The stalled standbys cannot store the term of the last voter, so its heartbeats fail.
+func TestLastVoterWaitsForStandbysThatMissHeartbeats(t *testing.T) {
+	testLeave(t, 3, func(t *testing.T, c withStandbys) {
+		for _, i := range threeStandbys {
+			c.stall(i, 7*time.Second)
+		}
+		require.NoError(t, c.DB(c.leader).Put([]byte("k"), nil, nil))
+		require.NoError(t, c.Node(c.leader).TransferLeadership(t.Context(), c.Address(c.x)))
+		oldLeader := c.leader
+		c.leader = c.x
+		require.NoError(t, c.leave(oldLeader, skiff.ForceLeave))
+		require.NoError(t, c.leave(c.y, skiff.ForceLeave))
+		time.Sleep(2 * time.Second)
+
+		c.stopTogether(c.leader)
+
+		c.wantQuorumAt(firstStandby)
+	}, leavingOnStop)
+}
+
 // With syncs of 400 ms, a standby lags by about the second that a removal waits for it. With 700 ms,
 // it is never in time.
 func TestVotesPassToLaggingStandbys(t *testing.T) {
