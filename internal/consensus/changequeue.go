@@ -13,10 +13,15 @@ import (
 // Each change takes a commit, and a stopping voter has only seconds to leave. Behind the standbys of
 // a large scale-down or rollout, it would stop with its vote.
 type changeQueue struct {
-	mu      sync.Mutex
-	holder  *changeTicket // nil if the mutex is free
-	waiting []*changeTicket
+	mu        sync.Mutex
+	holder    *changeTicket // nil if the mutex is free
+	waiting   []*changeTicket
+	overtaken int // the voters that were served in a row, while another member waited
 }
+
+// maxOvertaken is how many voters in a row may go first. Two callers that retry a removal, which keeps
+// failing, would otherwise hold the mutex in turns, and block all other changes.
+const maxOvertaken = 3
 
 // A changeTicket is a caller's place in a changeQueue.
 type changeTicket struct {
@@ -49,10 +54,16 @@ func (q *changeQueue) exit(t *changeTicket, servers []raft.Server) {
 	}
 
 	q.holder = nil
-	if len(q.waiting) > 0 {
-		voters := Addresses(Voters(servers))
-		firstVoter := slices.IndexFunc(q.waiting, func(t *changeTicket) bool { return slices.Contains(voters, t.member) })
-		q.grant(max(firstVoter, 0))
+	voters := Addresses(Voters(servers))
+	firstVoter := slices.IndexFunc(q.waiting, func(t *changeTicket) bool { return slices.Contains(voters, t.member) })
+	firstOther := slices.IndexFunc(q.waiting, func(t *changeTicket) bool { return !slices.Contains(voters, t.member) })
+	switch {
+	case firstVoter >= 0 && firstOther >= 0 && q.overtaken < maxOvertaken:
+		q.overtaken++
+		q.grant(firstVoter)
+	case len(q.waiting) > 0:
+		q.overtaken = 0
+		q.grant(max(firstOther, 0))
 	}
 }
 

@@ -31,3 +31,19 @@ func TestChangeQueueOrder(t *testing.T) {
 		t.Errorf("got the order %q, want %q", got, want)
 	}
 }
+
+func TestChangeQueueServesOthersWhileVotersRetry(t *testing.T) {
+	servers := []raft.Server{{ID: "voter", Suffrage: raft.Voter}}
+	var q changeQueue
+	q.enter("voter")
+	joiner := q.enter("joiner")
+
+	for range 1 + maxOvertaken {
+		q.enter("voter")
+		q.exit(q.holder, servers)
+	}
+
+	if q.holder != joiner {
+		t.Errorf("a %s holds the mutex, want the joiner", q.holder.member)
+	}
+}

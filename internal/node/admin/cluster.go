@@ -29,7 +29,7 @@ type cluster interface {
 	// Barrier returns when all earlier entries are committed and applied.
 	Barrier(ctx context.Context) error
 	// HoldConfiguration waits until there is no other membership change, and blocks further ones
-	// until done is called. If member is a voter, it waits only for the changes of other voters.
+	// until done is called. If member is a voter, it goes ahead of most other changes.
 	HoldConfiguration(ctx context.Context, member string) (done func(), err error)
 	// Reconfigure makes the change that next chooses from the current configuration.
 	Reconfigure(ctx context.Context, member string, next func([]raft.Server) (consensus.Change, error)) error
