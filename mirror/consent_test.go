@@ -123,3 +123,34 @@ func TestAdviceAfterAChangeOfPrefix(t *testing.T) {
 		})
 	}
 }
+
+// A repeated promotion changes nothing but PromotedAt.
+func TestPromoteAgain(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		status := func() mirror.Status {
+			all, err := mirror.Statuses(p.ctx, mirror.Cluster(p.target))
+			require.NoError(t, err)
+			return all[0]
+		}
+		into := []byte("copy/")
+		require.NoError(t, p.once(mirror.Options{Into: into}))
+		stopped := status().Stopped
+		time.Sleep(time.Second)
+		p.promote("copy/")
+		first := status()
+		if !first.Stopped.Equal(stopped) {
+			t.Fatalf("the mirror has stopped at %v, want %v as before the promotion", first.Stopped, stopped)
+		}
+		require.NoError(t, p.target.Owners().Put(into, []byte("another program"), nil))
+		time.Sleep(time.Second)
+
+		p.promote("copy/")
+
+		if second := status(); !second.PromotedAt.After(first.PromotedAt) {
+			t.Errorf("got the promotion time %v, want one after %v", second.PromotedAt, first.PromotedAt)
+		}
+		if owned, err := p.target.Owners().Has(into, nil); !owned {
+			t.Errorf("the range has lost its owner (%v)", err)
+		}
+	})
+}

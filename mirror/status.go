@@ -32,9 +32,12 @@ type Status struct {
 	// different versions.
 	Copying  bool
 	Promoted bool
+	// PromotedAt is the time of the latest promotion. It is zero unless Promoted is true, and after a
+	// promotion by a version up to 0.17.
+	PromotedAt time.Time
 
 	// Stopped is when the mirror stopped running, or zero while it runs. A crash is detected after
-	// 30 seconds. For a promoted copy, it is the time of the latest promotion.
+	// 30 seconds.
 	Stopped time.Time
 	// Trouble is the error that stalls the mirror, or that stopped a stored mirror. Otherwise it is
 	// nil.
@@ -110,8 +113,8 @@ func statuses(ctx context.Context, target statusSource) ([]Status, error) {
 		}
 		s := r.status()
 		s.applyHeartbeat(last)
-		if r.Promoted && !r.PromotedAt.IsZero() {
-			s.Stopped = r.PromotedAt
+		if r.Promoted {
+			s.PromotedAt = r.PromotedAt
 		}
 		all = append(all, s)
 	}

@@ -165,14 +165,18 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 		ownerBatch.Put(next.Into, []byte(next.Run))
 	}
 
+	owner := c.db.Owners().Also(ownerBatch, ownerUnchanged)
+	if next.Promoted && last != nil && last.Promoted { // another program may own the range by now
+		owner = c.db.Owners().Also(nil)
+	}
+
 	db := c.db
 	if lowPriority {
 		db = db.InBackground()
 	}
 
 	return retryUnknownOutcome(ctx, func() error {
-		_, err := db.WriteIf(ctx, data,
-			c.records().Also(recordBatch, recordUnchanged), c.db.Owners().Also(ownerBatch, ownerUnchanged))
+		_, err := db.WriteIf(ctx, data, c.records().Also(recordBatch, recordUnchanged), owner)
 		if !errors.Is(err, skiff.ErrConflict) && !errors.Is(err, skiff.ErrNoSpace) {
 			return err
 		}

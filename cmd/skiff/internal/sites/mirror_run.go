@@ -194,6 +194,6 @@ func (r *mirrorCommand) currentChoice(ctx context.Context, target mirror.Target)
 // isNewPromotion reports whether a copy was promoted, or promoted again, after the command began.
 func (r *mirrorCommand) isNewPromotion(s mirror.Status) bool {
 	return s.Promoted && !slices.ContainsFunc(*r.atStart, func(old mirror.Status) bool {
-		return old.Promoted && bytes.Equal(old.Into, s.Into) && old.Stopped.Equal(s.Stopped)
+		return old.Promoted && bytes.Equal(old.Into, s.Into) && old.PromotedAt.Equal(s.PromotedAt)
 	})
 }
