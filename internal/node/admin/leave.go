@@ -40,9 +40,10 @@ const maxSyncWait = 2 * time.Second
 type removal struct {
 	membership.Change
 	requested uint64 // the end of the log when the attempt began
-	// demoted lists the voters that its steps have demoted. They get no second chance: a member that is
-	// in time for every other barrier would be promoted and demoted forever.
-	demoted []string
+	// promoted lists the standbys that its steps have promoted. They get no second chance: a member that
+	// is in time for every other barrier would be promoted and demoted forever. A voter that was only
+	// demoted may return, because its successor can fail.
+	promoted []string
 }
 
 // A removalStep is one configuration change of a removal.
@@ -69,17 +70,19 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	// promotion. Each step decides anew, because a member may have failed meanwhile.
 	var step removalStep
 	r := removal{Change: c, requested: l.LastIndex()}
+	syncTo := r.requested + 1
 	next := func(servers []raft.Server) (_ consensus.Change, err error) {
 		if step.first.Kind != placement.None {
 			l.reportPlacement(step.first) // it is committed
 		}
-		if step.first.Kind == placement.Demote {
-			r.demoted = append(r.demoted, step.first.Address)
+		if step.first.Kind == placement.Promote {
+			r.promoted = append(r.promoted, step.first.Address)
+			syncTo = l.config.Raft.CommitIndex() // the successor may have hung since its check
 		}
 		if step, err = l.planRemoval(ctx, servers, r); err != nil {
 			return consensus.Change{}, err
 		}
-		return l.prepareStep(ctx, servers, c, step.first, r.requested)
+		return l.prepareStep(ctx, servers, c, step.first, syncTo)
 	}
 
 	// A voter can need minutes to catch up. Other changes go ahead meanwhile, such as its own removal.
@@ -278,7 +281,7 @@ func (l *Leader) chooseSuccessor(
 		result := make(chan error, 1)
 		results[m.Address] = result
 		switch {
-		case slices.Contains(r.demoted, m.Address):
+		case slices.Contains(r.promoted, m.Address):
 			result <- context.DeadlineExceeded // it has missed an earlier barrier
 		case isStandby(m):
 			checks.Go(func() { result <- l.checkStandby(ctx, m.Address, b, needsDisk) })
@@ -336,9 +339,9 @@ func (l *Leader) checkStandby(ctx context.Context, address string, b barrier, ne
 }
 
 // prepareStep returns the configuration change for first, or for the removal c if first is zero.
-// requested is the end of the log when the removal began.
+// syncTo is for checkSyncWithout.
 func (l *Leader) prepareStep(
-	ctx context.Context, servers []raft.Server, c membership.Change, first placement.Change, requested uint64,
+	ctx context.Context, servers []raft.Server, c membership.Change, first placement.Change, syncTo uint64,
 ) (consensus.Change, error) {
 	remove := consensus.Change{Kind: consensus.RemoveServer, Server: c.Address}
 	switch s, member := consensus.Find(servers, c.Address); {
@@ -356,7 +359,7 @@ func (l *Leader) prepareStep(
 		if err := l.checkQuorumWithout(ctx, servers, c); err != nil {
 			return consensus.Change{}, err
 		}
-		return remove, l.checkSyncWithout(servers, c, requested)
+		return remove, l.checkSyncWithout(servers, c, syncTo)
 	}
 	return remove, nil
 }
@@ -433,12 +436,12 @@ func (l *Leader) checkQuorumWithout(ctx context.Context, servers []raft.Server, 
 var errNotInSync = errors.New("the member stays a voter, because too few of the others are in sync")
 
 // checkSyncWithout returns errNotInSync if c.AwaitSync is set, until a quorum of the other voters has
-// stored an entry after requested. The removal takes effect when it is appended, so all writes would
-// wait for those voters, and no change could undo it. Only a new entry reveals a hung disk in an idle
-// cluster.
-func (l *Leader) checkSyncWithout(servers []raft.Server, c membership.Change, requested uint64) error {
+// stored the log up to index. The removal takes effect when it is appended, so all writes would wait
+// for those voters, and no change could undo it. The entry must be newer than the request: only that
+// reveals a hung disk in an idle cluster.
+func (l *Leader) checkSyncWithout(servers []raft.Server, c membership.Change, index uint64) error {
 	remaining := votersWithout(servers, c.Address)
-	if c.AwaitSync && !c.Force && l.CountStored(remaining, requested+1) <= len(remaining)/2 {
+	if c.AwaitSync && !c.Force && l.CountStored(remaining, index) <= len(remaining)/2 {
 		return errNotInSync
 	}
 	return nil

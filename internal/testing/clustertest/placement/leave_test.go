@@ -201,6 +201,42 @@ func TestSuccessorDiesAtItsPromotion(t *testing.T) {
 	})
 }
 
+// A successor with a hung disk acknowledges heartbeats, and has stored the barrier of its check.
+func TestSuccessorHangsAtItsPromotion(t *testing.T) {
+	leaveAndHang := func(c withStandbys) error {
+		left := make(chan error, 1)
+		go func() { left <- c.Node(c.leader).Leave(clustertest.Context(c.t), c.Address(c.x)) }()
+		for !slices.Contains(c.votes(), firstStandby) && len(left) == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		c.SlowDisk(firstStandby, 10*time.Minute)
+		return <-left
+	}
+
+	t.Run("the demoted voter returns", func(t *testing.T) {
+		testLeave(t, 1, func(t *testing.T, c withStandbys) {
+			defer c.HealDisk(firstStandby)
+			c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond})
+			c.SlowDisk(c.y, 2500*time.Millisecond)
+			time.AfterFunc(time.Second, func() { c.HealDisk(c.y) })
+			require.NoError(t, leaveAndHang(c))
+			c.wantPlaced("demote", c.y)
+			c.wantVoters(c.leader, c.y)
+		}, leavingOnStop)
+	})
+	t.Run("the demoted voter is dead", func(t *testing.T) {
+		testLeave(t, 1, func(t *testing.T, c withStandbys) {
+			defer c.HealDisk(firstStandby)
+			c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond})
+			c.Kill(c.y)
+			if err := leaveAndHang(c); !errors.Is(err, skiff.ErrQuorum) {
+				t.Errorf("got %v, want ErrQuorum", err)
+			}
+			c.wantVoters(c.leader, c.x, firstStandby)
+		}, leavingOnStop)
+	})
+}
+
 func TestLeaveWithSlowStandbysWarns(t *testing.T) {
 	testLeave(t, 2, func(t *testing.T, c withStandbys) {
 		for _, i := range []int{3, 4} {
