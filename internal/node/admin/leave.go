@@ -119,7 +119,7 @@ func (l *Leader) mayPassVote(servers []raft.Server, c membership.Change) bool {
 func isStandby(m placement.Member) bool { return m.Standby && !m.Voter }
 
 // planRemoval returns the next step of r. It asks the policy what it would do without the leaving
-// member. It fails only during a leadership transfer, or if ctx is done.
+// member. It fails during a leadership transfer, if ctx is done, or if a stopping voter must ask again.
 func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, r removal) (removalStep, error) {
 	if ctx.Err() != nil { // all members would seem slow
 		return removalStep{}, errs.ContextError(ctx)
@@ -167,7 +167,13 @@ func (l *Leader) planRemoval(ctx context.Context, servers []raft.Server, r remov
 	}
 
 	successor, notReady := l.chooseSuccessor(ctx, policy, members, r, b)
+	remaining := len(votersWithout(servers, leaving))
+	needsStandby := len(lost) > 0 && votesMissing(remaining, remaining-len(lost)) > 0
 	switch {
+	case successor == "" && needsStandby && len(notReady) > 0 && !r.AwaitSync && leaving != l.config.Address:
+		// A hung voter would pass checkQuorumWithout, and the standby may be ready in a moment.
+		return removalStep{}, fmt.Errorf("%w: without %s too few voters are in sync, and %s",
+			errs.ErrQuorum, leaving, describeNotReady(notReady))
 	case successor == "":
 		return removalStep{obstacle: describeNotReady(notReady)}, nil
 	case len(lost) > 0:

@@ -200,3 +200,19 @@ func TestLastVoterDoesNotWaitForStoppingStandbys(t *testing.T) {
 		}
 	}, leavingOnStop)
 }
+
+// A voter whose disk has just hung is not called stalled yet. Without the standby, nothing would commit.
+func TestStoppingVoterWaitsForStandbyBesideHungVoter(t *testing.T) {
+	testLeave(t, 1, func(t *testing.T, c withStandbys) {
+		c.SlowDisk(c.y, 10*time.Minute)
+		defer c.HealDisk(c.y)
+		c.SlowDisk(firstStandby, 1500*time.Millisecond)
+		time.AfterFunc(time.Second, func() { c.HealDisk(firstStandby) })
+
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		require.NoError(t, c.Node(c.x).Stop(ctx))
+
+		c.wantVoters(c.leader, firstStandby)
+	}, leavingOnStop)
+}
