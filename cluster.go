@@ -162,7 +162,7 @@ type MemberStatus struct {
 	LagBytes int64 `json:"lag_bytes"`
 	// Stalled means that the member is running, but has stored no log entries for 10 s although it
 	// lacks some. Its disk hangs, or its network drops large packets. A stalled voter does not count
-	// towards the quorum. Leaders before version 0.18 report only hung disks.
+	// towards the quorum. Leaders before version 0.19 report only hung disks.
 	Stalled bool `json:"stalled,omitempty"`
 	// Latency is the round-trip time of the status request, or 0 for the node itself.
 	Latency time.Duration `json:"latency"`

@@ -33,7 +33,7 @@ type Status struct {
 	Copying  bool
 	Promoted bool
 	// PromotedAt is the time of the latest promotion. It is zero unless Promoted is true, and after a
-	// promotion by a version up to 0.17.
+	// promotion by a version up to 0.18.
 	PromotedAt time.Time
 
 	// Stopped is when the mirror stopped running, or zero while it runs. A crash is detected after
