@@ -6,17 +6,12 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/node/lifecycle"
 )
 
-const (
-	runStopTimeout = 10 * time.Second // for the leadership transfer and the last fsync
-	runRepairGrace = time.Minute      // for the function of Run to return before a repair
-
-	// runLeaveTimeout replaces runStopTimeout if the node may have a vote to pass on, because giving up
-	// can cost the quorum. With the 11 s that web.Serve gives to requests, it fits into the 30 s of a
-	// Kubernetes pod.
-	runLeaveTimeout = 18 * time.Second
-)
+// runRepairGrace is the time for the function of Run to return before a repair.
+const runRepairGrace = time.Minute
 
 // Run starts the node, calls fn, and stops the node when fn has returned or panicked. Use it
 // instead of [Node.Start] and [Node.Stop], once per Node. fn is the part of the program that uses
@@ -221,10 +216,7 @@ func (r *runner) rejoinsAfter(removal error) bool {
 
 // stop stops the node, and adds the error of that to the result of Run.
 func (r *runner) stop(ctx context.Context, result error) error {
-	timeout := runStopTimeout
-	if o := r.node.options; o.LeaveOnStop && !o.Nonvoter {
-		timeout = runLeaveTimeout
-	}
+	timeout := lifecycle.StopTimeout(r.node.options.LeaveOnStop, r.node.options.Nonvoter)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout) // no grace: the supervisor gives none
 	defer cancel()
 	result = errors.Join(result, r.node.Stop(ctx))

@@ -17,17 +17,9 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/node/lifecycle"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
-
-// stopTimeout bounds a node's graceful shutdown, including its leadership transfer. As in
-// skiff.Node.Run, a node that may have a vote to pass on gets longer.
-func stopTimeout(o skiff.Options) time.Duration {
-	if o.LeaveOnStop && !o.Nonvoter {
-		return 18 * time.Second
-	}
-	return 10 * time.Second
-}
 
 const serveHelp = `Run a node at ADDRESS, a HOST:PORT or multiaddr that the other nodes can reach. On SIGINT, SIGTERM
 or SIGHUP the node transfers its leadership and stops. A second SIGINT or SIGTERM exits at once,
@@ -263,7 +255,7 @@ func (s *nodeServer) runNode(ctx context.Context) (started bool, err error) {
 
 	cancelJobs()
 	jobs.Wait()
-	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout(o))
+	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lifecycle.StopTimeout(o.LeaveOnStop, o.Nonvoter))
 	defer cancel()
 	return true, errors.Join(err, node.Stop(stopCtx))
 }

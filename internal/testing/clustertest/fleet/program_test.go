@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/node/lifecycle"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 )
 
@@ -103,7 +104,8 @@ func (w *world) program(p *pod, process *container) {
 		}
 	}()
 	tasks.Wait() // the call in flight
-	stopCtx, cancelStop := context.WithTimeout(stopping, 10*time.Second)
+	o := p.set.options()
+	stopCtx, cancelStop := context.WithTimeout(stopping, lifecycle.StopTimeout(o.LeaveOnStop, o.Nonvoter))
 	defer cancelStop()
 	err = node.Stop(stopCtx)
 	if !process.dead.Load() {

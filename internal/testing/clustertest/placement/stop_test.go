@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/node/lifecycle"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
@@ -22,10 +23,13 @@ var leavingOnStop = skifftest.WithOptions(func(_ int, o *skiff.Options) {
 // threeStandbys are the numbers of the standbys, in a cluster that has three.
 var threeStandbys = []int{firstStandby, firstStandby + 1, firstStandby + 2}
 
-// stopTogether stops nodes with the ten seconds of Node.Run, and returns how long that took.
+// voterStopTimeout is the time that Node.Run gives a voter with LeaveOnStop.
+var voterStopTimeout = lifecycle.StopTimeout(true /* leaveOnStop */, false /* nonvoter */)
+
+// stopTogether stops nodes as Node.Run does, and returns how long that took.
 func (c withStandbys) stopTogether(nodes ...int) time.Duration {
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(c.t.Context(), voterStopTimeout)
 	defer cancel()
 
 	var stops sync.WaitGroup
