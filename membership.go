@@ -65,8 +65,8 @@ func joinChange(address string, options []JoinOption) membership.Change {
 // [Warning]. If the standby fails between these steps, a single voter can remain. [ForceLeave]
 // promotes no standby.
 //
-// If the remaining quorum is catching up, the voter stays a member until that quorum is in sync.
-// [ForceLeave] and [Options.LeaveOnStop] do not wait for that.
+// A voter stays a member until a quorum of the remaining voters has stored a new log entry. If they
+// are catching up, Leave waits for them, and blocks no other change. [ForceLeave] does not wait.
 //
 // The error is [ErrNotMember] if address is not a member. It is [ErrQuorum] if no standby takes the
 // vote, and the member is the only voter or the remaining live voters would have no quorum. A

@@ -118,12 +118,14 @@ type Options struct {
 
 	// LeaveOnStop makes Stop remove the node from the cluster first. If the removal is refused (see
 	// [Node.Leave]), fails, or takes longer than Stop's context allows, the node stays a member and
-	// emits a [Warning]. A voter that is refused asks again while a reachable standby could take
-	// its vote. It gives up after 15 s, or after RequestTimeout if that is longer. After a restart,
-	// the node asks the members in Join or Peers to add it again. A node that has emitted
-	// [Repairable] does not leave while the damage lasts, so that the restart can repair it. Under
-	// a [Placement] policy, set it on every node that an orchestrator may stop for good, because
-	// only a voter that leaves passes on its vote.
+	// emits a [Warning]. After a restart, the node asks the members in Join or Peers to add it again.
+	// A node that has emitted [Repairable] does not leave while the damage lasts, so that the restart
+	// can repair it. Under a [Placement] policy, set it on every node that an orchestrator may stop
+	// for good, because only a voter that leaves passes on its vote.
+	//
+	// A voter that is refused asks again while enough members are reachable to form a quorum without
+	// it. It gives up after 15 s, or after RequestTimeout if that is longer. Unlike Leave, a voter
+	// without a standby does not wait for voters that lag.
 	LeaveOnStop bool
 
 	// MovedFrom is the node's previous address. Set it when the node starts at a new address with

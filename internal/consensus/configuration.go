@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -89,25 +90,43 @@ const (
 // Reconfigure makes a configuration change on the leader, and returns when it is committed. next
 // chooses the change from the current configuration, and is called again after a change with More.
 // No other change can happen in between. member is as for HoldConfiguration.
+//
+// next runs on the caller's goroutine, so that its error can explain a timeout. It must obey ctx.
 func (r *Raft) Reconfigure(ctx context.Context, member string, next func([]raft.Server) (Change, error)) error {
-	return r.await(ctx, func() error {
-		done, err := r.HoldConfiguration(ctx, member)
+	done, err := r.HoldConfiguration(ctx, member)
+	if err != nil {
+		return err
+	}
+
+	// A change cannot be withdrawn. So it blocks further ones, even after its caller has given up.
+	var inFlight sync.WaitGroup
+	defer func() {
+		releasesLater := ctx.Err() != nil && r.pending.Go(func() { inFlight.Wait(); done() })
+		if !releasesLater {
+			done()
+		}
+	}()
+
+	for {
+		c, err := next(r.Servers())
 		if err != nil {
+			return lostLeadership(err)
+		}
+
+		inFlight.Add(1)
+		err = r.await(ctx, func() error {
+			defer inFlight.Done()
+			return r.unlessTransferring(func() error { return r.commitChange(c) })
+		})
+		if err != nil || !c.More {
 			return err
 		}
-		defer done()
-
-		for {
-			c, err := next(r.Servers())
-			if err != nil {
-				return err
-			}
-			if err := r.unlessTransferring(func() error { return r.commitChange(c) }); err != nil || !c.More {
-				return err
-			}
-		}
-	})
+	}
 }
+
+// LastPromotion returns the log index of the latest promotion that this member has committed as a
+// leader, or 0.
+func (r *Raft) LastPromotion() uint64 { return r.lastPromotion.Load() }
 
 // commitChange makes a configuration change, and returns when it is committed.
 //
@@ -125,7 +144,14 @@ func (r *Raft) commitChange(c Change) error {
 	}
 
 	changed := make(chan error, 1)
-	go func() { changed <- r.wait(future) }()
+	go func() {
+		err := r.wait(future)
+		if err == nil && c.Kind == AddVoter {
+			r.lastPromotion.Store(future.Index())
+		}
+		changed <- err
+	}()
+
 	overdue := time.NewTimer(r.config.HeartbeatTimeout) // no grace: nothing fails
 	defer overdue.Stop()
 	select {

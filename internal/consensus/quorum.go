@@ -2,9 +2,8 @@ package consensus
 
 import (
 	"context"
-	"time"
-
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -58,10 +57,11 @@ func (r *Raft) Unresponsive(ctx context.Context, servers []raft.Server, enough i
 	}
 }
 
-// CountStored returns how many of the servers, this leader included, have stored its log up to index.
-func (r *Raft) CountStored(servers []raft.Server, index uint64) (count int) {
-	for _, s := range servers {
-		if string(s.ID) == r.config.Self || r.Transport.Match.Index(s.ID, r.CurrentTerm()) >= index {
+// CountStored returns how many of the members have stored this leader's log up to index. The leader
+// always counts, because it cannot commit a change before it has stored that itself.
+func (r *Raft) CountStored(members []string, index uint64) (count int) {
+	for _, member := range members {
+		if member == r.config.Self || r.Transport.Match.Index(raft.ServerID(member), r.CurrentTerm()) >= index {
 			count++
 		}
 	}

@@ -139,6 +139,7 @@ type Raft struct {
 	leaderStalled atomic.Bool                 // this leader is stalled, and other voters exist
 	proposals     *limiter.Limiter            // limits the proposals in flight
 	changes       changeQueue                 // mutex, held during a configuration change
+	lastPromotion atomic.Uint64               // see LastPromotion
 	leaderHungUp  chan struct{}               // signaled by HungUp
 	reads         *syncutil.Coalescer[uint64] // batches leadership confirmations for ReadIndex
 

@@ -23,12 +23,11 @@ type Change struct {
 	// never set it.
 	OnStartup bool
 	// RefusedAt is the index after the end of a stopping voter's log, when its OpLeave was first refused.
-	// A standby that has this entry may take the vote, however far it lags. An earlier entry would not
-	// do: a standby that hangs in an idle cluster has them all. Versions up to 0.18 ignore the field.
+	// A member that has this entry counts as in sync, however far it lags. An earlier entry would not
+	// do: a member that hangs in an idle cluster has them all. Versions up to 0.18 ignore the field.
 	RefusedAt uint64 `msgpack:",omitempty"`
-	// AwaitSync makes an OpLeave wait until the remaining quorum is in sync. A stopping voter does not
-	// set it: writes would wait for that quorum anyway, and the voter would stay a member for good.
-	// Versions up to 0.18 ignore it.
+	// AwaitSync makes an OpLeave wait until the remaining quorum is in sync, however long that takes. A
+	// stopping voter does not set it, because it needs a result in time. Versions up to 0.18 ignore it.
 	AwaitSync bool `msgpack:",omitempty"`
 	// Call is the same in all attempts, so that a late copy does not undo a later change.
 	Call dedup.ID

@@ -65,7 +65,9 @@ func (l *simulatedLeader) HandOver(context.Context) error {
 	return nil
 }
 
-func (l *simulatedLeader) Reconfigure(_ context.Context, _ string, next func([]raft.Server) (consensus.Change, error)) error {
+func (l *simulatedLeader) Reconfigure(
+	_ context.Context, _ string, next func([]raft.Server) (consensus.Change, error),
+) error {
 	if l.meanwhile != nil {
 		l.meanwhile()
 	}
@@ -100,7 +102,8 @@ func (l *simulatedLeader) Unresponsive(_ context.Context, servers []raft.Server,
 	return silent, nil
 }
 
-func (l *simulatedLeader) CountStored(servers []raft.Server, _ uint64) int { return len(servers) }
+func (l *simulatedLeader) CountStored(members []string, _ uint64) int { return len(members) }
+func (l *simulatedLeader) LastPromotion() uint64                      { return 0 }
 
 func (l *simulatedLeader) StoredPendingVoters() map[string]uint64 { return maps.Clone(l.newcomers) }
 

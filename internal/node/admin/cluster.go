@@ -36,8 +36,10 @@ type cluster interface {
 	// Unresponsive probes servers, and returns the addresses of the servers that have not
 	// responded or are stalled. It returns early once the number of responses reaches enough.
 	Unresponsive(ctx context.Context, servers []raft.Server, enough int) ([]string, error)
-	// CountStored returns how many of the servers have stored the log up to index.
-	CountStored(servers []raft.Server, index uint64) int
+	// CountStored returns how many of the members have stored the log up to index.
+	CountStored(members []string, index uint64) int
+	// LastPromotion returns the index of the latest promotion that this node has committed, or 0.
+	LastPromotion() uint64
 	// HandOver transfers leadership to another voter, and waits until that voter is the leader. The
 	// error is errs.ErrQuorum if there is no other voter.
 	HandOver(ctx context.Context) error

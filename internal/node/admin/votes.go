@@ -34,9 +34,9 @@ func (l *Leader) Promote(ctx context.Context, address string, expected []raft.Se
 
 // Demote turns a voter into a standby: a nonvoter that the placement policy may promote again. It
 // fails if the configuration no longer equals expected, on which the decision was based. The error
-// is errs.ErrQuorum if the remaining responsive voters would not be a quorum. To demote itself, the
-// leader transfers leadership and returns consensus.ErrNotLeading; the new leader must then make
-// the change.
+// is errs.ErrQuorum if the remaining responsive voters would not be a quorum. It waits until that
+// quorum is in sync. To demote itself, the leader transfers leadership and returns
+// consensus.ErrNotLeading; the new leader must then make the change.
 func (l *Leader) Demote(ctx context.Context, address string, expected []raft.Server) error {
 	if address == l.config.Address {
 		return l.handOver(ctx)
@@ -47,11 +47,14 @@ func (l *Leader) Demote(ctx context.Context, address string, expected []raft.Ser
 	if err := l.recordStandby(ctx, address); err != nil {
 		return err
 	}
-	return l.Reconfigure(ctx, address, func(servers []raft.Server) (consensus.Change, error) {
+
+	since := l.LastIndex() + 1
+	demotion := membership.Change{Address: address, AwaitSync: true}
+	return l.reconfigureInSync(ctx, demotion, func(servers []raft.Server) (consensus.Change, error) {
 		if !slices.Equal(servers, expected) {
 			return consensus.Change{}, errMembersChanged
 		}
-		err := l.checkQuorumWithout(ctx, servers, membership.Change{Address: address})
+		err := l.checkQuorumWithout(ctx, servers, address, since)
 		return consensus.Change{Kind: consensus.DemoteVoter, Server: address}, err
 	})
 }

@@ -219,11 +219,14 @@ func TestSuccessorHangsAtItsPromotion(t *testing.T) {
 			c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond})
 			c.SlowDisk(c.y, 2500*time.Millisecond)
 			time.AfterFunc(time.Second, func() { c.HealDisk(c.y) })
+
 			require.NoError(t, leaveAndHang(c))
+
 			c.wantPlaced("demote", c.y)
 			c.wantVoters(c.leader, c.y)
 		}, leavingOnStop)
 	})
+
 	t.Run("the demoted voter is dead", func(t *testing.T) {
 		testLeave(t, 1, func(t *testing.T, c withStandbys) {
 			defer c.HealDisk(firstStandby)
@@ -273,7 +276,7 @@ func TestNoPromotionBesideHungVoter(t *testing.T) {
 	})
 }
 
-// Leave waits for the remaining quorum, and then passes the vote on. A stopping voter does not wait.
+// The voter waits for the remaining quorum, and then passes its vote on.
 func TestLeaveDuringStalledCommits(t *testing.T) {
 	stallCommits := func(c withStandbys) {
 		for _, i := range []int{c.x, c.y} {
@@ -297,7 +300,7 @@ func TestLeaveDuringStalledCommits(t *testing.T) {
 
 			stallCommits(c)
 			c.Stop(c.x)
-			awaitWarning(t, c.events, "because commits are slow")
+			c.wantVoters(c.leader, c.y, firstStandby)
 		})
 	})
 }
