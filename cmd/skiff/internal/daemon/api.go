@@ -95,12 +95,12 @@ func (o *APIOptions) Publish(e *cli.Env, tlsOptions *skiff.TLS, node *skiff.Node
 }
 
 // withProbes serves /healthz and /readyz, and passes all other requests to keyAPI. Load balancers
-// probe the port that they send traffic to. Probes need no token, and may use any Host header and
-// any method: HAProxy's default is OPTIONS, which keyAPI answers with 204 in every state. A ServeMux
-// is not used, because it would redirect PUT /kv/a//b to a different key.
+// probe the port that they send traffic to. Probes need no token, and may use any Host header.
+// keyAPI would answer a probe by OPTIONS with 204 in every state. A ServeMux is not used, because it
+// would redirect PUT /kv/a//b to a different key.
 func withProbes(node ProbeTarget, keyAPI http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		probe := Probes["GET "+r.URL.Path]
+		probe := Probes[r.URL.Path]
 		if probe == nil {
 			keyAPI.ServeHTTP(w, r)
 			return

@@ -256,15 +256,15 @@ func addProbes(mux *http.ServeMux, node ProbeTarget) {
 	}
 }
 
-// Probes maps the ServeMux pattern of each health probe to its check, which returns the result and
-// the response text. /healthz fails if the process should be restarted, and /readyz fails if it
-// should get no requests.
+// Probes maps the path of each health probe to its check, which returns the result and the response
+// text. /healthz fails if the process should be restarted, and /readyz fails if it should get no
+// requests. A probe may use any method: HAProxy's default is OPTIONS.
 var Probes = map[string]func(ProbeTarget) (ok bool, line string){
-	"GET /healthz": func(node ProbeTarget) (bool, string) {
+	"/healthz": func(node ProbeTarget) (bool, string) {
 		state := node.State()
 		return state != skiff.StateFailed && state != skiff.StateRemoved, string(state)
 	},
-	"GET /readyz": func(node ProbeTarget) (bool, string) {
+	"/readyz": func(node ProbeTarget) (bool, string) {
 		s := node.Stats()
 		if !s.Ready {
 			return false, "not ready: " + string(s.State)

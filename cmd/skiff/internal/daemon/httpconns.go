@@ -37,7 +37,7 @@ func (h *httpConns) limitRequests(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		running := h.running.Add(1) // refused requests count too, while they run
 		defer h.running.Add(-1)
-		isProbe := Probes["GET "+r.URL.Path] != nil
+		isProbe := Probes[r.URL.Path] != nil
 		switch {
 		case running <= int64(h.max), isProbe:
 			handler.ServeHTTP(w, r)

@@ -66,18 +66,22 @@ func TestProbesOfNodesThatAreNotReady(t *testing.T) {
 }
 
 // HAProxy 2.6 sends OPTIONS for "option httpchk /readyz".
-func TestProbesAtTheAPIPortWithEachMethod(t *testing.T) {
+func TestProbesWithEachMethod(t *testing.T) {
 	t.Parallel()
 	unstarted, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true})
 	require.NoError(t, err)
-	handler := withProbes(failedNode{}, web.Handler(unstarted.DB(), web.Options{}))
 
-	for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodOptions} {
-		for _, path := range []string{"/healthz", "/readyz"} {
-			w := httptest.NewRecorder()
-			handler.ServeHTTP(w, httptest.NewRequest(method, "http://localhost"+path, nil))
-			if w.Code != http.StatusServiceUnavailable {
-				t.Errorf("%s %s of a failed node: got %d, want 503", method, path, w.Code)
+	for port, handler := range map[string]http.Handler{
+		"--api":  withProbes(unstarted, web.Handler(unstarted.DB(), web.Options{})),
+		"--http": new(HTTPOptions).Handler(unstarted),
+	} {
+		for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodOptions} {
+			for path, want := range map[string]int{"/healthz": http.StatusOK, "/readyz": http.StatusServiceUnavailable} {
+				w := httptest.NewRecorder()
+				handler.ServeHTTP(w, httptest.NewRequest(method, "http://localhost"+path, nil))
+				if w.Code != want {
+					t.Errorf("%s %s at the port of %s: got %d, want %d", method, path, port, w.Code, want)
+				}
 			}
 		}
 	}
