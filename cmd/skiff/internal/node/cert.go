@@ -1,6 +1,7 @@
 package node
 
 import (
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -163,7 +164,15 @@ func (f *certFiles) writePair(e *cli.Env, name string, pair secure.Pair, err err
 		return err
 	}
 
+	// NAME-key.pem is both the key of NAME and the certificate of NAME-key.
 	certFile, keyFile := f.paths(name)
+	switch {
+	case hasOnly(certFile, "PRIVATE KEY"):
+		return cli.Usagef("%s is the private key of another certificate: choose another name", certFile)
+	case hasOnly(keyFile, "CERTIFICATE"):
+		return cli.Usagef("%s is a certificate, and not the key of %q: choose another name", keyFile, name)
+	}
+
 	for _, file := range []string{certFile, keyFile} {
 		switch _, err := os.Lstat(file); {
 		case err == nil && !f.replace:
@@ -190,6 +199,19 @@ func (f *certFiles) writePair(e *cli.Env, name string, pair secure.Pair, err err
 
 	_, err = fmt.Fprintf(e.Stdout, "%s\n%s\n", keyFile, certFile)
 	return err
+}
+
+// hasOnly reports whether a regular file has exactly one PEM block, of the given type. An
+// "EC PRIVATE KEY" counts as a "PRIVATE KEY".
+func hasOnly(file, blockType string) bool {
+	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() { // reading a pipe would block
+		return false
+	}
+
+	content, _ := os.ReadFile(file) // a file that is not readable can still be replaced
+	first, rest := pem.Decode(content)
+	second, _ := pem.Decode(rest)
+	return first != nil && strings.HasSuffix(first.Type, blockType) && second == nil
 }
 
 // prepareFile writes the replacement of a file, which the caller commits or discards. An existing

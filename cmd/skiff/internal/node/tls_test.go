@@ -316,6 +316,25 @@ func TestCertNamedLikeTheCA(t *testing.T) {
 	c.OK(t, "cert", "client", "eu", "--dir", dir) // needs the CA's key
 }
 
+// The key of the client api and the certificate of the client api-key have the same file name.
+func TestCertNamedLikeAnotherKey(t *testing.T) {
+	t.Parallel()
+	for first, second := range map[string]string{"api": "api-key", "api-key": "api"} {
+		dir, _, _ := clitest.MakeCertificates(t)
+		c := &clitest.CLI{}
+		c.OK(t, "cert", "client", first, "--dir", dir)
+
+		if r := c.Run(t, "cert", "client", second, "--dir", dir, "--replace"); r.Code != 2 {
+			t.Errorf("%s after %s: got %+v, want exit code 2", second, first, r)
+		}
+		_, err := tls.LoadX509KeyPair(filepath.Join(dir, first+".pem"), filepath.Join(dir, first+"-key.pem"))
+		if err != nil {
+			t.Errorf("the pair %s is unusable: %v", first, err)
+		}
+		c.OK(t, "cert", "client", first, "--dir", dir, "--replace")
+	}
+}
+
 // The certificate is still issued, because the CA may have been renewed with the same key.
 func TestCertFromAnExpiredCA(t *testing.T) {
 	t.Parallel()
