@@ -26,8 +26,8 @@ func (f Func) Discover(ctx context.Context) ([]string, error) { return f(ctx) }
 //   - srv:NAME: the hosts and ports in the SRV records of a name. With TLS it also needs
 //     MemberName, unless the members' certificates contain these host names. A registry such as
 //     Consul generates host names that the certificates do not contain.
-//   - file:PATH: the addresses in a text file, separated by newlines, commas or spaces. A # at the
-//     start of a line or after a space begins a comment. A relative PATH is resolved at the first
+//   - file:PATH: the addresses in a text file, separated by newlines, commas or spaces. A # begins a
+//     comment, except within the path of a Unix socket. A relative PATH is resolved at the first
 //     lookup.
 //   - mdns:NAME: the nodes in the local network that [Announce] the name. It needs TLS with
 //     MemberName.
@@ -73,13 +73,14 @@ type file struct {
 	path    string
 }
 
-// trailingComment matches the comment in a line such as "10.0.0.1:9490 # was 10.0.0.9:9490". Nodes
+// socketOrComment matches the comment in a line such as "10.0.0.1:9490 # was 10.0.0.9:9490". Nodes
 // and clients skip words that are not addresses, so they would use the second address unnoticed.
-var trailingComment = regexp.MustCompile(`[ \t]#[^\r\n]*`)
+// Submatch 1 is the address of a Unix socket instead, in which only a # after a space is a comment.
+var socketOrComment = regexp.MustCompile(`(/unix/(?:[^\s#]#*|[ \t])*)|#[^\r\n]*`)
 
 // Discover implements skiff.Discoverer.
 func (f *file) Discover(context.Context) ([]string, error) {
 	f.resolve.Do(func() { f.path = textfile.Absolute(f.path) })
 	content, err := textfile.Read(f.path)
-	return address.Split(trailingComment.ReplaceAllString(string(content), "")), err
+	return address.Split(socketOrComment.ReplaceAllString(string(content), "$1")), err
 }

@@ -84,6 +84,11 @@ func TestFile(t *testing.T) {
 		"comments after addresses": {
 			"10.0.0.1:9490 # was 10.0.0.9:9490\r\ndb-2.example:9490\t#Paris", addresses, "",
 		},
+		"comments without a space": {
+			"10.0.0.1:9490# was 10.0.0.9:9490\ndb-2.example:9490,#was db-9.example:9490", addresses, "",
+		},
+		"a socket's path": {"/unix/run/db#1/skiff # was /unix/run/skiff\n", []string{"/unix/run/db#1/skiff"}, ""},
+
 		"nothing":              {"\n", nil, ""},
 		"as PowerShell writes": {in16("\ufeff10.0.0.1:9490\r\n"), nil, "UTF-16"},
 	} {
