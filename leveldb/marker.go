@@ -112,6 +112,9 @@ func hasDatabase(dir string) (found bool, err error) {
 
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
+		if e.Name() == ".DS_Store" || strings.HasPrefix(e.Name(), "._") { // macOS's metadata about the other files
+			continue
+		}
 		if !databaseFile.MatchString(e.Name()) || e.IsDir() {
 			return false, fmt.Errorf("%s has %s, which is not goleveldb's: to move into a cluster, a database needs a directory of its own",
 				dir, e.Name())

@@ -129,3 +129,17 @@ func TestInterruptedMarker(t *testing.T) {
 		}
 	}
 }
+
+// A directory from a Mac has the Finder's settings, and an AppleDouble file ._NAME beside each file.
+func TestDatabaseWithFilesOfMacOS(t *testing.T) {
+	t.Parallel()
+	for file, want := range map[string]bool{"CURRENT": true, "LOCK": false} {
+		dir := t.TempDir()
+		for _, name := range []string{file, "._" + file, ".DS_Store"} {
+			require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte("content"), 0o600))
+		}
+		if found, err := hasDatabase(dir); found != want || err != nil {
+			t.Errorf("with %s: hasDatabase = %v, %v, want %v", file, found, err, want)
+		}
+	}
+}

@@ -324,6 +324,7 @@ func refuseForeign(dir string) error {
 		switch name := e.Name(); {
 		case name == lockName, name == identityName+tempSuffix: // left by a killed first start
 		case isFileSystemEntry(name), isEmptyFile(e):
+		case strings.HasPrefix(name, "._"): // AppleDouble: macOS keeps another file's attributes in it
 		default:
 			foreign = name
 		}

@@ -276,6 +276,15 @@ func TestRootOfAVolume(t *testing.T) {
 	}
 }
 
+// macOS keeps a file's attributes in ._NAME, in archives and on FAT or SMB volumes.
+func TestAppleDoubleFilesAreNoContent(t *testing.T) {
+	path := t.TempDir()
+	for _, name := range []string{"._.", ".DS_Store", "._.DS_Store"} {
+		writeFile(t, filepath.Join(path, name), "attributes")
+	}
+	mustOpen(t, path, addressA)
+}
+
 func TestOpenRefusesInvalidIdentity(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	writeFile(t, file, "")
