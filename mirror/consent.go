@@ -32,15 +32,18 @@ func (c cluster) cancelStoredConsent(ctx context.Context, into []byte) error {
 	return nil
 }
 
-// dropExpiredConsent resets this run's OnDifference if a promotion has followed that choice. The
-// caller has just loaded m.record. If that shows a promotion, the stored mirror shows it too.
+// dropExpiredConsent resets this run's OnDifference if a promotion has followed that choice. It reads
+// the records before the stored mirror. If they show a promotion, the stored mirror shows it too.
 func (m *replicator) dropExpiredConsent(ctx context.Context) error {
 	if m.options.OnDifference == Stop {
 		return nil
 	}
 
-	isWritable := m.record.Promoted || m.record.stored == nil // a promotion removes the record of a goleveldb
-	expired := isWritable && !bytes.Equal(m.record.stored, m.recordAtStart.stored)
+	records, err := overlappingRecords(ctx, m.target, m.options.Into)
+	if err != nil {
+		return err
+	}
+	expired := hasNewPromotion(m.recordsAtStart, records)
 	if m.options.storedName != "" && !expired { // its runner notices a change only after a second
 		stored, err := m.target.storedMirrors(ctx)
 		if err != nil {
@@ -55,4 +58,26 @@ func (m *replicator) dropExpiredConsent(ctx context.Context) error {
 		m.options.OnDifference = Stop
 	}
 	return nil
+}
+
+// overlappingRecords returns the records of the mirrors that have written to keys with the prefix into.
+func overlappingRecords(ctx context.Context, target Target, into []byte) ([]record, error) {
+	all, err := target.loadAll(ctx)
+	return slices.DeleteFunc(all, func(r record) bool { return !overlap(r.Into, into) }), err
+}
+
+// hasNewPromotion reports whether a copy was promoted, or promoted again, between two reads of a
+// target's records.
+func hasNewPromotion(before, after []record) bool {
+	for _, r := range after {
+		isUnchanged := slices.ContainsFunc(before, func(old record) bool { return bytes.Equal(old.stored, r.stored) })
+		if r.Promoted && !isUnchanged {
+			return true
+		}
+	}
+
+	// A promotion removes the record of a goleveldb.
+	return slices.ContainsFunc(before, func(old record) bool {
+		return !slices.ContainsFunc(after, func(r record) bool { return bytes.Equal(r.Into, old.Into) })
+	})
 }

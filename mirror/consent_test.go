@@ -96,6 +96,83 @@ func TestPromotionCancelsChoiceOfAStartingRun(t *testing.T) {
 	})
 }
 
+// A run waits for its source, while a copy of more or fewer keys is promoted, or promoted again.
+func TestPromotionCancelsChoiceOfAnOverlappingRun(t *testing.T) {
+	t.Parallel()
+	testmode.NoRetry(t)
+	for name, c := range map[string]struct {
+		copied, waiting string // the prefixes
+		wasPromoted     bool
+	}{
+		"a narrower copy":       {copied: "eu/", waiting: ""},
+		"a wider copy":          {copied: "", waiting: "eu/"},
+		"a narrower copy again": {copied: "eu/", waiting: "", wasPromoted: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, func(p *pair) {
+				p.put(p.source, "eu/a", "1")
+				require.NoError(p.t, p.once(mirror.Options{Prefix: []byte(c.copied)}))
+				if c.wasPromoted {
+					p.promote(c.copied)
+				}
+				p.from.Pause(0)
+				stop := p.start(mirror.Options{Prefix: []byte(c.waiting), OnDifference: mirror.Replace})
+				time.Sleep(time.Second)
+
+				p.promote(c.copied)
+				p.put(p.target, "eu/a", "promoted")
+				p.from.Resume(0)
+				time.Sleep(time.Minute)
+
+				if err := stop(); !errors.As(err, new(*mirror.DifferenceError)) {
+					p.t.Errorf("got %v, want a DifferenceError", err)
+				}
+				p.wantTarget(map[string]string{"eu/a": "promoted"})
+			})
+		})
+	}
+}
+
+// A run claims its range by a compare-and-swap on its own record, which does not notice the
+// promotion of a narrower copy. OnProgress reports the claim.
+func TestPromotionCancelsChoiceOfAClaimingRun(t *testing.T) {
+	testmode.NoRetry(t)
+	run(t, 1, func(p *pair) {
+		p.put(p.source, "eu/a", "1")
+		require.NoError(t, p.once(mirror.Options{Prefix: []byte("eu/")}))
+		p.promote("eu/")
+		p.put(p.target, "eu/a", "promoted")
+
+		callOff := sync.OnceFunc(func() { p.promote("eu/") })
+		err := p.once(mirror.Options{OnDifference: mirror.Replace, OnProgress: func(mirror.Status) { callOff() }})
+
+		if !errors.As(err, new(*mirror.DifferenceError)) {
+			p.t.Errorf("got %v, want a DifferenceError", err)
+		}
+		p.wantTarget(map[string]string{"eu/a": "promoted"})
+		p.put(p.target, "eu/b", "writable")
+	})
+}
+
+// The promotion of other keys does not concern a run.
+func TestChoiceOutlivesAnUnrelatedPromotion(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		p.put(p.source, "eu/a", "1", "us/a", "1")
+		p.put(p.target, "us/a", "old")
+		require.NoError(t, p.once(mirror.Options{Prefix: []byte("eu/")}))
+		p.from.Pause(0)
+		stop := p.start(mirror.Options{Prefix: []byte("us/"), OnDifference: mirror.Replace})
+		time.Sleep(time.Second)
+
+		p.promote("eu/")
+		p.from.Resume(0)
+		time.Sleep(time.Minute)
+
+		_ = stop() // the run follows its source until now
+		p.wantTarget(map[string]string{"eu/a": "1", "us/a": "1"})
+	})
+}
+
 // A stored mirror keeps its Into when its Prefix changes. The advice to replace says what that means.
 func TestAdviceAfterAChangeOfPrefix(t *testing.T) {
 	t.Parallel()

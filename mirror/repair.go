@@ -156,6 +156,11 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 		if err := m.checkConcurrentClaims(ctx); err != nil {
 			return err
 		}
+
+		// The claim has compared only this mirror's record, and not those of overlapping copies.
+		if err := m.dropExpiredConsent(ctx); err != nil {
+			return errors.Join(err, m.undoClaim(ctx))
+		}
 	}
 
 	// Other clients can write until the claim succeeds, so only a check after it is final.

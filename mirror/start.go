@@ -29,7 +29,7 @@ type replicator struct {
 
 	initialRecord   record    // template for the record when this run claims the range
 	record          record    // the record that the target holds
-	recordAtStart   record    // the target's record before this run waited for its source; may be zero
+	recordsAtStart  []record  // the records that overlap Into, before this run waited for its source
 	ownsRange       bool      // this run owns the range, and is its only writer
 	needsComparison bool      // a comparison must precede following
 	goalVersion     uint64    // with Once: the source's version at the start of the run
@@ -58,8 +58,8 @@ func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*re
 	if o.Into == nil {
 		o.Into = o.Prefix
 	}
-	recordAtStart, err := target.load(preparing, o.Into)
-	if err != nil && !errors.Is(err, ErrNoMirror) {
+	recordsAtStart, err := overlappingRecords(preparing, target, o.Into)
+	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
 	}
 
@@ -71,7 +71,7 @@ func start(ctx context.Context, source *skiff.DB, target Target, o Options) (*re
 		return nil, err
 	}
 
-	m.recordAtStart = recordAtStart
+	m.recordsAtStart = recordsAtStart
 	return m, m.resume(ctx)
 }
 
