@@ -26,9 +26,12 @@ type mirrorCommand struct {
 	every     time.Duration // --every: pause between two catch-ups; 0 means connect only once
 	http      string        // address for /metrics
 
-	status  atomic.Pointer[mirror.Status] // the latest one, for the metrics
-	wasCopy bool                          // the target has been a read-only copy at some time since the command began
-	atStart *[]mirror.Status              // of the mirrors of the target's keys; nil until the target has answered
+	status atomic.Pointer[mirror.Status] // the latest one, for the metrics
+
+	// What dropExpiredConsent knows of the target's keys since the command began.
+	wasCopy          bool             // they have been a read-only copy at some time
+	firstStatuses    *[]mirror.Status // of their mirrors; nil until the target has answered
+	unreachableSince time.Time        // start of the first attempt, if the target did not answer it
 }
 
 // run validates the flags, serves the metrics, and runs the mirror. An interrupt is an error only
@@ -103,11 +106,11 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 		return err
 	}
 
-	return r.endpoints.withSourceAndTarget(ctx, true, func(source *skiff.DB, target mirror.Target) (err error) {
-		o := r.options
-		if o.OnDifference, err = r.currentChoice(ctx, target); err != nil {
+	return r.endpoints.withSourceAndTarget(ctx, true, func(source *skiff.DB, target mirror.Target) error {
+		if err := r.dropExpiredConsent(ctx, target); err != nil {
 			return err
 		}
+		o := r.options
 
 		bar := cli.NewProgress(r.e.Stderr, -1)
 		defer bar.Done()
@@ -138,45 +141,49 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 			wasCopying = s.Copying
 		}
 
-		err = mirror.Run(ctx, source, target, o)
+		err := mirror.Run(ctx, source, target, o)
 		r.wasCopy = r.wasCopy || err == nil
 		return err
 	})
 }
 
 // lookAtTarget finds out whether the target is a copy, before the command waits for the source. The
-// operator may promote the copy during that wait, see currentChoice.
+// operator may promote the copy during that wait, see dropExpiredConsent.
 func (r *mirrorCommand) lookAtTarget(ctx context.Context) error {
 	if r.options.OnDifference == mirror.Stop || r.wasCopy {
 		return nil
 	}
 
+	begun := time.Now()
 	err := r.endpoints.withTarget(ctx, false /* create */, func(target mirror.Target) error {
-		_, err := r.currentChoice(ctx, target)
-		return err
+		return r.dropExpiredConsent(ctx, target)
 	})
+	if r.firstStatuses == nil && r.unreachableSince.IsZero() {
+		r.unreachableSince = begun
+	}
+
 	if r.endpoints.dir != "" {
 		return nil // the directory may not exist yet, and the run reports any other error
 	}
 	return err
 }
 
-// currentChoice returns --merge or --replace, or mirror.Stop if a copy of any of the target's keys was
-// promoted after the command began. Those flags would overwrite the writes made since.
-func (r *mirrorCommand) currentChoice(ctx context.Context, target mirror.Target) (mirror.Choice, error) {
+// dropExpiredConsent cancels --merge or --replace for all further runs, if a copy of any of the
+// target's keys was promoted after the command began. Those flags would overwrite the writes made since.
+func (r *mirrorCommand) dropExpiredConsent(ctx context.Context, target mirror.Target) error {
 	if r.options.OnDifference == mirror.Stop {
-		return mirror.Stop, nil
+		return nil
 	}
 
 	all, err := r.endpoints.statuses(ctx, target)
 	if err != nil {
-		return mirror.Stop, err
+		return err
 	}
 	all = slices.DeleteFunc(all, func(s mirror.Status) bool {
 		return !bytes.HasPrefix(s.Into, r.options.Into) && !bytes.HasPrefix(r.options.Into, s.Into)
 	})
-	if r.atStart == nil {
-		r.atStart = &all
+	if r.firstStatuses == nil {
+		r.firstStatuses = &all
 	}
 
 	isCopy := slices.ContainsFunc(all, func(s mirror.Status) bool {
@@ -185,15 +192,21 @@ func (r *mirrorCommand) currentChoice(ctx context.Context, target mirror.Target)
 	})
 	// In a goleveldb, a promotion shows only in that the copy is gone.
 	if r.wasCopy && !isCopy || slices.ContainsFunc(all, r.isNewPromotion) {
-		return mirror.Stop, nil
+		r.options.OnDifference = mirror.Stop
 	}
 	r.wasCopy = isCopy
-	return r.options.OnDifference, nil
+	return nil
 }
 
 // isNewPromotion reports whether a copy was promoted, or promoted again, after the command began.
 func (r *mirrorCommand) isNewPromotion(s mirror.Status) bool {
-	return s.Promoted && !slices.ContainsFunc(*r.atStart, func(old mirror.Status) bool {
+	// PromotedAt is from another machine's clock, so it decides only if the command has no status from
+	// its start. Otherwise a skew could cancel the --replace that follows a promotion at once.
+	if !r.unreachableSince.IsZero() && s.PromotedAt.After(r.unreachableSince) {
+		return true
+	}
+
+	return s.Promoted && !slices.ContainsFunc(*r.firstStatuses, func(old mirror.Status) bool {
 		return old.Promoted && bytes.Equal(old.Into, s.Into) && old.PromotedAt.Equal(s.PromotedAt)
 	})
 }

@@ -142,6 +142,28 @@ func TestSecondPromotionCancelsReplace(t *testing.T) {
 	})
 }
 
+// The command cannot reach the target from its start until after the promotion.
+func TestPromotionOfAnUnreachableTargetCancelsReplace(t *testing.T) {
+	withTwoSites(t, func(s twoSites) {
+		target := s.target.Address(0)
+		s.ok("mirror", "--from", s.source.Address(0), "--to", target, "--once")
+		s.target.Stop(0)
+
+		result := s.startMirror("--every", "1m", "--replace", "--to", target)
+		time.Sleep(20 * time.Second) // the first attempt has timed out
+		s.target.Restart(0)
+		s.ok("mirror", "promote", "--yes", "--to", target)
+		s.ok("put", "k", "promoted", "--node", target)
+
+		if r := <-result; r.Code != 1 || !strings.Contains(r.Stderr, "was promoted") {
+			s.t.Errorf("got %+v, want exit code 1 with 'was promoted'", r)
+		}
+		if got, want := s.ok("scan", "--node", target), "k\tpromoted\n"; got != want {
+			s.t.Errorf("the promoted copy has %q, want %q", got, want)
+		}
+	})
+}
+
 // To fail back, the operator gives --replace after the promotion. That holds until the source is up.
 func TestReplaceAfterPromotion(t *testing.T) {
 	withTwoSites(t, func(s twoSites) {
@@ -178,6 +200,32 @@ func TestPromotionOfADirectoryCancelsReplace(t *testing.T) {
 		if r := <-result; r.Code != 1 || !strings.Contains(r.Stderr, "no mirror has written") {
 			s.t.Errorf("got %+v, want exit code 1 with 'no mirror has written'", r)
 		}
+		time.Sleep(2 * time.Second) // goleveldb's buffer pool exits a second after Close
+	})
+}
+
+// A promoted goleveldb that equals its source becomes a copy again. That does not renew --replace.
+func TestReplaceStaysCanceled(t *testing.T) {
+	withTwoSites(t, func(s twoSites) {
+		dir := filepath.Join(s.t.TempDir(), "reports")
+		result := s.startMirror("--every", "1m", "--replace", "--to-dir", dir)
+		time.Sleep(10 * time.Second)
+		s.ok("mirror", "promote", "--yes", "--to-dir", dir)
+		time.Sleep(time.Minute) // the second run
+
+		// Only a run with --replace compares the keys, and deletes this one.
+		db, err := leveldb.OpenFile(dir, nil)
+		require.NoError(s.t, err)
+		require.NoError(s.t, db.Put([]byte("local"), nil, nil))
+		require.NoError(s.t, db.Close())
+		<-result
+
+		db, err = leveldb.OpenFile(dir, nil)
+		require.NoError(s.t, err)
+		if found, err := db.Has([]byte("local"), nil); !found {
+			s.t.Errorf("the key that was written after the promotion is gone (%v)", err)
+		}
+		require.NoError(s.t, db.Close())
 		time.Sleep(2 * time.Second) // goleveldb's buffer pool exits a second after Close
 	})
 }
