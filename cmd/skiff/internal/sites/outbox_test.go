@@ -27,6 +27,19 @@ import (
 	"github.com/skiffdb/skiff/outbox"
 )
 
+// Unlike load, the outbox has no way to escape a CR, so only that of a CRLF is part of the line end.
+func TestOutboxLinesKeepTheirCR(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "outbox")
+	c := clitest.Single(t)
+
+	key := c.With("a\r\r\n").OK(t, "outbox", "put", "--dir", dir, "--prefix", "s/", "--lines")
+	c.OK(t, "outbox", "flush", "--dir", dir)
+	if got, want := c.OK(t, "get", strings.TrimSpace(key), "-o", "raw"), "a\r"; got != want {
+		t.Errorf("the event is %q, want %q", got, want)
+	}
+}
+
 // Events are stored without a connection, and delivered by the next command that can connect.
 func TestOutbox(t *testing.T) {
 	t.Parallel()
