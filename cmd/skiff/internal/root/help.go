@@ -56,7 +56,9 @@ The file is plain JSON, without comments or trailing commas. It uses the same
 names:
 
   {"nodes": ["10.0.0.1:9490"], "timeout": "5s", "consistency": "lease", "output": "json",
-   "tls_ca": "ca.pem", "tls_cert": "app.pem", "tls_key": "app-key.pem"}`
+   "tls_ca": "ca.pem", "tls_cert": "app.pem", "tls_key": "app-key.pem"}
+
+Paths in the file are relative to the working directory, not to the file.`
 
 const exitCodesHelp = `Exit codes:
   0  success; the key was found

@@ -53,7 +53,7 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	root.SetIn(e.Stdin)
 	root.SetOut(e.Stdout)
 	root.SetErr(e.Stderr)
-	root.SetArgs(args)
+	root.SetArgs(append([]string{}, args...)) // for nil, Cobra v1.10 would read os.Args (command.go)
 
 	rejectUnknownHelpTopics(root)
 	cli.AcceptDays(root)

@@ -245,3 +245,31 @@ func TestCommandWaitsForNode(t *testing.T) {
 		t.Errorf("after the node has started: got %+v, want exit code 0", r)
 	}
 }
+
+// The process's own arguments can be those of a test binary, as an IDE passes them.
+func TestEmptyCommandLineIgnoresTheProcessArguments(t *testing.T) {
+	own := os.Args
+	defer func() { os.Args = own }()
+	os.Args = []string{own[0], "-test.timeout", "20m"}
+
+	c := &clitest.CLI{}
+	if got, want := c.Run(t), c.Run(t, "help"); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+// A relative path in the configuration file does not start at that file's directory.
+func TestPathsInTheConfigurationFile(t *testing.T) {
+	t.Chdir(t.TempDir())
+	certificates, _, _ := clitest.MakeCertificates(t)
+	config := filepath.Join(certificates, "skiff.json")
+	clitest.Write(t, config, `{"tls_ca": "ca.pem", "tls_cert": "app.pem", "tls_key": "app-key.pem"}`)
+	c := clitest.Single(t)
+
+	if r := c.Run(t, "get", "k", "--config", config); !strings.Contains(r.Stderr, "no such file") {
+		t.Errorf("got %+v, want an error that a file is missing", r)
+	}
+	if help := c.OK(t, "help", "settings"); !strings.Contains(help, "relative to the working directory") {
+		t.Errorf("got the help %q, want it to say where a relative path starts", help)
+	}
+}
