@@ -40,6 +40,32 @@ func WarnOfIgnoredFlags(e *Env, cmd *cobra.Command, beside string, names ...stri
 	}
 }
 
+// emptyFlagEffects has the flags that count as omitted if they are empty, and whose absence the user
+// would not notice.
+var emptyFlagEffects = map[string]string{
+	"administrator":   "this node does not turn on access control",
+	"http-token-file": "clients need no token",
+	"token-file":      "no access token is read from a file",
+	"from-token-file": "no access token is read from a file",
+	"to-token-file":   "no access token is read from a file",
+	"resume":          "no progress is recorded, and the load starts at the beginning",
+}
+
+// WarnOfEmptyFlags warns for each flag in emptyFlagEffects that is empty on the command line, as with
+// an unset shell variable. Released versions accept them, so they are no error.
+func WarnOfEmptyFlags(e *Env, cmd *cobra.Command) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if effect := emptyFlagEffects[f.Name]; effect != "" && f.Value.String() == "" {
+			Warn(e, cmd, "--%s is empty: %s", f.Name, effect)
+		}
+	})
+}
+
+// Warn prints a warning about the command line, unless a script expects only JSON on standard error.
+func Warn(e *Env, cmd *cobra.Command, format string, args ...any) {
+	warnOfSetting(e.Stderr, cmd, format, args...)
+}
+
 // warnOfSetting prints a warning, unless a script expects only JSON on standard error.
 func warnOfSetting(stderr io.Writer, cmd *cobra.Command, format string, args ...any) {
 	if !WantsJSON(cmd) || IsTerminal(stderr) {

@@ -3,11 +3,14 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
 // AddTLSFlags adds the TLS flags that all networked commands share.
@@ -38,6 +41,17 @@ func TLSOptions(o *skiff.TLS, hasToken bool) (*skiff.TLS, error) {
 		return nil, Usagef("--tls-key (SKIFF_TLS_KEY) is missing")
 	}
 	return o, nil
+}
+
+// WarnOfMDNSWithoutTLS warns if nodes has an mDNS source, and cmd's flags do not require TLS. It is
+// for commands that dial the discovered addresses instead of the source, so that [skiff.Dial] does
+// not refuse it. Released versions accept that, so it is no error.
+func WarnOfMDNSWithoutTLS(e *Env, cmd *cobra.Command, nodes []string) {
+	requiresTLS := cmd.Flag("tls-ca").Value.String() != "" && cmd.Flag("tls-allow-plain").Value.String() != "true"
+	i := slices.IndexFunc(nodes, func(n string) bool { return strings.HasPrefix(n, "mdns:") && address.IsSource(n) })
+	if i >= 0 && !requiresTLS {
+		Warn(e, cmd, "%s needs TLS: without it, any host in the local network can respond, and pose as that cluster", nodes[i])
+	}
 }
 
 // WithOtherCertificate adds a hint to use flag if err shows that another cluster refused the

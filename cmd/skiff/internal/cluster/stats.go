@@ -35,6 +35,7 @@ counts only SSTables, and not the latest writes, which are still in memory.`,
 		if err := c.Check(); err != nil {
 			return err
 		}
+		cli.WarnOfMDNSWithoutTLS(e, cmd, c.Nodes)
 		nodes, err := sources.Resolve(cmd.Context(), c.Nodes)
 		if err != nil {
 			return err

@@ -68,6 +68,15 @@ func NewLockCmd(e *cli.Env) *cobra.Command {
 	f := addLockFlags(cmd)
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 
+	// In "lock NAME pg_dump -h HOST", -h asks for the help, and the exit code is 0.
+	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		cmd.Parent().HelpFunc()(cmd, args)
+		if cmd.Flags().NArg() > 1 && cmd.ArgsLenAtDash() != 1 {
+			cli.Warn(e, cmd, "%q was not run, because -h or --help shows this help; the command and its flags come after --",
+				cmd.Flags().Arg(1))
+		}
+	})
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if f.options.Places < 1 || f.wait < 0 {
 			return cli.Usagef("--places has to be positive, and --wait must not be negative")

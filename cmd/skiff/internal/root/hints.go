@@ -55,9 +55,13 @@ func explainUsage(cmd *cobra.Command, err error) error {
 		isNegativeNumber := afterDash >= '0' && afterDash <= '9'
 		isValue = isNegativeNumber || strings.Contains(cmd.Use, "VALUE") && cmd.Flags().NArg() == 1
 	}
+	isFlagOfChild := strings.Contains(cmd.Use, "-- COMMAND") && cmd.Flags().NArg() > 1 && // after NAME and COMMAND
+		(dashArg != nil || strings.HasPrefix(text, "unknown flag: "))
 	argCount := regexp.MustCompile(`^(?:accepts|requires) .* arg\(s\), (?:only )?received (\d+)$`).FindStringSubmatch(text)
 
 	switch {
+	case isFlagOfChild:
+		return fmt.Errorf("%w; the command and its flags come after --", err)
 	case text == "unknown flag: --prefix" && strings.Contains(cmd.Use, "PREFIX"):
 		return fmt.Errorf("'%s' takes PREFIX as an argument, without --prefix", cmd.CommandPath())
 	case text == "unknown flag: --prefix":

@@ -33,6 +33,9 @@ func TestHints(t *testing.T) {
 		"append log/ -v":                "as in: skiff append log/ -- -v\n",
 		"cas k 1 -7.5":                  "as in: skiff cas k 1 -- -7.5\n",
 		"put $k {a} -5":                 `as in: skiff put '$k' '{a}' -- -5`,
+		"lock job pg_dump -U app":       "the command and its flags come after --",
+		"lock job pg_dump --host db":    "the command and its flags come after --",
+		"lock job nice -5 make":         "the command and its flags come after --",
 		"get":                           "got 0 arguments, want: skiff get KEY\n",
 		"relocate a":                    "got 1 arguments, want: skiff relocate ",
 		"access grant":                  "got 0 arguments, want: skiff access grant ROLE",
@@ -66,6 +69,26 @@ func TestHints(t *testing.T) {
 	c.OK(t, "put", "k", "--", "-5")
 	if got := c.OK(t, "get", "k"); got != "-5" {
 		t.Errorf(`got %q, want "-5"`, got)
+	}
+}
+
+// Without --, the flag -h of the locked command asks for skiff's help.
+func TestLockWithoutDashes(t *testing.T) {
+	t.Parallel()
+	c := &clitest.CLI{}
+	help := c.OK(t, "help", "lock")
+
+	for line, wantWarnings := range map[string]int{
+		"lock job pg_dump -h db": 1,
+		"lock job df -h":         1,
+		"lock job -h":            0,
+		"lock job -h -- df":      0,
+		"help lock":              0,
+	} {
+		r := c.Run(t, strings.Fields(line)...)
+		if r.Code != 0 || r.Stdout != help || strings.Count(r.Stderr, "come after --") != wantWarnings {
+			t.Errorf("skiff %s: got %+v, want exit code 0, the help, and %d warnings", line, r, wantWarnings)
+		}
 	}
 }
 

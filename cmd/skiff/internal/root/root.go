@@ -48,6 +48,7 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 	beforeRunE(root, func(cmd *cobra.Command) {
 		ranCommand = true
 		cli.WarnOfRepeatedFlags(e, cmd, args)
+		cli.WarnOfEmptyFlags(e, cmd)
 	})
 
 	root.SetIn(e.Stdin)

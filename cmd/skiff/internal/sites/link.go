@@ -127,6 +127,11 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 			if cmd.Flags().Changed("resolve") {
 				p.Resolve = resolve.Value
 			}
+
+			warnOfPattern(e, cmd, "prefix", *prefix)
+			if p.TLS == nil { // the leader then uses its own TLS settings, and has TLS if this command has
+				cli.WarnOfMDNSWithoutTLS(e, cmd, p.Nodes)
+			}
 			return link.SetPartner(ctx, db, p)
 		})
 	}

@@ -206,7 +206,7 @@ promoted while the command runs, those two flags no longer apply.`,
 	flags := cmd.Flags()
 	endpoints := addTargetFlags(e, cmd)
 	endpoints.addSourceFlags(flags)
-	r := mirrorCommand{e: e, endpoints: endpoints, selection: addSelectionFlags(e, flags)}
+	r := mirrorCommand{e: e, endpoints: endpoints, selection: addSelectionFlags(e, cmd)}
 	flags.BoolVar(&r.options.Once, "once", false,
 		"exit when the target has everything that the source had at the start")
 	flags.DurationVar(&r.every, "every", 0, "connect at this `interval`, catch up, and disconnect")
@@ -226,14 +226,14 @@ promoted while the command runs, those two flags no longer apply.`,
 // keys in the target.
 type mirrorSelection struct {
 	e              *cli.Env
-	flags          *pflag.FlagSet
+	cmd            *cobra.Command
 	prefix         string
 	exclude        []string
 	merge, replace bool
 }
 
-func addSelectionFlags(e *cli.Env, flags *pflag.FlagSet) *mirrorSelection {
-	s := &mirrorSelection{e: e, flags: flags}
+func addSelectionFlags(e *cli.Env, cmd *cobra.Command) *mirrorSelection {
+	s, flags := &mirrorSelection{e: e, cmd: cmd}, cmd.Flags()
 	flags.StringVar(&s.prefix, "prefix", "", "replicate the keys with this `prefix`")
 	flags.StringArrayVar(&s.exclude, "exclude", nil, "skip the keys with this `prefix`; may be repeated")
 	flags.BoolVar(&s.merge, "merge", false, "keep target keys that the source does not have")
@@ -243,15 +243,14 @@ func addSelectionFlags(e *cli.Env, flags *pflag.FlagSet) *mirrorSelection {
 
 // apply copies the flags to o. An omitted --prefix or --exclude keeps the value in o.
 func (s *mirrorSelection) apply(o *mirror.Options) error {
-	if o.Prefix == nil || s.flags.Changed("prefix") {
+	if o.Prefix == nil || s.cmd.Flags().Changed("prefix") {
+		warnOfPattern(s.e, s.cmd, "prefix", s.prefix)
 		o.Prefix = []byte(s.prefix)
 	}
-	if s.flags.Changed("exclude") {
+	if s.cmd.Flags().Changed("exclude") {
 		o.Exclude = nil
 		for _, x := range s.exclude {
-			if strings.HasSuffix(x, "*") || strings.Contains(x, ",") { // the mirror would copy what should stay behind
-				fmt.Fprintf(s.e.Stderr, "warning: --exclude %q is one literal prefix, not a pattern or a list\n", x)
-			}
+			warnOfPattern(s.e, s.cmd, "exclude", x)
 			o.Exclude = append(o.Exclude, []byte(x))
 		}
 	}
@@ -267,6 +266,34 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 		o.OnDifference = mirror.Replace
 	}
 	return nil
+}
+
+// warnOfEmptyPrefix says which keys --replace deletes, if --into or --prefix is given but empty, as
+// with an unset shell variable. into is the mirror's prefix in the target.
+func (s *mirrorSelection) warnOfEmptyPrefix(into []byte) {
+	if !s.replace {
+		return
+	}
+
+	keys := "every key"
+	if len(into) > 0 {
+		keys = fmt.Sprintf("every key under %q", into)
+	}
+	for _, name := range []string{"into", "prefix"} {
+		if f := s.cmd.Flag(name); f.Changed && f.Value.String() == "" {
+			cli.Warn(s.e, s.cmd, "--%s is empty: --replace deletes %s in the target that is not copied from the source",
+				name, keys)
+			return
+		}
+	}
+}
+
+// warnOfPattern warns if the prefix in a flag looks like a glob or a list. It probably matches no
+// key, so the wrong keys would be replicated without an error.
+func warnOfPattern(e *cli.Env, cmd *cobra.Command, flag, prefix string) {
+	if strings.ContainsAny(prefix, "*,") {
+		cli.Warn(e, cmd, "--%s %q is one literal prefix, not a pattern or a list", flag, prefix)
+	}
 }
 
 func newMirrorStatusCmd(e *cli.Env) *cobra.Command {

@@ -48,6 +48,7 @@ func (r *mirrorCommand) run(ctx context.Context) error {
 	if r.every < 0 || r.every > 0 && o.Once {
 		return cli.Usagef("--every needs a positive interval, and contradicts --once")
 	}
+	r.selection.warnOfEmptyPrefix(o.Into)
 
 	server, err := (&daemon.HTTPOptions{Address: r.http}).ListenWithRetry(
 		ctx, r.e, daemon.MetricsHandler(skiffprom.NewMirror(r.latestStatus)), nil,

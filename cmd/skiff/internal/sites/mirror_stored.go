@@ -90,7 +90,7 @@ To update a mirror, add it again. Omitted flags keep their values, except
 	var from []string
 	cli.AddList(flags, &from, "from", "", "node `addresses` of the source cluster")
 	tlsFlags := addRemoteTLSFlags(flags, "from", "source")
-	selection := addSelectionFlags(e, flags)
+	selection := addSelectionFlags(e, cmd)
 	into := flags.String("into", "", "key `prefix` in the target (default: the same as in the source)")
 	rate := flags.Int64("rate", 0, "rate limit in `bytes` per second (0: no limit)")
 
@@ -132,6 +132,10 @@ To update a mirror, add it again. Omitted flags keep their values, except
 			m.Rate = *rate
 		}
 
+		selection.warnOfEmptyPrefix(m.Into)
+		if m.TLS == nil { // the leader then uses its own TLS settings, and has TLS if this command has
+			cli.WarnOfMDNSWithoutTLS(e, cmd, m.Nodes)
+		}
 		return mirror.Add(ctx, db, m)
 	})
 }

@@ -179,14 +179,3 @@ func TestMirrorToTheLeftoversOfAFailedOpen(t *testing.T) {
 	clitest.Write(t, filepath.Join(dir, "LOG"), "")
 	clitest.On().OK(t, "mirror", "--from", source, "--to-dir", dir, "--once")
 }
-
-func TestMirrorExcludeIsLiteral(t *testing.T) {
-	t.Parallel()
-	source := clitest.StartNodes(t, 1)[0].Address()
-	for exclude, wantWarning := range map[string]bool{"secret/*": true, "secret/,tmp/": true, "secret/": false} {
-		r := clitest.On().Run(t, "mirror", "--from", source, "--to-dir", t.TempDir(), "--once", "--exclude", exclude)
-		if r.Code != 0 || strings.Contains(r.Stderr, "literal prefix") != wantWarning {
-			t.Errorf("--exclude %s: got %+v, want exit code 0, and a warning: %t", exclude, r, wantWarning)
-		}
-	}
-}
