@@ -60,7 +60,7 @@ func (m *replicator) dropExpiredConsent(ctx context.Context) error {
 	return nil
 }
 
-// overlappingRecords returns the records of the mirrors that have written to keys with the prefix into.
+// overlappingRecords returns the records of the mirrors that write to keys with the prefix into.
 func overlappingRecords(ctx context.Context, target Target, into []byte) ([]record, error) {
 	all, err := target.loadAll(ctx)
 	return slices.DeleteFunc(all, func(r record) bool { return !overlap(r.Into, into) }), err

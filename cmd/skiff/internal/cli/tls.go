@@ -50,7 +50,7 @@ func WarnOfMDNSWithoutTLS(e *Env, cmd *cobra.Command, nodes []string) {
 	requiresTLS := cmd.Flag("tls-ca").Value.String() != "" && cmd.Flag("tls-allow-plain").Value.String() != "true"
 	i := slices.IndexFunc(nodes, func(n string) bool { return strings.HasPrefix(n, "mdns:") && address.IsSource(n) })
 	if i >= 0 && !requiresTLS {
-		Warn(e, cmd, "%s needs TLS: without it, any host in the local network can respond, and pose as that cluster", nodes[i])
+		Warn(e, cmd, "%s needs TLS: without it, any host in the local network can pose as that cluster", nodes[i])
 	}
 }
 

@@ -15,7 +15,8 @@ func TestStatsWarnsOfMDNSWithoutTLS(t *testing.T) {
 
 	with, without := c.Run(t, append([]string{"stats"}, tlsFlags...)...), c.Run(t, "stats")
 	const warning = "warning: mdns:shop needs TLS"
-	if strings.Contains(with.Stderr, warning) || !strings.Contains(without.Stderr, warning) || with.Code != without.Code {
+	if strings.Contains(with.Stderr, warning) || !strings.Contains(without.Stderr, warning) ||
+		with.Code != without.Code {
 		t.Errorf("got %+v with TLS, and %+v without; want only a warning more", with, without)
 	}
 }

@@ -76,7 +76,7 @@ func TestProbesWithEachMethod(t *testing.T) {
 		"--http": new(HTTPOptions).Handler(unstarted),
 	} {
 		for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodOptions} {
-			for path, want := range map[string]int{"/healthz": http.StatusOK, "/readyz": http.StatusServiceUnavailable} {
+			for path, want := range map[string]int{"/healthz": 200, "/readyz": 503} {
 				w := httptest.NewRecorder()
 				handler.ServeHTTP(w, httptest.NewRequest(method, "http://localhost"+path, nil))
 				if w.Code != want {

@@ -72,8 +72,8 @@ func NewLockCmd(e *cli.Env) *cobra.Command {
 	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		cmd.Parent().HelpFunc()(cmd, args)
 		if cmd.Flags().NArg() > 1 && cmd.ArgsLenAtDash() != 1 {
-			cli.Warn(e, cmd, "%q was not run, because -h or --help shows this help; the command and its flags come after --",
-				cmd.Flags().Arg(1))
+			cli.Warn(e, cmd, "%q was not run, because -h or --help shows this help; "+
+				"the command and its flags come after --", cmd.Flags().Arg(1))
 		}
 	})
 

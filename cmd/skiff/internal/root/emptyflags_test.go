@@ -24,8 +24,10 @@ func TestEmptyFlagsGetAWarning(t *testing.T) {
 		warning := "warning: " + flag + " is empty: "
 		without := c.Run(t, strings.Fields(command)...)
 		with := c.Run(t, append(strings.Fields(command), flag, "")...)
-		if strings.Contains(without.Stderr, warning) || strings.Count(with.Stderr, warning) != 1 || with.Code != without.Code {
-			t.Errorf("skiff %s: got %+v, and with an empty %s %+v; want only a warning more", command, without, flag, with)
+		if strings.Contains(without.Stderr, warning) || strings.Count(with.Stderr, warning) != 1 ||
+			with.Code != without.Code {
+			t.Errorf("skiff %s: got %+v, and with an empty %s %+v; want only a warning more",
+				command, without, flag, with)
 		}
 	}
 }

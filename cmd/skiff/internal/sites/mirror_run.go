@@ -170,7 +170,8 @@ func (r *mirrorCommand) lookAtTarget(ctx context.Context) error {
 }
 
 // dropExpiredConsent cancels --merge or --replace for all further runs, if a copy of any of the
-// target's keys was promoted after the command began. Those flags would overwrite the writes made since.
+// target's keys was promoted after the command began. Those flags would overwrite the writes made
+// since.
 func (r *mirrorCommand) dropExpiredConsent(ctx context.Context, target mirror.Target) error {
 	if r.options.OnDifference == mirror.Stop {
 		return nil
