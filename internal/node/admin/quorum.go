@@ -115,10 +115,8 @@ func (l *Leader) withSyncTimeout(ctx context.Context) (context.Context, context.
 
 // A barrier is the log entry that a member must store in time to be in sync.
 type barrier struct {
-	index uint64
-	// overdue is the same for all members. A standby that got more time than the voter it replaces
-	// could be just as slow.
-	overdue <-chan struct{}
+	index   uint64
+	overdue <-chan struct{} // closed when the time is up
 }
 
 // awaitStored reports whether enough of the members store the log up to b in time. If they have

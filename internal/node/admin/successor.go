@@ -172,6 +172,12 @@ func (l *Leader) chooseSuccessor(
 	ctx, cancel := l.withSyncTimeout(ctx)
 	defer cancel()
 
+	// A lost voter may have used up the time for b. A stopping voter gives the standbys no more: it has
+	// no time to replace a slow voter by a standby that is just as slow, and it can ask again.
+	if r.AwaitSync {
+		b.overdue = ctx.Done()
+	}
+
 	onDisk, answered := false, make(chan struct{})
 	checks.Go(func() { onDisk = l.isVoteOnDisk(ctx, r.Address); close(answered) })
 	needsDisk := func() bool { <-answered; return onDisk }

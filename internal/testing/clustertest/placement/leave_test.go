@@ -155,6 +155,18 @@ func TestLeaveReplacesLostVoterFirst(t *testing.T) {
 	})
 }
 
+// The leader waits a second for the dead voter. That second does not count against the standby.
+func TestLeaveBesideDeadVoterWaitsForStandby(t *testing.T) {
+	testLeave(t, 1, func(t *testing.T, c withStandbys) {
+		c.Kill(c.y)
+		c.stall(firstStandby, 1500*time.Millisecond)
+
+		require.NoError(t, c.leave(c.x))
+
+		c.wantVoters(c.leader, firstStandby)
+	}, leavingOnStop)
+}
+
 // The latest heartbeat to y has failed when x leaves, but y is back a moment later.
 func TestLeaveDemotesNoVoterForOneHeartbeat(t *testing.T) {
 	testLeave(t, 2, func(t *testing.T, c withStandbys) {
