@@ -68,7 +68,8 @@ type Option func(*Cluster)
 
 // WithOptions changes a node's options before each start. change receives options in which only a
 // HeartbeatTimeout of 100 ms, and Peers, Join or AwaitJoin are set. Dir, InMemory and Transport are
-// overwritten afterwards.
+// overwritten afterwards. Expect is cleared for a node that joins, so all nodes can be given the
+// cluster's initial size.
 func WithOptions(change func(i int, o *skiff.Options)) Option {
 	return func(c *Cluster) { c.optionFuncs = append(c.optionFuncs, change) }
 }
@@ -357,29 +358,47 @@ func (c *Cluster) leaderOfAnyReadyNode(ctx context.Context) (leader string) {
 }
 
 // Settle waits until a node has applied all writes that were acknowledged before the call. If the
-// node had lost its disk, Settle also waits until it is a voter again.
+// node had lost its disk, or had left by LeaveOnStop, Settle also waits until it is a voter again.
 func (c *Cluster) Settle(i int) {
 	c.t.Helper()
 	m := c.members.get(i)
-	n := c.Node(i)
-	if n == nil {
+	if c.Node(i) == nil {
 		c.t.Fatalf("cannot settle node %d: it is down", i)
 	}
 
 	ctx, cancel := operationContext()
 	defer cancel()
+	err := c.catchUp(ctx, i)
+	if m.left && errors.Is(err, skiff.ErrNodeRemoved) {
+		// Its Stop did not see the removal, so the node has learned of it only now, and has stopped
+		// itself. In production, a supervisor restarts it.
+		c.Restart(i)
+		err = c.catchUp(ctx, i)
+	}
+	if err != nil {
+		c.t.Fatalf("node %d did not catch up: %v", i, err)
+	}
+
+	m.wiped = false
+	m.left = false
+}
+
+// catchUp waits for what Settle promises. Its error includes why the node has stopped, if it has.
+func (c *Cluster) catchUp(ctx context.Context, i int) error {
+	c.t.Helper()
+	m, n := c.members.get(i), c.Node(i)
 	err := n.ReadConsensus(ctx) // a linearizable read barrier
 	for err != nil && ctx.Err() == nil && n.Err() == nil {
 		err = n.ReadConsensus(ctx)
 	}
 
-	if err == nil && m.wiped && !m.nonvoter {
+	if err == nil && m.mustRejoin() && !m.nonvoter {
 		err = c.leaderAdmin().Join(ctx, c.Address(i)) // returns when it is a voter
 	}
 	if err != nil {
-		c.t.Fatalf("node %d did not catch up: %v", i, errors.Join(err, n.Err()))
+		return errors.Join(err, n.Err())
 	}
-	m.wiped = false
+	return nil
 }
 
 // WantSame fails the test unless all running nodes have the same data at the same log index. No

@@ -21,8 +21,13 @@ type member struct {
 	peers             []string // initial members except itself; nil if it was added later
 	wiped             bool     // its disk was wiped or rolled back, and Settle has not returned since
 	nonvoter          bool     // its options ask for a read replica
+	leavesOnStop      bool     // it was last started with LeaveOnStop
+	left              bool     // it was stopped with LeaveOnStop, and Settle has not returned since
 	killedWithMachine bool     // killed with its machine, and not restarted since
 }
+
+// mustRejoin reports whether the cluster may have to admit the member again.
+func (m *member) mustRejoin() bool { return m.wiped || m.left }
 
 // instance is one run of a node, from a start until it is stopped or killed.
 type instance struct {

@@ -2,6 +2,7 @@ package skifftest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -28,6 +29,7 @@ func (c *Cluster) tryStart(i int, o skiff.Options) error {
 		return err
 	}
 	m.killedWithMachine = false
+	m.leavesOnStop = o.LeaveOnStop
 	defer c.restartKilled(i)
 
 	n, err := skiff.New(c.Address(i), o)
@@ -47,15 +49,15 @@ func (c *Cluster) tryStart(i int, o skiff.Options) error {
 }
 
 // options returns the options for the next start of node i. An initial member gets Peers, a node
-// from Add gets AwaitJoin, and a node whose disk was wiped gets Join if there are other members. It
-// also records whether the node is meant to be a nonvoter.
+// from Add gets AwaitJoin, and a node that was wiped or has left gets Join if there are other
+// members. It also records whether the node is meant to be a nonvoter.
 func (c *Cluster) options(i int) skiff.Options {
 	m := c.mustMember(i)
 	o := skiff.Options{Timing: skiff.Timing{HeartbeatTimeout: heartbeatTimeout}}
 	switch {
-	case m.peers == nil && !m.wiped: // only initial members have peers
+	case m.peers == nil && !m.mustRejoin(): // only initial members have peers
 		o.AwaitJoin = true // until it is added; no effect on later starts
-	case m.peers == nil || m.wiped && len(c.Members()) > 1:
+	case m.peers == nil || m.mustRejoin() && len(c.Members()) > 1:
 		o.Join = c.otherAddresses(i)
 	default:
 		o.Peers = m.peers
@@ -63,6 +65,12 @@ func (c *Cluster) options(i int) skiff.Options {
 
 	for _, change := range c.optionFuncs {
 		change(i, &o)
+	}
+
+	// skiff.New refuses Expect for a node that only joins, or that bootstraps alone.
+	bootstrapsWithOthers := len(o.Peers) > 0 || o.Discover != nil && !o.AwaitJoin
+	if !bootstrapsWithOthers {
+		o.Expect = 0
 	}
 
 	m.nonvoter = o.Nonvoter
@@ -85,6 +93,9 @@ func (c *Cluster) mustMember(i int) *member {
 
 // Stop shuts a node down gracefully, see [skiff.Node.Stop]. It resumes a paused node first. It does
 // nothing to a node that is down.
+//
+// With [skiff.Options.LeaveOnStop], the node leaves the cluster, but stays in [Cluster.Members]. It
+// joins again after [Cluster.Restart].
 func (c *Cluster) Stop(i int) {
 	c.t.Helper()
 	m := c.mustMember(i)
@@ -93,6 +104,7 @@ func (c *Cluster) Stop(i int) {
 	if running == nil {
 		return
 	}
+	m.left = m.left || m.leavesOnStop
 
 	ctx, cancel := operationContext()
 	defer cancel()
@@ -281,11 +293,16 @@ func (c *Cluster) Add() (i int) {
 // Remove removes a node from the cluster permanently, whether it is up or not.
 func (c *Cluster) Remove(i int) {
 	c.t.Helper()
-	c.mustMember(i)
+	m := c.mustMember(i)
+	if m.left && c.Node(i) != nil {
+		c.Settle(i) // its request to join could otherwise follow the removal
+	}
 
 	ctx, cancel := operationContext()
 	defer cancel()
-	if err := c.leaderAdmin().Leave(ctx, c.Address(i)); err != nil {
+	err := c.leaderAdmin().Leave(ctx, c.Address(i))
+	alreadyLeft := m.left && errors.Is(err, skiff.ErrNotMember)
+	if err != nil && !alreadyLeft {
 		c.t.Fatalf("remove node %d: %v", i, err)
 	}
 

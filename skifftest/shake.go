@@ -21,6 +21,7 @@ import (
 //
 // Disks are lost only in clusters of three or more voters. Such a cluster may have different members
 // afterwards; see [Cluster.Members]. It keeps its oldest member, and its number of voters.
+// With [skiff.Options.LeaveOnStop], no disk is rolled back.
 //
 // Run the code under test in other goroutines during Shake. The DB of a node is not available while
 // that node is down; see [Cluster.DB].
@@ -51,6 +52,18 @@ func (c *Cluster) prepareRandomFaults(method string) {
 		c.Resume(i)
 		c.Restart(i)
 	}
+	c.awaitRejoins()
+}
+
+// awaitRejoins settles the members that were wiped or have left. Until they vote again, the cluster
+// tolerates fewer faults than its size suggests.
+func (c *Cluster) awaitRejoins() {
+	c.t.Helper()
+	for _, i := range c.Members() {
+		if c.mustMember(i).mustRejoin() {
+			c.Settle(i)
+		}
+	}
 }
 
 // nextShakeSeed returns the seed of a schedule. Only the first one comes from rnd, because Add also
@@ -69,12 +82,18 @@ type nemesisSystem struct{ *Cluster }
 
 func (s nemesisSystem) Degrade(l nemesis.Link) { s.SetLinks(Link(l)) }
 
+func (s nemesisSystem) LeavesOnStop() bool {
+	return slices.ContainsFunc(s.Members(), func(i int) bool { return s.options(i).LeaveOnStop })
+}
+
 // Remove completes the replacement of member i by the newest member. It removes the newest member
 // instead in two cases:
 //   - i is the oldest member. An idle client does not learn of new members, so it needs one that it
 //     has always known.
 //   - The options have made only one of the two a read replica.
 func (s nemesisSystem) Remove(i int) {
+	s.awaitRejoins()
+
 	members := s.Members()
 	oldest, newest := members[0], members[len(members)-1]
 	if i == oldest || s.mustMember(i).nonvoter != s.mustMember(newest).nonvoter {

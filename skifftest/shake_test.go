@@ -71,6 +71,21 @@ func TestShakeHealsEarlierFaults(t *testing.T) {
 	})
 }
 
+// The first fault may take a disk, so a node that has lost its disk before must have recovered.
+func TestShakeWaitsForWipedNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		mustPut(t, c.Client(), "k", "v")
+		c.Kill(1)
+		c.Wipe(1)
+
+		c.Shake(0)
+		wantValue(t, c.DB(1).WithConsistency(skiff.StaleReads), "k", "v")
+		wantVoters(t, c, 3)
+	})
+}
+
 // The faults of a Shake do not depend on how many members an earlier one had time to add.
 func TestSecondShakeIsRepeatable(t *testing.T) {
 	t.Parallel()

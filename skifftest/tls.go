@@ -59,6 +59,10 @@ func (c *Cluster) writeTLSFile(name string, content []byte) {
 // them for their next connections.
 func (c *Cluster) ReplaceCertificates() {
 	c.t.Helper()
+	if c.tls == nil {
+		c.t.Fatal("the cluster has no certificates to replace; pass WithTLS to New")
+	}
+
 	pair, err := c.tls.ca.Member([]string{memberName}, 365*24*time.Hour)
 	if err != nil {
 		c.t.Fatal(err)

@@ -11,6 +11,10 @@ import (
 // zone a in region eu, and "a" is a zone without a region. See [skiff.Placement] and
 // [Cluster.InZone].
 func WithZones(zones ...string) Option {
+	if len(zones) == 0 {
+		return func(c *Cluster) { c.t.Fatal("WithZones needs at least one zone") }
+	}
+
 	zones = slices.Clone(zones)
 	return WithOptions(func(i int, o *skiff.Options) {
 		region, zone, found := strings.Cut(zones[i%len(zones)], "/")

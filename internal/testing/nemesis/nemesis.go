@@ -106,6 +106,12 @@ type Copier interface {
 	PutBackDisk(i int)
 }
 
+// Leaver is a [System] in which Stop may remove a node from the cluster, until its restart.
+type Leaver interface {
+	// LeavesOnStop reports whether any node does that.
+	LeavesOnStop() bool
+}
+
 // Misconfigurer is a [System] that can start a node with wrong options, or with options that differ
 // from the other nodes'. The options apply until the next restart.
 type Misconfigurer interface {

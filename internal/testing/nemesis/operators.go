@@ -30,7 +30,14 @@ func OperatorFaults() []Fault {
 	}
 }
 
-func survivesRollback(s System) bool { return implements[Copier](s) && len(s.Members()) >= 3 }
+// survivesRollback reports whether the cluster tolerates the rollback of one disk. These faults stop
+// nodes just before it, so a cluster whose nodes leave may have only two voters at that moment.
+func survivesRollback(s System) bool {
+	if leaver, ok := s.(Leaver); ok && leaver.LeavesOnStop() {
+		return false
+	}
+	return implements[Copier](s) && len(s.Members()) >= 3
+}
 
 // rollBackDisk restores a node's disk from an earlier copy. The node loses its vote and the log
 // entries written since the copy. The other nodes have those entries, unless one of them is
