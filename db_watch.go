@@ -252,7 +252,7 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 
 		switch err := w.run(watchCtx); {
 		case err == nil, errors.Is(err, errLoopExited):
-		case ctx.Err() == context.DeadlineExceeded && errors.Is(err, ErrNoLeader):
+		case hasExpired(ctx) && errors.Is(err, ErrNoLeader):
 			yield(Commit{}, db.wrap(ctx, "watch", withCause(ErrNoLeader, contextError(ctx))))
 		case ctx.Err() != nil:
 			yield(Commit{}, db.wrap(ctx, "watch", contextError(ctx))) // drops the errors of earlier retries
@@ -260,6 +260,12 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 			yield(Commit{}, db.wrap(ctx, "watch", cmp.Or(db.checkOpen(), err)))
 		}
 	}
+}
+
+// hasExpired reports whether a deadline has ended ctx. A cache passes on the deadline of its Open as
+// the cause of a cancellation, because its watch outlives Open.
+func hasExpired(ctx context.Context) bool {
+	return ctx.Err() == context.DeadlineExceeded || context.Cause(ctx) == context.DeadlineExceeded
 }
 
 // errLoopExited means that the caller has broken out of its range loop.

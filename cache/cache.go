@@ -7,6 +7,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"sync"
 	"time"
@@ -24,7 +25,7 @@ import (
 // Cache is an in-memory copy of a key range, consistent as of one version of the cluster. It is
 // safe for concurrent use.
 type Cache struct {
-	cancel context.CancelFunc
+	cancel context.CancelCauseFunc
 	done   chan struct{} // closed when the watch has stopped
 
 	mu      sync.RWMutex
@@ -49,14 +50,15 @@ type Status struct {
 // Open loads all keys in a range and returns the cache; nil means all keys. The cache follows the
 // cluster through outages, whatever the RetryCount of db. It stops when Close is called, or when db
 // can no longer watch: db is closed, loses its read permission, or is on a node that has stopped.
-// [Status.Err] then has the reason. ctx applies only to Open itself.
+// [Status.Err] then has the reason. ctx applies only to Open itself. If it expires while the cluster
+// has no leader, the error also matches [skiff.ErrNoLeader].
 func Open(ctx context.Context, db *skiff.DB, keys *util.Range) (*Cache, error) {
 	var keysCopy util.Range // the caller may reuse its range once Open has returned
 	if keys != nil {
 		keysCopy = util.Range{Start: bytes.Clone(keys.Start), Limit: bytes.Clone(keys.Limit)}
 	}
 
-	watching, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	watching, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	c := &Cache{cancel: cancel, done: make(chan struct{}), changed: make(chan struct{})}
 	go func() {
 		defer close(c.done)
@@ -64,15 +66,26 @@ func Open(ctx context.Context, db *skiff.DB, keys *util.Range) (*Cache, error) {
 	}()
 
 	if err := c.Wait(ctx, 1); err != nil { // the version is 0 until the first snapshot is loaded
-		c.Close()
-		return nil, err
+		return nil, c.abandon(ctx, err)
 	}
 	return c, nil
 }
 
+// abandon stops a cache that Open could not load, and returns err with its cause. The watch retries
+// in silence, and reports a missing leader only when it is stopped by a deadline.
+func (c *Cache) abandon(ctx context.Context, err error) error {
+	c.cancel(ctx.Err())
+	<-c.done
+
+	if errors.Is(c.Status().Err, skiff.ErrNoLeader) && !errors.Is(err, skiff.ErrNoLeader) {
+		return fmt.Errorf("%w: %w", skiff.ErrNoLeader, err)
+	}
+	return err
+}
+
 // Close stops updating the cache, and waits for its goroutine to exit.
 func (c *Cache) Close() {
-	c.cancel()
+	c.cancel(nil)
 	<-c.done
 }
 

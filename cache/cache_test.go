@@ -207,3 +207,23 @@ func TestCacheWithRetryCount(t *testing.T) {
 		}
 	})
 }
+
+func TestOpenWithoutLeaderNamesTheCause(t *testing.T) {
+	bubble(t, func(t *testing.T, ctx context.Context, cluster *skifftest.Cluster) {
+		cluster.Partition() // only the client reaches the nodes
+		time.Sleep(time.Second)
+
+		for name, db := range map[string]*skiff.DB{"node": cluster.DB(0), "client": cluster.Client()} {
+			opening, cancel := context.WithTimeout(ctx, 5*time.Second)
+			_, err := cache.Open(opening, db, nil)
+			cancel()
+
+			if !errors.Is(err, skiff.ErrNoLeader) || !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("%s: got %v, want ErrNoLeader and context.DeadlineExceeded", name, err)
+			}
+			if errors.Is(err, context.Canceled) {
+				t.Errorf("%s: got %v, although nothing was canceled", name, err)
+			}
+		}
+	})
+}
