@@ -63,7 +63,7 @@ func (s *service) skiff(args, output string) {
 func (s *service) follow(text string, member *service) {
 	s.t.Helper()
 	for line := range strings.Lines(block(s.t, "docs/deployment.md", text)) {
-		switch line = strings.TrimSpace(line); line {
+		switch line = strings.TrimSuffix(strings.TrimSpace(line), " &&"); line {
 		case "systemctl stop skiff":
 			s.stop()
 		case "systemctl start skiff", "systemctl enable --now skiff":

@@ -332,7 +332,7 @@ skiff put k v --node 127.0.0.1:9490
 skiff serve 127.0.0.1:9491 --dir new 2>>log &
 await 2 ready
 skiff put k v --node 127.0.0.1:9490
-` + strings.Join(slices.Delete(blocksOf(t, "docs/link.md", "sh"), 1, 3), "") + "skiff get k --node 127.0.0.1:9491\n"
+` + strings.Join(slices.Delete(blocksOf(t, "docs/link.md", "sh"), 2, 4), "") + "skiff get k --node 127.0.0.1:9491\n"
 		script = strings.NewReplacer("10.0.0.1:9490", "127.0.0.1:9490", "10.1.0.1:9490", "127.0.0.1:9491").Replace(script)
 		if out := runReadme(t, dir, script); !strings.HasSuffix(strings.TrimSpace(string(out)), "\nv") {
 			t.Errorf("want 'v' as the last line of the output:\n%s", out)
@@ -340,7 +340,7 @@ skiff put k v --node 127.0.0.1:9490
 	})
 
 	t.Run("a link with TLS", func(t *testing.T) {
-		secure := blocksOf(t, "docs/link.md", "sh")[1:3] // the partner's side, and the local side
+		secure := blocksOf(t, "docs/link.md", "sh")[2:4] // the partner's side, and the local side
 		script := `use() {
   export SKIFF_NODES=$1 SKIFF_TLS_CA=$2/ca.pem SKIFF_TLS_CERT=$2/127.0.0.1.pem SKIFF_TLS_KEY=$2/127.0.0.1-key.pem
 }
@@ -463,9 +463,9 @@ await 1 ready
 skiff put user/1 Ada --node 127.0.0.1:9490
 ` + backup[0] + `export SKIFF_NODES=127.0.0.1:9490
 skiff del user/1
-` + backup[1] + backup[2] + `skiff put user/1 wrong
+` + backup[1] + backup[2] + backup[3] + `skiff put user/1 wrong
 mistake=$(skiff undo cluster.skiff | awk 'END { print $1 }')
-` + backup[3] + "echo yes | {\n" + backup[4] + "}\n" + backup[5] + "skiff get user/1\n"
+` + backup[4] + backup[5] + "echo yes | {\n" + backup[6] + "}\n" + backup[7] + "skiff get user/1\n"
 		script = strings.NewReplacer("5120", "$mistake", "5127", "$mistake").Replace(script)
 		script = strings.NewReplacer(
 			"restored &\n", "restored 2>>log &\nawait 1 ready\n",
@@ -475,6 +475,47 @@ mistake=$(skiff undo cluster.skiff | awk 'END { print $1 }')
 			t.Errorf("want 'Ada' as the last line of the output:\n%s", out)
 		}
 	})
+}
+
+// A reader's shell has no set -e. So each of these steps is joined to the step that it depends on,
+// or is in a later block.
+func TestHarmfulStepsDependOnEarlierOnes(t *testing.T) {
+	enterRepository(t)
+	for _, tc := range []struct {
+		page, first, harmful string
+		ownBlock             bool // the reader must check the first step's result
+	}{
+		{page: "backup", first: "skiff restore", harmful: "--dir restored &\n", ownBlock: true},
+		{page: "backup", first: "--dry-run", harmful: "--to 5127\n", ownBlock: true},
+		{page: "backup", first: "skiff scan", harmful: "skiff load users"},
+		{page: "backup", first: "skiff dump", harmful: "--new-versions"},
+		{page: "backup", first: "etcdctl get", harmful: "skiff load etcd"},
+		{page: "deployment", first: "systemctl stop", harmful: "mv /var"},
+		{page: "deployment", first: "skiff recover", harmful: "systemctl start skiff\n"},
+		{page: "deployment", first: "skiff restore", harmful: "systemctl start skiff\n"},
+		{page: "kubernetes", first: "both.pem certs", harmful: "both.pem new", ownBlock: true},
+		{page: "leveldb", first: "--once", harmful: "mirror promote"},
+		{page: "link", first: "link plan", harmful: "link add", ownBlock: true},
+		{page: "membership", first: "skiff join", harmful: "skiff leave"},
+		{page: "mirror", first: "--once", harmful: "mirror promote"},
+		{page: "security", first: "grant app", harmful: "--administer"},
+	} {
+		page := "docs/" + tc.page + ".md"
+		text, err := os.ReadFile(page)
+		require.NoError(t, err)
+		if !strings.Contains(string(text), tc.first) || !strings.Contains(string(text), tc.harmful) {
+			t.Errorf("%s lacks %q or %q", page, tc.first, tc.harmful)
+		}
+
+		for _, block := range append(blocksOf(t, page, "sh"), blocksOf(t, page, "text")...) {
+			_, rest, _ := strings.Cut(block, tc.first)
+			between, _, hasBoth := strings.Cut(rest, tc.harmful)
+			joined := strings.Contains(between, "&&") && strings.Count(between, "\n") == strings.Count(between, "&&\n")
+			if hasBoth && (tc.ownBlock || !joined) {
+				t.Errorf("%s: %q runs whatever the result of %q is:\n%s", page, tc.harmful, tc.first, block)
+			}
+		}
+	}
 }
 
 // TestLinks checks that each Markdown link to another page or a heading has a target.
@@ -560,7 +601,7 @@ func TestLinksInCodeAreIgnored(t *testing.T) {
 // time.
 func runReadme(t *testing.T, bin, script string) []byte {
 	t.Helper()
-	script = shellScript + script
+	script = shellScript + strings.ReplaceAll(script, " &&\n", "\n") // set -e ignores a failure before &&
 	for i, a := range clustertest.FreeAddresses(t, 6) {
 		script = strings.ReplaceAll(script, fmt.Sprintf("127.0.0.1:949%d", i), hostPort(a))
 		script = strings.ReplaceAll(script, fmt.Sprintf("127.0.0.1:950%d", i), hostPort(a))
