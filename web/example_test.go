@@ -3,6 +3,7 @@ package web_test
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"net"
@@ -44,6 +45,10 @@ func ExampleServe() {
 
 		cursor := skiff.Cursor(r.Header.Get("Last-Event-ID"))
 		for change, err := range flags.Watch(ctx, skiff.After(cursor), skiff.WithResync()) {
+			if _, undecodable := errors.AsType[*table.DecodeError](err); undecodable {
+				log.Print("skipping a row: ", err) // a new stream would fail at the same row
+				continue
+			}
 			if err != nil {
 				if ctx.Err() == nil {
 					log.Print("closing a stream: ", err) // for example while the node starts
@@ -80,7 +85,7 @@ func ExampleServe() {
 	// The example's client enables a flag, and reads the stream. Its call of stop stands for SIGTERM.
 	var client sync.WaitGroup
 	defer client.Wait()
-	client.Go(func() { readFlags("http://"+l.Addr().String(), stop) })
+	client.Go(func() { readFlags("http://"+l.Addr().String(), node.DB(), stop) })
 
 	if err := web.Serve(ctx, node, server, l); err != nil {
 		log.Fatal(err)
@@ -104,13 +109,18 @@ func newExampleNode() (node *skiff.Node, cleanUp func()) {
 }
 
 // readFlags enables a flag, and reads the stream to its end. It calls stop when the flag arrives.
-func readFlags(server string, stop func()) {
+func readFlags(server string, db *skiff.DB, stop func()) {
 	defer stop()
 	enabled, err := http.Post(server+"/flags/dark", "", nil)
 	if err != nil || enabled.StatusCode != http.StatusOK {
 		log.Fatal(enabled, err)
 	}
 	enabled.Body.Close()
+
+	// Another program stores a row that is not a bool. It precedes the flag in the stream.
+	if err := db.Put([]byte("flags/broken"), []byte("maybe"), nil); err != nil {
+		log.Fatal(err)
+	}
 
 	stream, err := http.Get(server + "/flags")
 	if err != nil {

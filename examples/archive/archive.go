@@ -169,10 +169,14 @@ func (a *archive) put(ctx context.Context, e event, level skiff.CommitLevel) err
 	var failed []error
 	for _, c := range a.nearFirst() {
 		err := c.put(ctx, e, level)
-		if err == nil || ctx.Err() != nil {
-			return c.named(err)
+		if err == nil {
+			return nil
 		}
-		failed = append(failed, c.named(err))
+
+		failed = append(failed, c.named(err)) // any of these clusters may have stored the event
+		if ctx.Err() != nil {
+			break
+		}
 	}
 	return errors.Join(failed...)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -74,6 +76,65 @@ func TestWatchResumesAfterLostHistory(t *testing.T) {
 		watchBriefly()
 		if len(seen) != missed {
 			t.Errorf("the watch delivered %d events, want %d", len(seen), missed)
+		}
+	})
+}
+
+// An event is stored after a 200, and is not stored after a 503, which clients repeat.
+func TestStatusesUnderOutages(t *testing.T) {
+	testmode.OnlyFull(t)
+	testmode.NoRetry(t)
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		a := archiveOn(c.Client())
+
+		statuses := map[string]int{} // by event
+		post := func(ctx context.Context) {
+			body, response := strconv.Itoa(len(statuses)), httptest.NewRecorder()
+			request := httptest.NewRequestWithContext(ctx, http.MethodPost, "/events", strings.NewReader(body))
+			a.handler().ServeHTTP(response, request)
+			statuses[body] = response.Code
+		}
+		clustertest.During(t, func() { c.Outages(clusterTimeout) }, time.Minute, post)
+
+		copies := map[string]int{}
+		for e, err := range a.events(t.Context(), time.Time{}, time.Now()) {
+			require.NoError(t, err)
+			copies[string(e.value)]++
+		}
+
+		timeouts := 0
+		for body, status := range statuses {
+			switch n := copies[body]; {
+			case status == http.StatusOK && n == 1, status == http.StatusServiceUnavailable && n == 0:
+			case status == http.StatusGatewayTimeout && n <= 1:
+				timeouts++
+			default:
+				t.Errorf("event %s got the status %d, and is stored %d times", body, status, n)
+			}
+		}
+		if timeouts == 0 {
+			t.Error("no request got a 504, want some")
+		}
+	})
+}
+
+// The request's deadline passes at the second cluster. The first one may still store the event.
+func TestPutKeepsUnknownOutcomeOfEarlierCluster(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 1)
+		a := archiveOn(c.DB(0))
+		a.clusters = append(a.clusters, &cluster{name: "unreachable", distance: 1})
+		require.NoError(t, a.put(t.Context(), event{newKey(), []byte("{}")}, skiff.CommitQuorum))
+		c.SlowDisk(0, 2*clusterTimeout)
+
+		ctx, cancel := context.WithTimeout(t.Context(), clusterTimeout+time.Second)
+		defer cancel()
+		err := a.put(ctx, event{newKey(), []byte("{}")}, skiff.CommitQuorum)
+		if !errors.Is(err, skiff.ErrUnknownOutcome) {
+			t.Errorf("got %v, want ErrUnknownOutcome", err)
 		}
 	})
 }

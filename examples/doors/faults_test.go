@@ -1,13 +1,17 @@
 package main
 
 import (
+	"context"
+	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -41,4 +45,40 @@ func TestDoorThatDoesNotRespond(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A door that block does not name never opens, and block succeeds while one door is silent.
+func TestDoorsUnderOutages(t *testing.T) {
+	testmode.OnlyFull(t)
+	testmode.NoRetry(t)
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		var doors []door
+		for _, i := range c.Members() {
+			doors = append(doors, door{Node: c.Node(i)})
+		}
+
+		badges, guards := 0, 0
+		guard := func(ctx context.Context) {
+			badges++
+			badge := fmt.Sprint(badges)
+			open, err := block(ctx, doors, badge)
+			if err != nil {
+				return
+			}
+
+			guards += len(open)
+			for i, d := range doors {
+				if opens, _ := d.opens(badge); opens && !slices.Contains(open, d.Address()) {
+					t.Errorf("door %d opens for a blocked badge, but only %v have a guard", i, open)
+				}
+			}
+		}
+		clustertest.During(t, func() { c.Outages(10 * time.Second) }, time.Minute, guard)
+
+		if guards == 0 {
+			t.Error("block has named no door, want those that were cut off")
+		}
+	})
 }

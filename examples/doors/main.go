@@ -46,7 +46,8 @@ func (d door) opens(badge string) (bool, error) {
 }
 
 // block blocks a badge, and returns the addresses of the doors that have not confirmed it. They
-// apply the write when they reconnect. After an error, call block again.
+// apply the write when they reconnect. block writes through the first door, so it fails while that
+// door has no quorum. After an error, call it again.
 func block(ctx context.Context, doors []door, badge string) (open []string, err error) {
 	// Write at the default level first. A write that requires an unreachable door would not be
 	// applied anywhere.

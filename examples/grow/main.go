@@ -119,14 +119,20 @@ func add(db *leveldb.DB, w http.ResponseWriter, r *http.Request) error {
 	return db.Put(fmt.Appendf(nil, "%020d-%s", time.Now().UnixNano(), rand.Text()), note, nil)
 }
 
-// list responds with all notes, one per line.
+// list responds with all notes, one per line. It collects them first, because the first write to w
+// sends the status 200, and the scan can still fail after that.
 func list(db *leveldb.DB, w http.ResponseWriter, _ *http.Request) error {
 	notes := db.NewIterator(nil, nil)
 	defer notes.Release()
+
+	var page []byte
 	for notes.Next() {
-		if _, err := fmt.Fprintf(w, "%s\n", notes.Value()); err != nil {
-			return nil // the client has disconnected
-		}
+		page = fmt.Appendf(page, "%s\n", notes.Value())
 	}
-	return notes.Error()
+	if err := notes.Error(); err != nil {
+		return err
+	}
+
+	_, _ = w.Write(page) // fails only if the client has disconnected
+	return nil
 }

@@ -2,11 +2,19 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"math"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -31,6 +39,55 @@ func TestRestartsNeitherSkipNorRepeatANight(t *testing.T) {
 		}
 		if took := time.Since(noon); took > nights*night {
 			t.Errorf("the replicas ran for %v, want at most %v: each must exit when it is told to", took, nights*night)
+		}
+	})
+}
+
+// Leaders lose their lock, and calls time out. No night is repeated, and no replica gives up.
+func TestNightsUnderOutages(t *testing.T) {
+	testmode.OnlyFull(t)
+	testmode.NoRetry(t)
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		ctx, stop := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer stop()
+
+		written := make(chan string, 10_000) // more than the nights of this test
+		for i, db := range []*skiff.DB{c.DB(0), c.Client()} {
+			running.Go(func() {
+				serve(ctx, db, fmt.Sprint(i), math.MaxInt, written)
+				if ctx.Err() == nil {
+					t.Errorf("replica %d has given up", i)
+				}
+			})
+		}
+
+		runs := c.DB(1).Watch(ctx, util.BytesPrefix(lastRun), skiff.AfterVersion(1))
+		c.Outages(10 * time.Second) // the default RequestTimeout
+		healed := time.Now()
+
+		var previous time.Time
+		for commit, err := range runs {
+			require.NoError(t, err)
+			if len(commit.Changes) == 0 {
+				if time.Since(healed) > time.Minute {
+					t.Fatalf("the job has not run since %v", previous)
+				}
+				continue
+			}
+
+			ran, err := time.Parse(time.RFC3339Nano, string(commit.Changes[0].Value))
+			require.NoError(t, err)
+			if !ran.Truncate(night).After(previous) {
+				t.Fatalf("the job ran at %v, after %v: want a later night", ran, previous)
+			}
+			if ran.After(healed) {
+				return
+			}
+			previous = ran
 		}
 	})
 }

@@ -1,5 +1,6 @@
 // Command shops sells from one stock in two shops, each with its own cluster. Both keep selling
-// during a network partition, so they may sell the last item twice:
+// during a network partition. So the last item may be sold twice: by both shops, because a link is
+// asynchronous, or by two tills of one shop, because the check and the sale are separate calls:
 //
 //	shops -stock 3
 package main
@@ -69,9 +70,9 @@ func run(ctx context.Context, out io.Writer, stock int64) (err error) {
 
 	fmt.Fprintln(out, "the line is down, and both shops sell what they see")
 	for i, shop := range shops {
-		sold := 0
-		for sell(ctx, shop) == nil {
-			sold++
+		sold, err := sellAll(ctx, shop)
+		if err != nil {
+			return err
 		}
 		fmt.Fprintf(out, "shop %d has sold %d\n", i+1, sold)
 	}
@@ -89,7 +90,22 @@ func run(ctx context.Context, out io.Writer, stock int64) (err error) {
 
 var errSoldOut = errors.New("sold out")
 
-// sell sells one item, if this shop's replica shows any in stock.
+// sellAll sells until the shop is sold out.
+func sellAll(ctx context.Context, shop *skiff.DB) (sold int, err error) {
+	for ; ; sold++ {
+		err := sell(ctx, shop)
+		if errors.Is(err, errSoldOut) {
+			return sold, nil
+		}
+		if err != nil {
+			return sold, err
+		}
+	}
+}
+
+// sell sells one item, if this shop's replica has just shown any in stock. Concurrent calls can all
+// see the same last item, and take the stock below zero. After skiff.ErrUnknownOutcome the sale may
+// be counted, so do not repeat it.
 func sell(ctx context.Context, shop *skiff.DB) error {
 	left, err := inStock(shop)
 	if err == nil && left <= 0 {
