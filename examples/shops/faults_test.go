@@ -39,7 +39,6 @@ func TestStockUnderOutages(t *testing.T) {
 				case errors.Is(err, skiff.ErrUnknownOutcome):
 					unknown.Add(1)
 				}
-				time.Sleep(time.Second)
 			}
 		}
 		sync := func(ctx context.Context) { _ = link.Sync(ctx, here, there.Client(), options) } // the next call resumes
