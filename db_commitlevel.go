@@ -145,6 +145,8 @@ func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
 		return reply.Needed, err
 	case reply.Never != "": // Never says why waiting cannot help
 		return nil, &CommitError{Missing: reply.Missing, Reason: reply.Never}
+	case ctx.Err() == context.Canceled: // unlike a timeout, that says nothing about the members
+		return nil, contextError(ctx)
 	}
 	return nil, fmt.Errorf("%w: %w", ErrUnreachable,
 		&CommitError{Missing: reply.Missing, Reason: "required for the commit level"})

@@ -302,6 +302,25 @@ func TestNotEverywhereNamesMembers(t *testing.T) {
 	})
 }
 
+// The caller cancels while its node dials a healthy, distant member.
+func TestCommitLevelCanceledDuringCheckBlamesNoMember(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		follower, other := (c.WaitLeader()+1)%3, (c.WaitLeader()+2)%3
+		c.SetLink(follower, other, skifftest.Link{Delay: time.Second / 2})
+		c.Kill(other) // closes the connection between the two
+		c.Restart(other)
+
+		ctx, cancel := context.WithCancel(t.Context())
+		defer time.AfterFunc(time.Second/10, cancel).Stop()
+		err := c.DB(follower).WithCommit(skiff.CommitAll).WithContext(ctx).Put([]byte("k"), nil, nil)
+		if !errors.Is(err, context.Canceled) || errors.Is(err, skiff.ErrUnreachable) {
+			t.Errorf("got %v, want context.Canceled, and no unreachable member", err)
+		}
+	})
+}
+
 // A dial with a context that is done fails at once, which says nothing about the member.
 func TestCommitLevelWithDoneContextBlamesNoMember(t *testing.T) {
 	t.Parallel()
