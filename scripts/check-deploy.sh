@@ -56,6 +56,12 @@ check_image() {
   "${buildah[@]}" run "$container" skiff cert ca --dir /data/certs
 }
 
+# This needs no Docker engine. TestComposeTrial in the module test runs the services' commands.
+check_compose() {
+  needs docker-compose
+  docker-compose --file deploy/compose.yaml config --quiet
+}
+
 # start_api_server runs etcd on Unix sockets and an API server on loopback, until the check exits.
 start_api_server() {
   local port=$((10300 + RANDOM % 1500)) token # below the port range of the tests
@@ -108,7 +114,7 @@ check_manifests() {
   sed -n 's/^ *secretName: //p' deploy/kubernetes*.yaml | xargs kubectl get secret
 }
 
-[ $# -gt 0 ] || { echo "usage: $0 workflows|shell|units|image|manifests..." >&2; exit 2; }
+[ $# -gt 0 ] || { echo "usage: $0 workflows|shell|units|image|compose|manifests..." >&2; exit 2; }
 for check; do
   declare -F "check_$check" >/dev/null || { echo "there is no check $check" >&2; exit 2; }
   (

@@ -30,7 +30,7 @@ for tool; do
     qemu-system-x86_64) debian+=(qemu-system-x86) ;;
     shellcheck | buildah | openssl | chromium | cpio | strace) debian+=("$tool") ;;
     actionlint) conda+=(actionlint=1.7.12) ;;
-    etcd) conda+=(etcd) ;;
+    etcd | docker-compose) conda+=("$tool") ;;
     kube-apiserver | kubectl) conda+=(kubernetes-server=1.34 kubernetes-client=1.34) ;;
     *) echo "$0 does not know $tool" >&2; exit 2 ;;
   esac

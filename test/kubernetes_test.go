@@ -128,7 +128,7 @@ func TestImageNames(t *testing.T) {
 	image := regexp.MustCompile(`(?m)^ +image: (\S+)|(registry\.example/\S+)`)
 	for _, name := range []string{
 		"deploy/kubernetes.yaml", "deploy/kubernetes-backup.yaml", "deploy/kubernetes-restore.yaml",
-		"deploy/kubernetes-volume.yaml", "docs/deployment.md", "docs/kubernetes.md",
+		"deploy/kubernetes-volume.yaml", "deploy/compose.yaml", "docs/deployment.md", "docs/kubernetes.md",
 	} {
 		found := image.FindAllStringSubmatch(source(t, name), -1)
 		if len(found) == 0 {
