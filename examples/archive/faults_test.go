@@ -34,7 +34,9 @@ func TestStatusOfEventThatMissesItsLevel(t *testing.T) {
 		c.SlowDisk((leader+1)%3, time.Minute)
 
 		response := httptest.NewRecorder()
-		a.handler().ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/events?commit=ALL", strings.NewReader("{}")))
+		request := httptest.NewRequest(http.MethodPost, "/events?commit=ALL", strings.NewReader("{}"))
+		a.handler().ServeHTTP(response, request)
+
 		stored := 0
 		for _, err := range a.events(t.Context(), time.Time{}, time.Now()) {
 			require.NoError(t, err)
