@@ -104,10 +104,14 @@ func TestSalesUnderOutages(t *testing.T) {
 			clerk("a", c.DB(0)), clerk("b", c.Client()), reader)
 
 		s := store{c.DB(1)}
-		_, err := s.replay(t.Context(), "sales", last, see)
+		last, err := s.replay(t.Context(), "sales", last, see)
 		require.NoError(t, err)
 		seats, err := s.version(t.Context(), "sales")
 		require.NoError(t, err)
+
+		if want := key("sales", seats); string(last) != string(want) {
+			t.Errorf("the reader has stopped at %s, want %s", last, want)
+		}
 		if len(seen) != seats || seats < int(sold.Load()) || sold.Load() == 0 {
 			t.Errorf("%d seats are sold, %d sales were confirmed, and the reader has seen %d", seats, sold.Load(), len(seen))
 		}
