@@ -28,7 +28,7 @@ func (m *monitor) setNode(_ string, node *skiff.Node) {
 	registry.MustRegister(skiffprom.New(node))
 	routes := http.NewServeMux()
 	routes.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
-	routes.Handle("GET /readyz", web.Probes(node, nil))
+	routes.Handle("/readyz", web.Probes(node, nil))
 	m.routes.Store(routes)
 }
 

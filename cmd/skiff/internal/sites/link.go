@@ -324,8 +324,9 @@ differ, the later write would win.
 
 A cluster remembers the keys of earlier links. If it has deleted such a key,
 linking deletes it in the other cluster too, unless it was written there later.
-A warning gives an upper bound of those deletions. It needs the admin permission
-in both clusters, and leaves out keys that a program has linked in groups.
+A warning gives an upper bound of those deletions, for keys that were linked. It
+needs the admin permission in both clusters, and leaves out keys that a program
+has linked in groups.
 
 The last lines list what either cluster would refuse, such as keys that a mirror
 owns and values that are too large. The link would skip those.`,
