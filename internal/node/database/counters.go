@@ -20,7 +20,7 @@ type Counters struct {
 	Written, Conflicts, NotApplied, Unknown atomic.Uint64
 	Denied                                  atomic.Uint64 // requests refused for lack of permission
 
-	Reads [protocol.MaxConsistency + 1]struct{ OK, Failed atomic.Uint64 } // by consistency level
+	Reads [protocol.MaxConsistency + 1]ReadCounters // by consistency level
 
 	WriteTimes, ReadTimes *latency.Window
 	created               time.Time // base for the method now
@@ -28,6 +28,9 @@ type Counters struct {
 	slowAfter time.Duration
 	slow      func(context.Context, SlowRequest) // called for each request that has taken slowAfter or more
 }
+
+// ReadCounters holds the numbers of reads at one consistency level, by outcome.
+type ReadCounters struct{ OK, Failed atomic.Uint64 }
 
 // SlowRequest describes a read or write that took at least Config.SlowAfter.
 type SlowRequest struct {
@@ -120,22 +123,26 @@ func (c *Counters) writesFailed(writes int, err error) {
 
 // Read counts one read.
 func (c *Counters) Read(ctx context.Context, begun time.Time, consistency byte, err error) {
-	if consistency > protocol.MaxConsistency {
-		consistency = protocol.LinearizableReads // unknown levels are served as linearizable
-	}
-
 	if err != nil && err != leveldb.ErrNotFound {
-		c.Reads[consistency].Failed.Add(1)
+		c.readsAt(consistency).Failed.Add(1)
 		if took := time.Since(begun); took >= c.slowAfter {
 			c.slow(ctx, SlowRequest{Took: took, Err: err})
 		}
 		return
 	}
 
-	c.Reads[consistency].OK.Add(1)
+	c.readsAt(consistency).OK.Add(1)
 	if took := c.ReadTimes.Since(begun, 1); took >= c.slowAfter {
 		c.slow(ctx, SlowRequest{Took: took})
 	}
+}
+
+// readsAt returns the counters of a consistency level.
+func (c *Counters) readsAt(consistency byte) *ReadCounters {
+	if consistency > protocol.MaxConsistency {
+		consistency = protocol.LinearizableReads // unknown levels are served as linearizable
+	}
+	return &c.Reads[consistency]
 }
 
 // reportIfSlowWrite reports a write that took at least slowAfter, unless it is exempt. Background

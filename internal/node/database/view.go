@@ -2,7 +2,9 @@ package database
 
 import (
 	"context"
+	"sync/atomic"
 
+	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -54,7 +56,7 @@ func (h *Handle) snapshot(ctx context.Context, consistency byte) (*view, error) 
 	if err != nil {
 		return nil, ReadError(err)
 	}
-	return &view{handle: h, snap: snap, rights: rights}, nil
+	return &view{handle: h, snap: snap, rights: rights, consistency: consistency}, nil
 }
 
 // view implements View. goleveldb's iterators stay valid after their snapshot is released, so the
@@ -64,6 +66,23 @@ type view struct {
 	rights *access.Table // permissions as of the snapshot
 	snap   *storage.Snapshot
 	open   *openviews.View
+
+	consistency byte        // for the metrics
+	failed      atomic.Bool // a failed read has been counted
+}
+
+// readError is [ReadError], and also counts the view's first failed read. Only the opening of a view
+// counts otherwise, and that succeeds on a corrupt disk too.
+func (v *view) readError(err error) error {
+	switch err {
+	case nil, leveldb.ErrNotFound:
+	case leveldb.ErrSnapshotReleased, leveldb.ErrIterReleased: // the caller's mistake
+	default:
+		if !v.failed.Swap(true) {
+			v.handle.Counters.readsAt(v.consistency).Failed.Add(1)
+		}
+	}
+	return ReadError(err)
 }
 
 // mayRead returns an error unless the caller had the required permission at the time of the
@@ -92,7 +111,7 @@ func (v *view) Get(_ context.Context, key []byte, ro *opt.ReadOptions) ([]byte, 
 		}
 	}
 	value, version, err := v.snap.Get(key, ro)
-	return value, version, ReadError(err)
+	return value, version, v.readError(err)
 }
 
 // GetMany is Get for several keys.
@@ -109,7 +128,7 @@ func (v *view) Has(_ context.Context, key []byte, ro *opt.ReadOptions) (bool, er
 		}
 	}
 	has, err := v.snap.Has(key, ro)
-	return has, ReadError(err)
+	return has, v.readError(err)
 }
 
 // Iterator returns an iterator over slice. If the caller may not read slice, the iterator is empty
@@ -146,7 +165,7 @@ func (v *view) Backup(_ context.Context, after []byte) (backup.Piece, error) {
 		return backup.Piece{}, err
 	}
 	p, err := backup.PieceOf(v.snap, after)
-	return p, ReadError(err)
+	return p, v.readError(err)
 }
 
 // Version returns the index of the last log entry that the view includes.
@@ -176,9 +195,10 @@ type viewIterator struct {
 func (it *viewIterator) Release() {
 	if !it.released {
 		it.released = true
+		_ = it.Error() // counts a failure that the caller has not checked
 		it.view.open.Release()
 	}
 	it.Iterator.Release()
 }
 
-func (it *viewIterator) Error() error { return ReadError(it.Iterator.Error()) }
+func (it *viewIterator) Error() error { return it.view.readError(it.Iterator.Error()) }
