@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/membership"
@@ -36,6 +37,26 @@ type repairer struct {
 	// retryAt is the earliest time at which the node may emit Repairable after a failed repair. It
 	// is written only during Start, before the damageMonitor runs.
 	retryAt time.Time
+
+	// Stats reads these, also during Start.
+	underRepair atomic.Pointer[stateDamage] // nil unless a copy is being fetched
+	repairedAt  atomic.Pointer[time.Time]   // nil unless this start has made a repair
+}
+
+// damageUnderRepair describes the corruption that Start is repairing now, or returns "".
+func (r *repairer) damageUnderRepair() string {
+	if d := r.underRepair.Load(); d != nil {
+		return d.err.Error()
+	}
+	return ""
+}
+
+// repairTime returns [Stats.RepairedAt].
+func (r *repairer) repairTime() time.Time {
+	if at := r.repairedAt.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
 }
 
 // loadOrRepair calls loadState, and replaces a corrupt state store with a copy from another
@@ -54,6 +75,8 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 		}
 	}
 
+	r.underRepair.Store(damage)
+	defer r.underRepair.Store(nil)
 	source, index, err := r.installCopy(ctx, damage, loadErr == nil /* canStartUnrepaired */)
 	if _, installFailed := errors.AsType[*repair.InstallError](err); installFailed {
 		return err // either the old store or the copy may be current on disk now, so the node must not start
@@ -67,6 +90,7 @@ func (r *repairer) loadOrRepair(ctx context.Context) error {
 	}
 
 	r.closeDamagedState()
+	r.repairedAt.Store(new(time.Now()))
 	n.logger.Info("the state was repaired", "from", source, "index", index)
 	n.emit(Repaired{Source: source, Index: index})
 	return n.loadState()

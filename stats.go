@@ -1,6 +1,7 @@
 package skiff
 
 import (
+	"cmp"
 	"maps"
 	"runtime/debug"
 	"slices"
@@ -64,8 +65,11 @@ type Stats struct {
 	DiskReserve int64 `json:"disk_reserve"`
 
 	// Damage describes corruption that the node has found in its state store; see [Damaged]. It is
-	// empty if no corruption is known.
+	// empty if no corruption is known. It is also set while [Node.Start] repairs the store.
 	Damage string `json:"damage,omitempty"`
+	// RepairedAt is when [Node.Start] replaced a corrupt state store; see [Repaired]. It is zero if
+	// this start has made no repair, and from members before version 0.19.
+	RepairedAt time.Time `json:"repaired_at,omitzero"`
 
 	Writes WriteStats `json:"writes"`
 	Reads  ReadStats  `json:"reads"`
@@ -173,7 +177,8 @@ func (n *Node) Stats() Stats {
 
 		Writes:         writeStatsOf(n.database.Counters),
 		Reads:          readStatsOf(n.database.Counters),
-		Damage:         n.damage.description(),
+		Damage:         cmp.Or(n.damage.description(), n.repairer.damageUnderRepair()),
+		RepairedAt:     n.repairer.repairTime(),
 		LogDropped:     n.logHandler.Dropped(),
 		Views:          viewStatsOf(n.database),
 		Watches:        n.database.Feed.Watchers(),
@@ -291,7 +296,8 @@ type WriteStats struct {
 
 // ReadStats counts the reads on a node since it was created, from its own process and from clients.
 // Get, Has, and opening a snapshot or an iterator count as one read each. Reads from a snapshot or
-// iterator do not count.
+// iterator do not count, except for the first one that fails on the node. So a scan that meets
+// corruption counts twice: its opening as OK, and the error as Failed.
 type ReadStats struct {
 	Linearizable ReadCounts `json:"linearizable"`
 	Lease        ReadCounts `json:"lease"`

@@ -156,6 +156,15 @@ groups:
         annotations:
           summary: The state of the node {{ $labels.node }} is corrupt, and has not been repaired
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-replica-is-damaged
+      # A repair usually ends before SkiffStateDamaged fires. The next start no longer exports the
+      # metric, so the rule looks back.
+      - alert: SkiffStateRepaired
+        expr: time() - max_over_time(skiff_state_repair_timestamp_seconds[1h]) < 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: The node {{ $labels.node }} repaired a corrupt state {{ humanizeDuration $value }} ago, so its disk may be failing
+          runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-replica-was-repaired
       # Lower both thresholds if your certificates are renewed later than 14 days before they expire.
       - alert: SkiffCertificateExpiring
         expr: skiff_certificate_expiry_timestamp_seconds - time() < 14 * 86400

@@ -27,6 +27,12 @@ var metricsOfAnyNode = []metric{
 		func(m sink, s *scrape) { m.gauge(boolValue(s.Ready)) }},
 	{"state_damaged", "1 if the node has found corruption in its state, and has not been repaired yet.", nil,
 		func(m sink, s *scrape) { m.gauge(boolValue(s.Damage != "")) }},
+	{"state_repair_timestamp_seconds", "Unix time at which this start of the node repaired a corrupt state.", nil,
+		func(m sink, s *scrape) {
+			if !s.RepairedAt.IsZero() {
+				m.gauge(float64(s.RepairedAt.Unix()))
+			}
+		}},
 	{"uptime_seconds", "Time since the node was started.", nil,
 		func(m sink, s *scrape) { m.gauge(s.Uptime.Seconds()) }},
 	{"writes_total", "Writes by local callers and by clients of this node.", []string{"outcome"},
@@ -85,7 +91,7 @@ var metricsOfRunningNode = []metric{
 	}},
 	{"other_cluster_peers", "Members and configured peers that answer for another cluster (split brain).", nil,
 		func(m sink, s *scrape) { m.gauge(float64(len(s.OtherClusterPeers))) }},
-	{"reached_voters", "Voters in recent contact with this leader, including the leader.", nil,
+	{"reached_voters", "Voters that respond to this leader and store its entries, including the leader.", nil,
 		func(m sink, s *scrape) {
 			if s.State == skiff.StateLeader {
 				m.gauge(float64(s.ReachedVoters))

@@ -20,7 +20,7 @@
 //	skiff_members{voter}                       members of the cluster, voter="true" or "false"
 //	skiff_peer_info{peer,voter}                1 for each member that this node knows, by its address
 //	skiff_other_cluster_peers                  members and skiff.Options.Peers that answer for another cluster (split brain)
-//	skiff_reached_voters                       voters that recently responded to the leader, including itself; only on the leader
+//	skiff_reached_voters                       voters that respond to the leader and store its entries, including itself; only on the leader
 //	skiff_placement_changes_total              changes that this node has made by the placement policy
 //	skiff_placement_degraded                   1 if the placement policy is not fulfilled, else 0; only on a leader with a policy
 //	skiff_log_last_index                       the last entry in the log
@@ -30,12 +30,13 @@
 //	skiff_log_size_bytes                       size of the log's files
 //	skiff_state_size_bytes                     size of the state store's tables
 //	skiff_state_damaged                        1 if the node has found corruption in its state
+//	skiff_state_repair_timestamp_seconds       Unix time at which this start repaired a corrupt state; only after a repair
 //	skiff_disk_reserve_bytes                   free space below which the disk counts as full; only on Linux
 //	skiff_disk_free_bytes                      free space on the disk of the data directory; only on Linux
 //	skiff_certificate_expiry_timestamp_seconds Unix time at which the node's certificate or its CA expires; only with TLS
 //	skiff_writes_total{outcome}                writes: ok, conflict, not_applied, unknown
 //	skiff_writes_abandoned_total{outcome}      writes whose callers gave up before (not_applied) or after (unknown) they were sent
-//	skiff_reads_total{consistency,outcome}     reads: linearizable, lease, stale; ok, failed
+//	skiff_reads_total{consistency,outcome}     reads: linearizable, lease, stale; ok, failed; a scan that fails after its start counts as both
 //	skiff_write_duration_seconds{quantile}     summary of the writes with outcome ok or conflict
 //	skiff_read_duration_seconds{quantile}      summary of the reads with outcome ok
 //	skiff_write_latency_seconds                histogram of the same writes
@@ -70,7 +71,7 @@
 //	histogram_quantile(0.99, sum by (le) (rate(skiff_write_latency_seconds_bucket[5m])))
 //
 // Counters start at 0 when the [skiff.Node] is created. A node that is not running exports only its
-// build, state, readiness, damage and uptime, its latencies, and its counters except the client
+// build, state, readiness, damage, repair and uptime, its latencies, and its counters except the client
 // counters.
 //
 // The repository has alerting rules in deploy/alerts.yaml, each with a link to its runbook, a

@@ -174,6 +174,12 @@ var troubles = map[string]scenario{
 		gauges: gauges{"skiff_state_damaged": 1},
 		alerts: []string{"SkiffStateDamaged warning " + first},
 	},
+	"a state is repaired": {
+		nodes:   3,
+		lasts:   time.Minute,
+		prepare: repairThird,
+		alerts:  []string{"SkiffStateRepaired warning " + third},
+	},
 	"less than 1 GiB is free": {
 		nodes:  1,
 		lasts:  12 * time.Minute,
@@ -281,6 +287,27 @@ func TestAlertWithoutAnyMetrics(t *testing.T) {
 	}
 }
 
+// The warning about a repair lasts for an hour, also if the node restarts meanwhile.
+func TestRepairWarnsForAnHour(t *testing.T) {
+	t.Parallel()
+	all := rules(t)
+	rule := all[slices.IndexFunc(all, func(r rulefmt.Rule) bool { return r.Alert == "SkiffStateRepaired" })]
+
+	restartsLater := func(c *clustertest.Cluster) {
+		if s := c.Node(2).Stats(); !s.RepairedAt.IsZero() && s.Uptime >= 15*time.Second { // after one scrape
+			c.Stop(2)
+			c.Start(2)
+		}
+	}
+	s := scenario{nodes: 3, lasts: time.Minute, prepare: repairThird, each: restartsLater}.observe(t)
+
+	for after, want := range map[time.Duration]int{59 * time.Minute: len(troubled), 61 * time.Minute: 0} {
+		if got := s.query(t, newEngine(t), rule.Expr, s.times[0].Add(after)); len(got) != want {
+			t.Errorf("after %v: got the alerts %v, want %d", after, got, want)
+		}
+	}
+}
+
 // Each alert has an explanation, and a link to its runbook section.
 func TestAlertsAreExplained(t *testing.T) {
 	t.Parallel()
@@ -306,7 +333,8 @@ func TestAlertsAreExplained(t *testing.T) {
 // The alerts and the dashboard use metrics and labels that exist.
 func TestMetricsExist(t *testing.T) {
 	t.Parallel()
-	s := scenario{nodes: 1, lasts: time.Minute, certificates: day, prepare: func(c *clustertest.Cluster) {
+	s := scenario{nodes: 3, lasts: time.Minute, certificates: day, prepare: func(c *clustertest.Cluster) {
+		repairThird(c)
 		requireFiveVoters(c)
 		replicateFromOtherCluster(c)
 	}}.observe(t)

@@ -230,6 +230,15 @@ func failDisk(c *clustertest.Cluster) {
 	})
 }
 
+// repairThird restarts the third node with a corrupt state. The first restart writes the state to tables.
+func repairThird(c *clustertest.Cluster) {
+	c.Stop(2)
+	c.Start(2)
+	c.Stop(2)
+	c.Disks[2].CorruptTables()
+	c.Start(2)
+}
+
 // writeWithoutThird partitions the third node, which then misses one write.
 func writeWithoutThird(c *clustertest.Cluster) {
 	c.Isolate(2)
