@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -44,8 +45,9 @@ const noCommand = ""
 func (s *situation) diagnose() diagnosis {
 	for _, rule := range []func() diagnosis{
 		s.diagnoseOwnNode, s.diagnoseSplitBrain, s.diagnoseNoLeader, s.diagnoseReadOnly, s.diagnoseStalledVoters,
-		s.diagnoseDownVoters, s.diagnoseCPU, s.diagnosePartition, s.diagnoseOverload, s.diagnoseDamage,
-		s.diagnoseLowDisk, s.diagnoseWarnings, s.diagnoseDownMembers, s.diagnoseCatchUp, s.diagnoseNotReady,
+		s.diagnoseExpiredVoters, s.diagnoseDownVoters, s.diagnoseCPU, s.diagnosePartition, s.diagnoseOverload,
+		s.diagnoseDamage, s.diagnoseLowDisk, s.diagnoseWarnings, s.diagnoseExpiredMembers, s.diagnoseStalledMembers,
+		s.diagnoseDownMembers, s.diagnoseCatchUp, s.diagnoseNotReady,
 	} {
 		if d := rule(); d.Head != "" {
 			return d
@@ -195,7 +197,15 @@ const replaceAfter = 10 * time.Minute
 // diagnoseStalledVoters applies if a voter answers the leader's heartbeats, but stores no entries.
 // The leader then stays in office, even if it cannot commit.
 func (s *situation) diagnoseStalledVoters() diagnosis {
-	stalled := s.filter(func(m *member) bool { return m.Voter && m.isStalled() })
+	return s.diagnoseStalled(s.filter(func(m *member) bool { return m.Voter && m.isStalled() }))
+}
+
+// diagnoseStalledMembers applies to stalled nonvoters. They serve old data, but stay ready.
+func (s *situation) diagnoseStalledMembers() diagnosis {
+	return s.diagnoseStalled(s.filter((*member).isStalled))
+}
+
+func (s *situation) diagnoseStalled(stalled []*member) diagnosis {
 	if len(stalled) == 0 {
 		return diagnosis{}
 	}
@@ -205,9 +215,11 @@ func (s *situation) diagnoseStalledVoters() diagnosis {
 	if stalled[0].diskHangs() {
 		advice = sentence(stalled[0].Stats.WaitingFor)
 	}
-	if lost := s.lostVoters(); len(lost) > 0 {
+
+	// A network that drops entries can also drop a stalled voter's status.
+	if lost := slices.DeleteFunc(s.lostVoters(), (*member).isStalled); len(lost) > 0 {
 		problem += ", and " + namesWithVerb(lost) + " unreachable"
-		advice += " Restart " + joinNames(shortNames(lost), "and") + "."
+		advice += " " + restartAdvice(lost)
 	}
 
 	if len(s.filter((*member).takesPartInCommits)) < s.majority() || s.leader().isStalled() {
@@ -215,6 +227,37 @@ func (s *situation) diagnoseStalledVoters() diagnosis {
 			"Writes are blocked; committed data is safe. " + advice, noCommand}
 	}
 	return diagnosis{signWarn, "Stalled: " + problem + ".", advice + " " + s.toleranceText(), noCommand}
+}
+
+// restartAdvice says how to bring back members that are down. It advises a restart only if the leader
+// cannot reach them either, so that the restart costs no quorum.
+func restartAdvice(lost []*member) string {
+	names := joinNames(shortNames(lost), "and")
+	if slices.ContainsFunc(lost, (*member).leaderMayNeed) {
+		return "Start " + names + ", if not running."
+	}
+	return "Restart " + names + "."
+}
+
+// diagnoseExpiredVoters precedes diagnoseDownVoters. With expired certificates, a voter that has
+// restarted looks down, and another restart does not help.
+func (s *situation) diagnoseExpiredVoters() diagnosis {
+	if !slices.ContainsFunc(s.voters(), s.certificateExpired) {
+		return diagnosis{}
+	}
+	return s.diagnoseExpiredMembers()
+}
+
+// diagnoseExpiredMembers applies if any member's TLS certificate has expired.
+func (s *situation) diagnoseExpiredMembers() diagnosis {
+	expired := s.filter(s.certificateExpired)
+	if len(expired) == 0 {
+		return diagnosis{}
+	}
+	return diagnosis{signBad,
+		fmt.Sprintf("The TLS certificate has expired on %s.", joinNames(shortNames(expired), "and")),
+		"Open connections still work, but new ones fail. Replace the files; a node reloads them without a restart.",
+		noCommand}
 }
 
 // diagnoseDownVoters applies if voters are down while the cluster has a leader. A nonvoter that is
@@ -241,20 +284,20 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 		return diagnosis{}
 	}
 
-	names := joinNames(shortNames(lost), "and")
 	d := diagnosis{
 		Sign: signWarn,
 		Head: fmt.Sprintf("%d of %d %s down: %s unreachable%s.",
-			len(lost), total, kind, names, s.sinceSuffix(lastUnreachableSince(lost))),
-		Todo: fmt.Sprintf("Writes continue, with %s as the leader. %s Restart %s.",
-			s.leader().shortName(), s.toleranceText(), names),
+			len(lost), total, kind, joinNames(shortNames(lost), "and"), s.sinceSuffix(lastUnreachableSince(lost))),
+		Todo: s.writesText() + " " + restartAdvice(lost),
+	}
+	if s.tolerance() < 0 {
+		d.Sign = signBad
 	}
 
 	mayBeGone := kind == "members" && !slices.ContainsFunc(lost, func(m *member) bool { return m.Connected })
 	if mayBeGone { // an orchestrator replaces a pod instead of restarting it
 		advice, command := s.removalAdvice()
-		d.Todo = fmt.Sprintf("Writes continue, with %s as the leader. %s %s",
-			s.leader().shortName(), s.toleranceText(), advice)
+		d.Todo = s.writesText() + " " + advice
 		d.Command = command
 		return d
 	}
@@ -276,6 +319,25 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 			lost[i].shortName(), hostPort(lost[i].Address))
 	}
 	return d
+}
+
+// writesText says whether writes commit although members are down, and how many more failures the
+// cluster survives. A leader alone is no proof: it keeps its office while heartbeats are answered.
+func (s *situation) writesText() string {
+	if s.tolerance() < 0 {
+		return s.toleranceText()
+	}
+	writes := cmp.Or(s.failingWritesText(), "Writes continue, with "+s.leader().shortName()+" as the leader.")
+	return writes + " " + s.toleranceText()
+}
+
+// failingWritesText names the members through which many writes fail, or returns "".
+func (s *situation) failingWritesText() string {
+	failing := s.filter(func(m *member) bool { return m.writesFail })
+	if len(failing) == 0 {
+		return ""
+	}
+	return "More than 5% of the recent writes through " + joinNames(shortNames(failing), "and") + " have failed."
 }
 
 // removalAdvice is for unreachable nonvoters. A new policy has three voters, unless it is told more.
@@ -355,8 +417,7 @@ func (s *situation) diagnoseDamage() diagnosis {
 }
 
 // diagnoseWarnings returns a diagnosis for a cluster that works, but needs an operator: a member
-// lags or is slow, a promotion to voter is pending, the placement policy is not met, a certificate
-// has expired, or writes fail.
+// lags or is slow, a promotion to voter is pending, the placement policy is not met, or writes fail.
 func (s *situation) diagnoseWarnings() diagnosis {
 	const checkSlow = "Writes do not wait for it while the other voters are healthy. Check its disk, CPU load and network."
 	leader := s.leader()
@@ -384,21 +445,8 @@ func (s *situation) diagnoseWarnings() diagnosis {
 		return diagnosis{signWarn, "The placement policy is not met.", sentence(plan.Degraded), noCommand}
 	}
 
-	// There is no earlier warning, because a certificate's whole lifetime can be a few hours.
-	expired := s.filter(func(m *member) bool {
-		return m.isRunning() && !m.Stats.CertificateExpiry.IsZero() && s.now.After(m.Stats.CertificateExpiry)
-	})
-	if len(expired) > 0 {
-		return diagnosis{signBad,
-			fmt.Sprintf("The TLS certificate has expired on %s.", joinNames(shortNames(expired), "and")),
-			"Open connections still work, but new ones fail. Replace the files; a node reloads them without a restart.",
-			noCommand}
-	}
-
-	if failing := s.filter(func(m *member) bool { return m.writesFail }); len(failing) > 0 {
-		return diagnosis{signWarn,
-			fmt.Sprintf("More than 5%% of the recent writes through %s have failed.", joinNames(shortNames(failing), "and")),
-			`The callers' errors say why; see "Writes fail" in docs/operations.md.`, noCommand}
+	if head := s.failingWritesText(); head != "" {
+		return diagnosis{signWarn, head, `The callers' errors say why; see "Writes fail" in docs/operations.md.`, noCommand}
 	}
 	return diagnosis{}
 }
@@ -474,7 +522,9 @@ func (s *situation) diagnoseHealthy() diagnosis {
 // toleranceText returns a sentence that says how many more failures the cluster survives.
 func (s *situation) toleranceText() string {
 	switch n := s.tolerance(); {
-	case n <= 0:
+	case n < 0:
+		return "Writes may be blocked: too few voters are known to store them."
+	case n == 0:
 		return "The cluster cannot survive another failure."
 	case n == 1:
 		return "The cluster survives 1 more failure."

@@ -248,13 +248,59 @@ var examples = []struct {
 		return three().with(func(s *situation) { s.members[2].Stalled, s.members[2].Lag = true, 120 })
 	}, diagnosis{
 		signWarn, "Stalled: db-3 is not storing log entries.",
-		"Check the disk, and the MTU of the network between it and the leader. " + survivesNone, "",
+		checkMTU + survivesNone, "",
 	}},
 	{"hung disk and a voter down", func() *situation {
 		return three().kill(3, 2).hang(0)
 	}, diagnosis{
 		signBad, "No quorum: db-1 is not storing log entries, and db-3 is unreachable.",
 		"Writes are blocked; committed data is safe. The disk hangs. Restart db-3.", "",
+	}},
+	{"hung disk and a voter that only the leader reaches", func() *situation {
+		return three().kill(0, 2).hang(0)
+	}, diagnosis{
+		signBad, "No quorum: db-1 is not storing log entries, and db-3 is unreachable.",
+		"Writes are blocked; committed data is safe. The disk hangs. Start db-3, if not running.", "",
+	}},
+	{"a voter that only the leader reaches", func() *situation { return three().kill(0, 2) }, diagnosis{
+		signWarn, "1 of 3 voters down: db-3 unreachable since 14:13.",
+		"Writes continue, with db-2 as the leader. " + survivesNone +
+			" Start db-3, if not running. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+	}},
+	{"stalled voter whose status is dropped", func() *situation {
+		return three().kill(0, 2).with(func(s *situation) { s.members[2].Stalled = true })
+	}, diagnosis{signWarn, "Stalled: db-3 is not storing log entries.", checkMTU + survivesNone, ""}},
+	{"stalled read replica", func() *situation {
+		return withPods(1).with(func(s *situation) { s.members[3].Stalled = true })
+	}, diagnosis{signWarn, "Stalled: 127.0.2.10 is not storing log entries.", checkMTU + survivesOne, ""}},
+	{"stalled transfer", func() *situation {
+		return three().with(func(s *situation) { s.members[2].Stalled, s.members[2].transferProgress = true, 0 })
+	}, diagnosis{signWarn, "Stalled: db-3 is not storing log entries.", checkMTU + survivesNone, ""}},
+	{"long import of a snapshot", func() *situation {
+		return three().with(func(s *situation) {
+			s.members[2].Stalled, s.members[2].transferProgress = true, 0.99
+			s.members[2].Stats.SnapshotTransfers = []skiff.SnapshotTransfer{{Receiving: true, Bytes: 100, Total: 100}}
+		})
+	}, diagnosis{signWait, "Catching up: db-3 is receiving a snapshot.", waitForIt, "skiff wait db-3.example:9490"}},
+	{"transfer and a voter down", func() *situation {
+		return three().kill(3, 2).with(func(s *situation) { s.members[0].transferProgress = 0.4 })
+	}, diagnosis{
+		signBad, "1 of 3 voters down: db-3 unreachable since 14:10.",
+		"Writes may be blocked: too few voters are known to store them." +
+			" Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+	}},
+	{"failing writes and a voter down", func() *situation {
+		return three().kill(3, 2).with(func(s *situation) { s.members[0].writesFail = true })
+	}, diagnosis{
+		signWarn, "1 of 3 voters down: db-3 unreachable since 14:10.",
+		"More than 5% of the recent writes through db-1 have failed. " + survivesNone +
+			" Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+	}},
+	{"expired certificate and a voter down", func() *situation {
+		return three().kill(3, 2).with(func(s *situation) { s.members[0].Stats.CertificateExpiry = at(5) })
+	}, diagnosis{
+		signBad, "The TLS certificate has expired on db-1.",
+		"Open connections still work, but new ones fail. Replace the files; a node reloads them without a restart.", "",
 	}},
 	{"hung disk of the only voter", func() *situation {
 		return example("db-1.example").hang(0)
@@ -398,6 +444,7 @@ const (
 	survivesNone = "The cluster cannot survive another failure."
 	replaceIt    = " is permanently lost, start a new node with --await-join. Add it first, then remove the old one:"
 	waitForIt    = "No action is needed. Before you stop another node, wait for this one:"
+	checkMTU     = "Check the disk, and the MTU of the network between it and the leader. "
 	checkIt      = "Writes do not wait for it while the other voters are healthy. Check its disk, CPU load and network."
 )
 

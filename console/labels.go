@@ -40,6 +40,8 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 	}
 
 	switch {
+	case m.isStalled():
+		state = "stalled"
 	case m.isReceivingSnapshot():
 		state = "receiving a snapshot"
 	case m.Stats.Damage != "":
@@ -48,8 +50,6 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 		state = "slow: " + formatMilliseconds(m.minLatency.Round(time.Millisecond))
 	case m.partitioned:
 		state = "partitioned"
-	case m.isStalled():
-		state = "stalled"
 	case leader == nil:
 		state = "waiting for a leader"
 	case m.Lag > behindThreshold:

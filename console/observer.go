@@ -232,12 +232,14 @@ func (s *situation) findTransfers() {
 	}
 }
 
+// recentContact is the age up to which a heartbeat shows that a member is running.
+const recentContact = 3 * time.Second
+
 // findPartitions finds partial partitions. It sets partitioned for a running member that the leader
 // cannot reach. It sets cutOffFromHere for a member that this node cannot reach, although it is the
 // leader or responds to the leader. LastContact is -1 if it is unknown.
 func (s *situation) findPartitions() {
 	const partitionAfter = 5 * time.Second
-	const recentContact = 3 * time.Second
 
 	leader := s.leader()
 	for _, m := range s.filter(func(m *member) bool { return m != leader }) {

@@ -149,12 +149,30 @@ func (s *situation) downFor(m *member) time.Duration {
 
 // takesPartInCommits reports whether a member is a voter that stores the leader's entries.
 func (m *member) takesPartInCommits() bool {
-	return m.Voter && !m.down() && !m.partitioned && !m.awaitsAdmission() && !m.isStalled()
+	isReached := !m.down() && !m.partitioned
+	return m.Voter && isReached && !m.awaitsAdmission() && !m.Stalled && !m.isReceivingSnapshot()
 }
 
 // isStalled is [skiff.MemberStatus.Stalled], except while the member imports a snapshot. That can
-// take minutes after the last byte has arrived.
-func (m *member) isStalled() bool { return m.Stalled && !m.isReceivingSnapshot() }
+// take minutes after the last byte has arrived. Only the member's own report counts, because the
+// leader also lists a transfer of which nothing arrives.
+func (m *member) isStalled() bool {
+	hasArrived := func(t skiff.SnapshotTransfer) bool { return t.Receiving && t.Bytes > 0 }
+	imports := m.isRunning() && !m.diskHangs() && slices.ContainsFunc(m.Stats.SnapshotTransfers, hasArrived)
+	return m.Stalled && !imports
+}
+
+// leaderMayNeed reports whether the leader has heard from a member within recentContact. It may then
+// be part of the quorum, although the page's node cannot reach it.
+func (m *member) leaderMayNeed() bool {
+	return !m.Connected && m.LastContact >= 0 && m.LastContact < recentContact
+}
+
+// certificateExpired reports whether a running member's TLS certificate has expired. The page gives
+// no earlier warning, because a certificate's whole lifetime can be a few hours.
+func (s *situation) certificateExpired(m *member) bool {
+	return m.isRunning() && !m.Stats.CertificateExpiry.IsZero() && s.now.After(m.Stats.CertificateExpiry)
+}
 
 func (m *member) diskHangs() bool {
 	return m.isRunning() && strings.HasPrefix(m.Stats.WaitingFor, consensus.HungText)
