@@ -32,8 +32,8 @@ answers for another cluster.
 
 After the table, standard error has the fault tolerance: how many more voters can fail before the
 cluster loses its quorum. It is a warning if none can. Standard error also has the errors of members,
-stalled members, damaged or full disks, and what to do about a joined node that is still waiting for
-its vote.`,
+stalled members, voters that receive a snapshot, damaged or full disks, and what to do about a joined
+node that is still waiting for its vote.`,
 		Example: `  skiff peers
   skiff peers -o jsonl | jq -r .address`,
 		Args: cobra.NoArgs,

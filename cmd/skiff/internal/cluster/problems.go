@@ -42,11 +42,27 @@ func orphanedReplica(s *skiff.Stats) bool {
 // memberProblems is nodeProblems, with what the leader knows about the member.
 func memberProblems(p skiff.MemberStatus) []string {
 	lines := nodeProblems(p.Stats)
-	if p.Stalled && !diskHangs(p.Stats) {
+	switch {
+	case diskHangs(p.Stats): // nodeProblems has the cause
+	case receivesSnapshot(p.Stats) && p.Voter:
+		lines = append(lines, p.Address+": it is receiving a snapshot, and cannot help to commit until that is complete")
+	case isStalled(p):
 		lines = append(lines, p.Address+": it is stalled: it answers heartbeats, but stores no log entries; "+
 			"check its disk, and the MTU of the network between it and the leader")
 	}
 	return lines
+}
+
+// isStalled is [skiff.MemberStatus.Stalled], except while the member imports a snapshot. That can
+// take minutes after the last byte has arrived.
+func isStalled(p skiff.MemberStatus) bool {
+	return p.Stalled && (diskHangs(p.Stats) || !receivesSnapshot(p.Stats))
+}
+
+// receivesSnapshot reports whether data of a snapshot transfer has arrived at a node. s may be nil.
+func receivesSnapshot(s *skiff.Stats) bool {
+	hasArrived := func(t skiff.SnapshotTransfer) bool { return t.Receiving && t.Bytes > 0 }
+	return s != nil && slices.ContainsFunc(s.SnapshotTransfers, hasArrived)
 }
 
 // diskHangs reports whether a node is not ready because of a hung disk. s may be nil.
@@ -97,10 +113,11 @@ func readOnly(peers []skiff.MemberStatus) bool {
 	return full > 0 && up-full <= all/2
 }
 
-// fullVoters counts the voters whose free disk space is below their reserve.
+// fullVoters counts the voters whose free disk space is below their reserve. It omits those that
+// availableVoters does not count either, or they would be subtracted twice.
 func fullVoters(peers []skiff.MemberStatus) (full int) {
 	for _, p := range peers {
-		if p.Voter && diskFull(p.Stats) {
+		if p.Voter && diskFull(p.Stats) && !p.Stalled && !receivesSnapshot(p.Stats) {
 			full++
 		}
 	}

@@ -51,6 +51,7 @@ func TestFaultTolerance(t *testing.T) {
 			"warning: the cluster is read-only, because too many disks are full (voters available: 2 of 3)",
 		},
 		{"a stalled voter, and a leader that does not count", peers{leader(1, 0), up, stalled(up)}, none + "(voters available: 2 of 3)"},
+		{"a stalled voter with a full disk", peers{leader(1, 2), up, stalled(full)}, none + "(voters available: 2 of 3)"},
 		{
 			"a stalled leader", peers{stalled(leader(1, 0)), up, up},
 			"warning: no leader (voters available: 2 of 3); if that lasts, the logs of the nodes say why",
@@ -89,6 +90,19 @@ func TestStalledMemberIsShown(t *testing.T) {
 	printPeerNotes(&notes, []skiff.MemberStatus{{Address: "a", Stalled: true}})
 	if got, want := notes.String(), "a: it is stalled"; !strings.HasPrefix(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// A voter that receives a snapshot lowers the fault tolerance, so the notes must name it. The import
+// can take minutes without an acknowledgment, which is no fault of its disk or network.
+func TestVoterThatReceivesASnapshotIsShown(t *testing.T) {
+	t.Parallel()
+	stats := &skiff.Stats{SnapshotTransfers: []skiff.SnapshotTransfer{{Receiving: true, Bytes: 1}}}
+	for _, stalled := range []bool{false, true} {
+		got := memberProblems(skiff.MemberStatus{Address: "a", Voter: true, Stalled: stalled, Stats: stats})
+		if want := "a: it is receiving a snapshot"; len(got) != 1 || !strings.HasPrefix(got[0], want) {
+			t.Errorf("stalled %t: got %q, want only %q", stalled, got, want)
+		}
 	}
 }
 

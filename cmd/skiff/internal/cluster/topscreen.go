@@ -225,7 +225,7 @@ func redrawInPlace(table string, rows []TopRow) string {
 // member.
 func rowColour(r TopRow) string {
 	switch {
-	case r.Stalled:
+	case isStalled(r.MemberStatus):
 		return red
 	case r.Role == skiff.StateLeader:
 		return green
