@@ -5,8 +5,9 @@
 #
 # It replaces the pods that do not run the current template, one at a time. It deletes a pod only
 # while every other member of the Skiff cluster is reachable and in sync, including members that
-# have no pod. It ignores read replicas outside the StatefulSet. It reports what it is waiting for,
-# and has no timeout. It is safe to interrupt and to rerun.
+# have no pod. It also waits while writes would depend on a voter with a full disk. It ignores read
+# replicas outside the StatefulSet. It reports what it is waiting for, and has no timeout. It is safe
+# to interrupt and to rerun.
 set -eu
 
 set_format='{.spec.replicas} {.metadata.generation} {.status.observedGeneration} {.status.updateRevision}'
@@ -56,7 +57,7 @@ END
   [ "$target" != skiff-0 ] || [ "$replicas" = 1 ] || via=skiff-1
 }
 
-# check_members asks the cluster itself, and sets voters. The Ready condition is not enough: it
+# check_members asks the cluster, and sets peers and voters. The Ready condition is not enough: it
 # lags by up to three probes, and a member keeps its vote when its pod is gone.
 check_members() {
   # kubectl can deliver standard error in the middle of a row, which would hide that member.
@@ -82,7 +83,13 @@ check_members() {
 # check_disks waits if writes would depend on a voter with a full disk, which is ready and in sync.
 # It does not hold up a cluster that is read-only already.
 check_disks() {
-  notes=$(kubectl "$@" exec "$via" -- skiff peers -o table 2>&1 >/dev/null || true)
+  # No quorum depends on a target that is down, or has no vote.
+  echo "$peers" | grep -Eq "^[^ ]*/$target\.skiff/[^ ]* +(leader|follower|candidate|weakened) +voter" || return 0
+
+  if ! notes=$(kubectl "$@" exec "$via" -- skiff peers -o table 2>&1 >/dev/null); then
+    reason="the state of the disks from $via: $(echo "$notes" | head -n 1)"
+    return
+  fi
   full=$(echo "$notes" | awk '/: its disk is full/ { printf " %s", substr($1, 1, length($1) - 1) }')
   case $full in */"$target".skiff/*) return ;; esac
   case $notes in *'cannot survive another failure'*'with a full disk'*)

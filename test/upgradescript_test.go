@@ -102,6 +102,7 @@ func TestUpgradeScript(t *testing.T) {
 		pods             []podStatus
 		behind           string // the member that is not in sync, besides those without a pod
 		full             string // the member whose disk is full
+		notesFail        bool   // the second "skiff peers" of each round fails
 		unobserved       bool
 
 		deleted []int
@@ -152,6 +153,29 @@ func TestUpgradeScript(t *testing.T) {
 			deleted:  []int{2},
 			says:     "waiting for free disk space on /dns/skiff-2.skiff/tcp/9490,",
 		},
+		"a voter has a full disk, and the outdated pod has no vote": {
+			replicas: 4,
+			voters:   3,
+			pods:     []podStatus{current, current, current, old},
+			full:     "skiff-2",
+			deleted:  []int{3},
+			says:     "all 4 pods run the current template",
+		},
+		"a voter has a full disk, and the outdated pod is down": {
+			replicas: 5,
+			voters:   5,
+			pods:     []podStatus{current, current, current, current, {outdated: true}},
+			full:     "skiff-2",
+			deleted:  []int{4},
+			says:     "all 5 pods run the current template",
+		},
+		"the disks cannot be checked": {
+			replicas:  3,
+			voters:    3,
+			pods:      []podStatus{old, old, old},
+			notesFail: true,
+			says:      "waiting for the state of the disks",
+		},
 		"an apply is removing two pods": {
 			replicas: 3,
 			voters:   5,
@@ -188,7 +212,7 @@ func TestUpgradeScript(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var deleted []int
-			sleeps := 0
+			sleeps, lists := 0, 0
 			k := kubernetes{
 				replicas:   test.replicas,
 				unobserved: test.unobserved,
@@ -196,6 +220,13 @@ func TestUpgradeScript(t *testing.T) {
 				delete:     func(pod int) { deleted, test.pods[pod] = append(deleted, pod), current },
 				sleep:      func() bool { sleeps++; return sleeps < 3 },
 				exec: func(_ int, args ...string) (string, error) {
+					if args[0] == "peers" {
+						lists++
+					}
+					if test.notesFail && args[0] == "peers" && lists%2 == 0 {
+						return "NOTESskiff: timeout\n", errors.New("exit status 6")
+					}
+
 					output, err := fakeSkiff(test.voters, test.pods, test.behind, args)
 					if test.full != "" && args[0] == "peers" {
 						output += "NOTES/dns/" + test.full + ".skiff/tcp/9490: its disk is full: 1.0 MiB are free\n" +
@@ -219,7 +250,11 @@ func fakeSkiff(voters int, pods []podStatus, behind string, args []string) (stri
 	for i := range voters {
 		name := fmt.Sprint("skiff-", i)
 		address := "/dns/" + name + ".skiff/tcp/9490"
-		table += address + " follower voter\n"
+		role := "unreachable"
+		if i < len(pods) && pods[i].ready {
+			role = "follower"
+		}
+		table += address + " " + role + " voter\n"
 		if slices.Equal(args, []string{"wait", address}) && i < len(pods) && pods[i].ready && name != behind {
 			return "", nil
 		}
