@@ -251,12 +251,7 @@ const watchChanges = `const loading = setInterval(async () => {
 // the quorum counter shows the voters that the leader reaches now.
 func TestMembersChangeInBrowser(t *testing.T) {
 	testmode.OnlyFull(t)
-	v := newView(three(), nil, newHistory(), nil)
-	mux := http.NewServeMux()
-	mux.HandleFunc("/state", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, v) })
-	mux.Handle("/", pageHandler(nil))
-
-	says := openPage(t, mux, watchChanges)
+	says := openPage(t, pageOf(newView(three(), nil, newHistory(), nil)), watchChanges)
 	says("follower,leader,follower; filled 3")
 	says("follower,leader,follower; filled 2")
 }
@@ -270,6 +265,64 @@ func TestRefusedPollInBrowser(t *testing.T) {
 
 	const watchCause = `setInterval(() => fetch("said", { method: "POST", body: document.title.split(": ").at(-1) }), 100);`
 	openPage(t, mux, watchCause)("HTTP status 403.")
+}
+
+// watchSelection selects a commit index in the table. It then shows a view with other indices and a
+// new first row, and reports the selection and the column. It does so again without the selection.
+const watchSelection = `const loading = setInterval(async () => {
+  if (!v) return;
+  clearInterval(loading);
+  receive = () => {}; // only this script changes the view
+  const column = v.Table[0].indexOf("commit index");
+  const cells = () => [...document.querySelectorAll("tbody tr")].map(tr => tr.cells[column]);
+  const report = () => fetch("said", { method: "POST", body: getSelection() + "; " + cells().map(e => e.textContent).join(" ") });
+
+  $("all").open = true;
+  getSelection().selectAllChildren(cells()[1]);
+  const next = structuredClone(v);
+  next.Table.splice(1, 0, ["new", ...next.Table[1].slice(1)]);
+  next.Table.slice(1).forEach(row => row[column] = "9");
+  show(next);
+  await report();
+
+  getSelection().removeAllRanges();
+  next.Table.splice(2, 1);
+  show(next);
+  await report();
+}, 100);`
+
+// A selected cell keeps its text, and all others are updated.
+func TestSelectionSurvivesInBrowser(t *testing.T) {
+	testmode.OnlyFull(t)
+	says := openPage(t, pageOf(newView(three(), nil, newHistory(), nil)), watchSelection)
+	says("48,211,904; 9 9 48,211,904 9")
+	says("; 9 9 9")
+}
+
+// watchDetails reports the title, the folded members, the errors, and the chart of failed writes.
+const watchDetails = `setInterval(() => {
+  const texts = query => [...document.querySelectorAll(query)].map(e => e.textContent).join("");
+  const bars = document.querySelector(".failures")?.getAttribute("d").match(/M/g)?.length;
+  const details = [document.title.split(":")[0], texts("#folded"), texts(".error"), texts(".failed"), bars + " bars"];
+  fetch("said", { method: "POST", body: details.join("; ") });
+}, 100);`
+
+func TestDetailsInBrowser(t *testing.T) {
+	testmode.OnlyFull(t)
+	s := withPods(28).kill(3, 3)
+	s.self.Address += "/http-path/orders"
+	s.members[0].writesFail = true
+
+	says := openPage(t, pageOf(newView(s, nil, exampleHistory(s), nil)), watchDetails)
+	says("! Skiff orders; 27 read replicas in sync; connection refused; 400 failed; 31 bars")
+}
+
+// pageOf returns a page whose view never changes.
+func pageOf(v *view) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("/state", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, v) })
+	mux.Handle("/", pageHandler(nil))
+	return mux
 }
 
 // watchNames lays the members out in many widths, and reports those in which a name takes two lines.
@@ -289,11 +342,10 @@ const watchNames = `const loading = setInterval(() => {
 func TestAddressesStayOnOneLineInBrowser(t *testing.T) {
 	testmode.OnlyFull(t)
 	s := withPods(12)
-	v := newView(s, nil, exampleHistory(s), nil)
-	mux := http.NewServeMux()
-	mux.HandleFunc("/state", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, v) })
-	mux.Handle("/", pageHandler(nil))
-	openPage(t, mux, watchNames)("15 names, broken at []")
+	for i := range s.members {
+		s.members[i].Voter = true // so that none is folded
+	}
+	openPage(t, pageOf(newView(s, nil, exampleHistory(s), nil)), watchNames)("15 names, broken at []")
 }
 
 // picture takes a screenshot of a page after a delay.
@@ -389,7 +441,8 @@ func TestPictures(t *testing.T) {
 			file := filepath.Join(*picturesIn, strings.ReplaceAll(e.name, " ", "-"))
 			picture(t, server(), 1280, 900, "light", 2*time.Second, file+"-wide.png")
 			picture(t, server(), 1280, 900, "dark", 2*time.Second, file+"-dark.png")
-			picture(t, server(), 390, 1100, "light", 2*time.Second, file+"-narrow.png")
+			picture(t, server(), 360, 1300, "light", 2*time.Second, file+"-narrow.png")
+			picture(t, server(), 360, 1300, "dark", 2*time.Second, file+"-narrow-dark.png")
 		})
 	}
 }

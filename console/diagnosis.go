@@ -64,7 +64,7 @@ func (s *situation) diagnoseOwnNode() diagnosis {
 	case s.self.State == skiff.StateRemoved:
 		return diagnosis{signWarn, "This node was removed from the cluster.", s.stopReason, noCommand}
 	case s.self.State == skiff.StateStopped:
-		return diagnosis{signWait, "This node is not running.", "It is starting or stopping.", noCommand}
+		return s.diagnoseStoppedNode()
 	case s.receivesFirstCopy():
 		return diagnosis{signWait, "This node is receiving its first copy of the data.",
 			sentence(s.self.WaitingFor), noCommand}
@@ -76,6 +76,23 @@ func (s *situation) diagnoseOwnNode() diagnosis {
 		return diagnosis{signWait, "This node has not joined a cluster yet.", sentence(s.self.WaitingFor), noCommand}
 	}
 	return diagnosis{}
+}
+
+// diagnoseStoppedNode is for the page's node before the end of its start, and after its stop.
+func (s *situation) diagnoseStoppedNode() diagnosis {
+	isStarting := s.stopReason == ""
+	damage := sentence(withoutKeys(s.self.Damage))
+	switch {
+	case isStarting && damage != "":
+		return diagnosis{signWait, "This node is repairing its corrupt state.",
+			"It copies the state from another member. A restart would begin that copy again. " + damage, noCommand}
+	case isStarting:
+		return diagnosis{signWait, "This node is starting.", "It opens its data directory.", noCommand}
+	case damage != "": // "skiff serve" shows the stopped node until the next one has started
+		return diagnosis{signWait, "This node has stopped to repair its corrupt state.",
+			"Its next start copies the state from another member, which may be under way. " + damage, noCommand}
+	}
+	return diagnosis{signWait, "This node is not running.", "It is stopping, or waits for its restart.", noCommand}
 }
 
 // receivesFirstCopy reports whether the page's node is catching up, and has not reached its own
@@ -308,7 +325,7 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 	// These respond, but have stopped themselves.
 	failed := slices.DeleteFunc(slices.Clone(lost), func(m *member) bool { return !m.Connected || m.Error == "" })
 	for _, m := range failed[:min(len(failed), maxNames)] {
-		d.Todo += fmt.Sprintf(" %s reports: %s.", m.shortName(), m.Error)
+		d.Todo += fmt.Sprintf(" %s reports: %s.", m.shortName(), m.errorText())
 	}
 	if i := slices.IndexFunc(lost, func(m *member) bool { return s.downFor(m) >= replaceAfter }); i >= 0 {
 		d.Todo += fmt.Sprintf(" If %s is permanently lost, start a new node with --await-join. "+

@@ -106,6 +106,11 @@ func (s *situation) with(change func(*situation)) *situation {
 
 func three() *situation { return example("db-1.example", "db-2.example", "db-3.example") }
 
+// stopped returns the stats of a node that is not running.
+func stopped(damage string) skiff.Stats {
+	return skiff.Stats{Address: "/dns/db-1.example/tcp/9490", State: skiff.StateStopped, Damage: damage, Version: skiff.Version}
+}
+
 func nine() *situation {
 	var names []string
 	for _, zone := range []string{"a", "b", "c"} {
@@ -399,6 +404,29 @@ var examples = []struct {
 		signBad, "The TLS certificate has expired on db-1.",
 		"Open connections still work, but new ones fail. Replace the files; a node reloads them without a restart.", "",
 	}},
+	{"starting", func() *situation { return &situation{now: noon, self: stopped("")} }, diagnosis{
+		signWait, "This node is starting.", "It opens its data directory.", "",
+	}},
+	{"repairing", func() *situation { return &situation{now: noon, self: stopped("bad checksum")} }, diagnosis{
+		signWait, "This node is repairing its corrupt state.",
+		"It copies the state from another member. A restart would begin that copy again. Bad checksum.", "",
+	}},
+	{"stopped for a repair", func() *situation {
+		return &situation{now: noon, self: stopped("bad checksum"), stopReason: "not running"}
+	}, diagnosis{
+		signWait, "This node has stopped to repair its corrupt state.",
+		"Its next start copies the state from another member, which may be under way. Bad checksum.", "",
+	}},
+	{"thirty replicas", func() *situation {
+		return withPods(30).kill(3, 7).with(func(s *situation) {
+			s.members[7].Error = "unreachable: the node is unresponsive: it may be frozen, overloaded or partitioned"
+			s.members[8].Lag, s.members[9].Standby, s.members[0].Version = 5000, true, "0.18.0"
+		})
+	}, diagnosis{
+		signWarn, "1 of 33 members down: 127.0.2.14 unreachable since 14:10.",
+		"Writes continue, with skiff-1.skiff as the leader. " + survivesOne + replacedReplica,
+		"skiff placement set --remove-after 2m",
+	}},
 	{"one member", func() *situation { return example("db-1.example") }, diagnosis{
 		signWarn, "No fault tolerance: db-1 is the only voter.",
 		"It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS",
@@ -465,14 +493,23 @@ func exampleHistory(s *situation) *history {
 		x := float64(i)
 		noise := math.Sin(x*1.3) + math.Sin(x*0.71) + math.Sin(x*2.9)
 		h.samples = append(h.samples, sample{
-			noon.Unix() - 600 + 3*int64(i),
-			300 + 40*math.Sin(x/17),
-			i < 80,
-			1240 + 160*math.Sin(x/17) + 30*noise,
-			8600 + 2400*math.Sin(x/31+2),
-			1 + 0.1*noise,
-			4 + noise,
+			At:      noon.Unix() - 600 + 3*int64(i),
+			Commits: 300 + 40*math.Sin(x/17),
+			Local:   i < 80,
+			Writes:  1240 + 160*math.Sin(x/17) + 30*noise,
+			Reads:   8600 + 2400*math.Sin(x/31+2),
+			P50:     1 + 0.1*noise,
+			P99:     4 + noise,
 		})
+	}
+	if s.failingWritesText() != "" {
+		for i := 170; i < maxSamples; i++ {
+			h.samples[i].Failed = 400 + 20*float64(i%5)
+			h.addWarning(time.Unix(h.samples[i].At, 0).UTC(), "this leader commits nothing")
+		}
+	}
+	if len(s.members) == 0 {
+		return h
 	}
 
 	last := s.members[len(s.members)-1].Address

@@ -3,6 +3,7 @@ package console
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"sync"
 	"time"
 
@@ -38,6 +39,10 @@ type note struct {
 	Sign string // the icon, such as signOK
 	Peer string `json:"-"` // address of the member concerned, or ""
 	Text string
+
+	// A repeated warning is one note, with the time and the text of its latest occurrence.
+	count   int       // 0 for other events
+	firstAt time.Time // of its first occurrence
 }
 
 // sample holds the rates per second since the previous sample, and the latencies of the last
@@ -47,6 +52,7 @@ type sample struct {
 	Commits float64 `json:"c"`           // log entries committed by the cluster
 	Local   bool    `json:"l,omitempty"` // the fields below cover only the page's node
 	Writes  float64 `json:"w"`
+	Failed  float64 `json:"f"` // failed writes
 	Reads   float64 `json:"r"`
 	P50     float64 `json:"a"` // write latency in ms; 0 without writes
 	P99     float64 `json:"b"`
@@ -112,7 +118,7 @@ func (h *history) onEvent(e skiff.Event) {
 	case skiff.Repaired:
 		h.addNote(at, signOK, e.Node, "was repaired from "+hostPort(e.Source))
 	case skiff.Warning:
-		h.addNote(at, signWarn, "", withoutKeys(e.Err.Error()))
+		h.addWarning(at, withoutKeys(e.Err.Error()))
 	}
 }
 
@@ -184,8 +190,31 @@ func (h *history) onReachable(peer string, at time.Time) {
 
 // addNote appends an entry to the event list, which keeps the latest maxNotes.
 func (h *history) addNote(at time.Time, sign, peer, text string) {
-	h.notes = append(h.notes, note{at.Unix(), sign, peer, text})
+	h.appendNote(note{At: at.Unix(), Sign: sign, Peer: peer, Text: text})
+}
+
+func (h *history) appendNote(n note) {
+	h.notes = append(h.notes, n)
 	h.notes = h.notes[max(0, len(h.notes)-maxNotes):]
+}
+
+// measurement matches a number that is a word of its own, such as " 120 " or " 1m2.5s,". It does not
+// match a part of an address.
+var measurement = regexp.MustCompile(`[ (]\d+(\.\d+)?([a-zµ%][\w.]*)?([ ,;:)]|$)`)
+
+// addWarning adds a warning to the event list. It replaces an earlier one that differs only in its
+// measurements, so that repetitions do not push their cause out of the list.
+func (h *history) addWarning(at time.Time, text string) {
+	warning := note{At: at.Unix(), Sign: signWarn, Text: text, count: 1, firstAt: at}
+
+	pattern := measurement.ReplaceAllString(text, " ")
+	isEarlier := func(n note) bool { return n.count > 0 && measurement.ReplaceAllString(n.Text, " ") == pattern }
+	if i := slices.IndexFunc(h.notes, isEarlier); i >= 0 {
+		warning.count += h.notes[i].count
+		warning.firstAt = h.notes[i].firstAt
+		h.notes = slices.Delete(h.notes, i, i+1)
+	}
+	h.appendNote(warning)
 }
 
 // noteLeaderless adds a note when there has been no leader for longer than a normal election, and another
@@ -218,6 +247,7 @@ func (h *history) addSample(now time.Time, s skiff.Stats) {
 		Commits: commitRate(h.lastStats, s),
 		Local:   !polled && len(s.Peers) > 1, // the other members' load is missing
 		Writes:  total.writes,
+		Failed:  total.failedWrites,
 		Reads:   total.reads,
 		P50:     ms(total.p50),
 		P99:     ms(total.p99),

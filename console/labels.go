@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
 // roleAndState returns the two labels that are shown below a member.
@@ -133,12 +135,35 @@ func (s *situation) raftMetrics() [][2]string {
 		term = leader.Stats.Term // a partitioned candidate can have a higher one
 	}
 
-	return [][2]string{
+	figures := [][2]string{
 		{"Term", formatCount(term)},
 		{"Commit index", formatCount(commit)},
 		{"Quorum needs", fmt.Sprintf("%d of %d", s.majority(), len(s.voters()))},
 		{"Failures tolerated", formatCount(max(s.tolerance(), 0))},
 	}
+	if versions := versionsOf(running); len(versions) > 1 {
+		figures = append(figures, [2]string{"Mixed versions", joinNames(versions, "and")})
+	}
+	return figures
+}
+
+// versionsOf returns the distinct versions of members. Shorter ones come first, so 0.9.0 precedes 0.10.0.
+func versionsOf(members []*member) (versions []string) {
+	for _, m := range members {
+		versions = append(versions, m.Version)
+	}
+	slices.SortFunc(versions, func(a, b string) int { return cmp.Or(len(a)-len(b), strings.Compare(a, b)) })
+	return slices.Compact(versions)
+}
+
+// errorText returns why a member did not report its status, or "". It omits what the page shows
+// beside it. For example, "unreachable: ADDRESS: dial ADDRESS: connection refused" becomes
+// "connection refused".
+func (m *member) errorText() string {
+	text := strings.TrimPrefix(m.Error, errs.ErrUnreachable.Error()+": ")
+	text = strings.TrimPrefix(text, m.Address+": ")
+	text = strings.TrimPrefix(text, "dial "+m.Address+": ")
+	return withoutKeys(text)
 }
 
 // memberTable returns the member table: a header row, and then a row for each member. loads holds
@@ -146,7 +171,7 @@ func (s *situation) raftMetrics() [][2]string {
 func (s *situation) memberTable(loads map[string]load) [][]string {
 	rows := [][]string{{
 		"address", "role", "state", "zone", "term", "commit index", "lag",
-		"latency", "writes/s", "reads/s", "disk free", "version", "tags",
+		"latency", "writes/s", "reads/s", "disk free", "uptime", "version", "tags", "error",
 	}}
 	for i := range s.members {
 		m := &s.members[i]
@@ -155,13 +180,14 @@ func (s *situation) memberTable(loads map[string]load) [][]string {
 		if m.isRunning() {
 			row = append(row, m.cells(loads[m.Address])...)
 		}
-		emptyCells := make([]string, len(rows[0])-len(row))
-		rows = append(rows, append(row, emptyCells...))
+		row = append(row, make([]string, len(rows[0])-len(row))...)
+		row[len(row)-1] = m.errorText()
+		rows = append(rows, row)
 	}
 	return rows
 }
 
-// cells returns the member table's columns from "term" on, which only a reachable member has.
+// cells returns the member table's columns from "term" to "tags", which only a reachable member has.
 func (m *member) cells(l load) []string {
 	var lag, free string
 	if m.Lag >= 0 {
@@ -181,8 +207,22 @@ func (m *member) cells(l load) []string {
 		formatCount(m.Stats.Term), formatCount(m.Stats.CommitIndex), lag,
 		formatMilliseconds(m.minLatency.Round(100 * time.Microsecond)),
 		formatCount(int64(math.Round(l.writes))), formatCount(int64(math.Round(l.reads))),
-		free, m.Version, strings.Join(tags, ", "),
+		free, formatUptime(m.Stats.Uptime), m.Version, strings.Join(tags, ", "),
 	}
+}
+
+// formatUptime formats a duration in one unit, rounded down, such as "47 h".
+func formatUptime(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%d s", d/time.Second)
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%d min", d/time.Minute)
+	case d < 2*day:
+		return fmt.Sprintf("%d h", d/time.Hour)
+	}
+	return fmt.Sprintf("%d d", d/day)
 }
 
 func formatMilliseconds(d time.Duration) string {

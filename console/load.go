@@ -14,6 +14,7 @@ const maxPollGap = 10 * time.Second
 // cluster's.
 type load struct {
 	writes, reads float64       // per second
+	failedWrites  float64       // per second; they do not count in writes
 	p50, p99      time.Duration // write latency in the last minute; the highest among the nodes
 }
 
@@ -25,12 +26,16 @@ func loadOf(before, now skiff.Stats) load {
 		return load{}
 	}
 	return load{
-		writes: increase(before.Writes.OK, now.Writes.OK) / seconds,
-		reads:  increase(before.Reads.Total().OK, now.Reads.Total().OK) / seconds,
-		p50:    now.Writes.Latency.P50,
-		p99:    now.Writes.Latency.P99,
+		writes:       increase(before.Writes.OK, now.Writes.OK) / seconds,
+		reads:        increase(before.Reads.Total().OK, now.Reads.Total().OK) / seconds,
+		failedWrites: increase(failures(before.Writes), failures(now.Writes)) / seconds,
+		p50:          now.Writes.Latency.P50,
+		p99:          now.Writes.Latency.P99,
 	}
 }
+
+// failures returns the number of failed writes. A conflict is a result, and no failure.
+func failures(w skiff.WriteStats) uint64 { return w.NotApplied + w.Unknown }
 
 // commitRate returns the log entries per second that the cluster has committed between two reports
 // of any one member.
@@ -47,7 +52,21 @@ func increase(before, now uint64) float64 { return float64(now - min(before, now
 
 // plus returns the load of both. Quantiles cannot be added, so it keeps the worse ones.
 func (l load) plus(other load) load {
-	return load{l.writes + other.writes, l.reads + other.reads, max(l.p50, other.p50), max(l.p99, other.p99)}
+	return load{
+		writes:       l.writes + other.writes,
+		reads:        l.reads + other.reads,
+		failedWrites: l.failedWrites + other.failedWrites,
+		p50:          max(l.p50, other.p50),
+		p99:          max(l.p99, other.p99),
+	}
+}
+
+// times returns the load with its rates multiplied by a factor.
+func (l load) times(factor float64) load {
+	l.writes *= factor
+	l.reads *= factor
+	l.failedWrites *= factor
+	return l
 }
 
 // failureWindow counts a member's failed writes in consecutive periods.
@@ -66,7 +85,7 @@ func (w *failureWindow) update(writes skiff.WriteStats, now time.Time) (failing 
 		return w.failing
 	}
 
-	failed := increase(w.before.NotApplied+w.before.Unknown, writes.NotApplied+writes.Unknown)
+	failed := increase(failures(w.before), failures(writes))
 	total := failed + increase(w.before.OK+w.before.Conflict, writes.OK+writes.Conflict)
 	isRecent := age < period+maxPollGap // otherwise no page was open
 	*w = failureWindow{start: now, before: writes, failing: isRecent && failed >= 5 && failed > total/20}
@@ -90,7 +109,7 @@ func (p *peerLoad) add(l load, previous, now time.Time) {
 	}
 	seconds := now.Sub(previous).Seconds()
 	// Turn the write and read rates into counts, so that take can average them over time.
-	p.sum = p.sum.plus(load{l.writes * seconds, l.reads * seconds, l.p50, l.p99})
+	p.sum = p.sum.plus(l.times(seconds))
 	p.seconds += seconds
 	p.polledAt = now
 }
@@ -100,7 +119,7 @@ func (p *peerLoad) add(l load, previous, now time.Time) {
 // average.
 func (p *peerLoad) take(now time.Time) (l load, known bool) {
 	if p.seconds > 0 {
-		p.average = load{p.sum.writes / p.seconds, p.sum.reads / p.seconds, p.sum.p50, p.sum.p99}
+		p.average = p.sum.times(1 / p.seconds)
 		p.sum = load{}
 		p.seconds = 0
 	}

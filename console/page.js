@@ -159,6 +159,10 @@ function drawCurve(out, data, x, y0, top, key, local) { // local selects the sam
   if (!local) out.append(dr("path", { d: area, fill: "var(--wash)", opacity: .5 }));
   out.append(dr("path", { d: line, fill: "none", stroke: local ? "var(--soft)" : "var(--water)", "stroke-width": local ? 1 : 1.5, "stroke-dasharray": local ? "3 2" : "none", "stroke-linejoin": "round" }));
 }
+function drawFailures(out, data, x, y0, top) { // one bar for each sample; even a few failures get 2 px
+  const bars = data.filter(d => d.f > 0).map(d => `M${x(d.t).toFixed(1)} ${y0}v${-Math.max(2, d.f / top * H).toFixed(1)}`);
+  out.append(dr("path", { class: "failures", d: bars.join(""), stroke: "var(--bad)", "stroke-width": 2 }));
+}
 function drawEvents(out, x, rows) { // icons keep their time position; nearby icons are stacked, the latest on top
   const taken = Array(lanes).fill(Infinity);
   for (const e of (v.Notes || []).filter(e => e.At > v.Now - 600).reverse()) {
@@ -179,12 +183,15 @@ function drawCurves() {
     ["Reads/s", at && scoped(num(at.r)), "r"],
     ["Write latency", at && scoped(at.a ? `p50 ${ms(at.a)}, p99 ${ms(at.b)}` : "no writes"), "b", "a"],
   ];
-  const end = rows.length * step;
+  const end = rows.length * step, failed = key => key === "w" && at?.f > 0 ? num(at.f) + " failed" : "";
   drawEvents(out, x, rows);
   rows.forEach(([name, value, ...keys], r) => {
-    const y0 = r * step + 22 + H, most = Math.max(0, ...data.map(d => d[keys[0]])), top = Math.max(1, most) * 1.08;
+    const y0 = r * step + 22 + H, writes = keys[0] === "w";
+    const most = Math.max(0, ...data.map(d => Math.max(d[keys[0]], writes ? d.f : 0))), top = Math.max(1, most) * 1.08;
     for (const key of keys) for (const local of [false, true]) drawCurve(out, data, x, y0, top, key, local);
-    out.append(dr("path", { d: `M0 ${y0}H${W}`, stroke: "var(--line)" }), dr("text", { y: r * step + 14 }, dr("tspan", { text: name + "  " }), dr("tspan", { class: "value", text: value ?? "not measured", dx: 6 })));
+    out.append(dr("path", { d: `M0 ${y0}H${W}`, stroke: "var(--line)" }), dr("text", { y: r * step + 14 }, dr("tspan", { text: name + "  " }),
+      dr("tspan", { class: "value", text: value ?? "not measured", dx: 6 }), dr("tspan", { class: "failed", text: failed(keys[0]), dx: 8 })));
+    if (writes) drawFailures(out, data, x, y0, top);
     if (W > 500 && most) out.append(dr("text", { x: W, y: r * step + 14, "text-anchor": "end", text: "max " + num(most) + (keys[1] ? " ms" : "") }));
   });
   for (let t = Math.ceil((v.Now - 590) / 120) * 120; x(t) < W - 50; t += 120) out.append(dr("text", { x: x(t), y: end + 12, "text-anchor": "middle", text: clock(t) }));
@@ -194,19 +201,19 @@ function drawCurves() {
   $("local").hidden = !data.some(d => d.l);
   $("curves").replaceChildren(out);
   $("curves").setAttribute("aria-valuenow", 200 - Math.round((cursor || 0) / 3));
-  $("curves").setAttribute("aria-valuetext", `${clock(v.Now - (cursor || 0))}: ` + rows.map(r => r[0] + " " + (r[1] ?? "not measured")).join(", "));
+  $("curves").setAttribute("aria-valuetext", `${clock(v.Now - (cursor || 0))}: ` + rows.map(r => `${r[0]} ${r[1] ?? "not measured"} ${failed(r[2])}`.trim()).join(", "));
 }
 function point(seconds) { cursor = seconds == null ? null : Math.max(0, Math.min(600, seconds)); if (v && !v.Playground) drawCurves(); }
 
 // ---- Everything else, once a second ----
 let said = "";
 function say(sign_, head, todo, command) {
-  const text = sign_ + head + todo + command;
+  const name = v?.Group ? "Skiff " + v.Group : "Skiff", text = name + sign_ + head + todo + command;
   if (text === said) return; // screen readers announce each change
   said = text;
   $("answer").replaceChildren(sign(sign_, 32), el("h1", {}, ...head.split(/ (?!\d)/).flatMap(w => [el("span", { class: "word", text: w }), " "])),
     el("div", {}, el("p", { text: todo }), ...command ? [el("code", { text: command })] : []));
-  document.title = (sign_ === "ok" ? "" : "! ") + "Skiff: " + head;
+  document.title = (sign_ === "ok" ? "" : "! ") + name + ": " + head;
 }
 function show(next) {
   const old = v;
@@ -221,12 +228,12 @@ function show(next) {
   if (JSON.stringify(old?.Members.map(m => [m.Title, m.Zone])) !== JSON.stringify(v.Members.map(m => [m.Title, m.Zone]))) build();
   v.Members.forEach((m, i) => {
     const p = parts[i];
-    set(p.role, m.Role); set(p.state, m.State);
+    set(p.role, m.Role); set(p.state, m.State); set(p.error, m.Error);
     p.li.className = "member" + (i === v.Leader ? " leads" : "") + (m.Runs ? "" : " down") + (m.Slow ? " slow" : "");
     if (p.button) { set(p.button, m.Runs ? "Stop" : "Start"); p.button.setAttribute("aria-label", p.button.textContent + " " + m.Name[1]); }
   });
   follow(old);
-  set($("caption"), v.Caption); set($("hint"), performance.now() < failure[1] ? failure[0] : v.Hint);
+  set($("folded"), v.Folded); set($("caption"), v.Caption); set($("hint"), performance.now() < failure[1] ? failure[0] : v.Hint);
   drawStill(); drawCount();
   if (!v.Playground) drawCurves();
   $("events").parentElement.hidden = !v.Notes;
@@ -236,10 +243,23 @@ function show(next) {
     li.onpointerleave = () => point(null);
     return li;
   }));
-  swap($("table"), ...v.Table.slice(0, 1).map(row => el("thead", {}, el("tr", {}, ...row.map(text => el("th", { text }))))),
-    el("tbody", {}, ...v.Table.slice(1).map(row => el("tr", {}, ...row.map(text => el("td", { text: text || "–" }))))));
+  drawTable(v.Table);
   drawDisk(v.Disk);
   swap($("also"), ...v.Also ? [el("h2", { text: "Features in use" }), ...v.Also.map(([what, how]) => el("p", {}, what + " ", el("span", { class: "state", text: how })))] : []);
+}
+function drawTable([headings, ...rows]) { // a selection is lost if its elements are replaced or moved, or its text is set
+  swap($("headings"), el("tr", {}, ...headings.map(text => el("th", { text }))));
+  const body = $("rows"), selection = getSelection(), addresses = new Set(rows.map(row => row[0]));
+  const old = new Map([...body.rows].map(tr => [tr.cells[0].textContent, tr]));
+  for (const [address, tr] of old) if (!addresses.has(address)) tr.remove();
+  rows.forEach((row, i) => {
+    const tr = old.get(row[0]) ?? el("tr");
+    if (body.rows[i] !== tr) body.insertBefore(tr, body.rows[i] ?? null);
+    row.forEach((text, k) => {
+      const cell = tr.cells[k] ?? tr.insertCell(), selected = cell.firstChild && !selection.isCollapsed && selection.containsNode(cell.firstChild, true);
+      if (!selected) set(cell, text || "–");
+    });
+  });
 }
 function drawDisk(d) { // the whole bar is the disk; log, state and other files fill it from the left
   if (!d) return swap($("disk"));
@@ -262,8 +282,8 @@ function build() { // called when the members or the window change
   document.querySelectorAll(".cut").forEach(b => b.remove());
   flights = []; // they refer to the members by their positions
   parts = v.Members.map((m, i) => {
-    const p = { i, spot: el("span", { class: "spot" }), role: el("p", { class: "role" }), state: el("p", { class: "state" }), count: el("p", { class: "count", hidden: "" }) };
-    p.li = el("li", { title: m.Title }, p.spot, el("p", { class: "name" }, el("span", { text: m.Name[0] }), el("b", { text: m.Name[1] }), el("span", { text: m.Name[2] })), p.role, p.state, p.count);
+    const p = { i, spot: el("span", { class: "spot" }), role: el("p", { class: "role" }), state: el("p", { class: "state" }), error: el("p", { class: "error" }), count: el("p", { class: "count", hidden: "" }) };
+    p.li = el("li", { title: m.Title }, p.spot, el("p", { class: "name" }, el("span", { text: m.Name[0] }), el("b", { text: m.Name[1] }), el("span", { text: m.Name[2] })), p.role, p.state, p.count, p.error);
     if (v.Playground) {
       p.button = el("button"); p.keys = el("ul", { class: "keys", "aria-label": "Keys of " + m.Name[1] });
       p.button.onclick = () => change({ do: v.Members[i].Runs ? "stop" : "start", node: i });

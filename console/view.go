@@ -6,18 +6,22 @@ import (
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
 // view is the JSON state that page.js renders. The server produces its texts.
 type view struct {
 	diagnosis
-	Seen       string      // names the node that serves the page
-	Now        int64       // time of the poll, in Unix seconds
-	Offset     int         // UTC offset of the times in the texts, in seconds
-	Caption    string      // caption of the cluster diagram
-	Figures    [][2]string // names and values, see raftMetrics
-	Members    []memberView
-	Leader     int // index in Members, or -1 without a leader
+	Seen       string       // names the node that serves the page
+	Group      string       // the name of that node's group, if any
+	Now        int64        // time of the poll, in Unix seconds
+	Offset     int          // UTC offset of the times in the texts, in seconds
+	Caption    string       // caption of the cluster diagram
+	Figures    [][2]string  // names and values, see raftMetrics
+	Members    []memberView // those that the diagram draws
+	Folded     string       // describes the other members; see foldMembers
+	Leader     int          // index in Members, or -1 without a leader
 	Term       uint64
 	Written    uint64 // the leader's commit index
 	Voters     int
@@ -37,6 +41,7 @@ type memberView struct {
 	Name        [3]string // prefix, short name and suffix
 	Title       string    // the full address
 	Role, State string
+	Error       string // why it is unreachable, or has failed
 	Zone        string
 	Votes       bool // it is a voter
 	Runs        bool // it responds to this node, or is known to be running behind a partition
@@ -58,13 +63,17 @@ type diskView struct {
 // newView renders a situation and the history into the page's state. It locks h.
 func newView(s *situation, loads map[string]load, h *history, addonLines [][2]string) *view {
 	leader := s.leader()
+	drawn, folded := s.foldMembers()
 	_, offset := s.now.Zone()
+	_, group := address.SplitGroup(s.self.Address)
 	v := &view{
 		diagnosis:  s.diagnose(),
+		Group:      group,
 		Now:        s.now.Unix(),
 		Offset:     offset,
 		Caption:    s.caption(),
-		Leader:     s.indexOf(leader),
+		Folded:     folded,
+		Leader:     slices.Index(drawn, leader),
 		Voters:     len(s.voters()),
 		Majority:   s.majority(),
 		Cuts:       s.cuts,
@@ -87,11 +96,13 @@ func newView(s *situation, loads map[string]load, h *history, addonLines [][2]st
 		v.Written = leader.Stats.CommitIndex
 	}
 
-	displayNames := map[string]string{}
-	for i := range s.members {
-		m := &s.members[i]
-		displayNames[m.Address] = m.shortName()
+	for _, m := range drawn {
 		v.Members = append(v.Members, s.memberView(m))
+	}
+
+	displayNames := map[string]string{}
+	for _, m := range s.members {
+		displayNames[m.Address] = m.shortName()
 	}
 
 	h.mu.Lock()
@@ -99,6 +110,9 @@ func newView(s *situation, loads map[string]load, h *history, addonLines [][2]st
 	v.Samples = append([]sample{}, h.samples...)
 	for _, n := range h.notes {
 		n.Text = strings.TrimSpace(cmp.Or(displayNames[n.Peer], hostPort(n.Peer)) + " " + n.Text)
+		if n.count > 1 {
+			n.Text += fmt.Sprintf(" (%d times%s)", n.count, s.sinceSuffix(n.firstAt))
+		}
 		v.Notes = append(v.Notes, n)
 	}
 	// outages are backdated to their start
@@ -120,6 +134,7 @@ func (s *situation) memberView(m *member) memberView {
 		Title:    hostPort(m.Address),
 		Role:     role,
 		State:    state,
+		Error:    m.errorText(),
 		Zone:     zone(m),
 		Votes:    m.Voter,
 		Runs:     m.isRunning() || m.cutOffFromHere,
