@@ -314,7 +314,20 @@ func TestDetailsInBrowser(t *testing.T) {
 	s.members[0].writesFail = true
 
 	says := openPage(t, pageOf(newView(s, nil, exampleHistory(s), nil)), watchDetails)
-	says("! Skiff orders; 27 read replicas in sync; connection refused; 400 failed; 31 bars")
+	says("! Skiff orders; 27 read replicas in sync; connection refused; + 400 failed; 31 bars")
+}
+
+// A voter that receives a snapshot does not count in the diagram's quorum, and no write is called
+// committed below a headline that says otherwise.
+func TestBlockedWritesInBrowser(t *testing.T) {
+	testmode.OnlyFull(t)
+	s := three().hang(1) // the leader
+	s.members[2].transferProgress = 0.5
+	const watchCount = `setInterval(() => fetch("said", { method: "POST", body: [...document.querySelectorAll(".count:not([hidden])")]
+	  .map(e => e.querySelectorAll("rect:not([fill=none])").length + " filled, label [" + e.textContent + "]") }), 100);`
+
+	openPage(t, pageOf(newView(s, nil, newHistory(), nil)), watchCount)("1 filled, label []")
+	openPage(t, pageOf(newView(three().hang(1), nil, newHistory(), nil)), watchCount)("2 filled, label []")
 }
 
 // pageOf returns a page whose view never changes.

@@ -80,7 +80,7 @@ func (s *situation) diagnoseOwnNode() diagnosis {
 
 // diagnoseStoppedNode is for the page's node before the end of its start, and after its stop.
 func (s *situation) diagnoseStoppedNode() diagnosis {
-	isStarting := s.stopReason == ""
+	isStarting := s.self.Uptime == 0 && s.stopReason == "" // a start that has failed has a reason
 	damage := sentence(withoutKeys(s.self.Damage))
 	switch {
 	case isStarting && damage != "":

@@ -128,7 +128,7 @@ function drawMoving(now) { // a write is a dot, an ack or vote is a tick, a snap
   }));
 }
 function drawCount() { // the quorum counter at the leader, for both acks and votes
-  const n = v.Voters, k = v.Majority, have = flights.length ? round.have : v.Members.filter(m => m.Votes && m.Reached).length, w = n > 5 ? 5 : n > 3 || R < 32 ? 8 : 12, step = w + (n > 5 ? 3 : 4);
+  const n = v.Voters, k = v.Majority, have = flights.length ? round.have : v.Members.filter(m => m.Votes && m.Reached && !m.Transfer).length, w = n > 5 ? 5 : n > 3 || R < 32 ? 8 : 12, step = w + (n > 5 ? 3 : 4);
   parts.forEach((p, i) => {
     p.count.hidden = i !== v.Leader || n < 2;
     p.state.hidden = !p.count.hidden;
@@ -136,7 +136,7 @@ function drawCount() { // the quorum counter at the leader, for both acks and vo
     const boxes = dr("svg", { width: n * step + 4, height: 18, "aria-hidden": true });
     for (let b = 0; b < n; b++) boxes.append(dr("rect", { x: b * step + (b >= k ? 6 : 1), y: 3, width: w, height: 12, rx: 2.5, "stroke-width": 1.5, fill: b < have ? "var(--water)" : "none", stroke: b < have ? "var(--water)" : "var(--soft)" }));
     boxes.append(dr("path", { d: `M${k * step + 1.5} 0V18`, stroke: "var(--ink)", "stroke-width": 1.5 }));
-    p.count.replaceChildren(boxes, el("b", { text: have < k ? "" : round.votes ? "elected" : "committed" }));
+    p.count.replaceChildren(boxes, el("b", { text: have < k || v.Sign === "bad" ? "" : round.votes ? "elected" : "committed" }));
   });
   if (v.Leader < 0) return;
   set(parts[v.Leader].role, electing() ? "candidate" : v.Members[v.Leader].Role);
@@ -183,7 +183,7 @@ function drawCurves() {
     ["Reads/s", at && scoped(num(at.r)), "r"],
     ["Write latency", at && scoped(at.a ? `p50 ${ms(at.a)}, p99 ${ms(at.b)}` : "no writes"), "b", "a"],
   ];
-  const end = rows.length * step, failed = key => key === "w" && at?.f > 0 ? num(at.f) + " failed" : "";
+  const end = rows.length * step, failed = key => key === "w" && at?.f > 0 ? `+ ${num(at.f)} failed` : "";
   drawEvents(out, x, rows);
   rows.forEach(([name, value, ...keys], r) => {
     const y0 = r * step + 22 + H, writes = keys[0] === "w";
