@@ -21,10 +21,11 @@ var (
 )
 
 // seeds returns the seeds to try. The sample has stalled followers and leaders, an isolated node, a
-// full disk, and removals beside a hung disk and a small MTU.
+// full disk, and removals beside a hung disk and a small MTU. In the last three, a page that has just
+// opened cannot reach a voter that the leader reaches.
 func seeds() (all []uint64) {
 	if *seedCount == 0 {
-		return []uint64{13, 15, 27, 30, 58, 111, 115, 130}
+		return []uint64{13, 15, 27, 30, 58, 111, 115, 130, 700000582, 700001030, 700001305}
 	}
 	for i := range *seedCount {
 		all = append(all, *firstSeed+i)
@@ -137,11 +138,13 @@ func (s *scene) excuse(c claim) string {
 	switch {
 	case slices.Contains(informative, c.surface):
 		return "but it does not promise that"
+	case c.surface == adviceSurface: // advice has to be safe even if the diagnosis is wrong
+		return noExcuse
 	case s.idle && s.count("MTU")+s.count("hung") > 0:
 		return "no write has met the fault yet"
-	case s.count("MTU") > 1 && c.fact == writesCommit:
+	case s.count("MTU") > 1:
 		return "leaders keep changing, and each needs 10 s to notice a stall"
-	case s.count("cut") > 0 && c.surface != "web UI, advice":
+	case s.count("cut") > 0:
 		return "no node sees both sides of a partitioned link"
 	case s.count("full") > 0 && (c.surface == "skiff leave" || c.surface == "skiff_reached_voters"):
 		return "a read-only cluster has a quorum"

@@ -26,6 +26,9 @@ type claim struct {
 	text    string // the surface's own words
 }
 
+// adviceSurface is the web UI's advice to restart a node.
+const adviceSurface = "web UI, advice"
+
 // informative lists the surfaces whose false claims are only counted. The probes and "skiff wait"
 // promise nothing about later requests, and "skiff top" states no fault tolerance.
 var informative = []string{"/readyz", "/readyz on all others", "WaitReady", "skiff wait", "skiff top"}
@@ -143,7 +146,7 @@ func (s *scene) restartClaims(victim int) (claims []claim) {
 	hasSpareVoter := strings.Contains(s.skiff(via, "peers").Stderr, "the cluster survives")
 
 	for rule, green := range map[string]bool{
-		"web UI, advice":        s.advice[victim] != "",
+		adviceSurface:           s.advice[victim] != "",
 		"/readyz on all others": allReady,
 		"the manual's rule":     allInSync && hasSpareVoter, // "Upgrades" in docs/operations.md
 	} {
@@ -158,9 +161,9 @@ func (s *scene) isReady(i int) bool {
 	return s.responds(i) && get(web.Probes(s.Node(i), nil), "/readyz").Code == http.StatusOK
 }
 
-// skiff runs a command that is connected to one node.
+// skiff runs a command with --node. Like an operator's command, it may fail over to other members.
 func (s *scene) skiff(node int, args ...string) clitest.Result {
-	network := skiff.DialOptions{Transport: s.Transport("operator"), Pin: true}
+	network := skiff.DialOptions{Transport: s.Transport("operator")}
 	return clitest.RunOn(s.t.Context(), network, nil, append(args, "--node", s.Address(node))...)
 }
 
