@@ -156,13 +156,11 @@ func versionsOf(members []*member) (versions []string) {
 	return slices.Compact(versions)
 }
 
-// errorText returns why a member did not report its status, or "". It omits what the page shows
-// beside it. For example, "unreachable: ADDRESS: dial ADDRESS: connection refused" becomes
-// "connection refused".
+// errorText returns why a member did not report its status, or "". It omits the prefix
+// "unreachable: ADDRESS: ", which the page shows beside it.
 func (m *member) errorText() string {
 	text := strings.TrimPrefix(m.Error, errs.ErrUnreachable.Error()+": ")
 	text = strings.TrimPrefix(text, m.Address+": ")
-	text = strings.TrimPrefix(text, "dial "+m.Address+": ")
 	return withoutKeys(text)
 }
 
@@ -171,7 +169,7 @@ func (m *member) errorText() string {
 func (s *situation) memberTable(loads map[string]load) [][]string {
 	rows := [][]string{{
 		"address", "role", "state", "zone", "term", "commit index", "lag",
-		"latency", "writes/s", "reads/s", "disk free", "uptime", "version", "tags", "error",
+		"latency", "writes/s", "reads/s", "disk free", "uptime", "version", "tags",
 	}}
 	for i := range s.members {
 		m := &s.members[i]
@@ -180,14 +178,13 @@ func (s *situation) memberTable(loads map[string]load) [][]string {
 		if m.isRunning() {
 			row = append(row, m.cells(loads[m.Address])...)
 		}
-		row = append(row, make([]string, len(rows[0])-len(row))...)
-		row[len(row)-1] = m.errorText()
-		rows = append(rows, row)
+		emptyCells := make([]string, len(rows[0])-len(row))
+		rows = append(rows, append(row, emptyCells...))
 	}
 	return rows
 }
 
-// cells returns the member table's columns from "term" to "tags", which only a reachable member has.
+// cells returns the member table's columns from "term" on, which only a reachable member has.
 func (m *member) cells(l load) []string {
 	var lag, free string
 	if m.Lag >= 0 {

@@ -30,11 +30,8 @@ func TestUnreachableMemberShowsWhy(t *testing.T) {
 		await(t, h, signWarn, "1 of 3 voters down")
 
 		v := fetch(t, h)
-		if got, want := v.Members[2].Error, "connection refused"; got != want {
-			t.Errorf("the diagram: got %q, want %q", got, want)
-		}
-		if got, want := v.cell(2, "error"), "connection refused"; got != want {
-			t.Errorf("the table: got %q, want %q", got, want)
+		if got, want := v.Members[2].Error, "dial "+c.Addrs[2]+": connection refused"; got != want {
+			t.Errorf("got the error %q, want %q", got, want)
 		}
 		if got := v.Members[1].Error; got != "" {
 			t.Errorf("a healthy member: got %q, want no error", got)
