@@ -317,14 +317,19 @@ func TestDetailsInBrowser(t *testing.T) {
 	says("! Skiff orders; 27 read replicas in sync; connection refused; + 400 failed; 31 bars")
 }
 
+// watchCount reports the leader's quorum counter.
+const watchCount = `setInterval(() => {
+  const count = document.querySelector(".count:not([hidden])");
+  const filled = count?.querySelectorAll("rect:not([fill=none])").length;
+  fetch("said", { method: "POST", body: filled + " filled, label [" + count?.textContent + "]" });
+}, 100);`
+
 // A voter that receives a snapshot does not count in the diagram's quorum, and no write is called
 // committed below a headline that says otherwise.
 func TestBlockedWritesInBrowser(t *testing.T) {
 	testmode.OnlyFull(t)
 	s := three().hang(1) // the leader
 	s.members[2].transferProgress = 0.5
-	const watchCount = `setInterval(() => fetch("said", { method: "POST", body: [...document.querySelectorAll(".count:not([hidden])")]
-	  .map(e => e.querySelectorAll("rect:not([fill=none])").length + " filled, label [" + e.textContent + "]") }), 100);`
 
 	openPage(t, pageOf(newView(s, nil, newHistory(), nil)), watchCount)("1 filled, label []")
 	openPage(t, pageOf(newView(three().hang(1), nil, newHistory(), nil)), watchCount)("2 filled, label []")

@@ -108,7 +108,12 @@ func three() *situation { return example("db-1.example", "db-2.example", "db-3.e
 
 // stopped returns the stats of a node that is not running.
 func stopped(damage string) skiff.Stats {
-	return skiff.Stats{Address: "/dns/db-1.example/tcp/9490", State: skiff.StateStopped, Damage: damage, Version: skiff.Version}
+	return skiff.Stats{
+		Address: "/dns/db-1.example/tcp/9490",
+		State:   skiff.StateStopped,
+		Damage:  damage,
+		Version: skiff.Version,
+	}
 }
 
 func nine() *situation {

@@ -85,7 +85,8 @@ func TestFailedWritesAreSampled(t *testing.T) {
 		o.recordPoll(s)
 	}
 
-	o.history.addSample(noon.Add(3*time.Second), skiff.Stats{Uptime: 3 * time.Second, Writes: skiff.WriteStats{NotApplied: 15}})
+	own := skiff.Stats{Uptime: 3 * time.Second, Writes: skiff.WriteStats{NotApplied: 15}}
+	o.history.addSample(noon.Add(3*time.Second), own)
 	if got := o.history.samples[0]; got.Failed != 2+5 || got.Writes != 100 {
 		t.Errorf("got %+v, want 7 failed and 100 successful writes per second", got)
 	}
@@ -116,7 +117,8 @@ func TestHealthyNonvotersAreFolded(t *testing.T) {
 	} {
 		v := newView(test.of, nil, newHistory(), nil)
 		if len(v.Members) != test.shown || v.Folded != test.folded {
-			t.Errorf("%s: got %d members and %q, want %d and %q", test.name, len(v.Members), v.Folded, test.shown, test.folded)
+			t.Errorf("%s: got %d members and %q, want %d and %q",
+				test.name, len(v.Members), v.Folded, test.shown, test.folded)
 		}
 		if v.Leader >= 0 && v.Members[v.Leader].Role != "leader" {
 			t.Errorf("%s: got %+v as the leader", test.name, v.Members[v.Leader])
