@@ -191,6 +191,7 @@ func TestPageOfANodeThatStarts(t *testing.T) {
 		c.Start(0) // writes the state to tables
 		c.Stop(0)
 		c.Disks[0].CorruptTables()
+		require.NoError(t, c.Node(1).ReadConsensus(t.Context())) // or its copy may be too old
 
 		node := c.NewNode(0)
 		h := Handler(node)

@@ -236,6 +236,8 @@ func repairThird(c *clustertest.Cluster) {
 	c.Start(2)
 	c.Stop(2)
 	c.Disks[2].CorruptTables()
+
+	require.NoError(c.T, c.Node(0).ReadConsensus(clustertest.Context(c.T))) // or its copy may be too old
 	c.Start(2)
 }
 

@@ -76,6 +76,7 @@ func TestStatsOfARepair(t *testing.T) {
 		c := newCorruptibleCluster(t, 3, nil)
 		c.corruptAndDetect(t, 0)
 		c.Stop(0)
+		require.NoError(t, c.Node(1).ReadConsensus(t.Context())) // or its copy may be too old
 
 		c.Net.SetLinks(memnet.Link{Delay: 100 * time.Millisecond})
 		begun, node, started := time.Now(), c.NewNode(0), make(chan error)
