@@ -29,6 +29,7 @@ func TestUnreachableMemberShowsWhy(t *testing.T) {
 		c.StopAbruptly(2)
 		await(t, h, signWarn, "1 of 3 voters down")
 
+		time.Sleep(pollInterval) // the first poll may have had the error of a connection that was open
 		v := fetch(t, h)
 		if got, want := v.Members[2].Error, "dial "+c.Addrs[2]+": connection refused"; got != want {
 			t.Errorf("got the error %q, want %q", got, want)
@@ -191,7 +192,7 @@ func TestPageOfANodeThatStarts(t *testing.T) {
 		c.Start(0) // writes the state to tables
 		c.Stop(0)
 		c.Disks[0].CorruptTables()
-		require.NoError(t, c.Node(1).ReadConsensus(t.Context())) // or its copy may be too old
+		c.Put(1, "k") // or the source's copy may end before the start of the first node's log
 
 		node := c.NewNode(0)
 		h := Handler(node)

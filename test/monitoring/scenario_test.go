@@ -237,7 +237,7 @@ func repairThird(c *clustertest.Cluster) {
 	c.Stop(2)
 	c.Disks[2].CorruptTables()
 
-	require.NoError(c.T, c.Node(0).ReadConsensus(clustertest.Context(c.T))) // or its copy may be too old
+	c.Put(0, "k") // or the source's copy may end before the start of the third node's log
 	c.Start(2)
 }
 

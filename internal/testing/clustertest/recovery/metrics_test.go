@@ -76,7 +76,7 @@ func TestStatsOfARepair(t *testing.T) {
 		c := newCorruptibleCluster(t, 3, nil)
 		c.corruptAndDetect(t, 0)
 		c.Stop(0)
-		require.NoError(t, c.Node(1).ReadConsensus(t.Context())) // or its copy may be too old
+		c.Put(1, "k") // or the source's copy may end before the start of the first node's log
 
 		c.Net.SetLinks(memnet.Link{Delay: 100 * time.Millisecond})
 		begun, node, started := time.Now(), c.NewNode(0), make(chan error)
