@@ -95,10 +95,15 @@ func survives(failures int) fact {
 
 // judge collects the claims, runs the experiments, and returns the set of verdicts.
 func (s *scene) judge() map[string]bool {
-	time.Sleep(gracePeriod)
+	const timeToNotice = 15 * time.Second // a leader's 10 s, and a margin
+	time.Sleep(gracePeriod - timeToNotice)
+	term := s.highestTerm()
+	time.Sleep(timeToNotice)
+
 	claims := slices.Concat(s.pageClaims(), s.statusClaims())
 	victims := s.chooseVictims()
 	claims = append(claims, s.restartClaims(victims[0])...)
+	s.leaderIsNew = s.highestTerm() > term
 
 	facts := s.tryReads()
 	facts[writesCommit] = s.commits()
@@ -142,7 +147,7 @@ func (s *scene) excuse(c claim) string {
 		return noExcuse
 	case s.idle && s.count("MTU")+s.count("hung") > 0:
 		return "no write has met the fault yet"
-	case s.count("MTU") > 1:
+	case s.count("MTU") > 0 && s.leaderIsNew:
 		return "leaders keep changing, and each needs 10 s to notice a stall"
 	case s.count("cut") > 0:
 		return "no node sees both sides of a partitioned link"

@@ -25,6 +25,8 @@ type scene struct {
 	removes bool     // the experiment removes a voter, instead of stopping voters
 	faults  []string // by node
 
+	leaderIsNew bool // there was an election shortly before the claims, or during them
+
 	mu     sync.Mutex
 	advice map[int]string // by node: a text of the web UI that advises to restart it
 }
@@ -115,6 +117,16 @@ func (s *scene) count(kind string) (n int) {
 		}
 	}
 	return n
+}
+
+// highestTerm returns the highest term of the responding nodes.
+func (s *scene) highestTerm() (term uint64) {
+	for _, i := range s.Members() {
+		if s.responds(i) {
+			term = max(term, s.Node(i).Term())
+		}
+	}
+	return term
 }
 
 // responds reports whether an operator can query a node.
