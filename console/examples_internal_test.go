@@ -106,6 +106,16 @@ func (s *situation) with(change func(*situation)) *situation {
 
 func three() *situation { return example("db-1.example", "db-2.example", "db-3.example") }
 
+// stopped returns the stats of a node that is not running.
+func stopped(damage string) skiff.Stats {
+	return skiff.Stats{
+		Address: "/dns/db-1.example/tcp/9490",
+		State:   skiff.StateStopped,
+		Damage:  damage,
+		Version: skiff.Version,
+	}
+}
+
 func nine() *situation {
 	var names []string
 	for _, zone := range []string{"a", "b", "c"} {
@@ -248,13 +258,59 @@ var examples = []struct {
 		return three().with(func(s *situation) { s.members[2].Stalled, s.members[2].Lag = true, 120 })
 	}, diagnosis{
 		signWarn, "Stalled: db-3 is not storing log entries.",
-		"Check the disk, and the MTU of the network between it and the leader. " + survivesNone, "",
+		checkMTU + survivesNone, "",
 	}},
 	{"hung disk and a voter down", func() *situation {
 		return three().kill(3, 2).hang(0)
 	}, diagnosis{
 		signBad, "No quorum: db-1 is not storing log entries, and db-3 is unreachable.",
 		"Writes are blocked; committed data is safe. The disk hangs. Restart db-3.", "",
+	}},
+	{"hung disk and a voter that only the leader reaches", func() *situation {
+		return three().kill(0, 2).hang(0)
+	}, diagnosis{
+		signBad, "No quorum: db-1 is not storing log entries, and db-3 is unreachable.",
+		"Writes are blocked; committed data is safe. The disk hangs. Start db-3, if not running.", "",
+	}},
+	{"a voter that only the leader reaches", func() *situation { return three().kill(0, 2) }, diagnosis{
+		signWarn, "1 of 3 voters down: db-3 unreachable since 14:13.",
+		"Writes continue, with db-2 as the leader. " + survivesNone +
+			" Start db-3, if not running. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+	}},
+	{"stalled voter whose status is dropped", func() *situation {
+		return three().kill(0, 2).with(func(s *situation) { s.members[2].Stalled = true })
+	}, diagnosis{signWarn, "Stalled: db-3 is not storing log entries.", checkMTU + survivesNone, ""}},
+	{"stalled read replica", func() *situation {
+		return withPods(1).with(func(s *situation) { s.members[3].Stalled = true })
+	}, diagnosis{signWarn, "Stalled: 127.0.2.10 is not storing log entries.", checkMTU + survivesOne, ""}},
+	{"stalled transfer", func() *situation {
+		return three().with(func(s *situation) { s.members[2].Stalled, s.members[2].transferProgress = true, 0 })
+	}, diagnosis{signWarn, "Stalled: db-3 is not storing log entries.", checkMTU + survivesNone, ""}},
+	{"long import of a snapshot", func() *situation {
+		return three().with(func(s *situation) {
+			s.members[2].Stalled, s.members[2].transferProgress = true, 0.99
+			s.members[2].Stats.SnapshotTransfers = []skiff.SnapshotTransfer{{Receiving: true, Bytes: 100, Total: 100}}
+		})
+	}, diagnosis{signWait, "Catching up: db-3 is receiving a snapshot.", waitForIt, "skiff wait db-3.example:9490"}},
+	{"transfer and a voter down", func() *situation {
+		return three().kill(3, 2).with(func(s *situation) { s.members[0].transferProgress = 0.4 })
+	}, diagnosis{
+		signBad, "1 of 3 voters down: db-3 unreachable since 14:10.",
+		"Writes may be blocked: too few voters are known to store them." +
+			" Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+	}},
+	{"failing writes and a voter down", func() *situation {
+		return three().kill(3, 2).with(func(s *situation) { s.members[0].writesFail = true })
+	}, diagnosis{
+		signWarn, "1 of 3 voters down: db-3 unreachable since 14:10.",
+		"More than 5% of the recent writes through db-1 have failed. " + survivesNone +
+			" Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+	}},
+	{"expired certificate and a voter down", func() *situation {
+		return three().kill(3, 2).with(func(s *situation) { s.members[0].Stats.CertificateExpiry = at(5) })
+	}, diagnosis{
+		signBad, "The TLS certificate has expired on db-1.",
+		"Open connections still work, but new ones fail. Replace the files; a node reloads them without a restart.", "",
 	}},
 	{"hung disk of the only voter", func() *situation {
 		return example("db-1.example").hang(0)
@@ -353,6 +409,29 @@ var examples = []struct {
 		signBad, "The TLS certificate has expired on db-1.",
 		"Open connections still work, but new ones fail. Replace the files; a node reloads them without a restart.", "",
 	}},
+	{"starting", func() *situation { return &situation{now: noon, self: stopped("")} }, diagnosis{
+		signWait, "This node is starting.", "It opens its data directory.", "",
+	}},
+	{"repairing", func() *situation { return &situation{now: noon, self: stopped("bad checksum")} }, diagnosis{
+		signWait, "This node is repairing its corrupt state.",
+		"It copies the state from another member. A restart would begin that copy again. Bad checksum.", "",
+	}},
+	{"stopped for a repair", func() *situation {
+		return &situation{now: noon, self: stopped("bad checksum"), stopReason: "not running"}
+	}, diagnosis{
+		signWait, "This node has stopped to repair its corrupt state.",
+		"Its next start copies the state from another member, which may be under way. Bad checksum.", "",
+	}},
+	{"thirty replicas", func() *situation {
+		return withPods(30).kill(3, 7).with(func(s *situation) {
+			s.members[7].Error = "unreachable: the node is unresponsive: it may be frozen, overloaded or partitioned"
+			s.members[8].Lag, s.members[9].Standby, s.members[0].Version = 5000, true, "0.18.0"
+		})
+	}, diagnosis{
+		signWarn, "1 of 33 members down: 127.0.2.14 unreachable since 14:10.",
+		"Writes continue, with skiff-1.skiff as the leader. " + survivesOne + replacedReplica,
+		"skiff placement set --remove-after 2m",
+	}},
 	{"one member", func() *situation { return example("db-1.example") }, diagnosis{
 		signWarn, "No fault tolerance: db-1 is the only voter.",
 		"It is healthy, but no node can take over. To survive a failure, add two voters:", "skiff join NEW_ADDRESS",
@@ -398,6 +477,7 @@ const (
 	survivesNone = "The cluster cannot survive another failure."
 	replaceIt    = " is permanently lost, start a new node with --await-join. Add it first, then remove the old one:"
 	waitForIt    = "No action is needed. Before you stop another node, wait for this one:"
+	checkMTU     = "Check the disk, and the MTU of the network between it and the leader. "
 	checkIt      = "Writes do not wait for it while the other voters are healthy. Check its disk, CPU load and network."
 )
 
@@ -418,14 +498,23 @@ func exampleHistory(s *situation) *history {
 		x := float64(i)
 		noise := math.Sin(x*1.3) + math.Sin(x*0.71) + math.Sin(x*2.9)
 		h.samples = append(h.samples, sample{
-			noon.Unix() - 600 + 3*int64(i),
-			300 + 40*math.Sin(x/17),
-			i < 80,
-			1240 + 160*math.Sin(x/17) + 30*noise,
-			8600 + 2400*math.Sin(x/31+2),
-			1 + 0.1*noise,
-			4 + noise,
+			At:      noon.Unix() - 600 + 3*int64(i),
+			Commits: 300 + 40*math.Sin(x/17),
+			Local:   i < 80,
+			Writes:  1240 + 160*math.Sin(x/17) + 30*noise,
+			Reads:   8600 + 2400*math.Sin(x/31+2),
+			P50:     1 + 0.1*noise,
+			P99:     4 + noise,
 		})
+	}
+	if s.failingWritesText() != "" {
+		for i := 170; i < maxSamples; i++ {
+			h.samples[i].Failed = 400 + 20*float64(i%5)
+			h.addWarning(time.Unix(h.samples[i].At, 0).UTC(), "this leader commits nothing")
+		}
+	}
+	if len(s.members) == 0 {
+		return h
 	}
 
 	last := s.members[len(s.members)-1].Address
