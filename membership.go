@@ -66,7 +66,7 @@ func joinChange(address string, options []JoinOption) membership.Change {
 // promotes no standby.
 //
 // A voter stays a member until a quorum of the remaining voters has stored a new log entry. If they
-// are catching up, Leave waits for them, and blocks no other change. [ForceLeave] does not wait.
+// are catching up, Leave waits for them, and other changes go ahead. [ForceLeave] does not wait.
 //
 // The error is [ErrNotMember] if address is not a member. It is [ErrQuorum] if no standby takes the
 // vote, and the member is the only voter or the remaining live voters would have no quorum. A

@@ -189,7 +189,7 @@ func (n *Node) leaveOnStop(ctx context.Context) bool {
 // although a standby may only be slow, or a distant voter not yet connected. So this node asks again
 // while it has time, unless no member could change the answer.
 func (n *Node) requestOwnRemoval(ctx context.Context) error {
-	leave := membership.Change{Op: membership.OpLeave, Address: n.address}
+	leave := membership.Change{Op: membership.OpLeave, Address: n.address, Stopping: true}
 	deadline, _ := ctx.Deadline()
 
 	var refusal error
@@ -204,7 +204,8 @@ func (n *Node) requestOwnRemoval(ctx context.Context) error {
 			return err
 		}
 
-		refusal, leave.RefusedAt = err, cmp.Or(leave.RefusedAt, n.raft.LastIndex()+1)
+		refusal = err
+		leave.Refused = true
 		if !n.admin.HasSuccessors(ctx) || n.options.ownRetries().Pause(ctx, try, nil) != nil {
 			return refusal
 		}

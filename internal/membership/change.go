@@ -22,13 +22,17 @@ type Change struct {
 	// OnStartup marks an OpJoin that the joining node sent itself; see Config.Join. Older versions
 	// never set it.
 	OnStartup bool
-	// RefusedAt is the index after the end of a stopping voter's log, when its OpLeave was first refused.
-	// A member that has this entry counts as in sync, however far it lags. An earlier entry would not
-	// do: a member that hangs in an idle cluster has them all. Versions up to 0.18 ignore the field.
-	RefusedAt uint64 `msgpack:",omitempty"`
-	// AwaitSync makes an OpLeave wait until the remaining quorum is in sync, however long that takes. A
-	// stopping voter does not set it, because it needs a result in time. Versions up to 0.18 ignore it.
+
+	// Versions up to 0.18 neither set nor read the next three fields, which are for OpLeave.
+
+	// AwaitSync makes the leader wait until the remaining quorum is in sync, however long that takes.
 	AwaitSync bool `msgpack:",omitempty"`
+	// Stopping marks the request of a node that stops. It needs a result within seconds, and asks again
+	// after a refusal.
+	Stopping bool `msgpack:",omitempty"`
+	// Refused marks the further requests of that node.
+	Refused bool `msgpack:",omitempty"`
+
 	// Call is the same in all attempts, so that a late copy does not undo a later change.
 	Call dedup.ID
 }

@@ -89,6 +89,8 @@ type Leader struct {
 	warned logutil.RepeatFilter // rate-limits warnings about unreachable members
 	calls  dedup.Table[outcome] // the changes that this node has made or refused
 
+	leaveRequests leaveRequests
+
 	named         atomic.Pointer[naming]    // the latest transfer that has named this node, or nil
 	cpuHandoverAt atomic.Pointer[time.Time] // the latest handover for lack of CPU, or nil
 }

@@ -1,10 +1,10 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/hashicorp/raft"
 
@@ -18,9 +18,7 @@ import (
 // successor.go chooses them, and quorum.go decides when one may take a vote away.
 type removal struct {
 	membership.Change
-	// since is the index of the first log entry after the request. A stopping voter keeps it over all
-	// attempts, or a member that always lags would never store it in time.
-	since uint64
+	since uint64 // the index of the first log entry after the request; see leaveRequests
 
 	step         removalStep // the latest step
 	submitted    bool        // step has passed its checks
@@ -53,9 +51,12 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 		l.promoteToReplace(ctx, c.Address)
 	}
 
-	nextIndex := l.LastIndex() + 1
-	r := &removal{Change: c, since: min(nextIndex, cmp.Or(c.RefusedAt, nextIndex))}
-	err := l.reconfigureInSync(ctx, c, func(servers []raft.Server) (consensus.Change, error) {
+	term, err := l.Term()
+	if err != nil {
+		return err
+	}
+	r := &removal{Change: c, since: l.leaveRequests.since(c, term, l.LastIndex()+1)}
+	err = l.reconfigureInSync(ctx, c, func(servers []raft.Server) (consensus.Change, error) {
 		return l.nextStep(ctx, servers, r)
 	})
 
@@ -67,6 +68,7 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 		return err
 	}
 
+	l.leaveRequests.forget(c.Address)
 	l.warnOfLostVote(c.Address, r.step.obstacle)
 	l.NotifyRemoved(c.Address)
 	return nil
@@ -129,14 +131,16 @@ func (l *Leader) prepareStep(ctx context.Context, servers []raft.Server, r *remo
 
 // syncIndex returns the index of the entry that the remaining quorum must store before r.step.
 //
-// It is 0 for a stopping voter that has no standby to wait for. The writes depend on the remaining
-// voters anyway once it has stopped. If it waited for one that lags, it would stay a member for good.
-// A refusal cancels that exception, because a voter has already failed to respond.
+// Two callers need no entry from after their request:
+//   - A stopping voter that has no standby to wait for. The writes depend on the remaining voters anyway
+//     once it has stopped. If it waited for one that lags, it would stay a member for good. A refusal
+//     cancels that exception, because a voter has already failed to respond.
+//   - A node up to version 0.18, which may be such a voter, and does not ask again.
 func (r *removal) syncIndex() uint64 {
-	if r.step.noStandby && !r.AwaitSync && r.RefusedAt == 0 {
-		return r.previousStep
+	if r.AwaitSync || r.Refused || r.Stopping && !r.step.noStandby {
+		return max(r.since, r.previousStep)
 	}
-	return max(r.since, r.previousStep)
+	return r.previousStep
 }
 
 // warnOfLostVote warns if an obstacle has kept a voter from passing its vote on.
@@ -146,4 +150,39 @@ func (l *Leader) warnOfLostVote(left, obstacle string) {
 	}
 	l.config.Warn(fmt.Errorf("the number of voters is now %d, because %s; stop no other voter until 'skiff placement plan' prints nothing",
 		len(consensus.Voters(l.Servers())), obstacle), "a voter has left without a successor", "member", left)
+}
+
+// leaveRequests remembers where this leader's log ended when each member first asked to leave. All
+// attempts of a stopping voter then wait for the same entry, or a member that always lags would never
+// store it in time. The voter's own log would not do: if it lags, a member that hung before the request
+// has its entries.
+//
+// The zero value is ready to use. It is safe for concurrent use.
+type leaveRequests struct {
+	mu      sync.Mutex
+	term    uint64
+	indexes map[string]uint64 // by address
+}
+
+// since returns the index of the first entry after the request c, or after the refused request that c
+// repeats in the same term. nextIndex follows the end of the log.
+func (q *leaveRequests) since(c membership.Change, term, nextIndex uint64) uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if q.term != term {
+		q.term = term
+		q.indexes = map[string]uint64{}
+	}
+	if !c.Refused || q.indexes[c.Address] == 0 {
+		q.indexes[c.Address] = nextIndex
+	}
+	return q.indexes[c.Address]
+}
+
+// forget drops the request of a member that has been removed.
+func (q *leaveRequests) forget(address string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	delete(q.indexes, address)
 }

@@ -26,7 +26,7 @@ import (
 // Heartbeats are no evidence, because a member with a hung disk acknowledges them. Nor is an old entry:
 // a member that hangs in an idle cluster has them all.
 //
-// The exceptions are a forced removal, and a stopping voter without a standby (see removal.syncIndex).
+// A forced removal is exempt. A stopping voter without a standby is too, in part: see removal.syncIndex.
 
 // maxSyncWait bounds each wait of a removal, whatever the timeouts are. A stopping voter has only
 // seconds to leave, and its removal can wait several times.
@@ -73,8 +73,8 @@ func quorumOf(voters []raft.Server) int { return len(voters)/2 + 1 }
 // lagError it waits for the voters, and retries. Other changes go ahead meanwhile, because a voter can
 // need minutes to catch up, and may be removed instead.
 //
-// Without c.AwaitSync, one wait that times out gives ErrQuorum. A stopping voter must learn in time
-// that it is still a member, and only that voter knows its deadline. It asks again.
+// A stopping voter gets ErrQuorum after one wait that times out, and asks again. It must learn in time
+// that it is still a member, and only that voter knows its deadline.
 func (l *Leader) reconfigureInSync(
 	ctx context.Context, c membership.Change, next func([]raft.Server) (consensus.Change, error),
 ) error {
@@ -88,7 +88,7 @@ func (l *Leader) reconfigureInSync(
 		switch inSync := l.awaitQuorum(ctx, lag); {
 		case ctx.Err() != nil:
 			return session.GaveUp(errs.ContextError(ctx), lag)
-		case !inSync && !c.AwaitSync:
+		case !inSync && c.Stopping:
 			return fmt.Errorf("%w: %w", errs.ErrQuorum, lag)
 		}
 	}

@@ -88,7 +88,7 @@ func withoutSuccessor(policy placement.Policy, members []placement.Member, obsta
 // That is the latest one, because a standby that lags would slow down all further steps. But a voter
 // that was refused has no other way to leave, so it accepts a lagging successor.
 func (l *Leader) barrierIndex(r *removal) uint64 {
-	if r.RefusedAt != 0 {
+	if r.Refused {
 		return r.since
 	}
 	return l.config.Raft.CommitIndex()
@@ -174,7 +174,7 @@ func (l *Leader) chooseSuccessor(
 
 	// A lost voter may have used up the time for b. A stopping voter gives the standbys no more: it has
 	// no time to replace a slow voter by a standby that is just as slow, and it can ask again.
-	if r.AwaitSync {
+	if !r.Stopping {
 		b.overdue = ctx.Done()
 	}
 

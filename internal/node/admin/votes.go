@@ -49,8 +49,7 @@ func (l *Leader) Demote(ctx context.Context, address string, expected []raft.Ser
 	}
 
 	since := l.LastIndex() + 1
-	demotion := membership.Change{Address: address, AwaitSync: true}
-	return l.reconfigureInSync(ctx, demotion, func(servers []raft.Server) (consensus.Change, error) {
+	return l.reconfigureInSync(ctx, membership.Change{Address: address}, func(servers []raft.Server) (consensus.Change, error) {
 		if !slices.Equal(servers, expected) {
 			return consensus.Change{}, errMembersChanged
 		}

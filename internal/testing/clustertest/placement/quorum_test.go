@@ -68,3 +68,40 @@ func TestLeaderThatTimesOutInItsHandoverSaysSo(t *testing.T) {
 		}
 	}, leavingOnStop)
 }
+
+// fallBehind lets x miss two writes, so that its log ends before those of the other members.
+func (c withStandbys) fallBehind(d time.Duration) {
+	c.stall(c.x, d)
+	for range 2 {
+		require.NoError(c.t, c.DB(c.leader).Put([]byte("k"), nil, nil))
+	}
+	c.Settle(firstStandby)
+}
+
+// A member that hung before the stop has all that the stopping voter has, and more.
+func TestLaggingVoterTakesNoHungMemberForInSync(t *testing.T) {
+	t.Run("voter", func(t *testing.T) {
+		testLeave(t, 1, func(t *testing.T, c withStandbys) {
+			c.fallBehind(8 * time.Second)
+			c.SlowDisk(c.y, time.Hour)
+
+			c.Stop(c.x)
+			c.Restart(c.x)
+
+			c.wantQuorumAt(c.leader)
+		}, leavingOnStop)
+	})
+
+	t.Run("standby", func(t *testing.T) {
+		testLeave(t, 1, func(t *testing.T, c withStandbys) {
+			c.fallBehind(5 * time.Second)
+			c.SlowDisk(firstStandby, time.Hour)
+			c.Kill(c.y)
+
+			c.Stop(c.x)
+			c.Restart(c.y)
+
+			c.wantQuorumAt(c.leader)
+		}, leavingOnStop)
+	})
+}

@@ -1,0 +1,48 @@
+package admin
+
+import (
+	"testing"
+
+	"github.com/skiffdb/skiff/internal/membership"
+)
+
+func TestWhichRemovalsNeedANewEntry(t *testing.T) {
+	const previousStep, since = 5, 7
+	for name, test := range map[string]struct {
+		change    membership.Change
+		noStandby bool
+		want      uint64
+	}{
+		"Leave":                    {change: membership.Change{AwaitSync: true}, noStandby: true, want: since},
+		"a stop with a standby":    {change: membership.Change{Stopping: true}, want: since},
+		"a stop without a standby": {change: membership.Change{Stopping: true}, noStandby: true, want: previousStep},
+		"a stop after a refusal":   {change: membership.Change{Stopping: true, Refused: true}, noStandby: true, want: since},
+		"a node of version 0.18":   {want: previousStep},
+	} {
+		r := removal{Change: test.change, since: since, previousStep: previousStep}
+		r.step.noStandby = test.noStandby
+		if got := r.syncIndex(); got != test.want {
+			t.Errorf("%s: got the index %d, want %d", name, got, test.want)
+		}
+	}
+}
+
+func TestRepeatedRequestKeepsItsIndex(t *testing.T) {
+	var requests leaveRequests
+	for _, step := range []struct {
+		name                  string
+		refused               bool
+		term, nextIndex, want uint64
+	}{
+		{name: "the first request", term: 1, nextIndex: 10, want: 10},
+		{name: "its repetition", refused: true, term: 1, nextIndex: 20, want: 10},
+		{name: "the next stop", term: 1, nextIndex: 30, want: 30},
+		{name: "a repetition in a later term", refused: true, term: 3, nextIndex: 40, want: 40},
+		{name: "another one", refused: true, term: 3, nextIndex: 50, want: 40},
+	} {
+		c := membership.Change{Address: "a", Stopping: true, Refused: step.refused}
+		if got := requests.since(c, step.term, step.nextIndex); got != step.want {
+			t.Errorf("%s: got the index %d, want %d", step.name, got, step.want)
+		}
+	}
+}
