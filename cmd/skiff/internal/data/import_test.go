@@ -54,14 +54,15 @@ func TestImports(t *testing.T) {
 	} {
 		t.Run(tool, func(t *testing.T) {
 			t.Parallel()
-			line := regexp.MustCompile(`(?m)^` + tool + ` .* jq .*$`).Find(page)
-			if line == nil {
-				t.Fatal("docs/backup.md has no such line")
+			steps := regexp.MustCompile(`(?m)^` + tool + ` (.* &&\n)+skiff load .*$`).Find(page)
+			if steps == nil {
+				t.Fatal("docs/backup.md has no such steps")
 			}
 
 			c := clitest.Single(t)
-			script := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c",
-				tool+`() { printf '%s\n' "$EXPORT"; }`+"\n"+string(line))
+			script := exec.CommandContext(t.Context(), "bash", "-c",
+				tool+`() { printf '%s\n' "$EXPORT"; }`+"\n"+string(steps))
+			script.Dir = t.TempDir()
 			script.Env = append(os.Environ(),
 				"PATH="+bin+":"+os.Getenv("PATH"), clitest.AsCommand+"=1",
 				"SKIFF_NODES="+c.Getenv["SKIFF_NODES"], "EXPORT="+test.export)
