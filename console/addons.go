@@ -97,7 +97,9 @@ func mirrorProblem(m mirror.Status) string {
 
 func linkProblem(p link.PartnerStatus) string {
 	// Current is zero until a direction has caught up for the first time.
-	isBehind := func(direction link.Progress) bool { return direction.Current.IsZero() || p.Delay(direction) > maxDelay }
+	isBehind := func(direction link.Progress) bool {
+		return direction.Current.IsZero() || p.Delay(direction) > maxDelay
+	}
 	switch {
 	case p.Paused:
 		return "paused"

@@ -70,7 +70,8 @@ func (l *link) queueFeed(
 		interval = time.Second / 10
 	}
 
-	commits := source.db.Watch(ctx, util.BytesPrefix(l.options.Prefix), skiff.After(after), skiff.ProgressEvery(interval))
+	commits := source.db.Watch(ctx, util.BytesPrefix(l.options.Prefix),
+		skiff.After(after), skiff.ProgressEvery(interval))
 	for commit, err := range freshness.DateNotifications(commits) {
 		if err != nil {
 			return err

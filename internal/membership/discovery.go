@@ -142,7 +142,9 @@ func (m *Bootstrapper) mayHaveFoundCluster() bool {
 
 // introductions calls introduce for the addresses from Config.Discover, or for a random sample if
 // there are more than limit. With an error, the result may be incomplete.
-func (m *Bootstrapper) introductions(ctx context.Context, limit int) (map[string]Introduction, []contactFailure, error) {
+func (m *Bootstrapper) introductions(
+	ctx context.Context, limit int,
+) (map[string]Introduction, []contactFailure, error) {
 	discoverCtx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	addrs, err := m.config.Discover(discoverCtx)
 	cancel()

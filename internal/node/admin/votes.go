@@ -49,7 +49,8 @@ func (l *Leader) Demote(ctx context.Context, address string, expected []raft.Ser
 	}
 
 	since := l.LastIndex() + 1
-	return l.reconfigureInSync(ctx, membership.Change{Address: address}, func(servers []raft.Server) (consensus.Change, error) {
+	demotion := membership.Change{Address: address}
+	return l.reconfigureInSync(ctx, demotion, func(servers []raft.Server) (consensus.Change, error) {
 		if !slices.Equal(servers, expected) {
 			return consensus.Change{}, errMembersChanged
 		}

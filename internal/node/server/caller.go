@@ -69,7 +69,8 @@ func (s *Server) warnOfIgnoredToken(info rpc.ClientInfo) {
 	}
 	if s.warned.First(from, time.Hour) {
 		s.node.Logger.Warn("access token is ignored: a client with a member's certificate has full access; "+
-			"to restrict it to the token's role, remove its certificate", "from", from, "certificate", info.Secured.Name())
+			"to restrict it to the token's role, remove its certificate",
+			"from", from, "certificate", info.Secured.Name())
 	}
 }
 
