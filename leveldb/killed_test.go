@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -60,11 +61,12 @@ func TestKilledDuringMigration(t *testing.T) {
 	}
 
 	for opened := false; !opened; kills-- {
-		timeout := 5 * time.Minute
 		if kills > 0 {
-			timeout = time.Duration(rnd.IntN(700)) * time.Millisecond
+			opened, _ = openUntilSignal(t, environment, os.Kill, time.Duration(rnd.IntN(700))*time.Millisecond)
+		} else {
+			mustOpenInChild(t, environment)
+			opened = true
 		}
-		opened = openUntilKilled(t, environment, timeout)
 
 		if _, err := os.Stat(path); err != nil {
 			t.Fatalf("nothing is at the path of the database: %v", err)
@@ -96,19 +98,32 @@ func fillMany(t testing.TB, path string, n int) {
 	require.NoError(t, errors.Join(db.Write(&b, nil), db.Close()))
 }
 
-// openUntilKilled runs the child, and kills it after a timeout, or once it has opened the database.
-// It reports whether the child opened the database.
-func openUntilKilled(t *testing.T, environment []string, timeout time.Duration) (opened bool) {
+// mustOpenInChild fails the test unless the child opens the database. A child that hangs gets SIGQUIT,
+// so that it prints its stacks.
+func mustOpenInChild(t *testing.T, environment []string) {
 	t.Helper()
+	if opened, stderr := openUntilSignal(t, environment, syscall.SIGQUIT, 5*time.Minute); !opened {
+		t.Fatalf("the program has not opened the database:\n%s", stderr)
+	}
+}
+
+// openUntilSignal runs the child, and sends it a fatal signal after a timeout. It kills the child once
+// that has opened the database.
+func openUntilSignal(
+	t *testing.T, environment []string, signal os.Signal, timeout time.Duration,
+) (opened bool, stderr string) {
+	t.Helper()
+	var errorOutput strings.Builder
 	child := exec.Command(os.Args[0])
 	child.Env = environment
+	child.Stderr = &errorOutput
 	out, err := child.StdoutPipe()
 	if err == nil {
 		err = child.Start()
 	}
 	require.NoError(t, err)
 
-	kill := time.AfterFunc(timeout, func() { _ = child.Process.Kill() })
+	kill := time.AfterFunc(timeout, func() { _ = child.Process.Signal(signal) })
 	defer kill.Stop()
 	for lines := bufio.NewScanner(out); !opened && lines.Scan(); {
 		if opened = lines.Text() == "open"; !opened {
@@ -118,5 +133,5 @@ func openUntilKilled(t *testing.T, environment []string, timeout time.Duration) 
 
 	_ = child.Process.Kill()
 	_ = child.Wait()
-	return opened
+	return opened, errorOutput.String()
 }
