@@ -29,6 +29,10 @@ func OpenDir(dir string, kind Kind) (*Stores, error) {
 	}
 
 	s := &Stores{LogPath: LogPath(dir, kind), StablePath: StablePath(dir)}
+	if err := errors.Join(emptyIfUnfinished(s.StablePath), emptyIfUnfinished(LogPath(dir, Bolt))); err != nil {
+		return nil, err
+	}
+
 	stable, err := openStable(s.StablePath)
 	if err != nil {
 		return nil, err
@@ -43,6 +47,14 @@ func OpenDir(dir string, kind Kind) (*Stores, error) {
 	s.Size = func() int64 { return sizeOf(s.LogPath) }
 	s.Close = func() error { return errors.Join(closeLog(), stable.Close()) }
 	return s, nil
+}
+
+// emptyIfUnfinished lets bbolt create a file again, if an earlier start was interrupted while doing so.
+func emptyIfUnfinished(path string) error {
+	if !boltfile.IsUnfinished(path) {
+		return nil
+	}
+	return os.Truncate(path, 0)
 }
 
 // sizeOf returns the total size of the files at or below path. It ignores files that are removed

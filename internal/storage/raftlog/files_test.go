@@ -152,3 +152,45 @@ func TestFullDiskAtOpenIsNoDamage(t *testing.T) {
 		t.Errorf("got %v, want ENOSPC and no ErrCorrupt", err)
 	}
 }
+
+// bbolt creates a file with one write of four pages. A kill or a full disk can cut that write short.
+func TestUnfinishedFilesCountAsEmpty(t *testing.T) {
+	for _, file := range []string{stableFile, "log.db"} {
+		for pages := 1; pages < 4; pages++ {
+			t.Run(fmt.Sprint(file, "/", pages), func(t *testing.T) {
+				dir := t.TempDir()
+				path := filepath.Join(dir, file)
+				db, err := bbolt.Open(path, 0o600, nil)
+				require.NoError(t, err)
+				require.NoError(t, db.Close())
+				require.NoError(t, os.Truncate(path, int64(pages*os.Getpagesize())))
+
+				report := func(file string, err error) { t.Errorf("%s: %v", file, err) }
+				_, err = ReadTerm(t.Context(), dir, report)
+				require.NoError(t, err)
+				log, err := OpenReadOnly(t.Context(), dir, Bolt, report)
+				require.NoError(t, err)
+				require.NoError(t, log.Close())
+
+				s := openKind(t, dir, Bolt)
+				logtest.Fill(t, s, span{1, 20, 1})
+				require.NoError(t, s.stable.SetUint64(keyCurrentTerm, 7))
+				require.NoError(t, s.Close())
+			})
+		}
+	}
+}
+
+// A file that has had a commit may have held a vote or entries, so the same length is corruption.
+func TestTruncatedFilesAreCorrupt(t *testing.T) {
+	for _, file := range []string{stableFile, "log.db"} {
+		dir := t.TempDir()
+		require.NoError(t, openKind(t, dir, Bolt).Close())
+		path := filepath.Join(dir, file)
+		require.NoError(t, os.Truncate(path, int64(os.Getpagesize())))
+
+		_, err := Open(func() (*Stores, error) { return OpenDir(dir, Bolt) }, Config{})
+
+		wantCorrupt(t, err, path)
+	}
+}

@@ -10,6 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/metadb"
 	"go.etcd.io/bbolt"
+
+	"github.com/skiffdb/skiff/internal/storage/raftlog/boltfile"
 )
 
 // OpenReadOnly opens the log of a stopped node without modifying anything on disk; DeleteRange has
@@ -21,6 +23,7 @@ func OpenReadOnly(ctx context.Context, dir string, kind Kind, report func(file s
 	if err != nil {
 		return nil, err
 	}
+	empty = empty || kind == Bolt && boltfile.IsUnfinished(path)
 
 	return Open(func() (*Stores, error) {
 		if empty {
@@ -57,6 +60,10 @@ func (frozenLog) DeleteRange(uint64, uint64) error { return nil }
 // [OpenReadOnly].
 func ReadTerm(ctx context.Context, dir string, report func(file string, err error)) (uint64, error) {
 	path := StablePath(dir)
+	if boltfile.IsUnfinished(path) {
+		return 0, nil
+	}
+
 	if err := verifyStable(ctx, path); err != nil {
 		return 0, err
 	}

@@ -45,6 +45,28 @@ func Verify(ctx context.Context, path string, buckets []string, visit Visitor) e
 	return errors.Join(err, f.Close())
 }
 
+// IsUnfinished reports whether the creation of a file was interrupted, so that it has no data and
+// bbolt cannot open it. It returns false if the file cannot be read.
+//
+// bbolt v1.5.0 creates a file with one write of four pages (db.go, init). The first meta page then has
+// the transaction id 0, until the first commit replaces it.
+func IsUnfinished(path string) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }() // it was only read
+
+	info, err := f.Stat()
+	if err != nil {
+		return false
+	}
+
+	v := &verifier{file: f}
+	first, err := v.metaAt(0)
+	return err == nil && first.txid == 0 && uint64(info.Size())/uint64(v.pageSize) < first.pages
+}
+
 // The layout of a file. Numbers are in the byte order of the machine.
 const (
 	pageHeader  = 16 // id, flags, count, overflow
