@@ -10,6 +10,29 @@ import (
 	"strings"
 )
 
+// programs holds the paths of the binaries that run the systems.
+type programs struct{ self, baseline string }
+
+// buildPrograms finds this program, and builds the baseline under dir unless its commit is empty.
+func buildPrograms(ctx context.Context, commit, dir string) (p programs, err error) {
+	if p.self, err = os.Executable(); err != nil || commit == "" {
+		return p, err
+	}
+
+	progress("build %s", commit)
+	if p.baseline, err = buildBaseline(ctx, commit, filepath.Join(dir, "build")); err != nil {
+		return p, fmt.Errorf("build the baseline %s: %w", commit, err)
+	}
+	return p, nil
+}
+
+func (p programs) of(s system) string {
+	if s.baseline {
+		return p.baseline
+	}
+	return p.self
+}
+
 // buildBaseline builds this checkout's benchmark against the library of another commit, and returns
 // the path of the binary. Both sides of the comparison thus run the same workloads with the same Go
 // version. The working directory must be bench/.

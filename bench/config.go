@@ -26,6 +26,7 @@ type config struct {
 	keys      int
 	baseline  string
 
+	documents   int // MiB
 	sizes       []int
 	failovers   int
 	values      []int // KiB
@@ -75,19 +76,21 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.StringVar(&c.out, "out", "", "`directory` for results; each part replaces its own file there")
 	f.StringVar(&c.dir, "dir", "", "`directory` on the disk to measure (default: the temporary directory)")
 	f.StringVar(&l.parts, "parts", "",
-		"comma-separated `names`: throughput, ordered, distance, links, sizes, failover, overload, idle, embedding, "+
-			"journaled, tenfold, large (default: all but the last three)")
+		"comma-separated `names`: throughput, ordered, documents, distance, links, sizes, failover, overload, idle, "+
+			"embedding, journaled, tenfold, large (default: all but the last three)")
 	f.Bool("quick", false, "measure only the headline figures, in under five minutes")
 	f.StringVar(&c.baseline, "baseline", "", "compare this checkout with the library of an older `commit`")
 
 	f.StringVar(&l.systems, "systems", "", "comma-separated `names` of systems (default: all)")
 	f.StringVar(&l.workloads, "workloads", "", "regular `expression` that selects workloads by name")
 	f.StringVar(&l.callers, "callers", "", "comma-separated `numbers` of callers that select cases (default: all)")
-	f.IntVar(&c.schedule.Rounds, "rounds", 12, "slices of each system in each case; intervals need at least 6")
+	f.IntVar(&c.schedule.Rounds, "rounds", 12,
+		"slices of each system in each case; intervals need at least 6, and the part documents takes half as many")
 	f.DurationVar(&c.schedule.Slice, "slice", 125*time.Millisecond, "length of a slice")
 	f.Uint64Var(&c.schedule.Seed, "seed", 1, "seed of the order in which the systems take turns")
 	f.IntVar(&c.keys, "keys", 100_000, "keys in the part throughput")
 
+	f.IntVar(&c.documents, "documents", 320, "`MiB` stored before the puts of the part documents")
 	f.StringVar(&l.sizes, "sizes", "10000,1000000", "comma-separated `numbers` of keys in the part sizes")
 	f.IntVar(&c.failovers, "failovers", 9,
 		"leaders that each system loses to each of SIGKILL and SIGSTOP in the part failover")
@@ -200,6 +203,8 @@ func (c config) validate() error {
 		return fmt.Errorf("-slice %v: choose at least 1ms", c.schedule.Slice)
 	case c.keys < scanned || c.keys%batched != 0:
 		return fmt.Errorf("-keys %d: choose a multiple of %d, and at least %d", c.keys, batched, scanned)
+	case c.documents < 1:
+		return fmt.Errorf("-documents %d: choose at least 1", c.documents)
 	case c.failovers < 1:
 		return fmt.Errorf("-failovers %d: choose at least 1", c.failovers)
 	case len(c.values) == 0 || slices.Max(c.values) > 1024:
@@ -212,8 +217,8 @@ func (c config) validate() error {
 		return fmt.Errorf("-large-rate %v: choose 0.1 to 1000", c.largeRate)
 	case c.profile != "" && len(c.systems) != 1:
 		return errors.New("-cpuprofile needs -systems with one name")
-	case c.baseline != "" && (len(c.parts) != 1 || c.parts[0].name != "throughput"):
-		return errors.New("-baseline works only with -parts throughput")
+	case c.baseline != "" && slices.ContainsFunc(c.parts, func(p part) bool { return !p.hasBaseline }):
+		return errors.New("-baseline works only with -parts throughput and documents")
 	case len(c.cases()) == 0:
 		return errors.New("-workloads and -callers select no case; docs/performance-results.md has their names")
 	}

@@ -21,6 +21,7 @@ func TestBadFlags(t *testing.T) {
 		"-large 150":                        "-large 150",
 		"-large-outage 0":                   "-large-outage 0s",
 		"-large-rate 0":                     "-large-rate 0",
+		"-documents 0":                      "-documents 0",
 		"-failovers 0":                      "-failovers 0",
 		"-values 2048":                      "1 to 1024 KiB",
 		"-workloads (":                      "-workloads",

@@ -9,8 +9,10 @@ import (
 
 // openGoleveldb opens a local database with default options. It shows the cost of local storage
 // alone, without replication.
-func openGoleveldb(dir string, c *cluster) error {
-	db, err := leveldb.OpenFile(dir, nil)
+func openGoleveldb(dir string, c *cluster) error { return openGoleveldbWith(nil, dir, c) }
+
+func openGoleveldbWith(o *opt.Options, dir string, c *cluster) error {
+	db, err := leveldb.OpenFile(dir, o)
 	if err != nil {
 		return err
 	}

@@ -18,13 +18,15 @@ type part struct {
 	name string
 	// measure runs the part with its data under dir. It sets the part's field of r, with partial
 	// results after an error.
-	measure  func(ctx context.Context, c config, dir string, r *results) error
-	optional bool // runs only if -parts names it
+	measure     func(ctx context.Context, c config, dir string, r *results) error
+	optional    bool // runs only if -parts names it
+	hasBaseline bool // supports -baseline
 }
 
 var parts = []part{
-	{name: "throughput", measure: measureThroughput},
+	{name: "throughput", measure: measureThroughput, hasBaseline: true},
 	{name: "ordered", measure: measureOrdered},
+	{name: "documents", measure: measureDocuments, hasBaseline: true},
 	{name: "distance", measure: measureDistance},
 	{name: "links", measure: measureLinks},
 	{name: "sizes", measure: measureSizes},
@@ -61,6 +63,8 @@ func start(args []string) error {
 			return runCallers(args[1:])
 		case "contest":
 			return host(args[1:])
+		case "documents":
+			return serveDocumentRun()
 		}
 	}
 

@@ -113,3 +113,11 @@ func (e estimate) String() string {
 	}
 	return fmt.Sprintf("%.2f (%.2f–%.2f)", e.median, e.low, e.high)
 }
+
+// sig3 formats a measured value with its interval.
+func (e estimate) sig3() string {
+	if !e.hasInterval() {
+		return sig3(e.median)
+	}
+	return fmt.Sprintf("%s (%s–%s)", sig3(e.median), sig3(e.low), sig3(e.high))
+}

@@ -36,3 +36,9 @@ func openSkiffWithSmallBlocks(dir string, c *cluster) error {
 	state.BlockSize = 4 << 10
 	return openSkiff(skiff.Storage{StateOptions: state}, inProcess)(dir, c)
 }
+
+// openTunedGoleveldb opens a local database with the options of Skiff's state store. It shows the
+// least that Skiff could cost with those options.
+func openTunedGoleveldb(dir string, c *cluster) error {
+	return openGoleveldbWith(skiff.DefaultStateOptions(), dir, c)
+}

@@ -9,3 +9,5 @@ func runBulk(*skiff.DB, *rowSource) error { return errUnsupported }
 func countTransfers(*skiff.Node) *transferCounter { return new(transferCounter) }
 
 func openSkiffWithSmallBlocks(string, *cluster) error { return errUnsupported }
+
+func openTunedGoleveldb(string, *cluster) error { return errUnsupported }

@@ -24,6 +24,7 @@ var sections = []section{
 	{"tcp", "Over TCP", ofThroughput(renderTCP)},
 	{"journaled", "Puts on ext4 with a journal", renderJournaled},
 	{"sustained", "Writes with their background work", ofThroughput(renderSustained)},
+	{"documents", "Sustained writes of documents", renderDocuments},
 	{"ordered", "One writer, ordered", renderOrdered},
 	{"transactions", "Transactions", ofThroughput(renderTransactions)},
 	{"watches", "Watches", ofThroughput(renderWatches)},

@@ -22,6 +22,7 @@ type results struct {
 	Journaled  *throughputResult `json:"journaled,omitempty"`
 	Tenfold    *throughputResult `json:"tenfold,omitempty"`
 	Ordered    []orderedResult   `json:"ordered,omitempty"`
+	Documents  *documentsResult  `json:"documents,omitempty"`
 	Distance   []distanceResult  `json:"distance,omitempty"`
 	Links      []linkResult      `json:"links,omitempty"`
 	Sizes      []sizeResult      `json:"sizes,omitempty"`
@@ -52,6 +53,7 @@ func (r *results) merge(o results) {
 	r.Pauses, r.Throughput = cmp.Or(o.Pauses, r.Pauses), cmp.Or(o.Throughput, r.Throughput)
 	r.Journaled = cmp.Or(o.Journaled, r.Journaled)
 	r.Tenfold = cmp.Or(o.Tenfold, r.Tenfold)
+	r.Documents = cmp.Or(o.Documents, r.Documents)
 	r.Ordered = append(r.Ordered, o.Ordered...)
 	r.Distance = append(r.Distance, o.Distance...)
 	r.Links = append(r.Links, o.Links...)

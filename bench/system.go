@@ -45,6 +45,7 @@ var systems = []system{
 		open:  openGoleveldb,
 		only:  named("stale get", "scan of 10,000, follower", "put, leader", "batch of 100, leader"),
 	},
+	{name: "goleveldb-tuned", title: "goleveldb alone", open: openTunedGoleveldb, only: noWorkload},
 	{name: "baseline", title: "baseline", open: openSkiff(skiff.Storage{}, inProcess), baseline: true},
 	{
 		name:     "baseline-dial",
@@ -58,6 +59,9 @@ var systems = []system{
 func basicOnly(w workload) bool { return w.topic == basic }
 
 func tenfoldOnly(w workload) bool { return w.tenfold }
+
+// noWorkload is for a system that runs only in the part documents.
+func noWorkload(workload) bool { return false }
 
 // fitsOneConnection excludes the workloads that exceed the limit of 256 watches per connection.
 func fitsOneConnection(w workload) bool { return !strings.Contains(w.name, "10,000 watche") }

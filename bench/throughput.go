@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 )
@@ -83,17 +82,9 @@ func measureThroughput(ctx context.Context, c config, dir string, r *results) er
 // openSubjects starts a process for each system that has a case to run, one after the other. The
 // caller must kill the processes, even after an error.
 func openSubjects(ctx context.Context, c config, dir string, cases []benchCase) (map[string]*process, error) {
-	self, err := os.Executable()
+	programs, err := buildPrograms(ctx, c.baseline, dir)
 	if err != nil {
 		return nil, err
-	}
-
-	var older string
-	if c.baseline != "" {
-		progress("build %s", c.baseline)
-		if older, err = buildBaseline(ctx, c.baseline, filepath.Join(dir, "build")); err != nil {
-			return nil, fmt.Errorf("build the baseline %s: %w", c.baseline, err)
-		}
 	}
 
 	open := map[string]*process{}
@@ -103,13 +94,8 @@ func openSubjects(ctx context.Context, c config, dir string, cases []benchCase) 
 		}
 
 		progress("open %s", s.name)
-		program := self
-		if s.baseline {
-			program = older
-		}
-
 		o := hostOptions{System: s.name, Dir: filepath.Join(dir, s.name), Keys: c.keys, Profile: c.profile}
-		p, err := startProcess(program, o.args())
+		p, err := startProcess(programs.of(s), o.args())
 		if err == nil {
 			open[s.name] = p
 			_, err = p.awaitStage("ready")
