@@ -48,7 +48,7 @@ type Options struct {
 	// state. If a majority is stopped at the same time, all data is lost. In that case, stop all
 	// nodes before you start a new cluster.
 	//
-	// The heap holds about 1.9 times the data plus 150 MiB, before compactions and garbage. Unless the
+	// The heap holds about 1.9 times the data plus 200 MiB, before compactions and garbage. Unless the
 	// data is small, give a read replica a temporary Dir instead.
 	InMemory bool
 
@@ -310,16 +310,19 @@ type Storage struct {
 	// StateOptions is nil, Skiff uses these values, and goleveldb's defaults for the rest:
 	//
 	//	Filter                  bloom filter, 10 bits per key
-	//	WriteBuffer             8 MiB
+	//	WriteBuffer             12 MiB
 	//	BlockCacheCapacity      32 MiB at first, see BlockCache
 	//	OpenFilesCacheCapacity  4,096 tables, within the open file limit
 	//	BlockSize               16 KiB
 	//	CompactionTableSize     8 MiB
-	//	CompactionTotalSize     6.4 MiB (64 MiB for level 1)
+	//	CompactionTotalSize     6.4 MiB (640 MiB for level 2)
 	//	CompactionL0Trigger     8 tables
 	//	WriteL0SlowdownTrigger  32 tables
 	//	WriteL0PauseTrigger     48 tables
 	//	DisableBufferPool       true
+	//
+	// Level 1 has 32 MiB, half of what CompactionTotalSize implies. If you change that field or one
+	// of its two multipliers, the levels have exactly the sizes that your options give.
 	//
 	// Set DisableBufferPool in your own options too. A pooled buffer can be as large as a table, and
 	// the block cache is charged for all of it, so the cache can shrink to a few blocks. Keep the
@@ -330,10 +333,10 @@ type Storage struct {
 	// WriteL0PauseTrigger.
 	//
 	// A node with a Network has smaller defaults: a WriteBuffer of 1 MiB, a BlockCacheCapacity of 8
-	// MiB, and 8 MiB for level 1 in tables of 1 MiB. If such a node gets many writes, set the
-	// values above. Its OpenFilesCacheCapacity defaults to between 16 and 500, depending on the
-	// process's open file limit. The node does not start if all nodes of the Network together may
-	// need too many open files.
+	// MiB, and 8 MiB for level 1 in tables of 1 MiB. If such a node gets many writes, give it
+	// [DefaultStateOptions]. Its OpenFilesCacheCapacity defaults to between 16 and 500, depending on
+	// the process's open file limit. The node does not start if all nodes of the Network together
+	// may need too many open files.
 	//
 	// The node may keep the pointer, so do not modify the struct after Start.
 	StateOptions *opt.Options

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/bulk"
+	"github.com/skiffdb/skiff/internal/storage"
 )
 
 // This file has all uses of API that older commits lack. The build for -baseline leaves it out.
@@ -40,5 +41,7 @@ func openSkiffWithSmallBlocks(dir string, c *cluster) error {
 // openTunedGoleveldb opens a local database with the options of Skiff's state store. It shows the
 // least that Skiff could cost with those options.
 func openTunedGoleveldb(dir string, c *cluster) error {
-	return openGoleveldbWith(skiff.DefaultStateOptions(), dir, c)
+	o := skiff.DefaultStateOptions()
+	o.CompactionTotalSizeMultiplierPerLevel = storage.DefaultLevelMultipliers()
+	return openGoleveldbWith(o, dir, c)
 }

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -38,6 +39,7 @@ func (s scaledStore) open() {
 	o.WriteBuffer /= s.scale
 	o.CompactionTableSize /= s.scale
 	o.CompactionTotalSize /= s.scale
+	o.CompactionTotalSizeMultiplierPerLevel = DefaultLevelMultipliers()
 	o.BlockSize /= s.scale
 	var err error
 	s.Store, err = openFiles(s.disk, "", o)
@@ -108,6 +110,33 @@ func (c *readCounter) Open(fd storage.FileDesc) (storage.Reader, error) {
 func (t countedTable) ReadAt(b []byte, at int64) (int, error) {
 	t.bytes.Add(int64(len(b)))
 	return t.Reader.ReadAt(b, at)
+}
+
+// Each compaction of level 0 rewrites level 1, even if the keys ascend. Compressible values make
+// level 0 smaller, so they show whether level 1 is too large for it.
+func TestWriteAmplificationOfCompressibleValues(t *testing.T) {
+	const (
+		scale = 128
+		size  = 1 << 10 // of a value, after scaling; a third of it is incompressible
+		count = 1536 << 20 / scale / size
+		limit = 3.0 // the flush, and twice as much into level 1
+	)
+	files, err := NewMemoryRoot().Open("")
+	require.NoError(t, err)
+
+	withScaledStore(t, scale, files, func(s scaledStore) {
+		for i := range count {
+			value := append(s.noise(size/3), make([]byte, size-size/3)...)
+			s.apply(func(b *Batch) { b.Put(numbered("event/", i), value, s.version) })
+			synctest.Wait()
+		}
+
+		var stats leveldb.DBStats
+		require.NoError(t, s.Stats(&stats))
+		if got := float64(stats.LevelWrite.Sum()) / float64(stats.LevelSizes.Sum()); got > limit {
+			t.Errorf("each stored byte was written to tables %.1f times, want at most %.1f", got, limit)
+		}
+	})
 }
 
 // A writer replaces its oldest values at 10 MiB/s. Times are divided by the scale too, so the rates

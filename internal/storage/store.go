@@ -214,10 +214,9 @@ func removeOrphanManifests(stor storage.Storage) error {
 }
 
 const (
-	// writeBuffer is the memtable size, twice goleveldb's default. If the same keys are overwritten
-	// repeatedly, that halves the bytes that compactions write. A start after a crash may have to
-	// replay that much.
-	writeBuffer = 8 << 20
+	// writeBuffer is the memtable size, three times goleveldb's default. The larger it is, the less
+	// often level 1 is rewritten. A start after a crash may have to replay that much.
+	writeBuffer = 12 << 20
 	// blockCacheSize is four times goleveldb's default: decoding a block costs more than
 	// finding a key in it.
 	blockCacheSize = 32 << 20
@@ -225,13 +224,6 @@ const (
 	// better, and speed up scans: moving to the next one costs as much as iterating over about twenty
 	// keys. In return, an uncached get reads and decompresses more.
 	blockSize = 16 << 10
-	// level1Size is the maximum size of level 1. Each compaction of level 0 rewrites most of level
-	// 1, and blocks all other compactions. That is true even for ascending keys, because each table
-	// in level 0 also contains system keys, which sort before user keys. goleveldb's default is 100
-	// MiB. Its option CompactionTotalSize is the size of level 0, and level 1 is levelRatio times
-	// as large.
-	level1Size = 64 << 20
-	levelRatio = 10
 	// tableSize is four times goleveldb's default, because compactions sync each table.
 	tableSize = 8 << 20
 	// l0CompactionTrigger is the number of tables in level 0, one per flush, that starts a
@@ -260,7 +252,7 @@ func Defaults() *opt.Options {
 		OpenFilesCacheCapacity: min(openTables, descriptors.Plan().TablesPerStore()),
 		BlockSize:              blockSize,
 
-		CompactionTotalSize:           level1Size / levelRatio,
+		CompactionTotalSize:           levelBase,
 		CompactionTotalSizeMultiplier: levelRatio,
 		CompactionTableSize:           tableSize,
 		CompactionL0Trigger:           l0CompactionTrigger,
@@ -281,6 +273,9 @@ func effectiveOptions(user *opt.Options) *opt.Options {
 	}
 
 	o := *user
+	if hasDefaultLevels(&o) {
+		o.CompactionTotalSizeMultiplierPerLevel = DefaultLevelMultipliers()
+	}
 	if o.OpenFilesCacheCapacity == 0 {
 		o.OpenFilesCacheCapacity = min(opt.DefaultOpenFilesCacheCapacity, descriptors.Plan().Tables)
 	}

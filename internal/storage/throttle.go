@@ -25,10 +25,10 @@ import (
 const (
 	// minWriteRate is the lowest rate to which Throttle slows the writer, in bytes per second. Each
 	// additional table lowers the rate by a constant factor. With the default options the writer
-	// can continue for a minute while level 0 waits for a compaction. goleveldb compacts an
+	// can continue for over a minute while level 0 waits for a compaction. goleveldb compacts an
 	// oversized level 1 first, which takes ten seconds with millions of keys. If compactions take
-	// longer than that minute, goleveldb stalls the writer: the disk is barely working, and another
-	// member should lead.
+	// longer than the writer can continue, goleveldb stalls it: the disk is barely working, and
+	// another member should lead.
 	minWriteRate = 256 << 10
 	// maxRateFactor is the rate at the start of throttling, as a multiple of minWriteRate.
 	maxRateFactor = 128
@@ -37,7 +37,7 @@ const (
 	// stepsPerBuffer is the number of steps in which the rate falls to minWriteRate, while one write
 	// buffer fills during a manual compaction. Each flush makes that compaction rewrite levels 0 and
 	// 1 again, up to 128 MiB, so a fast writer gains little and prolongs its own delay. With the
-	// default options the first buffer lasts about 5 s, and each later one 32 s.
+	// default options the first buffer lasts about 7 s, and each later one 48 s.
 	stepsPerBuffer = 8
 	// largeBatchRate, in bytes per second, prolongs the sleep after a large batch during a manual
 	// compaction. A batch that fills the buffer causes a flush, and the compaction ends only if one of

@@ -136,6 +136,7 @@ func newCluster(t *testing.T, nodes int, logStore skiff.LogStore) *cluster {
 		o.StateOptions = storage.Defaults()
 		o.StateOptions.WriteBuffer, o.StateOptions.CompactionTableSize = tableSize, tableSize
 		o.StateOptions.CompactionTotalSize /= scale
+		o.StateOptions.CompactionTotalSizeMultiplierPerLevel = storage.DefaultLevelMultipliers()
 		o.StateOptions.MaxManifestFileSize = maxManifest
 		o.BlockCache = 4 * tableSize
 	})
