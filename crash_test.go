@@ -294,7 +294,6 @@ type crashEffort struct {
 // still differ between runs, because goleveldb compacts in the background.
 func crashRand(t *testing.T) *rand.Rand {
 	t.Helper()
-	testmode.NoRetry(t)
 	seed := uint64(1)
 	if s := os.Getenv("SKIFFTEST_SEED"); s != "" {
 		_, err := fmt.Sscan(s, &seed)
@@ -316,7 +315,6 @@ func newCrashEffort() crashEffort {
 // entries, its log has all later entries that it had acknowledged, and it continues to work.
 func TestCrashAtEveryPoint(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	leader := leaderAt(t, 160)
 	for _, test := range []struct {
 		name    string
@@ -490,7 +488,6 @@ func TestFollowerWithStateBehindLogStartsOver(t *testing.T) {
 // on disk.
 func TestCrashTestsWithNodeInMemory(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	bubble(t, func(t *testing.T) {
 		inMemory := func(*crashDisk) storage.Root { return storage.NewMemoryRoot() }
 		recordLeader(t, inMemory, manyJournals())

@@ -35,7 +35,6 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // allocated returns the number of bytes that fn allocates. No other goroutine may run.
@@ -361,7 +360,6 @@ func writeAndClose(c net.Conn, b []byte) {
 // Whichever bit of a request flips, a follower stores the leader's command and stamp, or nothing.
 // Terms and the commit index have no checksum.
 func TestFlippedBitsInRaftRequest(t *testing.T) {
-	testmode.NoRetry(t)
 	want := writeEntry(7, 2, 7, 0, ops(putOp("account", "balance=1000")))
 	want.Term, want.Extensions = 2, command.AppendChecksum(
 		command.EncodeStamp(command.Stamp{Time: 1, Caller: "client:app"}), want.Data)

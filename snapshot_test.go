@@ -24,7 +24,6 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // names returns the names in a directory.
@@ -71,7 +70,6 @@ func (r interruptedRoot) SetCurrent(name string) error {
 // A crash may happen after a received snapshot has become the current state store, but before the
 // log was adjusted to it. The next start adjusts the log.
 func TestCrashAfterSnapshotRestore(t *testing.T) {
-	testmode.NoRetry(t)
 	for _, kind := range []LogStore{LogStoreBolt, LogStoreWAL} {
 		for name, logs := range map[string][]*raft.Log{
 			"a log that ends before":     history(agreed, 1, 5),

@@ -97,7 +97,6 @@ func countOf(db Reader, key string) (int, error) {
 // lost.
 func TestCounterOfThreeMachines(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	onMachines(t, 3, func(t *testing.T, m *machines, _ *memnet.Network) {
 		dbs := make([]*DB, 3)
 		var running sync.WaitGroup

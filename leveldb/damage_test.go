@@ -85,7 +85,6 @@ func resetCounter(db *DB) error { return db.Put([]byte(coldKey), []byte("1"), ni
 // A program takes a failed read for a missing key, and writes. The write fails, another machine
 // takes over with the old value, and the restart repairs the replica.
 func TestCounterSurvivesDamage(t *testing.T) {
-	testmode.NoRetry(t)
 	key := []byte(coldKey)
 	for name, misled := range map[string]func(*DB) error{
 		"get and put":    func(db *DB) error { _, _ = db.Get(key, nil); return resetCounter(db) },
@@ -174,7 +173,6 @@ func TestReadOfDamageWaitsForLoss(t *testing.T) {
 // With a RequestTimeout, a read of damage can fail. Neither a partition nor the end of an I/O error
 // lets the misled write through.
 func TestCounterSurvivesTransientFaults(t *testing.T) {
-	testmode.NoRetry(t)
 	prepare := func(c *trio, i int) {
 		c.simulateDisk(i)
 		longFailover(c, i)

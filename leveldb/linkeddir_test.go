@@ -15,7 +15,6 @@ import (
 
 // The drop-in finds the data that goleveldb has stored under the same path.
 func TestOpenBehindLinkedWorkingDirectory(t *testing.T) {
-	testmode.NoRetry(t)
 	testmode.EnterLinkedDir(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		plain, err := goleveldb.OpenFile("../db", nil)

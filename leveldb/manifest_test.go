@@ -9,13 +9,11 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // goleveldb loses the transaction at whose commit it rotates the manifest. The test lowers the size
 // at which it does that from 64 MiB to one byte.
 func TestCommittedKeysSurviveALargeManifest(t *testing.T) {
-	testmode.NoRetry(t)
 	defer func(size int64) { opt.DefaultMaxManifestFileSize = size }(opt.DefaultMaxManifestFileSize)
 	opt.DefaultMaxManifestFileSize = 1
 

@@ -15,7 +15,6 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // wantRefused checks that a program without the cluster's configuration cannot use path.
@@ -109,7 +108,6 @@ func TestMarkerAdvisesTheFullAddress(t *testing.T) {
 // putMarker writes the marker at PATH.before-skiff, and then swaps it with the database at PATH. A
 // crash in between leaves the marker there. The next attempt uses PATH.before-skiff again.
 func TestInterruptedMarker(t *testing.T) {
-	testmode.NoRetry(t)
 	mark := marker{Group: "db", ClusterID: "1"}
 	for form, write := range map[string]func(string, marker) error{
 		"directory": writeMarker,

@@ -184,7 +184,6 @@ func TestDataIsMigrated(t *testing.T) {
 // The migration copies what C++ LevelDB reads. Plain goleveldb would skip writes of this directory.
 func TestDataOfCPPIsMigrated(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	const source = "../internal/addon/importleveldb/testdata/cpp/killed-in-flush"
 	text, err := os.ReadFile(source + "/want.json")
 	require.NoError(t, err)

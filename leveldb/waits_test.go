@@ -205,7 +205,6 @@ func TestCloseEndsWaitingCalls(t *testing.T) {
 // As in goleveldb, a write that overlaps the Close of a healthy database either succeeds, or fails
 // with ErrClosed and is not stored.
 func TestCloseDrainsWrites(t *testing.T) {
-	testmode.NoRetry(t)
 	onTrio(t, nil, func(t *testing.T, c *trio, p activeProcess) {
 		c.network.SetLinks(memnet.Link{Delay: 10 * time.Millisecond})
 
@@ -386,7 +385,6 @@ func TestMisuseKeepsDatabase(t *testing.T) {
 // A program that takes a failed Get for a missing key keeps its counter through any stall.
 func TestCounterSurvivesStall(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	for _, s := range []struct {
 		disk               bool // otherwise the network
 		failover, duration time.Duration

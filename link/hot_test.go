@@ -128,7 +128,6 @@ func TestHotGroupInOneCluster(t *testing.T) {
 // passes its knowledge to c. The addition is concurrent with the deletion, so it survives.
 func TestAdditionSurvivesDeletionOfHotCounter(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		remote := withShortHistory(t)
 		remote.SetLinks(skifftest.Link{Delay: wanDelay})

@@ -317,7 +317,6 @@ func TestFaultyResolver(t *testing.T) {
 // its new ones.
 func TestOfflineLongerThanKeepDeletions(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		for _, key := range []string{"deleted", "kept"} {
 			put(t, dbs[0], key, "1")
@@ -449,7 +448,6 @@ func TestRenew(t *testing.T) {
 // arrives before the other direction's write-back, and the clusters still converge.
 func TestOppositeVerdicts(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, dbs := t.Context(), []*skiff.DB{remoteCluster(t, wanDelay).Client(), remoteCluster(t, wanDelay).Client()}
 		syncAll(t, ctx, dbs, link.Options{})

@@ -47,7 +47,6 @@ func keepCreatingAndDeleting(t *testing.T, db *skiff.DB, prefix string, interval
 func TestFailoversAreNoRollbacks(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		sites := []*skifftest.Cluster{skifftest.New(t, 3), skifftest.New(t, 3)}
 		for _, site := range sites {
@@ -93,7 +92,6 @@ func TestFailoversAreNoRollbacks(t *testing.T) {
 // gets a new id, and no deleted key returns.
 func TestRenewBesideRunningLinks(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	for step := range 8 {
 		synctest.Test(t, func(t *testing.T) {
 			renewed, partner := remoteCluster(t, wanDelay), remoteCluster(t, wanDelay)

@@ -41,7 +41,6 @@ var (
 func TestRandomHistories(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 	forEachSeed(t, func(w *world) { w.run() })
 }
 

@@ -101,7 +101,6 @@ func TestRestoredWhileRunning(t *testing.T) {
 // cluster returns from an outage. If it was rolled back, they must not claim keys that it lacks.
 func TestRestoredAfterLongOutage(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		restored, other := skifftest.New(t, 1), skifftest.New(t, 1)
 		restored.SetLinks(skifftest.Link{Delay: 100 * time.Millisecond})
@@ -173,7 +172,6 @@ func TestRestoredInRing(t *testing.T) {
 // An addition after Renew does not replace one that the rollback has lost.
 func TestRestoredCounter(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()

@@ -226,7 +226,6 @@ func rollBack(c *skifftest.Cluster) {
 func TestRandomRollbacks(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 	forEachSeed(t, func(w *world) {
 		w.options.KeepDeletions, w.rollsBack = time.Hour, true
 		(&rollbackWorld{world: w, want: map[string]bool{}, deleted: map[string]bool{}, down: -1}).run()

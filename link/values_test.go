@@ -128,7 +128,6 @@ func TestResolverReturnsDeletionWithValue(t *testing.T) {
 
 // A resolver merges two bitmaps into one of its arguments. Both clusters get the result.
 func TestResolverMergesInPlace(t *testing.T) {
-	testmode.NoRetry(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		for _, key := range []string{"into A", "into B"} {
 			put(t, dbs[0], key, "1000")
@@ -151,7 +150,6 @@ func TestResolverMergesInPlace(t *testing.T) {
 }
 
 func TestGroupOwnsItsKey(t *testing.T) {
-	testmode.NoRetry(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "v")
 		syncAll(t, ctx, dbs, link.Options{Group: func(key []byte) []byte {

@@ -198,7 +198,6 @@ func TestDifferentPlaces(t *testing.T) {
 // A partitioned holder loses its lock. Its context is cancelled first, and its conditional writes
 // are rejected.
 func TestHolderIsCutOff(t *testing.T) {
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.WaitReady()
@@ -332,7 +331,6 @@ func TestQueuesAreSeparate(t *testing.T) {
 // One clone keeps its lock if another clone requests the same lock later, or a different lock at
 // the same time.
 func TestCopiesOfAProcess(t *testing.T) {
-	testmode.NoRetry(t)
 	for name, second := range map[string]struct {
 		lock  string
 		after time.Duration

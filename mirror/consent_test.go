@@ -11,7 +11,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 )
 
@@ -23,7 +22,6 @@ func (p *pair) promote(into string) {
 // A stored Replace waits for the source to return. A promotion in the meantime cancels it.
 func TestPromotionCancelsStoredChoice(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	for name, pending := range map[string]mirror.Stored{
 		"of the same keys": {Prefix: []byte("eu/"), OnDifference: mirror.Replace},
 		"of a wider range": {OnDifference: mirror.Replace},
@@ -53,7 +51,6 @@ func TestPromotionCancelsStoredChoice(t *testing.T) {
 
 // The source returns right after the promotion, before the leader has reread the stored mirror.
 func TestPromotionCancelsChoiceOfAConnectingMirror(t *testing.T) {
-	testmode.NoRetry(t)
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
 		require.NoError(t, p.once(mirror.Options{}))
@@ -76,7 +73,6 @@ func TestPromotionCancelsChoiceOfAConnectingMirror(t *testing.T) {
 }
 
 func TestPromotionCancelsChoiceOfAStartingRun(t *testing.T) {
-	testmode.NoRetry(t)
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a", "1")
 		require.NoError(t, p.once(mirror.Options{}))
@@ -99,7 +95,6 @@ func TestPromotionCancelsChoiceOfAStartingRun(t *testing.T) {
 // A run waits for its source, while a copy of more or fewer keys is promoted, or promoted again.
 func TestPromotionCancelsChoiceOfAnOverlappingRun(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	for name, c := range map[string]struct {
 		copied, waiting string // the prefixes
 		wasPromoted     bool
@@ -136,7 +131,6 @@ func TestPromotionCancelsChoiceOfAnOverlappingRun(t *testing.T) {
 // A run claims its range by a compare-and-swap on its own record, which does not notice the
 // promotion of a narrower copy. OnProgress reports the claim.
 func TestPromotionCancelsChoiceOfAClaimingRun(t *testing.T) {
-	testmode.NoRetry(t)
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "eu/a", "1")
 		require.NoError(t, p.once(mirror.Options{Prefix: []byte("eu/")}))

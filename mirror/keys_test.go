@@ -66,7 +66,6 @@ func TestOtherValues(t *testing.T) {
 
 // Keys that Merge has kept survive a later run without Merge.
 func TestMergedKeysAreKept(t *testing.T) {
-	testmode.NoRetry(t)
 	run(t, 1, func(p *pair) {
 		p.put(p.target, "precious", "")
 		for i := range 30 {

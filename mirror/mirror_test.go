@@ -131,7 +131,6 @@ func TestMirror(t *testing.T) {
 // A mirror starts although both sides lose a node, whichever of its first requests that hits.
 func TestNodesFailDuringStart(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	for after := time.Millisecond / 2; after < 80*time.Millisecond; after += 2 * time.Millisecond {
 		t.Run(after.String(), func(t *testing.T) {
 			run(t, 3, func(p *pair) {
@@ -350,7 +349,6 @@ func TestMapAndExclude(t *testing.T) {
 }
 
 func TestOnProgressOwnsItsStatus(t *testing.T) {
-	testmode.NoRetry(t)
 	run(t, 1, func(p *pair) {
 		p.put(p.source, "a/1", "1", "a/tmp", "2")
 		require.NoError(p.t, p.once(mirror.Options{

@@ -123,7 +123,6 @@ func TestReclaimsDiskSpace(t *testing.T) {
 // acknowledged event arrives exactly once, in order. An event whose Put was interrupted may arrive.
 func TestCrashes(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		seed := rand.Uint64()
@@ -183,7 +182,6 @@ func TestCrashes(t *testing.T) {
 // If the outbox's disk is unmounted, the outbox does not continue in the empty directory: its
 // acknowledged events are on the other disk.
 func TestAnotherDisk(t *testing.T) {
-	testmode.NoRetry(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		p.offline.Store(true)
@@ -280,7 +278,6 @@ func TestCanceledPut(t *testing.T) {
 // deleted it.
 func TestDeliveredEventsReappear(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		for n := range 12 {
 			for seed := range uint64(4) {

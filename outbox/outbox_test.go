@@ -202,7 +202,6 @@ func TestEventsArriveInOrder(t *testing.T) {
 // A directory can be copied and rolled back. No event is lost or delivered twice, even if a reader
 // has deleted it.
 func TestCopiedAndRolledBack(t *testing.T) {
-	testmode.NoRetry(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		p.offline.Store(true)
@@ -240,7 +239,6 @@ func TestCopiedAndRolledBack(t *testing.T) {
 
 // A running machine is cloned, and both machines continue. Neither loses an event.
 func TestCloneOfARunningMachine(t *testing.T) {
-	testmode.NoRetry(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		b := p.open(Options{})

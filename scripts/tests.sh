@@ -3,10 +3,7 @@
 
 export SKIFF_TEST_SYNC=1 # see testmode.Quick
 
-# The causes of failure after which a package runs again, as a regular expression.
-repeat_after=crash
-
-# The packages that passed only when they ran again.
+# The packages that ran again after a crash of the race detector.
 repeated=()
 
 # A line for each package that has passed: its seconds, its name, and "-race" if that was set.
@@ -14,22 +11,14 @@ passed=
 
 # causes reads the output of "go test", and prints one line for each failed package:
 #
-#   PACKAGE crash       the race detector crashed in a synctest bubble (golang/go#78156), and no test failed
-#   PACKAGE tests A|B   these tests failed, and may be flaky
-#   PACKAGE final       anything else: a data race, a panic, a failed property test, a test that calls
-#                       testmode.NoRetry, or a failure outside the tests, such as leaked goroutines
+#   PACKAGE crash   the race detector crashed in a synctest bubble (golang/go#78156), and no test failed
+#   PACKAGE final   anything else: a failed test, a data race, a panic, or leaked goroutines
 causes() {
   awk '
-    /^WARNING: DATA RACE|^panic: |^fatal error: |\[rapid\] (failed|panic|flaky)|do not retry this test/ { final = 1 }
+    /--- FAIL: |^WARNING: DATA RACE|^panic: |^fatal error: |\[rapid\] (failed|panic|flaky)/ { final = 1 }
     /^ThreadSanitizer: CHECK failed|^runtime\.\(\*timer\)\.maybeRunChan/ { crash = 1 }
-    /--- FAIL: / { failed = 1 }
-    /^--- FAIL: / { tests = tests (tests == "" ? "" : "|") $3 }
-    /^FAIL[ \t]/ {
-      if (!final && crash && !failed) print $2, "crash"
-      else if (!final && !crash && tests != "") print $2, "tests", tests
-      else print $2, "final"
-    }
-    /^(ok|FAIL)[ \t]/ { final = crash = failed = 0; tests = "" }'
+    /^FAIL[ \t]/ { print $2, (crash && !final ? "crash" : "final") }
+    /^(ok|FAIL)[ \t]/ { final = crash = 0 }'
 }
 
 # attempt runs "go test" once. It sets $failed to the output of causes, and extends $passed.
@@ -47,23 +36,23 @@ attempt() {
 # slowest prints the $1 packages that have taken longest.
 slowest() { sort -rn <<<"$passed" | awk -v n="$1" 'NF && NR <= n { printf "%5.0f s  %s %s\n", $1, $2, $3 }'; }
 
-# may_repeat succeeds if all failures of the last attempt have a cause in $repeat_after.
-may_repeat() { ! grep -vE "^[^ ]+ ($repeat_after)( |\$)" <<<"$failed"; }
+# may_repeat succeeds if all failures of the last attempt are crashes of the race detector.
+may_repeat() { ! grep -v ' crash$' <<<"$failed"; }
 
 # repeat runs "go test" with these arguments until it passes, twice at most.
 repeat() { attempt "$@" || { may_repeat && attempt "$@"; }; }
 
-# tests FLAG... PACKAGE... runs "go test", and repeats the packages that may be repeated. Each flag
-# must be one word, as in -timeout=20m.
+# tests FLAG... PACKAGE... runs "go test", and repeats the packages in which the race detector has
+# crashed. Each flag must be one word, as in -timeout=20m.
 tests() {
-  local flags=() failed package cause names
+  local flags=() failed package
   while [[ ${1-} == -* ]]; do flags+=("$1"); shift; done
   ! attempt "$@" "${flags[@]}" || return 0 # the flags of a test binary must follow the packages
   may_repeat || return 1
-  while read -r package cause names; do
-    echo "== again: $package $cause${names:+ $names}"
-    repeat "$package" "${flags[@]}" ${names:+"-run=^($names)\$"} || return 1
-    repeated+=("$package $cause $names")
+  while read -r package _; do
+    echo "== again, after a crash of the race detector: $package"
+    repeat "$package" "${flags[@]}" || return 1
+    repeated+=("$package")
   done <<<"$failed"
 }
 

@@ -29,7 +29,6 @@ var (
 func TestLegitimateChurn(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 	for seed := *churnSeed; seed < *churnSeed+*churnSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { runChurn(t, seed) })

@@ -37,7 +37,6 @@ func wantValue(t testing.TB, db *skiff.DB, key, value string) {
 // A killed node restarts with all acknowledged writes, also if all nodes are killed.
 func TestKill(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		for round := range 3 {
@@ -68,7 +67,6 @@ func TestKill(t *testing.T) {
 func TestAcknowledgedWritesSurviveCrashesOfAll(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.SetLinks(skifftest.Link{Delay: 100 * time.Microsecond}) // or no time would pass while the writer runs
@@ -120,7 +118,6 @@ func TestAcknowledgedWritesSurviveCrashesOfAll(t *testing.T) {
 // A paused leader is replaced, and follows the new one when it is resumed.
 func TestPause(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		old := c.WaitLeader()
@@ -139,7 +136,6 @@ func TestPause(t *testing.T) {
 // A paused node can be killed.
 func TestKillWhilePaused(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		i := c.WaitLeader()
@@ -154,7 +150,6 @@ func TestKillWhilePaused(t *testing.T) {
 // Only the majority accepts writes, until the network is healed.
 func TestPartition(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 5)
 		leader := c.WaitLeader()
@@ -203,7 +198,6 @@ func TestCutOneWay(t *testing.T) {
 // On a bad network all operations work, but slowly.
 func TestLinks(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.SetLinks(skifftest.Link{
@@ -231,7 +225,6 @@ func TestLinks(t *testing.T) {
 // A node that has lost its disk receives all data from the others.
 func TestWipe(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		mustPut(t, c.Client(), "k", "v")
@@ -250,7 +243,6 @@ func TestWipe(t *testing.T) {
 // All members are replaced, one after the other.
 func TestAddAndRemove(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		mustPut(t, c.Client(), "k", "v")
@@ -298,7 +290,6 @@ func TestAddAReadReplica(t *testing.T) {
 
 // A leader whose disk is full or fails is replaced, and can be restarted when the disk works again.
 func TestDiskFaults(t *testing.T) {
-	testmode.NoRetry(t)
 	for _, fault := range []struct {
 		name  string
 		begin func(*skifftest.Cluster, int)
@@ -335,7 +326,6 @@ func TestDiskFaults(t *testing.T) {
 // A slow disk only delays operations that need that node.
 func TestSlowDisk(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		slow := (c.WaitLeader() + 1) % 3
@@ -363,7 +353,6 @@ func TestOptions(t *testing.T) {
 func TestShake(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -14,7 +13,6 @@ import (
 // affects no other node.
 func TestGroupsShareMachines(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		groups := skifftest.NewGroups(t, 3, []string{"customers", ""})
 		customers, other := groups[0], groups[1]

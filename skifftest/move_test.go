@@ -7,7 +7,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 const spare = siteSize - 1
@@ -26,7 +25,6 @@ func onSite(t *testing.T, voters int, seed uint64, scenario func(*testing.T, *si
 
 func TestPowerLossAfterMove(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	for _, voters := range []int{1, 3} {
 		for seed := range uint64(4) { // decides how much unsynced data is lost
 			onSite(t, voters, seed+1, func(_ *testing.T, s *site) {

@@ -8,14 +8,12 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 // All operations work on nodes that are paused, down or have failed.
 func TestNodesInAnyState(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		i := (c.WaitLeader() + 1) % 3

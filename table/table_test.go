@@ -16,7 +16,6 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cache"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -60,7 +59,6 @@ func TestRawTableIsASublevel(t *testing.T) {
 
 // Random ranges return what a filter over a sorted slice returns, also in a transaction.
 func TestScanMatchesModel(t *testing.T) {
-	testmode.NoRetry(t)
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, numbers := t.Context(), table.New[int, int](db, "n/")
 		all := []int{math.MinInt, -10, -9, -1, 0, 1, 9, 10, math.MaxInt}

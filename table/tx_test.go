@@ -15,7 +15,6 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -187,7 +186,6 @@ func TestWithTxInRetries(t *testing.T) {
 }
 
 func TestWithTxFromManyGoroutines(t *testing.T) {
-	testmode.NoRetry(t)
 	inCluster(t, 3, func(t *testing.T, c *skifftest.Cluster) {
 		db := c.DB((c.WaitLeader() + 1) % 3)
 		users, sessions := numbersIn(db), numbersIn(db.WithTTL(time.Second))

@@ -14,7 +14,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -197,7 +196,6 @@ func TestNothingIsWrittenIfAllFunctionsFail(t *testing.T) {
 
 // A call that joins a group during its read must not fail on a value from before the call.
 func TestErrorOfALateCallIsLinearizable(t *testing.T) {
-	testmode.NoRetry(t)
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {
 		first := h.add("-", decline)
 		time.Sleep(delay * 3 / 2) // the node has opened the snapshot; the client does not know yet
@@ -461,7 +459,6 @@ func TestGroupsAreBounded(t *testing.T) {
 // Callers of two tables conflict, time out, fail, panic and stall at random. The row lists the calls
 // that were applied: each acknowledged one, no failed one, and none twice.
 func TestUpdateUnderRandomCallers(t *testing.T) {
-	testmode.NoRetry(t)
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		const goroutines, calls = 12, 25
 		tables := []*table.Table[int, []int]{

@@ -25,7 +25,6 @@ import (
 // between, while clients of both versions write and watch. No client gets an error, loses a write,
 // or misses a change, and idle watches keep getting progress notifications.
 func TestUpgradeOfReleasedStates(t *testing.T) {
-	testmode.NoRetry(t)
 	for i, state := range released.States {
 		t.Run(state.Name, func(t *testing.T) {
 			if 0 < i && i < len(released.States)-1 {

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // podStatus is the status of a pod, as the API server reports it.
@@ -95,7 +94,6 @@ exit "$code"
 // The script deletes a pod only while all other members are in sync, and reports what it is waiting
 // for.
 func TestUpgradeScript(t *testing.T) {
-	testmode.NoRetry(t)
 	old, current := podStatus{outdated: true, ready: true}, podStatus{ready: true}
 	for name, test := range map[string]struct {
 		replicas, voters int

@@ -14,7 +14,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 	"github.com/skiffdb/skiff/web"
@@ -68,7 +67,6 @@ func TestManualHasIncrementHandler(t *testing.T) {
 // A client repeats its request at another node after a 504, while the first commit is in flight.
 func TestRepeatedIncrementCountsOnce(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		leader := c.WaitLeader()

@@ -85,7 +85,6 @@ func TestWatchResumesAfterLostHistory(t *testing.T) {
 // An event is stored after a 200, and is not stored after a 503, which clients repeat.
 func TestStatusesUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

@@ -233,7 +233,6 @@ func (m *machines) wantAll(name string, written map[string]string) {
 // A zone is lost while all machines write. No write with ONE or QUORUM fails, and no event is lost.
 func TestLossOfZone(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 
 	m := startAll(t)
 	for _, name := range m.names() {
@@ -324,7 +323,6 @@ func TestEventInTwoClusters(t *testing.T) {
 func TestMachineIsReplaced(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 
 	m := startAll(t)
 	ctx := clustertest.Context(t)

@@ -14,7 +14,6 @@ import (
 // A transfer that fails is applied completely or not at all.
 func TestSumUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

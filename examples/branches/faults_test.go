@@ -16,7 +16,6 @@ import (
 // A branch keeps selling while its reports fail, and the centre counts each sale once.
 func TestTotalsUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		branch, centre := skifftest.New(t, 1).DB(0), skifftest.New(t, 3)

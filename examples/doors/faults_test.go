@@ -50,7 +50,6 @@ func TestDoorThatDoesNotRespond(t *testing.T) {
 // A door that block does not name never opens, and block succeeds while one door is silent.
 func TestDoorsUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

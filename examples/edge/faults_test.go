@@ -18,7 +18,6 @@ import (
 // A site can read a price while its updates fail, and has the latest one afterwards.
 func TestSiteUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

@@ -18,7 +18,6 @@ import (
 // An increment counts after a 200, does not after a 503, and has a token that tells after a 504.
 func TestCounterUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

@@ -57,7 +57,6 @@ func TestDashboardBeforeTheFirstSensor(t *testing.T) {
 // Deliveries and updates time out. The dashboard still counts each measurement once.
 func TestDashboardUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

@@ -71,7 +71,6 @@ func TestFollowerSurvivesItsNode(t *testing.T) {
 // Clerks repeat each sale that fails. The reader still sees each order once.
 func TestSalesUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

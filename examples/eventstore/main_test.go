@@ -19,7 +19,6 @@ import (
 
 func TestNoSeatIsSoldTwice(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 
 	const seats, clerks = 10, 2
 	var out strings.Builder
@@ -93,7 +92,6 @@ func TestAppendWantsTheVersionOfTheStream(t *testing.T) {
 func TestEventsAreWrittenOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 	onNodes(t, func(dbs []*skiff.DB) error {
 		s := store{dbs[0]}
 		if err := s.append(t.Context(), "s", 0, "id", []byte("numbered")); err != nil {
@@ -159,7 +157,6 @@ func TestAnOrderGetsOneSeat(t *testing.T) {
 func TestFollowerMissesNoAppends(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 	onNodes(t, func(dbs []*skiff.DB) error {
 		var last []byte
 		for i := range 9 {

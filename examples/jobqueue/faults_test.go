@@ -17,7 +17,6 @@ import (
 // Adds time out and leases expire. Each added job still gets one result, and no other job does.
 func TestJobsUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

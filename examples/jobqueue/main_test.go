@@ -18,7 +18,6 @@ import (
 func TestEachJobIsDoneOnce(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 
 	const jobs, workers = 20, 2
 	var out strings.Builder
@@ -111,7 +110,6 @@ func TestWorkerConcurrency(t *testing.T) {
 // Each job is added once, although many writes have unknown outcomes.
 func TestEachJobIsAddedOnce(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	onNodes(t, func(dbs []*skiff.DB) error {
 		q := newQueue(dbs[0])
 		jobs, unknown := 0, 0

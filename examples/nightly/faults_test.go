@@ -46,7 +46,6 @@ func TestRestartsNeitherSkipNorRepeatANight(t *testing.T) {
 // Leaders lose their lock, and calls time out. No night is repeated, and no replica gives up.
 func TestNightsUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

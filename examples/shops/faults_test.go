@@ -18,7 +18,6 @@ import (
 // One shop keeps selling while the other is unreachable, and both count each sale once.
 func TestStockUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const stock = 10_000

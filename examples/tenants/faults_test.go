@@ -7,13 +7,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A silent process, unlike a stopped one, refuses no connection. The processes have their own nodes,
 // so this test cannot use skifftest's Outages.
 func TestCustomersChangeWhileProcessIsSilent(t *testing.T) {
-	testmode.NoRetry(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx, network := clustertest.Context(t), memnet.New()

@@ -15,7 +15,6 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func TestMain(m *testing.M) { clustertest.Main(m) }
@@ -94,7 +93,6 @@ func TestDatabaseThatDoesNotStart(t *testing.T) {
 // the customers' data.
 func TestLostDisks(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		dir, o := t.TempDir(), skiff.NetworkOptions{Transport: memnet.New().Host("all")}
 		require.NoError(t, run(clustertest.Context(t), io.Discard, dir, ports, o))

@@ -9,7 +9,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // pausingLog pauses the next goroutine that stores a number, after the log's own check of the term
@@ -43,7 +42,6 @@ func heartbeatFrom(leader string, term uint64) *raft.AppendEntriesRequest {
 // A candidate gets a heartbeat from the old leader, b, and then an entry from the new one, c. Once it
 // has acknowledged that entry, b must not be able to replace it.
 func TestTermInMemoryNeverFalls(t *testing.T) {
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		log := &pausingLog{Log: inMemoryLog(t, raft.NewInmemStore())}
 		r, _ := startMember(t, log, "a", "b", "c", "d", "e")

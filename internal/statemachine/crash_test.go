@@ -19,7 +19,6 @@ import (
 // never.
 func TestCrashLeavesConsistentState(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	path := filepath.Join(t.TempDir(), "state")
 	store, err := openStore(path)
 	require.NoError(t, err)
@@ -87,7 +86,6 @@ func describe(t *testing.T, s *storage.Store) string {
 
 // The first entry of a term and a membership change are durable once they are applied.
 func TestTermsAndMembershipAreSynced(t *testing.T) {
-	testmode.NoRetry(t)
 	newTerm := registerEntry(2)
 	newTerm.Term++
 	for name, e := range map[string]Entry{"a new term": newTerm, "a membership change": membershipEntry(2, "a*")} {

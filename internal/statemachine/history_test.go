@@ -6,7 +6,6 @@ import (
 
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // logOf returns a log whose entry i has the term terms[i-1].
@@ -27,7 +26,6 @@ func other(log []Entry) []Entry {
 }
 
 func TestDivergedReplicasAreDetected(t *testing.T) {
-	testmode.NoRetry(t)
 	for _, test := range []struct {
 		name         string
 		mine, theirs []Entry
@@ -64,7 +62,6 @@ func TestDivergedReplicasAreDetected(t *testing.T) {
 // After a machine was compared with a replica that is ahead, it fails if it applies a different
 // entry at that index. It fails before it writes the entry to its store.
 func TestStateMachineFailsWhereItDiverges(t *testing.T) {
-	testmode.NoRetry(t)
 	for _, test := range []struct {
 		name string
 		log  []Entry

@@ -121,7 +121,6 @@ func TestSameLogGivesSameState(t *testing.T) {
 }
 
 func TestCommandIsAppliedOnce(t *testing.T) {
-	testmode.NoRetry(t)
 	m := freshMachine(t)
 	m.results(t, registerEntry(1))
 
@@ -204,7 +203,6 @@ func TestCommandIsAppliedOnce(t *testing.T) {
 
 // A command that occurs twice in one batch is also applied only once.
 func TestCommandIsAppliedOnceInOneBatch(t *testing.T) {
-	testmode.NoRetry(t)
 	m := freshMachine(t)
 	got := m.results(t, registerEntry(1),
 		writeEntry(2, 1, 1, 0, ops(putOp("k", "a"))),

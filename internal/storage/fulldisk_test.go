@@ -159,7 +159,6 @@ func (s *smallStore) makeSpaceAsNodeDoes(onRequest bool) (failed bool) {
 // fills the disk is not repeated after a restart. With enough space, the garbage goes. A neighbor
 // that once filled the disk changes none of that.
 func TestMakingSpaceOnFullDisk(t *testing.T) {
-	testmode.NoRetry(t)
 	seeds := uint64(10)
 	switch {
 	case *fullDiskSeeds > 0:

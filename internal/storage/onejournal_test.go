@@ -16,7 +16,6 @@ import (
 // many of them were already flushed to tables.
 func TestReadOnlyOpenAfterCrash(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	for name, h := range histories() {
 		t.Run(name, func(t *testing.T) {
 			d := newDisk(t, image{files: map[storage.FileDesc]*file{}})

@@ -160,7 +160,6 @@ func (s *smallStore) deleteUnderSnapshot(valueSize int) {
 // However garbage came about, the tables shrink to about twice the live data. Then the store rests.
 func TestGarbageIsReclaimed(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	for name, makeGarbage := range map[string]func(*smallStore){
 		"the oldest keys":             func(s *smallStore) { s.setAll(s.fill("k", 0, 2<<10)[:900], nil) },
 		"few, very large values":      func(s *smallStore) { s.setAll(s.fill("k", 0, 4*smallTable), nil) },

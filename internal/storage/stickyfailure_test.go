@@ -9,14 +9,12 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // After a failed sync the store accepts no more writes, even if the disk works again. The kernel
 // reports the error once, and drops the pages that it could not write, so a later sync would
 // succeed despite the lost data.
 func TestLaterSyncDoesNotHideLostWrites(t *testing.T) {
-	testmode.NoRetry(t)
 	d := newDisk(t, image{files: map[storage.FileDesc]*file{}})
 	broken := false
 	s, err := openOn(d, func(d *disk) storage.Storage {

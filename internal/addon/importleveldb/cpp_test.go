@@ -12,7 +12,6 @@ import (
 
 	"github.com/skiffdb/skiff/internal/addon/importleveldb"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -45,7 +44,6 @@ func TestLoadReadsWhatCPPReads(t *testing.T) {
 	for _, test := range cppDatabases {
 		t.Run(test.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
-				testmode.NoRetry(t)
 				dir, want := copyCPPDatabase(t, test.name)
 				db := skifftest.New(t, 1).Client()
 				_, err := importleveldb.Load(t.Context(), db, dir, importleveldb.Options{})

@@ -250,7 +250,6 @@ func TestShortLeasesHaveExtraCapacity(t *testing.T) {
 
 // A renewal is acknowledged only after the leader has confirmed its leadership.
 func TestRenewalNeedsProof(t *testing.T) {
-	testmode.NoRetry(t)
 	bubble(t, func(t *testing.T, c *cluster) {
 		leader := c.lead()
 		l := leader.do(t, Request{Op: Grant, TTL: time.Minute})
@@ -302,7 +301,6 @@ func TestLateEndHasNoEffect(t *testing.T) {
 
 // A client writes after the leader has listed a lease's keys, and before it deletes them.
 func TestWriteDuringExpiry(t *testing.T) {
-	testmode.NoRetry(t)
 	for _, test := range []struct {
 		key   string
 		write func(c *cluster, id uint64) error
@@ -569,7 +567,6 @@ func TestLateTakeoverHasNoEffect(t *testing.T) {
 
 // A damaged record is not mistaken for an expired lease, or for a missing one.
 func TestDamagedRecord(t *testing.T) {
-	testmode.NoRetry(t)
 	for _, test := range []struct {
 		name       string
 		key, value []byte

@@ -7,7 +7,6 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func TestTTLOutOfRange(t *testing.T) {
@@ -22,7 +21,6 @@ func TestTTLOutOfRange(t *testing.T) {
 
 // A renewal restores the full TTL, although a checkpoint has stored less.
 func TestRenewalAfterCheckpoint(t *testing.T) {
-	testmode.NoRetry(t)
 	for _, leaderChanges := range []bool{false, true} {
 		bubble(t, func(t *testing.T, c *cluster) {
 			leader := c.lead()
@@ -64,7 +62,6 @@ func TestOvertakenRenewal(t *testing.T) {
 
 // After another leader's takeover, a keeper acknowledges nothing, even if its node leads again.
 func TestReplacedKeeper(t *testing.T) {
-	testmode.NoRetry(t)
 	const fresh, checkpointed, unused = 1, 2, 3
 	for _, q := range []Request{
 		{Op: Grant, TTL: time.Minute},
@@ -112,7 +109,6 @@ func TestRepeatedGrantWithoutKey(t *testing.T) {
 
 // A revocation was applied without the leader's knowledge. A renewal must not revive the lease.
 func TestRevokeWithLostReply(t *testing.T) {
-	testmode.NoRetry(t)
 	bubble(t, func(t *testing.T, c *cluster) {
 		leader := c.lead()
 		defer leader.stop()

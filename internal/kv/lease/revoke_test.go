@@ -10,12 +10,10 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A revocation skips keys that have an owner, and keys outside all key spaces.
 func TestRevokeSkipsProtectedKeys(t *testing.T) {
-	testmode.NoRetry(t)
 	bubble(t, func(t *testing.T, c *cluster) {
 		leader := c.lead()
 		defer leader.stop()
@@ -44,7 +42,6 @@ func TestRevokeSkipsProtectedKeys(t *testing.T) {
 // The leader is deposed before either batch of a revocation. The next leader deletes the remaining
 // keys.
 func TestNextLeaderResumesRevoke(t *testing.T) {
-	testmode.NoRetry(t)
 	long := strings.Repeat("k", maxDeleteBytes/2) // one key per batch
 	for _, lostWrite := range []int{2, 3} {       // the first write marks the lease
 		bubble(t, func(t *testing.T, c *cluster) {

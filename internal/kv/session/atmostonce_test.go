@@ -126,7 +126,6 @@ func (c *chaos) endSessions() {
 // unknown outcome is applied at most once.
 func TestAtMostOnce(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 
 	kinds := map[string]int{}
 	for seed := range uint64(60) {

@@ -11,7 +11,6 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // slowRouter applies commands to a state machine. It holds back the first write until the test
@@ -54,7 +53,6 @@ func (r *slowRouter) first(cmd []byte) bool {
 // A write is delayed or lost while other writes overtake it. It is applied once and its caller gets
 // the result, however many writes overtake it.
 func TestDelayedWrite(t *testing.T) {
-	testmode.NoRetry(t)
 	for _, others := range []int{10, maxOvertaking - 1, maxOvertaking, maxOvertaking + 1, 2 * maxOvertaking} {
 		for _, lose := range []bool{false, true} {
 			m := freshMachine(t) // outside the synctest bubble, since goleveldb has goroutines

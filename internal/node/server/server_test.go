@@ -25,7 +25,6 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // connect returns a function that sends one client's requests, and the state of the client's
@@ -216,7 +215,6 @@ func (w *fakeWatch) Close() {}
 
 // A client receives every commit, even if a reply is lost or a request fails.
 func TestWatchResumesAtClientPosition(t *testing.T) {
-	testmode.NoRetry(t)
 	w := &fakeWatch{}
 	ask, _ := connect(t, fake{watch: w})
 	failure := errors.New("no room")

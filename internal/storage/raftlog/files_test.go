@@ -14,7 +14,6 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A corrupt or missing term or vote is detected.
@@ -134,7 +133,6 @@ func TestInterruptedRemoval(t *testing.T) {
 
 // A crash between the two writes of a node's first vote leaves no vote, and no error.
 func TestInterruptedFirstVote(t *testing.T) {
-	testmode.NoRetry(t)
 	for _, kind := range []Kind{WAL, Bolt} {
 		l := openKind(t, t.TempDir(), kind)
 		require.NoError(t, l.stable.SetUint64(keyLastVoteTerm, 2))

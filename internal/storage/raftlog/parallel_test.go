@@ -14,7 +14,6 @@ import (
 
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // parallelTest is a parallelLog over a log that can be blocked.
@@ -226,7 +225,6 @@ func TestParallelLogFails(t *testing.T) {
 // has stored or read, or for which a leader has waited.
 func TestParallelLogKeepsAcknowledgedEntries(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
 			p := &raftSimulator{

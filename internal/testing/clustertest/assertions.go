@@ -10,7 +10,6 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // Put writes a new value through node i and returns it.
@@ -29,7 +28,6 @@ func (c *Cluster) WantEverywhere(key, value string) {
 	for i := range c.Nodes {
 		if n := c.Node(i); n != nil {
 			if v, err := n.DB().Get([]byte(key), nil); err != nil || string(v) != value {
-				testmode.NoRetry(c.T)
 				c.T.Errorf("node %d: %s is %q, %v, want %q", i, key, v, err, value)
 			}
 		}
@@ -58,7 +56,6 @@ func (c *Cluster) WantSameState() {
 				i = -1
 			}
 		case sum.Sum != first.Sum:
-			testmode.NoRetry(c.T)
 			c.T.Errorf("states differ at index %d: %s has %s, %s has %s",
 				sum.Index, first.Address, first, sum.Address, sum)
 		}

@@ -111,9 +111,8 @@ func Logger() *slog.Logger {
 }
 
 // Seed returns the seed for random choices. To repeat a failed run, set SKIFFTEST_SEED; timing
-// may still differ. The gate does not retry the test, because another seed would hide the failure.
+// may still differ.
 func Seed(t *testing.T) uint64 {
-	testmode.NoRetry(t)
 	seed := rand.Uint64()
 	if s := os.Getenv("SKIFFTEST_SEED"); s != "" {
 		var err error

@@ -16,7 +16,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // These interfaces list the goleveldb methods that callers use, with goleveldb's signatures. The
@@ -69,7 +68,6 @@ func MustPut(t testing.TB, db LevelWriter, key, value string) {
 func WantValue(t testing.TB, db LevelReader, key, value string) {
 	t.Helper()
 	if v, err := db.Get([]byte(key), nil); err != nil || string(v) != value {
-		testmode.NoRetry(t)
 		t.Fatalf("%s: got %q, %v, want %q", key, v, err, value)
 	}
 }
@@ -77,7 +75,6 @@ func WantValue(t testing.TB, db LevelReader, key, value string) {
 func WantAbsent(t testing.TB, db LevelReader, key string) {
 	t.Helper()
 	if v, err := db.Get([]byte(key), nil); err != leveldb.ErrNotFound {
-		testmode.NoRetry(t)
 		t.Fatalf("%s: got %q, %v, want it absent", key, v, err)
 	}
 }
@@ -121,7 +118,6 @@ func (c *Cluster) Others(i int) []string {
 // CheckOutcomes deletes such keys and verifies that they do not reappear.
 func (c *Cluster) CheckOutcomes(outcomes map[string]error) {
 	t := c.T
-	testmode.NoRetry(t)
 
 	counts := map[string]int{}
 	check := func() {
@@ -287,7 +283,6 @@ func KeysOf(t testing.TB, r LevelReader, slice *util.Range) (pairs []string) {
 func WantPairs(t testing.TB, r LevelReader, slice *util.Range, want ...string) {
 	t.Helper()
 	if got := KeysOf(t, r, slice); fmt.Sprint(got) != fmt.Sprint(want) {
-		testmode.NoRetry(t)
 		t.Fatalf("got %v, want %v", got, want)
 	}
 }

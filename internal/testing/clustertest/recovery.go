@@ -15,7 +15,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func (c *Cluster) DirOf(i int) string { return filepath.Join(c.Dir, fmt.Sprint(i)) }
@@ -69,7 +68,6 @@ func (c *Cluster) Refusals(i int) (wait func()) {
 // lack the key.
 func (c *Cluster) WantOnly(key, value string, has, hasNot []int) {
 	c.T.Helper()
-	testmode.NoRetry(c.T)
 	for _, i := range has {
 		if v, err := c.Node(i).DB().Get([]byte(key), nil); err != nil || string(v) != value {
 			c.T.Errorf("node %d: %s is %q, %v, want %q", i, key, v, err, value)
@@ -171,7 +169,6 @@ func (c *Cluster) TransferBetween(a, b, times int) {
 // not.
 func (c *Cluster) WantEverywhereBut(not int, key string) {
 	c.T.Helper()
-	testmode.NoRetry(c.T)
 	for i := range c.Nodes {
 		if n := c.Node(i); n != nil && i != not {
 			if _, err := n.DB().WithContext(Context(c.T)).Get([]byte(key), nil); err != nil {

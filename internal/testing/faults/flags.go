@@ -53,10 +53,9 @@ func Setup(t testing.TB, d time.Duration) (seed uint64, duration time.Duration) 
 }
 
 // logRepeatCommand logs the command that repeats the test, if the test has failed. The repetition
-// is not exact, because timing differs. The gate does not retry the test.
+// is not exact, because timing differs.
 func logRepeatCommand(t testing.TB, seed uint64, d time.Duration) {
 	t.Helper()
-	testmode.NoRetry(t)
 	if t.Failed() {
 		t.Logf("repeat it, in this package, with: go test -v -count=1 -run '^%s$' . -faults.seed=%d -faults.duration=%v -faults.delay=%v",
 			t.Name(), seed, d, Delay())

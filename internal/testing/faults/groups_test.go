@@ -11,7 +11,6 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/faults"
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -19,7 +18,6 @@ import (
 // writes in the other group.
 func TestWritesBesideFaultyGroup(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		faulty, healthy := twoGroups(t, faults.Seed())
 		stop := keepWriting(t, healthy, 10*time.Millisecond)

@@ -181,7 +181,6 @@ func others(c *skifftest.Cluster, i int) (addresses []string) {
 func TestOperatorMistakes(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 
 	for _, b := range operatorErrors {
 		t.Run(b.name, func(t *testing.T) {

@@ -38,7 +38,6 @@ type undoSite struct {
 // withUndoSite runs a test on three nodes. Their low limits give an undo seven keys per batch.
 func withUndoSite(t *testing.T, test func(s *undoSite)) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			clustertest.ManualSnapshots(o)

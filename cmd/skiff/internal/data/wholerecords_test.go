@@ -13,7 +13,6 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // rowsAsTSV returns n rows in key order, each with a key of 107 bytes and a value of 100 bytes.
@@ -44,7 +43,6 @@ func (w *interruptingWriter) Write(p []byte) (int, error) {
 // another key.
 func TestPartialOutputEndsWithAWholeRecord(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	const rows = 3000 // several times the output buffer, and a chunk of a watch's snapshot
 	c := clitest.Single(t)
 	c.With(rowsAsTSV(rows)).OK(t, "load", "-", "--format", "tsv")
@@ -76,7 +74,6 @@ func TestPartialOutputEndsWithAWholeRecord(t *testing.T) {
 // that were stored, so half a value would stay.
 func TestCutInputStoresNoHalfLine(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	rows := rowsAsTSV(500)
 	source := clitest.Single(t)
 	source.With(rows).OK(t, "load", "-", "--format", "tsv")

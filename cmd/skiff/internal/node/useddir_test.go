@@ -10,7 +10,6 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func TestUsedDirMatches(t *testing.T) {
@@ -40,7 +39,6 @@ func TestUsedDirMatches(t *testing.T) {
 
 // The directory changes between checkDir and the start of the node.
 func TestStartAcceptsOnlyTheUsedDirectory(t *testing.T) {
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 1, nil)
 		dir, older, away := c.DirOf(0), filepath.Join(c.Dir, "older"), filepath.Join(c.Dir, "away")

@@ -67,7 +67,6 @@ func TestCommandsOnAFailingNetwork(t *testing.T) {
 
 			t.Run(job.name+"/"+string(fault), func(t *testing.T) {
 				t.Parallel()
-				testmode.NoRetry(t)
 				for _, nodes := range sizes {
 					for n, hasFailed := first, true; hasFailed; n += step {
 						synctest.Test(t, func(t *testing.T) { hasFailed = job.failAt(t, nodes, fault, n) })

@@ -13,7 +13,6 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -25,7 +24,6 @@ type twoSites struct {
 
 func withTwoSites(t *testing.T, test func(s twoSites)) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		clusters := skifftest.NewGroups(t, 1, []string{"source", "target"})
 		s := twoSites{t: t, source: clusters[0], target: clusters[1]}

@@ -17,7 +17,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // raft-wal writes the same bytes.
@@ -123,7 +122,6 @@ func TestLogLikeModel(t *testing.T) {
 
 // A crash may happen after a segment is full, but before the metadata lists the next segment.
 func TestCrashBeforeTheNextSegment(t *testing.T) {
-	testmode.NoRetry(t)
 	dir := t.TempDir()
 	meta := &failingMeta{Meta: &Meta{}}
 	log, err := OpenLog(dir, meta, NewFiler(dir, false), segmentSize)

@@ -28,7 +28,6 @@ type tailFile struct {
 }
 
 func newTailFile(t *testing.T) *tailFile {
-	testmode.NoRetry(t)
 	f := &tailFile{t, t.TempDir(), types.SegmentInfo{BaseIndex: 1, MinIndex: 1, SizeLimit: 128 << 10, Codec: entryCodec}, osFiles{}}
 	f.write(nil)
 	return f

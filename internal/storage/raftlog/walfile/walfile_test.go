@@ -154,7 +154,6 @@ func TestReadOnlyChangesNothing(t *testing.T) {
 // After any flipped byte, the log is rejected, or contains all its entries, or returns an error
 // that names the entry. If the log was not closed cleanly, the last batch may be lost.
 func TestFlippedByteLosesNoEntry(t *testing.T) {
-	testmode.NoRetry(t)
 	step := 53
 	if testmode.Deep() {
 		step = 11
@@ -243,7 +242,6 @@ func TestTornBatch(t *testing.T) {
 // After a crash, the log's tail and its metadata are rewritten with the same content. After a clean
 // close they are not rewritten.
 func TestRewriteTail(t *testing.T) {
-	testmode.NoRetry(t)
 	for _, inOrder := range []bool{false, true} {
 		dir := t.TempDir()
 		o, err := open(dir, false)

@@ -85,7 +85,6 @@ func TestClientFailover(t *testing.T) {
 // A client that only writes is connected only to the leader. It still finds the other members after
 // all members are replaced within seconds.
 func TestClientSurvivesReplacementOfAllMembers(t *testing.T) {
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		db, leader := clustertest.Dial(c), c.WaitLeader()

@@ -41,7 +41,6 @@ func eachAdminScene(t *testing.T, test func(s adminScene)) {
 	t.Helper()
 	for distance, name := range []string{"at the leader", "at a follower"} {
 		t.Run(name, func(t *testing.T) {
-			testmode.NoRetry(t)
 			clustertest.Bubble(t, func(t *testing.T) {
 				s := adminScene{Cluster: skifftest.New(t, 4, skifftest.WithTLS()), t: t, ctx: clustertest.Context(t)}
 				s.SetLinks(skifftest.Link{Delay: time.Millisecond})

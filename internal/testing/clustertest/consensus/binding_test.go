@@ -8,14 +8,12 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A live leader that its followers reject looks like a dead process. Either it has no lease, or they
 // wait until that has expired.
 func TestRejectedLeaderServesNoStaleLeaseRead(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	write := func(c *lan) { clustertest.MustPut(c.t, c.DB(c.leader), "other", "") }
 	idle := func(*lan) { time.Sleep(time.Second) }
 	for name, test := range map[string]struct {

@@ -38,7 +38,6 @@ func putLarge(t *testing.T, db *skiff.DB) {
 // not, so no follower would start an election.
 func TestLeaderWithSmallMTUStepsDown(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		old := c.WaitLeader()

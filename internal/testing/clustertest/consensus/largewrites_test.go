@@ -57,7 +57,6 @@ func TestLargeWritesDoNotWaitForTimer(t *testing.T) {
 func TestFaultDuringLargeWrites(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 	for name, fault := range map[string]func(c *skifftest.Cluster, leader, follower int) (undo func()){
 		"the leader is killed":   func(c *skifftest.Cluster, l, _ int) func() { c.Kill(l); return func() { c.Restart(l) } },
 		"the leader stops":       func(c *skifftest.Cluster, l, _ int) func() { c.Stop(l); return func() { c.Restart(l) } },

@@ -15,7 +15,6 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // simulateStoppedClock simulates a clock on node 0 that has almost stopped. From now on node 0 believes that
@@ -139,7 +138,6 @@ func TestNoLeaseDuringLeadershipTransfer(t *testing.T) {
 // leader therefore serves no read until it has committed an entry of its own term, even if a
 // majority follows it.
 func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		var disk *logtest.Slow
 		c := clustertest.StartWithFixedLeader(t, clustertest.Stores(func(i int, s *raftlog.Stores) {

@@ -15,7 +15,6 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -120,7 +119,6 @@ func TestVouchServesOnlyItsOwnReads(t *testing.T) {
 // the write that the near majority acknowledged just before it.
 func TestReadJoinsNoRequestInFlight(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, productionTiming)
 		leader := c.WaitLeader()

@@ -9,14 +9,12 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // If a write is applied and its reply is lost, the error must not be ErrNotApplied, regardless of
 // how the last attempt fails. Here the client's second and last attempt certainly has no effect.
 func TestLostReplyIsUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	key := []byte("k")
 
 	// The leader replicates the write, and then receives no more messages. It loses its leadership,
@@ -78,7 +76,6 @@ func TestLostReplyIsUnknownOutcome(t *testing.T) {
 // retry through another follower returns the result of the first attempt.
 func TestRestartOfTheForwardingNode(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		leader := c.WaitLeader()

@@ -18,7 +18,6 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // appendAndClose appends a key under a new lease, revokes the lease, and returns how many log
@@ -148,7 +147,6 @@ func changed(ctx context.Context, t *testing.T, payload []byte, change func(*lea
 // Only one key is appended.
 func TestRepeatedAppendLeased(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Inspect(t, 3, nil)
 		c.Put(0, "v")

@@ -78,7 +78,6 @@ func TestRevokeDeletesLeasedKeys(t *testing.T) {
 
 // A lease survives leader changes while its holder keeps it alive.
 func TestLeaseSurvivesLeaderChanges(t *testing.T) {
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.WaitReady()

@@ -8,14 +8,12 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // The reply to a write is lost, another client overwrites the key, and then the write is repeated.
 // It was already applied, so it must neither be applied again nor fail with a conflict.
 func TestRetriedWriteIsAppliedOnce(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	key := []byte("k")
 	for _, through := range []string{"follower", "client"} {
 		for _, kind := range []string{"put", "transaction"} {

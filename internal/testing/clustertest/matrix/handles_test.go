@@ -11,7 +11,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -94,7 +93,6 @@ func forEachHandle(t *testing.T, test func(*fixture)) {
 		for _, via := range []string{"node", "client"} {
 			t.Run(h.name+"/"+via, func(t *testing.T) {
 				t.Parallel()
-				testmode.NoRetry(t)
 				synctest.Test(t, func(t *testing.T) { test(newFixture(t, h, via == "client")) })
 			})
 		}

@@ -75,7 +75,6 @@ func TestLostDisk(t *testing.T) {
 // node's vote.
 func TestLostDiskLosesNothing(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		leader := c.WaitLeader()

@@ -86,7 +86,6 @@ func wantInWebUI(t *testing.T, node *skiff.Node, want string) {
 // copy, it needs no quorum.
 func TestStaleReadsWaitForTheFirstCopy(t *testing.T) {
 	testmode.OnlyFull(t)
-	testmode.NoRetry(t)
 	for name, test := range map[string]struct {
 		node                              int
 		keepsDirectory, snapshot, crashes bool

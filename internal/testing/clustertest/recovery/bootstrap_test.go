@@ -14,14 +14,12 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // raft.BootstrapCluster stores the term before the first log entry. A node that crashes in between
 // must still find a leader after its restart.
 func TestCrashDuringBootstrap(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()

@@ -406,7 +406,6 @@ func contentOf(it iterator.Iterator) (map[string]string, error) {
 // the log no longer has those entries, Start fails with ErrCorrupt.
 func TestTruncatedJournal(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	s := newSpecimen(t, skiff.LogStoreBolt, true)
 	cut := func(name string, change func(t *testing.T, file string), repairable bool) {
 		t.Run(name, func(t *testing.T) {

@@ -16,7 +16,6 @@ import (
 func TestMajorityLostItsDisks(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		value := c.Put(0, "k")

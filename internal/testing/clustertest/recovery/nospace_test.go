@@ -43,7 +43,6 @@ func wantNoSpace(t *testing.T, err error) {
 // handle.
 func TestFullDisksMakeTheClusterReadOnly(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), skifftest.New(t, 3)
 		handles := []*skiff.DB{c.DB(0), c.DB(1), c.DB(2), c.Client()}
@@ -250,7 +249,6 @@ func TestRefusalsOnFullDisksStopNoNode(t *testing.T) {
 // If they do not, its error names the lack of space, also after a timeout.
 func TestDeleteRangeWaitsForSpace(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	for name, test := range map[string]struct {
 		fullFor, timeout time.Duration
 		want             []error

@@ -25,13 +25,11 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // Acknowledged writes survive restarts under write load, both rolling and of all nodes at once.
 func TestRestartKeepsAcknowledgedWrites(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	for _, mode := range clustertest.StoreModes[:2] {
 		t.Run(mode.Name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {

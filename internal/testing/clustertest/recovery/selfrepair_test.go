@@ -395,7 +395,6 @@ func TestDamagedNodeDoesNotWaitForeverForAnother(t *testing.T) {
 // acknowledged.
 func TestSourceBehindTheLogIsNotUsed(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newCorruptibleCluster(t, 3, nil)
 		c.Stop(1)

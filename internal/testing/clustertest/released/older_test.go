@@ -156,7 +156,6 @@ func wantOneHistory(t *testing.T, nodes []*skiff.Node, before map[string]version
 // recovering the former leader loses nothing.
 func TestOlderDataOfACrashedCluster(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		dir, network := t.TempDir(), memnet.New()
 		extract(t, filepath.Join(olderData, "crashed.tar.gz"), dir)

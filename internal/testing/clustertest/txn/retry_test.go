@@ -11,7 +11,6 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // loseEachTime returns a function that reads k, which another handle then overwrites, so that each
@@ -79,7 +78,6 @@ func wantOneKind(t *testing.T, err error) {
 // its read view is lost, regardless of what the function returns.
 func TestUpdateRetriesAfterNodeLoss(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		db := clustertest.DialFrom(t, c, c.Addrs...)
@@ -151,7 +149,6 @@ func TestUpdateWithoutNodes(t *testing.T) {
 // based on those reads must not be committed.
 func TestStaleUpdateIsSerializable(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		i := c.Follower()

@@ -459,7 +459,6 @@ func TestWriteWhileIterating(t *testing.T) {
 
 // A key iterator sees the transaction's own writes, and its range is part of the read set.
 func TestTxKeyIterator(t *testing.T) {
-	testmode.NoRetry(t)
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		clustertest.MustPut(t, db, "a", "value")
 		clustertest.MustPut(t, db, "b", "value")

@@ -153,7 +153,6 @@ func forEachWatch(t *testing.T, test func(t *testing.T, source *rowSource, watch
 		for _, handle := range []string{"node", "client"} {
 			t.Run(name+"/"+handle, func(t *testing.T) {
 				clustertest.Bubble(t, func(t *testing.T) {
-					testmode.NoRetry(t)
 					source := newRowSource(t)
 					if handle == "client" {
 						source.db = clustertest.Dial(source.cluster)

@@ -21,7 +21,6 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // recorder runs a watch, and records the versions that it returns.
@@ -154,7 +153,6 @@ func TestWatchesShareRequests(t *testing.T) {
 // alternate between small and large, connections are reset and the node is killed.
 func TestSharedWatchesThroughFailures(t *testing.T) {
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		var polls atomic.Int64
 		c := startIntercepted(t, func(serve wire.Handler) wire.Handler {

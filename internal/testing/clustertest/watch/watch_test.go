@@ -106,7 +106,6 @@ func TestWatch(t *testing.T) {
 func TestWatchThroughFailures(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	testmode.NoRetry(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
 		client, writer := clustertest.DialFrom(t, c, c.Addrs...), clustertest.DialFrom(t, c, c.Addrs...)
