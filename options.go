@@ -334,9 +334,9 @@ type Storage struct {
 	//
 	// A node with a Network has smaller defaults: a WriteBuffer of 1 MiB, a BlockCacheCapacity of 8
 	// MiB, and 8 MiB for level 1 in tables of 1 MiB. If such a node gets many writes, give it
-	// [DefaultStateOptions]. Its OpenFilesCacheCapacity defaults to between 16 and 500, depending on
-	// the process's open file limit. The node does not start if all nodes of the Network together
-	// may need too many open files.
+	// [DefaultStateOptions] with an OpenFilesCacheCapacity of 0. That field then defaults to between
+	// 16 and 500, depending on the process's open file limit. The node does not start if all nodes
+	// of the Network together may need too many open files.
 	//
 	// The node may keep the pointer, so do not modify the struct after Start.
 	StateOptions *opt.Options
