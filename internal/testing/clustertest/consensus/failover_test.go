@@ -71,26 +71,40 @@ func cutOff(c *skifftest.Cluster, node int) {
 	c.Partition(slices.DeleteFunc(c.Members(), func(i int) bool { return i == node }))
 }
 
-// Between regions, the attempt to replace a crashed leader early overlaps with the usual failover. It
-// must not split the vote.
+// Between regions, the attempt to replace a crashed leader early overlaps with the usual failover,
+// and both survivors campaign within a round trip. They must rarely split the vote.
+//
+// With TLS, this round trip is too long for the default timeouts: the first dial can outlast a round
+// of pre-votes, and a voter yields only once. So about 2% of the crashes split the vote, and 40%
+// without the tie breaker. A split can repeat, which is why the test counts crashes and not terms.
 func TestCrashBetweenRegionsCostsOneElection(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const roundTrip, crashes = 150 * time.Millisecond, 20
+		const (
+			roundTrip = 150 * time.Millisecond
+			crashes   = 20
+			maxSplits = 4 // exceeded by chance in 1 of 25,000 runs
+		)
 		c := skifftest.New(t, 3, productionTiming, skifftest.WithTLS())
 		c.SetLinks(skifftest.Link{Delay: roundTrip / 2, Jitter: roundTrip / 20})
 		random := rand.New(rand.NewPCG(c.Seed(), 0))
-		firstTerm := c.Node(c.WaitLeader()).Term()
+
+		splits := 0
 		took := make([]time.Duration, crashes)
 		for i := range took {
+			term := c.Node(c.WaitLeader()).Term()
 			took[i] = timeFailover(t, c, random, func(int) {})
+			if c.Node(c.WaitLeader()).Term() > term+1 {
+				splits++
+			}
 		}
+
 		slices.Sort(took)
-		elections, median := c.Node(c.WaitLeader()).Term()-firstTerm, took[crashes/2]
-		t.Logf("%d elections, median %v", elections, median)
-		if elections > crashes+3 || median > 2500*time.Millisecond {
-			t.Errorf("want at most %d elections, and a median of 2.5s", crashes+3)
+		median := took[crashes/2]
+		t.Logf("%d crashes took more than one election, median %v", splits, median)
+		if splits > maxSplits || median > 2500*time.Millisecond {
+			t.Errorf("want at most %d such crashes, and a median of 2.5s", maxSplits)
 		}
 	})
 }
