@@ -132,7 +132,7 @@ func (s *smallStore) fillAndDelete(r *rand.Rand) {
 	}
 
 	if r.IntN(2) == 0 {
-		require.NoError(s.t, s.CompactRange(util.Range{}))
+		s.compactAll()
 	}
 	s.setAll(deleted, nil)
 	synctest.Wait()
@@ -214,7 +214,7 @@ func (s *smallStore) growFreeSpace(disk *smallDisk, r *rand.Rand) {
 	}
 
 	disk.setFree(1 << 30)
-	require.NoError(s.t, s.CompactRange(util.Range{}))
+	s.compactAll()
 	s.wantAtMost(2*s.live() + smallTable)
 }
 
@@ -247,7 +247,7 @@ func TestCompactionThatFilledTheDiskIsNotRepeated(t *testing.T) {
 	disk := newSmallDisk()
 	withSmallStoreOn(t, disk, func(s *smallStore) {
 		keys := s.fill("k", 0, 2<<10)
-		require.NoError(t, s.CompactRange(util.Range{}))
+		s.compactAll()
 		s.setAll(slices.DeleteFunc(keys, func(key string) bool { return key[len(key)-1]%2 == 0 }), nil)
 		synctest.Wait()
 
@@ -262,7 +262,7 @@ func TestCompactionThatFilledTheDiskIsNotRepeated(t *testing.T) {
 		}
 
 		disk.setFree(1 << 30)
-		require.NoError(t, s.CompactRange(util.Range{}))
+		s.compactAll()
 		s.restartOn(disk)
 		if s.overrun.Load() {
 			t.Error("the marker has outlived a successful compaction")
@@ -275,7 +275,7 @@ func TestMarkerGoesWhenTheDiskHasHadSpace(t *testing.T) {
 	disk := newSmallDisk()
 	withSmallStoreOn(t, disk, func(s *smallStore) {
 		s.fill("k", 0, 2<<10)
-		require.NoError(t, s.CompactRange(util.Range{}))
+		s.compactAll()
 		marker, err := s.files.Create(overrunMarker)
 		require.NoError(t, err)
 		require.NoError(t, marker.Close())

@@ -97,6 +97,13 @@ func (s *smallStore) setAll(keys []string, value []byte) {
 	}
 }
 
+// compactAll compacts all user keys. It first waits for background work, because goleveldb's
+// CompactRange misses a memtable that is being flushed.
+func (s *smallStore) compactAll() {
+	synctest.Wait()
+	require.NoError(s.t, s.CompactRange(util.Range{}))
+}
+
 // idle calls Reclaim as a node does, for d.
 func (s *smallStore) idle(d time.Duration, lowSpace bool) {
 	for range d / (10 * time.Second) {
@@ -151,7 +158,7 @@ func (s *smallStore) deleteUnderSnapshot(valueSize int) {
 	require.NoError(s.t, err)
 	defer view.Release()
 	s.setAll(keys, nil)
-	require.NoError(s.t, s.CompactRange(util.Range{}))
+	s.compactAll()
 	if _, _, err := view.Get([]byte(keys[0]), nil); err != nil {
 		s.t.Errorf("reading a deleted key from an older snapshot: %v", err)
 	}
@@ -211,7 +218,7 @@ func TestReclaimWaitsForOlderSnapshots(t *testing.T) {
 func TestCompactRangeFreesTheLastLevel(t *testing.T) {
 	withSmallStore(t, func(s *smallStore) {
 		s.deleteUnderSnapshot(2 << 10)
-		require.NoError(s.t, s.CompactRange(util.Range{}))
+		s.compactAll()
 		s.wantAtMost(smallTable)
 	})
 }
@@ -244,7 +251,7 @@ func TestReclaimOnAFullDisk(t *testing.T) {
 func TestReclaimIsPromptAfterALongScan(t *testing.T) {
 	withSmallStore(t, func(s *smallStore) {
 		keys := s.fill("k", 0, 4<<10)
-		require.NoError(s.t, s.CompactRange(util.Range{}))
+		s.compactAll()
 		scan := s.NewIterator(nil, nil)
 		s.idle(10*time.Minute, true)
 		scan.Release()

@@ -41,7 +41,7 @@ func TestCompactionLargerThanTheFreeSpace(t *testing.T) {
 		{"values and tombstones in level 1", 0, 4 << 10, func(s *smallStore, keys []string) {
 			slices.Sort(keys)
 			defer deleteUnderSnapshot(s, keys[len(keys)/3:]).Release() // the first table stays live
-			require.NoError(s.t, s.CompactRange(util.Range{}))
+			s.compactAll()
 		}, 85, true},
 	} {
 		for how, compact := range map[string]func(*smallStore){
@@ -59,7 +59,7 @@ func TestCompactionLargerThanTheFreeSpace(t *testing.T) {
 						keys = append(keys, "k"+string(s.noise(test.keySize+4)))
 						s.set(keys[i], s.noise(test.valueSize))
 					}
-					require.NoError(t, s.CompactRange(util.Range{}))
+					s.compactAll()
 
 					test.change(s, keys)
 					synctest.Wait()
@@ -84,7 +84,7 @@ func TestMakeSpaceCopiesALargeValueOnce(t *testing.T) {
 	withSmallStore(t, func(s *smallStore) {
 		s.set("deleted", s.noise(4*smallTable))
 		s.set("live", s.noise(2*smallTable))
-		require.NoError(t, s.CompactRange(util.Range{}))
+		s.compactAll()
 		s.set("deleted", nil)
 		const free = 4 * smallTable
 		s.free = func() (int64, bool) { return free, true }
@@ -106,7 +106,7 @@ func TestMakeSpaceCountsStoredBytes(t *testing.T) {
 			s.set(fmt.Sprintf("%02d/image", i), s.noise(2<<10))
 			s.set(deleted[i], make([]byte, 12<<10))
 		}
-		require.NoError(t, s.CompactRange(util.Range{}))
+		s.compactAll()
 		s.setAll(deleted, nil)
 		free := s.live() * 4 / 5
 		s.free = func() (int64, bool) { return free, true }
@@ -115,6 +115,7 @@ func TestMakeSpaceCountsStoredBytes(t *testing.T) {
 }
 
 func (s *smallStore) wantNoWrite(during func()) {
+	synctest.Wait() // for the flushes of earlier writes
 	before := s.diskWrites()
 	during()
 	if written := s.diskWrites() - before; written > 0 {
