@@ -16,8 +16,9 @@ import (
 // no call of a client fails; see [Cluster.Outages] for that.
 //
 // Shake first heals cut links, and starts the nodes that are down or paused. Its network faults
-// also undo SetLink and SetLinks. When it returns, all nodes are up and have recovered. The test
-// fails if a node does not recover; see [Cluster] for the timeout.
+// also undo SetLink and SetLinks. It completes the fault in progress after d, and returns when all
+// nodes are up and have recovered. The test fails if a node does not recover; see [Cluster] for the
+// timeout.
 //
 // Disks are lost only in clusters of three or more voters. Such a cluster may have different members
 // afterwards; see [Cluster.Members]. It keeps its oldest member, and its number of voters.

@@ -38,11 +38,11 @@ func delayFault(name string, link func(*Scene) (from, to int)) Fault {
 		delay := s.between(minOneWayDelay, maxOneWayDelay)
 		s.Log("from %d to %d by %v, leader %d", from, to, delay, s.Leader())
 		s.System.(Delayer).DelayLink(from, to, delay)
-		s.waitFor(s.upTo(delay))
+		s.holdFor(s.upTo(delay))
 		return func() {
 			s.Heal()
 			// Packets in flight keep their delay, and block their connections. The checks that follow
-			// need a healthy network, so the end of a round must not cut this short, as it does Wait.
+			// need a healthy network, so the end of a round must not cut this short, as it does Hold.
 			time.Sleep(delay)
 		}
 	}}

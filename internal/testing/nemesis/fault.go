@@ -64,10 +64,13 @@ type Fault struct {
 type Scene struct {
 	System
 	Rand *rand.Rand    // seeded by the schedule
-	Unit time.Duration // unit of Wait, and of a step's Hold
+	Unit time.Duration // unit of Wait and Hold
 
-	// Wait sleeps for a multiple of Unit.
+	// Wait sleeps for a multiple of Unit, also after the run has ended. Without the time between its
+	// actions, a fault can exceed what the system tolerates.
 	Wait func(units int)
+	// Hold keeps an injected fault for a multiple of Unit, or until the run ends.
+	Hold func(units int)
 	// Log logs details of the fault.
 	Log func(format string, args ...any)
 	// Wrong reports incorrect behavior of the system, and fails the test.

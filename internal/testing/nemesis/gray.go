@@ -34,7 +34,7 @@ func GrayFaults() []Fault {
 // grayTimeout is longer than the time after which nodes act on a gray failure.
 const grayTimeout = 12 * time.Second
 
-func (s *Scene) waitFor(d time.Duration) { s.Wait(int(d/s.Unit) + 1) }
+func (s *Scene) holdFor(d time.Duration) { s.Hold(int(d/s.Unit) + 1) }
 
 // nearlyFull makes the cluster read-only. It lasts long enough for the leader to poll the voters.
 func nearlyFull(s *Scene) func() {
@@ -42,7 +42,7 @@ func nearlyFull(s *Scene) func() {
 	for _, i := range members {
 		disks.LimitDisk(i, 512<<10)
 	}
-	s.waitFor(time.Second)
+	s.holdFor(time.Second)
 	return func() {
 		for _, i := range members {
 			disks.HealDisk(i)
@@ -54,14 +54,14 @@ func hangingDisk(s *Scene) func() {
 	i, disks := s.other(), s.System.(Gray)
 	s.Log("node %d", i)
 	disks.HangDisk(i, grayTimeout)
-	s.waitFor(grayTimeout)
+	s.holdFor(grayTimeout)
 	return func() { disks.HealDisk(i) }
 }
 
 func smallMTU(s *Scene) func() {
 	s.Log("leader %d", s.Leader())
 	s.System.(Gray).LimitMTU(s.leader(), 400)
-	s.waitFor(grayTimeout)
+	s.holdFor(grayTimeout)
 	return s.Heal
 }
 

@@ -236,6 +236,24 @@ func TestDelayedPacketsArriveWithinTheStep(t *testing.T) {
 	}
 }
 
+// A rollback is detectable only if the nodes had time to see each other's restarts.
+func TestCanceledStepWaitsBetweenItsActions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const nodes = 3
+		n := Nemesis{System: newPatient(t, nodes), Unit: time.Second, Log: t.Logf, Wrong: t.Errorf}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+
+		begun := time.Now()
+		n.Do(ctx, Step{Faults: []Fault{{Begin: rollBackWithLaggingNode}}, Hold: 100, seeds: []uint64{1}})
+
+		// Two units follow each restart, and two the partition.
+		if got, want := time.Since(begun), (2*nodes+2)*n.Unit; got != want {
+			t.Errorf("the step took %v, want %v", got, want)
+		}
+	})
+}
+
 // A schedule depends only on the seed.
 func TestScheduleDependsOnTheSeedAlone(t *testing.T) {
 	steps := func(seed uint64) (steps []string) {
@@ -316,7 +334,7 @@ func TestRing(t *testing.T) {
 	}
 }
 
-// When ctx is canceled, Run heals all faults of the current step.
+// When ctx is canceled, Run stops holding the faults of the current step, and heals them.
 func TestRunIsCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPatient(t, 3)
@@ -324,7 +342,7 @@ func TestRunIsCanceled(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		begun := time.Now()
-		steps := n.Run(ctx, NewSchedule(1, All()))
+		steps := n.Run(ctx, NewSchedule(1, []Fault{{Name: "a disk hangs", Kind: OnNodes, Begin: hangingDisk}}))
 		if steps != 1 || time.Since(begun) != time.Minute || len(p.active) > 0 {
 			t.Errorf("got %d steps in %v, and then the faults %v; want 1 step in 1m, and no faults",
 				steps, time.Since(begun), p.active)

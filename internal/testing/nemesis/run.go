@@ -33,11 +33,11 @@ func (n *Nemesis) Run(ctx context.Context, s *Schedule) (steps int) {
 }
 
 // Do injects the faults of a step, heals them after step.Hold, and waits until all nodes have
-// recovered. If ctx is done, it heals the faults without waiting for step.Hold.
+// recovered. If ctx is done, it still injects the faults in full, but does not hold them.
 func (n *Nemesis) Do(ctx context.Context, step Step) {
 	n.Log("%s", step)
 	ends := n.begin(ctx, step)
-	n.wait(ctx, step.Hold)
+	n.hold(ctx, step.Hold)
 
 	ended := time.Now()
 	for _, end := range ends[:OnClients] {
@@ -62,7 +62,8 @@ func (n *Nemesis) begin(ctx context.Context, step Step) (ends [kinds]func()) {
 			System: n.System,
 			Rand:   rand.New(rand.NewPCG(step.seeds[i], 0)),
 			Unit:   n.Unit,
-			Wait:   func(units int) { n.wait(ctx, units) },
+			Wait:   func(units int) { time.Sleep(time.Duration(units) * n.Unit) },
+			Hold:   func(units int) { n.hold(ctx, units) },
 			Log:    n.Log,
 			Wrong:  n.Wrong,
 		})
@@ -70,7 +71,7 @@ func (n *Nemesis) begin(ctx context.Context, step Step) (ends [kinds]func()) {
 	return ends
 }
 
-func (n *Nemesis) wait(ctx context.Context, units int) {
+func (n *Nemesis) hold(ctx context.Context, units int) {
 	syncutil.Sleep(ctx, time.Duration(units)*n.Unit)
 }
 

@@ -40,7 +40,7 @@ func slowMemberFault(name string, kind Kind, slow func(s *Scene, i int) (end fun
 			i := s.anyNode()
 			s.Log("node %d, leader %d", i, s.Leader())
 			end := slow(s, i)
-			s.waitFor(slowFor)
+			s.holdFor(slowFor)
 			s.Log("leader %d", s.Leader())
 			return end
 		},
