@@ -1,6 +1,7 @@
 package aging_test
 
 import (
+	"cmp"
 	"io/fs"
 	"maps"
 	"math"
@@ -33,8 +34,8 @@ const (
 	maxManifest = 16 << 10
 	logBytes    = 256 << 10 // TrailingBytes and SnapshotBytes
 	// tableSlack is the constant in the bound on the tables: levels 0 and 1, and garbage that is not
-	// worth a compaction. Level 0 counts twice, since a batch can be as large as a write buffer.
-	tableSlack = (2*8 + 8 + 4) * tableSize
+	// worth a compaction. Each of the 8 tables in level 0 holds a write buffer and a batch.
+	tableSlack = (8*5/2 + 4 + 4) * tableSize
 	// ioSlack is the constant in the bounds on I/O. It covers the system keys of rows without payload.
 	ioSlack = 2 << 20
 	// measurements is how often a round is measured.
@@ -52,7 +53,7 @@ func TestAging(t *testing.T) {
 				testmode.OnlyDeep(t)
 			}
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := newCluster(t, max(w.nodes, 1), w.logStore)
+				c := newCluster(t, w)
 				step := w.start(c)
 
 				var rounds [3]usage
@@ -129,18 +130,20 @@ type cluster struct {
 	peaks     usage // limits of the workload that the measurements of a round need not reach
 }
 
-func newCluster(t *testing.T, nodes int, logStore skiff.LogStore) *cluster {
-	c := clustertest.New(t, nodes, func(o *skiff.Options) {
-		o.HeartbeatTimeout, o.LogStore = 5*time.Second, logStore
+func newCluster(t *testing.T, w workload) *cluster {
+	c := clustertest.New(t, max(w.nodes, 1), func(o *skiff.Options) {
+		o.HeartbeatTimeout, o.LogStore = 5*time.Second, w.logStore
 		o.TrailingLogs, o.SnapshotThreshold, o.TrailingBytes, o.SnapshotBytes = 64, 64, logBytes, logBytes
 		o.StateOptions = storage.Defaults()
-		o.StateOptions.WriteBuffer, o.StateOptions.CompactionTableSize = tableSize, tableSize
+		o.StateOptions.WriteBuffer /= scale
+		o.StateOptions.CompactionTableSize /= scale
 		o.StateOptions.CompactionTotalSize /= scale
+		o.StateOptions.BlockSize = cmp.Or(w.blockSize, o.StateOptions.BlockSize)
 		o.StateOptions.CompactionTotalSizeMultiplierPerLevel = storage.DefaultLevelMultipliers()
 		o.StateOptions.MaxManifestFileSize = maxManifest
 		o.BlockCache = 4 * tableSize
 	})
-	return &cluster{Cluster: c, t: t, db: c.Node(0).DB(), random: rand.NewChaCha8([32]byte{}), logStore: logStore, heapSlack: 1 << 20}
+	return &cluster{Cluster: c, t: t, db: c.Node(0).DB(), random: rand.NewChaCha8([32]byte{}), logStore: w.logStore, heapSlack: 1 << 20}
 }
 
 // runRound returns the highest of each measurement, but the fewest goroutines. Periodic jobs, such as

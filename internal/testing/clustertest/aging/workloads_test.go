@@ -26,13 +26,14 @@ import (
 
 // workload is a row of TestAging. Its live data is constant after the first round.
 type workload struct {
-	name     string
-	quick    bool // it runs in the gate
-	nodes    int  // default 1
-	logStore skiff.LogStore
-	steps    int // per round; a second passes after each
-	start    func(*cluster) (step func(i int))
-	io       ioLimit
+	name      string
+	quick     bool // it runs in the gate
+	nodes     int  // default 1
+	logStore  skiff.LogStore
+	blockSize int // bytes of a table block; default Skiff's, not divided by scale
+	steps     int // per round; a second passes after each
+	start     func(*cluster) (step func(i int))
+	io        ioLimit
 }
 
 // ioLimit bounds the I/O of each state store, including its journal. The factors are about 20%
@@ -59,7 +60,16 @@ func workloads() []workload {
 		},
 		{name: "a hot key", steps: 400, start: hotKey(8 << 10), quick: true, io: ioLimit{8 << 10, 2.5, 1.2}},
 		{name: "previous values", steps: 1200, start: previousValues, io: ioLimit{64 << 10, 7.5, 10}},
-		{name: "TTL keys, distant members", steps: 32, start: ttlKeys, nodes: 3, io: ioLimit{1500 * 18, 19, 12}},
+		{
+			name:  "TTL keys, distant members",
+			steps: 32,
+			start: ttlKeys,
+			nodes: 3,
+			// The leader looks up each expired key, and the scaled cache holds only 16 default blocks.
+			// Its misses would then decide the bytes read.
+			blockSize: 2 << 10,
+			io:        ioLimit{1500 * 18, 19, 12},
+		},
 		{name: "locks", steps: 200, start: locks, quick: true, io: ioLimit{1 << 10, 3.6, 3.5}},
 		{name: "clients", steps: 100, start: clients, quick: true},
 		{name: "elections", steps: 60, start: elections, nodes: 3},
@@ -183,7 +193,7 @@ func groups(c *cluster) func(int) {
 
 // replicate starts a remote cluster, and runs a replication to it until the test ends.
 func (c *cluster) replicate(run func(ctx context.Context, remote *skiff.DB) error) {
-	c.remote = newCluster(c.t, 1, "")
+	c.remote = newCluster(c.t, workload{})
 	var running sync.WaitGroup
 	c.t.Cleanup(running.Wait)
 	running.Go(func() {
