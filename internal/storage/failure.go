@@ -116,7 +116,7 @@ func (s *crashSafeStorage) Create(fd storage.FileDesc) (storage.Writer, error) {
 	}
 	if fd.Type == storage.TypeJournal {
 		s.journals.setCurrent(created)
-		s.unflushed.Store(0)
+		s.unflushed.rotate()
 		// Yield to the flush goroutine. goleveldb has just woken it, and is about to signal it
 		// again with a non-blocking send (rotateMem). If the goroutine is not waiting on its
 		// channel by then, the full memtable stays in memory until the next memtable is full, and
@@ -141,6 +141,9 @@ func (s *crashSafeStorage) create(fd storage.FileDesc) (*safeWriter, error) {
 // Remove implements storage.Storage. If the file is a full journal that is still open, Remove
 // closes it first, without a sync.
 func (s *crashSafeStorage) Remove(fd storage.FileDesc) error {
+	if fd.Type == storage.TypeJournal {
+		s.unflushed.full.Store(0)
+	}
 	if err := s.journals.discard(fd); err != nil {
 		return err
 	}
@@ -160,7 +163,7 @@ type safeWriter struct {
 func (w *safeWriter) Write(b []byte) (n int, err error) {
 	err = w.stor.failure.write(func() error { n, err = w.Writer.Write(b); return err })
 	if w.fd.Type == storage.TypeJournal {
-		w.stor.unflushed.Add(int64(n))
+		w.stor.unflushed.current.Add(int64(n))
 	}
 	return n, err
 }

@@ -270,6 +270,42 @@ func TestCompactionThatFilledTheDiskIsNotRepeated(t *testing.T) {
 	})
 }
 
+// lateFlushes delays the creation of each table until resume is closed.
+type lateFlushes struct {
+	Files
+	resume chan struct{}
+}
+
+func (f *lateFlushes) Create(fd storage.FileDesc) (storage.Writer, error) {
+	if fd.Type == storage.TypeTable {
+		<-f.resume
+	}
+	return f.Files.Create(fd)
+}
+
+// A compaction begins with the flush of a full memtable. If that fills the disk, the store cannot
+// even reopen.
+func TestFullMemtableNeedsSpaceUntilItIsFlushed(t *testing.T) {
+	files := &lateFlushes{Files: newMemoryFiles()}
+	withSmallStoreOn(t, files, func(s *smallStore) {
+		files.resume = make(chan struct{}) // belongs to the bubble
+		s.free = func() (int64, bool) { return smallTable, true }
+		s.set("a", s.noise(smallTable*3/4))
+		s.set("b", s.noise(smallTable/2)) // begins the second journal
+		synctest.Wait()
+		if err := s.checkSpace(); !errors.Is(err, errs.ErrNoSpace) {
+			t.Errorf("before the flush, checkSpace returned %v, want ErrNoSpace", err)
+		}
+
+		close(files.resume)
+		s.free = func() (int64, bool) { return 1 << 30, true }
+		s.compactAll()
+		if got := s.Unflushed(); got != 0 {
+			t.Errorf("after the flush, %d bytes are unflushed, want 0", got)
+		}
+	})
+}
+
 // Another program may have filled the disk. The marker must not outlive that.
 func TestMarkerGoesWhenTheDiskHasHadSpace(t *testing.T) {
 	disk := newSmallDisk()

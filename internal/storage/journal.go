@@ -39,7 +39,7 @@ type crashSafeStorage struct {
 	onDamage damageHook
 
 	journals  journals
-	unflushed atomic.Int64 // bytes in the current journal
+	unflushed unflushedBytes
 
 	tables     liveTables
 	indexBytes atomic.Int64 // of the open tables' indexes and filters

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
 )
@@ -61,4 +62,21 @@ func (j *journals) discard(fd storage.FileDesc) error {
 	w := j.full[i]
 	j.full = slices.Delete(j.full, i, i+1)
 	return w.Writer.Close()
+}
+
+// unflushedBytes counts the bytes in the journals. goleveldb has at most one full journal, and
+// removes it after the flush of its memtable. That flush needs space too, and can be late; see
+// [crashSafeStorage.Create].
+type unflushedBytes struct{ current, full atomic.Int64 }
+
+// rotate counts the current journal as full. Only the goroutine that writes may call it.
+func (u *unflushedBytes) rotate() {
+	u.full.Add(u.current.Load())
+	u.current.Store(0)
+}
+
+// total returns the bytes of both journals. During rotate it may count one twice, but misses none.
+func (u *unflushedBytes) total() int64 {
+	current := u.current.Load()
+	return current + u.full.Load()
 }

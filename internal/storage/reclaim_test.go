@@ -52,13 +52,13 @@ func withSmallStoreOn(t *testing.T, files Files, test func(*smallStore)) {
 }
 
 func (s *smallStore) open(files Files) {
-	var err error
-	s.Store, err = openFiles(files, "", &opt.Options{
+	store, err := openFiles(files, "", &opt.Options{
 		WriteBuffer:         smallTable,
 		CompactionTableSize: smallTable,
 		CompactionTotalSize: 8 * smallTable / 10,
 	})
 	require.NoError(s.t, err)
+	s.Store = store
 }
 
 func (s *smallStore) noise(n int) []byte {

@@ -12,12 +12,12 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// DiskUsage returns the size in bytes of the tables plus the current journal, which will be flushed
-// to a table.
+// DiskUsage returns the size in bytes of the tables plus the journals, which will be flushed to
+// tables.
 func (s *Store) DiskUsage() int64 { return s.Size() + s.Unflushed() }
 
-// Unflushed returns the size of the current journal, in bytes.
-func (s *Store) Unflushed() int64 { return s.unflushed.Load() }
+// Unflushed returns the size of the journals whose memtables are not flushed yet, in bytes.
+func (s *Store) Unflushed() int64 { return s.unflushed.total() }
 
 // CompactionSpace returns the free space, in bytes, that the largest step of a compaction needs. It
 // returns 0 if the store is closed.

@@ -46,7 +46,7 @@ type Store struct {
 	closed bool
 
 	free       func() (bytes int64, known bool) // free space on the store's disk
-	unflushed  *atomic.Int64                    // bytes in the current journal
+	unflushed  *unflushedBytes                  // size of the journals
 	tables     *liveTables                      // see Tables
 	indexBytes *atomic.Int64                    // of the open tables' indexes and filters
 	options    *opt.Options                     // those of db; nil in a read-only store
@@ -173,7 +173,7 @@ func wrapDB(db *leveldb.DB, files storage.Storage) *Store {
 		views:    map[view]struct{}{},
 	}
 	s.free = func() (int64, bool) { return 0, false } // the free space is unknown
-	s.unflushed, s.indexBytes = new(atomic.Int64), new(atomic.Int64)
+	s.unflushed, s.indexBytes = new(unflushedBytes), new(atomic.Int64)
 	s.tables = new(liveTables)
 	s.values = new(valueCache)
 	s.writing = make(chan struct{}, 1)
