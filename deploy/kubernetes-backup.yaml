@@ -26,7 +26,7 @@ spec:
               type: RuntimeDefault
           initContainers:
             - name: backup
-              image: registry.example/skiff:0.19.0 # as in kubernetes.yaml
+              image: registry.example/skiff:0.20.0 # as in kubernetes.yaml
               command: [skiff]
               args:
                 - backup
@@ -46,7 +46,7 @@ spec:
                 - name: tls
                   mountPath: /tls
             - name: verify
-              image: registry.example/skiff:0.19.0
+              image: registry.example/skiff:0.20.0
               command: [skiff, backup, --verify, /backup/cluster.skiff]
               securityContext:
                 allowPrivilegeEscalation: false

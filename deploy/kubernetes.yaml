@@ -74,7 +74,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: skiff
-          image: registry.example/skiff:0.19.0
+          image: registry.example/skiff:0.20.0
           command: [skiff]
           args:
             - serve

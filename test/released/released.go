@@ -39,6 +39,7 @@ var States = []State{
 	{Name: "0.16.0", Commit: "589bbda3a34a745ccf4cdabfa316b30e8834cd07"},
 	{Name: "0.17.0", Commit: "d08b600d01fdae64b9687e58425fe9bd34def5a4"},
 	{Name: "0.18.0", Commit: "6d9dc1f5fa46802728e955e958fa6eb38da8eb44"},
+	{Name: "0.19.0", Commit: "e5d79229e04e61dfe6d58c65362417784d92f6d2"},
 }
 
 // Sources returns a temporary directory with the sources of s. Each test gets a different
