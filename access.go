@@ -167,8 +167,7 @@ func (db *DB) As(role string) *DB {
 // to no role, even while access control is off. Any other error means that the token could not be
 // checked, for example because there is no leader. AsToken is safe for concurrent use.
 //
-// A token can be revoked later, so call AsToken again periodically for a long-lived caller. On a
-// client ([Dial]), the node must run version 0.7.0 or later; older nodes do not check the token.
+// A token can be revoked later, so call AsToken again periodically for a long-lived caller.
 func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	if err := db.checkOpen(); err != nil {
 		return nil, err

@@ -162,7 +162,7 @@ type MemberStatus struct {
 	LagBytes int64 `json:"lag_bytes"`
 	// Stalled means that the member is running, but has stored no log entries for 10 s although it
 	// lacks some. Its disk hangs, or its network drops large packets. A stalled voter does not count
-	// towards the quorum. Leaders before version 0.19 report only hung disks.
+	// towards the quorum.
 	Stalled bool `json:"stalled,omitempty"`
 	// Latency is the round-trip time of the status request, or 0 for the node itself.
 	Latency time.Duration `json:"latency"`
@@ -401,8 +401,7 @@ type BackupReport struct {
 // requires the admin permission.
 //
 // After an error, the data written to w is not a valid backup. If the node stops, the error is
-// [ErrViewLost]; call Backup again with an empty file. The error is [ErrUnsupported] if the node's
-// version cannot make backups.
+// [ErrViewLost]; call Backup again with an empty file.
 func (c Cluster) Backup(ctx context.Context, w io.Writer) (BackupReport, error) {
 	if err := c.db.checkOpen(); err != nil {
 		return BackupReport{}, err
@@ -427,7 +426,7 @@ func (c Cluster) backup(ctx context.Context, w io.Writer) (report BackupReport, 
 		}
 		piece, err := v.Backup(ctx, after)
 		report.Keys += piece.Part.Keys
-		return piece, explainUnsupportedBackup(err)
+		return piece, err
 	})
 	if err != nil {
 		return BackupReport{}, err
@@ -437,14 +436,4 @@ func (c Cluster) backup(ctx context.Context, w io.Writer) (report BackupReport, 
 	report.Version = manifest.Index
 	report.Time = time.UnixMicro(manifest.Made)
 	return report, nil
-}
-
-// explainUnsupportedBackup turns the "unknown method" reply of an old node (commit d00be48 or
-// earlier) into ErrUnsupported. It returns other errors unchanged.
-func explainUnsupportedBackup(err error) error {
-	if err != nil && !errors.Is(err, errs.ErrViewLost) &&
-		strings.HasSuffix(err.Error(), fmt.Sprintf("method %d", protocol.MethodBackup)) {
-		return fmt.Errorf("%w: the node runs a version that cannot make backups; upgrade it, or use another node", ErrUnsupported)
-	}
-	return err
 }

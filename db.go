@@ -76,8 +76,7 @@ type sharedState struct {
 	ttlLeases lease.Pool  // the leases that writes with a TTL share; see WithTTL
 	leaks     leakTracker // releases leaked iterators, snapshots and transactions
 
-	warnedOfTableIn atomic.Bool // the warning about the deprecated Table.In was logged
-	warnedTables    tableSet    // see warnOfTable
+	warnedTables tableSet // see warnOfTable
 }
 
 // newSharedState returns the shared state for a node or client. background must run its argument in
@@ -123,8 +122,7 @@ func (db *DB) WithConsistency(c Consistency) *DB {
 //
 // A background write can be delayed for a long time, so set a context with [DB.WithContext];
 // otherwise the write fails after [Options.RequestTimeout]. Do not use InBackground for work that
-// must keep up with normal writes, because it would fall behind. Reads are not affected. A leader
-// that runs version 0.1 ignores the priority.
+// must keep up with normal writes, because it would fall behind. Reads are not affected.
 func (db *DB) InBackground() *DB {
 	derived := *db
 	derived.background = true
@@ -479,7 +477,7 @@ func (db *DB) ChecksumAt(ctx context.Context, index uint64) (Checksum, error) {
 type dbIterator struct {
 	keys     *keyspace.Iterator
 	db       *DB
-	keysOnly bool // hides values, which local iterators and older nodes still return
+	keysOnly bool // hides values, which local iterators still return
 	guard    leakGuard
 
 	iteratorErrors *uncheckedErrors // the transaction's record of failed iterators; nil outside one

@@ -11,7 +11,6 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/rpc/address"
-	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
 // CommitLevel sets which members must acknowledge a write before the write returns; see
@@ -132,11 +131,6 @@ type commitGoal struct {
 func (db *DB) checkReachable(ctx context.Context) (needed []string, err error) {
 	if ctx.Err() != nil { // each dial would fail, and blame a healthy member
 		return nil, contextError(ctx)
-	}
-	if db.commitGoal.Regions > 0 { // older members would ignore the regions
-		if err := db.requireLevel(ctx, command.LevelRegions); err != nil {
-			return nil, err
-		}
 	}
 
 	reply, err := db.commitGoal.query(ctx, db.backend, 0 /* version */, 0 /* wait */) // asks about a future write

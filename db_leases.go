@@ -24,7 +24,7 @@ type LeaseStatus struct {
 	Key  string        `json:"key,omitempty"` // describes its first key; set only by [Leases.All]
 
 	// MoreKeys means that Key is not the only key that was written under the lease. It is set only
-	// by [Leases.All], and not by nodes of version 0.7.0 or earlier.
+	// by [Leases.All].
 	MoreKeys bool `json:"more_keys,omitempty"`
 }
 

@@ -13,14 +13,13 @@ import (
 
 func init() {
 	tablehook.Register(tablehook.Hooks[*DB, *Tx, WatchOption]{
-		Context:            func(tx *Tx) context.Context { return tx.tr.db.ctx },
-		DeleteMatching:     (*DB).deleteMatching,
-		BeforeGet:          (*DB).beforeGet,
-		BeforeScan:         (*DB).beforeScan,
-		WarnOnce:           (*DB).warnOfTable,
-		WarnIgnoredOptions: (*Tx).warnIgnoredOptions,
-		SplitsChunks:       func(o *watchOptions) { o.splitsChunks = true },
-		ResyncCursor:       resyncCursor,
+		Context:        func(tx *Tx) context.Context { return tx.tr.db.ctx },
+		DeleteMatching: (*DB).deleteMatching,
+		BeforeGet:      (*DB).beforeGet,
+		BeforeScan:     (*DB).beforeScan,
+		WarnOnce:       (*DB).warnOfTable,
+		SplitsChunks:   func(o *watchOptions) { o.splitsChunks = true },
+		ResyncCursor:   resyncCursor,
 	})
 }
 

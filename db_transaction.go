@@ -126,8 +126,7 @@ func (tr *Transaction) Get(key []byte, ro *opt.ReadOptions) ([]byte, error) {
 // absent key gives nil; an empty value does not. Each key joins the read set, as with Get. If one key
 // cannot be read, GetMany returns only that error. The caller owns the values.
 //
-// A client needs one round trip for each 4,096 keys, 60 KiB of keys or 1 MiB of values. With nodes
-// before version 0.14.0, it sends concurrent gets instead.
+// A client needs one round trip for each 4,096 keys, 60 KiB of keys or 1 MiB of values.
 func (tr *Transaction) GetMany(keys ...[]byte) ([][]byte, error) {
 	defer runtime.KeepAlive(tr)
 	values, err := tr.txn.GetMany(tr.space.Names(keys))

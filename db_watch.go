@@ -74,9 +74,6 @@ type Change struct {
 // version, and a hash of the last write. During a snapshot of [WithResync], it also holds the next
 // key. A cursor is valid on all nodes, and across restarts. If the cluster was rolled back and has
 // accepted other writes since, resuming fails with [ErrCursor].
-//
-// While any member runs version 0.1, which cannot read the hash, cursors have no hash. A watch then
-// cannot detect that a rollback has reused versions for other writes.
 type Cursor string
 
 // cursorAt formats a position in the change feed as CLUSTER:VERSION or CLUSTER:VERSION:HASH. prefix
@@ -178,7 +175,7 @@ func WithPrevious() WatchOption { return func(o *watchOptions) { o.previous = tr
 // prefixes disables retention. Every write to these keys must then read the old value first. The
 // most recent 64 MiB of previous values are retained. A call that changes the prefixes discards all
 // of them, also those of prefixes that stay. Repeating the current prefixes, in any order, has no
-// effect, unless the leader runs version 0.13.0 or earlier.
+// effect.
 func (c Cluster) KeepPrevious(ctx context.Context, prefixes ...[]byte) error {
 	if err := c.db.checkOpen(); err != nil {
 		return err

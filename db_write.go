@@ -134,8 +134,6 @@ func (db *DB) writeWithCommit(ctx context.Context, w *session.Write) (session.Re
 	switch {
 	case err != nil && w.Token != nil: // a retry (WithToken): an earlier attempt may have been applied
 		return session.Receipt{}, session.UnknownOutcome(*w.Token, err)
-	case errors.Is(err, ErrUnsupported):
-		return session.Receipt{}, err
 	case err != nil:
 		return session.Receipt{}, errorBeforeWrite(err)
 	}

@@ -219,7 +219,7 @@ func FuzzServe(f *testing.F) {
 				return
 			}
 		}
-		if method == protocol.MethodWeaken || method == protocol.MethodWeakenOnce {
+		if method == protocol.MethodWeakenOnce {
 			return
 		}
 

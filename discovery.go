@@ -134,12 +134,10 @@ func (m memberNetwork) Introduce(ctx context.Context, addr string) (intro member
 		return intro, err
 	}
 
-	canonical, parseErr := address.Canonical(cluster.Node)
-	isCanonical := parseErr == nil && canonical == cluster.Node
-	if cluster.Node != "" && !isCanonical {
+	if canonical, err := address.Canonical(cluster.Node); err != nil || canonical != cluster.Node {
 		return intro, fmt.Errorf("%w: address %q", protocol.ErrMalformed, cluster.Node)
 	}
-	return membership.Introduction{Address: cluster.Node, Cluster: cluster.ClusterID, Members: cluster.Members}, nil
+	return membership.Introduction{Address: cluster.Node, Cluster: cluster.ClusterID}, nil
 }
 
 // resolveBootstrap decides whether the node at addr bootstraps or joins, and checks the options

@@ -106,7 +106,6 @@
 //   - Statistics: [Stats], [ReadStats], [ReadCounts], [WriteStats], [ClientStats], [ViewStats],
 //     [OpenViews], [Latency], [Latencies], [Histogram], [RequestTimes], [LatestSlowRequest],
 //     [SnapshotTransfer].
-//   - Deprecated names: [Peer], [Install], [InstallProgress], [Installed].
 //
 // Names that are easy to confuse:
 //

@@ -3,9 +3,12 @@ package skiff
 import (
 	"context"
 	"fmt"
+	"go/version"
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/session"
@@ -159,15 +162,49 @@ func (n *Node) levelRaised(level uint64) {
 	n.emit(LevelRaised{Level: level})
 }
 
-// refuseOutdated checks h, the self-description of a joining node. It returns an error if that node
-// does not support the cluster's feature level. It also does so if the node shares a port as part
-// of a group (see [Network]), and other members may be too old to connect to it.
-func (n *Node) refuseOutdated(h membership.Hello) error {
-	level := n.fsm.Level()
-	if _, group := address.SplitGroup(h.Address); group != "" && level < command.LevelGroups {
-		return fmt.Errorf("%w: %w: %s is in a group, which needs Skiff %s or later on all members",
-			ErrPeerRefused, ErrUnsupported, h.Address, command.SupportedLevels[command.LevelGroups-1].Since)
+// oldestPeer is the oldest version of Skiff that can be in one cluster with this one.
+const oldestPeer = "0.19.0"
+
+// refuseOldPeer returns an error if a node runs a version before oldestPeer.
+func refuseOldPeer(h membership.Hello) error {
+	if version.Compare("go"+h.Version, "go"+oldestPeer) >= 0 {
+		return nil
 	}
+	return fmt.Errorf("%w: %s runs %s, which cannot be in one cluster with %s: stop all nodes before you start this version, "+
+		"or upgrade them to %s first", ErrOutdated, address.Short(h.Address), h.Version, Version, oldestPeer)
+}
+
+// refuseOldVoters keeps this node from starting beside a voter that is too old. It asks only during
+// an upgrade: afterwards, the feature level keeps such voters out.
+func (n *Node) refuseOldVoters(ctx context.Context) error {
+	if n.fsm.Level() >= n.options.levels.Latest().Number {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // voters that start too do not answer yet
+	defer cancel()
+	var asking errgroup.Group
+	for _, m := range n.fsm.Members().List {
+		if m.Voter && m.Address != n.address {
+			asking.Go(func() error {
+				if h, err := (memberNetwork{n}).HelloAnyCluster(ctx, m.Address); err == nil && h.Cluster == n.knownClusterID() {
+					return refuseOldPeer(h)
+				}
+				return nil
+			})
+		}
+	}
+	return asking.Wait()
+}
+
+// refuseOutdated checks h, the self-description of a joining node. It returns an error if that node
+// is too old for this one, or does not support the cluster's feature level.
+func (n *Node) refuseOutdated(h membership.Hello) error {
+	if err := refuseOldPeer(h); err != nil {
+		return fmt.Errorf("%w: %w", ErrPeerRefused, err)
+	}
+
+	level := n.fsm.Level()
 	if h.Level >= level {
 		return nil
 	}

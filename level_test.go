@@ -9,16 +9,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
-	"github.com/skiffdb/skiff/link"
 )
 
 // versions are the feature levels of a simulated version of Skiff. Its second level adds appends.
@@ -177,64 +174,6 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// While any member runs a version that cannot read hashed cursors, no node returns a hashed cursor.
-// Existing cursors stay valid after the last member is upgraded. A cursor's hash is verified at
-// every feature level.
-func TestCursorsOfRollingUpgrade(t *testing.T) {
-	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		c := newMixed(t, 2, 2, 1)
-		client := clustertest.Dial(c.Cluster)
-		clustertest.MustPut(t, client, "k", "")
-		dbs := map[string]*skiff.DB{"node": c.Node(0).DB(), "client": client}
-
-		// cursors returns the cursors of the first progress notification, of a change, and of a
-		// later progress notification.
-		cursors := func(db *skiff.DB, options ...skiff.WatchOption) (all []skiff.Cursor) {
-			for commit, err := range db.Watch(clustertest.Context(t), nil,
-				append(options, skiff.ProgressEvery(time.Second))...) {
-				require.NoError(t, err)
-				if all = append(all, commit.Cursor); len(all) == 1 {
-					clustertest.MustPut(t, client, "k", "")
-				}
-				if len(all) > 1 && len(commit.Changes) == 0 {
-					break
-				}
-			}
-			return all
-		}
-
-		early := map[string][]skiff.Cursor{}
-		for name, db := range dbs {
-			early[name] = cursors(db)
-			for i, cursor := range early[name] {
-				if cursor != clustertest.WithoutHash(cursor) {
-					t.Errorf("%s: cursor %d is %s, which older members cannot read", name, i, cursor)
-				}
-			}
-			for _, err := range db.Watch(clustertest.Context(t), nil, skiff.After(early[name][1]+":1")) {
-				if !errors.Is(err, skiff.ErrCursor) {
-					t.Errorf("%s: after another write: got %v, want ErrCursor", name, err)
-				}
-				break
-			}
-		}
-
-		c.restart(2, 2)
-		c.wantLevel(2)
-		for name, db := range dbs {
-			for _, before := range early[name] {
-				for i, cursor := range cursors(db, skiff.After(before)) {
-					if cursor == clustertest.WithoutHash(cursor) {
-						t.Errorf("%s: after the upgrade, cursor %d after %s is %s, want one with a hash",
-							name, i, before, cursor)
-					}
-				}
-			}
-		}
-	})
-}
-
 // A client that skips the feature level check still cannot append a log entry that would stop older
 // members.
 func TestClientCommandAboveFeatureLevel(t *testing.T) {
@@ -322,31 +261,6 @@ func TestNodeBelowFeatureLevel(t *testing.T) {
 		c.Joiners[i] = func(o *skiff.Options) { o.Join = c.Addrs[:1] }
 		wantOutdated(t, "join on startup", c.tryStart(i, 1))
 		c.restart(i, 2)
-		c.WaitReady()
-	})
-}
-
-// Versions without groups cannot connect to a member in a group. Such a node can therefore join
-// only when all members support groups.
-func TestMemberInGroupNeedsFeatureLevel(t *testing.T) {
-	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		c := newMixed(t, 1)
-		c.supports = append(c.supports, 2)
-		i := c.Reserve(clustertest.Standby)
-		c.Addrs[i] += "/http-path/a"
-		c.Start(i)
-
-		if err := c.Node(0).Join(clustertest.Context(t), c.Addrs[i]); !errors.Is(err, skiff.ErrPeerRefused) ||
-			!strings.Contains(err.Error(), "0.2.0 or later") {
-			t.Errorf("join: got %v, want ErrPeerRefused with '0.2.0 or later'", err)
-		}
-
-		c.restart(0, 2)
-		for c.Node(0).Stats().FeatureLevel < 2 {
-			time.Sleep(time.Second)
-		}
-		require.NoError(t, c.Node(0).Join(clustertest.Context(t), c.Addrs[i]))
 		c.WaitReady()
 	})
 }
@@ -440,82 +354,6 @@ func TestFeatureLevelOfNewCluster(t *testing.T) {
 					}
 					c.restart(last, 2)
 					c.WaitReady()
-				}
-			})
-		})
-	}
-}
-
-// A link partner can be given as a discovery source, such as srv:, only when all members support
-// that, because any member may have to run the link.
-func TestLinkPartnerDiscoveryNeedsFeatureLevel(t *testing.T) {
-	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		c := newMixed(t, 2, 1)
-		set := func(node string) error {
-			return link.SetPartner(clustertest.Context(t), c.Node(0).DB(),
-				link.Partner{Name: "paris", Nodes: []string{node}})
-		}
-
-		if err := set("srv:skiff.paris.example"); !errors.Is(err, skiff.ErrUnsupported) {
-			t.Errorf("got %v, want ErrUnsupported", err)
-		}
-		require.NoError(t, set("10.1.0.1:9490"))
-
-		c.restart(1, 2)
-		c.wantLevel(2)
-		require.NoError(t, set("srv:skiff.paris.example"))
-	})
-}
-
-// Up to version 0.3, a candidate reports the previous leader's entries under its own term. The
-// previous leader must not take that for a rollback of its memory, even if it has already stepped
-// down. Once the feature level rules out such members, the same report proves a rollback.
-func TestLeaderIsReportedAheadByItsSuccessor(t *testing.T) {
-	t.Parallel()
-	for _, tc := range []struct {
-		name               string
-		level              int
-		steppedDown, stops bool
-	}{
-		{name: "leader at level 4", level: 4},
-		{name: "former leader at level 4", level: 4, steppedDown: true},
-		{name: "leader at level 5", level: 5, stops: true},
-		{name: "former leader at level 5", level: 5, steppedDown: true, stops: true},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			clustertest.Bubble(t, func(t *testing.T) {
-				c := clustertest.New(t, 3, func(o *skiff.Options) { o.PlayVersion(command.SupportedLevels[:tc.level]) })
-				leader, successor := c.WaitLeader(), c.Follower()
-				c.Put(leader, "key")
-				node := c.Node(leader)
-				if tc.steppedDown {
-					c.StopAbruptly(successor)
-					c.StopAbruptly(3 - leader - successor)
-					clustertest.Until(t, "the leader steps down", func() bool { return node.Stats().Leader == "" })
-				}
-
-				greet := func(p wire.Preface) wire.PrefaceReply {
-					p.Kind, p.From, p.To = wire.KindRPC, c.Addrs[successor], c.Addrs[leader]
-					conn, reply := clustertest.Handshake(t, c.Net.Host("observer"), p)
-					require.NoError(t, conn.Close())
-					synctest.Wait()
-					return reply
-				}
-				self, stats := greet(wire.Preface{}), node.Stats()
-				greet(wire.Preface{ClusterID: self.ClusterID, Greeting: wire.Greeting{Recalled: wire.Progress{
-					Incarnation: self.Identity.Incarnation,
-					Start:       self.Greeting.Start,
-					Term:        stats.Term + 1,
-					Index:       stats.LastIndex,
-				}}})
-
-				if tc.stops {
-					if err := c.WantStopped(leader); !strings.Contains(err.Error(), "rolled back") {
-						t.Errorf("the node stopped with %v, want 'rolled back'", err)
-					}
-				} else if err := node.Err(); err != nil {
-					t.Errorf("the node stopped with %v", err)
 				}
 			})
 		})

@@ -11,7 +11,6 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/node/admin"
 	"github.com/skiffdb/skiff/internal/node/repair"
-	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
@@ -311,7 +310,7 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 		return "", err
 	}
 
-	err = errors.New("no member of version 0.8.0 or later has a healthy state")
+	err = errors.New("no member has a healthy state")
 	for _, m := range members {
 		if m.Self || m.Stats == nil || !m.Stats.Ready || m.Stats.Damage != "" {
 			continue
@@ -320,12 +319,7 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 			err = errors.New("the disk has no space for a second copy of the state")
 			continue
 		}
-
-		// Probe the member, because older versions refuse repair connections.
-		if conn, dialErr := n.network.Dial(ctx, m.Address, wire.KindRepair); dialErr == nil {
-			_ = conn.Close()
-			return m.Address, nil
-		}
+		return m.Address, nil
 	}
 	return "", err
 }

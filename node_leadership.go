@@ -304,19 +304,13 @@ func (n *Node) weakenMember(ctx context.Context, c membership.Change) (err error
 	return n.wrapIfError(context.Background(), "weaken "+peer, err) // the deferred matchContext handles ctx
 }
 
-// sendWeaken sends an OpWeaken to another node. A node before 0.15.0 gets it without its call ID.
+// sendWeaken sends an OpWeaken to another node.
 func (n *Node) sendWeaken(ctx context.Context, peer string, c membership.Change) error {
 	payload, err := c.Encode()
 	if err != nil {
 		return err
 	}
-	err = n.replica.Notify(ctx, peer, protocol.MethodWeakenOnce, payload)
-	if !protocol.IsUnknown(err, protocol.MethodWeakenOnce) {
-		return err
-	}
-
-	ms := uint64((max(c.For, 0) + time.Millisecond - 1).Milliseconds()) // rounds up, because 0 cancels
-	return n.replica.Notify(ctx, peer, protocol.MethodWeaken, binary.BigEndian.AppendUint64(nil, ms))
+	return n.replica.Notify(ctx, peer, protocol.MethodWeakenOnce, payload)
 }
 
 // weakenOnce weakens this node, unless another copy of the call has done so.
@@ -327,16 +321,4 @@ func (n *Node) weakenOnce(ctx context.Context, c membership.Change) error {
 	}
 	defer done()
 	return n.admin.Once(ctx, c.Call, func() error { return n.weaken(ctx, c.For) })
-}
-
-// serveWeaken keeps this node from leading, at the request of a node before 0.15.0. The
-// payload is the duration in milliseconds, which is capped so that it cannot overflow a
-// time.Duration.
-func (n *Node) serveWeaken(ctx context.Context, payload []byte) ([]byte, error) {
-	if len(payload) != 8 { // one uint64
-		return nil, protocol.ErrMalformed
-	}
-	const maxMilliseconds = 1 << 40 // about 35 years
-	ms := min(binary.BigEndian.Uint64(payload), maxMilliseconds)
-	return nil, n.weaken(ctx, time.Duration(ms)*time.Millisecond)
 }

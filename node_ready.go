@@ -412,7 +412,7 @@ func (n *Node) watchHungDisk() {
 		}
 		if leader := n.leader(); hung && leader != "" && leader != n.address {
 			ctx, cancel := context.WithTimeout(n.life.Context, consensus.HungInterval)
-			_, _ = n.peers.Call(ctx, leader, protocol.MethodHung, []byte(n.address)) // older versions lack this method
+			_, _ = n.peers.Call(ctx, leader, protocol.MethodHung, []byte(n.address))
 			cancel()
 		}
 		wasHung = hung

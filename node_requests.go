@@ -55,7 +55,6 @@ var nodeRequests = protocol.Table[*Node]{
 	protocol.MethodHistory:    protocol.Typed((*Node).serveHistory),
 	protocol.MethodChange:     protocol.Typed(protocol.NoReply((*Node).serveChange)),
 	protocol.MethodHung:       (*Node).serveHung,
-	protocol.MethodWeaken:     (*Node).serveWeaken,
 	protocol.MethodWeakenOnce: protocol.Typed(protocol.NoReply((*Node).weakenOnce)),
 	protocol.MethodCampaign:   (*Node).serveCampaign,
 
@@ -193,7 +192,7 @@ var clientRequests = protocol.Table[*local]{
 func (l *local) serveChecksum(ctx context.Context, payload []byte) ([]byte, error) {
 	var index uint64
 	switch len(payload) {
-	case 0, 1: // no index; some clients send msgpack's nil
+	case 0:
 	case 8:
 		index = binary.BigEndian.Uint64(payload)
 	default:

@@ -34,7 +34,7 @@ type Stats struct {
 
 	// OtherClusterPeers lists the members and [Options.Peers] that answer for another cluster (split
 	// brain), as when lost machines return after a [Recover]. Both clusters may accept writes. The
-	// node asks at its start and about once a minute. Members before version 0.11 do not ask.
+	// node asks at its start and about once a minute.
 	OtherClusterPeers []string `json:"other_cluster_peers,omitempty"`
 
 	// FeatureLevel is the cluster's feature level. It rises once SupportedLevel has risen on all
@@ -55,10 +55,9 @@ type Stats struct {
 	LogSize   int64 `json:"log_size"`
 	StateSize int64 `json:"state_size"` // size of the state store's SSTables in bytes
 	// DiskFree is the free space in bytes on the data directory's disk. It is 0 if unknown: with
-	// [Options.InMemory], on systems other than Linux, and for members older than version 0.7.
+	// [Options.InMemory], and on systems other than Linux.
 	DiskFree int64 `json:"disk_free"`
-	// DiskSize is the used plus the free space on that disk in bytes. It is 0 if unknown, for
-	// example for members older than version 0.8.
+	// DiskSize is the used plus the free space on that disk in bytes. It is 0 if unknown.
 	DiskSize int64 `json:"disk_size"`
 	// DiskReserve is the free space in bytes below which this node counts as full; see
 	// [Storage.DiskReserve]. It is 0 if the reserve is disabled.
@@ -68,7 +67,7 @@ type Stats struct {
 	// empty if no corruption is known. It is also set while [Node.Start] repairs the store.
 	Damage string `json:"damage,omitempty"`
 	// RepairedAt is when [Node.Start] replaced a corrupt state store; see [Repaired]. It is zero if
-	// this start has made no repair, and from members before version 0.19.
+	// this start has made no repair.
 	RepairedAt time.Time `json:"repaired_at,omitzero"`
 
 	Writes WriteStats `json:"writes"`
@@ -86,7 +85,7 @@ type Stats struct {
 
 	// SchedulerDelay is how long the goroutines of the node's process wait for a CPU, up to 2 s. Each
 	// request waits that long several times. It is 0 unless the process is out of CPU, which means that
-	// the wait repeatedly exceeds 40 ms. It is also 0 from members before version 0.12.
+	// the wait repeatedly exceeds 40 ms.
 	SchedulerDelay time.Duration `json:"scheduler_delay"`
 
 	Region string            `json:"region,omitempty"` // [Options.Region]
@@ -106,7 +105,7 @@ type Stats struct {
 
 	// CertificateExpiry is when the node's TLS certificate expires, or a CA certificate that it
 	// depends on, whichever is first. A replaced file shows here within 30 s. It is zero without
-	// TLS, and from members before version 0.8.
+	// TLS.
 	CertificateExpiry time.Time `json:"certificate_expiry,omitzero"`
 
 	// ReachedVoters is the number of voters, including this leader, that have responded within

@@ -68,14 +68,10 @@ groups:
           summary: The node {{ $labels.node }} has stopped itself
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-node-has-failed
       # A member (voter or read replica) is stopped or is not scraped. The membership comes from the
-      # other nodes, so the alert resolves when the member is removed. Version 0.8.0 exports only
-      # skiff_member_info.
+      # other nodes, so the alert resolves when the member is removed.
       - alert: SkiffNodeDown
         expr: |
-          max by (job, group, node) (
-            label_replace(skiff_peer_info, "node", "$1", "peer", "(.*)")
-            or label_replace(skiff_member_info, "node", "$1", "member", "(.*)")
-          )
+          max by (job, group, node) (label_replace(skiff_peer_info, "node", "$1", "peer", "(.*)"))
           unless on (job, group, node) skiff_state{state="stopped"} == 0
         for: 5m
         labels:

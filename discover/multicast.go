@@ -166,7 +166,7 @@ func sendQuery(ctx context.Context, network string, iface *net.Interface) (answe
 type endpoint struct {
 	ip     net.IP
 	port   int
-	nodeIP net.IP // in the node's own address; nil for a host name, and up to version 0.18.0
+	nodeIP net.IP // in the node's own address; nil for a host name
 	onLink bool   // ip is in a subnet of the interface that has sent the query
 }
 

@@ -12,8 +12,6 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/rpc/address"
-	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
 // Partner is the stored configuration of a link with another cluster. The leader runs the link, see
@@ -56,16 +54,6 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	}
 	if _, ok := Resolvers[p.Resolve]; !ok {
 		return wrap("set partner", fmt.Errorf("unknown resolver %q", p.Resolve))
-	}
-	if slices.ContainsFunc(p.Nodes, address.IsSource) {
-		stats, err := db.NodeStats(ctx)
-		if err == nil && stats.FeatureLevel < command.LevelSources { // any member may have to run the link
-			err = fmt.Errorf("%w: some members run a version without address discovery; upgrade them, or list plain addresses",
-				skiff.ErrUnsupported)
-		}
-		if err != nil {
-			return wrap("set partner", err)
-		}
 	}
 
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads)) // the reads decide the write

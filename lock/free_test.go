@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skiffdb/skiff/internal/base/msgpackutil"
-	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
@@ -17,51 +15,44 @@ import (
 )
 
 // Taking a free lock opens no view, because the leader confirms that the caller is first in the
-// queue. Leaders up to version 0.8.0 do not, and the caller reads the queue.
+// queue.
 func TestFreeLockNeedsNoView(t *testing.T) {
-	for name, oldLeader := range map[string]bool{"current leader": false, "old leader": true} {
-		t.Run(name, func(t *testing.T) {
-			clustertest.Bubble(t, func(t *testing.T) {
-				var views atomic.Int64
-				intercepted := clustertest.WithClientHandler(t.Context(), func(serve wire.Handler) wire.Handler {
-					return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
-						if method == protocol.MethodOpenView {
-							views.Add(1)
-						}
-						if method == protocol.MethodLease && oldLeader {
-							payload = withoutFirstCheck(t, payload)
-						}
-						return serve(ctx, method, payload)
-					}
-				})
-
-				c := clustertest.Prepare(t, 1, nil)
-				c.Nodes[0] = c.NewNode(0)
-				require.NoError(t, c.Node(0).Start(intercepted))
-				c.WaitReady()
-				db := clustertest.Dial(c)
-
-				for range 3 {
-					views.Store(0)
-					held, err := lock.Take(t.Context(), db, "job", lock.Options{})
-					require.NoError(t, err)
-					if n := views.Load(); (n > 0) != oldLeader {
-						t.Errorf("taking a free lock opened %d views, want any: %t", n, oldLeader)
-					}
-
-					_, err = db.WriteIf(t.Context(), nil, held.Condition())
-					require.NoError(t, err)
-
-					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-					if _, err := lock.Take(ctx, db, "job", lock.Options{}); !errors.Is(err, context.DeadlineExceeded) {
-						t.Errorf("taking a held lock: got %v, want DeadlineExceeded", err)
-					}
-					cancel()
-					leave(t, held)
+	clustertest.Bubble(t, func(t *testing.T) {
+		var views atomic.Int64
+		intercepted := clustertest.WithClientHandler(t.Context(), func(serve wire.Handler) wire.Handler {
+			return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+				if method == protocol.MethodOpenView {
+					views.Add(1)
 				}
-			})
+				return serve(ctx, method, payload)
+			}
 		})
-	}
+
+		c := clustertest.Prepare(t, 1, nil)
+		c.Nodes[0] = c.NewNode(0)
+		require.NoError(t, c.Node(0).Start(intercepted))
+		c.WaitReady()
+		db := clustertest.Dial(c)
+
+		for range 3 {
+			views.Store(0)
+			held, err := lock.Take(t.Context(), db, "job", lock.Options{})
+			require.NoError(t, err)
+			if n := views.Load(); n > 0 {
+				t.Errorf("taking a free lock opened %d views, want none", n)
+			}
+
+			_, err = db.WriteIf(t.Context(), nil, held.Condition())
+			require.NoError(t, err)
+
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			if _, err := lock.Take(ctx, db, "job", lock.Options{}); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("taking a held lock: got %v, want DeadlineExceeded", err)
+			}
+			cancel()
+			leave(t, held)
+		}
+	})
 }
 
 // If the grant's reply is late, the lease has little or no time left. Take must still return a lock
@@ -98,13 +89,4 @@ func TestFreeLockWithLateReply(t *testing.T) {
 			})
 		})
 	}
-}
-
-// withoutFirstCheck returns a lease request as an old leader decodes it.
-func withoutFirstCheck(t *testing.T, payload []byte) []byte {
-	const deadlineSize = 4
-	var q lease.Request
-	require.NoError(t, msgpackutil.Unmarshal(payload[deadlineSize:], &q))
-	q.CheckFirst = false
-	return append(payload[:deadlineSize:deadlineSize], clustertest.Marshal(q)...)
 }

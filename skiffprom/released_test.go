@@ -29,7 +29,7 @@ func TestMetricsOfReleasedVersions(t *testing.T) {
 	}))
 
 	golden.Released(t, "testdata/released.txt", offered(t,
-		New(node), NewMemberInfo(node), transfer{New(node).(*collector)}, NewLinks(node.DB()),
+		New(node), transfer{New(node).(*collector)}, NewLinks(node.DB()),
 		NewMirror(func() mirror.Status { return mirror.Status{Current: time.Now()} })))
 }
 
@@ -42,11 +42,10 @@ func TestLabelNamesArePinned(t *testing.T) {
 		collector prometheus.Collector
 		labels    string
 	}{
-		"New":           {New(node), "consistency direction go_version holder node outcome peer state version voter"},
-		"NewMemberInfo": {NewMemberInfo(node), "member node voter"},
-		"NewLinks":      {NewLinks(node.DB()), "direction partner"},
-		"NewMirrors":    {NewMirrors(node.DB()), "into"},
-		"NewMirror":     {NewMirror(func() mirror.Status { return mirror.Status{} }), "into"},
+		"New":        {New(node), "consistency direction go_version holder node outcome peer state version voter"},
+		"NewLinks":   {NewLinks(node.DB()), "direction partner"},
+		"NewMirrors": {NewMirrors(node.DB()), "into"},
+		"NewMirror":  {NewMirror(func() mirror.Status { return mirror.Status{} }), "into"},
 	} {
 		if got := strings.Join(labelNames(test.collector), " "); got != test.labels {
 			t.Errorf("%s has the labels %q, want %q; begin new ones with skiff_", name, got, test.labels)

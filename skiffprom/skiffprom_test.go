@@ -103,7 +103,7 @@ func TestMetricsMatchStats(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 	}
 
-	got, s := gather(t, New(node), NewMemberInfo(node)), node.Stats()
+	got, s := gather(t, New(node)), node.Stats()
 	for name, want := range map[string]float64{
 		"skiff_state leader": 1, "skiff_state follower": 0, "skiff_ready": 1,
 		"skiff_term": float64(s.Term), "skiff_feature_level": float64(s.FeatureLevel),
@@ -116,8 +116,8 @@ func TestMetricsMatchStats(t *testing.T) {
 		"skiff_reads_total stale ok": 2, "skiff_reads_total lease failed": 0,
 		"skiff_write_duration_seconds": 4, "skiff_read_duration_seconds": 3, // with GetSnapshot
 		"skiff_write_latency_seconds": 4, "skiff_read_latency_seconds": 3, "skiff_reached_voters": 1,
-		"skiff_member_info " + node.Address() + " true": 1, "skiff_peer_info " + node.Address() + " true": 1,
-		"skiff_lease_overdue_seconds": 0, "skiff_connections": float64(s.Connections),
+		"skiff_peer_info " + node.Address() + " true": 1,
+		"skiff_lease_overdue_seconds":                 0, "skiff_connections": float64(s.Connections),
 		"skiff_watches": 0, "skiff_views process": 1, "skiff_views client": 0,
 	} {
 		m := got[name]

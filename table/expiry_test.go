@@ -47,9 +47,6 @@ func writesOf(ctx context.Context, db *skiff.DB, rows *expiringTable) []func(int
 		func(k int, v expiringRow) error {
 			return db.Update(ctx, func(tx *skiff.Tx) error { return rows.WithTx(tx).Insert(k, v) })
 		},
-		func(k int, v expiringRow) error {
-			return db.Update(ctx, func(tx *skiff.Tx) error { return rows.In(tx).Put(k, v) })
-		},
 	}
 }
 

@@ -27,21 +27,6 @@ func (t *Table[K, V]) WithTx(tx *skiff.Tx) Tx[K, V] {
 	return Tx[K, V]{table: t, tx: bound, err: err}
 }
 
-// In returns the table within a transaction of [skiff.DB.Update] or [skiff.DB.View]. The context
-// and the options, such as a TTL, come from the transaction's handle, not from the table's. If the
-// options differ, In logs a warning, once per node or client. For a table with [Table.WithExpiry],
-// In is the same as WithTx.
-//
-// Deprecated: Use [Table.WithTx], which keeps the table's options. With In, a row can lose its TTL
-// or get another table's TTL.
-func (t *Table[K, V]) In(tx *skiff.Tx) Tx[K, V] {
-	if t.expires != nil {
-		return t.WithTx(tx)
-	}
-	hooks.WarnIgnoredOptions(tx, t.db, t.prefix)
-	return Tx[K, V]{table: t, tx: tx}
-}
-
 // Get returns the value of key, or [skiff.ErrNotFound].
 func (t Tx[K, V]) Get(key K) (zero V, _ error) {
 	if t.err != nil {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -312,76 +310,5 @@ func TestWithTxDuringAnOutage(t *testing.T) {
 		fillDisks(c)
 		wantError(t, commit(t, db, put(users, "user"), put(sessions, "session")), skiff.ErrNotApplied, skiff.ErrNoSpace)
 		wantKeys(t, users)
-	})
-}
-
-// With In, a table that is used only in transactions needs no handle.
-func TestInWithoutAHandle(t *testing.T) {
-	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		require.NoError(t, db.Update(t.Context(), func(tx *skiff.Tx) error {
-			return numbersIn(nil).In(tx).Put("k", 1)
-		}))
-		wantKeys(t, numbersIn(db), "k")
-	})
-}
-
-func TestInUsesTheTransactionsOptions(t *testing.T) {
-	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		ctx, withTTL := t.Context(), db.WithTTL(time.Second)
-		fenced := numbersIn(withTTL.While(skiff.IfPresent([]byte("missing"))))
-		require.NoError(t, withTTL.Update(ctx, func(tx *skiff.Tx) error {
-			return numbersIn(db).In(tx).Put("expires", 1)
-		}))
-		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error { return fenced.In(tx).Put("stays", 1) }))
-
-		time.Sleep(5 * time.Second)
-		wantKeys(t, numbersIn(db), "stays")
-	})
-}
-
-func TestInWarnsOnce(t *testing.T) {
-	plain := func(db *skiff.DB) *skiff.DB { return db }
-	ttl := func(db *skiff.DB) *skiff.DB { return db.WithTTL(time.Hour) }
-	while := func(db *skiff.DB) *skiff.DB { return db.While(skiff.IfAbsent([]byte("stop"))) }
-	everywhere := func(db *skiff.DB) *skiff.DB { return db.WithCommit(skiff.CommitAll) }
-	all := func(db *skiff.DB) *skiff.DB { return everywhere(while(ttl(db.As("app").Extension("app")))) }
-
-	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
-		for _, test := range []struct {
-			table, tx func(*skiff.DB) *skiff.DB
-			warning   string
-		}{
-			{plain, plain, ""},
-			{all, all, ""},
-			{plain, while, ""},
-			{ttl, plain, "TTL"},
-			{plain, ttl, "TTL"},
-			{while, plain, "While"},
-			{everywhere, plain, "WithCommit"},
-			{func(db *skiff.DB) *skiff.DB { return db.As("app") }, plain, "role"},
-			{func(db *skiff.DB) *skiff.DB { return db.Extension("app") }, plain, "Extension"},
-			{func(*skiff.DB) *skiff.DB { return c.DB(0) }, plain, "cluster"},
-		} {
-			var log strings.Builder
-			options := skiff.DialOptions{
-				Transport: c.Transport("app"),
-				Logger:    slog.New(slog.NewTextHandler(&log, nil)),
-			}
-			db, err := skiff.Dial(t.Context(), []string{c.Address(0)}, options)
-			require.NoError(t, err)
-
-			for range 2 {
-				require.NoError(t, test.tx(db).Update(t.Context(), func(tx *skiff.Tx) error {
-					numbersIn(test.table(db)).In(tx)
-					return nil
-				}))
-			}
-			require.NoError(t, db.Close())
-
-			if got := log.String(); strings.Count(got, "use Table.WithTx") != min(len(test.warning), 1) ||
-				!strings.Contains(got, test.warning) {
-				t.Errorf("want one warning about %q, or none if that is empty; got %q", test.warning, got)
-			}
-		}
 	})
 }

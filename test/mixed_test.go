@@ -8,11 +8,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
-	"strings"
 	"testing"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/table"
@@ -25,19 +23,12 @@ import (
 // between, while clients of both versions write and watch. No client gets an error, loses a write,
 // or misses a change, and idle watches keep getting progress notifications.
 func TestUpgradeOfReleasedStates(t *testing.T) {
-	for i, state := range released.States {
-		t.Run(state.Name, func(t *testing.T) {
-			if 0 < i && i < len(released.States)-1 {
-				testmode.OnlyDeep(t)
-			}
-			t.Parallel()
-			m := bootstrapMixed(t, state)
-			m.upgradeAndDowngrade()
-			m.upgradeLast()
-			m.wantNothingLost()
-			m.useOldCommand()
-		})
-	}
+	t.Parallel()
+	m := bootstrapMixed(t, released.Supported)
+	m.upgradeAndDowngrade()
+	m.upgradeLast()
+	m.wantNothingLost()
+	m.useOldCommand()
 }
 
 // mixed is a cluster whose nodes run either a released version or the current version.
@@ -146,7 +137,7 @@ func (m *mixed) readBusily(leader int) {
 	}
 }
 
-// getMany makes a request that nodes up to 0.13.0 do not know.
+// getMany reads a full, an empty and an absent key.
 func (m *mixed) getMany() {
 	m.t.Helper()
 	db, full, empty := m.DB(0), []byte("many full"), []byte("many empty")
@@ -157,8 +148,7 @@ func (m *mixed) getMany() {
 	}
 }
 
-// useTable makes the calls at node 0 that open a view together with its first read. Nodes up to
-// 0.14.0 refuse such a request.
+// useTable makes the calls at node 0 that open a view together with its first read.
 func (m *mixed) useTable(name string) {
 	m.t.Helper()
 	ctx := testmode.Context(m.t)
@@ -229,36 +219,14 @@ func (m *mixed) upgradeAndDowngrade() {
 			m.t.Errorf("node %d is at feature level %d, while a member of %s supports %d", i, got, m.release, level)
 		}
 	}
-	if level < command.LevelCreate {
-		m.wantRefused()
-	}
 	cursor := m.cursor(0)
 	if out, err := exec.Command(m.old, "watch", "--after", cursor, "--limit", "1", "--node", m.Address(2)).CombinedOutput(); err != nil {
 		m.t.Errorf("skiff watch of %s cannot continue at %s, which a node of today has returned: %v: %s", m.release, cursor, err, out)
 	}
 }
 
-// wantRefused checks that the cluster rejects requests that the released-version member would
-// ignore.
-func (m *mixed) wantRefused() {
-	m.t.Helper()
-	db := m.Client().WithContext(testmode.Context(m.t))
-	for what, err := range map[string]error{
-		"a write that has to reach a region": db.WithCommit(skiff.CommitRegions(1)).Put([]byte("region"), nil, nil),
-		"the right to create":                db.Cluster().Grant(testmode.Context(m.t), "till", skiff.Rights{Create: [][]byte{nil}}),
-	} {
-		level, ok := errors.AsType[*skiff.LevelError](err)
-		if !ok || !errors.Is(err, skiff.ErrUnsupported) {
-			m.t.Errorf("%s, with a member of %s: got %v, want a LevelError that matches ErrUnsupported", what, m.release, err)
-		} else if len(level.Behind) != 1 || level.Behind[0].Address != m.Address(2) {
-			m.t.Errorf("%s, with a member of %s: Behind is %+v, want only %s", what, m.release, level.Behind, m.Address(2))
-		}
-	}
-}
-
 // writeInBackground makes background (low-priority) writes, from a client and through a
-// current-version follower, while other clients write. A leader of version 0.1 treats them as
-// ordinary writes.
+// current-version follower, while other clients write.
 func (m *mixed) writeInBackground() {
 	m.t.Helper()
 	for name, db := range map[string]*skiff.DB{"client": m.Client(), "follower": m.DB(0)} {
@@ -305,10 +273,6 @@ func (m *mixed) upgradeLast() {
 				m.t.Fatalf("node %d stays at feature level %d, and supports %d", i, stats.FeatureLevel, stats.SupportedLevel)
 			}
 		}
-	}
-
-	if cursor := m.cursor(0); strings.Count(cursor, ":") != 2 {
-		m.t.Errorf("the cursor is %s, want 2 colons: it has a hash once all nodes are upgraded", cursor)
 	}
 
 	m.lead(1)

@@ -21,7 +21,7 @@ func TestLockWithReleasedCallers(t *testing.T) {
 	t.Parallel()
 
 	old, inside := filepath.Join(t.TempDir(), "skiff"), filepath.Join(t.TempDir(), "inside")
-	require.NoError(t, process.BuildWithin(released.Sources(t, released.States[len(released.States)-1]), "", old))
+	require.NoError(t, process.BuildWithin(released.Sources(t, released.Supported), "", old))
 	current, err := process.Binary()
 	require.NoError(t, err)
 	c := cluster.New(t, cluster.Options{Command: old})

@@ -71,7 +71,7 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 func startReleasedNode(t *testing.T) (context.Context, *skiff.DB) {
 	dir, address := t.TempDir(), clustertest.FreeAddresses(t, 1)[0]
 	old := filepath.Join(dir, "skiff")
-	require.NoError(t, process.BuildWithin(released.Sources(t, released.States[len(released.States)-1]), "", old))
+	require.NoError(t, process.BuildWithin(released.Sources(t, released.Supported), "", old))
 	log, err := os.Create(filepath.Join(t.ArtifactDir(), "node.log"))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = log.Close() })

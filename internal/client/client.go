@@ -93,8 +93,6 @@ type Client struct {
 
 	lastID    atomic.Uint64 // last ID that the client assigned to a view or watch
 	roundTrip atomic.Int64  // latest round-trip time, as a time.Duration
-
-	oldNode atomic.Pointer[rpc.Conn] // the latest connection whose node has refused a protocol.FirstRead
 }
 
 // New returns a client that is not connected yet, see [Client.Connect].

@@ -103,7 +103,7 @@ func (c *Client) updateMembers(v protocol.ClusterView) bool {
 // knowsMembers reports whether a node's member list is usable. A new member has no list until its
 // first snapshot is installed, and an outdated one until it has applied the entry that added it.
 func knowsMembers(v protocol.ClusterView) bool {
-	return len(v.Members) > 0 && (v.Node == "" || slices.Contains(v.Members, v.Node)) // old nodes send no Node
+	return slices.Contains(v.Members, v.Node)
 }
 
 // FindMembers switches to a node with a usable member list, unless the current node has one. It

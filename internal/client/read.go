@@ -47,8 +47,5 @@ func (c *Client) Property(ctx context.Context, name string) (string, error) {
 // CheckToken returns errs.ErrDenied unless an access token, given by its hash, belongs to a role.
 func (c *Client) CheckToken(ctx context.Context, hash access.Token) error {
 	_, err := c.Call(ctx, protocol.MethodCheckToken, hash[:])
-	if protocol.IsUnknown(err, protocol.MethodCheckToken) {
-		return nil // before version 0.7.0; the token is checked only when the cluster enforces permissions
-	}
 	return err
 }

@@ -128,10 +128,10 @@ func (c *Client) openView(
 	return v, nil
 }
 
-// open sends MethodOpenView, together with the first read unless the node is too old for that.
+// open sends MethodOpenView, together with the first read.
 func (v *View) open(ctx context.Context, consistency byte, first *protocol.FirstRead) ([]byte, error) {
 	plain := v.withID([]byte{consistency})
-	if first == nil || v.client.oldNode.Load() == v.conn {
+	if first == nil {
 		return v.send(ctx, protocol.MethodOpenView, plain)
 	}
 
@@ -141,10 +141,6 @@ func (v *View) open(ctx context.Context, consistency byte, first *protocol.First
 	}
 
 	reply, err := v.send(ctx, protocol.MethodOpenView, slices.Concat(plain, []byte{first.Method}, request))
-	if protocol.RefusesFirstRead(err) {
-		v.client.oldNode.Store(v.conn)
-		return v.send(ctx, protocol.MethodOpenView, plain)
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -238,9 +234,7 @@ func (v *View) GetMany(ctx context.Context, keys [][]byte) ([]txn.Versioned, err
 	found := make([]txn.Versioned, 0, len(keys))
 	for len(found) < len(keys) {
 		reply, err := v.call(ctx, protocol.MethodViewGetMany, v.withID(protocol.EncodeKeys(keys[len(found):])))
-		if protocol.IsUnknown(err, protocol.MethodViewGetMany) {
-			return v.getConcurrently(ctx, keys)
-		} else if err != nil {
+		if err != nil {
 			return nil, err
 		}
 
@@ -256,7 +250,7 @@ func (v *View) GetMany(ctx context.Context, keys [][]byte) ([]txn.Versioned, err
 	return found, nil
 }
 
-// getConcurrently is GetMany for long keys, and for nodes before version 0.14.0.
+// getConcurrently is GetMany for long keys.
 func (v *View) getConcurrently(ctx context.Context, keys [][]byte) ([]txn.Versioned, error) {
 	const maxGets = rpc.MaxRequests / 8
 	found := make([]txn.Versioned, len(keys))

@@ -14,8 +14,7 @@ import (
 //   - Nothing shortens a follower's wait after a binding request, not even a later request that is
 //     not binding; see [stickiness].
 //
-// A request without the mark binds. Versions before 0.15.0 neither set nor read the mark, so mixed
-// clusters need no feature level. Package internal/testing/readmodel checks both rules.
+// A request without the mark binds. Package internal/testing/readmodel checks both rules.
 
 // notBindingMark replaces the field Leader of a request, like busyLeaderMark.
 var notBindingMark = []byte("free")

@@ -162,10 +162,6 @@ func (r *Raft) AwaitReady(ctx context.Context) {
 // leadsIn reports whether this member is the leader of a term.
 func (r *Raft) leadsIn(term uint64) bool { return r.IsLeader() && r.CurrentTerm() == term }
 
-// HasLed reports whether this member is the leader of a term, or has served as its leader and not
-// as the leader of a later term.
-func (r *Raft) HasLed(term uint64) bool { return r.leadsIn(term) || r.readyTerm.Load() == term }
-
 // WhileLeading returns a context that is canceled, with the cause [ErrNotLeading], when this member
 // is no longer the leader.
 func (r *Raft) WhileLeading(ctx context.Context) (context.Context, context.CancelFunc) {

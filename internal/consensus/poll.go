@@ -12,8 +12,7 @@ import (
 // crash.go. If raft's own pre-vote failed, raft would drop its leader, miss its turn, and wait for
 // one or two election timeouts.
 
-// pollTerm marks a pre-vote request as a poll. Versions before 0.15.0 refuse it as outdated, so it
-// does not disturb their [tieBreaker].
+// pollTerm marks a pre-vote request as a poll.
 const pollTerm = 0
 
 // wouldWin polls the voters, and reports whether a majority would elect this member.

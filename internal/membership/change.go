@@ -19,11 +19,10 @@ type Change struct {
 	For      time.Duration // OpWeaken: how long the member must not become the leader
 	// Again marks a retry: an earlier attempt may have taken effect.
 	Again bool
-	// OnStartup marks an OpJoin that the joining node sent itself; see Config.Join. Older versions
-	// never set it.
+	// OnStartup marks an OpJoin that the joining node sent itself; see Config.Join.
 	OnStartup bool
 
-	// Versions up to 0.18 neither set nor read the next three fields, which are for OpLeave.
+	// The next three fields are for OpLeave.
 
 	// AwaitSync makes the leader wait until the remaining quorum is in sync, however long that takes.
 	AwaitSync bool `msgpack:",omitempty"`

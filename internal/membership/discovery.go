@@ -21,9 +21,8 @@ import (
 
 // Introduction is the self-description of the node at an address.
 type Introduction struct {
-	Address string // the node's advertised address; "" for version 0.1, which does not report it
+	Address string // the node's advertised address
 	Cluster wire.ClusterID
-	Members []string
 }
 
 // discoveryResult is the cached result of a discovery round.
@@ -81,8 +80,6 @@ const (
 // if discovery fails and finds nothing.
 //
 // A discovered address is only a contact point: the node there reports its own advertised address.
-// Version 0.1 does not, so discover uses that node's member list instead, or the contact address if
-// the list is empty.
 func (m *Bootstrapper) discover(ctx context.Context) []string {
 	m.mu.Lock()
 	last := m.discovered
@@ -94,16 +91,10 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 	result := discoveryResult{startedAt: time.Now()}
 	introductions, failures, err := m.introductions(ctx, maxDiscovered)
 	var members []string
-	for addr, intro := range introductions {
-		nodes := intro.Members
-		if intro.Address != "" {
-			nodes = []string{intro.Address}
-		} else if len(nodes) == 0 {
-			nodes = []string{addr}
-		}
-		result.nodes = append(result.nodes, nodes...)
-		if !intro.Cluster.IsZero() {
-			members = append(members, without(nodes, m.config.Address)...)
+	for _, intro := range introductions {
+		result.nodes = append(result.nodes, intro.Address)
+		if !intro.Cluster.IsZero() && intro.Address != m.config.Address {
+			members = append(members, intro.Address)
 		}
 	}
 	if len(members) > 0 {

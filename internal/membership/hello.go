@@ -27,9 +27,9 @@ type Hello struct {
 	Established bool
 	// Waiting means that the node will not bootstrap, and is waiting for a cluster to admit it.
 	Waiting bool
-	// Leaving means that the node has asked to be removed. Versions up to 0.12 do not report it.
+	// Leaving means that the node has asked to be removed.
 	Leaving bool `msgpack:",omitempty"`
-	// OnDisk and InMemory say whether the node has a data directory. Versions up to 0.13 set neither.
+	// OnDisk and InMemory say whether the node has a data directory.
 	OnDisk, InMemory bool `msgpack:",omitempty"`
 	// MovedFrom is the node's old address, if the cluster still lists the node under that address.
 	MovedFrom string

@@ -115,8 +115,7 @@ func (m *RollbackDetector) ServeCompare(e Entry, committed bool) (c Comparison, 
 //
 // The leader need not have entries of later terms: such a leader was deposed after it sent its
 // request. A node that is not admitted skips the check. The error wraps consensus.ErrUnanswered if
-// this node cannot read its last applied entry, or if the leader does not reply, for example
-// because it runs an older version.
+// this node cannot read its last applied entry, or if the leader does not reply.
 func (m *RollbackDetector) MayFollow(ctx context.Context, leader string, term uint64) error {
 	applied, err := m.lastApplied()
 	if err == nil && (applied.Index == 0 || applied.Term > term || !m.Admitted()) {

@@ -72,7 +72,6 @@ type State interface {
 	Members() statemachine.Members
 	Admitted(address string) (statemachine.Admission, bool)
 	Location(address string) command.Location
-	Level() uint64   // the cluster's feature level
 	Applied() uint64 // the index of the last applied entry
 	Store() *storage.Store
 }
@@ -88,8 +87,6 @@ type Raft interface {
 	// LatestLeader returns the most recent leader that has sent requests to this node, and that
 	// leader's term.
 	LatestLeader() (leader string, term uint64)
-	// HasLed reports whether this process is or was the leader of term, its current term.
-	HasLed(term uint64) bool
 
 	// Bootstrap writes the first configuration. It does nothing if the log already has entries.
 	Bootstrap(ctx context.Context, voters []string) error

@@ -36,8 +36,6 @@ type world struct {
 	servers      []raft.Server
 	leader       string
 	heard        uint64 // the term of the latest request from the leader, addrB
-	led          uint64 // the term in which this node was the leader
-	level        uint64 // the cluster's feature level
 	commit       uint64
 	hellos       map[string]Hello // by address; other nodes are unreachable
 	status       Status
@@ -163,7 +161,6 @@ func (w *world) Admitted(address string) (_ statemachine.Admission, known bool) 
 	return statemachine.Admission{Index: w.readmits[address]}, w.readmits[address] > 0
 }
 func (w *world) Location(address string) command.Location { return w.located[address] }
-func (w *world) Level() uint64                            { return w.level }
 func (w *world) Store() *storage.Store                    { return w.state }
 
 func (w *world) Warn(err error, _ string, _ ...any) {
@@ -181,10 +178,9 @@ func (r worldRaft) Leader() string { return locked(r.world, func() string { retu
 func (r worldRaft) Servers() []raft.Server {
 	return locked(r.world, func() []raft.Server { return r.servers })
 }
-func (r worldRaft) CommitIndex() uint64     { return locked(r.world, func() uint64 { return r.commit }) }
-func (r worldRaft) CurrentTerm() uint64     { term, _ := r.log.Term(); return term }
-func (r worldRaft) LastIndex() uint64       { last, _ := r.log.LastIndex(); return last }
-func (r worldRaft) HasLed(term uint64) bool { return r.led == term }
+func (r worldRaft) CommitIndex() uint64 { return locked(r.world, func() uint64 { return r.commit }) }
+func (r worldRaft) CurrentTerm() uint64 { term, _ := r.log.Term(); return term }
+func (r worldRaft) LastIndex() uint64   { last, _ := r.log.LastIndex(); return last }
 func (r worldRaft) LatestLeader() (leader string, term uint64) {
 	return addrB, locked(r.world, func() uint64 { return r.heard })
 }
@@ -212,7 +208,7 @@ func (n worldNetwork) Hello(_ context.Context, peer string) (h Hello, err error)
 
 func (n worldNetwork) Introduce(ctx context.Context, place string) (Introduction, error) {
 	h, err := n.Hello(ctx, place)
-	return Introduction{Address: h.Address, Cluster: h.Cluster, Members: h.Members}, err
+	return Introduction{Address: h.Address, Cluster: h.Cluster}, err
 }
 
 func (n worldNetwork) HelloAnyCluster(ctx context.Context, peer string) (Hello, error) {

@@ -46,8 +46,8 @@ var errMemoryRolledBack = errors.New("the memory of this process was rolled back
 //
 // A report counts only if it is ahead of the peer's earlier reports. The first report can predate
 // this process, and refer to a history that a majority has since replaced. The first process on a
-// data directory has no predecessor, and compares a first report with its admission instead: leaders
-// up to version 0.8 may credit it with the entries of a removed member at the same address.
+// data directory has no predecessor, and compares a first report with its admission instead: a removed
+// member at the same address may have stored the entries up to there.
 func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Progress) {
 	before, known := m.reports.record(peer, recorded)
 	id := m.Identity()
@@ -66,7 +66,7 @@ func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Pro
 
 	aboutThisProcess := recorded.Incarnation == id.Incarnation && recorded.Start == m.thisStart
 	progressLost := isAhead(recorded, before) && isAhead(recorded, own)
-	if !aboutThisProcess || !progressLost || m.isOwnLog(recorded, own) {
+	if !aboutThisProcess || !progressLost {
 		return
 	}
 	if !m.Admitted() {
@@ -81,17 +81,4 @@ func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Pro
 	}
 	m.config.Node.Fail(fmt.Errorf("%w: %s has seen entry %d of term %d in its log, which ends at %d in term %d",
 		errMemoryRolledBack, peer, recorded.Index, recorded.Term, own.Index, own.Term))
-}
-
-// levelAfterVersion03 is the first feature level that rules out members of version 0.3 or earlier.
-const levelAfterVersion03 = 5
-
-// isOwnLog reports whether the progress that a peer has recorded for this node, although ahead of
-// own, may refer to entries that this node wrote as the leader. Up to version 0.3, a candidate
-// records these entries under its own term, which this node does not know yet.
-//
-// The node need not be the leader any more: raft steps down before it stores the candidate's term.
-func (m *RollbackDetector) isOwnLog(recorded, own wire.Progress) bool {
-	return m.config.State.Level() < levelAfterVersion03 && m.config.Raft.HasLed(own.Term) &&
-		recorded.Term == own.Term+1 && recorded.Index <= own.Index
 }

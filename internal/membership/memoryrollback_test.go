@@ -20,26 +20,19 @@ func TestMemoryRollback(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		reports []remembered // one per connection; the node's last entry is index 3, term 1
-		led     bool         // the node was the leader of term 1
 		stops   bool
 	}{
-		{"as far as it is", []remembered{{1, 1}, {1, 3}}, false, false},
-		{"a later entry", []remembered{{1, 3}, {1, 4}}, false, true},
-		{"an entry of a later term", []remembered{{1, 3}, {2, 3}}, false, true},
-		{"from before the start, of a history that is gone", []remembered{{4, 9}, {4, 9}, {4, 8}}, false, false},
-		{"a leader's entry, by a candidate of version 0.3", []remembered{{1, 3}, {2, 3}}, true, false},
-		{"an entry after a leader's", []remembered{{1, 3}, {2, 4}}, true, true},
-		{"a leader's entry, two terms later", []remembered{{1, 3}, {3, 3}}, true, true},
+		{"as far as it is", []remembered{{1, 1}, {1, 3}}, false},
+		{"a later entry", []remembered{{1, 3}, {1, 4}}, true},
+		{"an entry of a later term", []remembered{{1, 3}, {2, 3}}, true},
+		{"from before the start, of a history that is gone", []remembered{{4, 9}, {4, 9}, {4, 8}}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			w.hasLog(3)
 			w.apply(3)
-			w.commit, w.identity.ClusterID, w.level = 3, wire.ClusterID{1}.String(), levelAfterVersion03-1
+			w.commit, w.identity.ClusterID = 3, wire.ClusterID{1}.String()
 			w.identity.Start = 1 // so this is a restart
-			if test.led {
-				w.led = 1
-			}
 			m := w.open(Config{Peers: threeAddrs[1:]})
 
 			for _, r := range test.reports {

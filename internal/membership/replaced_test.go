@@ -16,7 +16,6 @@ import (
 type admissions map[string]statemachine.Admission
 
 func (a admissions) Members() (none statemachine.Members)    { return none }
-func (admissions) Level() uint64                             { return 0 }
 func (admissions) Applied() uint64                           { return 0 }
 func (a admissions) Store() *storage.Store                   { return nil }
 func (a admissions) Location(string) (none command.Location) { return none }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
-	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -151,7 +150,7 @@ func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply
 	})
 
 	if reply.Refused == wire.Accepted {
-		reply.Message = e.group // confirms the group to the dialer; see sendPreface
+		reply.Message = e.group // dialers of 0.19.0 check it
 	}
 	if reply.Refused == wire.Accepted && p.Kind == wire.KindClient && !e.port.clients.admit(t) {
 		reply.Refused = wire.RefusedOther
@@ -243,11 +242,6 @@ func refusalIn(reply wire.PrefaceReply, to string) error {
 			return err
 		}
 		return turnedAway{err}
-	}
-
-	// Versions without groups accept a client for any address, but hold different data.
-	if _, group := address.SplitGroup(to); group != "" && reply.Message != group {
-		return fmt.Errorf("%w: %s: the peer runs a version of Skiff without groups", errs.ErrPeerRefused, to)
 	}
 	return nil
 }

@@ -294,12 +294,6 @@ func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.P
 // not reveal the reason to dialers without a certificate or a token.
 func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Preface, starting bool) error {
 	_, group := address.SplitGroup(preface.To)
-	_, dialerGroup := address.SplitGroup(preface.From)
-	if group == "" && dialerGroup == "" && preface.Kind != wire.KindClient {
-		// no reply: older versions then treat the node as unreachable
-		return fmt.Errorf("%w: there is no node without a group", errs.ErrPeerRefused)
-	}
-
 	reply := p.fallback.checkSecurity(c, secured, preface)
 	switch {
 	case reply.Refused != wire.Accepted: // keep the refusal of checkSecurity

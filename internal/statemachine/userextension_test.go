@@ -28,7 +28,7 @@ func TestLeasePermissions(t *testing.T) {
 	m.results(t,
 		registerEntry(session),
 		entry(next(), command.EncodeAccess(grants)),
-		raiseTo(command.LevelHashes),
+		raiseTo(command.LevelUserExtensions-1),
 		raiseTo(command.LevelUserExtensions),
 	)
 	m.results(t, write(command.Write{Ops: []command.Op{{Key: keyspace.Lease(lease)}}}))

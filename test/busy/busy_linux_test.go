@@ -15,7 +15,6 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/test/process"
-	"github.com/skiffdb/skiff/test/released"
 )
 
 // workers is 25 for each of a host's four cores.
@@ -143,27 +142,4 @@ func TestFailoverWhileBusy(t *testing.T) {
 	c.hosts = slices.DeleteFunc(c.hosts, func(h *host) bool { return h.Leads && h.cmd.Process.Kill() == nil })
 	c.phase("Lf", workers, 15)
 	c.wantServedAfterFailover()
-}
-
-// A member of 0.11.0 has no grace period, so it may step down if its followers are busy. All members
-// still write under the load, and no call fails after it.
-func TestBesideReleasedMember(t *testing.T) {
-	program, older := build(t), filepath.Join(t.TempDir(), "host")
-	i := slices.IndexFunc(released.States, func(s released.State) bool { return s.Name == "0.11.0" })
-	require.NoError(t, process.BuildWithin(released.Sources(t, released.States[i]), "host", older))
-	c := start(t, []string{program, program, older}, false)
-	c.hosts[2].role = 'o'
-	c.phase("Lf", workers, 20)
-	for _, h := range c.hosts {
-		if h.Median == 0 {
-			t.Errorf("%c: no put succeeded under the load", h.role)
-		}
-	}
-	c.phase("", 0, 5)
-	c.phase("", 0, 2)
-	for _, h := range c.hosts {
-		if h.Failed > 0 {
-			t.Errorf("%c: %d calls failed after the load", h.role, h.Failed)
-		}
-	}
 }

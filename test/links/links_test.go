@@ -22,7 +22,6 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/test/process"
 	"github.com/skiffdb/skiff/test/released"
@@ -33,33 +32,25 @@ import (
 func TestUpgradeOfLinkedClusters(t *testing.T) {
 	today := filepath.Join(t.TempDir(), "skiff")
 	require.NoError(t, process.Build("../..", "./cmd/skiff", today))
-	for i, state := range released.States {
-		t.Run(state.Name, func(t *testing.T) {
-			if 0 < i && i < len(released.States)-1 {
-				testmode.OnlyDeep(t)
-			}
-			t.Parallel()
-			old := filepath.Join(t.TempDir(), "skiff")
-			require.NoError(t, process.BuildWithin(released.Sources(t, state), "", old))
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-			defer cancel()
-			p := &pair{t: t, ctx: ctx, a: startSite(ctx, t, old), b: startSite(ctx, t, old)}
+	old := filepath.Join(t.TempDir(), "skiff")
+	require.NoError(t, process.BuildWithin(released.Sources(t, released.Supported), "", old))
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	p := &pair{t: t, ctx: ctx, a: startSite(ctx, t, old), b: startSite(ctx, t, old)}
 
-			p.a.run("link", "add", "b", p.b.address, "--prefix", "k/", "--resolve", "counters", "--accept")
-			p.converge("both clusters are released")
-			p.a.restart(today)
-			p.converge("this version runs the link to a released cluster")
-			p.replicateHotCounter()
-			p.syncGroups()
-			p.b.run("link", "add", "a", p.a.address, "--prefix", "k/", "--resolve", "counters", "--accept")
-			p.converge("both versions run a link")
-			p.a.run("link", "remove", "b")
-			p.converge("the released version runs the link to an upgraded cluster")
-			p.b.restart(today)
-			p.converge("both clusters are upgraded")
-			p.replicateHotCounter()
-		})
-	}
+	p.a.run("link", "add", "b", p.b.address, "--prefix", "k/", "--resolve", "counters", "--accept")
+	p.converge("both clusters are released")
+	p.a.restart(today)
+	p.converge("this version runs the link to a released cluster")
+	p.replicateHotCounter()
+	p.syncGroups()
+	p.b.run("link", "add", "a", p.a.address, "--prefix", "k/", "--resolve", "counters", "--accept")
+	p.converge("both versions run a link")
+	p.a.run("link", "remove", "b")
+	p.converge("the released version runs the link to an upgraded cluster")
+	p.b.restart(today)
+	p.converge("both clusters are upgraded")
+	p.replicateHotCounter()
 }
 
 // site is a single-node cluster.

@@ -109,15 +109,6 @@ var troubles = map[string]scenario{
 		readReplica: true,
 		lasts:       7 * time.Minute,
 		prepare:     kill(3),
-		without:     "skiff_member_info",
-		alerts:      []string{"SkiffNodeDown warning " + fourth},
-	},
-	"a read replica of version 0.8.0 is down": {
-		nodes:       3,
-		readReplica: true,
-		lasts:       7 * time.Minute,
-		prepare:     kill(3),
-		without:     "skiff_peer_info",
 		alerts:      []string{"SkiffNodeDown warning " + fourth},
 	},
 	"a member is removed": {

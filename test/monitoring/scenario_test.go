@@ -46,8 +46,6 @@ type scenario struct {
 	writes, failures float64 // per five minutes
 	entryRate        float64 // log entries per second; the third node is scraped 14 s before the others
 
-	without model.LabelValue // the name of a metric that the nodes do not export
-
 	alerts []string // as scrapes.fired returns them
 }
 
@@ -120,7 +118,6 @@ func (tr scenario) start(t *testing.T) *clustertest.Cluster {
 // metrics returns the metrics of the nodes that were not killed.
 func (tr scenario) metrics(t *testing.T, c *clustertest.Cluster, elapsed time.Duration) model.Vector {
 	samples := gather(t, slices.DeleteFunc(slices.Clone(c.Nodes), func(n *skiff.Node) bool { return n == nil })...)
-	samples = slices.DeleteFunc(samples, func(s *model.Sample) bool { return s.Metric[model.MetricNameLabel] == tr.without })
 	periods := elapsed.Minutes() / 5
 	for _, one := range samples {
 		name := one.Metric[model.MetricNameLabel]

@@ -56,7 +56,7 @@ func gather(t *testing.T, nodes ...*skiff.Node) model.Vector {
 	t.Helper()
 	registry := prometheus.NewRegistry()
 	for _, n := range nodes {
-		registry.MustRegister(skiffprom.New(n), skiffprom.NewMemberInfo(n))
+		registry.MustRegister(skiffprom.New(n))
 		// These collectors have no label node, and store derives the label instance from it.
 		prometheus.WrapRegistererWith(prometheus.Labels{"node": n.Address()}, registry).
 			MustRegister(skiffprom.NewLinks(n.DB()), skiffprom.NewMirrors(n.DB()))

@@ -20,20 +20,25 @@ const module = "github.com/skiffdb/skiff"
 
 // Programs written for a released version compile with the current version.
 func TestAPI(t *testing.T) {
-	today := publicPackages(t, "../..")
-	for _, s := range States {
-		var changes []string
-		for _, c := range apidiff.ModuleChanges(publicPackages(t, Sources(t, s)), today).Changes {
-			if !c.Compatible && !strings.HasPrefix(c.Message, "Version: value changed") {
-				changes = append(changes, c.Message)
-			}
-		}
-		if len(changes) > 0 {
-			t.Errorf("programs for %s do not compile any more, or mean something else:\n\n%s\n\n"+
-				"Keep each name as it was, with a comment \"Deprecated: use ...\", and add what is new beside it.",
-				s.Name, strings.Join(changes, "\n"))
+	var changes []string
+	for _, c := range apidiff.ModuleChanges(publicPackages(t, Sources(t, Supported)), publicPackages(t, "../..")).Changes {
+		name, _, _ := strings.Cut(c.Message, ":")
+		if !c.Compatible && !slices.Contains(changed, name) {
+			changes = append(changes, c.Message)
 		}
 	}
+	if len(changes) > 0 {
+		t.Errorf("programs for %s do not compile any more, or mean something else:\n\n%s\n\n"+
+			"If users gain from that, add the name to changed, and the upgrade step to the changelog.",
+			Supported.Name, strings.Join(changes, "\n"))
+	}
+}
+
+// changed lists the names that this version has removed or changed on purpose. Empty it at a release.
+var changed = []string{
+	"Version", "Leases.End", "Linearizable", "Stale", "Force", "KindInstallProgress", "KindInstalled",
+	"ErrRemoved", "ErrReplaced", "ErrRefused", "Peer", "Install", "InstallProgress", "Installed", "Once",
+	"./table.(*Table[K, V]).In", "./skiffprom.NewMemberInfo",
 }
 
 // All versions share the syntax of their dependencies.

@@ -42,6 +42,9 @@ var States = []State{
 	{Name: "0.19.0", Commit: "e5d79229e04e61dfe6d58c65362417784d92f6d2"},
 }
 
+// Supported is the only release whose programs, clients and nodes must work with this version.
+var Supported = States[len(States)-1]
+
 // Sources returns a temporary directory with the sources of s. Each test gets a different
 // directory, so build with -trimpath, or Go's build cache will miss.
 //

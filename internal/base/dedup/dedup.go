@@ -18,7 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// ID identifies a call. Zero means none: versions before 0.15.0 send no ID.
+// ID identifies a call. Zero means none.
 type ID uint64
 
 // NewID returns an unguessable ID for a call with the given arguments.

@@ -32,8 +32,7 @@ type Position struct{ Index, Hash uint64 }
 // Position returns the point from which a watch resumes after this commit.
 func (c *Commit) Position() Position { return Position{c.Index, c.Hash} }
 
-// SetHashes fills in Commit.Hash, which is transmitted separately from the commits. Members of
-// earlier versions send no hashes.
+// SetHashes fills in Commit.Hash, which is transmitted separately from the commits.
 func SetHashes(commits []Commit, hashes []uint64) {
 	for i := range min(len(commits), len(hashes)) {
 		commits[i].Hash = hashes[i]

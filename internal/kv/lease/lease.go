@@ -61,8 +61,7 @@ type Request struct {
 
 	// If Name is set, Grant also appends Value under the prefix Name and attaches the new key to
 	// the lease, in the same write and with the permissions of Caller. The requester chooses ID, so
-	// that the request is idempotent. Leaders before version 0.7.0 return a lease with a different
-	// ID, and append nothing.
+	// that the request is idempotent.
 	Name, Value []byte        `msgpack:",omitempty"`
 	Caller      access.Caller `msgpack:",omitempty"`
 	CheckFirst  bool          `msgpack:",omitempty"` // requests the key's [Position]

@@ -18,9 +18,8 @@ import (
 // Both rest on one fact: an appended key sorts after all earlier ones, so no key ever appears
 // before a key that has once been the first.
 
-// Position is the place of an appended key in its queue. The zero value means unknown: leaders up
-// to version 0.8.0 report nothing, those up to 0.12.0 only First, and a caller without admin
-// permissions appends its key in a separate write.
+// Position is the place of an appended key in its queue. The zero value means unknown: a caller
+// without admin permissions appends its key in a separate write.
 type Position struct {
 	First       bool
 	Head, Ahead []byte // unless First is set: the first key of the queue, and the preceding key

@@ -1,9 +1,6 @@
 package protocol
 
 import (
-	"errors"
-	"io"
-
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/skiffdb/skiff/internal/base/dedup"
@@ -17,7 +14,7 @@ type Proposal struct {
 }
 
 // Call adds an ID to a request that is a list, and so cannot get a new field. The ID follows the
-// list as a second msgpack value, which versions before 0.15.0 neither send nor read.
+// list as a second msgpack value.
 type Call[Item any] struct {
 	ID    dedup.ID
 	Items []Item
@@ -33,11 +30,5 @@ func (c Call[Item]) EncodeMsgpack(e *msgpack.Encoder) error {
 
 // DecodeMsgpack implements [msgpack.CustomDecoder].
 func (c *Call[Item]) DecodeMsgpack(d *msgpack.Decoder) error {
-	if err := d.Decode(&c.Items); err != nil {
-		return err
-	}
-	if _, err := d.PeekCode(); errors.Is(err, io.EOF) {
-		return nil
-	}
-	return d.Decode(&c.ID)
+	return d.DecodeMulti(&c.Items, &c.ID)
 }

@@ -18,17 +18,11 @@ func recode[To, From any](t *testing.T, from From) (to To) {
 	return to
 }
 
-func TestCallIsCompatibleWithAPlainList(t *testing.T) {
+func TestCallKeepsItsID(t *testing.T) {
 	for _, items := range [][]string{nil, {}, {"a", ""}} {
 		call := Call[string]{ID: 1 << 63, Items: items}
 		if got := recode[Call[string]](t, call); got.ID != call.ID || !slices.Equal(got.Items, items) {
 			t.Errorf("got %#v, want %#v", got, call)
-		}
-		if got := recode[[]string](t, call); !slices.Equal(got, items) {
-			t.Errorf("an older node gets %q, want %q", got, items)
-		}
-		if got := recode[Call[string]](t, items); got.ID != 0 || !slices.Equal(got.Items, items) {
-			t.Errorf("from an older client: got %#v, want %q without an ID", got, items)
 		}
 	}
 }

@@ -16,13 +16,9 @@ import (
 // ErrMalformed means that a request or a reply cannot be decoded.
 var ErrMalformed = errors.New("malformed request")
 
-// Unknown returns the error for an unknown method. Its text is part of the protocol: all versions
-// return and compare it.
-func Unknown(method byte) error { return fmt.Errorf("%w: method %d", ErrMalformed, method) }
-
-// IsUnknown reports whether err is a node's reply that it does not know a method.
-func IsUnknown(err error, method byte) bool {
-	return err != nil && err.Error() == Unknown(method).Error()
+// Unknown returns the error for an unknown method.
+func Unknown(method byte) error {
+	return fmt.Errorf("%w: method %d; the two sides run versions of Skiff that are too far apart", ErrMalformed, method)
 }
 
 // remoteErrors lists the sentinel errors that errors.Is still matches after transmission. An

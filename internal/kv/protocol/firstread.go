@@ -17,8 +17,7 @@ import (
 //	request: view ID, consistency | the read's method, its request
 //	reply:   log index            | readSucceeded and the read's reply, or readFailed and its error
 //
-// The view is open even if the read has failed. Nodes before version 0.15.0 refuse the longer
-// request, and open no view; see [RefusesFirstRead].
+// The view is open even if the read has failed.
 type FirstRead struct {
 	Method byte           // MethodViewGet, MethodViewGetMany or MethodScan
 	Space  keyspace.Space // the prefix that Keys and Scan.Range lack
@@ -47,12 +46,6 @@ func (r FirstRead) Request(view uint64) []byte {
 	r.Scan.Range = *r.Space.Range(&r.Scan.Range)
 	request, _ := msgpack.Marshal(&r.Scan) // cannot fail for this type
 	return request
-}
-
-// RefusesFirstRead reports whether err is the reply of a node that is too old for a [FirstRead].
-// ErrMalformed has no error code, but all versions send the same text.
-func RefusesFirstRead(err error) bool {
-	return err != nil && err.Error() == ErrMalformed.Error()
 }
 
 // WithFirstResult encodes the reply to a MethodOpenView with a first read. It copies reply.

@@ -28,9 +28,9 @@ type ScanRequest struct {
 	Backward bool       // from the end of the range, in descending order
 	MaxBytes int        // page size as ScanSize counts it; capped at MaxScanBytes
 	// KeysOnly omits the values. They still count towards MaxBytes, which bounds how much the node
-	// reads. Older nodes ignore it.
+	// reads.
 	KeysOnly bool
-	// MaxPairs also ends the page, unless it is 0. Nodes before version 0.15.0 ignore it.
+	// MaxPairs also ends the page, unless it is 0.
 	MaxPairs int `msgpack:",omitempty"`
 }
 
@@ -38,7 +38,7 @@ type ScanRequest struct {
 // it.
 type ScanReply struct {
 	Pairs []Pair
-	// End means that the range has no further pairs. Nodes set it since version 0.14.0, and only for
+	// End means that the range has no further pairs. Nodes set it only for
 	// KeysOnly. Otherwise the client can tell by the page's size.
 	End bool `msgpack:",omitempty"`
 }
@@ -66,7 +66,7 @@ const MaxHashBytes = 8 << 20
 // exceed it.
 const MaxScanBytes = 1 << 20
 
-// ScanSize returns how many bytes a pair counts towards a page. Nodes of all versions stop before
+// ScanSize returns how many bytes a pair counts towards a page. Nodes stop before
 // the end of the range only when the page has reached the requested size, or MaxPairs. A smaller page
 // therefore tells the client that there are no more pairs.
 func ScanSize(key, value []byte) int { return len(key) + len(value) + 16 }
@@ -77,7 +77,6 @@ type HistoryRequest struct {
 	From   uint64
 	Ranges []util.Range
 	// OnlyHash requests nothing but HistoryReply.Before, the hash of the last write before From.
-	// Members of earlier versions ignore it.
 	OnlyHash bool
 }
 
@@ -106,9 +105,6 @@ type WatchRequest struct {
 	// Progress is the interval of progress notifications.
 	Progress time.Duration
 	Previous bool // include previous values
-	// Marks is ignored, and must not be set. Clients of versions 0.7.0 to 0.10.0 set it. Nodes of
-	// those versions then hold back progress notifications until the client calls method 60.
-	Marks bool
 }
 
 // Bounds of the ranges of a watch.
@@ -141,11 +137,9 @@ type WatchReply struct {
 	Commits []feed.Commit
 	Index   uint64
 	Stale   bool
-	// Hashes holds the hash of each commit, or the hash for Index if there are no commits. Nodes of
-	// earlier versions leave it empty.
+	// Hashes holds the hash of each commit, or the hash for Index if there are no commits.
 	Hashes []uint64
-	// Shared means that the client may request the next changes with MethodPoll. Nodes up to
-	// version 0.8.0 never set it.
+	// Shared means that the client may request the next changes with MethodPoll.
 	Shared bool `msgpack:",omitempty"`
 }
 

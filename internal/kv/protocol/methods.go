@@ -6,8 +6,7 @@ import "github.com/skiffdb/skiff/internal/rpc"
 
 // The methods that a node serves, as request → reply. The numbers are part of the protocol.
 //
-// Do not reuse 60. Clients of versions 0.7.0 to 0.10.0 call it for progress notifications. They
-// ignore the reply that it is unknown, and take the notifications from their long polls.
+// Do not reuse 19 and 60.
 const (
 	// From nodes and clients.
 	MethodPing = rpc.MethodPing // checks that the process is alive
@@ -24,7 +23,6 @@ const (
 	MethodNotice      byte = 16 // address of a member to ask, because the receiver's membership has changed
 	MethodMember      byte = 17 // membership.Process → membership.Status; leader
 	MethodStatus      byte = 18 // → status
-	MethodWeaken      byte = 19 // duration in milliseconds for which the receiver avoids the leadership
 	MethodProposeFor  byte = 40 // name of a caller, see WithCaller, command → result; leader
 	MethodClock       byte = 41 // → the receiver's clock, in microseconds since 1970
 	MethodLockKey     byte = 37 // key → lock ID, once the caller heads the key's queue; also from clients
@@ -34,14 +32,14 @@ const (
 	MethodUnlockKey   byte = 38 // lock ID; also from clients
 	MethodLease       byte = 58 // lease.Request → lease.Reply; leader; also from clients, at any node
 	MethodCampaign    byte = 36 // term of the leader that sends it; the receiver starts an election
-	MethodConnections byte = 61 // member addresses → the subset that the receiver can connect to; since version 0.7.0
-	MethodAdmitted    byte = 62 // membership.Admission of the receiver, which cannot connect to the leader, from version 0.7.0 on
-	MethodSpace       byte = 63 // → diskspace.Report, from version 0.8.0 on
-	MethodHung        byte = 64 // address of the sender, whose disk is hung; leader; since version 0.8.0
-	MethodVouchedRead byte = 66 // applied index, term, identity, address → as MethodReadIndex; leader; since version 0.10.0
-	MethodPace        byte = 67 // admin.PaceRequest → admin.Pace; since version 0.11.0
-	MethodProposeOnce byte = 69 // Proposal → command.Status; leader; since version 0.15.0
-	MethodWeakenOnce  byte = 70 // membership.Change that weakens the receiver; since version 0.15.0
+	MethodConnections byte = 61 // member addresses → the subset that the receiver can connect to
+	MethodAdmitted    byte = 62 // membership.Admission of the receiver, which cannot connect to the leader
+	MethodSpace       byte = 63 // → diskspace.Report
+	MethodHung        byte = 64 // address of the sender, whose disk is hung; leader
+	MethodVouchedRead byte = 66 // applied index, term, identity, address → as MethodReadIndex; leader
+	MethodPace        byte = 67 // admin.PaceRequest → admin.Pace
+	MethodProposeOnce byte = 69 // Proposal → command.Status; leader
+	MethodWeakenOnce  byte = 70 // membership.Change that weakens the receiver
 
 	// From clients. Each request starts with its timeout, see WithDeadline.
 	MethodSubmit    byte = 20 // command → leader and result
@@ -72,9 +70,9 @@ const (
 	MethodLimits       byte = 51 // → session.Limits
 	MethodReached      byte = 52 // commitlevel.Request → commitlevel.Reply
 	MethodBackup       byte = 53 // view id, stored key → backup.Piece after it
-	MethodCheckToken   byte = 59 // hash of an access token, from version 0.7.0 on
+	MethodCheckToken   byte = 59 // hash of an access token
 	MethodPoll         byte = 65 // PollRequest → PollReply, a long poll for many watches; see WatchReply.Shared
-	MethodViewGetMany  byte = 68 // view id, keys as in EncodeKeys → ScanReply for the first of them; since version 0.14.0
+	MethodViewGetMany  byte = 68 // view id, keys as in EncodeKeys → ScanReply for the first of them
 )
 
 // Waits reports whether a client's request can wait for an event, or for long work in the background,

@@ -22,8 +22,6 @@ type Hooks[DB, Tx, WatchOption any] struct {
 	BeforeScan func(db DB, keys *util.Range, rows int, backward, keysOnly bool) DB
 	// WarnOnce logs a warning, once per table on each node or client. db may be nil.
 	WarnOnce func(db DB, table, msg string, err error)
-	// WarnIgnoredOptions logs a warning if tx does not apply an option of db, such as a TTL.
-	WarnIgnoredOptions func(tx Tx, db DB, table string)
 	// SplitsChunks tells a watch that its caller applies a snapshot's chunk row by row, and does
 	// not see Commit.Covers.
 	SplitsChunks WatchOption

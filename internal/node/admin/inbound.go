@@ -80,7 +80,7 @@ type connections struct {
 }
 
 // askConnections asks each voter to which of the addresses it can connect. It omits voters that do
-// not respond, and older versions that do not support the request.
+// not respond.
 func (l *Leader) askConnections(ctx context.Context, voters, addresses []string) []connections {
 	ctx, cancel := sched.WithTimeout(ctx, 2*l.config.RPCTimeout) // each voter may itself wait for RPCTimeout
 	defer cancel()

@@ -131,11 +131,9 @@ func (l *Leader) prepareStep(ctx context.Context, servers []raft.Server, r *remo
 
 // syncIndex returns the index of the entry that the remaining quorum must store before r.step.
 //
-// Two callers need no entry from after their request:
-//   - A stopping voter that has no standby to wait for. The writes depend on the remaining voters anyway
-//     once it has stopped. If it waited for one that lags, it would stay a member for good. A refusal
-//     cancels that exception, because a voter has already failed to respond.
-//   - A node up to version 0.18, which may be such a voter, and does not ask again.
+// A stopping voter that has no standby to wait for needs no entry from after its request. The writes
+// depend on the remaining voters anyway once it has stopped. If it waited for one that lags, it would
+// stay a member for good. A refusal cancels that exception, because a voter has already failed to respond.
 func (r *removal) syncIndex() uint64 {
 	if r.AwaitSync || r.Refused || r.Stopping && !r.step.noStandby {
 		return max(r.since, r.previousStep)

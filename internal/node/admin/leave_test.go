@@ -17,7 +17,6 @@ func TestWhichRemovalsNeedANewEntry(t *testing.T) {
 		"a stop with a standby":    {change: membership.Change{Stopping: true}, want: since},
 		"a stop without a standby": {change: membership.Change{Stopping: true}, noStandby: true, want: previousStep},
 		"a stop after a refusal":   {change: membership.Change{Stopping: true, Refused: true}, noStandby: true, want: since},
-		"a node of version 0.18":   {want: previousStep},
 	} {
 		r := removal{Change: test.change, since: since, previousStep: previousStep}
 		r.step.noStandby = test.noStandby

@@ -200,7 +200,7 @@ func (l *Leader) possibleSuccessors() []string {
 }
 
 // survey returns the paces of the voters that are reachable and in sync, by address. It returns nil
-// if a voter vetoes a handover, or does not say whether it would, like a version before 0.11.0.
+// if a voter vetoes a handover, or does not say whether it would.
 func (l *Leader) survey(ctx context.Context, kind surveyKind) map[string]Pace {
 	others := l.possibleSuccessors()
 	if others == nil {

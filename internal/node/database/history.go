@@ -69,11 +69,7 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 		return nil, ReadError(err)
 	}
 
-	commit := &feed.Commit{Index: index, Time: stamp.Time, Previous: hasPrevious}
-	if h.returnsHashes() {
-		commit.Hash = hashOf(&entry)
-	}
-
+	commit := &feed.Commit{Index: index, Time: stamp.Time, Hash: hashOf(&entry), Previous: hasPrevious}
 	for i, w := range c.Writes {
 		for _, op := range w.Ops {
 			before := previous[len(commit.Changes)] // keyed by the change's position in the entry
@@ -183,17 +179,9 @@ func hashOf(entry *raft.Log) uint64 {
 	return singleEntry.Applied.Sum
 }
 
-// returnsHashes reports whether the cluster's feature level allows hashes in watch cursors. Version
-// 0.1 cannot parse a cursor with a hash. While a member runs that version, a program on that member
-// may have to resume from a cursor that another node returned.
-func (h history) returnsHashes() bool { return h.State.Level() >= command.LevelHashes }
-
 // positionAt returns the point from which a watch resumes after the applied entry at index: the
 // index, and a hash that identifies the history up to it.
 func (h history) positionAt(index uint64) (feed.Position, error) {
-	if !h.returnsHashes() {
-		return feed.Position{Index: index}, nil
-	}
 	hash, err := h.hashAt(index)
 	return feed.Position{Index: index, Hash: hash}, err
 }

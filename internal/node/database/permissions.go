@@ -46,9 +46,6 @@ func (h *Handle) ChangeRights(ctx context.Context, call protocol.Call[access.Cha
 // sendOnce applies a command that has no session, and retries until a leader has replied. The
 // command must be idempotent, because a new leader does not know the call, and applies it again.
 func (h *Handle) sendOnce(ctx context.Context, call dedup.ID, cmd []byte) (command.Status, error) {
-	if call == 0 { // an older client's call gets an ID for this node's retries
-		call = dedup.NewID(cmd)
-	}
 	for try := 0; ; try++ {
 		changed := h.Replica.LeaderChanged()
 		status, err := h.Replica.SendOnce(ctx, call, h.caller, cmd)

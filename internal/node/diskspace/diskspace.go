@@ -25,7 +25,7 @@ type Report struct {
 	Reserve int64 // 0 if the node keeps no reserve, or does not know its free space
 
 	// Floor is the free space below which the node's next writes could fail. Compaction is the
-	// additional space for the compaction that reclaims deleted keys. Version 0.8.0 sends neither.
+	// additional space for the compaction that reclaims deleted keys.
 	Floor, Compaction int64
 	// Others is the number of other nodes in the process that write to the same file system.
 	// Reserve, Floor and Compaction include their needs.

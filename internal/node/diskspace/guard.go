@@ -36,8 +36,7 @@ const (
 // Config connects a [Guard] to its node.
 type Config struct {
 	Voters func() []string // addresses, including the leader's
-	// Ask fetches a voter's report, with a timeout. It returns the zero Report if the voter runs a
-	// version without reports.
+	// Ask fetches a voter's report, with a timeout.
 	Ask   func(voter string) (Report, error)
 	Tasks *syncutil.Group // runs Ask
 }

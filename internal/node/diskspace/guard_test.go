@@ -107,7 +107,7 @@ func TestMajorityNeedsSpace(t *testing.T) {
 		"two are full":                {[]*Report{roomy, full, full}, true},
 		"one is full, one is down":    {[]*Report{roomy, full, down}, true},
 		"two are down":                {[]*Report{roomy, down, down}, false},
-		"earlier versions":            {[]*Report{full, earlier, earlier}, false},
+		"no reserve":                  {[]*Report{full, earlier, earlier}, false},
 		"the only voter is full":      {[]*Report{full}, true},
 		"one of two voters is full":   {[]*Report{roomy, full}, true},
 		"two of five voters are full": {[]*Report{roomy, roomy, roomy, full, full}, false},

@@ -39,7 +39,7 @@ func (r *Replica) SendOnce(
 	return status, err
 }
 
-// forwardOnce sends a proposal to the leader. A leader before 0.15.0 gets it without its ID.
+// forwardOnce sends a proposal to the leader.
 func (r *Replica) forwardOnce(
 	ctx context.Context, leader string, p protocol.Proposal,
 ) (status command.Status, err error) {
@@ -48,16 +48,11 @@ func (r *Replica) forwardOnce(
 		return status, err
 	}
 	reply, err := r.peers.Call(ctx, leader, protocol.MethodProposeOnce, payload)
-	if err == nil {
-		err = msgpackutil.Unmarshal(reply, &status)
-		return status, err
-	}
-
-	if !protocol.IsUnknown(protocol.DecodeError(err), protocol.MethodProposeOnce) {
+	if err != nil {
 		return status, forwardError(leader, err)
 	}
-	result, err := r.forward(ctx, leader, access.Caller(p.Caller), p.Command)
-	return result.Status, err
+	err = msgpackutil.Unmarshal(reply, &status)
+	return status, err
 }
 
 // serveProposeOnce validates and applies a proposal that a follower has forwarded.

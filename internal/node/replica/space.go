@@ -43,8 +43,7 @@ func (r *Replica) voters() (addresses []string) {
 	return addresses
 }
 
-// askSpace returns a voter's report on its disk space. A voter whose version has no such reports
-// yields the zero Report, which counts as having space.
+// askSpace returns a voter's report on its disk space.
 func (r *Replica) askSpace(voter string) (report diskspace.Report, err error) {
 	if voter == r.config.Address {
 		return r.config.Space(), nil
@@ -55,10 +54,7 @@ func (r *Replica) askSpace(voter string) (report diskspace.Report, err error) {
 	ctx, cancel := sched.WithTimeout(r.ctx, r.config.RPCTimeout)
 	defer cancel()
 	reply, err := r.peers.Call(ctx, voter, protocol.MethodSpace, nil)
-	switch {
-	case protocol.IsUnknown(err, protocol.MethodSpace):
-		return report, nil
-	case err == nil:
+	if err == nil {
 		err = msgpackutil.Unmarshal(reply, &report)
 	}
 	return report, err

@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"encoding/binary"
-	"sync/atomic"
 
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -46,8 +45,6 @@ type voucher struct {
 	applied func() uint64
 	self    func() rpc.HandshakeID
 	follows func(leader string) (term uint64)
-
-	unsupportedIn atomic.Uint64 // the latest term whose leader lacks MethodVouchedRead
 }
 
 // vouchFor returns the request for the reads that began before the call. No later read may use its
@@ -63,21 +60,16 @@ func (s *voucher) vouchFor(leader string, mode ReadMode) vouch {
 	}
 
 	self := s.self()
-	if term := s.follows(leader); term > s.unsupportedIn.Load() && !self.ClusterID.IsZero() {
+	if term := s.follows(leader); term != 0 && !self.ClusterID.IsZero() {
 		v.term, v.identity = term, self.Identity
 	}
 	return v
 }
 
-// askForReadIndex sends v. It sends a plain request instead if v has no term, or if the leader is
-// older than version 0.10.0.
+// askForReadIndex sends v. It sends a plain request instead if v has no term.
 func (r *Replica) askForReadIndex(ctx context.Context, leader string, mode ReadMode, v vouch) ([]byte, error) {
 	if v.term != 0 {
-		reply, err := r.peers.Call(ctx, leader, protocol.MethodVouchedRead, v.encode())
-		if !rpc.Answered(err) || !protocol.IsUnknown(protocol.DecodeError(err), protocol.MethodVouchedRead) {
-			return reply, err
-		}
-		r.voucher.unsupportedIn.Store(v.term)
+		return r.peers.Call(ctx, leader, protocol.MethodVouchedRead, v.encode())
 	}
 	return r.peers.Call(ctx, leader, protocol.MethodReadIndex,
 		binary.BigEndian.AppendUint64([]byte{byte(mode)}, v.applied))

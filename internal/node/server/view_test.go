@@ -18,7 +18,7 @@ func TestOnlyReadsTravelWithOpenView(t *testing.T) {
 		ask, _ := connect(t, fake{opening: func() { t.Error("a view was opened") }})
 		plain := make([]byte, 8+1) // view ID, consistency
 		for _, method := range []byte{protocol.MethodSubmit, protocol.MethodOpenView, protocol.MethodWatch} {
-			if _, err := ask(protocol.MethodOpenView, append(plain, method)); !protocol.RefusesFirstRead(err) {
+			if _, err := ask(protocol.MethodOpenView, append(plain, method)); err == nil || err.Error() != protocol.ErrMalformed.Error() {
 				t.Errorf("method %d: got %v, want ErrMalformed", method, err)
 			}
 		}

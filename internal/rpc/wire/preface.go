@@ -162,7 +162,7 @@ const (
 	KindRPC      Kind = 2 // requests from node to node
 	KindClient   Kind = 3 // requests from a remote client
 	KindSnapshot Kind = 4 // the stream of a snapshot
-	KindRepair   Kind = 5 // a member fetches the state for a repair; since version 0.8.0
+	KindRepair   Kind = 5 // a member fetches the state for a repair
 )
 
 func (k Kind) String() string {

@@ -33,11 +33,8 @@ var SupportedLevels = Levels{
 	{3, "0.2.0", "outboxes and other extensions without the admin permission", KindLocation, CondValue, OpAppend},
 	{4, "0.2.0", "leases, TTLs and locks", KindLocation, CondValue, OpAppend},
 	{5, "0.7.0", "the create permission, and commits across regions", KindLocation, CondValue, OpAppend},
+	{6, "0.20.0", "no support for members before 0.19.0", KindLocation, CondValue, OpAppend},
 }
-
-// LevelHashes is the first feature level at which nodes return history hashes. A watch cursor
-// includes such a hash, to detect that the cluster was rolled back.
-const LevelHashes = 2
 
 // LevelUserExtensions is the first level at which a key in an extension named user/… requires only
 // the permissions for the user key with the same bytes, and not the admin permission. See
@@ -51,18 +48,6 @@ const LevelLeases = 4
 // LevelCreate is the first level at which roles can have the create permission, and at which that
 // permission suffices for a write that only creates keys.
 const LevelCreate = 5
-
-// LevelRegions is the first level at which all members support commit levels that wait for several
-// regions.
-const LevelRegions = 5
-
-// LevelGroups is the first level at which all members can connect to an address that names a Raft
-// group.
-const LevelGroups = 2
-
-// LevelSources is the first level at which all members understand the address sources of package
-// discover.
-const LevelSources = 2
 
 // Latest returns the highest level.
 func (l Levels) Latest() Level { return l[len(l)-1] }

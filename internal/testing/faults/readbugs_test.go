@@ -157,18 +157,6 @@ var readBugs = []bug{
 		alone: true,
 	},
 	{
-		name: "a follower keeps vouching to an older version",
-		edits: []edit{{
-			file: "internal/node/replica/vouch.go",
-			old:  "unsupportedIn.Store(v.term)",
-			new:  "unsupportedIn.Store(0)",
-		}},
-		says:  `refused vouches`,
-		of:    "internal/testing/clustertest/consensus",
-		test:  "TestLeaderWithoutVouchedReads",
-		alone: true,
-	},
-	{
 		name: "a read joins a round that has begun",
 		edits: []edit{{
 			file: "internal/base/syncutil/coalesce.go",

@@ -291,7 +291,7 @@ func (c *Client) ReportWaiting(nodes string) (stop func()) {
 // <(command), has its content only once.
 func (c *Client) AccessToken() (string, error) {
 	if c.TokenFile == "" {
-		return strings.TrimSpace(c.getenv("SKIFF_TOKEN")), nil // nodes up to 0.14.0 do not trim it
+		return strings.TrimSpace(c.getenv("SKIFF_TOKEN")), nil
 	}
 
 	read := func() (string, error) { return ReadToken("--token-file", c.TokenFile) }

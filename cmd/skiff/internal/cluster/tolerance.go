@@ -67,7 +67,7 @@ func availableVoters(peers []skiff.MemberStatus) (up, all int) {
 			up++
 		}
 	}
-	if leader := leaderOf(peers).Stats; leader != nil && leader.ReachedVoters > 0 { // older versions report 0
+	if leader := leaderOf(peers).Stats; leader != nil && leader.ReachedVoters > 0 {
 		up = min(leader.ReachedVoters, all)
 	}
 	return up, all

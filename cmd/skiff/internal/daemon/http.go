@@ -214,7 +214,6 @@ func (o *HTTPOptions) Mux(metrics http.Handler) (mux, private *http.ServeMux) {
 func CollectorsOf(node *skiff.Node) []prometheus.Collector {
 	return []prometheus.Collector{
 		skiffprom.New(node),
-		skiffprom.NewMemberInfo(node),
 		skiffprom.NewLinks(node.DB()),
 		skiffprom.NewMirrors(node.DB()),
 	}

@@ -37,7 +37,6 @@ func newLeaseListCmd(e *cli.Env) *cobra.Command {
 		Short: "List leases with their remaining TTL and first key",
 		Long: `List all leases with their remaining TTL and first key. Requires the admin
 permission. "(and more)", or "more_keys" in JSON, marks a lease with more keys.
-Nodes of version 0.7.0 or earlier do not report that.
 
 ` + sharedLeasesHelp,
 		Example: `  skiff lease list

@@ -48,28 +48,6 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// Scripts written for commit 12eff52 use the old flag names.
-func TestDeprecatedServeFlags(t *testing.T) {
-	t.Parallel()
-	addresses, err := freeport.Addresses(1)
-	require.NoError(t, err)
-	s := clitest.StartServe(t, addresses[0], "--in-memory", "--standby", "--min-consensus", "1", "--install-rate", "65536")
-	for _, want := range []string{
-		"Flag --standby has been deprecated, use --await-join",
-		"Flag --min-consensus has been deprecated, use --ready-voters",
-		"Flag --install-rate has been deprecated, use --transfer-rate",
-	} {
-		if !s.Log.Scan() || s.Log.Text() != want {
-			t.Errorf("got %q, want %q", s.Log.Text(), want)
-		}
-	}
-	s.AwaitLine(t, "waiting")
-	s.Stop()
-	if code := s.AwaitCode(t); code != 0 {
-		t.Errorf("got exit code %d, want 0", code)
-	}
-}
-
 // TestServeWithoutQuorum stops a node that never became ready.
 func TestServeWithoutQuorum(t *testing.T) {
 	t.Parallel()

@@ -57,7 +57,6 @@ func addServeFlags(e *cli.Env, flags *pflag.FlagSet) *serveFlags {
 	addTimingFlags(flags, &o.Timing)
 	addStorageFlags(flags, &o.Storage)
 	addLimitFlags(flags, &o.Limits)
-	addDeprecatedFlags(e, flags, o)
 	return f
 }
 
@@ -178,23 +177,6 @@ func (f *serveFlags) checkPlacement() error {
 		return cli.Usagef("the placement policy has no number of voters; add --placement-voters 3")
 	}
 	return nil
-}
-
-// addDeprecatedFlags adds the old names of renamed flags, which scripts may still use. They are
-// hidden from the help, and each use prints the new name.
-func addDeprecatedFlags(e *cli.Env, flags *pflag.FlagSet, o *skiff.Options) {
-	flags.SetOutput(e.Stderr) // cobra would print deprecation notices to standard output
-	flags.BoolVar(&o.AwaitJoin, "standby", false, "")
-	flags.IntVar(&o.ReadyVoters, "min-consensus", 0, "")
-	flags.Int64Var(&o.TransferRate, "install-rate", 0, "")
-
-	for former, name := range map[string]string{
-		"standby":       "await-join",
-		"min-consensus": "ready-voters",
-		"install-rate":  "transfer-rate",
-	} {
-		_ = flags.MarkDeprecated(former, "use --"+name) // the flag exists
-	}
 }
 
 // warnEmptyPeerFlags warns if --peer or --join was given, for example with an empty shell variable.

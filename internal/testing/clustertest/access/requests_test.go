@@ -1,7 +1,6 @@
 package access_test
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -18,11 +17,9 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc"
-	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
-	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -111,31 +108,6 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 				t.Errorf("method %d is served: got %v, want ErrDenied", method, err)
 			}
 		}
-	})
-}
-
-// A node of an earlier version cannot check a token on behalf of a client. AsToken then succeeds,
-// and the caller gets the permissions that the node gives it.
-func TestTokenAtEarlierVersion(t *testing.T) {
-	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		const addr = "/ip4/10.0.0.1/tcp/9490"
-		network := memnet.New()
-		changed := clustertest.WithClientHandler(t.Context(), func(serve wire.Handler) wire.Handler {
-			return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
-				if method == protocol.MethodCheckToken {
-					return nil, protocol.EncodeError(fmt.Errorf("malformed request: method %d", method)) // as 0.6.0 does
-				}
-				return serve(ctx, method, payload)
-			}
-		})
-		clustertest.StartNode(t, changed, addr, skiff.Options{InMemory: true, Transport: network.Host(addr)})
-		db, err := skiff.Dial(t.Context(), []string{addr}, skiff.DialOptions{Transport: network.Host("client")})
-		require.NoError(t, err)
-		defer db.Close()
-		caller, err := db.AsToken(t.Context(), "invented")
-		require.NoError(t, err)
-		require.NoError(t, caller.Put([]byte("k"), nil, nil))
 	})
 }
 

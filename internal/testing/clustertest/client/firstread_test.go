@@ -26,8 +26,7 @@ type meteredTable struct {
 	*table.Table[int, string]
 	keys []int
 
-	isOld                      atomic.Bool // the node refuses first reads, as before version 0.15.0
-	refusals, reads, readBytes atomic.Int64
+	reads, readBytes atomic.Int64
 }
 
 // withMeteredTable runs a test on a table of count rows. Afterwards the node must hold nothing for
@@ -64,10 +63,6 @@ func withMeteredTable(t *testing.T, count, valueSize int, test func(*testing.T, 
 
 func (m *meteredTable) meter(serve wire.Handler) wire.Handler {
 	return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
-		if m.isOld.Load() && clustertest.HasFirstRead(method, payload) {
-			m.refusals.Add(1)
-			return nil, protocol.EncodeError(protocol.ErrMalformed)
-		}
 		reply, err := serve(ctx, method, payload)
 		switch method {
 		case protocol.MethodOpenView, protocol.MethodViewGet, protocol.MethodViewGetMany, protocol.MethodScan:
@@ -175,23 +170,16 @@ func TestFirstReadOfSlowUpdate(t *testing.T) {
 	})
 }
 
-// The rows need several pages. An old node gives the same results, and is asked for a first read
-// only once.
+// The rows need several pages.
 func TestScansContinueAfterFirstRead(t *testing.T) {
 	t.Parallel()
 	const rows, valueSize, firstPage = 40, 20 << 10, 26 // rows in 512 KiB
 	withMeteredTable(t, rows, valueSize, func(t *testing.T, m *meteredTable) {
-		for _, isOld := range []bool{false, true} {
-			m.isOld.Store(isOld)
-			for _, limit := range []int{0, 1, firstPage, firstPage + 1, rows, rows + 1} {
-				for _, reverse := range []bool{false, true} {
-					r := table.Range[int]{Limit: limit, Reverse: reverse}
-					m.wantCount(t, r, wantScan(t, m.Scan(t.Context(), r), r, m.keys))
-				}
+		for _, limit := range []int{0, 1, firstPage, firstPage + 1, rows, rows + 1} {
+			for _, reverse := range []bool{false, true} {
+				r := table.Range[int]{Limit: limit, Reverse: reverse}
+				m.wantCount(t, r, wantScan(t, m.Scan(t.Context(), r), r, m.keys))
 			}
-		}
-		if got := m.refusals.Load(); got != 1 {
-			t.Errorf("the node has refused %d requests, want 1", got)
 		}
 	})
 }

@@ -3,15 +3,12 @@ package consensus_test
 import (
 	"context"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/node/replica"
-	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -135,40 +132,5 @@ func TestReadJoinsNoRequestInFlight(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		reading.Wait()
-	})
-}
-
-// A leader before version 0.10.0 costs a follower one extra request per term, and no backoff.
-func TestLeaderWithoutVouchedReads(t *testing.T) {
-	clustertest.Bubble(t, func(t *testing.T) {
-		var outdated atomic.Bool
-		var refused atomic.Int64
-		c := clustertest.StartWithManualElections(t, 2, clustertest.OnlyFirst(func(s *clustertest.Start) {
-			s.Context = clustertest.WithNodeHandler(s.Context, func(serve wire.Handler) wire.Handler {
-				return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
-					if method == protocol.MethodVouchedRead && outdated.Load() {
-						refused.Add(1)
-						return nil, protocol.EncodeError(protocol.Unknown(method))
-					}
-					return serve(ctx, method, payload)
-				}
-			})
-		}))
-
-		for term := range int64(2) {
-			synctest.Wait()
-			outdated.Store(true)
-			for range 3 {
-				_, err := c.Nodes[1].Replica.TryReadIndex(c.Ctx, replica.ByHeartbeats)
-				require.NoError(t, err)
-			}
-			if got := refused.Load(); got != term+1 {
-				t.Errorf("%d refused vouches, want %d: one per term", got, term+1)
-			}
-
-			outdated.Store(false) // the follower's own checks after an election can vouch concurrently
-			c.Elect(1)
-			c.Elect(0)
-		}
 	})
 }

@@ -68,18 +68,6 @@ func TestAppendLeasedWithAccessControl(t *testing.T) {
 	})
 }
 
-// A node of an earlier version only grants the lease, so the client appends the key in a separate
-// write.
-func TestAppendLeasedAtEarlierNode(t *testing.T) {
-	t.Parallel()
-	changingLeases(t, func(q *lease.Request) { q.Name, q.Value = nil, nil }, func(t *testing.T, db *skiff.DB) {
-		appendAndClose(t, db)
-		if entries := appendAndClose(t, db); entries != 3 {
-			t.Errorf("it takes %d log entries, want 3", entries)
-		}
-	})
-}
-
 // A node enforces the write limits itself, and does not rely on clients to do so.
 func TestAppendLeasedChecksWrites(t *testing.T) {
 	t.Parallel()

@@ -1,11 +1,7 @@
-//nolint:staticcheck // uses the deprecated names on purpose
 package released_test
 
 import (
-	"context"
-	"errors"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 
@@ -13,7 +9,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
-	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 var (
@@ -54,64 +49,4 @@ func signature(m reflect.Method) string {
 		"*leveldb.Snapshot", "*skiff.Snapshot",
 		"*leveldb.Transaction", "*skiff.Transaction",
 	).Replace(m.Type.String())
-}
-
-// A program that uses the names from commit 12eff52 still compiles and behaves the same.
-func TestDeprecatedNames(t *testing.T) {
-	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.New(t, 1, nil)
-		node, ctx := c.Node(0), clustertest.Context(t)
-
-		b := new(leveldb.Batch)
-		b.Put([]byte("k"), []byte("v"))
-		require.NoError(t, node.DB().WithConsistency(skiff.Linearizable).Write(b, nil))
-		if value, err := node.DB().WithConsistency(skiff.Stale).Get([]byte("k"), nil); err != nil || string(value) != "v" {
-			t.Errorf("a stale read: got %q, %v, want 'v'", value, err)
-		}
-
-		if _, err := node.DB().WriteIf(ctx, b, skiff.Once("no token")); err == nil {
-			t.Error("a write with an invalid token succeeds")
-		}
-		if peers := peersOf(t, ctx, node); len(peers) != 1 || !peers[0].Self {
-			t.Errorf("got the peers %+v, want only the node itself", peers)
-		}
-		if installs := node.Stats().SnapshotTransfers; !slices.Equal(installs, []skiff.Install{}) {
-			t.Errorf("got the snapshot transfers %+v, want none", installs)
-		}
-		if err := node.Leave(ctx, node.Address(), skiff.Force); !errors.Is(err, skiff.ErrQuorum) {
-			t.Errorf("the only member leaves: got %v, want ErrQuorum", err)
-		}
-	})
-
-	for _, test := range []struct {
-		event skiff.Event
-		want  string
-	}{
-		{skiff.TransferProgress{Peer: "a"}, "a in progress"}, {skiff.SnapshotReceived{Peer: "b"}, "b installed"},
-	} {
-		if got := describeInstall(test.event); got != test.want {
-			t.Errorf("got %q, want %q", got, test.want)
-		}
-	}
-
-	if !errors.Is(skiff.ErrNodeRemoved, skiff.ErrRemoved) || !errors.Is(skiff.ErrNodeReplaced, skiff.ErrReplaced) ||
-		!errors.Is(skiff.ErrPeerRefused, skiff.ErrRefused) {
-		t.Error("errors do not match their former names")
-	}
-}
-
-func peersOf(t *testing.T, ctx context.Context, node *skiff.Node) []skiff.Peer {
-	peers, err := node.Peers(ctx)
-	require.NoError(t, err)
-	return peers
-}
-
-func describeInstall(event skiff.Event) string {
-	switch event.Kind() {
-	case skiff.KindInstallProgress:
-		return event.(skiff.InstallProgress).Peer + " in progress"
-	case skiff.KindInstalled:
-		return event.(skiff.Installed).Peer + " installed"
-	}
-	return ""
 }

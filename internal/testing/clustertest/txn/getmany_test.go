@@ -1,7 +1,6 @@
 package txn_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"reflect"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
-	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -71,35 +69,22 @@ func TestGetMany(t *testing.T) {
 
 func TestRoundTripsOfGetMany(t *testing.T) {
 	t.Parallel()
-	const roundTrip, snapshot, refusals, roundsOfGets = 2 * time.Millisecond, 1, 2, 9
-	for isOld, want := range map[bool]time.Duration{false: 1, true: snapshot + refusals + roundsOfGets} {
-		clustertest.Bubble(t, func(t *testing.T) {
-			n, network := clustertest.StartSingleNode(t, clustertest.WithClientHandler(t.Context(), func(serve wire.Handler) wire.Handler {
-				return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
-					if isOld && clustertest.HasFirstRead(method, payload) {
-						return nil, protocol.EncodeError(protocol.ErrMalformed)
-					}
-					if isOld && method == protocol.MethodViewGetMany {
-						return nil, protocol.EncodeError(protocol.Unknown(method))
-					}
-					return serve(ctx, method, payload)
-				}
-			}), nil)
+	const roundTrip = 2 * time.Millisecond
+	clustertest.Bubble(t, func(t *testing.T) {
+		n, network := clustertest.StartSingleNode(t, t.Context(), nil)
+		db, err := skiff.Dial(t.Context(), []string{n.Address()}, skiff.DialOptions{Transport: network.Host("app")})
+		require.NoError(t, err)
+		defer db.Close()
+		keys := putEntries(t, db, 1000)
+		network.SetLinks(memnet.Link{Delay: roundTrip / 2})
 
-			db, err := skiff.Dial(t.Context(), []string{n.Address()}, skiff.DialOptions{Transport: network.Host("app")})
-			require.NoError(t, err)
-			defer db.Close()
-			keys := putEntries(t, db, 1000)
-			network.SetLinks(memnet.Link{Delay: roundTrip / 2})
-
-			begun := time.Now()
-			got, err := db.GetMany(t.Context(), keys...)
-			wantValues(t, got, keys, err)
-			if time.Since(begun) > want*roundTrip {
-				t.Errorf("node of 0.13.0: %t; got %d round trips, want %d", isOld, time.Since(begun)/roundTrip, want)
-			}
-		})
-	}
+		begun := time.Now()
+		got, err := db.GetMany(t.Context(), keys...)
+		wantValues(t, got, keys, err)
+		if time.Since(begun) > roundTrip {
+			t.Errorf("got %d round trips, want 1", time.Since(begun)/roundTrip)
+		}
+	})
 }
 
 func getTogether(t testing.TB, db *skiff.DB, keys [][]byte) {
