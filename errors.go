@@ -128,8 +128,9 @@ var (
 	// these members. It implies ErrRejected.
 	ErrUnsupported = errs.ErrUnsupported
 
-	// ErrOutdated means that a node's version of Skiff is too old for its data directory, or for
-	// the cluster that it tries to join. The message names the required version.
+	// ErrOutdated means that a version of Skiff is too old: this node's, for its data directory or
+	// its cluster; a voter's, for this node; or a client's, for a request. The message names the
+	// required version.
 	ErrOutdated = errs.ErrOutdated
 
 	// ErrNoLeader means that no leader with a quorum was found in time.

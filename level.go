@@ -3,17 +3,15 @@ package skiff
 import (
 	"context"
 	"fmt"
-	"go/version"
 	"slices"
 	"strings"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
@@ -162,52 +160,25 @@ func (n *Node) levelRaised(level uint64) {
 	n.emit(LevelRaised{Level: level})
 }
 
-// oldestPeer is the oldest version of Skiff that can be in one cluster with this one.
-const oldestPeer = "0.19.0"
-
-// refuseOldPeer returns an error if a node runs a version before oldestPeer.
-func refuseOldPeer(h membership.Hello) error {
-	if version.Compare("go"+h.Version, "go"+oldestPeer) >= 0 {
-		return nil
-	}
-	return fmt.Errorf("%w: %s runs %s, which cannot be in one cluster with %s: stop all nodes before you start this version, "+
-		"or upgrade them to %s first", ErrOutdated, address.Short(h.Address), h.Version, Version, oldestPeer)
-}
-
-// refuseOldVoters keeps this node from starting beside a voter that is too old. It asks only during
-// an upgrade: afterwards, the feature level keeps such voters out.
+// refuseOldVoters keeps this node from starting beside a voter that is too old. At this version's
+// feature level, there can be none.
 func (n *Node) refuseOldVoters(ctx context.Context) error {
 	if n.fsm.Level() >= n.options.levels.Latest().Number {
 		return nil
 	}
-
-	ctx, cancel := context.WithTimeout(ctx, time.Second) // voters that start too do not answer yet
-	defer cancel()
-	var asking errgroup.Group
-	for _, m := range n.fsm.Members().List {
-		if m.Voter && m.Address != n.address {
-			asking.Go(func() error {
-				if h, err := (memberNetwork{n}).HelloAnyCluster(ctx, m.Address); err == nil && h.Cluster == n.knownClusterID() {
-					return refuseOldPeer(h)
-				}
-				return nil
-			})
-		}
-	}
-	return asking.Wait()
+	return n.member.Bootstrapper.RefuseOldVoters(ctx)
 }
 
 // refuseOutdated checks h, the self-description of a joining node. It returns an error if that node
-// is too old for this one, or does not support the cluster's feature level.
+// does not support the cluster's feature level, or is too old for this node.
 func (n *Node) refuseOutdated(h membership.Hello) error {
-	if err := refuseOldPeer(h); err != nil {
-		return fmt.Errorf("%w: %w", ErrPeerRefused, err)
+	switch level := n.fsm.Level(); {
+	case h.Level < level:
+		return fmt.Errorf("%w: %w: %s runs %s, and the cluster is at feature level %d, which needs %s or later",
+			ErrPeerRefused, ErrOutdated, h.Address, h.Version, level, n.options.levels[level-1].Since)
+	case h.Level < n.options.levels.Latest().Number && h.IsTooOld():
+		return fmt.Errorf("%w: %w: %s runs %s, and a cluster with members of %s needs %s or later",
+			ErrPeerRefused, ErrOutdated, h.Address, h.Version, Version, wire.OldestPeer)
 	}
-
-	level := n.fsm.Level()
-	if h.Level >= level {
-		return nil
-	}
-	return fmt.Errorf("%w: %w: %s runs %s, and the cluster is at feature level %d, which needs %s or later",
-		ErrPeerRefused, ErrOutdated, h.Address, h.Version, level, n.options.levels[level-1].Since)
+	return nil
 }

@@ -120,8 +120,8 @@ func (r *readiness) isReady() bool {
 // [Node.WaitFor] checks that a member is in sync now.
 //
 // WaitReady returns an error when ctx is done, or when this node cannot become a member (see
-// [ErrPeersDisagree], [ErrNotMember]). The error lists the nodes that it is waiting for. A
-// [Warning] lists them too, about a second after the start and whenever the reason changes.
+// [ErrPeersDisagree], [ErrNotMember], [ErrOutdated]). The error lists the nodes that it is waiting
+// for. A [Warning] lists them too, about a second after the start and whenever the reason changes.
 //
 // If ctx is done while the cluster has quorum and the node only has to catch up, WaitReady emits a
 // Warning and returns nil. The database works in that case, and a program that exited would have to

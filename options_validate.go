@@ -24,7 +24,6 @@ const (
 )
 
 // maxHeartbeatTimeout refuses a HeartbeatTimeout of "never", with which no leader would be elected.
-// Released versions run with lower values.
 const maxHeartbeatTimeout = math.MaxInt64 / 2
 
 // validate checks the options and canonicalizes their addresses. Defaults must already be filled

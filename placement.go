@@ -97,7 +97,7 @@ const (
 	placementExtension = keyspace.PlacementExtension
 	placementKey       = "policy"
 	// placementSetKey marks that the policy was ever set or cleared, so that Options.Placement does
-	// not restore a cleared policy. Versions up to 0.12 do not write it.
+	// not restore a cleared policy. A stored policy may lack this mark.
 	placementSetKey = "set"
 )
 

@@ -236,7 +236,7 @@ func TestDiskBar(t *testing.T) {
 			[]float64{0.25, 0.25, 0},
 			"50% of 4 GiB used: log 3 GiB, state 1 GiB, other files 0 KiB; 2 GiB free",
 		},
-		// an earlier release, without DiskSize
+		// the disk's size is unknown
 		{skiff.Stats{DiskFree: 2 * gib, LogSize: gib}, nil, "log 1 GiB, state 0 KiB; 2 GiB free"},
 	} {
 		d := example("a").with(func(s *situation) { s.members[0].Stats = &test.stats }).disk()

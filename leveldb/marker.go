@@ -20,11 +20,10 @@ import (
 // data or creating an empty database.
 //
 // A marker is a directory, because many programs call os.MkdirAll before OpenFile. It contains
-// markerFile and blockers. Versions up to 0.9.0 put the file itself at the path; such a marker
-// stays valid.
+// markerFile and blockers. That file by itself, at the path, is a valid marker too.
 type marker struct {
 	Group     string `json:"group"`
-	Address   string `json:"address"` // of this machine's member; HOST:PORT in markers before 0.17.0
+	Address   string `json:"address"` // of this machine's member; a multiaddr, or HOST:PORT
 	ClusterID string `json:"cluster_id"`
 	Before    string `json:"before,omitempty"` // where the local goleveldb was moved to
 }

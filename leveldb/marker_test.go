@@ -38,7 +38,7 @@ func wantRefused(t *testing.T, path string) {
 	}
 }
 
-// A program may call os.MkdirAll before each OpenFile. A marker file of version 0.9.0 stays valid
+// A program may call os.MkdirAll before each OpenFile. A marker that is a file stays valid
 // and unchanged, and deleting it gives a directory.
 func TestMarkerForms(t *testing.T) {
 	t.Parallel()

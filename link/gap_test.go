@@ -187,8 +187,8 @@ func TestOverwriteDuringAGap(t *testing.T) {
 	})
 }
 
-// An earlier release has left a value without a record. A write of the other cluster does not wait
-// for it.
+// A stored value has no record, since a link has missed it. A write of the other cluster does not
+// wait for it.
 func TestWriteMeetsMissedValue(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "missed")

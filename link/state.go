@@ -53,7 +53,7 @@ type record struct {
 }
 
 // noVersion is the Version of a record that describes no change in its own cluster. No key has it:
-// the first log entry is the initial configuration. Releases up to 0.8 also use it in placeholders,
+// the first log entry is the initial configuration. Stored placeholders have it too,
 // which are a tombstone without writes, or a live record without a Sum that matches no value.
 const noVersion = 1
 

@@ -173,8 +173,8 @@ func TestNewClusterKnowsEarlierDeletions(t *testing.T) {
 	})
 }
 
-// Releases up to 0.8 stored placeholders in a cluster whose knowledge had passed a postponed write.
-// A placeholder still keeps that knowledge from reading as a deletion.
+// A cluster may have a stored placeholder, where its knowledge has passed a postponed write. The
+// placeholder keeps that knowledge from reading as a deletion.
 func TestPlaceholdersOfReleasedLinks(t *testing.T) {
 	for name, placeholder := range map[string]string{
 		"tombstone without writes": `{"Writes":null,"Deleted":true,"Version":1}`,

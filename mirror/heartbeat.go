@@ -30,8 +30,6 @@ type heartbeat struct {
 
 const (
 	// heartbeatTimeout is how long a run can go without a heartbeat before it counts as stopped.
-	// Earlier releases send no heartbeats, but write their record every idleInterval, except during
-	// the initial copy.
 	heartbeatTimeout = 30 * time.Second
 	// restartGrace is how long a mirror that stopped cleanly may take to restart before its range
 	// counts as free.
@@ -92,7 +90,7 @@ func (m *replicator) newHeartbeat() heartbeat {
 
 // controlExtension names the key space (see [skiff.DB.Extension]) that holds heartbeats, by target
 // prefix, and the configurations of stored mirrors. It is separate from recordExtension, because
-// earlier releases decode every key there as a mirror's record.
+// every key there is a mirror's record.
 const controlExtension = "mirrors"
 
 // heartbeatKey returns the key of a mirror's heartbeat in controlExtension.
@@ -128,7 +126,7 @@ func readHeartbeat(ctx context.Context, control controlReader, r *record) (beat 
 	if err == nil {
 		err = json.Unmarshal(encoded, &beat)
 	}
-	if err == nil && beat.Run != r.Run { // the current run has sent none, as in earlier releases
+	if err == nil && beat.Run != r.Run { // the current run has stored none
 		beat = heartbeat{}
 	}
 	return beat, err

@@ -37,7 +37,7 @@ type record struct {
 	Promoted bool // the range is writable again, see Promote
 	Merged   bool // Merge has kept target-only keys, which must not be lost
 
-	PromotedAt time.Time `json:",omitzero"` // the latest promotion; versions up to 0.18 do not set it
+	PromotedAt time.Time `json:",omitzero"` // the latest promotion; a stored record may lack it
 
 	// Origins lists all ranges that the data comes from, directly or through other mirrors. It is
 	// used to detect replication cycles.

@@ -32,8 +32,8 @@ type Status struct {
 	// different versions.
 	Copying  bool
 	Promoted bool
-	// PromotedAt is the time of the latest promotion. It is zero unless Promoted is true, and after a
-	// promotion by a version up to 0.18.
+	// PromotedAt is the time of the latest promotion. It is zero unless Promoted is true, and if the
+	// stored promotion has no time.
 	PromotedAt time.Time
 
 	// Stopped is when the mirror stopped running, or zero while it runs. A crash is detected after
@@ -137,7 +137,7 @@ func statuses(ctx context.Context, target statusSource) ([]Status, error) {
 // applyHeartbeat updates the status from the latest heartbeat.
 func (s *Status) applyHeartbeat(last heartbeat) {
 	lastActive := last.At
-	if s.Current.After(lastActive) { // earlier releases send no heartbeats
+	if s.Current.After(lastActive) { // a run can write its record without a heartbeat
 		lastActive = s.Current
 	}
 

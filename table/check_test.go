@@ -292,7 +292,7 @@ type Release struct {
 func (r Release) MarshalText() ([]byte, error) { return []byte(r.spelling), nil }
 
 // No check can tell whether an unexported field in a text is content, like Money.cents, or run-time
-// state, like Release.spelling. Version 0.9.0 stored both.
+// state, like Release.spelling.
 func TestMsgpackIgnoresMarshalText(t *testing.T) {
 	equal(t, "release", throughMsgpack(t, Release{Major: 1, Minor: 2, spelling: "v1.2"}), Release{Major: 1, Minor: 2})
 	equal(t, "money", throughMsgpack(t, Money{Currency: "EUR", cents: 250}), Money{Currency: "EUR"})
@@ -387,7 +387,7 @@ func TestEachWriteRefusesLossyValues(t *testing.T) {
 	})
 }
 
-// These are the bytes that version 0.8.0 has stored for values which are refused now.
+// These are stored rows with values that a write would refuse.
 func TestStoredRowsStayReadable(t *testing.T) {
 	private, err := table.JSON[Private]{}.Decode([]byte(`{}`))
 	require.NoError(t, err)

@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// callWithIDs makes the calls that carry an ID since 0.15.0, through each node. Released nodes must
-// ignore the ID, or get the request in its old form. follower is a node of the released version.
+// callWithIDs makes the calls that carry an ID, through each node. follower is a node of the released
+// version.
 func (m *mixed) callWithIDs(follower int) {
 	m.t.Helper()
 	ctx := testmode.Context(m.t)

@@ -20,8 +20,7 @@ func TestLockWithReleasedCallers(t *testing.T) {
 	testmode.OnlyDeep(t)
 	t.Parallel()
 
-	old, inside := filepath.Join(t.TempDir(), "skiff"), filepath.Join(t.TempDir(), "inside")
-	require.NoError(t, process.BuildWithin(released.Sources(t, released.Supported), "", old))
+	old, inside := buildRelease(t, released.Supported), filepath.Join(t.TempDir(), "inside")
 	current, err := process.Binary()
 	require.NoError(t, err)
 	c := cluster.New(t, cluster.Options{Command: old})

@@ -69,9 +69,8 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 
 // startReleasedNode runs one node of the latest released version, and returns a client of it.
 func startReleasedNode(t *testing.T) (context.Context, *skiff.DB) {
-	dir, address := t.TempDir(), clustertest.FreeAddresses(t, 1)[0]
-	old := filepath.Join(dir, "skiff")
-	require.NoError(t, process.BuildWithin(released.Sources(t, released.Supported), "", old))
+	address := clustertest.FreeAddresses(t, 1)[0]
+	old := buildRelease(t, released.Supported)
 	log, err := os.Create(filepath.Join(t.ArtifactDir(), "node.log"))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = log.Close() })

@@ -131,7 +131,7 @@ type watchStream struct {
 }
 
 // resetID is the id of a reset event. A client that reconnects with it has an incomplete snapshot,
-// and gets a new one. Earlier versions do the same for any id that is not a cursor.
+// and gets a new one.
 const resetID = "reset"
 
 // resetEvent tells the client to drop its keys, before a snapshot. The id comes first, so that a client

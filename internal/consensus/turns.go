@@ -70,7 +70,7 @@ func (r *Raft) votersBefore(leader string) (earlier int, isVoter bool) {
 // hasEarlierTurn reports whether the voter at address a campaigns before the one at b.
 func hasEarlierTurn(a, b string) bool { return turnKey(a) < turnKey(b) }
 
-// turnKey returns the key by which voters are ordered: the address, as in all released versions. An
+// turnKey returns the key by which voters are ordered: the address. All members must agree on it. An
 // address with a group is hashed, so that the order differs from group to group. Otherwise one
 // machine would take over all groups of a failed one.
 func turnKey(address string) string {

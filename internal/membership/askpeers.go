@@ -15,8 +15,9 @@ import (
 
 // askPeers concurrently sends a hello request to all nodes that may know this node's cluster. It
 // returns the replies that arrive within RPCTimeout, and the error of a node that refused, if any.
-// If this node has no cluster ID yet and the seed nodes belong to different clusters, askPeers
-// returns only an error.
+//
+// It returns only an error if this node has no cluster ID yet and the seed nodes belong to different
+// clusters, or if this node is not admitted and a voter is too old.
 func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -57,6 +58,11 @@ func (m *Bootstrapper) askPeers(ctx context.Context) (answers []Hello, refused e
 
 	if m.config.Cluster.Known().IsZero() {
 		if err := checkOneCluster(seeds, answers); err != nil {
+			return nil, err
+		}
+	}
+	if !m.Admitted() {
+		if err := m.refuseOldCluster(ctx, answers); err != nil {
 			return nil, err
 		}
 	}

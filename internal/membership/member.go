@@ -120,8 +120,7 @@ type Network interface {
 	HelloAnyCluster(ctx context.Context, peer string) (Hello, error)
 	// Status asks a peer whether a process is still a member; see [Member.StatusOf].
 	Status(ctx context.Context, peer string, of Process) (Status, error)
-	// Compare asks a peer to compare e with its log. It fails if the peer's version lacks this
-	// request.
+	// Compare asks a peer to compare e with its log.
 	Compare(ctx context.Context, peer string, e Entry) (Comparison, error)
 	// Admit asks a leader to admit a process, and returns the log position of the admission.
 	// RequestJoin asks a leader to add this node. [errs.ErrNoLeader] means that the receiver is no

@@ -46,8 +46,8 @@ var errMemoryRolledBack = errors.New("the memory of this process was rolled back
 //
 // A report counts only if it is ahead of the peer's earlier reports. The first report can predate
 // this process, and refer to a history that a majority has since replaced. The first process on a
-// data directory has no predecessor, and compares a first report with its admission instead: a removed
-// member at the same address may have stored the entries up to there.
+// data directory has no predecessor, and compares a first report with its admission instead. A
+// peer's stored progress may credit it with the entries of a removed member at the same address.
 func (m *RollbackDetector) stopIfMemoryRolledBack(peer string, recorded wire.Progress) {
 	before, known := m.reports.record(peer, recorded)
 	id := m.Identity()

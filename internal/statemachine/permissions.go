@@ -163,7 +163,7 @@ func (b *batch) changePermissions(changes []byte, index uint64) command.Result {
 	decoded, err := access.DecodeChanges(changes)
 	for i := range decoded {
 		if decoded[i].Right == access.Create && b.level < command.LevelCreate {
-			decoded[i].Right = 0 // reject it as an unknown permission, as members of earlier versions do
+			decoded[i].Right = 0 // reject it as an unknown permission, as the lower feature levels do
 		}
 	}
 	var next *access.Table
@@ -189,7 +189,7 @@ func (b *batch) checkPermissions(ops []command.Op, conditions []command.Conditio
 		return nil
 	}
 	for i, need := range access.Needs(ops, conditions) {
-		// Below the feature level that relaxed a rule, apply the stricter rule of earlier versions.
+		// Below the feature level that relaxed a rule, apply the stricter rule.
 		adminOnlyExtension := b.level < command.LevelUserExtensions && keyspace.InExtensions(need.Keys)
 		adminOnlyLease := b.level < command.LevelLeases && keyspace.Leases.Covers(need.Keys)
 		if adminOnlyExtension || adminOnlyLease {

@@ -266,8 +266,8 @@ func readCurrent(dir string) (fd storage.FileDesc, err error) {
 }
 
 // previousManifestAdvice tells how to open a store whose new manifest was removed after a failed
-// SetMeta, as versions up to 0.17.0 did. It returns "" if the previous manifest is missing too. Only
-// the operator knows whether the open has failed; otherwise the previous manifest may lack writes.
+// SetMeta. It returns "" if the previous manifest is missing too. Only the operator knows whether
+// the open has failed; otherwise the previous manifest may lack writes.
 func previousManifestAdvice(dir string) string {
 	previous, _ := os.ReadFile(filepath.Join(dir, CurrentFile+".bak"))
 	if info, err := os.Stat(filepath.Join(dir, strings.TrimSpace(string(previous)))); err != nil || info.IsDir() {

@@ -68,7 +68,7 @@ func TestStoreOpensAfterAFailedSyncOfCurrent(t *testing.T) {
 	}
 }
 
-// Versions up to 0.17.0 removed the new manifest after a failed sync of CURRENT.
+// A stored CURRENT can name a manifest that was removed after a failed sync.
 func TestAdviceForARemovedManifest(t *testing.T) {
 	root, err := NewDirRoot(t.TempDir())
 	require.NoError(t, err)

@@ -105,17 +105,6 @@ func (c *Cluster) start(n *node, others string) {
 	go c.watch(n, p)
 }
 
-// SwapBinary restarts a node with another skiff binary, such as a released version. "" means the
-// current version. It waits until the node has caught up and is a voter.
-func (c *Cluster) SwapBinary(i int, command string) {
-	c.t.Helper()
-	c.Stop(i)
-	c.node(i).command = cmp.Or(command, c.binary)
-	c.Restart(i)
-	c.Settle(i)
-	c.awaitVoter(c.node(i))
-}
-
 // watch reports a process that exits by itself.
 func (c *Cluster) watch(n *node, p *process.Process) {
 	<-p.Done()

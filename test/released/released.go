@@ -1,6 +1,5 @@
 // Package released lists the released versions of Skiff, and extracts their sources from the
-// repository's history. CONTRIBUTING.md describes the compatibility guarantees, and how to add a
-// version.
+// repository's history. CONTRIBUTING.md has the rules of compatibility, and how to add a version.
 package released
 
 import (

@@ -3,7 +3,22 @@ package released
 import (
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
+
+// Nodes refuse the releases before the latest one. They look for those only below their own feature
+// level, so each version needs a new level.
+func TestOnlyTheLatestReleaseIsAPeer(t *testing.T) {
+	if wire.OldestPeer != Supported.Name {
+		t.Errorf("wire.OldestPeer is %s, want %s", wire.OldestPeer, Supported.Name)
+	}
+	if since := command.SupportedLevels.Latest().Since; since != skiff.Version {
+		t.Errorf("the latest feature level is from %s, want one from %s", since, skiff.Version)
+	}
+}
 
 // The sources of each released version declare that version. TestAPI shows that they are complete.
 func TestSources(t *testing.T) {

@@ -1,6 +1,9 @@
 package protocol
 
 import (
+	"errors"
+	"io"
+
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/skiffdb/skiff/internal/base/dedup"
@@ -28,7 +31,14 @@ func (c Call[Item]) EncodeMsgpack(e *msgpack.Encoder) error {
 	return e.EncodeMulti(c.Items, c.ID)
 }
 
-// DecodeMsgpack implements [msgpack.CustomDecoder].
+// DecodeMsgpack implements [msgpack.CustomDecoder]. It returns [ErrOldCaller] for a list without an
+// ID.
 func (c *Call[Item]) DecodeMsgpack(d *msgpack.Decoder) error {
-	return d.DecodeMulti(&c.Items, &c.ID)
+	if err := d.Decode(&c.Items); err != nil {
+		return err
+	}
+	if _, err := d.PeekCode(); errors.Is(err, io.EOF) {
+		return ErrOldCaller
+	}
+	return d.Decode(&c.ID)
 }

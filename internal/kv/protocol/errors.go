@@ -16,9 +16,16 @@ import (
 // ErrMalformed means that a request or a reply cannot be decoded.
 var ErrMalformed = errors.New("malformed request")
 
-// Unknown returns the error for an unknown method.
+// ErrOldCaller is the reply to a request that only versions before [wire.OldestPeer] send.
+var ErrOldCaller = fmt.Errorf("%w: the node no longer supports this request; upgrade the client to %s or later",
+	errs.ErrOutdated, wire.OldestPeer)
+
+// Unknown returns the error for a method that the receiver does not have.
 func Unknown(method byte) error {
-	return fmt.Errorf("%w: method %d; the two sides run versions of Skiff that are too far apart", ErrMalformed, method)
+	if slices.Contains(retiredMethods, method) {
+		return ErrOldCaller
+	}
+	return fmt.Errorf("%w: method %d", ErrMalformed, method)
 }
 
 // remoteErrors lists the sentinel errors that errors.Is still matches after transmission. An

@@ -27,8 +27,7 @@ type ScanRequest struct {
 	Range    util.Range // a nil Limit is open-ended
 	Backward bool       // from the end of the range, in descending order
 	MaxBytes int        // page size as ScanSize counts it; capped at MaxScanBytes
-	// KeysOnly omits the values. They still count towards MaxBytes, which bounds how much the node
-	// reads.
+	// KeysOnly omits the values. They still count towards MaxBytes, which bounds the node's reads.
 	KeysOnly bool
 	// MaxPairs also ends the page, unless it is 0.
 	MaxPairs int `msgpack:",omitempty"`
@@ -38,8 +37,8 @@ type ScanRequest struct {
 // it.
 type ScanReply struct {
 	Pairs []Pair
-	// End means that the range has no further pairs. Nodes set it only for
-	// KeysOnly. Otherwise the client can tell by the page's size.
+	// End means that the range has no further pairs. Nodes set it only for KeysOnly. Otherwise the
+	// client can tell by the page's size.
 	End bool `msgpack:",omitempty"`
 }
 
@@ -66,9 +65,9 @@ const MaxHashBytes = 8 << 20
 // exceed it.
 const MaxScanBytes = 1 << 20
 
-// ScanSize returns how many bytes a pair counts towards a page. Nodes stop before
-// the end of the range only when the page has reached the requested size, or MaxPairs. A smaller page
-// therefore tells the client that there are no more pairs.
+// ScanSize returns how many bytes a pair counts towards a page. Nodes stop before the end of the
+// range only when the page has reached the requested size, or MaxPairs. A smaller page therefore
+// tells the client that there are no more pairs.
 func ScanSize(key, value []byte) int { return len(key) + len(value) + 16 }
 
 // HistoryRequest asks another member for the changes in some ranges of internal keys, from the log

@@ -4,9 +4,10 @@ package protocol
 
 import "github.com/skiffdb/skiff/internal/rpc"
 
+// retiredMethods are the numbers that no supported version sends. Do not reuse them.
+var retiredMethods = []byte{19, 60}
+
 // The methods that a node serves, as request → reply. The numbers are part of the protocol.
-//
-// Do not reuse 19 and 60.
 const (
 	// From nodes and clients.
 	MethodPing = rpc.MethodPing // checks that the process is alive

@@ -27,8 +27,7 @@ func written(pairs []Pair) []byte {
 	return w.Bytes()
 }
 
-// The hand-written encoding is compatible with msgpack, which earlier versions use. Later versions
-// may add fields.
+// The hand-written encoding is compatible with msgpack, so later versions may add fields.
 func TestScanReplyIsMsgpack(t *testing.T) {
 	for _, pairs := range [][]Pair{{}, samplePairs} {
 		var old ScanReply

@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
@@ -31,7 +32,10 @@ func Typed[Server, Request, Reply any](answer func(Server, context.Context, Requ
 	return func(s Server, ctx context.Context, payload []byte) ([]byte, error) {
 		var request Request
 		if _, none := any(request).(None); !none {
-			if err := msgpackutil.Unmarshal(payload, &request); err != nil {
+			switch err := msgpackutil.Unmarshal(payload, &request); {
+			case errors.Is(err, ErrOldCaller):
+				return nil, err
+			case err != nil:
 				return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
 			}
 		}

@@ -19,10 +19,10 @@ import (
 const mib = 1 << 20
 
 var (
-	roomy   = &Report{Free: 1000 * mib, Reserve: 100 * mib}
-	full    = &Report{Free: 90 * mib, Reserve: 100 * mib}
-	earlier = &Report{} // a version without reports
-	down    *Report
+	roomy     = &Report{Free: 1000 * mib, Reserve: 100 * mib}
+	full      = &Report{Free: 90 * mib, Reserve: 100 * mib}
+	noReserve = &Report{}
+	down      *Report
 )
 
 // disks is a Guard with fake voters.
@@ -107,7 +107,7 @@ func TestMajorityNeedsSpace(t *testing.T) {
 		"two are full":                {[]*Report{roomy, full, full}, true},
 		"one is full, one is down":    {[]*Report{roomy, full, down}, true},
 		"two are down":                {[]*Report{roomy, down, down}, false},
-		"no reserve":                  {[]*Report{full, earlier, earlier}, false},
+		"no reserve":                  {[]*Report{full, noReserve, noReserve}, false},
 		"the only voter is full":      {[]*Report{full}, true},
 		"one of two voters is full":   {[]*Report{roomy, full}, true},
 		"two of five voters are full": {[]*Report{roomy, roomy, roomy, full, full}, false},
@@ -159,7 +159,7 @@ func TestFirstWriteAfterSpaceWasFreedSucceeds(t *testing.T) {
 }
 
 func TestVotersAreAskedOnceASecondWhileWriting(t *testing.T) {
-	for _, disk := range []*Report{roomy, full, earlier, down} {
+	for _, disk := range []*Report{roomy, full, noReserve, down} {
 		synctest.Test(t, func(t *testing.T) {
 			d := newDisks(t, disk)
 			for range 1000 {

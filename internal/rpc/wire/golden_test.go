@@ -9,7 +9,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
-// Nodes and clients of earlier versions send these bytes.
+// Nodes and clients of the latest release send these bytes.
 func TestGoldenProtocol(t *testing.T) {
 	identity := Identity{Incarnation: Incarnation{0: 1, 15: 2}, Term: 3, Index: 1 << 40}
 	greeting := Greeting{Start{1, 2}, 3, Progress{Incarnation{0: 4, 15: 5}, Start{6, 7}, 8, 9}}

@@ -12,6 +12,10 @@ import (
 // Version is the version of the protocol that this package speaks.
 const Version = 3
 
+// OldestPeer is the oldest version of Skiff whose nodes and clients work with this one: the latest
+// release.
+const OldestPeer = "0.19.0"
+
 const (
 	magic        = "skiff"
 	maxStringLen = 1024

@@ -53,7 +53,7 @@ type Role struct {
 	Name        string
 	Read, Write [][]byte // prefixes of user keys, sorted; an empty prefix means all keys
 	// Create lists the prefixes under which the role may add keys, in the same form as Read and
-	// Write. It is omitted if empty, to match the encoding of earlier versions.
+	// Write. It is omitted if empty, so that the log of a lower feature level gives the same bytes.
 	Create     [][]byte `msgpack:",omitempty"`
 	Administer bool
 	Tokens     []Token // access tokens that grant the role to clients without a certificate

@@ -33,7 +33,7 @@ var SupportedLevels = Levels{
 	{3, "0.2.0", "outboxes and other extensions without the admin permission", KindLocation, CondValue, OpAppend},
 	{4, "0.2.0", "leases, TTLs and locks", KindLocation, CondValue, OpAppend},
 	{5, "0.7.0", "the create permission, and commits across regions", KindLocation, CondValue, OpAppend},
-	{6, "0.20.0", "no support for members before 0.19.0", KindLocation, CondValue, OpAppend},
+	{6, "0.20.0", "all members run 0.20.0 or later", KindLocation, CondValue, OpAppend},
 }
 
 // LevelUserExtensions is the first level at which a key in an extension named user/… requires only

@@ -57,8 +57,8 @@ func AppendChecksum(stamp, cmd []byte) []byte {
 	return binary.BigEndian.AppendUint32(stamp, checksum(stamp, cmd))
 }
 
-// Intact reports whether a stamp and its command are as a leader wrote them. The stamps of 0.11.0
-// and earlier have no checksum, and pass if their length is right.
+// Intact reports whether a stamp and its command are as a leader wrote them. A stored stamp may
+// have no checksum, and then passes if its length is right.
 func Intact(stamp, cmd []byte) bool {
 	if len(stamp) <= stampTimeLen {
 		return len(stamp) == 0
@@ -73,8 +73,8 @@ func Intact(stamp, cmd []byte) bool {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// checksum leaves out the commands that a relocation rewrites. It keeps their stamps, also in
-// versions that know no checksum, so followers would refuse those entries forever.
+// checksum leaves out the commands that a relocation rewrites. It keeps their stamps, so
+// followers would refuse those entries forever.
 func checksum(stamp, cmd []byte) uint32 {
 	sum := crc32.Checksum(stamp, castagnoli)
 	if IsInit(cmd) || IsAdmit(cmd) || IsLocation(cmd) {

@@ -11,8 +11,8 @@ import (
 
 // A shell that enters app/current, a link to app/releases/1, puts the link into $PWD. To the
 // operating system and to goleveldb, "../data" then means app/releases/data. But filepath.Abs
-// shortens $PWD as text, and returns app/data. Versions up to 0.12.0 put their data there, so that
-// path still wins if it exists.
+// shortens $PWD as text, and returns app/data. Data may have been stored there, so that
+// path wins if it exists.
 
 // Abs returns the absolute path of a directory with Skiff's data. It is like filepath.Abs, but a
 // leading ".." means what it means to the operating system, unless the directory is [Misplaced].
@@ -38,7 +38,7 @@ func Misplaced(path string) error {
 	if actual == lexical || !exists(lexical) {
 		return nil
 	}
-	return fmt.Errorf("%s means %s, but Skiff uses %s, where versions up to 0.12.0 put it because $PWD has a symbolic link; "+
+	return fmt.Errorf("%s means %s, but Skiff uses %s, where it was stored because $PWD has a symbolic link; "+
 		"a start without that $PWD will not find it: give the absolute path of the one that has your data", path, actual, lexical)
 }
 

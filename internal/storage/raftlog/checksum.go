@@ -134,7 +134,7 @@ func stripEntryChecksum(l *raft.Log) bool {
 		l.Extensions = nil // restore the original nil
 	}
 
-	// An entry that an earlier version wrote has a different checksum, and no other Extensions.
+	// An entry of data format 2 has a different checksum, and no other Extensions.
 	return sum == entryChecksum(l) || end == 0 && sum == oldFormatChecksum(l)
 }
 

@@ -40,8 +40,8 @@ func (l *Log) Vote() (term uint64, candidate []byte, err error) {
 	}
 	candidate, errCandidate := l.stable.Get(keyLastVoteCandidate)
 	if isNotFound(errCandidate) {
-		// Version 0.8.0 stores the term before the candidate, and replies only after both. So a crash
-		// between the two writes of the first vote means that no vote was cast.
+		// A term without a candidate is from a crash between the two writes of the first vote. The
+		// node replies only after both, so no vote was cast.
 		return 0, nil, err
 	}
 	return term, candidate, errors.Join(err, errCandidate)

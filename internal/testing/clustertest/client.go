@@ -70,7 +70,7 @@ func FreeAddresses(tb testing.TB, n int) []string {
 	return addrs
 }
 
-// WithoutHash returns the cursor in the format of version 0.1, which has no hash.
+// WithoutHash returns the cursor in its stored form without a hash.
 func WithoutHash(c skiff.Cursor) skiff.Cursor {
 	cluster, position, _ := strings.Cut(string(c), ":")
 	version, _, _ := strings.Cut(position, ":")

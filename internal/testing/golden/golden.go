@@ -1,5 +1,5 @@
-// Package golden checks that encodings stay compatible with earlier versions. Clusters that run
-// those versions have these bytes in their Raft logs, state stores and requests.
+// Package golden checks that encodings do not change. Stored Raft logs and state stores have these
+// bytes, and so do the requests of the latest release.
 //
 // A golden file holds one encoding per line: its name, a colon, and the bytes in hexadecimal. Run
 // the test with -golden.add to append missing names. Existing lines must never change: a new

@@ -31,7 +31,7 @@ func Released(t *testing.T, file string, offered []string) {
 	}
 	if len(gone) > 0 {
 		t.Fatalf("users of a released version rely on this, which is gone or means something else:\n\n%s\n\n"+
-			"Keep it as it is in %s, and add what is new beside it. What nobody should use any more is deprecated, not removed.",
+			"If users gain from that, and no stored data has it, delete it from %s, and add the upgrade step to the changelog.",
 			strings.Join(gone, "\n"), file)
 	}
 

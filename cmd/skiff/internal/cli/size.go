@@ -14,7 +14,7 @@ import (
 var sizeFlags = map[string]int64{
 	"block-cache": 64 << 10, "disk-reserve": 64 << 10,
 	"snapshot-bytes": 4 << 10, "trailing-bytes": 4 << 10,
-	"rate": 1000, "transfer-rate": 1000, "install-rate": 1000, "max-bytes": 1000,
+	"rate": 1000, "transfer-rate": 1000, "max-bytes": 1000,
 	"max-key-size": 0, "max-value-size": 1000, "max-batch-size": 1000, "max-read-set": 1000,
 	"batch-bytes": 0, "client-memory": 0, "max-event": 0, "max-line": 0, "value-size": 0,
 }

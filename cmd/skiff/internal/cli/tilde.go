@@ -14,7 +14,7 @@ import (
 
 // CheckTilde returns an error if a path flag starts with ~/. Shells do not expand the tilde in
 // --dir=~/data, so the command would create a directory named "~". If that path already exists,
-// CheckTilde only warns, because earlier versions may have created it.
+// CheckTilde only warns, because it may have data.
 func CheckTilde(e *Env, cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		path := f.Value.String()

@@ -77,9 +77,9 @@ Versions: a dump has none. A cluster whose versions are below the dump's, such
 as a new one, would reuse version numbers, so it refuses the dump. With reused
 versions, 'skiff cas --version' could overwrite data that its caller has not
 seen, and 'skiff append' could return a key that existed before. If no client
-depends on old versions or appended keys, --new-versions skips this check. Dumps
-from before 0.1.0 and other files lack the version that the check needs; if
-they have keys from 'skiff append', the command prints a warning.
+depends on old versions or appended keys, --new-versions skips this check. The
+check needs the version in a dump's header. If a file lacks that, and has keys
+from 'skiff append', the command prints a warning.
 
 Progress: the leader gives other writes priority, so an import is slower on a
 busy cluster. A batch with an unknown outcome is retried until it is

@@ -198,8 +198,8 @@ func TestResumeRefusesChangedLines(t *testing.T) {
 	}
 }
 
-// Versions up to 0.17.0 read and write only the first line of the state file, and refuse a new field.
-func TestResumeAcrossVersions(t *testing.T) {
+// A state file may lack its second line, the checksum.
+func TestResumeWithoutChecksum(t *testing.T) {
 	t.Parallel()
 	c, state := clitest.Single(t), filepath.Join(t.TempDir(), "state")
 	load := []string{"load", "-", "--format", "tsv", "--resume", state}
@@ -209,7 +209,7 @@ func TestResumeAcrossVersions(t *testing.T) {
 	require.NoError(t, err)
 	firstLine, _, _ := strings.Cut(string(content), "\n")
 	if !regexp.MustCompile(`^{"input":"-","size":-1,"format":"tsv","cluster":"\w+","line":1}$`).MatchString(firstLine) {
-		t.Errorf("older versions cannot read %s", firstLine)
+		t.Errorf("got the first line %s, want the stored format", firstLine)
 	}
 
 	clitest.Write(t, state, firstLine+"\n")

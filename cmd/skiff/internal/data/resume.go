@@ -25,8 +25,7 @@ type resumeState struct {
 	Line    int64  `json:"line"`
 }
 
-// resumeChecksum follows the resumeState on a line of its own. Versions up to 0.17.0 ignore that
-// line, but would refuse a new field.
+// resumeChecksum follows the resumeState on a line of its own. A stored file may lack that line.
 type resumeChecksum struct {
 	CRC uint32 `json:"crc"` // of the input up to resumeState.Line; 0: unknown
 }
@@ -68,7 +67,7 @@ func openResumeFile(path string, want resumeState) (*resumeFile, error) {
 			path, found.Input, found.Size, found.Format, found.Cluster)
 	}
 	r.state = found
-	_ = d.Decode(&r.checksum) // older versions write none
+	_ = d.Decode(&r.checksum) // the line is optional
 	return r, nil
 }
 

@@ -33,7 +33,7 @@ const (
 // undoPlan lists the keys that the mistake has changed. Their earlier values are in the plan's file.
 type undoPlan struct {
 	Scope   undoScope
-	Backup  backup.Manifest // zero in a plan from before version 0.15
+	Backup  backup.Manifest // a stored plan may lack it
 	Mistake commitID        // its last commit; zero like Backup
 	Version uint64          // the actions reflect all writes up to this version
 	Keys    []*undoKey      // sorted

@@ -183,7 +183,7 @@ func TestTornCopyOfALogWithTheNextIndexesIsRefused(t *testing.T) {
 	f.wantDamaged()
 }
 
-// Versions up to 0.13.0 erased nothing, so any part of a torn value can follow their last batch.
+// In a stored segment, any part of a torn value can follow the last batch.
 func TestRemainsOfReleasedVersions(t *testing.T) {
 	words := func(kinds ...uint64) []byte {
 		b, err := binary.Append(nil, binary.LittleEndian, kinds)

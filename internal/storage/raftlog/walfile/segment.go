@@ -69,8 +69,8 @@ func frameSize(length uint32) int64 {
 // validPrefix returns the offset after the last batch that precedes any torn or corrupt data, and
 // the number of entries before that offset.
 //
-// A batch may be empty. Versions up to 0.13.0 could take a word of a torn value for one, and then
-// appended after it.
+// A stored batch may be empty: a word of a torn value that was taken for one, with valid batches
+// after it.
 func validPrefix(f io.ReaderAt) (end int64, entries uint64, err error) {
 	r := bufio.NewReaderSize(io.NewSectionReader(f, 0, toEndOfFile), 64<<10)
 	var header [segmentHeader]byte

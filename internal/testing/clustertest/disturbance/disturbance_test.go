@@ -22,7 +22,7 @@ var (
 	baseline = flag.String("disturbance.baseline", "", "also run each seed at this `commit`, and fail the cases that have become worse")
 )
 
-// sample lists the seeds that the gate runs. In 0.11.0, the first two never recover.
+// sample lists the seeds that the gate runs. The first two are known to provoke such a limit.
 var sample = []uint64{168, 245, 1}
 
 const maxFailed = 0.01
