@@ -1,6 +1,7 @@
 package skiff
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -110,9 +111,9 @@ func callDiscoverer(ctx context.Context, d Discoverer, calling chan struct{}) ([
 	}
 }
 
-// Introduce asks the node at a discovered address for its advertised address, its cluster ID and
-// its members. It connects as a client, because a node refuses node connections from peers that do
-// not know its advertised address.
+// Introduce asks the node at a discovered address for its advertised address and its cluster ID. It
+// connects as a client, because a node refuses node connections from peers that do not know its
+// advertised address.
 func (m memberNetwork) Introduce(ctx context.Context, addr string) (intro membership.Introduction, err error) {
 	pool := rpc.NewClientPool(rpc.ClientConfig{
 		Transport:      m.n.options.Transport,
@@ -134,6 +135,8 @@ func (m memberNetwork) Introduce(ctx context.Context, addr string) (intro member
 		return intro, err
 	}
 
+	// A node that reports no address is too old. Its cluster must still prevent a bootstrap.
+	cluster.Node = cmp.Or(cluster.Node, addr)
 	if canonical, err := address.Canonical(cluster.Node); err != nil || canonical != cluster.Node {
 		return intro, fmt.Errorf("%w: address %q", protocol.ErrMalformed, cluster.Node)
 	}

@@ -130,6 +130,7 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int)
 		if a.status != nil {
 			commonLevel = min(commonLevel, a.status.Stats.SupportedLevel)
 			answered++
+			n.warnOfOldMember(a.member.Address, a.status.Stats)
 		}
 	}
 	switch {
@@ -169,6 +170,15 @@ func (n *Node) refuseOldVoters(ctx context.Context) error {
 	return n.member.Bootstrapper.RefuseOldVoters(ctx)
 }
 
+// warnOfOldMember warns once an hour of a member that is too old. No node has refused it if it is a
+// nonvoter, or was down while the others started.
+func (n *Node) warnOfOldMember(member string, stats Stats) {
+	if membership.IsTooOld(stats.Version) && n.logLimiter.First("too old "+member, time.Hour) {
+		n.warn(fmt.Errorf("%w: %s runs %s, and requests can fail if it becomes the leader; restart it with %s",
+			ErrOutdated, address.Short(member), stats.Version, Version), "a member is too old")
+	}
+}
+
 // refuseOutdated checks h, the self-description of a joining node. It returns an error if that node
 // does not support the cluster's feature level, or is too old for this node.
 func (n *Node) refuseOutdated(h membership.Hello) error {
@@ -176,7 +186,7 @@ func (n *Node) refuseOutdated(h membership.Hello) error {
 	case h.Level < level:
 		return fmt.Errorf("%w: %w: %s runs %s, and the cluster is at feature level %d, which needs %s or later",
 			ErrPeerRefused, ErrOutdated, h.Address, h.Version, level, n.options.levels[level-1].Since)
-	case h.Level < n.options.levels.Latest().Number && h.IsTooOld():
+	case h.Level < n.options.levels.Latest().Number && membership.IsTooOld(h.Version):
 		return fmt.Errorf("%w: %w: %s runs %s, and a cluster with members of %s needs %s or later",
 			ErrPeerRefused, ErrOutdated, h.Address, h.Version, Version, wire.OldestPeer)
 	}

@@ -174,6 +174,35 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
+// After a full-stop upgrade, a cluster can stay at the lowest level while a member is down. Its
+// cursors still detect another history.
+func TestCursorsAtTheLowestLevel(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		db := newMixed(t, 1).Node(0).DB()
+		firstCursor := func(options ...skiff.WatchOption) (skiff.Cursor, error) {
+			for commit, err := range db.Watch(clustertest.Context(t), nil, options...) {
+				return commit.Cursor, err
+			}
+			return "", errors.New("no commit")
+		}
+
+		clustertest.MustPut(t, db, "k", "")
+		cursor, err := firstCursor()
+		require.NoError(t, err)
+		clustertest.MustPut(t, db, "k", "")
+
+		withoutHash := clustertest.WithoutHash(cursor)
+		for after, want := range map[skiff.Cursor]error{cursor: nil, withoutHash: nil, withoutHash + ":1": skiff.ErrCursor} {
+			if next, err := firstCursor(skiff.After(after)); !errors.Is(err, want) {
+				t.Errorf("after %s: got %v, want %v", after, err, want)
+			} else if err == nil && next == clustertest.WithoutHash(next) {
+				t.Errorf("after %s: got %s, want a cursor with a hash", after, next)
+			}
+		}
+	})
+}
+
 // A client that skips the feature level check still cannot append a log entry that would stop older
 // members.
 func TestClientCommandAboveFeatureLevel(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/node/admin"
 	"github.com/skiffdb/skiff/internal/node/repair"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
@@ -319,7 +320,12 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 			err = errors.New("the disk has no space for a second copy of the state")
 			continue
 		}
-		return m.Address, nil
+
+		// The status may have come without TLS, but a repair never falls back to plaintext.
+		if conn, dialErr := n.network.Dial(ctx, m.Address, wire.KindRepair); dialErr == nil {
+			_ = conn.Close()
+			return m.Address, nil
+		}
 	}
 	return "", err
 }

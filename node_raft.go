@@ -183,7 +183,7 @@ func (r raftNode) AskToCampaign(ctx context.Context, voter string, term uint64) 
 	_, err := r.n.peers.Call(ctx, voter, protocol.MethodCampaign, binary.BigEndian.AppendUint64(nil, term))
 	if rpc.Answered(err) {
 		err = protocol.RemoteStopped(ErrUnreachable, voter, protocol.DecodeError(err))
-		if errors.Is(err, ErrPeerRefused) { // all versions refuse before raft sees the request
+		if errors.Is(err, ErrPeerRefused) { // the voter refuses before raft sees the request
 			return errs.WithCause(consensus.ErrDeclined, err)
 		}
 		return err

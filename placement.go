@@ -353,8 +353,7 @@ func (n *Node) reportPlacement(c placement.Change) {
 }
 
 // pendingVotersKey is the key of the list of members that are waiting for promotion to voter. It is
-// in the same extension as the placement policy. The state machine treats it as an ordinary key, so
-// all versions can store it.
+// in the same extension as the placement policy. The state machine treats it as an ordinary key.
 const pendingVotersKey = "newcomers"
 
 // pendingVoters reads the members that are waiting for promotion to voter from this node's local

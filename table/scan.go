@@ -81,7 +81,7 @@ func (t *Table[K, V]) walk(
 			move = laterMove
 
 			if ctx.Err() != nil { // a node's own iterator does not check it
-				yield(nil, &skiff.Error{Op: "scan", Err: contextCause(ctx)})
+				yield(nil, &skiff.Error{Op: "scan", Kind: skiff.ErrNotApplied, Err: contextCause(ctx)})
 				return
 			}
 			if t.hidesExpired && t.hidesEncoded(it.Key(), it.Value()) {

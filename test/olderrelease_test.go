@@ -22,7 +22,7 @@ func TestUpgradeOfAnOlderRelease(t *testing.T) {
 	olderRelease := released.States[len(released.States)-2]
 	older, latest := buildRelease(t, olderRelease), buildRelease(t, released.Supported)
 	advice := fmt.Sprintf("runs %s, which cannot be in one cluster with %s; "+
-		"stop all nodes and then start them with %[2]s, or first upgrade them one by one to %s",
+		"first upgrade the nodes one by one to %s, or, if they have disks, stop all and then start them with %[2]s",
 		olderRelease.Name, skiff.Version, released.Supported.Name)
 
 	t.Run("stop all nodes", func(t *testing.T) {
@@ -36,10 +36,20 @@ func TestUpgradeOfAnOlderRelease(t *testing.T) {
 		for _, i := range c.Members() {
 			c.Stop(i)
 		}
-		for _, i := range c.Members() {
+		for i := range 2 {
 			c.Install(i, currentVersion)
 			c.Restart(i)
 		}
+		c.Settle(0)
+		c.Settle(1)
+
+		// The operator forgets one machine, which no node can refuse while it is down.
+		warned := c.Await(c.Leader(), func(e cluster.Event) bool {
+			return e.Event == skiff.KindWarning && strings.Contains(e.Err, "runs "+olderRelease.Name)
+		})
+		c.Restart(2)
+		c.Wait(warned, "the leader warns of node 2")
+		c.SwapBinary(2, currentVersion)
 		wantUpgraded(t, c)
 
 		// There is no way back.

@@ -169,7 +169,10 @@ func (m *Bootstrapper) becomeMember(ctx context.Context) {
 			m.established.Store(true)
 		}
 
-		next, problem := m.decideStep(answers)
+		next, problem := Wait, refused
+		if !errors.Is(refused, errs.ErrOutdated) { // with it, the lack of answers means nothing
+			next, problem = m.decideStep(answers)
+		}
 		switch {
 		case next == Wait && problem == nil && len(answers) == 0:
 			problem = refused // no peer replied; nil unless a peer refused the request

@@ -23,10 +23,10 @@ import (
 // covers a TLS handshake and a request, four round trips, at 500 ms each.
 const versionCheckTimeout = 2 * time.Second
 
-// IsTooOld reports whether the node runs a version before wire.OldestPeer.
-func (h Hello) IsTooOld() bool {
+// IsTooOld reports whether a peer's version of Skiff is before wire.OldestPeer.
+func IsTooOld(peerVersion string) bool {
 	// Skiff's versions have the same syntax as Go's.
-	return version.Compare("go"+h.Version, "go"+wire.OldestPeer) < 0
+	return version.Compare("go"+peerVersion, "go"+wire.OldestPeer) < 0
 }
 
 // RefuseOldVoters returns [errs.ErrOutdated] if a voter in this node's state is running a version
@@ -78,7 +78,7 @@ func (m *Bootstrapper) checkVersions(
 	requests, ctx := errgroup.WithContext(ctx)
 	for _, voter := range without(voters, m.config.Address) {
 		requests.Go(func() error {
-			if h, err := hello(ctx, voter); err == nil && h.IsTooOld() {
+			if h, err := hello(ctx, voter); err == nil && IsTooOld(h.Version) {
 				return oldVoterError(h, m.config.Version)
 			}
 			return nil
@@ -89,6 +89,6 @@ func (m *Bootstrapper) checkVersions(
 
 func oldVoterError(voter Hello, ownVersion string) error {
 	return fmt.Errorf("%w: the voter %s runs %s, which cannot be in one cluster with %s; "+
-		"stop all nodes and then start them with %[4]s, or first upgrade them one by one to %s",
+		"first upgrade the nodes one by one to %[5]s, or, if they have disks, stop all and then start them with %[4]s",
 		errs.ErrOutdated, address.Short(voter.Address), voter.Version, ownVersion, wire.OldestPeer)
 }

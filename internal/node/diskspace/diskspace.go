@@ -8,8 +8,8 @@
 //
 // Bulk deletions are rejected earlier, so that the compaction that reclaims their space still fits.
 //
-// The leader decides before it appends a command to the log, so the state machine behaves the same
-// in all versions.
+// The leader decides before it appends a command to the log, so applying an entry does not depend
+// on free space.
 package diskspace
 
 import (

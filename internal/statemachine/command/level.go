@@ -21,12 +21,12 @@ type Levels []Level
 
 // SupportedLevels lists the feature levels. A new kind of command, condition or operation needs a
 // new level. So does any change to the effect of an existing kind, including its limits. The state
-// machine enables the new behavior only from that level on. Changes that are released together
-// share a level.
+// machine enables the new behavior only from that level on. Each change takes the next level, so
+// that the log of any commit replays alike.
 //
-// A released level must never change. Until the cluster reaches a later level, every entry must
-// have the same effect as in the released version, because nodes of that version apply the same
-// log.
+// A level must never change. Until the cluster reaches a later level, every entry must have the
+// same effect as before, because stored logs have such entries, and so do nodes that are not
+// upgraded yet.
 var SupportedLevels = Levels{
 	{1, "0.1.0", "the first release", KindLocation, CondValue, OpAppend},
 	{2, "0.2.0", "watch cursors that detect a rollback of the cluster", KindLocation, CondValue, OpAppend},

@@ -59,7 +59,7 @@ func classify(class class, err error) (o outcome, kind string, known bool) {
 		}
 	}
 	switch {
-	case class == reading && len(kinds) == 0 && cause != "":
+	case class == reading && len(kinds) == 0 && cause != "", class == reading && isScanTimeout(err):
 		return notApplied, cause, true
 	case class == reading:
 		return notApplied, "other", false
@@ -69,6 +69,13 @@ func classify(class class, err error) (o outcome, kind string, known bool) {
 		return o, kinds[0] + ": " + cause, true
 	}
 	return o, kinds[0], true
+}
+
+// isScanTimeout reports whether a table's scan ran out of time between two rows. Unlike the errors of
+// other reads, that one has the kind ErrNotApplied, since it may end a transaction.
+func isScanTimeout(err error) bool {
+	e, ok := errors.AsType[*skiff.Error](err)
+	return ok && e.Op == "scan" && errors.Is(e.Kind, skiff.ErrNotApplied) && errors.Is(err, context.DeadlineExceeded)
 }
 
 // Tally counts operations by their results. It is safe for concurrent use.
