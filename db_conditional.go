@@ -98,16 +98,17 @@ func (db *DB) WriteIf(ctx context.Context, batch *leveldb.Batch, conditions ...C
 // batch from [DB.Also], every write fails with [ErrRejected].
 func (db *DB) While(c Condition) *DB {
 	derived := *db
-	// DB.Also binds c to this key space, even if a derived handle uses another one.
-	derived.whileConditions = append(slices.Clone(db.whileConditions), db.Also(nil, c))
+	derived.whileConditions = append(slices.Clone(db.whileConditions), db.inKeySpace(c))
 	return &derived
 }
 
 // fencingConditions returns the handle's [DB.While] conditions, with their key space prefixes.
 func (db *DB) fencingConditions() ([]command.Condition, error) {
-	var fencing conditionalWrite
-	if err := fencing.add(db.space, db.whileConditions); err != nil {
-		return nil, err
+	fencing := conditionalWrite{whileConditions: slices.Clone(db.whileConditions)}
+	for i := 0; i < len(fencing.whileConditions); i++ { // a condition from Also can add more
+		if err := fencing.add(db.space, fencing.whileConditions[i:i+1]); err != nil {
+			return nil, err
+		}
 	}
 	if fencing.token != nil || len(fencing.Ops) > 0 {
 		return nil, withCause(ErrRejected, errors.New("the condition of While must not have a token or a batch"))
@@ -194,6 +195,10 @@ func (db *DB) writeIf(ctx context.Context, op string, ops []command.Op, conditio
 		return 0, db.wrap(ctx, op, err)
 	}
 
+	if len(w.whileConditions) > 0 {
+		db = db.takeFencing(&w)
+	}
+
 	write := session.NewWrite(w.Write)
 	write.Versioned = true // no other write to these keys may get the same version
 	write.Token = w.token
@@ -201,11 +206,24 @@ func (db *DB) writeIf(ctx context.Context, op string, ops []command.Op, conditio
 	return r.Version, err
 }
 
+// takeFencing returns a copy of db with the [DB.While] conditions that [DB.Also] has brought into w.
+// It removes from w the conditions that repeat one of them.
+func (db *DB) takeFencing(w *conditionalWrite) *DB {
+	fenced := *db
+	fenced.whileConditions = slices.Concat(db.whileConditions, w.whileConditions)
+
+	fencing, _ := fenced.fencingConditions() // the write itself reports any error
+	w.Conditions = distinctConditions(slices.Concat(fencing, w.Conditions))[len(fencing):]
+	return &fenced
+}
+
 // conditionalWrite collects the operations and conditions of a write, and its retry token
 // ([WithToken]), if it has one.
 type conditionalWrite struct {
 	command.Write
 	token *session.Token
+
+	whileConditions []Condition // of the handles that have called Also; not expanded into Write
 }
 
 // add adds conditions on keys in space. It expands conditions from [DB.Also] into their batches and
@@ -239,6 +257,13 @@ func (w *conditionalWrite) addSpaceWrite(part *spaceWrite) error {
 		return withCause(ErrNotApplied, err)
 	}
 	w.Ops = append(w.Ops, ops...)
+
+	for _, c := range part.whileConditions {
+		isSame := func(other Condition) bool { return other.spaceWrite == c.spaceWrite }
+		if !slices.ContainsFunc(w.whileConditions, isSame) {
+			w.whileConditions = append(w.whileConditions, c)
+		}
+	}
 	return w.add(part.space, part.conditions)
 }
 

@@ -210,15 +210,15 @@ func (d *rangeDeletion) awaitSpace(batch *deleteBatch, refusal error) (again boo
 // writeOverhead returns how many bytes the handle's [DB.While] conditions and its lease add to each
 // write. They count towards [Limits.MaxBatchSize].
 func (db *DB) writeOverhead() int {
-	var w conditionalWrite
-	_ = w.add(db.space, db.whileConditions) // the write itself reports any error
+	var w command.Write
+	w.Conditions, _ = db.fencingConditions() // the write itself reports any error
 	if db.lease != nil {
 		// Measure a leased write of one empty key. readDeleteBatch accounts for the cost per key.
 		w.Ops = []command.Op{{Key: db.space.Name(nil)}}
-		leased := withAttachments(session.NewWrite(w.Write), []attachment{{ops: w.Ops}})
+		leased := withAttachments(session.NewWrite(w), []attachment{{ops: w.Ops}})
 		return session.Size(leased.Write)
 	}
-	return session.Size(w.Write)
+	return session.Size(w)
 }
 
 // nextDeleteBatch returns a batch that deletes the first keys of a range: as many as fit into size

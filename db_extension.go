@@ -75,13 +75,23 @@ func (s *Snapshot) Extension(name string) *Snapshot {
 //
 //	db.WriteIf(ctx, users, db.Extension("mirror").Also(own, skiff.IfVersion(cursor, version)))
 //
-// Also takes only the key space from db. The TTL or lease, the [DB.While] conditions, the role and
-// the commit level of the handle that calls WriteIf apply to both batches. To give each batch its
-// own, use [Tx.WithDB].
+// Also takes the key space and the [DB.While] conditions from db. If one of those does not hold, the
+// write fails with [ErrConditionEnded]. The TTL or lease, the role and the commit level of the handle
+// that calls WriteIf apply to both batches. To give each batch its own, use [Tx.WithDB].
 //
 // The batch may be nil. It must not be modified until WriteIf returns.
 func (db *DB) Also(batch *leveldb.Batch, conditions ...Condition) Condition {
-	return Condition{spaceWrite: &spaceWrite{space: db.space, batch: batch, conditions: slices.Clone(conditions)}}
+	return Condition{spaceWrite: &spaceWrite{
+		space:           db.space,
+		batch:           batch,
+		conditions:      slices.Clone(conditions),
+		whileConditions: db.whileConditions,
+	}}
+}
+
+// inKeySpace binds c to the key space of db, even if another handle writes with it.
+func (db *DB) inKeySpace(c Condition) Condition {
+	return Condition{spaceWrite: &spaceWrite{space: db.space, conditions: []Condition{c}}}
 }
 
 // spaceWrite holds the arguments of [DB.Also]: the part of a write that is in one key space.
@@ -89,4 +99,6 @@ type spaceWrite struct {
 	space      keyspace.Space
 	batch      *leveldb.Batch
 	conditions []Condition
+
+	whileConditions []Condition // of the handle that has called Also
 }

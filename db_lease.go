@@ -69,7 +69,12 @@ func (db *DB) AppendLeased(
 	return l, key, err
 }
 
-func init() { lockhook.Register((*DB).appendLeased) }
+func init() {
+	lockhook.Register(lockhook.Hooks[*DB, *Lease, Condition]{
+		AppendLeased: (*DB).appendLeased,
+		InKeySpace:   (*DB).inKeySpace,
+	})
+}
 
 // appendLeased is [DB.AppendLeased]. With wantsPosition, the leader also looks up where the new key
 // is among the keys with its prefix, so that package lock need not read its queue.

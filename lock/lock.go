@@ -56,6 +56,8 @@ type Options struct {
 	Value []byte
 }
 
+var hooks = lockhook.Get[*skiff.DB, *skiff.Lease, skiff.Condition]()
+
 // Lock is a held lock, or one permit of a semaphore, see [Options.Places]. It is safe for
 // concurrent use. The caller must close it.
 type Lock struct {
@@ -135,8 +137,7 @@ func acquireOnce(ctx context.Context, db *skiff.DB, name string, o Options, wait
 	}
 
 	entry := entry{permits: o.Places, value: o.Value}
-	appendLeased := lockhook.Get[*skiff.DB, *skiff.Lease]()
-	lease, key, position, err := appendLeased(
+	lease, key, position, err := hooks.AppendLeased(
 		queueOf(db), ctx, o.TTL, prefixOf(name), entry.encode(), true, /* wantsPosition */
 	)
 	if err != nil {
@@ -184,7 +185,8 @@ func (l *Lock) Token() uint64 { return l.token }
 // held. Otherwise the write fails with [skiff.ErrConflict].
 func (l *Lock) Condition() skiff.Condition {
 	// The caller's queue entry exists until its lease ends, and the token is that entry's version.
-	return l.queue.Also(nil, skiff.IfVersion(l.key, l.token))
+	// Also would add the While conditions of the handle that took the lock, which may have ended.
+	return hooks.InKeySpace(l.queue, skiff.IfVersion(l.key, l.token))
 }
 
 // Close releases the lock, even if ctx is already done, see [skiff.Lease.Close]. After an error,

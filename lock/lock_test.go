@@ -374,3 +374,21 @@ func TestCopiesOfAProcess(t *testing.T) {
 
 // rareHeartbeats is for tests that wait long without faults: heartbeats take most of their CPU time.
 var rareHeartbeats = skifftest.WithOptions(func(_ int, o *skiff.Options) { o.HeartbeatTimeout = 2 * time.Second })
+
+// In hand-over-hand locking, the second lock is taken under the first, and outlives it.
+func TestConditionOfALockTakenUnderAnother(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 1, rareHeartbeats)
+		c.WaitReady()
+		db, ctx := c.DB(0), t.Context()
+
+		first, err := lock.Take(ctx, db, "first", lock.Options{})
+		require.NoError(t, err)
+		second, err := lock.Take(ctx, db.While(first.Condition()), "second", lock.Options{})
+		require.NoError(t, err)
+		require.NoError(t, first.Close(ctx))
+
+		require.NoError(t, db.While(second.Condition()).Put([]byte("k"), nil, nil))
+		require.NoError(t, second.Close(ctx))
+	})
+}

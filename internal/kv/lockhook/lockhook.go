@@ -1,5 +1,5 @@
-// Package lockhook gives package lock the one function of package skiff that it needs and that is
-// not public API.
+// Package lockhook gives package lock the functions of package skiff that it needs and that are not
+// public API.
 package lockhook
 
 import (
@@ -9,16 +9,24 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/lease"
 )
 
-// AppendLeased is DB.AppendLeased, which can also return the new key's position in its queue. DB is
-// *skiff.DB and Lease is *skiff.Lease, which this package cannot import.
-type AppendLeased[DB, Lease any] func(
-	db DB, ctx context.Context, ttl time.Duration, prefix, value []byte, wantsPosition bool,
-) (l Lease, key []byte, position lease.Position, err error)
+// Hooks holds those functions. DB is *skiff.DB, Lease is *skiff.Lease, and Condition is
+// skiff.Condition, which this package cannot import.
+type Hooks[DB, Lease, Condition any] struct {
+	// AppendLeased is DB.AppendLeased, which can also return the new key's position in its queue.
+	AppendLeased func(
+		db DB, ctx context.Context, ttl time.Duration, prefix, value []byte, wantsPosition bool,
+	) (l Lease, key []byte, position lease.Position, err error)
+	// InKeySpace binds a condition to the key space of db. Unlike DB.Also, it takes nothing else from
+	// db.
+	InKeySpace func(db DB, c Condition) Condition
+}
 
 var registered any
 
-// Register sets the hook. Package skiff calls it during its initialization.
-func Register[DB, Lease any](hook AppendLeased[DB, Lease]) { registered = hook }
+// Register sets the hooks. Package skiff calls it during its initialization.
+func Register[DB, Lease, Condition any](hooks Hooks[DB, Lease, Condition]) { registered = hooks }
 
-// Get returns the registered hook.
-func Get[DB, Lease any]() AppendLeased[DB, Lease] { return registered.(AppendLeased[DB, Lease]) }
+// Get returns the registered hooks.
+func Get[DB, Lease, Condition any]() Hooks[DB, Lease, Condition] {
+	return registered.(Hooks[DB, Lease, Condition])
+}

@@ -135,3 +135,44 @@ func TestWhileAndConflictOnOneKey(t *testing.T) {
 		}
 	})
 }
+
+// A batch from Also is fenced by the While conditions of its own handle, whichever handle writes it.
+func TestAlsoKeepsWhile(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, k, owner := clustertest.Context(t), []byte("k"), []byte("owner")
+		isOwner := skiff.IfValue(owner, []byte("me")) // a write may compare a value only once
+		fenced := db.While(isOwner)
+		batch := new(leveldb.Batch)
+		batch.Put(k, nil)
+
+		writes := []struct {
+			name   string
+			writer *skiff.DB
+			also   []skiff.Condition
+		}{
+			{name: "by a plain handle", writer: db, also: []skiff.Condition{fenced.Extension("e").Also(batch)}},
+			{name: "by the fenced handle", writer: fenced, also: []skiff.Condition{fenced.Extension("e").Also(batch)}},
+			{name: "by an equal handle", writer: db.While(isOwner), also: []skiff.Condition{fenced.Also(batch)}},
+			{name: "twice", writer: db, also: []skiff.Condition{fenced.Also(batch), fenced.Extension("e").Also(batch)}},
+			{name: "nested", writer: db, also: []skiff.Condition{db.Extension("e").Also(nil, fenced.Also(batch))}},
+			{name: "repeated by hand", writer: db, also: []skiff.Condition{fenced.Also(batch, isOwner)}},
+			{name: "within While", writer: db.While(fenced.Also(nil))},
+		}
+		for _, test := range writes {
+			require.NoError(t, db.Put(owner, []byte("me"), nil))
+			if _, err := test.writer.WriteIf(ctx, batch, test.also...); err != nil {
+				t.Errorf("%s, while the condition holds: %v", test.name, err)
+			}
+
+			_, err := test.writer.WriteIf(ctx, batch, append(test.also, skiff.IfAbsent(k))...)
+			if !errors.Is(err, skiff.ErrConflict) || errors.Is(err, skiff.ErrConditionEnded) {
+				t.Errorf("%s, with another condition that fails: got %v, want only ErrConflict", test.name, err)
+			}
+
+			require.NoError(t, db.Put(owner, []byte("another"), nil))
+			if _, err := test.writer.WriteIf(ctx, batch, test.also...); !errors.Is(err, skiff.ErrConditionEnded) {
+				t.Errorf("%s, afterwards: got %v, want ErrConditionEnded", test.name, err)
+			}
+		}
+	})
+}
