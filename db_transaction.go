@@ -110,7 +110,7 @@ func (db *DB) newTransaction(v txn.View, maxReadSet int) *Transaction {
 	// not be a part of sharedTxn, which would then never be collected.
 	options := &commitOptions{commitGoal: db.commitGoal}
 	database := committer{transactor: transactor{db}, options: options}
-	shared := &sharedTxn{txn: txn.New(database, v, maxReadSet), commitOptions: options}
+	shared := &sharedTxn{txn: txn.New(database, v, maxReadSet, db.limits.Batch), commitOptions: options}
 	return &Transaction{db: db, space: db.space, writeDB: db, sharedTxn: shared}
 }
 
@@ -165,6 +165,9 @@ func (tr *Transaction) wrapIterator(internal iterator.Iterator) *dbIterator {
 }
 
 // Put sets the value of key. Until the commit, the write is visible only within the transaction.
+//
+// Once the transaction's writes exceed [Limits.MaxBatchSize], the error is [ErrTooLarge], and so is
+// that of all later writes and of the commit. Only the last write of each key counts.
 func (tr *Transaction) Put(key, value []byte, wo *opt.WriteOptions) error {
 	return tr.write(command.Op{Key: tr.space.Name(key), Value: value})
 }
@@ -194,7 +197,18 @@ func (tr *Transaction) write(ops ...command.Op) error {
 	if err := tr.db.limits.Check(command.Write{Ops: ops}); err != nil && !tr.txn.Done() {
 		return tr.db.tooLargeError("write in transaction", err)
 	}
-	return tr.db.wrap(tr.db.ctx, "write in transaction", tr.commitOptions.write(tr, ops))
+	return tr.wrap("write in transaction", tr.commitOptions.write(tr, ops))
+}
+
+// wrap is like DB.wrap, but also names the limit that the transaction has exceeded.
+func (tr *Transaction) wrap(op string, err error) error {
+	switch err {
+	case txn.ErrReadSetTooLarge:
+		return tr.db.tooLargeError(op, tr.db.limits.ReadSetError())
+	case txn.ErrWriteSetTooLarge:
+		return tr.db.tooLargeError(op, tr.db.limits.WriteSetError())
+	}
+	return tr.db.wrap(tr.db.ctx, op, err)
 }
 
 // Commit applies the transaction's writes atomically. The transaction is finished afterwards,
@@ -216,11 +230,7 @@ func (tr *Transaction) Commit() error {
 		return tr.db.wrap(tr.db.ctx, "commit", withCause(ErrNotApplied, iteratorErr))
 	}
 
-	err := tr.txn.Commit()
-	if err == txn.ErrReadSetTooLarge {
-		return tr.db.tooLargeError("commit", tr.db.limits.ReadSetError())
-	}
-	return tr.db.wrap(tr.db.ctx, "commit", err)
+	return tr.wrap("commit", tr.txn.Commit())
 }
 
 // Discard aborts the transaction. It may be called more than once, and after Commit.
@@ -283,7 +293,8 @@ func (tx *Tx) NewKeyIterator(slice *util.Range) iterator.Iterator {
 	return tx.tr.NewKeyIterator(slice, nil)
 }
 
-// Put sets the value of key. In a [DB.View] the error is leveldb.ErrReadOnly.
+// Put sets the value of key. In a [DB.View] the error is leveldb.ErrReadOnly. Once the transaction's
+// writes exceed [Limits.MaxBatchSize], it is [ErrTooLarge], and the transaction cannot commit.
 func (tx *Tx) Put(key, value []byte) error {
 	if tx.readOnly {
 		return leveldb.ErrReadOnly

@@ -149,3 +149,8 @@ func (l Limits) CheckAll(writes []command.Write) error {
 func (l Limits) ReadSetError() error {
 	return fmt.Errorf("the read set exceeds the limit of %d bytes (MaxReadSet)", l.Reads)
 }
+
+// WriteSetError is the error for a transaction whose writes exceed l.Batch.
+func (l Limits) WriteSetError() error {
+	return fmt.Errorf("the transaction's writes exceed the limit of %d bytes (MaxBatchSize)", l.Batch)
+}

@@ -47,6 +47,10 @@ func (t *Transaction) finish() (w command.Write, err error) {
 	if err := t.db.Writable(); err != nil {
 		return w, err
 	}
+	if t.writeSize > t.maxWriteSet {
+		return w, ErrWriteSetTooLarge
+	}
+
 	t.writes.Each(func(key, value []byte, deleted bool) {
 		op := command.Op{Key: key, Value: value}
 		if deleted {

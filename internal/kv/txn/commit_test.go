@@ -94,7 +94,7 @@ func TestNoCommitAfterFailedRead(t *testing.T) {
 			v, err := s.View(t.Context())
 			require.NoError(t, err)
 			view := &faultyView{View: v, err: test.err}
-			tr := userTransaction{New(s, view, test.limit)}
+			tr := userTransaction{New(s, view, test.limit, 1<<30)}
 
 			_, _ = tr.get("key")
 			if test.write {

@@ -115,7 +115,7 @@ func (s *solo) begin(t tester) userTransaction {
 	t.Helper()
 	v, err := s.View(context.Background())
 	require.NoError(t, err)
-	return userTransaction{New(s, v, 1<<30)}
+	return userTransaction{New(s, v, 1<<30, 1<<30)}
 }
 
 func (tr userTransaction) get(key string) ([]byte, error) { return tr.Get(named(key), nil) }

@@ -12,12 +12,16 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/statemachine/overlay"
 )
 
 // ErrReadSetTooLarge means that the transaction has read more than its limit.
 var ErrReadSetTooLarge = errors.New("read set too large")
+
+// ErrWriteSetTooLarge means that the transaction has written more than its limit.
+var ErrWriteSetTooLarge = errors.New("write set too large")
 
 // View is a read-only snapshot of the state at one Raft log index.
 type View interface {
@@ -78,11 +82,13 @@ type Database interface {
 // they start with the prefix of their key space (see package keyspace). It is safe for concurrent
 // use.
 type Transaction struct {
-	db   Database
-	view View
+	db          Database
+	view        View
+	maxWriteSet int
 
 	mu        sync.Mutex
 	writes    *overlay.Overlay
+	writeSize int     // of writes, in bytes; once above maxWriteSet, it stays there
 	reads     readSet // reads from view
 	iterators map[*txIterator]struct{}
 	readErr   error // error of a read; the caller may have mistaken it for the end of a range
@@ -91,14 +97,16 @@ type Transaction struct {
 
 // New returns a transaction that reads from view. The transaction releases the view when it is
 // committed or discarded. maxReadSet limits the read set, in bytes: each key, and each bound of a
-// scanned range, counts as its length plus session.ReadOverhead.
-func New(db Database, view View, maxReadSet int) *Transaction {
+// scanned range, counts as its length plus session.ReadOverhead. maxWriteSet limits the last write
+// of each key, in bytes of session.Size.
+func New(db Database, view View, maxReadSet, maxWriteSet int) *Transaction {
 	return &Transaction{
-		db:        db,
-		view:      view,
-		writes:    overlay.New(),
-		iterators: map[*txIterator]struct{}{},
-		reads:     readSet{limit: maxReadSet},
+		db:          db,
+		view:        view,
+		maxWriteSet: maxWriteSet,
+		writes:      overlay.New(),
+		iterators:   map[*txIterator]struct{}{},
+		reads:       readSet{limit: maxReadSet},
 	}
 }
 
@@ -223,7 +231,9 @@ func (t *Transaction) removeIterator(it *txIterator) {
 	delete(t.iterators, it)
 }
 
-// Write adds puts and deletes, which only the transaction sees before the commit.
+// Write adds puts and deletes, which only the transaction sees before the commit. After
+// ErrWriteSetTooLarge, all later writes and the commit fail too, so that a caller that ignores the
+// error does not commit a part of its writes.
 func (t *Transaction) Write(ops ...command.Op) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -231,14 +241,30 @@ func (t *Transaction) Write(ops ...command.Op) error {
 		return errs.ErrTransactionDone
 	}
 
-	for _, op := range ops {
-		if op.Kind == command.OpDelete {
-			t.writes.Delete(op.Key)
-		} else {
-			t.writes.Put(op.Key, op.Value)
+	if t.writeSize <= t.maxWriteSet {
+		for _, op := range ops {
+			t.buffer(op)
 		}
 	}
+	if t.writeSize > t.maxWriteSet {
+		return ErrWriteSetTooLarge
+	}
 	return nil
+}
+
+// buffer adds op to the write set, where it replaces any earlier write of its key.
+func (t *Transaction) buffer(op command.Op) {
+	if replaced, written, _ := t.writes.Get(op.Key); written {
+		t.writeSize += len(op.Value) - len(replaced)
+	} else {
+		t.writeSize += session.Size(command.Write{Ops: []command.Op{op}})
+	}
+
+	if op.Kind == command.OpDelete {
+		t.writes.Delete(op.Key)
+	} else {
+		t.writes.Put(op.Key, op.Value)
+	}
 }
 
 // Discard finishes the transaction without applying anything. It does nothing if the transaction is

@@ -101,16 +101,35 @@ func writePairs(db *skiff.DB, p pairs) map[string]error {
 	return results
 }
 
-// TestTransactionLimit makes writes that are within the limits, but too large together.
+// The writes are within the limits, but too large together. The transaction buffers no more than a
+// batch, and commits nothing, even if its caller ignores the error.
 func TestTransactionLimit(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.New(t, 1, limited)
-		tr, err := c.Node(0).DB().OpenTransaction()
+		db, value := clustertest.New(t, 1, limited).Node(0).DB(), strings.Repeat("v", 100)
+		tr, err := db.OpenTransaction()
 		require.NoError(t, err)
-		clustertest.MustPut(t, tr, "a", strings.Repeat("v", 100))
-		clustertest.MustPut(t, tr, "b", strings.Repeat("v", 100))
+
+		clustertest.MustPut(t, tr, "a", value)
+		clustertest.WantTooLarge(t, "Put", tr.Put([]byte("b"), []byte(value), nil), "MaxBatchSize")
+		clustertest.WantTooLarge(t, "a later Delete", tr.Delete([]byte("b"), nil), "MaxBatchSize")
 		clustertest.WantTooLarge(t, "Commit", tr.Commit(), "MaxBatchSize")
-		clustertest.WantAbsent(t, c.Node(0).DB(), "a")
+		clustertest.WantAbsent(t, db, "a")
+	})
+}
+
+func TestTransactionLimitCountsTheLastWriteOfEachKey(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		db, value := clustertest.New(t, 1, limited).Node(0).DB(), strings.Repeat("v", 100)
+		tr, err := db.OpenTransaction()
+		require.NoError(t, err)
+
+		for range 10 {
+			clustertest.MustPut(t, tr, "a", value)
+		}
+		require.NoError(t, tr.Delete([]byte("a"), nil))
+		clustertest.MustPut(t, tr, "b", value)
+		require.NoError(t, tr.Commit())
 	})
 }
