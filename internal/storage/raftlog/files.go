@@ -51,10 +51,30 @@ func OpenDir(dir string, kind Kind) (*Stores, error) {
 
 // emptyIfUnfinished lets bbolt create a file again, if an earlier start was interrupted while doing so.
 func emptyIfUnfinished(path string) error {
-	if !boltfile.IsUnfinished(path) {
+	if !isUnfinished(path) {
 		return nil
 	}
 	return os.Truncate(path, 0)
+}
+
+// isUnfinished reports whether the first start was interrupted while it created a bbolt file. Zeros
+// count as that only if the directory shows that the start has come no further.
+func isUnfinished(path string) bool {
+	return boltfile.IsUnfinished(path) || boltfile.IsBlank(path) && isFirstFile(path)
+}
+
+// isFirstFile reports whether the directory of a file has nothing else, except for a stable store
+// without a term. OpenDir creates the stable store before the log.
+func isFirstFile(path string) bool {
+	dir := filepath.Dir(path)
+	stable := StablePath(dir)
+	if path == stable {
+		return sizeOf(dir) == sizeOf(path)
+	}
+
+	refuseValues := func(string, []byte, []byte) error { return fs.ErrExist }
+	return sizeOf(dir) == sizeOf(path)+sizeOf(stable) &&
+		boltfile.Verify(context.Background(), stable, []string{bucketLogs, bucketConf}, refuseValues) == nil
 }
 
 // sizeOf returns the total size of the files at or below path. It ignores files that are removed

@@ -179,6 +179,51 @@ func TestUnfinishedFilesCountAsEmpty(t *testing.T) {
 	}
 }
 
+// A power cut can store the size of a new file without its content.
+func TestFirstFileOfZerosCountsAsEmpty(t *testing.T) {
+	for _, file := range []string{stableFile, "log.db"} {
+		t.Run(file, func(t *testing.T) {
+			dir := t.TempDir()
+			require.NoError(t, openKind(t, dir, Bolt).Close())
+			require.NoError(t, os.Remove(LogPath(dir, Bolt))) // it is created last
+			require.NoError(t, os.WriteFile(filepath.Join(dir, file), make([]byte, 4*os.Getpagesize()), 0o600))
+
+			report := func(file string, err error) { t.Errorf("%s: %v", file, err) }
+			_, err := ReadTerm(t.Context(), dir, report)
+			require.NoError(t, err)
+			log, err := OpenReadOnly(t.Context(), dir, Bolt, report)
+			require.NoError(t, err)
+			require.NoError(t, log.Close())
+
+			s := openKind(t, dir, Bolt)
+			logtest.Fill(t, s, span{1, 20, 1})
+			require.NoError(t, s.Close())
+		})
+	}
+}
+
+// Beside a log or a term, a file of zeros may have held a vote or entries.
+func TestLaterFileOfZerosIsCorrupt(t *testing.T) {
+	for _, test := range []struct {
+		kind Kind
+		file string
+	}{
+		{kind: WAL, file: stableFile},
+		{kind: Bolt, file: stableFile},
+		{kind: Bolt, file: "log.db"},
+	} {
+		dir := t.TempDir()
+		s := openKind(t, dir, test.kind)
+		require.NoError(t, errors.Join(s.stable.SetUint64(keyCurrentTerm, 7), s.Close()))
+		path := filepath.Join(dir, test.file)
+		require.NoError(t, os.WriteFile(path, make([]byte, 4*os.Getpagesize()), 0o600))
+
+		_, err := Open(func() (*Stores, error) { return OpenDir(dir, test.kind) }, Config{})
+
+		wantCorrupt(t, err, path)
+	}
+}
+
 // A file that has had a commit may have held a vote or entries, so the same length is corruption.
 func TestTruncatedFilesAreCorrupt(t *testing.T) {
 	for _, file := range []string{stableFile, "log.db"} {

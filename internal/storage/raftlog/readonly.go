@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/raft-wal/metadb"
 	"go.etcd.io/bbolt"
 
-	"github.com/skiffdb/skiff/internal/storage/raftlog/boltfile"
 )
 
 // OpenReadOnly opens the log of a stopped node without modifying anything on disk; DeleteRange has
@@ -23,7 +22,7 @@ func OpenReadOnly(ctx context.Context, dir string, kind Kind, report func(file s
 	if err != nil {
 		return nil, err
 	}
-	empty = empty || kind == Bolt && boltfile.IsUnfinished(path)
+	empty = empty || kind == Bolt && isUnfinished(path)
 
 	return Open(func() (*Stores, error) {
 		if empty {
@@ -60,7 +59,7 @@ func (frozenLog) DeleteRange(uint64, uint64) error { return nil }
 // [OpenReadOnly].
 func ReadTerm(ctx context.Context, dir string, report func(file string, err error)) (uint64, error) {
 	path := StablePath(dir)
-	if boltfile.IsUnfinished(path) {
+	if isUnfinished(path) {
 		return 0, nil
 	}
 

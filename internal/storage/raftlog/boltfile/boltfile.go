@@ -67,6 +67,20 @@ func IsUnfinished(path string) bool {
 	return err == nil && first.txid == 0 && uint64(info.Size())/uint64(v.pageSize) < first.pages
 }
 
+// IsBlank reports whether a file has at most the size of a new one, and only zeros in its meta pages.
+// A power cut can leave that, if the file's size was durable before its content. So can corruption.
+// IsBlank returns false if the file cannot be read.
+func IsBlank(path string) bool {
+	pageSize := os.Getpagesize() // bbolt's default
+	if info, err := os.Stat(path); err != nil || info.Size() > int64(4*pageSize) {
+		return false
+	}
+
+	content, err := os.ReadFile(path)
+	metaPages := content[:min(len(content), 2*pageSize)]
+	return err == nil && len(bytes.Trim(metaPages, "\x00")) == 0
+}
+
 // The layout of a file. Numbers are in the byte order of the machine.
 const (
 	pageHeader  = 16 // id, flags, count, overflow
