@@ -212,5 +212,5 @@ func (r *repairer) serve(from string, c net.Conn) error {
 	if !slices.Contains(n.members(), from) {
 		return fmt.Errorf("%w: %s requested a copy of the state for a repair", ErrNotMember, from)
 	}
-	return n.snapshots.transfers.Serve(n.life.Context, from, c, n.maxHeartbeatDelay())
+	return n.snapshots.transfers.Serve(n.life.Context, from, c, n.maxHeartbeatDelay(), n.raft.AppliedIndex())
 }

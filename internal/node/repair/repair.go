@@ -181,9 +181,9 @@ func (r *Repair) fetch(ctx context.Context, source string) (state snapshot.Fetch
 	return state, nil
 }
 
-// extend returns the latest marker that is valid for a copy with the marker m. A source does not know
-// of the no-ops and barriers that follow its last applied entry, but this node's log may already have
-// been compacted up to them.
+// extend returns the latest marker that is valid for a copy with the marker m. A source that has had
+// no leader since its start does not know that the no-ops and barriers after its last applied entry
+// are committed. But this node's log may already have been compacted up to them.
 func (r *Repair) extend(m storage.Marker) storage.Marker {
 	if m.Applied != 0 && m.Applied == r.oldMarker.Applied && m.Index < r.oldMarker.Index {
 		return r.oldMarker

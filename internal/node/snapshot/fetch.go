@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff/internal/rpc/flowcontrol"
@@ -89,8 +90,11 @@ func explainEOF(err error) error {
 }
 
 // Serve sends this node's state to a peer that has called [Fetch]. delay is how long the transfer
-// may delay other connections on the same network link, see [flowcontrol.Sender].
-func (t *Transfers) Serve(ctx context.Context, peer string, conn net.Conn, delay time.Duration) error {
+// may delay other connections on the same network link, see [flowcontrol.Sender]. The log is
+// committed up to the index committed.
+func (t *Transfers) Serve(
+	ctx context.Context, peer string, conn net.Conn, delay time.Duration, committed uint64,
+) error {
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 
 	var request [1]byte
@@ -112,9 +116,26 @@ func (t *Transfers) Serve(ctx context.Context, peer string, conn net.Conn, delay
 	if err != nil {
 		return err
 	}
+	out.Marker.Position = t.skipNoOps(out.Marker.Position, committed)
+
 	_, err = out.Send(ctx, peer, flowcontrol.Sender(conn, StallTimeout, delay, nil))
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {
 		err = nil // either a [Peek], or the receiver has aborted and logs the reason
 	}
 	return errors.Join(err, out.Close())
+}
+
+// skipNoOps returns the position of the last of the committed no-ops and barriers that directly
+// follow p. A state at p is also the state there. In an idle cluster, elections write only such
+// entries, and the peer may have compacted its log up to them.
+func (t *Transfers) skipNoOps(p storage.Position, committed uint64) storage.Position {
+	for p.Index < committed {
+		var next raft.Log
+		err := t.config.Log.GetLog(p.Index+1, &next)
+		if err != nil || next.Type != raft.LogNoop && next.Type != raft.LogBarrier {
+			break
+		}
+		p = storage.Position{Index: next.Index, Term: next.Term}
+	}
+	return p
 }

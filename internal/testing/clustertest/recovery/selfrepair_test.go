@@ -263,6 +263,36 @@ func TestRepairAfterElectionsInIdleCluster(t *testing.T) {
 	})
 }
 
+// Without its own state, the node cannot know that its log was compacted only up to such entries.
+func TestRepairOfLostStateInIdleCluster(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := newCorruptibleCluster(t, 3, nil)
+		for range 8 { // more than TrailingLogs
+			leader := c.WaitLeader()
+			require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), c.Addrs[1+leader%2]))
+		}
+		time.Sleep(time.Second)
+		require.NoError(t, c.Node(0).Snapshot(t.Context()))
+
+		c.Stop(0)
+		manifests, _ := filepath.Glob(filepath.Join(c.DirOf(0), "state", "*", "MANIFEST-*"))
+		for _, manifest := range manifests {
+			require.NoError(t, os.Remove(manifest))
+		}
+		n := c.NewNode(0)
+		repaired := n.Subscribe(1, skiff.KindRepaired)
+		require.NoError(t, n.Start(c.OnDisk(0, clustertest.Context(t))))
+		c.Nodes[0] = n
+		clustertest.NextOf[skiff.Repaired](t, repaired)
+
+		c.Stop(0)
+		c.Start(0) // checks that the state and the log fit together
+		c.Put(0, "later")
+		c.WantSameState()
+	})
+}
+
 // A node whose state store does not open fetches the state from another member, even without a
 // leader. The source may be behind the node's Raft log or far ahead of it.
 func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
