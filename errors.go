@@ -233,7 +233,7 @@ var (
 	ErrInUse = errs.ErrInUse
 
 	// ErrMismatch means that a data directory does not match the address, cluster, log store or
-	// format with which it was opened.
+	// format with which it was opened, or that its relative path can mean two directories.
 	ErrMismatch = errs.ErrMismatch
 
 	// ErrRecovering means that a [Recover] or [Relocate] of the data directory was

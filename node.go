@@ -321,10 +321,6 @@ func (n *Node) disk(ctx context.Context) disk.Disk {
 // openDisk opens the data directory, and upgrades it if it has an older format. If MovedFrom is
 // set, it first binds the directory to the node's new address.
 func (n *Node) openDisk(ctx context.Context) (err error) {
-	if warning := datadir.Misplaced(n.options.Dir); warning != nil {
-		n.warn(warning, "the data directory is not where its path points")
-	}
-
 	d := n.disk(ctx)
 	if from := n.options.MovedFrom; from != "" {
 		err := d.Move(from, n.address)

@@ -116,7 +116,7 @@ func warnOfShellSyntax(name string, paths ...string) {
 		hasComment := strings.Contains(path, " #") || strings.Contains(path, "\t#")
 		if path != strings.Trim(path, "\"' \t\r\n") || strings.HasPrefix(path, "~") ||
 			strings.HasPrefix(path, "$") || hasComment {
-			absolute, _ := datadir.Abs(path) // empty after an error, which the path's user reports
+			absolute, _, _ := datadir.Meanings(path) // empty after an error, which the path's user reports
 			slog.Warn(fmt.Sprintf("%s is used literally, with its quotes, spaces, #, ~ or $, so it means %q: "+
 				"if that is wrong, move any data from there, and correct the variable", name, absolute))
 		}

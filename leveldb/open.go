@@ -85,7 +85,11 @@ func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
 		return openLocal(path, o, goleveldb.RecoverFile)
 	}
 
-	if dir := datadir.Locate(path); isDir(dir) && !isMarker(dir) {
+	dir, err := datadir.Abs(path)
+	if err != nil {
+		return nil, err
+	}
+	if isDir(dir) && !isMarker(dir) {
 		damaged, err := goleveldb.RecoverFile(dir, o)
 		if err == nil {
 			err = damaged.Close()

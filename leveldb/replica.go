@@ -77,8 +77,7 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 		if path == "" {
 			continue
 		}
-		// Keep both meanings of "..". datadir.Abs chooses by what exists, so it could place a
-		// directory and a path below it in different trees.
+		// Keep both meanings of "..". A program can open the path that filepath.Abs has returned.
 		actual, lexical, err := datadir.Meanings(path)
 		if err != nil {
 			return nil, err
@@ -144,17 +143,9 @@ func within(dir, path string) bool {
 	return err == nil && filepath.IsLocal(rest)
 }
 
-// locate returns the absolute path of a replicated database.
-func (r *replica) locate(path string) (string, error) {
-	if warning := datadir.Misplaced(path); warning != nil {
-		r.logger.Warn("the database is not where its path points", "err", warning)
-	}
-	return datadir.Abs(path)
-}
-
 // openFile opens the replicated database for a path.
 func (r *replica) openFile(path string, o *opt.Options) (*DB, error) {
-	path, err := r.locate(path)
+	path, err := datadir.Abs(path)
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +195,7 @@ func (r *replica) claim(m *member, mode openMode) error {
 
 // waitActive implements [WaitActive] for a replicated path.
 func (r *replica) waitActive(ctx context.Context, path string) error {
-	path, err := r.locate(path)
+	path, err := datadir.Abs(path)
 	if err != nil {
 		return err
 	}
@@ -270,8 +261,12 @@ func (r *replica) checkPath(path string) error {
 		return fmt.Errorf("the last part of a replicated path names its group: %w; rename it, or let it stay local",
 			err)
 	}
-	if dir, err := datadir.Abs(r.options.Dir); err != nil ||
-		r.options.Dir != "" && (within(dir, path) || within(path, dir)) {
+
+	dir, err := datadir.Abs(r.options.Dir)
+	if err != nil {
+		return err
+	}
+	if r.options.Dir != "" && (within(dir, path) || within(path, dir)) {
 		return fmt.Errorf("%s is the cluster's data directory, and neither path may be within the other", r.options.Dir)
 	}
 	return nil

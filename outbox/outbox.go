@@ -108,9 +108,6 @@ func Open(dir string, connect func(context.Context) (*skiff.DB, error), o Option
 	if err != nil {
 		return nil, fmt.Errorf("open outbox: %w", err)
 	}
-	if warning := datadir.Misplaced(dir); warning != nil && o.Logger != nil {
-		o.Logger.Warn("the outbox is not where its path points", "err", warning)
-	}
 
 	if dir != "" { // "" is the working directory, whose other files must keep their owners
 		dir = path

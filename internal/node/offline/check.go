@@ -58,7 +58,7 @@ type Problem struct {
 // from starting there until it returns. Corruption is listed in the report. An error means that the
 // directory could not be checked.
 func Check(ctx context.Context, dir string) (Report, error) {
-	c := &checker{ctx: ctx, dir: datadir.Locate(dir)}
+	c := &checker{ctx: ctx, dir: dir}
 	err := c.run()
 	if err == nil && ctx.Err() != nil {
 		err = context.Cause(ctx)

@@ -6,46 +6,30 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
 // A shell that enters app/current, a link to app/releases/1, puts the link into $PWD. To the
 // operating system and to goleveldb, "../data" then means app/releases/data. But filepath.Abs
-// shortens $PWD as text, and returns app/data. Data may have been stored there, so that
-// path wins if it exists.
+// shortens $PWD as text, and returns app/data. A directory may have been stored there.
 
 // Abs returns the absolute path of a directory with Skiff's data. It is like filepath.Abs, but a
-// leading ".." means what it means to the operating system, unless the directory is [Misplaced].
+// leading ".." means what it means to the operating system. If the place that filepath.Abs means is
+// another one, and not empty, either may have the data. The error is then [errs.ErrMismatch].
 func Abs(path string) (string, error) {
 	actual, lexical, err := Meanings(path)
-	if actual != lexical && exists(lexical) {
-		return lexical, err
+	if actual != lexical && !isAbsentOrEmpty(lexical) {
+		return "", fmt.Errorf("%w: %s means %s, but $PWD has a symbolic link, so the data may be in %s, which is not empty; "+
+			"give the absolute path of the one that has your data", errs.ErrMismatch, path, actual, lexical)
 	}
 	return actual, err
-}
-
-// Locate returns path itself, or the absolute path of its data if that is [Misplaced].
-func Locate(path string) string {
-	if actual, lexical, _ := Meanings(path); actual != lexical && exists(lexical) {
-		return lexical
-	}
-	return path
-}
-
-// Misplaced returns a warning if [Abs] chooses another directory than the operating system would.
-func Misplaced(path string) error {
-	actual, lexical, _ := Meanings(path)
-	if actual == lexical || !exists(lexical) {
-		return nil
-	}
-	return fmt.Errorf("%s means %s, but Skiff uses %s, where it was stored because $PWD has a symbolic link; "+
-		"a start without that $PWD will not find it: give the absolute path of the one that has your data", path, actual, lexical)
 }
 
 // Meanings returns the absolute path that the operating system means, and that of filepath.Abs. They
 // are equal if they name the same place.
 func Meanings(path string) (actual, lexical string, err error) {
-	lexical, err = filepath.Abs(path) //nolint:forbidigo // the old meaning
+	lexical, err = filepath.Abs(path) //nolint:forbidigo // the other meaning
 	parents := ""
 	for strings.HasPrefix(filepath.ToSlash(filepath.Clean(path))+"/", parents+"../") {
 		parents += "../"
@@ -62,7 +46,10 @@ func Meanings(path string) (actual, lexical string, err error) {
 	return actual, lexical, nil
 }
 
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
+func isAbsentOrEmpty(path string) bool {
+	if _, err := os.Stat(path); err != nil {
+		return true
+	}
+	entries, err := os.ReadDir(path)
+	return err == nil && len(entries) == 0
 }

@@ -1,40 +1,44 @@
 package datadir
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"testing"
 
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func TestAbsInLinkedWorkingDirectory(t *testing.T) {
 	actual, lexical := testmode.EnterLinkedDir(t)
-	for _, dir := range []string{lexical + "/old", lexical + "/both", actual + "/both", actual + "/right"} {
-		require.NoError(t, os.Mkdir(dir, 0o700))
-	}
-	for _, test := range []struct {
-		path, want string
-		misplaced  bool
-	}{
-		{"../new", actual + "/new", false},
-		{"./x/../../new/", actual + "/new", false},
-		{"../right", actual + "/right", false},
-		{"../old", lexical + "/old", true},
-		{"../both", lexical + "/both", true},
-		{"data", lexical + "/current/data", false},
-		{"..data", lexical + "/current/..data", false},
-		{lexical + "/old", lexical + "/old", false},
+	for _, dir := range []string{
+		lexical + "/empty", lexical + "/old/raft", lexical + "/both/raft", actual + "/both/raft", actual + "/right/raft",
 	} {
-		if got, err := Abs(test.path); got != test.want || err != nil {
-			t.Errorf("%s: got %s, %v; want %s", test.path, got, err, test.want)
+		require.NoError(t, os.MkdirAll(dir, 0o700))
+	}
+	require.NoError(t, os.WriteFile(lexical+"/marker", []byte("{}"), 0o600))
+
+	for path, want := range map[string]string{
+		"../new":         actual + "/new",
+		"./x/../../new/": actual + "/new",
+		"../right":       actual + "/right",
+		"../empty":       actual + "/empty",
+		"data":           lexical + "/current/data",
+		"..data":         lexical + "/current/..data",
+		lexical + "/old": lexical + "/old",
+	} {
+		if got, err := Abs(path); got != want || err != nil {
+			t.Errorf("%s: got %s, %v; want %s", path, got, err, want)
 		}
-		warning := Misplaced(test.path)
-		if moved := Locate(test.path) != test.path; moved != test.misplaced || (warning != nil) != test.misplaced {
-			t.Errorf("%s: got %s and the warning %v, want misplaced = %t", test.path, Locate(test.path), warning, test.misplaced)
-		} else if moved && (!strings.Contains(warning.Error(), test.want) || !strings.Contains(warning.Error(), actual)) {
-			t.Errorf("%s: got %q, want both paths", test.path, warning)
+	}
+
+	for _, name := range []string{"/old", "/both", "/marker"} {
+		_, err := Abs(".." + name)
+		if !errors.Is(err, errs.ErrMismatch) ||
+			!strings.Contains(err.Error(), actual+name) || !strings.Contains(err.Error(), lexical+name) {
+			t.Errorf("..%s: got %v, want ErrMismatch with both paths", name, err)
 		}
 	}
 }

@@ -143,7 +143,7 @@ func (d *Dir) CheckPresent() error {
 // CheckRaftPresent returns an [ErrGone] if a data directory has no raft/. Each directory has that
 // once its node has started. A failed stat proves nothing.
 func CheckRaftPresent(dir string) error {
-	path := filepath.Join(Locate(dir), raftName)
+	path := filepath.Join(dir, raftName)
 	if exists, err := isDir(path); !exists && err == nil {
 		return goneError(path)
 	}

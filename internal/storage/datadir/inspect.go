@@ -36,10 +36,13 @@ func Hold(path string) (release func() error, err error) {
 }
 
 // ReadIdentity reads skiff.json from any node's directory. The identity may be [Identity.Outdated].
-// The error is [ErrNone], a [*MismatchError] for an unknown format, a [*CorruptError] or a file
-// system error.
+// The error is [ErrNone], a [*MismatchError] for an unknown format, a [*CorruptError], an error of
+// [Abs] or a file system error.
 func ReadIdentity(path string) (Identity, error) {
-	path = Locate(path)
+	if _, err := Abs(path); err != nil {
+		return Identity{}, err
+	}
+
 	file := filepath.Join(path, identityName)
 	data, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {

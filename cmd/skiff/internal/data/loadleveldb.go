@@ -33,7 +33,7 @@ func (o *loadOptions) checkLevelDB(cmd *cobra.Command) error {
 // loadLevelDB imports a goleveldb directory. It reports the progress of an earlier, interrupted
 // import, and prints a summary at the end.
 func loadLevelDB(ctx context.Context, e *cli.Env, db *skiff.DB, o *loadOptions) error {
-	dir := cli.LocateDir(e, o.levelDB)
+	dir := o.levelDB
 	bar := cli.NewProgress(e.Stderr, -1)
 	defer bar.Done()
 

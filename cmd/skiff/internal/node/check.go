@@ -46,7 +46,7 @@ the directory, which may be the last copy, and restore a backup.`,
 		ValidArgsFunction: completeDir,
 	}
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, args []string, format string) error {
-		report, err := skiff.Check(cmd.Context(), cli.LocateDir(e, args[0]))
+		report, err := skiff.Check(cmd.Context(), args[0])
 		switch {
 		case errors.Is(err, fs.ErrNotExist), errors.Is(err, skiff.ErrMismatch):
 			return cli.Usagef("%w", err)

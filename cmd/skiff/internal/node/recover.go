@@ -46,7 +46,7 @@ before; other nodes can join it.`,
 		if !*asSingle {
 			return cli.Usagef("recover needs --as-single: it makes a cluster of one node")
 		}
-		dir := cli.LocateDir(e, args[0])
+		dir := args[0]
 		if !*yes {
 			fmt.Fprintf(e.Stderr, "This makes a new cluster with %s as its only member. It cannot be undone.\n\n%s\n\n", dir, recoverWarning)
 			if err := cli.Confirm(cmd.Context(), e); err != nil {

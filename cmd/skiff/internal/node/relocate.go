@@ -41,7 +41,7 @@ OLD and NEW. If it is interrupted, run it again before you start the node.`,
 			}
 			moves[from] = to
 		}
-		report, err := skiff.Relocate(cmd.Context(), cli.LocateDir(e, args[0]), moves)
+		report, err := skiff.Relocate(cmd.Context(), args[0], moves)
 		switch {
 		case errors.Is(err, skiff.ErrMismatch):
 			return cli.Usagef("%w", err)

@@ -47,7 +47,7 @@ To revert a mistake in a running cluster, use 'skiff undo'.`,
 			return err
 		}
 		defer func() { _ = in.Close() }() // nothing was written
-		report, err := backup.Restore(cmd.Context(), in, args[1], cli.LocateDir(e, *dir))
+		report, err := backup.Restore(cmd.Context(), in, args[1], *dir)
 		if err != nil {
 			return err
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/base/textfile"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/outbox"
 )
 
@@ -110,7 +111,9 @@ func (o *outboxDir) Open(
 	if o.dir == "" {
 		return nil, cli.Usagef("--dir is missing: it names the directory of the outbox")
 	}
-	o.dir = cli.LocateDir(o.env, o.dir)
+	if _, err := datadir.Abs(o.dir); err != nil { // before the outbox counts as missing
+		return nil, cli.Usagef("%w", err)
+	}
 	if _, err := os.Stat(filepath.Join(o.dir, "CURRENT")); !create && errors.Is(err, os.ErrNotExist) {
 		return nil, cli.Usagef("there is no outbox in %s", o.dir)
 	}
