@@ -1,6 +1,7 @@
 package table_test
 
 import (
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -77,4 +78,28 @@ func BenchmarkCount(b *testing.B) {
 			}
 		}
 	})
+}
+
+// BenchmarkMsgpackDecode decodes rows without and with a map of structs, which takes another path.
+func BenchmarkMsgpackDecode(b *testing.B) {
+	members := map[string]member{}
+	for i := range 10 {
+		members[fmt.Sprint("user", i)] = member{Admin: true, Keys: []string{"a", "b"}}
+	}
+
+	b.Run("integer", func(b *testing.B) { benchmarkDecode(b, 7) })
+	b.Run("record", func(b *testing.B) { benchmarkDecode(b, someRecord) })
+	b.Run("map of 10 structs", func(b *testing.B) { benchmarkDecode(b, team{Name: "ops", Members: members}) })
+}
+
+func benchmarkDecode[T any](b *testing.B, v T) {
+	encoded, err := table.Msgpack[T]{}.Encode(v)
+	require.NoError(b, err)
+
+	b.ReportAllocs()
+	for b.Loop() {
+		if _, err := (table.Msgpack[T]{}).Decode(encoded); err != nil {
+			b.Fatal(err)
+		}
+	}
 }

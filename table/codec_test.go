@@ -400,8 +400,16 @@ func FuzzMsgpackValue(f *testing.F) {
 	seed, err := table.Msgpack[record]{}.Encode(someRecord)
 	require.NoError(f, err)
 	f.Add(seed)
+	seed, err = table.Msgpack[team]{}.Encode(team{Subteams: []team{{Members: twoMembers}}})
+	require.NoError(f, err)
+	f.Add(seed)
+
 	f.Fuzz(func(t *testing.T, b []byte) {
-		table.Msgpack[any]{}.Decode(b) // must not panic
+		// These must not panic.
+		table.Msgpack[any]{}.Decode(b)
+		table.Msgpack[team]{}.Decode(b)
+		table.Msgpack[map[any][1]map[struct{ Key any }]*team]{}.Decode(b)
+
 		if r, err := (table.Msgpack[record]{}).Decode(b); err == nil {
 			_, err = table.Msgpack[record]{}.Encode(r)
 			require.NoError(t, err)

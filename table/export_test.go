@@ -1,5 +1,10 @@
 package table
 
+import (
+	"encoding/json"
+	"reflect"
+)
+
 // BatchRows is the number of small rows in a full batch of PutAll.
 const BatchRows = batchRows
 
@@ -8,4 +13,23 @@ func (t *Table[K, V]) Queues() int {
 	t.updates.mu.Lock()
 	defer t.updates.mu.Unlock()
 	return len(t.updates.queues)
+}
+
+// RoundTripJSON encodes and decodes an addressable value as the codec does. Its type may be made at
+// run time, which a type parameter cannot be.
+func RoundTripJSON(v reflect.Value) (reflect.Value, error) {
+	return valueCodec{format: jsonFormat, marshal: marshalJSON, unmarshal: json.Unmarshal}.encodeAndDecode(v)
+}
+
+// RoundTripMsgpack is RoundTripJSON for MessagePack.
+func RoundTripMsgpack(v reflect.Value) (reflect.Value, error) {
+	return valueCodec{format: msgpackFormat, marshal: marshalMsgpack, unmarshal: unmarshalMsgpack}.encodeAndDecode(v)
+}
+
+func (c valueCodec) encodeAndDecode(v reflect.Value) (reflect.Value, error) {
+	b, err := c.encode(v.Addr().Interface())
+	if err != nil {
+		return reflect.Value{}, err
+	}
+	return c.tryDecode(b, v.Type())
 }

@@ -31,6 +31,9 @@ import (
 //   - A number in an interface reads back as an int64, a uint64 or a float64.
 //   - A field that T does not have is ignored, so [Table.Update] erases it. Unlike in JSON, names
 //     that differ in case do not match.
+//
+// A CodecDecodeSelf method calls go-msgpack directly, which mixes up the entries of a map of
+// structs. Such a method must decode a map of pointers instead.
 type Msgpack[T any] struct{}
 
 // msgpackHandle configures the encoding, so its settings are part of the stored format. This
@@ -88,14 +91,11 @@ func unmarshalMsgpack(b []byte, pointer any) error {
 		return errors.New("msgpack: empty input")
 	}
 
-	d := codec.NewDecoderBytes(b, msgpackHandle)
-	if err := d.Decode(pointer); err != nil {
-		return err
+	rest, err := decodeMsgpack(b, pointer)
+	if err == nil && len(rest) > 0 {
+		return fmt.Errorf("msgpack: %d bytes after the value", len(rest))
 	}
-	if d.NumBytesRead() < len(b) {
-		return fmt.Errorf("msgpack: %d bytes after the value", len(b)-d.NumBytesRead())
-	}
-	return nil
+	return err
 }
 
 // checkEncodable visits the same parts of v as the encoder, and returns an error for two cases that
