@@ -59,13 +59,14 @@ func (s *spool) open() error {
 	return nil
 }
 
-// closeDB waits for a running compaction, and closes the database.
+// closeDB waits for a running compaction, and closes the database for good.
 func (s *spool) closeDB() error {
 	s.compaction.Wait()
 	_ = s.reopen() // removes events whose Put has failed
 
 	s.dbMu.Lock()
 	defer s.dbMu.Unlock()
+	s.dbClosed = true
 	if s.db == nil {
 		return nil
 	}
@@ -138,6 +139,9 @@ func (s *spool) reopen() error {
 	defer s.dbMu.Unlock()
 	if s.db != nil {
 		return nil
+	}
+	if s.dbClosed {
+		return ErrClosed
 	}
 
 	if err := s.open(); err != nil {

@@ -237,7 +237,7 @@ type Status struct {
 	Trouble error `json:"-"`
 }
 
-// Status returns the state of the outbox.
+// Status returns the state of the outbox. After Close, it returns the last counts, without Oldest.
 func (b *Outbox) Status() Status {
 	s := b.spool.status()
 	s.Trouble = b.deliveryError()
@@ -263,7 +263,8 @@ func (b *Outbox) setAttemptStart(at time.Time) {
 	b.attemptStart = at
 }
 
-// Close closes the outbox. Pending events are delivered after the next Open.
+// Close closes the outbox. Pending events are delivered after the next Open. Once Close has
+// returned, no method touches the directory. A second Close returns [ErrClosed].
 func (b *Outbox) Close() error {
 	b.cancel()
 	if !b.spool.stopAccepting() {

@@ -31,9 +31,10 @@ type spool struct {
 	wake    chan struct{} // signals runWriter after an enqueue or a stop
 	closed  chan struct{} // closed by stopAccepting
 
-	dbMu    sync.RWMutex  // write-locked to open or close db, read-locked to use it
-	db      *leveldb.DB   // nil after an error, until reopen
-	dbFiles storage.Files // the files under db
+	dbMu     sync.RWMutex  // write-locked to open or close db, read-locked to use it
+	db       *leveldb.DB   // nil after closeDB, and after an error until reopen
+	dbFiles  storage.Files // the files under db
+	dbClosed bool          // closeDB has run, so the directory may belong to a later Open
 
 	compaction sync.WaitGroup // the goroutine of compact
 
