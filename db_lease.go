@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -43,6 +44,7 @@ type Lease struct {
 	expiry      *time.Timer             // cancels ctx shortly before the lease can expire
 	stopRenewal context.CancelFunc      // stops the keep-alive goroutine
 	renewal     sync.WaitGroup
+	revoked     atomic.Bool // a Close has succeeded, so later ones need not reach the cluster
 }
 
 // NewLease grants a lease and keeps it alive until [Lease.Close]. ttl is how long the lease
@@ -235,8 +237,12 @@ func (l *Lease) ID() uint64 { return l.id }
 // an earlier revocation has begun, Close returns nil while the leader may still be deleting keys.
 //
 // If ctx is done, as is common during shutdown, Close still tries for up to two seconds. It never
-// takes longer than the TTL.
+// takes longer than the TTL. Once it has returned nil, further calls return nil at once.
 func (l *Lease) Close(ctx context.Context) error {
+	if l.revoked.Load() {
+		return nil
+	}
+
 	l.stopRenewal()
 	l.renewal.Wait()
 	l.expiry.Stop()
@@ -248,8 +254,10 @@ func (l *Lease) Close(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(leaseCloseGrace, cancel) })()
 
 	err := l.db.Leases().Revoke(closing, l.id)
-	if errors.Is(err, ErrLeaseEnded) {
-		return nil
+	if err != nil && !errors.Is(err, ErrLeaseEnded) {
+		return err
 	}
-	return err
+
+	l.revoked.Store(true)
+	return nil
 }
