@@ -1,6 +1,8 @@
 package leveldb
 
 import (
+	"sync"
+
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/opt"
@@ -62,8 +64,36 @@ type backend interface {
 // local is a goleveldb on this machine.
 type local struct{ *leveldb.DB }
 
-func (l local) snapshot() (snapshot, error)       { return l.GetSnapshot() }
 func (l local) transaction() (transaction, error) { return l.OpenTransaction() }
+
+func (l local) snapshot() (snapshot, error) {
+	s, err := l.GetSnapshot()
+	return &localSnapshot{Snapshot: s}, err
+}
+
+// localSnapshot is a goleveldb snapshot whose String is safe during and after Release. goleveldb's
+// own takes no lock, and reads a field that Release sets to nil (leveldb/db_snapshot.go).
+type localSnapshot struct {
+	*leveldb.Snapshot
+	mu       sync.Mutex
+	released bool
+}
+
+func (s *localSnapshot) Release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.released = true
+	s.Snapshot.Release()
+}
+
+func (s *localSnapshot) String() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.released {
+		return "leveldb.Snapshot{released}"
+	}
+	return s.Snapshot.String()
+}
 
 // Get returns the value of key, or [ErrNotFound]. The caller owns the value.
 func (db *DB) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
