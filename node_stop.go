@@ -189,7 +189,7 @@ func (n *Node) leaveOnStop(ctx context.Context) bool {
 // although a standby may only be slow, or a distant voter not yet connected. So this node asks again
 // while it has time, unless no member could change the answer.
 func (n *Node) requestOwnRemoval(ctx context.Context) error {
-	leave := membership.Change{Op: membership.OpLeave, Address: n.address, Stopping: true}
+	leave := membership.Change{Op: membership.OpLeave, Address: n.address, Stop: membership.StopFirstRequest}
 	deadline, _ := ctx.Deadline()
 
 	var refusal error
@@ -205,7 +205,7 @@ func (n *Node) requestOwnRemoval(ctx context.Context) error {
 		}
 
 		refusal = err
-		leave.Refused = true
+		leave.Stop = membership.StopAfterRefusal
 		if !n.admin.HasSuccessors(ctx) || n.options.ownRetries().Pause(ctx, try, nil) != nil {
 			return refusal
 		}

@@ -26,11 +26,11 @@ type Change struct {
 
 	// AwaitSync makes the leader wait until the remaining quorum is in sync, however long that takes.
 	AwaitSync bool `msgpack:",omitempty"`
-	// Stopping marks the request of a node that stops. It needs a result within seconds, and asks again
-	// after a refusal.
-	Stopping bool `msgpack:",omitempty"`
-	// Refused marks the further requests of that node.
-	Refused bool `msgpack:",omitempty"`
+	// Stop says whether the member leaves because it stops. See wireChange for its encoding.
+	Stop StopStage `msgpack:"-"`
+	// TimeLeft is how long a stopping node waits for this attempt, or 0 if that is unknown. Version
+	// 0.19.0 neither sends nor reads it.
+	TimeLeft time.Duration `msgpack:",omitempty"`
 
 	// Call is the same in all attempts, so that a late copy does not undo a later change.
 	Call dedup.ID
@@ -56,6 +56,53 @@ const (
 	OpWeaken   ChangeOp = 5 // keep a member from leading (see Weakness); sent to that member
 	OpWaitFor  ChangeOp = 6 // wait until a member is in sync; sent to any node
 )
+
+// StopStage says how far a node that stops has come with its request to leave. Such a node needs a
+// result within seconds, and asks again after a refusal.
+type StopStage uint8
+
+const (
+	NotStopping      StopStage = iota // the request does not come from a node that stops
+	StopFirstRequest                  // no leader has refused the request yet
+	StopAfterRefusal                  // the node asks again
+)
+
+// wireChange is the encoding of a Change. It has Change.Stop as the two flags of version 0.19.0.
+type wireChange struct {
+	changeFields `msgpack:",inline"`
+
+	Stopping bool `msgpack:",omitempty"`
+	Refused  bool `msgpack:",omitempty"`
+}
+
+// changeFields is a Change without its methods, which would otherwise call themselves.
+type changeFields Change
+
+// EncodeMsgpack implements msgpack.CustomEncoder.
+func (c Change) EncodeMsgpack(e *msgpack.Encoder) error {
+	return e.Encode(&wireChange{
+		changeFields: changeFields(c),
+		Stopping:     c.Stop != NotStopping,
+		Refused:      c.Stop == StopAfterRefusal,
+	})
+}
+
+// DecodeMsgpack implements msgpack.CustomDecoder.
+func (c *Change) DecodeMsgpack(d *msgpack.Decoder) error {
+	var w wireChange
+	if err := d.Decode(&w); err != nil {
+		return err
+	}
+
+	*c = Change(w.changeFields)
+	switch {
+	case w.Refused:
+		c.Stop = StopAfterRefusal
+	case w.Stopping:
+		c.Stop = StopFirstRequest
+	}
+	return nil
+}
 
 // Encode encodes the change for a request.
 func (c Change) Encode() ([]byte, error) { return msgpack.Marshal(&c) }

@@ -119,6 +119,10 @@ func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 			c.From = l.config.Raft.Leader()
 		}
 
+		if deadline, ok := ctx.Deadline(); ok && c.Stop != membership.NotStopping {
+			c.TimeLeft = time.Until(deadline)
+		}
+
 		err := l.tryChange(ctx, c)
 		if err == nil {
 			return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -18,7 +19,8 @@ import (
 // successor.go chooses them, and quorum.go decides when one may take a vote away.
 type removal struct {
 	membership.Change
-	since uint64 // the index of the first log entry after the request; see leaveRequests
+	arrived time.Time // when this leader got the request; TimeLeft counts from then
+	since   uint64    // the index of the first log entry after the request; see leaveRequests
 
 	step         removalStep // the latest step
 	submitted    bool        // step has passed its checks
@@ -40,6 +42,8 @@ type removalStep struct {
 // remove removes a member. If the member is this leader, remove transfers leadership instead, and
 // the caller retries at the new leader.
 func (l *Leader) remove(ctx context.Context, c membership.Change) error {
+	arrived := time.Now()
+
 	_, member := consensus.Find(l.Servers(), c.Address)
 	switch {
 	case !member && c.Again: // an earlier attempt has removed it; wait until that is committed
@@ -55,7 +59,11 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 	if err != nil {
 		return err
 	}
-	r := &removal{Change: c, since: l.leaveRequests.since(c, term, l.LastIndex()+1)}
+	r := &removal{
+		Change:  c,
+		arrived: arrived,
+		since:   l.leaveRequests.since(c, term, l.LastIndex()+1),
+	}
 	err = l.reconfigureInSync(ctx, c, func(servers []raft.Server) (consensus.Change, error) {
 		return l.nextStep(ctx, servers, r)
 	})
@@ -75,16 +83,20 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 }
 
 // nextStep returns the next configuration change of r. Each step is planned anew, because a member
-// may have failed meanwhile.
+// may have failed meanwhile. The exception is the promotion after a demotion: until then the quorum
+// can depend on the leaving voter, which may stop at any moment, and planning waits for members.
 //
 // Other changes come between the steps only while r waits for its quorum. Otherwise voters that leave
 // together would use up each other's promotions, and one of them might never finish.
 func (l *Leader) nextStep(ctx context.Context, servers []raft.Server, r *removal) (_ consensus.Change, err error) {
+	demoted := r.submitted && r.step.first.Kind == placement.Demote
 	if r.submitted {
 		l.finishStep(r)
 	}
 
-	if r.step, err = l.planStep(ctx, servers, r); err != nil {
+	if demoted {
+		r.step = r.promotionOf(r.step.first.By)
+	} else if r.step, err = l.planStep(ctx, servers, r); err != nil {
 		return consensus.Change{}, err
 	}
 
@@ -129,13 +141,19 @@ func (l *Leader) prepareStep(ctx context.Context, servers []raft.Server, r *remo
 	return remove, l.checkQuorumWithout(ctx, servers, r.Address, r.syncIndex())
 }
 
+// stopsWithin reports whether the voter will stop within d, whether or not it has been removed.
+func (r *removal) stopsWithin(d time.Duration) bool {
+	return r.TimeLeft != 0 && r.TimeLeft-time.Since(r.arrived) < d
+}
+
 // syncIndex returns the index of the entry that the remaining quorum must store before r.step.
 //
 // A stopping voter that has no standby to wait for needs no entry from after its request. The writes
 // depend on the remaining voters anyway once it has stopped. If it waited for one that lags, it would
 // stay a member for good. A refusal cancels that exception, because a voter has already failed to respond.
 func (r *removal) syncIndex() uint64 {
-	if r.AwaitSync || r.Refused || r.Stopping && !r.step.noStandby {
+	awaitsStandby := r.Stop == membership.StopFirstRequest && !r.step.noStandby
+	if r.AwaitSync || r.Stop == membership.StopAfterRefusal || awaitsStandby {
 		return max(r.since, r.previousStep)
 	}
 	return r.previousStep
@@ -172,7 +190,7 @@ func (q *leaveRequests) since(c membership.Change, term, nextIndex uint64) uint6
 		q.term = term
 		q.indexes = map[string]uint64{}
 	}
-	if !c.Refused || q.indexes[c.Address] == 0 {
+	if c.Stop != membership.StopAfterRefusal || q.indexes[c.Address] == 0 {
 		q.indexes[c.Address] = nextIndex
 	}
 	return q.indexes[c.Address]

@@ -88,7 +88,7 @@ func (l *Leader) reconfigureInSync(
 		switch inSync := l.awaitQuorum(ctx, lag); {
 		case ctx.Err() != nil:
 			return session.GaveUp(errs.ContextError(ctx), lag)
-		case !inSync && c.Stopping:
+		case !inSync && c.Stop != membership.NotStopping:
 			return fmt.Errorf("%w: %w", errs.ErrQuorum, lag)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -22,8 +23,15 @@ import (
 // times ReplaceAfter, and during a rollout they change more often.
 //   - No step waits for a standby for more than a moment. If none is ready, the voter is removed
 //     without a successor, provided that the remaining voters have a quorum (see quorum.go).
-//   - No standby is promoted while a voter is lost, because the quorum would then depend on the
-//     standby. The lost voter is demoted first.
+//   - A lost voter is demoted before a standby is promoted, or the quorum would depend on the
+//     standby. The promotion follows directly.
+//   - A stopping voter that runs out of time must be no worse than its crash. Between the demotion
+//     and the promotion it would be: of two voters, one would be gone. So with less than
+//     minTimeToDemote left, the lost voter keeps its vote, and the standby is only added.
+
+// minTimeToDemote is the time that a stopping voter must have left for a demotion. The quorum needs
+// that voter for a round of heartbeats and two commits, before the promotion can be appended.
+const minTimeToDemote = 2 * time.Second
 
 // planStep returns the next step of r. It asks the policy what it would do without the leaving
 // member. It fails during a leadership transfer, and if ctx is done.
@@ -88,7 +96,7 @@ func withoutSuccessor(policy placement.Policy, members []placement.Member, obsta
 // That is the latest one, because a standby that lags would slow down all further steps. But a voter
 // that was refused has no other way to leave, so it accepts a lagging successor.
 func (l *Leader) barrierIndex(r *removal) uint64 {
-	if r.Refused {
+	if r.Stop == membership.StopAfterRefusal {
 		return r.since
 	}
 	return l.config.Raft.CommitIndex()
@@ -118,7 +126,7 @@ func (l *Leader) planSuccession(
 	switch successor, notReady := l.chooseSuccessor(ctx, policy, members, r, b); {
 	case successor == "":
 		return removalStep{obstacle: describeNotReady(notReady), noStandby: len(notReady) == 0}
-	case len(lost) > 0:
+	case len(lost) > 0 && !r.stopsWithin(minTimeToDemote):
 		return removalStep{first: placement.Change{
 			Kind:    placement.Demote,
 			Address: lost[0],
@@ -126,12 +134,17 @@ func (l *Leader) planSuccession(
 			Reason:  fmt.Sprintf("it is slow or unreachable while %s leaves, and %s takes its place", r.Address, successor),
 		}}
 	default:
-		return removalStep{first: placement.Change{
-			Kind:    placement.Promote,
-			Address: successor,
-			Reason:  r.Address + " leaves",
-		}}
+		return r.promotionOf(successor)
 	}
+}
+
+// promotionOf returns the step that gives a standby the vote of the leaving voter.
+func (r *removal) promotionOf(standby string) removalStep {
+	return removalStep{first: placement.Change{
+		Kind:    placement.Promote,
+		Address: standby,
+		Reason:  r.Address + " leaves",
+	}}
 }
 
 // isDown reports whether a member has been unreachable for a whole heartbeat timeout.
@@ -174,7 +187,7 @@ func (l *Leader) chooseSuccessor(
 
 	// A lost voter may have used up the time for b. A stopping voter gives the standbys no more: it has
 	// no time to replace a slow voter by a standby that is just as slow, and it can ask again.
-	if !r.Stopping {
+	if r.Stop == membership.NotStopping {
 		b.overdue = ctx.Done()
 	}
 

@@ -523,6 +523,30 @@ var featureBugs = []bug{
 		alone: true,
 	},
 	{
+		name: "a voter is demoted just before another one stops",
+		edits: []edit{{
+			file: "internal/node/admin/successor.go",
+			old:  "!r.stopsWithin(minTimeToDemote)",
+			new:  "!r.stopsWithin(-time.Hour)",
+		}},
+		says:  `not applied|outcome unknown`,
+		of:    "internal/testing/clustertest/placement",
+		test:  "TestStopThatRunsOutOfTimeKeepsTheQuorum",
+		alone: true,
+	},
+	{
+		name: "the promotion after a demotion waits",
+		edits: []edit{{
+			file: "internal/node/admin/leave.go",
+			old:  "	if demoted {\n",
+			new:  "	if demoted && false {\n",
+		}},
+		says:  `not applied|outcome unknown`,
+		of:    "internal/testing/clustertest/placement",
+		test:  "TestStopThatIsCanceledAfterDemotionKeepsTheQuorum",
+		alone: true,
+	},
+	{
 		name: "a refused change is forgotten",
 		edits: []edit{{
 			file: "internal/node/admin/leader.go",

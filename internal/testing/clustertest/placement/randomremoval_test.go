@@ -19,7 +19,8 @@ var (
 )
 
 // A removal never stops the writes. It can always be refused, so a write must commit afterwards if the
-// three original voters have a quorum.
+// three original voters have a quorum. A Stop that runs out of time is no worse than a crash, so
+// that write needs no restart if the two other voters work.
 func TestRandomRemovals(t *testing.T) {
 	t.Parallel()
 	for n := range *removalSeeds {
@@ -51,6 +52,7 @@ type removalScenario struct {
 	leaderLeaves bool
 	byStop       bool // by LeaveOnStop instead of Leave
 	load         bool
+	stopTimeout  time.Duration // of the context of Stop
 	delay        time.Duration // of each network link
 	faultAge     time.Duration // from the start of the faults to the removal
 	stall, sync  time.Duration // of the members that are slow once, and slow
@@ -79,6 +81,8 @@ func newRemovalScenario(seed uint64) removalScenario {
 	for range r.IntN(3) {
 		s.standbys = append(s.standbys, oneOf(r, fine, slowOnce, slow, hung, hungAtPromotion, dead))
 	}
+
+	s.stopTimeout = time.Duration(r.Int64N(int64(voterStopTimeout))).Round(250 * ms) // sometimes 0
 	return s
 }
 
@@ -90,6 +94,9 @@ func (s removalScenario) mayMissHungVoter() bool {
 	hasVerdict := s.load && s.faultAge >= 15*time.Second
 	return s.byStop && len(s.standbys) == 0 && slices.Contains(s.voters, hung) && !hasVerdict
 }
+
+// survivesCrash reports whether the cluster would keep its quorum if the leaving voter crashed.
+func (s removalScenario) survivesCrash() bool { return s.voters[0].works() && s.voters[1].works() }
 
 func (s removalScenario) run(t *testing.T, c withStandbys) {
 	leaving, others := c.x, []int{c.leader, c.y}
@@ -114,7 +121,7 @@ func (s removalScenario) run(t *testing.T, c withStandbys) {
 
 	result := make(chan error, 1)
 	go func() { result <- s.remove(c, leaving) }()
-	hangAtPromotion(c, conditions, func() bool { return len(result) > 0 })
+	successorHangs := hangAtPromotion(c, conditions, func() bool { return len(result) > 0 })
 	err := <-result
 
 	time.Sleep(10 * time.Second) // for a slow witness to store the removal
@@ -122,15 +129,25 @@ func (s removalScenario) run(t *testing.T, c withStandbys) {
 		return m.Address == c.Address(leaving)
 	})
 	t.Logf("the result is %v, and the voter is still a member: %t", err, stays)
-	if stays && s.voters[0] == fine && s.voters[1] == fine {
+	hadTime := !s.byStop || s.stopTimeout >= 10*time.Second
+	if stays && hadTime && s.voters[0] == fine && s.voters[1] == fine {
 		t.Error("the voter is still a member, although both other voters are fine")
+	}
+
+	// The other limit in docs/scaling.md: the time ends before a successor that hangs is replaced.
+	leftHungSuccessor := s.byStop && stays && successorHangs
+	if s.byStop && s.survivesCrash() && !leftHungSuccessor {
+		if err := commitWrite(c, witness); err != nil {
+			t.Errorf("no write commits before a restart, although one would after a crash: %v", err)
+		}
 	}
 
 	if stays && s.byStop {
 		c.Stop(leaving)
 		c.Restart(leaving)
 	}
-	if err := commitWrite(c, witness); err != nil && s.mayMissHungVoter() {
+	mayFail := s.mayMissHungVoter() || leftHungSuccessor && !s.survivesCrash()
+	if err := commitWrite(c, witness); err != nil && mayFail {
 		t.Logf("no write commits, as the manual warns: %v", err)
 	} else if err != nil {
 		t.Errorf("no write commits: %v", err)
@@ -150,19 +167,21 @@ func (s removalScenario) inject(c withStandbys, i int, condition condition) {
 	}
 }
 
-// remove gives Leave and Stop the time that Node.Run gives to a voter.
+// remove gives Leave the time that Node.Run gives to a stopping voter.
 func (s removalScenario) remove(c withStandbys, i int) error {
+	if s.byStop {
+		return c.stopWithin(i, s.stopTimeout)
+	}
+
 	ctx, cancel := context.WithTimeout(c.t.Context(), voterStopTimeout)
 	defer cancel()
-	if s.byStop {
-		return c.Node(i).Stop(ctx)
-	}
 	return c.Node(i).Leave(ctx, c.Address(i))
 }
 
 // hangAtPromotion makes the disk of a member that is hungAtPromotion hang before it receives its
 // promotion, which takes at least 2 ms. It returns when done is true, or when no such member is left.
-func hangAtPromotion(c withStandbys, conditions map[int]condition, done func() bool) {
+// It reports whether one was promoted.
+func hangAtPromotion(c withStandbys, conditions map[int]condition, done func() bool) (anyHangs bool) {
 	waiting := slices.DeleteFunc(c.Members(), func(i int) bool { return conditions[i] != hungAtPromotion })
 	for ; len(waiting) > 0 && !done(); time.Sleep(time.Millisecond) {
 		if c.leader = c.Leader(); c.leader < 0 {
@@ -174,10 +193,12 @@ func hangAtPromotion(c withStandbys, conditions map[int]condition, done func() b
 			promoted := slices.Contains(votes, i)
 			if promoted {
 				c.SlowDisk(i, time.Hour)
+				anyHangs = true
 			}
 			return promoted
 		})
 	}
+	return anyHangs
 }
 
 // commitWrite tries to write at node i, for long enough that a hung leader is replaced.

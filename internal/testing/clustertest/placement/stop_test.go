@@ -45,6 +45,13 @@ func (c withStandbys) stopTogether(nodes ...int) time.Duration {
 	return time.Since(began)
 }
 
+// stopWithin stops a node with a timeout.
+func (c withStandbys) stopWithin(i int, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
+	defer cancel()
+	return c.Node(i).Stop(ctx)
+}
+
 // stall makes the next sync of a node's log take d.
 func (c withStandbys) stall(i int, d time.Duration) {
 	c.SlowDisk(i, d)
@@ -218,5 +225,40 @@ func TestStoppingVoterWaitsForStandbyBesideHungVoter(t *testing.T) {
 		require.NoError(t, c.Node(c.x).Stop(ctx))
 
 		c.wantVoters(c.leader, firstStandby)
+	}, leavingOnStop)
+}
+
+// One sync of another voter is slow, so the leader may demote that voter. Whenever the time of Stop
+// ends, the cluster must keep its quorum, as it would after a crash.
+func TestStopThatRunsOutOfTimeKeepsTheQuorum(t *testing.T) {
+	for timeout := time.Second; timeout <= 4*time.Second; timeout += 100 * time.Millisecond {
+		t.Run(timeout.String(), func(t *testing.T) {
+			testLeave(t, 1, func(t *testing.T, c withStandbys) {
+				c.SetLinks(skifftest.Link{Delay: 50 * time.Millisecond})
+				c.stall(c.y, 6*time.Second)
+
+				t.Logf("Stop returns %v", c.stopWithin(c.x, timeout))
+
+				c.wantQuorumAt(c.leader)
+			}, leavingOnStop)
+		})
+	}
+}
+
+// A canceled Stop gives no notice, so only the speed of the promotion keeps the quorum.
+func TestStopThatIsCanceledAfterDemotionKeepsTheQuorum(t *testing.T) {
+	testLeave(t, 1, func(t *testing.T, c withStandbys) {
+		c.SetLinks(skifftest.Link{Delay: 50 * time.Millisecond})
+		c.stall(c.y, 6*time.Second)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+
+		stopped := make(chan error, 1)
+		go func() { stopped <- c.Node(c.x).Stop(ctx) }()
+		c.wantPlaced("demote", c.y)
+		cancel()
+		t.Logf("Stop returns %v", <-stopped)
+
+		c.wantQuorumAt(c.leader)
 	}, leavingOnStop)
 }
