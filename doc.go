@@ -9,7 +9,7 @@
 //		Logger: slog.Default(),
 //	})
 //	err = node.Start(ctx) // loads the data and starts listening
-//	defer node.Stop(context.Background()) // not ctx: once that is done, Stop is like a crash
+//	defer node.Stop(context.Background()) // not ctx: once that is done, Stop skips the handover
 //	err = node.WaitReady(ctx) // the cluster has quorum
 //	db := node.DB()
 //	err = db.Put([]byte("k"), []byte("v"), nil)

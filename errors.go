@@ -147,6 +147,12 @@ var (
 	// the [Transport] hangs. The shutdown continues in the background.
 	ErrStopping = errs.ErrStopping
 
+	// ErrStillVoter means that [Node.Stop] has stopped a voter that could not leave the cluster,
+	// despite [Options.LeaveOnStop]. It wraps the cause. The cluster counts the node as a voter
+	// that is down, unless a request that timed out still takes effect. Restart the node, or remove
+	// it with [Node.Leave], before you stop another voter.
+	ErrStillVoter = errs.ErrStillVoter
+
 	// ErrFailed means that the node has stopped itself to protect its data: a disk write failed, or
 	// the log has an entry that this version cannot decode. It wraps the cause, so errors.Is finds
 	// errors such as syscall.ENOSPC.

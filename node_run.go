@@ -52,7 +52,8 @@ const runRepairGrace = time.Minute
 // The result is an error if Start, fn or Stop fails, or the node does ([Node.Err]). It is an
 // [ErrCorrupt] if the node needs a restart for its repair. fn may return the error or the cause of
 // its canceled context, also wrapped or joined with other errors; Run only logs that. Otherwise the
-// result is nil: ctx is done, Stop was called, or fn has returned nil on its own.
+// result is nil: ctx is done, Stop was called, or fn has returned nil on its own. [ErrStillVoter] is
+// only logged.
 //
 // After a removal from the cluster, the result is usually nil, whatever fn returns. Node.Err has
 // the reason, [ErrNodeRemoved] or [ErrNodeReplaced]. A removed node that cannot join again also
@@ -219,7 +220,11 @@ func (r *runner) stop(ctx context.Context, result error) error {
 	timeout := lifecycle.StopTimeout(r.node.options.LeaveOnStop, r.node.options.Nonvoter)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout) // no grace: the supervisor gives none
 	defer cancel()
-	result = errors.Join(result, r.node.Stop(ctx))
+
+	// The node has logged ErrStillVoter. Returning it would ask for a restart.
+	if err := r.node.Stop(ctx); !errors.Is(err, ErrStillVoter) {
+		result = errors.Join(result, err)
+	}
 
 	if r.staysRemoved { // with Join, a restart would undo the removal
 		r.warn("not restarting a node that was removed", result)

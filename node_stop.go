@@ -15,15 +15,18 @@ import (
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/node/lifecycle"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 )
 
 // Stop shuts the node down gracefully. As long as ctx allows, a leader transfers its leadership,
 // the state is synced to speed up the next start, and in-flight operations can finish. If ctx is
-// already done, Stop skips these steps and [Options.LeaveOnStop], like a crash. So do not pass the
-// context whose cancellation has begun the shutdown. Afterwards the node's handles return
-// [ErrNotRunning]. Unlike after [Node.Leave], the node stays a member, and a new Node can be
-// started with its data directory. Stop may be called more than once; each call returns when the
-// node has stopped.
+// already done, Stop skips these steps. Afterwards the node's handles return [ErrNotRunning].
+// Unlike after [Node.Leave], the node stays a member, and a new Node can be started with its data
+// directory. Stop may be called more than once; each call returns when the node has stopped.
+//
+// With [Options.LeaveOnStop], the node first leaves the cluster. If ctx is already done, it tries
+// for three seconds. A voter that cannot leave stops too, and Stop returns [ErrStillVoter]. That
+// does not apply to the last voter, or to a node that has already failed.
 //
 // Before those steps, Stop lets clients ([Dial]) finish their iterators, snapshots and transactions,
 // until each is three seconds old. Clients open new ones at other nodes meanwhile, if they can. Stop
@@ -36,6 +39,11 @@ import (
 // that. It is also safe to exit the process.
 func (n *Node) Stop(ctx context.Context) error {
 	minDeadline := time.Now().Add(minStopWait)
+	mode := n.leaveModeFor(ctx)
+	if mode == leaveLate {
+		minDeadline = minDeadline.Add(lateLeaveTimeout)
+	}
+
 	switch n.life.BeginStop() { // returns the phase before the call
 	case lifecycle.Created: // never started, so there is nothing to close
 		n.life.End(ErrNotRunning)
@@ -44,7 +52,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	case lifecycle.Starting:
 		return n.wrap("stop", nil, errors.New("Start has not returned; cancel its context"))
 	case lifecycle.Running:
-		go n.stop(ctx)
+		go n.stop(ctx, mode)
 	}
 
 	result, closed := n.life.AwaitClose(ctx, minDeadline)
@@ -58,10 +66,32 @@ func (n *Node) Stop(ctx context.Context) error {
 // is done.
 const minStopWait = 5 * time.Second
 
+// A leaveMode says whether Stop leaves the cluster, and how much time it has for that.
+type leaveMode int
+
+const (
+	stayMember  leaveMode = iota
+	leaveInTime           // within the context of Stop
+	leaveLate             // within lateLeaveTimeout, because that context is already done
+)
+
+// lateLeaveTimeout is the time to leave if the context of Stop is already done, as after a signal.
+// It is enough for a healthy cluster, and short beside the 10 s after which Docker kills a process.
+const lateLeaveTimeout = 3 * time.Second
+
+func (n *Node) leaveModeFor(ctx context.Context) leaveMode {
+	switch {
+	case !n.options.LeaveOnStop, errors.Is(context.Cause(ctx), testhook.ErrCrash):
+		return stayMember
+	case ctx.Err() != nil:
+		return leaveLate
+	}
+	return leaveInTime
+}
+
 // stop performs the shutdown for Stop. It returns only when everything is closed, regardless of
 // ctx.
-func (n *Node) stop(ctx context.Context) {
-	n.warnOfSkippedLeave(ctx)
+func (n *Node) stop(ctx context.Context, mode leaveMode) {
 	n.diskSpace.stopTrimming()
 
 	if deadline, ok := ctx.Deadline(); ok {
@@ -71,49 +101,43 @@ func (n *Node) stop(ctx context.Context) {
 		defer cancel()
 	}
 
-	n.prepareToStop(ctx)
+	stillVoter := n.prepareToStop(ctx, mode)
 	n.life.Change(lifecycle.HandingOver, lifecycle.Stopping)
 	n.life.Drain(ctx, n.options.RPCTimeout) // lets operations in flight finish
 
 	err := n.wrapIfError(ctx, "stop", n.close())
 	n.logger.Info("stopped")
 	n.logHandler.Flush(time.Second)
-	n.life.Close(err)
-}
 
-// warnOfSkippedLeave warns if a member with LeaveOnStop is stopped with a context that is done, as by
-// "defer node.Stop(ctx)". Its vote then stays in the cluster.
-func (n *Node) warnOfSkippedLeave(ctx context.Context) {
-	if n.options.LeaveOnStop && ctx.Err() != nil && n.Err() == nil && n.member.Admitted() {
-		n.warn(errors.New("the context of Stop is already done; pass a new one"),
-			"stopping without leaving the cluster")
-	}
+	// Callers ignore ErrStillVoter, so it must not hide another error. It is also in a Warning.
+	n.life.Close(cmp.Or(err, stillVoter))
 }
 
 // prepareToStop performs the shutdown steps that need a running node: leaving the cluster, or else
-// transferring leadership, saving membership progress and taking a snapshot.
-func (n *Node) prepareToStop(ctx context.Context) {
+// transferring leadership, saving membership progress and taking a snapshot. It returns
+// ErrStillVoter or nil.
+func (n *Node) prepareToStop(ctx context.Context, mode leaveMode) (stillVoter error) {
 	ctx, done, err := n.life.Enter(ctx)
 	if err != nil {
-		return // the node has already failed
+		return nil //nolint:nilerr // the node has already failed, which Err reports
 	}
 	defer done()
 
-	leaves := n.options.LeaveOnStop && ctx.Err() == nil // if ctx ends later, leaveOnStop warns
 	// This comes first, because a node that has left serves nothing.
 	n.drainClientViews(ctx)
-	if leaves && n.member.Admitted() {
-		if n.damage.emittedRepairable.Load() { // the node is probably restarting for a repair
-			n.warn(errors.New("only a member can repair its state"), "stopping without leaving the cluster")
-		} else if left := n.leaveOnStop(ctx); left {
-			return
+	if mode != stayMember && n.member.Admitted() {
+		err := n.leaveOnStop(ctx, mode)
+		if err == nil {
+			return nil
 		}
+		stillVoter = n.reportFailedLeave(err)
 	}
 
 	n.warnOfDeadVote()
 	n.admin.TransferIfLeader(ctx)
 	n.saveMembershipState(ctx)
 	n.snapshotBeforeStop(ctx)
+	return stillVoter
 }
 
 // viewGrace is the age up to which a client's view delays Stop. An older view is probably a long
@@ -163,24 +187,44 @@ func (n *Node) saveMembershipState(ctx context.Context) {
 // quorum. A shorter deadline of Stop still applies.
 const minLeaveTimeout = 15 * time.Second
 
-// leaveOnStop removes the node from the cluster, and reports whether the removal was committed.
-func (n *Node) leaveOnStop(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, max(n.options.RequestTimeout, minLeaveTimeout))
+// leaveOnStop removes the node from the cluster. It returns nil if the removal was committed.
+func (n *Node) leaveOnStop(ctx context.Context, mode leaveMode) error {
+	if n.damage.emittedRepairable.Load() { // the node is probably restarting for a repair
+		return errors.New("only a member can repair its state")
+	}
+
+	timeout := max(n.options.RequestTimeout, minLeaveTimeout)
+	if mode == leaveLate {
+		var release context.CancelFunc
+		ctx, release = n.life.UntilStopped(context.WithoutCancel(ctx))
+		defer release()
+		timeout = lateLeaveTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	err := n.member.LeaveOnStop(ctx, n.requestOwnRemoval, ErrQuorum) // ErrQuorum means that the removal was refused
-	switch {
-	case err == nil:
-	case !slices.Equal(consensus.Addresses(consensus.Voters(n.servers())), []string{n.address}):
-		n.warn(err, "stopping without leaving the cluster")
+	return n.member.LeaveOnStop(ctx, n.requestOwnRemoval, ErrQuorum) // ErrQuorum means that the removal was refused
+}
+
+// reportFailedLeave warns that the node stops as a member. It returns ErrStillVoter if the node has
+// a vote, unless it is the last voter, which can never leave.
+func (n *Node) reportFailedLeave(cause error) (stillVoter error) {
+	const message = "stopping without leaving the cluster"
+
+	switch voters := consensus.Addresses(consensus.Voters(n.servers())); {
+	case !slices.Contains(voters, n.address):
+		n.warn(cause, message)
+	case len(voters) > 1:
+		n.warn(cause, message)
+		return n.wrap("stop", ErrStillVoter, cause)
 	case n.options.InMemory:
 		n.warn(fmt.Errorf("%w; this is the last voter, and it has no directory, so the cluster cannot restart: "+
-			"stop all other nodes, and bootstrap a new cluster", err), "stopping without leaving the cluster")
+			"stop all other nodes, and bootstrap a new cluster", cause), message)
 	default:
 		n.warn(fmt.Errorf("%w; this is the last voter, so the cluster can restart only from %s: keep that directory",
-			err, n.options.Dir), "stopping without leaving the cluster")
+			cause, n.options.Dir), message)
 	}
-	return err == nil
+	return nil
 }
 
 // requestOwnRemoval asks the leader to remove this node. ctx must have a deadline.

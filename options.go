@@ -118,7 +118,8 @@ type Options struct {
 
 	// LeaveOnStop makes Stop remove the node from the cluster first. If the removal is refused (see
 	// [Node.Leave]), fails, or takes longer than Stop's context allows, the node stays a member and
-	// emits a [Warning]. After a restart, the node asks the members in Join or Peers to add it again.
+	// emits a [Warning]; see also [ErrStillVoter]. After a restart, a node that has left asks the
+	// members in Join or Peers to add it again.
 	// A node that has emitted [Repairable] does not leave while the damage lasts, so that the restart
 	// can repair it. Under a [Placement] policy, set it on every node that an orchestrator may stop
 	// for good, because only a voter that leaves passes on its vote.

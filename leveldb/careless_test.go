@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/faults"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
@@ -92,7 +93,7 @@ func (c *carelessProgram) run(ctx context.Context, i int) {
 
 	exit()
 	c.network.Down(r.address)
-	_ = m.node.Stop(process)
+	_ = m.node.Stop(testhook.Crash())
 	serving.Wait()
 	_ = m.node.Stop(context.Background()) // a process cannot exit while its disk hangs
 	if !closed {

@@ -1,7 +1,6 @@
 package leveldb
 
 import (
-	"context"
 	"errors"
 	"math/rand/v2"
 	"strconv"
@@ -12,6 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/faults"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
@@ -245,9 +245,7 @@ func (c *counting) kill(p *process) {
 	c.network.Down(p.address)
 	close(p.killed)
 
-	now, cancel := context.WithCancel(c.t.Context())
-	cancel()
-	_ = p.db.backend.(*activeMember).node.Stop(now) // cancels its calls
+	_ = p.db.backend.(*activeMember).node.Stop(testhook.Crash()) // cancels its calls
 }
 
 // end closes the database on one machine after the other, and checks the counter.

@@ -205,5 +205,9 @@ func (m *member) stopNode() error {
 	if !errors.Is(err, skiff.ErrStopping) { // otherwise a task may be blocked on that disk
 		m.tasks.Wait()
 	}
+
+	if errors.Is(err, skiff.ErrStillVoter) { // the node has logged it, and a repair must still restart it
+		return nil
+	}
 	return err
 }

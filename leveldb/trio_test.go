@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
@@ -118,9 +119,7 @@ func (c *trio) launch(i int) {
 func (c *trio) kill(i int) {
 	c.network.Down(c.replicas[i].address)
 	if node := c.nodes[i].Swap(nil); node != nil {
-		now, cancel := context.WithCancel(context.Background())
-		cancel()
-		_ = node.Stop(now)
+		_ = node.Stop(testhook.Crash())
 	}
 	c.running[i].Wait()
 }

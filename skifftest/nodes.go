@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/clock"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 )
 
@@ -95,7 +96,7 @@ func (c *Cluster) mustMember(i int) *member {
 // nothing to a node that is down.
 //
 // With [skiff.Options.LeaveOnStop], the node leaves the cluster, but stays in [Cluster.Members]. It
-// joins again after [Cluster.Restart].
+// joins again after [Cluster.Restart]. [skiff.ErrStillVoter] is only logged.
 func (c *Cluster) Stop(i int) {
 	c.t.Helper()
 	m := c.mustMember(i)
@@ -108,8 +109,10 @@ func (c *Cluster) Stop(i int) {
 
 	ctx, cancel := operationContext()
 	defer cancel()
-	// Any other Err means that the node had already failed.
-	if err := running.node.Stop(ctx); err != nil && running.node.Err() == skiff.ErrNotRunning {
+	switch err := running.node.Stop(ctx); {
+	case errors.Is(err, skiff.ErrStillVoter):
+		c.t.Logf("stop node %d: %v", i, err)
+	case err != nil && running.node.Err() == skiff.ErrNotRunning: // otherwise the node had already failed
 		c.t.Fatalf("stop node %d: %v", i, err)
 	}
 }
@@ -137,8 +140,6 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 	m.t.Helper()
 	machineCrashes := len(clusters) == len(m.clusters)
 	network := m.sharedNetworks[i]
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel() // with a canceled context, Stop skips the graceful steps
 
 	// Crash all disks and the network before any node stops, so that no node can still write or
 	// send.
@@ -152,8 +153,8 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 			member.disk.Crash()
 			member.killedWithMachine = machineCrashes // if set, restartKilled restarts it with the machine
 			stops = append(stops, func() {
-				member.disk.Thaw()         // a paused node could not stop
-				_ = running.node.Stop(ctx) // expected to fail after the disk crash, with varying errors
+				member.disk.Thaw()                      // a paused node could not stop
+				_ = running.node.Stop(testhook.Crash()) // expected to fail after the disk crash, with varying errors
 			})
 		}
 	}

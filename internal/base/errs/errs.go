@@ -64,6 +64,7 @@ var (
 	ErrNodeReplaced  = errors.New("replaced by another process at the same address")
 	ErrRolledBack    = errors.New("this node's data directory is an older copy")
 	ErrQuorum        = errors.New("would lose the quorum")
+	ErrStillVoter    = errors.New("stopped, but still a voter")
 )
 
 // Errors of a data directory.

@@ -1,8 +1,10 @@
-// Package testhook gives tests access to the internal components of a node.
+// Package testhook gives tests access to the internal components of a node, and lets tests and the
+// demo simulate its crash.
 package testhook
 
 import (
 	"context"
+	"errors"
 
 	"github.com/skiffdb/skiff/internal/base/clock"
 	"github.com/skiffdb/skiff/internal/consensus"
@@ -53,4 +55,15 @@ func With(ctx context.Context, t *Test) context.Context {
 func From(ctx context.Context) *Test {
 	t, _ := ctx.Value(contextKey{}).(*Test)
 	return t
+}
+
+// ErrCrash simulates a crash, as the cause of a context that is canceled before Node.Stop. The node
+// then skips all graceful steps, and never leaves the cluster.
+var ErrCrash = errors.New("simulated crash")
+
+// Crash returns a context for Node.Stop that is canceled with [ErrCrash].
+func Crash() context.Context {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	cancel(ErrCrash)
+	return ctx
 }

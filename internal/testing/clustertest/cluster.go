@@ -2,6 +2,7 @@ package clustertest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -17,6 +18,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
@@ -227,11 +229,7 @@ func (c *Cluster) Node(i int) *skiff.Node {
 func (c *Cluster) Stop(i int) { c.StopWith(i, Context(c.T)) }
 
 // StopAbruptly stops node i without a leadership transfer. Unlike Crash, it loses no unsynced data.
-func (c *Cluster) StopAbruptly(i int) {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	c.StopWith(i, ctx)
-}
+func (c *Cluster) StopAbruptly(i int) { c.StopWith(i, testhook.Crash()) }
 
 func (c *Cluster) StopWith(i int, ctx context.Context) {
 	c.T.Helper()
@@ -243,7 +241,9 @@ func (c *Cluster) StopWith(i int, ctx context.Context) {
 	if n == nil {
 		return
 	}
-	if err := n.Stop(ctx); err != nil {
+	if err := n.Stop(ctx); errors.Is(err, skiff.ErrStillVoter) {
+		c.T.Logf("stop node %d: %v", i, err)
+	} else if err != nil {
 		c.T.Errorf("stop node %d: %v", i, err)
 	}
 }
@@ -262,10 +262,8 @@ func (c *Cluster) Crash(i int) {
 	c.Disks[i].Crash()
 	c.Forget(i)
 
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
 	// goleveldb returns some errors as text only.
-	if err := n.Stop(ctx); err != nil && !strings.Contains(err.Error(), simdisk.ErrCrashed.Error()) {
+	if err := n.Stop(testhook.Crash()); err != nil && !strings.Contains(err.Error(), simdisk.ErrCrashed.Error()) {
 		c.T.Errorf("stop node %d: %v", i, err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -160,7 +161,7 @@ func StartNode(t testing.TB, address string, o skiff.Options) *skiff.Node {
 	}
 
 	t.Cleanup(func() {
-		if err := node.Stop(CanceledContext()); err != nil {
+		if err := node.Stop(testhook.Crash()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -231,14 +232,6 @@ func Unmarshal(t *testing.T, text string, v any) {
 	if err := json.Unmarshal([]byte(text), v); err != nil {
 		t.Fatalf("%q: %v", text, err)
 	}
-}
-
-// CanceledContext returns a canceled context. Passing it to Stop stops a node immediately, without
-// a leadership transfer.
-func CanceledContext() context.Context {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	return ctx
 }
 
 // RunOn runs a command line on a simulated network. It uses the Transport, TLS and Pin of network.

@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -45,7 +46,7 @@ func TestSlowChecksum(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				n, network := clustertest.StartSingleNode(t, clustertest.WithClientHandler(t.Context(), slowly), nil)
-				stop := time.AfterFunc(test.lifetime, func() { _ = n.Stop(clitest.CanceledContext()) })
+				stop := time.AfterFunc(test.lifetime, func() { _ = n.Stop(testhook.Crash()) })
 				defer stop.Stop()
 
 				args := append([]string{"checksum", "--node", n.Address()}, test.flags...)

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cluster"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -141,7 +142,7 @@ func TestCluster(t *testing.T) {
 	})
 
 	t.Run("one node down", func(t *testing.T) {
-		require.NoError(t, nodes[0].Stop(clitest.CanceledContext()))
+		require.NoError(t, nodes[0].Stop(testhook.Crash()))
 		if got := c.OK(t, "get", "k"); got != "v" {
 			t.Errorf(`got %q, want "v"`, got)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -57,7 +58,7 @@ func TestTopContinuesAfterErrors(t *testing.T) {
 	}
 
 	go func() { _, _ = io.Copy(io.Discard, stdout) }()
-	require.NoError(t, nodes[0].Stop(clitest.CanceledContext()))
+	require.NoError(t, nodes[0].Stop(testhook.Crash()))
 	for range 2 {
 		if line := <-failed; !strings.HasPrefix(line, "skiff: list peers on ") {
 			t.Fatalf("got %q on standard error, want an error about listing the peers", line)

@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
@@ -42,7 +43,7 @@ func TestCompactWaitsOnlyForALiveNode(t *testing.T) {
 			}
 		})
 		n, network := clustertest.StartSingleNode(t, ctx, nil)
-		time.AfterFunc(lifetime, func() { _ = n.Stop(clitest.CanceledContext()) })
+		time.AfterFunc(lifetime, func() { _ = n.Stop(testhook.Crash()) })
 		begun := time.Now()
 		r := clitest.RunOn(t.Context(), skiff.DialOptions{Transport: network.Host("cli")}, nil,
 			"compact", "--timeout", timeout.String(), "--node", n.Address())

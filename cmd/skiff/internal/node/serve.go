@@ -257,7 +257,12 @@ func (s *nodeServer) runNode(ctx context.Context) (started bool, err error) {
 	jobs.Wait()
 	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lifecycle.StopTimeout(o.LeaveOnStop, o.Nonvoter))
 	defer cancel()
-	return true, errors.Join(err, node.Stop(stopCtx))
+
+	// The node has logged ErrStillVoter. As an exit status, it would cause a restart.
+	if stopErr := node.Stop(stopCtx); !errors.Is(stopErr, skiff.ErrStillVoter) {
+		err = errors.Join(err, stopErr)
+	}
+	return true, err
 }
 
 // waitReady is like Node.WaitReady, but keeps waiting after two errors: this node's data directory

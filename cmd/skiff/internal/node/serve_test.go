@@ -5,7 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
@@ -62,6 +64,23 @@ func TestServeWithoutQuorum(t *testing.T) {
 		}
 	}()
 	s.Stop()
+	if code := s.AwaitCode(t); code != 0 {
+		t.Errorf("got exit code %d, want 0", code)
+	}
+}
+
+// Any other exit code would make a supervisor restart the node.
+func TestServeExitsWithZeroIfItCannotLeave(t *testing.T) {
+	t.Parallel()
+	addresses, err := freeport.Addresses(2)
+	require.NoError(t, err)
+	other := clitest.StartNode(t, addresses[1], skiff.Options{InMemory: true, Peers: addresses})
+	s := clitest.StartServe(t, addresses[0], "--in-memory", "--peer", addresses[1], "--leave-on-stop")
+	s.AwaitReady(t, addresses[0])
+	require.NoError(t, other.Stop(testhook.Crash()))
+
+	s.Stop()
+
 	if code := s.AwaitCode(t); code != 0 {
 		t.Errorf("got exit code %d, want 0", code)
 	}

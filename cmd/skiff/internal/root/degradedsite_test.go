@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
@@ -143,7 +144,7 @@ func (s *site) start(i int) {
 		m.nodes[group], m.stops[group] = n, func() {
 			cancel()
 			jobs.Wait()
-			_ = n.Stop(ctx) // immediately, as in a crash
+			_ = n.Stop(testhook.Crash())
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 )
 
@@ -211,7 +212,7 @@ func (n *demoNode) start(ctx context.Context) error {
 func (n *demoNode) kill() error {
 	n.lifecycleMu.Lock()
 	defer n.lifecycleMu.Unlock()
-	return n.Node().Stop(canceledContext())
+	return n.Node().Stop(testhook.Crash())
 }
 
 // restart starts the node if it is down.
@@ -236,13 +237,6 @@ func (c *DemoCluster) heal(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// canceledContext returns a canceled context, which makes Node.Stop stop immediately.
-func canceledContext() context.Context {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	return ctx
 }
 
 // leader waits until any node knows a leader, and returns the leader. It asks all nodes

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -170,7 +171,7 @@ func TestHeadlineCountsOnlyVoters(t *testing.T) {
 	require.NoError(t, err)
 	replica := clitest.StartNode(t, addresses[0], skiff.Options{InMemory: true, Join: clitest.AddressesOf(nodes), Nonvoter: true})
 	require.NoError(t, replica.WaitReady(clitest.Bounded(t)))
-	require.NoError(t, nodes[1].Stop(clitest.CanceledContext()))
+	require.NoError(t, nodes[1].Stop(testhook.Crash()))
 	// Counting the voters needs a response within the timeout, which a busy machine may miss.
 	for ctx := clitest.Bounded(t); ctx.Err() == nil; {
 		r := clitest.On(nodes[0].Address()).Run(t, "get", "k", "--timeout", "1s")

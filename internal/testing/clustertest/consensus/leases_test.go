@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
@@ -159,9 +160,7 @@ func TestNewLeaderServesReadsAfterItsFirstCommit(t *testing.T) {
 		})
 
 		c.Put(0, "after")
-		crash, cancel := context.WithCancel(c.Ctx)
-		cancel()
-		require.NoError(t, old.Stop(crash))
+		require.NoError(t, old.Stop(testhook.Crash()))
 
 		// The third node votes and replies to heartbeats, but its log writes are blocked.
 		synctest.Wait()

@@ -1,7 +1,6 @@
 package consensus_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -10,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/storage/raftlog/logtest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
@@ -264,10 +264,8 @@ func TestStopWaitsForLeaderDisk(t *testing.T) {
 			LeadershipTransfer: true, // the candidate's log is empty, so it gets no vote
 		}})
 		require.NoError(t, (<-answer).Error)
-		atOnce, cancel := context.WithCancel(c.Ctx)
-		cancel()
 		stopped := make(chan error, 1)
-		go func() { stopped <- n.Stop(atOnce) }()
+		go func() { stopped <- n.Stop(testhook.Crash()) }()
 		<-put // whatever the result
 		wantPending(t, "Stop", stopped)
 		log.Release(nil)

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -154,10 +155,8 @@ func TestStopDuringLeadershipTransfer(t *testing.T) {
 		transferred := make(chan error, 1)
 		go func() { transferred <- n.TransferLeadership(context.Background(), c.Addrs[1]) }()
 		wantPending(t, "the transfer", transferred)
-		atOnce, cancel := context.WithCancel(c.Ctx)
-		cancel()
 		begun := time.Now()
-		require.NoError(t, n.Stop(atOnce))
+		require.NoError(t, n.Stop(testhook.Crash()))
 		if took := time.Since(begun); took > time.Second {
 			t.Errorf("Stop took %v, want at most 1s", took)
 		}

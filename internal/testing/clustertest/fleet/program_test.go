@@ -3,6 +3,7 @@ package fleet_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/node/lifecycle"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 )
 
@@ -93,12 +95,12 @@ func (w *world) program(p *pod, process *container) {
 	}
 	begun := time.Now()
 	cancel()
-	stopping, stop := context.WithCancel(context.Background())
-	defer stop()
+	stopping, stop := context.WithCancelCause(context.Background())
+	defer stop(nil)
 	go func() {
 		select {
 		case <-process.killed:
-			stop()
+			stop(testhook.ErrCrash)
 			_ = node.Stop(stopping)
 		case <-stopping.Done():
 		}
@@ -110,7 +112,7 @@ func (w *world) program(p *pod, process *container) {
 	err = node.Stop(stopCtx)
 	if !process.dead.Load() {
 		w.locked(func() { w.slowest.stop = max(w.slowest.stop, time.Since(begun)) })
-		if err != nil || time.Since(begun) > gracePeriod {
+		if err != nil && !errors.Is(err, skiff.ErrStillVoter) || time.Since(begun) > gracePeriod {
 			w.fail("stop", "%s after %v: %v", p.address, time.Since(begun), err)
 		}
 	}

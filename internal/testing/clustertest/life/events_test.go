@@ -1,7 +1,6 @@
 package life_test
 
 import (
-	"context"
 	"errors"
 	"path/filepath"
 	"slices"
@@ -93,10 +92,8 @@ func TestWarningWithoutVoterToTransferTo(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithManualElections(t, 3, nil)
-		atOnce, cancel := context.WithCancel(c.Ctx)
-		cancel()
 		for _, n := range c.Nodes[1:] {
-			require.NoError(t, n.Stop(atOnce))
+			require.NoError(t, n.Stop(testhook.Crash()))
 		}
 		n := c.Nodes[0]
 		s := n.Subscribe(100)

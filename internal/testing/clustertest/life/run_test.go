@@ -35,6 +35,27 @@ func TestRunStopsAfterItsFunction(t *testing.T) {
 	})
 }
 
+// An error would make the supervisor restart a program that was asked to stop.
+func TestRunOnlyLogsTheVoteThatStays(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, nil)
+		c.Stop(0)
+		c.Options.LeaveOnStop = true
+		node := c.NewNode(0)
+
+		require.NoError(t, node.Run(t.Context(), func(ctx context.Context) error {
+			require.NoError(t, node.WaitReady(ctx))
+			c.Isolate(0)
+			return nil
+		}))
+
+		if err := node.Stop(t.Context()); !errors.Is(err, skiff.ErrStillVoter) {
+			t.Errorf("Stop: got %v, want ErrStillVoter", err)
+		}
+	})
+}
+
 func TestRunResult(t *testing.T) {
 	t.Parallel()
 	errOwn := errors.New("the function's own error")

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -200,20 +199,5 @@ func TestStartCanceledAtEachStep(t *testing.T) {
 			}
 			<-n.Done()
 		}
-	})
-}
-
-func TestStopWithADoneContextWarnsOfTheSkippedLeave(t *testing.T) {
-	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.New(t, 3, func(o *skiff.Options) { o.LeaveOnStop = true })
-		events := c.Node(0).Subscribe(16, skiff.KindWarning)
-		defer events.Close()
-		c.StopAbruptly(0)
-		if warning := clustertest.NextOf[skiff.Warning](t, events); !strings.Contains(warning.Err.Error(),
-			"context of Stop is already done") {
-			t.Errorf("got %v, want a warning about the context", warning.Err)
-		}
-		c.Start(0)
 	})
 }

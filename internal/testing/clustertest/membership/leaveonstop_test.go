@@ -181,3 +181,95 @@ func TestRefusedLeaveOnStop(t *testing.T) {
 		})
 	}
 }
+
+// signaled returns a context that is done, like the one of a program that has got SIGTERM.
+func signaled(t *testing.T) context.Context {
+	ctx, signal := context.WithCancel(t.Context())
+	signal()
+	return ctx
+}
+
+func TestStopAfterSignalLeaves(t *testing.T) {
+	t.Parallel()
+	for name, leads := range map[string]bool{"leader": true, "follower": false} {
+		t.Run(name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c, leader, follower, other := startWithLeaveOnStop(t)
+				stopping, remaining := follower, leader
+				if leads {
+					stopping, remaining = leader, follower
+				}
+
+				require.NoError(t, c.Node(stopping).Stop(signaled(t)))
+
+				c.Forget(stopping)
+				c.WantMembers([]int{remaining, other}, nil)
+			})
+		})
+	}
+}
+
+func TestStopAfterSignalTriesForThreeSeconds(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 3, func(o *skiff.Options) {
+			o.LeaveOnStop = true
+			o.Timing = skiff.Timing{HeartbeatTimeout: 2 * time.Second} // the node notices nothing for 3 s
+		})
+		follower := (c.WaitLeader() + 1) % 3
+		c.Isolate(follower)
+
+		began := time.Now()
+		err := c.Node(follower).Stop(signaled(t))
+
+		if !errors.Is(err, skiff.ErrStillVoter) {
+			t.Errorf("got %v, want ErrStillVoter", err)
+		}
+		if took := time.Since(began); took < 3*time.Second || took > 4*time.Second {
+			t.Errorf("Stop took %v, want 3s", took)
+		}
+	})
+}
+
+func TestStopReportsTheVoteThatStays(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, leader, follower, down := startWithLeaveOnStop(t)
+		c.StopAbruptly(down)
+
+		err := c.Node(follower).Stop(t.Context())
+
+		if !errors.Is(err, skiff.ErrStillVoter) || !errors.Is(err, skiff.ErrQuorum) {
+			t.Errorf("got %v, want ErrStillVoter with the cause ErrQuorum", err)
+		}
+		if members := c.Node(leader).Stats().Peers; len(members) != 3 {
+			t.Errorf("the members are %v, want all three", members)
+		}
+	})
+}
+
+func TestLastVoterAndNonvoterStopWithoutError(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 1, func(o *skiff.Options) { o.LeaveOnStop = true })
+		nonvoter := c.Add(func(o *skiff.Options) { o.Join, o.Nonvoter, o.LeaveOnStop = c.Addrs[:1], true, true })
+		c.WaitReady()
+
+		require.NoError(t, c.Node(0).Stop(signaled(t)))
+		require.NoError(t, c.Node(nonvoter).Stop(signaled(t))) // it finds no leader
+	})
+}
+
+// The network stays up, so the node could leave.
+func TestSimulatedCrashDoesNotLeave(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, leader, follower, _ := startWithLeaveOnStop(t)
+
+		c.StopAbruptly(follower)
+
+		if members := c.Node(leader).Stats().Peers; len(members) != 3 {
+			t.Errorf("the members are %v, want all three", members)
+		}
+	})
+}

@@ -486,8 +486,8 @@ func TestLeaveOnStopOfIsolatedNode(t *testing.T) {
 			}
 
 			asked := time.Now()
-			if err := c.Node(i).Stop(context.Background()); err != nil {
-				t.Error(err)
+			if err := c.Node(i).Stop(context.Background()); !errors.Is(err, skiff.ErrStillVoter) {
+				t.Errorf("got %v, want ErrStillVoter", err)
 			}
 			if took := time.Since(asked); took > time.Minute {
 				t.Errorf("Stop took %v, want at most 1m", took)

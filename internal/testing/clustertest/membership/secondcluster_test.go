@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/rpctest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
@@ -57,10 +58,8 @@ func TestPowerLossAfterJoinKeepsClusterID(t *testing.T) {
 		require.NoError(t, nodes[0].ReadConsensus(ctx))
 		id := nodes[0].Cluster.Known()
 
-		atOnce, crash := context.WithCancel(ctx)
-		crash()
 		for _, n := range nodes {
-			require.NoError(t, n.Stop(atOnce))
+			require.NoError(t, n.Stop(testhook.Crash()))
 		}
 		journals, err := filepath.Glob(filepath.Join(options(0).Dir, "state", "state-*", "*.log"))
 		require.NoError(t, err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
@@ -89,9 +90,7 @@ func TestConnectionEvents(t *testing.T) {
 		told := watch(c, 0, 2)
 		connected := c.Nodes[0].Network.Connected
 		for range 2 {
-			crash, cancel := context.WithCancel(c.Ctx)
-			cancel()
-			require.NoError(t, c.Nodes[2].Stop(crash))
+			require.NoError(t, c.Nodes[2].Stop(testhook.Crash()))
 			time.Sleep(10 * time.Second)
 			if connected(c.Addrs[2]) || !connected(c.Addrs[1]) {
 				t.Error("Connected reports the wrong peers")

@@ -9,6 +9,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -72,9 +73,7 @@ func TestWarningOfNameOnLoopback(t *testing.T) {
 					require.NoError(t, err)
 					events := n.Subscribe(100, skiff.KindWarning)
 					require.NoError(t, n.Start(t.Context()))
-					ctx, cancel := context.WithCancel(t.Context())
-					cancel()
-					_ = n.Stop(ctx) // ctx is canceled: there may be no peer to take over
+					_ = n.Stop(testhook.Crash()) // there may be no peer to take over
 
 					warned := false
 					for e := range events.C {

@@ -36,7 +36,9 @@ func (c withStandbys) stopTogether(nodes ...int) time.Duration {
 	for _, i := range nodes {
 		node := c.Node(i)
 		stops.Go(func() {
-			if err := node.Stop(ctx); err != nil {
+			if err := node.Stop(ctx); errors.Is(err, skiff.ErrStillVoter) {
+				c.t.Logf("stop node %d: %v", i, err)
+			} else if err != nil {
 				c.t.Errorf("stop node %d: %v", i, err)
 			}
 		})

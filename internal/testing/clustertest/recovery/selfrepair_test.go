@@ -18,6 +18,7 @@ import (
 	"testing/synctest"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -570,9 +571,7 @@ func TestCrashAtEachStepOfARepair(t *testing.T) {
 			node := c.NewNode(0)
 			crashed = node.Start(c.OnDisk(0, t.Context())) != nil
 			disk.CrashAfter(0)
-			ended, cancel := context.WithCancel(t.Context())
-			cancel()
-			_ = node.Stop(ended)
+			_ = node.Stop(testhook.Crash())
 
 			if c.Start(0).Stats().Damage != "" {
 				t.Fatalf("after a crash at operation %d: got damage %q, want none", n, c.Node(0).Stats().Damage)
