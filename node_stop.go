@@ -200,7 +200,7 @@ func (n *Node) leaveOnStop(ctx context.Context, mode leaveMode) error {
 		defer release()
 		timeout = lateLeaveTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout) // no grace: the supervisor gives none
 	defer cancel()
 
 	return n.member.LeaveOnStop(ctx, n.requestOwnRemoval, ErrQuorum) // ErrQuorum means that the removal was refused
