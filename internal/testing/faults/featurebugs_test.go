@@ -529,9 +529,9 @@ var featureBugs = []bug{
 			old:  "!r.stopsWithin(minTimeToDemote)",
 			new:  "!r.stopsWithin(-time.Hour)",
 		}},
-		says:  `not applied|outcome unknown`,
+		says:  `want promote of node`,
 		of:    "internal/testing/clustertest/placement",
-		test:  "TestStopThatRunsOutOfTimeKeepsTheQuorum",
+		test:  "TestStopThatHasLittleTimeDemotesNobody",
 		alone: true,
 	},
 	{

@@ -247,6 +247,18 @@ func TestStopThatRunsOutOfTimeKeepsTheQuorum(t *testing.T) {
 	}
 }
 
+// Of 3 s, 2.25 s are for leaving, and the leader needs one of them to find that a voter is slow.
+func TestStopThatHasLittleTimeDemotesNobody(t *testing.T) {
+	testLeave(t, 1, func(t *testing.T, c withStandbys) {
+		c.stall(c.y, 6*time.Second)
+
+		require.NoError(t, c.stopWithin(c.x, 3*time.Second))
+
+		c.wantPlaced("promote", firstStandby)
+		c.wantVoters(c.leader, c.y, firstStandby)
+	}, leavingOnStop)
+}
+
 // A canceled Stop gives no notice, so only the speed of the promotion keeps the quorum.
 func TestStopThatIsCanceledAfterDemotionKeepsTheQuorum(t *testing.T) {
 	testLeave(t, 1, func(t *testing.T, c withStandbys) {
