@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/metadb"
 	"go.etcd.io/bbolt"
-
 )
 
 // OpenReadOnly opens the log of a stopped node without modifying anything on disk; DeleteRange has

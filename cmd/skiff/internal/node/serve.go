@@ -80,7 +80,7 @@ func NewServeCmd(e *cli.Env) *cobra.Command {
 			return nil
 		},
 	}
-	f := addServeFlags(e, cmd.Flags())
+	f := addServeFlags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return runServe(cmd.Context(), e, f, args[0]) }
 	return cmd
 }

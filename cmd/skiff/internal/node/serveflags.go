@@ -26,7 +26,7 @@ type serveFlags struct {
 	api                         *daemon.APIOptions
 }
 
-func addServeFlags(e *cli.Env, flags *pflag.FlagSet) *serveFlags {
+func addServeFlags(flags *pflag.FlagSet) *serveFlags {
 	f := &serveFlags{
 		set:      flags,
 		http:     daemon.AddHTTPFlags(flags),
