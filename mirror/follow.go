@@ -221,11 +221,13 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 	if err := m.throttle(ctx, size); err != nil {
 		return err
 	}
+
+	keys := batch.Len() // a local goleveldb adds the mirror's record to the batch
 	if err := m.save(ctx, batch, next, lowPriority); err != nil {
 		return err
 	}
 
-	m.reportCopied(batch.Len(), size)
+	m.reportCopied(keys, size)
 	return nil
 }
 
