@@ -1,9 +1,12 @@
-// Command keepdata generates the data of a released version of Skiff, for the compatibility tests
-// of all later versions. It creates two single-node clusters, one for each log store. They contain
-// every kind of data that a cluster can store, and they mirror and link each other.
+// Command keepdata writes a sample of one kind of stored data. All later versions of Skiff must
+// open it; their tests are in internal/testing/clustertest/released. TestKeep records the samples
+// of a release.
 //
-// It is built within the sources of the released version, so it may only use API that all versions
-// have.
+// Each kind has a generator in the file kind_NAME.go. The command is built within the sources of a
+// release, from main.go and the files of the wanted kinds. So a generator may use any API of the
+// releases that have its kind, but nothing from another generator's file.
+//
+// The command exits without stopping its nodes, so each sample is what a crash leaves behind.
 package main
 
 import (
@@ -17,141 +20,151 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb/opt"
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
 )
 
+// generators maps each kind of data to the function that writes its sample.
+var generators = map[string]func(context.Context, *sample) error{}
+
+// leaseTTL is the TTL of the samples' leases, locks and keys. It is longer than a generator may run,
+// so nothing expires before the sample is complete. The checks rely on its value.
+const leaseTTL = 5 * time.Minute
+
+// host is the address of all nodes. Each node has its own port.
+const host = "127.0.0.1"
+
 func main() {
-	if len(os.Args) != 3 {
-		fmt.Fprintln(os.Stderr, "usage: keepdata SKIFF DIRECTORY, where SKIFF is the command of the same state")
+	if len(os.Args) != 4 || generators[os.Args[2]] == nil {
+		fmt.Fprintln(os.Stderr, "usage: keepdata SKIFF KIND DIRECTORY, where SKIFF is the command of the same version")
 		os.Exit(2)
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-	defer cancel()
-	if err := keep(ctx, os.Args[1], os.Args[2]); err != nil {
+	s := &sample{command: os.Args[1], dir: os.Args[3], facts: map[string]any{}}
+	if err := s.write(generators[os.Args[2]]); err != nil {
 		fmt.Fprintln(os.Stderr, "keepdata:", err)
 		os.Exit(1)
 	}
 }
 
-// Facts holds the values that applications would store outside their cluster, such as cursors and
-// tokens.
-type Facts struct {
-	Time     time.Time // when the data was made
-	Clusters []*Cluster
+// sample is a directory that a generator fills.
+type sample struct {
+	command string // path of the skiff command
+	dir     string
+
+	// facts becomes facts.json. It has the values that an application would store elsewhere, such as
+	// addresses, cursors and tokens.
+	facts map[string]any
 }
 
-// Cluster holds the facts about one of the clusters.
-type Cluster struct {
-	Name    string // name of the data directory, and of the log store
-	Address string
+func (s *sample) write(generate func(context.Context, *sample) error) error {
+	// The context is never canceled, because that would let background work shut down in order.
+	ctx := context.Background()
+	time.AfterFunc(2*time.Minute, func() { panic("the generator is stuck") })
 
-	Cursor            skiff.Cursor // before the changes in [Cluster.changeOrders]
-	Applied, Rejected skiff.Token
-	AccessToken       string // of the role shop
-	Replica           string // address of the lost read replica
-
-	tls  *skiff.TLS // required for access control
-	node *skiff.Node
-}
-
-func keep(ctx context.Context, command, dir string) error {
-	run := func(args ...string) error {
-		cmd := exec.CommandContext(ctx, command, args...)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w: %s", cmd, err, out)
-		}
-		return nil
+	if err := os.MkdirAll(s.dir, 0o755); err != nil {
+		return err
+	}
+	if err := generate(ctx, s); err != nil {
+		return err
 	}
 
-	certificates, err := os.MkdirTemp("", "keepdata-")
+	s.facts["Time"] = time.Now()
+	text, err := json.MarshalIndent(s.facts, "", "\t")
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(certificates) }()
-	if err := errors.Join(
-		run("cert", "ca", "--dir", certificates),
-		run("cert", "node", host, "--dir", certificates),
-	); err != nil {
+	return os.WriteFile(s.path("facts.json"), append(text, '\n'), 0o644)
+}
+
+func (s *sample) path(name string) string { return filepath.Join(s.dir, name) }
+
+// address returns the address of the named node. The first call chooses it, and stores it as a fact.
+func (s *sample) address(name string) (string, error) {
+	if address, found := s.facts[name].(string); found {
+		return address, nil
+	}
+
+	address, err := freeAddress()
+	s.facts[name] = address
+	return address, err
+}
+
+// start starts the named node, in the directory of that name, and waits until it is ready.
+func (s *sample) start(ctx context.Context, name string, o skiff.Options) (*skiff.Node, error) {
+	address, err := s.address(name)
+	if err != nil {
+		return nil, err
+	}
+
+	o.Dir = s.path(name)
+	o.LogStore = skiff.LogStoreBolt // a preallocated WAL segment would add 30 KiB to each archive
+	return startNode(ctx, address, o)
+}
+
+// run runs the skiff command in the sample's directory.
+func (s *sample) run(ctx context.Context, args ...string) error {
+	cmd := exec.CommandContext(ctx, s.command, args...)
+	cmd.Dir = s.dir
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", cmd, err, out)
+	}
+	return nil
+}
+
+// certificates creates a CA and a node's certificate. They are beside the sample, not in it, because
+// they expire.
+func (s *sample) certificates(ctx context.Context) (*skiff.TLS, error) {
+	dir := s.dir + "-certificates"
+	tls := &skiff.TLS{
+		CAFile:   filepath.Join(dir, "ca.pem"),
+		CertFile: filepath.Join(dir, host+".pem"),
+		KeyFile:  filepath.Join(dir, host+"-key.pem"),
+	}
+	return tls, errors.Join(
+		s.run(ctx, "cert", "ca", "--dir", dir),
+		s.run(ctx, "cert", "node", host, "--dir", dir))
+}
+
+func freeAddress() (string, error) {
+	l, err := net.Listen("tcp", host+":0")
+	if err != nil {
+		return "", err
+	}
+	return l.Addr().String(), l.Close()
+}
+
+// startNode starts a node, and waits until it is ready.
+func startNode(ctx context.Context, address string, o skiff.Options) (*skiff.Node, error) {
+	node, err := skiff.New(address, o)
+	if err != nil {
+		return nil, err
+	}
+	if err := node.Start(ctx); err != nil {
+		return nil, err
+	}
+	return node, node.WaitReady(ctx)
+}
+
+// kill stops a node without a graceful shutdown.
+func kill(node *skiff.Node) error {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	if err := node.Stop(ctx); !errors.Is(err, skiff.ErrStopping) {
 		return err
 	}
-	tls := &skiff.TLS{
-		CAFile:   filepath.Join(certificates, "ca.pem"),
-		CertFile: filepath.Join(certificates, host+".pem"),
-		KeyFile:  filepath.Join(certificates, host+"-key.pem"),
-	}
+	return node.Stop(context.Background())
+}
 
-	wal, bolt := &Cluster{Name: string(skiff.LogStoreWAL), tls: tls},
-		&Cluster{Name: string(skiff.LogStoreBolt), tls: tls}
-	facts := Facts{Clusters: []*Cluster{wal, bolt}}
-	for _, c := range facts.Clusters {
-		err := c.start(ctx, skiff.Options{
-			Dir:    filepath.Join(dir, c.Name),
-			TLS:    tls,
-			Region: "eu",
-			Zone:   "a",
-			// keeps the archives small
-			Storage: skiff.Storage{LogStore: skiff.LogStore(c.Name), StateOptions: &opt.Options{WriteBuffer: 64 << 10}},
-		})
-		if err != nil {
-			return fmt.Errorf("start %s: %w", c.Name, err)
-		}
-		if err := c.fill(ctx); err != nil {
-			return fmt.Errorf("fill %s: %w", c.Name, err)
-		}
-	}
+func put(db *skiff.DB, key, value string) error { return db.Put([]byte(key), []byte(value), nil) }
 
-	if err := connect(ctx, wal, bolt); err != nil {
-		return fmt.Errorf("connect the clusters: %w", err)
-	}
-
-	for _, c := range facts.Clusters {
-		err := run("dump", filepath.Join(dir, c.Name+".jsonl.gz"), "--gzip", "--node", c.Address,
-			"--tls-ca", tls.CAFile, "--tls-cert", tls.CertFile, "--tls-key", tls.KeyFile)
-		if err := errors.Join(err, c.kill()); err != nil {
+// awaitKeys waits until n keys have been written under a prefix, including those that exist already.
+func awaitKeys(ctx context.Context, db *skiff.DB, prefix string, n int) error {
+	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)), skiff.WithState()) {
+		if n -= len(commit.Changes); err != nil || n <= 0 {
 			return err
 		}
 	}
-
-	facts.Time = time.Now()
-	text, err := json.MarshalIndent(facts, "", "\t")
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(dir, "facts.json"), append(text, '\n'), 0o644)
-}
-
-// host is the address of all nodes. Each node has its own port.
-const host = "127.0.0.1"
-
-// start starts a node at a free port, and waits until it is ready.
-func (c *Cluster) start(ctx context.Context, o skiff.Options) error {
-	l, err := net.Listen("tcp", host+":0")
-	if err != nil {
-		return err
-	}
-	c.Address = l.Addr().String()
-	if err := l.Close(); err != nil {
-		return err
-	}
-
-	if c.node, err = skiff.New(c.Address, o); err != nil {
-		return err
-	}
-	if err := c.node.Start(ctx); err != nil {
-		return err
-	}
-	return c.node.WaitReady(ctx)
-}
-
-// kill stops the node without a graceful shutdown.
-func (c *Cluster) kill() error {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	if err := c.node.Stop(ctx); !errors.Is(err, skiff.ErrStopping) {
-		return err
-	}
-	return c.node.Stop(context.Background())
+	return ctx.Err()
 }

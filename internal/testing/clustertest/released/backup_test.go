@@ -2,7 +2,6 @@ package released_test
 
 import (
 	"context"
-	"flag"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -14,45 +13,30 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
-var keepBackup = flag.String("keep-backup", "", "make a backup for all later versions, as testdata/backups/`name`.skiff")
-
-// All stored backups were made from the data of release 0.1.0.
-const (
-	backups    = "testdata/backups"
-	backedUpOf = "testdata/released/0.1.0"
-)
-
 // Each version restores the backups made by all earlier versions. Never regenerate them: if this
 // test fails, change the code.
-func TestKeptBackups(t *testing.T) {
+func TestBackupsOfReleases(t *testing.T) {
 	t.Parallel()
-	if *keepBackup != "" {
-		clustertest.Bubble(t, func(t *testing.T) { keepBackupAs(t, filepath.Join(backups, *keepBackup+".skiff")) })
-	}
-	files, err := filepath.Glob(filepath.Join(backups, "*.skiff"))
-	if err != nil || len(files) == 0 {
-		t.Fatalf("no backups: %v", err)
-	}
-	for _, file := range files {
-		t.Run(filepath.Base(file), func(t *testing.T) {
-			clustertest.Bubble(t, func(t *testing.T) { restoreKeptBackup(t, file) })
+	for _, file := range keptFiles(t, "wal.skiff") {
+		dir := filepath.Dir(file)
+		t.Run(filepath.Base(dir), func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) { restoreKeptBackup(t, file, dir) })
 		})
 	}
 }
 
-func keepBackupAs(t *testing.T, file string) {
-	c := readFacts(t, backedUpOf).Clusters[0]
-	c.open(t, backedUpOf, clustertest.NewAuthority(t), memnet.New())
-	f, err := os.OpenFile(file, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644) //nolint:gosec // a source file
-	require.NoError(t, err)
-	_, err = c.db.Cluster().Backup(t.Context(), f)
-	require.NoError(t, err)
-	require.NoError(t, f.Close())
+// Release 0.2.0, the first with backups, has made this one from the data of 0.1.0.
+func TestFirstBackup(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		restoreKeptBackup(t, "testdata/backups/0.2.0.skiff", "testdata/released/0.1.0")
+	})
 }
 
-func restoreKeptBackup(t *testing.T, file string) {
+// restoreKeptBackup restores a backup of the first cluster in the folder of a release.
+func restoreKeptBackup(t *testing.T, file, release string) {
 	authority, ctx := clustertest.NewAuthority(t), clustertest.Context(t)
-	original, c := readFacts(t, backedUpOf).Clusters[0], readFacts(t, backedUpOf).Clusters[0]
+	original, c := readFacts(t, release).Clusters[0], readFacts(t, release).Clusters[0]
 	f, err := os.Open(file)
 	require.NoError(t, err)
 	defer func() { _ = f.Close() }()
@@ -64,8 +48,8 @@ func restoreKeptBackup(t *testing.T, file string) {
 		t.Errorf("restored %+v, want the link bolt to be paused", report)
 	}
 
-	c.start(t, backedUpOf, dir, authority, memnet.New())
-	original.open(t, backedUpOf, authority, memnet.New())
+	c.start(t, release, dir, authority, memnet.New())
+	original.open(t, release, authority, memnet.New())
 	for _, check := range []func(context.Context, *keptCluster) error{keptRecords, keptRights, keptPlacement, keptOwners} {
 		if err := check(ctx, c); err != nil {
 			t.Error(err)

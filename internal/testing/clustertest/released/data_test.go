@@ -29,16 +29,12 @@ import (
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// testdata/released contains data directories written by each release, using the program in
-// test/keepdata. Each release has two single-node clusters that mirror and link each other. They
-// must keep working with this version. Never regenerate them: if this test fails, change the code.
+// Each release has written two single-node clusters that mirror and link each other: the kind
+// "clusters" of test/keepdata. They must keep working with this version. Never regenerate them: if
+// this test fails, change the code.
 func TestDataOfReleases(t *testing.T) {
 	t.Parallel()
-	states, err := filepath.Glob("testdata/released/*/facts.json")
-	if err != nil || len(states) == 0 {
-		t.Fatalf("no data: %v", err)
-	}
-	for _, facts := range states {
+	for _, facts := range keptFiles(t, "facts.json") {
 		dir := filepath.Dir(facts)
 		t.Run(filepath.Base(dir), func(t *testing.T) {
 			t.Parallel()

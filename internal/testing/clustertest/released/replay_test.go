@@ -1,7 +1,9 @@
 package released_test
 
 import (
+	"errors"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -10,39 +12,79 @@ import (
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/statemachine"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // After an upgrade, a lagging member applies entries that the others have applied with the old
 // version. So each release's log must give the state that the release itself has stored.
+//
+// oldDataArchive is not replayed. A commit shortly before 0.1.0 wrote it, which did not yet store
+// the system keys "noeffect/".
 func TestReplayOfReleases(t *testing.T) {
-	archives, err := filepath.Glob("testdata/released/0.*/*.tar.gz")
-	if err != nil || len(archives) == 0 {
-		t.Fatalf("no data: %v", err)
-	}
+	t.Parallel()
+	archives := slices.Concat(keptFiles(t, "*.tar.gz"), keptFiles(t, "samples/*.tar.gz"))
 
 	for _, archive := range archives {
-		t.Run(strings.TrimPrefix(archive, "testdata/released/"), func(t *testing.T) {
-			dir := t.TempDir()
-			extract(t, archive, dir)
-			states, _ := filepath.Glob(filepath.Join(dir, "state", "state-*")) // the pattern is valid
-			stored, err := storage.OpenReadOnly(states[0], nil)
-			require.NoError(t, err)
-			defer stored.Close()
+		// This version cannot apply entries of format 2; see TestOlderDataOfACrashedCluster.
+		if filepath.Dir(archive) == filepath.FromSlash(olderData) {
+			continue
+		}
 
-			kind := raftlog.Kind(strings.TrimSuffix(filepath.Base(archive), ".tar.gz"))
-			log, err := raftlog.OpenReadOnly(t.Context(), filepath.Join(dir, "raft"), kind, func(_ string, err error) { t.Error(err) })
-			require.NoError(t, err)
-			defer log.Close()
-
-			applied, err := stored.Applied()
-			require.NoError(t, err)
-			if got, want := checksumOf(t, replay(t, log, applied.Index)), checksumOf(t, stored); got != want {
-				t.Errorf("%d entries give the checksum %x, want %x", applied.Index, got, want)
+		t.Run(strings.TrimPrefix(archive, *releases+"/"), func(t *testing.T) {
+			t.Parallel()
+			root := t.TempDir()
+			extract(t, archive, root)
+			for _, dir := range dataDirectories(t, root) {
+				wantLogToGiveState(t, dir)
 			}
 		})
 	}
+}
+
+// wantLogToGiveState replays the log of a data directory, and compares the result with its state.
+func wantLogToGiveState(t *testing.T, dir string) {
+	stored := openState(t, dir)
+	applied, err := stored.Applied()
+	if err != nil || applied.Index == 0 {
+		t.Fatalf("%s has applied %d entries, %v, want some", dir, applied.Index, err)
+	}
+
+	replayed := replay(t, openLog(t, dir), applied.Index)
+	if got, want := checksumOf(t, replayed), checksumOf(t, stored); got != want {
+		t.Errorf("%s: %d entries give the checksum %x, want %x", dir, applied.Index, got, want)
+	}
+
+	// The checksum omits the hash of the applied entries, by which members and cursors detect a
+	// different history.
+	got, gotErr := replayed.History()
+	want, wantErr := stored.History()
+	require.NoError(t, errors.Join(gotErr, wantErr))
+	wantEqual(t, "history of "+dir, got, want)
+}
+
+func openState(t *testing.T, dir string) *storage.Store {
+	root, err := storage.NewDirRoot(filepath.Join(dir, "state"))
+	require.NoError(t, err)
+	current, err := root.Current()
+	require.NoError(t, err)
+
+	store, err := storage.OpenReadOnly(root.Path(current), nil)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, store.Close()) })
+	return store
+}
+
+func openLog(t *testing.T, dir string) *raftlog.Log {
+	identity, err := datadir.ReadIdentity(dir)
+	require.NoError(t, err)
+
+	log, err := raftlog.OpenReadOnly(t.Context(), filepath.Join(dir, "raft"), raftlog.Kind(identity.LogStore),
+		func(file string, err error) { t.Errorf("%s is damaged: %v", file, err) })
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, log.Close()) })
+	return log
 }
 
 // replay applies the entries up to last to an empty store.
@@ -56,12 +98,15 @@ func replay(t *testing.T, log *raftlog.Log, last uint64) *storage.Store {
 	for i := uint64(1); i <= last; i++ {
 		var l raft.Log
 		require.NoError(t, log.GetLog(i, &l))
+
+		// Raft passes only commands and configurations to the FSM.
 		entry := statemachine.Entry{Index: l.Index, Term: l.Term, Data: l.Data, Stamp: l.Extensions}
 		if l.Type == raft.LogConfiguration {
 			entry.Kind = statemachine.Membership
 		} else if l.Type != raft.LogCommand {
 			continue
 		}
+
 		_, err := machine.Apply([]statemachine.Entry{entry})
 		require.NoError(t, err)
 	}

@@ -8,14 +8,86 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
 )
 
-// fill writes every kind of data that a single cluster can store. The tests in
-// internal/testing/clustertest/released check each part.
+func init() { generators["clusters"] = writeClusters }
+
+// Cluster holds the facts about one of the clusters.
+type Cluster struct {
+	Name    string // name of the data directory, and of the log store
+	Address string
+
+	Cursor            skiff.Cursor // before the changes in [Cluster.changeOrders]
+	Applied, Rejected skiff.Token
+	AccessToken       string // of the role shop
+	Replica           string // address of the lost read replica
+
+	tls  *skiff.TLS // required for access control
+	node *skiff.Node
+}
+
+// writeClusters creates a single-node cluster for each log store, with a dump and a backup. The
+// clusters have the core's data, and they mirror and link each other.
+func writeClusters(ctx context.Context, s *sample) error {
+	tls, err := s.certificates(ctx)
+	if err != nil {
+		return err
+	}
+
+	wal := &Cluster{Name: string(skiff.LogStoreWAL), tls: tls}
+	bolt := &Cluster{Name: string(skiff.LogStoreBolt), tls: tls}
+	clusters := []*Cluster{wal, bolt}
+	s.facts["Clusters"] = clusters
+
+	for _, c := range clusters {
+		if err := c.start(ctx, s.path(c.Name)); err != nil {
+			return fmt.Errorf("start %s: %w", c.Name, err)
+		}
+		if err := c.fill(ctx); err != nil {
+			return fmt.Errorf("fill %s: %w", c.Name, err)
+		}
+	}
+
+	if err := connect(ctx, wal, bolt); err != nil {
+		return fmt.Errorf("connect the clusters: %w", err)
+	}
+
+	return errors.Join(
+		wal.run(ctx, s, "dump", "wal.jsonl.gz", "--gzip"),
+		bolt.run(ctx, s, "dump", "bolt.jsonl.gz", "--gzip"),
+		wal.run(ctx, s, "backup", "wal.skiff"))
+}
+
+func (c *Cluster) start(ctx context.Context, dir string) (err error) {
+	if c.Address, err = freeAddress(); err != nil {
+		return err
+	}
+
+	c.node, err = startNode(ctx, c.Address, skiff.Options{
+		Dir:    dir,
+		TLS:    c.tls,
+		Region: "eu",
+		Zone:   "a",
+		Storage: skiff.Storage{
+			LogStore:     skiff.LogStore(c.Name),
+			StateOptions: &opt.Options{WriteBuffer: 64 << 10}, // keeps the archives small
+		},
+	})
+	return err
+}
+
+// run runs the skiff command against the cluster.
+func (c *Cluster) run(ctx context.Context, s *sample, args ...string) error {
+	return s.run(ctx, append(args,
+		"--node", c.Address, "--tls-ca", c.tls.CAFile, "--tls-cert", c.tls.CertFile, "--tls-key", c.tls.KeyFile)...)
+}
+
+// fill writes the data of a single cluster. TestDataOfReleases checks each part.
 func (c *Cluster) fill(ctx context.Context) error {
 	db := c.node.DB().WithContext(ctx)
 	for _, part := range []struct {
@@ -38,14 +110,21 @@ func (c *Cluster) fill(ctx context.Context) error {
 }
 
 // admit adds a read replica and kills it, so that the saved data has a lost member.
-func (c *Cluster) admit(ctx context.Context, _ *skiff.DB) error {
-	replica := &Cluster{}
-	err := replica.start(ctx, skiff.Options{TLS: c.tls, InMemory: true, Join: []string{c.Address}, Nonvoter: true})
+func (c *Cluster) admit(ctx context.Context, _ *skiff.DB) (err error) {
+	if c.Replica, err = freeAddress(); err != nil {
+		return err
+	}
+
+	replica, err := startNode(ctx, c.Replica, skiff.Options{
+		TLS:      c.tls,
+		InMemory: true,
+		Join:     []string{c.Address},
+		Nonvoter: true,
+	})
 	if err != nil {
 		return err
 	}
-	c.Replica = replica.Address
-	return replica.kill()
+	return kill(replica)
 }
 
 // writeRecords writes enough records to create table files, with deletions, a snapshot, and a

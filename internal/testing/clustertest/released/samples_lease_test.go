@@ -1,0 +1,134 @@
+package released_test
+
+import (
+	"context"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/backup"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/lock"
+)
+
+const (
+	// leaseTTL is the TTL of the samples' leases, locks and keys, as in test/keepdata.
+	leaseTTL = 5 * time.Minute
+	// beforeExpiry is when nothing may have expired. It leaves time for the generator and the start.
+	beforeExpiry = leaseTTL - time.Minute
+	// afterExpiry is when the TTL must be over. A new leader can add a minute to a lease, and a key
+	// can outlive its TTL by a tenth.
+	afterExpiry = leaseTTL + 2*time.Minute
+)
+
+// Leases keep their keys until they expire, and can be renewed and revoked by their IDs.
+func checkLeases(t *testing.T, s *sample) {
+	db := s.start(t, "node").DB()
+	leases, renewed := db.Leases(), fact[uint64](t, s, "renewed")
+
+	require.NoError(t, leases.Revoke(t.Context(), fact[uint64](t, s, "revoked")))
+	clustertest.MustPut(t, leases.DB(renewed), "renewed/3", "v")
+
+	time.Sleep(beforeExpiry)
+	clustertest.WantPairs(t, db, nil, "expiring/1=v", "expiring/2=detached", "renewed/1=v", "renewed/2=v", "renewed/3=v")
+	status, err := leases.Renew(t.Context(), renewed)
+	require.NoError(t, err)
+	wantEqual(t, "TTL of the renewed lease", status.TTL, leaseTTL)
+
+	time.Sleep(afterExpiry - beforeExpiry)
+	clustertest.WantPairs(t, db, nil, "expiring/2=detached", "renewed/1=v", "renewed/2=v", "renewed/3=v")
+	_, err = leases.Renew(t.Context(), fact[uint64](t, s, "expiring"))
+	wantError(t, "renew the expired lease", err, skiff.ErrLeaseEnded)
+
+	time.Sleep(leaseTTL)
+	clustertest.WantPairs(t, db, nil, "expiring/2=detached")
+}
+
+// The leader completes an interrupted revocation, without waiting for the lease's TTL.
+func checkRevocation(t *testing.T, s *sample) {
+	db := s.start(t, "node").DB()
+
+	_, err := db.Leases().Renew(t.Context(), fact[uint64](t, s, "lease"))
+	wantError(t, "renew the lease", err, skiff.ErrLeaseEnded)
+
+	time.Sleep(leaseTTL / 5)
+	wantEqual(t, "number of keys", len(clustertest.KeysOf(t, db, nil)), 0)
+}
+
+// Each key expires after its own TTL, which a new write restarts.
+func checkTTLs(t *testing.T, s *sample) {
+	db := s.start(t, "node").DB()
+
+	time.Sleep(beforeExpiry)
+	clustertest.WantPairs(t, db, nil, "extended=v", "long=v", "permanent=plain", "short=v")
+	clustertest.MustPut(t, db.WithTTL(leaseTTL), "extended", "again")
+
+	time.Sleep(afterExpiry - beforeExpiry)
+	clustertest.WantPairs(t, db, nil, "extended=again", "long=v", "permanent=plain")
+
+	time.Sleep(afterExpiry)
+	clustertest.WantPairs(t, db, nil, "permanent=plain")
+}
+
+// A lock stays with its crashed holder for the TTL. It then passes to the crashed waiter, and then
+// to a new process, with a higher fencing token. A semaphore keeps its number of permits.
+func checkLocks(t *testing.T, s *sample) {
+	db := s.start(t, "node").DB()
+
+	second, err := lock.Try(t.Context(), db, "pool", lock.Options{Places: 2, Value: []byte("second")})
+	require.NoError(t, err)
+	wantEqual(t, "holders of the semaphore", holdersOf(t, db, "pool"), []string{"first", "second"})
+	_, err = lock.Try(t.Context(), db, "pool", lock.Options{Places: 3})
+	wantError(t, "take a third permit", err, lock.ErrTaken)
+	require.NoError(t, second.Close(t.Context()))
+
+	time.Sleep(beforeExpiry)
+	wantEqual(t, "holders before the expiry", holdersOf(t, db, "job"), []string{"holder"})
+	_, err = lock.Try(t.Context(), db, "job", lock.Options{})
+	wantError(t, "take the held lock", err, lock.ErrTaken)
+
+	time.Sleep(afterExpiry - beforeExpiry)
+	wantEqual(t, "holders after the expiry", holdersOf(t, db, "job"), []string{"waiter"})
+
+	ctx, cancel := context.WithTimeout(t.Context(), afterExpiry)
+	defer cancel()
+	held, err := lock.Take(ctx, db, "job", lock.Options{})
+	require.NoError(t, err)
+	if old := fact[uint64](t, s, "token"); held.Token() <= old {
+		t.Errorf("got the fencing token %d, want more than %d", held.Token(), old)
+	}
+	require.NoError(t, held.Close(ctx))
+}
+
+func holdersOf(t *testing.T, db *skiff.DB, name string) (values []string) {
+	for holders, err := range lock.Holders(t.Context(), db, name) {
+		require.NoError(t, err)
+		for _, holder := range holders {
+			values = append(values, string(holder.Value))
+		}
+		break // later lists follow changes
+	}
+	return values
+}
+
+// TTLs, leases and locks survive a restore, and still expire.
+func checkBackup(t *testing.T, s *sample) {
+	file, err := os.Open(s.path("backup.skiff"))
+	require.NoError(t, err)
+	defer func() { _ = file.Close() }()
+
+	require.NoError(t, os.RemoveAll(s.path("node")))
+	_, err = backup.Restore(t.Context(), file, fact[string](t, s, "node"), s.path("node"))
+	require.NoError(t, err)
+	db := s.start(t, "node").DB()
+
+	time.Sleep(beforeExpiry)
+	clustertest.WantPairs(t, db, nil, "leased=v", "permanent=v", "ttl=v")
+	wantEqual(t, "number of holders before the expiry", len(holdersOf(t, db, "job")), 1)
+
+	time.Sleep(afterExpiry - beforeExpiry)
+	clustertest.WantPairs(t, db, nil, "permanent=v")
+	wantEqual(t, "number of holders after the expiry", len(holdersOf(t, db, "job")), 0)
+}
