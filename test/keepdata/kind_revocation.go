@@ -20,23 +20,37 @@ func writeRevocation(ctx context.Context, s *sample) error {
 	}
 	db := node.DB()
 
-	lease, err := db.Leases().Grant(ctx, leaseTTL)
+	lease, err := db.NewLease(ctx, leaseTTL)
 	if err != nil {
 		return err
 	}
-	s.facts["lease"] = lease.ID
+	s.facts["lease"] = lease.ID()
 
 	keys := new(leveldb.Batch)
 	for i := range 1600 {
 		keys.Put(fmt.Appendf(nil, "%04d", i), nil)
 	}
-	written, err := db.Leases().DB(lease.ID).WriteIf(ctx, keys)
+	if err := lease.DB().Write(keys, nil); err != nil {
+		return err
+	}
+
+	return afterFirstChange(ctx, db, func() { _ = lease.Close(ctx) }) // the watch shows its effect
+}
+
+// afterFirstChange starts change in the background, and returns when it has changed a key.
+func afterFirstChange(ctx context.Context, db *skiff.DB, change func()) error {
+	snapshot, err := db.GetSnapshot()
+	if err != nil {
+		return err
+	}
+	defer snapshot.Release()
+	cursor, err := snapshot.Cursor(ctx)
 	if err != nil {
 		return err
 	}
 
-	go func() { _ = db.Leases().Revoke(ctx, lease.ID) }() // the watch shows its effect
-	for commit, err := range db.Watch(ctx, nil, skiff.AfterVersion(written)) {
+	go change()
+	for commit, err := range db.Watch(ctx, nil, skiff.After(cursor)) {
 		if err != nil || len(commit.Changes) > 0 {
 			return err
 		}

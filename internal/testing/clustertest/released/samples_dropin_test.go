@@ -17,7 +17,7 @@ func checkDropIn(t *testing.T, s *sample) {
 	_, err := leveldb.OpenFile(s.path("db"), nil)
 	wantError(t, "open without the cluster", err, leveldb.ErrReplicated)
 
-	s.configureDropIn(t, leveldb.ActiveAll)
+	s.configureDropIn(t, leveldb.Config{Active: leveldb.ActiveAll})
 	db, err := leveldb.OpenFile(s.path("db"), nil)
 	require.NoError(t, err)
 	clustertest.MustPut(t, db, "today", "v")
@@ -35,7 +35,11 @@ func checkDropIn(t *testing.T, s *sample) {
 // A restarted machine recognizes the lock of its crashed process, and does not wait for its TTL.
 func checkFailover(t *testing.T, s *sample) {
 	const lockTTL = 15 * time.Second
-	s.configureDropIn(t, leveldb.ActiveOne)
+	var node *skiff.Node
+	s.configureDropIn(t, leveldb.Config{
+		Active: leveldb.ActiveOne,
+		OnNode: func(_ string, started *skiff.Node) { node = started },
+	})
 
 	began := time.Now()
 	db, err := leveldb.OpenFile(s.path("db"), nil)
@@ -47,16 +51,19 @@ func checkFailover(t *testing.T, s *sample) {
 
 	clustertest.MustPut(t, db, "today", "v")
 	clustertest.WantPairs(t, db, nil, "replicated=v", "today=v")
+
+	// The new process has the lock of the same name. By now the old entry would have expired.
+	time.Sleep(afterExpiry)
+	wantEqual(t, "holders", holdersOf(t, node.DB(), "leveldb"), []string{fact[string](t, s, "machine")})
 }
 
-func (s *sample) configureDropIn(t *testing.T, active leveldb.Active) {
-	require.NoError(t, leveldb.Configure(leveldb.Config{
-		Address: fact[string](t, s, "machine"),
-		Active:  active,
-		Options: skiff.Options{
-			Dir:       s.path("cluster"),
-			Transport: s.transport(t, "machine"),
-			Logger:    clustertest.Logger(),
-		},
-	}))
+// configureDropIn configures package leveldb with c, for the sample's machine.
+func (s *sample) configureDropIn(t *testing.T, c leveldb.Config) {
+	c.Address = fact[string](t, s, "machine")
+	c.Options = skiff.Options{
+		Dir:       s.path("cluster"),
+		Transport: s.transport(t, "machine"),
+		Logger:    clustertest.Logger(),
+	}
+	require.NoError(t, leveldb.Configure(c))
 }
