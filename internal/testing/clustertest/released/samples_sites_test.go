@@ -1,8 +1,10 @@
 package released_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"testing"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -93,7 +95,7 @@ func checkCRDTs(t *testing.T, s *sample) {
 	require.NoError(t, link.Sync(ctx, a, b, link.Options{Prefix: []byte("set/"), Resolve: link.Sets}))
 
 	for _, db := range []*skiff.DB{a, b} {
-		values, err := db.GetMany(ctx, []byte("counter/visits"), []byte("set/tags"))
+		values, err := db.GetMany(ctx, []byte("counter/visits"), []byte("set/tags"), []byte("note"))
 		require.NoError(t, err)
 		sum, sumErr := link.Sum(values[0])
 		elements, elementsErr := link.Elements(values[1])
@@ -101,5 +103,9 @@ func checkCRDTs(t *testing.T, s *sample) {
 
 		wantEqual(t, "sum", sum, 1111)
 		wantEqual(t, "elements", elements, []string{"added", "kept"})
+
+		siblings := link.Values(values[2])
+		slices.SortFunc(siblings, bytes.Compare)
+		wantEqual(t, "values of the conflict", siblings, [][]byte{[]byte("first"), []byte("second")})
 	}
 }
