@@ -30,9 +30,9 @@ var (
 	onlyKinds = flag.String("kinds", "", "write only these `kinds` of data, separated by commas")
 )
 
-// TestKeep writes the samples with the current sources, and runs their checks. So a new kind of data
-// is tested before its first release. With -keep, it uses the sources of a release, and records the
-// samples if they pass.
+// TestKeep writes the samples with the current sources, and runs their checks. So a new kind of
+// data is tested before its first release. With -keep, it uses the sources of a release, and
+// records the samples if they pass.
 func TestKeep(t *testing.T) {
 	kinds := slices.Sorted(maps.Keys(generators))
 	if *onlyKinds != "" {

@@ -37,9 +37,9 @@ func writeImport(ctx context.Context, s *sample) error {
 	return nil
 }
 
-// fillSource creates the goleveldb to import. A batch has up to 256 KiB, and stores the checkpoint of
-// the batches that were complete when it was sent. At most 4 MiB are in flight, so b waits for a, and
-// c for b. The checkpoint after a is therefore committed when e fails.
+// fillSource creates the goleveldb to import. A batch has up to 256 KiB, and stores the checkpoint
+// of the batches that were complete when it was sent. At most 4 MiB are in flight, so b waits for
+// a, and c for b. The checkpoint after a is therefore committed when e fails.
 func fillSource(dir string) error {
 	source, err := leveldb.OpenFile(dir, nil)
 	if err != nil {

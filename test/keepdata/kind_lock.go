@@ -9,7 +9,8 @@ import (
 
 func init() { generators["lock"] = writeLocks }
 
-// writeLocks leaves a lock with a holder and a waiter, and a semaphore with one of two permits taken.
+// writeLocks leaves a lock with a holder and a waiter, and a semaphore with one of two permits
+// taken.
 func writeLocks(ctx context.Context, s *sample) error {
 	node, err := s.start(ctx, "node", skiff.Options{})
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 
 func init() { generators["revocation"] = writeRevocation }
 
-// writeRevocation crashes while a lease is being revoked. One write deletes at most 500 of its keys.
-// The crash races with the remaining writes, so the lease has enough keys for several.
+// writeRevocation crashes while a lease is being revoked. One write deletes at most 500 of its
+// keys. The crash races with the remaining writes, so the lease has enough keys for several.
 func writeRevocation(ctx context.Context, s *sample) error {
 	node, err := s.start(ctx, "node", skiff.Options{})
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 
 func init() { generators["storedmirror"] = writeStoredMirror }
 
-// writeStoredMirror stores a mirror in its target, runs it for a while, and then changes the source.
+// writeStoredMirror stores a mirror in its target, runs it for a while, and then changes the
+// source.
 func writeStoredMirror(ctx context.Context, s *sample) error {
 	source, err := s.start(ctx, "source", skiff.Options{})
 	if err != nil {

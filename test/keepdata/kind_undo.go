@@ -13,7 +13,8 @@ import (
 
 func init() { generators["undo"] = writeUndoPlan }
 
-// writeUndoPlan leaves a backup, and the plan of a "skiff undo" that has failed at its second batch.
+// writeUndoPlan leaves a backup, and the plan of a "skiff undo" that has failed at its second
+// batch.
 func writeUndoPlan(ctx context.Context, s *sample) error {
 	node, err := s.start(ctx, "node", skiff.Options{})
 	if err != nil {

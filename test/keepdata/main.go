@@ -28,8 +28,8 @@ import (
 // generators maps each kind of data to the function that writes its sample.
 var generators = map[string]func(context.Context, *sample) error{}
 
-// leaseTTL is the TTL of the samples' leases, locks and keys. It is longer than a generator may run,
-// so nothing expires before the sample is complete. The checks rely on its value.
+// leaseTTL is the TTL of the samples' leases, locks and keys. It is longer than a generator may
+// run, so nothing expires before the sample is complete. The checks rely on its value.
 const leaseTTL = 5 * time.Minute
 
 // host is the address of all nodes. Each node has its own port.
@@ -53,8 +53,8 @@ type sample struct {
 	command string // path of the skiff command
 	dir     string
 
-	// facts becomes facts.json. It has the values that an application would store elsewhere, such as
-	// addresses, cursors and tokens.
+	// facts becomes facts.json. It has the values that an application would store elsewhere, such
+	// as addresses, cursors and tokens.
 	facts map[string]any
 }
 
@@ -80,7 +80,8 @@ func (s *sample) write(generate func(context.Context, *sample) error) error {
 
 func (s *sample) path(name string) string { return filepath.Join(s.dir, name) }
 
-// address returns the address of the named node. The first call chooses it, and stores it as a fact.
+// address returns the address of the named node. The first call chooses it, and stores it as a
+// fact.
 func (s *sample) address(name string) (string, error) {
 	if address, found := s.facts[name].(string); found {
 		return address, nil
@@ -113,8 +114,8 @@ func (s *sample) run(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// certificates creates a CA and a node's certificate. They are beside the sample, not in it, because
-// they expire.
+// certificates creates a CA and a node's certificate. They are beside the sample, not in it,
+// because they expire.
 func (s *sample) certificates(ctx context.Context) (*skiff.TLS, error) {
 	dir := s.dir + "-certificates"
 	tls := &skiff.TLS{
@@ -159,7 +160,8 @@ func kill(node *skiff.Node) error {
 
 func put(db *skiff.DB, key, value string) error { return db.Put([]byte(key), []byte(value), nil) }
 
-// awaitKeys waits until n keys have been written under a prefix, including those that exist already.
+// awaitKeys waits until n keys have been written under a prefix, including those that exist
+// already.
 func awaitKeys(ctx context.Context, db *skiff.DB, prefix string, n int) error {
 	for commit, err := range db.Watch(ctx, util.BytesPrefix([]byte(prefix)), skiff.WithState()) {
 		if n -= len(commit.Changes); err != nil || n <= 0 {

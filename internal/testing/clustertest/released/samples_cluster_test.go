@@ -38,7 +38,8 @@ func checkCreatePermission(t *testing.T, s *sample) {
 
 // Two groups share a port again, and a client reaches each one's own data.
 func checkGroups(t *testing.T, s *sample) {
-	network, err := skiff.NewNetwork(fact[string](t, s, "machine"), skiff.NetworkOptions{Transport: s.transport(t, "machine")})
+	o := skiff.NetworkOptions{Transport: s.transport(t, "machine")}
+	network, err := skiff.NewNetwork(fact[string](t, s, "machine"), o)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, network.Close()) })
 

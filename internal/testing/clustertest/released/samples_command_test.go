@@ -79,7 +79,8 @@ func checkImport(t *testing.T, s *sample) {
 	wantEqual(t, "number of keys", len(clustertest.KeysOf(t, db, nil)), 5)
 }
 
-// "skiff undo" completes an interrupted plan. It can also make a new plan from the old backup and log.
+// "skiff undo" completes an interrupted plan. It can also make a new plan from the old backup and
+// log.
 func checkUndoPlan(t *testing.T, s *sample) {
 	node := s.serve(t)
 	db, mistake := node.DB(), fmt.Sprint(fact[uint64](t, s, "mistake"))
@@ -124,8 +125,8 @@ func (s *sample) run(t *testing.T, node *skiff.Node, args ...string) string {
 	return string(out)
 }
 
-// commandBuilder returns a function that builds the skiff command at its first call, and returns its
-// path. The command exists until t ends.
+// commandBuilder returns a function that builds the skiff command at its first call, and returns
+// its path. The command exists until t ends.
 func commandBuilder(t *testing.T) func() (string, error) {
 	path := filepath.Join(t.TempDir(), "skiff")
 	return sync.OnceValues(func() (string, error) {

@@ -16,7 +16,8 @@ import (
 const (
 	// leaseTTL is the TTL of the samples' leases, locks and keys, as in test/keepdata.
 	leaseTTL = 5 * time.Minute
-	// beforeExpiry is when nothing may have expired. It leaves time for the generator and the start.
+	// beforeExpiry is when nothing may have expired. It leaves time for the generator and the
+	// start.
 	beforeExpiry = leaseTTL - time.Minute
 	// afterExpiry is when the TTL must be over. A new leader can add a minute to a lease, and a key
 	// can outlive its TTL by a tenth.
