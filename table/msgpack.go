@@ -68,6 +68,7 @@ var msgpackFormat = &format{
 		iface:  reflect.TypeFor[binaryCodec](),
 		method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalBinary") },
 	}},
+	resolve: resolveMsgpackNames,
 	skips: func(f reflect.StructField) bool {
 		switch f.Type.Kind() {
 		case reflect.Func, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:

@@ -142,6 +142,15 @@ func TestMsgpackKeepsMapEntriesApart(t *testing.T) {
 		Members map[string]member `codec:"1"`
 	}
 	type embedding struct{ *Roster }
+	type Audit struct{ ID int }
+	type Owner struct{ ID int }
+	type shadowing struct {
+		_struct struct{} `codec:",toarray"` //nolint:unused // the library reads its tag
+		Members map[string]member
+		Audit
+		Owner
+		ID, Next int
+	}
 
 	wantMsgpackRoundTrip(t, "struct values", twoMembers)
 	wantMsgpackRoundTrip(t, "struct keys", map[cell]int{{Row: 1}: 1, {Column: 2}: 2})
@@ -151,6 +160,7 @@ func TestMsgpackKeepsMapEntriesApart(t *testing.T) {
 	wantMsgpackRoundTrip(t, "interface fields", map[int]boxed{1: {"text"}, 2: {true}})
 	wantMsgpackRoundTrip(t, "map fields", map[int]Roster{1: {twoMembers}, 2: {map[string]member{"eve": {}}}})
 
+	wantMsgpackRoundTrip(t, "shadowed fields in an array", shadowing{Members: twoMembers, ID: 7, Next: 8})
 	wantMsgpackRoundTrip(t, "scalar with an unmarshaler", map[bitSet]bitSet{1: 4, 2: 8})
 	wantMsgpackRoundTrip(t, "struct with an unmarshaler", map[int]byteLog{1: {[]byte("a")}, 2: {[]byte("b")}})
 	wantMsgpackRoundTrip(t, "key encoded as nil", map[defaultedKey]int{{"default"}: 1, {"other"}: 2})

@@ -25,6 +25,8 @@ type format struct {
 	needsAddress bool
 	// skips reports whether the library silently leaves out an exported or embedded field; may be nil.
 	skips func(reflect.StructField) bool
+	// resolve returns the stored ones among fields whose names may collide; nil means withoutShadowed.
+	resolve func(fields []field, keys []string) []field
 	// forKeys means that an embedded struct is never run-time state, since it tells keys apart.
 	forKeys bool
 	// bypass ends each refusal, and says how to store the value anyway; may be empty.
@@ -186,6 +188,9 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 	}
 
 	collect(t, nil, []reflect.Type{t})
+	if f.resolve != nil {
+		return f.resolve(stored, keys), emptyEmbeds
+	}
 	return withoutShadowed(stored, keys), emptyEmbeds
 }
 
