@@ -1,10 +1,13 @@
 package datadir
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/textfile"
@@ -19,7 +22,7 @@ import (
 // another one, and not empty, either may have the data. The error is then [errs.ErrMismatch].
 func Abs(path string) (string, error) {
 	actual, lexical, err := Meanings(path)
-	if actual != lexical && !isAbsentOrEmpty(lexical) {
+	if actual != lexical && !isAbsentOrEmpty(lexical) && !isSameFile(actual, lexical) {
 		return "", fmt.Errorf("%w: %s means %s, but $PWD has a symbolic link, so the data may be in %s, which is not empty; "+
 			"give the absolute path of the one that has your data", errs.ErrMismatch, path, actual, lexical)
 	}
@@ -27,7 +30,7 @@ func Abs(path string) (string, error) {
 }
 
 // Meanings returns the absolute path that the operating system means, and that of filepath.Abs. They
-// are equal if they name the same place.
+// are equal if the leading ".." lead to the same directory.
 func Meanings(path string) (actual, lexical string, err error) {
 	lexical, err = filepath.Abs(path) //nolint:forbidigo // the other meaning
 	parents := ""
@@ -38,18 +41,23 @@ func Meanings(path string) (actual, lexical string, err error) {
 		return lexical, lexical, err
 	}
 	lexicalParents, _ := filepath.Abs(parents) //nolint:forbidigo // it has just worked for path
-	a, _ := os.Stat(parents)                   // after an error, SameFile is false
-	b, _ := os.Stat(lexicalParents)
-	if actual = filepath.Clean(textfile.Absolute(path)); os.SameFile(a, b) || !filepath.IsAbs(actual) {
+	if actual = filepath.Clean(textfile.Absolute(path)); isSameFile(parents, lexicalParents) || !filepath.IsAbs(actual) {
 		return lexical, lexical, nil
 	}
 	return actual, lexical, nil
 }
 
+// isAbsentOrEmpty returns false in doubt, as for a link to a disk that is not mounted.
 func isAbsentOrEmpty(path string) bool {
-	if _, err := os.Stat(path); err != nil {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return true
 	}
 	entries, err := os.ReadDir(path)
 	return err == nil && len(entries) == 0
+}
+
+func isSameFile(a, b string) bool {
+	infoA, _ := os.Stat(a) // after an error, SameFile is false
+	infoB, _ := os.Stat(b)
+	return os.SameFile(infoA, infoB)
 }

@@ -19,6 +19,8 @@ func TestAbsInLinkedWorkingDirectory(t *testing.T) {
 		require.NoError(t, os.MkdirAll(dir, 0o700))
 	}
 	require.NoError(t, os.WriteFile(lexical+"/marker", []byte("{}"), 0o600))
+	require.NoError(t, os.Symlink("not mounted", lexical+"/dangling"))
+	require.NoError(t, os.Symlink(actual+"/right", lexical+"/right"))
 
 	for path, want := range map[string]string{
 		"../new":         actual + "/new",
@@ -34,7 +36,7 @@ func TestAbsInLinkedWorkingDirectory(t *testing.T) {
 		}
 	}
 
-	for _, name := range []string{"/old", "/both", "/marker"} {
+	for _, name := range []string{"/old", "/both", "/marker", "/dangling"} {
 		_, err := Abs(".." + name)
 		if !errors.Is(err, errs.ErrMismatch) ||
 			!strings.Contains(err.Error(), actual+name) || !strings.Contains(err.Error(), lexical+name) {
