@@ -91,8 +91,8 @@ func (db *DB) WriteIf(ctx context.Context, batch *leveldb.Batch, conditions ...C
 
 // While returns a handle that adds condition c to every write. Use it for fencing, for example to
 // write only while a lock is held; see [github.com/skiffdb/skiff/lock.Lock.Condition]. The
-// condition also applies to transactions and to derived handles. If it does not hold, the write
-// fails with [ErrConditionEnded], and [DB.Update] does not retry.
+// condition also applies to transactions, to derived handles and to [DB.Also]. If it does not hold,
+// the write fails with [ErrConditionEnded], and [DB.Update] does not retry.
 //
 // The condition refers to keys in the key space of db. If c comes from [WithToken], or carries a
 // batch from [DB.Also], every write fails with [ErrRejected].
@@ -104,6 +104,10 @@ func (db *DB) While(c Condition) *DB {
 
 // fencingConditions returns the handle's [DB.While] conditions, with their key space prefixes.
 func (db *DB) fencingConditions() ([]command.Condition, error) {
+	if db.whileConditions == nil {
+		return nil, nil
+	}
+
 	fencing := conditionalWrite{whileConditions: slices.Clone(db.whileConditions)}
 	for i := 0; i < len(fencing.whileConditions); i++ { // a condition from Also can add more
 		if err := fencing.add(db.space, fencing.whileConditions[i:i+1]); err != nil {
@@ -212,6 +216,7 @@ func (db *DB) takeFencing(w *conditionalWrite) *DB {
 	fenced := *db
 	fenced.whileConditions = slices.Concat(db.whileConditions, w.whileConditions)
 
+	// fencing has no duplicates, so it stays whole at the front.
 	fencing, _ := fenced.fencingConditions() // the write itself reports any error
 	w.Conditions = distinctConditions(slices.Concat(fencing, w.Conditions))[len(fencing):]
 	return &fenced

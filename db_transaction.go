@@ -110,8 +110,15 @@ func (db *DB) newTransaction(v txn.View, maxReadSet int) *Transaction {
 	// not be a part of sharedTxn, which would then never be collected.
 	options := &commitOptions{commitGoal: db.commitGoal}
 	database := committer{transactor: transactor{db}, options: options}
-	shared := &sharedTxn{txn: txn.New(database, v, maxReadSet, db.limits.Batch), commitOptions: options}
+	shared := &sharedTxn{txn: txn.New(database, v, maxReadSet, db.maxWriteSet()), commitOptions: options}
 	return &Transaction{db: db, space: db.space, writeDB: db, sharedTxn: shared}
+}
+
+// maxWriteSet returns how many bytes a transaction may buffer with the handle's conditions. They can
+// give it the higher limit of [DB.Owners].
+func (db *DB) maxWriteSet() int {
+	fencing, _ := db.fencingConditions() // the commit reports any error
+	return db.limits.MaxOpsSize(fencing)
 }
 
 // Get returns the value of key as the transaction sees it, or
@@ -167,7 +174,8 @@ func (tr *Transaction) wrapIterator(internal iterator.Iterator) *dbIterator {
 // Put sets the value of key. Until the commit, the write is visible only within the transaction.
 //
 // Once the transaction's writes exceed [Limits.MaxBatchSize], the error is [ErrTooLarge], and so is
-// that of all later writes and of the commit. Only the last write of each key counts.
+// that of all later writes and of the commit. A write counts until its key is written again. A call
+// that exceeds a limit by itself is refused too, but leaves the transaction as it was.
 func (tr *Transaction) Put(key, value []byte, wo *opt.WriteOptions) error {
 	return tr.write(command.Op{Key: tr.space.Name(key), Value: value})
 }
@@ -214,7 +222,7 @@ func (tr *Transaction) wrap(op string, err error) error {
 // Commit applies the transaction's writes atomically. The transaction is finished afterwards,
 // whatever the result. In addition to the errors of [DB.Write], Commit returns:
 //   - [ErrConflict] if data that the transaction read has changed since.
-//   - [ErrTooLarge] if the read set exceeds [Limits.MaxReadSet].
+//   - [ErrTooLarge] if the read set exceeds [Limits.MaxReadSet], or the writes [Limits.MaxBatchSize].
 //   - [ErrNotApplied] if a read failed. In a transaction without writes, only a failed iterator
 //     counts, and only if its Error method was not called afterwards.
 func (tr *Transaction) Commit() error {
@@ -294,7 +302,7 @@ func (tx *Tx) NewKeyIterator(slice *util.Range) iterator.Iterator {
 }
 
 // Put sets the value of key. In a [DB.View] the error is leveldb.ErrReadOnly. Once the transaction's
-// writes exceed [Limits.MaxBatchSize], it is [ErrTooLarge], and the transaction cannot commit.
+// writes exceed [Limits.MaxBatchSize], it is [ErrTooLarge], as for [Transaction.Put].
 func (tx *Tx) Put(key, value []byte) error {
 	if tx.readOnly {
 		return leveldb.ErrReadOnly

@@ -105,6 +105,9 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 		return withCause(ErrRejected, errors.New("the handle's commit level differs from the transaction's"))
 	}
 
+	if db.whileConditions != nil {
+		tr.txn.RaiseWriteLimit(db.maxWriteSet())
+	}
 	if err := tr.txn.Write(ops...); err != nil {
 		return err
 	}

@@ -48,6 +48,19 @@ func ownerAllowance(conditions []command.Condition) (uncountedBytes int, byOwner
 	return uncountedBytes, byOwner
 }
 
+// MaxOpsSize returns a size above which operations cannot fit into a write with these conditions. It
+// applies to the [Size] of the operations alone, which counts their whole keys.
+func (l Limits) MaxOpsSize(conditions []command.Condition) int {
+	uncountedBytes, byOwner := ownerAllowance(conditions)
+	if !byOwner {
+		return l.Batch
+	}
+
+	batch := l.ForOwner().Batch
+	maxOps := batch / opOverhead
+	return batch + maxOps*uncountedBytes
+}
+
 // Check returns an error if a write exceeds the limits. The error names each limit that the write
 // exceeds. The owner of a key prefix, such as a mirror, gets higher limits.
 func (l Limits) Check(w command.Write) error {

@@ -47,7 +47,7 @@ func (t *Transaction) finish() (w command.Write, err error) {
 	if err := t.db.Writable(); err != nil {
 		return w, err
 	}
-	if t.writeSize > t.maxWriteSet {
+	if t.tooLarge {
 		return w, ErrWriteSetTooLarge
 	}
 

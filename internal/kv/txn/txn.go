@@ -82,17 +82,18 @@ type Database interface {
 // they start with the prefix of their key space (see package keyspace). It is safe for concurrent
 // use.
 type Transaction struct {
-	db          Database
-	view        View
-	maxWriteSet int
+	db   Database
+	view View
 
-	mu        sync.Mutex
-	writes    *overlay.Overlay
-	writeSize int     // of writes, in bytes; once above maxWriteSet, it stays there
-	reads     readSet // reads from view
-	iterators map[*txIterator]struct{}
-	readErr   error // error of a read; the caller may have mistaken it for the end of a range
-	done      bool
+	mu          sync.Mutex
+	writes      *overlay.Overlay
+	writeSize   int // of writes, in bytes
+	maxWriteSet int
+	tooLarge    bool    // writeSize has exceeded maxWriteSet
+	reads       readSet // reads from view
+	iterators   map[*txIterator]struct{}
+	readErr     error // error of a read; the caller may have mistaken it for the end of a range
+	done        bool
 }
 
 // New returns a transaction that reads from view. The transaction releases the view when it is
@@ -241,15 +242,23 @@ func (t *Transaction) Write(ops ...command.Op) error {
 		return errs.ErrTransactionDone
 	}
 
-	if t.writeSize <= t.maxWriteSet {
+	if !t.tooLarge {
 		for _, op := range ops {
 			t.buffer(op)
 		}
+		t.tooLarge = t.writeSize > t.maxWriteSet
 	}
-	if t.writeSize > t.maxWriteSet {
+	if t.tooLarge {
 		return ErrWriteSetTooLarge
 	}
 	return nil
+}
+
+// RaiseWriteLimit raises the limit of the write set to maxWriteSet, if it is lower.
+func (t *Transaction) RaiseWriteLimit(maxWriteSet int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.maxWriteSet = max(t.maxWriteSet, maxWriteSet)
 }
 
 // buffer adds op to the write set, where it replaces any earlier write of its key.

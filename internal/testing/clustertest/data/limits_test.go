@@ -133,3 +133,26 @@ func TestTransactionLimitCountsTheLastWriteOfEachKey(t *testing.T) {
 		require.NoError(t, tr.Commit())
 	})
 }
+
+// The owner of a prefix has higher limits, whichever handle of a transaction proves the ownership.
+func TestTransactionLimitOfAnOwner(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		const prefix, rows = "a-long-prefix-that-does-not-count/", 140 // 17 kB, and 22 kB with the prefix
+		db := clustertest.New(t, 1, func(o *skiff.Options) { o.MaxBatchSize = 16000 }).Node(0).DB()
+		clustertest.MustPut(t, db.Owners(), prefix, "me")
+		owner := db.While(db.Owners().Also(nil, skiff.IfValue([]byte(prefix), []byte("me"))))
+
+		for _, opener := range []*skiff.DB{owner, db} {
+			require.NoError(t, opener.Update(t.Context(), func(tx *skiff.Tx) (err error) {
+				if opener != owner {
+					tx, err = tx.WithDB(owner)
+				}
+				for i := 0; i < rows && err == nil; i++ {
+					err = tx.Put(append([]byte(prefix), byte(i)), make([]byte, 105))
+				}
+				return err
+			}))
+		}
+	})
+}

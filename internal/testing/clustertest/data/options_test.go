@@ -236,10 +236,9 @@ func TestDefaultLimits(t *testing.T) {
 		clustertest.WantTooLarge(t, "key", db.Put(make([]byte, 64<<10+1), nil, nil), "MaxKeySize")
 		clustertest.WantTooLarge(t, "value", db.Put(nil, make([]byte, 8<<20+1), nil), "MaxValueSize")
 		tr := clustertest.MustOpen(t, db)
-		for key := range 2 {
-			require.NoError(t, tr.Put([]byte{byte(key)}, make([]byte, 8<<20), nil))
-		}
-		clustertest.WantTooLarge(t, "batch", tr.Commit(), "MaxBatchSize")
+		defer tr.Discard()
+		require.NoError(t, tr.Put([]byte("a"), make([]byte, 8<<20), nil))
+		clustertest.WantTooLarge(t, "batch", tr.Put([]byte("b"), make([]byte, 8<<20), nil), "MaxBatchSize")
 	})
 }
 
