@@ -3,6 +3,7 @@ package skiff
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -322,10 +323,12 @@ func (p *repairPlan) findSource(ctx context.Context) (string, error) {
 		}
 
 		// The status may have come without TLS, but a repair never falls back to plaintext.
-		if conn, dialErr := n.network.Dial(ctx, m.Address, wire.KindRepair); dialErr == nil {
+		conn, dialErr := n.network.Dial(ctx, m.Address, wire.KindRepair)
+		if dialErr == nil {
 			_ = conn.Close()
 			return m.Address, nil
 		}
+		err = fmt.Errorf("cannot fetch a healthy state: %w", dialErr)
 	}
 	return "", err
 }

@@ -3,7 +3,8 @@
 //
 // A repair runs before raft starts: if raft were running, installing an older state would skip
 // entries. A repair needs no leader, since every member's state is the result of a committed prefix
-// of the log.
+// of the log. But a source that has had no leader since its start may know too short a prefix; see
+// Repair.extend.
 //
 // Invariants:
 //   - The node keeps every entry that it has acknowledged: the new store and the log together reach

@@ -237,3 +237,32 @@ func TestCloseClosesReplacedState(t *testing.T) {
 		require.NoError(t, s.Close())
 	}
 }
+
+// A copy for a repair may claim a later position only if the entries up to there have no effect, and
+// can no longer be replaced.
+func TestSkipNoOps(t *testing.T) {
+	n := newNode(t, "")
+	types := []raft.LogType{
+		1: raft.LogCommand, 2: raft.LogNoop, 3: raft.LogBarrier, 4: raft.LogCommand,
+		5: raft.LogNoop, 6: raft.LogConfiguration, 7: raft.LogNoop, 8: raft.LogNoop,
+	}
+	for i := uint64(1); i < uint64(len(types)); i++ {
+		require.NoError(t, n.config.Log.StoreLog(&raft.Log{Index: i, Term: i, Type: types[i]}))
+	}
+
+	for _, test := range []struct {
+		stopsAt               string
+		from, committed, want uint64
+	}{
+		{stopsAt: "a command", from: 1, committed: 8, want: 3},
+		{stopsAt: "a configuration", from: 4, committed: 8, want: 5},
+		{stopsAt: "an entry that is not committed", from: 6, committed: 7, want: 7},
+		{stopsAt: "a missing entry", from: 6, committed: 20, want: 8},
+		{stopsAt: "once", from: 6, committed: 0, want: 6},
+	} {
+		got := n.skipNoOps(storage.Position{Index: test.from, Term: test.from}, test.committed)
+		if want := (storage.Position{Index: test.want, Term: test.want}); got != want {
+			t.Errorf("stops at %s: got %+v, want %+v", test.stopsAt, got, want)
+		}
+	}
+}

@@ -202,6 +202,16 @@ func TestFirstFileOfZerosCountsAsEmpty(t *testing.T) {
 	}
 }
 
+// A file that has grown has had a commit.
+func TestLargerFileOfZerosIsCorrupt(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(StablePath(dir), make([]byte, 8*os.Getpagesize()), 0o600))
+
+	_, err := Open(func() (*Stores, error) { return OpenDir(dir, Bolt) }, Config{})
+
+	wantCorrupt(t, err, StablePath(dir))
+}
+
 // Beside a log or a term, a file of zeros may have held a vote or entries.
 func TestLaterFileOfZerosIsCorrupt(t *testing.T) {
 	for _, test := range []struct {

@@ -18,6 +18,9 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/discover"
+	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -220,6 +223,38 @@ func TestDiscoverToJoin(t *testing.T) {
 		})
 		c.WantOneCluster()
 		c.WantMembersOf(3, 4)
+	})
+}
+
+// A node that is too old to report its address is still a sign of a cluster.
+func TestNoBootstrapBesideANodeWithoutAddress(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		hidesAddress := clustertest.WithClientHandler(t.Context(), func(serve wire.Handler) wire.Handler {
+			return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+				reply, err := serve(ctx, method, payload)
+				var view protocol.ClusterView
+				if method != protocol.MethodCluster || msgpackutil.Unmarshal(reply, &view) != nil {
+					return reply, err
+				}
+				view.Node = ""
+				return protocol.Encode(view, nil)
+			}
+		})
+		existing, network := clustertest.StartSingleNode(t, hidesAddress, nil)
+
+		const addr = "/ip4/10.0.0.2/tcp/9490"
+		n := clustertest.StartNode(t, t.Context(), addr, skiff.Options{
+			InMemory:  true,
+			Transport: network.Host(addr),
+			Discover:  discover.Func(func(context.Context) ([]string, error) { return []string{existing.Address()}, nil }),
+			Expect:    1,
+		})
+		require.NoError(t, n.WaitReady(clustertest.Context(t)))
+
+		if got, want := n.Stats().ClusterID, existing.Stats().ClusterID; got != want {
+			t.Errorf("got the cluster %s, want %s", got, want)
+		}
 	})
 }
 
