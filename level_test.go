@@ -174,6 +174,27 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
+// A leader of the previous version does not know how little time such a Stop has.
+func TestNoLateLeaveDuringAnUpgrade(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := newMixed(t, 2, 2, 1)
+		playVersion := c.ChangeNode
+		c.ChangeNode = func(i int, o *skiff.Options) {
+			playVersion(i, o)
+			o.LeaveOnStop = true
+		}
+		c.restart(0, 2)
+		c.WaitReady()
+		done, cancel := context.WithCancel(t.Context())
+		cancel()
+
+		if err := c.Node(0).Stop(done); !errors.Is(err, skiff.ErrStillVoter) {
+			t.Errorf("got %v, want ErrStillVoter", err)
+		}
+	})
+}
+
 // After a full-stop upgrade, a cluster can stay at the lowest level while a member is down. Its
 // cursors still detect another history.
 func TestCursorsAtTheLowestLevel(t *testing.T) {

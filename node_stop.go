@@ -24,14 +24,14 @@ import (
 // Unlike after [Node.Leave], the node stays a member, and a new Node can be started with its data
 // directory. Stop may be called more than once; each call returns when the node has stopped.
 //
-// With [Options.LeaveOnStop], the node first leaves the cluster. If ctx is already done, it tries
-// for three seconds. A voter that cannot leave stops too, and Stop returns [ErrStillVoter]. That
-// does not apply to the last voter, or to a node that has already failed.
-//
 // Before those steps, Stop lets clients ([Dial]) finish their iterators, snapshots and transactions,
 // until each is three seconds old. Clients open new ones at other nodes meanwhile, if they can. Stop
 // waits at most three seconds for that: less if ctx has under eight seconds left, and not at all
 // under four. So limit Stop with a deadline, and not with a timer that cancels ctx.
+//
+// With [Options.LeaveOnStop], the node then leaves the cluster. If ctx is already done, it tries
+// for three seconds. A voter that cannot leave stops too, and Stop returns [ErrStillVoter]. That
+// does not apply to the last voter, or to a node that has already failed.
 //
 // If a disk or the [Transport] hangs, Stop returns [ErrStopping] once ctx is done and at least five
 // seconds have passed. The error names the hung component. The shutdown continues in the
@@ -195,6 +195,11 @@ func (n *Node) leaveOnStop(ctx context.Context, mode leaveMode) error {
 
 	timeout := max(n.options.RequestTimeout, minLeaveTimeout)
 	if mode == leaveLate {
+		// A leader of 0.19.0 may demote a voter although there is no time to promote a standby.
+		if n.fsm.Level() < n.options.levels.Latest().Number {
+			return errors.New("the context of Stop is already done, and not all members are upgraded; pass a new one")
+		}
+
 		var release context.CancelFunc
 		ctx, release = n.life.UntilStopped(context.WithoutCancel(ctx))
 		defer release()
@@ -215,7 +220,7 @@ func (n *Node) reportFailedLeave(cause error) (stillVoter error) {
 	case !slices.Contains(voters, n.address):
 		n.warn(cause, message)
 	case len(voters) > 1:
-		n.warn(cause, message)
+		n.warn(fmt.Errorf("%w: %w", ErrStillVoter, cause), message)
 		return n.wrap("stop", ErrStillVoter, cause)
 	case n.options.InMemory:
 		n.warn(fmt.Errorf("%w; this is the last voter, and it has no directory, so the cluster cannot restart: "+

@@ -19,6 +19,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -446,4 +447,18 @@ func TestActiveFromEnvironment(t *testing.T) {
 			t.Errorf("%q: got %+v, want exclusive to be %t, and the given lost", value, r, want.one)
 		}
 	}
+}
+
+// Close succeeds although its member cannot leave. A repair closes the member in the same way, and
+// must go on to restart it.
+func TestCloseOfAVoterThatCannotLeave(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		m := newMachinesOn(t, memnet.New(), 2)
+		m.replicas[0].options.LeaveOnStop = true
+		dbs, errs := m.open("db", nil)
+		require.NoError(t, errors.Join(errs...))
+
+		require.NoError(t, dbs[1].Close()) // the quorum is gone
+		require.NoError(t, dbs[0].Close())
+	})
 }

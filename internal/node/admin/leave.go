@@ -89,7 +89,7 @@ func (l *Leader) remove(ctx context.Context, c membership.Change) error {
 // Other changes come between the steps only while r waits for its quorum. Otherwise voters that leave
 // together would use up each other's promotions, and one of them might never finish.
 func (l *Leader) nextStep(ctx context.Context, servers []raft.Server, r *removal) (_ consensus.Change, err error) {
-	demoted := r.submitted && r.step.first.Kind == placement.Demote
+	demoted := r.submitted && r.step.first.Kind == placement.Demote // finishStep clears submitted
 	if r.submitted {
 		l.finishStep(r)
 	}

@@ -543,7 +543,7 @@ var featureBugs = []bug{
 		}},
 		says:  `not applied|outcome unknown`,
 		of:    "internal/testing/clustertest/placement",
-		test:  "TestStopThatIsCanceledAfterDemotionKeepsTheQuorum",
+		test:  "TestStopThatIsCanceledAfterCommittedDemotionKeepsTheQuorum",
 		alone: true,
 	},
 	{

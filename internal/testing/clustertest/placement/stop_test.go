@@ -233,7 +233,7 @@ func TestStoppingVoterWaitsForStandbyBesideHungVoter(t *testing.T) {
 // One sync of another voter is slow, so the leader may demote that voter. Whenever the time of Stop
 // ends, the cluster must keep its quorum, as it would after a crash.
 func TestStopThatRunsOutOfTimeKeepsTheQuorum(t *testing.T) {
-	for timeout := time.Second; timeout <= 4*time.Second; timeout += 100 * time.Millisecond {
+	for timeout := time.Second; timeout <= 7*time.Second; timeout += 200 * time.Millisecond {
 		t.Run(timeout.String(), func(t *testing.T) {
 			testLeave(t, 1, func(t *testing.T, c withStandbys) {
 				c.SetLinks(skifftest.Link{Delay: 50 * time.Millisecond})
@@ -260,7 +260,7 @@ func TestStopThatHasLittleTimeDemotesNobody(t *testing.T) {
 }
 
 // A canceled Stop gives no notice, so only the speed of the promotion keeps the quorum.
-func TestStopThatIsCanceledAfterDemotionKeepsTheQuorum(t *testing.T) {
+func TestStopThatIsCanceledAfterCommittedDemotionKeepsTheQuorum(t *testing.T) {
 	testLeave(t, 1, func(t *testing.T, c withStandbys) {
 		c.SetLinks(skifftest.Link{Delay: 50 * time.Millisecond})
 		c.stall(c.y, 6*time.Second)
