@@ -25,8 +25,9 @@ const versionCheckTimeout = 2 * time.Second
 
 // IsTooOld reports whether a peer's version of Skiff is before wire.OldestPeer.
 func IsTooOld(peerVersion string) bool {
-	// Skiff's versions have the same syntax as Go's.
-	return version.Compare("go"+peerVersion, "go"+wire.OldestPeer) < 0
+	// All older releases report a version, with the syntax of Go's own.
+	v := "go" + peerVersion
+	return version.IsValid(v) && version.Compare(v, "go"+wire.OldestPeer) < 0
 }
 
 // RefuseOldVoters returns [errs.ErrOutdated] if a voter in this node's state is running a version

@@ -13,12 +13,12 @@ import (
 
 func TestIsTooOld(t *testing.T) {
 	for version, want := range map[string]bool{
-		"":              true,
 		"0.9.0":         true, // not compared as text
 		"0.18.0":        true,
 		wire.OldestPeer: false,
 		"0.100.0":       false,
 		"1.0.0":         false,
+		"1.0.0+build":   false,
 	} {
 		if got := IsTooOld(version); got != want {
 			t.Errorf("%q: got %t, want %t", version, got, want)

@@ -261,7 +261,7 @@ var featureBugs = []bug{
 		name: "who has lost a lock can still write",
 		edits: []edit{{
 			file: "lock/lock.go",
-			old:  "l.queue.Also(nil, skiff.IfVersion(l.key, l.token))",
+			old:  "hooks.InKeySpace(l.queue, skiff.IfVersion(l.key, l.token))",
 			new:  "l.queue.Also(nil)",
 		}},
 		says: `a write with token`,

@@ -3,7 +3,6 @@ package access_test
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -30,7 +29,8 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx := t.Context()
 		n, _ := clustertest.StartSingleNode(t, ctx, nil)
-		grant := access.EncodeChanges([]access.Change{{Op: access.Grant, Role: "root", Right: access.Administer}})
+		changes := []access.Change{{Op: access.Grant, Role: "root", Right: access.Administer}}
+		grant := access.EncodeChanges(changes)
 		if r, err := n.Replica.Propose(ctx, command.EncodeAccess(grant)); err != nil || r.Status != command.StatusOK {
 			t.Fatalf("grant: got %+v, %v, want StatusOK", r, err)
 		}
@@ -61,14 +61,14 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 			protocol.MethodTimeOf:       append([]byte{byte(skiff.StaleReads)}, binary.BigEndian.AppendUint64(nil, 1)...),
 			protocol.MethodLockKey:      key,
 			protocol.MethodRights:       nil,
-			protocol.MethodChangeRights: grant,
+			protocol.MethodChangeRights: clustertest.Marshal(protocol.Call[access.Change]{ID: 1, Items: changes}),
 			protocol.MethodCheckToken:   make([]byte, len(access.Token{})), // a token of no role
 			protocol.MethodHash:         nil,
 			protocol.MethodPoll:         nil,
 			protocol.MethodBackup:       nil,
 			protocol.MethodLimits:       nil,
 			protocol.MethodReached:      clustertest.Marshal(commitlevel.Request{}),
-			protocol.MethodKeepPrevious: clustertest.Marshal([][]byte{key}),
+			protocol.MethodKeepPrevious: clustertest.Marshal(protocol.Call[[]byte]{ID: 2, Items: [][]byte{key}}),
 			protocol.MethodLease:        clustertest.Marshal(lease.Request{Op: lease.Renew, ID: 1}),
 			protocol.MethodWatch: clustertest.Marshal(protocol.WatchRequest{
 				ID:     1,
@@ -87,7 +87,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 			config.Budget.Release(len(request))
 			err = protocol.DecodeError(err)
 			switch {
-			case err != nil && strings.HasSuffix(err.Error(), fmt.Sprint("method ", method)): // unknown method
+			case err != nil && err.Error() == protocol.Unknown(method).Error():
 				if listed {
 					t.Errorf("method %d does not exist", method)
 				}
