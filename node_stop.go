@@ -30,8 +30,8 @@ import (
 // under four. So limit Stop with a deadline, and not with a timer that cancels ctx.
 //
 // With [Options.LeaveOnStop], the node then leaves the cluster. If ctx is already done, it tries
-// for three seconds. A voter that cannot leave stops too, and Stop returns [ErrStillVoter]. That
-// does not apply to the last voter, or to a node that has already failed.
+// for three seconds, unless some members are not upgraded yet. A voter that cannot leave stops too,
+// and Stop returns [ErrStillVoter]. That does not apply to the last voter, or to a failed node.
 //
 // If a disk or the [Transport] hangs, Stop returns [ErrStopping] once ctx is done and at least five
 // seconds have passed. The error names the hung component. The shutdown continues in the
@@ -197,7 +197,7 @@ func (n *Node) leaveOnStop(ctx context.Context, mode leaveMode) error {
 	if mode == leaveLate {
 		// A leader of 0.19.0 may demote a voter although there is no time to promote a standby.
 		if n.fsm.Level() < n.options.levels.Latest().Number {
-			return errors.New("the context of Stop is already done, and not all members are upgraded; pass a new one")
+			return errors.New("not all members are upgraded, so leaving needs a context of Stop that is not done yet")
 		}
 
 		var release context.CancelFunc

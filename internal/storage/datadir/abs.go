@@ -49,11 +49,19 @@ func Meanings(path string) (actual, lexical string, err error) {
 
 // isAbsentOrEmpty returns false in doubt, as for a link to a disk that is not mounted.
 func isAbsentOrEmpty(path string) bool {
-	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
-		return true
-	}
 	entries, err := os.ReadDir(path)
-	return err == nil && len(entries) == 0
+	return err == nil && len(entries) == 0 || isAbsent(path)
+}
+
+// isAbsent reports whether nothing is at an absolute path, and no dangling link is on the way there.
+func isAbsent(path string) bool {
+	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+		return false
+	}
+
+	parent := filepath.Dir(path)
+	_, err := os.Stat(parent)
+	return err == nil || parent != path && isAbsent(parent)
 }
 
 func isSameFile(a, b string) bool {

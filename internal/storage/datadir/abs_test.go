@@ -24,6 +24,7 @@ func TestAbsInLinkedWorkingDirectory(t *testing.T) {
 
 	for path, want := range map[string]string{
 		"../new":         actual + "/new",
+		"../new/node/1":  actual + "/new/node/1",
 		"./x/../../new/": actual + "/new",
 		"../right":       actual + "/right",
 		"../empty":       actual + "/empty",
@@ -36,7 +37,7 @@ func TestAbsInLinkedWorkingDirectory(t *testing.T) {
 		}
 	}
 
-	for _, name := range []string{"/old", "/both", "/marker", "/dangling"} {
+	for _, name := range []string{"/old", "/both", "/marker", "/dangling", "/dangling/node/1"} {
 		_, err := Abs(".." + name)
 		if !errors.Is(err, errs.ErrMismatch) ||
 			!strings.Contains(err.Error(), actual+name) || !strings.Contains(err.Error(), lexical+name) {
