@@ -132,6 +132,8 @@ func wantMsgpackRoundTrip[T any](t *testing.T, name string, v T) {
 func TestMsgpackKeepsMapEntriesApart(t *testing.T) {
 	type boxed struct{ Value any }
 	type pointing struct{ Count *int }
+	type embedding struct{ *Roster }
+
 	type inOrder struct {
 		_struct struct{} `codec:",toarray"` //nolint:unused // the library reads its tag
 		Name    string
@@ -141,7 +143,7 @@ func TestMsgpackKeepsMapEntriesApart(t *testing.T) {
 		_struct struct{}          `codec:",int"` //nolint:unused // the library reads its tag
 		Members map[string]member `codec:"1"`
 	}
-	type embedding struct{ *Roster }
+
 	type Audit struct{ ID int }
 	type Owner struct{ ID int }
 	type shadowing struct {

@@ -24,7 +24,8 @@ func writeLocks(ctx context.Context, s *sample) error {
 	}
 	s.facts["token"] = held.Token()
 
-	if _, err := lock.Take(ctx, db, "pool", lock.Options{TTL: leaseTTL, Places: 2, Value: []byte("first")}); err != nil {
+	permit := lock.Options{TTL: leaseTTL, Places: 2, Value: []byte("first")}
+	if _, err := lock.Take(ctx, db, "pool", permit); err != nil {
 		return err
 	}
 

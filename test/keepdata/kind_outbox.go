@@ -58,7 +58,8 @@ func deliverCopy(ctx context.Context, dir string, node *skiff.Node) error {
 		return err
 	}
 
-	box, err := outbox.Open(copied, func(context.Context) (*skiff.DB, error) { return node.DB(), nil }, outbox.Options{})
+	connect := func(context.Context) (*skiff.DB, error) { return node.DB(), nil }
+	box, err := outbox.Open(copied, connect, outbox.Options{})
 	if err != nil {
 		return err
 	}

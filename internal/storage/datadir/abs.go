@@ -40,8 +40,10 @@ func Meanings(path string) (actual, lexical string, err error) {
 	if err != nil || parents == "" {
 		return lexical, lexical, err
 	}
+
 	lexicalParents, _ := filepath.Abs(parents) //nolint:forbidigo // it has just worked for path
-	if actual = filepath.Clean(textfile.Absolute(path)); isSameFile(parents, lexicalParents) || !filepath.IsAbs(actual) {
+	actual = filepath.Clean(textfile.Absolute(path))
+	if isSameFile(parents, lexicalParents) || !filepath.IsAbs(actual) {
 		return lexical, lexical, nil
 	}
 	return actual, lexical, nil

@@ -242,15 +242,20 @@ func TestTwoDamagedReplicasRestartInSequence(t *testing.T) {
 	})
 }
 
+func newIdleClusterAfterElections(t *testing.T) corruptibleCluster {
+	c := newCorruptibleCluster(t, 3, nil)
+	for range 8 { // more than TrailingLogs
+		leader := c.WaitLeader()
+		require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), c.Addrs[1+leader%2]))
+	}
+	return c
+}
+
 // Elections write entries that are never applied. A copy is current although its index is below them.
 func TestRepairAfterElectionsInIdleCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newCorruptibleCluster(t, 3, nil)
-		for range 8 { // more than TrailingLogs
-			leader := c.WaitLeader()
-			require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), c.Addrs[1+leader%2]))
-		}
+		c := newIdleClusterAfterElections(t)
 
 		c.corruptAndDetect(t, 0)
 		time.Sleep(time.Second)
@@ -268,11 +273,7 @@ func TestRepairAfterElectionsInIdleCluster(t *testing.T) {
 func TestRepairOfLostStateInIdleCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newCorruptibleCluster(t, 3, nil)
-		for range 8 { // more than TrailingLogs
-			leader := c.WaitLeader()
-			require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), c.Addrs[1+leader%2]))
-		}
+		c := newIdleClusterAfterElections(t)
 		time.Sleep(time.Second)
 		require.NoError(t, c.Node(0).Snapshot(t.Context()))
 

@@ -33,7 +33,8 @@ func checkLeases(t *testing.T, s *sample) {
 	clustertest.MustPut(t, leases.DB(renewed), "renewed/3", "v")
 
 	time.Sleep(beforeExpiry)
-	clustertest.WantPairs(t, db, nil, "expiring/1=v", "expiring/2=detached", "renewed/1=v", "renewed/2=v", "renewed/3=v")
+	clustertest.WantPairs(t, db, nil,
+		"expiring/1=v", "expiring/2=detached", "renewed/1=v", "renewed/2=v", "renewed/3=v")
 	status, err := leases.Renew(t.Context(), renewed)
 	require.NoError(t, err)
 	wantEqual(t, "TTL of the renewed lease", status.TTL, leaseTTL)

@@ -47,7 +47,8 @@ func checkMirrorDir(t *testing.T, s *sample) {
 	defer func() { require.NoError(t, local.Close()) }()
 
 	var last mirror.Status
-	require.NoError(t, mirror.Run(clustertest.Context(t), s.start(t, "node").DB(), mirror.LevelDB(local), mirror.Options{
+	source := s.start(t, "node").DB()
+	require.NoError(t, mirror.Run(clustertest.Context(t), source, mirror.LevelDB(local), mirror.Options{
 		Prefix: []byte("price/"),
 		Once:   true,
 		OnProgress: func(status mirror.Status) {
