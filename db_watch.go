@@ -8,8 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -22,7 +20,6 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/internal/kv/txn"
 	"github.com/skiffdb/skiff/internal/node/database"
-	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
 // Commit is one event of a [DB.Watch]. It is one of these:
@@ -68,48 +65,6 @@ type Change struct {
 	// if one log entry overwrote more than 16 MiB of values.
 	Previous        []byte
 	PreviousVersion uint64
-}
-
-// Cursor is a position in a cluster's change feed, as text. It consists of the cluster ID, a
-// version, and a hash of the last write. During a snapshot of [WithResync], it also holds the next
-// key. A cursor is valid on all nodes, and across restarts. If the cluster was rolled back and has
-// accepted other writes since, resuming fails with [ErrCursor].
-type Cursor string
-
-// cursorAt formats a position in the change feed as CLUSTER:VERSION or CLUSTER:VERSION:HASH. prefix
-// is the cluster ID followed by a colon. The hash identifies the last write, and is 0 if unknown.
-func cursorAt(prefix string, pos feed.Position) Cursor {
-	const maxPositionLen = 40 // enough for VERSION:HASH
-	text := make([]byte, 0, len(prefix)+maxPositionLen)
-	text = strconv.AppendUint(append(text, prefix...), pos.Index, 10)
-	if pos.Hash != 0 {
-		text = strconv.AppendUint(append(text, ':'), pos.Hash, 16)
-	}
-	return Cursor(text)
-}
-
-// position parses a cursor of the form CLUSTER:VERSION or CLUSTER:VERSION:HASH. It returns
-// ErrCursor if the cursor is malformed, belongs to another cluster, or points into an unfinished
-// snapshot of [WithResync].
-func (c Cursor) position(cluster wire.ClusterID) (pos feed.Position, err error) {
-	id, rest, hasVersion := strings.Cut(string(c), ":")
-	version, hash, hasHash := strings.Cut(rest, ":")
-	pos.Index, err = strconv.ParseUint(version, 10, 63)
-	if err == nil && hasHash {
-		pos.Hash, err = strconv.ParseUint(hash, 16, 64)
-	}
-
-	if _, _, inSnapshot := c.cutNextKey(); inSnapshot {
-		return pos, fmt.Errorf("%w: %s points into an unfinished snapshot; resume it with WithResync", ErrCursor, c)
-	}
-	if !hasVersion || err != nil || len(id) != hex.EncodedLen(len(cluster)) {
-		return pos, fmt.Errorf("%w: %.100q is not a cursor, which is CLUSTER:VERSION or CLUSTER:VERSION:HASH",
-			ErrCursor, string(c))
-	}
-	if id != hex.EncodeToString(cluster[:]) {
-		return pos, fmt.Errorf("%w: %s belongs to another cluster", ErrCursor, c)
-	}
-	return pos, nil
 }
 
 // ErrCursor means that a [Cursor] is malformed, or belongs to another cluster or to a history that
@@ -276,6 +231,7 @@ type watchLoop struct {
 	ranges       []util.Range // with the key space prefix
 	yield        func(Commit, error) bool
 	cursorPrefix string // the cluster ID and a colon
+	cursorSuffix Cursor // identifies the ranges, with WithResync; see rangesSuffix
 	latestTime   int64  // highest commit time so far, in Unix microseconds
 }
 
@@ -305,7 +261,8 @@ func (w *watchLoop) run(ctx context.Context) (err error) {
 	after := feed.Position{Index: w.options.version}
 	fromNow := w.options.cursor == "" && w.options.version == 0
 	if w.options.cursor != "" {
-		if after, err = w.options.cursor.position(cluster); err != nil {
+		cursor, _ := w.options.cursor.cutRanges() // this watch promises changes, not a complete copy
+		if after, err = cursor.position(cluster); err != nil {
 			return err
 		}
 	}
@@ -361,6 +318,8 @@ func (w *watchLoop) deliver(c Commit) error {
 	if err := cmp.Or(w.db.checkOpen(), w.callerCtx.Err()); err != nil {
 		return err
 	}
+
+	c.Cursor += w.cursorSuffix
 	if !w.yield(c, nil) {
 		return errLoopExited
 	}

@@ -3,10 +3,8 @@ package skiff
 import (
 	"bytes"
 	"context"
-	"encoding/base64"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -20,7 +18,9 @@ import (
 
 // WithResync makes a watch recover from gaps in the history. If the cursor is empty, or if the
 // watch would otherwise fail with [ErrCompacted] or [ErrCursor], the watch returns a snapshot of
-// the watched keys, followed by all later changes.
+// the watched keys, followed by all later changes. It also does so if the cursor is from a watch
+// with WithResync of other keys. Any other cursor does not record its ranges, and counts as one of
+// the same keys.
 //
 // The snapshot arrives in chunks, in key order. [Commit.Covers] is the key range of a chunk. Any
 // key in that range that the chunk lacks does not exist in the cluster. A program can therefore
@@ -32,11 +32,11 @@ import (
 // them. All these commits have [Commit.Copy] set. From the first commit without Copy on, the
 // program's data is consistent with one version of the cluster.
 //
-// A cursor from within a snapshot resumes that snapshot. This requires WithResync and the same key
-// ranges. If the changes since the cursor are no longer available, the snapshot restarts at the
-// first key. It also restarts if the caller takes so long for one chunk that more than 64 MiB of
-// changes pile up, and the Raft log no longer has the rest. The third time in a row, the watch
-// fails with [ErrRejected] instead.
+// A cursor from within a snapshot resumes that snapshot. This requires WithResync. If the changes
+// since the cursor are no longer available, the snapshot restarts at the first key. It also
+// restarts if the caller takes so long for one chunk that more than 64 MiB of changes pile up, and
+// the Raft log no longer has the rest. The third time in a row, the watch fails with [ErrRejected]
+// instead.
 //
 // A resumed snapshot can wait 100 ms before its first chunk, so a shorter deadline may never let it
 // advance.
@@ -46,6 +46,8 @@ func WithResync() WatchOption { return func(o *watchOptions) { o.resync = true }
 // gap.
 func (w *watchLoop) runWithResync(ctx context.Context, cluster wire.ClusterID) error {
 	w.ranges = mergeRanges(w.ranges)
+	w.cursorSuffix = rangesSuffix(w.ranges)
+
 	r := &resync{watchLoop: w}
 	err := r.resume(ctx, cluster)
 	for errors.Is(err, ErrCompacted) || errors.Is(err, ErrCursor) {
@@ -107,15 +109,17 @@ func (r *resync) checkRestart(err error) error {
 	return nil
 }
 
-// resume starts the watch at the caller's cursor. An empty cursor starts a new snapshot. A cursor
-// from within a snapshot continues that snapshot at its next key. Any other cursor needs no
-// snapshot.
+// resume starts the watch at the caller's cursor. An empty cursor, or one of other ranges, starts a
+// new snapshot. A cursor from within a snapshot continues that snapshot at its next key. Any other
+// cursor needs no snapshot.
 func (r *resync) resume(ctx context.Context, cluster wire.ClusterID) error {
-	if r.options.cursor == "" {
+	cursor, ranges := r.options.cursor.cutRanges()
+	hasOtherRanges := ranges != "" && ranges != r.cursorSuffix
+	if cursor == "" || hasOtherRanges {
 		return r.run(ctx)
 	}
 
-	cursor, next, inSnapshot := r.options.cursor.cutNextKey()
+	cursor, next, inSnapshot := cursor.cutNextKey()
 	pos, err := cursor.position(cluster)
 	if err != nil {
 		return err
@@ -350,25 +354,4 @@ func mergeRanges(ranges []util.Range) (merged []util.Range) {
 		}
 	}
 	return merged
-}
-
-// withNextKey returns a cursor within a snapshot that has delivered all keys before next. It
-// appends next as a fourth field. The field is base64-encoded, because a cursor must be text, and
-// short enough for an environment variable.
-func (c Cursor) withNextKey(next []byte) Cursor {
-	if strings.Count(string(c), ":") < 2 {
-		c += ":0" // placeholder for an unknown hash
-	}
-	return c + ":" + Cursor(base64.RawURLEncoding.EncodeToString(next))
-}
-
-// cutNextKey is the inverse of withNextKey. inSnapshot is false if the cursor does not point into a
-// snapshot.
-func (c Cursor) cutNextKey() (base Cursor, next []byte, inSnapshot bool) {
-	i := strings.LastIndexByte(string(c), ':')
-	next, err := base64.RawURLEncoding.DecodeString(string(c[i+1:]))
-	if err != nil || strings.Count(string(c), ":") != 3 { // CLUSTER:VERSION:HASH:NEXTKEY
-		return c, nil, false
-	}
-	return c[:i], next, true
 }

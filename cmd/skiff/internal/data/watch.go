@@ -39,9 +39,10 @@ on standard input and the cursor in SKIFF_CURSOR. If COMMAND fails, the watch
 exits. If the watch is interrupted, COMMAND has 10s to finish. After that, it
 and its child processes get SIGTERM, and the exit code is 1.
 
---resync sends a snapshot first if there is no cursor, or if the changes after
-the cursor are no longer available. The snapshot comes in parts, one per line.
-Each part has all keys in the range from "start" up to, but excluding, "limit":
+--resync sends a snapshot first if there is no cursor, if the prefixes have
+changed, or if the changes after the cursor are no longer available. The
+snapshot comes in parts, one per line. Each part has all keys in the range from
+"start" up to, but excluding, "limit":
 
   {"version":9,"cursor":"…","copy":true,"covers":{"start":"a","limit":"b"},"changes":[{"key":"a","value":"1","version":7}]}
 
