@@ -48,6 +48,9 @@ type Options struct {
 	// state. If a majority is stopped at the same time, all data is lost. In that case, stop all
 	// nodes before you start a new cluster.
 	//
+	// While a voter has a disk, the leader does not promote an in-memory member by itself. Such a
+	// node votes only if it is an initial member, or after [Node.Join] without a [Placement] policy.
+	//
 	// The heap holds about 1.9 times the data plus 200 MiB, before compactions and garbage. Unless the
 	// data is small, give a read replica a temporary Dir instead.
 	InMemory bool

@@ -37,12 +37,10 @@ func (l *Leader) Change(ctx context.Context, c membership.Change) error {
 	return fmt.Errorf("no membership change of kind %d", c.Op)
 }
 
-var errStandbyInMemory = errors.New("the placement policy may give a vote to this in-memory member, and a crash then loses that vote; " +
-	"start it with Nonvoter (--nonvoter), or give it a directory")
-
 // add adds a node as a nonvoter, and promotes it when it has caught up. If a placement policy does
 // not need its vote, the node stays a standby: a nonvoter that the policy may promote later.
-// Without a policy, a node that joins on startup may become a pending voter, see promoteOrDefer.
+// Without a policy, a node that joins on startup may become a pending voter, see promoteOrDefer. An
+// in-memory node may stay a nonvoter, see disks.go.
 func (l *Leader) add(ctx context.Context, c membership.Change) error {
 	server, isMember := consensus.Find(l.Servers(), c.Address)
 	// A voter is never demoted here, and a read replica that asks to be a nonvoter keeps its role.
@@ -79,23 +77,36 @@ func (l *Leader) add(ctx context.Context, c membership.Change) error {
 		if err := l.addNonvoter(ctx, hello); err != nil {
 			return err
 		}
-		if location.Standby && hello.InMemory && !l.config.InMemory {
-			l.config.Warn(errStandbyInMemory, "an in-memory standby has joined voters with disks", "member", c.Address)
-		}
 	}
 
 	if err := l.CatchUp(ctx, c.Address); err != nil || c.Nonvoter {
 		return err
 	}
-	switch hasPolicy, wantsVoter := l.AskPolicy(c.Address, location); {
+	return l.chooseRole(ctx, c, location)
+}
+
+// chooseRole is the last step of add. It promotes a nonvoter that has caught up, if it should vote.
+func (l *Leader) chooseRole(ctx context.Context, c membership.Change, location command.Location) error {
+	hasPolicy, wantsVoter := l.AskPolicy(c.Address, location)
+	switch {
 	case hasPolicy && !location.Standby: // the policy was set while the node caught up
 		return l.add(ctx, c)
-	case hasPolicy && !wantsVoter:
-		return nil
-	case !hasPolicy && c.OnStartup:
-		return l.promoteOrDefer(ctx, c.Address)
+	case !hasPolicy && !c.OnStartup: // the operator has decided
+		return l.promote(ctx, c.Address)
 	}
-	return l.promote(ctx, c.Address)
+
+	switch lacksDisk, err := l.askLacksDisk(ctx, c.Address); {
+	case err != nil:
+		return err
+	case lacksDisk:
+		l.config.Warn(errInMemory, "an in-memory node has joined voters with disks", "member", c.Address)
+		return l.clearPending(ctx, c.Address)
+	case !hasPolicy:
+		return l.promoteOrDefer(ctx, c.Address)
+	case wantsVoter:
+		return l.promote(ctx, c.Address)
+	}
+	return nil
 }
 
 // checkJoiner contacts a node that is not a member yet, and returns its identity and status. It

@@ -229,6 +229,7 @@ func TestChangesOnTheLeader(t *testing.T) {
 			name:   "a replica becomes a standby",
 			wanted: 3,
 			change: membership.Change{Op: membership.OpJoin, Address: "r"},
+			hellos: map[string]membership.Hello{"r": {}},
 			want:   "propose, replicate to r, barrier, replicate to r",
 		},
 		{

@@ -142,7 +142,7 @@ func (l *Leader) placementMembers(except string) (members []placement.Member) {
 				Region:  location.Region,
 				Zone:    location.Zone,
 				Voter:   s.Suffrage == raft.Voter,
-				Standby: location.Standby,
+				Standby: location.Standby && !l.lacksDisk(other),
 				Healthy: true,
 			})
 		}

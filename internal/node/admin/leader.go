@@ -90,6 +90,7 @@ type Leader struct {
 	calls  dedup.Table[outcome] // the changes that this node has made or refused
 
 	leaveRequests leaveRequests
+	disks         disks
 
 	named         atomic.Pointer[naming]    // the latest transfer that has named this node, or nil
 	cpuHandoverAt atomic.Pointer[time.Time] // the latest handover for lack of CPU, or nil

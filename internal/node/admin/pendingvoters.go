@@ -179,7 +179,7 @@ func (l *Leader) promoteToReplace(ctx context.Context, leaving string) {
 		return
 	}
 
-	pending = slices.DeleteFunc(pending, func(n string) bool { return slices.Contains(down, n) })
+	pending = slices.DeleteFunc(pending, func(n string) bool { return slices.Contains(down, n) || l.lacksDisk(n) })
 	remaining := votersWithout(servers, leaving)
 	responsive := votersWithout(servers, append(down, leaving)...)
 	missing := votesMissing(len(remaining), len(responsive))

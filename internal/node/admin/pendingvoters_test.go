@@ -41,7 +41,10 @@ func TestVotesMissing(t *testing.T) {
 // n and r.
 func pendingVoterCluster(change func(*simulatedLeader, *fakeState)) (*Leader, *simulatedLeader, *fakeState) {
 	w := &fakeState{readmits: map[string]uint64{"n": 7}}
-	l := &simulatedLeader{servers: serversOf("a", "b", "c", "d"), hellos: map[string]membership.Hello{"e": {Waiting: true}}}
+	l := &simulatedLeader{
+		servers: serversOf("a", "b", "c", "d"),
+		hellos:  map[string]membership.Hello{"e": {Waiting: true}, "n": {}},
+	}
 	l.servers = append(l.servers, raft.Server{ID: "n", Suffrage: raft.Nonvoter}, raft.Server{ID: "r", Suffrage: raft.Nonvoter})
 	change(l, w)
 	return &Leader{cluster: l, config: Config{
@@ -72,6 +75,12 @@ func TestPendingVoters(t *testing.T) {
 		{name: "one voter is dead", change: join, dead: "d", want: catchUp + "promote n"},
 		{name: "two voters are dead", change: join, dead: "c d", want: catchUp + "note n"},
 		{name: "again", change: join, waits: true, dead: "c d", want: strings.TrimSuffix(catchUp, ", ")},
+		{
+			name:   "in memory",
+			change: join,
+			also:   func(l *simulatedLeader, _ *fakeState) { l.hellos["n"] = membership.Hello{InMemory: true} },
+			want:   strings.TrimSuffix(catchUp, ", "),
+		},
 		{
 			name:   "as skiff join, and from earlier versions",
 			change: membership.Change{Op: membership.OpJoin, Address: "n"},

@@ -66,7 +66,7 @@ func (p *placer) Observe(ctx context.Context) (observations []placement.Observat
 			Address: address,
 			Region:  location.Region,
 			Zone:    location.Zone,
-			Standby: location.Standby,
+			Standby: location.Standby && !l.lacksDisk(address),
 			Voter:   s.Suffrage == raft.Voter,
 			Leader:  isSelf,
 			Answers: responds && keepsUp,

@@ -166,12 +166,12 @@ func (l *Leader) lostVoters(ctx context.Context, servers []raft.Server, b barrie
 }
 
 // errIneligible is the result of checkStandby for a standby that has asked to be removed, or that
-// has no disk although the leaving voter has one. Neither is worth a warning.
+// has no disk although a voter has one. Neither is worth a warning.
 var errIneligible = errors.New("the standby must not take this vote")
 
 // isIneligible reports whether errIneligible applies to the standby that has sent h.
-func isIneligible(h membership.Hello, needsDisk func() bool) bool {
-	return h.Leaving || h.InMemory && needsDisk() // a restart must not move the votes off the disks
+func (l *Leader) isIneligible(h membership.Hello) bool {
+	return h.Leaving || h.InMemory && l.voterHasDisk()
 }
 
 // chooseSuccessor returns the policy's choice among the standbys that can vote now, or "". It checks
@@ -191,10 +191,6 @@ func (l *Leader) chooseSuccessor(
 		b.overdue = ctx.Done()
 	}
 
-	onDisk, answered := false, make(chan struct{})
-	checks.Go(func() { onDisk = l.isVoteOnDisk(ctx, r.Address); close(answered) })
-	needsDisk := func() bool { <-answered; return onDisk }
-
 	results := map[string]chan error{}
 	for _, m := range members {
 		result := make(chan error, 1)
@@ -203,7 +199,7 @@ func (l *Leader) chooseSuccessor(
 		case slices.Contains(r.promoted, m.Address):
 			result <- context.DeadlineExceeded // it has missed an earlier barrier
 		case isStandby(m):
-			checks.Go(func() { result <- l.checkStandby(ctx, m.Address, b, needsDisk) })
+			checks.Go(func() { result <- l.checkStandby(ctx, m.Address, b) })
 		}
 	}
 
@@ -223,18 +219,8 @@ func (l *Leader) chooseSuccessor(
 	}
 }
 
-// isVoteOnDisk reports whether both this leader and a voter are known to have a data directory.
-// Under an in-memory leader, the cluster depends on such members anyway.
-func (l *Leader) isVoteOnDisk(ctx context.Context, voter string) bool {
-	if l.config.InMemory || voter == l.config.Address {
-		return !l.config.InMemory
-	}
-	h, err := l.Hello(ctx, voter)
-	return err == nil && h.OnDisk
-}
-
 // checkStandby returns nil if a standby is eligible, and has stored and applied the log up to b.
-func (l *Leader) checkStandby(ctx context.Context, address string, b barrier, needsDisk func() bool) error {
+func (l *Leader) checkStandby(ctx context.Context, address string, b barrier) error {
 	if l.config.Raft.Transport.Unreachable(raft.ServerID(address)) { // do not wait for the timeout
 		return errs.ErrUnreachable
 	}
@@ -242,7 +228,7 @@ func (l *Leader) checkStandby(ctx context.Context, address string, b barrier, ne
 	switch h, err := l.Hello(ctx, address); {
 	case err != nil:
 		return err
-	case isIneligible(h, needsDisk):
+	case l.isIneligible(h):
 		return errIneligible
 	case h.Waiting: // a new process at this address, which is not admitted yet
 		return errs.ErrNotMember
@@ -303,6 +289,5 @@ func (l *Leader) HasSuccessors(ctx context.Context) bool {
 // heartbeats do not tell: a member with a stalled disk answers none until it has stored a new term.
 func (l *Leader) couldVote(ctx context.Context, m placement.Member) bool {
 	h, err := l.Hello(ctx, m.Address)
-	needsDisk := func() bool { return !l.config.InMemory }
-	return err == nil && (m.Voter || !isIneligible(h, needsDisk))
+	return err == nil && (m.Voter || !l.isIneligible(h))
 }

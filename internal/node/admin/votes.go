@@ -94,6 +94,8 @@ type Locations struct {
 // Update records the location of each member in addresses that is new or has restarted since the
 // last call. addresses should contain only responsive members.
 func (u *Locations) Update(ctx context.Context, l *Leader, addresses []string) (err error) {
+	l.disks.keepOnly(l.Servers())
+
 	before := u.recorded
 	u.recorded = make(map[string]wire.Progress, len(addresses))
 	for _, address := range addresses {
@@ -114,22 +116,24 @@ func (u *Locations) Update(ctx context.Context, l *Leader, addresses []string) (
 	return err
 }
 
-// updateLocation asks a member for its region and zone, and records them.
+// updateLocation asks a member for its region and zone, and whether it has a disk, and records them.
 func (l *Leader) updateLocation(ctx context.Context, address string) error {
 	h, err := l.helloForLocation(ctx, address)
 	if err != nil {
 		return err
 	}
+	l.disks.record(address, h)
+
 	location := l.config.State.Location(address)
 	location.Region, location.Zone = h.Region, h.Zone
 	return l.recordLocation(ctx, address, location)
 }
 
 // helloForLocation asks a member for its self-description. For this node it sends no request, and
-// fills in only the region and zone.
+// fills in only what updateLocation needs.
 func (l *Leader) helloForLocation(ctx context.Context, address string) (membership.Hello, error) {
 	if address == l.config.Address {
-		return membership.Hello{Region: l.config.Region, Zone: l.config.Zone}, nil
+		return membership.Hello{Region: l.config.Region, Zone: l.config.Zone, InMemory: l.config.InMemory}, nil
 	}
 	return l.Hello(ctx, address)
 }

@@ -56,25 +56,3 @@ func TestRandomRestartsKeepTheVotesOnDisks(t *testing.T) {
 		w.rollKeepingVotes(disks, 3)
 	})
 }
-
-// Under a leader with a disk, a vote that is in memory already still passes to such a standby.
-func TestVoteInMemoryPassesToStandbyInMemory(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		w.policy.Survive = skiff.SurviveNode
-		w.add(&workload{
-			name:        "web",
-			stateful:    true,
-			replicas:    1,
-			unavailable: fixed(1),
-			options:     func() skiff.Options { return skiff.Options{} },
-		})
-		old := &workload{name: "old"}
-		w.addStandbys(old)
-		w.addStandbys(&workload{name: "new"})
-		w.scale(old, 0)
-		w.settle()
-		if voters, _ := w.voters(); len(voters) != 3 {
-			t.Errorf("%d members vote, want 3", len(voters))
-		}
-	})
-}
