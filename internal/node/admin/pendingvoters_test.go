@@ -102,7 +102,7 @@ func TestPendingVoters(t *testing.T) {
 			change: membership.Change{Op: membership.OpJoin, Address: "n", Nonvoter: true},
 			waits:  true,
 			dead:   "c d",
-			want:   "note , barrier",
+			want:   "note , barrier, replicate to n",
 		},
 
 		{name: "the dead are still there", waits: true, dead: "c d"},
