@@ -1,11 +1,13 @@
 package table_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -102,4 +104,75 @@ func benchmarkDecode[T any](b *testing.B, v T) {
 			b.Fatal(err)
 		}
 	}
+}
+
+type (
+	invoice struct {
+		Customer string
+		Issued   time.Time
+		Labels   map[string]string
+		Lines    []invoiceLine
+		Revision int
+	}
+	invoiceLine struct {
+		Item     string
+		Quantity int
+		Price    float64
+		Shipped  time.Time
+	}
+)
+
+// BenchmarkRow reads and writes a row of about 200 bytes, and one of about 20 KB, on a single node.
+func BenchmarkRow(b *testing.B) {
+	db := skifftest.New(b, 1).DB(0)
+	codecs := map[string]table.Codec[invoice]{"JSON": table.JSON[invoice]{}, "Msgpack": table.Msgpack[invoice]{}}
+	line := invoiceLine{Item: "nuts & bolts", Quantity: 3, Price: 0.25, Shipped: someTime.In(time.FixedZone("", 3600))}
+
+	for name, codec := range codecs {
+		for _, lines := range []int{1, 200} {
+			row := invoice{
+				Customer: "Ada",
+				Issued:   someTime,
+				Labels:   map[string]string{"region": "eu", "tier": "gold"},
+				Lines:    slices.Repeat([]invoiceLine{line}, lines),
+			}
+			b.Run(fmt.Sprintf("%s/lines=%d", name, lines), func(b *testing.B) {
+				benchmarkRow(b, db, table.New[int, invoice](db, "invoice/").WithValues(codec), row)
+			})
+		}
+	}
+}
+
+func benchmarkRow(b *testing.B, db *skiff.DB, rows *table.Table[int, invoice], row invoice) {
+	ctx := b.Context()
+	require.NoError(b, rows.Put(ctx, 1, row))
+	revise := func(v invoice, _ bool) (invoice, error) {
+		v.Revision++
+		return v, nil
+	}
+
+	run := func(name string, call func() error) {
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				require.NoError(b, call())
+			}
+		})
+	}
+
+	run("Put", func() error { return rows.Put(ctx, 1, row) })
+	run("Get", func() error { return errorOf(rows.Get(ctx, 1)) })
+	run("Update", func() error { return errorOf(rows.Update(ctx, 1, revise)) })
+	run("CompareAndSwap", func() error {
+		v, version, err := rows.GetVersioned(ctx, 1)
+		v.Revision++
+		return errors.Join(err, errorOf(rows.CompareAndSwap(ctx, 1, version, v)))
+	})
+	run("transaction", func() error {
+		return db.Update(ctx, func(tx *skiff.Tx) error {
+			v, err := rows.WithTx(tx).Get(1)
+			v.Revision++
+			return errors.Join(err, rows.WithTx(tx).Put(1, v))
+		})
+	})
 }
