@@ -75,8 +75,7 @@ type sharedState struct {
 	warn      func(err error, msg string, args ...any)
 	ttlLeases lease.Pool  // the leases that writes with a TTL share; see WithTTL
 	leaks     leakTracker // releases leaked iterators, snapshots and transactions
-
-	warnedTables tableSet // see warnOfTable
+	tables    knownTables // see addTable
 }
 
 // newSharedState returns the shared state for a node or client. background must run its argument in

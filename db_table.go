@@ -2,6 +2,7 @@ package skiff
 
 import (
 	"context"
+	"strings"
 	"sync"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -9,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/client"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
 func init() {
@@ -17,7 +19,7 @@ func init() {
 		DeleteMatching: (*DB).deleteMatching,
 		BeforeGet:      (*DB).beforeGet,
 		BeforeScan:     (*DB).beforeScan,
-		WarnOnce:       (*DB).warnOfTable,
+		AddTable:       (*DB).addTable,
 		SplitsChunks:   func(o *watchOptions) { o.splitsChunks = true },
 		ResyncCursor:   resyncCursor,
 	})
@@ -31,34 +33,47 @@ func (db *DB) beforeScan(keys *util.Range, rows int, backward, keysOnly bool) *D
 	return db.withFirstRead(client.FirstScan(*keys, rows, backward, keysOnly))
 }
 
-// warnOfTable logs a warning, unless this node or client has already warned of that table.
-func (db *DB) warnOfTable(table, msg string, err error) {
-	if db != nil && db.handle.warnedTables.add(table) {
-		db.handle.warn(err, msg, "table", table)
+// maxKnownTables bounds the memory, and the time of addTable, in a program with a table per user.
+const maxKnownTables = 256
+
+// knownTables holds the first tables of a node or client. It is safe for concurrent use.
+type knownTables struct {
+	mu   sync.Mutex
+	list []knownTable
+}
+
+type knownTable struct {
+	tablehook.Table
+	space keyspace.Space
+}
+
+// addTable records a table, unless it overlaps an earlier one.
+func (db *DB) addTable(table tablehook.Table) (other tablehook.Table, overlaps bool) {
+	known, added := &db.handle.tables, knownTable{table, db.space}
+	known.mu.Lock()
+	defer known.mu.Unlock()
+
+	for _, earlier := range known.list {
+		if earlier == added { // later tables were checked against it
+			return other, false
+		}
+		if earlier.overlaps(added) {
+			return earlier.Table, true
+		}
 	}
+
+	if len(known.list) < maxKnownTables {
+		known.list = append(known.list, added)
+	}
+	return other, false
 }
 
-// maxWarnedTables bounds the memory and the warnings of a program with a table per user.
-const maxWarnedTables = 100
-
-// tableSet is a bounded set of table prefixes. It is safe for concurrent use.
-type tableSet struct {
-	mu       sync.Mutex
-	prefixes map[string]bool
-}
-
-// add adds a prefix. It returns false if the set already has it, or is full.
-func (s *tableSet) add(prefix string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.prefixes[prefix] || len(s.prefixes) == maxWarnedTables {
+// overlaps reports whether two tables have nested prefixes and different value types.
+func (a knownTable) overlaps(b knownTable) bool {
+	if a.Values == b.Values || a.space != b.space || a.Prefix == b.Prefix {
 		return false
 	}
-	if s.prefixes == nil {
-		s.prefixes = map[string]bool{}
-	}
-	s.prefixes[prefix] = true
-	return true
+	return strings.HasPrefix(a.Prefix, b.Prefix) || strings.HasPrefix(b.Prefix, a.Prefix)
 }
 
 // resyncCursor returns the cursor that a watch with WithResync starts at. For any other watch, it

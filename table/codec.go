@@ -28,14 +28,13 @@ func (Raw) Decode(b []byte) ([]byte, error) { return b, nil }
 // Key returns the key of a row as the database stores it, with the table's prefix. Use it in
 // conditions such as [skiff.IfAbsent], and with package cache. The caller owns the result.
 func (t *Table[K, V]) Key(key K) ([]byte, error) {
-	t.warnOfKeyOrder()
+	if t.err != nil {
+		return nil, t.err
+	}
+
 	k, err := t.keys.Encode(key)
 	if err != nil {
-		return nil, &skiff.Error{
-			Op:   fmt.Sprintf("encode a key of table %q", t.prefix),
-			Kind: skiff.ErrRejected,
-			Err:  err,
-		}
+		return nil, t.rejection("encode a key of", err)
 	}
 	return append([]byte(t.prefix), k...), nil // never nil, which in a range means unbounded
 }
@@ -66,6 +65,12 @@ func (t *Table[K, V]) decodeKey(k []byte) (zero K, _ error) {
 		return zero, &DecodeError{Key: k, Err: fmt.Errorf("key: %w", err)}
 	}
 	return key, nil
+}
+
+// ownsKey reports whether a stored key decodes. Any other key under the prefix is not the table's.
+func (t *Table[K, V]) ownsKey(k []byte) bool {
+	_, err := t.decodeKey(bytes.Clone(k)) // a codec may keep its argument
+	return err == nil
 }
 
 func (t *Table[K, V]) decodeValue(k, v []byte) (zero V, _ error) {

@@ -21,7 +21,7 @@ var (
 )
 
 // DecodeError is the error of a stored row that the table's codecs cannot decode. To repair the
-// row, overwrite or delete it.
+// row, overwrite or delete it. If its key does not decode, pass Key to [skiff.DB.Delete].
 type DecodeError struct {
 	Key []byte // as in the database, with the table's prefix
 	Err error
@@ -33,6 +33,11 @@ func (e *DecodeError) Error() string {
 
 // Unwrap returns the codec's error.
 func (e *DecodeError) Unwrap() error { return e.Err }
+
+// rejection returns the error of a call that the table refuses. op precedes the table's name.
+func (t *Table[K, V]) rejection(op string, reason error) error {
+	return &skiff.Error{Op: fmt.Sprintf("%s table %q", op, t.prefix), Kind: skiff.ErrRejected, Err: reason}
+}
 
 // updateError returns an error of Update that matches outcome, such as skiff.ErrNotApplied, and no
 // other outcome, even if reason is the result of another write.

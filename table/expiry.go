@@ -9,29 +9,47 @@ import (
 // maxTTL is the longest TTL that [skiff.DB.WithTTL] accepts.
 const maxTTL = 100 * 365 * 24 * time.Hour
 
-// WithExpiry returns a copy of the table whose rows carry their own deadline. Each write gives the
-// row the TTL that remains until expires(value), so [Table.Update] keeps or moves the row's expiry.
+// WithExpiry returns a copy of the table whose rows carry their own deadline, such as sessions,
+// one-time codes and rate limits. Each write gives the row the TTL that remains until
+// expires(value), so [Table.Update] keeps or moves the row's expiry. expires may be called
+// concurrently; nil turns it off.
+//
+// After its deadline a row is absent, even if the cluster has not deleted it yet. Gets, scans and
+// counts leave it out, Update and [Table.DeleteExisting] do not find it, and [Table.Insert]
+// replaces it. The same holds in transactions. Until the cluster deletes the row, [Table.Watch]
+// reports it, [Table.DeleteRange] counts it, and readers without this option see it.
+//
+// The caller's clock decides, at the time of the read. A machine whose clock is ahead sees rows
+// expire early, so use package lock for mutual exclusion. A row that was read before its deadline
+// can still be written after it, in that transaction or by its version.
 //
 // A deadline replaces the TTL or the lease of the table's handle, so the row can outlive that lease.
-// The zero time keeps them, and so does a deadline more than 100 years away. After a deadline that
-// has passed, the row is deleted in about a second.
+// The zero time keeps them, and so does a deadline more than 100 years away.
 //
-// The deadline is compared with the writer's clock. Deletion can be late, see [skiff.DB.WithTTL], so
-// a reader should check the deadline too, as [Table.WithStrictExpiry] does. expires may be called
-// concurrently; nil turns it off.
+// Has, Count, DeleteExisting and a conflicting Insert read the values, so they are slower and need
+// the read permission. A row that does not decode is never absent.
 func (t *Table[K, V]) WithExpiry(expires func(V) time.Time) *Table[K, V] {
 	table := *t
-	table.expires = &expires
-	table.hidesExpired = false
+	table.expires = nil
+	if expires != nil {
+		table.expires = &expires
+	}
 	return &table
 }
 
 // deadlineOf returns when a row with this value expires, or the zero time.
 func (t *Table[K, V]) deadlineOf(value V) time.Time {
-	if t.expires == nil || *t.expires == nil {
+	if t.expires == nil {
 		return time.Time{}
 	}
-	return (*t.expires)(value)
+
+	// In the year 1, most zones have an offset with seconds, which RFC 3339 cannot express. So a
+	// zero time that encoding/json has written in such a zone is off by less than a minute.
+	deadline := (*t.expires)(value)
+	if deadline.Sub(time.Time{}).Abs() < time.Minute {
+		return time.Time{}
+	}
+	return deadline
 }
 
 // until returns the handle that writes a row with a deadline. It returns db itself if the row has

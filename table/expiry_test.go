@@ -73,7 +73,7 @@ func TestEachWriteKeepsTheDeadline(t *testing.T) {
 			{second: 35, deadlinesLeft: 0},
 		} {
 			time.Sleep(time.Until(begun.Add(time.Duration(step.second) * time.Second)))
-			wantCount(t, rows, int64(step.deadlinesLeft*len(writes)))
+			wantCount(t, rows.WithExpiry(nil), int64(step.deadlinesLeft*len(writes)))
 		}
 	})
 }
@@ -93,7 +93,7 @@ func TestUpdateKeepsOrClearsTheDeadline(t *testing.T) {
 		})))
 
 		time.Sleep(7 * time.Second)
-		equal(t, "keys", keysOf(t, rows.Scan(t.Context(), table.Range[int]{})), []int{2})
+		equal(t, "keys", keysOf(t, rows.WithExpiry(nil).Scan(t.Context(), table.Range[int]{})), []int{2})
 	})
 }
 
@@ -153,7 +153,7 @@ func TestPutAllIsSlowerThanATTL(t *testing.T) {
 
 		require.NoError(t, errorOf(files.PutAll(ctx, maps.All(map[int][]byte{1: {}, 2: make([]byte, 600<<10)}))))
 		time.Sleep(10 * time.Second)
-		wantCount(t, files, 1)
+		wantCount(t, files.WithExpiry(nil), 1)
 	})
 }
 

@@ -27,8 +27,8 @@ import (
 // For other types its methods return an error. Decode accepts only what Encode returns.
 //
 // Declare a time key as "type Stamp time.Time". A struct that embeds time.Time inherits its
-// MarshalText, and does not sort by time. A table warns of such keys. Its ranges can miss rows, and
-// scans can return rows from outside the bounds. DeleteRange skips those.
+// MarshalText, and does not sort by time. A table with such keys refuses ScanAfter, and a [Range]
+// with any field set. A full scan and a plain [PairRange] work.
 type Ordered[K any] struct{}
 
 const (

@@ -18,13 +18,11 @@ type Pair[A, B any] struct {
 }
 
 // PairRange returns the range of the keys whose First is first, in a table with the default key
-// codec. Set its other fields to narrow, reverse or limit it.
+// codec. Its other fields can narrow, reverse or limit it, but never select another First. Prefix
+// applies to Second.
 func PairRange[A, B any](first A) Range[Pair[A, B]] {
-	prefix, err := appendFirst(nil, reflect.ValueOf(&first).Elem())
-	if err != nil {
-		return Range[Pair[A, B]]{From: &Pair[A, B]{First: first}} // using it fails with the same error
-	}
-	return Range[Pair[A, B]]{Prefix: string(prefix)}
+	encoded, err := appendFirst(nil, reflect.ValueOf(&first).Elem())
+	return Range[Pair[A, B]]{first: string(encoded), firstErr: err}
 }
 
 // The separator sorts before the escape character, which sorts before every byte that is not

@@ -25,7 +25,7 @@ type Range[K any] struct {
 	// means unbounded. Write a bound as new("m") or new(uint64(7)).
 	From, To *K
 	// Prefix selects keys whose encoding begins with it: the start of a string, or the day of a
-	// time. It does not include the table's prefix. For the first part of a Pair, see [PairRange].
+	// time. It does not include the table's prefix. In a [PairRange], it applies to Second.
 	Prefix string
 	// Reverse returns the rows in descending order.
 	Reverse bool
@@ -34,6 +34,14 @@ type Range[K any] struct {
 	// With a limit of up to 2,000, a client's [Table.Scan] fetches that many rows in its first round
 	// trip, or about 512 KiB if they are larger. A loop that breaks early has still fetched them all.
 	Limit int
+
+	first    string // from PairRange: the encoding that precedes Prefix
+	firstErr error  // from PairRange: why First does not encode
+}
+
+// dependsOnOrder reports whether the result of r depends on how the keys sort.
+func (r Range[K]) dependsOnOrder() bool {
+	return r.From != nil || r.To != nil || r.Prefix != "" || r.Reverse || r.Limit != 0
 }
 
 // refuseLimit returns an error if a range for a deletion has a limit. Ignoring it would delete more
@@ -84,7 +92,7 @@ func (t *Table[K, V]) walk(
 				yield(nil, &skiff.Error{Op: "scan", Kind: skiff.ErrNotApplied, Err: contextCause(ctx)})
 				return
 			}
-			if t.hidesExpired && t.hidesEncoded(it.Key(), it.Value()) {
+			if t.hidesExpired() && t.hidesEncoded(it.Key(), it.Value()) {
 				continue // without counting it: callers take a short page for the last one
 			}
 
@@ -128,12 +136,18 @@ func countRows(walk iter.Seq2[rawRow, error]) (n int64, _ error) {
 // encodeRange returns the database keys that r selects: those within its bounds and its prefix. A
 // non-nil after narrows that to the keys which follow *after in the direction of the scan.
 func (t *Table[K, V]) encodeRange(r Range[K], after *K) (*util.Range, error) {
-	t.warnOfKeyOrder()
-	if r.Limit < 0 {
+	switch {
+	case t.err != nil:
+		return nil, t.err
+	case r.firstErr != nil:
+		return nil, t.rejection("encode a key of", r.firstErr)
+	case r.Limit < 0:
 		return nil, &skiff.OptionError{Field: "Range.Limit", Reason: fmt.Sprintf("is %d; use 0 for no limit", r.Limit)}
+	case t.keyEmbedsTime && (r.dependsOnOrder() || after != nil):
+		return nil, t.rejection("select a range of", errEmbeddedTime)
 	}
 
-	keys := util.BytesPrefix([]byte(t.prefix + r.Prefix))
+	keys := util.BytesPrefix([]byte(t.prefix + r.first + r.Prefix))
 	from, errFrom := t.encodeBound(r.From)
 	to, errTo := t.encodeBound(r.To)
 	afterKey, errAfter := t.encodeBound(after)

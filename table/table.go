@@ -13,7 +13,9 @@ package table
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"iter"
 	"reflect"
 	"time"
@@ -44,8 +46,8 @@ type Table[K, V any] struct {
 	values  Codec[V]
 	updates *updater
 	expires *func(V) time.Time // see WithExpiry; a pointer, so that Table stays comparable
+	err     error              // see checkOverlap; it fails all calls
 
-	hidesExpired  bool // see WithStrictExpiry
 	keyEmbedsTime bool // see timekey.go
 }
 
@@ -53,11 +55,15 @@ type Table[K, V any] struct {
 // or a client's handle, and its options apply, such as [skiff.DB.WithTTL].
 //
 // One table's prefix must not begin with another's, or its rows show up in the other's scans and
-// watches: "order/" and "order-item/" are fine, "order/" and "order/item/" are not.
+// watches: "order/" and "order-item/" are fine, "order/" and "order/item/" are not. If an earlier
+// table of the same node or client overlaps in that way, and has another value type, all calls of
+// the new table fail with [skiff.ErrRejected]. A table of any, []byte or json.RawMessage values is
+// a view, and may overlap. Only the first 256 tables are remembered for this check.
 //
 // K is one of the types of [Ordered]. Other types need [Table.WithKeys], or calls fail.
 func New[K, V any](db *skiff.DB, prefix string) *Table[K, V] {
 	t := Table[K, V]{db: db, prefix: prefix, values: JSON[V]{}, updates: newUpdater(db)}
+	t.err = t.checkOverlap()
 	return t.WithKeys(nil)
 }
 
@@ -71,7 +77,26 @@ func (t *Table[K, V]) WithDB(db *skiff.DB) *Table[K, V] {
 	table := *t
 	table.db = db
 	table.updates = newUpdater(db)
+	table.err = table.checkOverlap()
 	return &table
+}
+
+// checkOverlap records the table on its node or client. It returns an error if a table with another
+// value type shares some of its rows. Tables with the same prefix are versions of one table.
+func (t *Table[K, V]) checkOverlap() error {
+	values := indirect(reflect.TypeFor[V]())
+	isView := values.Kind() == reflect.Interface && values.NumMethod() == 0 ||
+		values == reflect.TypeFor[[]byte]() || values == reflect.TypeFor[json.RawMessage]()
+	if isView || t.db == nil {
+		return nil
+	}
+
+	other, overlaps := hooks.AddTable(t.db, tablehook.Table{Prefix: t.prefix, Values: values})
+	if !overlaps {
+		return nil
+	}
+	return t.rejection("use", fmt.Errorf("it would share rows with table %q, whose values are %v, not %v; "+
+		"one table's prefix must not begin with another's", other.Prefix, other.Values, values))
 }
 
 // WithKeys returns a copy of the table with another key codec; nil means [Ordered]. Rows sort by
@@ -115,9 +140,9 @@ func (t *Table[K, V]) GetMany(ctx context.Context, keys ...K) ([]Row[K, V], erro
 	return t.getMany(keys, func(k ...[]byte) ([][]byte, error) { return t.db.GetMany(ctx, k...) })
 }
 
-// Has reports whether key exists. It fetches the value only with [Table.WithStrictExpiry].
+// Has reports whether key exists. It fetches the value only with [Table.WithExpiry].
 func (t *Table[K, V]) Has(ctx context.Context, key K) (bool, error) {
-	if t.hidesExpired {
+	if t.hidesExpired() {
 		return existence(t.Get(ctx, key))
 	}
 
@@ -146,7 +171,7 @@ func (t *Table[K, V]) Insert(ctx context.Context, key K, value V) error {
 
 	deadline := t.deadlineOf(value)
 	_, err = until(t.db, deadline).PutIfAbsent(ctx, k, v)
-	if t.hidesExpired && errors.Is(err, skiff.ErrConflict) {
+	if t.hidesExpired() && errors.Is(err, skiff.ErrConflict) {
 		_, err = t.replaceExpired(ctx, k, v, deadline, err)
 	}
 	return err
@@ -162,7 +187,7 @@ func (t *Table[K, V]) Delete(ctx context.Context, key K) error {
 }
 
 // DeleteRange removes the rows in a range, and returns their number, also with an error. It refuses
-// r.Limit with [skiff.ErrRejected]. For keys that embed a time, see [Ordered].
+// r.Limit with [skiff.ErrRejected]. It never deletes a key that does not decode.
 //
 // Rows that are written concurrently may or may not be deleted, and concurrent calls can count the
 // same row. A large range is deleted in several batches; see [skiff.DB.DeleteRange]. A caller that
@@ -176,15 +201,15 @@ func (t *Table[K, V]) DeleteRange(ctx context.Context, r Range[K]) (deleted int6
 	if err != nil {
 		return 0, err
 	}
-	return hooks.DeleteMatching(t.db, ctx, keys, t.boundsFilter(r))
+	return hooks.DeleteMatching(t.db, ctx, keys, t.ownsKey)
 }
 
 // Count returns the number of rows in a range, at most r.Limit if that is set. It reads the keys of
 // one snapshot and decodes nothing, so it is faster than a scan, but its time still grows with the
-// number of rows. With [Table.WithStrictExpiry], it decodes the values too.
+// number of rows. With [Table.WithExpiry], it decodes the values too.
 func (t *Table[K, V]) Count(ctx context.Context, r Range[K]) (int64, error) {
 	walk := t.walk(ctx, r, nil, func(keys *util.Range) iterator.Iterator {
-		keysOnly := !t.hidesExpired
+		keysOnly := !t.hidesExpired()
 		db := hooks.BeforeScan(t.db, keys, r.Limit, r.Reverse, keysOnly).WithContext(ctx)
 		if keysOnly {
 			return db.NewKeyIterator(keys, nil)

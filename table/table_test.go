@@ -396,7 +396,7 @@ func TestWhatDoesNotEncodeIsRejected(t *testing.T) {
 		wantError(t, values.Put(ctx, 1, math.NaN()), skiff.ErrRejected)
 		_, err := values.Update(ctx, 1, func(float64, bool) (float64, error) { return math.NaN(), nil })
 		wantError(t, err, skiff.ErrRejected)
-		equal(t, "written", keysOf(t, table.New[string, int](db, "").Scan(ctx, table.Range[string]{})), nil)
+		equal(t, "written", keysOf(t, table.New[string, any](db, "").Scan(ctx, table.Range[string]{})), nil)
 	})
 }
 

@@ -43,9 +43,9 @@ func (t Tx[K, V]) GetMany(keys ...K) ([]Row[K, V], error) {
 	return t.table.getMany(keys, t.tx.GetMany)
 }
 
-// Has reports whether key exists. It decodes the value only with [Table.WithStrictExpiry].
+// Has reports whether key exists. It decodes the value only with [Table.WithExpiry].
 func (t Tx[K, V]) Has(key K) (bool, error) {
-	if t.table.hidesExpired {
+	if t.table.hidesExpired() {
 		return existence(t.Get(key))
 	}
 
@@ -74,7 +74,7 @@ func (t Tx[K, V]) Insert(key K, value V) error {
 	}
 
 	exists, err := t.tx.Has(k)
-	if exists && t.table.hidesExpired {
+	if exists && t.table.hidesExpired() {
 		exists, err = t.Has(key)
 	}
 	switch {
@@ -113,22 +113,20 @@ func (t Tx[K, V]) Count(r Range[K]) (int64, error) {
 	return countRows(t.walk(r, nil))
 }
 
-// DeleteRange removes the rows in a range, and returns their number. It refuses r.Limit with
-// [skiff.ErrRejected]. Unlike [Table.DeleteRange] it is atomic, so the deletions must fit into
-// [skiff.Limits.MaxBatchSize]. A transaction with [skiff.StaleReads] that finds no row, and writes
-// nothing else, can miss recent rows.
+// DeleteRange is [Table.DeleteRange] within the transaction. It is atomic, so the deletions must fit
+// into [skiff.Limits.MaxBatchSize]. A transaction with [skiff.StaleReads] that finds no row, and
+// writes nothing else, can miss recent rows.
 func (t Tx[K, V]) DeleteRange(r Range[K]) (deleted int64, err error) {
 	if err := r.refuseLimit(); err != nil {
 		return 0, err
 	}
 
-	t.table = t.table.showingExpired() // delete those too, as Table.DeleteRange does
-	inBounds := t.table.boundsFilter(r)
+	t.table = t.table.WithExpiry(nil) // delete expired rows too, as Table.DeleteRange does
 	for it, err := range t.walk(r, nil) {
 		if err != nil {
 			return deleted, err
 		}
-		if inBounds != nil && !inBounds(it.Key()) {
+		if !t.table.ownsKey(it.Key()) {
 			continue
 		}
 		if err := t.tx.Delete(it.Key()); err != nil {

@@ -35,7 +35,7 @@ func (t *Table[K, V]) CompareAndSwap(
 
 	deadline := t.deadlineOf(value)
 	newVersion, err = until(t.db, deadline).CompareAndSwap(ctx, k, version, v)
-	if version == 0 && t.hidesExpired && errors.Is(err, skiff.ErrConflict) {
+	if version == 0 && t.hidesExpired() && errors.Is(err, skiff.ErrConflict) {
 		return t.replaceExpired(ctx, k, v, deadline, err)
 	}
 	return newVersion, err
@@ -45,17 +45,16 @@ func (t *Table[K, V]) CompareAndSwap(
 // [skiff.ErrConflict].
 func (t *Table[K, V]) CompareAndDelete(ctx context.Context, key K, version uint64) error {
 	err := t.deleteIf(ctx, key, func(k []byte) skiff.Condition { return skiff.IfVersion(k, version) })
-	if version == 0 && t.hidesExpired && errors.Is(err, skiff.ErrConflict) {
+	if version == 0 && t.hidesExpired() && errors.Is(err, skiff.ErrConflict) {
 		return t.deleteExpired(ctx, key, err)
 	}
 	return err
 }
 
 // DeleteExisting removes key, or returns [skiff.ErrNotFound]. Of several concurrent calls only one
-// succeeds. It also succeeds for a row that has outlived its deadline ([Table.WithExpiry]). To redeem
-// a code that expires, use [Table.WithStrictExpiry].
+// succeeds.
 func (t *Table[K, V]) DeleteExisting(ctx context.Context, key K) error {
-	if t.hidesExpired {
+	if t.hidesExpired() {
 		return t.deleteUnexpired(ctx, key)
 	}
 	err := t.deleteIf(ctx, key, skiff.IfPresent)

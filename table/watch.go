@@ -3,6 +3,7 @@ package table
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"time"
@@ -74,8 +75,40 @@ type Change[K, V any] struct {
 // applied since the last Reset, even from within a chunk. Store the empty cursor of a Reset too. A
 // resumed snapshot can repeat rows, and can have a Delete of a row that the copy does not have.
 func (t *Table[K, V]) Watch(ctx context.Context, options ...skiff.WatchOption) iter.Seq2[Change[K, V], error] {
+	return t.WatchRange(ctx, Range[K]{}, options...)
+}
+
+// WatchRange is [Table.Watch] for the rows in a range, such as the [PairRange] of one tenant. The
+// node sends no other rows. r.Limit, r.Reverse and bounds that exclude all keys are refused with
+// [skiff.ErrRejected]. A key that [skiff.AndRange] adds outside r gives a [*DecodeError].
+func (t *Table[K, V]) WatchRange(
+	ctx context.Context, r Range[K], options ...skiff.WatchOption,
+) iter.Seq2[Change[K, V], error] {
+	keys, err := t.encodeRange(r, nil)
+	switch {
+	case r.Limit != 0:
+		err = &skiff.OptionError{Field: "Range.Limit", Reason: "is not supported by WatchRange; leave the loop instead"}
+	case r.Reverse:
+		err = &skiff.OptionError{Field: "Range.Reverse", Reason: "is not supported by WatchRange"}
+	case err == nil && !contains(keys, keys.Start): // its snapshot would have no chunk, and so no Reset
+		err = t.rejection("watch", errors.New("no key can be in the range"))
+	}
+
+	if err != nil {
+		return func(yield func(Change[K, V], error) bool) { yield(Change[K, V]{}, err) }
+	}
+	return rangeWatch[K, V]{t, keys}.changes(ctx, options)
+}
+
+// rangeWatch turns the commits of a key range into the changes of a table.
+type rangeWatch[K, V any] struct {
+	table *Table[K, V]
+	keys  *util.Range
+}
+
+func (w rangeWatch[K, V]) changes(ctx context.Context, options []skiff.WatchOption) iter.Seq2[Change[K, V], error] {
 	options = append([]skiff.WatchOption{hooks.SplitsChunks}, options...)
-	commits := t.db.Watch(ctx, util.BytesPrefix([]byte(t.prefix)), options...)
+	commits := w.table.db.Watch(ctx, w.keys, options...)
 
 	// A resumed snapshot does not begin with a progress notification that repeats its cursor. With
 	// an empty cursor, a caller that stops inside the first resumed chunk would have to start over.
@@ -89,14 +122,14 @@ func (t *Table[K, V]) Watch(ctx context.Context, options ...skiff.WatchOption) i
 				return
 			}
 
-			if t.beginsSnapshot(commit) {
+			if w.beginsSnapshot(commit) {
 				previousCursor = "" // the caller drops its rows, so only a new snapshot can resume it
 				if !yield(Change[K, V]{Kind: Reset, Version: commit.Version, Copy: true}, nil) {
 					return
 				}
 			}
 
-			if !t.yieldCommit(ctx, commit, previousCursor, yield) {
+			if !w.yieldCommit(ctx, commit, previousCursor, yield) {
 				return
 			}
 			previousCursor = commit.Cursor
@@ -105,15 +138,16 @@ func (t *Table[K, V]) Watch(ctx context.Context, options ...skiff.WatchOption) i
 }
 
 // beginsSnapshot reports whether a commit starts a snapshot that replaces the rows before it.
-func (t *Table[K, V]) beginsSnapshot(c skiff.Commit) bool {
+func (w rangeWatch[K, V]) beginsSnapshot(c skiff.Commit) bool {
 	if c.Covers == nil {
 		return c.Copy && len(c.Changes) == 0 // WithState signals a restart with an empty chunk
 	}
-	// WithResync sends chunks in key order, so its first chunk covers the table's smallest key.
-	smallestKey := []byte(t.prefix)
-	startsAtOrBefore := bytes.Compare(c.Covers.Start, smallestKey) <= 0
-	endsAfter := c.Covers.Limit == nil || bytes.Compare(smallestKey, c.Covers.Limit) < 0
-	return startsAtOrBefore && endsAfter
+	// WithResync sends chunks in key order, so its first chunk covers the range's smallest key.
+	return contains(c.Covers, w.keys.Start)
+}
+
+func contains(keys *util.Range, k []byte) bool {
+	return bytes.Compare(keys.Start, k) <= 0 && (keys.Limit == nil || bytes.Compare(k, keys.Limit) < 0)
 }
 
 // yieldCommit yields each change of a commit, or a Progress if the commit is a progress
@@ -121,7 +155,7 @@ func (t *Table[K, V]) beginsSnapshot(c skiff.Commit) bool {
 // caller has stopped the loop, or if ctx is done during the snapshot of WithState. Other commits
 // and chunks are never split: only their last row has a new cursor, so a caller with short
 // deadlines would make no progress.
-func (t *Table[K, V]) yieldCommit(
+func (w rangeWatch[K, V]) yieldCommit(
 	ctx context.Context, commit skiff.Commit, previousCursor skiff.Cursor, yield func(Change[K, V], error) bool,
 ) bool {
 	if len(commit.Changes) == 0 && !commit.Copy {
@@ -140,7 +174,7 @@ func (t *Table[K, V]) yieldCommit(
 			return false
 		}
 
-		c, err := t.decodeChange(raw)
+		c, err := w.decodeChange(raw)
 		c.Time = commit.Time
 		c.Copy = commit.Copy
 		c.Cursor = commit.Cursor
@@ -158,22 +192,26 @@ func (t *Table[K, V]) yieldCommit(
 
 // decodeChange decodes the key and the values of a change. With an error, c has the fields that did
 // decode.
-func (t *Table[K, V]) decodeChange(raw skiff.Change) (c Change[K, V], err error) {
+func (w rangeWatch[K, V]) decodeChange(raw skiff.Change) (c Change[K, V], err error) {
 	c.Kind = Put
 	c.Version = raw.Version
 	if raw.Deleted {
 		c.Kind = Delete
 	}
 
-	if c.Key, err = t.decodeKey(raw.Key); err != nil {
+	if c.Key, err = w.table.decodeKey(raw.Key); err != nil {
 		return c, err
 	}
+	if !contains(w.keys, raw.Key) { // a Reset does not account for such rows
+		return c, &DecodeError{Key: bytes.Clone(raw.Key), Err: errors.New("key: outside the watched range")}
+	}
+
 	if !raw.Deleted {
-		c.Value, err = t.decodeValue(raw.Key, raw.Value)
+		c.Value, err = w.table.decodeValue(raw.Key, raw.Value)
 	}
 
 	if raw.PreviousVersion != 0 && raw.Previous != nil {
-		if previous, decodeErr := t.values.Decode(raw.Previous); decodeErr == nil {
+		if previous, decodeErr := w.table.values.Decode(raw.Previous); decodeErr == nil {
 			c.Previous = &previous
 		} else if err == nil {
 			err = &DecodeError{Key: bytes.Clone(raw.Key), Err: fmt.Errorf("previous value: %w", decodeErr)}

@@ -239,3 +239,53 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 		equal(t, "cursors", cursors, []skiff.Cursor{cursors[0], cursors[0]})
 	})
 }
+
+func watchRange[K, V any](
+	t *testing.T, tb *table.Table[K, V], r table.Range[K], options ...skiff.WatchOption,
+) watcher[K, V] {
+	next, stop := iter.Pull2(tb.WatchRange(t.Context(), r, options...))
+	t.Cleanup(stop)
+	return watcher[K, V]{t, next}
+}
+
+func TestWatchOfOneTenant(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, files := t.Context(), table.New[tenantKey, int](db, "file/")
+		putForAll := func(name string) {
+			for _, tenant := range []string{"ada", "bob", "bobby"} {
+				require.NoError(t, files.Put(ctx, tenantKey{tenant, name}, 1))
+			}
+		}
+		bob := table.PairRange[string, string]("bob")
+		putForAll("a")
+
+		w := watchRange(t, files, bob, skiff.WithResync())
+		w.want("reset copy", "put {bob a}=1 copy", "progress")
+		putForAll("b")
+		cursor := w.want("put {bob b}=1").Cursor
+
+		putForAll("c")
+		watchRange(t, files, bob, skiff.After(cursor)).want("progress", "put {bob c}=1")
+		watchRange(t, files, table.PairRange[string, string]("eve"), skiff.WithResync()).want("reset copy", "progress")
+
+		// The cursor of one range does not describe a copy of another.
+		ada := table.PairRange[string, string]("ada")
+		watchRange(t, files, ada, skiff.After(cursor), skiff.WithResync()).want("reset copy", "put {ada a}=1 copy more")
+	})
+}
+
+func TestWatchOfUnusualRanges(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, numbers := t.Context(), table.New[string, int](db, "n/")
+		require.NoError(t, numbers.Put(ctx, "a", 1))
+
+		for _, r := range []table.Range[string]{{Limit: 1}, {Reverse: true}, {From: new("b"), To: new("a")}} {
+			wantError(t, firstError(numbers.WatchRange(ctx, r)), skiff.ErrRejected)
+		}
+
+		added := skiff.AndRange(util.BytesPrefix([]byte("n/a")))
+		w := watchRange(t, numbers, table.Range[string]{Prefix: "b"}, added, skiff.WithState())
+		_, err, _ := w.next()
+		wantDecodeError(t, err, "n/a")
+	})
+}

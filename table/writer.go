@@ -14,8 +14,7 @@ type Writer[K, V any] struct {
 // does set their priority ([skiff.DB.InBackground]).
 //
 // If one batch writes a row twice, a watch may get only the last value; see [bulk.Writer]. It gets
-// every value if all tables use the same *skiff.DB as Run, and none has [Table.WithExpiry] or
-// [Table.WithStrictExpiry].
+// every value if all tables use the same *skiff.DB as Run, and none has [Table.WithExpiry].
 //
 // A key or value that does not encode fails at once. It does not count as a write, and does not stop
 // w, so check each error: Run does not report it. Unlike the failure of an earlier write, that error

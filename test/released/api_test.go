@@ -38,7 +38,8 @@ func TestAPI(t *testing.T) {
 var changed = []string{
 	"Version", "Leases.End", "Linearizable", "Stale", "Force", "KindInstallProgress", "KindInstalled",
 	"ErrRemoved", "ErrReplaced", "ErrRefused", "Peer", "Install", "InstallProgress", "Installed", "Once",
-	"./table.(*Table[K, V]).In", "./skiffprom.NewMemberInfo",
+	"./table.(*Table[K, V]).In", "./table.(*Table[K, V]).WithStrictExpiry",
+	"./skiffprom.NewMemberInfo",
 }
 
 // All versions share the syntax of their dependencies.

@@ -4,12 +4,13 @@ package tablehook
 
 import (
 	"context"
+	"reflect"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
 // Hooks are functions of package skiff. DB, Tx and WatchOption are its types, which this package
-// cannot import. A table is named by its key prefix.
+// cannot import.
 type Hooks[DB, Tx, WatchOption any] struct {
 	// Context returns the context of a transaction.
 	Context func(Tx) context.Context
@@ -20,13 +21,20 @@ type Hooks[DB, Tx, WatchOption any] struct {
 	// saves a client a round trip. rows is the scan's limit, or 0.
 	BeforeGet  func(db DB, key []byte) DB
 	BeforeScan func(db DB, keys *util.Range, rows int, backward, keysOnly bool) DB
-	// WarnOnce logs a warning, once per table on each node or client. db may be nil.
-	WarnOnce func(db DB, table, msg string, err error)
+	// AddTable records a table on the node or client of db. If an earlier table of that key space
+	// has a nested prefix and another value type, it returns that table instead.
+	AddTable func(db DB, table Table) (other Table, overlaps bool)
 	// SplitsChunks tells a watch that its caller applies a snapshot's chunk row by row, and does
 	// not see Commit.Covers.
 	SplitsChunks WatchOption
 	// ResyncCursor returns the cursor of After if the options include WithResync, and "" otherwise.
 	ResyncCursor func([]WatchOption) string
+}
+
+// Table identifies a table within a key space.
+type Table struct {
+	Prefix string
+	Values reflect.Type
 }
 
 var registered any

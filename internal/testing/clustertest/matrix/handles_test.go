@@ -175,9 +175,9 @@ type call struct {
 
 func (c call) table() *table.Table[string, int] { return table.New[string, int](c.db, c.name) }
 
-// expiring returns a table with strict expiry. Rows with one value have expired; others have no deadline.
+// expiring returns a table with WithExpiry. Rows with one value have expired; others have no deadline.
 func (c call) expiring(expired int) *table.Table[string, int] {
-	return c.table().WithStrictExpiry(func(value int) (deadline time.Time) {
+	return c.table().WithExpiry(func(value int) (deadline time.Time) {
 		if value == expired {
 			return time.Unix(1, 0)
 		}

@@ -20,7 +20,7 @@ func expiresIn(d time.Duration) expiringRow { return expiringRow{time.Now().Add(
 // newStrict returns two tables of the same rows. The cluster never deletes those that plain writes.
 func newStrict(db *skiff.DB) (strict, plain *expiringTable) {
 	plain = table.New[int, expiringRow](db, "session/")
-	return plain.WithStrictExpiry(expiringRow.deadline), plain
+	return plain.WithExpiry(expiringRow.deadline), plain
 }
 
 func TestExpiredRowIsAbsent(t *testing.T) {
@@ -55,14 +55,10 @@ func TestExpiredRowIsAbsent(t *testing.T) {
 	})
 }
 
-func TestPlainExpiryHidesNothing(t *testing.T) {
+func TestTableWithoutExpiryHidesNothing(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		strict, plain := newStrict(db)
-		for _, rows := range []*expiringTable{
-			newExpiring(db),
-			strict.WithExpiry(expiringRow.deadline),
-			strict.WithStrictExpiry(nil),
-		} {
+		for _, rows := range []*expiringTable{plain, strict.WithExpiry(nil)} {
 			require.NoError(t, plain.Put(t.Context(), 0, expiresIn(-time.Second)))
 			require.NoError(t, errorOf(rows.Get(t.Context(), 0)))
 			wantCount(t, rows, 1)
@@ -132,7 +128,7 @@ func TestInterruptedReplacementIsNoConflict(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 
-		rows := plain.WithStrictExpiry(func(r expiringRow) time.Time {
+		rows := plain.WithExpiry(func(r expiringRow) time.Time {
 			if time.Now().After(r.Expires) {
 				cancel() // Insert has read the old row
 			}
@@ -140,5 +136,28 @@ func TestInterruptedReplacementIsNoConflict(t *testing.T) {
 		})
 
 		wantError(t, rows.Insert(ctx, 0, expiresIn(time.Hour)), skiff.ErrNotApplied)
+	})
+}
+
+// In the year 1, Berlin is 53 minutes and 28 seconds ahead of UTC, and New York 4:56:02 behind.
+func TestZeroDeadlineInALocalZone(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx := t.Context()
+		rows, _ := newStrict(db)
+		stored := table.New[int, []byte](db, "session/").WithValues(table.Raw{})
+		require.NoError(t, errors.Join(
+			rows.Put(ctx, 0, expiringRow{time.Time{}.In(time.FixedZone("LMT", 53*60+28))}),
+			stored.Put(ctx, 1, []byte(`{"Expires":"0001-01-01T00:53:28+00:53"}`)),
+			stored.Put(ctx, 2, []byte(`{"Expires":"0000-12-31T19:03:58-04:56"}`))))
+
+		for key := range 3 {
+			require.NoError(t, errorOf(rows.Update(ctx, key, func(r expiringRow, found bool) (expiringRow, error) {
+				equal(t, "found", found, true)
+				return r, nil
+			})))
+		}
+
+		time.Sleep(time.Minute)
+		wantCount(t, rows, 3)
 	})
 }

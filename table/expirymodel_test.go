@@ -15,9 +15,9 @@ import (
 	"github.com/skiffdb/skiff/table"
 )
 
-// A table with WithStrictExpiry behaves like a map whose entries vanish at their deadlines, whether
+// A table with WithExpiry behaves like a map whose entries vanish at their deadlines, whether
 // or not the cluster has deleted the rows.
-func TestStrictExpiryEqualsAMapWithDeadlines(t *testing.T) {
+func TestExpiryEqualsAMapWithDeadlines(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		m := &strictModel{t: t, ctx: t.Context(), db: db, live: map[int]expiringRow{}}
 		m.random = rand.New(rand.NewPCG(clustertest.Seed(t), 0))

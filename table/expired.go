@@ -9,39 +9,12 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// WithStrictExpiry is like [Table.WithExpiry], and also treats a row as absent once its deadline has
-// passed, even if the cluster has not deleted it yet. Use it for sessions, one-time codes and rate
-// limits. Gets, scans and counts leave such a row out, [Table.Update] and [Table.DeleteExisting] do
-// not find it, and [Table.Insert] replaces it. The same holds in transactions.
-//
-// The caller's clock decides, at the time of the read. A machine whose clock is ahead sees rows
-// expire early, so use package lock for mutual exclusion. A row that was read before its deadline can
-// still be written after it, in that transaction or by its version.
-//
-// Until the cluster deletes the row, [Table.Watch] reports it, [Table.DeleteRange] counts it, and
-// readers without this option see it.
-//
-// Has, Count, DeleteExisting and a conflicting Insert read the values, so they are slower and need the
-// read permission. A row that does not decode is never absent. This call replaces an earlier
-// WithExpiry, and the reverse.
-func (t *Table[K, V]) WithStrictExpiry(expires func(V) time.Time) *Table[K, V] {
-	table := t.WithExpiry(expires)
-	table.hidesExpired = expires != nil
-	return table
-}
+// This file makes a row absent between its deadline and its deletion; see Table.WithExpiry.
 
-// showingExpired returns a copy of the table that hides no rows.
-func (t *Table[K, V]) showingExpired() *Table[K, V] {
-	table := *t
-	table.hidesExpired = false
-	return &table
-}
+func (t *Table[K, V]) hidesExpired() bool { return t.expires != nil }
 
 // hides reports whether a row with this value counts as absent.
 func (t *Table[K, V]) hides(value V) bool {
-	if !t.hidesExpired {
-		return false
-	}
 	deadline := t.deadlineOf(value)
 	return !deadline.IsZero() && time.Now().After(deadline)
 }
