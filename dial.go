@@ -51,7 +51,7 @@ type DialOptions struct {
 
 	MaxKeySize, MaxValueSize, MaxBatchSize, MaxReadSet int
 
-	// Logger receives warnings about API misuse, such as leaked iterators. Default: no logging.
+	// Logger receives warnings about API misuse, such as leaked iterators. Default: [slog.Default].
 	Logger *slog.Logger
 }
 

@@ -6,7 +6,6 @@
 //		Dir:    "data",
 //		Peers:  []string{"10.0.0.1:9490", "10.0.0.2:9490", "10.0.0.3:9490"}, // the same on each node
 //		Expect: 3, // a bootstrap needs all three, so two wiped nodes cannot start a second cluster
-//		Logger: slog.Default(),
 //	})
 //	err = node.Start(ctx) // loads the data and starts listening
 //	defer node.Stop(context.Background()) // not ctx: once that is done, Stop skips the handover

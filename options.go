@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/descriptors"
 	"github.com/skiffdb/skiff/internal/base/duration"
+	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/node/snapshot"
 	"github.com/skiffdb/skiff/internal/rpc/address"
@@ -166,7 +167,10 @@ type Options struct {
 	// Logger receives the log records of the node and of raft. Its handler runs on a separate
 	// goroutine, so it cannot block the node. Up to 1024 records are queued; further records are
 	// dropped and counted in [Stats.LogDropped]. Only the handler's Enabled method is called
-	// synchronously. Default: no logging.
+	// synchronously.
+	//
+	// Default: the [slog.Default] at the time of [New], for warnings and errors only. A healthy
+	// cluster logs none. For no logging, use [slog.DiscardHandler].
 	//
 	// The record of a slow request has the caller's context, which the handler reads after the call
 	// has returned. So a pooled context, as in Gin or fasthttp, can give another request's trace ID.
@@ -466,9 +470,7 @@ func (o Options) withDefaults(addr string) Options {
 	if o.Transport == nil {
 		o.Transport = sockets.Transport{}
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = logutil.OrDefault(o.Logger)
 	return o
 }
 

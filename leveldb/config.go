@@ -28,7 +28,8 @@ type Config struct {
 	Address string
 	// Options applies to the nodes of all databases. [Replicate] explains Peers, Join and Dir.
 	// MaxReadSet defaults to 4 MiB here. All other writes wait while the cluster checks a read set,
-	// so a much larger one can cost the active machine its lock.
+	// so a much larger one can cost the active machine its lock. Without a Logger, the nodes'
+	// warnings and the progress of migrations and failovers go to [log/slog.Default].
 	Options skiff.Options
 	// Local lists paths at or under which databases are not replicated.
 	Local []string

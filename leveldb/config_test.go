@@ -202,9 +202,9 @@ func TestConfigFromEnv(t *testing.T) {
 		if r.reads != skiff.LeaseReads || r.lockTTL != 5*time.Second || r.options.Limits != limits {
 			t.Errorf("got %v, %v and %+v, want lease, 5s and %+v", r.reads, r.lockTTL, r.options.Limits, limits)
 		}
-		if own, node := r.logger.Enabled(t.Context(), slog.LevelInfo),
-			r.options.Logger.Enabled(t.Context(), slog.LevelInfo); !own || node {
-			t.Errorf("info is logged for the migration: %v, and for the node: %v; want true and false", own, node)
+		if own := r.logger.Enabled(t.Context(), slog.LevelInfo); !own || r.options.Logger != nil {
+			t.Errorf("info is logged for the migration: %v, and the node has the logger %v; want true and the default",
+				own, r.options.Logger)
 		}
 
 		path := t.TempDir() + "/db"

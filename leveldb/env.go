@@ -2,7 +2,6 @@ package leveldb
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -47,8 +46,7 @@ func ReplicateFromEnv() error {
 //
 // A size is a number of bytes, or has a unit, as in 32MiB; a tiny size without a unit causes a
 // warning. A path is used literally; quotes, spaces around it, a trailing comment, or a leading ~
-// or $ cause a warning. An invalid value gives an [*skiff.OptionError]. The Config logs warnings
-// and migration progress to slog.Default().
+// or $ cause a warning. An invalid value gives an [*skiff.OptionError].
 func ConfigFromEnv() (Config, error) {
 	addr := strings.TrimSpace(os.Getenv("SKIFF_ADDRESS"))
 	if addr == "" {
@@ -62,11 +60,10 @@ func ConfigFromEnv() (Config, error) {
 		Address: addr,
 		Local:   filepath.SplitList(os.Getenv("SKIFF_LOCAL")),
 		Options: skiff.Options{
-			Peers:  address.Split(os.Getenv("SKIFF_PEERS")),
-			Join:   address.Split(os.Getenv("SKIFF_JOIN")),
-			Dir:    os.Getenv("SKIFF_DIR"),
-			TLS:    tlsFromEnv(),
-			Logger: slog.New(warnFilter{slog.Default().Handler()}),
+			Peers: address.Split(os.Getenv("SKIFF_PEERS")),
+			Join:  address.Split(os.Getenv("SKIFF_JOIN")),
+			Dir:   os.Getenv("SKIFF_DIR"),
+			TLS:   tlsFromEnv(),
 		},
 	}
 
@@ -194,15 +191,3 @@ func parseSize(text string) (int, bool) {
 	n, err := bytesize.Parse(text)
 	return int(n), err == nil && n >= 0 && n <= math.MaxInt32
 }
-
-// warnFilter drops a node's log records below LevelWarn, to keep them out of the program's log.
-type warnFilter struct{ slog.Handler }
-
-func (w warnFilter) Enabled(ctx context.Context, level slog.Level) bool {
-	return level >= slog.LevelWarn && w.Handler.Enabled(ctx, level)
-}
-
-func (w warnFilter) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return warnFilter{w.Handler.WithAttrs(attrs)}
-}
-func (w warnFilter) WithGroup(name string) slog.Handler { return warnFilter{w.Handler.WithGroup(name)} }

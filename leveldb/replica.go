@@ -106,13 +106,7 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 // newLogHandler returns the handler for this package's own messages. It is asynchronous, because a
 // machine that waits for its log would keep the lock without using it. logger may be nil.
 func newLogHandler(logger *slog.Logger) *logutil.AsyncHandler {
-	if logger == nil {
-		return logutil.NewAsyncHandler(slog.DiscardHandler)
-	}
-	if filter, ok := logger.Handler().(warnFilter); ok { // ConfigFromEnv quiets only the nodes
-		return logutil.NewAsyncHandler(filter.Handler)
-	}
-	return logutil.NewAsyncHandler(logger.Handler())
+	return logutil.NewAsyncHandler(cmp.Or(logger, slog.Default()).Handler())
 }
 
 // flushTimeout is how long a blocked log can delay Lost. It is less than the time between the loss

@@ -215,7 +215,7 @@ func (l blockedLog) Handle(context.Context, slog.Record) error {
 func TestReasonIsLoggedBeforeLost(t *testing.T) {
 	onMachines(t, 1, func(t *testing.T, m *machines, _ *memnet.Network) {
 		var log slowLog
-		m.replicas[0].options.Logger = slog.New(warnFilter{slog.NewTextHandler(&log, nil)})
+		m.replicas[0].options.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		m.restart(0)
 		a := m.openOne(0, nil).backend.(*activeMember)
 		defer a.stop()

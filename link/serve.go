@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/jobs"
 	"github.com/skiffdb/skiff/internal/addon/sources"
+	"github.com/skiffdb/skiff/internal/base/logutil"
 )
 
 // Dial connects to the nodes of a partner.
@@ -32,9 +33,9 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // ServePartners runs the links with all partners while the node is the leader, until ctx is done.
 // All nodes should call it. It applies changes to the partners within a second, and waits for
 // unreachable ones. It logs when a link starts, why it stops, and when a cluster has a new site id
-// (see [Renew]). A nil logger logs nothing.
+// (see [Renew]). A nil logger means [slog.Default], for warnings and errors only.
 func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logger *slog.Logger) error {
-	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
+	logger = logutil.OrDefault(logger)
 	r := partnerRunner{clusterHandle: newClusterHandle(node.DB()), dial: dial, logger: logger}
 	links := jobs.Runner[Partner]{
 		Kind:   "link",

@@ -188,7 +188,8 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 
 // ServeStored runs the mirrors stored in the node's cluster whenever the node is the leader, until
 // ctx is done. Call it on every node. Changes to stored mirrors take effect within about two
-// seconds. It logs when a mirror starts and why it stops; a nil logger disables logging.
+// seconds. It logs when a mirror starts and why it stops. A nil logger means [slog.Default], for
+// warnings and errors only.
 func ServeStored(ctx context.Context, node *skiff.Node, dial DialSource, logger *slog.Logger) error {
 	s := storedRunner{cluster: cluster{node.DB()}, dial: dial}
 	runner := jobs.Runner[Stored]{

@@ -36,6 +36,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/backlog"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
@@ -53,7 +54,8 @@ type Options struct {
 	// MaxEvent is the maximum size of an event in bytes. Default 1 MiB. The cluster's limit for
 	// values also applies; see [skiff.Limits].
 	MaxEvent int
-	// Logger logs when delivery stalls, with the reason, and when it resumes. Default: no logging.
+	// Logger logs when delivery stalls, with the reason, and when it resumes. Default:
+	// [slog.Default], for warnings and errors only.
 	Logger *slog.Logger
 }
 
@@ -142,9 +144,7 @@ func open(
 	if o.MaxEvent == 0 {
 		o.MaxEvent = 1 << 20
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = logutil.OrDefault(o.Logger)
 	if o.MaxBytes < 0 || o.MaxEvent < 0 {
 		return nil, errors.New("outbox: MaxBytes and MaxEvent must not be negative")
 	}

@@ -69,7 +69,7 @@ type Option func(*Cluster)
 // WithOptions changes a node's options before each start. change receives options in which only a
 // HeartbeatTimeout of 100 ms, and Peers, Join or AwaitJoin are set. Dir, InMemory and Transport are
 // overwritten afterwards. Expect is cleared for a node that joins, so all nodes can be given the
-// cluster's initial size.
+// cluster's initial size. Without a Logger, the node logs nothing.
 func WithOptions(change func(i int, o *skiff.Options)) Option {
 	return func(c *Cluster) { c.optionFuncs = append(c.optionFuncs, change) }
 }

@@ -1,9 +1,11 @@
 package skifftest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -49,6 +51,10 @@ func (c *Cluster) tryStart(i int, o skiff.Options) error {
 	return err
 }
 
+// discardLogger is the nodes' default logger. The warnings of injected faults would bury a test's
+// own output.
+var discardLogger = slog.New(slog.DiscardHandler)
+
 // options returns the options for the next start of node i. An initial member gets Peers, a node
 // from Add gets AwaitJoin, and a node that was wiped or has left gets Join if there are other
 // members. It also records whether the node is meant to be a nonvoter.
@@ -73,6 +79,8 @@ func (c *Cluster) options(i int) skiff.Options {
 	if !bootstrapsWithOthers {
 		o.Expect = 0
 	}
+
+	o.Logger = cmp.Or(o.Logger, discardLogger)
 
 	m.nonvoter = o.Nonvoter
 	o.Nonvoter = o.Nonvoter && !o.AwaitJoin       // with AwaitJoin, Add passes AsNonvoter instead

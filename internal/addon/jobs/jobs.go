@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
@@ -16,7 +17,7 @@ import (
 // node should have a Runner.
 type Runner[J any] struct {
 	Kind   string       // name of the job type in log messages
-	Logger *slog.Logger // nil logs nothing
+	Logger *slog.Logger // for nil, see logutil.OrDefault
 
 	// Leads reports whether this node leads the cluster.
 	Leads func() bool
@@ -49,9 +50,7 @@ const (
 // Serve runs the jobs whenever the node is the leader, until ctx is done. It returns after all jobs
 // have exited. Call it once.
 func (r *Runner[J]) Serve(ctx context.Context) error {
-	if r.Logger == nil {
-		r.Logger = slog.New(slog.DiscardHandler)
-	}
+	r.Logger = logutil.OrDefault(r.Logger)
 	r.running = map[string]*runningJob[J]{}
 	defer r.reconcile(ctx, nil) // stops all jobs
 	ticker := time.NewTicker(listInterval)

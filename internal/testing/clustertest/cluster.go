@@ -104,10 +104,10 @@ func OnDisks(t *testing.T, n int, seed uint64) *Cluster {
 	return c
 }
 
-// Logger returns a logger if SKIFF_TEST_LOG is set.
+// Logger returns a logger that discards all records, unless SKIFF_TEST_LOG is set.
 func Logger() *slog.Logger {
 	if os.Getenv("SKIFF_TEST_LOG") == "" {
-		return nil
+		return slog.New(slog.DiscardHandler)
 	}
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -79,6 +80,7 @@ func StartDemoCluster(ctx context.Context, dir string, tls *skiff.TLS) (_ *DemoC
 			Join:      addresses, // a node that has left rejoins at its next start
 			TLS:       tls,
 			Transport: demoTransport{demoNetwork: c.network, node: i},
+			Logger:    slog.New(slog.DiscardHandler), // the demo shows its faults itself
 		}}
 		if err := n.start(ctx); err != nil {
 			return nil, err

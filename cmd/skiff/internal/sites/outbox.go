@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -123,6 +124,10 @@ func (o *outboxDir) Open(
 
 	if o.prefix != nil && o.flags.Changed("prefix") { // the --prefix of status is only a filter
 		o.options.Prefix = []byte(*o.prefix)
+	}
+
+	if o.options.Logger == nil { // the command reports a stalled delivery itself
+		o.options.Logger = slog.New(slog.DiscardHandler)
 	}
 
 	waitingPath := filepath.Join(o.dir, waitingFile)
