@@ -33,7 +33,7 @@ type Cache struct {
 	version uint64
 	current time.Time     // as in Status
 	changed chan struct{} // closed when version or err changes
-	err     error         // why the watch has stopped
+	err     error         // as in Status
 }
 
 // Status describes how fresh a cache is.
@@ -43,15 +43,15 @@ type Status struct {
 	// Current is the time up to which the cache contains all acknowledged writes, by this process's
 	// clock. For a healthy cache on a fast network, it is at most two seconds old.
 	Current time.Time
-	// Err is why the cache is no longer updated, or nil while it is.
+	// Err is why the cache is not updated, or nil while it is. Only [skiff.ErrDenied] is temporary.
 	Err error
 }
 
 // Open loads all keys in a range and returns the cache; nil means all keys. The cache follows the
-// cluster through outages, whatever the RetryCount of db. It stops when Close is called, or when db
-// can no longer watch: db is closed, loses its read permission, or is on a node that has stopped.
-// [Status.Err] then has the reason. ctx applies only to Open itself. If it expires while the cluster
-// has no leader, the error also matches [skiff.ErrNoLeader].
+// cluster through outages, whatever the RetryCount of db. It pauses while db lacks the read
+// permission, and stops when Close is called, db is closed, or its node has stopped. [Status.Err] has
+// the reason. ctx applies only to Open itself. If it expires while the cluster has no leader, the
+// error also matches [skiff.ErrNoLeader].
 func Open(ctx context.Context, db *skiff.DB, keys *util.Range) (*Cache, error) {
 	var keysCopy util.Range // the caller may reuse its range once Open has returned
 	if keys != nil {
@@ -113,7 +113,8 @@ func (c *Cache) Status() Status {
 }
 
 // Wait blocks until the cache has caught up to a version. To read your own write, pass the version
-// that [skiff.DB.WriteIf] returned. Wait returns an error if ctx is done or the cache stops first.
+// that [skiff.DB.WriteIf] returned. Wait returns an error if ctx is done first, or if the cache
+// pauses or stops; see [Status.Err].
 func (c *Cache) Wait(ctx context.Context, version uint64) error {
 	for {
 		c.mu.RLock()
@@ -136,20 +137,26 @@ func (c *Cache) Wait(ctx context.Context, version uint64) error {
 	}
 }
 
-// reloadPause is the pause before a cache replaces a watch that has used up its retries.
+// reloadPause is the pause before a cache replaces a watch that has failed.
 const reloadPause = time.Second
 
 // run follows the cluster, and returns why it has stopped. Once the cache is loaded, it starts a new
-// watch whenever an outage has used up the RetryCount of db.
+// watch after a denial, and whenever an outage has used up the RetryCount of db.
 func (c *Cache) run(ctx context.Context, db *skiff.DB, keys *util.Range) error {
-	err := c.follow(ctx, db, keys)
-	for errors.Is(err, session.ErrRetriesUsedUp) && c.Status().Version > 0 {
+	for {
+		switch err := c.follow(ctx, db, keys); {
+		case c.Status().Version == 0: // Open reports the error
+			return err
+		case errors.Is(err, skiff.ErrDenied):
+			c.setErr(err)
+		case !errors.Is(err, session.ErrRetriesUsedUp):
+			return err
+		}
+
 		if !syncutil.Sleep(ctx, reloadPause) {
 			return ctx.Err()
 		}
-		err = c.follow(ctx, db, keys)
 	}
-	return err
 }
 
 // follow updates the cache until the watch fails or is canceled. After a gap in the history, a new
@@ -192,6 +199,7 @@ func (c *Cache) update(commit skiff.Commit, snapshot map[string]string) {
 	defer c.mu.Unlock()
 	if snapshot != nil {
 		c.values = snapshot
+		c.err = nil // each watch begins with a snapshot, so a denial has ended
 	}
 	apply(c.values, commit.Changes)
 
