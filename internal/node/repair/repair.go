@@ -3,8 +3,7 @@
 //
 // A repair runs before raft starts: if raft were running, installing an older state would skip
 // entries. A repair needs no leader, since every member's state is the result of a committed prefix
-// of the log. But a source that has had no leader since its start may know too short a prefix; see
-// Repair.extend.
+// of the log.
 //
 // Invariants:
 //   - The node keeps every entry that it has acknowledged: the new store and the log together reach
@@ -164,7 +163,7 @@ func (r *Repair) prepare() error {
 // fetch receives and verifies a copy of the state. After an error, the copy is removed.
 func (r *Repair) fetch(ctx context.Context, source string) (state snapshot.Fetched, err error) {
 	err = r.withConn(ctx, source, func(conn net.Conn) (err error) {
-		state, err = snapshot.Fetch(ctx, conn, r.Root, r.StateOptions, r.accept)
+		state, err = snapshot.Fetch(ctx, conn, r.Root, r.StateOptions, r.Log.First(), r.accept)
 		return err
 	})
 	if err != nil {
@@ -182,9 +181,9 @@ func (r *Repair) fetch(ctx context.Context, source string) (state snapshot.Fetch
 	return state, nil
 }
 
-// extend returns the latest marker that is valid for a copy with the marker m. A source that has had
-// no leader since its start does not know that the no-ops and barriers after its last applied entry
-// are committed. But this node's log may already have been compacted up to them.
+// extend returns the latest marker that is valid for a copy with the marker m. The old store can show
+// that only no-ops and barriers follow the copy's last applied entry, even if the source lacks them.
+// This node's log may already have been compacted up to them.
 func (r *Repair) extend(m storage.Marker) storage.Marker {
 	if m.Applied != 0 && m.Applied == r.oldMarker.Applied && m.Index < r.oldMarker.Index {
 		return r.oldMarker

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/rpc/flowcontrol"
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/storage/raftlog"
 )
 
 // fetchRequest is the byte with which a member that repairs its store requests a transfer, on a
@@ -24,6 +25,9 @@ const fetchRequest = 1
 
 // maxExports limits how many members can fetch this node's state concurrently.
 const maxExports = 4
+
+// maxNextTerms limits head.NextTerms. At 9 bytes each, they take about a quarter of maxHeader.
+const maxNextTerms = 30_000
 
 // Fetched is a store that [Fetch] has received. It is open, but not yet the current store.
 type Fetched struct {
@@ -35,13 +39,14 @@ type Fetched struct {
 // Fetch requests another member's state, and calls accept with the state's snapshot marker (its log
 // position and configuration) and its estimated size. If accept returns nil, Fetch imports the
 // state into root. After an error, the partial store is removed. To abort Fetch, cancel ctx and close
-// conn.
+// conn. first is the result of [raftlog.Log.First] at this node.
 func Fetch(
-	ctx context.Context, conn net.Conn, root storage.Root, o *opt.Options,
+	ctx context.Context, conn net.Conn, root storage.Root, o *opt.Options, first raftlog.Position,
 	accept func(m storage.Marker, size int64) error,
 ) (Fetched, error) {
 	conn, r, h, err := requestTransfer(conn)
 	if err == nil {
+		h.Marker.Position = h.positionBefore(first)
 		err = accept(h.Marker, h.Size)
 	}
 	if err != nil {
@@ -58,6 +63,23 @@ func Fetch(
 
 	_ = writeFrame(conn, []byte(state.Name)) // only tells the sender that the transfer is complete
 	return state, nil
+}
+
+// positionBefore returns the position directly before first, the receiver's first log entry, if the
+// sender's state is also the state there. Otherwise it returns the marker's position.
+//
+// A sender that has had no leader since a crash does not know that its no-ops are committed. They
+// are if its log continues with first; see [raftlog.Log.First].
+func (h head) positionBefore(first raftlog.Position) storage.Position {
+	if first.Index <= h.Marker.Index+1 {
+		return h.Marker.Position
+	}
+
+	missing := first.Index - h.Marker.Index - 1
+	if missing >= uint64(len(h.NextTerms)) || h.NextTerms[missing] != first.Term {
+		return h.Marker.Position
+	}
+	return storage.Position{Index: first.Index - 1, Term: h.NextTerms[missing-1]}
 }
 
 // Peek returns the marker (log position and configuration) of the state that another member would
@@ -117,6 +139,7 @@ func (t *Transfers) Serve(
 		return err
 	}
 	out.Marker.Position = t.skipNoOps(out.Marker.Position, committed)
+	out.nextTerms = t.config.Log.TermsAfter(out.Marker.Index, maxNextTerms)
 
 	_, err = out.Send(ctx, peer, flowcontrol.Sender(conn, StallTimeout, delay, nil))
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET) {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// maxHeader limits the size of an encoded header (type head). Its only large part is the Raft
-	// configuration.
+	// maxHeader limits the size of an encoded header (type head). Its only large parts are the Raft
+	// configuration and NextTerms.
 	maxHeader = 1 << 20
 	// maxToken limits the size of the token that identifies a received state. The Raft transport
 	// carries at most 64 bytes.

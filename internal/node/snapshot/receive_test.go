@@ -186,7 +186,8 @@ func TestNewTransferAbortsPreviousTransfer(t *testing.T) {
 			defer near.Close()
 			first := make(chan error, 1)
 			go func() { first <- to.Receive(t.Context(), "leader", far) }()
-			announcement, err := msgpack.Marshal(&head{storage.Marker{Position: storage.Position{Index: 5, Term: 1}}, 1 << 20})
+			marker := storage.Marker{Position: storage.Position{Index: 5, Term: 1}}
+			announcement, err := msgpack.Marshal(&head{Marker: marker, Size: 1 << 20})
 			require.NoError(t, err)
 			require.NoError(t, writeFrame(near, announcement))
 			_, err = near.Write([]byte{0}) // once this byte is read, the import has started

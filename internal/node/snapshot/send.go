@@ -21,6 +21,10 @@ import (
 type head struct {
 	Marker storage.Marker // the state's log position and Raft configuration
 	Size   int64          // approximate number of bytes that follow
+
+	// NextTerms are the terms of the sender's entries after Marker, which may be uncommitted. All but
+	// the last are no-ops or barriers. Only [Transfers.Serve] sends them, and not in version 0.19.0.
+	NextTerms []uint64 `msgpack:",omitempty"`
 }
 
 // Outgoing is a read view of the state store that will be sent to a follower.
@@ -30,6 +34,7 @@ type Outgoing struct {
 	transfers *Transfers
 	view      *storage.Snapshot
 	size      int64
+	nextTerms []uint64
 	hold      *raftlog.Hold // protects the log entries that the follower needs next
 }
 
@@ -108,7 +113,7 @@ func (o *Outgoing) TakeHold() *raftlog.Hold {
 // Send writes the state to a follower. It returns the token with which the follower identifies the
 // received state, and which raft's InstallSnapshot then carries instead of the data.
 func (o *Outgoing) Send(ctx context.Context, to string, conn net.Conn) ([]byte, error) {
-	header, err := msgpack.Marshal(&head{Marker: o.Marker, Size: o.size})
+	header, err := msgpack.Marshal(&head{Marker: o.Marker, Size: o.size, NextTerms: o.nextTerms})
 	if err != nil {
 		return nil, err
 	}

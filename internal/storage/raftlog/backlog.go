@@ -65,7 +65,7 @@ func (l *Log) trimStep() (removed bool) {
 	}
 
 	last := l.retained.lastUnneeded(first, end)
-	if last < first {
+	if last < first || l.isStale() {
 		return false
 	}
 	return l.raft.write("truncate the log", func() error { return l.retained.removePrefix(first, last) }) == nil

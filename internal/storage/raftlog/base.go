@@ -31,12 +31,20 @@ type basedLog struct {
 	base Position
 	// stale is set while the log contains a conflicting entry at the base, followed by more
 	// entries. They cannot be removed before raft truncates the log after the base: raft caches the
-	// last index, and expects to find that entry.
+	// last index, and expects to find that entry. A stale log is not compacted, because its entries
+	// before the base may be uncommitted too; see [Log.First].
 	stale bool
 }
 
 func newBasedLog(store raft.LogStore) *basedLog {
 	return &basedLog{LogStore: store, truncating: make(chan struct{}, 1)}
+}
+
+// isStale reports whether the log conflicts with its base.
+func (l *basedLog) isStale() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.stale
 }
 
 // lockTruncation waits until no other goroutine removes entries, and keeps them from doing so.
@@ -155,6 +163,9 @@ func (l *basedLog) DeleteRange(first, last uint64) error {
 		return err // raft may compact a log that has become empty, which InmemStore does not support
 	}
 	if last < endBefore { // a compaction must stay one, even if a suffix was removed during the wait
+		if l.isStale() {
+			return nil
+		}
 		last = min(last, end-1)
 	}
 

@@ -239,6 +239,18 @@ var coreBugs = []bug{
 		alone: true,
 	},
 	{
+		name: "a repair skips uncommitted no-ops",
+		edits: []edit{{
+			file: "internal/node/snapshot/fetch.go",
+			old:  " || h.NextTerms[missing] != first.Term {",
+			new:  " {",
+		}},
+		says:  `another leader's entry: the copy is at`,
+		of:    "internal/node/snapshot",
+		test:  "TestCopySkipsOnlyCommittedNoOps",
+		alone: true,
+	},
+	{
 		name: "connections of silent clients stay open",
 		edits: []edit{{
 			file: "internal/rpc/endpoint.go",

@@ -295,6 +295,35 @@ func TestRepairOfLostStateInIdleCluster(t *testing.T) {
 	})
 }
 
+// After a crash, the source does not know that its no-ops are committed. With two voters, no leader
+// can tell it before the repair.
+func TestRepairFromCrashedSourceInIdleCluster(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := newCorruptibleCluster(t, 2, clustertest.ManualSnapshots)
+		for range 8 { // more than TrailingLogs
+			leader := c.WaitLeader()
+			require.NoError(t, c.Node(leader).TransferLeadership(t.Context(), c.Addrs[1-leader]))
+		}
+		time.Sleep(time.Second)
+		require.NoError(t, c.Node(0).Snapshot(t.Context()))
+
+		c.StopAbruptly(1)
+		c.StopAbruptly(0)
+		manifests, _ := filepath.Glob(filepath.Join(c.DirOf(0), "state", "*", "MANIFEST-*"))
+		for _, manifest := range manifests {
+			require.NoError(t, os.Remove(manifest))
+		}
+		c.Start(1)
+		c.Start(0)
+
+		c.Stop(0)
+		c.Start(0) // checks that the state and the log fit together
+		c.Put(0, "later")
+		c.WantSameState()
+	})
+}
+
 // A node whose state store does not open fetches the state from another member, even without a
 // leader. The source may be behind the node's Raft log or far ahead of it.
 func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
