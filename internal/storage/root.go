@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/descriptors"
 	"github.com/skiffdb/skiff/internal/base/fsync"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
+	"github.com/skiffdb/skiff/internal/storage/goleveldb"
 )
 
 // Root is the parent directory of a node's state stores: the current store, a store that is being
@@ -179,17 +180,12 @@ func (f dirFiles) Create(fd storage.FileDesc) (storage.Writer, error) {
 		return nil, err
 	}
 
-	w = osWriter{writeBack(w, fd)}
+	w = writeBack(goleveldb.WithDurableSync(w), fd)
 	if fd.Type == storage.TypeTable {
 		w = newTableWriter(w)
 	}
 	return w, nil
 }
-
-// osWriter is a file of the operating system.
-type osWriter struct{ storage.Writer }
-
-func (w osWriter) Sync() error { return fsync.File(w.Writer) }
 
 // manifestFile replaces goleveldb's own. That one logs a failed sync of the directory without holding
 // the log's lock, which is a data race (file_storage.go, fileWrap.Sync).

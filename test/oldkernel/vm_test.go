@@ -25,7 +25,7 @@ var kernelFlag = flag.String("oldkernel.dir", "", "the unpacked Debian package l
 const (
 	writes      = 150             // per task
 	diskSize    = 1 << 30         // bytes, in a sparse file
-	bootTimeout = 3 * time.Minute // a boot takes seconds
+	bootTimeout = 6 * time.Minute // a boot takes seconds on an idle machine
 )
 
 func needKernel(t *testing.T) {
@@ -125,6 +125,17 @@ func (m *vm) addJournal() {
 	debugfs.Stdin = strings.NewReader("feature has_journal\nset_super_value journal_uuid " + uuid + "\n")
 	output(m.t, debugfs)
 	m.system.options = "journal_path=/dev/nvme0n2"
+}
+
+// checkFileSystem runs e2fsck, as a boot does after a crash. Without a journal, the bitmaps on disk
+// are stale until then.
+func (m *vm) checkFileSystem() {
+	m.t.Helper()
+	const repaired = 1 // an exit code
+	e2fsck := exec.Command("e2fsck", "-fy", m.disks[0])
+	if out, err := e2fsck.CombinedOutput(); err != nil && e2fsck.ProcessState.ExitCode() != repaired {
+		m.t.Fatalf("%s: %v: %q", e2fsck, err, out)
+	}
 }
 
 var resultLine = regexp.MustCompile(`RESULT (\d+)\r?\n`)

@@ -41,7 +41,7 @@ func openDir(
 	if err != nil {
 		return nil, err
 	}
-	db, err := open(closeOnUnlock{stor}, o)
+	db, err := open(closeOnUnlock{durableStorage{stor}}, o)
 	if err != nil {
 		_ = stor.Close() // fails if Unlock has closed it
 	}

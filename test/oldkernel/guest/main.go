@@ -21,7 +21,8 @@ var (
 	optionsFlag   = flag.String("options", "", "its mount options")
 	writesFlag    = flag.Int("writes", 0, "the number of writes")
 	holdClockFlag = flag.Bool("hold-clock", false, "set the clock to the same time before each write")
-	boltFlag      = flag.Bool("bolt", false, "store the log in bbolt")
+	storeFlag     = flag.String("store", "log", "what put and get use; see stores")
+	flushesFlag   = flag.Int("flushes", 1, "the number of flushes that a write needs")
 )
 
 const (

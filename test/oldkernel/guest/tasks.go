@@ -4,14 +4,10 @@ package main
 
 import (
 	"bytes"
-	"context"
-	"errors"
 	"fmt"
 	"os"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/skiffdb/skiff"
 )
 
 // Each task returns a number of writes. "get" and "read" count those that have survived a reset. The
@@ -30,36 +26,14 @@ const plainFile = mountPoint + "/plain"
 func key(i int) []byte   { return fmt.Appendf(nil, "%04d", i) }
 func value(i int) []byte { return bytes.Repeat(key(i), 50) }
 
-func startNode() *skiff.DB {
-	options := skiff.Options{Dir: mountPoint + "/data"}
-	if *boltFlag {
-		options.LogStore = skiff.LogStoreBolt
-	}
-	node, err := skiff.New("/unix/node.sock", options)
-	must(err, "create a node")
-	must(node.Start(context.Background()), "start")
-	return node.DB()
-}
-
 func put() int {
-	db := startNode()
-	// The flushes of the election must not count for the first put.
-	must(db.Put([]byte("first"), nil, nil), "put")
-	return countFlushed(func(i int) { must(db.Put(key(i), value(i), nil), "put") })
+	write, _ := stores[*storeFlag]()
+	return countFlushed(write)
 }
 
-func get() (kept int) {
-	db := startNode()
-	for i := range *writesFlag {
-		got, err := db.Get(key(i), nil)
-		if !errors.Is(err, skiff.ErrNotFound) {
-			must(err, "get")
-		}
-		if bytes.Equal(got, value(i)) {
-			kept++
-		}
-	}
-	return kept
+func get() int {
+	_, kept := stores[*storeFlag]()
+	return kept()
 }
 
 // writePlainFile fills a preallocated file without Skiff, and syncs each write.
@@ -95,7 +69,7 @@ func countFlushed(write func(i int)) (flushed int) {
 		}
 		before := flushes()
 		write(i)
-		if flushes() > before {
+		if flushes()-before >= *flushesFlag {
 			flushed++
 		}
 	}

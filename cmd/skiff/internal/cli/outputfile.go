@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/skiffdb/skiff/internal/base/fsync"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
@@ -198,7 +199,7 @@ func CommitAll(files ...*OutputFile) error {
 	for _, f := range files {
 		if f.Path != "" {
 			temporary = append(temporary, f)
-			err = errors.Join(err, f.Sync())
+			err = errors.Join(err, fsync.File(f.File))
 		}
 		err = errors.Join(err, f.Close())
 	}

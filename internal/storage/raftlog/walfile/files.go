@@ -80,27 +80,29 @@ func openFile(path string, flag int) (*os.File, error) {
 
 // newWriter wraps a segment in a directory for appending.
 func newWriter(f *os.File, dir string) types.WritableFile {
+	file := &createdFile{File: f, dir: dir, syncer: fsync.For(f)}
 	info, err := f.Stat()
-	if err != nil || !suitsDataSync(f) {
-		return &createdFile{File: f, dir: dir}
+	if err != nil || !file.syncer.HasDataSync() {
+		return file // zeros would save nothing. With copy-on-write, they would use up the preallocated blocks.
 	}
-	return &zeroingFile{WritableFile: &createdFile{File: f, dir: dir, syncDataOnly: true}, size: info.Size()}
+	return &zeroingFile{WritableFile: file, size: info.Size()}
 }
 
 // createdFile is a file whose first successful Sync also syncs its directory.
 type createdFile struct {
 	*os.File
-	dir          string
-	dirSynced    atomic.Bool
-	syncDataOnly bool // later syncs skip the timestamps, which would need a commit of the journal
+	syncer    *fsync.Syncer
+	dir       string
+	dirSynced atomic.Bool
 }
 
 // Sync implements types.WritableFile.
 func (f *createdFile) Sync() error {
-	if f.syncDataOnly && f.dirSynced.Load() {
-		return fsync.File(dataOnly{f.File})
+	if f.dirSynced.Load() {
+		return f.syncer.SyncData()
 	}
-	if err := fsync.File(f.File); err != nil || f.dirSynced.Load() {
+
+	if err := f.syncer.Sync(); err != nil {
 		return err
 	}
 	err := datadir.SyncDir(f.dir)

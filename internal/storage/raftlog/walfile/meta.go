@@ -35,8 +35,9 @@ type Meta struct {
 	ReadOnly bool
 
 	db          *bbolt.DB
-	tail        string // path of the last segment
-	lastAtClose uint64 // the stored value of keyClosed; 0 if there is none
+	syncer      *fsync.Syncer // of db's file
+	tail        string        // path of the last segment
+	lastAtClose uint64        // the stored value of keyClosed; 0 if there is none
 }
 
 // Load implements types.MetaStore. It opens and verifies the metadata, and returns the segment
@@ -136,6 +137,7 @@ func (m *Meta) open(dir, file string) error {
 		ReadOnly:   m.ReadOnly,
 		NoSync:     fsync.Skipped(),
 		NoGrowSync: fsync.Skipped(),
+		OpenFile:   fsync.Opener(&m.syncer),
 	})
 	return err
 }
@@ -195,7 +197,9 @@ func (m *Meta) CommitState(state types.PersistentState) error {
 }
 
 func (m *Meta) update(fn func(*bbolt.Bucket) error) error {
-	return m.db.Update(func(tx *bbolt.Tx) error { return fn(tx.Bucket([]byte(metadb.MetaBucket))) })
+	return m.syncer.Commit(func() error {
+		return m.db.Update(func(tx *bbolt.Tx) error { return fn(tx.Bucket([]byte(metadb.MetaBucket))) })
+	})
 }
 
 // VerifyEnd returns an error if last, the log's last index, is lower than it was at the last clean
