@@ -21,14 +21,21 @@ import (
 type liveness struct {
 	logger   *slog.Logger
 	logAfter time.Duration // how long a peer must be unreachable before that is logged
+	// startedAt is when this node started. Until startSpread later, a peer that has never replied
+	// may only be starting too, and is not logged.
+	startedAt time.Time
 
 	mu    sync.Mutex
 	peers map[raft.ServerID]*peerLiveness
 }
 
+// startSpread is how far apart the members of a healthy cluster may start.
+const startSpread = 10 * time.Second
+
 // peerLiveness is the heartbeat state of one peer. It is guarded by liveness.mu.
 type peerLiveness struct {
 	unreachable bool
+	hasReplied  bool
 	next        chan struct{} // closed when the next heartbeat completes
 
 	term      uint64    // the term of the latest heartbeat
@@ -56,6 +63,7 @@ func (p *liveness) recordHeartbeat(peer raft.ServerID, term uint64, err error) {
 
 	state := p.stateOf(peer)
 	state.unreachable = err != nil
+	state.hasReplied = state.hasReplied || err == nil
 	close(state.next)
 	state.next = make(chan struct{})
 
@@ -81,6 +89,7 @@ func (p *liveness) logChange(peer raft.ServerID, state *peerLiveness, err error)
 		state.loggedAt = time.Time{}
 	case state.downSince.IsZero():
 		state.downSince = now
+	case !state.hasReplied && now.Sub(p.startedAt) < startSpread:
 	case now.Sub(state.downSince) >= p.logAfter && logDue:
 		state.loggedAt = now
 		p.logger.Warn("peer does not answer",

@@ -93,7 +93,7 @@ func (l *raftLogger) log(level hclog.Level, msg string, args []any) {
 	if level > hclog.Debug && slices.ContainsFunc(args, isHarmless) {
 		level = hclog.Debug
 	}
-	if isStartupElection(msg, args) {
+	if isRoutine(msg, args) {
 		level = min(level, hclog.Info)
 	}
 	if !l.enabled(level) {

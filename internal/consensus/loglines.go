@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -68,11 +69,23 @@ func isHarmless(arg any) bool {
 	}, func(harmless error) bool { return errors.Is(err, harmless) })
 }
 
-// isStartupElection reports whether raft warns about an election only because the node has just
-// started, and has not had a leader yet.
-func isStartupElection(msg string, args []any) bool {
+// routineMessages are the beginnings of warnings that raft logs in a healthy cluster: candidates
+// compete, a nonvoter starts before its leader, and a new leader probes for the end of a follower's
+// log. If no leader results, the node warns that it is not ready.
+var routineMessages = []string{
+	"rejecting pre-vote request", "rejecting vote request", "duplicate requestVote",
+	"Election timeout reached", "new leader elected",
+	"not part of stable configuration", "heartbeat timeout reached, not part of a stable configuration",
+	"failed to get previous log", "appendEntries rejected, sending older logs",
+}
+
+// isRoutine reports whether raft warns about a normal step of a start or an election.
+func isRoutine(msg string, args []any) bool {
 	// raft logs the address of the last leader with this message. It is empty if there was none.
-	return msg == "heartbeat timeout reached, starting election" && slices.Contains(args, any(raft.ServerAddress("")))
+	if msg == "heartbeat timeout reached, starting election" {
+		return slices.Contains(args, any(raft.ServerAddress("")))
+	}
+	return slices.ContainsFunc(routineMessages, func(start string) bool { return strings.HasPrefix(msg, start) })
 }
 
 // repeatFilter records when each of the noisyMessages was last logged. It is safe for concurrent

@@ -181,7 +181,7 @@ func NewTransport(c TransportConfig) *Transport {
 		dialed:     dialedConns{open: map[*dialedConn]raft.ServerAddress{}},
 		ties:       tieBreaker{timeout: c.HeartbeatTimeout},
 		elections:  electionTimer{member: noopCandidate{}},
-		liveness:   liveness{logger: c.Logger, logAfter: c.HeartbeatTimeout},
+		liveness:   liveness{logger: c.Logger, logAfter: c.HeartbeatTimeout, startedAt: time.Now()},
 	}
 
 	t.ctx, t.cancel = context.WithCancel(context.Background())
