@@ -162,6 +162,8 @@ func (o *Options) resolveBootstrap(addr string) error {
 	case len(o.Peers) > 0 && o.Expect > 0 && o.Expect != initialMembers:
 		return &OptionError{"Expect",
 			fmt.Sprintf("is %d, but Peers and this node make %d; the numbers must match", o.Expect, initialMembers)}
+	case len(otherPeers) > 0:
+		o.Expect = initialMembers // a bootstrap needs all of them
 	}
 	return nil
 }

@@ -40,10 +40,15 @@ func newMixed(t *testing.T, supports ...int) *mixedCluster {
 	}
 	c.ChangeNode = func(i int, o *skiff.Options) { o.PlayVersion(versions[:c.supports[i]]) }
 
-	for i, level := range supports {
-		if level > 0 {
-			c.Start(i)
-		}
+	if late := slices.Index(supports, 0); late >= 0 {
+		c.supports = slices.Clone(supports)
+		c.supports[late] = supports[0] // the bootstrap needs that node once
+		c.BootstrapWithout(late)
+		return c
+	}
+
+	for i := range supports {
+		c.Start(i)
 	}
 	c.WaitReady()
 	return c

@@ -120,6 +120,17 @@ func (m memberNetwork) HelloAnyCluster(ctx context.Context, peer string) (member
 	return requestHello(ctx, pool, peer, m.n.address)
 }
 
+// Listening returns what the node's port has heard before the node began to serve.
+func (m memberNetwork) Listening() rpc.Listening { return m.n.network.Listening() }
+
+// CallAsMember opens a Raft connection to a peer, and closes it. Only the handshake matters, and it
+// has reached the peer even if the peer refuses it.
+func (m memberNetwork) CallAsMember(ctx context.Context, peer string) {
+	if conn, err := m.n.network.Dial(ctx, peer, wire.KindRaft); err == nil {
+		_ = conn.Close()
+	}
+}
+
 // requestHello asks a peer for its Hello, the message in which a node describes itself. from is
 // normally empty. It is this node's address if this node has data and checks whether peer is in
 // another cluster; see [membership.Bootstrapper.ServeHello].
@@ -326,9 +337,9 @@ func (n *Node) mayServeStale() error {
 }
 
 // lacksFirstCopy reports whether stale reads must wait for the cluster's data. That includes a node
-// that has lost its disk, once a peer has told it that the cluster has had a leader.
+// that has no data and has not bootstrapped, because it may have lost its disk.
 func (n *Node) lacksFirstCopy() bool {
 	// Each stale read comes here, and Admitted takes a lock. So Applied is tested first.
-	wiped := n.fsm.Applied() == 0 && n.member.Established() && !n.member.Admitted()
+	wiped := n.fsm.Applied() == 0 && !n.member.Admitted()
 	return wiped || n.member.Copying()
 }

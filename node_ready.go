@@ -121,7 +121,7 @@ func (r *readiness) isReady() bool {
 //
 // WaitReady returns an error when ctx is done, or when this node cannot become a member (see
 // [ErrPeersDisagree], [ErrNotMember], [ErrOutdated]). The error lists the nodes that it is waiting
-// for. A [Warning] lists them too, about a second after the start and whenever the reason changes.
+// for. A [Warning] lists them too, about ten seconds after the start and whenever the reason changes.
 //
 // If ctx is done while the cluster has quorum and the node only has to catch up, WaitReady emits a
 // Warning and returns nil. The database works in that case, and a program that exited would have to
@@ -374,16 +374,30 @@ func (e *etaEstimator) remaining(done, total int64) string {
 }
 
 // warnWhileWaiting periodically emits a Warning with the reason while the node is not ready, and
-// logs when it has become ready. membership.WaitLogLimiter limits the rate.
+// logs when it has become ready. A wait that may still be part of a healthy start is only logged, at
+// level Info. membership.WaitLogLimiter limits the rate.
 func (n *Node) warnWhileWaiting() {
-	var reminder membership.WaitLogLimiter
+	var notes, warnings membership.WaitLogLimiter
+	graceEnd := time.Now().Add(n.member.Bootstrapper.StartGrace())
 	for range syncutil.Every(n.life.Context, 2*n.options.ElectionTimeout) {
 		n.warnIfBusy()
-		if n.readiness.isReady() || !n.life.IsRunning() {
-			if hasWarned := reminder.Stop(); hasWarned && n.readiness.isReady() {
+		if n.readiness.isReady() {
+			graceEnd = time.Time{}
+			if noted, warned := notes.Stop(), warnings.Stop(); noted || warned {
 				n.logger.Info("ready", "leader", n.leader())
 			}
-		} else if err := n.waitingFor(); reminder.Due(err.Error()) {
+			continue
+		}
+		if !n.life.IsRunning() {
+			continue
+		}
+
+		err := n.waitingFor()
+		mayBeHealthy := time.Now().Before(graceEnd) && n.member.Bootstrapper.Problem() == nil
+		switch {
+		case mayBeHealthy && notes.Due(err.Error()):
+			n.logger.Info("not ready", "err", err)
+		case !mayBeHealthy && warnings.Due(err.Error()):
 			n.warn(err, "not ready")
 		}
 	}

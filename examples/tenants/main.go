@@ -127,6 +127,9 @@ func (p *process) print(ctx context.Context, out io.Writer) error {
 type customer struct {
 	Number int
 	Active bool
+	// Initial lists the processes that were running when the customer was added. They bootstrap its
+	// group, which needs each of them once. The other processes join later.
+	Initial []string
 }
 
 // listGroup is the group that stores the customer list. It cannot collide with a customer's group,
@@ -160,7 +163,7 @@ func start(port string, ports []string, dir string, o skiff.NetworkOptions) (*pr
 
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &process{network: network, ports: ports, dir: dir, cancel: cancel}
-	p.running.Go(func() { p.serve(ctx, listGroup) })
+	p.running.Go(func() { p.serve(ctx, listGroup, ports) })
 	p.running.Go(func() { p.follow(ctx) })
 	return p, nil
 }
@@ -173,14 +176,40 @@ func (p *process) stop() error {
 
 // add adds a customer. The processes start its database asynchronously.
 func (p *process) add(ctx context.Context, name string) error {
+	running, err := p.runningPorts(ctx)
+	if err != nil {
+		return err
+	}
+
 	return p.change(ctx, name, func(c *customer) error {
 		if c.Active {
 			return errExists
 		}
-		*c = customer{Number: c.Number + 1, Active: true}
-		_, err := p.node(groupOf(name, c.Number)) // checks the name
+		*c = customer{Number: c.Number + 1, Active: true, Initial: running}
+		_, err := p.node(groupOf(name, c.Number), running) // checks the name
 		return err
 	})
+}
+
+// runningPorts returns the addresses of the processes that are in sync with the customer list. They
+// must be a majority, so that a new database does not begin with too few copies.
+func (p *process) runningPorts(ctx context.Context) (running []string, err error) {
+	list, err := p.db(ctx, listGroup)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, port := range p.ports {
+		soon, cancel := context.WithTimeout(ctx, 2*time.Second)
+		if list.Cluster().WaitFor(soon, port+"/"+listGroup) == nil {
+			running = append(running, port)
+		}
+		cancel()
+	}
+	if len(running) <= len(p.ports)/2 {
+		return nil, fmt.Errorf("only %d of %d processes are running", len(running), len(p.ports))
+	}
+	return running, nil
 }
 
 // drop removes a customer and all its data.
@@ -276,7 +305,8 @@ func (p *process) follow(ctx context.Context) {
 					continue
 				}
 				for number := 1; number <= c.Number; number++ {
-					p.set(ctx, cancels, groupOf(string(change.Key), number), number == c.Number && c.Active)
+					group := groupOf(string(change.Key), number)
+					p.set(ctx, cancels, group, c.Initial, number == c.Number && c.Active)
 				}
 			}
 		}
@@ -285,7 +315,9 @@ func (p *process) follow(ctx context.Context) {
 }
 
 // set starts the database of a customer or, if it is not active, stops it and removes its data.
-func (p *process) set(ctx context.Context, cancels map[string]context.CancelCauseFunc, group string, active bool) {
+func (p *process) set(
+	ctx context.Context, cancels map[string]context.CancelCauseFunc, group string, initial []string, active bool,
+) {
 	cancel, known := cancels[group]
 	if !known {
 		ctx, cancel = context.WithCancelCause(ctx)
@@ -300,7 +332,7 @@ func (p *process) set(ctx context.Context, cancels map[string]context.CancelCaus
 	}
 
 	p.running.Go(func() {
-		p.serve(ctx, group)
+		p.serve(ctx, group, initial)
 		if context.Cause(ctx) != errDropped {
 			return
 		}
@@ -312,9 +344,9 @@ func (p *process) set(ctx context.Context, cancels map[string]context.CancelCaus
 
 // serve runs the node of a group until ctx is done. If the node fails, for example on a full disk,
 // serve restarts it. The other groups are not affected.
-func (p *process) serve(ctx context.Context, group string) {
+func (p *process) serve(ctx context.Context, group string, initial []string) {
 	retryUntilDone(ctx, group, func() error {
-		node, err := p.node(group)
+		node, err := p.node(group, initial)
 		if err != nil {
 			return err
 		}
@@ -329,22 +361,21 @@ func (p *process) serve(ctx context.Context, group string) {
 	})
 }
 
-// node creates this process's node of a group, without starting it.
-func (p *process) node(group string) (*skiff.Node, error) {
-	var peers []string
-	for _, port := range p.ports {
-		peers = append(peers, port+"/"+group)
-	}
-	expect := 0 // customers are also added while a process is down
-	if group == listGroup {
-		expect = len(peers) // or processes that lost their disks could bootstrap an empty list
+// node creates this process's node of a group, without starting it. The processes at the initial
+// ports bootstrap the group, and the others join it.
+func (p *process) node(group string, initial []string) (*skiff.Node, error) {
+	inGroup := func(ports []string) (addresses []string) {
+		for _, port := range ports {
+			addresses = append(addresses, port+"/"+group)
+		}
+		return addresses
 	}
 
 	return skiff.New(p.network.Address(group), skiff.Options{
 		Network: p.network,
 		Dir:     filepath.Join(p.dir, group),
-		Peers:   peers,
-		Expect:  expect,
+		Peers:   inGroup(initial),
+		Join:    inGroup(p.ports),
 		// Without a first role, each client with a certificate could do everything in a new group.
 		Administrator: "operator",
 	})

@@ -10,10 +10,10 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// By default, a majority of the initial members is enough to bootstrap a cluster. That is unsafe if
-// a majority of an existing cluster loses its disks while the other members are down: the wiped
-// nodes would bootstrap a new, empty cluster. With Config.Expect, bootstrap takes two phases
-// instead, which members of an existing cluster cannot repeat:
+// A majority of the initial members must not be enough to bootstrap a cluster. If a majority of an
+// existing cluster lost its disks while the other members are down, the wiped nodes would bootstrap
+// a new, empty cluster. So a bootstrap takes two phases, which members of an existing cluster
+// cannot repeat:
 //  1. Agree. Once all initial members have reported the same member list and no data, each of them
 //     stores the list in its data directory. A node never agrees to a second list.
 //  2. Bootstrap. Once all have stored the list, they bootstrap the cluster. A node that has
@@ -208,6 +208,11 @@ func expectMismatch(self, other Hello) error {
 		return fmt.Sprintf("%s has --expect %d", address.Short(h.Address), h.Expect)
 	}
 
+	// Peers implies Expect, except in 0.19.0. Such a node would not wait for the agreement.
+	if other.Expect == 0 && len(self.Initial) > 1 && slices.Equal(other.Initial, self.Initial) {
+		return fmt.Errorf("%w: %s runs 0.19.0 without Expect; upgrade it, or start it with --expect %d",
+			errs.ErrPeersDisagree, address.Short(other.Address), self.Expect)
+	}
 	return fmt.Errorf("%w: %s, and %s; give all nodes the same --expect, and start them again",
 		errs.ErrPeersDisagree, expects(self), expects(other))
 }

@@ -39,7 +39,7 @@ func established(h Hello) Hello {
 	return h
 }
 
-// With Expect, bootstrap requires the agreement of all initial members. A majority is not enough.
+// A bootstrap requires the agreement of all initial members. A majority is not enough.
 func TestDecideBootstrapWithExpect(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	b, c := expecting("b", three...), expecting("c", three...)
@@ -62,6 +62,7 @@ func TestDecideBootstrapWithExpect(t *testing.T) {
 		{"a peer has bootstrapped, so this node has lost its disk", false, []Hello{bootstrapped(agreed(b)), agreed(c)}, Wait, nil},
 		{"one is in the cluster", false, []Hello{established(agreed(b)), c}, AskAdmission, nil},
 		{"one expects no number", false, []Hello{without, c}, Wait, errs.ErrPeersDisagree},
+		{"one of 0.19.0 has lost its disk too", false, []Hello{without, established(c)}, AskAdmission, nil},
 		{"one lists others", false, []Hello{expecting("b", "a", "b", "d"), c}, Wait, errs.ErrPeersDisagree},
 	} {
 		for answers := range permutations(test.answers) {
@@ -72,8 +73,10 @@ func TestDecideBootstrapWithExpect(t *testing.T) {
 			}
 		}
 	}
-	if got, err := DecideBootstrap(Hello{Address: "a", Initial: three}, []Hello{c}); got != Wait || !errors.Is(err, errs.ErrPeersDisagree) {
-		t.Errorf("a node that expects no number beside one that does: %v, %v", got, err)
+
+	_, err := DecideBootstrap(expecting("a", three...), []Hello{without, c})
+	if want := "b runs 0.19.0 without Expect; upgrade it, or start it with --expect 3"; !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
 	}
 }
 

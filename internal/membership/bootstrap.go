@@ -30,10 +30,9 @@ const (
 // of its peers. An error describes a problem that an operator must correct.
 //
 // All initial members write the same configuration as their first log entry, so they form one
-// cluster regardless of which node goes first. A node bootstraps only if a majority of its list,
-// itself included, has reported the same list, and no reply comes from an established cluster. Any
-// two such majorities share a node, so they cannot bootstrap two clusters. With Hello.Expect, all
-// initial members must reply, and must agree first; see agreement.go.
+// cluster regardless of which node goes first. A node bootstraps only if all initial members have
+// reported the same list and agreed to it (see agreement.go), and no reply comes from an established
+// cluster.
 //
 // A node that an established cluster already lists may have lost its disk. It must be admitted,
 // because it may have voted before.
@@ -44,6 +43,7 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 	listed := false // an established cluster lists this node
 	anyBootstrapped := false
 	clusterExists := self.Established
+	var mismatch error // of Expect; it prevents a bootstrap, but no admission
 
 	for _, peer := range answers {
 		switch {
@@ -63,7 +63,7 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 				errs.ErrPeersDisagree,
 				self.Address, strings.Join(self.Initial, ", "), peer.Address, strings.Join(peer.Initial, ", "))
 		case peer.Expect != self.Expect:
-			return Wait, expectMismatch(self, peer)
+			mismatch = expectMismatch(self, peer)
 		default:
 			sameList++
 			anyBootstrapped = anyBootstrapped || len(peer.Members) > 0
@@ -77,9 +77,11 @@ func DecideBootstrap(self Hello, answers []Hello) (Step, error) {
 	switch {
 	case listed:
 		return AskAdmission, nil
+	case mismatch != nil:
+		return Wait, mismatch
 	case clusterExists || self.Waiting:
 		return Wait, nil
-	case self.Expect == 0 && sameList > total/2: // without Expect, a majority is enough
+	case self.Expect == 0 && total == 1: // no other node has to agree
 		return Bootstrap, nil
 	case self.Agreed && (anyBootstrapped || agreed == total): // either way, all have agreed
 		return Bootstrap, nil
@@ -104,10 +106,12 @@ type Bootstrapper struct {
 	role         atomic.Int32 // roleBootstrap or roleNoBootstrap; 0 until decided
 	serves       atomic.Bool  // the node serves as the only member of its cluster
 	joinGranted  atomic.Bool  // the startup join request was granted, or none is needed
+	listens      atomic.Bool  // only beginListening's wait keeps the node from bootstrapping
 	usedRecently bool         // the data directory is empty or was used recently; see campaignAlone
 
 	notices        chan struct{} // signaled when another node reports a membership change
 	claimed        chan struct{} // signaled when recordClaim warns; wakes watchSplitBrain
+	called         chan struct{} // signaled by recordCaller; wakes stopWhenListed
 	peersWithoutID chan string   // members that lack the cluster ID; see watchPeersWithoutID
 	claimWaitStart time.Time     // when refuseClaimed began to wait for a foreign cluster; used only there
 
@@ -121,6 +125,7 @@ type Bootstrapper struct {
 	nextNotice    chan struct{}   // closed by the next Notice
 	claimWarnedAt time.Time       // when recordClaim last warned that another cluster lists this node
 	claimer       string          // the latest foreign node that treated this node as a member
+	caller        string          // see recordCaller
 	discovered    discoveryResult // cached by discover
 	offered       Admission       // the latest unsolicited admission; see Offer
 
@@ -163,6 +168,7 @@ func (m *Bootstrapper) becomeMember(ctx context.Context) {
 		return // seekReadmission handles a node whose data directory was rolled back
 	}
 
+	listensUntil := m.beginListening()
 	for try := 0; !m.isAdmittedAndConfigured(); try++ {
 		answers, refused := m.askPeers(ctx)
 		if slices.ContainsFunc(answers, m.showsEstablishedCluster) {
@@ -173,7 +179,16 @@ func (m *Bootstrapper) becomeMember(ctx context.Context) {
 		if !errors.Is(refused, errs.ErrOutdated) { // with it, the lack of answers means nothing
 			next, problem = m.decideStep(answers)
 		}
+
+		// A node that has agreed has passed these checks, and the others rely on it.
+		beginsCluster := (next == Agree || next == Bootstrap) && !m.agreed.Load()
+		if beginsCluster {
+			problem = m.refuseListed(ctx)
+		}
+		m.listens.Store(beginsCluster && time.Now().Before(listensUntil))
+
 		switch {
+		case beginsCluster && (problem != nil || m.listens.Load()): // ask again later
 		case next == Wait && problem == nil && len(answers) == 0:
 			problem = refused // no peer replied; nil unless a peer refused the request
 		case next == Agree:

@@ -16,12 +16,12 @@ import (
 func TestDecideBootstrap(t *testing.T) {
 	three := []string{"a", "b", "c"}
 	five := []string{"a", "b", "c", "d", "e"}
-	fresh := func(addr string, initial []string) Hello { return Hello{Address: addr, Initial: initial} }
+	fresh := func(addr string, initial []string) Hello { return expecting(addr, initial...) }
 	member := func(addr string, members ...string) Hello {
 		return Hello{Address: addr, Initial: three, Members: members, Established: true}
 	}
 	founder := func(addr string, members ...string) Hello {
-		return Hello{Address: addr, Initial: members, Members: members}
+		return bootstrapped(agreed(expecting(addr, members...)))
 	}
 	joiner := Hello{Address: "d", Initial: []string{"d"}, Established: true}
 	for _, test := range []struct {
@@ -33,14 +33,14 @@ func TestDecideBootstrap(t *testing.T) {
 	}{
 		{"one node", []string{"a"}, nil, Bootstrap, nil},
 		{"three nodes, no replies", three, nil, Wait, nil},
-		{"three nodes, one answers", three, []Hello{fresh("b", three)}, Bootstrap, nil},
-		{"three nodes, both answer", three, []Hello{fresh("b", three), fresh("c", three)}, Bootstrap, nil},
+		{"three nodes, one answers", three, []Hello{fresh("b", three)}, Wait, nil},
+		{"three nodes, both answer", three, []Hello{fresh("b", three), fresh("c", three)}, Agree, nil},
 		{"two nodes, the other does not answer", three[:2], nil, Wait, nil},
-		{"two nodes, the other answers", three[:2], []Hello{fresh("b", three[:2])}, Bootstrap, nil},
+		{"two nodes, the other answers", three[:2], []Hello{fresh("b", three[:2])}, Agree, nil},
 		{"four nodes, one answers", five[:4], []Hello{fresh("b", five[:4])}, Wait, nil},
-		{"four nodes, two answer", five[:4], []Hello{fresh("b", five[:4]), fresh("c", five[:4])}, Bootstrap, nil},
+		{"four nodes, two answer", five[:4], []Hello{fresh("b", five[:4]), fresh("c", five[:4])}, Wait, nil},
 		{"five nodes, one answers", five, []Hello{fresh("b", five)}, Wait, nil},
-		{"five nodes, two answer", five, []Hello{fresh("b", five), fresh("e", five)}, Bootstrap, nil},
+		{"five nodes, two answer", five, []Hello{fresh("b", five), fresh("e", five)}, Wait, nil},
 
 		{"one lists fewer", three, []Hello{fresh("b", three[:2])}, Wait, errs.ErrPeersDisagree},
 		{"one lists more", three, []Hello{fresh("b", five)}, Wait, errs.ErrPeersDisagree},
@@ -70,8 +70,8 @@ func TestDecideBootstrap(t *testing.T) {
 		{"another node joins a cluster without this node", three, []Hello{member("b", "b"), joiner}, Wait, errs.ErrNotMember},
 		{"only a joining node knows of a cluster", three, []Hello{fresh("b", three), joiner}, Wait, nil},
 
-		{"a peer has bootstrapped, no leader yet", three, []Hello{founder("b", three...)}, Bootstrap, nil},
-		{"both peers have bootstrapped", three, []Hello{founder("b", three...), founder("c", three...)}, Bootstrap, nil},
+		{"a peer has bootstrapped, no leader yet", three, []Hello{founder("b", three...)}, Wait, nil},
+		{"both peers have bootstrapped", three, []Hello{founder("b", three...), founder("c", three...)}, Wait, nil},
 		{"one of five has bootstrapped", five, []Hello{founder("b", five...)}, Wait, nil},
 		{"a peer has bootstrapped another cluster", three, []Hello{founder("b", five...)}, Wait, errs.ErrPeersDisagree},
 		{"a peer has bootstrapped without this node", three, []Hello{founder("b", "b", "c")}, Wait, errs.ErrNotMember},
@@ -93,6 +93,9 @@ func TestDecideBootstrap(t *testing.T) {
 	} {
 		for answers := range permutations(test.answers) {
 			self := Hello{Address: "a", Initial: test.initial}
+			if len(test.initial) > 1 {
+				self.Expect = 3 // as in the answers
+			}
 			got, err := DecideBootstrap(self, answers)
 			if got != test.want || !errors.Is(err, test.err) || (err == nil) != (test.err == nil) {
 				t.Errorf("%s: answers %v: got %v, %v; want %v, %v", test.name, answers, got, err, test.want, test.err)
@@ -119,9 +122,8 @@ func permutations[T any](all []T) func(func([]T) bool) {
 	}
 }
 
-// For any replies, a node bootstraps only if all replying peers have the same list, none of them is
-// in a cluster, and together with the node they are a majority of the list. Two such majorities
-// share a node, so there are never two clusters.
+// For any replies, a node agrees to bootstrap only if all its peers have replied with the same list,
+// and none of them is in a cluster.
 func TestNeverTwoClusters(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		names := []string{"a", "b", "c", "d", "e"}
@@ -136,12 +138,13 @@ func TestNeverTwoClusters(t *testing.T) {
 		if !slices.Contains(self.Initial, "a") {
 			self.Initial = append([]string{"a"}, self.Initial...)
 		}
+		self.Expect = len(self.Initial)
 		var answers []Hello
 		for _, peer := range self.Initial {
 			if peer == "a" || rapid.Bool().Draw(t, "silent") {
 				continue
 			}
-			h := Hello{Address: peer, Initial: self.Initial}
+			h := Hello{Address: peer, Initial: self.Initial, Expect: self.Expect}
 			switch rapid.IntRange(0, 5).Draw(t, "kind") {
 			case 0:
 				h.Initial = list("list", 0)
@@ -153,9 +156,9 @@ func TestNeverTwoClusters(t *testing.T) {
 			answers = append(answers, h)
 		}
 		got, err := DecideBootstrap(self, answers)
-		agree := !slices.ContainsFunc(answers, func(h Hello) bool { return h.Established || !slices.Equal(h.Initial, self.Initial) })
-		majority := 2*(len(answers)+1) > len(self.Initial)
-		if want := agree && majority; (got == Bootstrap) != want {
+		agree := !slices.ContainsFunc(answers, func(h Hello) bool { return len(h.Members) > 0 || !slices.Equal(h.Initial, self.Initial) })
+		all := len(answers)+1 == len(self.Initial)
+		if want := agree && all; (got == Agree) != want || got == Bootstrap {
 			t.Fatalf("got %v, %v; want a cluster: %v", got, err, want)
 		}
 		if got == AskAdmission && !slices.ContainsFunc(answers, func(h Hello) bool { return slices.Contains(h.Members, "a") }) {
@@ -179,9 +182,9 @@ func TestDecideBootstrapErrors(t *testing.T) {
 // no cluster.
 func TestDecideBootstrapWithKnownCluster(t *testing.T) {
 	three := []string{"a", "b", "c"}
-	self := Hello{Address: "a", Initial: three, Established: true}
-	fresh := func(addr string) Hello { return Hello{Address: addr, Initial: three} }
-	founder := func(addr string) Hello { return Hello{Address: addr, Initial: three, Members: three} }
+	self := Hello{Address: "a", Initial: three, Expect: 3, Established: true}
+	fresh := func(addr string) Hello { return expecting(addr, three...) }
+	founder := func(addr string) Hello { return bootstrapped(fresh(addr)) }
 	member := Hello{Address: "b", Initial: three, Members: three, Established: true}
 	for _, test := range []struct {
 		name    string

@@ -124,7 +124,8 @@ func (m *Bootstrapper) discover(ctx context.Context) []string {
 // node must not bootstrap then, even if no member answers its hello request, because a client of the
 // same source could reach either cluster.
 //
-// An address that is silent or not trusted is no such sign. It may be stale, or a stranger's.
+// A failed TLS handshake is such a sign, because the cluster may have another CA. An address that is
+// silent, or refuses or closes the connection, is none. It may be stale.
 func (m *Bootstrapper) mayHaveFoundCluster() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -38,6 +38,10 @@ func (m *RollbackDetector) Greeting(peer string) wire.Greeting {
 // a member. That tells a wiped node which cluster to ask for admission, and reveals another cluster
 // that lists this node's address.
 func (m *RollbackDetector) PrefaceReceived(p wire.Preface, reply wire.PrefaceReply) {
+	if rpc.CallsAsMember(p, m.config.Address) && p.ClusterID != reply.ClusterID {
+		m.Bootstrapper.recordCaller(p.From)
+	}
+
 	switch {
 	case p.Kind != wire.KindRaft && p.Kind != wire.KindSnapshot: // implies no membership
 	case reply.Refused == wire.Accepted && p.Kind == wire.KindRaft:

@@ -44,8 +44,8 @@ type Hello struct {
 
 	Region, Zone string // the node's location
 
-	// Expect is the number of nodes that must all reply before they bootstrap a cluster. 0 means
-	// that a majority is enough.
+	// Expect is the number of nodes that must all reply before they bootstrap a cluster. It is
+	// 0 if the node has no others to bootstrap with, or if it runs 0.19.0 and a majority is enough.
 	Expect int `msgpack:",omitempty"`
 	// Agreed means that the node has stored Initial, and will not bootstrap with any other list.
 	Agreed bool `msgpack:",omitempty"`

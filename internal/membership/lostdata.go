@@ -10,8 +10,7 @@ import (
 
 // bootstrapLost returns an error if so many initial members lost their disks, after all had stored
 // the member list but before the cluster had its first leader, that the rest has no quorum. It
-// needs replies from all initial members, because an unreachable member may have data. It applies
-// only with Expect, the two-phase bootstrap in agreement.go.
+// needs replies from all initial members, because an unreachable member may have data. See agreement.go.
 func bootstrapLost(self Hello, answers []Hello) error {
 	anyBootstrapped := false
 	var lost []string // initial members that no longer have the agreed member list on disk

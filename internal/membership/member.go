@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -28,8 +29,8 @@ type Config struct {
 	// error, the list may be incomplete. Discover is nil if discovery is not configured.
 	Discover func(ctx context.Context) ([]string, error)
 	// Expect is the number of nodes that must all reply before they bootstrap a cluster. These are
-	// the nodes in Peers or, if Peers is empty, the discovered nodes. 0 means that a majority of
-	// Peers is enough.
+	// the nodes in Peers or, if Peers is empty, the discovered nodes. It is 0 for a node that has
+	// no others to bootstrap with.
 	Expect int
 
 	AwaitJoin   bool // wait until a member adds this node to a cluster
@@ -118,6 +119,11 @@ type Network interface {
 	// cluster ID, so that such a node does not refuse the connection. The request carries this
 	// node's address, which can keep the peer from bootstrapping; see [Bootstrapper.ServeHello].
 	HelloAnyCluster(ctx context.Context, peer string) (Hello, error)
+	// Listening returns what this node's port has heard before the node began to serve.
+	Listening() rpc.Listening
+	// CallAsMember opens a Raft connection to a peer, and closes it. The handshake tells the peer
+	// that this node's cluster lists it.
+	CallAsMember(ctx context.Context, peer string)
 	// Status asks a peer whether a process is still a member; see [Member.StatusOf].
 	Status(ctx context.Context, peer string, of Process) (Status, error)
 	// Compare asks a peer to compare e with its log.
@@ -185,6 +191,8 @@ func (m *Member) Run(ctx context.Context) {
 		m.Bootstrapper.watchClusters,       // warns of split brain
 		m.Bootstrapper.watchSplitBrain,     // finds the members and Peers in another cluster
 		m.Bootstrapper.watchPeersWithoutID, // warns of one-way connectivity
+		m.Bootstrapper.stopWhenListed,      // stops a node that has bootstrapped a second cluster
+		m.Bootstrapper.callVoters,          // shows wiped voters that their cluster exists
 	} {
 		loops.Go(func() { loop(ctx) })
 	}

@@ -215,6 +215,9 @@ func (n worldNetwork) HelloAnyCluster(ctx context.Context, peer string) (Hello, 
 	return n.Hello(ctx, peer)
 }
 
+func (n worldNetwork) Listening() rpc.Listening             { return rpc.Listening{} }
+func (n worldNetwork) CallAsMember(context.Context, string) {}
+
 func (n worldNetwork) Compare(context.Context, string, Entry) (Comparison, error) {
 	return locked(n.world, func() Comparison {
 			if n.compared == nil {
@@ -262,15 +265,16 @@ func follower() Hello {
 // TestSingleNodeLifecycle checks a node's behavior after its start, depending on its data and on
 // its peers' replies.
 func TestSingleNodeLifecycle(t *testing.T) {
-	founders := Config{Peers: threeAddrs[1:]}
+	founders := Config{Peers: threeAddrs[1:], Expect: 3}
 	for _, test := range []struct {
 		name   string
 		config Config
 		given  func(w *world)
 		want   func(m *Member, w *world) bool
 	}{
-		{"it bootstraps with a majority", founders, func(w *world) {
-			w.hellos[addrB] = Hello{Address: addrB, Initial: threeAddrs}
+		{"it bootstraps with all its peers", founders, func(w *world) {
+			w.hellos[addrB] = agreed(expecting(addrB, threeAddrs...))
+			w.hellos[addrC] = agreed(expecting(addrC, threeAddrs...))
 		}, func(m *Member, w *world) bool { return m.Admitted() && len(w.servers) == 3 }},
 		{"it does not bootstrap alone", founders, func(*world) {}, func(m *Member, w *world) bool {
 			return !m.Admitted() && len(w.servers) == 0

@@ -49,10 +49,9 @@ func (m *Bootstrapper) MayServeAlone(ctx context.Context) error {
 	return err
 }
 
-// claimWait returns how long a node whose directory was just created by 'skiff restore' or 'skiff
-// recover' waits to be contacted by a cluster that still lists its address. A leader contacts even
-// a long-unreachable member at least once per HeartbeatTimeout, unless an earlier RPC is still
-// pending.
+// claimWait returns how long a node whose directory is empty, or was just restored or recovered,
+// waits to be contacted by a cluster that still lists its address. A leader contacts even a
+// long-unreachable member at least once per HeartbeatTimeout, unless an earlier RPC is still pending.
 func (m *Bootstrapper) claimWait() time.Duration {
 	return max(3*time.Second, m.config.HeartbeatTimeout+m.config.RPCTimeout)
 }
@@ -62,7 +61,7 @@ func (m *Bootstrapper) claimWait() time.Duration {
 // has reused the address by mistake, or the quorum was never lost. Once the node has served, it
 // skips this check, because a foreign cluster must not be able to stop it.
 func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
-	// Untried is set by a restore or a recovery, and cleared when the node first serves.
+	// A restore, a recovery and stopWhenListed set Untried. It is cleared when the node next serves.
 	if !m.config.Directory.Identity().Untried {
 		return nil // not restored or recovered, or the node has served since
 	}
@@ -77,6 +76,9 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 		m.mu.Unlock()
 		if peer != "" && m.isClaimedBy(ctx, peer) {
 			m.claimWaitStart = time.Now() // restart the wait: the claim may lapse only for an election
+			if m.neverGrew() {
+				return m.secondClusterError(peer)
+			}
 			return fmt.Errorf("%w: the data here was just restored or recovered, "+
 				"and %s, which has a leader, lists this address as a member of its cluster, which is still running. "+
 				"To use the data here, remove the address there (skiff leave %s --node %s), or move the data to another one: "+
@@ -94,13 +96,15 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 	}
 }
 
-// isClaimedBy reports whether peer, a node of another cluster, has a leader and lists this node as
-// a member.
+// isClaimedBy reports whether peer, a node of another cluster, lists this node as a member. That
+// cluster must have a leader, because a recovery replaces one that has none. If this node's cluster
+// has never grown, it is enough that the other one has had a leader.
 func (m *Bootstrapper) isClaimedBy(ctx context.Context, peer string) bool {
 	ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	h, err := m.config.Network.HelloAnyCluster(ctx, peer)
-	return err == nil && h.Leader != "" && h.lists(m.config.Address)
+	counts := h.Leader != "" || h.Established && m.neverGrew()
+	return err == nil && counts && h.lists(m.config.Address)
 }
 
 // checkOtherClusters returns an error if a second cluster must keep this node, the only member of

@@ -99,6 +99,7 @@ func newMember(c Config) *Member {
 		switchedToJoin: make(chan struct{}),
 		notices:        make(chan struct{}, 1),
 		claimed:        make(chan struct{}, 1),
+		called:         make(chan struct{}, 1),
 		peersWithoutID: make(chan string, 1),
 		nextNotice:     make(chan struct{}),
 	}

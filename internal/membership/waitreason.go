@@ -23,6 +23,7 @@ type waitState struct {
 	Self         Hello
 	Admitted     bool
 	RolledBack   bool     // the data directory was rolled back
+	Listens      bool     // the node listens for an existing cluster before it bootstraps
 	OutOfCPU     bool     // this process receives its messages late
 	Join         []string // the nodes that receive this node's join request, if any
 	Unreachable  []string // members that have contacted this node, but that it cannot connect to
@@ -61,6 +62,8 @@ func waitingFor(s waitState) error {
 		return fmt.Errorf("%w: %w", errs.ErrRolledBack,
 			s.describeNodes("a majority of others has to readmit it; waiting for",
 				without(self.Voters, self.Address), "voters"))
+	case s.Listens:
+		return errors.New("about to bootstrap a new cluster, unless an existing one calls this node in the next seconds")
 	case self.Waiting && len(s.Join) == 0 && len(s.Unreachable) > 0:
 		return fmt.Errorf("%s has tried to add this node, but this node cannot connect to it: check the firewall, "+
 			"and move a member that has a loopback address (--moved-from)", shortList(s.Unreachable))
@@ -89,7 +92,7 @@ func waitingFor(s waitState) error {
 			s.describeNodes("waiting for", self.Initial, "initial members"),
 			s.discoveryHint(), dataLossHint(self.Expect))
 	case notMemberYet && self.Expect > 0 && !self.Agreed:
-		return fmt.Errorf("%w; all have to answer once, see Expect (--expect): "+
+		return fmt.Errorf("%w; all have to answer once: "+
 			"at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later%s",
 			s.describeNodes("waiting for", self.Initial, "initial members"), dataLossHint(self.Expect))
 	case notMemberYet && self.Agreed:
@@ -400,6 +403,7 @@ func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) err
 		Self:        m.Hello(),
 		Admitted:    m.Admitted(),
 		RolledBack:  m.RolledBack(),
+		Listens:     m.listens.Load(),
 		OutOfCPU:    sched.Delay() > 0,
 		ReadyVoters: readyVoters,
 
@@ -419,6 +423,13 @@ func (m *Bootstrapper) WaitingFor(readyVoters int, failure func(peer string) err
 		Recent:  recent,
 		Failure: failure,
 	})
+}
+
+// StartGrace returns how long a healthy start may take: the members start a few seconds apart, the
+// last one listens for an existing cluster, and they elect a leader.
+func (m *Bootstrapper) StartGrace() time.Duration {
+	const startSpread = 5 * time.Second
+	return startSpread + m.claimWait() + 4*m.config.ElectionTimeout
 }
 
 // The minimum time between two log messages about waiting: short if the reason has changed, long if

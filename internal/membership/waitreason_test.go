@@ -60,7 +60,7 @@ func TestWaitingFor(t *testing.T) {
 			Self:    Hello{Address: addrA, Initial: threeAddrs, Expect: 3},
 			Answers: []Hello{{Address: addrB}},
 		}, nil,
-			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; all have to answer once, see Expect (--expect): " +
+			"waiting for 1 of 3 initial members: 10.0.0.3:9490 has not answered yet; all have to answer once: " +
 				"at the first start, if one will not come, leave it out of Peers (--peer) everywhere, and join it later; " + hadData},
 		{"for other initial members", waitState{
 			Self:      Hello{Address: addrA, Expect: 3},

@@ -41,14 +41,14 @@ func NotListening(err error) bool {
 	return ok && !errors.Is(err, fs.ErrPermission)
 }
 
-// turnedAway is a refusal by a peer that this side has accepted, and that may be in a cluster.
+// turnedAway is a refusal by, or of, a peer that may be in a cluster.
 type turnedAway struct{ error }
 
 func (e turnedAway) Unwrap() error { return e.error }
 
-// TurnedAway reports whether the connection was refused by a node that may be in a cluster. Either
-// the refusal has a cluster ID, as for too many clients. Or the node's certificate is trusted, and
-// the node has rejected this side's certificate before it could send an ID.
+// TurnedAway reports whether a connection has failed although a node that may be in a cluster has
+// answered. Either its refusal has a cluster ID, as for too many clients. Or the TLS handshake has
+// failed, on either side, before the node could send an ID.
 func TurnedAway(err error) bool {
 	_, ok := errors.AsType[turnedAway](err)
 	return ok

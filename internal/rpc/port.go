@@ -45,6 +45,8 @@ type Port struct {
 	nodes           map[string]*Endpoint  // by group name; nil while the node is starting
 	awaitingPreface map[net.Conn]struct{} // connections whose preface has not arrived
 	startingUntil   time.Time             // see startupPeriod
+	listeningSince  time.Time             // Listening.Since of the groups that are not in idleGroups
+	idleGroups      map[string]Listening  // by group name; at most maxIdleGroups
 }
 
 // PortConfig configures a Port. Address, Listener and Timeout are required.
@@ -101,6 +103,7 @@ func NewPort(c PortConfig) *Port {
 		handshakes:      make(chan struct{}, descriptors.Plan().Arriving),
 		nodes:           map[string]*Endpoint{},
 		awaitingPreface: map[net.Conn]struct{}{},
+		idleGroups:      map[string]Listening{},
 	}
 
 	// The fallback checks connections that reach no node. Without a node it cannot verify access
@@ -120,7 +123,12 @@ func NewPort(c PortConfig) *Port {
 }
 
 // Serve starts to accept connections.
-func (p *Port) Serve() { p.wg.Go(p.acceptLoop) }
+func (p *Port) Serve() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.listeningSince = openingTime(p.config.Listener)
+	p.wg.Go(p.acceptLoop)
+}
 
 // Close closes the listener, and waits for the Port's goroutines. The nodes must have closed their
 // Endpoints.
@@ -168,6 +176,9 @@ func (p *Port) Remove(group string) {
 	defer p.mu.Unlock()
 	delete(p.nodes, group)
 	p.startingUntil = time.Time{} // this group is not starting
+
+	// The calls so far went to the node, and its successor may have no data.
+	p.setListening(group, Listening{Since: time.Now()})
 }
 
 // acquireEndpoint returns the Endpoint of a group. It returns nil if the group is unknown, or if
@@ -295,6 +306,10 @@ func (p *Port) readPreface(c net.Conn, secured *secure.Accepted) (preface wire.P
 func (p *Port) refuseGroup(c net.Conn, secured *secure.Accepted, preface wire.Preface, starting bool) error {
 	_, group := address.SplitGroup(preface.To)
 	reply := p.fallback.checkSecurity(c, secured, preface)
+	if reply.Refused == wire.Accepted {
+		p.recordCall(preface)
+	}
+
 	switch {
 	case reply.Refused != wire.Accepted: // keep the refusal of checkSecurity
 	case starting:

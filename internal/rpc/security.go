@@ -95,7 +95,7 @@ func (d *dialer) connectSecurely(ctx context.Context, to string, kind wire.Kind)
 	case ctx.Err() != nil:
 		return nil, d.unreachable(to, d.cause(ctx))
 	case secure.Untrusted(err):
-		return nil, fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)
+		return nil, turnedAway{fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)}
 	}
 	return nil, d.unreachable(to, err)
 }

@@ -13,7 +13,12 @@ type listener struct {
 	accepting sync.Cond
 	backlog   []*conn // not accepted yet
 	closed    bool
+	isFirst   bool // nothing has listened at the address before
 }
+
+// IsFirstAtAddress tells package rpc that no cluster can have a member at the listener's address, so
+// that a node bootstraps without listening for its calls.
+func (l *listener) IsFirstAtAddress() bool { return l.isFirst }
 
 func (n *Network) listen(name, address string) (*listener, error) {
 	n.mu.Lock()
@@ -25,7 +30,7 @@ func (n *Network) listen(name, address string) (*listener, error) {
 	case n.listeners[address] != nil:
 		return nil, syscall.EADDRINUSE
 	}
-	l := &listener{network: n, address: address, host: h}
+	l := &listener{network: n, address: address, host: h, isFirst: n.addresses[address] == nil}
 	l.accepting.L = &n.mu
 	n.listeners[address], n.addresses[address] = l, h
 	return l, nil

@@ -232,16 +232,26 @@ func TestChecksumDuringWrites(t *testing.T) {
 	}
 }
 
-// A node that was mistakenly bootstrapped as its own cluster is reported as different. The other
+// A node of another cluster at a member's address is reported as different. The other
 // nodes are still compared.
 func TestChecksumOfTwoClusters(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	nodes := clitest.StartNodes(t, 3)
 	addresses := clitest.AddressesOf(nodes)
+
+	// A cluster that has had two members keeps running when another one lists its address.
+	dir := t.TempDir()
+	free, err := freeport.Addresses(2)
+	require.NoError(t, err)
+	first := clitest.StartNode(t, free[0], skiff.Options{Dir: dir})
+	second := clitest.StartNode(t, free[1], skiff.Options{InMemory: true, Join: free[:1], Nonvoter: true})
+	require.NoError(t, second.WaitReady(clitest.Bounded(t)))
+	require.NoError(t, first.Stop(clitest.Bounded(t)))
 	require.NoError(t, nodes[2].Stop(clitest.Bounded(t)))
-	alone := clitest.StartNode(t, addresses[2], skiff.Options{InMemory: true})
-	require.NoError(t, alone.WaitReady(clitest.Bounded(t)))
+	moved := clitest.StartNode(t, addresses[2], skiff.Options{Dir: dir, MovedFrom: free[0]})
+	require.NoError(t, moved.WaitReady(clitest.Bounded(t)))
+
 	r := clitest.On(addresses[0]).Run(t, "checksum")
 	if r.Code != 5 || !strings.Contains(r.Stderr, addresses[2]+" differs") || strings.Count(r.Stdout, "differs") != 1 {
 		t.Errorf("got %+v, want exit code 5, and only %s reported as differing", r, addresses[2])

@@ -226,9 +226,7 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 		c := clustertest.PrepareTLS(t, a, 3)
 		withTLS := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) { withTLS(i, o); o.Administrator = "root" }
-		c.Start(0)
-		c.Start(1)
-		require.NoError(t, c.Node(0).WaitReady(ctx))
+		c.BootstrapWithout(2)
 
 		before := c.As(a, "app")
 		require.NoError(t, before.Put([]byte("k"), nil, nil))

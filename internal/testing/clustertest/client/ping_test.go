@@ -38,11 +38,15 @@ func TestPingWhileReadsWait(t *testing.T) {
 				return serve(ctx, method, payload)
 			}
 		})
-		clustertest.StartNode(t, changed, addr, skiff.Options{
-			InMemory:  true,
-			Transport: network.Host(addr),
-			Peers:     []string{"/ip4/10.0.0.2/tcp/9490", "/ip4/10.0.0.3/tcp/9490"}, // never running, so reads wait for a leader
-		})
+		const peer = "/ip4/10.0.0.2/tcp/9490"
+		options := func(addr string) skiff.Options {
+			return skiff.Options{InMemory: true, Transport: network.Host(addr), Peers: []string{"/ip4/10.0.0.1/tcp/9490", peer}}
+		}
+		node := clustertest.StartNode(t, changed, addr, options(addr))
+		other := clustertest.StartNode(t, ctx, peer, options(peer))
+		require.NoError(t, node.WaitReady(ctx))
+		require.NoError(t, other.Stop(ctx)) // so that reads wait for a leader
+		clustertest.Until(t, "there is no leader", func() bool { return node.Leader() == "" })
 
 		conn := rpc.NewConn(clustertest.DialRaw(t, ctx, network, addr), rpc.MaxRequests, errs.ContextError)
 		defer conn.Close()

@@ -16,9 +16,21 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
+// bootstrapWithoutVolume bootstraps a cluster in which node 0 has another directory, and stops node 0.
+func bootstrapWithoutVolume(c *clustertest.Cluster) {
+	c.ChangeNode = func(i int, o *skiff.Options) {
+		if i == 0 {
+			o.Dir += "-unmounted"
+		}
+	}
+	c.StartAll()
+	c.Stop(0)
+	c.ChangeNode = nil
+}
+
 // An operator tries to grow a single-node cluster by giving three nodes each other as Peers. The
-// two new nodes are a majority, start first, and bootstrap a cluster. The node with the data must
-// refuse to start as a second cluster.
+// first node starts once without its volume, and they bootstrap a cluster. With its data, the node
+// must refuse to start as a second cluster.
 func TestNodeWithDataRefusesSecondCluster(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -29,10 +41,7 @@ func TestNodeWithDataRefusesSecondCluster(t *testing.T) {
 		value := c.Put(0, "k")
 		c.Stop(0)
 
-		c.ChangeNode = nil
-		c.Start(1)
-		c.Start(2)
-		c.WantOneCluster()
+		bootstrapWithoutVolume(c)
 		n := c.NewNode(0)
 		err := n.Start(clustertest.Context(t))
 		c.Nodes[0] = n
@@ -97,6 +106,20 @@ func TestJoinGivenCluster(t *testing.T) {
 					}
 				}
 
+				// Each cluster needs node 4 once.
+				options := c.ChangeNode
+				for _, pair := range [][]int{mine, other} {
+					c.ChangeNode = func(_ int, o *skiff.Options) { o.Peers = c.AddrsOf(pair[0], pair[1], 4) }
+					for _, i := range []int{pair[0], pair[1], 4} {
+						c.Start(i)
+					}
+					c.WaitReady()
+					for _, i := range []int{pair[0], pair[1], 4} {
+						c.Stop(i)
+					}
+					c.Wipe(4)
+				}
+				c.ChangeNode = options
 				for i := range 4 {
 					c.Start(i)
 				}
@@ -120,8 +143,8 @@ func TestJoinGivenCluster(t *testing.T) {
 	}
 }
 
-// A node may start without noticing that another cluster lists its address as a member. It then
-// emits a Warning when that cluster connects, and both clusters keep running.
+// Another cluster lists a node's address as a member. An empty node refuses to bootstrap. A member of
+// a larger cluster emits a Warning when that cluster connects, and both clusters keep running.
 func TestAddressInTwoClusters(t *testing.T) {
 	t.Parallel()
 	told := func(t *testing.T, n *skiff.Node, events *skiff.Subscription) {
@@ -138,13 +161,14 @@ func TestAddressInTwoClusters(t *testing.T) {
 	t.Run("without peers by mistake", func(t *testing.T) {
 		t.Parallel()
 		clustertest.Bubble(t, func(t *testing.T) {
-			c := clustertest.Prepare(t, 3, nil)
-			c.Start(1)
-			c.Start(2)
-			c.WaitReady()
+			c := clustertest.New(t, 3, nil)
+			c.Stop(0)
+			c.Wipe(0)
 			c.ChangeNode = func(_ int, o *skiff.Options) { o.Peers = nil }
-			n := c.Start(0)
-			told(t, n, n.Subscribe(10, skiff.KindWarning))
+			c.Start(0)
+			if err := c.WaitProblem(0); !errors.Is(err, skiff.ErrPeersDisagree) {
+				t.Errorf("got %v, want ErrPeersDisagree", err)
+			}
 		})
 	})
 
@@ -158,9 +182,7 @@ func TestAddressInTwoClusters(t *testing.T) {
 
 			c.Wipe(1)
 			c.Wipe(2)
-			c.Start(1)
-			c.Start(2)
-			c.WaitReady()
+			bootstrapWithoutVolume(c)
 
 			n := c.Start(0)
 			told(t, n, n.Subscribe(10, skiff.KindWarning))

@@ -298,7 +298,7 @@ func TestErrorsNameOperationAndNode(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, clustertest.InMemory)
-		db := c.Start(1).DB() // it finds no other node
+		db := c.StartWithoutLeader(1).DB()
 
 		ops := map[string]string{
 			"Get": "get", "Has": "has", "NewIterator": "iterate",

@@ -64,7 +64,7 @@ func TestErrTooLargeWithoutNetwork(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, limited)
-		db := c.Start(0).DB()
+		db := c.StartWithoutLeader(0).DB()
 		for _, p := range tooLarge {
 			for call, err := range writePairs(db, p) {
 				clustertest.WantTooLarge(t, p.name+", "+call, err, p.option)

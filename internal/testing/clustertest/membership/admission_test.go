@@ -151,15 +151,15 @@ func TestReadmittedEvent(t *testing.T) {
 	})
 }
 
-// An initial member that starts after the bootstrap is not mistaken for a member that has lost its
-// data.
+// An initial member that has missed the first election is not mistaken for a member that has lost
+// its data.
 func TestLateInitialMemberHadNoData(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)
 		subscribe := func(n *skiff.Node) *skiff.Subscription { return n.Subscribe(10, skiff.KindReadmitted) }
-		events := []*skiff.Subscription{subscribe(c.Start(0)), subscribe(c.Start(1))}
-		c.WaitReady()
+		c.BootstrapWithout(2)
+		events := []*skiff.Subscription{subscribe(c.Node(0)), subscribe(c.Node(1))}
 		c.Put(0, "k")
 		c.Nodes[2] = c.NewNode(2)
 		events = append(events, subscribe(c.Nodes[2]))
@@ -229,42 +229,6 @@ func TestLostDiskOnStandby(t *testing.T) {
 		c.Join(0, i) // the node is already a member
 		c.StopAbruptly(0)
 		c.WantEverywhere("k", c.Put(i, "k")) // the new node's vote is needed
-	})
-}
-
-// A member that has lost its disk and restarts without Peers bootstraps a new cluster. The two
-// clusters stay separate.
-func TestWipedMemberWithoutPeersStaysSeparate(t *testing.T) {
-	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.New(t, 1, nil)
-		a, b := c.Add(clustertest.Standby), c.Add(clustertest.Standby)
-		c.Join(0, a)
-		c.Join(0, b)
-		id := c.WantOneCluster()
-		value := c.Put(0, "k")
-
-		c.StopAbruptly(0)
-		c.Wipe(0)
-		c.WaitLeader()
-		c.Start(0)
-		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
-		if got := c.Node(0).Stats(); got.ClusterID == id || len(got.Peers) != 1 {
-			t.Errorf("the node is in cluster %s with %v, want it alone in another cluster than %s",
-				got.ClusterID, got.Peers, id)
-		}
-
-		c.Stop(0)
-		if got := c.WantOneCluster(); got != id {
-			t.Errorf("the others are in %s, want %s", got, id)
-		}
-		c.WantEverywhere("k", value)
-
-		c.Wipe(0)
-		c.Joiners[0] = func(o *skiff.Options) { o.Join = []string{c.Addrs[a]} }
-		c.Start(0)
-		c.WaitReady()
-		c.WantEverywhere("k", value)
 	})
 }
 

@@ -84,15 +84,13 @@ func TestJoinListsOnlyTheNodeItself(t *testing.T) {
 	})
 }
 
-// A majority is enough to bootstrap. The last node starts after the other nodes have truncated
-// their logs, so it needs a snapshot transfer.
+// The last node returns after the other nodes have truncated their logs, so it needs a snapshot
+// transfer.
 func TestFirstStartLongAfterTheOthers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, clustertest.ManualSnapshots)
-		c.Start(0)
-		c.Start(1)
-		c.WaitReady()
+		c.BootstrapWithout(2)
 		c.Snapshot(0, 1) // removes the initial configuration from the log
 		for i := range 20 {
 			c.Put(i%2, fmt.Sprint(i))
@@ -122,9 +120,9 @@ func TestRestartDuringBootstrap(t *testing.T) {
 		c.StopAbruptly(1)
 
 		c.Start(0)
-		c.Start(1) // two are enough to bootstrap, so the next kill interrupts it
+		c.Start(1)
+		c.Start(2) // the bootstrap begins, so the next kill interrupts it
 		c.StopAbruptly(0)
-		c.Start(2)
 		c.Start(0)
 		c.WantOneCluster()
 		value := c.Put(1, "k")
@@ -140,16 +138,13 @@ func TestRestartDuringBootstrap(t *testing.T) {
 	})
 }
 
-// Two nodes bootstrap the cluster, one of them goes down, and the third starts for the first time.
-// The third node is indistinguishable from a node that has lost its disk. It therefore must not
-// vote until a majority of the other nodes is up, or a write could be lost.
+// Two nodes finish the bootstrap, one of them goes down, and the third returns without data. It must
+// not vote until a majority of the other nodes is up, or a write could be lost.
 func TestBootstrapWhileOneNodeIsDown(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)
-		c.Start(0)
-		c.Start(1)
-		c.WaitReady()
+		c.BootstrapWithout(2)
 		value := c.Put(0, "k")
 		id := c.WantOneCluster()
 		down := c.WaitLeader()
@@ -385,7 +380,7 @@ func TestLateInitialMember(t *testing.T) {
 					c.Start(i)
 				}
 
-				for len(c.Node(0).Stats().Peers) == 0 {
+				for len(c.Node(0).Stats().Peers) == 0 || len(c.Node(1).Stats().Peers) == 0 {
 					time.Sleep(time.Millisecond)
 				}
 				if id := c.Node(0).Stats().ClusterID; id != "" {

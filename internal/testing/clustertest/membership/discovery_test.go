@@ -41,13 +41,12 @@ func wantNotReady(t *testing.T, c *clustertest.Cluster, why string) {
 	}
 }
 
-// Two nodes start with wiped disks while the node with the data is down. With Expect they wait for
-// that node. Then they wait for an operator, because a majority has lost its data.
-func TestExpectKeepsData(t *testing.T) {
-	testmode.OnlyFull(t)
+// Two nodes start with wiped disks while the node with the data is down. They wait for that node.
+// Then they wait for an operator, because a majority has lost its data.
+func TestWipedMajorityDoesNotBootstrap(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Prepare(t, 3, func(o *skiff.Options) { o.Expect = 3 })
+		c := clustertest.Prepare(t, 3, nil)
 		c.Start(0)
 		c.Start(1)
 		wantNotReady(t, c, "10.0.0.3:9490")

@@ -3,15 +3,19 @@ package membership_test
 import (
 	"context"
 	"io"
+	"net"
 	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/multiformats/go-multiaddr"
+
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
@@ -143,8 +147,64 @@ func TestNoBootstrapBesideUnreachableMember(t *testing.T) {
 	})
 }
 
-// A new node has a certificate of another CA than the cluster's. It waits if it trusts the cluster,
-// as during a rotation of the CA. Otherwise that cluster is a stranger's, and the node ignores it.
+// Of the ways in which a discovered address can fail a node with TLS, only an answer is a sign of a
+// cluster.
+func TestDiscoveredAddressWithoutHandshake(t *testing.T) {
+	t.Parallel()
+	const stale = "/ip4/10.0.0.99/tcp/9490"
+	readHello := func(conn net.Conn) { _, _ = conn.Read(make([]byte, 64<<10)) }
+	for _, test := range []struct {
+		name  string
+		serve func(*clustertest.Cluster, net.Conn) // nil for a closed port
+		waits bool
+	}{
+		{name: "closed port"},
+		{name: "silence", serve: func(_ *clustertest.Cluster, conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }},
+		{name: "EOF", serve: func(_ *clustertest.Cluster, conn net.Conn) { readHello(conn) }},
+		{name: "reset", serve: func(c *clustertest.Cluster, conn net.Conn) {
+			readHello(conn)
+			c.Net.Down(stale)
+		}},
+		{name: "no TLS", waits: true, serve: func(_ *clustertest.Cluster, conn net.Conn) {
+			readHello(conn)
+			_ = wire.WritePrefaceReply(conn, wire.PrefaceReply{Refused: wire.RefusedTLS})
+		}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			clustertest.Bubble(t, func(t *testing.T) {
+				c := clustertest.Prepare(t, 1, nil)
+				c.Options.TLS = clustertest.NewAuthority(t).MemberTLS(c.Addrs[0])
+				c.Options.Expect = 1
+				c.Options.Discover = discover.Func(func(context.Context) ([]string, error) { return []string{stale}, nil })
+				if test.serve != nil {
+					l, err := c.Net.Host(stale).Listen(t.Context(), multiaddr.StringCast(stale))
+					require.NoError(t, err)
+					defer l.Close()
+					go func() {
+						for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
+							test.serve(c, conn)
+							_ = conn.Close()
+						}
+					}()
+				}
+
+				start := time.Now()
+				c.Start(0)
+				if test.waits {
+					wantWaiting(t, c, 0, "a discovered node may belong to one")
+					return
+				}
+				c.WaitReady()
+				if took := time.Since(start); test.name != "silence" && took >= time.Second {
+					t.Errorf("ready after %v, want the first round of discovery to be enough", took)
+				}
+			})
+		})
+	}
+}
+
+// A new node has a certificate of another CA than the cluster's. It waits, whichever side rejects
+// the other's certificate.
 func TestDiscoveryAcrossAuthorities(t *testing.T) {
 	t.Parallel()
 	start := func(t *testing.T, trustsCluster bool, change func(*clustertest.Cluster, *skiff.Options)) *clustertest.Cluster {
@@ -182,8 +242,15 @@ func TestDiscoveryAcrossAuthorities(t *testing.T) {
 			wantWaiting(t, c, 1, "their addresses are not known")
 		})
 	})
-	t.Run("bootstraps beside a stranger", func(t *testing.T) {
-		clustertest.Bubble(t, func(t *testing.T) { start(t, false, discoverAll).WaitReady() })
+	t.Run("waits for a cluster that it does not trust", func(t *testing.T) {
+		clustertest.Bubble(t, func(t *testing.T) {
+			c := start(t, false, discoverAll)
+			wantWaiting(t, c, 1, "a discovered node may belong to one")
+			wantWaiting(t, c, 1, "has signed the node's certificate")
+
+			c.Stop(0)
+			c.WaitReady()
+		})
 	})
 	t.Run("says why it cannot join", func(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {

@@ -50,7 +50,7 @@ func TestPowerLossAfterJoinKeepsClusterID(t *testing.T) {
 		}
 
 		var nodes []*clustertest.Node
-		for i := range 2 {
+		for i := range 3 {
 			nodes = append(nodes, clustertest.StartNode(t, ctx, threeAddrs[i], options(i)))
 		}
 		require.NoError(t, nodes[0].WaitReady(ctx))

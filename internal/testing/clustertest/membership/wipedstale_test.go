@@ -36,13 +36,20 @@ func TestStaleReadsWaitAtAWipedMember(t *testing.T) {
 	})
 }
 
-func TestStaleReadsDoNotWaitInANewCluster(t *testing.T) {
+// Nodes that wait for their initial members may have lost their disks, so they deny no key.
+func TestStaleReadsWaitForTheBootstrap(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Prepare(t, 5, nil)
+		c := clustertest.Prepare(t, 3, nil)
 		first := c.Start(0)
-		c.Start(1) // no quorum
+		c.Start(1)
 		time.Sleep(5 * time.Second)
+		if err := staleGet(t, first); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v, want the read to wait", err)
+		}
+
+		c.Start(2)
+		c.WaitReady()
 		if err := staleGet(t, first); !errors.Is(err, skiff.ErrNotFound) {
 			t.Errorf("got %v, want ErrNotFound", err)
 		}

@@ -87,7 +87,7 @@ func TestUnreachedLeaderStaysWithoutSuccessor(t *testing.T) {
 	})
 }
 
-// At the first start, a firewall blocks incoming connections to one node. The other nodes can soon
+// Before the first election, a firewall blocks incoming connections to one node. The other nodes can soon
 // write, regardless of which node was elected first. They do not mistake the firewalled node for a
 // member of another cluster.
 func TestFirstStartWithUnreachedNode(t *testing.T) {
@@ -98,7 +98,6 @@ func TestFirstStartWithUnreachedNode(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.Prepare(t, 3, nil)
-				c.Net.Shield(c.Addrs[0])
 				var warnings []*skiff.Subscription
 				for i := range c.Nodes {
 					n := c.NewNode(i)
@@ -106,6 +105,8 @@ func TestFirstStartWithUnreachedNode(t *testing.T) {
 					require.NoError(t, n.Start(clustertest.Context(t)))
 					c.Nodes[i] = n
 				}
+				c.StartUntilConfigured()
+				c.Net.Shield(c.Addrs[0])
 
 				time.Sleep(20 * time.Second)
 				for _, n := range c.Nodes[1:] {
@@ -131,16 +132,16 @@ func TestFirstStartWithUnreachedNode(t *testing.T) {
 	}
 }
 
-// A firewall blocks incoming connections to an initial member that starts late. The other nodes
+// A firewall blocks incoming connections to an initial member that returns empty. The other nodes
 // emit exactly one warning about it.
 func TestWarningOfMemberBehindFirewall(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)
+		c.BootstrapWithout(2)
 		c.Net.Shield(c.Addrs[2])
 		var warnings []*skiff.Subscription
 		for i := range 2 {
-			c.Start(i)
 			warnings = append(warnings, c.Node(i).Subscribe(1000, skiff.KindWarning))
 		}
 

@@ -164,9 +164,9 @@ func TestClusterOverTLS(t *testing.T) {
 	}
 	c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport = ours }
 
-	c.Start(0)
-	c.Start(1)
-	c.WantOneCluster()
+	c.StartAll()
+	c.Stop(2)
+	c.Wipe(2)
 	for i := range 10 {
 		c.Put(i%2, fmt.Sprint(i))
 	}

@@ -433,9 +433,9 @@ func TestStateOptionsAreUsed(t *testing.T) {
 			}
 		}
 
-		c.Start(0)
-		c.Start(1)
-		c.WaitReady()
+		c.StartAll()
+		c.Stop(2)
+		c.Wipe(2)
 		c.Put(0, "k")
 		used(0, "at first")
 
