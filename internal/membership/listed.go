@@ -64,7 +64,7 @@ func (m *Bootstrapper) refuseListed(ctx context.Context) error {
 	}
 
 	return fmt.Errorf("%w: this node has no data, but %s lists it as a member of an existing cluster. "+
-		"If the node has lost its disk, start it with Join (--join %s) and without Peers and Expect; "+
+		"If the node has lost its disk, start it with Join (--join %s) instead of Peers; "+
 		"if that cluster has lost its quorum, run 'skiff recover' on one of its other nodes. "+
 		"To bootstrap a new cluster here, %s",
 		errs.ErrPeersDisagree, address.Short(peer), shell.Quote(address.Argument(peer)), m.unlistHint(peer))
