@@ -16,6 +16,8 @@ type valueCodec struct {
 	*format
 	marshal   func(pointer any) ([]byte, error)
 	unmarshal func(b []byte, pointer any) error
+	// findChanged returns a part of v that its encoding b does not preserve; may be nil.
+	findChanged func(c valueCodec, v reflect.Value, b []byte) *badPart
 }
 
 const (
@@ -27,25 +29,38 @@ const (
 	maxPathSteps = 16
 )
 
-// encode returns the encoding of *pointer, unless that would drop content or fail to decode.
+var errCyclic = errors.New("the value is cyclic")
+
+// encode returns the encoding of *pointer, unless that would lose content or fail to decode.
 func (c valueCodec) encode(pointer any) ([]byte, error) {
 	b, err := c.marshal(pointer)
+	if err != nil {
+		return nil, err
+	}
+
 	v := reflect.ValueOf(pointer).Elem()
-	if err != nil || c.shapeOf(v.Type()).alwaysSafe { // no value of this type needs the checks
-		return b, err
-	}
-
-	bad := c.findDropped(v, 0 /* depth */)
-	if bad == nil {
-		if _, err := c.tryDecode(b, v.Type()); err != nil {
-			bad = c.findUndecodable(v, err, 0 /* depth */)
-		}
-	}
-
-	if bad != nil {
+	if bad := c.findBad(v, b); bad != nil {
 		return nil, fmt.Errorf("%s: %s: %w%s", c.name, bad.path(v.Type()), bad.err, c.bypass)
 	}
 	return b, nil
+}
+
+// findBad returns a part of v that would not read back from its encoding b, or nil.
+func (c valueCodec) findBad(v reflect.Value, b []byte) *badPart {
+	if bad := c.findDropped(v, 0 /* depth */); bad != nil {
+		return bad
+	}
+
+	if !c.shapeOf(v.Type()).alwaysDecodes {
+		if _, err := c.tryDecode(b, v.Type()); err != nil {
+			return c.findUndecodable(v, err, 0 /* depth */)
+		}
+	}
+
+	if c.findChanged == nil {
+		return nil
+	}
+	return c.findChanged(c, v, b)
 }
 
 // badPart is a part of a value that cannot be stored.
@@ -55,11 +70,13 @@ type badPart struct {
 }
 
 // step leads from a value to one of its parts: a struct field, a map entry or an element. At most
-// one field is set. The zero step follows a pointer or an interface.
+// one of field, key and index is set. The zero step follows a pointer or an interface.
 type step struct {
 	field string
 	key   reflect.Value // of a map
 	index int           // of an element, plus one, so that 0 means unset
+
+	quoted bool // JSON writes the part as a string: it is a map's key, or has the option "string"
 }
 
 // addParentStep records that the part was reached through step s of its parent, and returns p.
@@ -110,7 +127,7 @@ func (f *format) layoutOfValue(v reflect.Value) *layout {
 	return &s.byValue
 }
 
-// parts returns the elements and fields that the library encodes for a value without a marshaler.
+// parts returns the elements and fields that are encoded for a value without its own marshaler.
 func (f *format) parts(v reflect.Value, l *layout) iter.Seq2[step, reflect.Value] {
 	return func(yield func(step, reflect.Value) bool) {
 		switch v.Kind() {
@@ -126,17 +143,17 @@ func (f *format) parts(v reflect.Value, l *layout) iter.Seq2[step, reflect.Value
 			}
 		case reflect.Map:
 			for key, value := range v.Seq2() {
-				if !yield(step{key: key}, key) || !yield(step{key: key}, value) {
+				if !yield(step{key: key, quoted: true}, key) || !yield(step{key: key}, value) {
 					return
 				}
 			}
 		case reflect.Struct:
-			for _, fld := range l.stored {
+			for _, fld := range l.written() {
 				part, err := v.FieldByIndexErr(fld.index)
 				if err != nil {
 					continue // the field is behind a nil embedded pointer
 				}
-				if !yield(step{field: fld.name}, part) {
+				if !yield(step{field: fld.name, quoted: fld.quoted}, part) {
 					return
 				}
 			}
@@ -148,7 +165,7 @@ func (f *format) parts(v reflect.Value, l *layout) iter.Seq2[step, reflect.Value
 // findDropped returns a part of v whose content the library would drop silently, or nil.
 func (c valueCodec) findDropped(v reflect.Value, depth int) *badPart {
 	if depth > maxWalkDepth {
-		return &badPart{err: errors.New("the value is cyclic")}
+		return &badPart{err: errCyclic}
 	}
 	if c.shapeOf(v.Type()).alwaysSafe || equalsZero(v) {
 		return nil
@@ -165,6 +182,12 @@ func (c valueCodec) findDropped(v reflect.Value, depth int) *badPart {
 		}
 		if c.hasContent(part) {
 			return l.droppedFieldError(v.Type(), fld)
+		}
+	}
+
+	for _, check := range l.checks {
+		if bad := check(c, v); bad != nil {
+			return bad
 		}
 	}
 
@@ -200,6 +223,13 @@ func (l *layout) droppedFieldError(t reflect.Type, fld field) *badPart {
 		return &badPart{steps: []step{{field: fld.name}}, err: fmt.Errorf(
 			"would be lost, because the marshaler of the embedded %s encodes the whole struct; give that field a name",
 			l.promotedFrom.Name)}
+	case fld.hidden:
+		bad := &badPart{err: fmt.Errorf(
+			`would be lost, because several fields are named %q; rename one with a tag, or omit it with json:"-"`, fld.key)}
+		for n := len(fld.index); n > 0; n-- { // the name alone would denote another field
+			bad.addParentStep(step{field: t.FieldByIndex(fld.index[:n]).Name})
+		}
+		return bad
 	case len(l.stored) > 0: // t stores other fields; fld is an embedded struct that adds none
 		return &badPart{
 			steps: []step{{field: fld.name}},
@@ -256,7 +286,7 @@ func (c valueCodec) findUndecodable(v reflect.Value, err error, depth int) *badP
 	hasDecodableParts := l.marshaler == nil && v.Kind() != reflect.Interface
 	if hasDecodableParts && depth < 2*maxPathSteps { // depth also counts pointers, which a path omits
 		for s, part := range c.parts(v, l) {
-			if !part.CanInterface() || c.shapeOf(part.Type()).alwaysSafe {
+			if !part.CanInterface() || c.shapeOf(part.Type()).alwaysDecodes {
 				continue
 			}
 			if _, err := c.roundTrip(part); err != nil {
@@ -286,6 +316,10 @@ func addressable(v reflect.Value) reflect.Value {
 	if v.CanAddr() {
 		return v
 	}
+	return shallowCopy(v)
+}
+
+func shallowCopy(v reflect.Value) reflect.Value {
 	copied := reflect.New(v.Type()).Elem()
 	copied.Set(v)
 	return copied

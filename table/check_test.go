@@ -270,10 +270,10 @@ func TestValuesThatStayValid(t *testing.T) {
 			Name string
 		}{Private: &Private{}}),
 		"nil embedded pointer": store(struct{ *Job }{}),
-		"shadowed field": store(struct {
+		"hidden field without content": store(struct {
 			Dated
 			Born string
-		}{Dated{Day(someTime)}, "1815-12-10"}),
+		}{Born: "1815-12-10"}),
 	} {
 		if err := errors.Join(got.json, got.strict, got.msgpack); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -281,27 +281,6 @@ func TestValuesThatStayValid(t *testing.T) {
 	}
 
 	require.NoError(t, storeWith(table.JSON[struct{ N *big.Int }]{}, struct{ N *big.Int }{big.NewInt(7)}))
-}
-
-// Release remembers how its number was spelled, and prints it that way.
-type Release struct {
-	Major, Minor int
-	spelling     string
-}
-
-func (r Release) MarshalText() ([]byte, error) { return []byte(r.spelling), nil }
-
-// No check can tell whether an unexported field in a text is content, like Money.cents, or run-time
-// state, like Release.spelling.
-func TestMsgpackIgnoresMarshalText(t *testing.T) {
-	equal(t, "release", throughMsgpack(t, Release{Major: 1, Minor: 2, spelling: "v1.2"}), Release{Major: 1, Minor: 2})
-	equal(t, "money", throughMsgpack(t, Money{Currency: "EUR", cents: 250}), Money{Currency: "EUR"})
-	equal(t, "in a slice", throughMsgpack(t, []*Money{{Currency: "EUR", cents: 250}}), []*Money{{Currency: "EUR"}})
-
-	wantRefused(t, "beside a promoted marshaler", store(struct {
-		time.Time
-		*big.Int
-	}{Int: big.NewInt(7)}).msgpack, "value.Int")
 }
 
 // throughMsgpack encodes and decodes a value.
@@ -441,12 +420,8 @@ func TestInvalidStrictJSON(t *testing.T) {
 
 // The documentation of Msgpack lists these losses.
 func TestWhatMsgpackDropsOrReplaces(t *testing.T) {
-	type Left struct{ Name string }
-	type Right struct{ Name string }
 	type value struct {
 		*base
-		Left
-		Right
 		private      int
 		Func         func()
 		Complex      complex128
@@ -458,9 +433,7 @@ func TestWhatMsgpackDropsOrReplaces(t *testing.T) {
 	}
 
 	b, err := table.Msgpack[value]{}.Encode(value{
-		base:  &base{1},
-		Left:  Left{"l"},
-		Right: Right{"r"},
+		base: &base{1},
 
 		private: 1,
 		Func:    func() {},
@@ -478,7 +451,6 @@ func TestWhatMsgpackDropsOrReplaces(t *testing.T) {
 	got, err := table.Msgpack[value]{}.Decode(b)
 	require.NoError(t, err)
 	equal(t, "decoded", got, value{
-		Left:         Left{"r"},
 		Time:         someTime,
 		InInterfaces: []any{map[any]any{"ID": int64(1)}, int64(-1), uint64(200), 0.5},
 	})

@@ -1,9 +1,6 @@
 package table
 
-import (
-	"encoding/json"
-	"reflect"
-)
+import "reflect"
 
 // BatchRows is the number of small rows in a full batch of PutAll.
 const BatchRows = batchRows
@@ -18,12 +15,12 @@ func (t *Table[K, V]) Queues() int {
 // RoundTripJSON encodes and decodes an addressable value as the codec does. Its type may be made at
 // run time, which a type parameter cannot be.
 func RoundTripJSON(v reflect.Value) (reflect.Value, error) {
-	return valueCodec{format: jsonFormat, marshal: marshalJSON, unmarshal: json.Unmarshal}.encodeAndDecode(v)
+	return jsonCodec.encodeAndDecode(v)
 }
 
 // RoundTripMsgpack is RoundTripJSON for MessagePack.
 func RoundTripMsgpack(v reflect.Value) (reflect.Value, error) {
-	return valueCodec{format: msgpackFormat, marshal: marshalMsgpack, unmarshal: unmarshalMsgpack}.encodeAndDecode(v)
+	return msgpackCodec.encodeAndDecode(v)
 }
 
 func (c valueCodec) encodeAndDecode(v reflect.Value) (reflect.Value, error) {

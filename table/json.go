@@ -2,6 +2,7 @@ package table
 
 import (
 	"bytes"
+	"cmp"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -23,10 +24,15 @@ import (
 //     "type Day time.Time" or atomic.Int64. Export a field, or add marshal and unmarshal methods.
 //   - An exported field with content next to an embedded type whose marshaler is promoted, such as
 //     Name in struct{ time.Time; Name string }. Give the embedded field a name.
+//   - A field with content that another field of the same JSON name hides, such as Base.ID in
+//     struct{ Base; ID string }. Rename one with a tag.
+//   - A string that is not valid UTF-8. Use a []byte.
+//   - An integer in an interface that a float64 cannot hold, such as 9007199254740993. Use a concrete
+//     type, a string, or [StrictJSON].
 //
 // Encode checks values, not types: a nil interface, or zero content, is valid. So test with all
-// fields set. Structs of plain fields and times are not checked. A type that contains an interface
-// or a marshaler is decoded on each write. See also [UncheckedJSON].
+// fields set. A type that contains an interface or a marshaler is decoded on each write. See also
+// [UncheckedJSON].
 //
 // To leave a field out on purpose, tag it with `json:"-"`. A type's own marshaler is trusted to
 // store what matters. These need no tag:
@@ -42,21 +48,19 @@ import (
 // These rules of encoding/json apply without an error:
 //   - An unexported field beside exported ones reads back as zero. So does an embedded atomic.Int64
 //     or list.List.
-//   - Two fields with the same JSON name at the same depth both read back as zero.
-//   - Each byte of a string that is not valid UTF-8 becomes U+FFFD. Use a []byte.
 //   - A time.Time keeps its instant and offset, but not the zone's name or the monotonic reading.
-//   - An empty slice or map with omitempty reads back as nil.
-//   - A struct or a slice in an interface reads back as a map[string]any or an []any.
-//   - A number in an interface reads back as a float64, so [Table.Update] rewrites 9007199254740993
-//     as 9007199254740992.
+//     If the offset has seconds, as most zones had before 1900, the time reads back in UTC.
+//   - An empty slice or map with omitempty reads back as nil, and an omitzero value whose IsZero
+//     method returns true as zero.
+//   - In an interface, a struct, a slice and a number read back as a map[string]any, an []any and a
+//     float64.
+//   - A json.RawMessage loses its white space.
 //   - A field that T does not have is ignored, so [Table.Update] erases it.
-//
-// [StrictJSON] avoids the last two.
 type JSON[T any] struct{}
 
 // Encode implements [Codec].
 func (JSON[T]) Encode(v T) ([]byte, error) {
-	return valueCodec{format: jsonFormat, marshal: marshalJSON, unmarshal: json.Unmarshal}.encode(&v)
+	return jsonCodec.encode(&v)
 }
 
 // Decode implements [Codec].
@@ -76,7 +80,7 @@ type StrictJSON[T any] struct{}
 
 // Encode implements [Codec].
 func (StrictJSON[T]) Encode(v T) ([]byte, error) {
-	return valueCodec{format: jsonFormat, marshal: marshalJSON, unmarshal: unmarshalStrictJSON}.encode(&v)
+	return strictJSONCodec.encode(&v)
 }
 
 // Decode implements [Codec].
@@ -95,6 +99,22 @@ func (UncheckedJSON[T]) Encode(v T) ([]byte, error) { return marshalJSON(&v) }
 
 // Decode implements [Codec].
 func (UncheckedJSON[T]) Decode(b []byte) (T, error) { return JSON[T]{}.Decode(b) }
+
+var jsonCodec = valueCodec{
+	format:    jsonFormat,
+	marshal:   marshalJSON,
+	unmarshal: json.Unmarshal,
+	findChanged: func(c valueCodec, v reflect.Value, b []byte) *badPart {
+		return cmp.Or(findInvalidUTF8(c, v, b), findRoundedInteger(c, v))
+	},
+}
+
+var strictJSONCodec = valueCodec{
+	format:      jsonFormat,
+	marshal:     marshalJSON,
+	unmarshal:   unmarshalStrictJSON,
+	findChanged: findInvalidUTF8,
+}
 
 var jsonMarshaler = marshaler{
 	iface:  reflect.TypeFor[json.Marshaler](),
@@ -115,17 +135,6 @@ var jsonFormat = &format{
 	unmarshalers: []reflect.Type{reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]()},
 	needsAddress: true,
 	bypass:       "; table.UncheckedJSON skips this check",
-}
-
-// marshalJSON takes a pointer, so that methods with a pointer receiver apply as they do in decoding.
-func marshalJSON(pointer any) ([]byte, error) {
-	const maxDepth = 10_000 // of the decoder; the encoder has no limit
-	b, err := json.Marshal(pointer)
-	mayBeTooDeep := len(b) > 2*maxDepth // each level takes two brackets
-	if err == nil && mayBeTooDeep && !json.Valid(b) {
-		return nil, errors.New("json: the value is nested too deeply to be decoded")
-	}
-	return b, err
 }
 
 func unmarshalStrictJSON(b []byte, pointer any) error {

@@ -14,17 +14,18 @@ import (
 // their `codec` or `json` tags if they have any. Times decode as UTC. Types with MarshalBinary and
 // UnmarshalBinary encode themselves.
 //
-// Encode refuses values that would not decode or would lose content, by the rules of [JSON]. It
-// also refuses those nested more than 256 levels deep, including cycles. Types that expose their
-// content only as text or JSON, such as big.Int, are refused even if they are zero: use [JSON].
+// Encode refuses values that would not decode or would lose content, by the rules of [JSON], except
+// that any string and any integer is valid. It also refuses:
+//   - A value that is nested more than 256 levels deep, or is cyclic.
+//   - A struct with unexported content that its MarshalText or MarshalJSON writes. Add MarshalBinary
+//     and UnmarshalBinary, or use [JSON]. A type without exported fields, such as big.Int, is refused
+//     even if it is zero.
+//   - An omitempty struct with content whose IsZero method returns true. Remove omitempty.
 //
 // These values change without an error:
-//   - An unexported field beside exported ones reads back as zero, even if MarshalText or
-//     MarshalJSON writes it.
+//   - Any other unexported field beside exported ones reads back as zero.
 //   - A function, a complex number, or an embedded pointer to an unexported type reads back as
 //     zero.
-//   - Of two fields with the same name at the same depth, the first gets the second's value, and
-//     the second is zero.
 //   - An empty slice or map with omitempty reads back as nil.
 //   - A pointer to a zero time, or to a nil slice or map, reads back as nil.
 //   - A struct or a map in an interface reads back as a map[any]any.
@@ -47,7 +48,7 @@ const maxDepth = 256
 
 // Encode implements [Codec].
 func (Msgpack[T]) Encode(v T) ([]byte, error) {
-	return valueCodec{format: msgpackFormat, marshal: marshalMsgpack, unmarshal: unmarshalMsgpack}.encode(&v)
+	return msgpackCodec.encode(&v)
 }
 
 // Decode implements [Codec].
@@ -55,6 +56,8 @@ func (Msgpack[T]) Decode(b []byte) (v T, err error) {
 	err = unmarshalMsgpack(b, &v)
 	return v, err
 }
+
+var msgpackCodec = valueCodec{format: msgpackFormat, marshal: marshalMsgpack, unmarshal: unmarshalMsgpack}
 
 // msgpackFormat describes which tags, methods and fields the library uses, so that Encode can
 // detect content that the library would drop.
@@ -68,7 +71,8 @@ var msgpackFormat = &format{
 		iface:  reflect.TypeFor[binaryCodec](),
 		method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalBinary") },
 	}},
-	resolve: resolveMsgpackNames,
+	resolve:  resolveMsgpackNames,
+	checksOf: msgpackChecksOf,
 	skips: func(f reflect.StructField) bool {
 		switch f.Type.Kind() {
 		case reflect.Func, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:

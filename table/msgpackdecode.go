@@ -1,7 +1,6 @@
 package table
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -65,40 +64,13 @@ func decodePlanOf(t reflect.Type) *decodePlan {
 		}
 
 		plan.fields = append(plan.fields, fld.index)
-		tagName, _ := msgpackFormat.tagOf(sf)
-		name := cmp.Or(tagName, sf.Name)
-		if other := plan.fieldsByName[name]; other == nil || len(fld.index) < len(other) {
-			plan.fieldsByName[name] = fld.index
+		if other := plan.fieldsByName[fld.key]; other == nil || len(fld.index) < len(other) {
+			plan.fieldsByName[fld.key] = fld.index
 		}
 	}
 
 	decodePlans.Store(t, plan)
 	return plan
-}
-
-// resolveMsgpackNames returns the fields that the library stores, like rgetResolveSFI in its
-// codec/helper.go. A less deeply embedded field replaces only the first of several with its name. The
-// others keep their positions in a struct with the tag option "toarray".
-func resolveMsgpackNames(fields []field, keys []string) (stored []field) {
-	holders := map[string]int{} // the index in fields, by name
-	dropped := map[int]bool{}
-	for i, fld := range fields {
-		switch holder, taken := holders[keys[i]]; {
-		case !taken:
-			holders[keys[i]] = i
-		case len(fld.index) < len(fields[holder].index):
-			holders[keys[i]], dropped[holder] = i, true
-		case len(fld.index) > len(fields[holder].index):
-			dropped[i] = true
-		}
-	}
-
-	for i, fld := range fields {
-		if !dropped[i] {
-			stored = append(stored, fld)
-		}
-	}
-	return stored
 }
 
 // isAffected reports whether the library would mix up entries anywhere in a t. seen holds the types

@@ -2,6 +2,7 @@ package table
 
 import (
 	"cmp"
+	"encoding/json"
 	"reflect"
 	"runtime"
 	"slices"
@@ -25,8 +26,11 @@ type format struct {
 	needsAddress bool
 	// skips reports whether the library silently leaves out an exported or embedded field; may be nil.
 	skips func(reflect.StructField) bool
-	// resolve returns the stored ones among fields whose names may collide; nil means withoutShadowed.
-	resolve func(fields []field, keys []string) []field
+	// resolve decides between the fields of struct t that share a name; nil means resolveJSONNames.
+	// hidden are those that do not read back.
+	resolve func(t reflect.Type, fields []field) (stored, hidden []field)
+	// checksOf returns further checks for the values of a struct without a marshaler; may be nil.
+	checksOf func(t reflect.Type, stored []field) []structCheck
 	// forKeys means that an embedded struct is never run-time state, since it tells keys apart.
 	forKeys bool
 	// bypass ends each refusal, and says how to store the value anyway; may be empty.
@@ -48,6 +52,10 @@ type shape struct {
 	// alwaysSafe means that every value of the type decodes again and loses no content, so
 	// valueCodec.encode can skip its checks.
 	alwaysSafe bool
+	// alwaysDecodes means that every value decodes again, although it may lose content.
+	alwaysDecodes bool
+	// holds are the contents that a value can have.
+	holds contents
 	// byValue and byPointer are the layouts of a value without and with an address.
 	byValue, byPointer layout
 }
@@ -56,9 +64,26 @@ type shape struct {
 type layout struct {
 	marshaler    *marshaler           // nil unless a method encodes the value
 	promotedFrom *reflect.StructField // the embedded field from which that method is promoted, if any
+	origin       []field              // that field again, with its whole index path
 	stored       []field              // of a struct without a marshaler
 	dropped      []field              // fields that are silently not stored; content in one is refused
+	checks       []structCheck
 }
+
+// structCheck returns a part of struct v that would be lost, or nil.
+type structCheck func(c valueCodec, v reflect.Value) *badPart
+
+// written returns the fields of a struct that are encoded: by the library, or by the marshaler that
+// the struct inherits from one of them.
+func (l *layout) written() []field {
+	if l.origin != nil {
+		return l.origin
+	}
+	return l.stored
+}
+
+// isOpaque reports whether a type's own method encodes its values.
+func (l *layout) isOpaque() bool { return l.marshaler != nil && l.origin == nil }
 
 // field is a field of a struct, or of a struct that is embedded in it.
 type field struct {
@@ -66,6 +91,12 @@ type field struct {
 	index    []int
 	typ      reflect.Type
 	embedded bool
+
+	key       string // the name in the encoding
+	tagged    bool   // a tag gives that name
+	quoted    bool   // the tag has the option "string"
+	omitEmpty bool
+	hidden    bool // by another field with the same key
 }
 
 // shapeOf returns how the format stores t. The result is cached.
@@ -75,7 +106,10 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 		return s
 	}
 
-	s := &shape{alwaysSafe: f.isAlwaysSafe(t, map[reflect.Type]bool{}), byPointer: f.layoutOf(t, reflect.PointerTo(t))}
+	s := &shape{alwaysSafe: true, alwaysDecodes: true, byPointer: f.layoutOf(t, reflect.PointerTo(t))}
+	f.survey(s, t, map[reflect.Type]bool{})
+	s.alwaysSafe = s.alwaysSafe && s.alwaysDecodes
+
 	s.byValue = s.byPointer
 	if f.needsAddress {
 		s.byValue = f.layoutOf(t, t)
@@ -85,30 +119,69 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 	return s
 }
 
-// isAlwaysSafe reports whether every value of t decodes again without losing content. seen holds
-// the types visited so far, which stops the recursion in a recursive type.
-func (f *format) isAlwaysSafe(t reflect.Type, seen map[reflect.Type]bool) bool {
-	if seen[t] || t == timeType {
-		return true
+// survey records in s what a value with a part of type t can hold, and whether it needs checks. seen
+// holds the types visited so far, which stops the recursion in a recursive type.
+func (f *format) survey(s *shape, t reflect.Type, seen map[reflect.Type]bool) {
+	if seen[t] {
+		return
 	}
 	seen[t] = true
 
 	l := f.layoutOf(t, reflect.PointerTo(t))
-	if l.marshaler != nil || len(l.dropped) > 0 ||
-		slices.ContainsFunc(f.unmarshalers, reflect.PointerTo(t).Implements) {
-		return false
+	s.holds |= contentsOf(t)
+	if t == timeType {
+		return
+	}
+
+	if len(l.dropped) > 0 || len(l.checks) > 0 {
+		s.alwaysSafe = false
+	}
+	if l.marshaler != nil || slices.ContainsFunc(f.unmarshalers, reflect.PointerTo(t).Implements) {
+		s.alwaysDecodes = false
+	}
+	if l.isOpaque() {
+		return
 	}
 
 	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return f.isAlwaysSafe(t.Elem(), seen)
 	case reflect.Map:
-		return f.isAlwaysSafe(t.Key(), seen) && f.isAlwaysSafe(t.Elem(), seen)
+		f.survey(s, t.Key(), seen)
+		f.survey(s, t.Elem(), seen)
+	case reflect.Pointer, reflect.Slice, reflect.Array:
+		f.survey(s, t.Elem(), seen)
 	case reflect.Struct:
-		needsCheck := func(fld field) bool { return behindUnexportedPointer(t, fld) || !f.isAlwaysSafe(fld.typ, seen) }
-		return !slices.ContainsFunc(l.stored, needsCheck)
+		for _, fld := range l.written() {
+			s.alwaysDecodes = s.alwaysDecodes && !behindUnexportedPointer(t, fld)
+			f.survey(s, fld.typ, seen)
+		}
+	default:
+		s.alwaysDecodes = s.alwaysDecodes && isScalar(t)
 	}
-	return isScalar(t)
+}
+
+// contents is a set of the kinds of parts that need special care.
+type contents uint8
+
+const (
+	otherParts contents = 1 << iota
+	interfaces          // they can hold all other kinds
+	times
+	rawJSON // json.RawMessage, and types like it
+
+	allParts = ^contents(0)
+)
+
+// contentsOf returns the kind of part that a t is.
+func contentsOf(t reflect.Type) contents {
+	switch {
+	case t == timeType:
+		return times
+	case t.Kind() == reflect.Interface:
+		return interfaces
+	case isBytes(t) && implements[json.Marshaler](t):
+		return rawJSON
+	}
+	return otherParts
 }
 
 // behindUnexportedPointer reports whether a field is promoted through an unexported pointer, which
@@ -135,31 +208,35 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 		return l
 	}
 
-	stored, emptyEmbeds := f.fieldsOf(t)
+	fields, emptyEmbeds := f.fieldsOf(t)
 	switch {
 	case l.marshaler != nil:
 		if origin := l.marshaler.origin(t); len(origin) > 0 {
 			// The method is promoted from an embedded field, so it stores nothing outside that field.
 			l.promotedFrom = new(t.FieldByIndex(origin))
+			l.origin = []field{{name: l.promotedFrom.Name, index: origin, typ: l.promotedFrom.Type}}
 			overlapsOrigin := func(fld field) bool {
 				n := min(len(fld.index), len(origin))
 				return slices.Equal(fld.index[:n], origin[:n])
 			}
-			l.dropped = slices.DeleteFunc(slices.Concat(stored, emptyEmbeds), overlapsOrigin)
+			l.dropped = slices.DeleteFunc(slices.Concat(fields, emptyEmbeds), overlapsOrigin)
 		}
-	case len(stored) > 0:
-		l.stored = stored
-		l.dropped = emptyEmbeds
+	case len(fields) > 0:
+		l.stored, l.dropped = f.resolveNames(t, fields)
+		l.dropped = append(l.dropped, emptyEmbeds...)
+		if f.checksOf != nil {
+			l.checks = f.checksOf(t, l.stored)
+		}
 	default: // the library stores no field at all
 		l.dropped = f.unstoredFields(t)
 	}
 	return l
 }
 
-// fieldsOf returns the fields of a struct that the library stores, with embedded structs inlined,
-// and the exported embedded structs that contribute no field although they are data.
+// fieldsOf returns the fields of a struct that the library stores unless their names collide, with
+// embedded structs inlined. It also returns the exported embedded structs that contribute no field
+// although they are data.
 func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
-	var keys []string // keys[i] is the name under which stored[i] is encoded
 	// collect visits the fields of t. path is the index path to t, and outer lists t and the structs
 	// that embed it.
 	var collect func(t reflect.Type, path []int, outer []reflect.Type)
@@ -174,8 +251,9 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 			case omitted, !sf.IsExported() && !embedsStruct, f.skips != nil && f.skips(sf):
 				// The library ignores the field.
 			case !embedsStruct || tagName != "": // an embedded struct with a tag name is not inlined
+				fld.key, fld.tagged = cmp.Or(tagName, sf.Name), tagName != ""
+				fld.quoted, fld.omitEmpty = f.hasOption(sf, "string"), f.hasOption(sf, "omitempty")
 				stored = append(stored, fld)
-				keys = append(keys, cmp.Or(tagName, sf.Name))
 			case !slices.Contains(outer, inner): // inline the struct, unless it embeds itself
 				before := len(stored) + len(emptyEmbeds)
 				collect(inner, fld.index, append(outer, inner))
@@ -188,10 +266,21 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 	}
 
 	collect(t, nil, []reflect.Type{t})
+	return stored, emptyEmbeds
+}
+
+// resolveNames decides between the fields of struct t that share a name.
+func (f *format) resolveNames(t reflect.Type, fields []field) (stored, hidden []field) {
 	if f.resolve != nil {
-		return f.resolve(stored, keys), emptyEmbeds
+		stored, hidden = f.resolve(t, fields)
+	} else {
+		stored, hidden = resolveJSONNames(fields)
 	}
-	return withoutShadowed(stored, keys), emptyEmbeds
+
+	for i := range hidden {
+		hidden[i].hidden = true
+	}
+	return stored, hidden
 }
 
 // isOpaqueData reports whether an embedded struct without stored fields is data, not run-time
@@ -209,22 +298,25 @@ func (f *format) isOpaqueData(t reflect.Type) bool {
 	return f.forKeys || has(textMarshaler) || has(jsonMarshaler) || slices.ContainsFunc(f.marshalers, has)
 }
 
-// withoutShadowed removes each field that is shadowed by a less deeply embedded field with the same
-// encoded name. keys[i] is the encoded name of fields[i].
-func withoutShadowed(fields []field, keys []string) (visible []field) {
-	minDepth := map[string]int{}
-	for i, fld := range fields {
-		if depth, known := minDepth[keys[i]]; !known || len(fld.index) < depth {
-			minDepth[keys[i]] = len(fld.index)
+// resolveJSONNames follows dominantField in encoding/json. Of the fields with one name, the least
+// deeply embedded one is stored, and then the one that a tag names. In a tie, none is.
+func resolveJSONNames(fields []field) (stored, hidden []field) {
+	for _, fld := range fields {
+		hides := func(other field) bool {
+			if other.key != fld.key || slices.Equal(other.index, fld.index) {
+				return false
+			}
+			return len(other.index) < len(fld.index) ||
+				len(other.index) == len(fld.index) && (other.tagged || !fld.tagged)
 		}
-	}
 
-	for i, fld := range fields {
-		if len(fld.index) == minDepth[keys[i]] {
-			visible = append(visible, fld)
+		if slices.ContainsFunc(fields, hides) {
+			hidden = append(hidden, fld)
+		} else {
+			stored = append(stored, fld)
 		}
 	}
-	return visible
+	return stored, hidden
 }
 
 // unstoredFields is for a struct of which the library stores no field. It returns the fields whose
@@ -245,13 +337,23 @@ func (f *format) unstoredFields(t reflect.Type) (fields []field) {
 
 // tagOf returns the name in a field's tag, and whether the tag omits the field.
 func (f *format) tagOf(sf reflect.StructField) (name string, omitted bool) {
+	tag := f.wholeTag(sf)
+	name, _, _ = strings.Cut(tag, ",")
+	return name, tag == "-"
+}
+
+// hasOption reports whether a field's tag has an option, such as "omitempty".
+func (f *format) hasOption(sf reflect.StructField, option string) bool {
+	return slices.Contains(strings.Split(f.wholeTag(sf), ",")[1:], option)
+}
+
+func (f *format) wholeTag(sf reflect.StructField) string {
 	for _, key := range f.tags {
 		if tag := sf.Tag.Get(key); tag != "" {
-			name, _, _ = strings.Cut(tag, ",")
-			return name, tag == "-"
+			return tag
 		}
 	}
-	return "", false
+	return ""
 }
 
 // origin returns the index path of the embedded field from which struct t gets m's marshal method.

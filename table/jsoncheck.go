@@ -1,0 +1,171 @@
+package table
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/big"
+	"reflect"
+	"unicode/utf8"
+)
+
+// This file finds the strings and the integers that encoding/json changes.
+
+// visitor inspects a part of a value, to which s has led. It returns whether to visit the parts of
+// that part, and a bad part, which stops the search.
+type visitor func(s step, v reflect.Value, l *layout) (descend bool, bad *badPart)
+
+// search visits v and its encoded parts. It skips those whose types cannot hold the wanted contents.
+func (f *format) search(s step, v reflect.Value, wanted contents, depth int, visit visitor) *badPart {
+	if depth > maxWalkDepth {
+		return &badPart{err: errCyclic}
+	}
+	if f.shapeOf(v.Type()).holds&(wanted|interfaces) == 0 {
+		return nil
+	}
+
+	l := f.layoutOfValue(v)
+	if descend, bad := visit(s, v, l); bad != nil || !descend || l.isOpaque() || isBytes(v.Type()) {
+		return bad
+	}
+
+	for next, part := range f.parts(v, l) {
+		if v.Kind() == reflect.Pointer {
+			next = step{quoted: s.quoted}
+		}
+		if bad := f.search(next, part, wanted, depth+1, visit); bad != nil {
+			return bad.addParentStep(next)
+		}
+	}
+	return nil
+}
+
+// has reports whether v has a part of one kind that matches. It is false for a cyclic value.
+func (f *format) has(v reflect.Value, kind contents, matches func(reflect.Value) bool) (found bool) {
+	cycle := f.search(step{}, v, kind, 0 /* depth */, func(_ step, part reflect.Value, _ *layout) (bool, *badPart) {
+		found = found || contentsOf(part.Type()) == kind && matches(part)
+		return true, nil
+	})
+	return found && cycle == nil
+}
+
+// escapedReplacement is what encoding/json writes for a byte that is not valid UTF-8. It writes a
+// valid U+FFFD unescaped, and encoding/json/v2 does that for both.
+var escapedReplacement = []byte(`\ufffd`)
+
+// findInvalidUTF8 returns a string in v that is not valid UTF-8, or nil. b is the encoding of v.
+func findInvalidUTF8(c valueCodec, v reflect.Value, b []byte) *badPart {
+	if !bytes.Contains(b, escapedReplacement) && !bytes.Contains(b, []byte(string(utf8.RuneError))) {
+		return nil
+	}
+
+	return c.search(step{}, v, allParts, 0 /* depth */, func(_ step, part reflect.Value, l *layout) (bool, *badPart) {
+		if c.isInvalidUTF8(part, l) {
+			return false, &badPart{err: errors.New("is not valid UTF-8; use a []byte, or strings.ToValidUTF8")}
+		}
+		return true, nil
+	})
+}
+
+func (c valueCodec) isInvalidUTF8(v reflect.Value, l *layout) bool {
+	switch {
+	case l.marshaler == nil:
+		return v.Kind() == reflect.String && !utf8.ValidString(v.String())
+	case !v.CanInterface():
+		return false
+	case l.marshaler.iface == textMarshaler.iface:
+		text, _ := marshalText(addressable(v))
+		return !utf8.Valid(text)
+	}
+
+	// The type's own method has written the JSON. An escape that it merely passes on, as a
+	// json.RawMessage does, is still there after a round trip.
+	before := c.countReplacements(v)
+	if before == 0 {
+		return false
+	}
+	decoded, err := c.roundTrip(v)
+	return err == nil && c.countReplacements(decoded) < before
+}
+
+func (c valueCodec) countReplacements(v reflect.Value) int {
+	b, _ := c.marshal(addressable(v).Addr().Interface())
+	return bytes.Count(b, escapedReplacement)
+}
+
+// findRoundedInteger returns an integer within an interface in v that a float64 cannot hold, or nil.
+func findRoundedInteger(c valueCodec, v reflect.Value) *badPart {
+	if c.shapeOf(v.Type()).holds&interfaces == 0 {
+		return nil
+	}
+
+	inInterface := func(s step, part reflect.Value, l *layout) (bool, *badPart) {
+		if n := c.roundedInteger(part, l); n != nil && !s.quoted {
+			return false, &badPart{err: fmt.Errorf("%v would be rounded, because a number in an interface reads back as a "+
+				"float64; use a concrete type, a string, or table.StrictJSON", n)}
+		}
+		return true, nil
+	}
+
+	return c.search(step{}, v, interfaces, 0 /* depth */, func(s step, part reflect.Value, _ *layout) (bool, *badPart) {
+		if part.Kind() != reflect.Interface {
+			return true, nil
+		}
+		return false, c.search(s, part, allParts, 0 /* depth */, inInterface)
+	})
+}
+
+// maxExact is the largest of the consecutive integers that a float64 holds.
+const maxExact = 1 << 53
+
+// roundedInteger returns an integer that v is encoded as, if a float64 cannot hold it.
+func (c valueCodec) roundedInteger(v reflect.Value, l *layout) *big.Int {
+	switch {
+	case v.Type() == timeType:
+		return nil
+	case v.Type() == reflect.TypeFor[json.Number]():
+		return roundedNumber(v.String())
+	case l.isOpaque() && v.CanInterface():
+		b, _ := c.marshal(addressable(v).Addr().Interface())
+		return firstRoundedNumber(b)
+	case v.CanInt() && (v.Int() > maxExact || v.Int() < -maxExact):
+		return ifRounded(big.NewInt(v.Int()))
+	case v.CanUint() && v.Uint() > maxExact:
+		return ifRounded(new(big.Int).SetUint64(v.Uint()))
+	}
+	return nil
+}
+
+// firstRoundedNumber returns the first integer in the JSON b that a float64 cannot hold, or nil.
+func firstRoundedNumber(b []byte) *big.Int {
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.UseNumber()
+
+	for token, err := d.Token(); err == nil; token, err = d.Token() {
+		if number, ok := token.(json.Number); ok && roundedNumber(string(number)) != nil {
+			return roundedNumber(string(number))
+		}
+	}
+	return nil
+}
+
+// roundedNumber returns the integer that a JSON number spells, if a float64 cannot hold it.
+func roundedNumber(number string) *big.Int {
+	const digitsOfMaxExact = 16
+	if len(number) < digitsOfMaxExact {
+		return nil
+	}
+
+	if n, ok := new(big.Int).SetString(number, 10); ok {
+		return ifRounded(n)
+	}
+	return nil
+}
+
+func ifRounded(n *big.Int) *big.Int {
+	if _, accuracy := n.Float64(); accuracy != big.Exact {
+		return n
+	}
+	return nil
+}
