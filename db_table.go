@@ -20,6 +20,8 @@ func init() {
 		BeforeGet:      (*DB).beforeGet,
 		BeforeScan:     (*DB).beforeScan,
 		AddTable:       (*DB).addTable,
+		RememberRead:   (*Tx).rememberRead,
+		RecallRead:     (*Tx).recallRead,
 		SplitsChunks:   func(o *watchOptions) { o.splitsChunks = true },
 		ResyncCursor:   resyncCursor,
 	})
@@ -74,6 +76,63 @@ func (a knownTable) overlaps(b knownTable) bool {
 		return false
 	}
 	return strings.HasPrefix(a.Prefix, b.Prefix) || strings.HasPrefix(b.Prefix, a.Prefix)
+}
+
+// maxRememberedBytes bounds the rows that one transaction keeps in memory for its tables. A put of
+// any further row reads that row again, which costs a client a round trip.
+const maxRememberedBytes = 16 << 20
+
+// rememberedRows holds the rows that tables have read in a transaction.
+type rememberedRows struct {
+	mu     sync.Mutex
+	values map[string]string // by prefixed key
+	size   int
+	full   bool // a row did not fit
+}
+
+func (tx *Tx) rememberRead(key, value []byte) {
+	if tx.readOnly {
+		return
+	}
+
+	const overhead = 64 // of a map entry
+	rows, name := &tx.tr.tableRows, string(tx.tr.space.Name(key))
+	size := overhead + len(name) + len(value)
+
+	rows.mu.Lock()
+	defer rows.mu.Unlock()
+	if _, known := rows.values[name]; known {
+		return // the snapshot does not change, and recallRead prefers the transaction's own write
+	}
+	if rows.size+size > maxRememberedBytes {
+		rows.full = true
+		return
+	}
+
+	if rows.values == nil {
+		rows.values = map[string]string{}
+	}
+	rows.values[name] = string(value)
+	rows.size += size
+}
+
+func (tx *Tx) recallRead(key []byte) (value []byte, remembered bool, err error) {
+	rows, name := &tx.tr.tableRows, tx.tr.space.Name(key)
+	rows.mu.Lock()
+	stored, remembered := rows.values[string(name)]
+	full := rows.full
+	rows.mu.Unlock()
+
+	written := tx.tr.txn.HasWritten(name)
+	switch {
+	case remembered && !written:
+		return []byte(stored), true, nil
+	case remembered, full && (written || tx.tr.txn.HasRead(name)):
+		if value, err = tx.Get(key); err == ErrNotFound {
+			return nil, remembered, nil
+		}
+	}
+	return value, remembered, err
 }
 
 // resyncCursor returns the cursor that a watch with WithResync starts at. For any other watch, it

@@ -44,6 +44,7 @@ type sharedTxn struct {
 	commitOptions *commitOptions
 	managed       bool // run by Update or View, which also release its iterators
 	guard         leakGuard
+	tableRows     rememberedRows
 
 	iteratorErrors uncheckedErrors // iterator failures that the caller has not seen; they fail the commit
 }

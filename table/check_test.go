@@ -377,30 +377,6 @@ func TestStoredRowsStayReadable(t *testing.T) {
 	equal(t, "stamped", stamped, Stamped{Time: someTime})
 }
 
-// The docs describe both behaviours.
-func TestRollingDeploy(t *testing.T) {
-	type oldUser struct{ Logins int }
-	type newUser struct {
-		Logins int
-		Email  string `json:",omitempty"`
-	}
-	login := func(u oldUser, _ bool) (oldUser, error) { return oldUser{u.Logins + 1}, nil }
-	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
-		ctx, users := t.Context(), table.New[string, newUser](c.DB(0), "user/")
-		lenient := table.New[string, oldUser](c.DB(0), "user/")
-		strict := lenient.WithValues(table.StrictJSON[oldUser]{})
-
-		require.NoError(t, users.Put(ctx, "ada", newUser{1, "ada@example.com"}))
-		wantDecodeError(t, errorOf(strict.Update(ctx, "ada", login)), "user/ada")
-		wantValue(t, users, "ada", newUser{1, "ada@example.com"})
-		require.NoError(t, errorOf(lenient.Update(ctx, "ada", login)))
-		wantValue(t, users, "ada", newUser{Logins: 2})
-
-		require.NoError(t, users.Put(ctx, "ada", newUser{Logins: 2})) // deployed, but not set yet
-		require.NoError(t, errorOf(strict.Update(ctx, "ada", login)))
-	})
-}
-
 func TestLargeNumbersInAnInterface(t *testing.T) {
 	for want, c := range map[string]table.Codec[map[string]any]{
 		"9007199254740992": table.JSON[map[string]any]{},

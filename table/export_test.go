@@ -30,3 +30,24 @@ func (c valueCodec) encodeAndDecode(v reflect.Value) (reflect.Value, error) {
 	}
 	return c.tryDecode(b, v.Type())
 }
+
+// Rewrite returns what a read-modify-write stores, if it replaces the stored row by next. next is
+// addressable, and its type may be made at run time.
+func Rewrite(format string, stored []byte, next reflect.Value) ([]byte, error) {
+	b, err := Encode(format, next)
+	if err != nil {
+		return nil, err
+	}
+	return codecs[format].keepUnknown(next.Type(), stored, b)
+}
+
+// Encode and Decode are those of the named codec, for types that are made at run time.
+func Encode(format string, v reflect.Value) ([]byte, error) {
+	return codecs[format].encode(v.Addr().Interface())
+}
+
+func Decode(format string, b []byte, t reflect.Type) (reflect.Value, error) {
+	return codecs[format].tryDecode(b, t)
+}
+
+var codecs = map[string]valueCodec{"JSON": jsonCodec, "Msgpack": msgpackCodec}

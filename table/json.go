@@ -55,7 +55,7 @@ import (
 //   - In an interface, a struct, a slice and a number read back as a map[string]any, an []any and a
 //     float64.
 //   - A json.RawMessage loses its white space.
-//   - A field that T does not have is ignored, so [Table.Update] erases it.
+//   - A field that T does not have is ignored. A read-modify-write keeps it; see [Table].
 type JSON[T any] struct{}
 
 // Encode implements [Codec].
@@ -70,9 +70,9 @@ func (JSON[T]) Decode(b []byte) (v T, err error) {
 }
 
 // StrictJSON is [JSON] with a decoder that refuses fields which T does not have, and reads a number
-// in an interface as a [json.Number]. So [Table.Update] fails instead of erasing a field that a
-// newer program has added, and does not round large integers. Neither rule reaches into a type with
-// an UnmarshalJSON method. Both codecs write the same bytes, so a table can switch between them.
+// in an interface as a [json.Number]. Use it if a program must not act on a row that it understands
+// only in part. Neither rule reaches into a type with an UnmarshalJSON method. Both codecs write the
+// same bytes, so a table can switch between them.
 //
 // Tag a new field omitzero, so that an older program can read rows until the field is set. Keep a
 // retired field in the type while rows have it.
@@ -122,8 +122,9 @@ var jsonMarshaler = marshaler{
 }
 
 var textMarshaler = marshaler{
-	iface:  reflect.TypeFor[encoding.TextMarshaler](),
-	method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalText") },
+	iface:        reflect.TypeFor[encoding.TextMarshaler](),
+	method:       func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalText") },
+	writesScalar: true,
 }
 
 // jsonFormat describes which tags and methods encoding/json uses, so that Encode can detect content
@@ -134,6 +135,7 @@ var jsonFormat = &format{
 	marshalers:   []marshaler{jsonMarshaler, textMarshaler},
 	unmarshalers: []reflect.Type{reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]()},
 	needsAddress: true,
+	syntax:       &jsonSyntax,
 	bypass:       "; table.UncheckedJSON skips this check",
 }
 

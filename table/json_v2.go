@@ -15,8 +15,9 @@ func init() {
 		method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalJSONTo") },
 	}
 	textAppender := marshaler{
-		iface:  reflect.TypeFor[encoding.TextAppender](),
-		method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("AppendText") },
+		iface:        reflect.TypeFor[encoding.TextAppender](),
+		method:       func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("AppendText") },
+		writesScalar: true,
 	}
 	jsonFormat.marshalers = []marshaler{marshalerTo, jsonMarshaler, textAppender, textMarshaler}
 	jsonFormat.unmarshalers = append(jsonFormat.unmarshalers, reflect.TypeFor[json.UnmarshalerFrom]())

@@ -41,15 +41,6 @@ func (f *format) search(s step, v reflect.Value, wanted contents, depth int, vis
 	return nil
 }
 
-// has reports whether v has a part of one kind that matches. It is false for a cyclic value.
-func (f *format) has(v reflect.Value, kind contents, matches func(reflect.Value) bool) (found bool) {
-	cycle := f.search(step{}, v, kind, 0 /* depth */, func(_ step, part reflect.Value, _ *layout) (bool, *badPart) {
-		found = found || contentsOf(part.Type()) == kind && matches(part)
-		return true, nil
-	})
-	return found && cycle == nil
-}
-
 // escapedReplacement is what encoding/json writes for a byte that is not valid UTF-8. It writes a
 // valid U+FFFD unescaped, and encoding/json/v2 does that for both.
 var escapedReplacement = []byte(`\ufffd`)
@@ -117,7 +108,10 @@ func findRoundedInteger(c valueCodec, v reflect.Value) *badPart {
 }
 
 // maxExact is the largest of the consecutive integers that a float64 holds.
-const maxExact = 1 << 53
+const (
+	maxExact         = 1 << 53
+	digitsOfMaxExact = 16
+)
 
 // roundedInteger returns an integer that v is encoded as, if a float64 cannot hold it.
 func (c valueCodec) roundedInteger(v reflect.Value, l *layout) *big.Int {
@@ -152,7 +146,6 @@ func firstRoundedNumber(b []byte) *big.Int {
 
 // roundedNumber returns the integer that a JSON number spells, if a float64 cannot hold it.
 func roundedNumber(number string) *big.Int {
-	const digitsOfMaxExact = 16
 	if len(number) < digitsOfMaxExact {
 		return nil
 	}

@@ -20,12 +20,12 @@ func marshalJSON(pointer any) ([]byte, error) {
 
 	v := reflect.ValueOf(pointer).Elem()
 	holds := jsonFormat.shapeOf(v.Type()).holds
-	if holds&(times|interfaces) != 0 && hasZoneOffset(b) && jsonFormat.has(v, times, hasOffsetSeconds) {
+	if holds&(times|interfaces) != 0 && hasZoneOffset(b) && hasPart(v, times, hasOffsetSeconds) {
 		v = shallowCopy(v)
 		moveToUTC(v)
 		b, err = json.Marshal(v.Addr().Interface())
 	}
-	if holds&(rawJSON|interfaces) != 0 && bytes.Contains(b, []byte(`\u`)) && jsonFormat.has(v, rawJSON, hasHTML) {
+	if holds&(rawJSON|interfaces) != 0 && bytes.Contains(b, []byte(`\u`)) && hasPart(v, rawJSON, hasHTML) {
 		b, err = marshalUnescaped(v.Addr().Interface())
 	}
 
@@ -35,6 +35,57 @@ func marshalJSON(pointer any) ([]byte, error) {
 		return nil, errors.New("json: the value is nested too deeply to be decoded")
 	}
 	return b, err
+}
+
+// hasPart reports whether v has an encoded part of one kind that matches. It is false for a cyclic
+// value, so moveToUTC never meets one.
+func hasPart(v reflect.Value, kind contents, matches func(reflect.Value) bool) bool {
+	p := partFinder{kind: kind, matches: matches}
+	p.visit(v, 0 /* depth */)
+	return p.found && !p.cyclic
+}
+
+// partFinder is the state of hasPart. It runs for each row with a local time, so unlike
+// format.search it does not allocate.
+type partFinder struct {
+	kind          contents
+	matches       func(reflect.Value) bool
+	found, cyclic bool
+}
+
+func (p *partFinder) visit(v reflect.Value, depth int) {
+	p.cyclic = p.cyclic || depth > maxWalkDepth
+	if p.cyclic || !v.IsValid() || isScalar(v.Type()) {
+		return
+	}
+
+	s := jsonFormat.shapeOf(v.Type())
+	if s.holds&(p.kind|interfaces) == 0 {
+		return
+	}
+	if s.byPointer.isOpaque() { // its contents are only its own kind
+		p.found = p.found || p.matches(v)
+		return
+	}
+
+	switch v.Kind() {
+	case reflect.Pointer, reflect.Interface:
+		p.visit(v.Elem(), depth+1)
+	case reflect.Slice, reflect.Array:
+		for i := range v.Len() {
+			p.visit(v.Index(i), depth+1)
+		}
+	case reflect.Map:
+		for entry := v.MapRange(); entry.Next(); {
+			p.visit(entry.Key(), depth+1)
+			p.visit(entry.Value(), depth+1)
+		}
+	default:
+		for _, fld := range s.byPointer.written() {
+			part, _ := v.FieldByIndexErr(fld.index) // invalid behind a nil embedded pointer
+			p.visit(part, depth+1)
+		}
+	}
 }
 
 // hasHTML reports whether raw JSON has a character that json.Marshal escapes.

@@ -30,8 +30,8 @@ import (
 //   - A pointer to a zero time, or to a nil slice or map, reads back as nil.
 //   - A struct or a map in an interface reads back as a map[any]any.
 //   - A number in an interface reads back as an int64, a uint64 or a float64.
-//   - A field that T does not have is ignored, so [Table.Update] erases it. Unlike in JSON, names
-//     that differ in case do not match.
+//   - A field that T does not have is ignored. A read-modify-write keeps it; see [Table]. Unlike in
+//     JSON, names that differ in case do not match.
 //
 // A CodecDecodeSelf method calls go-msgpack directly, which mixes up the entries of a map of
 // structs. Such a method must decode a map of pointers instead.
@@ -68,10 +68,12 @@ var msgpackFormat = &format{
 		iface:  reflect.TypeFor[codec.Selfer](),
 		method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("CodecEncodeSelf") },
 	}, {
-		iface:  reflect.TypeFor[binaryCodec](),
-		method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalBinary") },
+		iface:        reflect.TypeFor[binaryCodec](),
+		method:       func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalBinary") },
+		writesScalar: true,
 	}},
 	resolve:  resolveMsgpackNames,
+	syntax:   &msgpackSyntax,
 	checksOf: msgpackChecksOf,
 	skips: func(f reflect.StructField) bool {
 		switch f.Type.Kind() {

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -174,4 +175,136 @@ func (g *generator) fill(v reflect.Value) {
 			part.Set(g.newValue(part.Type()))
 		}
 	}
+}
+
+// TestRewritesOfGeneratedTypes gives an old program a type without some of the fields. Its rewrite of
+// the same value loses nothing. Its write of another value fails, or reads back as that value.
+func TestRewritesOfGeneratedTypes(t *testing.T) {
+	const seeds, depth = 1000, 4
+
+	for _, format := range []string{"JSON", "Msgpack"} {
+		for seed := range uint64(seeds) {
+			g := generator{Rand: rand.New(rand.NewPCG(seed, 0)), anyKeys: format == "Msgpack"}
+			newType := g.newStructType(depth)
+			oldType := g.withoutSomeFields(newType)
+			check := func(err error) {
+				if err != nil {
+					t.Fatalf("%s, seed %d, %v as %v: %v", format, seed, newType, oldType, err)
+				}
+			}
+			wantDecoded := func(b []byte, want reflect.Value) {
+				got, err := table.Decode(format, b, want.Type())
+				check(err)
+				if !reflect.DeepEqual(got.Interface(), want.Interface()) {
+					check(fmt.Errorf("got %+v, want %+v", got, want))
+				}
+			}
+
+			original := g.newValue(newType)
+			stored, err := table.Encode(format, original)
+			check(err)
+			seen, err := table.Decode(format, stored, oldType)
+			check(err)
+
+			rewritten, err := table.Rewrite(format, stored, seen)
+			check(err)
+			wantDecoded(rewritten, original)
+
+			other := g.newValue(oldType)
+			if rewritten, err := table.Rewrite(format, stored, other); err == nil {
+				// A kept field can allocate an embedded pointer, which is then omitted again.
+				got, err := table.Decode(format, rewritten, oldType)
+				check(err)
+				rewritten, err = table.Encode(format, got)
+				check(err)
+				wantDecoded(rewritten, other)
+			}
+		}
+	}
+}
+
+// withoutSomeFields returns an older version of a generated type. Each struct keeps its first field.
+func (g *generator) withoutSomeFields(t reflect.Type) reflect.Type {
+	if slices.Contains(leafTypes, t) {
+		return t
+	}
+
+	switch t.Kind() {
+	case reflect.Pointer:
+		return reflect.PointerTo(g.withoutSomeFields(t.Elem()))
+	case reflect.Slice:
+		return reflect.SliceOf(g.withoutSomeFields(t.Elem()))
+	case reflect.Array:
+		return reflect.ArrayOf(t.Len(), g.withoutSomeFields(t.Elem()))
+	case reflect.Map:
+		return reflect.MapOf(t.Key(), g.withoutSomeFields(t.Elem()))
+	}
+
+	var fields []reflect.StructField
+	for f := range t.Fields() {
+		if len(fields) == 0 || g.IntN(2) == 0 {
+			f.Type = g.withoutSomeFields(f.Type)
+			fields = append(fields, f)
+		}
+	}
+	return reflect.StructOf(fields)
+}
+
+// TestChangesInGeneratedTypesAreRefused puts one value that JSON would change into a generated one.
+func TestChangesInGeneratedTypesAreRefused(t *testing.T) {
+	planted := 0
+	for seed := range uint64(500) {
+		g := generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+		v := g.newValue(g.newType(4))
+		if !plantChange(v) {
+			continue
+		}
+
+		planted++
+		if got, err := table.RoundTripJSON(v); err == nil {
+			t.Fatalf("seed %d, %v: got %+v, want a refusal of %+v", seed, v.Type(), got, v)
+		}
+	}
+
+	if planted < 50 {
+		t.Errorf("only %d values have a string or an interface", planted)
+	}
+}
+
+// plantChange sets the first string in v to invalid UTF-8, or the first interface to a long integer.
+func plantChange(v reflect.Value) bool {
+	if !v.CanSet() {
+		return false
+	}
+
+	var parts []reflect.Value
+	switch v.Kind() {
+	case reflect.String:
+		v.SetString("\xff")
+		return true
+	case reflect.Interface:
+		v.Set(reflect.ValueOf(int64(1<<53 + 1)))
+		return true
+	case reflect.Map:
+		for key, value := range v.Seq2() {
+			copied := reflect.New(value.Type()).Elem()
+			copied.Set(value)
+			if plantChange(copied) {
+				v.SetMapIndex(key, copied)
+				return true
+			}
+		}
+	case reflect.Pointer:
+		parts = append(parts, v.Elem())
+	case reflect.Slice, reflect.Array:
+		for _, element := range v.Seq2() {
+			parts = append(parts, element)
+		}
+	case reflect.Struct:
+		for _, part := range v.Fields() {
+			parts = append(parts, part)
+		}
+	default:
+	}
+	return slices.ContainsFunc(parts, plantChange)
 }

@@ -109,13 +109,17 @@ func (t *Table[K, V]) walk(
 }
 
 // rows decodes the rows of a walk.
-func (t *Table[K, V]) rows(walk iter.Seq2[rawRow, error]) iter.Seq2[Row[K, V], error] {
+func (t *Table[K, V]) rows(walk iter.Seq2[rawRow, error], observe rowObserver) iter.Seq2[Row[K, V], error] {
 	return func(yield func(Row[K, V], error) bool) {
 		for current, err := range walk {
 			var row Row[K, V]
 			if err == nil {
 				row, err = t.decodeRow(bytes.Clone(current.Key()), bytes.Clone(current.Value()))
 			}
+			if err == nil {
+				observe(current.Key(), current.Value())
+			}
+
 			if !yield(row, err) {
 				return
 			}

@@ -31,6 +31,8 @@ type format struct {
 	resolve func(t reflect.Type, fields []field) (stored, hidden []field)
 	// checksOf returns further checks for the values of a struct without a marshaler; may be nil.
 	checksOf func(t reflect.Type, stored []field) []structCheck
+	// syntax is how the library writes objects and arrays.
+	syntax *syntax
 	// forKeys means that an embedded struct is never run-time state, since it tells keys apart.
 	forKeys bool
 	// bypass ends each refusal, and says how to store the value anyway; may be empty.
@@ -45,6 +47,8 @@ type marshaler struct {
 	// method calls MethodByName with a constant. With a variable, the linker would have to keep all
 	// methods of all types in the user's program.
 	method func(reflect.Type) (reflect.Method, bool)
+	// writesScalar means that the method's output is stored as one string, so it has no fields.
+	writesScalar bool
 }
 
 // shape is how a format stores one type.
@@ -56,6 +60,8 @@ type shape struct {
 	alwaysDecodes bool
 	// holds are the contents that a value can have.
 	holds contents
+	// fields are those that the library stores of a struct, or would without the struct's marshaler.
+	fields []field
 	// byValue and byPointer are the layouts of a value without and with an address.
 	byValue, byPointer layout
 }
@@ -80,6 +86,14 @@ func (l *layout) written() []field {
 		return l.origin
 	}
 	return l.stored
+}
+
+// mayHaveFields reports whether the encoding of a t can have fields of its own.
+func (l *layout) mayHaveFields(t reflect.Type) bool {
+	if l.marshaler == nil {
+		return t.Kind() == reflect.Struct
+	}
+	return l.isOpaque() && !l.marshaler.writesScalar && contentsOf(t) != rawJSON
 }
 
 // isOpaque reports whether a type's own method encodes its values.
@@ -115,6 +129,11 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 		s.byValue = f.layoutOf(t, t)
 	}
 
+	if t.Kind() == reflect.Struct {
+		fields, _ := f.fieldsOf(t)
+		s.fields, _ = f.resolveNames(t, fields)
+	}
+
 	f.shapes.Store(t, s)
 	return s
 }
@@ -133,6 +152,9 @@ func (f *format) survey(s *shape, t reflect.Type, seen map[reflect.Type]bool) {
 		return
 	}
 
+	if l.mayHaveFields(t) {
+		s.holds |= namedFields
+	}
 	if len(l.dropped) > 0 || len(l.checks) > 0 {
 		s.alwaysSafe = false
 	}
@@ -166,7 +188,8 @@ const (
 	otherParts contents = 1 << iota
 	interfaces          // they can hold all other kinds
 	times
-	rawJSON // json.RawMessage, and types like it
+	rawJSON     // json.RawMessage, and types like it
+	namedFields // another version of the type can have more of them
 
 	allParts = ^contents(0)
 )

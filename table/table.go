@@ -39,11 +39,24 @@ var hooks = tablehook.Get[*skiff.DB, *skiff.Tx, skiff.WatchOption]()
 //
 // While the cluster has no quorum, its methods wait until their context is done. So give the context
 // a deadline.
+//
+// # Unknown fields
+//
+// A row can have fields that V lacks, for example from a newer program in a rolling deploy. With
+// the built-in codecs, a read-modify-write keeps them: [Table.Update], [Table.CompareAndSwap], and
+// [Tx.Put] of a row that the transaction has read. It fails with [skiff.ErrRejected] where it
+// cannot, as in a slice element that was changed.
+//
+// An unknown field belongs to its place in the row. It is deleted with the map entry, the element
+// or the pointer around it, and is not copied with a value to another key or field.
+//
+// To retire a field, replace the row: with [Table.Put], or with [Tx.Delete] and then Tx.Put.
 type Table[K, V any] struct {
 	db      *skiff.DB
 	prefix  string
 	keys    Codec[K]
 	values  Codec[V]
+	merging *valueCodec // see mergingCodec
 	updates *updater
 	expires *func(V) time.Time // see WithExpiry; a pointer, so that Table stays comparable
 	err     error              // see checkOverlap; it fails all calls
@@ -62,9 +75,9 @@ type Table[K, V any] struct {
 //
 // K is one of the types of [Ordered]. Other types need [Table.WithKeys], or calls fail.
 func New[K, V any](db *skiff.DB, prefix string) *Table[K, V] {
-	t := Table[K, V]{db: db, prefix: prefix, values: JSON[V]{}, updates: newUpdater(db)}
+	t := Table[K, V]{db: db, prefix: prefix, updates: newUpdater(db)}
 	t.err = t.checkOverlap()
-	return t.WithKeys(nil)
+	return t.WithKeys(nil).WithValues(nil)
 }
 
 // WithDB returns a copy of the table that uses another handle, for example to give one row a TTL:
@@ -125,19 +138,20 @@ func (t *Table[K, V]) WithValues(c Codec[V]) *Table[K, V] {
 	if c == nil {
 		table.values = JSON[V]{}
 	}
+	table.merging = mergingCodec(table.values)
 	return &table
 }
 
 // Get returns the value of key, or [skiff.ErrNotFound].
 func (t *Table[K, V]) Get(ctx context.Context, key K) (V, error) {
-	return t.get(key, func(k []byte) ([]byte, error) { return t.db.WithContext(ctx).Get(k, nil) })
+	return t.get(key, func(k []byte) ([]byte, error) { return t.db.WithContext(ctx).Get(k, nil) }, ignoreRow)
 }
 
 // GetMany returns the rows that exist, in the order of the keys, from one snapshot. A client needs
 // one round trip for a thousand small rows; see [skiff.DB.GetMany]. If a row cannot be decoded,
 // GetMany returns only its [*DecodeError].
 func (t *Table[K, V]) GetMany(ctx context.Context, keys ...K) ([]Row[K, V], error) {
-	return t.getMany(keys, func(k ...[]byte) ([][]byte, error) { return t.db.GetMany(ctx, k...) })
+	return t.getMany(keys, func(k ...[]byte) ([][]byte, error) { return t.db.GetMany(ctx, k...) }, ignoreRow)
 }
 
 // Has reports whether key exists. It fetches the value only with [Table.WithExpiry].
@@ -153,7 +167,7 @@ func (t *Table[K, V]) Has(ctx context.Context, key K) (bool, error) {
 	return t.db.WithContext(ctx).Has(k, nil)
 }
 
-// Put sets the value of key.
+// Put sets the value of key. It replaces the whole row, also the fields that V lacks.
 func (t *Table[K, V]) Put(ctx context.Context, key K, value V) error {
 	k, v, err := t.encodeRow(key, value)
 	if err != nil {
@@ -242,7 +256,7 @@ func (t *Table[K, V]) scan(ctx context.Context, r Range[K], after *K) iter.Seq2[
 	return t.rows(restartUntilFirstRow(t.walk(ctx, r, after, func(keys *util.Range) iterator.Iterator {
 		db := hooks.BeforeScan(t.db, keys, r.Limit, r.Reverse, false /* keysOnly */)
 		return db.WithContext(ctx).NewIterator(keys, nil)
-	})))
+	})), ignoreRow)
 }
 
 // restartUntilFirstRow starts a walk again if it loses its view before it has yielded a row.
@@ -323,6 +337,9 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 		}
 
 		v, err := t.encodeValue(k, result)
+		if err == nil && lastInput.found && t.merging != nil {
+			v, err = t.keepUnknown(k, []byte(old.value), v)
+		}
 		return rowState{value: string(v), found: true, deadline: t.deadlineOf(result)}, err
 	})
 
@@ -343,8 +360,15 @@ func (t *Table[K, V]) decodeStored(k []byte, s rowState) (zero V, _ error) {
 	return t.decodeValue(k, []byte(s.value))
 }
 
+// rowObserver gets the stored form of each row that a read returns. It must not keep the slices.
+type rowObserver func(k, v []byte)
+
+func ignoreRow(_, _ []byte) {}
+
 // getMany encodes keys, fetches their values with read, and decodes those that exist.
-func (t *Table[K, V]) getMany(keys []K, read func(...[]byte) ([][]byte, error)) (rows []Row[K, V], err error) {
+func (t *Table[K, V]) getMany(
+	keys []K, read func(...[]byte) ([][]byte, error), observe rowObserver,
+) (rows []Row[K, V], err error) {
 	encoded := make([][]byte, len(keys))
 	for i, key := range keys {
 		if encoded[i], err = t.Key(key); err != nil {
@@ -366,6 +390,7 @@ func (t *Table[K, V]) getMany(keys []K, read func(...[]byte) ([][]byte, error)) 
 			return nil, err
 		}
 		if !t.hides(value) {
+			observe(encoded[i], v)
 			rows = append(rows, Row[K, V]{keys[i], value})
 		}
 	}
@@ -373,7 +398,7 @@ func (t *Table[K, V]) getMany(keys []K, read func(...[]byte) ([][]byte, error)) 
 }
 
 // get encodes key, fetches its value with read, and decodes the value.
-func (t *Table[K, V]) get(key K, read func(k []byte) ([]byte, error)) (zero V, _ error) {
+func (t *Table[K, V]) get(key K, read func(k []byte) ([]byte, error), observe rowObserver) (zero V, _ error) {
 	k, err := t.Key(key)
 	if err != nil {
 		return zero, err
@@ -385,8 +410,13 @@ func (t *Table[K, V]) get(key K, read func(k []byte) ([]byte, error)) (zero V, _
 	}
 
 	value, err := t.decodeValue(k, v)
-	if err == nil && t.hides(value) {
+	if err != nil {
+		return zero, err
+	}
+	if t.hides(value) {
 		return zero, skiff.ErrNotFound
 	}
-	return value, err
+
+	observe(k, v)
+	return value, nil
 }

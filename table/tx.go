@@ -32,7 +32,7 @@ func (t Tx[K, V]) Get(key K) (zero V, _ error) {
 	if t.err != nil {
 		return zero, t.err
 	}
-	return t.table.get(key, t.tx.Get)
+	return t.table.get(key, t.tx.Get, t.remember)
 }
 
 // GetMany is [Table.GetMany] within the transaction. The absent keys are in its read set too.
@@ -40,13 +40,13 @@ func (t Tx[K, V]) GetMany(keys ...K) ([]Row[K, V], error) {
 	if t.err != nil {
 		return nil, t.err
 	}
-	return t.table.getMany(keys, t.tx.GetMany)
+	return t.table.getMany(keys, t.tx.GetMany, t.remember)
 }
 
 // Has reports whether key exists. It decodes the value only with [Table.WithExpiry].
 func (t Tx[K, V]) Has(key K) (bool, error) {
-	if t.table.hidesExpired() {
-		return existence(t.Get(key))
+	if t.err == nil && t.table.hidesExpired() {
+		return existence(t.table.get(key, t.tx.Get, ignoreRow))
 	}
 
 	k, err := t.table.Key(key)
@@ -56,12 +56,22 @@ func (t Tx[K, V]) Has(key K) (bool, error) {
 	return t.tx.Has(k)
 }
 
-// Put sets the value of key.
+// Put sets the value of key. If the transaction has got the row from a table, and has not deleted
+// it since, Put keeps the fields that V lacks; see [Table].
 func (t Tx[K, V]) Put(key K, value V) error {
 	k, v, err := t.table.encodeRow(key, value)
 	if err = cmp.Or(t.err, err); err != nil {
 		return err
 	}
+
+	stored, err := t.readBefore(k)
+	if err != nil {
+		return err
+	}
+	if v, err = t.table.keepUnknown(k, stored, v); err != nil {
+		return err
+	}
+
 	return putRow(t.tx, t.table.db, k, v, t.table.deadlineOf(value))
 }
 
@@ -99,12 +109,12 @@ func (t Tx[K, V]) Delete(key K) error {
 // Scan is [Table.Scan] within the transaction. A loop does not see the writes made after it
 // started. Only the part of the range that the loop has covered can cause a conflict.
 func (t Tx[K, V]) Scan(r Range[K]) iter.Seq2[Row[K, V], error] {
-	return t.table.rows(t.walk(r, nil))
+	return t.table.rows(t.walk(r, nil), t.remember)
 }
 
 // ScanAfter is [Table.ScanAfter] within the transaction.
 func (t Tx[K, V]) ScanAfter(key K, r Range[K]) iter.Seq2[Row[K, V], error] {
-	return t.table.rows(t.walk(r, &key))
+	return t.table.rows(t.walk(r, &key), t.remember)
 }
 
 // Count returns the number of rows in a range, at most r.Limit if that is set. Unlike in

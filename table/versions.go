@@ -15,7 +15,7 @@ func (t *Table[K, V]) GetVersioned(ctx context.Context, key K) (value V, version
 	value, err = t.get(key, func(k []byte) (v []byte, err error) {
 		v, version, err = t.db.GetVersioned(ctx, k)
 		return v, err
-	})
+	}, ignoreRow)
 	if err == skiff.ErrNotFound {
 		version = 0 // also for a hidden row
 	}
@@ -25,11 +25,22 @@ func (t *Table[K, V]) GetVersioned(ctx context.Context, key K) (value V, version
 // CompareAndSwap sets the value of key if it has the given version, and returns the new version.
 // Version 0 means that the key does not exist. If the version differs, the error is
 // [skiff.ErrConflict].
+//
+// To keep the fields that V lacks (see [Table]), it first reads the row, which costs a client a
+// round trip. It skips that for version 0, and if V has no fields.
 func (t *Table[K, V]) CompareAndSwap(
 	ctx context.Context, key K, version uint64, value V,
 ) (newVersion uint64, err error) {
 	k, v, err := t.encodeRow(key, value)
 	if err != nil {
+		return 0, err
+	}
+
+	stored, err := t.readVersion(ctx, k, version)
+	if err != nil {
+		return 0, err
+	}
+	if v, err = t.keepUnknown(k, stored, v); err != nil {
 		return 0, err
 	}
 

@@ -24,6 +24,12 @@ type Hooks[DB, Tx, WatchOption any] struct {
 	// AddTable records a table on the node or client of db. If an earlier table of that key space
 	// has a nested prefix and another value type, it returns that table instead.
 	AddTable func(db DB, table Table) (other Table, overlaps bool)
+	// RememberRead records that a table has returned a row of a transaction. It copies its arguments.
+	RememberRead func(tx Tx, key, value []byte)
+	// RecallRead returns the current value of a key that the transaction has read, or nil if it has
+	// not read the key, or the key is absent. remembered is false if RememberRead has run out of
+	// space, and so any read may have counted. The caller owns the value.
+	RecallRead func(tx Tx, key []byte) (value []byte, remembered bool, err error)
 	// SplitsChunks tells a watch that its caller applies a snapshot's chunk row by row, and does
 	// not see Commit.Covers.
 	SplitsChunks WatchOption

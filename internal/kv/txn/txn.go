@@ -316,6 +316,14 @@ func (t *Transaction) HasRead(key []byte) bool {
 	return t.reads.has(string(key))
 }
 
+// HasWritten reports whether the transaction has put or deleted key.
+func (t *Transaction) HasWritten(key []byte) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, written, _ := t.writes.Get(key)
+	return written
+}
+
 // Done reports whether the transaction was committed or discarded, or its database was closed.
 func (t *Transaction) Done() bool {
 	t.mu.Lock()

@@ -52,6 +52,9 @@ var writes = []write{
 	{name: "Table.PutAll", do: func(c call) error { return errOf(c.table().PutAll(c.ctx, maps.All(map[string]int{"k": 2, "l": 2}))) }},
 	{name: "Table.Insert", do: func(c call) error { return c.table().Insert(c.ctx, "new", 2) }},
 	{name: "Table.CompareAndSwap", do: func(c call) error { return errOf(c.table().CompareAndSwap(c.ctx, "k", c.version, 2)) }},
+	{name: "Table.CompareAndSwap that reads the row", do: func(c call) error {
+		return errOf(table.New[string, any](c.db, c.name).CompareAndSwap(c.ctx, "k", c.version, 2))
+	}},
 	{name: "Table.Delete", do: func(c call) error { return c.table().Delete(c.ctx, "k") }},
 	{name: "Table.CompareAndDelete", do: func(c call) error { return c.table().CompareAndDelete(c.ctx, "k", c.version) }},
 	{name: "Table.DeleteExisting", do: func(c call) error { return c.table().DeleteExisting(c.ctx, "k") }},
