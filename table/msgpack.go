@@ -23,7 +23,8 @@ import (
 //   - An omitempty struct with content whose IsZero method returns true. Remove omitempty.
 //
 // These values change without an error:
-//   - Any other unexported field beside exported ones reads back as zero.
+//   - Any other unexported field beside exported ones reads back as zero. That includes those of a
+//     struct with a mutex, whose marshalers Encode does not call.
 //   - A function, a complex number, or an embedded pointer to an unexported type reads back as
 //     zero.
 //   - An empty slice or map with omitempty reads back as nil.

@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // This file finds content that go-msgpack v2.1.2 drops, and encoding/json does not.
@@ -66,7 +67,9 @@ func msgpackChecksOf(t reflect.Type, stored []field) (checks []structCheck) {
 		}
 	}
 
-	if (implements[encoding.TextMarshaler](t) || implements[json.Marshaler](t)) && hasUnexportedFields(t) {
+	// The marshalers of a struct with a lock may take that lock, while the table's caller holds it.
+	hasText := implements[encoding.TextMarshaler](t) || implements[json.Marshaler](t)
+	if hasText && hasField(t, isUnexported) && !hasField(t, isLock) {
 		checks = append(checks, checkUnexported)
 	}
 	return checks
@@ -110,12 +113,14 @@ func (c valueCodec) encodesAsZero(v reflect.Value) bool {
 	return err == nil && bytes.Equal(b, zero)
 }
 
-// hasUnexportedFields reports whether struct t, or a struct that it embeds, has an unexported field.
-func hasUnexportedFields(t reflect.Type) bool {
-	return slices.ContainsFunc(reflect.VisibleFields(t), func(sf reflect.StructField) bool {
-		return !sf.IsExported() && !isLockOrLogger(sf.Type)
-	})
+// hasField reports whether struct t, or a struct that it embeds, has a field that matches.
+func hasField(t reflect.Type, matches func(reflect.StructField) bool) bool {
+	return slices.ContainsFunc(reflect.VisibleFields(t), matches)
 }
+
+func isUnexported(sf reflect.StructField) bool { return !sf.IsExported() }
+
+func isLock(sf reflect.StructField) bool { return implements[sync.Locker](indirect(sf.Type)) }
 
 // checkUnexported refuses struct v if its text or JSON would change without its unexported fields.
 // Those are then content, not run-time state.

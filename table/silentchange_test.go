@@ -3,9 +3,11 @@ package table_test
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math"
 	"math/big"
 	"net/netip"
+	"sync"
 	"testing"
 	"time"
 
@@ -233,4 +235,26 @@ func TestMsgpackRefusesContentThatOnlyTextHas(t *testing.T) {
 
 	equal(t, "no content", throughMsgpack(t, Money{Currency: "EUR"}), Money{Currency: "EUR"})
 	equal(t, "run-time state", throughMsgpack(t, aliased{Name: "a", cache: 1}), aliased{Name: "a"})
+}
+
+// lockedCounter takes its lock in MarshalText.
+type lockedCounter struct {
+	mu     sync.Mutex
+	N      int
+	writes int
+}
+
+func (c *lockedCounter) MarshalText() ([]byte, error) {
+	if !c.mu.TryLock() {
+		return []byte("deadlock"), nil
+	}
+	defer c.mu.Unlock()
+	return fmt.Append(nil, c.N), nil
+}
+
+func TestMsgpackStoresAValueWhoseLockIsHeld(t *testing.T) {
+	counter := &lockedCounter{N: 1, writes: 1}
+	counter.mu.Lock()
+	defer counter.mu.Unlock()
+	equal(t, "counter", throughMsgpack(t, counter).N, 1)
 }
