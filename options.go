@@ -61,6 +61,9 @@ type Options struct {
 	// single-node cluster. Peers is used at the first start only; afterwards the stored membership
 	// applies. However, a node with data refuses to start if its Peers have bootstrapped another
 	// cluster without it ([ErrPeersDisagree]).
+	//
+	// A bootstrap needs all initial members once. Unless its address is on loopback, a node first
+	// listens for 3 s, and refuses if an existing cluster calls it as a member.
 	Peers []string
 
 	// Join lists one or more members of an existing cluster. The node's own address is ignored. A
@@ -85,16 +88,9 @@ type Options struct {
 	// and warns if it finds a different cluster.
 	Discover Discoverer
 
-	// Expect is the number of nodes, including this node, that must each respond once before they
-	// bootstrap a cluster. Without Expect, a majority of Peers is enough. That is dangerous where
-	// disks can be lost: if a majority has lost its disks while the other nodes are down, it looks
-	// like a first start, and the majority bootstraps a new, empty cluster.
-	//
-	// With Peers, set Expect to len(Peers). The bootstrap then needs all of them and this node. If
-	// Peers omits this node, len(Peers)+1 means the same.
-	//
-	// Without Peers, the node bootstraps a cluster with the nodes that Discover finds, once there
-	// are Expect nodes without data and no node is in a cluster. All nodes must use the same value.
+	// Expect lets a node without Peers bootstrap a cluster with the nodes that Discover finds, once
+	// there are Expect nodes without data and no node is in a cluster. All nodes must use the same
+	// value. Peers needs no Expect; a value beside it must match its length.
 	Expect int
 
 	// AwaitJoin makes a node without data, or a node that was removed from its cluster, wait until

@@ -34,7 +34,7 @@ metadata:
   name: skiff
 spec:
   serviceName: skiff
-  # To scale, edit this number, --peer and --expect. The next apply would undo a "kubectl scale".
+  # To scale, edit this number and --peer. The next apply would undo a "kubectl scale".
   replicas: 3
   # Bootstrap needs Parallel: no pod is ready until all three run. With Parallel, a RollingUpdate
   # deletes a healthy pod while another is down (kubernetes/kubernetes#96218), which loses the
@@ -82,7 +82,6 @@ spec:
             - --listen=0.0.0.0:9490
             - --dir=/data/skiff
             - --peer=skiff-0.skiff:9490,skiff-1.skiff:9490,skiff-2.skiff:9490
-            - --expect=3
             - --join=dns:skiff:9490
             - --http=0.0.0.0:9491
             - --trailing-time=2h

@@ -104,9 +104,6 @@ func (m *member) startOnce(ctx context.Context, mode openMode) error {
 // startNode starts a new node and its watcher, and passes the node to [Config.OnNode].
 func (m *member) startNode(ctx context.Context, failover bool) (err error) {
 	options := groupopts.Group(m.replica.options, m.network, m.group)
-	if initial := m.initialMembers(); len(initial) > 1 {
-		options.Expect = len(initial) // bootstrap only when all machines have started
-	}
 	if m.replica.exclusive {
 		options.RetryCount = 0 // a limit would let reads fail during an election
 	}

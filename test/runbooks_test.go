@@ -141,14 +141,14 @@ func TestSystemdRunbooks(t *testing.T) {
 	wantCluster(t, "saved", a, b, added)
 }
 
-// SKIFF_FLAGS bootstraps five voters, and adds a read replica that can restart without SKIFF_JOIN.
+// Five voters bootstrap. SKIFF_FLAGS sets their zone, and adds a read replica that can restart without SKIFF_JOIN.
 func TestSystemdFlags(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	all := newServices(t, 6, 5)
 	voters, replica := all[:5], all[5]
 	for _, s := range voters {
-		s.setFlags("--expect 5 --zone east")
+		s.setFlags("--zone east")
 		s.start()
 	}
 	voters[0].skiff("put k saved", "")
@@ -168,7 +168,6 @@ func TestSystemdBackupAfterReplacement(t *testing.T) {
 	t.Parallel()
 	all := newServices(t, 2, 1)
 	initial, added := all[0], all[1]
-	initial.setFlags("--expect 1")
 	initial.startUntilReady()
 	added.follow("SKIFF_JOIN=", initial)
 	added.skiff("leave "+initial.address, "")

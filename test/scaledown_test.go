@@ -29,7 +29,7 @@ func (p *pods) mustRun(args ...string) string {
 	return out
 }
 
-// scaleDown lowers replicas, --peer and --expect in the template, which removes the last pod.
+// scaleDown lowers replicas and --peer in the template, which removes the last pod.
 func (p *pods) scaleDown() (address string) {
 	p.t.Helper()
 	last := len(p.running) - 1
@@ -41,7 +41,6 @@ func (p *pods) scaleDown() (address string) {
 		peers = append(peers, fmt.Sprintf("skiff-%d.skiff:9490", i))
 	}
 	p.setFlag("--peer=" + strings.Join(peers, ","))
-	p.setFlag(fmt.Sprint("--expect=", last))
 	p.name("skiff", p.ips...)
 	p.name(fmt.Sprintf("skiff-%d.skiff", last))
 	return address

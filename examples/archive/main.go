@@ -125,7 +125,6 @@ func newNodes(l layout, machine, dir string, network *skiff.Network) (nodes []*s
 			Region:  l.Machines[machine].Region,
 			Zone:    l.Machines[machine].Zone,
 			Peers:   initialMembers,
-			Expect:  len(initialMembers),
 			Join:    all,
 		})
 		if err != nil {

@@ -48,9 +48,6 @@ func parseFlags() (httpAddress, raftAddress string, o skiff.Options) {
 			o.Placement.Survive = skiff.SurviveZone
 		}
 	}
-	if len(o.Peers) > 0 {
-		o.Expect = len(o.Peers) // see "Bootstrap a cluster once" in docs/discovery.md
-	}
 	if tls != (skiff.TLS{}) {
 		o.TLS = &tls
 	} else {

@@ -158,7 +158,7 @@ func (b *boot) startNode(ctx context.Context, i int) *skiff.Node {
 	case b.Join && i > 0:
 		o.Join = b.Addresses[:1]
 	case !b.Join && len(b.Dirs) > 1:
-		o.Peers, o.Expect = b.Addresses, len(b.Addresses)
+		o.Peers = b.Addresses
 	}
 	n, err := skiff.New(b.Addresses[i], o)
 	must(err, "create a node")

@@ -66,7 +66,7 @@ func addMembershipFlags(flags *pflag.FlagSet, o *skiff.Options) {
 	cli.AddList(flags, &o.Join, "join", "",
 		"member `addresses` of the cluster to join, or a discovery source: dns:HOST:PORT, srv:NAME, file:PATH, mdns:NAME")
 	flags.IntVar(&o.Expect, "expect", 0,
-		"bootstrap a cluster only when this `number` of nodes has answered, this one included")
+		"with a discovery source: bootstrap a cluster of this `number` of empty nodes, this one included")
 	flags.BoolVar(&o.AwaitJoin, "await-join", false, "wait to be added by 'skiff join'")
 	flags.BoolVar(&o.Nonvoter, "nonvoter", false, "with --join: become a read replica, which does not vote")
 	flags.StringVar(&o.Region, "region", "", "`name` of the node's region, see 'skiff placement'")
