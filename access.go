@@ -1,8 +1,10 @@
 package skiff
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/sliceutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
@@ -51,6 +54,8 @@ type Role struct {
 // Permissions are part of the replicated state. A change applies to all writes after its log index,
 // and to all reads of the state from that index on. A revocation also applies to open snapshots and
 // transactions, once their node has applied it.
+//
+// A change is ordered like a write: after [ErrUnknownOutcome], it cannot undo your next change.
 func (c Cluster) Grant(ctx context.Context, role string, r Rights) error {
 	return c.changeRights(ctx, "grant", rightsChanges(access.Grant, role, r))
 }
@@ -138,12 +143,35 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 		}
 	}
 
-	_, err := requestChangeRights.send(ctx, c.db.backend, newRightsCall(changes))
-	return c.db.wrap(ctx, op, err)
+	return c.db.wrap(ctx, op, writeRights(ctx, c.db.backend, changes))
 }
 
-func newRightsCall(changes []access.Change) protocol.Call[access.Change] {
-	return protocol.Call[access.Change]{ID: dedup.NewID(access.EncodeChanges(changes)), Items: changes}
+// writeRights applies changes of permissions in a session, like a write of keys.
+//
+// There is no such session while a member runs 0.19.0, or while the session table or the disks are
+// full. An admin must still be able to revoke the permissions of whoever has filled them. The changes
+// then have only a call ID, see package dedup.
+func writeRights(ctx context.Context, b backend, changes []access.Change) error {
+	_, err := b.Write(ctx, session.NewAccessChange(changes))
+	switch {
+	case errors.Is(err, ErrNotApplied) && session.NoSession(err):
+		call := protocol.Call[access.Change]{ID: dedup.NewID(access.EncodeChanges(changes)), Items: changes}
+		_, err = requestChangeRights.send(ctx, b, call)
+	case errors.Is(err, access.ErrInvalid):
+		err = cmp.Or(whyInvalid(ctx, b, changes), err)
+	}
+	return err
+}
+
+// whyInvalid returns the detailed error of a dry run of changes, or nil. The state machine reports
+// only a status.
+func whyInvalid(ctx context.Context, b backend, changes []access.Change) error {
+	if table, err := requestRights.send(ctx, b, nil); err == nil {
+		if _, err := table.Apply(changes); err != nil {
+			return withCause(ErrRejected, err)
+		}
+	}
+	return nil
 }
 
 // As returns a handle that acts as the given role, for code that serves requests on behalf of
@@ -227,7 +255,7 @@ func (n *Node) grantInitialAdmin() {
 	for !n.fsm.Rights().On() { // until access control is on
 		if _, err := n.raft.Term(); err == nil { // this node leads, and is ready to serve
 			// The empty caller is the node's own process, which has full access.
-			err := n.database.As("", nil).ChangeRights(n.life.Context, newRightsCall(grant))
+			err := writeRights(n.life.Context, &local{Handle: n.database.As("", nil), n: n}, grant)
 			if err != nil && !warned && n.life.Context.Err() == nil {
 				warned = true
 				n.warn(err, "cannot grant the admin permission yet; retrying")

@@ -292,6 +292,8 @@ type Token string
 // has already had a write applied or rejected under the token, the retry returns that result. The
 // retry then has no effect, even if its content differs.
 //
+// A retry is a new write, so it can overwrite the writes made since the original one.
+//
 // If the outcome is unknown again, the error carries the same token. With [ErrSessionExpired], the
 // retry is not applied, and the outcome of the original write stays unknown. If [DB.Resolve] has
 // returned [ErrNotApplied] for the token, the token is spent, and the error is [ErrRejected]. Other

@@ -58,6 +58,9 @@ var (
 	// ErrUnknownOutcome means that the context was done, or the node stopped, before the write's
 	// result arrived. The write may have been applied, or may be applied later, but never twice.
 	// Pass [Error.Token] to [DB.Resolve] to learn the outcome.
+	//
+	// If a write that you then begin on the same node or client is applied, the first takes effect
+	// before it or never. Only [WithToken] can apply it later. This requires feature level 7.
 	ErrUnknownOutcome = errs.ErrUnknownOutcome
 
 	// ErrNotEverywhere means that a write was applied, but did not reach the commit level set by

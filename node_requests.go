@@ -133,6 +133,7 @@ func (n *Node) serveCompare(_ context.Context, e membership.Entry) (membership.C
 // members. A node that is waiting to join also says why.
 func (n *Node) clusterView() protocol.ClusterView {
 	v := protocol.ClusterView{ClusterID: n.knownClusterID(), Leader: n.leader(), Members: n.members(), Node: n.address}
+	v.Level = n.fsm.Level()
 	if n.State() == StateWaiting {
 		v.Waiting = n.waitingFor().Error()
 	}

@@ -65,6 +65,7 @@ type Client struct {
 	cancel           context.CancelCauseFunc
 	peers            *rpc.Pool
 	retry            session.RetryPolicy
+	abandoned        *session.Abandoned       // of all writers; shared with the clients that As returns
 	writer           *session.Writer          // for writes that are neither large nor background
 	largeWriter      *session.Writer          // for large writes, which the leader queues
 	backgroundWriter *session.Writer          // for background (low-priority) writes
@@ -91,12 +92,16 @@ type Client struct {
 	dials          map[string]*dialAttempt // latest dial, by node
 	children       map[string]*Client      // created by As, by role
 
-	lastID    atomic.Uint64 // last ID that the client assigned to a view or watch
-	roundTrip atomic.Int64  // latest round-trip time, as a time.Duration
+	lastID     atomic.Uint64 // last ID that the client assigned to a view or watch
+	roundTrip  atomic.Int64  // latest round-trip time, as a time.Duration
+	knownLevel atomic.Uint64 // the cluster's feature level, once it has reached command.LevelOrder
 }
 
 // New returns a client that is not connected yet, see [Client.Connect].
-func New(config Config) *Client {
+func New(config Config) *Client { return newClient(config, &clusterIdentity{}, &session.Abandoned{}) }
+
+// newClient is New with the parts that a client shares with those that [Client.As] returns.
+func newClient(config Config, cluster *clusterIdentity, abandoned *session.Abandoned) *Client {
 	c := &Client{
 		config: config,
 		retry: session.RetryPolicy{
@@ -109,8 +114,9 @@ func New(config Config) *Client {
 		pinned:  config.Pinned,
 		seeds:   config.Nodes,
 
-		refresh: make(chan struct{}, 1),
-		cluster: &clusterIdentity{},
+		refresh:   make(chan struct{}, 1),
+		cluster:   cluster,
+		abandoned: abandoned,
 
 		nodes:          config.Nodes,
 		inOtherCluster: map[string]bool{},
@@ -153,6 +159,8 @@ func (c *Client) newWriter(send func(context.Context, []byte) (command.Result, e
 		LeaderChanged: func() <-chan struct{} { return nil },
 		ClusterID:     c.tokenClusterID,
 		Retry:         c.retry,
+		Abandoned:     c.abandoned,
+		Level:         c.level,
 	})
 }
 
@@ -202,8 +210,8 @@ func (c *Client) As(role string) *Client {
 		config.As = role
 	}
 
-	child := New(config)
-	child.cluster = c.cluster
+	child := newClient(config, c.cluster, c.abandoned)
+	child.knownLevel.Store(c.knownLevel.Load())
 	if c.ctx.Err() != nil {
 		child.cancel(leveldb.ErrClosed)
 		child.stopSampling()

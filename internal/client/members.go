@@ -82,6 +82,8 @@ func (c *Client) updateMembers(v protocol.ClusterView) bool {
 	if !c.cluster.accepts(v.ClusterID) {
 		return false
 	}
+	c.noteLevel(v.Level)
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.pinned && len(v.Members) > 0 { // a pinned client uses only its configured nodes

@@ -33,10 +33,33 @@ func (c *Client) Resolve(ctx context.Context, token session.Token) (session.Rece
 	return c.writer.Resolve(ctx, token)
 }
 
-// send makes one attempt to apply a command. It sends the command to the leader if a connection is
-// open, and otherwise to the current node, which forwards it. It never waits for a dial to the
-// leader, whose address may be unreachable from the client.
-func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
+// level implements [session.Config.Level]. It asks the node that would get the write.
+func (c *Client) level(ctx context.Context) (uint64, error) {
+	if level := c.knownLevel.Load(); level != 0 {
+		return level, nil
+	}
+
+	target := c.writeTarget(ctx)
+	sentAt := time.Now()
+	level, err := protocol.DecodeLevel(c.callNode(ctx, target, protocol.MethodLevel, nil))
+	if err != nil {
+		return 0, c.handleWriteFailure(ctx, target, sentAt, err)
+	}
+	c.noteLevel(level)
+	return level, nil
+}
+
+// noteLevel records the feature level that a node has reported.
+func (c *Client) noteLevel(level uint64) {
+	if level >= command.LevelOrder {
+		c.knownLevel.Store(level)
+	}
+}
+
+// writeTarget returns the leader if a connection to it is open, and otherwise the current node,
+// which forwards writes. It never waits for a dial to the leader, whose address may be unreachable
+// from the client.
+func (c *Client) writeTarget(ctx context.Context) string {
 	c.mu.Lock()
 	target := c.nodes[0] // the current node
 	leader := c.leader
@@ -47,14 +70,16 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 			target = leader
 		}
 	}
+	return target
+}
 
+// send makes one attempt to apply a command.
+func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
+	target := c.writeTarget(ctx)
 	sentAt := time.Now()
 	reply, err := c.callNode(ctx, target, protocol.MethodSubmit, cmd)
-	if err != nil && ctx.Err() != nil && !rpc.Answered(err) && c.staysWithLeader(target, sentAt) {
-		return command.Result{}, &session.NodeError{Node: target, Err: protocol.SendError(err)}
-	}
 	if err != nil {
-		return command.Result{}, c.handleWriteFailure(target, err)
+		return command.Result{}, c.handleWriteFailure(ctx, target, sentAt, err)
 	}
 
 	leader, result, err := protocol.CutLeader(reply) // the reply starts with the leader's address
@@ -109,7 +134,11 @@ func (c *Client) staysWithLeader(target string, sentAt time.Time) bool {
 
 // handleWriteFailure handles a failed write attempt. It fails over if another node may succeed, and
 // returns the attempt's error.
-func (c *Client) handleWriteFailure(target string, err error) error {
+func (c *Client) handleWriteFailure(ctx context.Context, target string, sentAt time.Time, err error) error {
+	if ctx.Err() != nil && !rpc.Answered(err) && c.staysWithLeader(target, sentAt) {
+		return &session.NodeError{Node: target, Err: protocol.SendError(err)}
+	}
+
 	c.mu.Lock()
 	if c.leader == target {
 		c.leader = "" // until a node reports it again

@@ -107,6 +107,10 @@ func (b *batch) applyEntry(e Entry) (command.Result, error) {
 		return command.Result{}, err
 	}
 
+	if c.Order != nil {
+		b.fence(c.Order.Abandoned)
+	}
+
 	switch c.Kind {
 	case command.KindInit:
 		return command.Result{Index: e.Index}, b.initClusterID(c.ClusterID)
@@ -116,6 +120,8 @@ func (b *batch) applyEntry(e Entry) (command.Result, error) {
 		return command.Result{Index: e.Index}, b.raiseLevel(storage.Level{Number: c.Level, Since: c.Since})
 	case command.KindAccess:
 		return b.changePermissions(c.Access, e.Index), nil
+	case command.KindSessionAccess:
+		return b.changePermissionsOnce(c, e.Index), nil
 	case command.KindPrevious:
 		return b.setPrevious(c, e.Index), nil
 	case command.KindResolve:

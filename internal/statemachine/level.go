@@ -63,7 +63,7 @@ func (b *batch) raiseLevel(to storage.Level) error {
 // checkLevel returns an error if a command needs a higher feature level than the cluster's. That
 // indicates a bug: the command was proposed without checking that all members support it.
 func (b *batch) checkLevel(c *command.Command) error {
-	if needed := b.m.config.Levels.LowestFor(c.Kind, c.Writes...); needed > b.level {
+	if needed := b.m.config.Levels.LowestFor(c.NewestKind(), c.Writes...); needed > b.level {
 		return fmt.Errorf("the entry needs feature level %d, and the cluster is at level %d", needed, b.level)
 	}
 	return nil

@@ -139,6 +139,8 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 	// not the holder of a retry token for a single write.
 	if owner {
 		s.Advance(c.Low, c.Kept)
+	} else {
+		s.Unfence(c.Seq, passableFence(c))
 	}
 
 	for i := 0; i < len(c.Writes); {
@@ -157,7 +159,7 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 			for _, rejected := range o.Rejected {
 				skipped = append(skipped, int(rejected.Write-c.Seq))
 			}
-		} else { // duplicates, or writes that were canceled or whose outcome was dropped
+		} else { // duplicates, or writes that were canceled or fenced, or whose outcome was dropped
 			for k := range o.Count {
 				skipped = append(skipped, i+int(k))
 			}
@@ -190,6 +192,25 @@ func (b *batch) applyWrites(writes []command.Write, seq, index uint64) (rejected
 	return rejected, nil
 }
 
+// changePermissionsOnce is changePermissions with deduplication. The outcome has the status of the
+// change.
+func (b *batch) changePermissionsOnce(c *command.Command, index uint64) command.Result {
+	s, _ := b.session(c, index) // no token is valid for this kind
+	if s == nil {
+		return command.Result{Index: index, Status: command.StatusNoSession}
+	}
+	defer b.m.sessions.Account(s)
+	s.Advance(c.Low, c.Kept)
+
+	change, seen := s.Lookup(command.Span{First: c.Seq, Count: 1})
+	if !seen {
+		change.Index = index
+		change.Status = b.changePermissions(c.Access, index).Status
+		s.Record(change)
+	}
+	return command.Result{Index: index, Outcomes: []command.Outcome{change}}
+}
+
 // resolve returns the outcome of a write. If the write has not arrived yet, resolve cancels it, so
 // that it will never be applied.
 func (b *batch) resolve(c *command.Command, index uint64) command.Result {
@@ -200,6 +221,7 @@ func (b *batch) resolve(c *command.Command, index uint64) command.Result {
 		return r
 	}
 
+	s.Unfence(c.Seq, anyFence)
 	o, seen := s.Lookup(command.Span{First: c.Seq, Count: 1})
 	if !seen {
 		o.Status = command.StatusCancelled

@@ -1,8 +1,8 @@
 // Package dedup deduplicates the calls that change state without a writer's session.
 //
 // Idempotence is not enough for them. A caller that gets no reply sends its call again, and the
-// first copy can still arrive, even after the caller's next call: Grant, Revoke, and then the late
-// copy of Grant. So all copies of a call carry one ID, and the node that executes the call remembers
+// first copy can still arrive, even after the caller's next call: Leave, Join, and then the late
+// copy of Leave. So all copies of a call carry one ID, and the node that executes the call remembers
 // that ID in memory.
 package dedup
 

@@ -41,6 +41,7 @@ const (
 	MethodPace        byte = 67 // admin.PaceRequest → admin.Pace
 	MethodProposeOnce byte = 69 // Proposal → command.Status; leader
 	MethodWeakenOnce  byte = 70 // membership.Change that weakens the receiver
+	MethodLevel       byte = 71 // → feature level; leader; also from clients, at any node
 
 	// From clients. Each request starts with its timeout, see WithDeadline.
 	MethodSubmit    byte = 20 // command → leader and result

@@ -129,10 +129,10 @@ func TestAtMostOnce(t *testing.T) {
 
 	kinds := map[string]int{}
 	for seed := range uint64(60) {
-		m := freshMachine(t) // outside the synctest bubble, since goleveldb has goroutines
+		m := orderedMachine(t) // outside the synctest bubble, since goleveldb has goroutines
 		bubble(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
-			c := &chaos{t: t, r: rand.New(rand.NewPCG(seed, 1)), m: m, applied: map[string]int{}, version: map[string]uint64{}}
+			c := &chaos{t: t, r: rand.New(rand.NewPCG(seed, 1)), m: m, index: 1, applied: map[string]int{}, version: map[string]uint64{}}
 			ctx, end := context.WithCancelCause(context.Background())
 			p := newWriter(ctx, c, RetryPolicy{Wait: 50 * time.Millisecond})
 

@@ -14,6 +14,8 @@
 //     applied, and can be retried. [errs.ErrRejected]: the write was not applied, and a retry would
 //     fail in the same way. [errs.ErrUnknownOutcome]: the write may have been applied, and the
 //     error carries a [Token] to look up the result later.
+//   - A write with an unknown outcome takes effect before every write that begins later on the same
+//     node or client, or never. Only a retry with its token can apply it later. See [Abandoned].
 //   - The error of an earlier attempt and a context's cancellation cause appear only as causes. If
 //     such a cause has a kind, that kind describes one attempt or another write, and is hidden.
 //   - The state machine drops a result only when no caller can ask for it. A writer therefore has

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,8 +19,9 @@ type group struct {
 	ticket limiter.Ticket // from Writer.waiting
 
 	writes          []*pendingWrite
-	size            int // number of writes when the group was formed
-	abandonedWrites int // writes whose callers stopped waiting after the command was sent
+	size            int  // number of writes when the group was formed
+	access          bool // the only write changes permissions
+	abandonedWrites int  // writes whose callers stopped waiting after the command was sent
 	// mayBeInLog is true during an attempt, and after an attempt that may have reached the Raft
 	// log. While it is true, the command and its sequence numbers must not change.
 	mayBeInLog  bool
@@ -31,6 +33,7 @@ type group struct {
 	keptResults int           // results retained for Write.Keep and not yet released by Kept.Forget
 	answered    bool          // the state machine has returned the results
 	released    bool          // Writer.releaseGroup has retired the sequence numbers
+	fences      fences        // the abandoned writes that cmd lists
 	lastErr     error         // most informative error of the attempts so far
 
 	leaderChanged <-chan struct{} // as of the latest attempt; only the group's goroutine uses it
@@ -51,7 +54,7 @@ func (w *Writer) send(g *group) {
 		lastErr := g.lastErr
 		w.mu.Unlock()
 
-		if errors.Is(err, errs.ErrTooManyWriters) || errors.Is(err, errs.ErrNoSpace) || IsPermanent(err) {
+		if NoSession(err) || IsPermanent(err) {
 			w.failGroup(g, err)
 			return
 		}
@@ -60,6 +63,17 @@ func (w *Writer) send(g *group) {
 			return
 		}
 	}
+}
+
+// ErrAccessWithoutSession means that permissions cannot change under a session, because the cluster
+// is below [command.LevelOrder].
+var ErrAccessWithoutSession = errors.New("the cluster's feature level has no sessions for permissions")
+
+// NoSession reports whether the cluster has refused a session, or a command in it, for a reason that
+// outlasts a few retries.
+func NoSession(err error) bool {
+	return errors.Is(err, errs.ErrTooManyWriters) || errors.Is(err, errs.ErrNoSpace) ||
+		errors.Is(err, ErrAccessWithoutSession)
 }
 
 // attempt sends a group once. If it returns nil, the group is finished: each write has its result,
@@ -75,7 +89,8 @@ func (w *Writer) attempt(g *group) error {
 	// still be in the Raft log, so the group must keep its sequence numbers.
 	switch {
 	case err == nil:
-	case (errors.Is(err, errs.ErrTooLarge) || errors.Is(err, errs.ErrNoSpace)) && !isResend:
+		w.config.Abandoned.remove(g.fences.end)
+	case (isRejection(err) || errors.Is(err, errs.ErrNoSpace)) && !isResend:
 		w.withdrawNumbers(g)
 		w.splitGroup(g, err)
 		return nil
@@ -100,10 +115,19 @@ func (w *Writer) attempt(g *group) error {
 	return nil
 }
 
+// isRejection reports whether a node has refused a command for its content, such as its size.
+func isRejection(err error) bool { return errors.Is(err, errs.ErrRejected) && !IsPermanent(err) }
+
 // prepareCommand returns the encoded command of a group, or nil if no writes are left. isResend
 // reports whether an earlier attempt may have reached the Raft log. prepareCommand blocks while the
 // window of sequence numbers is full, because an older group has no result yet.
 func (w *Writer) prepareCommand(g *group) (cmd []byte, isResend bool, err error) {
+	if !g.mayBeInLog { // only this goroutine changes the field
+		if err := w.prepareOrder(g); err != nil {
+			return nil, false, err
+		}
+	}
+
 	for {
 		session, err := w.openSession(g.ctx)
 		if err != nil {
@@ -119,6 +143,19 @@ func (w *Writer) prepareCommand(g *group) (cmd []byte, isResend bool, err error)
 			return nil, false, errs.ContextError(g.ctx)
 		}
 	}
+}
+
+// prepareOrder finds the abandoned writes that a new command must fence. The group's writes have all
+// begun, so they need not follow any write that is abandoned later.
+func (w *Writer) prepareOrder(g *group) (err error) {
+	if g.access {
+		if ordered, err := w.hasOrder(g.ctx); !ordered {
+			return cmp.Or(err, ErrAccessWithoutSession)
+		}
+	}
+
+	g.fences, err = w.pendingFences(g.ctx)
+	return err
 }
 
 // assignNumbers assigns sequence numbers to a group and encodes its command. If the command may
@@ -152,7 +189,12 @@ func (w *Writer) assignNumbers(
 	g.span = span
 	// The command also tells the state machine which earlier results it must retain.
 	lowWaterMark, keptSpans := w.sequencer.retention()
-	g.cmd = command.EncodeWrites(session, g.secret, g.span.First, lowWaterMark, keptSpans, encoded)
+	if g.access {
+		cmd = command.EncodeSessionAccess(session, g.secret, g.span.First, lowWaterMark, keptSpans, encoded[0])
+	} else {
+		cmd = command.EncodeWrites(session, g.secret, g.span.First, lowWaterMark, keptSpans, encoded)
+	}
+	g.cmd = g.fences.addTo(cmd)
 	g.mayBeInLog = true
 	return g.cmd, false, nil, nil
 }
@@ -200,6 +242,10 @@ func (w *Writer) deliverResults(g *group, res command.Result) error {
 		if outcomes[0].End() <= seq {
 			outcomes = outcomes[1:]
 		}
+		if p.abandoned { // nobody waits for it, and it may be fenced
+			continue
+		}
+
 		r, err := resultOf(outcomes[0], seq, p.encoded)
 		if err == errs.ErrSessionExpired { // the state machine has dropped this result
 			err = w.unknownOutcome(g, i, err)
@@ -235,6 +281,8 @@ func (w *Writer) failGroup(g *group, cause error) {
 	for i, p := range g.writes {
 		err := errs.WithCause(errs.ErrNotApplied, cause)
 		switch {
+		case p.abandoned:
+			continue
 		case g.mayBeInLog:
 			err = w.unknownOutcome(g, i, cause)
 		case errors.Is(cause, errs.ErrDenied):
@@ -245,10 +293,12 @@ func (w *Writer) failGroup(g *group, cause error) {
 }
 
 // unknownOutcome returns an ErrUnknownOutcome with the retry token for g.writes[index], and marks
-// the group so that the cluster retains its results. The caller holds mu.
+// the group so that the cluster retains its results. Later commands fence the write. The caller holds
+// mu.
 func (w *Writer) unknownOutcome(g *group, index int, cause error) error {
 	g.tokenIssued = true
 	seq := g.span.First + uint64(index)
+	w.config.Abandoned.add(abandonedWrite{session: g.session, seq: seq, proof: g.secret})
 	return UnknownOutcome(w.retryToken(g, seq), cause)
 }
 

@@ -3,6 +3,7 @@ package session
 import (
 	"slices"
 
+	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
@@ -25,6 +26,7 @@ const (
 type Write struct {
 	command.Write
 	encoded []byte // nil until encode is called, so that a refused write costs little
+	access  bool   // encoded is a change of permissions, see NewAccessChange
 
 	// Versioned is set if the caller uses the returned version. All writes in one log entry get the
 	// same version, so a later write of the same keys must go into another entry.
@@ -42,6 +44,15 @@ type Write struct {
 
 // NewWrite returns w without options. The caller must not modify w while it uses the result.
 func NewWrite(w command.Write) *Write { return &Write{Write: w} }
+
+// NewAccessChange returns a write that changes permissions instead of keys. Below
+// [command.LevelOrder], it fails with [ErrAccessWithoutSession].
+func NewAccessChange(changes []access.Change) *Write {
+	return &Write{encoded: access.EncodeChanges(changes), access: true}
+}
+
+// ChangesAccess reports whether w comes from [NewAccessChange].
+func (w *Write) ChangesAccess() bool { return w.access }
 
 // encode sets and returns w.encoded.
 func (w *Write) encode() []byte {

@@ -43,6 +43,8 @@ func resultOf(outcome command.Outcome, seq uint64, encoded []byte) (Receipt, err
 	case command.StatusOK:
 	case command.StatusCancelled:
 		return Receipt{}, errs.WithCause(errs.ErrNotApplied, errCancelled)
+	case command.StatusDenied, command.StatusNoAdministrator, command.StatusInvalid:
+		return Receipt{}, AccessError(outcome.Status)
 	default:
 		return Receipt{}, errs.ErrSessionExpired
 	}
@@ -59,6 +61,20 @@ func resultOf(outcome command.Outcome, seq uint64, encoded []byte) (Receipt, err
 		return Receipt{}, errs.WithCause(errs.ErrConflict, conflictCause(encoded, rejection))
 	}
 	return Receipt{Version: outcome.Index, Seq: seq}, nil
+}
+
+// AccessError converts the state machine's status for a change of permissions into an error, or nil.
+func AccessError(s command.Status) error {
+	switch s {
+	case command.StatusOK:
+		return nil
+	case command.StatusDenied:
+		return errs.WithCause(errs.ErrDenied, errors.New(
+			"changing permissions requires the admin permission; until a role has it, only a member may change them"))
+	case command.StatusNoAdministrator:
+		return errs.WithCause(errs.ErrRejected, access.ErrNoAdministrator)
+	}
+	return errs.WithCause(errs.ErrRejected, access.ErrInvalid)
 }
 
 // Conflict is the cause of an ErrConflict.

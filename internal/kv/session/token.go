@@ -67,20 +67,21 @@ var (
 // Resolve returns the result of the write that token identifies. If the write has not reached the
 // Raft log yet, Resolve cancels it, so that it is never applied.
 func (w *Writer) Resolve(ctx context.Context, token Token) (Receipt, error) {
-	return w.sendWithToken(ctx, token, func(id writeID) []byte {
-		return command.EncodeResolve(id.session, id.proof, id.seq)
+	return w.sendWithToken(ctx, token, func(ctx context.Context, id writeID) (command.Result, error) {
+		return w.config.Send(ctx, command.EncodeResolve(id.session, id.proof, id.seq))
 	})
 }
 
 // retryWithToken sends a write with the session and sequence number in token. If the original write
 // was applied, the state machine deduplicates the retry and returns the original result.
 func (w *Writer) retryWithToken(ctx context.Context, token Token, encoded []byte) (Receipt, error) {
-	r, err := w.sendWithToken(ctx, token, func(id writeID) []byte {
-		const lowWaterMark = 0 // lets the state machine drop no results
-		return command.EncodeWrites(id.session, id.proof, id.seq, lowWaterMark, nil, [][]byte{encoded})
-	})
+	retry := tokenRetry{writer: w, encoded: encoded}
+	r, err := w.sendWithToken(ctx, token, retry.send)
 	switch {
 	case errors.Is(err, errs.ErrUnknownOutcome): // keep this kind, whatever the cause
+		if retry.unanswered != nil {
+			w.config.Abandoned.add(*retry.unanswered)
+		}
 	case errors.Is(err, ErrMalformedToken), errors.Is(err, ErrForeignToken):
 		err = errs.WithCause(errs.ErrRejected, err)
 	case errors.Is(err, errCancelled): // every further retry would be canceled too
@@ -89,10 +90,58 @@ func (w *Writer) retryWithToken(ctx context.Context, token Token, encoded []byte
 	return r, err
 }
 
-// sendWithToken sends the command from buildCommand for the token's write, and retries until it has
-// that write's result. It sends nothing for a token that is malformed or from another cluster, and
-// returns that error. If it gives up otherwise, the error is ErrUnknownOutcome with the same token.
-func (w *Writer) sendWithToken(ctx context.Context, token Token, buildCommand func(writeID) []byte) (Receipt, error) {
+// tokenRetry is the state of one call of retryWithToken.
+type tokenRetry struct {
+	writer     *Writer
+	encoded    []byte
+	passes     uint64          // see [command.Order]
+	unanswered *abandonedWrite // set if an attempt may still be under way
+}
+
+// send makes one attempt at the retry. If the write is fenced, it sends the retry again, now naming
+// that fence. A late copy cannot do that, so a newer fence stops it, and the token stays valid.
+func (t *tokenRetry) send(ctx context.Context, id writeID) (command.Result, error) {
+	w := t.writer
+	ordered, err := w.hasOrder(ctx)
+	if err != nil {
+		return command.Result{}, err
+	}
+
+	for {
+		f, err := w.pendingFences(ctx)
+		if err != nil {
+			return command.Result{}, err
+		}
+
+		const lowWaterMark = 0 // lets the state machine drop no results
+		cmd := command.EncodeWrites(id.session, id.proof, id.seq, lowWaterMark, nil, [][]byte{t.encoded})
+		if ordered || len(f.list) > 0 { // the level may just have been raised
+			cmd = command.WithOrder(cmd, command.Order{Abandoned: f.list, Passes: t.passes})
+		}
+
+		res, err := w.config.Send(ctx, cmd)
+		if err != nil {
+			if !errors.Is(err, errs.ErrNotApplied) {
+				t.unanswered = &abandonedWrite{session: id.session, seq: id.seq, proof: id.proof}
+			}
+			return res, err
+		}
+
+		w.config.Abandoned.remove(f.end)
+		if len(res.Outcomes) != 1 || res.Outcomes[0].Status != command.StatusFenced {
+			return res, nil
+		}
+		t.passes = res.Outcomes[0].Index
+	}
+}
+
+// tokenAttempt makes one attempt to send a command about the write id.
+type tokenAttempt func(ctx context.Context, id writeID) (command.Result, error)
+
+// sendWithToken calls attempt for the token's write, and retries until it has that write's result.
+// It sends nothing for a token that is malformed or from another cluster, and returns that error.
+// If it gives up otherwise, the error is ErrUnknownOutcome with the same token.
+func (w *Writer) sendWithToken(ctx context.Context, token Token, attempt tokenAttempt) (Receipt, error) {
 	id, err := token.parse()
 	if err != nil {
 		return Receipt{}, err
@@ -104,7 +153,7 @@ func (w *Writer) sendWithToken(ctx context.Context, token Token, buildCommand fu
 	var lastErr error
 	for retries := 0; ; retries++ {
 		leaderChanged := w.config.LeaderChanged()
-		outcome, err := w.sendWithTokenOnce(ctx, id, buildCommand(id))
+		outcome, err := w.sendWithTokenOnce(ctx, id, attempt)
 		switch {
 		case errors.Is(err, ErrForeignToken):
 			return Receipt{}, err
@@ -125,10 +174,10 @@ func (w *Writer) sendWithToken(ctx context.Context, token Token, buildCommand fu
 	}
 }
 
-// sendWithTokenOnce makes one attempt to send cmd, and returns the outcome of the write id. It
+// sendWithTokenOnce calls attempt once, and returns the outcome of the write id. It
 // sends nothing if the token is from another cluster. If the session no longer exists, the outcome
 // has StatusForgotten.
-func (w *Writer) sendWithTokenOnce(ctx context.Context, id writeID, cmd []byte) (command.Outcome, error) {
+func (w *Writer) sendWithTokenOnce(ctx context.Context, id writeID, attempt tokenAttempt) (command.Outcome, error) {
 	switch ownCluster := w.config.ClusterID(); {
 	case id.cluster == ownCluster, id.cluster.IsZero(): // zero: the ID was unknown when the token was made
 	case ownCluster.IsZero():
@@ -137,7 +186,7 @@ func (w *Writer) sendWithTokenOnce(ctx context.Context, id writeID, cmd []byte) 
 		return command.Outcome{}, fmt.Errorf("%w: %s, this is %s", ErrForeignToken, id.cluster, ownCluster)
 	}
 	span := command.Span{First: id.seq, Count: 1}
-	res, err := w.config.Send(ctx, cmd)
+	res, err := attempt(ctx, id)
 	switch {
 	case err != nil:
 		return command.Outcome{}, err

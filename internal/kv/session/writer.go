@@ -57,6 +57,11 @@ type Config struct {
 	// GaveUp, if not nil, is called for each write whose caller stops waiting or is refused. sent is
 	// false if the write was withdrawn. It must not block, and must be safe for concurrent use.
 	GaveUp func(sent bool)
+	// Abandoned is shared by all writers of the node or client.
+	Abandoned *Abandoned
+	// Level returns the cluster's feature level. It makes at most one request, and none once it knows
+	// that the cluster has reached [command.LevelOrder]. Ordinary writes do not call it.
+	Level func(ctx context.Context) (uint64, error)
 }
 
 // Writer sends the writes of a node or client in one session, with group commit and retries. It is
@@ -162,7 +167,7 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	defer w.admission.exit()
 
 	write.encode()
-	p := &pendingWrite{Write: write, deadline: deadline, done: make(chan result, 1)}
+	p := &pendingWrite{Write: write, deadline: deadline, done: make(chan result, 1), alone: write.access}
 	p.request.Value, p.request.QueuedAt = p, now
 	if err := w.enqueue(p); err != nil {
 		return Receipt{}, err
@@ -345,6 +350,7 @@ func (w *Writer) nextGroup() *group {
 	}
 
 	g.size = len(g.writes)
+	g.access = g.size > 0 && g.writes[0].access
 	g.ticket = w.waiting.Send(g.size, builder.bytes)
 	g.ctx, g.cancel = context.WithCancelCause(w.ctx)
 

@@ -18,7 +18,7 @@ func TestWriters(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var ended atomic.Int64
 	w := NewWriters(func(access.Caller) *Writer {
-		return New(ctx, Config{Send: func(_ context.Context, cmd []byte) (command.Result, error) {
+		return New(ctx, Config{Abandoned: &Abandoned{}, Send: func(_ context.Context, cmd []byte) (command.Result, error) {
 			if c, err := command.Decode(cmd); err != nil || c.Kind != command.KindEnd {
 				t.Errorf("it sends %+v, %v, want a command of KindEnd", c, err)
 			}

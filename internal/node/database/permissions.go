@@ -24,23 +24,36 @@ func (h *Handle) Rights(ctx context.Context) (*access.Table, error) {
 	return table, h.translateError(table.Check(h.caller, access.Administration))
 }
 
-// ChangeRights changes the permissions of roles.
+// ChangeRights changes the permissions of roles without a session. Clients of 0.19.0 call it, and so
+// does a caller that cannot get a session.
 func (h *Handle) ChangeRights(ctx context.Context, call protocol.Call[access.Change]) error {
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if !h.State.Rights().On() { // access control is off, and the changes may turn it on
-		if err := h.config.CheckAccessControl(ctx); err != nil {
-			return err
-		}
+	if err := h.CheckAccessChange(ctx); err != nil {
+		return err
 	}
 	status, err := h.sendOnce(ctx, call.ID, command.EncodeAccess(access.EncodeChanges(call.Items)))
 	if err != nil {
 		return err
 	}
 	return h.rightsError(status, call.Items)
+}
+
+// CheckAccessChange returns an error if a change of permissions could turn access control on, and the
+// cluster is not ready for that. The error is errs.ErrRejected or errs.ErrNotApplied.
+func (h *Handle) CheckAccessChange(ctx context.Context) error {
+	if h.State.Rights().On() {
+		return nil
+	}
+
+	err := h.config.CheckAccessControl(ctx)
+	if err != nil && !errors.Is(err, errs.ErrRejected) {
+		return errs.WithCause(errs.ErrNotApplied, err)
+	}
+	return err
 }
 
 // sendOnce applies a command that has no session, and retries until a leader has replied. The
@@ -61,14 +74,8 @@ func (h *Handle) sendOnce(ctx context.Context, call dedup.ID, cmd []byte) (comma
 // rightsError converts the state machine's status for a change of permissions into an error, or
 // nil.
 func (h *Handle) rightsError(s command.Status, changes []access.Change) error {
-	switch s {
-	case command.StatusOK:
-		return nil
-	case command.StatusDenied:
-		return errs.WithCause(errs.ErrDenied,
-			errors.New("changing permissions requires the admin permission; until a role has it, only a member may change them"))
-	case command.StatusNoAdministrator:
-		return errs.WithCause(errs.ErrRejected, access.ErrNoAdministrator)
+	if s != command.StatusInvalid {
+		return session.AccessError(s)
 	}
 	_, err := h.State.Rights().Apply(changes) // a local dry run yields the detailed error
 	return errs.WithCause(errs.ErrRejected, cmp.Or(err, access.ErrInvalid))

@@ -41,6 +41,9 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 		if err != nil && !errors.Is(err, errs.ErrDenied) {
 			err = errs.WithCause(errs.ErrNotApplied, err)
 		}
+		if err == nil && w.ChangesAccess() {
+			err = h.CheckAccessChange(ctx)
+		}
 		if err != nil {
 			return r, err
 		}
@@ -67,6 +70,10 @@ func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Re
 	h.Counters.reportIfSlowWrite(ctx, begun, exemptFromSlowLog, res.Index, err)
 	return res, err
 }
+
+// level returns the cluster's feature level to a client's writer. It needs no permission, like the
+// retry with a token that may follow.
+func (h *Handle) level(ctx context.Context) (uint64, error) { return h.Replica.Level(ctx) }
 
 // Resolve returns the result of an earlier write. Knowing the write's retry token is sufficient
 // authorization.

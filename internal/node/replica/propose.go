@@ -201,7 +201,7 @@ func withOutcome(err error) error {
 // itself creates the others.
 var writerCommands = []command.Kind{
 	command.KindWrite, command.KindRegister, command.KindResolve, command.KindEnd,
-	command.KindAccess, command.KindPrevious,
+	command.KindAccess, command.KindSessionAccess, command.KindPrevious,
 }
 
 // Decode decodes and validates a command from another node or a client, before it is appended to
@@ -218,7 +218,7 @@ func (r *Replica) Decode(cmd []byte) (*command.Command, error) {
 		return nil, errs.WithCause(errs.ErrNotApplied, err)
 	}
 
-	if level, needed := r.state.Level(), r.config.Levels.LowestFor(c.Kind, c.Writes...); needed > level {
+	if level, needed := r.knownLevel(), r.config.Levels.LowestFor(c.NewestKind(), c.Writes...); needed > level {
 		return nil, errs.WithCause(errs.ErrNotApplied,
 			fmt.Errorf("the command needs feature level %d, and this node is at level %d", needed, level))
 	}

@@ -20,6 +20,7 @@ var Requests = protocol.Table[*Replica]{
 	protocol.MethodLockKey:     (*Replica).serveLockKey,
 	protocol.MethodUnlockKey:   (*Replica).serveUnlockKey,
 	protocol.MethodLease:       protocol.Typed((*Replica).serveLease),
+	protocol.MethodLevel:       protocol.Typed(protocol.NoRequest((*Replica).serveLevel)),
 	protocol.MethodSpace:       protocol.Typed(protocol.NoRequest((*Replica).serveSpace)),
 }
 

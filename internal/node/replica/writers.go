@@ -50,6 +50,8 @@ func (r *Replica) newWriterTo(send func(context.Context, []byte) (command.Result
 		Retry:         r.config.Retry,
 		SyncTime:      r.raft.SyncTime,
 		GaveUp:        r.countGaveUp,
+		Abandoned:     &r.abandoned,
+		Level:         r.Level,
 	})
 }
 

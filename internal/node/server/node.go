@@ -49,6 +49,8 @@ type Database interface {
 	Submit(ctx context.Context, cmd []byte, writes int) (command.Result, error)
 	// HasRights reports whether the caller has any permission.
 	HasRights(ctx context.Context) bool
+	// CheckAccessChange returns an error if the cluster is not ready for a change of permissions.
+	CheckAccessChange(ctx context.Context) error
 
 	// Await blocks until this node's state is recent enough for a consistency. GetApplied reads
 	// from that state. CountRead records a read's latency and outcome in the metrics.

@@ -22,6 +22,11 @@ func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
 	if err := c.node.Limits.CheckAll(decoded.Writes); err != nil {
 		return nil, errs.WithCause(errs.ErrTooLarge, err)
 	}
+	if decoded.Kind == command.KindSessionAccess {
+		if err := c.db.CheckAccessChange(ctx); err != nil {
+			return nil, err
+		}
+	}
 
 	// A new session counts against the connection's quota. recordSession completes that accounting
 	// once the session's ID is known.

@@ -18,6 +18,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/vmihailenco/msgpack/v5"
@@ -55,7 +56,14 @@ const (
 	KindPrevious Kind = 9
 	// KindLocation sets the location of a member.
 	KindLocation Kind = 10
+	// kindOrdered is an [Order], followed by a KindWrite or KindSessionAccess. It is decoded as that
+	// command.
+	kindOrdered Kind = 11
+	// KindSessionAccess is a KindAccess under a session, where it counts as one write.
+	KindSessionAccess Kind = 12
 )
+
+const maxKind = math.MaxUint8
 
 // ErrMalformed means that bytes are not a command of this version.
 var ErrMalformed = errors.New("malformed command")
@@ -79,7 +87,7 @@ type Command struct {
 	Level uint64
 	Since string
 
-	// KindAccess: see access.EncodeChanges.
+	// KindAccess and KindSessionAccess: see access.EncodeChanges.
 	Access []byte
 
 	// KindPrevious: prefixes of internal keys, see package keyspace.
@@ -100,6 +108,10 @@ type Command struct {
 	Low    uint64
 	Kept   []Span // ascending, without overlap, below Low; at most MaxKept
 	Writes []Write
+
+	// Order may be set for KindWrite and KindSessionAccess. The latter also has the fields of a
+	// KindWrite, except for Writes.
+	Order *Order
 }
 
 // Location is where a member runs, and whether it is a standby.
@@ -266,6 +278,19 @@ func EncodeLevel(l Level) []byte {
 // EncodeAccess encodes the command that changes roles and permissions, see access.EncodeChanges.
 func EncodeAccess(changes []byte) []byte {
 	return encode(KindAccess, func(e *msgpack.Encoder) error { return e.EncodeBytes(changes) })
+}
+
+// EncodeSessionAccess is [EncodeAccess] under a session. The other arguments are as for
+// [EncodeWrites].
+func EncodeSessionAccess(session uint64, proof Proof, seq, low uint64, kept []Span, changes []byte) []byte {
+	return encode(KindSessionAccess, func(e *msgpack.Encoder) error {
+		must(e.EncodeUint(session))
+		must(e.EncodeBytes(proof[:]))
+		must(e.EncodeUint(seq))
+		must(e.EncodeUint(low))
+		encodeSpans(e, kept)
+		return encodeBytes(e, changes)
+	})
 }
 
 // EncodePrevious encodes the command that sets the prefixes for which previous values are retained.

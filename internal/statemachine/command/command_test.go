@@ -58,6 +58,14 @@ func sampleSession() *command.Session {
 	return s
 }
 
+var sampleOrder = command.Order{
+	Abandoned: []command.Abandoned{
+		{Session: 4, Proof: secret, Writes: []command.Span{span(5, 2), span(300, 1)}},
+		{Session: 70000, Proof: secret, Writes: []command.Span{span(1<<40, 1)}},
+	},
+	Passes: 9,
+}
+
 // Existing logs and state stores contain these encodings, so they must not change.
 func TestGoldenCommands(t *testing.T) {
 	write := command.EncodeWrite(sampleWrite)
@@ -76,6 +84,8 @@ func TestGoldenCommands(t *testing.T) {
 		{Name: "end", Bytes: command.EncodeEnd(300, secret)},
 		{Name: "level", Bytes: command.EncodeLevel(command.Level{Number: 2, Since: "1.0"})},
 		{Name: "access", Bytes: command.EncodeAccess([]byte{1})},
+		{Name: "access in a session", Bytes: command.EncodeSessionAccess(1, secret, 300, 7, []command.Span{span(5, 2)}, []byte{1})},
+		{Name: "ordered", Bytes: command.WithOrder(command.EncodeWrites(1, secret, 2, 3, nil, nil), sampleOrder)},
 		{Name: "previous", Bytes: command.EncodePrevious([][]byte{{1, 'a'}, {1, 'b'}})},
 		{Name: "result", Bytes: command.EncodeResult(command.Result{Index: 10, Outcomes: sampleOutcomes})},
 		{Name: "result without a session", Bytes: command.EncodeResult(command.Result{Status: command.StatusNoSession, Index: 10})},

@@ -87,7 +87,8 @@ func (d *decoder) unknown(what string, number uint8) {
 
 // command reads a command's kind, and then the fields of that kind. Errors are left in d.err.
 func (d *decoder) command() *Command {
-	c := &Command{Kind: Kind(d.uintUpTo(math.MaxUint8))}
+	c := &Command{}
+	c.Kind, c.Order = d.kind()
 	switch c.Kind {
 	case KindInit:
 		c.ClusterID = d.bytes()
@@ -120,6 +121,13 @@ func (d *decoder) command() *Command {
 		c.Session = d.uint()
 		c.Proof = d.proof()
 	case KindAccess:
+		c.Access = d.bytes()
+	case KindSessionAccess:
+		c.Session = d.uint()
+		c.Proof = d.proof()
+		c.Seq = d.uintUpTo(math.MaxUint64 - 1)
+		c.Low = d.uint()
+		c.Kept = d.spansBelow(c.Low)
 		c.Access = d.bytes()
 	case KindPrevious:
 		c.Prefixes = d.prefixes()

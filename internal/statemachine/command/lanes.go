@@ -45,7 +45,7 @@ func LargeCost(cmd []byte) (cost int) {
 
 	d := newDecoder(cmd[1:])
 	defer d.release() // not d.end, which would create an error for the unread input
-	if Kind(d.uint()) != KindWrite {
+	if kind, _ := d.kind(); kind != KindWrite {
 		return 0
 	}
 

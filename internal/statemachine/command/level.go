@@ -34,6 +34,7 @@ var SupportedLevels = Levels{
 	{4, "0.2.0", "leases, TTLs and locks", KindLocation, CondValue, OpAppend},
 	{5, "0.7.0", "the create permission, and commits across regions", KindLocation, CondValue, OpAppend},
 	{6, "0.20.0", "all members run 0.20.0 or later", KindLocation, CondValue, OpAppend},
+	{7, "0.20.0", "timed-out writes that cannot overwrite later ones", KindSessionAccess, CondValue, OpAppend},
 }
 
 // LevelUserExtensions is the first level at which a key in an extension named user/… requires only
@@ -48,6 +49,10 @@ const LevelLeases = 4
 // LevelCreate is the first level at which roles can have the create permission, and at which that
 // permission suffices for a write that only creates keys.
 const LevelCreate = 5
+
+// LevelOrder is the first level at which a command can have an [Order], and at which permissions
+// can change under a session.
+const LevelOrder = 7
 
 // Latest returns the highest level.
 func (l Levels) Latest() Level { return l[len(l)-1] }

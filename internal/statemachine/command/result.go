@@ -36,11 +36,14 @@ const (
 	// StatusInvalid means that it was rejected for another reason.
 	StatusNoAdministrator Status = 6
 	StatusInvalid         Status = 7
+	// StatusFenced means that a later command has overtaken abandoned writes, see [Order]. They were
+	// not applied, and only a retry with a token can still apply them.
+	StatusFenced Status = 8
 )
 
 // Result is the result of applying a command.
 type Result struct {
-	Status Status // an Outcome uses only StatusOK to StatusCancelled
+	Status Status
 	// Index is the log index of the entry. For KindRegister it is also the session's id.
 	Index uint64
 	// Outcomes covers all writes of the command, in order.
@@ -53,7 +56,7 @@ type Outcome struct {
 	Span
 	Status Status
 	// Index is the log index at which the writes were applied, and thus the version of the keys
-	// that they wrote. It is 0 for canceled and forgotten writes.
+	// that they wrote. It is 0 for canceled and forgotten writes. For fenced ones, see [Session.Fence].
 	Index uint64
 	// Rejected lists the rejected writes, by ascending sequence number.
 	Rejected []Rejection

@@ -40,6 +40,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 		key, number := clustertest.Name("k"), make([]byte, 8)
 		free := []byte{
 			protocol.MethodPing, protocol.MethodCluster, protocol.MethodCloseView, protocol.MethodUnlockKey, protocol.MethodCloseWatch,
+			protocol.MethodLevel,
 		}
 		requests := map[byte][]byte{
 			protocol.MethodSubmit:       command.EncodeRegister(command.Proof{}),

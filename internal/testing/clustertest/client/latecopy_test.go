@@ -71,6 +71,9 @@ func (s *adminScene) dial() {
 		s.t.Fatalf("an unknown lease: got %v, want ErrLeaseEnded", err)
 	}
 
+	// It opens the session, so that the first request of a Grant is the change.
+	require.NoError(s.t, s.db.Cluster().Revoke(s.ctx, "app", salaries))
+
 	stats, err := s.db.NodeStats(s.ctx)
 	if stats.Address != s.Address(s.serving) {
 		s.t.Fatalf("the client uses %q, %v, want node %d", stats.Address, err, s.serving)
