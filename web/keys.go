@@ -112,9 +112,7 @@ func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 		db = db.WithTTL(ttl)
 	}
 
-	ctx, cancel := q.writeContext()
-	defer cancel()
-	version, err := db.WriteIf(ctx, batch, conditions...)
+	version, err := q.writeIf(db, batch, conditions)
 	if err != nil {
 		return err
 	}

@@ -210,6 +210,8 @@ type service struct {
 	snapshots *snapshotLimiter // limits concurrent initial snapshots of watches
 	windows   sharedWindows    // counts bodies that share an HTTP/2 flow-control window
 	tokens    tokenCache       // which access tokens exist
+
+	disconnected disconnectedWrites
 }
 
 // request is an HTTP request with its parsed URL and its database handle.

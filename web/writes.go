@@ -42,15 +42,23 @@ func (q *request) transact(w http.ResponseWriter) error {
 		return badRequest(errors.New("the body has no operations"))
 	}
 
-	ctx, cancel := q.writeContext()
-	defer cancel()
-	version, err := q.db.WriteIf(ctx, &t.Batch, t.Conditions...)
+	version, err := q.writeIf(q.db, &t.Batch, t.Conditions)
 	if err != nil {
 		return err
 	}
 
 	writeJSON(w, http.StatusOK, writeResult{Applied: true, Version: version})
 	return nil
+}
+
+// writeIf is [skiff.DB.WriteIf] for this request. No disconnected write of the same keys can take
+// effect after it.
+func (q *request) writeIf(db *skiff.DB, batch *leveldb.Batch, conditions []skiff.Condition) (uint64, error) {
+	ctx, cancel := q.writeContext()
+	defer cancel()
+	end := q.s.disconnected.begin(q.Context(), batch, cancel)
+	defer end()
+	return db.WriteIf(ctx, batch, conditions...)
 }
 
 // appendValue stores the body under a new key, see [skiff.DB.Append].
