@@ -87,20 +87,30 @@ var callBugs = []bug{
 		name: "an HTTP transaction ignores its conditions",
 		edits: []edit{{
 			file: "web/writes.go",
-			old:  "&t.Batch, t.Conditions...)",
-			new:  "&t.Batch)",
+			old:  "&t.Batch, t.Conditions)",
+			new:  "&t.Batch, nil)",
 		}},
 		says: `http: not linearizable`,
 	},
 	{
 		name: "the late copy of a grant is applied",
 		edits: []edit{{
-			file: "internal/base/dedup/dedup.go",
-			old:  "if id == 0 {",
-			new:  "if true {",
+			file: "internal/statemachine/sessions.go",
+			old:  "	if !seen {\n		change.Index = index\n",
+			new:  "	if seen {\n		b.changePermissions(c.Access, index)\n	} else {\n		change.Index = index\n",
 		}},
 		says: `permissions: not linearizable`,
 		test: "TestPermissionsUnderOneWayDelays",
+	},
+	{
+		name: "an abandoned write is not fenced",
+		edits: []edit{{
+			file: "internal/statemachine/batch.go",
+			old:  "b.fence(c.Order.Abandoned)",
+			new:  "b.fence(nil)",
+		}},
+		says: `tokens: .* has overtaken its writer's next write`,
+		test: "TestOrderUnderOneWayDelays",
 	},
 	{
 		name: "the list of roles is a stale read",

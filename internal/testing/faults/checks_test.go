@@ -33,11 +33,11 @@ func wantFound(t *testing.T, want string, found ...string) {
 }
 
 func TestPermissionsAreChecked(t *testing.T) {
-	grant := permissionOp{granted: true, call: 3, end: 4, term: 1}
-	revoke := permissionOp{call: 5, end: 6, term: 1}
+	grant := permissionOp{granted: true, call: 3, end: 4}
+	revoke := permissionOp{call: 5, end: 6}
 	both := []permissionOp{grant, revoke}
-	read := func(granted bool, term uint64) permissionOp {
-		return permissionOp{granted: granted, call: 7, end: 8, term: term}
+	read := func(granted bool) permissionOp {
+		return permissionOp{granted: granted, call: 7, end: 8}
 	}
 	for _, test := range []struct {
 		name    string
@@ -45,22 +45,15 @@ func TestPermissionsAreChecked(t *testing.T) {
 		read    permissionOp
 		want    porcupine.CheckResult
 	}{
-		{name: "revoked", changes: both, read: read(false, 1), want: porcupine.Ok},
-		{name: "back after an election", changes: both, read: read(true, 2), want: porcupine.Ok},
-		{
-			name:    "back after a possible election",
-			changes: []permissionOp{{granted: true, call: 3, end: 4, term: noStableTerm}, revoke},
-			read:    read(true, noStableTerm),
-			want:    porcupine.Ok,
-		},
+		{name: "revoked", changes: both, read: read(false), want: porcupine.Ok},
 		{
 			name:    "a failed grant is applied late",
-			changes: []permissionOp{{granted: true, call: 3, term: 1}, revoke},
-			read:    read(true, 1),
+			changes: []permissionOp{{granted: true, call: 3}, revoke},
+			read:    read(true),
 			want:    porcupine.Ok,
 		},
-		{name: "back under the same leader", changes: both, read: read(true, 1), want: porcupine.Illegal},
-		{name: "lost in an election", changes: []permissionOp{grant}, read: read(false, 2), want: porcupine.Illegal},
+		{name: "back after a revoke", changes: both, read: read(true), want: porcupine.Illegal},
+		{name: "lost", changes: []permissionOp{grant}, read: read(false), want: porcupine.Illegal},
 		{name: "a read of the future", changes: both, read: permissionOp{granted: true, call: 1, end: 2}, want: porcupine.Illegal},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -227,8 +227,8 @@ func TestAllFaultsWithTLS(t *testing.T) {
 	})
 }
 
-// The late copy of a retried Grant or Revoke undoes no later call. Among all faults, an election
-// would usually excuse such a copy.
+// The late copy of a retried Grant or Revoke undoes no later call. Among all faults, such copies
+// are rare.
 func TestPermissionsUnderOneWayDelays(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyFull(t)
@@ -241,6 +241,24 @@ func TestPermissionsUnderOneWayDelays(t *testing.T) {
 			Faults:    nemesis.DelayFaults(),
 			Workloads: []faults.Workload{faults.Permissions},
 			Clients:   9,
+		})
+	})
+}
+
+// On a delayed link, a write times out, and arrives after its client's next write through another node.
+func TestOrderUnderOneWayDelays(t *testing.T) {
+	t.Parallel()
+	testmode.OnlyFull(t)
+	synctest.Test(t, func(t *testing.T) {
+		seed := faults.Seed()
+		faults.Run(t, newBubbleCluster(t, seed), faults.RunOptions{
+			Seed:      seed,
+			Duration:  faults.Duration(12 * time.Second),
+			Round:     3 * time.Second,
+			Faults:    nemesis.DelayFaults(),
+			Workloads: []faults.Workload{faults.Tokens},
+			Clients:   9,
+			Rest:      rest,
 		})
 	})
 }

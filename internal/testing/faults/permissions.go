@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -14,7 +13,7 @@ import (
 
 // Permissions is a workload whose clients grant and revoke permissions, list them, and use them.
 // Each permission must be a linearizable register, so the late copy of a retried call must not undo
-// a later call. The exception in docs/guarantees.md is an election between the two copies.
+// a later call, not even after an election.
 //
 // The workload needs a cluster with TLS, so it is not in [All].
 var Permissions = Workload{"permissions", func(s *scope) work { return &permissions{scope: s} }}
@@ -39,8 +38,7 @@ type permissionOp struct {
 	client     int
 	permission int
 	granted    bool
-	call, end  int64  // end is 0 if the outcome is unknown
-	term       uint64 // the stableTerm before a change, or after a read
+	call, end  int64 // end is 0 if the outcome is unknown
 }
 
 func (p *permissions) prefixOf(permission int) []byte { return p.key(fmt.Sprintf("%d/", permission)) }
@@ -79,8 +77,7 @@ func (p *permissions) newPermission() int {
 	return p.count - 1
 }
 
-// change makes and records a Grant or a Revoke. Unlike those of writes, their errors do not state an
-// outcome.
+// change makes and records a Grant or a Revoke. One that fails counts as unknown.
 func (p *permissions) change(cl *client, op permissionOp) {
 	ctx, cancel := cl.opContext()
 	defer cancel()
@@ -89,7 +86,6 @@ func (p *permissions) change(cl *client, op permissionOp) {
 		change = skiff.Cluster.Grant
 	}
 
-	op.term = p.stableTerm(ctx)
 	op.call = p.now()
 	if change(cl.db().Cluster(), ctx, granteeRole, skiff.Rights{Read: [][]byte{p.prefixOf(op.permission)}}) == nil {
 		op.end = p.now()
@@ -119,7 +115,6 @@ func (p *permissions) read(cl *client, permission int) {
 			granted:    granted,
 			call:       call,
 			end:        p.now(),
-			term:       p.stableTerm(ctx),
 		})
 	}
 }
@@ -158,29 +153,6 @@ func grantedPrefixes(ctx context.Context, db *skiff.DB) (map[string]bool, error)
 	return granted, err
 }
 
-// noStableTerm means that an election cannot be ruled out.
-const noStableTerm = 0
-
-// stableTerm returns the Raft term if all members follow a leader in it, and otherwise noStableTerm.
-// It needs all members, because one that is down may have led a later term.
-func (p *permissions) stableTerm(ctx context.Context) uint64 {
-	var first skiff.Stats
-	for i, member := range p.nodes.Members() {
-		db := p.nodes.DB(member)
-		if db == nil {
-			return noStableTerm
-		}
-		stats, err := db.NodeStats(ctx)
-		if i == 0 {
-			first = stats
-		}
-		if err != nil || stats.Leader == "" || stats.Leader != first.Leader || stats.Term != first.Term {
-			return noStableTerm
-		}
-	}
-	return first.Term
-}
-
 // check reads all permissions once more through each member, checks the history, and revokes them.
 func (p *permissions) check(ctx context.Context) {
 	p.t.Helper()
@@ -206,7 +178,6 @@ func (p *permissions) readAll(ctx context.Context, node int, db *skiff.DB) {
 		return
 	}
 	op.end = p.now()
-	op.term = p.stableTerm(ctx)
 
 	for permission := range p.count {
 		op.permission = permission
@@ -215,28 +186,16 @@ func (p *permissions) readAll(ctx context.Context, node int, db *skiff.DB) {
 	}
 }
 
-// checkPermissions checks that a history is linearizable, apart from the reads that may have seen a
-// change that a new leader has applied again. end is as in checkRegisters.
+// checkPermissions checks that a history is linearizable. end is as in checkRegisters.
 func checkPermissions(changes, reads []permissionOp, end int64) (porcupine.CheckResult, porcupine.LinearizationInfo) {
 	var ops []porcupine.Operation
-	changesOf := map[int][]permissionOp{}
 	for _, change := range changes {
-		changesOf[change.permission] = append(changesOf[change.permission], change)
 		ops = append(ops, change.asRegister(writeRegister))
 	}
-
 	for _, read := range reads {
-		if !slices.ContainsFunc(changesOf[read.permission], read.maySeeCopyOf) {
-			ops = append(ops, read.asRegister(readRegister))
-		}
+		ops = append(ops, read.asRegister(readRegister))
 	}
 	return checkRegisters(ops, end)
-}
-
-// maySeeCopyOf reports whether a second copy of change, after an election, explains the read op.
-func (op permissionOp) maySeeCopyOf(change permissionOp) bool {
-	sameLeader := op.term != noStableTerm && op.term == change.term
-	return !sameLeader && op.granted == change.granted && change.call < op.end
 }
 
 // asRegister converts op for registerModel.

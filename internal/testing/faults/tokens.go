@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
 // Tokens is a workload whose writers have short timeouts. A writer that gets ErrUnknownOutcome
@@ -25,12 +26,16 @@ import (
 // All results for a write must agree and be true: an applied write is present with the returned
 // version, and a write reported as not applied never appears. A token that was altered to name
 // another write of the session must not affect that write.
+//
+// Some writers instead write again through the same node or client. The first write must then take
+// effect before that one, or never.
 var Tokens = Workload{"tokens", func(s *scope) work { return &tokenHistory{scope: s} }}
 
 // tokenHistory records all writes and their reported results. Each write has its own key.
 type tokenHistory struct {
 	*scope
-	writes []*trackedWrite
+	writes  []*trackedWrite
+	ordered bool // the cluster's feature level promises the order
 }
 
 // trackedWrite is a write and all results reported for it.
@@ -39,6 +44,7 @@ type trackedWrite struct {
 	key     []byte // no other key has this prefix
 	token   skiff.Token
 	answers []writeAnswer
+	next    uint64 // the version of the writer's next write, or 0
 }
 
 // writeAnswer is one definite result reported for a write. The version is 0 if the API does not
@@ -94,7 +100,16 @@ func (w *trackedWrite) write(ctx context.Context, db *skiff.DB, token skiff.Toke
 	return db.WriteIf(ctx, &b, conditions...)
 }
 
-func (tr *tokenHistory) begin(context.Context) error { return nil }
+func (tr *tokenHistory) begin(ctx context.Context) error {
+	db := tr.nodes.Client()
+	if _, err := db.WithContext(ctx).Has(tr.key(""), nil); err != nil { // lets the node catch up
+		return err
+	}
+
+	stats, err := db.NodeStats(ctx)
+	tr.ordered = stats.FeatureLevel >= command.LevelOrder
+	return err
+}
 
 func (tr *tokenHistory) client(cl *client) (step func()) { return func() { tr.step(cl) } }
 
@@ -111,11 +126,31 @@ func (tr *tokenHistory) step(cl *client) {
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(cl.rnd.IntN(5000))*time.Microsecond)
 		defer cancel()
 	}
-	version, err := w.write(ctx, cl.db(), "")
+	db := cl.db()
+	version, err := w.write(ctx, db, "")
 	tr.record(w, "write", version, err)
 
-	if w.token != "" {
+	switch {
+	case w.token == "":
+	case tr.ordered && cl.rnd.IntN(3) == 0:
+		tr.writeNext(cl, db, w)
+	default:
 		tr.ask(cl, w)
+	}
+}
+
+// writeNext makes another write through the handle of w, sometimes in another of its sessions.
+func (tr *tokenHistory) writeNext(cl *client, db *skiff.DB, w *trackedWrite) {
+	ctx, cancel := cl.opContext()
+	defer cancel()
+	if cl.rnd.IntN(2) == 0 {
+		db = db.InBackground()
+	}
+
+	var b leveldb.Batch
+	b.Put(tr.key("next."), nil)
+	if version, err := db.WriteIf(ctx, &b); tr.wrote(err) == applied {
+		w.next = version
 	}
 }
 
@@ -257,6 +292,10 @@ func (w *trackedWrite) validate(versions []uint64) string {
 		}
 	}
 
+	if w.next != 0 && len(versions) == 1 && versions[0] >= w.next {
+		return fmt.Sprintf("it has version %d, and has overtaken its writer's next write, of version %d",
+			versions[0], w.next)
+	}
 	if len(versions) > 1 {
 		return fmt.Sprintf("got stored versions %d, want at most one", versions)
 	}
