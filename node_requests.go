@@ -134,6 +134,7 @@ func (n *Node) serveCompare(_ context.Context, e membership.Entry) (membership.C
 func (n *Node) clusterView() protocol.ClusterView {
 	v := protocol.ClusterView{ClusterID: n.knownClusterID(), Leader: n.leader(), Members: n.members(), Node: n.address}
 	v.Level = n.fsm.Level()
+	v.Term = n.raft.CurrentTerm()
 	if n.State() == StateWaiting {
 		v.Waiting = n.waitingFor().Error()
 	}

@@ -54,6 +54,14 @@ func (c *Client) Ask(ctx context.Context, method byte, request, reply any) error
 func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 	mayHaveApplied := false
 	return c.withFailover(ctx, func(ctx context.Context, node string) error {
+		if ch.NamesTerm() {
+			view, err := c.askCluster(ctx, node)
+			if err != nil {
+				return err
+			}
+			ch.Term = view.Term
+		}
+
 		ch.Again = mayHaveApplied
 		payload, err := ch.Encode()
 		if err != nil {

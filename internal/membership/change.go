@@ -34,7 +34,20 @@ type Change struct {
 
 	// Call is the same in all attempts, so that a late copy does not undo a later change.
 	Call dedup.ID
+	// Term is the Raft term in which this attempt began, or 0; see NamesTerm. A leader of a later term
+	// refuses the attempt, because it does not know whether the call has finished. Version 0.19.0
+	// neither sends nor reads it.
+	Term uint64 `msgpack:",omitempty"`
 }
+
+// NamesTerm reports whether the caller of the change sets Term. A transfer itself ends the term, and a
+// node that stops has no time for further attempts.
+func (c Change) NamesTerm() bool {
+	return (c.Op == OpJoin || c.Op == OpLeave) && c.Stop == NotStopping
+}
+
+// BeganBefore reports whether this attempt is known to have begun before a term.
+func (c Change) BeganBefore(term uint64) bool { return c.Term != 0 && c.Term < term }
 
 // WithCall returns the change with a new call ID, unless it has one.
 func (c Change) WithCall() Change {

@@ -103,14 +103,24 @@ func New(c Config) *Leader {
 	return l
 }
 
+// errEarlierTerm refuses what may be a late copy of a call. A caller that still waits retries.
+var errEarlierTerm = fmt.Errorf("%w: there has been an election since the request was sent", errs.ErrNoLeader)
+
 // Do sends a change to the leader, and retries until a leader has responded or ctx is done.
 func (l *Leader) Do(ctx context.Context, c membership.Change) error {
 	if ctx.Err() != nil {
 		return errs.ContextError(ctx)
 	}
 
+	ownsTerm := c.NamesTerm() && c.Term == 0 // otherwise only the client knows whether it still waits
 	for try := 0; ; try++ {
 		leaderChanged := l.config.Replica.LeaderChanged()
+		if term := l.config.Raft.CurrentTerm(); ownsTerm {
+			c.Term = term
+		} else if c.BeganBefore(term) {
+			return errEarlierTerm
+		}
+
 		if isTransferWithoutOldLeader(c) {
 			// A transfer to any voter must name the leader that is to step down, or a retry would
 			// transfer the leadership again. A read index ensures that this node knows that leader.
@@ -253,8 +263,11 @@ func (l *Leader) Apply(ctx context.Context, c membership.Change) error {
 	if c.Op == membership.OpTransfer && l.config.Raft.IsLeader() {
 		l.noteTransfer(c) // even if this leader is not ready yet
 	}
-	if _, err := l.Term(); err != nil {
+	switch term, err := l.Term(); {
+	case err != nil:
 		return err
+	case c.BeganBefore(term):
+		return errEarlierTerm
 	}
 
 	for _, a := range []string{c.Address, c.From} {

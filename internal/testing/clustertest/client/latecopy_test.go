@@ -157,7 +157,6 @@ func (s adminScene) transferToAny() error {
 func TestLateCopyUndoesNothing(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyFull(t)
-	const delay = 6 * time.Second
 	for name, calls := range map[string][]func(adminScene) error{
 		"Grant":              {adminScene.grant, adminScene.revoke},
 		"Revoke":             {adminScene.revoke, adminScene.grant},
@@ -175,14 +174,18 @@ func TestLateCopyUndoesNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachAdminScene(t, func(s adminScene) {
-				s.SetLink(skifftest.Client, s.serving, skifftest.Link{Delay: delay})
+				if name == "Join" || name == "Leave" {
+					s.delayClientAfterTermRequest()
+				} else {
+					s.delayClient()
+				}
 				begun := time.Now()
 				require.NoError(s.t, clustertest.InOrder(calls...)(s))
 				acknowledged := s.state()
-				if took := time.Since(begun); took < time.Second || took >= delay {
-					s.t.Fatalf("the calls took %v, so no copy is under way; want at least 1s and less than %v", took, delay)
+				if took := time.Since(begun); took < time.Second || took >= lateBy {
+					s.t.Fatalf("the calls took %v, so no copy is under way; want at least 1s and less than %v", took, lateBy)
 				}
-				time.Sleep(2 * delay)
+				time.Sleep(2 * lateBy)
 				if later := s.state(); later != acknowledged {
 					s.t.Errorf("after the calls: %s\nlater:           %s", acknowledged, later)
 				}
@@ -255,7 +258,8 @@ func TestRetriedLeaveDoesNotStopTheRejoinedMember(t *testing.T) {
 	t.Parallel()
 	eachAdminScene(t, func(s adminScene) {
 		s.other = (s.leader + 2) % 4 // the client's second node
-		s.Cut(s.serving, skifftest.Client)
+		// The cut follows the reply with the term, and precedes the reply to the Leave.
+		time.AfterFunc(2500*time.Microsecond, func() { s.Cut(s.serving, skifftest.Client) })
 		left := make(chan error, 1)
 		go func() { left <- s.leave() }()
 		<-s.Node(s.other).Done()

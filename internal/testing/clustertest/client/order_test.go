@@ -78,6 +78,12 @@ func (s adminScene) delayClient() {
 	s.SetLink(skifftest.Client, s.serving, skifftest.Link{Delay: lateBy})
 }
 
+// delayClientAfterTermRequest is delayClient for a Join or Leave, which first asks for the term. That
+// request arrives after 1 ms, and its reply after 2 ms.
+func (s adminScene) delayClientAfterTermRequest() {
+	time.AfterFunc(1500*time.Microsecond, s.delayClient)
+}
+
 // eachWriterScene is eachAdminScene with a client that may write.
 func eachWriterScene(t *testing.T, test func(s adminScene)) {
 	t.Helper()
@@ -188,4 +194,23 @@ func TestLateGrantUndoesNoRevoke(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The first copy of a Leave arrives after its member has joined again, and after an election.
+func TestLateLeaveAfterAnElectionRemovesNobody(t *testing.T) {
+	t.Parallel()
+	eachAdminScene(t, func(s adminScene) {
+		s.delayClientAfterTermRequest()
+		begun := time.Now()
+		require.NoError(s.t, clustertest.InOrder(adminScene.leave, adminScene.replaceDisk, adminScene.join)(s))
+		s.Transfer((s.leader + 2) % 4)
+		if took := time.Since(begun); took < time.Second || took >= lateBy {
+			s.t.Fatalf("the calls took %v, so no copy is under way; want at least 1s and less than %v", took, lateBy)
+		}
+
+		time.Sleep(2 * lateBy)
+		if peers, err := s.DB(s.leader).Cluster().Peers(s.ctx); len(peers) != 4 {
+			s.t.Errorf("got %d members, %v, want 4", len(peers), err)
+		}
+	})
 }
