@@ -1,10 +1,12 @@
 package test
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
@@ -34,5 +36,28 @@ func (m *mixed) callWithIDs(follower int) {
 		require.NoError(m.t, admin.Join(ctx, m.Address(follower)))
 		require.NoError(m.t, admin.Weaken(ctx, m.Address(follower), time.Minute))
 		require.NoError(m.t, admin.Weaken(ctx, m.Address(follower), 0))
+		m.writeAfterTimeout(ctx, m.DB(i))
 	}
+}
+
+// writeAfterTimeout lets a write time out, writes again, and then retries the first with its token.
+// Both ask for the feature level, which a node of 0.19.0 cannot tell.
+func (m *mixed) writeAfterTimeout(ctx context.Context, db *skiff.DB) {
+	m.t.Helper()
+	var b leveldb.Batch
+	b.Delete([]byte("timed out"))
+
+	var err error
+	for timeout := time.Duration(0); !errors.Is(err, skiff.ErrUnknownOutcome); timeout += 10 * time.Microsecond {
+		require.NoError(m.t, ctx.Err())
+		short, cancel := context.WithTimeout(ctx, timeout%(20*time.Millisecond))
+		_, err = db.WriteIf(short, &b)
+		cancel()
+	}
+	lost, _ := errors.AsType[*skiff.Error](err)
+
+	_, err = db.WriteIf(ctx, &b)
+	require.NoError(m.t, err)
+	_, err = db.WriteIf(ctx, &b, skiff.WithToken(lost.Token))
+	require.NoError(m.t, err)
 }
