@@ -55,6 +55,7 @@ func (e *Endpoint) NewPool(idle time.Duration) *Pool {
 func (e *Endpoint) NewCrossClusterPool() *Pool {
 	d := *e.dialer
 	d.self = func() HandshakeID { return HandshakeID{Identity: e.config.Node.Self().Identity} }
+	d.peers = newPeerTable(func(Event) {}) // the backoff after such a rejection must not apply
 	p := e.NewPool(0)
 	p.dialer = &d
 	return p
