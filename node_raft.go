@@ -60,6 +60,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 		Network: raftNetwork{
 			network:           n.network,
 			onProgress:        n.raft.Progressed,
+			onOtherCluster:    n.member.SuspectSuccessor,
 			timeout:           n.options.RPCTimeout,
 			idleTimeout:       n.raftIdleTimeout(),
 			maxHeartbeatDelay: n.maxHeartbeatDelay(),
@@ -220,13 +221,16 @@ func (r raftNode) recordLeaderPresence() {
 }
 
 // Prepare runs on a new leader before it serves. It gives a new cluster its ID and feature level.
-// To prevent split brain, it fails while this node is its cluster's only member and a second
-// cluster exists.
+// To prevent split brain, it fails while this node is its cluster's only voter and must yield to a
+// second cluster.
 func (r raftNode) Prepare(ctx context.Context) error {
 	if r.n.knownClusterID().IsZero() {
 		if err := r.n.initCluster(ctx); err != nil {
 			return err
 		}
+	}
+	if err := r.n.member.MayServeAsOnlyVoter(ctx); err != nil {
+		return err
 	}
 	return r.n.member.Bootstrapper.MayServeAlone(ctx)
 }
@@ -259,6 +263,7 @@ func (r raftNode) Warn(err error, msg string, args ...any) { r.n.warn(err, msg, 
 type raftNetwork struct {
 	network           *rpc.Endpoint
 	onProgress        func(to string) // called when a member acknowledges part of a message
+	onOtherCluster    func(to string) // called when a member refuses a dial for its cluster ID
 	timeout           time.Duration   // for the dial, and for a message that makes no progress
 	idleTimeout       time.Duration   // time after which an idle connection is closed; 0: never
 	maxHeartbeatDelay time.Duration   // how long log entries may delay heartbeats on the same link
@@ -304,6 +309,9 @@ func (r raftNetwork) dialFlowControlled(
 	ctx context.Context, to string, kind wire.Kind, stallTimeout time.Duration,
 ) (net.Conn, error) {
 	c, err := r.network.Dial(ctx, to, kind)
+	if errors.Is(err, rpc.ErrOtherCluster) {
+		r.onOtherCluster(to)
+	}
 	if err != nil {
 		return nil, err
 	}

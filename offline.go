@@ -153,9 +153,8 @@ type RecoverReport struct {
 //   - All entries in the log are applied, including entries that were never committed. A write that
 //     failed, or whose outcome is unknown, may appear.
 //   - The new cluster has a new ID. Members of the old cluster can join it only with empty data
-//     directories. If a majority of them restarts with their old directories, the old cluster keeps
-//     running next to the new cluster; see [Stats.OtherClusterPeers]. So first make sure that the
-//     lost machines cannot start again.
+//     directories. Once the node has served, the old voters stop serving when they reach it, with
+//     [ErrPeersDisagree]. Until then, a majority behind a network partition still accepts writes.
 //   - To prevent split brain, the node does not become ready at its first start if the old cluster
 //     has a leader and still lists the node; see [ErrPeersDisagree].
 //   - If several directories are recovered, each becomes a separate cluster. Their nodes do not

@@ -34,7 +34,7 @@ type RestoreReport struct {
 // have assigned. Because the old cluster may still be running, the new cluster has a new ID, and
 // its links and mirrors are paused. If a running cluster has a member at address, the node does not
 // become ready until that member is removed from that cluster; see [skiff.ErrPeersDisagree].
-// Lost machines that return later continue the old cluster, so make sure that they cannot start.
+// Once the node has served, old voters that still list its address stop serving when they reach it.
 //
 // dir must be missing or empty. Restore stages the data in a sibling directory with the suffix
 // ".restoring", and renames it to dir only when it is complete. If Restore is interrupted, run it

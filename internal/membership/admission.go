@@ -180,11 +180,27 @@ func (a *admission) leaseMayBeActive() bool { return time.Now().Before(a.noVotes
 
 // Permit returns [ErrNotAdmitted] unless raft may receive the request. For a vote request, it also
 // decides whether raft may send the request.
-func (m *Member) Permit(request any) error { return m.admission.check(request) }
+func (m *Member) Permit(request any) error {
+	if len(m.succession.verdict()) > 0 || startsElection(request) && !m.succession.isChecked() {
+		return ErrNotAdmitted // see successor.go
+	}
+	return m.admission.check(request)
+}
+
+// startsElection reports whether request is part of an election that no leader has asked for.
+func startsElection(request any) bool {
+	switch r := request.(type) {
+	case *raft.RequestVoteRequest:
+		return !r.LeadershipTransfer
+	case *raft.RequestPreVoteRequest:
+		return true
+	}
+	return false
+}
 
 // MayLead returns [ErrNotAdmitted] if this node must not send any RPC as a leader: it is not
-// admitted, or is suspended because its disk may have been rolled back.
-func (m *Member) MayLead() error { return m.admission.check(nil) }
+// admitted, is superseded, or is suspended because its disk may have been rolled back.
+func (m *Member) MayLead() error { return m.Permit(nil) }
 
 // logReaches reports whether the log is at least as up-to-date (Raft paper, section 5.4.1) as p,
 // the position at which a leader admitted this node. An outdated log has no entry at p, or an entry

@@ -27,6 +27,8 @@ import (
 //     that start simultaneously cannot reply to each other any earlier.
 //   - A node logs a warning when it is contacted by a member of another cluster that lists its
 //     address. It keeps running, because a foreign node must not be able to stop it.
+//
+// successor.go has the rules for a cluster that was recovered or restored from another.
 
 // checkOneCluster returns an error if the seed nodes (the configured and the discovered nodes)
 // report different cluster IDs.
@@ -56,9 +58,7 @@ type splitBrainCheck struct {
 }
 
 // splitBrainChecks returns the checks that a node makes before it takes part in its cluster.
-// members is its Raft configuration. The members themselves are not checked. So if one of them was
-// recovered or restored, a returning majority of the others continues the old cluster. That is
-// reported, not refused; see splitbrain.go.
+// members is its Raft configuration. The members themselves are checked in successor.go.
 func splitBrainChecks(c Config, members []string) (checks []splitBrainCheck) {
 	if isOnly(c.Address, members) {
 		// Otherwise the only member would keep running alone, and appear to have joined.
@@ -179,7 +179,7 @@ func (m *Bootstrapper) isInOtherCluster(ctx context.Context, check splitBrainChe
 		}
 	}
 
-	inOtherCluster := err == nil && check.conflicts(h) &&
+	inOtherCluster := err == nil && check.conflicts(h) && !m.yieldsToThisCluster(h) &&
 		isForeign(h.Cluster, m.config.Cluster.Known(), m.config.Directory.Identity().RecoveredFrom)
 	if check.override != nil {
 		return check.override(peer, h, err, inOtherCluster)

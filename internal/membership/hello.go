@@ -55,6 +55,12 @@ type Hello struct {
 	// YieldsTo lists, separated by spaces, the nodes of other clusters in whose favor this node
 	// refuses writes; see onlymember.go.
 	YieldsTo string `msgpack:",omitempty"`
+
+	// Ancestors lists the IDs of the clusters from which the node's cluster was recovered or
+	// restored. It is empty until that cluster has served; see successor.go.
+	Ancestors []string `msgpack:",omitempty"`
+	// Joined means that a leader has admitted the node, so its own data did not create the cluster.
+	Joined bool `msgpack:",omitempty"`
 }
 
 // lists reports whether address is in the node's configuration.

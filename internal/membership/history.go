@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/consensus"
+	"github.com/skiffdb/skiff/internal/storage"
 )
 
 // If the disks of a majority are rolled back, that majority can lose committed entries and commit
@@ -155,4 +156,13 @@ func (m *RollbackDetector) contradicts(ctx context.Context, peer string) bool {
 		reply.Has, err = m.relate(reply.Applied)
 	}
 	return err == nil && reply.Has == Other
+}
+
+// isAhead reports whether the peer has applied an entry that this node's log lacks. It returns false
+// if the peer does not reply.
+func (m *RollbackDetector) isAhead(ctx context.Context, peer string) bool {
+	ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
+	defer cancel()
+	reply, err := m.config.Network.Compare(ctx, peer, Entry{}) // only the peer's own position matters
+	return err == nil && !m.logReaches(storage.Position{Index: reply.Applied.Index, Term: reply.Applied.Term})
 }

@@ -158,9 +158,10 @@ type Member struct {
 	RollbackDetector *RollbackDetector
 	Rejoin           Rejoin // constant
 
-	config    Config
-	admission *admission
-	thisStart wire.Start // number and nonce of this process; see progress.go
+	config     Config
+	admission  *admission
+	succession *succession
+	thisStart  wire.Start // number and nonce of this process; see progress.go
 
 	established atomic.Bool // the cluster is known to have had a leader; never reset
 	leaving     atomic.Bool // the node has asked to be removed
@@ -186,6 +187,7 @@ func (m *Member) Run(ctx context.Context) {
 		m.Bootstrapper.becomeMember,        // bootstraps, or obtains admission
 		m.Bootstrapper.requestJoin,         // asks the leader to add this node
 		m.watchStatus,                      // detects removal and replacement
+		m.watchSuccessors,                  // yields to a cluster that was recovered from this one
 		m.RollbackDetector.watchSuspicions, // checks reports that this disk was rolled back
 		m.RollbackDetector.watchRollback,   // saves the peers' progress, obtains readmission
 		m.Bootstrapper.watchClusters,       // warns of split brain
@@ -236,6 +238,9 @@ func (m *Member) Hello() Hello {
 		Agreed:   m.Bootstrapper.agreed.Load(),
 		Serves:   m.Bootstrapper.serves.Load() && isOnly(m.config.Address, members),
 		YieldsTo: m.config.Directory.Identity().YieldsTo, // nodes in whose favor this node refuses writes
+
+		Ancestors: m.servedAncestors(),
+		Joined:    m.Identity().Index > 0,
 	}
 }
 

@@ -128,9 +128,11 @@ func (m *Bootstrapper) onlyMemberCheck(peers []string) splitBrainCheck {
 		override: m.mustYieldTo,
 		conflicts: func(h Hello) bool {
 			// A peer's cluster with several members also conflicts, but only if this node's data
-			// was recovered. Otherwise this node's cluster has merely shrunk.
+			// was recovered, or both have replaced the same cluster. Otherwise this node's cluster
+			// has merely shrunk.
 			peerIsAlone := isOnly(h.Address, h.Members)
-			return peerIsAlone || len(h.Members) > 0 && m.config.Directory.Identity().RecoveredFrom != ""
+			isRival := m.config.Directory.Identity().RecoveredFrom != "" || m.sharesAncestor(h)
+			return peerIsAlone || len(h.Members) > 0 && isRival
 		},
 		describe: func(peers string) string {
 			return "whose only member it is, and each of " + peers +

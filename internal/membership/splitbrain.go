@@ -6,12 +6,9 @@ import (
 	"time"
 )
 
-// A recovery or a restore creates a new cluster, and leaves the old members' directories as they
-// are. If a majority of the old voters starts again, it elects a leader and continues the old
-// cluster. Both clusters then accept writes, often from clients with the same list of addresses.
-//
-// No node can tell which side is right. If the old members refused to serve beside a recovered
-// node, a mistaken recovery would lock out the good majority. So both sides only report the split.
+// Clients with one list of addresses can end up in two clusters if a member or one of Peers is in
+// another cluster. Both sides report that. One side also stops if the other was recovered or
+// restored from it; see successor.go.
 
 // splitRecheckInterval is the interval of watchSplitBrain while it finds another cluster, so that
 // the report clears soon after an operator has stopped one side.
@@ -33,6 +30,10 @@ func (m *Bootstrapper) watchSplitBrain(ctx context.Context) {
 		m.mu.Lock()
 		m.otherClusterPeers = found
 		m.mu.Unlock()
+		for _, peer := range found {
+			m.SuspectSuccessor(peer)
+		}
+
 		interval := splitBrainInterval
 		if len(found) > 0 {
 			interval = splitRecheckInterval

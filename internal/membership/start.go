@@ -55,6 +55,7 @@ func Open(c Config) (*Member, error) {
 		m.admission.noVotesUntil = time.Now().Add(m.RollbackDetector.stickiness)
 	}
 	stillAdmitted := !empty && !joining && !id.RolledBack && id.Diverged == 0
+	m.succession = newSuccession(id, stillAdmitted)
 	if stillAdmitted {
 		m.admission.grant(storage.Position{Index: id.AdmittedIndex, Term: id.AdmittedTerm})
 	}

@@ -378,6 +378,10 @@ func (m *Bootstrapper) resetProblem(problem error) {
 // Problem returns the error that keeps the node from becoming a member, or nil if waiting may be
 // enough.
 func (m *Bootstrapper) Problem() error {
+	if err := m.superseded(); err != nil {
+		return err
+	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	// A dialBackError means that the leader cannot connect to this node yet, so waiting can help.

@@ -25,6 +25,10 @@ func Restore(ctx context.Context, dir, address string, b *backup.Reader) (err er
 	}
 	defer func() { err = errors.Join(err, v.Close()) }()
 
+	if err := v.Update(func(id *datadir.Identity) { id.AddAncestors(b.Manifest.ClusterID) }); err != nil {
+		return err
+	}
+
 	r := &Recovery{self: v.Identity(), volume: v, Plan: planRestore(&b.Manifest, clock.Wall())}
 	if r.store, err = importBackup(ctx, v, b); err != nil {
 		return err
@@ -49,7 +53,7 @@ func Restore(ctx context.Context, dir, address string, b *backup.Reader) (err er
 }
 
 // planRestore returns the recovery plan for a backup. It leaves OldClusterID empty: the old cluster
-// may still exist, so the new cluster does not count as its successor.
+// may still exist, so a restored node that finds it among its Peers must treat it as foreign.
 func planRestore(m *backup.Manifest, now int64) datadir.Recovery {
 	var id wire.ClusterID
 	rand.Read(id[:])                  // never fails, see its documentation

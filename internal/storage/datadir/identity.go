@@ -78,6 +78,13 @@ type Identity struct {
 	// RecoveredFrom lists the ids of the clusters from whose data this cluster was recovered,
 	// separated by spaces. Ids that were unknown are omitted.
 	RecoveredFrom string `json:"recovered_from,omitempty"`
+	// Ancestors lists further clusters from which this one descends, in the same form: the source of
+	// a restored backup, and those that the members reported when this node was admitted.
+	Ancestors string `json:"ancestors,omitempty"`
+
+	// SupersededBy lists the addresses of members that have served a cluster that descends from this
+	// one, separated by spaces. The node then takes no part in Raft, see package membership.
+	SupersededBy string `json:"superseded_by,omitempty"`
 
 	// YieldsTo lists the addresses of nodes that have accepted writes as a separate cluster,
 	// separated by spaces. To prevent split brain, this node refuses writes while they may still

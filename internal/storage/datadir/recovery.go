@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -107,5 +108,20 @@ func (id *Identity) EndRecovery() {
 	id.RolledBack = false // the node's data defines the new cluster, so it is not outdated
 	id.Diverged = 0       // nor does it contradict the cluster's history
 	id.YieldsTo = ""      // forget the rival nodes for whose sake it refused writes
+	id.SupersededBy = ""  // that verdict was about the old cluster
 	id.Untried = true     // it has served no request yet, and the old cluster may still be running
+}
+
+// AllAncestors returns the ids of all known clusters from which this one was recovered or restored.
+func (id Identity) AllAncestors() []string {
+	return strings.Fields(id.RecoveredFrom + " " + id.Ancestors)
+}
+
+// AddAncestors records clusters from which this one descends, unless they are known already.
+func (id *Identity) AddAncestors(clusters ...string) {
+	for _, cluster := range clusters {
+		if !slices.Contains(id.AllAncestors(), cluster) {
+			id.Ancestors = strings.TrimSpace(id.Ancestors + " " + cluster)
+		}
+	}
 }

@@ -598,4 +598,40 @@ var featureBugs = []bug{
 		test:  "TestCrashDuringManifestRotation",
 		alone: true,
 	},
+	{
+		name: "returning voters forget the recovered cluster at a restart",
+		edits: []edit{{
+			file: "internal/membership/successor.go",
+			old:  "strings.Fields(id.SupersededBy)",
+			new:  "nil",
+		}},
+		says:  `of the old cluster accepts a write`,
+		of:    "internal/testing/clustertest/recovery",
+		test:  "TestReturningMajorityYields",
+		alone: true,
+	},
+	{
+		name: "returning voters elect a leader before they have asked the members",
+		edits: []edit{{
+			file: "internal/membership/admission.go",
+			old:  " || startsElection(request) && !m.succession.isChecked() {",
+			new:  " {",
+		}},
+		says:  `of the old cluster accepts a write`,
+		of:    "internal/testing/clustertest/recovery",
+		test:  "TestReturningMajorityAwaitsDistantAnswer",
+		alone: true,
+	},
+	{
+		name: "a removed machine stops a member that has missed the removal",
+		edits: []edit{{
+			file: "internal/membership/successor.go",
+			old:  "successors = m.withoutRemoved(ctx, successors)",
+			new:  "_ = m.withoutRemoved",
+		}},
+		says:  `want it to serve`,
+		of:    "internal/testing/clustertest/recovery",
+		test:  "TestRemovedMachineStopsNoStaleMember",
+		alone: true,
+	},
 }

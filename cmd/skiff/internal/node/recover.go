@@ -70,11 +70,10 @@ before; other nodes can join it.`,
 }
 
 // recoverWarning lists what Recover can lose.
-const recoverWarning = `  FIRST MAKE SURE THAT THE LOST MACHINES CANNOT START SKIFF AGAIN. If a majority
-  of them returns, it continues the old cluster, and clients write to both
-  (split brain). To add an old node to the new cluster, move its directory away
-  and start it with --join. Do not start two of them with each other as --peer:
-  they would bootstrap a third cluster.
+const recoverWarning = `  THE OLD CLUSTER STOPS as soon as it reaches the recovered node, once that has
+  served. Until then, a majority behind a network partition still accepts
+  writes. To add an old node to the new cluster, move its directory away and
+  start it with --join.
 
   WRITES ARE LOST if other nodes acknowledged them and this directory does not
   have them.

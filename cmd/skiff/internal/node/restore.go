@@ -19,9 +19,9 @@ func NewRestoreCmd(e *cli.Env) *cobra.Command {
 standard input. The node is the only member of a new cluster. The command prints
 how to start it and how to join other nodes.
 
-If it replaces a lost cluster, first make sure that the lost machines cannot
-start Skiff again. If a majority of them returns, it continues the old cluster,
-and clients write to both (split brain).
+To replace a lost cluster, restore at the address of one of its voters. Lost
+machines that return then stop serving as soon as they reach the new cluster.
+For a trial, use an address that is not a member.
 
 Keys keep their versions. New versions are greater than any that the old cluster
 has assigned. The old cluster can keep running: the new one's links and mirrors

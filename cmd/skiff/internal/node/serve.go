@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/node/lifecycle"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
@@ -265,9 +266,10 @@ func (s *nodeServer) runNode(ctx context.Context) (started bool, err error) {
 	return true, err
 }
 
-// waitReady is like Node.WaitReady, but keeps waiting after two errors: this node's data directory
-// was rolled back (ErrRolledBack), or this node is a single-node cluster that conflicts with
-// another cluster (ErrPeersDisagree). The node must stay up so that the other nodes can see it.
+// waitReady is like Node.WaitReady, but keeps waiting after three errors: this node's data
+// directory was rolled back (ErrRolledBack), this node is a single-node cluster that conflicts with
+// another cluster, or a recovered cluster has superseded this one (both ErrPeersDisagree). The node
+// must stay up so that the other nodes can see it.
 // waitReady prints the error once, since it describes the repair.
 func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 	for reported := false; ; reported = true {
@@ -278,7 +280,8 @@ func waitReady(ctx context.Context, e *cli.Env, node *skiff.Node) error {
 
 		// A leader can get ErrPeersDisagree only if it is the sole member of its cluster.
 		alone := errors.Is(err, skiff.ErrPeersDisagree) && node.Leader() == node.Address()
-		keepWaiting := alone || errors.Is(err, skiff.ErrRolledBack)
+		_, superseded := errors.AsType[*membership.SupersededError](err)
+		keepWaiting := alone || superseded || errors.Is(err, skiff.ErrRolledBack)
 		if !keepWaiting || ctx.Err() != nil || errors.Is(err, skiff.ErrFailed) {
 			return err
 		}

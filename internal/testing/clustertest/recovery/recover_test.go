@@ -22,7 +22,7 @@ import (
 )
 
 // Two of three nodes are lost. The third node is recovered, with all acknowledged writes that it
-// had. If the old members return, they stay a separate cluster.
+// had. If the old members return, they do not get its writes.
 func TestRecover(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -80,15 +80,16 @@ func TestRecover(t *testing.T) {
 					t.Errorf("got applied index %d, want more than the old cluster's last index %d", applied, report.LastIndex)
 				}
 
-				// One old member has no quorum. Two old members form the old cluster.
+				// Neither one nor two old members continue the old cluster.
 				c.Start(1)
 				refused()
 				c.WantOnly("key19", values["key19"], []int{0}, nil)
 				c.Start(2)
-				require.NoError(t, c.Node(1).WaitReady(clustertest.Context(t)))
-				after, before := c.Put(0, "after"), c.Put(1, "before")
+				if err := c.WaitProblem(2); !errors.Is(err, skiff.ErrPeersDisagree) {
+					t.Errorf("an old member: got %v, want ErrPeersDisagree", err)
+				}
+				after := c.Put(0, "after")
 				c.WantOnly("after", after, []int{0}, []int{1, 2})
-				c.WantOnly("before", before, []int{1, 2}, []int{0})
 
 				// The new cluster can be restarted, and writes a log of its own.
 				c.StopAbruptly(0)
@@ -196,7 +197,6 @@ func TestRecoveredNodeServesAlone(t *testing.T) {
 		}
 
 		c.Start(2)
-		require.NoError(t, c.Node(1).WaitReady(clustertest.Context(t)))
 		c.Start(0)
 		require.NoError(t, c.Node(0).WaitReady(clustertest.Context(t)))
 		c.WantOnly("after", c.Put(0, "after"), []int{0}, []int{1, 2})

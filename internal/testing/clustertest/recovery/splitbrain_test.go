@@ -14,7 +14,7 @@ import (
 )
 
 // Two of three voters are lost, the third becomes a new cluster, and the two return. Both sides
-// serve, and report each other until one has joined the other.
+// report each other until one has joined the other.
 func TestReturningMajorityIsReported(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -45,10 +45,8 @@ func TestReturningMajorityIsReported(t *testing.T) {
 				c.ChangeNode = func(_ int, o *skiff.Options) { o.Peers = nil } // their member list suffices
 				c.Start(1)
 				c.Start(2)
-				c.WaitReady()
 				c.WantOnly("new", c.Put(0, "new"), []int{0}, []int{1, 2})
-				c.WantOnly("old", c.Put(1, "old"), []int{1, 2}, []int{0})
-				time.Sleep(10 * time.Second)
+				time.Sleep(time.Minute + 10*time.Second)
 				wantOtherCluster(c, 0, 1, 2)
 				wantOtherCluster(c, 1, 0)
 				wantOtherCluster(c, 2, 0)

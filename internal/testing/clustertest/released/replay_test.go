@@ -45,6 +45,12 @@ func TestReplayOfReleases(t *testing.T) {
 
 // wantLogToGiveState replays the log of a data directory, and compares the result with its state.
 func wantLogToGiveState(t *testing.T, dir string) {
+	identity, err := datadir.ReadIdentity(dir)
+	require.NoError(t, err)
+	if len(identity.AllAncestors()) > 0 {
+		return // the log of a restored cluster does not begin with an empty state
+	}
+
 	stored := openState(t, dir)
 	applied, err := stored.Applied()
 	if err != nil || applied.Index == 0 {

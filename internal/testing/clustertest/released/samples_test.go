@@ -43,6 +43,7 @@ var sampleChecks = map[string]func(*testing.T, *sample){
 	"resume":       checkResumeFile,
 	"revocation":   inBubble(checkRevocation),
 	"storedmirror": inBubble(checkStoredMirror),
+	"superseded":   inBubble(checkSuperseded),
 	"table":        inBubble(checkTables),
 	"tablekeys":    inBubble(checkTableKeys),
 	"ttl":          inBubble(checkTTLs),

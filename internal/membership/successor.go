@@ -1,0 +1,327 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/sched"
+	"github.com/skiffdb/skiff/internal/base/shell"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/rpc"
+	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
+)
+
+// A recovery or a restore creates a new cluster, and leaves the old members' directories as they
+// are. If a majority of the old voters started again, it would continue the old cluster, and both
+// would accept writes. So the old voters yield:
+//   - A successor is a node that has an address in this node's Raft configuration, and is in a
+//     cluster that descends from this node's and has served; see isSuccessor.
+//   - A voter that knows a successor is superseded, and takes no part in Raft. It stores that
+//     verdict, or each restart of the successor would let the old cluster accept writes.
+//   - A voter that restarts asks all members before it takes part in an election.
+//   - The verdict ends when the address answers without data or for this cluster, or turns out to
+//     have been removed. Silence and a third cluster say nothing about the successor's data.
+//
+// A mistaken recovery thus stops the good majority until the recovered node is emptied. That is
+// better than two histories. Nonvoters need no verdict, because they cannot elect a leader.
+
+// SupersededError means that members now serve a cluster that was recovered or restored from this
+// node's. The node resumes by itself if they are emptied, so it should keep running.
+type SupersededError struct {
+	self       string
+	successors []string
+}
+
+func (e *SupersededError) Unwrap() error { return errs.ErrPeersDisagree }
+
+// Error says how to keep either side's data. No step deletes anything, since the node cannot know
+// which side is right.
+func (e *SupersededError) Error() string {
+	var successors []string
+	for _, successor := range e.successors {
+		successors = append(successors, address.Argument(successor))
+	}
+
+	return fmt.Sprintf("%v: a cluster that was recovered or restored from this one has served at %s, "+
+		"so this node takes no part in Raft. "+
+		"To keep the data there, stop this cluster's nodes, move their directories away, "+
+		"and start them with Join (--join %s) and without Peers and Expect. "+
+		"To keep the data here, stop all nodes of that cluster, move their directories away, "+
+		"and start them with Join (--join %s) and without Peers and Expect. "+
+		"If that cluster is lost for good, stop this cluster's nodes, "+
+		"run 'skiff recover DIR --as-single' on the directory with the latest log ('skiff check DIR'), "+
+		"and let the others join it without their directories. "+
+		"Keep the moved directories: each side may have writes that the other lacks. "+
+		"If that address was removed while this node was down, only start the other members",
+		errs.ErrPeersDisagree, shortList(e.successors),
+		shell.Quote(strings.Join(successors, ",")), shell.Quote(address.Argument(e.self)))
+}
+
+// succession holds what a node knows about its successors. It is safe for concurrent use.
+type succession struct {
+	checked   chan struct{} // closed when all members have been asked once
+	suspected chan struct{} // signaled when suspects has grown
+
+	mu         sync.Mutex
+	successors []string        // the verdict, sorted; never modified in place
+	suspects   map[string]bool // members that have answered for another cluster since the last check
+}
+
+// newSuccession returns the state at the start of a node. Only a node that starts as a member has
+// to ask before it votes: any other is admitted by a leader.
+func newSuccession(id datadir.Identity, startsAsMember bool) *succession {
+	s := &succession{
+		checked:    make(chan struct{}),
+		suspected:  make(chan struct{}, 1),
+		successors: strings.Fields(id.SupersededBy),
+		suspects:   map[string]bool{},
+	}
+	if !startsAsMember {
+		close(s.checked)
+	}
+	return s
+}
+
+func (s *succession) isChecked() bool {
+	select {
+	case <-s.checked:
+		return true
+	default:
+		return false
+	}
+}
+
+func (s *succession) verdict() (successors []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.successors
+}
+
+// setVerdict reports whether the verdict has changed.
+func (s *succession) setVerdict(successors []string) (changed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	changed = !slices.Equal(s.successors, successors)
+	s.successors = successors
+	return changed
+}
+
+// takeSuspects returns the suspects and the known successors, and forgets the suspects.
+func (s *succession) takeSuspects() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := slices.AppendSeq(slices.Clone(s.successors), maps.Keys(s.suspects))
+	clear(s.suspects)
+	return all
+}
+
+// SuspectSuccessor is called when a peer has answered for another cluster. It does not block.
+func (m *Member) SuspectSuccessor(peer string) {
+	servers := m.config.Raft.Servers()
+	if !slices.Contains(voters(servers), m.config.Address) || !slices.Contains(addresses(servers), peer) {
+		return
+	}
+
+	s := m.succession
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.suspects[peer] = true
+	syncutil.Signal(s.suspected)
+}
+
+// superseded returns a [*SupersededError] if the node knows a successor, and otherwise nil.
+func (m *Member) superseded() error {
+	if successors := m.succession.verdict(); len(successors) > 0 {
+		return &SupersededError{self: m.config.Address, successors: successors}
+	}
+	return nil
+}
+
+// MayServeAsOnlyVoter returns an error if this node is the only voter, and is superseded. The leader
+// calls it before it serves. The only voter elects itself without any RPC, so admission cannot
+// stop it.
+func (m *Member) MayServeAsOnlyVoter(ctx context.Context) error {
+	if !m.isOnlyVoter() {
+		return nil
+	}
+
+	select {
+	case <-m.succession.checked:
+		return m.superseded()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (m *Member) isOnlyVoter() bool { return isOnly(m.config.Address, voters(m.config.Raft.Servers())) }
+
+// suspectPause is the least time between two checks for successors. A leader's dials to a member in
+// an unrelated cluster cause one suspicion after another.
+const suspectPause = time.Second
+
+// watchSuccessors keeps the verdict up to date. It asks all members once, and from then on only the
+// suspects and the successors.
+func (m *Member) watchSuccessors(ctx context.Context) {
+	m.checkSuccessors(ctx, addresses(m.config.Raft.Servers()))
+	if ctx.Err() == nil && !m.succession.isChecked() {
+		close(m.succession.checked)
+	}
+
+	for {
+		var recheck <-chan time.Time
+		if m.superseded() != nil {
+			recheck = time.After(splitRecheckInterval)
+		}
+		select {
+		case <-m.succession.suspected:
+		case <-recheck:
+		case <-ctx.Done():
+			return
+		}
+
+		m.checkSuccessors(ctx, m.succession.takeSuspects())
+		syncutil.Sleep(ctx, suspectPause)
+	}
+}
+
+// checkSuccessors asks peers for their cluster, and updates the verdict.
+func (m *Member) checkSuccessors(ctx context.Context, peers []string) {
+	own := m.config.Cluster.Known()
+	var successors []string
+	if !own.IsZero() && slices.Contains(voters(m.config.Raft.Servers()), m.config.Address) {
+		answers := m.askAnyCluster(ctx, peersToAsk(m.config.Address, peers, nil))
+		successors = decideSuccessors(own, m.config.Raft.Servers(), m.succession.verdict(), answers)
+	}
+	if len(successors) > 0 {
+		successors = m.withoutRemoved(ctx, successors)
+	}
+
+	if ctx.Err() == nil {
+		m.recordVerdict(successors)
+	}
+}
+
+// askAnyCluster sends a hello request to all peers concurrently, and returns the replies.
+func (m *Member) askAnyCluster(ctx context.Context, peers []string) (answers []Hello) {
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for _, peer := range peers {
+		wg.Go(func() {
+			// HelloAnyCluster comes second, because it can keep an empty peer from bootstrapping.
+			h, err := m.Bootstrapper.requestHello(ctx, peer)
+			if errors.Is(err, rpc.ErrOtherCluster) {
+				ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
+				defer cancel()
+				h, err = m.config.Network.HelloAnyCluster(ctx, peer)
+			}
+
+			if err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				answers = append(answers, h)
+			}
+		})
+	}
+	wg.Wait()
+	return answers
+}
+
+// decideSuccessors returns the successors of the cluster own, sorted. servers is this node's Raft
+// configuration, and known is the previous result.
+func decideSuccessors(own wire.ClusterID, servers []raft.Server, known []string, answers []Hello) []string {
+	successors := slices.Clone(known)
+	for _, h := range answers {
+		switch {
+		case h.Cluster.IsZero(), h.Cluster == own:
+			successors = without(successors, h.Address)
+		case isSuccessor(h, own, servers):
+			successors = append(successors, h.Address)
+		}
+	}
+
+	members := addresses(servers)
+	successors = slices.DeleteFunc(successors, func(a string) bool { return !slices.Contains(members, a) })
+	slices.Sort(successors)
+	return slices.Compact(successors)
+}
+
+// isSuccessor reports whether a member's reply supersedes the cluster own.
+//
+// A node that has only joined the new cluster counts only at a voter's address. The addresses of
+// replicas come and go: a pod of a restored test cluster may get that of a dead one in production.
+func isSuccessor(h Hello, own wire.ClusterID, servers []raft.Server) bool {
+	return slices.Contains(h.Ancestors, own.String()) && (!h.Joined || slices.Contains(voters(servers), h.Address))
+}
+
+// withoutRemoved drops the successors that the cluster has removed without this node's knowledge,
+// as while it was down. A superseded node receives no entries, so it has to ask. A member's
+// configuration overrules this node's if that member has applied an entry that this log lacks.
+func (m *Member) withoutRemoved(ctx context.Context, successors []string) []string {
+	answers, _ := m.Bootstrapper.askPeers(ctx) // the successors refuse
+	for _, h := range answers {
+		isRemoved := func(successor string) bool { return !h.lists(successor) }
+		isFellow := h.Cluster == m.config.Cluster.Known() && len(h.Members) > 0
+		if isFellow && slices.ContainsFunc(successors, isRemoved) && m.RollbackDetector.isAhead(ctx, h.Address) {
+			successors = slices.DeleteFunc(successors, isRemoved)
+		}
+	}
+	return successors
+}
+
+// recordVerdict makes a verdict take effect, and stores it. If that fails, the verdict still holds
+// for this process, and the next check stores it again.
+func (m *Member) recordVerdict(successors []string) {
+	changed := m.succession.setVerdict(successors)
+
+	if list := strings.Join(successors, " "); list != m.config.Directory.Identity().SupersededBy {
+		err := m.config.Directory.Update(func(i *datadir.Identity) { i.SupersededBy = list })
+		if err != nil && changed {
+			m.config.Node.Warn(err, "cannot record whether a recovered cluster has replaced this one")
+		}
+	}
+	if !changed {
+		return
+	}
+
+	switch err := m.superseded(); {
+	case err == nil:
+		m.config.Logger.Info("no recovered cluster replaces this one any more; taking part in Raft again")
+	case m.isOnlyVoter() && m.succession.isChecked():
+		m.config.Node.Fail(err) // it may serve already, and needs no other member for that
+	default:
+		m.config.Node.Warn(err, "a recovered cluster has replaced this one")
+	}
+	m.config.Node.Changed()
+}
+
+// servedAncestors returns Hello.Ancestors.
+func (m *Member) servedAncestors() []string {
+	id := m.config.Directory.Identity()
+	if id.Untried {
+		return nil
+	}
+	return id.AllAncestors()
+}
+
+// yieldsToThisCluster reports whether a peer is a member of an ancestor that lists this node, and
+// so is superseded by it. Such a peer must not stop this node, or neither side would serve.
+func (m *Member) yieldsToThisCluster(peer Hello) bool {
+	return peer.lists(m.config.Address) && slices.Contains(m.servedAncestors(), peer.Cluster.String())
+}
+
+// sharesAncestor reports whether a peer's cluster and this node's descend from the same cluster.
+func (m *Member) sharesAncestor(peer Hello) bool {
+	own := m.config.Directory.Identity().AllAncestors()
+	return slices.ContainsFunc(peer.Ancestors, func(ancestor string) bool { return slices.Contains(own, ancestor) })
+}

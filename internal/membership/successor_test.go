@@ -1,0 +1,86 @@
+package membership
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
+)
+
+func TestDecideSuccessors(t *testing.T) {
+	const stranger = "/ip4/10.9.9.9/tcp/9490"
+	own, other := wire.ClusterID{1}, wire.ClusterID{2}
+	descendant := []string{wire.ClusterID{3}.String(), own.String()}
+	servers := serversOf(addrA, addrB, addrC)
+	servers[2].Suffrage = raft.Nonvoter
+
+	for name, test := range map[string]struct {
+		known  []string
+		answer Hello
+		want   []string
+	}{
+		"a recovered voter": {
+			answer: Hello{Address: addrB, Cluster: other, Ancestors: descendant},
+			want:   []string{addrB},
+		},
+		"a recovered replica": {
+			answer: Hello{Address: addrC, Cluster: other, Ancestors: descendant},
+			want:   []string{addrC},
+		},
+		"a voter that has joined": {
+			answer: Hello{Address: addrB, Cluster: other, Ancestors: descendant, Joined: true},
+			want:   []string{addrB},
+		},
+		"a replica that has joined": {answer: Hello{Address: addrC, Cluster: other, Ancestors: descendant, Joined: true}},
+		"not a member":              {answer: Hello{Address: stranger, Cluster: other, Ancestors: descendant}},
+		"no longer a member":        {known: []string{stranger}, answer: Hello{Address: addrB, Cluster: own}},
+		"an unrelated cluster":      {answer: Hello{Address: addrB, Cluster: other, Ancestors: descendant[:1]}},
+		"emptied":                   {known: []string{addrB}, answer: Hello{Address: addrB}},
+		"its old directory is back": {known: []string{addrB}, answer: Hello{Address: addrB, Cluster: own}},
+		"silent, and another is empty": {
+			known:  []string{addrB},
+			answer: Hello{Address: addrC},
+			want:   []string{addrB},
+		},
+		"recovered again, or downgraded to 0.19.0": {
+			known:  []string{addrB},
+			answer: Hello{Address: addrB, Cluster: other},
+			want:   []string{addrB},
+		},
+	} {
+		if got := decideSuccessors(own, servers, test.known, []Hello{test.answer}); !slices.Equal(got, test.want) {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+// A full disk neither lifts the verdict, nor keeps it from being stored later.
+func TestVerdictWithFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		own := wire.ClusterID{1}
+		w := newWorld(t)
+		w.hasLog(3)
+		w.identity.ClusterID = own.String()
+		w.hellos[addrB] = Hello{Address: addrB, Cluster: wire.ClusterID{2}, Ancestors: []string{own.String()}}
+		m := w.open(Config{})
+
+		w.full = true
+		w.run(m, time.Minute)
+		if err := m.Bootstrapper.Problem(); !errors.Is(err, errs.ErrPeersDisagree) || m.MayLead() == nil {
+			t.Errorf("got the problem %v and MayLead %v, want the verdict", err, m.MayLead())
+		}
+
+		w.full = false
+		delete(w.hellos, addrB)
+		w.run(m, time.Minute)
+		if got := w.Identity().SupersededBy; got != addrB {
+			t.Errorf("got the stored verdict %q, want %q", got, addrB)
+		}
+	})
+}
