@@ -208,6 +208,7 @@ var (
 	//   - There are several single-node clusters, or one next to the original cluster. This happens
 	//     after [Recover] of several directories, or of one directory while the other members keep
 	//     running.
+	//   - A member has served a cluster that was recovered or restored from this node's.
 	//
 	// The message names the nodes and describes the repair.
 	ErrPeersDisagree = errs.ErrPeersDisagree
