@@ -225,7 +225,8 @@ func (l *layout) droppedFieldError(t reflect.Type, fld field) *badPart {
 			l.promotedFrom.Name)}
 	case fld.hidden:
 		bad := &badPart{err: fmt.Errorf(
-			`would be lost, because several fields are named %q; rename one with a tag, or omit it with json:"-"`, fld.key)}
+			`would be lost, because several fields are named %q; rename one with a tag, or omit it with json:"-"`,
+			fld.key)}
 		for n := len(fld.index); n > 0; n-- { // the name alone would denote another field
 			bad.addParentStep(step{field: t.FieldByIndex(fld.index[:n]).Name})
 		}

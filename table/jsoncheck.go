@@ -93,8 +93,8 @@ func findRoundedInteger(c valueCodec, v reflect.Value) *badPart {
 
 	inInterface := func(s step, part reflect.Value, l *layout) (bool, *badPart) {
 		if n := c.roundedInteger(part, l); n != nil && !s.quoted {
-			return false, &badPart{err: fmt.Errorf("%v would be rounded, because a number in an interface reads back as a "+
-				"float64; use a concrete type, a string, or table.StrictJSON", n)}
+			return false, &badPart{err: fmt.Errorf("%v would be rounded, because a number in an interface "+
+				"reads back as a float64; use a concrete type, a string, or table.StrictJSON", n)}
 		}
 		return true, nil
 	}

@@ -140,8 +140,8 @@ func checkUnexported(_ valueCodec, v reflect.Value) *badPart {
 		return nil
 	}
 
-	return &badPart{err: fmt.Errorf("would lose unexported content that only the MarshalText or MarshalJSON of %v writes; "+
-		"add MarshalBinary and UnmarshalBinary, or use the JSON codec", v.Type())}
+	return &badPart{err: fmt.Errorf("would lose unexported content that only the MarshalText or MarshalJSON "+
+		"of %v writes; add MarshalBinary and UnmarshalBinary, or use the JSON codec", v.Type())}
 }
 
 // copyExported copies the exported fields of a struct, and those of the structs that it embeds.

@@ -153,7 +153,9 @@ func TestReplacementRetiresUnknownFields(t *testing.T) {
 func TestExpiredRowLeavesNoFields(t *testing.T) {
 	inRollingDeploy(t, func(t *testing.T, db *skiff.DB, older *oldKeys, newer *newKeys) {
 		ctx := t.Context()
-		older = older.WithExpiry(func(v oldKey) time.Time { return time.Now().Add(time.Duration(2*v.Uses-1) * time.Hour) })
+		older = older.WithExpiry(func(v oldKey) time.Time {
+			return time.Now().Add(time.Duration(2*v.Uses-1) * time.Hour) // an unused key has expired
+		})
 
 		require.NoError(t, newer.Put(ctx, 1, restricted))
 		require.NoError(t, rewritesOf(ctx, db, older, func(v *oldKey) { v.Uses++ })["Update"]())
@@ -188,7 +190,8 @@ func TestSwapOnALaggingNodeKeepsUnknownFields(t *testing.T) {
 
 		canceled, cancel := context.WithCancel(ctx)
 		cancel()
-		wantError(t, errorOf(older.CompareAndSwap(canceled, 2, version, oldKey{})), skiff.ErrNotApplied, context.Canceled)
+		_, err = older.CompareAndSwap(canceled, 2, version, oldKey{})
+		wantError(t, err, skiff.ErrNotApplied, context.Canceled)
 	})
 }
 
@@ -291,7 +294,8 @@ var mergeCases = []struct {
 	{"within a name in another case", `{"pointer":{"port":1,"x":1}}`,
 		func(d *document) { d.Pointer.Port++ }, `{"Pointer":{"Port":2,"x":1}}`},
 	{"removed pointer", `{"Pointer":{"Port":1,"x":1}}`, func(d *document) { d.Pointer = nil }, `{}`},
-	{"struct becomes omitted", `{"Struct":{"Port":1,"x":1}}`, func(d *document) { d.Struct.Port = 0 }, `{"Struct":{"x":1}}`},
+	{"struct becomes omitted", `{"Struct":{"Port":1,"x":1}}`,
+		func(d *document) { d.Struct.Port = 0 }, `{"Struct":{"x":1}}`},
 	{"struct was omitted", `{"Struct":{"Port":0,"x":1}}`,
 		func(d *document) { d.Struct.Port = 1 }, `{"Struct":{"Port":1,"x":1}}`},
 	{"keys of a map keep their case", `{"Map":{"a":{"x":1},"A":{"x":2}}}`,
@@ -320,7 +324,8 @@ var mergeCases = []struct {
 		func(d *document) { d.Any["b"] = 1 }, `{"Any":{"a":9007199254740993,"b":1}}`},
 	{"raw JSON, stored escaped", `{"Raw":{"a":"\u0026","b":1},"x":1}`,
 		func(d *document) { d.Raw = json.RawMessage(`{"a":"&"}`) }, `{"Raw":{"a":"&"},"x":1}`},
-	{"own marshaler", `{"Own":{"Name":"a","x":1}}`, func(d *document) { d.Own.Name = "b" }, `{"Own":{"Name":"b","x":1}}`},
+	{"own marshaler", `{"Own":{"Name":"a","x":1}}`,
+		func(d *document) { d.Own.Name = "b" }, `{"Own":{"Name":"b","x":1}}`},
 	{"old name would return", `{"Renamed":{"Title":"a"}}`, func(d *document) { d.Renamed.Name = "" }, refused},
 	{"set in another order", `{"Set":[{"Port":2,"Note":"a"},{"Port":1}]}`,
 		func(d *document) { d.Set = ruleSet{{Port: 3}: true} }, `{"Set":[{"Port":3}]}`},

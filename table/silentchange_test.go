@@ -83,7 +83,8 @@ func TestRoundedIntegersAreRefusedInJSON(t *testing.T) {
 	} {
 		got := store(struct{ Extra any }{v})
 		if got.json == nil || got.strict != nil {
-			t.Errorf("%s: got %v from JSON and %v from StrictJSON, want a refusal only from JSON", name, got.json, got.strict)
+			t.Errorf("%s: got %v from JSON and %v from StrictJSON, want a refusal only from JSON",
+				name, got.json, got.strict)
 		}
 	}
 
@@ -146,13 +147,15 @@ func TestRawMessageIsNotEscaped(t *testing.T) {
 		Name string
 		Body json.RawMessage
 	}
-	equal(t, "field", encodeJSON(t, hook{"a", json.RawMessage(`{"url": "?a&b<c>"}`)}), `{"Name":"a","Body":{"url":"?a&b<c>"}}`)
+	equal(t, "field", encodeJSON(t, hook{"a", json.RawMessage(`{"url": "?a&b<c>"}`)}),
+		`{"Name":"a","Body":{"url":"?a&b<c>"}}`)
 	equal(t, "row", encodeJSON(t, json.RawMessage("\"\u2028\"")), "\"\u2028\"")
 	equal(t, "embedded", encodeJSON(t, struct{ json.RawMessage }{json.RawMessage(`"&"`)}), `"&"`)
 
 	// Values that always read back correctly keep their bytes.
 	equal(t, "string", encodeJSON(t, "&"), `"\u0026"`)
-	equal(t, "stored escaped", encodeJSON(t, hook{"&", json.RawMessage(`"\u0026"`)}), `{"Name":"\u0026","Body":"\u0026"}`)
+	equal(t, "stored escaped", encodeJSON(t, hook{"&", json.RawMessage(`"\u0026"`)}),
+		`{"Name":"\u0026","Body":"\u0026"}`)
 }
 
 func TestTimesKeepTheirInstantInJSON(t *testing.T) {
