@@ -88,9 +88,10 @@ func (p *partFinder) visit(v reflect.Value, depth int) {
 	}
 }
 
-// hasHTML reports whether raw JSON has a character that json.Marshal escapes.
+// hasHTML reports whether raw JSON has a character that json.Marshal escapes. Other bytes with a
+// MarshalJSON, such as a hash, are not JSON.
 func hasHTML(raw reflect.Value) bool {
-	return raw.Kind() == reflect.Slice && bytes.ContainsAny(raw.Bytes(), "<>&\u2028\u2029")
+	return raw.Kind() == reflect.Slice && bytes.ContainsAny(raw.Bytes(), "<>&\u2028\u2029") && json.Valid(raw.Bytes())
 }
 
 func marshalUnescaped(pointer any) ([]byte, error) {
