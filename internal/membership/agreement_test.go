@@ -75,7 +75,8 @@ func TestDecideBootstrapWithExpect(t *testing.T) {
 	}
 
 	_, err := DecideBootstrap(expecting("a", three...), []Hello{without, c})
-	if want := "b runs 0.19.0 and has no --expect; upgrade it, or start it with --expect 3"; !strings.Contains(err.Error(), want) {
+	const want = "b runs 0.19.0 and has no --expect; upgrade it, or start it with --expect 3"
+	if err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}
 }

@@ -156,7 +156,9 @@ func TestNeverTwoClusters(t *testing.T) {
 			answers = append(answers, h)
 		}
 		got, err := DecideBootstrap(self, answers)
-		agree := !slices.ContainsFunc(answers, func(h Hello) bool { return len(h.Members) > 0 || !slices.Equal(h.Initial, self.Initial) })
+		agree := !slices.ContainsFunc(answers, func(h Hello) bool {
+			return len(h.Members) > 0 || !slices.Equal(h.Initial, self.Initial)
+		})
 		all := len(answers)+1 == len(self.Initial)
 		if want := agree && all; (got == Agree) != want || got == Bootstrap {
 			t.Fatalf("got %v, %v; want a cluster: %v", got, err, want)

@@ -39,8 +39,9 @@ func TestPingWhileReadsWait(t *testing.T) {
 			}
 		})
 		const peer = "/ip4/10.0.0.2/tcp/9490"
+		both := []string{addr, peer}
 		options := func(addr string) skiff.Options {
-			return skiff.Options{InMemory: true, Transport: network.Host(addr), Peers: []string{"/ip4/10.0.0.1/tcp/9490", peer}}
+			return skiff.Options{InMemory: true, Transport: network.Host(addr), Peers: both}
 		}
 		node := clustertest.StartNode(t, changed, addr, options(addr))
 		other := clustertest.StartNode(t, ctx, peer, options(peer))

@@ -175,7 +175,9 @@ func TestDiscoveredAddressWithoutHandshake(t *testing.T) {
 				c := clustertest.Prepare(t, 1, nil)
 				c.Options.TLS = clustertest.NewAuthority(t).MemberTLS(c.Addrs[0])
 				c.Options.Expect = 1
-				c.Options.Discover = discover.Func(func(context.Context) ([]string, error) { return []string{stale}, nil })
+				c.Options.Discover = discover.Func(func(context.Context) ([]string, error) {
+					return []string{stale}, nil
+				})
 				if test.serve != nil {
 					l, err := c.Net.Host(stale).Listen(t.Context(), multiaddr.StringCast(stale))
 					require.NoError(t, err)
