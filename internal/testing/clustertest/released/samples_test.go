@@ -32,6 +32,7 @@ var sampleChecks = map[string]func(*testing.T, *sample){
 	"dropin":       inOwnProcess(inBubble(checkDropIn)),
 	"dump":         checkDumps,
 	"failover":     inOwnProcess(inBubble(checkFailover)),
+	"fenced":       inBubble(checkFencedWrites),
 	"groups":       inBubble(checkGroups),
 	"import":       checkImport,
 	"lease":        inBubble(checkLeases),
