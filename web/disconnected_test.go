@@ -37,7 +37,8 @@ func (f frozenLeader) start(ctx context.Context, method, path, body string) <-ch
 	status := make(chan int, 1)
 	go func() {
 		w := httptest.NewRecorder()
-		f.handler.ServeHTTP(w, httptest.NewRequestWithContext(ctx, method, "http://localhost"+path, strings.NewReader(body)))
+		r := httptest.NewRequestWithContext(ctx, method, "http://localhost"+path, strings.NewReader(body))
+		f.handler.ServeHTTP(w, r)
 		status <- w.Code
 	}()
 	return status
@@ -53,7 +54,13 @@ func TestAbandonedRequestOverwritesNothing(t *testing.T) {
 		{name: "504", method: http.MethodPut, path: "/kv/k", body: "first", server: soon, client: time.Hour},
 		{name: "disconnected put", method: http.MethodPut, path: "/kv/k", body: "first", client: soon},
 		{name: "disconnected delete", method: http.MethodDelete, path: "/kv/k", client: soon},
-		{name: "disconnected transaction", method: http.MethodPost, path: "/txn", body: `{"key":"k","value":"first"}`, client: soon},
+		{
+			name:   "disconnected transaction",
+			method: http.MethodPost,
+			path:   "/txn",
+			body:   `{"key":"k","value":"first"}`,
+			client: soon,
+		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {

@@ -73,7 +73,10 @@ func (a *Abandoned) remove(end uint64) {
 // bySession groups writes by their session and proof, and merges consecutive numbers.
 func bySession(writes []abandonedWrite) (list []command.Abandoned) {
 	slices.SortFunc(writes, func(a, b abandonedWrite) int {
-		return cmp.Or(cmp.Compare(a.session, b.session), slices.Compare(a.proof[:], b.proof[:]), cmp.Compare(a.seq, b.seq))
+		return cmp.Or(
+			cmp.Compare(a.session, b.session),
+			slices.Compare(a.proof[:], b.proof[:]),
+			cmp.Compare(a.seq, b.seq))
 	})
 
 	for _, w := range slices.Compact(writes) { // a retry can be abandoned more than once

@@ -33,6 +33,18 @@ type chaos struct {
 	version map[string]uint64
 }
 
+// newChaos returns a router for a machine from orderedMachine.
+func newChaos(t *testing.T, m machine, seed uint64) *chaos {
+	return &chaos{
+		t:       t,
+		r:       rand.New(rand.NewPCG(seed, 1)),
+		m:       m,
+		index:   1,
+		applied: map[string]int{},
+		version: map[string]uint64{},
+	}
+}
+
 // apply adds a command to the log. The caller holds mu.
 func (c *chaos) apply(cmd []byte) command.Result {
 	c.index++
@@ -132,7 +144,7 @@ func TestAtMostOnce(t *testing.T) {
 		m := orderedMachine(t) // outside the synctest bubble, since goleveldb has goroutines
 		bubble(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
-			c := &chaos{t: t, r: rand.New(rand.NewPCG(seed, 1)), m: m, index: 1, applied: map[string]int{}, version: map[string]uint64{}}
+			c := newChaos(t, m, seed)
 			ctx, end := context.WithCancelCause(context.Background())
 			p := newWriter(ctx, c, RetryPolicy{Wait: 50 * time.Millisecond})
 

@@ -30,14 +30,7 @@ func TestLateWritesOvertakeNothing(t *testing.T) {
 	for seed := range uint64(20) {
 		m := orderedMachine(t)
 		bubble(t, func(t *testing.T) {
-			c := &chaos{
-				t:       t,
-				r:       rand.New(rand.NewPCG(seed, 1)),
-				m:       m,
-				index:   1,
-				applied: map[string]int{},
-				version: map[string]uint64{},
-			}
+			c := newChaos(t, m, seed)
 			writers := []*Writer{startWriter(t, c), startWriter(t, c)}
 			writers[1].config.Abandoned = writers[0].config.Abandoned
 
@@ -47,7 +40,8 @@ func TestLateWritesOvertakeNothing(t *testing.T) {
 				wg.Go(func() {
 					r := rand.New(rand.NewPCG(seed, 2+uint64(caller)))
 					for i := range 40 {
-						errsByCaller[caller] = append(errsByCaller[caller], writeInHaste(r, writers, fmt.Sprint(caller, i)))
+						err := writeInHaste(r, writers, fmt.Sprint(caller, i))
+						errsByCaller[caller] = append(errsByCaller[caller], err)
 					}
 				})
 			}
@@ -265,7 +259,8 @@ func TestOrderHoldsBeyondMaxAbandoned(t *testing.T) {
 
 		queue := w.config.Abandoned
 		if got := queue.end(); got <= command.MaxAbandoned || got > command.MaxAbandoned+perRound {
-			d.t.Fatalf("got %d abandoned writes, want more than %d, by at most those in flight", got, command.MaxAbandoned)
+			d.t.Fatalf("got %d abandoned writes, want more than %d, by at most those in flight",
+				got, command.MaxAbandoned)
 		}
 
 		require.NoError(d.t, d.put(w, "k", "second", nil))

@@ -84,7 +84,10 @@ func TestGoldenCommands(t *testing.T) {
 		{Name: "end", Bytes: command.EncodeEnd(300, secret)},
 		{Name: "level", Bytes: command.EncodeLevel(command.Level{Number: 2, Since: "1.0"})},
 		{Name: "access", Bytes: command.EncodeAccess([]byte{1})},
-		{Name: "access in a session", Bytes: command.EncodeSessionAccess(1, secret, 300, 7, []command.Span{span(5, 2)}, []byte{1})},
+		{
+			Name:  "access in a session",
+			Bytes: command.EncodeSessionAccess(1, secret, 300, 7, []command.Span{span(5, 2)}, []byte{1}),
+		},
 		{Name: "ordered", Bytes: command.WithOrder(command.EncodeWrites(1, secret, 2, 3, nil, nil), sampleOrder)},
 		{Name: "previous", Bytes: command.EncodePrevious([][]byte{{1, 'a'}, {1, 'b'}})},
 		{Name: "result", Bytes: command.EncodeResult(command.Result{Index: 10, Outcomes: sampleOutcomes})},

@@ -183,7 +183,8 @@ func TestLateCopyUndoesNothing(t *testing.T) {
 				require.NoError(s.t, clustertest.InOrder(calls...)(s))
 				acknowledged := s.state()
 				if took := time.Since(begun); took < time.Second || took >= lateBy {
-					s.t.Fatalf("the calls took %v, so no copy is under way; want at least 1s and less than %v", took, lateBy)
+					s.t.Fatalf("the calls took %v, so no copy is under way; want at least 1s and less than %v",
+						took, lateBy)
 				}
 				time.Sleep(2 * lateBy)
 				if later := s.state(); later != acknowledged {

@@ -101,7 +101,9 @@ func TestTimedOutWriteOverwritesNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			eachWriterScene(t, func(s adminScene) {
 				require.NoError(s.t, write(s.ctx, s.db, func() {})) // opens the session
-				_ = timeOut(s.t, time.Second/4, func(ctx context.Context) error { return write(ctx, s.db, s.delayClient) })
+				_ = timeOut(s.t, time.Second/4, func(ctx context.Context) error {
+					return write(ctx, s.db, s.delayClient)
+				})
 
 				require.NoError(s.t, plainPut(s.ctx, s.db, "second"))
 				time.Sleep(2 * lateBy)
@@ -126,8 +128,11 @@ func TestTimedOutWriteOfANodeOverwritesNothing(t *testing.T) {
 				}
 
 				for range 20 {
-					require.NoError(t, errors.Join(write(ctx, db, func() {}), plainPut(ctx, db, ""))) // opens the sessions
-					_ = timeOut(t, 10*time.Millisecond, func(ctx context.Context) error { return write(ctx, db, freeze) })
+					require.NoError(t, write(ctx, db, func() {})) // opens the session
+					require.NoError(t, plainPut(ctx, db, ""))
+					_ = timeOut(t, 10*time.Millisecond, func(ctx context.Context) error {
+						return write(ctx, db, freeze)
+					})
 
 					require.NoError(t, plainPut(ctx, db, "second"))
 					time.Sleep(time.Second)
