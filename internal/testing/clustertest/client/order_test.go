@@ -219,3 +219,22 @@ func TestLateLeaveAfterAnElectionRemovesNobody(t *testing.T) {
 		}
 	})
 }
+
+// Full disks refuse a new session, and an admin's client may have none yet.
+func TestPermissionsChangeWithoutASession(t *testing.T) {
+	t.Parallel()
+	eachAdminScene(t, func(s adminScene) {
+		for _, i := range s.Members() {
+			s.SetDiskFree(i, 1)
+		}
+		db := s.DB(s.serving).As("client") // this role has no session at the node
+		clustertest.Until(s.t, "sessions are refused", func() bool {
+			return errors.Is(s.DB(s.other).Delete(orderedKey, nil), skiff.ErrNoSpace)
+		})
+
+		require.NoError(s.t, db.Cluster().RemoveRole(s.ctx, "app"))
+		if roles, err := db.Cluster().Roles(s.ctx); len(roles) != 1 {
+			s.t.Errorf("got the roles %+v, %v, want only the admin", roles, err)
+		}
+	})
+}
