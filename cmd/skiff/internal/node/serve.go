@@ -26,11 +26,10 @@ const serveHelp = `Run a node at ADDRESS, a HOST:PORT or multiaddr that the othe
 or SIGHUP the node transfers its leadership and stops. A second SIGINT or SIGTERM exits at once,
 which is also safe. The command also exits when the node is removed from its cluster.
 
-Bootstrap: give all initial members the same --peer list and empty directories. A majority of them
-is enough. Where disks can vanish, add --expect, which needs all of them once. With --join SOURCE
---expect N, N empty nodes that discover each other bootstrap a cluster, and later ones join it.
-"mdns:NAME" also announces the node in the local network. Later starts use the membership in the
-data directory.
+Bootstrap: give all initial members the same --peer list and empty directories. All of them must
+answer once. With --join SOURCE --expect N, N empty nodes that discover each other bootstrap a
+cluster, and later ones join it. "mdns:NAME" also announces the node in the local network. Later
+starts use the membership in the data directory.
 
 Adding a node: start it with --join and the address of a member. Or start it with --await-join, wait
 for its "waiting" line, and run "skiff join". A removed node is added again in the same way. With
