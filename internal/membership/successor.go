@@ -56,9 +56,9 @@ func (e *SupersededError) Error() string {
 	return fmt.Sprintf("%v: a cluster that was recovered or restored from this one has served at %s, "+
 		"so this node takes no part in Raft. "+
 		"To keep the data there, stop this cluster's nodes, move their directories away, "+
-		"and start them with Join (--join %s) and without Peers and Expect. "+
+		"and start them with Join (--join %s) and without Peers (--peer) and Expect (--expect). "+
 		"To keep the data here, stop all nodes of that cluster, move their directories away, "+
-		"and start them with Join (--join %s) and without Peers and Expect. "+
+		"and start them with Join (--join %s) and without Peers (--peer) and Expect (--expect). "+
 		"If that cluster is lost for good, stop this cluster's nodes, "+
 		"run 'skiff recover DIR --as-single' on the directory with the latest log ('skiff check DIR'), "+
 		"and let the others join it without their directories. "+
