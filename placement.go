@@ -31,7 +31,7 @@ const (
 // Placement is the policy by which a cluster chooses its voters and its leader. The leader enforces
 // it: it replaces lost voters with standbys, and spreads the voters across zones and regions
 // ([Options.Zone]). Standbys are all nonvoters, except for members that joined as read replicas
-// ([AsNonvoter]).
+// ([AsNonvoter]). An in-memory standby is not promoted while a voter has a disk.
 //
 // The leader makes one change at a time. To replace a live voter, it promotes a standby first. To
 // replace a lost voter, it demotes that voter first. It never demotes a voter if the remaining live

@@ -29,7 +29,7 @@ type Hello struct {
 	Waiting bool
 	// Leaving means that the node has asked to be removed.
 	Leaving bool `msgpack:",omitempty"`
-	// OnDisk and InMemory say whether the node has a data directory.
+	// OnDisk and InMemory say whether the node has a data directory. Only 0.19.0 reads OnDisk.
 	OnDisk, InMemory bool `msgpack:",omitempty"`
 	// MovedFrom is the node's old address, if the cluster still lists the node under that address.
 	MovedFrom string
