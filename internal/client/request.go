@@ -55,11 +55,11 @@ func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 	mayHaveApplied := false
 	return c.withFailover(ctx, func(ctx context.Context, node string) error {
 		if ch.NamesTerm() {
-			view, err := c.askCluster(ctx, node)
+			term, err := c.askTerm(ctx, node)
 			if err != nil {
 				return err
 			}
-			ch.Term = view.Term
+			ch.Term = term
 		}
 
 		ch.Again = mayHaveApplied
@@ -78,6 +78,18 @@ func (c *Client) Change(ctx context.Context, ch membership.Change) error {
 		}
 		return err
 	})
+}
+
+// askTerm returns a node's Raft term. Unlike askCluster, it reports a refusal that no retry can cure.
+func (c *Client) askTerm(ctx context.Context, node string) (uint64, error) {
+	reply, err := c.callNode(ctx, node, protocol.MethodCluster, nil)
+	if err != nil {
+		return 0, err
+	}
+
+	var view protocol.ClusterView
+	err = msgpackutil.Unmarshal(reply, &view)
+	return view.Term, err
 }
 
 // callNode sends a request to one node, without failover. It redials once if the connection was
