@@ -211,6 +211,27 @@ func TestMistakenRecoveryIsUndone(t *testing.T) {
 	})
 }
 
+// Most programs exit when WaitReady fails, and are restarted. They never live to see a later check.
+func TestStoredVerdictEndsBeforeWaitReadyFails(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := newHistory(t, 3)
+		c.replaceBy(0, (*history).recover)
+		c.Start(1)
+		c.Start(2)
+		c.wantSuperseded(1, 2)
+		c.Stop(1)
+		c.Stop(2)
+
+		c.rejoin(0, 1)
+		for _, old := range c.AddrsOf(1, 2) {
+			c.Net.SetLink(old, c.Addrs[0], memnet.Link{Delay: 20 * time.Millisecond})
+		}
+		c.Start(1)
+		require.NoError(t, c.Start(2).WaitReady(clustertest.Context(t)))
+	})
+}
+
 // A removed machine is still in the others' Peers.
 func TestRemovedMachineStopsNobody(t *testing.T) {
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
