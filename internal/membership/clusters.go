@@ -236,11 +236,15 @@ func (m *Bootstrapper) claimError(peer string, other wire.ClusterID) error {
 	self := m.config.Address
 	err := fmt.Errorf("%w: %s is in another cluster, %s, and treats this node as a member, but the data here is of cluster %s. "+
 		"If this cluster was recovered or restored, stop the old node, %s, move its directory away and start it with Join (--join %s). "+
-		"To keep the data there, and lose what is here only, move this node's directory away and start it with Join (--join %s). "+
-		"To keep both clusters, remove this node there (skiff leave %s --node %s)",
+		"To keep the data there, and lose what is here only, move this node's directory away and start it with Join (--join %s)",
 		errs.ErrPeersDisagree, peer, otherName, m.config.Cluster.Known(), peer,
-		shell.Quote(self), shell.Quote(peer), shell.Quote(self), shell.Quote(peer))
+		shell.Quote(self), shell.Quote(peer))
 
+	// An ancestor yields to this node, and then has no leader that could remove it.
+	if !slices.Contains(m.servedAncestors(), other.String()) {
+		err = fmt.Errorf("%w. To keep both clusters, remove this node there (skiff leave %s --node %s)",
+			err, shell.Quote(self), shell.Quote(peer))
+	}
 	if m.config.Raft.Leader() == "" && m.RollbackDetector.hasOtherVoters() {
 		err = fmt.Errorf("%w. If this node's cluster has lost its quorum for good, %s", err, recoverAsSingleHint(self))
 	}

@@ -3,6 +3,7 @@ package membership
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -81,6 +82,24 @@ func TestVerdictWithFullDisk(t *testing.T) {
 		w.run(m, time.Minute)
 		if got := w.Identity().SupersededBy; got != addrB {
 			t.Errorf("got the stored verdict %q, want %q", got, addrB)
+		}
+	})
+}
+
+// A cluster that yields to this node cannot remove it, so the warning must not advise that.
+func TestClaimAdvisesLeaveOnlyIfPossible(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ancestor, unrelated := wire.ClusterID{2}, wire.ClusterID{3}
+		w := newWorld(t)
+		w.hasLog(3)
+		w.identity.RecoveredFrom = ancestor.String()
+		m := w.open(Config{})
+
+		for other, want := range map[wire.ClusterID]bool{ancestor: false, unrelated: true} {
+			err := m.Bootstrapper.claimError(addrB, other)
+			if got := strings.Contains(err.Error(), "skiff leave"); got != want {
+				t.Errorf("cluster %s: got advice to leave %t, want %t: %v", other, got, want, err)
+			}
 		}
 	})
 }
