@@ -61,7 +61,8 @@ func (m *Bootstrapper) claimWait() time.Duration {
 // has reused the address by mistake, or the quorum was never lost. Once the node has served, it
 // skips this check, because a foreign cluster must not be able to stop it.
 func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
-	// A restore, a recovery and stopWhenListed set Untried. It is cleared when the node next serves.
+	// A restore, a recovery, a relocation after either, and stopWhenListed set Untried. It is cleared
+	// when the node next serves.
 	if !m.config.Directory.Identity().Untried {
 		return nil // not restored or recovered, or the node has served since
 	}

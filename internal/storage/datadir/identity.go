@@ -92,7 +92,7 @@ type Identity struct {
 	YieldsTo string `json:"yields_to,omitempty"`
 
 	// Untried means that a recovery or a restore created the directory, and that its node has not
-	// served requests since. Another cluster may still have a member at this address, see package
+	// served requests at this address. Another cluster may still have a member there, see package
 	// membership.
 	Untried bool `json:"untried,omitempty"`
 

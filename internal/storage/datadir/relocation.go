@@ -31,5 +31,10 @@ func (id *Identity) EndRelocation() {
 	id.ClusterID = id.Relocation.ClusterID
 	id.MovedFrom = "" // the cluster knows the node only by its new address
 	id.MovedReplica = false
+
+	// An ancestor may list the new address, and would yield to this node if it served there.
+	if len(id.Relocation.Members) == 1 && len(id.AllAncestors()) > 0 {
+		id.Untried = true
+	}
 	id.Relocation = nil
 }

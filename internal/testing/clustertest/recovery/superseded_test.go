@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -379,6 +380,35 @@ func TestReusedReplicaAddressStopsNobody(t *testing.T) {
 
 		time.Sleep(2 * time.Minute)
 		c.wantServing(0, replica)
+	})
+}
+
+// A restored test node has served, and is then relocated to the address of a dead read replica.
+func TestRelocatedTrialStopsNobody(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := newHistory(t, 3)
+		replica := c.Add(func(o *skiff.Options) { o.Join, o.Nonvoter = c.AddrsOf(0), true })
+		c.WaitReady()
+		c.StopAbruptly(replica)
+
+		trial := c.Reserve(func(*skiff.Options) {})
+		c.restore(trial)
+		c.Start(trial)
+		c.wantServing(trial)
+		c.Stop(trial)
+
+		_, err := skiff.Relocate(t.Context(), c.DirOf(trial), map[string]string{c.Addrs[trial]: c.Addrs[replica]})
+		require.NoError(t, err)
+		require.NoError(t, os.RemoveAll(c.DirOf(replica)))
+		require.NoError(t, os.Rename(c.DirOf(trial), c.DirOf(replica)))
+		c.Joiners[replica] = func(*skiff.Options) {}
+		c.Start(replica)
+
+		time.Sleep(10 * time.Second)
+		c.wantServing(0)
+		c.Leave(0, replica)
+		c.wantServing(replica, 0)
 	})
 }
 
