@@ -43,6 +43,33 @@ func TestPairRangeKeepsItsFirstPart(t *testing.T) {
 	})
 }
 
+// A range that has only the exported fields of a PairRange must not select other tenants' rows.
+func TestCopiedPrefixOfPairRangeIsRefused(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		ctx, files := t.Context(), table.New[tenantKey, int](c.DB(0), "file/")
+		for _, key := range []tenantKey{{"acme", "a"}, {"acme", "b"}, {"bob", "b"}} {
+			require.NoError(t, files.Put(ctx, key, 1))
+		}
+
+		acme := table.PairRange[string, string]("acme")
+		var fromJSON table.Range[tenantKey]
+		encoded, err := json.Marshal(acme)
+		require.NoError(t, errors.Join(err, json.Unmarshal(encoded, &fromJSON)))
+		replaced, appended := acme, acme
+		replaced.Prefix = table.PairRange[string, string]("bob").Prefix
+		appended.Prefix += replaced.Prefix
+
+		for _, r := range []table.Range[tenantKey]{{Prefix: acme.Prefix}, fromJSON, replaced, appended} {
+			wantError(t, firstError(files.Scan(ctx, r)), skiff.ErrRejected)
+			wantError(t, firstError(files.WatchRange(ctx, r)), skiff.ErrRejected)
+			wantError(t, errorOf(files.DeleteRange(ctx, r)), skiff.ErrRejected)
+		}
+
+		acme.Prefix += "b"
+		equal(t, "with an appended prefix", keysOf(t, files.Scan(ctx, acme)), []tenantKey{{"acme", "b"}})
+	})
+}
+
 func TestNestedTableOfAnotherTypeIsRefused(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		ctx, db := t.Context(), c.DB(0)

@@ -3,8 +3,10 @@ package table
 import (
 	"bytes"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 )
 
 // Pair is a composite key, such as a customer and an order number. A and B are key types of
@@ -19,10 +21,25 @@ type Pair[A, B any] struct {
 
 // PairRange returns the range of the keys whose First is first, in a table with the default key
 // codec. Its other fields can narrow, reverse or limit it, but never select another First. Prefix
-// applies to Second.
+// applies to Second. It starts as a placeholder, which you can replace or append to. Any other range
+// refuses that placeholder with [skiff.ErrRejected], so copy the whole range, not its fields.
 func PairRange[A, B any](first A) Range[Pair[A, B]] {
 	encoded, err := appendFirst(nil, reflect.ValueOf(&first).Elem())
-	return Range[Pair[A, B]]{first: string(encoded), firstErr: err}
+	return Range[Pair[A, B]]{Prefix: pairPlaceholder + string(encoded), first: string(encoded), firstErr: err}
+}
+
+// pairPlaceholder begins the Prefix of a PairRange. If that Prefix were empty, a copy of the range's
+// exported fields would select all rows.
+const pairPlaceholder = "\x00PairRange\x00"
+
+var errCopiedPrefix = errors.New("the Prefix is copied from another PairRange; use that range itself")
+
+// keyPrefix returns r.Prefix without the placeholder that PairRange has set for r.
+func (r Range[K]) keyPrefix() string {
+	if r.first == "" {
+		return r.Prefix
+	}
+	return strings.TrimPrefix(r.Prefix, pairPlaceholder+r.first)
 }
 
 // The separator sorts before the escape character, which sorts before every byte that is not

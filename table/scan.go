@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"strings"
 
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -41,7 +42,7 @@ type Range[K any] struct {
 
 // dependsOnOrder reports whether the result of r depends on how the keys sort.
 func (r Range[K]) dependsOnOrder() bool {
-	return r.From != nil || r.To != nil || r.Prefix != "" || r.Reverse || r.Limit != 0
+	return r.From != nil || r.To != nil || r.keyPrefix() != "" || r.Reverse || r.Limit != 0
 }
 
 // refuseLimit returns an error if a range for a deletion has a limit. Ignoring it would delete more
@@ -145,13 +146,15 @@ func (t *Table[K, V]) encodeRange(r Range[K], after *K) (*util.Range, error) {
 		return nil, t.err
 	case r.firstErr != nil:
 		return nil, t.rejection("encode a key of", r.firstErr)
+	case strings.Contains(r.keyPrefix(), pairPlaceholder):
+		return nil, t.rejection("select a range of", errCopiedPrefix)
 	case r.Limit < 0:
 		return nil, &skiff.OptionError{Field: "Range.Limit", Reason: fmt.Sprintf("is %d; use 0 for no limit", r.Limit)}
 	case t.keyEmbedsTime && (r.dependsOnOrder() || after != nil):
 		return nil, t.rejection("select a range of", errEmbeddedTime)
 	}
 
-	keys := util.BytesPrefix([]byte(t.prefix + r.first + r.Prefix))
+	keys := util.BytesPrefix([]byte(t.prefix + r.first + r.keyPrefix()))
 	from, errFrom := t.encodeBound(r.From)
 	to, errTo := t.encodeBound(r.To)
 	afterKey, errAfter := t.encodeBound(after)
