@@ -18,6 +18,8 @@ type valueCodec struct {
 	unmarshal func(b []byte, pointer any) error
 	// findChanged returns a part of v that its encoding b does not preserve; may be nil.
 	findChanged func(c valueCodec, v reflect.Value, b []byte) *badPart
+	// isStrict means that unmarshal refuses the unknown fields that jsonCodec ignores.
+	isStrict bool
 }
 
 const (

@@ -75,7 +75,8 @@ func (JSON[T]) Decode(b []byte) (v T, err error) {
 // same bytes, so a table can switch between them.
 //
 // Tag a new field omitzero, so that an older program can read rows until the field is set. Keep a
-// retired field in the type while rows have it.
+// retired field in the type while rows have it. [Table.CompareAndSwap] also refuses a row with an
+// unknown field; [Table.Put] replaces it.
 type StrictJSON[T any] struct{}
 
 // Encode implements [Codec].
@@ -114,6 +115,7 @@ var strictJSONCodec = valueCodec{
 	marshal:     marshalJSON,
 	unmarshal:   unmarshalStrictJSON,
 	findChanged: findInvalidUTF8,
+	isStrict:    true,
 }
 
 var jsonMarshaler = marshaler{

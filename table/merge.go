@@ -10,12 +10,17 @@ import (
 // This file adds the surplus of a stored row to its new value; see surplus.go.
 
 // keepUnknown returns next with the fields of stored that type t lacks, or an error if it cannot
-// keep them. A row that does not decode is replaced.
+// keep them. A row that does not decode is replaced, unless such a field is the only reason.
 func (c valueCodec) keepUnknown(t reflect.Type, stored, next []byte) ([]byte, error) {
 	if !c.mayHaveSurplus(stored, next, t, 0 /* depth */) {
 		return next, nil
 	}
 	old, err := c.tryDecode(stored, t)
+	if err != nil && c.isStrict {
+		if _, errLenient := jsonCodec.tryDecode(stored, t); errLenient == nil {
+			return nil, fmt.Errorf("this change would lose a field that the table's type lacks: %w", err)
+		}
+	}
 	if err != nil {
 		return next, nil //nolint:nilerr // the write repairs the row
 	}

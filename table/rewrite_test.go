@@ -195,6 +195,25 @@ func TestSwapOnALaggingNodeKeepsUnknownFields(t *testing.T) {
 	})
 }
 
+// The version can come from a newer program, for example as an ETag.
+func TestStrictSwapDropsNoField(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		ctx, db := t.Context(), c.DB(0)
+		newer := table.New[int, newKey](db, "key/")
+		older := table.New[int, oldKey](db, "key/").WithValues(table.StrictJSON[oldKey]{})
+
+		version, err := newer.CompareAndSwap(ctx, 1, 0, restricted)
+		require.NoError(t, err)
+		wantError(t, errorOf(older.CompareAndSwap(ctx, 1, version, oldKey{Uses: 1})), skiff.ErrRejected)
+		wantValue(t, newer, 1, restricted)
+
+		// A row that is invalid in another way can still be repaired.
+		version, err = table.New[int, any](db, "key/").CompareAndSwap(ctx, 2, 0, map[string]any{"Uses": "a", "x": 1})
+		require.NoError(t, err)
+		require.NoError(t, errorOf(older.CompareAndSwap(ctx, 2, version, oldKey{Uses: 1})))
+	})
+}
+
 func TestPutsInATransactionNeedNoRoundTrip(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		ctx, db := t.Context(), c.Client()
