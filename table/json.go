@@ -54,7 +54,8 @@ import (
 //     method returns true as zero.
 //   - In an interface, a struct, a slice and a number read back as a map[string]any, an []any and a
 //     float64.
-//   - A json.RawMessage loses its white space.
+//   - A json.RawMessage loses its white space. If encoding/json is built on its v2, U+2028 and
+//     U+2029 in it are escaped.
 //   - A field that T does not have is ignored. A read-modify-write keeps it; see [Table].
 type JSON[T any] struct{}
 

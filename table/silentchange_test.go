@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/big"
 	"net/netip"
+	"reflect"
 	"sync"
 	"testing"
 	"time"
@@ -149,8 +150,13 @@ func TestRawMessageIsNotEscaped(t *testing.T) {
 	}
 	equal(t, "field", encodeJSON(t, hook{"a", json.RawMessage(`{"url": "?a&b<c>"}`)}),
 		`{"Name":"a","Body":{"url":"?a&b<c>"}}`)
-	equal(t, "row", encodeJSON(t, json.RawMessage("\"\u2028\"")), "\"\u2028\"")
+	equal(t, "row", encodeJSON(t, json.RawMessage(`"&"`)), `"&"`)
 	equal(t, "embedded", encodeJSON(t, struct{ json.RawMessage }{json.RawMessage(`"&"`)}), `"&"`)
+
+	// If encoding/json is built on v2, no option turns off the escape of U+2028.
+	if isV1 := reflect.TypeFor[json.RawMessage]().PkgPath() == "encoding/json"; isV1 {
+		equal(t, "line separator", encodeJSON(t, json.RawMessage("\"\u2028\"")), "\"\u2028\"")
+	}
 
 	// Values that always read back correctly keep their bytes.
 	equal(t, "string", encodeJSON(t, "&"), `"\u0026"`)
