@@ -140,7 +140,7 @@ func (b *batch) write(c *command.Command, index uint64) (command.Result, error) 
 	if owner {
 		s.Advance(c.Low, c.Kept)
 	} else {
-		s.Unfence(c.Seq, passableFence(c))
+		s.Unfence(passableFence(c), c.Seq)
 	}
 
 	for i := 0; i < len(c.Writes); {
@@ -221,7 +221,7 @@ func (b *batch) resolve(c *command.Command, index uint64) command.Result {
 		return r
 	}
 
-	s.Unfence(c.Seq, anyFence)
+	s.Unfence(anyFence, c.Seq)
 	o, seen := s.Lookup(command.Span{First: c.Seq, Count: 1})
 	if !seen {
 		o.Status = command.StatusCancelled

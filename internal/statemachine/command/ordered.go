@@ -1,6 +1,7 @@
 package command
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"
@@ -90,32 +91,51 @@ func (c *Command) NewestKind() Kind {
 	return c.Kind
 }
 
-// Fence gives [StatusFenced] to the writes in span that have not arrived.
+// Fence gives [StatusFenced] to the writes in spans that have not arrived. The spans may overlap, and
+// Fence sorts them.
 //
 // The fence's Index is the session's LastIndex. A retry that learns of a fence raises LastIndex, so
 // every later fence has a higher Index than the one that this retry may pass.
-func (s *Session) Fence(span Span) {
-	for span.Count > 0 {
-		o, seen := s.Lookup(span)
-		if !seen {
-			o.Status = StatusFenced
-			o.Index = s.LastIndex
-			s.Record(o)
-		}
-		span = Span{First: o.End(), Count: span.Count - o.Count}
-	}
-}
+func (s *Session) Fence(spans []Span) {
+	slices.SortStableFunc(spans, func(a, b Span) int { return cmp.Compare(a.First, b.First) })
 
-// Unfence makes a fenced write new again, unless the fence's Index is above upTo.
-func (s *Session) Unfence(seq, upTo uint64) {
-	i, found := slices.BinarySearchFunc(s.outcomes, seq, func(o Outcome, seq uint64) int { return o.compare(seq) })
-	if !found || s.outcomes[i].Status != StatusFenced || s.outcomes[i].Index > upTo {
+	var fences []Outcome
+	var next uint64 // the lowest number that no earlier span has covered
+	for _, span := range spans {
+		for next = max(next, span.First); next < span.End(); {
+			o, seen := s.Lookup(Span{First: next, Count: span.End() - next})
+			if !seen {
+				fences = append(fences, Outcome{Span: o.Span, Status: StatusFenced, Index: s.LastIndex})
+			}
+			next = o.End()
+		}
+	}
+	if len(fences) == 0 { // all commands in flight carry the same list
 		return
 	}
 
-	fence := s.outcomes[i]
-	before := fence.Slice(Span{First: fence.First, Count: seq - fence.First})
-	after := fence.Slice(Span{First: seq + 1, Count: fence.End() - seq - 1})
-	rest := slices.DeleteFunc([]Outcome{before, after}, func(o Outcome) bool { return o.Count == 0 })
-	s.outcomes = slices.Replace(s.outcomes, i, i+1, rest...)
+	s.outcomes = append(s.outcomes, fences...)
+	slices.SortFunc(s.outcomes, func(a, b Outcome) int { return cmp.Compare(a.First, b.First) })
+	s.trim(MaxRemembered)
+}
+
+// Unfence makes the fenced writes among seqs new again, unless their fence's Index is above upTo. It
+// sorts seqs.
+func (s *Session) Unfence(upTo uint64, seqs ...uint64) {
+	if len(seqs) == 0 {
+		return
+	}
+	slices.Sort(seqs)
+
+	outcomes := make([]Outcome, 0, len(s.outcomes)+len(seqs))
+	for _, o := range s.outcomes {
+		for ; len(seqs) > 0 && seqs[0] < o.End(); seqs = seqs[1:] {
+			if seq := seqs[0]; seq >= o.First && o.Status == StatusFenced && o.Index <= upTo {
+				outcomes = append(outcomes, o.Slice(Span{First: o.First, Count: seq - o.First}))
+				o.Span = Span{First: seq + 1, Count: o.End() - seq - 1}
+			}
+		}
+		outcomes = append(outcomes, o)
+	}
+	s.outcomes = slices.DeleteFunc(outcomes, func(o Outcome) bool { return o.Count == 0 })
 }

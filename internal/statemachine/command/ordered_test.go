@@ -1,10 +1,13 @@
 package command_test
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"reflect"
 	"testing"
+
+	"pgregory.net/rapid"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -63,4 +66,56 @@ func TestSizeOfTheLargestOrder(t *testing.T) {
 	if _, err := command.Decode(cmd); err != nil || len(cmd) > 180<<10 {
 		t.Errorf("got %d bytes, %v, want at most 180 KiB", len(cmd), err)
 	}
+}
+
+// Fence and Unfence behave like a map of single writes, also for spans that overlap and numbers that
+// repeat. They never change the outcome of a write that has arrived.
+func TestFencesModel(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		const numbers = 30
+		type state struct {
+			status command.Status
+			index  uint64
+		}
+		s := &command.Session{LastIndex: 1}
+		s.Record(command.Outcome{Span: span(10, 3), Index: 1})
+		model := map[uint64]state{10: {index: 1}, 11: {index: 1}, 12: {index: 1}}
+		seqs := rapid.SliceOfN(rapid.Uint64Range(0, numbers), 0, 5)
+
+		t.Repeat(map[string]func(*rapid.T){
+			"fence": func(t *rapid.T) {
+				s.LastIndex++
+				var spans []command.Span
+				for _, first := range seqs.Draw(t, "firsts") {
+					count := rapid.Uint64Range(1, 8).Draw(t, "count")
+					spans = append(spans, span(first, count))
+					for seq := first; seq < first+count; seq++ {
+						model[seq] = cmp.Or(model[seq], state{command.StatusFenced, s.LastIndex})
+					}
+				}
+				s.Fence(spans)
+			},
+			"unfence": func(t *rapid.T) {
+				upTo := rapid.Uint64Range(0, s.LastIndex).Draw(t, "upTo")
+				retries := seqs.Draw(t, "retries")
+				for _, seq := range retries {
+					if model[seq].status == command.StatusFenced && model[seq].index <= upTo {
+						delete(model, seq)
+					}
+				}
+				s.Unfence(upTo, retries...)
+			},
+			"": func(t *rapid.T) {
+				stored, err := command.DecodeSession(s.Encode())
+				if err != nil {
+					t.Fatal(err)
+				}
+				for seq := range uint64(2 * numbers) {
+					if o, _ := stored.Lookup(span(seq, 1)); (state{o.Status, o.Index}) != model[seq] {
+						t.Fatalf("write %d: got %+v, want %+v", seq, o, model[seq])
+					}
+				}
+			},
+		})
+	})
 }
