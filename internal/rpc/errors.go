@@ -48,7 +48,7 @@ func (e turnedAway) Unwrap() error { return e.error }
 
 // TurnedAway reports whether a connection has failed although a node that may be in a cluster has
 // answered. Either its refusal has a cluster ID, as for too many clients. Or the TLS handshake has
-// failed, on either side, before the node could send an ID.
+// failed on either side, or only one side has TLS, so that the node could not send an ID.
 func TurnedAway(err error) bool {
 	_, ok := errors.AsType[turnedAway](err)
 	return ok

@@ -238,7 +238,8 @@ func refusalIn(reply wire.PrefaceReply, to string) error {
 		return fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, notConnected{errors.New(reply.Message)})
 	default:
 		err := fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
-		if reply.ClusterID.IsZero() { // the peer is in no cluster, or requires TLS and has proved nothing
+		// A peer that requires TLS tells no plaintext dialer whether it is in a cluster.
+		if reply.ClusterID.IsZero() && reply.Refused != wire.RefusedTLS {
 			return err
 		}
 		return turnedAway{err}

@@ -82,25 +82,6 @@ func TestBootstrapOfFullNode(t *testing.T) {
 	})
 }
 
-// A stale address leads to a cluster with TLS. No client of a new cluster without TLS can reach it.
-func TestBootstrapWithoutTLSBesideClusterWithTLS(t *testing.T) {
-	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.Prepare(t, 2, nil)
-		c.ChangeNode = func(i int, o *skiff.Options) {
-			discoverAll(c, o)
-			if i == 0 {
-				o.TLS = clustertest.NewAuthority(t).MemberTLS(c.Addrs[i])
-			}
-		}
-		c.Start(0)
-		c.WaitReady()
-
-		c.Start(1)
-		c.WaitReady()
-	})
-}
-
 // The cluster accepts the new node as a client, but not as a member: its certificate lacks the
 // member name. The node keeps waiting while its source fails.
 func TestNoBootstrapBesideClusterThatRefusesAMember(t *testing.T) {
@@ -252,6 +233,12 @@ func TestDiscoveryAcrossAuthorities(t *testing.T) {
 
 			c.Stop(0)
 			c.WaitReady()
+		})
+	})
+	t.Run("waits without TLS", func(t *testing.T) {
+		clustertest.Bubble(t, func(t *testing.T) {
+			c := start(t, false, func(_ *clustertest.Cluster, o *skiff.Options) { o.TLS = nil })
+			wantWaiting(t, c, 1, "accepts only connections with TLS")
 		})
 	})
 	t.Run("says why it cannot join", func(t *testing.T) {
