@@ -76,7 +76,7 @@ var routineMessages = []string{
 	"rejecting pre-vote request", "rejecting vote request", "duplicate requestVote",
 	"Election timeout reached", "new leader elected",
 	"not part of stable configuration", "heartbeat timeout reached, not part of a stable configuration",
-	"failed to get previous log", "appendEntries rejected, sending older logs",
+	"appendEntries rejected, sending older logs",
 }
 
 // isRoutine reports whether raft warns about a normal step of a start or an election.

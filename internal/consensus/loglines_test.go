@@ -72,6 +72,13 @@ func TestRedundantRaftLogLines(t *testing.T) {
 			t.Errorf("raft does not say %q any more", msg)
 		}
 	}
+	for _, start := range routineMessages {
+		begins := func(msg string) bool { return strings.HasPrefix(msg, start) }
+		if !slices.ContainsFunc(slices.Collect(maps.Keys(said)), begins) {
+			t.Errorf("no message of raft begins with %q any more", start)
+		}
+	}
+
 	rare := map[string]bool{}
 	for _, msg := range []string{
 		"appendEntries rejected, sending older logs",
@@ -132,8 +139,13 @@ func TestHarmlessRaftErrors(t *testing.T) {
 	log.Error("failed to take snapshot", "error", raft.ErrNothingNewToSnapshot)
 	log.Error("failed to decode incoming command", "error", raft.ErrTransportShutdown)
 	log.Error("failed to get log", "index", 1, "error", raft.ErrLogNotFound)
+	log.Warn("failed to get previous log", "error", raft.ErrLogNotFound)
 	if out.Len() > 0 {
 		t.Errorf("logged %q, want nothing", &out)
+	}
+	log.Warn("failed to get previous log", "error", errors.New("input/output error"))
+	if !strings.Contains(out.String(), "WARN") {
+		t.Errorf("logged %q, want a warning of the unreadable entry", &out)
 	}
 	log.Error("failed to take snapshot", "error", errors.New("no space"))
 	if !strings.Contains(out.String(), "no space") {
