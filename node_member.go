@@ -337,9 +337,9 @@ func (n *Node) mayServeStale() error {
 }
 
 // lacksFirstCopy reports whether stale reads must wait for the cluster's data. That includes a node
-// that has no data and has not bootstrapped, because it may have lost its disk.
+// that may have lost its disk: it is empty and has not bootstrapped, or bootstrapped by mistake.
 func (n *Node) lacksFirstCopy() bool {
 	// Each stale read comes here, and Admitted takes a lock. So Applied is tested first.
 	wiped := n.fsm.Applied() == 0 && !n.member.Admitted()
-	return wiped || n.member.Copying()
+	return wiped || n.member.Copying() || n.member.Bootstrapper.MayBeSecondCluster()
 }

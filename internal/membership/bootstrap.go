@@ -109,6 +109,8 @@ type Bootstrapper struct {
 	listens      atomic.Bool  // only beginListening's wait keeps the node from bootstrapping
 	usedRecently bool         // the data directory is empty or was used recently; see campaignAlone
 
+	startedUntried bool // Identity.Untried at the start, so that most stale reads take no lock
+
 	notices        chan struct{} // signaled when another node reports a membership change
 	claimed        chan struct{} // signaled when recordClaim warns; wakes watchSplitBrain
 	called         chan struct{} // signaled by recordCaller; wakes stopWhenListed
@@ -184,6 +186,9 @@ func (m *Bootstrapper) becomeMember(ctx context.Context) {
 		beginsCluster := (next == Agree || next == Bootstrap) && !m.agreed.Load()
 		if beginsCluster {
 			problem = m.refuseListed(ctx)
+		}
+		if beginsCluster && problem != nil { // if the caller loses its disk too, the others need time to call
+			listensUntil = time.Now().Add(m.claimWait())
 		}
 		m.listens.Store(beginsCluster && time.Now().Before(listensUntil))
 

@@ -60,7 +60,7 @@ func (m *Bootstrapper) refuseListed(ctx context.Context) error {
 		return nil
 	}
 	if h, err := m.requestHello(ctx, peer); err == nil && !h.isStarting() && !h.lists(m.config.Address) {
-		return nil // the address was removed there
+		return nil // the address was removed there, or the caller has lost its data too
 	}
 
 	return fmt.Errorf("%w: this node has no data, but %s lists it as a member of an existing cluster. "+
@@ -100,6 +100,12 @@ func (m *Bootstrapper) stopWhenListed(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// MayBeSecondCluster reports whether stopWhenListed has stopped this node, and it has not served
+// since. Its data then lacks the keys of the cluster that has called it.
+func (m *Bootstrapper) MayBeSecondCluster() bool {
+	return m.startedUntried && !m.serves.Load() && m.neverGrew()
 }
 
 func (m *Bootstrapper) secondClusterError(peer string) error {

@@ -45,6 +45,7 @@ func Open(c Config) (*Member, error) {
 
 	m.leaving.Store(id.Gone == datadir.Leaving) // it asked to leave, and has not seen the result
 	m.Bootstrapper.usedRecently = empty || time.Since(time.Unix(id.Used, 0)).Abs() < recentUseWindow
+	m.Bootstrapper.startedUntried = id.Untried
 	m.admission = &admission{logReaches: m.logReaches, incarnation: incarnationOf(id)}
 	m.RollbackDetector.stickiness = id.Stickiness
 

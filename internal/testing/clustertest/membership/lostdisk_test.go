@@ -3,6 +3,7 @@ package membership_test
 import (
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -120,6 +121,33 @@ func TestRefusedNodeFollowsTheAdvice(t *testing.T) {
 	})
 }
 
+// The leader that has called a wiped first node loses its disk too, and asks that node to add it.
+// The last member's first call arrives a second later.
+func TestCallerLosesItsDiskToo(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := grow(t, 1, 2, 0)
+		c.StopAbruptly(0)
+		c.Wipe(0)
+		c.Start(0)
+		time.Sleep(10 * time.Second)
+
+		leader := slices.Index(c.Addrs, c.Node(1).Leader())
+		last := 3 - leader
+		c.Isolate(last)
+		c.StopAbruptly(leader)
+		c.Wipe(leader)
+		c.Start(leader)
+		time.Sleep(time.Second)
+		c.Net.Heal()
+
+		time.Sleep(20 * time.Second)
+		if id := c.Node(0).Stats().ClusterID; id != "" {
+			t.Fatalf("node 0 has bootstrapped the cluster %s", id)
+		}
+	})
+}
+
 // missCalls wipes node 0, and lets it bootstrap behind a partition.
 func missCalls(t *testing.T, c *clustertest.Cluster) {
 	c.StopAbruptly(0)
@@ -155,6 +183,9 @@ func TestSecondClusterOfOneStops(t *testing.T) {
 
 				c.Start(0)
 				wantDisagreement(t, c.WaitProblem(0), text)
+				if err := staleGet(t, c.Node(0)); !errors.Is(err, skiff.ErrNoLeader) {
+					t.Errorf("a stale read: got %v, want ErrNoLeader", err)
+				}
 
 				// It has kept its data, and serves once the other cluster is gone.
 				for i := 1; i < len(c.Nodes); i++ {
