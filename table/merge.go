@@ -70,7 +70,12 @@ func (c valueCodec) decodeAlike(t reflect.Type, a, b []byte) bool {
 		return true
 	}
 
-	// A NaN differs from itself, and an unmarshaler may keep its input.
+	// A NaN differs from itself, and an unmarshaler may keep its input. But a field that is read and
+	// never written, such as a password, must not return after the caller has cleared it.
+	if !(exportedComparison{}).same(valueA, valueB) {
+		return false
+	}
+
 	a, b = c.reencode(valueA.Addr().Interface()), c.reencode(valueB.Addr().Interface())
 	return a != nil && bytes.Equal(c.syntax.canonical(a, 0 /* depth */), c.syntax.canonical(b, 0 /* depth */))
 }

@@ -372,6 +372,34 @@ func TestMergeOfJSON(t *testing.T) {
 	}
 }
 
+// login reads a password that it never writes. It keeps its input, and has a pointer cycle.
+type login struct {
+	Hash     string
+	Password string `json:"-"`
+	Self     *login `json:"-"`
+	input    string
+}
+
+func (l *login) UnmarshalJSON(b []byte) error {
+	var stored struct{ Hash, Password string }
+	err := json.Unmarshal(b, &stored)
+	*l = login{Hash: stored.Hash, Password: stored.Password, Self: l, input: string(b)}
+	return err
+}
+
+func TestClearedFieldThatIsOnlyReadDoesNotReturn(t *testing.T) {
+	hash := func(l *login) { l.Hash, l.Password = "h", "" }
+	got, err := rewrite("JSON", []byte(`{"Password":"plain"}`), hash)
+	if err == nil || !strings.Contains(err.Error(), "could lose") {
+		t.Errorf("with a password: got %s and %v, want a refusal", got, err)
+	}
+
+	got, err = rewrite("JSON", []byte(`{"x":1}`), hash)
+	if want := `{"Hash":"h","x":1}`; string(got) != want {
+		t.Errorf("with an unknown field: got %s and %v, want %s", got, err, want)
+	}
+}
+
 // throughOldProgram returns a value after a program with type Old has changed it, in MessagePack.
 func throughOldProgram[New, Old any](v New, change func(*Old)) (New, error) {
 	b, err := table.Msgpack[New]{}.Encode(v)

@@ -48,8 +48,8 @@ var hooks = tablehook.Get[*skiff.DB, *skiff.Tx, skiff.WatchOption]()
 // cannot, as in a slice element that was changed.
 //
 // An unknown field belongs to its place in the row. It is deleted with the map entry, the element
-// or the pointer around it, and is not copied with a value to another key or field. A field
-// that an UnmarshalJSON method reads, but that V never writes, also counts as unknown.
+// or the pointer around it, and is not copied with a value to another key or field. If an
+// UnmarshalJSON method reads it into an exported field that V never writes, the call fails.
 //
 // To retire a field, replace the row: with [Table.Put], or with [Tx.Delete] and then Tx.Put.
 type Table[K, V any] struct {
