@@ -38,7 +38,9 @@ func TestDecideSuccessors(t *testing.T) {
 			answer: Hello{Address: addrB, Cluster: other, Ancestors: descendant, Joined: true},
 			want:   []string{addrB},
 		},
-		"a replica that has joined": {answer: Hello{Address: addrC, Cluster: other, Ancestors: descendant, Joined: true}},
+		"a replica that has joined": {
+			answer: Hello{Address: addrC, Cluster: other, Ancestors: descendant, Joined: true},
+		},
 		"not a member":              {answer: Hello{Address: stranger, Cluster: other, Ancestors: descendant}},
 		"no longer a member":        {known: []string{stranger}, answer: Hello{Address: addrB, Cluster: own}},
 		"an unrelated cluster":      {answer: Hello{Address: addrB, Cluster: other, Ancestors: descendant[:1]}},

@@ -27,7 +27,10 @@ func TestPortRemembersCalls(t *testing.T) {
 		{name: "a member's call", remembered: true},
 		{name: "a request", change: func(p *wire.Preface) { p.Kind = wire.KindRPC }},
 		{name: "a cluster without an ID", change: func(p *wire.Preface) { p.ClusterID = wire.ClusterID{} }},
-		{name: "another address", change: func(p *wire.Preface) { p.To = address.WithGroup("/dns4/old/tcp/9163", "a") }},
+		{
+			name:   "another address",
+			change: func(p *wire.Preface) { p.To = address.WithGroup("/dns4/old/tcp/9163", "a") },
+		},
 		{name: "another group", change: func(p *wire.Preface) { *p = callOf("b") }},
 		{name: "an old call", then: func(*Port) { time.Sleep(2 * callLifetime) }},
 		{name: "a node has stopped", then: func(p *Port) { p.Remove("a") }, listensNow: true},

@@ -76,10 +76,14 @@ func TestKindOfVolume(t *testing.T) {
 		root  fstest.MapFS
 		want  kind
 	}{
-		"XFS":                     {magic: unix.XFS_SUPER_MAGIC, want: xfs},
-		"tmpfs":                   {magic: unix.TMPFS_MAGIC, want: other},
-		"overlay":                 {magic: unix.OVERLAYFS_SUPER_MAGIC, want: unknown},
-		"internal journal":        {magic: ext4, root: system("dm-300", "412\n", "dm-300-8"), want: ext4InternalJournal},
+		"XFS":     {magic: unix.XFS_SUPER_MAGIC, want: xfs},
+		"tmpfs":   {magic: unix.TMPFS_MAGIC, want: other},
+		"overlay": {magic: unix.OVERLAYFS_SUPER_MAGIC, want: unknown},
+		"internal journal": {
+			magic: ext4,
+			root:  system("dm-300", "412\n", "dm-300-8"),
+			want:  ext4InternalJournal,
+		},
 		"external journal":        {magic: ext4, root: system("dm-300", "412\n", "sdb"), want: ext4ExternalJournal},
 		"the same in a container": {magic: ext4, root: system("dm-300", "0\n", "sdb"), want: ext4ExternalJournal},
 		"no journal":              {magic: ext4, root: system("dm-300", "<none>\n", "dm-30-8"), want: ext4NoJournal},

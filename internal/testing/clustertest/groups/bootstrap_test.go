@@ -89,6 +89,7 @@ func TestAddGroupByRollingRestarts(t *testing.T) {
 						require.NoError(t, m.nodes[address].WaitReady(clustertest.Context(t)))
 					}
 				}
+
 				for i := range test.machines {
 					start(i, "old", test.machines)
 				}

@@ -90,7 +90,8 @@ func (c *history) wantServing(nodes ...int) {
 	c.T.Helper()
 	for _, i := range nodes {
 		if !c.accepts(i) {
-			c.T.Fatalf("node %d accepts no write, want it to serve: %v", i, c.Node(i).WaitReady(clustertest.ShortContext(c.T)))
+			reason := c.Node(i).WaitReady(clustertest.ShortContext(c.T))
+			c.T.Fatalf("node %d accepts no write, want it to serve: %v", i, reason)
 		}
 	}
 }
@@ -108,7 +109,8 @@ func (c *history) wantSuperseded(nodes ...int) {
 }
 
 func isSuperseded(err error) bool {
-	return errors.Is(err, skiff.ErrPeersDisagree) && strings.Contains(err.Error(), "recovered or restored from this one")
+	return errors.Is(err, skiff.ErrPeersDisagree) &&
+		strings.Contains(err.Error(), "recovered or restored from this one")
 }
 
 // The lost majority boots beside the new cluster. It accepts no write, whoever restarts.
