@@ -119,16 +119,6 @@ func (state *migrationState) withData() (sources []string) {
 	return sources
 }
 
-// initialMembers returns the addresses of the group's initial members, sorted.
-func (m *member) initialMembers() []string {
-	machines := slices.Clone(m.replica.options.Peers)
-	if len(m.replica.options.Join) == 0 {
-		machines = append(machines, m.replica.address)
-	}
-	slices.Sort(machines)
-	return slices.Compact(machines)
-}
-
 // members returns the machine addresses of the group's current members, as known to this node.
 func (m *member) members() (machines []string) {
 	for _, p := range m.node.Stats().Peers {
