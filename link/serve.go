@@ -79,6 +79,14 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 	if err != nil {
 		return err
 	}
+
+	// SetPartner may have deleted the status, to admit a new cluster. That consent belongs to the new
+	// settings, not to p.Accept. The status is read first, so such a change shows here.
+	stored, _, err := r.loadPartner(ctx, p.Name)
+	if err != nil || !reflect.DeepEqual(stored.Partner, p) {
+		return err // the job runner replaces this link
+	}
+
 	o := p.options(last)
 	o.OnProgress = r.statusRecorder(ctx, p, last)
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -121,6 +122,40 @@ func TestReinstalledPartnerIsRefilledOnceItIsEmpty(t *testing.T) {
 		if got, want := len(contentOf(t, fresh)), len(contentOf(t, db)); got != want || got == 0 {
 			t.Errorf("the partner has %d settings, want %d", got, want)
 		}
+	})
+}
+
+// Setting the partner again forgets its site id. A retry of the old link, which has Accept, must not
+// take that for consent to the new cluster.
+func TestRetryDoesNotUseAnOutdatedAccept(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		here, there := skifftest.New(t, 1), skifftest.New(t, 1)
+		db, p := here.Client(), link.Partner{Name: "paris", Nodes: []string{there.Address(0)}, Accept: true}
+		stop := serve(t, here, there)
+		require.NoError(t, link.SetPartner(t.Context(), db, p))
+		writeSettings(t, db, "tuned")
+		time.Sleep(time.Minute)
+		stop()
+
+		reinstall(there)
+		writeSettings(t, handleOn(t, there), "default")
+		stop = serve(t, here, there)
+		time.Sleep(time.Minute) // the link fails with ErrStranger
+		stop()
+
+		p.Accept = false
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		setPartner := sync.OnceValue(func() error { return link.SetPartner(ctx, db, p) })
+		_ = link.Serve(ctx, here.Node(0), func(ctx context.Context, nodes []string) (*skiff.DB, error) {
+			if err := setPartner(); err != nil {
+				t.Error(err)
+			}
+			return skiff.Dial(ctx, nodes, skiff.DialOptions{Transport: there.Transport("link")})
+		}, nil)
+
+		wantTuned(t, db)
 	})
 }
 
