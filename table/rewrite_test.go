@@ -372,29 +372,38 @@ func TestMergeOfJSON(t *testing.T) {
 	}
 }
 
-// login reads a password that it never writes. It keeps its input, and has a pointer cycle.
+// login reads a password that it never writes. It keeps its input, and has cycles.
 type login struct {
 	Hash     string
-	Password string `json:"-"`
-	Self     *login `json:"-"`
+	Password string    `json:"-"`
+	Self     *login    `json:"-"`
+	Siblings []login   `json:"-"`
+	Expires  time.Time `json:"-"`
 	input    string
 }
 
 func (l *login) UnmarshalJSON(b []byte) error {
-	var stored struct{ Hash, Password string }
+	var stored struct {
+		Hash, Password string
+		Expires        time.Time
+	}
 	err := json.Unmarshal(b, &stored)
-	*l = login{Hash: stored.Hash, Password: stored.Password, Self: l, input: string(b)}
+	*l = login{Hash: stored.Hash, Password: stored.Password, Expires: stored.Expires, Self: l, input: string(b)}
+	l.Siblings = make([]login, 1)
+	l.Siblings[0].Siblings = l.Siblings
 	return err
 }
 
 func TestClearedFieldThatIsOnlyReadDoesNotReturn(t *testing.T) {
-	hash := func(l *login) { l.Hash, l.Password = "h", "" }
-	got, err := rewrite("JSON", []byte(`{"Password":"plain"}`), hash)
-	if err == nil || !strings.Contains(err.Error(), "could lose") {
-		t.Errorf("with a password: got %s and %v, want a refusal", got, err)
+	hash := func(l *login) { l.Hash, l.Password, l.Expires = "h", "", time.Time{} }
+	for _, stored := range []string{`{"Password":"plain"}`, `{"Expires":"2020-01-01T00:00:00Z"}`} {
+		got, err := rewrite("JSON", []byte(stored), hash)
+		if err == nil || !strings.Contains(err.Error(), "could lose") {
+			t.Errorf("%s: got %s and %v, want a refusal", stored, got, err)
+		}
 	}
 
-	got, err = rewrite("JSON", []byte(`{"x":1}`), hash)
+	got, err := rewrite("JSON", []byte(`{"x":1}`), hash)
 	if want := `{"Hash":"h","x":1}`; string(got) != want {
 		t.Errorf("with an unknown field: got %s and %v, want %s", got, err, want)
 	}
