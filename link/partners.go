@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
@@ -51,6 +52,9 @@ func (c *clusterHandle) loadPartner(ctx context.Context, name string) (p Partner
 func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	if p.Name == "" || len(p.Nodes) == 0 {
 		return wrap("set partner", errors.New("a partner needs a name and an address"))
+	}
+	if !utf8.ValidString(p.Name) { // JSON would store another name than the key has
+		return wrap("set partner", fmt.Errorf("the name %q is not valid UTF-8", p.Name))
 	}
 	if _, ok := Resolvers[p.Resolve]; !ok {
 		return wrap("set partner", fmt.Errorf("unknown resolver %q", p.Resolve))

@@ -159,6 +159,15 @@ func TestRetryDoesNotUseAnOutdatedAccept(t *testing.T) {
 	})
 }
 
+func TestPartnerNameMustBeText(t *testing.T) {
+	clusters(t, 1, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		err := link.SetPartner(ctx, dbs[0], link.Partner{Name: "caf\xe9", Nodes: []string{"10.0.0.1"}})
+		if err == nil || !strings.Contains(err.Error(), "UTF-8") {
+			t.Errorf("got %v, want a refusal of the name", err)
+		}
+	})
+}
+
 func TestSyncWithReinstalledPartner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
