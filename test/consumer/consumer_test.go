@@ -78,8 +78,9 @@ func TestProgram(t *testing.T) {
 		}
 		// -trimpath lets the build cache reuse the packages, although the directory changes.
 		run("go", "build", "-trimpath", "-mod="+mod, "-o", "program", ".")
-		if out := run("./program"); !strings.HasSuffix(out, "hello\n") {
-			t.Errorf("with -mod=%s, want hello at the end of the output; got:\n%s", mod, out)
+		// The last node warns of its lost quorum while the program stops.
+		if out := run("./program"); !strings.Contains(out, "hello\n") {
+			t.Errorf("with -mod=%s, want hello in the output; got:\n%s", mod, out)
 		}
 	}
 }

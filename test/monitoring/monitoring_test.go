@@ -149,7 +149,13 @@ var troubles = map[string]scenario{
 	"a lost voter has become a cluster of its own": {
 		nodes:   3,
 		lasts:   2 * time.Minute,
-		prepare: splitOffThird,
+		prepare: func(c *clustertest.Cluster) { splitOffThird(c); c.Net.Heal() },
+		alerts:  []string{"SkiffNodeFailed critical " + third},
+	},
+	"a lost voter has become a cluster that grew": {
+		nodes:   3,
+		lasts:   2 * time.Minute,
+		prepare: growSecondCluster,
 		alerts:  []string{"SkiffSplitBrain critical"},
 	},
 	"a disk is slow": {

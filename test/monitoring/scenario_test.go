@@ -278,13 +278,22 @@ func wantReadyPod(c *clustertest.Cluster) {
 	}
 }
 
-// splitOffThird restarts the third node as the only member of a new cluster, as after a restore.
+// splitOffThird isolates the third node, and restarts it as the only member of a new cluster.
 func splitOffThird(c *clustertest.Cluster) {
 	c.StopAbruptly(2)
 	c.Disks[2] = simdisk.New(9)
 	c.Joiners[2] = func(*skiff.Options) {} // no Peers
 	c.Isolate(2)
 	require.NoError(c.T, c.Start(2).WaitReady(clustertest.Context(c.T)))
+}
+
+// growSecondCluster adds a member to the cluster of splitOffThird, so that the first cluster's calls
+// no longer stop it.
+func growSecondCluster(c *clustertest.Cluster) {
+	splitOffThird(c)
+	c.Disks = append(c.Disks, simdisk.New(10))
+	joined := c.Add(func(o *skiff.Options) { o.Join = c.Addrs[2:3] })
+	require.NoError(c.T, c.Node(joined).WaitReady(clustertest.Context(c.T)))
 	c.Net.Heal()
 }
 
