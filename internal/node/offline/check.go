@@ -274,7 +274,8 @@ func (c *checker) checkState() (err error) {
 	}
 	c.store = store
 
-	if _, err := statemachine.LevelOf(store, command.SupportedLevels); errors.As(err, new(*statemachine.OutdatedError)) {
+	_, err = statemachine.LevelOf(store, command.SupportedLevels)
+	if errors.As(err, new(*statemachine.OutdatedError)) {
 		c.outdated = err
 		return nil
 	}

@@ -182,7 +182,8 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 				what = "delete"
 			}
 			p.buf = append(strconv.AppendUint(p.buf, ch.Version, 10), "\t"+what+"\t"...)
-			p.buf = append(cli.AppendTSV(p.buf, records.Record{Key: ch.Key, Value: ch.Value, KeyOnly: ch.Deleted}), '\n')
+			record := records.Record{Key: ch.Key, Value: ch.Value, KeyOnly: ch.Deleted}
+			p.buf = append(cli.AppendTSV(p.buf, record), '\n')
 		}
 	}
 	_, err := p.e.Stdout.Write(p.buf)
