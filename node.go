@@ -164,6 +164,7 @@ func (n *Node) newDatabase() *database.Database {
 		TLS:        n.options.TLS != nil,
 
 		ClusterID:     n.knownClusterID,
+		Ancestors:     func() []string { return n.volume.Identity().AllAncestors() },
 		Members:       n.members,
 		Copying:       n.lacksFirstCopy,
 		MayServeStale: n.mayServeStale,

@@ -35,7 +35,15 @@ type Manifest struct {
 	Time      int64  `json:"time"`            // cluster time of the last entry
 	Level     uint64 `json:"feature_level"`   // the cluster's feature level
 	Needs     string `json:"needs,omitempty"` // the first version of Skiff that supports Level
+
+	// Ancestors lists the clusters from which this one was recovered or restored. Their machines may
+	// still return, and must yield to a cluster that is restored from this backup.
+	Ancestors []string `json:"ancestors,omitempty"`
 }
+
+// maxAncestors bounds Manifest.Ancestors, which grows with each restore of a restored cluster. The
+// first line of a backup must fit into the buffer of [NewReader].
+const maxAncestors = 100
 
 // firstLine is the JSON object in the first line of a backup. Its encoding starts with magic.
 type firstLine struct {
@@ -51,10 +59,11 @@ type Piece struct {
 }
 
 // PieceOf returns the next piece of a backup of view. after is the last key of the previous piece.
-// If after is empty, PieceOf returns the first piece, which includes the manifest.
-func PieceOf(view *storage.Snapshot, after []byte) (p Piece, err error) {
+// If after is empty, PieceOf returns the first piece, which includes the manifest. ancestors begins
+// with the closest ones.
+func PieceOf(view *storage.Snapshot, ancestors []string, after []byte) (p Piece, err error) {
 	if len(after) == 0 {
-		m, err := manifestOf(view)
+		m, err := manifestOf(view, ancestors)
 		if err == nil {
 			p.Manifest, err = json.Marshal(firstLine{m})
 		}
@@ -67,7 +76,7 @@ func PieceOf(view *storage.Snapshot, after []byte) (p Piece, err error) {
 }
 
 // manifestOf returns the manifest for a backup of view.
-func manifestOf(view *storage.Snapshot) (*Manifest, error) {
+func manifestOf(view *storage.Snapshot, ancestors []string) (*Manifest, error) {
 	applied, err := view.Applied()
 	if err != nil {
 		return nil, err
@@ -91,6 +100,7 @@ func manifestOf(view *storage.Snapshot) (*Manifest, error) {
 		Time:      clusterTime,
 		Level:     max(level.Number, 1), // every cluster has level 1
 		Needs:     level.Since,
+		Ancestors: ancestors[:min(len(ancestors), maxAncestors)],
 	}, err
 }
 

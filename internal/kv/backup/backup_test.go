@@ -31,7 +31,9 @@ func sample(t testing.TB) []byte {
 	require.NoError(t, err)
 	defer v.Release()
 	var file bytes.Buffer
-	_, err = Write(t.Context(), &file, func(_ context.Context, after []byte) (Piece, error) { return PieceOf(v, after) })
+	_, err = Write(t.Context(), &file, func(_ context.Context, after []byte) (Piece, error) {
+		return PieceOf(v, nil, after)
+	})
 	require.NoError(t, err)
 	return file.Bytes()
 }

@@ -38,6 +38,7 @@ type Config struct {
 	TLS        bool // access control requires TLS
 
 	ClusterID func() wire.ClusterID // zero while unknown
+	Ancestors func() []string       // see [backup.Manifest]
 	Members   func() []string       // returns the members' addresses
 
 	// MayServeStale returns an error while the node is waiting to join a cluster. Such a node may

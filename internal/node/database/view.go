@@ -164,7 +164,7 @@ func (v *view) Backup(_ context.Context, after []byte) (backup.Piece, error) {
 	if err := v.mayRead(access.Administration); err != nil {
 		return backup.Piece{}, err
 	}
-	p, err := backup.PieceOf(v.snap, after)
+	p, err := backup.PieceOf(v.snap, v.handle.config.Ancestors(), after)
 	return p, v.readError(err)
 }
 

@@ -25,7 +25,8 @@ func Restore(ctx context.Context, dir, address string, b *backup.Reader) (err er
 	}
 	defer func() { err = errors.Join(err, v.Close()) }()
 
-	if err := v.Update(func(id *datadir.Identity) { id.AddAncestors(b.Manifest.ClusterID) }); err != nil {
+	ancestors := append([]string{b.Manifest.ClusterID}, b.Manifest.Ancestors...)
+	if err := v.Update(func(id *datadir.Identity) { id.AddAncestors(ancestors...) }); err != nil {
 		return err
 	}
 

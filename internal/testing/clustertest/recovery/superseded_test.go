@@ -33,12 +33,15 @@ func newHistory(t *testing.T, size int) *history {
 func historyOf(cluster *clustertest.Cluster) *history {
 	c := &history{Cluster: cluster, value: cluster.Put(0, "k")}
 	c.WantEverywhere("k", c.value)
+	c.takeBackup(0)
+	return c
+}
 
+func (c *history) takeBackup(i int) {
 	var file bytes.Buffer
-	_, err := c.Node(0).DB().Cluster().Backup(clustertest.Context(c.T), &file)
+	_, err := c.Node(i).DB().Cluster().Backup(clustertest.Context(c.T), &file)
 	require.NoError(c.T, err)
 	c.backup = file.Bytes()
-	return c
 }
 
 func (c *history) recover(i int) { c.Recover(i) }
@@ -341,6 +344,21 @@ func TestRecoveryOfRecoverySupersedes(t *testing.T) {
 		c.Start(1)
 		c.wantSuperseded(2)
 		c.wantServing(1)
+	})
+}
+
+// The new cluster is lost too, and is restored from its own backup. The first cluster yields to that.
+func TestSecondRestoreSupersedes(t *testing.T) {
+	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
+		c := newHistory(t, 3)
+		c.replaceBy(0, remake)
+		c.takeBackup(0)
+		c.replaceBy(0, (*history).restore)
+
+		c.Start(1)
+		c.Start(2)
+		c.wantSuperseded(1, 2)
+		c.wantServing(0)
 	})
 }
 
