@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/tablehook"
 )
 
 const (
@@ -28,6 +29,8 @@ type group struct {
 	queue *list.List
 	ctx   *groupContext
 	size  int // the members are the first calls in the queue; guarded by updater.mu
+
+	commit tablehook.GroupCommit // orders the commit before the next write of each member that leaves
 
 	sealed bool // it admits no more calls; only for the group's goroutine
 }
@@ -72,17 +75,18 @@ func (g *group) cancel(ctx context.Context) {
 // startGroup starts a transaction for the calls in a queue, which is not empty. u.mu must be held.
 func (u *updater) startGroup(key []byte, queue *list.List) {
 	g := &group{updater: u, key: key, queue: queue, ctx: new(groupContext)}
-	g.ctx.Context, g.ctx.cancel = context.WithCancelCause(context.Background())
+	g.ctx.Context, g.ctx.cancel = context.WithCancelCause(g.commit.Context(context.Background()))
 	g.admit()
 	go g.run()
 }
 
 // run is the group's goroutine: it runs the transaction, and delivers the result. After
-// errStaleRead it runs the transaction again on a new snapshot, without admitting more calls.
+// errStaleRead, or if a member's leaving has prevented the commit, it runs the transaction again. It
+// then admits no more calls, so each further run has fewer members, and none starves.
 func (g *group) run() {
 	db := hooks.BeforeGet(g.db, g.key)
 	err := db.Update(g.ctx, g.attempt)
-	if err == errStaleRead {
+	for err == errStaleRead || tablehook.CallerLeft(err) {
 		g.sealed = true
 		err = db.Update(g.ctx, g.attempt)
 	}
@@ -97,8 +101,9 @@ func (g *group) admit() (members []*call, grown bool) {
 		return nil, false
 	}
 
+	g.commit.Reset()
 	limit := maxGroupSize
-	if g.sealed { // a retry after errStaleRead takes no new members
+	if g.sealed {
 		limit = g.size
 	}
 

@@ -299,9 +299,9 @@ func restartUntilFirstRow(walk iter.Seq2[rawRow, error]) iter.Seq2[rawRow, error
 // functions run in order of arrival, each on the result of the one before, in one transaction:
 //   - A function that fails, panics or exits its goroutine is left out. One that takes over 100 ms
 //     leaves the group, and continues alone as [skiff.DB.Update].
-//   - Results and errors of functions are returned only after the commit. After a conflict all
-//     functions run again, except those whose callers have left. After [skiff.ErrTooLarge] each is
-//     retried alone.
+//   - Results and errors of functions are returned only after the commit. After a conflict, or if a
+//     caller leaves before the commit is sent, the remaining callers' functions run again. After
+//     [skiff.ErrTooLarge] each is retried alone.
 //   - If ctx is done after fn has succeeded and before the commit has finished, the error is
 //     [skiff.ErrUnknownOutcome]. It has no [skiff.Token] if other callers still wait for that
 //     commit. If you need [skiff.DB.Resolve], use [skiff.DB.Update] with [Table.WithTx].

@@ -152,6 +152,7 @@ func (u *updater) leaveGroup(ctx context.Context, c *call) {
 	case c.group != nil && c.group.size == 1:
 		c.group.cancel(ctx)
 	case c.state == staged: // the group may still commit this call's result
+		c.group.commit.Leave()
 		c.finish(updateError(skiff.ErrUnknownOutcome, contextCause(ctx)))
 	default:
 		c.finish(updateError(skiff.ErrNotApplied, contextCause(ctx)))

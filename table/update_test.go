@@ -341,6 +341,42 @@ func TestCallerThatLeavesDuringTheCommit(t *testing.T) {
 	})
 }
 
+// The row is absent before and after the Delete, so the group has no conflict.
+func TestGroupDoesNotFollowTheNextWriteOfACallerThatLeft(t *testing.T) {
+	onHotKey(t, 1, func(t *testing.T, h hotKey) {
+		leaves := h.add("-", nil)
+		stays := h.add("b", func(run int) error {
+			if run > 1 {
+				return nil
+			}
+			leaves.cancel()
+			<-leaves.done
+			return h.table.Delete(t.Context(), "k")
+		})
+
+		leaves.wantError(skiff.ErrUnknownOutcome, context.Canceled)
+		stays.want("b", "-", "")
+		wantValue(t, h.table, "k", "b")
+	})
+}
+
+// A caller that left and called again could otherwise prevent each commit of the others.
+func TestRunAfterALeaveAdmitsNobody(t *testing.T) {
+	onHotKey(t, 1, func(t *testing.T, h hotKey) {
+		w := watch(t, h.table)
+		w.want("progress")
+
+		leaves := h.add("-", nil)
+		stays := h.add("b", func(int) error { leaves.cancel(); return sleep(delay)(0) })
+		<-leaves.done
+		again := h.add("c", nil)
+
+		stays.want("b", "-", "")
+		again.want("bc", "b")
+		w.want("put k=b", "put k=bc")
+	})
+}
+
 func TestCallerThatLeavesBeforeItsResultIsNotApplied(t *testing.T) {
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {
 		ctx, cancel := context.WithCancelCause(t.Context())

@@ -166,9 +166,12 @@ func (w *Writer) assignNumbers(
 ) (cmd []byte, isResend bool, available <-chan struct{}, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch {
-	case g.mayBeInLog:
+	if g.mayBeInLog {
 		return g.cmd, true, nil, nil
+	}
+
+	g.dropLeftWrites()
+	switch {
 	case len(g.writes) == 0:
 		return nil, false, nil, nil
 	case session != w.sequencer.session: // another group has found that the session expired
@@ -245,6 +248,10 @@ func (w *Writer) deliverResults(g *group, res command.Result) error {
 		if p.abandoned { // nobody waits for it, and it may be fenced
 			continue
 		}
+		if p.callerLeft && outcomes[0].Status == command.StatusFenced {
+			p.done <- result{err: errLeftNotApplied}
+			continue
+		}
 
 		r, err := resultOf(outcomes[0], seq, p.encoded)
 		if err == errs.ErrSessionExpired { // the state machine has dropped this result
@@ -297,9 +304,13 @@ func (w *Writer) failGroup(g *group, cause error) {
 // mu.
 func (w *Writer) unknownOutcome(g *group, index int, cause error) error {
 	g.tokenIssued = true
-	seq := g.span.First + uint64(index)
-	w.config.Abandoned.add(abandonedWrite{session: g.session, seq: seq, proof: g.secret})
-	return UnknownOutcome(w.retryToken(g, seq), cause)
+	w.fence(g, index)
+	return UnknownOutcome(w.retryToken(g, g.span.First+uint64(index)), cause)
+}
+
+// fence makes later commands fence g.writes[index]. The caller holds mu.
+func (w *Writer) fence(g *group, index int) {
+	w.config.Abandoned.add(abandonedWrite{session: g.session, seq: g.span.First + uint64(index), proof: g.secret})
 }
 
 // retryToken returns the retry token for the write of g with the sequence number seq.

@@ -97,13 +97,14 @@ type Writer struct {
 // pendingWrite is a write whose caller is waiting for the result.
 type pendingWrite struct {
 	*Write
-	request   limiter.Request[*pendingWrite] // its element of Writer.waiting
-	deadline  time.Time                      // of the caller's context, or zero
-	expired   bool                           // removed from the queue at its deadline, before the caller noticed that
-	done      chan result                    // buffered, because the caller may have stopped waiting
-	group     *group                         // nil until the write joins a group
-	abandoned bool                           // the caller stopped waiting after the write was sent
-	alone     bool                           // must be sent in a group of its own
+	request    limiter.Request[*pendingWrite] // its element of Writer.waiting
+	deadline   time.Time                      // of the caller's context, or zero
+	expired    bool                           // removed from the queue at its deadline, before the caller noticed that
+	done       chan result                    // buffered, because the caller may have stopped waiting
+	group      *group                         // nil until the write joins a group
+	abandoned  bool                           // the caller stopped waiting after the write was sent
+	alone      bool                           // must be sent in a group of its own
+	callerLeft bool                           // see [Shared.Leave]
 }
 
 // isDue reports whether the write's deadline has passed. In a process that is short of CPU time, its
@@ -169,7 +170,7 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	write.encode()
 	p := &pendingWrite{Write: write, deadline: deadline, done: make(chan result, 1), alone: write.access}
 	p.request.Value, p.request.QueuedAt = p, now
-	if err := w.enqueue(p); err != nil {
+	if err := w.enqueueTracked(ctx, p); err != nil {
 		return Receipt{}, err
 	}
 

@@ -215,6 +215,18 @@ var coreBugs = []bug{
 		alone: true,
 	},
 	{
+		name: "a group commit is not fenced when one of its callers leaves",
+		edits: []edit{{
+			file: "internal/kv/session/shared.go",
+			old:  "index >= 0 {",
+			new:  "index < -1 {",
+		}},
+		says:  `and the next write`,
+		of:    "internal/kv/session",
+		test:  "TestSharedWriteOvertakesNothing",
+		alone: true,
+	},
+	{
 		name: "a refused retry is reported as not applied",
 		edits: []edit{{
 			file: "internal/kv/session/group.go",
