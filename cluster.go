@@ -7,14 +7,12 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
 	"github.com/skiffdb/skiff/internal/base/sched"
-	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/backup"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/membership"
@@ -92,6 +90,11 @@ func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
 	if err == nil && len(peers) == 0 {
 		return nil, c.db.wrap(ctx, "list peers", c.db.noMembersError(ctx))
 	}
+	for i, p := range peers {
+		if p.Error != "" && p.Cause == nil {
+			peers[i].Cause = causeOf(p.Address, errorOf0190(p.Error))
+		}
+	}
 	return peers, c.db.wrap(ctx, "list peers", err)
 }
 
@@ -150,6 +153,8 @@ type MemberStatus struct {
 
 	Connected bool   `json:"connected"`       // whether the member responded
 	Error     string `json:"error,omitempty"` // the error of the status request
+	// Cause is Error in a few words, such as "timeout". It is nil without an error.
+	Cause *HealthProblem `json:"cause,omitempty"`
 
 	// LastContact is the time since the last contact between the leader and the member, as measured
 	// by the leader, or by the member if there is no leader. It is 0 for the leader itself, and -1
@@ -314,7 +319,7 @@ func describePeers(answers []statusAnswer, log *raftlog.Log) []MemberStatus {
 			p.Role = p.Stats.State
 			p.Version = p.Stats.Version
 			p.LastContact = a.status.LastContact
-			p.Stalled = strings.HasPrefix(p.Stats.WaitingFor, consensus.HungText)
+			p.Stalled = p.Stats.has(ProblemDiskHung)
 		}
 
 		if leader != nil {
@@ -345,6 +350,7 @@ func (p *MemberStatus) setError(err error) {
 	p.Connected = rpc.Answered(err)
 	err = protocol.DecodeError(err)
 	p.Error = err.Error()
+	p.Cause = causeOf(p.Address, err)
 	switch {
 	case errors.Is(err, ErrFailed):
 		p.Role = StateFailed

@@ -448,6 +448,7 @@ func (db *DB) NodeStats(ctx context.Context) (Stats, error) {
 		return Stats{}, err
 	}
 	s, err := requestStats.send(ctx, db.backend, nil)
+	s.Problems = s.problems()
 	return s, db.wrap(ctx, "get node statistics", err)
 }
 

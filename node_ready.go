@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
@@ -308,7 +309,8 @@ func (n *Node) waitingFor() error {
 	}
 	if leader := n.leader(); leader != "" && leader != n.address {
 		if progress := n.catchUpProgress(); progress != "" {
-			return fmt.Errorf("catching up with the leader, %s: %s", address.Short(leader), progress)
+			return problem.Mark(problem.CatchingUp,
+				fmt.Errorf("catching up with the leader, %s: %s", address.Short(leader), progress))
 		}
 		// The node may take part in Raft, but the leader may not have granted its join request yet.
 		if n.member.Admitted() && n.member.Bootstrapper.Problem() == nil {

@@ -32,6 +32,9 @@ type Stats struct {
 	Leader     string   `json:"leader"` // empty if unknown
 	Peers      []Member `json:"peers"`  // all members, including this node; [Node.Peers] adds their health
 
+	// Problems lists what is wrong with this node.
+	Problems []HealthProblem `json:"problems,omitempty"`
+
 	// OtherClusterPeers lists the members and [Options.Peers] that answer for another cluster (split
 	// brain), as when lost machines return after a [Recover]. Both clusters may accept writes. The
 	// node asks at its start and about once a minute.
@@ -208,8 +211,10 @@ func (n *Node) Stats() Stats {
 	s.Term = n.raft.CurrentTerm()
 	s.Leader = n.leader()
 	s.Ready = n.readiness.isReady()
+	var waiting error
 	if !s.Ready {
-		s.WaitingFor = n.waitingFor().Error()
+		waiting = n.waitingFor()
+		s.WaitingFor = waiting.Error()
 	}
 	s.Peers = n.memberList()
 	s.OtherClusterPeers = n.member.Bootstrapper.OtherClusterPeers()
@@ -244,6 +249,8 @@ func (n *Node) Stats() Stats {
 	snapshot := store.Marked()
 	s.SnapshotIndex, s.SnapshotTerm = snapshot.Index, snapshot.Term
 	s.StateSize = store.Size()
+
+	s.Problems = s.findProblems(waiting)
 	return s
 }
 

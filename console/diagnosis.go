@@ -12,7 +12,6 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/shell"
-	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -68,7 +67,7 @@ func (s *situation) diagnoseOwnNode() diagnosis {
 	case s.receivesFirstCopy():
 		return diagnosis{signWait, "This node is receiving its first copy of the data.",
 			sentence(s.self.WaitingFor), noCommand}
-	case strings.Contains(s.self.WaitingFor, membership.ReplaceReplicaText):
+	case strings.Contains(s.self.WaitingFor, "replace this replica"):
 		// it cannot write, so this is no split brain
 		return diagnosis{signBad, "This replica's voters now belong to another cluster.",
 			sentence(s.self.WaitingFor), noCommand}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/consensus"
 )
 
 // situation is the observed state of a cluster at one moment. The page's diagnosis is a function of
@@ -175,7 +174,7 @@ func (s *situation) certificateExpired(m *member) bool {
 }
 
 func (m *member) diskHangs() bool {
-	return m.isRunning() && strings.HasPrefix(m.Stats.WaitingFor, consensus.HungText)
+	return m.isRunning() && strings.HasPrefix(m.Stats.WaitingFor, "the disk hangs")
 }
 
 // awaitsAdmission reports whether a member has yet to join or be readmitted. That includes an

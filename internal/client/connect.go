@@ -170,7 +170,7 @@ func (c *Client) askCluster(ctx context.Context, node string) (v protocol.Cluste
 		if errors.Is(err, errs.ErrPeerRefused) || errors.Is(err, errs.ErrUnreachable) {
 			return v, deniedIfTokenRefused(err)
 		}
-		return v, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, node, protocol.DecodeError(err))
+		return v, errs.Unreachable(node, protocol.DecodeError(err))
 	}
 
 	c.roundTrip.Store(int64(time.Since(begun)))

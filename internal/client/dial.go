@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -55,12 +54,12 @@ func (c *Client) connTo(ctx context.Context, node string, wait time.Duration) (*
 	case <-timeout.C:
 		return nil, errNotConnectedYet(node)
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, node, errs.ContextError(ctx))
+		return nil, errs.Unreachable(node, errs.ContextError(ctx))
 	}
 }
 
 func errNotConnectedYet(node string) error {
-	return fmt.Errorf("%w: %s: no connection yet", errs.ErrUnreachable, node)
+	return errs.Unreachable(node, errors.New("no connection yet"))
 }
 
 // currentDial returns the current attempt to connect to a node, and starts a new attempt if

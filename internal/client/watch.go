@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/latency"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -72,8 +73,8 @@ const maxCloseWaits = 8
 // countsClosedWatches reports whether a node has refused a watch although this client is within the
 // limit. Watches close in the background, so a new one can overtake the close of its predecessor.
 func (c *Client) countsClosedWatches(err error) bool {
-	return err != nil && c.openWatches.Load() <= protocol.MaxWatches &&
-		err.Error() == protocol.TooManyWatches(errs.ErrRejected).Error()
+	return c.openWatches.Load() <= protocol.MaxWatches &&
+		errors.Is(err, errs.ErrRejected) && problem.Has(err, problem.TooManyWatches)
 }
 
 // advance records that the client has all changes up to p.Index, and returns the watch's position.

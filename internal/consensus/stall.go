@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/descriptors"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
@@ -88,22 +89,22 @@ const (
 	// HungInterval is how often a member reports its hung disk to the leader. A report is valid for
 	// three intervals.
 	HungInterval = time.Second
-	// HungText is the prefix of the error of [Raft.Hung]. CLI commands search for it in the status
-	// of other nodes.
-	HungText = "the disk hangs"
 )
 
 // Hung returns an error while a write to the log or the state has taken longer than hungAfter.
+// Version 0.19.0 recognizes it by its first three words.
 func (r *Raft) Hung() error {
 	logWrite, _ := r.stores.Log.WriteTimes()
 	stateWrite, _ := r.applyWatch.Times()
 	if max(logWrite, stateWrite) < hungAfter {
 		return nil
 	}
+
+	cause := fmt.Errorf("a write has not returned after %v", hungAfter)
 	if descriptors.Awaited() {
-		return fmt.Errorf("%s: %w", HungText, errNoDescriptor)
+		cause = errNoDescriptor
 	}
-	return fmt.Errorf("%s: a write has not returned after %v", HungText, hungAfter)
+	return problem.Mark(problem.DiskHung, fmt.Errorf("the disk hangs: %w", cause))
 }
 
 // hungPeers records when each peer last reported a hung disk. It is safe for concurrent use.

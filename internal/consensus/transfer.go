@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/limiter"
+	"github.com/skiffdb/skiff/internal/base/problem"
 )
 
 var (
@@ -81,7 +82,7 @@ func (r *Raft) Transfer(ctx context.Context, to string) error {
 		if err == nil || errors.Is(err, errs.ErrNoLeader) || ctx.Err() != nil {
 			return err
 		}
-		err = &TransferError{To: string(c.ID), Err: err}
+		err = problem.Mark(problem.NoSuccessor, &TransferError{To: string(c.ID), Err: err})
 	}
 	return err
 }

@@ -12,9 +12,9 @@ func TestHintsAreSafeToPaste(t *testing.T) {
 		addr := "/unix/run/" + name
 		var s waitState
 		s.Self.Address = addr
-		shelltest.WantWords(t, s.oldNodeHint(addr), `--node (.*)\)`, addr)
+		shelltest.WantWords(t, s.oldNodeHint(addr).Error(), `--node (.*)\)`, addr)
 		s.Self.Voters = []string{addr}
-		shelltest.WantWords(t, s.oldNodeHint(addr), `Join \(--join (.*)\), which`, addr)
-		shelltest.WantWords(t, s.oldNodeHint(addr), `join it \(--join (.*)\)`, addr)
+		shelltest.WantWords(t, s.oldNodeHint(addr).Error(), `Join \(--join (.*)\), which`, addr)
+		shelltest.WantWords(t, s.oldNodeHint(addr).Error(), `join it \(--join (.*)\)`, addr)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -49,10 +50,10 @@ type waitState struct {
 // bootstrap, and must be added to a cluster.
 func waitingFor(s waitState) error {
 	if s.Problem != nil {
-		return s.Problem
+		return problem.Mark(problem.NeedsOperator, s.Problem)
 	}
 	if lost := cmp.Or(bootstrapLost(s.Self, s.Answers), quorumLost(s.Self, s.Answers)); lost != nil {
-		return lost
+		return problem.Mark(problem.NeedsOperator, lost)
 	}
 
 	self := s.Self
@@ -110,31 +111,28 @@ func waitingFor(s waitState) error {
 
 	err := s.describeNodes("waiting for", self.Voters, "voters")
 	if other := s.inOtherCluster(self.Voters); other != "" {
-		err = fmt.Errorf("%w; %s is in another cluster; if that was recovered or restored, %s",
+		err = fmt.Errorf("%w; %s is in another cluster; if that was recovered or restored, %w",
 			err, other, s.oldNodeHint(other))
 	}
 	if self.MovedFrom != "" {
-		err = fmt.Errorf("%w; if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory",
-			err)
+		err = fmt.Errorf("%w; %w", err, problem.Mark(problem.NeedsOperator, errors.New(
+			"if most members have moved at once, stop all nodes and run 'skiff relocate' on each data directory")))
 	}
 	return err
 }
 
-// ReplaceReplicaText is in the wait reason of a read replica whose voters now belong to another
-// cluster. The CLI and the web UI search for it.
-const ReplaceReplicaText = "replace this replica"
-
-// oldNodeHint says what to do with a node whose voter other now belongs to another cluster.
-func (s waitState) oldNodeHint(other string) string {
+// oldNodeHint says what to do with a node whose voter other now belongs to another cluster. Version
+// 0.19.0 recognizes the hint for a replica by its first three words.
+func (s waitState) oldNodeHint(other string) error {
 	self := address.Argument(s.Self.Address)
 	if !slices.Contains(s.Self.Voters, s.Self.Address) {
-		return ReplaceReplicaText + " by one without data; to save its newer writes first, " +
-			"dump them (skiff dump FILE --consistency stale --node " + shell.Quote(self) + ")"
+		return problem.Mark(problem.OrphanedReplica, fmt.Errorf("replace this replica by one without data; "+
+			"to save its newer writes first, dump them (skiff dump FILE --consistency stale --node %s)", shell.Quote(self)))
 	}
-	return "this is an old node: stop it, move its directory away and start it with Join (--join " +
-		shell.Quote(other) + "), " +
-		"which loses what is here only; to make this data the cluster again, and lose what is there only, " +
-		recoverAsSingleHint(self)
+	return problem.Mark(problem.NeedsOperator, fmt.Errorf(
+		"this is an old node: stop it, move its directory away and start it with Join (--join %s), "+
+			"which loses what is here only; to make this data the cluster again, and lose what is there only, %s",
+		shell.Quote(other), recoverAsSingleHint(self)))
 }
 
 // knownLeader returns the leader that this node follows, or that a recent reply names. It returns ""

@@ -55,7 +55,7 @@ func (s StartingNode) Dial(ctx context.Context, to string, kind wire.Kind) (net.
 // node's connection with its Endpoint. The error is ErrUnreachable or ErrPeerRefused.
 func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn, error) {
 	if ctx.Err() != nil {
-		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, d.cause(ctx))
+		return nil, errs.Unreachable(to, d.cause(ctx))
 	}
 
 	d.peers.dialling(to)
@@ -76,7 +76,7 @@ func (d *dialer) dial(ctx context.Context, to string, kind wire.Kind) (net.Conn,
 	peer := peerInfo{address: to, id: remote, kind: kind}
 	t, err := d.endpoint.track(c, peer)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
+		return nil, errs.Unreachable(to, err)
 	}
 	if d.endpoint.isStalePeer(peer) { // replaced since the handshake
 		_ = t.Close()

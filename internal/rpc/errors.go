@@ -9,23 +9,31 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
 
 var (
 	// ErrOtherCluster means that a node belongs to another cluster. It is wrapped together with
 	// ErrPeerRefused.
-	ErrOtherCluster = errors.New("cluster mismatch")
+	ErrOtherCluster = withCause(problem.OtherCluster, "another cluster", "cluster mismatch")
 
 	// ErrNoHandshake means that a connection was established, but the handshake got no reply. The
 	// port belongs to another service, or the node is frozen. It is wrapped together with
 	// ErrUnreachable.
-	ErrNoHandshake = errors.New("the port accepted the connection, but did not answer as a Skiff node")
+	ErrNoHandshake = withCause(problem.NoHandshake, noHandshake, noHandshake)
 
 	// ErrToken means that an access token is unknown or revoked. It is wrapped together with
 	// ErrPeerRefused.
 	ErrToken = errors.New("access token is not valid")
 )
+
+const noHandshake = "the port accepted the connection, but did not answer as a Skiff node"
+
+// withCause returns an error with a text, and with the few words that [errs.Cause] reports for it.
+func withCause(code, cause, text string) error {
+	return problem.With(errors.New(text), problem.Problem{Code: code, Detail: cause})
+}
 
 // notConnected is the error of a Transport that could not open a connection.
 type notConnected struct{ error }

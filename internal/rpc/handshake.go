@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/problem"
+	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -177,14 +179,14 @@ func (d *dialer) sendPreface(
 		switch {
 		case stop() || errors.Is(err, errs.ErrPeerRefused):
 		case ctx.Err() == context.DeadlineExceeded:
-			err = fmt.Errorf("%w: %s: %w: %w", errs.ErrUnreachable, to, ErrNoHandshake, d.cause(ctx))
+			err = errs.Unreachable(to, fmt.Errorf("%w: %w", ErrNoHandshake, d.cause(ctx)))
 		default:
-			err = fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, d.cause(ctx))
+			err = errs.Unreachable(to, d.cause(ctx))
 		}
 	}()
 
 	if err := wire.WritePreface(c, d.preface(to, kind)); err != nil {
-		return remote, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
+		return remote, errs.Unreachable(to, err)
 	}
 
 	reply, err := wire.ReadPrefaceReply(c)
@@ -219,9 +221,10 @@ func unreadableReplyError(to string, err error) error {
 	case errors.As(err, &version):
 		return fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)
 	case secure.Refused(err):
-		return turnedAway{fmt.Errorf("%w: %s does not accept this certificate: %w", errs.ErrPeerRefused, to, err)}
+		err = fmt.Errorf("%w: %s does not accept this certificate: %w", errs.ErrPeerRefused, to, err)
+		return turnedAway{problem.With(err, problem.Problem{Code: problem.CertificateRefused, Member: to})}
 	}
-	return fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
+	return errs.Unreachable(to, err)
 }
 
 // refusalIn returns nil if the peer at address to has accepted the connection for that address's group.
@@ -233,11 +236,22 @@ func refusalIn(reply wire.PrefaceReply, to string) error {
 	case wire.RefusedToken:
 		return fmt.Errorf("%w by %s: %w: %s", errs.ErrPeerRefused, to, ErrToken, reply.Message)
 	case wire.RefusedGroup: // treat like a closed port
-		return fmt.Errorf("%w: %s: %s", errs.ErrUnreachable, to, reply.Message)
+		cause := "no such group, or it is stopped or restarting (see the node's log)"
+		if _, group := address.SplitGroup(to); group == "" {
+			cause = "the address needs a group"
+		}
+		return errs.Unreachable(to, withCause(problem.Unreachable, cause, reply.Message))
 	case wire.RefusedNotReady:
-		return fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, notConnected{errors.New(reply.Message)})
+		return errs.Unreachable(to, notConnected{withCause(problem.Unreachable, reply.Message, reply.Message)})
 	default:
 		err := fmt.Errorf("%w by %s: %s: %s", errs.ErrPeerRefused, to, reply.Refused, reply.Message)
+		switch reply.Refused {
+		case wire.RefusedTLS:
+			err = problem.With(err, problem.Problem{Code: problem.TLSRequired, Member: to})
+		case wire.RefusedMember:
+			err = problem.With(err, problem.Problem{Code: problem.BadCertificate, Member: to, Detail: reply.Message})
+		}
+
 		// A peer that requires TLS tells no plaintext dialer whether it is in a cluster.
 		if reply.ClusterID.IsZero() && reply.Refused != wire.RefusedTLS {
 			return err

@@ -3,13 +3,13 @@ package rpc
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
@@ -127,7 +127,7 @@ func (p *Pool) CallOn(
 		return reply, false, err
 	}
 	closed = ctx.Err() == nil && !conn.Usable()
-	return nil, closed, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
+	return nil, closed, errs.Unreachable(to, err)
 }
 
 // Uses returns the number of calls started so far, including calls of CountUse. A client compares
@@ -149,7 +149,7 @@ func (p *Pool) Conn(ctx context.Context, to string) (*Conn, error) {
 	case entry.lock <- struct{}{}:
 		defer func() { <-entry.lock }()
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, p.dialer.cause(ctx))
+		return nil, errs.Unreachable(to, p.dialer.cause(ctx))
 	}
 
 	if entry.closed {
@@ -180,7 +180,7 @@ func (p *Pool) entryOf(to string) (*poolEntry, error) {
 }
 
 func poolClosedError(to string) error {
-	return fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, net.ErrClosed)
+	return errs.Unreachable(to, net.ErrClosed)
 }
 
 // HangUp closes the connection to a node, if any. Calls in flight on it fail, and the next call
@@ -268,7 +268,8 @@ func (p *Pool) watch(to string, conn *Conn) {
 }
 
 // ErrUnresponsive means that a node has not replied within the timeout.
-var ErrUnresponsive = errors.New("the node is unresponsive: it may be frozen, overloaded or partitioned")
+var ErrUnresponsive = withCause(problem.Unreachable, "timeout",
+	"the node is unresponsive: it may be frozen, overloaded or partitioned")
 
 // ping reports whether the peer replies to a ping, or sends anything else. On a slow link, the
 // reply may be queued behind a large value. ping also returns true if this process was itself

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -95,7 +96,11 @@ func (d *dialer) connectSecurely(ctx context.Context, to string, kind wire.Kind)
 	case ctx.Err() != nil:
 		return nil, d.unreachable(to, d.cause(ctx))
 	case secure.Untrusted(err):
-		return nil, turnedAway{fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err)}
+		p := problem.Problem{Code: problem.BadCertificate, Member: to, Detail: err.Error()}
+		if errors.Is(err, secure.ErrPlain) {
+			p.Code = problem.TLSUnused
+		}
+		return nil, turnedAway{problem.With(fmt.Errorf("%w: %s: %w", errs.ErrPeerRefused, to, err), p)}
 	}
 	return nil, d.unreachable(to, err)
 }
@@ -115,5 +120,5 @@ func (d *dialer) unreachable(to string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, to, err)
+	return errs.Unreachable(to, err)
 }

@@ -4,12 +4,13 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/problem"
+	"github.com/skiffdb/skiff/internal/kv/session"
 )
 
 // These are variables so that tests can change them.
@@ -126,28 +127,27 @@ func (l *loader) capacity() int { return l.limits.MaxBatchSize - l.record.keySiz
 // checkSize returns an error if a pair does not fit into a batch of its own. The error names each
 // limit that the pair exceeds. size is the size of the pair as the cluster's batch limit counts it.
 func (l *loader) checkSize(key, value []byte, size int) error {
-	var exceeded []string
+	var exceeded error
 	for _, limit := range []struct {
 		what  string // the subject of the error message
 		size  int
 		name  string // the name of the limit
 		limit int
 	}{
-		{"it", len(key), "MaxKeySize", l.limits.MaxKeySize},
-		{"its value", len(value), "MaxValueSize", l.limits.MaxValueSize},
-		{"its batch", size + l.record.keySize(), "MaxBatchSize", l.limits.MaxBatchSize},
+		{"it", len(key), problem.MaxKeySize, l.limits.MaxKeySize},
+		{"its value", len(value), problem.MaxValueSize, l.limits.MaxValueSize},
+		{"its batch", size + l.record.keySize(), problem.MaxBatchSize, l.limits.MaxBatchSize},
 	} {
 		if limit.size > limit.limit {
-			exceeded = append(exceeded,
-				fmt.Sprintf("%s has %d bytes, and the cluster's limit is %d (%s)",
-					limit.what, limit.size, limit.limit, limit.name))
+			exceeded = session.AddExcess(exceeded, limit.name,
+				"%s has %d bytes, and the cluster's limit is %d", limit.what, limit.size, limit.limit)
 		}
 	}
 
 	if exceeded == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: key %.100q: %s", skiff.ErrTooLarge, key, strings.Join(exceeded, "; "))
+	return fmt.Errorf("%w: key %.100q: %w", skiff.ErrTooLarge, key, exceeded)
 }
 
 // startWrite waits until the batch fits within maxPending, and then writes it asynchronously.

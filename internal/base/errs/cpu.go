@@ -3,8 +3,9 @@ package errs
 import (
 	"context"
 	"errors"
-	"strings"
+	"slices"
 
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/base/sched"
 )
 
@@ -25,7 +26,11 @@ func WithCPUHint(err error, subject string) error {
 	if err == nil || sched.Shortage() == 0 {
 		return err
 	}
-	return &cpuHint{err, subject}
+	hint := problem.Problem{Code: problem.OutOfCPU, Detail: subject}
+	if slices.Contains(problem.All(err), hint) { // from an earlier attempt
+		return err
+	}
+	return problem.With(&cpuHint{err, subject}, hint)
 }
 
 // cpuHint formats its text only on demand, since many calls fail with it while CPU time is short.
@@ -37,9 +42,5 @@ type cpuHint struct {
 func (e *cpuHint) Unwrap() error { return e.err }
 
 func (e *cpuHint) Error() string {
-	text, diagnosis := e.err.Error(), e.subject+" "+sched.OutOfCPU
-	if strings.Contains(text, diagnosis) { // from an earlier attempt
-		return text
-	}
-	return text + "; " + diagnosis + ": " + sched.Advice
+	return e.err.Error() + "; " + e.subject + " " + sched.OutOfCPU + ": " + sched.Advice
 }

@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -65,17 +67,21 @@ var remoteErrors = []error{
 	31: errs.ErrNoSpace,
 }
 
-// EncodeError returns the wire form of err: its text, and one code for each sentinel error that it
-// matches. It returns nil if err is nil.
+// EncodeError returns the wire form of err: its text, one code for each sentinel error that it
+// matches, and its problems. It returns nil if err is nil.
 func EncodeError(err error) error {
 	if err == nil {
 		return nil
 	}
-	remote := &wire.RemoteError{Message: errs.ExplainTimeout(err, "the node's process").Error()}
+	err = errs.ExplainTimeout(err, "the node's process")
+	remote := &wire.RemoteError{Message: err.Error()}
 	for code, sentinel := range remoteErrors {
 		if sentinel != nil && errors.Is(err, sentinel) {
 			remote.Detail = append(remote.Detail, byte(code))
 		}
+	}
+	if !IsLevelDB(err) { // it arrives bare
+		remote.Detail = appendProblems(remote.Detail, problem.All(err))
 	}
 	return remote
 }
@@ -88,8 +94,9 @@ func DecodeError(err error) error {
 		return err
 	}
 	failure := &remoteFailure{text: remote.Message}
-	for _, code := range remote.Detail {
-		if code == 0 || int(code) >= len(remoteErrors) {
+	codes, problems, hasProblems := bytes.Cut(remote.Detail, []byte{0})
+	for _, code := range codes {
+		if int(code) >= len(remoteErrors) {
 			continue // from a newer version
 		}
 		if sentinel := remoteErrors[code]; !slices.Contains(failure.sentinels, sentinel) {
@@ -99,7 +106,11 @@ func DecodeError(err error) error {
 	if len(failure.sentinels) == 1 && IsLevelDB(failure.sentinels[0]) {
 		return failure.sentinels[0] // unwrapped, because callers compare it with ==
 	}
-	return failure
+
+	if !hasProblems {
+		return problem.With(failure, Problems0190(remote.Message)...)
+	}
+	return problem.With(failure, decodeProblems(problems)...)
 }
 
 // remoteFailure is an error that another node has returned.
@@ -124,8 +135,9 @@ func IsLevelDB(err error) bool {
 // MaxWatches is the maximum number of watches per connection.
 const MaxWatches = 256
 
-// TooManyWatches returns the error for a watch beyond MaxWatches, which matches kind. Clients compare
-// its text.
+// TooManyWatches returns the error for a watch beyond MaxWatches, which matches kind. Clients of 0.19.0
+// compare its text.
 func TooManyWatches(kind error) error {
-	return fmt.Errorf("%w: a client can have %d watches on one connection", kind, MaxWatches)
+	return problem.Mark(problem.TooManyWatches,
+		fmt.Errorf("%w: a client can have %d watches on one connection", kind, MaxWatches))
 }

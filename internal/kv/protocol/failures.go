@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 )
@@ -29,7 +30,7 @@ func SendError(err error) error {
 // where it does not matter whether the request was sent.
 func NoAnswer(node string, err error) error {
 	if errors.Is(err, wire.ErrConnLost) || errors.Is(err, wire.ErrNotSent) {
-		err = fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, node, err)
+		err = errs.Unreachable(node, err)
 	}
 	return err
 }
@@ -48,6 +49,7 @@ func RemoteStopped(replacement error, node string, answer error) error {
 		return answer
 	}
 	err := fmt.Errorf("%w: %s: %v", replacement, node, answer) //nolint:errorlint // errors.Is must not match the remote error
+	err = problem.With(err, errs.Cause(node, answer))
 	if errors.Is(answer, errs.ErrNotApplied) {
 		return errs.WithCause(errs.ErrNotApplied, err)
 	}

@@ -22,6 +22,7 @@ func FuzzDecodeError(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string, codes []byte) {
 		err := DecodeError(&wire.RemoteError{Message: text, Detail: codes})
 		again := DecodeError(EncodeError(err))
+		sent, _, _ := bytes.Cut(codes, []byte{0}) // the problems follow
 
 		for code, known := range remoteErrors {
 			if known == nil {
@@ -30,7 +31,7 @@ func FuzzDecodeError(f *testing.F) {
 			if errors.Is(err, known) != errors.Is(again, known) {
 				t.Errorf("codes %v: %v, then %v", codes, err, again)
 			}
-			if slices.Contains(codes, byte(code)) && !IsLevelDB(err) && !errors.Is(err, known) {
+			if slices.Contains(sent, byte(code)) && !IsLevelDB(err) && !errors.Is(err, known) {
 				t.Errorf("codes %v: %v is not %v", codes, err, known)
 			}
 		}

@@ -1,10 +1,9 @@
 package session
 
 import (
-	"errors"
 	"fmt"
-	"strings"
 
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
@@ -74,22 +73,21 @@ func (l Limits) Check(w command.Write) error {
 		largestValue = max(largestValue, len(op.Value))
 	}
 
-	var exceeded []string
+	var exceeded error
 	if largestKey > l.Key {
-		exceeded = append(exceeded, fmt.Sprintf("key of %d bytes, the limit is %d (MaxKeySize)", largestKey, l.Key))
+		exceeded = AddExcess(exceeded, problem.MaxKeySize, "key of %d bytes, the limit is %d", largestKey, l.Key)
 	}
 	if largestValue > l.Value {
-		exceeded = append(exceeded,
-			fmt.Sprintf("value of %d bytes, the limit is %d (MaxValueSize)", largestValue, l.Value))
+		exceeded = AddExcess(exceeded, problem.MaxValueSize, "value of %d bytes, the limit is %d", largestValue, l.Value)
 	}
 	if ReadCost(w.Conditions) > l.Reads {
-		exceeded = append(exceeded, l.ReadSetError().Error())
+		exceeded = AddExcess(exceeded, problem.MaxReadSet, readSetExcess, l.Reads)
 	}
 	if total := Size(w); total > l.Batch {
-		exceeded = append(exceeded, fmt.Sprintf("batch of %d bytes, the limit is %d (MaxBatchSize)", total, l.Batch))
+		exceeded = AddExcess(exceeded, problem.MaxBatchSize, "batch of %d bytes, the limit is %d", total, l.Batch)
 	}
 	if exceeded != nil {
-		return errors.New(strings.Join(exceeded, "; "))
+		return exceeded
 	}
 
 	return checkNoDuplicateValueConditions(w.Conditions)
@@ -158,12 +156,24 @@ func (l Limits) CheckAll(writes []command.Write) error {
 	return nil
 }
 
+// AddExcess adds an exceeded limit to the error for earlier ones, which may be nil. limit is a
+// problem's code, such as [problem.MaxKeySize].
+func AddExcess(earlier error, limit, format string, args ...any) error {
+	err := problem.Mark(limit, fmt.Errorf("%s (%s)", fmt.Sprintf(format, args...), limit))
+	if earlier != nil {
+		return fmt.Errorf("%w; %w", earlier, err)
+	}
+	return err
+}
+
+const readSetExcess = "the read set exceeds the limit of %d bytes"
+
 // ReadSetError is the error for a read set that exceeds l.Reads.
 func (l Limits) ReadSetError() error {
-	return fmt.Errorf("the read set exceeds the limit of %d bytes (MaxReadSet)", l.Reads)
+	return AddExcess(nil, problem.MaxReadSet, readSetExcess, l.Reads)
 }
 
 // WriteSetError is the error for a transaction whose writes exceed l.Batch.
 func (l Limits) WriteSetError() error {
-	return fmt.Errorf("the transaction's writes exceed the limit of %d bytes (MaxBatchSize)", l.Batch)
+	return AddExcess(nil, problem.MaxBatchSize, "the transaction's writes exceed the limit of %d bytes", l.Batch)
 }

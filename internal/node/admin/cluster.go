@@ -107,7 +107,7 @@ func (l liveCluster) HelloToJoiner(ctx context.Context, peer string) (membership
 	case protocol.HasStopped(err) && !errors.Is(err, errs.ErrNotRunning): // a starting node also returns ErrNotRunning
 		return h, protocol.RemoteStopped(errs.ErrUnreachable, peer, err)
 	}
-	return h, fmt.Errorf("%w: %s: %w", errs.ErrUnreachable, peer, err)
+	return h, errs.Unreachable(peer, err)
 }
 
 func (l liveCluster) CheckLevel(h membership.Hello) error { return l.config.CheckLevel(h) }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
@@ -126,7 +127,11 @@ func (g *Guard) Admit(ctx context.Context, size int, cost func() Cost) error {
 	if g.refusesDeletions() { // advice to delete keys would lead to the next refusal
 		refusal = belowFloor
 	}
-	return fmt.Errorf(refusal, errs.ErrNoSpace, strings.Join(full, ", "))
+	err := fmt.Errorf(refusal, errs.ErrNoSpace, strings.Join(full, ", "))
+	if refusal != belowReserve {
+		return problem.Mark(problem.NoSpaceForDeletions, err)
+	}
+	return err
 }
 
 // refusesDeletions reports whether the disks have no space even for the smallest deletion.

@@ -11,6 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -190,12 +191,12 @@ func exceededLimits(err error) (names []string) {
 		return nil
 	}
 	for _, limit := range []struct{ option, setting string }{
-		{"(MaxKeySize)", "--max-key-size (MaxKeySize in Go, SKIFF_MAX_KEY_SIZE in the drop-in)"},
-		{"(MaxValueSize)", "--max-value-size (MaxValueSize in Go, SKIFF_MAX_VALUE_SIZE in the drop-in)"},
-		{"(MaxBatchSize)", "--max-batch-size (MaxBatchSize in Go, SKIFF_MAX_BATCH_SIZE in the drop-in)"},
-		{"(MaxReadSet)", "--max-read-set (MaxReadSet in Go, SKIFF_MAX_READ_SET in the drop-in)"},
+		{problem.MaxKeySize, "--max-key-size (MaxKeySize in Go, SKIFF_MAX_KEY_SIZE in the drop-in)"},
+		{problem.MaxValueSize, "--max-value-size (MaxValueSize in Go, SKIFF_MAX_VALUE_SIZE in the drop-in)"},
+		{problem.MaxBatchSize, "--max-batch-size (MaxBatchSize in Go, SKIFF_MAX_BATCH_SIZE in the drop-in)"},
+		{problem.MaxReadSet, "--max-read-set (MaxReadSet in Go, SKIFF_MAX_READ_SET in the drop-in)"},
 	} {
-		if strings.Contains(withoutQuoted(err.Error()), limit.option) {
+		if problem.Has(err, limit.option) {
 			names = append(names, limit.setting)
 		}
 	}

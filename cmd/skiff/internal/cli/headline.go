@@ -12,6 +12,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
@@ -150,7 +152,7 @@ func directoryInUse(err error) string {
 
 // noSpace summarizes a write or compaction that was rejected to keep a disk from filling up.
 func noSpace(err error) string {
-	if strings.Contains(withoutQuoted(err.Error()), "even for deletions") {
+	if problem.Has(err, problem.NoSpaceForDeletions) {
 		return "disk full: the cluster is read-only. There is no space even for deletions: free other space on the disks, or enlarge them."
 	}
 	if errors.Is(err, skiff.ErrNotApplied) {
@@ -167,23 +169,13 @@ func diskFull(err error) string {
 	return "disk full: no space left on this machine. Free some space and try again."
 }
 
-// failedNode matches the error of a node that has stopped itself, and captures address and cause.
-var failedNode = regexp.MustCompile(`(/\S+): ` + skiff.ErrFailed.Error() + `: ([^\n;]+)`)
-
 // nodeWithFullDisk returns the address of a node that stopped because its disk is full, or "".
-// Errno values are not sent over the network, so it searches for their text.
 func nodeWithFullDisk(err error) string {
-	for _, match := range failedNode.FindAllStringSubmatch(withoutQuoted(err.Error()), -1) {
-		if mentionsDiskFull(match[2]) { // match[1] is the address, match[2] the cause
-			return address.Short(match[1])
-		}
+	if e, ok := errors.AsType[*skiff.Error](err); ok && errors.Is(e, skiff.ErrFailed) && e.Node != "" {
+		err = problem.With(err, errs.Cause(e.Node, e))
 	}
-	return ""
-}
-
-// mentionsDiskFull reports whether an error message contains the text of ENOSPC or EDQUOT.
-func mentionsDiskFull(text string) bool {
-	return strings.Contains(text, syscall.ENOSPC.Error()) || strings.Contains(text, syscall.EDQUOT.Error())
+	p, _ := problem.Find(err, problem.FailedOnFullDisk)
+	return address.Short(p.Member)
 }
 
 func failedOnFullDisk(err error) bool { return nodeWithFullDisk(err) != "" }
@@ -194,30 +186,34 @@ func nodeDiskFull(err error) string {
 		nodeWithFullDisk(err))
 }
 
-// refusedBy matches the beginning of a refused connection's error, and captures the address.
-var refusedBy = regexp.MustCompile(`refused(?: by|:) (/\S+?):? `)
+// refusedBy matches the beginning of a refused connection's error, which a summary omits.
+var refusedBy = regexp.MustCompile(`refused(?: by|:) /\S+?:? `)
 
-// certificateProblems maps substrings of connection errors to summaries. %s is the node's address.
-var certificateProblems = []struct{ substring, summary string }{
-	{"only connections with TLS", "certificate required: %s accepts only TLS connections."},
-	{"only connections without TLS", "TLS mismatch: %s does not use TLS."},
-	{"does not accept this certificate", "wrong certificate: %s rejects the client certificate as untrusted or expired."},
-	{"signed by unknown authority", "wrong certificate: the certificate of %s is not signed by a trusted CA."},
-	{"expired or is not yet valid", "wrong certificate: the certificate of %s has expired or is not valid yet."},
-	{"certificate is valid for", "wrong certificate: the certificate of %s is for another host name."},
-	{"certificate is not valid for any names", "wrong certificate: the certificate of %s is for another host name."},
-	{"doesn't contain any IP SANs", "wrong certificate: the certificate of %s is for another host name."},
-	{"certificate", "wrong certificate: the TLS handshake with %s failed."},
+// tlsProblems maps the problems of TLS to summaries. %s is the node's address. The substrings are
+// from the messages of crypto/x509.
+var tlsProblems = []struct{ code, substring, summary string }{
+	{problem.TLSRequired, "", "certificate required: %s accepts only TLS connections."},
+	{problem.TLSUnused, "", "TLS mismatch: %s does not use TLS."},
+	{problem.CertificateRefused, "", "wrong certificate: %s rejects the client certificate as untrusted or expired."},
+	{problem.BadCertificate, "signed by unknown authority",
+		"wrong certificate: the certificate of %s is not signed by a trusted CA."},
+	{problem.BadCertificate, "expired or is not yet valid",
+		"wrong certificate: the certificate of %s has expired or is not valid yet."},
+	{problem.BadCertificate, "certificate is valid for", otherHostName},
+	{problem.BadCertificate, "certificate is not valid for any names", otherHostName},
+	{problem.BadCertificate, "doesn't contain any IP SANs", otherHostName},
+	{problem.BadCertificate, "certificate", "wrong certificate: the TLS handshake with %s failed."},
 }
+
+const otherHostName = "wrong certificate: the certificate of %s is for another host name."
 
 // wrongCertificate summarizes a connection that was refused because of TLS. It returns "" if the
 // connection was refused for another reason.
 func wrongCertificate(err error) string {
-	for line := range strings.Lines(err.Error()) {
-		node := refusedBy.FindStringSubmatch(line)
-		for _, p := range certificateProblems {
-			if node != nil && strings.Contains(line, p.substring) {
-				return fmt.Sprintf(p.summary, address.Short(node[1]))
+	for _, p := range problem.All(err) {
+		for _, known := range tlsProblems {
+			if p.Code == known.code && strings.Contains(p.Detail, known.substring) {
+				return fmt.Sprintf(known.summary, address.Short(p.Member))
 			}
 		}
 	}

@@ -8,18 +8,23 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
 // This test covers the errors that real nodes cannot produce on demand. Package root tests the
 // rest.
 func TestHeadline(t *testing.T) {
 	refused := func(port int) error {
-		return fmt.Errorf("%w: /ip4/10.0.0.1/tcp/%d: %w", skiff.ErrUnreachable, port, errors.New("connect: connection refused"))
+		return errs.Unreachable(fmt.Sprint("/ip4/10.0.0.1/tcp/", port), errors.New("connect: connection refused"))
 	}
 	voters := func(problems ...string) error {
 		e := &noLeaderError{error: skiff.ErrNoLeader}
-		for i, problem := range problems {
-			e.voters = append(e.voters, skiff.MemberStatus{Address: fmt.Sprintf("/dns/db-%d/tcp/9490", i+1), Error: problem})
+		for i, text := range problems {
+			v := skiff.MemberStatus{Address: fmt.Sprintf("/dns/db-%d/tcp/9490", i+1)}
+			if text != "" {
+				v.Cause = &skiff.HealthProblem{Detail: errs.Cause(v.Address, errors.New(text)).Detail}
+			}
+			e.voters = append(e.voters, v)
 		}
 		return e
 	}
@@ -41,11 +46,6 @@ func TestHeadline(t *testing.T) {
 		"many nodes": {
 			errors.Join(refused(1), refused(2), refused(1), refused(3), refused(4), refused(5)),
 			"cannot reach 10.0.0.1:1, 10.0.0.1:2, 10.0.0.1:3 and 2 more: connection refused. " +
-				"Check the address, and that the node is running.",
-		},
-		"a group that is not served": {
-			fmt.Errorf(`%w: /ip4/10.0.0.1/tcp/1/http-path/x: no node serves the group "x" there`, skiff.ErrUnreachable),
-			"cannot reach 10.0.0.1:1/x: no such group, or it is stopped or restarting (see the node's log). " +
 				"Check the address, and that the node is running.",
 		},
 		"half of the voters": {

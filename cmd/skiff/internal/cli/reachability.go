@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
@@ -52,9 +52,9 @@ func withVoters(ctx context.Context, db *skiff.DB, timeout time.Duration, err er
 }
 
 // NoSuccessor reports whether an ErrNoLeader comes from a leader that cannot leave, because the
-// other voters refuse the leadership. Errors from other nodes have that cause only in their text.
+// other voters refuse the leadership.
 func NoSuccessor(err error) bool {
-	return errors.Is(err, skiff.ErrPeerRefused) && strings.Contains(err.Error(), "does not take leadership")
+	return errors.Is(err, skiff.ErrPeerRefused) && problem.Has(err, problem.NoSuccessor)
 }
 
 // noLeader summarizes ErrNoLeader. If withVoters has added the status of the voters, the summary
@@ -69,11 +69,14 @@ func noLeader(err error) string {
 		return "no leader: the cluster has no quorum, or an election is in progress. 'skiff peers' shows which nodes are down."
 	}
 
+	// The other cluster is at a voter's address, or at another address in the client's list.
+	twoClusters := errors.Is(err, rpc.ErrOtherCluster)
 	var down []nodeProblem
 	var reachable []string
 	for _, v := range e.voters {
-		if v.Error != "" {
-			down = append(down, nodeProblem{address.Short(v.Address), causeOf(v.Error)})
+		if v.Cause != nil {
+			down = append(down, nodeProblem{address.Short(v.Address), v.Cause.Detail})
+			twoClusters = twoClusters || v.Cause.Code == problem.OtherCluster
 		} else {
 			reachable = append(reachable, address.Short(v.Address))
 		}
@@ -89,9 +92,6 @@ func noLeader(err error) string {
 		count += " (" + listProblems(down) + ")"
 	}
 
-	// The other cluster is at a voter's address, or at another address in the client's list.
-	twoClusters := slices.ContainsFunc(down, func(p nodeProblem) bool { return p.cause == anotherCluster }) ||
-		errors.Is(err, rpc.ErrOtherCluster)
 	switch {
 	case up > len(e.voters)/2:
 		return "no leader: " + count + ", enough for a quorum, but none is elected yet."
@@ -102,21 +102,19 @@ func noLeader(err error) string {
 	return "no quorum: " + count + "."
 }
 
-// unreachableNode matches the error of one connection attempt, and captures address and cause.
-var unreachableNode = regexp.MustCompile(`unreachable: (/[^\n;]+?): ([^\n;]+)`)
-
 // unreachable summarizes ErrUnreachable by listing the nodes that were tried, with their causes. It
 // returns "" if err names no node.
 func unreachable(err error) string {
 	var down []nodeProblem
 	advice := "Check the address, and that the node is running."
-	for _, match := range unreachableNode.FindAllStringSubmatch(withoutQuoted(err.Error()), -1) {
-		node, cause := address.Short(match[1]), causeOf(match[2])
-		if strings.Contains(match[2], rpc.ErrNoHandshake.Error()) {
-			cause, advice = rpc.ErrNoHandshake.Error(), "Check that the address is not that of --http, and that the node is not frozen."
-		}
-		if !slices.ContainsFunc(down, func(p nodeProblem) bool { return p.node == node }) {
-			down = append(down, nodeProblem{node, cause})
+	if problem.Has(err, problem.NoHandshake) {
+		advice = "Check that the address is not that of --http, and that the node is not frozen."
+	}
+	for _, p := range problem.All(err) {
+		node := address.Short(p.Member)
+		isListed := slices.ContainsFunc(down, func(earlier nodeProblem) bool { return earlier.node == node })
+		if p.Member != "" && !isListed && (p.Code == problem.Unreachable || p.Code == problem.NoHandshake) {
+			down = append(down, nodeProblem{node, p.Detail})
 		}
 	}
 
@@ -124,40 +122,6 @@ func unreachable(err error) string {
 		return ""
 	}
 	return "cannot reach " + listProblems(down) + ". " + advice
-}
-
-const anotherCluster = "another cluster"
-
-// causes maps substrings of request errors to short descriptions. The first match wins.
-var causes = []struct{ substring, cause string }{
-	{rpc.ErrOtherCluster.Error(), anotherCluster},
-	{"connection refused", "connection refused"},
-	{"actively refused", "connection refused"}, // Windows
-	{"no such host", "unknown host"},
-	{"no route to host", "no route to host"},
-	{"network is unreachable", "network is unreachable"},
-	{rpc.ErrUnresponsive.Error(), "timeout"},
-	{"deadline exceeded", "timeout"},
-	{"timeout", "timeout"},
-	{"the node starts", "still starting"},
-	{"no node serves the group", "no such group, or it is stopped or restarting (see the node's log)"},
-	{"only groups are served", "the address needs a group"},
-	{"certificate", "wrong certificate"},
-	{skiff.ErrFailed.Error(), "failed"},
-	{skiff.ErrNotRunning.Error(), "stopped"},
-}
-
-// causeOf summarizes why a request to a node failed.
-func causeOf(text string) string {
-	if mentionsDiskFull(text) {
-		return "disk full"
-	}
-	for _, c := range causes {
-		if strings.Contains(text, c.substring) {
-			return c.cause
-		}
-	}
-	return "no answer"
 }
 
 // nodeProblem is the address of a node, and a short reason why a request to it failed.

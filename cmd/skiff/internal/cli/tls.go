@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -58,8 +58,7 @@ func WarnOfMDNSWithoutTLS(e *Env, cmd *cobra.Command, nodes []string) {
 // connection over TLS. That cluster requires a certificate from its own CA, and the command used
 // this cluster's certificate or no certificate.
 func WithOtherCertificate(err error, flag string) error {
-	if errors.Is(err, skiff.ErrPeerRefused) &&
-		(strings.Contains(err.Error(), "certificate") || strings.Contains(err.Error(), "only connections with TLS")) {
+	if problem.Has(err, problem.TLSRequired, problem.CertificateRefused, problem.BadCertificate) {
 		return fmt.Errorf("%w; to connect with a certificate from that cluster's CA, use %s", err, flag)
 	}
 	return err

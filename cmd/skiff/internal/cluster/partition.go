@@ -4,11 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -49,11 +50,12 @@ func requestAbout(
 }
 
 // isUnreachable reports whether err is an ErrUnreachable for node, and not for the member that the
-// command is connected to. Errors from other nodes have the address only in their text.
+// command is connected to.
 func isUnreachable(err error, node string) bool {
 	canonical, parseErr := address.Canonical(node)
+	isAboutNode := func(p problem.Problem) bool { return p.Member == canonical }
 	return parseErr == nil && errors.Is(err, skiff.ErrUnreachable) && !errors.Is(err, skiff.ErrNoLeader) &&
-		strings.Contains(err.Error(), skiff.ErrUnreachable.Error()+": "+canonical+": ")
+		slices.ContainsFunc(problem.All(err), isAboutNode)
 }
 
 // isRunning reports whether node answers this command.

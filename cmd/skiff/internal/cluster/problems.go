@@ -9,8 +9,6 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
-	"github.com/skiffdb/skiff/internal/consensus"
-	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -36,7 +34,7 @@ func splitBrain(peers []skiff.MemberStatus) string {
 // orphanedReplica reports whether s is from a read replica whose voters were recovered or restored.
 // It cannot accept writes, so it is no side of a split brain.
 func orphanedReplica(s *skiff.Stats) bool {
-	return strings.Contains(s.WaitingFor, membership.ReplaceReplicaText)
+	return strings.Contains(s.WaitingFor, "replace this replica")
 }
 
 // memberProblems is nodeProblems, with what the leader knows about the member.
@@ -67,7 +65,7 @@ func receivesSnapshot(s *skiff.Stats) bool {
 
 // diskHangs reports whether a node is not ready because of a hung disk. s may be nil.
 func diskHangs(s *skiff.Stats) bool {
-	return s != nil && strings.HasPrefix(s.WaitingFor, consensus.HungText)
+	return s != nil && strings.HasPrefix(s.WaitingFor, "the disk hangs")
 }
 
 // nodeProblems returns a line for each problem of a node: a lack of CPU, a damaged, full or hung
