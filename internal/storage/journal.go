@@ -35,6 +35,9 @@ type crashSafeStorage struct {
 	path          string // the store's directory, for errors
 	manifestLimit int64  // see manifestWriter.rotationDue
 
+	// keepDamaged is nil for a state store. Otherwise recovery does not stop; see salvageJournal.
+	keepDamaged func(fd storage.FileDesc, journal []byte) error
+
 	failure  failure
 	onDamage damageHook
 
@@ -79,11 +82,14 @@ func (s *crashSafeStorage) Open(fd storage.FileDesc) (storage.Reader, error) {
 		return nil, s.readFailed(fd, err)
 	}
 
-	intact := s.intactManifest
-	if fd.Type == storage.TypeJournal {
-		intact = s.intactJournal
+	switch {
+	case fd.Type == storage.TypeManifest:
+		data, err = s.intactManifest(fd, data)
+	case s.keepDamaged != nil:
+		data, err = s.salvageJournal(fd, data)
+	default:
+		data, err = s.intactJournal(fd, data)
 	}
-	data, err = intact(fd, data)
 	if err != nil {
 		return nil, err
 	}

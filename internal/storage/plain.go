@@ -19,13 +19,20 @@ import (
 // errors; see [Damaged].
 //
 // Like goleveldb, OpenPlain ignores a torn tail of a journal. Any other corruption is an error,
-// whereas goleveldb would skip the unreadable records.
+// whereas goleveldb would skip the unreadable records. So is a deleted journal, [ErrNoJournal].
 func OpenPlain(files storage.Storage, dir string) (*leveldb.DB, error) {
 	db, err := openReadOnlyDB(
 		func() storage.Storage { return &plainFiles{Storage: files} },
 		&opt.Options{ReadOnly: true, BlockCacher: opt.NoCacher}, // each block is read once
 	)
-	return db, asDamageError(dir, err)
+	if err != nil {
+		return nil, asDamageError(dir, err)
+	}
+
+	if err := checkJournal(files, dir); err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return db, nil
 }
 
 // Damaged converts one of goleveldb's corruption errors to a [*DamageError] that names the file in

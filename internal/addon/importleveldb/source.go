@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 
@@ -110,14 +111,16 @@ func explain(err error) error {
 	switch {
 	case errors.As(err, &manifest) && manifest.Field == "comparer" && strings.HasPrefix(manifest.Reason, "mismatch"):
 		return fmt.Errorf("%w: its keys are not in the order of their bytes, as Skiff has them (comparer: %s)", ErrNotPlain, manifest.Reason)
+	case errors.Is(err, storage.ErrNoJournal):
+		return fmt.Errorf("%w: %w", skiff.ErrCorrupt, err)
 	case errors.As(err, &damage):
 		return fmt.Errorf("%w: %w; leveldb.RecoverFile can repair a copy of the directory, without what is lost", skiff.ErrCorrupt, damage)
 	}
 	return err
 }
 
-// checkPlain returns ErrNotPlain if the database is the state store of a Skiff node, or the target
-// of a mirror.
+// checkPlain returns ErrNotPlain if the database is the state store of a Skiff node, an outbox, or
+// the target of a mirror.
 func (s *source) checkPlain(ctx context.Context) error {
 	if isState, err := storage.IsState(s.db); err != nil || isState {
 		if isState {
@@ -125,6 +128,15 @@ func (s *source) checkPlain(ctx context.Context) error {
 		}
 		return s.explain(err)
 	}
+
+	if isOutbox, err := s.isOutbox(); err != nil || isOutbox {
+		if isOutbox {
+			err = fmt.Errorf("%w: it is an outbox; deliver its events with 'skiff outbox flush', "+
+				"or print them for 'skiff load' with: skiff outbox dump --dir %s", ErrNotPlain, shell.Quote(s.dir))
+		}
+		return s.explain(err)
+	}
+
 	mirrors, err := mirror.Statuses(ctx, mirror.LevelDB(s.db))
 	if err != nil {
 		return s.explain(err)
@@ -133,6 +145,28 @@ func (s *source) checkPlain(ctx context.Context) error {
 		return fmt.Errorf("%w: it is the target of a mirror; promote it first with: skiff mirror promote --to-dir %s", ErrNotPlain, shell.Quote(s.dir))
 	}
 	return nil
+}
+
+// outboxPart matches the value of a key that starts with "n", which every outbox has. See "Outboxes"
+// in docs/internals/formats.md.
+var outboxPart = regexp.MustCompile(`[a-z2-7]{13}$`)
+
+// isOutbox reports whether the database is that of package outbox. It stops at the first other key.
+func (s *source) isOutbox() (found bool, err error) {
+	it := s.db.NewIterator(nil, nil)
+	defer it.Release()
+
+	for it.Next() {
+		switch key := string(it.Key()); {
+		case key == "cluster", key == "delivered", key == "idle", key == "put":
+		case len(key) == 9 && strings.HasPrefix(key, "e\x00"):
+		case len(key) == 9 && strings.HasPrefix(key, "n\x00") && outboxPart.Match(it.Value()):
+			found = true
+		default:
+			return false, nil
+		}
+	}
+	return found, it.Error()
 }
 
 // explain is like the function explain, but also names the damaged file in a read error.
