@@ -12,13 +12,14 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	files "github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/goleveldb"
 )
 
 // Open opens or creates a database in a storage. The database is never replicated.
 func Open(stor storage.Storage, o *opt.Options) (db *DB, err error) {
-	return wrap(goleveldb.Open(stor, o))
+	return wrap(files.OpenLocal(stor, o))
 }
 
 // Recover opens a damaged database in a storage, and recovers its readable tables. The database is
@@ -74,7 +75,7 @@ func OpenFile(path string, o *opt.Options) (db *DB, err error) {
 	if r := configured.Load(); r != nil && !r.staysLocal(path) {
 		return r.openFile(path, o)
 	}
-	return openLocal(path, o, goleveldb.OpenFile)
+	return openLocal(path, o, files.OpenLocalFile)
 }
 
 // RecoverFile opens a damaged database at path, and recovers its readable tables. For a replicated

@@ -20,7 +20,7 @@ func Open(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
 
 // OpenFile opens or creates a database in a directory.
 func OpenFile(path string, o *opt.Options) (*leveldb.DB, error) {
-	return openDir(path, o.GetReadOnly(), o, Open)
+	return OpenDir(path, o.GetReadOnly(), o, Open)
 }
 
 // Recover rebuilds the manifest of a database in a storage, and opens it.
@@ -30,11 +30,11 @@ func Recover(stor storage.Storage, o *opt.Options) (*leveldb.DB, error) {
 
 // RecoverFile rebuilds the manifest of a database in a directory, and opens it.
 func RecoverFile(path string, o *opt.Options) (*leveldb.DB, error) {
-	return openDir(path, false /* readOnly */, o, Recover)
+	return OpenDir(path, false /* readOnly */, o, Recover)
 }
 
-// openDir opens a database that closes its directory's storage with itself.
-func openDir(
+// OpenDir opens a directory's storage, and calls open. The database closes the storage with itself.
+func OpenDir(
 	path string, readOnly bool, o *opt.Options, open func(storage.Storage, *opt.Options) (*leveldb.DB, error),
 ) (*leveldb.DB, error) {
 	stor, err := storage.OpenFile(path, readOnly)
