@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"syscall"
 
 	"github.com/skiffdb/skiff/internal/base/descriptors"
@@ -97,10 +96,7 @@ func syncIfWritable(path string) error {
 
 // SyncDir makes created, renamed and removed names in a directory durable.
 func SyncDir(path string) error {
-	if runtime.GOOS == "windows" {
-		return nil // Windows cannot sync directories
-	}
-	f, err := descriptors.Await(func() (*os.File, error) { return os.Open(path) })
+	f, err := descriptors.Await(func() (*os.File, error) { return openForSync(path) })
 	if err != nil {
 		return err
 	}

@@ -21,8 +21,8 @@ var ErrGone = errors.New("the data directory is gone")
 // errWasm refuses a data directory in WebAssembly, which has neither file locks nor bbolt.
 var errWasm error = &kindError{"data directories are not supported in WebAssembly; set InMemory", errors.ErrUnsupported}
 
-// errWindows refuses a data directory on Windows. It cannot sync a directory, so a node could lose
-// files with acknowledged writes.
+// errWindows refuses a data directory on Windows. No test shows that a node's files survive a power
+// loss there.
 var errWindows error = &kindError{
 	"data directories are not supported on Windows; use Linux or macOS, for example in WSL or a container",
 	errors.ErrUnsupported,
