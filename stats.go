@@ -40,6 +40,10 @@ type Stats struct {
 	// node asks at its start and about once a minute.
 	OtherClusterPeers []string `json:"other_cluster_peers,omitempty"`
 
+	// RecoveredFrom lists the IDs of the clusters that this one continues through [Recover]. It has
+	// no cluster from whose backup this one was restored.
+	RecoveredFrom []string `json:"recovered_from,omitempty"`
+
 	// FeatureLevel is the cluster's feature level. It rises once SupportedLevel has risen on all
 	// members; see [LevelError].
 	FeatureLevel   uint64 `json:"feature_level"`
@@ -207,6 +211,7 @@ func (n *Node) Stats() Stats {
 	if id := n.knownClusterID(); !id.IsZero() {
 		s.ClusterID = id.String()
 	}
+	s.RecoveredFrom = n.volume.Identity().Recoveries()
 
 	s.Term = n.raft.CurrentTerm()
 	s.Leader = n.leader()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -83,6 +84,10 @@ func (b *Outbox) connectAndDeliver(ctx context.Context, onSuccess func()) (err e
 	}
 
 	d := &delivery{Outbox: b, db: db}
+	if err := d.checkCluster(ctx); err != nil {
+		return err
+	}
+
 	// Clean up first: expired positions (the cluster's records of delivery progress), timestamps
 	// from a wrong clock, and the position of an earlier Open that had no events.
 	// ErrDenied is ignored here. The delivery then fails too, with an error text that is the same
@@ -130,6 +135,7 @@ type delivery struct {
 	part       part      // the part whose events are being delivered
 	position   *position // position of part; nil if it must be read
 	reportedAt time.Time // when this connection last wrote a position
+	toBind     string    // ID of the cluster, if the outbox binds to it with the next delivered event
 
 	toDrop     []spooledEvent // delivered, but not yet removed from the spool
 	prefetched *batch         // the next batch, read during the previous write; may be nil
@@ -161,6 +167,13 @@ func (d *delivery) readBatch(after uint64, maxEvents int) (b batch) {
 
 // dropDelivered removes delivered events from the spool, the queue on the local disk.
 func (d *delivery) dropDelivered() error {
+	if len(d.toDrop) > 0 && d.toBind != "" {
+		if err := d.spool.bind(d.toBind); err != nil {
+			return err
+		}
+		d.toBind = ""
+	}
+
 	err := d.spool.drop(d.toDrop)
 	if err == nil {
 		d.toDrop = nil
@@ -180,6 +193,9 @@ func (d *delivery) step(ctx context.Context) error {
 	next := d.nextBatch()
 	events := next.events
 	err := next.err
+	if gap, isGap := errors.AsType[*gapError](err); isGap {
+		return d.spool.skipGap(gap)
+	}
 	if err == nil && (d.position == nil || d.part != next.part) {
 		err = d.loadPosition(ctx, next.part)
 	}
@@ -199,7 +215,7 @@ func (d *delivery) step(ctx context.Context) error {
 		undelivered = undelivered[1:]
 	}
 	if len(undelivered) == 0 {
-		d.toDrop = events
+		d.toDrop = append(d.toDrop, events...) // the previous batch may still be there
 		return d.dropDelivered()
 	}
 
@@ -229,7 +245,7 @@ func (d *delivery) writeAndPrefetch(
 	}
 
 	d.toDrop = events
-	if prefetched.err != nil {
+	if _, isGap := errors.AsType[*gapError](prefetched.err); prefetched.err != nil && !isGap {
 		return prefetched.err
 	}
 	if len(prefetched.events) > 0 && prefetched.part == d.part {
@@ -298,10 +314,19 @@ func (d *delivery) writeEvents(
 	case errors.Is(err, skiff.ErrRejected) && len(events) > 1: // too large, or one event is refused
 		d.batchLimit = (len(events) + 1) / 2
 		return false, nil
+	case errors.Is(err, skiff.ErrRejected) && d.maySkip(last.key):
+		d.options.Logger.Warn("skipped an event that the cluster rejects",
+			"outbox", d.spool.dir, "key", string(last.key), "err", err)
+		return true, nil
 	case errors.Is(err, context.DeadlineExceeded): // the network may be too slow for this size
 		d.batchLimit = (len(events) + 1) / 2
 	}
 	return false, fmt.Errorf("deliver %q: %w", events[0].key, err)
+}
+
+// maySkip reports whether the user has given up the event with this key.
+func (d *delivery) maySkip(key []byte) bool {
+	return slices.ContainsFunc(d.options.Skip, func(skip []byte) bool { return bytes.Equal(skip, key) })
 }
 
 // reportOrWait handles an empty spool. If a report is due, it writes a position which states that
@@ -467,5 +492,8 @@ func (d *delivery) forkPart() error {
 	if err := d.dropDelivered(); err != nil {
 		return err
 	}
+
+	d.spool.writeMu.Lock() // a Put in progress would write the old part again
+	defer d.spool.writeMu.Unlock()
 	return d.spool.beginPart(d.spool.lastDelivered()+1, d.part.prefix)
 }

@@ -11,7 +11,6 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 
-	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
@@ -25,13 +24,16 @@ const diskReserve = 64 << 20
 // compaction may rewrite the pending events. goleveldb compacts by itself only after many writes.
 const minCompactBytes = 8 << 20
 
-// checkEmpty returns an error unless the database is empty. It is called if the database has no key
-// with partPrefix. An outbox writes such a key first, so any other key belongs to another program.
-func (s *spool) checkEmpty() error {
+// checkOnlySpoolKeys returns an error if the database belongs to another program. It is called if
+// the database has no key with partPrefix. An outbox writes such a key first, so its own database is
+// then empty, unless damage has lost that key.
+func (s *spool) checkOnlySpoolKeys() error {
 	it := s.db.NewIterator(nil, nil)
 	defer it.Release()
-	if it.Next() {
-		return fmt.Errorf("%w: the directory contains a goleveldb that is not an outbox", skiff.ErrMismatch)
+	for it.Next() {
+		if !isSpoolKey(it.Key()) {
+			return errNotOutbox
+		}
 	}
 	return it.Error()
 }
@@ -52,6 +54,10 @@ func (s *spool) open() error {
 	})
 	if err != nil {
 		return errors.Join(err, files.Close())
+	}
+
+	if err := s.noteDamage(files); err != nil {
+		return errors.Join(err, db.Close(), files.Close())
 	}
 
 	s.db, s.dbFiles = db, files
@@ -122,7 +128,7 @@ func (s *spool) withDB(do func(*leveldb.DB) error) error {
 		_ = errors.Join(db.Close(), s.dbFiles.Close()) // keep the original error
 		s.db = nil
 	}
-	return fmt.Errorf("outbox %s: %w", s.dir, err)
+	return fmt.Errorf("outbox %s: %w", s.dir, asCorrupt(storage.Damaged(s.dir, err)))
 }
 
 // errOtherDisk means that acknowledged events are missing after a reopen, for example because the
@@ -152,7 +158,7 @@ func (s *spool) reopen() error {
 	hasParts := len(s.parts) > 0
 	s.mu.Unlock()
 	if !hasParts {
-		return nil // creation failed; writing keys without a part would make checkEmpty refuse it
+		return nil // creation failed; writing keys without a part could alter a foreign database
 	}
 
 	if err := s.reconcile(); err != nil {

@@ -13,6 +13,9 @@
 // A stored event survives a crash of the machine, but undelivered events are lost if its disk is
 // lost. If you need more durability, write to the cluster directly.
 //
+// An outbox binds to the first cluster with disks that receives its events. It follows a cluster
+// that was recovered from that one, and delivers to no other; see Options.Accept.
+//
 // # Reading events
 //
 // An event's key starts with the prefix and the time of the Put; see [Between]. Events can arrive
@@ -54,8 +57,15 @@ type Options struct {
 	// MaxEvent is the maximum size of an event in bytes. Default 1 MiB. The cluster's limit for
 	// values also applies; see [skiff.Limits].
 	MaxEvent int
-	// Logger logs when delivery stalls, with the reason, and when it resumes. Default:
-	// [slog.Default], for warnings and errors only.
+	// Accept is the ID of a cluster that may receive the events, although the outbox is bound to
+	// another one; see [OtherClusterError]. That includes a cluster that was restored from a backup
+	// or relocated. The outbox binds to it when it connects, unless the node is in memory.
+	Accept string
+	// Skip lists the keys of events that are deleted if the cluster rejects them, so that they no
+	// longer block later events. [Dump] can save them first.
+	Skip [][]byte
+	// Logger logs when delivery stalls, with the reason, when it resumes, and when events are lost
+	// or skipped. Default: [slog.Default], for warnings and errors only.
 	Logger *slog.Logger
 }
 
@@ -67,6 +77,11 @@ var (
 	ErrTooLarge = skiff.ErrTooLarge
 	// ErrClosed means that the outbox was closed.
 	ErrClosed = errors.New("the outbox is closed")
+)
+
+var (
+	errAlreadyOpen = fmt.Errorf("%w: the outbox is open already", skiff.ErrInUse)
+	errNotOutbox   = fmt.Errorf("%w: the directory contains a goleveldb that is not an outbox", skiff.ErrMismatch)
 )
 
 // Outbox stores events, and delivers them to a cluster. It is safe for concurrent use. Only one
@@ -104,7 +119,8 @@ type Outbox struct {
 // delivered, even if it misses the handle's commit level.
 //
 // Open returns [skiff.ErrInUse] if the outbox is already open, and [skiff.ErrMismatch] if the
-// directory contains other data.
+// directory contains other data. A damaged journal loses only its unreadable events; see [Status].
+// Other damage, and a deleted journal, give [skiff.ErrCorrupt], here or in the delivery; see [Dump].
 func Open(dir string, connect func(context.Context) (*skiff.DB, error), o Options) (*Outbox, error) {
 	path, err := datadir.Abs(dir) // it is opened again after a disk error, perhaps after a Chdir
 	if err != nil {
@@ -120,18 +136,27 @@ func Open(dir string, connect func(context.Context) (*skiff.DB, error), o Option
 // dirFiles opens the files in a directory. It refuses a directory that is in use or belongs to a
 // node.
 func dirFiles(dir string) (storage.Files, error) {
-	switch _, err := os.Stat(filepath.Join(dir, "skiff.json")); {
-	case err == nil:
-		return nil, fmt.Errorf("%w: the directory contains a node's data", skiff.ErrMismatch)
-	case !errors.Is(err, os.ErrNotExist):
+	if err := checkNotNode(dir); err != nil {
 		return nil, err
 	}
 
 	files, err := storage.DirFiles(dir)
 	if errors.Is(err, syscall.EAGAIN) {
-		return nil, fmt.Errorf("%w: the outbox is open already", skiff.ErrInUse)
+		return nil, errAlreadyOpen
 	}
 	return files, err
+}
+
+// checkNotNode returns an error if dir is the data directory of a node.
+func checkNotNode(dir string) error {
+	_, err := os.Stat(filepath.Join(dir, "skiff.json"))
+	if err == nil {
+		return fmt.Errorf("%w: the directory contains a node's data", skiff.ErrMismatch)
+	}
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	return err
 }
 
 // open is [Open] with a replaceable file system, for tests.
@@ -151,7 +176,7 @@ func open(
 
 	s, err := openSpool(dir, openFiles, o)
 	if err != nil {
-		return nil, fmt.Errorf("open outbox %s: %w", dir, err)
+		return nil, fmt.Errorf("open outbox %s: %w", dir, asCorrupt(err))
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
@@ -202,8 +227,8 @@ func (b *Outbox) PutAll(ctx context.Context, events ...[]byte) (keys [][]byte, e
 	return keys, cmp.Or(err, tooLargeErr)
 }
 
-// Flush waits until all events put before the call are in the cluster. If ctx is done first, the
-// error includes the reason why delivery is stalled.
+// Flush waits until all events put before the call are in the cluster, skipped or lost; see
+// Status.Lost. If ctx is done first, the error includes the reason why delivery is stalled.
 func (b *Outbox) Flush(ctx context.Context) error {
 	last := b.spool.lastStored()
 	for {
@@ -232,8 +257,17 @@ type Status struct {
 	Pending int64     `json:"pending"` // number of undelivered events
 	Bytes   int64     `json:"bytes"`   // their total size
 	Oldest  time.Time `json:"oldest"`  // when the oldest was put; zero if nothing is pending
-	// Trouble is why delivery is stalled: there is no connection, or the cluster refuses the next
-	// event. It is nil while delivery works.
+
+	// Lost counts the events that the delivery has found missing on the disk, since the outbox was
+	// created. Until the delivery gets there, they count as pending.
+	Lost int64 `json:"lost"`
+	// Damaged lists the copies that the outbox has kept of corrupt journals, as of Open. They stay
+	// until you delete them. Lost does not count the events at the very end of such a file. A power
+	// loss can leave one too, without losing an event.
+	Damaged []string `json:"damaged,omitempty"`
+
+	// Trouble is why delivery is stalled: there is no connection, another cluster answers, or the
+	// cluster refuses the next event. It is nil while delivery works.
 	Trouble error `json:"-"`
 }
 

@@ -488,7 +488,7 @@ func TestCloneWithManyEvents(t *testing.T) {
 	})
 }
 
-// Events that are missing on disk are reported, and do not make the delivery spin.
+// Events that are missing on disk are counted as lost, and do not block later events.
 func TestMissingEvents(t *testing.T) {
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
@@ -502,9 +502,12 @@ func TestMissingEvents(t *testing.T) {
 		lost.Delete(numberedKey(eventPrefix, 2))
 		require.NoError(t, b.spool.withDB(func(db *leveldb.DB) error { return db.Write(&lost, nil) }))
 
-		if _, _, err := b.spool.read(0, 10, 1000); err == nil ||
-			!strings.Contains(err.Error(), "events 1 to 2 are missing") {
-			t.Errorf("the error is %v, want an error with 'events 1 to 2 are missing'", err)
+		p.offline.Store(false)
+		flushed(t, b)
+		put(t, b, "c")
+		flushed(t, b)
+		if s, got := b.Status(), arrived(t, c.Client(), ""); s.Lost != 2 || s.Pending != 0 || s.Bytes != 0 || got != "c" {
+			t.Errorf("got %+v and events %s, want 2 lost, none pending, and 'c'", s, got)
 		}
 	})
 }

@@ -95,9 +95,14 @@ func (s *spool) firstPart() (oldest part, complete bool) {
 
 // removeFirstPart removes the first part, which must be complete.
 func (s *spool) removeFirstPart() error {
-	oldest, _ := s.firstPart()
+	var b leveldb.Batch
+	s.mu.Lock()
+	b.Delete(numberedKey(partPrefix, s.parts[0].first))
+	b.Put(droppedKey, encodeCounters(s.dropped)) // in case the write that removed its events is lost
+	s.mu.Unlock()
+
 	return s.withDB(func(db *leveldb.DB) error {
-		err := db.Delete(numberedKey(partPrefix, oldest.first), nil)
+		err := db.Write(&b, nil)
 		if err == nil {
 			s.mu.Lock()
 			s.parts = s.parts[1:]

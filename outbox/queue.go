@@ -144,7 +144,7 @@ func (s *spool) writeGroup(group []*putRequest) {
 func (s *spool) numberEvents(group []*putRequest) (batch *leveldb.Batch, totals counters) {
 	s.mu.Lock()
 	totals = s.stored
-	partName := s.parts[len(s.parts)-1].name // the random suffix of new keys
+	lastPart := s.parts[len(s.parts)-1]
 	pendingEvents := s.stored.Count - s.dropped.Count
 	pendingBytes := s.stored.Bytes - s.dropped.Bytes + eventOverhead*pendingEvents
 	s.writeStart = s.now() // keeps watermark from passing these events until they are stored
@@ -166,10 +166,14 @@ func (s *spool) numberEvents(group []*putRequest) (batch *leveldb.Batch, totals 
 			totals.Bytes += size
 			totals.Time = max(now, totals.Time+1) // keeps keys ordered if the clock goes back
 
-			key := eventKey(s.options.Prefix, time.Unix(0, totals.Time), partName)
+			key := eventKey(s.options.Prefix, time.Unix(0, totals.Time), lastPart.name)
 			request.keys = append(request.keys, key)
 			batch.Put(numberedKey(eventPrefix, totals.Last), encodeEvent(totals.Time, key, event))
 		}
+	}
+
+	if batch.Len() > 0 { // in case the write that began the part is lost
+		batch.Put(numberedKey(partPrefix, lastPart.first), lastPart.encode())
 	}
 	return batch, totals
 }

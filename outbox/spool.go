@@ -38,13 +38,14 @@ type spool struct {
 
 	compaction sync.WaitGroup // the goroutine of compact
 
-	writeMu sync.Mutex // serializes updates of the field stored, and of storedKey on disk
+	writeMu sync.Mutex // serializes updates of the field stored, of storedKey on disk, and new parts
 
 	mu           sync.Mutex
 	stored       counters      // all events ever stored
 	dropped      counters      // events that were delivered and removed
 	parts        []part        // contiguous, in ascending order
 	eventsStored chan struct{} // closed and replaced when events are stored
+	damaged      []string      // see Status.Damaged
 
 	writeStart time.Time // earliest timestamp of the write in progress; zero if idle
 
@@ -58,6 +59,7 @@ type counters struct {
 	Time  int64  `json:"time"` // timestamp in its key, in Unix nanoseconds
 	Count int64  `json:"count"`
 	Bytes int64  `json:"bytes"`
+	Lost  int64  `json:"lost,omitempty"` // in spool.dropped: the part of Count that was missing
 }
 
 // spooledEvent is an event read from the spool.
@@ -74,6 +76,7 @@ type spooledEvent struct {
 // Put and sorts after them. With any other order, each new goleveldb table would overlap all
 // pending events, and each compaction would rewrite them.
 var (
+	clusterKey = []byte("cluster")   // see checkCluster
 	droppedKey = []byte("delivered") // holds spool.dropped
 	idleKey    = []byte("idle")      // see rememberIdlePart
 	storedKey  = []byte("put")       // holds spool.stored
@@ -114,7 +117,10 @@ func openSpool(dir string, openFiles func() (storage.Files, error), o Options) (
 	it.Release()
 	err = errors.Join(err, it.Error())
 	if err == nil && len(s.parts) == 0 {
-		err = s.checkEmpty()
+		err = s.checkOnlySpoolKeys()
+	}
+	if err == nil {
+		err = s.restoreMetadata()
 	}
 
 	s.compactedBytes = s.dropped.Bytes
@@ -193,11 +199,11 @@ func (s *spool) read(after uint64, maxEvents, maxBytes int) (events []spooledEve
 			events = append(events, e)
 		}
 
-		if err := it.Error(); err != nil || len(events) > 0 {
-			return err
-		}
-		return fmt.Errorf("events %d to %d are missing on the disk", from, to)
+		return it.Error()
 	})
+	if err == nil && len(events) == 0 {
+		err = &gapError{first: from, last: to}
+	}
 	return events, eventPart, err
 }
 
@@ -206,17 +212,34 @@ func (s *spool) drop(events []spooledEvent) error {
 	if len(events) == 0 {
 		return nil
 	}
+	return s.dropUntil(events[len(events)-1].number, events)
+}
 
+// dropUntil removes the pending events up to the sequence number last. Those that are not in events
+// count as lost.
+func (s *spool) dropUntil(last uint64, events []spooledEvent) error {
 	s.mu.Lock()
+	stored := s.stored
 	dropped := s.dropped
 	s.mu.Unlock()
+	if last <= dropped.Last {
+		return nil // an earlier attempt was applied despite its error
+	}
+
 	var b leveldb.Batch
 	for _, e := range events {
 		b.Delete(numberedKey(eventPrefix, e.number))
-		dropped.Count++
 		dropped.Bytes += int64(len(e.event))
 	}
-	dropped.Last = events[len(events)-1].number
+	if last == stored.Last {
+		dropped.Bytes = stored.Bytes // includes the sizes of lost events, which are not known otherwise
+	}
+
+	passed := int64(last - dropped.Last)
+	lost := max(passed-int64(len(events)), 0)
+	dropped.Count += passed
+	dropped.Lost += lost
+	dropped.Last = last
 	b.Put(droppedKey, encodeCounters(dropped))
 
 	startCompaction := false
@@ -234,6 +257,9 @@ func (s *spool) drop(events []spooledEvent) error {
 		return err // the events remain, but the position prevents a second delivery
 	}
 
+	if lost > 0 {
+		s.options.Logger.Error("events are lost: a file of the outbox was damaged", "outbox", s.dir, "events", lost)
+	}
 	if startCompaction {
 		s.compaction.Go(s.compact)
 	}
@@ -314,7 +340,12 @@ func (s *spool) pending() int64 {
 
 func (s *spool) status() Status {
 	s.mu.Lock()
-	status := Status{Pending: s.stored.Count - s.dropped.Count, Bytes: s.stored.Bytes - s.dropped.Bytes}
+	status := Status{
+		Pending: s.stored.Count - s.dropped.Count,
+		Bytes:   s.stored.Bytes - s.dropped.Bytes,
+		Lost:    s.dropped.Lost,
+		Damaged: slices.Clone(s.damaged),
+	}
 	firstPending := s.dropped.Last + 1
 	s.mu.Unlock()
 	if status.Pending == 0 {
@@ -324,7 +355,7 @@ func (s *spool) status() Status {
 	_ = s.withDB(func(db *leveldb.DB) error { // on a disk error, omit Oldest; the next Put reports it
 		value, err := db.Get(numberedKey(eventPrefix, firstPending), nil)
 		if errors.Is(err, leveldb.ErrNotFound) {
-			return nil // delivered concurrently
+			return nil // delivered concurrently, or lost
 		}
 		if len(value) >= 8 { // a stored event starts with its timestamp
 			status.Oldest = time.Unix(0, int64(binary.BigEndian.Uint64(value)))

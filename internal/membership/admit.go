@@ -62,7 +62,7 @@ func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error
 		return fmt.Errorf("ask %s: %w", leader, err)
 	}
 
-	if err := m.recordAdmission(cluster, entry, ancestorsOf(cluster, answers)); err != nil {
+	if err := m.recordAdmission(cluster, entry, answers); err != nil {
 		// Do not retry: each attempt adds an entry to the cluster's log.
 		err = fmt.Errorf("record the admission: %w", err)
 		m.config.Node.Fail(err)
@@ -77,7 +77,7 @@ func (m *Bootstrapper) seekAdmission(ctx context.Context, answers []Hello) error
 
 // recordAdmission stores the admission durably. From then on the node cannot belong to any other
 // cluster, even one that lists its address.
-func (m *Bootstrapper) recordAdmission(cluster wire.ClusterID, entry storage.Position, ancestors []string) error {
+func (m *Bootstrapper) recordAdmission(cluster wire.ClusterID, entry storage.Position, answers []Hello) error {
 	if err := m.SetClusterID(cluster[:]); err != nil {
 		return err
 	}
@@ -86,19 +86,19 @@ func (m *Bootstrapper) recordAdmission(cluster wire.ClusterID, entry storage.Pos
 		i.AdmittedTerm, i.AdmittedIndex, i.FormerAdmission = entry.Term, entry.Index, former.Index
 		i.Gone = ""          // the node is a member again, if it had left or was removed
 		i.RolledBack = false // a rolled-back node is now readmitted
-		i.AddAncestors(ancestors...)
+		inheritAncestors(i, cluster, answers)
 	})
 }
 
-// ancestorsOf returns the ancestors that the members of a cluster report. A new member stores them,
-// so that they outlive the node that was recovered or restored.
-func ancestorsOf(cluster wire.ClusterID, answers []Hello) (ancestors []string) {
+// inheritAncestors records the ancestors that the members of a cluster report, so that they outlive
+// the node that was recovered or restored.
+func inheritAncestors(id *datadir.Identity, cluster wire.ClusterID, answers []Hello) {
 	for _, h := range answers {
 		if h.Cluster == cluster {
-			ancestors = append(ancestors, h.Ancestors...)
+			id.AddAncestors(h.Ancestors...)
+			id.AddRecoveries(h.RecoveredFrom...)
 		}
 	}
-	return ancestors
 }
 
 // admittingLeader returns the leader that can admit the node at address, and that leader's cluster

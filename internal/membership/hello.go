@@ -59,6 +59,8 @@ type Hello struct {
 	// Ancestors lists the IDs of the clusters from which the node's cluster was recovered or
 	// restored. It is empty until that cluster has served; see successor.go.
 	Ancestors []string `msgpack:",omitempty"`
+	// RecoveredFrom lists the ancestors from which only recoveries lead to the node's cluster.
+	RecoveredFrom []string `msgpack:",omitempty"`
 	// Joined means that a leader has admitted the node, so its own data did not create the cluster.
 	Joined bool `msgpack:",omitempty"`
 }

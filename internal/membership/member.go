@@ -239,8 +239,9 @@ func (m *Member) Hello() Hello {
 		Serves:   m.Bootstrapper.serves.Load() && isOnly(m.config.Address, members),
 		YieldsTo: m.config.Directory.Identity().YieldsTo, // nodes in whose favor this node refuses writes
 
-		Ancestors: m.servedAncestors(),
-		Joined:    m.Identity().Index > 0,
+		Ancestors:     m.servedAncestors(),
+		RecoveredFrom: m.config.Directory.Identity().Recoveries(),
+		Joined:        m.Identity().Index > 0,
 	}
 }
 

@@ -81,6 +81,8 @@ type Identity struct {
 	// Ancestors lists further clusters from which this one descends, in the same form: the source of
 	// a restored backup, and those that the members reported when this node was admitted.
 	Ancestors string `json:"ancestors,omitempty"`
+	// ClusterRecoveredFrom is RecoveredFrom as the members reported it when this node was admitted.
+	ClusterRecoveredFrom string `json:"cluster_recovered_from,omitempty"`
 
 	// SupersededBy lists the addresses of members that have served a cluster that descends from this
 	// one, separated by spaces. The node then takes no part in Raft, see package membership.

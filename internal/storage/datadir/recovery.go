@@ -125,3 +125,18 @@ func (id *Identity) AddAncestors(clusters ...string) {
 		}
 	}
 }
+
+// Recoveries returns the ids of the clusters from which only recoveries lead to this one, oldest
+// first. Unlike a restored backup, a recovery continues its cluster.
+func (id Identity) Recoveries() []string {
+	return strings.Fields(id.ClusterRecoveredFrom + " " + id.RecoveredFrom)
+}
+
+// AddRecoveries records the Recoveries of another member, unless they are known already.
+func (id *Identity) AddRecoveries(clusters ...string) {
+	for _, cluster := range clusters {
+		if !slices.Contains(id.Recoveries(), cluster) {
+			id.ClusterRecoveredFrom = strings.TrimSpace(id.ClusterRecoveredFrom + " " + cluster)
+		}
+	}
+}

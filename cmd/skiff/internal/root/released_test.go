@@ -271,6 +271,7 @@ func printed(t *testing.T) map[string][]any {
 		})},
 		"skiff nodes":          {filled(root.NodeRow{})},
 		"skiff lease list":     {filled(skiff.LeaseStatus{})},
+		"skiff outbox dump":    shown[:1],
 		"skiff outbox put":     shown[:1],
 		"skiff outbox serve":   {filled(sites.OutboxState{}), filled(sites.PostError{})},
 		"skiff outbox status":  {filled(sites.OutboxRow{}), filled(sites.OutboxState{})},

@@ -17,8 +17,8 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
-	"github.com/skiffdb/skiff/internal/storage/goleveldb"
 	"github.com/skiffdb/skiff/mirror"
 )
 
@@ -109,7 +109,7 @@ func (m *mirrorEndpoints) withTarget(ctx context.Context, create bool, do func(m
 	if err := checkDir(m.dir, create); err != nil {
 		return err
 	}
-	db, err := goleveldb.OpenFile(m.dir, nil)
+	db, err := storage.OpenLocalFile(m.dir, nil)
 	if err != nil {
 		return fmt.Errorf("open %s: %w", m.dir, err)
 	}

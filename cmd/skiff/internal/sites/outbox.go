@@ -34,13 +34,17 @@ func NewOutboxCmd(e *cli.Env) *cobra.Command {
 delivers each to the cluster exactly once when there is a connection. An event's
 key starts with --prefix and a timestamp, and never changes.
 
+An outbox binds to the first cluster with disks that receives its events, and
+follows one that was recovered from that. Any other cluster needs --accept.
+
 Programs in any language POST events to 'skiff outbox serve'. Scripts use
 'skiff outbox put'.`,
 		Example: `  skiff outbox put --dir events --prefix sensor/ '{"temperature": 21}'
   skiff outbox flush --dir events
   skiff outbox status`,
 	}
-	cmd.AddCommand(newOutboxPutCmd(e), newOutboxFlushCmd(e), newOutboxStatusCmd(e), newOutboxServeCmd(e))
+	cmd.AddCommand(newOutboxPutCmd(e), newOutboxFlushCmd(e), newOutboxStatusCmd(e), newOutboxServeCmd(e),
+		newOutboxDumpCmd(e))
 	return cli.AsGroup(cmd)
 }
 
@@ -49,8 +53,11 @@ Programs in any language POST events to 'skiff outbox serve'. Scripts use
 type outboxDir struct {
 	*cli.Client
 	env          *cli.Env
+	cmd          *cobra.Command
 	dir          string
-	prefix       *string // --prefix of a command that accepts events; nil for other commands
+	skip         []string       // --skip
+	first        *outbox.Status // at the command's first Open; nil before that
+	prefix       *string        // --prefix of a command that accepts events; nil for other commands
 	options      outbox.Options
 	flags        *pflag.FlagSet
 	waitsQuietly bool // Open does not ask the holder to finish; see waitingFile
@@ -58,7 +65,7 @@ type outboxDir struct {
 
 // addOutboxDir adds --dir and the client flags to cmd.
 func addOutboxDir(e *cli.Env, cmd *cobra.Command) *outboxDir {
-	o := &outboxDir{Client: cli.NewClient(e, cmd, cli.RequestTimeout), env: e, flags: cmd.Flags()}
+	o := &outboxDir{Client: cli.NewClient(e, cmd, cli.RequestTimeout), env: e, cmd: cmd, flags: cmd.Flags()}
 	o.flags.StringVar(&o.dir, "dir", "", "outbox `directory`")
 	return o
 }
@@ -69,6 +76,7 @@ func (o *outboxDir) addEventFlags() {
 		"key `prefix` of the events (default: the last one used with this directory)")
 	o.flags.Int64Var(&o.options.MaxBytes, "max-bytes", 1<<30, "maximum `bytes` of undelivered events")
 	o.flags.IntVar(&o.options.MaxEvent, "max-event", 1<<20, "maximum size of an event in `bytes`")
+	o.addDeliveryFlags()
 }
 
 const (
@@ -109,14 +117,8 @@ func (o *outboxDir) hasWaiter() bool {
 func (o *outboxDir) Open(
 	ctx context.Context, create bool, connect func(context.Context) (*skiff.DB, error),
 ) (*outbox.Outbox, error) {
-	if o.dir == "" {
-		return nil, cli.Usagef("--dir is missing: it names the directory of the outbox")
-	}
-	if _, err := datadir.Abs(o.dir); err != nil { // before the outbox counts as missing
-		return nil, cli.Usagef("%w", err)
-	}
-	if _, err := os.Stat(filepath.Join(o.dir, "CURRENT")); !create && errors.Is(err, os.ErrNotExist) {
-		return nil, cli.Usagef("there is no outbox in %s", o.dir)
+	if err := checkOutboxDir(o.dir, create); err != nil {
+		return nil, err
 	}
 	if create && (o.options.MaxBytes < 1 || o.options.MaxEvent < 1) {
 		return nil, cli.Usagef("--max-bytes and --max-event have to be positive")
@@ -126,10 +128,44 @@ func (o *outboxDir) Open(
 		o.options.Prefix = []byte(*o.prefix)
 	}
 
-	if o.options.Logger == nil { // the command reports a stalled delivery itself
+	o.options.Skip = nil
+	for _, key := range o.skip {
+		o.options.Skip = append(o.options.Skip, []byte(key))
+	}
+
+	logs := o.options.Logger != nil
+	if !logs { // the command reports a stalled delivery and damage itself
 		o.options.Logger = slog.New(slog.DiscardHandler)
 	}
 
+	box, err := o.openWhenFree(ctx, connect)
+	if err == nil && o.first == nil {
+		o.first = new(box.Status())
+		if !logs {
+			o.warnOfDamage(*o.first)
+		}
+	}
+	return box, withWayOut(err)
+}
+
+// checkOutboxDir validates --dir. Without create, the outbox must exist.
+func checkOutboxDir(dir string, create bool) error {
+	if dir == "" {
+		return cli.Usagef("--dir is missing: it names the directory of the outbox")
+	}
+	if _, err := datadir.Abs(dir); err != nil { // before the outbox counts as missing
+		return cli.Usagef("%w", err)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "CURRENT")); !create && errors.Is(err, os.ErrNotExist) {
+		return cli.Usagef("there is no outbox in %s", dir)
+	}
+	return nil
+}
+
+// openWhenFree polls until no other process has the outbox open.
+func (o *outboxDir) openWhenFree(
+	ctx context.Context, connect func(context.Context) (*skiff.DB, error),
+) (*outbox.Outbox, error) {
 	waitingPath := filepath.Join(o.dir, waitingFile)
 	defer func() { _ = os.Remove(waitingPath) }() // other waiters recreate it
 	waitingSince := time.Now()                    // for the current holder
@@ -234,7 +270,12 @@ next put, 'skiff outbox flush' or 'skiff outbox serve' delivers the rest.`,
 					strings.Join(cli.Messages(reason), "; "))
 			}
 		}
-		return errors.Join(err, box.Close())
+
+		err = errors.Join(err, box.Close())
+		if lost := o.lostEvents(box); lost != nil { // not an error: the caller would put its event again
+			cli.Warn(e, cmd, "%v", lost)
+		}
+		return err
 	})
 	return cmd
 }
@@ -260,7 +301,7 @@ func (o *outboxDir) deliverSome(ctx context.Context, box *outbox.Outbox) error {
 	if errors.Is(reason, skiff.ErrUnreachable) || errors.Is(reason, context.Canceled) {
 		return nil
 	}
-	return reason
+	return withWayOut(reason)
 }
 
 // eventPutter stores events, and prints their keys.
@@ -373,12 +414,14 @@ func newOutboxFlushCmd(e *cli.Env) *cobra.Command {
 		Short: "Deliver all pending events",
 		Long: `Deliver all pending events in a directory, then exit. The command fails if there
 is no connection or the cluster refuses an event. The remaining events stay in
-the outbox.`,
+the outbox. It also fails, after delivering the others, if events were lost in a
+damaged file.`,
 		Example: `  skiff outbox flush --dir events`,
 		Args:    cobra.NoArgs,
 	}
 
 	o := addOutboxDir(e, cmd)
+	o.addDeliveryFlags()
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := o.Check(); err != nil {
 			return err
@@ -413,8 +456,8 @@ func (o *outboxDir) flush(ctx context.Context, e *cli.Env) error {
 			return err
 		}
 		complete, err := o.deliverAll(ctx, e, box)
-		if err = errors.Join(err, box.Close()); complete || err != nil {
-			return err
+		if err = errors.Join(withWayOut(err), box.Close()); complete || err != nil {
+			return errors.Join(err, o.lostEvents(box))
 		}
 		if !syncutil.Sleep(ctx, 5*openRetryInterval) { // let the waiters open the outbox first
 			return ctx.Err()
@@ -509,11 +552,14 @@ type OutboxState struct {
 	Bytes   int64      `json:"bytes"`
 	Oldest  *time.Time `json:"oldest"`  // nil if no event is pending
 	Trouble string     `json:"trouble"` // why delivery is stalled, or ""
+
+	Lost    int64    `json:"lost,omitempty"`    // see outbox.Status
+	Damaged []string `json:"damaged,omitempty"` // see outbox.Status
 }
 
 func stateOfOutbox(box *outbox.Outbox) OutboxState {
 	s := box.Status()
-	state := OutboxState{Pending: s.Pending, Bytes: s.Bytes}
+	state := OutboxState{Pending: s.Pending, Bytes: s.Bytes, Lost: s.Lost, Damaged: s.Damaged}
 	if !s.Oldest.IsZero() {
 		state.Oldest = &s.Oldest
 	}

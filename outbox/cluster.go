@@ -1,0 +1,94 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/opt"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
+)
+
+// OtherClusterError means that the outbox has connected to another cluster than the one that it is
+// bound to. It delivers nothing there; see Options.Accept.
+type OtherClusterError struct {
+	Bound string // ID of the cluster that has received the outbox's events
+	Found string // ID of the cluster that answers
+}
+
+func (e *OtherClusterError) Error() string {
+	return fmt.Sprintf("the outbox belongs to cluster %s, but has reached cluster %s, and keeps its events; "+
+		"correct the addresses, or send all events there from now on with --accept %[2]s (Options.Accept in Go)",
+		e.Bound, e.Found)
+}
+
+// checkCluster returns an [*OtherClusterError] unless the outbox may deliver over this connection.
+// One check is enough, because a handle never moves to another cluster.
+func (d *delivery) checkCluster(ctx context.Context) error {
+	found, err := identify(ctx, d.db)
+	if err != nil {
+		return err
+	}
+	bound, err := d.spool.boundCluster()
+	if err != nil || bound == found.ClusterID {
+		return err
+	}
+
+	accepted := strings.EqualFold(d.options.Accept, found.ClusterID) || slices.Contains(found.RecoveredFrom, bound)
+	switch {
+	case bound != "" && !accepted:
+		return &OtherClusterError{Bound: bound, Found: found.ClusterID}
+	case found.LogStore == "memory": // its ID changes with each restart
+		return nil
+	case bound == "": // a cluster that refuses the events must not become the outbox's own
+		d.toBind = found.ClusterID
+		return nil
+	}
+
+	d.options.Logger.Warn("outbox now belongs to another cluster",
+		"outbox", d.spool.dir, "was", bound, "is", found.ClusterID)
+	return d.spool.bind(found.ClusterID)
+}
+
+// identify returns the statistics of the node that serves db, once they have the cluster's ID. A
+// new cluster gets its ID shortly after its first leader.
+func identify(ctx context.Context, db *skiff.DB) (skiff.Stats, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	for {
+		stats, err := db.NodeStats(ctx)
+		if err != nil || stats.ClusterID != "" {
+			return stats, err
+		}
+		if !syncutil.Sleep(ctx, 100*time.Millisecond) {
+			return stats, fmt.Errorf("node %s does not know its cluster yet: %w", stats.Address, ctx.Err())
+		}
+	}
+}
+
+// boundCluster returns the ID of the outbox's cluster, or "" if it has none yet.
+func (s *spool) boundCluster() (id string, err error) {
+	err = s.withDB(func(db *leveldb.DB) error {
+		value, err := db.Get(clusterKey, nil)
+		if errors.Is(err, leveldb.ErrNotFound) {
+			return nil
+		}
+		id = string(value)
+		return err
+	})
+	return id, err
+}
+
+// bind stores the ID of the outbox's cluster.
+func (s *spool) bind(id string) error {
+	return s.withDB(func(db *leveldb.DB) error {
+		return db.Put(clusterKey, []byte(id), &opt.WriteOptions{Sync: true})
+	})
+}

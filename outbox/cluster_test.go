@@ -1,0 +1,124 @@
+package outbox
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/backup"
+	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+)
+
+// startNode starts a ready node. It is stopped with the test.
+func startNode(t *testing.T, address string, o skiff.Options) *skiff.Node {
+	t.Helper()
+	if address == "" {
+		addresses, err := freeport.Addresses(1)
+		require.NoError(t, err)
+		address = addresses[0]
+	}
+
+	node, err := skiff.New(address, o)
+	require.NoError(t, err)
+	require.NoError(t, node.Start(testmode.Context(t)))
+	t.Cleanup(func() { _ = node.Stop(context.Background()) })
+	require.NoError(t, node.WaitReady(testmode.Context(t)))
+	return node
+}
+
+// deliverTo puts an event, and returns nil once nothing is pending, or the reason for a stall.
+func deliverTo(t *testing.T, dir string, node *skiff.Node, accept string) error {
+	t.Helper()
+	b, err := Open(dir, func(context.Context) (*skiff.DB, error) { return node.DB(), nil }, Options{Accept: accept})
+	require.NoError(t, err)
+	defer closed(t, b)
+	put(t, b, "e")
+
+	for test := testmode.Context(t); test.Err() == nil; {
+		ctx, cancel := context.WithTimeout(test, 10*time.Millisecond)
+		err := b.Flush(ctx)
+		cancel()
+		if err == nil {
+			return nil
+		}
+		if trouble := b.Status().Trouble; trouble != nil {
+			return trouble
+		}
+	}
+	return context.DeadlineExceeded
+}
+
+func wantRefused(t *testing.T, dir string, node *skiff.Node, accept string) {
+	t.Helper()
+	before := arrived(t, node.DB(), "")
+	err := deliverTo(t, dir, node, accept)
+	if other, ok := errors.AsType[*OtherClusterError](err); !ok || other.Found != node.Stats().ClusterID {
+		t.Fatalf("got %v, want an OtherClusterError for %s", err, node.Stats().ClusterID)
+	}
+	if after := arrived(t, node.DB(), ""); after != before {
+		t.Errorf("the other cluster has %q, want %q", after, before)
+	}
+}
+
+func TestOutboxStaysWithItsCluster(t *testing.T) {
+	dir := t.TempDir()
+	memory := startNode(t, "", skiff.Options{InMemory: true})
+	refusing := startNode(t, "", skiff.Options{Dir: t.TempDir()})
+	own := startNode(t, "", skiff.Options{Dir: t.TempDir()})
+	other := startNode(t, "", skiff.Options{Dir: t.TempDir()})
+
+	// Neither a cluster in memory binds, nor one that takes no event.
+	require.NoError(t, deliverTo(t, dir, memory, ""))
+	require.NoError(t, refusing.DB().Owners().Put([]byte("2"), []byte("a mirror"), nil))
+	if err := deliverTo(t, dir, refusing, ""); !errors.Is(err, skiff.ErrReadOnly) {
+		t.Fatalf("got %v, want ErrReadOnly", err)
+	}
+	require.NoError(t, deliverTo(t, dir, own, ""))
+
+	wantRefused(t, dir, memory, "")
+	wantRefused(t, dir, other, memory.Stats().ClusterID)
+	require.NoError(t, deliverTo(t, dir, own, ""))
+	if got := arrived(t, own.DB(), ""); got != "e e e e e" {
+		t.Errorf("the outbox's cluster has %q, want five events", got)
+	}
+
+	require.NoError(t, deliverTo(t, dir, memory, memory.Stats().ClusterID))
+	require.NoError(t, deliverTo(t, dir, own, ""))
+
+	require.NoError(t, deliverTo(t, dir, other, other.Stats().ClusterID))
+	require.NoError(t, deliverTo(t, dir, other, ""))
+	wantRefused(t, dir, own, "")
+}
+
+func TestOutboxFollowsRecoveryButNotRestore(t *testing.T) {
+	ctx, dir, data := testmode.Context(t), t.TempDir(), t.TempDir()
+	node := startNode(t, "", skiff.Options{Dir: data})
+	require.NoError(t, deliverTo(t, dir, node, ""))
+
+	var saved bytes.Buffer
+	_, err := node.DB().Cluster().Backup(ctx, &saved)
+	require.NoError(t, err)
+	addresses, err := freeport.Addresses(1)
+	require.NoError(t, err)
+	restored := filepath.Join(t.TempDir(), "restored")
+	_, err = backup.Restore(ctx, &saved, addresses[0], restored)
+	require.NoError(t, err)
+	wantRefused(t, dir, startNode(t, addresses[0], skiff.Options{Dir: restored}), "")
+
+	// The outbox misses the first of two recoveries, and then reaches a member that joined later.
+	for range 2 {
+		require.NoError(t, node.Stop(ctx))
+		_, err := skiff.Recover(ctx, data)
+		require.NoError(t, err)
+		node = startNode(t, node.Address(), skiff.Options{Dir: data})
+	}
+	joined := startNode(t, "", skiff.Options{Dir: t.TempDir(), Join: []string{node.Address()}})
+	require.NoError(t, deliverTo(t, dir, joined, ""))
+	require.NoError(t, deliverTo(t, dir, node, ""))
+}
