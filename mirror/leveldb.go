@@ -10,20 +10,26 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/iterator"
-	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
 )
 
-// recordPrefix is the key prefix of mirror records in a plain goleveldb. These keys are not part of
-// the copy.
+// recordPrefix is the key prefix of mirror records in a plain goleveldb.
 const recordPrefix = "\x00skiff/mirror/"
+
+// isReserved reports whether a key is a mirror's metadata, and so not part of the copy.
+func isReserved(key []byte) bool {
+	return bytes.HasPrefix(key, []byte(recordPrefix)) || bytes.HasPrefix(key, []byte(markPrefix))
+}
 
 // LevelDB returns a plain goleveldb as the target of a mirror. Any program can read the database.
 // It is not protected against other writers; [Verify] reports their changes. Mirrors keep their
-// metadata under the prefix "\x00skiff/mirror/" until [Promote] removes it. Use only one Target per
-// database.
+// metadata under the prefixes "\x00skiff/mirror/" and "\x00skiff/mirror." until [Promote] removes it.
+// Use only one Target per database.
+//
+// If goleveldb has skipped a damaged part of its journal, the copy counts as incomplete, and the next
+// run repairs it.
 //
 // Open the database with MaxManifestFileSize set to math.MaxInt64: goleveldb can lose committed
 // keys when it rotates its manifest.
@@ -46,12 +52,26 @@ func (l *levelTarget) limits(context.Context) (skiff.Limits, error) {
 func recordKey(into []byte) []byte { return append([]byte(recordPrefix), into...) }
 
 func (l *levelTarget) load(_ context.Context, into []byte) (record, error) {
-	value, err := l.db.Get(recordKey(into), nil)
+	s, err := l.db.GetSnapshot()
+	if err != nil {
+		return record{}, err
+	}
+	defer s.Release()
+	return levelView{s}.record(into)
+}
+
+// storedRecord is load without the check for lost writes, which has to step over deleted marks.
+func storedRecord(db levelReader, into []byte) (record, error) {
+	value, err := db.Get(recordKey(into), nil)
 	return recordFrom(into, value, err)
 }
 
 func (l *levelTarget) loadAll(context.Context) ([]record, error) {
-	return allRecords(l.db.NewIterator(util.BytesPrefix([]byte(recordPrefix)), nil))
+	records, err := allRecords(l.db.NewIterator(util.BytesPrefix([]byte(recordPrefix)), nil))
+	for i := 0; err == nil && i < len(records); i++ {
+		err = noteLostWrites(l.db, &records[i])
+	}
+	return records, err
 }
 
 // save writes data and the mirror record next in one batch. It is a compare-and-swap: it returns
@@ -75,16 +95,22 @@ func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *r
 	if !bytes.Equal(current, lastEncoded) {
 		return ErrTakenOver
 	}
-	return l.db.Write(data, nil) // no sync needed: data and record are in one atomic batch
+
+	if next.Copying { // the comparison that follows repairs any lost writes
+		if err := l.deleteMarks(data, next.Into); err != nil {
+			return err
+		}
+	}
+	return l.writeMarked(data, next.Into)
 }
 
 func (l *levelTarget) remove(_ context.Context, last *record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.db.Delete(recordKey(last.Into), nil)
+	return l.deleteMetadata(last.Into)
 }
 
-// checkNoReservedKeys returns an error if a batch contains a key under recordPrefix.
+// checkNoReservedKeys returns an error if a batch contains a reserved key.
 func checkNoReservedKeys(b *leveldb.Batch) error {
 	var c reservedKeyFinder
 	if err := b.Replay(&c); err != nil {
@@ -96,14 +122,14 @@ func checkNoReservedKeys(b *leveldb.Batch) error {
 	return nil
 }
 
-// reservedKeyFinder is a leveldb.BatchReplay that notes a key under recordPrefix.
+// reservedKeyFinder is a leveldb.BatchReplay that notes a reserved key.
 type reservedKeyFinder struct{ key []byte }
 
 // Put checks the key in the same way as Delete. Neither writes anything.
 func (c *reservedKeyFinder) Put(key, _ []byte) { c.Delete(key) }
 
 func (c *reservedKeyFinder) Delete(key []byte) {
-	if bytes.HasPrefix(key, []byte(recordPrefix)) {
+	if isReserved(key) {
 		c.key = bytes.Clone(key)
 	}
 }
@@ -122,19 +148,19 @@ func (l *levelTarget) promote(_ context.Context, last *record) error {
 		return err
 	}
 
-	return l.db.Delete(recordKey(last.Into), &opt.WriteOptions{Sync: true})
+	return l.deleteMetadata(last.Into)
 }
 
 // write writes a batch of the initial copy or of a repair. It returns ErrTakenOver unless the
 // stored mirror record still names r.Run, the ID of this run, as its writer.
-func (l *levelTarget) write(ctx context.Context, data *leveldb.Batch, r *record) error {
+func (l *levelTarget) write(_ context.Context, data *leveldb.Batch, r *record) error {
 	if err := checkNoReservedKeys(data); err != nil {
 		return err
 	}
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	current, err := l.load(ctx, r.Into)
+	current, err := storedRecord(l.db, r.Into)
 	lostOwnership := err == nil && (current.Run != r.Run || current.Promoted)
 	if lostOwnership || errors.Is(err, ErrNoMirror) {
 		err = ErrTakenOver
@@ -143,14 +169,14 @@ func (l *levelTarget) write(ctx context.Context, data *leveldb.Batch, r *record)
 		return err
 	}
 
-	return l.db.Write(data, nil)
+	return l.writeMarked(data, r.Into)
 }
 
 // storeHeartbeat keeps beat in memory, unless another run has taken over the target prefix into.
-func (l *levelTarget) storeHeartbeat(ctx context.Context, into []byte, beat *heartbeat) error {
+func (l *levelTarget) storeHeartbeat(_ context.Context, into []byte, beat *heartbeat) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r, err := l.load(ctx, into)
+	r, err := storedRecord(l.db, into)
 	if err == nil && r.Run != beat.Run {
 		err = ErrTakenOver
 	}
@@ -196,8 +222,11 @@ func (l *levelTarget) view(context.Context) (targetView, error) {
 type levelView struct{ *leveldb.Snapshot }
 
 func (v levelView) record(into []byte) (record, error) {
-	value, err := v.Snapshot.Get(recordKey(into), nil)
-	return recordFrom(into, value, err)
+	r, err := storedRecord(v.Snapshot, into)
+	if err == nil {
+		err = noteLostWrites(v.Snapshot, &r)
+	}
+	return r, err
 }
 
 func (v levelView) Get(key []byte) ([]byte, error) { return v.Snapshot.Get(key, nil) }
@@ -212,7 +241,7 @@ func (v levelView) Hash(_ context.Context, keys util.Range, trim int, size int64
 	return skiff.HashPairs(it, trim, size)
 }
 
-// withoutRecords is a forward iterator that skips the keys under recordPrefix.
+// withoutRecords is a forward iterator that skips the reserved keys.
 type withoutRecords struct{ iterator.Iterator }
 
 func (it withoutRecords) First() bool { return it.Iterator.First() && it.skipRecords() }
@@ -222,7 +251,7 @@ func (it withoutRecords) Seek(key []byte) bool { return it.Iterator.Seek(key) &&
 
 // skipRecords moves past the records if the iterator is at one, and reports whether a key remains.
 func (it withoutRecords) skipRecords() bool {
-	if !bytes.HasPrefix(it.Key(), []byte(recordPrefix)) {
+	if !isReserved(it.Key()) {
 		return true
 	}
 	return it.Iterator.Seek(util.BytesPrefix([]byte(recordPrefix)).Limit)
