@@ -185,18 +185,20 @@ func TestSecondSource(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		second := skifftest.New(p.t, 1).Client()
-		for i := range 20 { // too few differences to stop a comparison
+		for i := range 20 {
 			p.put(p.source, fmt.Sprint(i), "same")
 			p.put(second, fmt.Sprint(i), "same")
 		}
-		p.put(p.source, "from", "first")
-		p.put(second, "from", "second")
+		p.put(second, "only there", "") // a new key does not stop a comparison
 
 		from := func() string {
 			p.t.Helper()
-			value, err := p.target.Get([]byte("from"), nil)
+			found, err := p.target.Has([]byte("only there"), nil)
 			require.NoError(p.t, err)
-			return string(value)
+			if found {
+				return "second"
+			}
+			return "first"
 		}
 
 		stopFirst := p.supervise(p.source, mirror.Options{})

@@ -47,9 +47,10 @@ type Options struct {
 	Compare bool
 
 	// OnDifference decides what happens if a comparison would destroy data in the target:
-	//   - data that no mirror has written, or
+	//   - data that no mirror has written,
+	//   - any key or value, if the source is another cluster than before, or was rolled back, or
 	//   - more than the fraction MaxDeleted of the target's keys. Deletions count, and so do
-	//     overwrites if the source cluster, Prefix or Exclude has changed.
+	//     overwrites if Prefix or Exclude has changed.
 	//
 	// By default the mirror stops with a [*DifferenceError]. The other choices imply Compare.
 	OnDifference Choice
@@ -124,6 +125,9 @@ var (
 //   - The source has compacted its history after the copy's version.
 //   - The source is a different cluster than before, for example one restored from a backup.
 //   - The source was rolled back to an earlier state of its disks.
+//
+// In the last two cases, the copy may be the only one of the latest writes. Run then deletes and
+// overwrites nothing without [Merge] or [Replace].
 func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error {
 	m, err := start(ctx, source, target, o)
 	if err != nil {
@@ -149,8 +153,11 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 
 		err := m.follow(ctx)
 		switch {
-		case errors.Is(err, skiff.ErrCompacted), errors.Is(err, skiff.ErrCursor):
+		case errors.Is(err, skiff.ErrCompacted):
 			m.needsComparison = true // the changes since the cursor are unavailable
+		case errors.Is(err, skiff.ErrCursor):
+			m.needsComparison = true
+			m.refusedCursor = true
 		case errors.Is(err, errCaughtUp):
 			return nil
 		default:

@@ -37,6 +37,10 @@ type record struct {
 	Promoted bool // the range is writable again, see Promote
 	Merged   bool // Merge has kept target-only keys, which must not be lost
 
+	// Diverged means that the copy has writes from a history that the source has lost. It is stored,
+	// because the source can no longer tell once it has truncated its log. A comparison resets it.
+	Diverged bool `json:",omitempty"`
+
 	PromotedAt time.Time `json:",omitzero"` // the latest promotion; a stored record may lack it
 
 	// Origins lists all ranges that the data comes from, directly or through other mirrors. It is

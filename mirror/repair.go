@@ -14,16 +14,18 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 // DifferenceError means that a mirror would destroy more keys than [Options.MaxDeleted] allows, or
-// would change data that no mirror has written. The mirror has changed no data. To proceed, run it
-// with [Merge] or [Replace].
+// would change data that no mirror has written, or that the source may have lost. The mirror has
+// changed no data. To proceed, run it with [Merge] or [Replace].
 type DifferenceError struct {
 	Into     []byte
 	Foreign  bool     // the affected data was not written by a mirror
+	Diverged bool     // the source is another cluster than before, or was rolled back
 	Keys     int64    // number of keys in the target's range
 	Deletes  int64    // target keys that the source does not have
 	Changes  int64    // keys whose values differ; counted for a new range or source
@@ -34,6 +36,10 @@ func (e *DifferenceError) Error() string {
 	what := fmt.Sprintf("the mirror would delete %d and overwrite %d", e.Deletes, e.Changes)
 	if e.Foreign {
 		what = "the target range contains data that no mirror has written; " + what
+	}
+	if e.Diverged {
+		what = "the source is another cluster or was rolled back, so the copy may have writes that the source lacks; " +
+			what
 	}
 
 	examples := make([]string, len(e.Examples))
@@ -90,6 +96,9 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 		return err
 	}
 
+	if err := m.recordDivergence(ctx, sourceID, version); err != nil {
+		return err
+	}
 	if err := m.claimRange(ctx, snapshot{sourceSnapshot}, sourceID); err != nil {
 		return err
 	}
@@ -139,15 +148,50 @@ func (m *replicator) reloadRecord(ctx context.Context) error {
 	return err
 }
 
+// recordDivergence sets record.Diverged if the source no longer has the history of the copy. version
+// is the source's current version.
+func (m *replicator) recordDivergence(ctx context.Context, sourceID string, version uint64) error {
+	if !m.ownsRange || m.record.Diverged || m.record.Source != sourceID {
+		m.refusedCursor = false
+		return nil // checkLosses needs no further evidence
+	}
+
+	// An interrupted comparison has left no cursor, but only a version.
+	diverged := m.refusedCursor || m.record.Cursor == "" && m.record.Version > version
+	if !diverged && m.record.Cursor != "" { // with Options.Compare, no watch has tried the cursor
+		_, err := m.addHistoryHash(ctx, m.record.Cursor)
+		diverged = errors.Is(err, skiff.ErrCursor)
+		if err != nil && !diverged && !errors.Is(err, skiff.ErrCompacted) {
+			return err
+		}
+	}
+	if !diverged {
+		return nil
+	}
+
+	next := m.record
+	next.Diverged = true
+	err := m.save(ctx, nil, next, false /* lowPriority */)
+	m.refusedCursor = err != nil
+	return err
+}
+
 // claimRange checks what a repair would destroy, makes this run the exclusive writer of the range,
 // and marks the record as copying.
 func (m *replicator) claimRange(ctx context.Context, source view, sourceID string) error {
 	hasRecord := m.record.stored != nil // the target has metadata of a mirror into this range
-	notACopy := !hasRecord || m.record.Promoted
-	otherSource := !notACopy && (m.record.Source != sourceID || !m.record.sameSelection(&m.initialRecord))
+	content := outdatedCopy
+	switch {
+	case !hasRecord || m.record.Promoted:
+		content = notACopy
+	case m.record.Source != sourceID || m.record.Diverged:
+		content = divergedCopy
+	case !m.record.sameSelection(&m.initialRecord):
+		content = otherSelection
+	}
 
 	if !m.ownsRange {
-		if err := m.checkLosses(ctx, source, notACopy, otherSource); err != nil {
+		if err := m.checkLosses(ctx, source, content); err != nil {
 			return err
 		}
 		if err := m.markCopying(ctx, sourceID); err != nil { // this claims the range
@@ -164,8 +208,8 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 	}
 
 	// Other clients can write until the claim succeeds, so only a check after it is final.
-	if err := m.checkLosses(ctx, source, notACopy, otherSource); err != nil {
-		if notACopy { // undo the claim, so that the range is writable again
+	if err := m.checkLosses(ctx, source, content); err != nil {
+		if content == notACopy { // undo the claim, so that the range is writable again
 			err = errors.Join(err, m.undoClaim(ctx))
 		}
 		return err
@@ -178,13 +222,16 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 func (m *replicator) markCopying(ctx context.Context, sourceID string) error {
 	next := m.initialRecord
 	next.Source = sourceID
-	next.Version = m.record.Version
+	if m.record.Source == sourceID && !m.record.Diverged { // a version of another history would look like a rollback
+		next.Version = m.record.Version
+	}
 	next.Merged = m.record.Merged
 	next.Time = time.Now()
 	// The first origin is the source itself, whose ID may have changed since the start.
 	next.Origins = append([]origin{{Cluster: sourceID, Prefix: next.Prefix}}, next.Origins[1:]...)
 
-	if m.ownsRange && m.record.Copying && m.record.Source == sourceID && m.record.sameSelection(&next) {
+	if m.ownsRange && m.record.Copying && !m.record.Diverged && m.record.Source == sourceID &&
+		m.record.sameSelection(&next) {
 		return nil
 	}
 
@@ -217,10 +264,18 @@ func (m *replicator) checkConcurrentClaims(ctx context.Context) error {
 	return nil
 }
 
-// checkLosses returns a DifferenceError if a repair would destroy too much. notACopy means that the
-// range is new, or was promoted. otherSource means that the range is a copy of another source, or
-// of another selection of keys.
-func (m *replicator) checkLosses(ctx context.Context, source view, notACopy, otherSource bool) error {
+// rangeContent says what the target's range holds before a repair.
+type rangeContent int
+
+const (
+	outdatedCopy   rangeContent = iota // an earlier state of the source
+	otherSelection                     // the same, but of another Prefix or Exclude
+	divergedCopy                       // a copy of another cluster, or of writes that the source has lost
+	notACopy                           // the range is new, or was promoted
+)
+
+// checkLosses returns a DifferenceError if a repair would destroy too much.
+func (m *replicator) checkLosses(ctx context.Context, source view, content rangeContent) error {
 	target, err := m.target.view(ctx)
 	if err != nil {
 		return err
@@ -232,13 +287,17 @@ func (m *replicator) checkLosses(ctx context.Context, source view, notACopy, oth
 	}
 
 	// record.Merged means that the range still has keys of its own, which an earlier Merge kept.
-	diff := DifferenceError{Into: m.initialRecord.Into, Foreign: notACopy || m.record.Merged}
+	diff := DifferenceError{
+		Into:     m.initialRecord.Into,
+		Foreign:  content == notACopy || m.record.Merged,
+		Diverged: content == divergedCopy,
+	}
 	c := comparison{mapping: &m.mapping, source: source, target: target, lossesOnly: true}
 	err = c.eachDifference(ctx, func(op operation) error {
 		switch {
 		case op.deletes:
 			diff.Deletes++
-		case notACopy || otherSource:
+		case content != outdatedCopy:
 			diff.Changes++
 		default: // updating an outdated copy of the same source loses nothing
 			return nil
@@ -254,9 +313,9 @@ func (m *replicator) checkLosses(ctx context.Context, source view, notACopy, oth
 
 	diff.Keys = c.targetKeys
 	lostKeys := diff.Deletes + diff.Changes
-	losesForeignData := diff.Foreign && lostKeys > 0
+	losesOnlyCopy := (diff.Foreign || diff.Diverged) && lostKeys > 0
 	losesTooMany := float64(lostKeys) > m.options.MaxDeleted*float64(diff.Keys)
-	if losesForeignData || losesTooMany {
+	if losesOnlyCopy || losesTooMany {
 		return m.explainMovedKeys(&diff)
 	}
 	return nil

@@ -32,6 +32,7 @@ type replicator struct {
 	recordsAtStart  []record  // the records that overlap Into, before this run waited for its source
 	ownsRange       bool      // this run owns the range, and is its only writer
 	needsComparison bool      // a comparison must precede following
+	refusedCursor   bool      // the source has returned ErrCursor, and the record does not say so yet
 	goalVersion     uint64    // with Once: the source's version at the start of the run
 	startedAt       time.Time // taken just before goalVersion was read
 
@@ -236,7 +237,8 @@ func (m *replicator) resume(ctx context.Context) error {
 			return fmt.Errorf("%w: %q without %q", ErrChanged, m.record.Prefix, m.record.Exclude)
 		}
 
-		m.needsComparison = m.needsComparison || m.record.Promoted || m.record.Source != m.initialRecord.Source
+		m.needsComparison = m.needsComparison || m.record.Promoted || m.record.Diverged ||
+			m.record.Source != m.initialRecord.Source
 		if m.record.Promoted { // not owned; claimRange takes the range later
 			return nil
 		}
