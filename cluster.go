@@ -169,6 +169,9 @@ type MemberStatus struct {
 	// lacks some. Its disk hangs, or its network drops large packets. A stalled voter does not count
 	// towards the quorum.
 	Stalled bool `json:"stalled,omitempty"`
+	// CannotReach lists the running voters to which this voter cannot connect, while both follow a
+	// leader. That matters only when the leader fails.
+	CannotReach []string `json:"cannot_reach,omitempty"`
 	// Latency is the round-trip time of the status request, or 0 for the node itself.
 	Latency time.Duration `json:"latency"`
 	Version string        `json:"version"`
@@ -226,9 +229,10 @@ type statusAnswer struct {
 	latency time.Duration
 }
 
-// Peers returns the members and their health. It queries all members in parallel, and returns when
-// all have responded or [Timing.RPCTimeout] has passed. The list is the membership in this node's
-// own log, so Peers works without a leader. It is empty on a node that is not a member yet.
+// Peers returns the members and their health. It queries all members in parallel, and waits up
+// to [Timing.RPCTimeout] for them. The followers that vote then test their links to each other, which
+// takes as long again if one is broken. The list is the membership in this node's own log, so Peers
+// works without a leader. It is empty on a node that is not a member yet. See also [Diagnose].
 func (n *Node) Peers(ctx context.Context) ([]MemberStatus, error) {
 	peers, err := n.memberPeers(ctx)
 	return peers, n.wrapIfError(ctx, "list peers", err)
@@ -243,6 +247,7 @@ func (n *Node) memberPeers(ctx context.Context) ([]MemberStatus, error) {
 	defer done()
 
 	answers := n.askMembers(ctx, n.memberList())
+	brokenLinks := n.admin.BrokenLinks(ctx, followingVoters(answers))
 	if ctx.Err() != nil {
 		return nil, contextError(ctx)
 	}
@@ -250,11 +255,39 @@ func (n *Node) memberPeers(ctx context.Context) ([]MemberStatus, error) {
 	peers := describePeers(answers, n.log)
 	for i := range peers {
 		peers[i].Self = peers[i].Address == n.address
+		peers[i].CannotReach = brokenLinks[peers[i].Address]
 		peers[i].setLocation(n.fsm.Location(peers[i].Address))
 	}
+	excludeInMemoryStandbys(peers)
 	n.explainPendingVoters(peers)
 
 	return peers, nil
+}
+
+// followingVoters returns the voters that have responded, and follow a leader. It omits those whose
+// link is busy with a snapshot, which may delay a further request for long.
+func followingVoters(answers []statusAnswer) (voters []string) {
+	for _, a := range answers {
+		if !a.member.Voter || a.status == nil {
+			continue
+		}
+		s := &a.status.Stats
+		if s.Leader != "" && s.State != StateLeader && s.LastIndex > 0 && len(s.SnapshotTransfers) == 0 {
+			voters = append(voters, a.member.Address)
+		}
+	}
+	return voters
+}
+
+// excludeInMemoryStandbys clears Standby for in-memory members if a voter has a disk, because the
+// leader does not promote them then.
+func excludeInMemoryStandbys(peers []MemberStatus) {
+	inMemory := func(p MemberStatus) bool { return p.Stats != nil && p.Stats.LogStore == "memory" }
+	if slices.ContainsFunc(peers, func(p MemberStatus) bool { return p.Voter && p.Stats != nil && !inMemory(p) }) {
+		for i, p := range peers {
+			peers[i].Standby = p.Standby && !inMemory(p)
+		}
+	}
 }
 
 // askMembers requests the status of the members in parallel.

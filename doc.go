@@ -104,7 +104,7 @@
 //   - Statistics: [Stats], [ReadStats], [ReadCounts], [WriteStats], [ClientStats], [ViewStats],
 //     [OpenViews], [Latency], [Latencies], [Histogram], [RequestTimes], [LatestSlowRequest],
 //     [SnapshotTransfer].
-//   - Health: [HealthProblem], [ProblemCode].
+//   - Health: [Diagnose], [Verdict], [WriteHealth], [HealthProblem], [ProblemCode].
 //
 // Names that are easy to confuse:
 //

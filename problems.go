@@ -52,7 +52,7 @@ func (s *Stats) findProblems(waiting error) (problems []HealthProblem) {
 		for i, other := range others {
 			others[i] = address.Short(other)
 		}
-		add(ProblemSplitBrain, "split brain: another cluster answers at %s, and clients may write to either. "+
+		add(ProblemSplitBrain, "split brain: another cluster answers at %s. "+
 			`Stop the nodes of one cluster; see "Split brain" in docs/operations.md`, strings.Join(others, ", "))
 	}
 	if s.SchedulerDelay > 0 {

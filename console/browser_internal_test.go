@@ -329,7 +329,7 @@ const watchCount = `setInterval(() => {
 func TestBlockedWritesInBrowser(t *testing.T) {
 	testmode.OnlyFull(t)
 	s := three().hang(1) // the leader
-	s.members[2].transferProgress = 0.5
+	sendSnapshot(&s.members[2])
 
 	openPage(t, pageOf(newView(s, nil, newHistory(), nil)), watchCount)("1 filled, label []")
 	openPage(t, pageOf(newView(three().hang(1), nil, newHistory(), nil)), watchCount)("2 filled, label []")

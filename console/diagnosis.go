@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/rpc/address"
@@ -46,7 +45,7 @@ func (s *situation) diagnose() diagnosis {
 		s.diagnoseOwnNode, s.diagnoseSplitBrain, s.diagnoseNoLeader, s.diagnoseReadOnly, s.diagnoseStalledVoters,
 		s.diagnoseExpiredVoters, s.diagnoseDownVoters, s.diagnoseCPU, s.diagnosePartition, s.diagnoseOverload,
 		s.diagnoseDamage, s.diagnoseLowDisk, s.diagnoseWarnings, s.diagnoseExpiredMembers, s.diagnoseStalledMembers,
-		s.diagnoseDownMembers, s.diagnoseCatchUp, s.diagnoseNotReady,
+		s.diagnoseDownMembers, s.diagnoseCatchUp, s.diagnoseNotReady, s.diagnoseOtherProblems,
 	} {
 		if d := rule(); d.Head != "" {
 			return d
@@ -67,7 +66,7 @@ func (s *situation) diagnoseOwnNode() diagnosis {
 	case s.receivesFirstCopy():
 		return diagnosis{signWait, "This node is receiving its first copy of the data.",
 			sentence(s.self.WaitingFor), noCommand}
-	case strings.Contains(s.self.WaitingFor, "replace this replica"):
+	case detail(s.self.Problems, skiff.ProblemOrphanedReplica) != "":
 		// it cannot write, so this is no split brain
 		return diagnosis{signBad, "This replica's voters now belong to another cluster.",
 			sentence(s.self.WaitingFor), noCommand}
@@ -97,27 +96,18 @@ func (s *situation) diagnoseStoppedNode() diagnosis {
 // receivesFirstCopy reports whether the page's node is catching up, and has not reached its own
 // admission yet. Until then, it knows no members, or only those of the past.
 func (s *situation) receivesFirstCopy() bool {
-	catchingUp := len(s.self.SnapshotTransfers) > 0 || strings.HasPrefix(s.self.WaitingFor, "catching up")
+	catchingUp := len(s.self.SnapshotTransfers) > 0 || detail(s.self.Problems, skiff.ProblemCatchingUp) != ""
 	return catchingUp && s.first(func(m *member) bool { return m.Self }) == nil
 }
 
 // diagnoseSplitBrain applies if any member has found nodes of another cluster.
 func (s *situation) diagnoseSplitBrain() diagnosis {
-	var others []string
-	for _, m := range s.filter((*member).isRunning) {
-		for _, other := range m.Stats.OtherClusterPeers {
-			others = append(others, hostPort(other))
-		}
-	}
-	if len(others) == 0 {
+	witnesses := s.having(skiff.ProblemSplitBrain)
+	if len(witnesses) == 0 {
 		return diagnosis{}
 	}
-
-	slices.Sort(others)
-	return diagnosis{signBad,
-		fmt.Sprintf("Split brain: another cluster answers at %s.", joinNames(slices.Compact(others), "and")),
-		`Clients may write to either cluster. Stop the nodes of one of them; see "Split brain" in docs/operations.md.`,
-		noCommand}
+	return diagnosis{signBad, "Two clusters: clients may write to either.",
+		sentence(detail(witnesses[0].problems, skiff.ProblemSplitBrain)), noCommand}
 }
 
 // diagnoseNoLeader applies if no reachable member is the leader. It distinguishes a partition, a
@@ -157,7 +147,7 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 // diagnoseCPU applies if any member's process is out of CPU. It precedes the rules that would take the
 // symptoms for a partition or an overload.
 func (s *situation) diagnoseCPU() diagnosis {
-	busy := s.filter(func(m *member) bool { return m.isRunning() && m.Stats.SchedulerDelay > 0 })
+	busy := s.having(skiff.ProblemOutOfCPU)
 	if len(busy) == 0 {
 		return diagnosis{}
 	}
@@ -193,7 +183,7 @@ func (s *situation) diagnoseNoQuorum(lost []*member) diagnosis {
 		"Writes are blocked; committed data is safe. Start " + toStart + ".", noCommand}
 	switch {
 	case s.playground: // a demo cluster needs no further advice
-	case strings.Contains(s.self.WaitingFor, "skiff "): // the node has more specific advice, such as for lost disks
+	case detail(s.self.Problems, skiff.ProblemNeedsOperator) != "": // more specific advice, as for lost disks
 		d.Todo = sentence(s.self.WaitingFor)
 	default:
 		d.Todo += " If the nodes are running, do not restart them: they may have a quorum without this node, " +
@@ -228,31 +218,34 @@ func (s *situation) diagnoseStalled(stalled []*member) diagnosis {
 
 	problem := namesWithVerb(stalled) + " not storing log entries"
 	advice := "Check the disk, and the MTU of the network between it and the leader."
-	if stalled[0].diskHangs() {
-		advice = sentence(stalled[0].Stats.WaitingFor)
+	if hung := detail(stalled[0].problems, skiff.ProblemDiskHung); hung != "" {
+		advice = sentence(hung)
 	}
 
 	// A network that drops entries can also drop a stalled voter's status.
 	if lost := slices.DeleteFunc(s.lostVoters(), (*member).isStalled); len(lost) > 0 {
 		problem += ", and " + namesWithVerb(lost) + " unreachable"
-		advice += " " + restartAdvice(lost)
+		advice += " " + s.restartAdvice(lost)
 	}
 
-	if len(s.filter((*member).takesPartInCommits)) < s.majority() || s.leader().isStalled() {
+	if s.verdict.Writes != skiff.WritesCommit {
 		return diagnosis{signBad, "No quorum: " + problem + ".",
 			"Writes are blocked; committed data is safe. " + advice, noCommand}
 	}
 	return diagnosis{signWarn, "Stalled: " + problem + ".", advice + " " + s.toleranceText(), noCommand}
 }
 
-// restartAdvice says how to bring back members that are down. It advises a restart only if the leader
-// cannot reach them either, so that the restart costs no quorum.
-func restartAdvice(lost []*member) string {
+// restartAdvice says how to bring back members that are down. The log comes first: a node that has
+// stopped because its directory is gone would accept an empty one after a restart.
+func (s *situation) restartAdvice(lost []*member) string {
 	names := joinNames(shortNames(lost), "and")
-	if slices.ContainsFunc(lost, (*member).leaderMayNeed) {
-		return "Start " + names + ", if not running."
+	switch {
+	case slices.ContainsFunc(lost, func(m *member) bool { return !slices.Contains(s.verdict.SafeToStop, m.Address) }):
+		return "Read the log of " + names + " first. Start " + names + ", if not running."
+	case s.playground:
+		return "Restart " + names + "."
 	}
-	return "Restart " + names + "."
+	return "Read the log of " + names + " first. Restart " + names + "."
 }
 
 // diagnoseExpiredVoters precedes diagnoseDownVoters. With expired certificates, a voter that has
@@ -304,9 +297,9 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 		Sign: signWarn,
 		Head: fmt.Sprintf("%d of %d %s down: %s unreachable%s.",
 			len(lost), total, kind, joinNames(shortNames(lost), "and"), s.sinceSuffix(lastUnreachableSince(lost))),
-		Todo: s.writesText() + " " + restartAdvice(lost),
+		Todo: s.writesText() + " " + s.restartAdvice(lost),
 	}
-	if s.tolerance() < 0 {
+	if s.verdict.Tolerance < 0 {
 		d.Sign = signBad
 	}
 
@@ -340,7 +333,7 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 // writesText says whether writes commit although members are down, and how many more failures the
 // cluster survives. A leader alone is no proof: it keeps its office while heartbeats are answered.
 func (s *situation) writesText() string {
-	if s.tolerance() < 0 {
+	if s.verdict.Tolerance < 0 {
 		return s.toleranceText()
 	}
 	writes := cmp.Or(s.failingWritesText(), "Writes continue, with "+s.leader().shortName()+" as the leader.")
@@ -379,7 +372,7 @@ func replaceCommand(m *member) string {
 // can be one-way, so each text names the address to which connections fail.
 func (s *situation) diagnosePartition() diagnosis {
 	leader := s.leader().shortName()
-	if m := s.first(func(m *member) bool { return m.partitioned && m.Self }); m != nil {
+	if m := s.first(func(m *member) bool { return m.has(skiff.ProblemPartitioned) && m.Self }); m != nil {
 		return diagnosis{signWarn,
 			fmt.Sprintf("%s is the leader, but nothing arrives here: can the others connect to %s?",
 				leader, hostPort(m.Address)),
@@ -387,12 +380,12 @@ func (s *situation) diagnosePartition() diagnosis {
 				"Otherwise check its firewall, port mapping and listen address. " + s.toleranceText(), noCommand}
 	}
 
-	if m := s.first(func(m *member) bool { return m.partitioned }); m != nil {
+	if m := s.first(func(m *member) bool { return m.has(skiff.ProblemPartitioned) }); m != nil {
 		d := diagnosis{signWarn,
 			fmt.Sprintf("Partition: %s is running, but the leader, %s, cannot reach it.", m.shortName(), leader),
 			connectionAdvice(leader, m), noCommand}
 		if s.playground {
-			d.Todo = "Reconnect the link, and it catches up."
+			d.Todo = s.writableSide() + "Reconnect the link, and " + m.shortName() + " catches up."
 		}
 		d.Todo += " " + s.toleranceText()
 		return d
@@ -403,7 +396,26 @@ func (s *situation) diagnosePartition() diagnosis {
 			fmt.Sprintf("Partition: the leader can reach %s, but this node cannot.", m.shortName()),
 			connectionAdvice("this node", m), noCommand}
 	}
+
+	if m := s.first(func(m *member) bool { return len(m.CannotReach) > 0 }); m != nil {
+		other := s.first(func(other *member) bool { return other.Address == m.CannotReach[0] })
+		advice := connectionAdvice(m.shortName(), other)
+		if s.playground {
+			advice = "Reconnect the link."
+		}
+		return diagnosis{signWarn, fmt.Sprintf("Partition: %s cannot reach %s.", m.shortName(), other.shortName()),
+			s.writesText() + " " + advice, noCommand}
+	}
 	return diagnosis{}
+}
+
+// writableSide returns a sentence that names the side of a partition that accepts writes, or "".
+func (s *situation) writableSide() string {
+	if s.verdict.Tolerance < 0 {
+		return ""
+	}
+	side := s.filter(func(m *member) bool { return m.isRunning() && !m.has(skiff.ProblemPartitioned) })
+	return "Only the leader's side accepts writes: " + joinNames(shortNames(side), "and") + ". "
 }
 
 func connectionAdvice(from string, to *member) string {
@@ -412,24 +424,13 @@ func connectionAdvice(from string, to *member) string {
 
 // diagnoseDamage applies if a running member reports corrupt data.
 func (s *situation) diagnoseDamage() diagnosis {
-	damaged := s.filter(func(m *member) bool { return m.isRunning() && m.Stats.Damage != "" })
+	damaged := s.having(skiff.ProblemDamaged)
 	if len(damaged) == 0 {
 		return diagnosis{}
 	}
-
-	var advice string
-	headline := fmt.Sprintf("Corruption: %s damaged.", namesWithVerb(damaged))
-	switch stats := damaged[0].Stats; {
-	case len(stats.Peers) != 1:
-		advice = "A node repairs its state from a healthy replica when it restarts. Check its disk. "
-	case errs.MayBeTransient(stats.Damage):
-		headline = fmt.Sprintf("Read error on %s.", damaged[0].shortName())
-		advice = "It can be transient. Check the disk, and restart the node. " +
-			"If the error stays, keep the data directory, and restore a backup. "
-	default:
-		advice = "No other member has a copy. Keep the data directory, and restore a backup. "
-	}
-	return diagnosis{signWarn, headline, advice + sentence(withoutKeys(damaged[0].Stats.Damage)), noCommand}
+	advice := quotedText.ReplaceAllString(detail(damaged[0].problems, skiff.ProblemDamaged), "…") // see withoutKeys
+	return diagnosis{signWarn, fmt.Sprintf("Corruption or a read error on %s.", joinNames(shortNames(damaged), "and")),
+		"Check the disk. " + sentence(clip(advice, 200)), noCommand}
 }
 
 // diagnoseWarnings returns a diagnosis for a cluster that works, but needs an operator: a member
@@ -499,10 +500,19 @@ func (s *situation) diagnoseNotReady() diagnosis {
 
 	// spareVoters counts all reachable voters beyond a quorum, and tolerance only those that take
 	// part in commits.
-	if s.tolerance() < s.spareVoters() {
+	if s.verdict.Tolerance < s.spareVoters() {
 		d.Sign = signWarn
 	}
 	return d
+}
+
+// diagnoseOtherProblems shows a problem that no rule knows, such as one of a later version.
+func (s *situation) diagnoseOtherProblems() diagnosis {
+	m := s.first(func(m *member) bool { return len(m.problems) > 0 && !m.removed })
+	if m == nil {
+		return diagnosis{}
+	}
+	return diagnosis{signWarn, m.shortName() + " has a problem.", sentence(withoutKeys(m.problems[0].Detail)), noCommand}
 }
 
 // diagnoseHealthy applies to a cluster whose members are all healthy.
@@ -537,9 +547,11 @@ func (s *situation) diagnoseHealthy() diagnosis {
 
 // toleranceText returns a sentence that says how many more failures the cluster survives.
 func (s *situation) toleranceText() string {
-	switch n := s.tolerance(); {
+	switch n := s.verdict.Tolerance; {
 	case n < 0:
 		return "Writes may be blocked: too few voters are known to store them."
+	case s.verdict.DependsOnLinks():
+		return "The cluster may not survive another failure."
 	case n == 0:
 		return "The cluster cannot survive another failure."
 	case n == 1:

@@ -1,6 +1,10 @@
 package console
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/skiffdb/skiff"
+)
 
 // lowSpaceThreshold is the free space, in bytes, below which a member without a reserve gets a
 // warning. The reserve is the free space below which a member's disk counts as full.
@@ -12,9 +16,6 @@ const freeSpaceAdvice = `Enlarge the disks, or delete keys and run "skiff compac
 // knowsDisk reports whether a running member has measured DiskFree. A value of 0 then means full,
 // not unknown.
 func (m *member) knowsDisk() bool { return m.Stats.DiskFree > 0 || m.Stats.DiskReserve > 0 }
-
-// diskFull reports whether a running member has less free space than its reserve.
-func (m *member) diskFull() bool { return m.isRunning() && m.Stats.DiskFree < m.Stats.DiskReserve }
 
 // diskExhausted reports whether a running member certainly has no space even for deletions. The
 // exact limit is not in its stats, but is at least 256 KiB, or half of a smaller reserve.
@@ -34,16 +35,13 @@ func (m *member) diskLow() bool {
 	return m.Stats.DiskFree < 2*m.Stats.DiskReserve
 }
 
-// diagnoseReadOnly applies if full disks block writes. It repeats the leader's rule: writes are
-// accepted while a majority of the voters is reachable and has more free space than its reserve.
+// diagnoseReadOnly applies if full disks block writes.
 func (s *situation) diagnoseReadOnly() diagnosis {
-	full := s.filter(func(m *member) bool { return m.Voter && m.diskFull() })
-	committing := s.filter((*member).takesPartInCommits)
-	withSpace := s.filter(func(m *member) bool { return m.takesPartInCommits() && !m.diskFull() })
-	if len(committing) < s.majority() || len(withSpace) >= s.majority() {
+	if s.verdict.Writes != skiff.WritesReadOnly {
 		return diagnosis{}
 	}
 
+	full := s.filter(func(m *member) bool { return m.Voter && m.has(skiff.ProblemDiskFull) })
 	head := fmt.Sprintf("Read-only: the disk is full on %s.", joinNames(shortNames(full), "and"))
 	start := "" // not "restart": a voter may be unreachable only from here
 	if lost := s.lostVoters(); len(lost) > 0 {

@@ -104,6 +104,17 @@ func (s *situation) with(change func(*situation)) *situation {
 	return s
 }
 
+func (s *situation) judged() *situation { return s.with((*situation).judge) }
+
+// partition makes the leader's heartbeats to a member fail.
+func partition(m *member) { m.LastContact = time.Minute }
+
+// sendSnapshot makes a member report a snapshot of which a part has arrived.
+func sendSnapshot(m *member) {
+	m.transferProgress = 0.4
+	m.Stats.SnapshotTransfers = []skiff.SnapshotTransfer{{Receiving: true, Bytes: 40, Total: 100}}
+}
+
 func three() *situation { return example("db-1.example", "db-2.example", "db-3.example") }
 
 // stopped returns the stats of a node that is not running.
@@ -146,11 +157,11 @@ var examples = []struct {
 	{"down", func() *situation { return three().elect(2).kill(3, 1) }, diagnosis{
 		signWarn, "1 of 3 voters down: db-2 unreachable since 14:10.",
 		"Writes continue, with db-3 as the leader. " + survivesNone +
-			" Restart db-2. If db-2 is running, check that the others can connect to db-2.example:9490.", "",
+			" Read the log of db-2 first. Restart db-2. If db-2 is running, check that the others can connect to db-2.example:9490.", "",
 	}},
 	{"down for ten minutes", func() *situation { return three().kill(10, 2) }, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 14:03.",
-		"Writes continue, with db-2 as the leader. " + survivesNone + " Restart db-3. If db-3" + replaceIt,
+		"Writes continue, with db-2 as the leader. " + survivesNone + " Read the log of db-3 first. Restart db-3. If db-3" + replaceIt,
 		"skiff join NEW_ADDRESS && skiff leave db-3.example:9490",
 	}},
 	{"last contact in an earlier term", func() *situation {
@@ -158,7 +169,7 @@ var examples = []struct {
 	}, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 13:13.",
 		"Writes continue, with db-2 as the leader. " + survivesNone +
-			" Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+			" Read the log of db-3 first. Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
 	}},
 	{"read replica down", func() *situation {
 		return example("a", "b", "c", "d").kill(10, 3).with(func(s *situation) { s.members[3].Voter = false })
@@ -212,8 +223,8 @@ var examples = []struct {
 			s.members[1].Stats.OtherClusterPeers = []string{"/dns/db-4.example/tcp/9490", s.members[2].Address}
 		})
 	}, diagnosis{
-		signBad, "Split brain: another cluster answers at db-3.example:9490 and db-4.example:9490.",
-		`Clients may write to either cluster. Stop the nodes of one of them; see "Split brain" in docs/operations.md.`,
+		signBad, "Two clusters: clients may write to either.",
+		`Split brain: another cluster answers at db-3.example:9490. Stop the nodes of one cluster; see "Split brain" in docs/operations.md.`,
 		"",
 	}},
 	{"election", func() *situation {
@@ -223,8 +234,8 @@ var examples = []struct {
 	}},
 	{"out of CPU", func() *situation {
 		return three().with(func(s *situation) {
-			s.members[2].Stats.SchedulerDelay, s.members[2].partitioned, s.members[0].Stats.Writes.Overloaded =
-				time.Second, true, true
+			s.members[2].Stats.SchedulerDelay, s.members[0].Stats.Writes.Overloaded = time.Second, true
+			partition(&s.members[2])
 		})
 	}, diagnosis{
 		signWarn, "Slow: db-3 is out of CPU.",
@@ -251,9 +262,9 @@ var examples = []struct {
 	{"not counted by the leader", func() *situation {
 		return three().with(func(s *situation) {
 			s.members[2].Stats.Ready, s.members[2].Stats.WaitingFor, s.members[1].Stats.ReachedVoters =
-				false, "its disk hangs", 2
+				false, "its clock is wrong", 2
 		})
-	}, diagnosis{signWarn, "db-3 is not ready.", "Its disk hangs. " + survivesNone, ""}},
+	}, diagnosis{signWarn, "db-3 is not ready.", "Its clock is wrong. " + survivesNone, ""}},
 	{"stuck log", func() *situation {
 		return three().with(func(s *situation) { s.members[2].Stalled, s.members[2].Lag = true, 120 })
 	}, diagnosis{
@@ -264,18 +275,18 @@ var examples = []struct {
 		return three().kill(3, 2).hang(0)
 	}, diagnosis{
 		signBad, "No quorum: db-1 is not storing log entries, and db-3 is unreachable.",
-		"Writes are blocked; committed data is safe. The disk hangs. Restart db-3.", "",
+		"Writes are blocked; committed data is safe. The disk hangs. Read the log of db-3 first. Restart db-3.", "",
 	}},
 	{"hung disk and a voter that only the leader reaches", func() *situation {
 		return three().kill(0, 2).hang(0)
 	}, diagnosis{
-		signBad, "No quorum: db-1 is not storing log entries, and db-3 is unreachable.",
-		"Writes are blocked; committed data is safe. The disk hangs. Start db-3, if not running.", "",
+		signWarn, "Stalled: db-1 is not storing log entries, and db-3 is unreachable.",
+		"The disk hangs. Read the log of db-3 first. Start db-3, if not running. " + survivesNone, "",
 	}},
 	{"a voter that only the leader reaches", func() *situation { return three().kill(0, 2) }, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 14:13.",
-		"Writes continue, with db-2 as the leader. " + survivesNone +
-			" Start db-3, if not running. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+		"Writes continue, with db-2 as the leader. The cluster may not survive another failure." +
+			" Read the log of db-3 first. Start db-3, if not running. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
 	}},
 	{"stalled voter whose status is dropped", func() *situation {
 		return three().kill(0, 2).with(func(s *situation) { s.members[2].Stalled = true })
@@ -293,18 +304,18 @@ var examples = []struct {
 		})
 	}, diagnosis{signWait, "Catching up: db-3 is receiving a snapshot.", waitForIt, "skiff wait db-3.example:9490"}},
 	{"transfer and a voter down", func() *situation {
-		return three().kill(3, 2).with(func(s *situation) { s.members[0].transferProgress = 0.4 })
+		return three().kill(3, 2).with(func(s *situation) { sendSnapshot(&s.members[0]) })
 	}, diagnosis{
 		signBad, "1 of 3 voters down: db-3 unreachable since 14:10.",
 		"Writes may be blocked: too few voters are known to store them." +
-			" Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+			" Read the log of db-3 first. Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
 	}},
 	{"failing writes and a voter down", func() *situation {
 		return three().kill(3, 2).with(func(s *situation) { s.members[0].writesFail = true })
 	}, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 14:10.",
 		"More than 5% of the recent writes through db-1 have failed. " + survivesNone +
-			" Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+			" Read the log of db-3 first. Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
 	}},
 	{"expired certificate and a voter down", func() *situation {
 		return three().kill(3, 2).with(func(s *situation) { s.members[0].Stats.CertificateExpiry = at(5) })
@@ -332,23 +343,23 @@ var examples = []struct {
 	}, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 14:10.",
 		"Writes continue, with db-1 as the leader. " + survivesNone +
-			" Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
+			" Read the log of db-3 first. Restart db-3. If db-3 is running, check that the others can connect to db-3.example:9490.", "",
 	}},
 	{"partition", func() *situation {
-		return three().with(func(s *situation) { s.members[2].partitioned, s.members[2].Lag = true, 38400 })
+		return three().with(func(s *situation) { partition(&s.members[2]); s.members[2].Lag = 38400 })
 	}, diagnosis{
 		signWarn, "Partition: db-3 is running, but the leader, db-2, cannot reach it.",
 		"Check that db-2 can connect to db-3.example:9490. " + survivesNone, "",
 	}},
 	{"closed port", func() *situation {
-		return three().with(func(s *situation) { s.members[0].partitioned = true })
+		return three().with(func(s *situation) { partition(&s.members[0]) })
 	}, diagnosis{
 		signWarn, "db-2 is the leader, but nothing arrives here: can the others connect to db-1.example:9490?",
 		"Outgoing connections work. If this node's IP address is new, wait for DNS. " +
 			"Otherwise check its firewall, port mapping and listen address. " + survivesNone, "",
 	}},
 	{"no connection to the leader", func() *situation {
-		return three().kill(1, 1).with(func(s *situation) { s.self.Leader = s.members[1].Address; s.findPartitions() })
+		return three().kill(1, 1).with(func(s *situation) { s.self.Leader = s.members[1].Address; s.judged().findCutOff() })
 	}, diagnosis{
 		signWarn, "Partition: this node cannot connect to the leader, db-2.",
 		"Check that this node can connect to db-2.example:9490.", "",
@@ -356,8 +367,8 @@ var examples = []struct {
 	{"damaged", func() *situation {
 		return three().with(func(s *situation) { s.members[2].Stats.Damage = `bad checksum in 000012.ldb at "user/1"` })
 	}, diagnosis{
-		signWarn, "Corruption: db-3 is damaged.",
-		"A node repairs its state from a healthy replica when it restarts. Check its disk. Bad checksum in 000012.ldb at ….",
+		signWarn, "Corruption or a read error on db-3.",
+		"Check the disk. Its state is damaged, and a restart repairs it from another member: bad checksum in 000012.ldb at ….",
 		"",
 	}},
 	{"read error at a single node", func() *situation {
@@ -366,11 +377,16 @@ var examples = []struct {
 			s.members[0].Stats.Damage = "read 000012.ldb: input/output error"
 		})
 	}, diagnosis{
-		signWarn, "Read error on db-1.",
-		"It can be transient. Check the disk, and restart the node. " +
-			"If the error stays, keep the data directory, and restore a backup. Read 000012.ldb: input/output error.",
+		signWarn, "Corruption or a read error on db-1.",
+		"Check the disk. It cannot read its state; this can be transient, so check the disk and restart the node. " +
+			"If the error stays, keep the directory, and restore a backup: read 000012.ldb: input/output error.",
 		"",
 	}},
+	{"a problem of a later version", func() *situation {
+		return three().with(func(s *situation) {
+			s.members[2].Stats.Problems = []skiff.HealthProblem{{Code: "hot", Detail: "its CPU is too hot"}}
+		})
+	}, diagnosis{signWarn, "db-3 has a problem.", "Its CPU is too hot.", ""}},
 	{"low disk", func() *situation { return three().free(500, 2) }, diagnosis{
 		signWarn, "Low disk space on db-3.",
 		"Writes are refused when no majority of the voters has more free space than its reserve. " + freeSpaceAdvice,
@@ -446,7 +462,7 @@ var examples = []struct {
 	}},
 	{"nine members, some down", func() *situation { return nine().kill(200, 0, 7) }, diagnosis{
 		signWarn, "2 of 5 voters down: db-a1 and db-c2 unreachable since 10:53.",
-		"Writes continue, with db-b1 as the leader. " + survivesNone + " Restart db-a1 and db-c2. If db-a1" + replaceIt,
+		"Writes continue, with db-b1 as the leader. " + survivesNone + " Read the log of db-a1 and db-c2 first. Restart db-a1 and db-c2. If db-a1" + replaceIt,
 		"skiff join NEW_ADDRESS && skiff leave db-a1.example:9490",
 	}},
 	{"long names", func() *situation {
@@ -454,7 +470,7 @@ var examples = []struct {
 		return example(fmt.Sprintf(name, 'a', 0), fmt.Sprintf(name, 'b', 1), fmt.Sprintf(name, 'c', 2)).kill(13, 2)
 	}, diagnosis{
 		signWarn, "1 of 3 voters down: 1c-2 unreachable since 14:00.",
-		"Writes continue, with 1b-1 as the leader. " + survivesNone + " Restart 1c-2. If 1c-2" + replaceIt,
+		"Writes continue, with 1b-1 as the leader. " + survivesNone + " Read the log of 1c-2 first. Restart 1c-2. If 1c-2" + replaceIt,
 		"skiff join NEW_ADDRESS && skiff leave skiff-orders-production-eu-central-1c-2.orders.internal:9490",
 	}},
 	{"different long names", func() *situation {
@@ -466,7 +482,7 @@ var examples = []struct {
 	}, diagnosis{
 		signWarn, "1 of 3 voters down: the-machine-…m-on-floor-4 unreachable since 14:00.",
 		"Writes continue, with archive-and-…thern-region as the leader. " + survivesNone +
-			" Restart the-machine-…m-on-floor-4. If the-machine-…m-on-floor-4" + replaceIt,
+			" Read the log of the-machine-…m-on-floor-4 first. Restart the-machine-…m-on-floor-4. If the-machine-…m-on-floor-4" + replaceIt,
 		"skiff join NEW_ADDRESS && skiff leave the-machine-below-the-window-of-the-meeting-room-on-floor-4:9490",
 	}},
 }
@@ -484,7 +500,7 @@ const (
 func TestDiagnoses(t *testing.T) {
 	for _, e := range examples {
 		t.Run(e.name, func(t *testing.T) {
-			if got := e.of().diagnose(); got != e.diagnosis {
+			if got := e.of().judged().diagnose(); got != e.diagnosis {
 				t.Errorf("got  %q\nwant %q", got, e.diagnosis)
 			}
 		})

@@ -3,6 +3,8 @@ package console
 import (
 	"fmt"
 	"slices"
+
+	"github.com/skiffdb/skiff"
 )
 
 // maxDrawnNonvoters is the number of healthy nonvoters up to which the diagram draws each of them.
@@ -41,15 +43,13 @@ func (s *situation) foldMembers() (drawn []*member, folded string) {
 // hasProblem reports whether a member has a problem of its own. The lack of a leader is not one, or
 // each election would unfold the diagram.
 func (s *situation) hasProblem(m *member) bool {
-	if !m.isRunning() {
+	isOwn := func(p skiff.HealthProblem) bool { return p.Code != skiff.ProblemNotReady }
+	if !m.isRunning() || slices.ContainsFunc(m.problems, isOwn) {
 		return true
 	}
 
-	lacksEntries := m.Stalled || m.partitioned || m.isCatchingUp() || m.awaitsAdmission()
-	isSlow := m.slow || m.writesFail || m.Stats.SchedulerDelay > 0 || m.Stats.Writes.Overloaded
-	hasBadDisk := m.diskLow() || m.Stats.Damage != ""
-	needsOperator := m.VotePending != "" || s.certificateExpired(m) || len(m.Stats.OtherClusterPeers) > 0
-	return lacksEntries || isSlow || hasBadDisk || needsOperator || m.unready() && s.leader() != nil
+	isSlow := m.slow || m.writesFail || m.isCatchingUp() || m.Stats.Writes.Overloaded
+	return isSlow || m.diskLow() || s.certificateExpired(m) || m.unready() && s.leader() != nil
 }
 
 // countOf returns a number with a noun, such as "1 standby" or "2 standbys".

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
 // roleAndState returns the two labels that are shown below a member.
@@ -50,7 +49,7 @@ func (s *situation) roleAndState(m *member) (role, state string) {
 		state = "damaged"
 	case m.slow:
 		state = "slow: " + formatMilliseconds(m.minLatency.Round(time.Millisecond))
-	case m.partitioned:
+	case m.has(skiff.ProblemPartitioned):
 		state = "partitioned"
 	case leader == nil:
 		state = "waiting for a leader"
@@ -139,7 +138,7 @@ func (s *situation) raftMetrics() [][2]string {
 		{"Term", formatCount(term)},
 		{"Commit index", formatCount(commit)},
 		{"Quorum needs", fmt.Sprintf("%d of %d", s.majority(), len(s.voters()))},
-		{"Failures tolerated", formatCount(max(s.tolerance(), 0))},
+		{"Failures tolerated", formatCount(max(s.verdict.Tolerance, 0))},
 	}
 	if versions := versionsOf(running); len(versions) > 1 {
 		figures = append(figures, [2]string{"Mixed versions", joinNames(versions, "and")})
@@ -157,11 +156,13 @@ func versionsOf(members []*member) (versions []string) {
 }
 
 // errorText returns why a member did not report its status, or "". It omits the prefix
-// "unreachable: ADDRESS: ", which the page shows beside it.
+// "unreachable: ", which the page shows beside it.
 func (m *member) errorText() string {
-	text := strings.TrimPrefix(m.Error, errs.ErrUnreachable.Error()+": ")
-	text = strings.TrimPrefix(text, m.Address+": ")
-	return withoutKeys(text)
+	if m.Error == "" {
+		return ""
+	}
+	text := detail(m.problems, skiff.ProblemUnreachable, skiff.ProblemCutOff)
+	return withoutKeys(strings.TrimPrefix(text, skiff.ErrUnreachable.Error()+": "))
 }
 
 // memberTable returns the member table: a header row, and then a row for each member. loads holds

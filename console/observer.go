@@ -100,6 +100,7 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 	if !s.playground {
 		s.sortAndNameMembers()
 	}
+	s.judge()
 
 	o.history.mu.Lock()
 	defer o.history.mu.Unlock()
@@ -149,7 +150,7 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 	o.history.trackLeader(s)
 	s.findSlow()
 	s.findTransfers()
-	s.findPartitions()
+	s.findCutOff()
 	return loads
 }
 
@@ -235,30 +236,18 @@ func (s *situation) findTransfers() {
 // recentContact is the age up to which a heartbeat shows that a member is running.
 const recentContact = 3 * time.Second
 
-// findPartitions finds partial partitions. It sets partitioned for a running member that the leader
-// cannot reach. It sets cutOffFromHere for a member that this node cannot reach, although it is the
-// leader or responds to the leader. LastContact is -1 if it is unknown.
-func (s *situation) findPartitions() {
-	const partitionAfter = 5 * time.Second
+// findCutOff sets cutOffFromHere for a member that this node cannot reach, although it is the leader
+// or responds to the leader. For some seconds, a member that has just stopped looks the same.
+func (s *situation) findCutOff() {
+	const cutOffAfter = 5 * time.Second
 
-	leader := s.leader()
-	for _, m := range s.filter(func(m *member) bool { return m != leader }) {
-		switch {
-		case s.playground:
-			m.partitioned = leader != nil && m.isRunning() && s.isCut(m, leader)
-		case m.isRunning(): // Uptime excludes a member that has just started, and not heard from the leader yet
-			neverContacted := m.LastContact < 0 && m.Stats.Leader == ""
-			m.partitioned = leader != nil && m.Stats.Uptime > partitionAfter &&
-				(m.LastContact > partitionAfter || neverContacted)
-		case m.unreachableSince.IsZero() || s.now.Sub(m.unreachableSince) <= partitionAfter: // too early to tell
-		case leader != nil:
-			m.cutOffFromHere = m.LastContact >= 0 && m.LastContact < recentContact
-		default: // it is the leader if its heartbeats arrive here, or at another member
-			follower := s.first(func(other *member) bool {
-				return other.isRunning() && other.Stats.Leader == m.Address &&
-					other.LastContact >= 0 && other.LastContact < recentContact
-			})
-			m.cutOffFromHere = m.Address == s.self.Leader || follower != nil
-		}
+	for _, m := range s.filter(func(m *member) bool { return !m.isRunning() && !s.playground }) {
+		follower := s.first(func(other *member) bool {
+			return other.isRunning() && other.Stats.Leader == m.Address &&
+				other.LastContact >= 0 && other.LastContact < recentContact
+		})
+		leads := s.leader() == nil && (m.Address == s.self.Leader || follower != nil)
+		lasts := !m.unreachableSince.IsZero() && s.now.Sub(m.unreachableSince) > cutOffAfter
+		m.cutOffFromHere = lasts && (leads || m.has(skiff.ProblemCutOff))
 	}
 }

@@ -28,7 +28,7 @@ func TestAdviceForAFrozenNode(t *testing.T) {
 		c.Isolate(frozen)
 		await(t, h, signWarn, "1 of 3 voters down")
 		time.Sleep(9 * time.Minute)
-		if v := fetch(t, h); v.Command != "" || !strings.Contains(v.Todo, survivesNone+" Restart ") {
+		if v := fetch(t, h); v.Command != "" || !strings.Contains(v.Todo, " first. Restart ") {
 			t.Errorf("after nine minutes: got %q, want the advice to restart, and no command", v.diagnosis)
 		}
 

@@ -140,7 +140,7 @@ func TestNonvoterWithAProblemIsNotFolded(t *testing.T) {
 		"other cluster":       func(m *member) { m.Stats.OtherClusterPeers = []string{"a"} },
 		"out of CPU":          func(m *member) { m.Stats.SchedulerDelay = time.Second },
 		"overloaded":          func(m *member) { m.Stats.Writes.Overloaded = true },
-		"partitioned":         func(m *member) { m.partitioned = true },
+		"partitioned":         partition,
 		"slow":                func(m *member) { m.slow = true },
 		"transfer":            func(m *member) { m.transferProgress = 0.5 },
 		"vote pending":        func(m *member) { m.VotePending = "no quorum" },

@@ -131,6 +131,7 @@ func pollPlayground(ctx context.Context, p Playground) situation {
 		s.members = append(s.members, m)
 	}
 
+	s.judge() // finds the leader
 	leader := s.leader()
 	peers := s.latestPeers()
 	for i := range s.members {
@@ -140,9 +141,24 @@ func pollPlayground(ctx context.Context, p Playground) situation {
 		m.Voter = !m.removed && (at < 0 || peers[at].Voter)
 		if m.isRunning() && leader != nil {
 			m.Lag = int64(max(leader.Stats.LastIndex, m.Stats.LastIndex) - m.Stats.LastIndex)
+			s.applyCuts(m, leader)
 		}
 	}
 	return s
+}
+
+// applyCuts gives a running member the status that its partitions would cause after some seconds.
+func (s *situation) applyCuts(m, leader *member) {
+	m.LastContact = 0
+	if s.isCut(m, leader) {
+		m.LastContact, m.Stats.Uptime = time.Hour, time.Hour
+		return
+	}
+	for _, other := range s.filter((*member).isRunning) {
+		if m != leader && s.isCut(m, other) && !s.isCut(other, leader) {
+			m.CannotReach = append(m.CannotReach, other.Address)
+		}
+	}
 }
 
 // latestPeers returns the membership according to the running node that has committed the most. It is

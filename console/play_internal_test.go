@@ -131,6 +131,27 @@ func TestPlayground(t *testing.T) {
 	})
 }
 
+// A partition between the followers lowers the fault tolerance. Once a follower is isolated, the page
+// names the side that accepts writes.
+func TestPlaygroundExplainsPartitions(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		p := newPlayground(t)
+		h := local(Play(p))
+		require.NoError(t, p.nodes[0].TransferLeadership(clustertest.Context(t), p.c.Addrs[0]))
+		await(t, h, signOK, "Healthy")
+
+		v := post(t, h, "do=cut&node=1&other=2")
+		if v.Head != "Partition: node 2 cannot reach node 3." || !strings.Contains(v.Todo, "may not survive") {
+			t.Errorf("followers partitioned: got %q, want a warning about both", v.diagnosis)
+		}
+
+		v = post(t, h, "do=cut&node=0&other=2")
+		if want := "Only the leader's side accepts writes: node 1 and node 2."; !strings.HasPrefix(v.Todo, want) {
+			t.Errorf("a follower isolated: got %q, want %q", v.diagnosis, want)
+		}
+	})
+}
+
 func TestPlaygroundShowsWeakenedAndRemovedNodes(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		p := newPlayground(t)
@@ -171,10 +192,10 @@ func TestPartitionsWithoutQuorum(t *testing.T) {
 		{three().elect(-1).kill(0, 1), [][2]int{{0, 2}}, "No quorum"},
 	} {
 		test.s.playground, test.s.cuts = true, test.cuts
-		if got := test.s.diagnose().Head; !strings.HasPrefix(got, test.want) {
+		if got := test.s.judged().diagnose().Head; !strings.HasPrefix(got, test.want) {
 			t.Errorf("with the partitions %v: got %q, want %q", test.cuts, got, test.want)
 		}
-		if got := test.s.tolerance(); test.want == "No quorum" && got > 0 {
+		if got := test.s.verdict.Tolerance; test.want == "No quorum" && got > 0 {
 			t.Errorf("with the partitions %v: tolerates %d failures without a quorum", test.cuts, got)
 		}
 	}

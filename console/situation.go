@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -14,6 +13,7 @@ import (
 type situation struct {
 	now             time.Time
 	members         []member      // in display order
+	verdict         skiff.Verdict // on members; see judge
 	leaderSince     time.Time     // when the leader was elected; zero if unknown
 	leaderlessSince time.Time     // zero while there is a leader
 	tenure          time.Duration // lower bound for how long the leader has led
@@ -28,17 +28,50 @@ type situation struct {
 // member is a member's reported status, with the observer's conclusions.
 type member struct {
 	skiff.MemberStatus
-	name             [3]string     // prefix, short name and suffix; see shorten
-	unreachableSince time.Time     // zero if it is reachable, or if the time is unknown
-	minLatency       time.Duration // the lowest of its recent response times
-	slow             bool          // it responds much more slowly than the others
-	lagging          bool          // it is far behind, and is not catching up
-	partitioned      bool          // it is running, but the leader cannot reach it
-	cutOffFromHere   bool          // the page's node cannot reach it, but it is the leader or responds to the leader
-	transferProgress float64       // progress of its snapshot transfer, from 0 to 0.99, or noTransfer
-	removed          bool          // it is a playground's node that is not a member of the cluster
-	keys             keyList       // set only in a playground
-	writesFail       bool          // many of the recent writes through it have failed
+	name             [3]string             // prefix, short name and suffix; see shorten
+	unreachableSince time.Time             // zero if it is reachable, or if the time is unknown
+	minLatency       time.Duration         // the lowest of its recent response times
+	slow             bool                  // it responds much more slowly than the others
+	lagging          bool                  // it is far behind, and is not catching up
+	problems         []skiff.HealthProblem // those of the verdict that concern it
+	cutOffFromHere   bool                  // the page's node cannot reach it, but it is the leader or responds to the leader
+	transferProgress float64               // progress of its snapshot transfer, from 0 to 0.99, or noTransfer
+	removed          bool                  // it is a playground's node that is not a member of the cluster
+	keys             keyList               // set only in a playground
+	writesFail       bool                  // many of the recent writes through it have failed
+}
+
+// judge sets the verdict, and each member's problems.
+func (s *situation) judge() {
+	statuses := make([]skiff.MemberStatus, len(s.members))
+	for i, m := range s.members {
+		statuses[i] = m.MemberStatus
+	}
+	s.verdict = skiff.Diagnose(statuses)
+
+	for i := range s.members {
+		m := &s.members[i]
+		isOfOther := func(p skiff.HealthProblem) bool { return p.Member != m.Address }
+		m.problems = slices.DeleteFunc(slices.Clone(s.verdict.Problems), isOfOther)
+	}
+}
+
+// detail returns the detail of the first problem that has one of the codes, or "".
+func detail(problems []skiff.HealthProblem, codes ...skiff.ProblemCode) string {
+	for _, p := range problems {
+		if slices.Contains(codes, p.Code) {
+			return cmp.Or(p.Detail, string(p.Code))
+		}
+	}
+	return ""
+}
+
+// has reports whether a member has a problem with one of the codes.
+func (m *member) has(codes ...skiff.ProblemCode) bool { return detail(m.problems, codes...) != "" }
+
+// having returns the members that have a problem.
+func (s *situation) having(code skiff.ProblemCode) []*member {
+	return s.filter(func(m *member) bool { return m.has(code) })
 }
 
 // shortName returns the member's display name, without the prefix and suffix that shorten splits
@@ -83,14 +116,9 @@ func (s *situation) lostVoters() []*member {
 // majority returns the quorum size.
 func (s *situation) majority() int { return len(s.voters())/2 + 1 }
 
-// leader returns the leader, or nil. If two members claim to lead, the one with the lower term is a
-// deposed leader that has not noticed yet.
+// leader returns the leader, or nil.
 func (s *situation) leader() *member {
-	leaders := s.filter(func(m *member) bool { return m.Role == skiff.StateLeader && m.isRunning() })
-	if len(leaders) == 0 {
-		return nil
-	}
-	return slices.MaxFunc(leaders, func(a, b *member) int { return cmp.Compare(a.Stats.Term, b.Stats.Term) })
+	return s.first(func(m *member) bool { return m.Address == s.verdict.Leader })
 }
 
 // indexOf returns the index of m in s.members, or -1 for nil.
@@ -117,25 +145,6 @@ func (s *situation) cutsPreventQuorum() bool {
 // spareVoters returns how many voters are reachable beyond a quorum. It is negative without a quorum.
 func (s *situation) spareVoters() int { return len(s.voters()) - len(s.lostVoters()) - s.majority() }
 
-// tolerance returns how many more voters can fail without a loss of the quorum. Unlike spareVoters,
-// it counts only voters that take part in commits.
-func (s *situation) tolerance() int {
-	if s.cutsPreventQuorum() {
-		return -1
-	}
-
-	up := len(s.filter((*member).takesPartInCommits))
-	// The leader's own count also covers a hung disk. It dips with each late heartbeat, so it is
-	// used only if some member is not ready.
-	if leader := s.leader(); leader != nil && leader.Stats.ReachedVoters > 0 && len(s.filter((*member).unready)) > 0 {
-		up = min(up, leader.Stats.ReachedVoters)
-	}
-
-	// The cluster is read-only if its quorum depends on a full disk.
-	fullDisks := len(s.filter(func(m *member) bool { return m.takesPartInCommits() && m.diskFull() }))
-	return up - fullDisks - s.majority()
-}
-
 // downFor returns a lower bound for how long the leader has been unable to reach a member.
 // LastContact alone is not such a bound: it can be from an earlier term, or be missing (-1).
 // s.tenure is how long the leader has led at least.
@@ -146,41 +155,12 @@ func (s *situation) downFor(m *member) time.Duration {
 	return min(m.LastContact, s.tenure)
 }
 
-// takesPartInCommits reports whether a member is a voter that stores the leader's entries.
-func (m *member) takesPartInCommits() bool {
-	isReached := !m.down() && !m.partitioned
-	return m.Voter && isReached && !m.awaitsAdmission() && !m.Stalled && !m.isReceivingSnapshot()
-}
-
-// isStalled is [skiff.MemberStatus.Stalled], except while the member imports a snapshot. That can
-// take minutes after the last byte has arrived. Only the member's own report counts, because the
-// leader also lists a transfer of which nothing arrives.
-func (m *member) isStalled() bool {
-	hasArrived := func(t skiff.SnapshotTransfer) bool { return t.Receiving && t.Bytes > 0 }
-	imports := m.isRunning() && !m.diskHangs() && slices.ContainsFunc(m.Stats.SnapshotTransfers, hasArrived)
-	return m.Stalled && !imports
-}
-
-// leaderMayNeed reports whether the leader has heard from a member within recentContact. It may then
-// be part of the quorum, although the page's node cannot reach it.
-func (m *member) leaderMayNeed() bool {
-	return !m.Connected && m.LastContact >= 0 && m.LastContact < recentContact
-}
+func (m *member) isStalled() bool { return m.has(skiff.ProblemStalled, skiff.ProblemDiskHung) }
 
 // certificateExpired reports whether a running member's TLS certificate has expired. The page gives
 // no earlier warning, because a certificate's whole lifetime can be a few hours.
 func (s *situation) certificateExpired(m *member) bool {
 	return m.isRunning() && !m.Stats.CertificateExpiry.IsZero() && s.now.After(m.Stats.CertificateExpiry)
-}
-
-func (m *member) diskHangs() bool {
-	return m.isRunning() && strings.HasPrefix(m.Stats.WaitingFor, "the disk hangs")
-}
-
-// awaitsAdmission reports whether a member has yet to join or be readmitted. That includes an
-// initial member with an empty log, although its role is follower.
-func (m *member) awaitsAdmission() bool {
-	return m.Role == skiff.StateWaiting || m.isRunning() && m.Stats.LastIndex == 0
 }
 
 func (m *member) unready() bool { return m.isRunning() && !m.Stats.Ready }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -62,6 +63,7 @@ type diskView struct {
 
 // newView renders a situation and the history into the page's state. It locks h.
 func newView(s *situation, loads map[string]load, h *history, addonLines [][2]string) *view {
+	s.judge()
 	leader := s.leader()
 	drawn, folded := s.foldMembers()
 	_, offset := s.now.Zone()
@@ -138,7 +140,7 @@ func (s *situation) memberView(m *member) memberView {
 		Zone:     zone(m),
 		Votes:    m.Voter,
 		Runs:     m.isRunning() || m.cutOffFromHere,
-		Reached:  !m.down() && !m.partitioned && !m.isStalled(),
+		Reached:  !m.down() && !m.has(skiff.ProblemPartitioned) && !m.isStalled(),
 		Slow:     m.slow || m.failsToKeepUp(),
 		Full:     fillLevel,
 		Transfer: m.isReceivingSnapshot(),

@@ -5,9 +5,9 @@
 #
 # It replaces the pods that do not run the current template, one at a time. It deletes a pod only
 # while every other member of the Skiff cluster is reachable and in sync, including members that
-# have no pod. It also waits while writes would depend on a voter with a full disk. It ignores read
-# replicas outside the StatefulSet. It reports what it is waiting for, and has no timeout. It is safe
-# to interrupt and to rerun.
+# have no pod. It also waits until "skiff peers --verdict" lists the pod as safe to stop, which a full
+# disk can prevent. It ignores read replicas outside the StatefulSet. It reports what it is waiting
+# for, and has no timeout. It is safe to interrupt and to rerun.
 set -eu
 
 set_format='{.spec.replicas} {.metadata.generation} {.status.observedGeneration} {.status.updateRevision}'
@@ -80,12 +80,24 @@ check_members() {
   done
 }
 
-# check_disks waits if writes would depend on a voter with a full disk, which is ready and in sync.
-# It does not hold up a cluster that is read-only already.
-check_disks() {
-  # No quorum depends on a target that is down, or has no vote.
+# check_verdict waits if writes depend on the target, as when another voter has a full disk, but is
+# ready and in sync.
+check_verdict() {
+  # No quorum depends on a target that is down, or has no vote. Fewer than three voters always do.
   echo "$peers" | grep -Eq "^[^ ]*/$target\.skiff/[^ ]* +(leader|follower|candidate|weakened) +voter" || return 0
+  [ "$voters" -ge 3 ] || return 0
 
+  status=0
+  verdict=$(kubectl "$@" exec "$via" -- skiff peers --verdict -o json 2>/dev/null) || status=$?
+  if [ "$status" = 2 ]; then # a usage error
+    check_disks_0_19 "$@"
+  elif ! echo "$verdict" | tr -d ' \n' | grep -Eq "\"safe_to_stop\":\[[^]]*/$target\.skiff/"; then
+    reason="$target to be safe to stop: $(kubectl "$@" exec "$via" -- skiff peers --verdict 2>&1 || true)"
+  fi
+}
+
+# check_disks_0_19 is check_verdict for a pod of 0.19.0, which has no --verdict.
+check_disks_0_19() {
   if ! notes=$(kubectl "$@" exec "$via" -- skiff peers -o table 2>&1 >/dev/null); then
     reason="the state of the disks from $via: $(echo "$notes" | head -n 1)"
     return
@@ -102,7 +114,7 @@ while :; do
   reason=''
   check_pods "$@"
   [ -n "$reason" ] || [ "$replicas" = 0 ] || check_members "$@"
-  [ -n "$reason" ] || [ -z "$target" ] || check_disks "$@"
+  [ -n "$reason" ] || [ -z "$target" ] || check_verdict "$@"
   if [ -n "$reason" ]; then
     [ "$reason" = "$reported" ] || echo "waiting for $reason" >&2
     reported=$reason

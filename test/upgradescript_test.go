@@ -2,6 +2,7 @@ package test
 
 import (
 	"bufio"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -27,8 +29,10 @@ type kubernetes struct {
 	sleep      func() (goOn bool) // false interrupts the script
 }
 
+var errUsage = errors.New("exit status 2")
+
 // answer returns the result of one call of kubectl or sleep.
-func (k *kubernetes) answer(t *testing.T, call string) (output string, ok bool) {
+func (k *kubernetes) answer(t *testing.T, call string) (output string, exitCode int) {
 	var pod int
 	is := func(format string) bool {
 		_, err := fmt.Sscanf(call, "kubectl -n shop "+format, &pod)
@@ -36,25 +40,28 @@ func (k *kubernetes) answer(t *testing.T, call string) (output string, ok bool) 
 	}
 	switch {
 	case call == "sleep 1":
-		return "", k.sleep()
+		return "", map[bool]int{false: 1}[k.sleep()]
 	case strings.HasPrefix(call, "kubectl -n shop get statefulset skiff "):
-		return fmt.Sprintf("%d 2 %d new", k.replicas, map[bool]int{true: 1, false: 2}[k.unobserved]), true
+		return fmt.Sprintf("%d 2 %d new", k.replicas, map[bool]int{true: 1, false: 2}[k.unobserved]), 0
 	case strings.HasPrefix(call, "kubectl -n shop get pods "):
 		for i, p := range k.pods() {
 			output += fmt.Sprintf("skiff-%d,%s,%s,%s\n", i, map[bool]string{true: "old", false: "new"}[p.outdated],
 				map[bool]string{true: "True", false: "False"}[p.ready], map[bool]string{true: "2026-01-02T03:04:05Z"}[p.terminating])
 		}
-		return output, true
+		return output, 0
 	case is("exec skiff-%d -- skiff"):
 		_, args, _ := strings.Cut(call, "-- skiff")
 		output, err := k.exec(pod, strings.Fields(args)...)
-		return output, err == nil
+		if errors.Is(err, errUsage) {
+			return output, 2
+		}
+		return output, map[bool]int{false: 1}[err == nil]
 	case is("delete pod skiff-%d"):
 		k.delete(pod)
-		return "", true
+		return "", 0
 	}
 	t.Fatalf("unexpected call: %s", call)
-	return "", false
+	return "", 1
 }
 
 // upgrade runs the script, and returns its output and whether it has succeeded. Its kubectl and
@@ -84,8 +91,8 @@ exit "$code"
 	script.Stdout, script.Stderr, script.ExtraFiles = &out, &out, []*os.File{callWriter, answerReader}
 	require.NoError(t, errors.Join(callErr, answerErr, script.Start(), callWriter.Close(), answerReader.Close()))
 	for lines := bufio.NewScanner(calls); lines.Scan(); {
-		text, ok := k.answer(t, lines.Text())
-		fmt.Fprintln(answers, map[bool]int{true: 0, false: 1}[ok], strings.NewReplacer(`\`, `\\`, "\n", `\n`).Replace(text))
+		text, exitCode := k.answer(t, lines.Text())
+		fmt.Fprintln(answers, exitCode, strings.NewReplacer(`\`, `\\`, "\n", `\n`).Replace(text))
 	}
 	err := script.Wait()
 	return out.String(), err == nil
@@ -101,6 +108,7 @@ func TestUpgradeScript(t *testing.T) {
 		behind           string // the member that is not in sync, besides those without a pod
 		full             string // the member whose disk is full
 		notesFail        bool   // the second "skiff peers" of each round fails
+		version0190      bool   // the pods have no --verdict
 		unobserved       bool
 
 		deleted []int
@@ -149,7 +157,31 @@ func TestUpgradeScript(t *testing.T) {
 			pods:     []podStatus{old, old, old},
 			full:     "skiff-2",
 			deleted:  []int{2},
-			says:     "waiting for free disk space on /dns/skiff-2.skiff/tcp/9490,",
+			says:     "waiting for skiff-1 to be safe to stop",
+		},
+		"the verdict is not available": {
+			replicas:  3,
+			voters:    3,
+			pods:      []podStatus{old, old, old},
+			notesFail: true,
+			says:      "waiting for skiff-2 to be safe to stop",
+		},
+		"all pods run 0.19.0": {
+			version0190: true,
+			replicas:    3,
+			voters:      3,
+			pods:        []podStatus{old, old, old},
+			deleted:     []int{2, 1, 0},
+			says:        "all 3 pods",
+		},
+		"a ready pod of 0.19.0 has a full disk": {
+			version0190: true,
+			replicas:    3,
+			voters:      3,
+			pods:        []podStatus{old, old, old},
+			full:        "skiff-2",
+			deleted:     []int{2},
+			says:        "waiting for free disk space on /dns/skiff-2.skiff/tcp/9490,",
 		},
 		"a voter has a full disk, and the outdated pod has no vote": {
 			replicas: 4,
@@ -168,11 +200,12 @@ func TestUpgradeScript(t *testing.T) {
 			says:     "all 5 pods run the current template",
 		},
 		"the disks cannot be checked": {
-			replicas:  3,
-			voters:    3,
-			pods:      []podStatus{old, old, old},
-			notesFail: true,
-			says:      "waiting for the state of the disks",
+			version0190: true,
+			replicas:    3,
+			voters:      3,
+			pods:        []podStatus{old, old, old},
+			notesFail:   true,
+			says:        "waiting for the state of the disks",
 		},
 		"an apply is removing two pods": {
 			replicas: 3,
@@ -218,10 +251,17 @@ func TestUpgradeScript(t *testing.T) {
 				delete:     func(pod int) { deleted, test.pods[pod] = append(deleted, pod), current },
 				sleep:      func() bool { sleeps++; return sleeps < 3 },
 				exec: func(_ int, args ...string) (string, error) {
-					if args[0] == "peers" {
+					switch isVerdict := slices.Contains(args, "--verdict"); {
+					case isVerdict && test.version0190:
+						return "", errUsage
+					case isVerdict && test.notesFail:
+						return "NOTESskiff: timeout\n", errors.New("exit status 6")
+					case isVerdict:
+						return fakeVerdict(test.voters, test.full)
+					case args[0] == "peers" && test.version0190:
 						lists++
 					}
-					if test.notesFail && args[0] == "peers" && lists%2 == 0 {
+					if test.notesFail && test.version0190 && args[0] == "peers" && lists%2 == 0 {
 						return "NOTESskiff: timeout\n", errors.New("exit status 6")
 					}
 
@@ -240,6 +280,22 @@ func TestUpgradeScript(t *testing.T) {
 			}
 		})
 	}
+}
+
+// fakeVerdict returns the verdict on running voters, of which one may have a full disk.
+func fakeVerdict(voters int, full string) (string, error) {
+	members := make([]skiff.MemberStatus, voters)
+	for i := range members {
+		name := fmt.Sprint("skiff-", i)
+		members[i] = skiff.MemberStatus{Address: "/dns/" + name + ".skiff/tcp/9490", Voter: true, Stats: &skiff.Stats{LastIndex: 1}}
+		if name == full {
+			members[i].Stats.DiskReserve = 1
+		}
+	}
+	members[0].Role = skiff.StateLeader
+
+	verdict, err := json.MarshalIndent(skiff.Diagnose(members), "", "  ")
+	return string(verdict), err
 }
 
 // fakeSkiff emulates "skiff peers" and "skiff wait". TestKubernetesPods uses the real commands.

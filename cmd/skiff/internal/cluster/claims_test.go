@@ -18,6 +18,7 @@ import (
 var (
 	firstSeed = flag.Uint64("claims.seed", 1, "the first of -claims.seeds")
 	seedCount = flag.Uint64("claims.seeds", 0, "how many consecutive seeds TestClaimsHold tries; 0: a fixed sample")
+	verbose   = flag.Bool("claims.verbose", false, "log each false claim")
 )
 
 // seeds returns the seeds to try. The sample has stalled followers and leaders, an isolated node, a
@@ -121,6 +122,10 @@ func (s *scene) judge() map[string]bool {
 
 	verdicts := map[string]bool{}
 	for _, c := range claims {
+		if truth, tested := facts[c.fact]; tested && truth != c.holds && *verbose {
+			s.t.Logf("%s: %q is %t, with the faults %q and the victims %v: %q", c.surface, c.fact, truth, s.faults, victims, c.text)
+		}
+
 		switch truth, tested := facts[c.fact]; {
 		case !tested:
 		case truth && !c.holds:

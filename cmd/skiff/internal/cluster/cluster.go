@@ -27,18 +27,19 @@ response time. TLS is "required", "optional" or "none". "-" means unknown. A nar
 the less important columns. A standby is a nonvoter that the placement policy may promote. With more
 than ten members, the table has the reachable nonvoters first, then the unreachable, then the voters.
 
-Before the table, standard error warns of split brain: a member, or an address in a member's --peer,
-answers for another cluster.
+Before the table, standard error warns of split brain. After the table, it has the members' other
+problems, such as errors, stalls, and damaged or full disks. Its last line is the fault tolerance:
+how many more voters can fail before writes fail. It is a warning if none can.
 
-After the table, standard error has the fault tolerance: how many more voters can fail before the
-cluster loses its quorum. It is a warning if none can. Standard error also has the errors of members,
-stalled members, voters that receive a snapshot, damaged or full disks, and what to do about a joined
-node that is still waiting for its vote.`,
+--verdict prints only these notes, and the members that are safe to stop. Scripts should add -o json, which
+has a code for each problem.`,
 		Example: `  skiff peers
-  skiff peers -o jsonl | jq -r .address`,
+  skiff peers -o jsonl | jq -r .address
+  skiff peers --verdict -o json | jq .tolerance`,
 		Args: cobra.NoArgs,
 	}
 
+	onlyVerdict := cmd.Flags().Bool("verdict", false, "print the cluster's health instead of its members")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		var peers []skiff.MemberStatus
@@ -50,8 +51,12 @@ node that is still waiting for its vote.`,
 			return err
 		}
 
-		if line := splitBrain(peers); line != "" && format == "table" {
-			fmt.Fprintln(e.Stderr, line)
+		if *onlyVerdict {
+			return printVerdict(e.Stdout, format, skiff.Diagnose(peers))
+		}
+		if format == "table" { // split brain comes first, since the table may be that of the wrong cluster
+			isOther := func(p skiff.HealthProblem) bool { return p.Code != skiff.ProblemSplitBrain }
+			printLines(e.Stderr, maxLine, problemLines(slices.DeleteFunc(skiff.Diagnose(peers).Problems, isOther)))
 		}
 
 		if format == "table" && len(peers) > manyMembers {
@@ -83,38 +88,24 @@ func displayRank(p skiff.MemberStatus) int {
 	return 0
 }
 
-// printPeerNotes prints the members' errors and disk problems, and the cluster's fault tolerance.
-// Among many members, one line counts the unreachable nonvoters.
+// printPeerNotes prints the members' problems, and the cluster's fault tolerance. Among many members,
+// one line counts the unreachable nonvoters.
 func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
-	nonvoters, unreachable := 0, 0
+	verdict := skiff.Diagnose(peers)
+	counted := map[string]bool{}
 	for _, p := range peers {
-		if !p.Voter && len(peers) > manyMembers {
-			nonvoters++
-			if !p.Connected {
-				unreachable++
-				continue
-			}
-		}
-
-		// VotePending says why a member that has joined is not a voter yet.
-		for _, problem := range []string{p.Error, p.VotePending} {
-			if problem != "" {
-				fmt.Fprintf(w, "%s: %s\n", p.Address,
-					strings.Replace(problem, "unreachable: "+p.Address, "unreachable", 1))
-			}
-		}
-		for _, line := range memberProblems(p) {
-			fmt.Fprintln(w, line)
+		if !p.Voter && !p.Connected && len(peers) > manyMembers {
+			counted[p.Address] = true
 		}
 	}
 
-	if unreachable > 0 {
+	isElsewhere := func(p skiff.HealthProblem) bool { return counted[p.Member] || p.Code == skiff.ProblemSplitBrain }
+	printLines(w, maxLine, problemLines(slices.DeleteFunc(verdict.Problems, isElsewhere)))
+	if len(counted) > 0 {
 		fmt.Fprintf(w, "warning: %d of %d nonvoters are unreachable; -o json has the errors, "+
-			"and 'skiff placement set --remove-after 2m' removes such members\n", unreachable, nonvoters)
+			"and 'skiff placement set --remove-after 2m' removes such members\n", len(counted), len(peers)-verdict.Voters)
 	}
-	if line := faultTolerance(peers); line != "" {
-		fmt.Fprintln(w, line)
-	}
+	fmt.Fprintln(w, toleranceLine(verdict))
 }
 
 // peerColumns are the columns of "skiff peers" from left to right. The number is the rank: a narrow

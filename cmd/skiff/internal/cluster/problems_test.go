@@ -9,6 +9,14 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
+func linesOf(members ...skiff.MemberStatus) []string {
+	return problemLines(skiff.Diagnose(members).Problems)
+}
+
+func nodeProblems(s *skiff.Stats) []string {
+	return linesOf(skiff.MemberStatus{Address: s.Address, Stats: s})
+}
+
 // A repair is promised only if there is another member to copy from.
 func TestRemedyForDamagedState(t *testing.T) {
 	for members, want := range map[int]string{
@@ -36,13 +44,13 @@ func TestSplitBrainWarning(t *testing.T) {
 	reports := func(others ...string) skiff.MemberStatus {
 		return skiff.MemberStatus{Stats: &skiff.Stats{OtherClusterPeers: others}}
 	}
-	if got := splitBrain([]skiff.MemberStatus{reports(), {}}); got != "" {
+	if got := linesOf(reports()); got != nil {
 		t.Errorf("one cluster: got %q, want no warning", got)
 	}
 	const b, c = "/dns/b/tcp/9490", "/dns/c/tcp/9490"
-	const want = "warning: split brain: another cluster answers at b:9490, c:9490, and "
-	if got := splitBrain([]skiff.MemberStatus{reports(c), {}, reports(b, c)}); !strings.HasPrefix(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+	const want = "warning: split brain: another cluster answers at b:9490, c:9490. "
+	if got := linesOf(reports(b, c), reports(), reports(b, c)); len(got) != 1 || !strings.HasPrefix(got[0], want) {
+		t.Errorf("got %q, want only %q", got, want)
 	}
 }
 

@@ -96,9 +96,7 @@ func printStats(e *cli.Env, format string, answers []cli.Answer[skiff.Stats]) er
 		fmt.Fprintln(e.Stderr, "STATE SIZE counts only SSTables, and not the latest writes, which are still in memory")
 	}
 	for _, r := range rows {
-		for _, line := range nodeProblems(&r.Stats) {
-			fmt.Fprintln(e.Stderr, line)
-		}
+		printLines(e.Stderr, maxLine, problemLines(r.Problems))
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -22,7 +23,7 @@ func TestFaultTolerance(t *testing.T) {
 	up := skiff.MemberStatus{Voter: true, Role: skiff.StateFollower, Stats: &skiff.Stats{LastIndex: 1}}
 	rolledBack := skiff.MemberStatus{Voter: true, Role: skiff.StateWaiting, Stats: &skiff.Stats{LastIndex: 1}}
 	replica := skiff.MemberStatus{Role: skiff.StateFollower, Stats: &skiff.Stats{}}
-	down := skiff.MemberStatus{Voter: true}
+	down := skiff.MemberStatus{Voter: true, LastContact: -1}
 	full := skiff.MemberStatus{Voter: true, Role: skiff.StateFollower, Stats: &skiff.Stats{LastIndex: 1, DiskFree: 1, DiskReserve: 2}}
 	stalled := func(p skiff.MemberStatus) skiff.MemberStatus { p.Stalled = true; return p }
 	const none = "warning: the cluster cannot survive another failure "
@@ -31,7 +32,6 @@ func TestFaultTolerance(t *testing.T) {
 		peers peers
 		want  string
 	}{
-		{"not a member", nil, ""},
 		{"one", peers{leader(1, 1)}, none + "(voters available: 1 of 1)"},
 		{"two and a replica", peers{leader(1, 2), up, replica}, none + "(voters available: 2 of 2)"},
 		{"three", peers{leader(1, 3), up, up}, "the cluster survives 1 more failure (voters available: 3 of 3)"},
@@ -58,7 +58,7 @@ func TestFaultTolerance(t *testing.T) {
 		},
 		{"no quorum", peers{up, rolledBack, down, replica}, "warning: no quorum (voters available: 1 of 3, 2 needed)"},
 	} {
-		if got := faultTolerance(test.peers); got != test.want {
+		if got := toleranceLine(skiff.Diagnose(test.peers)); got != test.want {
 			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
 		}
 	}
@@ -69,6 +69,7 @@ func TestDiskProblemsAreShown(t *testing.T) {
 	t.Parallel()
 	stats := skiff.Stats{Address: "a", Damage: "7.ldb: checksum mismatch", DiskFree: 1 << 20, DiskReserve: 2 << 20}
 	member := skiff.MemberStatus{Address: "a", Stats: &stats}
+	stats.Problems = skiff.Diagnose([]skiff.MemberStatus{member}).Problems
 	for name, show := range map[string]func(*cli.Env) error{
 		"peers": func(e *cli.Env) error { printPeerNotes(e.Stderr, []skiff.MemberStatus{member}); return nil },
 		"stats": func(e *cli.Env) error { return printStats(e, "table", []cli.Answer[skiff.Stats]{{Value: stats}}) },
@@ -99,7 +100,7 @@ func TestVoterThatReceivesASnapshotIsShown(t *testing.T) {
 	t.Parallel()
 	stats := &skiff.Stats{SnapshotTransfers: []skiff.SnapshotTransfer{{Receiving: true, Bytes: 1}}}
 	for _, stalled := range []bool{false, true} {
-		got := memberProblems(skiff.MemberStatus{Address: "a", Voter: true, Stalled: stalled, Stats: stats})
+		got := linesOf(skiff.MemberStatus{Address: "a", Voter: true, Stalled: stalled, Stats: stats})
 		if want := "a: it is receiving a snapshot"; len(got) != 1 || !strings.HasPrefix(got[0], want) {
 			t.Errorf("stalled %t: got %q, want only %q", stalled, got, want)
 		}
@@ -112,8 +113,8 @@ func TestNotesCountManyUnreachableNonvoters(t *testing.T) {
 		{Address: "voter", Voter: true, Error: "refused"},
 		{Address: "failed", Connected: true, Error: "disk error"},
 	}
-	for range 100 {
-		peers = append(peers, skiff.MemberStatus{Address: "replica", Error: "refused"})
+	for i := range 100 {
+		peers = append(peers, skiff.MemberStatus{Address: fmt.Sprint("replica", i), Error: "refused"})
 	}
 	var notes strings.Builder
 	printPeerNotes(&notes, peers)

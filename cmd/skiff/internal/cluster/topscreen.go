@@ -103,6 +103,12 @@ func (s *screen) cancelOnQuitKey(ctx context.Context) (_ context.Context, restor
 // terminal) is redrawn in place, and shows a failure instead of the table. Otherwise tables follow
 // each other, and a failure goes to standard error.
 func (s *screen) show(rows []TopRow, failure error) error {
+	members := make([]skiff.MemberStatus, len(rows))
+	for i, r := range rows {
+		members[i] = r.MemberStatus
+	}
+	verdict := skiff.Diagnose(members)
+
 	var text bytes.Buffer
 	switch {
 	case failure != nil && !s.live:
@@ -121,7 +127,7 @@ func (s *screen) show(rows []TopRow, failure error) error {
 		if slow := slowLine(rows); slow != "" && s.format == "table" {
 			fmt.Fprintf(&text, "%.*s\n", min(s.maxWidth(), maxLine), slow)
 		}
-		s.showProblems(&text, rows)
+		s.showVerdict(&text, verdict)
 	}
 
 	s.hasPrinted = true
@@ -133,23 +139,19 @@ func (s *screen) show(rows []TopRow, failure error) error {
 	return err
 }
 
-// showProblems prints disk problems: below the table on a live screen, otherwise to standard error.
-func (s *screen) showProblems(text io.Writer, rows []TopRow) {
-	if s.format != "table" {
-		return
-	}
-	if !s.live {
-		text = s.e.Stderr
-	}
-	for _, r := range rows {
-		for _, line := range memberProblems(r.MemberStatus) {
-			fmt.Fprintf(text, "%.*s\n", min(s.maxWidth(), maxLine), line)
-		}
+// showVerdict prints the problems and the fault tolerance below the table on a live screen.
+// Otherwise it prints the problems to standard error.
+func (s *screen) showVerdict(text io.Writer, v skiff.Verdict) {
+	switch {
+	case s.live:
+		printLines(text, min(s.maxWidth(), maxLine), append(problemLines(v.Problems), toleranceLine(v)))
+	case s.format == "table":
+		printLines(s.e.Stderr, maxLine, problemLines(v.Problems))
 	}
 }
 
 // maxLine is the maximum length of a line below the table.
-const maxLine = 1000
+const maxLine = 2000
 
 // slowLine describes the most recent slow request on any member, including its slowest phase. It
 // returns "" if no request was slow.
@@ -225,7 +227,7 @@ func redrawInPlace(table string, rows []TopRow) string {
 // member.
 func rowColour(r TopRow) string {
 	switch {
-	case isStalled(r.MemberStatus):
+	case r.Stalled:
 		return red
 	case r.Role == skiff.StateLeader:
 		return green

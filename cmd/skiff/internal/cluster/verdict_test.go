@@ -1,0 +1,39 @@
+package cluster_test
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// The leader reaches both followers, but its failure would stop the writes.
+func TestVerdictSeesAPartitionBetweenFollowers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &scene{Cluster: skifftest.New(t, 3), t: t}
+		s.Transfer(0)
+		time.Sleep(time.Second)
+		verdict := func() (v skiff.Verdict) {
+			require.NoError(t, json.Unmarshal([]byte(s.skiff(0, "peers", "--verdict", "-o", "json").Stdout), &v))
+			return v
+		}
+		if v := verdict(); v.Writes != skiff.WritesCommit || v.Tolerance != 1 || len(v.SafeToStop) != 3 {
+			t.Errorf("healthy: got %+v, want a tolerance of 1, and all safe to stop", v)
+		}
+
+		s.Cut(1, 2)
+		if v := verdict(); v.Writes != skiff.WritesCommit || v.Tolerance != 0 || len(v.SafeToStop) != 0 {
+			t.Errorf("partitioned: got %+v, want a tolerance of 0, and none safe to stop", v)
+		}
+		want := s.Address(1) + ": it cannot reach " + s.Address(2)
+		if got := s.skiff(0, "peers").Stderr; !strings.Contains(got, want) || !strings.Contains(got, "may not survive") {
+			t.Errorf("got %q, want %q and a warning", got, want)
+		}
+	})
+}

@@ -1,0 +1,95 @@
+package skiff_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+)
+
+// membersOf returns a status for each word, at the addresses a, b, c and so on.
+func membersOf(words string) (members []skiff.MemberStatus) {
+	for i, word := range strings.Fields(words) {
+		m := skiff.MemberStatus{Address: string(rune('a' + i)), Voter: true, Connected: true, Role: skiff.StateFollower}
+		m.Stats = &skiff.Stats{LastIndex: 1, Leader: "a", Uptime: time.Hour}
+		switch word {
+		case "leader":
+			m.Role = skiff.StateLeader
+		case "replica":
+			m.Voter = false
+		case "down":
+			m.Stats, m.Connected, m.LastContact = nil, false, time.Minute
+		case "cutoff":
+			m.Stats, m.Connected = nil, false
+		case "partitioned":
+			m.LastContact = time.Minute
+		case "unlinked":
+			m.CannotReach = []string{"b"}
+		case "stalled":
+			m.Stalled = true
+		case "full":
+			m.Stats.DiskReserve = 1
+		}
+		members = append(members, m)
+	}
+	return members
+}
+
+func TestDiagnose(t *testing.T) {
+	for _, test := range []struct {
+		members   string
+		writes    skiff.WriteHealth
+		tolerance int
+		safe      string
+	}{
+		{members: "leader", writes: skiff.WritesCommit},
+		{members: "leader up replica", writes: skiff.WritesCommit, safe: "c"},
+		{members: "leader up up", writes: skiff.WritesCommit, tolerance: 1, safe: "abc"},
+		{members: "leader up down", writes: skiff.WritesCommit, safe: "c"},
+		{members: "leader up partitioned", writes: skiff.WritesCommit, safe: "c"},
+		{members: "leader up stalled", writes: skiff.WritesCommit, safe: "c"},
+		{members: "leader up full", writes: skiff.WritesCommit, safe: "c"},
+		{members: "leader up unlinked", writes: skiff.WritesCommit},
+		{members: "leader up unlinked up up", writes: skiff.WritesCommit, tolerance: 1, safe: "abcde"},
+		{members: "leader up cutoff", writes: skiff.WritesCommit},
+		{members: "leader stalled cutoff", writes: skiff.WritesCommit, safe: "b"},
+		{members: "leader up up up down", writes: skiff.WritesCommit, tolerance: 1, safe: "abcde"},
+		{members: "leader full full", writes: skiff.WritesReadOnly, tolerance: -1, safe: "abc"},
+		{members: "leader full down", writes: skiff.WritesReadOnly, tolerance: -1, safe: "c"},
+		{members: "leader stalled down", writes: skiff.WritesNoQuorum, tolerance: -1, safe: "c"},
+		// The node that was asked may be the isolated one.
+		{members: "down down up", writes: skiff.WritesNoQuorum, tolerance: -1},
+	} {
+		v := skiff.Diagnose(membersOf(test.members))
+		if safe := strings.Join(v.SafeToStop, ""); v.Writes != test.writes || v.Tolerance != test.tolerance || safe != test.safe {
+			t.Errorf("%s: got %s, tolerance %d, safe %q; want %+v", test.members, v.Writes, v.Tolerance, safe, test)
+		}
+	}
+}
+
+// A member of 0.19.0 sends only text, and a node of 0.19.0 drops the problems of the members that it
+// lists. Otherwise the text decides nothing.
+func TestProblemsOfVersion0190(t *testing.T) {
+	for _, test := range []struct {
+		stats skiff.Stats
+		want  skiff.ProblemCode
+	}{
+		{stats: skiff.Stats{WaitingFor: "the disk hangs: a write has not returned after 10s"}, want: skiff.ProblemDiskHung},
+		{stats: skiff.Stats{WaitingFor: "waiting for 3 voters"}, want: skiff.ProblemNotReady},
+		{
+			stats: skiff.Stats{WaitingFor: "…, replace this replica (skiff dump FILE)", OtherClusterPeers: []string{"b"}},
+			want:  skiff.ProblemOrphanedReplica,
+		},
+		{stats: skiff.Stats{WaitingFor: "the disk hangs", Problems: []skiff.HealthProblem{{Code: "new"}}}, want: "new"},
+	} {
+		var got []skiff.ProblemCode
+		for _, p := range skiff.Diagnose([]skiff.MemberStatus{{Stats: &test.stats}}).Problems {
+			got = append(got, p.Code)
+		}
+		if !slices.Equal(got, []skiff.ProblemCode{test.want}) {
+			t.Errorf("%q: got %q, want only %q", test.stats.WaitingFor, got, test.want)
+		}
+	}
+}
