@@ -26,13 +26,9 @@ func (o *HTTPOptions) CheckHosts() error {
 	return nil
 }
 
-// requireTrustedHost refuses requests that may come from DNS rebinding. A server on a public
-// address is normally opened by name, so there the check applies only if --http-host lists the
-// names.
+// requireTrustedHost refuses requests without TLS that may come from DNS rebinding. That includes a
+// server at a wildcard address: a container's port is often published on loopback only.
 func (o *HTTPOptions) requireTrustedHost(h http.Handler) http.Handler {
-	if !o.IsLoopback() && len(o.hosts) == 0 {
-		return h
-	}
 	var allowed []string
 	for _, host := range o.hosts {
 		allowed = append(allowed, httputil.HostName(host))

@@ -38,7 +38,8 @@ func TestHostCheck(t *testing.T) {
 		{"--http [::1]:9489", "127.0.0.1.other.example", true},
 		{"--http 127.0.0.1:9489 --http-host a.example,UI.example:80", "ui.Example:9489", false},
 		{"--http 127.0.0.1:9489 --http-host ui.example", "other.ui.example", true},
-		{"--http :9489", "db-1.example:9489", false},
+		{"--http :9489", "db-1.example:9489", true},
+		{"--http :9489", "192.0.2.1:9489", false},
 		{"--http :9489 --http-host db-1.example", "db-1.example:9489", false},
 		{"--http :9489 --http-host db-1.example", "other.example:9489", true},
 	} {
