@@ -43,13 +43,14 @@ type Role struct {
 }
 
 // Grant adds permissions to a role. A client's role is the common name in its certificate, or the
-// role of its access token ([Cluster.NewToken]). Members, and all processes with a member's
-// certificate, have full access.
+// role of its access token ([Cluster.NewToken]), which wins over any certificate. A client has only
+// the permissions of its role. Members, and the program that embeds a node, have all permissions.
 //
-// Access control turns on when the first role gets the admin permission. Until then, every client
-// has full access, and only a member can call Grant. So first set up the roles of all clients, and
-// grant the admin permission last. This requires TLS on all members. From then on, the cluster
-// always has at least one admin.
+// Only a member or an admin can call Grant. It needs a quorum, and TLS on the node that serves it.
+//
+// Clients without TLS have full access until a role has the admin permission. From then on, the
+// cluster always has an admin, and admits no member without TLS. So a node with [TLS.AllowPlain]
+// refuses to grant the first admin permission.
 //
 // Permissions are part of the replicated state. A change applies to all writes after its log index,
 // and to all reads of the state from that index on. A revocation also applies to open snapshots and
@@ -176,14 +177,17 @@ func whyInvalid(ctx context.Context, b backend, changes []access.Change) error {
 
 // As returns a handle that acts as the given role, for code that serves requests on behalf of
 // others. The new handle has only the permissions that both db and the role have. An unknown role
-// has no permissions. But until access control is on ([Cluster.Grant]), As restricts nothing.
+// has no permissions, nor has a name that cannot be a role, such as "".
 //
 // Close and SetReadOnly on the handle require the admin permission, because
 // they affect all handles that share its connection.
 //
 // Each role uses its own writer session in the cluster. On a client ([Dial]), each role also uses
 // its own connection.
-func (db *DB) As(role string) *DB {
+func (db *DB) As(role string) *DB { return db.as(access.RoleNamed(role)) }
+
+// as is As for a valid role, or for the pseudo-role of a token.
+func (db *DB) as(role string) *DB {
 	derived := *db
 	derived.backend = db.backend.as(role)
 	derived.hasRole = true
@@ -192,10 +196,9 @@ func (db *DB) As(role string) *DB {
 
 // AsToken is like [DB.As], but uses the permissions of an access token ([Cluster.NewToken]). It is
 // for code that serves callers that present a token. The error is [ErrDenied] if the token belongs
-// to no role, even while access control is off. Any other error means that the token could not be
-// checked, for example because there is no leader. AsToken is safe for concurrent use.
-//
-// A token can be revoked later, so call AsToken again periodically for a long-lived caller.
+// to no role. Any other error means that the token could not be checked, for example because there
+// is no leader. If the token is revoked later, the handle loses its permissions. AsToken is safe for
+// concurrent use.
 func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	if err := db.checkOpen(); err != nil {
 		return nil, err
@@ -205,7 +208,7 @@ func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	if err := db.backend.CheckToken(ctx, hash); err != nil {
 		return nil, db.wrap(ctx, "check access token", err)
 	}
-	return db.As(access.RoleOfToken(hash)), nil
+	return db.as(access.RoleOfToken(hash)), nil
 }
 
 // checkMayAffectOthers returns an error if the handle comes from [DB.As] and lacks the admin
@@ -219,64 +222,44 @@ func (db *DB) checkMayAffectOthers() error {
 	return err
 }
 
-// requireTLS returns an error unless all members require TLS. Otherwise any process could connect
-// as a member and bypass access control.
-func (n *Node) requireTLS(ctx context.Context) error {
-	peers, err := n.memberPeers(ctx)
-	if err != nil {
-		return err
-	}
-
-	for _, p := range peers {
+// checkGrants refuses grants on a node without TLS, where any process can connect as a member. During
+// a migration to TLS it refuses only an admin, which would shut out the members without TLS.
+func (n *Node) checkGrants(changes []access.Change) error {
+	mode := n.options.TLS.mode()
+	for _, c := range changes {
 		switch {
-		case p.Stats == nil:
+		case c.Op != access.Grant && c.Op != access.AddToken:
+		case mode == TLSNone:
 			return withCause(ErrRejected,
-				fmt.Errorf("access control requires TLS on all members, and %s is unreachable", p.Address))
-		case p.Stats.TLS != TLSRequired:
-			return withCause(ErrRejected,
-				fmt.Errorf("access control requires TLS on all members, and the TLS mode is %q on %s", p.Stats.TLS, p.Address))
+				fmt.Errorf(`roles need TLS, and %s has none: start the nodes with a secret from "skiff secret"`, n.address))
+		case mode == TLSOptional && c.Right == access.Administer:
+			return withCause(ErrRejected, fmt.Errorf("an admin would shut out members without TLS: "+
+				"first restart %s without AllowPlain (--tls-allow-plain)", n.address))
 		}
 	}
 	return nil
-}
-
-// grantInitialAdmin grants the admin permission to Options.Administrator when this node leads. It
-// retries until access control is on or the node stops.
-func (n *Node) grantInitialAdmin() {
-	if n.options.Administrator == "" {
-		return
-	}
-
-	ticker := time.NewTicker(2 * n.options.ElectionTimeout)
-	defer ticker.Stop()
-
-	grant := []access.Change{{Op: access.Grant, Role: n.options.Administrator, Right: access.Administer}}
-	warned := false
-	for !n.fsm.Rights().On() { // until access control is on
-		if _, err := n.raft.Term(); err == nil { // this node leads, and is ready to serve
-			// The empty caller is the node's own process, which has full access.
-			err := writeRights(n.life.Context, &local{Handle: n.database.As("", nil), n: n}, grant)
-			if err != nil && !warned && n.life.Context.Err() == nil {
-				warned = true
-				n.warn(err, "cannot grant the admin permission yet; retrying")
-			}
-		}
-
-		select {
-		case <-ticker.C:
-		case <-n.life.Context.Done():
-			return
-		}
-	}
 }
 
 // deniedLogInterval is the minimum time between two log records about denied requests from the same
 // caller.
 const deniedLogInterval = time.Minute
 
-// logDenied logs a denied request, rate-limited per caller.
+// logDenied logs a denied request, rate-limited per caller. It omits err's text, because a key can
+// be confidential.
 func (n *Node) logDenied(c access.Caller, err error) {
-	if n.logLimiter.First("denied "+c.String(), deniedLogInterval) { // all unknown tokens count as one caller
-		n.logger.Warn("permission denied", "caller", c.String(), "err", err)
+	if !n.logLimiter.First("denied "+c.String(), deniedLogInterval) { // all tokens count as one caller
+		return
 	}
+
+	attrs := []any{"caller", c.String()}
+	if denied, ok := errors.AsType[*access.DeniedError](err); ok {
+		// The result of a write does not name the role.
+		if again, ok := errors.AsType[*access.DeniedError](n.fsm.Rights().Check(c, denied.Need)); ok && again.Role != "" {
+			attrs = append(attrs, "role", again.Role)
+		}
+		if denied.Need.Right != 0 {
+			attrs = append(attrs, "needs", denied.Need.Right.String())
+		}
+	}
+	n.logger.Warn("permission denied", attrs...)
 }

@@ -169,8 +169,8 @@ func (n *Node) newDatabase() *database.Database {
 		Copying:       n.lacksFirstCopy,
 		MayServeStale: n.mayServeStale,
 
-		CheckAccessControl: n.requireTLS,
-		Denied:             n.logDenied,
+		CheckGrants: n.checkGrants,
+		Denied:      n.logDenied,
 
 		SlowAfter: n.options.slowAfter(),
 		Slow:      n.slowRequests.report,
@@ -381,7 +381,6 @@ func (n *Node) loadState() error {
 		OnFailure:    n.life.Fail,
 		Levels:       n.options.levels,
 		OnLevel:      n.levelRaised,
-		OnRights:     n.recheckClients,
 		OnDamage:     n.damage.report,
 	})
 	if err == nil && n.log == nil { // the log is already open when the state is reloaded after a repair
@@ -456,7 +455,6 @@ func (n *Node) startBackground() {
 	n.life.Tasks.Go(n.damage.scrub)
 	n.life.Tasks.Go(func() { n.admin.Run(n.life.Context, &n.placementController, n.damage.handover) })
 	n.life.Tasks.Go(n.watchCertificates)
-	n.life.Tasks.Go(n.grantInitialAdmin)
 	n.life.Tasks.Go(n.storeInitialPlacement)
 }
 

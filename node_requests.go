@@ -163,11 +163,6 @@ func (n *Node) newServer() *server.Server {
 		Database: func(c access.Caller) server.Database { return n.database.As(c, &n.database.ClientViews) },
 
 		// These are closures because Start sets n.replica and n.fsm later.
-		Admits: func(t access.Token) bool { // whether a client with this token may stay connected
-			rights := n.fsm.Rights()
-			// With access control on, a revoked token may stay connected, since its requests are denied.
-			return rights.On() || rights.HasToken(t)
-		},
 		Members:    n.members,
 		Leader:     n.leader,
 		Decode:     func(cmd []byte) (*command.Command, error) { return n.replica.Decode(cmd) },

@@ -152,11 +152,6 @@ type Options struct {
 	// after Start.
 	TLS *TLS
 
-	// Administrator is the role that gets the admin permission if the cluster has no admin yet.
-	// That turns on access control; see [Cluster.Grant]. The option has no effect once access
-	// control is on.
-	Administrator string
-
 	// Transport opens listeners and connections. Default: TCP and unix sockets.
 	Transport Transport
 

@@ -10,7 +10,6 @@ import (
 	"github.com/skiffdb/skiff/internal/client"
 	"github.com/skiffdb/skiff/internal/node/snapshot"
 	"github.com/skiffdb/skiff/internal/rpc/address"
-	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
 
 // Bounds for option values. The maximums are fixed, because every node must accept the largest
@@ -70,7 +69,7 @@ func (o *Options) validateStorage() error {
 }
 
 // validateAddresses canonicalizes Listen, Peers, Join and MovedFrom. It also checks the other
-// options that concern membership: discovery, Nonvoter, Administrator and the node's location.
+// options that concern membership: discovery, Nonvoter and the node's location.
 func (o *Options) validateAddresses() error {
 	if err := canonicalList("Listen", &o.Listen, canonicalListen); err != nil {
 		return err
@@ -84,9 +83,6 @@ func (o *Options) validateAddresses() error {
 
 	if err := o.validateJoining(); err != nil {
 		return err
-	}
-	if o.Administrator != "" && access.CheckName(o.Administrator) != nil {
-		return &OptionError{"Administrator", fmt.Sprintf("%q cannot be the name of a role", o.Administrator)}
 	}
 	if err := o.validateLocation(); err != nil {
 		return err

@@ -120,7 +120,7 @@ func TestRefusedForMissingPermission(t *testing.T) {
 		defer stop()
 		time.Sleep(10 * time.Second)
 		wantContent(t, []*skiff.DB{b}, map[string]string{"stock/1": "x"})
-		wantRefused(t, a, "right", "orders/1")
+		wantRefused(t, a, "may not", "orders/1")
 
 		ship.Write = clustertest.Prefixes("")
 		require.NoError(t, b.Cluster().Grant(t.Context(), "ship", ship))

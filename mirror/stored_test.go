@@ -189,7 +189,7 @@ func TestSourceWithAccessControl(t *testing.T) {
 	testmode.OnlyFull(t)
 	run(t, 3, func(p *pair) {
 		p.from = skifftest.New(p.t, 1, skifftest.WithTLS())
-		p.put(p.from.Client(), "sales/a", "1", "wages/a", "2")
+		p.put(p.from.DB(0), "sales/a", "1", "wages/a", "2")
 		admin := p.from.DB(0).Cluster() // a member
 		require.NoError(p.t, admin.Grant(p.ctx, "centre", skiff.Rights{Read: [][]byte{[]byte("sales/")}}))
 		require.NoError(p.t, admin.Grant(p.ctx, "alice", skiff.Rights{Administer: true}))

@@ -22,8 +22,9 @@ type tlsFiles struct {
 // memberName is in the certificate of all nodes.
 const memberName = "member"
 
-// WithTLS gives all nodes and clients certificates, so that the cluster can use access control; see
-// [skiff.Cluster.Grant]. [Cluster.Client] has the role "client".
+// WithTLS gives all nodes and clients certificates, so that the cluster can have roles.
+// [Cluster.Client] has the role "client", which has no permissions until you call
+// [skiff.Cluster.Grant].
 func WithTLS() Option {
 	return func(c *Cluster) {
 		authority, pair, err := secure.NewAuthority("skifftest", 365*24*time.Hour)

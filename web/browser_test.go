@@ -37,7 +37,7 @@ func TestPageInBrowser(t *testing.T) {
 	db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 	clustertest.MustPut(t, db, "user/1", "<b>Ada</b>")
 	clustertest.MustPut(t, db, "user/2", "Grace")
-	api, shown, restarts := web.Handler(db, web.Options{}), make(chan string, 10), make(chan struct{}, 10)
+	api, shown, restarts := openHandler(db, web.Options{}), make(chan string, 10), make(chan struct{}, 10)
 	var away atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {

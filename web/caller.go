@@ -34,10 +34,7 @@ func (q *request) identify() string {
 	role, hasCert := roleOf(q.Request)
 	customAuth := q.s.options.DB != nil
 	if token, ok := bearerToken(q.Request); ok && !customAuth {
-		verified := q.TLS != nil && !hasCert // defaultDB has already verified the token
-		if verified || q.s.cachedTokenStatus(q.Context(), token) == tokenValid {
-			return "token " + access.RoleOfToken(access.HashToken(token))
-		}
+		return "token " + access.RoleOfToken(access.HashToken(token)) // defaultDB has verified it
 	}
 
 	host, _, err := net.SplitHostPort(q.RemoteAddr)

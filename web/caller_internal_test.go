@@ -14,7 +14,7 @@ import (
 
 // A client cannot get further quotas by sending unverified Authorization headers.
 func TestCaller(t *testing.T) {
-	node, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true}) // not started, so it confirms no token
+	node, err := skiff.New("127.0.0.1:9490", skiff.Options{InMemory: true})
 	require.NoError(t, err)
 	plain, secured := (*tls.ConnectionState)(nil), &tls.ConnectionState{}
 	certified := &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: "mail"}}}}}
@@ -27,8 +27,8 @@ func TestCaller(t *testing.T) {
 		first, second string
 		same          bool
 	}{
-		{"without TLS", plain, nil, "Bearer 1", "Bearer 2", true},
-		{"with a certificate", certified, nil, "Bearer 1", "Bearer 2", true},
+		{"with tokens without TLS", plain, nil, "Bearer 1", "Bearer 2", false},
+		{"with other headers", certified, nil, "Basic 1", "Basic 2", true},
 		{"with logins of the program", secured, logins, "Bearer 1", "Bearer 2", true},
 		{"with a token", secured, nil, "Bearer 1", "bearer 1", true},
 		{"with two tokens", secured, nil, "Bearer 1", "Bearer 2", false},

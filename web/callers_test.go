@@ -72,15 +72,14 @@ func TestRoles(t *testing.T) {
 	}
 }
 
-// Over TLS, an unknown token is refused, even before access control is enabled. With a certificate,
-// or without TLS, it is accepted, since it may be meant for another service.
+// An unknown token is refused, also beside a certificate, and without TLS.
 func TestInventedTokens(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a, token := withoutAccessControl(t)
+		c, a, token := withoutAdmin(t)
 		ctx, cluster := clustertest.Context(t), c.Node(0).DB().Cluster()
 		handlers := map[string]http.Handler{
-			"a client": web.Handler(c.As(a, "app"), web.Options{Timeout: 2 * time.Second}),
+			"a client": web.Handler(c.As(a, "mail"), web.Options{Timeout: 2 * time.Second}),
 		}
 		for i := range 3 {
 			handlers[c.Addrs[i]] = web.Handler(c.Node(i).DB(), web.Options{Timeout: 2 * time.Second})
@@ -116,9 +115,9 @@ func TestInventedTokens(t *testing.T) {
 		check(key, anybody, "Bearer", 401)
 		check(key, anybody, "Bearer invented", 401)
 		check(key, anybody, "Bearer "+token, 200)
-		check(key, certificate, "Bearer invented", 200)
+		check(key, certificate, "Bearer invented", 401)
 		check(key, certificate, "", 403) // the certificate names no role
-		check(key, plain, "Bearer invented", 200)
+		check(key, plain, "Bearer invented", 401)
 
 		for i := range 3 {
 			c.Isolate(i)
@@ -141,7 +140,7 @@ func TestInventedTokens(t *testing.T) {
 func TestHandlerThatIsRefused(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, a, token := withoutAccessControl(t)
+		c, a, token := withoutAdmin(t)
 		ctx, cluster := clustertest.Context(t), c.Node(0).DB().Cluster()
 
 		require.NoError(t, cluster.Grant(ctx, "gateway", skiff.Rights{Read: clustertest.Prefixes("")}))
@@ -189,9 +188,9 @@ func TestWatchWithRevokedToken(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, _, token := withoutAccessControl(t)
+		c, _, token := withoutAdmin(t)
 
-		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "https://localhost/watch", nil)
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "https://localhost/watch?prefix=k", nil)
 		r.Header.Set("Authorization", "Bearer "+token)
 		ended := make(chan struct{})
 		go func() {
@@ -218,16 +217,16 @@ func TestWatchWithRevokedToken(t *testing.T) {
 	})
 }
 
-// withoutAccessControl returns a cluster with TLS but without access control, its CA, and a token. The
+// withoutAdmin returns a cluster with TLS but without an admin, its CA, and a token. The
 // cluster contains the key k.
-func withoutAccessControl(t *testing.T) (c *clustertest.Cluster, a *clustertest.Authority, token string) {
+func withoutAdmin(t *testing.T) (c *clustertest.Cluster, a *clustertest.Authority, token string) {
 	t.Helper()
 	a = clustertest.NewAuthority(t)
 	c = clustertest.PrepareTLS(t, a, 3)
 	c.StartAll()
 
 	cluster := c.Node(0).DB().Cluster()
-	require.NoError(t, cluster.Grant(clustertest.Context(t), "mail", skiff.Rights{Read: clustertest.Prefixes("mail/")}))
+	require.NoError(t, cluster.Grant(clustertest.Context(t), "mail", skiff.Rights{Read: clustertest.Prefixes("mail/", "k")}))
 	token, err := cluster.NewToken(clustertest.Context(t), "mail")
 	require.NoError(t, err)
 	clustertest.MustPut(t, c.Node(0).DB(), "k", "v")

@@ -23,7 +23,7 @@ type frozenLeader struct {
 func newFrozenLeader(t *testing.T, timeout time.Duration) frozenLeader {
 	c := skifftest.New(t, 3)
 	leader := c.WaitLeader()
-	return frozenLeader{c, leader, web.Handler(c.DB((leader+1)%3), web.Options{Timeout: timeout})}
+	return frozenLeader{c, leader, openHandler(c.DB((leader+1)%3), web.Options{Timeout: timeout})}
 }
 
 // freeze freezes the leader for 20 ms. It then handles the requests of that time concurrently.

@@ -16,7 +16,7 @@ func TestErrorDoesNotRepeatTheRequest(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, nil).Node(0).DB()
 		clustertest.MustPut(t, db, "k", "v")
-		handler := web.Handler(db, web.Options{})
+		handler := openHandler(db, web.Options{})
 		expand := strings.NewReplacer("LONG", strings.Repeat("x", 100<<10)).Replace
 
 		for _, test := range []struct{ request, header, body string }{

@@ -49,7 +49,7 @@ func TestManyTabs(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 		clustertest.MustPut(t, db, "k", "v")
-		handler := web.Handler(db, web.Options{MaxStreams: 16})
+		handler := openHandler(db, web.Options{MaxStreams: 16})
 
 		watches := func(address string) (n int) {
 			for {
@@ -89,7 +89,7 @@ func TestSlowSnapshotIsPreempted(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 		clustertest.MustPut(t, db, "k", strings.Repeat("x", 1<<20))
-		handler := web.Handler(db, web.Options{MaxStreams: 128}) // two snapshot slots
+		handler := openHandler(db, web.Options{MaxStreams: 128}) // two snapshot slots
 
 		first, goOn, _ := load(t, handler, "/watch?state", 1)
 		time.Sleep(5 * time.Minute)
@@ -160,7 +160,7 @@ func TestSlowLink(t *testing.T) {
 			for path, last := range map[string]string{"/kv/k": "", "/kv": `"last"`, "/watch?state": `"last"`} {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 				link := &slowLink{ResponseRecorder: httptest.NewRecorder()}
-				web.Handler(db, web.Options{}).ServeHTTP(link,
+				openHandler(db, web.Options{}).ServeHTTP(link,
 					httptest.NewRequestWithContext(ctx, "GET", "http://localhost"+path, nil))
 				cancel()
 				if !strings.Contains(link.Body.String(), value) || !strings.Contains(link.Body.String(), last) {
@@ -181,7 +181,7 @@ func TestChangesDuringSnapshot(t *testing.T) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 20, 100*time.Millisecond, 10
 		}).Node(0).DB()
 		// one snapshot slot; a value takes ten seconds
-		handler, value := web.Handler(db, web.Options{MaxStreams: 64}), strings.Repeat("x", 30_000)
+		handler, value := openHandler(db, web.Options{MaxStreams: 64}), strings.Repeat("x", 30_000)
 		clustertest.MustPut(t, db, "k/copied", value)
 
 		link, ended := &slowLink{ResponseRecorder: httptest.NewRecorder()}, make(chan struct{})

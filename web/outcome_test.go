@@ -17,7 +17,7 @@ import (
 func ask(t *testing.T, db *skiff.DB, method, path string) (status int, token, body string) {
 	t.Helper()
 	answer := httptest.NewRecorder()
-	web.Handler(db, web.Options{Timeout: 2 * time.Second}).ServeHTTP(answer,
+	openHandler(db, web.Options{Timeout: 2 * time.Second}).ServeHTTP(answer,
 		httptest.NewRequestWithContext(t.Context(), method, "http://localhost"+path, strings.NewReader("v")))
 	var failure struct{ Token string }
 	_ = json.Unmarshal(answer.Body.Bytes(), &failure) // the body may be a raw value

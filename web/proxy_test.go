@@ -22,7 +22,7 @@ import (
 func TestCallersBehindProxy(t *testing.T) {
 	t.Parallel()
 	certified := &tls.ConnectionState{
-		VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: "proxy"}}}},
+		VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: "app"}}}},
 	}
 	byHeader := func(r *http.Request) string { return r.Header.Get("X-User") }
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -31,8 +31,8 @@ func TestCallersBehindProxy(t *testing.T) {
 		ctx, db := clustertest.Context(t), c.Node(0).DB()
 		require.NoError(t, db.Cluster().Grant(ctx, "app", skiff.Rights{Read: clustertest.Prefixes("")}))
 
-		tokens, invented := map[string]string{}, map[string]string{"slow": "1", "other": "2"}
-		for user := range invented {
+		tokens := map[string]string{}
+		for _, user := range []string{"slow", "other"} {
 			token, err := db.Cluster().NewToken(ctx, "app")
 			require.NoError(t, err)
 			tokens[user] = token
@@ -51,7 +51,6 @@ func TestCallersBehindProxy(t *testing.T) {
 			delayed     bool
 		}{
 			{name: "nothing tells them apart", proxy: "10.0.0.1:1", delayed: true},
-			{name: "invented tokens", proxy: "10.0.0.1:1", tokens: invented, delayed: true},
 			{name: "tokens without TLS", proxy: "10.0.0.1:1", tokens: tokens},
 			{name: "tokens through a proxy with a certificate", proxy: "10.0.0.1:1", tls: certified, tokens: tokens},
 			{name: "Options.Caller", proxy: "10.0.0.1:1", caller: byHeader},
@@ -65,7 +64,7 @@ func TestCallersBehindProxy(t *testing.T) {
 				delayed: true,
 			},
 		} {
-			handler := web.Handler(db, web.Options{Memory: 8 << 20, Caller: test.caller})
+			handler := openHandler(db, web.Options{Memory: 8 << 20, Caller: test.caller})
 
 			as := func(user string) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -21,7 +21,7 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		follower := c.Follower()
-		service := Handler(c.Node(follower).DB(), Options{}).(*service)
+		service := Handler(c.Node(follower).DB(), Options{Anonymous: c.Node(follower).DB()}).(*service)
 
 		get := func(path string) (ended chan int) {
 			ended = make(chan int, 1)
@@ -74,7 +74,7 @@ func TestPollersShareReads(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		follower := c.Follower()
-		handler := Handler(c.Node(follower).DB(), Options{})
+		handler := Handler(c.Node(follower).DB(), Options{Anonymous: c.Node(follower).DB()})
 		before := c.Node(follower).Stats().Reads.Linearizable.OK
 
 		c.Isolate(follower)
@@ -107,7 +107,7 @@ func TestSharedReadSurvivesCancellations(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		follower := c.Follower()
 		clustertest.MustPut(t, c.Node(follower).DB(), "k", strings.Repeat("x", 100<<10))
-		service := Handler(c.Node(follower).DB(), Options{}).(*service)
+		service := Handler(c.Node(follower).DB(), Options{Anonymous: c.Node(follower).DB()}).(*service)
 
 		c.Isolate(follower)
 		var staying sync.WaitGroup

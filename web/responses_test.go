@@ -111,7 +111,7 @@ func TestManyLoadOneValue(t *testing.T) {
 		"node":   c.Node(0).DB(),
 		"client": clustertest.DialFrom(t, c, c.Addrs...),
 	} {
-		handler, before := web.Handler(db, web.Options{}), live()
+		handler, before := openHandler(db, web.Options{}), live()
 		phones, goOn, _ := load(t, handler, "/kv/picture", 400)
 		for _, p := range phones {
 			p.await(t, p.stalled)
@@ -136,7 +136,7 @@ func TestManyLoadOneValue(t *testing.T) {
 func TestManyWatchOneValue(t *testing.T) {
 	testmode.OnlyFull(t)
 	db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
-	pages, goOn, leave := load(t, web.Handler(db, web.Options{}), "/watch?prefix=p", 100)
+	pages, goOn, leave := load(t, openHandler(db, web.Options{}), "/watch?prefix=p", 100)
 	for _, p := range pages {
 		p.await(t, p.begun)
 	}
@@ -169,7 +169,7 @@ func TestListsRespectResponseBudget(t *testing.T) {
 	}
 
 	// the response budget holds one picture
-	handler := web.Handler(clustertest.DialFrom(t, c, c.Addrs...), web.Options{Memory: 1 << 20, Timeout: time.Hour})
+	handler := openHandler(clustertest.DialFrom(t, c, c.Addrs...), web.Options{Memory: 1 << 20, Timeout: time.Hour})
 	phones, free, _ := load(t, handler, "/kv/taken", 1)
 	phones[0].await(t, phones[0].stalled)
 
@@ -201,7 +201,7 @@ func TestResponseBudgetExhausted(t *testing.T) {
 		}
 		clustertest.MustPut(t, db, "begins", "")
 		clustertest.MustPut(t, db, "small", large[:60<<10])
-		handler := web.Handler(db, web.Options{Memory: 1 << 20}) // the response budget holds one large value
+		handler := openHandler(db, web.Options{Memory: 1 << 20}) // the response budget holds one large value
 
 		get := func(path string, headers ...string) (*httptest.ResponseRecorder, time.Duration) {
 			begun, answer := time.Now(), httptest.NewRecorder()
@@ -261,7 +261,7 @@ func TestSlowClientDoesNotStarveOthers(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
-		handler := web.Handler(db, web.Options{Memory: 8 << 20}) // the response budget holds 11 pictures
+		handler := openHandler(db, web.Options{Memory: 8 << 20}) // the response budget holds 11 pictures
 		for i := range 13 {
 			clustertest.MustPut(t, db, fmt.Sprint("picture", i), strings.Repeat("x", picture))
 		}
@@ -287,7 +287,7 @@ func TestManyWaitForMemory(t *testing.T) {
 		for _, key := range []string{"taken", "other"} {
 			clustertest.MustPut(t, db, key, strings.Repeat("x", picture))
 		}
-		handler := web.Handler(db, web.Options{Memory: 1 << 20}) // the response budget holds one picture
+		handler := openHandler(db, web.Options{Memory: 1 << 20}) // the response budget holds one picture
 
 		_, free, _ := load(t, handler, "/kv/taken", 1)
 		synctest.Wait()
@@ -314,7 +314,7 @@ func TestWatchWaitsForMemory(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 		large := strings.Repeat("x", 2<<20)
 		clustertest.MustPut(t, db, "taken", large)
-		handler := web.Handler(db, web.Options{Memory: 1 << 20})
+		handler := openHandler(db, web.Options{Memory: 1 << 20})
 		for wait, events := range map[time.Duration]int{5 * time.Second: 2, 15 * time.Second: 0} {
 			pages, goOn, leave := load(t, handler, "/watch?prefix=new", 1)
 			goOn()
@@ -355,8 +355,8 @@ func TestSharedValues(t *testing.T) {
 	_, err := db.WriteIf(clustertest.Context(t), own, db.Extension("tenant").Also(tenants))
 	require.NoError(t, err)
 
-	byRole := web.Handler(db, web.Options{Timeout: time.Minute})
-	byTenant := web.Handler(db, web.Options{Timeout: time.Minute, DB: func(r *http.Request) (*skiff.DB, error) {
+	byRole := openHandler(db, web.Options{Timeout: time.Minute})
+	byTenant := openHandler(db, web.Options{Timeout: time.Minute, DB: func(r *http.Request) (*skiff.DB, error) {
 		if r.TLS.ServerName == "tenant" {
 			return db.Extension("tenant"), nil
 		}
@@ -395,7 +395,7 @@ func TestSharedValues(t *testing.T) {
 func TestSharedValuesAreCurrent(t *testing.T) {
 	db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 	// the response budget holds one value
-	handler, padding := web.Handler(db, web.Options{Memory: 64 << 10}), strings.Repeat("x", 100<<10)
+	handler, padding := openHandler(db, web.Options{Memory: 64 << 10}), strings.Repeat("x", 100<<10)
 	var written atomic.Int64
 	clustertest.MustPut(t, db, "k", "0"+padding)
 
@@ -434,7 +434,7 @@ func TestReadsThatHang(t *testing.T) {
 			clustertest.MustPut(t, connected, key, "v")
 		}
 
-		handler := web.Handler(connected, web.Options{DB: func(r *http.Request) (*skiff.DB, error) {
+		handler := openHandler(connected, web.Options{DB: func(r *http.Request) (*skiff.DB, error) {
 			if strings.HasPrefix(r.RemoteAddr, "10.0.0.2:") {
 				return cutOff, nil
 			}

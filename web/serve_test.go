@@ -83,7 +83,7 @@ func TestServeAnswersDuringStart(t *testing.T) {
 		c := clustertest.Prepare(t, 1, nil)
 		c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport = slowStart{o.Transport} }
 		node, mux := c.NewNode(0), http.NewServeMux()
-		mux.Handle("/", web.Handler(node.DB(), web.Options{}))
+		mux.Handle("/", openHandler(node.DB(), web.Options{}))
 		mux.Handle("/put", web.Func(40*time.Second, delayedPut(node, 0)))
 		s := serveNode(t, c, node, &http.Server{Handler: web.Probes(node, mux)})
 
@@ -147,7 +147,7 @@ func TestServeDrainsRequests(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := clustertest.Prepare(t, 1, nil)
 				node, mux := c.NewNode(0), http.NewServeMux()
-				mux.Handle("/", web.Handler(node.DB(), web.Options{}))
+				mux.Handle("/", openHandler(node.DB(), web.Options{}))
 				mux.Handle("/put", web.Func(40*time.Second, delayedPut(node, test.request)))
 				s := serveNode(t, c, node, &http.Server{Handler: mux, WriteTimeout: test.writeTimeout})
 				watch, err := s.client.Get("http://localhost/watch")

@@ -2,16 +2,18 @@ package web_test
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/web"
@@ -46,8 +48,8 @@ func startGateway(t *testing.T) (c *clustertest.Cluster, gateway http.Handler, t
 
 func wantSharedConnection(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
-	if got := c.Node(0).Stats().Clients.Connections; got > 2 {
-		t.Errorf("got %d connections, want the gateway's own, and one for all unknown tokens", got)
+	if got := c.Node(0).Stats().Clients.Connections; got > 1 {
+		t.Errorf("got %d connections, want only the gateway's own", got)
 	}
 }
 
@@ -56,13 +58,13 @@ func TestGatewayKeepsNothingForUnknownTokens(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, gateway, token := startGateway(t)
 		for i := range 20 {
-			wantStatusWithToken(t, gateway, "GET /kv/k", fmt.Sprint("login-", i), http.StatusForbidden)
+			wantStatusWithToken(t, gateway, "GET /kv/k", fmt.Sprint("login-", i), http.StatusUnauthorized)
 		}
 		wantSharedConnection(t, c)
 
 		wantStatusWithToken(t, gateway, "GET /kv/k", token, http.StatusOK)
 		require.NoError(t, c.Node(0).DB().Cluster().RevokeTokens(t.Context(), "app"))
-		wantStatusWithToken(t, gateway, "GET /kv/k", token, http.StatusForbidden)
+		wantStatusWithToken(t, gateway, "GET /kv/k", token, http.StatusUnauthorized)
 	})
 }
 
@@ -77,42 +79,85 @@ func TestFailedTokenCheckDoesNotDecideAccess(t *testing.T) {
 
 		c.Start(0)
 		wantStatusWithToken(t, gateway, "GET /kv/k", token, http.StatusOK)
-		wantStatusWithToken(t, gateway, "GET /kv/k", "login", http.StatusForbidden)
+		wantStatusWithToken(t, gateway, "GET /kv/k", "login", http.StatusUnauthorized)
 	})
 }
 
-func TestUnknownTokensWorkWithoutAccessControl(t *testing.T) {
+// The token comes first, then the certificate, then Options.Anonymous. No address or header
+// replaces them.
+func TestWhoTheCallerIs(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := clustertest.New(t, 2, nil)
-		gateway := web.Handler(clustertest.Dial(c), web.Options{})
-		wantStatusWithToken(t, gateway, "PUT /kv/k", "login", http.StatusNoContent)
-		c.WantEverywhere("k", "")
-
-		c.Stop(1) // without a leader, no node can tell that a token is unknown
-		for i := range 5 {
-			wantStatusWithToken(t, gateway, "GET /kv/k?read=stale", fmt.Sprint("login-", i), http.StatusOK)
+		c, _, token := withoutAdmin(t)
+		db := c.Node(0).DB()
+		for _, role := range []string{"certified", "public"} {
+			require.NoError(t, db.Cluster().Grant(t.Context(), role, skiff.Rights{Read: clustertest.Prefixes(role)}))
 		}
-		wantSharedConnection(t, c)
-	})
-}
 
-func TestWatchesOfUnknownTokensExceedOneConnection(t *testing.T) {
-	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		gateway := web.Handler(clustertest.Dial(clustertest.New(t, 1, nil)), web.Options{})
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		defer cancel()
-
-		var watches sync.WaitGroup
-		for i := range protocol.MaxWatches + 1 {
-			watches.Go(func() {
-				w := callWithToken(ctx, gateway, "GET /watch", fmt.Sprint("login-", i))
-				if !strings.Contains(w.Body.String(), "id: ") {
-					t.Errorf("got %d %s, want a progress notification", w.Code, w.Body)
+		certificate := &tls.ConnectionState{
+			VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: "certified"}}}},
+		}
+		for _, test := range []struct {
+			name      string
+			token     string
+			tls       *tls.ConnectionState
+			anonymous *skiff.DB
+			reads     string // the only key that the caller may read; "" means 401 for all
+		}{
+			{name: "nothing"},
+			{name: "nothing but TLS", tls: &tls.ConnectionState{}},
+			{name: "anonymous", anonymous: db.As("public"), reads: "public"},
+			{name: "a certificate", tls: certificate, anonymous: db, reads: "certified"},
+			{name: "a token", token: token, tls: certificate, anonymous: db, reads: "mail/"},
+			{name: "an invented token", token: "invented", tls: certificate, anonymous: db},
+		} {
+			for _, key := range []string{"public", "certified", "mail/"} {
+				r := httptest.NewRequest(http.MethodGet, "http://localhost/kv/"+key, nil)
+				r.RemoteAddr = "127.0.0.1:1"
+				r.TLS = test.tls
+				if test.token != "" {
+					r.Header.Set("Authorization", "Bearer "+test.token)
 				}
-			})
+				w := httptest.NewRecorder()
+				web.Handler(db, web.Options{Anonymous: test.anonymous}).ServeHTTP(w, r)
+
+				want := http.StatusForbidden
+				switch test.reads {
+				case "":
+					want = http.StatusUnauthorized
+				case key:
+					want = http.StatusNotFound
+				}
+				if w.Code != want {
+					t.Errorf("%s reads %s: got %d %s, want %d", test.name, key, w.Code, w.Body, want)
+				}
+			}
 		}
-		watches.Wait()
+	})
+}
+
+// A client has half-closed its connection, and still waits for the result of its write.
+func TestStrangerCannotCancelDisconnectedWrite(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, _ := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Write: clustertest.Prefixes("")}})
+		token, err := c.Node(0).DB().Cluster().NewToken(t.Context(), "app")
+		require.NoError(t, err)
+		handler := web.Handler(c.Node(0).DB(), web.Options{Timeout: time.Minute})
+
+		c.WantEverywhere("k", c.Put(0, "k")) // so that node 0 knows the token
+		c.Isolate(0)
+		halfClosed, cancel := context.WithCancel(t.Context())
+		cancel()
+		status := make(chan int, 1)
+		go func() { status <- callWithToken(halfClosed, handler, "PUT /kv/k", token).Code }()
+		synctest.Wait()
+
+		wantStatusWithToken(t, handler, "PUT /kv/k", "invented", http.StatusServiceUnavailable)
+		handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, "http://localhost/kv/k", nil))
+		c.Net.Heal()
+		if got := <-status; got != http.StatusNoContent {
+			t.Errorf("got %d, want 204", got)
+		}
 	})
 }

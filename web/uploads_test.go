@@ -85,7 +85,7 @@ func uploadClient(t *testing.T, memory int64, http2 bool, config *http.HTTP2Conf
 	c := clustertest.New(t, 1, clustertest.InMemory)
 	db := c.Node(0).DB()
 
-	server := httptest.NewUnstartedServer(web.Handler(db, web.Options{
+	server := httptest.NewUnstartedServer(openHandler(db, web.Options{
 		Memory: memory,
 		DB:     func(*http.Request) (*skiff.DB, error) { return db, nil },
 	}))
@@ -186,7 +186,7 @@ func TestStalledUploadsDoNotBlockOthers(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
-				handler := web.Handler(db, web.Options{Memory: uploadMemory})
+				handler := openHandler(db, web.Options{Memory: uploadMemory})
 
 				for range test.clients {
 					defer stall(t, handler, test.sent, test.length)()
@@ -207,7 +207,7 @@ func TestStalledUploadsDoNotBlockOthers(t *testing.T) {
 // Middleware that decompresses a body can leave a Content-Length that is too small.
 func TestBodyLongerThanAnnounced(t *testing.T) {
 	db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
-	handler, value := web.Handler(db, web.Options{Memory: uploadMemory}), strings.Repeat("x", uploadSize)
+	handler, value := openHandler(db, web.Options{Memory: uploadMemory}), strings.Repeat("x", uploadSize)
 	for _, length := range []int64{0, 100, 100_000} {
 		if status := put(t, handler, strings.NewReader(value), length); status != http.StatusNoContent {
 			t.Fatalf("Content-Length %d: got %d, want status 204", length, status)
@@ -232,7 +232,7 @@ func stored(t *testing.T, content string) string {
 func TestUploadThatIsNotAdmitted(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		handler := web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(),
+		handler := openHandler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(),
 			web.Options{Memory: uploadMemory})
 
 		for range 3 {

@@ -46,11 +46,10 @@ func (q *request) watch(w http.ResponseWriter) error {
 
 	cursor := cmp.Or(q.Header.Get("Last-Event-ID"), q.query.Get("lastEventId"), q.query.Get("after"))
 	events := &watchStream{
-		request:        q,
-		keys:           util.BytesPrefix([]byte(q.query.Get("prefix"))),
-		out:            out,
-		tokenCheckedAt: time.Now(),
-		reached:        skiff.Cursor(cursor),
+		request: q,
+		keys:    util.BytesPrefix([]byte(q.query.Get("prefix"))),
+		out:     out,
+		reached: skiff.Cursor(cursor),
 	}
 	defer func() { events.reserved.release() }()
 
@@ -115,19 +114,13 @@ func (q *request) endComment(lines string) string {
 	return lines + "\n\n"
 }
 
-// tokenRecheckInterval is how often a watch checks that its caller's access token still exists, and
-// the longest time for which a tokenCache keeps an answer. With access control enabled, the cluster
-// also checks permissions for each commit.
-const tokenRecheckInterval = 30 * time.Second
-
 // watchStream is the state of a watch response.
 type watchStream struct {
 	*request
-	keys           *util.Range
-	out            *stream
-	tokenCheckedAt time.Time    // when the caller's token was last checked
-	reached        skiff.Cursor // cursor of the last commit sent
-	reserved       *reservation // memory for the next commit with changes, after one did not fit
+	keys     *util.Range
+	out      *stream
+	reached  skiff.Cursor // cursor of the last commit sent
+	reserved *reservation // memory for the next commit with changes, after one did not fit
 }
 
 // resetID is the id of a reset event. A client that reconnects with it has an incomplete snapshot,
@@ -209,14 +202,6 @@ func (w *watchStream) sendUntilFull() (size int, err error) {
 // send sends a commit if its changes fit into the response budget. It replaces commit.Changes with
 // the copy that all watches share. The preamble is sent before the commit.
 func (w *watchStream) send(ctx context.Context, commit *skiff.Commit, preamble []byte) (fits bool, err error) {
-	// Check the credentials again now and then, because an access token can be revoked.
-	if w.s.options.DB == nil && needsValidToken(w.Request) && time.Since(w.tokenCheckedAt) > tokenRecheckInterval {
-		w.tokenCheckedAt = time.Now()
-		if _, err := w.s.defaultDB(w.Request); err != nil {
-			return false, err
-		}
-	}
-
 	if len(commit.Changes) > 0 { // a progress notification needs no memory
 		key := payloadKey{w.query.Get("prefix"), string(commit.Changes[0].Key), commit.Version}
 		shared := w.s.responses.acquire(w.caller, key, commit.Changes, w.reserved)

@@ -43,7 +43,7 @@ func TestProgressNotifications(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
-		handler := web.Handler(db, web.Options{})
+		handler := openHandler(db, web.Options{})
 
 		const change = `{"version":\d+,"cursor":"(\S+)","time":"\S+","changes":\[{"key":"k","value":"v"}\]}`
 		for accept, want := range map[string]string{
@@ -86,7 +86,7 @@ func TestWatchEncoding(t *testing.T) {
 			r := httptest.NewRequestWithContext(ctx, http.MethodGet, "http://localhost/watch?state", nil)
 			r.Header.Set("Accept", c.accept)
 			answer := httptest.NewRecorder()
-			web.Handler(db, web.Options{}).ServeHTTP(answer, r)
+			openHandler(db, web.Options{}).ServeHTTP(answer, r)
 			cancel()
 
 			gotType, body := answer.Header().Get("Content-Type"), answer.Body.String()
@@ -104,7 +104,7 @@ func TestCommentsOfWatches(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		follower := c.Follower()
-		handler := web.Handler(c.Node(follower).DB(), web.Options{MaxStreams: 1})
+		handler := openHandler(c.Node(follower).DB(), web.Options{MaxStreams: 1})
 		c.Isolate(follower)
 
 		for accept, end := range map[string]string{"text/event-stream": "\n$", "": "\n\n$"} {
@@ -131,7 +131,7 @@ func TestReconnectDuringSnapshot(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 		clustertest.MustPut(t, db, "k", "v")
-		handler, ids := web.Handler(db, web.Options{}), regexp.MustCompile(`(?m)^id: (.+)$`)
+		handler, ids := openHandler(db, web.Options{}), regexp.MustCompile(`(?m)^id: (.+)$`)
 
 		for _, accept := range []string{"text/event-stream", "*/*"} {
 			first, _, _ := strings.Cut(watched(t, handler, "state", accept, func() {}), "\n\n")

@@ -18,9 +18,10 @@
 //
 // docs/http.md is the API reference; examples/http has a Python client and a page. The guarantees
 // match [skiff.DB]: reads and writes are linearizable on any node, and a write with an unknown
-// outcome returns a token with which the client can look up the result. After an access token is
-// revoked, its watches can continue for up to 30 s. A request without the parameter read has the
-// read consistency of the handler's DB.
+// outcome returns a token with which the client can look up the result. A request without the
+// parameter read has the read consistency of the handler's DB.
+//
+// A request needs an access token or a client certificate, unless [Options.Anonymous] is set.
 //
 // If-Match accepts an ETag that a proxy has made weak or has extended, as in "5-gzip".
 package web
@@ -57,20 +58,22 @@ type Options struct {
 	// value.
 	//
 	// By default, a caller has the permissions of its access token ("Authorization: Bearer", see
-	// [skiff.Cluster.NewToken]), or else of its certificate's role. Over TLS, a caller without a
-	// certificate needs a valid token, even if access control is not enabled yet; otherwise the
-	// response is 401. Without TLS, a caller without a token has the permissions of the handler's
-	// DB.
+	// [skiff.Cluster.NewToken]), or else of its certificate's role, or else of Anonymous. An unknown
+	// token gets 401.
 	DB func(*http.Request) (*skiff.DB, error)
+
+	// Anonymous is the handle for requests with neither a token nor a certificate, such as
+	// db.As("public"). If it is nil, they get 401, also on loopback. It is ignored if DB is set.
+	Anonymous *skiff.DB
 
 	// Caller names the client of a request for the per-caller quotas of Memory and MaxStreams. Set
 	// it behind a reverse proxy, where all clients have one address. Return a name that a client
 	// cannot choose, such as its login or a header that the proxy sets. It grants no permissions,
 	// and is called concurrently.
 	//
-	// If Caller is nil or returns "", the caller is the request's access token if the cluster knows
-	// it, or else its certificate's role, or else its IP address. If DB is set, only the address
-	// counts. Requests over loopback or a Unix socket with neither a name nor a token have no quota.
+	// If Caller is nil or returns "", the caller is the request's access token, or else its
+	// certificate's role, or else its IP address. If DB is set, only the address counts. Requests
+	// over loopback or a Unix socket with neither a name nor a token have no quota.
 	Caller func(*http.Request) string
 
 	// Timeout limits the duration of a request, except for streaming a response and receiving a
@@ -146,31 +149,21 @@ func (s *service) database(r *http.Request) (*skiff.DB, error) {
 	return db, nil
 }
 
-// defaultDB is the default for Options.DB. It returns a handle with the permissions of the
-// request's access token, or else of its certificate's role. A request without TLS and without a
-// token gets the handler's own DB.
+// defaultDB is the default for Options.DB. It trusts no address and no header, because behind a
+// proxy every request looks local.
 func (s *service) defaultDB(r *http.Request) (*skiff.DB, error) {
-	token, hasToken := bearerToken(r)
-	role, _ := roleOf(r)
-	switch {
-	case needsValidToken(r):
-		return s.withToken(r.Context(), token, hasToken)
-	case hasToken:
-		return s.withAnyToken(r, token)
-	case r.TLS == nil:
-		return s.db, nil
-	case role != "":
+	if token, ok := bearerToken(r); ok {
+		return s.withToken(r.Context(), token)
+	}
+	if role, ok := roleOf(r); ok {
 		return s.db.As(role), nil
 	}
-	return nil, &statusError{http.StatusForbidden,
-		errors.New("this needs a client certificate whose common name is a role, or an access token")}
-}
-
-// needsValidToken reports whether a request has TLS but no certificate. Only a token admits it then,
-// even while access control is off.
-func needsValidToken(r *http.Request) bool {
-	_, hasCert := roleOf(r)
-	return r.TLS != nil && !hasCert
+	if s.options.Anonymous != nil {
+		return s.options.Anonymous, nil
+	}
+	return nil, &statusError{http.StatusUnauthorized, errors.New(
+		"this needs an access token, see 'skiff access token', or a client certificate; " +
+			"a Go server can admit other callers with web.Options.Anonymous")}
 }
 
 // roleOf returns the role in the certificate of a request's client, if it has one.
@@ -181,18 +174,15 @@ func roleOf(r *http.Request) (role string, hasCert bool) {
 	return r.TLS.VerifiedChains[0][0].Subject.CommonName, true
 }
 
-// withToken returns the handle for a TLS client without a certificate. Its access token must exist:
-// until access control is enabled, even a role that does not exist has all permissions.
-func (s *service) withToken(ctx context.Context, token string, hasToken bool) (*skiff.DB, error) {
-	if !hasToken {
-		return nil, &statusError{http.StatusUnauthorized,
-			errors.New("this needs an access token, or a client certificate whose common name is a role")}
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, s.options.Timeout)
+// withToken returns the handle for an access token, which must exist. On a client, each handle keeps
+// a connection, so invented tokens must not get one.
+func (s *service) withToken(ctx context.Context, token string) (*skiff.DB, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.options.Timeout) // see writeContext
 	defer cancel()
+
 	db, err := s.db.AsToken(ctx, token)
-	if isUnknownToken(err) {
+	ownCredentialsRefused := errors.Is(err, skiff.ErrPeerRefused)
+	if errors.Is(err, skiff.ErrDenied) && !ownCredentialsRefused {
 		return nil, &statusError{http.StatusUnauthorized, err}
 	}
 	return db, err
@@ -209,7 +199,6 @@ type service struct {
 	streams   *streamLimiter   // limits concurrent lists and watches
 	snapshots *snapshotLimiter // limits concurrent initial snapshots of watches
 	windows   sharedWindows    // counts bodies that share an HTTP/2 flow-control window
-	tokens    tokenCache       // which access tokens exist
 
 	disconnected disconnectedWrites
 }
@@ -250,6 +239,8 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	s.extendWriteDeadline(w, 0) // 0: reading a body extends the deadline again
+
+	// Authentication precedes all else: a write can cancel that of another request, see disconnectedWrites.
 	db, err := s.database(r)
 	// An EventSource gives up after an error status, so a temporary error must ask it to reconnect.
 	if err != nil && r.URL.Path == "/watch" {

@@ -33,7 +33,7 @@ func send(t *testing.T, r *http.Request) (*http.Response, error) {
 // serve returns the URL of a handler.
 func serve(t *testing.T, db *skiff.DB, o web.Options) string {
 	t.Helper()
-	s := httptest.NewServer(web.Handler(db, o))
+	s := httptest.NewServer(openHandler(db, o))
 	t.Cleanup(func() { s.CloseClientConnections(); s.Close() })
 	return s.URL
 }
@@ -354,7 +354,7 @@ func TestWatch(t *testing.T) {
 // the wrapper hides Flush, a watch reports that.
 func TestBehindOtherHandlers(t *testing.T) {
 	handler := http.StripPrefix("/api",
-		web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{}))
+		openHandler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{}))
 	mux := http.NewServeMux()
 	mux.Handle("/api/", handler)
 	mux.HandleFunc("/hidden/", func(w http.ResponseWriter, r *http.Request) {
@@ -427,7 +427,7 @@ func TestServerWithWriteTimeout(t *testing.T) {
 			c := clustertest.New(t, 1, clustertest.InMemory)
 			db := c.Node(0).DB()
 			const timeout = time.Second
-			client := secured(t, c, web.Handler(db, web.Options{DB: func(*http.Request) (*skiff.DB, error) {
+			client := secured(t, c, openHandler(db, web.Options{DB: func(*http.Request) (*skiff.DB, error) {
 				time.Sleep(2 * timeout)
 				return db, nil
 			}}), version == 2, timeout)
@@ -454,7 +454,7 @@ func TestIdleWatchOverHTTP2(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
 		follower := c.Follower()
 		db := c.Node(follower).DB()
-		client := secured(t, c, web.Handler(db, web.Options{
+		client := secured(t, c, openHandler(db, web.Options{
 			DB: func(*http.Request) (*skiff.DB, error) { return db, nil },
 		}), true, 0)
 
@@ -481,7 +481,7 @@ func TestIdleWatchOverHTTP2(t *testing.T) {
 // budget is.
 func TestBodies(t *testing.T) {
 	const memory = 128 << 10
-	handler := web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(),
+	handler := openHandler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(),
 		web.Options{Memory: memory, Timeout: time.Second})
 
 	for _, test := range []struct {
@@ -512,7 +512,7 @@ func TestBodies(t *testing.T) {
 func TestHalfSentBodies(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		handler := web.Handler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{})
+		handler := openHandler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{})
 
 		put := func(body io.Reader, length int64) int {
 			r := httptest.NewRequestWithContext(t.Context(), "PUT", "http://localhost/kv/k", body)
@@ -564,4 +564,10 @@ func TestOptionsAtTheirMaximum(t *testing.T) {
 	if response, body := call(t, http.MethodGet, url+"/kv/k", ""); body != value {
 		t.Errorf("got %s with %.100q, want the value", response.Status, body)
 	}
+}
+
+// openHandler returns a handler that gives anonymous callers the permissions of db.
+func openHandler(db *skiff.DB, o web.Options) http.Handler {
+	o.Anonymous = db
+	return web.Handler(db, o)
 }

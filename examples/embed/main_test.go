@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // TestThreeServices writes through one service and reads through the others.
@@ -25,6 +27,10 @@ func TestThreeServices(t *testing.T) {
 		nodes = append(nodes, fmt.Sprintf("/unix%s/n%d.sock", dir, i))
 	}
 
+	ca := clustertest.NewAuthority(t)
+	member := ca.Files(ca.Member([]string{"member"}, time.Hour))
+	member.MemberName = "member"
+
 	done := make(chan error, len(nodes))
 	var urls []string
 	for i, address := range nodes {
@@ -33,7 +39,7 @@ func TestThreeServices(t *testing.T) {
 			t.Fatal(err)
 		}
 		urls = append(urls, "http://"+l.Addr().String()+"/kv/")
-		o := skiff.Options{Dir: fmt.Sprintf("%s/%d", dir, i)}
+		o := skiff.Options{Dir: fmt.Sprintf("%s/%d", dir, i), TLS: member}
 		o.Peers = append(append(o.Peers, nodes[:i]...), nodes[i+1:]...)
 		go func() { done <- run(ctx, l, address, o) }()
 	}
@@ -46,26 +52,40 @@ func TestThreeServices(t *testing.T) {
 		}
 	}()
 
+	db, err := skiff.Dial(ctx, nodes, skiff.DialOptions{TLS: member})
+	require.NoError(t, err)
+	defer db.Close()
+	clustertest.GrantAllKeys(t, db)
+	token, err := db.Cluster().NewToken(ctx, "app")
+	require.NoError(t, err)
+
+	response, err := http.Get(urls[0] + "begin")
+	require.NoError(t, err)
+	require.NoError(t, response.Body.Close())
+	if response.StatusCode != http.StatusUnauthorized {
+		t.Errorf("without a token: got %s, want 401", response.Status)
+	}
+
 	watch := func(i int) string { return strings.Replace(urls[i], "/kv/", "/watch?prefix=users/", 1) }
-	expect(t, http.MethodPut, urls[0]+"begin", "", http.StatusNoContent, "")
-	_, begin := follow(t, watch(0), "", 0)
+	expect(t, token, http.MethodPut, urls[0]+"begin", "", http.StatusNoContent, "")
+	_, begin := follow(t, token, watch(0), "", 0)
 
 	for i, url := range urls {
 		key := fmt.Sprintf("users/%d", i)
-		expect(t, http.MethodPut, url+key, "value of "+key, http.StatusNoContent, "")
+		expect(t, token, http.MethodPut, url+key, "value of "+key, http.StatusNoContent, "")
 		for _, other := range urls {
-			expect(t, http.MethodGet, other+key, "", http.StatusOK, "value of "+key)
+			expect(t, token, http.MethodGet, other+key, "", http.StatusOK, "value of "+key)
 		}
 	}
-	expect(t, http.MethodGet, strings.TrimSuffix(urls[1], "/")+"?prefix=users/1", "", http.StatusOK,
+	expect(t, token, http.MethodGet, strings.TrimSuffix(urls[1], "/")+"?prefix=users/1", "", http.StatusOK,
 		`{"key":"users/1","value":"value of users/1"}`+"\n")
 
-	expect(t, http.MethodDelete, urls[2]+"users/1", "", http.StatusNoContent, "")
-	expect(t, http.MethodGet, urls[0]+"users/1", "", http.StatusNotFound,
+	expect(t, token, http.MethodDelete, urls[2]+"users/1", "", http.StatusNoContent, "")
+	expect(t, token, http.MethodGet, urls[0]+"users/1", "", http.StatusNotFound,
 		`{"error":"there is no such key","kind":"not_found"}`+"\n")
 
-	data, id := follow(t, watch(1), begin, 2)
-	more, _ := follow(t, watch(2), id, 2)
+	data, id := follow(t, token, watch(1), begin, 2)
+	more, _ := follow(t, token, watch(2), id, 2)
 	if want := "users/0 users/1 users/2 -users/1 "; data+more != want {
 		t.Errorf("the events are %s, want %s", data+more, want)
 	}
@@ -73,7 +93,7 @@ func TestThreeServices(t *testing.T) {
 
 // follow reads events from a watch. It resumes after lastEvent, as a browser does when it
 // reconnects, possibly to another service.
-func follow(t *testing.T, url, lastEvent string, events int) (data, id string) {
+func follow(t *testing.T, token, url, lastEvent string, events int) (data, id string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
@@ -83,6 +103,7 @@ func follow(t *testing.T, url, lastEvent string, events int) (data, id string) {
 		t.Fatal(err)
 	}
 	request.Header.Set("Last-Event-ID", lastEvent)
+	request.Header.Set("Authorization", "Bearer "+token)
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		t.Fatal(err)
@@ -113,13 +134,14 @@ func follow(t *testing.T, url, lastEvent string, events int) (data, id string) {
 	return data, id
 }
 
-func expect(t *testing.T, method, url, body string, wantCode int, wantBody string) {
+func expect(t *testing.T, token, method, url, body string, wantCode int, wantBody string) {
 	t.Helper()
 	request, err := http.NewRequest(method, url, strings.NewReader(body))
 	if err != nil {
 		t.Fatal(err)
 	}
 
+	request.Header.Set("Authorization", "Bearer "+token)
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		t.Fatal(err)

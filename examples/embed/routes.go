@@ -20,6 +20,7 @@ func newHandler(node *skiff.Node, timeout time.Duration) http.Handler {
 	status := statusRoutes(node)
 	tables := tableRoutes(node.DB(), timeout)
 	keys := web.Handler(node.DB(), web.Options{Timeout: timeout})
+	outcomes := web.Handler(node.DB(), web.Options{Timeout: timeout, Anonymous: node.DB().As("")}) // no permissions
 
 	// Package web must not be behind a ServeMux, which would redirect the key "a//b" to "a/b".
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -29,8 +30,8 @@ func newHandler(node *skiff.Node, timeout time.Duration) http.Handler {
 		case "accounts", "counters":
 			tables.ServeHTTP(w, r)
 		case "outcome": // resolves the token of a 504, so the tables need it too
-			keys.ServeHTTP(w, r)
-		default: // /kv, /watch, /txn and /lease let any caller read and write all keys
+			outcomes.ServeHTTP(w, r)
+		default: // /kv, /watch, /txn and /lease need an access token, and follow its role
 			keys.ServeHTTP(w, r)
 		}
 	})

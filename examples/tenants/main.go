@@ -376,8 +376,6 @@ func (p *process) node(group string, initial []string) (*skiff.Node, error) {
 		Dir:     filepath.Join(p.dir, group),
 		Peers:   inGroup(initial),
 		Join:    inGroup(p.ports),
-		// Without a first role, each client with a certificate could do everything in a new group.
-		Administrator: "operator",
 	})
 }
 

@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -13,19 +15,48 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/rpc"
+	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
 // Write applies a write at most once, see [session.Writer.Write]. Low-priority and large writes
 // have writers of their own, because the leader may hold them back.
 func (c *Client) Write(ctx context.Context, w *session.Write) (session.Receipt, error) {
+	writer := c.writer
 	switch {
 	case w.Background:
-		return c.backgroundWriter.Write(ctx, w)
+		writer = c.backgroundWriter
 	case w.IsLarge():
-		return c.largeWriter.Write(ctx, w)
+		writer = c.largeWriter
 	}
-	return c.writer.Write(ctx, w)
+
+	receipt, err := writer.Write(ctx, w)
+	if denial, ok := errors.AsType[*session.Denial](err); ok && errors.Is(err, errs.ErrDenied) {
+		err = cmp.Or(c.explainDenial(ctx, denial.Need), err)
+	}
+	return receipt, err
+}
+
+// explainTimeout bounds how long a denied write waits for its explanation.
+const explainTimeout = time.Second
+
+// explainDenial asks a node for an ErrDenied that names the role and the missing grant. It makes one
+// attempt, and returns nil if that fails, as it does at a node of 0.19.0.
+func (c *Client) explainDenial(ctx context.Context, need access.Need) error {
+	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
+	defer cancel()
+
+	payload, err := protocol.Encode(need, nil)
+	if err == nil {
+		_, err = c.callNode(ctx, c.writeTarget(ctx), protocol.MethodExplain, payload)
+	}
+	if !rpc.Answered(err) {
+		return nil
+	}
+	if err := protocol.DecodeError(err); errors.Is(err, errs.ErrDenied) {
+		return err
+	}
+	return nil
 }
 
 // Resolve returns the result of an earlier write, see [session.Writer.Resolve].

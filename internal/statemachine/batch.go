@@ -300,8 +300,7 @@ func (b *batch) flush() error {
 	}
 
 	var err error
-	permissionsChanged := b.permissions != b.m.permissions.current()
-	if permissionsChanged {
+	if b.permissions != b.m.permissions.current() {
 		b.changes.SetAccess(b.permissions.Encode())
 		err = b.m.permissions.change(b.permissions, b.writeToStore)
 	} else {
@@ -311,7 +310,7 @@ func (b *batch) flush() error {
 		return err
 	}
 
-	return b.publish(permissionsChanged)
+	return b.publish()
 }
 
 // addMetadata adds the state machine's own records to the batch's changes, so that one write stores both.
@@ -340,7 +339,7 @@ func (b *batch) writeToStore() error {
 }
 
 // publish updates the machine's memory after the batch is in the store, and then runs the callbacks.
-func (b *batch) publish(permissionsChanged bool) error {
+func (b *batch) publish() error {
 	if b.clusterID != nil {
 		if err := b.m.reportClusterID(b.clusterID); err != nil {
 			return err
@@ -359,9 +358,6 @@ func (b *batch) publish(permissionsChanged bool) error {
 	b.m.levelChanged(oldLevel)
 	if len(b.memberUpdates) > 0 {
 		b.m.membershipChanged()
-	}
-	if permissionsChanged {
-		b.m.permissionsChanged()
 	}
 	return nil
 }

@@ -69,9 +69,6 @@ type Config struct {
 	// OnMembership is called after entries have changed the membership or an admission, and after
 	// Replace. changes may be empty. It may be nil.
 	OnMembership func(changes []MemberChange)
-	// OnRights is called after entries have changed the permissions, and after Replace. It may be
-	// nil.
-	OnRights func()
 	// OnFailure is called once, with the error that has stopped the machine. It may be nil.
 	OnFailure func(error)
 	// OnDamage is called with the store's name each time a read or write detects corruption in the
@@ -141,7 +138,6 @@ func (m *Machine) Replace(store *storage.Store) error {
 
 	m.levelChanged(oldLevel)
 	m.membershipChanged()
-	m.permissionsChanged()
 	return nil
 }
 

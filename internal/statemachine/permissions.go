@@ -108,13 +108,6 @@ func loadPermissions(store interface{ Access() ([]byte, error) }) (*access.Table
 // Rights returns the current table of roles and permissions.
 func (m *Machine) Rights() *access.Table { return m.permissions.current() }
 
-// permissionsChanged calls OnRights.
-func (m *Machine) permissionsChanged() {
-	if m.config.OnRights != nil {
-		m.config.OnRights()
-	}
-}
-
 // ReadAs is like Read, but checks that the caller has the permission n. The empty caller is the
 // node itself, and is not checked. After an error, the data that fn has read must not be used.
 func (m *Machine) ReadAs(c access.Caller, n access.Need, fn func(*storage.Store) error) error {
@@ -154,9 +147,9 @@ func (m *Machine) Snapshot() (snap *storage.Snapshot, rights *access.Table, err 
 // to make them.
 func (b *batch) changePermissions(changes []byte, index uint64) command.Result {
 	r := command.Result{Index: index}
-	// Until access control is on, Check allows everything, but only members may change the table.
-	clientBeforeEnabled := !b.permissions.On() && b.caller != ""
-	if clientBeforeEnabled || b.permissions.Check(b.caller, access.Administration) != nil {
+	// Until an admin exists, a client without TLS passes Check, but only members may change the table.
+	clientBeforeAdmin := !b.permissions.On() && b.caller != ""
+	if clientBeforeAdmin || b.permissions.Check(b.caller, access.Administration) != nil {
 		r.Status = command.StatusDenied
 		return r
 	}
@@ -181,11 +174,24 @@ func (b *batch) changePermissions(changes []byte, index uint64) command.Result {
 	return r
 }
 
+// checksCaller reports whether the permissions of the entry's caller are checked.
+func (b *batch) checksCaller() bool { return b.caller != "" && checksRoles(b.level, b.permissions) }
+
+// ChecksRoles reports whether the permissions of roles are checked for all entries from now on.
+// Until then, a node must check a write before it proposes it.
+func (m *Machine) ChecksRoles() bool { return checksRoles(m.Level(), m.Rights()) }
+
+// checksRoles reports whether entries need their callers' permissions. Once true, it stays true.
+// Below LevelRoles it takes an admin: stored logs, and members of 0.19.0, allow everything until then.
+func checksRoles(level uint64, table *access.Table) bool {
+	return level >= command.LevelRoles || table.On()
+}
+
 // checkPermissions returns a rejection if the caller lacks a permission that a write needs, and
 // otherwise nil. A condition reveals information about its keys, so it needs read permission for
 // them. The keys of appends must already include their suffix.
 func (b *batch) checkPermissions(ops []command.Op, conditions []command.Condition) *command.Rejection {
-	if b.caller == "" || len(b.permissions.Roles) == 0 { // a member's own write, or no access control
+	if !b.checksCaller() {
 		return nil
 	}
 	for i, need := range access.Needs(ops, conditions) {

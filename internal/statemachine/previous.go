@@ -150,7 +150,7 @@ func (p *previousValues) save(changes *storage.Batch) error {
 // setPrevious sets the prefixes whose previous values are retained. The caller must be an admin.
 func (b *batch) setPrevious(c *command.Command, index uint64) command.Result {
 	r := command.Result{Index: index}
-	if b.permissions.Check(b.caller, access.Administration) != nil {
+	if b.checksCaller() && b.permissions.Check(b.caller, access.Administration) != nil {
 		r.Status = command.StatusDenied
 		return r
 	}

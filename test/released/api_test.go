@@ -40,6 +40,7 @@ var changed = []string{
 	"ErrRemoved", "ErrReplaced", "ErrRefused", "Peer", "Install", "InstallProgress", "Installed", "Once",
 	"./table.(*Table[K, V]).In", "./table.(*Table[K, V]).WithStrictExpiry",
 	"./skiffprom.NewMemberInfo",
+	"Options.Administrator",
 }
 
 // All versions share the syntax of their dependencies.

@@ -51,8 +51,13 @@ func NewAccessChange(changes []access.Change) *Write {
 	return &Write{encoded: access.EncodeChanges(changes), access: true}
 }
 
-// ChangesAccess reports whether w comes from [NewAccessChange].
-func (w *Write) ChangesAccess() bool { return w.access }
+// AccessChanges returns the encoded changes of permissions, if w comes from [NewAccessChange].
+func (w *Write) AccessChanges() (encoded []byte, ok bool) {
+	if !w.access {
+		return nil, false
+	}
+	return w.encoded, true
+}
 
 // encode sets and returns w.encoded.
 func (w *Write) encode() []byte {

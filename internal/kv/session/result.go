@@ -69,8 +69,7 @@ func AccessError(s command.Status) error {
 	case command.StatusOK:
 		return nil
 	case command.StatusDenied:
-		return errs.WithCause(errs.ErrDenied, errors.New(
-			"changing permissions requires the admin permission; until a role has it, only a member may change them"))
+		return errs.WithCause(errs.ErrDenied, errors.New("only a member or an admin may change permissions"))
 	case command.StatusNoAdministrator:
 		return errs.WithCause(errs.ErrRejected, access.ErrNoAdministrator)
 	}
@@ -107,6 +106,12 @@ func conflictCause(encoded []byte, r command.Rejection) error {
 	}
 }
 
+// Denial is the cause of an ErrDenied from the state machine. Its result names no role, so only a
+// node can say which grant is missing.
+type Denial struct{ Need access.Need }
+
+func (d *Denial) Error() string { return fmt.Sprintf("the caller may not %v", d.Need) }
+
 // deniedCause returns an error that names the missing permission, or nil if encoded is nil.
 // needIndex is the position of that permission among those that the encoded write needs.
 func deniedCause(encoded []byte, needIndex int) error {
@@ -118,7 +123,7 @@ func deniedCause(encoded []byte, needIndex int) error {
 		return err
 	}
 	if needs := access.Needs(w.Ops, w.Conditions); needIndex < len(needs) {
-		return fmt.Errorf("no right to %v", needs[needIndex])
+		return &Denial{Need: needs[needIndex]}
 	}
 	return nil
 }

@@ -47,10 +47,9 @@ type Config struct {
 	// Copying reports whether the node has joined, and still lacks its first copy of the data. Stale
 	// reads are linearizable meanwhile.
 	Copying func() bool
-	// CheckAccessControl returns an error unless access control may be turned on: all members must
-	// require TLS.
-	CheckAccessControl func(context.Context) error
-	Denied             func(access.Caller, error) // logs a denied request
+	// CheckGrants returns an error if the node's TLS mode does not allow the changes.
+	CheckGrants func([]access.Change) error
+	Denied      func(access.Caller, error) // logs a denied request
 
 	// Slow is called, with its caller's context, for each request that has taken SlowAfter or more.
 	SlowAfter time.Duration

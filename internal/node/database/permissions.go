@@ -32,28 +32,85 @@ func (h *Handle) ChangeRights(ctx context.Context, call protocol.Call[access.Cha
 		return err
 	}
 	defer done()
-	if err := h.CheckAccessChange(ctx); err != nil {
+
+	changes := access.EncodeChanges(call.Items)
+	if err := h.checkAccessChange(changes); err != nil {
 		return err
 	}
-	status, err := h.sendOnce(ctx, call.ID, command.EncodeAccess(access.EncodeChanges(call.Items)))
+	status, err := h.sendOnce(ctx, call.ID, command.EncodeAccess(changes))
 	if err != nil {
 		return err
 	}
 	return h.rightsError(status, call.Items)
 }
 
-// CheckAccessChange returns an error if a change of permissions could turn access control on, and the
-// cluster is not ready for that. The error is errs.ErrRejected or errs.ErrNotApplied.
-func (h *Handle) CheckAccessChange(ctx context.Context) error {
+// CheckCommand returns an error if this node must not propose a client's command. The error is
+// errs.ErrRejected or errs.ErrNotApplied.
+func (h *Handle) CheckCommand(ctx context.Context, c *command.Command) error {
+	switch c.Kind {
+	case command.KindSessionAccess:
+		return h.checkAccessChange(c.Access)
+	case command.KindRegister: // a session takes room in the state, so it needs some role
+		if err := h.May(ctx, access.Any); errors.Is(err, errs.ErrDenied) {
+			return err
+		}
+	}
+
+	err := h.checkWrites(ctx, c.Writes...)
+	if errors.Is(err, errs.ErrDenied) && len(c.Writes) > 1 {
+		// The other writes must not fail. After this error, a client sends each write by itself. One
+		// of 0.19.0 does that after no other rejection.
+		return errs.WithCause(errs.ErrTooLarge, errors.New("the role may not make all writes of the command"))
+	}
+	if errors.Is(err, errs.ErrDenied) {
+		h.RecordDenial(h.caller, err)
+	}
+	return err
+}
+
+// checkAccessChange returns errs.ErrRejected if the node's TLS mode does not allow the encoded
+// changes of permissions. Once an admin exists, no change can shut out a member.
+func (h *Handle) checkAccessChange(encoded []byte) error {
 	if h.State.Rights().On() {
 		return nil
 	}
 
-	err := h.config.CheckAccessControl(ctx)
-	if err != nil && !errors.Is(err, errs.ErrRejected) {
+	changes, err := access.DecodeChanges(encoded)
+	if err != nil {
+		return errs.WithCause(errs.ErrRejected, access.ErrInvalid)
+	}
+	return h.config.CheckGrants(changes)
+}
+
+// checkWrites checks the permissions for writes, unless the state machine will do that. It catches
+// up first, so that it sees each change of permissions that has returned. The error is
+// errs.ErrNotApplied, or errs.ErrDenied, which the caller must record.
+func (h *Handle) checkWrites(ctx context.Context, writes ...command.Write) error {
+	if !h.caller.HasRoles() || len(writes) == 0 || h.State.ChecksRoles() {
+		return nil
+	}
+	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
 		return errs.WithCause(errs.ErrNotApplied, err)
 	}
-	return err
+
+	table := h.State.Rights()
+	for _, w := range writes {
+		for _, need := range access.Needs(w.Ops, w.Conditions) {
+			if err := table.Check(h.caller, need); err != nil {
+				return errs.WithCause(errs.ErrDenied, err)
+			}
+		}
+	}
+	return nil
+}
+
+// explainDenial returns the denial of need with the name of the caller's role, which the result of
+// a write lacks. It returns nil if the caller has the permission in this node's state.
+func (h *Handle) explainDenial(_ context.Context, need access.Need) error {
+	if err := h.State.Rights().Check(h.caller, need); err != nil {
+		return errs.WithCause(errs.ErrDenied, err)
+	}
+	return nil
 }
 
 // sendOnce applies a command that has no session, and retries until a leader has replied. The
@@ -79,12 +136,6 @@ func (h *Handle) rightsError(s command.Status, changes []access.Change) error {
 	}
 	_, err := h.State.Rights().Apply(changes) // a local dry run yields the detailed error
 	return errs.WithCause(errs.ErrRejected, cmp.Or(err, access.ErrInvalid))
-}
-
-// HasRights reports whether the caller has any permission. It also returns true if the check fails
-// with an error other than ErrDenied.
-func (h *Handle) HasRights(ctx context.Context) bool {
-	return !errors.Is(h.May(ctx, access.Any), errs.ErrDenied)
 }
 
 // CheckToken returns errs.ErrDenied unless some role has the access token with this hash.

@@ -34,6 +34,7 @@ var requests = protocol.Table[*Handle]{
 
 	protocol.MethodRights:       protocol.Typed(protocol.NoRequest((*Handle).Rights)),
 	protocol.MethodChangeRights: protocol.Typed(protocol.NoReply((*Handle).ChangeRights)),
+	protocol.MethodExplain:      protocol.Typed(protocol.NoReply((*Handle).explainDenial)),
 	protocol.MethodCheckToken:   (*Handle).serveCheckToken,
 }
 

@@ -33,27 +33,44 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 	}
 	defer h.config.Life.Done()
 
-	// Reject unknown roles here: the replica keeps one session writer per set of roles, so this
-	// limits their number. Skip the check for a write with a retry token: it may already have been
-	// applied, and its result must be returned even if the role has since been deleted.
-	if w.Token == nil {
-		err := h.May(ctx, access.Any)
-		if err != nil && !errors.Is(err, errs.ErrDenied) {
-			err = errs.WithCause(errs.ErrNotApplied, err)
-		}
-		if err == nil && w.ChangesAccess() {
-			err = h.CheckAccessChange(ctx)
-		}
-		if err != nil {
-			return r, err
-		}
+	if err := h.admitWrite(ctx, w); err != nil {
+		return r, err
 	}
 
 	r, err = h.Replica.Write(ctx, h.caller, w)
+	if denial, ok := errors.AsType[*session.Denial](err); ok {
+		err = cmp.Or(h.explainDenial(ctx, denial.Need), err)
+	}
 	if errors.Is(err, errs.ErrDenied) {
 		h.RecordDenial(h.caller, err) // only counts and logs
 	}
 	return r, err
+}
+
+// admitWrite returns an error if this node must not propose the write of an in-process caller.
+func (h *Handle) admitWrite(ctx context.Context, w *session.Write) error {
+	// A write with a retry token may already have been applied, and its result must be returned even
+	// if the role has since been deleted. A refusal says nothing about the earlier attempt.
+	if w.Token != nil {
+		if err := h.checkWrites(ctx, w.Write); err != nil {
+			return session.UnknownOutcome(*w.Token, session.GaveUp(errors.New("cannot send the write again"), err))
+		}
+		return nil
+	}
+
+	// Reject unknown roles here: the replica keeps one session writer per set of roles, so this
+	// limits their number.
+	switch err := h.May(ctx, access.Any); {
+	case errors.Is(err, errs.ErrDenied):
+		return err
+	case err != nil:
+		return errs.WithCause(errs.ErrNotApplied, err)
+	}
+
+	if changes, ok := w.AccessChanges(); ok {
+		return h.checkAccessChange(changes)
+	}
+	return h.CheckCommand(ctx, &command.Command{Kind: command.KindWrite, Writes: []command.Write{w.Write}})
 }
 
 // Submit makes one attempt to apply a remote client's command. writes is the number of writes in
@@ -190,6 +207,11 @@ func (h *Handle) KeepPrevious(ctx context.Context, call protocol.Call[[]byte]) e
 		return err
 	}
 	defer done()
+
+	// The state machine may not check the caller yet, see [Handle.checkWrites].
+	if err := h.May(ctx, access.Administration); err != nil {
+		return err
+	}
 
 	status, err := h.sendOnce(ctx, call.ID, command.EncodePrevious(prefixes))
 	if err == nil && status == command.StatusDenied {

@@ -29,10 +29,6 @@ type Node struct {
 	// Database returns the database with a caller's permissions.
 	Database func(access.Caller) Database
 
-	// Admits reports whether a client with this access token may stay connected. With access
-	// control on, it always may, because each request with a revoked token is denied.
-	Admits func(access.Token) bool
-
 	Members    func() []string                            // returns the members' addresses
 	Leader     func() string                              // returns the leader's address, or ""
 	Decode     func(cmd []byte) (*command.Command, error) // decodes a client's command; errors match errs.ErrNotApplied
@@ -47,10 +43,8 @@ type Database interface {
 	// Submit makes one attempt to apply a command that contains the given number of writes. The
 	// error is errs.ErrNotApplied or errs.ErrUnknownOutcome.
 	Submit(ctx context.Context, cmd []byte, writes int) (command.Result, error)
-	// HasRights reports whether the caller has any permission.
-	HasRights(ctx context.Context) bool
-	// CheckAccessChange returns an error if the cluster is not ready for a change of permissions.
-	CheckAccessChange(ctx context.Context) error
+	// CheckCommand returns an error if the node must not propose the command.
+	CheckCommand(ctx context.Context, c *command.Command) error
 
 	// Await blocks until this node's state is recent enough for a consistency. GetApplied reads
 	// from that state. CountRead records a read's latency and outcome in the metrics.

@@ -24,7 +24,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/node/database"
 	"github.com/skiffdb/skiff/internal/rpc"
@@ -35,9 +34,8 @@ import (
 type Server struct {
 	node        Node
 	memory      *memory
-	credentials credentialChecks
-	draining    atomic.Bool          // see RedirectViews
-	warned      logutil.RepeatFilter // see warnOfIgnoredToken
+	credentials memberConns
+	draining    atomic.Bool // see RedirectViews
 }
 
 // New returns a server without connections.

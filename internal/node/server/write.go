@@ -22,19 +22,14 @@ func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
 	if err := c.node.Limits.CheckAll(decoded.Writes); err != nil {
 		return nil, errs.WithCause(errs.ErrTooLarge, err)
 	}
-	if decoded.Kind == command.KindSessionAccess {
-		if err := c.db.CheckAccessChange(ctx); err != nil {
-			return nil, err
-		}
+	if err := c.db.CheckCommand(ctx, decoded); err != nil {
+		return nil, err
 	}
 
 	// A new session counts against the connection's quota. recordSession completes that accounting
 	// once the session's ID is known.
 	recordSession := func(uint64) {}
 	if decoded.Kind == command.KindRegister { // opens a session, whose ID is the entry's log index
-		if !c.db.HasRights(ctx) {
-			return c.encodeResult(command.Result{Status: command.StatusDenied}), nil
-		}
 		if recordSession, err = c.sessions.Begin(c.node.HasSession); err != nil {
 			return nil, err
 		}

@@ -8,7 +8,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -67,8 +66,7 @@ type Token [sha256.Size]byte
 func HashToken(token string) Token { return sha256.Sum256([]byte(strings.TrimSpace(token))) }
 
 // Table is a cluster's list of roles, sorted by name. It is immutable: [Table.Apply] returns a new
-// table. Access control is off until some role is an admin, so that the roles can be prepared
-// first.
+// table.
 type Table struct {
 	Roles []Role
 
@@ -90,7 +88,8 @@ func (t *Table) withToken(hash Token) *Role {
 	return t.byToken[hash]
 }
 
-// On reports whether access control is enabled, which is the case once a role is an admin.
+// On reports whether a role is an admin. From then on, clients without TLS have no permissions, and
+// members need TLS. It never becomes false again.
 func (t *Table) On() bool {
 	return slices.ContainsFunc(t.Roles, func(r Role) bool { return r.Administer })
 }
@@ -111,7 +110,20 @@ const (
 	tokenPrefix  = "token:"  // prefix of a pseudo-role that stands for a token, followed by the token's hash
 )
 
-// Client returns the Caller for a client with a role.
+// NoRole stands for a name that cannot be a role, and never has a permission. The empty name cannot
+// serve for that, because it stands for a client without TLS.
+const NoRole = "\x01"
+
+// RoleNamed returns name if it can be the name of a role, and otherwise NoRole. Names from
+// certificates and from programs must pass it, or they could pose as a token or as several roles.
+func RoleNamed(name string) string {
+	if CheckName(name) != nil {
+		return NoRole
+	}
+	return name
+}
+
+// Client returns the Caller for a client with a role. The empty role is a client without TLS.
 func Client(role string) Caller { return Caller(clientPrefix + role) }
 
 // ClientWithToken returns the Caller for a client with an access token. The token is resolved to a
@@ -124,15 +136,20 @@ func RoleOfToken(hash Token) string { return tokenPrefix + hex.EncodeToString(ha
 // As returns a Caller that is allowed only the operations that both c and the role allow. A Caller
 // is a list of roles; the empty Caller is the node itself, which may do everything.
 func (c Caller) As(role string) Caller {
+	role = cmp.Or(role, NoRole)
 	next := c + Separator + Caller(role)
 	if c == "" {
 		next = Client(role)
 	}
-	if len(next) > command.MaxCaller { // too long for a log entry; use a client without a role
-		return Client("")
+	if len(next) > command.MaxCaller { // too long for a log entry
+		return Client(NoRole)
 	}
 	return next
 }
+
+// HasRoles reports whether roles restrict c, which is so unless it is a member or a plain client
+// without TLS.
+func (c Caller) HasRoles() bool { return c != "" && c != Client("") }
 
 // roles returns the roles of a Caller that is not empty.
 func (c Caller) roles() []string {
@@ -149,7 +166,9 @@ func (c Caller) String() string {
 	for i, r := range roles {
 		switch {
 		case r == "":
-			roles[i] = "a client without TLS or without a common name in its certificate"
+			roles[i] = "a client without TLS"
+		case r == NoRole:
+			roles[i] = "a caller whose name cannot be a role"
 		case strings.HasPrefix(r, tokenPrefix):
 			roles[i] = "a client with an access token"
 		default:
@@ -224,47 +243,25 @@ func (n Need) lockName() []byte {
 	return nil
 }
 
-// DeniedError means that a caller lacks a permission.
-type DeniedError struct {
-	Caller Caller
-	Need   Need
-	Role   string // the caller's role that lacks it; empty if that is unknown
-}
-
-func (e *DeniedError) Error() string {
-	text := fmt.Sprintf("%v may not %v", e.Caller, e.Need)
-	lock := e.Need.lockName()
-	role := cmp.Or(e.Role, "ROLE")
-
-	switch {
-	case lock == nil:
-		return text
-	case plainName.Match(lock) && plainName.MatchString(role):
-		return fmt.Sprintf("%s; allow it with: skiff access grant %s --write %q", text, role, lock)
-	}
-	return text + "; that needs the write permission for the lock's name"
-}
-
-// plainName matches the names that may appear in a suggested command. Any client chooses the name of
-// a lock. Quoting it would not be enough, because a log escapes quotes and backslashes again.
-var plainName = regexp.MustCompile(`^[\w/][\w./:@+-]{0,99}$`)
-
-// Check returns a [*DeniedError] if the caller lacks the permission n. It allows everything while
-// access control is off, see [Table.On].
+// Check returns a [*DeniedError] if the caller lacks the permission n. A client without TLS has all
+// permissions until an admin exists.
 func (t *Table) Check(c Caller, n Need) error {
-	if c == "" || len(t.Roles) == 0 { // the empty Caller is the node itself
+	if c == "" { // the node itself
 		return nil
 	}
 
 	for _, name := range c.roles() {
-		role := t.role(name)
-		allowed := role != nil && role.allows(n)
-		if !allowed && t.On() {
-			denied := &DeniedError{Caller: c, Need: n}
-			if role != nil {
-				denied.Role = role.Name
-			}
-			return denied
+		if name == "" && !t.On() {
+			continue
+		}
+
+		switch role := t.role(name); {
+		case role == nil && CheckName(name) == nil:
+			return &DeniedError{Caller: c, Need: n, Role: name}
+		case role == nil:
+			return &DeniedError{Caller: c, Need: n}
+		case !role.allows(n):
+			return &DeniedError{Caller: c, Need: n, Role: role.Name}
 		}
 	}
 	return nil

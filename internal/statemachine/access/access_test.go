@@ -133,8 +133,8 @@ func TestCheck(t *testing.T) {
 		if (err == nil) != test.ok {
 			t.Errorf("%s: got %v, want allowed: %t", test.name, err, test.ok)
 		}
-		if err := (&Table{}).Check(test.caller, test.need); err != nil {
-			t.Errorf("%s, with an empty permission table: got %v, want nil", test.name, err)
+		if err := (&Table{}).Check(test.caller, test.need); (err == nil) == test.caller.HasRoles() {
+			t.Errorf("%s, without any role: got %v, want only members and clients without TLS allowed", test.name, err)
 		}
 	}
 }

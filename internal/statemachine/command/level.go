@@ -35,6 +35,7 @@ var SupportedLevels = Levels{
 	{5, "0.7.0", "the create permission, and commits across regions", KindLocation, CondValue, OpAppend},
 	{6, "0.20.0", "all members run 0.20.0 or later", KindLocation, CondValue, OpAppend},
 	{7, "0.20.0", "timed-out writes that cannot overwrite later ones", KindSessionAccess, CondValue, OpAppend},
+	{8, "0.20.0", "the log enforces roles without an admin", KindSessionAccess, CondValue, OpAppend},
 }
 
 // LevelUserExtensions is the first level at which a key in an extension named user/… requires only
@@ -53,6 +54,10 @@ const LevelCreate = 5
 // LevelOrder is the first level at which a command can have an [Order], and at which permissions
 // can change under a session.
 const LevelOrder = 7
+
+// LevelRoles is the first level at which an entry needs its caller's permissions although no role is
+// an admin.
+const LevelRoles = 8
 
 // Latest returns the highest level.
 func (l Levels) Latest() Level { return l[len(l)-1] }

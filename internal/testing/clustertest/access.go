@@ -50,6 +50,13 @@ func (c *Cluster) As(a *Authority, role string) *skiff.DB {
 	return db
 }
 
+// GrantAllKeys lets the role "app", which is that of [Authority.ClientTLS], read and write all keys.
+func GrantAllKeys(t testing.TB, member *skiff.DB) {
+	t.Helper()
+	all := skiff.Rights{Read: Prefixes(""), Write: Prefixes("")}
+	require.NoError(t, member.Cluster().Grant(t.Context(), "app", all))
+}
+
 func Prefixes(all ...string) (p [][]byte) {
 	for _, s := range all {
 		p = append(p, []byte(s))

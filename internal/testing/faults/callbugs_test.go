@@ -116,8 +116,8 @@ var callBugs = []bug{
 		name: "the list of roles is a stale read",
 		edits: []edit{{
 			file: "internal/node/database/permissions.go",
-			old:  "h.Await(ctx, protocol.LinearizableReads)",
-			new:  "h.Await(ctx, protocol.StaleReads)",
+			old:  "h.Await(ctx, protocol.LinearizableReads); err != nil {\n\t\treturn nil, err",
+			new:  "h.Await(ctx, protocol.StaleReads); err != nil {\n\t\treturn nil, err",
 		}},
 		says: `permissions: not linearizable`,
 		test: "TestPermissionsUnderOneWayDelays",

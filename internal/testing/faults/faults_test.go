@@ -195,6 +195,14 @@ func TestAllFaultsAtADistance(t *testing.T) {
 	})
 }
 
+// grantToClients gives the clients of the workloads, and the greedy ones, all permissions.
+func grantToClients(t *testing.T, member *skiff.DB) {
+	t.Helper()
+	if err := faults.GrantToClients(t.Context(), member.Cluster()); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // All workloads tolerate all faults with TLS, while certificates are rotated continuously and
 // clients attempt operations without permission.
 func TestAllFaultsWithTLS(t *testing.T) {
@@ -203,6 +211,7 @@ func TestAllFaultsWithTLS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seed := faults.Seed()
 		c := newBubbleCluster(t, seed, skifftest.WithTLS())
+		grantToClients(t, c.DB(0))
 		end := make(chan struct{})
 		var replacing sync.WaitGroup
 		replacing.Go(func() {
@@ -234,7 +243,9 @@ func TestPermissionsUnderOneWayDelays(t *testing.T) {
 	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
 		seed := faults.Seed()
-		faults.Run(t, newBubbleCluster(t, seed, skifftest.WithTLS()), faults.RunOptions{
+		c := newBubbleCluster(t, seed, skifftest.WithTLS())
+		grantToClients(t, c.DB(0))
+		faults.Run(t, c, faults.RunOptions{
 			Seed:      seed,
 			Duration:  faults.Duration(12 * time.Second),
 			Round:     3 * time.Second,

@@ -251,7 +251,7 @@ var featureBugs = []bug{
 		name: "a browser that connects again misses what was between",
 		edits: []edit{{
 			file: "web/watch.go",
-			old:  "reached:        skiff.Cursor(cursor)",
+			old:  "reached: skiff.Cursor(cursor)",
 			new:  `reached: ""`,
 		}},
 		says: `http: watcher .* has everything|http: .* keys, and there are`,

@@ -40,6 +40,8 @@ func TestWorkloadsBesideFaultyGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seed := faults.Seed()
 		faulty, healthy := twoGroups(t, seed, skifftest.WithTLS())
+		grantToClients(t, faulty.DB(0))
+		grantToClients(t, healthy.DB(0))
 		all := faultsOf(faulty)
 		for _, f := range faults.Greedy() {
 			begin := f.Begin

@@ -67,7 +67,7 @@ func (cl *httpClient) request(
 	}
 
 	w := httptest.NewRecorder()
-	web.Handler(db, web.Options{}).ServeHTTP(w, r)
+	web.Handler(db, web.Options{Anonymous: db}).ServeHTTP(w, r)
 	version, _ = strconv.ParseUint(strings.Trim(w.Header().Get("ETag"), `"`), 10, 64)
 	return w.Code, w.Body.String(), version
 }
@@ -242,7 +242,7 @@ func (w *eventReader) follow(ctx context.Context, db *skiff.DB, until uint64) er
 		defer close(ended)
 		defer out.Close()                //nolint:errcheck // it has no error
 		defer func() { _ = recover() }() // the handler aborts a connection with a panic
-		web.Handler(db, web.Options{}).ServeHTTP(answer, r)
+		web.Handler(db, web.Options{Anonymous: db}).ServeHTTP(answer, r)
 	}()
 	defer func() { cancel(); _ = in.Close(); <-ended }()
 

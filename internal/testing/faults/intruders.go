@@ -32,8 +32,8 @@ const secrets = 10
 
 func (s *intruders) secret(n int) []byte { return s.key(fmt.Sprintf("secret/%d", n)) }
 
-// enableAccessControl turns access control on, with all permissions for the other workloads.
-func enableAccessControl(ctx context.Context, cluster skiff.Cluster) error {
+// GrantToClients gives all permissions to the clients of the workloads, and to the greedy ones.
+func GrantToClients(ctx context.Context, cluster skiff.Cluster) error {
 	all := [][]byte{nil}
 	for _, role := range []string{clientRole, greedyRole} {
 		if err := cluster.Grant(ctx, role, skiff.Rights{Read: all, Write: all, Administer: true}); err != nil {
@@ -45,7 +45,7 @@ func enableAccessControl(ctx context.Context, cluster skiff.Cluster) error {
 
 func (s *intruders) begin(ctx context.Context) error {
 	cluster := handle(s.nodes, 0).Cluster()
-	if err := enableAccessControl(ctx, cluster); err != nil {
+	if err := GrantToClients(ctx, cluster); err != nil {
 		return err
 	}
 	own := [][]byte{s.key("own/")}

@@ -45,7 +45,7 @@ func (p *permissions) prefixOf(permission int) []byte { return p.key(fmt.Sprintf
 
 func (p *permissions) begin(ctx context.Context) error {
 	cluster := handle(p.nodes, 0).Cluster()
-	if err := enableAccessControl(ctx, cluster); err != nil {
+	if err := GrantToClients(ctx, cluster); err != nil {
 		return err
 	}
 	// The role keeps one permission, so that a denial always concerns the key.

@@ -23,7 +23,7 @@ func TestPythonClientDoesNotRepeatWithoutToken(t *testing.T) {
 	}
 
 	db := skifftest.New(t, 1).DB(0)
-	api := web.Handler(db, web.Options{})
+	api := web.Handler(db, web.Options{Anonymous: db})
 	var timedOut atomic.Bool
 	gateway := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("If-Match") == "" || timedOut.Swap(true) {

@@ -43,7 +43,6 @@ func WarnOfIgnoredFlags(e *Env, cmd *cobra.Command, beside string, names ...stri
 // emptyFlagEffects has the flags that count as omitted if they are empty, and whose absence the user
 // would not notice.
 var emptyFlagEffects = map[string]string{
-	"administrator":   "this node does not turn on access control",
 	"http-token-file": "clients need no token",
 	"token-file":      "no access token is read from a file",
 	"from-token-file": "no access token is read from a file",

@@ -23,9 +23,9 @@ func NewAccessCmd(e *cli.Env) *cobra.Command {
 		Long: `Manage role-based access control (RBAC). A client's role is the common name (CN)
 in its certificate, or the role of its access token.
 
-Permissions (rights) are enforced once any role has the admin permission
-(--administer). Until then, every client has full access, and you can set up
-roles with a member's certificate. Access control needs TLS on all members.
+A client has only the permissions (rights) of its role. Members, and commands
+with the cluster's secret or a member's certificate, have all. A grant needs
+TLS. Clients without TLS have full access until a role has --administer.
 Changes take effect immediately on all nodes.`,
 		Example: `  skiff access grant shop --read order/ --write order/ --read price/
   skiff access grant till --create event/
@@ -128,56 +128,17 @@ func newRightsCmd(
 		}
 
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
-			roles, err := cluster.Roles(ctx) // before the change, for the warnings below
-			if err == nil {
-				err = change(cluster, ctx, args[0], rights)
-			}
-			if err != nil {
+			if err := change(cluster, ctx, args[0], rights); err != nil {
 				return err
 			}
 
 			if name == "grant" {
 				flags.warnEmptyPrefixes(e, args[0])
 			}
-			if name == "grant" && rights.Administer && !isEnforced(roles) {
-				fmt.Fprintln(e.Stderr, "warning: permissions are enforced from now on: "+
-					"clients need a role with the required permission; `skiff access list` shows the roles")
-				return nil
-			}
-			warnUnlessEnforced(e, roles)
 			return nil
 		})
 	}
 	return cmd
-}
-
-// isEnforced reports whether a cluster with these roles checks permissions. It does so once any
-// role has the admin permission.
-func isEnforced(roles []skiff.Role) bool {
-	return slices.ContainsFunc(roles, func(r skiff.Role) bool { return r.Administer })
-}
-
-func warnUnlessEnforced(e *cli.Env, roles []skiff.Role) {
-	if !isEnforced(roles) {
-		fmt.Fprintln(e.Stderr,
-			"warning: permissions are not enforced until a role has --administer; until then, every client may do everything")
-	}
-}
-
-// changeRoles runs change, and then warns if the cluster was not enforcing permissions before it.
-func changeRoles(
-	ctx context.Context, e *cli.Env, c *cli.Client, change func(context.Context, skiff.Cluster) error,
-) error {
-	return c.Cluster(ctx, func(ctx context.Context, cluster skiff.Cluster) error {
-		roles, err := cluster.Roles(ctx) // before the change: the caller may remove its own role
-		if err == nil {
-			err = change(ctx, cluster)
-		}
-		if err == nil {
-			warnUnlessEnforced(e, roles)
-		}
-		return err
-	})
 }
 
 // revoke removes permissions from a role. It fails unless the role has all of them, because a typo
@@ -230,7 +191,7 @@ func newRemoveRoleCmd(e *cli.Env) *cobra.Command {
 
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return changeRoles(cmd.Context(), e, c, func(ctx context.Context, cluster skiff.Cluster) error {
+		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
 			if _, err := roleNamed(ctx, cluster, args[0]); err != nil {
 				return err
 			}
@@ -264,9 +225,6 @@ func newAccessListCmd(e *cli.Env) *cobra.Command {
 		roles, err := listRoles(cmd.Context(), c)
 		if err != nil {
 			return err
-		}
-		if len(roles) > 0 {
-			warnUnlessEnforced(e, roles)
 		}
 
 		rows := make([]RoleRow, len(roles))
@@ -334,7 +292,6 @@ Otherwise the exit code is 9.`,
 		if err != nil {
 			return err
 		}
-		warnUnlessEnforced(e, roles)
 
 		// Evaluate the roles locally, with the same code as the nodes.
 		table := &access.Table{}
@@ -347,7 +304,7 @@ Otherwise the exit code is 9.`,
 				Administer: r.Administer,
 			})
 		}
-		if err := table.Check(access.Client(args[0]), need); err != nil {
+		if err := table.Check(access.Client(access.RoleNamed(args[0])), need); err != nil {
 			return fmt.Errorf("%w: %w", skiff.ErrDenied, err)
 		}
 
@@ -389,7 +346,7 @@ only.
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return changeRoles(cmd.Context(), e, c, func(ctx context.Context, cluster skiff.Cluster) error {
+		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
 			if *revoke {
 				if _, err := roleNamed(ctx, cluster, args[0]); err != nil {
 					return err

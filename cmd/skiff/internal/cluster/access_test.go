@@ -8,27 +8,31 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-func TestAccessWarnsUntilEnforced(t *testing.T) {
+// Roles need no admin, and their commands warn of nothing. A denial's command can be pasted.
+func TestRolesWithoutAdmin(t *testing.T) {
 	t.Parallel()
-	_, member, _ := clitest.MakeCertificates(t)
+	_, member, client := clitest.MakeCertificates(t)
 	address := clustertest.FreeAddresses(t, 1)[0]
 	clitest.StartServe(t, append([]string{address, "--in-memory"}, member...)...).AwaitReady(t, address)
-	run := func(command string, warns bool) {
+	run := func(flags []string, command string, code int) (stderr string) {
 		t.Helper()
-		r := clitest.On(address).Run(t, append(strings.Fields("access "+command), member...)...)
-		if r.Code != 0 || strings.Contains(r.Stderr, "not enforced until a role has --administer") != warns {
-			t.Errorf("access %s: %+v, want a warning: %v", command, r, warns)
+		r := clitest.On(address).Run(t, append(strings.Fields(command), flags...)...)
+		if r.Code != code || code == 0 && r.Stderr != "" {
+			t.Errorf("%s: got %+v, want exit code %d, and no warning", command, r, code)
 		}
+		return r.Stderr
 	}
-	commands := []string{
-		"grant till --create event/ --read price/", "revoke till --read price/", "list", "check till create event/1",
-		"token till", "token till --revoke", "remove till",
+
+	run(member, "access check app read order/1", 9)
+	_, advice, _ := strings.Cut(run(client, "get order/1", 9), "allow it with 'skiff ")
+	grant, _, _ := strings.Cut(advice, "'")
+	run(member, strings.ReplaceAll(grant, `"`, ""), 0)
+	run(member, "put order/1 v", 0)
+	run(client, "get order/1", 0)
+	run(client, "put order/1 w", 9)
+
+	for _, command := range []string{"check app read order/1", "list", "token app", "token app --revoke", "remove app"} {
+		run(member, "access "+command, 0)
 	}
-	for _, command := range commands {
-		run(command, true)
-	}
-	run("grant alice --administer", false)
-	for _, command := range commands {
-		run(command, false)
-	}
+	run(client, "get order/1", 9)
 }

@@ -90,7 +90,12 @@ func (o *APIOptions) Publish(e *cli.Env, tlsOptions *skiff.TLS, node *skiff.Node
 		}
 	}
 
-	server, err := o.Listen(e, withProbes(node, web.Handler(node.DB(), o.Options)), tlsOptions)
+	options := o.Options
+	if tlsOptions == nil { // Check has required a loopback address, or --insecure
+		options.Anonymous = node.DB()
+	}
+
+	server, err := o.Listen(e, withProbes(node, web.Handler(node.DB(), options)), tlsOptions)
 	return server.Close, err
 }
 

@@ -249,10 +249,11 @@ func TestUndoWarnsANonAdminOfLinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithTLS())
 		s := &undoSite{Cluster: c, t: t, db: c.DB(0), backup: t.TempDir() + "/cluster.skiff"}
+		own, admin := [][]byte{[]byte("k")}, skiff.Rights{Administer: true}
+		require.NoError(t, s.db.Cluster().Grant(t.Context(), "root", admin))
+		require.NoError(t, s.db.Cluster().Grant(t.Context(), "cli", skiff.Rights{Read: own, Write: own, Administer: true}))
 		s.want(0, "", "backup", "")
-		own := [][]byte{[]byte("k")}
-		require.NoError(t, s.db.Cluster().Grant(t.Context(), "cli", skiff.Rights{Read: own, Write: own}))
-		require.NoError(t, s.db.Cluster().Grant(t.Context(), "root", skiff.Rights{Administer: true}))
+		require.NoError(t, s.db.Cluster().Revoke(t.Context(), "cli", admin))
 		s.wantWarning("ask an admin whether this cluster has a link", "--prefix k --from %d", s.write("k=x"))
 		s.wantPairs()
 	})

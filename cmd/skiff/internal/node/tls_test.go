@@ -83,6 +83,7 @@ func TestServeTLS(t *testing.T) {
 	s.AwaitReady(t, addresses[0])
 
 	c := clitest.On(addresses[0])
+	c.OK(t, append([]string{"access", "grant", "app", "--read", "k", "--write", "k"}, node...)...)
 	c.OK(t, append([]string{"put", "k", "v"}, client...)...)
 	if got := c.OK(t, append([]string{"peers"}, client...)...); !strings.Contains(got, "required") {
 		t.Errorf(`peers: got %s, want "required" in it`, got)
@@ -202,13 +203,8 @@ func TestAccess(t *testing.T) {
 	if r := with(client, "access", "grant", "app", "--administer"); r.Code != 9 {
 		t.Errorf("a client grants itself the first permissions: got %+v, want exit code 9", r)
 	}
-	for _, first := range []bool{true, false} {
-		if r := with(node, "access", "grant", "root", "--administer"); r.Code != 0 ||
-			strings.Contains(r.Stderr, "permissions are enforced from now on") != first {
-			t.Errorf("granting admin: got %+v, want exit code 0, and a notice that enforcement begins: %t", r, first)
-		}
-	}
 
+	ok(node, "access", "grant", "root", "--administer")
 	ok(node, "access", "grant", "app", "--read", "a/", "--write", "a/")
 	if r := with(node, "access", "grant", "all", "--write", "", "--read", "a/"); r.Code != 0 ||
 		!strings.Contains(r.Stderr, "all may write all keys") || strings.Contains(r.Stderr, "may read") {
@@ -259,7 +255,7 @@ func TestAccess(t *testing.T) {
 	ok(node, "access", "grant", "app", "--create", "event/")
 	ok(client, "append", "event/", "v")
 	ok(client, "put", "event/1", "v", "--if-absent")
-	if r := with(client, "put", "event/1", "w"); r.Code != 9 || !strings.Contains(r.Stderr, `no right to write key "event/1"`) {
+	if r := with(client, "put", "event/1", "w"); r.Code != 9 || !strings.Contains(r.Stderr, `may not write key "event/1"`) {
 		t.Errorf("overwriting an event: got %+v, want exit code 9 and %q in stderr", r, `no right to write key "event/1"`)
 	}
 

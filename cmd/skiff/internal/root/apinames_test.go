@@ -67,6 +67,7 @@ func TestErrorsNameFlags(t *testing.T) {
 var notInCommands = []string{
 	"see Options.TLS",           // a warning
 	"web.Options.Origins",       // serve checks --api-origin itself
+	"web.Options.Anonymous",     // an HTTP response, of any program
 	"or set Discover",           // commands check for missing nodes themselves
 	"WebAssembly; set InMemory", // the command does not run there
 }

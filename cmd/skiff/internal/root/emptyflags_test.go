@@ -14,7 +14,6 @@ func TestEmptyFlagsGetAWarning(t *testing.T) {
 
 	// The commands that would keep running lack a required flag.
 	for flag, command := range map[string]string{
-		"--administrator":   "serve 127.0.0.1:1",
 		"--http-token-file": "outbox serve",
 		"--token-file":      "put k v",
 		"--from-token-file": "mirror",

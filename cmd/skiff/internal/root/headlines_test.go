@@ -88,7 +88,8 @@ func TestHeadlinesOfTLS(t *testing.T) {
 
 	c.OK(t, append([]string{"access", "grant", "app", "--read", "a"}, member...)...)
 	c.OK(t, append([]string{"access", "grant", "ops", "--administer"}, member...)...)
-	wantHeadline(t, put(client), 9, `permission denied: … write key "k".`+notApplied, "denied: ")
+	wantHeadline(t, put(client), 9,
+		`permission denied: role "app" … key "k"; allow it with 'skiff access grant app --write "k"'.`+notApplied, "denied: ")
 	c.Getenv["SKIFF_TOKEN"] = "unknown"
 	wantHeadline(t, put(client[:2]), 9, "permission denied: access token is not valid…"+notApplied, "refused by")
 }

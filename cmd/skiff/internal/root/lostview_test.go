@@ -88,7 +88,7 @@ func TestReadersStartOverAfterLostView(t *testing.T) {
 		}, "^7 <nil>$"},
 		"HTTP": {func() string {
 			w := httptest.NewRecorder()
-			web.Handler(db, web.Options{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/kv?prefix=rows/", nil))
+			web.Handler(db, web.Options{Anonymous: db}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/kv?prefix=rows/", nil))
 			return fmt.Sprint(w.Code, " ", w.Body)
 		}, "^200 .*rows/k.*\n$"},
 	} {

@@ -109,7 +109,7 @@ func (a *tenant) useHTTP() {
 		method, path, _ := strings.Cut(line, " ")
 		ctx, cancel := context.WithTimeout(a.t.Context(), time.Second) // ends the watch
 		w, body := httptest.NewRecorder(), strings.NewReader(`{"op": "put", "key": "app/h", "value": "v"}`)
-		web.Handler(a.db, web.Options{}).ServeHTTP(w, httptest.NewRequestWithContext(ctx, method, "http://localhost"+path, body))
+		web.Handler(a.db, web.Options{Anonymous: a.db}).ServeHTTP(w, httptest.NewRequestWithContext(ctx, method, "http://localhost"+path, body))
 		cancel()
 		a.note(line, w.Code, strings.Count(w.Body.String(), `"key`))
 	}
@@ -194,7 +194,7 @@ func TestDeniedLockNamesTheGrant(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newTenant(t, "app/")
-		const want = `role "app" may not use lock "job"; allow it with: skiff access grant app --write "job"`
+		const want = `role "app" may not use lock "job"; allow it with 'skiff access grant app --write "job"'`
 		for name, acquire := range map[string]func(context.Context, *skiff.DB, string, lock.Options) (*lock.Lock, error){
 			"Take": lock.Take,
 			"Try":  lock.Try,

@@ -145,6 +145,7 @@ func TestRemoteClusterWithOtherCA(t *testing.T) {
 		var node []string
 		_, node, clients[i] = clitest.MakeCertificates(t)
 		clitest.StartServe(t, append([]string{a, "--in-memory"}, node...)...).AwaitReady(t, a)
+		clitest.On(a).OK(t, append(strings.Fields("access grant app --read-all --write-all --administer"), node...)...)
 	}
 	here, there := clitest.On(addresses[0]), clitest.On(addresses[1])
 	there.OK(t, append([]string{"put", "k", "v"}, clients[1]...)...)

@@ -96,7 +96,7 @@ func TestMDNSWithoutTLSGetsAWarning(t *testing.T) {
 // A leader with TLS connects to the other cluster with its own certificate.
 func TestMDNSInAClusterWithTLS(t *testing.T) {
 	t.Parallel()
-	dir, _, clientFlags := clitest.MakeCertificates(t)
+	dir, memberFlags, _ := clitest.MakeCertificates(t)
 	address := clustertest.FreeAddresses(t, 1)[0]
 	clitest.StartNode(t, address, skiff.Options{InMemory: true, TLS: &skiff.TLS{
 		CAFile:     filepath.Join(dir, "ca.pem"),
@@ -104,7 +104,7 @@ func TestMDNSInAClusterWithTLS(t *testing.T) {
 		KeyFile:    filepath.Join(dir, "127.0.0.1-key.pem"),
 		AllowPlain: true,
 	}})
-	add := append([]string{"link", "add", "paris", "mdns:shop"}, clientFlags...)
+	add := append([]string{"link", "add", "paris", "mdns:shop"}, memberFlags...)
 
 	for flag, wantWarning := range map[string]bool{"--tls-allow-plain=false": false, "--tls-allow-plain": true} {
 		r := clitest.On(address).Run(t, append(add, flag)...)

@@ -158,8 +158,8 @@ func TestDeniedErrorNamesWhatWasMissing(t *testing.T) {
 		_, get := app.Get([]byte("secret"), nil)
 		for err, want := range map[error]string{
 			get:                                    `role "app" may not read key "secret"`,
-			app.Put([]byte("a/1"), nil, nil):       `no right to write key "a/1"`,
-			c.As(a, "stranger").Put(nil, nil, nil): "no role with any right",
+			app.Put([]byte("a/1"), nil, nil):       `may not write key "a/1"`,
+			c.As(a, "stranger").Put(nil, nil, nil): "skiff access grant stranger",
 			c.Node(0).DB().As("x").Put(nil, nil, nil): `role "x"`,
 		} {
 			if !errors.Is(err, skiff.ErrDenied) || !strings.Contains(err.Error(), want) {
@@ -210,8 +210,8 @@ func TestAccessTokens(t *testing.T) {
 	})
 }
 
-// The first grant requires TLS on all members, and must come from a member or from
-// Options.Administrator. The last admin cannot be removed.
+// The first grant requires TLS and a quorum, and must come from a member. The last admin cannot be
+// removed.
 func TestFirstAndLastAdministrator(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -224,30 +224,14 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 
 		a := clustertest.NewAuthority(t)
 		c := clustertest.PrepareTLS(t, a, 3)
-		withTLS := c.ChangeNode
-		c.ChangeNode = func(i int, o *skiff.Options) { withTLS(i, o); o.Administrator = "root" }
 		c.BootstrapWithout(2)
 
-		before := c.As(a, "app")
-		require.NoError(t, before.Put([]byte("k"), nil, nil))
-		if err := before.Cluster().Grant(ctx, "app", skiff.Rights{Administer: true}); err == nil {
-			t.Error("a client made the first grant to itself")
+		if err := c.As(a, "app").Cluster().Grant(ctx, "app", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrDenied) {
+			t.Errorf("a client's grant to itself: got %v, want ErrDenied", err)
 		}
+		require.NoError(t, c.Node(0).DB().Cluster().Grant(ctx, "root", skiff.Rights{Administer: true}))
 
-		c.Start(2) // only now all members are known to require TLS
 		root := c.As(a, "root").Cluster()
-		for {
-			if roles, err := root.Roles(ctx); err == nil && len(roles) == 1 {
-				break
-			}
-			require.NoError(t, ctx.Err())
-			time.Sleep(time.Second)
-		}
-
-		if err := before.Put([]byte("k"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
-			t.Errorf("a client without a role: got %v, want ErrDenied", err)
-		}
-
 		for _, err := range []error{root.RemoveRole(ctx, "root"), root.Revoke(ctx, "root", skiff.Rights{Administer: true})} {
 			if !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), "administer") {
 				t.Errorf("the last administrator: got %v, want ErrRejected with 'administer'", err)
@@ -263,8 +247,7 @@ func TestFirstAndLastAdministrator(t *testing.T) {
 	})
 }
 
-// All client roles can be set up before access control is enabled, so that no client is refused
-// during the rollout.
+// The first admin changes nothing for the other roles.
 func TestPrepareRoles(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
@@ -287,7 +270,9 @@ func TestPrepareRoles(t *testing.T) {
 		defer withToken.Close()
 
 		for _, db := range []*skiff.DB{app, other, withToken} {
-			require.NoError(t, db.Put([]byte("b"), nil, nil))
+			if err := db.Put([]byte("b"), nil, nil); !errors.Is(err, skiff.ErrDenied) {
+				t.Errorf("without permission: %v, want ErrDenied", err)
+			}
 			if err := db.Cluster().Grant(ctx, "other", skiff.Rights{Administer: true}); !errors.Is(err, skiff.ErrDenied) {
 				t.Errorf("grant by a client: %v, want ErrDenied", err)
 			}

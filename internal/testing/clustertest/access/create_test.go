@@ -48,20 +48,20 @@ func TestRightToCreate(t *testing.T) {
 				{"one of two puts", func() error {
 					_, err := db.WriteIf(ctx, batch(string(key("4")), "event/old"), skiff.IfAbsent(key("4")))
 					return err
-				}, `no right to write key "event/old"`},
+				}, `may not write key "event/old"`},
 				{
 					"elsewhere",
 					func() error { _, err := db.PutIfAbsent(ctx, []byte("price/1"), nil); return err },
-					`no right to create key "price/1"`,
+					`may not create key "price/1"`,
 				},
-				{"put", func() error { return db.Put(key("5"), nil, nil) }, "no right to write key"},
-				{"delete", func() error { return db.Delete([]byte("event/old"), nil) }, `no right to write key "event/old"`},
+				{"put", func() error { return db.Put(key("5"), nil, nil) }, "may not write key"},
+				{"delete", func() error { return db.Delete([]byte("event/old"), nil) }, `may not write key "event/old"`},
 				{"get", func() error { _, err := db.Get([]byte("event/old"), nil); return err }, `may not read key "event/old"`},
 				{"a condition on another key", func() error {
 					_, err := db.WriteIf(ctx, batch(string(key("6"))),
 						skiff.IfAbsent(key("6")), skiff.IfValue([]byte("event/old"), []byte("guess")))
 					return err
-				}, `no right to read key "event/old"`},
+				}, `may not read key "event/old"`},
 				{"with a lease", func() error {
 					_, err := lease.DB().PutIfAbsent(ctx, key("7"), nil)
 					return err

@@ -64,6 +64,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 			protocol.MethodRights:       nil,
 			protocol.MethodChangeRights: clustertest.Marshal(protocol.Call[access.Change]{ID: 1, Items: changes}),
 			protocol.MethodCheckToken:   make([]byte, len(access.Token{})), // a token of no role
+			protocol.MethodExplain:      clustertest.Marshal(access.Any),
 			protocol.MethodHash:         nil,
 			protocol.MethodPoll:         nil,
 			protocol.MethodBackup:       nil,
@@ -94,12 +95,6 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 				}
 			case !listed:
 				t.Errorf("method %d is not in this test", method)
-			case method == protocol.MethodSubmit:
-				_, result, err := protocol.CutLeader(reply)
-				require.NoError(t, err)
-				if r, err := command.DecodeResult(result); err != nil || r.Status != command.StatusDenied {
-					t.Errorf("session request: got %+v, %v, want StatusDenied", r, err)
-				}
 			case slices.Contains(free, method):
 				if err != nil {
 					t.Errorf("method %d: %v", method, err)

@@ -31,6 +31,7 @@ func TestTLS(t *testing.T) {
 		a := clustertest.NewAuthority(t)
 		c := clustertest.PrepareTLS(t, a, 3)
 		c.StartAll()
+		clustertest.GrantAllKeys(t, c.Node(0).DB())
 		value := c.Put(1, "k")
 		db, err := c.DialWith(a.ClientTLS())
 		require.NoError(t, err)
@@ -358,7 +359,7 @@ func TestUnknownToken(t *testing.T) {
 
 // While access control is disabled, a connection authenticated by a token may do everything.
 // Revoking the token must therefore cut off such connections, on every node.
-func TestRevokedTokenWithoutAccessControl(t *testing.T) {
+func TestRevokedTokenWithoutAdmin(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
@@ -366,7 +367,7 @@ func TestRevokedTokenWithoutAccessControl(t *testing.T) {
 		c.StartAll()
 
 		ctx, cluster := clustertest.Context(t), c.Node(0).DB().Cluster()
-		require.NoError(t, cluster.Grant(ctx, "app", skiff.Rights{Read: clustertest.Prefixes("")}))
+		clustertest.GrantAllKeys(t, c.Node(0).DB())
 		var clients []*skiff.DB
 		for _, addr := range c.Addrs {
 			token, err := cluster.NewToken(ctx, "app")
@@ -464,6 +465,7 @@ func TestGarbageOnTLSPort(t *testing.T) {
 		a := clustertest.NewAuthority(t)
 		c := clustertest.PrepareTLS(t, a, 3)
 		c.StartAll()
+		clustertest.GrantAllKeys(t, c.Node(0).DB())
 		db := c.As(a, "app")
 
 		r := rand.New(rand.NewPCG(1, 2))

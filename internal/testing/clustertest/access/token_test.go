@@ -1,7 +1,6 @@
 package access_test
 
 import (
-	"log/slog"
 	"strings"
 	"sync"
 	"testing"
@@ -50,49 +49,4 @@ func (l *lockedLog) count(text string) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return strings.Count(l.text.String(), text)
-}
-
-// A service on a member's machine can inherit the node's TLS settings from the environment. It keeps
-// the full access that released versions give it, and the node warns once per hour.
-func TestTokenBesideAMembersCertificate(t *testing.T) {
-	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		c, ca := clustertest.NewWithRoles(t, 1, readsAll)
-		token, err := c.Node(0).DB().Cluster().NewToken(t.Context(), "app")
-		require.NoError(t, err)
-
-		var log lockedLog
-		c.Stop(0)
-		c.Options.Logger = slog.New(slog.NewTextHandler(&log, nil))
-		c.Start(0)
-		c.WaitReady()
-
-		put := func(tls *skiff.TLS, token string) error {
-			o := skiff.DialOptions{Transport: c.Net.Host("client"), TLS: tls, Token: token}
-			db, err := skiff.Dial(t.Context(), c.Addrs, o)
-			require.NoError(t, err)
-			defer db.Close()
-			return db.Put([]byte("k"), nil, nil)
-		}
-		wantWarnings := func(want int) {
-			t.Helper()
-			if got := log.count("access token is ignored"); got != want {
-				t.Errorf("got %d warnings, want %d", got, want)
-			}
-		}
-
-		member := ca.MemberTLS(c.Addrs[0])
-		require.NoError(t, put(member, ""))
-		if put(ca.ClientTLS(), token) == nil {
-			t.Error("a client wrote with a token that may only read")
-		}
-		wantWarnings(0)
-
-		require.NoError(t, put(member, token))
-		require.NoError(t, put(member, token))
-		wantWarnings(1)
-		if log.count(token) > 0 {
-			t.Error("the log has the token")
-		}
-	})
 }

@@ -251,7 +251,7 @@ func throughOutbox(c *cluster) func(int) {
 
 // overHTTP sends the requests of each step from a new address.
 func overHTTP(c *cluster) func(int) {
-	handler := web.Handler(c.db, web.Options{})
+	handler := web.Handler(c.db, web.Options{Anonymous: c.db})
 	return func(i int) {
 		send := func(method, path string, body []byte) {
 			request, response := httptest.NewRequest(method, "http://localhost"+path, bytes.NewReader(body)), httptest.NewRecorder()

@@ -129,8 +129,8 @@ func runClients(b *testing.B, db *skiff.DB, clients int, op func(*skiff.DB, *ran
 	b.ReportMetric(float64(b.N)/time.Since(start).Seconds(), "ops/s")
 }
 
-// BenchmarkTLS runs 64 goroutines on one client: without TLS, with TLS, and with TLS and access
-// control.
+// BenchmarkTLS runs 64 goroutines on one client: without TLS, with a member's certificate, and with a
+// role's.
 func BenchmarkTLS(b *testing.B) {
 	a := clustertest.NewAuthority(b)
 	member := a.MemberTLS("/ip4/127.0.0.1/tcp/1")
@@ -143,7 +143,7 @@ func BenchmarkTLS(b *testing.B) {
 	})
 	b.Run("with=TLS", func(b *testing.B) {
 		leader, follower := benchNodesWith(b, skiff.LogStoreWAL, member)
-		benchmarkClient(b, leader, follower, a.ClientTLS())
+		benchmarkClient(b, leader, follower, member)
 	})
 	b.Run("with=rights", func(b *testing.B) {
 		leader, follower := benchNodesWith(b, skiff.LogStoreWAL, member)

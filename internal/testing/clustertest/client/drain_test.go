@@ -166,6 +166,7 @@ func TestStoppingNodeRedirectsDistantClients(t *testing.T) {
 		c.Options.InMemory = true
 		c.Options.HeartbeatTimeout = 4 * roundTrip
 		c.StartAll()
+		clustertest.GrantAllKeys(t, c.Node(0).DB())
 		c.Net.SetLinks(memnet.Link{Delay: roundTrip / 2})
 
 		node := c.Follower()

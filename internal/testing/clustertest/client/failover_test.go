@@ -220,6 +220,7 @@ func TestClientWithHighLatency(t *testing.T) {
 		c := clustertest.PrepareTLS(t, a, 3) // TLS makes a dial one round trip longer
 		c.Options.InMemory = true
 		c.StartAll()
+		clustertest.GrantAllKeys(t, c.Node(0).DB())
 		for _, addr := range c.Addrs {
 			c.Net.SetLink("client", addr, memnet.Link{Delay: roundTrip / 2})
 			c.Net.SetLink(addr, "client", memnet.Link{Delay: roundTrip / 2})

@@ -157,7 +157,7 @@ func newHandles(t *testing.T, c *skifftest.Cluster, db *skiff.DB) *handles {
 		db:         db,
 		everywhere: db.WithCommit(skiff.CommitAll),
 		leader:     c.DB(c.WaitLeader()),
-		web:        web.Handler(db, web.Options{}),
+		web:        web.Handler(db, web.Options{Anonymous: db}),
 		rows:       rows,
 		expiring:   rows.WithExpiry(func(deadline time.Time) time.Time { return deadline }),
 		cache:      sync.OnceValues(func() (*cache.Cache, error) { return cache.Open(t.Context(), db, nil) }),

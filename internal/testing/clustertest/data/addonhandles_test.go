@@ -190,7 +190,8 @@ func TestAddonWebReadsLinearizablyOnRequest(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, leader, follower := distantCluster(t)
-		handler := web.Handler(c.DB(follower).WithConsistency(skiff.StaleReads), web.Options{})
+		stale := c.DB(follower).WithConsistency(skiff.StaleReads)
+		handler := web.Handler(stale, web.Options{Anonymous: stale})
 		for value, path := range map[string]string{"for a get": "/kv/k?read=linearizable", "for a scan": "/kv?prefix=k&read=linearizable"} {
 			clustertest.MustPut(t, c.DB(leader), "k", value)
 			w := httptest.NewRecorder()

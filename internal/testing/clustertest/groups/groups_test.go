@@ -380,6 +380,7 @@ func TestGroupsWithTLS(t *testing.T) {
 		a := clustertest.NewAuthority(t)
 		m := newMachines(t, 3, func(i int, o *skiff.NetworkOptions) { o.TLS = a.MemberTLS(fmt.Sprintf("/ip4/10.0.0.%d/tcp/1", i+1)) })
 		m.startAll("a")
+		clustertest.GrantAllKeys(t, m.nodes[m.addresses("a")[0]].DB())
 		db, err := m.dial(skiff.DialOptions{TLS: a.ClientTLS()}, m.addresses("a")...)
 		require.NoError(t, err)
 		clustertest.MustPut(t, db, "k", "v")

@@ -138,7 +138,7 @@ func TestGoodputByTimeout(t *testing.T) {
 			})
 		}},
 		{"HTTP with the clients' timeout", narrow, false, func(c *cluster) {
-			handler, value := web.Handler(c.atLeader(), web.Options{Timeout: time.Second}), make([]byte, valueSize)
+			handler, value := web.Handler(c.atLeader(), web.Options{Anonymous: c.atLeader(), Timeout: time.Second}), make([]byte, valueSize)
 			c.offer(canceling, canceled(time.Second, time.Second, func(ctx context.Context) error {
 				w := httptest.NewRecorder()
 				handler.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPut, "http://localhost/kv/k", bytes.NewReader(value)))
