@@ -3,7 +3,6 @@ package skiff
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -77,7 +76,11 @@ func (c Cluster) RemoveRole(ctx context.Context, role string) error {
 // certificate; see [DialOptions.Token]. The cluster stores only a hash of the token. The role must
 // already have at least one permission.
 func (c Cluster) NewToken(ctx context.Context, role string) (string, error) {
-	token := rand.Text() + rand.Text()
+	token, err := c.db.newToken()
+	if err != nil {
+		return "", c.db.wrap(ctx, "make access token", err)
+	}
+
 	change := access.Change{Op: access.AddToken, Role: role, Token: access.HashToken(token)}
 	if err := c.changeRights(ctx, "make access token", []access.Change{change}); err != nil {
 		return "", err

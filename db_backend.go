@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/txn"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/node/database"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 )
@@ -174,7 +175,8 @@ func (l *local) close() error { return nil } // the node keeps running
 // remote implements backend for a client ([Dial]), which sends each operation to a node.
 type remote struct {
 	*client.Client
-	first *protocol.FirstRead // see DB.withFirstRead
+	first    *protocol.FirstRead // see DB.withFirstRead
+	security *secure.Layer       // nil without TLS; set only in DB.owner
 }
 
 func (r *remote) View(ctx context.Context, consistency byte) (database.View, error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/client"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
 
 // DialOptions configures a client. Fields without a comment mean the same as in [Options]. The zero
@@ -20,11 +21,14 @@ type DialOptions struct {
 	Discover Discoverer
 
 	Transport Transport
-	TLS       *TLS // CertFile and KeyFile may be empty if Token is set
+	TLS       *TLS // CertFile and KeyFile may be empty if Token is set; see there
 
 	// Token is an access token, which authenticates the client as a role without a certificate; see
 	// [Cluster.NewToken]. It requires TLS, and takes precedence over a client's certificate. With a
 	// member's certificate it is ignored: the client has full access, and the node logs a warning.
+	//
+	// A token of a cluster with a [TLS.SecretFile] carries the fingerprint of the cluster's CA. With
+	// such a token, leave TLS nil: the client uses TLS, and verifies the node before it sends the token.
 	Token string
 
 	// RPCTimeout is as in [Options]. If a node does not respond to a request for about this long,
@@ -91,6 +95,9 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	if err != nil {
 		return nil, &Error{Op: "dial", Err: err}
 	}
+	if security == nil {
+		security = secure.Pinned(o.Token)
+	}
 
 	group := ""
 	if len(canonical) > 0 {
@@ -115,14 +122,14 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	}
 
 	warn := func(err error, msg string, args ...any) { opts.Logger.Warn(msg, append(args, "err", err)...) }
-	return newDB(&remote{Client: c}, newSharedState(warn, c.Go), opts), nil
+	return newDB(&remote{Client: c, security: security}, newSharedState(warn, c.Go), opts), nil
 }
 
 // toOptions converts the options to a node's Options, fills in the defaults, and validates them. It
 // also returns the canonical addresses without duplicates.
 func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
-	if o.Token != "" && (o.TLS == nil || o.TLS.AllowPlain) {
-		return Options{}, nil, &OptionError{"Token", "needs TLS without AllowPlain, since it would be sent in plain text"}
+	if err := o.checkToken(); err != nil {
+		return Options{}, nil, err
 	}
 
 	canonical, err := canonicalInOneGroup(addresses)
@@ -132,19 +139,39 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 	if len(canonical) == 0 && o.Discover == nil {
 		return Options{}, nil, &OptionError{"addresses", "is empty; name at least one node, or set Discover"}
 	}
-	if err := checkDiscoverer(o.Discover, o.TLS); err != nil {
+	if err := checkDiscoverer(o.Discover, o.effectiveTLS()); err != nil {
 		return Options{}, nil, err
 	}
 
 	opts := o.nodeOptions(addresses)
 	opts.Peers = canonical
-	tokenOnly := o.Token != "" && o.TLS.CertFile == "" && o.TLS.KeyFile == ""
+	tokenOnly := o.Token != "" && o.TLS != nil && o.TLS.CertFile == "" && o.TLS.KeyFile == ""
 	if tokenOnly {
 		opts.TLS = nil // skips TLS.validate: a client with a token needs no certificate
 	}
 	err = opts.validate()
 	opts.TLS = o.TLS
 	return opts, canonical, err
+}
+
+// checkToken returns an error if the token could reach anyone but a verified node.
+func (o DialOptions) checkToken() error {
+	switch t := o.effectiveTLS(); {
+	case secure.ContainsSecret(o.Token):
+		return &OptionError{"Token", "is the cluster's secret, not an access token; name its file in TLS.SecretFile (--secret-file)"}
+	case o.Token != "" && (t == nil || t.AllowPlain):
+		return &OptionError{"Token", "needs TLS without AllowPlain, since it would be sent in plain text"}
+	}
+	return nil
+}
+
+// effectiveTLS describes how the client verifies nodes, for validation. A token's fingerprint acts
+// like a CA whose members share a name.
+func (o DialOptions) effectiveTLS() *TLS {
+	if o.TLS == nil && secure.HasFingerprint(o.Token) {
+		return &TLS{MemberName: secure.SecretMemberName}
+	}
+	return o.TLS
 }
 
 // nodeOptions returns the options as those of a node, with the defaults filled in.

@@ -52,6 +52,7 @@ type Network struct {
 type NetworkOptions struct {
 	Listen       []string
 	TLS          *TLS // the Network keeps the pointer; do not modify the struct
+	Insecure     bool
 	Transport    Transport
 	Logger       *slog.Logger // for records that belong to no node, such as a refused connection
 	MaxClients   int
@@ -82,6 +83,7 @@ func NewNetwork(addr string, o NetworkOptions) (*Network, error) {
 		InMemory:  true,
 		Listen:    o.Listen,
 		TLS:       o.TLS,
+		Insecure:  o.Insecure,
 		Transport: o.Transport,
 		Logger:    o.Logger,
 		Limits:    Limits{MaxClients: o.MaxClients, ClientMemory: o.ClientMemory},
@@ -100,6 +102,7 @@ func NewNetwork(addr string, o NetworkOptions) (*Network, error) {
 	n.options = NetworkOptions{
 		Listen:       opts.Listen,
 		TLS:          opts.TLS,
+		Insecure:     opts.Insecure,
 		Transport:    opts.Transport,
 		Logger:       opts.Logger,
 		MaxClients:   opts.MaxClients,
@@ -225,6 +228,7 @@ func (o Options) withNetworkSettings(addr string) (Options, error) {
 	}{
 		{"Listen", len(o.Listen) > 0},
 		{"TLS", o.TLS != nil},
+		{"Insecure", o.Insecure},
 		{"Transport", o.Transport != nil},
 		{"MaxClients", o.MaxClients != 0},
 		{"ClientMemory", o.ClientMemory != 0},
@@ -237,6 +241,7 @@ func (o Options) withNetworkSettings(addr string) (Options, error) {
 	shared := o.Network.options
 	o.Listen = shared.Listen
 	o.TLS = shared.TLS
+	o.Insecure = shared.Insecure
 	o.Transport = shared.Transport
 	// One node may use at most half of the Network's client limits.
 	o.MaxClients = (shared.MaxClients + 1) / 2

@@ -18,10 +18,12 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/sockets"
 )
 
-// TLS configures mutual TLS. It encrypts connections, and accepts only nodes and clients with a
-// certificate from a trusted certificate authority (CA). Without TLS, any process that can reach a
-// node can read, write and remove members. The files are in PEM format, and are reloaded when they
-// change.
+// TLS configures mutual TLS. It encrypts connections, and accepts only nodes and clients that prove
+// their identity. Without TLS, any process that can reach a node can read, write and remove members;
+// see [Options.Insecure]. All files are reloaded when they change.
+//
+// Most clusters need only SecretFile, and their clients only a [DialOptions.Token]. Certificate files
+// in PEM format give each machine its own identity instead, from a certificate authority (CA).
 //
 // A member's certificate must allow server and client authentication, and be valid for the host in
 // the member's address. A client's certificate allows client authentication only, and cannot be
@@ -33,8 +35,18 @@ import (
 // running cluster, do one rolling restart with AllowPlain, and a second without it.
 //
 // A node emits a daily [Warning] in the last 14 days before its certificate expires. For a
-// short-lived certificate, the warnings start in the last quarter of its lifetime.
+// short-lived certificate, the warnings start in the last quarter of its lifetime. An open connection
+// closes within 30 s once its CA is no longer trusted, or a client's certificate has expired.
 type TLS struct {
+	// SecretFile has the cluster's secret, from "skiff secret", and replaces the three files below.
+	// Every process that has the secret is a member, with full access.
+	//
+	// The file has one secret per line, and the last is the newest. Two processes need to share only
+	// one. To rotate it, append a new secret on all nodes, reissue the clients' tokens and
+	// certificates, and then delete the old line. CAFile may be set too, to accept peers with
+	// certificate files during a migration.
+	SecretFile string `json:",omitempty"`
+
 	CertFile, KeyFile string // the certificate and private key of this node or client
 	CAFile            string // the certificates of all trusted CAs
 
@@ -78,10 +90,39 @@ func (t *TLS) layer() (*secure.Layer, error) {
 	return secure.New(secure.Config(*t))
 }
 
-func (t *TLS) validate() error {
-	if t == nil {
-		return nil
+func init() {
+	secure.RequiredBy = func(db any) bool {
+		client, isClient := db.(*DB).owner.(*remote)
+		return !isClient || !client.security.AllowsPlain()
 	}
+}
+
+// newToken returns an access token for the cluster behind db; see [secure.Layer.NewToken].
+func (db *DB) newToken() (string, error) {
+	if client, ok := db.owner.(*remote); ok {
+		return client.security.NewToken(), nil
+	}
+
+	n := db.owner.(*local).n
+	if err := n.life.Begin(); err != nil { // Start sets n.security
+		return "", err
+	}
+	defer n.life.Done()
+	return n.security.NewToken(), nil
+}
+
+func (t *TLS) validate() error {
+	switch {
+	case t == nil:
+		return nil
+	case t.SecretFile != "" && (t.CertFile != "" || t.KeyFile != ""):
+		return &OptionError{"TLS.SecretFile", "replaces CertFile and KeyFile; set either the secret or those files"}
+	case t.SecretFile != "":
+		return nil
+	case t.CertFile == "" && t.KeyFile == "" && t.CAFile == "":
+		return &OptionError{"TLS.SecretFile", `is empty; name a file from "skiff secret", or set CertFile, KeyFile and CAFile`}
+	}
+
 	for _, file := range []struct{ field, name string }{
 		{"CertFile", t.CertFile},
 		{"KeyFile", t.KeyFile},
@@ -152,6 +193,10 @@ func (n *Node) listen(ctx context.Context) (err error) {
 // listen loads the certificate for the member at addr, and opens its listener. The returned Layer
 // is nil without TLS.
 func (o *Options) listen(ctx context.Context, addr string, logger *slog.Logger) (*secure.Layer, net.Listener, error) {
+	if err := o.checkExposure(); err != nil {
+		return nil, nil, err
+	}
+
 	security, err := o.TLS.layer()
 	if err != nil {
 		return nil, nil, err
@@ -168,13 +213,26 @@ func (o *Options) listen(ctx context.Context, addr string, logger *slog.Logger) 
 		return nil, nil, err
 	}
 
-	reachableRemotely := slices.ContainsFunc(o.Listen, func(a string) bool { return !address.IsLocal(a) })
-	if security == nil && reachableRemotely {
-		logger.Warn("TLS is disabled: anyone who can reach this node can read, write and remove members, see Options.TLS")
-	} else if security != nil && security.AllowsPlain() {
+	if security != nil && security.AllowsPlain() {
 		logger.Warn("connections without TLS are still accepted, see TLS.AllowPlain")
 	}
 	return security, l, nil
+}
+
+// checkExposure refuses a socket that other machines can reach without TLS, unless Insecure is set.
+// A custom Transport decides by itself who can connect.
+func (o *Options) checkExposure() error {
+	if _, usesSockets := o.Transport.(sockets.Transport); !usesSockets || o.TLS != nil || o.Insecure {
+		return nil
+	}
+
+	for _, a := range o.Listen {
+		if !address.IsLocal(a) {
+			return &OptionError{"TLS", fmt.Sprintf("is not set, so anyone who can reach %s could read, write and remove members; "+
+				`set TLS.SecretFile to a file from "skiff secret", or Insecure on a private network`, address.Short(a))}
+		}
+	}
+	return nil
 }
 
 // warnIfLoopback warns if the node listens on a host name that resolves to a loopback address,

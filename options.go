@@ -152,6 +152,11 @@ type Options struct {
 	// after Start.
 	TLS *TLS
 
+	// Insecure lets a node without TLS listen at an address that other machines can reach. Any process
+	// that reaches it can then read, write and remove members. Loopback addresses, unix sockets and a
+	// custom Transport do not need it. It has no effect with TLS.
+	Insecure bool
+
 	// Transport opens listeners and connections. Default: TCP and unix sockets.
 	Transport Transport
 

@@ -56,10 +56,10 @@ func (d hosts) Discover(ctx context.Context) ([]string, error) {
 var errIPAddresses = errors.New("the source returns IP addresses, but certificates contain host names: " +
 	"set MemberName (--tls-member-name) to a name that all members' certificates have, or use an srv source")
 
-// CheckTLS refuses TLS without MemberName, because certificates do not contain the discovered IP
+// CheckTLS refuses certificate files without MemberName, because they do not contain the discovered IP
 // addresses. Package skiff calls it; see [skiff.Discoverer].
 func (d hosts) CheckTLS(t *skiff.TLS) error {
-	if t != nil && t.MemberName == "" {
+	if t != nil && t.MemberName == "" && t.SecretFile == "" {
 		return fmt.Errorf("dns:%s:%s with TLS: %w", d.host, d.port, errIPAddresses)
 	}
 	return nil

@@ -54,14 +54,14 @@ var errNoMulticast = errors.New("no network interface allows multicast and has a
 // name. group is "", or the suffix "/NAME" that selects a Raft group.
 type multicast struct{ name, group string }
 
-// CheckTLS requires TLS with MemberName and without AllowPlain. Package skiff calls it; see
-// [skiff.Discoverer].
+// CheckTLS requires TLS with a secret or MemberName, and without AllowPlain. Package skiff calls
+// it; see [skiff.Discoverer].
 func (m multicast) CheckTLS(t *skiff.TLS) error {
 	switch {
 	case t == nil || t.AllowPlain:
 		return fmt.Errorf("mdns:%s needs TLS: any host in the local network can respond, "+
 			"so members must be authenticated by certificates", m.name)
-	case t.MemberName == "":
+	case t.MemberName == "" && t.SecretFile == "":
 		return fmt.Errorf("mdns:%s: %w", m.name, errIPAddresses)
 	}
 	return nil

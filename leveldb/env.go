@@ -40,6 +40,8 @@ func ReplicateFromEnv() error {
 //	SKIFF_LOCAL      paths of databases that are not replicated, separated as in PATH
 //	SKIFF_READS      "linearizable" (the default) or "lease"
 //	SKIFF_FAILOVER   the TTL of the active machine's lock, such as 15s
+//	SKIFF_SECRET_FILE    the file with the cluster's secret; see [skiff.TLS]
+//	SKIFF_INSECURE       "true" allows a network address without TLS; see [skiff.Options.Insecure]
 //	SKIFF_MAX_KEY_SIZE, SKIFF_MAX_VALUE_SIZE, SKIFF_MAX_BATCH_SIZE        see [skiff.Limits]
 //	SKIFF_MAX_READ_SET                                                    see [Config.Options]
 //	SKIFF_TLS_CA, SKIFF_TLS_CERT, SKIFF_TLS_KEY, SKIFF_TLS_MEMBER_NAME    see [skiff.TLS]
@@ -69,6 +71,7 @@ func ConfigFromEnv() (Config, error) {
 
 	const size = "a number of bytes, or a size such as 8MiB, up to 32MiB"
 	if err := cmp.Or(
+		readEnv("SKIFF_INSECURE", &c.Options.Insecure, parseBool, "true or false"),
 		readEnv("SKIFF_ACTIVE", &c.Active, parseActive, "one or all"),
 		readEnv("SKIFF_READS", &c.Reads, parseReads, "linearizable or lease"),
 		readEnv("SKIFF_FAILOVER", &c.Failover, parseFailover,
@@ -82,7 +85,7 @@ func ConfigFromEnv() (Config, error) {
 	}
 
 	warnOfShellSyntax("SKIFF_LOCAL", c.Local...)
-	for _, name := range []string{"SKIFF_DIR", "SKIFF_TLS_CA", "SKIFF_TLS_CERT", "SKIFF_TLS_KEY"} {
+	for _, name := range []string{"SKIFF_DIR", "SKIFF_SECRET_FILE", "SKIFF_TLS_CA", "SKIFF_TLS_CERT", "SKIFF_TLS_KEY"} {
 		warnOfShellSyntax(name, os.Getenv(name))
 	}
 	warnIfTiny("SKIFF_MAX_KEY_SIZE", 64)
@@ -120,9 +123,13 @@ func warnOfShellSyntax(name string, paths ...string) {
 	}
 }
 
-// withLimitVariables adds the environment variables of the size limits that err names. It returns
-// other errors unchanged.
+// withLimitVariables adds the environment variables of the size limits that err names, or those that
+// allow a network address. It returns other errors unchanged.
 func withLimitVariables(err error) error {
+	if option, ok := errors.AsType[*skiff.OptionError](err); ok && option.Field == "TLS" {
+		return fmt.Errorf("%w; the variables are SKIFF_SECRET_FILE and SKIFF_INSECURE=true", err)
+	}
+
 	option, isOption := err.(*skiff.OptionError) //nolint:errorlint // it must keep its type
 	if !isOption && !errors.Is(err, skiff.ErrTooLarge) {
 		return err
@@ -144,6 +151,7 @@ func withLimitVariables(err error) error {
 // tlsFromEnv returns nil if no TLS variable is set.
 func tlsFromEnv() *skiff.TLS {
 	security := skiff.TLS{
+		SecretFile: os.Getenv("SKIFF_SECRET_FILE"),
 		CAFile:     os.Getenv("SKIFF_TLS_CA"),
 		CertFile:   os.Getenv("SKIFF_TLS_CERT"),
 		KeyFile:    os.Getenv("SKIFF_TLS_KEY"),
@@ -168,6 +176,11 @@ func readEnv[T any](name string, field *T, parse func(string) (T, bool), valid s
 	}
 	*field = value
 	return nil
+}
+
+func parseBool(text string) (value, ok bool) {
+	value, err := strconv.ParseBool(text)
+	return value, err == nil
 }
 
 func parseActive(text string) (Active, bool) {

@@ -41,6 +41,7 @@ func (m *machines) useSharedNetwork(i int, o *skiff.Options) (err error) {
 		shared := skiff.NetworkOptions{
 			Listen:       o.Listen,
 			TLS:          o.TLS,
+			Insecure:     o.Insecure,
 			Transport:    o.Transport,
 			Logger:       o.Logger,
 			MaxClients:   o.MaxClients,
@@ -57,6 +58,7 @@ func (m *machines) useSharedNetwork(i int, o *skiff.Options) (err error) {
 	o.Network = m.sharedNetworks[i]
 	o.Listen = nil
 	o.TLS = nil
+	o.Insecure = false
 	o.Transport = nil
 	o.MaxClients = 0
 	o.ClientMemory = 0

@@ -76,6 +76,7 @@ func Network(o skiff.Options) skiff.NetworkOptions {
 	return skiff.NetworkOptions{
 		Listen:       o.Listen,
 		TLS:          o.TLS,
+		Insecure:     o.Insecure,
 		Transport:    o.Transport,
 		Logger:       o.Logger,
 		MaxClients:   o.MaxClients,
@@ -96,6 +97,7 @@ func Group(o skiff.Options, network *skiff.Network, group string) skiff.Options 
 	// The shared Network has these options, so they must be empty for a node that uses it.
 	o.Listen = nil
 	o.TLS = nil
+	o.Insecure = false
 	o.Transport = nil
 	o.MaxClients = 0
 	o.ClientMemory = 0

@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
 
 // Remote is a client of a cluster that was given as a list of addresses and discovery sources.
@@ -54,9 +55,22 @@ func (r *Remote) connect(ctx context.Context, timeout time.Duration, dial Dial) 
 	if err != nil {
 		err = fmt.Errorf("find its addresses: %w", err)
 	} else {
-		r.DB, err = dial(ctx, slices.Clone(r.dialed))
+		r.DB, err = r.dial(ctx, dial)
 	}
 	return ctx.Err() == nil, err
+}
+
+// dial connects to the resolved addresses. skiff.Dial refuses mDNS without TLS, but here it does not
+// see the source. So the client is checked afterwards, before any key is sent or received.
+func (r *Remote) dial(ctx context.Context, dial Dial) (*skiff.DB, error) {
+	db, err := dial(ctx, slices.Clone(r.dialed))
+	if err != nil {
+		return nil, err
+	}
+	if err := NeedsTLS(r.list); err != nil && !secure.RequiredBy(db) {
+		return nil, errors.Join(err, db.Close())
+	}
+	return db, nil
 }
 
 const (

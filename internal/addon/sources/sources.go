@@ -5,7 +5,9 @@ package sources
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -46,6 +48,16 @@ func Resolve(ctx context.Context, list []string) ([]string, error) {
 		err = nil // the plain addresses may be enough
 	}
 	return append(addresses, more...), err
+}
+
+// NeedsTLS returns the error for a client without TLS if list has an mDNS source, and nil otherwise.
+func NeedsTLS(list []string) error {
+	for _, item := range list {
+		if strings.HasPrefix(item, "mdns:") && address.IsSource(item) {
+			return fmt.Errorf("%s needs TLS: without it, any host in the local network can pose as that cluster", item)
+		}
+	}
+	return nil
 }
 
 // multiSource combines several discovery sources. Its pointer type implements skiff.Discoverer, so

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"time"
 )
 
 // handshakeRecord is the first byte of a TLS connection.
@@ -19,6 +20,7 @@ type Accepted struct {
 	layer    *Layer
 	stream   io.ReadWriter // what Read and Write use: TLS, or the plaintext connection
 	tls      *tls.Conn     // nil for a plaintext connection
+	recheck  recheck
 }
 
 // Accept wraps an inbound connection. It does no I/O.
@@ -41,7 +43,7 @@ func (a *Accepted) Handshake() error {
 	creds := a.layer.current()
 	a.tls = tls.Server(replay, &tls.Config{
 		MinVersion:             tls.VersionTLS13,
-		Certificates:           creds.certificates,
+		GetCertificate:         a.layer.serverCertificate(creds, forever),
 		ClientAuth:             tls.VerifyClientCertIfGiven,
 		ClientCAs:              creds.authorities,
 		SessionTicketsDisabled: true, // verify the certificate on every connection
@@ -50,7 +52,15 @@ func (a *Accepted) Handshake() error {
 	if err := a.tls.Handshake(); err != nil {
 		return fmt.Errorf("TLS: %w", err)
 	}
+
+	a.recheck.start(a.layer, a.layer.inboundPeer(a.tls.ConnectionState(), creds), a.Conn)
 	return nil
+}
+
+// Close implements net.Conn.
+func (a *Accepted) Close() error {
+	a.recheck.stop()
+	return a.Conn.Close()
 }
 
 // Plain reports whether the connection is plaintext.
@@ -111,6 +121,10 @@ func (p *prefixed) Read(b []byte) (int, error) {
 	return p.Conn.Read(b)
 }
 
+// httpLifetime is the lifetime of an HTTP server's certificate from a secret. Some browsers refuse
+// long lifetimes.
+const httpLifetime = 30 * 24 * time.Hour
+
 // HTTP returns the TLS configuration for an HTTP server. Client certificates are optional; a
 // request without one has no verified chains. If protocols contains "h2", clients that offer HTTP/2
 // get it.
@@ -127,10 +141,16 @@ func (l *Layer) HTTP(protocols ...string) *tls.Config {
 		return &tls.Config{
 			NextProtos:             chosen,
 			MinVersion:             tls.VersionTLS12,
-			Certificates:           creds.certificates,
+			GetCertificate:         l.serverCertificate(creds, httpLifetime),
 			ClientAuth:             tls.VerifyClientCertIfGiven,
 			ClientCAs:              creds.authorities,
 			SessionTicketsDisabled: true,
+			VerifyConnection: func(state tls.ConnectionState) error {
+				if c, ok := hello.Conn.(*recheckConn); ok {
+					c.recheck.start(l, l.inboundPeer(state, creds), c)
+				}
+				return nil
+			},
 		}, nil
 	}}
 }

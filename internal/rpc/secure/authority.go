@@ -10,6 +10,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"fmt"
+	"math"
 	"math/big"
 	"net"
 	"time"
@@ -91,6 +92,18 @@ func subject(kind, name string) pkix.Name {
 // clockSkew is how far new certificates are backdated, for machines whose clocks are behind.
 const clockSkew = 5 * time.Minute
 
+// forever is the lifetime of a certificate that is valid whatever the clocks say.
+const forever time.Duration = math.MinInt64
+
+// validity returns the first and the last moment of a new certificate.
+func validity(lifetime time.Duration) (from, until time.Time) {
+	if lifetime == forever { // RFC 5280, section 4.1.2.5
+		return time.Unix(0, 0), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
+	}
+	now := time.Now()
+	return now.Add(-clockSkew), now.Add(lifetime)
+}
+
 // issue generates a key and a certificate for it. If the Authority has no certificate yet, the new
 // certificate is self-signed and becomes the CA certificate.
 func (a *Authority) issue(template *x509.Certificate, lifetime time.Duration) (p Pair, err error) {
@@ -103,9 +116,7 @@ func (a *Authority) issue(template *x509.Certificate, lifetime time.Duration) (p
 	if template.SerialNumber, err = rand.Int(rand.Reader, serialLimit); err != nil {
 		return p, err
 	}
-	now := time.Now()
-	template.NotBefore = now.Add(-clockSkew)
-	template.NotAfter = now.Add(lifetime)
+	template.NotBefore, template.NotAfter = validity(lifetime)
 
 	parent, signer := a.certificate, a.key
 	if parent == nil {

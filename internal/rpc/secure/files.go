@@ -14,44 +14,54 @@ import (
 	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
-// credentials is an immutable snapshot of the certificate, key and CA files.
+// credentials is an immutable snapshot of the files of a Config.
 type credentials struct {
 	certificates []tls.Certificate // at most one
 	authorities  *x509.CertPool
 	expiry       time.Time // see Layer.Expiry
+	issuer       *issuer   // nil without a secret
 }
 
 // absolute returns c with paths that a later Chdir does not affect.
 func (c Config) absolute() Config {
-	for _, name := range []*string{&c.CertFile, &c.KeyFile, &c.CAFile} {
+	for _, name := range []*string{&c.CertFile, &c.KeyFile, &c.CAFile, &c.SecretFile} {
 		*name = textfile.Absolute(*name)
 	}
 	return c
 }
 
-// load reads and parses the certificate, key and CA files.
-func (c Config) load() (*credentials, error) {
+// load reads and parses the files. previous is the issuer of the last load, or nil.
+func (c Config) load(previous *issuer) (_ *credentials, err error) {
 	if err := checkFileNames(c.CertFile, c.KeyFile, c.CAFile); err != nil {
 		return nil, err
 	}
+	creds := &credentials{authorities: x509.NewCertPool()}
 
-	var certificates []tls.Certificate
 	if c.CertFile != "" {
 		certificate, err := LoadPair(c.CertFile, c.KeyFile)
 		if err != nil {
 			return nil, fmt.Errorf("certificate %s with key %s: %w", c.CertFile, c.KeyFile, err)
 		}
-		certificates = []tls.Certificate{certificate}
+		creds.certificates = []tls.Certificate{certificate}
 	}
 
-	authorities, err := loadAuthorities(c.CAFile)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", c.CAFile, err)
+	if c.CAFile != "" || c.SecretFile == "" {
+		if creds.authorities, err = loadAuthorities(c.CAFile); err != nil {
+			return nil, fmt.Errorf("%s: %w", c.CAFile, err)
+		}
 	}
 
-	creds := &credentials{certificates: certificates, authorities: authorities}
-	if len(certificates) > 0 {
-		creds.expiry = chainExpiry(certificates[0], authorities)
+	if c.SecretFile != "" {
+		if creds.issuer, err = loadIssuer(c.SecretFile, previous); err != nil {
+			return nil, err
+		}
+		for _, ca := range creds.issuer.cas {
+			creds.authorities.AddCert(ca)
+		}
+	}
+
+	if len(creds.certificates) > 0 {
+		creds.expiry = chainExpiry(creds.certificates[0], creds.authorities)
 	}
 	return creds, nil
 }
@@ -63,6 +73,9 @@ func checkFileNames(names ...string) error {
 	for _, name := range names {
 		if strings.Contains(name, pemStart) || strings.Contains(name, pemStartInBase64) {
 			return errors.New("a key or certificate is given instead of the name of its file")
+		}
+		if ContainsSecret(name) || HasFingerprint(name) {
+			return errors.New("a secret or token is given instead of the name of its file")
 		}
 	}
 	return nil
@@ -155,14 +168,14 @@ func (l *Layer) current() *credentials {
 	l.mu.Lock()
 	previous := l.creds
 	memberAddr := l.member
-	if l.checking || time.Since(l.checked) < checkEvery {
+	if l.pin != "" || l.checking || time.Since(l.checked) < checkEvery {
 		l.mu.Unlock()
 		return previous
 	}
 	l.checking = true
 	l.mu.Unlock()
 
-	creds, err := l.reload(memberAddr)
+	creds, err := l.reload(previous, memberAddr)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -176,11 +189,15 @@ func (l *Layer) current() *credentials {
 }
 
 // reload loads the files again. It fails if the new certificate is not valid for memberAddr, this
-// process's address; see checkMember.
-func (l *Layer) reload(memberAddr string) (*credentials, error) {
-	creds, err := l.config.load()
+// process's address (see checkMember), or if it has expired and the previous one has not.
+func (l *Layer) reload(previous *credentials, memberAddr string) (*credentials, error) {
+	creds, err := l.config.load(previous.issuer)
 	if err != nil {
 		return nil, err
+	}
+
+	if now := time.Now(); now.Before(previous.expiry) && now.After(creds.expiry) {
+		return nil, fmt.Errorf("the certificate %s expired at %s", l.config.CertFile, creds.expiry.Format(time.RFC3339))
 	}
 	return creds, l.checkMember(creds, memberAddr)
 }
@@ -242,7 +259,11 @@ func chainExpiry(c tls.Certificate, authorities *x509.CertPool) time.Time {
 	if err != nil { // expired, or issued by a CA that only the peers trust
 		return c.Leaf.NotAfter
 	}
+	return latestExpiry(chains)
+}
 
+// latestExpiry returns when the longest-lived of the verified chains expires.
+func latestExpiry(chains [][]*x509.Certificate) time.Time {
 	var latest time.Time
 	for _, chain := range chains {
 		firstToExpire := slices.MinFunc(chain, func(a, b *x509.Certificate) int {

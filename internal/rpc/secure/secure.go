@@ -8,13 +8,16 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
-// Config configures a Layer. The files are in PEM format.
+// Config configures a Layer. Certificates and keys are in PEM format.
 type Config struct {
+	SecretFile string // the cluster's secrets, instead of CertFile and KeyFile; then CAFile is optional
+
 	CertFile, KeyFile string // this process's certificate and its key; optional for a client
 	CAFile            string // the trusted CA certificates
 
@@ -34,6 +37,9 @@ var ErrPlain = errors.New("the node accepts only connections without TLS")
 // safe for concurrent use.
 type Layer struct {
 	config Config
+	pin    string // the fingerprint of the only trusted CA, or ""; see Pinned
+
+	nodeSecrets atomic.Pointer[[]string] // the fingerprints that the last dialed node showed; see NewToken
 
 	mu       sync.Mutex
 	member   string // this process's member address; empty for a client
@@ -47,7 +53,7 @@ type Layer struct {
 func New(c Config) (*Layer, error) {
 	const maxRetries = 5
 	for try := 0; ; try++ {
-		creds, err := c.load()
+		creds, err := c.load(nil)
 		switch {
 		case err == nil:
 			return &Layer{config: c.absolute(), creds: creds, checked: time.Now()}, nil
@@ -106,6 +112,10 @@ func (l *Layer) checkMember(creds *credentials, memberAddr string) error {
 // AllowsPlain reports whether plaintext connections are accepted. It returns true for a nil Layer.
 func (l *Layer) AllowsPlain() bool { return l == nil || l.config.AllowPlain }
 
+// RequiredBy reports whether a *skiff.DB never uses a plaintext connection to reach its node. Package
+// skiff sets it during its initialization, for the packages that are built on its API.
+var RequiredBy func(db any) bool
+
 // memberName returns the name that the certificate of the member at an address must have.
 func (l *Layer) memberName(addr string) string {
 	if l.config.MemberName != "" {
@@ -118,37 +128,58 @@ func (l *Layer) memberName(addr string) string {
 // closes the connection.
 func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, error) {
 	creds := l.current()
-	t := tls.Client(c, &tls.Config{
+	t := tls.Client(c, l.clientConfig(creds, to))
+	if err := t.HandshakeContext(ctx); err != nil {
+		_ = c.Close() // the handshake error is more useful
+		return nil, fmt.Errorf("TLS: %w", l.explainHandshake(err))
+	}
+
+	state := t.ConnectionState()
+	l.nodeSecrets.Store(new(secretsIn(state.PeerCertificates)))
+
+	secured := &conn{Conn: t, raw: c}
+	secured.recheck.start(l, newPeer(state, creds), c)
+	return secured, nil
+}
+
+func (l *Layer) clientConfig(creds *credentials, to string) *tls.Config {
+	config := &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		ServerName: l.memberName(to),
 		RootCAs:    creds.authorities,
 		// Send the certificate even if the node does not list its CA, so that the node's refusal
 		// states the real reason.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			if len(creds.certificates) == 0 {
-				return &tls.Certificate{}, nil
-			}
-			return &creds.certificates[0], nil
+			return l.ownCertificate(creds, forever)
 		},
-	})
-
-	err := t.HandshakeContext(ctx)
-	if err == nil {
-		return &conn{Conn: t, raw: c}, nil
 	}
 
-	_ = c.Close() // the handshake error is more useful
+	if l.pin != "" || creds.issuer != nil {
+		config.InsecureSkipVerify = true // verifyNode replaces the check of the chain and the host name
+		config.VerifyConnection = func(state tls.ConnectionState) error {
+			return l.verifyNode(creds, state.PeerCertificates, to)
+		}
+	}
+	return config
+}
+
+// explainHandshake adds the likely cause to the error of an outbound handshake.
+func (l *Layer) explainHandshake(err error) error {
 	if header, ok := errors.AsType[tls.RecordHeaderError](err); ok && string(header.RecordHeader[:]) == plainReply {
-		err = ErrPlain
+		return ErrPlain
 	}
+	if l.config.CAFile == "" {
+		return err // see explainDistrust
+	}
+
 	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
-		err = fmt.Errorf("no CA in %s has signed the node's certificate: %w", l.config.CAFile, err)
+		return fmt.Errorf("no CA in %s has signed the node's certificate: %w", l.config.CAFile, err)
 	}
 	if _, ok := errors.AsType[x509.HostnameError](err); ok && l.config.MemberName == "" {
-		err = fmt.Errorf("%w; if the address comes from a registry, "+
+		return fmt.Errorf("%w; if the address comes from a registry, "+
 			"set MemberName (--tls-member-name) to a name that all members' certificates have", err)
 	}
-	return nil, fmt.Errorf("TLS: %w", err)
+	return err
 }
 
 // plainReply is the start of a plaintext node's response to a TLS handshake: a refusal in the
@@ -166,10 +197,14 @@ func Refused(err error) bool {
 // could block Close. The framing above TLS already detects truncation.
 type conn struct {
 	*tls.Conn
-	raw net.Conn
+	raw     net.Conn
+	recheck recheck
 }
 
-func (c *conn) Close() error { return c.raw.Close() }
+func (c *conn) Close() error {
+	c.recheck.stop()
+	return c.raw.Close()
+}
 
 func (c *conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
@@ -182,18 +217,11 @@ func (l *Layer) verify(chain []*x509.Certificate, addr string) error {
 		return errors.New("no certificate")
 	}
 
-	intermediates := x509.NewCertPool()
-	for _, c := range chain[1:] {
-		intermediates.AddCert(c)
+	creds := l.current()
+	if creds.isOfSecret(chain) {
+		return nil
 	}
-
-	_, err := chain[0].Verify(x509.VerifyOptions{
-		DNSName:       l.memberName(addr),
-		Roots:         l.current().authorities,
-		Intermediates: intermediates,
-		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
-	})
-	return err
+	return verifyChain(chain, creds.authorities, l.memberName(addr), x509.ExtKeyUsageServerAuth, time.Now())
 }
 
 // Untrusted reports whether an error of Client is a certificate or TLS protocol error, so that a

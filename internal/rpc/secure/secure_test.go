@@ -18,14 +18,14 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
-func write(t *testing.T, dir string, p Pair) Config {
+func write(t testing.TB, dir string, p Pair) Config {
 	t.Helper()
 	c := Config{CertFile: filepath.Join(dir, "cert.pem"), KeyFile: filepath.Join(dir, "key.pem"), CAFile: filepath.Join(dir, "ca.pem")}
 	require.NoError(t, errors.Join(os.WriteFile(c.CertFile, p.Cert, 0o600), os.WriteFile(c.KeyFile, p.Key, 0o600)))
 	return c
 }
 
-func newAuthority(t *testing.T, dir string) *Authority {
+func newAuthority(t testing.TB, dir string) *Authority {
 	t.Helper()
 	a, p, err := NewAuthority("test", time.Hour)
 	if err == nil {

@@ -249,7 +249,7 @@ func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error)
 		return o, err
 	}
 
-	o.TLS, err = TLSOptions(&c.TLS, token != "")
+	o.TLS, err = TLSOptions(&c.TLS, token)
 	o.Token = token
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, c.Timeout)
 	if !c.defaultLimits {

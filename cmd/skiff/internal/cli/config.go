@@ -19,6 +19,8 @@ type Config struct {
 	Consistency string   `json:"consistency"`
 	Output      string   `json:"output"`
 
+	SecretFile    string `json:"secret_file"`
+	Insecure      bool   `json:"insecure"`
 	TLSCA         string `json:"tls_ca"`
 	TLSCert       string `json:"tls_cert"`
 	TLSKey        string `json:"tls_key"`
@@ -67,6 +69,8 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		{"timeout", "SKIFF_TIMEOUT", file.Timeout},
 		{"consistency", "SKIFF_CONSISTENCY", file.Consistency},
 		{"output", "SKIFF_OUTPUT", file.Output},
+		{"secret-file", "SKIFF_SECRET_FILE", file.SecretFile},
+		{"insecure", "SKIFF_INSECURE", strconv.FormatBool(file.Insecure)},
 		{"tls-ca", "SKIFF_TLS_CA", file.TLSCA},
 		{"tls-cert", "SKIFF_TLS_CERT", file.TLSCert},
 		{"tls-key", "SKIFF_TLS_KEY", file.TLSKey},

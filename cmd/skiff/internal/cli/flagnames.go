@@ -10,6 +10,7 @@ import (
 var optionFlags = map[string]string{
 	"Peers": "peer", "Tags": "tag", "Region or Zone": "region or --zone", "Token": "token-file",
 	"AllowPlain": "tls-allow-plain", "TLS.CAFile": "tls-ca", "TLS.CertFile": "tls-cert", "TLS.KeyFile": "tls-key",
+	"TLS.SecretFile": "secret-file",
 }
 
 // FlagOf returns the flag that corresponds to a library option. It does not check that the flag

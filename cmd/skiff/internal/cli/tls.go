@@ -11,10 +11,12 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
 
 // AddTLSFlags adds the TLS flags that all networked commands share.
 func AddTLSFlags(flags *pflag.FlagSet, o *skiff.TLS) {
+	flags.StringVar(&o.SecretFile, "secret-file", "", "`file` with the cluster's secret; enables TLS, and gives full access")
 	flags.StringVar(&o.CAFile, "tls-ca", "", "`file` with the trusted CA certificates; enables TLS")
 	flags.StringVar(&o.CertFile, "tls-cert", "", "certificate `file` of this node or client (mTLS)")
 	flags.StringVar(&o.KeyFile, "tls-key", "", "private key `file` for --tls-cert")
@@ -22,18 +24,24 @@ func AddTLSFlags(flags *pflag.FlagSet, o *skiff.TLS) {
 	flags.BoolVar(&o.AllowPlain, "tls-allow-plain", false, "also allow plaintext connections, while migrating a cluster to TLS")
 }
 
-// TLSOptions validates the TLS flags and returns o, or nil if no flag is set. A client with an
-// access token needs no certificate.
-func TLSOptions(o *skiff.TLS, hasToken bool) (*skiff.TLS, error) {
-	switch {
-	case *o == (skiff.TLS{}) && hasToken:
+// TLSOptions validates the TLS flags and returns o, or nil if no flag is set. token is a client's
+// access token, or "". With a token, a client needs no certificate, and no flag at all if the token
+// carries the CA's fingerprint.
+func TLSOptions(o *skiff.TLS, token string) (*skiff.TLS, error) {
+	switch hasToken := token != ""; {
+	case secure.ContainsSecret(token):
+		return nil, Usagef("the access token is the cluster's secret: pass its file as --secret-file")
+	case *o == (skiff.TLS{}) && hasToken && !secure.HasFingerprint(token):
 		return nil, Usagef("an access token needs TLS: use --tls-ca")
 	case *o == (skiff.TLS{}):
 		return nil, nil
-	case o.CAFile == "":
-		return nil, Usagef("--tls-ca (SKIFF_TLS_CA) is missing")
 	case hasToken && o.AllowPlain:
 		return nil, Usagef("an access token is not sent without TLS: leave out --tls-allow-plain")
+	case o.SecretFile != "" && (o.CertFile != "" || o.KeyFile != ""):
+		return nil, Usagef("--secret-file (SKIFF_SECRET_FILE) replaces --tls-cert and --tls-key: use only one kind")
+	case o.SecretFile != "": // valid
+	case o.CAFile == "":
+		return nil, Usagef("--tls-ca (SKIFF_TLS_CA) is missing")
 	case o.CertFile == "" && o.KeyFile == "" && hasToken: // valid
 	case o.CertFile == "":
 		return nil, Usagef("--tls-cert (SKIFF_TLS_CERT) is missing")

@@ -3,7 +3,6 @@ package daemon
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -109,7 +108,7 @@ func (o *HTTPOptions) Listen(e *cli.Env, handler http.Handler, tlsOptions *skiff
 		if member, err := address.Parse(o.Member); err == nil {
 			_ = layer.Identify(member.String()) // the node's start returns the same error
 		}
-		l = tls.NewListener(l, layer.HTTP(o.Protocols...))
+		l = layer.Listener(l, o.Protocols...)
 	}
 
 	s := &HTTPServer{server: o.NewServer(e, handler), served: make(chan error, 1)}

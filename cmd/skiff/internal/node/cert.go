@@ -22,9 +22,10 @@ import (
 
 // certFiles holds the flags of the cert commands.
 type certFiles struct {
-	dir     string
-	days    int
-	replace bool
+	dir        string
+	days       int
+	replace    bool
+	secretFile string
 }
 
 func NewCertCmd(e *cli.Env) *cobra.Command {
@@ -36,7 +37,11 @@ create a certificate authority (CA), then a certificate for each node and each
 client. Each pair is written to NAME.pem and NAME-key.pem.
 
 Copy ca.pem and its own pair to each node and client. Keep ca-key.pem off the
-nodes: anyone who has it can issue certificates.`,
+nodes: anyone who has it can issue certificates.
+
+A cluster with a secret needs none of these files. For curl, browsers,
+Prometheus, links and mirrors, pass --secret-file to "ca" and "client". They
+then use the secret's CA, and write its certificate to secret-ca.pem.`,
 		Example: `  skiff cert ca
   skiff cert node db-1.example 10.0.0.1
   skiff cert client app
@@ -47,6 +52,7 @@ nodes: anyone who has it can issue certificates.`,
 	var f certFiles
 	flags := cmd.PersistentFlags()
 	flags.StringVar(&f.dir, "dir", ".", "`directory` of the certificate files")
+	flags.StringVar(&f.secretFile, "secret-file", "", "use the CA of the newest secret in this `file`")
 	flags.IntVar(&f.days, "days", 0, "validity in days, up to 292 years (default 365; 3650 for a CA)")
 	flags.BoolVar(&f.replace, "replace", false, "overwrite existing files; running nodes reload them immediately")
 
@@ -55,8 +61,11 @@ nodes: anyone who has it can issue certificates.`,
 			Use:     "ca",
 			Short:   "Create a certificate authority (CA): ca.pem and ca-key.pem",
 			Args:    cobra.NoArgs,
-			Example: "  skiff cert ca --dir certs",
+			Example: "  skiff cert ca --dir certs\n  skiff cert ca --secret-file cluster.secret",
 			RunE: func(*cobra.Command, []string) error {
+				if f.secretFile != "" {
+					return f.exportSecretCAs(e)
+				}
 				_, pair, err := secure.NewAuthority("Skiff authority", f.lifetime(3650))
 				return f.writePair(e, "ca", pair, err)
 			},
@@ -73,6 +82,11 @@ nodes: anyone who has it can issue certificates.`,
 					if err != nil || address.Host(parsed.String()) != strings.ToLower(host) {
 						return cli.Usagef("%q is not a host name or an IP address", host)
 					}
+				}
+
+				if f.secretFile != "" {
+					return cli.Usagef("a node with the secret needs no certificate: give it --secret-file; " +
+						"for a node with certificate files, leave out --secret-file (SKIFF_SECRET_FILE) here")
 				}
 
 				ca, err := f.loadIssuer(e, hosts[0])
@@ -94,7 +108,10 @@ nodes: anyone who has it can issue certificates.`,
 					return err
 				}
 				pair, err := ca.Client(args[0], f.lifetime(365))
-				return f.writePair(e, args[0], pair, err)
+				if err := f.writePair(e, args[0], pair, err); err != nil || f.secretFile == "" {
+					return err
+				}
+				return f.exportSecretCAs(e)
 			},
 		},
 	)
@@ -117,11 +134,23 @@ func (f *certFiles) paths(name string) (cert, key string) {
 	return filepath.Join(f.dir, name+".pem"), filepath.Join(f.dir, name+"-key.pem")
 }
 
-// loadIssuer reads the certificate authority from ca.pem and ca-key.pem, to issue the pair with the
-// given name.
+// loadIssuer reads the certificate authority from ca.pem and ca-key.pem, or derives it from the
+// newest secret, to issue the pair with the given name.
 func (f *certFiles) loadIssuer(e *cli.Env, name string) (*secure.Authority, error) {
 	if lower := strings.ToLower(name); lower == "ca" || lower == "ca-key" { // macOS and Windows ignore the case
 		return nil, cli.Usagef("the files of %q would overwrite the CA's key: choose another name", name)
+	}
+
+	if strings.EqualFold(name, secretCAName) {
+		return nil, cli.Usagef("the files of %q would overwrite the CA's certificate: choose another name", name)
+	}
+
+	if f.secretFile != "" {
+		all, err := secure.LoadSecrets(f.secretFile)
+		if err != nil {
+			return nil, err
+		}
+		return all[len(all)-1], nil
 	}
 
 	certFile, keyFile := f.paths("ca")
@@ -145,6 +174,38 @@ func (f *certFiles) loadIssuer(e *cli.Env, name string) (*secure.Authority, erro
 			"create a new CA, and replace all certificates\n", certFile, a.Until().Format(time.RFC3339))
 	}
 	return a, nil
+}
+
+// secretCAName names the file with the secrets' CA certificates. It is not "ca", because a migration
+// needs both files.
+const secretCAName = "secret-ca"
+
+// exportSecretCAs writes the CA certificates of all secrets, and prints the file name. It needs no
+// --replace, because the file can be derived again.
+func (f *certFiles) exportSecretCAs(e *cli.Env) error {
+	all, err := secure.LoadSecrets(f.secretFile)
+	if err != nil {
+		return err
+	}
+	var bundle []byte
+	for _, ca := range all {
+		bundle = append(bundle, ca.PEM()...)
+	}
+
+	if err := os.MkdirAll(f.dir, 0o700); err != nil {
+		return err
+	}
+	name, _ := f.paths(secretCAName)
+	file, err := prepareFile(name, bundle, 0o644)
+	if err != nil {
+		return err
+	}
+	if err := cli.CommitAll(file); err != nil {
+		return err
+	}
+
+	_, err = fmt.Fprintln(e.Stdout, name)
+	return err
 }
 
 // writePair writes a certificate and its key, and prints the file names. err is the error from

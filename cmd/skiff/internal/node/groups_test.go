@@ -226,7 +226,7 @@ func TestServeGroupsUsage(t *testing.T) {
 		{here + " --dir DIR --in-memory --group a,b", "--in-memory cannot be combined with --dir"},
 		{here + " --dir DIR --group a --pprof", "--pprof needs --http"},
 		{here + " --dir DIR --group a --client-memory 1", "--client-memory"},
-		{"10.0.0.1 --dir DIR --group a", "use --tls-ca"}, // its port is 9163
+		{"10.0.0.1 --dir DIR --group a", "use --secret-file"}, // its port is 9163
 	} {
 		// Insert the paths after splitting, since they may contain spaces.
 		args := strings.Fields(test.args)

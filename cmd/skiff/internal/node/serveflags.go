@@ -136,8 +136,9 @@ func addLimitFlags(flags *pflag.FlagSet, o *skiff.Limits) {
 // default port to the address.
 func (f *serveFlags) nodeOptions(e *cli.Env, addr string) (o skiff.Options, _ string, err error) {
 	o = f.options
+	o.Insecure = f.insecure
 	o.LogStore, o.Placement.Survive = skiff.LogStore(f.logStore.Value), f.survive.Value
-	if o.TLS, err = cli.TLSOptions(&f.tls, false); err != nil {
+	if o.TLS, err = cli.TLSOptions(&f.tls, ""); err != nil {
 		return o, "", err
 	}
 	if o.Join, o.Discover, err = sources.Split(o.Join); err != nil {
@@ -201,7 +202,7 @@ func checkExposure(addr string, o skiff.Options, insecure bool) error {
 	for _, a := range listen {
 		if m, err := address.Parse(a); err == nil && !address.IsLocal(m.String()) {
 			return cli.Usagef("%s has no authentication, so any client could read, write and remove members: "+
-				"use --tls-ca, --tls-cert and --tls-key (\"skiff cert\" makes the files), or --insecure on a private network", a)
+				"use --secret-file (\"skiff secret\" makes the file), or --insecure on a private network", a)
 		}
 	}
 	return nil

@@ -68,7 +68,7 @@ runs a short tour: write, kill the leader, read, restart, compare checksums.`,
 	cmd.Flags().BoolVar(&o.keepGoing, "keep-going", false, "continue after a failed command in a script")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		tlsOptions, err := cli.TLSOptions(&tls, false)
+		tlsOptions, err := cli.TLSOptions(&tls, "")
 		if err != nil {
 			return err
 		}

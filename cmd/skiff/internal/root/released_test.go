@@ -189,7 +189,7 @@ func offeredFields(t *testing.T) (lines []string) {
 // silent lists the commands that print no JSON.
 var silent = strings.Fields(`
 	put compact batch load flush keep-previous join leave transfer weaken wait set clear grant revoke remove check token
-	ca node client demo lock add plan pause resume sync renew promote use on expect fails kill restart shell quit
+	secret ca node client demo lock add plan pause resume sync renew promote use on expect fails kill restart shell quit
 	partition heal`)
 
 // printed maps each command to samples of its JSON output: either values with all fields set, or

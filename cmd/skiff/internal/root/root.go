@@ -119,7 +119,8 @@ func newRootCmd(e *cli.Env) *cobra.Command {
 
 	demo, serve := newDemoCmd(e), node.NewServeCmd(e)
 	disableOnWindows(runtime.GOOS, demo, serve)
-	addGroup(root, "Nodes:", demo, serve, node.NewCertCmd(e), node.NewCheckCmd(e), node.NewCompactCmd(e),
+	addGroup(root, "Nodes:", demo, serve, node.NewSecretCmd(e), node.NewCertCmd(e),
+		node.NewCheckCmd(e), node.NewCompactCmd(e),
 		node.NewBackupCmd(e), node.NewRestoreCmd(e), node.NewRecoverCmd(e), node.NewRelocateCmd(e))
 
 	shell := newShellCmd(e)

@@ -60,6 +60,7 @@ func TestRealNetworks(t *testing.T) {
 				o.Transport = nil
 				if network.listen != nil {
 					o.Listen = []string{network.listen[i]}
+					o.Insecure = true
 				}
 			}
 			c.StartAll()
@@ -105,6 +106,7 @@ func TestListenOnSeveralAddresses(t *testing.T) {
 		listen, dial = append(listen, fmt.Sprintf("[::]:%d", port)), append(dial, fmt.Sprintf("[::1]:%d", port))
 	}
 
+	c.Options.Insecure = true // for the wildcard addresses
 	c.ChangeNode = func(_ int, o *skiff.Options) { o.Transport, o.Listen = nil, listen }
 	for range 2 { // Stop closes all listeners
 		c.Start(0)

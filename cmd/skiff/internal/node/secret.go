@@ -1,0 +1,37 @@
+package node
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
+)
+
+func NewSecretCmd(e *cli.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:   "secret",
+		Short: "Print a new secret, which secures one cluster",
+		Long: `Print a new secret. Save it in a file, copy that to each node, and pass it as
+--secret-file. The nodes then use mutual TLS (mTLS), without certificate files.
+If the output is a file, only its owner can read it afterwards.
+
+Every holder of the secret is a member, with full access. Give clients a token
+instead; see "skiff access token".
+
+To rotate the secret, append a new one, and copy the file to all nodes. Reissue
+the clients' tokens and certificates. Then delete the old line on all nodes.
+No restart is needed.`,
+		Example: `  skiff secret > cluster.secret
+  skiff serve db-1.example:9490 --dir data --secret-file cluster.secret`,
+		Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			if err := cli.MakePrivate(e.Stdout); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintln(e.Stdout, secure.NewSecret())
+			return err
+		},
+	}
+}

@@ -1,0 +1,69 @@
+package node_test
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/cmd/skiff/internal/node"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+)
+
+func TestSecretMakesItsFilePrivate(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS == "windows" {
+		t.Skip("files have no mode")
+	}
+	file, err := os.Create(filepath.Join(t.TempDir(), "cluster.secret"))
+	require.NoError(t, err)
+	defer file.Close()
+	require.NoError(t, file.Chmod(0o644))
+
+	cmd := node.NewSecretCmd(&cli.Env{Stdout: file})
+	require.NoError(t, cmd.RunE(cmd, nil))
+
+	info, err := file.Stat()
+	require.NoError(t, err)
+	if _, err := secure.LoadSecrets(file.Name()); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("got %v and the mode %v, want a secret that only its owner can read", err, info.Mode())
+	}
+}
+
+func TestCredentialsFromASecret(t *testing.T) {
+	t.Parallel()
+	dir, address := t.TempDir(), clustertest.FreeAddresses(t, 1)[0]
+	c := clitest.On(address)
+	in := func(name string) string { return filepath.Join(dir, name) }
+	run := func(line string) clitest.Result {
+		return c.Run(t, strings.Fields(strings.ReplaceAll(line, "DIR", dir))...)
+	}
+
+	clitest.Write(t, in("secret"), c.OK(t, "secret"))
+	clitest.Write(t, in("config"), `{"secret_file": "`+filepath.ToSlash(in("secret"))+`"}`)
+	clitest.StartNode(t, address, skiff.Options{InMemory: true, TLS: &skiff.TLS{SecretFile: in("secret")}})
+	c.OK(t, "access", "grant", "app", "--write", "k", "--config", in("config"))
+	clitest.Write(t, in("token"), c.OK(t, "access", "token", "app", "--secret-file", in("secret")))
+	c.OK(t, "cert", "client", "app", "--dir", dir, "--secret-file", in("secret"))
+
+	const certificate = "--tls-cert DIR/app.pem --tls-key DIR/app-key.pem"
+	for line, wantErr := range map[string]string{
+		"put k v --token-file DIR/token":                           "",
+		"put k v --tls-ca DIR/secret-ca.pem " + certificate:        "",
+		"put k v --token-file DIR/secret":                          "pass its file as --secret-file",
+		"put k v --secret-file DIR/token":                          "--token-file",
+		"put k v --secret-file DIR/secret " + certificate:          "use only one kind",
+		"cert node db-1 --dir DIR --secret-file DIR/secret":        "needs no certificate",
+		"cert client secret-ca --dir DIR --secret-file DIR/secret": "choose another name",
+	} {
+		if r := run(line); (r.Code == 0) != (wantErr == "") || !strings.Contains(r.Stderr, wantErr) {
+			t.Errorf("%s: got %+v, want the error %q", line, r, wantErr)
+		}
+	}
+}

@@ -1,0 +1,134 @@
+package secure
+
+import (
+	"crypto/tls"
+	"errors"
+	"net"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skiffdb/skiff/internal/testing/require"
+)
+
+// staysOpen reports whether an idle connection is still open after 30 s.
+func staysOpen(t *testing.T, c net.Conn) bool {
+	if c.SetReadDeadline(time.Now().Add(30*time.Second)) != nil {
+		return false // a closed pipe
+	}
+	_, err := c.Read(make([]byte, 1))
+	return errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+// oneConn is a listener that returns one connection.
+type oneConn struct {
+	net.Listener
+	conn net.Conn
+}
+
+func (l oneConn) Accept() (net.Conn, error) { return l.conn, nil }
+
+func connectHTTPS(t *testing.T, client, server *Layer) (dialed, accepted net.Conn) {
+	near, far := net.Pipe()
+	accepted, err := server.Listener(oneConn{conn: far}).Accept()
+	require.NoError(t, err)
+	done := make(chan error)
+	go func() { done <- accepted.(*tls.Conn).Handshake() }()
+
+	dialed, err = client.Client(t.Context(), near, nodeAddr)
+	require.NoError(t, errors.Join(err, <-done))
+	return dialed, accepted
+}
+
+func TestOpenConnectionsAreRechecked(t *testing.T) {
+	const lifetime = 10 * time.Minute // the CA has an hour
+	type files struct{ client, server Config }
+	otherCA := func(t *testing.T) []byte {
+		_, pair, err := NewAuthority("other", time.Hour)
+		require.NoError(t, err)
+		return pair.Cert
+	}
+	replaceCA := func(t *testing.T, c Config) { require.NoError(t, os.WriteFile(c.CAFile, otherCA(t), 0o600)) }
+	addCA := func(t *testing.T, c Config) {
+		before, err := os.ReadFile(c.CAFile)
+		require.NoError(t, errors.Join(err, os.WriteFile(c.CAFile, append(before, otherCA(t)...), 0o600)))
+	}
+
+	for _, test := range []struct {
+		name     string
+		member   bool // the dialer is a member
+		change   func(*testing.T, files)
+		wantOpen bool
+	}{
+		{name: "a CA is added", change: func(t *testing.T, f files) { addCA(t, f.server) }, wantOpen: true},
+		{name: "the client's CA is removed", change: func(t *testing.T, f files) { replaceCA(t, f.server) }},
+		{name: "the member's CA is removed", member: true, change: func(t *testing.T, f files) { replaceCA(t, f.server) }},
+		{name: "the node's CA is removed", change: func(t *testing.T, f files) { replaceCA(t, f.client) }},
+		{name: "the client expires", change: func(*testing.T, files) { time.Sleep(lifetime - time.Minute) }},
+		{name: "members expire", member: true, wantOpen: true, change: func(t *testing.T, f files) {
+			time.Sleep(2 * time.Hour)
+			addCA(t, f.server)
+			addCA(t, f.client)
+		}},
+		{name: "the CA file is missing", wantOpen: true, change: func(t *testing.T, f files) {
+			require.NoError(t, os.Remove(f.server.CAFile))
+		}},
+	} {
+		for _, protocol := range []string{"skiff", "https"} {
+			t.Run(test.name+"/"+protocol, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					serverDir := t.TempDir()
+					ca := newAuthority(t, serverDir)
+					ofServer, err := ca.Member([]string{"db-1.example"}, lifetime)
+					require.NoError(t, err)
+					ofClient := ofServer
+					if !test.member {
+						ofClient, err = ca.Client("app", lifetime)
+						require.NoError(t, err)
+					}
+					f := files{client: write(t, t.TempDir(), ofClient), server: write(t, serverDir, ofServer)}
+					require.NoError(t, os.WriteFile(f.client.CAFile, ca.PEM(), 0o600))
+
+					var dialed, accepted net.Conn
+					if client, server := newLayer(t, f.client), newLayer(t, f.server); protocol == "https" {
+						dialed, accepted = connectHTTPS(t, client, server)
+					} else {
+						dialed, accepted, err = connect(t, client, server)
+						require.NoError(t, err)
+					}
+					defer accepted.Close()
+					defer dialed.Close()
+					if !staysOpen(t, dialed) || !staysOpen(t, dialed) {
+						t.Fatal("the connection closed before the change")
+					}
+
+					test.change(t, f)
+					if got := staysOpen(t, dialed); got != test.wantOpen {
+						t.Errorf("open after 30 s: got %t, want %t", got, test.wantOpen)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestReloadKeepsAValidCertificate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		ca := newAuthority(t, dir)
+		valid, err := ca.Member([]string{"db-1.example"}, 30*time.Minute)
+		require.NoError(t, err)
+		expired, err := ca.Member([]string{"db-1.example"}, -time.Minute)
+		require.NoError(t, err)
+
+		l := newLayer(t, write(t, dir, valid))
+		want := l.Until()
+		write(t, dir, expired)
+		time.Sleep(2 * checkEvery)
+
+		if got := l.Until(); !got.Equal(want) || l.Check() == nil {
+			t.Errorf("got a certificate until %v and the warning %v, want %v and a warning", got, l.Check(), want)
+		}
+	})
+}
