@@ -1,6 +1,7 @@
 package sites
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/discover"
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -81,7 +83,8 @@ another CA or access control, create a client certificate there and copy it to
 the same path on all nodes of the target. See --from-cert.
 
 To update a mirror, add it again. Omitted flags keep their values, except
---merge and --replace, which apply to the next comparison only.`,
+--merge and --replace, which apply to the next comparison only. A new --prefix
+needs its --into.`,
 		Example: `  skiff mirror add berlin --from 10.0.0.1:9490 --prefix sales/ --into berlin/sales/ --node 10.9.0.1:9490`,
 		Args:    cobra.ExactArgs(1),
 	}
@@ -118,6 +121,11 @@ To update a mirror, add it again. Omitted flags keep their values, except
 		o := mirror.Options{Prefix: m.Prefix, Exclude: m.Exclude}
 		if err := selection.apply(&o); err != nil {
 			return err
+		}
+		if exists && !bytes.Equal(o.Prefix, m.Prefix) && !flags.Changed("into") {
+			return cli.Usagef("a new --prefix needs its --into: mirror %s writes to %q; "+
+				"--into %s keeps the keys' names, and --into %s copies them there", m.Name, m.Into,
+				shell.Quote(string(o.Prefix)), shell.Quote(string(m.Into)))
 		}
 		m.Prefix = o.Prefix
 		m.Exclude = o.Exclude

@@ -57,11 +57,11 @@ func TestWarningsOfMirrorSelection(t *testing.T) {
 	}
 }
 
-// A stored mirror keeps its place in the target when its prefix changes.
+// A stored mirror keeps its place in the target when it is added again.
 func TestReplaceWarningOfAnUpdatedMirror(t *testing.T) {
 	withTwoSites(t, func(s twoSites) {
 		target := s.target.Address(0)
-		s.ok("mirror", "add", "berlin", "--from", s.source.Address(0), "--prefix", "eu/", "--to", target)
+		s.ok("mirror", "add", "berlin", "--from", s.source.Address(0), "--into", "eu/", "--to", target)
 		s.wantWarning(`every key under "eu/"`, "mirror", "add", "berlin", "--prefix", "", "--replace", "--to", target)
 	})
 }
