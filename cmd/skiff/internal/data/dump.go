@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,8 +25,8 @@ func NewDumpCmd(e *cli.Env) *cobra.Command {
 		Short: "Export all keys and values as text",
 		Long: `Export all keys and values from one snapshot, in key order. 'skiff load' imports
 them byte for byte. Without FILE, the dump goes to standard output. FILE is
-created or replaced only when the dump is complete. If FILE is a backup, that is
-kept under another name.
+created or replaced only when the dump is complete. If FILE is a backup, or a
+dump of another cluster, that is kept under another name.
 
 The first line has the highest version in the dump. The last line has the record
 count and a checksum, which 'skiff load' verifies.
@@ -59,11 +58,15 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 
 			records := 0
 			err := cli.WriteOutput(e, name, func(w io.Writer) (err error) {
-				records, err = dump(ctx, db, w, format.Value, *compress, c.Timeout)
-				if err == nil && mayBeBackup(name) {
-					err = keepBackup(e, name)
+				var cluster string
+				records, cluster, err = dump(ctx, db, w, format.Value, *compress, c.Timeout)
+				switch {
+				case err != nil:
+					return err
+				case mayBeBackup(name):
+					return keepBackup(e, name)
 				}
-				return err
+				return cli.KeepOtherClusters(e, name, cluster)
 			})
 
 			if err == nil {
@@ -98,27 +101,20 @@ func mayBeBackup(name string) bool {
 
 // keepBackup moves a backup to an unused name beside it. Its user probably wanted to look inside.
 func keepBackup(e *cli.Env, name string) error {
-	path, err := filepath.EvalSymlinks(name) // a dump replaces a link's target
+	kept, err := cli.MoveAside(name)
 	if err != nil {
-		return err
-	}
-	kept, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".kept-*")
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(kept.Close(), os.Rename(path, kept.Name())); err != nil {
 		return err
 	}
 
 	fmt.Fprintf(e.Stderr, "warning: dump writes %s, which was a backup or unreadable; "+
-		"that file is now %s, and 'skiff restore' reads a backup\n", name, kept.Name())
+		"that file is now %s, and 'skiff restore' reads a backup\n", name, kept)
 	return nil
 }
 
-// dump writes all records to w, and returns their number.
+// dump writes all records to w, and returns their number and the cluster's ID.
 func dump(
 	ctx context.Context, db *skiff.DB, w io.Writer, format string, compress bool, timeout time.Duration,
-) (records int, err error) {
+) (records int, cluster string, err error) {
 	defer func() {
 		if err != nil && ctx.Err() != nil {
 			err = context.Cause(ctx)
@@ -139,19 +135,19 @@ func dump(
 	defer cancel()
 	version, cluster, err := latestVersion(versionCtx, db)
 	if err != nil {
-		return 0, err
+		return 0, "", err
 	}
 
 	out, err := newDumpWriter(w, format, dumpOrigin{Version: version, Cluster: cluster})
 	if err != nil {
-		return 0, err
+		return 0, "", err
 	}
 
 	// Ascending order, no limit, keys with values.
 	if err := writeRecords(ctx, out.RecordWriter, it, iterator.Iterator.Next, 0, false); err != nil {
-		return out.Written, err
+		return out.Written, cluster, err
 	}
-	return out.Written, out.Close()
+	return out.Written, cluster, out.Close()
 }
 
 // latestVersion returns the cluster's ID and current version. A version is the log index of a

@@ -174,8 +174,11 @@ func TestUndoRefusesUnusableBackups(t *testing.T) {
 			content[len(content)-1]++
 			clitest.Write(s.t, s.backup, string(content))
 		},
-		"no backup":         func(s *undoSite) { clitest.Write(s.t, s.backup, "text\n") },
-		"another cluster":   func(s *undoSite) { (&undoSite{skifftest.New(s.t, 3), s.t, nil, s.backup}).want(0, "", "backup", "") },
+		"no backup": func(s *undoSite) { clitest.Write(s.t, s.backup, "text\n") },
+		"another cluster": func(s *undoSite) {
+			require.NoError(s.t, os.Remove(s.backup)) // or the command keeps it under a second name
+			(&undoSite{skifftest.New(s.t, 3), s.t, nil, s.backup}).want(0, "", "backup", "")
+		},
 		"not older":         func(s *undoSite) { s.want(0, "", "backup", "") },
 		"no longer reaches": (*undoSite).truncateLogs,
 	} {

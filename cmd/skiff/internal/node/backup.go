@@ -33,7 +33,8 @@ is standard output.
 keys into a running cluster.
 
 FILE is created or replaced only when the backup is complete. If the node stops
-meanwhile, the command fails: run it again.
+meanwhile, the command fails: run it again. If FILE is a backup or dump of
+another cluster, that is kept under another name.
 
 --timeout limits the wait for a connection and a leader, not the backup itself.
 If the cluster fails during the backup, the command can wait longer.
@@ -99,7 +100,10 @@ func writeBackup(
 		}
 		err = cli.WriteOutput(e, name, func(w io.Writer) (err error) {
 			r, err = db.Cluster().Backup(ctx, rateLimited(ctx, w, perSecond))
-			return err
+			if err != nil {
+				return err
+			}
+			return cli.KeepOtherClusters(e, name, r.ClusterID)
 		})
 		return err
 	}
