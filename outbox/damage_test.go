@@ -139,6 +139,55 @@ func TestIntactEventsOfDamagedJournalArrive(t *testing.T) {
 	}
 }
 
+// Without their part, the new events of a copy would count as the original's, which are delivered.
+func TestCopyLosesTheStartOfItsPart(t *testing.T) {
+	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
+		dir, copied, p := t.TempDir(), t.TempDir(), newPlace(t, c)
+		b, err := Open(dir, p.connect, Options{Prefix: []byte("part/")})
+		require.NoError(t, err)
+		put(t, b, "a")
+		flushed(t, b)
+		require.NoError(t, os.CopyFS(copied, os.DirFS(dir)))
+		put(t, b, "b", "c")
+		flushed(t, b)
+		closed(t, b)
+
+		time.Sleep(time.Second)
+		b, err = Open(copied, neverConnect, Options{})
+		require.NoError(t, err)
+		put(t, b, "x")
+		closed(t, b)
+		changeFile(t, copied, "*.log", flipAt("part/"))
+
+		b, err = Open(copied, p.connect, Options{})
+		require.NoError(t, err)
+		defer closed(t, b)
+		flushed(t, b)
+		if got := arrived(t, c.Client(), ""); got != "a b c x" {
+			t.Errorf("got events %s, want 'a b c x'", got)
+		}
+	})
+}
+
+// 0.19.0 wrote a part only once, so damage can lose it.
+func TestEventsWithoutAnyPartArrive(t *testing.T) {
+	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
+		dir := backlogOf(t, []string{"a", "b"})
+		db, err := leveldb.OpenFile(dir, nil)
+		require.NoError(t, err)
+		require.NoError(t, errors.Join(db.Delete(numberedKey(partPrefix, 1), nil), db.Close()))
+
+		b, err := Open(dir, newPlace(t, c).connect, Options{})
+		require.NoError(t, err)
+		defer closed(t, b)
+		put(t, b, "c")
+		flushed(t, b)
+		if got := arrived(t, c.Client(), "e/"); got != "a b c" {
+			t.Errorf("got events %s, want 'a b c'", got)
+		}
+	})
+}
+
 // An event can contain a journal. Its records are not the outbox's own.
 func TestJournalInsideDamagedEventIsIgnored(t *testing.T) {
 	bubble(t, func(t *testing.T, _ *skifftest.Cluster) {
