@@ -3,6 +3,7 @@ package storage
 import (
 	"errors"
 	"io"
+	"io/fs"
 	"slices"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
@@ -20,9 +21,13 @@ var ErrNoJournal = errors.New("is missing, and with it the latest writes: a file
 // repaired, and has no journal yet.
 func checkJournal(files storage.Storage, dir string) error {
 	manifest, err := files.GetMeta()
-	if err != nil {
-		return nil //nolint:nilerr // the database is new, or opening it reports the cause
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // the database is new
 	}
+	if err != nil {
+		return asDamageError(dir, err)
+	}
+
 	data, err := readFile(files, manifest)
 	if err != nil {
 		return err
