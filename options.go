@@ -375,7 +375,9 @@ type Storage struct {
 	//
 	// The trailing entries are the history for [DB.Watch]. TrailingTime additionally keeps entries
 	// younger than the given age, within TrailingBytes. For entries from before a restart, the age
-	// counts from the restart. Default 0.
+	// counts from the restart. The default is two hours, so that a mistake can be undone, and 0 with
+	// InMemory, a Network, or a TrailingLogs of your own. A negative value turns it off. Deleted
+	// values stay in the log for that long.
 	TrailingLogs  uint64
 	TrailingBytes int64
 	TrailingTime  time.Duration
@@ -452,6 +454,9 @@ func (o Options) withDefaults(addr string) Options {
 	setDefault(&o.SnapshotThreshold, 8192)
 	setDefault(&o.SnapshotInterval, 10*time.Second)
 	setDefault(&o.SnapshotBytes, 64<<20)
+	if !o.InMemory && o.Network == nil && o.TrailingLogs == 0 { // otherwise space is scarce, or budgeted
+		setDefault(&o.TrailingTime, 2*time.Hour)
+	}
 	setDefault(&o.TrailingLogs, 10240)
 	setDefault(&o.TrailingBytes, 64<<20)
 	setDefault(&o.ScrubInterval, 7*24*time.Hour)
@@ -502,7 +507,7 @@ func setDefault[T comparable](field *T, value T) {
 func (o *Options) retention() raftlog.Retention {
 	return raftlog.Retention{
 		Entries:     o.TrailingLogs,
-		Time:        o.TrailingTime,
+		Time:        max(o.TrailingTime, 0),
 		Bytes:       o.TrailingBytes,
 		Grown:       o.SnapshotBytes,
 		HoldTimeout: 2 * snapshot.StallTimeout,

@@ -108,8 +108,9 @@ func addStorageFlags(flags *pflag.FlagSet, o *skiff.Storage) {
 		"log growth in bytes before the log is truncated (default 64 MiB)")
 	flags.Uint64Var(&o.TrailingLogs, "trailing-logs", 0, "log entries kept after truncation (default 10240)")
 	flags.Int64Var(&o.TrailingBytes, "trailing-bytes", 0, "size limit of those entries in bytes (default 64 MiB)")
-	flags.DurationVar(&o.TrailingTime, "trailing-time", 0,
-		"also keep log entries younger than this, up to --trailing-bytes")
+	flags.Var(zeroIsOff{&o.TrailingTime}, "trailing-time",
+		"also keep log entries younger than this, up to --trailing-bytes; 0: none "+
+			"(default 2h, or 0 in memory, for groups, and with --trailing-logs)")
 	flags.DurationVar(&o.ScrubInterval, "scrub-interval", 0,
 		"how often each table is read in the background to find corruption (default 168h; negative: never)")
 	flags.Int64Var(&o.DiskReserve, "disk-reserve", 0,
