@@ -1,6 +1,7 @@
 package membership_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -90,5 +91,12 @@ func TestPolicyReplacesVoterByStandbyWithDisk(t *testing.T) {
 		disk := joinOnStartup(c, false)
 		time.Sleep(5 * time.Minute)
 		c.WantMembers([]int{0, 1, disk}, []int{2, memory})
+
+		peers, err := c.Node(0).Peers(t.Context())
+		require.NoError(t, err)
+		isStandby := func(p skiff.MemberStatus) bool { return p.Address == c.Addrs[memory] && p.Standby }
+		if slices.ContainsFunc(peers, isStandby) {
+			t.Error("Peers lists the in-memory member as a standby, although it is never promoted")
+		}
 	})
 }
