@@ -36,14 +36,17 @@ func Handler(node *skiff.Node) http.Handler {
 
 // pollNode returns the observed state of a node's cluster. It asks every member for its status.
 func pollNode(ctx context.Context, node *skiff.Node) situation {
-	s := situation{self: node.Stats()}
+	peers, _ := node.Peers(ctx) // empty if the node is not running, which s.self shows
+	s := situation{now: time.Now(), self: node.Stats()}
 	if err := node.Err(); err != nil {
 		s.stopReason = err.Error()
 	}
-	peers, _ := node.Peers(ctx) // empty if the node is not running, which s.self shows
-	s.now = time.Now()
+
 	for _, p := range peers {
 		s.members = append(s.members, member{MemberStatus: p})
+		if p.Self && p.Stats != nil {
+			s.self = *p.Stats // from the same moment as the others
+		}
 	}
 	return s
 }

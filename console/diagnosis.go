@@ -495,8 +495,11 @@ func (s *situation) diagnoseNotReady() diagnosis {
 	if m == nil {
 		return diagnosis{}
 	}
-	d := diagnosis{signWait, m.shortName() + " is not ready.",
-		strings.TrimSpace(sentence(m.Stats.WaitingFor) + " " + s.toleranceText()), noCommand}
+	reason := sentence(m.Stats.WaitingFor)
+	if m.Stats.Leader == "" && m.has(skiff.ProblemNotReady) { // its own reason is that there is no leader
+		reason = "It has not heard from the leader yet."
+	}
+	d := diagnosis{signWait, m.shortName() + " is not ready.", strings.TrimSpace(reason + " " + s.toleranceText()), noCommand}
 
 	// spareVoters counts all reachable voters beyond a quorum, and tolerance only those that take
 	// part in commits.

@@ -263,8 +263,14 @@ var examples = []struct {
 		return three().with(func(s *situation) {
 			s.members[2].Stats.Ready, s.members[2].Stats.WaitingFor, s.members[1].Stats.ReachedVoters =
 				false, "its clock is wrong", 2
+			s.members[2].Stats.Leader = s.members[1].Address
 		})
 	}, diagnosis{signWarn, "db-3 is not ready.", "Its clock is wrong. " + survivesNone, ""}},
+	{"leader not known everywhere yet", func() *situation {
+		return three().with(func(s *situation) {
+			s.members[2].Stats.Ready, s.members[2].Stats.WaitingFor = false, "there is no leader yet"
+		})
+	}, diagnosis{signWait, "db-3 is not ready.", "It has not heard from the leader yet. " + survivesOne, ""}},
 	{"stuck log", func() *situation {
 		return three().with(func(s *situation) { s.members[2].Stalled, s.members[2].Lag = true, 120 })
 	}, diagnosis{

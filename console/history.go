@@ -31,6 +31,7 @@ type history struct {
 	leaderlessSince  time.Time            // zero while there is a leader
 	leaderlessNoted  bool                 // a "no leader" note has been added for the current outage
 	unreachableSince map[string]time.Time // by member address
+	seen             map[string]bool      // the members to which this node has lost a connection
 }
 
 // note is an entry in the page's event list.
@@ -58,12 +59,17 @@ type sample struct {
 	P99     float64 `json:"b"`
 }
 
-func newHistory() *history { return &history{unreachableSince: map[string]time.Time{}} }
+func newHistory() *history {
+	return &history{unreachableSince: map[string]time.Time{}, seen: map[string]bool{}}
+}
 
 // record records events and samples until the node has stopped.
 func (h *history) record(node *skiff.Node, events *skiff.Subscription) {
 	h.mu.Lock()
 	h.lastStats = node.Stats()
+	if h.lastStats.Leader != "" && h.term == 0 {
+		h.term, h.termSeen = h.lastStats.Term, time.Now()
+	}
 	h.mu.Unlock()
 
 	ticker := time.NewTicker(sampleEvery)
@@ -89,13 +95,23 @@ func (h *history) onEvent(e skiff.Event) {
 	defer h.mu.Unlock()
 	switch e := e.(type) {
 	case skiff.NewLeader:
+		if h.term == 0 && e.Leader != e.Node { // after a start, the leader may have led for long
+			h.term, h.termSeen = e.Term, at
+		}
 		h.onLeader(e.Leader, e.Term, at)
 	case skiff.NotReady:
 		h.leaderlessSince = at // addSample clears it if the node has a leader
 	case skiff.Ready:
 		h.leaderlessSince = time.Time{}
 	case skiff.PeerFailed:
-		h.onUnreachable(e.Peer, at)
+		if h.seen[e.Peer] { // otherwise it may have failed long before this node started
+			h.onUnreachable(e.Peer, at)
+		}
+	case skiff.Disconnected:
+		if len(h.seen) >= maxUnreachable {
+			clear(h.seen) // bounds the memory
+		}
+		h.seen[e.Peer] = true
 	case skiff.Connected:
 		h.onReachable(e.Peer, at)
 	case skiff.Joined:

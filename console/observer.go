@@ -247,7 +247,7 @@ func (s *situation) findCutOff() {
 				other.LastContact >= 0 && other.LastContact < recentContact
 		})
 		leads := s.leader() == nil && (m.Address == s.self.Leader || follower != nil)
-		lasts := !m.unreachableSince.IsZero() && s.now.Sub(m.unreachableSince) > cutOffAfter
+		lasts := m.unreachableSince.IsZero() || s.now.Sub(m.unreachableSince) > cutOffAfter
 		m.cutOffFromHere = lasts && (leads || m.has(skiff.ProblemCutOff))
 	}
 }

@@ -42,6 +42,24 @@ func TestAdviceForAFrozenNode(t *testing.T) {
 	})
 }
 
+// A restarted node does not take its own start for the time of an election, or of a failure.
+func TestRestartedNodeInventsNoTimes(t *testing.T) {
+	h := newHistory()
+	info := func(term uint64) skiff.EventInfo { return skiff.EventInfo{Time: noon, Node: "here", Term: term} }
+	h.onEvent(skiff.PeerFailed{EventInfo: info(7), Peer: "dead"})
+	h.onEvent(skiff.NewLeader{EventInfo: info(7), Leader: "a"})
+	if len(h.notes)+len(h.unreachableSince) > 0 || !h.leaderSince.IsZero() {
+		t.Errorf("after the start: got the events %v and a leader since %v, want neither", h.notes, h.leaderSince)
+	}
+
+	h.onEvent(skiff.Disconnected{EventInfo: info(7), Peer: "a"})
+	h.onEvent(skiff.PeerFailed{EventInfo: info(7), Peer: "a"})
+	h.onEvent(skiff.NewLeader{EventInfo: info(8), Leader: "b"})
+	if h.unreachableSince["a"] != noon || h.leaderSince != noon {
+		t.Errorf("after a failover: got %v and a leader since %v, want both at %v", h.unreachableSince, h.leaderSince, noon)
+	}
+}
+
 // If a node can connect to the others but accepts no connections, the pages of all nodes name its
 // address.
 func TestNodeBehindAClosedPort(t *testing.T) {
