@@ -289,14 +289,51 @@ const watchSelection = `const loading = setInterval(async () => {
   next.Table.splice(2, 1);
   show(next);
   await report();
+
+  getSelection().selectAllChildren(cells()[1].parentElement);
+  next.Table[2][1] = "unreachable";
+  show(next);
+  await fetch("said", { method: "POST", body: "role " + cells()[1].parentElement.cells[1].textContent });
 }, 100);`
 
-// A selected cell keeps its text, and all others are updated.
+// A selected cell keeps its text, and all others are updated. A member's new role is always shown.
 func TestSelectionSurvivesInBrowser(t *testing.T) {
 	testmode.OnlyFull(t)
 	says := openPage(t, pageOf(newView(three(), nil, newHistory(), nil)), watchSelection)
 	says("48,211,904; 9 9 48,211,904 9")
 	says("; 9 9 9")
+	says("role unreachable")
+}
+
+// watchControls resizes the window while a button has the focus. It then writes a key, and reports
+// the hints.
+const watchControls = `const loading = setInterval(async () => {
+  if (v?.Sign !== "ok") return;
+  clearInterval(loading);
+  const say = text => fetch("said", { method: "POST", body: text });
+  document.querySelector(".cut").focus();
+  dispatchEvent(new Event("resize"));
+  const low = [...document.querySelectorAll("button")].filter(b => b.offsetHeight < 24);
+  await say(document.activeElement.getAttribute("aria-label") + "; too low: " + low.length);
+
+  document.querySelector("#play button").click();
+  await say($("hint").textContent);
+  setInterval(() => say($("hint").textContent), 100);
+}, 100);`
+
+func TestPlaygroundControlsInBrowser(t *testing.T) {
+	testmode.OnlyFull(t)
+	s := three()
+	s.playground = true
+	v := newView(s, nil, newHistory(), nil)
+	mux := http.NewServeMux()
+	mux.HandleFunc("/change", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, v) })
+	mux.Handle("/", pageOf(v))
+
+	says := openPage(t, mux, watchControls)
+	says("Disconnect db-1 and db-2; too low: 0")
+	says("Writing colour: waiting for a quorum")
+	says("Committed: colour = green")
 }
 
 // watchDetails reports the title, the folded members, the errors, and the chart of failed writes.

@@ -233,7 +233,7 @@ function show(next) {
     if (p.button) { set(p.button, m.Runs ? "Stop" : "Start"); p.button.setAttribute("aria-label", p.button.textContent + " " + m.Name[1]); }
   });
   follow(old);
-  set($("folded"), v.Folded); set($("caption"), v.Caption); set($("hint"), performance.now() < failure[1] ? failure[0] : v.Hint);
+  set($("folded"), v.Folded); set($("caption"), v.Caption); set($("hint"), performance.now() < notice[1] ? notice[0] : v.Hint);
   drawStill(); drawCount();
   if (!v.Playground) drawCurves();
   $("events").parentElement.hidden = !v.Notes;
@@ -255,9 +255,10 @@ function drawTable([headings, ...rows]) { // a selection is lost if its elements
   rows.forEach((row, i) => {
     const tr = old.get(row[0]) ?? el("tr");
     if (body.rows[i] !== tr) body.insertBefore(tr, body.rows[i] ?? null);
+    const outdated = tr.cells[1]?.textContent !== row[1] || tr.cells[2]?.textContent.split(",")[0] !== (row[2] || "–").split(",")[0]; // a new role or state matters more than a selection
     row.forEach((text, k) => {
       const cell = tr.cells[k] ?? tr.insertCell(), selected = cell.firstChild && !selection.isCollapsed && selection.containsNode(cell.firstChild, true);
-      if (!selected) set(cell, text || "–");
+      if (!selected || outdated) set(cell, text || "–");
     });
   });
 }
@@ -306,11 +307,13 @@ function build() { // called when the members or the window change
   }
 }
 
+function notify(text, ms) { notice = [text, performance.now() + ms]; set($("hint"), text); } // replaces the hint for a while
 async function change(what) { // only in a playground
+  if (what.do === "write") notify(`Writing ${what.key}: waiting for a quorum …`, Infinity);
   const mine = ++asked, answer = await fetch(urlOf("change"), { method: "POST", body: new URLSearchParams(what) }).catch(e => ({ text: () => e.message }));
-  if (answer.ok) return receive(mine, await answer.json());
-  failure = [await answer.text(), performance.now() + 5000];
-  set($("hint"), failure[0]);
+  if (!answer.ok) return notify(await answer.text(), 5000);
+  if (what.do === "write") notify(`Committed: ${what.key} = ${what.value}`, 3000);
+  receive(mine, await answer.json());
 }
 $("play").onsubmit = e => {
   e.preventDefault();
@@ -321,9 +324,16 @@ $("play").onsubmit = e => {
 $("curves").onpointermove = e => point((1 - (e.clientX - $("curves").getBoundingClientRect().x) / $("curves").clientWidth) * 600);
 $("curves").onpointerleave = $("curves").onblur = () => point(null);
 $("curves").onkeydown = e => { const by = { ArrowLeft: 3, ArrowRight: -3, PageUp: 60, PageDown: -60 }[e.key]; if (by) { e.preventDefault(); point((cursor ?? 0) + by); } };
-addEventListener("resize", () => { if (v) { build(); const now = v; v = null; show(now); if (silent) unanswered(); } });
+addEventListener("resize", () => {
+  if (!v) return;
+  const buttons = () => [...$("picture").querySelectorAll("button")], focused = buttons().indexOf(document.activeElement), now = v;
+  v = null; // so that show builds the diagram again
+  show(now);
+  buttons()[focused]?.focus({ preventScroll: true });
+  if (silent) unanswered();
+});
 
-let asked = 0, shown = 0, failure = ["", 0], silent = null; // silent is when the page's own node last answered, if it has stopped
+let asked = 0, shown = 0, notice = ["", 0], silent = null; // silent is when the page's own node last answered, if it has stopped
 let refusal = ""; // the HTTP status of the latest poll, if that was an error
 function receive(number, view) { // responses can arrive out of order
   if (number < shown) return;
