@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/node/database"
 )
 
 //go:embed page.html page.css page.js
@@ -28,7 +29,7 @@ var files embed.FS
 // the node until the node stops, so call [skiff.Node.Stop] even for a node that never started.
 func Handler(node *skiff.Node) http.Handler {
 	o := newObserver(func(ctx context.Context) situation { return pollNode(ctx, node) })
-	o.pollAddons = func(ctx context.Context) [][2]string { return addonSummary(ctx, node) }
+	o.pollAddons = func(ctx context.Context) [][2]string { return addonSummary(database.Uncounted(ctx), node) }
 	events := node.Subscribe(100)
 	go o.history.record(node, events)
 	return pageHandler(o)

@@ -1,16 +1,21 @@
 package console
 
 import (
+	"context"
+	"log/slog"
 	"math"
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/link"
+	"github.com/skiffdb/skiff/mirror"
 )
 
 // relaxed timeouts make minutes of simulated time cheap.
@@ -181,6 +186,29 @@ func TestRatesOfTheCluster(t *testing.T) {
 		}
 		if !near(s.Writes, 5) || !near(s.Reads, 4) {
 			t.Errorf("with an open browser: got %v writes/s and %v reads/s, want about 5 and 4", s.Writes, s.Reads)
+		}
+	})
+}
+
+// Neither the page nor the runners of links and mirrors count as readers.
+func TestIdleNodeHasNoReads(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 1, relaxed)
+		node := c.Node(c.WaitLeader())
+		ctx, cancel := context.WithCancel(t.Context())
+		var runners sync.WaitGroup
+		defer runners.Wait()
+		defer cancel()
+		runners.Go(func() { _ = link.Serve(ctx, node, nil, slog.New(slog.DiscardHandler)) })   // until ctx is done
+		runners.Go(func() { _ = mirror.Serve(ctx, node, nil, slog.New(slog.DiscardHandler)) }) // the same
+
+		h := Handler(node)
+		for range 30 {
+			fetch(t, h)
+			time.Sleep(time.Second)
+		}
+		if got := node.Stats().Reads.Total(); got.OK+got.Failed > 0 {
+			t.Errorf("got the reads %+v, want none", got)
 		}
 	})
 }

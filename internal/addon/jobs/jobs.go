@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/node/database"
 )
 
 // Runner runs the jobs of one kind. J is the job's description, as the cluster stores it. Every
@@ -72,7 +73,7 @@ func (r *Runner[J]) Serve(ctx context.Context) error {
 func (r *Runner[J]) list(ctx context.Context) (map[string]J, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	return r.List(ctx)
+	return r.List(database.Uncounted(ctx))
 }
 
 // reconcile starts and stops jobs, so that exactly the given ones run. nil stops all jobs.

@@ -121,8 +121,19 @@ func (c *Counters) writesFailed(writes int, err error) {
 	count.Add(uint64(writes))
 }
 
+type uncountedKey struct{}
+
+// Uncounted returns a context whose reads the metrics omit. It is for Skiff's own polling, so that an
+// idle node shows no reads.
+func Uncounted(ctx context.Context) context.Context {
+	return context.WithValue(ctx, uncountedKey{}, true)
+}
+
 // Read counts one read.
 func (c *Counters) Read(ctx context.Context, begun time.Time, consistency byte, err error) {
+	if ctx.Value(uncountedKey{}) != nil {
+		return
+	}
 	if err != nil && err != leveldb.ErrNotFound {
 		c.readsAt(consistency).Failed.Add(1)
 		if took := time.Since(begun); took >= c.slowAfter {
