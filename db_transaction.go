@@ -401,6 +401,7 @@ type txnRunner struct {
 	readOnly bool
 	fn       func(*Tx) error
 
+	attempts      int
 	retries       int               // number of attempts that needed a retry
 	lastTxn       *txn.Transaction  // the last attempt
 	lastErr       error             // why the last attempt failed: ErrConflict or ErrViewLost
@@ -415,7 +416,12 @@ var conflictBackoff = session.RetryPolicy{Wait: 4 * time.Millisecond}
 // runTransaction implements Update and View. It calls r.fn in new transactions until an attempt
 // needs no retry, or ctx is done. After a conflict, the call takes the retry lock: it queues with
 // the other transactions that conflict on the same key.
-func (db *DB) runTransaction(ctx context.Context, r txnRunner) error {
+func (db *DB) runTransaction(ctx context.Context, r txnRunner) (err error) {
+	if node, embedded := db.backend.(*local); embedded {
+		begun := time.Now()
+		defer func() { node.Counters.ReportIfSlowUpdate(ctx, begun, r.attempts, err) }()
+	}
+
 	r.db = db.WithContext(ctx)
 	r.retryLock = txn.NewRetryLock(transactor{r.db}, &db.handle.hotKeys)
 	defer r.retryLock.Release()
@@ -424,6 +430,7 @@ func (db *DB) runTransaction(ctx context.Context, r txnRunner) error {
 	r.db.onApplied = r.retryLock.Release
 
 	for ; ; r.retries++ {
+		r.attempts++
 		retry, err := r.attempt()
 		if !retry {
 			return err

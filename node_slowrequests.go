@@ -18,17 +18,19 @@ const slowRequestInterval = 20 * time.Second
 
 // RequestTimes is the latency breakdown of a slow read or write. The parts add up to Total.
 type RequestTimes struct {
-	Request string        `json:"request"` // "read" or "write"
+	Request string        `json:"request"` // "read", "write", or "update" for a [DB.Update] with retries
 	Total   time.Duration `json:"total"`
 	Leader  time.Duration `json:"leader"` // waiting for a leader
 	// Queue is the time that a write waited behind other requests before it reached the leader's
-	// log. For a read, it is all time not counted in Leader.
+	// log. For a read or an update, it is all time not counted in Leader.
 	Queue time.Duration `json:"queue"`
 	// Commit is the time from the append to the leader's log until the write was committed. On a
 	// follower, it can include time in the leader's queue.
 	Commit time.Duration `json:"commit"`
 	Apply  time.Duration `json:"apply"`           // applying the write to the state
 	Error  string        `json:"error,omitempty"` // set if the request failed
+
+	Attempts int `json:"attempts,omitempty"` // of an update
 }
 
 // LatestSlowRequest is the last slow request that a node has reported; see [Timing.SlowRequest].
@@ -85,11 +87,17 @@ func (s *slowRequestReporter) report(ctx context.Context, r database.SlowRequest
 	if r.Write {
 		times.Request = "write"
 	}
+	if r.Attempts > 0 {
+		times.Request, times.Attempts = "update", r.Attempts
+	}
 
 	others := s.suppressed.Swap(0)
 	// In JSON, "leader" must be a string, because it is an address in other records.
 	log := s.logger.With("request", times.Request, "total", times.Total, "leader", times.Leader.String(),
 		"queue", times.Queue, "commit", times.Commit, "apply", times.Apply, "others", others)
+	if r.Attempts > 0 {
+		log = log.With("attempts", r.Attempts)
+	}
 	if r.Err != nil {
 		times.Error = r.Err.Error()
 		log = log.With("err", r.Err)

@@ -38,6 +38,8 @@ type SlowRequest struct {
 	Took  time.Duration
 	Index uint64 // log index of the write; 0 if unknown
 	Err   error
+
+	Attempts int // of an Update that was retried; otherwise 0
 }
 
 // newCounters returns counters that call slow for each request that has taken slowAfter or more.
@@ -154,6 +156,14 @@ func (c *Counters) readsAt(consistency byte) *ReadCounters {
 		consistency = protocol.LinearizableReads // unknown levels are served as linearizable
 	}
 	return &c.Reads[consistency]
+}
+
+// ReportIfSlowUpdate reports a transaction whose attempts took at least slowAfter together. Each of
+// them may be fast, while the call waits for its turn at a contended key.
+func (c *Counters) ReportIfSlowUpdate(ctx context.Context, begun time.Time, attempts int, err error) {
+	if took := time.Since(begun); took >= c.slowAfter && attempts > 1 {
+		c.slow(ctx, SlowRequest{Took: took, Err: err, Attempts: attempts})
+	}
 }
 
 // reportIfSlowWrite reports a write that took at least slowAfter, unless it is exempt. Background
