@@ -89,6 +89,9 @@ func (l *raftLogger) enabled(level hclog.Level) bool {
 // log writes a record, at a lower level if the message is repetitive, harmless or routine. It must
 // be called directly by the method that raft calls: the record's source is the caller's caller.
 func (l *raftLogger) log(level hclog.Level, msg string, args []any) {
+	if msg == "compacting logs" { // the range is what raft asks for; raftlog's retention shortens it
+		msg = "a snapshot covers these log entries; the latest stay as history"
+	}
 	level = l.repeats.level(level, msg)
 	if level > hclog.Debug && slices.ContainsFunc(args, isHarmless) {
 		level = hclog.Debug

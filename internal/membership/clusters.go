@@ -236,6 +236,7 @@ func (m *Bootstrapper) claimError(peer string, other wire.ClusterID) error {
 	self := m.config.Address
 	err := fmt.Errorf("%w: %s is in another cluster, %s, and treats this node as a member, but the data here is of cluster %s. "+
 		"If this cluster was recovered or restored, stop the old node, %s, move its directory away and start it with Join (--join %s). "+
+		"A read replica also needs Nonvoter (--nonvoter). "+
 		"To keep the data there, and lose what is here only, move this node's directory away and start it with Join (--join %s)",
 		errs.ErrPeersDisagree, peer, otherName, m.config.Cluster.Known(), peer,
 		shell.Quote(self), shell.Quote(peer))

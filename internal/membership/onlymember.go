@@ -190,12 +190,12 @@ func (m *Bootstrapper) recordYield(peer string, yields bool) {
 // warnAlone warns at startup if the node is the only member of its cluster, although Peers lists
 // other nodes.
 func (m *Bootstrapper) warnAlone() {
-	if listed := len(m.config.initialMembers()); listed > 1 &&
+	if others := len(m.config.initialMembers()) - 1; others > 0 &&
 		isOnly(m.config.Address, addresses(m.config.Raft.Servers())) {
 		m.config.Node.Warn(
-			fmt.Errorf("the list of Peers (--peer) has %d nodes, but it is used only to bootstrap a cluster: "+
+			fmt.Errorf("the list of Peers (--peer) has %d other nodes, but it is used only to bootstrap a cluster: "+
 				"add the others with 'skiff join', see docs/membership.md, "+
-				"or remove them from the list", listed),
+				"or remove them from the list", others),
 			"this node is the only member of its cluster")
 	}
 }
