@@ -90,7 +90,7 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 	}
 	moved := !bytes.Equal(before.Prefix, p.Prefix) ||
 		!slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
-	if before.Paused == p.Paused && (moved || strings.Contains(before.Error, ErrStranger.Error())) {
+	if before.Paused == p.Paused && (moved || before.metStranger()) {
 		batch.Delete(statusKey(p.Name)) // but a pause or resume always keeps it
 	}
 
@@ -127,6 +127,13 @@ type PartnerStatus struct {
 	Error  string    // why the link waits or has stopped; it restarts automatically
 	// Compare is set with an Error if the partner's cursor has expired: all keys will be compared.
 	Compare bool
+	// Stranger is set if the Error is [ErrStranger].
+	Stranger bool `json:",omitempty"`
+}
+
+// metStranger reports whether the link has stopped with ErrStranger. Version 0.19.0 stores only the text.
+func (p *PartnerStatus) metStranger() bool {
+	return p.Stranger || strings.Contains(p.Error, "another cluster answers there")
 }
 
 const statusTimeout = 30 * time.Second // a running link stores its status every ten seconds

@@ -171,7 +171,7 @@ func (r *partnerRunner) saveStatus(ctx context.Context, p Partner, status *Statu
 		last.Status = *status
 	}
 	last.At = time.Now()
-	last.Error, last.Compare = "", false
+	last.Error, last.Compare, last.Stranger = "", false, errors.Is(trouble, ErrStranger)
 	if trouble != nil {
 		last.Error = trouble.Error()
 		last.Compare = r.partnerCursorIsCompacted(ctx, p, last.Status.B.Site)

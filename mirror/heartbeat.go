@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -25,8 +26,23 @@ type heartbeat struct {
 	At      time.Time
 	Ended   bool   `json:",omitempty"` // this is the final heartbeat of the run
 	Trouble string `json:",omitempty"` // why the run is stalled
+	NoSpace bool   `json:",omitempty"` // Trouble is ErrNoSpace
 	Latest  uint64 `json:",omitempty"` // the source's latest version
 }
+
+// trouble returns why the run is stalled. Version 0.19.0 stores only the text.
+func (b *heartbeat) trouble() error {
+	if b.NoSpace || strings.Contains(b.Trouble, "not enough disk space") {
+		return noSpaceError(b.Trouble)
+	}
+	return errors.New(b.Trouble)
+}
+
+// noSpaceError is the text of an ErrNoSpace.
+type noSpaceError string
+
+func (e noSpaceError) Error() string { return string(e) }
+func (noSpaceError) Unwrap() error   { return skiff.ErrNoSpace }
 
 const (
 	// heartbeatTimeout is how long a run can go without a heartbeat before it counts as stopped.
@@ -84,6 +100,7 @@ func (m *replicator) newHeartbeat() heartbeat {
 	beat := heartbeat{Run: m.initialRecord.Run, Name: m.options.storedName, At: time.Now(), Latest: m.progress.Latest}
 	if m.progress.Trouble != nil {
 		beat.Trouble = m.progress.Trouble.Error()
+		beat.NoSpace = errors.Is(m.progress.Trouble, skiff.ErrNoSpace)
 	}
 	return beat
 }

@@ -2,10 +2,12 @@ package mirror
 
 import (
 	"encoding/json"
+	"errors"
 	"reflect"
 	"testing"
 	"time"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/golden"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
@@ -69,7 +71,7 @@ func TestRecordFormat(t *testing.T) {
 
 	at := time.Date(2026, 1, 2, 3, 4, 5, 6000, time.UTC)
 	stored, last, why := sampleStored(at),
-		&heartbeat{"RUN", "berlin", at, true, "no answer", 7},
+		&heartbeat{"RUN", "berlin", at, true, "no answer", false, 7},
 		&failure{at, "no answer"}
 	golden.Compare(t, "testdata/record.golden", []golden.Encoding{
 		{Name: "record", Bytes: encoded},
@@ -98,4 +100,17 @@ func FuzzDecodeRecord(f *testing.F) {
 			_ = r.status()
 		}
 	})
+}
+
+// A heartbeat keeps the kind of its trouble, whatever the wording. One of 0.19.0 has only the text.
+func TestHeartbeatKeepsNoSpace(t *testing.T) {
+	for beat, want := range map[heartbeat]bool{
+		{Trouble: "reworded", NoSpace: true}:      true,
+		{Trouble: "write: not enough disk space"}: true,
+		{Trouble: "no leader"}:                    false,
+	} {
+		if got := errors.Is(beat.trouble(), skiff.ErrNoSpace); got != want {
+			t.Errorf("%+v: matches ErrNoSpace: got %t, want %t", beat, got, want)
+		}
+	}
 }

@@ -149,7 +149,7 @@ func (s *Status) applyHeartbeat(last heartbeat) {
 	case !lastActive.IsZero() && time.Since(lastActive) > heartbeatTimeout:
 		s.Stopped = lastActive
 	case last.Trouble != "":
-		s.Trouble = errors.New(last.Trouble)
+		s.Trouble = last.trouble()
 	}
 }
 

@@ -391,14 +391,12 @@ func mirrorRowOf(s mirror.Status) MirrorRow {
 	}
 
 	stalledTooLong := s.Trouble != nil && time.Since(s.Current) > maxDelay
-	// A stored status has only the text of its error.
-	diskFull := strings.Contains(r.Reason, skiff.ErrNoSpace.Error())
 	switch {
 	case s.Promoted:
 		r.State, r.Reason = "promoted", ""
 	case s.Paused && r.Stopped != nil:
 		r.State, r.Reason = "paused", ""
-	case r.Stopped != nil, stalledTooLong, diskFull:
+	case r.Stopped != nil, stalledTooLong, errors.Is(s.Trouble, skiff.ErrNoSpace):
 		r.State = "stopped"
 	case s.Copying:
 		r.State = "copying"
