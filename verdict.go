@@ -14,8 +14,8 @@ type Verdict struct {
 	Voters    int `json:"voters"`
 	Available int `json:"available"`  // voters that store the leader's entries, or could elect a leader
 	FullDisks int `json:"full_disks"` // available voters whose disk is full
-	// Tolerance is how many more voters can fail, whichever they are, before writes fail. It is -1 if
-	// writes fail already. A voter with a full disk counts as failed, and so does one that the next
+	// Tolerance is how many more voters can fail, whichever they are, before writes fail. It is -1
+	// unless writes commit. A voter with a full disk counts as failed, and so does one that the next
 	// leader might not reach.
 	Tolerance int `json:"tolerance"`
 
@@ -39,6 +39,8 @@ const (
 	WritesNoQuorum WriteHealth = "no_quorum"
 	WritesNoLeader WriteHealth = "no_leader" // although enough voters are available
 	WritesReadOnly WriteHealth = "read_only" // the quorum depends on a full disk
+	// WritesUnknown means that the leader, or a voter that its quorum needs, has not reported its status.
+	WritesUnknown WriteHealth = "unknown"
 )
 
 // The problems that [Diagnose] adds to those that the members report.
@@ -95,11 +97,10 @@ type diagnoser struct {
 
 // judgeWrites sets the counts of voters, Writes and Tolerance.
 func (d *diagnoser) judgeWrites(v *Verdict) {
-	cutOff, brokenLinks := 0, 0 // brokenLinks is the most that one voter has
-	knowsLeader := d.leader != nil
+	confirmed := 0   // available voters that report free space
+	brokenLinks := 0 // the most that one voter has
 	for i := range d.members {
 		m := &d.members[i]
-		knowsLeader = knowsLeader || m.Stats != nil && m.Stats.Leader != ""
 		if m.Voter {
 			v.Voters++
 		}
@@ -109,26 +110,31 @@ func (d *diagnoser) judgeWrites(v *Verdict) {
 
 		v.Available++
 		brokenLinks = max(brokenLinks, len(m.CannotReach))
-		if m.Stats == nil {
-			cutOff++
-		} else if m.Stats.has(ProblemDiskFull) {
+		if m.Stats.has(ProblemDiskFull) {
 			v.FullDisks++
+		} else if m.Stats != nil {
+			confirmed++
 		}
 	}
 	if d.leader != nil && d.leader.Stats.ReachedVoters > 0 { // it notices a failure first
 		v.Available = min(v.Available, d.leader.Stats.ReachedVoters)
 	}
 
+	follows := func(m MemberStatus) bool { return m.Stats != nil && m.Stats.Leader != "" }
 	quorum, withSpace := v.Voters/2+1, v.Available-v.FullDisks
 	switch {
+	case d.leader == nil && slices.ContainsFunc(d.members, follows):
+		v.Writes = WritesUnknown
 	case v.Available < quorum:
 		v.Writes = WritesNoQuorum
-	case !knowsLeader, d.leader != nil && d.leader.Stalled:
+	case d.leader == nil, d.leader.Stalled:
 		v.Writes = WritesNoLeader
 	case withSpace < quorum:
 		v.Writes = WritesReadOnly
+	case confirmed < quorum:
+		v.Writes = WritesUnknown
 	default:
-		v.Writes, v.Tolerance = WritesCommit, max(withSpace-cutOff-brokenLinks-quorum, 0)
+		v.Writes, v.Tolerance = WritesCommit, max(min(confirmed, withSpace)-brokenLinks-quorum, 0)
 	}
 }
 
@@ -216,7 +222,7 @@ func (d *diagnoser) isSafeToStop(m *MemberStatus, v *Verdict) bool {
 		return false
 	case m.Stats == nil: // the leader cannot reach it either
 		return true
-	case v.Writes == WritesNoQuorum, v.Writes == WritesNoLeader:
+	case v.Writes != WritesCommit && v.Writes != WritesReadOnly:
 		return false
 	case !d.isAvailable(m):
 		return true

@@ -27,6 +27,8 @@ func membersOf(words string) (members []skiff.MemberStatus) {
 			m.LastContact = time.Minute
 		case "unlinked":
 			m.CannotReach = []string{"b"}
+		case "leaderless":
+			m.Stats.Leader = ""
 		case "stalled":
 			m.Stalled = true
 		case "full":
@@ -54,13 +56,14 @@ func TestDiagnose(t *testing.T) {
 		{members: "leader up unlinked", writes: skiff.WritesCommit},
 		{members: "leader up unlinked up up", writes: skiff.WritesCommit, tolerance: 1, safe: "abcde"},
 		{members: "leader up cutoff", writes: skiff.WritesCommit},
-		{members: "leader stalled cutoff", writes: skiff.WritesCommit, safe: "b"},
+		{members: "leader stalled cutoff", writes: skiff.WritesUnknown, tolerance: -1},
 		{members: "leader up up up down", writes: skiff.WritesCommit, tolerance: 1, safe: "abcde"},
 		{members: "leader full full", writes: skiff.WritesReadOnly, tolerance: -1, safe: "abc"},
 		{members: "leader full down", writes: skiff.WritesReadOnly, tolerance: -1, safe: "c"},
 		{members: "leader stalled down", writes: skiff.WritesNoQuorum, tolerance: -1, safe: "c"},
 		// The node that was asked may be the isolated one.
-		{members: "down down up", writes: skiff.WritesNoQuorum, tolerance: -1},
+		{members: "down down leaderless", writes: skiff.WritesNoQuorum, tolerance: -1},
+		{members: "down up up", writes: skiff.WritesUnknown, tolerance: -1},
 	} {
 		v := skiff.Diagnose(membersOf(test.members))
 		if safe := strings.Join(v.SafeToStop, ""); v.Writes != test.writes || v.Tolerance != test.tolerance || safe != test.safe {

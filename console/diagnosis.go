@@ -228,7 +228,7 @@ func (s *situation) diagnoseStalled(stalled []*member) diagnosis {
 		advice += " " + s.restartAdvice(lost)
 	}
 
-	if s.verdict.Writes != skiff.WritesCommit {
+	if s.verdict.Writes == skiff.WritesNoQuorum || s.verdict.Writes == skiff.WritesNoLeader {
 		return diagnosis{signBad, "No quorum: " + problem + ".",
 			"Writes are blocked; committed data is safe. " + advice, noCommand}
 	}

@@ -287,7 +287,8 @@ var examples = []struct {
 		return three().kill(0, 2).hang(0)
 	}, diagnosis{
 		signWarn, "Stalled: db-1 is not storing log entries, and db-3 is unreachable.",
-		"The disk hangs. Read the log of db-3 first. Start db-3, if not running. " + survivesNone, "",
+		"The disk hangs. Read the log of db-3 first. Start db-3, if not running. " +
+			"Writes may be blocked: too few voters are known to store them.", "",
 	}},
 	{"a voter that only the leader reaches", func() *situation { return three().kill(0, 2) }, diagnosis{
 		signWarn, "1 of 3 voters down: db-3 unreachable since 14:13.",

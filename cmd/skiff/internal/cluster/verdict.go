@@ -48,6 +48,8 @@ func toleranceLine(v skiff.Verdict) string {
 	switch {
 	case v.Writes == skiff.WritesNoQuorum:
 		return fmt.Sprintf("warning: no quorum (%s, %d needed)", count, v.Voters/2+1)
+	case v.Writes == skiff.WritesUnknown:
+		return fmt.Sprintf("warning: this node cannot tell whether writes commit (%s); ask another with --node", count)
 	case v.Writes == skiff.WritesNoLeader:
 		return fmt.Sprintf("warning: no leader (%s); if that lasts, the logs of the nodes say why", count)
 	case v.Writes == skiff.WritesReadOnly:
