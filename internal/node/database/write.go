@@ -82,6 +82,9 @@ func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Re
 		h.Replica.ClientGaveUp(writes)
 	}
 
+	if err != nil && command.IsRegister(cmd) { // the write for which the client opens a session fails too
+		h.Counters.NotApplied.Add(1)
+	}
 	h.Counters.countCommand(begun, writes, res, err)
 	exemptFromSlowLog := writes == 0 || command.IsInBackground(cmd)
 	h.Counters.reportIfSlowWrite(ctx, begun, exemptFromSlowLog, res.Index, err)

@@ -19,6 +19,11 @@ func InBackground(cmd []byte) []byte {
 // IsInBackground reports whether a command was made by InBackground.
 func IsInBackground(cmd []byte) bool { return len(cmd) > 1 && cmd[1] == msgpcode.Uint8 }
 
+// IsRegister reports whether a command opens a session, without decoding it.
+func IsRegister(cmd []byte) bool {
+	return len(cmd) > 1 && cmd[0] == Version && cmd[1] == byte(KindRegister)
+}
+
 // Large is the [Cost] at which a write counts as large. A cheaper write takes hardly longer than a
 // few single-key writes, whose time is mostly per-command overhead.
 const Large = 64

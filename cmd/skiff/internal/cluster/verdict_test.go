@@ -37,3 +37,22 @@ func TestVerdictSeesAPartitionBetweenFollowers(t *testing.T) {
 		}
 	})
 }
+
+// Each command is a new client, which fails before it can send its write.
+func TestPutsWithoutQuorumAreCounted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &scene{Cluster: skifftest.New(t, 3), t: t}
+		s.Kill(1)
+		s.Kill(2)
+		time.Sleep(time.Minute)
+
+		const puts = 15
+		for range puts {
+			s.skiff(0, "put", "k", "v")
+		}
+		if got := s.Node(0).Stats().Writes; got.NotApplied < puts || got.Unknown > 0 {
+			t.Errorf("got %+v, want at least %d writes that were not applied, and none unknown", got, puts)
+		}
+	})
+}
