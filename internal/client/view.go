@@ -91,6 +91,9 @@ func (c *Client) View(ctx context.Context, consistency byte, first *protocol.Fir
 	})
 	if err != nil {
 		discard()
+		if errors.Is(err, errs.ErrViewLost) && errors.Is(err, errs.ErrRejected) {
+			err = tooManyViewsError{err}
+		}
 		return nil, err
 	}
 	return v, nil

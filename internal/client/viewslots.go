@@ -25,6 +25,16 @@ type viewSlots struct {
 var errNoSlot = fmt.Errorf("waiting for one of this client's %d open snapshots, iterators and transactions to close",
 	protocol.MaxViews)
 
+// tooManyViewsError rewords a node's refusal of a view, which matches ErrViewLost although none is lost.
+type tooManyViewsError struct{ refusal error }
+
+func (e tooManyViewsError) Unwrap() error { return e.refusal }
+
+func (tooManyViewsError) Error() string {
+	return fmt.Sprintf("%v: a client may have %d snapshots and iterators open, including transactions; release one",
+		errs.ErrRejected, protocol.MaxViews)
+}
+
 // AwaitView is like View, but waits if the client has too many open views. It waits as long as
 // views keep closing. If no view closes for Config.WaitTimeout, it returns the node's refusal,
 // because the views' owners may be waiting for this caller.
@@ -79,7 +89,7 @@ func (c *Client) openViewWithRetry(
 	retry := session.RetryPolicy{Wait: c.config.RetryWait, Polling: true}
 	for try := 0; ; try++ {
 		v, err := c.View(ctx, consistency, first)
-		tooManyViews := errors.Is(err, errs.ErrViewLost) && errors.Is(err, errs.ErrRejected)
+		_, tooManyViews := errors.AsType[tooManyViewsError](err)
 		if !tooManyViews || timeLeft() <= 0 {
 			return v, err
 		}

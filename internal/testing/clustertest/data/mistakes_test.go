@@ -200,6 +200,9 @@ func TestNestedViewsDoNotDeadlock(t *testing.T) {
 		if !errors.Is(err, skiff.ErrRejected) || !errors.Is(err, skiff.ErrViewLost) {
 			t.Errorf("got %v, want ErrRejected and ErrViewLost", err)
 		}
+		if strings.Contains(err.Error(), "view lost") {
+			t.Errorf("got %q, although no view is lost", err)
+		}
 		if depth != 1024 { // protocol.MaxViews
 			t.Errorf("the nesting stopped at depth %d, want 1024", depth)
 		}
