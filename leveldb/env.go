@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/bytesize"
 	"github.com/skiffdb/skiff/internal/base/duration"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
@@ -137,7 +138,8 @@ func withLimitVariables(err error) error {
 
 	hint := ""
 	for _, limit := range []string{"Key_Size", "Value_Size", "Batch_Size", "Read_Set"} {
-		if name := "Max" + strings.ReplaceAll(limit, "_", ""); strings.Contains(err.Error(), name) {
+		name := "Max" + strings.ReplaceAll(limit, "_", "")
+		if problem.Has(err, name) || isOption && strings.Contains(option.Error(), name) { // it can name two options
 			hint += "; SKIFF_MAX_" + strings.ToUpper(limit) + " sets " + name
 		}
 	}

@@ -275,7 +275,7 @@ func printed(t *testing.T) map[string][]any {
 		"skiff outbox put":     shown[:1],
 		"skiff outbox serve":   {filled(sites.OutboxState{}), filled(sites.PostError{})},
 		"skiff outbox status":  {filled(sites.OutboxRow{}), filled(sites.OutboxState{})},
-		"skiff peers":          {filled(skiff.MemberStatus{})},
+		"skiff peers":          {filled(skiff.MemberStatus{}), filled(skiff.Verdict{})},
 		"skiff placement plan": {filled(skiff.PlacementPlan{})},
 		"skiff placement show": {filled(skiff.Placement{})},
 		"skiff recover":        {filled(skiff.RecoverReport{})},
