@@ -358,6 +358,22 @@ var examples = []struct {
 		signWarn, "Partition: db-3 is running, but the leader, db-2, cannot reach it.",
 		"Check that db-2 can connect to db-3.example:9490. " + survivesNone, "",
 	}},
+	{"partition between followers", func() *situation {
+		return three().with(func(s *situation) { s.members[0].CannotReach = []string{s.members[2].Address} })
+	}, diagnosis{
+		signWarn, "Partition: db-1 cannot reach db-3.",
+		"Writes continue, with db-2 as the leader. The cluster may not survive another failure. " +
+			"Check that db-1 can connect to db-3.example:9490.", "",
+	}},
+	{"demo with an isolated follower", func() *situation {
+		return three().with(func(s *situation) {
+			s.playground, s.cuts = true, [][2]int{{0, 2}, {1, 2}}
+			partition(&s.members[2])
+		})
+	}, diagnosis{
+		signWarn, "Partition: db-3 is running, but the leader, db-2, cannot reach it.",
+		"Only the leader's side accepts writes: db-1 and db-2. Reconnect the link, and db-3 catches up. " + survivesNone, "",
+	}},
 	{"closed port", func() *situation {
 		return three().with(func(s *situation) { partition(&s.members[0]) })
 	}, diagnosis{
