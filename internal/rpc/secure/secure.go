@@ -106,6 +106,10 @@ func (l *Layer) checkMember(creds *credentials, memberAddr string) error {
 				l.config.CertFile, l.config.CAFile, err)
 		}
 	}
+
+	if !l.hasMemberMark(leaf) {
+		return fmt.Errorf("other members would not accept the certificate %s: %w", l.config.CertFile, errNoMemberMark)
+	}
 	return nil
 }
 
@@ -134,7 +138,13 @@ func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, er
 		return nil, fmt.Errorf("TLS: %w", l.explainHandshake(err))
 	}
 
+	// A member sends all data to its peers, so a client on a member's host must not pass for one.
 	state := t.ConnectionState()
+	if l.isMember() && !l.hasMemberMark(state.PeerCertificates[0]) {
+		_ = c.Close()
+		return nil, fmt.Errorf("TLS: the node's certificate: %w", errNoMemberMark)
+	}
+
 	l.nodeSecrets.Store(new(secretsIn(state.PeerCertificates)))
 
 	secured := &conn{Conn: t, raw: c}
@@ -221,7 +231,24 @@ func (l *Layer) verify(chain []*x509.Certificate, addr string) error {
 	if creds.isOfSecret(chain) {
 		return nil
 	}
-	return verifyChain(chain, creds.authorities, l.memberName(addr), x509.ExtKeyUsageServerAuth, time.Now())
+
+	err := verifyChain(chain, creds.authorities, l.memberName(addr), x509.ExtKeyUsageServerAuth, time.Now())
+	if err == nil && !l.hasMemberMark(chain[0]) {
+		return errNoMemberMark
+	}
+	return err
+}
+
+// errNoMemberMark refuses a certificate that only names a member's host. Its key usages prove nothing:
+// step-ca, Vault and openssl also give those of a server to a client's certificate.
+var errNoMemberMark = errors.New("it is not marked as a member's: issue one with 'skiff cert node', " +
+	"or with OU=member in its subject, or give all members a common name for --tls-member-name")
+
+// isMember reports whether this process has identified itself as a member.
+func (l *Layer) isMember() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.member != ""
 }
 
 // Untrusted reports whether an error of Client is a certificate or TLS protocol error, so that a
@@ -229,5 +256,5 @@ func (l *Layer) verify(chain []*x509.Certificate, addr string) error {
 func Untrusted(err error) bool {
 	_, badCertificate := errors.AsType[*tls.CertificateVerificationError](err)
 	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
-	return badCertificate || notTLS || errors.Is(err, ErrPlain) || Refused(err)
+	return badCertificate || notTLS || errors.Is(err, ErrPlain) || errors.Is(err, errNoMemberMark) || Refused(err)
 }

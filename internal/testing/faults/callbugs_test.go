@@ -140,6 +140,42 @@ var callBugs = []bug{
 		test:  "TestWrites/WithTTL",
 		alone: true,
 	},
+	{
+		name: "roles restrict entries below their feature level",
+		edits: []edit{{
+			file: "internal/statemachine/permissions.go",
+			old:  "level >= command.LevelRoles || table.On()",
+			new:  "level >= 1 || table.On()",
+		}},
+		says:  `level 2, a put of role "app": denied true`,
+		of:    "internal/statemachine",
+		test:  "TestRolesWithoutAdminNeedLevel",
+		alone: true,
+	},
+	{
+		name: "no node checks a write below the level of roles",
+		edits: []edit{{
+			file: "internal/node/database/permissions.go",
+			old:  "len(writes) == 0 || h.State.ChecksRoles()",
+			new:  "len(writes) >= 0",
+		}},
+		says:  `puts price/\d+: got <nil>`,
+		of:    ".",
+		test:  "TestRolesApplyBelowTheirLevel",
+		alone: true,
+	},
+	{
+		name: "a certificate without the mark makes a member",
+		edits: []edit{{
+			file: "internal/rpc/secure/secure.go",
+			old:  "err == nil && !l.hasMemberMark(chain[0])",
+			new:  "false",
+		}},
+		says:  `no mark, its connection to a member: got <nil>`,
+		of:    "internal/rpc/secure",
+		test:  "TestOnlyAMarkMakesAMember",
+		alone: true,
+	},
 }
 
 // prepend returns an edit that adds code at the start of a function.

@@ -24,7 +24,7 @@ func Create(dir string) (*skiff.TLS, error) {
 	}
 
 	template := &x509.Certificate{
-		Subject:     pkix.Name{CommonName: "demo"},
+		Subject:     pkix.Name{CommonName: "demo", OrganizationalUnit: []string{"member"}},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		NotBefore:   time.Now().Add(-time.Hour),
