@@ -46,10 +46,12 @@ Other addresses need one of these:
 
   --http-token-file FILE
       Clients send the token in FILE as "Authorization: Bearer TOKEN".
-  --tls-cert FILE
-      HTTPS, for clients with a certificate or the token. The certificate must
-      name a host, as those from 'skiff cert node' do. It has a member's
-      permissions, so use it only where a node could run.`,
+  --secret-file FILE, --tls-cert FILE
+      HTTPS, for clients with the token, or with a certificate whose role may
+      write --prefix. Others get 403, or 503 until the cluster has answered
+      once for their role. The certificate in FILE must name a host, as those
+      from 'skiff cert node' do. It and the secret make a member, so use them
+      only where a node could run.`,
 		Example: `  skiff outbox serve --dir /var/lib/skiff-outbox --http 127.0.0.1:9480 --prefix sensor/
   curl --data-binary '{"temperature": 21}' http://127.0.0.1:9480/`,
 		Args: cobra.NoArgs,
@@ -88,6 +90,9 @@ Other addresses need one of these:
 			return err
 		}
 
+		s.roles = newPosterRoles(o.mayPost)
+		defer s.roles.close()
+
 		server, err := httpOptions.ListenWithRetry(cmd.Context(), e, s.handler(), tlsOptions)
 		if err == nil {
 			daemon.NotifyService(e, daemon.ServiceReady)
@@ -103,12 +108,24 @@ Other addresses need one of these:
 	return cmd
 }
 
+// mayPost asks the cluster whether a role may write the outbox's prefix. Without --prefix, the role
+// must be allowed to write all keys.
+func (o *outboxDir) mayPost(ctx context.Context, role string) error {
+	db, err := o.connect(ctx, skiff.DialOptions{})
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	return mayWritePrefix(ctx, db, role, o.options.Prefix)
+}
+
 // maxOutboxConns bounds the connections of "outbox serve". Each can hold an event in memory.
 const maxOutboxConns = 256
 
 // outboxServer accepts events over HTTP.
 type outboxServer struct {
 	box      *outbox.Outbox
+	roles    *posterRoles
 	maxEvent int
 	token    string // bearer token; "" if not required
 }
@@ -124,6 +141,9 @@ func (s *outboxServer) serverTLS(c *cli.Client, h *daemon.HTTPOptions) (*skiff.T
 		return nil, err // local programs need no certificates
 	}
 
+	if o.TLS != nil && o.TLS.SecretFile != "" {
+		return o.TLS, nil
+	}
 	if o.TLS != nil && o.TLS.CertFile != "" {
 		pair, err := secure.LoadPair(o.TLS.CertFile, o.TLS.KeyFile)
 		// Use the certificate only if it names a host. A client certificate names none, so HTTP
@@ -135,7 +155,7 @@ func (s *outboxServer) serverTLS(c *cli.Client, h *daemon.HTTPOptions) (*skiff.T
 
 	if s.token == "" {
 		return nil, cli.Usagef("%s would accept events without authentication: "+
-			"use --http-token-file, or --tls-cert with a certificate of this host", h.Address)
+			"use --http-token-file, --secret-file, or --tls-cert with a certificate of this host", h.Address)
 	}
 	return nil, nil
 }
@@ -150,28 +170,41 @@ func (s *outboxServer) handler() http.Handler {
 
 	// Protect against CSRF: any web page can make a browser send requests to this machine.
 	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !s.permits(r) {
+		status, err := s.authorize(r)
+		if status == http.StatusUnauthorized {
 			w.Header().Set("WWW-Authenticate", "Bearer")
-			respondError(w, http.StatusUnauthorized,
-				errors.New("this needs a client certificate, or the token of --http-token-file; "+
-					"without them, the URL has to name localhost or an IP address"))
+		}
+		if err != nil {
+			respondError(w, status, err)
 			return
 		}
 		mux.ServeHTTP(w, r)
 	}))
 }
 
-// permits reports whether a request is authorized. It needs a verified client certificate or the
-// token. If no token is set, plain HTTP to localhost or an IP address is also allowed.
-func (s *outboxServer) permits(r *http.Request) bool {
-	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
-		return true
-	}
-	if s.token == "" {
-		return r.TLS == nil && isIPOrLocalhost(r.Host)
-	}
+// authorize returns an error and its status, unless a request has the token, or a certificate whose
+// role may post. If no token is set, plain HTTP to localhost or an IP address is also allowed.
+func (s *outboxServer) authorize(r *http.Request) (status int, err error) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	return strings.EqualFold(scheme, "Bearer") && subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) == 1
+	hasToken := s.token != "" && strings.EqualFold(scheme, "Bearer")
+
+	switch {
+	case hasToken && subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) == 1:
+		return http.StatusOK, nil
+	case s.token == "" && r.TLS == nil && isIPOrLocalhost(r.Host):
+		return http.StatusOK, nil
+	case hasToken || r.TLS == nil || len(r.TLS.VerifiedChains) == 0: // a wrong token wins over a certificate
+		return http.StatusUnauthorized, errors.New("this needs a client certificate, or the token of --http-token-file; " +
+			"without them, the URL has to name localhost or an IP address")
+	}
+
+	switch err := s.roles.check(r.TLS.VerifiedChains[0][0].Subject.CommonName); {
+	case errors.Is(err, skiff.ErrDenied):
+		return http.StatusForbidden, err
+	case err != nil:
+		return http.StatusServiceUnavailable, err
+	}
+	return http.StatusOK, nil
 }
 
 // isIPOrLocalhost reports whether a Host header is empty, localhost or an IP address. Other names

@@ -73,6 +73,7 @@ func TestOutboxServeIsProtected(t *testing.T) {
 		{address: "10.0.0.1:9480", tls: ofClient, refused: true},
 		{address: "10.0.0.1:9480", tls: ofClient, token: "secret"},
 		{address: "10.0.0.1:9480", tls: host, https: true},
+		{address: "10.0.0.1:9480", tls: skiff.TLS{SecretFile: "cluster.secret"}, https: true},
 		{address: "10.0.0.1:9480", token: "secret"},
 	} {
 		c := cli.NewClient(&cli.Env{Getenv: func(string) string { return "" }}, &cobra.Command{}, cli.RequestTimeout)
@@ -98,8 +99,8 @@ func TestOutboxServeIsProtected(t *testing.T) {
 		{secured, "", "", 401},
 		{secured, "", "Bearer ", 401},
 		{secured, "secret", "Bearer secret", 404},
-		{certified, "", "", 404},
-		{certified, "secret", "", 404},
+		{certified, "secret", "Bearer secret", 404},
+		{certified, "secret", "Bearer other", 401},
 	} {
 		r, w := httptest.NewRequest(http.MethodGet, "/nothing", nil), httptest.NewRecorder()
 		r.TLS, r.Host = test.tls, "127.0.0.1:9480"
