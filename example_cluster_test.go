@@ -199,7 +199,7 @@ func ExampleCluster_SetPlacement() {
 	log.Printf("%+v %v", plan, err)
 }
 
-// Grant the admin permission last, because that turns access control on.
+// A role has only the permissions that it was granted.
 func ExampleCluster_Grant() {
 	ctx := context.Background()
 	var db *skiff.DB // of a member, in a cluster with TLS
@@ -208,12 +208,10 @@ func ExampleCluster_Grant() {
 	if err := db.Cluster().Grant(ctx, "app", skiff.Rights{Read: orders, Write: orders}); err != nil {
 		log.Fatal(err)
 	}
-	if err := db.Cluster().Grant(ctx, "alice", skiff.Rights{Administer: true}); err != nil {
-		log.Fatal(err)
-	}
+
 	_, err := db.As("app").Get([]byte("price/1"), nil)
 	if errors.Is(err, skiff.ErrDenied) {
-		log.Print(err) // names the role and the denied operation
+		log.Print(err) // names the role, the operation, and the command that grants it
 	}
 }
 

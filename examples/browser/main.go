@@ -87,10 +87,6 @@ func newVisitorToken(ctx context.Context, cluster skiff.Cluster) (string, error)
 		return "", err
 	}
 
-	// This turns access control on. Until a role is admin, every client has full access.
-	if err := cluster.Grant(ctx, "admin", skiff.Rights{Administer: true}); err != nil {
-		return "", err
-	}
 	return cluster.NewToken(ctx, "visitor")
 }
 

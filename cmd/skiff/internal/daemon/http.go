@@ -52,8 +52,7 @@ func AddHTTPFlags(flags *pflag.FlagSet) *HTTPOptions {
 	flags.StringVar(&o.Address, "http", "",
 		"`host:port` that serves the web UI at /, /metrics, /healthz and /readyz; with TLS, all but the last two need a client certificate")
 	cli.AddList(flags, &o.hosts, "http-host", "",
-		"host `names` under which the web UI and profiles are served without TLS, besides IP addresses and localhost "+
-			"(default: any, unless --http is a loopback address)")
+		"host `names` under which the web UI and profiles are served without TLS, besides IP addresses and localhost")
 	flags.BoolVar(&o.pprof, "pprof", false, "also serve /debug/pprof at --http")
 	return o
 }
