@@ -2,15 +2,14 @@ package cli
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/sources"
 	"github.com/skiffdb/skiff/internal/base/problem"
-	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
 
@@ -51,15 +50,15 @@ func TLSOptions(o *skiff.TLS, token string) (*skiff.TLS, error) {
 	return o, nil
 }
 
-// WarnOfMDNSWithoutTLS warns if nodes has an mDNS source, and cmd's flags do not require TLS. It is
-// for commands that dial the discovered addresses instead of the source, so that [skiff.Dial] does
-// not refuse it. Released versions accept that, so it is no error.
-func WarnOfMDNSWithoutTLS(e *Env, cmd *cobra.Command, nodes []string) {
-	requiresTLS := cmd.Flag("tls-ca").Value.String() != "" && cmd.Flag("tls-allow-plain").Value.String() != "true"
-	i := slices.IndexFunc(nodes, func(n string) bool { return strings.HasPrefix(n, "mdns:") && address.IsSource(n) })
-	if i >= 0 && !requiresTLS {
-		Warn(e, cmd, "%s needs TLS: without it, any host in the local network can pose as that cluster", nodes[i])
+// CheckMDNS refuses an mDNS source in nodes unless cmd's settings require TLS. It is for commands that
+// dial the discovered addresses instead of the source, so that [skiff.Dial] does not refuse it.
+func CheckMDNS(e *Env, cmd *cobra.Command, nodes []string) error {
+	value := func(flag string) string { return cmd.Flag(flag).Value.String() }
+	hasTLS := value("secret-file")+value("tls-ca")+value("token-file")+strings.TrimSpace(e.Getenv("SKIFF_TOKEN")) != ""
+	if err := sources.NeedsTLS(nodes); err != nil && (!hasTLS || value("tls-allow-plain") == "true") {
+		return Usagef("%w", err)
 	}
+	return nil
 }
 
 // WithOtherCertificate adds a hint to use flag if err shows that another cluster refused the

@@ -35,7 +35,9 @@ counts only SSTables, and not the latest writes, which are still in memory.`,
 		if err := c.Check(); err != nil {
 			return err
 		}
-		cli.WarnOfMDNSWithoutTLS(e, cmd, c.Nodes)
+		if err := cli.CheckMDNS(e, cmd, c.Nodes); err != nil {
+			return err
+		}
 		nodes, err := sources.Resolve(cmd.Context(), c.Nodes)
 		if err != nil {
 			return err

@@ -130,7 +130,9 @@ there and copy it to all nodes of this cluster. See --partner-cert.`,
 
 			warnOfPattern(e, cmd, "prefix", *prefix)
 			if p.TLS == nil { // the leader then uses its own TLS settings, and has TLS if this command has
-				cli.WarnOfMDNSWithoutTLS(e, cmd, p.Nodes)
+				if err := cli.CheckMDNS(e, cmd, p.Nodes); err != nil {
+					return err
+				}
 			}
 			return link.SetPartner(ctx, db, p)
 		})

@@ -142,7 +142,9 @@ needs its --into.`,
 
 		selection.warnOfEmptyPrefix(m.Into)
 		if m.TLS == nil { // the leader then uses its own TLS settings, and has TLS if this command has
-			cli.WarnOfMDNSWithoutTLS(e, cmd, m.Nodes)
+			if err := cli.CheckMDNS(e, cmd, m.Nodes); err != nil {
+				return err
+			}
 		}
 		return mirror.Add(ctx, db, m)
 	})

@@ -75,9 +75,9 @@ func TestLinkPrefixIsLiteral(t *testing.T) {
 }
 
 // The nodes of this test run no links and no mirrors, so they send no mDNS query.
-func TestMDNSWithoutTLSGetsAWarning(t *testing.T) {
+func TestMDNSWithoutTLSIsRefused(t *testing.T) {
 	withTwoSites(t, func(s twoSites) {
-		const warning = "mdns:shop needs TLS"
+		const refusal = "mdns:shop needs TLS"
 		node := []string{"--node", s.target.Address(0)}
 
 		for command, remoteTLS := range map[string]string{
@@ -86,7 +86,9 @@ func TestMDNSWithoutTLSGetsAWarning(t *testing.T) {
 		} {
 			add := func(rest string) []string { return append(strings.Fields(command+" "+rest), node...) }
 			s.wantWarning("", add("dns:db.example:9490")...)
-			s.wantWarning(warning, add("mdns:shop")...)
+			if r := s.run(s.t.Context(), add("mdns:shop")...); r.Code != 2 || !strings.Contains(r.Stderr, refusal) {
+				s.t.Errorf("%s: got %+v, want exit code 2 and %q", command, r, refusal)
+			}
 			s.wantWarning("", add("mdns:shop "+remoteTLS)...)
 			s.wantWarning("", add("mdns:shop")...) // the TLS settings are stored
 		}
@@ -106,10 +108,10 @@ func TestMDNSInAClusterWithTLS(t *testing.T) {
 	}})
 	add := append([]string{"link", "add", "paris", "mdns:shop"}, memberFlags...)
 
-	for flag, wantWarning := range map[string]bool{"--tls-allow-plain=false": false, "--tls-allow-plain": true} {
+	for flag, wantRefusal := range map[string]bool{"--tls-allow-plain=false": false, "--tls-allow-plain": true} {
 		r := clitest.On(address).Run(t, append(add, flag)...)
-		if r.Code != 0 || strings.Contains(r.Stderr, "needs TLS") != wantWarning {
-			t.Errorf("%s: got %+v, want exit code 0, and a warning: %t", flag, r, wantWarning)
+		if (r.Code != 0) != wantRefusal || strings.Contains(r.Stderr, "needs TLS") != wantRefusal {
+			t.Errorf("%s: got %+v, want a refusal: %t", flag, r, wantRefusal)
 		}
 	}
 }
