@@ -38,6 +38,7 @@ func layerWith(t testing.TB, secrets ...string) *Layer {
 func connect(t testing.TB, client, server *Layer) (net.Conn, *Accepted, error) {
 	near, far := net.Pipe()
 	require.NoError(t, near.SetDeadline(time.Now().Add(time.Minute)))
+	require.NoError(t, far.SetDeadline(time.Now().Add(time.Minute)))
 	accepted := server.Accept(far)
 	done := make(chan error)
 	go func() { done <- accepted.Handshake() }()
@@ -46,6 +47,7 @@ func connect(t testing.TB, client, server *Layer) (net.Conn, *Accepted, error) {
 	if serverErr := <-done; err == nil {
 		require.NoError(t, serverErr)
 		require.NoError(t, near.SetDeadline(time.Time{}))
+		require.NoError(t, far.SetDeadline(time.Time{}))
 	}
 	return dialed, accepted, err
 }
@@ -142,6 +144,7 @@ func TestOnlyAHolderOfTheSecretIsANode(t *testing.T) {
 		} {
 			// The pin only keeps this Layer from reading files.
 			server := &Layer{pin: "-", creds: &credentials{certificates: []tls.Certificate{certificate}}}
+			server.creds.authorities = holder.current().authorities
 			for _, client := range []*Layer{holder, Pinned(holder.NewToken())} {
 				if _, _, err := connect(t, client, server); !Untrusted(err) {
 					t.Errorf("a node with %s: got %v, want a refusal", name, err)

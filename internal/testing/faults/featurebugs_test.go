@@ -634,4 +634,36 @@ var featureBugs = []bug{
 		test:  "TestRemovedMachineStopsNoStaleMember",
 		alone: true,
 	},
+	{
+		name: "a client with a token trusts any CA",
+		edits: []edit{{
+			file: "internal/rpc/secure/token.go",
+			old:  "fingerprint(c.RawSubjectPublicKeyInfo) == l.pin",
+			new:  "c.IsCA",
+		}},
+		says:  `a node with another secret`,
+		of:    "internal/rpc/secure",
+		test:  "TestOnlyAHolderOfTheSecretIsANode",
+		alone: true,
+	},
+	{
+		name: "a client certificate from a secret makes a member",
+		edits: []edit{{
+			file: "internal/rpc/secure/issuer.go",
+			old:  "x509.ExtKeyUsageServerAuth",
+			new:  "x509.ExtKeyUsageAny",
+		}},
+		says:  `a node with a client's certificate`,
+		of:    "internal/rpc/secure",
+		test:  "TestOnlyAHolderOfTheSecretIsANode",
+		alone: true,
+	},
+	{
+		name:  "a connection outlives its secret",
+		edits: []edit{prepend("internal/rpc/secure/recheck.go", "isTrusted(roots *x509.CertPool) bool {", "roots = p.roots")},
+		says:  `the deleted secret can still write`,
+		of:    "internal/testing/clustertest/access",
+		test:  "TestRotationOfTheSecret",
+		alone: true,
+	},
 }
