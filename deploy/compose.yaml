@@ -1,12 +1,13 @@
-# Three nodes on one machine, for trials only: they have no TLS, so any client that reaches a port
-# can read and write all keys. docs/deployment.md has the commands.
+# Three nodes on one machine, for trials. docs/deployment.md has the commands.
 name: skiff
 
 x-node: &node
   image: registry.example/skiff:0.20.0 # built from the Dockerfile
-  entrypoint: skiff serve --listen :9490 --dir /data/skiff --peer n1:9490,n2:9490,n3:9490 --insecure
+  entrypoint: skiff serve --listen :9490 --dir /data/skiff --peer n1:9490,n2:9490,n3:9490
   environment:
     SKIFF_NODES: 127.0.0.1:9490 # for the health checks, and for "docker compose exec"
+    SKIFF_SECRET_FILE: /run/secrets/cluster
+  secrets: [cluster]
   restart: unless-stopped
 
 services:
@@ -28,5 +29,9 @@ services:
     command: n3:9490
     volumes: ["n3:/data"]
     healthcheck: {test: [CMD, skiff, wait, "n3:9490"], interval: 5s}
+
+secrets:
+  # A file would be mounted with its owner and mode, so the image's user could not read it.
+  cluster: {environment: CLUSTER_SECRET}
 
 volumes: {n1: {}, n2: {}, n3: {}} # a new volume gets the owner of the image's /data

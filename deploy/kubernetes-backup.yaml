@@ -1,7 +1,6 @@
 # Backs up the cluster of kubernetes.yaml every hour, verifies the file, and copies it to object
-# storage with rclone. "Back up every hour" in docs/kubernetes.md creates the two secrets:
-# - skiff-backup-tls has a client certificate, whose role needs the admin permission.
-# - rclone has rclone.conf, with a remote named "backups".
+# storage with rclone. It uses the cluster's secret. "Back up every hour" in docs/kubernetes.md
+# creates the secret rclone, whose rclone.conf has a remote named "backups".
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -32,10 +31,7 @@ spec:
                 - backup
                 - /backup/cluster.skiff
                 - --node=dns:skiff:9490
-                - --tls-ca=/tls/ca.crt
-                - --tls-cert=/tls/tls.crt
-                - --tls-key=/tls/tls.key
-                - --tls-member-name=skiff
+                - --secret-file=/secret/cluster.secret
               securityContext:
                 allowPrivilegeEscalation: false
                 capabilities:
@@ -43,8 +39,8 @@ spec:
               volumeMounts:
                 - name: backup
                   mountPath: /backup
-                - name: tls
-                  mountPath: /tls
+                - name: secret
+                  mountPath: /secret
             - name: verify
               image: registry.example/skiff:0.20.0
               command: [skiff, backup, --verify, /backup/cluster.skiff]
@@ -75,9 +71,9 @@ spec:
           volumes:
             - name: backup
               emptyDir: {}
-            - name: tls
+            - name: secret
               secret:
-                secretName: skiff-backup-tls
+                secretName: skiff-secret
             - name: rclone
               secret:
                 secretName: rclone

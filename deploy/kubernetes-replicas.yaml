@@ -4,8 +4,8 @@
 # Before you apply it:
 # - Apply kubernetes.yaml, with its secret.
 # - Build an image of your program, and replace the one below.
-# - The example's HTTP port has no authentication, and /kv, /watch, /txn and /lease expose all keys.
-#   docs/embedding.md says how to remove them.
+# - The example's HTTP port has no TLS. /kv, /watch, /txn and /lease need an access token, but its
+#   own routes have no authentication.
 apiVersion: v1
 kind: Service
 metadata:
@@ -83,10 +83,7 @@ spec:
             - -nonvoter
             - -leave-on-stop
             - -join=skiff-0.skiff:9490,skiff-1.skiff:9490,skiff-2.skiff:9490
-            - -tls-ca=/tls/ca.crt
-            - -tls-cert=/tls/tls.crt
-            - -tls-key=/tls/tls.key
-            - -tls-member-name=skiff
+            - -secret-file=/secret/cluster.secret
           env:
             - name: POD_IP
               valueFrom:
@@ -129,11 +126,11 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
-            - name: tls
-              mountPath: /tls
+            - name: secret
+              mountPath: /secret
       volumes:
         - name: data
           emptyDir: {}
-        - name: tls
+        - name: secret
           secret:
-            secretName: skiff-tls
+            secretName: skiff-secret

@@ -2,7 +2,8 @@
 #
 # Before you apply it:
 # - Build the image with the Dockerfile, push it, and replace registry.example by your registry.
-# - Create the secret skiff-tls with ca.crt, and with tls.crt and tls.key for the name "skiff".
+# - Create the secret skiff-secret, with a file cluster.secret from "skiff secret".
+# - In a running cluster with certificate files, keep its SKIFF_TLS_ variables and their volume.
 apiVersion: v1
 kind: Service
 metadata:
@@ -97,14 +98,8 @@ spec:
             # The node reads these, and so does "kubectl exec skiff-0 -- skiff peers".
             - name: SKIFF_NODES
               value: 127.0.0.1:9490 # DNS may be down, or still have the pod's former address
-            - name: SKIFF_TLS_CA
-              value: /tls/ca.crt
-            - name: SKIFF_TLS_CERT
-              value: /tls/tls.crt
-            - name: SKIFF_TLS_KEY
-              value: /tls/tls.key
-            - name: SKIFF_TLS_MEMBER_NAME
-              value: skiff
+            - name: SKIFF_SECRET_FILE
+              value: /secret/cluster.secret
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
@@ -134,12 +129,12 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /data
-            - name: tls
-              mountPath: /tls
+            - name: secret
+              mountPath: /secret
       volumes:
-        - name: tls
+        - name: secret
           secret:
-            secretName: skiff-tls
+            secretName: skiff-secret
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -9,13 +9,14 @@ scrape_configs:
     # namespace. Outside Kubernetes, list the --http addresses under static_configs instead.
     dns_sd_configs:
       - names: [_metrics._tcp.skiff.default.svc.cluster.local]
-    # With TLS, /metrics needs a client certificate: "skiff cert client prometheus".
+    # /metrics needs a client certificate, which lasts a year. This writes all three files:
+    # skiff cert client prometheus --secret-file cluster.secret
     scheme: https
     tls_config:
-      ca_file: /etc/prometheus/skiff/ca.pem
+      ca_file: /etc/prometheus/skiff/secret-ca.pem
       cert_file: /etc/prometheus/skiff/prometheus.pem
       key_file: /etc/prometheus/skiff/prometheus-key.pem
-      server_name: skiff # as SKIFF_TLS_MEMBER_NAME
+      server_name: skiff # any name with a secret; the member name with certificate files
   # The pods of kubernetes-replicas.yaml. They need another scheme and port, but the same label job.
   - job_name: skiff-replicas
     scrape_interval: 15s

@@ -109,7 +109,7 @@ check_manifests() {
   # Run the manual's commands that need no kubelet. They must create every secret that is mounted.
   go build -o "$work/bin/" ./cmd/skiff
   cp -r deploy "$work"
-  grep -E '^(skiff cert|kubectl (create|apply)) [^&]*$' docs/kubernetes.md >"$work/commands"
+  grep -E '^(skiff secret|kubectl (create|apply)) [^&]*$' docs/kubernetes.md >"$work/commands"
   (cd "$work" && touch rclone.conf && PATH=$work/bin:$PATH sh -ex commands)
   sed -n 's/^ *secretName: //p' deploy/kubernetes*.yaml | xargs kubectl get secret
 }

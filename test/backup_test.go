@@ -117,7 +117,7 @@ func (p *pods) runJob(pod corev1.PodSpec, u uploads) (output string) {
 	for _, v := range pod.Volumes {
 		switch {
 		case v.Secret != nil:
-			volumes[v.Name] = p.certs
+			volumes[v.Name] = p.secret
 		case v.PersistentVolumeClaim != nil:
 			var i int
 			if _, err := fmt.Sscanf(v.PersistentVolumeClaim.ClaimName, "data-skiff-%d", &i); err != nil {

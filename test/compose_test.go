@@ -1,10 +1,7 @@
 package test
 
 import (
-	"io"
-	"net"
-	"net/http"
-	"net/url"
+	"fmt"
 	"os/exec"
 	"slices"
 	"strings"
@@ -37,7 +34,7 @@ func composeServices(t *testing.T) map[string]composeService {
 	return file.Services
 }
 
-// The nodes have no TLS, so no port may be public. Docker gives a new volume the owner of its mount
+// A trial publishes no port to other machines. Docker gives a new volume the owner of its mount
 // point in the image, and the image's user owns only its WORKDIRs.
 func TestComposeFile(t *testing.T) {
 	for name, s := range composeServices(t) {
@@ -70,7 +67,7 @@ type container struct {
 
 func (c *container) env() (env []string) {
 	for name, value := range c.Environment {
-		env = append(env, name+"="+value)
+		env = append(env, name+"="+strings.Replace(value, "/run/secrets/cluster", c.secretFile(), 1))
 	}
 	return env
 }
@@ -112,28 +109,16 @@ func (c *container) isHealthy() bool {
 	return c.exec(c.Healthcheck.Test[1:]...).Run() == nil // the first word is CMD
 }
 
-// request sends an HTTP request to a published port, and returns the body of the response.
-func (c *container) request(method, published, body string) string {
+// curl runs a command line of curl in the directory of the secret, and returns its output. It leads
+// the published ports to the container.
+func (c *container) curl(line string) string {
 	c.t.Helper()
-	address, err := url.Parse(published)
-	require.NoError(c.t, err)
-	if !slices.Contains(c.Ports, address.Host+":"+address.Port()) {
-		c.t.Fatalf("%s publishes %q, want %s among them", c.service, c.Ports, address.Host)
+	flags := "curl --silent --show-error --fail --noproxy '*'"
+	for _, port := range c.Ports {
+		parts := strings.Split(port, ":") // host, published port, container's port
+		flags += fmt.Sprintf(" --connect-to localhost:%s:%s:%s", parts[1], c.host.IP(), parts[2])
 	}
-
-	request, err := http.NewRequestWithContext(c.t.Context(), method, published, strings.NewReader(body))
-	require.NoError(c.t, err)
-	request.URL.Host = net.JoinHostPort(c.host.IP().String(), address.Port()) // the Host header stays
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	response, err := client.Do(request)
-	require.NoError(c.t, err)
-	defer response.Body.Close()
-
-	text, err := io.ReadAll(response.Body)
-	if err != nil || response.StatusCode >= http.StatusMultipleChoices {
-		c.t.Fatalf("%s %s: got %s, %v, want success:\n%s", method, published, response.Status, err, text)
-	}
-	return string(text)
+	return shell(c.t, c.secret, strings.Replace(line, "curl", flags, 1))
 }
 
 // The steps of docs/deployment.md work with the commands and health checks of deploy/compose.yaml.
@@ -157,13 +142,15 @@ func TestComposeTrial(t *testing.T) {
 	}
 	published := containers["n1"]
 
-	var read string
+	var read, lastCurl string
 	for line := range strings.Lines(block(t, "docs/deployment.md", "docker compose up")) {
 		words := strings.Fields(line)
 		last := words[len(words)-1]
 
 		switch {
-		case line == "export COMPOSE_FILE=deploy/compose.yaml\n":
+		case words[0] == "skiff":
+			shell(t, h.secret, `"$1"`+strings.TrimPrefix(line, "skiff"), h.binary)
+		case line == `export COMPOSE_FILE=deploy/compose.yaml CLUSTER_SECRET="$(cat cluster.secret)"`+"\n":
 		case strings.HasPrefix(line, "docker compose up --wait"):
 			for _, c := range containers {
 				if c.node == nil {
@@ -178,10 +165,8 @@ func TestComposeTrial(t *testing.T) {
 		case strings.HasPrefix(line, "docker compose kill "):
 			want(t, containers[last].exec("skiff", "leader"), last)
 			containers[last].kill()
-		case strings.HasPrefix(line, "curl -X PUT -d "):
-			published.request(http.MethodPut, last, words[4])
-		case strings.HasPrefix(line, "curl http"):
-			read = published.request(http.MethodGet, last, "")
+		case words[0] == "curl":
+			read, lastCurl = published.curl(line), line
 		default:
 			t.Fatalf("this test does not know %q", line)
 		}
@@ -190,7 +175,7 @@ func TestComposeTrial(t *testing.T) {
 	if read != "hello" {
 		t.Errorf("the read has returned %q, want hello", read)
 	}
-	if page := published.request(http.MethodGet, "http://127.0.0.1:9489/", ""); !strings.Contains(page, "<html") {
+	if page := published.curl(strings.Replace(lastCurl, "8080/kv/greeting", "9489/", 1)); !strings.Contains(page, "<html") {
 		t.Errorf("got %q, want the web UI", page)
 	}
 

@@ -46,7 +46,7 @@ func TestReplicasManifest(t *testing.T) {
 	}
 }
 
-var tlsFlags = []string{"-tls-ca=/tls/ca.crt", "-tls-cert=/tls/tls.crt", "-tls-key=/tls/tls.key", "-tls-member-name=skiff"}
+var tlsFlags = []string{"-secret-file=/secret/cluster.secret"}
 
 // fleet runs examples/embed as the pods of the service "web", and sends requests to the ready ones.
 type fleet struct {
@@ -90,7 +90,7 @@ func (f *fleet) create(ordinal int, flags ...string) *replica {
 	f.name(name+".web", r.ip)
 	f.name("web", append(slices.Clone(f.lookup("web")), r.ip)...)
 	expand := strings.NewReplacer("$(POD_IP)", r.ip, "$(POD)", name, "$(ZONE)", fmt.Sprint("zone", ordinal%3),
-		"=/data", "="+filepath.Join(f.volumes, name), "=/tls", "="+f.certs)
+		"=/data", "="+filepath.Join(f.volumes, name), "=/secret", "="+f.secret)
 	command := []string{f.program}
 	for _, flag := range slices.Concat(f.flags, tlsFlags, flags) {
 		command = append(command, expand.Replace(flag))

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -31,7 +30,7 @@ type hosts struct {
 	t      *testing.T
 	lab    *netlab.Lab
 	binary string
-	certs  string // directory with a CA, and a certificate for the name "skiff"
+	secret string // the directory that pods mount as /secret
 
 	mu    sync.Mutex
 	names map[string][]string // IP addresses by name; a service name starts with "_", and maps to hosts with port 9490
@@ -51,28 +50,19 @@ func newHosts(t *testing.T) *hosts {
 		}
 	})
 
-	h := &hosts{t: t, lab: lab, certs: t.TempDir(), names: map[string][]string{}}
+	h := &hosts{t: t, lab: lab, secret: t.TempDir(), names: map[string][]string{}}
 	if h.binary, err = process.Binary(); err != nil {
 		t.Fatal(err)
 	}
 
-	for _, args := range []string{"ca", "node skiff"} {
-		cmd := exec.Command(h.binary, append([]string{"cert", "--dir", h.certs}, strings.Fields(args)...)...)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
-	}
-	for from, to := range map[string]string{"ca.pem": "ca.crt", "skiff.pem": "tls.crt", "skiff-key.pem": "tls.key"} {
-		require.NoError(t, os.Rename(filepath.Join(h.certs, from), filepath.Join(h.certs, to)))
-	}
+	shell(t, h.secret, `"$1" secret >cluster.secret`, h.binary)
 	return h
 }
 
+func (h *hosts) secretFile() string { return filepath.Join(h.secret, "cluster.secret") }
+
 // tls returns the options of a client.
-func (h *hosts) tls() *skiff.TLS {
-	file := func(name string) string { return filepath.Join(h.certs, name) }
-	return &skiff.TLS{CAFile: file("ca.crt"), CertFile: file("tls.crt"), KeyFile: file("tls.key"), MemberName: "skiff"}
-}
+func (h *hosts) tls() *skiff.TLS { return &skiff.TLS{SecretFile: h.secretFile()} }
 
 func (h *hosts) name(name string, ips ...string) {
 	h.mu.Lock()

@@ -82,7 +82,7 @@ func TestSystemdUserReadsItsKey(t *testing.T) {
 	}
 	const user, other = 65532, 65531
 	local := strings.NewReplacer("/etc/skiff", work+"/etc", "-o skiff", "-o "+strconv.Itoa(user))
-	script := `umask 077; "$0" cert ca; "$0" cert node db-1.example; touch env` + "\n"
+	script := `umask 077; "$0" secret >cluster.secret; touch env` + "\n"
 	for line := range strings.Lines(block(t, "docs/deployment.md", "useradd")) {
 		if strings.Contains(line, "/etc/skiff") {
 			script += local.Replace(line)
@@ -98,11 +98,11 @@ func TestSystemdUserReadsItsKey(t *testing.T) {
 		cat.Dir, cat.SysProcAttr = work, &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: uid}}
 		return cat.Run()
 	}
-	if err := readAs(user, "$SKIFF_TLS_CA $SKIFF_TLS_CERT $SKIFF_TLS_KEY"); err != nil {
+	if err := readAs(user, "$SKIFF_SECRET_FILE"); err != nil {
 		t.Errorf("the user skiff cannot read its files: %v", err)
 	}
-	if readAs(other, "$SKIFF_TLS_KEY") == nil {
-		t.Error("another user can read the key")
+	if readAs(other, "$SKIFF_SECRET_FILE") == nil {
+		t.Error("another user can read the secret")
 	}
 }
 

@@ -189,7 +189,7 @@ func (p *pods) serveOn(host *netlab.Host, i int) *served {
 
 // expand fills in the name and the volumes of a pod, in arguments or in environment variables.
 func (p *pods) expand(i int, texts []string) (expanded []string) {
-	replace := strings.NewReplacer("$(POD)", fmt.Sprintf("skiff-%d", i), "=/data", "="+p.dirs[i], "=/tls", "="+p.certs)
+	replace := strings.NewReplacer("$(POD)", fmt.Sprintf("skiff-%d", i), "=/data", "="+p.dirs[i], "=/secret", "="+p.secret)
 	for _, text := range texts {
 		expanded = append(expanded, replace.Replace(text))
 	}
@@ -261,9 +261,9 @@ func (p *pods) scrape(i int) string {
 		t.Fatalf("the service has no port for %+v", job)
 	}
 
-	file := func(name string) string { return filepath.Join(p.certs, filepath.Base(name)) }
-	require.NoError(t, os.Link(file("ca.crt"), file("ca.pem")))
-	want(t, exec.Command(p.binary, "cert", "client", "prometheus", "--dir", p.certs), "")
+	certs := t.TempDir()
+	file := func(name string) string { return filepath.Join(certs, filepath.Base(name)) }
+	want(t, exec.Command(p.binary, "cert", "client", "prometheus", "--dir", certs, "--secret-file", p.secretFile()), "")
 	pair, pairErr := tls.LoadX509KeyPair(file(job.TLS["cert_file"]), file(job.TLS["key_file"]))
 	ca, caErr := os.ReadFile(file(job.TLS["ca_file"]))
 	security := &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: x509.NewCertPool(), ServerName: job.TLS["server_name"]}
@@ -393,7 +393,7 @@ func TestKubernetesPods(t *testing.T) {
 	p.publish(0)
 
 	metrics := p.scrape(3)
-	for _, name := range []string{"skiff_ready", "skiff_disk_free_bytes", "skiff_certificate_expiry_timestamp_seconds"} {
+	for _, name := range []string{"skiff_ready", "skiff_disk_free_bytes"} {
 		if !regexp.MustCompile(`(?m)^` + name + `\{.*\} [1-9]`).MatchString(metrics) {
 			t.Errorf("%s is missing or 0:\n%s", name, metrics)
 		}
@@ -480,18 +480,18 @@ func TestMulticast(t *testing.T) {
 	h := newHosts(t)
 	page, err := os.ReadFile("../docs/discovery.md")
 	require.NoError(t, err)
-	certs, serve := "", ""
+	secret, serve := "", ""
 	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		switch {
-		case strings.HasPrefix(block[1], "skiff cert"):
-			certs = strings.ReplaceAll(block[1], "skiff cert", h.binary+" cert")
+		case strings.HasPrefix(block[1], "skiff secret"):
+			secret = strings.ReplaceAll(block[1], "skiff secret", h.binary+" secret")
 		case strings.Contains(block[1], "--join mdns:shop"):
 			serve = strings.NewReplacer("\\\n", "", " &\n", "").Replace(block[1])
 		}
 	}
 
 	dir := t.TempDir()
-	making := exec.Command("sh", "-ec", certs)
+	making := exec.Command("sh", "-ec", secret)
 	making.Dir = dir
 	if out, err := making.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -504,11 +504,11 @@ func TestMulticast(t *testing.T) {
 	}
 	args = args[2:]
 	for i, a := range args {
-		if strings.HasSuffix(a, ".pem") {
+		if strings.HasSuffix(a, ".secret") {
 			args[i] = filepath.Join(dir, a)
 		}
 	}
-	security := args[slices.Index(args, "--tls-ca"):]
+	security := args[slices.Index(args, "--secret-file"):]
 
 	start := func() (*netlab.Host, *served) {
 		host, err := h.lab.AddHost()

@@ -2,7 +2,6 @@ package test
 
 import (
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -24,14 +23,7 @@ func newLANHost(h *hosts) lanHost {
 	return lanHost{Host: host, all: h}
 }
 
-func (l lanHost) tlsFlags() []string {
-	return []string{
-		"--tls-ca", filepath.Join(l.all.certs, "ca.crt"),
-		"--tls-cert", filepath.Join(l.all.certs, "tls.crt"),
-		"--tls-key", filepath.Join(l.all.certs, "tls.key"),
-		"--tls-member-name", "skiff",
-	}
-}
+func (l lanHost) tlsFlags() []string { return []string{"--secret-file", l.all.secretFile()} }
 
 // ip runs the ip command once for each line of arguments.
 func (l lanHost) ip(lines ...string) {

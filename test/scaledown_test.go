@@ -3,7 +3,6 @@ package test
 import (
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -12,9 +11,8 @@ import (
 // run runs a command line in a pod, as "kubectl exec" does.
 func (p *pods) run(args ...string) (string, error) {
 	p.t.Helper()
-	file := func(name string) string { return filepath.Join(p.certs, name) }
 	args = append([]string{p.binary}, append(args, "--node", "dns:skiff:9490", "--timeout", "1m",
-		"--tls-ca", file("ca.crt"), "--tls-cert", file("tls.crt"), "--tls-key", file("tls.key"), "--tls-member-name", "skiff")...)
+		"--secret-file", p.secretFile())...)
 	command := p.admin.In(withResolver(p.resolver, args...)...)
 	out, err := exec.Command(command[0], command[1:]...).CombinedOutput()
 	return string(out), err

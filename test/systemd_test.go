@@ -39,8 +39,8 @@ func newMachines(t *testing.T, n, initial int) (all []machine) {
 	require.NoError(t, err)
 	addresses, err := freeport.Addresses(n)
 	require.NoError(t, err)
-	certs := t.TempDir()
-	shell(t, certs, `"$1" cert ca; "$1" cert node 127.0.0.1`, binary)
+	secret := t.TempDir()
+	shell(t, secret, `"$1" secret >cluster.secret`, binary)
 	for _, address := range addresses {
 		dir := t.TempDir()
 		m := machine{t, dir, address, strings.NewReplacer(
@@ -49,7 +49,7 @@ func newMachines(t *testing.T, n, initial int) (all []machine) {
 			"/usr/local/bin/skiff", binary, "/etc/skiff", dir, "/var/lib", dir, "%%", "%",
 			"${SKIFF_JOIN}", `"${SKIFF_JOIN}"`, // systemd passes an empty variable as an empty argument
 		)}
-		shell(t, dir, `cp "$1/ca.pem" "$1"/127.0.0.1*.pem .; printf %s "$2" >env`, certs,
+		shell(t, dir, `cp "$1/cluster.secret" .; printf %s "$2" >env`, secret,
 			m.localize.Replace(block(t, "docs/deployment.md", "SKIFF_ADDRESS=")))
 		all = append(all, m)
 	}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -230,14 +231,14 @@ func newProcesses(t *testing.T) (all []*process) {
 	ports, err := freeport.Find(6)
 	require.NoError(t, err)
 	address := func(i int) string { return fmt.Sprint("127.0.0.1:", ports[i]) }
-	ca := clustertest.NewAuthority(t)
-	tls := ca.Files(ca.Member([]string{"127.0.0.1"}, 365*24*time.Hour))
+	secret := filepath.Join(t.TempDir(), "cluster.secret")
+	require.NoError(t, os.WriteFile(secret, []byte(secure.NewSecret()), 0o600))
 
 	for i := range 3 {
 		p := &process{t: t, http: address(3 + i), raft: address(i), dir: t.TempDir()}
 		p.args = []string{
 			"-http", p.http, "-raft", p.raft, "-dir", p.dir, "-peers", address(0) + "," + address(1) + "," + address(2),
-			"-tls-ca", tls.CAFile, "-tls-cert", tls.CertFile, "-tls-key", tls.KeyFile, "-timeout=1m",
+			"-secret-file", secret, "-timeout=1m",
 		}
 
 		p.log, err = os.Create(filepath.Join(t.TempDir(), "log"))

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
@@ -62,21 +63,19 @@ type service struct {
 	process *exec.Cmd
 }
 
-// prepareServices builds the program, and gives each of n machines a directory with its
-// certificate.
+// prepareServices builds the program, and gives each of n machines a directory with the
+// secret.
 func prepareServices(t *testing.T, n int) (services []*service) {
 	program := blocksOf(t, "docs/embedding.md", "go")[0]
 	program = strings.Replace(program, `":8080"`, `os.Getenv("HTTP")`, 1) // the machines share one host
 	binary := filepath.Join(t.TempDir(), "flags")
 	goCommand(t, program, "build", "-o", binary)
 
-	addresses, ca := clustertest.FreeAddresses(t, 2*n), clustertest.NewAuthority(t)
+	addresses, secret := clustertest.FreeAddresses(t, 2*n), secure.NewSecret()
 	peers := hostPort(strings.Join(addresses[:n], " "))
 	for i, address := range addresses[:n] {
-		dir, web, tls := t.TempDir(), hostPort(addresses[n+i]), ca.MemberTLS(address)
-		require.NoError(t, os.Symlink(tls.CAFile, filepath.Join(dir, "ca.pem")))
-		require.NoError(t, os.Symlink(tls.CertFile, filepath.Join(dir, "node.pem")))
-		require.NoError(t, os.Symlink(tls.KeyFile, filepath.Join(dir, "node-key.pem")))
+		dir, web := t.TempDir(), hostPort(addresses[n+i])
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "cluster.secret"), []byte(secret), 0o600))
 
 		services = append(services, &service{
 			t:      t,

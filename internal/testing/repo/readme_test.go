@@ -274,25 +274,25 @@ func TestReadmeShell(t *testing.T) {
 		}
 	})
 
-	t.Run("a cluster with TLS", func(t *testing.T) {
-		if runtime.GOOS != "linux" {
-			t.Skip("the three machines are 127.0.0.1 to 127.0.0.3")
+	secure := blocksOf(t, "docs/tls.md", "sh")
+	t.Run("a cluster with a secret", func(t *testing.T) {
+		const denied = "skiff get price/1 --token-file token || echo \"exit code $?\"\n"
+		const rotate = `skiff secret >> cluster.secret
+skiff access token app --secret-file cluster.secret > new-token
+sed -i 1d cluster.secret
+while skiff get order/1 --token-file token >/dev/null; do sleep 0.2; done
+skiff get order/1 --token-file new-token
+`
+		script := onThreeMachines(t, secure[0], secure[1], secure[2]+denied+secure[3]+rotate)
+		want := regexp.MustCompile(`^new\s*exit code 9\nsecret-ca.pem\n(prometheus.*\n){2}secret-ca.pem\nnew\s*$`)
+		if out := runReadme(t, dir, script); !want.Match(out) {
+			t.Errorf("got:\n%s\nwant:\n%s", out, want)
 		}
+	})
 
-		secure := blocksOf(t, "docs/tls.md", "sh") // make certificates, start a node, use the cluster
-		script := secure[0]
-		for i := range 3 {
-			node := strings.Replace(secure[1], "serve db-1", fmt.Sprintf("serve db-%d", i+1), 1)
-			node = strings.ReplaceAll(node, "certs/db-1", fmt.Sprintf("certs/db-%d", i+1))
-			script += strings.Replace(strings.Replace(node, "--dir data", fmt.Sprintf("--dir data%d", i), 1), " &\n", " 2>>log &\n", 1)
-		}
-		script += "await 3 ready\n" + secure[2] + strings.Join(blocksOf(t, "docs/security.md", "sh"), "")
-		for i, a := range clustertest.FreeAddresses(t, 3) {
-			name, host := fmt.Sprintf("db-%d.example", i+1), fmt.Sprintf("127.0.0.%d", i+1)
-			script = strings.ReplaceAll(script, name+":9490", strings.Replace(hostPort(a), "127.0.0.1", host, 1))
-			script = strings.ReplaceAll(script, name, host)
-		}
-
+	t.Run("a cluster with certificate files", func(t *testing.T) {
+		use := secure[6] + strings.Join(blocksOf(t, "docs/security.md", "sh"), "")
+		script := onThreeMachines(t, secure[4], secure[5], use)
 		if out := runReadme(t, dir, script); bytes.Count(out, []byte("required")) != 3 || !bytes.Contains(out, []byte("\nyes\n")) {
 			t.Errorf("want 'required' 3 times, and the line 'yes', in the output:\n%s", out)
 		}
@@ -493,7 +493,7 @@ func TestHarmfulStepsDependOnEarlierOnes(t *testing.T) {
 		{page: "deployment", first: "systemctl stop", harmful: "mv /var"},
 		{page: "deployment", first: "skiff recover", harmful: "systemctl start skiff\n"},
 		{page: "deployment", first: "skiff restore", harmful: "systemctl start skiff\n"},
-		{page: "kubernetes", first: "both.pem certs", harmful: "both.pem new", ownBlock: true},
+		{page: "kubernetes", first: "skiff secret >>", harmful: "tail -n 1 cluster.secret", ownBlock: true},
 		{page: "leveldb", first: "--once", harmful: "mirror promote"},
 		{page: "link", first: "link plan", harmful: "link add", ownBlock: true},
 		{page: "membership", first: "skiff join", harmful: "skiff leave"},
@@ -623,4 +623,30 @@ func runReadme(t *testing.T, bin, script string) []byte {
 		t.Fatalf("%v\n%s\n%s", err, script, out)
 	}
 	return out
+}
+
+// onThreeMachines returns a script that runs prepare, then the command serve of db-1.example for
+// three machines, and then use.
+func onThreeMachines(t *testing.T, prepare, serve, use string) string {
+	if runtime.GOOS != "linux" {
+		t.Skip("the three machines are 127.0.0.1 to 127.0.0.3")
+	}
+
+	script := prepare
+	for i := 1; i <= 3; i++ {
+		script += strings.NewReplacer(
+			"serve db-1", fmt.Sprint("serve db-", i),
+			"certs/db-1", fmt.Sprint("certs/db-", i),
+			"--dir data", fmt.Sprint("--dir data", i),
+			" &\n", " 2>>log &\n",
+		).Replace(serve)
+	}
+	script += "await 3 ready\n" + use
+
+	for i, a := range clustertest.FreeAddresses(t, 3) {
+		name, host := fmt.Sprintf("db-%d.example", i+1), fmt.Sprintf("127.0.0.%d", i+1)
+		script = strings.ReplaceAll(script, name+":9490", strings.Replace(hostPort(a), "127.0.0.1", host, 1))
+		script = strings.ReplaceAll(script, name, host)
+	}
+	return script
 }

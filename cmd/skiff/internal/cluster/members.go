@@ -34,7 +34,7 @@ it.
 --nonvoter adds a read replica. To promote one, join it again without
 --nonvoter; this command cannot demote a voter. If a placement policy already
 has enough voters, the node becomes a standby.`,
-		Example: `  skiff serve 10.0.0.4:9490 --dir data --await-join
+		Example: `  skiff serve 10.0.0.4:9490 --dir data --secret-file cluster.secret --await-join
   skiff join 10.0.0.4:9490`,
 		Args: cobra.ExactArgs(1),
 	}

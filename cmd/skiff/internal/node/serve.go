@@ -53,7 +53,7 @@ a folder in --dir. All share ADDRESS, whose default port is 9163, as in --peer, 
 --moved-from. Clients address a group as ADDRESS/GROUP. If a group fails or is removed from its
 cluster, a "failed" or "removed" line names it, and the others continue.
 
-Security: an ADDRESS that is not on the loopback interface needs TLS (see "skiff cert") or
+Security: an ADDRESS that is not on the loopback interface needs TLS (see "skiff secret") or
 --insecure.
 
 The log goes to standard error. So does a "ready" line, once the cluster has a leader with a quorum.
@@ -67,7 +67,7 @@ func NewServeCmd(e *cli.Env) *cobra.Command {
 		Example: `  skiff serve 127.0.0.1:9490 --dir data/n0
   skiff serve a.example:9490 --listen '[::]:9490' --dir /var/lib/skiff \
     --peer a.example:9490,b.example:9490,c.example:9490 \
-    --tls-ca ca.pem --tls-cert a.example.pem --tls-key a.example-key.pem
+    --secret-file cluster.secret
   skiff serve 127.0.0.1:9163 --dir data --group customers,orders`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {

@@ -41,13 +41,15 @@ override variables, and variables override the file.
   --consistency  SKIFF_CONSISTENCY  read consistency
   --output, -o   SKIFF_OUTPUT       table, json, jsonl, raw or hex
   --config       SKIFF_CONFIG       the JSON file
+  --secret-file  SKIFF_SECRET_FILE  file with the cluster's secret; enables TLS
+  --insecure     SKIFF_INSECURE     serve other machines without TLS
   --tls-ca       SKIFF_TLS_CA       file with the trusted CAs; enables TLS
   --tls-cert     SKIFF_TLS_CERT     certificate file of this node or client
   --tls-key      SKIFF_TLS_KEY      its private key file
 
 --tls-member-name and --tls-allow-plain work the same way. SKIFF_TOKEN holds an
 access token. There is no flag for the token itself; --token-file reads it from
-a file. A token does not restrict a client that has a member's certificate.
+a file.
 In address lists, lines that start with # are comments.
 
 Durations have the units d (24 hours), h, m, s and ms, as in 7d or 1m30s.
