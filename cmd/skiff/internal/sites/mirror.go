@@ -109,12 +109,18 @@ func (m *mirrorEndpoints) withTarget(ctx context.Context, create bool, do func(m
 	if err := checkDir(m.dir, create); err != nil {
 		return err
 	}
-	db, err := storage.OpenLocalFile(m.dir, nil)
+
+	files, err := storage.DirFiles(m.dir) // private to their owner, like those of a node
 	if err != nil {
 		return fmt.Errorf("open %s: %w", m.dir, err)
 	}
+	db, err := storage.OpenLocal(files, nil)
+	if err != nil {
+		return errors.Join(fmt.Errorf("open %s: %w", m.dir, err), files.Close())
+	}
+
 	defer datadir.KeepOwner(m.dir) // under sudo, give new files to the directory's owner
-	return errors.Join(do(mirror.LevelDB(db)), db.Close())
+	return errors.Join(do(mirror.LevelDB(db)), db.Close(), files.Close())
 }
 
 // checkDir returns an error unless dir contains a goleveldb. With create, dir may also be empty or

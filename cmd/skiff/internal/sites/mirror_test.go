@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/sites"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestMirror(t *testing.T) {
@@ -64,6 +66,7 @@ func TestMirror(t *testing.T) {
 
 	dir := filepath.Join(t.TempDir(), "reports")
 	both.OK(t, "mirror", "--from", source, "--to-dir", dir, "--once")
+	wantPrivate(t, dir)
 	if got := both.OK(t, "mirror", "verify", "--from", source, "--to-dir", dir); !strings.Contains(got, "2 keys, 0 wrong") {
 		t.Errorf("verify prints %q, want text with '2 keys, 0 wrong'", got)
 	}
@@ -178,4 +181,19 @@ func TestMirrorToTheLeftoversOfAFailedOpen(t *testing.T) {
 	clitest.Write(t, filepath.Join(dir, "LOCK"), "")
 	clitest.Write(t, filepath.Join(dir, "LOG"), "")
 	clitest.On().OK(t, "mirror", "--from", source, "--to-dir", dir, "--once")
+}
+
+// wantPrivate fails the test if other users have access to dir, or to a file in it.
+func wantPrivate(t *testing.T, dir string) {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(dir, "*"))
+	require.NoError(t, err)
+
+	for _, path := range append(files, dir) {
+		info, err := os.Stat(path)
+		require.NoError(t, err)
+		if info.Mode().Perm()&0o077 != 0 {
+			t.Errorf("%s has the mode %v, want no access for others", path, info.Mode())
+		}
+	}
 }
