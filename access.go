@@ -257,7 +257,8 @@ func (n *Node) logDenied(c access.Caller, err error) {
 	attrs := []any{"caller", c.String()}
 	if denied, ok := errors.AsType[*access.DeniedError](err); ok {
 		// The result of a write does not name the role.
-		if again, ok := errors.AsType[*access.DeniedError](n.fsm.Rights().Check(c, denied.Need)); ok && again.Role != "" {
+		again, ok := errors.AsType[*access.DeniedError](n.fsm.Rights().Check(c, denied.Need))
+		if ok && again.Role != "" {
 			attrs = append(attrs, "role", again.Role)
 		}
 		if denied.Need.Right != 0 {
