@@ -50,7 +50,7 @@ type DB struct {
 	commitGoal  *commitGoal    // which replicas a write waits for; nil means a quorum; see WithCommit
 	onApplied   func()         // optional; called once a write is applied, before the wait for its commit level
 	background  bool           // writes have low priority; see InBackground
-	lease       leaseProvider  // nil: written keys do not expire; see WithTTL
+	lease       leaseProvider  // nil: the caller has not chosen; see WithTTL
 	hasRole     bool           // true for handles returned by As
 	owner       backend        // the original backend, unchanged by As; Close closes it
 
@@ -68,6 +68,7 @@ type handle struct {
 	hotKeys      txn.HotKeys         // keys on which transactions recently had to queue
 	directWrites txn.DirectWrites    // detects an Update whose callback causes its own conflicts
 	knownLevel   atomic.Uint64       // cached lower bound of the cluster's feature level
+	labeled      atomic.Bool         // see requireLabels
 }
 
 // sharedState is the state shared by all DBs of one node, or of one client.

@@ -19,6 +19,7 @@ type Condition struct {
 	hasToken   bool              // set by WithToken, which leaves condition empty
 	token      Token
 	spaceWrite *spaceWrite // set by DB.Also, which leaves condition empty
+	expiry     *Expiry     // set by SetExpiry, which sets only the key of condition
 }
 
 // IfAbsent holds if key does not exist.
@@ -94,8 +95,8 @@ func (db *DB) WriteIf(ctx context.Context, batch *leveldb.Batch, conditions ...C
 // condition also applies to transactions, to derived handles and to [DB.Also]. If it does not hold,
 // the write fails with [ErrConditionEnded], and [DB.Update] does not retry.
 //
-// The condition refers to keys in the key space of db. If c comes from [WithToken], or carries a
-// batch from [DB.Also], every write fails with [ErrRejected].
+// The condition refers to keys in the key space of db. If c comes from [WithToken] or [SetExpiry],
+// or carries a batch from [DB.Also], every write fails with [ErrRejected].
 func (db *DB) While(c Condition) *DB {
 	derived := *db
 	derived.whileConditions = append(slices.Clone(db.whileConditions), db.inKeySpace(c))
@@ -114,8 +115,8 @@ func (db *DB) fencingConditions() ([]command.Condition, error) {
 			return nil, err
 		}
 	}
-	if fencing.token != nil || len(fencing.Ops) > 0 {
-		return nil, withCause(ErrRejected, errors.New("the condition of While must not have a token or a batch"))
+	if fencing.token != nil || len(fencing.Ops) > 0 || fencing.leases != nil {
+		return nil, withCause(ErrRejected, errors.New("the condition of While must not have a token, a batch or an expiry"))
 	}
 	return distinctConditions(fencing.Conditions), nil
 }
@@ -206,7 +207,12 @@ func (db *DB) writeIf(ctx context.Context, op string, ops []command.Op, conditio
 	write := session.NewWrite(w.Write)
 	write.Versioned = true // no other write to these keys may get the same version
 	write.Token = w.token
-	r, err := db.propose(ctx, op, write)
+	if w.leases == nil {
+		r, err := db.propose(ctx, op, write)
+		return r.Version, err
+	}
+
+	r, err := db.proposeAttached(ctx, op, write, groupByLease(w.Ops, w.leases, db.lease))
 	return r.Version, err
 }
 
@@ -226,7 +232,8 @@ func (db *DB) takeFencing(w *conditionalWrite) *DB {
 // ([WithToken]), if it has one.
 type conditionalWrite struct {
 	command.Write
-	token *session.Token
+	token  *session.Token
+	leases map[string]leaseProvider // by prefixed key; see SetExpiry
 
 	whileConditions []Condition // of the handles that have called Also; not expanded into Write
 }
@@ -238,6 +245,10 @@ func (w *conditionalWrite) add(space keyspace.Space, conditions []Condition) err
 		switch {
 		case c.spaceWrite != nil:
 			if err := w.addSpaceWrite(c.spaceWrite); err != nil {
+				return err
+			}
+		case c.expiry != nil:
+			if err := w.setExpiry(space.Name(c.condition.Key), *c.expiry); err != nil {
 				return err
 			}
 		case c.hasToken && w.token != nil:
@@ -253,6 +264,15 @@ func (w *conditionalWrite) add(space keyspace.Space, conditions []Condition) err
 		}
 	}
 	return nil
+}
+
+// setExpiry records a [SetExpiry] for a prefixed key.
+func (w *conditionalWrite) setExpiry(key []byte, e Expiry) (err error) {
+	if w.leases == nil {
+		w.leases = map[string]leaseProvider{}
+	}
+	w.leases[string(key)], err = providerOf(e)
+	return err
 }
 
 // addSpaceWrite adds the batch and the conditions of a [DB.Also] call, in their own key space.

@@ -86,7 +86,7 @@ func (db *DB) deleteMatching(
 	if err != nil {
 		return 0, err
 	}
-	if _, hasTTL := db.lease.(ttlLease); hasTTL {
+	if _, isFixed := db.lease.(fixedLease); !isFixed {
 		db = db.WithoutTTL() // deletions need no TTL
 	}
 	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.writeOverhead()
@@ -212,10 +212,11 @@ func (d *rangeDeletion) awaitSpace(batch *deleteBatch, refusal error) (again boo
 func (db *DB) writeOverhead() int {
 	var w command.Write
 	w.Conditions, _ = db.fencingConditions() // the write itself reports any error
-	if db.lease != nil {
+	if attachesKeys(db.lease) {
 		// Measure a leased write of one empty key. readDeleteBatch accounts for the cost per key.
 		w.Ops = []command.Op{{Key: db.space.Name(nil)}}
-		leased := withAttachments(session.NewWrite(w), []attachment{{ops: w.Ops}})
+		attached := attachment{leasedOps: leasedOps{provider: db.lease, ops: w.Ops}}
+		leased := withAttachments(session.NewWrite(w), []attachment{attached}, command.ReadSet{})
 		return session.Size(leased.Write)
 	}
 	return session.Size(w)
@@ -250,7 +251,7 @@ func (db *DB) readDeleteBatch(keys keySelection, size int) (*deleteBatch, error)
 	defer it.Release()
 
 	perKey := 16 + len(db.space.Name(nil)) // the batch overhead per key (see Limits), and the key space prefix
-	if db.lease != nil {
+	if attachesKeys(db.lease) {
 		size /= 2 // a leased write also deletes each key's lease attachment record
 	}
 

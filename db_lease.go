@@ -55,7 +55,7 @@ type Lease struct {
 // the error is [ErrTooManyLeases]. Leases require feature level 4; see [LevelError].
 func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	sent := time.Now()
-	granted, err := db.grantLease(ctx, lease.Request{TTL: ttl})
+	granted, err := db.grantLease(ctx, lease.Request{TTL: ttl, Kind: lease.KindExplicit})
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (db *DB) appendLeased(
 	ops := []command.Op{{Kind: command.OpAppend, Key: db.space.Name(prefix), Value: value}}
 	sent := time.Now()
 	id := lease.NewID(ops[0].Key, value) // chosen here, so that the lease can be revoked without a reply
-	req := lease.Request{TTL: ttl, ID: id, CheckFirst: wantsPosition}
+	req := lease.Request{TTL: ttl, Kind: lease.KindExplicit, ID: id, CheckFirst: wantsPosition}
 
 	// The grant can append the key in the same write, but cannot carry conditions or a commit
 	// level.

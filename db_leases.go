@@ -26,18 +26,18 @@ type LeaseStatus struct {
 	// MoreKeys means that Key is not the only key that was written under the lease. It is set only
 	// by [Leases.All].
 	MoreKeys bool `json:"more_keys,omitempty"`
+
+	// Shared means that [DB.WithTTL] has created the lease for unrelated keys. It is false for a
+	// lease of 0.19.0 or earlier, which did not record that.
+	Shared bool `json:"shared,omitempty"`
 }
 
 // DB returns a handle whose writes are attached to the lease with the given ID; see [Lease.DB].
-func (l Leases) DB(id uint64) *DB {
-	derived := *l.db
-	derived.lease = fixedLease(id)
-	return &derived
-}
+func (l Leases) DB(id uint64) *DB { return l.db.withLease(fixedLease(id)) }
 
 // Grant creates a lease. Unlike [DB.NewLease], it does not renew the lease in the background.
 func (l Leases) Grant(ctx context.Context, ttl time.Duration) (LeaseStatus, error) {
-	granted, err := l.db.grantLease(ctx, lease.Request{TTL: ttl})
+	granted, err := l.db.grantLease(ctx, lease.Request{TTL: ttl, Kind: lease.KindExplicit})
 	return leaseStatusOf(granted.Lease), err
 }
 
@@ -57,8 +57,8 @@ func (l Leases) Status(ctx context.Context, id uint64) (LeaseStatus, error) {
 // renewal, within a third of the TTL. The error is [ErrLeaseEnded] if the lease has already expired
 // or was revoked.
 //
-// Keys written with [DB.WithTTL] share leases, so Revoke can delete other writers' keys. To remove
-// one key, use [DB.Delete]. Neither [DB.While] nor [DB.SetReadOnly] prevents a revocation.
+// For a shared lease ([LeaseStatus.Shared]), the error is [ErrRejected]. To remove a key with a TTL,
+// use [DB.Delete]. Neither [DB.While] nor [DB.SetReadOnly] prevents a revocation.
 func (l Leases) Revoke(ctx context.Context, id uint64) error {
 	_, err := l.send(ctx, "end lease", lease.Request{Op: lease.Revoke, ID: id})
 	return err
@@ -78,7 +78,7 @@ func (l Leases) send(ctx context.Context, op string, req lease.Request) (LeaseSt
 }
 
 func leaseStatusOf(l lease.Lease) LeaseStatus {
-	s := LeaseStatus{ID: l.ID, TTL: l.TTL, Left: l.Left, MoreKeys: l.MoreKeys}
+	s := LeaseStatus{ID: l.ID, TTL: l.TTL, Left: l.Left, MoreKeys: l.MoreKeys, Shared: l.Kind == lease.KindShared}
 	if l.Key != nil {
 		s.Key = keyspace.Describe(l.Key)
 	}

@@ -130,7 +130,7 @@ func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Se
 			}
 			key := bytes.Clone(s.db.space.Key(it.Key()))
 			value := append([]byte{}, it.Value()...)
-			if !yield(Change{Key: key, Value: value, Version: it.Version()}, nil) {
+			if !yield(Change{Key: key, Value: value, Version: it.Version(), Expiry: Expiry(it.Expiry())}, nil) {
 				return
 			}
 		}

@@ -22,6 +22,7 @@ func init() {
 		AddTable:       (*DB).addTable,
 		RememberRead:   (*Tx).rememberRead,
 		RecallRead:     (*Tx).recallRead,
+		Permanent:      (*DB).permanentByDefault,
 		SplitsChunks:   func(o *watchOptions) { o.splitsChunks = true },
 		ResyncCursor:   resyncCursor,
 	})

@@ -3,20 +3,23 @@ package skiff
 import (
 	"context"
 	"errors"
+	"fmt"
 	"reflect"
 	"slices"
 	"sync"
 
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
 // WithDB returns a handle to the same transaction that uses the options of db. For example, one
 // transaction can then write keys with different TTLs.
 //
 //   - Keys are in the key space of db; see [DB.Extension].
-//   - Written keys get the TTL or lease of db. If db has neither, they do not expire, regardless of
-//     the handle that started the transaction. The last write of a key decides.
+//   - Written keys get the TTL or lease of db. The last write of a key decides. If the handle that
+//     started the transaction has a TTL or a lease, db must choose too, for example
+//     [DB.WithoutTTL]. Otherwise a put fails with [ErrTTLUnspecified].
 //   - A write adds the conditions ([DB.While]) and the commit level ([DB.WithCommit]) of db to the
 //     commit. If the commit already has a different level, the write fails with [ErrRejected].
 //
@@ -69,7 +72,7 @@ func sameRole(a, b backend) bool {
 type commitOptions struct {
 	mu sync.Mutex // held during each write, so that leases matches the write set
 	// leases maps each prefixed key that was last written through WithDB to its lease. A nil lease
-	// means that the key does not expire.
+	// means that its handle has not chosen.
 	leases map[string]leaseProvider
 	// whileConditions are the [DB.While] conditions of the writing handles. hasCondition is the same
 	// set, by the pointer that identifies each condition, so that repeated writes add it only once.
@@ -103,6 +106,11 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	}
 	if db.commitGoal != nil && o.commitGoal != nil && !sameCommitGoal(db.commitGoal, o.commitGoal) {
 		return withCause(ErrRejected, errors.New("the handle's commit level differs from the transaction's"))
+	}
+
+	if i := slices.IndexFunc(ops, isPut); i >= 0 && db.lease == nil && attachesKeys(tr.db.lease) {
+		return withCause(ErrTTLUnspecified, fmt.Errorf("the transaction has a TTL or a lease, but the handle or table "+
+			"that puts key %s has none; give it WithTTL, KeepTTL, WithoutTTL or a lease", keyspace.Describe(ops[i].Key)))
 	}
 
 	if db.whileConditions != nil {
@@ -160,13 +168,17 @@ func (o *commitOptions) handleForCommit(db *DB) *DB {
 	return &merged
 }
 
-// groupByLease groups a transaction's operations by the lease that their keys get, and leaves out
-// keys without a lease. defaultLease belongs to the handle that started the transaction, and may be
-// nil. It applies to each key that was not last written through [Tx.WithDB].
-func (o *commitOptions) groupByLease(ops []command.Op, defaultLease leaseProvider) []leasedOps {
+// leasedOps groups a transaction's operations by their lease. defaultLease belongs to the handle that
+// started the transaction.
+func (o *commitOptions) leasedOps(ops []command.Op, defaultLease leaseProvider) []leasedOps {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	return groupByLease(ops, o.leases, defaultLease)
+}
 
+// groupByLease groups operations by the lease that their keys get, and leaves out keys for which
+// nobody has chosen. defaultLease may be nil. It applies to each key that is not in byKey.
+func groupByLease(ops []command.Op, byKey map[string]leaseProvider, defaultLease leaseProvider) []leasedOps {
 	var groups []leasedOps
 	groupIndex := map[leaseProvider]int{}
 	if _, isFixed := defaultLease.(fixedLease); isFixed {
@@ -177,7 +189,7 @@ func (o *commitOptions) groupByLease(ops []command.Op, defaultLease leaseProvide
 	}
 
 	for _, op := range ops {
-		provider, overridden := o.leases[string(op.Key)]
+		provider, overridden := byKey[string(op.Key)]
 		if !overridden {
 			provider = defaultLease
 		}
@@ -207,7 +219,7 @@ type committer struct {
 // handles.
 func (c committer) Propose(ctx context.Context, w command.Write) error {
 	db := c.options.handleForCommit(c.db)
-	leased := c.options.groupByLease(w.Ops, c.db.lease)
+	leased := c.options.leasedOps(w.Ops, c.db.lease)
 
 	write := session.NewWrite(w)
 	write.Versioned = c.options.version != nil

@@ -20,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/internal/kv/txn"
 	"github.com/skiffdb/skiff/internal/node/database"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
 // Commit is one event of a [DB.Watch]. It is one of these:
@@ -59,6 +60,8 @@ type Change struct {
 	Key, Value []byte
 	Version    uint64 // the commit's Version; in a snapshot, the key's own version
 	Deleted    bool
+	Expired    bool   // with Deleted: the key's TTL or lease has ended, also by a revocation
+	Expiry     Expiry // without Deleted: when the key expires
 
 	// Previous and PreviousVersion are the key's value and version before the change. They are set
 	// only with [WithPrevious]. PreviousVersion is 0 if the key did not exist. Previous can be nil
@@ -346,6 +349,10 @@ func (w *watchLoop) toCommit(c feed.Commit, stale bool) Commit {
 				Version: c.Index,
 				Deleted: ch.Deleted,
 			}
+			change.Expired = ch.Expiry == command.ExpiryEnded
+			if !ch.Deleted {
+				change.Expiry = Expiry(ch.Expiry)
+			}
 			if w.options.previous {
 				change.Previous = bytes.Clone(ch.Previous)
 				change.PreviousVersion = ch.PreviousVersion
@@ -578,7 +585,7 @@ func (w *watchLoop) readChunk(it txn.VersionedIterator) (chunk []Change) {
 	for size := 0; len(chunk) < chunkKeys && size < chunkBytes && it.Next(); {
 		key := append([]byte{}, w.db.space.Key(it.Key())...)
 		value := append([]byte{}, it.Value()...)
-		chunk = append(chunk, Change{Key: key, Value: value, Version: it.Version()})
+		chunk = append(chunk, Change{Key: key, Value: value, Version: it.Version(), Expiry: Expiry(it.Expiry())})
 		size += len(key) + len(value)
 	}
 	return chunk

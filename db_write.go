@@ -3,6 +3,7 @@ package skiff
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/kv/session"
@@ -15,7 +16,7 @@ import (
 //  2. propose selects the handle's lease. Conditional writes and Append start here.
 //  3. proposeAttached attaches the keys to their leases. A transaction's commit starts here,
 //     because its keys can have different leases.
-//  4. proposeWhile adds the conditions of DB.While.
+//  4. proposeWhile adds the conditions of DB.While, and the check for ErrTTLUnspecified.
 //  5. submit checks the limits, and passes the write to the node or the client.
 //  6. writeWithCommit runs only after DB.WithCommit, and waits for further replicas.
 //
@@ -30,26 +31,30 @@ func (db *DB) write(op string, w command.Write) error {
 
 // propose submits a write with the handle's options, and waits for its result.
 func (db *DB) propose(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
-	var leased []leasedOps
-	if db.lease != nil {
-		leased = []leasedOps{{provider: db.lease, ops: w.Ops}}
+	switch db.lease {
+	case nil:
+		return db.proposeAttached(ctx, op, w, nil)
+	case noLease{}:
+		return db.proposeWhile(ctx, op, w, false /* checksExpiry */)
 	}
-	return db.proposeAttached(ctx, op, w, leased)
+	return db.proposeAttached(ctx, op, w, []leasedOps{{provider: db.lease, ops: w.Ops}})
 }
 
-// proposeAttached proposes a write, and attaches the keys in leased to their leases. If a lease has
-// expired and its provider can replace it, the write is retried. It ignores db.lease.
+// proposeAttached proposes a write, and attaches the keys in leased to their leases. For the other
+// keys, the caller has not chosen. If a pooled lease has expired, the write is retried with another.
+// It ignores db.lease.
 func (db *DB) proposeAttached(
 	ctx context.Context, op string, w *session.Write, leased []leasedOps,
 ) (session.Receipt, error) {
+	read, checksExpiry := db.unchosenRewrites(w.Write, leased)
 	if len(leased) == 0 {
-		return db.proposeWhile(ctx, op, w)
+		return db.proposeWhile(ctx, op, w, checksExpiry)
 	}
 
 	var shortestTTL, lastAttempt time.Duration
 	for {
 		started := time.Now()
-		attachments, err := currentLeases(ctx, leased, shortestTTL)
+		attachments, err := db.currentLeases(ctx, leased, shortestTTL)
 		if w.Token != nil && errors.Is(err, ErrNotApplied) { // an earlier attempt may have been applied
 			err = session.UnknownOutcome(*w.Token, err)
 		}
@@ -57,14 +62,15 @@ func (db *DB) proposeAttached(
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}
 
-		receipt, err := db.proposeWhile(ctx, op, withAttachments(w, attachments))
+		receipt, err := db.proposeWhile(ctx, op, withAttachments(w, attachments, read), checksExpiry)
 		ended := endedLease(err, attachments)
 		if ended < 0 {
 			return receipt, err
 		}
-		if err := leased[ended].provider.replace(attachments[ended].lease); err != nil {
-			return receipt, &Error{Op: op, Node: db.backend.Node(), Err: err}
+		if _, isFixed := leased[ended].provider.(fixedLease); isFixed {
+			return receipt, &Error{Op: op, Node: db.backend.Node(), Err: ErrLeaseEnded}
 		}
+		db.handle.ttlLeases.Forget(attachments[ended].Lease)
 
 		// A write that takes longer than its TTL, such as a large batch on a slow link, would outlast
 		// every new lease too. One slow attempt may be an outage, so it takes two to raise the TTL.
@@ -75,8 +81,50 @@ func (db *DB) proposeAttached(
 	}
 }
 
-// proposeWhile proposes a write with the handle's [DB.While] conditions added.
-func (db *DB) proposeWhile(ctx context.Context, op string, w *session.Write) (session.Receipt, error) {
+// unchosenRewrites reports whether w puts a key that it has read, and that is not in leased. If so,
+// the write needs command.ExpiryCheck, and read holds the keys that it has read.
+func (db *DB) unchosenRewrites(w command.Write, leased []leasedOps) (read command.ReadSet, found bool) {
+	chosen := 0
+	for _, l := range leased {
+		chosen += len(l.ops)
+	}
+	if chosen == len(w.Ops) || len(w.Conditions) == 0 && db.whileConditions == nil {
+		return command.ReadSet{}, false
+	}
+
+	conditions := w.Conditions
+	if fencing, _ := db.fencingConditions(); fencing != nil { // proposeWhile reports any error
+		conditions = append(fencing, conditions...)
+	}
+	read = command.NewReadSet(conditions)
+
+	unchosen := countRewrites(read, w.Ops)
+	for _, l := range leased {
+		unchosen -= countRewrites(read, l.ops)
+	}
+	if unchosen == 0 {
+		return command.ReadSet{}, false
+	}
+	return read, true
+}
+
+func countRewrites(read command.ReadSet, ops []command.Op) (count int) {
+	for _, op := range ops {
+		if read.Rewrites(op) {
+			count++
+		}
+	}
+	return count
+}
+
+// proposeWhile proposes a write with the handle's [DB.While] conditions added, and optionally with
+// command.ExpiryCheck.
+func (db *DB) proposeWhile(
+	ctx context.Context, op string, w *session.Write, checksExpiry bool,
+) (session.Receipt, error) {
+	if checksExpiry {
+		w.Conditions = append(slices.Clip(w.Conditions), command.ExpiryCheck)
+	}
 	if db.whileConditions == nil {
 		return db.submit(ctx, op, w)
 	}

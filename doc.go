@@ -25,7 +25,7 @@
 //   - Transactions: [DB.Update] retries on a conflict; [DB.View] only reads.
 //   - Compare-and-swap: [DB.PutIfAbsent], [DB.CompareAndSwap], [DB.WriteIf].
 //   - Change feed: [DB.Watch].
-//   - Expiry: [DB.WithTTL], and [DB.NewLease] for keys that live as long as a process.
+//   - Expiry: [DB.WithTTL], [DB.KeepTTL], and [DB.NewLease] for keys that live as long as a process.
 //   - Commit levels, which make a write wait for more members than a majority: [DB.WithCommit].
 //   - Automatic choice of the voters and the leader across zones and regions: [Placement].
 //   - Membership: [Node.Join], [Node.Leave]. [Node.Weaken] keeps a node from leading for a while.

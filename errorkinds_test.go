@@ -274,6 +274,7 @@ func (v unreadableView) Release()                 {}
 type unreadableIterator struct{ iterator.Iterator }
 
 func (unreadableIterator) Version() uint64 { return 0 }
+func (unreadableIterator) Expiry() int64   { return 0 }
 
 // A caller may iterate over a range without checking the iterator's error. Then it has not seen the
 // whole range, so the transaction must not be committed.

@@ -122,6 +122,13 @@ var (
 	// required the lease was not applied. It implies ErrRejected.
 	ErrLeaseEnded = errs.ErrLeaseEnded
 
+	// ErrTTLUnspecified means that a write would make a key permanent without saying so. A put has
+	// read its key if a condition of the same write covers the key, or if its transaction has got or
+	// scanned it. If such a key has a TTL or a lease, the handle must choose: [DB.KeepTTL],
+	// [DB.WithTTL], [DB.WithoutTTL] or [Lease.DB]. KeepTTL and [Tx.WithDB] have further cases. It
+	// implies ErrRejected.
+	ErrTTLUnspecified = errs.ErrTTLUnspecified
+
 	// ErrTooManyLeases means that the cluster has reached its lease limit; see [DB.NewLease]. It
 	// implies ErrRejected.
 	ErrTooManyLeases = errs.ErrTooManyLeases

@@ -13,6 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 )
 
 // A losing value has a key of its own, because it can have the maximum size. Both keys end with the
@@ -136,6 +137,7 @@ func readLost(ctx context.Context, meta *skiff.DB, key, entry []byte) (lost Lost
 
 // TakeBack writes the lost version again, as a new write.
 func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
+	db = ttlhook.Get[*skiff.DB, skiff.Change]().Permanent(db) // a group is replaced like a single key
 	return wrap("take back", db.Update(ctx, func(tx *skiff.Tx) (err error) {
 		switch {
 		case !l.Group && l.Lost.Deleted:

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/kv/session"
+	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 )
 
 const (
@@ -83,6 +84,8 @@ func (b *Outbox) connectAndDeliver(ctx context.Context, onSuccess func()) (err e
 		return err
 	}
 
+	// An earlier handle may have given the position a TTL, which must not stop the delivery.
+	db = ttlhook.Get[*skiff.DB, skiff.Change]().Permanent(db)
 	d := &delivery{Outbox: b, db: db}
 	if err := d.checkCluster(ctx); err != nil {
 		return err

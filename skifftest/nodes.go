@@ -360,8 +360,8 @@ func (c *Cluster) tryOnLeader(what string, ask func(context.Context, skiff.Clust
 }
 
 // SetClock sets a node's wall clock ahead of the test's clock by d, or behind it if d is negative.
-// The offset survives restarts. Nodes use the wall clock only to timestamp writes; see
-// [skiff.DB.TimeOf].
+// The offset survives restarts. Nodes use the wall clock only to timestamp writes and to report
+// deadlines; see [skiff.DB.TimeOf] and [skiff.DB.Expiry].
 func (c *Cluster) SetClock(i int, d time.Duration) {
 	c.t.Helper()
 	c.mustMember(i).clockOffset.Store(d.Microseconds())

@@ -24,7 +24,8 @@ const maxTTL = 100 * 365 * 24 * time.Hour
 // can still be written after it, in that transaction or by its version.
 //
 // A deadline replaces the TTL or the lease of the table's handle, so the row can outlive that lease.
-// The zero time keeps them, and so does a deadline more than 100 years away.
+// The zero time keeps them, and so does a deadline more than 100 years away. On a plain handle, both
+// make the row permanent, as [skiff.DB.WithoutTTL] does.
 //
 // Has, Count, DeleteExisting and a conflicting Insert read the values, so they are slower and need
 // the read permission. A row that does not decode is never absent.
@@ -37,7 +38,11 @@ func (t *Table[K, V]) WithExpiry(expires func(V) time.Time) *Table[K, V] {
 	return &table
 }
 
-// deadlineOf returns when a row with this value expires, or the zero time.
+// never is the deadline of a row whose value has none. It differs from the zero time, which stands
+// for a table without WithExpiry, and thus for no choice.
+var never = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
+
+// deadlineOf returns when a row with this value expires. Without WithExpiry, that is the zero time.
 func (t *Table[K, V]) deadlineOf(value V) time.Time {
 	if t.expires == nil {
 		return time.Time{}
@@ -47,20 +52,23 @@ func (t *Table[K, V]) deadlineOf(value V) time.Time {
 	// zero time that encoding/json has written in such a zone is off by less than a minute.
 	deadline := (*t.expires)(value)
 	if deadline.Sub(time.Time{}).Abs() < time.Minute {
-		return time.Time{}
+		return never
 	}
 	return deadline
 }
 
-// until returns the handle that writes a row with a deadline. It returns db itself if the row has
-// none.
+// needsTTL reports whether a row with this deadline gets a TTL of its own.
+func needsTTL(deadline time.Time) bool { return !deadline.IsZero() && time.Until(deadline) <= maxTTL }
+
+// until returns the handle that writes a row with a deadline. It returns db itself for the zero
+// time.
 func until(db *skiff.DB, deadline time.Time) *skiff.DB {
 	if deadline.IsZero() {
 		return db
 	}
 	ttl := time.Until(deadline)
 	if ttl > maxTTL {
-		return db
+		return hooks.Permanent(db)
 	}
 	return db.WithTTL(max(ttl, time.Second))
 }

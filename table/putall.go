@@ -113,7 +113,7 @@ func (w *batchWriter) write(rows []encodedRow) error {
 
 // commit writes rows atomically. Only a transaction can give each row its own TTL.
 func (w *batchWriter) commit(rows []encodedRow) error {
-	if !slices.ContainsFunc(rows, func(r encodedRow) bool { return !r.deadline.IsZero() }) {
+	if !slices.ContainsFunc(rows, func(r encodedRow) bool { return needsTTL(r.deadline) }) {
 		var batch leveldb.Batch
 		for _, row := range rows {
 			batch.Put(row.key, row.value)

@@ -285,8 +285,8 @@ func restartUntilFirstRow(walk iter.Seq2[rawRow, error]) iter.Seq2[rawRow, error
 // Update atomically replaces the value of key with the result of fn, and returns that result. If
 // the key does not exist, fn gets the zero value and found is false. If fn returns an error, the
 // call writes nothing and returns that error unchanged. Other errors are the same as for
-// [skiff.DB.Update]. Like any write, Update removes the key's TTL unless the table's handle has
-// one, or the table has [Table.WithExpiry].
+// [skiff.DB.Update]. If the row expires, the table's handle or [Table.WithExpiry] must say what
+// becomes of its TTL; see [skiff.ErrTTLUnspecified].
 //
 // fn can return [Remove] to delete the row, or [Keep] to write nothing. With [skiff.StaleReads],
 // only a write checks that fn saw the current row: Keep and fn's errors can rest on an old one.

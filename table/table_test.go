@@ -426,11 +426,11 @@ func TestTablesShareATransaction(t *testing.T) {
 	})
 }
 
-// A table has the options of its handle, also in a transaction. Any write without a TTL removes it.
+// A table has the options of its handle, also in a transaction.
 func TestTTL(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, withTTL := t.Context(), db.WithTTL(time.Second)
-		expiring, lasting := table.New[string, int](withTTL, "n/"), table.New[string, int](db, "n/")
+		expiring, lasting := table.New[string, int](withTTL, "n/"), table.New[string, int](db.WithoutTTL(), "n/")
 
 		update := func(tb *table.Table[string, int], key string) error {
 			_, err := tb.Update(ctx, key, increment)

@@ -18,7 +18,9 @@ type Tx[K, V any] struct {
 
 // WithTx returns the table within a transaction of [skiff.DB.Update] or [skiff.DB.View]. The table
 // keeps its own TTL or lease, condition, commit level and key space; [skiff.Tx.WithDB] has the
-// details. So one transaction can write a row that expires and one that does not.
+// details. So one transaction can write a row that expires and one that does not. In a
+// transaction with a TTL or a lease, a put to a table without one fails with
+// [skiff.ErrTTLUnspecified], unless the table has [skiff.DB.WithoutTTL] or [Table.WithExpiry].
 //
 // If the table is of another node or client than the transaction, or has another role, each method
 // of the result fails with [skiff.ErrRejected]. See [Table.WithDB].

@@ -46,7 +46,7 @@ func commit(t *testing.T, db *skiff.DB, steps ...func(*skiff.Tx) error) error {
 func TestWithTxKeepsEachTablesTTL(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		users, sessions, tokens :=
-			numbersIn(db), numbersIn(db.WithTTL(10*time.Second)), numbersIn(db.WithTTL(time.Minute))
+			numbersIn(db.WithoutTTL()), numbersIn(db.WithTTL(10*time.Second)), numbersIn(db.WithTTL(time.Minute))
 		for _, begun := range []*skiff.DB{db, db.WithTTL(10 * time.Second), db.WithTTL(time.Hour)} {
 			require.NoError(t, commit(t, begun,
 				put(users, "user"), put(sessions, "session"), put(tokens, "token"),
@@ -66,7 +66,7 @@ func TestWithTxKeepsEachTablesTTL(t *testing.T) {
 
 func TestPlainWritesKeepTheTransactionsTTL(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		users := numbersIn(db)
+		users := numbersIn(db.WithoutTTL())
 		plain := func(tx *skiff.Tx) error { return tx.Put([]byte("n/plain"), []byte("1")) }
 		require.NoError(t, commit(t, db.WithTTL(time.Second), put(users, "plain"), put(users, "user"), plain))
 
@@ -77,7 +77,7 @@ func TestPlainWritesKeepTheTransactionsTTL(t *testing.T) {
 
 func TestWithTxKeepsEachTablesLease(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		ctx, all := t.Context(), numbersIn(db)
+		ctx, all := t.Context(), numbersIn(db.WithoutTTL())
 		a, errA := db.NewLease(ctx, time.Minute)
 		b, errB := db.NewLease(ctx, time.Minute)
 		require.NoError(t, errors.Join(errA, errB))
@@ -97,23 +97,11 @@ func TestWithTxKeepsEachTablesLease(t *testing.T) {
 	})
 }
 
-// A handle with a TTL caches its lease, and another process may revoke that.
-func TestWithTxReplacesRevokedLeasesOfTTLs(t *testing.T) {
+func TestWithTxRefusesAnInvalidTTL(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		ctx, short, long := t.Context(), numbersIn(db.WithTTL(10*time.Second)), numbersIn(db.WithTTL(time.Minute))
-		require.NoError(t, commit(t, db, put(short, "short"), put(long, "long")))
-
-		for l, err := range db.Leases().All(ctx) {
-			require.NoError(t, errors.Join(err, db.Leases().Revoke(ctx, l.ID)))
-		}
-
-		require.NoError(t, commit(t, db, put(short, "short 2"), put(long, "long 2")))
-		wantKeys(t, short, "long 2", "short 2")
-		time.Sleep(20 * time.Second)
-		wantKeys(t, short, "long 2")
-
-		wantError(t, commit(t, db, put(long, "x"), put(numbersIn(db.WithTTL(0)), "y")), skiff.ErrRejected)
-		wantKeys(t, short, "long 2")
+		valid, invalid := numbersIn(db.WithTTL(time.Minute)), numbersIn(db.WithTTL(0))
+		wantError(t, commit(t, db, put(valid, "x"), put(invalid, "y")), skiff.ErrRejected)
+		wantKeys(t, valid)
 	})
 }
 

@@ -10,8 +10,8 @@ type Writer[K, V any] struct {
 
 // WithWriter returns the table within a [bulk.Run], whose writes are queued. Writes to several tables
 // stay in order, but a failure can separate a row from its index entry. The table keeps its own
-// options, as with [Table.WithTx], so its rows do not get the TTL of the run's handle. That handle
-// does set their priority ([skiff.DB.InBackground]).
+// options, as with [Table.WithTx], so it must choose its own TTL if the run's handle has one. That
+// handle does set the priority of the rows ([skiff.DB.InBackground]).
 //
 // If one batch writes a row twice, a watch may get only the last value; see [bulk.Writer]. It gets
 // every value if all tables use the same *skiff.DB as Run, and none has [Table.WithExpiry].

@@ -49,6 +49,9 @@ func (q *request) get(w http.ResponseWriter) error {
 	value := result.changes[0].Value
 	version := result.changes[0].Version
 	w.Header().Set("ETag", etag(version))
+	if expiry := result.changes[0].Expiry; expiry != skiff.ExpiryNone {
+		w.Header().Set("Skiff-Expires", expiry.String())
+	}
 	if !q.ifMatchHolds(version) {
 		return &statusError{http.StatusPreconditionFailed,
 			fmt.Errorf("the key's ETag does not match %.100s", q.Header.Get("If-Match"))}
@@ -96,20 +99,9 @@ func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 		return err
 	}
 
-	db := q.db
-	if q.query.Has("lease") {
-		id, err := leaseID(q.query.Get("lease"))
-		if err != nil {
-			return err
-		}
-		db = db.Leases().DB(id)
-	}
-	if q.query.Has("ttl") {
-		ttl, err := duration.Parse(q.query.Get("ttl"))
-		if err != nil || q.query.Has("lease") {
-			return badRequest(errors.New("ttl must be a duration such as 30s, and cannot be combined with lease"))
-		}
-		db = db.WithTTL(ttl)
+	db, err := q.writeHandle()
+	if err != nil {
+		return err
 	}
 
 	version, err := q.writeIf(db, batch, conditions)
@@ -122,6 +114,29 @@ func (q *request) write(w http.ResponseWriter, batch *leveldb.Batch) error {
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
+}
+
+// writeHandle returns the database handle with the TTL or the lease that the request asks for.
+func (q *request) writeHandle() (*skiff.DB, error) {
+	switch ttl := q.query.Get("ttl"); {
+	case q.query.Has("lease") && q.query.Has("ttl"):
+		return nil, badRequest(errors.New("ttl cannot be combined with lease"))
+	case q.query.Has("lease"):
+		id, err := leaseID(q.query.Get("lease"))
+		return q.db.Leases().DB(id), err
+	case !q.query.Has("ttl"):
+		return q.db, nil
+	case ttl == "keep":
+		return q.db.KeepTTL(), nil
+	case ttl == "none":
+		return q.db.WithoutTTL(), nil
+	}
+
+	ttl, err := duration.Parse(q.query.Get("ttl"))
+	if err != nil {
+		return nil, badRequest(errors.New("ttl must be a duration such as 30s, keep or none"))
+	}
+	return q.db.WithTTL(ttl), nil
 }
 
 // list streams the keys under a prefix and their values, from one snapshot.
@@ -230,7 +245,8 @@ func (l *listing) sendUntilFull(reserved *reservation) (size int, err error) {
 			}
 		}
 
-		l.buf = append(encoder.AppendJSON(l.buf, records.Record{Key: it.Key(), Value: it.Value()}), '\n')
+		record := records.Record{Key: it.Key(), Value: it.Value(), Expiry: records.ExpiryAt(it)}
+		l.buf = append(encoder.AppendJSON(l.buf, record), '\n')
 		if len(l.buf) >= pieceSize/2 {
 			if err := l.flush(); err != nil {
 				return 0, err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/budget"
+	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 )
 
 // maxRunningReads limits the concurrent reads per target (the same key, consistency and
@@ -237,7 +238,7 @@ func (q *request) tryFetch(
 	ctx, slot := q.s.reads.slots.WithSlot(ctx) // limits concurrent reads on a local node
 	defer slot.Release()
 
-	value, version, err := db.GetVersioned(ctx, []byte(q.pathParam))
+	found, err := ttlhook.Get[*skiff.DB, skiff.Change]().Get(db, ctx, []byte(q.pathParam))
 	if errors.Is(err, leveldb.ErrNotFound) {
 		err = errNoKey
 	}
@@ -246,10 +247,10 @@ func (q *request) tryFetch(
 		return nil, 0, err
 	}
 
-	changes := []skiff.Change{{Key: []byte(q.pathParam), Value: value, Version: version}}
-	key := payloadKey{prefix: q.pathParam, first: q.pathParam, version: version}
+	changes := []skiff.Change{found}
+	key := payloadKey{prefix: q.pathParam, first: q.pathParam, version: found.Version}
 	result = q.s.responses.acquire(q.caller, key, changes, reserved)
-	if result == nil && (q.Method == http.MethodHead || q.notModified(version)) { // the response has no body
+	if result == nil && (q.Method == http.MethodHead || q.notModified(found.Version)) { // the response has no body
 		result = &payload{changes: changes}
 	}
 	return result, sizeOf(changes), nil

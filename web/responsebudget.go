@@ -141,7 +141,7 @@ func (r *responseBudget) release(p *payload) {
 }
 
 func sameChange(a, b skiff.Change) bool {
-	return a.Version == b.Version && a.Deleted == b.Deleted &&
+	return a.Version == b.Version && a.Deleted == b.Deleted && a.Expiry == b.Expiry &&
 		bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
 }
 

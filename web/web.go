@@ -285,7 +285,7 @@ var endpoints = map[string]endpoint{
 		map[string]action{http.MethodGet: (*request).list, http.MethodPost: (*request).appendValue},
 		[]string{"prefix", "after", "limit", "read"},
 	},
-	"txn": {map[string]action{http.MethodPost: (*request).transact}, nil},
+	"txn": {map[string]action{http.MethodPost: (*request).transact}, []string{"ttl"}},
 	"watch": {
 		map[string]action{http.MethodGet: (*request).watch},
 		[]string{"prefix", "state", "after", "lastEventId"},

@@ -114,7 +114,7 @@ func TestRequests(t *testing.T) {
 			{"POST", "/txn", "", nil, 400, "no operations"},
 			{"POST", "/txn", `{"key":"b","value":"lost"}`, []string{"If-Match", `"1"`}, 400, "name no key"},
 			{"POST", "/txn", `{"key":"b","value":"lost"}`, []string{"If-None-Match", "*"}, 400, "name no key"},
-			{"POST", "/txn?ttl=5s", `{"key":"b","value":"lost"}`, nil, 400, "takes no parameters"},
+			{"POST", "/txn?lease=5", `{"key":"b","value":"lost"}`, nil, 400, "ttl"},
 			{"GET", "/kv/b", "", nil, 200, "moved"},
 			{"DELETE", "/kv/b", "", nil, 204, ""},
 			{"DELETE", "/kv/b", "", nil, 204, ""},

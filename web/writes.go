@@ -20,6 +20,11 @@ func (q *request) transact(w http.ResponseWriter) error {
 		return badRequest(errors.New(`If-Match and If-None-Match name no key here: add an "if" line to the body`))
 	}
 
+	db, err := q.writeHandle()
+	if err != nil {
+		return err
+	}
+
 	body, release, err := q.body(w)
 	if err != nil {
 		return err
@@ -42,7 +47,7 @@ func (q *request) transact(w http.ResponseWriter) error {
 		return badRequest(errors.New("the body has no operations"))
 	}
 
-	version, err := q.writeIf(q.db, &t.Batch, t.Conditions)
+	version, err := q.writeIf(db, &t.Batch, t.Conditions)
 	if err != nil {
 		return err
 	}
@@ -58,7 +63,12 @@ func (q *request) writeIf(db *skiff.DB, batch *leveldb.Batch, conditions []skiff
 	defer cancel()
 	end := q.s.disconnected.begin(q.Context(), batch, cancel)
 	defer end()
-	return db.WriteIf(ctx, batch, conditions...)
+
+	version, err := db.WriteIf(ctx, batch, conditions...)
+	if errors.Is(err, skiff.ErrTTLUnspecified) {
+		err = fmt.Errorf("%w; over HTTP, choose with ?ttl=keep, ?ttl=none, or a time such as ?ttl=30m", err)
+	}
+	return version, err
 }
 
 // appendValue stores the body under a new key, see [skiff.DB.Append].

@@ -358,6 +358,9 @@ func (it *iterator) Value() []byte { return it.current().Value }
 
 func (it *iterator) Version() uint64 { return it.current().Version }
 
+// Expiry returns the expiry of the current key.
+func (it *iterator) Expiry() int64 { return it.current().Expiry }
+
 func (it *iterator) Error() error { return it.err }
 
 // Release releases the iterator, and its reference to the view. It may be called twice.

@@ -96,6 +96,7 @@ func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 			return c, false, err
 		}
 		feed.SetHashes(reply.Commits, reply.Hashes)
+		feed.SetExpiries(reply.Commits, reply.Expiries)
 		w.buffered = reply.Commits
 		position := w.advance(reply.Position())
 		if len(w.buffered) == 0 {

@@ -35,10 +35,10 @@ type batch struct {
 	writes  []versionedOp
 }
 
-// versionedOp is an operation with the log index at which it was applied.
+// versionedOp is an operation with the header of its value.
 type versionedOp struct {
 	command.Op
-	version uint64
+	header storage.Header
 }
 
 // maxKeptOps is the largest capacity of batch.writes that is reused for the next batch.
@@ -225,18 +225,21 @@ func (b *batch) applyWrite(w command.Write, seq, index uint64) (rejection *comma
 		return rejection, err
 	}
 
-	for _, op := range w.Ops {
-		if err := b.recordPrevious(op.Key); err != nil { // the overwritten value, for watches
-			return nil, err
-		}
-		b.applyOp(op, index)
-	}
-	return nil, nil
+	return b.applyOps(command.Write{Conditions: explicitConditions, Ops: w.Ops}, index)
 }
 
-// applyOp adds a put, an append or a deletion to the batch. It also updates the version cache, the
-// record of recent writes, the owned prefixes and the pending writes.
-func (b *batch) applyOp(op command.Op, version uint64) {
+// applyOp adds a put, an append or a deletion to the batch. It also updates the record of recent
+// writes and the owned prefixes.
+func (b *batch) applyOp(op command.Op, h storage.Header) {
+	b.storeOp(op, h)
+	b.m.recent.Write(op.Key, h.Version) // for conditions on ranges
+	if keyspace.Owners.Has(op.Key) {    // the operation claims or releases a key prefix
+		b.changeOwner(op)
+	}
+}
+
+// storeOp changes the stored value, the version cache and the pending writes.
+func (b *batch) storeOp(op command.Op, h storage.Header) {
 	if op.Kind == command.OpAppend {
 		b.m.versions.forget(op.Key) // the key is new, and conditions rarely refer to appended keys
 	}
@@ -245,17 +248,12 @@ func (b *batch) applyOp(op command.Op, version uint64) {
 		b.changes.Delete(op.Key)
 		b.m.versions.wrote(op.Key, keyInfo{})
 	} else {
-		b.changes.Put(op.Key, op.Value, version)
-		b.m.versions.wrote(op.Key, keyInfo{version: version, size: len(op.Value)})
-	}
-
-	b.m.recent.Write(op.Key, version) // for conditions on ranges
-	if keyspace.Owners.Has(op.Key) {  // the operation claims or releases a key prefix
-		b.changeOwner(op)
+		b.changes.PutWith(op.Key, op.Value, h)
+		b.m.versions.wrote(op.Key, keyInfo{Header: h, size: len(op.Value)})
 	}
 
 	// Later reads in the batch must see this write. The first such read builds the overlay.
-	w := versionedOp{op, version}
+	w := versionedOp{op, h}
 	if b.pending != nil {
 		w.addTo(b.pending)
 	} else {
@@ -268,7 +266,7 @@ func (w versionedOp) addTo(o *overlay.Overlay) {
 	if w.Kind == command.OpDelete {
 		o.Delete(w.Key)
 	} else {
-		o.Put(w.Key, storage.EncodeValue(w.Value, w.version))
+		o.Put(w.Key, w.header.AppendValue(make([]byte, 0, w.header.Size()+len(w.Value)), w.Value))
 	}
 }
 

@@ -43,6 +43,9 @@ func (b *batch) holds(c command.Condition) (holds, tooOld bool, err error) {
 	case command.CondPresent:
 		version, err := b.version(c.Key)
 		return version != 0, false, err
+	case command.CondLease:
+		info, err := b.info(c.Key)
+		return info.Lease == c.Version, false, err
 	case command.CondValue:
 		holds, err := b.hasValue(c.Key, c.Value)
 		return holds, false, err
@@ -65,39 +68,51 @@ func (b *batch) pendingWrites() *overlay.Overlay {
 // get returns the value and the version of a key, including the batch's own writes. The version is
 // 0 if the key does not exist.
 func (b *batch) get(key []byte) (value []byte, version uint64, err error) {
+	value, header, err := b.getWithHeader(key)
+	return value, header.Version, err
+}
+
+// getWithHeader is like get, but returns the value's whole header.
+func (b *batch) getWithHeader(key []byte) (value []byte, header storage.Header, err error) {
 	pending, inBatch, err := b.pendingWrites().Get(key)
 	switch {
 	case !inBatch:
-		value, version, err = b.store.Get(key, nil)
+		value, header, err = b.store.GetWithHeader(key, nil)
 	case err == nil: // otherwise the batch has deleted the key
-		value, version = storage.DecodeValue(pending)
+		value, header = storage.DecodeHeader(pending)
 	}
 	if errors.Is(err, leveldb.ErrNotFound) {
-		return nil, 0, nil
+		return nil, storage.Header{}, nil
 	}
-	return value, version, err
+	return value, header, err
 }
 
 // version returns the version of a key, like get, but tries the version cache first.
 func (b *batch) version(key []byte) (uint64, error) {
+	info, err := b.info(key)
+	return info.Version, err
+}
+
+// info is like version, but returns all that the version cache holds.
+func (b *batch) info(key []byte) (keyInfo, error) {
 	info, cached := b.m.versions.get(key)
 	if cached {
-		return info.version, nil
+		return info, nil
 	}
 	pending, inBatch, err := b.pendingWrites().Get(key)
 	switch {
 	case !inBatch:
-		info.version, info.size, err = b.store.Version(key)
+		info.Header, info.size, err = b.store.Header(key)
 	case err == nil: // otherwise the batch has deleted the key
 		var value []byte
-		value, info.version = storage.DecodeValue(pending)
+		value, info.Header = storage.DecodeHeader(pending)
 		info.size = len(value)
 	}
 	if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
-		return 0, err
+		return keyInfo{}, err
 	}
 	b.m.versions.add(key, info)
-	return info.version, nil
+	return info, nil
 }
 
 // hasValue reports whether a key exists and its value equals want. A value of a different size is
@@ -105,12 +120,12 @@ func (b *batch) version(key []byte) (uint64, error) {
 // condition.
 func (b *batch) hasValue(key, want []byte) (bool, error) {
 	info, cached := b.m.versions.get(key)
-	if cached && (info.version == 0 || info.size != len(want)) {
+	if cached && (info.Version == 0 || info.size != len(want)) {
 		return false, nil
 	}
-	value, version, err := b.get(key)
+	value, header, err := b.getWithHeader(key)
 	if err == nil && !cached {
-		b.m.versions.add(key, keyInfo{version: version, size: len(value)})
+		b.m.versions.add(key, keyInfo{Header: header, size: len(value)})
 	}
-	return version != 0 && bytes.Equal(value, want), err
+	return header.Version != 0 && bytes.Equal(value, want), err
 }

@@ -56,6 +56,12 @@ func (b *batch) raiseLevel(to storage.Level) error {
 	if to.Number <= b.level {
 		return nil
 	}
+
+	if b.level < command.LevelExpiry && to.Number >= command.LevelExpiry {
+		if err := b.beginLabeling(); err != nil {
+			return err
+		}
+	}
 	b.level = to.Number
 	return b.changes.SetLevel(to)
 }

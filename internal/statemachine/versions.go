@@ -1,5 +1,7 @@
 package statemachine
 
+import "github.com/skiffdb/skiff/internal/storage"
+
 // versionCache caches the versions of keys, because goleveldb must read a whole value to get its
 // version. The cache is write-through: every write of a key updates the cached entry. So it speeds
 // up conditions without affecting their results.
@@ -12,17 +14,17 @@ type versionCache struct {
 	size         int // bytes in newer
 }
 
-// keyInfo is a key's version and the size of its value. The version is 0 if the key does not exist.
+// keyInfo is the header and the size of a key's value. The version is 0 if the key does not exist.
 type keyInfo struct {
-	version uint64
-	size    int
+	storage.Header
+	size int
 }
 
 const (
 	// versionsLimit is enough for the read sets of several transactions of the default maximum size.
 	versionsLimit = 16 << 20
 	// versionCost is the memory overhead of a cached key, in bytes.
-	versionCost = 64
+	versionCost = 80
 	// largeValue is the size, in bytes, from which a value is so expensive to read that its version
 	// is cached as soon as it is written.
 	largeValue = 4 << 10

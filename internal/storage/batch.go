@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -29,7 +28,12 @@ func (s *Store) Reset(b *Batch) {
 
 // Put stores a value written at log index version.
 func (b *Batch) Put(key, value []byte, version uint64) {
-	b.value = append(binary.BigEndian.AppendUint64(b.value[:0], version), value...)
+	b.PutWith(key, value, Header{Version: version})
+}
+
+// PutWith stores a value with its header.
+func (b *Batch) PutWith(key, value []byte, h Header) {
+	b.value = h.AppendValue(b.value[:0], value)
 	b.b.Put(key, b.value)
 }
 

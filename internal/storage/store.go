@@ -10,7 +10,6 @@ package storage
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -416,18 +415,24 @@ func (s *Store) rlockIfOpen() error {
 // of the log entry that wrote the value. The state machine's own records (system keys) are not
 // found.
 func (s *Store) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
+	value, header, err := s.GetWithHeader(key, ro)
+	return value, header.Version, err
+}
+
+// GetWithHeader is like Get, but returns the value's whole header.
+func (s *Store) GetWithHeader(key []byte, ro *opt.ReadOptions) ([]byte, Header, error) {
 	if err := s.rlockIfOpen(); err != nil {
-		return nil, 0, err
+		return nil, Header{}, err
 	}
 	defer s.mu.RUnlock()
 
 	if keyspace.IsSystem(key) {
-		return nil, 0, leveldb.ErrNotFound
+		return nil, Header{}, leveldb.ErrNotFound
 	}
 
 	s.countRead() // a hit counts too, because iterators rely on the merges that gets trigger
-	if value, version, cached := s.values.get(key); cached {
-		return value, version, nil
+	if value, header, cached := s.values.get(key); cached {
+		return value, header, nil
 	}
 
 	writes := s.values.writes.Load()
@@ -441,19 +446,28 @@ func (s *Store) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) {
 // Version returns the version and the size of a value, or leveldb.ErrNotFound. Unlike Get, it does
 // not copy the value, and key must not be a system key.
 func (s *Store) Version(key []byte) (version uint64, size int, err error) {
+	h, size, err := s.Header(key)
+	return h.Version, size, err
+}
+
+// Header is like Version, but returns the value's whole header.
+func (s *Store) Header(key []byte) (h Header, size int, err error) {
 	if err := s.rlockIfOpen(); err != nil {
-		return 0, 0, err
+		return h, 0, err
 	}
 	defer s.mu.RUnlock()
 
 	s.countRead()
 	stored, err := s.db.Get(key, nil)
+	if err == nil {
+		err = checkHeader(stored)
+	}
 	if err != nil {
-		return 0, 0, s.checkDamage(err)
+		return h, 0, s.checkDamage(err)
 	}
 
-	value, version, err := splitValue(stored)
-	return version, len(value), s.checkDamage(err)
+	value, h := DecodeHeader(stored)
+	return h, len(value), nil
 }
 
 // Has reports whether key exists.
@@ -546,17 +560,18 @@ func withoutSystem(r *util.Range) *util.Range {
 	return clipped
 }
 
-// splitGet splits the result of a goleveldb Get into value and version, and copies the value. With
+// splitGet splits the result of a goleveldb Get into value and header, and copies the value. With
 // the buffer pool disabled, goleveldb returns a slice of a cached block, which other readers share.
-func (s *Store) splitGet(stored []byte, err error) ([]byte, uint64, error) {
-	if err != nil {
-		return nil, 0, s.checkDamage(err)
+func (s *Store) splitGet(stored []byte, err error) ([]byte, Header, error) {
+	if err == nil {
+		err = checkHeader(stored)
 	}
-	value, version, err := splitValue(stored)
 	if err != nil {
-		return nil, 0, s.checkDamage(err)
+		return nil, Header{}, s.checkDamage(err)
 	}
-	return append([]byte{}, value...), version, nil
+
+	value, header := DecodeHeader(stored)
+	return append([]byte{}, value...), header, nil
 }
 
 // readOptions returns the user's read options, except that corruption is never skipped.
@@ -569,10 +584,19 @@ func readOptions(ro *opt.ReadOptions) *opt.ReadOptions {
 
 // splitValue splits a stored value into value and version. The value aliases stored.
 func splitValue(stored []byte) (value []byte, version uint64, err error) {
-	if len(stored) < versionSize {
-		return nil, 0, fmt.Errorf("%w: stored value of %d bytes has no version", ErrCorrupt, len(stored))
+	if err := checkHeader(stored); err != nil {
+		return nil, 0, err
 	}
-	return stored[versionSize:], binary.BigEndian.Uint64(stored), nil
+	value, version = DecodeValue(stored)
+	return value, version, nil
+}
+
+// checkHeader returns an error if a stored value is too short for its header.
+func checkHeader(stored []byte) error {
+	if !hasHeader(stored) {
+		return fmt.Errorf("%w: stored value of %d bytes has no version", ErrCorrupt, len(stored))
+	}
+	return nil
 }
 
 // ErrCorrupt means that stored data is corrupt or unreadable.

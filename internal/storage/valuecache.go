@@ -95,15 +95,16 @@ func (c *valueCache) setCapacity(bytes int64) {
 	}
 }
 
-// get returns a copy of a cached value, and its version.
-func (c *valueCache) get(key []byte) (value []byte, version uint64, cached bool) {
+// get returns a copy of a cached value, and its header.
+func (c *valueCache) get(key []byte) (value []byte, header Header, cached bool) {
 	s, hash := c.shardOf(key)
 	s.mu.RLock()
 	offset, found := s.offsets[hash]
 	if found {
 		// Another key may have the same hash.
 		if cachedKey, stored := s.entryAt(offset); bytes.Equal(cachedKey, key) {
-			value, version, cached = append([]byte{}, stored[versionSize:]...), binary.BigEndian.Uint64(stored), true
+			value, header = DecodeHeader(stored)
+			value, cached = append([]byte{}, value...), true
 		}
 	}
 	s.mu.RUnlock()
@@ -113,13 +114,13 @@ func (c *valueCache) get(key []byte) (value []byte, version uint64, cached bool)
 		}
 		s.mu.Unlock()
 	}
-	return value, version, cached
+	return value, header, cached
 }
 
 // add caches a value as goleveldb stores it. writes is c.writes from before the value was read.
 func (c *valueCache) add(key, stored []byte, writes uint64) {
 	size := valueHeader + len(key) + len(stored)
-	if size > maxCachedValue || c.shardLimit.Load() == 0 || len(stored) < versionSize || writes%2 == 1 {
+	if size > maxCachedValue || c.shardLimit.Load() == 0 || !hasHeader(stored) || writes%2 == 1 {
 		return
 	}
 	s, hash := c.shardOf(key)

@@ -54,10 +54,10 @@ func TestValueCacheKeepsItsCapacity(t *testing.T) {
 			key := fmt.Appendf(nil, "k%d", i)
 			want := bytes.Repeat(key, i%50)
 			c.add(key, EncodeValue(want, uint64(i)), 0)
-			got, version, cached := c.get(key)
-			if cached != (capacity > 0) || cached && (!bytes.Equal(got, want) || version != uint64(i)) {
+			got, header, cached := c.get(key)
+			if cached != (capacity > 0) || cached && (!bytes.Equal(got, want) || header.Version != uint64(i)) {
 				t.Fatalf("%s is %q in version %d (cached: %v), want %q in version %d (cached: %v)",
-					key, got, version, cached, want, i, capacity > 0)
+					key, got, header.Version, cached, want, i, capacity > 0)
 			}
 		}
 
@@ -112,11 +112,11 @@ func TestValueCacheKeepsHotKeysAndNeverReturnsOldValues(t *testing.T) {
 	read := func(i int) bool {
 		key := fmt.Appendf(nil, "k%d", i)
 		want := bytes.Repeat(key, (i+int(versions[i]))%50)
-		got, version, cached := c.get(key)
+		got, header, cached := c.get(key)
 		if !cached {
 			c.add(key, EncodeValue(want, versions[i]), 0)
-		} else if !bytes.Equal(got, want) || version != versions[i] {
-			t.Fatalf("%s is %q in version %d, want version %d", key, got, version, versions[i])
+		} else if !bytes.Equal(got, want) || header.Version != versions[i] {
+			t.Fatalf("%s is %q in version %d, want version %d", key, got, header.Version, versions[i])
 		}
 		return cached
 	}

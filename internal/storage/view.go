@@ -66,15 +66,16 @@ func (v *Snapshot) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) 
 	v.store.countRead()
 	if v.isCurrent() {
 		// Check again after the lookup: meanwhile, another reader may have cached a newer value.
-		if value, version, cached := v.store.values.get(key); cached && v.isCurrent() {
-			return value, version, nil
+		if value, header, cached := v.store.values.get(key); cached && v.isCurrent() {
+			return value, header.Version, nil
 		}
 	}
 	stored, err := v.snap.Get(key, ro)
 	if err == nil && !ro.GetDontFillCache() && v.isCurrent() {
 		v.store.values.add(key, stored, v.writes)
 	}
-	return v.store.splitGet(stored, err)
+	value, header, err := v.store.splitGet(stored, err)
+	return value, header.Version, err
 }
 
 // isCurrent reports whether the snapshot still has the store's current content, and so may use the
@@ -230,6 +231,15 @@ func (it *Iterator) Value() []byte {
 func (it *Iterator) Version() uint64 {
 	_, version, _ := splitValue(it.value) // 0 if the iterator is not at a key
 	return version
+}
+
+// Expiry returns [Header.Expiry] of the current key.
+func (it *Iterator) Expiry() int64 {
+	if !hasHeader(it.value) {
+		return 0
+	}
+	_, h := DecodeHeader(it.value)
+	return h.Expiry
 }
 
 // Error returns the first error, leveldb.ErrClosed after the store has closed.

@@ -12,6 +12,8 @@ import (
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/skiffdb/skiff"
 )
 
 // Encoder appends JSON. The zero value is ready to use.
@@ -59,6 +61,9 @@ func (e Encoder) AppendJSON(dst []byte, r Record) []byte {
 		dst = append(dst, `,"written":"`...)
 		dst = r.Written.UTC().AppendFormat(dst, time.RFC3339)
 		dst = append(dst, '"')
+	}
+	if r.Expiry != skiff.ExpiryNone {
+		dst = strconv.AppendQuote(append(dst, `,"expires":`...), r.Expiry.String())
 	}
 	return append(dst, '}')
 }
@@ -125,14 +130,21 @@ func textChunkEnd(content []byte) int {
 	return n
 }
 
-// DecodeJSON is the inverse of [AppendJSON] for a key and a value. It is strict, so that a
-// malformed line does not become wrong data.
+// DecodeJSON is the inverse of [AppendJSON] for a key, a value and an expiry. It is strict, so
+// that a malformed line does not become wrong data.
 func DecodeJSON(line []byte) (Record, error) {
 	fields, err := DecodeFields(line)
 	if err != nil {
 		return Record{}, err
 	}
-	return fields.Record()
+	expiry, err := fields.takeExpiry()
+	if err != nil {
+		return Record{}, err
+	}
+
+	r, err := fields.Record()
+	r.Expiry = expiry
+	return r, err
 }
 
 // Fields are the fields of a JSON object. The methods that extract a field check its type, and

@@ -15,6 +15,7 @@ type Record struct {
 	Versioned  bool // Version is set; 0 means that the key does not exist
 	Version    uint64
 	Written    time.Time // time of the write; zero if unknown or not shown
+	Expiry     skiff.Expiry
 }
 
 // AppendCommit appends a commit as [Encoder.AppendCommit] does.
@@ -54,10 +55,14 @@ func (e Encoder) AppendCommit(dst []byte, c skiff.Commit) []byte {
 			dst = append(dst, ',')
 		}
 		r := Record{Key: ch.Key, Value: ch.Value, KeyOnly: ch.Deleted, Versioned: c.Copy, Version: ch.Version}
+		r.Expiry = ch.Expiry
 		dst = e.AppendJSON(dst, r)
-		// Both extra fields replace the closing brace of the object that AppendJSON has written.
+		// The extra fields replace the closing brace of the object that AppendJSON has written.
 		if ch.Deleted {
 			dst = append(dst[:len(dst)-1], `,"deleted":true}`...)
+		}
+		if ch.Expired {
+			dst = append(dst[:len(dst)-1], `,"expired":true}`...)
 		}
 		if ch.Previous != nil {
 			dst = append(dst[:len(dst)-1], ',')

@@ -21,6 +21,7 @@ var (
 	ErrReadOnly        = NewRejection("read-only")
 	ErrTransactionDone = NewRejection("transaction already closed")
 	ErrLeaseEnded      = NewRejection("the lease has ended")
+	ErrTTLUnspecified  = NewRejection("the TTL is not specified")
 	ErrTooManyLeases   = NewRejection("too many leases")
 	ErrUnsupported     = NewRejection("not supported by all members yet")
 )

@@ -49,6 +49,32 @@ type Change struct {
 
 	Previous        []byte // the previous value; nil if it was too large
 	PreviousVersion uint64 // 0: the key did not exist
+
+	Expiry int64 `msgpack:"-"` // see command.ExpiryLeased; sent separately, like Commit.Hash
+}
+
+// Expiries returns Change.Expiry of all changes, in order and without the zeros at the end.
+func Expiries(commits []Commit) (all []uint64) {
+	position := 0
+	for _, c := range commits {
+		for _, ch := range c.Changes {
+			if ch.Expiry != 0 {
+				all = append(all, make([]uint64, position-len(all))...)
+				all = append(all, uint64(ch.Expiry))
+			}
+			position++
+		}
+	}
+	return all
+}
+
+// SetExpiries is the inverse of Expiries.
+func SetExpiries(commits []Commit, all []uint64) {
+	for _, c := range commits {
+		for i := 0; i < len(c.Changes) && len(all) > 0; i++ {
+			c.Changes[i].Expiry, all = int64(all[0]), all[1:]
+		}
+	}
 }
 
 // Size returns the approximate memory use of a commit, in bytes.

@@ -31,7 +31,9 @@ type Config struct {
 	// ConfirmLeadership returns nil if the node was the leader at some point during the
 	// call, and its state includes all writes that were acknowledged before the call.
 	ConfirmLeadership func(context.Context) error
-	Logger            *slog.Logger
+	// Now returns the cluster's time in microseconds since 1970, or 0 while it is not known.
+	Now    func() int64
+	Logger *slog.Logger
 }
 
 // Priority says how the leader throttles a write.
@@ -74,6 +76,7 @@ func (k *Keeper) Serve(ctx context.Context) {
 		}
 		if err == nil {
 			k.setTerm(t, nil)
+			t.running.Go(t.labelKeys)
 			t.run()
 			k.setTerm(nil, nil) // the term is over
 			t.running.Wait()
@@ -92,13 +95,23 @@ func (k *Keeper) Serve(ctx context.Context) {
 // grants a lease can be applied after the granting node has lost leadership.
 const leaseCheckInterval = time.Minute
 
-// awaitRequest waits until a request arrives, or until it is time to check for leases again.
+// awaitRequest waits until a request arrives, keys need their labels, or it is time to check for
+// leases again.
 func (k *Keeper) awaitRequest(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, leaseCheckInterval)
+	var labeling sync.WaitGroup
+	labeling.Go(func() {
+		if awaitUnlabeled(ctx, k.config) {
+			cancel()
+		}
+	})
+
 	select {
-	case <-time.After(leaseCheckInterval):
 	case <-k.requested:
 	case <-ctx.Done():
 	}
+	cancel()
+	labeling.Wait()
 }
 
 // setTerm publishes the result of taking over the leases: the leader's in-memory lease state t, or
@@ -115,6 +128,16 @@ func (k *Keeper) setTerm(t *term, takeoverErr error) {
 // Do serves a lease request on the leader. It first waits until this node has taken over the
 // leases. The request is canceled when the node stops managing them.
 func (k *Keeper) Do(ctx context.Context, req Request) (r Reply, err error) {
+	if req.Op == Now {
+		if r.Time = k.awaitClock(ctx); r.Time == 0 {
+			return r, errNoClock
+		}
+		return r, nil
+	}
+	if req.Kind == KindShared {
+		k.awaitClock(ctx) // before the grant, so that the wait does not use up the TTL
+	}
+
 	t, err := k.awaitTerm(ctx)
 	if err != nil {
 		return r, err
@@ -133,7 +156,10 @@ func (k *Keeper) Do(ctx context.Context, req Request) (r Reply, err error) {
 				r.First, r.Head, r.Ahead = p.First, p.Head, p.Ahead
 			}
 		} else {
-			r.Lease, err = t.grant(ctx, req.TTL)
+			r.Lease, err = t.grant(ctx, req.TTL, req.Kind)
+		}
+		if req.Kind == KindShared {
+			r.Time = k.config.Now()
 		}
 	case Renew:
 		r.Lease, err = t.renew(ctx, req.ID)
@@ -141,12 +167,28 @@ func (k *Keeper) Do(ctx context.Context, req Request) (r Reply, err error) {
 		r.Lease, err = t.timeToLive(ctx, req.ID)
 	case Revoke:
 		err = t.revokeNow(ctx, req.ID)
+	case Release:
+		err = t.release(ctx, req.ID)
 	case List:
 		r.Leases, err = t.list(ctx, req.ID)
 	default:
 		err = errs.WithCause(errs.ErrRejected, errors.New("unknown lease operation"))
 	}
 	return r, err
+}
+
+var errNoClock = errs.WithCause(errs.ErrUnreachable, errors.New("the leader has not read a majority of the clocks"))
+
+// awaitClock returns the cluster's time. A node that has just started needs a round trip to learn
+// it. If that takes longer than a second, awaitClock returns 0.
+func (k *Keeper) awaitClock(ctx context.Context) int64 {
+	const attempts, interval = 100, 10 * time.Millisecond
+	for range attempts {
+		if now := k.config.Now(); now != 0 || !syncutil.Sleep(ctx, interval) {
+			return now
+		}
+	}
+	return 0
 }
 
 // Overdue returns how long ago the oldest lease expired whose keys are not yet deleted. It is 0 if
@@ -187,14 +229,18 @@ func (k *Keeper) awaitTerm(ctx context.Context) (*term, error) {
 	}
 }
 
-// needsTakeover reports whether this leader must start to manage leases: a lease exists, or a
-// request is waiting.
+// needsTakeover reports whether this leader must start to manage leases: a lease exists, a
+// request is waiting, or keys may lack their labels.
 func (k *Keeper) needsTakeover(ctx context.Context) (needed bool, err error) {
 	if k.waiting.Load() > 0 {
 		return true, nil
 	}
 	if err := k.config.ConfirmLeadership(ctx); err != nil { // a stale state could miss leases
 		return false, err
+	}
+
+	if _, unlabeled, err := labelingState(k.config); err != nil || unlabeled {
+		return unlabeled, err
 	}
 
 	stopAtFirst := func(uint64, record) (more bool) {
@@ -243,6 +289,5 @@ func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
 	return t, nil
 }
 
-// keeperKey is the internal key of the keeper record, which holds the address of the leader that
-// manages the leases. The record's version is the fencing token for all lease writes.
-var keeperKey = keyspace.Leases.Name([]byte("keeper"))
+// keeperKey is the internal key of the keeper record.
+var keeperKey = keyspace.LeaseKeeper

@@ -45,11 +45,15 @@ func bubble(t *testing.T, test func(*testing.T, *cluster)) {
 }
 
 func newCluster(t *testing.T, store *storage.Store) *cluster {
+	return newClusterAt(t, store, command.SupportedLevels.Latest().Number)
+}
+
+func newClusterAt(t *testing.T, store *storage.Store, level uint64) *cluster {
 	m, err := statemachine.New(store, statemachine.Config{})
 	require.NoError(t, err)
 	c := &cluster{t: t, machine: m}
 	c.apply(command.EncodeRegister(command.Proof{1}))
-	for _, level := range command.SupportedLevels[1:] {
+	for _, level := range command.SupportedLevels[1:level] {
 		c.apply(command.EncodeLevel(level))
 	}
 	return c
@@ -136,10 +140,14 @@ func (l *leader) prove(context.Context) error {
 	return l.proof
 }
 
-func (c *cluster) lead() *leader {
-	l := &leader{before: func() {}}
+func (c *cluster) lead() *leader { return c.leadWith(func() {}) }
+
+// leadWith starts a leader that calls a hook before each write, from the first one on.
+func (c *cluster) leadWith(before func()) *leader {
+	l := &leader{before: before}
 	l.Keeper = New(Config{
 		Address:           "a",
+		Now:               func() int64 { return time.Now().UnixMicro() },
 		Logger:            slog.New(slog.DiscardHandler),
 		Read:              c.machine.Read,
 		ConfirmLeadership: l.prove,
@@ -207,7 +215,7 @@ func TestLeaderWithoutLeases(t *testing.T) {
 			t.Errorf("it has made %d writes, want none", c.index-before)
 		}
 		if _, err := c.write(command.Write{
-			Ops: []command.Op{{Key: keyspace.Lease(1), Value: record{time.Minute, time.Minute}.encode()}},
+			Ops: []command.Op{{Key: keyspace.Lease(1), Value: record{ttl: time.Minute, left: time.Minute}.encode()}},
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -497,7 +505,7 @@ func TestInterruptedRevoke(t *testing.T) {
 }
 
 func FuzzRecord(f *testing.F) {
-	f.Add(record{time.Minute, time.Second}.encode())
+	f.Add(record{ttl: time.Minute, left: time.Second}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := decodeRecord(b)
 		if err != nil {
@@ -555,7 +563,7 @@ func TestLateTakeoverHasNoEffect(t *testing.T) {
 	bubble(t, func(t *testing.T, c *cluster) {
 		old := c.lead()
 		old.beforeWrites(old.depose)
-		c.set(keyspace.Lease(1), record{time.Hour, time.Hour}.encode())
+		c.set(keyspace.Lease(1), record{ttl: time.Hour, left: time.Hour}.encode())
 		old.wait()
 		next := c.lead()
 		defer next.stop()
@@ -572,11 +580,11 @@ func TestDamagedRecord(t *testing.T) {
 		key, value []byte
 	}{
 		{"truncated", keyspace.Lease(1), []byte{100}},
-		{"TTL too long", keyspace.Lease(1), record{2 * MaxTTL, 0}.encode()},
-		{"key too long", append(keyspace.Lease(1), 0), record{time.Hour, 0}.encode()},
+		{"TTL too long", keyspace.Lease(1), record{ttl: 2 * MaxTTL, left: 0}.encode()},
+		{"key too long", append(keyspace.Lease(1), 0), record{ttl: time.Hour, left: 0}.encode()},
 	} {
 		bubble(t, func(t *testing.T, c *cluster) {
-			c.set(keyspace.Lease(1), record{time.Hour, time.Hour}.encode())
+			c.set(keyspace.Lease(1), record{ttl: time.Hour, left: time.Hour}.encode())
 			require.NoError(t, c.put("k", 1))
 			c.set(test.key, test.value)
 			leader := c.lead()

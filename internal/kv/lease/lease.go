@@ -4,11 +4,12 @@
 // The replicated state holds one record per lease, and one attachment per key that is attached to a
 // lease (see package keyspace). A writer attaches a key in the same write that sets the key, on the
 // condition that the lease's record exists. When a lease is revoked or expires, each attached key
-// is deleted if it still has the version that was attached.
+// is deleted if the header of its value still names the lease. A key without such a label (see
+// label.go) is deleted if it still has the version that was attached.
 //
-// The record stores the TTL and the remaining time. For a lease that is not renewed, the leader
-// periodically writes the remaining time to the record (a checkpoint, as in etcd), so that leader
-// changes do not extend the lease forever.
+// The record stores the TTL, the remaining time and the [Kind]. For a lease that is not renewed, the
+// leader periodically writes the remaining time to the record (a checkpoint, as in etcd), so that
+// leader changes do not extend the lease forever.
 //
 // Invariants:
 //   - A leader takes over the leases by writing the keeper record. All its later lease writes are
@@ -51,6 +52,17 @@ const (
 	TimeToLive Op = 3 // returns the remaining time
 	Revoke     Op = 4 // deletes the lease and its keys
 	List       Op = 5 // returns one page of the leases with IDs above ID
+	Now        Op = 6 // returns the cluster's time
+	Release    Op = 7 // deletes the lease, unless a key was ever attached to it
+)
+
+// Kind says how a lease is used. The numbers are part of the wire protocol, and of the record.
+type Kind uint8
+
+const (
+	KindUnknown  Kind = 0 // the requester or a leader ran 0.19.0 or earlier
+	KindExplicit Kind = 1 // the requester knows the ID, and may renew and revoke the lease
+	KindShared   Kind = 2 // the lease belongs to a [Pool], so unrelated keys share it
 )
 
 // Request is a request to the leader.
@@ -58,6 +70,8 @@ type Request struct {
 	Op  Op
 	ID  uint64
 	TTL time.Duration
+
+	Kind Kind `msgpack:",omitempty"` // for Grant
 
 	// If Name is set, Grant also appends Value under the prefix Name and attaches the new key to
 	// the lease, in the same write and with the permissions of Caller. The requester chooses ID, so
@@ -74,6 +88,10 @@ type Reply struct {
 
 	First       bool   `msgpack:",omitempty"` // see [Position]
 	Head, Ahead []byte `msgpack:",omitempty"` // internal keys
+
+	// Time is the cluster's time in microseconds since 1970, for Now and for the grant of a shared
+	// lease. It is 0 if the leader does not know it, or runs 0.19.0.
+	Time int64 `msgpack:",omitempty"`
 }
 
 // Lease is the status of a lease.
@@ -82,6 +100,7 @@ type Lease struct {
 	TTL, Left time.Duration
 	Key       []byte // internal key of the first attached key; set by List, and by Grant with a Name
 	MoreKeys  bool   `msgpack:",omitempty"` // more keys are attached; set only by List
+	Kind      Kind   `msgpack:",omitempty"`
 }
 
 // pageSize is the maximum number of leases in one reply to List.

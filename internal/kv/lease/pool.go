@@ -25,6 +25,7 @@ type pooledLease struct {
 	expiry  time.Time
 	done    chan struct{} // closed when the grant has set the fields below
 	granted time.Time
+	time    int64 // the cluster's time at the grant; 0 if it is not known
 	id      uint64
 	err     error
 }
@@ -41,14 +42,35 @@ func (l *pooledLease) fits(now time.Time, ttl time.Duration) bool {
 	return !tooEarly && !latest.After(earliest.Add(ttl/10))
 }
 
-// PoolRequest asks for a lease that fits TTL. The pool stores its ID in ID.
+// clusterTime converts a moment to the cluster's time, or returns 0 if the grant has not told it.
+// Only the time since the grant counts, so this machine's clock may be wrong. The result is early by
+// the delay of the grant's reply, so a deadline that fits never lies after the end of the lease.
+func (l *pooledLease) clusterTime(moment time.Time) int64 {
+	if l.time == 0 {
+		return 0
+	}
+
+	elapsed := moment.Sub(l.granted)
+	if elapsed > 0 { // as in fits, the wall clock covers a suspension
+		elapsed = max(elapsed, moment.Round(0).Sub(l.granted.Round(0)))
+	}
+	return l.time + elapsed.Microseconds()
+}
+
+// PoolRequest asks for a lease that fits TTL. The pool fills in Assigned.
 type PoolRequest struct {
-	TTL time.Duration
-	ID  *uint64
+	TTL      time.Duration
+	Assigned *Assignment
+}
+
+// Assignment is the result of a PoolRequest.
+type Assignment struct {
+	ID   uint64
+	Time int64 // of the request, in microseconds since 1970 by the cluster's clock; 0 if it is not known
 }
 
 // GrantFunc asks the leader for a lease.
-type GrantFunc func(ctx context.Context, ttl time.Duration) (id uint64, err error)
+type GrantFunc func(ctx context.Context, ttl time.Duration) (Reply, error)
 
 // Assign gives each request a lease that fits. If the pool has none, it grants a new lease for
 // 1.05*ttl.
@@ -58,7 +80,7 @@ type GrantFunc func(ctx context.Context, ttl time.Duration) (id uint64, err erro
 // each write has a shorter TTL than the previous write.
 func (p *Pool) Assign(ctx context.Context, requests []PoolRequest, grant GrantFunc) error {
 	for len(requests) > 0 {
-		chosen, missing := p.choose(requests)
+		chosen, missing, now := p.choose(requests)
 		if len(missing) > 0 {
 			if err := p.grantAll(ctx, missing, grant); err != nil {
 				return err
@@ -71,7 +93,7 @@ func (p *Pool) Assign(ctx context.Context, requests []PoolRequest, grant GrantFu
 			case <-ctx.Done():
 				return errs.ContextError(ctx)
 			}
-			*requests[i].ID = l.id
+			*requests[i].Assigned = Assignment{ID: l.id, Time: l.clusterTime(now)}
 			if l.err != nil {
 				failed = append(failed, requests[i])
 			}
@@ -81,11 +103,11 @@ func (p *Pool) Assign(ctx context.Context, requests []PoolRequest, grant GrantFu
 	return nil
 }
 
-// choose returns a lease for each request. The caller must grant those in missing.
-func (p *Pool) choose(requests []PoolRequest) (chosen, missing []*pooledLease) {
+// choose returns a lease for each request, as of now. The caller must grant those in missing.
+func (p *Pool) choose(requests []PoolRequest) (chosen, missing []*pooledLease, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now := time.Now()
+	now = time.Now()
 	p.leases = slices.DeleteFunc(p.leases, func(l *pooledLease) bool { return l.err != nil || l.expiry.Before(now) })
 	if len(p.leases) >= maxPooledLeases {
 		p.leases = nil
@@ -101,7 +123,7 @@ func (p *Pool) choose(requests []PoolRequest) (chosen, missing []*pooledLease) {
 		}
 		chosen = append(chosen, p.leases[i])
 	}
-	return chosen, missing
+	return chosen, missing, now
 }
 
 // grantAll asks the leader for leases. The grants run concurrently: in sequence, the short leases of
@@ -113,17 +135,30 @@ func (p *Pool) grantAll(ctx context.Context, leases []*pooledLease, grant GrantF
 	var grants errgroup.Group
 	for _, l := range leases {
 		grants.Go(func() error {
-			id, err := grant(ctx, l.ttl)
+			reply, err := grant(ctx, l.ttl)
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			l.granted = time.Now()
-			l.id = id
+			l.time = reply.Time
+			l.id = reply.Lease.ID
 			l.err = err
 			close(l.done)
 			return err
 		})
 	}
 	return grants.Wait()
+}
+
+// IDs returns the IDs of the leases that have been granted.
+func (p *Pool) IDs() (ids []uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, l := range p.leases {
+		if l.id != 0 {
+			ids = append(ids, l.id)
+		}
+	}
+	return ids
 }
 
 // Forget removes a lease that was revoked or has expired, so that writes use a different lease.

@@ -17,12 +17,17 @@ import (
 type record struct {
 	ttl  time.Duration
 	left time.Duration // remaining time when the record was written
+	kind Kind
 }
 
-// encode returns both times in milliseconds, rounded up.
+// encode returns both times in milliseconds, rounded up, and the kind. 0.19.0 ignores the kind.
 func (r record) encode() []byte {
 	b := binary.AppendUvarint(nil, milliseconds(r.ttl))
-	return binary.AppendUvarint(b, milliseconds(r.left))
+	b = binary.AppendUvarint(b, milliseconds(r.left))
+	if r.kind != KindUnknown {
+		b = append(b, byte(r.kind))
+	}
+	return b
 }
 
 // milliseconds returns d in milliseconds, rounded up.
@@ -30,7 +35,8 @@ func milliseconds(d time.Duration) uint64 {
 	return uint64((d + time.Millisecond - 1) / time.Millisecond)
 }
 
-// decodeRecord decodes a lease's TTL and remaining time: two uvarints, in milliseconds.
+// decodeRecord decodes a lease's TTL and remaining time, as two uvarints in milliseconds, and one
+// optional byte for its kind.
 func decodeRecord(b []byte) (r record, err error) {
 	for _, d := range []*time.Duration{&r.ttl, &r.left} {
 		ms, n := binary.Uvarint(b)
@@ -39,6 +45,10 @@ func decodeRecord(b []byte) (r record, err error) {
 		}
 		*d = time.Duration(ms) * time.Millisecond
 		b = b[n:]
+	}
+
+	if len(b) > 0 {
+		r.kind = Kind(b[0])
 	}
 	return r, nil
 }

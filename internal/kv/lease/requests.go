@@ -16,8 +16,8 @@ import (
 
 // grant serves a Grant request without a key: it creates a lease with a random ID, and writes its
 // record.
-func (t *term) grant(ctx context.Context, ttl time.Duration) (Lease, error) {
-	l, err := t.addLease(NewID(), ttl)
+func (t *term) grant(ctx context.Context, ttl time.Duration, kind Kind) (Lease, error) {
+	l, err := t.addLease(NewID(), ttl, kind)
 	if err != nil {
 		return Lease{}, err
 	}
@@ -40,13 +40,13 @@ var errExists = errors.New("the lease already exists")
 
 // addLease creates a lease in memory, and returns it locked; the caller must call unlockLease. This
 // precedes the write of the record, so that the lease expires even if the write's result is lost.
-func (t *term) addLease(id uint64, ttl time.Duration) (*lease, error) {
+func (t *term) addLease(id uint64, ttl time.Duration, kind Kind) (*lease, error) {
 	if ttl < time.Millisecond || ttl > MaxTTL {
 		return nil, errs.WithCause(errs.ErrRejected, fmt.Errorf("a lease TTL of %v is out of range", ttl))
 	}
 
 	ttl = time.Duration(milliseconds(ttl)) * time.Millisecond // round up, as the record does
-	l := &lease{id: id, ttl: ttl, since: time.Now(), left: ttl}
+	l := &lease{id: id, kind: kind, ttl: ttl, since: time.Now(), left: ttl}
 	limit := MaxLeases
 	if ttl <= shortTTL {
 		limit += extraShortLeases
@@ -77,14 +77,14 @@ func (t *term) grantWrite(l *lease) command.Write {
 	recordIsAbsent := command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(l.id), Version: 0}
 	return command.Write{
 		Conditions: []command.Condition{t.fencingCondition(), recordIsAbsent},
-		Ops:        []command.Op{{Key: keyspace.Lease(l.id), Value: record{ttl: l.ttl, left: l.ttl}.encode()}},
+		Ops:        []command.Op{{Key: keyspace.Lease(l.id), Value: l.recordWith(l.ttl)}},
 	}
 }
 
 // grantWithKey grants a lease together with its first key. If an earlier attempt has already
 // granted the lease with this ID, grantWithKey returns that lease.
 func (t *term) grantWithKey(ctx context.Context, req Request) (status Lease, err error) {
-	l, err := t.addLease(req.ID, req.TTL)
+	l, err := t.addLease(req.ID, req.TTL, KindExplicit)
 	switch {
 	case err == nil:
 		status, err = t.writeGrantWithKey(l, req)
@@ -113,7 +113,7 @@ func (t *term) writeGrantWithKey(l *lease, req Request) (Lease, error) {
 
 	w := t.grantWrite(l)
 	appendKey := command.Op{Kind: command.OpAppend, Key: req.Name, Value: req.Value}
-	attachKey := command.Op{Kind: command.OpAppend, Key: keyspace.Attachment(l.id, req.Name)}
+	attachKey := command.Attach(appendKey, command.Lifetime{Lease: l.id, Expiry: command.ExpiryLeased})
 	markUsed := command.Op{Key: keyspace.LeaseUsed(l.id)} // makes a concurrent revocation conflict
 	w.Ops = append(w.Ops, appendKey, attachKey, markUsed)
 
@@ -215,16 +215,47 @@ func (t *term) revokeNow(ctx context.Context, id uint64) error {
 	if err != nil {
 		return err
 	}
+	if l.kind == KindShared {
+		t.mu.Unlock()
+		return errShared
+	}
+
 	t.lockLease(l)
 	t.mu.Unlock()
 	defer t.unlockLease(l)
 	return t.revoke(ctx, l, Normal)
 }
 
+var errShared = errs.WithCause(errs.ErrRejected,
+	errors.New("unrelated keys with a TTL share this lease, so it cannot be revoked; delete the key instead"))
+
+// release serves a Release request.
+func (t *term) release(ctx context.Context, id uint64) error {
+	l, err := t.awaitLease(ctx, id) // locks t.mu on success
+	if err != nil {
+		return err
+	}
+	t.lockLease(l)
+	t.mu.Unlock()
+	defer t.unlockLease(l)
+
+	unused := command.Condition{Kind: command.CondVersion, Key: keyspace.LeaseUsed(id), Version: 0}
+	err = t.writeFenced(ctx, command.Write{
+		Conditions: []command.Condition{unused},
+		Ops:        []command.Op{deletion(keyspace.Lease(id))},
+	}, Normal)
+	if err == nil {
+		t.removeLease(l)
+	}
+	if errors.Is(err, errs.ErrConflict) { // the lease has keys, and stays
+		return nil
+	}
+	return err
+}
+
 // checkpoint writes left, the remaining time, to the record of a lease that the caller has locked.
 func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, priority Priority) error {
-	err := t.updateRecord(ctx, l, priority,
-		command.Op{Key: keyspace.Lease(l.id), Value: record{ttl: l.ttl, left: left}.encode()})
+	err := t.updateRecord(ctx, l, priority, command.Op{Key: keyspace.Lease(l.id), Value: l.recordWith(left)})
 	if errors.Is(err, errs.ErrLeaseEnded) { // a revocation was interrupted; resume it at once
 		t.markRevoking(l)
 	}
@@ -265,7 +296,7 @@ func (t *term) list(ctx context.Context, after uint64) (list []Lease, err error)
 		list = nil
 		err := eachRecord(s, keyspace.AllLeases(after), func(id uint64, r record) bool {
 			key, more := firstAttachedKey(s, id)
-			list = append(list, Lease{ID: id, TTL: r.ttl, Left: r.left, Key: key, MoreKeys: more})
+			list = append(list, Lease{ID: id, TTL: r.ttl, Left: r.left, Key: key, MoreKeys: more, Kind: r.kind})
 			return len(list) < pageSize
 		})
 		return err

@@ -70,8 +70,8 @@ func TestReplacedKeeper(t *testing.T) {
 		{Op: Renew, ID: checkpointed},
 	} {
 		bubble(t, func(t *testing.T, c *cluster) {
-			c.set(keyspace.Lease(fresh), record{time.Hour, time.Hour}.encode())
-			c.set(keyspace.Lease(checkpointed), record{time.Hour, time.Minute}.encode())
+			c.set(keyspace.Lease(fresh), record{ttl: time.Hour, left: time.Hour}.encode())
+			c.set(keyspace.Lease(checkpointed), record{ttl: time.Hour, left: time.Minute}.encode())
 			old := c.lead()
 			defer old.stop()
 			c.lead().stop()

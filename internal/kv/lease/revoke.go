@@ -127,7 +127,7 @@ func (l *lease) batchKeys() int {
 // then deletes the keys in batches of up to maxKeys. A key under a prefix that has an owner, such as
 // a mirror, is read-only: that key stays, and only its attachment is deleted.
 func (t *term) revokeInBatches(ctx context.Context, l *lease, maxKeys int) error {
-	putRevoking := command.Op{Key: revokingKey(l.id), Value: record{ttl: l.ttl, left: 0}.encode()}
+	putRevoking := command.Op{Key: revokingKey(l.id), Value: l.recordWith(0)}
 	err := t.updateRecord(ctx, l, Normal, deletion(keyspace.Lease(l.id)), putRevoking)
 	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier attempt has already marked the lease
 		err = nil
@@ -160,14 +160,24 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease, maxKeys int) error
 		case errors.Is(err, errs.ErrReadOnly) && maxKeys > 1: // a key has an owner; continue key by key
 			maxKeys = 1
 			err = nil
-		case errors.Is(err, errs.ErrReadOnly): // this key has an owner; delete only its attachment
-			batch.Ops = slices.DeleteFunc(batch.Ops, func(op command.Op) bool { return !keyspace.Leases.Has(op.Key) })
-			if err = t.writeDeletions(ctx, l, batch, Background); errors.Is(err, errs.ErrConflict) {
+		case errors.Is(err, errs.ErrReadOnly): // this key has an owner
+			if err = t.writeDeletions(ctx, l, sparingKeys(batch), Background); errors.Is(err, errs.ErrConflict) {
 				err = nil
 			}
 		}
 	}
 	return err
+}
+
+// sparingKeys turns a write from buildDeletions into one that leaves the keys, as permanent ones.
+func sparingKeys(w command.Write) command.Write {
+	w.Ops = slices.Clone(w.Ops)
+	for i, op := range w.Ops {
+		if !keyspace.Leases.Has(op.Key) {
+			w.Ops[i] = command.DropExpiry(op.Key)
+		}
+	}
+	return w
 }
 
 func deletion(key []byte) command.Op { return command.Op{Kind: command.OpDelete, Key: key} }
@@ -222,17 +232,22 @@ func (t *term) buildDeletions(
 				continue // no DB handle can have written such a key
 			}
 
-			version, err := storedVersion(s, key)
+			header, _, err := storedHeader(s, key)
 			if err != nil {
 				return err
 			}
-			// A key and its attachment are written together, so they have the same version until
-			// the key is overwritten.
-			if version != 0 && version == it.Version() {
-				w.Ops = append(w.Ops, deletion(key))
-				w.Conditions = append(w.Conditions,
-					command.Condition{Kind: command.CondVersion, Key: key, Version: version})
+			// A label survives KeepTTL, so a hot key cannot delay its deletion. Without a label, a key
+			// and its attachment have the same version until the key is overwritten.
+			unchanged := command.Condition{Kind: command.CondVersion, Key: key, Version: header.Version}
+			switch version := header.Version; {
+			case header.Lease == id:
+				unchanged.Kind, unchanged.Version = command.CondLease, id
+			case version != 0 && version == it.Version():
+			default:
+				continue
 			}
+			w.Ops = append(w.Ops, deletion(key))
+			w.Conditions = append(w.Conditions, unchanged)
 		}
 		return it.Error()
 	})

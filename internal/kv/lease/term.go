@@ -47,6 +47,7 @@ type term struct {
 // wait until the lease is unlocked.
 type lease struct {
 	id    uint64
+	kind  Kind
 	ttl   time.Duration
 	since time.Time     // time from which left is counted
 	left  time.Duration // remaining time at since; the record stores at least this much
@@ -86,7 +87,12 @@ func (l *lease) due() time.Time {
 }
 
 func (l *lease) status() Lease {
-	return Lease{ID: l.id, TTL: l.ttl, Left: max(time.Until(l.deadline()), 0)}
+	return Lease{ID: l.id, TTL: l.ttl, Left: max(time.Until(l.deadline()), 0), Kind: l.kind}
+}
+
+// recordWith returns the lease's record with a remaining time.
+func (l *lease) recordWith(left time.Duration) []byte {
+	return record{ttl: l.ttl, left: left, kind: l.kind}.encode()
 }
 
 const (
@@ -117,7 +123,7 @@ func (t *term) load() error {
 		t.queue = nil
 
 		add := func(id uint64, r record) bool {
-			l := &lease{id: id, ttl: r.ttl, since: now, left: r.left, recordHasFullTTL: r.left == r.ttl}
+			l := &lease{id: id, kind: r.kind, ttl: r.ttl, since: now, left: r.left, recordHasFullTTL: r.left == r.ttl}
 			l.revoking = r.left == 0 // revokeInBatches stores a record without remaining time
 			t.leases[id] = l
 			t.queue.add(l)

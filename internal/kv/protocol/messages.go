@@ -42,6 +42,8 @@ type ScanReply struct {
 	// End means that the range has no further pairs. Nodes set it only for KeysOnly. Otherwise the
 	// client can tell by the page's size.
 	End bool `msgpack:",omitempty"`
+
+	Expiries Numbers `msgpack:",omitempty"` // of the first pairs; the others have none
 }
 
 // Pair is a key with its value and version.
@@ -50,6 +52,7 @@ type Pair struct {
 
 	Key, Value []byte
 	Version    uint64
+	Expiry     int64 `msgpack:"-"` // from ScanReply.Expiries
 }
 
 // HashRequest requests a hash of the first pairs of a range in a view, see package rangehash.
@@ -88,6 +91,7 @@ type HistoryReply struct {
 	Next, Oldest uint64
 	Hashes       []uint64 // of the commits
 	Before       uint64   // hash of the last write before the requested index, 0 if it is not known
+	Expiries     []uint64 `msgpack:",omitempty"` // see [feed.Expiries]
 }
 
 // WatchRequest requests the next changes in some ranges of internal keys. The node keeps the watch
@@ -142,6 +146,8 @@ type WatchReply struct {
 	Hashes []uint64
 	// Shared means that the client may request the next changes with MethodPoll.
 	Shared bool `msgpack:",omitempty"`
+
+	Expiries []uint64 `msgpack:",omitempty"` // see [feed.Expiries]
 }
 
 // Position returns the point from which a watch resumes after this reply: the log index up to which

@@ -78,6 +78,13 @@ func (n *Numbers) DecodeMsgpack(d *msgpack.Decoder) error {
 func (r *WatchReply) AppendTo(b []byte) []byte {
 	const replyFields, commitFields, changeFields = 5, 4, 5
 	b = append(b, msgpcode.FixedMapLow|replyFields)
+	if len(r.Expiries) > 0 {
+		b[len(b)-1]++
+		b = appendArrayHeader(appendFieldName(b, "Expiries"), len(r.Expiries))
+		for _, e := range r.Expiries {
+			b = appendUint(b, e)
+		}
+	}
 
 	b = appendArrayHeader(appendFieldName(b, "Commits"), len(r.Commits))
 	for _, c := range r.Commits { // commits and changes are encoded as arrays of their fields

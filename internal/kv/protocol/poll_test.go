@@ -15,12 +15,12 @@ import (
 
 // The hand-written encoding of a WatchReply is valid msgpack, and covers every field.
 func TestWatchReplyIsMsgpack(t *testing.T) {
-	if n := reflect.TypeFor[WatchReply]().NumField(); n != 5 {
-		t.Fatalf("WatchReply has %d fields, want 5: update AppendTo and this test", n)
+	if n := reflect.TypeFor[WatchReply]().NumField(); n != 6 {
+		t.Fatalf("WatchReply has %d fields, want 6: update AppendTo and this test", n)
 	}
 	for _, want := range []WatchReply{
 		{Commits: []feed.Commit{}, Hashes: []uint64{7}, Index: 3, Stale: true},
-		{Index: 9, Shared: true, Hashes: []uint64{math.MaxUint64, 0}, Commits: []feed.Commit{
+		{Index: 9, Shared: true, Expiries: []uint64{math.MaxUint64, 0, 1 << 50}, Hashes: []uint64{math.MaxUint64, 0}, Commits: []feed.Commit{
 			{Index: 8, Time: -1, Changes: []feed.Change{{Name: []byte("a"), Deleted: true}, {Name: []byte("b"), Value: []byte{}}}},
 			{Index: 9, Time: 1 << 50, Previous: true, Changes: []feed.Change{
 				{Name: []byte("c"), Value: make([]byte, 300), Previous: []byte("old"), PreviousVersion: 3},

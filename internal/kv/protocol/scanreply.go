@@ -28,6 +28,8 @@ var scanReplyEnd = []byte{msgpcode.FixedStrLow | 3, 'E', 'n', 'd', msgpcode.True
 type ScanWriter struct {
 	encoded []byte
 	pairs   uint32
+
+	expiries []byte // ScanReply.Expiries
 }
 
 // scanBuffers pools the buffers of large replies, because zeroing new memory takes as long as
@@ -64,6 +66,14 @@ func (w *ScanWriter) Add(key, value []byte, version uint64) {
 	w.encoded = binary.BigEndian.AppendUint64(append(w.encoded, msgpcode.Uint64), version)
 }
 
+// SetExpiry sets the expiry of the last pair.
+func (w *ScanWriter) SetExpiry(expiry int64) {
+	if expiry != 0 {
+		w.expiries = append(w.expiries, make([]byte, 8*int(w.pairs-1)-len(w.expiries))...)
+		w.expiries = binary.BigEndian.AppendUint64(w.expiries, uint64(expiry))
+	}
+}
+
 // End sets [ScanReply.End]. No pairs can be added afterwards.
 func (w *ScanWriter) End() {
 	w.encoded[0] = msgpcode.FixedMapLow | 2
@@ -79,6 +89,10 @@ func (w *ScanWriter) Pairs() int { return int(w.pairs) }
 // reply is copied out of a large buffer.
 func (w *ScanWriter) Bytes() []byte {
 	binary.BigEndian.PutUint32(w.encoded[len(scanReplyHeader):], w.pairs)
+	if w.expiries != nil {
+		w.encoded[0]++
+		w.encoded = appendBytes(appendFieldName(w.encoded, "Expiries"), w.expiries)
+	}
 	if 2*len(w.encoded) < cap(w.encoded) {
 		defer ReuseScan(w.encoded)
 		return bytes.Clone(w.encoded)
@@ -121,6 +135,9 @@ func DecodeScan(b []byte) (ScanReply, error) {
 
 	var reply ScanReply // encoded by another version, or malformed
 	err := msgpackutil.Unmarshal(b, &reply)
+	for i := range min(len(reply.Pairs), len(reply.Expiries)) {
+		reply.Pairs[i].Expiry = int64(reply.Expiries[i])
+	}
 	return reply, err
 }
 

@@ -149,6 +149,7 @@ const ReadOverhead = 15
 // ReadCost returns the size in bytes of the read set that conditions describe: their keys and range
 // limits, plus ReadOverhead per condition.
 func ReadCost(conditions []command.Condition) int {
+	conditions, _ = command.WithoutExpiryCheck(conditions) // not the caller's own
 	cost := 0
 	for _, c := range conditions {
 		cost += len(c.Key) + len(c.Limit) + ReadOverhead

@@ -70,7 +70,7 @@ func (l Limits) Check(w command.Write) error {
 	var largestKey, largestValue int
 	for _, op := range w.Ops {
 		largestKey = max(largestKey, keySize(op))
-		largestValue = max(largestValue, len(op.Value))
+		largestValue = max(largestValue, valueSize(op))
 	}
 
 	var exceeded error
@@ -99,9 +99,11 @@ func (l Limits) Check(w command.Write) error {
 func Size(w command.Write) (total int) {
 	uncountedBytes, _ := ownerAllowance(w.Conditions)
 	for _, op := range w.Ops {
-		total += max(keySize(op)-uncountedBytes, 0) + len(op.Value) + opOverhead
+		total += max(keySize(op)-uncountedBytes, 0) + valueSize(op) + opOverhead
 	}
-	for _, c := range w.Conditions {
+
+	conditions, _ := command.WithoutExpiryCheck(w.Conditions) // not the caller's own
+	for _, c := range conditions {
 		total += len(c.Key) + len(c.Value) + len(c.Limit) + 2*opOverhead
 	}
 	return total
@@ -120,6 +122,15 @@ func keySize(op command.Op) int {
 		size += command.SuffixLen // the suffix that the state machine generates
 	}
 	return size
+}
+
+// valueSize returns how many bytes of an operation count towards Limits.Value. The expiry in an
+// attachment fits into opOverhead.
+func valueSize(op command.Op) int {
+	if _, isAttachment := keyspace.Attached(op.Key); isAttachment && len(op.Value) == command.ExpirySize {
+		return 0
+	}
+	return len(op.Value)
 }
 
 // checkNoDuplicateValueConditions returns an error if there are two conditions on the value of one

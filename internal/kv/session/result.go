@@ -52,6 +52,9 @@ func resultOf(outcome command.Outcome, seq uint64, encoded []byte) (Receipt, err
 		if needIndex, denied := rejection.MissingPermission(); denied {
 			return Receipt{}, errs.WithCause(errs.ErrDenied, deniedCause(encoded, needIndex))
 		}
+		if opIndex, unchosen := rejection.OpWithoutExpiry(); unchosen {
+			return Receipt{}, errs.WithCause(errs.ErrTTLUnspecified, noExpiryCause(encoded, opIndex))
+		}
 		if opIndex, readOnly := rejection.ReadOnlyOp(); readOnly {
 			return Receipt{}, errs.WithCause(errs.ErrReadOnly, readOnlyCause(encoded, opIndex))
 		}
@@ -142,6 +145,23 @@ func readOnlyCause(encoded []byte, opIndex int) error {
 		return errors.New("there are too many owners")
 	}
 	return fmt.Errorf("only the owner of its prefix can change key %s", keyspace.Describe(w.Ops[opIndex].Key))
+}
+
+// noExpiryCause returns an error that names the key of the operation at opIndex of the encoded write,
+// and the caller's choices. It returns nil if encoded is nil.
+func noExpiryCause(encoded []byte, opIndex int) error {
+	w, err := command.DecodeWrite(encoded)
+	if err != nil || opIndex >= len(w.Ops) {
+		return nil
+	}
+
+	key := w.Ops[opIndex].Key
+	if w.Lifetimes()[string(key)].Expiry == command.ExpiryKept {
+		return fmt.Errorf("key %s does not exist, so it has no TTL to keep; use WithTTL or WithoutTTL",
+			keyspace.Describe(key))
+	}
+	return fmt.Errorf("key %s expires, and this write would make it permanent; "+
+		"use KeepTTL, WithTTL, WithoutTTL or a lease's handle", keyspace.Describe(key))
 }
 
 // conflictKey returns the key on which conflicting transactions queue for their retries. That is

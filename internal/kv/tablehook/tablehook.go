@@ -30,6 +30,8 @@ type Hooks[DB, Tx, WatchOption any] struct {
 	// not read the key, or the key is absent. remembered is false if RememberRead has run out of
 	// space, and so any read may have counted. The caller owns the value.
 	RecallRead func(tx Tx, key []byte) (value []byte, remembered bool, err error)
+	// Permanent returns db.WithoutTTL() if db has made no choice about TTLs, and otherwise db.
+	Permanent func(db DB) DB
 	// SplitsChunks tells a watch that its caller applies a snapshot's chunk row by row, and does
 	// not see Commit.Covers.
 	SplitsChunks WatchOption

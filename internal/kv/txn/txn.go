@@ -61,6 +61,7 @@ func GetEach(ctx context.Context, v View, keys [][]byte) (found []Versioned, err
 type VersionedIterator interface {
 	iterator.Iterator
 	Version() uint64
+	Expiry() int64 // see command.ExpiryLeased
 }
 
 // Database is the interface through which a transaction uses its database.

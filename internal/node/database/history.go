@@ -71,6 +71,7 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 
 	commit := &feed.Commit{Index: index, Time: stamp.Time, Hash: hashOf(&entry), Previous: hasPrevious}
 	for i, w := range c.Writes {
+		lifetimes := w.Lifetimes()
 		for _, op := range w.Ops {
 			before := previous[len(commit.Changes)] // keyed by the change's position in the entry
 			commit.Changes = append(commit.Changes, feed.Change{
@@ -79,6 +80,7 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 				Deleted:         op.Kind == command.OpDelete,
 				Previous:        before.Value,
 				PreviousVersion: before.Version,
+				Expiry:          expiryAfter(op, w, lifetimes),
 			})
 		}
 	}
@@ -87,6 +89,17 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 		return nil, nil
 	}
 	return commit, nil
+}
+
+// expiryAfter returns [feed.Change.Expiry] for an operation of w.
+func expiryAfter(op command.Op, w command.Write, lifetimes map[string]command.Lifetime) int64 {
+	switch {
+	case op.Kind != command.OpDelete:
+		return lifetimes[string(op.Key)].Expiry
+	case w.IsKeepers():
+		return command.ExpiryEnded
+	}
+	return 0
 }
 
 // Fetch asks the other members for the commits from index on, which this node's log no longer has.
@@ -133,6 +146,7 @@ func (h history) Fetch(ctx context.Context, index uint64, ranges []util.Range) (
 	switch {
 	case found.Next > index:
 		feed.SetHashes(found.Commits, found.Hashes)
+		feed.SetExpiries(found.Commits, found.Expiries)
 		return found.Commits, found.Next, nil
 	case anyBehind:
 		return nil, 0, errs.WithCause(errs.ErrUnreachable, fmt.Errorf("the other members are behind version %d", index))
@@ -260,6 +274,7 @@ func (d *Database) History(ctx context.Context, r protocol.HistoryRequest) (repl
 		return reply, nil
 	}
 
+	defer func() { reply.Expiries = feed.Expiries(reply.Commits) }()
 	size := 0
 	hasRoom := func() bool { return size < protocol.MaxScanBytes && reply.Next < r.From+maxEntries }
 	for ; hasRoom() && reply.Next <= d.State.Applied() && ctx.Err() == nil; reply.Next++ {

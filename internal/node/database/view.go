@@ -183,6 +183,7 @@ func (v *view) Release() {
 type deniedIterator struct{ iterator.Iterator }
 
 func (deniedIterator) Version() uint64 { return 0 }
+func (deniedIterator) Expiry() int64   { return 0 }
 
 // viewIterator translates errors of the state store into public errors, and holds a reference to
 // its view.

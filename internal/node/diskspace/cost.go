@@ -48,6 +48,10 @@ func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bo
 				continue
 			}
 
+			if _, isAttachment := keyspace.Attached(op.Key); isAttachment && w.IsKeepers() {
+				return DataCost // it rewrites the value of the attached key
+			}
+
 			size := len(op.Key) + len(op.Value)
 			i := slices.IndexFunc(keyspace.ControlRecords, func(s keyspace.Space) bool { return s.Has(op.Key) })
 			if i < 0 || size > maxControlRecord { // not a control record, or too large for one

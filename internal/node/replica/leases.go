@@ -25,6 +25,7 @@ func (r *Replica) newKeeper() *lease.Keeper {
 	return lease.New(lease.Config{
 		Address: r.config.Address,
 		Logger:  r.config.Logger,
+		Now:     r.config.Time.Now,
 		Read:    r.state.Read,
 		Write:   r.writeForKeeper,
 		WriteFor: func(ctx context.Context, c access.Caller, w command.Write) (uint64, error) {

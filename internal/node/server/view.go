@@ -240,6 +240,7 @@ func scan(ctx context.Context, v database.View, r protocol.ScanRequest) ([]byte,
 			value = nil
 		}
 		reply.Add(it.Key(), value, it.Version())
+		reply.SetExpiry(it.Expiry())
 		if reply.Pairs() == r.MaxPairs {
 			break // before the next step, which may have to pass many deleted keys
 		}

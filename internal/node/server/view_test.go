@@ -40,6 +40,7 @@ func (it *endlessIterator) First() bool  { return it.Next() }
 func (*endlessIterator) Key() []byte     { return nil }
 func (*endlessIterator) Value() []byte   { return nil }
 func (*endlessIterator) Version() uint64 { return 1 }
+func (*endlessIterator) Expiry() int64   { return 0 }
 func (*endlessIterator) Error() error    { return nil }
 func (*endlessIterator) Release()        {}
 

@@ -266,7 +266,7 @@ func replyWith(commits []feed.Commit, stale bool) protocol.WatchReply {
 		r.Hashes = append(r.Hashes, c.Hash)
 	}
 	if len(last.Changes) > 0 {
-		r.Commits = commits
+		r.Commits, r.Expiries = commits, feed.Expiries(commits)
 	}
 	return r
 }

@@ -220,13 +220,15 @@ const (
 	CondPresent ConditionKind = 3
 	// CondValue holds if Key exists and has the value Value.
 	CondValue ConditionKind = 4
+	// CondLease holds if the header of Key's value names the lease whose ID is Version.
+	CondLease ConditionKind = 5
 )
 
 // Condition is a precondition that must hold for a write to be applied.
 type Condition struct {
 	Kind    ConditionKind
 	Key     []byte
-	Version uint64 // CondVersion and CondRange
+	Version uint64 // CondVersion, CondRange and CondLease
 	Value   []byte // CondValue
 	Limit   []byte // CondRange: the exclusive upper bound
 }
@@ -415,7 +417,7 @@ func encodeCondition(e *msgpack.Encoder, c Condition) {
 	must(e.EncodeUint(uint64(c.Kind)))
 	must(encodeBytes(e, c.Key))
 	switch c.Kind {
-	case CondVersion:
+	case CondVersion, CondLease:
 		must(e.EncodeUint(c.Version))
 	case CondRange:
 		must(encodeBytes(e, c.Limit))

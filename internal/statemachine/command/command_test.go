@@ -75,6 +75,7 @@ func TestGoldenCommands(t *testing.T) {
 		{Name: "admit", Bytes: command.EncodeAdmit("a", clusterID)},
 		{Name: "location", Bytes: command.EncodeLocation("a", command.Location{Region: "eu", Zone: "a", Standby: true})},
 		{Name: "write", Bytes: write},
+		{Name: "write with expiries", Bytes: command.EncodeWrite(sampleExpiries)},
 		{Name: "command without writes", Bytes: command.EncodeWrites(1, secret, 2, 3, nil, nil)},
 		{
 			Name:  "command of two writes",
@@ -341,7 +342,7 @@ func TestDecodersRefuseInvalidInput(t *testing.T) {
 		{"an empty write", decodeWrite, ""},
 		{"bytes after a write", decodeWrite, "9090 00"},
 		{"condition kind 0", decodeWrite, "91 00 c4016b 00 90"},
-		{"condition kind 5", decodeWrite, "91 05 c4016b 00 90"},
+		{"condition kind 6", decodeWrite, "91 06 c4016b 00 90"},
 		{"a condition kind that is 1 in its low byte only", decodeWrite, "91 cd0101 c4016b 00 90"},
 		{"conditions beyond the input", decodeWrite, "dd7fffffff 90"},
 		{"ops beyond the input", decodeWrite, "90 ddffffffff c4016bc0"},

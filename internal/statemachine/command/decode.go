@@ -203,7 +203,7 @@ func (d *decoder) op() Op {
 func (d *decoder) condition() Condition {
 	c := Condition{Kind: ConditionKind(d.uintUpTo(math.MaxUint8)), Key: d.key()}
 	switch c.Kind {
-	case CondVersion:
+	case CondVersion, CondLease:
 		c.Version = d.uint()
 	case CondRange:
 		c.Limit = d.bytes()

@@ -36,6 +36,7 @@ var SupportedLevels = Levels{
 	{6, "0.20.0", "all members run 0.20.0 or later", KindLocation, CondValue, OpAppend},
 	{7, "0.20.0", "timed-out writes that cannot overwrite later ones", KindSessionAccess, CondValue, OpAppend},
 	{8, "0.20.0", "the log enforces roles without an admin", KindSessionAccess, CondValue, OpAppend},
+	{9, "0.20.0", "keys that know their TTL", KindSessionAccess, CondLease, OpAppend},
 }
 
 // LevelUserExtensions is the first level at which a key in an extension named user/… requires only
@@ -58,6 +59,10 @@ const LevelOrder = 7
 // LevelRoles is the first level at which an entry needs its caller's permissions although no role is
 // an admin.
 const LevelRoles = 8
+
+// LevelExpiry is the first level at which the header of a stored value names its lease and its
+// expiry, and at which [ExpiryCheck] and [KeepExpiry] have an effect.
+const LevelExpiry = 9
 
 // Latest returns the highest level.
 func (l Levels) Latest() Level { return l[len(l)-1] }

@@ -94,6 +94,20 @@ func (r Rejection) ReadOnlyOp() (op int, readOnly bool) {
 	return int(math.MaxUint32/2 - r.Condition), readOnly
 }
 
+// NoExpiryChosen returns the Rejection for a put that fails [ExpiryCheck], or that has no expiry to
+// keep. op is its position. It uses the lower half of the range of [ReadOnly], so a client of 0.19.0
+// that resolves such a write does not take it for a conflict.
+func NoExpiryChosen(op int) *Rejection { return ReadOnly(noExpiryOffset + op) }
+
+const noExpiryOffset = 1 << 29
+
+// OpWithoutExpiry reports whether r was created by [NoExpiryChosen], and if so returns the position
+// of the put. Call it before [Rejection.ReadOnlyOp].
+func (r Rejection) OpWithoutExpiry() (op int, unchosen bool) {
+	op, readOnly := r.ReadOnlyOp()
+	return op - noExpiryOffset, readOnly && op >= noExpiryOffset
+}
+
 // Span is a range of sequence numbers.
 type Span struct {
 	First, Count uint64

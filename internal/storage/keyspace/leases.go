@@ -3,13 +3,17 @@ package keyspace
 import (
 	"bytes"
 	"encoding/binary"
+	"slices"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
 // Leases is the key space of package lease. It contains a record for each lease, and an attachment
 // for each key that is deleted when its lease expires or is revoked.
-var Leases = Extension("skiff/leases")
+var Leases = Extension(LeaseExtension)
+
+// LeaseExtension is the name of the extension whose key space is [Leases].
+const LeaseExtension = "skiff/leases"
 
 const (
 	leaseRecord   = "a" // a lease's record; followed by the lease's id
@@ -71,3 +75,22 @@ func Attached(attachment []byte) (internalKey []byte, ok bool) {
 	}
 	return rest[leaseIDLen:], true
 }
+
+// AttachedTo returns the id of the lease in an attachment.
+func AttachedTo(attachment []byte) uint64 {
+	return binary.BigEndian.Uint64(attachment[len(Leases)+len(leaseAttached):])
+}
+
+// AllAttachments returns the range of the attachments of all leases.
+func AllAttachments() *util.Range {
+	return &util.Range{Start: Attachment(1, nil), Limit: util.BytesPrefix(Leases.Name([]byte(leaseAttached))).Limit}
+}
+
+// LeaseKeeper is the internal key of the keeper record, which holds the address of the leader that
+// manages the leases. The record's version is the fencing token for all lease writes. It exists from
+// the cluster's first lease on.
+var LeaseKeeper = slices.Clip(Leases.Name([]byte("keeper")))
+
+// Unlabeled exists while keys from before command.LevelExpiry may not name their lease in their
+// header. It is the usage marker of lease 0, which is never granted, so that every role may read it.
+var Unlabeled = slices.Clip(LeaseUsed(0))

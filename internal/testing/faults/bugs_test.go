@@ -12,7 +12,7 @@ const (
 	wrongWatch = `watches: .*(?: after|divides|want)`
 )
 
-var bugs = slices.Concat(coreBugs, bootstrapBugs, readBugs, callBugs, featureBugs)
+var bugs = slices.Concat(coreBugs, bootstrapBugs, readBugs, callBugs, featureBugs, expiryBugs)
 
 // coreBugs break consensus, storage, membership, sessions and access control.
 var coreBugs = []bug{
@@ -340,7 +340,7 @@ var coreBugs = []bug{
 		name: "conditions do not see later writes of their keys",
 		edits: []edit{{
 			file: "internal/statemachine/batch.go",
-			old:  "		b.m.versions.wrote(op.Key, keyInfo{version: version, size: len(op.Value)})\n",
+			old:  "		b.m.versions.wrote(op.Key, keyInfo{Header: h, size: len(op.Value)})\n",
 			new:  "",
 		}},
 		says: `counters: |sets: |by its receipts|` + lostWrite,

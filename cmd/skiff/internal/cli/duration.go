@@ -16,7 +16,9 @@ func AcceptDays(cmd *cobra.Command) {
 		if _, wrapped := f.Value.(withDays); wrapped || f.Value.Type() != "duration" {
 			return
 		}
-		f.Value = withDays{f.Value, strings.HasSuffix(f.Name, "remove-after")}
+		if _, parsesDays := f.Value.(*TTL); !parsesDays {
+			f.Value = withDays{f.Value, strings.HasSuffix(f.Name, "remove-after")}
+		}
 		if f.DefValue == "0s" {
 			f.DefValue = "0" // keeps it out of the help: pflag omits "0s" only for its own type
 		}

@@ -19,7 +19,9 @@ func NewCasCmd(e *cli.Env) *cobra.Command {
 		Long: `Compare-and-swap: set KEY to NEW if its value is OLD, and print the new version.
 With --version, compare the key's version instead; version 0 means that the key
 does not exist. If the comparison fails, nothing is written and the exit code is
-4. If NEW is "-", it is read from standard input, byte for byte.`,
+4. If NEW is "-", it is read from standard input, byte for byte.
+
+A key with a TTL or a lease needs --ttl: keep, none, or a new time.`,
 		Example: `  skiff cas light red green
   skiff cas counter 8 --version "$(skiff get counter --versions | cut -f 1)"
   date | skiff cas started - --version 0`,
@@ -27,6 +29,7 @@ does not exist. If the comparison fails, nothing is written and the exit code is
 	}
 
 	version := cmd.Flags().Uint64("version", 0, "expect this `version` instead of a value")
+	ttl := cli.NewTTL(cmd.Flags())
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewWriter(e, cmd)
 
@@ -60,11 +63,13 @@ does not exist. If the comparison fails, nothing is written and the exit code is
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			batch := new(leveldb.Batch)
 			batch.Put(key, value)
-			version, err := db.WriteIf(ctx, batch, expected)
-			if err != nil {
-				return withKey(key, err)
-			}
-			return printVersion(e.Stdout, format, version)
+			return ttl.Write(ctx, db, func(db *skiff.DB) error {
+				version, err := db.WriteIf(ctx, batch, expected)
+				if err != nil {
+					return withKey(key, err)
+				}
+				return printVersion(e.Stdout, format, version)
+			})
 		})
 	}
 	return cmd

@@ -31,9 +31,11 @@ dump of another cluster, that is kept under another name.
 The first line has the highest version in the dump. The last line has the record
 count and a checksum, which 'skiff load' verifies.
 
-A dump has only keys and values. It omits versions, permissions
-('skiff access'), the placement policy, mirrors and links. It also omits TTLs,
-so loaded keys never expire; 'skiff backup' keeps TTLs.`,
+A dump has only keys, values and TTLs. It omits versions, permissions
+('skiff access'), the placement policy, mirrors and links.
+
+In jsonl, a key with a TTL or a lease has "expires"; see 'skiff load'. TSV cannot
+say that, so such a key fails the dump, unless you pass --ttl none.`,
 		Example: `  skiff dump backup.jsonl
   skiff dump backup.tsv.gz --format tsv --gzip
   skiff dump | jq -r '.key // empty'`,
@@ -43,6 +45,8 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 	format := cli.Choice{Value: "jsonl", Words: []string{"jsonl", "tsv"}}
 	cmd.Flags().Var(&format, "format", "line format")
 	compress := cmd.Flags().Bool("gzip", false, "compress with gzip")
+	ttl := cli.Choice{Value: "keep", Words: []string{"keep", "none"}}
+	cmd.Flags().Var(&ttl, "ttl", "keep the keys' TTLs, or dump all keys as permanent")
 	c := cli.NewReader(e, cmd)
 	cli.MuteIfMerged(e, cmd)
 
@@ -57,9 +61,10 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 			defer context.AfterFunc(ctx, func() { _ = db.Close() })() // also interrupts a blocked iterator
 
 			records := 0
+			expiries := &dumpExpiries{format: format.Value, permanent: ttl.Value == "none"}
 			err := cli.WriteOutput(e, name, func(w io.Writer) (err error) {
 				var cluster string
-				records, cluster, err = dump(ctx, db, w, format.Value, *compress, c.Timeout)
+				records, cluster, err = dump(ctx, db, w, expiries, *compress, c.Timeout)
 				switch {
 				case err != nil:
 					return err
@@ -70,8 +75,9 @@ so loaded keys never expire; 'skiff backup' keeps TTLs.`,
 			})
 
 			if err == nil {
-				fmt.Fprintf(e.Stderr, "dumped %d records to %s, without permissions and policies, and without TTLs: "+
+				fmt.Fprintf(e.Stderr, "dumped %d records to %s, without permissions and policies: "+
 					"'skiff backup' keeps all of that\n", records, cli.OutputName(name))
+				expiries.print(e.Stderr)
 			}
 			return err
 		})
@@ -113,7 +119,7 @@ func keepBackup(e *cli.Env, name string) error {
 
 // dump writes all records to w, and returns their number and the cluster's ID.
 func dump(
-	ctx context.Context, db *skiff.DB, w io.Writer, format string, compress bool, timeout time.Duration,
+	ctx context.Context, db *skiff.DB, w io.Writer, expiries *dumpExpiries, compress bool, timeout time.Duration,
 ) (records int, cluster string, err error) {
 	defer func() {
 		if err != nil && ctx.Err() != nil {
@@ -127,6 +133,12 @@ func dump(
 		w = z
 	}
 
+	checkCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if err := expiries.checkSource(checkCtx, db); err != nil {
+		return 0, "", err
+	}
+
 	it := reopen.Iterator(func() iterator.Iterator { return db.NewIterator(nil, nil) }, iterator.Iterator.First)
 	defer it.Release()
 
@@ -138,13 +150,12 @@ func dump(
 		return 0, "", err
 	}
 
-	out, err := newDumpWriter(w, format, dumpOrigin{Version: version, Cluster: cluster})
+	out, err := newDumpWriter(w, expiries.format, dumpOrigin{Version: version, Cluster: cluster, Expiries: expiries.marked})
 	if err != nil {
 		return 0, "", err
 	}
 
-	// Ascending order, no limit, keys with values.
-	if err := writeRecords(ctx, out.RecordWriter, it, iterator.Iterator.Next, 0, false); err != nil {
+	if err := expiries.writeRecords(ctx, out.RecordWriter, it); err != nil {
 		return out.Written, cluster, err
 	}
 	return out.Written, cluster, out.Close()

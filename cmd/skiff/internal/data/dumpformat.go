@@ -32,6 +32,9 @@ type dumpOrigin struct {
 	Format  int    `json:"format"`
 	Version uint64 `json:"version"` // upper bound for the versions of all records
 	Cluster string `json:"cluster"`
+
+	// Expiries means that the source knew which of its keys expire. 0.19.0 and earlier did not.
+	Expiries bool `json:"expiries,omitempty"`
 }
 
 // dumpTrailer is the last line of a dump.

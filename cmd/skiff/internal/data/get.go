@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"io"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 )
 
 func NewGetCmd(e *cli.Env) *cobra.Command {
@@ -29,7 +31,10 @@ key does not exist.
 "version". Every write increases the version, and 'skiff cas' and 'skiff txn'
 accept it as a condition. A missing key has version 0 and an empty value; the
 exit code is still 3. JSON also has "written", the time of the write, which is
-less precise for older versions.`,
+less precise for older versions.
+
+For a key that expires, JSON has "expires": its deadline, "lease", or "unknown"
+if Skiff 0.19.0 or earlier wrote it. A terminal shows that on standard error.`,
 		Example: `  skiff get user/1
   skiff get user/1 --versions
   skiff get user/1 -o json
@@ -51,17 +56,23 @@ less precise for older versions.`,
 		}
 
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
-			value, version, err := db.GetVersioned(ctx, key)
+			found, err := ttlhook.Get[*skiff.DB, skiff.Change]().Get(db, ctx, key)
 			// With --versions, a missing key is printed as version 0, and its error is returned
 			// last.
 			if err != nil && (!*versions || !errors.Is(err, leveldb.ErrNotFound)) {
 				return withKey(key, err)
 			}
 
-			r := records.Record{Key: key, Value: value, Versioned: *versions, Version: version}
+			r := records.Record{
+				Key:       key,
+				Value:     found.Value,
+				Versioned: *versions,
+				Version:   found.Version,
+				Expiry:    found.Expiry,
+			}
 			if *versions && strings.HasPrefix(format, "json") {
 				var timeErr error
-				if r.Written, timeErr = timeOf(ctx, db, version); timeErr != nil {
+				if r.Written, timeErr = timeOf(ctx, db, r.Version); timeErr != nil {
 					return timeErr
 				}
 			}
@@ -70,6 +81,9 @@ less precise for older versions.`,
 			readable := cli.IsTerminal(e.Stdout) && !formatRequested // "-o raw" changes nothing
 			if printErr := printValue(e.Stdout, format, r, readable); printErr != nil {
 				return printErr
+			}
+			if readable && r.Expiry != skiff.ExpiryNone && !strings.HasPrefix(format, "json") {
+				fmt.Fprintln(e.Stderr, "expires:", r.Expiry)
 			}
 			return withKey(key, err)
 		})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,9 +13,9 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
-const sharedLeasesHelp = `Keys with a TTL share leases: one lease can hold unrelated keys from several
-writers, and revoking it deletes all of them. To delete one key, use
-'skiff del KEY'.`
+const sharedLeasesHelp = `Unrelated keys with a TTL share leases, which cannot be revoked. To delete such
+a key, use 'skiff del KEY'. A lease from Skiff 0.19.0 or earlier may be shared
+without being marked, and revoking it deletes all its keys.`
 
 func NewLeaseCmd(e *cli.Env) *cobra.Command {
 	cmd := cli.AsGroup(&cobra.Command{
@@ -37,6 +38,7 @@ func newLeaseListCmd(e *cli.Env) *cobra.Command {
 		Short: "List leases with their remaining TTL and first key",
 		Long: `List all leases with their remaining TTL and first key. Requires the admin
 permission. "(and more)", or "more_keys" in JSON, marks a lease with more keys.
+"(shared)", or "shared" in JSON, marks a lease that exists only for TTLs.
 
 ` + sharedLeasesHelp,
 		Example: `  skiff lease list
@@ -63,6 +65,9 @@ permission. "(and more)", or "more_keys" in JSON, marks a lease with more keys.
 		return cli.PrintRows(e.Stdout, format, leases, "LEASE\tTTL\tLEFT\tFIRST KEY", func(l skiff.LeaseStatus) string {
 			if l.MoreKeys {
 				l.Key += " (and more)"
+			}
+			if l.Shared {
+				l.Key = strings.TrimSpace(l.Key + " (shared)")
 			}
 			return fmt.Sprintf("%d\t%v\t%v\t%s", l.ID, l.TTL, l.Left.Round(time.Second), l.Key)
 		})

@@ -34,7 +34,8 @@ type loadOptions struct {
 	newVersions              bool
 	ifAbsent                 bool
 	timeout                  time.Duration
-	ttl                      time.Duration // TTL of all loaded keys; 0 means no expiry
+	ttl                      *cli.TTL // of all loaded keys
+	expiries                 loadExpiries
 
 	levelDB string // goleveldb directory to load instead of a file
 	name    string // --name: identifies a --leveldb import in the cluster
@@ -69,9 +70,10 @@ Grant them again with 'skiff access' before clients can reach the cluster. A
 dump from 'skiff dump' must be complete. A file is verified before the first
 write, standard input only at the end.
 
-TTLs are not imported from dumps or backups, so loaded keys never expire. --ttl
-sets one TTL for all keys in the file. 'skiff restore' creates a cluster from a
-backup and keeps its TTLs.
+TTLs: a key keeps its deadline, which is "expires" in JSON, unless --ttl sets
+one TTL for all keys. A key whose deadline has passed is skipped. So is a key
+that had a lease, unless you pass --revive. A key that Skiff 0.19.0 or earlier
+wrote has no known deadline, and becomes permanent.
 
 Versions: a dump has none. A cluster whose versions are below the dump's, such
 as a new one, would reuse version numbers, so it refuses the dump. With reused
@@ -130,10 +132,7 @@ func NewLoadCmd(e *cli.Env) *cobra.Command {
 			}
 
 			o.fitLimits(cmd.Context(), db, cmd.Flags())
-			if cmd.Flags().Changed("ttl") {
-				db = db.WithTTL(o.ttl)
-			}
-			return load(cmd.Context(), e, db, args[0], o)
+			return load(cmd.Context(), e, o.ttl.Handle(db), args[0], o)
 		})
 	}
 	return cmd
@@ -151,8 +150,8 @@ func addLoadFlags(flags *pflag.FlagSet) *loadOptions {
 		"load a dump even if versions will be reused; safe if no client depends on old versions or appended keys")
 	flags.BoolVar(&o.ifAbsent, "if-absent", false, "write only keys that do not exist")
 	flags.StringVar(&o.resumePath, "resume", "", "record progress in this state `file`, and resume from it")
-	flags.DurationVar(&o.ttl, "ttl", 0,
-		"expire all loaded keys after this `time` (at least 1s, up to 10% late), unless they are overwritten")
+	o.ttl = cli.NewTTL(flags)
+	flags.BoolVar(&o.expiries.revive, "revive", false, "also load keys that had a lease; they then never expire")
 	flags.StringVar(&o.levelDB, "leveldb", "", "import the plain goleveldb in this `directory`")
 	flags.StringVar(&o.name, "name", "",
 		"`name` of the import in the cluster, if two machines import the same path concurrently (default: the directory's path)")
@@ -226,7 +225,10 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	if err != nil {
 		return err
 	}
-	checkOrigin := func(from dumpOrigin) error { return o.checkDumpVersion(ctx, db, cli.InputName(name), from) }
+	checkOrigin := func(from dumpOrigin) error {
+		o.expiries.unmarked = !from.Expiries
+		return o.checkDumpVersion(ctx, db, cli.InputName(name), from)
+	}
 	if err := o.verifyDumpFile(in, cli.InputName(name), checkOrigin); err != nil {
 		return err
 	}
@@ -281,10 +283,7 @@ func (o *loadOptions) printOmissions(w io.Writer, existed int64, isDump bool) {
 	if isDump {
 		fmt.Fprintln(w, "permissions and policies were not loaded: to keep them, use 'skiff backup' and 'skiff restore'")
 	}
-	if isDump && o.ttl == 0 {
-		fmt.Fprintln(w, "keys that had a TTL never expire: "+
-			"'skiff restore' keeps TTLs, and 'skiff load --ttl' sets one for all keys")
-	}
+	o.expiries.print(w, o.ttl.Given())
 	if o.skippedOwned > 0 {
 		fmt.Fprintf(w, "skipped %d keys that only their owner can change, such as a mirror's replica\n", o.skippedOwned)
 	}

@@ -16,7 +16,10 @@ import (
 
 // writeAbsent atomically writes those records of b whose keys do not exist, and returns the number
 // of keys that it skipped. It retries if another writer creates one of the keys concurrently.
-func writeAbsent(ctx context.Context, db *skiff.DB, b *leveldb.Batch) (existed int, err error) {
+// expiries come from [skiff.SetExpiry].
+func writeAbsent(
+	ctx context.Context, db *skiff.DB, b *leveldb.Batch, expiries ...skiff.Condition,
+) (existed int, err error) {
 	for {
 		values := batchValues{}
 		if err := b.Replay(values); err != nil {
@@ -32,7 +35,7 @@ func writeAbsent(ctx context.Context, db *skiff.DB, b *leveldb.Batch) (existed i
 		}
 
 		absent := new(leveldb.Batch)
-		conditions := []skiff.Condition{}
+		conditions := slices.Clone(expiries)
 		for key, value := range values {
 			absent.Put([]byte(key), value)
 			conditions = append(conditions, skiff.IfAbsent([]byte(key)))

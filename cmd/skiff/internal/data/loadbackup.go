@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/kv/backup"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
@@ -47,7 +48,8 @@ func (o *loadOptions) openText(r io.Reader) (io.Reader, error) {
 		return nil, err
 	}
 	m := &t.in.Manifest
-	t.out, err = newDumpWriter(&t.text, "jsonl", dumpOrigin{Version: m.Index, Cluster: m.ClusterID})
+	origin := dumpOrigin{Version: m.Index, Cluster: m.ClusterID, Expiries: m.Level >= command.LevelExpiry}
+	t.out, err = newDumpWriter(&t.text, "jsonl", origin)
 	return t, err
 }
 
@@ -72,6 +74,9 @@ func (t *backupText) Read(b []byte) (int, error) {
 // convertRecord adds one record of the backup to the dump. It skips the cluster's internal keys,
 // and keys under a prefix that only its owner, such as a mirror, may write.
 func (t *backupText) convertRecord(key, value []byte) error {
+	if bytes.Equal(key, keyspace.Unlabeled) {
+		t.o.expiries.unmarked = true
+	}
 	if !keyspace.Users.Has(key) {
 		return nil
 	}
@@ -80,8 +85,8 @@ func (t *backupText) convertRecord(key, value []byte) error {
 		t.o.skippedOwned++
 		return nil
 	}
-	plain, _ := storage.DecodeValue(value) // strips the version
-	return t.out.Write(records.Record{Key: key, Value: plain})
+	plain, header := storage.DecodeHeader(value)
+	return t.out.Write(records.Record{Key: key, Value: plain, Expiry: skiff.Expiry(header.Expiry)})
 }
 
 // ownedPrefixes returns the key prefixes that only their owner may write, such as the replica of a

@@ -15,11 +15,12 @@ import (
 // loadBatch is a part of the input that is written atomically.
 type loadBatch struct {
 	leveldb.Batch
-	input       string              // name of the input, for errors
-	first, last int64               // line numbers
-	crc         uint32              // of the input up to line last
-	bytes       int                 // total size of keys and values
-	keys        map[string]struct{} // to order batches that share a key
+	input       string                  // name of the input, for errors
+	first, last int64                   // line numbers
+	crc         uint32                  // of the input up to line last
+	bytes       int                     // total size of keys and values
+	keys        map[string]struct{}     // to order batches that share a key
+	expiries    map[string]skiff.Expiry // of the keys that have a deadline
 
 	done    chan struct{} // closed when the batch is acknowledged or has failed
 	acked   bool
@@ -27,12 +28,18 @@ type loadBatch struct {
 }
 
 func newLoadBatch(input string) *loadBatch {
-	return &loadBatch{input: input, keys: map[string]struct{}{}, done: make(chan struct{})}
+	return &loadBatch{
+		input:    input,
+		keys:     map[string]struct{}{},
+		expiries: map[string]skiff.Expiry{},
+		done:     make(chan struct{}),
+	}
 }
 
 // full reports whether r must go into another batch. A single record always fits.
 func (b *loadBatch) full(r records.Record, o *loadOptions) bool {
-	return b.Len() > 0 && (b.Len() >= o.batchRecords || b.bytes+len(r.Key)+len(r.Value) > o.batchBytes)
+	count := b.Len() + len(b.expiries) // a deadline may bring a lease of its own
+	return b.Len() > 0 && (count >= o.batchRecords || b.bytes+len(r.Key)+len(r.Value) > o.batchBytes)
 }
 
 func (b *loadBatch) add(r records.Record, line int64) {
@@ -43,6 +50,19 @@ func (b *loadBatch) add(r records.Record, line int64) {
 	b.bytes += len(r.Key) + len(r.Value)
 	b.keys[string(r.Key)] = struct{}{}
 	b.Put(r.Key, r.Value)
+
+	delete(b.expiries, string(r.Key)) // the last record of a key wins
+	if r.Expiry != skiff.ExpiryNone {
+		b.expiries[string(r.Key)] = r.Expiry
+	}
+}
+
+// setExpiries returns the arguments of WriteIf that give the keys their deadlines.
+func (b *loadBatch) setExpiries() (set []skiff.Condition) {
+	for key, e := range b.expiries {
+		set = append(set, skiff.SetExpiry([]byte(key), e))
+	}
+	return set
 }
 
 // overlaps reports whether the two batches share a key.

@@ -117,7 +117,7 @@ func (l *loader) skipLoaded(in *dumpLines) error {
 func (l *loader) submitAll(ctx context.Context, in *dumpLines) error {
 	batch := newLoadBatch(in.Name)
 	for {
-		r, err := l.nextRecord(in)
+		r, err := l.nextAdmitted(ctx, in)
 		switch {
 		case err == io.EOF:
 			return l.submit(ctx, batch)
@@ -131,6 +131,24 @@ func (l *loader) submitAll(ctx context.Context, in *dumpLines) error {
 		}
 		batch.add(r, in.Number)
 		batch.crc = in.crc
+	}
+}
+
+// nextAdmitted is like nextRecord, but skips the records that have expired, or had a lease.
+func (l *loader) nextAdmitted(ctx context.Context, in *dumpLines) (records.Record, error) {
+	for {
+		r, err := l.nextRecord(in)
+		if err != nil {
+			return r, err
+		}
+
+		var admitted bool
+		if r.Expiry, admitted, err = l.admit(ctx, r.Expiry); err != nil {
+			return r, in.Fail(err)
+		}
+		if admitted {
+			return r, nil
+		}
 	}
 }
 
@@ -267,7 +285,11 @@ func (l *loader) writeWithRetry(ctx context.Context, b *loadBatch) error {
 // writeOnce makes one attempt to write a batch.
 func (l *loader) writeOnce(ctx context.Context, db *skiff.DB, b *loadBatch) (err error) {
 	if l.o.ifAbsent {
-		b.existed, err = writeAbsent(ctx, db, &b.Batch)
+		b.existed, err = writeAbsent(ctx, db, &b.Batch, b.setExpiries()...)
+		return err
+	}
+	if len(b.expiries) > 0 {
+		_, err = db.WriteIf(ctx, &b.Batch, b.setExpiries()...)
 		return err
 	}
 	return db.Write(&b.Batch, nil)

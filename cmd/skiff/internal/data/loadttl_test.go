@@ -5,33 +5,89 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// A dump contains no TTLs. Both commands say so, and "load --ttl" sets a TTL on all keys.
-func TestDumpOfKeysWithTTL(t *testing.T) {
-	testmode.OnlyFull(t)
-	t.Parallel()
-	c := clitest.Single(t)
-	c.OK(t, "put", "session", "v", "--ttl", "1h")
-	dump := filepath.Join(t.TempDir(), "dump")
-	if r := c.Run(t, "dump", dump); r.Code != 0 || !strings.Contains(r.Stderr, "without TTLs") {
-		t.Errorf("got %+v, want exit code 0 and %q in stderr", r, "without TTLs")
+// A load keeps deadlines by the cluster's clock, which here differs from the command's.
+func TestLoadKeepsDeadlines(t *testing.T) {
+	for _, command := range []string{"dump", "backup"} {
+		t.Run(command, func(t *testing.T) {
+			withUndoSite(t, func(s *undoSite) {
+				for _, i := range s.Members() {
+					s.SetClock(i, -time.Hour)
+				}
+				time.Sleep(61 * time.Second) // the leader reads the clocks once a minute
+				loadDeadlines(s, command)
+			})
+		})
 	}
-	if r := c.Run(t, "load", dump); r.Code != 0 || !strings.Contains(r.Stderr, "keys that had a TTL never expire") {
-		t.Errorf("got %+v, want exit code 0 and %q in stderr", r, "keys that had a TTL never expire")
+}
+
+func loadDeadlines(s *undoSite, command string) {
+	t, ctx := s.t, s.t.Context()
+	lease, err := s.db.Leases().Grant(ctx, time.Hour)
+	require.NoError(t, err)
+	clustertest.MustPut(t, s.db.Leases().DB(lease.ID), "service", "1")
+	clustertest.MustPut(t, s.db.WithTTL(2*time.Minute), "session", "1")
+	clustertest.MustPut(t, s.db.WithTTL(10*time.Second), "token", "1")
+	s.write("user=1")
+	deadline, err := s.db.Expiry(ctx, []byte("session"))
+	require.NoError(t, err)
+	s.want(0, "", command, "")
+	time.Sleep(time.Minute)
+
+	for _, flags := range []string{"", "--if-absent"} {
+		s.write("service", "session", "user")
+		s.want(0, "skipped 1 keys whose deadlines have passed\nskipped 1 keys that had a lease", "load", "%s", flags)
+		s.wantPairs("session=1", "user=1")
+		if got, err := s.db.Expiry(ctx, []byte("session")); got != deadline {
+			t.Errorf("load %s: got the expiry %v, %v, want %v", flags, got, err, deadline)
+		}
 	}
-	if r := c.Run(t, "load", dump, "--ttl", "1s"); r.Code != 0 || strings.Contains(r.Stderr, "TTL") {
-		t.Errorf("got %+v, want exit code 0 and no %q in stderr", r, "TTL")
-	}
-	clustertest.Until(t, "the end of the loaded key", func() bool { return c.Run(t, "get", "session").Code == 3 })
-	if r := c.Run(t, "load", dump, "--ttl", "0s"); r.Code != 2 {
-		t.Errorf("got %+v, want exit code 2", r)
-	}
+
+	s.want(0, "", "load", "--revive")
+	time.Sleep(90 * time.Second)
+	s.wantPairs("service=1", "user=1")
+}
+
+func TestLoadOfExpiringRecords(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		clitest.Write(s.t, s.backup, `{"key":"old","value":"1","expires":"unknown"}
+{"key":"twice","value":"1","expires":"2000-01-01T00:01:00Z"}
+{"key":"twice","value":"2"}
+{"key":"year","value":"1","expires":"2001-01-01T00:00:00Z"}
+`)
+		s.want(0, "1 keys with an unknown deadline are now permanent", "load", "")
+		time.Sleep(2 * time.Minute)
+		s.wantPairs("old=1", "twice=2", "year=1")
+
+		s.want(0, "", "load", "--ttl 1s")
+		time.Sleep(5 * time.Second)
+		s.wantPairs()
+		s.want(2, "", "load", "--ttl 0s")
+
+		clitest.Write(s.t, s.backup, `{"key":"k","value":"1","expires":"soon"}`)
+		s.want(1, `"expires" is "soon"`, "load", "")
+	})
+}
+
+func TestDumpRefusesToDropDeadlines(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		clustertest.MustPut(s.t, s.db.WithTTL(time.Minute), "session", "1")
+		s.want(1, "--ttl none", "dump", "--format tsv")
+
+		for _, format := range []string{"tsv", "jsonl"} {
+			s.want(0, "1 keys with a TTL or a lease are permanent", "dump", "--ttl none --format %s", format)
+			s.want(0, "", "load", "--format %s", format)
+			time.Sleep(2 * time.Minute)
+			s.wantPairs("session=1")
+			clustertest.MustPut(s.t, s.db.WithTTL(time.Minute), "session", "1")
+		}
+	})
 }
 
 // Loading a directory without --leveldb fails with a hint. The exit code is the same as for any

@@ -24,7 +24,8 @@ func NewPutCmd(e *cli.Env) *cobra.Command {
 		Long: `Set the value of a key. The value "-" reads standard input, byte for byte.
 
 With --if-absent, an existing key is not changed and the exit code is 4. With
---ttl, the key expires after that time, unless it is overwritten first.`,
+--ttl, the key expires after that time. A put without --ttl removes the key's
+TTL, and --ttl keep leaves it.`,
 		Example: `  skiff put user/1 Ada
   skiff put user/1 Ada --if-absent
   skiff put session/17 Ada --ttl 30m
@@ -36,7 +37,7 @@ With --if-absent, an existing key is not changed and the exit code is 4. With
 
 	file := cmd.Flags().String("file", "", "read the value from `file`")
 	ifAbsent := cmd.Flags().Bool("if-absent", false, "write only if the key does not exist")
-	ttl := cmd.Flags().Duration("ttl", 0, "expire the key after this `time` (at least 1s, up to 10% late)")
+	ttl := cli.NewTTL(cmd.Flags())
 	keys := cli.NewKeyParser(cmd)
 	c := cli.NewWriter(e, cmd)
 
@@ -54,18 +55,13 @@ With --if-absent, an existing key is not changed and the exit code is 4. With
 		}
 
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
-			put := func(db *skiff.DB) error {
+			return ttl.Write(ctx, db, func(db *skiff.DB) error {
 				if *ifAbsent {
 					_, err := db.PutIfAbsent(ctx, key, value)
 					return withKey(key, err)
 				}
 				return db.Put(key, value, nil)
-			}
-
-			if cmd.Flags().Changed("ttl") {
-				return withOwnLease(ctx, db, *ttl, put)
-			}
-			return put(db)
+			})
 		})
 	}
 	return cmd

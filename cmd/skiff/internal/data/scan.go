@@ -20,6 +20,7 @@ func NewScanCmd(e *cli.Env) *cobra.Command {
 		Short: "Print keys and values in key order",
 		Long: `Print keys and values in key order, from one snapshot. The default output is TSV
 with escapes, which 'skiff load --format tsv' reads. -o raw does not escape.
+JSON also has "expires" for a key with a TTL or a lease; see 'skiff get'.
 
 Keys can contain any bytes. To pass them to another command, use --keys-only -0
 with 'xargs -0', as in the examples.
@@ -154,7 +155,8 @@ func writeRecords(
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := out.Write(records.Record{Key: it.Key(), Value: it.Value(), KeyOnly: keysOnly}); err != nil {
+		r := records.Record{Key: it.Key(), Value: it.Value(), KeyOnly: keysOnly, Expiry: records.ExpiryAt(it)}
+		if err := out.Write(r); err != nil {
 			return err
 		}
 		if out.Written == limit {

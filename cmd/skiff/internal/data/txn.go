@@ -35,7 +35,8 @@ data from before the transaction. A transaction may have only conditions.
   {"op": "put", "key": "k", "value": "v"}
 
 For a read-modify-write (optimistic locking), use the versions that you read as
-conditions, and start over on exit code 4.`,
+conditions, and start over on exit code 4. If such a key has a TTL or a lease,
+its put needs --ttl, which applies to all puts: keep, none, or a new time.`,
 		Example: `  skiff txn 'if lock absent' 'put lock me'
   skiff txn --file transfer.txt
   printf 'if a value 100\nput a 90\nput b 10\n' | skiff txn
@@ -45,6 +46,7 @@ conditions, and start over on exit code 4.`,
 	}
 
 	file := cmd.Flags().String("file", "-", "read lines from `file`")
+	ttl := cli.NewTTL(cmd.Flags())
 	c := cli.NewWriter(e, cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -65,11 +67,13 @@ conditions, and start over on exit code 4.`,
 		}
 
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
-			version, err := db.WriteIf(ctx, &t.Batch, t.Conditions...)
-			if err != nil {
-				return err
-			}
-			return printVersion(e.Stdout, format, version)
+			return ttl.Write(ctx, db, func(db *skiff.DB) error {
+				version, err := db.WriteIf(ctx, &t.Batch, t.Conditions...)
+				if err != nil {
+					return err
+				}
+				return printVersion(e.Stdout, format, version)
+			})
 		})
 	}
 	return cmd

@@ -25,11 +25,12 @@ versions --from to --to changed gets its earlier value again, or is deleted.
 That includes other writers' changes in those versions. --dry-run and JSON
 print the action for each key. Otherwise only the keys that stay are printed:
 
-  restore   gets its earlier value, without a TTL
+  restore   gets its earlier value, and its earlier deadline if it had a TTL
   delete    did not exist before
   done      has its earlier value already
   newer     stays, because it was written after --to
-  leased    stays, because it has a TTL or a lease in BACKUP; see --revive
+  expired   stays, because its earlier deadline has passed
+  leased    stays, because it had a lease or an unknown deadline; see --revive
   owned     stays, because only its owner, such as a mirror, may write it
 
 A key that stays can split a transaction, such as a row and its index. A link
@@ -83,7 +84,7 @@ func NewUndoCmd(e *cli.Env) *cobra.Command {
 	flags.Uint64Var(&u.From, "from", 0, "first `version` to revert")
 	flags.Uint64Var(&u.To, "to", 0, "last `version` to revert (default: --from)")
 	flags.BoolVar(&u.Revive, "revive", false,
-		"also restore keys that have a lease in the backup; they then never expire")
+		"also restore keys that had a lease or an unknown deadline; they then never expire")
 	flags.StringVar(&u.planPath, "plan", "", "`file` for the plan (default: BACKUP.undo)")
 	flags.BoolVar(&u.dryRun, "dry-run", false, "print the keys, and change nothing")
 	flags.BoolVar(&u.yes, "yes", false, "do not ask for confirmation")
@@ -216,7 +217,9 @@ func (u *undo) review(ctx context.Context, p *undoPlan) error {
 		return nil
 	}
 
-	u.notef("Restored keys have no TTL, even if they got one after the backup: the history does not show TTLs.\n")
+	if p.BlindHistory {
+		u.notef("Restored keys have no TTL, even if they got one after the backup: not all members record TTLs yet.\n")
+	}
 	u.warnOfNewerKeys(p)
 	u.warnOfOmittedKeys(p)
 	u.warnOfLinks(ctx)

@@ -109,7 +109,9 @@ func (s *undoSite) truncateLogs() {
 func TestUndo(t *testing.T) {
 	withUndoSite(t, func(s *undoSite) {
 		t := s.t
-		clustertest.MustPut(t, s.db.WithTTL(time.Hour), "a/session", "1")
+		lease, err := s.db.Leases().Grant(t.Context(), time.Hour)
+		require.NoError(t, err)
+		clustertest.MustPut(t, s.db.Leases().DB(lease.ID), "a/session", "1")
 		clustertest.MustPut(t, s.db.WithTTL(time.Hour), "a/empty", "loses its TTL")
 		s.write("a/empty=", "a/later=1", "a/same=1", "b/\xff=1", "c=1")
 		s.want(0, "", "backup", "")
@@ -131,8 +133,8 @@ func TestUndo(t *testing.T) {
 		if list := s.want(0, "", "undo", prefixes); !regexp.MustCompile(fmt.Sprint(mistake, ` +\S+ +3 +3  "a/empty"`)).MatchString(list) {
 			t.Errorf("the list lacks the mistake:\n%s", list)
 		}
-		want := `ACTION KEY restore "a/empty" newer "a/later" delete "a/new" restore "a/same" leased "a/session" restore "b/\xff"`
-		if got := s.want(0, "no TTL", "undo", prefixes+"--from %d --dry-run", mistake); strings.Join(strings.Fields(got), " ") != want {
+		want := `ACTION KEY restore "a/empty" newer "a/later" delete "a/new" done "a/same" leased "a/session" restore "b/\xff"`
+		if got := s.want(0, "changed 6 keys", "undo", prefixes+"--from %d --dry-run", mistake); strings.Join(strings.Fields(got), " ") != want {
 			t.Errorf("got\n%swant %s", got, want)
 		}
 		s.want(1, "not confirmed", "undo", prefixes+"--from %d", mistake)
@@ -164,6 +166,60 @@ func TestUndoRemovesAMistakenTTL(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		s.wantPairs("k=1")
 	})
+}
+
+// An undo restores deadlines by the cluster's clock, which here differs from the command's.
+func TestUndoKeepsDeadlines(t *testing.T) {
+	for _, ahead := range []time.Duration{-time.Hour, time.Hour} {
+		t.Run(ahead.String(), func(t *testing.T) {
+			withUndoSite(t, func(s *undoSite) {
+				for _, i := range s.Members() {
+					s.SetClock(i, ahead)
+				}
+				time.Sleep(61 * time.Second) // the leader reads the clocks once a minute
+				undoDeadlines(s)
+			})
+		})
+	}
+}
+
+func undoDeadlines(s *undoSite) {
+	t, ctx := s.t, s.t.Context()
+	lease, err := s.db.Leases().Grant(ctx, 5*time.Minute)
+	require.NoError(t, err)
+	clustertest.MustPut(t, s.db.Leases().DB(lease.ID), "service", "1")
+	clustertest.MustPut(t, s.db.WithTTL(5*time.Minute), "backed-up", "1")
+	clustertest.MustPut(t, s.db.WithTTL(5*time.Minute), "same", "1")
+	s.want(0, "", "backup", "")
+
+	clustertest.MustPut(t, s.db.KeepTTL(), "backed-up", "2")
+	clustertest.MustPut(t, s.db.WithTTL(5*time.Minute), "later", "1")
+	clustertest.MustPut(t, s.db.WithTTL(30*time.Second), "token", "1")
+	expiries := func() (all []skiff.Expiry) {
+		for _, key := range []string{"backed-up", "later", "same", "service"} {
+			e, err := s.db.Expiry(ctx, []byte(key))
+			require.NoError(t, err)
+			all = append(all, e)
+		}
+		return all
+	}
+	want := expiries()
+
+	from := s.write("backed-up", "later=x", "same=1", "token")
+	clustertest.MustPut(t, s.db.KeepTTL(), "service", "x")
+	to := s.write("other")
+	time.Sleep(time.Minute)
+	if got := s.want(0, "1  expired", "undo", "--yes --from %d --to %d", from, to); !strings.Contains(got, `expired  "token"`) {
+		t.Errorf("got\n%swant the token to stay expired", got)
+	}
+	if got := expiries(); !slices.Equal(got, want) {
+		t.Errorf("got the expiries %v, want %v", got, want)
+	}
+
+	time.Sleep(3 * time.Minute)
+	s.wantPairs("backed-up=2", "later=1", "same=1", "service=1")
+	time.Sleep(2 * time.Minute)
+	s.wantPairs()
 }
 
 func TestUndoRefusesUnusableBackups(t *testing.T) {

@@ -41,6 +41,10 @@ func (u *undo) apply(ctx context.Context, p *undoPlan) (err error) {
 		maxKeys, maxBytes = min(maxKeys, keys), min(maxBytes, bytes)
 	}
 
+	if slices.ContainsFunc(p.Keys, (*undoKey).restoresDeadline) {
+		maxKeys = (maxKeys + 1) / 2 // each key may bring a lease of its own
+	}
+
 	bar := cli.NewSteps(u.e.Stderr, max(len(p.Keys), 1))
 	defer bar.Done()
 	for rest := p.Keys; len(rest) > 0; {
@@ -79,7 +83,32 @@ func (u *undo) refresh(ctx context.Context, p *undoPlan) error {
 	if err := u.catchUp(ctx, p, h); err != nil {
 		return err
 	}
+	if err := u.markExpired(ctx, p.Keys); err != nil {
+		return err
+	}
 	return u.compareNewer(ctx, p.Keys)
+}
+
+// markExpired keeps the keys whose deadline has passed from being restored. The cluster's clock
+// decides, since this machine's may be wrong.
+func (u *undo) markExpired(ctx context.Context, keys []*undoKey) error {
+	if !slices.ContainsFunc(keys, (*undoKey).restoresDeadline) {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, u.timeout)
+	defer cancel()
+	now, err := u.db.Now(ctx)
+	if err != nil {
+		return err
+	}
+
+	for _, k := range keys {
+		if k.restoresDeadline() && k.Expiry <= skiff.ExpiresAt(now) {
+			k.Action = undoExpired
+		}
+	}
+	return nil
 }
 
 // batchLen returns how many of the first keys fit into maxBytes, and at least 1.
@@ -95,6 +124,10 @@ func batchLen(keys []*undoKey, maxBytes int) int {
 // revertBatch reverts those of the keys that are as the mistake left them. It returns the version of
 // its write, or 0 if none was needed.
 func (u *undo) revertBatch(ctx context.Context, values *os.File, keys []*undoKey) (uint64, error) {
+	if err := u.markExpired(ctx, keys); err != nil {
+		return 0, err
+	}
+
 	for slices.ContainsFunc(keys, (*undoKey).needsWrite) {
 		version, err := u.writeBatch(ctx, values, keys)
 		if !errors.Is(err, skiff.ErrConflict) {
@@ -115,7 +148,7 @@ func (u *undo) revertBatch(ctx context.Context, values *os.File, keys []*undoKey
 
 func (u *undo) writeBatch(ctx context.Context, values *os.File, keys []*undoKey) (uint64, error) {
 	batch := new(leveldb.Batch)
-	var unchanged []skiff.Condition
+	var conditions []skiff.Condition
 	for _, k := range keys {
 		switch k.Action {
 		case undoDelete:
@@ -129,15 +162,18 @@ func (u *undo) writeBatch(ctx context.Context, values *os.File, keys []*undoKey)
 				return 0, errors.New("the plan's file has changed; run only one undo at a time")
 			}
 			batch.Put([]byte(k.Key), value)
+			if k.Expiry != skiff.ExpiryNone {
+				conditions = append(conditions, skiff.SetExpiry([]byte(k.Key), k.Expiry))
+			}
 		default:
 			continue
 		}
-		unchanged = append(unchanged, skiff.IfVersion([]byte(k.Key), k.Version))
+		conditions = append(conditions, skiff.IfVersion([]byte(k.Key), k.Version))
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, u.timeout)
 	defer cancel()
-	return u.db.InBackground().WriteIf(ctx, batch, unchanged...)
+	return u.db.WithoutTTL().InBackground().WriteIf(ctx, batch, conditions...)
 }
 
 // markNewer records that a key was written after the mistake, possibly by an interrupted undo.

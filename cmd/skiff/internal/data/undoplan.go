@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/kv/backup"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
@@ -27,6 +28,7 @@ const (
 	undoDone    undoAction = "done"
 	undoNewer   undoAction = "newer"
 	undoLeased  undoAction = "leased"
+	undoExpired undoAction = "expired"
 	undoOwned   undoAction = "owned"
 )
 
@@ -37,6 +39,8 @@ type undoPlan struct {
 	Mistake commitID        // its last commit; zero like Backup
 	Version uint64          // the actions reflect all writes up to this version
 	Keys    []*undoKey      // sorted
+
+	BlindHistory bool // see undoPlanner.blindHistory
 }
 
 // commitID tells a commit from one that got the same version after a rollback.
@@ -58,11 +62,18 @@ type undoKey struct {
 	// The earlier value:
 	Digest       valueDigest
 	Offset, Size int64
+	Expiry       skiff.Expiry // ExpiryKept if the mistake has kept it
 
 	compared bool // a newer key was compared with Digest
 }
 
 func (k *undoKey) needsWrite() bool { return k.Action == undoRestore || k.Action == undoDelete }
+
+// restoresDeadline reports whether the key is to be written with a deadline.
+func (k *undoKey) restoresDeadline() bool {
+	_, hasDeadline := k.Expiry.Deadline()
+	return hasDeadline && k.Action == undoRestore
+}
 
 // valueDigest stands for a value in comparisons. It is zero for an absent key.
 type valueDigest [sha256.Size]byte
@@ -125,14 +136,19 @@ type undoPlanner struct {
 	bar     *cli.Progress
 	keys    map[string]*plannedKey
 	mistake commitID // see undoPlan.Mistake
+
+	// blindHistory means that the history may lack expiries, because a member runs 0.19.0. The
+	// backup then decides which keys had a lease, and no deadline can be restored.
+	blindHistory bool
 }
 
 type plannedKey struct {
 	undoKey
-	wrong         valueDigest // as the mistake left the key
-	inHistory     bool        // the key was written between the backup and the mistake
-	backupVersion uint64
-	leased, newer bool
+	wrong         valueDigest  // as the mistake left the key
+	inHistory     bool         // the key was written between the backup and the mistake
+	wrongExpiry   skiff.Expiry // as the mistake left the key
+	backupVersion uint64       // 0 unless the backup decides the earlier expiry
+	newer         bool
 }
 
 func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64) (*undoPlan, error) {
@@ -144,6 +160,13 @@ func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64)
 	ownersCtx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
 	owned, err := ownedPrefixes(ownersCtx, p.db)
+
+	if err == nil {
+		_, err = p.db.Now(ownersCtx)
+	}
+	if errors.Is(err, skiff.ErrUnsupported) {
+		p.blindHistory, err = true, nil
+	}
 
 	// The history comes before the backup, because the nodes may truncate it at any time.
 	if err == nil {
@@ -160,6 +183,7 @@ func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64)
 	}
 
 	plan := &undoPlan{Scope: p.undoScope, Backup: base.Manifest, Mistake: p.mistake, Version: now}
+	plan.BlindHistory = p.blindHistory
 	for _, key := range slices.Sorted(maps.Keys(p.keys)) {
 		k := p.keys[key]
 		k.Action = p.actionFor(k, owned)
@@ -174,10 +198,7 @@ func (p *undoPlanner) addChangedKeys(commit skiff.Commit) error {
 		key := string(c.Key)
 		if commit.Version <= p.To {
 			p.mistake = commitID{Version: commit.Version, Time: commit.Time}
-			p.keys[key] = &plannedKey{undoKey: undoKey{Key: key}, wrong: digestOf(c.Value, !c.Deleted)}
-			if !c.Deleted {
-				p.keys[key].Version = c.Version
-			}
+			p.addMistake(c)
 		} else if k := p.keys[key]; k != nil {
 			k.newer = true
 		}
@@ -185,18 +206,39 @@ func (p *undoPlanner) addChangedKeys(commit skiff.Commit) error {
 	return nil
 }
 
+// addMistake records a change of the mistake. Until an earlier write or the backup tells the key's
+// earlier expiry, that is ExpiryKept.
+func (p *undoPlanner) addMistake(c skiff.Change) {
+	key := string(c.Key)
+	k := &plannedKey{
+		undoKey:     undoKey{Key: key, Expiry: skiff.ExpiryKept},
+		wrong:       digestOf(c.Value, !c.Deleted),
+		wrongExpiry: c.Expiry,
+	}
+	if !c.Deleted {
+		k.Version = c.Version
+	}
+	if earlier := p.keys[key]; earlier != nil && c.Expiry == skiff.ExpiryKept {
+		k.wrongExpiry = earlier.wrongExpiry
+	}
+	p.keys[key] = k
+}
+
 // addEarlierValues handles a commit between the backup and the mistake.
 func (p *undoPlanner) addEarlierValues(commit skiff.Commit) error {
 	for _, c := range commit.Changes {
 		if k := p.keys[string(c.Key)]; k != nil {
 			k.inHistory = true
+			if c.Expiry != skiff.ExpiryKept && !p.blindHistory {
+				k.Expiry = c.Expiry
+			}
 			p.file.setValue(&k.undoKey, c.Value, !c.Deleted)
 		}
 	}
 	return nil
 }
 
-// readBackup adds the leases and the remaining values. It verifies the whole backup.
+// readBackup adds the remaining values and expiries. It verifies the whole backup.
 func (p *undoPlanner) readBackup(ctx context.Context, base *backup.Reader) error {
 	for ctx.Err() == nil {
 		if err := base.Next(p.addBackupRecord); errors.Is(err, io.EOF) {
@@ -218,13 +260,18 @@ func (p *undoPlanner) addBackupRecord(name, stored []byte) error {
 		return nil
 	}
 
-	value, version := storage.DecodeValue(stored)
+	value, header := storage.DecodeHeader(stored)
 	switch k := p.keys[string(keyspace.Users.Key(name))]; {
 	case k == nil:
 	case isAttachment: // it follows the user keys, and is obsolete if its key was overwritten
-		k.leased = k.leased || version == k.backupVersion
+		unlabeled := header.Version == k.backupVersion && k.Expiry == skiff.ExpiryNone
+		if unlabeled { // the key is from before command.LevelExpiry
+			k.Expiry = skiff.Expiry(command.AttachedExpiry(value))
+		}
 	default:
-		k.backupVersion = version
+		if k.Expiry == skiff.ExpiryKept {
+			k.backupVersion, k.Expiry = header.Version, skiff.Expiry(header.Expiry)
+		}
 		if !k.inHistory {
 			p.file.setValue(&k.undoKey, value, true)
 		}
@@ -232,20 +279,40 @@ func (p *undoPlanner) addBackupRecord(name, stored []byte) error {
 	return nil
 }
 
+// settleExpiries completes the earlier and the wrong expiry of a key.
+func (p *undoPlanner) settleExpiries(k *plannedKey) {
+	_, hasDeadline := k.Expiry.Deadline()
+	switch {
+	case k.wrongExpiry == skiff.ExpiryKept: // the key still has its own, even if that is a lease
+		k.Expiry = skiff.ExpiryKept
+	case k.Expiry == skiff.ExpiryKept, k.Digest == valueDigest{}: // the backup lacks it, or it was absent
+		k.Expiry = skiff.ExpiryNone
+	case hasDeadline && p.blindHistory:
+		k.Expiry = skiff.ExpiryUnknown
+	}
+
+	if p.blindHistory && k.Version != 0 { // any put may have added a TTL
+		k.wrongExpiry = skiff.ExpiryUnknown
+	}
+}
+
+// actionFor decides what happens to a key. undo.markExpired checks the deadlines later.
 func (p *undoPlanner) actionFor(k *plannedKey, owned [][]byte) undoAction {
-	// A put of the same value may have added a TTL, which the history does not show.
-	wasPermanent := k.backupVersion != 0 && !k.leased && k.Version != 0
+	p.settleExpiries(k)
+	leased := k.Expiry == skiff.ExpiryLeased || k.Expiry == skiff.ExpiryUnknown
 	switch {
 	case k.newer:
 		return undoNewer
-	case k.wrong == k.Digest && !wasPermanent:
+	case k.wrong == k.Digest && k.wrongExpiry == k.Expiry:
 		return undoDone
 	case slices.ContainsFunc(owned, func(prefix []byte) bool { return strings.HasPrefix(k.Key, string(prefix)) }):
 		return undoOwned
 	case k.Digest == valueDigest{}:
 		return undoDelete
-	case k.leased && !p.Revive:
+	case leased && !p.Revive:
 		return undoLeased
+	case leased:
+		k.Expiry = skiff.ExpiryNone
 	}
 	return undoRestore
 }

@@ -127,7 +127,8 @@ func (p *undoPlan) summary() string {
 	add(undoDelete, "did not exist before")
 	add(undoDone, "had their earlier values already")
 	add(undoNewer, "stay: they were written later")
-	add(undoLeased, "stay: they have a lease in the backup; see --revive")
+	add(undoExpired, "stay: their earlier deadlines have passed")
+	add(undoLeased, "stay: they had a lease or an unknown deadline; see --revive")
 	add(undoOwned, "stay: only their owner may write them")
 	return strings.Join(lines, "\n")
 }

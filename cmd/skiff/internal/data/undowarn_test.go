@@ -230,7 +230,11 @@ func TestUndoWarnsOfSplitTransactions(t *testing.T) {
 			s.t.Errorf("got %q, want a warning only after the question", r.Stderr)
 		}
 
-		clustertest.MustPut(s.t, s.db.WithTTL(time.Hour), "session", "1")
+		lease, err := s.db.Leases().Grant(s.t.Context(), time.Hour)
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		clustertest.MustPut(s.t, s.db.Leases().DB(lease.ID), "session", "1")
 		s.want(0, "", "backup", "")
 		s.wantWarning("leased keys stay", "--from %d", s.write("row", "session"))
 	})

@@ -28,6 +28,9 @@ A commit is the set of changes in one log entry. -o jsonl prints one per line:
 
   {"version":7,"cursor":"…","time":"…","changes":[{"key":"a","value":"1"},{"key":"b","deleted":true}]}
 
+A put of an expiring key has "expires", as in 'skiff get'; "kept" means as
+before. A deletion has "expired" if the key's TTL or lease has ended.
+
 Pass "cursor" as --after to resume after that commit. This fails if the cluster
 was rolled back to an older copy of its data since. A line without changes is a
 progress notification: nothing changed up to its version. "stale" is set if the

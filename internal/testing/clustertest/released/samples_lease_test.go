@@ -3,11 +3,13 @@ package released_test
 import (
 	"context"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
+	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/lock"
@@ -72,6 +74,80 @@ func checkTTLs(t *testing.T, s *sample) {
 
 	time.Sleep(afterExpiry)
 	clustertest.WantPairs(t, db, nil, "permanent=plain")
+}
+
+// Keys keep their expiries, and leases their kinds.
+func checkExpiries(t *testing.T, s *sample) {
+	ctx, db := t.Context(), s.start(t, "node").DB()
+	deadline := fact[skiff.Expiry](t, s, "deadline")
+	for key, want := range map[string]skiff.Expiry{"kept": deadline, "copied": deadline, "leased": skiff.ExpiryLeased} {
+		got, version := wantLabel(t, db, key)
+		wantEqual(t, "expiry of "+key, got, want)
+		_, err := db.KeepTTL().CompareAndSwap(ctx, []byte(key), version, []byte("again"))
+		require.NoError(t, err)
+	}
+
+	for l, err := range db.Leases().All(ctx) {
+		require.NoError(t, err)
+		wantEqual(t, "shared lease of "+l.Key, l.Shared, l.ID != fact[uint64](t, s, "lease"))
+	}
+
+	time.Sleep(beforeExpiry)
+	clustertest.WantPairs(t, db, nil, "confirmed=new", "copied=again", "kept=again", "leased=again")
+	time.Sleep(afterExpiry - beforeExpiry)
+	clustertest.WantPairs(t, db, nil, "confirmed=new")
+}
+
+// wantLabel checks that a read-modify-write cannot make a key permanent. It returns the key's expiry
+// and version.
+func wantLabel(t *testing.T, db *skiff.DB, key string) (skiff.Expiry, uint64) {
+	t.Helper()
+	_, version, err := db.GetVersioned(t.Context(), []byte(key))
+	require.NoError(t, err)
+	_, err = db.CompareAndSwap(t.Context(), []byte(key), version, nil)
+	wantError(t, "swap "+key, err, skiff.ErrTTLUnspecified)
+
+	expiry, err := db.Expiry(t.Context(), []byte(key))
+	require.NoError(t, err)
+	return expiry, version
+}
+
+// Keys that a release without labels has written get theirs, also if the node crashes meanwhile.
+// Their deadlines stay unknown.
+func TestTTLsOfReleasesAreLabeled(t *testing.T) {
+	t.Parallel()
+	for _, archive := range keptFiles(t, "samples/ttl.tar.gz") {
+		dir := filepath.Dir(archive)
+		if _, err := os.Stat(filepath.Join(dir, "expiry.tar.gz")); err == nil {
+			continue // the release has labels
+		}
+
+		t.Run(filepath.Base(filepath.Dir(dir)), func(t *testing.T) {
+			t.Parallel()
+			inBubble(checkLabeling)(t, openSample(t, archive))
+		})
+	}
+}
+
+func checkLabeling(t *testing.T, s *sample) {
+	var version uint64
+	for _, life := range []time.Duration{0, time.Millisecond, 300 * time.Millisecond} {
+		node := s.start(t, "node")
+		_, version, _ = node.DB().GetVersioned(t.Context(), []byte("short"))
+		time.Sleep(life)
+		_ = node.Stop(testhook.Crash())
+	}
+
+	db := s.start(t, "node").DB()
+	time.Sleep(5 * time.Second)
+	expiry, labeledVersion := wantLabel(t, db, "short")
+	wantEqual(t, "expiry", expiry, skiff.ExpiryUnknown)
+	wantEqual(t, "version", labeledVersion, version)
+	clustertest.MustPut(t, db.KeepTTL(), "short", "kept")
+	clustertest.MustPut(t, db.KeepTTL(), "permanent", "kept")
+
+	time.Sleep(afterExpiry)
+	clustertest.WantPairs(t, db, nil, "long=v", "permanent=kept")
 }
 
 // A lock stays with its crashed holder for the TTL. It then passes to the crashed waiter, and then

@@ -31,6 +31,7 @@ var sampleChecks = map[string]func(*testing.T, *sample){
 	"create":       inBubble(checkCreatePermission),
 	"dropin":       inOwnProcess(inBubble(checkDropIn)),
 	"dump":         checkDumps,
+	"expiry":       inBubble(checkExpiries),
 	"failover":     inOwnProcess(inBubble(checkFailover)),
 	"fenced":       inBubble(checkFencedWrites),
 	"groups":       inBubble(checkGroups),

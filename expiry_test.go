@@ -1,0 +1,106 @@
+package skiff_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// clusterBelowExpiry returns a cluster below command.LevelExpiry, and a function for its rolling upgrade.
+func clusterBelowExpiry(t *testing.T) (c *skifftest.Cluster, upgrade func()) {
+	levels := command.SupportedLevels[:command.LevelExpiry-1]
+	play := func(o *skiff.Options) { o.PlayVersion(levels) }
+	c = skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { play(o) }))
+
+	return c, func() {
+		levels = command.SupportedLevels
+		for _, i := range c.Members() {
+			c.Stop(i)
+			require.NoError(t, c.RestartWith(i, play))
+			c.WaitReady()
+		}
+	}
+}
+
+// Keys from before a rolling upgrade get their labels, and keep their versions.
+func TestUpgradeLabelsKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, upgrade := clusterBelowExpiry(t)
+		ctx, db, last := t.Context(), c.Client(), []byte("s/1199")
+		batch := new(leveldb.Batch)
+		for i := range 1200 {
+			batch.Put(fmt.Appendf(nil, "s/%04d", i), []byte("old"))
+		}
+		version, err := db.WithTTL(2*time.Minute).WriteIf(ctx, batch)
+		require.NoError(t, err)
+		deadline := time.Now().Add(2 * time.Minute)
+
+		// Below the level, the check has no effect.
+		_, err = db.CompareAndSwap(ctx, []byte("s/0007"), version, []byte("replaced"))
+		require.NoError(t, err)
+		_, expiryErr := db.Expiry(ctx, last)
+		for _, err := range []error{expiryErr, db.KeepTTL().Put(last, nil, nil)} {
+			if !errors.Is(err, skiff.ErrUnsupported) {
+				t.Fatalf("before the upgrade: got %v, want ErrUnsupported", err)
+			}
+		}
+
+		var start skiff.Cursor
+		for commit, err := range db.Watch(ctx, nil) {
+			require.NoError(t, err)
+			start = commit.Cursor
+			break
+		}
+
+		upgrade()
+		time.Sleep(10 * time.Second)
+		if _, err := db.CompareAndSwap(ctx, last, version, nil); !errors.Is(err, skiff.ErrTTLUnspecified) {
+			t.Fatalf("after the upgrade: got %v, want ErrTTLUnspecified", err)
+		}
+		kept, err := db.KeepTTL().CompareAndSwap(ctx, last, version, nil)
+		require.NoError(t, err)
+		expiry, err := db.Expiry(ctx, last)
+		if got, _ := expiry.Deadline(); err != nil || got.Sub(deadline).Abs() > time.Second {
+			t.Errorf("got the expiry %v, %v, want %v", expiry, err, deadline)
+		}
+
+		for commit, err := range db.Watch(ctx, nil, skiff.After(start)) {
+			require.NoError(t, err)
+			if len(commit.Changes) == 0 {
+				continue
+			}
+			if commit.Version != kept {
+				t.Errorf("the first event has version %d, want %d: labels are no events", commit.Version, kept)
+			}
+			break
+		}
+
+		c.WantSame()
+		time.Sleep(4 * time.Minute)
+		clustertest.WantPairs(t, db, nil, "s/0007=replaced")
+	})
+}
+
+// A leader without leases finishes the labeling too.
+func TestUpgradeAfterAllLeasesHaveEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, upgrade := clusterBelowExpiry(t)
+		clustertest.MustPut(t, c.Client().WithTTL(time.Second), "gone", "v")
+		clustertest.MustPut(t, c.Client(), "k", "v")
+		time.Sleep(5 * time.Second)
+
+		upgrade()
+		time.Sleep(10 * time.Second)
+		clustertest.MustPut(t, c.Client().KeepTTL(), "k", "kept")
+	})
+}
