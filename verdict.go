@@ -204,7 +204,8 @@ func (d *diagnoser) problemsOf(m *MemberStatus) (problems []HealthProblem) {
 		add(ProblemReceivingSnapshot, "it is receiving a snapshot, and cannot help to commit until that is complete")
 	}
 	if len(m.CannotReach) > 0 {
-		add(ProblemBrokenLink, "it cannot reach "+strings.Join(m.CannotReach, ", ")+", which matters if the leader fails")
+		others := strings.Join(m.CannotReach, ", ")
+		add(ProblemBrokenLink, "it cannot reach "+others+", which matters if the leader fails")
 	}
 	if m.VotePending != "" {
 		add(ProblemVotePending, m.VotePending)

@@ -499,7 +499,8 @@ func (s *situation) diagnoseNotReady() diagnosis {
 	if m.Stats.Leader == "" && m.has(skiff.ProblemNotReady) { // its own reason is that there is no leader
 		reason = "It has not heard from the leader yet."
 	}
-	d := diagnosis{signWait, m.shortName() + " is not ready.", strings.TrimSpace(reason + " " + s.toleranceText()), noCommand}
+	d := diagnosis{signWait, m.shortName() + " is not ready.",
+		strings.TrimSpace(reason + " " + s.toleranceText()), noCommand}
 
 	// spareVoters counts all reachable voters beyond a quorum, and tolerance only those that take
 	// part in commits.
@@ -515,7 +516,8 @@ func (s *situation) diagnoseOtherProblems() diagnosis {
 	if m == nil {
 		return diagnosis{}
 	}
-	return diagnosis{signWarn, m.shortName() + " has a problem.", sentence(withoutKeys(m.problems[0].Detail)), noCommand}
+	return diagnosis{signWarn, m.shortName() + " has a problem.",
+		sentence(withoutKeys(m.problems[0].Detail)), noCommand}
 }
 
 // diagnoseHealthy applies to a cluster whose members are all healthy.
