@@ -159,6 +159,7 @@ func (db *DB) submit(ctx context.Context, op string, w *session.Write) (session.
 	}
 
 	w.Background = db.background
+	w.Shared = session.SharedOf(ctx)
 	write := db.backend.Write
 	if db.commitGoal != nil {
 		write = db.writeWithCommit // also waits for the replicas that WithCommit requires

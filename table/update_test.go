@@ -360,6 +360,18 @@ func TestGroupDoesNotFollowTheNextWriteOfACallerThatLeft(t *testing.T) {
 	})
 }
 
+// The commit's lease is granted after the caller has left, and must not be refused for that.
+func TestCallerThatLeavesBeforeTheLeaseIsGranted(t *testing.T) {
+	onHotKey(t, 3, func(t *testing.T, h hotKey) {
+		h.table = table.New[string, string](h.DB(h.WaitLeader()).WithTTL(time.Hour), "t/")
+		leaves := h.add("-", nil)
+		stays := h.add("b", func(int) error { leaves.cancel(); <-leaves.done; return nil })
+
+		stays.want("b", "-", "")
+		wantValue(t, h.table, "k", "b")
+	})
+}
+
 // A caller that left and called again could otherwise prevent each commit of the others.
 func TestRunAfterALeaveAdmitsNobody(t *testing.T) {
 	onHotKey(t, 1, func(t *testing.T, h hotKey) {

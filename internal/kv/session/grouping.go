@@ -40,6 +40,8 @@ type Write struct {
 	// Background marks a low-priority write, which the leader delays in favor of other writes.
 	// Background and normal writes must use separate Writers.
 	Background bool
+	// Shared, if not nil, tracks the write for callers that may leave without canceling it.
+	Shared *Shared
 }
 
 // NewWrite returns w without options. The caller must not modify w while it uses the result.

@@ -9,15 +9,15 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// ErrCallerLeft is the cause of an ErrNotApplied for a [Shared] write. The remaining callers should
+// ErrCallerLeft is the cause of an ErrNotApplied for a [Shared] write. Any remaining callers should
 // compute the write again.
-var ErrCallerLeft = errors.New("one of the callers that share the write has left")
+var ErrCallerLeft = errors.New("a caller of the write has stopped waiting, and the write must not follow its next one")
 
 var errLeftNotApplied = errs.WithCause(errs.ErrNotApplied, ErrCallerLeft)
 
-// Shared tracks a write that combines the changes of several callers, such as a table's group commit.
-// A caller that stops waiting cannot cancel that write, because the others still wait for it. It
-// calls Leave instead, so that the write cannot follow that caller's next one.
+// Shared tracks a write that is not canceled when a caller stops waiting, because others may still
+// wait for it. Examples are a table's group commit, and an HTTP request whose client seems to have
+// disconnected. Leave keeps the write from following that caller's next one.
 //
 // Shared is safe for concurrent use. Its zero value tracks no write yet.
 type Shared struct {
@@ -29,9 +29,17 @@ type Shared struct {
 
 type sharedKey struct{}
 
-// Context returns a context whose writes s tracks. They must not be concurrent.
+// Context returns a context that carries s to the write of keys; see [SharedOf]. Its writes must not
+// be concurrent.
 func (s *Shared) Context(parent context.Context) context.Context {
 	return context.WithValue(parent, sharedKey{}, s)
+}
+
+// SharedOf returns the Shared of a context, or nil. Writer does not look it up itself, because the
+// same context also writes leases, which other callers use too.
+func SharedOf(ctx context.Context) *Shared {
+	s, _ := ctx.Value(sharedKey{}).(*Shared)
+	return s
 }
 
 // Reset declares that the next write has no changes of the callers that have left.
@@ -54,10 +62,10 @@ func (s *Shared) Leave() {
 	s.left = true
 }
 
-// enqueueTracked is enqueue, and lets the [Shared] of ctx, if there is one, track the write.
-func (w *Writer) enqueueTracked(ctx context.Context, p *pendingWrite) error {
-	s, isShared := ctx.Value(sharedKey{}).(*Shared)
-	if !isShared {
+// enqueueTracked is enqueue, and lets the write's [Shared], if it has one, track it.
+func (w *Writer) enqueueTracked(p *pendingWrite) error {
+	s := p.Shared
+	if s == nil {
 		return w.enqueue(p)
 	}
 

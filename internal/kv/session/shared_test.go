@@ -12,6 +12,12 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
+func sharedPut(s *Shared, key, value string) *Write {
+	write := NewWrite(ops(putOp(key, value)))
+	write.Shared = s
+	return write
+}
+
 // Under any faults, a shared write is not applied after the next write of a caller that has left it.
 // The callers that stay learn its true result.
 func TestSharedWriteOvertakesNothing(t *testing.T) {
@@ -28,7 +34,7 @@ func TestSharedWriteOvertakesNothing(t *testing.T) {
 			for i := range sharedErrs {
 				var shared Shared
 				staying.Go(func() {
-					_, sharedErrs[i] = w.Write(shared.Context(t.Context()), NewWrite(ops(putOp(fmt.Sprint("shared", i), ""))))
+					_, sharedErrs[i] = w.Write(t.Context(), sharedPut(&shared, fmt.Sprint("shared", i), ""))
 				})
 
 				time.Sleep(time.Duration(r.IntN(300)) * time.Millisecond)
@@ -64,16 +70,14 @@ func TestSharedWriteOvertakesNothing(t *testing.T) {
 func TestSharedWriteIsRefusedUntilReset(t *testing.T) {
 	withDelayer(t, func(d *delayer, w *Writer) {
 		var shared Shared
-		ctx := shared.Context(d.t.Context())
-
 		shared.Leave()
-		_, err := w.Write(ctx, NewWrite(ops(putOp("other", ""))))
+		_, err := w.Write(d.t.Context(), sharedPut(&shared, "other", ""))
 		if !errors.Is(err, errs.ErrNotApplied) || !errors.Is(err, ErrCallerLeft) {
 			d.t.Errorf("got %v, want ErrNotApplied and ErrCallerLeft", err)
 		}
 
 		shared.Reset()
-		_, err = w.Write(ctx, NewWrite(ops(putOp("k", "again"))))
+		_, err = w.Write(d.t.Context(), sharedPut(&shared, "k", "again"))
 		require.NoError(d.t, err)
 		d.wantOnly("again")
 	})

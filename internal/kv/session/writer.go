@@ -170,7 +170,7 @@ func (w *Writer) Write(ctx context.Context, write *Write) (Receipt, error) {
 	write.encode()
 	p := &pendingWrite{Write: write, deadline: deadline, done: make(chan result, 1), alone: write.access}
 	p.request.Value, p.request.QueuedAt = p, now
-	if err := w.enqueueTracked(ctx, p); err != nil {
+	if err := w.enqueueTracked(p); err != nil {
 		return Receipt{}, err
 	}
 
