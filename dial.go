@@ -158,7 +158,8 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 func (o DialOptions) checkToken() error {
 	switch t := o.effectiveTLS(); {
 	case secure.ContainsSecret(o.Token):
-		return &OptionError{"Token", "is the cluster's secret, not an access token; name its file in TLS.SecretFile (--secret-file)"}
+		return &OptionError{"Token",
+			"is the cluster's secret, not an access token; name its file in TLS.SecretFile (--secret-file)"}
 	case o.Token != "" && (t == nil || t.AllowPlain):
 		return &OptionError{"Token", "needs TLS without AllowPlain, since it would be sent in plain text"}
 	}

@@ -120,7 +120,8 @@ func (t *TLS) validate() error {
 	case t.SecretFile != "":
 		return nil
 	case t.CertFile == "" && t.KeyFile == "" && t.CAFile == "":
-		return &OptionError{"TLS.SecretFile", `is empty; name a file from "skiff secret", or set CertFile, KeyFile and CAFile`}
+		return &OptionError{"TLS.SecretFile",
+			`is empty; name a file from "skiff secret", or set CertFile, KeyFile and CAFile`}
 	}
 
 	for _, file := range []struct{ field, name string }{
@@ -228,8 +229,9 @@ func (o *Options) checkExposure() error {
 
 	for _, a := range o.Listen {
 		if !address.IsLocal(a) {
-			return &OptionError{"TLS", fmt.Sprintf("is not set, so anyone who can reach %s could read, write and remove members; "+
-				`set TLS.SecretFile to a file from "skiff secret", or Insecure on a private network`, address.Short(a))}
+			return &OptionError{"TLS", fmt.Sprintf(
+				"is not set, so anyone who can reach %s could read, write and remove members; "+
+					`set TLS.SecretFile to a file from "skiff secret", or Insecure on a private network`, address.Short(a))}
 		}
 	}
 	return nil

@@ -2,7 +2,7 @@ package access_test
 
 import (
 	"errors"
-	"strings"
+	"regexp"
 	"testing"
 
 	"github.com/skiffdb/skiff"
@@ -36,7 +36,12 @@ func TestNetworkAddressNeedsTLSOrInsecure(t *testing.T) {
 		{name: "behind a local proxy", address: remote, options: skiff.NetworkOptions{Listen: []string{local}}},
 	} {
 		o := test.options
-		node, err := skiff.New(test.address, skiff.Options{InMemory: true, Listen: o.Listen, TLS: o.TLS, Insecure: o.Insecure})
+		node, err := skiff.New(test.address, skiff.Options{
+			InMemory: true,
+			Listen:   o.Listen,
+			TLS:      o.TLS,
+			Insecure: o.Insecure,
+		})
 		require.NoError(t, err)
 		nodeErr := node.Start(t.Context())
 		_ = node.Stop(t.Context())
@@ -51,7 +56,7 @@ func TestNetworkAddressNeedsTLSOrInsecure(t *testing.T) {
 			if refused != test.wantRefusal {
 				t.Errorf("%s: got %v, want a refusal: %t", test.name, err, test.wantRefusal)
 			}
-			if refused && (!strings.Contains(invalid.Reason, "SecretFile") || !strings.Contains(invalid.Reason, "Insecure")) {
+			if refused && !regexp.MustCompile("SecretFile.*Insecure").MatchString(invalid.Reason) {
 				t.Errorf("%s: got %v, want both ways on", test.name, err)
 			}
 		}
