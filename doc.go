@@ -5,6 +5,7 @@
 //	node, err := skiff.New("10.0.0.1:9490", skiff.Options{
 //		Dir:   "data",
 //		Peers: []string{"10.0.0.1:9490", "10.0.0.2:9490", "10.0.0.3:9490"}, // the same on each node
+//		TLS:   &skiff.TLS{SecretFile: "cluster.secret"}, // from "skiff secret"; the same on each node
 //	})
 //	err = node.Start(ctx) // loads the data and starts listening
 //	defer node.Stop(context.Background()) // not ctx: once that is done, Stop skips the handover

@@ -99,7 +99,8 @@ func TestOpenConnectionsAreRechecked(t *testing.T) {
 					}
 					defer accepted.Close()
 					defer dialed.Close()
-					if !staysOpen(t, dialed) || !staysOpen(t, dialed) {
+					time.Sleep(30 * time.Second) // so the check must repeat
+					if !staysOpen(t, dialed) {
 						t.Fatal("the connection closed before the change")
 					}
 
