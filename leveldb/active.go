@@ -13,7 +13,7 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
-// This file has the active side of ReplicateOne's failover. The machine that has the database open
+// This file has the active side of ActiveOne's failover. The machine that has the database open
 // holds a lock in the database's group. A paused process does not notice at once that it has lost
 // the lock. So each write is fenced by the condition that the lock is still held.
 

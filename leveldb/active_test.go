@@ -22,7 +22,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// onMachines runs a test in a synctest bubble, with machines configured as by ReplicateOne. The
+// onMachines runs a test in a synctest bubble, with machines configured with ActiveOne. The
 // database already exists.
 func onMachines(t *testing.T, n int, test func(t *testing.T, m *machines, network *memnet.Network)) {
 	t.Parallel()
@@ -376,7 +376,7 @@ func TestFailoverAfterRestartOfStandbys(t *testing.T) {
 	})
 }
 
-// With ReplicateOne, a program can have only one database. It can reopen that database.
+// With ActiveOne, a program can have only one database. It can reopen that database.
 func TestSecondDatabase(t *testing.T) {
 	onMachines(t, 1, func(t *testing.T, m *machines, _ *memnet.Network) {
 		for range 2 {
@@ -390,7 +390,7 @@ func TestSecondDatabase(t *testing.T) {
 	})
 }
 
-// A machine without SKIFF_ACTIVE=one cannot open the database while a machine with it is active.
+// A machine with SKIFF_ACTIVE=all cannot open the database while a machine with "one" is active.
 func TestMixedActiveModes(t *testing.T) {
 	onMachines(t, 3, func(t *testing.T, m *machines, _ *memnet.Network) {
 		m.replicas[1].exclusive = false

@@ -15,25 +15,49 @@ import (
 type Active string
 
 const (
-	// ActiveOne is active/passive failover; see [ReplicateOne].
+	// ActiveOne is active/passive failover, for programs that were written to run as a single
+	// process. Only one machine at a time has the database open. On the other machines [WaitActive]
+	// or [OpenFile] blocks, while their members replicate the data. Failover is immediate after
+	// [DB.Close], and takes up to 20 s after a crash. If the crashed program is restarted, it takes
+	// one election. Restarting a passive machine does not delay it.
+	//
+	// With ReadOnly, and without WaitActive, OpenFile does not wait for the active machine. Such a
+	// handle has no lock, and is never lost. Its reads fail if its node is damaged or has stopped.
+	//
+	// As in goleveldb, calls do not time out, unless Options.RequestTimeout is set. They wait until
+	// they succeed, or until the database is closed or lost. Options.RetryCount is ignored. A read
+	// fails with skiff.ErrCorrupt only if no repair is possible, for example while one of three
+	// machines is down.
+	//
+	// A passive machine restarts its node if that repairs a damaged replica. If no repair is
+	// possible, it may still become active. It leaves the lock's queue while its replica stalls; see
+	// [Lost] for the time limit. If its node stops, WaitActive or OpenFile returns the node's error.
+	//
+	// A program can have only one such database. A process that loses the database must exit; see
+	// [Lost].
 	ActiveOne Active = "one"
-	// ActiveAll opens a database on all machines at once; see [Replicate] for when that is safe.
+
+	// ActiveAll opens a database on all machines at once. That is safe only if none of the program's
+	// writes depends on an earlier read or on in-memory state.
 	ActiveAll Active = "all"
 )
 
 // Config describes this machine's part in a cluster; see [Configure].
 type Config struct {
 	// Address is where the other machines reach this machine: host or host:port, with the default
-	// port 9163.
+	// port 9163. The listener opens with the first database, and closes with the last.
 	Address string
-	// Options applies to the nodes of all databases. [Replicate] explains Peers, Join and Dir.
+	// Options applies to the nodes of all databases. Peers lists all machines. To add a machine
+	// later, or to replace one that has lost its disk, list some existing machines in Join. Dir is
+	// the directory for the cluster's data, and must be separate from the program's database paths.
+	//
 	// MaxReadSet defaults to 4 MiB here. All other writes wait while the cluster checks a read set,
 	// so a much larger one can cost the active machine its lock. Without a Logger, the nodes'
 	// warnings and the progress of migrations and failovers go to [log/slog.Default].
 	Options skiff.Options
 	// Local lists paths at or under which databases are not replicated.
 	Local []string
-	// Active is [ActiveOne] or [ActiveAll]. It is required.
+	// Active is [ActiveOne], the default, or [ActiveAll].
 	Active Active
 
 	// Reads is [skiff.LinearizableReads], the default, or [skiff.LeaseReads]. Lease reads on the
@@ -63,64 +87,21 @@ type Config struct {
 	OnNode func(database string, node *skiff.Node)
 }
 
-// configured is set by [Configure] and its shorthands.
+// configured is set by [Configure].
 var configured atomic.Pointer[replica]
 
 // Configure makes all later calls of [OpenFile] and [RecoverFile] return handles on a cluster. Call
-// it once, before you open a database. It does nothing if c.Address is empty, and returns an
-// [*skiff.OptionError] if a setting is invalid.
+// it once, before you open a database. Each database is a Raft group (see [skiff.Network]), named
+// after the last element of its path.
+//
+// Configure does nothing if c has no Address, Peers or Join. It returns an [*skiff.OptionError] if a
+// setting is invalid.
 func Configure(c Config) error {
 	if c.Address == "" {
-		return nil
+		return c.checkLocal("Address", "Peers or Join")
 	}
-	return configure(c)
-}
 
-// Replicate makes all later calls of [OpenFile] and [RecoverFile] return handles on a cluster. Call
-// it once, before you open a database. Databases at or under the local paths are not replicated.
-//
-// address is where the other machines reach this machine: host or host:port, with the default port
-// 9163. The listener opens with the first database, and closes with the last. o.Peers lists all
-// machines. o.Dir is the directory for the cluster's data, and must be separate from the program's
-// database paths. Each database is a Raft group (see [skiff.Network]), named after the last element
-// of its path. To add a machine later, or to replace one that has lost its disk, list some existing
-// machines in o.Join.
-//
-// All machines can have a database open at the same time. That is safe only if none of the
-// program's writes depends on an earlier read or on in-memory state. Other programs must use
-// [ReplicateOne].
-//
-// Replicate returns an [*skiff.OptionError] if an option is invalid. It is a shorthand for
-// [Configure] with [ActiveAll], except that address must not be empty.
-func Replicate(address string, o skiff.Options, local ...string) error {
-	return configure(Config{Address: address, Options: o, Local: local, Active: ActiveAll})
-}
-
-// ReplicateOne is [Replicate] with active/passive failover, for programs that were written to run
-// as a single process. Only one machine at a time has the database open. On the other machines
-// [WaitActive] or [OpenFile] blocks, while their members replicate the data. Failover is immediate
-// after [DB.Close], and takes up to 20 s after a crash. If the crashed program is restarted, it
-// takes one election. Restarting a passive machine does not delay it.
-//
-// With ReadOnly, and without WaitActive, OpenFile does not wait for the active machine. Such a
-// handle has no lock, and is never lost. Its reads fail if its node is damaged or has stopped.
-//
-// As in goleveldb, calls do not time out, unless o.RequestTimeout is set. They wait until they
-// succeed, or until the database is closed or lost. o.RetryCount is ignored. A read fails with
-// skiff.ErrCorrupt only if no repair is possible, for example while one of three machines is down.
-//
-// A passive machine restarts its node if that repairs a damaged replica. If no repair is possible,
-// it may still become active. It leaves the lock's queue while its replica stalls; see [Lost] for
-// the time limit. If its node stops, WaitActive or OpenFile returns the node's error.
-//
-// A program can have only one such database. A process that loses the database must exit; see
-// [Lost]. [Configure] with [ActiveOne] offers more settings.
-func ReplicateOne(address string, o skiff.Options, local ...string) error {
-	return configure(Config{Address: address, Options: o, Local: local, Active: ActiveOne})
-}
-
-// configure sets the process's replication settings. It fails if they are already set.
-func configure(c Config) error {
+	c.Active = cmp.Or(c.Active, ActiveOne)
 	if err := c.check(); err != nil {
 		return err
 	}
@@ -136,9 +117,22 @@ func configure(c Config) error {
 	r.lost = lost // the channel that Lost returns
 
 	if !configured.CompareAndSwap(nil, r) {
-		return errors.New("leveldb: Configure or Replicate was called before")
+		return errors.New("leveldb: Configure was called before")
 	}
 	return nil
+}
+
+// checkLocal validates a Config without an Address. Peers show that it is for a cluster, whose
+// standbys would each serve a new, empty database. The arguments name the settings for the error.
+func (c Config) checkLocal(address, peers string) error {
+	if len(c.Options.Peers) == 0 && len(c.Options.Join) == 0 {
+		return nil
+	}
+	return &skiff.OptionError{
+		Field: address,
+		Reason: fmt.Sprintf("is empty, but %s is set; set it to this machine's address, "+
+			"or remove those too for a database without a cluster", peers),
+	}
 }
 
 // check validates the settings that newReplica does not take.

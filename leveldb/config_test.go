@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -23,7 +24,7 @@ func TestInvalidConfig(t *testing.T) {
 	defer configured.Store(nil)
 	o := skiff.Options{Dir: t.TempDir()}
 	for field, c := range map[string]Config{
-		"Active":   {},
+		"Active":   {Active: "two"},
 		"Reads":    {Active: ActiveOne, Reads: skiff.StaleReads},
 		"Failover": {Active: ActiveOne, Failover: time.Millisecond},
 	} {
@@ -32,8 +33,7 @@ func TestInvalidConfig(t *testing.T) {
 		clustertest.WantOptionError(t, Configure(c), field)
 	}
 
-	clustertest.WantOptionError(t, Replicate("", o), "address")
-	clustertest.WantOptionError(t, ReplicateOne("", o), "address")
+	clustertest.WantOptionError(t, Configure(Config{Options: skiff.Options{Peers: []string{"a"}}}), "Address")
 	if r := configured.Load(); r != nil {
 		t.Errorf("got the configuration %+v, want none", r)
 	}
@@ -51,6 +51,36 @@ func TestInvalidEnvironment(t *testing.T) {
 			t.Setenv(name, value)
 			_, err := ConfigFromEnv()
 			clustertest.WantOptionError(t, err, name)
+		}
+		t.Setenv(name, "")
+	}
+}
+
+// Each standby would serve a new, empty database.
+func TestPeersWithoutAddress(t *testing.T) {
+	t.Setenv("SKIFF_ADDRESS", " ")
+	require.NoError(t, ReplicateFromEnv())
+
+	for _, name := range []string{"SKIFF_PEERS", "SKIFF_JOIN"} {
+		t.Setenv(name, "10.0.0.1")
+		clustertest.WantOptionError(t, ReplicateFromEnv(), "SKIFF_ADDRESS")
+		t.Setenv(name, "")
+	}
+}
+
+// A path with quotes or a comment misses the volume. The error says where the data has gone.
+func TestQuotedPathInEnvironment(t *testing.T) {
+	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
+	for _, name := range []string{"SKIFF_DIR", "SKIFF_LOCAL", "SKIFF_TLS_CA", "SKIFF_TLS_CERT", "SKIFF_TLS_KEY"} {
+		for _, value := range []string{`"/data"`, `'/data'`, "\"/data\"\r", "/data # comment", "/data\t#"} {
+			t.Setenv(name, value)
+			_, err := ConfigFromEnv()
+			clustertest.WantOptionError(t, err, name)
+
+			literal, _ := datadir.Abs(value)
+			if !strings.Contains(fmt.Sprint(err), fmt.Sprintf("%q", literal)) {
+				t.Errorf("%s=%q: got %v, want %q in it", name, value, err, literal)
+			}
 		}
 		t.Setenv(name, "")
 	}
@@ -88,7 +118,7 @@ func TestTinySizeInEnvironment(t *testing.T) {
 	}
 }
 
-// A path keeps what Docker's --env-file leaves in it, with a warning.
+// A path keeps what a shell would have trimmed or expanded, with a warning.
 func TestShellSyntaxInEnvironment(t *testing.T) {
 	defer slog.SetDefault(slog.Default())
 	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
@@ -96,8 +126,8 @@ func TestShellSyntaxInEnvironment(t *testing.T) {
 
 	for _, name := range []string{"SKIFF_DIR", "SKIFF_LOCAL", "SKIFF_TLS_CA", "SKIFF_TLS_CERT", "SKIFF_TLS_KEY"} {
 		for value, warns := range map[string]bool{
-			`"/data"`: true, `'/data'`: true, " /data": true, "/data\r": true, "~/data": true, "$HOME/data": true,
-			"/data # comment": true, "/data\t#": true, "/data#1": false, "/data": false, "my data/it's~": false,
+			" /data": true, "/data\r": true, "~/data": true, "$HOME/data": true,
+			"/data#1": false, "users'": false, "/data": false, "my data/it's~": false,
 		} {
 			var log strings.Builder
 			slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))

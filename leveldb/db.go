@@ -37,7 +37,7 @@ func MakeBatch(n int) *Batch { return leveldb.MakeBatch(n) }
 // MakeBatchWithConfig returns an empty batch.
 func MakeBatchWithConfig(config *BatchConfig) *Batch { return leveldb.MakeBatchWithConfig(config) }
 
-// DB is a database: a goleveldb on this machine, or a handle on a cluster, see [Replicate]. Its
+// DB is a database: a goleveldb on this machine, or a handle on a cluster, see [Configure]. Its
 // methods are goleveldb's. It is safe for concurrent use, and must be closed.
 type DB struct {
 	backend backend

@@ -7,7 +7,7 @@
 // util, are used as before.
 //
 // Without further configuration, a database is a local goleveldb, with the same code and the same
-// files. To switch back, revert the import. After [Configure], or a shorthand for it such as
+// files. To switch back, revert the import. After [Configure], or its shorthand
 // [ReplicateFromEnv], [OpenFile] returns a handle on a cluster of several machines. If one machine
 // has an existing goleveldb at the path, its data is migrated into the cluster. For failover, a
 // program also calls [WaitActive] first, and exits on [Lost]. docs/leveldb.md describes the

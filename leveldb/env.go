@@ -20,8 +20,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
-// ReplicateFromEnv is a shorthand for [ConfigFromEnv] and [Configure]. Without SKIFF_ADDRESS it
-// changes nothing.
+// ReplicateFromEnv is a shorthand for [ConfigFromEnv] and [Configure]. Without SKIFF_ADDRESS,
+// SKIFF_PEERS and SKIFF_JOIN, it changes nothing.
 func ReplicateFromEnv() error {
 	c, err := ConfigFromEnv()
 	if err != nil {
@@ -31,10 +31,10 @@ func ReplicateFromEnv() error {
 }
 
 // ConfigFromEnv reads a Config from environment variables. Without SKIFF_ADDRESS it returns the
-// zero Config, which [Configure] ignores.
+// zero Config, which [Configure] ignores, or an error if SKIFF_PEERS or SKIFF_JOIN is set.
 //
 //	SKIFF_ADDRESS    the address of this machine
-//	SKIFF_ACTIVE     "one" or "all"; unset means "all", with a warning
+//	SKIFF_ACTIVE     "one" (the default) or "all"; see [Active]
 //	SKIFF_PEERS      the addresses of all machines, separated by commas or spaces
 //	SKIFF_JOIN       on a machine that is added later: the addresses of some existing machines
 //	SKIFF_DIR        the directory for the cluster's data
@@ -48,19 +48,12 @@ func ReplicateFromEnv() error {
 //	SKIFF_TLS_CA, SKIFF_TLS_CERT, SKIFF_TLS_KEY, SKIFF_TLS_MEMBER_NAME    see [skiff.TLS]
 //
 // A size is a number of bytes, or has a unit, as in 32MiB; a tiny size without a unit causes a
-// warning. A path is used literally; quotes, spaces around it, a trailing comment, or a leading ~
-// or $ cause a warning. An invalid value gives an [*skiff.OptionError].
+// warning. A path is used literally; spaces around it, or a leading ~ or $, cause a warning. Quotes
+// around it, a trailing comment, and any other invalid value give an [*skiff.OptionError].
 func ConfigFromEnv() (Config, error) {
-	addr := strings.TrimSpace(os.Getenv("SKIFF_ADDRESS"))
-	if addr == "" {
-		if os.Getenv("SKIFF_PEERS") != "" || os.Getenv("SKIFF_JOIN") != "" {
-			slog.Warn("SKIFF_ADDRESS is not set, so databases stay on this machine, although SKIFF_PEERS or SKIFF_JOIN is set")
-		}
-		return Config{}, nil
-	}
-
 	c := Config{
-		Address: addr,
+		Address: strings.TrimSpace(os.Getenv("SKIFF_ADDRESS")),
+		Active:  ActiveOne,
 		Local:   filepath.SplitList(os.Getenv("SKIFF_LOCAL")),
 		Options: skiff.Options{
 			Peers: address.Split(os.Getenv("SKIFF_PEERS")),
@@ -68,6 +61,9 @@ func ConfigFromEnv() (Config, error) {
 			Dir:   os.Getenv("SKIFF_DIR"),
 			TLS:   tlsFromEnv(),
 		},
+	}
+	if c.Address == "" {
+		return Config{}, c.checkLocal("SKIFF_ADDRESS", "SKIFF_PEERS or SKIFF_JOIN")
 	}
 
 	const size = "a number of bytes, or a size such as 8MiB, up to 32MiB"
@@ -85,20 +81,19 @@ func ConfigFromEnv() (Config, error) {
 		return Config{}, err
 	}
 
-	warnOfShellSyntax("SKIFF_LOCAL", c.Local...)
-	for _, name := range []string{"SKIFF_DIR", "SKIFF_SECRET_FILE", "SKIFF_TLS_CA", "SKIFF_TLS_CERT", "SKIFF_TLS_KEY"} {
-		warnOfShellSyntax(name, os.Getenv(name))
+	if err := checkPaths("SKIFF_LOCAL", c.Local...); err != nil {
+		return Config{}, err
 	}
+	for _, name := range []string{"SKIFF_DIR", "SKIFF_SECRET_FILE", "SKIFF_TLS_CA", "SKIFF_TLS_CERT", "SKIFF_TLS_KEY"} {
+		if err := checkPaths(name, os.Getenv(name)); err != nil {
+			return Config{}, err
+		}
+	}
+
 	warnIfTiny("SKIFF_MAX_KEY_SIZE", 64)
 	warnIfTiny("SKIFF_MAX_VALUE_SIZE", 1000)
 	warnIfTiny("SKIFF_MAX_BATCH_SIZE", 1000)
 	warnIfTiny("SKIFF_MAX_READ_SET", 1000)
-
-	if c.Active == "" {
-		c.Active = ActiveAll
-		slog.Warn("several machines can have a database open at the same time, and overwrite each other's changes: " +
-			"set SKIFF_ACTIVE=one, or SKIFF_ACTIVE=all if this program allows for that")
-	}
 	return c, nil
 }
 
@@ -110,18 +105,25 @@ func warnIfTiny(name string, limit int) {
 	}
 }
 
-// warnOfShellSyntax warns if a variable's paths contain what a shell would have removed or
-// expanded, but Docker's --env-file keeps. Correcting such a path would move existing data.
-func warnOfShellSyntax(name string, paths ...string) {
+// checkPaths looks for what a shell would have removed or expanded in a variable's paths, but
+// Docker's --env-file keeps. Quotes and comments are an error, and the rest causes a warning.
+// Correcting such a path here would hide the data that an earlier run has put there.
+func checkPaths(name string, paths ...string) error {
 	for _, path := range paths {
-		hasComment := strings.Contains(path, " #") || strings.Contains(path, "\t#")
-		if path != strings.Trim(path, "\"' \t\r\n") || strings.HasPrefix(path, "~") ||
-			strings.HasPrefix(path, "$") || hasComment {
-			absolute, _, _ := datadir.Meanings(path) // empty after an error, which the path's user reports
-			slog.Warn(fmt.Sprintf("%s is used literally, with its quotes, spaces, #, ~ or $, so it means %q: "+
+		trimmed := strings.TrimSpace(path)
+		absolute, _, _ := datadir.Meanings(path) // empty after an error, which the path's user reports
+
+		switch {
+		case strings.IndexAny(trimmed, `"'`) == 0, strings.Contains(path, " #"), strings.Contains(path, "\t#"):
+			return &skiff.OptionError{Field: name, Reason: fmt.Sprintf(
+				"has quotes or a comment, as Docker's --env-file leaves them, so it means %q; "+
+					"move any data from there, and correct the variable", absolute)}
+		case path != trimmed, strings.IndexAny(path, "~$") == 0:
+			slog.Warn(fmt.Sprintf("%s is used literally, with its spaces, ~ or $, so it means %q: "+
 				"if that is wrong, move any data from there, and correct the variable", name, absolute))
 		}
 	}
+	return nil
 }
 
 // withLimitVariables adds the environment variables of the size limits that err names, or those that

@@ -21,7 +21,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// onNewMachines runs a test in a bubble, with machines configured as by ReplicateOne. No machine
+// onNewMachines runs a test in a bubble, with machines configured with ActiveOne. No machine
 // has opened the database yet. Members that the test leaves running are stopped.
 func onNewMachines(t *testing.T, n int, test func(t *testing.T, m *machines)) {
 	t.Parallel()

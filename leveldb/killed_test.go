@@ -49,7 +49,7 @@ func TestKilledDuringMigration(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "db")
 	fillMany(t, path, keys)
-	environment := append(os.Environ(),
+	environment := append(os.Environ(), "SKIFF_ACTIVE=all",
 		childPath+"="+path, "SKIFF_ADDRESS="+addresses[0], "SKIFF_DIR="+filepath.Join(dir, "cluster"))
 
 	seed := rand.Uint64()

@@ -128,7 +128,7 @@ func (m *member) startNode(ctx context.Context, failover bool) (err error) {
 }
 
 // awaitDatabase waits for a quorum, for the migration and, if necessary, for the lock. A read-only
-// handle does not need the lock. After Replicate, awaitDatabase fails if a machine holds the lock.
+// handle does not need the lock. With ActiveAll, awaitDatabase fails if a machine holds the lock.
 // held is nil unless this machine has taken it.
 func (m *member) awaitDatabase(ctx context.Context, mode openMode) (held *lock.Lock, err error) {
 	if err := m.node.WaitReady(ctx); err != nil {

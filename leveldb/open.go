@@ -103,7 +103,7 @@ func RecoverFile(path string, o *opt.Options) (db *DB, err error) {
 }
 
 // ErrReplicated means that a database has been migrated into a cluster, but this process is not
-// configured for replication; see [Replicate].
+// configured for replication; see [Configure].
 var ErrReplicated = errors.New("the database has moved into a cluster")
 
 // openLocal opens a local goleveldb with open, or returns ErrReplicated if a marker is at path. It
@@ -114,7 +114,7 @@ func openLocal(path string, o *opt.Options, open func(string, *opt.Options) (*le
 		return nil, err
 	}
 	if mark != nil {
-		return nil, fmt.Errorf("%w: %s is in group %s at %s; call Replicate before OpenFile, or set SKIFF_ADDRESS for ReplicateFromEnv",
+		return nil, fmt.Errorf("%w: %s is in group %s at %s; call Configure before OpenFile, or set SKIFF_ADDRESS for ReplicateFromEnv",
 			ErrReplicated, path, mark.Group, address.Short(mark.Address))
 	}
 	return wrap(open(path, o))

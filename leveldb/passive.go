@@ -17,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/lock"
 )
 
-// This file has the passive side of ReplicateOne's failover: waiting for the database's lock.
+// This file has the passive side of ActiveOne's failover: waiting for the database's lock.
 
 const (
 	// lockName is the name of the lock. It must be the same in all releases, and docs/leveldb.md

@@ -19,11 +19,16 @@ import (
 
 // These tests change the process-wide configuration, so they do not run in parallel.
 
-// become configures this process as machine 0, and lets the other two open "db" read-only.
-func (m *machines) become(replicate func(string, skiff.Options, ...string) error, local ...string) (others <-chan *DB) {
+// become configures this process as machine 0 with ActiveAll, and lets the other two open "db" read-only.
+func (m *machines) become(local ...string) (others <-chan *DB) {
 	m.t.Helper()
 	m.t.Cleanup(func() { configured.Store(nil) })
-	require.NoError(m.t, replicate(m.replicas[0].address, m.replicas[0].options, local...))
+	require.NoError(m.t, Configure(Config{
+		Address: m.replicas[0].address,
+		Options: m.replicas[0].options,
+		Local:   local,
+		Active:  ActiveAll,
+	}))
 
 	opened := make(chan *DB, 2)
 	for i := 1; i <= 2; i++ {
@@ -32,12 +37,12 @@ func (m *machines) become(replicate func(string, skiff.Options, ...string) error
 	return opened
 }
 
-// After Replicate, OpenFile moves a database into the cluster, except at local paths.
+// After Configure, OpenFile moves a database into the cluster, except at local paths.
 func TestReplicate(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachinesOn(t, memnet.New(), 3)
 		m.fill(0, "db", "old")
-		others := m.become(Replicate, m.path(0, "cache"))
+		others := m.become(m.path(0, "cache"))
 
 		db, err := OpenFile(m.path(0, "db"), nil)
 		require.NoError(t, err)
@@ -56,7 +61,7 @@ func TestReplicate(t *testing.T) {
 			t.Errorf("the local path has no goleveldb: %v", err)
 		}
 
-		if err := Replicate(m.replicas[0].address, m.replicas[0].options); err == nil {
+		if err := Configure(Config{Address: m.replicas[0].address, Options: m.replicas[0].options}); err == nil {
 			t.Error("a second call succeeds")
 		}
 	})
@@ -64,26 +69,20 @@ func TestReplicate(t *testing.T) {
 
 func TestReplicateRefusesInvalidOptions(t *testing.T) {
 	defer configured.Store(nil)
-	for name, replicate := range map[string]func(string, skiff.Options, ...string) error{
-		"Replicate":    Replicate,
-		"ReplicateOne": ReplicateOne,
-	} {
-		err := replicate("10.0.0.1:port", skiff.Options{Dir: t.TempDir()})
-		if _, ok := errors.AsType[*skiff.OptionError](err); !ok || configured.Load() != nil {
-			t.Errorf("%s: %v, configured: %v, want an OptionError and no configuration",
-				name, err, configured.Load() != nil)
-		}
+	err := Configure(Config{Address: "10.0.0.1:port", Options: skiff.Options{Dir: t.TempDir()}})
+	if _, ok := errors.AsType[*skiff.OptionError](err); !ok || configured.Load() != nil {
+		t.Errorf("got %v, configured: %v, want an OptionError and no configuration", err, configured.Load() != nil)
 	}
 }
 
-// After ReplicateOne, WaitActive waits until the active machine has closed the database.
-func TestReplicateOne(t *testing.T) {
+// By default, WaitActive waits until the active machine has closed the database.
+func TestOneMachineIsActiveByDefault(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachinesOn(t, memnet.New(), 3)
 		closeAll(t, m.mustOpen("db"))
 		m.restart(1)
 		t.Cleanup(func() { configured.Store(nil) })
-		require.NoError(t, ReplicateOne(m.replicas[0].address, m.replicas[0].options))
+		require.NoError(t, Configure(Config{Address: m.replicas[0].address, Options: m.replicas[0].options}))
 
 		reader, standby := make(chan *DB), make(chan *DB)
 		go func() { reader <- m.openOne(2, &opt.Options{ReadOnly: true}) }()
@@ -119,8 +118,11 @@ func TestWaitActiveWithLocalPath(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "cache")
 	require.NoError(t, WaitActive(t.Context(), path))
 
-	require.NoError(t, ReplicateOne("10.0.0.1",
-		skiff.Options{Dir: t.TempDir(), Transport: memnet.New().Host("unused")}, path))
+	require.NoError(t, Configure(Config{
+		Address: "10.0.0.1",
+		Options: skiff.Options{Dir: t.TempDir(), Transport: memnet.New().Host("unused")},
+		Local:   []string{path},
+	}))
 	require.NoError(t, WaitActive(t.Context(), path))
 	if _, err := os.Stat(path); !os.IsNotExist(err) {
 		t.Errorf("got %v, want a missing path", err)
@@ -174,14 +176,14 @@ func TestRecoverLocally(t *testing.T) {
 	}
 }
 
-// After Replicate, RecoverFile repairs a database and moves it into the cluster. Later calls open
+// After Configure, RecoverFile repairs a database and moves it into the cluster. Later calls open
 // the replicated one.
 func TestRecoverFileIntoCluster(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		m := newMachinesOn(t, memnet.New(), 3)
 		path := m.path(0, "db")
 		damageFile(t, path)
-		others := m.become(Replicate)
+		others := m.become()
 
 		db, err := RecoverFile(path, nil)
 		require.NoError(t, err)
@@ -201,7 +203,7 @@ func TestRecoverFileIntoCluster(t *testing.T) {
 
 		configured.Store(nil)
 		if _, err := RecoverFile(path, nil); !errors.Is(err, ErrReplicated) {
-			t.Errorf("without Replicate: %v, want %v", err, ErrReplicated)
+			t.Errorf("without Configure: %v, want %v", err, ErrReplicated)
 		}
 	})
 }

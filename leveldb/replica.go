@@ -31,7 +31,7 @@ type replica struct {
 	logger  *slog.Logger          // for migration progress and failover; never blocks, see flushLog
 	logs    *logutil.AsyncHandler // backs logger
 
-	exclusive bool          // see ReplicateOne
+	exclusive bool          // see ActiveOne
 	lost      chan struct{} // see Lost
 	reads     skiff.Consistency
 	lockTTL   time.Duration                           // see Config.Failover
@@ -50,7 +50,7 @@ type replica struct {
 // imports. It holds about 87,000 keys of 32 bytes.
 const defaultMaxReadSet = 4 << 20
 
-// newReplica validates the arguments of Replicate, and returns the configuration. It does not open
+// newReplica validates the arguments of Configure, and returns the configuration. It does not open
 // the listener.
 func newReplica(addr string, o skiff.Options, local []string) (*replica, error) {
 	addr, o, err := groupopts.Check(addr, o)
@@ -58,7 +58,7 @@ func newReplica(addr string, o skiff.Options, local []string) (*replica, error) 
 		return nil, &skiff.OptionError{Field: "address", Reason: err.Error()}
 	}
 	if o.Network != nil {
-		return nil, &skiff.OptionError{Field: "Network", Reason: "must be empty: Replicate opens its own"}
+		return nil, &skiff.OptionError{Field: "Network", Reason: "must be empty: Configure opens its own"}
 	}
 
 	o.MaxReadSet = cmp.Or(o.MaxReadSet, defaultMaxReadSet)
@@ -305,7 +305,7 @@ func (r *replica) register(path string, mode openMode) (m *member, isNew bool, e
 	return m, true, nil
 }
 
-// checkExclusive returns an error if, after ReplicateOne, the process has lost its database or
+// checkExclusive returns an error if, with ActiveOne, the process has lost its database or
 // opens a second path. Standby machines block in OpenFile for the first database, so they would
 // never start the members of a second. The first call records the path. The caller holds r.mu.
 func (r *replica) checkExclusive(path string) error {

@@ -1,11 +1,9 @@
 package leveldb
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -163,7 +161,7 @@ func TestDataIsMigrated(t *testing.T) {
 	for i := range m.dirs {
 		path := m.path(i, "accounts")
 		if _, err := OpenFile(path, nil); !errors.Is(err, ErrReplicated) {
-			t.Errorf("without Replicate: got %v, want ErrReplicated", err)
+			t.Errorf("without Configure: got %v, want ErrReplicated", err)
 		}
 		if _, err := leveldb.OpenFile(path, nil); err == nil {
 			t.Error("goleveldb has opened the path")
@@ -420,28 +418,21 @@ func TestEnvironment(t *testing.T) {
 	}
 }
 
-// Without SKIFF_ACTIVE, all machines can have a database open, as in earlier releases. A warning
-// names the variable.
+// Without SKIFF_ACTIVE, one machine at a time has a database open, as with goleveldb.
 func TestActiveFromEnvironment(t *testing.T) {
-	defer slog.SetDefault(slog.Default())
 	defer configured.Store(nil)
 	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
 	t.Setenv("SKIFF_DIR", t.TempDir())
 
-	for value, want := range map[string]struct{ one, warns, fails bool }{
-		"": {warns: true}, "all": {}, "one": {one: true}, "two": {fails: true},
+	for value, want := range map[string]struct{ one, fails bool }{
+		"": {one: true}, "all": {}, "one": {one: true}, "two": {fails: true},
 	} {
-		var log bytes.Buffer
-		slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 		configured.Store(nil)
 		t.Setenv("SKIFF_ACTIVE", value)
 
 		err := ReplicateFromEnv()
 		if (err != nil) != want.fails || err != nil && !strings.Contains(err.Error(), "SKIFF_ACTIVE") {
 			t.Errorf("%q: got %v, want an error that names SKIFF_ACTIVE: %t", value, err, want.fails)
-		}
-		if warns := strings.Count(log.String(), "SKIFF_ACTIVE=one") == 1; warns != want.warns {
-			t.Errorf("%q: the log says %q, want one warning: %t", value, log.String(), want.warns)
 		}
 		if r := configured.Load(); !want.fails && (r.exclusive != want.one || r.lost != lost) {
 			t.Errorf("%q: got %+v, want exclusive to be %t, and the given lost", value, r, want.one)

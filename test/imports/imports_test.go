@@ -129,7 +129,7 @@ func (p *published) run(t *testing.T, binary, test string, cluster bool) (r resu
 		if err != nil {
 			t.Fatal(err)
 		}
-		cmd.Env = append(cmd.Env, "SKIFF_ADDRESS="+addresses[0], "SKIFF_DIR="+t.TempDir())
+		cmd.Env = append(cmd.Env, "SKIFF_ACTIVE=all", "SKIFF_ADDRESS="+addresses[0], "SKIFF_DIR="+t.TempDir())
 	}
 
 	out, err := cmd.CombinedOutput() // also fails if a test fails

@@ -25,7 +25,7 @@ func writeDropIn(_ context.Context, s *sample) error {
 		return err
 	}
 	o := skiff.Options{Dir: s.path("cluster"), Storage: skiff.Storage{LogStore: skiff.LogStoreBolt}}
-	if err := leveldb.Replicate(address, o); err != nil {
+	if err := leveldb.Configure(leveldb.Config{Address: address, Options: o, Active: leveldb.ActiveAll}); err != nil {
 		return err
 	}
 

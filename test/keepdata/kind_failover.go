@@ -17,7 +17,7 @@ func writeFailover(_ context.Context, s *sample) error {
 		return err
 	}
 	o := skiff.Options{Dir: s.path("cluster"), Storage: skiff.Storage{LogStore: skiff.LogStoreBolt}}
-	if err := leveldb.ReplicateOne(address, o); err != nil {
+	if err := leveldb.Configure(leveldb.Config{Address: address, Options: o, Active: leveldb.ActiveOne}); err != nil {
 		return err
 	}
 

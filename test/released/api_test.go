@@ -41,6 +41,7 @@ var changed = []string{
 	"./table.(*Table[K, V]).In", "./table.(*Table[K, V]).WithStrictExpiry",
 	"./skiffprom.NewMemberInfo",
 	"Options.Administrator",
+	"./leveldb.Replicate", "./leveldb.ReplicateOne",
 }
 
 // All versions share the syntax of their dependencies.
