@@ -59,7 +59,10 @@ func (s *spool) noteDamage(files storage.Files) error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.damaged = damaged
+	s.damaged = ""
+	if len(damaged) > 0 {
+		s.damaged = damaged[len(damaged)-1]
+	}
 	return err
 }
 

@@ -128,7 +128,7 @@ func TestIntactEventsOfDamagedJournalArrive(t *testing.T) {
 					t.Errorf("got %d events, want %d and the new one", len(got), len(want))
 				}
 				s := b.Status()
-				if s.Lost != test.lost || s.Pending != 0 || s.Bytes != 0 || (len(s.Damaged) == 0) != test.torn {
+				if s.Lost != test.lost || s.Pending != 0 || s.Bytes != 0 || (s.Damaged == "") != test.torn {
 					t.Errorf("got %+v, want %d lost, none pending, and a copy unless torn", s, test.lost)
 				}
 				if kept, err := os.ReadFile(journal + ".damaged"); !test.torn && !bytes.Equal(kept, damaged) {

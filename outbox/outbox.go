@@ -261,10 +261,10 @@ type Status struct {
 	// Lost counts the events that the delivery has found missing on the disk, since the outbox was
 	// created. Until the delivery gets there, they count as pending.
 	Lost int64 `json:"lost"`
-	// Damaged lists the copies that the outbox has kept of corrupt journals, as of Open. They stay
-	// until you delete them. Lost does not count the events at the very end of such a file. A power
-	// loss can leave one too, without losing an event.
-	Damaged []string `json:"damaged,omitempty"`
+	// Damaged is the path of the latest copy that the outbox has kept of a corrupt journal, as of
+	// Open, or "". A copy stays until you delete it. Lost does not count the events at the very end
+	// of such a file. A power loss can leave one too, without losing an event.
+	Damaged string `json:"damaged,omitempty"`
 
 	// Trouble is why delivery is stalled: there is no connection, another cluster answers, or the
 	// cluster refuses the next event. It is nil while delivery works.

@@ -45,7 +45,7 @@ type spool struct {
 	dropped      counters      // events that were delivered and removed
 	parts        []part        // contiguous, in ascending order
 	eventsStored chan struct{} // closed and replaced when events are stored
-	damaged      []string      // see Status.Damaged
+	damaged      string        // see Status.Damaged
 
 	writeStart time.Time // earliest timestamp of the write in progress; zero if idle
 
@@ -344,7 +344,7 @@ func (s *spool) status() Status {
 		Pending: s.stored.Count - s.dropped.Count,
 		Bytes:   s.stored.Bytes - s.dropped.Bytes,
 		Lost:    s.dropped.Lost,
-		Damaged: slices.Clone(s.damaged),
+		Damaged: s.damaged,
 	}
 	firstPending := s.dropped.Last + 1
 	s.mu.Unlock()

@@ -553,8 +553,8 @@ type OutboxState struct {
 	Oldest  *time.Time `json:"oldest"`  // nil if no event is pending
 	Trouble string     `json:"trouble"` // why delivery is stalled, or ""
 
-	Lost    int64    `json:"lost,omitempty"`    // see outbox.Status
-	Damaged []string `json:"damaged,omitempty"` // see outbox.Status
+	Lost    int64  `json:"lost,omitempty"`    // see outbox.Status
+	Damaged string `json:"damaged,omitempty"` // see outbox.Status
 }
 
 func stateOfOutbox(box *outbox.Outbox) OutboxState {

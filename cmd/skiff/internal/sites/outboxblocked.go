@@ -39,11 +39,11 @@ func (o *outboxDir) lostEvents(box *outbox.Outbox) error {
 	return nil
 }
 
-// warnOfDamage names the copies of damaged files.
+// warnOfDamage names the copy of a damaged file.
 func (o *outboxDir) warnOfDamage(s outbox.Status) {
-	for _, path := range s.Damaged {
+	if s.Damaged != "" {
 		cli.Warn(o.env, o.cmd, "a file of the outbox was damaged, so events may be lost; the intact ones are delivered. "+
-			"Delete its copy when you no longer need it: %s", path)
+			"Delete its copy when you no longer need it: %s", s.Damaged)
 	}
 }
 
