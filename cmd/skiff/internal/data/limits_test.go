@@ -68,6 +68,7 @@ func TestClusterWithLowLimitsLoadsItsOwnBackup(t *testing.T) {
 		fmt.Fprintf(&records, "key%0500d\t\nkv%d\t%01500d\n", i, i, i)
 	}
 	c.With(records.String()).OK(t, "load", "-", "--format", "tsv")
+	c.With(records.String()).OK(t, "load", "-", "--format", "tsv", "--batch-bytes", "64MiB")
 	backup, want := filepath.Join(t.TempDir(), "backup"), c.OK(t, "scan")
 	c.OK(t, "backup", backup)
 	for _, flags := range [][]string{nil, {"--if-absent"}, {"--if-absent", "--ttl", "1h"}} {

@@ -173,7 +173,7 @@ func (o *loadOptions) fitLimits(ctx context.Context, db *skiff.DB, flags *pflag.
 	}
 
 	records, bytes := batchBounds(limits, o.ifAbsent)
-	if !flags.Changed("batch-bytes") {
+	if !flags.Changed("batch-bytes") || o.batchBytes > limits.MaxBatchSize { // the flag is an upper bound
 		o.batchBytes = min(o.batchBytes, bytes)
 	}
 	if !flags.Changed("batch") {
