@@ -162,7 +162,8 @@ func (m *member) awaitDatabase(ctx context.Context, mode openMode) (held *lock.L
 
 // newBackend returns the database for the program. held is the result of awaitDatabase.
 func (m *member) newBackend(held *lock.Lock) backend {
-	m.DB = m.node.DB().WithConsistency(m.replica.reads)
+	// goleveldb's API cannot choose a TTL, so each put replaces its key, also in a transaction.
+	m.DB = m.node.DB().WithConsistency(m.replica.reads).WithoutTTL()
 	switch {
 	case held != nil:
 		return m.activate(held)
