@@ -31,8 +31,8 @@ func (f Fields) takeExpiry() (skiff.Expiry, error) {
 	}
 	deadline, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
-		return 0, fmt.Errorf(`"expires" is %.100q; want a time such as "2030-01-31T12:00:00Z", "lease", "unknown" or "never"`,
-			text)
+		return 0, fmt.Errorf(
+			`"expires" is %.100q; want a time such as "2030-01-31T12:00:00Z", "lease", "unknown" or "never"`, text)
 	}
 	return skiff.ExpiresAt(deadline), nil
 }

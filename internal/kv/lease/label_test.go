@@ -28,7 +28,8 @@ func TestLabelingSurvivesACrashAtEachStep(t *testing.T) {
 				c.apply(command.EncodeLevel(command.SupportedLevels[command.LevelExpiry-1]))
 
 				labelUntil(c, crashAt)
-				if _, unlabeled, err := labelingState(Config{Read: c.machine.Read}); err != nil || unlabeled != (crashAt < writes) {
+				_, unlabeled, err := labelingState(Config{Read: c.machine.Read})
+				if err != nil || unlabeled != (crashAt < writes) {
 					t.Fatalf("after %d writes: got unlabeled %t, %v", crashAt, unlabeled, err)
 				}
 				c.machine, err = statemachine.New(store, statemachine.Config{})
@@ -65,7 +66,8 @@ func attachBelowLevel(c *cluster, keys int) uint64 {
 
 	var w command.Write
 	for i := range keys {
-		w.Ops = append(w.Ops, command.Op{Key: numberedKey(i)}, command.Op{Key: keyspace.Attachment(reply.Lease.ID, numberedKey(i))})
+		key := numberedKey(i)
+		w.Ops = append(w.Ops, command.Op{Key: key}, command.Op{Key: keyspace.Attachment(reply.Lease.ID, key)})
 	}
 	_, err = c.write(w)
 	require.NoError(c.t, err)
