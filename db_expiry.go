@@ -178,6 +178,11 @@ func (db *DB) getExpiring(ctx context.Context, key []byte, keyOnly bool) (found 
 func (db *DB) scanKey(ctx context.Context, key []byte, keyOnly bool) (Change, error) {
 	keys := &util.Range{Start: key, Limit: append(slices.Clip(key), 0)}
 	v, err := awaitView(ctx, db.beforeScan(keys, 1, false /* backward */, keyOnly).backend, db.consistency)
+	if errors.Is(err, ErrDenied) { // the denial of a view names no key, so it cannot say what to grant
+		if _, _, denial := db.GetVersioned(ctx, key); errors.Is(denial, ErrDenied) {
+			return Change{}, denial
+		}
+	}
 	if err != nil {
 		return Change{}, err
 	}
