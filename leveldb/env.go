@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -138,10 +139,18 @@ func withLimitVariables(err error) error {
 		return err
 	}
 
+	var invalid []string
+	if isOption {
+		invalid = []string{option.Field}
+		if option.Field == "MaxKeySize" || option.Field == "MaxValueSize" {
+			invalid = append(invalid, "MaxBatchSize") // their upper bound
+		}
+	}
+
 	hint := ""
 	for _, limit := range []string{"Key_Size", "Value_Size", "Batch_Size", "Read_Set"} {
 		name := "Max" + strings.ReplaceAll(limit, "_", "")
-		if problem.Has(err, name) || isOption && strings.Contains(option.Error(), name) { // it can name two options
+		if problem.Has(err, name) || slices.Contains(invalid, name) {
 			hint += "; SKIFF_MAX_" + strings.ToUpper(limit) + " sets " + name
 		}
 	}
