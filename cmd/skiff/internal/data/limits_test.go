@@ -68,7 +68,10 @@ func TestClusterWithLowLimitsLoadsItsOwnBackup(t *testing.T) {
 		fmt.Fprintf(&records, "key%0500d\t\nkv%d\t%01500d\n", i, i, i)
 	}
 	c.With(records.String()).OK(t, "load", "-", "--format", "tsv")
-	c.With(records.String()).OK(t, "load", "-", "--format", "tsv", "--batch-bytes", "64MiB")
+	r := c.With(records.String()).Run(t, "load", "-", "--format", "tsv", "--batch-bytes", "64MiB")
+	if want := "exceeds the cluster's limit of 8000 bytes; using 2000"; r.Code != 0 || !strings.Contains(r.Stderr, want) {
+		t.Errorf("got %+v, want success, and a warning with %q", r, want)
+	}
 	backup, want := filepath.Join(t.TempDir(), "backup"), c.OK(t, "scan")
 	c.OK(t, "backup", backup)
 	for _, flags := range [][]string{nil, {"--if-absent"}, {"--if-absent", "--ttl", "1h"}} {

@@ -131,7 +131,7 @@ func NewLoadCmd(e *cli.Env) *cobra.Command {
 				return loadLevelDB(cmd.Context(), e, db, o)
 			}
 
-			o.fitLimits(cmd.Context(), db, cmd.Flags())
+			o.fitLimits(cmd.Context(), e, db, cmd.Flags())
 			return load(cmd.Context(), e, o.ttl.Handle(db), args[0], o)
 		})
 	}
@@ -160,7 +160,7 @@ func addLoadFlags(flags *pflag.FlagSet) *loadOptions {
 
 // fitLimits adapts the defaults to the cluster's size limits, so that it can load its own dump. They
 // stay if the node does not report its limits; the load then reports any lasting error.
-func (o *loadOptions) fitLimits(ctx context.Context, db *skiff.DB, flags *pflag.FlagSet) {
+func (o *loadOptions) fitLimits(ctx context.Context, e *cli.Env, db *skiff.DB, flags *pflag.FlagSet) {
 	limits, err := clusterLimits(ctx, db, o.timeout)
 	if err != nil {
 		return
@@ -173,8 +173,12 @@ func (o *loadOptions) fitLimits(ctx context.Context, db *skiff.DB, flags *pflag.
 	}
 
 	records, bytes := batchBounds(limits, o.ifAbsent)
-	if !flags.Changed("batch-bytes") || o.batchBytes > limits.MaxBatchSize { // the flag is an upper bound
+	if !flags.Changed("batch-bytes") {
 		o.batchBytes = min(o.batchBytes, bytes)
+	} else if o.batchBytes > limits.MaxBatchSize { // the user may count on one atomic batch
+		fmt.Fprintf(e.Stderr, "warning: --batch-bytes %d exceeds the cluster's limit of %d bytes; using %d\n",
+			o.batchBytes, limits.MaxBatchSize, bytes)
+		o.batchBytes = bytes
 	}
 	if !flags.Changed("batch") {
 		o.batchRecords = min(o.batchRecords, records)
