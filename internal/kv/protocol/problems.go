@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -29,7 +30,7 @@ func decodeProblems(encoded []byte) (problems []problem.Problem) {
 	if len(encoded) == 0 || len(encoded) > maxProblemBytes || json.Unmarshal(encoded, &problems) != nil {
 		return nil
 	}
-	return problems
+	return slices.Clone(problems[:min(len(problems), maxProblems)]) // a copy, which frees the rest
 }
 
 // phrases0190 are the phrases by which the messages of version 0.19.0 name a problem.

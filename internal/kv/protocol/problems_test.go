@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -30,6 +31,27 @@ func TestProblemsCrossTheWire(t *testing.T) {
 	_, problems, _ := bytes.Cut(remote.Detail, []byte{0})
 	if len(problems) == 0 || slices.Min(problems) < 32 {
 		t.Errorf("got %q after the codes, want no byte below 32", problems)
+	}
+}
+
+// Malformed or excessive problems cost neither the error nor much memory.
+func TestDecodedProblemsAreBounded(t *testing.T) {
+	for encoded, want := range map[string]int{
+		`[{"code":"a","from_the_future":1}]`: 1,
+		`[{"code":"a"`:                       0,
+		`[{"code":1}]`:                       0,
+		`null`:                               0,
+
+		"[" + strings.Repeat("{},", 20_000) + "{}]":                   maxProblems,
+		`[{"detail":"` + strings.Repeat("a", maxProblemBytes) + `"}]`: 0,
+	} {
+		remote, _ := errors.AsType[*wire.RemoteError](EncodeError(errs.ErrNoSpace))
+		remote.Detail = append(remote.Detail, encoded...)
+
+		err := DecodeError(remote)
+		if got := len(problem.All(err)); got != want || !errors.Is(err, errs.ErrNoSpace) {
+			t.Errorf("%.40s: got %v with %d problems, want ErrNoSpace with %d", encoded, err, got, want)
+		}
 	}
 }
 
