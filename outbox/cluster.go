@@ -41,11 +41,13 @@ func (d *delivery) checkCluster(ctx context.Context) error {
 	}
 
 	accepted := strings.EqualFold(d.options.Accept, found.ClusterID) || slices.Contains(found.RecoveredFrom, bound)
-	switch {
-	case bound != "" && !accepted:
+	if bound != "" && !accepted {
 		return &OtherClusterError{Bound: bound, Found: found.ClusterID}
-	case found.LogStore == "memory": // its ID changes with each restart
-		return nil
+	}
+
+	switch lasts, err := hasDisks(ctx, d.db, found); {
+	case err != nil || !lasts: // a cluster in memory gets a new ID with each restart
+		return err
 	case bound == "": // a cluster that refuses the events must not become the outbox's own
 		d.toBind = found.ClusterID
 		return nil
@@ -71,6 +73,21 @@ func identify(ctx context.Context, db *skiff.DB) (skiff.Stats, error) {
 			return stats, fmt.Errorf("node %s does not know its cluster yet: %w", stats.Address, ctx.Err())
 		}
 	}
+}
+
+// hasDisks reports whether the node that serves db, or a voter of its cluster, has a disk.
+func hasDisks(ctx context.Context, db *skiff.DB, node skiff.Stats) (bool, error) {
+	const inMemory = "memory"
+	if node.LogStore != inMemory {
+		return true, nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	members, err := db.Cluster().Peers(ctx)
+	return slices.ContainsFunc(members, func(m skiff.MemberStatus) bool {
+		return m.Voter && m.Stats != nil && m.Stats.LogStore != inMemory
+	}), err
 }
 
 // boundCluster returns the ID of the outbox's cluster, or "" if it has none yet.

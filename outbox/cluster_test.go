@@ -122,3 +122,12 @@ func TestOutboxFollowsRecoveryButNotRestore(t *testing.T) {
 	require.NoError(t, deliverTo(t, dir, joined, ""))
 	require.NoError(t, deliverTo(t, dir, node, ""))
 }
+
+func TestOutboxBindsThroughReplicaInMemory(t *testing.T) {
+	dir := t.TempDir()
+	own := startNode(t, "", skiff.Options{Dir: t.TempDir()})
+	replica := startNode(t, "", skiff.Options{InMemory: true, Nonvoter: true, Join: []string{own.Address()}})
+
+	require.NoError(t, deliverTo(t, dir, replica, ""))
+	wantRefused(t, dir, startNode(t, "", skiff.Options{InMemory: true}), "")
+}
