@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -88,4 +89,55 @@ func TestMirrorRemembersRollback(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The operator has agreed to lose what the copy had at the start, and not what it receives later.
+func TestConsentDoesNotCoverLaterRollback(t *testing.T) {
+	for name, choice := range map[string]mirror.Choice{"merge": mirror.Merge, "replace": mirror.Replace} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, func(p *pair) {
+				p.fill(p.source)
+				p.from.Stop(0)
+				p.from.CopyDisk(0)
+				p.from.Restart(0)
+				p.from.WaitReady()
+
+				stop := p.start(mirror.Options{OnDifference: choice})
+				p.put(p.source, "0", "new")
+				p.wantSame("")
+
+				p.from.Stop(0)
+				p.from.PutBackDisk(0)
+				p.from.Restart(0)
+				time.Sleep(5 * time.Minute)
+				p.wantStop(stop(), "0", "new")
+			})
+		})
+	}
+}
+
+func TestInterruptedMergeKeepsItsKeys(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		p.fill(p.source)
+		p.put(p.source, "today", "new")
+		require.NoError(p.t, p.once(mirror.Options{}))
+
+		p.source = skifftest.New(p.t, 1).Client()
+		p.fill(p.source)
+		ctx, interrupt := context.WithCancel(p.ctx)
+		defer interrupt()
+		o := mirror.Options{OnDifference: mirror.Merge, OnProgress: func(s mirror.Status) {
+			if s.Copying {
+				interrupt()
+			}
+		}}
+		if err := mirror.Run(ctx, p.source, mirror.Cluster(p.target), o); !errors.Is(err, context.Canceled) {
+			p.t.Fatalf("got %v, want Canceled", err)
+		}
+
+		err := p.once(mirror.Options{})
+		if diff, ok := errors.AsType[*mirror.DifferenceError](err); !ok || diff.Deletes != 1 {
+			p.t.Fatalf("got %v, want a DifferenceError for the key that Merge keeps", err)
+		}
+	})
 }

@@ -56,3 +56,47 @@ func TestLevelDBWithHoleInItsJournal(t *testing.T) {
 		})
 	}
 }
+
+func TestMarksDoNotCountAsCopiedKeys(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		defer time.Sleep(2 * time.Second) // a goleveldb goroutine exits a second after Close
+		db, err := leveldb.OpenFile(p.t.TempDir(), nil)
+		require.NoError(p.t, err)
+		defer db.Close()
+
+		p.put(p.source, "k", "v")
+		var keys int64
+		o := mirror.Options{Once: true, OnProgress: func(s mirror.Status) { keys = s.Keys }}
+		require.NoError(p.t, mirror.Run(p.ctx, p.source, mirror.LevelDB(db), o))
+		if keys != 1 {
+			p.t.Errorf("got %d copied keys, want 1", keys)
+		}
+	})
+}
+
+// The position is lost with the writes that it covers.
+func TestLevelDBWithoutItsJournal(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		t, dir := p.t, p.t.TempDir()
+		defer time.Sleep(2 * time.Second) // a goleveldb goroutine exits a second after Close
+		catchUp := func() {
+			db, err := leveldb.OpenFile(dir, nil)
+			require.NoError(t, err)
+			defer db.Close()
+
+			require.NoError(t, mirror.Run(p.ctx, p.source, mirror.LevelDB(db), mirror.Options{Once: true}))
+			r, err := mirror.Verify(p.ctx, p.source, mirror.LevelDB(db), mirror.Options{})
+			if err != nil || r.Wrong+r.Extra+r.Changing > 0 {
+				t.Fatalf("the copy differs: %+v, %v", r, err)
+			}
+		}
+
+		for i := range 3 {
+			p.put(p.source, fmt.Sprint(i), "v")
+			catchUp()
+			journals, _ := filepath.Glob(filepath.Join(dir, "*.log"))
+			require.NoError(t, os.Remove(journals[0]))
+			catchUp()
+		}
+	})
+}

@@ -52,7 +52,8 @@ type Options struct {
 	//   - more than the fraction MaxDeleted of the target's keys. Deletions count, and so do
 	//     overwrites if Prefix or Exclude has changed.
 	//
-	// By default the mirror stops with a [*DifferenceError]. The other choices imply Compare.
+	// By default the mirror stops with a [*DifferenceError]. The other choices imply Compare. They
+	// do not cover a rollback of the source after the run's first comparison.
 	OnDifference Choice
 	MaxDeleted   float64 // default 0.1; 1 means all keys
 

@@ -119,13 +119,13 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	next.Version = version
 	next.Copying = false
 	next.Current, next.Time = snapshotTime, snapshotTime
-	stillMerged := m.record.Merged && m.options.OnDifference != Replace
-	next.Merged = keptExtraKeys || stillMerged // the target has keys of its own, which Merge kept
+	next.Merged = keptExtraKeys // without Merge, the range now equals the source
 	if err := m.save(ctx, nil, next, false /* lowPriority */); err != nil {
 		return err
 	}
 
 	m.buffered = laterCommits
+	m.hasCompared = true
 	m.reportRecord()
 	return nil
 }
@@ -190,6 +190,10 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 		content = otherSelection
 	}
 
+	if content == divergedCopy && m.hasCompared { // the consent is older than the writes at stake
+		m.options.OnDifference = Stop
+	}
+
 	if !m.ownsRange {
 		if err := m.checkLosses(ctx, source, content); err != nil {
 			return err
@@ -225,13 +229,13 @@ func (m *replicator) markCopying(ctx context.Context, sourceID string) error {
 	if m.record.Source == sourceID && !m.record.Diverged { // a version of another history would look like a rollback
 		next.Version = m.record.Version
 	}
-	next.Merged = m.record.Merged
+	next.Merged = m.record.Merged || m.options.OnDifference == Merge // an interrupted Merge keeps its keys too
 	next.Time = time.Now()
 	// The first origin is the source itself, whose ID may have changed since the start.
 	next.Origins = append([]origin{{Cluster: sourceID, Prefix: next.Prefix}}, next.Origins[1:]...)
 
 	if m.ownsRange && m.record.Copying && !m.record.Diverged && m.record.Source == sourceID &&
-		m.record.sameSelection(&next) {
+		m.record.Merged == next.Merged && m.record.sameSelection(&next) {
 		return nil
 	}
 
@@ -391,13 +395,13 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtr
 			return err
 		}
 
-		toWrite, bytes := batch, size
+		toWrite, keys, bytes := batch, batch.Len(), size // a local goleveldb adds its marks to the batch
 		group.Go(func() error {
 			if err := m.target.write(ctx, toWrite, &claim); err != nil {
 				return err
 			}
 			m.writeRefusal.Store(nil) // the target has space
-			m.reportCopied(toWrite.Len(), bytes)
+			m.reportCopied(keys, bytes)
 			return nil
 		})
 		batch, size = new(leveldb.Batch), 0

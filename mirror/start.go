@@ -32,6 +32,7 @@ type replicator struct {
 	recordsAtStart  []record  // the records that overlap Into, before this run waited for its source
 	ownsRange       bool      // this run owns the range, and is its only writer
 	needsComparison bool      // a comparison must precede following
+	hasCompared     bool      // this run has completed a comparison
 	refusedCursor   bool      // the source has returned ErrCursor, and the record does not say so yet
 	goalVersion     uint64    // with Once: the source's version at the start of the run
 	startedAt       time.Time // taken just before goalVersion was read

@@ -26,7 +26,8 @@ type mirrorCommand struct {
 	every     time.Duration // --every: pause between two catch-ups; 0 means connect only once
 	http      string        // address for /metrics
 
-	status atomic.Pointer[mirror.Status] // the latest one, for the metrics
+	status   atomic.Pointer[mirror.Status] // the latest one, for the metrics
+	caughtUp bool                          // a run has succeeded
 
 	// What dropExpiredConsent knows of the target's keys since the command began.
 	wasCopy          bool             // they have been a read-only copy at some time
@@ -112,6 +113,10 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 			return err
 		}
 		o := r.options
+		if r.caughtUp && o.OnDifference == mirror.Replace {
+			// Later runs still delete any number of keys, unless the source has lost them meanwhile.
+			o.OnDifference, o.Compare, o.MaxDeleted = mirror.Stop, true, 1
+		}
 
 		bar := cli.NewProgress(r.e.Stderr, -1)
 		defer bar.Done()
@@ -144,6 +149,7 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 
 		err := mirror.Run(ctx, source, target, o)
 		r.wasCopy = r.wasCopy || err == nil
+		r.caughtUp = r.caughtUp || err == nil
 		return err
 	})
 }

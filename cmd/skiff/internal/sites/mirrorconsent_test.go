@@ -227,3 +227,27 @@ func TestReplaceStaysCanceled(t *testing.T) {
 		time.Sleep(2 * time.Second) // goleveldb's buffer pool exits a second after Close
 	})
 }
+
+// The source loses a write long after the operator has given --replace.
+func TestReplaceDoesNotCoverLaterRollback(t *testing.T) {
+	withTwoSites(t, func(s twoSites) {
+		target := s.target.Address(0)
+		s.source.Stop(0)
+		s.source.CopyDisk(0)
+		s.source.Restart(0)
+		s.ok("put", "k", "today", "--node", s.source.Address(0))
+
+		result := s.startMirror("--every", "1m", "--replace", "--to", target)
+		time.Sleep(30 * time.Second)
+		s.source.Stop(0)
+		s.source.PutBackDisk(0)
+		s.source.Restart(0)
+
+		if r := <-result; r.Code != 1 || !strings.Contains(r.Stderr, "was rolled back") {
+			s.t.Errorf("got %+v, want exit code 1 with 'was rolled back'", r)
+		}
+		if got, want := s.ok("scan", "--node", target), "k\ttoday\n"; got != want {
+			s.t.Errorf("the copy has %q, want %q", got, want)
+		}
+	})
+}
