@@ -10,16 +10,21 @@ import (
 	"time"
 )
 
-// recheckEvery is the interval at which the certificate of an open connection is checked. With
-// checkEvery, it must stay below the 30 s that the manual promises.
-const recheckEvery = 25 * time.Second
+// recheckEvery is the interval at which the certificate of an open connection is checked. A check
+// sees the old files while another one reloads them. So two intervals and checkEvery must stay below
+// the 30 s that the manual promises.
+const recheckEvery = 10 * time.Second
 
-// peer is the authenticated other end of an open connection.
+// peer is the other end of an open connection.
 type peer struct {
 	chain   []*x509.Certificate
 	since   time.Time      // when the handshake verified the chain
 	roots   *x509.CertPool // the CAs of the latest successful verification
 	expires time.Time      // when that verification must be repeated; zero for a member
+
+	// secrets are this node's at the handshake, if the peer has no certificate. The node cannot tell
+	// which of them the peer relies on, so the peer must reconnect once any is deleted.
+	secrets []string
 }
 
 // newPeer returns a peer whose certificate's expiry is ignored. That is for members: they tend to
@@ -34,6 +39,9 @@ func (l *Layer) inboundPeer(state tls.ConnectionState, creds *credentials) *peer
 	if len(p.chain) > 0 && !l.hasMemberMark(p.chain[0]) {
 		p.expires = latestExpiry(state.VerifiedChains)
 	}
+	if len(p.chain) == 0 && creds.issuer != nil {
+		p.secrets = creds.issuer.secrets
+	}
 	return p
 }
 
@@ -43,7 +51,16 @@ func (l *Layer) hasMemberMark(leaf *x509.Certificate) bool {
 		l.config.MemberName != "" && leaf.VerifyHostname(l.config.MemberName) == nil
 }
 
-// isTrusted reports whether the peer may stay connected under the given CAs. It verifies signatures
+// mayStay reports whether the peer may stay connected.
+func (p *peer) mayStay(creds *credentials) bool {
+	if len(p.chain) > 0 {
+		return p.isTrusted(creds.authorities)
+	}
+	isDeleted := func(secret string) bool { return !slices.Contains(creds.issuer.secrets, secret) }
+	return !slices.ContainsFunc(p.secrets, isDeleted)
+}
+
+// isTrusted reports whether the peer's certificate holds under the given CAs. It verifies signatures
 // only if something has changed, because a node can have thousands of connections.
 func (p *peer) isTrusted(roots *x509.CertPool) bool {
 	isMember := p.expires.IsZero()
@@ -68,10 +85,10 @@ type recheck struct {
 	stopped bool
 }
 
-// start checks p periodically. It does nothing for a peer without a certificate, or for a pinned CA,
-// which cannot change.
+// start checks p periodically. It does nothing for a peer with neither a certificate nor secrets, or
+// for a pinned CA, which cannot change.
 func (r *recheck) start(l *Layer, p *peer, c io.Closer) {
-	if len(p.chain) == 0 || l.pin != "" {
+	if len(p.chain) == 0 && len(p.secrets) == 0 || l.pin != "" {
 		return
 	}
 
@@ -81,7 +98,7 @@ func (r *recheck) start(l *Layer, p *peer, c io.Closer) {
 		return
 	}
 	r.timer = time.AfterFunc(recheckEvery, func() {
-		if p.isTrusted(l.current().authorities) {
+		if p.mayStay(l.current()) {
 			r.start(l, p, c)
 		} else {
 			_ = c.Close() // the peer learns the reason from its next handshake

@@ -41,6 +41,15 @@ func connectHTTPS(t *testing.T, client, server *Layer) (dialed, accepted net.Con
 	return dialed, accepted
 }
 
+func connectBy(t *testing.T, protocol string, client, server *Layer) (dialed, accepted net.Conn) {
+	if protocol == "https" {
+		return connectHTTPS(t, client, server)
+	}
+	dialed, accepted, err := connect(t, client, server)
+	require.NoError(t, err)
+	return dialed, accepted
+}
+
 func TestOpenConnectionsAreRechecked(t *testing.T) {
 	const lifetime = 10 * time.Minute // the CA has an hour
 	type files struct{ client, server Config }
@@ -90,13 +99,7 @@ func TestOpenConnectionsAreRechecked(t *testing.T) {
 					f := files{client: write(t, t.TempDir(), ofClient), server: write(t, serverDir, ofServer)}
 					require.NoError(t, os.WriteFile(f.client.CAFile, ca.PEM(), 0o600))
 
-					var dialed, accepted net.Conn
-					if client, server := newLayer(t, f.client), newLayer(t, f.server); protocol == "https" {
-						dialed, accepted = connectHTTPS(t, client, server)
-					} else {
-						dialed, accepted, err = connect(t, client, server)
-						require.NoError(t, err)
-					}
+					dialed, accepted := connectBy(t, protocol, newLayer(t, f.client), newLayer(t, f.server))
 					defer accepted.Close()
 					defer dialed.Close()
 					time.Sleep(30 * time.Second) // so the check must repeat
@@ -132,4 +135,60 @@ func TestReloadKeepsAValidCertificate(t *testing.T) {
 			t.Errorf("got a certificate until %v and the warning %v, want %v and a warning", got, l.Check(), want)
 		}
 	})
+}
+
+// Only one check reloads the files, and those that run meanwhile still see the old ones.
+func TestSimultaneousChecksCloseInTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old := NewSecret()
+		client, server := layerWith(t, old), layerWith(t, old)
+		var all []net.Conn
+		for range 50 {
+			dialed, accepted, err := connect(t, client, server)
+			require.NoError(t, err)
+			defer accepted.Close()
+			defer dialed.Close()
+			all = append(all, dialed)
+		}
+
+		require.NoError(t, os.Rename(secretFile(t, NewSecret()), server.config.SecretFile))
+		time.Sleep(30 * time.Second)
+
+		for i, c := range all {
+			if c.SetDeadline(time.Time{}) == nil { // a closed pipe refuses it
+				t.Fatalf("connection %d is still open after 30 s", i)
+			}
+		}
+	})
+}
+
+func TestConnectionWithATokenEndsWithItsSecret(t *testing.T) {
+	old, newest := NewSecret(), NewSecret()
+	for _, test := range []struct {
+		name          string
+		before, after []string
+		wantOpen      bool
+	}{
+		{name: "appended", before: []string{old}, after: []string{old, newest}, wantOpen: true},
+		{name: "reordered", before: []string{old, newest}, after: []string{newest, old}, wantOpen: true},
+		{name: "half written", before: []string{old}, after: []string{old[:30]}, wantOpen: true},
+		{name: "replaced", before: []string{old}, after: []string{newest}},
+		{name: "deleted", before: []string{old, newest}, after: []string{newest}},
+	} {
+		for _, protocol := range []string{"skiff", "https"} {
+			t.Run(test.name+"/"+protocol, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					client, server := Pinned(layerWith(t, old).NewToken()), layerWith(t, test.before...)
+					dialed, accepted := connectBy(t, protocol, client, server)
+					defer accepted.Close()
+					defer dialed.Close()
+
+					require.NoError(t, os.Rename(secretFile(t, test.after...), server.config.SecretFile))
+					if got := staysOpen(t, dialed); got != test.wantOpen {
+						t.Errorf("open after 30 s: got %t, want %t", got, test.wantOpen)
+					}
+				})
+			})
+		}
+	}
 }
