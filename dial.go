@@ -24,8 +24,7 @@ type DialOptions struct {
 	TLS       *TLS // CertFile and KeyFile may be empty if Token is set; see there
 
 	// Token is an access token, which authenticates the client as a role without a certificate; see
-	// [Cluster.NewToken]. It requires TLS, and takes precedence over a client's certificate. With a
-	// member's certificate it is ignored: the client has full access, and the node logs a warning.
+	// [Cluster.NewToken]. It requires TLS, and takes precedence over any certificate or secret.
 	//
 	// A token of a cluster with a [TLS.SecretFile] carries the fingerprint of the cluster's CA. With
 	// such a token, leave TLS nil: the client uses TLS, and verifies the node before it sends the token.

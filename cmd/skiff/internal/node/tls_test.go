@@ -181,6 +181,25 @@ func TestServeRefusesExposure(t *testing.T) {
 	}
 }
 
+func TestInsecureAsASetting(t *testing.T) {
+	t.Parallel()
+	config := filepath.Join(t.TempDir(), "config")
+	clitest.Write(t, config, `{"insecure": true}`)
+
+	const passes = "/dev/null" // serve then fails on the directory, before it listens
+	for _, test := range []struct{ variable, config, wantErr string }{
+		{variable: "true", wantErr: passes},
+		{config: config, wantErr: passes},
+		{variable: "false", config: config, wantErr: "no authentication"},
+		{variable: "maybe", wantErr: "SKIFF_INSECURE"},
+	} {
+		c := &clitest.CLI{Getenv: map[string]string{"SKIFF_INSECURE": test.variable, "SKIFF_CONFIG": test.config}}
+		if r := c.Run(t, "serve", "192.0.2.1:9490", "--dir", "/dev/null/x"); !strings.Contains(r.Stderr, test.wantErr) {
+			t.Errorf("%+v: got %+v", test, r)
+		}
+	}
+}
+
 func TestAccess(t *testing.T) {
 	t.Parallel()
 	dir, node, client := clitest.MakeCertificates(t)
