@@ -233,6 +233,10 @@ func TestOriginPolicy(t *testing.T) {
 		if asked := answer.Header.Get("Access-Control-Allow-Headers") == "traceparent,x-other"; asked != test.readable {
 			t.Errorf("%s: other headers are allowed: %v, want %v", test.name, asked, test.readable)
 		}
+		exposed := answer.Header.Get("Access-Control-Expose-Headers")
+		if test.readable && !strings.Contains(exposed, "Skiff-Expires") {
+			t.Errorf("%s: the page can read only the headers %q, and no deadline", test.name, exposed)
+		}
 		if readable := answer.Header.Get("Access-Control-Allow-Origin") != ""; answer.StatusCode != test.status ||
 			readable != test.readable {
 			t.Errorf("%s: got status %d, readable: %v; want %d, %v",

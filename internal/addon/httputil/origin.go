@@ -59,7 +59,7 @@ func AllowOrigin(w http.ResponseWriter, r *http.Request, origins []string) {
 	w.Header().Set("Cross-Origin-Resource-Policy", "cross-origin")
 	w.Header().Set("Access-Control-Allow-Origin", origin)
 	w.Header().Set("Access-Control-Allow-Credentials", "true")
-	w.Header().Set("Access-Control-Expose-Headers", "ETag, Retry-After")
+	w.Header().Set("Access-Control-Expose-Headers", "ETag, Retry-After, Skiff-Expires")
 	w.Header().Set("Access-Control-Allow-Methods", "GET, HEAD, PUT, POST, DELETE")
 
 	// Allow all requested headers. A library can add headers such as traceparent, and the browser
