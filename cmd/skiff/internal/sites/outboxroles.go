@@ -116,5 +116,19 @@ func (p *posterRoles) run(role string, a *roleAnswer) {
 // mayWritePrefix returns ErrDenied unless a role may write all keys with a prefix. Only an admin may
 // list the roles, so it deletes a key that never exists, under the same permission.
 func mayWritePrefix(ctx context.Context, db *skiff.DB, role string, prefix []byte) error {
-	return db.As(role).Extension("user/outbox-check").WithContext(ctx).Delete(prefix, nil)
+	probe := db.Extension("user/outbox-check").WithContext(ctx)
+	err := probe.As(role).Delete(prefix, nil)
+	if !errors.Is(err, skiff.ErrDenied) {
+		return err
+	}
+
+	// As also needs the permission of db.
+	if ownErr := probe.Delete(prefix, nil); ownErr != nil {
+		return outboxFailure(ownErr)
+	}
+	return err
 }
+
+// outboxFailure returns an error with only the text of err. A denial of the outbox itself stops its
+// delivery as an outage does, and must not pass for an answer about a client's role.
+func outboxFailure(err error) error { return errors.New(err.Error()) }

@@ -71,5 +71,11 @@ func TestOutboxServeChecksRoles(t *testing.T) {
 		time.Sleep(roleRecheckInterval)
 		want("late", admitted)
 		want("sensor", http.StatusForbidden)
+
+		// Without its own permission, the outbox cannot deliver. That is an outage too.
+		require.NoError(t, c.DB(0).Cluster().RemoveRole(t.Context(), "client"))
+		time.Sleep(roleRecheckInterval)
+		want("late", admitted)
+		want("sensor", http.StatusServiceUnavailable)
 	})
 }

@@ -113,7 +113,7 @@ Other addresses need one of these:
 func (o *outboxDir) mayPost(ctx context.Context, role string) error {
 	db, err := o.connect(ctx, skiff.DialOptions{})
 	if err != nil {
-		return err
+		return outboxFailure(err)
 	}
 	defer db.Close()
 	return mayWritePrefix(ctx, db, role, o.options.Prefix)
