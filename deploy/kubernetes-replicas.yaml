@@ -4,8 +4,8 @@
 # Before you apply it:
 # - Apply kubernetes.yaml, with its secret.
 # - Build an image of your program, and replace the one below.
-# - The example's HTTP port has no TLS. /kv, /watch, /txn and /lease need an access token, but its
-#   own routes have no authentication.
+# - The example's HTTP port has no TLS. Its requests for data need an access token, see
+#   docs/security.md.
 apiVersion: v1
 kind: Service
 metadata:

@@ -56,6 +56,7 @@ type fleet struct {
 	stateful bool
 	volumes  string
 	client   *http.Client
+	token    string     // of the requests
 	replicas []*replica // a StatefulSet's by ordinal, and a Deployment's by age
 
 	endpoints sync.RWMutex // guards ready; requests hold it, as if the preStop hook waited for them
@@ -106,6 +107,7 @@ func (f *fleet) request(r *replica, method, path string) error {
 	if err != nil {
 		return err
 	}
+	request.Header.Set("Authorization", "Bearer "+f.token)
 	response, err := f.client.Do(request)
 	if err != nil {
 		return err
@@ -115,6 +117,20 @@ func (f *fleet) request(r *replica, method, path string) error {
 		return fmt.Errorf("%s %s at %s: %s: %s (%w)", method, path, r.ip, response.Status, body, err)
 	}
 	return nil
+}
+
+// issueToken makes all later requests carry a token for the accounts.
+func (f *fleet) issueToken() {
+	host, err := f.lab.AddHost()
+	require.NoError(f.t, err)
+	access := func(args ...string) string {
+		command := slices.Concat([]string{f.binary, "access"}, args,
+			[]string{"--node", f.ready[0].ip + ":9490", "--secret-file", f.secretFile()})
+		return shell(f.t, f.secret, `"$@"`, host.In(withResolver(f.resolver, command...)...)...)
+	}
+
+	access("grant", "app", "--read", "accounts/", "--write", "accounts/")
+	f.token = strings.TrimSpace(access("token", "app"))
 }
 
 // publish waits until pods are ready, and adds them to the service's endpoints.
@@ -234,6 +250,7 @@ func TestFleetRollsAndScales(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := bootstrap(t)
 			f.scale(12)
+			f.issueToken()
 			stop := f.load()
 			defer stop()
 			f.roll()

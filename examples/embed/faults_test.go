@@ -21,7 +21,7 @@ func TestCounterUnderOutages(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
-		handler := newHandler(c.Node(0), defaultTimeout)
+		handler := newHandler(c.Node(0), defaultTimeout, false)
 		do := func(ctx context.Context, method, path string) *httptest.ResponseRecorder {
 			w := httptest.NewRecorder()
 			handler.ServeHTTP(w, httptest.NewRequestWithContext(ctx, method, "http://localhost"+path, nil))

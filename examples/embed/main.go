@@ -12,6 +12,9 @@
 //
 //	embed -http 127.0.0.1:8080 -raft 127.0.0.1:9490 -dir n0 -peers 127.0.0.1:9490,127.0.0.1:9491,127.0.0.1:9492
 //
+// With -secret-file, requests for data need "Authorization: Bearer TOKEN", and have the permissions
+// of that token's role; see 'skiff access token'.
+//
 // docs/scaling.md has the flags for a service with many replicas.
 //
 // Run it under a supervisor. It exits with 1 when its node has failed or needs a repair, and the
@@ -70,7 +73,7 @@ func run(ctx context.Context, l net.Listener, address string, o skiff.Options) e
 
 	timeout := cmp.Or(o.RequestTimeout, defaultTimeout)
 	server := &http.Server{
-		Handler:      web.Probes(node, newHandler(node, timeout)),
+		Handler:      web.Probes(node, newHandler(node, timeout, o.TLS != nil)),
 		ReadTimeout:  readTimeout,
 		WriteTimeout: max(readTimeout, timeout) + time.Second, // also how long the shutdown waits for requests
 		IdleTimeout:  620 * time.Second,                       // longer than load balancers keep a connection

@@ -66,6 +66,17 @@ func TestThreeServices(t *testing.T) {
 		t.Errorf("without a token: got %s, want 401", response.Status)
 	}
 
+	// The tables follow the token's role too.
+	require.NoError(t, db.Cluster().Grant(ctx, "reader", skiff.Rights{Read: clustertest.Prefixes("counters/")}))
+	reader, err := db.Cluster().NewToken(ctx, "reader")
+	require.NoError(t, err)
+	counter := strings.Replace(urls[0], "/kv/", "/counters/visits", 1)
+	for _, denied := range []string{"", reader} {
+		expect(t, denied, http.MethodPost, counter, "", http.StatusForbidden, `{"error":"Forbidden","kind":"denied"}`+"\n")
+	}
+	expect(t, token, http.MethodPost, counter, "", http.StatusOK, "1\n")
+	expect(t, reader, http.MethodGet, counter, "", http.StatusOK, "1\n")
+
 	watch := func(i int) string { return strings.Replace(urls[i], "/kv/", "/watch?prefix=users/", 1) }
 	expect(t, token, http.MethodPut, urls[0]+"begin", "", http.StatusNoContent, "")
 	_, begin := follow(t, token, watch(0), "", 0)

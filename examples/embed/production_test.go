@@ -80,6 +80,7 @@ func bootstrap(t *testing.T, all []*process) {
 	all[0].want("GET", "/accounts/0", "", 503)
 
 	all[2].start("-timeout=1s")
+	issueToken(t, all)
 	for i := range accounts {
 		all[i%3].await("PUT", fmt.Sprint("/accounts/", i), fmt.Sprintf(`{"name": %q}`, nameOf(i)), 204)
 	}
@@ -94,6 +95,21 @@ func bootstrap(t *testing.T, all []*process) {
 	defer cancel()
 	if _, err := skiff.Dial(ctx, []string{all[0].raft}, skiff.DialOptions{}); !errors.Is(err, skiff.ErrPeerRefused) {
 		t.Errorf("a client without a certificate: got %v, want ErrPeerRefused", err)
+	}
+}
+
+// issueToken makes all later requests carry a token for all keys.
+func issueToken(t *testing.T, all []*process) {
+	all[0].await("GET", "/readyz", "", 200)
+	db, err := skiff.Dial(t.Context(), []string{all[0].raft}, skiff.DialOptions{TLS: &skiff.TLS{SecretFile: all[0].secret}})
+	require.NoError(t, err)
+	defer db.Close()
+
+	clustertest.GrantAllKeys(t, db)
+	token, err := db.Cluster().NewToken(t.Context(), "app")
+	require.NoError(t, err)
+	for _, p := range all {
+		p.token = token
 	}
 }
 
@@ -157,9 +173,12 @@ func restartOneByOne(t *testing.T, all []*process) {
 
 // After SIGTERM, a request in flight succeeds, and a watch is closed without delaying the exit.
 func drain(t *testing.T, p *process) {
-	watch, err := client.Get("http://" + p.http + "/watch?prefix=none")
+	watch, err := p.send("GET", "/watch?prefix=none", "")
 	require.NoError(t, err)
 	defer watch.Body.Close()
+	if watch.StatusCode != http.StatusOK {
+		t.Fatalf("the watch: %s", watch.Status)
+	}
 
 	conn, err := net.Dial("tcp", p.http)
 	require.NoError(t, err)
@@ -173,7 +192,8 @@ func drain(t *testing.T, p *process) {
 		}
 	}
 
-	send("PUT /accounts/late HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n", 100)
+	send("PUT /accounts/late HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer "+p.token+
+		"\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n", 100)
 	p.signal(syscall.SIGTERM)
 	_, _ = io.Copy(io.Discard, watch.Body) // returns once the shutdown has started
 	send("{}", 204)
@@ -221,6 +241,7 @@ func damage(t *testing.T, p *process) {
 type process struct {
 	t               *testing.T
 	http, raft, dir string
+	secret, token   string // the cluster's secret file, and the access token of the requests
 	args            []string
 	log             *os.File
 	cmd             *exec.Cmd
@@ -235,7 +256,7 @@ func newProcesses(t *testing.T) (all []*process) {
 	require.NoError(t, os.WriteFile(secret, []byte(secure.NewSecret()), 0o600))
 
 	for i := range 3 {
-		p := &process{t: t, http: address(3 + i), raft: address(i), dir: t.TempDir()}
+		p := &process{t: t, http: address(3 + i), raft: address(i), dir: t.TempDir(), secret: secret}
 		p.args = []string{
 			"-http", p.http, "-raft", p.raft, "-dir", p.dir, "-peers", address(0) + "," + address(1) + "," + address(2),
 			"-secret-file", secret, "-timeout=1m",
@@ -309,14 +330,18 @@ func (p *process) wantExit(code int) {
 
 var client = &http.Client{Timeout: 2 * time.Minute, Transport: &http.Transport{DisableKeepAlives: true}}
 
-// do returns the status and the body of a response, or 0 and the error.
-func (p *process) do(method, path, body string) (int, string) {
+func (p *process) send(method, path, body string) (*http.Response, error) {
 	request, err := http.NewRequest(method, "http://"+p.http+path, strings.NewReader(body))
 	if err != nil {
-		return 0, err.Error()
+		return nil, err
 	}
+	request.Header.Set("Authorization", "Bearer "+p.token)
+	return client.Do(request)
+}
 
-	response, err := client.Do(request)
+// do returns the status and the body of a response, or 0 and the error.
+func (p *process) do(method, path, body string) (int, string) {
+	response, err := p.send(method, path, body)
 	if err != nil {
 		return 0, err.Error()
 	}

@@ -18,7 +18,7 @@ func TestUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		leader := c.WaitLeader()
-		handler := newHandler(c.Node(leader), defaultTimeout)
+		handler := newHandler(c.Node(leader), defaultTimeout, false)
 		do := func(method, path string) *httptest.ResponseRecorder {
 			w := httptest.NewRecorder()
 			handler.ServeHTTP(w, httptest.NewRequest(method, "http://localhost"+path, strings.NewReader("{}")))
@@ -49,7 +49,8 @@ func TestUnknownOutcome(t *testing.T) {
 
 func TestETags(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		routes := tableRoutes(skifftest.New(t, 1).DB(0), defaultTimeout)
+		db := skifftest.New(t, 1).DB(0)
+		routes := tableRoutes(func(*http.Request) (*skiff.DB, error) { return db, nil }, defaultTimeout)
 		do := func(method string, want int, ifMatch ...string) (etag string) {
 			t.Helper()
 			r, w := httptest.NewRequestWithContext(t.Context(), method, "/accounts/1", strings.NewReader("{}")),

@@ -15,10 +15,18 @@ import (
 	"github.com/skiffdb/skiff/web"
 )
 
-// newHandler returns all routes but the probes. Requests for data take at most timeout each.
-func newHandler(node *skiff.Node, timeout time.Duration) http.Handler {
+// newHandler returns all routes but the probes. Requests for data take at most timeout each. The
+// tables need an access token if the cluster has TLS. Without it, there are no roles.
+func newHandler(node *skiff.Node, timeout time.Duration, hasTLS bool) http.Handler {
+	authorize := func(r *http.Request) (*skiff.DB, error) {
+		if !hasTLS {
+			return node.DB(), nil
+		}
+		return node.DB().AsToken(r.Context(), strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+	}
+
 	status := statusRoutes(node)
-	tables := tableRoutes(node.DB(), timeout)
+	tables := tableRoutes(authorize, timeout)
 	keys := web.Handler(node.DB(), web.Options{Timeout: timeout})
 	outcomes := web.Handler(node.DB(), web.Options{Timeout: timeout, Anonymous: node.DB().As("")}) // no permissions
 

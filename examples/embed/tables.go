@@ -23,42 +23,60 @@ type Account struct {
 
 const maxBody = 1 << 20 // bytes
 
-// tableRoutes is the application. Each request takes at most timeout.
-func tableRoutes(db *skiff.DB, timeout time.Duration) http.Handler {
-	accounts := table.New[string, Account](db, "accounts/")
-	counters := table.New[string, int64](db, "counters/")
-
+// tableRoutes is the application. Each request has the permissions of the handle that authorize
+// returns for it, and takes at most timeout.
+func tableRoutes(authorize func(*http.Request) (*skiff.DB, error), timeout time.Duration) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /accounts/{id}", web.Func(timeout, func(w http.ResponseWriter, r *http.Request) error {
-		account, version, err := accounts.GetVersioned(r.Context(), r.PathValue("id"))
+	handle := func(pattern string, serve func(http.ResponseWriter, *http.Request, *skiff.DB) error) {
+		mux.Handle(pattern, web.Func(timeout, func(w http.ResponseWriter, r *http.Request) error {
+			db, err := authorize(r)
+			if err != nil {
+				return err
+			}
+			return serve(w, r, db)
+		}))
+	}
+
+	handle("GET /accounts/{id}", func(w http.ResponseWriter, r *http.Request, db *skiff.DB) error {
+		account, version, err := accountsOf(db).GetVersioned(r.Context(), r.PathValue("id"))
 		setETag(w, version, err)
 		return respond(w, account, err)
-	}))
-	mux.Handle("PUT /accounts/{id}", web.Func(timeout, func(w http.ResponseWriter, r *http.Request) error {
+	})
+	handle("PUT /accounts/{id}", func(w http.ResponseWriter, r *http.Request, db *skiff.DB) error {
 		account, err := readAccount(w, r)
 		var version uint64
 		if err == nil {
-			version, err = putAccount(r, db, accounts, account)
+			version, err = putAccount(r, db, account)
 		}
 		setETag(w, version, err)
 		return respond(w, nil, err)
-	}))
-	mux.Handle("DELETE /accounts/{id}", web.Func(timeout, func(w http.ResponseWriter, r *http.Request) error {
-		return respond(w, nil, deleteAccount(r, accounts))
-	}))
+	})
+	handle("DELETE /accounts/{id}", func(w http.ResponseWriter, r *http.Request, db *skiff.DB) error {
+		return respond(w, nil, deleteAccount(r, accountsOf(db)))
+	})
 
-	mux.Handle("GET /counters/{name}", web.Func(timeout, func(w http.ResponseWriter, r *http.Request) error {
-		count, err := counters.Get(r.Context(), r.PathValue("name"))
+	handle("GET /counters/{name}", func(w http.ResponseWriter, r *http.Request, db *skiff.DB) error {
+		count, err := countersOf(db).Get(r.Context(), r.PathValue("name"))
 		return respond(w, count, err)
-	}))
+	})
 	// An increment is not idempotent, so a client must not simply repeat it after a 504.
-	mux.Handle("POST /counters/{name}", web.Func(timeout, func(w http.ResponseWriter, r *http.Request) error {
-		count, err := counters.Update(r.Context(), r.PathValue("name"), func(count int64, _ bool) (int64, error) {
+	handle("POST /counters/{name}", func(w http.ResponseWriter, r *http.Request, db *skiff.DB) error {
+		count, err := countersOf(db).Update(r.Context(), r.PathValue("name"), func(count int64, _ bool) (int64, error) {
 			return count + 1, nil
 		})
 		return respond(w, count, err)
-	}))
+	})
 	return mux
+}
+
+// Each caller has its own handle, and thus its own tables. A program with one handle should create
+// them once, so that concurrent updates of a row share a commit.
+func accountsOf(db *skiff.DB) *table.Table[string, Account] {
+	return table.New[string, Account](db, "accounts/")
+}
+
+func countersOf(db *skiff.DB) *table.Table[string, int64] {
+	return table.New[string, int64](db, "counters/")
 }
 
 // respond sends a result, or one of the application's own errors. It returns all other errors, for
@@ -85,9 +103,8 @@ func respond(w http.ResponseWriter, result any, err error) error {
 
 // putAccount stores an account, and returns its new version. With If-Match, it replaces only the
 // version that the client has read.
-func putAccount(
-	r *http.Request, db *skiff.DB, accounts *table.Table[string, Account], account Account,
-) (uint64, error) {
+func putAccount(r *http.Request, db *skiff.DB, account Account) (uint64, error) {
+	accounts := accountsOf(db)
 	id, tags := r.PathValue("id"), r.Header.Values("If-Match")
 	if len(tags) == 0 {
 		return db.UpdateVersioned(r.Context(), func(tx *skiff.Tx) error { return accounts.WithTx(tx).Put(id, account) })
