@@ -63,7 +63,7 @@ func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 }
 
 // AppendLeased combines [DB.NewLease] and [DB.Append]: it appends a key that is attached to a new
-// lease. This takes one write, or two if access control is enabled and the caller is not an admin.
+// lease. This takes one write, or two for a role that is not an admin.
 func (db *DB) AppendLeased(
 	ctx context.Context, ttl time.Duration, prefix, value []byte,
 ) (l *Lease, key []byte, err error) {

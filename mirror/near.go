@@ -24,8 +24,8 @@ import (
 // Near gives read-your-writes consistency: a read returns the source's state at some version that
 // includes all earlier writes through the same Near. To do so, the read waits until the mirror has
 // copied the last write. It falls back to the source if the wait exceeds [Patience], if the keys
-// are not mirrored, if the copy is incomplete, or if the copy cannot be read. With access control,
-// Near needs admin permission in the copy's cluster to read the mirror's position.
+// are not mirrored, if the copy is incomplete, or if the copy cannot be read. Near needs the
+// admin permission in the copy's cluster to read the mirror's position.
 type Near struct {
 	copy, source *skiff.DB
 	into         []byte

@@ -83,8 +83,8 @@ key, the link waits for --accept; 'skiff link plan' shows what it would do.
 To update a partner, add it again. Omitted flags keep their values, except
 --accept.
 
-If the partner uses another CA or access control, create a client certificate
-there and copy it to all nodes of this cluster. See --partner-cert.`,
+If the partner uses TLS, create a client certificate there, grant its role, and
+copy it to all nodes of this cluster. See --partner-cert.`,
 		Example: `  skiff link add paris 10.1.0.1:9490 10.1.0.2:9490 --prefix stock/ --resolve counters`,
 		Args:    cobra.MinimumNArgs(2),
 	}

@@ -79,8 +79,8 @@ no process to supervise. It starts within seconds; 'skiff mirror status' shows
 its state.
 
 The leader connects to the source with its own certificate. If the source uses
-another CA or access control, create a client certificate there and copy it to
-the same path on all nodes of the target. See --from-cert.
+another CA or secret, create a client certificate there, grant its role, and
+copy it to the same path on all nodes of the target. See --from-cert.
 
 To update a mirror, add it again. Omitted flags keep their values, except
 --merge and --replace, which apply to the next comparison only. A new --prefix
