@@ -92,7 +92,7 @@ It fails if those lines have changed, so a new input needs a new state file.
 --leveldb imports a plain goleveldb directory, which is opened read-only. Stop
 the program that uses it first. The cluster stores the progress, so the same
 command continues without --resume; it starts over if the directory has changed.
-With access control enabled, this requires the admin permission.
+This requires the admin permission.
 
 --leveldb cannot read RocksDB or Pebble. Export the keys and values with that
 engine to a file in one of the formats above, and load the file.`
