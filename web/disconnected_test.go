@@ -6,10 +6,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/web"
@@ -76,8 +74,8 @@ func TestAbandonedRequestOverwritesNothing(t *testing.T) {
 					cancel()
 
 					second := <-f.start(t.Context(), http.MethodPut, "/kv/k", "second")
-					if first := <-first; second != http.StatusNoContent || test.server > 0 && first != http.StatusGatewayTimeout {
-						t.Fatalf("got the statuses %d and %d, want 204 last, and 504 first if the server gave up", first, second)
+					if first := <-first; first != http.StatusGatewayTimeout || second != http.StatusNoContent {
+						t.Fatalf("got the statuses %d and %d, want 504 and 204", first, second)
 					}
 					time.Sleep(time.Second)
 					clustertest.WantPairs(t, f.DB(f.leader), nil, "k=second")
@@ -87,48 +85,19 @@ func TestAbandonedRequestOverwritesNothing(t *testing.T) {
 	}
 }
 
-// A write whose token check is slow has not even begun when the next one arrives.
-func TestDisconnectedWriteIsFencedByItsOwnClientOnly(t *testing.T) {
-	for _, test := range []struct {
-		name, nextClient string
-		status           int
-		pairs            []string
-	}{
-		{name: "same client", nextClient: "slow", status: http.StatusServiceUnavailable, pairs: []string{"b=second"}},
-		{name: "other client", nextClient: "other", status: http.StatusNoContent, pairs: []string{"a=first", "b=second"}},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			clustertest.Bubble(t, func(t *testing.T) {
-				db := skifftest.New(t, 1).DB(0)
-				checked := make(chan struct{})
-				handler := web.Handler(db, web.Options{DB: func(r *http.Request) (*skiff.DB, error) {
-					if r.URL.Path == "/kv/a" {
-						<-checked
-					}
-					return db, nil
-				}})
-				put := func(ctx context.Context, client, key, value string) int {
-					w := httptest.NewRecorder()
-					r := httptest.NewRequestWithContext(ctx, http.MethodPut, "http://localhost/kv/"+key, strings.NewReader(value))
-					r.Header.Set("Authorization", "Bearer "+client)
-					handler.ServeHTTP(w, r)
-					return w.Code
-				}
+// To the server, a client that half-closes its connection looks disconnected.
+func TestDisconnectedWriteOutlastsWritesOfOtherKeys(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		f := newFrozenLeader(t, 0)
+		f.freeze()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		first := f.start(ctx, http.MethodPut, "/kv/a", "first")
+		time.Sleep(2 * time.Millisecond)
 
-				// To the server, a client that half-closes its connection looks disconnected too.
-				ctx, disconnect := context.WithCancel(t.Context())
-				status := make(chan int)
-				go func() { status <- put(ctx, "slow", "a", "first") }()
-				disconnect()
-				synctest.Wait()
-
-				second := put(t.Context(), test.nextClient, "b", "second")
-				close(checked)
-				if first := <-status; first != test.status || second != http.StatusNoContent {
-					t.Errorf("got the statuses %d and %d, want %d and 204", first, second, test.status)
-				}
-				clustertest.WantPairs(t, db, nil, test.pairs...)
-			})
-		})
-	}
+		second := <-f.start(t.Context(), http.MethodPut, "/kv/b", "second")
+		if first := <-first; first != http.StatusNoContent || second != http.StatusNoContent {
+			t.Errorf("got the statuses %d and %d, want 204 twice", first, second)
+		}
+	})
 }

@@ -140,8 +140,13 @@ func TestWhoTheCallerIs(t *testing.T) {
 func TestStrangerCannotCancelDisconnectedWrite(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, _ := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{"app": {Write: clustertest.Prefixes("")}})
+		c, _ := clustertest.NewWithRoles(t, 3, map[string]skiff.Rights{
+			"app":    {Write: clustertest.Prefixes("")},
+			"reader": {Read: clustertest.Prefixes("")},
+		})
 		token, err := c.Node(0).DB().Cluster().NewToken(t.Context(), "app")
+		require.NoError(t, err)
+		readerToken, err := c.Node(0).DB().Cluster().NewToken(t.Context(), "reader")
 		require.NoError(t, err)
 		handler := web.Handler(c.Node(0).DB(), web.Options{Timeout: time.Minute})
 
@@ -155,9 +160,13 @@ func TestStrangerCannotCancelDisconnectedWrite(t *testing.T) {
 
 		wantStatusWithToken(t, handler, "PUT /kv/k", "invented", http.StatusServiceUnavailable)
 		handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, "http://localhost/kv/k", nil))
+		denied := make(chan int, 1)
+		go func() { denied <- callWithToken(t.Context(), handler, "PUT /kv/k", readerToken).Code }()
+		synctest.Wait()
+
 		c.Net.Heal()
-		if got := <-status; got != http.StatusNoContent {
-			t.Errorf("got %d, want 204", got)
+		if got, reader := <-status, <-denied; got != http.StatusNoContent || reader != http.StatusForbidden {
+			t.Errorf("got %d, and %d for the reader; want 204 and 403", got, reader)
 		}
 	})
 }

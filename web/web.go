@@ -209,8 +209,7 @@ type request struct {
 	s         *service
 	db        *skiff.DB // has the caller's permissions
 	query     url.Values
-	pathParam string        // the key, lease ID or retry token in the URL
-	running   *runningWrite // nil for GET and HEAD
+	pathParam string // the key, lease ID or retry token in the URL
 
 	callerName string // caches the result of caller
 }
@@ -241,12 +240,7 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 
 	s.extendWriteDeadline(w, 0) // 0: reading a body extends the deadline again
 
-	var write *runningWrite
-	if r.Method != http.MethodGet && r.Method != http.MethodHead {
-		write = s.disconnected.track(r)
-		defer write.end()
-	}
-
+	// Authentication precedes all else: a write can cancel that of another request, see disconnectedWrites.
 	db, err := s.database(r)
 	// An EventSource gives up after an error status, so a temporary error must ask it to reconnect.
 	if err != nil && r.URL.Path == "/watch" {
@@ -256,7 +250,7 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	q := &request{Request: r, s: s, db: db, running: write}
+	q := &request{Request: r, s: s, db: db}
 	actions, err := q.route()
 	if err != nil {
 		return err

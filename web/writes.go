@@ -2,7 +2,6 @@ package web
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -57,18 +56,13 @@ func (q *request) transact(w http.ResponseWriter) error {
 	return nil
 }
 
-// beginWrite returns the context for the request's write of keys. No disconnected write of the same
-// client can take effect after that.
-func (q *request) beginWrite() (context.Context, context.CancelFunc) {
-	q.s.disconnected.fenceBefore(q.running)
-	ctx, cancel := q.writeContext()
-	return q.running.Context(ctx), cancel
-}
-
-// writeIf is [skiff.DB.WriteIf] for this request.
+// writeIf is [skiff.DB.WriteIf] for this request. No disconnected write of the same client and keys
+// can take effect after it.
 func (q *request) writeIf(db *skiff.DB, batch *leveldb.Batch, conditions []skiff.Condition) (uint64, error) {
-	ctx, cancel := q.beginWrite()
+	ctx, cancel := q.writeContext()
 	defer cancel()
+	end := q.s.disconnected.begin(q.Request, batch, cancel)
+	defer end()
 
 	version, err := db.WriteIf(ctx, batch, conditions...)
 	if errors.Is(err, skiff.ErrTTLUnspecified) {
@@ -89,7 +83,7 @@ func (q *request) appendValue(w http.ResponseWriter) error {
 	}
 	defer release()
 
-	ctx, cancel := q.beginWrite()
+	ctx, cancel := q.writeContext()
 	defer cancel()
 	key, err := q.db.Append(ctx, []byte(q.query.Get("prefix")), value)
 	if err != nil {

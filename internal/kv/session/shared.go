@@ -9,15 +9,15 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// ErrCallerLeft is the cause of an ErrNotApplied for a [Shared] write. Any remaining callers should
+// ErrCallerLeft is the cause of an ErrNotApplied for a [Shared] write. The remaining callers should
 // compute the write again.
-var ErrCallerLeft = errors.New("a caller of the write has stopped waiting, and the write must not follow its next one")
+var ErrCallerLeft = errors.New("one of the callers that share the write has left")
 
 var errLeftNotApplied = errs.WithCause(errs.ErrNotApplied, ErrCallerLeft)
 
-// Shared tracks a write that is not canceled when a caller stops waiting, because others may still
-// wait for it. Examples are a table's group commit, and an HTTP request whose client seems to have
-// disconnected. Leave keeps the write from following that caller's next one.
+// Shared tracks a write that combines the changes of several callers, such as a table's group
+// commit. A caller that stops waiting cannot cancel it, because the others still wait for it. That
+// caller calls Leave instead, so that the write cannot follow its next one.
 //
 // Shared is safe for concurrent use. Its zero value tracks no write yet.
 type Shared struct {
