@@ -24,7 +24,7 @@ type OtherClusterError struct {
 
 func (e *OtherClusterError) Error() string {
 	return fmt.Sprintf("the outbox belongs to cluster %s, but has reached cluster %s, and keeps its events; "+
-		"correct the addresses, or send all events there from now on with --accept %[2]s (Options.Accept in Go)",
+		"correct the addresses, or send all events there from now on with Options.Accept (--accept %[2]s)",
 		e.Bound, e.Found)
 }
 

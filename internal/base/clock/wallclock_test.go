@@ -31,6 +31,7 @@ var readsWallClock = map[string]string{
 	"internal/membership/start.go":           "the same",
 	"internal/addon/records/json.go":         "prints times for users",
 	"internal/addon/records/record.go":       "the same",
+	"db_expiry.go":                           "converts and prints the deadlines that users pass or get",
 	"internal/kv/session/sequencer.go":       "one of several sources of a random number",
 	"internal/base/dedup/dedup.go":           "the same",
 	"internal/addon/importleveldb/source.go": "times of files, which are only compared for equality",
