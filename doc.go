@@ -27,6 +27,7 @@
 //   - Compare-and-swap: [DB.PutIfAbsent], [DB.CompareAndSwap], [DB.WriteIf].
 //   - Change feed: [DB.Watch].
 //   - Expiry: [DB.WithTTL], [DB.KeepTTL], and [DB.NewLease] for keys that live as long as a process.
+//     An [Expiry] says when a key ends.
 //   - Commit levels, which make a write wait for more members than a majority: [DB.WithCommit].
 //   - Automatic choice of the voters and the leader across zones and regions: [Placement].
 //   - Membership: [Node.Join], [Node.Leave]. [Node.Weaken] keeps a node from leading for a while.

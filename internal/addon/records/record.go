@@ -57,6 +57,7 @@ func (e Encoder) AppendCommit(dst []byte, c skiff.Commit) []byte {
 		r := Record{Key: ch.Key, Value: ch.Value, KeyOnly: ch.Deleted, Versioned: c.Copy, Version: ch.Version}
 		r.Expiry = ch.Expiry
 		dst = e.AppendJSON(dst, r)
+
 		// The extra fields replace the closing brace of the object that AppendJSON has written.
 		if ch.Deleted {
 			dst = append(dst[:len(dst)-1], `,"deleted":true}`...)

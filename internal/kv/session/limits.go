@@ -78,7 +78,8 @@ func (l Limits) Check(w command.Write) error {
 		exceeded = AddExcess(exceeded, problem.MaxKeySize, "key of %d bytes, the limit is %d", largestKey, l.Key)
 	}
 	if largestValue > l.Value {
-		exceeded = AddExcess(exceeded, problem.MaxValueSize, "value of %d bytes, the limit is %d", largestValue, l.Value)
+		exceeded = AddExcess(exceeded, problem.MaxValueSize,
+			"value of %d bytes, the limit is %d", largestValue, l.Value)
 	}
 	if ReadCost(w.Conditions) > l.Reads {
 		exceeded = AddExcess(exceeded, problem.MaxReadSet, readSetExcess, l.Reads)

@@ -72,7 +72,11 @@ func TestOpenConnectionsAreRechecked(t *testing.T) {
 	}{
 		{name: "a CA is added", change: func(t *testing.T, f files) { addCA(t, f.server) }, wantOpen: true},
 		{name: "the client's CA is removed", change: func(t *testing.T, f files) { replaceCA(t, f.server) }},
-		{name: "the member's CA is removed", member: true, change: func(t *testing.T, f files) { replaceCA(t, f.server) }},
+		{
+			name:   "the member's CA is removed",
+			member: true,
+			change: func(t *testing.T, f files) { replaceCA(t, f.server) },
+		},
 		{name: "the node's CA is removed", change: func(t *testing.T, f files) { replaceCA(t, f.client) }},
 		{name: "the client expires", change: func(*testing.T, files) { time.Sleep(lifetime - time.Minute) }},
 		{name: "members expire", member: true, wantOpen: true, change: func(t *testing.T, f files) {

@@ -32,7 +32,8 @@ func TestVerdictSeesAPartitionBetweenFollowers(t *testing.T) {
 			t.Errorf("partitioned: got %+v, want a tolerance of 0, and none safe to stop", v)
 		}
 		want := s.Address(1) + ": it cannot reach " + s.Address(2)
-		if got := s.skiff(0, "peers").Stderr; !strings.Contains(got, want) || !strings.Contains(got, "may not survive") {
+		got := s.skiff(0, "peers").Stderr
+		if !strings.Contains(got, want) || !strings.Contains(got, "may not survive") {
 			t.Errorf("got %q, want %q and a warning", got, want)
 		}
 	})

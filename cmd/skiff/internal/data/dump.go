@@ -150,7 +150,8 @@ func dump(
 		return 0, "", err
 	}
 
-	out, err := newDumpWriter(w, expiries.format, dumpOrigin{Version: version, Cluster: cluster, Expiries: expiries.marked})
+	origin := dumpOrigin{Version: version, Cluster: cluster, Expiries: expiries.marked}
+	out, err := newDumpWriter(w, expiries.format, origin)
 	if err != nil {
 		return 0, "", err
 	}

@@ -38,6 +38,7 @@ func (o *loadOptions) openText(r io.Reader) (io.Reader, error) {
 	if start, _ := buffered.Peek(backup.MagicLen); !backup.Is(start) { // the next read repeats any error
 		return buffered, nil
 	}
+
 	o.format.Value = "jsonl"
 	o.skippedOwned = 0 // a regular file is read twice: to verify it, and to load it
 	t := &backupText{o: o}
@@ -47,6 +48,7 @@ func (o *loadOptions) openText(r io.Reader) (io.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m := &t.in.Manifest
 	origin := dumpOrigin{Version: m.Index, Cluster: m.ClusterID, Expiries: m.Level >= command.LevelExpiry}
 	t.out, err = newDumpWriter(&t.text, "jsonl", origin)

@@ -16,7 +16,8 @@ func TestRefusedPutWithTTL(t *testing.T) {
 	if r := c.Run(t, "put", "k", "w", "--ttl", "1h", "--if-absent"); r.Code != 4 {
 		t.Errorf("got %+v, want exit code 4", r)
 	}
-	if leases := c.OK(t, "lease", "list", "-o", "jsonl"); strings.Count(leases, "\n") != 1 || c.OK(t, "get", "k") != "v" {
+	leases := c.OK(t, "lease", "list", "-o", "jsonl")
+	if strings.Count(leases, "\n") != 1 || c.OK(t, "get", "k") != "v" {
 		t.Errorf("want 1 lease, and k=v; the leases are:\n%s", leases)
 	}
 }

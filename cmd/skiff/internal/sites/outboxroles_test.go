@@ -43,7 +43,8 @@ func TestOutboxServeChecksRoles(t *testing.T) {
 		want := func(role string, status int) {
 			t.Helper()
 			r, w := httptest.NewRequest(http.MethodGet, "/nothing", nil), httptest.NewRecorder()
-			r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: role}}}}}
+			leaf := &x509.Certificate{Subject: pkix.Name{CommonName: role}}
+			r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{leaf}}}
 			(&outboxServer{roles: roles}).handler().ServeHTTP(w, r)
 			if w.Code != status {
 				t.Errorf("role %q: got %d %s, want %d", role, w.Code, w.Body, status)
