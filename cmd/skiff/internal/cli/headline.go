@@ -42,7 +42,7 @@ var headlines = []struct {
 
 // headline returns a one-line summary of err, or "" if err is not a common error.
 func headline(err error) string {
-	if OutcomeOf(err).Kind == "usage" {
+	if _, explained := errors.AsType[*explainedError](err); explained || OutcomeOf(err).Kind == "usage" {
 		return ""
 	}
 	for _, h := range headlines {
@@ -87,6 +87,14 @@ func matchesAny(targets ...error) func(error) bool {
 type notAppliedError struct{ error }
 
 func (e *notAppliedError) Unwrap() error { return e.error }
+
+// WithoutHeadline marks an error that states its own diagnosis, which a summary of its cause would
+// contradict.
+func WithoutHeadline(err error) error { return &explainedError{err} }
+
+type explainedError struct{ error }
+
+func (e *explainedError) Unwrap() error { return e.error }
 
 // KeyError adds the affected key to an error.
 type KeyError struct {

@@ -22,8 +22,6 @@ type partitionError struct {
 	err  error
 }
 
-// Error quotes the member's error, so that the command prints no summary of it. That summary would
-// ask whether the node is running.
 func (e *partitionError) Error() string {
 	return fmt.Sprintf("partition: %[1]s is running, but a member cannot reach it. Check that all members can connect to %[1]s: %[2]q",
 		e.node, e.err)
@@ -44,7 +42,7 @@ func requestAbout(
 	})
 
 	if connected && isUnreachable(err, node) && isRunning(ctx, c, node) {
-		return &partitionError{node, err}
+		return cli.WithoutHeadline(&partitionError{node, err}) // it would ask whether the node is running
 	}
 	return err
 }
