@@ -32,6 +32,8 @@ type history struct {
 	leaderlessNoted  bool                 // a "no leader" note has been added for the current outage
 	unreachableSince map[string]time.Time // by member address
 	seen             map[string]bool      // the members to which this node has lost a connection
+	founding         bool                 // the node may be bootstrapping the cluster; see trackFounding
+	firstLeader      skiff.NewLeader      // the first leader after the start
 }
 
 // note is an entry in the page's event list.
@@ -93,6 +95,8 @@ func (h *history) onEvent(e skiff.Event) {
 	at := e.Info().Time
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.trackFounding(e)
+
 	switch e := e.(type) {
 	case skiff.NewLeader:
 		if h.term == 0 && e.Leader != e.Node { // after a start, the leader may have led for long
@@ -138,6 +142,31 @@ func (h *history) onEvent(e skiff.Event) {
 	}
 }
 
+// trackFounding records the cluster's first election, if this node has witnessed it. That is so if
+// the node has started empty, and becomes ready without joining or being readmitted. The caller
+// holds h.mu.
+func (h *history) trackFounding(e skiff.Event) {
+	switch e := e.(type) {
+	case skiff.Started:
+		h.founding = e.Term == 0
+	case skiff.StateChanged:
+		h.founding = h.founding && e.New != skiff.StateWaiting
+	case skiff.Readmitted:
+		h.founding = h.founding && e.Peer != e.Node
+	case skiff.SnapshotReceived: // it may contain the node's readmission
+		h.founding = false
+	case skiff.NewLeader:
+		if h.firstLeader.Leader == "" {
+			h.firstLeader = e
+		}
+	case skiff.Ready:
+		if first := h.firstLeader; h.founding && first.Leader != "" && h.leaderSince.IsZero() {
+			h.onElection(first.Leader, first.Term, first.Time)
+		}
+		h.founding = false
+	}
+}
+
 // quotedText matches what warnings quote, which may be a key.
 var quotedText = regexp.MustCompile(`"(?:[^"\\]|\\.)*"?`)
 
@@ -150,9 +179,13 @@ func withoutKeys(text string) string { return clip(quotedText.ReplaceAllString(t
 
 // onLeader records a new leader, unless its term is already known.
 func (h *history) onLeader(leader string, term uint64, at time.Time) {
-	if term <= h.term {
-		return // stale or already recorded
+	if term > h.term { // otherwise stale or already recorded
+		h.onElection(leader, term, at)
 	}
+}
+
+// onElection records that leader was elected at the given time.
+func (h *history) onElection(leader string, term uint64, at time.Time) {
 	h.term = term
 	h.leaderSince = at
 	h.termSeen = at
