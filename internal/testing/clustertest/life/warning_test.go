@@ -77,9 +77,9 @@ func TestWarningOfNonMemberPeers(t *testing.T) {
 		s := n.Subscribe(100)
 		require.NoError(t, n.Start(clustertest.Context(t)))
 		c.Nodes[0] = n
-		if e := clustertest.NextOf[skiff.Warning](t, s); !strings.Contains(e.Err.Error(), "has 3 nodes") ||
+		if e := clustertest.NextOf[skiff.Warning](t, s); !strings.Contains(e.Err.Error(), "has 2 other nodes") ||
 			!strings.Contains(e.Err.Error(), "skiff join") {
-			t.Errorf("warning: got %v, want text with 'has 3 nodes' and 'skiff join'", e.Err)
+			t.Errorf("warning: got %v, want text with 'has 2 other nodes' and 'skiff join'", e.Err)
 		}
 		c.WaitReady()
 	})
