@@ -123,10 +123,14 @@ func (w *world) verify() {
 
 func (w *world) verifyStandbys(leader *skiff.Node) {
 	peers, _ := leader.DB().Cluster().Peers(context.Background())
+	voters, _ := w.voters()
+	voterHasDisk := slices.ContainsFunc(voters, func(p *pod) bool { return p.volume != nil })
+
 	for _, m := range peers {
 		var p *pod
 		w.locked(func() { p = w.byAddress[m.Address] })
-		if !m.Voter && !m.Standby && !p.set.options().Nonvoter {
+		passedOver := p.volume == nil && voterHasDisk // Peers does not list it as a standby meanwhile
+		if !m.Voter && !m.Standby && !passedOver && !p.set.options().Nonvoter {
 			w.fail("standby", "%s has become a read replica, which never votes", m.Address)
 		}
 	}

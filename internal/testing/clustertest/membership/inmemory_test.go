@@ -100,3 +100,26 @@ func TestPolicyReplacesVoterByStandbyWithDisk(t *testing.T) {
 		}
 	})
 }
+
+// An in-memory member keeps its stored role while Peers does not list it as a standby.
+func TestInMemoryStandbyIsPromotedOnceNoVoterHasADisk(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := clustertest.New(t, 1, func(o *skiff.Options) { o.Placement = skiff.Placement{Voters: 3} })
+		first, second, third := joinOnStartup(c, true), joinOnStartup(c, true), joinOnStartup(c, true)
+		time.Sleep(5 * time.Minute)
+		c.WantMembers([]int{0}, []int{first, second, third})
+
+		// Under a policy, an operator cannot choose the voters.
+		ctx := clustertest.Context(t)
+		require.NoError(t, c.Node(0).DB().Cluster().SetPlacement(ctx, skiff.Placement{}))
+		require.NoError(t, c.Node(0).Join(ctx, c.Addrs[first]))
+		require.NoError(t, c.Node(first).Leave(ctx, c.Addrs[0]))
+		c.StopAbruptly(0)
+		c.WantMembers([]int{first}, []int{second, third})
+
+		require.NoError(t, c.Node(first).DB().Cluster().SetPlacement(ctx, skiff.Placement{Voters: 3}))
+		time.Sleep(5 * time.Minute)
+		c.WantMembers([]int{first, second, third}, nil)
+	})
+}
