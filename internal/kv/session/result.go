@@ -150,9 +150,12 @@ func readOnlyCause(encoded []byte, opIndex int) error {
 // noExpiryCause returns an error that names the key of the operation at opIndex of the encoded write,
 // and the caller's choices. It returns nil if encoded is nil.
 func noExpiryCause(encoded []byte, opIndex int) error {
+	if encoded == nil {
+		return nil
+	}
 	w, err := command.DecodeWrite(encoded)
 	if err != nil || opIndex >= len(w.Ops) {
-		return nil
+		return err
 	}
 
 	key := w.Ops[opIndex].Key

@@ -42,7 +42,7 @@ func (e *expiries) client(cl *client) (step func()) {
 		ctx, cancel := cl.opContext()
 		defer cancel()
 
-		keep := true
+		var keep bool
 		switch {
 		case current == nil || cl.rnd.IntN(200) == 0:
 			current = e.newKey()

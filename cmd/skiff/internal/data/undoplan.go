@@ -195,11 +195,10 @@ func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64)
 // addChangedKeys handles a commit of the mistake, or a later one.
 func (p *undoPlanner) addChangedKeys(commit skiff.Commit) error {
 	for _, c := range commit.Changes {
-		key := string(c.Key)
 		if commit.Version <= p.To {
 			p.mistake = commitID{Version: commit.Version, Time: commit.Time}
 			p.addMistake(c)
-		} else if k := p.keys[key]; k != nil {
+		} else if k := p.keys[string(c.Key)]; k != nil {
 			k.newer = true
 		}
 	}

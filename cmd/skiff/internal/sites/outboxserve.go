@@ -115,7 +115,7 @@ func (o *outboxDir) mayPost(ctx context.Context, role string) error {
 	if err != nil {
 		return outboxFailure(err)
 	}
-	defer db.Close()
+	defer func() { _ = db.Close() }() // the answer does not depend on it
 	return mayWritePrefix(ctx, db, role, o.options.Prefix)
 }
 
