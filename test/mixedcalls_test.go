@@ -30,8 +30,9 @@ func (m *mixed) callWithIDs(follower int) {
 		require.NoError(m.t, admin.KeepPrevious(ctx))
 
 		// A node checks for TLS only after it has decoded the request.
-		if err := admin.RemoveRole(ctx, "app"); !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), "TLS") {
-			m.t.Errorf("RemoveRole through node %d: got %v, want a refusal for lack of TLS", i, err)
+		err := admin.Grant(ctx, "app", skiff.Rights{Read: [][]byte{prefix}})
+		if !errors.Is(err, skiff.ErrRejected) || !strings.Contains(err.Error(), "TLS") {
+			m.t.Errorf("Grant through node %d: got %v, want a refusal for lack of TLS", i, err)
 		}
 		require.NoError(m.t, admin.Join(ctx, m.Address(follower)))
 		require.NoError(m.t, admin.Weaken(ctx, m.Address(follower), time.Minute))
