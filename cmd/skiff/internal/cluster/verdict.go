@@ -55,7 +55,8 @@ func toleranceLine(v skiff.Verdict) string {
 	case v.Writes == skiff.WritesReadOnly:
 		return fmt.Sprintf("warning: the cluster is read-only, because too many disks are full (%s)", count)
 	case v.DependsOnLinks():
-		return fmt.Sprintf("warning: the cluster may not survive another failure, because of a partition (%s)", count)
+		return fmt.Sprintf("warning: the cluster may not survive another failure: "+
+			"a voter is partitioned, or has just failed (%s)", count)
 	case v.Tolerance == 0:
 		return fmt.Sprintf("warning: the cluster cannot survive another failure (%s)", count)
 	case v.Tolerance == 1:

@@ -190,7 +190,9 @@ func TestDemoExplainsPeersAndStats(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	r := (&clitest.CLI{}).With("kill follower\nput k v\npeers\nstats\n").Run(t, "demo")
-	oneCause := regexp.MustCompile(`(?m)^/ip4/\S+: unreachable: dial tcp4 \S+: connect: connection refused$`)
+
+	// The leader reports its latest dial. If that was in the listener's backlog at the kill, it was reset.
+	oneCause := regexp.MustCompile(`(?m)^/ip4/\S+: unreachable: [^/\n]+: connection (refused|reset by peer)$`)
 	if !oneCause.MatchString(r.Stderr) || !strings.Contains(r.Stderr, "STATE SIZE counts only SSTables") {
 		t.Errorf("got %+v, want the killed node's error without a repeated multiaddr, and a note on the state's size", r)
 	}
