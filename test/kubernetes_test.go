@@ -465,10 +465,17 @@ func TestServiceRecords(t *testing.T) {
 		node.awaitReady()
 	}
 
+	runAs := func(name string, args ...string) ([]byte, error) {
+		args = slices.Concat([]string{h.binary}, args, []string{"--node", "srv:_skiff._tcp.shop"}, security(name))
+		command := host.In(withResolver(resolver, args...)...)
+		return exec.Command(command[0], command[1:]...).CombinedOutput()
+	}
+	if out, err := runAs(names[0], "access", "grant", "app", "--read", "order/"); err != nil {
+		t.Fatalf("grant: %v\n%s", err, out)
+	}
+
 	cert("client", "app")
-	command := host.In(withResolver(resolver,
-		append([]string{h.binary, "peers", "--node", "srv:_skiff._tcp.shop"}, security("app")...)...)...)
-	if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil || strings.Count(string(out), " voter ") != 3 {
+	if out, err := runAs("app", "peers"); err != nil || strings.Count(string(out), " voter ") != 3 {
 		t.Errorf("peers: %v, want 3 voters in:\n%s", err, out)
 	}
 }

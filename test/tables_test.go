@@ -26,10 +26,10 @@ func TestTablesOnAReleasedNode(t *testing.T) {
 	lease, err := db.Leases().Grant(ctx, time.Hour)
 	require.NoError(t, err)
 
-	users := table.New[string, int](db, "row/")
+	users := table.New[string, int](db.WithoutTTL(), "row/")
 	sessions := users.WithDB(db.WithTTL(time.Second))
 	workers := users.WithDB(db.Leases().DB(lease.ID).While(skiff.IfAbsent([]byte("stop"))))
-	private := users.WithDB(db.Extension("app"))
+	private := users.WithDB(db.Extension("app").WithoutTTL())
 
 	login := func(tx *skiff.Tx) error {
 		return errors.Join(users.WithTx(tx).Put("user", 1), sessions.WithTx(tx).Put("session", 1),
