@@ -15,7 +15,10 @@ func TestDefaultTrailingTime(t *testing.T) {
 		"a Network":        {options: Options{Dir: "data", Network: new(Network)}},
 		"own TrailingLogs": {options: Options{Dir: "data", Storage: Storage{TrailingLogs: 10}}},
 		"negative":         {options: Options{Dir: "data", Storage: Storage{TrailingTime: -1}}},
-		"own":              {options: Options{InMemory: true, Storage: Storage{TrailingTime: time.Hour}}, want: time.Hour},
+		"own": {
+			options: Options{InMemory: true, Storage: Storage{TrailingTime: time.Hour}},
+			want:    time.Hour,
+		},
 	} {
 		o := test.options.withDefaults("/ip4/127.0.0.1/tcp/1")
 		if got := o.retention().Time; got != test.want {

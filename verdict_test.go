@@ -66,7 +66,8 @@ func TestDiagnose(t *testing.T) {
 		{members: "down up up", writes: skiff.WritesUnknown, tolerance: -1},
 	} {
 		v := skiff.Diagnose(membersOf(test.members))
-		if safe := strings.Join(v.SafeToStop, ""); v.Writes != test.writes || v.Tolerance != test.tolerance || safe != test.safe {
+		safe := strings.Join(v.SafeToStop, "")
+		if v.Writes != test.writes || v.Tolerance != test.tolerance || safe != test.safe {
 			t.Errorf("%s: got %s, tolerance %d, safe %q; want %+v", test.members, v.Writes, v.Tolerance, safe, test)
 		}
 	}
@@ -79,11 +80,17 @@ func TestProblemsOfVersion0190(t *testing.T) {
 		stats skiff.Stats
 		want  skiff.ProblemCode
 	}{
-		{stats: skiff.Stats{WaitingFor: "the disk hangs: a write has not returned after 10s"}, want: skiff.ProblemDiskHung},
+		{
+			stats: skiff.Stats{WaitingFor: "the disk hangs: a write has not returned after 10s"},
+			want:  skiff.ProblemDiskHung,
+		},
 		{stats: skiff.Stats{WaitingFor: "waiting for 3 voters"}, want: skiff.ProblemNotReady},
 		{
-			stats: skiff.Stats{WaitingFor: "…, replace this replica (skiff dump FILE)", OtherClusterPeers: []string{"b"}},
-			want:  skiff.ProblemOrphanedReplica,
+			stats: skiff.Stats{
+				WaitingFor:        "…, replace this replica (skiff dump FILE)",
+				OtherClusterPeers: []string{"b"},
+			},
+			want: skiff.ProblemOrphanedReplica,
 		},
 		{stats: skiff.Stats{WaitingFor: "the disk hangs", Problems: []skiff.HealthProblem{{Code: "new"}}}, want: "new"},
 	} {

@@ -69,7 +69,8 @@ func awaitValue(t *testing.T, db *skiff.DB, want string) {
 
 // startNode starts a cluster of one node on loopback.
 func startNode(t *testing.T) *skiff.Node {
-	node, err := skiff.New(clustertest.FreeAddresses(t, 1)[0], skiff.Options{Dir: t.TempDir(), Logger: clustertest.Logger()})
+	node, err := skiff.New(clustertest.FreeAddresses(t, 1)[0],
+		skiff.Options{Dir: t.TempDir(), Logger: clustertest.Logger()})
 	require.NoError(t, err)
 	require.NoError(t, node.Start(testmode.Context(t)))
 	t.Cleanup(func() { require.NoError(t, node.Stop(context.Background())) })

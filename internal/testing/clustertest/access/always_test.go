@@ -30,7 +30,8 @@ func withoutAdmin(t *testing.T, change func(*skiff.Options)) (*clustertest.Clust
 }
 
 func dialWithToken(t *testing.T, c *clustertest.Cluster, tls *skiff.TLS, token string) *skiff.DB {
-	db, err := skiff.Dial(t.Context(), c.Addrs, skiff.DialOptions{Transport: c.Net.Host("client"), TLS: tls, Token: token})
+	options := skiff.DialOptions{Transport: c.Net.Host("client"), TLS: tls, Token: token}
+	db, err := skiff.Dial(t.Context(), c.Addrs, options)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() })
 	return db
@@ -115,7 +116,8 @@ func TestNamesThatCannotBeRoles(t *testing.T) {
 				wantDenied(t, fmt.Sprintf("%s named %q", who, name), db, "order/1", "may not")
 			}
 		}
-		wantDenied(t, "an invented token", dialWithToken(t, c, a.MemberTLS(c.Addrs[0]), "invented"), "order/1", "may not")
+		wantDenied(t, "an invented token", dialWithToken(t, c, a.MemberTLS(c.Addrs[0]), "invented"),
+			"order/1", "may not")
 	})
 }
 

@@ -334,7 +334,9 @@ func TestScansAndWatchesReportExpiries(t *testing.T) {
 		snapshot.Release()
 
 		require.NoError(t, db.Delete([]byte("c"), nil))
-		written := []string{"a never false", fmt.Sprint("b ", soon, false), fmt.Sprint("c ", late, false), "d never false"}
+		written := []string{
+			"a never false", fmt.Sprint("b ", soon, false), fmt.Sprint("c ", late, false), "d never false",
+		}
 		want := slices.Concat(written, written, []string{"b kept false", "c never false", "b never true"})
 		for commit, err := range db.Watch(ctx, nil, skiff.After(start)) {
 			require.NoError(t, err)
