@@ -23,6 +23,7 @@ func init() {
 		RememberRead:   (*Tx).rememberRead,
 		RecallRead:     (*Tx).recallRead,
 		Permanent:      (*DB).permanentByDefault,
+		Until:          (*DB).until,
 		SplitsChunks:   func(o *watchOptions) { o.splitsChunks = true },
 		ResyncCursor:   resyncCursor,
 	})

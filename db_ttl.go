@@ -40,6 +40,11 @@ func (db *DB) KeepTTL() *DB { return db.withLease(keptLease{}) }
 // caller's handle.
 func (db *DB) WithoutTTL() *DB { return db.withLease(noLease{}) }
 
+// until returns a handle whose keys expire once both the caller's and the cluster's clock have
+// reached deadline. The caller may have derived the deadline from its own clock, or have got it from
+// elsewhere. In either case, one wrong clock must not end the key early.
+func (db *DB) until(deadline time.Time) *DB { return db.withLease(rowLease(ExpiresAt(deadline))) }
+
 func (db *DB) withLease(provider leaseProvider) *DB {
 	derived := *db
 	derived.lease = provider
@@ -65,6 +70,7 @@ type (
 	fixedLease    uint64        // the ID of an explicit lease; see Lease.DB
 	ttlLease      time.Duration // a lease from the pool that expires about this long after the write
 	deadlineLease Expiry        // a lease from the pool that expires at about this time; see SetExpiry
+	rowLease      Expiry        // like deadlineLease, but by the later of two clocks; see DB.until
 	keptLease     struct{}      // whatever each key has; see KeepTTL
 	noLease       struct{}      // see WithoutTTL
 )
@@ -72,6 +78,7 @@ type (
 func (fixedLease) attaches() bool    { return true }
 func (ttlLease) attaches() bool      { return true }
 func (deadlineLease) attaches() bool { return true }
+func (rowLease) attaches() bool      { return true }
 func (keptLease) attaches() bool     { return false }
 func (noLease) attaches() bool       { return false }
 
@@ -97,12 +104,14 @@ func (db *DB) currentLeases(ctx context.Context, leased []leasedOps, shortestTTL
 	assigned := make([]lease.Assignment, len(leased))
 	var now time.Time // the cluster's; it is read before the leases are chosen, so that none ends early
 	for i, l := range leased {
-		ttl, err := db.prepareLease(ctx, l, &now)
+		request, err := db.prepareLease(ctx, l, &now)
 		if err != nil {
 			return nil, errorBeforeSending(err)
 		}
-		if ttl > 0 {
-			requests = append(requests, lease.PoolRequest{TTL: max(ttl, shortestTTL), Assigned: &assigned[i]})
+		if request.TTL > 0 {
+			request.TTL = max(request.TTL, shortestTTL)
+			request.Assigned = &assigned[i]
+			requests = append(requests, request)
 		}
 	}
 
@@ -117,24 +126,32 @@ func (db *DB) currentLeases(ctx context.Context, leased []leasedOps, shortestTTL
 	return attachments, nil
 }
 
-// prepareLease checks that a provider can be used. It returns the TTL of the pooled lease that the
-// provider needs, or 0. It sets now to the cluster's time if it needs that, and now is still zero.
-func (db *DB) prepareLease(ctx context.Context, l leasedOps, now *time.Time) (ttl time.Duration, err error) {
+// prepareLease checks that a provider can be used. It returns the request for the pooled lease that
+// the provider needs, or one without a TTL. It sets now to the cluster's time if it needs that, and
+// now is still zero.
+func (db *DB) prepareLease(ctx context.Context, l leasedOps, now *time.Time) (_ lease.PoolRequest, err error) {
 	switch provider := l.provider.(type) {
 	case ttlLease:
-		return time.Duration(provider), checkTTL(time.Duration(provider))
+		return lease.PoolRequest{TTL: time.Duration(provider)}, checkTTL(time.Duration(provider))
 	case deadlineLease:
 		if now.IsZero() {
 			*now, err = db.clusterTime(ctx)
 		}
-		left := time.UnixMicro(int64(provider)).Sub(*now)
-		return min(max(left, minTTL), lease.MaxTTL), err
+		return lease.PoolRequest{TTL: Expiry(provider).ttlAt(*now)}, err
+	case rowLease:
+		return lease.PoolRequest{TTL: Expiry(provider).ttlAt(time.Now()), NotBefore: int64(provider)}, nil
 	case keptLease:
 		if slices.ContainsFunc(l.ops, isPut) {
-			return 0, db.requireLabels(ctx, LinearizableReads)
+			err = db.requireLabels(ctx, LinearizableReads)
 		}
 	}
-	return 0, nil
+	return lease.PoolRequest{}, err
+}
+
+// ttlAt returns the time that is left of a deadline, within the range of valid TTLs.
+func (e Expiry) ttlAt(now time.Time) time.Duration {
+	deadline, _ := e.Deadline()
+	return min(max(deadline.Sub(now), minTTL), lease.MaxTTL)
 }
 
 // isPut reports whether op is a put or an append.
@@ -153,18 +170,24 @@ func errorBeforeSending(err error) error {
 // lifetimeOf returns the lifetime that a provider gives its keys. pooled is its lease from the pool,
 // if it needs one.
 func lifetimeOf(provider leaseProvider, pooled lease.Assignment) command.Lifetime {
+	var expiry int64
 	switch provider := provider.(type) {
 	case fixedLease:
 		return command.Lifetime{Lease: uint64(provider), Expiry: command.ExpiryLeased}
 	case deadlineLease:
 		return command.Lifetime{Lease: pooled.ID, Expiry: int64(provider)}
 	case ttlLease:
-		if pooled.Time == 0 {
-			return command.Lifetime{Lease: pooled.ID, Expiry: command.ExpiryUnknown}
-		}
-		return command.Lifetime{Lease: pooled.ID, Expiry: pooled.Time + time.Duration(provider).Microseconds()}
+		expiry = pooled.Time + time.Duration(provider).Microseconds()
+	case rowLease:
+		expiry = max(int64(provider), pooled.Time+Expiry(provider).ttlAt(time.Now()).Microseconds())
+	default:
+		return command.Lifetime{}
 	}
-	return command.Lifetime{}
+
+	if pooled.Time == 0 { // a leader of 0.19.0 does not tell its time
+		expiry = command.ExpiryUnknown
+	}
+	return command.Lifetime{Lease: pooled.ID, Expiry: expiry}
 }
 
 // withAttachments returns a copy of w that also attaches keys to leases, on the condition that all

@@ -20,9 +20,9 @@ const maxTTL = 100 * 365 * 24 * time.Hour
 // reports it, [Table.DeleteRange] counts it, and readers without this option see it.
 //
 // The caller's clock decides, at the time of the read. A machine whose clock is ahead sees rows
-// expire early, so use package lock for mutual exclusion. Its writes also make the cluster delete
-// the rows that much earlier. A row that was read before its deadline can still be written after it,
-// in that transaction or by its version.
+// expire early, so use package lock for mutual exclusion. The cluster deletes a row only once its
+// own clock has reached the deadline too. A row that was read before its deadline can still be written
+// after it, in that transaction or by its version.
 //
 // A deadline replaces the TTL or the lease of the table's handle, so the row can outlive that lease.
 // The zero time keeps them, and so does a deadline more than 100 years away. On a plain handle, both
@@ -67,11 +67,10 @@ func until(db *skiff.DB, deadline time.Time) *skiff.DB {
 	if deadline.IsZero() {
 		return db
 	}
-	ttl := time.Until(deadline)
-	if ttl > maxTTL {
+	if !needsTTL(deadline) {
 		return hooks.Permanent(db)
 	}
-	return db.WithTTL(max(ttl, time.Second))
+	return hooks.Until(db, deadline)
 }
 
 // putRow writes an encoded row in a transaction. db is the table's handle, whose options tx has.

@@ -57,10 +57,18 @@ func (l *pooledLease) clusterTime(moment time.Time) int64 {
 	return l.time + elapsed.Microseconds()
 }
 
+// endsBefore reports whether the lease is known to be able to expire before a time of the cluster.
+func (l *pooledLease) endsBefore(clusterTime int64) bool {
+	return l.time != 0 && l.time+l.ttl.Microseconds() < clusterTime
+}
+
 // PoolRequest asks for a lease that fits TTL. The pool fills in Assigned.
 type PoolRequest struct {
-	TTL      time.Duration
-	Assigned *Assignment
+	TTL time.Duration
+	// NotBefore, if not 0, raises TTL so that the lease lasts until this time of the cluster, in
+	// microseconds since 1970. It has no effect under a leader of 0.19.0, which does not tell its time.
+	NotBefore int64
+	Assigned  *Assignment
 }
 
 // Assignment is the result of a PoolRequest.
@@ -86,19 +94,26 @@ func (p *Pool) Assign(ctx context.Context, requests []PoolRequest, grant GrantFu
 				return err
 			}
 		}
-		var failed []PoolRequest // their grant was another writer's, which may just have given up
+
+		var again []PoolRequest
 		for i, l := range chosen {
 			select {
 			case <-l.done:
 			case <-ctx.Done():
 				return errs.ContextError(ctx)
 			}
-			*requests[i].Assigned = Assignment{ID: l.id, Time: l.clusterTime(now)}
-			if l.err != nil {
-				failed = append(failed, requests[i])
+
+			r := requests[i]
+			*r.Assigned = Assignment{ID: l.id, Time: l.clusterTime(now)}
+			switch {
+			case l.err != nil: // the grant was another writer's, which may just have given up
+				again = append(again, r)
+			case l.endsBefore(r.NotBefore):
+				left := min(r.NotBefore-r.Assigned.Time, MaxTTL.Microseconds())
+				again = append(again, PoolRequest{TTL: time.Duration(left) * time.Microsecond, Assigned: r.Assigned})
 			}
 		}
-		requests = failed
+		requests = again
 	}
 	return nil
 }

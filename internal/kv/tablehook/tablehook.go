@@ -5,6 +5,7 @@ package tablehook
 import (
 	"context"
 	"reflect"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
@@ -32,6 +33,9 @@ type Hooks[DB, Tx, WatchOption any] struct {
 	RecallRead func(tx Tx, key []byte) (value []byte, remembered bool, err error)
 	// Permanent returns db.WithoutTTL() if db has made no choice about TTLs, and otherwise db.
 	Permanent func(db DB) DB
+	// Until returns a handle whose keys expire once both the caller's and the cluster's clock have
+	// reached deadline.
+	Until func(db DB, deadline time.Time) DB
 	// SplitsChunks tells a watch that its caller applies a snapshot's chunk row by row, and does
 	// not see Commit.Covers.
 	SplitsChunks WatchOption
