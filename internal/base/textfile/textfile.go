@@ -1,4 +1,4 @@
-// Package textfile reads small text files, and handles byte order marks, UTF-16 and line endings.
+// Package textfile reads the small text files that users write.
 package textfile
 
 import (
@@ -16,20 +16,15 @@ import (
 // ByteOrderMark is the prefix that Windows programs write at the start of a UTF-8 text file.
 const ByteOrderMark = "\ufeff"
 
-// ErrUTF16 means that a text is encoded in UTF-16 instead of UTF-8.
-var ErrUTF16 = errors.New(`encoded in UTF-16, as Windows PowerShell writes it for ">": save it as UTF-8`)
+// ErrNUL means that an input is not text. UTF-16 has a NUL byte in each ASCII character.
+var ErrNUL = errors.New("a NUL byte: this is binary data or UTF-16; save it as UTF-8")
 
-// IsUTF16 reports whether a file with this first line is encoded in UTF-16, with or without a
-// byte-order mark.
-func IsUTF16(line []byte) bool {
-	if bytes.HasPrefix(line, []byte("\xff\xfe")) || bytes.HasPrefix(line, []byte("\xfe\xff")) {
-		return bytes.IndexByte(line, 0) >= 0 // without a NUL byte, it is binary data such as a key
+// Check returns [ErrNUL] if the content of the named file is not text.
+func Check(name string, content []byte) error {
+	if bytes.IndexByte(content, 0) >= 0 {
+		return fmt.Errorf("%s: %w", name, ErrNUL)
 	}
-	// Without a byte-order mark, look for two ASCII characters that are each padded with a NUL.
-	ascii := func(c byte) bool { return c == '\t' || ' ' <= c && c <= '~' }
-	littleEndian := len(line) >= 4 && ascii(line[0]) && line[1] == 0 && ascii(line[2]) && line[3] == 0
-	bigEndian := len(line) >= 4 && line[0] == 0 && ascii(line[1]) && line[2] == 0 && ascii(line[3])
-	return littleEndian || bigEndian
+	return nil
 }
 
 // ErrBareCR means that a text has the line ends of classic Mac OS, as Excel's "CSV (Macintosh)"
@@ -64,13 +59,16 @@ func Absolute(name string) string {
 	return strings.TrimSuffix(dir, "/") + "/" + name
 }
 
-// Read reads a small file, without its byte-order mark.
+// Read reads a small file in UTF-8, without its byte-order mark.
 func Read(name string) ([]byte, error) {
 	content, err := ReadRaw(name)
-	if err == nil && IsUTF16(content) {
-		return nil, fmt.Errorf("%s: %w", name, ErrUTF16)
+	if err != nil {
+		return nil, err
 	}
-	return bytes.TrimPrefix(content, []byte(ByteOrderMark)), err
+	if err := Check(name, content); err != nil {
+		return nil, err
+	}
+	return bytes.TrimPrefix(content, []byte(ByteOrderMark)), nil
 }
 
 // maxSize is far above any configuration, token or certificate. It keeps a wrong file name from

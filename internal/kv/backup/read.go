@@ -10,7 +10,6 @@ import (
 	"io"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
-	"github.com/skiffdb/skiff/internal/base/textfile"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 )
@@ -37,7 +36,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	switch {
 	case len(line) == 0 && errors.Is(err, io.EOF):
 		return nil, fmt.Errorf("%w: it is empty: the command that wrote the backup probably failed", errs.ErrCorrupt)
-	case textfile.IsUTF16(line):
+	case bytes.HasPrefix(line, []byte("\xff\xfe")): // the byte-order mark of UTF-16
 		return nil, fmt.Errorf("%w: a shell has changed it, as Windows PowerShell does for \">\"; name a file instead",
 			errs.ErrCorrupt)
 	case err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull):

@@ -84,19 +84,16 @@ func checkFileNames(names ...string) error {
 // ReadPEM reads a file in PEM format. It removes a byte-order mark, which would hide the first
 // block. RFC 7468 allows CR as a line end, but encoding/pem does not.
 func ReadPEM(name string) ([]byte, error) {
-	content, err := textfile.ReadRaw(name)
+	content, err := textfile.Read(name)
 	if err != nil {
 		return nil, err
-	}
-	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
-		return nil, fmt.Errorf("%s is encoded in UTF-16: save it as UTF-8", name)
 	}
 
 	hasLineFeeds := bytes.Contains(bytes.TrimSpace(content), []byte("\n"))
 	if !hasLineFeeds {
 		content = bytes.ReplaceAll(content, []byte("\r"), []byte("\n"))
 	}
-	return bytes.TrimPrefix(content, []byte("\ufeff")), nil
+	return content, nil
 }
 
 // LoadPair is tls.LoadX509KeyPair, but reads the files with [ReadPEM].

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/base/textfile"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -304,7 +303,7 @@ func (c *Client) AccessToken() (string, error) {
 
 // ReadToken returns the token in the named file. flag is used in the error message.
 func ReadToken(flag, name string) (string, error) {
-	content, err := textfile.Read(name)
+	content, err := readText(name)
 	token := strings.TrimSpace(string(content))
 	if err == nil && token == "" {
 		err = Usagef("%s %s is empty", flag, name)

@@ -3,13 +3,15 @@ package cli
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
-
-	"github.com/skiffdb/skiff/internal/base/textfile"
+	"github.com/tailscale/hujson"
 )
 
 // Config is the content of a config file.
@@ -26,8 +28,6 @@ type Config struct {
 	TLSKey        string `json:"tls_key"`
 	TLSMemberName string `json:"tls_member_name"`
 	TLSAllowPlain bool   `json:"tls_allow_plain"`
-
-	hasIgnoredText bool // text follows the object; released versions accept that
 }
 
 // ReadConfig parses the config file at path. An empty path yields an empty Config.
@@ -37,18 +37,42 @@ func ReadConfig(path string) (Config, error) {
 		return c, nil
 	}
 
-	data, err := textfile.Read(path)
+	data, err := readText(path)
 	if err != nil {
 		return c, Usagef("config: %w", err)
 	}
 
-	d := json.NewDecoder(bytes.NewReader(data))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&c); err != nil {
-		return c, Usagef("config %s: %s", path, explainConfig(string(data), err))
+	if err := c.decode(data); err != nil {
+		return Config{}, Usagef("config %s: %w; %s", path, err, configAdvice)
 	}
-	c.hasIgnoredText = len(bytes.TrimSpace(data[d.InputOffset():])) > 0
 	return c, nil
+}
+
+const configAdvice = `want one JSON object, as in {"nodes": ["127.0.0.1:9490"], "timeout": "5s"}; ` +
+	"'skiff help settings' lists the names"
+
+// decode parses a JSON object, which may have comments and trailing commas.
+func (c *Config) decode(text []byte) error {
+	if !utf8.Valid(text) { // encoding/json would replace such bytes in a file name
+		return errors.New("not valid UTF-8")
+	}
+
+	parsed, err := hujson.Parse(append(text, '\n')) // a comment in the last line needs its newline
+	if err != nil {
+		return err
+	}
+	if _, isObject := parsed.Value.(*hujson.Object); !isObject {
+		return errors.New("not an object")
+	}
+	parsed.Standardize()
+
+	d := json.NewDecoder(bytes.NewReader(parsed.Pack()))
+	d.DisallowUnknownFields()
+	err = d.Decode(c)
+	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return fmt.Errorf("%q has a JSON %s in place of a %s", mismatch.Field, mismatch.Value, mismatch.Type)
+	}
+	return err
 }
 
 // ApplySettings sets the flags that are not on the command line from their environment variables
@@ -98,10 +122,6 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		_ = cmd.Flags().SetAnnotation(s.flag, sourceAnnotation, []string{source}) // the flag exists
 	}
 
-	if file.hasIgnoredText && !isMetaCommand(cmd) {
-		warnOfSetting(cmd.ErrOrStderr(), cmd,
-			"config %s: the text after the first JSON object is ignored; put all settings into one object", path)
-	}
 	if len(overriding) > 0 && cmd.Flag("config").Changed {
 		warnOfSetting(cmd.ErrOrStderr(), cmd, "the environment overrides %s: %s", path, strings.Join(overriding, " "))
 	}

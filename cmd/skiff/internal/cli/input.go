@@ -71,7 +71,7 @@ type Lines struct {
 
 // NewLines returns a reader for the lines of r. max is the size limit of a line in bytes.
 func NewLines(name string, r io.Reader, max int) *Lines {
-	s := bufio.NewScanner(r)
+	s := bufio.NewScanner(NewTextReader(r))
 	s.Buffer(nil, max)
 	l := &Lines{Name: name, max: max, scanner: s}
 	l.Split(bufio.ScanLines)
@@ -106,8 +106,8 @@ func (l *Lines) Next() ([]byte, error) {
 	// Advance past the previous item, which may have spanned several lines, as a CSV row can.
 	l.Number += l.lineBreaks + 1
 	l.lineBreaks = int64(bytes.Count(line, []byte{'\n'}))
-	if l.Number == 1 && textfile.IsUTF16(line) {
-		return nil, l.Fail(textfile.ErrUTF16)
+	if l.Number == 1 && bytes.IndexByte(line, 0) >= 0 { // a later NUL may belong to a value
+		return nil, &lineError{l.Name, l.Number, textfile.ErrNUL}
 	}
 	return bytes.TrimPrefix(line, []byte(textfile.ByteOrderMark)), nil
 }
@@ -123,7 +123,7 @@ func (l *Lines) Fail(err error) error {
 // addBareCRHint adds a hint to err if the current line contains a bare CR, which is then the likely
 // cause. A bare CR is not an error by itself, since a value may contain a CR.
 func (l *Lines) addBareCRHint(err error) error {
-	if !textfile.HasBareCR(l.current) || errors.Is(err, textfile.ErrBareCR) || errors.Is(err, textfile.ErrUTF16) {
+	if !textfile.HasBareCR(l.current) || errors.Is(err, textfile.ErrBareCR) {
 		return err
 	}
 	return fmt.Errorf("%w; %w", err, textfile.ErrBareCR)

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"path/filepath"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
-	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
 // KeepOtherClusters moves a backup or dump aside if it is not of the cluster with the given ID. That
@@ -63,7 +61,7 @@ func originOf(name string) (kind, cluster string, err error) {
 			Cluster string `json:"cluster"`
 		} `json:"skiff_dump"`
 	}
-	switch err := json.NewDecoder(skipByteOrderMark(io.LimitReader(plain, maxLine))).Decode(&first); {
+	switch err := json.NewDecoder(NewTextReader(io.LimitReader(plain, maxLine))).Decode(&first); {
 	case err != nil:
 		return "", "", err
 	case first.Backup != nil:
@@ -72,15 +70,6 @@ func originOf(name string) (kind, cluster string, err error) {
 		return "dump", first.Dump.Cluster, nil
 	}
 	return "", "", nil
-}
-
-// skipByteOrderMark drops what an editor may have put before a dump, which still loads.
-func skipByteOrderMark(r io.Reader) io.Reader {
-	in := bufio.NewReader(r)
-	if start, _ := in.Peek(len(textfile.ByteOrderMark)); string(start) == textfile.ByteOrderMark {
-		_, _ = in.Discard(len(start)) // they are buffered
-	}
-	return in
 }
 
 // MoveAside moves a file to an unused name beside it, and returns that name.

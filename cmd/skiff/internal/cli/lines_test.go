@@ -13,7 +13,7 @@ import (
 )
 
 // Lines strips line endings and byte-order marks, from both gzipped and plain input, and stops at a
-// line that is too long. UTF-16 text is rejected at its first line.
+// line that is too long. A first line with a NUL byte is rejected.
 func FuzzLines(f *testing.F) {
 	const content = "one\r\n\ntwo\n" + "no end"
 	var packed bytes.Buffer
@@ -37,7 +37,8 @@ func FuzzLines(f *testing.F) {
 			return
 		}
 		content, _ := io.ReadAll(r) // up to the first error
-		want := strings.Split(string(content), "\n")
+		text, _ := io.ReadAll(NewTextReader(bytes.NewReader(content)))
+		want := strings.Split(string(text), "\n")
 
 		in := NewLines("f", bytes.NewReader(content), longest)
 		for i := 0; ; i++ {
@@ -49,10 +50,7 @@ func FuzzLines(f *testing.F) {
 					t.Errorf("EOF after %d lines, want at least %d", i, len(want)-1)
 				}
 				return
-			case errors.Is(err, textfile.ErrUTF16):
-				if i > 0 || !textfile.IsUTF16([]byte(want[0])) {
-					t.Errorf("line %d, %q: got %v, want that error only for a first line in UTF-16", i+1, want[i], err)
-				}
+			case errors.Is(err, textfile.ErrNUL) && strings.Contains(want[i], "\x00"):
 				return
 			case errors.As(err, &wrong):
 				if wrong.line != int64(i+1) || len(want[i]) < longest-1 {

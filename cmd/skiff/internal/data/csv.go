@@ -14,8 +14,8 @@ import (
 // errNoRecord means that a row is empty, and should be skipped.
 var errNoRecord = errors.New("empty line")
 
-// csvTable decodes the rows of a CSV file (RFC 4180). Unlike encoding/csv, it preserves the line
-// endings within a cell.
+// csvTable decodes the rows of a CSV file (RFC 4180). It replaces encoding/csv, which changes a
+// CRLF inside a quoted cell to LF, and so would store another value.
 type csvTable struct {
 	delimiter  byte
 	columns    int // number of cells in the header

@@ -12,7 +12,6 @@ import (
 	"io"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
-	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
 // dumpFormat is the version of the dump format. A dump consists of a header line, the records, and
@@ -95,8 +94,6 @@ func (d *dumpLines) Next() ([]byte, error) {
 		return nil, fmt.Errorf("%s is empty: the dump that should be there has failed", d.Name)
 	case errors.Is(err, io.EOF) && d.isDump && !d.complete:
 		return nil, fmt.Errorf("%s is truncated: the dump's last line is missing after %d records", d.Name, d.records)
-	case errors.Is(err, textfile.ErrUTF16):
-		return nil, fmt.Errorf("%w, and make dumps with 'skiff dump FILE'", err)
 	case err != nil:
 		return nil, err
 	case d.Number == 1 && isHeaderOrTrailer(line, headerPrefix):

@@ -22,8 +22,8 @@ func inUTF16(text string, order binary.AppendByteOrder) string {
 	return string(b)
 }
 
-// TestWindowsEncodings checks that each kind of input is accepted with a byte-order mark, and
-// refused in UTF-16.
+// TestWindowsEncodings checks that each kind of input is accepted with a byte-order mark, also in
+// UTF-16.
 func TestWindowsEncodings(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
@@ -31,38 +31,29 @@ func TestWindowsEncodings(t *testing.T) {
 	settings := `{"nodes": ["` + c.Getenv["SKIFF_NODES"] + `"]}`
 
 	for _, test := range []struct {
-		text           string
-		args           []string
-		wantDumpAdvice bool // the refusal of UTF-16 recommends "skiff dump FILE"
+		text string
+		args []string
 	}{
-		{text: "k\tv\n", args: []string{"load", file, "--format", "tsv"}, wantDumpAdvice: true},
-		{text: "key,value\nk,v\n", args: []string{"load", file, "--format", "csv"}, wantDumpAdvice: true},
-		{text: `{"key":"k","value":"v"}` + "\n", args: []string{"load", file}, wantDumpAdvice: true},
+		{text: "k\tv\n", args: []string{"load", file, "--format", "tsv"}},
+		{text: "key,value\nk,v\n", args: []string{"load", file, "--format", "csv"}},
+		{text: `{"key":"k","value":"v"}` + "\n", args: []string{"load", file}},
 		{text: "put k v\n", args: []string{"batch", "--file", file}},
 		{text: "put k v\n", args: []string{"txn", "--file", file}},
 		{text: settings, args: []string{"put", "k", "v", "--config", file}},
 	} {
-		clitest.Write(t, file, textfile.ByteOrderMark+test.text)
-		c.OK(t, test.args...)
-		if got := c.OK(t, "scan"); got != "k\tv\n" {
-			t.Errorf("%s with a byte-order mark: scan prints %q, want %q", test.args, got, "k\tv\n")
-		}
-		deleteAll(t, c)
-
-		for name, text := range map[string]string{
-			"as PowerShell writes it": inUTF16(textfile.ByteOrderMark+test.text, binary.LittleEndian),
-			"big endian":              inUTF16(textfile.ByteOrderMark+test.text, binary.BigEndian),
-			"without a mark":          inUTF16(test.text, binary.LittleEndian),
-		} {
+		marked := textfile.ByteOrderMark + test.text
+		for _, text := range []string{marked, inUTF16(marked, binary.LittleEndian), inUTF16(marked, binary.BigEndian)} {
 			clitest.Write(t, file, text)
-			r := c.Run(t, test.args...)
-			if r.Code == 0 || !strings.Contains(r.Stderr, "UTF-16") {
-				t.Errorf("%s, %s: got %+v, want a failure with 'UTF-16'", test.args, name, r)
+			c.OK(t, test.args...)
+			if got := c.OK(t, "scan"); got != "k\tv\n" {
+				t.Errorf("%s of %q: scan prints %q, want %q", test.args, text, got, "k\tv\n")
 			}
-			if got := strings.Contains(r.Stderr, "skiff dump FILE"); got != test.wantDumpAdvice {
-				t.Errorf("%s, %s: advice on dumps: got %v, want %v; stderr is %q",
-					test.args, name, got, test.wantDumpAdvice, r.Stderr)
-			}
+			deleteAll(t, c)
+		}
+
+		clitest.Write(t, file, inUTF16(test.text, binary.LittleEndian))
+		if r := c.Run(t, test.args...); r.Code == 0 || !strings.Contains(r.Stderr, "UTF-16") {
+			t.Errorf("%s without a mark: got %+v, want a failure with 'UTF-16'", test.args, r)
 		}
 	}
 

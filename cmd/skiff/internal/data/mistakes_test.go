@@ -85,25 +85,3 @@ func TestWarningsOfIgnoredSettings(t *testing.T) {
 		}
 	}
 }
-
-func TestWarningOfSecondConfigObject(t *testing.T) {
-	t.Parallel()
-	c := clitest.Single(t)
-	config := filepath.Join(t.TempDir(), "config.json")
-	for _, test := range []struct {
-		content string
-		warns   bool
-	}{
-		{content: `{} {"timeout": "1m"}`, warns: true},
-		{content: `{}, "timeout": "1m"}`, warns: true},
-		{content: "{} \r\n"},
-		{content: `{"output": "json"} {}`}, // a script expects only JSON on standard error
-	} {
-		clitest.Write(t, config, test.content)
-		r := c.Run(t, "scan", "--config", config)
-		warns := strings.Contains(r.Stderr, "after the first JSON object is ignored")
-		if r.Code != 0 || warns != test.warns {
-			t.Errorf("%q: got exit code %d and %q, want 0, and a warning: %v", test.content, r.Code, r.Stderr, test.warns)
-		}
-	}
-}

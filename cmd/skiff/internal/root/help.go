@@ -54,8 +54,8 @@ In address lists, lines that start with # are comments.
 
 Durations have the units d (24 hours), h, m, s and ms, as in 7d or 1m30s.
 
-The file is plain JSON, without comments or trailing commas. It uses the same
-names:
+The file is one JSON object, which may have // and /* */ comments and trailing
+commas. It uses the same names:
 
   {"nodes": ["10.0.0.1:9490"], "timeout": "5s", "consistency": "lease", "output": "json",
    "tls_ca": "ca.pem", "tls_cert": "app.pem", "tls_key": "app-key.pem"}
