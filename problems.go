@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/base/bytesize"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/base/sched"
@@ -63,8 +64,8 @@ func (s *Stats) findProblems(waiting error) (problems []HealthProblem) {
 		add(ProblemDamaged, "%s: %s", s.damageAdvice(), s.Damage)
 	}
 	if s.DiskFree < s.DiskReserve {
-		add(ProblemDiskFull, "its disk is full: %.1f MiB are free, and the reserve (--disk-reserve) is %.1f MiB",
-			float64(s.DiskFree)/(1<<20), float64(s.DiskReserve)/(1<<20))
+		add(ProblemDiskFull, "its disk is full: %s are free, and the reserve (--disk-reserve) is %s",
+			bytesize.Format(s.DiskFree), bytesize.Format(s.DiskReserve))
 	}
 
 	if p, found := problem.Find(waiting,

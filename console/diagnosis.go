@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -615,25 +614,4 @@ func sentence(text string) string {
 		return ""
 	}
 	return strings.ToUpper(text[:1]) + text[1:] + "."
-}
-
-// formatSize formats a number of bytes with a binary unit, such as "1.5 GiB". It rounds down to
-// tenths.
-func formatSize(bytes int64) string {
-	for _, unit := range []struct {
-		name string
-		size int64
-	}{
-		{name: "TiB", size: 1 << 40},
-		{name: "GiB", size: 1 << 30},
-		{name: "MiB", size: 1 << 20},
-		{name: "KiB", size: 1 << 10},
-	} {
-		if bytes >= unit.size {
-			tenths := bytes * 10 / unit.size // 15 for 1.59 GiB
-			const digits = 4                 // enough for 1023
-			return strconv.FormatFloat(float64(tenths)/10, 'g', digits, 64) + " " + unit.name
-		}
-	}
-	return "0 KiB"
 }

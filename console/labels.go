@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/bytesize"
 )
 
 // roleAndState returns the two labels that are shown below a member.
@@ -192,7 +193,7 @@ func (m *member) cells(l load) []string {
 		lag = formatCount(m.Lag)
 	}
 	if m.knowsDisk() {
-		free = formatSize(m.Stats.DiskFree)
+		free = bytesize.Format(m.Stats.DiskFree)
 	}
 
 	var tags []string

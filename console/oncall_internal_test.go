@@ -275,15 +275,15 @@ func TestDiskBar(t *testing.T) {
 		{
 			skiff.Stats{DiskSize: 100 * gib, DiskFree: 82 * gib},
 			[]float64{0, 0, 0.18},
-			"18% of 100 GiB used: log 0 KiB, state 0 KiB, other files 18 GiB; 82 GiB free",
+			"18% of 100.0 GiB used: log 0 B, state 0 B, other files 18.0 GiB; 82.0 GiB free",
 		},
 		{
 			skiff.Stats{DiskSize: 4 * gib, DiskFree: 2 * gib, LogSize: 3 * gib, StateSize: gib},
 			[]float64{0.25, 0.25, 0},
-			"50% of 4 GiB used: log 3 GiB, state 1 GiB, other files 0 KiB; 2 GiB free",
+			"50% of 4.0 GiB used: log 3.0 GiB, state 1.0 GiB, other files 0 B; 2.0 GiB free",
 		},
 		// the disk's size is unknown
-		{skiff.Stats{DiskFree: 2 * gib, LogSize: gib}, nil, "log 1 GiB, state 0 KiB; 2 GiB free"},
+		{skiff.Stats{DiskFree: 2 * gib, LogSize: gib}, nil, "log 1.0 GiB, state 0 B; 2.0 GiB free"},
 	} {
 		d := example("a").with(func(s *situation) { s.members[0].Stats = &test.stats }).disk()
 		if !slices.Equal(d.Parts, test.parts) || d.Text != test.text {

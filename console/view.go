@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/bytesize"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -160,7 +161,10 @@ func (s *situation) disk() *diskView {
 		return cmp.Compare(a.Stats.DiskFree, b.Stats.DiskFree)
 	})
 	stats := fullest.Stats
-	d := &diskView{Head: "Disk", Text: "log " + formatSize(stats.LogSize) + ", state " + formatSize(stats.StateSize)}
+	d := &diskView{
+		Head: "Disk",
+		Text: "log " + bytesize.Format(stats.LogSize) + ", state " + bytesize.Format(stats.StateSize),
+	}
 	if len(s.members) > 1 {
 		d.Head = "Fullest disk: " + fullest.shortName()
 	}
@@ -173,8 +177,8 @@ func (s *situation) disk() *diskView {
 		other := used - state - log
 		d.Parts = []float64{float64(log) / diskSize, float64(state) / diskSize, float64(other) / diskSize}
 		d.Text = fmt.Sprintf("%.0f%% of %s used: %s, other files %s",
-			math.Ceil(100*float64(used)/diskSize), formatSize(stats.DiskSize), d.Text, formatSize(other))
+			math.Ceil(100*float64(used)/diskSize), bytesize.Format(stats.DiskSize), d.Text, bytesize.Format(other))
 	}
-	d.Text += "; " + formatSize(stats.DiskFree) + " free"
+	d.Text += "; " + bytesize.Format(stats.DiskFree) + " free"
 	return d
 }

@@ -1,8 +1,9 @@
-// Package bytesize parses the sizes that users type, in flags and environment variables.
+// Package bytesize parses the sizes that users type, and formats those that they read.
 package bytesize
 
 import (
 	"errors"
+	"fmt"
 	"math/big"
 	"regexp"
 	"strings"
@@ -41,4 +42,19 @@ func Parse(text string) (int64, error) {
 		return 0, ErrRange
 	}
 	return bytes.Int64(), nil
+}
+
+// Format formats a size in binary units, as in "1.5 MiB".
+func Format(bytes int64) string {
+	if bytes < 1024 {
+		return fmt.Sprintf("%d B", bytes)
+	}
+
+	const units = "KMGTPE"
+	value, unit := float64(bytes)/1024, 0
+	for value >= 1000 {
+		value /= 1024
+		unit++
+	}
+	return fmt.Sprintf("%.1f %ciB", value, units[unit])
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strconv"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/base/bytesize"
 )
 
 // TimeCell formats a duration for a table. Like the other cell functions, it returns "-" for a
@@ -30,20 +32,10 @@ func NumberCell(n int64) string {
 
 // SizeCell formats a size in binary units, as in "1.5 MiB".
 func SizeCell(bytes int64) string {
-	const units = "KMGTPE"
-	switch {
-	case bytes < 0:
+	if bytes < 0 {
 		return "-"
-	case bytes < 1024:
-		return fmt.Sprintf("%d B", bytes)
 	}
-	value := float64(bytes) / 1024
-	unit := 0 // index in units
-	for value >= 1000 {
-		value /= 1024
-		unit++
-	}
-	return fmt.Sprintf("%.1f %ciB", value, units[unit])
+	return bytesize.Format(bytes)
 }
 
 // RateCell formats a rate for a table, or returns "-" if it is negative (unknown).
