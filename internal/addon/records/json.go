@@ -103,7 +103,26 @@ func (e Encoder) appendText(dst, content []byte) []byte {
 	if e.ASCII {
 		return appendASCII(dst, inside)
 	}
-	return append(dst, inside...)
+	return AppendWithoutC1(dst, inside)
+}
+
+// AppendWithoutC1 appends JSON text, with \uXXXX escapes for the controls U+0080 to U+009F. JSON
+// allows them raw, but a terminal executes them: U+009B starts an escape sequence.
+func AppendWithoutC1(dst, text []byte) []byte {
+	const lead, lastControl = 0xc2, 0x9f // UTF-8 has U+0080 to U+00BF as 0xc2 and their own number
+	for {
+		i := bytes.IndexByte(text, lead)
+		if i < 0 || i+1 == len(text) {
+			return append(dst, text...)
+		}
+
+		if c := text[i+1]; c <= lastControl {
+			dst = fmt.Appendf(append(dst, text[:i]...), `\u%04x`, c)
+		} else {
+			dst = append(dst, text[:i+2]...)
+		}
+		text = text[i+2:]
+	}
 }
 
 // appendASCII appends JSON text, with \uXXXX escapes for all characters outside ASCII.

@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"testing"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestCells(t *testing.T) {
@@ -38,5 +41,20 @@ func TestRowsAreLines(t *testing.T) {
 	want := "NAME         STATE\nparis\\r      running\nro\\nme       running\nZürich \\xff  running\n"
 	if err != nil || out.String() != want {
 		t.Errorf("%q, %v; want %q", out.String(), err, want)
+	}
+}
+
+// A terminal would execute the C1 controls that another client has stored.
+func TestJSONHasNoRawControls(t *testing.T) {
+	const stored, want = "£\u009b2J\u0085\u00a0", `"£\u009b2J\u0085` + "\u00a0\""
+	var out bytes.Buffer
+	require.NoError(t, PrintJSON(&out, stored))
+
+	w := NewRecordWriter(&out, "jsonl")
+	require.NoError(t, w.Write(records.Record{Key: []byte(stored), KeyOnly: true}))
+	require.NoError(t, w.Close())
+
+	if got, want := out.String(), want+"\n"+`{"key":`+want+"}\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -138,7 +137,7 @@ func Report(w io.Writer, err error, asJSON bool) {
 	o := OutcomeOf(err)
 	if asJSON {
 		unknown := errors.Is(err, skiff.ErrUnknownOutcome)
-		_ = json.NewEncoder(w).Encode(jsonError{
+		_ = PrintJSON(w, jsonError{
 			Error:          strings.Join(Messages(err), "; "),
 			Kind:           o.Kind,
 			Exit:           o.Code,

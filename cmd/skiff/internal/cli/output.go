@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -52,9 +53,15 @@ func OutputFormat(cmd *cobra.Command, supported ...string) (string, error) {
 
 // PrintJSON prints v on one line.
 func PrintJSON(w io.Writer, v any) error {
-	e := json.NewEncoder(w)
+	var text bytes.Buffer
+	e := json.NewEncoder(&text)
 	e.SetEscapeHTML(false)
-	return e.Encode(v)
+	if err := e.Encode(v); err != nil {
+		return err
+	}
+
+	_, err := w.Write(records.AppendWithoutC1(nil, text.Bytes()))
+	return err
 }
 
 // PrintRows prints rows as a table, a JSON array or JSON lines. In header and in the result of

@@ -49,5 +49,5 @@ func PrintEvent(w io.Writer, event skiff.Event) error {
 	case skiff.Damaged:
 		fields["Err"] = event.Err.Error()
 	}
-	return json.NewEncoder(w).Encode(fields)
+	return cli.PrintJSON(w, fields)
 }
