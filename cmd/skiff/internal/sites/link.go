@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -474,7 +475,8 @@ func newLinkConflictsCmd(e *cli.Env) *cobra.Command {
 		Short: "Print the values that lost a conflict",
 		Long: `Print the values that lost a conflict in this cluster, oldest first: the key,
 the losing value, and when the losing and the winning value were written. To
-restore a value, write it again.`,
+restore a value, write it again. In JSON, "lost" is null for a deletion, and
+binary data is in "key_b64" and "lost_b64".`,
 		Example: `  skiff link conflicts --follow`,
 		Args:    cobra.NoArgs,
 	}
@@ -533,13 +535,19 @@ missing. Refused keys are retried every minute; all other keys keep replicating.
 			rows := make([]RefusedRow, len(refusals))
 			for i, r := range refusals {
 				rows[i] = RefusedRow{
-					cmp.Or(nameBySite[r.Site], r.Site), string(r.Key), r.Group, sideOf(r), r.Since, r.Reason,
+					Partner: cmp.Or(nameBySite[r.Site], r.Site),
+					Group:   r.Group,
+					Refused: sideOf(r),
+					Since:   r.Since,
+					Reason:  r.Reason,
 				}
+				rows[i].Key, rows[i].KeyB64 = textOrBinary(r.Key)
 			}
 			return cli.PrintRows(e.Stdout, format, rows, "PARTNER\tKEY\tREFUSED\tSINCE\tREASON",
 				func(r RefusedRow) string {
+					key := cmp.Or(r.Key, new(string(r.KeyB64)))
 					return fmt.Sprintf("%s\t%q\t%s\t%s\t%s",
-						r.Partner, r.Key, r.Refused, r.Since.Format(time.DateTime), r.Reason)
+						r.Partner, *key, r.Refused, r.Since.Format(time.DateTime), r.Reason)
 				})
 		})
 	})
@@ -549,9 +557,10 @@ missing. Refused keys are retried every minute; all other keys keep replicating.
 // RefusedRow is a line of "link refused".
 type RefusedRow struct {
 	Partner string    `json:"partner"` // its name, or its site ID if it has no name here
-	Key     string    `json:"key"`
-	Group   bool      `json:"group"`   // Key is the prefix of a group of keys
-	Refused string    `json:"refused"` // "here", or "there" if the partner refuses the key
+	Key     *string   `json:"key,omitempty"`
+	KeyB64  []byte    `json:"key_b64,omitempty"` // replaces a Key that is not UTF-8
+	Group   bool      `json:"group"`             // Key is the prefix of a group of keys
+	Refused string    `json:"refused"`           // "here", or "there" if the partner refuses the key
 	Since   time.Time `json:"since"`
 	Reason  string    `json:"reason"`
 }
@@ -564,21 +573,41 @@ func sideOf(r link.Refusal) string {
 	return "here"
 }
 
-// LostRow is a line of "link conflicts".
+// LostRow is a line of "link conflicts". A key or value that is not UTF-8 is in its _b64 field.
 type LostRow struct {
-	Key     string    `json:"key"`
-	Lost    *string   `json:"lost"`    // nil for a deletion
+	Key     *string   `json:"key,omitempty"`
+	KeyB64  []byte    `json:"key_b64,omitempty"`
+	Lost    **string  `json:"lost,omitempty"` // null for a deletion, so it is absent beside lost_b64
+	LostB64 []byte    `json:"lost_b64,omitempty"`
 	Written time.Time `json:"written"` // write time of the losing value
 	Kept    time.Time `json:"kept"`    // write time of the winning value
 }
 
+func lostRowOf(l link.Lost) LostRow {
+	row := LostRow{Written: l.Lost.Time, Kept: l.Kept.Time}
+	row.Key, row.KeyB64 = textOrBinary(l.Key)
+
+	var lost *string
+	if !l.Lost.Deleted {
+		lost, row.LostB64 = textOrBinary(l.Lost.Value)
+	}
+	if row.LostB64 == nil {
+		row.Lost = &lost
+	}
+	return row
+}
+
+// textOrBinary returns content as text or, if a JSON string would change it, as it is.
+func textOrBinary(content []byte) (text *string, binary []byte) {
+	if !utf8.Valid(content) {
+		return nil, content
+	}
+	return new(string(content)), nil
+}
+
 // printLost prints one conflict: the value that lost, and when both values were written.
 func printLost(w io.Writer, format string, l link.Lost) error {
-	row := LostRow{Key: string(l.Key), Written: l.Lost.Time, Kept: l.Kept.Time}
-	if !l.Lost.Deleted {
-		value := string(l.Lost.Value)
-		row.Lost = &value
-	}
+	row := lostRowOf(l)
 	if format == "jsonl" {
 		return cli.PrintJSON(w, row)
 	}
@@ -593,7 +622,7 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 		maxBytes = 100
 	}
 	_, err := fmt.Fprintf(w, "%q\tlost %s of %s\tkept %s of %s\n",
-		row.Key, describeVersion(l.Lost, maxBytes), row.Written.Format(time.DateTime),
+		l.Key, describeVersion(l.Lost, maxBytes), row.Written.Format(time.DateTime),
 		kept, row.Kept.Format(time.DateTime))
 	return err
 }

@@ -26,3 +26,22 @@ func TestStateOfLinkNamesHotKey(t *testing.T) {
 		}
 	}
 }
+
+func TestConflictsInJSON(t *testing.T) {
+	for _, test := range []struct {
+		key  string
+		lost link.Version
+		want string
+	}{
+		{key: "k", lost: link.Version{Value: []byte("v")}, want: `{"key":"k","lost":"v",`},
+		{key: "", lost: link.Version{}, want: `{"key":"","lost":"",`},
+		{key: "k", lost: link.Version{Deleted: true}, want: `{"key":"k","lost":null,`},
+		{key: "\xff", lost: link.Version{Value: []byte("\xfe")}, want: `{"key_b64":"/w==","lost_b64":"/g==",`},
+	} {
+		var out strings.Builder
+		err := printLost(&out, "jsonl", link.Lost{Key: []byte(test.key), Lost: test.lost})
+		if err != nil || !strings.HasPrefix(out.String(), test.want+`"written"`) {
+			t.Errorf("got %q, %v; want it to begin with %s", out.String(), err, test.want)
+		}
+	}
+}
