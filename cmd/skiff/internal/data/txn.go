@@ -41,8 +41,8 @@ its put needs --ttl, which applies to all puts: keep, none, or a new time.`,
   skiff txn --file transfer.txt
   printf 'if a value 100\nput a 90\nput b 10\n' | skiff txn
 
-  set -- $(skiff get stock --versions)
-  skiff txn "if stock version $1" "put stock $(($2 - 1))" 'put order/1 Ada'`,
+  set -- $(skiff get stock --versions) && [ "$2" -gt 0 ] &&
+    skiff txn "if stock version $1" "put stock $(expr "$2" - 1)" 'put order/1 Ada'`,
 	}
 
 	file := cmd.Flags().String("file", "-", "read lines from `file`")

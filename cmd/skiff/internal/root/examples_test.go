@@ -69,6 +69,12 @@ func TestExamplesWithAFailedStep(t *testing.T) {
 				if EXAMPLE --limit 1; then echo "it succeeds without its file"; exit 1; fi
 				cmp before cursor`,
 		},
+		"txn": {
+			marker: `get stock .*\n`,
+			script: `skiff put stock 'HOME[$(>ran)]' # an arithmetic expansion would run this
+				if EXAMPLE; then echo "it succeeds without a number"; exit 1; fi
+				test ! -e ran`,
+		},
 		"backup": {
 			marker: "ssh",
 			script: `ssh() { sh -c "$2"; }
