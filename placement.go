@@ -197,8 +197,11 @@ func (n *Node) warnIfPlacementIgnored(ctx context.Context) {
 
 // flags returns the arguments with which "skiff placement set" stores p.
 func (p Placement) flags() string {
-	prefer := strings.ReplaceAll(strings.Join(p.Prefer, ","), "'", `'\''`)
-	return fmt.Sprintf("--voters %d --survive %s --prefer '%s' --replace-after %v --remove-after %v",
+	prefer := "--no-prefer"
+	if len(p.Prefer) > 0 {
+		prefer = "--prefer '" + strings.ReplaceAll(strings.Join(p.Prefer, ","), "'", `'\''`) + "'"
+	}
+	return fmt.Sprintf("--voters %d --survive %s %s --replace-after %v --remove-after %v",
 		p.Voters, p.Survive, prefer, p.ReplaceAfter, p.RemoveAfter)
 }
 

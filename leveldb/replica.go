@@ -251,7 +251,7 @@ func isClosed(c <-chan struct{}) bool {
 
 // checkPath returns an error if a database at the absolute path cannot be replicated.
 func (r *replica) checkPath(path string) error {
-	if err := address.CheckGroup(filepath.Base(path)); err != nil {
+	if err := groupopts.CheckName(filepath.Base(path)); err != nil {
 		return fmt.Errorf("the last part of a replicated path names its group: %w; rename it, or let it stay local",
 			err)
 	}

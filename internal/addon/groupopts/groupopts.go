@@ -53,6 +53,26 @@ func canonical(text string) (string, error) {
 	return machine, nil
 }
 
+// Machine returns the canonical address of the machine in an address, which may name a group or omit
+// the default port. It returns any other text unchanged.
+func Machine(text string) string {
+	c, err := address.Canonical(address.WithPort(text, defaultPort))
+	if err != nil {
+		return text
+	}
+
+	machine, _ := address.SplitGroup(c)
+	return machine
+}
+
+// CheckName returns an error unless name is valid for a group and for its subdirectory.
+func CheckName(name string) error {
+	if datadir.IsIdentityFile(name) { // CheckDir would fail on it at the next start
+		return fmt.Errorf("%q is not the name of a group: it is reserved for a file of a data directory", name)
+	}
+	return address.CheckGroup(name)
+}
+
 // ErrOneNode means that a directory is the data directory of a single node, and cannot be the
 // parent directory for groups.
 var ErrOneNode = errors.New("has the data of one node")

@@ -35,6 +35,9 @@ func Hold(path string) (release func() error, err error) {
 	return lock.Close, nil
 }
 
+// IsIdentityFile reports whether name is the file that makes a directory a data directory.
+func IsIdentityFile(name string) bool { return name == identityName }
+
 // ReadIdentity reads skiff.json from any node's directory. The identity may be [Identity.Outdated].
 // The error is [ErrNone], a [*MismatchError] for an unknown format, a [*CorruptError], an error of
 // [Abs] or a file system error.

@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/tailscale/hujson"
+
+	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
 // Config is the content of a config file.
@@ -61,8 +63,12 @@ func (c *Config) decode(text []byte) error {
 	if err != nil {
 		return err
 	}
-	if _, isObject := parsed.Value.(*hujson.Object); !isObject {
+	object, isObject := parsed.Value.(*hujson.Object)
+	if !isObject {
 		return errors.New("not an object")
+	}
+	if err := checkUniqueNames(object); err != nil {
+		return err
 	}
 	parsed.Standardize()
 
@@ -73,6 +79,20 @@ func (c *Config) decode(text []byte) error {
 		return fmt.Errorf("%q has a JSON %s in place of a %s", mismatch.Field, mismatch.Value, mismatch.Type)
 	}
 	return err
+}
+
+// checkUniqueNames returns an error if an object has a name twice. encoding/json would drop the
+// first value, and it matches names in any case.
+func checkUniqueNames(object *hujson.Object) error {
+	seen := map[string]bool{}
+	for _, member := range object.Members {
+		name := strings.ToLower(member.Name.Value.(hujson.Literal).String()) // a name is always a string
+		if seen[name] {
+			return fmt.Errorf("%q is there twice", name)
+		}
+		seen[name] = true
+	}
+	return nil
 }
 
 // ApplySettings sets the flags that are not on the command line from their environment variables
@@ -87,9 +107,12 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		return err
 	}
 
+	nodes := strings.Join(file.Nodes, ",")
+	_ = cmd.Flags().SetAnnotation("config", configNodesAnnotation, address.Split(nodes)) // the flag exists
+
 	var overriding []string
 	for _, s := range []struct{ flag, variable, inFile string }{
-		{"node", "SKIFF_NODES", strings.Join(file.Nodes, ",")},
+		{"node", "SKIFF_NODES", nodes},
 		{"timeout", "SKIFF_TIMEOUT", file.Timeout},
 		{"consistency", "SKIFF_CONSISTENCY", file.Consistency},
 		{"output", "SKIFF_OUTPUT", file.Output},
@@ -109,7 +132,7 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		value, source := getenv(s.variable), s.variable
 		if value == "" {
 			value, source = s.inFile, "config "+path
-		} else if isInFile := s.inFile != "" && s.inFile != "false"; isInFile && value != s.inFile {
+		} else if isInFile := s.inFile != "" && s.inFile != "false"; isInFile && value != s.inFile && s.flag != "node" {
 			overriding = append(overriding, s.variable+"="+value)
 		}
 		if value == "" {
@@ -122,6 +145,9 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		_ = cmd.Flags().SetAnnotation(s.flag, sourceAnnotation, []string{source}) // the flag exists
 	}
 
+	if err := checkSameNodes(cmd, getenv("SKIFF_NODES")); err != nil {
+		return err
+	}
 	if len(overriding) > 0 && cmd.Flag("config").Changed {
 		warnOfSetting(cmd.ErrOrStderr(), cmd, "the environment overrides %s: %s", path, strings.Join(overriding, " "))
 	}

@@ -22,7 +22,6 @@ type Env struct {
 	Open           Opener
 	logs           []*logutil.AsyncWriter // see NewLog
 	logsJSON       bool                   // see StartLog
-	flagWarnings   []string               // see warnOfFlag
 	mutedStderr    io.Writer              // see MuteIfMerged
 }
 

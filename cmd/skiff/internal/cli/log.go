@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"io"
 	"log/slog"
 	"os"
@@ -31,22 +30,12 @@ func AddLogFormat(cmd *cobra.Command) {
 		"log-format", "format of the log on standard error")
 }
 
-// StartLog applies --log-format after the flags are parsed, and then prints the warnings about them.
-// A second call has no effect.
+// StartLog applies --log-format after the flags are parsed. A second call has no effect.
 func (e *Env) StartLog(cmd *cobra.Command) {
 	if f := cmd.Flag("log-format"); f != nil && f.Value.String() == "json" && !e.logsJSON {
 		e.logsJSON, e.Stderr = true, jsonLog{surviveClosedPipe(e.Stderr)}
 		cmd.SetErr(e.Stderr)
 	}
-	for _, warning := range e.flagWarnings {
-		fmt.Fprintln(e.Stderr, "warning:", warning)
-	}
-	e.flagWarnings = nil
-}
-
-// warnOfFlag keeps a warning for [Env.StartLog], because --log-format may follow the flag.
-func (e *Env) warnOfFlag(format string, args ...any) {
-	e.flagWarnings = append(e.flagWarnings, fmt.Sprintf(format, args...))
 }
 
 // NewLogger returns a logger that writes to standard error, in the format of --log-format.

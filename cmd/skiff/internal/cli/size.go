@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -10,7 +11,7 @@ import (
 )
 
 // sizeFlags lists the flags that take bytes, or bytes per second. A positive plain number below the
-// given size gets a warning, since it was probably meant as MiB.
+// given size is refused, since it was probably meant as MiB.
 var sizeFlags = map[string]int64{
 	"block-cache": 64 << 10, "disk-reserve": 64 << 10,
 	"snapshot-bytes": 4 << 10, "trailing-bytes": 4 << 10,
@@ -20,17 +21,17 @@ var sizeFlags = map[string]int64{
 }
 
 // AcceptUnits makes all size flags of a command and its subcommands accept units, as in 64MiB.
-func AcceptUnits(e *Env, cmd *cobra.Command) {
+func AcceptUnits(cmd *cobra.Command) {
 	wrap := func(f *pflag.Flag) {
 		_, isSize := sizeFlags[f.Name]
 		if _, wrapped := f.Value.(withUnits); isSize && !wrapped {
-			f.Value = withUnits{f.Value, f.Name, e}
+			f.Value = withUnits{f.Value, f.Name}
 		}
 	}
 	cmd.Flags().VisitAll(wrap)
 	cmd.PersistentFlags().VisitAll(wrap)
 	for _, sub := range cmd.Commands() {
-		AcceptUnits(e, sub)
+		AcceptUnits(sub)
 	}
 }
 
@@ -38,7 +39,6 @@ func AcceptUnits(e *Env, cmd *cobra.Command) {
 type withUnits struct {
 	pflag.Value
 	name string
-	e    *Env
 }
 
 func (v withUnits) Set(text string) error {
@@ -48,7 +48,7 @@ func (v withUnits) Set(text string) error {
 			return err
 		}
 	} else if bytes > 0 && bytes < sizeFlags[v.name] {
-		v.e.warnOfFlag("--%s %s means %d bytes; add a unit, as in %[3]dMiB or %[3]dB", v.name, text, bytes)
+		return fmt.Errorf("that is only %d bytes; add a unit, as in %[1]dMiB or %[1]dB", bytes)
 	}
 	if v.Type() == "int" && int64(int(bytes)) != bytes { // pflag would truncate it to 32 bits
 		return bytesize.ErrRange

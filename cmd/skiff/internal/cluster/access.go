@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
@@ -46,14 +45,16 @@ type rightsFlags struct {
 	read, write, create          []string
 	readAll, writeAll, createAll bool
 	administer                   bool
+	keys                         *cli.KeyParser
 }
 
-func addRightsFlags(flags *pflag.FlagSet) *rightsFlags {
-	r := &rightsFlags{}
-	flags.StringArrayVar(&r.read, "read", nil, "read keys with this `prefix`; '' means all keys")
-	flags.StringArrayVar(&r.write, "write", nil, "write and delete keys with this `prefix`; '' means all keys")
+func addRightsFlags(cmd *cobra.Command) *rightsFlags {
+	r := &rightsFlags{keys: cli.NewKeyParser(cmd)}
+	flags := cmd.Flags()
+	flags.StringArrayVar(&r.read, "read", nil, "read keys with this `prefix`")
+	flags.StringArrayVar(&r.write, "write", nil, "write and delete keys with this `prefix`")
 	flags.StringArrayVar(&r.create, "create", nil,
-		"create keys with this `prefix`, but not change or delete them (write-once); '' means all keys")
+		"create keys with this `prefix`, but not change or delete them (write-once)")
 	flags.BoolVar(&r.readAll, "read-all", false, "read all keys")
 	flags.BoolVar(&r.writeAll, "write-all", false, "write and delete all keys")
 	flags.BoolVar(&r.createAll, "create-all", false, "create any key, but not change or delete keys (write-once)")
@@ -62,48 +63,36 @@ func addRightsFlags(flags *pflag.FlagSet) *rightsFlags {
 	return r
 }
 
-// rights converts the flags to permissions. The empty prefix stands for all keys. It is a usage
-// error if no permission is named.
-func (r *rightsFlags) rights() (skiff.Rights, error) {
+// rights converts the flags to permissions, with parse for each prefix. It is a usage error if no
+// permission is named.
+func (r *rightsFlags) rights(parse func(flag, arg string) ([]byte, error)) (skiff.Rights, error) {
 	rights := skiff.Rights{Administer: r.administer}
-	if r.readAll {
-		rights.Read = append(rights.Read, []byte{})
-	}
-	if r.writeAll {
-		rights.Write = append(rights.Write, []byte{})
-	}
-	if r.createAll {
-		rights.Create = append(rights.Create, []byte{})
-	}
-	for _, p := range r.read {
-		rights.Read = append(rights.Read, []byte(p))
-	}
-	for _, p := range r.write {
-		rights.Write = append(rights.Write, []byte(p))
-	}
-	for _, p := range r.create {
-		rights.Create = append(rights.Create, []byte(p))
+	for _, kind := range []struct {
+		flag     string
+		args     []string
+		allKeys  bool
+		prefixes *[][]byte
+	}{
+		{"--read", r.read, r.readAll, &rights.Read},
+		{"--write", r.write, r.writeAll, &rights.Write},
+		{"--create", r.create, r.createAll, &rights.Create},
+	} {
+		if kind.allKeys {
+			*kind.prefixes = append(*kind.prefixes, []byte{})
+		}
+		for _, arg := range kind.args {
+			prefix, err := parse(kind.flag, arg)
+			if err != nil {
+				return skiff.Rights{}, err
+			}
+			*kind.prefixes = append(*kind.prefixes, prefix)
+		}
 	}
 
 	if len(rights.Read)+len(rights.Write)+len(rights.Create) == 0 && !r.administer {
 		return skiff.Rights{}, cli.Usagef("no permission is named: use --read, --write, --create or --administer")
 	}
 	return rights, nil
-}
-
-// warnEmptyPrefixes warns that an empty prefix means all keys. The prefix may come from an unset
-// shell variable.
-func (r *rightsFlags) warnEmptyPrefixes(e *cli.Env, role string) {
-	for _, f := range []struct {
-		name       string
-		prefixes   []string
-		allFlagSet bool // --read-all, --write-all or --create-all
-	}{{"read", r.read, r.readAll}, {"write", r.write, r.writeAll}, {"create", r.create, r.createAll}} {
-		if !f.allFlagSet && slices.Contains(f.prefixes, "") {
-			fmt.Fprintf(e.Stderr, "warning: %[1]s may %[2]s all keys now, since a prefix is empty; --%[2]s-all says so without this warning\n",
-				role, f.name)
-		}
-	}
 }
 
 // newRightsCmd returns the command "access grant" or "access revoke", as name says. The function
@@ -118,24 +107,22 @@ func newRightsCmd(
 		Example: fmt.Sprintf("  skiff access %s shop --read order/ --write order/", name),
 	}
 
-	flags := addRightsFlags(cmd.Flags())
+	flags := addRightsFlags(cmd)
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 
+	parse := flags.keys.ParsePrefix
+	if name == "revoke" { // a role can have a prefix that ends in *, and revoke refuses any that it lacks
+		parse = func(_, arg string) ([]byte, error) { return flags.keys.Parse(arg) }
+	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		rights, err := flags.rights()
+		rights, err := flags.rights(parse)
 		if err != nil {
 			return err
 		}
 
 		return c.Cluster(cmd.Context(), func(ctx context.Context, cluster skiff.Cluster) error {
-			if err := change(cluster, ctx, args[0], rights); err != nil {
-				return err
-			}
-
-			if name == "grant" {
-				flags.warnEmptyPrefixes(e, args[0])
-			}
-			return nil
+			return change(cluster, ctx, args[0], rights)
 		})
 	}
 	return cmd
@@ -281,9 +268,10 @@ Otherwise the exit code is 9.`,
 		Example: "  skiff access check shop write order/1",
 	}
 
+	keys := cli.NewKeyParser(cmd)
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		need, err := parsePermission(args[1:])
+		need, err := parsePermission(keys, args[1:])
 		if err != nil {
 			return err
 		}
@@ -315,14 +303,15 @@ Otherwise the exit code is 9.`,
 }
 
 // parsePermission parses the arguments of "access check" that follow the role, such as "write KEY".
-func parsePermission(args []string) (access.Need, error) {
+func parsePermission(keys *cli.KeyParser, args []string) (access.Need, error) {
 	rights := map[string]access.Right{"read": access.Read, "write": access.Write, "create": access.Create}
 	switch right, needsKey := rights[args[0]]; {
 	case args[0] == "administer" && len(args) == 1:
 		return access.Administration, nil
 	case needsKey && len(args) == 2:
+		key, err := keys.Parse(args[1])
 		// Permissions are checked on internal keys, so add the prefix of the user key space.
-		return access.Key(right, keyspace.Users.Name([]byte(args[1]))), nil
+		return access.Key(right, keyspace.Users.Name(key)), err
 	}
 	return access.Need{}, cli.Usagef("want 'read KEY', 'write KEY', 'create KEY' or 'administer'")
 }

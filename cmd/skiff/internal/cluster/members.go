@@ -49,25 +49,26 @@ has enough voters, the node becomes a standby.`,
 		}
 
 		return requestAbout(cmd.Context(), c, args[0], func(ctx context.Context, cluster skiff.Cluster) error {
-			err := retryUntilStarted(ctx, func() error { return cluster.Join(ctx, args[0], options...) })
-			if err == nil && *nonvoter {
-				warnIfVoter(ctx, e, cluster, args[0])
+			if *nonvoter {
+				if err := refuseVoter(ctx, cluster, args[0]); err != nil {
+					return err
+				}
 			}
-			return err
+			return retryUntilStarted(ctx, func() error { return cluster.Join(ctx, args[0], options...) })
 		})
 	}
 	return cmd
 }
 
-// warnIfVoter warns if "join --nonvoter" has left a node a voter.
-func warnIfVoter(ctx context.Context, e *cli.Env, cluster skiff.Cluster, node string) {
-	canonical, _ := address.Canonical(node) // Join has accepted it
-	peers, _ := cluster.Peers(ctx)          // an error only costs the warning
+// refuseVoter returns a usage error if node is a voter, for which "join --nonvoter" would do nothing.
+func refuseVoter(ctx context.Context, cluster skiff.Cluster, node string) error {
+	canonical, _ := address.Canonical(node) // Join reports an invalid address
+	peers, err := cluster.Peers(ctx)
 	if slices.ContainsFunc(peers, func(p skiff.MemberStatus) bool { return p.Address == canonical && p.Voter }) {
-		fmt.Fprintf(e.Stderr, "warning: %s stays a voter, since 'skiff join' cannot demote one; "+
-			"run 'skiff leave', restart it with --await-join and join it again, or run 'skiff weaken' to keep it from leading\n",
-			node)
+		return cli.Usagef("%s stays a voter, since 'skiff join' cannot demote one; run 'skiff leave', "+
+			"restart it with --await-join and join it again, or run 'skiff weaken' to keep it from leading", node)
 	}
+	return err
 }
 
 // startTimeout is how long "join" retries an unreachable node, which may still be starting.

@@ -36,8 +36,8 @@ func TestMembership(t *testing.T) {
 	}
 
 	c.OK(t, "join", third)
-	if r := c.Run(t, "join", third, "--nonvoter"); r.Code != 0 || !strings.Contains(r.Stderr, "stays a voter") {
-		t.Errorf("a voter with --nonvoter: got %+v, want a warning", r)
+	if r := c.Run(t, "join", third, "--nonvoter"); r.Code != 2 || !strings.Contains(r.Stderr, "stays a voter") {
+		t.Errorf("a voter with --nonvoter: got %+v, want a usage error", r)
 	}
 
 	c.OK(t, "join", second) // waits until the node is a voter

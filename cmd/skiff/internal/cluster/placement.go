@@ -47,7 +47,9 @@ and 'skiff placement plan' shows what is missing.`,
 	voters := cmd.Flags().Int("voters", 0,
 		"number of voters; other members are standbys (default: the current count, rounded down to an odd number, at least 3)")
 	var prefer []string
-	cli.AddList(cmd.Flags(), &prefer, "prefer", "", "preferred `regions` for the leader, best first; '' for none")
+	cli.AddList(cmd.Flags(), &prefer, "prefer", "", "preferred `regions` for the leader, best first")
+	noPrefer := cmd.Flags().Bool("no-prefer", false, "prefer no region")
+	cmd.MarkFlagsMutuallyExclusive("prefer", "no-prefer")
 	replaceAfter := cmd.Flags().Duration("replace-after", 0,
 		"how long a member must be unreachable before it is replaced (default 10s)")
 	removeAfter := cmd.Flags().Duration("remove-after", 0,
@@ -76,6 +78,9 @@ and 'skiff placement plan' shows what is missing.`,
 				if cmd.Flags().Changed(flag) {
 					change()
 				}
+			}
+			if *noPrefer {
+				p.Prefer = nil
 			}
 			return cluster.SetPlacement(ctx, p)
 		})

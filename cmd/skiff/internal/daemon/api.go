@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"fmt"
 	"net"
 	"net/http"
 
@@ -58,8 +57,11 @@ func (o *APIOptions) Check(node *skiff.Options, hasGroups bool, insecure bool) e
 	}
 
 	for _, origin := range o.Origins {
-		normalized, _ := httputil.NormalizeOrigin(origin) // Publish prints its warning
-		if err := http.NewCrossOriginProtection().AddTrustedOrigin(normalized); err != nil {
+		normalized, err := httputil.NormalizeOrigin(origin)
+		if err == nil {
+			err = http.NewCrossOriginProtection().AddTrustedOrigin(normalized)
+		}
+		if err != nil {
 			return cli.Usagef("--api-origin: %w", err)
 		}
 		o.corsOrigins = append(o.corsOrigins, normalized)
@@ -83,11 +85,6 @@ func hasPort(address string) bool {
 func (o *APIOptions) Publish(e *cli.Env, tlsOptions *skiff.TLS, node *skiff.Node) (stop func() error, err error) {
 	if o.Address == "" {
 		return func() error { return nil }, nil
-	}
-	for _, origin := range o.Origins {
-		if _, err := httputil.NormalizeOrigin(origin); err != nil {
-			fmt.Fprintf(e.Stderr, "warning: --api-origin: %v\n", err)
-		}
 	}
 
 	options := o.Options

@@ -84,8 +84,7 @@ func readTransaction(
 		); err != nil {
 			return nil, cli.Usagef("%w", err)
 		}
-		if !cmd.Flags().Changed("file") || file == "" {
-			cli.WarnOfIgnoredFlags(e, cmd, "an empty name", "file")
+		if !cmd.Flags().Changed("file") {
 			return t, nil
 		}
 	}

@@ -82,7 +82,6 @@ func TestScan(t *testing.T) {
 		{"--prefix b/ --to b/2", "b/1\t2\n"},
 		{"--from b/2", "b/2\tx\\ty\nc\t4\n"},
 		{"--to a", ""},
-		{"--to=", ""},
 		{"--from 63 --hex-keys", "c\t4\n"},
 		{"--limit 1", "a\t1\n"},
 		{"--after= --limit 1", "a\t1\n"},

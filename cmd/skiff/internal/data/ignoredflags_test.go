@@ -2,7 +2,6 @@ package data_test
 
 import (
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
@@ -35,7 +34,7 @@ func TestFileCountsBesideArguments(t *testing.T) {
 	}
 }
 
-func TestIgnoredFlagsGetAWarning(t *testing.T) {
+func TestIgnoredFlagsAreRefused(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
 	node := c.Getenv["SKIFF_NODES"]
@@ -46,18 +45,17 @@ func TestIgnoredFlagsGetAWarning(t *testing.T) {
 	for _, test := range []struct {
 		args, ignored []string
 	}{
-		{args: []string{"batch", "put k v"}, ignored: []string{"--file", ""}},
 		{args: []string{"lock", "job", "--holders"}, ignored: []string{"--wait", "1s"}},
-		{args: []string{"backup", "--verify", backup}, ignored: []string{"--rate", "1"}},
+		{args: []string{"backup", "--verify", backup}, ignored: []string{"--rate", "1M"}},
 		{args: []string{"undo", backup}, ignored: []string{"--plan", "plan"}},
 		{args: []string{"outbox", "status", "--dir", outbox}, ignored: []string{"--prefix", "other/"}},
 		{args: []string{"mirror", "pause", "unknown", "--to", node}, ignored: []string{"--node", node}},
+		{args: []string{"mirror", "status", "--to", node}, ignored: []string{"--node", node}},
 	} {
-		warning := "warning: " + test.ignored[0] + " is ignored with "
 		without := c.Run(t, test.args...)
 		with := c.Run(t, append(test.args, test.ignored...)...)
-		if strings.Contains(without.Stderr, warning) || !strings.Contains(with.Stderr, warning) || with.Code != without.Code {
-			t.Errorf("%q: got %+v, and with %q %+v; want only a warning more", test.args, without, test.ignored, with)
+		if without.Code == 2 || with.Code != 2 || with.Stdout != "" {
+			t.Errorf("%q: got %+v, and with %q %+v; want a usage error only then", test.args, without, test.ignored, with)
 		}
 	}
 }

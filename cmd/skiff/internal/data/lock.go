@@ -3,6 +3,7 @@ package data
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os/exec"
 	"os/signal"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
@@ -67,15 +69,7 @@ func NewLockCmd(e *cli.Env) *cobra.Command {
 
 	f := addLockFlags(cmd)
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-
-	// In "lock NAME pg_dump -h HOST", -h asks for the help, and the exit code is 0.
-	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
-		cmd.Parent().HelpFunc()(cmd, args)
-		if cmd.Flags().NArg() > 1 && cmd.ArgsLenAtDash() != 1 {
-			cli.Warn(e, cmd, "%q was not run, because -h or --help shows this help; "+
-				"the command and its flags come after --", cmd.Flags().Arg(1))
-		}
-	})
+	refuseHelpAfterCommand(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if f.options.Places < 1 || f.wait < 0 {
@@ -87,7 +81,9 @@ func NewLockCmd(e *cli.Env) *cobra.Command {
 		f.options.TTL, f.options.Value, f.timeout = cmp.Or(f.options.TTL, defaultLockTTL), []byte(f.value), c.Timeout
 
 		if f.holders {
-			cli.WarnOfIgnoredFlags(e, cmd, "--holders", "ttl", "places", "value", "wait", "try", "once")
+			if err := cli.RefuseFlags(cmd, "--holders", "ttl", "places", "value", "wait", "try", "once"); err != nil {
+				return err
+			}
 			return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 				return printHolders(ctx, e, db, args[0])
 			})
@@ -117,6 +113,37 @@ func checkLockArgs(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
+// errHelpAfterCommand is for "lock NAME pg_dump -h HOST", where -h is meant for the command.
+var errHelpAfterCommand = errors.New("-h or --help follows the command; the command and its flags come after --")
+
+// refuseHelpAfterCommand makes a help flag after NAME and COMMAND an error. The help would exit
+// with 0, as if the command had succeeded.
+func refuseHelpAfterCommand(cmd *cobra.Command) {
+	cmd.InitDefaultHelpFlag()
+	help := cmd.Flags().Lookup("help")
+	help.Value = lockHelpFlag{help.Value, cmd.Flags()}
+
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
+		if errors.Is(err, errHelpAfterCommand) {
+			return errHelpAfterCommand // without pflag's words about an invalid value
+		}
+		return err
+	})
+}
+
+// lockHelpFlag is the value of the help flag of "skiff lock".
+type lockHelpFlag struct {
+	pflag.Value
+	flags *pflag.FlagSet
+}
+
+func (h lockHelpFlag) Set(text string) error {
+	if h.flags.NArg() > 1 { // the arguments before the flag
+		return errHelpAfterCommand
+	}
+	return h.Value.Set(text)
+}
+
 type lockFlags struct {
 	locker
 	holders bool
@@ -134,6 +161,7 @@ func addLockFlags(cmd *cobra.Command) *lockFlags {
 	flags.BoolVar(&f.try, "try", false, "do not wait: exit with 4 if the lock is held")
 	flags.DurationVar(&f.once, "once", 0, "skip the command if one has succeeded under this lock within this `time`")
 	cmd.MarkFlagsMutuallyExclusive("try", "wait")
+	cli.AllowEmpty(flags, "value")
 	return f
 }
 

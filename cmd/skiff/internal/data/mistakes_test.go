@@ -57,31 +57,3 @@ func TestDumpKeepsAnUnreadableFile(t *testing.T) {
 		t.Errorf("got %q, want the backup", kept)
 	}
 }
-
-func TestWarningsOfIgnoredSettings(t *testing.T) {
-	t.Parallel()
-	c, config := clitest.Single(t), filepath.Join(t.TempDir(), "staging.json")
-	clitest.Write(t, config, `{"nodes": ["127.0.0.1:1"]}`)
-	placeholders := strings.NewReplacer("CONFIG", config, "NODE", c.Getenv["SKIFF_NODES"])
-
-	for line, want := range map[string]string{
-		"scan --prefix a/ --prefix=b/":            `warning: --prefix "a/" is ignored`,
-		"-o hex scan -o raw":                      `warning: --output "hex" is ignored`,
-		"scan --config CONFIG":                    "warning: the environment overrides " + config + ": SKIFF_NODES=",
-		"scan --prefix a/ --prefix a/":            "",
-		"scan --prefix a/ --prefix b/ -o json":    "",
-		"put --commit all --commit NODE k v":      "",
-		"put -- --ttl=1h --ttl=2h":                "",
-		"serve NODE --expect 3 --expect 5 --dir=": "",
-	} {
-		args := strings.Fields(line)
-		for i, arg := range args {
-			args[i] = placeholders.Replace(arg) // after the split, since a path can contain spaces
-		}
-
-		r := c.Run(t, args...)
-		if want == "" && strings.Contains(r.Stderr, "warning") || want != "" && (r.Code != 0 || !strings.Contains(r.Stderr, want)) {
-			t.Errorf("%s: got %+v, want the warning %q", line, r, want)
-		}
-	}
-}

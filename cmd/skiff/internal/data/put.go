@@ -84,12 +84,10 @@ deleted in several batches. After an interruption, run the command again.
   skiff del --prefix sessions/`,
 	}
 
-	prefix := cmd.Flags().String("prefix", "", "delete all keys with this `PREFIX`")
+	cmd.Flags().String("prefix", "", "delete all keys with this `PREFIX`")
 	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if given := cmd.Flags().Changed("prefix"); given == (len(args) > 0) { // both or neither
+		if cmd.Flags().Changed("prefix") == (len(args) > 0) { // both or neither
 			return cli.Usagef("name keys, or a prefix with --prefix")
-		} else if given && *prefix == "" {
-			return cli.Usagef("--prefix is empty, which would delete all keys")
 		}
 		return nil
 	}
@@ -99,15 +97,17 @@ deleted in several batches. After an interruption, run the command again.
 	c := cli.NewWriter(e, cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		switch {
-		case *prefix != "" && *ifPresent:
+		switch prefix, err := keys.PrefixFlag("prefix"); {
+		case err != nil:
+			return err
+		case prefix != nil && *ifPresent:
 			return cli.Usagef("--if-present is for keys, not for a --prefix")
-		case *prefix == "" && *dryRun:
+		case prefix == nil && *dryRun:
 			return cli.Usagef("--dry-run is for a --prefix, not for keys")
 		case *dryRun:
-			return listPrefix(cmd, e, c, keys, *prefix)
-		case *prefix != "":
-			return deletePrefix(cmd.Context(), e, c, keys, *prefix)
+			return listPrefix(cmd, e, c, prefix)
+		case prefix != nil:
+			return deletePrefix(cmd.Context(), e, c, prefix)
 		}
 
 		batch := new(leveldb.Batch)
@@ -135,11 +135,7 @@ deleted in several batches. After an interruption, run the command again.
 }
 
 // listPrefix prints the keys that deletePrefix would delete.
-func listPrefix(cmd *cobra.Command, e *cli.Env, c *cli.Client, keys *cli.KeyParser, prefix string) error {
-	keyPrefix, err := keys.Parse(prefix)
-	if err != nil {
-		return err
-	}
+func listPrefix(cmd *cobra.Command, e *cli.Env, c *cli.Client, prefix []byte) error {
 	format, err := cli.OutputFormat(cmd, "table", "json", "jsonl", "raw", "hex")
 	if err != nil {
 		return err
@@ -147,7 +143,7 @@ func listPrefix(cmd *cobra.Command, e *cli.Env, c *cli.Client, keys *cli.KeyPars
 
 	return c.Session(cmd.Context(), func(db *skiff.DB) error {
 		it := reopen.Iterator(func() iterator.Iterator {
-			return db.NewKeyIterator(util.BytesPrefix(keyPrefix), nil)
+			return db.NewKeyIterator(util.BytesPrefix(prefix), nil)
 		}, iterator.Iterator.First)
 		defer it.Release()
 
@@ -171,12 +167,7 @@ const reclaimWait = time.Minute
 // deletePrefix deletes all keys with a prefix, and prints their number, also after an error. A
 // DeleteRange call that times out is repeated as long as it has deleted some keys. A call that
 // lacks disk space is repeated for reclaimWait after the last progress.
-func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, keys *cli.KeyParser, prefix string) error {
-	keyPrefix, err := keys.Parse(prefix)
-	if err != nil {
-		return err
-	}
-
+func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, prefix []byte) error {
 	return c.Session(ctx, func(db *skiff.DB) error {
 		var total int64
 		var lastProgress time.Time
@@ -184,7 +175,7 @@ func deletePrefix(ctx context.Context, e *cli.Env, c *cli.Client, keys *cli.KeyP
 		for again := true; again; {
 			roundCtx, cancel := context.WithTimeout(ctx, c.Timeout) // per round, not for the whole prefix
 			var deleted int64
-			deleted, err = db.DeleteRange(roundCtx, util.BytesPrefix(keyPrefix))
+			deleted, err = db.DeleteRange(roundCtx, util.BytesPrefix(prefix))
 			cancel()
 			if deleted > 0 {
 				total, lastProgress = total+deleted, time.Now()

@@ -49,17 +49,15 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 			query.top = sizeTableRows
 		}
 
-		prefixArg := append(args, "")[0] // "" without an argument
-		if query.prefix, err = keys.Parse(prefixArg); err != nil {
-			return err
+		if len(args) > 0 {
+			if query.prefix, err = keys.ParsePrefix("PREFIX", args[0]); err != nil {
+				return err
+			}
 		}
 		if cmd.Flags().Changed("separator") {
 			if query.separator, err = keys.Parse(*separator); err != nil {
 				return fmt.Errorf("--separator: %w", err)
 			}
-		}
-		if len(query.separator) == 0 {
-			return cli.Usagef("--separator must not be empty")
 		}
 
 		var usage diskUsage

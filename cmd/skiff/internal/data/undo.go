@@ -99,7 +99,6 @@ func NewUndoCmd(e *cli.Env) *cobra.Command {
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			u.db = db
 			if u.From == 0 {
-				cli.WarnOfIgnoredFlags(e, cmd, "a listing; revert with --from", "plan")
 				return printable(u.list(cmd.Context()))
 			}
 			return printable(u.revert(cmd.Context()))
@@ -112,18 +111,16 @@ func NewUndoCmd(e *cli.Env) *cobra.Command {
 func (u *undo) parseScope(cmd *cobra.Command, keys *cli.KeyParser) error {
 	anyGiven := func(names ...string) bool { return slices.ContainsFunc(names, cmd.Flags().Changed) }
 	switch u.To = cmp.Or(u.To, u.From); {
-	case u.From == 0 && anyGiven("from", "to", "yes", "dry-run", "revive"):
+	case u.From == 0 && anyGiven("from", "to", "yes", "dry-run", "revive", "plan"):
 		return cli.Usagef("name the first version to revert with --from; 'skiff undo BACKUP' lists the versions")
 	case u.From != 0 && anyGiven("since", "until", "min-keys"):
 		return cli.Usagef("--since, --until and --min-keys narrow only the list, and not what --from reverts")
 	case u.To < u.From:
 		return cli.Usagef("--to %d is before --from %d", u.To, u.From)
-	case slices.Contains(u.Prefixes, ""):
-		return cli.Usagef("--prefix is empty; omit it for all keys")
 	}
 
 	for i, text := range u.Prefixes {
-		prefix, err := keys.Parse(text)
+		prefix, err := keys.ParsePrefix("--prefix", text)
 		if err != nil {
 			return err
 		}

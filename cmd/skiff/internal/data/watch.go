@@ -64,9 +64,14 @@ func NewWatchCmd(e *cli.Env) *cobra.Command {
 	}
 
 	f := addWatchFlags(cmd.Flags())
+	keys := cli.NewKeyParser(cmd)
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 
-	cmd.RunE = cli.Formats{"table", "jsonl"}.Run(func(cmd *cobra.Command, prefixes []string, format string) error {
+	cmd.RunE = cli.Formats{"table", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
+		prefixes, err := keys.ParsePrefixes("PREFIX", args)
+		if err != nil {
+			return err
+		}
 		if f.resync && f.command == "" && format != "jsonl" {
 			return cli.Usagef("--resync needs --exec or -o jsonl: a table cannot say which keys are gone")
 		}
@@ -98,11 +103,12 @@ func addWatchFlags(flags *pflag.FlagSet) *watchFlags {
 	flags.StringVar(&f.command, "exec", "", "run `command` for each commit")
 	flags.BoolVar(&f.previous, "previous", false, "include previous values, see 'skiff keep-previous'")
 	flags.IntVar(&f.limit, "limit", 0, "exit after `n` commits with changes (0: never)")
+	cli.AllowEmpty(flags, "after")
 	return f
 }
 
 // watch returns the commits to keys with these prefixes, or to all keys if there are none.
-func (f *watchFlags) watch(ctx context.Context, db *skiff.DB, prefixes []string) iter.Seq2[skiff.Commit, error] {
+func (f *watchFlags) watch(ctx context.Context, db *skiff.DB, prefixes [][]byte) iter.Seq2[skiff.Commit, error] {
 	options := []skiff.WatchOption{skiff.After(skiff.Cursor(f.after))}
 	if f.withState {
 		options = append(options, skiff.WithState())
@@ -115,12 +121,12 @@ func (f *watchFlags) watch(ctx context.Context, db *skiff.DB, prefixes []string)
 	}
 
 	if len(prefixes) == 0 {
-		prefixes = []string{""}
+		prefixes = [][]byte{{}}
 	}
 	for _, prefix := range prefixes[1:] {
-		options = append(options, skiff.AndRange(util.BytesPrefix([]byte(prefix))))
+		options = append(options, skiff.AndRange(util.BytesPrefix(prefix)))
 	}
-	return db.Watch(ctx, util.BytesPrefix([]byte(prefixes[0])), options...)
+	return db.Watch(ctx, util.BytesPrefix(prefixes[0]), options...)
 }
 
 // printAll prints commits until ctx is done, or until limit commits had changes. Snapshots do not

@@ -16,14 +16,11 @@ func TestServeAPI(t *testing.T) {
 	t.Parallel()
 	address := clustertest.FreeAddresses(t, 1)[0]
 	s := clitest.StartServe(t, address, "--in-memory", "--api", "127.0.0.1:0",
-		"--api-origin", "https://app.example:443", "--api-origin", "https://*.example")
+		"--api-origin", "https://app.example:443")
 	defer s.Stop()
 
-	url, warnings := "", ""
+	url := ""
 	for url == "" && s.Log.Scan() {
-		if strings.HasPrefix(s.Log.Text(), "warning: --api-origin") {
-			warnings += s.Log.Text()
-		}
 		if at, ok := strings.CutPrefix(s.Log.Text(), "api on "); ok {
 			url = "http://" + at + "/kv"
 		}
@@ -33,10 +30,6 @@ func TestServeAPI(t *testing.T) {
 	clitest.On(address).OK(t, "put", "k", "v")
 	if status, body := clitest.Fetch(t, url); status != 200 || body != `{"key":"k","value":"v"}`+"\n" {
 		t.Errorf(`GET /kv: got %d %q, want 200 and key "k" with value "v"`, status, body)
-	}
-
-	if !strings.Contains(warnings, "https://*.example") || strings.Contains(warnings, "app.example") {
-		t.Errorf("got the warnings %q, want one for https://*.example and none for app.example", warnings)
 	}
 
 	for path, want := range map[string]int{"/readyz": 200, "/healthz": 200, "/kv": 403} {
@@ -63,6 +56,7 @@ func TestServeAPI(t *testing.T) {
 	for _, args := range [][]string{
 		{"--api", ":8080"}, {"--api", "8080"}, {"--api-origin", "https://app.example"},
 		{"--api", "127.0.0.1:0", "--api-origin", "app.example"},
+		{"--api", "127.0.0.1:0", "--api-origin", "https://*.example"},
 		{"--api", "127.0.0.1:0", "--group", "a", "--dir", t.TempDir()},
 	} {
 		if r := (&clitest.CLI{}).Run(t, append([]string{"serve", "127.0.0.1:9163", "--in-memory"}, args...)...); r.Code != 2 {

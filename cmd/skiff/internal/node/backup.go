@@ -61,7 +61,9 @@ modified.`,
 			return cli.Usagef("--rate %d is negative", *perSecond)
 		case *verify:
 			e.Unmute() // the argument is an input
-			cli.WarnOfIgnoredFlags(e, cmd, "--verify", "rate")
+			if err := cli.RefuseFlags(cmd, "--verify", "rate"); err != nil {
+				return err
+			}
 			return verifyBackup(cmd.Context(), e, args[0], format)
 		case cli.GoesToStdout(args[0]) && cli.TranslatesNewlines(e.Stdout):
 			return cli.Usagef("standard output is a terminal, which would alter the backup: " +

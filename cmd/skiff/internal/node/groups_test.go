@@ -211,7 +211,9 @@ func TestServeGroupsUsage(t *testing.T) {
 		args string
 		want string
 	}{
-		{here + " --dir DIR --group=", "names no group; leave it out"},
+		{here + " --dir DIR --group=", "--group is empty"},
+		{here + " --dir DIR --group=,", "names no group; leave it out"},
+		{here + " --dir DIR --group a,skiff.json", `"skiff.json" is not the name of a group`},
 		{here + " --dir DIR --group a,b,a", "names a twice"},
 		{here + " --dir DIR --group Orders", `"Orders" is not the name of a group`},
 		{here + "/a --dir DIR --group b", "is the address of one group; name the machine: " + here},

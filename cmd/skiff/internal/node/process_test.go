@@ -44,7 +44,7 @@ func TestServeWithoutReaderOfItsLog(t *testing.T) {
 
 			addresses, err := freeport.Addresses(1)
 			require.NoError(t, err)
-			args := append([]string{"serve", addresses[0], "--in-memory", "--log-level", "debug", "--peer", ""}, test.args...)
+			args := append([]string{"serve", addresses[0], "--in-memory", "--log-level", "debug"}, test.args...)
 			node := clitest.StartProcess(t, func(cmd *exec.Cmd) { cmd.Stdout, cmd.Stderr = test.pipe, test.pipe }, args...)
 
 			c := clitest.On(addresses...)

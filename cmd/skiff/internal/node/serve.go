@@ -29,7 +29,8 @@ which is also safe. The command also exits when the node is removed from its clu
 Bootstrap: give all initial members the same --peer list and empty directories. All of them must
 answer once. With --join SOURCE --expect N, N empty nodes that discover each other bootstrap a
 cluster, and later ones join it. "mdns:NAME" also announces the node in the local network. Later
-starts use the membership in the data directory.
+starts use the membership in the data directory. A new node without these flags runs alone. If its
+config's "nodes", SKIFF_PEERS or SKIFF_JOIN name other nodes, confirm that with --peer ADDRESS.
 
 Adding a node: start it with --join and the address of a member. Or start it with --await-join, wait
 for its "waiting" line, and run "skiff join". A removed node is added again in the same way. With
@@ -81,12 +82,12 @@ func NewServeCmd(e *cli.Env) *cobra.Command {
 		},
 	}
 	f := addServeFlags(cmd.Flags())
-	cmd.RunE = func(cmd *cobra.Command, args []string) error { return runServe(cmd.Context(), e, f, args[0]) }
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return runServe(cmd, e, f, args[0]) }
 	return cmd
 }
 
-// runServe runs the node, or the nodes of all groups, until ctx is done.
-func runServe(ctx context.Context, e *cli.Env, f *serveFlags, address string) error {
+// runServe runs the node, or the nodes of all groups, until the command's context is done.
+func runServe(cmd *cobra.Command, e *cli.Env, f *serveFlags, address string) error {
 	o, address, err := f.nodeOptions(e, address)
 	if err != nil {
 		return err
@@ -97,7 +98,7 @@ func runServe(ctx context.Context, e *cli.Env, f *serveFlags, address string) er
 
 	var announcing sync.WaitGroup
 	defer announcing.Wait()
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel()
 	for _, name := range announcedNames(f.options.Join) {
 		announcing.Go(func() { announce(ctx, e, name, address) })
@@ -105,6 +106,7 @@ func runServe(ctx context.Context, e *cli.Env, f *serveFlags, address string) er
 
 	f.http.Member, f.api.Member = address, address
 	s := nodeServer{e: e, address: address, options: o, tls: o.TLS, events: f.events, used: new(usedDir)}
+	s.firstStartErr = f.firstStartError(e, cmd, address)
 	return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error {
 		if len(f.groups) > 0 {
 			return serveGroups(ctx, s, f.groups, f.http)
@@ -164,6 +166,8 @@ type nodeServer struct {
 	options skiff.Options
 	tls     *skiff.TLS // for links, mirrors and HTTP; options.TLS is nil with --group
 	events  bool       // print events
+
+	firstStartErr error // refuses the command line, but only if the node is new
 
 	used *usedDir // shared by the copies that RetryDuringBoot runs
 	// rejoin means that a removal counts as having happened before this process started.

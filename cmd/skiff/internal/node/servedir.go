@@ -23,9 +23,19 @@ func (s *nodeServer) storedIdentity() (datadir.Identity, error) {
 	return datadir.ReadIdentity(s.options.Dir)
 }
 
+// isNew reports whether the node has never been in a cluster. An unreadable directory is not new.
+func (s *nodeServer) isNew() bool {
+	id, err := s.storedIdentity()
+	return errors.Is(err, datadir.ErrNone) || err == nil && id.ClusterID == ""
+}
+
 // checkOptions validates the node's options. If the node has a data directory, an --expect that
 // does not match --peer only gets a warning: both are for the bootstrap, and lists get edited later.
 func (s *nodeServer) checkOptions() error {
+	if s.firstStartErr != nil && s.isNew() {
+		return s.firstStartErr
+	}
+
 	s.ignoreUnusedNonvoter()
 	_, err := skiff.New(s.address, s.options)
 	if err == nil {

@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"fmt"
 	"log/slog"
 
 	"github.com/spf13/pflag"
@@ -55,6 +54,9 @@ func addServeFlags(flags *pflag.FlagSet) *serveFlags {
 	addTimingFlags(flags, &o.Timing)
 	addStorageFlags(flags, &o.Storage)
 	addLimitFlags(flags, &o.Limits)
+
+	cli.AllowEmpty(flags, "zone", "region")
+	cli.AllowEmpty(flags, "peer", "join", "moved-from", "placement-prefer") // see firstStartError
 	return f
 }
 
@@ -165,9 +167,6 @@ func (f *serveFlags) nodeOptions(e *cli.Env, addr string) (o skiff.Options, _ st
 		return o, "", err
 	}
 	o.Logger = e.NewLogger(level)
-	if len(o.Peers)+len(o.Join) == 0 && o.Discover == nil && !o.AwaitJoin {
-		warnEmptyPeerFlags(e, f.set)
-	}
 	return o, addr, nil
 }
 
@@ -177,16 +176,6 @@ func (f *serveFlags) checkPlacement() error {
 		return cli.Usagef("the placement policy has no number of voters; add --placement-voters 3")
 	}
 	return nil
-}
-
-// warnEmptyPeerFlags warns if --peer or --join was given, for example with an empty shell variable.
-// The caller has checked that both lists are empty.
-func warnEmptyPeerFlags(e *cli.Env, flags *pflag.FlagSet) {
-	for _, name := range []string{"peer", "join"} {
-		if flags.Changed(name) {
-			fmt.Fprintf(e.Stderr, "warning: --%s is empty: a node without data bootstraps a single-node cluster\n", name)
-		}
-	}
 }
 
 // checkExposure returns an error if other machines can reach a node that has no TLS, unless

@@ -107,7 +107,7 @@ func TestLevelsOfPrintedLinesInJSON(t *testing.T) {
 	t.Parallel()
 	down := clustertest.FreeAddresses(t, 1)[0]
 	for line, want := range map[string]string{
-		"serve " + down + " --block-cache 64 --log-format json": `"WARN","msg":"warning: --block-cache`,
+		"serve " + down + " --log-format json --block-cache 64": `"ERROR","msg":"skiff: invalid argument`,
 		"serve --log-format json --unknown":                     `"ERROR","msg":"skiff: unknown flag`,
 		"watch --timeout 3s --log-format json --node " + down:   `"INFO","msg":"skiff: waiting for`,
 	} {

@@ -17,7 +17,6 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/internal/addon/groupopts"
 	"github.com/skiffdb/skiff/internal/base/descriptors"
-	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
 // checkGroups validates a command line with --group, which runs one node for each of several Raft
@@ -27,7 +26,7 @@ func checkGroups(addr string, groups []string, o *skiff.Options) (_ string, err 
 		return "", cli.Usagef("--group names no group; leave it out to run one node")
 	}
 	for i, group := range groups {
-		if err := address.CheckGroup(group); err != nil {
+		if err := groupopts.CheckName(group); err != nil {
 			return "", cli.Usagef("--group: %w", err)
 		}
 		if slices.Contains(groups[:i], group) {

@@ -225,15 +225,11 @@ func TestAccess(t *testing.T) {
 
 	ok(node, "access", "grant", "root", "--administer")
 	ok(node, "access", "grant", "app", "--read", "a/", "--write", "a/")
-	if r := with(node, "access", "grant", "all", "--write", "", "--read", "a/"); r.Code != 0 ||
-		!strings.Contains(r.Stderr, "all may write all keys") || strings.Contains(r.Stderr, "may read") {
-		t.Errorf("an empty prefix: got %+v, want exit code 0 and a notice about writing all keys, but none about reading", r)
-	}
-	if r := with(node, "access", "grant", "all", "--write-all", "--read-all"); r.Code != 0 || strings.Contains(r.Stderr, "may") {
-		t.Errorf("all keys: got %+v, want exit code 0 and no notice", r)
-	}
+	ok(node, "access", "grant", "all", "--write-all", "--read-all", "--read", "a/")
+	ok(node, "access", "grant", "all", "--hex-keys", "--write", "622a")
+	ok(node, "access", "check", "all", "--hex-keys", "write", "ff")
 
-	ok(node, "access", "revoke", "all", "--write", "", "--read-all")
+	ok(node, "access", "revoke", "all", "--write-all", "--read-all", "--write", "b*") // a stored prefix
 	if r := with(node, "access", "check", "all", "write", "b"); r.Code != 9 {
 		t.Errorf("check after revoke: got %+v, want exit code 9", r)
 	}

@@ -33,7 +33,8 @@ Data goes to standard output, everything else to standard error.
 )
 
 const settingsHelp = `A setting can come from a flag, an environment variable or a JSON file. Flags
-override variables, and variables override the file.
+override variables, and variables override the file. But SKIFF_NODES must not
+name other nodes than a file that --config names.
 
   --node         SKIFF_NODES        node addresses, separated by commas, spaces
                                     or newlines
@@ -50,6 +51,7 @@ override variables, and variables override the file.
 --tls-member-name and --tls-allow-plain work the same way. SKIFF_TOKEN holds an
 access token. There is no flag for the token itself; --token-file reads it from
 a file.
+An empty flag is an error, since it usually comes from an unset variable.
 In address lists, lines that start with # are comments.
 
 Durations have the units d (24 hours), h, m, s and ms, as in 7d or 1m30s.

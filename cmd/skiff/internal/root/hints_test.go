@@ -72,22 +72,21 @@ func TestHints(t *testing.T) {
 	}
 }
 
-// Without --, the flag -h of the locked command asks for skiff's help.
+// Without --, the flag -h of the locked command must not pass for a request for help.
 func TestLockWithoutDashes(t *testing.T) {
 	t.Parallel()
 	c := &clitest.CLI{}
 	help := c.OK(t, "help", "lock")
 
-	for line, wantWarnings := range map[string]int{
-		"lock job pg_dump -h db": 1,
-		"lock job df -h":         1,
-		"lock job -h":            0,
-		"lock job -h -- df":      0,
-		"help lock":              0,
-	} {
+	for _, line := range []string{"lock job pg_dump -h db", "lock job df --help"} {
 		r := c.Run(t, strings.Fields(line)...)
-		if r.Code != 0 || r.Stdout != help || strings.Count(r.Stderr, "come after --") != wantWarnings {
-			t.Errorf("skiff %s: got %+v, want exit code 0, the help, and %d warnings", line, r, wantWarnings)
+		if r.Code != 2 || r.Stdout != "" || strings.Count(r.Stderr, "come after --") != 1 {
+			t.Errorf("skiff %s: got %+v, want a usage error that names --", line, r)
+		}
+	}
+	for _, line := range []string{"lock -h", "lock job -h", "lock job -h -- df"} {
+		if got := c.OK(t, strings.Fields(line)...); got != help {
+			t.Errorf("skiff %s: got %q, want the help", line, got)
 		}
 	}
 }

@@ -48,18 +48,3 @@ func TestAddressesOnLines(t *testing.T) {
 		n.AwaitCode(t)
 	}
 }
-
-// TestEmptyPeerList checks that an empty variable in a list of peers causes a warning.
-func TestEmptyPeerList(t *testing.T) {
-	t.Parallel()
-	addresses, err := freeport.Addresses(1)
-	require.NoError(t, err)
-	s := clitest.StartServe(t, addresses[0], "--in-memory", "--peer", "")
-	if line := s.AwaitLine(t, "warning: --peer"); !strings.Contains(line, "bootstraps a single-node cluster") {
-		t.Error(line)
-	}
-	s.Stop()
-	if code := s.AwaitCode(t); code != 0 {
-		t.Errorf("got exit code %d, want 0", code)
-	}
-}

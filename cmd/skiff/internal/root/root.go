@@ -45,10 +45,9 @@ func Run(ctx context.Context, e *cli.Env, args []string) int {
 // execute runs the command in args. Errors before the command itself runs are usage errors.
 func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string) (*cobra.Command, error) {
 	ranCommand := false
-	beforeRunE(root, func(cmd *cobra.Command) {
+	beforeRunE(root, func(cmd *cobra.Command) error {
 		ranCommand = true
-		cli.WarnOfRepeatedFlags(e, cmd, args)
-		cli.WarnOfEmptyFlags(e, cmd)
+		return cli.CheckFlags(cmd, args)
 	})
 
 	root.SetIn(e.Stdin)
@@ -58,7 +57,7 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 
 	rejectUnknownHelpTopics(root)
 	cli.AcceptDays(root)
-	cli.AcceptUnits(e, root)
+	cli.AcceptUnits(root)
 	if slices.Contains(args, cobra.ShellCompRequestCmd) || slices.Contains(args, cobra.ShellCompNoDescRequestCmd) {
 		cli.CompleteChoices(root)
 	}
@@ -79,13 +78,15 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command, args []string
 }
 
 // beforeRunE makes cmd and all its subcommands call before, once their arguments are parsed.
-func beforeRunE(cmd *cobra.Command, before func(*cobra.Command)) {
+func beforeRunE(cmd *cobra.Command, before func(*cobra.Command) error) {
 	for _, c := range cmd.Commands() {
 		beforeRunE(c, before)
 	}
 	if runE := cmd.RunE; runE != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			before(cmd)
+			if err := before(cmd); err != nil {
+				return err
+			}
 			return runE(cmd, args)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 func TestAllSizesAcceptUnits(t *testing.T) {
 	t.Parallel()
 	for path, cmd := range commands() {
-		cli.AcceptUnits(new(cli.Env), cmd)
+		cli.AcceptUnits(cmd)
 		cmd.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
 			isSize := strings.Contains(f.Value.Type(), "int") && strings.Contains(f.Usage, "bytes")
 			if isSize && (f.Value.Set("1M") != nil || f.Value.String() != "1048576") {
@@ -27,20 +27,14 @@ func TestSizeSyntax(t *testing.T) {
 	t.Parallel()
 	const invalid = -99
 	for text, want := range map[string]int64{
-		"0": 0, "-1": -1, "256": 256, "256B": 256, "0x10000": 65536, "1G": 1 << 30, "2Gi": 2 << 30, "1.5 MiB": 3 << 19, "8.2mb": 8_200_000,
+		"0": 0, "-1": -1, "256": invalid, "256B": 256, "0x10000": 65536, "1G": 1 << 30, "2Gi": 2 << 30, "1.5 MiB": 3 << 19, "8.2mb": 8_200_000,
 		"": invalid, "G": invalid, "1.5": invalid, "1X": invalid, "0.1B": invalid, "9999999T": invalid, "99999999999999999999": invalid,
 	} {
-		var stderr strings.Builder
 		cmd := new(cobra.Command)
 		got := cmd.Flags().Int64("block-cache", invalid, "")
-		env := &cli.Env{Stderr: &stderr}
-		cli.AcceptUnits(env, cmd)
+		cli.AcceptUnits(cmd)
 		if err := cmd.Flags().Set("block-cache", text); *got != want || (err != nil) != (want == invalid) {
 			t.Errorf("%q: got %d and %v, want %d", text, *got, err, want)
-		}
-		env.StartLog(cmd)
-		if warned := stderr.Len() > 0; warned != (text == "256") {
-			t.Errorf("%q: got the warning %q, want one only for a small plain number", text, &stderr)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package sites
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -29,9 +30,10 @@ type mirrorEndpoints struct {
 	fromTLS  *remoteTLS
 	node     []string // --node: the target, unless --to or --to-dir is given
 	dir      string   // directory of a goleveldb target
-	into     string   // --into: key prefix in the target
+	keys     *cli.KeyParser
+	into     *targetPrefix
 
-	toFlag, intoFlag *pflag.Flag // to tell an omitted flag from an empty one
+	toFlag *pflag.Flag // to tell whether --node counts
 }
 
 // addTargetFlags adds the flags that identify a mirror by its target.
@@ -40,9 +42,9 @@ func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEndpoints {
 	m := &mirrorEndpoints{from: cli.BareClient(e, cmd), to: cli.BareClient(e, cmd)}
 	cli.AddList(flags, &m.to.Nodes, "to", "", "node `addresses` of the target cluster")
 	flags.StringVar(&m.dir, "to-dir", "", "use a plain goleveldb in this `directory` as the target")
-	flags.StringVar(&m.into, "into", "", "key `prefix` in the target (default: the same as in the source)")
+	m.keys = cli.NewKeyParser(cmd)
+	m.into = addTargetPrefix(cmd, m.keys)
 	m.toFlag = flags.Lookup("to")
-	m.intoFlag = flags.Lookup("into")
 	flags.StringVar(&m.to.TokenFile, "to-token-file", "", "`file` with an access token for the target")
 	flags.DurationVar(&m.to.Timeout, "timeout", cli.RequestTimeout,
 		"timeout of the connection, and of status and promote")
@@ -52,8 +54,10 @@ func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEndpoints {
 
 // addNodeFlag adds --node as an alias for --to, so that the target can also come from SKIFF_NODES
 // or the config file.
-func (m *mirrorEndpoints) addNodeFlag(flags *pflag.FlagSet) {
-	cli.AddList(flags, &m.node, "node", "n", "alias for --to; also SKIFF_NODES")
+func (m *mirrorEndpoints) addNodeFlag(cmd *cobra.Command) {
+	cli.AddList(cmd.Flags(), &m.node, "node", "n", "alias for --to; also SKIFF_NODES")
+	cmd.MarkFlagsMutuallyExclusive("node", "to")
+	cmd.MarkFlagsMutuallyExclusive("node", "to-dir")
 }
 
 // addSourceFlags adds --from, and the flags for the source's access token and TLS settings.
@@ -151,18 +155,23 @@ func (m *mirrorEndpoints) statuses(ctx context.Context, target mirror.Target) ([
 // prefix in the target, which --into gives. Without --into, the target must have exactly one
 // mirror.
 func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target) (mirror.Status, error) {
+	into, err := m.into.parseExisting()
+	if err != nil {
+		return mirror.Status{}, err
+	}
+
 	all, err := m.statuses(ctx, target)
 	if err != nil {
 		return mirror.Status{}, err
 	}
-	if !m.intoFlag.Changed && len(all) == 1 {
+	if into == nil && len(all) == 1 {
 		return all[0], nil
 	}
 
 	names := make([]string, len(all))
 	for i, s := range all {
 		names[i] = strconv.Quote(string(s.Into))
-		if m.intoFlag.Changed && string(s.Into) == m.into {
+		if into != nil && bytes.Equal(s.Into, into) {
 			return s, nil
 		}
 	}
@@ -170,11 +179,20 @@ func (m *mirrorEndpoints) selectMirror(ctx context.Context, target mirror.Target
 	switch {
 	case len(all) == 0:
 		return mirror.Status{}, cli.Usagef("the target has no mirror; 'skiff mirror' and 'skiff mirror add' make one")
-	case m.intoFlag.Changed:
+	case into != nil:
 		return mirror.Status{}, cli.Usagef("the target has no mirror with --into %q, but with %s",
-			m.into, strings.Join(names, ", "))
+			into, strings.Join(names, ", "))
 	}
 	return mirror.Status{}, cli.Usagef("name one mirror with --into; the target has %s", strings.Join(names, ", "))
+}
+
+// selectMirrors returns the status of the mirror that --into names, or else of all mirrors.
+func (m *mirrorEndpoints) selectMirrors(ctx context.Context, target mirror.Target) ([]mirror.Status, error) {
+	if m.into.arg == "" && !m.into.strip {
+		return m.statuses(ctx, target)
+	}
+	s, err := m.selectMirror(ctx, target)
+	return []mirror.Status{s}, err
 }
 
 // withSourceAndTarget runs do with both ends of the mirror. If create is set, a --to-dir directory
@@ -212,7 +230,7 @@ promoted while the command runs, those two flags no longer apply.`,
 	flags := cmd.Flags()
 	endpoints := addTargetFlags(e, cmd)
 	endpoints.addSourceFlags(flags)
-	r := mirrorCommand{e: e, endpoints: endpoints, selection: addSelectionFlags(e, cmd)}
+	r := mirrorCommand{e: e, endpoints: endpoints, selection: addSelectionFlags(cmd, endpoints.keys)}
 	flags.BoolVar(&r.options.Once, "once", false,
 		"exit when the target has everything that the source had at the start")
 	flags.DurationVar(&r.every, "every", 0, "connect at this `interval`, catch up, and disconnect")
@@ -231,16 +249,13 @@ promoted while the command runs, those two flags no longer apply.`,
 // mirrorSelection holds the flags that select which keys a mirror copies, and whether it may delete
 // keys in the target.
 type mirrorSelection struct {
-	e              *cli.Env
-	cmd            *cobra.Command
-	prefix         string
+	prefix         *sourcePrefix
 	exclude        []string
 	merge, replace bool
 }
 
-func addSelectionFlags(e *cli.Env, cmd *cobra.Command) *mirrorSelection {
-	s, flags := &mirrorSelection{e: e, cmd: cmd}, cmd.Flags()
-	flags.StringVar(&s.prefix, "prefix", "", "replicate the keys with this `prefix`")
+func addSelectionFlags(cmd *cobra.Command, keys *cli.KeyParser) *mirrorSelection {
+	s, flags := &mirrorSelection{prefix: addSourcePrefix(cmd, keys)}, cmd.Flags()
 	flags.StringArrayVar(&s.exclude, "exclude", nil, "skip the keys with this `prefix`; may be repeated")
 	flags.BoolVar(&s.merge, "merge", false, "keep target keys that the source does not have")
 	flags.BoolVar(&s.replace, "replace", false, "delete target keys that the source does not have, however many")
@@ -249,15 +264,20 @@ func addSelectionFlags(e *cli.Env, cmd *cobra.Command) *mirrorSelection {
 
 // apply copies the flags to o. An omitted --prefix or --exclude keeps the value in o.
 func (s *mirrorSelection) apply(o *mirror.Options) error {
-	if o.Prefix == nil || s.cmd.Flags().Changed("prefix") {
-		warnOfPattern(s.e, s.cmd, "prefix", s.prefix)
-		o.Prefix = []byte(s.prefix)
+	prefix, err := s.prefix.parse()
+	if err != nil {
+		return err
 	}
-	if s.cmd.Flags().Changed("exclude") {
-		o.Exclude = nil
-		for _, x := range s.exclude {
-			warnOfPattern(s.e, s.cmd, "exclude", x)
-			o.Exclude = append(o.Exclude, []byte(x))
+	if prefix != nil {
+		o.Prefix = prefix
+	}
+
+	if len(s.exclude) > 0 {
+		o.Exclude = make([][]byte, len(s.exclude))
+	}
+	for i, arg := range s.exclude {
+		if o.Exclude[i], err = parseReplicatedPrefix(s.prefix.keys, "--exclude", arg); err != nil {
+			return err
 		}
 	}
 
@@ -272,34 +292,6 @@ func (s *mirrorSelection) apply(o *mirror.Options) error {
 		o.OnDifference = mirror.Replace
 	}
 	return nil
-}
-
-// warnOfEmptyPrefix says which keys --replace deletes, if --into or --prefix is given but empty, as
-// with an unset shell variable. into is the mirror's prefix in the target.
-func (s *mirrorSelection) warnOfEmptyPrefix(into []byte) {
-	if !s.replace {
-		return
-	}
-
-	keys := "every key"
-	if len(into) > 0 {
-		keys = fmt.Sprintf("every key under %q", into)
-	}
-	for _, name := range []string{"into", "prefix"} {
-		if f := s.cmd.Flag(name); f.Changed && f.Value.String() == "" {
-			cli.Warn(s.e, s.cmd, "--%s is empty: --replace deletes %s in the target that is not copied from the source",
-				name, keys)
-			return
-		}
-	}
-}
-
-// warnOfPattern warns if the prefix in a flag looks like a glob or a list. It probably matches no
-// key, so the wrong keys would be replicated without an error.
-func warnOfPattern(e *cli.Env, cmd *cobra.Command, flag, prefix string) {
-	if strings.ContainsAny(prefix, "*,") {
-		cli.Warn(e, cmd, "--%s %q is one literal prefix, not a pattern or a list", flag, prefix)
-	}
 }
 
 func newMirrorStatusCmd(e *cli.Env) *cobra.Command {
@@ -323,11 +315,11 @@ to show.`,
 	}
 
 	endpoints := addTargetFlags(e, cmd)
-	endpoints.addNodeFlag(cmd.Flags())
+	endpoints.addNodeFlag(cmd)
 
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		return endpoints.withTarget(cmd.Context(), false, func(target mirror.Target) error {
-			statuses, err := endpoints.statuses(cmd.Context(), target)
+			statuses, err := endpoints.selectMirrors(cmd.Context(), target)
 			if err != nil {
 				return err
 			}
@@ -430,7 +422,7 @@ replicated keys. Stop the mirror first, or it starts a new copy.`,
 	}
 
 	endpoints := addTargetFlags(e, cmd)
-	endpoints.addNodeFlag(cmd.Flags())
+	endpoints.addNodeFlag(cmd)
 	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 	force := cmd.Flags().Bool("force", false, "promote even if the replica is incomplete")
 
@@ -480,7 +472,7 @@ command can wait for longer.`,
 	}
 
 	endpoints := addTargetFlags(e, cmd)
-	endpoints.addNodeFlag(cmd.Flags())
+	endpoints.addNodeFlag(cmd)
 	endpoints.addSourceFlags(cmd.Flags())
 
 	cmd.RunE = cli.Formats{"table", "json"}.Run(func(cmd *cobra.Command, _ []string, format string) error {

@@ -42,14 +42,17 @@ func (r *mirrorCommand) run(ctx context.Context) error {
 	if err := r.selection.apply(o); err != nil {
 		return err
 	}
+	into, err := r.endpoints.into.parse()
+	if err != nil {
+		return err
+	}
 	o.Into = o.Prefix
-	if r.endpoints.intoFlag.Changed {
-		o.Into = []byte(r.endpoints.into)
+	if into != nil {
+		o.Into = into
 	}
 	if r.every < 0 || r.every > 0 && o.Once {
 		return cli.Usagef("--every needs a positive interval, and contradicts --once")
 	}
-	r.selection.warnOfEmptyPrefix(o.Into)
 
 	server, err := (&daemon.HTTPOptions{Address: r.http}).ListenWithRetry(
 		ctx, r.e, daemon.MetricsHandler(skiffprom.NewMirror(r.latestStatus)), nil,

@@ -13,7 +13,6 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/discover"
-	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -29,7 +28,9 @@ func onTarget(
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if cmd.Flags().Changed("to") {
-			cli.WarnOfIgnoredFlags(e, cmd, "--to", "node")
+			if err := cli.RefuseFlags(cmd, "--to", "node"); err != nil {
+				return err
+			}
 			c.Nodes = to
 		}
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error { return do(ctx, db, args) })
@@ -93,8 +94,9 @@ needs its --into.`,
 	var from []string
 	cli.AddList(flags, &from, "from", "", "node `addresses` of the source cluster")
 	tlsFlags := addRemoteTLSFlags(flags, "from", "source")
-	selection := addSelectionFlags(e, cmd)
-	into := flags.String("into", "", "key `prefix` in the target (default: the same as in the source)")
+	keys := cli.NewKeyParser(cmd)
+	selection := addSelectionFlags(cmd, keys)
+	intoFlags := addTargetPrefix(cmd, keys)
 	rate := flags.Int64("rate", 0, "rate limit in `bytes` per second (0: no limit)")
 
 	return onTarget(e, cmd, func(ctx context.Context, db *skiff.DB, args []string) error {
@@ -103,6 +105,10 @@ needs its --into.`,
 			return err
 		}
 		tlsOptions, err := tlsFlags.options(false)
+		if err != nil {
+			return err
+		}
+		into, err := intoFlags.parse()
 		if err != nil {
 			return err
 		}
@@ -122,25 +128,24 @@ needs its --into.`,
 		if err := selection.apply(&o); err != nil {
 			return err
 		}
-		if exists && !bytes.Equal(o.Prefix, m.Prefix) && !flags.Changed("into") {
+		if exists && !bytes.Equal(o.Prefix, m.Prefix) && into == nil {
 			return cli.Usagef("a new --prefix needs its --into: mirror %s writes to %q; "+
-				"--into %s keeps the keys' names, and --into %s copies them there", m.Name, m.Into,
-				shell.Quote(string(o.Prefix)), shell.Quote(string(m.Into)))
+				"%s keeps the keys' names, and %s copies them there", m.Name, m.Into,
+				intoFlags.flagFor(o.Prefix), intoFlags.flagFor(m.Into))
 		}
 		m.Prefix = o.Prefix
 		m.Exclude = o.Exclude
 		m.OnDifference = o.OnDifference
 		// A mirror whose keys have changed cannot resume: it must first compare source and target.
-		m.Compare = flags.Changed("prefix") || flags.Changed("exclude")
+		m.Compare = flags.Changed("prefix") || flags.Changed("all-keys") || flags.Changed("exclude")
 
-		if flags.Changed("into") {
-			m.Into = []byte(*into)
+		if into != nil {
+			m.Into = into
 		}
 		if flags.Changed("rate") {
 			m.Rate = *rate
 		}
 
-		selection.warnOfEmptyPrefix(m.Into)
 		if m.TLS == nil { // the leader then uses its own TLS settings, and has TLS if this command has
 			if err := cli.CheckMDNS(e, cmd, m.Nodes); err != nil {
 				return err

@@ -57,7 +57,8 @@ type outboxDir struct {
 	dir          string
 	skip         []string       // --skip
 	first        *outbox.Status // at the command's first Open; nil before that
-	prefix       *string        // --prefix of a command that accepts events; nil for other commands
+	keys         *cli.KeyParser
+	noPrefix     bool // --no-prefix
 	options      outbox.Options
 	flags        *pflag.FlagSet
 	waitsQuietly bool // Open does not ask the holder to finish; see waitingFile
@@ -67,13 +68,16 @@ type outboxDir struct {
 func addOutboxDir(e *cli.Env, cmd *cobra.Command) *outboxDir {
 	o := &outboxDir{Client: cli.NewClient(e, cmd, cli.RequestTimeout), env: e, cmd: cmd, flags: cmd.Flags()}
 	o.flags.StringVar(&o.dir, "dir", "", "outbox `directory`")
+	o.keys = cli.NewKeyParser(cmd)
 	return o
 }
 
 // addEventFlags adds the flags of a command that accepts events.
 func (o *outboxDir) addEventFlags() {
-	o.prefix = o.flags.String("prefix", "",
+	o.flags.String("prefix", "",
 		"key `prefix` of the events (default: the last one used with this directory)")
+	o.flags.BoolVar(&o.noPrefix, "no-prefix", false, "store the events without a prefix")
+	o.cmd.MarkFlagsMutuallyExclusive("prefix", "no-prefix")
 	o.flags.Int64Var(&o.options.MaxBytes, "max-bytes", 1<<30, "maximum `bytes` of undelivered events")
 	o.flags.IntVar(&o.options.MaxEvent, "max-event", 1<<20, "maximum size of an event in `bytes`")
 	o.addDeliveryFlags()
@@ -123,14 +127,8 @@ func (o *outboxDir) Open(
 	if create && (o.options.MaxBytes < 1 || o.options.MaxEvent < 1) {
 		return nil, cli.Usagef("--max-bytes and --max-event have to be positive")
 	}
-
-	if o.prefix != nil && o.flags.Changed("prefix") { // the --prefix of status is only a filter
-		o.options.Prefix = []byte(*o.prefix)
-	}
-
-	o.options.Skip = nil
-	for _, key := range o.skip {
-		o.options.Skip = append(o.options.Skip, []byte(key))
+	if err := o.parseKeys(); err != nil {
+		return nil, err
 	}
 
 	logs := o.options.Logger != nil
@@ -146,6 +144,26 @@ func (o *outboxDir) Open(
 		}
 	}
 	return box, withWayOut(err)
+}
+
+// parseKeys copies --prefix and --skip to o.options. An omitted prefix stays nil, which means the
+// last one used.
+func (o *outboxDir) parseKeys() (err error) {
+	if o.noPrefix {
+		o.options.Prefix = []byte{}
+	} else if o.flags.Changed("prefix") {
+		if o.options.Prefix, err = o.keys.PrefixFlag("prefix"); err != nil {
+			return err
+		}
+	}
+
+	o.options.Skip = make([][]byte, len(o.skip))
+	for i, arg := range o.skip {
+		if o.options.Skip[i], err = o.keys.Parse(arg); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkOutboxDir validates --dir. Without create, the outbox must exist.
@@ -507,16 +525,22 @@ connection.`,
 	}
 
 	o := addOutboxDir(e, cmd)
-	prefix := cmd.Flags().String("prefix", "", "list only outboxes whose prefix starts with this `prefix`")
+	cmd.Flags().String("prefix", "", "list only outboxes whose prefix starts with this `prefix`")
 
 	cmd.RunE = cli.TableOrJSON.Run(func(cmd *cobra.Command, _ []string, format string) error {
 		if o.dir != "" {
-			cli.WarnOfIgnoredFlags(e, cmd, "--dir", "prefix")
+			if err := cli.RefuseFlags(cmd, "--dir", "prefix"); err != nil {
+				return err
+			}
 			return o.printState(cmd.Context(), e, format)
 		}
 
+		prefix, err := o.keys.PrefixFlag("prefix")
+		if err != nil {
+			return err
+		}
 		return o.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
-			all, err := outbox.List(ctx, db, []byte(*prefix))
+			all, err := outbox.List(ctx, db, prefix)
 			if err != nil {
 				return err
 			}

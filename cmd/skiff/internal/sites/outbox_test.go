@@ -49,7 +49,6 @@ func TestOutbox(t *testing.T) {
 	c := clitest.On(addresses...)
 
 	keys := (&clitest.CLI{}).OK(t, "outbox", "put", "--dir", dir, "--prefix", "s/", "a")
-	c.OK(t, "outbox", "status", "--dir", dir, "--prefix", "t") // this filter must not change the outbox's prefix
 	keys += c.With("\ufeffb\r\n\r\nc").OK(t, "outbox", "put", "--dir", dir, "--lines")
 	if got := c.OK(t, "outbox", "status", "--dir", dir, "-o", "json"); !strings.HasPrefix(got, `{"pending":3,"bytes":3,"oldest":"2`) {
 		t.Errorf("the status is %s, want 3 pending events of 3 bytes in total, and the time of the oldest", got)

@@ -2,7 +2,6 @@ package sites_test
 
 import (
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -20,58 +19,6 @@ func (s twoSites) wantWarning(warning string, args ...string) {
 	if r.Code != 0 || !strings.Contains(r.Stderr, warning) || strings.Count(r.Stderr, "\n") != wantLines {
 		s.t.Errorf("%q: got %+v, want exit code 0 and the warning %q", args, r, warning)
 	}
-}
-
-func TestWarningsOfMirrorSelection(t *testing.T) {
-	t.Parallel()
-	const (
-		isLiteral  = "is one literal prefix"
-		deletesAll = "--replace deletes every key in the target that"
-	)
-
-	for _, test := range []struct {
-		flags []string
-		want  string
-	}{
-		{flags: []string{"--exclude", "secret/*"}, want: isLiteral},
-		{flags: []string{"--exclude", "*.tmp"}, want: isLiteral},
-		{flags: []string{"--exclude", "secret/,tmp/"}, want: isLiteral},
-		{flags: []string{"--prefix", "sales/*"}, want: isLiteral},
-		{flags: []string{"--exclude", "secret/"}},
-		{flags: []string{"--exclude", "secret/*", "-o", "json"}}, // a script expects only JSON
-
-		{flags: []string{"--replace", "--prefix", ""}, want: "--prefix is empty: " + deletesAll},
-		{flags: []string{"--replace", "--prefix", "k", "--into", ""}, want: "--into is empty: " + deletesAll},
-		{flags: []string{"--replace", "--prefix", "", "--into", "eu/"}, want: `every key under "eu/" in the target`},
-		{flags: []string{"--replace"}},
-		{flags: []string{"--merge", "--prefix", ""}},
-	} {
-		for _, command := range []string{"mirror --once", "mirror add berlin"} {
-			t.Run(command+" "+strings.Join(test.flags, " "), func(t *testing.T) {
-				withTwoSites(t, func(s twoSites) {
-					endpoints := []string{"--from", s.source.Address(0), "--to", s.target.Address(0)}
-					s.wantWarning(test.want, slices.Concat(strings.Fields(command), endpoints, test.flags)...)
-				})
-			})
-		}
-	}
-}
-
-// A stored mirror keeps its place in the target when it is added again.
-func TestReplaceWarningOfAnUpdatedMirror(t *testing.T) {
-	withTwoSites(t, func(s twoSites) {
-		target := s.target.Address(0)
-		s.ok("mirror", "add", "berlin", "--from", s.source.Address(0), "--into", "eu/", "--to", target)
-		s.wantWarning(`every key under "eu/"`, "mirror", "add", "berlin", "--prefix", "", "--replace", "--to", target)
-	})
-}
-
-func TestLinkPrefixIsLiteral(t *testing.T) {
-	withTwoSites(t, func(s twoSites) {
-		add := []string{"link", "add", "paris", s.source.Address(0), "--node", s.target.Address(0), "--prefix"}
-		s.wantWarning("is one literal prefix", append(add, "stock/*")...)
-		s.wantWarning("", append(add, "stock/")...)
-	})
 }
 
 // The nodes of this test run no links and no mirrors, so they send no mDNS query.

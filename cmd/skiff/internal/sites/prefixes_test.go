@@ -1,0 +1,35 @@
+package sites_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+)
+
+func TestPrefixFlagsOfStoredMirror(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	c.OK(t, "mirror", "add", "other", "--from", "127.0.0.1:1", "--prefix", "z")
+	c.OK(t, "mirror", "add", "m", "--from", "127.0.0.1:1", "--hex-keys", "--prefix", "612a", "--exclude", "612a2c")
+	c.OK(t, "mirror", "add", "m", "--rate", "1M") // keeps the stored prefixes
+
+	var row struct {
+		Into, Prefix string
+		Exclude      []string
+	}
+	clitest.Unmarshal(t, c.OK(t, "mirror", "status", "--into", "a*", "-o", "jsonl"), &row)
+	if row.Into != "a*" || row.Prefix != "a*" || strings.Join(row.Exclude, " ") != "a*," {
+		t.Errorf("got %+v, want the prefixes that were given in hex", row)
+	}
+
+	c.OK(t, "mirror", "remove", "other")
+	if r := c.Run(t, "mirror", "add", "m", "--all-keys"); r.Code != 2 || !strings.Contains(r.Stderr, "--strip-prefix keeps") {
+		t.Errorf("got %+v, want a usage error that suggests --strip-prefix", r)
+	}
+	c.OK(t, "mirror", "add", "m", "--all-keys", "--strip-prefix")
+	clitest.Unmarshal(t, c.OK(t, "mirror", "status", "--strip-prefix", "-o", "jsonl"), &row)
+	if row.Into != "" || row.Prefix != "" {
+		t.Errorf("got %+v, want empty prefixes", row)
+	}
+}
