@@ -43,6 +43,8 @@ type RangeHash struct {
 	Keys, Bytes int64
 	Sum         [32]byte
 	Next        []byte // the first key that was not hashed; nil if the range is complete
+
+	Expiries []byte // a separate hash of the keys' expiries; nil if all keys are permanent
 }
 
 // HashRange hashes the keys and values in a range, from its start until they add up to at least
@@ -67,11 +69,25 @@ func (s *Snapshot) HashRange(ctx context.Context, keys util.Range, trim int, siz
 }
 
 // HashPairs is like [Snapshot.HashRange], but hashes the pairs of any iterator, such as a goleveldb
-// iterator.
+// iterator. The keys count as permanent, unless the iterator has a method Expiry() Expiry.
 func HashPairs(it iterator.Iterator, trim int, size int64) (RangeHash, error) {
+	if expiring, ok := it.(expiryIterator); ok {
+		it = storedExpiries{expiring}
+	}
 	h, err := rangehash.Of(context.Background(), it, trim, size)
 	return RangeHash(h), err
 }
+
+// expiryIterator is an iterator that knows when its current key expires.
+type expiryIterator interface {
+	iterator.Iterator
+	Expiry() Expiry
+}
+
+// storedExpiries reports the expiries of an iterator in the way of a node's own iterators.
+type storedExpiries struct{ expiryIterator }
+
+func (it storedExpiries) Expiry() int64 { return int64(it.expiryIterator.Expiry()) }
 
 // Checksum returns a checksum of the node's state, including everything acknowledged before the
 // call. It reads the whole database from the disk, bypassing caches, without blocking writes.

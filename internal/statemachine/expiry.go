@@ -97,6 +97,7 @@ func (b *batch) applyWithLifetimes(
 	}
 
 	isKeepers := w.IsKeepers()
+	released := map[string]bool{}
 	for _, op := range w.Ops {
 		err := b.recordPrevious(op.Key) // it counts each operation, as the feed does
 		if err != nil {
@@ -108,7 +109,11 @@ func (b *batch) applyWithLifetimes(
 		switch {
 		case isInstruction && isKeepers:
 			err = b.setLifetime(key, command.Lifetime{})
-		case isInstruction:
+		case op.IsRelease():
+			released[string(key)] = true
+			err = b.release(key, lifetimes[string(key)])
+		case isInstruction, isAttachment && keyspace.AttachedTo(op.Key) == command.HeldLease:
+		case isAttachment && released[string(key)]: // release has stored it, if the key was held
 		case isAttachment && isKeepers && op.Kind == command.OpPut:
 			err = b.label(key, op.Key)
 		default:
@@ -120,6 +125,27 @@ func (b *batch) applyWithLifetimes(
 		}
 	}
 	return nil, nil
+}
+
+// release implements command.Release.
+func (b *batch) release(key []byte, l command.Lifetime) error {
+	if _, isOwned := b.owners.firstRejected([]command.Op{{Key: key}}, nil); isOwned {
+		return nil
+	}
+	info, err := b.info(key)
+	if err != nil || info.Lease == 0 {
+		return err
+	}
+	if leaseVersion, err := b.version(keyspace.Lease(info.Lease)); err != nil || leaseVersion != 0 {
+		return err
+	}
+
+	// A lease also deletes a key that has the version of its attachment. With this entry's index, that
+	// would hit a permanent put later in the entry. No write has the index 1.
+	if l.Lease != 0 && l.Lease != command.HeldLease {
+		b.storeOp(command.Attach(command.Op{Key: key}, l), storage.Header{Version: 1})
+	}
+	return b.setLifetime(key, l)
 }
 
 // label names the lease in the header of a key that was attached below command.LevelExpiry. Such a

@@ -169,14 +169,10 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease, maxKeys int) error
 	return err
 }
 
-// sparingKeys turns a write from buildDeletions into one that leaves the keys, as permanent ones.
+// sparingKeys turns a write from buildDeletions into one that leaves the keys. They keep their
+// expiries, and are held from then on; see command.HeldLease.
 func sparingKeys(w command.Write) command.Write {
-	w.Ops = slices.Clone(w.Ops)
-	for i, op := range w.Ops {
-		if !keyspace.Leases.Has(op.Key) {
-			w.Ops[i] = command.DropExpiry(op.Key)
-		}
-	}
+	w.Ops = slices.DeleteFunc(slices.Clone(w.Ops), func(op command.Op) bool { return !keyspace.Leases.Has(op.Key) })
 	return w
 }
 

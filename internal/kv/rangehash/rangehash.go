@@ -16,14 +16,21 @@ type Hash struct {
 	Keys, Bytes int64
 	Sum         [sha256.Size]byte
 	Next        []byte // first key that was not hashed; nil if the whole range was hashed
+
+	// Expiries is a hash of the keys that expire, with their expiries, or nil if there are none. It is
+	// not part of Sum, which must equal that of version 0.19.0.
+	Expiries []byte `msgpack:",omitempty"`
 }
 
 // Of hashes an iterator's key-value pairs until they add up to at least size bytes. It removes the
 // first trim bytes from each key. It hashes at least one pair if there is any, and does not release
-// the iterator.
+// the iterator. It takes the expiries from the iterator's method Expiry, if there is one.
 func Of(ctx context.Context, it iterator.Iterator, trim int, size int64) (Hash, error) {
 	var h Hash
-	digest := sha256.New()
+	digest, expiries := sha256.New(), sha256.New()
+	expiring, _ := it.(interface{ Expiry() int64 })
+	hasExpiries := false
+
 	for ok := it.First(); ok; ok = it.Next() {
 		if h.Keys > 0 && h.Bytes >= size {
 			h.Next = slices.Clone(it.Key())
@@ -32,14 +39,25 @@ func Of(ctx context.Context, it iterator.Iterator, trim int, size int64) (Hash, 
 		if err := context.Cause(ctx); err != nil {
 			return Hash{}, err
 		}
+
 		key := it.Key()[min(trim, len(it.Key())):]
 		value := it.Value()
 		hashWithLength(digest, key)
 		hashWithLength(digest, value)
 		h.Keys++
 		h.Bytes += int64(len(key) + len(value))
+
+		if expiring != nil && expiring.Expiry() != 0 {
+			hasExpiries = true
+			hashWithLength(expiries, key)
+			expiries.Write(binary.BigEndian.AppendUint64(nil, uint64(expiring.Expiry())))
+		}
 	}
+
 	digest.Sum(h.Sum[:0])
+	if hasExpiries {
+		h.Expiries = expiries.Sum(nil)
+	}
 	return h, it.Error()
 }
 

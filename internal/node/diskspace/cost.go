@@ -44,6 +44,9 @@ func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bo
 	for _, w := range c.Writes {
 		for _, op := range w.Ops {
 			cost.writes = true
+			if op.IsRelease() {
+				return DataCost // it rewrites the value of the released key
+			}
 			if op.Kind == command.OpDelete {
 				continue
 			}

@@ -3,6 +3,7 @@ package command
 import (
 	"bytes"
 	"encoding/binary"
+	"math"
 	"slices"
 	"sort"
 
@@ -63,6 +64,22 @@ func KeepExpiry(op Op) Op { return Op{Kind: op.Kind, Key: keyspace.Attachment(0,
 // DropExpiry returns the instruction that a key becomes permanent. It exempts the key from
 // [ExpiryCheck].
 func DropExpiry(key []byte) Op { return Op{Kind: OpDelete, Key: keyspace.Attachment(0, key)} }
+
+// HeldLease is an ID that no lease has. A key whose lease does not exist is held: it reports its
+// expiry, but nothing deletes it. The keys of a mirror's copy are held, because only the source
+// decides when they end. Operations on the attachments of HeldLease are instructions too.
+const HeldLease = math.MaxUint64
+
+// Release returns the instruction that a held key gets the lifetime which later operations of the
+// write name for it, or else becomes permanent. The key keeps its value and its version. The
+// instruction has no effect on a key that is not held, or that has an owner.
+func Release(key []byte) Op { return Op{Kind: OpDelete, Key: keyspace.Attachment(HeldLease, key)} }
+
+// IsRelease reports whether op is a [Release] instruction.
+func (op Op) IsRelease() bool {
+	_, isAttachment := keyspace.Attached(op.Key)
+	return isAttachment && op.Kind == OpDelete && keyspace.AttachedTo(op.Key) == HeldLease
+}
 
 // ExpiryCheck, as the last condition of a write, asks the state machine to reject the write if it
 // would make a key permanent by omission: the key has a lease, a condition covers it, and the write

@@ -209,18 +209,6 @@ func TestKeysOfALease(t *testing.T) {
 	})
 }
 
-// A key under an owned prefix outlives its lease, and must not claim to expire afterwards.
-func TestOwnedKeyBecomesPermanent(t *testing.T) {
-	onEachHandle(t, func(t *testing.T, _ *skifftest.Cluster, db *skiff.DB) {
-		require.NoError(t, db.WithTTL(time.Second).Write(batchOf("free", "owned/k"), nil))
-		clustertest.MustPut(t, db.Owners(), "owned/", "me")
-
-		time.Sleep(5 * time.Second)
-		clustertest.WantPairs(t, db, nil, "owned/k=new")
-		wantExpiry(t, db, "owned/k", skiff.ExpiryNone)
-	})
-}
-
 // The record of a lease keeps its kind through checkpoints and a change of the leader.
 func TestSharedLeaseCannotBeRevoked(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {

@@ -1,0 +1,30 @@
+package ttlhook
+
+import (
+	"context"
+
+	"github.com/syndtr/goleveldb/leveldb"
+)
+
+// Held has the functions of package skiff for held keys. Such a key reports an expiry, but nothing
+// deletes it. The type parameters are the types of that package.
+type Held[DB, Change, Expiry, Condition any] struct {
+	// Write is DB.WriteIf, and holds the keys in expiries. The batch must put each of them last, and
+	// ExpiryNone must not occur. All other keys become permanent.
+	Write func(
+		db DB, ctx context.Context, b *leveldb.Batch, expiries map[string]Expiry, conditions ...Condition,
+	) (version uint64, err error)
+	// Release lets held keys expire, and leaves all other keys alone. A key gets the deadline in its
+	// Change, or else the handle's lease, or becomes permanent. It keeps its value and its version.
+	Release func(db DB, ctx context.Context, keys []Change) error
+}
+
+var held any
+
+// RegisterHeld sets the functions. Package skiff calls it during its initialization.
+func RegisterHeld[DB, Change, Expiry, Condition any](h Held[DB, Change, Expiry, Condition]) { held = h }
+
+// GetHeld returns the registered functions.
+func GetHeld[DB, Change, Expiry, Condition any]() Held[DB, Change, Expiry, Condition] {
+	return held.(Held[DB, Change, Expiry, Condition])
+}
