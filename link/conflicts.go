@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"iter"
 	"slices"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 )
 
@@ -38,10 +40,18 @@ type Lost struct {
 	Kept  Version   // without its value
 	Size  int       // of the lost value
 	At    time.Time // when the conflict was resolved
+
+	// Inferred means that no link has seen a deletion: a cluster lacked a key that it had received.
+	// That is normal after a long outage. After a rollback it loses data; see [Renew].
+	Inferred bool `json:",omitempty"`
 }
 
 // logConflict logs the losers in both clusters. It succeeds if only one finds a value too large.
 func (l *link) logConflict(ctx context.Context, key keyOrGroup, lost []state, kept state) error {
+	if kept.inferred {
+		l.warnOfInferredDeletion(key)
+	}
+
 	errA, errB := l.local.logConflict(ctx, key, lost, kept), l.remote.logConflict(ctx, key, lost, kept)
 	if errors.Is(errA, skiff.ErrTooLarge) && errB == nil || errors.Is(errB, skiff.ErrTooLarge) && errA == nil {
 		return nil
@@ -49,16 +59,28 @@ func (l *link) logConflict(ctx context.Context, key keyOrGroup, lost []state, ke
 	return errors.Join(errA, errB)
 }
 
+// warnOfInferredDeletion logs at most once a minute, because a rollback can affect all keys.
+func (l *link) warnOfInferredDeletion(key keyOrGroup) {
+	last, now := l.lastWarning.Load(), time.Now()
+	if last != nil && now.Sub(*last) < time.Minute || !l.lastWarning.CompareAndSwap(last, &now) {
+		return
+	}
+	logutil.OrDefault(l.options.logger).Warn("a link deletes keys that a cluster has received and no longer has; "+
+		"if that cluster was rolled back, restore them from 'skiff link conflicts'",
+		"example", fmt.Sprintf("%.100q", key.name))
+}
+
 // logConflict logs the losers in one cluster. Resolving the same conflict again adds no entry,
 // unless it has another estimate of the winner's time, which orders the log.
 func (c *linkedCluster) logConflict(ctx context.Context, key keyOrGroup, lost []state, kept state) error {
 	for _, loser := range lost {
 		entry := Lost{
-			Key:   []byte(key.name),
-			Group: key.isGroup,
-			Lost:  versionOf(loser),
-			Kept:  versionOf(kept),
-			Size:  len(loser.value),
+			Key:      []byte(key.name),
+			Group:    key.isGroup,
+			Lost:     versionOf(loser),
+			Kept:     versionOf(kept),
+			Size:     len(loser.value),
+			Inferred: kept.inferred,
 		}
 		entry.Lost.Value, entry.Kept.Value = nil, nil
 

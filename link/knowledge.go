@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -13,6 +14,8 @@ import (
 type progress struct {
 	position
 	Linked bool // the first run of the link was accepted
+	// Removed means that [RemovePartner] has ended the link. The next one is checked like a first run.
+	Removed bool `json:",omitempty"`
 
 	// While keys are refused, the position stays, and Ahead moves instead. The peer has merged all
 	// changes up to Ahead except those in the refusal list of the cluster By. A link that does not
@@ -75,6 +78,16 @@ func (m versionMatrix) allInclude(writes versionVector) bool {
 
 func peerKey(kindWithSlash, peerID string, linkPrefix []byte) []byte {
 	return []byte(kindWithSlash + peerID + "/" + string(linkPrefix))
+}
+
+// scanProgress calls do for each cluster that was linked with c under a prefix.
+func (c *clusterHandle) scanProgress(ctx context.Context, prefix []byte, do func(peerID string, p progress) error) error {
+	return scanJSON(ctx, c, progressPrefix, func(key []byte, p progress) error {
+		if peerID, linkPrefix, _ := strings.Cut(string(key), "/"); linkPrefix == string(prefix) {
+			return do(peerID, p)
+		}
+		return nil
+	})
 }
 
 func knowledgeKey(prefix []byte) []byte { return []byte(knowledgePrefix + string(prefix)) }

@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"sync/atomic"
 	"time"
@@ -34,8 +35,8 @@ type Options struct {
 	// and win or lose a conflict together. Groups must be small: each change sends the whole group.
 	Group func(key []byte) []byte
 
-	// Accept lets the first run start although the clusters have different values for some keys;
-	// otherwise it returns a [*PlanError]. Unset it later: it also accepts a reinstalled cluster.
+	// Accept lets the first run start although it would overwrite or delete keys; otherwise it
+	// returns a [*PlanError]. Unset it later: it also accepts a reinstalled cluster.
 	Accept bool
 
 	// KeepDeletions is how long the conflict log keeps its entries, and how long a tombstone is
@@ -43,6 +44,9 @@ type Options struct {
 	KeepDeletions time.Duration
 
 	lastSiteIDs [2]string // the site ids of the local and remote cluster in the last run; "" if unknown
+	// onLinked is called with the remote cluster's site id, before any key is copied. It may be nil.
+	onLinked func(ctx context.Context, peerID string) error
+	logger   *slog.Logger // nil means the default logger
 
 	// OnProgress is called each second, and at the end of [Sync].
 	OnProgress func(Status)
@@ -125,6 +129,9 @@ func Sync(ctx context.Context, a, b *skiff.DB, o Options) error {
 func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, context.Context) error) error {
 	for {
 		l, err := openLink(ctx, a, b, o)
+		if err == nil && o.onLinked != nil {
+			err = o.onLinked(ctx, l.remote.id)
+		}
 		if err == nil {
 			err = do(l, ctx)
 		}
@@ -276,6 +283,8 @@ type link struct {
 	maxValueSize             int         // the smaller MaxValueSize of the two clusters
 	changedSinceRestoreCheck atomic.Bool // checkRestore is skipped while the link is idle
 	refusals                 refusalList
+
+	lastWarning atomic.Pointer[time.Time] // see warnOfInferredDeletion
 }
 
 func (l *link) clusters() []*linkedCluster { return []*linkedCluster{&l.local, &l.remote} }
@@ -324,7 +333,31 @@ func (l *link) loadState(ctx context.Context) error {
 		return err
 	}
 	l.accepted = l.local.progress.Linked || l.remote.progress.Linked // one of them may have a new id
+
+	if l.options.lastSiteIDs[1] != "" { // if both clusters list each other, one's removal leaves the other's link
+		return nil
+	}
+	for _, cluster := range l.clusters() {
+		removed, err := cluster.hasRemovedPeer(ctx, l.options.Prefix)
+		if err != nil {
+			return err
+		}
+		l.accepted = l.accepted && !removed
+	}
 	return nil
+}
+
+// hasRemovedPeer reports whether [RemovePartner] has ended the last link with the peer, which may have
+// had another site id then.
+func (c *linkedCluster) hasRemovedPeer(ctx context.Context, prefix []byte) (removed bool, err error) {
+	if c.progress.Linked {
+		return c.progress.Removed, nil
+	}
+	err = c.scanProgress(ctx, prefix, func(peerID string, p progress) error {
+		removed = removed || p.Removed && c.peer.hasOrHadSiteID(peerID)
+		return nil
+	})
+	return removed, err
 }
 
 // checkHistories returns an error if a cluster was restored or rolled back. It must follow loadState,
@@ -344,7 +377,7 @@ func (l *link) checkHistories(ctx context.Context) error {
 // ensureLinked records in both clusters that they are linked. Before the first run, it checks that
 // they may be.
 func (l *link) ensureLinked(ctx context.Context) error {
-	if l.local.progress.Linked && l.remote.progress.Linked {
+	if l.accepted && l.local.progress.Linked && l.remote.progress.Linked {
 		return nil
 	}
 	if !l.accepted {
@@ -398,7 +431,7 @@ func (c *linkedCluster) hasLostWrites() bool {
 }
 
 // checkFirstRun checks that two unlinked clusters have the expected site ids. Without
-// [Options.Accept], it also checks that no key has different values in them.
+// [Options.Accept], it also checks that linking overwrites and deletes no key.
 func (l *link) checkFirstRun(ctx context.Context) error {
 	for i, cluster := range l.clusters() {
 		if lastID := l.options.lastSiteIDs[i]; lastID != "" && !cluster.hasOrHadSiteID(lastID) {
@@ -413,7 +446,7 @@ func (l *link) checkFirstRun(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if p.Different > 0 {
+	if p.Different > 0 || p.DeleteA > 0 || p.DeleteB > 0 {
 		return &PlanError{Plan: *p}
 	}
 	return nil
@@ -422,7 +455,7 @@ func (l *link) checkFirstRun(ctx context.Context) error {
 // markLinked records in both clusters that they are linked.
 func (l *link) markLinked(ctx context.Context) error {
 	for _, cluster := range l.clusters() {
-		cluster.progress.Linked = true
+		cluster.progress.Linked, cluster.progress.Removed = true, false
 		if _, err := cluster.putJSON(
 			ctx, peerKey(progressPrefix, cluster.peer.id, l.options.Prefix), &cluster.progress,
 		); err != nil {
@@ -438,11 +471,18 @@ func (l *link) markLinked(ctx context.Context) error {
 // To link it, add the [Partner] again, or call [Run] with a new handle.
 var ErrStranger = errors.New("another cluster answers there; to link it, add the partner again")
 
-// PlanError means that two unlinked clusters have different values for some keys. No key is copied.
+// PlanError means that linking two clusters would overwrite or delete keys. No key is copied.
 type PlanError struct{ Plan Plan }
 
 func (e *PlanError) Error() string {
-	return fmt.Sprintf("%d keys differ between the clusters, such as %q; linking keeps only one value of each; "+
-		"to accept that, use Options.Accept, 'skiff link add NAME ADDRESS --accept'",
-		e.Plan.Different, e.Plan.Examples)
+	var harm string
+	if e.Plan.Different > 0 {
+		harm = fmt.Sprintf("%d keys differ between the clusters, such as %q; linking keeps only one value of each; ",
+			e.Plan.Different, e.Plan.Examples)
+	}
+	if e.Plan.DeleteA > 0 || e.Plan.DeleteB > 0 {
+		harm += fmt.Sprintf("linking can delete %d keys here and %d in the partner, "+
+			"because the other cluster has deleted them after an earlier link; ", e.Plan.DeleteA, e.Plan.DeleteB)
+	}
+	return harm + "to accept that, use Options.Accept, 'skiff link add NAME ADDRESS --accept'"
 }

@@ -13,9 +13,9 @@ type mergeResult struct {
 func merge(first, second state, resolve func(a, b Version) (Version, error)) (mergeResult, error) {
 	switch compareRecords(&first.record, &second.record) {
 	case identical, newer:
-		return mergeResult{state: first}, nil
+		return superseding(first, second), nil
 	case older:
-		return mergeResult{state: second}, nil
+		return superseding(second, first), nil
 	}
 
 	result := mergeResult{state: first}
@@ -37,13 +37,25 @@ func merge(first, second state, resolve func(a, b Version) (Version, error)) (me
 	return result, nil
 }
 
+// superseding returns the result of a merge without a conflict. After a rollback that a link has
+// missed, an inferred deletion is wrong, and can remove the last copy of a value. So that counts as lost.
+func superseding(next, previous state) mergeResult {
+	if next.inferred {
+		return mergeResult{state: next, lost: []state{previous}}
+	}
+	return mergeResult{state: next}
+}
+
 // mergeInput returns the state to merge with other. If the cluster has neither value nor record but
 // has received other, it has deleted that state and removed the tombstone: the input is a deletion.
 func (stored *storedState) mergeInput(other *storedState) state {
 	if stored.mergedWrites == nil || other.value == nil || !stored.mergedWrites.includes(other.Writes) {
 		return stored.state
 	}
-	return other.afterWrite(stored.siteID, nil /* value */, stored.snapshotVersion, 0 /* timestamp */)
+
+	deletion := other.afterWrite(stored.siteID, nil /* value */, stored.snapshotVersion, 0 /* timestamp */)
+	deletion.inferred = true
+	return deletion
 }
 
 // alreadyIncludes reports whether storing next would add nothing: it has no writes, it deletes an

@@ -37,7 +37,7 @@ func TestMerge(t *testing.T) {
 		"concurrent equal value":             {stored(stateAt(30, "x", v{"B": 2})), stateAt(30, "x", v{"A": 7, "B": 2}), 0},
 		"later verdict with the same vector": {stored(stateAt(30, "y", v{"A": 7})), stateAt(30, "y", v{"A": 7}), 0},
 		"absent, and never received":         {absent(v{"A": 6}), x, 0},
-		"absent, but received":               {absent(v{"A": 7}), stateAt(21, "", v{"A": 7, "B": 50}), 0},
+		"absent, but received":               {absent(v{"A": 7}), stateAt(21, "", v{"A": 7, "B": 50}), 1},
 	} {
 		source := storedState{siteID: "A", state: x}
 		a, b := source.mergeInput(&c.target), c.target.mergeInput(&source)

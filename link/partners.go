@@ -2,6 +2,7 @@ package link
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -97,25 +98,45 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 	return c.meta.WithContext(ctx).Write(batch, nil)
 }
 
-// RemovePartner removes a partner. Both clusters keep their data.
+// RemovePartner removes a partner. Both clusters keep their data. A later link between them is checked
+// like a new one; see [PlanError].
 func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads)) // the reads decide the write
-	p, _, err := cluster.loadPartner(ctx, name)
+	return wrap("remove partner", cluster.removePartner(ctx, name))
+}
 
-	batch := new(leveldb.Batch)
+func (c *clusterHandle) removePartner(ctx context.Context, name string) error {
+	p, version, err := c.loadPartner(ctx, name)
+	if err != nil || version == 0 {
+		return cmp.Or(err, ErrNoPartner)
+	}
+
+	batch, peerID := new(leveldb.Batch), p.Status.B.Site // B is the partner's cluster
 	batch.Delete(partnerKey(name))
 	batch.Delete(statusKey(name))
-	if peerID := p.Status.B.Site; err == nil && peerID != "" { // B is the partner's cluster
-		err = cluster.deletePrefixInBatch(ctx, batch, string(refusalKey(peerID, p.Prefix, "")))
+	if peerID != "" {
+		if err := c.deletePrefixInBatch(ctx, batch, string(refusalKey(peerID, p.Prefix, ""))); err != nil {
+			return err
+		}
 	}
 
-	if err == nil {
-		_, err = cluster.meta.WriteIf(ctx, batch, skiff.IfPresent(partnerKey(name)))
+	// Without a status, any peer may be this partner. A link that continues clears its mark. If this
+	// write undoes a link's latest progress, the link only repeats that work.
+	if err := c.scanProgress(ctx, p.Prefix, func(id string, stored progress) error {
+		if peerID != "" && id != peerID {
+			return nil
+		}
+		stored.Removed = true
+		return putJSONInBatch(batch, peerKey(progressPrefix, id, p.Prefix), &stored)
+	}); err != nil {
+		return err
 	}
+
+	_, err = c.meta.WriteIf(ctx, batch, skiff.IfPresent(partnerKey(name)))
 	if errors.Is(err, skiff.ErrConflict) {
-		err = ErrNoPartner
+		return ErrNoPartner
 	}
-	return wrap("remove partner", err)
+	return err
 }
 
 // PartnerStatus is a partner with the latest status of its link.
@@ -199,45 +220,64 @@ func Linked(ctx context.Context, a, b *skiff.DB) (prefixes [][]byte, err error) 
 	return prefixes, nil
 }
 
-// lastStatus returns the stored status of the link with a partner; it is zero before the first run.
-func lastStatus(ctx context.Context, db *skiff.DB, name string) (Status, error) {
-	var stored PartnerStatus
-	_, err := readJSON(ctx, newClusterHandle(db).meta, statusKey(name), &stored)
-	return stored.Status, err
+// withPartner calls do with a stored partner, and with a handle that writes only while that is
+// unchanged. After a change, it calls do again. So a link uses no outdated Accept, and it copies no
+// write that follows the partner's removal: each copy begins with a record in this cluster.
+func (c *clusterHandle) withPartner(ctx context.Context, name string, do func(*skiff.DB, PartnerStatus) error) error {
+	for last := uint64(0); ; {
+		// The partner is read before its status. If SetPartner deletes that in between, to admit a new
+		// cluster, the handle's condition fails.
+		p, version, err := c.loadPartner(ctx, name)
+		if err != nil || version == 0 {
+			return cmp.Or(err, ErrNoPartner)
+		}
+		if version == last { // the condition that failed is the caller's own
+			return skiff.ErrConditionEnded
+		}
+		last = version
+
+		unchanged := c.meta.Also(nil, skiff.IfVersion(partnerKey(name), version))
+		if err := do(c.db.While(unchanged), p); !errors.Is(err, skiff.ErrConditionEnded) {
+			return err
+		}
+	}
 }
 
-// options returns the options of the link. last has the partner's site id, to detect a replaced cluster.
-func (p *Partner) options(last Status) Options {
+// options returns the options of the link. db is the cluster that stores the partner.
+func (p *PartnerStatus) options(db *skiff.DB) Options {
+	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads))
 	return Options{
 		Prefix:      p.Prefix,
 		Resolve:     Resolvers[p.Resolve],
 		Accept:      p.Accept,
-		lastSiteIDs: [2]string{"", last.B.Site},
+		lastSiteIDs: [2]string{"", p.Status.B.Site}, // to detect a replaced cluster
+		onLinked:    func(ctx context.Context, peerID string) error { return cluster.rememberSite(ctx, p.Name, peerID) },
 	}
 }
 
-// SyncPartner is [Sync] with a partner that is stored in db. there is a handle on the partner's
-// cluster. Like [Serve], it returns [ErrStranger] if that cluster has been replaced.
+// SyncPartner is [Sync] with the partner that is stored in db under p.Name. The stored settings apply,
+// and not those in p, which may be outdated. there is a handle on the partner's cluster. Like [Serve],
+// SyncPartner returns [ErrStranger] if that cluster has been replaced.
 func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
-	last, err := lastStatus(ctx, db, p.Name)
-	if err != nil {
-		return wrap("sync", err)
-	}
+	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads))
+	return wrap("sync", cluster.withPartner(ctx, p.Name, func(db *skiff.DB, p PartnerStatus) error {
+		return withLink(ctx, db, there, p.options(db), (*link).sync)
+	}))
+}
 
-	o, peerID := p.options(last), ""
-	o.OnProgress = func(s Status) { peerID = s.B.Site }
-	syncErr := Sync(ctx, db, there, o)
-	if peerID == "" || peerID == last.B.Site {
-		return syncErr
-	}
+// rememberSite stores a partner's site id in its status, so that a later run detects a replaced cluster.
+func (c *clusterHandle) rememberSite(ctx context.Context, name, peerID string) error {
+	for {
+		var stored PartnerStatus
+		version, err := readJSON(ctx, c.meta, statusKey(name), &stored)
+		if err != nil || stored.Status.B.Site == peerID {
+			return err
+		}
 
-	local, status := newClusterHandle(db), PartnerStatus{}
-	version, err := readJSON(ctx, local.meta, statusKey(p.Name), &status)
-	if err == nil {
-		status.Status.B.Site = peerID // so that a later run detects a replaced cluster
-		_, err = local.putJSON(ctx, statusKey(p.Name), &status,
-			skiff.IfVersion(statusKey(p.Name), version), skiff.IfPresent(partnerKey(p.Name)))
+		stored.Status.B.Site = peerID
+		_, err = c.putJSON(ctx, statusKey(name), &stored, skiff.IfVersion(statusKey(name), version))
+		if !errors.Is(err, skiff.ErrConflict) {
+			return err
+		}
 	}
-	// on a conflict, the running link has stored the id
-	return errors.Join(syncErr, wrap("sync", ignore(err, skiff.ErrConflict)))
 }

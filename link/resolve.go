@@ -29,12 +29,20 @@ type Conflict struct {
 // and concurrently, for one conflict. If the results differ, all clusters converge on one of them.
 type Resolver func(ctx context.Context, c Conflict) (Version, error)
 
-// Latest keeps the later version (last-writer-wins). It is the default.
+// Latest keeps the later version (last-writer-wins), but merges two counters or two sets; see [Add]
+// and [AddTo]. It is the default.
 func Latest(_ context.Context, c Conflict) (Version, error) {
-	if a, b := stateOf(c.A), stateOf(c.B); b.isLaterThan(&a.record) {
-		return c.B, nil
+	if merged := mergeCRDTs(c.A.Value, c.B.Value); merged != nil && !c.Group {
+		return Version{Value: merged, Merged: true}, nil
 	}
-	return c.A, nil
+	return lastWriter(c), nil
+}
+
+func lastWriter(c Conflict) Version {
+	if a, b := stateOf(c.A), stateOf(c.B); b.isLaterThan(&a.record) {
+		return c.B
+	}
+	return c.A
 }
 
 // Greatest keeps the bytewise greater value. A deletion is less than any value.
@@ -86,7 +94,7 @@ func (l *link) resolve(ctx context.Context, c Conflict) (Version, error) {
 			v.Value = []byte{}
 		}
 		if err == nil && !c.Group && len(v.Value) > l.maxValueSize {
-			return Latest(ctx, c) // the result is too large to store
+			return lastWriter(c), nil // the result is too large to store
 		}
 		return v, err
 	case <-ctx.Done():

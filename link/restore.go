@@ -127,7 +127,7 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 	cursorsErr := scanJSON(ctx, cluster, progressPrefix, func(key []byte, p progress) error {
 		_, prefix, _ := strings.Cut(string(key), "/") // key is PEER/PREFIX, see peerKey
 		lastOldVersion[prefix] = max(lastOldVersion[prefix], p.Version)
-		withoutCursor := progress{Linked: p.Linked} // the link's next run compares all keys
+		withoutCursor := progress{Linked: p.Linked, Removed: p.Removed} // the link's next run compares all keys
 		return putJSONInBatch(batch, slices.Concat([]byte(progressPrefix), key), &withoutCursor)
 	})
 	countersErr := cluster.deletePrefixInBatch(ctx, batch, restoreCheckPrefix)
@@ -152,7 +152,7 @@ var metadataPrefixes = []string{
 // Detach pauses all partners of a cluster, returns the names of those that were not paused yet, and
 // deletes its replication metadata. Call it after restoring a backup, before the cluster accepts
 // writes. Other clusters' links with it stop with [ErrStranger], and write nothing until the
-// partner is added again. Then the later change of each key wins. But a key that was deleted after
+// partner is added again. [Partner.Accept] is cleared. Once linked, the later change of each key wins. But a key that was deleted after
 // the backup comes back, unless the partner still has its tombstone: a running link removes that
 // within minutes.
 //
@@ -165,14 +165,14 @@ func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
 	}
 
 	for _, p := range partners {
-		if p.Paused {
-			continue
+		wasPaused := p.Paused
+		p.Paused, p.Accept = true, false // the consent was for the data before the restore
+		if _, err := newClusterHandle(db).putJSON(ctx, partnerKey(p.Name), &p.Partner); err != nil {
+			return paused, wrap("detach", err)
 		}
-		p.Paused = true
-		if err := SetPartner(ctx, db, p.Partner); err != nil {
-			return paused, err
+		if !wasPaused {
+			paused = append(paused, p.Name)
 		}
-		paused = append(paused, p.Name)
 	}
 
 	meta := db.WithoutTTL().Extension(extension)

@@ -1,10 +1,13 @@
 package link_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -328,4 +331,43 @@ func (w *rollbackWorld) work(d time.Duration) {
 			w.want[key] = true
 		}
 	}
+}
+
+// Without Renew, a link that misses the rollback makes the lost key look deleted. Its value must remain
+// in the conflict log.
+func TestMissedRollbackLogsTheDeletedValue(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		restored, hub, idle, o := skifftest.New(t, 1), skifftest.New(t, 1), skifftest.New(t, 1), link.Options{}
+		a, b, c := restored.Client(), hub.Client(), idle.Client()
+		syncPairs(t, o, a, b, a, c, b, c)
+		restored.CopyDisk(0)
+		put(t, a, "lost", "the only copy")
+		syncPairs(t, o, a, b)
+		rollBack(restored)
+		for i := range 50 {
+			put(t, a, "after", fmt.Sprint(i))
+		}
+		syncPairs(t, o, a, c)
+
+		var log bytes.Buffer
+		require.NoError(t, link.SetPartner(t.Context(), b, link.Partner{Name: "c", Nodes: []string{idle.Address(0)}}))
+		stop := serveWithLogger(t, hub, idle, slog.New(slog.NewTextHandler(&log, nil)))
+		time.Sleep(time.Minute)
+		stop()
+
+		wantContent(t, []*skiff.DB{a, b, c}, map[string]string{"after": "49"})
+		if !strings.Contains(log.String(), "skiff link conflicts") {
+			t.Errorf("the log is %q, want a warning", log.String())
+		}
+		for lost, err := range link.Conflicts(t.Context(), b, false) {
+			require.NoError(t, err)
+			if !lost.Inferred {
+				t.Errorf("got %+v, want an inferred deletion", lost)
+			}
+			require.NoError(t, lost.TakeBack(t.Context(), b))
+		}
+		syncPairs(t, o, b, c)
+		wantContent(t, []*skiff.DB{b, c}, map[string]string{"after": "49", "lost": "the only copy"})
+	})
 }

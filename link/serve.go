@@ -75,22 +75,16 @@ func (r *partnerRunner) run(ctx context.Context, p Partner) error {
 	}
 	defer func() { _ = remote.Close() }() // the link has stopped
 
-	last, err := lastStatus(ctx, r.db, p.Name)
-	if err != nil {
-		return err
-	}
+	return ignore(r.withPartner(ctx, p.Name, func(db *skiff.DB, stored PartnerStatus) error {
+		if !reflect.DeepEqual(stored.Partner, p) {
+			return nil // the job runner replaces this link
+		}
 
-	// SetPartner may have deleted the status, to admit a new cluster. That consent belongs to the new
-	// settings, not to p.Accept. The status is read first, so such a change shows here.
-	stored, _, err := r.loadPartner(ctx, p.Name)
-	if err != nil || !reflect.DeepEqual(stored.Partner, p) {
-		return err // the job runner replaces this link
-	}
-
-	o := p.options(last)
-	o.OnProgress = r.statusRecorder(ctx, p, last)
-
-	return remote.UntilMoved(ctx, func(ctx context.Context) error { return Run(ctx, r.db, remote.DB, o) })
+		o := stored.options(db)
+		o.OnProgress = r.statusRecorder(ctx, p, stored.Status)
+		o.logger = r.logger.With("name", p.Name)
+		return remote.UntilMoved(ctx, func(ctx context.Context) error { return Run(ctx, db, remote.DB, o) })
+	}), ErrNoPartner)
 }
 
 // connect dials a partner at the addresses nodes, and checks that it has a quorum.

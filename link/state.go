@@ -35,7 +35,8 @@ func (v versionVector) includes(other versionVector) bool {
 // state is a key's value, or its deletion, with the record that describes it.
 type state struct {
 	record
-	value []byte // nil if deleted
+	value    []byte // nil if deleted
+	inferred bool   // a deletion that only the knowledge shows; see mergeInput
 }
 
 // record is the stored metadata of a key or group. The record of a deletion is a tombstone.

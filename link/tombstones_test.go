@@ -168,7 +168,9 @@ func TestNewClusterKnowsEarlierDeletions(t *testing.T) {
 		syncPairs(t, o, hub, ship)
 
 		require.NoError(t, hub.Delete([]byte("k"), nil))
-		syncPairs(t, o, hub, newHub, ship, newHub)
+		syncPairs(t, o, hub, newHub)
+		wantPlanError(t, link.Sync(ctx, ship, newHub, o))
+		syncPairs(t, link.Options{Accept: true}, ship, newHub)
 		wantContent(t, dbs, map[string]string{})
 	})
 }

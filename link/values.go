@@ -60,7 +60,7 @@ func (c counter) entryNameOf(siteID string) string {
 }
 
 // Add adds n, which can be negative, to a CRDT counter, and returns the sum. An absent key counts
-// as 0. Use [Counters] as the resolver. The caller needs the admin permission.
+// as 0. [Latest] and [Counters] merge it. The caller needs the admin permission.
 func Add(ctx context.Context, db *skiff.DB, key []byte, n int64) (sum int64, err error) {
 	cluster, err := openCluster(ctx, db)
 	if err != nil {
@@ -121,7 +121,7 @@ func (c counter) sum() (sum int64) {
 
 // Counters merges counters, so that the sum includes the additions of all clusters. A concurrent
 // deletion loses. For other values, the last write wins.
-func Counters(ctx context.Context, c Conflict) (Version, error) {
+func Counters(_ context.Context, c Conflict) (Version, error) {
 	if v, oneDeleted := survivor(c); oneDeleted {
 		return v, nil
 	}
@@ -129,7 +129,7 @@ func Counters(ctx context.Context, c Conflict) (Version, error) {
 	a, err := decodeCounter(c.A.Value)
 	b, errB := decodeCounter(c.B.Value)
 	if err != nil || errB != nil {
-		return Latest(ctx, c)
+		return lastWriter(c), nil
 	}
 
 	for _, pair := range []struct{ to, from map[string]int64 }{{a.Added, b.Added}, {a.Taken, b.Taken}} {
@@ -157,7 +157,7 @@ type member struct {
 	Removed bool  `json:",omitempty"`
 }
 
-// AddTo adds elements to a CRDT set. An absent key is an empty set. Use [Sets] as the resolver. If
+// AddTo adds elements to a CRDT set. An absent key is an empty set. [Latest] and [Sets] merge it. If
 // the caller lacks the admin permission, a set that it changes without a pause is a [HotKey].
 func AddTo(ctx context.Context, db *skiff.DB, key []byte, elements ...string) error {
 	return wrap("add to set", changeSet(ctx, db, key, false /* removed */, elements))
@@ -196,7 +196,7 @@ func decodeSet(value []byte) (s set, err error) {
 
 // Sets merges sets: for each element, the later addition or removal wins. A concurrent deletion of
 // the whole set loses. For other values, the last write wins.
-func Sets(ctx context.Context, c Conflict) (Version, error) {
+func Sets(_ context.Context, c Conflict) (Version, error) {
 	if v, oneDeleted := survivor(c); oneDeleted {
 		return v, nil
 	}
@@ -204,7 +204,7 @@ func Sets(ctx context.Context, c Conflict) (Version, error) {
 	a, err := decodeSet(c.A.Value)
 	b, errB := decodeSet(c.B.Value)
 	if err != nil || errB != nil {
-		return Latest(ctx, c)
+		return lastWriter(c), nil
 	}
 
 	for element, inB := range b {
