@@ -224,7 +224,6 @@ func (db *DB) Get(key []byte, ro *opt.ReadOptions) (value []byte, err error) {
 // An embedding program should prefer Get if it needs no common snapshot, and its gets need no round
 // trip, as with [StaleReads].
 func (db *DB) GetMany(ctx context.Context, keys ...[]byte) (values [][]byte, err error) {
-	db = db.withFirstRead(protocol.FirstRead{Method: protocol.MethodViewGetMany, Keys: keys})
 	err = db.runTransaction(ctx, txnRunner{op: "get many", readOnly: true, fn: func(tx *Tx) (err error) {
 		values, err = tx.GetMany(keys...)
 		return err

@@ -8,7 +8,6 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/client"
-	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/tablehook"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
@@ -17,7 +16,6 @@ func init() {
 	tablehook.Register(tablehook.Hooks[*DB, *Tx, WatchOption]{
 		Context:        func(tx *Tx) context.Context { return tx.tr.db.ctx },
 		DeleteMatching: (*DB).deleteMatching,
-		BeforeGet:      (*DB).beforeGet,
 		BeforeScan:     (*DB).beforeScan,
 		AddTable:       (*DB).addTable,
 		RememberRead:   (*Tx).rememberRead,
@@ -27,10 +25,6 @@ func init() {
 		SplitsChunks:   func(o *watchOptions) { o.splitsChunks = true },
 		ResyncCursor:   resyncCursor,
 	})
-}
-
-func (db *DB) beforeGet(key []byte) *DB {
-	return db.withFirstRead(protocol.FirstRead{Method: protocol.MethodViewGet, Keys: [][]byte{key}})
 }
 
 func (db *DB) beforeScan(keys *util.Range, rows int, backward, keysOnly bool) *DB {

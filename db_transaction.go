@@ -3,19 +3,14 @@ package skiff
 import (
 	"context"
 	"errors"
-	"fmt"
 	"runtime"
 	"sync"
-	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
-	"github.com/skiffdb/skiff/internal/base/errs"
-	"github.com/skiffdb/skiff/internal/kv/protocol"
-	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/kv/txn"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
@@ -274,8 +269,8 @@ func (t transactor) LockKey(ctx context.Context, key []byte) (id uint64, err err
 func (t transactor) UnlockKey(ctx context.Context, id uint64) { t.db.backend.UnlockKey(ctx, id) }
 
 // Tx is the transaction that [DB.Update] and [DB.View] pass to their callback. It reads from a
-// snapshot of the database, and sees its own writes. It is safe for concurrent use. After the
-// callback has returned, its methods return [ErrTransactionDone].
+// snapshot of the database, taken at its first read, and sees its own writes. It is safe for
+// concurrent use. After the callback has returned, its methods return [ErrTransactionDone].
 type Tx struct {
 	tr       *Transaction
 	readOnly bool
@@ -392,213 +387,4 @@ func (db *DB) UpdateVersioned(ctx context.Context, fn func(tx *Tx) error) (versi
 // iterator's error. A client with too many open transactions waits, as in [DB.Update].
 func (db *DB) View(ctx context.Context, fn func(tx *Tx) error) error {
 	return db.runTransaction(ctx, txnRunner{op: "view", readOnly: true, fn: fn})
-}
-
-// txnRunner holds the retry state of one call of Update or View.
-type txnRunner struct {
-	db       *DB
-	op       string // names the call in errors
-	readOnly bool
-	fn       func(*Tx) error
-
-	attempts      int
-	retries       int               // number of attempts that needed a retry
-	lastTxn       *txn.Transaction  // the last attempt
-	lastErr       error             // why the last attempt failed: ErrConflict or ErrViewLost
-	retryLock     txn.RetryLock     // the position in the per-key queue of conflicting transactions
-	selfConflicts txn.SelfConflicts // counts conflicts with writes that fn itself made through the DB
-}
-
-// conflictBackoff is the delay before a retry. It starts at about the duration of one commit, and
-// grows to about a dozen commits.
-var conflictBackoff = session.RetryPolicy{Wait: 4 * time.Millisecond}
-
-// runTransaction implements Update and View. It calls r.fn in new transactions until an attempt
-// needs no retry, or ctx is done. After a conflict, the call takes the retry lock: it queues with
-// the other transactions that conflict on the same key.
-func (db *DB) runTransaction(ctx context.Context, r txnRunner) (err error) {
-	if node, embedded := db.backend.(*local); embedded {
-		begun := time.Now()
-		defer func() { node.Counters.ReportIfSlowUpdate(ctx, begun, r.attempts, err) }()
-	}
-
-	r.db = db.WithContext(ctx)
-	r.retryLock = txn.NewRetryLock(transactor{r.db}, &db.handle.hotKeys)
-	defer r.retryLock.Release()
-	// Let the next transaction in the key's queue run as soon as the commit is applied, even if this
-	// call still waits for more replicas (see WithCommit).
-	r.db.onApplied = r.retryLock.Release
-
-	for ; ; r.retries++ {
-		r.attempts++
-		retry, err := r.attempt()
-		if !retry {
-			return err
-		}
-
-		r.lastErr = err
-		if !r.waitForRetry() {
-			return r.giveUpError()
-		}
-	}
-}
-
-// waitForRetry waits until the next attempt may start. After a conflict on a key, it queues for
-// that key's retry lock, so that conflicting transactions take turns. Otherwise it backs off. It
-// returns false if the context is done during the backoff.
-func (r *txnRunner) waitForRetry() bool {
-	if r.retryLock.SkipOnce(r.lastTxn, r.lastErr) {
-		return r.db.ctx.Err() == nil
-	}
-
-	failedDespiteLock := r.retryLock.Held()
-	backoffStep := r.retries
-	ctx, cancel := r.queueContext()
-	defer cancel()
-	if r.retryLock.Acquire(ctx, r.lastErr) { // lastErr names the conflicting key
-		if !failedDespiteLock {
-			return true // waiting for the lock replaces the backoff
-		}
-		// A writer has bypassed the queue, or the read was stale. Other transactions wait for the
-		// lock, so use the shortest backoff.
-		backoffStep = 0
-	}
-
-	return conflictBackoff.Pause(r.db.ctx, backoffStep, nil) == nil
-}
-
-// queueContext bounds the wait for the retry lock. A turn that comes at the deadline is wasted, so
-// a call leaves the queue once, in time for an attempt without the lock. For a client, the node
-// does that; see protocol.WithDeadline.
-func (r *txnRunner) queueContext() (context.Context, context.CancelFunc) {
-	deadline, hasDeadline := r.db.ctx.Deadline()
-	if _, embedded := r.db.backend.(*local); !embedded || !hasDeadline || r.retryLock.Failed() {
-		return r.db.ctx, func() {}
-	}
-	return context.WithTimeout(r.db.ctx, time.Until(deadline)/10*9)
-}
-
-// attempt runs fn in one transaction, and commits it unless it is read-only. retry reports whether
-// the transaction must be retried; err is then the reason.
-func (r *txnRunner) attempt() (retry bool, err error) {
-	tx, err := r.begin()
-	if err != nil {
-		return false, r.explainContextError(err)
-	}
-	r.lastTxn = tx.tr.txn
-	defer tx.tr.txn.Close() // also releases iterators that fn has left open
-
-	directWrites, fnErr := r.callFn(tx)
-	if err := tx.tr.txn.ViewLostError(); err != nil {
-		// The client has lost its snapshot during a read, so fn's result is meaningless.
-		return true, err
-	}
-
-	switch {
-	case fnErr != nil && r.selfConflicts.Err() != nil:
-		// Earlier attempts conflicted because fn writes, through the DB, a key that it reads through
-		// tx. If that write now fails because ctx is done, report the mistake with the timeout.
-		return false, r.explainContextError(fnErr)
-	case fnErr != nil:
-		return false, fnErr
-	case r.readOnly:
-		return false, tx.tr.iteratorErrors.err() // an iterator failure that fn has overlooked, or nil
-	}
-	return r.commit(tx, directWrites)
-}
-
-// commit commits one attempt, and asks for a retry after a conflict. directWrites holds the keys
-// that were written through the DB, outside the transaction, while fn ran.
-func (r *txnRunner) commit(tx *Tx, directWrites *txn.WriteRecorder) (retry bool, err error) {
-	// If other transactions queue for a key that this one competes for, join their queue first. A commit
-	// out of turn would make the transaction at the head of the queue fail.
-	if err := r.retryLock.CheckHotKeys(tx.tr.txn); err != nil {
-		return true, err
-	}
-
-	err = tx.tr.Commit()
-	if !errors.Is(err, ErrConflict) {
-		return false, r.explainContextError(err)
-	}
-
-	if warn := r.selfConflicts.RecordConflict(tx.tr.txn, directWrites); warn {
-		r.db.handle.warn(r.selfConflicts.Err(), "Update keeps conflicting and retrying")
-	}
-	return true, err
-}
-
-// callFn runs fn. On a retry, it also records the keys that are written through the DB while fn
-// runs. If fn has also read such a key through tx, it has probably caused its own conflict.
-//
-// Commits of other transactions are recorded only while this transaction holds the retry lock.
-// Other callers then wait in the queue, so such a commit probably comes from a nested Update in fn.
-func (r *txnRunner) callFn(tx *Tx) (directWrites *txn.WriteRecorder, err error) {
-	directWrites = &txn.WriteRecorder{IncludeCommits: r.retryLock.Held()}
-	if r.retries > 0 && !r.readOnly {
-		r.db.handle.directWrites.StartRecording(directWrites)
-		defer r.db.handle.directWrites.StopRecording(directWrites)
-	}
-	return directWrites, r.fn(tx)
-}
-
-// begin opens the transaction for one attempt. It waits while a client has too many open views.
-func (r *txnRunner) begin() (*Tx, error) {
-	maxReadSet := r.db.limits.Reads
-	if r.readOnly {
-		maxReadSet = 0 // a read-only transaction needs no read set
-	}
-
-	if err := r.db.checkOpen(); err != nil {
-		return nil, err
-	}
-	v, err := awaitView(r.db.ctx, r.db.backend, r.db.consistency)
-	if err != nil {
-		// Update must report a write outcome. goleveldb's errors stay unwrapped, for comparison with ==.
-		if !r.readOnly && !protocol.IsLevelDB(err) {
-			err = errorBeforeWrite(err)
-		}
-		return nil, r.db.wrap(r.db.ctx, r.op, err)
-	}
-
-	tr := r.db.newTransaction(v, maxReadSet)
-	tr.managed = true
-	return &Tx{tr: tr, readOnly: r.readOnly}, nil
-}
-
-// explainContextError replaces a plain context error with the reason why the previous attempt
-// failed. It returns other errors, and all errors of the first attempt, unchanged.
-func (r *txnRunner) explainContextError(err error) error {
-	if r.retries == 0 || r.db.ctx.Err() == nil {
-		return err
-	}
-	causedByContext := errors.Is(err, contextError(r.db.ctx))
-	mayBeApplied := errors.Is(err, ErrUnknownOutcome) || errors.Is(err, ErrNotEverywhere)
-	if causedByContext && !mayBeApplied {
-		return r.giveUpError()
-	}
-	return err
-}
-
-// giveUpError returns the error for a call whose context is done. It combines the reason why the
-// last attempt failed with the context's cause.
-func (r *txnRunner) giveUpError() error {
-	// The context's cause may be the error of another write. Foreign hides that write's outcome.
-	cause := errs.Foreign(fmt.Errorf("given up: %w", contextError(r.db.ctx)))
-	if selfConflict := r.selfConflicts.Err(); selfConflict != nil {
-		cause = errs.Foreign(fmt.Errorf("given up: %w; %w", contextError(r.db.ctx), selfConflict))
-	}
-
-	e := &Error{Op: r.op, Node: r.db.backend.Node(), Err: cause}
-	switch {
-	case errors.Is(r.lastErr, ErrConflict):
-		e.Kind = ErrConflict
-	case r.readOnly: // the only other reason for a retry is a lost view
-		e.Kind = ErrViewLost
-	default: // a lost view in Update, which must report a write outcome
-		e.Kind = ErrNotApplied
-		e.Err = withCause(ErrViewLost, cause)
-	}
-
-	e.Err = errs.ExplainTimeout(errs.MatchContext(r.db.ctx, e.Err), errs.ThisProcess)
-	return e
 }

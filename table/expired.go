@@ -86,7 +86,7 @@ func (t *Table[K, V]) deleteUnexpired(ctx context.Context, key K) error {
 func (t *Table[K, V]) checkAndWrite(
 	ctx context.Context, k []byte, write func(tx *skiff.Tx, exists bool) error,
 ) (version uint64, err error) {
-	db := hooks.BeforeGet(t.db.WithConsistency(skiff.LinearizableReads), k)
+	db := t.db.WithConsistency(skiff.LinearizableReads)
 	return db.UpdateVersioned(ctx, func(tx *skiff.Tx) error {
 		row, err := readRow(tx, k)
 		if err != nil {

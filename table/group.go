@@ -84,11 +84,10 @@ func (u *updater) startGroup(key []byte, queue *list.List) {
 // errStaleRead, or if a member's leaving has prevented the commit, it runs the transaction again. It
 // then admits no more calls, so each further run has fewer members, and none starves.
 func (g *group) run() {
-	db := hooks.BeforeGet(g.db, g.key)
-	err := db.Update(g.ctx, g.attempt)
+	err := g.db.Update(g.ctx, g.attempt)
 	for err == errStaleRead || tablehook.CallerLeft(err) {
 		g.sealed = true
-		err = db.Update(g.ctx, g.attempt)
+		err = g.db.Update(g.ctx, g.attempt)
 	}
 	g.finish(err)
 }

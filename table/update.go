@@ -178,7 +178,7 @@ func (u *updater) updateAlone(
 	ctx context.Context, key []byte, modify modifier, lastRun *reply,
 ) (applied bool, err error) {
 	var modifyErr error
-	err = hooks.BeforeGet(u.db, key).Update(ctx, func(tx *skiff.Tx) error {
+	err = u.db.Update(ctx, func(tx *skiff.Tx) error {
 		current, err := readRow(tx, key)
 		if err != nil {
 			return err

@@ -18,9 +18,8 @@ type Hooks[DB, Tx, WatchOption any] struct {
 	// DeleteMatching is DB.DeleteRange for the keys that match accepts; nil accepts all. match may
 	// see a key several times, and must not keep it.
 	DeleteMatching func(db DB, ctx context.Context, keys *util.Range, match func(key []byte) bool) (int64, error)
-	// BeforeGet and BeforeScan return a handle that opens its views together with that read, which
-	// saves a client a round trip. rows is the scan's limit, or 0.
-	BeforeGet  func(db DB, key []byte) DB
+	// BeforeScan returns a handle that opens its views together with that read, which saves a
+	// client a round trip. rows is the scan's limit, or 0.
 	BeforeScan func(db DB, keys *util.Range, rows int, backward, keysOnly bool) DB
 	// AddTable records a table on the node or client of db. If an earlier table of that key space
 	// has a nested prefix and another value type, it returns that table instead.

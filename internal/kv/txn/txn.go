@@ -325,6 +325,13 @@ func (t *Transaction) HasWritten(key []byte) bool {
 	return written
 }
 
+// HasWrites reports whether the transaction has put or deleted any key.
+func (t *Transaction) HasWrites() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !t.writes.Empty()
+}
+
 // Done reports whether the transaction was committed or discarded, or its database was closed.
 func (t *Transaction) Done() bool {
 	t.mu.Lock()

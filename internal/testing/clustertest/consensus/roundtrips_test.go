@@ -39,7 +39,18 @@ var tripLimits = []struct {
 	{name: "iterator", do: iterate, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 2, deep: true},
 	{name: "put", do: putKey, leader: 1.22, followerOf3: 2.25, followerOf5: 2.25, replica: 2.25, client: 1},
 	{name: "table update", do: updateRow, leader: 2.35, followerOf3: 3.35, followerOf5: 4.4, replica: 4.4, client: 2, deep: true},
-	{name: "update", do: updateKey, leader: 2.35, followerOf3: 3.35, followerOf5: 4.4, replica: 4.4, client: 3},
+	{name: "update", do: updateKey, leader: 2.35, followerOf3: 3.35, followerOf5: 4.4, replica: 4.4, client: 2},
+	{name: "view", do: viewKey, leader: 1.15, followerOf3: 1.15, followerOf5: 2.2, replica: 2.2, client: 1, deep: true},
+	{
+		name:        "update without reads",
+		do:          putInUpdate,
+		leader:      1.22,
+		followerOf3: 2.25,
+		followerOf5: 2.25,
+		replica:     2.25,
+		client:      1,
+		deep:        true,
+	},
 	{
 		name:        "stale update",
 		do:          with(skiff.StaleReads, updateKey),
@@ -47,7 +58,7 @@ var tripLimits = []struct {
 		followerOf3: 2.25,
 		followerOf5: 2.25,
 		replica:     2.25,
-		client:      3,
+		client:      2,
 	},
 }
 
@@ -97,6 +108,17 @@ func updateKey(db *skiff.DB, key []byte) error {
 		}
 		return tx.Put(key, nil)
 	})
+}
+
+func viewKey(db *skiff.DB, _ []byte) error {
+	return db.View(context.Background(), func(tx *skiff.Tx) error {
+		_, err := tx.Get([]byte("k"))
+		return err
+	})
+}
+
+func putInUpdate(db *skiff.DB, key []byte) error {
+	return db.Update(context.Background(), func(tx *skiff.Tx) error { return tx.Put(key, nil) })
 }
 
 func with(c skiff.Consistency, do func(*skiff.DB, []byte) error) func(*skiff.DB, []byte) error {

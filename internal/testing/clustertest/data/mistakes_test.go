@@ -194,7 +194,13 @@ func TestNestedViewsDoNotDeadlock(t *testing.T) {
 		db := clustertest.Dial(clustertest.New(t, 1, clustertest.InMemory))
 		depth := 0
 		var nest func(*skiff.Tx) error
-		nest = func(*skiff.Tx) error { depth++; return db.View(t.Context(), nest) }
+		nest = func(tx *skiff.Tx) error {
+			if _, err := tx.Has(nil); err != nil { // opens the view
+				return err
+			}
+			depth++
+			return db.View(t.Context(), nest)
+		}
 		begun := time.Now()
 		err := db.View(t.Context(), nest)
 		if !errors.Is(err, skiff.ErrRejected) || !errors.Is(err, skiff.ErrViewLost) {

@@ -92,6 +92,7 @@ func TestUpdateRetriesAfterNodeLoss(t *testing.T) {
 				killed, runs := -1, 0
 				err := run(clustertest.Context(t), func(tx *skiff.Tx) error {
 					if runs++; runs == 1 {
+						_, _ = tx.Has([]byte("k")) // opens the view
 						killed = c.ServedBy(db)
 						c.StopAbruptly(killed)
 					}
@@ -128,6 +129,7 @@ func TestUpdateWithoutNodes(t *testing.T) {
 			ctx, cancel := context.WithCancelCause(clustertest.Context(t))
 
 			err := run(db, ctx, func(tx *skiff.Tx) error {
+				_, _ = tx.Has([]byte("k")) // opens the view
 				c.StopAbruptly(0)
 				_, err := tx.Has([]byte("k"))
 				time.AfterFunc(100*time.Millisecond, func() { cancel(errOwn) })

@@ -70,7 +70,7 @@ func count(tx *skiff.Tx) error {
 	return tx.Put([]byte("counter"), fmt.Append(nil, n+1))
 }
 
-// TestTxReadsItsOwnWrites checks that a transaction sees the state from its beginning, and its own
+// TestTxReadsItsOwnWrites checks that a transaction sees the state at its first read, and its own
 // writes.
 func TestTxReadsItsOwnWrites(t *testing.T) {
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
@@ -84,6 +84,7 @@ func TestTxReadsItsOwnWrites(t *testing.T) {
 			if err := errors.Join(tx.Put([]byte("b"), []byte("own")), tx.Put([]byte("d"), nil), tx.Delete([]byte("c"))); err != nil {
 				return err
 			}
+			_, _ = tx.Has([]byte("a")) // takes the snapshot
 			outside()
 
 			wantTxPairs(t, tx, &util.Range{Start: []byte("b")}, "b=own", "d=")
@@ -348,6 +349,7 @@ func TestNestedUpdate(t *testing.T) {
 		runs := 0
 		err := db.Update(clustertest.Context(t), func(outer *skiff.Tx) error {
 			if runs++; runs == 1 {
+				_, _ = outer.Has([]byte("counter")) // takes the snapshot
 				if err := db.Update(clustertest.Context(t), count); err != nil {
 					return err
 				}
