@@ -32,6 +32,9 @@ type backend interface {
 	Get(
 		ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions,
 	) (value []byte, version uint64, err error)
+	GetExpiring(
+		ctx context.Context, consistency byte, key []byte,
+	) (value []byte, version uint64, expiry int64, err error)
 	Has(ctx context.Context, consistency byte, key []byte, ro *opt.ReadOptions) (bool, error)
 	// View opens a read view: a snapshot of the node's state. The caller must release it.
 	View(ctx context.Context, consistency byte) (database.View, error)

@@ -1,16 +1,12 @@
 package skiff
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"slices"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb/util"
-
 	"github.com/skiffdb/skiff/internal/kv/lease"
-	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
@@ -71,7 +67,7 @@ func (db *DB) Expiry(ctx context.Context, key []byte) (Expiry, error) {
 		return 0, db.wrap(ctx, "get expiry", err)
 	}
 
-	found, err := db.getExpiring(ctx, key, true /* keyOnly */)
+	found, err := db.getExpiring(ctx, key)
 	return found.Expiry, err
 }
 
@@ -147,61 +143,19 @@ func (db *DB) requireLabels(ctx context.Context, c Consistency) error {
 
 func init() {
 	ttlhook.Register(ttlhook.Hooks[*DB, Change]{
-		Get: func(db *DB, ctx context.Context, key []byte) (Change, error) {
-			return db.getExpiring(ctx, key, false /* keyOnly */)
-		},
+		Get:           (*DB).getExpiring,
 		Permanent:     (*DB).permanentByDefault,
 		ReleaseLeases: (*DB).releaseLeases,
 	})
 }
 
-// getExpiring reads a key with its version and its expiry. With keyOnly, it may leave out the value.
-func (db *DB) getExpiring(ctx context.Context, key []byte, keyOnly bool) (found Change, err error) {
+// getExpiring reads a key with its version and its expiry.
+func (db *DB) getExpiring(ctx context.Context, key []byte) (Change, error) {
 	if err := db.checkOpen(); err != nil {
 		return Change{}, err
 	}
-
-	if node, isLocal := db.backend.(*local); isLocal {
-		value, version, expiry, err := node.GetExpiring(ctx, byte(db.consistency), db.space.Name(key))
-		return Change{Key: key, Value: value, Version: version, Expiry: Expiry(expiry)}, db.wrap(ctx, "get", err)
-	}
-
-	err = reopen.Do(func() (err error) {
-		found, err = db.scanKey(ctx, key, keyOnly)
-		return err
-	})
-	return found, db.wrap(ctx, "get", err)
-}
-
-// scanKey is getExpiring for a client. The reply to a get has no expiry, so it scans the one key,
-// which also takes one round trip.
-func (db *DB) scanKey(ctx context.Context, key []byte, keyOnly bool) (Change, error) {
-	keys := &util.Range{Start: key, Limit: append(slices.Clip(key), 0)}
-	v, err := awaitView(ctx, db.beforeScan(keys, 1, false /* backward */, keyOnly).backend, db.consistency)
-	if errors.Is(err, ErrDenied) { // the denial of a view names no key, so it cannot say what to grant
-		if _, _, denial := db.GetVersioned(ctx, key); errors.Is(denial, ErrDenied) {
-			return Change{}, denial
-		}
-	}
-	if err != nil {
-		return Change{}, err
-	}
-	defer v.Release()
-
-	open := v.Iterator
-	if keyOnly {
-		open = v.Keys
-	}
-	it := open(func() context.Context { return ctx }, db.space.Range(keys), nil)
-	defer it.Release()
-
-	if it.First() {
-		return Change{Key: key, Value: bytes.Clone(it.Value()), Version: it.Version(), Expiry: Expiry(it.Expiry())}, nil
-	}
-	if err := it.Error(); err != nil {
-		return Change{}, err
-	}
-	return Change{}, ErrNotFound
+	value, version, expiry, err := db.backend.GetExpiring(ctx, byte(db.consistency), db.space.Name(key))
+	return Change{Key: key, Value: value, Version: version, Expiry: Expiry(expiry)}, db.wrap(ctx, "get", err)
 }
 
 // Expiry returns the expiry of the current key, for the command's scans. In a transaction, it is

@@ -20,7 +20,28 @@ func (c *Client) Get(ctx context.Context, consistency byte, key []byte, _ *opt.R
 		_, err := c.Has(ctx, consistency, key, nil)
 		return nil, 0, cmp.Or(err, leveldb.ErrNotFound)
 	}
-	return protocol.DecodeVersioned(c.read(ctx, protocol.MethodGet, append([]byte{consistency}, key...)))
+	return protocol.DecodeVersioned(c.get(ctx, protocol.Get{Consistency: consistency, Key: key}))
+}
+
+// GetExpiring is like Get, and also returns the key's expiry.
+func (c *Client) GetExpiring(
+	ctx context.Context, consistency byte, key []byte,
+) (value []byte, version uint64, expiry int64, err error) {
+	if !isLong(key) {
+		get := protocol.Get{Consistency: consistency, Key: key, WithExpiry: true}
+		value, version, expiry, err = protocol.DecodeExpiring(c.get(ctx, get))
+		if !protocol.HasNoCode(err) {
+			return value, version, expiry, err
+		}
+	}
+
+	// A node of 0.19.0 refuses WithExpiry. While it is a member, no key has a recorded expiry.
+	value, version, err = c.Get(ctx, consistency, key, nil)
+	return value, version, 0, err
+}
+
+func (c *Client) get(ctx context.Context, get protocol.Get) ([]byte, error) {
+	return c.read(ctx, protocol.MethodGet, get.Consistency, get.Encode())
 }
 
 // Has reports whether a key exists.
@@ -29,13 +50,13 @@ func (c *Client) Has(ctx context.Context, consistency byte, key []byte, _ *opt.R
 		_, err := c.Has(ctx, consistency, key[:permissionBytes], nil)
 		return false, err
 	}
-	return protocol.DecodeBool(c.read(ctx, protocol.MethodHas, append([]byte{consistency}, key...)))
+	return protocol.DecodeBool(c.read(ctx, protocol.MethodHas, consistency, append([]byte{consistency}, key...)))
 }
 
 // TimeOf returns when a version was written, in microseconds since 1970.
 func (c *Client) TimeOf(ctx context.Context, consistency byte, version uint64) (int64, error) {
-	reply, err := c.read(ctx, protocol.MethodTimeOf, binary.BigEndian.AppendUint64([]byte{consistency}, version))
-	return protocol.DecodeTime(reply, err)
+	request := binary.BigEndian.AppendUint64([]byte{consistency}, version)
+	return protocol.DecodeTime(c.read(ctx, protocol.MethodTimeOf, consistency, request))
 }
 
 // Property returns a goleveldb property of the current node's state store.

@@ -27,9 +27,9 @@ func (c *Client) Call(ctx context.Context, method byte, payload []byte) (reply [
 }
 
 // read is Call for reads. It also fails over if a node times out, for example because it lags
-// behind the leader, or if the node's data is corrupt. The payload starts with the consistency.
-func (c *Client) read(ctx context.Context, method byte, payload []byte) (reply []byte, err error) {
-	err = c.readWithFailover(ctx, payload[0], func(ctx context.Context, node string) (err error) {
+// behind the leader, or if the node's data is corrupt.
+func (c *Client) read(ctx context.Context, method, consistency byte, payload []byte) (reply []byte, err error) {
+	err = c.readWithFailover(ctx, consistency, func(ctx context.Context, node string) (err error) {
 		reply, err = c.callNode(ctx, node, method, payload)
 		return protocol.TooSlow(ctx, err) // marks a node's timeout as a reason to fail over
 	})

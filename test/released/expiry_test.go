@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -52,6 +53,33 @@ func TestReleasedProgramsRewriteExpiringKeys(t *testing.T) {
 	awaitValue(t, b.DB(), "at a")
 	clustertest.MustPut(t, b.DB(), "k", "at b")
 	awaitValue(t, a.DB(), "at b")
+}
+
+// A node of 0.19.0 refuses a get that asks for the expiry too. The client then gets the value alone.
+func TestGetWithExpiryAtReleasedNode(t *testing.T) {
+	t.Parallel()
+	command, address := filepath.Join(t.TempDir(), "skiff"), clustertest.FreeAddresses(t, 1)[0]
+	require.NoError(t, process.BuildWithin(released.Sources(t, released.Supported), "", command))
+	node := exec.Command(command, "serve", "--address", address, "--dir", t.TempDir())
+	require.NoError(t, node.Start())
+	defer func() { _ = errors.Join(node.Process.Kill(), node.Wait()) }()
+
+	ctx := testmode.Context(t)
+	var db *skiff.DB
+	clustertest.Until(t, "the node answers", func() bool {
+		db, _ = skiff.Dial(ctx, []string{address}, skiff.DialOptions{})
+		return db != nil
+	})
+	defer db.Close()
+	clustertest.MustPut(t, db.WithTTL(time.Hour), "k", "v")
+
+	get := ttlhook.Get[*skiff.DB, skiff.Change]().Get
+	if found, err := get(db, ctx, []byte("k")); err != nil || string(found.Value) != "v" || found.Version == 0 {
+		t.Errorf("got %+v, %v, want the value v with its version", found, err)
+	}
+	if _, err := get(db, ctx, []byte("absent")); err != skiff.ErrNotFound {
+		t.Errorf("an absent key: got %v, want ErrNotFound", err)
+	}
 }
 
 // awaitValue waits until any key has a value.

@@ -60,14 +60,6 @@ func ShortestLimit(requests [][]byte, longest time.Duration) time.Duration {
 	return longest
 }
 
-// CutGet returns the consistency and the key of a MethodGet request. It skips the leading timeout.
-func CutGet(payload []byte) (consistency byte, key []byte, err error) {
-	if len(payload) < timeoutLen {
-		return 0, nil, ErrMalformed
-	}
-	return CutConsistency(payload[timeoutLen:])
-}
-
 // WithCaller encodes a caller's name, prefixed by its length in one byte, followed by the command.
 func WithCaller(caller string, cmd []byte) []byte {
 	payload := make([]byte, 0, 1+len(caller)+len(cmd))

@@ -122,6 +122,13 @@ type remoteFailure struct {
 func (e *remoteFailure) Error() string   { return e.text }
 func (e *remoteFailure) Unwrap() []error { return e.sentinels }
 
+// HasNoCode reports whether err is another node's error that matches no sentinel, as [ErrMalformed]
+// does.
+func HasNoCode(err error) bool {
+	failure, isRemote := errors.AsType[*remoteFailure](err)
+	return isRemote && len(failure.sentinels) == 0
+}
+
 // IsLevelDB reports whether err is a goleveldb error that callers compare with ==.
 func IsLevelDB(err error) bool {
 	switch err {

@@ -45,7 +45,7 @@ const (
 
 	// From clients. Each request starts with its timeout, see WithDeadline.
 	MethodSubmit    byte = 20 // command → leader and result
-	MethodGet       byte = 21 // consistency, key → version, value
+	MethodGet       byte = 21 // Get → version, value; see Get.Reply
 	MethodHas       byte = 22 // consistency, key → 0 or 1
 	MethodOpenView  byte = 23 // view id, chosen by the client, consistency → index of the last log entry in the view; see also FirstRead
 	MethodCloseView byte = 24 // view id

@@ -162,13 +162,6 @@ func (h *Handle) readWhenCurrent(ctx context.Context, consistency byte, read fun
 	return err
 }
 
-// GetApplied is Get without the wait and the metrics. The caller must call Await before, and
-// CountRead afterwards.
-func (h *Handle) GetApplied(key []byte) ([]byte, uint64, error) {
-	value, version, err := h.State.GetAs(h.caller, key, nil)
-	return value, version, h.translateError(err)
-}
-
 // CountRead records a read's result and latency in the metrics.
 func (h *Handle) CountRead(ctx context.Context, begun time.Time, consistency byte, err error) {
 	h.Counters.Read(ctx, begun, consistency, err)

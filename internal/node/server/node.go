@@ -49,7 +49,7 @@ type Database interface {
 	// Await blocks until this node's state is recent enough for a consistency. GetApplied reads
 	// from that state. CountRead records a read's latency and outcome in the metrics.
 	Await(ctx context.Context, consistency byte) error
-	GetApplied(key []byte) (value []byte, version uint64, err error)
+	GetApplied(key []byte) (value []byte, version uint64, expiry int64, err error)
 	CountRead(ctx context.Context, begun time.Time, consistency byte, err error)
 
 	View(ctx context.Context, consistency byte) (database.View, error)

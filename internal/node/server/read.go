@@ -13,26 +13,26 @@ import (
 // get returns the latest value of a key. It acquires memory only after the state is recent enough,
 // so that requests hold no reply memory while there is no leader.
 func (c *conn) get(ctx context.Context, payload []byte) (reply []byte, err error) {
-	consistency, key, err := protocol.CutConsistency(payload)
+	get, err := protocol.DecodeGet(payload)
 	if err != nil {
 		return nil, err
 	}
 
 	begun := time.Now()
-	if err = c.db.Await(ctx, consistency); err == nil {
-		reply, err = c.quota.read(ctx, func() ([]byte, error) { return c.readValue(key) })
+	if err = c.db.Await(ctx, get.Consistency); err == nil {
+		reply, err = c.quota.read(ctx, func() ([]byte, error) { return c.readValue(get) })
 	}
-	c.db.CountRead(ctx, begun, consistency, err)
+	c.db.CountRead(ctx, begun, get.Consistency, err)
 	return reply, err
 }
 
 // readValue reads a key from the local state without waiting, and returns the encoded reply.
-func (c *conn) readValue(key []byte) ([]byte, error) {
-	value, version, err := c.db.GetApplied(key)
+func (c *conn) readValue(get protocol.Get) ([]byte, error) {
+	value, version, expiry, err := c.db.GetApplied(get.Key)
 	if err != nil {
 		return nil, err
 	}
-	return protocol.EncodeVersioned(value, version), nil
+	return get.Reply(value, version, expiry), nil
 }
 
 // getTogether is the connection's batch handler for gets. All gets with the same consistency share
@@ -52,8 +52,8 @@ func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(i
 	// Group the gets by consistency level. Stale reads go first, because they do not wait.
 	var gets [protocol.MaxConsistency + 1][]batchedGet
 	for i, request := range requests {
-		if consistency, key, err := protocol.CutGet(request); err == nil {
-			gets[consistency] = append(gets[consistency], batchedGet{index: i, key: key})
+		if get, err := protocol.CutGet(request); err == nil {
+			gets[get.Consistency] = append(gets[get.Consistency], batchedGet{Get: get, index: i})
 		}
 	}
 
@@ -73,8 +73,8 @@ func (c *conn) getTogether(ctx context.Context, requests [][]byte, answer func(i
 
 // batchedGet is one request of a batch.
 type batchedGet struct {
+	protocol.Get
 	index int // in the batch
-	key   []byte
 }
 
 // getWithConsistency waits once for a state that is recent enough, and then answers the gets. It
@@ -90,7 +90,7 @@ func (c *conn) getWithConsistency(
 
 	for _, g := range gets {
 		reply, fits, err := c.quota.tryBuild(ctx, c.quota.reads, 0 /* reserved */, func() ([]byte, error) {
-			return c.readValue(g.key)
+			return c.readValue(g.Get)
 		})
 		overBudget := err == nil && !fits
 		if overBudget || errors.Is(err, leveldb.ErrClosed) || ctx.Err() != nil {

@@ -26,11 +26,11 @@ func (leaderless) Await(ctx context.Context, consistency byte) error {
 	return ctx.Err()
 }
 
-func (leaderless) GetApplied(key []byte) ([]byte, uint64, error) {
+func (leaderless) GetApplied(key []byte) ([]byte, uint64, int64, error) {
 	if string(key) != "k" {
-		return nil, 0, leveldb.ErrNotFound
+		return nil, 0, 0, leveldb.ErrNotFound
 	}
-	return []byte("v"), 1, nil
+	return []byte("v"), 1, 0, nil
 }
 
 func (l leaderless) CountRead(context.Context, time.Time, byte, error) { *l.counted++ }

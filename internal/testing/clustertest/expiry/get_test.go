@@ -12,8 +12,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// A client scans one key to get its expiry. That takes the one round trip and the permission of a
-// get.
+// The expiry of a key takes a client the one round trip and the permission of a get.
 func TestClientGetsTheExpiryLikeAValue(t *testing.T) {
 	const roundTrip = 100 * time.Millisecond
 	clustertest.Bubble(t, func(t *testing.T) {
