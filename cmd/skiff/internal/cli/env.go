@@ -20,6 +20,7 @@ type Env struct {
 	Stdout, Stderr io.Writer
 	Getenv         func(string) string
 	Open           Opener
+	OwnsProcess    bool                   // the command is the only one that this process runs
 	logs           []*logutil.AsyncWriter // see NewLog
 	logsJSON       bool                   // see StartLog
 	mutedStderr    io.Writer              // see MuteIfMerged
@@ -30,7 +31,7 @@ type Opener func(ctx context.Context, nodes []string, o skiff.DialOptions) (db *
 
 // ProcessEnv returns the Env of this process.
 func ProcessEnv() *Env {
-	return &Env{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv, Open: Dial}
+	return &Env{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv, Open: Dial, OwnsProcess: true}
 }
 
 // Dial is the default [Opener]. Besides addresses, nodes may list discovery sources such as

@@ -37,16 +37,16 @@ The lock is lost if the cluster is unreachable for most of --ttl. The command th
 soon SIGKILL, before another machine can acquire the lock.
 
 SIGTERM, SIGINT, SIGQUIT or SIGHUP to this process sends SIGTERM to the command; a second SIGINT
-kills it. Signals go to the command's whole process group. After SIGTERM, the lock stays held until
-that group has exited, for up to a minute longer than the command. A command that exits without
+kills it. On Linux, signals go to all descendants of the command. After SIGTERM, the lock stays held
+until they have exited, for up to a minute longer than the command. A command that exits without
 such a signal releases the lock at once, even if its background processes still run. A command that
-exits with code 143 is treated as if it had received SIGTERM.
+exits with code 143 is treated as if it had received SIGTERM. On a terminal, the command handles
+Ctrl-C itself; if it then fails, its descendants get SIGTERM.
 
-A child that starts its own process group is neither signalled nor waited for, so it can run beside
-the next holder. The timeout command does that in a script: use 'timeout --foreground' instead.
+Other systems signal and wait for only the command's process group, or only the command if standard
+input is a terminal. Other processes can then run beside the next holder: in a script, use
+'timeout --foreground', and on a terminal add </dev/null.
 
-If standard input is a terminal, only the command itself is signalled and waited for. The programs
-that a script has started can then run beside the next holder; add </dev/null to prevent that.
 A command that runs as another user cannot be signalled: run skiff under sudo, not sudo under skiff.
 
 If this process is killed, Linux kills the command too, but not its children. On other systems the

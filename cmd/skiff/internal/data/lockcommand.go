@@ -20,10 +20,10 @@ import (
 var errLockLost = errors.New("the lock was lost before the command exited")
 
 const (
-	// maxGroupWait is how long the rest of a terminated command's process group can keep the lock
-	// held. A daemon in the group may ignore SIGTERM.
+	// maxGroupWait is how long the other processes of a terminated command can keep the lock
+	// held. A daemon among them may ignore SIGTERM.
 	maxGroupWait = time.Minute
-	// groupPollInterval is the time between two checks for a process group. Only a parent learns of
+	// groupPollInterval is the time between two checks for such processes. Only a parent learns of
 	// a process's exit.
 	groupPollInterval = 50 * time.Millisecond
 )
@@ -36,54 +36,60 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 	cmd.Stdout = e.Stdout
 	cmd.Stderr = e.ChildStderr()
 	cmd.Env = append(cmd.Environ(), fmt.Sprintf("SKIFF_LOCK_TOKEN=%d", held.Token()))
-	ownGroup := setProcessGroup(e, cmd)
+
 	signals := make(chan os.Signal, 10)
 	signal.Notify(signals, append(cli.ShutdownSignals(), syscall.SIGQUIT)...)
 	defer signal.Stop(signals)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+
 	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
 	defer runtime.UnlockOSThread()
-	if err := cmd.Start(); err != nil {
+	tree, err := startTree(e, cmd, e.OwnsProcess)
+	if err != nil {
 		return cli.Usagef("%w", err)
 	}
-	s := &lockSupervisor{cmd: cmd, ownGroup: ownGroup, stderr: e.Stderr, grace: grace, groupWait: maxGroupWait}
+	defer tree.close()
+
+	s := &lockSupervisor{processTree: tree, stderr: e.Stderr, grace: grace, groupWait: maxGroupWait}
 	return s.wait(signals, held.Context().Done())
 }
 
 // lockSupervisor signals a command that runs under a lock, and decides when its work is over.
 type lockSupervisor struct {
-	cmd       *exec.Cmd // has been started
-	ownGroup  bool      // false if cmd shares the terminal's process group
+	*processTree
 	stderr    io.Writer
 	grace     time.Duration // from the loss of the lock to SIGKILL
 	groupWait time.Duration // see maxGroupWait
 
-	interrupted bool // a SIGINT has arrived
-	lockLost    bool
-	lastSent    syscall.Signal // 0, then SIGTERM, then SIGKILL
+	exited         bool // the command itself has exited
+	interrupted    bool // a SIGINT has arrived
+	leftToTerminal bool // a signal has arrived that the terminal also sends to the command
+	lockLost       bool
+	lastSent       syscall.Signal // 0, then SIGTERM, then SIGKILL
 }
 
 // wait returns the command's result once it has exited. After SIGTERM, it also waits for the
-// command's process group: a shell exits at once, while its program may still be shutting down.
+// command's other processes: a shell exits at once, while its program may still be shutting down.
 func (s *lockSupervisor) wait(signals <-chan os.Signal, lost <-chan struct{}) error {
 	exited := make(chan error, 1)
 	go func() { exited <- s.cmd.Wait() }()
 	var waitErr error
 	var killTimer <-chan time.Time          // starts when the lock is lost
 	var poll, groupTimeout <-chan time.Time // start when the command exits
-	for running := true; running || s.groupIsShuttingDown(); {
+	for !s.exited || s.lastSent == syscall.SIGTERM && s.isRunning() {
 		select {
 		case waitErr = <-exited:
-			running = false
 			s.awaitSimultaneousSignal(signals)
+			s.exited = true
+			s.terminateRest()
 			poll = time.Tick(groupPollInterval)
 			groupTimeout = time.After(s.groupWait)
 		case <-poll:
 		case <-groupTimeout:
 			if !s.lockLost { // otherwise SIGKILL is still due
-				fmt.Fprintf(s.stderr, "skiff: releasing the lock, although process group %d still runs\n", s.cmd.Process.Pid)
+				fmt.Fprint(s.stderr, "skiff: releasing the lock, although a process of the command still runs\n")
 				return s.result(waitErr)
 			}
 		case received := <-signals:
@@ -101,18 +107,23 @@ func (s *lockSupervisor) wait(signals <-chan os.Signal, lost <-chan struct{}) er
 	return s.result(waitErr)
 }
 
-// groupIsShuttingDown reports whether processes of a command that has exited still run after a
-// SIGTERM. The signal may have come from elsewhere.
-func (s *lockSupervisor) groupIsShuttingDown() bool {
-	diedOfSIGTERM := exitCode(s.cmd.ProcessState) == 128+int(syscall.SIGTERM)
-	terminated := s.lastSent == syscall.SIGTERM || s.lastSent == 0 && diedOfSIGTERM
-	return terminated && groupExists(s.cmd)
+// terminateRest sends SIGTERM to the processes of a command that has exited after a signal from
+// elsewhere. That signal has reached the command's process group at most.
+func (s *lockSupervisor) terminateRest() {
+	switch code := exitCode(s.cmd.ProcessState); {
+	case s.lastSent != 0:
+	case s.leftToTerminal && code != 0:
+		s.send(syscall.SIGTERM) // also in the group, since a script's background processes ignore SIGINT
+	case code == 128+int(syscall.SIGTERM):
+		s.lastSent = syscall.SIGTERM
+		s.report(s.signalOtherGroups(syscall.SIGTERM))
+	}
 }
 
 // awaitSimultaneousSignal briefly waits for a signal if a command has left processes behind. systemd
 // signals all processes of a unit at once, so the command's exit can overtake this process's signal.
 func (s *lockSupervisor) awaitSimultaneousSignal(signals <-chan os.Signal) {
-	if s.lastSent != 0 || !groupExists(s.cmd) {
+	if s.lastSent != 0 || !s.isRunning() {
 		return
 	}
 	select {
@@ -125,8 +136,8 @@ func (s *lockSupervisor) awaitSimultaneousSignal(signals <-chan os.Signal) {
 // forward passes a shutdown signal on as SIGTERM, and a second SIGINT as SIGKILL.
 func (s *lockSupervisor) forward(received os.Signal) {
 	switch {
-	case !s.ownGroup && received != syscall.SIGTERM:
-		// The terminal signals the command too, which may choose to continue.
+	case !s.ownGroup && !s.exited && received != syscall.SIGTERM:
+		s.leftToTerminal = true // the command may choose to continue
 	case s.interrupted && received == os.Interrupt:
 		s.send(syscall.SIGKILL)
 	default:
@@ -139,7 +150,12 @@ func (s *lockSupervisor) send(sig syscall.Signal) {
 	if s.lastSent != syscall.SIGKILL {
 		s.lastSent = sig
 	}
-	if err := signalGroup(s.cmd, sig); err != nil { // for example, a command run with sudo
+	s.report(s.signal(sig))
+}
+
+// report prints the error of a signal, if any. For example, the command was run with sudo.
+func (s *lockSupervisor) report(err error) {
+	if err != nil {
 		fmt.Fprintf(s.stderr, "skiff: the command could not be killed, and is still running: %v\n", err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -17,16 +18,17 @@ import (
 func TestWaitForAProcessGroupIsBounded(t *testing.T) {
 	t.Parallel()
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", `sh -c 'trap "" TERM; echo; exec sleep 1000' & wait`)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	out, err := cmd.StdoutPipe()
 	require.NoError(t, err)
-	require.NoError(t, cmd.Start())
+	tree, err := startTree(&cli.Env{}, cmd, false /* adopt */)
+	require.NoError(t, err)
+	defer tree.close()
 	defer func() { require.NoError(t, signalGroup(cmd, syscall.SIGKILL)) }()
 	_, err = out.Read(make([]byte, 1)) // the trap is set
 	require.NoError(t, err)
 
 	var stderr strings.Builder
-	s := &lockSupervisor{cmd: cmd, ownGroup: true, stderr: &stderr, groupWait: time.Millisecond}
+	s := &lockSupervisor{processTree: tree, stderr: &stderr, groupWait: time.Millisecond}
 	signals := make(chan os.Signal, 1)
 	signals <- syscall.SIGTERM
 	err = s.wait(signals, nil /* lost */)

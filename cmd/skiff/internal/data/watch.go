@@ -201,7 +201,7 @@ func (p *commitPrinter) print(ctx context.Context, c skiff.Commit) error {
 
 // runCommand runs the --exec command for a commit. If the command is interrupted, a restarted watch
 // delivers the same commit again. Processes of this run must not still be working on it then, so
-// the command gets its own process group, which awaitExit terminates.
+// awaitExit terminates them too.
 func (p *commitPrinter) runCommand(ctx context.Context, c skiff.Commit) error {
 	cmd := exec.Command("sh", "-c", p.command) //nolint:noctx // it is ended below
 	cmd.Stdin = bytes.NewReader(records.AppendCommit(p.buf, c))
@@ -209,13 +209,13 @@ func (p *commitPrinter) runCommand(ctx context.Context, c skiff.Commit) error {
 	cmd.Stderr = p.e.ChildStderr()
 	cmd.Env = append(os.Environ(), "SKIFF_CURSOR="+string(c.Cursor))
 	cmd.WaitDelay = time.Second
-	setProcessGroup(p.e, cmd)
 
 	runtime.LockOSThread() // Pdeathsig fires when the starting thread exits
 	defer runtime.UnlockOSThread()
-	err := cmd.Start()
+	tree, err := startTree(p.e, cmd, false /* adopt */) // earlier commands may have left processes
 	if err == nil {
-		err = p.awaitExit(ctx, cmd)
+		defer tree.close()
+		err = p.awaitExit(ctx, tree)
 	}
 	if err != nil {
 		return fmt.Errorf("--exec for version %d: %w", c.Version, err)
@@ -223,11 +223,11 @@ func (p *commitPrinter) runCommand(ctx context.Context, c skiff.Commit) error {
 	return nil
 }
 
-// awaitExit waits for cmd to exit. Once ctx is done, cmd has the grace period to finish. Then cmd
-// and its process group get SIGTERM, and SIGKILL after another grace period.
-func (p *commitPrinter) awaitExit(ctx context.Context, cmd *exec.Cmd) (err error) {
+// awaitExit waits for a command to exit. Once ctx is done, it has the grace period to finish. Then
+// all its processes get SIGTERM, and SIGKILL after another grace period.
+func (p *commitPrinter) awaitExit(ctx context.Context, tree *processTree) (err error) {
 	exited := make(chan error, 1)
-	go func() { exited <- cmd.Wait() }()
+	go func() { exited <- tree.cmd.Wait() }()
 	select {
 	case err := <-exited:
 		return err
@@ -240,15 +240,15 @@ func (p *commitPrinter) awaitExit(ctx context.Context, cmd *exec.Cmd) (err error
 	case <-time.After(p.gracePeriod):
 	}
 
-	_ = signalGroup(cmd, syscall.SIGTERM)
+	_ = tree.signal(syscall.SIGTERM)
 	killTimer := time.After(p.gracePeriod)
-	for running := true; running || groupExists(cmd); {
+	for running := true; running || tree.isRunning(); {
 		select {
 		case err = <-exited:
 			running = false
 		case <-time.After(groupPollInterval):
 		case <-killTimer:
-			if err := signalGroup(cmd, syscall.SIGKILL); err != nil { // for example, a command run with sudo
+			if err := tree.signal(syscall.SIGKILL); err != nil { // for example, a command run with sudo
 				return fmt.Errorf("the command could not be killed, and is still running: %w", err)
 			}
 			if running {
