@@ -50,6 +50,7 @@ func TestMisreadCommandLinesAreRefused(t *testing.T) {
 	const isLiteral = "literal prefix, not a pattern"
 	for line, want := range map[string]string{
 		"access grant app --read UNSET":                       "use --read-all",
+		"link add paris NODE --prefix UNSET":                  "use --all-keys",
 		"mirror --from NODE --to NODE --into UNSET --replace": "use --strip-prefix",
 		"mirror add m --from NODE --prefix UNSET":             "use --all-keys",
 		"mirror promote --to-dir UNSET --yes":                 "--to-dir is empty",
@@ -76,6 +77,8 @@ func TestMisreadCommandLinesAreRefused(t *testing.T) {
 		"undo backup --prefix app/*":                  isLiteral,
 		"access grant app --write app/*":              isLiteral,
 		"outbox put --dir DIR --prefix app/* event":   isLiteral,
+		"link add paris NODE --prefix app/*":          isLiteral,
+		"link plan NODE --prefix app/*":               isLiteral,
 		"outbox status --prefix app/*":                isLiteral,
 		"mirror --from NODE --to NODE --exclude a/*":  isLiteral,
 		"mirror --from NODE --to NODE --into a/*":     isLiteral,

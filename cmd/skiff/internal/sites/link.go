@@ -90,7 +90,7 @@ copy it to all nodes of this cluster. See --partner-cert.`,
 		Args:    cobra.MinimumNArgs(2),
 	}
 
-	prefix := cmd.Flags().String("prefix", "", "replicate the keys with this `prefix`")
+	prefixFlags := addSourcePrefix(cmd, cli.NewKeyParser(cmd))
 	resolverNames := slices.DeleteFunc(slices.Sorted(maps.Keys(link.Resolvers)), func(n string) bool { return n == "" })
 	resolve := cli.Choice{Words: resolverNames}
 	cmd.Flags().Var(&resolve, "resolve", "conflict resolution: which value to keep (default latest)")
@@ -110,6 +110,10 @@ copy it to all nodes of this cluster. See --partner-cert.`,
 		if err != nil {
 			return err
 		}
+		prefix, err := prefixFlags.parse()
+		if err != nil {
+			return err
+		}
 
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			p := link.Partner{Name: args[0]}
@@ -122,14 +126,13 @@ copy it to all nodes of this cluster. See --partner-cert.`,
 			p.Nodes = nodes
 			p.Accept = *accept
 			p.TLS = cmp.Or(tlsOptions, p.TLS)
-			if cmd.Flags().Changed("prefix") {
-				p.Prefix = []byte(*prefix)
+			if prefix != nil {
+				p.Prefix = prefix
 			}
 			if cmd.Flags().Changed("resolve") {
 				p.Resolve = resolve.Value
 			}
 
-			warnOfPattern(e, cmd, "prefix", *prefix)
 			if p.TLS == nil { // the leader then uses its own TLS settings, and has TLS if this command has
 				if err := cli.CheckMDNS(e, cmd, p.Nodes); err != nil {
 					return err
@@ -337,7 +340,7 @@ owns and values that are too large. The link would skip those.`,
 		Args:    cobra.MinimumNArgs(1),
 	}
 
-	prefix := cmd.Flags().String("prefix", "", "compare the keys with this `prefix`")
+	prefixFlags := addSourcePrefix(cmd, cli.NewKeyParser(cmd))
 	tlsFlags := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 
@@ -346,12 +349,17 @@ owns and values that are too large. The link would skip those.`,
 		if err != nil {
 			return err
 		}
+		prefix, err := prefixFlags.parse()
+		if err != nil {
+			return err
+		}
+
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
 			if err := checkQuorum(db); err != nil {
 				return err
 			}
 			return withRemote(cmd.Context(), c, tlsOptions, args, func(remote *skiff.DB) error {
-				p, err := link.Compare(cmd.Context(), db, remote, []byte(*prefix))
+				p, err := link.Compare(cmd.Context(), db, remote, prefix)
 				if err != nil {
 					return err
 				}

@@ -88,10 +88,3 @@ func (p *targetPrefix) flagFor(prefix []byte) string {
 	}
 	return "--into " + shell.Quote(string(prefix))
 }
-
-// warnOfPattern warns if the prefix in a flag looks like a glob or a list.
-func warnOfPattern(e *cli.Env, cmd *cobra.Command, flag, prefix string) {
-	if strings.ContainsAny(prefix, "*,") {
-		cli.Warn(e, cmd, "--%s %q is one literal prefix, not a pattern or a list", flag, prefix)
-	}
-}

@@ -33,3 +33,20 @@ func TestPrefixFlagsOfStoredMirror(t *testing.T) {
 		t.Errorf("got %+v, want empty prefixes", row)
 	}
 }
+
+func TestPrefixFlagsOfLink(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	for _, step := range []struct{ flags, want string }{
+		{"--hex-keys --prefix 612a", "a*"},
+		{"--resolve counters", "a*"},
+		{"--all-keys", ""},
+	} {
+		c.OK(t, strings.Fields("link add paris 127.0.0.1:1 "+step.flags)...)
+		var row struct{ Prefix string }
+		clitest.Unmarshal(t, c.OK(t, "link", "status", "-o", "jsonl"), &row)
+		if row.Prefix != step.want {
+			t.Errorf("after %s, the prefix is %q, want %q", step.flags, row.Prefix, step.want)
+		}
+	}
+}
