@@ -60,7 +60,7 @@ func TestGetWithExpiryAtReleasedNode(t *testing.T) {
 	t.Parallel()
 	command, address := filepath.Join(t.TempDir(), "skiff"), clustertest.FreeAddresses(t, 1)[0]
 	require.NoError(t, process.BuildWithin(released.Sources(t, released.Supported), "", command))
-	node := exec.Command(command, "serve", "--address", address, "--dir", t.TempDir())
+	node := exec.Command(command, "serve", address, "--dir", t.TempDir())
 	require.NoError(t, node.Start())
 	defer func() { _ = errors.Join(node.Process.Kill(), node.Wait()) }()
 
