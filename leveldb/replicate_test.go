@@ -283,10 +283,11 @@ func TestRefusedPaths(t *testing.T) {
 	}
 
 	for name, want := range map[string]string{
-		"mixed":    "README.md, which is not goleveldb's",
-		"damaged":  "CURRENT",
-		"Accounts": "names its group",
-		"notes":    "neither a database nor",
+		"mixed":      "README.md, which is not goleveldb's",
+		"damaged":    "CURRENT",
+		"Accounts":   "names its group",
+		"skiff.json": "names its group",
+		"notes":      "neither a database nor",
 	} {
 		_, err := m.replicas[0].openFile(m.path(0, name), nil)
 		if err == nil || !strings.Contains(err.Error(), want) {

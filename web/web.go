@@ -14,7 +14,10 @@
 // Handler serves a REST API with conditional writes (ETags), transactions, leases, and watches as
 // server-sent events:
 //
-//	http.Handle("/", web.Handler(node.DB(), web.Options{}))
+//	server := &http.Server{Handler: web.Handler(node.DB(), web.Options{}), HTTP2: web.HTTP2Config()}
+//
+// Do not put it behind a ServeMux, which redirects a request for the key "a//b" to "a/b". The example
+// of [Handler] serves other routes beside it.
 //
 // docs/http.md is the API reference; examples/http has a Python client and a page. The guarantees
 // match [skiff.DB]: reads and writes are linearizable on any node, and a write with an unknown
@@ -103,8 +106,8 @@ type Options struct {
 }
 
 // Handler returns the HTTP API for a database, on a node or a client. To serve it under a path
-// prefix, use [http.StripPrefix]. If one of the Origins is invalid, every request fails with that
-// error.
+// prefix, use [http.StripPrefix], but no ServeMux; see the example. If one of the Origins is invalid,
+// every request fails with that error.
 //
 // A watch runs until its client disconnects, the node stops, or the server closes.
 // [http.Server.Shutdown] waits for watches, so use [Serve], or call Close after a grace period. A
@@ -214,8 +217,12 @@ type request struct {
 	callerName string // caches the result of caller
 }
 
-// action handles a request. If it returns an error, it must not have written a response.
-type action func(*request, http.ResponseWriter) error
+// action is what one HTTP method does at a path.
+type action struct {
+	do          func(*request, http.ResponseWriter) error // after an error, it has not written a response
+	query       []string                                  // the parameters that it takes
+	conditional bool                                      // it obeys If-Match and If-None-Match
+}
 
 // ServeHTTP implements [http.Handler].
 func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -256,12 +263,15 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	do := actions[r.Method]
-	if do == nil {
+	a, ok := actions[r.Method]
+	if !ok {
 		w.Header().Set("Allow", strings.Join(slices.Sorted(maps.Keys(actions)), ", "))
 		return &statusError{http.StatusMethodNotAllowed, errors.New("use one of " + w.Header().Get("Allow"))}
 	}
-	return do(q, w)
+	if err := cmp.Or(a.checkQuery(q), a.checkPreconditions(q)); err != nil {
+		return badRequest(err)
+	}
+	return a.do(q, w)
 }
 
 // extendWriteDeadline sets the write deadline to allow for bodyTime (the time to receive more of
@@ -272,41 +282,57 @@ func (s *service) extendWriteDeadline(w http.ResponseWriter, bodyTime time.Durat
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(bodyTime + s.options.Timeout + ioTimeout))
 }
 
-// endpoint lists the actions at a path by HTTP method, and the allowed query parameters. Other
-// parameters are refused, because a typo such as "?prefx=a" would select all keys.
-type endpoint struct {
-	actions map[string]action
-	query   []string
+// endpoints maps each path to its actions, by HTTP method. KEY, ID and TOKEN stand for the rest of
+// the path.
+var endpoints = map[string]map[string]action{
+	"kv": {
+		http.MethodGet:  {do: (*request).list, query: []string{"prefix", "after", "limit", "read"}},
+		http.MethodPost: {do: (*request).appendValue, query: []string{"prefix"}},
+	},
+	"kv/KEY": {
+		http.MethodGet:    {do: (*request).get, query: []string{"key", "read"}, conditional: true},
+		http.MethodHead:   {do: (*request).get, query: []string{"key", "read"}, conditional: true},
+		http.MethodPut:    {do: (*request).put, query: []string{"key", "lease", "ttl"}, conditional: true},
+		http.MethodDelete: {do: (*request).remove, query: []string{"key", "lease"}, conditional: true},
+	},
+	"txn":   {http.MethodPost: {do: (*request).transact, query: []string{"ttl"}}},
+	"watch": {http.MethodGet: {do: (*request).watch, query: []string{"prefix", "state", "after", "lastEventId"}}},
+	"lease": {http.MethodPost: {do: (*request).grantLease, query: []string{"ttl"}}},
+	"lease/ID": {
+		http.MethodGet:    {do: (*request).leaseStatus},
+		http.MethodPost:   {do: (*request).renewLease},
+		http.MethodDelete: {do: (*request).revokeLease},
+	},
+	"outcome/TOKEN": {http.MethodGet: {do: (*request).outcome}},
 }
 
-// endpoints maps each path to its endpoint. KEY, ID and TOKEN stand for the rest of the path.
-var endpoints = map[string]endpoint{
-	"kv": {
-		map[string]action{http.MethodGet: (*request).list, http.MethodPost: (*request).appendValue},
-		[]string{"prefix", "after", "limit", "read"},
-	},
-	"txn": {map[string]action{http.MethodPost: (*request).transact}, []string{"ttl"}},
-	"watch": {
-		map[string]action{http.MethodGet: (*request).watch},
-		[]string{"prefix", "state", "after", "lastEventId"},
-	},
-	"lease": {map[string]action{http.MethodPost: (*request).grantLease}, []string{"ttl"}},
-	"lease/ID": {
-		map[string]action{
-			http.MethodGet:    (*request).leaseStatus,
-			http.MethodPost:   (*request).renewLease,
-			http.MethodDelete: (*request).revokeLease,
-		},
-		nil,
-	},
-	"outcome/TOKEN": {map[string]action{http.MethodGet: (*request).outcome}, nil},
-	"kv/KEY": {
-		map[string]action{
-			http.MethodGet: (*request).get, http.MethodHead: (*request).get,
-			http.MethodPut: (*request).put, http.MethodDelete: (*request).remove,
-		},
-		[]string{"key", "read", "lease", "ttl"},
-	},
+// checkQuery refuses a parameter that the action would ignore. A typo such as "?prefx=a" would select
+// all keys.
+func (a action) checkQuery(q *request) error {
+	for parameter, values := range q.query {
+		switch {
+		case len(values) > 1:
+			return fmt.Errorf("%.100q is given twice", parameter)
+		case len(a.query) == 0:
+			return fmt.Errorf("there is no %.100q here: this path takes no parameters", parameter)
+		case !slices.Contains(a.query, parameter):
+			return fmt.Errorf("there is no %.100q here; %s takes only: %s",
+				parameter, q.Method, strings.Join(a.query, ", "))
+		}
+	}
+	return nil
+}
+
+// checkPreconditions refuses a precondition that the action would ignore.
+func (a action) checkPreconditions(q *request) error {
+	has := func(header string) bool { return len(q.Header.Values(header)) > 0 }
+	switch {
+	case has("If-Unmodified-Since"):
+		return errors.New("If-Unmodified-Since is not supported, since keys have no modification time: use If-Match")
+	case !a.conditional && (has("If-Match") || has("If-None-Match")):
+		return errors.New(`If-Match and If-None-Match name no key here: use /kv/KEY, or an "if" line in POST /txn`)
+	}
+	return nil
 }
 
 // route parses the URL, and returns the actions for its path. It does not use a ServeMux, which
@@ -335,26 +361,13 @@ func (q *request) route() (_ map[string]action, err error) {
 		placeholders := map[string]string{"kv": "/KEY", "lease": "/ID", "outcome": "/TOKEN"}
 		name += cmp.Or(placeholders[name], "/")
 	}
-	route, ok := endpoints[name]
+	actions, ok := endpoints[name]
 	if !ok {
 		return nil, &statusError{http.StatusNotFound,
 			fmt.Errorf("%w; the endpoints are /%s", errUnknownPath,
 				strings.Join(slices.Sorted(maps.Keys(endpoints)), ", /"))}
 	}
-
-	for parameter, values := range q.query {
-		if len(values) > 1 {
-			return nil, badRequest(fmt.Errorf("%.100q is given twice", parameter))
-		}
-		if len(route.query) == 0 {
-			return nil, badRequest(fmt.Errorf("there is no %.100q here: this path takes no parameters", parameter))
-		}
-		if !slices.Contains(route.query, parameter) {
-			return nil, badRequest(fmt.Errorf("there is no %.100q here, only: %s",
-				parameter, strings.Join(route.query, ", ")))
-		}
-	}
-	return route.actions, nil
+	return actions, nil
 }
 
 // readContext returns the context for a read. It expires after Options.Timeout, and is canceled

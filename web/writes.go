@@ -16,10 +16,6 @@ import (
 // transact atomically applies the operations in the body, which is in JSON Lines format. The
 // operations can include conditions. A leading byte order mark is ignored.
 func (q *request) transact(w http.ResponseWriter) error {
-	if len(q.Header.Values("If-Match"))+len(q.Header.Values("If-None-Match")) > 0 {
-		return badRequest(errors.New(`If-Match and If-None-Match name no key here: add an "if" line to the body`))
-	}
-
 	db, err := q.writeHandle()
 	if err != nil {
 		return err
@@ -73,8 +69,8 @@ func (q *request) writeIf(db *skiff.DB, batch *leveldb.Batch, conditions []skiff
 
 // appendValue stores the body under a new key, see [skiff.DB.Append].
 func (q *request) appendValue(w http.ResponseWriter) error {
-	if len(q.query) != 1 || !q.query.Has("prefix") {
-		return badRequest(errors.New("to store a value under a new key, pass a prefix and nothing else: /kv?prefix=P"))
+	if !q.query.Has("prefix") {
+		return badRequest(errors.New("to store a value under a new key, pass a prefix: /kv?prefix=P"))
 	}
 
 	value, release, err := q.body(w)

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"net"
 	"net/http"
 
@@ -38,7 +39,7 @@ func AddAPIFlags(flags *pflag.FlagSet) *APIOptions {
 
 // Check validates the flags. It rejects a non-loopback address without TLS, unless insecure is set.
 // It also lowers node.MaxClients by the number of connections reserved for the API, and raises the
-// API's memory to fit the node's size limits.
+// API's memory and request lines to fit the node's size limits.
 func (o *APIOptions) Check(node *skiff.Options, hasGroups bool, insecure bool) error {
 	switch {
 	case o.Address == "" && len(o.Origins) > 0:
@@ -70,6 +71,9 @@ func (o *APIOptions) Check(node *skiff.Options, hasGroups bool, insecure bool) e
 	o.MaxStreams = max(o.Conns/2, 1)                  // leave the other half for short requests
 	const defaultMemory, bodiesInMemory = 64 << 20, 4 // see web.Options.Memory
 	o.Memory = max(defaultMemory, bodiesInMemory*int64(node.MaxBatchSize))
+
+	const defaultKeySize, escapedByte = 64 << 10, len("%FF") // see skiff.Limits.MaxKeySize
+	o.keyBytes = escapedByte * cmp.Or(node.MaxKeySize, defaultKeySize)
 	node.MaxClients = max(descriptors.Plan().Clients-o.Conns, 1)
 	return nil
 }

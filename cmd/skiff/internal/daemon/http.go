@@ -44,6 +44,7 @@ type HTTPOptions struct {
 
 	Protocols   []string // ALPN protocols in addition to HTTP/1.1
 	corsOrigins []string // normalized origins that may read why a request was refused (CORS)
+	keyBytes    int      // room for a key in the request line
 }
 
 // AddHTTPFlags adds the flags of serve for its monitoring server: --http, --http-host and --pprof.
@@ -128,7 +129,7 @@ func (o *HTTPOptions) NewServer(e *cli.Env, handler http.Handler) *http.Server {
 		// request on a connection that the server has just closed.
 		IdleTimeout:    620 * time.Second,
 		HTTP2:          web.HTTP2Config(),
-		MaxHeaderBytes: 64 << 10,
+		MaxHeaderBytes: 64<<10 + o.keyBytes,
 		ConnState:      conns.onStateChange,
 		ErrorLog:       log.New(withoutProbes{e.Stderr}, "http: ", log.LstdFlags),
 	}

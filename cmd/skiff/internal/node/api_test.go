@@ -64,3 +64,19 @@ func TestServeAPI(t *testing.T) {
 		}
 	}
 }
+
+// Each byte of a binary key takes three in a URL.
+func TestLongestKeyFitsIntoAURL(t *testing.T) {
+	t.Parallel()
+	for size, flags := range map[int][]string{64 << 10: nil, 200 << 10: {"--max-key-size", "200KiB"}} {
+		address := clustertest.FreeAddresses(t, 1)[0]
+		s := clitest.StartServe(t, append([]string{address, "--in-memory", "--api", "127.0.0.1:0"}, flags...)...)
+		defer s.Stop()
+		api := strings.TrimPrefix(s.AwaitLine(t, "api on "), "api on ")
+
+		clitest.On(address).OK(t, "put", strings.Repeat("\xff", size), "v")
+		if status, body := clitest.Fetch(t, "http://"+api+"/kv/"+strings.Repeat("%FF", size)); body != "v" {
+			t.Errorf("a key of %d bytes: got %d %q, want its value", size, status, body)
+		}
+	}
+}
