@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
-	"unicode/utf8"
+	"unicode"
 
+	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/base/textfile"
 )
 
@@ -24,48 +26,10 @@ const shellSpecial = " \t\n'\"\\`$&;|<>()[]{}*?!#~"
 // SplitWords splits a line into words by the POSIX rules for quotes and backslashes. # starts a
 // comment. Nothing is expanded. JSON objects and arrays need no quotes, as in put k {"a": 1}: a
 // word that starts with { or [ and is valid JSON is taken verbatim, including its spaces.
+//
+// It refuses what its author probably meant otherwise: a shell's operators, invalid JSON, and a
+// backslash that escapes nothing.
 func SplitWords(line string) ([]string, error) {
-	return new(splitter).split(line)
-}
-
-// LineWarning returns a warning if SplitWords probably misreads a line, and "" otherwise. There are
-// two cases: invalid JSON is parsed as quoted words, or a backslash that escapes nothing is
-// dropped, as in a Windows path.
-func LineWarning(line string) string {
-	if !strings.ContainsAny(line, `\{[`) {
-		return ""
-	}
-	var s splitter
-	switch _, err := s.split(line); {
-	case err != nil:
-		return ""
-	case s.badJSON != nil:
-		return s.badJSON.Error() + "; it is read as in a shell, which drops quotes and splits at spaces; " +
-			"correct it, or put it into single quotes"
-	case s.needlessEscape != "":
-		return "the backslash in " + s.needlessEscape + " is dropped, as in a shell; to keep it, put the word into single quotes"
-	}
-	return ""
-}
-
-// ExplainJSON adds the JSON syntax error to err if line contains a word that is invalid JSON.
-func ExplainJSON(line string, err error) error {
-	var s splitter
-	if _, splitErr := s.split(line); splitErr != nil || s.badJSON == nil { // SplitWords explains its own errors
-		return err
-	}
-	return fmt.Errorf("%w; %w", s.badJSON, err)
-}
-
-// splitter divides one line into words.
-type splitter struct {
-	needlessEscape string // the first escape sequence whose character needs no backslash
-	badJSON        error  // why the first malformed JSON word is invalid; see firstWord
-}
-
-// split returns the words of line, up to a # comment. It notes probable quoting mistakes in
-// s.badJSON and s.needlessEscape.
-func (s *splitter) split(line string) ([]string, error) {
 	var words []string
 	for {
 		rest := strings.TrimLeft(line, blanks)
@@ -81,10 +45,8 @@ func (s *splitter) split(line string) ([]string, error) {
 		case len(words) == maxWords:
 			return nil, fmt.Errorf("the line has more than %d words", maxWords)
 		}
-		word, size, err := s.firstWord(line)
-		if err != nil && s.badJSON != nil {
-			err = fmt.Errorf("%w; %w", s.badJSON, err)
-		}
+
+		word, size, err := firstWord(line)
 		if err != nil {
 			return nil, err
 		}
@@ -94,27 +56,74 @@ func (s *splitter) split(line string) ([]string, error) {
 }
 
 // firstWord returns the first word of line, and the number of bytes consumed. A JSON object or
-// array is one word, taken verbatim. Any other word is unquoted as in a shell. If it looks like
-// malformed JSON, s.badJSON records the reason for a warning.
-func (s *splitter) firstWord(line string) (word string, size int, err error) {
+// array is one word, taken verbatim. Any other word is unquoted as in a shell.
+func firstWord(line string) (word string, size int, err error) {
 	size, jsonErr := jsonSize(line)
 	if size > 0 {
 		return line[:size], size, nil
 	}
-	word, size, err = s.unquote(line)
-	// Words such as {user}:1 and [info] are not JSON, but are kept verbatim and need no warning.
-	asTyped := err == nil && word == line[:size] && strings.ContainsAny(word, "}]")
-	if jsonErr != nil && !asTyped && s.badJSON == nil {
-		s.badJSON = fmt.Errorf("the text that begins with %c is not valid JSON: %w", line[0], jsonErr)
+
+	word, size, err = unquote(line)
+	typed, rest := line[:size], line[size:]
+	isPlain := err == nil && word == typed && strings.ContainsAny(word, "}]") // as {user}:1 and [info]
+	switch {
+	case jsonErr != nil && !isPlain:
+		meant := line[:wordEnd(line, max(0, strings.LastIndexAny(line, "}]")))]
+		return "", 0, fmt.Errorf("the text that begins with %c is not valid JSON: %w; correct it, or write %s",
+			line[0], jsonErr, quotedForm(meant))
+	case err != nil:
+		return "", 0, err
+	case hasOperator(typed, rest):
+		return "", 0, fmt.Errorf("%.100q has a shell's operator, but a line is one command, without pipes or "+
+			"redirections; if it is text, write %s", typed, quotedForm(word))
 	}
-	return word, size, err
+	return word, size, nil
 }
 
-// noteEscape records the first unnecessary escape. rest is the text after the backslash.
-func (s *splitter) noteEscape(rest string) {
-	if c, _ := utf8.DecodeRuneInString(rest); s.needlessEscape == "" && !strings.ContainsRune(shellSpecial, c) {
-		s.needlessEscape = `\` + string(c)
+// wordEnd returns the offset of the first blank in line at or after from, or the line's length.
+func wordEnd(line string, from int) int {
+	if i := strings.IndexAny(line[from:], blanks); i >= 0 {
+		return from + i
 	}
+	return len(line)
+}
+
+// quotedForm shows how to write text as one word.
+func quotedForm(text string) string {
+	const maxShown = 100
+	if len(text) > maxShown {
+		return "it in single quotes"
+	}
+	return shell.Quote(text)
+}
+
+// redirection matches the start of >out, <in and 2>&1.
+var redirection = regexp.MustCompile(`^[12]?[<>]`)
+
+// hasOperator reports whether a word, as it was typed, begins or ends with an unquoted operator.
+// Inside a word these characters are common, as in a URL. They count only where a command seems to
+// follow, as in "del old;get config". rest is the text after the word.
+func hasOperator(typed, rest string) bool {
+	const separators = ";|&"
+	if strings.IndexByte(separators, typed[0]) >= 0 || redirection.MatchString(typed) {
+		return true
+	}
+
+	next := strings.TrimLeft(rest, blanks)
+	hasArguments := next != "" && next[0] != '#'
+	beforeCommand := strings.TrimRightFunc(typed, unicode.IsLower)
+	return endsUnescaped(typed, separators) || hasArguments && endsUnescaped(beforeCommand, ";")
+}
+
+// endsUnescaped reports whether typed ends with one of chars, and no backslash escapes that.
+func endsUnescaped(typed, chars string) bool {
+	if typed == "" || strings.IndexByte(chars, typed[len(typed)-1]) < 0 {
+		return false
+	}
+
+	before := typed[:len(typed)-1]
+	backslashes := len(before) - len(strings.TrimRight(before, `\`))
+	return backslashes%2 == 0
 }
 
 // jsonSize returns the length of the first word of line if that word is a JSON object or array, and
@@ -136,7 +145,7 @@ func jsonSize(line string) (int, error) {
 }
 
 // unquote returns the first word of line with its quotes removed, and the number of bytes consumed.
-func (s *splitter) unquote(line string) (word string, size int, err error) {
+func unquote(line string) (word string, size int, err error) {
 	var b bytes.Buffer
 	quote := byte(0) // the open quote character, or 0
 	for i := 0; i < len(line); i++ {
@@ -154,9 +163,11 @@ func (s *splitter) unquote(line string) (word string, size int, err error) {
 			return "", 0, errors.New("a backslash at the end of the line: put it into single quotes")
 		case quote == '"' && strings.IndexByte("$`\"\\", line[i+1]) < 0:
 			b.WriteByte(c) // POSIX: in double quotes, a backslash escapes only these
+		case strings.IndexByte(shellSpecial, line[i+1]) < 0:
+			return "", 0, fmt.Errorf(`the backslash in \%.1s escapes nothing, and a shell would drop it; to keep it, write %s`,
+				line[i+1:], quotedForm(line[:wordEnd(line, i)]))
 		default:
 			i++
-			s.noteEscape(line[i:])
 			b.WriteByte(line[i])
 		}
 	}

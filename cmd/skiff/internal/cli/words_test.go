@@ -23,8 +23,10 @@ func TestSplitWords(t *testing.T) {
 		{`put k {"debug":true}`, `put|k|{"debug":true}`},
 		{`put k {"a": "x  y", "b": [1, 2]}  # JSON`, `put|k|{"a": "x  y", "b": [1, 2]}`},
 		{`put k [1, "a\\b"] x`, `put|k|[1, "a\\b"]|x`},
-		{`put k {a "b"}`, `put|k|{a|b}`},
-		{`put k {"a":1}x`, `put|k|{a:1}x`},
+		{`put u http://x/?a=1&b=2 --ttl 1h`, `put|u|http://x/?a=1&b=2|--ttl|1h`},
+		{`put k text/html;charset=utf-8 --ttl 1h`, `put|k|text/html;charset=utf-8|--ttl|1h`},
+		{`put k a;b # a comment`, `put|k|a;b`},
+		{`put '>' 5\; ";" a>b`, `put|>|5;|;|a>b`},
 		{`put k "{\"a\": 1}"`, `put|k|{"a": 1}`},
 	} {
 		want := strings.Split(test.want, "|")
@@ -38,6 +40,42 @@ func TestSplitWords(t *testing.T) {
 	for line, want := range map[string]string{`put k "v`: "not closed", `put k 'v`: "not closed", `put k v\`: "backslash"} {
 		if got, err := SplitWords(line); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %q, %v; want an error about %q", line, got, err, want)
+		}
+	}
+}
+
+// A line that would be misread is refused, and the quoted form in the error is that word as meant.
+func TestRefusedWords(t *testing.T) {
+	for _, test := range []struct{ line, meant string }{
+		{`del old; get config`, `old;`},
+		{`del old ; get config`, `;`},
+		{`del old ;get config`, `;get`},
+		{`del old;get config`, `old;get`},
+		{`del "old"; get config`, `old;`},
+		{`del old && get config`, `&&`},
+		{`del old|| get config`, `old||`},
+		{`scan |grep x`, `|grep`},
+		{`watch k &`, `&`},
+		{`put n 5;`, `5;`},
+		{`put n 5\\;`, `5\;`},
+		{`dump >out`, `>out`},
+		{`dump 2>&1`, `2>&1`},
+		{`put k <in`, `<in`},
+		{`put k C:\temp\new --ttl 1h`, `C:\temp\new`},
+		{`put k {"a":1};`, `{"a":1};`},
+		{`put k [1];`, `[1];`},
+		{`put k {a "b"} --ttl 1h`, `{a "b"}`},
+		{`put k {'a':1}`, `{'a':1}`},
+	} {
+		words, err := SplitWords(test.line)
+		if err == nil {
+			t.Errorf("%s: got %q, want an error", test.line, words)
+			continue
+		}
+
+		_, quoted, _ := strings.Cut(err.Error(), " write ")
+		if got, again := SplitWords(quoted); !slices.Equal(got, []string{test.meant}) {
+			t.Errorf("%s: the advice in %q yields %q, %v; want %q", test.line, err, got, again, test.meant)
 		}
 	}
 }

@@ -32,8 +32,9 @@ line in a file or on standard input:
   {"op": "put", "key": "k", "value_b64": "AAE="}      "op" defaults to "put"
   {"op": "del", "key": "k"}
 
-Outside quotes, a backslash escapes the next character and is dropped: write
-'C:\temp' in quotes. Invalid JSON is read as shell words, with a warning.
+A line is refused if it has invalid JSON, a backslash that escapes nothing, or a
+shell's operator at the start or end of a word. Put such text into single
+quotes, as in 'C:\temp', '5;' and '<b>'.
 
 Arguments come before the lines of --file. With arguments, standard input is
 read only with --file -.
@@ -79,9 +80,8 @@ func readTransaction(
 ) (*transaction, error) {
 	t := newTransaction(conditional)
 	if len(args) > 0 {
-		if err := t.decode(
-			cli.NewLines("arguments", strings.NewReader(strings.Join(args, "\n")), maxBatchLine), e.Stderr,
-		); err != nil {
+		lines := cli.NewLines("arguments", strings.NewReader(strings.Join(args, "\n")), maxBatchLine)
+		if err := t.decode(lines); err != nil {
 			return nil, cli.Usagef("%w", err)
 		}
 		if !cmd.Flags().Changed("file") {
@@ -94,12 +94,11 @@ func readTransaction(
 		return nil, err
 	}
 	defer func() { _ = in.Close() }()
-	return t, t.decode(cli.NewLines(cli.InputName(file), in, maxBatchLine), e.Stderr)
+	return t, t.decode(cli.NewLines(cli.InputName(file), in, maxBatchLine))
 }
 
-// decode adds the operations and conditions of all lines to t. It warns about lines that are
-// probably quoted wrongly.
-func (t *transaction) decode(in *cli.Lines, warnings io.Writer) error {
+// decode adds the operations and conditions of all lines to t.
+func (t *transaction) decode(in *cli.Lines) error {
 	for {
 		line, err := in.Next()
 		if errors.Is(err, io.EOF) {
@@ -115,7 +114,6 @@ func (t *transaction) decode(in *cli.Lines, warnings io.Writer) error {
 		if err := cli.CheckWriteSize("the batch", t.Size); err != nil {
 			return in.Fail(err)
 		}
-		in.Warn(warnings, cli.LineWarning(string(line)))
 	}
 }
 
@@ -143,8 +141,5 @@ func (t *transaction) decodeLine(line []byte) error {
 	default:
 		err = errors.New("want 'put KEY VALUE', 'del KEY' or a JSON object")
 	}
-	if err != nil {
-		return cli.ExplainJSON(string(line), err)
-	}
-	return nil
+	return err
 }

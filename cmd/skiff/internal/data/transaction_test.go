@@ -3,7 +3,6 @@ package data
 import (
 	"bytes"
 	"fmt"
-	"io"
 	"reflect"
 	"strings"
 	"testing"
@@ -27,7 +26,7 @@ func TestConditionsInJSON(t *testing.T) {
 {"if":"version",%s,"version":%d}
 `, inKey, inKey, inKey, inValue, inKey, version)
 		got := newTransaction(true)
-		if err := got.decode(cli.NewLines("f", strings.NewReader(in), maxBatchLine), io.Discard); err != nil {
+		if err := got.decode(cli.NewLines("f", strings.NewReader(in), maxBatchLine)); err != nil {
 			t.Fatalf("%q: %v", in, err)
 		}
 		want := []skiff.Condition{skiff.IfAbsent(key), skiff.IfPresent(key), skiff.IfValue(key, value), skiff.IfVersion(key, version)}

@@ -25,6 +25,9 @@ without the leading 'skiff'. TAB completes, and Ctrl-C cancels a command. The
 shell's flags apply to every command. The history is kept in memory only,
 because it contains values.
 
+A line is one command, quoted as for 'skiff batch'. It has no pipes or
+redirections.
+
 If standard input is not a terminal, the shell reads one command per line, and
 exits at the first failure. A program that 'lock' runs then gets an empty
 standard input.`,

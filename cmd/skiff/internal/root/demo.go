@@ -144,7 +144,6 @@ func runScript(ctx context.Context, e *cli.Env, r runner, in *cli.Lines, keepGoi
 			return err
 		}
 
-		in.Warn(e.Stderr, cli.LineWarning(string(line)))
 		err = r.run(ctx, string(line))
 		switch {
 		case errors.Is(err, errQuit):

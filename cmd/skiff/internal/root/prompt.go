@@ -53,9 +53,6 @@ func runInteractive(ctx context.Context, e *cli.Env, r runner) error {
 			return err
 		}
 		terminal.AppendHistory(line)
-		if warning := cli.LineWarning(line); warning != "" {
-			fmt.Fprintln(e.Stderr, "warning:", warning)
-		}
 		err = runUntilInterrupt(ctx, r, line)
 		switch {
 		case errors.Is(err, errQuit):
