@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
+	"github.com/skiffdb/skiff/internal/addon/httputil"
 	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/base/descriptors"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
@@ -183,7 +184,7 @@ func (s *outboxServer) handler() http.Handler {
 }
 
 // authorize returns an error and its status, unless a request has the token, or a certificate whose
-// role may post. If no token is set, plain HTTP to localhost or an IP address is also allowed.
+// role may post. If no token is set, plain HTTP is also allowed, unless it may be DNS rebinding.
 func (s *outboxServer) authorize(r *http.Request) (status int, err error) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	hasToken := s.token != "" && strings.EqualFold(scheme, "Bearer")
@@ -191,7 +192,7 @@ func (s *outboxServer) authorize(r *http.Request) (status int, err error) {
 	switch {
 	case hasToken && subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) == 1:
 		return http.StatusOK, nil
-	case s.token == "" && r.TLS == nil && isIPOrLocalhost(r.Host):
+	case s.token == "" && r.TLS == nil && httputil.TrustedHost(r, nil):
 		return http.StatusOK, nil
 	case hasToken || r.TLS == nil || len(r.TLS.VerifiedChains) == 0: // a wrong token wins over a certificate
 		return http.StatusUnauthorized, errors.New("this needs a client certificate, or the token of --http-token-file; " +
@@ -205,16 +206,6 @@ func (s *outboxServer) authorize(r *http.Request) (status int, err error) {
 		return http.StatusServiceUnavailable, err
 	}
 	return http.StatusOK, nil
-}
-
-// isIPOrLocalhost reports whether a Host header is empty, localhost or an IP address. Other names
-// may come from DNS rebinding: a web page points its own name at this machine, and then counts as
-// same-origin.
-func isIPOrLocalhost(host string) bool {
-	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
-	}
-	return host == "" || host == "localhost" || net.ParseIP(strings.Trim(host, "[]")) != nil
 }
 
 // post stores the request body as an event, and responds with the event's key.
