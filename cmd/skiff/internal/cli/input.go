@@ -18,19 +18,42 @@ import (
 // so they do not block on a terminal.
 func OpenInput(ctx context.Context, e *Env, name string) (io.ReadCloser, error) {
 	if name == "-" {
-		reader, writer := io.Pipe()
-		go func() {
-			_, err := io.Copy(writer, e.Stdin)
-			writer.CloseWithError(err)
-		}()
-		context.AfterFunc(ctx, func() { writer.CloseWithError(context.Cause(ctx)) })
-		return reader, nil
+		return io.NopCloser(openStdin(ctx, e.Stdin)), nil
 	}
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
 	return f, nil
+}
+
+// backgroundReader makes the reads of any reader fail once ctx is done. The read that is pending
+// then cannot be canceled: its goroutine ends with further input, or with the process.
+type backgroundReader struct {
+	ctx context.Context
+	in  io.Reader
+}
+
+func (r backgroundReader) Read(p []byte) (int, error) {
+	if r.ctx.Err() != nil {
+		return 0, context.Cause(r.ctx)
+	}
+
+	var n int
+	done := make(chan error, 1)
+	buffer := make([]byte, min(len(p), readSize)) // an abandoned read must not write to p
+	go func() {
+		var err error
+		n, err = r.in.Read(buffer)
+		done <- err
+	}()
+
+	select {
+	case err := <-done:
+		return copy(p, buffer[:n]), err
+	case <-r.ctx.Done():
+		return 0, context.Cause(r.ctx)
+	}
 }
 
 // InputName returns the name of an input for messages.
@@ -72,10 +95,29 @@ type Lines struct {
 // NewLines returns a reader for the lines of r. max is the size limit of a line in bytes.
 func NewLines(name string, r io.Reader, max int) *Lines {
 	s := bufio.NewScanner(NewTextReader(r))
-	s.Buffer(nil, max)
+	s.Buffer(make([]byte, min(readSize, max)), max)
 	l := &Lines{Name: name, max: max, scanner: s}
-	l.Split(bufio.ScanLines)
+	l.Split(splitLines())
 	return l
+}
+
+// readSize is how many bytes of lines are read at a time. "outbox put --lines" syncs the disk once
+// for each read.
+const readSize = 256 << 10
+
+// splitLines returns a function like [bufio.ScanLines] that searches each byte only once. The scanner
+// passes the whole unfinished line after each read, and a pipe or gzip yields at most 64 KiB.
+func splitLines() bufio.SplitFunc {
+	searched := 0
+	return func(data []byte, atEOF bool) (int, []byte, error) {
+		if !atEOF && bytes.IndexByte(data[searched:], '\n') < 0 {
+			searched = len(data)
+			return 0, nil, nil
+		}
+
+		searched = 0
+		return bufio.ScanLines(data, atEOF)
+	}
 }
 
 // Split sets the function that splits the input, so that Next can return items other than lines.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -79,5 +80,25 @@ func TestLines(t *testing.T) {
 	}
 	if _, err := NewLines("f", strings.NewReader(""), 50).Next(); !errors.Is(err, io.EOF) {
 		t.Errorf("empty input: got %v, want io.EOF", err)
+	}
+}
+
+// The time for a byte must not grow with the length of its line.
+func BenchmarkLongLineFromGzip(b *testing.B) {
+	for _, mib := range []int{8, 64} {
+		b.Run(fmt.Sprintf("%dMiB", mib), func(b *testing.B) {
+			var packed bytes.Buffer
+			z := gzip.NewWriter(&packed)
+			_, err := z.Write(bytes.Repeat([]byte("x"), mib<<20))
+			require.NoError(b, errors.Join(err, z.Close()))
+			b.SetBytes(int64(mib << 20))
+
+			for b.Loop() {
+				text, err := Gunzip(bytes.NewReader(packed.Bytes()))
+				require.NoError(b, err)
+				_, err = NewLines("f", text, 128<<20).Next()
+				require.NoError(b, err)
+			}
+		})
 	}
 }

@@ -3,11 +3,13 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/term"
@@ -84,17 +86,26 @@ func (s *screen) cancelOnQuitKey(ctx context.Context) (_ context.Context, restor
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
-	go func() { // may leak, but the process exits soon after top returns
+	keys, err := cli.OpenInput(ctx, s.e, "-")
+	if err != nil {
+		cancel()
+		return nil, nil, errors.Join(err, term.Restore(int(stdin.Fd()), before))
+	}
+
+	var reading sync.WaitGroup
+	reading.Go(func() {
 		defer cancel()
+		defer func() { _ = keys.Close() }()
 		const quitKeys = "qQ\x03\x04" // the last two are Ctrl-C and Ctrl-D
 		for key := make([]byte, 1); ; {
-			if _, err := stdin.Read(key); err != nil || strings.Contains(quitKeys, string(key)) {
+			if _, err := keys.Read(key); err != nil || strings.Contains(quitKeys, string(key)) {
 				return
 			}
 		}
-	}()
+	})
 	return ctx, func() {
 		cancel()
+		reading.Wait()
 		_ = term.Restore(int(stdin.Fd()), before) // the terminal may be gone
 	}, nil
 }

@@ -56,6 +56,28 @@ func TestShellAtATerminal(t *testing.T) {
 	await("v\r\n")
 	await("skiff> ")
 
+	// A command that has read the terminal takes no keys from the next line.
+	for _, test := range []struct{ line, input, shows, keys string }{
+		{line: "top --count 1\r", shows: "ADDRESS"},
+		{line: "load - --format tsv\r", input: "key\tvalue\n", shows: "looks like a header", keys: "\x03"},
+		{line: "leave 127.0.0.1:1 --force\r", shows: "to continue: ", keys: "\x03"},
+	} {
+		enter(test.line)
+		await("\r\n")
+		enter(test.input)
+		await(test.shows) // the command is running
+		enter(test.keys)
+		await("skiff> ")
+
+		enter("put top/12345 hello\r")
+		await("\r\n")
+		await("skiff> ")
+		if got := c.OK(t, "get", "top/12345"); got != "hello" {
+			t.Errorf("after %q: got %q, want hello", test.line, got)
+		}
+		c.OK(t, "del", "top/12345")
+	}
+
 	enter("quit\r")
 	if err := cmd.Wait(); err != nil {
 		t.Error(err)
