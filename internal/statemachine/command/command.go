@@ -190,7 +190,8 @@ func AppendedAt(key []byte) (index uint64) {
 	index = binary.BigEndian.Uint64(b)
 	countedFromOne := index < 1<<40
 	countedFromTime := 1<<49 < index && index < 1<<52 // the years 1987 to 2112
-	if countedFromOne || countedFromTime {
+	onlyHex := strings.Trim(suffix, "0123456789abcdef") == "" // one hex hash in 10,000 decodes to such a time
+	if countedFromOne || countedFromTime && !onlyHex {
 		return index
 	}
 	return 0

@@ -591,7 +591,7 @@ func TestAppendedAt(t *testing.T) {
 		}
 	}
 	for _, key := range []string{
-		"", "k", "00000001766260123450", "d6f0c7c1b0e14b3fa2f7d9cbb1e9a5d0",
+		"", "k", "00000001766260123450", "d6f0c7c1b0e14b3fa2f7d9cbb1e9a5d0", "d6f0c7c1b0e10031a2f7d9cbb1e9a5d0",
 		command.AppendSuffix(1, 1)[1:], command.AppendSuffix(1, 1) + "1", strings.ToUpper(command.AppendSuffix(1, 1)),
 	} {
 		if got := command.AppendedAt([]byte(key)); got != 0 {

@@ -32,6 +32,11 @@ func newCSVTable(header []byte) (*csvTable, error) {
 			return t, err
 		}
 	}
+
+	if bytes.Count(header, []byte("\t")) == 1 {
+		return nil, fmt.Errorf("%.100q is not a header: a spreadsheet's first row has to be key and value; "+
+			"the output of 'skiff scan' has no header, and needs --format tsv", header)
+	}
 	return nil, fmt.Errorf(`%.100q is not a header: the first line has to be key,value`, header)
 }
 

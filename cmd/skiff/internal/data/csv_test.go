@@ -54,14 +54,14 @@ func TestLoadCSVRefuses(t *testing.T) {
 func TestResumedCSV(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
-	file, state := filepath.Join(t.TempDir(), "in.csv"), filepath.Join(t.TempDir(), "state")
-	load := []string{"load", file, "--format", "csv", "--resume", state, "--batch", "1"}
-	clitest.Write(t, file, "key;value\na;\"1\n2\"\nb;\"3\"4\"\n")
-	if r := c.Run(t, load...); r.Code != 1 || !strings.Contains(r.Stderr, file+":4: more follows") {
-		t.Fatalf("got %+v, want exit code 1 and %q in stderr", r, file+":4: more follows")
+	load := []string{"load", "-", "--format", "csv", "--resume", filepath.Join(t.TempDir(), "state"), "--batch", "1"}
+	r := c.With("key;value\na;\"1\n2\"\nb;\"3\"4\"\n").Run(t, load...)
+	if r.Code != 1 || !strings.Contains(r.Stderr, ":4: more follows") {
+		t.Fatalf("got %+v, want exit code 1 and %q in stderr", r, ":4: more follows")
 	}
-	clitest.Write(t, file, "key;value\na;\"1\n2\"\nb;\"3 4\"\n")
-	if r := c.Run(t, load...); r.Code != 0 || !strings.HasPrefix(r.Stderr, "loaded 1 records") {
+
+	r = c.With("key;value\na;\"1\n2\"\nb;\"3 4\"\n").Run(t, load...)
+	if r.Code != 0 || !strings.HasPrefix(r.Stderr, "loaded 1 records") {
 		t.Errorf("got %+v, want exit code 0 and stderr starting with %q", r, "loaded 1 records")
 	}
 	if got := c.OK(t, "scan"); got != "a\t1\\n2\nb\t3 4\n" {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 
 	"github.com/skiffdb/skiff"
@@ -26,7 +27,8 @@ func NewDumpCmd(e *cli.Env) *cobra.Command {
 		Long: `Export all keys and values from one snapshot, in key order. 'skiff load' imports
 them byte for byte. Without FILE, the dump goes to standard output. FILE is
 created or replaced only when the dump is complete. If FILE is a backup, or a
-dump of another cluster, that is kept under another name.
+dump of another cluster, that is kept under another name. The extensions .tsv
+and .gz select the format and the compression, unless a flag does.
 
 The first line has the highest version in the dump. The last line has the record
 count and a checksum, which 'skiff load' verifies.
@@ -37,7 +39,7 @@ A dump has only keys, values and TTLs. It omits versions, permissions
 In jsonl, a key with a TTL or a lease has "expires"; see 'skiff load'. TSV cannot
 say that, so such a key fails the dump, unless you pass --ttl none.`,
 		Example: `  skiff dump backup.jsonl
-  skiff dump backup.tsv.gz --format tsv --gzip
+  skiff dump backup.tsv.gz
   skiff dump | jq -r '.key // empty'`,
 		Args: cobra.MaximumNArgs(1),
 	}
@@ -54,6 +56,9 @@ say that, so such a key fails the dump, unless you pass --ttl none.`,
 		name := "-"
 		if len(args) > 0 {
 			name = args[0]
+		}
+		if err := followExtension(cmd.Flags(), name); err != nil {
+			return err
 		}
 
 		return c.Session(cmd.Context(), func(db *skiff.DB) error {
@@ -83,6 +88,28 @@ say that, so such a key fails the dump, unless you pass --ttl none.`,
 		})
 	}
 	return cmd
+}
+
+// followExtension sets --format and --gzip from the name of a dump, unless they are given. It
+// refuses a name that promises a format which dump cannot write.
+func followExtension(flags *pflag.FlagSet, name string) error {
+	extension, gzipped := extensionOf(name)
+	if gzipped && !flags.Changed("gzip") {
+		if err := flags.Set("gzip", "true"); err != nil {
+			return err
+		}
+	}
+	if flags.Changed("format") {
+		return nil
+	}
+
+	switch extension {
+	case ".tsv":
+		return flags.Set("format", "tsv")
+	case ".csv", ".xls", ".xlsx", ".ods", ".zip", ".tar", ".tgz", ".bz2", ".xz", ".zst":
+		return cli.Usagef("dump cannot write %s: name a .jsonl or .tsv file, and add .gz to compress it", extension)
+	}
+	return nil
 }
 
 // mayBeBackup reports whether a name is that of a regular file that has a backup, or is unreadable.

@@ -158,8 +158,8 @@ func (d *dumpLines) readTrailer(line []byte) error {
 	return nil
 }
 
-// verifyAll reads and verifies a whole dump. It stops after the first line if the input is not a
-// dump.
+// verifyAll reads and verifies the rest of a dump. It stops after the first line if the input is not
+// a dump.
 func (d *dumpLines) verifyAll() error {
 	for {
 		_, err := d.Next()

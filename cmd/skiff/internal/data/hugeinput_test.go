@@ -27,7 +27,7 @@ func TestHugeFilesAreRefused(t *testing.T) {
 		{"get", "k", "--config", huge},
 		{"get", "k", "--token-file", huge},
 		{"get", "k", "--token-file", small, "--tls-ca", huge},
-		{"load", small, "--resume", huge},
+		{"load", "-", "--resume", huge},
 	} {
 		if r := c.Run(t, args...); r.Code == 0 || !strings.Contains(r.Stderr, "32 MiB") {
 			t.Errorf("%q: got exit code %d and %.200q, want an error that names the limit", args, r.Code, r.Stderr)

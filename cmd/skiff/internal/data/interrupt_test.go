@@ -86,10 +86,10 @@ func TestInterruptedLoad(t *testing.T) {
 	ctx, interrupt := context.WithCancelCause(t.Context())
 	signal := errors.New("interrupt signal received")
 	interrupt(signal)
-	l := newLoader(nil, &loadOptions{parallel: 1}, nil, func() {}, nil)
+	l := newLoader(nil, &loadOptions{parallel: 1}, "f", nil, func() {})
 	l.slots <- struct{}{} // another batch is in flight
 	b := newLoadBatch("file")
-	b.add(records.Record{Key: []byte("k")}, 1)
+	b.add(records.Record{Key: []byte("k")}, position{line: 1})
 	if err := l.submit(ctx, b); !errors.Is(err, signal) {
 		t.Errorf("%v, want %v", err, signal)
 	}

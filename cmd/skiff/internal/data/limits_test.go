@@ -69,8 +69,8 @@ func TestClusterWithLowLimitsLoadsItsOwnBackup(t *testing.T) {
 	}
 	c.With(records.String()).OK(t, "load", "-", "--format", "tsv")
 	r := c.With(records.String()).Run(t, "load", "-", "--format", "tsv", "--batch-bytes", "64MiB")
-	if want := "exceeds the cluster's limit of 8000 bytes; using 2000"; r.Code != 0 || !strings.Contains(r.Stderr, want) {
-		t.Errorf("got %+v, want success, and a warning with %q", r, want)
+	if want := "exceeds the cluster's limit of 8000 bytes"; r.Code != 2 || !strings.Contains(r.Stderr, want) {
+		t.Errorf("got %+v, want exit code 2 and %q", r, want)
 	}
 	backup, want := filepath.Join(t.TempDir(), "backup"), c.OK(t, "scan")
 	c.OK(t, "backup", backup)

@@ -17,13 +17,13 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/base/bytesize"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
-	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// loadOptions holds the flags of "skiff load", and the state for loading a backup.
+// loadOptions holds the flags of "skiff load", and what it has learned about its input.
 type loadOptions struct {
 	format                   cli.Choice
 	formatGiven              bool // if false, the file extension decides; see chooseFormat
@@ -40,8 +40,8 @@ type loadOptions struct {
 	levelDB string // goleveldb directory to load instead of a file
 	name    string // --name: identifies a --leveldb import in the cluster
 
-	listOwned    func() ([][]byte, error) // prefixes reserved for one writer, such as a mirror
-	skippedOwned int                      // keys of a backup that were skipped for such a prefix
+	isDump       bool // the input is a dump or a backup
+	skippedOwned int  // keys of a backup that only another writer, such as a mirror, may write
 }
 
 const loadHelp = `Import records from a file, one per line, plain or gzipped. "-" is standard
@@ -49,14 +49,18 @@ input.
 
   jsonl   {"key": "k", "value": "v"}, or key_b64 and value_b64 in base64; a value
           that is an object, array, number or boolean is stored as compact JSON
-  tsv     key, tab, value; escapes are \\, \t, \n, \r, and \xHH for any byte
-  csv     as spreadsheets write it, in UTF-8, with the header key,value or
-          key;value
+  csv     as spreadsheets write it, with the header key,value; semicolons or tabs
+          can replace the commas
+  tsv     as 'skiff scan' prints it: key, tab, value, and no header; escapes are
+          \\, \t, \n, \r, and \xHH for any byte
 
-Without --format, the extension .tsv or .csv (also before .gz) selects the
-format, unless the content is JSON. FILE can also be a backup from
-'skiff backup'; only its keys are imported. Empty lines are skipped, and
-trailing carriage returns are removed.
+Without --format, a .csv or .tsv file (also before .gz) is read as csv, unless
+it is a dump or JSON. Text is UTF-8, or UTF-16 with a byte-order mark. FILE can
+also be a backup from 'skiff backup'; only its keys are imported. Empty lines
+are skipped, and trailing carriage returns are removed.
+
+A file is read through before the first write, so a malformed one changes
+nothing. Standard input is loaded up to its first fault.
 
 Existing keys: those in the file are overwritten, even if their values are
 newer. Others are kept. --if-absent writes only missing keys, including those
@@ -67,8 +71,7 @@ that were deleted on purpose, or have expired. To revert a mistake, use
 Restoring a dump: for an exact copy, load it into an empty cluster. A dump has
 no permissions, and a cluster without roles gives every client full access.
 Grant them again with 'skiff access' before clients can reach the cluster. A
-dump from 'skiff dump' must be complete. A file is verified before the first
-write, standard input only at the end.
+dump from 'skiff dump' must be complete.
 
 TTLs: a key keeps its deadline, which is "expires" in JSON, unless --ttl sets
 one TTL for all keys. A key whose deadline has passed is skipped. So is a key
@@ -79,15 +82,18 @@ Versions: a dump has none. A cluster whose versions are below the dump's, such
 as a new one, would reuse version numbers, so it refuses the dump. With reused
 versions, 'skiff cas --version' could overwrite data that its caller has not
 seen, and 'skiff append' could return a key that existed before. If no client
-depends on old versions or appended keys, --new-versions skips this check. The
-check needs the version in a dump's header. If a file lacks that, and has keys
-from 'skiff append', the command prints a warning.
+depends on old versions or appended keys, --new-versions skips this check. Any
+other input is refused if it has a key from 'skiff append' with a higher version
+than the cluster's.
 
 Progress: the leader gives other writes priority, so an import is slower on a
 busy cluster. A batch with an unknown outcome is retried until it is
 acknowledged or --timeout expires. --resume records the acknowledged lines in a
 state file. Run the same command again to continue after an error or kill -9.
 It fails if those lines have changed, so a new input needs a new state file.
+
+jq 1.6 rounds the numbers that it parses, such as 64-bit IDs. Use jq 1.7, or
+keep each line as text, as in the example.
 
 --leveldb imports a plain goleveldb directory, which is opened read-only. Stop
 the program that uses it first. The cluster stores the progress, so the same
@@ -103,11 +109,11 @@ func NewLoadCmd(e *cli.Env) *cobra.Command {
 		Short: "Import keys from a file or a goleveldb directory",
 		Long:  loadHelp,
 		Example: `  skiff load users.jsonl
-  skiff load users.tsv.gz --resume users.state
+  skiff load users.csv.gz --resume users.state
   skiff load cluster.skiff --if-absent
   skiff load sessions.jsonl --ttl 24h
   skiff load --leveldb /var/lib/app/db
-  jq -c '.[] | {key: "user/\(.id)", value: tojson}' users.json | skiff load -
+  jq -Rc '{key: "user/\(fromjson.email)", value: .}' users.jsonl | skiff load -
   skiff dump --node OLD | skiff load - --node NEW --new-versions`,
 	}
 
@@ -131,7 +137,9 @@ func NewLoadCmd(e *cli.Env) *cobra.Command {
 				return loadLevelDB(cmd.Context(), e, db, o)
 			}
 
-			o.fitLimits(cmd.Context(), e, db, cmd.Flags())
+			if err := o.fitLimits(cmd.Context(), db, cmd.Flags()); err != nil {
+				return err
+			}
 			return load(cmd.Context(), e, o.ttl.Handle(db), args[0], o)
 		})
 	}
@@ -151,6 +159,8 @@ func addLoadFlags(flags *pflag.FlagSet) *loadOptions {
 	flags.BoolVar(&o.ifAbsent, "if-absent", false, "write only keys that do not exist")
 	flags.StringVar(&o.resumePath, "resume", "", "record progress in this state `file`, and resume from it")
 	o.ttl = cli.NewTTL(flags)
+	flags.Lookup("ttl").Usage = "expire all keys after this `time` (at least 1s, up to 10% late); " +
+		`"none" makes them permanent`
 	flags.BoolVar(&o.expiries.revive, "revive", false, "also load keys that had a lease; they then never expire")
 	flags.StringVar(&o.levelDB, "leveldb", "", "import the plain goleveldb in this `directory`")
 	flags.StringVar(&o.name, "name", "",
@@ -160,10 +170,10 @@ func addLoadFlags(flags *pflag.FlagSet) *loadOptions {
 
 // fitLimits adapts the defaults to the cluster's size limits, so that it can load its own dump. They
 // stay if the node does not report its limits; the load then reports any lasting error.
-func (o *loadOptions) fitLimits(ctx context.Context, e *cli.Env, db *skiff.DB, flags *pflag.FlagSet) {
+func (o *loadOptions) fitLimits(ctx context.Context, db *skiff.DB, flags *pflag.FlagSet) error {
 	limits, err := clusterLimits(ctx, db, o.timeout)
 	if err != nil {
-		return
+		return nil
 	}
 
 	if !flags.Changed("max-line") {
@@ -176,13 +186,12 @@ func (o *loadOptions) fitLimits(ctx context.Context, e *cli.Env, db *skiff.DB, f
 	if !flags.Changed("batch-bytes") {
 		o.batchBytes = min(o.batchBytes, bytes)
 	} else if o.batchBytes > limits.MaxBatchSize { // the user may count on one atomic batch
-		fmt.Fprintf(e.Stderr, "warning: --batch-bytes %d exceeds the cluster's limit of %d bytes; using %d\n",
-			o.batchBytes, limits.MaxBatchSize, bytes)
-		o.batchBytes = bytes
+		return cli.Usagef("--batch-bytes %d exceeds the cluster's limit of %d bytes", o.batchBytes, limits.MaxBatchSize)
 	}
 	if !flags.Changed("batch") {
 		o.batchRecords = min(o.batchRecords, records)
 	}
+	return nil
 }
 
 func (o *loadOptions) validate() error {
@@ -192,6 +201,10 @@ func (o *loadOptions) validate() error {
 		if n < 1 {
 			return cli.Usagef("--%s %d is not positive", name, n)
 		}
+	}
+	if o.ttl.String() == "keep" {
+		return cli.Usagef("--ttl keep could mean the TTLs in the cluster or those in the input: " +
+			"without --ttl, a key gets its record's deadline; 'skiff txn --ttl keep' keeps those in the cluster")
 	}
 	if o.ifAbsent && o.levelDB != "" {
 		return cli.Usagef("--if-absent is for files, and not for --leveldb")
@@ -218,22 +231,12 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 		return err
 	}
 
-	o.listOwned = func() ([][]byte, error) {
-		ctx, cancel := context.WithTimeout(ctx, o.timeout)
-		defer cancel()
-		return ownedPrefixes(ctx, db)
-	}
-
 	// Check the input and the state file before anything is written.
 	identity, err := describeLoad(ctx, db, name, in, o)
 	if err != nil {
 		return err
 	}
-	checkOrigin := func(from dumpOrigin) error {
-		o.expiries.unmarked = !from.Expiries
-		return o.checkDumpVersion(ctx, db, cli.InputName(name), from)
-	}
-	if err := o.verifyDumpFile(in, cli.InputName(name), checkOrigin); err != nil {
+	if err := o.verifyFile(ctx, db, cli.InputName(name), in); err != nil {
 		return err
 	}
 	resume, err := openResumeFile(o.resumePath, identity)
@@ -242,14 +245,14 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	}
 
 	bar := cli.NewProgress(e.Stderr, identity.Size)
-	text, err := o.openText(io.TeeReader(in, bar))
+	defer bar.Done()
+	input, err := o.openSource(ctx, db, cli.InputName(name), io.TeeReader(in, bar), e.Stderr)
 	if err != nil {
-		return fmt.Errorf("%s: %w", cli.InputName(name), err)
+		return err
 	}
 
 	start := time.Now()
-	l := newLoader(db.InBackground(), o, resume, cancel, e.Stderr) // low-priority writes
-	input := newDumpLines(o.newLines(cli.InputName(name), text), checkOrigin)
+	l := newLoader(db.InBackground(), o, cli.InputName(name), resume, cancel) // low-priority writes
 	err = l.load(ctx, input)
 	bar.Done()
 
@@ -261,8 +264,7 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	}
 
 	fmt.Fprintln(e.Stderr, loadSummary(l.records, l.bytes, time.Since(start)))
-	o.printOmissions(e.Stderr, l.existed, input.isDump)
-	l.appended.warnIfAhead(ctx, e, db, o.timeout)
+	o.printOmissions(e.Stderr, l.existed)
 	return nil
 }
 
@@ -280,11 +282,11 @@ func refuseDirectory(in io.Reader, name string) error {
 }
 
 // printOmissions says what a complete load has left out. existed counts the keys that --if-absent has kept.
-func (o *loadOptions) printOmissions(w io.Writer, existed int64, isDump bool) {
+func (o *loadOptions) printOmissions(w io.Writer, existed int64) {
 	if o.ifAbsent {
 		fmt.Fprintf(w, "%d of them were skipped, since their keys exist\n", existed)
 	}
-	if isDump {
+	if o.isDump {
 		fmt.Fprintln(w, "permissions and policies were not loaded: to keep them, use 'skiff backup' and 'skiff restore'")
 	}
 	o.expiries.print(w, o.ttl.Given())
@@ -293,27 +295,24 @@ func (o *loadOptions) printOmissions(w io.Writer, existed int64, isDump bool) {
 	}
 }
 
-// chooseFormat sets the format from the extension of a regular file, unless --format is given. It
-// ignores the extension if the first record is JSON, since 'skiff dump users.tsv' writes JSON.
+// chooseFormat sets the format of a regular file with the extension .csv or .tsv, unless --format is
+// given. Only a dump has Skiff's escapes: any other table goes to the CSV reader, which also knows
+// tabs. JSON stays JSON, since dumps of 0.19.0 and earlier had it under any name.
 func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 	f, regular, err := regularFile(in)
 	if err != nil {
 		return err
 	}
 
-	extension := strings.TrimPrefix(filepath.Ext(strings.TrimSuffix(strings.ToLower(name), ".gz")), ".")
-	isTable := extension == "csv" || extension == "tsv"
+	extension, _ := extensionOf(name)
+	isTable := extension == ".csv" || extension == ".tsv"
 	if !regular || o.formatGiven || !isTable {
 		return nil
 	}
 
 	text, err := cli.Gunzip(f)
 	if err == nil {
-		var line []byte
-		line, err = firstRecord(cli.NewLines(name, text, o.maxLine))
-		if _, notJSON := records.DecodeJSON(line); notJSON != nil {
-			o.format.Value = extension
-		}
+		o.format.Value, err = formatOfTable(cli.NewLines(name, text, o.maxLine))
 	}
 	if errs.FromOS(err) { // it may not recur; the load itself reports other errors
 		return err
@@ -323,13 +322,28 @@ func (o *loadOptions) chooseFormat(in io.Reader, name string) error {
 	return err
 }
 
-// firstRecord returns the first line that is neither empty nor the header of a dump.
-func firstRecord(in *cli.Lines) ([]byte, error) {
+// extensionOf returns the extension of a file name in lower case, or the one before a final .gz.
+func extensionOf(name string) (extension string, gzipped bool) {
+	name, gzipped = strings.CutSuffix(strings.ToLower(name), ".gz")
+	return filepath.Ext(name), gzipped
+}
+
+// formatOfTable returns the format of a .csv or .tsv file, by its first record.
+func formatOfTable(in *cli.Lines) (format string, err error) {
 	line, err := in.Next()
+	isDump := isHeaderOrTrailer(line, headerPrefix)
 	for err == nil && (len(line) == 0 || isHeaderOrTrailer(line, headerPrefix)) {
 		line, err = in.Next()
 	}
-	return line, err
+
+	_, notJSON := records.DecodeJSON(line)
+	switch {
+	case isDump && bytes.ContainsRune(line, '\t'): // a JSON dump escapes each tab
+		return "tsv", err
+	case isDump, notJSON == nil:
+		return "jsonl", err
+	}
+	return "csv", err
 }
 
 // regularFile reports whether in is a regular file, which can be read more than once.
@@ -349,83 +363,6 @@ func (o *loadOptions) newLines(name string, text io.Reader) *cli.Lines {
 		l.Split(splitRows())
 	}
 	return l
-}
-
-// checkDumpVersion rejects a dump whose version is ahead of the cluster's, because the cluster
-// would reuse version numbers that clients may have seen. --new-versions disables the check.
-func (o *loadOptions) checkDumpVersion(ctx context.Context, db *skiff.DB, name string, from dumpOrigin) error {
-	if o.newVersions {
-		return nil
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, o.timeout)
-	defer cancel()
-	version, cluster, err := latestVersion(ctx, db.WithContext(ctx))
-	if err != nil || version >= from.Version {
-		return err
-	}
-
-	return cli.Usagef("%s was dumped from cluster %s at version %d, and cluster %s is only at version %d: a version that a client has already read "+
-		"could be reused for different data. If no client uses old versions or appended keys, load it with --new-versions. "+
-		"To create a cluster that continues the old versions, restore a backup with 'skiff restore'",
-		name, from.Cluster, from.Version, cluster, version)
-}
-
-// latestAppended tracks the newest of the loaded keys that 'skiff append' created. Such a key ends
-// with the version (log index) at which it was appended.
-type latestAppended struct {
-	key     []byte
-	version uint64
-}
-
-// add remembers key if its suffix has a higher version than all keys so far. Keys without the
-// suffix of 'skiff append' count as version 0.
-func (a *latestAppended) add(key []byte) {
-	if version := command.AppendedAt(key); version > a.version {
-		a.key = bytes.Clone(key)
-		a.version = version
-	}
-}
-
-// warnIfAhead prints a warning if a loaded key was appended at a version that this cluster has not
-// reached. New keys from 'skiff append' would then sort before the loaded keys. The warning is for
-// inputs without a dump header, whose version checkDumpVersion cannot check.
-func (a *latestAppended) warnIfAhead(ctx context.Context, e *cli.Env, db *skiff.DB, timeout time.Duration) {
-	if a.version == 0 {
-		return
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	version, _, err := latestVersion(ctx, db.WithContext(ctx))
-	if err == nil && version >= a.version {
-		return
-	}
-
-	fmt.Fprintf(e.Stderr, "warning: the key %q looks as if 'skiff append' had made it, at version %d of another cluster: until this cluster has "+
-		"reached that version, new keys sort before such keys, and can be equal to deleted ones; append under another prefix\n",
-		a.key, a.version)
-}
-
-// verifyDumpFile checks the record count and checksum of a dump in a regular file before anything
-// is written, and rewinds the file. It calls checkOrigin with the dump's header. It skips other
-// inputs, which can be read only once.
-func (o *loadOptions) verifyDumpFile(in io.Reader, name string, checkOrigin func(dumpOrigin) error) error {
-	f, regular, err := regularFile(in)
-	if err != nil || !regular {
-		return err
-	}
-
-	text, err := o.openText(f)
-	if err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	if err := newDumpLines(o.newLines(name, text), checkOrigin).verifyAll(); err != nil {
-		return err
-	}
-
-	_, err = f.Seek(0, io.SeekStart)
-	return err
 }
 
 // describeLoad returns the content of a --resume state file for a load that has not started. It
@@ -472,18 +409,8 @@ func clusterID(ctx context.Context, db *skiff.DB) (string, error) {
 // loadSummary returns the final line of a load, with its size and throughput.
 func loadSummary(records, bytes int64, took time.Duration) string {
 	seconds := max(took.Seconds(), 0.001)
-	return fmt.Sprintf("loaded %d records, %s in %s (%.0f records/s, %s/s)", records, formatBytes(float64(bytes)),
-		took.Round(time.Millisecond), float64(records)/seconds, formatBytes(float64(bytes)/seconds))
-}
-
-func formatBytes(n float64) string {
-	for _, unit := range []string{"B", "KiB", "MiB"} {
-		if n < 1024 {
-			return fmt.Sprintf("%.4g %s", n, unit)
-		}
-		n /= 1024
-	}
-	return fmt.Sprintf("%.4g GiB", n)
+	return fmt.Sprintf("loaded %d records, %s in %s (%.0f records/s, %s/s)", records, bytesize.Format(bytes),
+		took.Round(time.Millisecond), float64(records)/seconds, bytesize.Format(int64(float64(bytes)/seconds)))
 }
 
 // resumeAdvice describes how far a failed load got, and how to continue it.

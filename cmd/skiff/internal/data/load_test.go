@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"pgregory.net/rapid"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/generate"
 	"github.com/skiffdb/skiff/internal/base/shell"
@@ -116,16 +117,16 @@ func TestLoadOfAbsentKeys(t *testing.T) {
 
 func TestResumedLoad(t *testing.T) {
 	t.Parallel()
-	c := clitest.Single(t)
+	c := clitest.On(clitest.StartWithLimits(t, skiff.Limits{MaxValueSize: 5}))
 	dir := t.TempDir()
 	file, state := filepath.Join(dir, "in.jsonl"), filepath.Join(dir, "state")
 	var good strings.Builder
 	for i := range 100 {
-		fmt.Fprintf(&good, `{"key":"%03d","value":"v"}`+"\n", i)
+		fmt.Fprintf(&good, `{"key":"%03d","value":"v"}     `+"\n", i)
 	}
-	bad := strings.Replace(good.String(), `{"key":"050","value":"v"}`, `{"key":"050","value":["]}`, 1)
+	bad := strings.Replace(good.String(), `"050","value":"v"}     `, `"050","value":"larger"}`, 1)
 	clitest.Write(t, file, bad)
-	load := []string{"load", file, "--batch", "8", "--resume", state}
+	load := []string{"load", file, "--batch", "1", "--parallel", "1", "--resume", state}
 
 	r := c.Run(t, load...)
 	if r.Code != 1 {
@@ -258,39 +259,42 @@ func TestLoadFailures(t *testing.T) {
 	}
 }
 
-// Records without a dump header are not rejected. If new keys from 'skiff append' would sort before
-// loaded keys, the command prints a warning.
+// New keys from 'skiff append' would sort before those of a cluster with higher versions.
 func TestLoadOfAppendedKeys(t *testing.T) {
 	t.Parallel()
+	const ahead = "log/000000008000000000vg"
 	c := clitest.Single(t)
-	c.OK(t, "put", "k", "v")
-	own := c.OK(t, "append", "log/", "v")
-	for name, test := range map[string]struct {
-		keys  []string
-		warns string
-	}{
-		"of a cluster with later versions": {
-			[]string{"log/0000000000010000000g", "log/000000008000000000vg", "log/0000000000014000000g"},
-			"log/000000008000000000vg",
-		},
-		"of this cluster": {[]string{own}, ""},
-		"others": {
-			[]string{"a", "time/00001766260123450000", "hash/d6f0c7c1b0e14b3fa2f7d9cbb1e9a5d0", "0000-0000-8000-abcdefg"},
-			"",
-		},
+	own := strings.TrimSpace(c.OK(t, "append", "log/", "v"))
+	others := []string{own, "time/00001766260123450000", "hash/d6f0c7c1b0e10031a2f7d9cbb1e9a5d0", "0000-0000-8000-abcdefg"}
+	file := filepath.Join(t.TempDir(), "in")
+
+	for _, test := range []struct{ format, header, row string }{
+		{format: "jsonl", row: `{"key":%q,"value":"v"}` + "\n"},
+		{format: "tsv", row: "%s\tv\n"},
+		{format: "csv", header: "key,value\n", row: "%s,v\n"},
 	} {
-		t.Run(name, func(t *testing.T) {
-			file := filepath.Join(t.TempDir(), "in.jsonl")
-			var records strings.Builder
-			for _, key := range test.keys {
-				fmt.Fprintf(&records, "{\"key\":%q,\"value\":\"v\"}\n", key)
+		text := test.header
+		for _, key := range others {
+			text += fmt.Sprintf(test.row, key)
+		}
+		c.With(text).OK(t, "load", "-", "--format", test.format)
+		deleteAll(t, c)
+
+		text += fmt.Sprintf(test.row, ahead)
+		clitest.Write(t, file, text)
+		for _, name := range []string{file, "-"} {
+			r := c.With(text).Run(t, "load", name, "--format", test.format)
+			if r.Code != 2 || !strings.Contains(r.Stderr, ahead) || !strings.Contains(r.Stderr, "--new-versions") {
+				t.Errorf("%s from %s: got %+v, want exit code 2, the key and the flag", test.format, name, r)
 			}
-			clitest.Write(t, file, records.String())
-			r := c.Run(t, "load", file)
-			if r.Code != 0 || strings.Contains(r.Stderr, "warning") != (test.warns != "") || !strings.Contains(r.Stderr, test.warns) {
-				t.Errorf("got %+v, want exit code 0 and the warning %q (none if empty)", r, test.warns)
+			if got := c.OK(t, "scan"); strings.Contains(got, ahead) || name == file && got != "" {
+				t.Errorf("%s from %s: the refused load has stored %q", test.format, name, got)
 			}
-		})
+		}
+
+		c.OK(t, "load", file, "--format", test.format, "--new-versions")
+		c.OK(t, "get", ahead)
+		deleteAll(t, c)
 	}
 }
 
@@ -309,10 +313,10 @@ func TestLoadByName(t *testing.T) {
 	for name, content := range map[string]string{
 		"a.csv":    "key,value\nk,v\n",
 		"B.CSV":    "key;value\nk;v\n",
-		"c.tsv":    "k\tv\n",
+		"c.tsv":    "key\tvalue\nk\tv\n",
 		"d":        `{"key":"k","value":"v"}`,
 		"e.csv":    `{"key":"k","value":"v"}`,
-		"f.tsv.gz": compressed(t, "k\tv\n"),
+		"f.tsv.gz": compressed(t, "key\tvalue\nk\tv\n"),
 		"g.csv.gz": compressed(t, "key,value\nk,v\n"),
 	} {
 		deleteAll(t, c)

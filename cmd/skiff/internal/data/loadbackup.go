@@ -1,15 +1,15 @@
 package data
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"hash/crc32"
 	"io"
 	"slices"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/kv/backup"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -17,78 +17,104 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// backupText is an io.Reader that converts the user keys in a backup to a dump in jsonl format.
-type backupText struct {
+// backupSource is the source for the user keys in a backup. Its positions are those of the backup's
+// dump in the format jsonl, because stored --resume files have them.
+type backupSource struct {
 	o     *loadOptions
-	owned [][]byte // prefixes reserved for one writer, such as a mirror; their keys are skipped
+	name  string
 	in    *backup.Reader
-	out   *dumpWriter  // writes to text
-	text  bytes.Buffer // converted output that has not been read yet
-	err   error        // returned once text is drained
+	owned [][]byte // prefixes reserved for one writer, such as a mirror; their keys are skipped
+
+	unread []records.Record // the rest of the current chunk; they alias the buffer of in
+	at     position
+	line   []byte // buffer for the text of a record
 }
 
-// openText returns a reader for the lines of an input. It decompresses gzip, and converts a backup
-// to a jsonl dump.
-func (o *loadOptions) openText(r io.Reader) (io.Reader, error) {
-	plain, err := cli.Gunzip(r)
+func (o *loadOptions) openBackup(
+	ctx context.Context, db *skiff.DB, name string, r io.Reader, checkOrigin func(dumpOrigin) error,
+) (source, error) {
+	in, err := backup.NewReader(r)
 	if err != nil {
-		return nil, err
-	}
-	buffered := bufio.NewReader(plain)
-	if start, _ := buffered.Peek(backup.MagicLen); !backup.Is(start) { // the next read repeats any error
-		return buffered, nil
+		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 
-	o.format.Value = "jsonl"
-	o.skippedOwned = 0 // a regular file is read twice: to verify it, and to load it
-	t := &backupText{o: o}
-	if t.in, err = backup.NewReader(buffered); err == nil {
-		t.owned, err = o.listOwned()
-	}
+	ctx, cancel := context.WithTimeout(ctx, o.timeout)
+	defer cancel()
+	owned, err := ownedPrefixes(ctx, db)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 
-	m := &t.in.Manifest
+	m := &in.Manifest
 	origin := dumpOrigin{Version: m.Index, Cluster: m.ClusterID, Expiries: m.Level >= command.LevelExpiry}
-	t.out, err = newDumpWriter(&t.text, "jsonl", origin)
-	return t, err
+	if err := checkOrigin(origin); err != nil {
+		return nil, err
+	}
+	return &backupSource{o: o, name: name, in: in, owned: owned, at: position{line: 1}}, nil
 }
 
-// Read converts further records of the backup whenever the buffered text is used up.
-func (t *backupText) Read(b []byte) (int, error) {
-	for t.text.Len() == 0 {
-		if t.err != nil {
-			return 0, t.err
-		}
-		t.err = t.in.Next(t.convertRecord)
-		if errors.Is(t.err, io.EOF) {
-			if err := t.out.Close(); err != nil {
-				t.err = err
-			}
-		} else if err := t.out.Flush(); err != nil { // so that no partial line precedes an error
-			t.err = err
+func (b *backupSource) position() position { return b.at }
+
+func (b *backupSource) skip() error {
+	_, err := b.next()
+	return err
+}
+
+func (b *backupSource) verify() error {
+	for {
+		if err := b.readChunk(func(_, _ []byte) error { return nil }); err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
 		}
 	}
-	return t.text.Read(b)
 }
 
-// convertRecord adds one record of the backup to the dump. It skips the cluster's internal keys,
-// and keys under a prefix that only its owner, such as a mirror, may write.
-func (t *backupText) convertRecord(key, value []byte) error {
+func (b *backupSource) next() (records.Record, error) {
+	for len(b.unread) == 0 {
+		if err := b.readChunk(b.add); err != nil {
+			return records.Record{}, err
+		}
+	}
+	r := b.unread[0]
+	b.unread = b.unread[1:]
+
+	b.at.line++
+	if b.o.resumePath != "" { // nothing else needs the checksum
+		b.line = append(records.AppendJSON(b.line[:0], r), '\n')
+		b.at.crc = crc32.Update(b.at.crc, crc32.IEEETable, b.line)
+	}
+	return r, nil
+}
+
+// readChunk calls each for the next pairs. It returns io.EOF after the last chunk of an intact backup.
+func (b *backupSource) readChunk(each func(key, value []byte) error) error {
+	err := b.in.Next(each)
+	if err == nil || err == io.EOF {
+		return err
+	}
+	return fmt.Errorf("%s: %w", b.name, err)
+}
+
+// add appends a stored pair to b.unread. It skips the cluster's internal keys, and keys under a
+// prefix that only its owner, such as a mirror, may write.
+func (b *backupSource) add(key, value []byte) error {
 	if bytes.Equal(key, keyspace.Unlabeled) {
-		t.o.expiries.unmarked = true
+		b.o.expiries.unmarked = true
 	}
 	if !keyspace.Users.Has(key) {
 		return nil
 	}
+
 	key = keyspace.Users.Key(key) // strips the key space's prefix
-	if slices.ContainsFunc(t.owned, func(prefix []byte) bool { return bytes.HasPrefix(key, prefix) }) {
-		t.o.skippedOwned++
+	if slices.ContainsFunc(b.owned, func(prefix []byte) bool { return bytes.HasPrefix(key, prefix) }) {
+		b.o.skippedOwned++
 		return nil
 	}
+
 	plain, header := storage.DecodeHeader(value)
-	return t.out.Write(records.Record{Key: key, Value: plain, Expiry: skiff.Expiry(header.Expiry)})
+	b.unread = append(b.unread, records.Record{Key: key, Value: plain, Expiry: skiff.Expiry(header.Expiry)})
+	return nil
 }
 
 // ownedPrefixes returns the key prefixes that only their owner may write, such as the replica of a

@@ -42,11 +42,11 @@ func (b *loadBatch) full(r records.Record, o *loadOptions) bool {
 	return b.Len() > 0 && (count >= o.batchRecords || b.bytes+len(r.Key)+len(r.Value) > o.batchBytes)
 }
 
-func (b *loadBatch) add(r records.Record, line int64) {
+func (b *loadBatch) add(r records.Record, at position) {
 	if b.Len() == 0 {
-		b.first = line
+		b.first = at.line
 	}
-	b.last = line
+	b.last, b.crc = at.line, at.crc
 	b.bytes += len(r.Key) + len(r.Value)
 	b.keys[string(r.Key)] = struct{}{}
 	b.Put(r.Key, r.Value)

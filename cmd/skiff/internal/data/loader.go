@@ -1,7 +1,6 @@
 package data
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -23,14 +22,10 @@ const retryWait = 100 * time.Millisecond
 type loader struct {
 	db      *skiff.DB
 	o       *loadOptions
-	decode  func([]byte) (records.Record, error)
+	input   string        // its name, for errors
 	cancel  func()        // cancels the context of load on the first failure
 	slots   chan struct{} // semaphore: holds one element per batch in inFlight
 	writers sync.WaitGroup
-
-	// Used only by the goroutine of load.
-	appended latestAppended // the newest loaded key from 'skiff append', for a warning
-	warnings io.Writer
 
 	mu             sync.Mutex
 	inFlight       []*loadBatch // in line order, starting at the first unacknowledged batch
@@ -40,24 +35,21 @@ type loader struct {
 	err            error        // the first failure
 }
 
-func newLoader(db *skiff.DB, o *loadOptions, resume *resumeFile, cancel func(), warnings io.Writer) *loader {
+func newLoader(db *skiff.DB, o *loadOptions, input string, resume *resumeFile, cancel func()) *loader {
 	return &loader{
-		db:       db,
-		o:        o,
-		cancel:   cancel,
-		slots:    make(chan struct{}, o.parallel),
-		resume:   resume,
-		warnings: warnings,
+		db:     db,
+		o:      o,
+		input:  input,
+		cancel: cancel,
+		slots:  make(chan struct{}, o.parallel),
+		resume: resume,
 	}
 }
 
-// load writes all records that an earlier attempt (--resume) has not loaded. If a line is invalid,
-// the records before it are still written.
-func (l *loader) load(ctx context.Context, in *dumpLines) error {
-	err := l.selectDecoder(in)
-	if err == nil {
-		err = l.skipLoaded(in)
-	}
+// load writes all records that an earlier attempt (--resume) has not loaded. If a line of a pipe is
+// invalid, the records before it are still written.
+func (l *loader) load(ctx context.Context, in source) error {
+	err := l.skipLoaded(in)
 	if err == nil {
 		err = l.submitAll(ctx, in)
 	}
@@ -69,53 +61,31 @@ func (l *loader) load(ctx context.Context, in *dumpLines) error {
 	return errors.Join(err, l.resume.save())
 }
 
-// selectDecoder sets l.decode for the input format. For CSV it reads the header row, even if the
-// load resumes at a later line.
-func (l *loader) selectDecoder(in *dumpLines) error {
-	switch l.o.format.Value {
-	case "tsv":
-		l.decode = cli.DecodeTSV
-	case "csv":
-		header, err := in.Next()
-		if err != nil {
-			return err
-		}
-		table, err := newCSVTable(header)
-		if err != nil {
-			return in.Fail(err)
-		}
-		l.decode = table.decode
-	default:
-		l.decode = records.DecodeJSON
-	}
-	return nil
-}
-
 // skipLoaded skips the lines that are already acknowledged. It fails if they are not the lines that
 // were loaded, since the name and size of an input do not identify it.
-func (l *loader) skipLoaded(in *dumpLines) error {
+func (l *loader) skipLoaded(in source) error {
 	done := l.resume.state.Line
-	for in.Number < done {
-		_, err := in.Next()
+	for in.position().line < done {
+		err := in.skip()
 		if err == io.EOF {
 			return fmt.Errorf("%s has only %d lines, but %s says that %d are loaded",
-				in.Name, in.Number, l.resume.path, done)
+				l.input, in.position().line, l.resume.path, done)
 		}
 		if err != nil {
 			return err
 		}
 	}
 
-	if loaded := l.resume.checksum.CRC; loaded != 0 && loaded != in.crc {
+	if loaded := l.resume.checksum.CRC; loaded != 0 && loaded != in.position().crc {
 		return cli.Usagef("%s belongs to another load: the first %d lines of %s have changed; remove it to start over",
-			l.resume.path, done, in.Name)
+			l.resume.path, done, l.input)
 	}
 	return nil
 }
 
 // submitAll splits the input into batches and submits them.
-func (l *loader) submitAll(ctx context.Context, in *dumpLines) error {
-	batch := newLoadBatch(in.Name)
+func (l *loader) submitAll(ctx context.Context, in source) error {
+	batch := newLoadBatch(l.input)
 	for {
 		r, err := l.nextAdmitted(ctx, in)
 		switch {
@@ -127,100 +97,28 @@ func (l *loader) submitAll(ctx context.Context, in *dumpLines) error {
 			if err := l.submit(ctx, batch); err != nil {
 				return err
 			}
-			batch = newLoadBatch(in.Name)
+			batch = newLoadBatch(l.input)
 		}
-		batch.add(r, in.Number)
-		batch.crc = in.crc
+		batch.add(r, in.position())
 	}
 }
 
-// nextAdmitted is like nextRecord, but skips the records that have expired, or had a lease.
-func (l *loader) nextAdmitted(ctx context.Context, in *dumpLines) (records.Record, error) {
+// nextAdmitted returns the next record. It skips the records that have expired, or had a lease.
+func (l *loader) nextAdmitted(ctx context.Context, in source) (records.Record, error) {
 	for {
-		r, err := l.nextRecord(in)
+		r, err := in.next()
 		if err != nil {
 			return r, err
 		}
 
 		var admitted bool
 		if r.Expiry, admitted, err = l.admit(ctx, r.Expiry); err != nil {
-			return r, in.Fail(err)
+			return r, cli.AtLine(l.input, in.position().line, err)
 		}
 		if admitted {
 			return r, nil
 		}
 	}
-}
-
-// nextRecord returns the next record, or io.EOF. It skips blank lines, and warns about a row that
-// looks like a header.
-func (l *loader) nextRecord(in *dumpLines) (records.Record, error) {
-	for {
-		line, err := in.Next()
-		if err != nil {
-			return records.Record{}, err
-		}
-		if len(bytes.TrimRight(line, " ")) == 0 || l.isEmptyRow(in, line) {
-			continue
-		}
-
-		r, err := l.decode(line)
-		if errors.Is(err, errNoRecord) {
-			continue
-		}
-		if err != nil && in.Number == 1 && l.o.format.Value == "jsonl" {
-			err = explainNotJSON(line, err)
-		}
-		if err != nil {
-			return records.Record{}, in.Fail(err)
-		}
-
-		// Track keys from 'skiff append', which may be ahead of this cluster's versions. For a
-		// dump, checkDumpVersion has checked the version in the header instead.
-		if !in.isDump {
-			l.appended.add(r.Key)
-		}
-		if !in.isDump && l.o.format.Value != "jsonl" && isHeader(r) {
-			in.Warn(l.warnings, fmt.Sprintf("this line looks like a header, but is loaded as a record with the key %q; "+
-				"if it is a header, remove the line and delete that key", r.Key))
-		}
-		return r, nil
-	}
-}
-
-// isHeader reports whether a row consists of the column names "key" and "value", in either order.
-func isHeader(r records.Record) bool {
-	is := func(cell []byte, name string) bool { return bytes.EqualFold(bytes.TrimSpace(cell), []byte(name)) }
-	return is(r.Key, "key") && is(r.Value, "value") || is(r.Key, "value") && is(r.Value, "key")
-}
-
-// isEmptyRow reports whether a line is a blank TSV row, as spreadsheets write after a table. A
-// record with an empty key and an empty value looks the same, so the first line and the lines of a
-// dump never count as blank.
-func (l *loader) isEmptyRow(in *dumpLines, line []byte) bool {
-	return l.o.format.Value == "tsv" && string(line) == "\t" && in.Number > 1 && !in.isDump
-}
-
-// exportsHint keeps users from loading an export with its values still encoded.
-const exportsHint = `; exports of Consul and etcd have base64 values, and need the recipes under "Load other data" in docs/backup.md`
-
-// explainNotJSON adds advice to the decoding error of the first line, if the input appears to be in
-// another format.
-func explainNotJSON(line []byte, err error) error {
-	switch start := bytes.TrimSpace(line); {
-	case bytes.HasPrefix(start, []byte("[")):
-		return errors.New("a JSON array: load needs each record on a line of its own, as jq -c '.[]' writes them" + exportsHint)
-	case bytes.HasPrefix(start, []byte("{")) &&
-		(bytes.HasSuffix(start, []byte("{")) || bytes.HasSuffix(start, []byte(","))):
-		return errors.New("a JSON object of several lines: load needs each record on a line of its own, as jq -c . writes them" + exportsHint)
-	case !bytes.HasPrefix(start, []byte("{")):
-		return fmt.Errorf("%w; for other formats there are --format csv and --format tsv", err)
-	}
-
-	if fields, _ := records.DecodeFields(line); fields["kvs"] != nil { // etcdctl get -w json
-		return fmt.Errorf("%w%s", err, exportsHint)
-	}
-	return err
 }
 
 // submit starts writing a batch in the background. It first waits for a free slot, and for all

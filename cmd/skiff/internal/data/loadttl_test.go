@@ -69,6 +69,7 @@ func TestLoadOfExpiringRecords(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		s.wantPairs()
 		s.want(2, "", "load", "--ttl 0s")
+		s.want(2, "without --ttl", "load", "--ttl keep")
 
 		clitest.Write(s.t, s.backup, `{"key":"k","value":"1","expires":"soon"}`)
 		s.want(1, `"expires" is "soon"`, "load", "")
@@ -108,7 +109,7 @@ func TestEmptyRowsOfTSV(t *testing.T) {
 	for content, want := range map[string]string{"a\t1\n\t\n\t\n": "a\t1\n", "\t\na\t1\n": "\t\na\t1\n"} {
 		require.NoError(t, os.WriteFile(table, []byte(content), 0o600))
 		c.Run(t, "del", "")
-		c.OK(t, "load", table)
+		c.OK(t, "load", table, "--format", "tsv")
 		if got := c.OK(t, "scan"); got != want {
 			t.Errorf("%q is loaded as %q, want %q", content, got, want)
 		}

@@ -56,7 +56,7 @@ func checkResumeFile(t *testing.T, s *sample) {
 	require.NoError(t, os.WriteFile(s.path("load.state"), []byte(moved), 0o600))
 
 	clustertest.MustPut(t, db, "a", "newer")
-	s.run(t, node, "load", s.path("input.tsv"), "--resume", "load.state")
+	s.run(t, node, "load", s.path("input.tsv"), "--format", "tsv", "--resume", "load.state")
 	clustertest.WantPairs(t, db, nil, "a=newer", "b=v", "c="+strings.Repeat("x", 2000), "d=v")
 }
 
