@@ -59,7 +59,7 @@ func TestShellAtATerminal(t *testing.T) {
 	// A command that has read the terminal takes no keys from the next line.
 	for _, test := range []struct{ line, input, shows, keys string }{
 		{line: "top --count 1\r", shows: "ADDRESS"},
-		{line: "load - --format tsv\r", input: "key\tvalue\n", shows: "looks like a header", keys: "\x03"},
+		{line: "load - --format tsv\r", input: "first\trecord\nkey\tvalue\n", shows: "a header", keys: "\x03"},
 		{line: "leave 127.0.0.1:1 --force\r", shows: "to continue: ", keys: "\x03"},
 	} {
 		enter(test.line)
