@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/iterator"
@@ -68,54 +67,47 @@ func (l *Lock) awaitTurn(ctx context.Context, prefix []byte, permits int, p leas
 		l.head = p.Head
 	}
 
-	blockerKey := p.Ahead
-	if blockerKey == nil || permits > 1 {
-		blockerKey, err = l.blockerOptimistic(ctx, prefix, permits)
+	blockers := &window{start: p.Ahead, entries: []windowEntry{{key: p.Ahead, permits: 1}}}
+	if p.Ahead == nil || permits > 1 {
+		blockers, err = l.blockersOptimistic(ctx, prefix, permits)
 	}
 
-	for err == nil && blockerKey != nil {
+	for err == nil && blockers != nil {
 		if !wait {
 			return ErrTaken
 		}
-		blockerKey, err = l.awaitChange(ctx, prefix, permits, blockerKey)
+		blockers, err = l.awaitChange(ctx, prefix, permits, blockers)
 	}
 	return err
 }
 
-// blockerOptimistic returns the queue entry that blocks the caller, or nil if the caller holds the
-// lock. Unlike blocker, it first tries a stale read, which needs no request to the leader. If a
-// stale state contains the caller's key and shows it as a holder, the caller is still a holder,
-// because new keys are only appended behind it.
-func (l *Lock) blockerOptimistic(ctx context.Context, prefix []byte, permits int) (blockerKey []byte, err error) {
-	blockerKey, err = l.blockerIn(ctx, l.queue.WithConsistency(skiff.StaleReads), prefix, permits)
-	if err != nil || blockerKey != nil {
-		return l.blocker(ctx, prefix, permits)
+// blockersOptimistic is like blockers, but first tries a stale read, which needs no request to the
+// leader. If a stale state contains the caller's key and shows it as a holder, the caller is still a
+// holder, because new keys are only appended behind it.
+func (l *Lock) blockersOptimistic(ctx context.Context, prefix []byte, permits int) (*window, error) {
+	blockers, err := l.blockersIn(ctx, l.queue.WithConsistency(skiff.StaleReads), prefix, permits)
+	if err != nil || blockers != nil {
+		return l.blockers(ctx, prefix, permits)
 	}
 	return nil, nil
 }
 
-// blocker returns nil if the caller holds the lock. Otherwise it returns the nearest preceding key
-// that blocks the caller: the caller cannot acquire the lock until a key from that one onwards is
-// deleted. The smallest number of permits among those keys and the caller applies, so that each
-// holder's limit is respected.
-//
-// For example, with the queue A B C D and two permits each, the blocker of D is B.
-//
-// The error is [skiff.ErrLeaseEnded] if the caller's own key is gone.
-func (l *Lock) blocker(ctx context.Context, prefix []byte, permits int) (blockerKey []byte, err error) {
-	return l.blockerIn(ctx, l.queue, prefix, permits)
+// blockers returns nil if the caller holds the lock, and otherwise the window that blocks it. The
+// error is [skiff.ErrLeaseEnded] if the caller's own key is gone.
+func (l *Lock) blockers(ctx context.Context, prefix []byte, permits int) (*window, error) {
+	return l.blockersIn(ctx, l.queue, prefix, permits)
 }
 
-// blockerIn returns the queue entry that blocks the caller, or nil if the caller holds the lock;
-// see Lock.blocker. It reads through queue, whose consistency level applies.
-func (l *Lock) blockerIn(
-	ctx context.Context, queue *skiff.DB, prefix []byte, permits int,
-) (blockerKey []byte, err error) {
+// blockersIn is like blockers. It reads through queue, whose consistency level applies.
+func (l *Lock) blockersIn(ctx context.Context, queue *skiff.DB, prefix []byte, permits int) (w *window, err error) {
 	err = iterateWithRetry(ctx, queue, l.throughOwnKey(l.head), func(it iterator.Iterator) error {
-		blockerKey, err = l.findBlocker(it, prefix, permits)
+		w, err = l.readWindow(it, prefix, permits)
 		return err
 	})
-	return blockerKey, err
+	if err != nil || !w.blocks(permits) {
+		return nil, err
+	}
+	return w, nil
 }
 
 // throughOwnKey returns the range from start up to and including the caller's key.
@@ -123,14 +115,15 @@ func (l *Lock) throughOwnKey(start []byte) *util.Range {
 	return &util.Range{Start: start, Limit: append(bytes.Clone(l.key), 0)}
 }
 
-// findBlocker walks backwards from the caller's key, which must be the iterator's last key, until
-// it has passed as many entries as there are permits, and returns the key at which it stops. It
-// returns nil if there are fewer entries: the caller then holds the lock. See [Lock.blocker].
-func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, permits int) (blockerKey []byte, err error) {
+// readWindow walks backwards from the caller's key, which must be the iterator's last key, until the
+// window is full or the queue ends.
+func (l *Lock) readWindow(it iterator.Iterator, prefix []byte, permits int) (*window, error) {
+	w := new(window)
+
 	// Fast path: the caller is at the head of the queue. Former holders leave tombstones, which
 	// First skips several times as fast as Prev.
 	if it.First() && bytes.Equal(it.Key(), l.key) {
-		return nil, nil
+		return w, nil
 	}
 
 	if belongsTo(it.Key(), prefix) {
@@ -140,8 +133,7 @@ func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, permits int) (bl
 		return nil, cmp.Or(it.Error(), skiff.ErrLeaseEnded)
 	}
 
-	ahead := 0 // entries seen so far, going backwards from the caller
-	for it.Prev() {
+	for int64(len(w.entries)) < windowSize(permits) && it.Prev() {
 		if !belongsTo(it.Key(), prefix) {
 			continue
 		}
@@ -151,12 +143,10 @@ func (l *Lock) findBlocker(it iterator.Iterator, prefix []byte, permits int) (bl
 		}
 
 		permits = min(permits, e.permits)
-		ahead++
-		if ahead >= permits {
-			return bytes.Clone(it.Key()), it.Error()
-		}
+		w.start = bytes.Clone(it.Key())
+		w.entries = append(w.entries, windowEntry{key: w.start, permits: e.permits})
 	}
-	return nil, it.Error()
+	return w, it.Error()
 }
 
 // iterateWithRetry calls fn with an iterator. It retries if the iterator's node fails, or if the
@@ -177,17 +167,16 @@ func iterateWithRetry(ctx context.Context, queue *skiff.DB, keys *util.Range, fn
 	}
 }
 
-// awaitChange waits until blockerKey is no longer the queue entry that blocks the caller. It
-// returns the new blocker, or nil if the caller holds the lock. It watches only the keys from
-// blockerKey up to the caller's key, so a release wakes only as many waiters as there are permits.
+// awaitChange waits until a window no longer blocks the caller. It returns the next window that does,
+// or nil if the caller holds the lock. It watches only the window, so a release wakes fewer than two
+// waiters per permit.
 //
-// If the blocker was the first entry, too few entries remain to keep the caller out. The caller then
-// acquires the lock without a read.
-func (l *Lock) awaitChange(ctx context.Context, prefix []byte, permits int, blockerKey []byte) ([]byte, error) {
-	for commit, err := range l.queue.Watch(ctx, l.throughOwnKey(blockerKey), skiff.AfterVersion(l.seen)) {
+// If the window begins at the head of the queue, the caller acquires the lock without a read.
+func (l *Lock) awaitChange(ctx context.Context, prefix []byte, permits int, w *window) (*window, error) {
+	for commit, err := range l.queue.Watch(ctx, l.throughOwnKey(w.start), skiff.AfterVersion(l.seen)) {
 		if errors.Is(err, skiff.ErrCompacted) { // the node was offline for too long
 			l.seen = 0
-			return l.blocker(ctx, prefix, permits)
+			return l.blockers(ctx, prefix, permits)
 		}
 		if errors.Is(err, skiff.ErrRejected) && !errors.Is(err, skiff.ErrDenied) { // too many watches
 			return l.poll(ctx, prefix, permits)
@@ -196,37 +185,54 @@ func (l *Lock) awaitChange(ctx context.Context, prefix []byte, permits int, bloc
 			return nil, err
 		}
 
-		deletes := func(key []byte) bool {
-			return slices.ContainsFunc(commit.Changes, func(c skiff.Change) bool {
-				return c.Deleted && bytes.Equal(c.Key, key)
-			})
-		}
-		next := blockerKey
-		switch {
-		case l.seen == 0: // the watch does not return earlier changes
-			next, err = l.blocker(ctx, prefix, permits)
-		case deletes(l.key):
-			return nil, skiff.ErrLeaseEnded
-		case deletes(blockerKey) && (bytes.Equal(blockerKey, l.head) || deletes(lease.HandoverKey(blockerKey))):
-			return nil, nil
-		case len(commit.Changes) > 0:
-			next, err = l.blockerOptimistic(ctx, prefix, permits)
+		missedChanges := l.seen == 0 // such a watch begins at the present
+		l.seen = commit.Version
+		if err := l.follow(commit.Changes, prefix, w); err != nil {
+			return nil, err
 		}
 
-		l.seen = commit.Version
-		if err != nil || !bytes.Equal(next, blockerKey) {
-			return next, err
+		switch {
+		case missedChanges:
+			return l.blockers(ctx, prefix, permits)
+		case w.blocks(permits):
+		case bytes.Equal(w.start, l.head):
+			return nil, nil
+		default:
+			return l.blockersOptimistic(ctx, prefix, permits)
 		}
 	}
 	return nil, ctx.Err()
 }
 
-// poll returns the caller's blocker after a second or two, for a caller that cannot get a watch. The
+// follow applies the changes of a watch to its window. The error is [skiff.ErrLeaseEnded] if they
+// delete the caller's own key.
+func (l *Lock) follow(changes []skiff.Change, prefix []byte, w *window) error {
+	for _, c := range changes {
+		switch {
+		case !c.Deleted:
+		case bytes.Equal(c.Key, l.key):
+			return skiff.ErrLeaseEnded
+		case isHandover(c.Key, prefix):
+			l.head = w.start // no entry preceded a key of the window
+		default:
+			w.remove(c.Key)
+		}
+	}
+	return nil
+}
+
+// isHandover reports whether key is the [lease.HandoverKey] of an entry of the queue.
+func isHandover(key, prefix []byte) bool {
+	entryKey := key[:len(key)-1]
+	return belongsTo(entryKey, prefix) && bytes.Equal(key, lease.HandoverKey(entryKey))
+}
+
+// poll returns the caller's blockers after a second or two, for a caller that cannot get a watch. The
 // jitter spreads the reads of callers that were refused together.
-func (l *Lock) poll(ctx context.Context, prefix []byte, permits int) (blockerKey []byte, err error) {
+func (l *Lock) poll(ctx context.Context, prefix []byte, permits int) (*window, error) {
 	if !syncutil.Sleep(ctx, time.Second+rand.N(time.Second)) {
 		return nil, errs.ContextCause(ctx)
 	}
 	l.seen = 0
-	return l.blocker(ctx, prefix, permits)
+	return l.blockers(ctx, prefix, permits)
 }

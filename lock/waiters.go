@@ -73,7 +73,7 @@ func readQueue(ctx context.Context, queue *skiff.DB, prefix []byte) (entries []q
 // blockersOf takes the entries ahead of a queue entry, and that entry's number of permits. It
 // returns nil if the entry is a holder. Otherwise it returns write conditions that hold while
 // enough of those entries exist to use up the permits, so that the entry is certain to be a waiter.
-// As in [Lock.blocker], the smallest number of permits among them and the entry applies.
+// As in [window.blocks], the smallest number of permits among them and the entry applies.
 func blockersOf(ahead []queueEntry, permits int) (blockers []skiff.Condition) {
 	for _, e := range slices.Backward(ahead) {
 		blockers = append(blockers, skiff.IfPresent(e.key))
