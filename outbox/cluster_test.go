@@ -131,3 +131,26 @@ func TestOutboxBindsThroughReplicaInMemory(t *testing.T) {
 	require.NoError(t, deliverTo(t, dir, replica, ""))
 	wantRefused(t, dir, startNode(t, "", skiff.Options{InMemory: true}), "")
 }
+
+// The cluster has not taken a skipped event, so it may be the wrong one.
+func TestSkippedEventDoesNotBind(t *testing.T) {
+	dir := t.TempDir()
+	refusing := startNode(t, "", skiff.Options{Dir: t.TempDir()})
+	require.NoError(t, refusing.DB().Owners().Put([]byte("2"), []byte("a mirror"), nil))
+	if err := deliverTo(t, dir, refusing, ""); !errors.Is(err, skiff.ErrReadOnly) {
+		t.Fatalf("got %v, want ErrReadOnly", err)
+	}
+
+	var o Options
+	require.NoError(t, Dump(dir, func(key, _ []byte) error {
+		o.Skip = append(o.Skip, bytes.Clone(key))
+		return nil
+	}))
+	b, err := Open(dir, func(context.Context) (*skiff.DB, error) { return refusing.DB(), nil }, o)
+	require.NoError(t, err)
+	require.NoError(t, b.Flush(testmode.Context(t)))
+	closed(t, b)
+
+	require.NoError(t, deliverTo(t, dir, startNode(t, "", skiff.Options{Dir: t.TempDir()}), ""))
+	wantRefused(t, dir, refusing, "")
+}

@@ -139,6 +139,7 @@ type delivery struct {
 	position   *position // position of part; nil if it must be read
 	reportedAt time.Time // when this connection last wrote a position
 	toBind     string    // ID of the cluster, if the outbox binds to it with the next delivered event
+	delivered  bool      // the cluster has an event of this outbox; a skipped one does not count
 
 	toDrop     []spooledEvent // delivered, but not yet removed from the spool
 	prefetched *batch         // the next batch, read during the previous write; may be nil
@@ -170,7 +171,7 @@ func (d *delivery) readBatch(after uint64, maxEvents int) (b batch) {
 
 // dropDelivered removes delivered events from the spool, the queue on the local disk.
 func (d *delivery) dropDelivered() error {
-	if len(d.toDrop) > 0 && d.toBind != "" {
+	if d.delivered && d.toBind != "" {
 		if err := d.spool.bind(d.toBind); err != nil {
 			return err
 		}
@@ -218,6 +219,7 @@ func (d *delivery) step(ctx context.Context) error {
 		undelivered = undelivered[1:]
 	}
 	if len(undelivered) == 0 {
+		d.delivered = true
 		d.toDrop = append(d.toDrop, events...) // the previous batch may still be there
 		return d.dropDelivered()
 	}
@@ -248,6 +250,7 @@ func (d *delivery) writeAndPrefetch(
 	}
 
 	d.toDrop = events
+	d.delivered = d.delivered || d.position.Last >= events[0].number
 	if _, isGap := errors.AsType[*gapError](prefetched.err); prefetched.err != nil && !isGap {
 		return prefetched.err
 	}
