@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb"
+
 	"github.com/skiffdb/skiff"
 )
 
@@ -97,7 +99,13 @@ func (e *expiries) rewrite(ctx context.Context, cl *client, k *expiringKey) bool
 		return false
 	case way == 1:
 		return e.setTTL(ctx, cl, k)
-	case way < 30:
+	case way == 2: // a put that has not read the key replaces its TTL
+		o := e.wrote(cl.db().WithContext(ctx).Put(k.key, nil, nil))
+		k.mayStay, k.mustStay = o != notApplied, o == applied
+		return false
+	case way < 20:
+		return e.keepBlindly(ctx, cl.db(), k)
+	case way < 40:
 		o, err := e.swap(ctx, cl.db(), k)
 		if o == applied {
 			e.failf("%s has a TTL, and was rewritten without a choice", k.key)
@@ -107,6 +115,19 @@ func (e *expiries) rewrite(ctx context.Context, cl *client, k *expiringKey) bool
 
 	o, _ := e.swap(ctx, cl.db().KeepTTL(), k)
 	return o == applied
+}
+
+// keepBlindly puts a key through KeepTTL without a condition. That must not revive an expired key.
+func (e *expiries) keepBlindly(ctx context.Context, db *skiff.DB, k *expiringKey) bool {
+	b := new(leveldb.Batch)
+	b.Put(k.key, nil)
+	version, err := db.KeepTTL().WriteIf(ctx, b)
+	if errors.Is(err, skiff.ErrTTLUnspecified) {
+		e.sawGone(k)
+	}
+
+	k.version = version
+	return e.wrote(err) == applied
 }
 
 func (e *expiries) read(ctx context.Context, db *skiff.DB, k *expiringKey) bool {
