@@ -8,6 +8,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
@@ -21,8 +22,10 @@ type comparison struct {
 	lossesOnly bool
 	// targetEmpty means that the target's range has no keys, so hashing is skipped.
 	targetEmpty bool
+	expiries    expiryRule
 
-	targetKeys int64 // number of target keys compared so far
+	targetKeys  int64 // number of target keys compared so far
+	sawExpiries bool  // a source key that was compared so far expires
 }
 
 // Sizes in bytes of the parts whose hashes are compared. A part that differs is split by
@@ -83,7 +86,10 @@ func (c *comparison) compareSection(ctx context.Context, s section, partSize int
 			c.targetKeys += targetHash.Keys
 		}
 
-		equal := sourceHash.Sum == targetHash.Sum && targetHash.Next == nil
+		c.sawExpiries = c.sawExpiries || sourceHash.Expiries != nil
+
+		sameExpiries := c.expiries == ignoreExpiries || bytes.Equal(sourceHash.Expiries, targetHash.Expiries)
+		equal := sourceHash.Sum == targetHash.Sum && sameExpiries && targetHash.Next == nil
 		worthSplitting := partSize > smallestPart && targetHash.Keys > 0 && sourceHash.Keys > 1
 		switch {
 		case equal:
@@ -135,14 +141,16 @@ func (c *comparison) comparePairs(ctx context.Context, s section, do func(operat
 	}
 
 	if !s.excluded {
-		err := eachPair(ctx, c.source, s.keys, func(key, value []byte) error {
-			op, _ := c.mapping.toOperation(key, value, false /* deleted */) // s is not excluded
+		err := eachPair(ctx, c.source, s.keys, func(pair skiff.Change) error {
+			op, _ := c.mapping.toOperation(pair) // s is not excluded
+			c.sawExpiries = c.sawExpiries || op.putsExpiring()
 			if err := deleteWhile(func(key []byte) bool { return bytes.Compare(key, op.key) < 0 }); err != nil {
 				return err
 			}
 
 			if targetValid && bytes.Equal(targetIt.Key(), op.key) {
-				same := bytes.Equal(targetIt.Value(), op.value)
+				same := bytes.Equal(targetIt.Value(), op.value) &&
+					c.expiries.equal(records.ExpiryAt(targetIt), op.expiry)
 				targetValid = targetIt.Next()
 				if same {
 					return nil
@@ -163,15 +171,17 @@ func (c *comparison) comparePairs(ctx context.Context, s section, do func(operat
 	return deleteWhile(func([]byte) bool { return true })
 }
 
-// eachPair calls do with each pair in a range. do may retain the key and the value.
-func eachPair(ctx context.Context, v view, r util.Range, do func(key, value []byte) error) error {
+// eachPair calls do with each pair in a range, and its expiry. do may retain the key and the value.
+func eachPair(ctx context.Context, v view, r util.Range, do func(skiff.Change) error) error {
 	it := v.Iterator(r)
 	defer it.Release()
 	for ok := it.First(); ok; ok = it.Next() {
 		if err := errs.ContextCause(ctx); err != nil {
 			return err
 		}
-		if err := do(bytes.Clone(it.Key()), append([]byte{}, it.Value()...)); err != nil {
+
+		value := append([]byte{}, it.Value()...)
+		if err := do(skiff.Change{Key: bytes.Clone(it.Key()), Value: value, Expiry: records.ExpiryAt(it)}); err != nil {
 			return err
 		}
 	}

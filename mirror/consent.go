@@ -3,7 +3,9 @@ package mirror
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -12,6 +14,58 @@ import (
 // Merge and Replace are the operator's consent to overwrite the target. Consent that was given before a
 // promotion does not hold after it, because the promoted copy has accepted writes since. The consent
 // waits for the source in two places: in a stored mirror, and in a run that is starting.
+
+// RepeatedChoiceError means that a mirror has stopped in spite of [Merge] or [Replace], because an
+// earlier run has made the same choice. It may be left over in the configuration of a service.
+type RepeatedChoiceError struct {
+	State string // the value of [Options.Accept] that confirms the choice for the current state
+	Err   error  // [ErrPromoted], or a [*DifferenceError]
+}
+
+func (e *RepeatedChoiceError) Error() string {
+	return fmt.Sprintf("%v. An earlier run has made this run's choice, so it may be left over; "+
+		"to confirm it for the current state, add Options.Accept (--accept %s)", e.Err, e.State)
+}
+
+func (e *RepeatedChoiceError) Unwrap() error { return e.Err }
+
+// dropRepeatedConsent resets this run's OnDifference if an earlier run has made that choice, unless
+// Accept names the current state. It then returns that name. A supervisor's restart looks like the
+// operator's new decision, so nothing else can tell them apart. A stored mirror uses a choice once.
+func (m *replicator) dropRepeatedConsent(sourceID string) (unconfirmed string) {
+	r := &m.record
+	if m.options.storedName != "" || !slices.Contains(r.Choices, m.options.OnDifference) {
+		return ""
+	}
+
+	// Time changes with each write to the copy, and with each comparison.
+	sum := sha256.Sum256(fmt.Append(nil, sourceID, r.Cursor, r.Time.UnixMicro(), r.PromotedAt.UnixMicro()))
+	state := fmt.Sprintf("%x", sum[:6])
+	if m.options.Accept == state {
+		return ""
+	}
+
+	m.options.OnDifference = Stop
+	return state
+}
+
+// explainRepeatedConsent adds the result of dropRepeatedConsent to a refusal.
+func explainRepeatedConsent(unconfirmed string, refusal error) error {
+	isRefusal := errors.Is(refusal, ErrPromoted) || errors.As(refusal, new(*DifferenceError))
+	if unconfirmed == "" || !isRefusal {
+		return refusal
+	}
+	return &RepeatedChoiceError{State: unconfirmed, Err: refusal}
+}
+
+// usedChoices returns record.Choices with this run's choice.
+func (m *replicator) usedChoices() []Choice {
+	choice, used := m.options.OnDifference, m.record.Choices
+	if choice == Stop || m.options.storedName != "" || slices.Contains(used, choice) {
+		return used
+	}
+	return append(slices.Clip(used), choice)
+}
 
 // cancelStoredConsent resets OnDifference in each stored mirror that writes to keys with the prefix
 // into. It must precede the promotion of those keys, see dropExpiredConsent.

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/mirror"
+	"github.com/skiffdb/skiff/skifftest"
 )
 
 func (p *pair) promote(into string) {
@@ -222,6 +223,75 @@ func TestPromoteAgain(t *testing.T) {
 		}
 		if owned, err := p.target.Owners().Has(into, nil); !owned {
 			t.Errorf("the range has lost its owner (%v)", err)
+		}
+	})
+}
+
+// wantRepeated runs a mirror whose choice an earlier run has made, and returns the state to accept.
+func (p *pair) wantRepeated(o mirror.Options) string {
+	p.t.Helper()
+	err := p.once(o)
+	repeated, ok := errors.AsType[*mirror.RepeatedChoiceError](err)
+	if !ok {
+		p.t.Fatalf("got %v, want a RepeatedChoiceError", err)
+	}
+	return repeated.State
+}
+
+// onceConfirmed is once for a choice that an earlier run has made.
+func (p *pair) onceConfirmed(o mirror.Options) error {
+	p.t.Helper()
+	o.Accept = p.wantRepeated(o)
+	return p.once(o)
+}
+
+// A service has a choice in its configuration, and is restarted after each event.
+func TestLeftOverChoice(t *testing.T) {
+	t.Parallel()
+	events := map[string]func(p *pair){
+		"promotion": func(p *pair) {
+			p.promote("")
+			p.put(p.target, "k", "only copy")
+		},
+		"other cluster": func(p *pair) {
+			p.put(p.source, "k", "only copy")
+			require.NoError(p.t, p.once(mirror.Options{}))
+			p.source = skifftest.New(p.t, 1).Client()
+		},
+	}
+
+	for name, event := range events {
+		for _, choice := range []mirror.Choice{mirror.Merge, mirror.Replace} {
+			t.Run(fmt.Sprint(name, " ", choice), func(t *testing.T) {
+				run(t, 1, func(p *pair) {
+					o := mirror.Options{OnDifference: choice}
+					require.NoError(p.t, p.once(o))
+
+					for range 2 { // the second time, Accept is left over too
+						event(p)
+						p.put(p.source, "k", "source")
+						state := p.wantRepeated(o)
+						p.wantRepeated(o)
+						p.wantTarget(map[string]string{"k": "only copy"})
+
+						o.Accept = state
+						require.NoError(p.t, p.once(o))
+						p.wantTarget(map[string]string{"k": "source"})
+					}
+				})
+			})
+		}
+	}
+}
+
+// A choice stays in force for an outdated copy, so a periodic Merge needs no confirmation.
+func TestRepeatedChoiceCoversAnOutdatedCopy(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		p.put(p.target, "own", "kept")
+		for _, value := range []string{"1", "2"} {
+			p.put(p.source, "k", value)
+			require.NoError(p.t, p.once(mirror.Options{OnDifference: mirror.Merge}))
+			p.wantTarget(map[string]string{"own": "kept", "k": value})
 		}
 	})
 }

@@ -294,10 +294,8 @@ func TestSecondSourceAfterWrongClock(t *testing.T) {
 				p.t.Errorf("got %v, want ErrOverlap with 'promote'", err)
 			}
 			require.NoError(p.t, mirror.Promote(p.ctx, mirror.Cluster(p.target), nil, false))
-			require.NoError(p.t, mirror.Run(p.ctx, second, mirror.Cluster(p.target), mirror.Options{
-				Once:         true,
-				OnDifference: mirror.Replace,
-			}))
+			p.source = second
+			require.NoError(p.t, p.onceConfirmed(mirror.Options{OnDifference: mirror.Replace}))
 		}
 	})
 }

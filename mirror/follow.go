@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff"
@@ -174,8 +173,8 @@ func (m *replicator) watchOrigins(ctx context.Context) error {
 // per idleInterval, or when a run with Options.Once has caught up.
 func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 	next := m.record
-	batch := new(leveldb.Batch)
-	size := 0    // bytes in batch
+	var data batch
+	size := 0    // bytes in data
 	changes := 0 // changes in the commits, including those that are not mirrored
 	lowPriority := false
 	if o := m.currentOrigins.Load(); o != nil {
@@ -184,8 +183,8 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 
 	for _, c := range commits {
 		for _, ch := range c.Changes {
-			if op, ok := m.mapping.toOperation(ch.Key, ch.Value, ch.Deleted); ok {
-				op.add(batch)
+			if op, ok := m.mapping.toOperation(ch); ok {
+				data = append(data, op)
 				size += op.size()
 			}
 		}
@@ -222,12 +221,15 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 		return err
 	}
 
-	keys := batch.Len() // a local goleveldb adds the mirror's record to the batch
-	if err := m.save(ctx, batch, next, lowPriority); err != nil {
+	var err error
+	if next.Expiries, err = m.admitExpiries(ctx, data); err != nil {
+		return err
+	}
+	if err := m.save(ctx, data, next, lowPriority); err != nil {
 		return err
 	}
 
-	m.reportCopied(keys, size)
+	m.reportCopied(len(data), size)
 	return nil
 }
 
@@ -247,7 +249,7 @@ func (m *replicator) throttle(ctx context.Context, size int) error {
 // commitSize returns the approximate number of bytes that a commit adds to a batch.
 func commitSize(c skiff.Commit) (size int) {
 	for _, ch := range c.Changes {
-		size += operation{key: ch.Key, value: ch.Value}.size()
+		size += operation{key: ch.Key, value: ch.Value, expiry: ch.Expiry}.size()
 	}
 	return size
 }

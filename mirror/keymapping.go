@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
 )
 
 // keyMapping selects the source keys to mirror, and maps them and their values to the target.
@@ -64,22 +65,30 @@ func (m *keyMapping) targetKey(key []byte) []byte {
 type operation struct {
 	key, value []byte
 	deletes    bool
-	overwrites bool // the target has the key with a different value
+	overwrites bool // the target has the key with a different value or expiry
+
+	// expiry is that of the source key, also if MapValue has turned its put into a deletion. A deletion
+	// in the source has ExpiryKept, since a put in the same commit can keep the key's TTL.
+	expiry skiff.Expiry
 }
+
+func (op operation) putsExpiring() bool { return !op.deletes && op.expiry != skiff.ExpiryNone }
 
 // toOperation returns the target operation for a put or a deletion in the source. ok is false if
 // the key is not mirrored.
-func (m *keyMapping) toOperation(key, value []byte, deleted bool) (op operation, ok bool) {
-	op.key = m.targetKey(key)
-	if op.key == nil {
+func (m *keyMapping) toOperation(c skiff.Change) (op operation, ok bool) {
+	key := m.targetKey(c.Key)
+	if key == nil {
 		return op, false
 	}
+	if c.Deleted {
+		return operation{key: key, deletes: true, expiry: skiff.ExpiryKept}, true
+	}
 
-	op.value = value
-	op.deletes = deleted
-	if !deleted && m.mapValue != nil {
+	op = operation{key: key, value: c.Value, expiry: c.Expiry}
+	if m.mapValue != nil {
 		// The function may work in place, and a change is mapped again after ErrNoSpace.
-		op.value = m.mapValue(bytes.Clone(key[len(m.prefix):]), bytes.Clone(value))
+		op.value = m.mapValue(bytes.Clone(c.Key[len(m.prefix):]), bytes.Clone(c.Value))
 		op.deletes = op.value == nil
 	}
 	return op, true
@@ -88,7 +97,11 @@ func (m *keyMapping) toOperation(key, value []byte, deleted bool) (op operation,
 // size returns the bytes that the operation counts against the cluster's batch size limit.
 func (op operation) size() int {
 	const overheadPerOperation = 16
-	return len(op.key) + len(op.value) + overheadPerOperation
+	size := len(op.key) + overheadPerOperation
+	if op.putsExpiring() {
+		size *= 2 // the expiry is a second operation on the key
+	}
+	return size + len(op.value)
 }
 
 // section is a subrange of the source's range that is either fully mirrored or fully excluded.
@@ -129,15 +142,6 @@ func (m *keyMapping) targetRange(r util.Range) util.Range {
 // copiedSections returns the sections that are not excluded.
 func (m *keyMapping) copiedSections() []section {
 	return slices.DeleteFunc(m.sections(), func(s section) bool { return s.excluded })
-}
-
-// add adds the operation to a batch.
-func (op operation) add(b *leveldb.Batch) {
-	if op.deletes {
-		b.Delete(op.key)
-	} else {
-		b.Put(op.key, op.value)
-	}
 }
 
 // sourceRange returns the range of Prefix, including the excluded keys.

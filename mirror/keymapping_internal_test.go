@@ -3,6 +3,8 @@ package mirror
 import (
 	"slices"
 	"testing"
+
+	"github.com/skiffdb/skiff"
 )
 
 // MapKey and MapValue may work in place, although a change is mapped again after ErrNoSpace.
@@ -17,7 +19,7 @@ func TestMapInPlace(t *testing.T) {
 
 	key, value := []byte("ab"), []byte("12")
 	for attempt := range 2 {
-		if op, _ := m.toOperation(key, value, false /* deleted */); string(op.key) != "ba" ||
+		if op, _ := m.toOperation(skiff.Change{Key: key, Value: value}); string(op.key) != "ba" ||
 			string(op.value) != "21ba" {
 			t.Errorf("attempt %d: got %s=%s, want ba=21ba", attempt, op.key, op.value)
 		}

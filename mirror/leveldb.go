@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"sync"
 
@@ -20,13 +19,14 @@ const recordPrefix = "\x00skiff/mirror/"
 
 // isReserved reports whether a key is a mirror's metadata, and so not part of the copy.
 func isReserved(key []byte) bool {
-	return bytes.HasPrefix(key, []byte(recordPrefix)) || bytes.HasPrefix(key, []byte(markPrefix))
+	return bytes.HasPrefix(key, []byte(recordPrefix)) || bytes.HasPrefix(key, []byte(markPrefix)) ||
+		bytes.HasPrefix(key, []byte(expiryPrefix))
 }
 
 // LevelDB returns a plain goleveldb as the target of a mirror. Any program can read the database.
 // It is not protected against other writers; [Verify] reports their changes. Mirrors keep their
-// metadata under the prefixes "\x00skiff/mirror/" and "\x00skiff/mirror." until [Promote] removes it.
-// Use only one Target per database.
+// metadata under "\x00skiff/mirror" followed by "-", "." or "/", until [Promote] removes it. That
+// includes one entry for each key that expires. Use only one Target per database.
 //
 // If goleveldb has skipped a damaged part of its journal, the copy counts as incomplete, and the next
 // run repairs it.
@@ -41,6 +41,8 @@ type levelTarget struct {
 	mu sync.Mutex // makes checking a record and writing atomic
 
 	heartbeats map[string]heartbeat // by Into; guarded by mu; in memory, as only this process has the database
+
+	hasExpiries *bool // guarded by mu; nil until storesExpiries has looked
 }
 
 func (l *levelTarget) id(context.Context) (string, error) { return "", nil }
@@ -76,15 +78,11 @@ func (l *levelTarget) loadAll(context.Context) ([]record, error) {
 
 // save writes data and the mirror record next in one batch. It is a compare-and-swap: it returns
 // ErrTakenOver unless the stored record is still last. A nil last means that none may exist.
-func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *record, _ bool) error {
+func (l *levelTarget) save(_ context.Context, b batch, last, next *record, _ bool) error {
 	lastEncoded, encoded, err := next.encodeAfter(last)
 	if err != nil {
 		return err
 	}
-	if err := checkNoReservedKeys(data); err != nil {
-		return err
-	}
-	data.Put(recordKey(next.Into), encoded)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -95,6 +93,12 @@ func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *r
 	if !bytes.Equal(current, lastEncoded) {
 		return ErrTakenOver
 	}
+
+	data, err := l.encode(b)
+	if err != nil {
+		return err
+	}
+	data.Put(recordKey(next.Into), encoded)
 
 	if next.Copying { // the comparison that follows repairs any lost writes
 		if err := l.deleteMarks(data, next.Into); err != nil {
@@ -107,57 +111,12 @@ func (l *levelTarget) save(_ context.Context, data *leveldb.Batch, last, next *r
 func (l *levelTarget) remove(_ context.Context, last *record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.deleteMetadata(last.Into)
-}
-
-// checkNoReservedKeys returns an error if a batch contains a reserved key.
-func checkNoReservedKeys(b *leveldb.Batch) error {
-	var c reservedKeyFinder
-	if err := b.Replay(&c); err != nil {
-		return err
-	}
-	if c.key != nil {
-		return fmt.Errorf("key %q of the source cannot be copied: its prefix is reserved for the records of mirrors in the target", c.key)
-	}
-	return nil
-}
-
-// reservedKeyFinder is a leveldb.BatchReplay that notes a reserved key.
-type reservedKeyFinder struct{ key []byte }
-
-// Put checks the key in the same way as Delete. Neither writes anything.
-func (c *reservedKeyFinder) Put(key, _ []byte) { c.Delete(key) }
-
-func (c *reservedKeyFinder) Delete(key []byte) {
-	if isReserved(key) {
-		c.key = bytes.Clone(key)
-	}
-}
-
-// promote turns the copy into ordinary data by deleting its mirror record, so that the mirror's
-// later writes fail. It returns ErrTakenOver if the record has changed since last was read.
-func (l *levelTarget) promote(_ context.Context, last *record) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-
-	current, err := l.db.Get(recordKey(last.Into), nil)
-	if err == nil && !bytes.Equal(current, last.stored) {
-		err = ErrTakenOver
-	}
-	if err != nil {
-		return err
-	}
-
-	return l.deleteMetadata(last.Into)
+	return l.deleteMetadata(new(leveldb.Batch), last.Into)
 }
 
 // write writes a batch of the initial copy or of a repair. It returns ErrTakenOver unless the
 // stored mirror record still names r.Run, the ID of this run, as its writer.
-func (l *levelTarget) write(_ context.Context, data *leveldb.Batch, r *record) error {
-	if err := checkNoReservedKeys(data); err != nil {
-		return err
-	}
-
+func (l *levelTarget) write(_ context.Context, b batch, r *record) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	current, err := storedRecord(l.db, r.Into)
@@ -169,6 +128,10 @@ func (l *levelTarget) write(_ context.Context, data *leveldb.Batch, r *record) e
 		return err
 	}
 
+	data, err := l.encode(b)
+	if err != nil {
+		return err
+	}
 	return l.writeMarked(data, r.Into)
 }
 
@@ -232,7 +195,11 @@ func (v levelView) record(into []byte) (record, error) {
 func (v levelView) Get(key []byte) ([]byte, error) { return v.Snapshot.Get(key, nil) }
 
 func (v levelView) Iterator(keys util.Range) iterator.Iterator {
-	return withoutRecords{v.NewIterator(&keys, nil)}
+	expiries := util.BytesPrefix([]byte(expiryPrefix))
+	if keys.Limit != nil {
+		expiries.Limit = expiryKey(keys.Limit)
+	}
+	return &withExpiries{Iterator: withoutRecords{v.NewIterator(&keys, nil)}, expiries: v.NewIterator(expiries, nil)}
 }
 
 func (v levelView) Hash(_ context.Context, keys util.Range, trim int, size int64) (skiff.RangeHash, error) {

@@ -11,6 +11,8 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
 )
 
 var emptyIterator = iterator.NewEmptyIterator(nil)
@@ -22,7 +24,8 @@ type keyHash [16]byte
 type targetEntry struct {
 	key      keyHash
 	value    [8]byte // hash of the value
-	inSource bool    // the source has a key that maps to this key
+	expiry   skiff.Expiry
+	inSource bool // the source has a key that maps to this key
 }
 
 // maxShardKeys is the number of keys compared in one pass, which bounds memory use. More keys are
@@ -72,8 +75,9 @@ func (c *comparison) eachMappedDifference(ctx context.Context, do func(operation
 // maps to. It fails if two source keys map to the same target key.
 func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do func(operation) error) error {
 	var entries []targetEntry
-	err := c.eachTargetPair(ctx, shard, shards, func(key, value []byte) error {
-		entries = append(entries, targetEntry{key: hashKey(key), value: hashValue(value)})
+	err := c.eachTargetPair(ctx, shard, shards, func(pair skiff.Change) error {
+		entry := targetEntry{key: hashKey(pair.Key), value: hashValue(pair.Value), expiry: pair.Expiry}
+		entries = append(entries, entry)
 		return nil
 	})
 	if err != nil {
@@ -99,11 +103,12 @@ func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do 
 			return nil
 		}
 		mappedKeys = append(mappedKeys, h)
+		c.sawExpiries = c.sawExpiries || op.putsExpiring()
 
 		entry := find(h)
 		if entry != nil {
 			entry.inSource = true
-			if entry.value == hashValue(op.value) {
+			if entry.value == hashValue(op.value) && c.expiries.equal(entry.expiry, op.expiry) {
 				return nil
 			}
 			op.overwrites = true
@@ -128,30 +133,30 @@ func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do 
 	if !slices.ContainsFunc(entries, func(entry targetEntry) bool { return !entry.inSource }) {
 		return nil
 	}
-	return c.eachTargetPair(ctx, shard, shards, func(key, _ []byte) error {
-		if find(hashKey(key)).inSource {
+	return c.eachTargetPair(ctx, shard, shards, func(pair skiff.Change) error {
+		if find(hashKey(pair.Key)).inSource {
 			return nil
 		}
-		return do(operation{key: key, deletes: true})
+		return do(operation{key: pair.Key, deletes: true})
 	})
 }
 
 // eachTargetPair calls do with each pair of the target in one shard.
-func (c *comparison) eachTargetPair(ctx context.Context, shard, shards uint64, do func(key, value []byte) error) error {
-	return eachPair(ctx, c.target, *util.BytesPrefix(c.mapping.into), func(key, value []byte) error {
-		if !hashKey(key).inShard(shard, shards) {
+func (c *comparison) eachTargetPair(ctx context.Context, shard, shards uint64, do func(skiff.Change) error) error {
+	return eachPair(ctx, c.target, *util.BytesPrefix(c.mapping.into), func(pair skiff.Change) error {
+		if !hashKey(pair.Key).inShard(shard, shards) {
 			return nil
 		}
-		return do(key, value)
+		return do(pair)
 	})
 }
 
 // eachOperation calls do with each mirrored key of the source, and the target operation for it.
 func (c *comparison) eachOperation(ctx context.Context, do func(key []byte, op operation) error) error {
 	for _, s := range c.mapping.copiedSections() {
-		err := eachPair(ctx, c.source, s.keys, func(key, value []byte) error {
-			if op, ok := c.mapping.toOperation(key, value, false /* deleted */); ok {
-				return do(key, op)
+		err := eachPair(ctx, c.source, s.keys, func(pair skiff.Change) error {
+			if op, ok := c.mapping.toOperation(pair); ok {
+				return do(pair.Key, op)
 			}
 			return nil
 		})

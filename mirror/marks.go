@@ -102,10 +102,9 @@ func (l *levelTarget) deleteMarks(b *leveldb.Batch, into []byte) error {
 	return err
 }
 
-// deleteMetadata deletes a mirror's record and marks. Nothing can show a hole afterwards, so it
-// flushes the copy first. The caller holds l.mu.
-func (l *levelTarget) deleteMetadata(into []byte) error {
-	var b leveldb.Batch
+// deleteMetadata deletes a mirror's record and marks, atomically with the writes in b. Nothing can
+// show a hole afterwards, so it flushes the copy first. The caller holds l.mu.
+func (l *levelTarget) deleteMetadata(b *leveldb.Batch, into []byte) error {
 	if err := l.writeMarked(new(leveldb.Batch), into); err != nil {
 		return err
 	}
@@ -113,10 +112,10 @@ func (l *levelTarget) deleteMetadata(into []byte) error {
 		return err
 	}
 
-	if err := l.deleteMarks(&b, into); err != nil {
+	if err := l.deleteMarks(b, into); err != nil {
 		return err
 	}
 	b.Delete(counterKey(into))
 	b.Delete(recordKey(into))
-	return l.db.Write(&b, &opt.WriteOptions{Sync: true})
+	return l.db.Write(b, &opt.WriteOptions{Sync: true})
 }

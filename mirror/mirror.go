@@ -8,6 +8,8 @@
 // mirrors can share a source. Several sources can share a target, each under its own prefix. In a
 // cluster, the copy is read-only for all other clients until [Promote].
 //
+// The copy has the source's expiries, but only the source deletes keys until the copy is promoted.
+//
 // [Add] stores a mirror's configuration in the target cluster. The target's leader then runs the
 // mirror, so no separate process is needed; see [ServeStored].
 package mirror
@@ -52,10 +54,13 @@ type Options struct {
 	//   - more than the fraction MaxDeleted of the target's keys. Deletions count, and so do
 	//     overwrites if Prefix or Exclude has changed.
 	//
-	// By default the mirror stops with a [*DifferenceError]. The other choices imply Compare. They
-	// do not cover a rollback of the source after the run's first comparison.
+	// By default the mirror stops with a [*DifferenceError]. The other choices imply Compare.
 	OnDifference Choice
 	MaxDeleted   float64 // default 0.1; 1 means all keys
+
+	// Accept confirms OnDifference for the state in a [*RepeatedChoiceError]. A choice that an earlier
+	// run has made does not otherwise cover a promotion, a rollback, or another source cluster.
+	Accept string
 
 	// Once makes Run return when the copy contains everything that the source had when Run started.
 	Once bool
@@ -96,6 +101,11 @@ var (
 	ErrChanged = errors.New("the mirror was previously run with a different prefix or different exclusions")
 	// ErrIncomplete means that the initial copy or a repair has not finished.
 	ErrIncomplete = errors.New("the copy is not complete")
+	// ErrDeadlines means that a promotion would make keys with a deadline permanent. Set
+	// [PromoteOptions.Permanent] to allow that.
+	ErrDeadlines = errors.New("a goleveldb cannot expire keys, and the copy has keys with a deadline")
+	// ErrUnfinished means that a promotion has failed after it made the copy writable.
+	ErrUnfinished = errors.New("the copy is writable, but its keys may not expire until it is promoted again")
 	// ErrPromoted means that the copy was promoted. Run the mirror with [Merge] or [Replace] to
 	// make the range a copy again.
 	ErrPromoted = errors.New("the copy was promoted")
@@ -185,28 +195,3 @@ type Error struct {
 
 func (e *Error) Error() string { return "mirror: " + e.Op + ": " + e.Err.Error() }
 func (e *Error) Unwrap() error { return e.Err }
-
-// Promote makes a copy writable and stops its mirror: further writes of the mirror are refused.
-// into is [Options.Into]. If the copy is not complete, Promote returns [ErrIncomplete], unless
-// incomplete is true.
-//
-// An earlier choice of [Merge] or [Replace] does not hold after the promotion. That applies to the
-// stored mirrors of these keys, and to a [Run] that is still waiting for its source.
-//
-// In a [LevelDB], Promote removes the mirror's metadata, so that programs see only their own keys.
-// No trace of the mirror remains, and a later run compares both sides like a first run.
-func Promote(ctx context.Context, target Target, into []byte, incomplete bool) error {
-	for {
-		r, err := target.load(ctx, into)
-		if err == nil && r.Copying && !r.Promoted && !incomplete {
-			err = ErrIncomplete
-		}
-		if err == nil {
-			err = target.promote(ctx, &r)
-		}
-
-		if !errors.Is(err, ErrTakenOver) { // retry if the mirror wrote concurrently
-			return wrap("promote", err)
-		}
-	}
-}

@@ -273,7 +273,7 @@ func TestLargeDeletions(t *testing.T) {
 		p.wantTarget(map[string]string{"a": "1", "b": "2"})
 		p.put(p.source, "a", "1", "b", "3")
 		difference(p.once(mirror.Options{}), false, 0) // half of the keys would be overwritten
-		require.NoError(t, p.once(mirror.Options{OnDifference: mirror.Replace}))
+		require.NoError(t, p.onceConfirmed(mirror.Options{OnDifference: mirror.Replace}))
 		p.wantTarget(map[string]string{"a": "1", "b": "3"})
 	})
 }

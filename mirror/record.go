@@ -41,7 +41,11 @@ type record struct {
 	// because the source can no longer tell once it has truncated its log. A comparison resets it.
 	Diverged bool `json:",omitempty"`
 
-	PromotedAt time.Time `json:",omitzero"` // the latest promotion; a stored record may lack it
+	PromotedAt time.Time `json:",omitzero"`  // the latest promotion; a stored record may lack it
+	Releasing  bool      `json:",omitempty"` // the promotion has not yet released all held keys
+
+	Expiries expiryState `json:",omitempty"` // unmarked while Copying
+	Choices  []Choice    `json:",omitempty"` // the values of OnDifference that runs have used, except stored mirrors
 
 	// Origins lists all ranges that the data comes from, directly or through other mirrors. It is
 	// used to detect replication cycles.

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 	"golang.org/x/sync/errgroup"
 
@@ -28,7 +27,7 @@ type DifferenceError struct {
 	Diverged bool     // the source is another cluster than before, or was rolled back
 	Keys     int64    // number of keys in the target's range
 	Deletes  int64    // target keys that the source does not have
-	Changes  int64    // keys whose values differ; counted for a new range or source
+	Changes  int64    // keys whose values or TTLs differ; counted for a new range or source
 	Examples [][]byte // the first few affected keys
 }
 
@@ -77,6 +76,12 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 		return err
 	}
 
+	// An upgrade marks the expiring keys without a change, so ask before the snapshot.
+	isMarked, err := reportsExpiries(ctx, m.source, m.mapping.copiedSections()[0].keys.Start)
+	if err != nil {
+		return err
+	}
+
 	snapshotTime := time.Now()
 	sourceSnapshot, err := m.source.WithContext(ctx).GetSnapshot()
 	if err != nil {
@@ -109,7 +114,7 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 			laterCommits.close()
 		}
 	}()
-	keptExtraKeys, err := m.copyDifferences(ctx, snapshot{sourceSnapshot})
+	result, err := m.copyDifferences(ctx, snapshot{sourceSnapshot})
 	if err != nil {
 		return err
 	}
@@ -119,7 +124,11 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	next.Version = version
 	next.Copying = false
 	next.Current, next.Time = snapshotTime, snapshotTime
-	next.Merged = keptExtraKeys // without Merge, the range now equals the source
+	next.Merged = result.keptExtraKeys // without Merge, the range now equals the source
+	next.Expiries = result.expiries
+	if !isMarked {
+		next.Expiries = expiriesUnmarked
+	}
 	if err := m.save(ctx, nil, next, false /* lowPriority */); err != nil {
 		return err
 	}
@@ -190,8 +199,12 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 		content = otherSelection
 	}
 
-	if content == divergedCopy && m.hasCompared { // the consent is older than the writes at stake
-		m.options.OnDifference = Stop
+	unconfirmed := ""
+	if content == divergedCopy {
+		unconfirmed = m.dropRepeatedConsent(sourceID)
+		if m.hasCompared { // the consent is older than the writes at stake
+			m.options.OnDifference = Stop
+		}
 	}
 
 	if !m.ownsRange {
@@ -216,7 +229,7 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 		if content == notACopy { // undo the claim, so that the range is writable again
 			err = errors.Join(err, m.undoClaim(ctx))
 		}
-		return err
+		return explainRepeatedConsent(unconfirmed, err)
 	}
 	return m.markCopying(ctx, sourceID)
 }
@@ -230,12 +243,14 @@ func (m *replicator) markCopying(ctx context.Context, sourceID string) error {
 		next.Version = m.record.Version
 	}
 	next.Merged = m.record.Merged || m.options.OnDifference == Merge // an interrupted Merge keeps its keys too
+	next.Choices = m.usedChoices()
 	next.Time = time.Now()
 	// The first origin is the source itself, whose ID may have changed since the start.
 	next.Origins = append([]origin{{Cluster: sourceID, Prefix: next.Prefix}}, next.Origins[1:]...)
 
+	sameChoices := m.record.Merged == next.Merged && slices.Equal(m.record.Choices, next.Choices)
 	if m.ownsRange && m.record.Copying && !m.record.Diverged && m.record.Source == sourceID &&
-		m.record.Merged == next.Merged && m.record.sameSelection(&next) {
+		sameChoices && m.record.sameSelection(&next) {
 		return nil
 	}
 
@@ -297,6 +312,10 @@ func (m *replicator) checkLosses(ctx context.Context, source view, content range
 		Diverged: content == divergedCopy,
 	}
 	c := comparison{mapping: &m.mapping, source: source, target: target, lossesOnly: true}
+	if content == divergedCopy { // a lost write may have changed only a TTL
+		c.expiries = m.record.Expiries.rule()
+	}
+
 	err = c.eachDifference(ctx, func(op operation) error {
 		switch {
 		case op.deletes:
@@ -371,12 +390,21 @@ const (
 	maxConcurrentWrites = 4
 )
 
-// copyDifferences writes the differences to the target, in concurrent batches. keptExtraKeys
-// reports whether Merge has kept target keys that the source does not have.
-func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtraKeys bool, err error) {
+// copyResult describes the target's range after copyDifferences.
+type copyResult struct {
+	keptExtraKeys bool // Merge has kept keys that the source does not have
+	expiries      expiryState
+}
+
+// copyDifferences writes the differences to the target, in concurrent batches.
+func (m *replicator) copyDifferences(ctx context.Context, source view) (result copyResult, err error) {
+	holdsExpiries, err := m.targetHoldsExpiries(ctx)
+	if err != nil {
+		return result, err
+	}
 	target, err := m.target.view(ctx)
 	if err != nil {
-		return false, err
+		return result, err
 	}
 	defer target.Release()
 
@@ -387,7 +415,7 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtr
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentWrites)
 
-	batch, size := new(leveldb.Batch), 0
+	data, size := batch(nil), 0
 	flush := func() error {
 		stopKeepAlive := keepOpen(ctx, source, target) // throttle and group.Go may block for long
 		defer stopKeepAlive()
@@ -395,24 +423,31 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtr
 			return err
 		}
 
-		toWrite, keys, bytes := batch, batch.Len(), size // a local goleveldb adds its marks to the batch
+		toWrite, bytes := data, size
+		if !holdsExpiries {
+			toWrite.dropExpiries()
+		}
 		group.Go(func() error {
 			if err := m.target.write(ctx, toWrite, &claim); err != nil {
 				return err
 			}
 			m.writeRefusal.Store(nil) // the target has space
-			m.reportCopied(keys, bytes)
+			m.reportCopied(len(toWrite), bytes)
 			return nil
 		})
-		batch, size = new(leveldb.Batch), 0
+		data, size = nil, 0
 		return nil
 	}
 
 	maxSize := min(batchSize, m.limits.MaxBatchSize/2)
 	c := comparison{mapping: &m.mapping, source: source, target: target, targetEmpty: m.targetIsEmpty(target)}
+	if holdsExpiries {
+		c.expiries = allExpiries
+	}
+
 	err = c.eachDifference(ctx, func(op operation) error {
 		if op.deletes && m.options.OnDifference == Merge {
-			keptExtraKeys = true
+			result.keptExtraKeys = true
 			return nil
 		}
 
@@ -421,18 +456,27 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (keptExtr
 				return err
 			}
 		}
-		op.add(batch)
+		data = append(data, op)
 		size += op.size()
 		return nil
 	})
 
-	if err == nil && batch.Len() > 0 {
+	if err == nil && len(data) > 0 {
 		err = flush()
 	}
 	if failed := group.Wait(); failed != nil {
-		return keptExtraKeys, failed // the root cause, which canceled ctx
+		return result, failed // the root cause, which canceled ctx
 	}
-	return keptExtraKeys, err
+
+	switch {
+	case !holdsExpiries:
+		result.expiries = expiriesUnmarked
+	case c.sawExpiries || result.keptExtraKeys:
+		result.expiries = expiriesSome
+	default:
+		result.expiries = expiriesNone
+	}
+	return result, err
 }
 
 // estimateSize estimates the number of bytes to copy.

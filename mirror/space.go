@@ -48,7 +48,7 @@ func (m *replicator) retryWhileFull(ctx context.Context, write func() error) err
 // their deletions free space.
 func (m *replicator) applyWithSpace(ctx context.Context, commits []skiff.Commit) error {
 	return m.retryWhileFull(ctx, func() error {
-		err := m.apply(ctx, commits)
+		err := m.applyWithExpiries(ctx, commits)
 		if !errors.Is(err, skiff.ErrNoSpace) {
 			return err
 		}
@@ -66,7 +66,7 @@ func (m *replicator) applyWithSpace(ctx context.Context, commits []skiff.Commit)
 // hasPut reports whether a commit puts a key in the target.
 func (m *replicator) hasPut(c skiff.Commit) bool {
 	return slices.ContainsFunc(c.Changes, func(ch skiff.Change) bool {
-		op, copied := m.mapping.toOperation(ch.Key, ch.Value, ch.Deleted)
+		op, copied := m.mapping.toOperation(ch)
 		return copied && !op.deletes
 	})
 }

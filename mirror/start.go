@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb"
 	"golang.org/x/time/rate"
 
 	"github.com/skiffdb/skiff"
@@ -36,6 +35,9 @@ type replicator struct {
 	refusedCursor   bool      // the source has returned ErrCursor, and the record does not say so yet
 	goalVersion     uint64    // with Once: the source's version at the start of the run
 	startedAt       time.Time // taken just before goalVersion was read
+
+	holdsExpiries bool      // the target can store expiries; see targetHoldsExpiries
+	askedTargetAt time.Time // when holdsExpiries was set
 
 	buffered *changeBuffer    // commits since the last comparison; nil once follow has taken them
 	catchUp  *backlog.CatchUp // selects old commits, which are written at low priority
@@ -229,10 +231,8 @@ func (m *replicator) resume(ctx context.Context) error {
 			m.needsComparison = true
 			return nil
 		}
-		if m.record.Promoted && m.options.OnDifference == Stop {
-			return fmt.Errorf("%w: %q; to make it a copy again, "+
-				"choose to merge (keep keys that the source lacks) or to replace (delete them)",
-				ErrPromoted, m.record.Into)
+		if err := m.checkPromoted(); err != nil {
+			return err
 		}
 		if !m.record.sameSelection(&m.initialRecord) && !m.options.Compare {
 			return fmt.Errorf("%w: %q without %q", ErrChanged, m.record.Prefix, m.record.Exclude)
@@ -258,6 +258,20 @@ func (m *replicator) resume(ctx context.Context) error {
 		}
 		// The previous run wrote concurrently; retry.
 	}
+}
+
+// checkPromoted returns ErrPromoted if the copy was promoted, and this run may not undo that.
+func (m *replicator) checkPromoted() error {
+	if !m.record.Promoted {
+		return nil
+	}
+
+	unconfirmed := m.dropRepeatedConsent(m.initialRecord.Source)
+	if m.options.OnDifference != Stop {
+		return nil
+	}
+	return explainRepeatedConsent(unconfirmed, fmt.Errorf("%w: %q; to make it a copy again, "+
+		"choose to merge (keep keys that the source lacks) or to replace (delete them)", ErrPromoted, m.record.Into))
 }
 
 // findOrigins returns the ranges that the source's keys come from. It returns an error for a
@@ -289,10 +303,7 @@ func (m *replicator) findOrigins(ctx context.Context) ([]origin, error) {
 // save writes a batch, which may be nil, atomically with next, the mirror's new position and state.
 // It returns ErrTakenOver unless the target still holds m.record. After a successful save, this run
 // owns the range.
-func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record, lowPriority bool) error {
-	if batch == nil {
-		batch = new(leveldb.Batch)
-	}
+func (m *replicator) save(ctx context.Context, data batch, next record, lowPriority bool) error {
 	last := &m.record
 	if last.stored == nil { // the target has no record yet
 		last = nil
@@ -301,7 +312,7 @@ func (m *replicator) save(ctx context.Context, batch *leveldb.Batch, next record
 	begun := time.Now()
 	m.saveStart.Store(&begun) // lets pollStatus report a slow target
 	defer m.saveStart.Store(nil)
-	if err := m.target.save(ctx, batch, last, &next, lowPriority); err != nil {
+	if err := m.target.save(ctx, data, last, &next, lowPriority); err != nil {
 		return err
 	}
 

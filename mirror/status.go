@@ -39,8 +39,8 @@ type Status struct {
 	// Stopped is when the mirror stopped running, or zero while it runs. A crash is detected after
 	// 30 seconds.
 	Stopped time.Time
-	// Trouble is the error that stalls the mirror, or that stopped a stored mirror. Otherwise it is
-	// nil.
+	// Trouble is the error that stalls the mirror, or that stopped a stored mirror. It is
+	// [ErrUnfinished] until a promotion is complete. Otherwise it is nil.
 	Trouble error
 
 	// Latest is the source's latest version. The other fields are set only in [Options.OnProgress]:
@@ -116,6 +116,9 @@ func statuses(ctx context.Context, target statusSource) ([]Status, error) {
 		if r.Promoted {
 			s.PromotedAt = r.PromotedAt
 		}
+		if r.Releasing {
+			s.Trouble = ErrUnfinished
+		}
 		all = append(all, s)
 	}
 
@@ -167,7 +170,7 @@ func (s *Status) addStored(m *storedMirror) {
 
 	running := s.Stopped.IsZero() && s.runnerName == m.Name
 	failedSinceStop := m.failure.Error != "" && !m.failure.At.Before(s.Stopped)
-	if failedSinceStop && !running {
+	if failedSinceStop && !running && !errors.Is(s.Trouble, ErrUnfinished) {
 		s.Trouble = errors.New(m.failure.Error)
 	}
 }

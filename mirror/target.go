@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/iterator"
@@ -22,6 +21,8 @@ type Target interface {
 	id(ctx context.Context) (string, error)
 	// limits returns the size limits for writes.
 	limits(ctx context.Context) (skiff.Limits, error)
+	// holdsExpiries reports whether the target can store expiries.
+	holdsExpiries(ctx context.Context) (bool, error)
 	// load returns the record of the mirror with the target prefix into, or ErrNoMirror.
 	load(ctx context.Context, into []byte) (record, error)
 	// loadAll returns the records of all mirrors into the target.
@@ -29,15 +30,15 @@ type Target interface {
 	// save atomically writes a batch and the record next, and sets next.Writes. It is a
 	// compare-and-swap: it returns ErrTakenOver unless the stored record is last. A nil last means
 	// that no record may exist. With lowPriority, a cluster treats the write as a background write.
-	save(ctx context.Context, data *leveldb.Batch, last, next *record, lowPriority bool) error
+	save(ctx context.Context, data batch, last, next *record, lowPriority bool) error
 	// remove deletes a record, and makes its range writable.
 	remove(ctx context.Context, last *record) error
 	// promote makes the range of a record writable. It returns ErrTakenOver unless the stored
 	// record equals last.
-	promote(ctx context.Context, last *record) error
+	promote(ctx context.Context, last *record, o PromoteOptions) (Promotion, error)
 	// write writes a batch of the initial copy or of a repair, without changing the record. It
 	// returns ErrTakenOver if r.Run no longer owns the range.
-	write(ctx context.Context, data *leveldb.Batch, r *record) error
+	write(ctx context.Context, data batch, r *record) error
 	// view returns a snapshot of the target, which the caller must release.
 	view(ctx context.Context) (targetView, error)
 
@@ -64,7 +65,7 @@ type targetView interface {
 // view is a consistent view of the data in a target or a source.
 type view interface {
 	Get(key []byte) ([]byte, error)
-	// Iterator returns an iterator over the data in a range.
+	// Iterator returns an iterator over the data in a range; see also records.ExpiryAt.
 	Iterator(keys util.Range) iterator.Iterator
 	// Hash is like skiff.Snapshot.HashRange.
 	Hash(ctx context.Context, keys util.Range, trim int, size int64) (skiff.RangeHash, error)
@@ -104,6 +105,10 @@ func clusterOf(ctx context.Context, s *skiff.Snapshot) (string, error) {
 
 func (c cluster) limits(ctx context.Context) (skiff.Limits, error) { return c.db.Cluster().Limits(ctx) }
 
+func (c cluster) holdsExpiries(ctx context.Context) (bool, error) {
+	return reportsExpiries(ctx, c.records(), nil)
+}
+
 func (c cluster) load(ctx context.Context, into []byte) (record, error) {
 	value, _, err := c.records().GetVersioned(ctx, into)
 	return recordFrom(into, value, err)
@@ -141,7 +146,7 @@ func allRecords(it iterator.Iterator) (records []record, err error) {
 // save atomically writes data and next, the mirror's new position and state, if the stored record
 // is still last. The same write updates the range's owner, its only permitted writer (see
 // [skiff.DB.Owners]): a new run becomes the owner, and a promotion removes the owner.
-func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *record, lowPriority bool) error {
+func (c cluster) save(ctx context.Context, data batch, last, next *record, lowPriority bool) error {
 	lastEncoded, encoded, err := next.encodeAfter(last)
 	if err != nil {
 		return err
@@ -176,7 +181,8 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 	}
 
 	return retryUnknownOutcome(ctx, func() error {
-		_, err := db.WriteIf(ctx, data, c.records().Also(recordBatch, recordUnchanged), owner)
+		position := c.records().Also(recordBatch, recordUnchanged)
+		_, err := heldKeys.Write(db, ctx, data.pairs(), data.expiries(), position, owner)
 		if !errors.Is(err, skiff.ErrConflict) && !errors.Is(err, skiff.ErrNoSpace) {
 			return err
 		}
@@ -190,19 +196,6 @@ func (c cluster) save(ctx context.Context, data *leveldb.Batch, last, next *reco
 		}
 		return ErrTakenOver
 	})
-}
-
-// promote makes the copy writable for all clients: saving a promoted record removes the range's
-// owner. It returns ErrTakenOver unless the stored record is still last.
-func (c cluster) promote(ctx context.Context, last *record) error {
-	if err := c.cancelStoredConsent(ctx, last.Into); err != nil {
-		return err
-	}
-
-	// A repeated promotion changes the record too, so that a waiting run drops its consent.
-	next := *last
-	next.Promoted, next.PromotedAt = true, time.Now().UTC()
-	return c.save(ctx, new(leveldb.Batch), last, &next, false /* lowPriority */)
 }
 
 // remove deletes the mirror's record, if it still equals last. The same write deletes the range's
@@ -221,10 +214,10 @@ func (c cluster) remove(ctx context.Context, last *record) error {
 
 // write writes a batch of the initial copy or of a repair, at low priority. It returns ErrTakenOver
 // unless r.Run, the ID of this run, still owns the target prefix.
-func (c cluster) write(ctx context.Context, data *leveldb.Batch, r *record) error {
+func (c cluster) write(ctx context.Context, data batch, r *record) error {
 	isOwner := c.db.Owners().Also(nil, skiff.IfValue(r.Into, []byte(r.Run)))
 	return retryUnknownOutcome(ctx, func() error {
-		_, err := c.db.InBackground().WriteIf(ctx, data, isOwner)
+		_, err := heldKeys.Write(c.db.InBackground(), ctx, data.pairs(), data.expiries(), isOwner)
 		if errors.Is(err, skiff.ErrConflict) {
 			return ErrTakenOver
 		}

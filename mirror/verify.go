@@ -14,7 +14,7 @@ import (
 type Report struct {
 	Version  uint64 // the source version that was compared
 	Keys     int64  // number of keys in the target's range
-	Wrong    int64  // keys that are missing in the target, or whose value differs
+	Wrong    int64  // keys that are missing in the target, or whose value or expiry differs
 	Extra    int64  // target keys that the source does not have, such as foreign writes
 	Changing int64  // keys that were skipped because the mirror has not yet copied their latest change
 	Examples [][]byte
@@ -77,7 +77,7 @@ func verify(ctx context.Context, source *skiff.DB, target Target, o Options) (*R
 	}
 	report.Changing = int64(len(changing))
 
-	c := comparison{mapping: &mapping, source: snapshot{s}, target: targetSnapshot}
+	c := comparison{mapping: &mapping, source: snapshot{s}, target: targetSnapshot, expiries: r.Expiries.rule()}
 	err = c.eachDifference(ctx, func(op operation) error {
 		switch {
 		case changing[string(op.key)]:

@@ -13,13 +13,13 @@ import (
 var ErrNoJournal = errors.New("is missing, and with it the latest writes: a file *.log is data here, " +
 	"so exclude it from any cleanup of logs, and put it back; to go on without those writes, create it as an empty file")
 
-// checkJournal returns [ErrNoJournal] if the journal that the manifest needs is gone. goleveldb
+// CheckJournal returns [ErrNoJournal] if the journal that the manifest needs is gone. goleveldb
 // would open the database without those writes. dir is the directory of the files, for the error.
 //
 // A higher number is enough, because goleveldb deletes an empty journal without a note in the
 // manifest (db_compaction.go, memCompaction). The number 0 means that the database is new, or was
 // repaired, and has no journal yet.
-func checkJournal(files storage.Storage, dir string) error {
+func CheckJournal(files storage.Storage, dir string) error {
 	manifest, err := files.GetMeta()
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // the database is new

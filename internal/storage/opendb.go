@@ -86,7 +86,7 @@ const damagedSuffix = ".damaged"
 // applies the intact records behind a corrupt one. The caller must tolerate a lost write followed
 // by later ones; see [DamagedJournals]. A deleted journal is an error, [ErrNoJournal].
 func OpenDB(files Files, dir string, o *opt.Options) (*leveldb.DB, error) {
-	if err := checkJournal(files, dir); err != nil {
+	if err := CheckJournal(files, dir); err != nil {
 		return nil, err
 	}
 
@@ -150,5 +150,5 @@ func ReadIntact(dir string, each func(key, value []byte) error) error {
 			return err
 		}
 	}
-	return errors.Join(asDamageError(dir, it.Error()), damage, checkJournal(files, dir))
+	return errors.Join(asDamageError(dir, it.Error()), damage, CheckJournal(files, dir))
 }

@@ -29,7 +29,7 @@ func OpenPlain(files storage.Storage, dir string) (*leveldb.DB, error) {
 		return nil, asDamageError(dir, err)
 	}
 
-	if err := checkJournal(files, dir); err != nil {
+	if err := CheckJournal(files, dir); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	return db, nil

@@ -49,4 +49,38 @@ var expiryBugs = []bug{
 		test:  "TestWrongClockOfTheCaller",
 		alone: true,
 	},
+	{
+		name: "a release ends a key that was written again",
+		edits: []edit{{
+			file: "internal/statemachine/expiry.go",
+			old:  "err != nil || leaseVersion != 0 {",
+			new:  "err != nil || leaseVersion == 1 {",
+		}},
+		says:  `the target has`,
+		of:    "mirror",
+		test:  "TestInterruptedPromotion",
+		alone: true,
+	},
+	{
+		name: "a mirror's comparison ignores expiries",
+		edits: []edit{{
+			file: "mirror/repair.go",
+			old:  "c.expiries = allExpiries",
+			new:  "c.expiries = ignoreExpiries",
+		}},
+		says:  `the copy has`,
+		of:    "mirror",
+		test:  "TestExpiriesAgainstAModel",
+		alone: true,
+	},
+	{
+		name: "a mirror drops the TTL that a write has kept",
+		edits: []edit{{
+			file: "mirror/batch.go",
+			old:  "if _, seen := expiries[key]; !seen || op.expiry != skiff.ExpiryKept {",
+			new:  "if op.expiry != skiff.ExpiryKept {",
+		}},
+		says: `the copy is not the source|the copy differs`,
+		test: "TestMirrorUnderFaults",
+	},
 }

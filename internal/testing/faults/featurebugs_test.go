@@ -155,12 +155,12 @@ var featureBugs = []bug{
 		name: "a mirror writes its position before the data",
 		edits: []edit{{
 			file: "mirror/follow.go",
-			old:  "	if err := m.save(ctx, batch, next, lowPriority); err != nil {\n",
-			new: "	if err := m.save(ctx, new(leveldb.Batch), next, lowPriority); err != nil {\n" +
+			old:  "	if err := m.save(ctx, data, next, lowPriority); err != nil {\n",
+			new: "	if err := m.save(ctx, nil, next, lowPriority); err != nil {\n" +
 				"		return err\n" +
 				"	}\n" +
 				"	time.Sleep(10 * time.Millisecond) // until the data is on its way\n" +
-				"	if err := m.target.write(ctx, batch, &m.record); err != nil {\n",
+				"	if err := m.target.write(ctx, data, &m.record); err != nil {\n",
 		}},
 		says: `the copy is not the source|the copy differs`,
 		test: "TestMirrorUnderFaults",
@@ -169,10 +169,10 @@ var featureBugs = []bug{
 		name: "a mirror divides a commit",
 		edits: []edit{{
 			file: "mirror/follow.go",
-			old:  "				op.add(batch)\n",
-			new: "				if op.add(batch); batch.Len() == 3 {\n" +
-				"					_ = m.target.write(ctx, batch, &m.record)\n" +
-				"					batch = new(leveldb.Batch)\n" +
+			old:  "				data = append(data, op)\n",
+			new: "				if data = append(data, op); len(data) == 3 {\n" +
+				"					_ = m.target.write(ctx, data, &m.record)\n" +
+				"					data = nil\n" +
 				"				}\n",
 		}},
 		says: `the copy is not the source`,

@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/testing/faults"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -24,7 +25,7 @@ import (
 
 // While both clusters suffer faults, a mirror's complete copy always equals the source at some
 // version. The process that runs the mirror is killed repeatedly, the source retains little
-// history, and operators make mistakes.
+// history, and operators make mistakes. By the target's clock, all deadlines have passed.
 func TestMirrorUnderFaults(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -34,6 +35,10 @@ func TestMirrorUnderFaults(t *testing.T) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 100, time.Second, 50
 		})
 		from, to := skifftest.New(t, 3, little, skifftest.WithSeed(seed)), skifftest.New(t, 3, little, skifftest.WithSeed(seed+1))
+		for _, i := range to.Members() {
+			to.SetClock(i, 2*mirroredTTL)
+		}
+
 		m := &mirrorTest{
 			t:           t,
 			from:        from,
@@ -92,51 +97,90 @@ const (
 	mirroredKeys = 200
 	mirrorInto   = "copy/"
 	countKey     = "a-count"
+	mirroredTTL  = 30 * 24 * time.Hour // longer than any run, so that only transactions change the source
+)
+
+// mirroredValue is a key's value, and whether it has a TTL.
+type mirroredValue struct {
+	text    string
+	expires bool
+}
+
+// ttlChoice is what a put does with the TTL of its key.
+type ttlChoice int
+
+const (
+	removeTTL ttlChoice = iota
+	setTTL
+	keepTTL // an absent key becomes permanent
+	ttlChoices
 )
 
 // transact calls do with each change that a transaction makes; an empty value deletes the key.
-func transact(number int, do func(key, value string)) {
+func transact(number int, do func(key, value string, ttl ttlChoice)) {
 	r := rand.New(rand.NewPCG(uint64(number), 1))
 	if number%100 == 0 { // a client deletes everything
 		for key := range mirroredKeys {
-			do(fmt.Sprint("key-", key), "")
+			do(fmt.Sprint("key-", key), "", removeTTL)
 		}
 	}
-	for range 1 + r.IntN(5) {
+	for _, key := range r.Perm(mirroredKeys)[:1+r.IntN(5)] {
 		value := ""
 		if r.IntN(4) > 0 {
 			value = fmt.Sprint(number, "/", r.IntN(10))
 		}
-		do(fmt.Sprint("key-", r.IntN(mirroredKeys)), value)
+		do(fmt.Sprint("key-", key), value, ttlChoice(r.IntN(int(ttlChoices))))
 	}
-	do(countKey, fmt.Sprint(number))
+	do(countKey, fmt.Sprint(number), removeTTL)
 }
 
 // nextTransaction makes the changes of the transaction that follows the stored count.
-func nextTransaction(tx *skiff.Tx) error {
+func (m *mirrorTest) nextTransaction(tx *skiff.Tx) error {
 	value, err := tx.Get([]byte(countKey))
 	if err != nil && !errors.Is(err, leveldb.ErrNotFound) {
 		return err
 	}
+
 	n, _ := strconv.Atoi(string(value))
-	transact(n+1, func(key, value string) {
-		if value == "" {
-			err = errors.Join(err, tx.Delete([]byte(key)))
-		} else {
-			err = errors.Join(err, tx.Put([]byte(key), []byte(value)))
+	err = nil
+	transact(n+1, func(key, value string, ttl ttlChoice) {
+		if err == nil {
+			err = m.change(tx, []byte(key), []byte(value), ttl)
 		}
 	})
-	if errors.Is(err, leveldb.ErrNotFound) {
-		return nil
-	}
 	return err
+}
+
+// change makes one change of a transaction.
+func (m *mirrorTest) change(tx *skiff.Tx, key, value []byte, ttl ttlChoice) error {
+	if len(value) == 0 {
+		return tx.Delete(key)
+	}
+
+	db := m.source.WithoutTTL()
+	switch ttl {
+	case setTTL:
+		db = db.WithTTL(mirroredTTL)
+	case keepTTL:
+		if exists, err := tx.Has(key); err != nil {
+			return err
+		} else if exists {
+			db = db.KeepTTL()
+		}
+	}
+
+	tx, err := tx.WithDB(db)
+	if err != nil {
+		return err
+	}
+	return tx.Put(key, value)
 }
 
 // write runs transactions until ctx is canceled.
 func (m *mirrorTest) write(ctx context.Context) {
 	for ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, 5*time.Second)
-		_ = m.source.Update(limited, nextTransaction) // the count reveals an unknown outcome
+		_ = m.source.Update(limited, m.nextTransaction) // the count reveals an unknown outcome
 		cancel()
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -166,10 +210,7 @@ func (m *mirrorTest) mirror(ctx context.Context, r *rand.Rand) {
 		mistake.Wait()
 		m.runs++
 
-		o.OnDifference = mirror.Stop
-		if _, ok := errors.AsType[*mirror.DifferenceError](err); ok { // the source has deleted many keys
-			o.OnDifference = mirror.Replace
-		}
+		o = afterRefusal(o, err)
 
 		if r.IntN(10) == 0 {
 			m.mirrorEmptySource(ctx)
@@ -178,6 +219,19 @@ func (m *mirrorTest) mirror(ctx context.Context, r *rand.Rand) {
 			time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
 		}
 	}
+}
+
+// afterRefusal returns the options with which an operator continues after a run's error. The source
+// may have deleted many keys, or another source may have been mirrored.
+func afterRefusal(o mirror.Options, err error) mirror.Options {
+	o.OnDifference = mirror.Stop
+	if errors.As(err, new(*mirror.DifferenceError)) {
+		o.OnDifference = mirror.Replace
+	}
+	if repeated, ok := errors.AsType[*mirror.RepeatedChoiceError](err); ok {
+		o.Accept = repeated.State
+	}
+	return o
 }
 
 // clone copies the source to the staging cluster, provided that the target has a complete copy. It
@@ -219,7 +273,7 @@ func (m *mirrorTest) mirrorEmptySource(ctx context.Context) {
 // watch repeatedly compares the copy with the source's content after the same number of
 // transactions.
 func (m *mirrorTest) watch(ctx context.Context) {
-	count, want := 0, map[string]string{}
+	count, want := 0, map[string]mirroredValue{}
 	for ctx.Err() == nil {
 		time.Sleep(20 * time.Millisecond)
 		got, copying, err := m.copied(ctx)
@@ -227,7 +281,7 @@ func (m *mirrorTest) watch(ctx context.Context) {
 			continue
 		}
 
-		n, _ := strconv.Atoi(got[countKey])
+		n, _ := strconv.Atoi(got[countKey].text)
 		if n < count {
 			m.t.Errorf("the copy goes back from transaction %d to %d", count, n)
 			return
@@ -235,11 +289,11 @@ func (m *mirrorTest) watch(ctx context.Context) {
 
 		for count < n {
 			count++
-			transact(count, func(key, value string) {
+			transact(count, func(key, value string, ttl ttlChoice) {
 				if value == "" {
 					delete(want, key)
 				} else {
-					want[key] = value
+					want[key] = mirroredValue{text: value, expires: ttl == setTTL || ttl == keepTTL && want[key].expires}
 				}
 			})
 		}
@@ -256,7 +310,7 @@ func (m *mirrorTest) watch(ctx context.Context) {
 }
 
 // copied returns a snapshot of the copy, and whether the copy is incomplete.
-func (m *mirrorTest) copied(ctx context.Context) (pairs map[string]string, copying bool, err error) {
+func (m *mirrorTest) copied(ctx context.Context) (pairs map[string]mirroredValue, copying bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	for range 2 { // a repair may start while the pairs are read
@@ -268,10 +322,11 @@ func (m *mirrorTest) copied(ctx context.Context) (pairs map[string]string, copyi
 			return pairs, false, nil
 		}
 
-		pairs = map[string]string{}
+		pairs = map[string]mirroredValue{}
 		it := m.target.WithContext(ctx).NewIterator(nil, nil)
 		for it.Next() {
-			pairs[string(it.Key()[len(mirrorInto):])] = string(it.Value())
+			expires := records.ExpiryAt(it) != skiff.ExpiryNone
+			pairs[string(it.Key()[len(mirrorInto):])] = mirroredValue{text: string(it.Value()), expires: expires}
 		}
 		it.Release()
 		if err := it.Error(); err != nil {
@@ -288,12 +343,12 @@ func (m *mirrorTest) check(ctx context.Context) {
 
 	// A canceled transaction could still commit after the mirror's last run. Once this one has changed
 	// the count, it can only conflict.
-	require.NoError(m.t, m.source.Update(ctx, nextTransaction))
+	require.NoError(m.t, m.source.Update(ctx, m.nextTransaction))
 
 	o := mirror.Options{Into: []byte(mirrorInto), Once: true}
 	err := mirror.Run(ctx, m.source, mirror.Cluster(m.target), o)
-	if _, ok := errors.AsType[*mirror.DifferenceError](err); ok {
-		o.OnDifference = mirror.Replace
+	for try := 0; try < 2 && errors.As(err, new(*mirror.DifferenceError)); try++ { // Replace, then Accept
+		o = afterRefusal(o, err)
 		err = mirror.Run(ctx, m.source, mirror.Cluster(m.target), o)
 	}
 

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strconv"
@@ -33,13 +34,14 @@ type mirrorEndpoints struct {
 	keys     *cli.KeyParser
 	into     *targetPrefix
 
+	stderr io.Writer
 	toFlag *pflag.Flag // to tell whether --node counts
 }
 
 // addTargetFlags adds the flags that identify a mirror by its target.
 func addTargetFlags(e *cli.Env, cmd *cobra.Command) *mirrorEndpoints {
 	flags := cmd.Flags()
-	m := &mirrorEndpoints{from: cli.BareClient(e, cmd), to: cli.BareClient(e, cmd)}
+	m := &mirrorEndpoints{from: cli.BareClient(e, cmd), to: cli.BareClient(e, cmd), stderr: e.Stderr}
 	cli.AddList(flags, &m.to.Nodes, "to", "", "node `addresses` of the target cluster")
 	flags.StringVar(&m.dir, "to-dir", "", "use a plain goleveldb in this `directory` as the target")
 	m.keys = cli.NewKeyParser(cmd)
@@ -118,6 +120,9 @@ func (m *mirrorEndpoints) withTarget(ctx context.Context, create bool, do func(m
 	if err != nil {
 		return fmt.Errorf("open %s: %w", m.dir, err)
 	}
+	if err := m.checkJournal(files, create); err != nil {
+		return errors.Join(err, files.Close())
+	}
 	db, err := storage.OpenLocal(files, nil)
 	if err != nil {
 		return errors.Join(fmt.Errorf("open %s: %w", m.dir, err), files.Close())
@@ -125,6 +130,22 @@ func (m *mirrorEndpoints) withTarget(ctx context.Context, create bool, do func(m
 
 	defer datadir.KeepOwner(m.dir) // under sudo, give new files to the directory's owner
 	return errors.Join(do(mirror.LevelDB(db)), db.Close(), files.Close())
+}
+
+// checkJournal returns an error if the directory has lost its journal, and so holds an older copy.
+// Opening the database would erase that evidence. Only a run of the mirror may do so, since it copies
+// the lost writes again.
+func (m *mirrorEndpoints) checkJournal(files storage.Files, isRun bool) error {
+	err := storage.CheckJournal(files, m.dir)
+	switch {
+	case !errors.Is(err, storage.ErrNoJournal):
+		return err
+	case isRun:
+		fmt.Fprintf(m.stderr, "%s has lost its *.log file, so the mirror copies the latest writes again; "+
+			"exclude the directory from any cleanup of logs\n", m.dir)
+		return nil
+	}
+	return fmt.Errorf("%w\nif the source still exists, run the mirror again, which copies those writes", err)
 }
 
 // checkDir returns an error unless dir contains a goleveldb. With create, dir may also be empty or
@@ -219,8 +240,9 @@ mirror, the later one takes over, also with --once, and the earlier one exits.
 
 The mirror stops and prints what would be lost if the source lacks more than 10%
 of the target's keys, or lacks keys that no mirror wrote. Restart it with
---merge to keep those keys, or with --replace to delete them. If the replica is
-promoted while the command runs, those two flags no longer apply.`,
+--merge to keep those keys, or with --replace to delete them. Once used, those
+flags do not cover a later promotion, rollback or change of the source cluster.
+The mirror then stops again, and prints the value for --accept.`,
 		Example: `  skiff mirror --from 10.0.0.1:9490 --to 10.1.0.1:9490
   skiff mirror --from 10.0.0.1:9490 --prefix sales/ --to 10.9.0.1:9490 --into berlin/sales/
   skiff mirror --from 10.0.0.1:9490 --to-dir reports --every 5m`,
@@ -236,6 +258,7 @@ promoted while the command runs, those two flags no longer apply.`,
 	flags.DurationVar(&r.every, "every", 0, "connect at this `interval`, catch up, and disconnect")
 	flags.BoolVar(&r.options.Compare, "compare", false,
 		"compare source and target at the start; required to change --prefix or --exclude")
+	flags.StringVar(&r.options.Accept, "accept", "", "confirm a repeated --merge or --replace for this `state`")
 	flags.Int64Var(&r.options.Rate, "rate", 0, "rate limit in `bytes` per second (0: no limit)")
 	flags.StringVar(&r.http, "http", "", "serve /metrics at this `host:port`")
 
@@ -392,6 +415,9 @@ func mirrorRowOf(s mirror.Status) MirrorRow {
 	switch {
 	case s.Promoted:
 		r.State, r.Reason = "promoted", ""
+		if errors.Is(s.Trouble, mirror.ErrUnfinished) {
+			r.Reason = s.Trouble.Error()
+		}
 	case s.Paused && r.Stopped != nil:
 		r.State, r.Reason = "paused", ""
 	case r.Stopped != nil, stalledTooLong, errors.Is(s.Trouble, skiff.ErrNoSpace):
@@ -400,61 +426,6 @@ func mirrorRowOf(s mirror.Status) MirrorRow {
 		r.State = "copying"
 	}
 	return r
-}
-
-func newMirrorPromoteCmd(e *cli.Env) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "promote",
-		Short: "Make a replica writable and stop its mirror (failover)",
-		Long: `Make a replica writable for all clients. Its mirror stops, and writes that it
-still sends are refused. Promoting an incomplete replica requires --force. To
-make it a replica again, start the mirror with --replace, which discards the
-writes made since. A --merge or --replace from before the promotion is canceled.
-
-Only the source knows the TTLs of its keys, so those keys stay until they are
-overwritten. A backup of the source ('skiff backup') keeps TTLs.
-
-With --to-dir, the mirror's own metadata key is removed, which leaves only the
-replicated keys. Stop the mirror first, or it starts a new copy.`,
-		Example: `  skiff mirror promote --to 10.1.0.1:9490 --into berlin/sales/ --yes
-  skiff mirror promote --to-dir reports --yes`,
-		Args: cobra.NoArgs,
-	}
-
-	endpoints := addTargetFlags(e, cmd)
-	endpoints.addNodeFlag(cmd)
-	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
-	force := cmd.Flags().Bool("force", false, "promote even if the replica is incomplete")
-
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		return endpoints.withTarget(cmd.Context(), false, func(target mirror.Target) error {
-			s, err := endpoints.selectMirror(cmd.Context(), target)
-			if err != nil {
-				return err
-			}
-
-			if !*yes {
-				fmt.Fprintf(e.Stderr, "The copy %q (%s, with everything up to %s) will no longer follow its source.\n",
-					s.Into, mirrorRowOf(s).State, s.Current.Format(time.DateTime))
-				if err := cli.Confirm(cmd.Context(), e); err != nil {
-					return err
-				}
-			}
-
-			ctx, cancel := context.WithTimeout(cmd.Context(), endpoints.to.Timeout)
-			defer cancel()
-			switch err := mirror.Promote(ctx, target, s.Into, *force); {
-			case errors.Is(err, mirror.ErrIncomplete):
-				return fmt.Errorf("%w; --force promotes the keys that it has, for example to delete them", err)
-			case err != nil:
-				return err
-			}
-
-			warnTTLKeysRemain(e, "the source")
-			return nil
-		})
-	}
-	return cmd
 }
 
 func newMirrorVerifyCmd(e *cli.Env) *cobra.Command {

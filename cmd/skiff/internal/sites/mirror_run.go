@@ -26,8 +26,7 @@ type mirrorCommand struct {
 	every     time.Duration // --every: pause between two catch-ups; 0 means connect only once
 	http      string        // address for /metrics
 
-	status   atomic.Pointer[mirror.Status] // the latest one, for the metrics
-	caughtUp bool                          // a run has succeeded
+	status atomic.Pointer[mirror.Status] // the latest one, for the metrics
 
 	// What dropExpiredConsent knows of the target's keys since the command began.
 	wasCopy          bool             // they have been a read-only copy at some time
@@ -49,6 +48,9 @@ func (r *mirrorCommand) run(ctx context.Context) error {
 	o.Into = o.Prefix
 	if into != nil {
 		o.Into = into
+	}
+	if o.Accept != "" && o.OnDifference == mirror.Stop {
+		return cli.Usagef("--accept needs --merge or --replace")
 	}
 	if r.every < 0 || r.every > 0 && o.Once {
 		return cli.Usagef("--every needs a positive interval, and contradicts --once")
@@ -116,10 +118,6 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 			return err
 		}
 		o := r.options
-		if r.caughtUp && o.OnDifference == mirror.Replace {
-			// Later runs still delete any number of keys, unless the source has lost them meanwhile.
-			o.OnDifference, o.Compare, o.MaxDeleted = mirror.Stop, true, 1
-		}
 
 		bar := cli.NewProgress(r.e.Stderr, -1)
 		defer bar.Done()
@@ -152,7 +150,6 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 
 		err := mirror.Run(ctx, source, target, o)
 		r.wasCopy = r.wasCopy || err == nil
-		r.caughtUp = r.caughtUp || err == nil
 		return err
 	})
 }

@@ -52,9 +52,8 @@ func TestMirror(t *testing.T) {
 		t.Errorf("verify with a restored source: got %+v, want exit code 1 with 'restored'", r)
 	}
 
-	if r := both.Run(t, "mirror", "promote", "--yes", "--to", target, "--into", "copy/"); r.Code != 0 ||
-		!strings.Contains(r.Stderr, "with a TTL never expire here") {
-		t.Errorf("promote: got %+v, want exit code 0 with 'with a TTL never expire here'", r)
+	if r := both.Run(t, "mirror", "promote", "--yes", "--to", target, "--into", "copy/"); r.Code != 0 || r.Stderr != "" {
+		t.Errorf("promote: got %+v, want exit code 0 and no warning", r)
 	}
 	to.OK(t, "put", "copy/2", "z")
 	if r := both.Run(t, mirror("verify")...); r.Code != 5 || !strings.Contains(r.Stdout, "1 extra") {

@@ -3,6 +3,7 @@ package sites_test
 import (
 	"context"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -228,25 +229,63 @@ func TestReplaceStaysCanceled(t *testing.T) {
 	})
 }
 
-// The source loses a write long after the operator has given --replace.
-func TestReplaceDoesNotCoverLaterRollback(t *testing.T) {
+// The source loses a write long after the operator has given --merge or --replace. The command stops,
+// and so does its restart by a supervisor.
+func TestChoiceDoesNotCoverLaterRollback(t *testing.T) {
+	t.Parallel()
+	for _, choice := range []string{"--merge", "--replace"} {
+		t.Run(choice, func(t *testing.T) {
+			withTwoSites(t, func(s twoSites) {
+				target := s.target.Address(0)
+				s.source.Stop(0)
+				s.source.CopyDisk(0)
+				s.source.Restart(0)
+				s.ok("put", "k", "today", "--node", s.source.Address(0))
+
+				service := []string{"--every", "1m", choice, "--to", target}
+				result := s.startMirror(service...)
+				time.Sleep(30 * time.Second)
+				s.source.Stop(0)
+				s.source.PutBackDisk(0)
+				s.source.Restart(0)
+
+				s.wantStop(<-result, "was rolled back", "k\ttoday\n")
+				s.wantStop(<-s.startMirror(service...), "was rolled back", "k\ttoday\n")
+			})
+		})
+	}
+}
+
+// wantStop checks that a mirror has failed with a text, and what its target has.
+func (s twoSites) wantStop(r clitest.Result, text, pairs string) {
+	s.t.Helper()
+	if r.Code != 1 || !strings.Contains(r.Stderr, text) {
+		s.t.Errorf("got %+v, want exit code 1 with %q", r, text)
+	}
+	if got := s.ok("scan", "--node", s.target.Address(0)); got != pairs {
+		s.t.Fatalf("the target has %q, want %q", got, pairs)
+	}
+}
+
+// A supervisor restarts a mirror with --replace, which has exited because of a promotion.
+func TestRestartDoesNotUndoPromotion(t *testing.T) {
 	withTwoSites(t, func(s twoSites) {
 		target := s.target.Address(0)
-		s.source.Stop(0)
-		s.source.CopyDisk(0)
-		s.source.Restart(0)
-		s.ok("put", "k", "today", "--node", s.source.Address(0))
+		result := s.startMirror("--replace", "--to", target)
+		time.Sleep(10 * time.Second)
+		s.ok("mirror", "promote", "--yes", "--to", target)
+		s.ok("put", "k", "promoted", "--node", target)
+		<-result
 
-		result := s.startMirror("--every", "1m", "--replace", "--to", target)
-		time.Sleep(30 * time.Second)
-		s.source.Stop(0)
-		s.source.PutBackDisk(0)
-		s.source.Restart(0)
+		r := <-s.startMirror("--replace", "--to", target)
+		s.wantStop(r, "was promoted", "k\tpromoted\n")
 
-		if r := <-result; r.Code != 1 || !strings.Contains(r.Stderr, "was rolled back") {
-			s.t.Errorf("got %+v, want exit code 1 with 'was rolled back'", r)
+		state := regexp.MustCompile(`--accept (\w+)`).FindStringSubmatch(r.Stderr)
+		if state == nil || strings.Contains(r.Stderr, "Options") {
+			s.t.Fatalf("got %q, want a value for --accept, and no name from Go", r.Stderr)
 		}
-		if got, want := s.ok("scan", "--node", target), "k\ttoday\n"; got != want {
+		s.ok("mirror", "--from", s.source.Address(0), "--to", target, "--once", "--replace", "--accept", state[1])
+		if got, want := s.ok("scan", "--node", target), "k\tsource\n"; got != want {
 			s.t.Errorf("the copy has %q, want %q", got, want)
 		}
 	})
