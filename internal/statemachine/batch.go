@@ -3,6 +3,7 @@ package statemachine
 import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 	"github.com/skiffdb/skiff/internal/statemachine/overlay"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
@@ -23,6 +24,7 @@ type batch struct {
 	level         uint64                      // the feature level as of last
 	permissions   *access.Table               // as of last
 	owners        *owners                     // owned key prefixes, as of last
+	indexes       indexSet                    // secondary indexes, as of last
 	configured    Members                     // as of last; zero unless this batch changes the configuration
 	caller        access.Caller               // the caller of the entry at last
 	clusterID     []byte                      // the cluster's id, if an entry of this batch sets it
@@ -68,6 +70,7 @@ func (m *Machine) newBatch() *batch {
 		level:         m.level.Load(),
 		permissions:   m.permissions.current(),
 		owners:        m.owners,
+		indexes:       m.indexes,
 
 		// The reused memory:
 		changes:       b.changes,
@@ -225,16 +228,32 @@ func (b *batch) applyWrite(w command.Write, seq, index uint64) (rejection *comma
 		return rejection, err
 	}
 
-	return b.applyOps(command.Write{Conditions: explicitConditions, Ops: w.Ops}, index)
+	w.Conditions = explicitConditions
+	indexed, rejection, err := b.planIndexes(w)
+	if err != nil || rejection != nil {
+		return rejection, err
+	}
+
+	if rejection, err = b.applyOps(w, index); err != nil || rejection != nil {
+		return rejection, err
+	}
+	return nil, b.updateIndexes(indexed)
 }
 
 // applyOp adds a put, an append or a deletion to the batch. It also updates the record of recent
-// writes and the owned prefixes.
+// writes, the owned prefixes and the definitions of indexes.
 func (b *batch) applyOp(op command.Op, h storage.Header) {
+	if indexing.KindDeclaration.Is(op.Key) && b.level >= command.LevelIndexes {
+		return // an instruction for planIndexes
+	}
+
 	b.storeOp(op, h)
 	b.m.recent.Write(op.Key, h.Version) // for conditions on ranges
 	if keyspace.Owners.Has(op.Key) {    // the operation claims or releases a key prefix
 		b.changeOwner(op)
+	}
+	if indexing.KindDefinition.Is(op.Key) {
+		b.indexes = b.indexes.after(op)
 	}
 }
 
@@ -351,6 +370,7 @@ func (b *batch) publish() error {
 	b.m.times.advance(b.history.Time, b.timeRows)
 	b.m.history = b.history
 	b.m.owners = b.owners
+	b.m.indexes = b.indexes
 	b.m.applied.advance(b.last.Index)
 
 	b.m.levelChanged(oldLevel)

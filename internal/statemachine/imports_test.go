@@ -18,7 +18,7 @@ func TestImports(t *testing.T) {
 	allowed := []string{"bytes", "encoding/binary", "errors", "fmt", "math/bits", "slices", "sync", "sync/atomic"}
 	own := []string{
 		"internal/statemachine/access", "internal/statemachine/command", "internal/statemachine/conflict",
-		"internal/statemachine/overlay", "internal/storage", "internal/storage/keyspace",
+		"internal/statemachine/indexing", "internal/statemachine/overlay", "internal/storage", "internal/storage/keyspace",
 	}
 	files, err := filepath.Glob("*.go")
 	require.NoError(t, err)

@@ -98,6 +98,7 @@ type Machine struct {
 	skipped       *skippedWrites   // which entries have writes without effect, for watches
 	previous      *previousValues  // overwritten values, for watches
 	owners        *owners          // key prefixes that only their owner may write
+	indexes       indexSet         // the secondary indexes of tables
 	versions      *versionCache
 	reusableBatch *batch // nil before the first batch
 
@@ -179,6 +180,11 @@ func (m *Machine) load(store *storage.Store) error {
 	if err != nil {
 		return fmt.Errorf("read owners: %w", err)
 	}
+	indexes, err := loadIndexes(store)
+	if err != nil {
+		return fmt.Errorf("read indexes: %w", err)
+	}
+
 	accessTable, err := loadPermissions(store)
 	if err != nil {
 		return fmt.Errorf("read permissions: %w", err)
@@ -193,6 +199,7 @@ func (m *Machine) load(store *storage.Store) error {
 	m.skipped = skipped
 	m.previous = previous
 	m.owners = owners
+	m.indexes = indexes
 	m.versions = newVersionCache(versionsLimit)
 	m.prevConfig.Store(previous.saved)
 	m.times.replace(history.Time, timeRows)

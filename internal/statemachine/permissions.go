@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
@@ -198,7 +199,8 @@ func (b *batch) checkPermissions(ops []command.Op, conditions []command.Conditio
 		// Below the feature level that relaxed a rule, apply the stricter rule.
 		adminOnlyExtension := b.level < command.LevelUserExtensions && keyspace.InExtensions(need.Keys)
 		adminOnlyLease := b.level < command.LevelLeases && keyspace.Leases.Covers(need.Keys)
-		if adminOnlyExtension || adminOnlyLease {
+		adminOnlyIndex := b.level < command.LevelIndexes && indexing.Space.Has(need.Keys.Start)
+		if adminOnlyExtension || adminOnlyLease || adminOnlyIndex {
 			need = access.Administration
 		}
 		if need.Right == access.Create && b.level < command.LevelCreate {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
@@ -69,7 +70,11 @@ func (l Limits) Check(w command.Write) error {
 
 	var largestKey, largestValue int
 	for _, op := range w.Ops {
-		largestKey = max(largestKey, keySize(op))
+		size := keySize(op)
+		if indexing.Space.Has(op.Key) { // any valid row can be indexed, and its entries deleted
+			size -= indexing.MaxOverhead
+		}
+		largestKey = max(largestKey, size)
 		largestValue = max(largestValue, valueSize(op))
 	}
 

@@ -8,6 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
@@ -54,6 +55,9 @@ func resultOf(outcome command.Outcome, seq uint64, encoded []byte) (Receipt, err
 		}
 		if opIndex, unchosen := rejection.OpWithoutExpiry(); unchosen {
 			return Receipt{}, errs.WithCause(errs.ErrTTLUnspecified, noExpiryCause(encoded, opIndex))
+		}
+		if opIndex, refused := rejection.OpRefusedByIndex(); refused {
+			return Receipt{}, errs.WithCause(errs.ErrRejected, indexCause(encoded, opIndex))
 		}
 		if opIndex, readOnly := rejection.ReadOnlyOp(); readOnly {
 			return Receipt{}, errs.WithCause(errs.ErrReadOnly, readOnlyCause(encoded, opIndex))
@@ -143,8 +147,29 @@ func readOnlyCause(encoded []byte, opIndex int) error {
 		return err
 	case keyspace.Owners.Has(w.Ops[opIndex].Key): // the operation claims ownership of a prefix
 		return errors.New("there are too many owners")
+	case indexing.Space.Has(w.Ops[opIndex].Key):
+		return errors.New("only the cluster writes the entries of an index")
 	}
 	return fmt.Errorf("only the owner of its prefix can change key %s", keyspace.Describe(w.Ops[opIndex].Key))
+}
+
+// indexCause returns an error that explains why an index has refused the operation at opIndex of the
+// encoded write, or nil if encoded is nil.
+func indexCause(encoded []byte, opIndex int) error {
+	if encoded == nil {
+		return nil
+	}
+	w, err := command.DecodeWrite(encoded)
+	if err != nil || opIndex >= len(w.Ops) {
+		return err
+	}
+
+	record, _ := indexing.Parse(w.Ops[opIndex].Key)
+	if record.Kind == indexing.KindDeclaration {
+		return record.OtherFunctionError(record.Rest)
+	}
+	return fmt.Errorf("no room for index %.100q: the limits are %d indexes of a table, and %d in a cluster; drop one",
+		record.Name, indexing.MaxPerTable, indexing.MaxIndexes)
 }
 
 // noExpiryCause returns an error that names the key of the operation at opIndex of the encoded write,

@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
@@ -212,6 +213,10 @@ func Reading(keys util.Range) Need {
 
 // String describes the operation, to complete the message "... may not".
 func (n Need) String() string {
+	if record, _, ok := n.indexedRows(); ok {
+		return fmt.Sprintf("%v index %.100q of table %.100q", n.Right, record.Name, record.Prefix)
+	}
+
 	switch {
 	case n.Right == 0: // Any
 		return "do anything"
@@ -332,7 +337,10 @@ func (r *Role) allows(n Need) bool {
 func (r *Role) allowsInExtension(n Need) bool {
 	// The record that attaches a key to a lease needs the permission for the attached key.
 	if key, ok := keyspace.Attached(n.Keys.Start); ok {
-		return n.isKey() && !keyspace.Leases.Has(key) && r.allows(Key(n.Right, key))
+		return n.isKey() && !keyspace.Leases.Has(key) && !indexing.Space.Has(key) && r.allows(Key(n.Right, key))
+	}
+	if indexing.Space.Has(n.Keys.Start) {
+		return r.allowsInIndex(n)
 	}
 
 	readsLease := n.Right == Read && keyspace.IsLease(n.Keys.Start)
@@ -390,8 +398,8 @@ func usesLease(op command.Op, conditions []command.Condition) bool {
 // Needs returns the permissions that a write requires: first Write for the key of each operation,
 // then Read for the keys of each condition, because a condition's result reveals data. If the write
 // can only create a user key, both the operation and its "must not exist" condition require just
-// Create. Writing a lease's usage marker requires the admin permission, except as usesLease
-// describes.
+// Create, and so do the key's index declarations. Writing a lease's usage marker requires the admin
+// permission, except as usesLease describes.
 func Needs(ops []command.Op, conditions []command.Condition) []Need {
 	needs := make([]Need, 0, len(ops)+len(conditions))
 	created := createdBy(ops, conditions)
@@ -400,7 +408,7 @@ func Needs(ops []command.Op, conditions []command.Condition) []Need {
 		need := Key(Write, op.Key)
 		appendsUserKey := op.Kind == command.OpAppend && keyspace.Users.Has(op.Key)
 		switch {
-		case appendsUserKey, op.Kind == command.OpPut && created[string(op.Key)]:
+		case appendsUserKey, declaresCreatedRow(op.Key, created), op.Kind == command.OpPut && created[string(op.Key)]:
 			need.Right = Create
 		case keyspace.IsLeaseUsed(op.Key) && !usesLease(op, conditions):
 			need = Administration

@@ -7,6 +7,7 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
@@ -51,6 +52,12 @@ func (n Need) grantFlags() string {
 	}
 	if keys, ok := keyspace.AsUsers(n.Keys); ok {
 		n.Keys = keys
+	}
+	if record, rows, ok := n.indexedRows(); ok {
+		n.Keys = rows
+		if n.Right == Write && record.Kind != indexing.KindDeclaration {
+			return Range(Read, rows).grantFlags() + " " + n.grantFlags()
+		}
 	}
 	if n.Right == Administer || !keyspace.Users.Has(n.Keys.Start) {
 		return "--administer"

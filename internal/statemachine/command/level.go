@@ -37,6 +37,7 @@ var SupportedLevels = Levels{
 	{7, "0.20.0", "timed-out writes that cannot overwrite later ones", KindSessionAccess, CondValue, OpAppend},
 	{8, "0.20.0", "the log enforces roles without an admin", KindSessionAccess, CondValue, OpAppend},
 	{9, "0.20.0", "keys that know their TTL", KindSessionAccess, CondLease, OpAppend},
+	{10, "0.20.0", "secondary indexes of tables", KindSessionAccess, CondLease, OpAppend},
 }
 
 // LevelUserExtensions is the first level at which a key in an extension named user/… requires only
@@ -63,6 +64,10 @@ const LevelRoles = 8
 // LevelExpiry is the first level at which the header of a stored value names its lease and its
 // expiry, and at which [ExpiryCheck] and [KeepExpiry] have an effect.
 const LevelExpiry = 9
+
+// LevelIndexes is the first level at which writes maintain secondary indexes, and at which the
+// records of an index require only the permissions for its table. See package indexing.
+const LevelIndexes = 10
 
 // Latest returns the highest level.
 func (l Levels) Latest() Level { return l[len(l)-1] }

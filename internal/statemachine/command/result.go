@@ -108,6 +108,20 @@ func (r Rejection) OpWithoutExpiry() (op int, unchosen bool) {
 	return op - noExpiryOffset, readOnly && op >= noExpiryOffset
 }
 
+// RefusedByIndex returns the Rejection for a definition of an index beyond the limits, or for a
+// declaration from another function than that of the row's entries. op is its position. It uses the
+// second quarter of the range of [ReadOnly].
+func RefusedByIndex(op int) *Rejection { return ReadOnly(indexOffset + op) }
+
+const indexOffset = noExpiryOffset / 2
+
+// OpRefusedByIndex reports whether r was created by [RefusedByIndex], and if so returns the position
+// of the operation. Call it before [Rejection.ReadOnlyOp].
+func (r Rejection) OpRefusedByIndex() (op int, refused bool) {
+	op, readOnly := r.ReadOnlyOp()
+	return op - indexOffset, readOnly && indexOffset <= op && op < noExpiryOffset
+}
+
 // Span is a range of sequence numbers.
 type Span struct {
 	First, Count uint64

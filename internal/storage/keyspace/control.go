@@ -6,6 +6,7 @@ const (
 	LockExtension      = UserExtension + "lock" // package lock
 	OnceExtension      = UserExtension + "once" // "skiff lock --once"
 	PlacementExtension = "skiff/placement"
+	IndexExtension     = "skiff/index" // the secondary indexes of package table
 )
 
 // ControlRecords lists the prefixes of small records that may still be written when the disks are
@@ -18,4 +19,5 @@ var ControlRecords = []Space{
 	Extension(LockExtension), Extension(OnceExtension), Extension(PlacementExtension),
 	Owners, Extension("mirror"), Extension("mirrors"), // the records of package mirror
 	Extension("link") + "partner/", Extension("link") + "status/", // package link's partners and their status
+	Extension(IndexExtension) + "d", // the definitions of indexes, so that one can be dropped
 }
