@@ -170,7 +170,8 @@ func (e *Error) Unwrap() error { return e.Err }
 type write struct {
 	db   *skiff.DB
 	ops  []op
-	size int // in bytes, with opOverhead
+	size int    // in bytes, with opOverhead, and with also
+	also *write // a part with another handle, or nil; see putDeclared
 }
 
 type op struct {
@@ -213,6 +214,10 @@ func (w *write) applyTo(tx *skiff.Tx) error {
 		if err != nil {
 			return err
 		}
+	}
+
+	if w.also != nil {
+		return w.also.applyTo(tx)
 	}
 	return nil
 }

@@ -136,7 +136,7 @@ func isRefusal(err error) bool {
 // commit applies writes atomically. Only a transaction can give each write its own options.
 func (q *queue) commit(ctx context.Context, writes []write) error {
 	var batch leveldb.Batch
-	if !slices.ContainsFunc(writes, func(w write) bool { return w.db != q.db }) {
+	if !slices.ContainsFunc(writes, func(w write) bool { return w.db != q.db || w.also != nil }) {
 		for _, w := range writes {
 			w.appendTo(&batch)
 		}

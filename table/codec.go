@@ -3,6 +3,7 @@ package table
 import (
 	"bytes"
 	"fmt"
+	"time"
 
 	"github.com/skiffdb/skiff"
 )
@@ -47,7 +48,32 @@ func (t *Table[K, V]) encodeValue(k []byte, value V) ([]byte, error) {
 	return v, nil
 }
 
-func (t *Table[K, V]) encodeRow(key K, value V) (k, v []byte, err error) {
+// encodedRow is a row that is ready to be written.
+type encodedRow struct {
+	key, value []byte
+	deadline   time.Time     // zero if the row has none
+	declared   []declaration // for the table's open indexes
+}
+
+func (t *Table[K, V]) encodeRow(key K, value V) (encodedRow, error) {
+	k, v, err := t.encodeKeyAndValue(key, value)
+	if err != nil {
+		return encodedRow{}, err
+	}
+	return t.newRow(k, v, value, nil)
+}
+
+// newRow completes the encoded key k and the encoding v of value. It keeps the unknown fields of stored,
+// which is nil if the write replaces the row.
+func (t *Table[K, V]) newRow(k, v []byte, value V, stored []byte) (r encodedRow, err error) {
+	r = encodedRow{key: k, deadline: t.deadlineOf(value)}
+	if r.value, err = t.keepUnknown(k, stored, v); err == nil {
+		r.declared, err = t.declare(k, r.value)
+	}
+	return r, err
+}
+
+func (t *Table[K, V]) encodeKeyAndValue(key K, value V) (k, v []byte, err error) {
 	if k, err = t.Key(key); err == nil {
 		v, err = t.encodeValue(k, value)
 	}

@@ -45,6 +45,20 @@ func updateError(outcome, reason error) error {
 	return &skiff.Error{Op: "update", Kind: outcome, Err: foreignCause{reason}}
 }
 
+// failedRead returns the error of a write whose read has failed. A read's error does not say whether
+// the write was applied, so failedRead adds that.
+func failedRead(err error) error {
+	if errors.As(err, new(*skiff.Error)) && !errors.Is(err, skiff.ErrRejected) {
+		return updateError(skiff.ErrNotApplied, err)
+	}
+	return err
+}
+
+// isVersionConflict reports whether err is a conflict, other than a duplicate in a unique index.
+func isVersionConflict(err error) bool {
+	return errors.Is(err, skiff.ErrConflict) && !errors.As(err, new(*DuplicateError))
+}
+
 // contextCause returns an error that matches both the Err and the cause of a context that is done.
 func contextCause(ctx context.Context) error {
 	if reason := context.Cause(ctx); reason != ctx.Err() {

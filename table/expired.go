@@ -37,14 +37,12 @@ func existence[V any](_ V, err error) (bool, error) {
 }
 
 // replaceExpired repeats an insert that has failed with a conflict, in case the row has expired.
-func (t *Table[K, V]) replaceExpired(
-	ctx context.Context, k, v []byte, deadline time.Time, conflict error,
-) (uint64, error) {
-	return t.checkAndWrite(ctx, k, func(tx *skiff.Tx, exists bool) error {
+func (t *Table[K, V]) replaceExpired(ctx context.Context, r encodedRow, conflict error) (uint64, error) {
+	return t.checkAndWrite(ctx, r.key, func(tx *skiff.Tx, exists bool) error {
 		if exists {
 			return conflict
 		}
-		return putRow(tx, t.db, k, v, deadline)
+		return putRow(tx, t.db, r)
 	})
 }
 

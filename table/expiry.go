@@ -73,8 +73,8 @@ func until(db *skiff.DB, deadline time.Time) *skiff.DB {
 	return hooks.Until(db, deadline)
 }
 
-// putRow writes an encoded row in a transaction. db is the table's handle, whose options tx has.
-func putRow(tx *skiff.Tx, db *skiff.DB, key, value []byte, deadline time.Time) (err error) {
+// putUntil puts a key with a deadline in a transaction. db is the table's handle, whose options tx has.
+func putUntil(tx *skiff.Tx, db *skiff.DB, key, value []byte, deadline time.Time) (err error) {
 	if expiring := until(db, deadline); expiring != db {
 		if tx, err = tx.WithDB(expiring); err != nil {
 			return err

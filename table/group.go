@@ -121,7 +121,7 @@ func (g *group) admit() (members []*call, grown bool) {
 // attempt is the body of the group's transaction. It reads the row, passes the value through the
 // members' functions in order, and writes the last result.
 func (g *group) attempt(tx *skiff.Tx) error {
-	value, err := readRow(tx, g.key)
+	stored, err := readRow(tx, g.key)
 	if err != nil {
 		return err
 	}
@@ -130,13 +130,14 @@ func (g *group) attempt(tx *skiff.Tx) error {
 	members, grown := g.admit() // after the read, so that calls which arrived during it are included
 	g.mu.Unlock()
 
-	changed := false
+	check := func(next rowState) (rowState, error) { return next.checked(tx, g.key, stored) }
+	value, changed := stored, false
 	start := time.Now()
 	for i, c := range members {
 		if time.Since(start) >= maxGroupTime && g.postpone(members[i:]) {
 			break
 		}
-		if next, ok := g.runMember(c, value); ok {
+		if next, ok := g.runMember(c, value, check); ok {
 			value = next
 			changed = true
 		}
@@ -154,18 +155,23 @@ func (g *group) attempt(tx *skiff.Tx) error {
 }
 
 // runMember sends value to a member, whose own goroutine runs its function, and waits for the
-// result. ok is false if the function failed or timed out, or if the member has left.
-func (g *group) runMember(c *call, value rowState) (next rowState, ok bool) {
+// result. ok is false if the function or the check of its result has failed, if the function has timed
+// out, or if the member has left.
+func (g *group) runMember(c *call, value rowState, check func(rowState) (rowState, error)) (next rowState, ok bool) {
 	timeout := time.NewTimer(slowFuncTimeout)
 	defer timeout.Stop()
 	c.input <- value
 
 	var r reply
+	var refusal error
 	state := slow // unless the function replies in time
 	select {
 	case r = <-c.output:
 		state = staged // its result becomes part of the transaction
-		if r.err != nil {
+		if r.err == nil {
+			r.output, refusal = check(r.output)
+		}
+		if r.err != nil || refusal != nil {
 			state = failed
 		}
 	case <-timeout.C: // state stays slow
@@ -181,6 +187,7 @@ func (g *group) runMember(c *call, value rowState) (next rowState, ok bool) {
 		return rowState{}, false
 	}
 	c.state = state
+	c.refusal = refusal
 
 	// A slow call leaves the group, and continues in updateAlone. The last member must wait for the
 	// transaction instead (see updater.leaveGroup), so the transaction is canceled.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
@@ -40,9 +39,9 @@ func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written
 			break
 		}
 
-		var k, v []byte
-		if k, v, err = t.encodeRow(key, value); err == nil {
-			err = w.add(k, v, t.deadlineOf(value))
+		var r encodedRow
+		if r, err = t.encodeRow(key, value); err == nil {
+			err = w.add(r)
 		}
 		if err != nil {
 			break
@@ -59,12 +58,6 @@ func (t *Table[K, V]) PutAll(ctx context.Context, rows iter.Seq2[K, V]) (written
 	return w.written, nil
 }
 
-// encodedRow is a row that waits for its batch.
-type encodedRow struct {
-	key, value []byte
-	deadline   time.Time // zero if the row has none
-}
-
 // batchWriter collects encoded rows, and writes them in batches.
 type batchWriter struct {
 	ctx     context.Context
@@ -74,10 +67,17 @@ type batchWriter struct {
 	written int64
 }
 
-func (w *batchWriter) add(k, v []byte, deadline time.Time) error {
+func (w *batchWriter) add(r encodedRow) error {
 	// Raw returns the caller's own slice, which an iterator may reuse for the next row.
-	w.pending = append(w.pending, encodedRow{k, bytes.Clone(v), deadline})
-	w.size += len(k) + len(v)
+	r.value = bytes.Clone(r.value)
+	w.pending = append(w.pending, r)
+
+	w.size += len(r.key) + len(r.value)
+	for _, d := range r.declared {
+		for _, key := range d.keys {
+			w.size += len(key) + len(r.key)
+		}
+	}
 	if len(w.pending) < batchRows && w.size < batchBytes {
 		return nil
 	}
@@ -95,14 +95,15 @@ func (w *batchWriter) flush() error {
 
 // write writes rows as one batch. If the batch is too large, it writes each half in the same way.
 // That adapts to the limits of the handle and of the node, and isolates a row that is too large by
-// itself.
+// itself. A duplicate in a unique index is isolated likewise, so that the rows before it are written.
 func (w *batchWriter) write(rows []encodedRow) error {
 	err := w.commit(rows)
 	if isCommitted(err) {
 		w.written += int64(len(rows))
 	}
 
-	if !errors.Is(err, skiff.ErrTooLarge) || len(rows) == 1 {
+	splits := errors.Is(err, skiff.ErrTooLarge) || errors.As(err, new(*DuplicateError))
+	if !splits || len(rows) == 1 {
 		return err
 	}
 	if err := w.write(rows[:len(rows)/2]); err != nil {
@@ -111,18 +112,32 @@ func (w *batchWriter) write(rows []encodedRow) error {
 	return w.write(rows[len(rows)/2:])
 }
 
-// commit writes rows atomically. Only a transaction can give each row its own TTL.
+// commit writes rows atomically. Only a transaction can give each row its own TTL, or check its keys.
 func (w *batchWriter) commit(rows []encodedRow) error {
-	if !slices.ContainsFunc(rows, func(r encodedRow) bool { return needsTTL(r.deadline) }) {
-		var batch leveldb.Batch
-		for _, row := range rows {
-			batch.Put(row.key, row.value)
-		}
-		return w.db.WithContext(w.ctx).Write(&batch, nil)
+	switch {
+	case slices.ContainsFunc(rows, encodedRow.hasClaims):
+		return w.commitInTx(w.db.WithConsistency(skiff.LinearizableReads), rows) // no commit validates a refusal
+	case slices.ContainsFunc(rows, func(r encodedRow) bool { return needsTTL(r.deadline) }):
+		return w.commitInTx(w.db, rows)
+	case slices.ContainsFunc(rows, func(r encodedRow) bool { return r.declared != nil }):
+		_, err := writeRows(w.ctx, w.db, rows)
+		return err
 	}
-	return w.db.Update(w.ctx, func(tx *skiff.Tx) error {
+
+	var batch leveldb.Batch
+	for _, row := range rows {
+		batch.Put(row.key, row.value)
+	}
+	return w.db.WithContext(w.ctx).Write(&batch, nil)
+}
+
+func (w *batchWriter) commitInTx(db *skiff.DB, rows []encodedRow) error {
+	return db.Update(w.ctx, func(tx *skiff.Tx) error {
+		if err := lookUpClaims(tx, rows); err != nil {
+			return err
+		}
 		for _, row := range rows {
-			if err := putRow(tx, w.db, row.key, row.value, row.deadline); err != nil {
+			if err := putRow(tx, db, row); err != nil {
 				return err
 			}
 		}

@@ -36,9 +36,13 @@ type Range[K any] struct {
 	// trip, or about 512 KiB if they are larger. A loop that breaks early has still fetched them all.
 	Limit int
 
-	first    string // from PairRange: the encoding that precedes Prefix
-	firstErr error  // from PairRange: why First does not encode
+	first      string // from PairRange: the encoding that precedes Prefix
+	firstErr   error  // from PairRange: why First does not encode
+	includesTo bool   // from Equal
 }
+
+// Equal returns the range of one key. In an [Index], many rows can have that key.
+func Equal[K any](key K) Range[K] { return Range[K]{From: &key, To: &key, includesTo: true} }
 
 // dependsOnOrder reports whether the result of r depends on how the keys sort.
 func (r Range[K]) dependsOnOrder() bool {
@@ -162,13 +166,21 @@ func (t *Table[K, V]) encodeRange(r Range[K], after *K) (*util.Range, error) {
 		return nil, err
 	}
 
-	narrow(keys, from, to)
-	if r.Reverse {
-		narrow(keys, nil, afterKey)
-	} else if afterKey != nil {
-		narrow(keys, append(afterKey, 0), nil) // the least key that is greater
+	if r.includesTo && to != nil {
+		to = append(to, 0)
 	}
+	narrow(keys, from, to)
+	narrowAfter(keys, afterKey, r.Reverse)
 	return keys, nil
+}
+
+// narrowAfter narrows keys to those that follow after in a direction, unless after is nil.
+func narrowAfter(keys *util.Range, after []byte, reverse bool) {
+	if reverse {
+		narrow(keys, nil, after)
+	} else if after != nil {
+		narrow(keys, append(after, 0), nil) // the least key that is greater
+	}
 }
 
 func (t *Table[K, V]) encodeBound(key *K) ([]byte, error) {

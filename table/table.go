@@ -7,14 +7,13 @@
 //
 // By default keys are text that sorts as their values do ([Ordered]) and values are [JSON], so the
 // CLI and HTTP clients can read the rows. [Table.Update] is an atomic read-modify-write of one row,
-// and [Table.WithTx] uses tables in a transaction. There are no queries and no secondary indexes:
-// keep an index as a second table with [Pair] keys, and write both in one transaction.
+// and [Table.WithTx] uses tables in a transaction. [OpenIndex] and [OpenUnique] add secondary
+// indexes. There are no queries.
 package table
 
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"iter"
 	"reflect"
@@ -59,6 +58,7 @@ type Table[K, V any] struct {
 	values  Codec[V]
 	merging *valueCodec // see mergingCodec
 	updates *updater
+	indexes *openIndexes       // shared by the copies
 	expires *func(V) time.Time // see WithExpiry; a pointer, so that Table stays comparable
 	err     error              // see checkOverlap; it fails all calls
 
@@ -76,7 +76,7 @@ type Table[K, V any] struct {
 //
 // K is one of the types of [Ordered]. Other types need [Table.WithKeys], or calls fail.
 func New[K, V any](db *skiff.DB, prefix string) *Table[K, V] {
-	t := Table[K, V]{db: db, prefix: prefix, updates: newUpdater(db)}
+	t := Table[K, V]{db: db, prefix: prefix, updates: newUpdater(db), indexes: new(openIndexes)}
 	t.err = t.checkOverlap()
 	return t.WithKeys(nil).WithValues(nil)
 }
@@ -91,6 +91,9 @@ func (t *Table[K, V]) WithDB(db *skiff.DB) *Table[K, V] {
 	table := *t
 	table.db = db
 	table.updates = newUpdater(db)
+	if db != nil && indexHooks.IsExtension(db) { // its rows are other rows
+		table.indexes = new(openIndexes)
+	}
 	table.err = table.checkOverlap()
 	return &table
 }
@@ -170,24 +173,31 @@ func (t *Table[K, V]) Has(ctx context.Context, key K) (bool, error) {
 
 // Put sets the value of key. It replaces the whole row, also the fields that V lacks.
 func (t *Table[K, V]) Put(ctx context.Context, key K, value V) error {
-	k, v, err := t.encodeRow(key, value)
+	r, err := t.encodeRow(key, value)
 	if err != nil {
 		return err
 	}
-	return until(t.db, t.deadlineOf(value)).WithContext(ctx).Put(k, v, nil)
+
+	if r.declared != nil {
+		return t.putIndexed(ctx, r)
+	}
+	return until(t.db, r.deadline).WithContext(ctx).Put(r.key, r.value, nil)
 }
 
 // Insert sets the value of a new key. If the key exists, the error is [skiff.ErrConflict].
 func (t *Table[K, V]) Insert(ctx context.Context, key K, value V) error {
-	k, v, err := t.encodeRow(key, value)
+	r, err := t.encodeRow(key, value)
 	if err != nil {
 		return err
 	}
 
-	deadline := t.deadlineOf(value)
-	_, err = until(t.db, deadline).PutIfAbsent(ctx, k, v)
-	if t.hidesExpired() && errors.Is(err, skiff.ErrConflict) {
-		_, err = t.replaceExpired(ctx, k, v, deadline, err)
+	if r.declared != nil {
+		_, err = t.swapIndexed(ctx, r, 0)
+	} else {
+		_, err = until(t.db, r.deadline).PutIfAbsent(ctx, r.key, r.value)
+	}
+	if t.hidesExpired() && isVersionConflict(err) {
+		_, err = t.replaceExpired(ctx, r, err)
 	}
 	return err
 }
@@ -338,10 +348,16 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 		}
 
 		v, err := t.encodeValue(k, result)
-		if err == nil && lastInput.found && t.merging != nil {
-			v, err = t.keepUnknown(k, []byte(old.value), v)
+		if err != nil {
+			return rowState{}, err
 		}
-		return rowState{value: string(v), found: true, deadline: t.deadlineOf(result)}, err
+
+		var stored []byte
+		if lastInput.found && t.merging != nil {
+			stored = []byte(old.value)
+		}
+		r, err := t.newRow(k, v, result, stored)
+		return rowState{value: string(r.value), found: true, deadline: r.deadline, declared: r.declared}, err
 	})
 
 	if err == Keep {

@@ -60,8 +60,10 @@ func (t Tx[K, V]) Has(key K) (bool, error) {
 
 // Put sets the value of key. If the transaction has got the row from a table, and has not deleted
 // it since, Put keeps the fields that V lacks; see [Table].
+//
+// A unique index checks each put at once. To move a key between rows, first take it from the old one.
 func (t Tx[K, V]) Put(key K, value V) error {
-	k, v, err := t.table.encodeRow(key, value)
+	k, v, err := t.table.encodeKeyAndValue(key, value)
 	if err = cmp.Or(t.err, err); err != nil {
 		return err
 	}
@@ -70,22 +72,26 @@ func (t Tx[K, V]) Put(key K, value V) error {
 	if err != nil {
 		return err
 	}
-	if v, err = t.table.keepUnknown(k, stored, v); err != nil {
+	r, err := t.table.newRow(k, v, value, stored)
+	if err != nil {
 		return err
 	}
 
-	return putRow(t.tx, t.table.db, k, v, t.table.deadlineOf(value))
+	if r.declared != nil && !indexHooks.HasWritten(t.tx, k) { // otherwise stored is the transaction's own
+		r = r.replacing(stored)
+	}
+	return putRow(t.tx, t.table.db, r)
 }
 
 // Insert sets the value of a new key. If the key exists, the error is [skiff.ErrConflict].
 // [skiff.DB.Update] returns it like any other error of its function, without a retry.
 func (t Tx[K, V]) Insert(key K, value V) error {
-	k, v, err := t.table.encodeRow(key, value)
+	r, err := t.table.encodeRow(key, value)
 	if err = cmp.Or(t.err, err); err != nil {
 		return err
 	}
 
-	exists, err := t.tx.Has(k)
+	exists, err := t.tx.Has(r.key)
 	if exists && t.table.hidesExpired() {
 		exists, err = t.Has(key)
 	}
@@ -93,10 +99,10 @@ func (t Tx[K, V]) Insert(key K, value V) error {
 	case err != nil:
 		return err
 	case exists:
-		return &skiff.Error{Op: "insert", Kind: skiff.ErrConflict, Err: fmt.Errorf("key %.200q exists", k)}
+		return &skiff.Error{Op: "insert", Kind: skiff.ErrConflict, Err: fmt.Errorf("key %.200q exists", r.key)}
 	}
 
-	return putRow(t.tx, t.table.db, k, v, t.table.deadlineOf(value))
+	return putRow(t.tx, t.table.db, r)
 }
 
 // Delete removes key. Deleting a key that does not exist is not an error.

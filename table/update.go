@@ -1,6 +1,7 @@
 package table
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"errors"
@@ -14,15 +15,26 @@ import (
 // This file is the caller's side of Table.Update; group.go is the transaction's side.
 //
 // Each key with calls in progress has a queue, and exactly one group: the calls at the front of the
-// queue, with a goroutine that runs their transaction. That goroutine runs no user code. It sends
-// each member the current value, and the member's own goroutine replies with the next.
+// queue, with a goroutine that runs their transaction. It sends each member the current value, and the
+// member's own goroutine replies with the next. The only user code that it runs is that of indexes.
 
 // rowState is the encoded value of a key, or its absence. The value is a string, so that no
 // function can modify another's.
 type rowState struct {
 	value    string
 	found    bool
-	deadline time.Time // of a function's result, or zero; see Table.WithExpiry
+	deadline time.Time     // of a function's result, or zero; see Table.WithExpiry
+	declared []declaration // of a function's result
+}
+
+// checked returns s for a write that replaces the stored state of key, unless a unique index refuses it.
+func (s rowState) checked(tx *skiff.Tx, key []byte, stored rowState) (rowState, error) {
+	r := encodedRow{key: key, declared: s.declared}
+	if stored.found && r.declared != nil {
+		r = r.replacing([]byte(stored.value))
+	}
+	s.declared = r.declared
+	return s, r.checkUnique(tx)
 }
 
 // modifier decodes a value, calls the user's function and encodes its result.
@@ -49,6 +61,7 @@ type call struct {
 	group   *group        // nil while it waits for the next group
 	state   callState
 	err     error // of the transaction
+	refusal error // of an index, for the function's last result
 }
 
 // callState is the progress of a call in the current attempt of its group.
@@ -88,7 +101,7 @@ func (u *updater) update(ctx context.Context, key []byte, modify modifier) (appl
 	case c.state == staged: // the function has succeeded, so the transaction's result is the call's
 		return isCommitted(c.err), c.err
 	case c.state == failed && isCommitted(c.err): // the function has failed on a valid input
-		return false, lastRun.err
+		return false, cmp.Or(c.refusal, lastRun.err)
 	case c.state == failed && errors.Is(c.err, skiff.ErrUnknownOutcome):
 		// Do not return the function's error: it may be based on values that were never committed.
 		return false, updateError(skiff.ErrNotApplied, fmt.Errorf("it depends on other updates: %w", c.err))
@@ -194,7 +207,11 @@ func (u *updater) updateAlone(
 			return modifyErr
 		}
 
-		return u.writeRow(tx, key, run.output)
+		next, err := run.output.checked(tx, key, current)
+		if err != nil {
+			return err
+		}
+		return u.writeRow(tx, key, next)
 	})
 	return modifyErr == nil && isCommitted(err), err
 }
@@ -204,7 +221,7 @@ func (u *updater) writeRow(tx *skiff.Tx, key []byte, s rowState) error {
 	if !s.found {
 		return tx.Delete(key)
 	}
-	return putRow(tx, u.db, key, []byte(s.value), s.deadline)
+	return putCheckedRow(tx, u.db, encodedRow{key, []byte(s.value), s.deadline, s.declared})
 }
 
 // readRow returns the state of key. A missing key is not an error.
@@ -213,9 +230,8 @@ func readRow(tx *skiff.Tx, key []byte) (rowState, error) {
 	switch {
 	case err == skiff.ErrNotFound:
 		return rowState{}, nil
-	case errors.As(err, new(*skiff.Error)) && !errors.Is(err, skiff.ErrRejected):
-		// A read's error does not say whether the update was applied, so add that.
-		return rowState{}, updateError(skiff.ErrNotApplied, err)
+	case err != nil:
+		return rowState{}, failedRead(err)
 	}
-	return rowState{value: string(value), found: true}, err
+	return rowState{value: string(value), found: true}, nil
 }

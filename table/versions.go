@@ -31,7 +31,7 @@ func (t *Table[K, V]) GetVersioned(ctx context.Context, key K) (value V, version
 func (t *Table[K, V]) CompareAndSwap(
 	ctx context.Context, key K, version uint64, value V,
 ) (newVersion uint64, err error) {
-	k, v, err := t.encodeRow(key, value)
+	k, v, err := t.encodeKeyAndValue(key, value)
 	if err != nil {
 		return 0, err
 	}
@@ -40,14 +40,18 @@ func (t *Table[K, V]) CompareAndSwap(
 	if err != nil {
 		return 0, err
 	}
-	if v, err = t.keepUnknown(k, stored, v); err != nil {
+	r, err := t.newRow(k, v, value, stored)
+	if err != nil {
 		return 0, err
 	}
 
-	deadline := t.deadlineOf(value)
-	newVersion, err = until(t.db, deadline).CompareAndSwap(ctx, k, version, v)
-	if version == 0 && t.hidesExpired() && errors.Is(err, skiff.ErrConflict) {
-		return t.replaceExpired(ctx, k, v, deadline, err)
+	if r.declared != nil {
+		newVersion, err = t.swapIndexed(ctx, r.replacing(stored), version)
+	} else {
+		newVersion, err = until(t.db, r.deadline).CompareAndSwap(ctx, k, version, r.value)
+	}
+	if version == 0 && t.hidesExpired() && isVersionConflict(err) {
+		return t.replaceExpired(ctx, r, err)
 	}
 	return newVersion, err
 }

@@ -95,6 +95,9 @@ type Transaction struct {
 	iterators   map[*txIterator]struct{}
 	readErr     error // error of a read; the caller may have mistaken it for the end of a range
 	done        bool
+
+	journal [][]byte    // the written keys in order; nil before the first call of WritesSince
+	states  map[any]any // see State
 }
 
 // New returns a transaction that reads from view. The transaction releases the view when it is
@@ -274,6 +277,9 @@ func (t *Transaction) buffer(op command.Op) {
 		t.writes.Delete(op.Key)
 	} else {
 		t.writes.Put(op.Key, op.Value)
+	}
+	if t.journal != nil {
+		t.journal = append(t.journal, op.Key)
 	}
 }
 

@@ -65,7 +65,7 @@ var callBugs = []bug{
 		name: "a table swaps whatever the version is",
 		edits: []edit{{
 			file: "table/versions.go",
-			old:  "newVersion, err = until(t.db, deadline).CompareAndSwap(",
+			old:  "newVersion, err = until(t.db, r.deadline).CompareAndSwap(",
 			new:  "_, version, _ = t.db.GetVersioned(ctx, k)\nnewVersion, err = t.db.CompareAndSwap(",
 		}},
 		says: `registers: not linearizable`,

@@ -1,0 +1,20 @@
+package bulk
+
+import (
+	"github.com/syndtr/goleveldb/leveldb"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/tablehook"
+)
+
+func init() { tablehook.RegisterBulk((*Writer).putDeclared) }
+
+// putDeclared implements [tablehook.PutDeclared].
+func (w *Writer) putDeclared(key, value []byte, records *skiff.DB, declarations *leveldb.Batch) error {
+	row := write{db: w.db, also: &write{db: records}}
+	row.Put(key, value)
+
+	_ = declarations.Replay(row.also) // never fails
+	row.size += row.also.size
+	return w.queue.add(row)
+}

@@ -1,0 +1,71 @@
+package skiff
+
+import (
+	"context"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
+)
+
+func init() {
+	tablehook.RegisterIndexes(tablehook.IndexHooks[*DB, *Tx]{
+		RequireLevel:    (*DB).requireIndexes,
+		IsExtension:     func(db *DB) bool { return db.space != keyspace.Users },
+		Go:              func(db *DB, task func(context.Context)) { db.handle.leaks.background(task) },
+		ReadSnapshot:    (*Tx).readSnapshot,
+		SnapshotKeys:    (*Tx).snapshotKeys,
+		SnapshotVersion: (*Tx).snapshotVersion,
+		HasWrites:       func(tx *Tx) bool { return tx.tr.txn.HasWrites() },
+		HasWritten:      func(tx *Tx, key []byte) bool { return tx.tr.txn.HasWritten(tx.tr.space.Name(key)) },
+		WritesSince:     (*Tx).writesSince,
+		State:           func(tx *Tx, key any, create func() any) any { return tx.tr.txn.State(key, create) },
+	})
+}
+
+func (db *DB) requireIndexes(ctx context.Context) error {
+	if err := db.checkOpen(); err != nil {
+		return err
+	}
+	return db.wrap(ctx, "use an index", db.requireLevel(ctx, command.LevelIndexes))
+}
+
+// indexReadOp is the [Error.Op] of a read for an index.
+const indexReadOp = "read an index"
+
+func (tx *Tx) readSnapshot(records, rows [][]byte, untracked int) ([]tablehook.Versioned, error) {
+	tr := tx.tr
+	if tr.txn.Done() {
+		return nil, tr.db.wrap(tr.db.ctx, indexReadOp, ErrTransactionDone)
+	}
+
+	keys := append(indexing.Space.Names(records), keyspace.Users.Names(rows)...)
+	found, err := tr.txn.ReadSnapshot(keys, untracked)
+	return found, tr.db.wrap(tr.db.ctx, indexReadOp, err)
+}
+
+func (tx *Tx) snapshotKeys(r *util.Range, limit int) ([][]byte, error) {
+	tr := tx.tr
+	keys, err := tr.txn.SnapshotKeys(tr.space.Range(r), limit)
+	for i, key := range keys {
+		keys[i] = tr.space.Key(key)
+	}
+	return keys, tr.db.wrap(tr.db.ctx, indexReadOp, err)
+}
+
+func (tx *Tx) snapshotVersion() (uint64, error) {
+	version, err := tx.tr.txn.SnapshotVersion()
+	return version, tx.tr.db.wrap(tx.tr.db.ctx, indexReadOp, err)
+}
+
+func (tx *Tx) writesSince(position int, prefix string) (rows []tablehook.Written, next int) {
+	internalPrefix := tx.tr.space.Name([]byte(prefix))
+	ops, next := tx.tr.txn.WritesSince(position, internalPrefix)
+	for _, op := range ops {
+		rows = append(rows, tablehook.Written{Row: string(op.Key[len(internalPrefix):]), Value: op.Value})
+	}
+	return rows, next
+}

@@ -1,0 +1,110 @@
+package tablehook
+
+import (
+	"context"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/kv/txn"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
+)
+
+// The records of secondary indexes; see package indexing.
+type (
+	Index       = indexing.Index
+	Kind        = indexing.Kind
+	Definition  = indexing.Definition
+	Declaration = indexing.Declaration
+	List        = indexing.List
+	Holders     = indexing.Holders
+)
+
+// The constants of package indexing.
+const (
+	IndexExtension = keyspace.IndexExtension
+	MaxIndexName   = indexing.MaxName
+
+	KindDefinition  = indexing.KindDefinition
+	KindProgress    = indexing.KindProgress
+	KindDeclaration = indexing.KindDeclaration
+	KindEntry       = indexing.KindEntry
+	KindHolders     = indexing.KindHolders
+	KindList        = indexing.KindList
+	KindMark        = indexing.KindMark
+	KindMarkCount   = indexing.KindMarkCount
+
+	Building = indexing.Building
+	Checking = indexing.Checking
+	Ready    = indexing.Ready
+	Dropping = indexing.Dropping
+
+	ForPut     = indexing.ForPut
+	ForRewrite = indexing.ForRewrite
+	ForStored  = indexing.ForStored
+
+	Unindexed = indexing.Unindexed
+)
+
+// The functions of package indexing.
+var (
+	DecodeDefinition = indexing.DecodeDefinition
+	DecodeHolders    = indexing.DecodeHolders
+	NewList          = indexing.NewList
+	CheckIndexLimits = indexing.CheckLimits
+	DigestOf         = indexing.DigestOf
+	Entry            = indexing.Entry
+	SplitEntry       = indexing.SplitEntry
+	EscapeIndexKey   = indexing.Escape
+)
+
+// Versioned is a value with its version, which is 0 if the key is absent.
+type Versioned = txn.Versioned
+
+// Written is a transaction's last write of a row. Value is nil for a deletion.
+type Written struct {
+	Row   string // the key without the table's prefix
+	Value []byte
+}
+
+// IndexHooks are the functions of package skiff that secondary indexes need.
+type IndexHooks[DB, Tx any] struct {
+	// RequireLevel waits until the cluster has the feature level of indexes.
+	RequireLevel func(db DB, ctx context.Context) error
+	// IsExtension reports whether db has another key space than the application's.
+	IsExtension func(DB) bool
+	// Go runs a task that the node or client of db cancels, and waits for, when it shuts down.
+	Go func(db DB, task func(context.Context))
+
+	// ReadSnapshot reads keys of IndexExtension and then of the application, in one request.
+	ReadSnapshot func(tx Tx, records, rows [][]byte, untracked int) ([]Versioned, error)
+
+	// These, like ReadSnapshot, are the methods of txn.Transaction. They use the key space of tx.
+	SnapshotKeys    func(tx Tx, keys *util.Range, limit int) ([][]byte, error)
+	SnapshotVersion func(Tx) (uint64, error)
+	HasWrites       func(Tx) bool
+	HasWritten      func(tx Tx, key []byte) bool
+	WritesSince     func(tx Tx, position int, prefix string) (rows []Written, next int)
+	State           func(tx Tx, key any, create func() any) any
+}
+
+var registeredForIndexes, registeredForBulk any
+
+// RegisterIndexes sets the hooks. Package skiff calls it during its initialization.
+func RegisterIndexes[DB, Tx any](h IndexHooks[DB, Tx]) { registeredForIndexes = h }
+
+// GetIndexes returns the registered hooks.
+func GetIndexes[DB, Tx any]() IndexHooks[DB, Tx] { return registeredForIndexes.(IndexHooks[DB, Tx]) }
+
+// PutDeclared is bulk.Writer.Put for a row with index declarations, which the handle records writes.
+// They count as one write, and are committed together.
+type PutDeclared[Writer, DB any] func(w Writer, key, value []byte, records DB, declarations *leveldb.Batch) error
+
+// RegisterBulk sets the hook. Package bulk calls it during its initialization.
+func RegisterBulk[Writer, DB any](put PutDeclared[Writer, DB]) { registeredForBulk = put }
+
+// GetBulk returns the registered hook.
+func GetBulk[Writer, DB any]() PutDeclared[Writer, DB] {
+	return registeredForBulk.(PutDeclared[Writer, DB])
+}

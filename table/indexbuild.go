@@ -1,0 +1,373 @@
+package table
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/tablehook"
+)
+
+// This file builds, repairs and drops an index. Each step is a conditional write, so any process can
+// take the next one.
+
+// indexID checks that the table and the cluster can have an index with this name.
+func (t *Table[K, V]) indexID(ctx context.Context, name string) (tablehook.Index, error) {
+	id := tablehook.Index{Prefix: t.prefix, Name: name}
+	switch both := t.prefix + name; {
+	case t.err != nil:
+		return id, t.err
+	case indexHooks.IsExtension(t.db):
+		return id, indexRejection(id, errors.New("a table in an extension cannot have indexes"))
+	case strings.Contains(both, "\x00"):
+		return id, indexRejection(id, errors.New("the prefix and the name must not have a zero byte"))
+	case len(both) > tablehook.MaxIndexName:
+		return id, indexRejection(id, fmt.Errorf("the prefix and the name have %d bytes, the limit is %d",
+			len(both), tablehook.MaxIndexName))
+	}
+	return id, indexHooks.RequireLevel(t.db, ctx)
+}
+
+// maintenanceHandle returns the handle that builds and drops the indexes of a table with the handle db.
+func maintenanceHandle(db *skiff.DB) *skiff.DB {
+	return db.WithConsistency(skiff.LinearizableReads).InBackground()
+}
+
+// build takes steps until the index is ready.
+func (x *rawIndex) build(ctx context.Context) error {
+	for {
+		ready, err := x.buildStep(ctx, maintenanceHandle(x.db))
+		overtaken := isVersionConflict(err) || errors.Is(err, errIndexAbsent)
+		if ready || err != nil && (!overtaken || ctx.Err() != nil) {
+			return err
+		}
+	}
+}
+
+// buildStep reads the definition, and moves the index to its next state.
+func (x *rawIndex) buildStep(ctx context.Context, db *skiff.DB) (ready bool, _ error) {
+	records, key := recordsOf(db), x.id.Key(tablehook.KindDefinition, "")
+	stored, version, err := records.GetVersioned(ctx, key)
+	if err == skiff.ErrNotFound {
+		id := rand.Uint64() //nolint:gosec // not a secret
+		definition := tablehook.Definition{State: tablehook.Building, Unique: x.unique, ID: id}
+		_, err = records.PutIfAbsent(ctx, key, definition.Encode())
+		return false, err
+	}
+	if err != nil {
+		return false, err
+	}
+
+	definition := tablehook.DecodeDefinition(stored)
+	next := definition
+	next.State = tablehook.Ready
+	x.definitionID = definition.ID
+	switch {
+	case definition.State == tablehook.Dropping:
+		return false, deleteIndex(ctx, records, x.id, version)
+	case definition.Unique != x.unique:
+		return false, x.rejection(errors.New("an index cannot change between OpenIndex and OpenUnique; give it a new name"))
+	case definition.State == tablehook.Ready:
+		return true, nil
+	case definition.State == tablehook.Checking:
+		err = db.View(ctx, x.findDuplicate)
+	default:
+		err = x.backfill(ctx, db, skiff.IfVersion(key, version))
+		if x.unique {
+			next.State = tablehook.Checking
+		}
+	}
+	if err != nil {
+		return false, err
+	}
+
+	var batch leveldb.Batch
+	batch.Put(key, next.Encode())
+	batch.Delete(x.id.Key(tablehook.KindProgress, ""))
+	_, err = records.WriteIf(ctx, &batch, skiff.IfVersion(key, version))
+	return false, err
+}
+
+// backfill indexes the rows from before the definition. It never conflicts with writers: the state
+// machine ignores the declaration of a row that has changed, since that write has indexed or marked it.
+func (x *rawIndex) backfill(ctx context.Context, db *skiff.DB, sameDefinition skiff.Condition) error {
+	records, progress := recordsOf(db), x.id.Key(tablehook.KindProgress, "")
+	from, version, err := records.GetVersioned(ctx, progress)
+	if err != nil && err != skiff.ErrNotFound {
+		return err
+	}
+
+	for {
+		puts, next, err := x.declareRows(ctx, db, from)
+		if err != nil || len(puts) == 0 {
+			return err
+		}
+
+		puts = append(puts, record{progress, next})
+		version, err = writeRecords(ctx, records, puts, sameDefinition, skiff.IfVersion(progress, version))
+		if err != nil {
+			return err
+		}
+		from = next
+	}
+}
+
+// record is a put in the extension of indexes.
+type record struct{ key, value []byte }
+
+// declareRows returns the declarations for one batch of rows, and the row at which to continue.
+func (x *rawIndex) declareRows(ctx context.Context, db *skiff.DB, from []byte) (puts []record, next []byte, _ error) {
+	keys := util.BytesPrefix([]byte(x.id.Prefix))
+	keys.Start = append(keys.Start, from...)
+	err := hooks.BeforeScan(db, keys, batchRows, false, false).View(ctx, func(tx *skiff.Tx) error {
+		puts = nil
+		snapshot, err := indexHooks.SnapshotVersion(tx)
+		if err != nil {
+			return err
+		}
+
+		it := tx.NewIterator(keys)
+		defer it.Release()
+		for size := 0; len(puts) < batchRows && size < batchBytes && it.Next(); {
+			r := evaluatedRow{row: string(it.Key()[len(x.id.Prefix):])}
+			if r.evaluation, err = x.rows.evaluate(r.row, it.Value()); err != nil {
+				return err
+			}
+
+			put := x.declareStored(r, snapshot)
+			puts = append(puts, put)
+			size += len(put.key) + len(put.value) + len(it.Value())
+			next = append(append(next[:0], r.row...), 0)
+		}
+		return it.Error()
+	})
+	return puts, next, err
+}
+
+// declareStored returns the declaration of a row that was read from a snapshot.
+func (x *rawIndex) declareStored(r evaluatedRow, snapshot uint64) record {
+	d := tablehook.Declaration{ID: x.definitionID, Basis: tablehook.ForStored, Snapshot: snapshot}
+	d.List = tablehook.Unindexed
+	if r.isIndexable() {
+		d.List = tablehook.NewList(r.keys)
+	}
+	return record{x.id.Key(tablehook.KindDeclaration, r.row), d.Encode()}
+}
+
+// writeRecords writes puts in order, in several batches if one is too large. The conditions and the
+// returned version are those of the last batch.
+func writeRecords(
+	ctx context.Context, records *skiff.DB, puts []record, conditions ...skiff.Condition,
+) (uint64, error) {
+	var batch leveldb.Batch
+	for _, put := range puts {
+		batch.Put(put.key, put.value)
+	}
+	version, err := records.WriteIf(ctx, &batch, conditions...)
+	if !errors.Is(err, skiff.ErrTooLarge) || len(puts) == 1 {
+		return version, err
+	}
+
+	if _, err := writeRecords(ctx, records, puts[:len(puts)/2]); err != nil {
+		return 0, err
+	}
+	return writeRecords(ctx, records, puts[len(puts)/2:], conditions...)
+}
+
+// findDuplicate returns a *DuplicateError if two rows that have not expired share a key.
+func (x *rawIndex) findDuplicate(tx *skiff.Tx) error {
+	var sameKey []entry
+	for e, err := range x.entries(tx, entryRange{}) {
+		if err != nil {
+			return err
+		}
+		if len(sameKey) == 0 || sameKey[0].key != e.key {
+			sameKey = append(sameKey[:0], e)
+			continue
+		}
+
+		sameKey = append(sameKey, e)
+		live, err := x.liveRows(tx, sameKey)
+		switch {
+		case err != nil:
+			return err
+		case len(live) > 1:
+			return x.rows.duplicate(e.key, live[0], live[1])
+		case len(live) == 0 || live[0] == e.row:
+			sameKey[0] = e
+		}
+		sameKey = sameKey[:1] // the only row so far that may be live
+	}
+	return nil
+}
+
+// sampledRows is how many rows compareSample takes from each end of the table, and of the index.
+const sampledRows = 32
+
+// compareSample returns an error if it finds a row that another function has indexed. The rows of the
+// table show a function that adds keys. Those of the index also cover a sparse one.
+func (x *rawIndex) compareSample(ctx context.Context) error {
+	return x.db.WithConsistency(skiff.LinearizableReads).View(ctx, func(tx *skiff.Tx) error {
+		for _, reverse := range []bool{false, true} {
+			if err := x.compareRows(tx, reverse); err != nil {
+				return err
+			}
+
+			c := x.newCursor(tx, entryRange{reverse: reverse})
+			entries, err := c.take(sampledRows)
+			c.release()
+			if err != nil {
+				return err
+			}
+			if _, err := x.liveRows(tx, entries); err != nil { // it compares each row
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// compareRows compares the first or the last rows of the table with their stored lists.
+func (x *rawIndex) compareRows(tx *skiff.Tx, reverse bool) error {
+	it := tx.NewIterator(util.BytesPrefix([]byte(x.id.Prefix)))
+	defer it.Release()
+	move, laterMove := it.First, it.Next
+	if reverse {
+		move, laterMove = it.Last, it.Prev
+	}
+
+	var rows []entry
+	var keys [][]byte
+	for size := 0; len(rows) < sampledRows && size < batchBytes && move(); move = laterMove {
+		row := string(it.Key()[len(x.id.Prefix):])
+		rows = append(rows, entry{row: row, value: bytes.Clone(it.Value())})
+		keys = append(keys, x.id.Key(tablehook.KindList, row))
+		size += len(it.Value())
+	}
+	if err := it.Error(); err != nil {
+		return err
+	}
+
+	lists, err := recordsIn(tx).GetMany(keys...)
+	if err != nil {
+		return err
+	}
+	for i, list := range lists {
+		rows[i].stored, rows[i].checksum = tablehook.List(list) != tablehook.Unindexed, tablehook.List(list).Checksum()
+	}
+	_, err = x.liveRows(tx, rows)
+	return err
+}
+
+// catchUpState lets one goroutine at a time index the marked rows.
+type catchUpState struct {
+	running   atomic.Bool
+	notBefore time.Time // after a failure; only for whoever has set running
+}
+
+// startCatchUp indexes the marked rows in the background, so that later reads need not evaluate them.
+// No result depends on it.
+func (x *rawIndex) startCatchUp() {
+	c := &x.catchUp
+	if !c.running.CompareAndSwap(false, true) {
+		return
+	}
+	if time.Now().Before(c.notBefore) {
+		c.running.Store(false)
+		return
+	}
+
+	indexHooks.Go(x.db, func(ctx context.Context) {
+		defer c.running.Store(false)
+		switch err := x.indexMarkedRows(ctx); {
+		case errors.Is(err, skiff.ErrDenied): // the role may only read, and nodes log each denial
+			c.notBefore = time.Now().Add(time.Hour)
+		case err != nil:
+			c.notBefore = time.Now().Add(time.Second)
+		}
+	})
+}
+
+// indexMarkedRows makes one pass over the marks. Its writes have normal priority, or they could fall
+// behind the writers for good.
+func (x *rawIndex) indexMarkedRows(ctx context.Context) error {
+	for from := ""; ; {
+		var rows []evaluatedRow
+		var snapshot uint64
+		err := x.db.View(ctx, func(tx *skiff.Tx) (err error) {
+			if snapshot, err = indexHooks.SnapshotVersion(tx); err == nil {
+				rows, err = x.evaluateMarked(tx, from, trackMarks)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+
+		var puts []record
+		for _, r := range rows {
+			if r.isIndexable() {
+				puts = append(puts, x.declareStored(r, snapshot))
+			}
+			from = r.row + "\x00"
+		}
+		if len(puts) > 0 {
+			_, err = writeRecords(ctx, recordsOf(x.db), puts)
+		}
+		if err != nil || len(rows) < rowsPerRead {
+			return err
+		}
+	}
+}
+
+// dropIndex ends the maintenance of an index, and deletes it.
+func dropIndex(ctx context.Context, db *skiff.DB, id tablehook.Index) error {
+	records, key := recordsOf(db), id.Key(tablehook.KindDefinition, "")
+	for {
+		stored, version, err := records.GetVersioned(ctx, key)
+		switch {
+		case err == skiff.ErrNotFound:
+			return nil
+		case err != nil:
+			return err
+		case tablehook.DecodeDefinition(stored).State == tablehook.Dropping:
+			return deleteIndex(ctx, records, id, version)
+		}
+
+		_, err = records.CompareAndSwap(ctx, key, version, tablehook.Definition{State: tablehook.Dropping}.Encode())
+		if err != nil && !errors.Is(err, skiff.ErrConflict) {
+			return err
+		}
+	}
+}
+
+// deleteIndex deletes the records of an index whose definition, of this version, says Dropping. The
+// definition goes last, so a new index of that name finds no old records.
+func deleteIndex(ctx context.Context, records *skiff.DB, id tablehook.Index, version uint64) (err error) {
+	key := id.Key(tablehook.KindDefinition, "")
+	dropping := records.While(skiff.IfVersion(key, version))
+	for _, kind := range []tablehook.Kind{
+		tablehook.KindProgress, tablehook.KindEntry, tablehook.KindHolders, tablehook.KindList,
+		tablehook.KindMark, tablehook.KindMarkCount, tablehook.KindDefinition,
+	} {
+		if _, err = dropping.DeleteRange(ctx, util.BytesPrefix(id.Key(kind, ""))); err != nil {
+			break
+		}
+	}
+
+	if errors.Is(err, skiff.ErrConditionEnded) {
+		if _, current, _ := records.GetVersioned(ctx, key); current != version && ctx.Err() == nil {
+			return nil // another process has finished it
+		}
+	}
+	return err
+}

@@ -1,0 +1,398 @@
+package table
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/tablehook"
+)
+
+// This file reads the entries of an index. They have three sources: the stored entries, the rows that
+// have a mark instead, and the rows that the transaction has written. Package indexing of the state
+// machine describes the records.
+
+// rawIndex is an open index without its Go types. It names a row by its key without the table's prefix.
+type rawIndex struct {
+	id      tablehook.Index
+	db      *skiff.DB // the table's
+	unique  bool
+	expires bool // the table has WithExpiry
+	rows    rowEvaluator
+
+	definitionID uint64 // set by build
+	catchUp      catchUpState
+}
+
+// rowEvaluator is the part of an index that knows the Go types.
+type rowEvaluator interface {
+	evaluate(row string, value []byte) (evaluation, error)
+	duplicate(key, firstRow, secondRow string) error
+}
+
+// evaluation is what the index function says about a stored row.
+type evaluation struct {
+	keys        []string // encoded, sorted and distinct
+	expired     bool
+	undecodable bool
+}
+
+// entry says that a row has an index key.
+type entry struct {
+	key, row string
+	stored   bool   // false if this reader has computed it
+	checksum uint32 // of a stored entry: that of the row's list
+	value    []byte // of the row; nil until it is read
+}
+
+func compareEntries(a, b entry) int {
+	if order := strings.Compare(a.key, b.key); order != 0 {
+		return order
+	}
+	return strings.Compare(a.row, b.row)
+}
+
+// entryRange selects entries by their names; see tablehook.Entry. A nil Limit means unbounded.
+type entryRange struct {
+	util.Range
+	onlyKey    []string // has one element if the range is within one index key
+	reverse    bool
+	limit      int  // of hits, or 0
+	withValues bool // the caller will read the rows
+	err        error
+}
+
+// entriesOfKey returns the range of the entries of one index key.
+func entriesOfKey(key string) entryRange {
+	return entryRange{Range: *util.BytesPrefix([]byte(tablehook.Entry(key, ""))), onlyKey: []string{key}}
+}
+
+func (r entryRange) has(key, row string) bool {
+	name := tablehook.Entry(key, row)
+	return name >= string(r.Start) && (r.Limit == nil || name < string(r.Limit))
+}
+
+// keysIn returns the range of the stored entries in an index.
+func (r entryRange) keysIn(id tablehook.Index) *util.Range {
+	keys := &util.Range{Start: id.Key(tablehook.KindEntry, string(r.Start))}
+	if r.Limit == nil {
+		keys.Limit = util.BytesPrefix(id.Key(tablehook.KindEntry, "")).Limit
+	} else {
+		keys.Limit = id.Key(tablehook.KindEntry, string(r.Limit))
+	}
+	return keys
+}
+
+// chunkSize returns how many entries to read at a time.
+func (r entryRange) chunkSize() int { return min(cmp.Or(r.limit, rowsPerRead), rowsPerRead) }
+
+// rowsPerRead is how many rows an index reads in one request.
+const rowsPerRead = 256
+
+var errIndexAbsent = errors.New("it has been dropped, or the transaction's snapshot is older than the index")
+
+func (x *rawIndex) rejection(reason error) error { return indexRejection(x.id, reason) }
+
+func indexRejection(id tablehook.Index, reason error) error {
+	op := fmt.Sprintf("use index %.200q of table %.200q", id.Name, id.Prefix)
+	return &skiff.Error{Op: op, Kind: skiff.ErrRejected, Err: reason}
+}
+
+func (x *rawIndex) otherFunction(row string) error { return x.rejection(x.id.OtherFunctionError(row)) }
+
+// compare returns an error if a stored entry comes from another function than this program's.
+func (x *rawIndex) compare(e entry, evaluated evaluation) error {
+	if e.stored && !evaluated.undecodable && e.checksum != tablehook.NewList(evaluated.keys).Checksum() {
+		return x.otherFunction(e.row)
+	}
+	return nil
+}
+
+// view runs fn, which reads r, in a read-only transaction.
+func (x *rawIndex) view(ctx context.Context, r entryRange, fn func(*skiff.Tx) error) error {
+	if r.err != nil {
+		return r.err
+	}
+	db := x.db
+	if !x.usesHolders(r) {
+		db = hooks.BeforeScan(db.Extension(tablehook.IndexExtension), r.keysIn(x.id), r.limit, r.reverse, false)
+	}
+
+	err := db.View(ctx, fn)
+	if errors.Is(err, errIndexAbsent) { // a stale replica may not have the index yet
+		return db.WithConsistency(skiff.LinearizableReads).View(ctx, fn)
+	}
+	return err
+}
+
+// usesHolders reports whether the holders of a unique key replace a scan of r.
+func (x *rawIndex) usesHolders(r entryRange) bool { return x.unique && r.onlyKey != nil }
+
+// tracking says whether unindexed rows join a transaction's read set.
+type tracking bool
+
+const (
+	trackMarks tracking = true
+	// ignoreNewMarks is for the check of a unique key. A concurrent write without the index then counts
+	// as the later one. As a conflict, an older program's writes would starve those of a newer one.
+	ignoreNewMarks tracking = false
+)
+
+// untracked returns how many of count keys stay out of the read set.
+func (t tracking) untracked(count int) int {
+	if t == trackMarks {
+		return 0
+	}
+	return count
+}
+
+// indexState is what a snapshot says about an index, apart from its entries.
+type indexState struct {
+	hasMarks bool
+	holders  []tablehook.Holders
+}
+
+// readState checks that the snapshot has the complete index. The same request reads the holders of
+// uniqueKeys, and the values of entries.
+func (x *rawIndex) readState(tx *skiff.Tx, t tracking, uniqueKeys []string, entries []entry) (s indexState, _ error) {
+	records := make([][]byte, 0, 2+len(uniqueKeys))
+	records = append(records, x.id.Key(tablehook.KindDefinition, ""), x.id.Key(tablehook.KindMarkCount, ""))
+	for _, key := range uniqueKeys {
+		records = append(records, x.id.Key(tablehook.KindHolders, key))
+	}
+	found, err := indexHooks.ReadSnapshot(tx, records, x.unreadRows(entries), t.untracked(2))
+	if err != nil {
+		return s, err
+	}
+
+	definition := tablehook.DecodeDefinition(found[0].Value)
+	complete := definition.State == tablehook.Ready || definition.State == tablehook.Checking
+	if !complete || definition.ID != x.definitionID {
+		return s, x.rejection(errIndexAbsent)
+	}
+
+	s.hasMarks = found[1].Version != 0
+	for _, f := range found[2:len(records)] {
+		s.holders = append(s.holders, tablehook.DecodeHolders(f.Value))
+	}
+	return s, x.setValues(entries, found[len(records):])
+}
+
+func recordsIn(tx *skiff.Tx) *skiff.Tx { return tx.Extension(tablehook.IndexExtension) }
+
+// entries returns the entries in a range, in its direction, as the transaction sees them now.
+func (x *rawIndex) entries(tx *skiff.Tx, r entryRange) iter.Seq2[entry, error] {
+	return func(yield func(entry, error) bool) {
+		if r.err != nil {
+			yield(entry{}, r.err)
+			return
+		}
+
+		stored := x.newCursor(tx, r)
+		defer stored.release()
+		chunk, computed, err := x.firstEntries(stored)
+		for ; err == nil && len(chunk) > 0; chunk, err = stored.take(r.chunkSize()) {
+			for _, e := range chunk {
+				for ; len(computed) > 0 && (compareEntries(computed[0], e) < 0) != r.reverse; computed = computed[1:] {
+					if !yield(computed[0], nil) {
+						return
+					}
+				}
+				if !yield(e, nil) {
+					return
+				}
+			}
+		}
+		if err != nil {
+			yield(entry{}, err)
+			return
+		}
+
+		for _, e := range computed {
+			if !yield(e, nil) {
+				return
+			}
+		}
+	}
+}
+
+// firstEntries returns the first stored entries of a cursor's range, and all computed ones, both in its
+// direction. It makes the cursor skip the rows that the transaction has written.
+func (x *rawIndex) firstEntries(c *cursor) (stored, computed []entry, err error) {
+	own, isOwn, err := x.ownEntries(c.tx, c.r)
+	if err != nil {
+		return nil, nil, err
+	}
+	c.skips = isOwn
+
+	stored, state, err := x.firstStored(c)
+	if err == nil && state.hasMarks {
+		matches := func(key, row string) bool { return c.r.has(key, row) && !isOwn(row) }
+		computed, err = x.markedEntries(c.tx, matches, trackMarks)
+	}
+
+	computed = append(computed, own...)
+	slices.SortFunc(computed, compareEntries)
+	if c.r.reverse {
+		slices.Reverse(computed)
+	}
+	return stored, computed, err
+}
+
+// firstStored returns the first entries of a cursor, and the index's state. Together with the values of
+// these rows, that takes a client two round trips.
+func (x *rawIndex) firstStored(c *cursor) (entries []entry, state indexState, err error) {
+	if x.usesHolders(c.r) {
+		if state, err = x.readState(c.tx, trackMarks, c.r.onlyKey, nil); err != nil {
+			return nil, state, err
+		}
+		entries, err = c.takeHeld(state.holders[0], c.r.chunkSize())
+		return entries, state, err
+	}
+
+	if entries, err = c.take(c.r.chunkSize()); err != nil {
+		return nil, state, err
+	}
+	wanted := entries
+	if !c.r.withValues {
+		wanted = nil
+	}
+	state, err = x.readState(c.tx, trackMarks, nil, wanted)
+	return entries, state, err
+}
+
+// markedEntries evaluates the rows that have a mark, and returns their entries that match. It also has
+// the rows indexed in the background.
+func (x *rawIndex) markedEntries(
+	tx *skiff.Tx, match func(key, row string) bool, t tracking,
+) (entries []entry, _ error) {
+	for from, more := "", true; more; {
+		rows, err := x.evaluateMarked(tx, from, t)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, r := range rows {
+			for _, key := range r.keys {
+				if match(key, r.row) {
+					entries = append(entries, entry{key: key, row: r.row})
+				}
+			}
+			from = r.row + "\x00"
+		}
+		if slices.ContainsFunc(rows, evaluatedRow.isIndexable) {
+			x.startCatchUp()
+		}
+		more = len(rows) == rowsPerRead
+	}
+	return entries, nil
+}
+
+// evaluatedRow is a row with its index keys.
+type evaluatedRow struct {
+	row string
+	evaluation
+}
+
+// isIndexable reports whether the row can have entries. Any other row keeps its mark. Another program
+// may be able to decode it.
+func (r evaluatedRow) isIndexable() bool {
+	return !r.undecodable && tablehook.CheckIndexLimits(r.row, r.keys) == nil
+}
+
+// evaluateMarked evaluates up to rowsPerRead rows with a mark, from a row on. The marks need not join
+// the read set, because their count changes with each of them.
+func (x *rawIndex) evaluateMarked(tx *skiff.Tx, from string, t tracking) ([]evaluatedRow, error) {
+	marks := util.BytesPrefix(x.id.Key(tablehook.KindMark, ""))
+	skip := len(marks.Start)
+	marks.Start = x.id.Key(tablehook.KindMark, from)
+	keys, err := indexHooks.SnapshotKeys(recordsIn(tx), marks, rowsPerRead)
+	if err != nil {
+		return nil, err
+	}
+
+	rows := make([]evaluatedRow, len(keys))
+	for i, key := range keys {
+		rows[i].row = string(key[skip:])
+		keys[i] = []byte(x.id.Prefix + rows[i].row)
+	}
+	found, err := indexHooks.ReadSnapshot(tx, nil, keys, t.untracked(len(keys)))
+	for i := 0; i < len(rows) && err == nil; i++ {
+		rows[i].evaluation, err = x.rows.evaluate(rows[i].row, found[i].Value)
+	}
+	return rows, err
+}
+
+// entriesWithValues is entries, and also reads the rows, many at a time.
+func (x *rawIndex) entriesWithValues(tx *skiff.Tx, r entryRange) iter.Seq2[entry, error] {
+	r.withValues = true
+	return func(yield func(entry, error) bool) {
+		var chunk []entry
+		flush := func() (more bool) {
+			if err := x.readValues(tx, chunk); err != nil {
+				yield(entry{}, err)
+				return false
+			}
+			for _, e := range chunk {
+				if !yield(e, nil) {
+					return false
+				}
+			}
+			chunk = chunk[:0]
+			return true
+		}
+
+		for e, err := range x.entries(tx, r) {
+			if err != nil {
+				yield(entry{}, err)
+				return
+			}
+			chunk = append(chunk, e)
+			if len(chunk) == r.chunkSize() && !flush() {
+				return
+			}
+		}
+		flush()
+	}
+}
+
+// readValues sets the values that entries lack, from the snapshot.
+func (x *rawIndex) readValues(tx *skiff.Tx, entries []entry) error {
+	found, err := indexHooks.ReadSnapshot(tx, nil, x.unreadRows(entries), 0)
+	if err != nil {
+		return err
+	}
+	return x.setValues(entries, found)
+}
+
+// unreadRows returns the row keys of the entries that lack a value.
+func (x *rawIndex) unreadRows(entries []entry) (keys [][]byte) {
+	for _, e := range entries {
+		if e.value == nil {
+			keys = append(keys, []byte(x.id.Prefix+e.row))
+		}
+	}
+	return keys
+}
+
+// setValues gives entries the values that were found for their unreadRows.
+func (x *rawIndex) setValues(entries []entry, found []tablehook.Versioned) error {
+	for i := range entries {
+		if entries[i].value != nil {
+			continue
+		}
+		if found[0].Version == 0 {
+			return x.rejection(fmt.Errorf("it has an entry of the absent row %.200q; drop it, and open it again",
+				x.id.Prefix+entries[i].row))
+		}
+		entries[i].value, found = found[0].Value, found[1:]
+	}
+	return nil
+}
