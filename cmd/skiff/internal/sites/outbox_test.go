@@ -268,7 +268,7 @@ func TestOutboxServe(t *testing.T) {
 	require.NoError(t, err)
 	dir := filepath.Join(t.TempDir(), "outbox")
 	c := clitest.On(addresses...)
-	s := c.Start(t, "outbox", "serve", "--dir", dir, "--http", "127.0.0.1:0", "--max-event", "4", "--max-bytes", "205")
+	s := c.Start(t, "outbox", "serve", "--dir", dir, "--http", "127.0.0.1:0", "--max-event", "4", "--max-bytes", "205B")
 	address := s.HTTPAddress(t)
 	s.Mute()
 
