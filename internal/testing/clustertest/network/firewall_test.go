@@ -117,6 +117,10 @@ func TestFirstStartWithUnreachedNode(t *testing.T) {
 					cancel()
 				}
 
+				// A node names its cluster when it connects. Unless the firewalled node was the first
+				// leader, it does not know the cluster's ID.
+				c.StopAbruptly(0)
+				c.Start(0)
 				time.Sleep(2 * time.Minute)
 				for i, s := range warnings {
 					s.Close()
