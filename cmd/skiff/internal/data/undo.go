@@ -31,6 +31,7 @@ print the action for each key. Otherwise only the keys that stay are printed:
   newer     stays, because it was written after --to
   expired   stays, because its earlier deadline has passed
   leased    stays, because it had a lease or an unknown deadline; see --revive
+  linked    stays, because a link has brought it; see --delete-linked
   owned     stays, because only its owner, such as a mirror, may write it
 
 A key that stays can split a transaction, such as a row and its index. A link
@@ -50,6 +51,8 @@ type undoScope struct {
 	Prefixes []string // sorted; none means all keys
 	From, To uint64
 	Revive   bool
+
+	DeleteLinked bool
 }
 
 // undo is one run of "skiff undo".
@@ -85,6 +88,8 @@ func NewUndoCmd(e *cli.Env) *cobra.Command {
 	flags.Uint64Var(&u.To, "to", 0, "last `version` to revert (default: --from)")
 	flags.BoolVar(&u.Revive, "revive", false,
 		"also restore keys that had a lease or an unknown deadline; they then never expire")
+	flags.BoolVar(&u.DeleteLinked, "delete-linked", false,
+		"also delete keys that a link has brought; a link then deletes them in the partner too")
 	flags.StringVar(&u.planPath, "plan", "", "`file` for the plan (default: BACKUP.undo)")
 	flags.BoolVar(&u.dryRun, "dry-run", false, "print the keys, and change nothing")
 	flags.BoolVar(&u.yes, "yes", false, "do not ask for confirmation")
@@ -111,7 +116,7 @@ func NewUndoCmd(e *cli.Env) *cobra.Command {
 func (u *undo) parseScope(cmd *cobra.Command, keys *cli.KeyParser) error {
 	anyGiven := func(names ...string) bool { return slices.ContainsFunc(names, cmd.Flags().Changed) }
 	switch u.To = cmp.Or(u.To, u.From); {
-	case u.From == 0 && anyGiven("from", "to", "yes", "dry-run", "revive", "plan"):
+	case u.From == 0 && anyGiven("from", "to", "yes", "dry-run", "revive", "delete-linked", "plan"):
 		return cli.Usagef("name the first version to revert with --from; 'skiff undo BACKUP' lists the versions")
 	case u.From != 0 && anyGiven("since", "until", "min-keys"):
 		return cli.Usagef("--since, --until and --min-keys narrow only the list, and not what --from reverts")

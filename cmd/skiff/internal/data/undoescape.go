@@ -14,6 +14,10 @@ var plainText = regexp.MustCompile(`^[a-z0-9_./:@+-]*$`)
 // flags returns the flags for a scope, in a form that is safe to paste into a POSIX shell.
 func (s undoScope) flags() string {
 	flags := []string{fmt.Sprintf("--from %d --to %d --revive=%t", s.From, s.To, s.Revive)}
+	if s.DeleteLinked {
+		flags = append(flags, "--delete-linked")
+	}
+
 	prefixFormat := "--prefix=%s"
 	if !plainText.MatchString(strings.Join(s.Prefixes, "")) {
 		flags = append(flags, "--hex-keys")

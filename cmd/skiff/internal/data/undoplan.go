@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
+	"github.com/skiffdb/skiff/link"
 )
 
 // undoAction says what happens to a key. undoHelp explains each.
@@ -29,6 +30,7 @@ const (
 	undoNewer   undoAction = "newer"
 	undoLeased  undoAction = "leased"
 	undoExpired undoAction = "expired"
+	undoLinked  undoAction = "linked"
 	undoOwned   undoAction = "owned"
 )
 
@@ -189,7 +191,36 @@ func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64)
 		k.Action = p.actionFor(k, owned)
 		plan.Keys = append(plan.Keys, &k.undoKey)
 	}
-	return plan, nil
+	return plan, p.spareLinked(ctx, plan.Keys)
+}
+
+// spareLinked keeps the keys that a link has brought from being deleted, because the link would delete
+// the partner's originals too. Only an admin can see which those are; warnOfLinks tells the others.
+func (u *undo) spareLinked(ctx context.Context, keys []*undoKey) error {
+	if u.DeleteLinked {
+		return nil
+	}
+
+	deletions := slices.DeleteFunc(slices.Clone(keys), func(k *undoKey) bool { return k.Action != undoDelete })
+	names := make([][]byte, len(deletions))
+	for i, k := range deletions {
+		names[i] = []byte(k.Key)
+	}
+
+	received, err := link.Received(ctx, u.db, names)
+	if errors.Is(err, skiff.ErrDenied) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	for i, k := range deletions {
+		if received[i] {
+			k.Action = undoLinked
+		}
+	}
+	return nil
 }
 
 // addChangedKeys handles a commit of the mistake, or a later one.

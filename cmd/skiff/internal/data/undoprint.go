@@ -129,6 +129,7 @@ func (p *undoPlan) summary() string {
 	add(undoNewer, "stay: they were written later")
 	add(undoExpired, "stay: their earlier deadlines have passed")
 	add(undoLeased, "stay: they had a lease or an unknown deadline; see --revive")
+	add(undoLinked, "stay: a link has brought them, and would delete them in the partner too; see --delete-linked")
 	add(undoOwned, "stay: only their owner may write them")
 	return strings.Join(lines, "\n")
 }

@@ -33,6 +33,9 @@ func (u *undo) warnOfOmittedKeys(p *undoPlan) {
 	if p.has(undoLeased) {
 		u.notef("warning: leased keys stay, which can split a transaction. To restore them too, add --revive.\n")
 	}
+	if p.has(undoLinked) {
+		u.notef("warning: linked keys stay, which can split a transaction. To delete them too, add --delete-linked.\n")
+	}
 	if len(u.Prefixes) > 0 {
 		u.notef("Keys outside --prefix stay. If a transaction also wrote others, such as an index, add their --prefix.\n")
 	}

@@ -248,6 +248,30 @@ func TestUndoWarnsOfALink(t *testing.T) {
 	})
 }
 
+func TestUndoSparesKeysThatALinkHasBrought(t *testing.T) {
+	withUndoSite(t, func(s *undoSite) {
+		partner := skifftest.New(s.t, 1).DB(0)
+		clustertest.MustPut(s.t, partner, "g1", "theirs")
+		clustertest.MustPut(s.t, partner, "k", "theirs")
+		syncLink := func() {
+			require.NoError(s.t, link.Sync(s.t.Context(), partner, s.db, link.Options{Group: func(key []byte) []byte {
+				return map[byte][]byte{'g': key[:1]}[key[0]]
+			}}))
+		}
+		s.want(0, "", "backup", "")
+		from := s.write("own=x")
+		syncLink()
+		to := s.write("last=x")
+
+		s.want(0, "2  linked", "undo", "--yes --from %d --to %d", from, to)
+		syncLink()
+		clustertest.WantPairs(s.t, partner, nil, "g1=theirs", "k=theirs")
+
+		s.want(0, "", "undo", "--yes --from %d --to %d --delete-linked", from, to)
+		s.wantPairs()
+	})
+}
+
 func TestUndoWarnsANonAdminOfLinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
