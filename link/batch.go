@@ -18,6 +18,8 @@ type keyChange struct {
 	version          uint64
 	time             time.Time      // of the commit; zero unless fromFeed
 	value            []byte         // of a single key; nil if it was deleted
+	expiry           skiff.Expiry   // of the put; it can be ExpiryKept
+	expired          bool           // the deletion was the end of a TTL or lease
 	deletion         *keyChange     // the latest deletion up to and including this change
 	hasEarlierChange bool           // the batch has an earlier change of the key
 	fromFeed         bool           // false in compareAll and retryRefused, which may have to merge in both directions
@@ -119,7 +121,7 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	source, target := e.source, e.source.peer
 	change := e.change
 	start := time.Now()
-	if e.key.isGroup || change.isRetry || e.refusals.entry(e.key) != nil {
+	if e.key.isGroup || change.isRetry || change.expiry == skiff.ExpiryKept || e.refusals.entry(e.key) != nil {
 		return false, nil
 	}
 
@@ -150,6 +152,8 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 		return e.targetMatches(ctx, &dst.record)
 	case order != newer || src.Version != change.version || !unrecorded && !src.describes(src.value, src.valueVersion):
 		return false, nil // a conflict, or the source's record describes another write
+	case src.Released || target.isOrigin(&src.record):
+		return false, nil // the target may have the original, whose TTL or lease only a snapshot shows
 	case dst.recordVersion == 0 && !justRecorded:
 		// The target may have received the write by another path, and deleted it since.
 		var knowledge versionMatrix
@@ -179,7 +183,13 @@ func (e *exchange) recordChange(ctx context.Context, src *storedState) (recorded
 		return false, err
 	}
 
-	src.state = src.afterWrite(e.source.id, e.change.value, e.change.version, timestamp)
+	previous := src.record
+	src.state = previous.afterWrite(e.source.id, e.change.value, e.change.version, timestamp)
+	src.notePut(&previous, e.source.id, e.change.expiry, false /* kept */)
+	if e.change.expired {
+		src.noteExpiry(&previous, e.source.clusterHandle)
+	}
+
 	_, err = e.source.compareAndSwap(ctx, e.key, src, src.state, e.change)
 	return err == nil, err
 }

@@ -22,6 +22,8 @@ import (
 const (
 	extension          = "link"
 	identityKey        = "site"       // the format and the cluster's site id
+	formerPrefix       = "former/"    // followed by an earlier site id of the cluster
+	expiringKey        = "expiring"   // see enableExpiryChecks
 	recordPrefix       = "record/"    // followed by keyOrGroup.id
 	offerPrefix        = "offer/"     // followed by keyOrGroup.id
 	tombstonePrefix    = "deleted/"   // index of tombstones: followed by a time and keyOrGroup.id
@@ -33,11 +35,13 @@ const (
 
 type clusterHandle struct {
 	db          *skiff.DB
-	meta        *skiff.DB    // the link metadata
-	id          string       // the site id: random; identifies the cluster in version vectors
-	clockOffset atomic.Int64 // the cluster's clock minus this process's clock, in nanoseconds
-	countersKey []byte       // of the link's rollback counters; nil without a link
-	seen        seenVersions // of the counters, the cursor and the knowledge
+	meta        *skiff.DB       // the link metadata
+	id          string          // the site id: random; identifies the cluster in version vectors
+	formerIDs   map[string]bool // nil until loadFormerIDs
+	hasLeased   atomic.Bool     // see enableExpiryChecks
+	clockOffset atomic.Int64    // the cluster's clock minus this process's clock, in nanoseconds
+	countersKey []byte          // of the link's rollback counters; nil without a link
+	seen        seenVersions    // of the counters, the cursor and the knowledge
 }
 
 // format is the version of the stored metadata. A release that changes it must read the previous
@@ -79,6 +83,14 @@ func openCluster(ctx context.Context, db *skiff.DB) (*clusterHandle, error) {
 			return nil, err
 		}
 	}
+}
+
+func (c *clusterHandle) loadFormerIDs(ctx context.Context) error {
+	c.formerIDs = map[string]bool{}
+	return c.scanMetadata(ctx, formerPrefix, nil /* from */, func(id, _ []byte) error {
+		c.formerIDs[string(id)] = true
+		return nil
+	})
 }
 
 // readJSON decodes a metadata value, and returns its version: 0 if absent, with value unchanged.

@@ -99,6 +99,10 @@ func (e *exchange) detectUserWrite(
 		}
 	}
 
+	if err := e.checkGroup(cluster, stored); err != nil {
+		return err
+	}
+
 	writeVersion := stored.valueVersion
 	if e.key.isGroup || stored.value == nil {
 		writeVersion = stored.snapshotVersion // the last change may be a deletion, which leaves no version
@@ -108,7 +112,17 @@ func (e *exchange) detectUserWrite(
 		timestamp = max(timestamp, cluster.timestamp(change.time))
 	}
 
-	stored.state = stored.afterWrite(cluster.id, stored.value, writeVersion, timestamp)
+	next := stored.afterWrite(cluster.id, stored.value, writeVersion, timestamp)
+	switch {
+	case e.key.isGroup:
+	case stored.value != nil:
+		kept := change != nil && change.expiry == skiff.ExpiryKept && change.version == stored.valueVersion
+		next.notePut(&stored.record, cluster.id, stored.valueExpiry, kept)
+	case cluster.hasExpired(e.key, stored, change):
+		next.noteExpiry(&stored.record, cluster.clusterHandle)
+	}
+
+	stored.state = next
 	stored.mergedWrites = nil
 	stored.unrecorded = true
 	return err
@@ -164,6 +178,10 @@ func (e *exchange) restoreDeletion(ctx context.Context, src *storedState) error 
 	}
 
 	deleted := new(record).afterWrite(e.source.id, nil /* value */, deletion.version, e.source.timestamp(deletion.time))
+	if deletion.expired {
+		deleted.noteExpiry(new(record), e.source.clusterHandle)
+	}
+
 	result, err := e.mergeAndLog(ctx, src.state, deleted)
 	if err == nil {
 		err = e.store(ctx, e.source, src, result.state, false /* peerHasIt */)
@@ -179,6 +197,9 @@ func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state
 		dst, err := e.readState(ctx, target)
 		if err == nil {
 			err = e.detectUserWrite(ctx, target, &dst, nil /* change */)
+		}
+		if err == nil {
+			err = cmp.Or(e.protectOriginal(ctx, target, &dst, src), e.protectOriginal(ctx, e.source, src, &dst))
 		}
 		if err != nil {
 			return state{}, err

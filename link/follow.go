@@ -148,11 +148,16 @@ func (l *link) latestChanges(commits []skiff.Commit, lowPriority bool) map[keyOr
 			change := &keyChange{
 				version:     ch.Version,
 				time:        commit.Time,
+				expiry:      ch.Expiry,
+				expired:     ch.Expired,
 				fromFeed:    !commit.Copy,
 				lowPriority: lowPriority,
 			}
 			if earlier := changes[key]; earlier != nil {
 				change.hasEarlierChange, change.deletion = true, earlier.deletion
+				if change.expiry == skiff.ExpiryKept {
+					change.expiry = earlier.expiry
+				}
 			}
 
 			changes[key] = change // only the latest change of each key is merged

@@ -34,6 +34,9 @@ type Options struct {
 	// Group returns the prefix of a key's group, or nil. The keys of a group replicate atomically,
 	// and win or lose a conflict together. Groups must be small: each change sends the whole group.
 	Group func(key []byte) []byte
+	// PermanentGroups copies a group's keys without their TTLs and leases. Otherwise a group with such
+	// a key is refused; see [Refusal]. The original's expiry then replicates like a user's deletion.
+	PermanentGroups bool
 
 	// Accept lets the first run start although it would overwrite or delete keys; otherwise it
 	// returns a [*PlanError]. Unset it later: it also accepts a reinstalled cluster.
@@ -44,8 +47,8 @@ type Options struct {
 	KeepDeletions time.Duration
 
 	lastSiteIDs [2]string // the site ids of the local and remote cluster in the last run; "" if unknown
-	// onLinked is called with the remote cluster's site id, before any key is copied. It may be nil.
-	onLinked func(ctx context.Context, peerID string) error
+	// onLinked is called with the clusters' site ids, before any key is copied. It may be nil.
+	onLinked func(ctx context.Context, localID, peerID string) error
 	logger   *slog.Logger // nil means the default logger
 
 	// OnProgress is called each second, and at the end of [Sync].
@@ -130,7 +133,7 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 	for {
 		l, err := openLink(ctx, a, b, o)
 		if err == nil && o.onLinked != nil {
-			err = o.onLinked(ctx, l.remote.id)
+			err = o.onLinked(ctx, l.local.id, l.remote.id)
 		}
 		if err == nil {
 			err = do(l, ctx)
@@ -313,6 +316,9 @@ func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err erro
 	}
 	for _, cluster := range l.clusters() {
 		cluster.countersKey = peerKey(restoreCheckPrefix, cluster.peer.id, o.Prefix)
+		if err := cluster.loadFormerIDs(ctx); err != nil {
+			return nil, err
+		}
 	}
 
 	if err := l.loadState(ctx); err != nil {

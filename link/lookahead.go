@@ -6,6 +6,7 @@ import (
 	"errors"
 	"hash/maphash"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -16,22 +17,32 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// maxLookahead bounds the deletions in a lookahead, to about 60 MB; further ones get no timestamp.
+// maxLookahead bounds the deletions in a lookahead, to about 70 MB; further ones get no timestamp.
 // Commits need no bound of their own, because a cluster's history has at most as many.
 const maxLookahead = 1 << 20
 
 // lookahead indexes a cluster's feed beyond the changes that the link has merged. A snapshot can
-// show such changes, and only the feed has their exact times. It supplies nothing but timestamps,
-// so a missing entry can only change the winner of a conflict.
+// show such changes, and only the feed has their exact times. It supplies nothing but timestamps
+// and the causes of deletions, so a missing entry can only change the winner of a conflict.
 type lookahead struct {
 	extending *semaphore.Weighted // held while an extra watch extends the index
 	seed      maphash.Seed
 
 	mu            sync.Mutex
-	end           position            // the index covers the feed up to here
-	commits       []commitTime        // ascending
-	deletions     map[uint64][]uint64 // ascending versions, by the hash of a keyOrGroup
-	deletionCount int                 // total number of versions in deletions
+	end           position              // the index covers the feed up to here
+	commits       []commitTime          // ascending
+	deletions     map[uint64][]deletion // ascending, by the hash of a keyOrGroup
+	deletionCount int                   // total number of entries in deletions
+}
+
+type deletion struct {
+	version uint64
+	expired bool
+}
+
+// countUpTo returns the number of ascending deletions up to a version.
+func countUpTo(deletions []deletion, version uint64) int {
+	return sort.Search(len(deletions), func(i int) bool { return deletions[i].version > version })
 }
 
 type commitTime struct {
@@ -44,16 +55,16 @@ func newLookahead(from position) *lookahead {
 		extending: semaphore.NewWeighted(1),
 		seed:      maphash.MakeSeed(),
 		end:       from,
-		deletions: map[uint64][]uint64{},
+		deletions: map[uint64][]deletion{},
 	}
 }
 
 func (l *link) addToLookahead(cluster *linkedCluster, commit skiff.Commit) {
 	ahead := cluster.lookahead
-	var deleted []uint64 // hashes of keys
+	expired := map[uint64]bool{} // by the hash of each deleted key
 	for _, ch := range commit.Changes {
 		if ch.Deleted {
-			deleted = append(deleted, maphash.Comparable(ahead.seed, l.keyOrGroupOf(ch.Key)))
+			expired[maphash.Comparable(ahead.seed, l.keyOrGroupOf(ch.Key))] = ch.Expired
 		}
 	}
 
@@ -67,8 +78,11 @@ func (l *link) addToLookahead(cluster *linkedCluster, commit skiff.Commit) {
 	if hasChanges(commit) {
 		ahead.commits = append(ahead.commits, commitTime{version: commit.Version, micros: commit.Time.UnixMicro()})
 	}
-	for _, hash := range deleted[:min(len(deleted), maxLookahead-ahead.deletionCount)] {
-		ahead.deletions[hash] = append(ahead.deletions[hash], commit.Version)
+	for hash, isExpiry := range expired {
+		if ahead.deletionCount == maxLookahead {
+			break
+		}
+		ahead.deletions[hash] = append(ahead.deletions[hash], deletion{version: commit.Version, expired: isExpiry})
 		ahead.deletionCount++
 	}
 }
@@ -88,7 +102,7 @@ func (ahead *lookahead) dropUpTo(version uint64) {
 	ahead.commits = ahead.commits[n:]
 
 	for hash, versions := range ahead.deletions {
-		n, _ := slices.BinarySearch(versions, version+1)
+		n := countUpTo(versions, version)
 		ahead.deletions[hash] = versions[n:]
 		ahead.deletionCount -= n
 		if n == len(versions) {
@@ -97,16 +111,24 @@ func (ahead *lookahead) dropUpTo(version uint64) {
 	}
 }
 
-// lastChangeTime returns the time of a put, or of a later deletion up to upTo; zero if unknown.
-func (ahead *lookahead) lastChangeTime(key keyOrGroup, putVersion, upTo uint64) time.Time {
+// lastDeletion returns a key's last deletion up to a version; zero if unknown.
+func (ahead *lookahead) lastDeletion(key keyOrGroup, upTo uint64) deletion {
 	ahead.mu.Lock()
 	defer ahead.mu.Unlock()
 
 	deletions := ahead.deletions[maphash.Comparable(ahead.seed, key)]
-	if n, _ := slices.BinarySearch(deletions, upTo+1); n > 0 {
-		putVersion = max(putVersion, deletions[n-1])
+	if n := countUpTo(deletions, upTo); n > 0 {
+		return deletions[n-1]
 	}
+	return deletion{}
+}
 
+// lastChangeTime returns the time of a put, or of a later deletion up to upTo; zero if unknown.
+func (ahead *lookahead) lastChangeTime(key keyOrGroup, putVersion, upTo uint64) time.Time {
+	putVersion = max(putVersion, ahead.lastDeletion(key, upTo).version)
+
+	ahead.mu.Lock()
+	defer ahead.mu.Unlock()
 	if i, found := ahead.searchCommits(putVersion); found {
 		return time.UnixMicro(ahead.commits[i].micros)
 	}

@@ -19,18 +19,25 @@ func merge(first, second state, resolve func(a, b Version) (Version, error)) (me
 	}
 
 	result := mergeResult{state: first}
-	if !first.sameValue(&second.record) {
+	switch {
+	case first.sameValue(&second.record):
+	case first.Expired:
+		result.state = againstExpiry(first, second)
+	case second.Expired:
+		result.state = againstExpiry(second, first)
+	default:
 		kept, err := resolve(versionOf(first), versionOf(second))
 		if err != nil {
 			return mergeResult{}, err
 		}
 		result = mergeResult{state: stateOf(kept), combined: kept.Merged}
 	}
+	result.takeLifetime(first.record, second.record)
 	result.Writes = first.Writes.union(second.Writes)
 	result.Time = max(first.Time, second.Time)
 
 	for _, input := range []state{first, second} {
-		if !result.combined && !input.sameValue(&result.record) {
+		if !result.combined && !input.sameValue(&result.record) && !input.Expired {
 			result.lost = append(result.lost, input)
 		}
 	}
@@ -72,7 +79,7 @@ func (stored *storedState) keepsValue(next *state) bool {
 	if next.Deleted {
 		return stored.valueVersion == 0 // already absent
 	}
-	return stored.value != nil && bytes.Equal(stored.value, next.value)
+	return stored.value != nil && bytes.Equal(stored.value, next.value) && stored.lifetime == next.lifetime
 }
 
 // overwroteDeletion reports whether a link has written over a user's deletion that the record

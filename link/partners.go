@@ -100,6 +100,8 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 
 // RemovePartner removes a partner. Both clusters keep their data. A later link between them is checked
 // like a new one; see [PlanError].
+//
+// RemovePartner first pauses the link, and calls [ExpireCopies] for db. After an error, call it again.
 func RemovePartner(ctx context.Context, db *skiff.DB, name string) error {
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads)) // the reads decide the write
 	return wrap("remove partner", cluster.removePartner(ctx, name))
@@ -111,7 +113,24 @@ func (c *clusterHandle) removePartner(ctx context.Context, name string) error {
 		return cmp.Or(err, ErrNoPartner)
 	}
 
-	batch, peerID := new(leveldb.Batch), p.Status.B.Site // B is the partner's cluster
+	peerID := p.Status.B.Site // B is the partner's cluster
+	p.Paused = true
+	_, err = c.putJSON(ctx, partnerKey(name), &p.Partner, skiff.IfPresent(partnerKey(name)))
+	if err == nil {
+		_, err = c.expireCopies(ctx, peerID, p.Prefix)
+	}
+	if err == nil {
+		err = c.deletePartner(ctx, p.Partner, peerID)
+	}
+
+	if errors.Is(err, skiff.ErrConflict) {
+		return ErrNoPartner
+	}
+	return err
+}
+
+func (c *clusterHandle) deletePartner(ctx context.Context, p Partner, peerID string) error {
+	batch, name := new(leveldb.Batch), p.Name
 	batch.Delete(partnerKey(name))
 	batch.Delete(statusKey(name))
 	if peerID != "" {
@@ -132,10 +151,7 @@ func (c *clusterHandle) removePartner(ctx context.Context, name string) error {
 		return err
 	}
 
-	_, err = c.meta.WriteIf(ctx, batch, skiff.IfPresent(partnerKey(name)))
-	if errors.Is(err, skiff.ErrConflict) {
-		return ErrNoPartner
-	}
+	_, err := c.meta.WriteIf(ctx, batch, skiff.IfPresent(partnerKey(name)))
 	return err
 }
 
@@ -251,7 +267,9 @@ func (p *PartnerStatus) options(db *skiff.DB) Options {
 		Resolve:     Resolvers[p.Resolve],
 		Accept:      p.Accept,
 		lastSiteIDs: [2]string{"", p.Status.B.Site}, // to detect a replaced cluster
-		onLinked:    func(ctx context.Context, peerID string) error { return cluster.rememberSite(ctx, p.Name, peerID) },
+		onLinked: func(ctx context.Context, localID, peerID string) error {
+			return cluster.rememberSites(ctx, p.Name, localID, peerID)
+		},
 	}
 }
 
@@ -265,16 +283,16 @@ func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	}))
 }
 
-// rememberSite stores a partner's site id in its status, so that a later run detects a replaced cluster.
-func (c *clusterHandle) rememberSite(ctx context.Context, name, peerID string) error {
+// rememberSites stores the site ids in a partner's status, so that a later run detects a replaced cluster.
+func (c *clusterHandle) rememberSites(ctx context.Context, name, localID, peerID string) error {
 	for {
 		var stored PartnerStatus
 		version, err := readJSON(ctx, c.meta, statusKey(name), &stored)
-		if err != nil || stored.Status.B.Site == peerID {
+		if err != nil || stored.Status.A.Site == localID && stored.Status.B.Site == peerID {
 			return err
 		}
 
-		stored.Status.B.Site = peerID
+		stored.Status.A.Site, stored.Status.B.Site = localID, peerID
 		_, err = c.putJSON(ctx, statusKey(name), &stored, skiff.IfVersion(statusKey(name), version))
 		if !errors.Is(err, skiff.ErrConflict) {
 			return err

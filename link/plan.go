@@ -23,7 +23,7 @@ type Plan struct {
 	// DeleteA counts the keys among OnlyA that B has deleted after an earlier link. Linking deletes
 	// them in A too, unless A's write is later. DeleteB is the reverse. Both are upper bounds only for
 	// keys that were linked: they come from the metadata of earlier links. They need the admin
-	// permission in both clusters, and leave out the keys of an [Options.Group].
+	// permission in both clusters, and leave out expired keys and those of an [Options.Group].
 	DeleteA, DeleteB int64
 
 	// Refusals lists the linked ranges that a mirror owns, and the first few keys or values that

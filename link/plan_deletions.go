@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"strings"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -63,11 +64,19 @@ func (past *earlierLinks) recordOf(ctx context.Context, key []byte) (r *record) 
 	return r
 }
 
+// isOver reports whether an absent key with this record has probably expired. That needs no consent.
+func (r *record) isOver() bool {
+	deadline, hasDeadline := r.Expiry.Deadline()
+	return r.Expired || r.Expiry == skiff.ExpiryLeased || hasDeadline && time.Now().After(deadline)
+}
+
 // hasDeleted reports whether the cluster, which lacks key, has a deletion that the other cluster has
 // not merged. The other cluster has otherValue, which can still win if it was written later.
 func (past *earlierLinks) hasDeleted(ctx context.Context, key, otherValue []byte, other *earlierLinks) bool {
 	own, others := past.recordOf(ctx, key), other.recordOf(ctx, key)
 	switch {
+	case own != nil && own.isOver():
+		return false
 	case own != nil && !own.Deleted: // no link has seen the deletion yet
 		return true
 	case own != nil && others != nil: // a tombstone

@@ -122,6 +122,7 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 	oldID, newID := cluster.id, newSiteID()
 	batch := new(leveldb.Batch)
 	batch.Put([]byte(identityKey), identityValue(newID))
+	batch.Put([]byte(formerPrefix+oldID), nil)
 
 	lastOldVersion := map[string]uint64{} // by prefix: the last version that certainly belongs to the old id
 	cursorsErr := scanJSON(ctx, cluster, progressPrefix, func(key []byte, p progress) error {
@@ -144,17 +145,18 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 	return err
 }
 
-// metadataPrefixes covers all link metadata except the id, partners, their status and conflicts.
+// metadataPrefixes covers all link metadata except the ids, partners, their status and conflicts.
 var metadataPrefixes = []string{
 	progressPrefix, restoreCheckPrefix, knowledgePrefix, recordPrefix, offerPrefix, tombstonePrefix, refusedPrefix,
 }
 
-// Detach pauses all partners of a cluster, returns the names of those that were not paused yet, and
-// deletes its replication metadata. Call it after restoring a backup, before the cluster accepts
-// writes. Other clusters' links with it stop with [ErrStranger], and write nothing until the
-// partner is added again. [Partner.Accept] is cleared. Once linked, the later change of each key wins. But a key that was deleted after
-// the backup comes back, unless the partner still has its tombstone: a running link removes that
-// within minutes.
+// Detach pauses all partners of a cluster, clears their Accept, and returns the names of those that
+// were not paused yet. It lets all copies expire, like [ExpireCopies], and deletes the replication
+// metadata. Call it after restoring a backup, before the cluster accepts writes.
+//
+// Other clusters' links with it stop with [ErrStranger], and write nothing until the partner is added
+// again. Then the later change of each key wins. But a key that was deleted after the backup comes
+// back, unless the partner still has its tombstone: a running link removes that within minutes.
 //
 // Stop the cluster's links first. A running link can take the missing metadata for a rollback, and
 // give its partner a new site id.
@@ -175,11 +177,28 @@ func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
 		}
 	}
 
-	meta := db.WithoutTTL().Extension(extension)
+	return paused, wrap("detach", newClusterHandle(db.WithConsistency(skiff.LinearizableReads)).forgetLinks(ctx))
+}
+
+// forgetLinks deletes the replication metadata. It first releases all copies, which only that identifies.
+func (c *clusterHandle) forgetLinks(ctx context.Context) error {
+	if _, err := c.releaseAll(ctx, nil /* prefix */, func(string) bool { return true }); err != nil {
+		return err
+	}
 	for _, prefix := range metadataPrefixes {
-		if _, err := meta.DeleteRange(ctx, util.BytesPrefix([]byte(prefix))); err != nil {
-			return paused, wrap("detach", err)
+		if _, err := c.meta.DeleteRange(ctx, util.BytesPrefix([]byte(prefix))); err != nil {
+			return err
 		}
 	}
-	return paused, wrap("detach", meta.WithContext(ctx).Delete([]byte(identityKey), nil))
+
+	identity, _, err := readValue(ctx, c.meta, []byte(identityKey))
+	if err != nil || identity == nil {
+		return err
+	}
+	_, id, _ := strings.Cut(string(identity), "/")
+
+	batch := new(leveldb.Batch)
+	batch.Delete([]byte(identityKey))
+	batch.Put([]byte(formerPrefix+id), nil)
+	return c.meta.WithContext(ctx).Write(batch, nil)
 }

@@ -2,6 +2,7 @@ package link
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"maps"
 )
@@ -45,6 +46,12 @@ type record struct {
 	Time    int64         `json:",omitempty"` // of the write, in microseconds since 1970
 	Deleted bool          `json:",omitempty"`
 	Sum     []byte        `json:",omitempty"` // hash of the value
+
+	lifetime
+	Expired bool `json:",omitempty"` // the deletion was the end of a TTL or lease
+	// Released marks a copy that expires by itself, see ExpireCopies. That is local to a cluster, but
+	// the tombstone of such an expiry has the mark everywhere.
+	Released bool `json:",omitempty"`
 
 	// Version and Gone are local to a cluster. The record describes the key as it was at Version,
 	// so any later change is a user's. 0 means the record's own version: a link wrote value and
@@ -97,7 +104,7 @@ func (r *record) isLaterThan(other *record) bool {
 	case r.Deleted != other.Deleted:
 		return other.Deleted
 	}
-	return bytes.Compare(r.Sum, other.Sum) > 0
+	return cmp.Or(bytes.Compare(r.Sum, other.Sum), r.lifetime.compare(other.lifetime)) > 0
 }
 
 type order int
@@ -112,7 +119,7 @@ const (
 func compareRecords(a, b *record) order {
 	aIncludesB, bIncludesA := a.Writes.includes(b.Writes), b.Writes.includes(a.Writes)
 	switch {
-	case aIncludesB && bIncludesA && a.Time == b.Time && a.sameValue(b):
+	case aIncludesB && bIncludesA && a.Time == b.Time && a.sameValue(b) && (a.Deleted || a.lifetime == b.lifetime):
 		return identical
 	case aIncludesB && (!bIncludesA || a.isLaterThan(b)): // equal vectors: one conflict, resolved twice
 		return newer

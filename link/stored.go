@@ -21,6 +21,7 @@ type storedState struct {
 	siteID           string            // id of the cluster
 	snapshotVersion  uint64            // 0 if only the record was read
 	valueVersion     uint64            // of the key, or the greatest in a group; 0 if absent
+	valueExpiry      skiff.Expiry      // of the key, or a known one in a group; only if read from a snapshot
 	newestKey        []byte            // the key that has valueVersion; nil if absent
 	memberConditions []skiff.Condition // hold while the keys of a group keep their versions
 	recordVersion    uint64            // 0 if there is no record
@@ -77,13 +78,15 @@ func (c *clusterHandle) readKeyOrGroup(
 	return stored, err
 }
 
-func (stored *storedState) readValue(ctx context.Context, from *skiff.Snapshot, key keyOrGroup) (err error) {
+func (stored *storedState) readValue(ctx context.Context, from *skiff.Snapshot, key keyOrGroup) error {
 	if !key.isGroup {
-		stored.value, stored.valueVersion, err = readValue(ctx, from, []byte(key.name))
-		if stored.value != nil {
-			stored.newestKey = []byte(key.name)
+		only := &util.Range{Start: []byte(key.name), Limit: []byte(key.name + "\x00")}
+		for found, err := range from.ScanVersioned(ctx, only) { // unlike a get, it reports the expiry
+			stored.value, stored.valueVersion, stored.valueExpiry = found.Value, found.Version, found.Expiry
+			stored.newestKey = found.Key
+			return err
 		}
-		return err
+		return nil
 	}
 
 	for member, err := range from.ScanVersioned(ctx, util.BytesPrefix([]byte(key.name))) {
@@ -91,6 +94,9 @@ func (stored *storedState) readValue(ctx context.Context, from *skiff.Snapshot, 
 			return err
 		}
 		stored.value = appendPair(stored.value, member.Key, member.Value)
+		if member.Expiry != skiff.ExpiryNone && member.Expiry != skiff.ExpiryUnknown {
+			stored.valueExpiry = member.Expiry
+		}
 		if member.Version > stored.valueVersion {
 			stored.valueVersion, stored.newestKey = member.Version, bytes.Clone(member.Key)
 		}
@@ -112,6 +118,9 @@ func (c *clusterHandle) compareAndSwap(
 	next.Version, next.Gone = 0, old.Gone // Version 0 stands for the version of this write
 	if keepsValue {
 		next.Version = max(old.Version, noVersion) // the key is not written, so avoid 0
+	}
+	if !next.Deleted {
+		next.Released = old.Released && old.lifetime == next.lifetime
 	}
 
 	data, meta := new(leveldb.Batch), new(leveldb.Batch)
@@ -144,6 +153,9 @@ func (c *clusterHandle) compareAndSwap(
 	case keepsValue: // check the key too, but do not write it
 	case next.Deleted:
 		data.Delete([]byte(key.name))
+	case next.Expiry != skiff.ExpiryNone:
+		version, err = c.putExpiring(ctx, db, key.name, old, &next, conditions)
+		return version, c.asRefusal(err)
 	default:
 		data.Put([]byte(key.name), next.value)
 	}

@@ -3,17 +3,22 @@ package released_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/test/process"
 	"github.com/skiffdb/skiff/test/released"
 )
@@ -43,16 +48,65 @@ func TestReleasedProgramsRewriteExpiringKeys(t *testing.T) {
 		}
 	}
 
-	link := exec.Command(linker, a.Address(), b.Address())
-	link.Stderr = os.Stderr
-	require.NoError(t, link.Start())
-	defer func() { _ = errors.Join(link.Process.Kill(), link.Wait()) }()
+	oldLink := exec.Command(linker, a.Address(), b.Address())
+	oldLink.Stderr = os.Stderr
+	require.NoError(t, oldLink.Start())
+	defer func() { _ = errors.Join(oldLink.Process.Kill(), oldLink.Wait()) }()
 
 	awaitValue(t, b.DB(), "new")
 	clustertest.MustPut(t, a.DB().WithTTL(time.Hour), "k", "at a")
 	awaitValue(t, b.DB(), "at a")
 	clustertest.MustPut(t, b.DB(), "k", "at b")
 	awaitValue(t, a.DB(), "at b")
+
+	checkBesideReleasedLink(t, a.DB(), b.DB())
+}
+
+// checkBesideReleasedLink runs a link of this version while one of 0.19.0 runs. Either may copy a
+// write first, and the old one drops the expiries from the records. Originals must keep their
+// deadlines, and expired keys must disappear from both clusters.
+func checkBesideReleasedLink(t *testing.T, a, b *skiff.DB) {
+	ctx, cancel := context.WithCancel(testmode.Context(t))
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	running.Go(func() {
+		if err := link.Run(ctx, b, a, link.Options{}); ctx.Err() == nil {
+			t.Errorf("the link has stopped: %v", err)
+		}
+	})
+
+	const sessions = 20
+	for i := range sessions {
+		origin := []*skiff.DB{a, b}[i%2]
+		clustertest.MustPut(t, origin.WithTTL(time.Second), fmt.Sprint("code/", i), "v")
+		clustertest.MustPut(t, origin.WithTTL(time.Second), fmt.Sprint("session/", i), "v")
+		clustertest.MustPut(t, origin.WithTTL(time.Hour), fmt.Sprint("session/", i), "v")
+	}
+
+	count := func(db *skiff.DB, prefix string) (n int) {
+		it := db.WithContext(ctx).NewIterator(util.BytesPrefix([]byte(prefix)), nil)
+		defer it.Release()
+		for it.Next() {
+			n++
+		}
+		require.NoError(t, it.Error())
+		return n
+	}
+	for poll := time.Tick(50 * time.Millisecond); count(a, "code/")+count(b, "code/") > 0; {
+		<-poll
+	}
+
+	require.NoError(t, link.Sync(ctx, a, b, link.Options{}))
+	if inA, inB := count(a, "session/"), count(b, "session/"); inA != sessions || inB != sessions {
+		t.Errorf("the clusters have %d and %d sessions, want %d", inA, inB, sessions)
+	}
+	for i := range sessions {
+		expiry, err := []*skiff.DB{a, b}[i%2].Expiry(ctx, fmt.Append(nil, "session/", i))
+		if _, hasDeadline := expiry.Deadline(); !hasDeadline {
+			t.Errorf("session %d: got the expiry %v, %v, want a deadline", i, expiry, err)
+		}
+	}
 }
 
 // A node of 0.19.0 refuses a get that asks for the expiry too. The client then gets the value alone.

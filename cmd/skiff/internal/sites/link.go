@@ -27,7 +27,8 @@ func NewLinkCmd(e *cli.Env) *cobra.Command {
 		Short: "Link clusters for active-active replication",
 		Long: `A link is asynchronous active-active replication between clusters. Each cluster
 keeps accepting writes during a partition, and they converge afterwards. For
-each key the last write wins, unless --resolve says otherwise.
+each key the last write wins, unless --resolve says otherwise. Counters and sets
+are merged.
 
 A cluster's leader runs its links. Only one of the two clusters needs to add the
 other as a partner.`,
@@ -78,7 +79,7 @@ func newLinkAddCmd(e *cli.Env) *cobra.Command {
 		Use:   "add NAME ADDRESS...",
 		Short: "Add or update a partner cluster",
 		Long: `Add another cluster as a partner, given the addresses of some of its nodes.
-Replication starts within seconds. If the clusters have different values for a
+Replication starts within seconds. If linking would overwrite or delete a
 key, the link waits for --accept; 'skiff link plan' shows what it would do.
 
 To update a partner, add it again. Omitted flags keep their values, except
@@ -94,7 +95,7 @@ copy it to all nodes of this cluster. See --partner-cert.`,
 	resolverNames := slices.DeleteFunc(slices.Sorted(maps.Keys(link.Resolvers)), func(n string) bool { return n == "" })
 	resolve := cli.Choice{Words: resolverNames}
 	cmd.Flags().Var(&resolve, "resolve", "conflict resolution: which value to keep (default latest)")
-	accept := cmd.Flags().Bool("accept", false, "start even if the clusters have different values for some keys")
+	accept := cmd.Flags().Bool("accept", false, "start even if that overwrites or deletes keys")
 	tlsFlags := addRemoteTLSFlags(cmd.Flags(), "partner", "partner")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 
@@ -147,15 +148,21 @@ copy it to all nodes of this cluster. See --partner-cert.`,
 // partnerNamed returns the stored configuration of the link with the named partner cluster, or
 // link.ErrNoPartner.
 func partnerNamed(ctx context.Context, db *skiff.DB, name string) (link.Partner, error) {
+	p, err := statusNamed(ctx, db, name)
+	return p.Partner, err
+}
+
+// statusNamed is partnerNamed with the link's status.
+func statusNamed(ctx context.Context, db *skiff.DB, name string) (link.PartnerStatus, error) {
 	partners, err := link.Partners(ctx, db)
 	if err != nil {
-		return link.Partner{}, err
+		return link.PartnerStatus{}, err
 	}
 	i := slices.IndexFunc(partners, func(p link.PartnerStatus) bool { return p.Name == name })
 	if i < 0 {
-		return link.Partner{}, fmt.Errorf("%w: %s", link.ErrNoPartner, name)
+		return link.PartnerStatus{}, fmt.Errorf("%w: %s", link.ErrNoPartner, name)
 	}
-	return partners[i].Partner, nil
+	return partners[i], nil
 }
 
 func newLinkStatusCmd(e *cli.Env) *cobra.Command {
@@ -450,33 +457,6 @@ to be merged; 'skiff link status' names them.`,
 	return cmd
 }
 
-func newLinkRemoveCmd(e *cli.Env) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "remove NAME",
-		Short: "Remove a link",
-		Long: `Remove the link with a partner. Both clusters keep their data. Only the partner
-knows the TTLs of the keys that it wrote, so those keys stay here until they are
-overwritten.
-
-If you link the clusters again, they catch up as after a pause. So keys that you
-have deleted here in the meantime are then deleted in the partner too.`,
-		Example: `  skiff link remove paris`,
-		Args:    cobra.ExactArgs(1),
-	}
-
-	c := cli.NewClient(e, cmd, cli.RequestTimeout)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
-			if err := link.RemovePartner(ctx, db, args[0]); err != nil {
-				return err
-			}
-			warnTTLKeysRemain(e, "the partner")
-			return nil
-		})
-	}
-	return cmd
-}
-
 func newLinkConflictsCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "conflicts",
@@ -484,7 +464,10 @@ func newLinkConflictsCmd(e *cli.Env) *cobra.Command {
 		Long: `Print the values that lost a conflict in this cluster, oldest first: the key,
 the losing value, and when the losing and the winning value were written. To
 restore a value, write it again. In JSON, "lost" is null for a deletion, and
-binary data is in "key_b64" and "lost_b64".`,
+binary data is in "key_b64" and "lost_b64".
+
+A deletion is "inferred" if a cluster lacked a key that it had received. That
+is normal after a long outage. After a rollback, restore those values.`,
 		Example: `  skiff link conflicts --follow`,
 		Args:    cobra.NoArgs,
 	}
@@ -589,10 +572,12 @@ type LostRow struct {
 	LostB64 []byte    `json:"lost_b64,omitempty"`
 	Written time.Time `json:"written"` // write time of the losing value
 	Kept    time.Time `json:"kept"`    // write time of the winning value
+
+	Inferred bool `json:"inferred,omitempty"` // see link.Lost
 }
 
 func lostRowOf(l link.Lost) LostRow {
-	row := LostRow{Written: l.Lost.Time, Kept: l.Kept.Time}
+	row := LostRow{Written: l.Lost.Time, Kept: l.Kept.Time, Inferred: l.Inferred}
 	row.Key, row.KeyB64 = textOrBinary(l.Key)
 
 	var lost *string
@@ -621,7 +606,9 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 	}
 
 	kept := "a value"
-	if l.Kept.Deleted {
+	if l.Inferred {
+		kept = "an inferred deletion"
+	} else if l.Kept.Deleted {
 		kept = "a deletion"
 	}
 	// Truncate long values only on a terminal.

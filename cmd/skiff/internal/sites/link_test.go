@@ -53,9 +53,7 @@ func TestLink(t *testing.T) {
 	a.OK(t, "link", "renew")
 	a.OK(t, "link", "sync", "paris")
 
-	if r := a.Run(t, "link", "remove", "paris"); r.Code != 0 || !strings.Contains(r.Stderr, "with a TTL never expire here") {
-		t.Errorf("remove: got %+v, want exit code 0 with 'with a TTL never expire here'", r)
-	}
+	a.OK(t, "link", "remove", "paris")
 	if r := a.Run(t, "link", "sync", "paris"); r.Code != 3 {
 		t.Errorf("a partner that was removed: got %+v, want exit code 3", r)
 	}
@@ -80,6 +78,37 @@ func TestPlanCountsDeletions(t *testing.T) {
 	a.OK(t, "del", "k")
 	if r := a.Run(t, "link", "plan", there); r.Code != 0 || !strings.Contains(r.Stderr, "1 of the keys that are only there") {
 		t.Errorf("with a deleted key: got %+v, want a warning", r)
+	}
+
+	a.OK(t, "link", "add", "paris", there)
+	if r := a.Run(t, "link", "sync", "paris"); r.Code != 1 || !strings.Contains(r.Stderr, "--accept") {
+		t.Errorf("sync: got %+v, want exit code 1 with the advice to use --accept", r)
+	}
+	clitest.On(there).OK(t, "get", "k")
+}
+
+func TestRemoveLetsCopiesExpireInBothClusters(t *testing.T) {
+	t.Parallel()
+	here, there := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0]
+	a, b := clitest.On(here), clitest.On(there.Address())
+	a.OK(t, "put", "a", "1", "--ttl", "1h")
+	b.OK(t, "put", "b", "1", "--ttl", "1h")
+	addAndSync := func() {
+		a.OK(t, "link", "add", "paris", there.Address())
+		a.OK(t, "link", "sync", "paris")
+	}
+
+	addAndSync()
+	want := "1 copied keys expire here at their deadlines\n1 copied keys expire in the partner at their deadlines\n"
+	if r := a.Run(t, "link", "remove", "paris"); r.Code != 0 || r.Stderr != want {
+		t.Errorf("got %+v, want exit code 0 and %q", r, want)
+	}
+
+	addAndSync()
+	require.NoError(t, there.Stop(t.Context()))
+	r := a.Run(t, "link", "remove", "paris", "--timeout", "3s")
+	if r.Code != 0 || !strings.Contains(r.Stderr, "the partner's copies of 1 keys do not expire") {
+		t.Errorf("without the partner: got %+v, want exit code 0 and a warning", r)
 	}
 }
 

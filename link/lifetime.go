@@ -1,0 +1,162 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+)
+
+// Only the cluster in which a key got its TTL or lease, the origin, deletes it when that ends. A link
+// writes all other copies as held keys, which report the expiry but stay. So no other cluster's clock
+// can end a key. release.go lets the copies expire when the link is removed.
+
+var held = ttlhook.GetHeld[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]()
+
+// lifetime says when a key expires. It is zero for a permanent key, and in the records of 0.19.0.
+type lifetime struct {
+	Expiry skiff.Expiry `json:",omitempty"`
+	Origin string       `json:",omitempty"` // a site id; in a tombstone, where the key has expired
+}
+
+// compare orders lifetimes arbitrarily. The zero one is the least, because a link of 0.19.0 drops
+// the lifetime from each record that it writes.
+func (l lifetime) compare(other lifetime) int {
+	return cmp.Or(cmp.Compare(l.Origin, other.Origin), cmp.Compare(l.Expiry, other.Expiry))
+}
+
+// notePut completes r, the record of a user's put that follows previous. kept means that the feed
+// shows DB.KeepTTL. A deadline needs no such proof, because another write would have another one.
+func (r *record) notePut(previous *record, siteID string, expiry skiff.Expiry, kept bool) {
+	_, isDeadline := expiry.Deadline()
+	switch {
+	case expiry == skiff.ExpiryNone:
+	case expiry == previous.Expiry && (isDeadline || kept):
+		r.lifetime, r.Released = previous.lifetime, previous.Released
+	default:
+		r.lifetime = lifetime{Expiry: expiry, Origin: siteID}
+	}
+}
+
+// noteExpiry completes r, the record of an expiry that follows previous. An expiry is no decision of
+// a user, so it takes the time of the write that it ends.
+func (r *record) noteExpiry(previous *record, c *clusterHandle) {
+	r.Expired, r.Origin, r.Released = true, c.id, previous.Released
+	if c.isOrigin(previous) {
+		r.Origin = previous.Origin // it may be a former id
+	}
+	r.Time = previous.Time + 1
+}
+
+// hasExpired reports whether an expiry has removed an absent key since its record. If the history
+// lacks the deletion, it assumes so for a key that can expire in this cluster.
+func (c *linkedCluster) hasExpired(key keyOrGroup, stored *storedState, change *keyChange) bool {
+	if last := c.lookahead.lastDeletion(key, stored.snapshotVersion); last.version > stored.Version {
+		return last.expired
+	}
+	if change != nil && change.deletion != nil && change.deletion.version == change.version {
+		return change.deletion.expired
+	}
+	return !stored.Deleted && (stored.Released || c.isOrigin(&stored.record))
+}
+
+// isOrigin reports whether the cluster has, or had, the site id that is a record's origin.
+func (c *clusterHandle) isOrigin(r *record) bool {
+	return r.Origin != "" && (r.Origin == c.id || c.formerIDs[r.Origin])
+}
+
+// againstExpiry decides a conflict between an expiry and a value. The value wins, unless its own
+// lifetime is from before that expiry in the same cluster: nothing would end it again.
+func againstExpiry(expiry, value state) state {
+	if origin := expiry.Origin; value.Origin == origin && value.Writes[origin] <= expiry.Writes[origin] {
+		return expiry
+	}
+	return value
+}
+
+// takeLifetime completes r, the verdict on a conflict. It gets the lifetime of the input that has won,
+// or else of the later one. The order of a and b does not matter.
+func (r *record) takeLifetime(a, b record) {
+	if b.isLaterThan(&a) {
+		a, b = b, a
+	}
+	if !a.sameValue(r) && (b.sameValue(r) || a.Deleted) {
+		a, b = b, a
+	}
+
+	r.lifetime, r.Expired, r.Released = lifetime{}, false, false
+	switch {
+	case !r.Deleted && !a.Deleted:
+		r.lifetime = a.lifetime
+	case r.Deleted && a.Expired && (b.Expired || !b.Deleted): // no user has deleted the key
+		r.lifetime, r.Expired, r.Released = a.lifetime, true, a.Released && b.Released
+	}
+}
+
+// errGroupExpires is the reason for a [Refusal].
+var errGroupExpires = errors.New("a group cannot hold a TTL or a lease; " +
+	"take the key out of the group, or give the link the option PermanentGroups")
+
+// checkGroup refuses a group with an expiring key. A key whose deadline is unknown is copied.
+func (e *exchange) checkGroup(cluster *linkedCluster, stored *storedState) error {
+	if !e.key.isGroup || stored.valueExpiry == skiff.ExpiryNone || e.options.PermanentGroups {
+		return nil
+	}
+	return &refusedError{refusedBy: cluster.peer.clusterHandle, error: errGroupExpires}
+}
+
+// protectOriginal keeps the expiry of a released copy, other, from deleting the key in its origin. It
+// writes that key again, which then wins as a concurrent write. The error is [skiff.ErrConflict] if
+// stored is outdated.
+func (e *exchange) protectOriginal(ctx context.Context, cluster *linkedCluster, stored, other *storedState) error {
+	isOriginal := stored.value != nil && cluster.isOrigin(&stored.record)
+	if !isOriginal || !other.Expired || !other.Released || !other.Writes.includes(stored.Writes) {
+		return nil
+	}
+
+	_, err := cluster.db.KeepTTL().CompareAndSwap(ctx, []byte(e.key.name), stored.valueVersion, stored.value)
+	return cmp.Or(cluster.asRefusal(err), skiff.ErrConflict)
+}
+
+// putExpiring writes a batch that puts an expiring key. db is a handle on c.
+func (c *clusterHandle) putExpiring(
+	ctx context.Context, db *skiff.DB, key string, old *storedState, next *state, conditions []skiff.Condition,
+) (version uint64, err error) {
+	put := new(leveldb.Batch)
+	put.Put([]byte(key), next.value)
+
+	_, isDeadline := next.Expiry.Deadline()
+	switch isOrigin := c.isOrigin(&next.record); {
+	case old.lifetime == next.lifetime, isOrigin && old.valueExpiry == next.Expiry:
+		version, err = db.KeepTTL().WriteIf(ctx, put, conditions...)
+	case isOrigin && isDeadline:
+		version, err = db.WriteIf(ctx, put, append(conditions, skiff.SetExpiry([]byte(key), next.Expiry))...)
+	default:
+		if err = c.enableExpiryChecks(ctx); err == nil {
+			version, err = held.Write(db, ctx, put, map[string]skiff.Expiry{key: next.Expiry}, conditions...)
+		}
+	}
+
+	if errors.Is(err, skiff.ErrUnsupported) { // a member runs 0.19.0; the origin's expiry still deletes the copy
+		return db.WriteIf(ctx, put, conditions...)
+	}
+	return version, err
+}
+
+// enableExpiryChecks makes the cluster grant a lease. One that has never done so skips the check for
+// [skiff.ErrTTLUnspecified], so a read-modify-write would make a held key permanent.
+func (c *clusterHandle) enableExpiryChecks(ctx context.Context) error {
+	if c.hasLeased.Load() {
+		return nil
+	}
+	err := c.meta.WithTTL(time.Second).WithContext(ctx).Put([]byte(expiringKey), nil, nil)
+	if err == nil {
+		c.hasLeased.Store(true)
+	}
+	return err
+}
