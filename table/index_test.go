@@ -136,17 +136,18 @@ func TestIndexRanges(t *testing.T) {
 		}
 		equal(t, "page", hitKeys(t, byTag.ScanAfter(ctx, "b", 1, page)), []int{2})
 		equal(t, "after a unique key", hitKeys(t, byName.ScanAfter(ctx, "ada", 1, table.Equal("ada"))), nil)
-		equal(t, "row", must(byName.Get(ctx, "bob"))(t), table.Row[int, account]{Key: 2, Value: account{"bob", []string{"b"}, time.Time{}}})
+		equal(t, "row", must(byName.Get(ctx, "bob"))(t).Value, account{Name: "bob", Tags: []string{"b"}})
 		wantError(t, errorOf(byName.Get(ctx, "")), skiff.ErrNotFound)
 		equal(t, "Equal in a table", keysOf(t, rows.Scan(ctx, table.Equal(2))), []int{2})
 
-		composite := must(table.OpenIndex(ctx, rows, "tag and name", func(_ int, u account) (keys []table.Pair[string, string]) {
+		type pair = table.Pair[string, string]
+		composite := must(table.OpenIndex(ctx, rows, "tag and name", func(_ int, u account) (keys []pair) {
 			for _, tag := range u.Tags {
-				keys = append(keys, table.Pair[string, string]{First: tag, Second: u.Name})
+				keys = append(keys, pair{First: tag, Second: u.Name})
 			}
 			return keys
 		}))(t)
-		equal(t, "by name within a tag", hitKeys(t, composite.Scan(ctx, table.PairRange[string, string]("b"))), []int{4, 1, 2})
+		equal(t, "by name", hitKeys(t, composite.Scan(ctx, table.PairRange[string, string]("b"))), []int{4, 1, 2})
 	})
 }
 
@@ -194,7 +195,9 @@ func TestWritesMaintainIndexes(t *testing.T) {
 				return db.WithTTL(time.Hour).Update(ctx, func(tx *skiff.Tx) error { return rows.WithTx(tx).Put(1, u) })
 			},
 			"Writer.Put": func(u account) error {
-				return bulk.Run(ctx, db, func(_ context.Context, w *bulk.Writer) error { return rows.WithWriter(w).Put(1, u) })
+				return bulk.Run(ctx, db, func(_ context.Context, w *bulk.Writer) error {
+					return rows.WithWriter(w).Put(1, u)
+				})
 			},
 		} {
 			require.NoError(t, rows.Put(ctx, 1, account{Tags: []string{"old", "older"}}))
@@ -241,7 +244,8 @@ func TestUniqueIndex(t *testing.T) {
 		wantDuplicate(t, rows.Insert(ctx, 2, ada), "ada", 1, 2)
 		wantDuplicate(t, errorOf(rows.CompareAndSwap(ctx, 2, 0, ada)), "ada", 1, 2)
 		wantError(t, rows.Insert(ctx, 1, account{Name: "eve"}), skiff.ErrConflict, skiff.ErrRejected)
-		wantError(t, errorOf(rows.CompareAndSwap(ctx, 1, 1, account{Name: "eve"})), skiff.ErrConflict, skiff.ErrRejected)
+		_, err := rows.CompareAndSwap(ctx, 1, 1, account{Name: "eve"})
+		wantError(t, err, skiff.ErrConflict, skiff.ErrRejected)
 		wantRefusal(t, bulk.Run(ctx, db, func(_ context.Context, w *bulk.Writer) error {
 			return rows.WithWriter(w).Put(2, ada)
 		}), "use PutAll")
@@ -310,7 +314,9 @@ func TestUniqueKeyRaces(t *testing.T) {
 				openBoth(t, rows)
 
 				once := sync.OnceValue(func() error { return race(ctx, rows, lastingAccounts(db)) })
-				err := db.Update(ctx, func(tx *skiff.Tx) error { return errors.Join(rows.WithTx(tx).Put(2, ada), once()) })
+				err := db.Update(ctx, func(tx *skiff.Tx) error {
+					return errors.Join(rows.WithTx(tx).Put(2, ada), once())
+				})
 				wantDuplicate(t, err, "ada", 1, 2)
 			})
 		})
@@ -346,7 +352,8 @@ func TestUniqueCheckIgnoresUnrelatedMarks(t *testing.T) {
 				return errors.New("the transaction has conflicted")
 			}
 			return errors.Join(rows.WithTx(tx).Put(2, account{Name: "ada"}),
-				lastingAccounts(db).Put(ctx, 1, account{Name: "cy"}), lastingAccounts(db).Put(ctx, 3, account{Name: "di"}))
+				lastingAccounts(db).Put(ctx, 1, account{Name: "cy"}),
+				lastingAccounts(db).Put(ctx, 3, account{Name: "di"}))
 		}))
 	})
 }
@@ -493,7 +500,8 @@ func TestChangedIndexFunction(t *testing.T) {
 		newer := lastingAccounts(db)
 		byTag := must(table.OpenIndex(ctx, newer, "tag", addsKeyTo(100)))(t)
 		wantRefusal(t, errorOf(collect(byTag.Scan(ctx, table.Equal("t")))), advice)
-		wantRefusal(t, errorOf(newer.Update(ctx, 100, func(u account, _ bool) (account, error) { return u, nil })), advice)
+		_, err := newer.Update(ctx, 100, func(u account, _ bool) (account, error) { return u, nil })
+		wantRefusal(t, err, advice)
 		wantRefusal(t, db.Update(ctx, func(tx *skiff.Tx) error {
 			return newer.WithTx(tx).Put(100, must(newer.WithTx(tx).Get(100))(t))
 		}), advice)
@@ -600,7 +608,8 @@ func TestIndexOfUndecodableRows(t *testing.T) {
 func TestPanicOfAnIndexFunction(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, rows := t.Context(), lastingAccounts(db)
-		byTag := must(table.OpenIndex(ctx, rows, "tag", func(_ int, u account) []string { return []string{u.Tags[0]} }))(t)
+		firstTag := func(_ int, u account) []string { return []string{u.Tags[0]} }
+		byTag := must(table.OpenIndex(ctx, rows, "tag", firstTag))(t)
 		wantRefusal(t, rows.Put(ctx, 1, account{}), "panic")
 		require.NoError(t, lastingAccounts(db).Put(ctx, 1, account{}))
 		wantRefusal(t, errorOf(byTag.Get(ctx, "t")), "panic")

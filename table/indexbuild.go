@@ -75,7 +75,7 @@ func (x *rawIndex) buildStep(ctx context.Context, db *skiff.DB) (ready bool, _ e
 	case definition.State == tablehook.Dropping:
 		return false, deleteIndex(ctx, records, x.id, version)
 	case definition.Unique != x.unique:
-		return false, x.rejection(errors.New("an index cannot change between OpenIndex and OpenUnique; give it a new name"))
+		return false, x.rejection(errors.New("it cannot change between OpenIndex and OpenUnique; give it a new name"))
 	case definition.State == tablehook.Ready:
 		return true, nil
 	case definition.State == tablehook.Checking:

@@ -317,7 +317,8 @@ func (m *indexModel) liveRows(tx *skiff.Tx, start time.Time) (live []table.Row[i
 
 // hitsOf is the model of Index.Scan, for the hot rows.
 func hitsOf(
-	rows []table.Row[int, account], keysOf func(int, account) []string, match func(string) bool, span table.Range[string],
+	rows []table.Row[int, account], keysOf func(int, account) []string,
+	match func(string) bool, span table.Range[string],
 ) (hits []accountHit) {
 	for _, row := range rows {
 		for _, key := range slices.Compact(slices.Sorted(slices.Values(keysOf(row.Key, row.Value)))) {
@@ -327,7 +328,9 @@ func hitsOf(
 		}
 	}
 
-	slices.SortFunc(hits, func(a, b accountHit) int { return cmp.Or(cmp.Compare(a.By, b.By), cmp.Compare(a.Key, b.Key)) })
+	slices.SortFunc(hits, func(a, b accountHit) int {
+		return cmp.Or(cmp.Compare(a.By, b.By), cmp.Compare(a.Key, b.Key))
+	})
 	if span.Reverse {
 		slices.Reverse(hits)
 	}

@@ -37,7 +37,9 @@ func TestIndexesOfLinksAndMirrors(t *testing.T) {
 		wantDuplicate(t, errorOf(byNameInB.Get(ctx, "bob")), "bob", 2, 3)
 		require.NoError(t, inA.Delete(ctx, 3))
 
-		copyAll := func() { require.NoError(t, mirror.Run(ctx, a, mirror.Cluster(replica), mirror.Options{Once: true})) }
+		copyAll := func() {
+			require.NoError(t, mirror.Run(ctx, a, mirror.Cluster(replica), mirror.Options{Once: true}))
+		}
 		copyAll()
 		equal(t, "records in the mirror", indexRecords(t, replica), "")
 		byNameInCopy := must(table.OpenUnique(ctx, accounts(replica), "name", nameOf))(t)
@@ -110,7 +112,8 @@ func TestIndexPermissions(t *testing.T) {
 			allowed("build", errorOf(table.OpenIndex(ctx, rows, "own", tagsOf)), test.role == "app")
 
 			id := tablehook.Index{Prefix: "member/", Name: "tag"}
-			it := role.Extension(tablehook.IndexExtension).NewKeyIterator(util.BytesPrefix(id.Key(tablehook.KindEntry, "")), nil)
+			entries := util.BytesPrefix(id.Key(tablehook.KindEntry, ""))
+			it := role.Extension(tablehook.IndexExtension).NewKeyIterator(entries, nil)
 			it.Next()
 			allowed("list the entries", it.Error(), test.reads)
 			it.Release()
@@ -134,6 +137,28 @@ func TestIndexPermissions(t *testing.T) {
 		_, err := table.OpenIndex(ctx, lastingAccounts(db.As("reader")), "new", tagsOf)
 		if advice := `--read "member/" --write "member/"`; err == nil || !strings.Contains(err.Error(), advice) {
 			t.Errorf("got %v, want a denial with %s", err, advice)
+		}
+	})
+}
+
+// Writes with declarations keep the condition and the TTL of their handle.
+func TestIndexedWritesHonorTheirHandle(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, rows := t.Context(), lastingAccounts(db)
+		openBoth(t, rows)
+		for _, u := range []account{{Name: "checked"}, {Tags: []string{"unchecked"}}} {
+			for _, write := range []func(*accountTable) error{
+				func(rows *accountTable) error { return rows.Put(ctx, 0, u) },
+				func(rows *accountTable) error { return rows.Insert(ctx, 0, u) },
+				func(rows *accountTable) error { return errorOf(rows.PutAll(ctx, slices.All([]account{u}))) },
+			} {
+				fenced := rows.WithDB(db.While(skiff.IfPresent([]byte("absent"))))
+				wantError(t, write(fenced), skiff.ErrConditionEnded, skiff.ErrRejected)
+
+				require.NoError(t, write(rows.WithDB(db.WithTTL(time.Second))))
+				time.Sleep(3 * time.Second)
+				equal(t, "records after the TTL", indexRecords(t, db), "dd")
+			}
 		}
 	})
 }

@@ -188,6 +188,7 @@ func TestIndexRecordsFollowTheTablesPermissions(t *testing.T) {
 	declared := []command.Op{putRow("2", "v"), declare("2", forPut("v", "a"))}
 	anEntry := byName.InternalKey(indexing.KindEntry, indexing.Entry("a", "1"))
 	deletion := command.Op{Kind: command.OpDelete, Key: anEntry}
+	attachment := command.Attach(define(byName, indexing.Ready), command.Lifetime{Lease: 1})
 	guess := forPut("v")
 	guess.Basis = indexing.ForRewrite
 
@@ -207,7 +208,7 @@ func TestIndexRecordsFollowTheTablesPermissions(t *testing.T) {
 		{"drop", "app", "applied", ops(define(byName, indexing.Dropping))},
 		{"drop without reading", "writer", "denied", ops(define(byName, indexing.Dropping))},
 		{"drop with a part of the table", "tenant", "denied", ops(define(byName, indexing.Dropping))},
-		{"expire the definition", "app", "denied", ops(command.Attach(define(byName, indexing.Ready), command.Lifetime{Lease: 1}))},
+		{"expire the definition", "app", "denied", ops(attachment)},
 		{"put an entry", "", "read-only", ops(command.Op{Key: anEntry})},
 		{"delete an entry", "app", "read-only", ops(deletion)},
 	} {

@@ -36,6 +36,7 @@ var sampleChecks = map[string]func(*testing.T, *sample){
 	"fenced":       inBubble(checkFencedWrites),
 	"groups":       inBubble(checkGroups),
 	"import":       checkImport,
+	"index":        inBubble(checkIndexes),
 	"lease":        inBubble(checkLeases),
 	"lock":         inBubble(checkLocks),
 	"mirrordir":    inBubble(checkMirrorDir),
