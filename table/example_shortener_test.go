@@ -17,32 +17,26 @@ type Link struct {
 	Hits  int64  `json:"hits"`
 }
 
-// ownerCode is the key of the index: an owner, and the code of one of their links.
-type ownerCode = table.Pair[string, string]
-
 // Shortener is a URL shortener.
 type Shortener struct {
-	db      *skiff.DB
 	links   *table.Table[string, Link]
-	byOwner *table.Table[ownerCode, struct{}]
+	byOwner *table.Index[string, string, Link]
 }
 
-func NewShortener(db *skiff.DB) *Shortener {
-	return &Shortener{
-		db:      db,
-		links:   table.New[string, Link](db, "link/"),
-		byOwner: table.New[ownerCode, struct{}](db, "link-by-owner/"),
-	}
-}
-
-// Create adds a link and its index row. If the code is taken, the error is skiff.ErrConflict.
-func (s *Shortener) Create(ctx context.Context, owner, code, url string) error {
-	return s.db.Update(ctx, func(tx *skiff.Tx) error {
-		if err := s.links.WithTx(tx).Insert(code, Link{URL: url, Owner: owner}); err != nil {
-			return err
-		}
-		return s.byOwner.WithTx(tx).Put(ownerCode{First: owner, Second: code}, struct{}{})
+func OpenShortener(ctx context.Context, db *skiff.DB) (*Shortener, error) {
+	links := table.New[string, Link](db, "link/")
+	byOwner, err := table.OpenIndex(ctx, links, "owner", func(_ string, link Link) []string {
+		return []string{link.Owner}
 	})
+	if err != nil {
+		return nil, err
+	}
+	return &Shortener{links: links, byOwner: byOwner}, nil
+}
+
+// Create adds a link. If the code is taken, the error is skiff.ErrConflict.
+func (s *Shortener) Create(ctx context.Context, owner, code, url string) error {
+	return s.links.Insert(ctx, code, Link{URL: url, Owner: owner})
 }
 
 // Visit counts a hit and returns the URL. Concurrent visits of one link share a commit.
@@ -62,24 +56,16 @@ func (s *Shortener) Visit(ctx context.Context, code string) (url string, err err
 func (s *Shortener) List(
 	ctx context.Context, owner, after string, size int,
 ) (page []table.Row[string, Link], err error) {
-	owned := table.PairRange[string, string](owner)
+	owned := table.Equal(owner)
 	owned.Limit = size
 
-	err = s.db.View(ctx, func(tx *skiff.Tx) error {
-		page = nil // View may run this function again
-		for entry, err := range s.byOwner.WithTx(tx).ScanAfter(ownerCode{First: owner, Second: after}, owned) {
-			if err != nil {
-				return err
-			}
-			link, err := s.links.WithTx(tx).Get(entry.Key.Second)
-			if err != nil {
-				return err
-			}
-			page = append(page, table.Row[string, Link]{Key: entry.Key.Second, Value: link})
+	for hit, err := range s.byOwner.ScanAfter(ctx, owner, after, owned) {
+		if err != nil {
+			return nil, err
 		}
-		return nil
-	})
-	return page, err
+		page = append(page, table.Row[string, Link]{Key: hit.Key, Value: hit.Value})
+	}
+	return page, nil
 }
 
 // A URL shortener with hit counts and a paged list by owner.
@@ -89,7 +75,8 @@ func Example_urlShortener() {
 	db, stop := openDB(ctx) // node.DB(), or skiff.Dial
 	defer stop()
 
-	s := NewShortener(db)
+	s, err := OpenShortener(ctx, db)
+	check(err)
 	check(s.Create(ctx, "ada", "blog", "https://example.com/blog"))
 	check(s.Create(ctx, "ada", "cv", "https://example.com/cv"))
 	check(s.Create(ctx, "ada", "notes", "https://example.com/notes"))

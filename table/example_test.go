@@ -205,32 +205,46 @@ func ExampleTable_Watch_resync() {
 	// Output: map[gear:3]
 }
 
-// A secondary index is a second table, written in the same transaction.
+// A Pair keeps the rows of one customer together.
 func ExamplePair() {
 	ctx := context.Background()
 	db, stop := openDB(ctx)
 	defer stop()
 
 	type customerOrder = table.Pair[string, uint64]
-	orders := table.New[uint64, Order](db, "order/")
-	byCustomer := table.New[customerOrder, struct{}](db, "order-by-customer/")
+	items := table.New[customerOrder, string](db, "item/")
+	check(items.Put(ctx, customerOrder{First: "Ada", Second: 10}, "crank"))
+	check(items.Put(ctx, customerOrder{First: "Ada", Second: 9}, "gear"))
+	check(items.Put(ctx, customerOrder{First: "Adam", Second: 11}, "lever"))
 
-	for id, customer := range map[uint64]string{9: "Ada", 10: "Ada", 11: "Adam"} {
-		check(db.Update(ctx, func(tx *skiff.Tx) error {
-			if err := orders.WithTx(tx).Insert(id, Order{Customer: customer}); err != nil {
-				return err
-			}
-			return byCustomer.WithTx(tx).Put(customerOrder{First: customer, Second: id}, struct{}{})
-		}))
-	}
-
-	for row, err := range byCustomer.Scan(ctx, table.PairRange[string, uint64]("Ada")) {
+	for row, err := range items.Scan(ctx, table.PairRange[string, uint64]("Ada")) {
 		check(err)
-		fmt.Println(row.Key.Second)
+		fmt.Println(row.Key.Second, row.Value)
 	}
 	// Output:
-	// 9
-	// 10
+	// 9 gear
+	// 10 crank
+}
+
+func ExampleOpenUnique() {
+	ctx := context.Background()
+	db, stop := openDB(ctx)
+	defer stop()
+
+	type User struct{ Email string }
+	users := table.New[uint64, User](db, "user/")
+	byEmail, err := table.OpenUnique(ctx, users, "email", func(_ uint64, u User) []string { return []string{u.Email} })
+	check(err)
+
+	check(users.Put(ctx, 1, User{Email: "ada@example.com"}))
+	fmt.Println(users.Put(ctx, 2, User{Email: "ada@example.com"}))
+
+	row, err := byEmail.Get(ctx, "ada@example.com")
+	check(err)
+	fmt.Println(row.Key)
+	// Output:
+	// table: index "email": key "ada@example.com" belongs to both row "1" and row "2"
+	// 1
 }
 
 // openDB starts a single node in memory.
