@@ -15,6 +15,7 @@ func init() {
 	tablehook.RegisterIndexes(tablehook.IndexHooks[*DB, *Tx]{
 		RequireLevel:    (*DB).requireIndexes,
 		IsExtension:     func(db *DB) bool { return db.space != keyspace.Users },
+		SameConnection:  func(a, b *DB) bool { return a.handle.sharedState == b.handle.sharedState },
 		Go:              func(db *DB, task func(context.Context)) { db.handle.leaks.background(task) },
 		ReadSnapshot:    (*Tx).readSnapshot,
 		SnapshotKeys:    (*Tx).snapshotKeys,

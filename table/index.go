@@ -74,6 +74,12 @@ func openIndex[I, K, V any](
 		return nil, err
 	}
 
+	// Otherwise the index of an empty table would open, and then refuse every row.
+	_, err = Ordered[I]{}.Encode(*new(I))
+	if unsupported, ok := errors.AsType[keyTypeError](err); ok {
+		return nil, indexRejection(id, fmt.Errorf("%w; convert the index keys to one of these", unsupported))
+	}
+
 	x := &Index[I, K, V]{table: t, keysOf: keys, keys: New[I, struct{}](nil, t.prefix)}
 	x.raw = &rawIndex{id: id, db: t.db, unique: unique, expires: t.hidesExpired(), rows: x}
 	if err := x.raw.build(ctx); err != nil {
@@ -85,7 +91,7 @@ func openIndex[I, K, V any](
 		return nil, err
 	}
 
-	t.indexes.replace(name, x.raw)
+	t.indexes.replace(t.db, name, x.raw)
 	return x, nil
 }
 
@@ -101,7 +107,7 @@ func DropIndex[K, V any](ctx context.Context, t *Table[K, V], name string) error
 	if err := dropIndex(ctx, maintenanceHandle(t.db), id); err != nil {
 		return err
 	}
-	t.indexes.replace(name, nil)
+	t.indexes.replace(t.db, name, nil)
 	return nil
 }
 

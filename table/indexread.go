@@ -96,7 +96,8 @@ func (r entryRange) chunkSize() int { return min(cmp.Or(r.limit, rowsPerRead), r
 // rowsPerRead is how many rows an index reads in one request.
 const rowsPerRead = 256
 
-var errIndexAbsent = errors.New("it has been dropped, or the transaction's snapshot is older than the index")
+var errIndexAbsent = errors.New(
+	"it has been dropped, belongs to another cluster, or is newer than the transaction; open it again")
 
 func (x *rawIndex) rejection(reason error) error { return indexRejection(x.id, reason) }
 

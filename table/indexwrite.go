@@ -28,11 +28,36 @@ func (s *openIndexes) list() []*rawIndex {
 	return nil
 }
 
-// replace sets the index with a name. nil removes it.
-func (s *openIndexes) replace(name string, x *rawIndex) {
+// of returns the indexes of the copy with the handle db. Each node or client may belong to another
+// cluster, so it uses the index that it has opened itself. Failing that, it uses another's: if their
+// clusters differ, rows get a mark and unique keys are refused.
+func (s *openIndexes) of(db *skiff.DB) []*rawIndex {
+	all := s.list()
+	if len(all) == 0 || indexHooks.IsExtension(db) { // its rows are other rows
+		return nil
+	}
+
+	isForeign := func(x *rawIndex) bool { return !indexHooks.SameConnection(x.db, db) }
+	if !slices.ContainsFunc(all, isForeign) {
+		return all
+	}
+
+	chosen := slices.DeleteFunc(slices.Clone(all), isForeign)
+	for _, x := range slices.Backward(all) {
+		if !slices.ContainsFunc(chosen, func(other *rawIndex) bool { return other.id == x.id }) {
+			chosen = append(chosen, x)
+		}
+	}
+	return chosen
+}
+
+// replace sets the index with a name for the node or client of db. nil removes it.
+func (s *openIndexes) replace(db *skiff.DB, name string, x *rawIndex) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all := slices.DeleteFunc(slices.Clone(s.list()), func(other *rawIndex) bool { return other.id.Name == name })
+	all := slices.DeleteFunc(slices.Clone(s.list()), func(other *rawIndex) bool {
+		return other.id.Name == name && indexHooks.SameConnection(other.db, db)
+	})
 	if x != nil {
 		all = append(all, x)
 	}
@@ -52,7 +77,7 @@ type declaration struct {
 // declare returns the keys of an encoded row in the open indexes. The index functions get the decoded
 // form of v, as in a read.
 func (t *Table[K, V]) declare(k, v []byte) (declared []declaration, _ error) {
-	for _, x := range t.indexes.list() {
+	for _, x := range t.indexes.of(t.db) {
 		row := string(k[len(t.prefix):])
 		evaluated, err := x.rows.evaluate(row, v)
 		if err != nil {

@@ -175,7 +175,13 @@ func isBytes(t reflect.Type) bool {
 	return (t.Kind() == reflect.Slice || t.Kind() == reflect.Array) && t.Elem().Kind() == reflect.Uint8
 }
 
+// keyTypeError means that [Ordered] can encode no value of a type.
+type keyTypeError struct{ keyType reflect.Type }
+
+func (e keyTypeError) Error() string {
+	return fmt.Sprintf("%v is not a string, an integer, a time, bytes, a Pair or a type with MarshalText", e.keyType)
+}
+
 func unsupportedKey(t reflect.Type) error {
-	return fmt.Errorf("%v is not a string, an integer, a time, bytes, a Pair or a type with MarshalText; "+
-		"give the table a codec with WithKeys", t)
+	return fmt.Errorf("%w; give the table a codec with WithKeys", keyTypeError{t})
 }

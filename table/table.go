@@ -86,14 +86,12 @@ func New[K, V any](db *skiff.DB, prefix string) *Table[K, V] {
 //	sessions.WithDB(db.WithTTL(time.Hour)).Put(ctx, id, session)
 //
 // The options of db replace those of the table's handle. The copy does not share the group commit
-// of [Table.Update] with the original.
+// of [Table.Update] with the original. It does share the indexes; if db belongs to another cluster,
+// open them through the copy too.
 func (t *Table[K, V]) WithDB(db *skiff.DB) *Table[K, V] {
 	table := *t
 	table.db = db
 	table.updates = newUpdater(db)
-	if db != nil && indexHooks.IsExtension(db) { // its rows are other rows
-		table.indexes = new(openIndexes)
-	}
 	table.err = table.checkOverlap()
 	return &table
 }

@@ -74,6 +74,8 @@ type IndexHooks[DB, Tx any] struct {
 	RequireLevel func(db DB, ctx context.Context) error
 	// IsExtension reports whether db has another key space than the application's.
 	IsExtension func(DB) bool
+	// SameConnection reports whether two handles belong to the same node or client.
+	SameConnection func(a, b DB) bool
 	// Go runs a task that the node or client of db cancels, and waits for, when it shuts down.
 	Go func(db DB, task func(context.Context))
 
