@@ -21,7 +21,8 @@ var indexHooks = tablehook.GetIndexes[*skiff.DB, *skiff.Tx]()
 // if their role may write them. A transaction that reads the index conflicts with such writers.
 //
 // A row that does not decode has no index keys. If a program that can decode it has indexed it, a
-// read that finds it returns a [*DecodeError].
+// read that finds it returns a [*DecodeError]. If the index function panics on a row, reads fail with
+// [skiff.ErrRejected] until that row is replaced or deleted.
 //
 // Reads use the table's handle, and need the read permission for the table's whole prefix.
 type Index[I, K, V any] struct {

@@ -217,6 +217,11 @@ const sampledRows = 32
 // table show a function that adds keys. Those of the index also cover a sparse one.
 func (x *rawIndex) compareSample(ctx context.Context) error {
 	return x.db.WithConsistency(skiff.LinearizableReads).View(ctx, func(tx *skiff.Tx) error {
+		// The rows of an index that has just been dropped would look like those of another function.
+		if _, err := x.readState(tx, trackMarks, nil, nil); err != nil {
+			return err
+		}
+
 		for _, reverse := range []bool{false, true} {
 			if err := x.compareRows(tx, reverse); err != nil {
 				return err
@@ -305,7 +310,7 @@ func (x *rawIndex) indexMarkedRows(ctx context.Context) error {
 		var snapshot uint64
 		err := x.db.View(ctx, func(tx *skiff.Tx) (err error) {
 			if snapshot, err = indexHooks.SnapshotVersion(tx); err == nil {
-				rows, err = x.evaluateMarked(tx, from, trackMarks)
+				rows, err = x.evaluateMarked(tx, from)
 			}
 			return err
 		})
@@ -365,7 +370,8 @@ func deleteIndex(ctx context.Context, records *skiff.DB, id tablehook.Index, ver
 	}
 
 	if errors.Is(err, skiff.ErrConditionEnded) {
-		if _, current, _ := records.GetVersioned(ctx, key); current != version && ctx.Err() == nil {
+		_, current, readErr := records.GetVersioned(ctx, key)
+		if readErr == skiff.ErrNotFound || readErr == nil && current != version {
 			return nil // another process has finished it
 		}
 	}

@@ -136,7 +136,7 @@ func (x *rawIndex) view(ctx context.Context, r entryRange, fn func(*skiff.Tx) er
 // usesHolders reports whether the holders of a unique key replace a scan of r.
 func (x *rawIndex) usesHolders(r entryRange) bool { return x.unique && r.onlyKey != nil }
 
-// tracking says whether unindexed rows join a transaction's read set.
+// tracking says whether a transaction conflicts with the writes of marked rows.
 type tracking bool
 
 const (
@@ -235,8 +235,17 @@ func (x *rawIndex) firstEntries(c *cursor) (stored, computed []entry, err error)
 
 	stored, state, err := x.firstStored(c)
 	if err == nil && state.hasMarks {
-		matches := func(key, row string) bool { return c.r.has(key, row) && !isOwn(row) }
-		computed, err = x.markedEntries(c.tx, matches, trackMarks)
+		err = x.eachMarked(c.tx, func(r evaluatedRow) error {
+			if isOwn(r.row) {
+				return nil
+			}
+			for _, key := range r.keys {
+				if c.r.has(key, r.row) {
+					computed = append(computed, entry{key: key, row: r.row})
+				}
+			}
+			return r.err
+		})
 	}
 
 	computed = append(computed, own...)
@@ -269,48 +278,44 @@ func (x *rawIndex) firstStored(c *cursor) (entries []entry, state indexState, er
 	return entries, state, err
 }
 
-// markedEntries evaluates the rows that have a mark, and returns their entries that match. It also has
-// the rows indexed in the background.
-func (x *rawIndex) markedEntries(
-	tx *skiff.Tx, match func(key, row string) bool, t tracking,
-) (entries []entry, _ error) {
+// eachMarked calls visit for each row that has a mark. It also has the rows indexed in the background.
+func (x *rawIndex) eachMarked(tx *skiff.Tx, visit func(evaluatedRow) error) error {
 	for from, more := "", true; more; {
-		rows, err := x.evaluateMarked(tx, from, t)
+		rows, err := x.evaluateMarked(tx, from)
 		if err != nil {
-			return nil, err
-		}
-
-		for _, r := range rows {
-			for _, key := range r.keys {
-				if match(key, r.row) {
-					entries = append(entries, entry{key: key, row: r.row})
-				}
-			}
-			from = r.row + "\x00"
+			return err
 		}
 		if slices.ContainsFunc(rows, evaluatedRow.isIndexable) {
 			x.startCatchUp()
 		}
+
+		for _, r := range rows {
+			if err := visit(r); err != nil {
+				return err
+			}
+			from = r.row + "\x00"
+		}
 		more = len(rows) == rowsPerRead
 	}
-	return entries, nil
+	return nil
 }
 
 // evaluatedRow is a row with its index keys.
 type evaluatedRow struct {
 	row string
 	evaluation
+	err error // of the index function; the row then has no keys
 }
 
 // isIndexable reports whether the row can have entries. Any other row keeps its mark. Another program
 // may be able to decode it.
 func (r evaluatedRow) isIndexable() bool {
-	return !r.undecodable && tablehook.CheckIndexLimits(r.row, r.keys) == nil
+	return r.err == nil && !r.undecodable && tablehook.CheckIndexLimits(r.row, r.keys) == nil
 }
 
-// evaluateMarked evaluates up to rowsPerRead rows with a mark, from a row on. The marks need not join
-// the read set, because their count changes with each of them.
-func (x *rawIndex) evaluateMarked(tx *skiff.Tx, from string, t tracking) ([]evaluatedRow, error) {
+// evaluateMarked evaluates up to rowsPerRead rows with a mark, from a row on. They need not join
+// the read set, because each write of such a row changes the version of the count of marks.
+func (x *rawIndex) evaluateMarked(tx *skiff.Tx, from string) ([]evaluatedRow, error) {
 	marks := util.BytesPrefix(x.id.Key(tablehook.KindMark, ""))
 	skip := len(marks.Start)
 	marks.Start = x.id.Key(tablehook.KindMark, from)
@@ -324,11 +329,15 @@ func (x *rawIndex) evaluateMarked(tx *skiff.Tx, from string, t tracking) ([]eval
 		rows[i].row = string(key[skip:])
 		keys[i] = []byte(x.id.Prefix + rows[i].row)
 	}
-	found, err := indexHooks.ReadSnapshot(tx, nil, keys, t.untracked(len(keys)))
-	for i := 0; i < len(rows) && err == nil; i++ {
-		rows[i].evaluation, err = x.rows.evaluate(rows[i].row, found[i].Value)
+	found, err := indexHooks.ReadSnapshot(tx, nil, keys, len(keys))
+	if err != nil {
+		return nil, err
 	}
-	return rows, err
+
+	for i, f := range found {
+		rows[i].evaluation, rows[i].err = x.rows.evaluate(rows[i].row, f.Value)
+	}
+	return rows, nil
 }
 
 // entriesWithValues is entries, and also reads the rows, many at a time.

@@ -139,13 +139,17 @@ func (x *rawIndex) lookUp(tx *skiff.Tx, keys []string) error {
 	}
 
 	if state.hasMarks {
-		isMissing := func(key, _ string) bool { _, ok := found[key]; return ok }
-		marked, err := x.markedEntries(tx, isMissing, ignoreNewMarks)
+		// The check ignores a row on which the function fails, or no write could repair that row.
+		err := x.eachMarked(tx, func(r evaluatedRow) error {
+			for _, key := range r.keys {
+				if holders, wanted := found[key]; wanted {
+					found[key] = append(holders, entry{key: key, row: r.row})
+				}
+			}
+			return nil
+		})
 		if err != nil {
 			return err
-		}
-		for _, e := range marked {
-			found[e.key] = append(found[e.key], e)
 		}
 	}
 

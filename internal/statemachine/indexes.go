@@ -185,6 +185,9 @@ func (b *batch) updateIndexes(rows []indexedRow) error {
 	for i := range rows {
 		r := &rows[i]
 		if r.before == r.after {
+			if err := b.noteRewrite(r); err != nil {
+				return err
+			}
 			continue
 		}
 
@@ -284,6 +287,21 @@ func (b *batch) updateMark(r *indexedRow) error {
 	count = step(count, marked)
 	b.setRecord(countKey, binary.AppendUvarint(nil, count), count > 0)
 	return nil
+}
+
+// noteRewrite gives the count of marks a new version if a row that keeps its mark is written. Readers
+// evaluate all marked rows, and need not add each of them to their read sets.
+func (b *batch) noteRewrite(r *indexedRow) error {
+	if r.write == nil || r.after != indexing.Unindexed {
+		return nil
+	}
+
+	countKey := r.index.InternalKey(indexing.KindMarkCount, "")
+	count, version, err := b.get(countKey)
+	if version != 0 {
+		b.setRecord(countKey, count, true)
+	}
+	return err
 }
 
 // step counts up, or down to no less than 0.
