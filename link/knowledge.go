@@ -81,7 +81,7 @@ func peerKey(kindWithSlash, peerID string, linkPrefix []byte) []byte {
 }
 
 // scanProgress calls do for each cluster that was linked with c under a prefix.
-func (c *clusterHandle) scanProgress(ctx context.Context, prefix []byte, do func(peerID string, p progress) error) error {
+func (c *clusterHandle) scanProgress(ctx context.Context, prefix []byte, do func(peer string, p progress) error) error {
 	return scanJSON(ctx, c, progressPrefix, func(key []byte, p progress) error {
 		if peerID, linkPrefix, _ := strings.Cut(string(key), "/"); linkPrefix == string(prefix) {
 			return do(peerID, p)

@@ -152,6 +152,18 @@ var featureBugs = []bug{
 		alone: true,
 	},
 	{
+		name: "the expiry of a link's copy deletes the original",
+		edits: []edit{{
+			file: "link/lifetime.go",
+			old:  "	if !isOriginal || !other.Expired ||",
+			new:  "	if true || !isOriginal || !other.Expired ||",
+		}},
+		says:  `expiry_test.go`,
+		of:    "link",
+		test:  "TestExpiredCopyDeletesNoOriginal",
+		alone: true,
+	},
+	{
 		name: "a mirror writes its position before the data",
 		edits: []edit{{
 			file: "mirror/follow.go",

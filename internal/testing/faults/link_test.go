@@ -211,7 +211,11 @@ func (l *linkTest) writeOne(ctx context.Context, r *rand.Rand, i int, key, value
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	w := write{value: value, begun: time.Now()}
-	_, err := l.clusters[i].Client().WriteIf(ctx, b, conditions...)
+	db := l.clusters[i].Client()
+	if r.IntN(4) == 0 {
+		db = db.WithTTL(24 * time.Hour) // it outlasts the test
+	}
+	_, err := db.WriteIf(ctx, b, conditions...)
 	w.none = errors.Is(err, skiff.ErrConflict)
 	w.end, w.known = time.Now(), err == nil || w.none
 	if err == nil {
@@ -280,6 +284,7 @@ func (l *linkTest) check(ctx context.Context) {
 		require.NoError(l.t, it.Error())
 		contents = append(contents, pairs)
 	}
+	l.checkExpiries(ctx, contents[0])
 
 	for i := range 3 {
 		if !maps.Equal(contents[i], contents[(i+1)%3]) {
@@ -303,4 +308,17 @@ func (l *linkTest) check(ctx context.Context) {
 	}
 
 	l.t.Logf("%v writes, %v runs of the links, %d keys", l.writes, l.runs, len(contents[0]))
+}
+
+// checkExpiries checks that each key has the same expiry in all clusters.
+func (l *linkTest) checkExpiries(ctx context.Context, content map[string]string) {
+	for key := range content {
+		var expiries [3]skiff.Expiry
+		for i, c := range l.clusters {
+			expiries[i], _ = c.Client().Expiry(ctx, []byte(key)) // check reports a missing key
+		}
+		if expiries[0] != expiries[1] || expiries[0] != expiries[2] {
+			l.t.Errorf("%s has the expiries %v, want equal ones", key, expiries)
+		}
+	}
 }

@@ -29,7 +29,8 @@ have deleted here in the meantime are deleted in the partner only with --accept.
 
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return c.Session(cmd.Context(), func(db *skiff.DB) error { return removeLink(cmd.Context(), e, c, db, args[0]) })
+		ctx := cmd.Context()
+		return c.Session(ctx, func(db *skiff.DB) error { return removeLink(ctx, e, c, db, args[0]) })
 	}
 	return cmd
 }
