@@ -19,7 +19,13 @@ func init() {
 	ttlhook.RegisterHeld(ttlhook.Held[*DB, Change, Expiry, Condition]{
 		Write:   (*DB).writeHeld,
 		Release: (*DB).releaseHeld,
+		IfHeld:  ifHeld,
 	})
+}
+
+// ifHeld implements ttlhook.Held.IfHeld.
+func ifHeld(key []byte) Condition {
+	return Condition{condition: command.Condition{Kind: command.CondLease, Key: key, Version: command.HeldLease}}
 }
 
 // writeHeld implements ttlhook.Held.Write.

@@ -137,6 +137,9 @@ func (e *exchange) tryFastCopy(ctx context.Context) (done bool, err error) {
 	}
 	unrecorded := src.Version < change.version // the source's record predates the change
 	if unrecorded {
+		if src.mayBeKept(change.expiry) && src.Origin != source.id { // see hasKeptLease
+			return false, nil
+		}
 		if recorded, err := e.recordChange(ctx, &src); !recorded {
 			return false, err
 		}

@@ -37,6 +37,7 @@ type clusterHandle struct {
 	db          *skiff.DB
 	meta        *skiff.DB       // the link metadata
 	id          string          // the site id: random; identifies the cluster in version vectors
+	peerID      string          // the site id of the link's other cluster; "" without a link
 	formerIDs   map[string]bool // nil until loadFormerIDs
 	hasLeased   atomic.Bool     // see enableExpiryChecks
 	clockOffset atomic.Int64    // the cluster's clock minus this process's clock, in nanoseconds

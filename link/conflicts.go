@@ -41,6 +41,8 @@ type Lost struct {
 	Size  int       // of the lost value
 	At    time.Time // when the conflict was resolved
 
+	Expiry skiff.Expiry `json:",omitempty"` // of the lost value
+
 	// Inferred means that no link has seen a deletion: a cluster lacked a key that it had received.
 	// That is normal after a long outage. After a rollback it loses data; see [Renew].
 	Inferred bool `json:",omitempty"`
@@ -80,6 +82,7 @@ func (c *linkedCluster) logConflict(ctx context.Context, key keyOrGroup, lost []
 			Lost:     versionOf(loser),
 			Kept:     versionOf(kept),
 			Size:     len(loser.value),
+			Expiry:   loser.Expiry,
 			Inferred: kept.inferred,
 		}
 		entry.Lost.Value, entry.Kept.Value = nil, nil
@@ -157,10 +160,16 @@ func readLost(ctx context.Context, meta *skiff.DB, key, entry []byte) (lost Lost
 	return lost, err
 }
 
-// TakeBack writes the lost version again, as a new write.
+// TakeBack writes the lost version again, as a new write. The value gets its deadline back, unless db
+// chooses a TTL or none. If that deadline has passed, or if the value had a lease, db must choose; the
+// error is then [skiff.ErrTTLUnspecified].
 func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
-	db = ttlhook.Get[*skiff.DB, skiff.Change]().Permanent(db) // a group is replaced like a single key
-	return wrap("take back", db.Update(ctx, func(tx *skiff.Tx) (err error) {
+	chosen := ttlhook.Get[*skiff.DB, skiff.Change]().Permanent(db) // a group is replaced like a single key
+	if chosen != db && l.Expiry != skiff.ExpiryNone && l.Expiry != skiff.ExpiryUnknown {
+		return wrap("take back", l.putWithDeadline(ctx, db))
+	}
+
+	return wrap("take back", chosen.Update(ctx, func(tx *skiff.Tx) (err error) {
 		switch {
 		case !l.Group && l.Lost.Deleted:
 			return tx.Delete(l.Key)
@@ -176,6 +185,22 @@ func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 		malformed := forEachPair(l.Lost.Value, func(key, value []byte) { err = cmp.Or(err, tx.Put(key, value)) })
 		return errors.Join(it.Error(), malformed, err)
 	}))
+}
+
+func (l Lost) putWithDeadline(ctx context.Context, db *skiff.DB) error {
+	now, err := db.Now(ctx)
+	if err != nil {
+		return err
+	}
+	if deadline, ok := l.Expiry.Deadline(); !ok || !deadline.After(now) {
+		return fmt.Errorf("%w: the lost value of %.100q has expired, or had a lease; use WithTTL or WithoutTTL",
+			skiff.ErrTTLUnspecified, l.Key)
+	}
+
+	put := new(leveldb.Batch)
+	put.Put(l.Key, l.Lost.Value)
+	_, err = db.WriteIf(ctx, put, skiff.SetExpiry(l.Key, l.Expiry))
+	return err
 }
 
 // cleanConflicts removes the conflicts logged before expiry. While the log is too large, it then

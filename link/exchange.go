@@ -116,7 +116,10 @@ func (e *exchange) detectUserWrite(
 	switch {
 	case e.key.isGroup:
 	case stored.value != nil:
-		kept := change != nil && change.expiry == skiff.ExpiryKept && change.version == stored.valueVersion
+		kept, err := cluster.hasKeptLease(ctx, e.key, stored)
+		if err != nil {
+			return err
+		}
 		next.notePut(&stored.record, cluster.id, stored.valueExpiry, kept)
 	case cluster.hasExpired(e.key, stored, change):
 		next.noteExpiry(&stored.record, cluster.clusterHandle)

@@ -18,20 +18,41 @@ import (
 
 var held = ttlhook.GetHeld[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]()
 
+// overdue is a deadline that has passed. The cluster deletes such a key within seconds, as an expiry.
+const overdue skiff.Expiry = 1
+
 // lifetime says when a key expires. It is zero for a permanent key, and in the records of 0.19.0.
 type lifetime struct {
 	Expiry skiff.Expiry `json:",omitempty"`
 	Origin string       `json:",omitempty"` // a site id; in a tombstone, where the key has expired
+	Since  uint64       `json:",omitempty"` // the origin's entry in the version vector of the write that chose it
 }
 
 // compare orders lifetimes arbitrarily. The zero one is the least, because a link of 0.19.0 drops
 // the lifetime from each record that it writes.
 func (l lifetime) compare(other lifetime) int {
-	return cmp.Or(cmp.Compare(l.Origin, other.Origin), cmp.Compare(l.Expiry, other.Expiry))
+	return cmp.Or(cmp.Compare(l.Origin, other.Origin), cmp.Compare(l.Expiry, other.Expiry),
+		cmp.Compare(l.Since, other.Since))
 }
 
-// notePut completes r, the record of a user's put that follows previous. kept means that the feed
-// shows DB.KeepTTL. A deadline needs no such proof, because another write would have another one.
+// mayBeKept reports whether the next put, which has this expiry, can be DB.KeepTTL as well as a new
+// lease. A deadline leaves no doubt, because another write would have another one.
+func (l lifetime) mayBeKept(expiry skiff.Expiry) bool {
+	return expiry == l.Expiry && (expiry == skiff.ExpiryLeased || expiry == skiff.ExpiryUnknown)
+}
+
+// hasKeptLease reports whether a user's put, which the record lacks, has kept the lease of another
+// cluster. Such a key is still held. If it has changed again, that write supersedes a wrong answer.
+func (c *clusterHandle) hasKeptLease(ctx context.Context, key keyOrGroup, stored *storedState) (bool, error) {
+	if !stored.mayBeKept(stored.valueExpiry) || stored.Origin == c.id {
+		return false, nil
+	}
+
+	_, err := c.db.WriteIf(ctx, nil, held.IfHeld([]byte(key.name)))
+	return err == nil, c.asRefusal(ignore(err, skiff.ErrConflict))
+}
+
+// notePut completes r, the record of a user's put that follows previous. kept is from hasKeptLease.
 func (r *record) notePut(previous *record, siteID string, expiry skiff.Expiry, kept bool) {
 	_, isDeadline := expiry.Deadline()
 	switch {
@@ -39,7 +60,7 @@ func (r *record) notePut(previous *record, siteID string, expiry skiff.Expiry, k
 	case expiry == previous.Expiry && (isDeadline || kept):
 		r.lifetime, r.Released = previous.lifetime, previous.Released
 	default:
-		r.lifetime = lifetime{Expiry: expiry, Origin: siteID}
+		r.lifetime = lifetime{Expiry: expiry, Origin: siteID, Since: r.Writes[siteID]}
 	}
 }
 
@@ -80,7 +101,8 @@ func againstExpiry(expiry, value state) state {
 }
 
 // takeLifetime completes r, the verdict on a conflict. It gets the lifetime of the input that has won,
-// or else of the later one. The order of a and b does not matter.
+// or else of the later one, unless the other input has replaced that: DB.KeepTTL must not undo a
+// renewal. The order of a and b does not matter.
 func (r *record) takeLifetime(a, b record) {
 	if b.isLaterThan(&a) {
 		a, b = b, a
@@ -93,9 +115,17 @@ func (r *record) takeLifetime(a, b record) {
 	switch {
 	case !r.Deleted && !a.Deleted:
 		r.lifetime = a.lifetime
+		if b.hasReplaced(a.lifetime) && !a.hasReplaced(b.lifetime) {
+			r.lifetime = b.lifetime
+		}
 	case r.Deleted && a.Expired && (b.Expired || !b.Deleted): // no user has deleted the key
 		r.lifetime, r.Expired, r.Released = a.lifetime, true, a.Released && b.Released
 	}
+}
+
+// hasReplaced reports whether r is a value that follows the write that chose l, and has another lifetime.
+func (r *record) hasReplaced(l lifetime) bool {
+	return !r.Deleted && l.Since != 0 && r.lifetime != l && r.Writes[l.Origin] >= l.Since
 }
 
 // errGroupExpires is the reason for a [Refusal].
@@ -110,12 +140,13 @@ func (e *exchange) checkGroup(cluster *linkedCluster, stored *storedState) error
 	return &refusedError{refusedBy: cluster.peer.clusterHandle, error: errGroupExpires}
 }
 
-// protectOriginal keeps the expiry of a released copy, other, from deleting the key in its origin. It
-// writes that key again, which then wins as a concurrent write. The error is [skiff.ErrConflict] if
-// stored is outdated.
+// protectOriginal keeps the expiry of a copy, other, from deleting the key in its origin. That copy was
+// released, or is in a clone that takes itself for the origin. protectOriginal writes the key again,
+// which then wins as a concurrent write. The error is [skiff.ErrConflict] if stored is outdated.
 func (e *exchange) protectOriginal(ctx context.Context, cluster *linkedCluster, stored, other *storedState) error {
 	isOriginal := stored.value != nil && cluster.isOrigin(&stored.record)
-	if !isOriginal || !other.Expired || !other.Released || !other.Writes.includes(stored.Writes) {
+	isOfCopy := other.Released || other.Origin == cluster.id
+	if !isOriginal || !other.Expired || !isOfCopy || !other.Writes.includes(stored.Writes) {
 		return nil
 	}
 
@@ -130,12 +161,18 @@ func (c *clusterHandle) putExpiring(
 	put := new(leveldb.Batch)
 	put.Put([]byte(key), next.value)
 
+	// The peer can have a former id of this cluster, which is then its clone or its restored backup.
+	isOrigin := c.isOrigin(&next.record) && next.Origin != c.peerID
+	hasOwnLease := old.valueExpiry == next.Expiry && (old.Origin == "" || c.isOrigin(&old.record))
 	_, isDeadline := next.Expiry.Deadline()
-	switch isOrigin := c.isOrigin(&next.record); {
-	case old.lifetime == next.lifetime, isOrigin && old.valueExpiry == next.Expiry:
+
+	switch {
+	case old.lifetime == next.lifetime, isOrigin && hasOwnLease:
 		version, err = db.KeepTTL().WriteIf(ctx, put, conditions...)
 	case isOrigin && isDeadline:
 		version, err = db.WriteIf(ctx, put, append(conditions, skiff.SetExpiry([]byte(key), next.Expiry))...)
+	case next.Origin == c.id && next.Expiry == skiff.ExpiryLeased: // the key has left its lease, and cannot return
+		version, err = db.WriteIf(ctx, put, append(conditions, skiff.SetExpiry([]byte(key), overdue))...)
 	default:
 		if err = c.enableExpiryChecks(ctx); err == nil {
 			version, err = held.Write(db, ctx, put, map[string]skiff.Expiry{key: next.Expiry}, conditions...)

@@ -315,6 +315,7 @@ func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err erro
 		return nil, errors.New("both clusters have the same site id: they are one cluster, or one is a clone; run 'skiff link renew' on a clone")
 	}
 	for _, cluster := range l.clusters() {
+		cluster.peerID = cluster.peer.id
 		cluster.countersKey = peerKey(restoreCheckPrefix, cluster.peer.id, o.Prefix)
 		if err := cluster.loadFormerIDs(ctx); err != nil {
 			return nil, err

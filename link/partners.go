@@ -42,6 +42,9 @@ var ErrNoPartner = errors.New("there is no such partner")
 func partnerKey(name string) []byte { return []byte("partner/" + name) }
 func statusKey(name string) []byte  { return []byte("status/" + name) }
 
+// previousKey has the site id that a partner had before it was changed, until its link has run again.
+func previousKey(name string) []byte { return []byte("previous/" + name) }
+
 func (c *clusterHandle) loadPartner(ctx context.Context, name string) (p PartnerStatus, version uint64, err error) {
 	if version, err = readJSON(ctx, c.meta, partnerKey(name), &p.Partner); err == nil {
 		_, err = readJSON(ctx, c.meta, statusKey(name), &p)
@@ -49,7 +52,8 @@ func (c *clusterHandle) loadPartner(ctx context.Context, name string) (p Partner
 	return p, version, err
 }
 
-// SetPartner adds a partner, or replaces the one with the same name.
+// SetPartner adds a partner, or replaces the one with the same name. It refuses a prefix that would
+// unlink keys with a TTL or a lease, because their copies would never expire; use [RemovePartner] first.
 func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	if p.Name == "" || len(p.Nodes) == 0 {
 		return wrap("set partner", errors.New("a partner needs a name and an address"))
@@ -80,7 +84,10 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 // setPartner stores a partner. If its prefix or all its addresses have changed, or its link stopped
 // with ErrStranger, it deletes the status. That forgets the old site id, and admits a new cluster.
 func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
-	before, _, err := c.loadPartner(ctx, p.Name)
+	before, version, err := c.loadPartner(ctx, p.Name)
+	if err == nil && version != 0 {
+		err = c.checkNewPrefix(ctx, before.Prefix, p.Prefix)
+	}
 	if err != nil {
 		return err
 	}
@@ -93,9 +100,38 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 		!slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
 	if before.Paused == p.Paused && (moved || before.metStranger()) {
 		batch.Delete(statusKey(p.Name)) // but a pause or resume always keeps it
+		if peerID := before.Status.B.Site; peerID != "" {
+			batch.Put(previousKey(p.Name), []byte(peerID))
+		}
 	}
 
 	return c.meta.WithContext(ctx).Write(batch, nil)
+}
+
+func (c *clusterHandle) checkNewPrefix(ctx context.Context, old, next []byte) error {
+	if bytes.HasPrefix(old, next) { // all keys stay linked
+		return nil
+	}
+	if found, err := c.hasExpiringKeys(ctx, old); !found {
+		return err
+	}
+	return fmt.Errorf("keys under the old prefix %q have a TTL or a lease, and their copies would never expire; "+
+		"remove the partner first", old)
+}
+
+// expirePrevious lets the copies of a partner's previous cluster expire, if peerID is another one.
+func (c *clusterHandle) expirePrevious(ctx context.Context, p Partner, peerID string) error {
+	previous, _, err := readValue(ctx, c.meta, previousKey(p.Name))
+	if err != nil || previous == nil {
+		return err
+	}
+
+	if string(previous) != peerID {
+		if _, err := c.expireCopies(ctx, string(previous), p.Prefix); err != nil {
+			return err
+		}
+	}
+	return c.meta.WithContext(ctx).Delete(previousKey(p.Name), nil)
 }
 
 // RemovePartner removes a partner. Both clusters keep their data. A later link between them is checked
@@ -116,6 +152,9 @@ func (c *clusterHandle) removePartner(ctx context.Context, name string) error {
 	peerID := p.Status.B.Site // B is the partner's cluster
 	p.Paused = true
 	_, err = c.putJSON(ctx, partnerKey(name), &p.Partner, skiff.IfPresent(partnerKey(name)))
+	if err == nil {
+		err = c.expirePrevious(ctx, p.Partner, peerID)
+	}
 	if err == nil {
 		_, err = c.expireCopies(ctx, peerID, p.Prefix)
 	}
@@ -268,7 +307,10 @@ func (p *PartnerStatus) options(db *skiff.DB) Options {
 		Accept:      p.Accept,
 		lastSiteIDs: [2]string{"", p.Status.B.Site}, // to detect a replaced cluster
 		onLinked: func(ctx context.Context, localID, peerID string) error {
-			return cluster.rememberSites(ctx, p.Name, localID, peerID)
+			if err := cluster.rememberSites(ctx, p.Name, localID, peerID); err != nil {
+				return err
+			}
+			return cluster.expirePrevious(ctx, p.Partner, peerID)
 		},
 	}
 }

@@ -41,10 +41,10 @@ type expiringKey struct {
 	ttl       time.Duration // 0 if it is permanent
 	expiry    skiff.Expiry
 
-	// A copy's KeepTTL can win a conflict with a renewal, and so bring back the old deadline. So other
-	// clusters use it only for keys that are never renewed.
-	neverRenewed bool
-	takenOver    bool // it has had another origin
+	takenOver bool // it has had another origin
+	// KeepTTL on a permanent copy looks like any put, and can win a conflict with a new TTL. So only
+	// the origin uses it for such keys.
+	wasPermanent bool
 }
 
 func (k *expiringKey) String() string {
@@ -113,7 +113,6 @@ func (w *expiryWorld) step() {
 		require.NoError(w.t, link.CleanTombstones(w.t.Context(), c.Client(), w.expiry()))
 	case p < 40 || len(w.keys) == 0:
 		k := &expiringKey{name: fmt.Sprintf("%s%c%d", randomPrefix, latest, len(w.keys))}
-		k.neverRenewed = w.rand.IntN(3) == 0
 		w.keys = append(w.keys, k)
 		w.setTTL(i, k)
 	default:
@@ -123,9 +122,10 @@ func (w *expiryWorld) step() {
 
 // rewrite changes a key in cluster i, or in its origin.
 func (w *expiryWorld) rewrite(i int, k *expiringKey) {
-	switch p := w.rand.IntN(4); {
-	case k.neverRenewed:
+	switch p := w.rand.IntN(6); {
+	case p > 3 && !k.wasPermanent:
 		w.keepTTL(i, k)
+		k.rewritten = time.Now()
 	case p == 0:
 		w.keepTTL(k.origin, k)
 		k.rewritten = time.Now()
@@ -146,6 +146,7 @@ func (w *expiryWorld) setTTL(i int, k *expiringKey) {
 	if k.ttl = ttls[w.rand.IntN(len(ttls))]; k.ttl > 0 {
 		db = db.WithTTL(k.ttl)
 	}
+	k.wasPermanent = k.wasPermanent || k.ttl == 0
 
 	k.origin, k.written, k.rewritten = i, time.Now(), time.Now()
 	put(w.t, db, k.name, fmt.Sprint(w.rand.IntN(2)))

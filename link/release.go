@@ -16,34 +16,45 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 )
 
-// Copies counts the linked keys that have a TTL or a lease; see [ExpireCopies].
+// Copies is the result of [ExpireCopies].
 type Copies struct {
 	Expiring  int64 // copies that now expire at their deadlines
 	Deleted   int64 // copies of keys with a lease; the cluster deletes them within seconds
 	Permanent int64 // copies whose deadline is unknown, and which never expire now
 
-	Originals int64 // keys that got their TTL or lease in this cluster; the other cluster has their copies
+	Found bool // some linked keys have a TTL or a lease, so the other cluster may have copies too
 }
 
 // ExpireCopies lets a cluster's copies of expiring keys end by themselves. While a link runs, only the
 // cluster that gave a key its TTL or lease ends it. So call ExpireCopies for both clusters when their
 // link ends for good. [RemovePartner] does that for its own cluster.
 //
-// site is the other cluster's site id, as in [Progress]. If the cluster has no other link for the
-// prefix, the copies from all sites expire.
-// If the clusters are linked again, a copy's expiry does not delete its original.
+// site is the other cluster's site id, as in [Progress]. All copies under the prefix expire, except
+// those from clusters that still have a direct link with db. If a link still connects a copy with its
+// original, or does so again, the copy's expiry does not delete the original, and the copy returns.
 func ExpireCopies(ctx context.Context, db *skiff.DB, site string, prefix []byte) (Copies, error) {
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads))
 	copies, err := cluster.expireCopies(ctx, site, prefix)
 	return copies, wrap("expire copies", err)
 }
 
+// expireCopies does nothing if the cluster was never linked with peerID. An empty peerID is a partner
+// that this cluster has never reached. That may have run the link itself, unless other links exist.
 func (c *clusterHandle) expireCopies(ctx context.Context, peerID string, prefix []byte) (Copies, error) {
 	peers, err := c.activePeers(ctx, peerID, prefix)
-	if err != nil {
+	if err != nil || peerID == "" && len(peers) > 0 {
 		return Copies{}, err
 	}
-	return c.releaseAll(ctx, prefix, func(origin string) bool { return origin == peerID || len(peers) == 0 })
+	if peerID != "" {
+		version, err := readJSON(ctx, c.meta, peerKey(progressPrefix, peerID, prefix), new(progress))
+		if err != nil || version == 0 {
+			return Copies{}, err
+		}
+	}
+
+	// No cluster knows by which link a distant origin is connected. A copy that is released in vain
+	// returns, but one that is missed would stay forever.
+	return c.releaseAll(ctx, prefix, func(origin string) bool { return !peers[origin] })
 }
 
 // activePeers returns the site ids of the clusters that are linked under a prefix, except ending.
@@ -71,16 +82,27 @@ func (c *clusterHandle) activePeers(ctx context.Context, ending string, prefix [
 	return peers, err
 }
 
+// hasExpiringKeys reports whether a linked key under a prefix has a TTL or a lease, or has expired
+// without all clusters knowing that.
+func (c *clusterHandle) hasExpiringKeys(ctx context.Context, prefix []byte) (bool, error) {
+	for _, kind := range []string{"k=", "k#"} { // see keyOrGroup.id
+		records := recordPrefix + kind + string(prefix[:min(len(prefix), maxUnhashedName)])
+		if err := scanJSON(ctx, c, records, func(_ []byte, r record) error {
+			if r.Origin != "" {
+				return errStopScan
+			}
+			return nil
+		}); err != nil {
+			return err == errStopScan, ignore(err, errStopScan)
+		}
+	}
+	return false, nil
+}
+
 // releaseAll releases the copies under a prefix whose origin is selected.
 func (c *clusterHandle) releaseAll(ctx context.Context, prefix []byte, selected func(string) bool) (Copies, error) {
 	// Without expiring keys, the caller needs no permission for the keys themselves.
-	err := scanJSON(ctx, c, recordPrefix, func(_ []byte, r record) error {
-		if r.Expiry != skiff.ExpiryNone {
-			return errStopScan
-		}
-		return nil
-	})
-	if err != errStopScan {
+	if found, err := c.hasExpiringKeys(ctx, prefix); !found {
 		return Copies{}, err
 	}
 
@@ -92,7 +114,7 @@ func (c *clusterHandle) releaseAll(ctx context.Context, prefix []byte, selected 
 		return Copies{}, err
 	}
 
-	r := releaser{clusterHandle: cluster, selected: selected}
+	r := releaser{clusterHandle: cluster, selected: selected, copies: Copies{Found: true}}
 	for part, err := range r.db.Watch(ctx, util.BytesPrefix(prefix), skiff.WithState()) {
 		if err != nil || !part.Copy { // the initial snapshot is complete
 			return r.copies, err
@@ -151,17 +173,14 @@ func (r *releaser) tryRelease(ctx context.Context, key skiff.Change) error {
 	switch {
 	case err != nil || key.Expiry == skiff.ExpiryNone || rec.Expiry != key.Expiry: // a user has rewritten it
 		return err
-	case r.isOrigin(&rec):
-		r.count(&r.copies.Originals)
-		return nil
-	case !r.selected(rec.Origin):
+	case r.isOrigin(&rec) || !r.selected(rec.Origin):
 		return nil
 	}
 
 	counter := &r.copies.Expiring
 	switch rec.Released = true; key.Expiry {
 	case skiff.ExpiryLeased: // unlike a deletion, a release spares a key that has a lease of this cluster
-		counter, key.Expiry = &r.copies.Deleted, skiff.ExpiresAt(time.Time{})
+		counter, key.Expiry = &r.copies.Deleted, overdue
 	case skiff.ExpiryUnknown:
 		counter, rec.Released = &r.copies.Permanent, false
 	}

@@ -48,7 +48,6 @@ func (c *linkedCluster) addRetries(changes map[keyOrGroup]*keyChange) {
 	for key, entry := range c.waiting {
 		if change := changes[key]; change != nil {
 			entry.change.version, entry.change.time = change.version, change.time
-			entry.change.expiry = change.expiry
 			entry.change.deletion = cmp.Or(change.deletion, entry.change.deletion)
 		} else if time.Since(entry.lastTry) < retryInterval {
 			continue

@@ -17,6 +17,8 @@ type Held[DB, Change, Expiry, Condition any] struct {
 	// Release lets held keys expire, and leaves all other keys alone. A key gets the deadline in its
 	// Change, or else the handle's lease, or becomes permanent. It keeps its value and its version.
 	Release func(db DB, ctx context.Context, keys []Change) error
+	// IfHeld returns the condition that Write has written a key, and that it is still held.
+	IfHeld func(key []byte) Condition
 }
 
 var held any

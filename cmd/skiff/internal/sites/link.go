@@ -463,8 +463,8 @@ func newLinkConflictsCmd(e *cli.Env) *cobra.Command {
 		Short: "Print the values that lost a conflict",
 		Long: `Print the values that lost a conflict in this cluster, oldest first: the key,
 the losing value, and when the losing and the winning value were written. To
-restore a value, write it again. In JSON, "lost" is null for a deletion, and
-binary data is in "key_b64" and "lost_b64".
+restore a value, write it again, with --ttl if it expires. In JSON, "lost" is
+null for a deletion, and binary data is in "key_b64" and "lost_b64".
 
 A deletion is "inferred" if a cluster lacked a key that it had received. That
 is normal after a long outage. After a rollback, restore those values.`,
@@ -573,12 +573,16 @@ type LostRow struct {
 	Written time.Time `json:"written"` // write time of the losing value
 	Kept    time.Time `json:"kept"`    // write time of the winning value
 
-	Inferred bool `json:"inferred,omitempty"` // see link.Lost
+	Expires  string `json:"expires,omitempty"`  // of the losing value, unless it was permanent
+	Inferred bool   `json:"inferred,omitempty"` // see link.Lost
 }
 
 func lostRowOf(l link.Lost) LostRow {
 	row := LostRow{Written: l.Lost.Time, Kept: l.Kept.Time, Inferred: l.Inferred}
 	row.Key, row.KeyB64 = textOrBinary(l.Key)
+	if l.Expiry != skiff.ExpiryNone {
+		row.Expires = l.Expiry.String()
+	}
 
 	var lost *string
 	if !l.Lost.Deleted {
@@ -611,14 +615,19 @@ func printLost(w io.Writer, format string, l link.Lost) error {
 	} else if l.Kept.Deleted {
 		kept = "a deletion"
 	}
+	var expires string
+	if row.Expires != "" {
+		expires = "\texpires: " + row.Expires
+	}
+
 	// Truncate long values only on a terminal.
 	maxBytes := -1
 	if cli.IsTerminal(w) {
 		maxBytes = 100
 	}
-	_, err := fmt.Fprintf(w, "%q\tlost %s of %s\tkept %s of %s\n",
+	_, err := fmt.Fprintf(w, "%q\tlost %s of %s\tkept %s of %s%s\n",
 		l.Key, describeVersion(l.Lost, maxBytes), row.Written.Format(time.DateTime),
-		kept, row.Kept.Format(time.DateTime))
+		kept, row.Kept.Format(time.DateTime), expires)
 	return err
 }
 

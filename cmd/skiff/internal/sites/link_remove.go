@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -19,7 +18,8 @@ func newLinkRemoveCmd(e *cli.Env) *cobra.Command {
 		Short: "Remove a link",
 		Long: `Remove the link with a partner. Both clusters keep their data. Copies of keys
 with a TTL then expire at their deadlines, and copies of keys with a lease are
-deleted. If the partner has such copies, the command connects to it.
+deleted. For the partner's copies, the command connects to the partner. If that
+fails, the link is only paused, until you repeat the command.
 
 If you link the clusters again, they are checked like new ones. Keys that you
 have deleted here in the meantime are deleted in the partner only with --accept.`,
@@ -27,15 +27,17 @@ have deleted here in the meantime are deleted in the partner only with --accept.
 		Args:    cobra.ExactArgs(1),
 	}
 
+	force := cmd.Flags().Bool("force", false, "remove the link even if the partner's copies then never expire")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
-		return c.Session(ctx, func(db *skiff.DB) error { return removeLink(ctx, e, c, db, args[0]) })
+		return c.Session(ctx, func(db *skiff.DB) error { return removeLink(ctx, e, c, db, args[0], *force) })
 	}
 	return cmd
 }
 
-func removeLink(ctx context.Context, e *cli.Env, c *cli.Client, db *skiff.DB, name string) error {
+// removeLink deletes the partner last, so that the command can be repeated after any failure.
+func removeLink(ctx context.Context, e *cli.Env, c *cli.Client, db *skiff.DB, name string, force bool) error {
 	if err := checkQuorum(db); err != nil {
 		return err
 	}
@@ -44,34 +46,45 @@ func removeLink(ctx context.Context, e *cli.Env, c *cli.Client, db *skiff.DB, na
 		return err
 	}
 
-	// RemovePartner would do this too, but it returns no counts.
-	here, err := link.ExpireCopies(ctx, db, p.Status.B.Site, p.Prefix)
-	if err == nil {
-		printCopies(e, here, "here")
-		err = link.RemovePartner(ctx, db, name)
-	}
-	if err != nil {
-		return fmt.Errorf("%w\nthe link may not be removed yet; repeat the command", err)
+	if !p.Paused {
+		p.Paused = true
+		if err := link.SetPartner(ctx, db, p.Partner); err != nil {
+			return err
+		}
 	}
 
-	if here.Originals > 0 && p.Status.B.Site != "" {
+	// RemovePartner would do this too, but it returns no counts.
+	here, err := link.ExpireCopies(ctx, db, p.Status.B.Site, p.Prefix)
+	if err != nil {
+		return fmt.Errorf("%w\nthe link is paused, but not removed; repeat the command", err)
+	}
+	printCopies(e, here, "here")
+
+	if p.Status.B.Site != "" { // otherwise the link has never run
 		err = withRemote(ctx, c, p.TLS, p.Nodes, func(remote *skiff.DB) error {
-			return expireRemoteCopies(ctx, e, db, remote, p)
+			return expireRemoteCopies(ctx, e, remote, p)
 		})
 	}
-	if err != nil { // only a warning, because a link is often removed when its partner is gone
-		fmt.Fprintf(e.Stderr, "warning: the link is removed, but the partner's copies of %d keys do not expire: %v\n"+
-			"  To let them expire, add the partner again once it is reachable, sync, and remove it.\n",
-			here.Originals, err)
+	if err != nil && here.Found && !force {
+		return fmt.Errorf("%w\nthe link is paused, but not removed, because the partner's copies of expiring keys "+
+			"would stay forever; repeat the command, or add --force if the partner is gone", err)
 	}
-	return nil
+
+	return link.RemovePartner(ctx, db, name)
 }
 
 // expireRemoteCopies does nothing if the partner has a link of its own with this cluster.
-func expireRemoteCopies(ctx context.Context, e *cli.Env, db, remote *skiff.DB, p link.PartnerStatus) error {
-	prefixes, err := link.Linked(ctx, db, remote)
-	if err != nil || slices.ContainsFunc(prefixes, func(prefix []byte) bool { return bytes.Equal(prefix, p.Prefix) }) {
+func expireRemoteCopies(ctx context.Context, e *cli.Env, remote *skiff.DB, p link.PartnerStatus) error {
+	partners, err := link.Partners(ctx, remote)
+	if err != nil {
 		return err
+	}
+	for _, reverse := range partners {
+		if reverse.Status.B.Site == p.Status.A.Site && bytes.Equal(reverse.Prefix, p.Prefix) {
+			fmt.Fprintf(e.Stderr, "warning: the clusters stay linked until you remove the link %q in the partner too\n",
+				reverse.Name)
+			return nil
+		}
 	}
 
 	there, err := link.ExpireCopies(ctx, remote, p.Status.A.Site, p.Prefix)

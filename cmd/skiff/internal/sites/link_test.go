@@ -106,9 +106,16 @@ func TestRemoveLetsCopiesExpireInBothClusters(t *testing.T) {
 
 	addAndSync()
 	require.NoError(t, there.Stop(t.Context()))
-	r := a.Run(t, "link", "remove", "paris", "--timeout", "3s")
-	if r.Code != 0 || !strings.Contains(r.Stderr, "the partner's copies of 1 keys do not expire") {
-		t.Errorf("without the partner: got %+v, want exit code 0 and a warning", r)
+	if r := a.Run(t, "link", "remove", "paris", "--timeout", "3s"); r.Code == 0 || !strings.Contains(r.Stderr, "--force") {
+		t.Errorf("without the partner: got %+v, want a failure that names --force", r)
+	}
+	if got := a.OK(t, "link", "status"); !strings.Contains(got, "paused") {
+		t.Errorf("status prints %q, want a paused link", got)
+	}
+
+	a.OK(t, "link", "remove", "paris", "--timeout", "3s", "--force")
+	if got := a.OK(t, "link", "status"); strings.Contains(got, "paris") {
+		t.Errorf("status prints %q, want no link", got)
 	}
 }
 
@@ -209,5 +216,20 @@ func TestRemoteClusterWithOtherCA(t *testing.T) {
 	there.OK(t, append([]string{"put", "k", "new"}, clients[1]...)...)
 	for here.OK(t, append([]string{"get", "k"}, clients[0]...)...) != "new" {
 		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// The partner's copy outlives an original that has gone while the link was paused.
+func TestRemoveReachesCopiesWithoutAnOriginal(t *testing.T) {
+	t.Parallel()
+	here, there := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0].Address()
+	a := clitest.On(here)
+	a.OK(t, "put", "k", "1", "--ttl", "1h")
+	a.OK(t, "link", "add", "paris", there)
+	a.OK(t, "link", "sync", "paris")
+	a.OK(t, "del", "k")
+
+	if r := a.Run(t, "link", "remove", "paris"); r.Code != 0 || !strings.Contains(r.Stderr, "expire in the partner") {
+		t.Errorf("got %+v, want the copy to expire in the partner", r)
 	}
 }

@@ -1,0 +1,282 @@
+package link_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/link"
+	"github.com/skiffdb/skiff/skifftest"
+	"github.com/skiffdb/skiff/table"
+)
+
+// KeepTTL chooses no deadline, so it must not bring back the one that a concurrent write has replaced.
+func TestKeepTTLOfACopyUndoesNoRenewal(t *testing.T) {
+	t.Parallel()
+	for name, renew := range map[string]func(*skiff.DB) *skiff.DB{
+		"a longer TTL": func(db *skiff.DB) *skiff.DB { return db.WithTTL(time.Hour) },
+		"no TTL":       (*skiff.DB).WithoutTTL,
+	} {
+		t.Run(name, func(t *testing.T) {
+			clusters(t, 3, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
+				a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{}
+				put(t, a.WithTTL(time.Minute), "k", "1")
+				syncPairs(t, o, a, b, b, c)
+
+				put(t, renew(a), "k", "1")
+				renewed := expiryOf(t, a, "k")
+				time.Sleep(time.Second)
+				put(t, c.KeepTTL(), "k", "2")
+				syncPairs(t, o, b, c, a, b, b, c)
+				wantExpiry(t, dbs, "k", renewed)
+
+				time.Sleep(2 * time.Minute)
+				syncPairs(t, o, a, b, b, c)
+				wantContent(t, dbs, pairs{"k": "2"})
+			})
+		})
+	}
+}
+
+func TestRewrittenCopyEndsWithItsLease(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"in a gap", "in one batch with the copy", "after a deletion in the origin"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				a, b, c := skifftest.New(t, 1).Client(), withShortHistory(t).Client(), skifftest.New(t, 1).Client()
+				lease, o := newLease(t, a), link.Options{}
+				syncPairs(t, o, b, c)
+				put(t, lease.DB(), "k", "1")
+				syncPairs(t, o, a, b)
+
+				if name == "after a deletion in the origin" {
+					require.NoError(t, a.Delete([]byte("k"), nil))
+					time.Sleep(time.Second)
+				}
+				put(t, b.KeepTTL(), "k", "2")
+				switch name {
+				case "in a gap":
+					loseHistory(t, b.Extension("other"))
+				case "in one batch with the copy":
+					syncPairs(t, o, b, c)
+				}
+				syncPairs(t, o, a, b, b, c)
+
+				require.NoError(t, lease.Close(t.Context()))
+				time.Sleep(5 * time.Second)
+				syncPairs(t, o, a, b, b, c)
+				wantContent(t, []*skiff.DB{a, b, c}, pairs{})
+			})
+		})
+	}
+}
+
+func TestNewLeaseOfACopyOutlivesTheOldOne(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		old := newLease(t, dbs[0])
+		put(t, old.DB(), "k", "1")
+		syncPairs(t, link.Options{}, dbs...)
+		put(t, newLease(t, dbs[1]).DB(), "k", "1")
+
+		require.NoError(t, old.Close(ctx))
+		syncPairs(t, link.Options{}, dbs...)
+		wantContent(t, dbs, pairs{"k": "1"})
+	})
+}
+
+// The origin is not the removed partner, but was reachable only through it.
+func TestRemoveLetsCopiesFromAChainExpire(t *testing.T) {
+	clusters(t, 4, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		origin, removed, hub, other := dbs[0], dbs[1], dbs[2], dbs[3]
+		put(t, origin.WithTTL(time.Minute), "session", "1")
+		syncPairs(t, link.Options{}, origin, removed)
+		rome := paris()
+		rome.Name = "rome"
+		require.NoError(t, addAndSync(t, hub, removed, paris()))
+		require.NoError(t, addAndSync(t, hub, other, rome))
+
+		require.NoError(t, link.RemovePartner(ctx, hub, "paris"))
+		time.Sleep(2 * time.Minute)
+		syncPairs(t, link.Options{}, hub, other)
+		wantContent(t, dbs[2:], pairs{})
+	})
+}
+
+func TestCopiesOfAReplacedPartnerExpire(t *testing.T) {
+	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		old, here, reinstalled, p := dbs[0], dbs[1], dbs[2], paris()
+		put(t, old.WithTTL(time.Minute), "session", "1")
+		put(t, newLease(t, old).DB(), "leased", "1")
+		require.NoError(t, addAndSync(t, here, old, p))
+
+		p.Nodes = []string{"127.0.0.1:2"} // the same cluster has moved
+		require.NoError(t, addAndSync(t, here, old, p))
+		time.Sleep(5 * time.Second)
+		wantContent(t, dbs[:2], pairs{"session": "1", "leased": "1"})
+
+		for _, address := range []string{"127.0.0.1:3", "127.0.0.1:4"} {
+			p.Nodes = []string{address}
+			require.NoError(t, link.SetPartner(ctx, here, p))
+		}
+		require.NoError(t, link.SyncPartner(ctx, here, reinstalled, p))
+		time.Sleep(2 * time.Minute)
+		require.NoError(t, link.SyncPartner(ctx, here, reinstalled, p))
+		wantContent(t, dbs[1:], pairs{})
+	})
+}
+
+func TestPrefixCannotAbandonCopies(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		here, there, p := dbs[0], dbs[1], paris()
+		put(t, there.WithTTL(time.Minute), "session/1", "1")
+		for _, prefix := range []string{"other/", "session/", "s"} {
+			p.Prefix = []byte(prefix)
+			require.NoError(t, addAndSync(t, here, there, p))
+		}
+
+		p.Prefix = []byte("stock/")
+		if err := link.SetPartner(ctx, here, p); err == nil || !strings.Contains(err.Error(), "remove the partner") {
+			t.Errorf("got %v, want the advice to remove the partner", err)
+		}
+	})
+}
+
+// A clone has the original's site id as a former one, and leases that nobody renews.
+func TestCloneEndsNoKeyOfItsOriginal(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ahead := skifftest.New(t, 1)
+		ahead.SetClock(0, time.Hour)
+		time.Sleep(61 * time.Second) // until the cluster's time follows
+		original, clone, o := skifftest.New(t, 1).Client(), ahead.Client(), link.Options{}
+		put(t, newLease(t, original).DB(), "leased", "1")
+		syncPairs(t, o, original, skifftest.New(t, 1).Client())
+
+		clonedLease := newLease(t, clone)
+		put(t, clonedLease.DB(), "leased", "1")
+		for key, value := range contentOf(t, original.Extension("link")) {
+			if key == "site" || strings.HasPrefix(key, "record/") {
+				put(t, clone.Extension("link"), key, value)
+			}
+		}
+		require.NoError(t, link.Renew(t.Context(), clone))
+		require.NoError(t, clonedLease.Close(t.Context()))
+
+		put(t, original.WithTTL(time.Minute), "session", "1")
+		for range 3 {
+			syncPairs(t, o, original, clone)
+			time.Sleep(5 * time.Second)
+		}
+		wantContent(t, []*skiff.DB{original, clone}, pairs{"leased": "1", "session": "1"})
+	})
+}
+
+func TestExpiringKeysAtTheLimits(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		limits, err := dbs[0].Cluster().Limits(ctx)
+		require.NoError(t, err)
+		want := pairs{"": "1", "empty": "", strings.Repeat("k", limits.MaxKeySize): "1"}
+		for _, db := range dbs { // a conflict, so that the link reads the keys from a snapshot
+			for key, value := range want {
+				put(t, db.WithTTL(time.Minute), key, value)
+			}
+			time.Sleep(time.Second)
+		}
+		p := paris()
+		require.NoError(t, addAndSync(t, dbs[0], dbs[1], p))
+		wantContent(t, dbs, want)
+
+		require.NoError(t, link.RemovePartner(ctx, dbs[0], p.Name))
+		time.Sleep(2 * time.Minute)
+		wantContent(t, dbs, pairs{})
+	})
+}
+
+func TestTakeBackKeepsTheDeadline(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		syncPairs(t, link.Options{}, dbs...)
+		put(t, dbs[0].WithTTL(time.Minute), "k", "lost")
+		deadline := expiryOf(t, dbs[0], "k")
+		time.Sleep(time.Second)
+		put(t, dbs[1], "k", "kept")
+		syncPairs(t, link.Options{}, dbs...)
+
+		var lost link.Lost
+		for entry, err := range link.Conflicts(ctx, dbs[0], false) {
+			require.NoError(t, err)
+			lost = entry
+		}
+		require.NoError(t, lost.TakeBack(ctx, dbs[0]))
+		wantExpiry(t, dbs[:1], "k", deadline)
+
+		time.Sleep(2 * time.Minute)
+		if err := lost.TakeBack(ctx, dbs[0]); !errors.Is(err, skiff.ErrTTLUnspecified) {
+			t.Errorf("after the deadline: got %v, want ErrTTLUnspecified", err)
+		}
+		require.NoError(t, lost.TakeBack(ctx, dbs[0].WithoutTTL()))
+		wantContent(t, dbs[:1], pairs{"k": "lost"})
+	})
+}
+
+// Each removal is interrupted a little later than the one before, until one succeeds.
+func TestInterruptedRemoveCanBeRepeated(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		slow := skifftest.New(t, 1)
+		here, there := slow.Client(), skifftest.New(t, 1).Client()
+		put(t, there, "permanent", "1")
+		put(t, there.WithTTL(time.Minute), "session", "1")
+		put(t, newLease(t, there).DB(), "leased", "1")
+		require.NoError(t, addAndSync(t, here, there, paris()))
+
+		slow.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond})
+		interrupted := 0
+		for ; ; interrupted++ {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(interrupted)*5*time.Millisecond)
+			err := link.RemovePartner(ctx, here, "paris")
+			cancel()
+			if err == nil || errors.Is(err, link.ErrNoPartner) {
+				break
+			}
+		}
+		if interrupted < 10 {
+			t.Errorf("only %d removals were interrupted", interrupted)
+		}
+
+		time.Sleep(2 * time.Minute)
+		wantContent(t, []*skiff.DB{here}, pairs{"permanent": "1"})
+	})
+}
+
+func TestIndexFindsLinkedRows(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		byValue := func(_, value string) []string { return []string{value} }
+		index, err := table.OpenUnique(ctx, table.New[string, string](dbs[1], "t/"), "value", byValue)
+		require.NoError(t, err)
+		wantRow := func(value string, wantErr error) {
+			t.Helper()
+			if _, err := index.Get(ctx, value); err != wantErr {
+				t.Errorf("%s: got %v, want %v", value, err, wantErr)
+			}
+		}
+
+		rows := table.New[string, string](dbs[0].WithTTL(time.Minute), "t/")
+		for _, value := range []string{"old", "new"} {
+			require.NoError(t, rows.Put(ctx, "row", value))
+			require.NoError(t, addAndSync(t, dbs[1], dbs[0], paris()))
+			wantRow(value, nil)
+		}
+		wantRow("old", skiff.ErrNotFound)
+
+		require.NoError(t, link.RemovePartner(ctx, dbs[1], "paris"))
+		wantRow("new", nil)
+		time.Sleep(2 * time.Minute)
+		wantRow("new", skiff.ErrNotFound)
+	})
+}
