@@ -30,7 +30,7 @@ func (c *Client) GetExpiring(
 	if !isLong(key) {
 		get := protocol.Get{Consistency: consistency, Key: key, WithExpiry: true}
 		value, version, expiry, err = protocol.DecodeExpiring(c.get(ctx, get))
-		if !protocol.HasNoCode(err) {
+		if !protocol.IsMalformed0190(err) {
 			return value, version, expiry, err
 		}
 	}

@@ -122,11 +122,11 @@ type remoteFailure struct {
 func (e *remoteFailure) Error() string   { return e.text }
 func (e *remoteFailure) Unwrap() []error { return e.sentinels }
 
-// HasNoCode reports whether err is another node's error that matches no sentinel, as [ErrMalformed]
-// does.
-func HasNoCode(err error) bool {
+// IsMalformed0190 reports whether err is another node's bare [ErrMalformed]. Version 0.19.0 sends it
+// without a code, like a cancellation or a panic, so only its text identifies it.
+func IsMalformed0190(err error) bool {
 	failure, isRemote := errors.AsType[*remoteFailure](err)
-	return isRemote && len(failure.sentinels) == 0
+	return isRemote && failure.text == "malformed request"
 }
 
 // IsLevelDB reports whether err is a goleveldb error that callers compare with ==.

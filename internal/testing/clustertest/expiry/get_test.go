@@ -1,12 +1,16 @@
 package expiry_test
 
 import (
+	"context"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
@@ -50,6 +54,38 @@ func TestClientGetsTheExpiryLikeAValue(t *testing.T) {
 			if test.name != "too long" && took >= 2*roundTrip {
 				t.Errorf("%s: took %v, want one round trip of %v", test.name, took, roundTrip)
 			}
+		}
+	})
+}
+
+// Only a node of 0.19.0 makes a client fall back to a get without the expiry. After any other
+// failure, that would report an expiring key as permanent.
+func TestFailedGetDoesNotReportAKeyAsPermanent(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		var failNext atomic.Bool
+		intercepted := clustertest.WithClientHandler(t.Context(), func(serve wire.Handler) wire.Handler {
+			return func(ctx context.Context, method byte, payload []byte) ([]byte, error) {
+				if method == protocol.MethodGet && failNext.Swap(false) {
+					return nil, protocol.EncodeError(context.Canceled) // it has no error code
+				}
+				return serve(ctx, method, payload)
+			}
+		})
+
+		c := clustertest.Prepare(t, 1, nil)
+		c.Nodes[0] = c.NewNode(0)
+		require.NoError(t, c.Node(0).Start(intercepted))
+		c.WaitReady()
+		db := clustertest.Dial(c)
+		clustertest.MustPut(t, db.WithTTL(time.Hour), "k", "v")
+		clustertest.Until(t, "the cluster reports expiries", func() bool {
+			_, err := db.Expiry(t.Context(), []byte("k"))
+			return err == nil
+		})
+
+		failNext.Store(true)
+		if got, err := db.Expiry(t.Context(), []byte("k")); err == nil {
+			t.Errorf("got the expiry %v, want the node's error", got)
 		}
 	})
 }
