@@ -271,6 +271,10 @@ func (t transactor) UnlockKey(ctx context.Context, id uint64) { t.db.backend.Unl
 // Tx is the transaction that [DB.Update] and [DB.View] pass to their callback. It reads from a
 // snapshot of the database, taken at its first read, and sees its own writes. It is safe for
 // concurrent use. After the callback has returned, its methods return [ErrTransactionDone].
+//
+// The first read waits for the snapshot, so it can fail on a node too, for example without a quorum.
+// All later reads from the snapshot then fail. Update and View return that failure, whatever the
+// callback returns.
 type Tx struct {
 	tr       *Transaction
 	readOnly bool
@@ -328,7 +332,7 @@ func (tx *Tx) Delete(key []byte) error {
 // Update uses optimistic concurrency control, without locks. The transaction records the keys and
 // ranges that fn reads, up to [Limits.MaxReadSet]. The commit is one log entry, which is applied
 // only if nothing in this read set has changed. A transaction that writes nothing needs no read
-// set, and may read any amount of data.
+// set, and may read any amount of data. Reads through db or a cache are not in the read set.
 //
 // # Contention
 //
@@ -348,15 +352,16 @@ func (tx *Tx) Delete(key []byte) error {
 // is still queued when a tenth of its time is left makes one attempt out of turn. So give ctx a
 // deadline that comes before the caller cancels it. Otherwise an overloaded key commits nothing.
 //
-// A client can have 1,024 open snapshots, iterators and transactions. At that limit, Update waits
-// for a free slot. It fails if no slot is freed for [DialOptions.RequestTimeout].
+// A client can have 1,024 open snapshots, iterators and transactions. At that limit, the first
+// read waits for a free slot. It fails if no slot is freed for [DialOptions.RequestTimeout].
 //
 // # Errors
 //
-// If fn returns an error, nothing is applied, and Update returns that error unchanged. If fn
-// panics, nothing is applied, and the panic propagates. If an iterator failed and fn returns nil
-// without having called its Error method since, Update returns [ErrNotApplied] with the iterator's
-// error. If ctx is done after a conflict, the error is [ErrConflict] with the context's cause.
+// If fn returns an error, nothing is applied, and Update returns that error unchanged, unless fn got
+// no snapshot; see [Tx]. If fn panics, nothing is applied, and the panic propagates. If an iterator
+// failed and fn returns nil without having called its Error method since, Update returns
+// [ErrNotApplied] with the iterator's error. If ctx is done after a conflict, the error is
+// [ErrConflict] with the context's cause.
 //
 // Other errors are the same as for [DB.Write]. Update does not retry after [ErrUnknownOutcome];
 // [DB.Resolve] reports whether the last attempt was applied.
@@ -382,9 +387,10 @@ func (db *DB) UpdateVersioned(ctx context.Context, fn func(tx *Tx) error) (versi
 }
 
 // View runs fn in a read-only transaction on one snapshot of the database. If a client loses its
-// node, View calls fn again, until ctx is done. An error from fn is returned unchanged. If an
-// iterator failed and fn returns nil without having called its Error method, View returns the
-// iterator's error. A client with too many open transactions waits, as in [DB.Update].
+// node, View calls fn again, until ctx is done. An error from fn is returned unchanged, unless fn
+// got no snapshot; see [Tx]. If an iterator failed and fn returns nil without having called its
+// Error method, View returns the iterator's error. A client with too many open transactions waits,
+// as in [DB.Update].
 func (db *DB) View(ctx context.Context, fn func(tx *Tx) error) error {
 	return db.runTransaction(ctx, txnRunner{op: "view", readOnly: true, fn: fn})
 }

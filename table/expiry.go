@@ -21,8 +21,8 @@ const maxTTL = 100 * 365 * 24 * time.Hour
 //
 // The caller's clock decides, at the time of the read. A machine whose clock is ahead sees rows
 // expire early, so use package lock for mutual exclusion. The cluster deletes a row only once its
-// own clock has reached the deadline too. A row that was read before its deadline can still be written
-// after it, in that transaction or by its version.
+// own clock has reached the deadline too. A row that was read before its deadline can still be
+// written after it, in that transaction or by its version.
 //
 // A deadline replaces the TTL or the lease of the table's handle, so the row can outlive that lease.
 // The zero time keeps them, and so does a deadline more than 100 years away. On a plain handle, both

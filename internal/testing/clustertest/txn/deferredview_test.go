@@ -1,8 +1,11 @@
 package txn_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"runtime"
+	"sync"
 	"testing"
 	"time"
 
@@ -57,4 +60,72 @@ func TestTransactionWithoutSnapshotFails(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Concurrent first reads share one snapshot, which is released even if the function panics.
+func TestConcurrentFirstReads(t *testing.T) {
+	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
+		keys := [][]byte{[]byte("a"), []byte("b"), []byte("c"), []byte("d")}
+		for _, key := range keys {
+			require.NoError(t, db.Put(key, key, nil))
+		}
+
+		func() {
+			defer func() { _ = recover() }()
+			_ = db.View(t.Context(), func(tx *skiff.Tx) error {
+				var readers sync.WaitGroup
+				for _, key := range keys {
+					readers.Go(func() { wantTxPairs(t, tx, nil, "a=a", "b=b", "c=c", "d=d") })
+					readers.Go(func() {
+						if got, err := tx.Get(key); err != nil || !bytes.Equal(got, key) {
+							t.Errorf("key %s: got %q, %v, want the key as its value", key, got, err)
+						}
+					})
+				}
+				readers.Wait()
+
+				if got := openViews(c); got != 1 {
+					t.Errorf("got %d open views, want 1", got)
+				}
+				panic("in the transaction")
+			})
+		}()
+		clustertest.Until(t, "the view is released", func() bool { return openViews(c) == 0 })
+	})
+}
+
+// A first read that races with the end of its transaction, or with its cancellation, leaves no view.
+func TestLateFirstReadLeavesNoView(t *testing.T) {
+	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
+		var readers sync.WaitGroup
+		for i := range 60 {
+			ctx, cancel := context.WithCancel(t.Context())
+			_ = db.Update(ctx, func(tx *skiff.Tx) error {
+				readers.Go(func() { _, _ = tx.Get([]byte("k")) })
+				for range i {
+					runtime.Gosched()
+				}
+				if i%2 == 0 {
+					cancel()
+				}
+				return skiff.ErrNotFound
+			})
+			readers.Wait()
+			cancel()
+		}
+
+		begun := time.Now()
+		clustertest.Until(t, "all views are released", func() bool { return openViews(c) == 0 })
+		if took := time.Since(begun); took > time.Second {
+			t.Errorf("the views were released after %v, so only because they were idle", took)
+		}
+	})
+}
+
+func openViews(c *clustertest.Cluster) (open int) {
+	for _, node := range c.Nodes {
+		views := node.Stats().Views
+		open += views.Process.Open + views.Clients.Open
+	}
+	return open
 }
