@@ -18,7 +18,7 @@ var stores = []skiff.LogStore{skiff.LogStoreBolt, skiff.LogStoreWAL}
 func withLog(bytes, entries int) []string {
 	return []string{
 		"--heartbeat-timeout", "300ms",
-		"--snapshot-bytes", strconv.Itoa(bytes), "--trailing-logs", strconv.Itoa(entries),
+		"--snapshot-bytes", strconv.Itoa(bytes) + "B", "--trailing-logs", strconv.Itoa(entries),
 	}
 }
 

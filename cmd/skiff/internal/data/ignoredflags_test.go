@@ -55,7 +55,8 @@ func TestIgnoredFlagsAreRefused(t *testing.T) {
 		without := c.Run(t, test.args...)
 		with := c.Run(t, append(test.args, test.ignored...)...)
 		if without.Code == 2 || with.Code != 2 || with.Stdout != "" {
-			t.Errorf("%q: got %+v, and with %q %+v; want a usage error only then", test.args, without, test.ignored, with)
+			t.Errorf("%q: got %+v, and with %q %+v; want a usage error only then",
+				test.args, without, test.ignored, with)
 		}
 	}
 }

@@ -77,7 +77,9 @@ func TestLockWaitsForWorkersInOtherGroups(t *testing.T) {
 	}{
 		"SIGTERM":               {end: terminate},
 		"SIGTERM on a terminal": {onTerminal: true, end: terminate},
-		"SIGTERM to the group":  {end: func(w workerUnderLock) error { return syscall.Kill(-w.script, syscall.SIGTERM) }},
+		"SIGTERM to the group": {end: func(w workerUnderLock) error {
+			return syscall.Kill(-w.script, syscall.SIGTERM)
+		}},
 		"Ctrl-C": {onTerminal: true, end: func(w workerUnderLock) error {
 			_, err := w.keyboard.Write([]byte{3})
 			return err

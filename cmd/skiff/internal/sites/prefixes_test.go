@@ -24,7 +24,8 @@ func TestPrefixFlagsOfStoredMirror(t *testing.T) {
 	}
 
 	c.OK(t, "mirror", "remove", "other")
-	if r := c.Run(t, "mirror", "add", "m", "--all-keys"); r.Code != 2 || !strings.Contains(r.Stderr, "--strip-prefix keeps") {
+	r := c.Run(t, "mirror", "add", "m", "--all-keys")
+	if r.Code != 2 || !strings.Contains(r.Stderr, "--strip-prefix keeps") {
 		t.Errorf("got %+v, want a usage error that suggests --strip-prefix", r)
 	}
 	c.OK(t, "mirror", "add", "m", "--all-keys", "--strip-prefix")
