@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
 // CheckFlags returns a usage error if args have a flag that cmd would misread. An empty value
@@ -25,7 +27,7 @@ func CheckFlags(cmd *cobra.Command, args []string) error {
 		values[f.Name] = value
 
 		switch {
-		case value == "" && f.Annotations[mayBeEmpty] == nil:
+		case isEmpty(f, value) && f.Annotations[mayBeEmpty] == nil:
 			refusal = emptyFlagError(cmd, f.Name)
 		case repeated && earlier != value && selectsKeysOnce(f):
 			refusal = Usagef("--%s is given twice, as %q and %q, but takes only one value", f.Name, earlier, value)
@@ -33,6 +35,12 @@ func CheckFlags(cmd *cobra.Command, args []string) error {
 		return refusal
 	})
 	return refusal
+}
+
+// isEmpty reports whether a flag's value is empty, or is a list without items, as "$A,$B" can be.
+func isEmpty(f *pflag.Flag, value string) bool {
+	_, isList := f.Value.(*list)
+	return value == "" || isList && len(address.Split(value)) == 0
 }
 
 // mayBeEmpty is the annotation that [AllowEmpty] sets.

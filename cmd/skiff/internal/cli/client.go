@@ -95,9 +95,14 @@ func (c *Client) UseDefaultLimits() { c.defaultLimits = true }
 // The flag takes one level (quorum, all, zones=N or regions=N), and addresses of members that must
 // have the write too.
 func (c *Client) withCommitLevel(db *skiff.DB) (*skiff.DB, error) {
+	words := commitWords(c.commit)
+	if len(c.commit) > 0 && len(words) == 0 {
+		return nil, Usagef("--commit is empty: give it a value, or leave it out")
+	}
+
 	level := skiff.CommitQuorum
 	var members []string
-	for _, word := range commitWords(c.commit) {
+	for _, word := range words {
 		domain, number, _ := strings.Cut(word, "=")
 		levelFor := map[string]func(int) skiff.CommitLevel{
 			"zones":   skiff.CommitZones,

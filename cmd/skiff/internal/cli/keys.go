@@ -38,10 +38,15 @@ func (p *KeyParser) Parse(arg string) ([]byte, error) {
 // such as "--prefix". It refuses the likely mistakes: an empty prefix, which matches all keys, and
 // a glob such as user/*, which matches none.
 func (p *KeyParser) ParsePrefix(name, arg string) ([]byte, error) {
-	switch {
-	case arg == "":
+	if arg == "" {
 		return nil, Usagef("%s is empty, which would match all keys", name)
-	case !p.Hex && strings.HasSuffix(arg, "*"):
+	}
+	return p.ParseLiteral(name, arg)
+}
+
+// ParseLiteral is like ParsePrefix for a prefix that selects no keys, and so may be empty.
+func (p *KeyParser) ParseLiteral(name, arg string) ([]byte, error) {
+	if !p.Hex && strings.HasSuffix(arg, "*") {
 		return nil, Usagef("%s %q is a literal prefix, not a pattern: leave out the *; "+
 			"for keys that do contain it, use --hex-keys and %x", name, arg, arg)
 	}

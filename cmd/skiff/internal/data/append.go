@@ -31,7 +31,7 @@ reads standard input, byte for byte.`,
 	cmd.RunE = cli.Formats{"raw", "table", "hex", "json", "jsonl"}.Run(func(
 		cmd *cobra.Command, args []string, format string,
 	) error {
-		prefix, err := keys.Parse(args[0])
+		prefix, err := keys.ParseLiteral("PREFIX", args[0])
 		if err != nil {
 			return err
 		}

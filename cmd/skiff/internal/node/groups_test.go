@@ -212,7 +212,7 @@ func TestServeGroupsUsage(t *testing.T) {
 		want string
 	}{
 		{here + " --dir DIR --group=", "--group is empty"},
-		{here + " --dir DIR --group=,", "names no group; leave it out"},
+		{here + " --dir DIR --group=,", "--group is empty"},
 		{here + " --dir DIR --group a,skiff.json", `"skiff.json" is not the name of a group`},
 		{here + " --dir DIR --group a,b,a", "names a twice"},
 		{here + " --dir DIR --group Orders", `"Orders" is not the name of a group`},

@@ -22,9 +22,6 @@ import (
 // checkGroups validates a command line with --group, which runs one node for each of several Raft
 // groups on one port. It returns the canonical form of addr, and canonicalizes the addresses in o.
 func checkGroups(addr string, groups []string, o *skiff.Options) (_ string, err error) {
-	if len(groups) == 0 {
-		return "", cli.Usagef("--group names no group; leave it out to run one node")
-	}
 	for i, group := range groups {
 		if err := groupopts.CheckName(group); err != nil {
 			return "", cli.Usagef("--group: %w", err)

@@ -56,6 +56,8 @@ func TestMisreadCommandLinesAreRefused(t *testing.T) {
 		"mirror promote --to-dir UNSET --yes":                 "--to-dir is empty",
 		"outbox put --dir DIR --prefix UNSET event":           "use --no-prefix",
 		"placement set --prefer UNSET":                        "use --no-prefer",
+		"placement set --prefer ,":                            "use --no-prefer",
+		"put k v --commit ,":                                  "--commit is empty",
 		"del --prefix UNSET":                                  "--prefix is empty",
 		"del app/1 --token-file UNSET":                        "--token-file is empty",
 		"del app/1 --config UNSET -o json":                    "--config is empty",
@@ -71,6 +73,7 @@ func TestMisreadCommandLinesAreRefused(t *testing.T) {
 
 		"del --prefix app/*":                          "--hex-keys and 6170702f2a",
 		"scan --prefix app/*":                         isLiteral,
+		"append app/* v":                              isLiteral,
 		"sizes app/*":                                 isLiteral,
 		"watch a app/*":                               isLiteral,
 		"keep-previous app/*":                         isLiteral,
