@@ -112,7 +112,9 @@ func hasOperator(typed, rest string) bool {
 	next := strings.TrimLeft(rest, blanks)
 	hasArguments := next != "" && next[0] != '#'
 	beforeCommand := strings.TrimRightFunc(typed, unicode.IsLower)
-	return endsUnescaped(typed, separators) || hasArguments && endsUnescaped(beforeCommand, ";")
+	joinsCommands := endsUnescaped(beforeCommand, ";") ||
+		strings.HasSuffix(beforeCommand, "&&") || strings.HasSuffix(beforeCommand, "||")
+	return endsUnescaped(typed, separators) || hasArguments && joinsCommands
 }
 
 // endsUnescaped reports whether typed ends with one of chars, and no backslash escapes that.

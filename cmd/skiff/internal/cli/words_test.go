@@ -53,6 +53,8 @@ func TestRefusedWords(t *testing.T) {
 		{`del old;get config`, `old;get`},
 		{`del "old"; get config`, `old;`},
 		{`del old && get config`, `&&`},
+		{`del old&&get config`, `old&&get`},
+		{`del old||get config`, `old||get`},
 		{`del old|| get config`, `old||`},
 		{`scan |grep x`, `|grep`},
 		{`watch k &`, `&`},
