@@ -63,6 +63,21 @@ func TestNewNodeDoesNotBootstrapAloneByMistake(t *testing.T) {
 	}
 }
 
+// The systemd unit keeps its SKIFF_FLAGS when the discovery source in SKIFF_JOIN is removed.
+func TestRestartWithExpectAlone(t *testing.T) {
+	t.Parallel()
+	c := new(clitest.CLI)
+	args := []string{clustertest.FreeAddresses(t, 1)[0], "--dir", t.TempDir()}
+	withExpect := append(args, "--expect", "3")
+	if r := c.Run(t, append([]string{"serve"}, withExpect...)...); r.Code != 2 {
+		t.Fatalf("a new node got %+v, want a usage error", r)
+	}
+
+	serveUntilReady(t, c, args...)
+	serveUntilReady(t, c, append(withExpect, "--peer", "", "--join", "")...)
+	serveUntilReady(t, c, append(withExpect, "--await-join")...)
+}
+
 func TestNewNodeBootstrapsAlone(t *testing.T) {
 	t.Parallel()
 	self := clustertest.FreeAddresses(t, 1)[0]

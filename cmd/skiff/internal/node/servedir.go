@@ -46,8 +46,11 @@ func (s *nodeServer) checkOptions() error {
 		return err
 	}
 	// Not 0: the directory may be from before the bootstrap, which must still need all members.
-	matching := s.options
-	matching.Expect = countNodes(append([]string{s.address}, s.options.Peers...))
+	matching, nodes := s.options, countNodes(append([]string{s.address}, s.options.Peers...))
+	matching.Expect = nodes
+	if !s.isNew() && (len(matching.Peers) == 0 || matching.AwaitJoin) { // no number is valid then
+		matching.Expect = 0
+	}
 	if _, otherErr := skiff.New(s.address, matching); otherErr != nil {
 		return err
 	}
@@ -55,7 +58,7 @@ func (s *nodeServer) checkOptions() error {
 		return fmt.Errorf("%w; to add this node to a running cluster, leave it out of --peer, and name a member in --join", err)
 	}
 	fmt.Fprintf(s.e.Stderr, "warning: --expect is %d, but --peer and this node make %d; both are only for the bootstrap, and %s is not new\n",
-		s.options.Expect, matching.Expect, s.options.Dir)
+		s.options.Expect, nodes, s.options.Dir)
 	s.options = matching
 	return nil
 }
