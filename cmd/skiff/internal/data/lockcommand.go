@@ -136,7 +136,7 @@ func (s *lockSupervisor) awaitSimultaneousSignal(signals <-chan os.Signal) {
 // forward passes a shutdown signal on as SIGTERM, and a second SIGINT as SIGKILL.
 func (s *lockSupervisor) forward(received os.Signal) {
 	switch {
-	case !s.ownGroup && !s.exited && received != syscall.SIGTERM:
+	case !s.exited && received != syscall.SIGTERM && s.sharesTerminalGroup():
 		s.leftToTerminal = true // the command may choose to continue
 	case s.interrupted && received == os.Interrupt:
 		s.send(syscall.SIGKILL)

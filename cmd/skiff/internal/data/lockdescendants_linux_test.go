@@ -102,6 +102,20 @@ func TestLockWaitsForWorkersInOtherGroups(t *testing.T) {
 	}
 }
 
+// timeout leaves the terminal's process group, so only skiff gets the SIGINT.
+func TestCtrlCEndsCommandInItsOwnGroup(t *testing.T) {
+	t.Parallel()
+	w := startWorker(t, `echo script $$; exec timeout 100 sh -c "$0"`, "exit", true /* onTerminal */)
+	begun := time.Now()
+	_, err := w.keyboard.Write([]byte{3})
+	require.NoError(t, err)
+
+	_ = clitest.SignalAndWait(t, w.lock)
+	if w.workerRuns() || time.Since(begun) > 50*time.Second {
+		t.Errorf("after %v, the worker runs: %t; want it terminated", time.Since(begun), w.workerRuns())
+	}
+}
+
 func TestLostLockKillsWorkersInOtherGroups(t *testing.T) {
 	t.Parallel()
 	for name, script := range scriptsWithAWorker {

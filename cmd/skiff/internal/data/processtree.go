@@ -70,5 +70,12 @@ func (t *processTree) signalOtherGroups(sig syscall.Signal) error {
 
 func (t *processTree) isInGroup(p process) bool { return p.group == t.descendants.command.group }
 
+// sharesTerminalGroup reports whether the terminal's signals reach the command. A command such as
+// timeout(1) moves to a process group of its own.
+func (t *processTree) sharesTerminalGroup() bool {
+	hasLeft := func(p process) bool { return p.pid == t.cmd.Process.Pid && p.group == p.pid }
+	return !t.ownGroup && !slices.ContainsFunc(t.descendants.list(), hasLeft)
+}
+
 // isRunning reports whether a process is left, after the command has exited.
 func (t *processTree) isRunning() bool { return len(t.descendants.list()) > 0 || groupExists(t.cmd) }
