@@ -175,23 +175,22 @@ func VersionOf(appended []byte) uint64 {
 
 // AppendedAt returns the log index in a key's [AppendSuffix], or 0 if the key does not appear to
 // end with such a suffix. Unlike [VersionOf], it accepts arbitrary keys. False positives are very
-// unlikely: it rejects suffixes that consist only of digits, and a hash would almost always decode
-// to an index that no log reaches. A log starts at 1, or, if the cluster was recovered or restored,
-// at a time in microseconds since 1970.
+// unlikely: it rejects hexadecimal suffixes, such as padded numbers, and other text would almost
+// always decode to an index that no log reaches. A log starts at 1, or, if the cluster was recovered
+// or restored, at a time in microseconds since 1970.
 func AppendedAt(key []byte) (index uint64) {
 	suffix := string(key[max(0, len(key)-SuffixLen):])
 	b, err := sortable.DecodeString(suffix)
 	wellFormed := err == nil && len(suffix) == SuffixLen && sortable.EncodeToString(b) == suffix
-	onlyDigits := strings.Trim(suffix, "0123456789") == ""
-	if !wellFormed || onlyDigits {
+	onlyHex := strings.Trim(suffix, "0123456789abcdef") == ""
+	if !wellFormed || onlyHex {
 		return 0
 	}
 
 	index = binary.BigEndian.Uint64(b)
 	countedFromOne := index < 1<<40
 	countedFromTime := 1<<49 < index && index < 1<<52 // the years 1987 to 2112
-	onlyHex := strings.Trim(suffix, "0123456789abcdef") == "" // one hex hash in 10,000 decodes to such a time
-	if countedFromOne || countedFromTime && !onlyHex {
+	if countedFromOne || countedFromTime {
 		return index
 	}
 	return 0

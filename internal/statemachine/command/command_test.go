@@ -591,6 +591,7 @@ func TestAppendedAt(t *testing.T) {
 		}
 	}
 	for _, key := range []string{
+		"000000001a2b3c4d5e60", // a number in the format %020x
 		"", "k", "00000001766260123450", "d6f0c7c1b0e14b3fa2f7d9cbb1e9a5d0", "d6f0c7c1b0e10031a2f7d9cbb1e9a5d0",
 		command.AppendSuffix(1, 1)[1:], command.AppendSuffix(1, 1) + "1", strings.ToUpper(command.AppendSuffix(1, 1)),
 	} {
