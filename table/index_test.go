@@ -447,7 +447,7 @@ func TestFirstUniqueBuildNamesADuplicate(t *testing.T) {
 // A build continues where another has stopped, and a write during the build wins over it.
 func TestBuildResumes(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		ctx, total := t.Context(), table.BatchRows+10
+		ctx, total := t.Context(), 2*table.BatchRows+10
 		must(lastingAccounts(db).PutAll(ctx, slices.All(slices.Repeat([]account{{Tags: []string{"old"}}}, total))))(t)
 
 		interrupted, cancel := context.WithCancel(ctx)
@@ -456,12 +456,14 @@ func TestBuildResumes(t *testing.T) {
 			case 5:
 				require.NoError(t, lastingAccounts(db).Put(ctx, key, account{Tags: []string{"new"}}))
 				require.NoError(t, lastingAccounts(db).Delete(ctx, 6))
-			case table.BatchRows:
+			case 2 * table.BatchRows: // the first batch is committed, and the second may be
 				cancel()
 			}
 			return u.Tags
 		})
-		wantError(t, err, context.Canceled, skiff.ErrNotApplied)
+		if !errors.Is(err, context.Canceled) {
+			t.Fatalf("got %v, want context.Canceled", err)
+		}
 
 		var evaluated sync.Map
 		byTag := must(table.OpenIndex(ctx, lastingAccounts(db), "tag", func(key int, u account) []string {

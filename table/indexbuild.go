@@ -2,11 +2,13 @@ package table
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -106,19 +108,19 @@ func (x *rawIndex) backfill(ctx context.Context, db *skiff.DB, sameDefinition sk
 		return err
 	}
 
-	for {
-		puts, next, err := x.declareRows(ctx, db, from)
-		if err != nil || len(puts) == 0 {
-			return err
-		}
+	// The cluster applies one batch while this process evaluates the next.
+	puts, next, err := x.declareRows(ctx, db, from)
+	for err == nil && len(puts) > 0 {
+		batch, sameProgress := append(puts, record{progress, next}), skiff.IfVersion(progress, version)
+		var writer sync.WaitGroup
+		var writeErr error
+		writer.Go(func() { version, writeErr = writeRecords(ctx, records, batch, sameDefinition, sameProgress) })
 
-		puts = append(puts, record{progress, next})
-		version, err = writeRecords(ctx, records, puts, sameDefinition, skiff.IfVersion(progress, version))
-		if err != nil {
-			return err
-		}
-		from = next
+		puts, next, err = x.declareRows(ctx, db, next)
+		writer.Wait()
+		err = cmp.Or(writeErr, err)
 	}
+	return err
 }
 
 // record is a put in the extension of indexes.
