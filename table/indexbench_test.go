@@ -7,12 +7,17 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io/fs"
 	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb/util"
+
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
@@ -200,37 +205,51 @@ func measureCPU(b *testing.B, units int, call func() error) {
 	b.ReportMetric(float64((cpuTime()-start).Microseconds())/float64(b.N*units), "cpu-µs/row")
 }
 
-// BenchmarkIndex compares indexes with second tables that the program maintains. A cold case starts with
-// the empty caches of a restarted node. Give it few iterations, as in -benchtime 2000x -index.rows 1000000.
+// evictFiles removes the files of a stopped node from the kernel's page cache, on Linux.
+func evictFiles(b *testing.B, dir string) {
+	require.NoError(b, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		datadir.DropCache(path)
+		return err
+	}))
+}
+
+// BenchmarkIndex compares indexes with second tables that the program maintains. A cold case starts
+// with a restarted node whose files are not in the page cache. The warm case repeats its rows. Fix the
+// number of iterations, as in -benchtime 2000x -index.rows 1000000.
 func BenchmarkIndex(b *testing.B) {
 	for _, via := range []string{"embedded", "Dial"} {
 		b.Run(via, func(b *testing.B) {
 			dir, address := b.TempDir(), "/unix"+filepath.Join(testmode.SocketDir(b), "node")
-			db, stop := benchNode(b, dir, address, via == "Dial")
+			db, stop := benchNode(b, dir, address, false /* dial */)
 			defer func() { stop() }()
 			r := openRivals(b, db)
 			r.fill(b, *indexRows)
 
-			count := 0
-			for i, call := range r.calls() {
-				for _, variant := range []string{"indexed/cold", "indexed/warm", "by hand/cold", "by hand/warm"} {
-					b.Run(call.name+"/"+variant, func(b *testing.B) {
-						if filepath.Base(variant) == "cold" {
-							stop()
-							db, stop = benchNode(b, dir, address, via == "Dial")
-							r = openRivals(b, db)
-						}
-						do := r.calls()[i].indexed
-						if filepath.Dir(variant) == "by hand" {
-							do = r.calls()[i].byHand
-						}
+			// Otherwise the first cases would pay for the compactions of the fill.
+			require.NoError(b, db.CompactRange(util.Range{}))
+			require.NoError(b, db.Extension(tablehook.IndexExtension).CompactRange(util.Range{}))
 
-						measureCPU(b, 1, func() error {
-							count++
-							id := count * 7919 % *indexRows
-							return do(b.Context(), id, employeeOf(id, count))
+			version := 0
+			for i, call := range r.calls() {
+				for _, form := range []string{"indexed", "by hand"} {
+					stop()
+					evictFiles(b, dir)
+					db, stop = benchNode(b, dir, address, via == "Dial")
+					reopened := openRivals(b, db).calls()[i]
+					do := reopened.indexed
+					if form == "by hand" {
+						do = reopened.byHand
+					}
+
+					for _, caches := range []string{"cold", "warm"} {
+						b.Run(call.name+"/"+form+"/"+caches, func(b *testing.B) {
+							id := 0
+							measureCPU(b, 1, func() error {
+								id, version = (id+7919)%*indexRows, version+1
+								return do(b.Context(), id, employeeOf(id, version))
+							})
 						})
-					})
+					}
 				}
 			}
 		})
