@@ -80,7 +80,9 @@ var expiryBugs = []bug{
 			old:  "if _, seen := expiries[key]; !seen || op.expiry != skiff.ExpiryKept {",
 			new:  "if op.expiry != skiff.ExpiryKept {",
 		}},
-		says: `the copy is not the source|the copy differs`,
-		test: "TestMirrorUnderFaults",
+		says:  `the copy has`,
+		of:    "mirror",
+		test:  "TestExpiriesAgainstAModel",
+		alone: true,
 	},
 }
