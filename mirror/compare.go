@@ -149,16 +149,15 @@ func (c *comparison) comparePairs(ctx context.Context, s section, do func(operat
 			}
 
 			if targetValid && bytes.Equal(targetIt.Key(), op.key) {
-				same := bytes.Equal(targetIt.Value(), op.value) &&
-					c.expiries.equal(records.ExpiryAt(targetIt), op.expiry)
+				op.changesValue = !bytes.Equal(targetIt.Value(), op.value)
+				op.changesExpiry = !c.expiries.equal(records.ExpiryAt(targetIt), op.expiry)
 				targetValid = targetIt.Next()
-				if same {
+				if !op.overwrites() {
 					return nil
 				}
-				op.overwrites = true
 			}
 
-			if c.lossesOnly && !op.overwrites {
+			if c.lossesOnly && !op.overwrites() {
 				return nil
 			}
 			return do(op)

@@ -22,7 +22,7 @@ type expiryState string
 
 const (
 	// expiriesUnmarked means that the copy may have expiring keys of the source as permanent ones.
-	// Version 0.19.0 has run the mirror or one of its sides since the last comparison.
+	// Version 0.19.0 has run the mirror or one of its sides; see markExpiries.
 	expiriesUnmarked expiryState = ""
 	expiriesNone     expiryState = "none" // all keys are permanent, so a promotion need not read them
 	expiriesSome     expiryState = "some" // keys may expire, and each of those says so
@@ -39,6 +39,10 @@ func reportsExpiries(ctx context.Context, db *skiff.DB, key []byte) (bool, error
 	default:
 		return false, err
 	}
+}
+
+func (m *replicator) sourceReportsExpiries(ctx context.Context) (bool, error) {
+	return reportsExpiries(ctx, m.source, m.mapping.copiedSections()[0].keys.Start)
 }
 
 // targetHoldsExpiries reports whether the target can store expiries. A refusal is remembered for

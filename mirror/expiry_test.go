@@ -128,23 +128,17 @@ func TestPromotedKeysExpire(t *testing.T) {
 func TestPromoteAsPermanent(t *testing.T) {
 	onEachPath(t, func(p *pair, catchUp func(mirror.Target)) {
 		local := p.memoryLevelDB()
-		targets := []mirror.Target{mirror.Cluster(p.target), mirror.LevelDB(local)}
-		catchUp(targets[1])
+		target := mirror.LevelDB(local)
+		catchUp(target)
 		p.putEachKind()
-		for _, target := range targets {
-			catchUp(target)
-		}
+		catchUp(target)
 
-		if err := mirror.Promote(p.ctx, targets[1], nil, false); !errors.Is(err, mirror.ErrDeadlines) {
+		if err := mirror.Promote(p.ctx, target, nil, false); !errors.Is(err, mirror.ErrDeadlines) {
 			p.t.Fatalf("got %v, want ErrDeadlines", err)
 		}
-		for _, target := range targets {
-			p.wantPromotion(target, mirror.PromoteOptions{Permanent: true}, mirror.Promotion{Deleted: 1, Permanent: 3})
-		}
+		p.wantPromotion(target, mirror.PromoteOptions{Permanent: true}, mirror.Promotion{Deleted: 1, Permanent: 3})
 
-		time.Sleep(20 * time.Minute)
 		want := map[string]string{"permanent": "v", "short": "v", "long": "kept", "unknown": "v"}
-		p.wantTarget(want)
 		if got := pairsOf(p.t, local.NewIterator(nil, nil)); !maps.Equal(got, want) {
 			p.t.Errorf("the goleveldb has %q, want %q", got, want)
 		}
@@ -300,28 +294,46 @@ func TestLargestBatchWithTTL(t *testing.T) {
 	})
 }
 
-// A mirror of 0.19.0 has copied a key without its TTL, and has left a record without the new fields.
+// A mirror of 0.19.0 has copied keys without their TTLs, and has left a record without the new fields.
+// The next run adds the TTLs. It neither makes the copy incomplete, nor stops at the target's own keys.
 func TestCopyFromBeforeTheUpgrade(t *testing.T) {
-	for name, c := range map[string]struct {
-		next mirror.Options
-		want mirror.Promotion
-	}{
-		"resumed":  {want: mirror.Promotion{Expiring: 1, Unmarked: true}},
-		"compared": {next: mirror.Options{Compare: true}, want: mirror.Promotion{Expiring: 2}},
-	} {
+	t.Parallel()
+	for name, o := range map[string]mirror.Options{"plain": {}, "mapped": {MapKey: bytes.Clone}} {
 		t.Run(name, func(t *testing.T) {
 			run(t, 1, func(p *pair) {
-				p.put(p.source.WithTTL(time.Minute), "old", "v")
-				require.NoError(p.t, p.once(mirror.Options{}))
+				p.put(p.target, "own", "v")
+				p.put(p.source.WithTTL(time.Minute), "old", "v", "kept", "v")
+				require.NoError(p.t, p.once(mirror.Options{OnDifference: mirror.Merge}))
 				p.forgetExpiries("old", "v")
+				p.forgetExpiries("kept", "v")
 
+				p.put(p.source.KeepTTL(), "kept", "changed")
 				p.put(p.source.WithTTL(time.Minute), "new", "v")
-				require.NoError(p.t, p.once(c.next))
-				p.wantSame("")
-				p.wantPromotion(mirror.Cluster(p.target), mirror.PromoteOptions{}, c.want)
+				o.OnProgress = func(s mirror.Status) {
+					if s.Copying {
+						p.t.Error("the copy is incomplete")
+					}
+				}
+				require.NoError(p.t, p.once(o))
+
+				p.wantTarget(map[string]string{"own": "v", "old": "v", "kept": "changed", "new": "v"})
+				p.wantPromotion(mirror.Cluster(p.target), mirror.PromoteOptions{}, mirror.Promotion{Expiring: 3})
 			})
 		})
 	}
+}
+
+// The copy is promoted before this version has run its mirror.
+func TestPromotionOfACopyFromBeforeTheUpgrade(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		p.put(p.source.WithTTL(time.Minute), "old", "v")
+		require.NoError(p.t, p.once(mirror.Options{}))
+		p.forgetExpiries("old", "v")
+
+		p.wantPromotion(mirror.Cluster(p.target), mirror.PromoteOptions{}, mirror.Promotion{Unmarked: true})
+		time.Sleep(2 * time.Minute)
+		p.wantTarget(map[string]string{"old": "v"})
+	})
 }
 
 // forgetExpiries writes a pair to the copy as a mirror of 0.19.0 does.

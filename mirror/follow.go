@@ -61,6 +61,9 @@ func (m *replicator) follow(ctx context.Context) error {
 			if err == nil {
 				err = m.applyWithSpace(ctx, commits)
 			}
+			if err == nil {
+				err = m.checkMarking(ctx)
+			}
 			if err != nil {
 				return err
 			}

@@ -65,12 +65,16 @@ func (m *keyMapping) targetKey(key []byte) []byte {
 type operation struct {
 	key, value []byte
 	deletes    bool
-	overwrites bool // the target has the key with a different value or expiry
+
+	// A comparison sets these if the target has the key.
+	changesValue, changesExpiry bool
 
 	// expiry is that of the source key, also if MapValue has turned its put into a deletion. A deletion
 	// in the source has ExpiryKept, since a put in the same commit can keep the key's TTL.
 	expiry skiff.Expiry
 }
+
+func (op operation) overwrites() bool { return op.changesValue || op.changesExpiry }
 
 func (op operation) putsExpiring() bool { return !op.deletes && op.expiry != skiff.ExpiryNone }
 

@@ -108,13 +108,14 @@ func (c *comparison) compareShard(ctx context.Context, shard, shards uint64, do 
 		entry := find(h)
 		if entry != nil {
 			entry.inSource = true
-			if entry.value == hashValue(op.value) && c.expiries.equal(entry.expiry, op.expiry) {
+			op.changesValue = entry.value != hashValue(op.value)
+			op.changesExpiry = !c.expiries.equal(entry.expiry, op.expiry)
+			if !op.overwrites() {
 				return nil
 			}
-			op.overwrites = true
 		}
 
-		if c.lossesOnly && !op.overwrites {
+		if c.lossesOnly && !op.overwrites() {
 			return nil
 		}
 		return do(op)

@@ -169,6 +169,10 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 		case errors.Is(err, skiff.ErrCursor):
 			m.needsComparison = true
 			m.refusedCursor = true
+		case errors.Is(err, errCanMark):
+			if err := m.markExpiries(ctx); err != nil {
+				return wrap("copy expiries", m.detectPromotion(ctx, err))
+			}
 		case errors.Is(err, errCaughtUp):
 			return nil
 		default:

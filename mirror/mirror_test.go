@@ -35,6 +35,10 @@ type pair struct {
 
 func run(t *testing.T, nodes int, test func(p *pair)) {
 	t.Parallel()
+	runSerially(t, nodes, test)
+}
+
+func runSerially(t *testing.T, nodes int, test func(p *pair)) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()

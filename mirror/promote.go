@@ -19,7 +19,8 @@ import (
 type PromoteOptions struct {
 	// Incomplete promotes a copy even if its initial copy or a repair has not finished.
 	Incomplete bool
-	// Permanent makes the keys with a deadline permanent, even if it has passed.
+	// Permanent makes the keys with a deadline permanent, even if it has passed. It is only for a
+	// [LevelDB]. With a [Cluster], the error is [errors.ErrUnsupported].
 	Permanent bool
 	// OnProgress is called each time that a cluster has processed about 1 MiB of the copy.
 	OnProgress func()
@@ -31,8 +32,8 @@ type Promotion struct {
 	Deleted   int64 // keys of a lease or a lock, and keys whose deadlines have passed
 	Permanent int64 // keys that have become permanent, for example because their deadlines are unknown
 
-	// Unmarked means that further keys may have a TTL in the source, and none in the copy. Version
-	// 0.19.0 has run the mirror, the source or the target since the mirror's last comparison.
+	// Unmarked means that further keys may have a TTL in the source, and none in the copy. The
+	// mirror has not run since it, the source and the target were all upgraded from 0.19.0.
 	Unmarked bool
 }
 
@@ -49,7 +50,8 @@ type Promotion struct {
 //
 // A [LevelDB] cannot expire keys, so Promote returns [ErrDeadlines] if a key has a deadline.
 // Otherwise it removes the mirror's metadata, so that programs see only their own keys. No trace of
-// the mirror remains, and a later run compares both sides like a first run.
+// the mirror remains, and a later run compares both sides like a first run, also with [Merge] or
+// [Replace]. So stop a program that runs the mirror with one of those.
 func Promote(ctx context.Context, target Target, into []byte, incomplete bool) error {
 	_, err := PromoteWith(ctx, target, into, PromoteOptions{Incomplete: incomplete})
 	return err
@@ -80,6 +82,9 @@ func PromoteWith(ctx context.Context, target Target, into []byte, o PromoteOptio
 // The keys are released afterwards. The end of a lease spares the keys that have an owner, and a
 // failover should not wait for a pass over the data.
 func (c cluster) promote(ctx context.Context, last *record, o PromoteOptions) (Promotion, error) {
+	if o.Permanent { // no watch would show the change, so a mirror of this copy would keep the deadlines
+		return Promotion{}, fmt.Errorf("%w: the keys of a cluster keep their TTLs", errors.ErrUnsupported)
+	}
 	if err := c.cancelStoredConsent(ctx, last.Into); err != nil {
 		return Promotion{}, err
 	}
@@ -87,8 +92,15 @@ func (c cluster) promote(ctx context.Context, last *record, o PromoteOptions) (P
 	// A repeated promotion changes the record too, so that a waiting run drops its consent.
 	promoted := *last
 	promoted.Promoted, promoted.PromotedAt = true, time.Now().UTC()
-	if !last.Promoted {
+	// Version 0.19.0 promotes without a release, and leaves the record unmarked.
+	if !last.Promoted || last.Expiries == expiriesUnmarked {
 		promoted.Releasing = last.Expiries != expiriesNone
+	}
+
+	if promoted.Releasing && !last.Promoted {
+		if err := c.startLeases(ctx); err != nil {
+			return Promotion{}, err
+		}
 	}
 	if err := c.save(ctx, nil, last, &promoted, false /* lowPriority */); err != nil || !promoted.Releasing {
 		return Promotion{}, err
@@ -99,6 +111,16 @@ func (c cluster) promote(ctx context.Context, last *record, o PromoteOptions) (P
 		return r.counts, fmt.Errorf("%w: %w", ErrUnfinished, err)
 	}
 	return r.counts, nil
+}
+
+// startLeases makes sure that the cluster has granted a lease. Until then it assumes that no key
+// expires, and would let a write drop the TTL of a held key without skiff.ErrTTLUnspecified.
+func (c cluster) startLeases(ctx context.Context) error {
+	lease, err := c.db.NewLease(ctx, time.Minute)
+	if err != nil {
+		return err
+	}
+	return lease.Close(ctx)
 }
 
 // releaser lets the held keys of a promoted copy expire. Clients may write the keys meanwhile. A
@@ -159,7 +181,47 @@ func (r *releaser) releasePart(ctx context.Context, keys util.Range) (next []byt
 	if err := r.deleteHeld(ctx, ended); err != nil {
 		return nil, err
 	}
-	return next, r.release(ctx, r.db, staying)
+	if err := r.release(ctx, r.db, staying); err != nil {
+		return nil, err
+	}
+	return next, reopen.Do(func() error { return r.count(ctx, expiring, now) })
+}
+
+// count adds released keys to the counts. It reads them again, because a release has no effect on a key
+// with a lease of this cluster, such as one that Merge has kept.
+func (r *releaser) count(ctx context.Context, before []skiff.Change, now time.Time) error {
+	keys := util.Range{Start: before[0].Key, Limit: append(bytes.Clone(before[len(before)-1].Key), 0)}
+	it := r.db.WithContext(ctx).NewKeyIterator(&keys, nil)
+	defer it.Release()
+
+	after := map[string]skiff.Expiry{}
+	for it.Next() {
+		after[string(it.Key())] = records.ExpiryAt(it)
+	}
+	if err := it.Error(); err != nil {
+		return err
+	}
+
+	for _, k := range before {
+		switch expiry, exists := after[string(k.Key)]; {
+		case !exists:
+			r.counts.Deleted++
+		case expiry == skiff.ExpiryNone, r.isTooLong(k.Key):
+			r.counts.Permanent++
+		case endsAfter(expiry, now):
+			r.counts.Expiring++
+		}
+	}
+	return nil
+}
+
+// isTooLong reports whether only an owner can write a key, so that it cannot be released.
+func (r *releaser) isTooLong(key []byte) bool { return len(key) > r.limits.MaxKeySize }
+
+// endsAfter reports whether e is a deadline after now.
+func endsAfter(e skiff.Expiry, now time.Time) bool {
+	deadline, hasDeadline := e.Deadline()
+	return hasDeadline && now.Before(deadline)
 }
 
 // readPart returns the keys that expire among the first keys of a range, without their values, and
@@ -190,21 +252,16 @@ func (r *releaser) readPart(ctx context.Context, keys util.Range) (expiring []sk
 	return expiring, part.Next, it.Error()
 }
 
-// classify counts keys, and returns those that stay, with their new expiries, and those to delete.
+// classify returns the keys that stay, with their new expiries, and those to delete.
 func (r *releaser) classify(keys []skiff.Change, now time.Time) (staying, ended []skiff.Change) {
 	for _, k := range keys {
-		deadline, hasDeadline := k.Expiry.Deadline()
 		switch {
-		case len(k.Key) > r.limits.MaxKeySize: // only an owner can write such a key
-			r.counts.Permanent++
-		case k.Expiry == skiff.ExpiryUnknown, hasDeadline && r.options.Permanent:
-			r.counts.Permanent++
+		case r.isTooLong(k.Key):
+		case k.Expiry == skiff.ExpiryUnknown:
 			staying = append(staying, skiff.Change{Key: k.Key})
-		case hasDeadline && now.Before(deadline):
-			r.counts.Expiring++
+		case endsAfter(k.Expiry, now):
 			staying = append(staying, k)
 		default:
-			r.counts.Deleted++
 			ended = append(ended, skiff.Change{Key: k.Key})
 		}
 	}

@@ -77,7 +77,7 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	}
 
 	// An upgrade marks the expiring keys without a change, so ask before the snapshot.
-	isMarked, err := reportsExpiries(ctx, m.source, m.mapping.copiedSections()[0].keys.Start)
+	isMarked, err := m.sourceReportsExpiries(ctx)
 	if err != nil {
 		return err
 	}
