@@ -1,6 +1,7 @@
 package outbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,7 +19,7 @@ import (
 // OtherClusterError means that the outbox has connected to another cluster than the one that it is
 // bound to. It delivers nothing there; see Options.Accept.
 type OtherClusterError struct {
-	Bound string // ID of the cluster that has received the outbox's events
+	Bound string // ID of the cluster that has received the outbox's events, or else Options.Accept
 	Found string // ID of the cluster that answers
 }
 
@@ -40,9 +41,10 @@ func (d *delivery) checkCluster(ctx context.Context) error {
 		return err
 	}
 
-	accepted := strings.EqualFold(d.options.Accept, found.ClusterID) || slices.Contains(found.RecoveredFrom, bound)
-	if bound != "" && !accepted {
-		return &OtherClusterError{Bound: bound, Found: found.ClusterID}
+	own := cmp.Or(bound, strings.ToLower(d.options.Accept))
+	accepted := strings.EqualFold(d.options.Accept, found.ClusterID) || slices.Contains(found.RecoveredFrom, own)
+	if own != "" && !accepted {
+		return &OtherClusterError{Bound: own, Found: found.ClusterID}
 	}
 
 	switch lasts, err := hasDisks(ctx, d.db, found); {

@@ -154,3 +154,15 @@ func TestSkippedEventDoesNotBind(t *testing.T) {
 	require.NoError(t, deliverTo(t, dir, startNode(t, "", skiff.Options{Dir: t.TempDir()}), ""))
 	wantRefused(t, dir, refusing, "")
 }
+
+// The operator has named the cluster, but the addresses lead to another one.
+func TestNewOutboxDeliversOnlyToTheAcceptedCluster(t *testing.T) {
+	dir := t.TempDir()
+	named := startNode(t, "", skiff.Options{Dir: t.TempDir()})
+	other := startNode(t, "", skiff.Options{Dir: t.TempDir()})
+	stats, err := identify(testmode.Context(t), named.DB())
+	require.NoError(t, err)
+
+	wantRefused(t, dir, other, stats.ClusterID)
+	require.NoError(t, deliverTo(t, dir, named, stats.ClusterID))
+}

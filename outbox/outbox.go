@@ -59,7 +59,8 @@ type Options struct {
 	MaxEvent int
 	// Accept is the ID of a cluster that may receive the events, although the outbox is bound to
 	// another one; see [OtherClusterError]. That includes a cluster that was restored from a backup
-	// or relocated. The outbox binds to it when it connects, unless it is all in memory.
+	// or relocated. The outbox binds to it when it connects, unless it is all in memory. An outbox
+	// that is not bound yet delivers to no other cluster.
 	Accept string
 	// Skip lists the keys of events that are deleted if the cluster rejects them, so that they no
 	// longer block later events. [Dump] can save them first.
