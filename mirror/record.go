@@ -101,6 +101,7 @@ func (r *record) status() Status {
 		Current:  r.Current,
 		Copying:  r.Copying,
 		Promoted: r.Promoted,
+		Choices:  slices.Clone(r.Choices),
 	}
 }
 

@@ -35,6 +35,8 @@ type Status struct {
 	// PromotedAt is the time of the latest promotion. It is zero unless Promoted is true, and if the
 	// stored promotion has no time.
 	PromotedAt time.Time
+	// Choices has the values of [Options.OnDifference] that runs have used; see [Options.Accept].
+	Choices []Choice
 
 	// Stopped is when the mirror stopped running, or zero while it runs. A crash is detected after
 	// 30 seconds.

@@ -38,9 +38,13 @@ cannot expire keys, so keys with a TTL require --ttl none.`,
 	yes := cmd.Flags().Bool("yes", false, "do not ask for confirmation")
 	force := cmd.Flags().Bool("force", false, "promote even if the replica is incomplete")
 	ttl := cli.Choice{Value: "keep", Words: []string{"keep", "none"}}
-	cmd.Flags().Var(&ttl, "ttl", "keep the keys' TTLs, or make those keys permanent")
+	cmd.Flags().Var(&ttl, "ttl", "with --to-dir, none makes the keys with a TTL permanent")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if ttl.Value == "none" && endpoints.dir == "" {
+			return cli.Usagef("--ttl none needs --to-dir: the keys of a cluster keep their TTLs")
+		}
+
 		return endpoints.withTarget(cmd.Context(), false, func(target mirror.Target) error {
 			s, err := endpoints.selectMirror(cmd.Context(), target)
 			if err != nil {
@@ -53,6 +57,10 @@ cannot expire keys, so keys with a TTL require --ttl none.`,
 				if err := cli.Confirm(cmd.Context(), e); err != nil {
 					return err
 				}
+			}
+
+			if err := notePromotion(endpoints.dir, s); err != nil {
+				return err
 			}
 
 			o := mirror.PromoteOptions{Incomplete: *force, Permanent: ttl.Value == "none"}

@@ -32,6 +32,7 @@ func TestPromoteKeepsDeadlines(t *testing.T) {
 		s.ok("mirror", "--from", source, "--to", target, "--once")
 		time.Sleep(2 * time.Minute)
 
+		s.want(2, []string{"mirror", "promote", "--yes", "--to", target, "--ttl", "none"}, "needs --to-dir")
 		s.want(0, []string{"mirror", "promote", "--yes", "--to", target}, "1 keys expire", "deleted 1 keys")
 		s.ok("has", "session", "--node", target)
 		time.Sleep(10 * time.Minute)

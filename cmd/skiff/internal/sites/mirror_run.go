@@ -118,6 +118,9 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 			return err
 		}
 		o := r.options
+		if err := r.endpoints.checkNotPromoted(ctx, target, o); err != nil {
+			return err
+		}
 
 		bar := cli.NewProgress(r.e.Stderr, -1)
 		defer bar.Done()

@@ -129,9 +129,11 @@ needs its --into.`,
 			return err
 		}
 		if exists && !bytes.Equal(o.Prefix, m.Prefix) && into == nil {
-			return cli.Usagef("a new --prefix needs its --into: mirror %s writes to %q; "+
-				"%s keeps the keys' names, and %s copies them there", m.Name, m.Into,
-				intoFlags.flagFor(o.Prefix), intoFlags.flagFor(m.Into))
+			ways := intoFlags.flagFor(o.Prefix) + " keeps the keys' names"
+			if !bytes.Equal(o.Prefix, m.Into) {
+				ways += ", and " + intoFlags.flagFor(m.Into) + " copies them there"
+			}
+			return cli.Usagef("a new --prefix needs its --into: mirror %s writes to %q; %s", m.Name, m.Into, ways)
 		}
 		m.Prefix = o.Prefix
 		m.Exclude = o.Exclude

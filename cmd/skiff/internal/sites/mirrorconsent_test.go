@@ -183,7 +183,7 @@ func TestReplaceAfterPromotion(t *testing.T) {
 	})
 }
 
-// A promotion leaves no trace in a goleveldb. The next run finds data that no mirror has written.
+// A promotion removes the metadata from a goleveldb. The next run finds data that no mirror has written.
 func TestPromotionOfADirectoryCancelsReplace(t *testing.T) {
 	withTwoSites(t, func(s twoSites) {
 		dir := filepath.Join(s.t.TempDir(), "reports")
@@ -287,6 +287,29 @@ func TestRestartDoesNotUndoPromotion(t *testing.T) {
 		s.ok("mirror", "--from", s.source.Address(0), "--to", target, "--once", "--replace", "--accept", state[1])
 		if got, want := s.ok("scan", "--node", target), "k\tsource\n"; got != want {
 			s.t.Errorf("the copy has %q, want %q", got, want)
+		}
+	})
+}
+
+// The same for a goleveldb, from which the promotion has removed the mirror's metadata.
+func TestRestartDoesNotUndoPromotionOfADirectory(t *testing.T) {
+	withTwoSites(t, func(s twoSites) {
+		defer time.Sleep(2 * time.Second) // goleveldb's buffer pool exits a second after Close
+		dir := filepath.Join(s.t.TempDir(), "reports")
+		service := []string{"mirror", "--from", s.source.Address(0), "--to-dir", dir, "--once", "--replace"}
+		s.ok(service...)
+		s.ok(service...)
+
+		for range 2 { // the first --accept does not cover the second promotion
+			s.ok("mirror", "promote", "--yes", "--to-dir", dir)
+			r := s.run(s.t.Context(), service...)
+			state := regexp.MustCompile(`was promoted.*--accept (\w+)`).FindStringSubmatch(r.Stderr)
+			if r.Code != 1 || state == nil {
+				s.t.Fatalf("got %+v, want exit code 1 and a value for --accept", r)
+			}
+
+			service = append(service, "--accept", state[1])
+			s.ok(service...)
 		}
 	})
 }
