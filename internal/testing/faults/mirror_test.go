@@ -34,10 +34,12 @@ func TestMirrorUnderFaults(t *testing.T) {
 		little := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 100, time.Second, 50
 		})
-		from, to := skifftest.New(t, 3, little, skifftest.WithSeed(seed)), skifftest.New(t, 3, little, skifftest.WithSeed(seed+1))
+		to := skifftest.New(t, 3, little, skifftest.WithSeed(seed+1))
 		for _, i := range to.Members() {
 			to.SetClock(i, 2*mirroredTTL)
 		}
+		time.Sleep(61 * time.Second) // the leader reads the clocks once a minute
+		from := skifftest.New(t, 3, little, skifftest.WithSeed(seed))
 
 		m := &mirrorTest{
 			t:           t,
@@ -67,6 +69,9 @@ func TestMirrorUnderFaults(t *testing.T) {
 		stop()
 		mirrors.Wait()
 		m.check(t.Context())
+		if !t.Failed() {
+			m.checkPromotion(t.Context(), rand.New(rand.NewPCG(to.Seed(), 0)))
+		}
 		if t.Failed() {
 			for _, c := range []*skifftest.Cluster{from, to} {
 				for _, i := range c.Members() {
@@ -374,4 +379,51 @@ func (m *mirrorTest) check(ctx context.Context) {
 		m.t.Errorf("%d transactions, %d comparisons, %v, want more than 1 transaction and at least 1 comparison",
 			m.written, m.seen, err)
 	}
+}
+
+// checkPromotion promotes the copy while the target suffers faults, and the promoting process is killed
+// repeatedly. The permanent keys must remain, and all others must be gone.
+func (m *mirrorTest) checkPromotion(ctx context.Context, r *rand.Rand) {
+	want, _, err := m.copied(ctx)
+	require.NoError(m.t, err)
+
+	// A new member has the right time, so the TTLs must be short enough to end by either clock.
+	expiring := new(leveldb.Batch)
+	for key, v := range want {
+		if v.expires {
+			expiring.Put([]byte(key), []byte(v.text))
+			delete(want, key)
+		}
+	}
+	require.NoError(m.t, m.source.WithContext(ctx).WithTTL(time.Minute).Write(expiring, nil))
+	o := mirror.Options{Into: []byte(mirrorInto), Once: true, MaxDeleted: 1}
+	require.NoError(m.t, mirror.Run(ctx, m.source, mirror.Cluster(m.target), o))
+
+	promote := func(timeout time.Duration) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return mirror.Promote(ctx, mirror.Cluster(m.target), []byte(mirrorInto), false)
+	}
+
+	const shakeTime = 3 * time.Second
+	var operator sync.WaitGroup
+	operator.Go(func() {
+		for begun := time.Now(); time.Since(begun) < shakeTime; time.Sleep(200 * time.Millisecond) {
+			if promote(time.Duration(r.IntN(200))*time.Millisecond) == nil {
+				return
+			}
+		}
+	})
+	shakeAll(m.t, shakeTime, m.to)
+	operator.Wait()
+	require.NoError(m.t, promote(5*time.Minute))
+
+	// A killed promotion can leave keys to a lease of a minute, which an election extends.
+	var got map[string]mirroredValue
+	for begun := time.Now(); time.Since(begun) < 5*time.Minute; time.Sleep(5 * time.Second) {
+		if got, _, err = m.copied(ctx); err == nil && maps.Equal(got, want) {
+			return
+		}
+	}
+	m.t.Errorf("the promoted copy has %v, %v, want %v", got, err, want)
 }
