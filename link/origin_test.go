@@ -198,6 +198,16 @@ func TestExpiringKeysAtTheLimits(t *testing.T) {
 	})
 }
 
+// The later write would win, and its TTL would delete the permanent key.
+func TestFirstLinkAsksBeforeAKeyGetsATTL(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		put(t, dbs[0], "k", "1")
+		put(t, dbs[1].WithTTL(time.Minute), "k", "1")
+		wantPlanError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
+		wantPlanError(t, link.Sync(ctx, dbs[1], dbs[0], link.Options{}))
+	})
+}
+
 func TestTakeBackKeepsTheDeadline(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		syncPairs(t, link.Options{}, dbs...)

@@ -7,9 +7,11 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/syndtr/goleveldb/leveldb/iterator"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
@@ -17,7 +19,7 @@ import (
 type Plan struct {
 	OnlyA, OnlyB int64    // keys that the other cluster lacks; it would get a copy, but see DeleteA
 	Same         int64    // keys with the same value
-	Different    int64    // keys with different values, for which the last write would win
+	Different    int64    // keys with different values, or a TTL on one side only; the last write would win
 	Examples     [][]byte // the first few of those keys
 
 	// DeleteA counts the keys among OnlyA that B has deleted after an earlier link. Linking deletes
@@ -83,7 +85,7 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 			}
 			checkFitsA(itB.Key(), itB.Value())
 			hasB = itB.Next()
-		case bytes.Equal(itA.Value(), itB.Value()):
+		case bytes.Equal(itA.Value(), itB.Value()) && !onlyOneExpires(itA, itB):
 			plan.Same++
 			hasA, hasB = itA.Next(), itB.Next()
 		default:
@@ -101,6 +103,13 @@ func tryComputePlan(ctx context.Context, a, b *skiff.DB, prefix []byte) (*Plan, 
 		return nil, err
 	}
 	return plan, nil
+}
+
+// onlyOneExpires reports whether the current key is permanent in one cluster, and expires in the other.
+// A key with an unknown deadline does not count, because its copies can be permanent.
+func onlyOneExpires(a, b iterator.Iterator) bool {
+	x, y := records.ExpiryAt(a), records.ExpiryAt(b)
+	return (x == skiff.ExpiryNone) != (y == skiff.ExpiryNone) && x != skiff.ExpiryUnknown && y != skiff.ExpiryUnknown
 }
 
 // predictRefusals adds to p what db would not accept. Call checkSize with each pair that db gets.

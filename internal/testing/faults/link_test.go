@@ -35,7 +35,7 @@ func TestLinksUnderFaults(t *testing.T) {
 		little := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 200, time.Second, 200
 		})
-		l := &linkTest{t: t, shared: map[string][]write{}}
+		l := &linkTest{t: t, shared: map[string][]write{}, sessions: map[string]bool{}}
 		for i := range uint64(3) {
 			l.clusters = append(l.clusters, skifftest.New(t, 3, little, skifftest.WithSeed(seed+i)))
 			l.own = append(l.own, map[string]string{})
@@ -50,6 +50,7 @@ func TestLinksUnderFaults(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range l.clusters {
 			all.Go(func() { l.write(ctx, i) })
+			all.Go(func() { l.writeSessions(ctx, i) })
 			all.Go(func() { l.link(ctx, i) })
 		}
 		all.Go(func() { l.reinstallPartner(ctx, fresh) })
@@ -63,7 +64,7 @@ func TestLinksUnderFaults(t *testing.T) {
 
 		require.NoError(t, owner.Delete([]byte("own-mirrored-"), nil))
 		l.sync(t.Context())
-		l.createConflicts(t.Context())
+		l.createConflicts(t.Context()) // it outlasts the sessions that were not renewed
 		l.sync(t.Context())
 
 		l.check(t.Context())
@@ -77,6 +78,7 @@ type linkTest struct {
 	own      []map[string]string // by cluster: keys that only it writes; "?" after an unknown outcome
 	mu       sync.Mutex
 	shared   map[string][]write // writes to the keys that all clusters write, by key
+	sessions map[string]bool    // whether each must exist in the end; see writeSessions
 	writes   [3]int             // acknowledged writes, by cluster
 
 	conflicts []string // keys with a conflict that was made on purpose
@@ -197,6 +199,24 @@ func (l *linkTest) writeShared(ctx context.Context, r *rand.Rand, i int, key, va
 	return w
 }
 
+// writeSessions writes keys with a short TTL in cluster i, and renews half of them. Right after that,
+// the next cluster rewrites its copy with KeepTTL. That must neither end a key nor keep it alive.
+func (l *linkTest) writeSessions(ctx context.Context, i int) {
+	origin, next := l.clusters[i].Client().WithContext(ctx), l.clusters[(i+1)%3].Client().WithContext(ctx)
+	for n := 0; ctx.Err() == nil; n++ {
+		key, renews := fmt.Append(nil, "session-", i, "-", n), n%2 == 0
+		_ = origin.WithTTL(3*time.Second).Put(key, []byte("new"), nil) // with any outcome, it must end
+		time.Sleep(time.Second / 2)
+
+		if !renews || origin.WithTTL(24*time.Hour).Put(key, []byte("new"), nil) == nil {
+			l.mu.Lock()
+			l.sessions[string(key)] = renews
+			l.mu.Unlock()
+		}
+		_ = next.KeepTTL().Put(key, []byte("touched"), nil) // it fails if the copy is missing
+	}
+}
+
 // writeOne writes the value in a cluster, or deletes the key.
 func (l *linkTest) writeOne(ctx context.Context, r *rand.Rand, i int, key, value string) write {
 	b := new(leveldb.Batch)
@@ -310,8 +330,15 @@ func (l *linkTest) check(ctx context.Context) {
 	l.t.Logf("%v writes, %v runs of the links, %d keys", l.writes, l.runs, len(contents[0]))
 }
 
-// checkExpiries checks that each key has the same expiry in all clusters.
+// checkExpiries checks that each key has the same expiry in all clusters, and that only the renewed
+// sessions remain.
 func (l *linkTest) checkExpiries(ctx context.Context, content map[string]string) {
+	for key, want := range l.sessions {
+		if _, exists := content[key]; exists != want {
+			l.t.Errorf("%s: exists is %t, want %t", key, exists, want)
+		}
+	}
+
 	for key := range content {
 		var expiries [3]skiff.Expiry
 		for i, c := range l.clusters {

@@ -352,6 +352,9 @@ owns and values that are too large. The link would skip those.`,
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if slices.Contains(args, "") {
+			return cli.Usagef("ADDRESS is empty")
+		}
 		tlsOptions, err := tlsFlags.options(false)
 		if err != nil {
 			return err

@@ -50,4 +50,10 @@ func TestPrefixFlagsOfLink(t *testing.T) {
 			t.Errorf("after %s, the prefix is %q, want %q", step.flags, row.Prefix, step.want)
 		}
 	}
+
+	for _, command := range []string{"link add paris", "link plan"} {
+		if r := c.Run(t, strings.Fields(command+" 127.0.0.1:1 --prefix a --prefix b")...); r.Code != 2 {
+			t.Errorf("%s with two prefixes: got %+v, want a usage error", command, r)
+		}
+	}
 }
