@@ -49,6 +49,18 @@ func TestStoredRecords(t *testing.T) {
 			Deleted: true,
 			Version: 3,
 		},
+		`{"Writes":{"A":3},"Sum":"AQI=","Expiry":7,"Origin":"A","Since":2,"Released":true}`: {
+			Writes:   versionVector{"A": 3},
+			Sum:      []byte{1, 2},
+			lifetime: lifetime{Expiry: 7, Origin: "A", Since: 2},
+			Released: true,
+		},
+		`{"Writes":{"A":3},"Deleted":true,"Origin":"A","Expired":true}`: {
+			Writes:   versionVector{"A": 3},
+			Deleted:  true,
+			lifetime: lifetime{Origin: "A"},
+			Expired:  true,
+		},
 	} {
 		got, err := decodeRecord([]byte(stored))
 		if err != nil || !reflect.DeepEqual(got, want) {
