@@ -328,3 +328,24 @@ func TestMarkerGoesWhenTheDiskHasHadSpace(t *testing.T) {
 		}
 	})
 }
+
+// Scattered overwrites make sparse tables, each of which overlaps levelRatio tables of the next
+// level. A compaction across the boundary between two of them rewrites both sets in one step.
+func TestCompactionSpaceCoversTwoSparseTables(t *testing.T) {
+	disk := newSmallDisk()
+	withSmallStoreOn(t, disk, func(s *smallStore) {
+		keys := s.fill("k", 0, 256)
+		s.compactAll()
+		for i := 0; i < len(keys); i += 50 {
+			s.set(keys[i], s.noise(256))
+		}
+		synctest.Wait()
+
+		s.free = disk.free
+		for i := 0; i+200 < len(keys); i += 1500 {
+			disk.setFree(s.CompactionSpace() + s.Unflushed())
+			require.NoError(t, s.CompactRange(util.Range{Start: []byte(keys[i]), Limit: []byte(keys[i+200])}))
+			synctest.Wait()
+		}
+	})
+}

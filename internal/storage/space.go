@@ -23,9 +23,9 @@ func (s *Store) Unflushed() int64 { return s.unflushed.total() }
 // returns 0 if the store is closed.
 //
 // goleveldb compacts level by level, and removes the input of each step when its output is
-// complete. The first step merges all of level 0 into level 1. Each later step merges one table
-// with the tables that it overlaps in the next level. Compactions split their output so that a
-// table overlaps about levelRatio tables.
+// complete. The first step merges all of level 0 into level 1. Each later step merges a table's
+// worth of bytes with the tables that they overlap in the next level. Compactions split their output
+// so that a table overlaps about levelRatio tables, however small it is.
 func (s *Store) CompactionSpace() int64 {
 	var stats leveldb.DBStats
 	if s.Stats(&stats) != nil {
@@ -39,21 +39,21 @@ func (s *Store) CompactionSpace() int64 {
 
 // largestStep is [Store.CompactionSpace] for a given output of the first step, and size of all levels.
 func (s *Store) largestStep(firstStep, allLevels int64) int64 {
-	// One table, the about levelRatio tables that it overlaps, and two more as a margin.
-	laterStep := min(allLevels, (levelRatio+3)*s.tableSize)
+	// A range can span the boundary between two small tables. Each overlaps up to levelRatio+1
+	// tables. One more stands for their own bytes, and one is a margin.
+	laterStep := min(allLevels, (2*(levelRatio+1)+2)*s.tableSize)
 	return max(firstStep, laterStep)
 }
 
-// A step can exceed [Store.CompactionSpace]: it may begin and end with a sparse table that overlaps
-// levelRatio others. If that fills the disk, the node stops. It must not run into the same
-// compaction after each restart. So the store leaves a marker, and asks for more space until a
-// compaction has succeeded, or the disk has had that much.
+// A step can exceed [Store.CompactionSpace] if a wide range has more than two small tables. If that
+// fills the disk, the node stops. It must not run into the same compaction after each restart. So
+// the store leaves a marker, and asks for more space until a compaction has succeeded, or the disk
+// has had that much.
 
 // overrunMarker is an empty file, which needs no free block. goleveldb ignores it.
 var overrunMarker = storage.FileDesc{Type: storage.TypeTemp}
 
-// overrunFactor covers a part of four tables with levelRatio+2 more at each end: 28 tables, where
-// largestStep expects 13.
+// overrunFactor covers a step with six small tables, where largestStep expects two.
 const overrunFactor = 3
 
 // withCaution returns the free space that a compaction requires, given an estimate.
