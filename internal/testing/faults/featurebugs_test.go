@@ -407,9 +407,9 @@ var featureBugs = []bug{
 	{
 		name: "a lock has one place more",
 		edits: []edit{{
-			file: "lock/queue.go",
-			old:  "if ahead >= permits {",
-			new:  "if ahead > permits {",
+			file: "lock/window.go",
+			old:  "if i+1 >= permits {",
+			new:  "if i+1 > permits {",
 		}},
 		says: earlyEnd,
 		of:   "lock",
