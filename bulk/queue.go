@@ -143,8 +143,7 @@ func (q *queue) commit(ctx context.Context, writes []write) error {
 		return q.db.WithContext(ctx).Write(&batch, nil)
 	}
 
-	// The transaction reads nothing, so a stale snapshot saves a round trip.
-	return q.db.WithConsistency(skiff.StaleReads).Update(ctx, func(tx *skiff.Tx) error {
+	return q.db.Update(ctx, func(tx *skiff.Tx) error {
 		for _, w := range writes {
 			if err := w.applyTo(tx); err != nil {
 				return err
