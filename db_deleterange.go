@@ -179,6 +179,9 @@ func (d *rangeDeletion) write(batch *deleteBatch) (again bool, err error) {
 	case conditional && (errors.Is(err, ErrConflict) || errors.Is(err, ErrTooLarge)): // the condition has a size too
 		d.conflicts++
 		return true, nil
+	case errors.Is(err, ErrTooLarge) && len(batch.ops) > 1: // the rows have too many index entries
+		d.shrinkBatches(batch.size / 2)
+		return true, nil
 	case errors.Is(err, ErrNoSpace) && errors.Is(err, ErrNotApplied):
 		return d.awaitSpace(batch, err)
 	}

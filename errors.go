@@ -107,7 +107,8 @@ var (
 
 	// ErrTooLarge means that a key, a value, a batch or the read set of a transaction
 	// exceeds its limit: [Limits.MaxKeySize], [Limits.MaxValueSize], [Limits.MaxBatchSize],
-	// [Limits.MaxReadSet]. It implies ErrRejected.
+	// [Limits.MaxReadSet]. A batch can also change too many entries of a table's indexes. It
+	// implies ErrRejected.
 	ErrTooLarge = errs.ErrTooLarge
 
 	// ErrDenied means that a client, or a handle from [DB.As], lacks a permission. The message

@@ -60,13 +60,44 @@ func (b *batch) planIndexes(w command.Write) ([]indexedRow, *command.Rejection, 
 		return nil, rejection, nil
 	}
 
-	rows := b.indexedRows(w.Ops)
+	rows, work := b.indexedRows(w.Ops), 0
 	for i := range rows {
 		if err := b.planRow(&rows[i]); err != nil {
 			return nil, nil, err
 		}
+		work += rows[i].work()
+		if work > indexing.MaxWork && len(rows) > indexing.MaxPerTable { // a single row cannot be split
+			return nil, command.TooMuchIndexWork(), nil
+		}
 	}
 	return rows, checkFunctions(rows, w.Conditions), nil
+}
+
+const (
+	// recordWork is what a record counts towards indexing.MaxWork, besides its bytes.
+	recordWork = 64
+	// rowRecords stands for the records that a row may read or write without any entry: its list
+	// twice, its mark, and the count of marks.
+	rowRecords = 4
+	// maxIndexedRows is a number of rows that exceeds indexing.MaxWork, whatever they are.
+	maxIndexedRows = indexing.MaxWork/(rowRecords*recordWork) + 1
+)
+
+// work returns what a planned row counts towards indexing.MaxWork. A change needs a feature level.
+func (r *indexedRow) work() int {
+	record := recordWork + len(r.index.Prefix) + len(r.index.Name) + len(r.row)
+	lists := len(r.before) + len(r.after)
+	if r.before == r.after {
+		return rowRecords*record + lists
+	}
+
+	before, _ := r.before.Keys()
+	after, _ := r.after.Keys()
+	entries := (len(before)+len(after))*record + lists
+	if r.index.Unique { // each entry has its holders
+		entries *= 2
+	}
+	return rowRecords*record + lists + entries
 }
 
 // planRow sets the lists that a row has before and after the write.
@@ -85,7 +116,8 @@ func (b *batch) planRow(r *indexedRow) error {
 	return err
 }
 
-// indexedRows returns the rows that ops write or declare, in the order of their first mention.
+// indexedRows returns the rows that ops write or declare, in the order of their first mention. It
+// stops at maxIndexedRows.
 func (b *batch) indexedRows(ops []command.Op) (rows []indexedRow) {
 	type identity struct {
 		index indexing.Index
@@ -106,6 +138,10 @@ func (b *batch) indexedRows(ops []command.Op) (rows []indexedRow) {
 	}
 
 	for i, op := range ops {
+		if len(rows) >= maxIndexedRows {
+			break
+		}
+
 		b.indexes.eachOf(op.Key, func(x definedIndex, row string) { rowOf(x, row).write = &ops[i] })
 		if !indexing.KindDeclaration.Is(op.Key) {
 			continue

@@ -116,8 +116,9 @@ type leader struct {
 	proof        error
 	// inFlight makes writes take effect even if their context is canceled.
 	inFlight bool
-	// maxOps makes larger writes fail as on a nearly full disk; 0 means no limit.
-	maxOps int
+	// maxOps makes larger writes fail with refusal; 0 means no limit.
+	maxOps  int
+	refusal error
 	// congested makes background writes wait until they are canceled.
 	congested bool
 	// repliesLost makes writes take effect, but report an unknown outcome.
@@ -153,14 +154,14 @@ func (c *cluster) leadWith(before func()) *leader {
 		ConfirmLeadership: l.prove,
 		Write: func(ctx context.Context, w command.Write, priority Priority) (uint64, error) {
 			l.mu.Lock()
-			before, maxOps, congested := l.before, l.maxOps, l.congested
+			before, maxOps, refusal, congested := l.before, l.maxOps, l.refusal, l.congested
 			l.mu.Unlock()
 			before()
 			if congested && priority == Background {
 				<-ctx.Done()
 			}
 			if maxOps > 0 && len(w.Ops) > maxOps {
-				return 0, errs.WithCause(errs.ErrNotApplied, errs.ErrNoSpace)
+				return 0, refusal
 			}
 			if ctx.Err() != nil && !l.inFlight {
 				l.late = append(l.late, w)
@@ -519,6 +520,14 @@ func FuzzRecord(f *testing.F) {
 
 // Nearly full disks accept only small batches of deletions. A lease with many keys still expires.
 func TestExpiryOnNearlyFullDisks(t *testing.T) {
+	testExpiryInSmallBatches(t, errs.WithCause(errs.ErrNotApplied, errs.ErrNoSpace))
+}
+
+func TestExpiryOfRowsWithManyIndexEntries(t *testing.T) {
+	testExpiryInSmallBatches(t, errs.ErrTooLarge)
+}
+
+func testExpiryInSmallBatches(t *testing.T, refusal error) {
 	for keys, maxOps := range map[int]int{maxDeleteKeys / 2: 100, 2 * maxDeleteKeys: 100, 41: 4} {
 		bubble(t, func(t *testing.T, c *cluster) {
 			leader := c.lead()
@@ -528,7 +537,7 @@ func TestExpiryOnNearlyFullDisks(t *testing.T) {
 				require.NoError(t, c.put(fmt.Sprint("k", i), l.ID))
 			}
 			leader.mu.Lock()
-			leader.maxOps = maxOps
+			leader.maxOps, leader.refusal = maxOps, refusal
 			leader.mu.Unlock()
 			time.Sleep(time.Minute)
 			for i := range keys {

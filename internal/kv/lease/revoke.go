@@ -52,7 +52,7 @@ func (t *term) revoke(ctx context.Context, l *lease, priority Priority) error {
 	// prefix that only its owner, such as a mirror, may write.
 	if tooManyKeys || errors.Is(err, errs.ErrConflict) || errors.Is(err, errs.ErrReadOnly) {
 		err = t.revokeInBatches(ctx, l, maxOverdueKeys)
-	} else if errors.Is(err, errs.ErrNoSpace) && keys > 1 {
+	} else if needsFewerKeys(err) && keys > 1 {
 		err = t.revokeInBatches(ctx, l, fewerKeys(keys))
 	}
 
@@ -72,8 +72,13 @@ func requiresRecord(w command.Write, id uint64) bool {
 	})
 }
 
-// fewerKeys returns the number of keys for the next batch, after a batch has failed for lack of
-// space. Nearly full disks accept only small batches of deletions.
+// needsFewerKeys reports whether a smaller batch can succeed after err. Nearly full disks accept only
+// small batches of deletions, and rows can have too many index entries for one write.
+func needsFewerKeys(err error) bool {
+	return errors.Is(err, errs.ErrNoSpace) || errors.Is(err, errs.ErrTooLarge)
+}
+
+// fewerKeys returns the number of keys for the next batch, after one that was too large.
 func fewerKeys(keys int) int { return max(keys/4, 1) }
 
 // writeFenced applies w on the condition that no other leader has taken over the leases. If one
@@ -154,7 +159,7 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease, maxKeys int) error
 			from = batch.Ops[0].Key // an attachment
 		case errors.Is(err, errs.ErrConflict): // a key was written concurrently; read it again
 			err = nil
-		case errors.Is(err, errs.ErrNoSpace) && keys > 1:
+		case needsFewerKeys(err) && keys > 1:
 			maxKeys = fewerKeys(keys)
 			err = nil
 		case errors.Is(err, errs.ErrReadOnly) && maxKeys > 1: // a key has an owner; continue key by key

@@ -122,6 +122,14 @@ func (r Rejection) OpRefusedByIndex() (op int, refused bool) {
 	return op - indexOffset, readOnly && indexOffset <= op && op < noExpiryOffset
 }
 
+// TooMuchIndexWork returns the Rejection for a write that would change too many records of indexes. It
+// is the last one in the range of [RefusedByIndex].
+func TooMuchIndexWork() *Rejection { return RefusedByIndex(indexOffset - 1) }
+
+// IsTooMuchIndexWork reports whether r was created by [TooMuchIndexWork]. Call it before
+// [Rejection.OpRefusedByIndex].
+func (r Rejection) IsTooMuchIndexWork() bool { return r.Condition == TooMuchIndexWork().Condition }
+
 // Span is a range of sequence numbers.
 type Span struct {
 	First, Count uint64

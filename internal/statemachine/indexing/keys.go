@@ -17,7 +17,7 @@ import (
 // Space is the key space of all indexes.
 var Space = keyspace.Extension(keyspace.IndexExtension)
 
-// The limits bound the state machine's work for one row. A change needs a feature level.
+// The limits bound the state machine's work. A change needs a feature level.
 const (
 	MaxIndexes  = 1024     // in a cluster
 	MaxPerTable = 16       // whose prefixes are equal or nested
@@ -25,6 +25,10 @@ const (
 	MaxKeys     = 128      // of one row in one index
 	MaxKeySize  = 1 << 10  // bytes of an index key
 	MaxRowBytes = 32 << 10 // of a row's index keys in one index, each together with the row's key
+
+	// MaxWork bounds the bytes of the records that one write reads and changes, each with a fixed
+	// overhead. It does not apply to the write of a single row.
+	MaxWork = 128 << 20
 
 	// MaxOverhead is how many bytes longer than its row's key the key of a record can be.
 	MaxOverhead = 64 + MaxName + 2*MaxKeySize
