@@ -34,9 +34,9 @@ print the action for each key. Otherwise only the keys that stay are printed:
   linked    stays, because a link has brought it; see --delete-linked
   owned     stays, because only its owner, such as a mirror, may write it
 
-A key that stays can split a transaction, such as a row and its index. A link
-carries the undo to its partner. The command warns of both, except with JSON
-output and --yes or --dry-run. See "Undo a mistake" in docs/backup.md.
+A key that stays can split a transaction. A link carries the undo to its
+partner. The command warns of both, except with JSON output and --yes or
+--dry-run. See "Undo a mistake" in docs/backup.md.
 
 --since and --until take an age such as 15m, a local time such as 14:05 or
 '2027-01-01 14:05', or a time that the list or 'skiff backup --verify' prints.

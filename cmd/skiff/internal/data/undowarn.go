@@ -22,7 +22,7 @@ func (u *undo) noteBackupTime(m backup.Manifest) {
 // because the later transaction may also have read the reverted key.
 func (u *undo) warnOfNewerKeys(p *undoPlan) {
 	if p.has(undoNewer) && p.has(undoRestore, undoDelete, undoDone) {
-		u.notef("warning: newer keys stay, which can split a transaction, such as a row and its index.\n" +
+		u.notef("warning: newer keys stay, which can split a transaction.\n" +
 			"  For a consistent state, stop the writers, list the commits again, and extend --to to the last one.\n" +
 			"  That reverts the later writes too. To keep them, repair the newer keys yourself.\n")
 	}
@@ -37,7 +37,7 @@ func (u *undo) warnOfOmittedKeys(p *undoPlan) {
 		u.notef("warning: linked keys stay, which can split a transaction. To delete them too, add --delete-linked.\n")
 	}
 	if len(u.Prefixes) > 0 {
-		u.notef("Keys outside --prefix stay. If a transaction also wrote others, such as an index, add their --prefix.\n")
+		u.notef("Keys outside --prefix stay. If a transaction also wrote others, add their --prefix.\n")
 	}
 }
 
