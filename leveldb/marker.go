@@ -96,8 +96,9 @@ func isDir(path string) bool {
 	return err == nil && info.IsDir()
 }
 
-// databaseFile matches the names of goleveldb's files.
-var databaseFile = regexp.MustCompile(`^(CURRENT(\.\w+)?|MANIFEST-\d+|LOCK|LOG(\.old)?|\d+\.(log|ldb|sst|tmp))$`)
+// databaseFile matches the names of goleveldb's files, and the file of "skiff mirror promote".
+var databaseFile = regexp.MustCompile(
+	`^(CURRENT(\.\w+)?|MANIFEST-\d+|LOCK|LOG(\.old)?|\d+\.(log|ldb|sst|tmp)|skiff-promoted)$`)
 
 // hasDatabase reports whether a directory contains a goleveldb. Any other file in it is an error,
 // because the migration moves the whole directory.
