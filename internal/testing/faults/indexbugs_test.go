@@ -79,7 +79,7 @@ var indexBugs = []bug{
 		edits: []edit{{
 			file: "table/indexbuild.go",
 			old:  "next = append(append(next[:0], r.row...), 0)",
-			new:  "next = []byte(\"0\") // past the remaining negative keys",
+			new:  "next = append([]byte(r.row[:len(r.row)-3]), r.row[len(r.row)-3]+1, 0xff) // 100 rows on",
 		}},
 		says:  `the index differs from the table at the end`,
 		test:  "TestIndexModel",
