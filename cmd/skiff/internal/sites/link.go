@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -195,8 +194,8 @@ A link that another cluster added is listed on that cluster.`,
 			return cli.PrintRows(e.Stdout, format, rows, "NAME\tPREFIX\tRESOLVE\tSENT\tRECEIVED\tCONFLICTS\tNODES\tSTATE",
 				func(r LinkRow) string {
 					return fmt.Sprintf("%s\t%q\t%s\t%s\t%s\t%d\t%s\t%s",
-						r.Name, r.Prefix, r.Resolve, formatSeconds(r.Sent), formatSeconds(r.Received),
-						r.Conflicts, strings.Join(r.Nodes, ","), r.State)
+						r.Name, contentOf(r.Prefix, r.PrefixB64), r.Resolve, formatSeconds(r.Sent),
+						formatSeconds(r.Received), r.Conflicts, strings.Join(r.Nodes, ","), r.State)
 				})
 		})
 	})
@@ -209,7 +208,8 @@ const maxClockSkew = 3 * time.Second
 // LinkRow is a line of "link status".
 type LinkRow struct {
 	Name      string   `json:"name"`
-	Prefix    string   `json:"prefix"`
+	Prefix    *string  `json:"prefix,omitempty"`
+	PrefixB64 []byte   `json:"prefix_b64,omitempty"` // replaces a Prefix that is not UTF-8
 	Resolve   string   `json:"resolve"`
 	Nodes     []string `json:"nodes"`
 	Sent      *float64 `json:"sent"`      // lag to the partner in seconds, nil if not known
@@ -225,13 +225,13 @@ type LinkRow struct {
 func linkRowOf(p link.PartnerStatus) LinkRow {
 	r := LinkRow{
 		Name:      p.Name,
-		Prefix:    string(p.Prefix),
 		Resolve:   cmp.Or(p.Resolve, "latest"),
 		Nodes:     p.Nodes,
 		Conflicts: p.Status.Conflicts,
 		Refused:   p.Status.Refused,
 		State:     "running",
 	}
+	r.Prefix, r.PrefixB64 = textOrBinary(p.Prefix)
 
 	lagSeconds := func(direction link.Progress) *float64 {
 		if direction.Current.IsZero() { // the lag is not known yet
@@ -539,9 +539,8 @@ missing. Refused keys are retried every minute; all other keys keep replicating.
 			}
 			return cli.PrintRows(e.Stdout, format, rows, "PARTNER\tKEY\tREFUSED\tSINCE\tREASON",
 				func(r RefusedRow) string {
-					key := cmp.Or(r.Key, new(string(r.KeyB64)))
 					return fmt.Sprintf("%s\t%q\t%s\t%s\t%s",
-						r.Partner, *key, r.Refused, r.Since.Format(time.DateTime), r.Reason)
+						r.Partner, contentOf(r.Key, r.KeyB64), r.Refused, r.Since.Format(time.DateTime), r.Reason)
 				})
 		})
 	})
@@ -595,14 +594,6 @@ func lostRowOf(l link.Lost) LostRow {
 		row.Lost = &lost
 	}
 	return row
-}
-
-// textOrBinary returns content as text or, if a JSON string would change it, as it is.
-func textOrBinary(content []byte) (text *string, binary []byte) {
-	if !utf8.Valid(content) {
-		return nil, content
-	}
-	return new(string(content)), nil
 }
 
 // printLost prints one conflict: the value that lost, and when both values were written.

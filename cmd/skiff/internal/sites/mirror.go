@@ -354,7 +354,8 @@ to show.`,
 			return cli.PrintRows(e.Stdout, format, rows, "INTO\tPREFIX\tWITHOUT\tSOURCE\tVERSION\tDELAY\tSTATE\tNAME\tREASON",
 				func(r MirrorRow) string {
 					return fmt.Sprintf("%q\t%q\t%q\t%s\t%d\t%s\t%s\t%s\t%s",
-						r.Into, r.Prefix, r.Exclude, cmp.Or(r.Source, "-"), r.Version, formatSeconds(r.Delay),
+						contentOf(r.Into, r.IntoB64), contentOf(r.Prefix, r.PrefixB64), contentsOf(r.Exclude, r.ExcludeB64),
+						cmp.Or(r.Source, "-"), r.Version, formatSeconds(r.Delay),
 						r.State, cmp.Or(r.Name, "-"), cmp.Or(r.Reason, "-"))
 				})
 		})
@@ -362,11 +363,15 @@ to show.`,
 	return cmd
 }
 
-// MirrorRow is a line of "mirror status".
+// MirrorRow is a line of "mirror status". A prefix that is not UTF-8 is in its _b64 field.
 type MirrorRow struct {
-	Into    string   `json:"into"`
-	Prefix  string   `json:"prefix"`
-	Exclude []string `json:"exclude"`
+	Into       *string  `json:"into,omitempty"`
+	IntoB64    []byte   `json:"into_b64,omitempty"`
+	Prefix     *string  `json:"prefix,omitempty"`
+	PrefixB64  []byte   `json:"prefix_b64,omitempty"`
+	Exclude    []string `json:"exclude,omitzero"`
+	ExcludeB64 [][]byte `json:"exclude_b64,omitempty"`
+
 	Source  string   `json:"source"`
 	Version uint64   `json:"version"`
 	Delay   *float64 `json:"delay"` // seconds, nil before the first copy is complete
@@ -385,17 +390,10 @@ const maxDelay = 30 * time.Second
 // s.Current is the time up to which the replica has all writes of the source. s.Trouble is the
 // error that stalls or has stopped the mirror.
 func mirrorRowOf(s mirror.Status) MirrorRow {
-	r := MirrorRow{
-		Into:    string(s.Into),
-		Prefix:  string(s.Prefix),
-		Exclude: []string{},
-		Source:  s.Source,
-		Version: s.Version,
-		State:   "following",
-	}
-	for _, x := range s.Exclude {
-		r.Exclude = append(r.Exclude, string(x))
-	}
+	r := MirrorRow{Source: s.Source, Version: s.Version, State: "following"}
+	r.Into, r.IntoB64 = textOrBinary(s.Into)
+	r.Prefix, r.PrefixB64 = textOrBinary(s.Prefix)
+	r.Exclude, r.ExcludeB64 = textsOrBinaries(s.Exclude)
 	if !s.Current.IsZero() {
 		delay := max(time.Since(s.Current).Seconds(), 0)
 		r.Delay = &delay
@@ -465,20 +463,17 @@ command can wait for longer.`,
 // PrintMirrorReport prints the result of "mirror verify". If the replica differs from its source,
 // it returns an error that only sets the exit code.
 func PrintMirrorReport(e *cli.Env, format string, r *mirror.Report) error {
-	examples := make([]string, len(r.Examples))
-	for i, k := range r.Examples {
-		examples[i] = string(k)
-	}
-
 	if format == "json" {
+		examples, binaryExamples := textsOrBinaries(r.Examples)
 		err := cli.PrintJSON(e.Stdout, struct {
-			Version  uint64   `json:"version"`
-			Keys     int64    `json:"keys"`
-			Wrong    int64    `json:"wrong"`
-			Extra    int64    `json:"extra"`
-			Changing int64    `json:"changing"`
-			Examples []string `json:"examples"`
-		}{r.Version, r.Keys, r.Wrong, r.Extra, r.Changing, examples})
+			Version     uint64   `json:"version"`
+			Keys        int64    `json:"keys"`
+			Wrong       int64    `json:"wrong"`
+			Extra       int64    `json:"extra"`
+			Changing    int64    `json:"changing"`
+			Examples    []string `json:"examples,omitzero"`
+			ExamplesB64 [][]byte `json:"examples_b64,omitempty"`
+		}{r.Version, r.Keys, r.Wrong, r.Extra, r.Changing, examples, binaryExamples})
 		if err != nil {
 			return err
 		}
@@ -486,7 +481,7 @@ func PrintMirrorReport(e *cli.Env, format string, r *mirror.Report) error {
 		out := bufio.NewWriter(e.Stdout)
 		fmt.Fprintf(out, "version %d: %d keys, %d wrong, %d extra, %d changing\n",
 			r.Version, r.Keys, r.Wrong, r.Extra, r.Changing)
-		for _, k := range examples {
+		for _, k := range r.Examples {
 			fmt.Fprintf(out, "differs: %q\n", k)
 		}
 		if err := out.Flush(); err != nil {

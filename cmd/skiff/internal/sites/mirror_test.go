@@ -130,8 +130,8 @@ func TestStoredMirror(t *testing.T) {
 		}
 
 		got := rows[0]
-		if got.Name != name || got.Into != "berlin/" {
-			t.Errorf("the mirror is %q into %q, want %q into %q", got.Name, got.Into, name, "berlin/")
+		if got.Name != name || *got.Into != "berlin/" {
+			t.Errorf("the mirror is %q into %q, want %q into %q", got.Name, *got.Into, name, "berlin/")
 		}
 		if got.State != state {
 			t.Errorf("the state is %q, want %q", got.State, state)

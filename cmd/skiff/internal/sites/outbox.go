@@ -547,12 +547,13 @@ connection.`,
 
 			rows := make([]OutboxRow, len(all))
 			for i, info := range all {
-				rows[i] = OutboxRow{string(info.Prefix), info.Name, info.Pending, info.Until, info.Reported}
+				rows[i] = OutboxRow{Name: info.Name, Pending: info.Pending, Until: info.Until, Reported: info.Reported}
+				rows[i].Prefix, rows[i].PrefixB64 = textOrBinary(info.Prefix)
 			}
 			return cli.PrintRows(e.Stdout, format, rows, "PREFIX\tNAME\tPENDING\tUNTIL\tREPORTED",
 				func(r OutboxRow) string {
 					return fmt.Sprintf("%q\t%s\t%d\t%s\t%s",
-						r.Prefix, r.Name, r.Pending,
+						contentOf(r.Prefix, r.PrefixB64), r.Name, r.Pending,
 						r.Until.Local().Format(time.DateTime), r.Reported.Local().Format(time.DateTime))
 				})
 		})
@@ -562,11 +563,12 @@ connection.`,
 
 // OutboxRow is a line of "outbox status".
 type OutboxRow struct {
-	Prefix   string    `json:"prefix"`
-	Name     string    `json:"name"`
-	Pending  int64     `json:"pending"`
-	Until    time.Time `json:"until"` // all events up to this time are delivered
-	Reported time.Time `json:"reported"`
+	Prefix    *string   `json:"prefix,omitempty"`
+	PrefixB64 []byte    `json:"prefix_b64,omitempty"` // replaces a Prefix that is not UTF-8
+	Name      string    `json:"name"`
+	Pending   int64     `json:"pending"`
+	Until     time.Time `json:"until"` // all events up to this time are delivered
+	Reported  time.Time `json:"reported"`
 }
 
 // OutboxState is the output of "outbox status --dir", and the response of "outbox serve" at

@@ -57,3 +57,24 @@ func TestPrefixFlagsOfLink(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusKeepsBinaryPrefixes(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	c.OK(t, strings.Fields("link add paris 127.0.0.1:1 --hex-keys --prefix fd")...)
+	c.OK(t, strings.Fields("mirror add m --from 127.0.0.1:1 --hex-keys --prefix ff --into fe --exclude ff01")...)
+	c.OK(t, "outbox", "put", "--dir", t.TempDir(), "--hex-keys", "--prefix", "fc", "event")
+
+	for command, want := range map[string]string{
+		"link status -o jsonl":   `"name":"paris","prefix_b64":"/Q==",`,
+		"mirror status -o jsonl": `{"into_b64":"/g==","prefix_b64":"/w==","exclude_b64":["/wE="],`,
+		"outbox status -o jsonl": `{"prefix_b64":"/A==",`,
+		"link status":            `"\xfd"`,
+		"mirror status":          `["\xff\x01"]`,
+		"outbox status":          `"\xfc"`,
+	} {
+		if got := c.OK(t, strings.Fields(command)...); !strings.Contains(got, want) {
+			t.Errorf("%s prints %s, want text with %s", command, got, want)
+		}
+	}
+}
