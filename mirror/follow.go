@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/backlog"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/kv/session"
 )
 
 // splitCursor parses a cursor, which has the form "CLUSTER:VERSION" or "CLUSTER:VERSION:HASH".
@@ -59,7 +61,7 @@ func (m *replicator) follow(ctx context.Context) error {
 		for {
 			commits, err := buffer.queue.Take(ctx, min(m.limits.MaxBatchSize/2, batchSize))
 			if err == nil {
-				err = m.applyWithSpace(ctx, commits)
+				err = m.applyInParts(ctx, commits)
 			}
 			if err == nil {
 				err = m.checkMarking(ctx)
@@ -74,6 +76,25 @@ func (m *replicator) follow(ctx context.Context) error {
 	})
 
 	return group.Wait()
+}
+
+// applyInParts applies the commits in several batches if one is too much work for the target's indexes.
+// It never splits a commit.
+func (m *replicator) applyInParts(ctx context.Context, commits []skiff.Commit) error {
+	err := m.applyWithSpace(ctx, commits)
+	if !errors.Is(err, session.ErrIndexWork) || len(commits) < 2 {
+		return err
+	}
+
+	for len(commits) > 1 && commits[0].Version <= m.record.Version {
+		commits = commits[1:] // applyWithSpace has applied it separately, or it is a notification
+	}
+	for part := range slices.Chunk(commits, (len(commits)+1)/2) {
+		if err := m.applyInParts(ctx, part); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // addHistoryHash completes a snapshot's cursor, which lacks the hash of the last write up to it.

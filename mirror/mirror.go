@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/session"
 )
 
 // Options configures a mirror. The zero value copies all keys.
@@ -166,6 +167,8 @@ func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error 
 		switch {
 		case errors.Is(err, skiff.ErrCompacted):
 			m.needsComparison = true // the changes since the cursor are unavailable
+		case errors.Is(err, session.ErrIndexWork):
+			m.needsComparison = true // only a repair may split a commit, because it reports Status.Copying
 		case errors.Is(err, skiff.ErrCursor):
 			m.needsComparison = true
 			m.refusedCursor = true

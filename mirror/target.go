@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
+	"github.com/skiffdb/skiff/internal/kv/session"
 )
 
 // Target is where a mirror writes: a [Cluster] or a [LevelDB].
@@ -216,13 +217,21 @@ func (c cluster) remove(ctx context.Context, last *record) error {
 // unless r.Run, the ID of this run, still owns the target prefix.
 func (c cluster) write(ctx context.Context, data batch, r *record) error {
 	isOwner := c.db.Owners().Also(nil, skiff.IfValue(r.Into, []byte(r.Run)))
-	return retryUnknownOutcome(ctx, func() error {
+	err := retryUnknownOutcome(ctx, func() error {
 		_, err := heldKeys.Write(c.db.InBackground(), ctx, data.pairs(), data.expiries(), isOwner)
 		if errors.Is(err, skiff.ErrConflict) {
 			return ErrTakenOver
 		}
 		return err
 	})
+	if !errors.Is(err, session.ErrIndexWork) || len(data) < 2 {
+		return err
+	}
+
+	if err := c.write(ctx, data[:len(data)/2], r); err != nil {
+		return err
+	}
+	return c.write(ctx, data[len(data)/2:], r)
 }
 
 func (c cluster) view(ctx context.Context) (targetView, error) {

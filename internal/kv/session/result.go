@@ -57,7 +57,7 @@ func resultOf(outcome command.Outcome, seq uint64, encoded []byte) (Receipt, err
 			return Receipt{}, errs.WithCause(errs.ErrTTLUnspecified, noExpiryCause(encoded, opIndex))
 		}
 		if rejection.IsTooMuchIndexWork() {
-			return Receipt{}, errs.WithCause(errs.ErrTooLarge, errIndexWork)
+			return Receipt{}, errs.WithCause(errs.ErrTooLarge, ErrIndexWork)
 		}
 		if opIndex, refused := rejection.OpRefusedByIndex(); refused {
 			return Receipt{}, errs.WithCause(errs.ErrRejected, indexCause(encoded, opIndex))
@@ -156,7 +156,8 @@ func readOnlyCause(encoded []byte, opIndex int) error {
 	return fmt.Errorf("only the owner of its prefix can change key %s", keyspace.Describe(w.Ops[opIndex].Key))
 }
 
-var errIndexWork = fmt.Errorf("the write would change over %d MiB of index records; write fewer rows at once",
+// ErrIndexWork is the cause of an ErrTooLarge that no setting can raise. Smaller writes succeed.
+var ErrIndexWork = fmt.Errorf("the write would change over %d MiB of index records; write fewer rows at once",
 	indexing.MaxWork>>20)
 
 // indexCause returns an error that explains why an index has refused the operation at opIndex of the
