@@ -198,3 +198,20 @@ func TestDefaultResolverMergesCountersAndSets(t *testing.T) {
 		}
 	})
 }
+
+// A new prefix ends the link of the old one, as a removal does.
+func TestCleanupUnderAFormerPrefixNeedsAccept(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
+		here, there, p := dbs[0], dbs[1], paris()
+		put(t, there, "a/1", "1")
+		for _, prefix := range []string{"a/", "b/"} {
+			p.Prefix = []byte(prefix)
+			require.NoError(t, addAndSync(t, here, there, p))
+		}
+		require.NoError(t, here.Delete([]byte("a/1"), nil))
+
+		p.Prefix = []byte("a/")
+		wantPlanError(t, addAndSync(t, here, there, p))
+		wantContent(t, dbs[1:], pairs{"a/1": "1"})
+	})
+}

@@ -14,7 +14,8 @@ import (
 type progress struct {
 	position
 	Linked bool // the first run of the link was accepted
-	// Removed means that [RemovePartner] has ended the link. The next one is checked like a first run.
+	// Removed means that [RemovePartner] or a new prefix has ended the link. The next one is checked
+	// like a first run.
 	Removed bool `json:",omitempty"`
 
 	// While keys are refused, the position stays, and Ahead moves instead. The peer has merged all

@@ -484,7 +484,7 @@ type PlanError struct{ Plan Plan }
 func (e *PlanError) Error() string {
 	var harm string
 	if e.Plan.Different > 0 {
-		harm = fmt.Sprintf("%d keys differ between the clusters, such as %q; linking keeps only one value of each; ",
+		harm = fmt.Sprintf("%d keys differ in their value or TTL, such as %q; linking keeps only one version of each; ",
 			e.Plan.Different, e.Plan.Examples)
 	}
 	if e.Plan.DeleteA > 0 || e.Plan.DeleteB > 0 {

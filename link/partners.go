@@ -61,9 +61,6 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	if !utf8.ValidString(p.Name) { // JSON would store another name than the key has
 		return wrap("set partner", fmt.Errorf("the name %q is not valid UTF-8", p.Name))
 	}
-	if _, ok := Resolvers[p.Resolve]; !ok {
-		return wrap("set partner", fmt.Errorf("unknown resolver %q", p.Resolve))
-	}
 
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads)) // the reads decide the write
 	err := scanJSON(ctx, cluster, string(partnerKey("")), func(_ []byte, other Partner) error {
@@ -92,10 +89,21 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 		return err
 	}
 
+	// Another program may have added to Resolvers. This one must still be able to pause its link.
+	if _, known := Resolvers[p.Resolve]; !known && (p.Resolve != before.Resolve || !p.Paused) {
+		return fmt.Errorf("unknown resolver %q", p.Resolve)
+	}
+
 	batch := new(leveldb.Batch)
 	if err := putJSONInBatch(batch, partnerKey(p.Name), &p); err != nil {
 		return err
 	}
+	if version != 0 && !bytes.Equal(before.Prefix, p.Prefix) { // that ends the link of the old prefix
+		if err := c.markRemovedInBatch(ctx, batch, before.Status.B.Site, before.Prefix); err != nil {
+			return err
+		}
+	}
+
 	moved := !bytes.Equal(before.Prefix, p.Prefix) ||
 		!slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
 	if before.Paused == p.Paused && (moved || before.metStranger()) {
@@ -178,20 +186,26 @@ func (c *clusterHandle) deletePartner(ctx context.Context, p Partner, peerID str
 		}
 	}
 
-	// Without a status, any peer may be this partner. A link that continues clears its mark. If this
-	// write undoes a link's latest progress, the link only repeats that work.
-	if err := c.scanProgress(ctx, p.Prefix, func(id string, stored progress) error {
-		if peerID != "" && id != peerID {
-			return nil
-		}
-		stored.Removed = true
-		return putJSONInBatch(batch, peerKey(progressPrefix, id, p.Prefix), &stored)
-	}); err != nil {
+	if err := c.markRemovedInBatch(ctx, batch, peerID, p.Prefix); err != nil {
 		return err
 	}
 
 	_, err := c.meta.WriteIf(ctx, batch, skiff.IfPresent(partnerKey(name)))
 	return err
+}
+
+// markRemovedInBatch has the next link with a peer under a prefix checked like a first one.
+//
+// Without a peerID, any peer may be the partner. A link that continues clears its mark. If the batch
+// undoes a link's latest progress, the link only repeats that work.
+func (c *clusterHandle) markRemovedInBatch(ctx context.Context, b *leveldb.Batch, peerID string, prefix []byte) error {
+	return c.scanProgress(ctx, prefix, func(id string, stored progress) error {
+		if peerID != "" && id != peerID {
+			return nil
+		}
+		stored.Removed = true
+		return putJSONInBatch(b, peerKey(progressPrefix, id, prefix), &stored)
+	})
 }
 
 // PartnerStatus is a partner with the latest status of its link.

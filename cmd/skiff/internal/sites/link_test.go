@@ -233,3 +233,13 @@ func TestRemoveReachesCopiesWithoutAnOriginal(t *testing.T) {
 		t.Errorf("got %+v, want the copy to expire in the partner", r)
 	}
 }
+
+// A program can add to link.Resolvers. The command does not know that name.
+func TestRemoveLinkWithAProgramsResolver(t *testing.T) {
+	t.Parallel()
+	node := clitest.StartNodes(t, 1)[0]
+	partner := `{"Name":"paris","Nodes":["127.0.0.1:1"],"Resolve":"own"}`
+	require.NoError(t, node.DB().Extension("link").Put([]byte("partner/paris"), []byte(partner), nil))
+
+	clitest.On(node.Address()).OK(t, "link", "remove", "paris")
+}
