@@ -43,7 +43,8 @@ func TestTargetWithManyIndexes(t *testing.T) {
 				}
 
 				compared := false
-				require.NoError(p.t, p.once(mirror.Options{OnProgress: func(s mirror.Status) { compared = compared || s.Copying }}))
+				observe := func(s mirror.Status) { compared = compared || s.Copying }
+				require.NoError(p.t, p.once(mirror.Options{OnProgress: observe}))
 				if compared != test.compares {
 					p.t.Errorf("the mirror has compared all keys: %t, want %t", compared, test.compares)
 				}

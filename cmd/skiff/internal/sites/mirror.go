@@ -354,7 +354,8 @@ to show.`,
 			return cli.PrintRows(e.Stdout, format, rows, "INTO\tPREFIX\tWITHOUT\tSOURCE\tVERSION\tDELAY\tSTATE\tNAME\tREASON",
 				func(r MirrorRow) string {
 					return fmt.Sprintf("%q\t%q\t%q\t%s\t%d\t%s\t%s\t%s\t%s",
-						contentOf(r.Into, r.IntoB64), contentOf(r.Prefix, r.PrefixB64), contentsOf(r.Exclude, r.ExcludeB64),
+						contentOf(r.Into, r.IntoB64), contentOf(r.Prefix, r.PrefixB64),
+						contentsOf(r.Exclude, r.ExcludeB64),
 						cmp.Or(r.Source, "-"), r.Version, formatSeconds(r.Delay),
 						r.State, cmp.Or(r.Name, "-"), cmp.Or(r.Reason, "-"))
 				})
