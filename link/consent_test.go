@@ -215,3 +215,20 @@ func TestCleanupUnderAFormerPrefixNeedsAccept(t *testing.T) {
 		wantContent(t, dbs[1:], pairs{"a/1": "1"})
 	})
 }
+
+func TestPauseWithANewPrefixEndsTheLinkToo(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
+		here, there, p := dbs[0], dbs[1], paris()
+		put(t, there, "a/1", "1")
+		p.Prefix = []byte("a/")
+		require.NoError(t, addAndSync(t, here, there, p))
+
+		p.Prefix, p.Paused = []byte("b/"), true
+		require.NoError(t, link.SetPartner(ctx, here, p))
+		require.NoError(t, here.Delete([]byte("a/1"), nil))
+
+		p.Prefix, p.Paused = []byte("a/"), false
+		wantPlanError(t, addAndSync(t, here, there, p))
+		wantContent(t, dbs[1:], pairs{"a/1": "1"})
+	})
+}

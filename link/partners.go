@@ -106,8 +106,8 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 
 	moved := !bytes.Equal(before.Prefix, p.Prefix) ||
 		!slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
-	if before.Paused == p.Paused && (moved || before.metStranger()) {
-		batch.Delete(statusKey(p.Name)) // but a pause or resume always keeps it
+	if moved || before.metStranger() && before.Paused == p.Paused { // a pause or resume admits no stranger
+		batch.Delete(statusKey(p.Name))
 		if peerID := before.Status.B.Site; peerID != "" {
 			batch.Put(previousKey(p.Name), []byte(peerID))
 		}
