@@ -46,7 +46,7 @@ func NewClient(e *Env, cmd *cobra.Command, timeout time.Duration) *Client {
 	cmd.Flags().DurationVar(&c.Timeout, "timeout", timeout, "request timeout")
 	AddTLSFlags(cmd.Flags(), &c.TLS)
 	cmd.Flags().StringVar(&c.TokenFile, "token-file", "",
-		"`file` with an access token; it overrides a client's certificate, but not a member's")
+		"`file` with an access token; it overrides a certificate's permissions")
 	return c
 }
 

@@ -69,9 +69,8 @@ that were deleted on purpose, or have expired. To revert a mistake, use
 --if-absent, any of them may win.
 
 Restoring a dump: for an exact copy, load it into an empty cluster. A dump has
-no permissions, and a cluster without roles gives every client full access.
-Grant them again with 'skiff access' before clients can reach the cluster. A
-dump from 'skiff dump' must be complete.
+no permissions, so grant them again with 'skiff access'. A dump from
+'skiff dump' must be complete.
 
 TTLs: a key keeps its deadline, which is "expires" in JSON, unless --ttl sets
 one TTL for all keys. A key whose deadline has passed is skipped. So is a key
