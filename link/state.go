@@ -104,7 +104,7 @@ func (r *record) isLaterThan(other *record) bool {
 	case r.Deleted != other.Deleted:
 		return other.Deleted
 	}
-	return cmp.Or(bytes.Compare(r.Sum, other.Sum), r.lifetime.compare(other.lifetime)) > 0
+	return cmp.Or(bytes.Compare(r.Sum, other.Sum), r.compare(other.lifetime)) > 0
 }
 
 type order int

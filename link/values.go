@@ -129,7 +129,7 @@ func Counters(_ context.Context, c Conflict) (Version, error) {
 	a, err := decodeCounter(c.A.Value)
 	b, errB := decodeCounter(c.B.Value)
 	if err != nil || errB != nil {
-		return lastWriter(c), nil
+		return lastWriter(c), nil //nolint:nilerr // another kind of value is no error
 	}
 
 	for _, pair := range []struct{ to, from map[string]int64 }{{a.Added, b.Added}, {a.Taken, b.Taken}} {
@@ -204,7 +204,7 @@ func Sets(_ context.Context, c Conflict) (Version, error) {
 	a, err := decodeSet(c.A.Value)
 	b, errB := decodeSet(c.B.Value)
 	if err != nil || errB != nil {
-		return lastWriter(c), nil
+		return lastWriter(c), nil //nolint:nilerr // another kind of value is no error
 	}
 
 	for element, inB := range b {

@@ -539,7 +539,7 @@ func TestInterruptedDrop(t *testing.T) {
 		ctx, rows := t.Context(), lastingAccounts(c.Client())
 		must(rows.PutAll(ctx, slices.All([]account{{Name: "ada"}, {Name: "bob"}})))(t)
 
-		for timeout, err := delay, error(context.Canceled); err != nil; timeout += delay {
+		for timeout, err := delay, context.Canceled; err != nil; timeout += delay {
 			byName := must(table.OpenUnique(ctx, rows, "name", nameOf))(t)
 			equal(t, "hits", hitKeys(t, byName.Scan(ctx, table.Range[string]{})), []int{0, 1})
 			equal(t, "records", indexRecords(t, c.DB(0)), "deehhll")

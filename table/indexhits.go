@@ -49,7 +49,7 @@ func (x *Index[I, K, V]) decode(row string, value []byte) (r Row[K, V], e evalua
 	var undecodable error
 	err = catchPanic(func() error {
 		if r, undecodable = x.table.decodeRow([]byte(x.table.prefix+row), bytes.Clone(value)); undecodable != nil {
-			return nil
+			return nil //nolint:nilerr // reported below, apart from a panic
 		}
 
 		e.expired = x.table.hides(r.Value)

@@ -172,7 +172,7 @@ func addLoadFlags(flags *pflag.FlagSet) *loadOptions {
 func (o *loadOptions) fitLimits(ctx context.Context, db *skiff.DB, flags *pflag.FlagSet) error {
 	limits, err := clusterLimits(ctx, db, o.timeout)
 	if err != nil {
-		return nil
+		return nil //nolint:nilerr // the defaults stay
 	}
 
 	if !flags.Changed("max-line") {
