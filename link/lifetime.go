@@ -137,7 +137,7 @@ func (e *exchange) checkGroup(cluster *linkedCluster, stored *storedState) error
 	if !e.key.isGroup || stored.valueExpiry == skiff.ExpiryNone || e.options.PermanentGroups {
 		return nil
 	}
-	return &refusedError{refusedBy: cluster.peer.clusterHandle, error: errGroupExpires}
+	return &refusedError{refusedBy: cluster.peer.clusterHandle, err: errGroupExpires}
 }
 
 // protectOriginal keeps the expiry of a copy, other, from deleting the key in its origin. That copy was

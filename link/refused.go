@@ -48,10 +48,11 @@ func Refusals(ctx context.Context, db *skiff.DB) ([]Refusal, error) {
 // refusedError is a write's error that persists until an operator changes the cluster or the data.
 type refusedError struct {
 	refusedBy *clusterHandle
-	error
+	err       error
 }
 
-func (e *refusedError) Unwrap() error { return e.error }
+func (e *refusedError) Error() string { return e.err.Error() }
+func (e *refusedError) Unwrap() error { return e.err }
 
 func isRefusal(err error) bool {
 	_, refused := errors.AsType[*refusedError](err)
@@ -60,7 +61,7 @@ func isRefusal(err error) bool {
 
 func (c *clusterHandle) asRefusal(err error) error {
 	if errors.Is(err, skiff.ErrReadOnly) || errors.Is(err, skiff.ErrTooLarge) || errors.Is(err, skiff.ErrDenied) {
-		return &refusedError{refusedBy: c, error: err} // ErrReadOnly: the key has an owner, such as a mirror
+		return &refusedError{refusedBy: c, err: err} // ErrReadOnly: the key has an owner, such as a mirror
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-//go:build go1.27 && goexperiment.jsonv2
+//go:build goexperiment.jsonv2
 
 package table
 
@@ -8,7 +8,7 @@ import (
 	"reflect"
 )
 
-// From Go 1.27 on, encoding/json also calls the methods of encoding/json/v2.
+// Unless GOEXPERIMENT=nojsonv2 is set, encoding/json also calls the methods of encoding/json/v2.
 func init() {
 	marshalerTo := marshaler{
 		iface:  reflect.TypeFor[json.MarshalerTo](),

@@ -13,7 +13,7 @@ import (
 	"sync"
 )
 
-// This file finds content that go-msgpack v2.1.2 drops, and encoding/json does not.
+// This file finds content that go-msgpack v2.1.5 drops, and encoding/json does not.
 
 // resolveMsgpackNames returns the fields that the library stores, like rgetResolveSFI in its
 // codec/helper.go. A less deeply embedded field replaces only the first of several with its name.

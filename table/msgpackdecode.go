@@ -12,7 +12,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
-// This file works around a bug of go-msgpack v2.1.2; see docs/internals/upstream.md. Its kMap
+// This file works around a bug of go-msgpack v2.1.5; see docs/internals/upstream.md. Its kMap
 // (codec/decode.go) decodes all keys of a map into one variable, and all values into another, if
 // they are structs or scalars. It does not clear these variables, so an entry inherits the fields
 // that it omits, and overwrites the slices, maps and pointers of earlier entries. kSlice does the

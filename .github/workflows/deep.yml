@@ -15,6 +15,6 @@ jobs:
           fetch-depth: 0 # nodes of released states are built from the history
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26" # the latest patch release; go.mod would select exactly 1.26.0
+          go-version: "1.27" # the latest patch release; go.mod would select exactly 1.27.0
           check-latest: true
       - run: sudo env "PATH=$PATH" "HOME=$HOME" scripts/deep # network namespaces and mounts need root

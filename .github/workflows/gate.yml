@@ -14,7 +14,7 @@ jobs:
           fetch-depth: 0 # nodes of released states are built from the history
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26" # the latest patch release; go.mod would select exactly 1.26.0
+          go-version: "1.27" # the latest patch release; go.mod would select exactly 1.27.0
           check-latest: true
       - run: sudo env CI=true "PATH=$PATH" "HOME=$HOME" .ci/run # network namespaces and mounts need root
   readme: # README's two commands, as a user runs them
@@ -22,14 +22,13 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-latest, macos-latest]
-        go: ["1.26", "1.27"]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with:
-          go-version: ${{ matrix.go }}
+          go-version: "1.27"
           check-latest: true
       - run: go run ./cmd/skiff demo </dev/null
       - run: go test ./...

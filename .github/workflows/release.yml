@@ -12,7 +12,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26" # the latest patch release
+          go-version: "1.27" # the latest patch release
           check-latest: true
       - run: scripts/release "$GITHUB_REF_NAME"
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See CHANGELOG.md." dist/*.tar.gz dist/SHA256SUMS

@@ -43,7 +43,7 @@ type pageFiles struct{ program, loader string }
 func buildPage(ctx context.Context, dir string) (pageFiles, error) {
 	program := filepath.Join(dir, "page.wasm")
 	// goleveldb compiles for WebAssembly only with the first tag, and raft only with the second.
-	build := exec.CommandContext(ctx, "go", "build", "-tags", "nacl,hashicorpmetrics", "-o", program, "./page")
+	build := exec.CommandContext(ctx, "go", "build", "-tags", "nacl", "-o", program, "./page")
 	build.Env = append(os.Environ(), "GOOS=js", "GOARCH=wasm")
 	if out, err := build.CombinedOutput(); err != nil {
 		return pageFiles{}, fmt.Errorf("build ./page, which must be in the working directory: %w\n%s", err, out)

@@ -11,19 +11,13 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// limited lists the newest library versions that work with Skiff's version of raft, v1.7.3.
-// memberlist v0.7.0 requires go-metrics v0.7.0, which has no package compat. raft v1.7.3 imports
-// that package, and v1.8.0 does not.
-var limited = []string{
-	"github.com/hashicorp/go-metrics@v0.6.1",
-	"github.com/hashicorp/memberlist@v0.6.0",
-	"github.com/hashicorp/raft@v1.7.3",
-}
-
-// others lists the newest known versions of the other libraries. With SKIFF_TEST_DEEP, the test
-// requests the latest versions instead.
-var others = []string{
-	"github.com/hashicorp/raft-wal@v0.4.2",
+// libraries lists the newest known versions of the libraries that the program imports. With
+// SKIFF_TEST_DEEP, the test requests the latest versions instead.
+var libraries = []string{
+	"github.com/hashicorp/go-metrics@v0.7.0",
+	"github.com/hashicorp/memberlist@v0.7.0",
+	"github.com/hashicorp/raft@v1.8.0",
+	"github.com/hashicorp/raft-wal/segment@v0.4.2",
 	"github.com/multiformats/go-multiaddr@v0.16.1",
 	"github.com/syndtr/goleveldb@v1.0.1-0.20220721030215-126854af5e6d",
 	"github.com/vmihailenco/msgpack/v5@v5.4.1",
@@ -53,8 +47,8 @@ func TestProgram(t *testing.T) {
 	run("go", "mod", "init", "example.com/program")
 	run("go", "mod", "edit", "-require=github.com/skiffdb/skiff@v0.0.0", "-replace=github.com/skiffdb/skiff="+checkout)
 
-	get := append([]string{"get"}, limited...)
-	for _, library := range others {
+	get := []string{"get"}
+	for _, library := range libraries {
 		if testmode.Deep() {
 			path, _, _ := strings.Cut(library, "@")
 			library = path + "@upgrade"
@@ -65,12 +59,6 @@ func TestProgram(t *testing.T) {
 	run("go", "mod", "tidy")
 	t.Log(run("go", "list", "-m", "github.com/hashicorp/...", "github.com/multiformats/go-multiaddr",
 		"github.com/syndtr/goleveldb", "github.com/vmihailenco/msgpack/v5"))
-
-	// raft-boltdb v2.3.1 imports compat, and would keep a program from using go-metrics v0.7.0.
-	imports := run("go", "list", "-f", "{{.Imports}}", "github.com/hashicorp/raft-boltdb/v2")
-	if strings.Contains(imports, "go-metrics/compat") {
-		t.Errorf("raft-boltdb imports %s, want no go-metrics/compat; see docs/internals/upstream.md", imports)
-	}
 
 	for _, mod := range []string{"mod", "vendor"} {
 		if mod == "vendor" {

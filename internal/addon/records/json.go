@@ -225,7 +225,7 @@ func (f Fields) decodeNext(d *json.Decoder) error {
 	return nil
 }
 
-// invalidJSON wraps an error of a decoder inside an object. For a truncated object, Go 1.26 returns
+// invalidJSON wraps an error of a decoder inside an object. For a truncated object, that can be
 // io.EOF, which a caller could take for the end of its input.
 func invalidJSON(err error) error {
 	if err == io.EOF {

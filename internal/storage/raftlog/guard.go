@@ -15,7 +15,7 @@ import (
 
 // This file terminates raft's goroutines with runtime.Goexit when a store fails.
 //
-// raft v1.7.3 panics when it cannot store its term (raft.go, setCurrentTerm; hashicorp/raft issue
+// raft v1.8.0 panics when it cannot store its term (raft.go, setCurrentTerm; hashicorp/raft issue
 // 717), or cannot read an entry that it is about to apply (raft.go, processLogs). That is
 // intentional (issue 163), but it kills the host program, which cannot recover a panic on raft's
 // goroutines. Hiding the error from raft would be worse: raft would continue with a vote that is

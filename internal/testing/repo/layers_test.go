@@ -84,7 +84,7 @@ func TestLinkedModules(t *testing.T) {
 	want := strings.Fields(`
 		github.com/KimMachineGun/automemlimit github.com/pbnjay/memory
 		github.com/hashicorp/raft-boltdb/v2 github.com/boltdb/bolt
-		github.com/armon/go-metrics github.com/fatih/color github.com/gofrs/flock github.com/golang/snappy
+		github.com/fatih/color github.com/gofrs/flock github.com/golang/snappy
 		github.com/hashicorp/go-hclog github.com/hashicorp/go-immutable-radix
 		github.com/hashicorp/go-metrics github.com/hashicorp/go-msgpack/v2 github.com/hashicorp/golang-lru
 		github.com/hashicorp/raft github.com/hashicorp/raft-wal github.com/ipfs/go-cid
