@@ -146,9 +146,9 @@ func ExampleNewNetwork() {
 
 	for _, group := range []string{"customers", "orders"} {
 		node, err := skiff.New(network.Address(group), skiff.Options{
-			Network:  network,
-			InMemory: true,
-			Timing:   skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+			Network:          network,
+			InMemory:         true,
+			HeartbeatTimeout: 50 * time.Millisecond,
 		})
 		if err != nil {
 			log.Fatal(err)

@@ -26,8 +26,8 @@ func startExample(ctx context.Context) (node *skiff.Node, stop func()) {
 		log.Fatal(err)
 	}
 	node, err = skiff.New("/unix"+filepath.Join(dir, "n0.sock"), skiff.Options{
-		InMemory: true,
-		Timing:   skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+		InMemory:         true,
+		HeartbeatTimeout: 50 * time.Millisecond,
 	})
 	if err == nil {
 		err = node.Start(ctx)

@@ -476,7 +476,7 @@ func TestCloneWithManyEvents(t *testing.T) {
 		flushed(t, same)
 
 		var got []string
-		for _, event := range strings.Fields(arrived(t, c.Client(), "")) {
+		for event := range strings.FieldsSeq(arrived(t, c.Client(), "")) {
 			got = append(got, event[:min(2, len(event))])
 		}
 		if fmt.Sprint(got) != "[a b0 b1 b2 b3 x0 x1 x2 x3 x4 x5]" {

@@ -71,9 +71,9 @@ func TestCatchUpWithoutHistoryInBrowser(t *testing.T) {
 	nodeAddress, err := freeAddress()
 	check(t, err)
 	node, err := skiff.New(nodeAddress, skiff.Options{
-		InMemory: true,
-		TLS:      tls,
-		Storage:  skiff.Storage{TrailingLogs: 1},
+		InMemory:     true,
+		TLS:          tls,
+		TrailingLogs: 1,
 	})
 	check(t, err)
 	check(t, node.Start(ctx))

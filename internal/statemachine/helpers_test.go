@@ -56,7 +56,7 @@ func openMachine(store *storage.Store, levels command.Levels) (*machine, error) 
 // decodeMembers decodes the data of a membershipEntry: a list of addresses, in which a trailing "*"
 // marks a voter.
 func decodeMembers(data []byte) (members []Member, err error) {
-	for _, word := range strings.Fields(string(data)) {
+	for word := range strings.FieldsSeq(string(data)) {
 		address, voter := strings.CutSuffix(word, "*")
 		members = append(members, Member{address, voter})
 	}

@@ -15,8 +15,8 @@ import (
 // setters returns the names of a Batch's methods that write system keys.
 func setters() (names []string) {
 	t := reflect.TypeFor[*Batch]()
-	for i := range t.NumMethod() {
-		if name := t.Method(i).Name; strings.HasPrefix(name, "Set") {
+	for method := range t.Methods() {
+		if name := method.Name; strings.HasPrefix(name, "Set") {
 			names = append(names, name)
 		}
 	}

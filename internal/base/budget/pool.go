@@ -6,6 +6,7 @@ package budget
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
@@ -91,8 +92,8 @@ func (s *Share) Release(n int) {
 // release releases the outermost pool first, so that a waiter that is woken by its own share also
 // finds capacity in the pool.
 func release(semaphores []*semaphore.Weighted, n int64) {
-	for i := len(semaphores) - 1; i >= 0; i-- {
-		semaphores[i].Release(n)
+	for _, semaphore := range slices.Backward(semaphores) {
+		semaphore.Release(n)
 	}
 }
 

@@ -53,7 +53,7 @@ func keep(t *testing.T, s *simulated, script string) (changes string) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s.policy, s.leads = Policy{Voters: 3, Survive: Node, ReplaceAfter: 5 * time.Second}, true
-		for _, address := range strings.Split("abcde", "") {
+		for address := range strings.SplitSeq("abcde", "") {
 			s.members = append(s.members, Observation{
 				Address: address,
 				Voter:   address < "d",

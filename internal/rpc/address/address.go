@@ -100,8 +100,7 @@ func Argument(canonical string) string {
 func fromHostPort(s string) (string, error) {
 	s, groupSuffix := cutGroup(s)
 	host, port, err := net.SplitHostPort(s)
-	var addrErr *net.AddrError
-	if errors.As(err, &addrErr) {
+	if addrErr, ok := errors.AsType[*net.AddrError](err); ok {
 		return "", errors.New(addrErr.Err) // such as "missing port in address"
 	}
 	if err != nil {

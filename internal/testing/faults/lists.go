@@ -207,7 +207,7 @@ func (l *lists) readList(tx keyTx, list int) (numbers []int, err error) {
 	if err == leveldb.ErrNotFound {
 		return nil, nil
 	}
-	for _, n := range strings.Fields(string(value)) {
+	for n := range strings.FieldsSeq(string(value)) {
 		numbers = append(numbers, atoi(n))
 	}
 	return numbers, err

@@ -45,8 +45,7 @@ func TestUpdateIsCanceled(t *testing.T) {
 				return lose(tx)
 			})
 
-			var e *skiff.Error
-			if !errors.As(err, &e) {
+			if _, ok := errors.AsType[*skiff.Error](err); !ok {
 				t.Errorf("%s: got %v, want a *skiff.Error", test.name, err)
 			}
 			if !errors.Is(err, test.kind) || !errors.Is(err, errOwn) {
