@@ -106,7 +106,7 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 
 	moved := !bytes.Equal(before.Prefix, p.Prefix) ||
 		!slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
-	if moved || before.metStranger() && before.Paused == p.Paused { // a pause or resume admits no stranger
+	if moved || before.metStranger() && before.Paused == p.Paused { // a pause or resume alone admits no stranger
 		batch.Delete(statusKey(p.Name))
 		if peerID := before.Status.B.Site; peerID != "" {
 			batch.Put(previousKey(p.Name), []byte(peerID))
@@ -219,6 +219,9 @@ type PartnerStatus struct {
 	Compare bool
 	// Stranger is set if the Error is [ErrStranger].
 	Stranger bool `json:",omitempty"`
+	// Changed is set if [SetPartner] has discarded the status of a link that had run, and the link has
+	// not reached its partner since.
+	Changed bool `json:"-"`
 }
 
 // metStranger reports whether the link has stopped with ErrStranger. Version 0.19.0 stores only the text.
@@ -251,6 +254,12 @@ func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 	err := scanJSON(ctx, cluster, string(partnerKey("")), func(_ []byte, partner Partner) error {
 		p := PartnerStatus{Partner: partner}
 		_, err := readJSON(ctx, cluster.meta, statusKey(p.Name), &p)
+		if err == nil && p.Status.B.Site == "" {
+			var previous []byte
+			previous, _, err = readValue(ctx, cluster.meta, previousKey(p.Name))
+			p.Changed = previous != nil
+		}
+
 		all = append(all, p)
 		return err
 	})

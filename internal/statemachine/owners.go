@@ -2,7 +2,6 @@ package statemachine
 
 import (
 	"bytes"
-	"maps"
 	"slices"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -42,7 +41,9 @@ func (o *owners) clone() *owners {
 	for p := range o.prefixes {
 		c.prefixes[p] = true
 	}
-	maps.Copy(c.lengths, o.lengths)
+	for n, count := range o.lengths {
+		c.lengths[n] = count
+	}
 	return c
 }
 

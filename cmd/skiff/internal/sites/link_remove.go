@@ -3,6 +3,7 @@ package sites
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -46,6 +47,11 @@ func removeLink(ctx context.Context, e *cli.Env, c *cli.Client, db *skiff.DB, na
 		return err
 	}
 
+	if p.Changed && !force {
+		return errors.New("the link has not run since its addresses or its prefix changed, so the partner's copies of " +
+			"expiring keys would stay forever; resume and sync it first, or add --force if the partner is gone")
+	}
+
 	if !p.Paused {
 		p.Paused = true
 		if err := link.SetPartner(ctx, db, p.Partner); err != nil {
@@ -60,7 +66,7 @@ func removeLink(ctx context.Context, e *cli.Env, c *cli.Client, db *skiff.DB, na
 	}
 	printCopies(e, here, "here")
 
-	if p.Status.B.Site != "" { // otherwise the link has never run
+	if p.Status.B.Site != "" { // otherwise the partner is unknown
 		err = withRemote(ctx, c, p.TLS, p.Nodes, func(remote *skiff.DB) error {
 			return expireRemoteCopies(ctx, e, remote, p)
 		})

@@ -119,6 +119,24 @@ func TestRemoveLetsCopiesExpireInBothClusters(t *testing.T) {
 	}
 }
 
+func TestRemoveOfAChangedLinkNeedsASync(t *testing.T) {
+	t.Parallel()
+	a, there := clitest.On(clitest.StartNodes(t, 1)[0].Address()), clitest.StartNodes(t, 1)[0].Address()
+	a.OK(t, "put", "sales/1", "v", "--ttl", "1h")
+	a.OK(t, "link", "add", "paris", there, "--prefix", "sales/")
+	a.OK(t, "link", "sync", "paris")
+	a.OK(t, "link", "add", "paris", there, "--prefix", "s")
+
+	if r := a.Run(t, "link", "remove", "paris"); r.Code == 0 || !strings.Contains(r.Stderr, "sync it first") {
+		t.Fatalf("before the sync: got %+v, want a refusal", r)
+	}
+
+	a.OK(t, "link", "sync", "paris")
+	if r := a.Run(t, "link", "remove", "paris"); r.Code != 0 || !strings.Contains(r.Stderr, "expire in the partner") {
+		t.Errorf("after the sync: got %+v, want the partner's copy to expire", r)
+	}
+}
+
 // A mirror owns a prefix in a linked cluster. The partner's keys under that prefix are listed as
 // refused, and all other keys are replicated.
 func TestLinkWithMirroredPrefix(t *testing.T) {
