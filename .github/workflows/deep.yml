@@ -17,4 +17,7 @@ jobs:
         with:
           go-version: "1.27" # the latest patch release; go.mod would select exactly 1.27.0
           check-latest: true
+      - uses: actions/setup-node@v6
+        with:
+          node-version: "26"
       - run: sudo env "PATH=$PATH" "HOME=$HOME" scripts/deep # network namespaces and mounts need root

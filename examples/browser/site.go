@@ -42,7 +42,7 @@ type pageFiles struct{ program, loader string }
 // buildPage compiles ./page into dir.
 func buildPage(ctx context.Context, dir string) (pageFiles, error) {
 	program := filepath.Join(dir, "page.wasm")
-	// goleveldb compiles for WebAssembly only with the first tag, and raft only with the second.
+	// goleveldb compiles for WebAssembly only with this tag.
 	build := exec.CommandContext(ctx, "go", "build", "-tags", "nacl", "-o", program, "./page")
 	build.Env = append(os.Environ(), "GOOS=js", "GOARCH=wasm")
 	if out, err := build.CombinedOutput(); err != nil {

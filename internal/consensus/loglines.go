@@ -58,14 +58,13 @@ var noisyMessages = map[string]struct{ debugOnly bool }{
 	"installSnapshot rejected to":       {},
 }
 
-// isHarmless reports whether arg is an error that raft logs although nothing is wrong: there was
-// nothing to do, a peer needs a snapshot or older entries, which it gets, or a peer or this node
-// has stopped in the middle of a message.
+// isHarmless reports whether arg is an error that raft logs although nothing is wrong: a peer needs a
+// snapshot or older entries, which it gets, or a peer or this node has stopped in the middle of a
+// message.
 func isHarmless(arg any) bool {
 	err, ok := arg.(error)
 	return ok && slices.ContainsFunc([]error{
-		raft.ErrNothingNewToSnapshot, raft.ErrLogNotFound, io.ErrUnexpectedEOF, syscall.ECONNRESET, net.ErrClosed,
-		raft.ErrTransportShutdown,
+		raft.ErrLogNotFound, io.ErrUnexpectedEOF, syscall.ECONNRESET, net.ErrClosed, raft.ErrTransportShutdown,
 	}, func(harmless error) bool { return errors.Is(err, harmless) })
 }
 

@@ -136,7 +136,6 @@ func TestRedundantRaftLogLines(t *testing.T) {
 func TestHarmlessRaftErrors(t *testing.T) {
 	var out bytes.Buffer
 	log := NewLogger(slog.New(slog.NewTextHandler(&out, nil)))
-	log.Error("failed to take snapshot", "error", raft.ErrNothingNewToSnapshot)
 	log.Error("failed to decode incoming command", "error", raft.ErrTransportShutdown)
 	log.Error("failed to get log", "index", 1, "error", raft.ErrLogNotFound)
 	log.Warn("failed to get previous log", "error", raft.ErrLogNotFound)

@@ -92,8 +92,8 @@ func (s *Share) Release(n int) {
 // release releases the outermost pool first, so that a waiter that is woken by its own share also
 // finds capacity in the pool.
 func release(semaphores []*semaphore.Weighted, n int64) {
-	for _, semaphore := range slices.Backward(semaphores) {
-		semaphore.Release(n)
+	for _, s := range slices.Backward(semaphores) {
+		s.Release(n)
 	}
 }
 

@@ -48,7 +48,7 @@ func Verify(ctx context.Context, path string, buckets []string, visit Visitor) e
 // IsUnfinished reports whether the creation of a file was interrupted, so that it has no data and
 // bbolt cannot open it. It returns false if the file cannot be read.
 //
-// bbolt v1.5.0 creates a file with one write of four pages (db.go, init). The first meta page then has
+// bbolt v1.5.1 creates a file with one write of four pages (db.go, init). The first meta page then has
 // the transaction id 0, until the first commit replaces it.
 func IsUnfinished(path string) bool {
 	f, err := os.Open(path)
