@@ -31,6 +31,7 @@ const (
 	progressPrefix     = "progress/"  // cursors, see peerKey and type progress
 	restoreCheckPrefix = "met/"       // rollback counters, see peerKey and type restoreCheck
 	knowledgePrefix    = "knowledge/" // followed by a link's prefix; see type versionMatrix
+	forgottenPrefix    = "forgotten/" // followed by a link's prefix; see raiseForgotten
 )
 
 type clusterHandle struct {

@@ -135,10 +135,17 @@ func (e *exchange) detectUserWrite(
 // cleaned it up. The deletion may then be another link's write, and must not count as a user's.
 func (e *exchange) tombstoneMayBeRemoved(ctx context.Context, deletion *keyChange) (bool, error) {
 	if time.Since(time.UnixMicro(e.source.timestamp(deletion.time))) >= e.options.KeepDeletions {
-		return true, nil
+		return true, nil // a link of 0.19.0 removes it without raiseForgotten
 	}
+
+	var forgotten uint64
+	_, err := readJSON(ctx, e.source.meta, forgottenKey(e.options.Prefix), &forgotten)
+	if err != nil || forgotten >= deletion.version {
+		return true, err
+	}
+
 	var knowledge versionMatrix // [x][y] is the version up to which x has merged y's writes
-	_, err := readJSON(ctx, e.source.meta, knowledgeKey(e.options.Prefix), &knowledge)
+	_, err = readJSON(ctx, e.source.meta, knowledgeKey(e.options.Prefix), &knowledge)
 	return knowledge[e.source.peer.id][e.source.id] >= deletion.version, err // the peer has merged it
 }
 

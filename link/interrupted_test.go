@@ -554,6 +554,28 @@ func TestRingKeepsNewKeys(t *testing.T) {
 	})
 }
 
+// A link's deletion whose tombstone has expired is not taken for a user's, although it seems to be new.
+func TestExpiredTombstoneWhileTheTimeStandsStill(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		hub, o := skifftest.New(t, 1), link.Options{KeepDeletions: time.Minute}
+		a, b, c := skifftest.New(t, 1).Client(), hub.Client(), skifftest.New(t, 1).Client()
+		put(t, a, "k", "1")
+		syncPairs(t, o, a, b, b, c)
+		hub.SetClock(0, -time.Hour)
+		time.Sleep(2 * time.Minute)
+
+		require.NoError(t, a.Delete([]byte("k"), nil))
+		syncPairs(t, o, a, b)
+		put(t, a, "k", "2")
+		time.Sleep(2 * time.Minute)
+		require.NoError(t, link.CleanTombstones(t.Context(), b, o))
+
+		syncPairs(t, o, b, c, a, b, b, c)
+		wantContent(t, []*skiff.DB{a, b, c}, pairs{"k": "2"})
+	})
+}
+
 // If a key is deleted twice, the time of the second deletion counts.
 func TestSecondDeletionKeepsItsTime(t *testing.T) {
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {

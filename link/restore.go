@@ -148,6 +148,7 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 // metadataPrefixes covers all link metadata except the ids, partners, their status and conflicts.
 var metadataPrefixes = []string{
 	progressPrefix, restoreCheckPrefix, knowledgePrefix, recordPrefix, offerPrefix, tombstonePrefix, refusedPrefix,
+	forgottenPrefix,
 }
 
 // Detach pauses all partners of a cluster, clears their Accept, and returns the names of those that

@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
+	"github.com/syndtr/goleveldb/leveldb/util"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
 func timeKey(prefix string, at time.Time, rest []byte) []byte {
@@ -70,13 +72,18 @@ func (c *linkedCluster) cleanTombstones(ctx context.Context, prefix []byte, expi
 		return err
 	}
 
+	forgotten, err := c.raiseForgotten(ctx, prefix, expiry)
+	if err != nil {
+		return err
+	}
+
 	var retained atomic.Int64
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxExchanges)
-	err := c.scanTombstones(ctx, prefix, c.resumeCleanupAt, func(entry []byte) bool {
+	err = c.scanTombstones(ctx, prefix, c.resumeCleanupAt, func(entry []byte) bool {
 		c.resumeCleanupAt = entry
 		group.Go(func() error {
-			removed, err := c.removeTombstone(ctx, entry, knowledge, expiry)
+			removed, err := c.removeTombstone(ctx, entry, knowledge, expiry, forgotten)
 			if !removed {
 				retained.Add(1)
 			}
@@ -92,10 +99,39 @@ func (c *linkedCluster) cleanTombstones(ctx context.Context, prefix []byte, expi
 	return err
 }
 
+func forgottenKey(prefix []byte) []byte { return []byte(forgottenPrefix + string(prefix)) }
+
+// raiseForgotten stores and returns the version up to which tombstones may be removed for their age.
+// Other links cannot tell that age: a cluster's time stands still after its clock was set back.
+func (c *clusterHandle) raiseForgotten(ctx context.Context, prefix []byte, expiry time.Time) (uint64, error) {
+	version, err := c.lastExpiredTombstone(ctx, expiry)
+	for reopen.MayHelp(err) {
+		version, err = c.lastExpiredTombstone(ctx, expiry)
+	}
+
+	if err == nil && version != 0 {
+		_, err = modifyJSON(ctx, c, forgottenKey(prefix), func(old uint64) uint64 { return max(old, version) })
+	}
+	return version, err
+}
+
+// lastExpiredTombstone returns the version of the last index entry up to a time, or 0.
+func (c *clusterHandle) lastExpiredTombstone(ctx context.Context, expiry time.Time) (uint64, error) {
+	limit := timeKey(tombstonePrefix, expiry.Add(time.Microsecond), nil /* rest */)
+	it := c.meta.WithContext(ctx).NewIterator(&util.Range{Start: []byte(tombstonePrefix), Limit: limit}, nil)
+	defer it.Release()
+	if !it.Last() {
+		return 0, it.Error()
+	}
+
+	_, version, err := readValue(ctx, c.meta, it.Key())
+	return version, err
+}
+
 // removeTombstone removes an obsolete tombstone with its index entry and offer. If the key has a
 // live record again, it removes only the entry.
 func (c *linkedCluster) removeTombstone(
-	ctx context.Context, indexEntry []byte, knowledge versionMatrix, expiry time.Time,
+	ctx context.Context, indexEntry []byte, knowledge versionMatrix, expiry time.Time, forgotten uint64,
 ) (removed bool, err error) {
 	storedAt := time.UnixMicro(int64(binary.BigEndian.Uint64(indexEntry)))
 	id := indexEntry[8:] // keyOrGroup.id, after the 8 bytes of time; see timeKey
@@ -110,7 +146,7 @@ func (c *linkedCluster) removeTombstone(
 		// The others must also have merged this cluster's feed up to Gone, the link's own deletion.
 		// Otherwise a link could take that deletion for a user's; see exchange.tombstoneMayBeRemoved.
 		receivedByAll := knowledge.allInclude(rec.Writes.with(c.id, rec.Gone))
-		expired := !storedAt.After(expiry) && !time.UnixMicro(rec.Time).After(expiry)
+		expired := !storedAt.After(expiry) && !time.UnixMicro(rec.Time).After(expiry) && rec.Gone <= forgotten
 		// Even an expired tombstone stays until the cluster's own knowledge includes its writes.
 		if !receivedByAll && !expired || !knowledge.includes(c.id, rec.Writes) {
 			return false, nil
