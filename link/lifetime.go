@@ -111,21 +111,34 @@ func (r *record) takeLifetime(a, b record) {
 		a, b = b, a
 	}
 
-	r.lifetime, r.Expired, r.Released = lifetime{}, false, false
+	r.lifetime, r.MadePermanent, r.Expired, r.Released = lifetime{}, nil, false, false
 	switch {
 	case !r.Deleted && !a.Deleted:
-		r.lifetime = a.lifetime
-		if b.hasReplaced(a.lifetime) && !a.hasReplaced(b.lifetime) {
-			r.lifetime = b.lifetime
+		r.lifetime, r.MadePermanent = a.lifetime, a.MadePermanent
+		if b.hasReplaced(&a) && !a.hasReplaced(&b) {
+			r.lifetime, r.MadePermanent = b.lifetime, b.permanentSince()
 		}
 	case r.Deleted && a.Expired && (b.Expired || !b.Deleted): // no user has deleted the key
 		r.lifetime, r.Expired, r.Released = a.lifetime, true, a.Released && b.Released
 	}
 }
 
-// hasReplaced reports whether r is a value that follows the write that chose l, and has another lifetime.
-func (r *record) hasReplaced(l lifetime) bool {
-	return !r.Deleted && l.Since != 0 && r.lifetime != l && r.Writes[l.Origin] >= l.Since
+// hasReplaced reports whether r is a value with another lifetime, which follows the write that chose
+// that of other.
+func (r *record) hasReplaced(other *record) bool {
+	chosen := other.MadePermanent
+	if other.Since != 0 {
+		chosen = versionVector{other.Origin: other.Since}
+	}
+	return !r.Deleted && chosen != nil && r.lifetime != other.lifetime && r.Writes.includes(chosen)
+}
+
+// permanentSince returns writes that include the one that made the key permanent, or nil if it expires.
+func (r *record) permanentSince() versionVector {
+	if r.Expiry != skiff.ExpiryNone || r.MadePermanent != nil {
+		return r.MadePermanent
+	}
+	return r.Writes
 }
 
 // errGroupExpires is the reason for a [Refusal].

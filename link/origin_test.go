@@ -43,6 +43,26 @@ func TestKeepTTLOfACopyUndoesNoRenewal(t *testing.T) {
 	}
 }
 
+// The value of KeepTTL wins two conflicts. The key has the lifetime of the origin's last write.
+func TestKeepTTLOfACopyMakesNoKeyPermanent(t *testing.T) {
+	clusters(t, 3, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
+		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{}
+		put(t, a.WithTTL(time.Hour), "k", "1")
+		syncPairs(t, o, a, b, b, c)
+
+		put(t, a.WithoutTTL(), "k", "permanent")
+		syncPairs(t, o, a, b)
+		put(t, a.WithTTL(2*time.Hour), "k", "expiring")
+		last := expiryOf(t, a, "k")
+
+		time.Sleep(5 * time.Second)
+		put(t, c.KeepTTL(), "k", "2")
+		syncPairs(t, o, b, c, a, b, b, c)
+		wantContent(t, dbs, pairs{"k": "2"})
+		wantExpiry(t, dbs, "k", last)
+	})
+}
+
 func TestRewrittenCopyEndsWithItsLease(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"in a gap", "in one batch with the copy", "after a deletion in the origin"} {

@@ -48,6 +48,10 @@ type record struct {
 	Sum     []byte        `json:",omitempty"` // hash of the value
 
 	lifetime
+	// MadePermanent is set if the value has won a conflict, and the loser has made the key permanent.
+	// It has the loser's writes. A permanent lifetime has no Since that could tell the same.
+	MadePermanent versionVector `json:",omitempty"`
+
 	Expired bool `json:",omitempty"` // the deletion was the end of a TTL or lease
 	// Released marks a copy that expires by itself, see ExpireCopies. That is local to a cluster, but
 	// the tombstone of such an expiry has the mark everywhere.
