@@ -115,8 +115,11 @@ func (r *record) takeLifetime(a, b record) {
 	switch {
 	case !r.Deleted && !a.Deleted:
 		r.lifetime, r.MadePermanent = a.lifetime, a.MadePermanent
-		if b.hasReplaced(&a) && !a.hasReplaced(&b) {
+		switch {
+		case b.hasReplaced(&a) && !a.hasReplaced(&b):
 			r.lifetime, r.MadePermanent = b.lifetime, b.permanentSince()
+		case a.MadePermanent != nil && !b.Deleted && b.Expiry == skiff.ExpiryNone: // a TTL must follow both
+			r.MadePermanent = a.MadePermanent.union(b.permanentSince())
 		}
 	case r.Deleted && a.Expired && (b.Expired || !b.Deleted): // no user has deleted the key
 		r.lifetime, r.Expired, r.Released = a.lifetime, true, a.Released && b.Released

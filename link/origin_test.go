@@ -63,6 +63,28 @@ func TestKeepTTLOfACopyMakesNoKeyPermanent(t *testing.T) {
 	})
 }
 
+// The origin's last write makes the key permanent, so no KeepTTL brings back an earlier TTL.
+func TestKeepTTLOfTwoCopiesRestoresNoTTL(t *testing.T) {
+	clusters(t, 4, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
+		a, b, c, d, o := dbs[0], dbs[1], dbs[2], dbs[3], link.Options{}
+		put(t, a.WithTTL(time.Hour), "k", "1")
+		syncPairs(t, o, a, b, b, c, a, d)
+		put(t, a.WithoutTTL(), "k", "2")
+		syncPairs(t, o, a, b)
+		put(t, a.WithTTL(2*time.Hour), "k", "3")
+		syncPairs(t, o, a, d)
+		put(t, a.WithoutTTL(), "k", "4")
+
+		for i, db := range []*skiff.DB{c, d} {
+			time.Sleep(5 * time.Second)
+			put(t, db.KeepTTL(), "k", []string{"from c", "from d"}[i])
+		}
+		syncPairs(t, o, b, c, a, b, a, d, a, b, b, c)
+		wantContent(t, dbs, pairs{"k": "from d"})
+		wantExpiry(t, dbs, "k", skiff.ExpiryNone)
+	})
+}
+
 func TestRewrittenCopyEndsWithItsLease(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"in a gap", "in one batch with the copy", "after a deletion in the origin"} {

@@ -171,8 +171,10 @@ func (w *expiryWorld) checkOrigins() {
 
 // checkAll syncs the clusters, and compares each with the model.
 func (w *expiryWorld) checkAll() {
-	w.syncAll(len(w.clusters))
-	time.Sleep(5 * time.Second) // a copy that has outlived its tombstone returns to its origin, and expires again
+	if w.lossy { // a copy that has outlived its tombstone returns to its origin, and expires again
+		w.syncAll(len(w.clusters))
+		time.Sleep(5 * time.Second)
+	}
 	w.syncAll(2 * len(w.clusters))
 
 	for _, k := range w.keys {

@@ -25,7 +25,7 @@ func timeKey(prefix string, at time.Time, rest []byte) []byte {
 const (
 	cleanInterval = time.Minute // between passes over tombstones and conflicts
 	maxRetained   = 10_000      // tombstones that a pass may fail to remove before it stops
-	maxCounted    = 100_000     // tombstones that the status counts
+	maxCounted    = 100_000     // tombstones that the status counts, or that a pass marks as expired
 )
 
 var errStopScan = errors.New("scan stopped")
@@ -57,12 +57,19 @@ func (l *link) cleanMetadata(ctx context.Context, cluster *linkedCluster) error 
 // scanTombstones calls do with the index entry (8 bytes of time, id) of each deleted key in prefix.
 func (c *clusterHandle) scanTombstones(ctx context.Context, prefix, from []byte, do func(entry []byte) bool) error {
 	return ignore(c.scanMetadata(ctx, tombstonePrefix, from, func(entry, name []byte) error {
-		if len(entry) > 8 && bytes.HasPrefix(name, prefix[:min(len(prefix), maxUnhashedName)]) && !do(entry) {
+		if isTombstoneUnder(prefix, entry, name) && !do(entry) {
 			return errStopScan
 		}
 		return nil
 	}), errStopScan)
 }
+
+// isTombstoneUnder reports whether an index entry, whose value is name, is that of a key in prefix.
+func isTombstoneUnder(prefix, entry, name []byte) bool {
+	return len(entry) > 8 && bytes.HasPrefix(name, prefix[:min(len(prefix), maxUnhashedName)])
+}
+
+func storedAt(entry []byte) time.Time { return time.UnixMicro(int64(binary.BigEndian.Uint64(entry))) }
 
 // cleanTombstones makes one pass over the tombstones, and removes the obsolete ones. It starts
 // where the last pass stopped, so that retained tombstones do not block the removal of others.
@@ -103,29 +110,48 @@ func forgottenKey(prefix []byte) []byte { return []byte(forgottenPrefix + string
 
 // raiseForgotten stores and returns the version up to which tombstones may be removed for their age.
 // Other links cannot tell that age: a cluster's time stands still after its clock was set back.
-func (c *clusterHandle) raiseForgotten(ctx context.Context, prefix []byte, expiry time.Time) (uint64, error) {
-	version, err := c.lastExpiredTombstone(ctx, expiry)
-	for reopen.MayHelp(err) {
-		version, err = c.lastExpiredTombstone(ctx, expiry)
+func (c *linkedCluster) raiseForgotten(ctx context.Context, prefix []byte, expiry time.Time) (uint64, error) {
+	version, err := reopen.Value(func() (uint64, error) { return c.newestExpired(ctx, prefix, expiry) })
+	if version == 0 || err != nil {
+		return 0, err
 	}
 
-	if err == nil && version != 0 {
-		_, err = modifyJSON(ctx, c, forgottenKey(prefix), func(old uint64) uint64 { return max(old, version) })
+	var stored uint64
+	if _, err := readJSON(ctx, c.meta, forgottenKey(prefix), &stored); err != nil || stored >= version {
+		return stored, err
 	}
+
+	_, err = modifyJSON(ctx, c.clusterHandle, forgottenKey(prefix), func(old uint64) uint64 { return max(old, version) })
 	return version, err
 }
 
-// lastExpiredTombstone returns the version of the last index entry up to a time, or 0.
-func (c *clusterHandle) lastExpiredTombstone(ctx context.Context, expiry time.Time) (uint64, error) {
-	limit := timeKey(tombstonePrefix, expiry.Add(time.Microsecond), nil /* rest */)
-	it := c.meta.WithContext(ctx).NewIterator(&util.Range{Start: []byte(tombstonePrefix), Limit: limit}, nil)
-	defer it.Release()
-	if !it.Last() {
-		return 0, it.Error()
+// newestExpired returns the greatest version among the next expired index entries of a prefix, or 0.
+func (c *linkedCluster) newestExpired(ctx context.Context, prefix []byte, expiry time.Time) (uint64, error) {
+	snapshot, err := c.meta.WithContext(ctx).GetSnapshot()
+	if err != nil {
+		return 0, err
 	}
+	defer snapshot.Release()
 
-	_, version, err := readValue(ctx, c.meta, it.Key())
-	return version, err
+	entries := util.BytesPrefix([]byte(tombstonePrefix))
+	entries.Start = append(entries.Start, c.resumeCleanupAt...)
+
+	newest, count := uint64(0), 0
+	for found, err := range snapshot.ScanVersioned(ctx, entries) {
+		if err != nil {
+			return 0, err
+		}
+
+		entry := found.Key[len(tombstonePrefix):]
+		if !isTombstoneUnder(prefix, entry, found.Value) {
+			continue
+		}
+		if count++; count > maxCounted || storedAt(entry).After(expiry) {
+			break
+		}
+		newest = max(newest, found.Version)
+	}
+	return newest, nil
 }
 
 // removeTombstone removes an obsolete tombstone with its index entry and offer. If the key has a
@@ -133,7 +159,6 @@ func (c *clusterHandle) lastExpiredTombstone(ctx context.Context, expiry time.Ti
 func (c *linkedCluster) removeTombstone(
 	ctx context.Context, indexEntry []byte, knowledge versionMatrix, expiry time.Time, forgotten uint64,
 ) (removed bool, err error) {
-	storedAt := time.UnixMicro(int64(binary.BigEndian.Uint64(indexEntry)))
 	id := indexEntry[8:] // keyOrGroup.id, after the 8 bytes of time; see timeKey
 	key, batch := slices.Concat([]byte(recordPrefix), id), new(leveldb.Batch)
 	rec, version, err := readRecord(ctx, c.meta, key)
@@ -146,7 +171,7 @@ func (c *linkedCluster) removeTombstone(
 		// The others must also have merged this cluster's feed up to Gone, the link's own deletion.
 		// Otherwise a link could take that deletion for a user's; see exchange.tombstoneMayBeRemoved.
 		receivedByAll := knowledge.allInclude(rec.Writes.with(c.id, rec.Gone))
-		expired := !storedAt.After(expiry) && !time.UnixMicro(rec.Time).After(expiry) && rec.Gone <= forgotten
+		expired := !storedAt(indexEntry).After(expiry) && !time.UnixMicro(rec.Time).After(expiry) && rec.Gone <= forgotten
 		// Even an expired tombstone stays until the cluster's own knowledge includes its writes.
 		if !receivedByAll && !expired || !knowledge.includes(c.id, rec.Writes) {
 			return false, nil

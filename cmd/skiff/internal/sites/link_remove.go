@@ -49,7 +49,7 @@ func removeLink(ctx context.Context, e *cli.Env, c *cli.Client, db *skiff.DB, na
 
 	if p.Changed && !force {
 		return errors.New("the link has not run since its addresses or its prefix changed, so the partner's copies of " +
-			"expiring keys would stay forever; resume and sync it first, or add --force if the partner is gone")
+			"expiring keys would stay forever; resume and sync it first, or add --force if no key expires or the partner is gone")
 	}
 
 	if !p.Paused {
