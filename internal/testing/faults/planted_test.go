@@ -130,7 +130,7 @@ func (b bug) run(t *testing.T, binary string) (out []byte, failed bool) {
 		d = "20s"
 	}
 
-	args := []string{"-test.run=^" + test + "$", "-test.timeout=4m"}
+	args := []string{"-test.run=^" + test + "$", "-test.timeout=4m", "-test.failfast"}
 	if !b.alone {
 		args = append(args, "-faults.duration="+d)
 	}
