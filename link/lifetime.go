@@ -126,8 +126,8 @@ func (r *record) takeLifetime(a, b record) {
 	}
 }
 
-// hasReplaced reports whether r is a value with another lifetime, which follows the write that chose
-// that of other.
+// hasReplaced reports whether r follows the write that chose other's lifetime, and is a value with
+// a different lifetime.
 func (r *record) hasReplaced(other *record) bool {
 	chosen := other.MadePermanent
 	if other.Since != 0 {

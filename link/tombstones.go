@@ -64,7 +64,7 @@ func (c *clusterHandle) scanTombstones(ctx context.Context, prefix, from []byte,
 	}), errStopScan)
 }
 
-// isTombstoneUnder reports whether an index entry, whose value is name, is that of a key in prefix.
+// isTombstoneUnder reports whether an index entry belongs to a key in prefix. name is its value.
 func isTombstoneUnder(prefix, entry, name []byte) bool {
 	return len(entry) > 8 && bytes.HasPrefix(name, prefix[:min(len(prefix), maxUnhashedName)])
 }
@@ -121,7 +121,8 @@ func (c *linkedCluster) raiseForgotten(ctx context.Context, prefix []byte, expir
 		return stored, err
 	}
 
-	_, err = modifyJSON(ctx, c.clusterHandle, forgottenKey(prefix), func(old uint64) uint64 { return max(old, version) })
+	raise := func(old uint64) uint64 { return max(old, version) }
+	_, err = modifyJSON(ctx, c.clusterHandle, forgottenKey(prefix), raise)
 	return version, err
 }
 
@@ -171,7 +172,9 @@ func (c *linkedCluster) removeTombstone(
 		// The others must also have merged this cluster's feed up to Gone, the link's own deletion.
 		// Otherwise a link could take that deletion for a user's; see exchange.tombstoneMayBeRemoved.
 		receivedByAll := knowledge.allInclude(rec.Writes.with(c.id, rec.Gone))
-		expired := !storedAt(indexEntry).After(expiry) && !time.UnixMicro(rec.Time).After(expiry) && rec.Gone <= forgotten
+		isOld := !storedAt(indexEntry).After(expiry) && !time.UnixMicro(rec.Time).After(expiry)
+		expired := isOld && rec.Gone <= forgotten
+
 		// Even an expired tombstone stays until the cluster's own knowledge includes its writes.
 		if !receivedByAll && !expired || !knowledge.includes(c.id, rec.Writes) {
 			return false, nil
