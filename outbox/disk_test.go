@@ -144,6 +144,9 @@ func TestCrashes(t *testing.T) {
 				running = false
 				return p.files()
 			}, p.connect, Options{})
+			if err != nil && !errors.Is(err, simdisk.ErrCrashed) {
+				t.Fatalf("opening %d: got %v, want success or the crash", opened, err)
+			}
 
 			for err == nil {
 				event := fmt.Sprintf("%05d", n)

@@ -17,6 +17,9 @@ import (
 // OpenLocal is [goleveldb.Open] for a user's own database. It also replays the last writes of C++
 // LevelDB, which goleveldb drops; see [raiseSequences].
 func OpenLocal(files storage.Storage, o *opt.Options) (*leveldb.DB, error) {
+	if dir, canSync := files.(Files); canSync {
+		files = durableJournals{dir}
+	}
 	if files != nil { // goleveldb returns an error otherwise
 		files = localFiles{files}
 	}

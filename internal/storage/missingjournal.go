@@ -47,6 +47,24 @@ func CheckJournal(files storage.Storage, dir string) error {
 	return &DamageError{filePath(dir, storage.FileDesc{Type: storage.TypeJournal, Num: first}), ErrNoJournal}
 }
 
+// durableJournals makes the name of each journal durable when it is created. goleveldb may otherwise
+// name it in the manifest, or delete its predecessor, before any sync of the directory. A power cut
+// in between would look like a deleted journal to [CheckJournal].
+type durableJournals struct{ Files }
+
+// Create implements storage.Storage.
+func (f durableJournals) Create(fd storage.FileDesc) (storage.Writer, error) {
+	w, err := f.Files.Create(fd)
+	if err != nil || fd.Type != storage.TypeJournal {
+		return w, err
+	}
+
+	if err := f.SyncDirEntries(); err != nil {
+		return nil, errors.Join(err, w.Close())
+	}
+	return w, nil
+}
+
 // lastField returns the last value of a numeric field in a manifest, or 0.
 func lastField(manifest []byte, tag uint64) (number uint64) {
 	for _, record := range validRecords(manifest) {

@@ -90,7 +90,7 @@ func OpenDB(files Files, dir string, o *opt.Options) (*leveldb.DB, error) {
 		return nil, err
 	}
 
-	stor := &crashSafeStorage{Files: files, path: dir, manifestLimit: manifestLimit(o)}
+	stor := &crashSafeStorage{Files: durableJournals{files}, path: dir, manifestLimit: manifestLimit(o)}
 	stor.keepDamaged = func(fd storage.FileDesc, data []byte) error {
 		if f, isDir := files.(privateFiles); isDir {
 			return datadir.WriteFileAtomic(filePath(f.path, fd)+damagedSuffix, data)
