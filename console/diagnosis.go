@@ -45,6 +45,7 @@ func (s *situation) diagnose() diagnosis {
 		s.diagnoseExpiredVoters, s.diagnoseDownVoters, s.diagnoseCPU, s.diagnosePartition, s.diagnoseOverload,
 		s.diagnoseDamage, s.diagnoseLowDisk, s.diagnoseWarnings, s.diagnoseExpiredMembers, s.diagnoseStalledMembers,
 		s.diagnoseDownMembers, s.diagnoseCatchUp, s.diagnoseNotReady, s.diagnoseOtherProblems,
+		s.diagnoseUnconfirmedVoters,
 	} {
 		if d := rule(); d.Head != "" {
 			return d
@@ -517,6 +518,17 @@ func (s *situation) diagnoseOtherProblems() diagnosis {
 	}
 	return diagnosis{signWarn, m.shortName() + " has a problem.",
 		sentence(withoutKeys(m.problems[0].Detail)), noCommand}
+}
+
+// diagnoseUnconfirmedVoters applies if all voters report good health, but one has not answered the
+// leader lately. A new leader starts out like that, and so does a partition.
+func (s *situation) diagnoseUnconfirmedVoters() diagnosis {
+	if s.verdict.Available == s.verdict.Voters {
+		return diagnosis{}
+	}
+	return diagnosis{signWait,
+		fmt.Sprintf("Only %d of %d voters have answered the leader.", s.verdict.Available, s.verdict.Voters),
+		"That is normal for a moment after an election. " + s.toleranceText(), noCommand}
 }
 
 // diagnoseHealthy applies to a cluster whose members are all healthy.

@@ -154,6 +154,12 @@ var examples = []struct {
 	{"healthy", three, diagnosis{
 		signOK, "Healthy: 3 of 3 voters are up, and db-2 has been the leader since 14:02.", survivesOne, "",
 	}},
+	{"a voter has not answered the new leader", func() *situation {
+		return three().with(func(s *situation) { s.members[1].Stats.ReachedVoters = 2 })
+	}, diagnosis{
+		signWait, "Only 2 of 3 voters have answered the leader.",
+		"That is normal for a moment after an election. " + survivesNone, "",
+	}},
 	{"down", func() *situation { return three().elect(2).kill(3, 1) }, diagnosis{
 		signWarn, "1 of 3 voters down: db-2 unreachable since 14:10.",
 		"Writes continue, with db-3 as the leader. " + survivesNone +
