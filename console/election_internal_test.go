@@ -70,3 +70,23 @@ func TestNodeThatStartsBesideALeaderShowsNoElection(t *testing.T) {
 		})
 	}
 }
+
+// The node emits Ready and its own readmission from different goroutines.
+func TestReadmissionAfterReadyShowsNoElection(t *testing.T) {
+	info := skiff.EventInfo{Time: noon, Node: "wiped", Term: 2}
+	for _, late := range []skiff.Event{
+		skiff.Readmitted{EventInfo: info, Peer: info.Node},
+		skiff.SnapshotReceived{EventInfo: info},
+	} {
+		h := newHistory()
+		h.onEvent(skiff.Started{})
+		h.onEvent(skiff.NewLeader{EventInfo: info, Leader: "leader"})
+		h.onEvent(skiff.Ready{EventInfo: info})
+		h.onEvent(late)
+
+		if !h.leaderSince.IsZero() || len(h.notes) != 1 {
+			t.Errorf("%T: got an election at %v, and the notes %+v; want only that event's note",
+				late, h.leaderSince, h.notes)
+		}
+	}
+}

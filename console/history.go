@@ -152,9 +152,11 @@ func (h *history) trackFounding(e skiff.Event) {
 	case skiff.StateChanged:
 		h.founding = h.founding && e.New != skiff.StateWaiting
 	case skiff.Readmitted:
-		h.founding = h.founding && e.Peer != e.Node
+		if e.Peer == e.Node {
+			h.forgetFounding()
+		}
 	case skiff.SnapshotReceived: // it may contain the node's readmission
-		h.founding = false
+		h.forgetFounding()
 	case skiff.NewLeader:
 		if h.firstLeader.Leader == "" {
 			h.firstLeader = e
@@ -165,6 +167,19 @@ func (h *history) trackFounding(e skiff.Event) {
 		}
 		h.founding = false
 	}
+}
+
+// forgetFounding notes that the first leader may have led long before this node started. Ready can
+// overtake the event that shows this, so the election may be recorded already. The caller holds h.mu.
+func (h *history) forgetFounding() {
+	h.founding = false
+
+	first := h.firstLeader
+	if first.Leader == first.Node || h.term != first.Term || !h.leaderSince.Equal(first.Time) {
+		return
+	}
+	h.leaderSince = time.Time{}
+	h.notes = slices.DeleteFunc(h.notes, func(n note) bool { return n.Sign == signLead })
 }
 
 // quotedText matches what warnings quote, which may be a key.
