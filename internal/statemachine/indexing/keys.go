@@ -38,9 +38,12 @@ const (
 type Kind byte
 
 // Clients write the first three kinds. Only the state machine writes the others.
+//
+// KindProgress sorts before KindList. The SSTables that a build flushes then end before the next row's
+// list, so goleveldb need not search them for it.
 const (
 	KindDefinition  Kind = 'd' // a Definition
-	KindProgress    Kind = 'p' // the row at which a build resumes
+	KindProgress    Kind = 'b' // the row at which a build resumes
 	KindDeclaration Kind = 'w' // by row: a Declaration; it is an instruction, and is not stored
 
 	KindEntry     Kind = 'e' // by Entry: the checksum of the row's List
