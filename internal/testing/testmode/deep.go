@@ -27,17 +27,23 @@ func OnlyDeep(t testing.TB) {
 
 // Quick makes a package's tests cheaper, unless SKIFF_TEST_DEEP is set: temporary files are kept in
 // memory, and property tests try fewer cases. It also skips the syncs of real files, unless
-// SKIFF_TEST_SYNC is set or benchmarks run. Quick parses the flags, which override its defaults, so
-// call it in TestMain after setting other defaults.
+// SKIFF_TEST_SYNC is set. Benchmarks always use the disk, and sync. Quick parses the flags, which
+// override its defaults, so call it in TestMain after setting other defaults.
 func Quick() {
 	if !deep() {
 		if checks := flag.Lookup("rapid.checks"); checks != nil {
 			_ = checks.Value.Set("20")
 		}
-		tempInMemory()
 	}
 	flag.Parse()
-	if os.Getenv("SKIFF_TEST_SYNC") == "" && flag.Lookup("test.bench").Value.String() == "" {
+	if flag.Lookup("test.bench").Value.String() != "" {
+		return
+	}
+
+	if !deep() {
+		tempInMemory()
+	}
+	if os.Getenv("SKIFF_TEST_SYNC") == "" {
 		fsync.SkipInTests()
 	}
 }
