@@ -12,9 +12,12 @@ import (
 const (
 	// writeBackSize is how many bytes accumulate before the kernel is asked to write them back.
 	writeBackSize = 256 << 10
-	// journalWriteBackDelay is the age at which write-back starts for a journal. During a bulk load
-	// a journal fills sooner, and is removed before it reaches the disk.
+	// A journal is written back once it is journalWriteBackDelay old, and only while it has grown by
+	// less than fastJournalRate bytes per second. A faster one fills within four seconds, so it is
+	// usually removed before any sync. A longer delay instead would make a slow journal submit
+	// megabytes at once.
 	journalWriteBackDelay = time.Second
+	fastJournalRate       = 3 << 20
 )
 
 // writeBack returns a writer that makes the kernel write a journal or table back to the disk
@@ -31,7 +34,7 @@ func writeBack(w storage.Writer, fd storage.FileDesc) storage.Writer {
 			file:          file,
 			syncFileRange: unix.SyncFileRange,
 			supported:     true,
-			notBefore:     time.Now().Add(journalWriteBackDelay),
+			journalStart:  time.Now(),
 		}
 	case ok && fd.Type == storage.TypeTable:
 		return &writeBackWriter{
@@ -51,9 +54,9 @@ type writeBackWriter struct {
 	file          interface{ Fd() uintptr }
 	syncFileRange func(fd int, offset, size int64, flags int) error
 
-	supported bool      // cleared if sync_file_range turns out to be unsupported
-	waits     bool      // wait for the previous range after submitting the next
-	notBefore time.Time // write-back does not start before this time
+	supported    bool      // cleared if sync_file_range turns out to be unsupported
+	waits        bool      // wait for the previous range after submitting the next
+	journalStart time.Time // when the journal was created; zero for a table
 
 	// File offsets. The range from prevStart to submitted was the last to be submitted for
 	// write-back. size is the end of the file.
@@ -66,7 +69,7 @@ type writeBackWriter struct {
 func (w *writeBackWriter) Write(b []byte) (int, error) {
 	n, err := w.Writer.Write(b)
 	w.size += int64(n)
-	if err != nil || !w.supported || w.size-w.submitted < writeBackSize || time.Now().Before(w.notBefore) {
+	if err != nil || !w.supported || w.size-w.submitted < writeBackSize || w.mayBeShortLived() {
 		return n, err
 	}
 
@@ -79,6 +82,15 @@ func (w *writeBackWriter) Write(b []byte) (int, error) {
 	w.prevStart = w.submitted
 	w.submitted = w.size
 	return n, err // the kernel reports a write-back error only once, so Sync would miss it
+}
+
+// mayBeShortLived reports whether the file is a journal that may never have to reach the disk.
+func (w *writeBackWriter) mayBeShortLived() bool {
+	if w.journalStart.IsZero() {
+		return false
+	}
+	age := time.Since(w.journalStart)
+	return age < journalWriteBackDelay || float64(w.size) >= fastJournalRate*age.Seconds()
 }
 
 // syncRange calls sync_file_range. If the call is not supported, it turns early write-back off.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/storage"
@@ -28,7 +29,7 @@ func TestWriteBack(t *testing.T) {
 
 		for _, file := range []*os.File{f, pipe} {
 			w := writeBack(file, storage.FileDesc{Type: kind})
-			w.(*writeBackWriter).notBefore = time.Time{} // skip journalWriteBackDelay
+			w.(*writeBackWriter).journalStart = time.Time{} // skip journalWriteBackDelay
 			for rest := content; len(rest) > 0; {
 				n, err := w.Write(rest[:min(len(rest), 100_000)])
 				require.NoError(t, err)
@@ -45,6 +46,42 @@ func TestWriteBack(t *testing.T) {
 		if !bytes.Equal(got, content) {
 			t.Errorf("%v: %d bytes, want %d", kind, len(got), len(content))
 		}
+	}
+}
+
+func TestOnlySlowJournalsAreWrittenBack(t *testing.T) {
+	for _, test := range []struct {
+		name        string
+		rate        int // bytes per second
+		duration    time.Duration
+		writtenBack bool
+	}{
+		{name: "slow", rate: 2 << 20, duration: 2 * time.Second, writtenBack: true},
+		{name: "young", rate: 2 << 20, duration: time.Second / 2},
+		{name: "fast", rate: 4 << 20, duration: 2 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, err := os.Create(filepath.Join(t.TempDir(), "file"))
+			require.NoError(t, err)
+			w := writeBack(f, storage.FileDesc{Type: storage.TypeJournal})
+			writtenBack := false
+			w.(*writeBackWriter).syncFileRange = func(int, int64, int64, int) error {
+				writtenBack = true
+				return nil
+			}
+
+			const writesPerSecond = 8
+			for start := time.Now(); time.Since(start) < test.duration; {
+				time.Sleep(time.Second / writesPerSecond)
+				_, err := w.Write(make([]byte, test.rate/writesPerSecond))
+				require.NoError(t, err)
+			}
+
+			if writtenBack != test.writtenBack {
+				t.Errorf("is a %s journal written back: got %v, want %v", test.name, writtenBack, test.writtenBack)
+			}
+			require.NoError(t, w.Close())
+		})
 	}
 }
 

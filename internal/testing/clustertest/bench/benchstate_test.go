@@ -228,12 +228,15 @@ func fillRandom(b *testing.B, db *skiff.DB, keys int) {
 }
 
 // bytesWritten returns the number of bytes that this process has written to files.
-func bytesWritten(b *testing.B) (n uint64) {
+func bytesWritten(b *testing.B) uint64 { return ioCounter(b, "wchar") }
+
+// ioCounter returns a field of /proc/self/io.
+func ioCounter(b *testing.B, name string) (n uint64) {
 	io, err := os.ReadFile("/proc/self/io")
 	if err != nil {
 		b.Skip("needs /proc/self/io: ", err)
 	}
-	if _, rest, ok := strings.Cut(string(io), "wchar: "); ok {
+	if _, rest, ok := strings.Cut("\n"+string(io), "\n"+name+": "); ok {
 		_, err = fmt.Sscan(rest, &n)
 	}
 	if err != nil {
