@@ -12,17 +12,21 @@ import (
 	"time"
 )
 
-// keyOrder is a case of the part documents. It selects the keys of the measured puts.
-type keyOrder string
+// documentCase is a case of the part documents. It selects the keys and values of the measured puts.
+type documentCase string
 
 const (
-	ascendingKeys     keyOrder = "ascending keys"
-	uniformOverwrites keyOrder = "uniform overwrites"
+	ascendingKeys     documentCase = "ascending keys"
+	uniformOverwrites documentCase = "uniform overwrites"
+	largeAscending    documentCase = "1 MiB, ascending keys"
+	largeOverwrites   documentCase = "1 MiB, 16 keys"
 )
 
+var documentCases = []documentCase{ascendingKeys, uniformOverwrites, largeAscending, largeOverwrites}
+
 const (
-	documentsPerMiB = 1 << 20 / documentSize
 	documentCallers = 64
+	mebibyteCallers = 16
 )
 
 // documentRun is one run of the part documents: a new cluster stores some documents, and then takes
@@ -30,7 +34,7 @@ const (
 type documentRun struct {
 	System    string
 	Dir       string
-	Keys      keyOrder
+	Case      documentCase
 	StoredMiB int
 }
 
@@ -45,9 +49,42 @@ type documentCost struct {
 	PeakMemoryBytes float64 `json:"peak_memory_bytes"` // without mapped files
 }
 
-// documentPuts returns the number of measured puts for a size of the stored documents. The default
-// gives 384 MiB, a whole number of compactions of level 0 with memtables of 4, 8 and 12 MiB.
-func documentPuts(storedMiB int) int { return storedMiB * documentsPerMiB * 6 / 5 }
+// measuredBytes returns the total size of the measured puts for a size of the stored documents. The
+// default gives 384 MiB, a whole number of compactions of level 0 with memtables of 4, 8 and 12 MiB.
+func measuredBytes(storedMiB int) int { return (storedMiB << 20) * 6 / 5 }
+
+// putLoad is a series of puts with values of one size.
+type putLoad struct {
+	callers, puts int
+	nextKey       keySource
+	values        documentPool
+}
+
+// load returns the measured puts of a case. stored is the number of documents before them.
+func (c documentCase) load(bytes, stored int, documents documentPool) putLoad {
+	l := putLoad{callers: documentCallers, nextKey: ascendingFrom(stored), values: documents}
+	switch c {
+	case ascendingKeys:
+	case uniformOverwrites:
+		l.nextKey = uniformBelow(stored)
+	case largeAscending:
+		l.callers, l.values = mebibyteCallers, documentPool{noise[:1<<20]}
+	case largeOverwrites: // as in the workload "put of 1 MiB"
+		l.callers, l.values = mebibyteCallers, documentPool{noise[:1<<20]}
+		l.nextKey = func(r *rand.ChaCha8) int { return stored + uniformBelow(16)(r) }
+	}
+
+	l.puts = bytes / len(l.values[0])
+	return l
+}
+
+func (l putLoad) mebibytes() float64 { return float64(l.puts*len(l.values[0])) / (1 << 20) }
+
+func (l putLoad) run(c client) error {
+	return inParallel(l.callers, l.puts, func(r *rand.ChaCha8, _ int) error {
+		return c.put(appendKey(nil, l.nextKey(r)), l.values.pick(r))
+	})
+}
 
 // serveDocumentRun is the process of one run. It reads the run from standard input, and prints its
 // cost. The parent then kills it, since the data is no longer needed.
@@ -82,22 +119,17 @@ func (run documentRun) measure(c *cluster) (documentCost, error) {
 	}
 	leader, pool := c.members[i], newDocumentPool()
 
-	stored := run.StoredMiB * documentsPerMiB
-	if err := putDocuments(leader, pool, stored, ascendingFrom(0)); err != nil {
+	fill := ascendingKeys.load(run.StoredMiB<<20, 0 /* stored */, pool)
+	if err := fill.run(leader); err != nil {
 		return documentCost{}, fmt.Errorf("load: %w", err)
 	}
 	drainCompactions(c)
 
-	nextKey := ascendingFrom(stored)
-	if run.Keys == uniformOverwrites {
-		nextKey = uniformBelow(stored)
-	}
-	puts := documentPuts(run.StoredMiB)
-	return costOf(c, run.Dir, puts, func() error { return putDocuments(leader, pool, puts, nextKey) })
+	return costOf(c, leader, run.Dir, run.Case.load(measuredBytes(run.StoredMiB), fill.puts, pool))
 }
 
-// costOf calls write, which makes the given number of puts, and then drains the cluster.
-func costOf(c *cluster, dir string, puts int, write func() error) (documentCost, error) {
+// costOf runs a load at the leader, and then drains the cluster.
+func costOf(c *cluster, leader client, dir string, l putLoad) (documentCost, error) {
 	before, beforeErr := useOf(os.Getpid())
 	peakMemory := samplePeak(100*time.Millisecond, func() uint64 {
 		u, _ := useOf(os.Getpid()) // a failure shows in beforeErr or afterErr too
@@ -105,7 +137,7 @@ func costOf(c *cluster, dir string, puts int, write func() error) (documentCost,
 	})
 
 	begun := time.Now()
-	writeErr := write()
+	writeErr := l.run(leader)
 	elapsed := time.Since(begun)
 	elapsed += drainCompactions(c)
 
@@ -116,9 +148,9 @@ func costOf(c *cluster, dir string, puts int, write func() error) (documentCost,
 	}
 
 	members := float64(len(c.members))
-	storedByAll := members * float64(puts) / documentsPerMiB // MiB
+	storedByAll := members * l.mebibytes()
 	return documentCost{
-		PutsPerSecond:   float64(puts) / elapsed.Seconds(),
+		PutsPerSecond:   float64(l.puts) / elapsed.Seconds(),
 		CPUMillisPerMiB: float64((after.cpu - before.cpu).Milliseconds()) / storedByAll,
 		WrittenPerMiB:   float64(after.written-before.written) / (1 << 20) / storedByAll,
 		DiskBytes:       float64(dirBytes(dir)) / members,
@@ -143,10 +175,4 @@ func ascendingFrom(first int) keySource {
 
 func uniformBelow(limit int) keySource {
 	return func(r *rand.ChaCha8) int { return int(r.Uint64() % uint64(limit)) }
-}
-
-func putDocuments(c client, pool documentPool, puts int, nextKey keySource) error {
-	return inParallel(documentCallers, puts, func(r *rand.ChaCha8, _ int) error {
-		return c.put(appendKey(nil, nextKey(r)), pool.pick(r))
-	})
 }

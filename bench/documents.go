@@ -19,7 +19,7 @@ type documentsResult struct {
 // documentSeries holds the runs of one system in one case. Runs with the same index in two series
 // come from the same round.
 type documentSeries struct {
-	Keys   keyOrder       `json:"keys"`
+	Case   documentCase   `json:"case"`
 	System string         `json:"system"`
 	Runs   []documentCost `json:"runs"`
 }
@@ -43,28 +43,28 @@ func measureDocuments(ctx context.Context, c config, dir string, r *results) err
 
 	names := c.documentSystems()
 	r.Documents = &documentsResult{StoredMiB: c.documents, Baseline: c.baseline}
-	for _, keys := range []keyOrder{ascendingKeys, uniformOverwrites} {
-		rounds := c.schedule.turns(string(keys), len(names))
+	for _, docCase := range documentCases {
+		rounds := c.schedule.turns(string(docCase), len(names))
 		rounds = rounds[:(len(rounds)+1)/2] // a run takes far longer than a slice
 
 		series := make([]documentSeries, len(names))
 		for i, name := range names {
-			series[i] = documentSeries{Keys: keys, System: name}
+			series[i] = documentSeries{Case: docCase, System: name}
 		}
 
 		for _, i := range slices.Concat(rounds...) {
 			s := &series[i]
-			progress("%s, %s: run %d of %d", keys, s.System, len(s.Runs)+1, len(rounds))
+			progress("%s, %s: run %d of %d", docCase, s.System, len(s.Runs)+1, len(rounds))
 			run := documentRun{
 				System:    s.System,
 				Dir:       filepath.Join(dir, s.System),
-				Keys:      keys,
+				Case:      docCase,
 				StoredMiB: c.documents,
 			}
 
 			cost, err := run.inChild(programs)
 			if err := errors.Join(err, ctx.Err()); err != nil {
-				return fmt.Errorf("%s, %s: %w", keys, s.System, err)
+				return fmt.Errorf("%s, %s: %w", docCase, s.System, err)
 			}
 			s.Runs = append(s.Runs, cost)
 		}

@@ -45,20 +45,26 @@ func (r *keyRecorder) put(key, _ []byte) error {
 
 func TestKeysOfDocumentRun(t *testing.T) {
 	skipWithoutProc(t)
-	const stored, puts = 5 * documentsPerMiB, 6 * documentsPerMiB
-	for keys, wantKeys := range map[keyOrder]int{ascendingKeys: stored + puts, uniformOverwrites: stored} {
+	const documentsPerMiB = 1 << 20 / documentSize
+	const stored, puts, largePuts = 80 * documentsPerMiB, 96 * documentsPerMiB, 96
+	for docCase, want := range map[documentCase]struct{ keys, puts int }{
+		ascendingKeys:     {keys: stored + puts, puts: stored + puts},
+		uniformOverwrites: {keys: stored, puts: stored + puts},
+		largeAscending:    {keys: stored + largePuts, puts: stored + largePuts},
+		largeOverwrites:   {keys: stored + 16, puts: stored + largePuts},
+	} {
 		member := &keyRecorder{puts: map[string]int{}}
-		run := documentRun{Dir: t.TempDir(), Keys: keys, StoredMiB: 5}
+		run := documentRun{Dir: t.TempDir(), Case: docCase, StoredMiB: 80}
 		_, err := run.measure(&cluster{members: []client{member}})
 		require.NoError(t, err)
 
 		total := 0
-		for i := range wantKeys {
+		for i := range want.keys {
 			total += member.puts[string(appendKey(nil, i))]
 		}
-		if len(member.puts) != wantKeys || total != stored+puts {
+		if len(member.puts) != want.keys || total != want.puts {
 			t.Errorf("%s: got %d keys, and %d puts of the first %d; want only those keys, with %d puts",
-				keys, len(member.puts), total, wantKeys, stored+puts)
+				docCase, len(member.puts), total, want.keys, want.puts)
 		}
 	}
 }
@@ -66,7 +72,7 @@ func TestKeysOfDocumentRun(t *testing.T) {
 // 1.2 MiB of puts stay in goleveldb's memtable, so each byte is written once, to the journal.
 func TestCostOfDocumentRun(t *testing.T) {
 	skipWithoutProc(t)
-	run, c := documentRun{Dir: t.TempDir(), Keys: ascendingKeys, StoredMiB: 1}, &cluster{}
+	run, c := documentRun{Dir: t.TempDir(), Case: ascendingKeys, StoredMiB: 1}, &cluster{}
 	require.NoError(t, openGoleveldb(run.Dir, c))
 	defer func() { require.NoError(t, c.close()) }()
 
@@ -102,8 +108,8 @@ func TestSystemsOfDocuments(t *testing.T) {
 }
 
 func TestReportOfDocuments(t *testing.T) {
-	series := func(keys keyOrder, system string, cpu ...float64) documentSeries {
-		s := documentSeries{Keys: keys, System: system}
+	series := func(keys documentCase, system string, cpu ...float64) documentSeries {
+		s := documentSeries{Case: keys, System: system}
 		for _, millis := range cpu {
 			s.Runs = append(s.Runs, documentCost{1000, millis, 4, 200e6, 100e6})
 		}

@@ -36,7 +36,7 @@ func renderDocuments(r results) string {
 		fmt.Sprintf("Each member holds %s MiB of JSON documents of %s, which compress 3.4:1, and takes %s MiB of puts. "+
 			"The figures are medians of %d runs, with their confidence intervals. They include the background work, "+
 			"and are per member, except for the rate.",
-			count(d.StoredMiB), kibibytes(documentSize), count(documentPuts(d.StoredMiB)/documentsPerMiB),
+			count(d.StoredMiB), kibibytes(documentSize), count(measuredBytes(d.StoredMiB)>>20),
 			len(d.Series[0].Runs)),
 		d.figures(),
 		d.ratios())
@@ -53,7 +53,7 @@ func documentTable(subject string) *table {
 func (d documentsResult) figures() string {
 	t := documentTable("system")
 	for _, s := range d.Series {
-		row := []string{string(s.Keys), d.titleOf(s)}
+		row := []string{string(s.Case), d.titleOf(s)}
 		for _, f := range documentFigures {
 			row = append(row, estimateOf(f.samples(s)).sig3())
 		}
@@ -66,12 +66,12 @@ func (d documentsResult) figures() string {
 func (d documentsResult) ratios() string {
 	t := documentTable("ratio")
 	for _, other := range d.Series {
-		first := d.Series[slices.IndexFunc(d.Series, func(s documentSeries) bool { return s.Keys == other.Keys })]
+		first := d.Series[slices.IndexFunc(d.Series, func(s documentSeries) bool { return s.Case == other.Case })]
 		if first.System == other.System {
 			continue
 		}
 
-		row := []string{string(other.Keys), d.titleOf(first) + " ÷ " + d.titleOf(other)}
+		row := []string{string(other.Case), d.titleOf(first) + " ÷ " + d.titleOf(other)}
 		for _, f := range documentFigures {
 			row = append(row, pairedRatio(f.samples(first), f.samples(other)).String())
 		}
