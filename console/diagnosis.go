@@ -526,9 +526,14 @@ func (s *situation) diagnoseUnconfirmedVoters() diagnosis {
 	if s.verdict.Available == s.verdict.Voters {
 		return diagnosis{}
 	}
+
+	advice := "If that lasts, check the voters' network and CPU load. "
+	if s.tenure <= slowElection {
+		advice = "That is normal for a moment after an election. "
+	}
 	return diagnosis{signWait,
 		fmt.Sprintf("Only %d of %d voters have answered the leader.", s.verdict.Available, s.verdict.Voters),
-		"That is normal for a moment after an election. " + s.toleranceText(), noCommand}
+		advice + s.toleranceText(), noCommand}
 }
 
 // diagnoseHealthy applies to a cluster whose members are all healthy.

@@ -72,21 +72,31 @@ func TestNodeThatStartsBesideALeaderShowsNoElection(t *testing.T) {
 }
 
 // The node emits Ready and its own readmission from different goroutines.
-func TestReadmissionAfterReadyShowsNoElection(t *testing.T) {
-	info := skiff.EventInfo{Time: noon, Node: "wiped", Term: 2}
-	for _, late := range []skiff.Event{
-		skiff.Readmitted{EventInfo: info, Peer: info.Node},
-		skiff.SnapshotReceived{EventInfo: info},
+func TestEventThatReadyOvertakesRetractsTheElection(t *testing.T) {
+	start := skiff.EventInfo{Time: noon, Node: "self", Term: 2}
+	later := start
+	later.Time = noon.Add(time.Hour)
+
+	for _, test := range []struct {
+		name     string
+		event    skiff.Event
+		election bool
+	}{
+		{name: "readmission", event: skiff.Readmitted{EventInfo: start, Peer: "self"}},
+		{name: "snapshot", event: skiff.SnapshotReceived{EventInfo: start}},
+		{name: "readmission of a peer", event: skiff.Readmitted{EventInfo: start, Peer: "peer"}, election: true},
+		{name: "later snapshot", event: skiff.SnapshotReceived{EventInfo: later}, election: true},
 	} {
 		h := newHistory()
 		h.onEvent(skiff.Started{})
-		h.onEvent(skiff.NewLeader{EventInfo: info, Leader: "leader"})
-		h.onEvent(skiff.Ready{EventInfo: info})
-		h.onEvent(late)
+		h.onEvent(skiff.NewLeader{EventInfo: start, Leader: "leader"})
+		h.onEvent(skiff.Ready{EventInfo: start})
+		h.onEvent(test.event)
 
-		if !h.leaderSince.IsZero() || len(h.notes) != 1 {
-			t.Errorf("%T: got an election at %v, and the notes %+v; want only that event's note",
-				late, h.leaderSince, h.notes)
+		hasTime, hasNote := !h.leaderSince.IsZero(), h.notes[0].Sign == signLead
+		if hasTime != test.election || hasNote != test.election {
+			t.Errorf("%s: got the election's time %v and its note %v, want %v",
+				test.name, hasTime, hasNote, test.election)
 		}
 	}
 }

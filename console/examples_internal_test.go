@@ -155,10 +155,16 @@ var examples = []struct {
 		signOK, "Healthy: 3 of 3 voters are up, and db-2 has been the leader since 14:02.", survivesOne, "",
 	}},
 	{"a voter has not answered the new leader", func() *situation {
-		return three().with(func(s *situation) { s.members[1].Stats.ReachedVoters = 2 })
+		return three().with(func(s *situation) { s.members[1].Stats.ReachedVoters, s.tenure = 2, 0 })
 	}, diagnosis{
 		signWait, "Only 2 of 3 voters have answered the leader.",
 		"That is normal for a moment after an election. " + survivesNone, "",
+	}},
+	{"a voter has stopped answering the leader", func() *situation {
+		return three().with(func(s *situation) { s.members[1].Stats.ReachedVoters = 2 })
+	}, diagnosis{
+		signWait, "Only 2 of 3 voters have answered the leader.",
+		"If that lasts, check the voters' network and CPU load. " + survivesNone, "",
 	}},
 	{"down", func() *situation { return three().elect(2).kill(3, 1) }, diagnosis{
 		signWarn, "1 of 3 voters down: db-2 unreachable since 14:10.",

@@ -34,6 +34,7 @@ type history struct {
 	seen             map[string]bool      // the members to which this node has lost a connection
 	founding         bool                 // the node may be bootstrapping the cluster; see trackFounding
 	firstLeader      skiff.NewLeader      // the first leader after the start
+	inferredAt       time.Time            // when trackFounding recorded that leader's election, if it did
 }
 
 // note is an entry in the page's event list.
@@ -153,10 +154,10 @@ func (h *history) trackFounding(e skiff.Event) {
 		h.founding = h.founding && e.New != skiff.StateWaiting
 	case skiff.Readmitted:
 		if e.Peer == e.Node {
-			h.forgetFounding()
+			h.ruleOutBootstrap(e.Time)
 		}
 	case skiff.SnapshotReceived: // it may contain the node's readmission
-		h.forgetFounding()
+		h.ruleOutBootstrap(e.Time)
 	case skiff.NewLeader:
 		if h.firstLeader.Leader == "" {
 			h.firstLeader = e
@@ -164,20 +165,24 @@ func (h *history) trackFounding(e skiff.Event) {
 	case skiff.Ready:
 		if first := h.firstLeader; h.founding && first.Leader != "" && h.leaderSince.IsZero() {
 			h.onElection(first.Leader, first.Term, first.Time)
+			h.inferredAt = e.Time
 		}
 		h.founding = false
 	}
 }
 
-// forgetFounding notes that the first leader may have led long before this node started. Ready can
-// overtake the event that shows this, so the election may be recorded already. The caller holds h.mu.
-func (h *history) forgetFounding() {
-	h.founding = false
+// maxEventSkew is by how much Ready can overtake the event of the entry or snapshot that has made
+// the node ready. Different goroutines emit them.
+const maxEventSkew = time.Second
 
-	first := h.firstLeader
-	if first.Leader == first.Node || h.term != first.Term || !h.leaderSince.Equal(first.Time) {
+// ruleOutBootstrap notes that the first leader may have led long before this node started. It
+// retracts an election that a recent Ready has recorded. The caller holds h.mu.
+func (h *history) ruleOutBootstrap(at time.Time) {
+	h.founding = false
+	if h.inferredAt.IsZero() || at.Sub(h.inferredAt) > maxEventSkew || h.term != h.firstLeader.Term {
 		return
 	}
+
 	h.leaderSince = time.Time{}
 	h.notes = slices.DeleteFunc(h.notes, func(n note) bool { return n.Sign == signLead })
 }
