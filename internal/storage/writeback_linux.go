@@ -13,9 +13,9 @@ const (
 	// writeBackSize is how many bytes accumulate before the kernel is asked to write them back.
 	writeBackSize = 256 << 10
 	// A journal is written back once it is journalWriteBackDelay old, and only while it has grown by
-	// less than fastJournalRate bytes per second. A faster one fills within four seconds, so it is
-	// usually removed before any sync. A longer delay instead would make a slow journal submit
-	// megabytes at once.
+	// less than fastJournalRate bytes per second. A faster one fills the default write buffer
+	// within four seconds, so it is usually removed before any sync. With a longer delay instead,
+	// each slow journal would submit megabytes at once; now only one that slows down does.
 	journalWriteBackDelay = time.Second
 	fastJournalRate       = 3 << 20
 )

@@ -39,8 +39,8 @@ type Kind byte
 
 // Clients write the first three kinds. Only the state machine writes the others.
 //
-// KindProgress sorts before KindList. The SSTables that a build flushes then end before the next row's
-// list, so goleveldb need not search them for it.
+// KindProgress sorts before KindList. The SSTables that a build flushes then end before the next
+// row's list, so goleveldb need not search them for it.
 const (
 	KindDefinition  Kind = 'd' // a Definition
 	KindProgress    Kind = 'b' // the row at which a build resumes

@@ -27,8 +27,8 @@ func OnlyDeep(t testing.TB) {
 
 // Quick makes a package's tests cheaper, unless SKIFF_TEST_DEEP is set: temporary files are kept in
 // memory, and property tests try fewer cases. It also skips the syncs of real files, unless
-// SKIFF_TEST_SYNC is set. Benchmarks always use the disk, and sync. Quick parses the flags, which
-// override its defaults, so call it in TestMain after setting other defaults.
+// SKIFF_TEST_SYNC is set. Benchmarks keep the temporary directory and the syncs. Quick parses the
+// flags, which override its defaults, so call it in TestMain after setting other defaults.
 func Quick() {
 	if !deep() {
 		if checks := flag.Lookup("rapid.checks"); checks != nil {
