@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// documentCase is a case of the part documents. It selects the keys and values of the measured puts.
+// documentCase is a case of the part documents. It selects the measured puts.
 type documentCase string
 
 const (
