@@ -38,11 +38,12 @@ func BenchmarkSteadyWrites(b *testing.B) {
 			}
 
 			var large, small load.Calls
+			largeRate := mibPerSecond * (1 << 20) / valueSize
 			before := bytesToDisk(b)
 			for b.Loop() {
 				var stream sync.WaitGroup
 				stream.Go(func() {
-					large = append(large, load.Open(mibPerSecond*(1<<20)/valueSize, duration, time.Minute, put(value))...)
+					large = append(large, load.Open(largeRate, duration, time.Minute, put(value))...)
 				})
 				small = append(small, load.Open(smallRate, duration, time.Minute, put(value[:benchValueSize]))...)
 				stream.Wait()
@@ -51,8 +52,13 @@ func BenchmarkSteadyWrites(b *testing.B) {
 				require.NoError(b, call.Err)
 			}
 
+			written := bytesToDisk(b) - before
+			if written == 0 {
+				b.Fatal("no byte has reached a disk; set TMPDIR to a directory on one")
+			}
+
 			stored := members * (len(large)*valueSize + len(small)*benchValueSize)
-			b.ReportMetric(float64(bytesToDisk(b)-before)/float64(stored), "disk-B/B")
+			b.ReportMetric(float64(written)/float64(stored), "disk-B/B")
 			b.ReportMetric(small.Quantile(0.99).Seconds()*1000, "p99-ms")
 			b.ReportMetric(small.Quantile(0.999).Seconds()*1000, "p99.9-ms")
 		})
