@@ -108,8 +108,8 @@ func TestSystemsOfDocuments(t *testing.T) {
 }
 
 func TestReportOfDocuments(t *testing.T) {
-	series := func(keys documentCase, system string, cpu ...float64) documentSeries {
-		s := documentSeries{Case: keys, System: system}
+	series := func(docCase documentCase, system string, cpu ...float64) documentSeries {
+		s := documentSeries{Case: docCase, System: system}
 		for _, millis := range cpu {
 			s.Runs = append(s.Runs, documentCost{1000, millis, 4, 200e6, 100e6})
 		}

@@ -521,7 +521,7 @@ func (s *situation) diagnoseOtherProblems() diagnosis {
 }
 
 // diagnoseUnconfirmedVoters applies if all voters report good health, but one has not answered the
-// leader lately. A new leader starts out like that, and so does a partition.
+// leader within HeartbeatTimeout, as just after an election or at the start of a partition.
 func (s *situation) diagnoseUnconfirmedVoters() diagnosis {
 	if s.verdict.Available == s.verdict.Voters {
 		return diagnosis{}

@@ -14,8 +14,8 @@ const (
 	writeBackSize = 256 << 10
 	// A journal is written back once it is journalWriteBackDelay old, and only while it has grown by
 	// less than fastJournalRate bytes per second. A faster one fills the default write buffer
-	// within four seconds, so it is usually removed before any sync. With a longer delay instead,
-	// each slow journal would submit megabytes at once; now only one that slows down does.
+	// within four seconds, so it is usually removed before any sync. A longer delay would make
+	// each slow journal submit megabytes at once. With the rate, only one that slows down does.
 	journalWriteBackDelay = time.Second
 	fastJournalRate       = 3 << 20
 )
@@ -86,10 +86,7 @@ func (w *writeBackWriter) Write(b []byte) (int, error) {
 
 // mayBeShortLived reports whether the file is a journal that may never have to reach the disk.
 func (w *writeBackWriter) mayBeShortLived() bool {
-	if w.journalStart.IsZero() {
-		return false
-	}
-	age := time.Since(w.journalStart)
+	age := time.Since(w.journalStart) // centuries for a table
 	return age < journalWriteBackDelay || float64(w.size) >= fastJournalRate*age.Seconds()
 }
 
