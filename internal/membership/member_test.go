@@ -50,6 +50,7 @@ type world struct {
 	joinRequests []JoinRequest     // join requests received
 	refusal      error             // the error for join requests
 	updating     func()            // called before each change of identity; may be nil
+	comparing    func()            // called before each reply to Compare; may be nil
 	warnings     []error
 	failure      error
 	removed      bool
@@ -219,6 +220,9 @@ func (n worldNetwork) Listening() rpc.Listening             { return rpc.Listeni
 func (n worldNetwork) CallAsMember(context.Context, string) {}
 
 func (n worldNetwork) Compare(context.Context, string, Entry) (Comparison, error) {
+	if n.comparing != nil {
+		n.comparing()
+	}
 	return locked(n.world, func() Comparison {
 			if n.compared == nil {
 				return Comparison{}

@@ -250,10 +250,15 @@ func decideSuccessors(own wire.ClusterID, servers []raft.Server, known []string,
 		}
 	}
 
-	members := addresses(servers)
-	successors = slices.DeleteFunc(successors, func(a string) bool { return !slices.Contains(members, a) })
+	successors = onlyMembers(successors, servers)
 	slices.Sort(successors)
 	return slices.Compact(successors)
+}
+
+// onlyMembers deletes the successors that are not among servers, in place.
+func onlyMembers(successors []string, servers []raft.Server) []string {
+	members := addresses(servers)
+	return slices.DeleteFunc(successors, func(a string) bool { return !slices.Contains(members, a) })
 }
 
 // isSuccessor reports whether a member's reply supersedes the cluster own.
@@ -276,7 +281,9 @@ func (m *Member) withoutRemoved(ctx context.Context, successors []string) []stri
 			successors = slices.DeleteFunc(successors, isRemoved)
 		}
 	}
-	return successors
+
+	// The removal may have reached this log during the requests. Then no member was ahead.
+	return onlyMembers(successors, m.config.Raft.Servers())
 }
 
 // recordVerdict makes a verdict take effect, and stores it. If that fails, the verdict still holds

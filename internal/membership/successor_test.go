@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 func TestDecideSuccessors(t *testing.T) {
@@ -85,6 +86,28 @@ func TestVerdictWithFullDisk(t *testing.T) {
 		if got := w.Identity().SupersededBy; got != addrB {
 			t.Errorf("got the stored verdict %q, want %q", got, addrB)
 		}
+	})
+}
+
+// A node that has no verdict yet receives entries while it asks. If the successor's removal is among
+// them, no member is ahead any more, and only the node's own configuration shows the removal.
+func TestRemovalThatArrivesDuringTheCheckCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		own := wire.ClusterID{1}
+		w := newWorld(t)
+		w.hasLog(3)
+		w.identity.ClusterID = own.String()
+		w.hellos[addrB] = Hello{Address: addrB, Cluster: wire.ClusterID{2}, Ancestors: []string{own.String()}}
+		w.hellos[addrC] = Hello{Address: addrC, Cluster: own, Members: []string{addrA, addrC}}
+		w.compared = &Comparison{Applied: Entry{Index: 4, Term: 1}}
+		w.comparing = func() {
+			require.NoError(t, w.log.StoreLog(&raft.Log{Index: 4, Term: 1, Type: raft.LogNoop}))
+			w.servers = serversOf(addrA, addrC)
+		}
+		m := w.open(Config{})
+
+		m.checkSuccessors(t.Context(), threeAddrs)
+		require.NoError(t, m.superseded())
 	})
 }
 
