@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -151,6 +152,7 @@ func TestRollbackIsDetected(t *testing.T) {
 					copyDir(t, older, c.DirOf(back))
 					c.Start(back)
 					c.WaitReady()
+					synctest.Wait() // until the handshake that reports this start has reached the third node
 				} else {
 					copyDir(t, older, c.DirOf(back))
 				}
