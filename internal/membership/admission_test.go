@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/storage"
+	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
 // TestAdmissionCheck checks which requests raft receives before a node is admitted, and after it
@@ -59,7 +60,7 @@ func TestLogReachesAdmission(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		last  uint64
-		terms map[uint64]uint64 // terms of the entries that are not compacted
+		terms map[uint64]uint64 // terms of the entries that the log store has
 		can   bool
 	}{
 		{name: "an empty log"},
@@ -67,17 +68,16 @@ func TestLogReachesAdmission(t *testing.T) {
 		{name: "the same", last: 10, terms: map[uint64]uint64{10: 3}, can: true},
 		{name: "longer, but older", last: 12, terms: map[uint64]uint64{10: 2, 12: 2}},
 		{name: "longer, compacted", last: 12, terms: map[uint64]uint64{12: 3}, can: true},
+		{name: "the same, all compacted", last: 10, can: true},
+		{name: "longer, but truncated since", last: 12, terms: map[uint64]uint64{8: 2}},
 		{name: "shorter, of a later leader", last: 8, terms: map[uint64]uint64{8: 4}, can: true},
 	} {
-		get := func(i uint64, entry *raft.Log) error {
-			term, ok := test.terms[i]
-			entry.Term = term
-			if !ok {
-				return raft.ErrLogNotFound
-			}
-			return nil
+		log := raft.NewInmemStore()
+		for index, term := range test.terms {
+			require.NoError(t, log.StoreLog(&raft.Log{Index: index, Term: term}))
 		}
-		if got := reaches(test.last, get, storage.Position{Index: 10, Term: 3}); got != test.can {
+
+		if got := reaches(test.last, log, storage.Position{Index: 10, Term: 3}); got != test.can {
 			t.Errorf("%s: %v, want %v", test.name, got, test.can)
 		}
 	}
