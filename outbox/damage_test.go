@@ -260,7 +260,9 @@ func TestDamagedTableBlocksAndIsDumped(t *testing.T) {
 		if err := b.Flush(ctx); !errors.Is(err, skiff.ErrCorrupt) || b.Status().Lost != 0 {
 			t.Errorf("got %v and %+v, want ErrCorrupt and nothing given up", err, b.Status())
 		}
-		closed(t, b)
+		if err := b.Close(); err != nil && !errors.Is(err, skiff.ErrCorrupt) { // from a compaction, if one ran
+			t.Errorf("Close: got %v, want nil or ErrCorrupt", err)
+		}
 
 		got, err := dumped(dir)
 		if !errors.Is(err, skiff.ErrCorrupt) || len(got) < 90 || len(got) > 99 || got[len(got)-1] != events[99] {
@@ -322,6 +324,25 @@ func TestSkipDeletesOnlyTheRejectedEvent(t *testing.T) {
 		flushed(t, b)
 		if got := arrived(t, c.Client(), ""); got != "a b c" || b.Status().Lost != 0 {
 			t.Errorf("got events %.20s and %+v, want 'a b c' and none lost", got, b.Status())
+		}
+	})
+}
+
+// Open reads the counters, which follow the events in the table.
+func TestDamagedCountersAreCorruption(t *testing.T) {
+	bubble(t, func(t *testing.T, _ *skifftest.Cluster) {
+		dir := backlogOf(t, []string{"a"})
+		b, err := Open(dir, neverConnect, Options{}) // moves all keys into one block of a table
+		require.NoError(t, err)
+		closed(t, b)
+		table, _ := changeFile(t, dir, "*.ldb", func(data []byte) []byte {
+			data[0] ^= 1
+			return data
+		})
+
+		_, err = Open(dir, neverConnect, Options{})
+		if !errors.Is(err, skiff.ErrCorrupt) || !strings.Contains(err.Error(), table) {
+			t.Errorf("got %v, want ErrCorrupt for %s", err, table)
 		}
 	})
 }

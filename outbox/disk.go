@@ -80,7 +80,7 @@ func (s *spool) closeDB() error {
 	err := errors.Join(s.db.Close(), s.dbFiles.Close())
 	s.db = nil
 	datadir.KeepOwner(s.dir) // after a run as root, give the new files to the directory's owner
-	return err
+	return s.dbError(err)
 }
 
 // getJSON decodes the JSON value of key into v. If the key does not exist, v is unchanged.
@@ -128,7 +128,16 @@ func (s *spool) withDB(do func(*leveldb.DB) error) error {
 		_ = errors.Join(db.Close(), s.dbFiles.Close()) // keep the original error
 		s.db = nil
 	}
-	return fmt.Errorf("outbox %s: %w", s.dir, asCorrupt(storage.Damaged(s.dir, err)))
+	return s.dbError(err)
+}
+
+// dbError adds the directory to an error of the database, and makes damage match
+// [skiff.ErrCorrupt]. Any call can report damage, since a compaction may have found it.
+func (s *spool) dbError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("outbox %s: %w", s.dir, asCorrupt(s.dir, err))
 }
 
 // errOtherDisk means that acknowledged events are missing after a reopen, for example because the
@@ -151,7 +160,7 @@ func (s *spool) reopen() error {
 	}
 
 	if err := s.open(); err != nil {
-		return fmt.Errorf("outbox %s: %w", s.dir, err)
+		return s.dbError(err)
 	}
 
 	s.mu.Lock()
@@ -164,7 +173,7 @@ func (s *spool) reopen() error {
 	if err := s.reconcile(); err != nil {
 		_ = errors.Join(s.db.Close(), s.dbFiles.Close())
 		s.db = nil
-		return fmt.Errorf("outbox %s: %w", s.dir, err)
+		return s.dbError(err)
 	}
 	return nil
 }
