@@ -259,7 +259,7 @@ func renderSustained(r throughputResult) string {
 	}
 
 	table := r.byCase(func(c caseResult) bool {
-		return slices.Contains([]string{"put, leader", "batch of 100, leader", "put of 1 MiB, leader"}, c.Workload)
+		return c.Workload == "put, leader" || c.Workload == "batch of 100, leader"
 	}, columns...)
 	if table == "" {
 		return ""
