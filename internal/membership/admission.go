@@ -207,21 +207,22 @@ func (m *Member) MayLead() error { return m.Permit(nil) }
 // of an earlier term. A later leader's log can be shorter than p and still qualify: p is the end of
 // the admitting leader's log, whose uncommitted tail may have been discarded.
 func (m *Member) logReaches(p storage.Position) bool {
-	return p.Index == 0 || reaches(m.config.Raft.LastIndex(), m.config.Log, p)
+	committed := max(m.config.Log.BaseIndex(), m.config.Raft.CommitIndex())
+	return p.Index == 0 || reaches(m.config.Raft.LastIndex(), committed, m.config.Log.Committed, p)
 }
 
-// reaches implements [Member.logReaches]. lastIndex is raft's, which lags behind a truncation of the
-// log until the next append has succeeded. So a missing entry may be compacted or truncated.
-func reaches(lastIndex uint64, log raft.LogStore, p storage.Position) bool {
+// reaches implements [Member.logReaches] for a log that is read with getLog. lastIndex is raft's,
+// which lags behind a truncation until the next append has succeeded. So a missing entry counts as
+// compacted only up to the index committed.
+func reaches(lastIndex, committed uint64, getLog func(index uint64, entry *raft.Log) error, p storage.Position) bool {
 	var entry raft.Log
 	if lastIndex < p.Index { // a shorter log qualifies only if it ends in a later term
-		return lastIndex > 0 && log.GetLog(lastIndex, &entry) == nil && entry.Term > p.Term
+		return lastIndex > 0 && getLog(lastIndex, &entry) == nil && entry.Term > p.Term
 	}
 
-	err := log.GetLog(p.Index, &entry)
+	err := getLog(p.Index, &entry)
 	if errors.Is(err, raft.ErrLogNotFound) {
-		first, err := log.FirstIndex()
-		return err == nil && (first == 0 || first > p.Index) // applied and compacted
+		return p.Index <= committed
 	}
 	return err == nil && entry.Term >= p.Term
 }

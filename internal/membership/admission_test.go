@@ -58,18 +58,19 @@ func TestAdmissionCheck(t *testing.T) {
 // A node that was admitted at index 10 in term 3 votes if its log is at least as up-to-date.
 func TestLogReachesAdmission(t *testing.T) {
 	for _, test := range []struct {
-		name  string
-		last  uint64
-		terms map[uint64]uint64 // terms of the entries that the log store has
-		can   bool
+		name            string
+		last, committed uint64
+		terms           map[uint64]uint64 // terms of the entries that the log store has
+		can             bool
 	}{
 		{name: "an empty log"},
 		{name: "shorter", last: 9, terms: map[uint64]uint64{9: 3}},
 		{name: "the same", last: 10, terms: map[uint64]uint64{10: 3}, can: true},
 		{name: "longer, but older", last: 12, terms: map[uint64]uint64{10: 2, 12: 2}},
-		{name: "longer, compacted", last: 12, terms: map[uint64]uint64{12: 3}, can: true},
-		{name: "the same, all compacted", last: 10, can: true},
-		{name: "longer, but truncated since", last: 12, terms: map[uint64]uint64{8: 2}},
+		{name: "longer, compacted", last: 12, committed: 11, terms: map[uint64]uint64{12: 3}, can: true},
+		{name: "the same, all compacted", last: 10, committed: 10, can: true},
+		{name: "longer, but truncated since", last: 12, committed: 8, terms: map[uint64]uint64{8: 2}},
+		{name: "longer, but emptied since", last: 12, committed: 8},
 		{name: "shorter, of a later leader", last: 8, terms: map[uint64]uint64{8: 4}, can: true},
 	} {
 		log := raft.NewInmemStore()
@@ -77,7 +78,8 @@ func TestLogReachesAdmission(t *testing.T) {
 			require.NoError(t, log.StoreLog(&raft.Log{Index: index, Term: term}))
 		}
 
-		if got := reaches(test.last, log, storage.Position{Index: 10, Term: 3}); got != test.can {
+		got := reaches(test.last, test.committed, log.GetLog, storage.Position{Index: 10, Term: 3})
+		if got != test.can {
 			t.Errorf("%s: %v, want %v", test.name, got, test.can)
 		}
 	}

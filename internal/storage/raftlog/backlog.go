@@ -80,7 +80,7 @@ func (l *Log) recomputeBacklog() {
 	}
 	defer l.backlogIsKnown.Store(true)
 
-	base := l.baseIndex()
+	base := l.BaseIndex()
 	first, err := l.FirstIndex()
 	if err != nil || first == 0 || first >= base {
 		return
@@ -96,7 +96,7 @@ func (l *Log) recomputeBacklog() {
 	}
 
 	defer l.lockTruncation()()
-	l.retained.extendBacklog(min(removable, l.baseIndex()))
+	l.retained.extendBacklog(min(removable, l.BaseIndex()))
 }
 
 // extendBacklog adds the entries up to last to the backlog. A durable snapshot must cover them.

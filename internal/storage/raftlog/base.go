@@ -53,8 +53,8 @@ func (l *basedLog) lockTruncation() (unlock func()) {
 	return func() { <-l.truncating }
 }
 
-// baseIndex returns the index of the log's base, or 0 if no snapshot was installed.
-func (l *basedLog) baseIndex() uint64 {
+// BaseIndex returns the index of the log's base, or 0 if no snapshot was installed.
+func (l *basedLog) BaseIndex() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.base.Index
