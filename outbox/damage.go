@@ -103,7 +103,7 @@ func Dump(dir string, each func(key, event []byte) error) error {
 		err = fmt.Errorf("%w: the last events may be missing", skiff.ErrCorrupt)
 	}
 	if err != nil {
-		return fmt.Errorf("dump outbox %s: %w", dir, asCorrupt(path, err))
+		return fmt.Errorf("dump outbox %s: %w", dir, asCorrupt(err))
 	}
 	return nil
 }
@@ -148,10 +148,8 @@ func isSpoolKey(key []byte) bool {
 	return hasPrefix && len(key) == len(numberedKey(eventPrefix, 0))
 }
 
-// asCorrupt makes the error for a damaged file in dir name that file, and match [skiff.ErrCorrupt].
-func asCorrupt(dir string, err error) error {
-	err = storage.Damaged(dir, err)
-
+// asCorrupt makes the error for a damaged file match [skiff.ErrCorrupt].
+func asCorrupt(err error) error {
 	var damage *storage.DamageError
 	if errors.As(err, &damage) && !errors.Is(err, skiff.ErrCorrupt) {
 		return fmt.Errorf("%w: %w", skiff.ErrCorrupt, err)

@@ -346,3 +346,9 @@ func TestDamagedCountersAreCorruption(t *testing.T) {
 		}
 	})
 }
+
+func TestUndecodableEventIsCorruption(t *testing.T) {
+	if _, err := decodeEvent(numberedKey(eventPrefix, 1), []byte("short")); !errors.Is(err, skiff.ErrCorrupt) {
+		t.Errorf("got %v, want ErrCorrupt", err)
+	}
+}

@@ -137,7 +137,7 @@ func (s *spool) dbError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("outbox %s: %w", s.dir, asCorrupt(s.dir, err))
+	return fmt.Errorf("outbox %s: %w", s.dir, asCorrupt(storage.Damaged(s.dir, err)))
 }
 
 // errOtherDisk means that acknowledged events are missing after a reopen, for example because the

@@ -177,7 +177,7 @@ func open(
 
 	s, err := openSpool(dir, openFiles, o)
 	if err != nil {
-		return nil, fmt.Errorf("open outbox %s: %w", dir, asCorrupt(dir, err))
+		return nil, fmt.Errorf("open outbox %s: %w", dir, asCorrupt(storage.Damaged(dir, err)))
 	}
 
 	ctx, cancel := context.WithCancel(context.Background())
@@ -299,8 +299,8 @@ func (b *Outbox) setAttemptStart(at time.Time) {
 }
 
 // Close closes the outbox. Pending events are delivered after the next Open. Once Close has
-// returned, no method touches the directory. A second Close returns [ErrClosed]. Close returns
-// [skiff.ErrCorrupt] if a compaction has found damage, and closes the outbox even so.
+// returned, no method touches the directory. A second Close returns [ErrClosed]. Close may return
+// [skiff.ErrCorrupt] for damage that a compaction has found, and closes the outbox even so.
 func (b *Outbox) Close() error {
 	b.cancel()
 	if !b.spool.stopAccepting() {

@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
@@ -161,7 +162,7 @@ func decodeEvent(spoolKey, value []byte) (spooledEvent, error) {
 			}, nil
 		}
 	}
-	return spooledEvent{}, fmt.Errorf("the event %x is damaged", spoolKey)
+	return spooledEvent{}, fmt.Errorf("%w: cannot decode the event %x", skiff.ErrCorrupt, spoolKey)
 }
 
 // read returns the next events whose sequence numbers exceed after. They all belong to one [part],
