@@ -64,14 +64,21 @@ func TestDecideSuccessors(t *testing.T) {
 	}
 }
 
+// newWorldWithSuccessor returns a world in which addrB serves a cluster that was recovered from own.
+func newWorldWithSuccessor(t *testing.T) (w *world, own wire.ClusterID) {
+	t.Helper()
+	own = wire.ClusterID{1}
+	w = newWorld(t)
+	w.hasLog(3)
+	w.identity.ClusterID = own.String()
+	w.hellos[addrB] = Hello{Address: addrB, Cluster: wire.ClusterID{2}, Ancestors: []string{own.String()}}
+	return w, own
+}
+
 // A full disk neither lifts the verdict, nor keeps it from being stored later.
 func TestVerdictWithFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		own := wire.ClusterID{1}
-		w := newWorld(t)
-		w.hasLog(3)
-		w.identity.ClusterID = own.String()
-		w.hellos[addrB] = Hello{Address: addrB, Cluster: wire.ClusterID{2}, Ancestors: []string{own.String()}}
+		w, _ := newWorldWithSuccessor(t)
 		m := w.open(Config{})
 
 		w.full = true
@@ -93,11 +100,7 @@ func TestVerdictWithFullDisk(t *testing.T) {
 // them, no member is ahead any more, and only the node's own configuration shows the removal.
 func TestRemovalThatArrivesDuringTheCheckCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		own := wire.ClusterID{1}
-		w := newWorld(t)
-		w.hasLog(3)
-		w.identity.ClusterID = own.String()
-		w.hellos[addrB] = Hello{Address: addrB, Cluster: wire.ClusterID{2}, Ancestors: []string{own.String()}}
+		w, own := newWorldWithSuccessor(t)
 		w.hellos[addrC] = Hello{Address: addrC, Cluster: own, Members: []string{addrA, addrC}}
 		w.compared = &Comparison{Applied: Entry{Index: 4, Term: 1}}
 		w.comparing = func() {
