@@ -93,7 +93,7 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 		for {
 			err := l.db.checkOpen()
 			if err == nil {
-				err = l.db.requireLevel(ctx, command.LevelLeases)
+				err = l.db.awaitLevel(ctx, command.LevelLeases)
 			}
 
 			var page lease.Reply

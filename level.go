@@ -2,6 +2,7 @@ package skiff
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -53,15 +54,23 @@ func (e *LevelError) Error() string {
 
 func (e *LevelError) Unwrap() error { return ErrUnsupported }
 
-// requireLevel waits until the cluster has reached a feature level, the cluster-wide version. Every
-// feature that needs a level calls it before writing. The error is a [*LevelError] if some members
-// do not support the level or are unreachable.
+// requireLevel is [DB.awaitLevel] before a write, whose errors need an outcome.
 func (db *DB) requireLevel(ctx context.Context, level uint64) error {
+	err := db.awaitLevel(ctx, level)
+	if _, isBehind := errors.AsType[*LevelError](err); err == nil || isBehind {
+		return err
+	}
+	return errorBeforeWrite(err)
+}
+
+// awaitLevel waits until the cluster has reached a feature level, the cluster-wide version. The
+// error is a [*LevelError] if some members do not support the level or are unreachable.
+func (db *DB) awaitLevel(ctx context.Context, level uint64) error {
 	for try := 0; db.handle.knownLevel.Load() < level; try++ {
 		current, behind, err := db.askLevel(ctx, level)
 		switch {
 		case err != nil:
-			return errorBeforeWrite(err)
+			return err
 		case current >= level:
 			db.handle.knownLevel.Store(current)
 			return nil
@@ -72,7 +81,7 @@ func (db *DB) requireLevel(ctx context.Context, level uint64) error {
 
 		// All members support the level, so the leader will raise it soon.
 		if stop := (session.RetryPolicy{Wait: 20 * time.Millisecond}).Pause(ctx, try, nil); stop != nil {
-			return withCause(ErrNotApplied, fmt.Errorf("%w: waiting for feature level %d", stop, level))
+			return fmt.Errorf("%w: waiting for feature level %d", stop, level)
 		}
 	}
 	return nil
