@@ -69,7 +69,12 @@ func (l Leases) send(ctx context.Context, op string, req lease.Request) (LeaseSt
 	if err := l.db.checkOpen(); err != nil {
 		return LeaseStatus{}, err
 	}
-	if err := l.db.requireLevel(ctx, command.LevelLeases); err != nil {
+
+	checkLevel := l.db.requireLevel
+	if req.Op == lease.TimeToLive { // a read has no outcome
+		checkLevel = l.db.awaitLevel
+	}
+	if err := checkLevel(ctx, command.LevelLeases); err != nil {
 		return LeaseStatus{}, l.db.wrap(ctx, op, err)
 	}
 

@@ -19,6 +19,7 @@ func TestFailedLevelCheckOfReadHasNoOutcome(t *testing.T) {
 		errs := map[string]error{}
 		_, errs["Expiry"] = db.Expiry(t.Context(), []byte("k"))
 		_, errs["Now"] = db.Now(t.Context())
+		_, errs["Leases.Status"] = db.Leases().Status(t.Context(), 1)
 		for _, err := range db.Leases().All(t.Context()) {
 			errs["Leases.All"] = err
 		}
