@@ -123,7 +123,7 @@ func (db *DB) proposeWhile(
 	ctx context.Context, op string, w *session.Write, checksExpiry bool,
 ) (session.Receipt, error) {
 	if checksExpiry {
-		w.Conditions = append(slices.Clip(w.Conditions), command.ExpiryCheck)
+		w.Conditions = slices.Concat(w.Conditions, []command.Condition{command.ExpiryCheck})
 	}
 	if db.whileConditions == nil {
 		return db.submit(ctx, op, w)

@@ -98,7 +98,7 @@ func (s *readSet) grow(bytes int) {
 // version is the version of a view with which the read set is consistent. Keys inside an interval
 // are covered by the interval's condition.
 func (s *readSet) conditions(version uint64) []command.Condition {
-	var cs []command.Condition
+	cs := make([]command.Condition, 0, len(s.versions)+len(s.intervals))
 	keys := slices.Sorted(maps.Keys(s.versions))
 	addKeyConditions := func(keys []string) {
 		for _, key := range keys {

@@ -56,8 +56,13 @@ func (h *Handle) CheckCommand(ctx context.Context, c *command.Command) error {
 		}
 	}
 
-	err := h.checkWrites(ctx, c.Writes...)
-	if errors.Is(err, errs.ErrDenied) && len(c.Writes) > 1 {
+	return h.checkCommandWrites(ctx, c.Writes...)
+}
+
+// checkCommandWrites is [Handle.CheckCommand] for the writes of one command.
+func (h *Handle) checkCommandWrites(ctx context.Context, writes ...command.Write) error {
+	err := h.checkWrites(ctx, writes...)
+	if errors.Is(err, errs.ErrDenied) && len(writes) > 1 {
 		// The other writes must not fail. After this error, a client sends each write by itself. One
 		// of 0.19.0 does that after no other rejection.
 		return errs.WithCause(errs.ErrTooLarge, errors.New("the role may not make all writes of the command"))

@@ -70,7 +70,7 @@ func (h *Handle) admitWrite(ctx context.Context, w *session.Write) error {
 	if changes, ok := w.AccessChanges(); ok {
 		return h.checkAccessChange(changes)
 	}
-	return h.CheckCommand(ctx, &command.Command{Kind: command.KindWrite, Writes: []command.Write{w.Write}})
+	return h.checkCommandWrites(ctx, w.Write)
 }
 
 // Submit makes one attempt to apply a remote client's command. writes is the number of writes in

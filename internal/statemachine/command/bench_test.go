@@ -25,6 +25,16 @@ func batchOf(n int) command.Write {
 	return w
 }
 
+// transactionOf returns a write that has read and rewritten n keys.
+func transactionOf(n int) command.Write {
+	w := batchOf(n)
+	for _, op := range w.Ops {
+		w.Conditions = append(w.Conditions, command.Condition{Kind: command.CondVersion, Key: op.Key, Version: 1 << 40})
+	}
+	w.Conditions = append(w.Conditions, command.ExpiryCheck)
+	return w
+}
+
 // hotPaths lists the operations that run for every write, on one node or on all nodes.
 var hotPaths = []struct {
 	name   string
@@ -39,6 +49,10 @@ var hotPaths = []struct {
 		w := batchOf(100)
 		return func() { command.EncodeWrite(w) }
 	}(), 2},
+	{"encode a transaction", func() func() {
+		w := transactionOf(4)
+		return func() { command.EncodeWrite(w) }
+	}(), 2},
 	{"group 64 writes", func() func() {
 		writes := writesOf(64)
 		return func() { command.EncodeWrites(1, secret, 2, 3, nil, writes) }
@@ -50,7 +64,11 @@ var hotPaths = []struct {
 	{"decode a batch of 100", func() func() {
 		c := command.EncodeWrites(1, secret, 2, 3, nil, [][]byte{command.EncodeWrite(batchOf(100))})
 		return func() { mustDecode(c) }
-	}(), 12}, // for growing the slice of operations
+	}(), 3 + 1},
+	{"decode a transaction", func() func() {
+		c := command.EncodeWrites(1, secret, 2, 3, nil, [][]byte{command.EncodeWrite(transactionOf(4))})
+		return func() { mustDecode(c) }
+	}(), 3 + 2},
 }
 
 func mustDecode(c []byte) {

@@ -376,8 +376,11 @@ func EncodeEnd(session uint64, proof Proof) []byte {
 
 // EncodeWrite encodes one write for EncodeWrites.
 func EncodeWrite(w Write) []byte {
-	const writeOverhead, opOverhead = 16, 12 // estimates of msgpack's headers, in bytes
+	const writeOverhead, opOverhead, conditionOverhead = 16, 12, 16 // estimates of msgpack's headers, in bytes
 	size := writeOverhead
+	for _, c := range w.Conditions {
+		size += len(c.Key) + len(c.Value) + len(c.Limit) + conditionOverhead
+	}
 	for _, op := range w.Ops {
 		size += len(op.Key) + len(op.Value) + opOverhead
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 
 	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
@@ -173,12 +174,17 @@ func (d *decoder) writes(seq uint64) []Write {
 
 // write reads one write: an array of conditions, and then an array of operations.
 func (d *decoder) write() Write {
+	const maxReserved = 256 // elements; the input may claim more than it holds
+
 	var w Write
 	n := d.arrayLen()
+	w.Conditions = slices.Grow(w.Conditions, min(n, maxReserved))
 	for i := 0; i < n && d.err == nil; i++ {
 		w.Conditions = append(w.Conditions, d.condition())
 	}
+
 	n = d.arrayLen()
+	w.Ops = slices.Grow(w.Ops, min(n, maxReserved))
 	for i := 0; i < n && d.err == nil; i++ {
 		w.Ops = append(w.Ops, d.op())
 	}
