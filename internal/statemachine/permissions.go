@@ -176,7 +176,9 @@ func (b *batch) changePermissions(changes []byte, index uint64) command.Result {
 }
 
 // checksCaller reports whether the permissions of the entry's caller are checked.
-func (b *batch) checksCaller() bool { return b.caller != "" && checksRoles(b.level, b.permissions) }
+func (b *batch) checksCaller() bool {
+	return b.permissions.Restricts(b.caller) && checksRoles(b.level, b.permissions)
+}
 
 // ChecksRoles reports whether the permissions of roles are checked for all entries from now on.
 // Until then, a node must check a write before it proposes it.

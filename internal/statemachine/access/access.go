@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"sync"
@@ -153,8 +154,8 @@ func (c Caller) As(role string) Caller {
 func (c Caller) HasRoles() bool { return c != "" && c != Client("") }
 
 // roles returns the roles of a Caller that is not empty.
-func (c Caller) roles() []string {
-	return strings.Split(strings.TrimPrefix(string(c), clientPrefix), Separator)
+func (c Caller) roles() iter.Seq[string] {
+	return strings.SplitSeq(strings.TrimPrefix(string(c), clientPrefix), Separator)
 }
 
 // String returns the Caller for messages.
@@ -163,7 +164,7 @@ func (c Caller) String() string {
 		return "the cluster itself"
 	}
 
-	roles := c.roles()
+	roles := slices.Collect(c.roles())
 	for i, r := range roles {
 		switch {
 		case r == "":
@@ -248,14 +249,17 @@ func (n Need) lockName() []byte {
 	return nil
 }
 
-// Check returns a [*DeniedError] if the caller lacks the permission n. A client without TLS has all
-// permissions until an admin exists.
+// Restricts reports whether the caller can lack a permission. The node itself has all of them, and
+// so has a client without TLS until an admin exists.
+func (t *Table) Restricts(c Caller) bool { return c.HasRoles() || c != "" && t.On() }
+
+// Check returns a [*DeniedError] if the caller lacks the permission n.
 func (t *Table) Check(c Caller, n Need) error {
-	if c == "" { // the node itself
+	if !t.Restricts(c) {
 		return nil
 	}
 
-	for _, name := range c.roles() {
+	for name := range c.roles() {
 		if name == "" && !t.On() {
 			continue
 		}
