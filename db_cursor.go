@@ -25,8 +25,8 @@ type Cursor string
 // cursorAt formats a position in the change feed as CLUSTER:VERSION or CLUSTER:VERSION:HASH. prefix
 // is the cluster ID followed by a colon. The hash identifies the last write, and is 0 if unknown.
 func cursorAt(prefix string, pos feed.Position) Cursor {
-	const maxPositionLen = 40 // enough for VERSION:HASH
-	text := make([]byte, 0, len(prefix)+maxPositionLen)
+	const maxLen = 80 // a constant, so that text stays on the stack
+	text := make([]byte, 0, maxLen)
 	text = strconv.AppendUint(append(text, prefix...), pos.Index, 10)
 	if pos.Hash != 0 {
 		text = strconv.AppendUint(append(text, ':'), pos.Hash, 16)
