@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/logutil"
 	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 )
@@ -189,9 +190,13 @@ func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 
 func (l Lost) putWithDeadline(ctx context.Context, db *skiff.DB) error {
 	now, err := db.Now(ctx)
-	if err != nil {
+	switch {
+	case errors.Is(err, skiff.ErrDenied), errors.Is(err, leveldb.ErrClosed): // a retry would fail too
 		return err
+	case err != nil:
+		return errs.WithCause(skiff.ErrNotApplied, err)
 	}
+
 	if deadline, ok := l.Expiry.Deadline(); !ok || !deadline.After(now) {
 		return fmt.Errorf("%w: the lost value of %.100q has expired, or had a lease; use WithTTL or WithoutTTL",
 			skiff.ErrTTLUnspecified, l.Key)

@@ -276,6 +276,23 @@ func TestTakeBackKeepsTheDeadline(t *testing.T) {
 	})
 }
 
+// TakeBack of a value with a deadline first reads the cluster's time, and a read has no outcome.
+func TestFailedTakeBackHasAnOutcome(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := skifftest.New(t, 1)
+		db := c.Node(0).DB()
+		c.Stop(0)
+
+		for _, expiry := range []skiff.Expiry{skiff.ExpiryNone, skiff.ExpiresAt(time.Now().Add(time.Hour))} {
+			lost := link.Lost{Key: []byte("k"), Expiry: expiry}
+			if err := lost.TakeBack(t.Context(), db); !errors.Is(err, skiff.ErrNotApplied) {
+				t.Errorf("with the expiry %v: got %v, want ErrNotApplied", expiry, err)
+			}
+		}
+	})
+}
+
 // Each removal is interrupted a little later than the one before, until one succeeds.
 func TestInterruptedRemoveCanBeRepeated(t *testing.T) {
 	t.Parallel()
