@@ -197,23 +197,31 @@ func (b *batch) checkPermissions(ops []command.Op, conditions []command.Conditio
 	if !b.checksCaller() {
 		return nil
 	}
+
 	for i, need := range access.Needs(ops, conditions) {
-		// Below the feature level that relaxed a rule, apply the stricter rule.
-		adminOnlyExtension := b.level < command.LevelUserExtensions && keyspace.InExtensions(need.Keys)
-		adminOnlyLease := b.level < command.LevelLeases && keyspace.Leases.Covers(need.Keys)
-		adminOnlyIndex := b.level < command.LevelIndexes && indexing.Space.Has(need.Keys.Start)
-		if adminOnlyExtension || adminOnlyLease || adminOnlyIndex {
-			need = access.Administration
-		}
-		if need.Right == access.Create && b.level < command.LevelCreate {
-			need.Right = access.Write
-			if i >= len(ops) {
-				need.Right = access.Read // the need comes from a condition
-			}
-		}
-		if b.permissions.Check(b.caller, need) != nil {
+		isCondition := i >= len(ops)
+		if b.permissions.Check(b.caller, needAtLevel(b.level, need, isCondition)) != nil {
 			return command.Denied(i)
 		}
 	}
 	return nil
+}
+
+// needAtLevel returns what need requires at a feature level. Below the level that relaxed a rule,
+// the stricter rule applies.
+func needAtLevel(level uint64, need access.Need, isCondition bool) access.Need {
+	adminOnlyExtension := level < command.LevelUserExtensions && keyspace.InExtensions(need.Keys)
+	adminOnlyLease := level < command.LevelLeases && keyspace.Leases.Covers(need.Keys)
+	adminOnlyIndex := level < command.LevelIndexes && indexing.Space.Has(need.Keys.Start)
+	if adminOnlyExtension || adminOnlyLease || adminOnlyIndex {
+		return access.Administration
+	}
+
+	if need.Right == access.Create && level < command.LevelCreate {
+		need.Right = access.Write
+		if isCondition {
+			need.Right = access.Read
+		}
+	}
+	return need
 }
