@@ -163,7 +163,7 @@ func readLost(ctx context.Context, meta *skiff.DB, key, entry []byte) (lost Lost
 
 // TakeBack writes the lost version again, as a new write. The value gets its deadline back, unless db
 // chooses a TTL or none. If that deadline has passed, or if the value had a lease, db must choose; the
-// error is then [skiff.ErrTTLUnspecified].
+// error is then [skiff.ErrTTLUnspecified]. Other errors are those of any write.
 func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 	chosen := ttlhook.Get[*skiff.DB, skiff.Change]().Permanent(db) // a group is replaced like a single key
 	if chosen != db && l.Expiry != skiff.ExpiryNone && l.Expiry != skiff.ExpiryUnknown {
