@@ -18,10 +18,11 @@ import (
 )
 
 // scriptsWithAWorker run the worker "$0" in a process group of its own. They print their PID when
-// the worker's parent is final.
+// the worker's parent is final. They start nothing after that: if a SIGINT arrives while dash
+// starts a command, dash waits for that command.
 var scriptsWithAWorker = map[string]string{
 	"timeout": `timeout 100 sh -c "$0" & echo script $$; wait`,
-	"orphan":  `(setsid sh -c "$0" &); echo script $$; sleep 100`,
+	"orphan":  `(setsid sh -c "$0" &); sleep 100 & echo script $$; wait`,
 }
 
 // workerUnderLock is "skiff lock" with a script that has started its worker.
