@@ -63,7 +63,9 @@ func TestStatusKeepsBinaryPrefixes(t *testing.T) {
 	c := clitest.Single(t)
 	c.OK(t, strings.Fields("link add paris 127.0.0.1:1 --hex-keys --prefix fd")...)
 	c.OK(t, strings.Fields("mirror add m --from 127.0.0.1:1 --hex-keys --prefix ff --into fe --exclude ff01")...)
-	c.OK(t, "outbox", "put", "--dir", t.TempDir(), "--hex-keys", "--prefix", "fc", "event")
+	dir := t.TempDir()
+	c.OK(t, "outbox", "put", "--dir", dir, "--hex-keys", "--prefix", "fc", "event")
+	c.OK(t, "outbox", "flush", "--dir", dir) // put delivers for only a second
 
 	for command, want := range map[string]string{
 		"link status -o jsonl":   `"name":"paris","prefix_b64":"/Q==",`,
