@@ -272,7 +272,8 @@ func wantOneState(t *testing.T, c *skifftest.Cluster) (lost bool) {
 }
 
 // After all disks are rolled back, the cluster continues with a different history. Watches, caches
-// and mirrors detect that, even if the cluster has since accepted more writes than it lost.
+// and mirrors detect that, even if the cluster has since accepted more writes than it lost. A mirror
+// keeps the lost writes until it is told to replace them.
 func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 	t.Parallel()
 	testmode.OnlyDeep(t)
@@ -290,8 +291,8 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 							require.NoError(t, db.Put(fmt.Appendf(nil, "%s/%d", prefix, i), []byte(prefix), nil))
 						}
 					}
-					copyOnce := func() {
-						require.NoError(t, mirror.Run(ctx, db, target, mirror.Options{Into: []byte("once/"), Once: true}))
+					copyOnce := func(into string, choice mirror.Choice) error {
+						return mirror.Run(ctx, db, target, mirror.Options{Into: []byte(into), Once: true, OnDifference: choice})
 					}
 
 					write("old", 300)
@@ -309,8 +310,9 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 					defer others.Wait()
 					running, stop := context.WithCancel(ctx)
 					defer stop()
-					others.Go(func() { _ = mirror.Run(running, db, target, mirror.Options{Into: []byte("running/")}) })
-					copyOnce()
+					mirrored := make(chan error, 1)
+					others.Go(func() { mirrored <- mirror.Run(running, db, target, mirror.Options{Into: []byte("running/")}) })
+					require.NoError(t, copyOnce("once/", mirror.Stop))
 					cached, err := cache.Open(ctx, db, nil)
 					require.NoError(t, err)
 					defer cached.Close()
@@ -344,7 +346,13 @@ func TestFollowersOfClusterWithOlderDisks(t *testing.T) {
 						}
 					}
 
-					copyOnce()
+					for into, err := range map[string]error{"once/": copyOnce("once/", mirror.Stop), "running/": <-mirrored} {
+						if _, stopped := errors.AsType[*mirror.DifferenceError](err); !stopped {
+							t.Errorf("the mirror into %s ends with %v, want a DifferenceError", into, err)
+						}
+						require.NoError(t, copyOnce(into, mirror.Replace))
+					}
+
 					time.Sleep(30 * time.Second)
 					if got := len(cached.All()); got != 300+later || cached.Status().Err != nil {
 						t.Errorf("the cache has %d keys, want %d; %v", got, 300+later, cached.Status().Err)
