@@ -77,6 +77,7 @@ func runIndexModel(t *testing.T, seed uint64) {
 	m.repeat(1, 100*time.Millisecond, m.writeWithoutIndexes)
 	m.workers.Go(func() { m.runProgram(10) })
 	m.workers.Go(func() { m.runProgram(20) })
+	time.Sleep(10 * delay) // Shake removes the delay, without which a build outruns any timeout
 	c.Shake(20 * time.Second)
 	time.Sleep(3 * time.Second) // without faults, so that each seed completes the builds
 	stop()
@@ -120,7 +121,6 @@ func (m *indexModel) judge(err error) {
 
 // runProgram opens the indexes with short timeouts, and then writes and reads through them.
 func (m *indexModel) runProgram(id uint64) {
-	time.Sleep(time.Second)
 	rows := accounts(m.db)
 	var byName, byTag *accountIndex
 	for timeout := time.Millisecond; byName == nil || byTag == nil; timeout += timeout / 4 {
@@ -141,6 +141,7 @@ func (m *indexModel) runProgram(id uint64) {
 			return
 		} else if err != nil {
 			m.resumed.Add(1)
+			time.Sleep(100 * time.Millisecond) // spreads the build over faults and foreign writes
 		}
 	}
 	m.built.Store(true)
