@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -63,10 +64,10 @@ func startWorker(t *testing.T, script, onTerm string, onTerminal bool) workerUnd
 	return w
 }
 
-// workerRuns reports whether the worker exists, and is no zombie.
+// workerRuns reports whether the worker exists, and is neither a zombie (Z) nor being reaped (X).
 func (w workerUnderLock) workerRuns() bool {
 	status, err := os.ReadFile("/proc/" + strconv.Itoa(w.worker) + "/status")
-	return err == nil && !strings.Contains(string(status), "State:\tZ")
+	return err == nil && !regexp.MustCompile(`State:\t[ZX]`).Match(status)
 }
 
 func TestLockWaitsForWorkersInOtherGroups(t *testing.T) {
@@ -95,8 +96,8 @@ func TestLockWaitsForWorkersInOtherGroups(t *testing.T) {
 				require.NoError(t, test.end(w))
 
 				_ = clitest.SignalAndWait(t, w.lock)
-				if w.workerRuns() || time.Since(begun) > 50*time.Second {
-					t.Errorf("after %v, the worker runs: %t; want it terminated", time.Since(begun), w.workerRuns())
+				if runs := w.workerRuns(); runs || time.Since(begun) > 50*time.Second {
+					t.Errorf("after %v, the worker runs: %t; want it terminated", time.Since(begun), runs)
 				}
 			})
 		}
@@ -112,8 +113,8 @@ func TestCtrlCEndsCommandInItsOwnGroup(t *testing.T) {
 	require.NoError(t, err)
 
 	_ = clitest.SignalAndWait(t, w.lock)
-	if w.workerRuns() || time.Since(begun) > 50*time.Second {
-		t.Errorf("after %v, the worker runs: %t; want it terminated", time.Since(begun), w.workerRuns())
+	if runs := w.workerRuns(); runs || time.Since(begun) > 50*time.Second {
+		t.Errorf("after %v, the worker runs: %t; want it terminated", time.Since(begun), runs)
 	}
 }
 
