@@ -164,7 +164,7 @@ func (p *sharedPoll) roundTrip(
 	err = msgpackutil.Unmarshal(data, &reply)
 	decoded = make([]protocol.WatchReply, len(reply.Results))
 	for i := 0; i < len(decoded) && err == nil; i++ {
-		err = msgpackutil.Unmarshal(reply.Results[i].Reply, &decoded[i])
+		decoded[i], err = decodeWatchReply(reply.Results[i].Reply)
 	}
 	return reply, decoded, err
 }

@@ -95,8 +95,6 @@ func (w *Watch) Next(ctx context.Context) (c feed.Commit, stale bool, err error)
 		if err != nil {
 			return c, false, err
 		}
-		feed.SetHashes(reply.Commits, reply.Hashes)
-		feed.SetExpiries(reply.Commits, reply.Expiries)
 		w.buffered = reply.Commits
 		position := w.advance(reply.Position())
 		if len(w.buffered) == 0 {
@@ -190,13 +188,24 @@ func (w *Watch) callWithFailover(ctx context.Context) (reply protocol.WatchReply
 			return protocol.TooSlow(ctx, err) // marks a node's timeout as a reason to fail over
 		}
 
-		reply = protocol.WatchReply{}
-		if err = msgpackutil.Unmarshal(data, &reply); err == nil && reply.Shared {
+		if reply, err = decodeWatchReply(data); err == nil && reply.Shared {
 			w.shared = w.client.sharedPollAt(node) // later requests may join the shared long poll
 		}
 		return err
 	})
 	return reply, err
+}
+
+// decodeWatchReply decodes a reply, and fills in its commits' hashes and expiries. Nothing may
+// modify the changes afterwards, because a sharedPoll passes them to many watches.
+func decodeWatchReply(data []byte) (reply protocol.WatchReply, err error) {
+	if err := msgpackutil.Unmarshal(data, &reply); err != nil {
+		return protocol.WatchReply{}, err
+	}
+
+	feed.SetHashes(reply.Commits, reply.Hashes)
+	feed.SetExpiries(reply.Commits, reply.Expiries)
+	return reply, nil
 }
 
 // longPoll sends a MethodWatch request. A node gives up shortly before the caller's deadline, even if
