@@ -191,7 +191,7 @@ func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
 func (l Lost) putWithDeadline(ctx context.Context, db *skiff.DB) error {
 	now, err := db.Now(ctx)
 	switch {
-	case errors.Is(err, skiff.ErrDenied), errors.Is(err, leveldb.ErrClosed): // a retry would fail too
+	case errors.Is(err, skiff.ErrRejected), errors.Is(err, leveldb.ErrClosed): // a retry would fail too
 		return err
 	case err != nil:
 		return errs.WithCause(skiff.ErrNotApplied, err)

@@ -281,10 +281,14 @@ func TestFailedTakeBackHasAnOutcome(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
-		db := c.Node(0).DB()
-		c.Stop(0)
+		db, deadline := c.Node(0).DB(), skiff.ExpiresAt(time.Now().Add(time.Hour))
+		err := link.Lost{Key: []byte("k"), Expiry: deadline}.TakeBack(t.Context(), db.As("unknown"))
+		if !errors.Is(err, skiff.ErrRejected) || errors.Is(err, skiff.ErrNotApplied) {
+			t.Errorf("without a permission: got %v, want ErrRejected", err)
+		}
 
-		for _, expiry := range []skiff.Expiry{skiff.ExpiryNone, skiff.ExpiresAt(time.Now().Add(time.Hour))} {
+		c.Stop(0)
+		for _, expiry := range []skiff.Expiry{skiff.ExpiryNone, deadline} {
 			lost := link.Lost{Key: []byte("k"), Expiry: expiry}
 			if err := lost.TakeBack(t.Context(), db); !errors.Is(err, skiff.ErrNotApplied) {
 				t.Errorf("with the expiry %v: got %v, want ErrNotApplied", expiry, err)
