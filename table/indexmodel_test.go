@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/tablehook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -57,8 +58,8 @@ type indexModel struct {
 	ctx     context.Context // ends the workers
 	workers sync.WaitGroup
 
-	built                                   atomic.Bool
-	writes, foreign, refused, read, resumed atomic.Int64
+	built                          atomic.Bool
+	writes, foreign, refused, read atomic.Int64
 }
 
 func runIndexModel(t *testing.T, seed uint64) {
@@ -73,11 +74,11 @@ func runIndexModel(t *testing.T, seed uint64) {
 		}
 	})
 	require.NoError(t, err)
+	m.interruptBuild()
 
 	m.repeat(1, 100*time.Millisecond, m.writeWithoutIndexes)
 	m.workers.Go(func() { m.runProgram(10) })
 	m.workers.Go(func() { m.runProgram(20) })
-	time.Sleep(10 * delay) // Shake removes the delay, without which a build outruns any timeout
 	c.Shake(20 * time.Second)
 	time.Sleep(3 * time.Second) // without faults, so that each seed completes the builds
 	stop()
@@ -85,7 +86,6 @@ func runIndexModel(t *testing.T, seed uint64) {
 
 	counts := map[string]*atomic.Int64{
 		"writes": &m.writes, "foreign writes": &m.foreign, "refusals": &m.refused, "reads": &m.read,
-		"interrupted builds": &m.resumed,
 	}
 	for what, count := range counts {
 		if t.Log(what, count.Load()); count.Load() == 0 {
@@ -94,6 +94,19 @@ func runIndexModel(t *testing.T, seed uint64) {
 	}
 	m.checkEnd()
 	c.WantSame()
+}
+
+// interruptBuild leaves the unique index partly built, for the programs to resume. It needs the
+// links' delay, which Shake removes: without that, a build outruns any timeout.
+func (m *indexModel) interruptBuild() {
+	for timeout := delay; !strings.Contains(indexRecords(m.t, m.db), string(tablehook.KindProgress)); timeout += delay {
+		ctx, cancel := context.WithTimeout(m.ctx, timeout)
+		_, err := table.OpenUnique(ctx, accounts(m.db), "name", nameOf)
+		cancel()
+		if err == nil {
+			m.t.Fatal("the build was not interrupted after its first step")
+		}
+	}
 }
 
 // repeat runs step with pauses until the end.
@@ -121,6 +134,7 @@ func (m *indexModel) judge(err error) {
 
 // runProgram opens the indexes with short timeouts, and then writes and reads through them.
 func (m *indexModel) runProgram(id uint64) {
+	time.Sleep(time.Second)
 	rows := accounts(m.db)
 	var byName, byTag *accountIndex
 	for timeout := time.Millisecond; byName == nil || byTag == nil; timeout += timeout / 4 {
@@ -139,9 +153,6 @@ func (m *indexModel) runProgram(id uint64) {
 		if errors.Is(err, skiff.ErrRejected) {
 			m.t.Errorf("unexpected error of a build: %v", err)
 			return
-		} else if err != nil {
-			m.resumed.Add(1)
-			time.Sleep(100 * time.Millisecond) // spreads the build over faults and foreign writes
 		}
 	}
 	m.built.Store(true)
