@@ -39,6 +39,7 @@ var States = []State{
 	{Name: "0.17.0", Commit: "d08b600d01fdae64b9687e58425fe9bd34def5a4"},
 	{Name: "0.18.0", Commit: "6d9dc1f5fa46802728e955e958fa6eb38da8eb44"},
 	{Name: "0.19.0", Commit: "e5d79229e04e61dfe6d58c65362417784d92f6d2"},
+	{Name: "0.20.0", Commit: "71815d22ca9fbca896a310ea6c2955415d922ccc"},
 }
 
 // Supported is the only release whose programs, clients and nodes must work with this version.
