@@ -26,7 +26,7 @@ const (
 )
 
 var (
-	release   = flag.String("keep", "", "record the samples of a released `version`, such as 0.19.0, in "+keptData)
+	release   = flag.String("keep", "", "record the samples of a released `version`, such as 0.20.0, in "+keptData)
 	onlyKinds = flag.String("kinds", "", "write only these `kinds` of data, separated by commas")
 )
 

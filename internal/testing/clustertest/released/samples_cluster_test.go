@@ -36,6 +36,32 @@ func checkCreatePermission(t *testing.T, s *sample) {
 	clustertest.WantPairs(t, node.DB(), nil, "event/1=old", "event/2=new")
 }
 
+// The secret still derives the same CA, so the role's token and certificate connect. Both have only
+// the role's permissions, although there is no admin.
+func checkSecret(t *testing.T, s *sample) {
+	node := ready(t, s.launch(t, "node", skiff.Options{TLS: &skiff.TLS{SecretFile: s.path("secret")}}))
+	certificate := &skiff.TLS{
+		CAFile:   s.path("certificates/secret-ca.pem"),
+		CertFile: s.path("certificates/shop.pem"),
+		KeyFile:  s.path("certificates/shop-key.pem"),
+	}
+
+	for name, o := range map[string]skiff.DialOptions{
+		"token":       {Token: fact[string](t, s, "token")},
+		"certificate": {TLS: certificate},
+	} {
+		o.Transport = s.network.Host(name)
+		shop, err := skiff.Dial(clustertest.Context(t), []string{node.Address()}, o)
+		require.NoError(t, err)
+
+		clustertest.MustPut(t, shop, "order/"+name, "new")
+		wantError(t, "put outside the prefix with the "+name, shop.Put([]byte("other"), nil, nil), skiff.ErrDenied)
+		require.NoError(t, shop.Close())
+	}
+
+	clustertest.WantPairs(t, node.DB(), nil, "order/1=old", "order/certificate=new", "order/token=new")
+}
+
 // Two groups share a port again, and a client reaches each one's own data.
 func checkGroups(t *testing.T, s *sample) {
 	o := skiff.NetworkOptions{Transport: s.transport(t, "machine")}

@@ -45,6 +45,7 @@ var sampleChecks = map[string]func(*testing.T, *sample){
 	"pendingvoter": inBubble(checkPendingVoter),
 	"resume":       checkResumeFile,
 	"revocation":   inBubble(checkRevocation),
+	"secret":       inBubble(checkSecret),
 	"storedmirror": inBubble(checkStoredMirror),
 	"superseded":   inBubble(checkSuperseded),
 	"table":        inBubble(checkTables),
