@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/dedup"
@@ -13,7 +12,6 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
-	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
 // Rights are the permissions of a role. The zero value permits nothing.
@@ -25,8 +23,7 @@ type Rights struct {
 	// Create lists key prefixes under which the role may add keys, but not read, overwrite or
 	// delete them (write-once). It permits [DB.Append], [DB.PutIfAbsent], and a [DB.WriteIf] with
 	// an [IfAbsent] condition for each key that it puts. Write implies Create. Keys with a lease or
-	// a TTL require Write, because they are eventually deleted. Create requires feature level 5;
-	// see [LevelError].
+	// a TTL require Write, because they are eventually deleted.
 	Create [][]byte
 	// Administer is the admin permission. It allows changing the membership, the leader and the
 	// permissions of roles, inspecting and compacting a node's disk, and using the keys of
@@ -141,20 +138,14 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 	if err := c.db.checkOpen(); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(changes, func(c access.Change) bool { return c.Right == access.Create }) {
-		if err := c.db.requireLevel(ctx, command.LevelCreate); err != nil {
-			return c.db.wrap(ctx, op, err)
-		}
-	}
-
 	return c.db.wrap(ctx, op, writeRights(ctx, c.db.backend, changes))
 }
 
 // writeRights applies changes of permissions in a session, like a write of keys.
 //
-// There is no such session while a member runs 0.19.0, or while the session table or the disks are
-// full. An admin must still be able to revoke the permissions of whoever has filled them. The changes
-// then have only a call ID, see package dedup.
+// There is no such session while the session table or the disks are full. An admin must still be able
+// to revoke the permissions of whoever has filled them. The changes then have only a call ID, see
+// package dedup.
 func writeRights(ctx context.Context, b backend, changes []access.Change) error {
 	_, err := b.Write(ctx, session.NewAccessChange(changes))
 	switch {

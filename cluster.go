@@ -90,11 +90,6 @@ func (c Cluster) Peers(ctx context.Context) ([]MemberStatus, error) {
 	if err == nil && len(peers) == 0 {
 		return nil, c.db.wrap(ctx, "list peers", c.db.noMembersError(ctx))
 	}
-	for i, p := range peers {
-		if p.Error != "" && p.Cause == nil {
-			peers[i].Cause = causeOf(p.Address, errorOf0190(p.Error))
-		}
-	}
 	return peers, c.db.wrap(ctx, "list peers", err)
 }
 

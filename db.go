@@ -67,7 +67,6 @@ type handle struct {
 	deadlines    *syncutil.Deadlines // shared contexts that expire after RequestTimeout
 	hotKeys      txn.HotKeys         // keys on which transactions recently had to queue
 	directWrites txn.DirectWrites    // detects an Update whose callback causes its own conflicts
-	knownLevel   atomic.Uint64       // cached lower bound of the cluster's feature level
 	labeled      atomic.Bool         // see requireLabels
 }
 
@@ -77,6 +76,8 @@ type sharedState struct {
 	ttlLeases lease.Pool  // the leases that writes with a TTL share; see WithTTL
 	leaks     leakTracker // releases leaked iterators, snapshots and transactions
 	tables    knownTables // see addTable
+
+	knownLevel atomic.Uint64 // cached lower bound of the cluster's feature level
 }
 
 // newSharedState returns the shared state for a node or client. background must run its argument in
@@ -448,7 +449,6 @@ func (db *DB) NodeStats(ctx context.Context) (Stats, error) {
 		return Stats{}, err
 	}
 	s, err := requestStats.send(ctx, db.backend, nil)
-	s.Problems = s.problems()
 	return s, db.wrap(ctx, "get node statistics", err)
 }
 

@@ -98,6 +98,7 @@ func newRequest[Q, R any](method byte, handler func(*local, context.Context, Q) 
 // NoRequest and NoReply adapt handlers that have no argument, or no result except an error.
 var (
 	requestLease        = newRequest(protocol.MethodLease, (*local).Lease)
+	requestLevel        = newRequest(protocol.MethodLevel, protocol.NoRequest((*local).Level))
 	requestLimits       = newRequest(protocol.MethodLimits, protocol.NoRequest((*local).Limits))
 	requestKeepPrevious = newRequest(protocol.MethodKeepPrevious, protocol.NoReply((*local).KeepPrevious))
 

@@ -35,8 +35,7 @@ func CommitZones(n int) CommitLevel {
 	return CommitLevel(n)
 }
 
-// CommitRegions is like [CommitZones], but counts regions; see [Options.Region]. It requires
-// feature level 5; see [LevelError].
+// CommitRegions is like [CommitZones], but counts regions; see [Options.Region].
 func CommitRegions(n int) CommitLevel {
 	if n < 1 || n > maxFailureDomains {
 		return invalidLevel

@@ -86,8 +86,7 @@ const rangesHashSize = 8
 // the ranges, which must be merged, so that the same keys give the same hash. Programs store
 // cursors, so the hash must never change.
 //
-// The cursors of other watches have no suffix. Version 0.19.0 could not resume them otherwise,
-// whereas with WithResync it resyncs.
+// The cursors of other watches have no suffix.
 func rangesSuffix(merged []util.Range) Cursor {
 	var encoded []byte
 	for _, r := range merged {

@@ -83,7 +83,7 @@ func (db *DB) Now(ctx context.Context) (time.Time, error) {
 
 // clusterTime is [DB.Now] without the wrapping of errors.
 func (db *DB) clusterTime(ctx context.Context) (time.Time, error) {
-	if err := db.awaitLevel(ctx, command.LevelExpiry); err != nil {
+	if err := db.awaitMinLevel(ctx); err != nil {
 		return time.Time{}, err
 	}
 	reply, err := requestLease.send(ctx, db.backend, lease.Request{Op: lease.Now})
@@ -122,7 +122,7 @@ func (db *DB) requireLabels(ctx context.Context, c Consistency) error {
 	if db.handle.labeled.Load() {
 		return nil
 	}
-	if err := db.awaitLevel(ctx, command.LevelExpiry); err != nil {
+	if err := db.awaitMinLevel(ctx); err != nil {
 		return err
 	}
 

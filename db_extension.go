@@ -21,8 +21,7 @@ import (
 //
 // A client needs the admin permission; see [Cluster.Grant]. If name starts with "user/", the client
 // instead needs the permissions that it would need for the same keys in the application's key
-// space, and write permission implies read permission. For writes, this exception requires feature
-// level 3; see [Stats.FeatureLevel].
+// space, and write permission implies read permission.
 //
 // To write application keys and extension keys atomically, use [DB.Also] or [Tx.Extension]. The
 // handle shares the connection of db, so closing either handle closes both.

@@ -31,7 +31,7 @@ func (db *DB) requireIndexes(ctx context.Context) error {
 	if err := db.checkOpen(); err != nil {
 		return err
 	}
-	return db.wrap(ctx, "use an index", db.requireLevel(ctx, command.LevelIndexes))
+	return db.wrap(ctx, "use an index", db.requireLevel(ctx, command.MinLevel))
 }
 
 // indexReadOp is the [Error.Op] of a read for an index.

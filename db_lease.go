@@ -52,7 +52,7 @@ type Lease struct {
 // the lease is also lost if there is no leader for that long. ctx applies to this call only.
 //
 // A cluster holds at most 262,144 leases, plus 65,536 with a TTL of up to a minute. Beyond that,
-// the error is [ErrTooManyLeases]. Leases require feature level 4; see [LevelError].
+// the error is [ErrTooManyLeases].
 func (db *DB) NewLease(ctx context.Context, ttl time.Duration) (*Lease, error) {
 	sent := time.Now()
 	granted, err := db.grantLease(ctx, lease.Request{TTL: ttl, Kind: lease.KindExplicit})
@@ -169,9 +169,6 @@ func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Reply, e
 	}
 	if err := db.checkWritable(); err != nil {
 		return lease.Reply{}, err
-	}
-	if err := db.requireLevel(ctx, command.LevelLeases); err != nil {
-		return lease.Reply{}, db.wrap(ctx, "begin lease", err)
 	}
 
 	req.Op = lease.Grant

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/kv/lease"
-	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
@@ -70,14 +69,6 @@ func (l Leases) send(ctx context.Context, op string, req lease.Request) (LeaseSt
 		return LeaseStatus{}, err
 	}
 
-	checkLevel := l.db.requireLevel
-	if req.Op == lease.TimeToLive { // a read has no outcome
-		checkLevel = l.db.awaitLevel
-	}
-	if err := checkLevel(ctx, command.LevelLeases); err != nil {
-		return LeaseStatus{}, l.db.wrap(ctx, op, err)
-	}
-
 	reply, err := requestLease.send(ctx, l.db.backend, req)
 	return leaseStatusOf(reply.Lease), l.db.wrap(ctx, op, err)
 }
@@ -97,10 +88,6 @@ func (l Leases) All(ctx context.Context) iter.Seq2[LeaseStatus, error] {
 		var lastID uint64
 		for {
 			err := l.db.checkOpen()
-			if err == nil {
-				err = l.db.awaitLevel(ctx, command.LevelLeases)
-			}
-
 			var page lease.Reply
 			if err == nil {
 				// The reply is the next page: the leases after lastID.

@@ -30,8 +30,8 @@ func (db *DB) WithTTL(ttl time.Duration) *DB { return db.withLease(ttlLease(ttl)
 // fails with [ErrTTLUnspecified], because the key may have just expired. Each key counts twice
 // towards [Limits.MaxBatchSize].
 //
-// After an upgrade from 0.19.0 or earlier, puts fail with [ErrUnsupported] until all members are
-// upgraded, and the leader has recorded the TTLs of the existing keys.
+// After an upgrade from 0.19.0 or earlier, puts fail with [ErrUnsupported] until the leader has
+// recorded the TTLs of the existing keys.
 func (db *DB) KeepTTL() *DB { return db.withLease(keptLease{}) }
 
 // WithoutTTL returns a handle whose writes make their keys permanent, also keys that they have read.
@@ -184,7 +184,7 @@ func lifetimeOf(provider leaseProvider, pooled lease.Assignment) command.Lifetim
 		return command.Lifetime{}
 	}
 
-	if pooled.Time == 0 { // a leader of 0.19.0 does not tell its time
+	if pooled.Time == 0 { // the leader did not know the cluster's time
 		expiry = command.ExpiryUnknown
 	}
 	return command.Lifetime{Lease: pooled.ID, Expiry: expiry}

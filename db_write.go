@@ -151,8 +151,8 @@ func (db *DB) submit(ctx context.Context, op string, w *session.Write) (session.
 		return session.Receipt{}, db.tooLargeError(op, err)
 	}
 
-	// The write may use a feature that older members cannot apply. Every cluster has feature level 1.
-	if level := db.levels.LowestFor(command.KindWrite, w.Write); level > 1 {
+	// The write may use a feature that older members cannot apply. The backend checks the minimum level.
+	if level := db.levels.LowestFor(command.KindWrite, w.Write); level > command.MinLevel {
 		if err := db.requireLevel(ctx, level); err != nil {
 			return session.Receipt{}, db.wrap(ctx, op, err)
 		}

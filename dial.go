@@ -102,6 +102,8 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	if len(canonical) > 0 {
 		_, group = address.SplitGroup(canonical[0])
 	}
+
+	var db *DB
 	c := client.New(client.Config{
 		Nodes:       canonical,
 		Discover:    addressFinder(o.Discover, group),
@@ -114,6 +116,8 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 		WaitTimeout: opts.RequestTimeout,
 		RetryWait:   opts.RetryWait,
 		RetryCount:  opts.RetryCount,
+
+		AwaitMinLevel: func(ctx context.Context) error { return db.awaitMinLevel(ctx) },
 	})
 	if err := c.Connect(ctx); err != nil {
 		c.Close()
@@ -121,7 +125,8 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	}
 
 	warn := func(err error, msg string, args ...any) { opts.Logger.Warn(msg, append(args, "err", err)...) }
-	return newDB(&remote{Client: c, security: security}, newSharedState(warn, c.Go), opts), nil
+	db = newDB(&remote{Client: c, security: security}, newSharedState(warn, c.Go), opts)
+	return db, nil
 }
 
 // toOptions converts the options to a node's Options, fills in the defaults, and validates them. It

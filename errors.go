@@ -136,7 +136,8 @@ var (
 
 	// ErrUnsupported means that the cluster does not support a feature yet, because some members
 	// run an older version of Skiff or are unreachable. errors.As finds a [*LevelError] that lists
-	// these members. It implies ErrRejected.
+	// these members. The same call succeeds once the upgrade is complete, so a write's error matches
+	// [ErrNotApplied].
 	ErrUnsupported = errs.ErrUnsupported
 
 	// ErrOutdated means that a version of Skiff is too old: this node's, for its data directory or

@@ -16,27 +16,32 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// clusterBelowExpiry returns a cluster below command.LevelExpiry, and a function for its rolling upgrade.
-func clusterBelowExpiry(t *testing.T) (c *skifftest.Cluster, upgrade func()) {
+// clusterBelowExpiry returns a cluster below command.LevelExpiry, a client of that version, and a
+// function for the cluster's full-stop upgrade.
+func clusterBelowExpiry(t *testing.T) (c *skifftest.Cluster, db *skiff.DB, upgrade func()) {
 	levels := command.SupportedLevels[:command.LevelExpiry-1]
 	play := func(o *skiff.Options) { o.PlayVersion(levels) }
 	c = skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { play(o) }))
+	db = c.Client()
+	db.PlayVersion(levels)
 
-	return c, func() {
+	return c, db, func() {
 		levels = command.SupportedLevels
 		for _, i := range c.Members() {
 			c.Stop(i)
-			require.NoError(t, c.RestartWith(i, play))
-			c.WaitReady()
 		}
+		for _, i := range c.Members() {
+			require.NoError(t, c.RestartWith(i, play))
+		}
+		c.WaitReady()
 	}
 }
 
-// Keys from before a rolling upgrade get their labels, and keep their versions.
+// Keys from before the upgrade get their labels, and keep their versions.
 func TestUpgradeLabelsKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, upgrade := clusterBelowExpiry(t)
-		ctx, db, last := t.Context(), c.Client(), []byte("s/1199")
+		c, db, upgrade := clusterBelowExpiry(t)
+		ctx, last := t.Context(), []byte("s/1199")
 		batch := new(leveldb.Batch)
 		for i := range 1200 {
 			batch.Put(fmt.Appendf(nil, "s/%04d", i), []byte("old"))
@@ -48,12 +53,6 @@ func TestUpgradeLabelsKeys(t *testing.T) {
 		// Below the level, the check has no effect.
 		_, err = db.CompareAndSwap(ctx, []byte("s/0007"), version, []byte("replaced"))
 		require.NoError(t, err)
-		_, expiryErr := db.Expiry(ctx, last)
-		for _, err := range []error{expiryErr, db.KeepTTL().Put(last, nil, nil)} {
-			if !errors.Is(err, skiff.ErrUnsupported) {
-				t.Fatalf("before the upgrade: got %v, want ErrUnsupported", err)
-			}
-		}
 
 		var start skiff.Cursor
 		for commit, err := range db.Watch(ctx, nil) {
@@ -94,13 +93,13 @@ func TestUpgradeLabelsKeys(t *testing.T) {
 // A leader without leases finishes the labeling too.
 func TestUpgradeAfterAllLeasesHaveEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, upgrade := clusterBelowExpiry(t)
-		clustertest.MustPut(t, c.Client().WithTTL(time.Second), "gone", "v")
-		clustertest.MustPut(t, c.Client(), "k", "v")
+		_, db, upgrade := clusterBelowExpiry(t)
+		clustertest.MustPut(t, db.WithTTL(time.Second), "gone", "v")
+		clustertest.MustPut(t, db, "k", "v")
 		time.Sleep(5 * time.Second)
 
 		upgrade()
 		time.Sleep(10 * time.Second)
-		clustertest.MustPut(t, c.Client().KeepTTL(), "k", "kept")
+		clustertest.MustPut(t, db.KeepTTL(), "k", "kept")
 	})
 }

@@ -2,7 +2,6 @@ package skiff
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,7 +11,6 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/address"
-	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
@@ -21,16 +19,23 @@ import (
 // level, so older members never receive an entry that they cannot apply.
 // internal/statemachine/command defines the levels.
 //
-// Once all members have responded, the leader raises the level to the highest level that all of
-// them support. The level never decreases: a node that does not support it cannot start or join. A
-// new cluster starts at the highest level supported by the initial members that are up (at least a
-// majority), so that new features work immediately. The remaining initial members are then treated
-// like joining nodes.
+// A new leader raises the level to command.MinLevel before it serves, and members that lack that
+// level stop. Once all members have responded, the leader raises the level to the highest level that
+// all of them support. The level never decreases: a node that does not support it cannot start or
+// join. A new cluster starts at the highest level supported by the initial members that are up (at
+// least a majority), so that new features work immediately. The remaining initial members are then
+// treated like joining nodes.
+//
+// Only a leader of 0.20.0 serves below command.MinLevel. Its state machine would apply writes with
+// another meaning, and without checking roles, so this version sends it none; see DB.awaitMinLevel.
 
 // LevelError is an [ErrUnsupported] that reports a feature which needs a higher feature level than
 // the cluster has. The feature level is the cluster-wide version: the leader raises it
 // automatically once all members support the higher level. A new cluster starts at the lowest level
 // of the initial members that are up at its first election.
+//
+// This version needs level 10 for all writes. Under a leader of 0.20.0 that is below that level, they
+// fail with [ErrNotApplied] and a LevelError. A leader of this version raises the level to 10 at once.
 type LevelError struct {
 	Level   uint64 // the level that the feature needs
 	Since   string // the first version of Skiff that supports it
@@ -48,19 +53,28 @@ func (e *LevelError) Error() string {
 			members[i] = address.Short(m.Address) + " runs Skiff " + m.Version
 		}
 	}
-	return fmt.Sprintf("%v: it needs Skiff %s or later on all members (feature level %d, the cluster is at %d): %s",
+
+	text := fmt.Sprintf("%v: it needs Skiff %s or later on all members (feature level %d, the cluster is at %d): %s",
 		ErrUnsupported, e.Since, e.Level, e.Current, strings.Join(members, ", "))
+	if e.Level <= command.MinLevel {
+		text += "; upgrade or remove those members, or let a node of " + Version + " lead, by restarting the leader"
+	}
+	return text
 }
 
 func (e *LevelError) Unwrap() error { return ErrUnsupported }
 
 // requireLevel is [DB.awaitLevel] before a write, whose errors need an outcome.
 func (db *DB) requireLevel(ctx context.Context, level uint64) error {
-	err := db.awaitLevel(ctx, level)
-	if _, isBehind := errors.AsType[*LevelError](err); err == nil || isBehind {
-		return err
+	if err := db.awaitLevel(ctx, level); err != nil {
+		return errorBeforeWrite(err)
 	}
-	return errorBeforeWrite(err)
+	return nil
+}
+
+// awaitMinLevel is [DB.awaitLevel] for the lowest level at which this version serves.
+func (db *DB) awaitMinLevel(ctx context.Context) error {
+	return db.awaitLevel(ctx, db.levels.Min().Number)
 }
 
 // awaitLevel waits until the cluster has reached a feature level, the cluster-wide version. The
@@ -90,9 +104,9 @@ func (db *DB) awaitLevel(ctx context.Context, level uint64) error {
 // askLevel returns the cluster's feature level. If the serving node reports less than level, it
 // also returns the members that block the upgrade.
 func (db *DB) askLevel(ctx context.Context, level uint64) (current uint64, behind []MemberStatus, err error) {
-	stats, err := requestStats.send(ctx, db.backend, nil)
-	if err != nil || stats.FeatureLevel >= level {
-		return stats.FeatureLevel, nil, err
+	current, err = requestLevel.send(ctx, db.backend, nil)
+	if err != nil || current >= level {
+		return current, nil, err
 	}
 
 	members, err := db.askPeers(ctx)
@@ -105,6 +119,25 @@ func (db *DB) askLevel(ctx context.Context, level uint64) (current uint64, behin
 		}
 	}
 	return current, behind, err
+}
+
+// awaitMinLevel is [DB.awaitMinLevel] for each write at this node. It usually creates no handle.
+func (n *Node) awaitMinLevel(ctx context.Context) error {
+	if max(n.fsm.Level(), n.shared.knownLevel.Load()) >= n.options.levels.Min().Number {
+		return nil
+	}
+	return n.DB().awaitMinLevel(ctx)
+}
+
+// raiseToMinLevel runs on a new leader, before it serves.
+func (n *Node) raiseToMinLevel(ctx context.Context) error {
+	level := n.options.levels.Min()
+	if n.fsm.Level() >= level.Number {
+		return nil
+	}
+
+	_, err := n.replica.Propose(ctx, command.EncodeLevel(level))
+	return err
 }
 
 // watchLevel raises the feature level while this node leads. It returns when the cluster is at
@@ -139,7 +172,6 @@ func (n *Node) raiseLevel(ctx context.Context, members []Member, minAnswers int)
 		if a.status != nil {
 			commonLevel = min(commonLevel, a.status.Stats.SupportedLevel)
 			answered++
-			n.warnOfOldMember(a.member.Address, a.status.Stats)
 		}
 	}
 	switch {
@@ -170,34 +202,22 @@ func (n *Node) levelRaised(level uint64) {
 	n.emit(LevelRaised{Level: level})
 }
 
-// refuseOldVoters keeps this node from starting beside a voter that is too old. At this version's
-// feature level, there can be none.
+// refuseOldVoters keeps this node from starting beside a voter that is too old. From the minimum
+// feature level on, such a voter stops by itself.
 func (n *Node) refuseOldVoters(ctx context.Context) error {
-	if n.fsm.Level() >= n.options.levels.Latest().Number {
+	if n.fsm.Level() >= n.options.levels.Min().Number {
 		return nil
 	}
 	return n.member.Bootstrapper.RefuseOldVoters(ctx)
 }
 
-// warnOfOldMember warns once an hour of a member that is too old. No node has refused it if it is a
-// nonvoter, or was down while the others started.
-func (n *Node) warnOfOldMember(member string, stats Stats) {
-	if membership.IsTooOld(stats.Version) && n.logLimiter.First("too old "+member, time.Hour) {
-		n.warn(fmt.Errorf("%w: %s runs %s, and requests can fail if it becomes the leader; restart it with %s",
-			ErrOutdated, address.Short(member), stats.Version, Version), "a member is too old")
-	}
-}
-
 // refuseOutdated checks h, the self-description of a joining node. It returns an error if that node
-// does not support the cluster's feature level, or is too old for this node.
+// does not support the cluster's feature level.
 func (n *Node) refuseOutdated(h membership.Hello) error {
-	switch level := n.fsm.Level(); {
-	case h.Level < level:
-		return fmt.Errorf("%w: %w: %s runs %s, and the cluster is at feature level %d, which needs %s or later",
-			ErrPeerRefused, ErrOutdated, h.Address, h.Version, level, n.options.levels[level-1].Since)
-	case h.Level < n.options.levels.Latest().Number && membership.IsTooOld(h.Version):
-		return fmt.Errorf("%w: %w: %s runs %s, and a cluster with members of %s needs %s or later",
-			ErrPeerRefused, ErrOutdated, h.Address, h.Version, Version, wire.OldestPeer)
+	level := n.fsm.Level()
+	if h.Level >= level {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("%w: %w: %s runs %s, and the cluster is at feature level %d, which needs %s or later",
+		ErrPeerRefused, ErrOutdated, h.Address, h.Version, level, n.options.levels[level-1].Since)
 }

@@ -18,11 +18,19 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
-// versions are the feature levels of a simulated version of Skiff. Its second level adds appends.
-var versions = command.Levels{
-	{Number: 1, Since: "0.1.0", Kind: command.KindLevel, Condition: command.CondValue, Op: command.OpDelete},
-	{Number: 2, Since: "0.2.0", Kind: command.KindLevel, Condition: command.CondValue, Op: command.OpAppend},
-}
+// The feature levels of two simulated versions of Skiff. The newer one adds appends.
+const older, newer = command.MinLevel, command.MinLevel + 1
+
+var versions = func() command.Levels {
+	levels := slices.Clone(command.SupportedLevels[:older])
+	for i := range levels {
+		levels[i].Op = command.OpDelete
+	}
+
+	next := levels.Latest()
+	next.Number, next.Since, next.Op = newer, "9.0.0", command.OpAppend
+	return append(levels, next)
+}()
 
 // mixedCluster is a cluster whose nodes support different feature levels.
 type mixedCluster struct {
@@ -95,12 +103,12 @@ func (c *mixedCluster) wantBehind(db *skiff.DB, want ...int) {
 	c.T.Helper()
 	_, err := db.Append(clustertest.Context(c.T), []byte("list/"), []byte("v"))
 	level, ok := errors.AsType[*skiff.LevelError](err)
-	if !ok || !errors.Is(err, skiff.ErrUnsupported) || !errors.Is(err, skiff.ErrRejected) {
-		c.T.Fatalf("append: got %v, want a LevelError that matches ErrUnsupported and ErrRejected", err)
+	if !ok || !errors.Is(err, skiff.ErrUnsupported) || !errors.Is(err, skiff.ErrNotApplied) {
+		c.T.Fatalf("append: got %v, want a LevelError that matches ErrUnsupported and ErrNotApplied", err)
 	}
-	if level.Level != 2 || level.Since != "0.2.0" || level.Current != 1 {
-		c.T.Fatalf("append: got Level %d, Since %s and Current %d, want 2, 0.2.0 and 1",
-			level.Level, level.Since, level.Current)
+	if level.Level != newer || level.Since != "9.0.0" || level.Current != older {
+		c.T.Fatalf("append: got Level %d, Since %s and Current %d, want %d, 9.0.0 and %d",
+			level.Level, level.Since, level.Current, newer, older)
 	}
 
 	var behind []int
@@ -129,7 +137,7 @@ func (c *mixedCluster) mustAppend(db *skiff.DB) {
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newMixed(t, 1, 1, 1)
+		c := newMixed(t, older, older, older)
 		writer, client := clustertest.Dial(c.Cluster), clustertest.Dial(c.Cluster)
 		client.PlayVersion(versions)
 
@@ -148,18 +156,18 @@ func TestRollingUpgrade(t *testing.T) {
 
 		c.wantBehind(client, 0, 1, 2)
 
-		c.restart(0, 2)
+		c.restart(0, newer)
 		c.WaitReady()
 		c.wantBehind(client, 1, 2)
 		c.wantBehind(c.Node(0).DB(), 1, 2)
 
-		c.restart(1, 2)
+		c.restart(1, newer)
 		c.WaitReady()
 		c.wantBehind(client, 2)
 
 		raised := c.Node(1).Subscribe(10, skiff.KindLevelRaised)
 		defer raised.Close()
-		c.restart(2, 2)
+		c.restart(2, newer)
 		clustertest.Until(t, "all members answer", func() bool { // until then, the calls below fail with a LevelError
 			peers, err := client.Cluster().Peers(clustertest.Context(t))
 			require.NoError(t, err)
@@ -168,9 +176,9 @@ func TestRollingUpgrade(t *testing.T) {
 
 		c.mustAppend(client) // it waits for the leader to raise the level
 		c.mustAppend(c.Node(0).DB())
-		c.wantLevel(2)
-		if e := (<-raised.C).(skiff.LevelRaised); e.Level != 2 {
-			t.Errorf("got %+v, want level 2", e)
+		c.wantLevel(newer)
+		if e := (<-raised.C).(skiff.LevelRaised); e.Level != newer {
+			t.Errorf("got %+v, want level %d", e, newer)
 		}
 
 		stop()
@@ -179,53 +187,23 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// A leader of the previous version does not know how little time such a Stop has.
-func TestNoLateLeaveDuringAnUpgrade(t *testing.T) {
+// A Stop without time left still leaves while the level waits for a member of the latest release.
+func TestLateLeaveDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newMixed(t, 2, 2, 1)
+		c := newMixed(t, newer, newer, older)
 		playVersion := c.ChangeNode
 		c.ChangeNode = func(i int, o *skiff.Options) {
 			playVersion(i, o)
 			o.LeaveOnStop = true
 		}
-		c.restart(0, 2)
+		c.restart(0, newer)
 		c.WaitReady()
+
 		done, cancel := context.WithCancel(t.Context())
 		cancel()
-
-		if err := c.Node(0).Stop(done); !errors.Is(err, skiff.ErrStillVoter) {
-			t.Errorf("got %v, want ErrStillVoter", err)
-		}
-	})
-}
-
-// After a full-stop upgrade, a cluster can stay at the lowest level while a member is down. Its
-// cursors still detect another history.
-func TestCursorsAtTheLowestLevel(t *testing.T) {
-	t.Parallel()
-	clustertest.Bubble(t, func(t *testing.T) {
-		db := newMixed(t, 1).Node(0).DB()
-		firstCursor := func(options ...skiff.WatchOption) (skiff.Cursor, error) {
-			for commit, err := range db.Watch(clustertest.Context(t), nil, options...) {
-				return commit.Cursor, err
-			}
-			return "", errors.New("no commit")
-		}
-
-		clustertest.MustPut(t, db, "k", "")
-		cursor, err := firstCursor()
-		require.NoError(t, err)
-		clustertest.MustPut(t, db, "k", "")
-
-		withoutHash := clustertest.WithoutHash(cursor)
-		for after, want := range map[skiff.Cursor]error{cursor: nil, withoutHash: nil, withoutHash + ":1": skiff.ErrCursor} {
-			if next, err := firstCursor(skiff.After(after)); !errors.Is(err, want) {
-				t.Errorf("after %s: got %v, want %v", after, err, want)
-			} else if err == nil && next == clustertest.WithoutHash(next) {
-				t.Errorf("after %s: got %s, want a cursor with a hash", after, next)
-			}
-		}
+		c.StopWith(0, done)
+		c.WantMembers([]int{1, 2}, nil)
 	})
 }
 
@@ -234,14 +212,15 @@ func TestCursorsAtTheLowestLevel(t *testing.T) {
 func TestClientCommandAboveFeatureLevel(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newMixed(t, 2, 1, 1)
+		c := newMixed(t, newer, older, older)
 		client := clustertest.Dial(c.Cluster)                          // this client assumes that appends need no higher level
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second) // it retries, since the level may rise
 		defer cancel()
 
 		_, err := client.Append(ctx, []byte("list/"), []byte("v"))
-		if !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), "needs feature level 2") {
-			t.Errorf("append: got %v, want ErrNotApplied with 'needs feature level 2'", err)
+		want := fmt.Sprint("needs feature level ", newer)
+		if !errors.Is(err, skiff.ErrNotApplied) || !strings.Contains(err.Error(), want) {
+			t.Errorf("append: got %v, want ErrNotApplied with %q", err, want)
 		}
 
 		if err := client.Put([]byte("k"), []byte("v"), nil); err != nil {
@@ -257,7 +236,7 @@ func TestClientCommandAboveFeatureLevel(t *testing.T) {
 func TestUnreachableMemberKeepsFeatureLevel(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(c *mixedCluster){
-		"until it is back": func(c *mixedCluster) { c.restart(2, 2) },
+		"until it is back": func(c *mixedCluster) { c.restart(2, newer) },
 		"until it is removed": func(c *mixedCluster) {
 			require.NoError(c.T, c.Node(0).Leave(clustertest.Context(c.T), c.Addrs[2]))
 		},
@@ -265,18 +244,18 @@ func TestUnreachableMemberKeepsFeatureLevel(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := newMixed(t, 1, 1, 1)
+				c := newMixed(t, older, older, older)
 				c.Stop(2)
-				c.restart(0, 2)
-				c.restart(1, 2)
+				c.restart(0, newer)
+				c.restart(1, newer)
 				c.WaitReady()
 
 				time.Sleep(time.Minute)
 				c.wantBehind(c.Node(0).DB(), 2)
-				c.wantLevel(1)
+				c.wantLevel(older)
 
 				end(c)
-				c.wantLevel(2)
+				c.wantLevel(newer)
 				c.mustAppend(c.Node(0).DB())
 			})
 		})
@@ -285,8 +264,8 @@ func TestUnreachableMemberKeepsFeatureLevel(t *testing.T) {
 
 func wantOutdated(t *testing.T, what string, err error) {
 	t.Helper()
-	if !errors.Is(err, skiff.ErrOutdated) || !strings.Contains(err.Error(), "0.2.0 or later") {
-		t.Errorf("%s: got %v, want ErrOutdated with '0.2.0 or later'", what, err)
+	if !errors.Is(err, skiff.ErrOutdated) || !strings.Contains(err.Error(), "9.0.0 or later") {
+		t.Errorf("%s: got %v, want ErrOutdated with '9.0.0 or later'", what, err)
 	}
 }
 
@@ -296,26 +275,26 @@ func TestNodeBelowFeatureLevel(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := newMixed(t, 2, 2, 2)
+		c := newMixed(t, newer, newer, newer)
 		c.mustAppend(c.Node(0).DB()) // a new cluster starts at its initial members' level
-		c.wantLevel(2)
+		c.wantLevel(newer)
 
 		c.Stop(2)
-		wantOutdated(t, "start", c.tryStart(2, 1))
+		wantOutdated(t, "start", c.tryStart(2, older))
 
-		c.supports[2] = 2
+		c.supports[2] = newer
 		c.Start(2)
 		c.WaitReady()
 		c.WantSameState()
 
-		c.supports = append(c.supports, 1)
+		c.supports = append(c.supports, older)
 		i := c.Reserve(clustertest.Standby)
 		c.Start(i)
 		wantOutdated(t, "join", c.Node(0).Join(clustertest.Context(t), c.Addrs[i]))
 		c.Stop(i)
 		c.Joiners[i] = func(o *skiff.Options) { o.Join = c.Addrs[:1] }
-		wantOutdated(t, "join on startup", c.tryStart(i, 1))
-		c.restart(i, 2)
+		wantOutdated(t, "join on startup", c.tryStart(i, older))
+		c.restart(i, newer)
 		c.WaitReady()
 	})
 }
@@ -347,13 +326,13 @@ func TestMemberReturnsBelowFeatureLevel(t *testing.T) {
 		t.Run(fmt.Sprint("snapshot transfer ", transfer), func(t *testing.T) {
 			t.Parallel()
 			clustertest.Bubble(t, func(t *testing.T) {
-				c := newMixed(t, 1, 1, 1)
+				c := newMixed(t, older, older, older)
 				c.Options.TrailingLogs = 1
 				c.Stop(2)
-				c.restart(0, 2)
-				c.restart(1, 2)
+				c.restart(0, newer)
+				c.restart(1, newer)
 
-				require.NoError(t, c.Node(c.WaitLeader()).RaiseLevel(clustertest.Context(t), versions[1]))
+				require.NoError(t, c.Node(c.WaitLeader()).RaiseLevel(clustertest.Context(t), versions.Latest()))
 				for i := range 2 {
 					c.mustAppend(c.Node(i).DB())
 				}
@@ -362,10 +341,10 @@ func TestMemberReturnsBelowFeatureLevel(t *testing.T) {
 				}
 
 				for range 2 {
-					wantOutdated(t, "return", c.tryStart(2, 1))
+					wantOutdated(t, "return", c.tryStart(2, older))
 				}
 
-				c.restart(2, 2)
+				c.restart(2, newer)
 				c.WaitReady()
 				c.WantSameState()
 			})
@@ -381,10 +360,10 @@ func TestFeatureLevelOfNewCluster(t *testing.T) {
 		supports []int // 0: the node starts later
 		want     uint64
 	}{
-		{supports: []int{2}, want: 2},
-		{supports: []int{2, 2, 2}, want: 2},
-		{supports: []int{1, 2, 2}, want: 1},
-		{supports: []int{2, 2, 0}, want: 2},
+		{supports: []int{newer}, want: newer},
+		{supports: []int{newer, newer, newer}, want: newer},
+		{supports: []int{older, newer, newer}, want: older},
+		{supports: []int{newer, newer, 0}, want: newer},
 	} {
 		t.Run(fmt.Sprint(test.supports), func(t *testing.T) {
 			t.Parallel()
@@ -402,12 +381,12 @@ func TestFeatureLevelOfNewCluster(t *testing.T) {
 				}
 
 				if last := len(c.Nodes) - 1; c.Node(last) == nil {
-					err := c.tryStart(last, 1)
+					err := c.tryStart(last, older)
 					wantOutdated(t, "an initial member that starts late", err)
 					if !errors.Is(err, skiff.ErrPeerRefused) {
 						t.Errorf("it was admitted: %v, want ErrPeerRefused", err)
 					}
-					c.restart(last, 2)
+					c.restart(last, newer)
 					c.WaitReady()
 				}
 			})

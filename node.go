@@ -169,8 +169,9 @@ func (n *Node) newDatabase() *database.Database {
 		Copying:       n.lacksFirstCopy,
 		MayServeStale: n.mayServeStale,
 
-		CheckGrants: n.checkGrants,
-		Denied:      n.logDenied,
+		AwaitMinLevel: n.awaitMinLevel,
+		CheckGrants:   n.checkGrants,
+		Denied:        n.logDenied,
 
 		SlowAfter: n.options.slowAfter(),
 		Slow:      n.slowRequests.report,

@@ -220,19 +220,23 @@ func (r raftNode) recordLeaderPresence() {
 	r.n.slowRequests.history.Leader(hasLeader)
 }
 
-// Prepare runs on a new leader before it serves. It gives a new cluster its ID and feature level.
-// To prevent split brain, it fails while this node is its cluster's only voter and must yield to a
-// second cluster.
+// Prepare runs on a new leader before it serves. It gives a new cluster its ID and feature level,
+// and an old cluster the minimum level. To prevent split brain, it fails while this node is its
+// cluster's only voter and must yield to a second cluster.
 func (r raftNode) Prepare(ctx context.Context) error {
 	if r.n.knownClusterID().IsZero() {
 		if err := r.n.initCluster(ctx); err != nil {
 			return err
 		}
 	}
+
 	if err := r.n.member.MayServeAsOnlyVoter(ctx); err != nil {
 		return err
 	}
-	return r.n.member.Bootstrapper.MayServeAlone(ctx)
+	if err := r.n.member.Bootstrapper.MayServeAlone(ctx); err != nil {
+		return err
+	}
+	return r.n.raiseToMinLevel(ctx) // last, because it cannot be undone
 }
 
 // Leading is called once per term, when this node is ready to serve as the leader.

@@ -195,11 +195,6 @@ func (n *Node) leaveOnStop(ctx context.Context, mode leaveMode) error {
 
 	timeout := max(n.options.RequestTimeout, minLeaveTimeout)
 	if mode == leaveLate {
-		// A leader of 0.19.0 may demote a voter although there is no time to promote a standby.
-		if n.fsm.Level() < n.options.levels.Latest().Number {
-			return errors.New("not all members are upgraded, so leaving needs a context of Stop that is not done yet")
-		}
-
 		var release context.CancelFunc
 		ctx, release = n.life.UntilStopped(context.WithoutCancel(ctx))
 		defer release()

@@ -1,7 +1,6 @@
 package skiff
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,7 +10,6 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/base/sched"
-	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
@@ -89,26 +87,9 @@ func (s *Stats) damageAdvice() string {
 	return "its state is damaged, and no other member has a copy; " + restore
 }
 
-// problems returns s.Problems. It derives them if the stats come from a node of version 0.19.0, or
-// have passed through one.
-func (s *Stats) problems() []HealthProblem {
-	switch {
-	case len(s.Problems) > 0:
-		return s.Problems
-	case s.WaitingFor == "":
-		return s.findProblems(nil)
-	}
-	return s.findProblems(errorOf0190(s.WaitingFor))
-}
-
-// errorOf0190 returns an error with the problems that a text of version 0.19.0 names.
-func errorOf0190(text string) error {
-	return problem.With(errors.New(text), protocol.Problems0190(text)...)
-}
-
 // has reports whether a node reports a problem. s may be nil.
 func (s *Stats) has(code ProblemCode) bool {
-	return s != nil && slices.ContainsFunc(s.problems(), func(p HealthProblem) bool { return p.Code == code })
+	return s != nil && slices.ContainsFunc(s.Problems, func(p HealthProblem) bool { return p.Code == code })
 }
 
 // causeOf says in a few words why a member has not reported its status.

@@ -17,7 +17,7 @@ import (
 )
 
 // Version is the version of this library.
-const Version = "0.20.0"
+const Version = "0.21.0"
 
 // Stats is a point-in-time view of one node's status and metrics. Indices refer to the Raft log.
 // Durations are in nanoseconds in JSON.

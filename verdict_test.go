@@ -1,7 +1,6 @@
 package skiff_test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -69,37 +68,6 @@ func TestDiagnose(t *testing.T) {
 		safe := strings.Join(v.SafeToStop, "")
 		if v.Writes != test.writes || v.Tolerance != test.tolerance || safe != test.safe {
 			t.Errorf("%s: got %s, tolerance %d, safe %q; want %+v", test.members, v.Writes, v.Tolerance, safe, test)
-		}
-	}
-}
-
-// A member of 0.19.0 sends only text, and a node of 0.19.0 drops the problems of the members that it
-// lists. Otherwise the text decides nothing.
-func TestProblemsOfVersion0190(t *testing.T) {
-	for _, test := range []struct {
-		stats skiff.Stats
-		want  skiff.ProblemCode
-	}{
-		{
-			stats: skiff.Stats{WaitingFor: "the disk hangs: a write has not returned after 10s"},
-			want:  skiff.ProblemDiskHung,
-		},
-		{stats: skiff.Stats{WaitingFor: "waiting for 3 voters"}, want: skiff.ProblemNotReady},
-		{
-			stats: skiff.Stats{
-				WaitingFor:        "…, replace this replica (skiff dump FILE)",
-				OtherClusterPeers: []string{"b"},
-			},
-			want: skiff.ProblemOrphanedReplica,
-		},
-		{stats: skiff.Stats{WaitingFor: "the disk hangs", Problems: []skiff.HealthProblem{{Code: "new"}}}, want: "new"},
-	} {
-		var got []skiff.ProblemCode
-		for _, p := range skiff.Diagnose([]skiff.MemberStatus{{Stats: &test.stats}}).Problems {
-			got = append(got, p.Code)
-		}
-		if !slices.Equal(got, []skiff.ProblemCode{test.want}) {
-			t.Errorf("%q: got %q, want only %q", test.stats.WaitingFor, got, test.want)
 		}
 	}
 }

@@ -2,7 +2,7 @@
 name: skiff
 
 x-node: &node
-  image: registry.example/skiff:0.20.0 # built from the Dockerfile
+  image: registry.example/skiff:0.21.0 # built from the Dockerfile
   entrypoint: skiff serve --listen :9490 --dir /data/skiff --peer n1:9490,n2:9490,n3:9490
   environment:
     SKIFF_NODES: 127.0.0.1:9490 # for the health checks, and for "docker compose exec"

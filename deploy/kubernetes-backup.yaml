@@ -25,7 +25,7 @@ spec:
               type: RuntimeDefault
           initContainers:
             - name: backup
-              image: registry.example/skiff:0.20.0 # as in kubernetes.yaml
+              image: registry.example/skiff:0.21.0 # as in kubernetes.yaml
               command: [skiff]
               args:
                 - backup
@@ -42,7 +42,7 @@ spec:
                 - name: secret
                   mountPath: /secret
             - name: verify
-              image: registry.example/skiff:0.20.0
+              image: registry.example/skiff:0.21.0
               command: [skiff, backup, --verify, /backup/cluster.skiff]
               securityContext:
                 allowPrivilegeEscalation: false

@@ -35,7 +35,7 @@ spec:
               mountPath: /config/rclone
       containers:
         - name: restore
-          image: registry.example/skiff:0.20.0 # as in kubernetes.yaml
+          image: registry.example/skiff:0.21.0 # as in kubernetes.yaml
           command: [skiff, restore, /backup/cluster.skiff, "skiff-0.skiff:9490", --dir=/data/restored-BACKUP]
           securityContext:
             allowPrivilegeEscalation: false

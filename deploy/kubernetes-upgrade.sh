@@ -87,26 +87,10 @@ check_verdict() {
   echo "$peers" | grep -Eq "^[^ ]*/$target\.skiff/[^ ]* +(leader|follower|candidate|weakened) +voter" || return 0
   [ "$voters" -ge 3 ] || return 0
 
-  status=0
-  verdict=$(kubectl "$@" exec "$via" -- skiff peers --verdict -o json 2>/dev/null) || status=$?
-  if [ "$status" = 2 ]; then # a usage error
-    check_disks_0_19 "$@"
-  elif ! echo "$verdict" | tr -d ' \n' | grep -Eq "\"safe_to_stop\":\[[^]]*/$target\.skiff/"; then
+  verdict=$(kubectl "$@" exec "$via" -- skiff peers --verdict -o json 2>/dev/null) || true
+  if ! echo "$verdict" | tr -d ' \n' | grep -Eq "\"safe_to_stop\":\[[^]]*/$target\.skiff/"; then
     reason="$target to be safe to stop: $(kubectl "$@" exec "$via" -- skiff peers --verdict 2>&1 || true)"
   fi
-}
-
-# check_disks_0_19 is check_verdict for a pod of 0.19.0, which has no --verdict.
-check_disks_0_19() {
-  if ! notes=$(kubectl "$@" exec "$via" -- skiff peers -o table 2>&1 >/dev/null); then
-    reason="the state of the disks from $via: $(echo "$notes" | head -n 1)"
-    return
-  fi
-  full=$(echo "$notes" | awk '/: its disk is full/ { printf " %s", substr($1, 1, length($1) - 1) }')
-  case $full in */"$target".skiff/*) return ;; esac
-  case $notes in *'cannot survive another failure'*'with a full disk'*)
-    reason="free disk space on$full, or writes would fail while $target restarts" ;;
-  esac
 }
 
 reported=''

@@ -27,7 +27,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: command
-          image: registry.example/skiff:0.20.0
+          image: registry.example/skiff:0.21.0
           command: [skiff, check, /data/skiff]
           securityContext:
             allowPrivilegeEscalation: false

@@ -75,7 +75,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: skiff
-          image: registry.example/skiff:0.20.0
+          image: registry.example/skiff:0.21.0
           command: [skiff]
           args:
             - serve

@@ -135,7 +135,7 @@ func (e *exchange) detectUserWrite(
 // cleaned it up. The deletion may then be another link's write, and must not count as a user's.
 func (e *exchange) tombstoneMayBeRemoved(ctx context.Context, deletion *keyChange) (bool, error) {
 	if time.Since(time.UnixMicro(e.source.timestamp(deletion.time))) >= e.options.KeepDeletions {
-		return true, nil // a link of 0.19.0 removes it without raiseForgotten
+		return true, nil // 0.19.0 and earlier removed it without raiseForgotten
 	}
 
 	var forgotten uint64

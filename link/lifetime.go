@@ -28,8 +28,8 @@ type lifetime struct {
 	Since  uint64       `json:",omitempty"` // the origin's entry in the version vector of the write that chose it
 }
 
-// compare orders lifetimes arbitrarily. The zero one is the least, because a link of 0.19.0 drops
-// the lifetime from each record that it writes.
+// compare orders lifetimes arbitrarily. The zero one is the least, because the records of 0.19.0
+// have none.
 func (l lifetime) compare(other lifetime) int {
 	return cmp.Or(cmp.Compare(l.Origin, other.Origin), cmp.Compare(l.Expiry, other.Expiry),
 		cmp.Compare(l.Since, other.Since))
@@ -193,10 +193,6 @@ func (c *clusterHandle) putExpiring(
 		if err = c.enableExpiryChecks(ctx); err == nil {
 			version, err = held.Write(db, ctx, put, map[string]skiff.Expiry{key: next.Expiry}, conditions...)
 		}
-	}
-
-	if errors.Is(err, skiff.ErrUnsupported) { // a member runs 0.19.0; the origin's expiry still deletes the copy
-		return db.WriteIf(ctx, put, conditions...)
 	}
 	return version, err
 }

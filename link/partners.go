@@ -224,7 +224,8 @@ type PartnerStatus struct {
 	Changed bool `json:"-"`
 }
 
-// metStranger reports whether the link has stopped with ErrStranger. Version 0.19.0 stores only the text.
+// metStranger reports whether the link has stopped with ErrStranger. A status that 0.19.0 or earlier
+// has stored has only the text.
 func (p *PartnerStatus) metStranger() bool {
 	return p.Stranger || strings.Contains(p.Error, "another cluster answers there")
 }

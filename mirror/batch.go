@@ -27,13 +27,6 @@ func (b batch) pairs() *leveldb.Batch {
 // hasExpiries reports whether the batch puts a key that may expire.
 func (b batch) hasExpiries() bool { return slices.ContainsFunc(b, operation.putsExpiring) }
 
-// dropExpiries makes all keys of the batch permanent.
-func (b batch) dropExpiries() {
-	for i := range b {
-		b[i].expiry = skiff.ExpiryNone
-	}
-}
-
 // expiries returns the expiry of each key that exists after the batch, unless it is permanent.
 // ExpiryKept refers to what the key has before the batch.
 func (b batch) expiries() map[string]skiff.Expiry {

@@ -3,7 +3,6 @@ package mirror
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"golang.org/x/sync/errgroup"
@@ -22,58 +21,37 @@ type expiryState string
 
 const (
 	// expiriesUnmarked means that the copy may have expiring keys of the source as permanent ones.
-	// Version 0.19.0 has run the mirror or one of its sides; see markExpiries.
+	// They are from when the mirror or one of its sides ran 0.19.0 or earlier; see markExpiries.
 	expiriesUnmarked expiryState = ""
 	expiriesNone     expiryState = "none" // all keys are permanent, so a promotion need not read them
 	expiriesSome     expiryState = "some" // keys may expire, and each of those says so
 )
 
-// reportsExpiries reports whether a cluster's upgrade from 0.19.0 is complete, so that it knows the
-// expiry of each key. The caller needs permission to read key.
-func reportsExpiries(ctx context.Context, db *skiff.DB, key []byte) (bool, error) {
-	switch _, err := db.Expiry(ctx, key); {
-	case err == nil, errors.Is(err, leveldb.ErrNotFound):
-		return true, nil
-	case errors.Is(err, skiff.ErrUnsupported):
-		return false, nil
-	default:
-		return false, err
+// requireExpiries returns [skiff.ErrUnsupported] unless a cluster knows the expiry of each key. After
+// an upgrade from 0.19.0 or earlier, its leader first has to record them. The caller needs
+// permission to read key.
+func requireExpiries(ctx context.Context, db *skiff.DB, key []byte) error {
+	if _, err := db.Expiry(ctx, key); !errors.Is(err, leveldb.ErrNotFound) {
+		return err
 	}
+	return nil
 }
 
-func (m *replicator) sourceReportsExpiries(ctx context.Context) (bool, error) {
-	return reportsExpiries(ctx, m.source, m.mapping.copiedSections()[0].keys.Start)
+// requireExpiries returns an error unless both sides know the expiry of each key. An upgrade records
+// them without a change, so call it before a snapshot is taken.
+func (m *replicator) requireExpiries(ctx context.Context) error {
+	if err := requireExpiries(ctx, m.source, m.mapping.copiedSections()[0].keys.Start); err != nil {
+		return err
+	}
+	return m.target.requireExpiries(ctx)
 }
 
-// targetHoldsExpiries reports whether the target can store expiries. A refusal is remembered for
-// idleInterval, because it takes a request to each member.
-func (m *replicator) targetHoldsExpiries(ctx context.Context) (bool, error) {
-	if m.holdsExpiries || time.Since(m.askedTargetAt) < idleInterval {
-		return m.holdsExpiries, nil
+// after returns the state of a copy's expiries after a batch.
+func (s expiryState) after(b batch) expiryState {
+	if s == expiriesNone && b.hasExpiries() {
+		return expiriesSome
 	}
-
-	holds, err := m.target.holdsExpiries(ctx)
-	if err == nil {
-		m.holdsExpiries, m.askedTargetAt = holds, time.Now()
-	}
-	return holds, err
-}
-
-// admitExpiries returns the state of the copy's expiries after a batch. It removes the expiries from
-// the batch if the target cannot store them.
-func (m *replicator) admitExpiries(ctx context.Context, b batch) (expiryState, error) {
-	if !b.hasExpiries() {
-		return m.record.Expiries, nil
-	}
-
-	holds, err := m.targetHoldsExpiries(ctx)
-	if !holds {
-		b.dropExpiries()
-	}
-	if !holds || m.record.Expiries == expiriesUnmarked {
-		return expiriesUnmarked, err
-	}
-	return expiriesSome, nil
+	return s
 }
 
 // applyWithExpiries is apply for commits that may keep the TTL of a key which the copy lacks, as when

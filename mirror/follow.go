@@ -53,6 +53,12 @@ func (m *replicator) follow(ctx context.Context) error {
 	}
 	defer buffer.close()
 
+	if m.record.Expiries == expiriesUnmarked {
+		if err := m.requireExpiries(ctx); err != nil {
+			return err
+		}
+	}
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return buffer.wait(ctx) }) // fails if the watch fails
 	// fails on a replication cycle, or if a peer refuses the connection
@@ -63,11 +69,12 @@ func (m *replicator) follow(ctx context.Context) error {
 			if err == nil {
 				err = m.applyInParts(ctx, commits)
 			}
-			if err == nil {
-				err = m.checkMarking(ctx)
-			}
 			if err != nil {
 				return err
+			}
+
+			if m.record.Expiries == expiriesUnmarked {
+				return errCanMark
 			}
 			if m.options.Once && m.record.Version >= m.goalVersion {
 				return errCaughtUp
@@ -245,10 +252,7 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 		return err
 	}
 
-	var err error
-	if next.Expiries, err = m.admitExpiries(ctx, data); err != nil {
-		return err
-	}
+	next.Expiries = next.Expiries.after(data)
 	if err := m.save(ctx, data, next, lowPriority); err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -30,9 +29,9 @@ type heartbeat struct {
 	Latest  uint64 `json:",omitempty"` // the source's latest version
 }
 
-// trouble returns why the run is stalled. Version 0.19.0 stores only the text.
+// trouble returns why the run is stalled.
 func (b *heartbeat) trouble() error {
-	if b.NoSpace || strings.Contains(b.Trouble, "not enough disk space") {
+	if b.NoSpace {
 		return noSpaceError(b.Trouble)
 	}
 	return errors.New(b.Trouble)

@@ -27,7 +27,7 @@ func decodeExpiry(value []byte) skiff.Expiry {
 	return skiff.Expiry(binary.BigEndian.Uint64(value))
 }
 
-func (l *levelTarget) holdsExpiries(context.Context) (bool, error) { return true, nil }
+func (l *levelTarget) requireExpiries(context.Context) error { return nil }
 
 // encode returns the writes for a batch and its expiries. Like a cluster, it returns
 // skiff.ErrTTLUnspecified if the batch keeps the expiry of an absent key. The caller holds l.mu.

@@ -4,44 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
 )
 
-// A copy lacks the expiries of the keys that it got while the mirror or one of its sides ran 0.19.0.
-// Once all are upgraded, the mirror adds them in one pass. A repair would do that too, but it makes
-// the copy incomplete meanwhile, and can stop with a DifferenceError. An upgrade must do neither.
+// A copy lacks the expiries of the keys that it got while the mirror or one of its sides ran 0.19.0
+// or earlier. The mirror adds them in one pass. A repair would do that too, but it makes the copy
+// incomplete meanwhile, and can stop with a DifferenceError. An upgrade must do neither.
 
-// errCanMark interrupts follow for markExpiries.
+// errCanMark interrupts follow for markExpiries. follow has applied a commit by then, so the source
+// still has the copy's history.
 var errCanMark = errors.New("the copy can get its missing expiries")
-
-// checkMarking returns errCanMark if the copy may lack expiries, and both sides now support them. It
-// asks at most once per idleInterval. The caller has applied a commit, so the source still has the
-// copy's history.
-func (m *replicator) checkMarking(ctx context.Context) error {
-	if m.record.Expiries != expiriesUnmarked || time.Since(m.checkedMarkingAt) < idleInterval {
-		return nil
-	}
-
-	// An unreachable member delays the answer, and the copy must not fall behind for that.
-	ctx, cancel := context.WithTimeout(ctx, markingCheckTimeout)
-	defer cancel()
-	supported, err := m.targetHoldsExpiries(ctx)
-	if supported && err == nil {
-		supported, err = m.sourceReportsExpiries(ctx)
-	}
-
-	m.checkedMarkingAt = time.Now()
-	if supported && err == nil { // after an error, the next check tries again
-		return errCanMark
-	}
-	return nil
-}
-
-// markingCheckTimeout allows for a few round trips to a distant cluster.
-const markingCheckTimeout = 3 * time.Second
 
 // markExpiries gives each key of the copy the expiry that it has in the source, and changes no value.
 // That expiry can be newer than the copy, until the mirror has applied the commit that set it.
@@ -70,7 +44,7 @@ func (m *replicator) compareAndMark(ctx context.Context) error {
 	}
 	defer source.Release()
 
-	// The source may have been rolled back since checkMarking. follow then reports that.
+	// The source may have been rolled back since errCanMark. follow then reports that.
 	if _, err := m.addHistoryHash(ctx, m.record.Cursor); err != nil {
 		if errors.Is(err, skiff.ErrCursor) || errors.Is(err, skiff.ErrCompacted) {
 			return nil

@@ -92,7 +92,7 @@ func (c cluster) promote(ctx context.Context, last *record, o PromoteOptions) (P
 	// A repeated promotion changes the record too, so that a waiting run drops its consent.
 	promoted := *last
 	promoted.Promoted, promoted.PromotedAt = true, time.Now().UTC()
-	// Version 0.19.0 promotes without a release, and leaves the record unmarked.
+	// 0.19.0 and earlier promoted without a release, and left the record unmarked.
 	if !last.Promoted || last.Expiries == expiriesUnmarked {
 		promoted.Releasing = last.Expiries != expiriesNone
 	}
@@ -134,7 +134,7 @@ type releaser struct {
 
 // releaseAll releases the keys of a promoted copy, and notes that in its record.
 func (r *releaser) releaseAll(ctx context.Context, promoted *record) error {
-	holds, err := r.holdsExpiries(ctx)
+	err := r.requireExpiries(ctx)
 	if err != nil {
 		return err
 	}
@@ -143,7 +143,7 @@ func (r *releaser) releaseAll(ctx context.Context, promoted *record) error {
 	}
 
 	rest := *util.BytesPrefix(promoted.Into)
-	for more := holds; more; {
+	for more := true; more; {
 		if rest.Start, err = r.releasePart(ctx, rest); err != nil {
 			return err
 		}

@@ -102,11 +102,11 @@ func FuzzDecodeRecord(f *testing.F) {
 	})
 }
 
-// A heartbeat keeps the kind of its trouble, whatever the wording. One of 0.19.0 has only the text.
+// A heartbeat keeps the kind of its trouble, whatever the wording.
 func TestHeartbeatKeepsNoSpace(t *testing.T) {
 	for beat, want := range map[heartbeat]bool{
 		{Trouble: "reworded", NoSpace: true}:      true,
-		{Trouble: "write: not enough disk space"}: true,
+		{Trouble: "write: not enough disk space"}: false,
 		{Trouble: "no leader"}:                    false,
 	} {
 		if got := errors.Is(beat.trouble(), skiff.ErrNoSpace); got != want {

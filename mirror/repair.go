@@ -75,10 +75,7 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	if err := m.reloadRecord(ctx); err != nil {
 		return err
 	}
-
-	// An upgrade marks the expiring keys without a change, so ask before the snapshot.
-	isMarked, err := m.sourceReportsExpiries(ctx)
-	if err != nil {
+	if err := m.requireExpiries(ctx); err != nil {
 		return err
 	}
 
@@ -126,9 +123,6 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	next.Current, next.Time = snapshotTime, snapshotTime
 	next.Merged = result.keptExtraKeys // without Merge, the range now equals the source
 	next.Expiries = result.expiries
-	if !isMarked {
-		next.Expiries = expiriesUnmarked
-	}
 	if err := m.save(ctx, nil, next, false /* lowPriority */); err != nil {
 		return err
 	}
@@ -398,10 +392,6 @@ type copyResult struct {
 
 // copyDifferences writes the differences to the target, in concurrent batches.
 func (m *replicator) copyDifferences(ctx context.Context, source view) (result copyResult, err error) {
-	holdsExpiries, err := m.targetHoldsExpiries(ctx)
-	if err != nil {
-		return result, err
-	}
 	target, err := m.target.view(ctx)
 	if err != nil {
 		return result, err
@@ -424,9 +414,6 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (result c
 		}
 
 		toWrite, bytes := data, size
-		if !holdsExpiries {
-			toWrite.dropExpiries()
-		}
 		group.Go(func() error {
 			if err := m.target.write(ctx, toWrite, &claim); err != nil {
 				return err
@@ -440,9 +427,12 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (result c
 	}
 
 	maxSize := min(batchSize, m.limits.MaxBatchSize/2)
-	c := comparison{mapping: &m.mapping, source: source, target: target, targetEmpty: m.targetIsEmpty(target)}
-	if holdsExpiries {
-		c.expiries = allExpiries
+	c := comparison{
+		mapping:     &m.mapping,
+		source:      source,
+		target:      target,
+		targetEmpty: m.targetIsEmpty(target),
+		expiries:    allExpiries,
 	}
 
 	err = c.eachDifference(ctx, func(op operation) error {
@@ -468,13 +458,9 @@ func (m *replicator) copyDifferences(ctx context.Context, source view) (result c
 		return result, failed // the root cause, which canceled ctx
 	}
 
-	switch {
-	case !holdsExpiries:
-		result.expiries = expiriesUnmarked
-	case c.sawExpiries || result.keptExtraKeys:
+	result.expiries = expiriesNone
+	if c.sawExpiries || result.keptExtraKeys {
 		result.expiries = expiriesSome
-	default:
-		result.expiries = expiriesNone
 	}
 	return result, err
 }

@@ -36,10 +36,6 @@ type replicator struct {
 	goalVersion     uint64    // with Once: the source's version at the start of the run
 	startedAt       time.Time // taken just before goalVersion was read
 
-	holdsExpiries    bool      // the target can store expiries; see targetHoldsExpiries
-	askedTargetAt    time.Time // when holdsExpiries was set
-	checkedMarkingAt time.Time // when checkMarking last asked both sides
-
 	buffered *changeBuffer    // commits since the last comparison; nil once follow has taken them
 	catchUp  *backlog.CatchUp // selects old commits, which are written at low priority
 

@@ -22,8 +22,8 @@ type Target interface {
 	id(ctx context.Context) (string, error)
 	// limits returns the size limits for writes.
 	limits(ctx context.Context) (skiff.Limits, error)
-	// holdsExpiries reports whether the target can store expiries.
-	holdsExpiries(ctx context.Context) (bool, error)
+	// requireExpiries returns an error unless the target knows the expiry of each key.
+	requireExpiries(ctx context.Context) error
 	// load returns the record of the mirror with the target prefix into, or ErrNoMirror.
 	load(ctx context.Context, into []byte) (record, error)
 	// loadAll returns the records of all mirrors into the target.
@@ -106,8 +106,8 @@ func clusterOf(ctx context.Context, s *skiff.Snapshot) (string, error) {
 
 func (c cluster) limits(ctx context.Context) (skiff.Limits, error) { return c.db.Cluster().Limits(ctx) }
 
-func (c cluster) holdsExpiries(ctx context.Context) (bool, error) {
-	return reportsExpiries(ctx, c.records(), nil)
+func (c cluster) requireExpiries(ctx context.Context) error {
+	return requireExpiries(ctx, c.records(), nil)
 }
 
 func (c cluster) load(ctx context.Context, into []byte) (record, error) {

@@ -42,7 +42,6 @@ func (m *mixed) callWithIDs(follower int) {
 }
 
 // writeAfterTimeout lets a write time out, writes again, and then retries the first with its token.
-// Both ask for the feature level, which a node of 0.19.0 cannot tell.
 func (m *mixed) writeAfterTimeout(ctx context.Context, db *skiff.DB) {
 	m.t.Helper()
 	var b leveldb.Batch

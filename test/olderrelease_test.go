@@ -43,13 +43,12 @@ func TestUpgradeOfAnOlderRelease(t *testing.T) {
 		c.Settle(0)
 		c.Settle(1)
 
-		// The operator forgets one machine, which no node can refuse while it is down.
-		warned := c.Await(c.Leader(), func(e cluster.Event) bool {
-			return e.Event == skiff.KindWarning && strings.Contains(e.Err, "runs "+olderRelease.Name)
-		})
+		// The operator forgets one machine. The cluster does not wait for it, and it stops when it returns.
+		db := c.Client().WithContext(testmode.Context(t))
+		require.NoError(t, db.KeepTTL().Put([]byte("key"), []byte("old"), nil))
+		wantText(t, c.StartFails(2, older), skiff.ErrOutdated.Error(), released.Supported.Name+" or later")
+		c.Install(2, currentVersion)
 		c.Restart(2)
-		c.Wait(warned, "the leader warns of node 2")
-		c.SwapBinary(2, currentVersion)
 		wantUpgraded(t, c)
 
 		// There is no way back.

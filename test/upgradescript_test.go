@@ -29,8 +29,6 @@ type kubernetes struct {
 	sleep      func() (goOn bool) // false interrupts the script
 }
 
-var errUsage = errors.New("exit status 2")
-
 // answer returns the result of one call of kubectl or sleep.
 func (k *kubernetes) answer(t *testing.T, call string) (output string, exitCode int) {
 	var pod int
@@ -52,9 +50,6 @@ func (k *kubernetes) answer(t *testing.T, call string) (output string, exitCode 
 	case is("exec skiff-%d -- skiff"):
 		_, args, _ := strings.Cut(call, "-- skiff")
 		output, err := k.exec(pod, strings.Fields(args)...)
-		if errors.Is(err, errUsage) {
-			return output, 2
-		}
 		return output, map[bool]int{false: 1}[err == nil]
 	case is("delete pod skiff-%d"):
 		k.delete(pod)
@@ -107,8 +102,7 @@ func TestUpgradeScript(t *testing.T) {
 		pods             []podStatus
 		behind           string // the member that is not in sync, besides those without a pod
 		full             string // the member whose disk is full
-		notesFail        bool   // the second "skiff peers" of each round fails
-		version0190      bool   // the pods have no --verdict
+		verdictFails     bool   // "skiff peers --verdict" fails
 		unobserved       bool
 
 		deleted []int
@@ -160,28 +154,11 @@ func TestUpgradeScript(t *testing.T) {
 			says:     "waiting for skiff-1 to be safe to stop",
 		},
 		"the verdict is not available": {
-			replicas:  3,
-			voters:    3,
-			pods:      []podStatus{old, old, old},
-			notesFail: true,
-			says:      "waiting for skiff-2 to be safe to stop",
-		},
-		"all pods run 0.19.0": {
-			version0190: true,
-			replicas:    3,
-			voters:      3,
-			pods:        []podStatus{old, old, old},
-			deleted:     []int{2, 1, 0},
-			says:        "all 3 pods",
-		},
-		"a ready pod of 0.19.0 has a full disk": {
-			version0190: true,
-			replicas:    3,
-			voters:      3,
-			pods:        []podStatus{old, old, old},
-			full:        "skiff-2",
-			deleted:     []int{2},
-			says:        "waiting for free disk space on /dns/skiff-2.skiff/tcp/9490,",
+			replicas:     3,
+			voters:       3,
+			pods:         []podStatus{old, old, old},
+			verdictFails: true,
+			says:         "waiting for skiff-2 to be safe to stop",
 		},
 		"a voter has a full disk, and the outdated pod has no vote": {
 			replicas: 4,
@@ -198,14 +175,6 @@ func TestUpgradeScript(t *testing.T) {
 			full:     "skiff-2",
 			deleted:  []int{4},
 			says:     "all 5 pods run the current template",
-		},
-		"the disks cannot be checked": {
-			version0190: true,
-			replicas:    3,
-			voters:      3,
-			pods:        []podStatus{old, old, old},
-			notesFail:   true,
-			says:        "waiting for the state of the disks",
 		},
 		"an apply is removing two pods": {
 			replicas: 3,
@@ -243,7 +212,7 @@ func TestUpgradeScript(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var deleted []int
-			sleeps, lists := 0, 0
+			sleeps := 0
 			k := kubernetes{
 				replicas:   test.replicas,
 				unobserved: test.unobserved,
@@ -252,25 +221,12 @@ func TestUpgradeScript(t *testing.T) {
 				sleep:      func() bool { sleeps++; return sleeps < 3 },
 				exec: func(_ int, args ...string) (string, error) {
 					switch isVerdict := slices.Contains(args, "--verdict"); {
-					case isVerdict && test.version0190:
-						return "", errUsage
-					case isVerdict && test.notesFail:
+					case isVerdict && test.verdictFails:
 						return "NOTESskiff: timeout\n", errors.New("exit status 6")
 					case isVerdict:
 						return fakeVerdict(test.voters, test.full)
-					case args[0] == "peers" && test.version0190:
-						lists++
 					}
-					if test.notesFail && test.version0190 && args[0] == "peers" && lists%2 == 0 {
-						return "NOTESskiff: timeout\n", errors.New("exit status 6")
-					}
-
-					output, err := fakeSkiff(test.voters, test.pods, test.behind, args)
-					if test.full != "" && args[0] == "peers" {
-						output += "NOTES/dns/" + test.full + ".skiff/tcp/9490: its disk is full: 1.0 MiB are free\n" +
-							"warning: the cluster cannot survive another failure (voters available: 3 of 3, 1 with a full disk)\n"
-					}
-					return output, err
+					return fakeSkiff(test.voters, test.pods, test.behind, args)
 				},
 			}
 			output, finished := k.upgrade(t)

@@ -52,6 +52,10 @@ type Config struct {
 	RetryWait   time.Duration // initial backoff, see session.RetryPolicy
 	// RetryCount is the maximum number of retries, 0 for no limit.
 	RetryCount int
+
+	// AwaitMinLevel returns an error unless the cluster has reached [command.MinLevel]. A write calls
+	// it if no node has reported that level yet.
+	AwaitMinLevel func(context.Context) error
 }
 
 // Client is a client of a cluster. The keys that it takes and returns include their key space
@@ -92,9 +96,8 @@ type Client struct {
 	dials          map[string]*dialAttempt // latest dial, by node
 	children       map[string]*Client      // created by As, by role
 
-	lastID     atomic.Uint64 // last ID that the client assigned to a view or watch
-	roundTrip  atomic.Int64  // latest round-trip time, as a time.Duration
-	knownLevel atomic.Uint64 // the cluster's feature level, once it has reached command.LevelOrder
+	lastID    atomic.Uint64 // last ID that the client assigned to a view or watch
+	roundTrip atomic.Int64  // latest round-trip time, as a time.Duration
 }
 
 // New returns a client that is not connected yet, see [Client.Connect].
@@ -160,7 +163,6 @@ func (c *Client) newWriter(send func(context.Context, []byte) (command.Result, e
 		ClusterID:     c.tokenClusterID,
 		Retry:         c.retry,
 		Abandoned:     c.abandoned,
-		Level:         c.level,
 	})
 }
 
@@ -211,7 +213,6 @@ func (c *Client) As(role string) *Client {
 	}
 
 	child := newClient(config, c.cluster, c.abandoned)
-	child.knownLevel.Store(c.knownLevel.Load())
 	if c.ctx.Err() != nil {
 		child.cancel(leveldb.ErrClosed)
 		child.stopSampling()

@@ -15,7 +15,8 @@ import (
 // neither the client's keys nor its sessions. Connections to it are therefore refused, see package
 // rpc. It is safe for concurrent use.
 type clusterIdentity struct {
-	id atomic.Pointer[wire.ClusterID]
+	id          atomic.Pointer[wire.ClusterID]
+	hasMinLevel atomic.Bool // a node has reported command.MinLevel or more
 }
 
 // get returns the ID, or zero if it is not known yet.

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
 // FollowEvery is the longest interval between a client's requests for the member list. Each client
@@ -82,7 +83,9 @@ func (c *Client) updateMembers(v protocol.ClusterView) bool {
 	if !c.cluster.accepts(v.ClusterID) {
 		return false
 	}
-	c.noteLevel(v.Level)
+	if v.Level >= command.MinLevel {
+		c.cluster.hasMinLevel.Store(true)
+	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()

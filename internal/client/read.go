@@ -28,14 +28,8 @@ func (c *Client) GetExpiring(
 	ctx context.Context, consistency byte, key []byte,
 ) (value []byte, version uint64, expiry int64, err error) {
 	if !isLong(key) {
-		get := protocol.Get{Consistency: consistency, Key: key, WithExpiry: true}
-		value, version, expiry, err = protocol.DecodeExpiring(c.get(ctx, get))
-		if !protocol.IsMalformed0190(err) {
-			return value, version, expiry, err
-		}
+		return protocol.DecodeExpiring(c.get(ctx, protocol.Get{Consistency: consistency, Key: key, WithExpiry: true}))
 	}
-
-	// A node of 0.19.0 refuses WithExpiry. While it is a member, no key has a recorded expiry.
 	value, version, err = c.Get(ctx, consistency, key, nil)
 	return value, version, 0, err
 }

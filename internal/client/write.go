@@ -22,6 +22,12 @@ import (
 // Write applies a write at most once, see [session.Writer.Write]. Low-priority and large writes
 // have writers of their own, because the leader may hold them back.
 func (c *Client) Write(ctx context.Context, w *session.Write) (session.Receipt, error) {
+	if !c.cluster.hasMinLevel.Load() {
+		if err := c.config.AwaitMinLevel(ctx); err != nil {
+			return session.Receipt{}, w.NotSent(err)
+		}
+	}
+
 	writer := c.writer
 	switch {
 	case w.Background:
@@ -41,7 +47,7 @@ func (c *Client) Write(ctx context.Context, w *session.Write) (session.Receipt, 
 const explainTimeout = time.Second
 
 // explainDenial asks a node for an ErrDenied that names the role and the missing grant. It makes one
-// attempt, and returns nil if that fails, as it does at a node of 0.19.0.
+// attempt, and returns nil if that fails.
 func (c *Client) explainDenial(ctx context.Context, need access.Need) error {
 	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
 	defer cancel()
@@ -62,29 +68,6 @@ func (c *Client) explainDenial(ctx context.Context, need access.Need) error {
 // Resolve returns the result of an earlier write, see [session.Writer.Resolve].
 func (c *Client) Resolve(ctx context.Context, token session.Token) (session.Receipt, error) {
 	return c.writer.Resolve(ctx, token)
-}
-
-// level implements [session.Config.Level]. It asks the node that would get the write.
-func (c *Client) level(ctx context.Context) (uint64, error) {
-	if level := c.knownLevel.Load(); level != 0 {
-		return level, nil
-	}
-
-	target := c.writeTarget(ctx)
-	sentAt := time.Now()
-	level, err := protocol.DecodeLevel(c.callNode(ctx, target, protocol.MethodLevel, nil))
-	if err != nil {
-		return 0, c.handleWriteFailure(ctx, target, sentAt, err)
-	}
-	c.noteLevel(level)
-	return level, nil
-}
-
-// noteLevel records the feature level that a node has reported.
-func (c *Client) noteLevel(level uint64) {
-	if level >= command.LevelOrder {
-		c.knownLevel.Store(level)
-	}
 }
 
 // writeTarget returns the leader if a connection to it is open, and otherwise the current node,

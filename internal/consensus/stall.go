@@ -92,7 +92,6 @@ const (
 )
 
 // Hung returns an error while a write to the log or the state has taken longer than hungAfter.
-// Version 0.19.0 recognizes it by its first three words.
 func (r *Raft) Hung() error {
 	logWrite, _ := r.stores.Log.WriteTimes()
 	stateWrite, _ := r.applyWatch.Times()

@@ -208,11 +208,6 @@ func expectMismatch(self, other Hello) error {
 		return fmt.Sprintf("%s has --expect %d", address.Short(h.Address), h.Expect)
 	}
 
-	// Peers implies Expect, except in 0.19.0. Such a node would not wait for the agreement.
-	if other.Expect == 0 && len(self.Initial) > 1 && slices.Equal(other.Initial, self.Initial) {
-		return fmt.Errorf("%w: %s runs 0.19.0 and has no --expect; upgrade it, or start it with --expect %d",
-			errs.ErrPeersDisagree, address.Short(other.Address), self.Expect)
-	}
 	return fmt.Errorf("%w: %s, and %s; give all nodes the same --expect, and start them again",
 		errs.ErrPeersDisagree, expects(self), expects(other))
 }

@@ -62,7 +62,7 @@ func TestDecideBootstrapWithExpect(t *testing.T) {
 		{"a peer has bootstrapped, so this node has lost its disk", false, []Hello{bootstrapped(agreed(b)), agreed(c)}, Wait, nil},
 		{"one is in the cluster", false, []Hello{established(agreed(b)), c}, AskAdmission, nil},
 		{"one expects no number", false, []Hello{without, c}, Wait, errs.ErrPeersDisagree},
-		{"one of 0.19.0 has lost its disk too", false, []Hello{without, established(c)}, AskAdmission, nil},
+		{"one that expects no number has lost its disk too", false, []Hello{without, established(c)}, AskAdmission, nil},
 		{"one lists others", false, []Hello{expecting("b", "a", "b", "d"), c}, Wait, errs.ErrPeersDisagree},
 	} {
 		for answers := range permutations(test.answers) {
@@ -72,12 +72,6 @@ func TestDecideBootstrapWithExpect(t *testing.T) {
 				t.Errorf("%s: %v, %v; want %v, %v", test.name, got, err, test.want, test.err)
 			}
 		}
-	}
-
-	_, err := DecideBootstrap(expecting("a", three...), []Hello{without, c})
-	const want = "b runs 0.19.0 and has no --expect; upgrade it, or start it with --expect 3"
-	if err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("got %v, want %q", err, want)
 	}
 }
 

@@ -28,15 +28,13 @@ type Change struct {
 	AwaitSync bool `msgpack:",omitempty"`
 	// Stop says whether the member leaves because it stops. See wireChange for its encoding.
 	Stop StopStage `msgpack:"-"`
-	// TimeLeft is how long a stopping node waits for this attempt, or 0 if that is unknown. Version
-	// 0.19.0 neither sends nor reads it.
+	// TimeLeft is how long a stopping node waits for this attempt, or 0 if that is unknown.
 	TimeLeft time.Duration `msgpack:",omitempty"`
 
 	// Call is the same in all attempts, so that a late copy does not undo a later change.
 	Call dedup.ID
 	// Term is the Raft term in which this attempt began, or 0; see NamesTerm. A leader of a later term
-	// refuses the attempt, because it does not know whether the call has finished. Version 0.19.0
-	// neither sends nor reads it.
+	// refuses the attempt, because it does not know whether the call has finished.
 	Term uint64 `msgpack:",omitempty"`
 }
 
@@ -80,7 +78,7 @@ const (
 	StopAfterRefusal                  // the node asks again
 )
 
-// wireChange is the encoding of a Change. It has Change.Stop as the two flags of version 0.19.0.
+// wireChange is the encoding of a Change. It has Change.Stop as two flags.
 type wireChange struct {
 	changeFields `msgpack:",inline"`
 

@@ -10,7 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
-// releasedLeave has the fields of a request to leave in version 0.19.0.
+// releasedLeave has the fields of a request to leave in the latest release.
 type releasedLeave struct {
 	Op       ChangeOp
 	Address  string
@@ -31,7 +31,7 @@ func TestStopStageIsEncodedAsTheReleasedFlags(t *testing.T) {
 
 		change.TimeLeft = time.Second
 		if got := recode[releasedLeave](t, change); got != released {
-			t.Errorf("version 0.19.0 decodes %+v as %+v, want %+v", change, got, released)
+			t.Errorf("the latest release decodes %+v as %+v, want %+v", change, got, released)
 		}
 		if got := recode[Change](t, change); got != change {
 			t.Errorf("got %+v, want %+v", got, change)

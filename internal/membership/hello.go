@@ -29,8 +29,8 @@ type Hello struct {
 	Waiting bool
 	// Leaving means that the node has asked to be removed.
 	Leaving bool `msgpack:",omitempty"`
-	// OnDisk and InMemory say whether the node has a data directory. Only 0.19.0 reads OnDisk.
-	OnDisk, InMemory bool `msgpack:",omitempty"`
+	// InMemory means that the node has no data directory.
+	InMemory bool `msgpack:",omitempty"`
 	// MovedFrom is the node's old address, if the cluster still lists the node under that address.
 	MovedFrom string
 	// Leader is the leader's address, "" if unknown.
@@ -45,7 +45,7 @@ type Hello struct {
 	Region, Zone string // the node's location
 
 	// Expect is the number of nodes that must all reply before they bootstrap a cluster. It is
-	// 0 if the node has no others to bootstrap with, or if it runs 0.19.0 and a majority is enough.
+	// 0 if the node has no others to bootstrap with.
 	Expect int `msgpack:",omitempty"`
 	// Agreed means that the node has stored Initial, and will not bootstrap with any other list.
 	Agreed bool `msgpack:",omitempty"`

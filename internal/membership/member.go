@@ -224,7 +224,6 @@ func (m *Member) Hello() Hello {
 		Waiting:     m.Waiting(),
 		Leaving:     m.Leaving(),
 
-		OnDisk:    !m.config.InMemory,
 		InMemory:  m.config.InMemory,
 		MovedFrom: m.movedFrom(),
 		Start:     m.admittedStart(),

@@ -121,8 +121,7 @@ func waitingFor(s waitState) error {
 	return err
 }
 
-// oldNodeHint says what to do with a node whose voter other now belongs to another cluster. Version
-// 0.19.0 recognizes the hint for a replica by its first three words.
+// oldNodeHint says what to do with a node whose voter other now belongs to another cluster.
 func (s waitState) oldNodeHint(other string) error {
 	self := address.Argument(s.Self.Address)
 	if !slices.Contains(s.Self.Voters, s.Self.Address) {

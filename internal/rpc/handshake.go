@@ -151,9 +151,6 @@ func (e *Endpoint) decideReply(t *trackedConn, p wire.Preface) wire.PrefaceReply
 		replaced:       e.isStalePeer(dialerOf(p)),
 	})
 
-	if reply.Refused == wire.Accepted {
-		reply.Message = e.group // dialers of 0.19.0 check it
-	}
 	if reply.Refused == wire.Accepted && p.Kind == wire.KindClient && !e.port.clients.admit(t) {
 		reply.Refused = wire.RefusedOther
 		reply.Message = fmt.Sprintf("%s has too many connections with clients, all in use, and takes no more (MaxClients)",

@@ -49,7 +49,7 @@ func isRetry(a command.Abandoned, secret command.Proof) bool {
 
 // passableFence returns the newest fence that a retry with a token may pass.
 func passableFence(retry *command.Command) uint64 {
-	if retry.Order == nil { // a client of 0.19.0 knows no fences
+	if retry.Order == nil { // stored logs have retries from before command.LevelOrder
 		return anyFence
 	}
 	return retry.Order.Passes

@@ -168,7 +168,7 @@ func TestDeclarationOfAStoredRow(t *testing.T) {
 	m.wantRecords("e:a:1 e:b:2")
 }
 
-// Below the level, the records are ordinary keys of an extension, as for members of 0.19.0.
+// Below the level, the records are ordinary keys of an extension, as in stored logs.
 func TestIndexesNeedTheirLevel(t *testing.T) {
 	m := newIndexedMachine(t, command.LevelIndexes-1)
 	m.want("denied", "app", ops(define(byName, indexing.Ready)))

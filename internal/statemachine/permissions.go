@@ -185,7 +185,7 @@ func (b *batch) checksCaller() bool {
 func (m *Machine) ChecksRoles() bool { return checksRoles(m.Level(), m.Rights()) }
 
 // checksRoles reports whether entries need their callers' permissions. Once true, it stays true.
-// Below LevelRoles it takes an admin: stored logs, and members of 0.19.0, allow everything until then.
+// Below LevelRoles it takes an admin: stored logs have entries that were allowed until then.
 func checksRoles(level uint64, table *access.Table) bool {
 	return level >= command.LevelRoles || table.On()
 }

@@ -35,14 +35,7 @@ func TestAPI(t *testing.T) {
 }
 
 // changed lists the names that this version has removed or changed on purpose. Empty it at a release.
-var changed = []string{
-	"Version", "Leases.End", "Linearizable", "Stale", "Force", "KindInstallProgress", "KindInstalled",
-	"ErrRemoved", "ErrReplaced", "ErrRefused", "Peer", "Install", "InstallProgress", "Installed", "Once",
-	"./table.(*Table[K, V]).In", "./table.(*Table[K, V]).WithStrictExpiry",
-	"./skiffprom.NewMemberInfo",
-	"Options.Administrator",
-	"./leveldb.Replicate", "./leveldb.ReplicateOne",
-}
+var changed = []string{"Version"}
 
 // All versions share the syntax of their dependencies.
 var (

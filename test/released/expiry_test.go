@@ -14,7 +14,6 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -23,37 +22,18 @@ import (
 	"github.com/skiffdb/skiff/test/released"
 )
 
-// Programs of 0.19.0 cannot choose what becomes of a TTL, so their read-modify-writes must apply as
-// before. Their own TTLs have an unknown deadline.
-func TestReleasedProgramsRewriteExpiringKeys(t *testing.T) {
+// A link of the latest release keeps the expiries of keys, also beside a link of this version.
+func TestExpiriesThroughAReleasedLink(t *testing.T) {
 	t.Parallel()
-	sources, programs := released.Sources(t, released.Supported), t.TempDir()
-	command, linker := filepath.Join(programs, "skiff"), filepath.Join(programs, "link")
-	require.NoError(t, process.BuildWithin(sources, "", command))
-	require.NoError(t, process.BuildWithin(sources, "testdata/link", linker))
+	linker := filepath.Join(t.TempDir(), "link")
+	require.NoError(t, process.BuildWithin(released.Sources(t, released.Supported), "testdata/link", linker))
 	a, b := startNode(t), startNode(t)
-
-	for _, step := range []struct {
-		args []string
-		want skiff.Expiry
-	}{
-		{args: []string{"put", "k", "old", "--ttl", "1h"}, want: skiff.ExpiryUnknown},
-		{args: []string{"cas", "k", "old", "new"}, want: skiff.ExpiryNone},
-	} {
-		if out, err := exec.Command(command, append(step.args, "--node", a.Address())...).CombinedOutput(); err != nil {
-			t.Fatalf("%q: %v: %s", step.args, err, out)
-		}
-		if got, err := a.DB().Expiry(t.Context(), []byte("k")); err != nil || got != step.want {
-			t.Errorf("%q: got the expiry %v, %v, want %v", step.args, got, err, step.want)
-		}
-	}
 
 	oldLink := exec.Command(linker, a.Address(), b.Address())
 	oldLink.Stderr = os.Stderr
 	require.NoError(t, oldLink.Start())
 	defer func() { _ = errors.Join(oldLink.Process.Kill(), oldLink.Wait()) }()
 
-	awaitValue(t, b.DB(), "new")
 	clustertest.MustPut(t, a.DB().WithTTL(time.Hour), "k", "at a")
 	awaitValue(t, b.DB(), "at a")
 	clustertest.MustPut(t, b.DB(), "k", "at b")
@@ -62,9 +42,8 @@ func TestReleasedProgramsRewriteExpiringKeys(t *testing.T) {
 	checkBesideReleasedLink(t, a.DB(), b.DB())
 }
 
-// checkBesideReleasedLink runs a link of this version while one of 0.19.0 runs. Either may copy a
-// write first, and the old one drops the expiries from the records. Originals must keep their
-// deadlines, and expired keys must disappear from both clusters.
+// checkBesideReleasedLink runs a link of this version while a released one runs. Either may copy a
+// write first. Originals must keep their deadlines, and expired keys must disappear from both clusters.
 func checkBesideReleasedLink(t *testing.T, a, b *skiff.DB) {
 	ctx, cancel := context.WithCancel(testmode.Context(t))
 	var running sync.WaitGroup
@@ -106,33 +85,6 @@ func checkBesideReleasedLink(t *testing.T, a, b *skiff.DB) {
 		if _, hasDeadline := expiry.Deadline(); !hasDeadline {
 			t.Errorf("session %d: got the expiry %v, %v, want a deadline", i, expiry, err)
 		}
-	}
-}
-
-// A node of 0.19.0 refuses a get that asks for the expiry too. The client then gets the value alone.
-func TestGetWithExpiryAtReleasedNode(t *testing.T) {
-	t.Parallel()
-	command, address := filepath.Join(t.TempDir(), "skiff"), clustertest.FreeAddresses(t, 1)[0]
-	require.NoError(t, process.BuildWithin(released.Sources(t, released.Supported), "", command))
-	node := exec.Command(command, "serve", address, "--dir", t.TempDir())
-	require.NoError(t, node.Start())
-	defer func() { _ = errors.Join(node.Process.Kill(), node.Wait()) }()
-
-	ctx := testmode.Context(t)
-	var db *skiff.DB
-	clustertest.Until(t, "the node answers", func() bool {
-		db, _ = skiff.Dial(ctx, []string{address}, skiff.DialOptions{})
-		return db != nil
-	})
-	defer db.Close()
-	clustertest.MustPut(t, db.WithTTL(time.Hour), "k", "v")
-
-	get := ttlhook.Get[*skiff.DB, skiff.Change]().Get
-	if found, err := get(db, ctx, []byte("k")); err != nil || string(found.Value) != "v" || found.Version == 0 {
-		t.Errorf("got %+v, %v, want the value v with its version", found, err)
-	}
-	if _, err := get(db, ctx, []byte("absent")); err != skiff.ErrNotFound {
-		t.Errorf("an absent key: got %v, want ErrNotFound", err)
 	}
 }
 

@@ -16,8 +16,7 @@ import (
 	"github.com/skiffdb/skiff/test/released"
 )
 
-// A cluster of 0.19.0 neither reports nor stores deadlines. A mirror from or to it copies expiring
-// keys as permanent ones, and the promotion says so.
+// A mirror from or to a cluster of the latest release copies the deadlines of keys.
 func TestMirrorWithAReleasedCluster(t *testing.T) {
 	t.Parallel()
 	ctx, command := testmode.Context(t), filepath.Join(t.TempDir(), "skiff")
@@ -47,7 +46,7 @@ func TestMirrorWithAReleasedCluster(t *testing.T) {
 			t.Errorf("%s: got %+v, %v, want two equal keys", prefix, r, err)
 		}
 		p, err := mirror.PromoteWith(ctx, target, o.Into, mirror.PromoteOptions{})
-		if want := (mirror.Promotion{Unmarked: true}); err != nil || p != want {
+		if want := (mirror.Promotion{Expiring: 2}); err != nil || p != want {
 			t.Errorf("%s: got %+v, %v, want %+v", prefix, p, err, want)
 		}
 	}

@@ -9,14 +9,19 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// Nodes refuse the releases before the latest one. They look for those only below their own feature
-// level, so each version needs a new level.
+// Nodes refuse the releases before the latest one. A new leader stops those by raising the minimum
+// feature level, so each version needs a new level.
 func TestOnlyTheLatestReleaseIsAPeer(t *testing.T) {
 	if wire.OldestPeer != Supported.Name {
 		t.Errorf("wire.OldestPeer is %s, want %s", wire.OldestPeer, Supported.Name)
 	}
 	if since := command.SupportedLevels.Latest().Since; since != skiff.Version {
 		t.Errorf("the latest feature level is from %s, want one from %s", since, skiff.Version)
+	}
+
+	lowest, next := command.SupportedLevels[command.MinLevel-1], command.SupportedLevels[command.MinLevel]
+	if lowest.Since != Supported.Name || next.Since != skiff.Version {
+		t.Errorf("command.MinLevel is %d, want the highest level of %s", command.MinLevel, Supported.Name)
 	}
 }
 

@@ -23,11 +23,13 @@ var (
 	ErrLeaseEnded      = NewRejection("the lease has ended")
 	ErrTTLUnspecified  = NewRejection("the TTL is not specified")
 	ErrTooManyLeases   = NewRejection("too many leases")
-	ErrUnsupported     = NewRejection("not supported by all members yet")
 )
 
 // ErrNoSpace does not imply ErrRejected: the same write succeeds once disk space has been freed.
 var ErrNoSpace = NewControl("not enough disk space")
+
+// ErrUnsupported does not imply ErrRejected either: the same write succeeds after the upgrade.
+var ErrUnsupported = errors.New("not supported by all members yet")
 
 // Errors of sessions and of views.
 var (

@@ -95,23 +95,13 @@ func (k *Keeper) Serve(ctx context.Context) {
 // grants a lease can be applied after the granting node has lost leadership.
 const leaseCheckInterval = time.Minute
 
-// awaitRequest waits until a request arrives, keys need their labels, or it is time to check for
-// leases again.
+// awaitRequest waits until a request arrives, or it is time to check for leases again.
 func (k *Keeper) awaitRequest(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, leaseCheckInterval)
-	var labeling sync.WaitGroup
-	labeling.Go(func() {
-		if awaitUnlabeled(ctx, k.config) {
-			cancel()
-		}
-	})
-
 	select {
 	case <-k.requested:
+	case <-time.After(leaseCheckInterval):
 	case <-ctx.Done():
 	}
-	cancel()
-	labeling.Wait()
 }
 
 // setTerm publishes the result of taking over the leases: the leader's in-memory lease state t, or
@@ -239,7 +229,7 @@ func (k *Keeper) needsTakeover(ctx context.Context) (needed bool, err error) {
 		return false, err
 	}
 
-	if _, unlabeled, err := labelingState(k.config); err != nil || unlabeled {
+	if unlabeled, err := hasUnlabeledKeys(k.config); err != nil || unlabeled {
 		return unlabeled, err
 	}
 

@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"time"
@@ -18,41 +17,16 @@ import (
 // leader has the state machine add that label, once in a cluster's life. The last write deletes
 // keyspace.Unlabeled. A new leader starts over, and skips the keys that have their label.
 
-// levelCheckInterval is how often a leader below command.LevelExpiry reads the level.
-const levelCheckInterval = 250 * time.Millisecond
-
-// labelingState returns whether the cluster has reached command.LevelExpiry, and whether keys may
-// still lack their label.
-func labelingState(c Config) (reached, unlabeled bool, err error) {
-	err = c.Read(func(s *storage.Store) error {
-		level, err := s.Level()
-		if err != nil {
-			return err
-		}
-
-		version, err := storedVersion(s, keyspace.Unlabeled) // read last, since it comes with the level
-		reached, unlabeled = level.Number >= command.LevelExpiry, version != 0
-		return err
-	})
-	return reached, unlabeled, err
-}
-
-// awaitUnlabeled waits until the cluster has reached command.LevelExpiry, and reports whether keys
-// may lack their label. It returns false if ctx is done.
-func awaitUnlabeled(ctx context.Context, c Config) bool {
-	for {
-		if reached, unlabeled, err := labelingState(c); err == nil && reached {
-			return unlabeled
-		}
-		if !syncutil.Sleep(ctx, levelCheckInterval) {
-			return false
-		}
-	}
+// hasUnlabeledKeys reports whether keys may still lack their label. Its result counts only on a leader
+// that serves, whose cluster has reached command.LevelExpiry.
+func hasUnlabeledKeys(c Config) (bool, error) {
+	version, err := versionOf(c, keyspace.Unlabeled)
+	return version != 0, err
 }
 
 // labelKeys returns when all attached keys have their label, or the term is over.
 func (t *term) labelKeys() {
-	if !awaitUnlabeled(t.ctx, t.Config) {
+	if unlabeled, err := hasUnlabeledKeys(t.Config); err == nil && !unlabeled {
 		return
 	}
 

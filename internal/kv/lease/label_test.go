@@ -28,7 +28,7 @@ func TestLabelingSurvivesACrashAtEachStep(t *testing.T) {
 				c.apply(command.EncodeLevel(command.SupportedLevels[command.LevelExpiry-1]))
 
 				labelUntil(c, crashAt)
-				_, unlabeled, err := labelingState(Config{Read: c.machine.Read})
+				unlabeled, err := hasUnlabeledKeys(Config{Read: c.machine.Read})
 				if err != nil || unlabeled != (crashAt < writes) {
 					t.Fatalf("after %d writes: got unlabeled %t, %v", crashAt, unlabeled, err)
 				}

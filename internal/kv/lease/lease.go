@@ -60,7 +60,7 @@ const (
 type Kind uint8
 
 const (
-	KindUnknown  Kind = 0 // the requester or a leader ran 0.19.0 or earlier
+	KindUnknown  Kind = 0 // the lease is from 0.19.0 or earlier
 	KindExplicit Kind = 1 // the requester knows the ID, and may renew and revoke the lease
 	KindShared   Kind = 2 // the lease belongs to a [Pool], so unrelated keys share it
 )
@@ -90,7 +90,7 @@ type Reply struct {
 	Head, Ahead []byte `msgpack:",omitempty"` // internal keys
 
 	// Time is the cluster's time in microseconds since 1970, for Now and for the grant of a shared
-	// lease. It is 0 if the leader does not know it, or runs 0.19.0.
+	// lease. It is 0 if the leader does not know it.
 	Time int64 `msgpack:",omitempty"`
 }
 

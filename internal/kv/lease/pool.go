@@ -66,7 +66,7 @@ func (l *pooledLease) endsBefore(clusterTime int64) bool {
 type PoolRequest struct {
 	TTL time.Duration
 	// NotBefore, if not 0, raises TTL so that the lease lasts until this time of the cluster, in
-	// microseconds since 1970. It has no effect under a leader of 0.19.0, which does not tell its time.
+	// microseconds since 1970. It has no effect if the leader does not know that time.
 	NotBefore int64
 	Assigned  *Assignment
 }

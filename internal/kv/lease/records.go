@@ -20,7 +20,7 @@ type record struct {
 	kind Kind
 }
 
-// encode returns both times in milliseconds, rounded up, and the kind. 0.19.0 ignores the kind.
+// encode returns both times in milliseconds, rounded up, and the kind.
 func (r record) encode() []byte {
 	b := binary.AppendUvarint(nil, milliseconds(r.ttl))
 	b = binary.AppendUvarint(b, milliseconds(r.left))

@@ -94,7 +94,7 @@ func DecodeError(err error) error {
 		return err
 	}
 	failure := &remoteFailure{text: remote.Message}
-	codes, problems, hasProblems := bytes.Cut(remote.Detail, []byte{0})
+	codes, problems, _ := bytes.Cut(remote.Detail, []byte{0})
 	for _, code := range codes {
 		if int(code) >= len(remoteErrors) {
 			continue // from a newer version
@@ -107,9 +107,6 @@ func DecodeError(err error) error {
 		return failure.sentinels[0] // unwrapped, because callers compare it with ==
 	}
 
-	if !hasProblems {
-		return problem.With(failure, Problems0190(remote.Message)...)
-	}
 	return problem.With(failure, decodeProblems(problems)...)
 }
 
@@ -121,13 +118,6 @@ type remoteFailure struct {
 
 func (e *remoteFailure) Error() string   { return e.text }
 func (e *remoteFailure) Unwrap() []error { return e.sentinels }
-
-// IsMalformed0190 reports whether err is another node's bare [ErrMalformed]. Version 0.19.0 sends it
-// without a code, like a cancellation or a panic, so only its text identifies it.
-func IsMalformed0190(err error) bool {
-	failure, isRemote := errors.AsType[*remoteFailure](err)
-	return isRemote && failure.text == "malformed request"
-}
 
 // IsLevelDB reports whether err is a goleveldb error that callers compare with ==.
 func IsLevelDB(err error) bool {
@@ -142,8 +132,7 @@ func IsLevelDB(err error) bool {
 // MaxWatches is the maximum number of watches per connection.
 const MaxWatches = 256
 
-// TooManyWatches returns the error for a watch beyond MaxWatches, which matches kind. Clients of 0.19.0
-// compare its text.
+// TooManyWatches returns the error for a watch beyond MaxWatches, which matches kind.
 func TooManyWatches(kind error) error {
 	return problem.Mark(problem.TooManyWatches,
 		fmt.Errorf("%w: a client can have %d watches on one connection", kind, MaxWatches))

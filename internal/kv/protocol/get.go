@@ -6,7 +6,7 @@ import "encoding/binary"
 type Get struct {
 	Consistency byte
 	Key         []byte
-	WithExpiry  bool // a node of 0.19.0 refuses it as malformed
+	WithExpiry  bool
 }
 
 // withExpiry is the bit of Get.WithExpiry in the byte of the consistency.

@@ -19,8 +19,8 @@ type ClusterView struct {
 	Members   []string
 	Waiting   string // why the node is not a member yet; empty for a member
 	Node      string `msgpack:",omitempty"` // the node's own address, which may differ from the dialled address
-	Level     uint64 `msgpack:",omitempty"` // the feature level of the node's state; 0 from 0.19.0
-	Term      uint64 `msgpack:",omitempty"` // the node's Raft term; 0 from 0.19.0
+	Level     uint64 `msgpack:",omitempty"` // the feature level of the node's state
+	Term      uint64 `msgpack:",omitempty"` // the node's Raft term
 }
 
 // ScanRequest requests a page of pairs from one end of a range in a view.

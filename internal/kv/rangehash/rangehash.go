@@ -18,7 +18,7 @@ type Hash struct {
 	Next        []byte // first key that was not hashed; nil if the whole range was hashed
 
 	// Expiries is a hash of the keys that expire, with their expiries, or nil if there are none. It is
-	// not part of Sum, which must equal that of version 0.19.0.
+	// not part of Sum, so that a comparison can ignore the expiries.
 	Expiries []byte `msgpack:",omitempty"`
 }
 

@@ -117,14 +117,6 @@ func (w *Writer) pendingFences(ctx context.Context) (fences, error) {
 		return fences{}, nil
 	}
 
-	switch ordered, err := w.hasOrder(ctx); {
-	case err != nil:
-		return fences{}, err
-	case !ordered:
-		queue.remove(end)
-		return fences{}, nil
-	}
-
 	for {
 		writes, next := queue.oldest(end)
 		f := fences{list: bySession(writes), end: next}
@@ -138,11 +130,4 @@ func (w *Writer) pendingFences(ctx context.Context) (fences, error) {
 		}
 		queue.remove(next)
 	}
-}
-
-// hasOrder reports whether the cluster has reached [command.LevelOrder]. It has not while a member
-// runs 0.19.0.
-func (w *Writer) hasOrder(ctx context.Context) (bool, error) {
-	level, err := w.config.Level(ctx)
-	return level >= command.LevelOrder, err
 }

@@ -33,7 +33,6 @@ func newSteadyWriter(t *testing.T, perSecond time.Duration) *steadyWriter {
 	w := &steadyWriter{value: strings.Repeat("v", 100), proposals: limiter.New(1024, time.Minute)}
 	w.Writer = New(t.Context(), Config{
 		Abandoned:     &Abandoned{},
-		Level:         levelIs(command.LevelOrder),
 		LeaderChanged: func() <-chan struct{} { return nil },
 		ClusterID:     func() wire.ClusterID { return wire.ClusterID{} },
 		Send: func(ctx context.Context, cmd []byte) (command.Result, error) {

@@ -1,7 +1,6 @@
 package session
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,15 +64,10 @@ func (w *Writer) send(g *group) {
 	}
 }
 
-// ErrAccessWithoutSession means that permissions cannot change under a session, because the cluster
-// is below [command.LevelOrder].
-var ErrAccessWithoutSession = errors.New("the cluster's feature level has no sessions for permissions")
-
 // NoSession reports whether the cluster has refused a session, or a command in it, for a reason that
 // outlasts a few retries.
 func NoSession(err error) bool {
-	return errors.Is(err, errs.ErrTooManyWriters) || errors.Is(err, errs.ErrNoSpace) ||
-		errors.Is(err, ErrAccessWithoutSession)
+	return errors.Is(err, errs.ErrTooManyWriters) || errors.Is(err, errs.ErrNoSpace)
 }
 
 // attempt sends a group once. If it returns nil, the group is finished: each write has its result,
@@ -123,7 +117,8 @@ func isRejection(err error) bool { return errors.Is(err, errs.ErrRejected) && !I
 // window of sequence numbers is full, because an older group has no result yet.
 func (w *Writer) prepareCommand(g *group) (cmd []byte, isResend bool, err error) {
 	if !g.mayBeInLog { // only this goroutine changes the field
-		if err := w.prepareOrder(g); err != nil {
+		// The group's writes have all begun, so they need not follow any write that is abandoned later.
+		if g.fences, err = w.pendingFences(g.ctx); err != nil {
 			return nil, false, err
 		}
 	}
@@ -143,19 +138,6 @@ func (w *Writer) prepareCommand(g *group) (cmd []byte, isResend bool, err error)
 			return nil, false, errs.ContextError(g.ctx)
 		}
 	}
-}
-
-// prepareOrder finds the abandoned writes that a new command must fence. The group's writes have all
-// begun, so they need not follow any write that is abandoned later.
-func (w *Writer) prepareOrder(g *group) (err error) {
-	if g.access {
-		if ordered, err := w.hasOrder(g.ctx); !ordered {
-			return cmp.Or(err, ErrAccessWithoutSession)
-		}
-	}
-
-	g.fences, err = w.pendingFences(g.ctx)
-	return err
 }
 
 // assignNumbers assigns sequence numbers to a group and encodes its command. If the command may

@@ -1,8 +1,10 @@
 package session
 
 import (
+	"errors"
 	"slices"
 
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
@@ -47,10 +49,21 @@ type Write struct {
 // NewWrite returns w without options. The caller must not modify w while it uses the result.
 func NewWrite(w command.Write) *Write { return &Write{Write: w} }
 
-// NewAccessChange returns a write that changes permissions instead of keys. Below
-// [command.LevelOrder], it fails with [ErrAccessWithoutSession].
+// NewAccessChange returns a write that changes permissions instead of keys.
 func NewAccessChange(changes []access.Change) *Write {
 	return &Write{encoded: access.EncodeChanges(changes), access: true}
+}
+
+// NotSent returns the error of w if cause has kept it from being sent. That says nothing about the
+// earlier attempt of a write with a retry token.
+func (w *Write) NotSent(cause error) error {
+	switch {
+	case w.Token != nil:
+		return UnknownOutcome(*w.Token, GaveUp(errors.New("cannot send the write again"), cause))
+	case errors.Is(cause, errs.ErrDenied):
+		return cause
+	}
+	return errs.WithCause(errs.ErrNotApplied, cause)
 }
 
 // AccessChanges returns the encoded changes of permissions, if w comes from [NewAccessChange].

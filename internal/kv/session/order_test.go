@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
-	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
@@ -222,13 +221,18 @@ func TestTokenOfAFencedWrite(t *testing.T) {
 		})
 	})
 
-	t.Run("a retry by a client of 0.19.0", func(t *testing.T) {
+	t.Run("a retry without an order, as stored logs have it", func(t *testing.T) {
 		withDelayer(t, func(d *delayer, w *Writer) {
 			first := d.putLate(w, "k", "first", nil)
 			require.NoError(d.t, d.put(w, "k", "second", nil))
 
 			old := startWriter(d.t, d)
-			old.config.Level = levelIs(0)
+			old.config.Send = func(ctx context.Context, cmd []byte) (command.Result, error) {
+				c, err := command.Decode(cmd)
+				require.NoError(d.t, err)
+				writes := [][]byte{command.EncodeWrite(c.Writes[0])}
+				return d.send(ctx, command.EncodeWrites(c.Session, c.Proof, c.Seq, 0, nil, writes))
+			}
 			require.NoError(d.t, d.put(old, "k", "retried", first))
 			d.release()
 			d.wantOnly("retried")
@@ -269,31 +273,6 @@ func TestOrderHoldsBeyondMaxAbandoned(t *testing.T) {
 		if queue.end() != 0 {
 			d.t.Errorf("got %d abandoned writes after the next write, want none", len(queue.writes))
 		}
-	})
-}
-
-func TestNoOrderBelowItsLevel(t *testing.T) {
-	inBubble(t, 0, func(p *writerTest) {
-		p.config.Level = levelIs(command.LevelOrder - 1)
-		first := p.write("a")
-		p.opens(7)
-		p.next()
-		first.leaves()
-		first.gets(0, errs.ErrUnknownOutcome)
-
-		second := p.write("b")
-		a := p.next()
-		if a.cmd.Order != nil || p.config.Abandoned.end() != 0 {
-			t.Errorf("got the order %+v and the queue %v, want neither", a.cmd.Order, p.config.Abandoned.writes)
-		}
-		a.ok(9)
-		second.gets(9)
-
-		_, err := p.Write(p.ctx, NewAccessChange([]access.Change{{Op: access.Remove, Role: "app"}}))
-		if !errors.Is(err, errs.ErrNotApplied) || !NoSession(err) {
-			t.Errorf("a change of permissions: got %v, want ErrNotApplied for lack of a session", err)
-		}
-		p.noAttempt()
 	})
 }
 

@@ -121,12 +121,7 @@ func newWriter(ctx context.Context, r router, retry RetryPolicy) *Writer {
 		ClusterID:     testClusterID,
 		Retry:         retry,
 		Abandoned:     &Abandoned{},
-		Level:         levelIs(command.LevelOrder),
 	})
-}
-
-func levelIs(level uint64) func(context.Context) (uint64, error) {
-	return func(context.Context) (uint64, error) { return level, nil }
 }
 
 // writerTest is a writer and the state of its test, all in one synctest bubble.

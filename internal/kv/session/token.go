@@ -102,11 +102,6 @@ type tokenRetry struct {
 // that fence. A late copy cannot do that, so a newer fence stops it, and the token stays valid.
 func (t *tokenRetry) send(ctx context.Context, id writeID) (command.Result, error) {
 	w := t.writer
-	ordered, err := w.hasOrder(ctx)
-	if err != nil {
-		return command.Result{}, err
-	}
-
 	for {
 		f, err := w.pendingFences(ctx)
 		if err != nil {
@@ -115,9 +110,7 @@ func (t *tokenRetry) send(ctx context.Context, id writeID) (command.Result, erro
 
 		const lowWaterMark = 0 // lets the state machine drop no results
 		cmd := command.EncodeWrites(id.session, id.proof, id.seq, lowWaterMark, nil, [][]byte{t.encoded})
-		if ordered || len(f.list) > 0 { // the level may just have been raised
-			cmd = command.WithOrder(cmd, command.Order{Abandoned: f.list, Passes: t.passes})
-		}
+		cmd = command.WithOrder(cmd, command.Order{Abandoned: f.list, Passes: t.passes})
 
 		res, err := w.config.Send(ctx, cmd)
 		if err != nil {

@@ -59,9 +59,6 @@ type Config struct {
 	GaveUp func(sent bool)
 	// Abandoned is shared by all writers of the node or client.
 	Abandoned *Abandoned
-	// Level returns the cluster's feature level. It makes at most one request, and none once it knows
-	// that the cluster has reached [command.LevelOrder]. Ordinary writes do not call it.
-	Level func(ctx context.Context) (uint64, error)
 }
 
 // Writer sends the writes of a node or client in one session, with group commit and retries. It is

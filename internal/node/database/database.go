@@ -47,6 +47,8 @@ type Config struct {
 	// Copying reports whether the node has joined, and still lacks its first copy of the data. Stale
 	// reads are linearizable meanwhile.
 	Copying func() bool
+	// AwaitMinLevel returns an error unless the cluster has reached [command.MinLevel].
+	AwaitMinLevel func(context.Context) error
 	// CheckGrants returns an error if the node's TLS mode does not allow the changes.
 	CheckGrants func([]access.Change) error
 	Denied      func(access.Caller, error) // logs a denied request

@@ -24,8 +24,7 @@ func (h *Handle) Rights(ctx context.Context) (*access.Table, error) {
 	return table, h.translateError(table.Check(h.caller, access.Administration))
 }
 
-// ChangeRights changes the permissions of roles without a session. Clients of 0.19.0 call it, and so
-// does a caller that cannot get a session.
+// ChangeRights changes the permissions of roles for a caller that cannot get a session.
 func (h *Handle) ChangeRights(ctx context.Context, call protocol.Call[access.Change]) error {
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
@@ -33,6 +32,9 @@ func (h *Handle) ChangeRights(ctx context.Context, call protocol.Call[access.Cha
 	}
 	defer done()
 
+	if err := h.requireRoleChecks(ctx); err != nil {
+		return err
+	}
 	changes := access.EncodeChanges(call.Items)
 	if err := h.checkAccessChange(changes); err != nil {
 		return err
@@ -48,29 +50,16 @@ func (h *Handle) ChangeRights(ctx context.Context, call protocol.Call[access.Cha
 // errs.ErrRejected or errs.ErrNotApplied.
 func (h *Handle) CheckCommand(ctx context.Context, c *command.Command) error {
 	switch c.Kind {
-	case command.KindSessionAccess:
-		return h.checkAccessChange(c.Access)
 	case command.KindRegister: // a session takes room in the state, so it needs some role
 		if err := h.May(ctx, access.Any); errors.Is(err, errs.ErrDenied) {
 			return err
 		}
+	case command.KindSessionAccess:
+		return cmp.Or(h.requireRoleChecks(ctx), h.checkAccessChange(c.Access))
+	case command.KindWrite:
+		return h.requireRoleChecks(ctx)
 	}
-
-	return h.checkCommandWrites(ctx, c.Writes...)
-}
-
-// checkCommandWrites is [Handle.CheckCommand] for the writes of one command.
-func (h *Handle) checkCommandWrites(ctx context.Context, writes ...command.Write) error {
-	err := h.checkWrites(ctx, writes...)
-	if errors.Is(err, errs.ErrDenied) && len(writes) > 1 {
-		// The other writes must not fail. After this error, a client sends each write by itself. One
-		// of 0.19.0 does that after no other rejection.
-		return errs.WithCause(errs.ErrTooLarge, errors.New("the role may not make all writes of the command"))
-	}
-	if errors.Is(err, errs.ErrDenied) {
-		h.RecordDenial(h.caller, err)
-	}
-	return err
+	return nil
 }
 
 // checkAccessChange returns errs.ErrRejected if the node's TLS mode does not allow the encoded
@@ -87,24 +76,19 @@ func (h *Handle) checkAccessChange(encoded []byte) error {
 	return h.config.CheckGrants(changes)
 }
 
-// checkWrites checks the permissions for writes, unless the state machine will do that. It catches
-// up first, so that it sees each change of permissions that has returned. The error is
-// errs.ErrNotApplied, or errs.ErrDenied, which the caller must record.
-func (h *Handle) checkWrites(ctx context.Context, writes ...command.Write) error {
-	if !h.caller.HasRoles() || len(writes) == 0 || h.State.ChecksRoles() {
+// requireRoleChecks returns an error unless the state machine checks the caller's roles. A leader of
+// 0.20.0 can serve below that feature level, and a client of 0.20.0 sends its writes regardless. That
+// client gives up at once only after errs.ErrRejected.
+func (h *Handle) requireRoleChecks(ctx context.Context) error {
+	if !h.caller.HasRoles() || h.State.ChecksRoles() {
 		return nil
 	}
-	if err := h.Await(ctx, protocol.LinearizableReads); err != nil {
-		return errs.WithCause(errs.ErrNotApplied, err)
-	}
 
-	table := h.State.Rights()
-	for _, w := range writes {
-		for _, need := range access.Needs(w.Ops, w.Conditions) {
-			if err := table.Check(h.caller, need); err != nil {
-				return errs.WithCause(errs.ErrDenied, err)
-			}
-		}
+	switch err := h.config.AwaitMinLevel(ctx); {
+	case errors.Is(err, errs.ErrUnsupported):
+		return errs.WithCause(errs.ErrRejected, err)
+	case err != nil:
+		return errs.WithCause(errs.ErrNotApplied, err)
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ var requests = protocol.Table[*Handle]{
 	protocol.MethodTimeOf:       (*Handle).serveTimeOf,
 	protocol.MethodReached:      protocol.Typed((*Handle).Reached),
 	protocol.MethodLease:        protocol.Typed((*Handle).Lease),
-	protocol.MethodLevel:        protocol.Typed(protocol.NoRequest((*Handle).level)),
+	protocol.MethodLevel:        protocol.Typed(protocol.NoRequest((*Handle).Level)),
 	protocol.MethodLimits:       protocol.Typed(protocol.NoRequest((*Handle).Limits)),
 	protocol.MethodKeepPrevious: protocol.Typed(protocol.NoReply((*Handle).KeepPrevious)),
 

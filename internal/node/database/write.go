@@ -49,28 +49,26 @@ func (h *Handle) Write(ctx context.Context, w *session.Write) (r session.Receipt
 
 // admitWrite returns an error if this node must not propose the write of an in-process caller.
 func (h *Handle) admitWrite(ctx context.Context, w *session.Write) error {
+	if err := h.config.AwaitMinLevel(ctx); err != nil {
+		return w.NotSent(err)
+	}
+
 	// A write with a retry token may already have been applied, and its result must be returned even
-	// if the role has since been deleted. A refusal says nothing about the earlier attempt.
+	// if the role has since been deleted.
 	if w.Token != nil {
-		if err := h.checkWrites(ctx, w.Write); err != nil {
-			return session.UnknownOutcome(*w.Token, session.GaveUp(errors.New("cannot send the write again"), err))
-		}
 		return nil
 	}
 
 	// Reject unknown roles here: the replica keeps one session writer per set of roles, so this
 	// limits their number.
-	switch err := h.May(ctx, access.Any); {
-	case errors.Is(err, errs.ErrDenied):
-		return err
-	case err != nil:
-		return errs.WithCause(errs.ErrNotApplied, err)
+	if err := h.May(ctx, access.Any); err != nil {
+		return w.NotSent(err)
 	}
 
 	if changes, ok := w.AccessChanges(); ok {
 		return h.checkAccessChange(changes)
 	}
-	return h.checkCommandWrites(ctx, w.Write)
+	return nil
 }
 
 // Submit makes one attempt to apply a remote client's command. writes is the number of writes in
@@ -91,9 +89,16 @@ func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Re
 	return res, err
 }
 
-// level returns the cluster's feature level to a client's writer. It needs no permission, like the
-// retry with a token that may follow.
-func (h *Handle) level(ctx context.Context) (uint64, error) { return h.Replica.Level(ctx) }
+// Level returns the cluster's feature level, see [replica.Replica.Level]. It needs no permission,
+// like the retry with a token that may follow.
+func (h *Handle) Level(ctx context.Context) (uint64, error) {
+	ctx, done, err := h.config.Life.Enter(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer done()
+	return h.Replica.Level(ctx)
+}
 
 // Resolve returns the result of an earlier write. Knowing the write's retry token is sufficient
 // authorization.
@@ -211,7 +216,7 @@ func (h *Handle) KeepPrevious(ctx context.Context, call protocol.Call[[]byte]) e
 	}
 	defer done()
 
-	// The state machine may not check the caller yet, see [Handle.checkWrites].
+	// The state machine checks the caller too, but its denial does not name the role.
 	if err := h.May(ctx, access.Administration); err != nil {
 		return err
 	}

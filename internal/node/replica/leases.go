@@ -9,7 +9,6 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/limiter"
 	"github.com/skiffdb/skiff/internal/base/msgpackutil"
-	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/consensus"
 	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -72,20 +71,12 @@ func (r *Replica) LeaseOverdue() time.Duration { return r.leases.Overdue() }
 func (r *Replica) keepLeases() {
 	for r.ctx.Err() == nil {
 		ctx, cancel := untilLeaderChanges(r.ctx, r.raft.Epoch())
-		if r.raft.IsLeader() && r.awaitLevel(ctx, command.LevelLeases) == nil {
+		if r.raft.IsLeader() {
 			r.leases.Serve(ctx)
 		}
 		<-ctx.Done() // wait for the next leader change
 		cancel()
 	}
-}
-
-// awaitLevel polls until the cluster has reached a feature level, or ctx is done.
-func (r *Replica) awaitLevel(ctx context.Context, level uint64) error {
-	for r.state.Level() < level && ctx.Err() == nil {
-		syncutil.Sleep(ctx, r.config.ElectionTimeout/10)
-	}
-	return ctx.Err()
 }
 
 // Lease sends a lease request to the leader. It retries until the request succeeds or is rejected,

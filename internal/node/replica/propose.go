@@ -218,7 +218,9 @@ func (r *Replica) Decode(cmd []byte) (*command.Command, error) {
 		return nil, errs.WithCause(errs.ErrNotApplied, err)
 	}
 
-	if level, needed := r.knownLevel(), r.config.Levels.LowestFor(c.NewestKind(), c.Writes...); needed > level {
+	// This node's state may lag. A leader that serves has the minimum level, or refuses the command itself.
+	level := max(r.state.Level(), r.config.Levels.Min().Number)
+	if needed := r.config.Levels.LowestFor(c.NewestKind(), c.Writes...); needed > level {
 		return nil, errs.WithCause(errs.ErrNotApplied,
 			fmt.Errorf("the command needs feature level %d, and this node is at level %d", needed, level))
 	}

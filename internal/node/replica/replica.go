@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/clock"
@@ -74,7 +73,6 @@ type Replica struct {
 	voucher      voucher                     // confirms the leader's term in requests for a read index
 	writers      writers                     // sessions for the writes that start on this node
 	abandoned    session.Abandoned           // of all writers
-	leadersLevel atomic.Uint64               // the feature level that a leader has reported, see Level
 	proposals    dedup.Table[command.Status] // the commands without a session that this node has applied as the leader
 	lanes        lanes                       // throttles background commands and large commands
 	spaceGuard   *diskspace.Guard            // refuses commands when the disks are full

@@ -51,7 +51,6 @@ func (r *Replica) newWriterTo(send func(context.Context, []byte) (command.Result
 		SyncTime:      r.raft.SyncTime,
 		GaveUp:        r.countGaveUp,
 		Abandoned:     &r.abandoned,
-		Level:         r.Level,
 	})
 }
 

@@ -22,7 +22,7 @@ func TestCopySkipsOnlyCommittedNoOps(t *testing.T) {
 		"a gap of two no-ops":    {next, raftlog.Position{Index: 13, Term: 5}, storage.Position{Index: 12, Term: 4}},
 		"another leader's entry": {next, raftlog.Position{Index: 13, Term: 6}, marker.Position},
 		"a gap after the no-ops": {next, raftlog.Position{Index: 14, Term: 5}, marker.Position},
-		"a sender of 0.19.0":     {nil, raftlog.Position{Index: 12, Term: 4}, marker.Position},
+		"no later entries":       {nil, raftlog.Position{Index: 12, Term: 4}, marker.Position},
 	} {
 		if got := (head{Marker: marker, NextTerms: c.terms}).positionBefore(c.first); got != c.want {
 			t.Errorf("%s: the copy is at %v, want %v", name, got, c.want)

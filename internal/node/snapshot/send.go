@@ -23,7 +23,7 @@ type head struct {
 	Size   int64          // approximate number of bytes that follow
 
 	// NextTerms are the terms of the sender's entries after Marker, which may be uncommitted. All but
-	// the last are no-ops or barriers. Only [Transfers.Serve] sends them, and not in version 0.19.0.
+	// the last are no-ops or barriers. Only [Transfers.Serve] sends them.
 	NextTerms []uint64 `msgpack:",omitempty"`
 }
 

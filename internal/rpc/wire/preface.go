@@ -14,7 +14,7 @@ const Version = 3
 
 // OldestPeer is the oldest version of Skiff whose nodes and clients work with this one: the latest
 // release.
-const OldestPeer = "0.19.0"
+const OldestPeer = "0.20.0"
 
 const (
 	magic        = "skiff"

@@ -1,9 +1,9 @@
 package command
 
 // Level is a feature level. It defines which entries the log may contain, and what applying them
-// does. A cluster's level is part of the replicated state, and never decreases. It is raised only
-// when all members support the next level, so that no member receives an entry that it does not
-// support.
+// does. A cluster's level is part of the replicated state, and never decreases. Beyond [MinLevel],
+// it is raised only when all members support the next level, so that no member receives an entry
+// that it does not support.
 type Level struct {
 	Number uint64
 	Since  string // the first version of Skiff that supports it
@@ -38,6 +38,7 @@ var SupportedLevels = Levels{
 	{8, "0.20.0", "the log enforces roles without an admin", KindSessionAccess, CondValue, OpAppend},
 	{9, "0.20.0", "keys that know their TTL", KindSessionAccess, CondLease, OpAppend},
 	{10, "0.20.0", "secondary indexes of tables", KindSessionAccess, CondLease, OpAppend},
+	{11, "0.21.0", "all members run 0.21.0 or later", KindSessionAccess, CondLease, OpAppend},
 }
 
 // LevelUserExtensions is the first level at which a key in an extension named user/… requires only
@@ -68,6 +69,14 @@ const LevelExpiry = 9
 // LevelIndexes is the first level at which writes maintain secondary indexes, and at which the
 // records of an index require only the permissions for its table. See package indexing.
 const LevelIndexes = 10
+
+// MinLevel is the lowest level at which this version serves: the highest level of the latest
+// release, so that a rollback to that release stays possible. A new leader raises its cluster to
+// MinLevel without asking the members. Lower levels matter only for the replay of stored logs.
+const MinLevel = 10
+
+// Min returns [MinLevel], or the highest level of a simulated version that lacks it.
+func (l Levels) Min() Level { return l[min(MinLevel, len(l))-1] }
 
 // Latest returns the highest level.
 func (l Levels) Latest() Level { return l[len(l)-1] }

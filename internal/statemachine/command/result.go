@@ -95,8 +95,7 @@ func (r Rejection) ReadOnlyOp() (op int, readOnly bool) {
 }
 
 // NoExpiryChosen returns the Rejection for a put that fails [ExpiryCheck], or that has no expiry to
-// keep. op is its position. It uses the lower half of the range of [ReadOnly], so a client of 0.19.0
-// that resolves such a write does not take it for a conflict.
+// keep. op is its position. It uses the lower half of the range of [ReadOnly].
 func NoExpiryChosen(op int) *Rejection { return ReadOnly(noExpiryOffset + op) }
 
 const noExpiryOffset = 1 << 29

@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"testing"
@@ -79,6 +80,8 @@ func (c *Cluster) RawClient(a *Authority, role string) *client.Client {
 		Timeout:   time.Second,
 		Idle:      time.Minute,
 		RetryWait: 10 * time.Millisecond,
+
+		AwaitMinLevel: func(context.Context) error { return nil },
 	})
 	c.T.Cleanup(cl.Close)
 	require.NoError(c.T, cl.Connect(Context(c.T)))

@@ -15,7 +15,6 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
 // Tokens is a workload whose writers have short timeouts. A writer that gets ErrUnknownOutcome
@@ -34,8 +33,7 @@ var Tokens = Workload{"tokens", func(s *scope) work { return &tokenHistory{scope
 // tokenHistory records all writes and their reported results. Each write has its own key.
 type tokenHistory struct {
 	*scope
-	writes  []*trackedWrite
-	ordered bool // the cluster's feature level promises the order
+	writes []*trackedWrite
 }
 
 // trackedWrite is a write and all results reported for it.
@@ -100,16 +98,7 @@ func (w *trackedWrite) write(ctx context.Context, db *skiff.DB, token skiff.Toke
 	return db.WriteIf(ctx, &b, conditions...)
 }
 
-func (tr *tokenHistory) begin(ctx context.Context) error {
-	db := tr.nodes.Client()
-	if _, err := db.WithContext(ctx).Has(tr.key(""), nil); err != nil { // lets the node catch up
-		return err
-	}
-
-	stats, err := db.NodeStats(ctx)
-	tr.ordered = stats.FeatureLevel >= command.LevelOrder
-	return err
-}
+func (tr *tokenHistory) begin(context.Context) error { return nil }
 
 func (tr *tokenHistory) client(cl *client) (step func()) { return func() { tr.step(cl) } }
 
@@ -132,7 +121,7 @@ func (tr *tokenHistory) step(cl *client) {
 
 	switch {
 	case w.token == "":
-	case tr.ordered && cl.rnd.IntN(3) == 0:
+	case cl.rnd.IntN(3) == 0:
 		tr.writeNext(cl, db, w)
 	default:
 		tr.ask(cl, w)

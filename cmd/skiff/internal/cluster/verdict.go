@@ -41,7 +41,7 @@ func problemLines(problems []skiff.HealthProblem) (lines []string) {
 // toleranceLine states how many more voters can fail before writes fail, or why they already do.
 func toleranceLine(v skiff.Verdict) string {
 	count := fmt.Sprintf("voters available: %d of %d", v.Available, v.Voters)
-	if v.FullDisks > 0 && v.Writes == skiff.WritesCommit { // the upgrade script of 0.19.0 looks for these words
+	if v.FullDisks > 0 && v.Writes == skiff.WritesCommit {
 		count += fmt.Sprintf(", %d with a full disk", v.FullDisks)
 	}
 

@@ -2,7 +2,6 @@ package data
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -38,13 +37,11 @@ func (l *loader) admit(ctx context.Context, e skiff.Expiry) (written skiff.Expir
 		return skiff.ExpiryNone, true, nil
 	}
 
-	switch now, err := l.now(ctx); {
-	case errors.Is(err, skiff.ErrUnsupported) && l.o.ttl.Given(): // a member runs 0.19.0
-	case errors.Is(err, skiff.ErrUnsupported):
-		return 0, false, fmt.Errorf("the record has a deadline: %w; to load it without that, choose with --ttl", err)
-	case err != nil:
+	now, err := l.now(ctx)
+	if err != nil {
 		return 0, false, err
-	case !now.Before(deadline):
+	}
+	if !now.Before(deadline) {
 		x.overdue++
 		return 0, false, nil
 	}

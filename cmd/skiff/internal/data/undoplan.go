@@ -42,7 +42,8 @@ type undoPlan struct {
 	Version uint64          // the actions reflect all writes up to this version
 	Keys    []*undoKey      // sorted
 
-	BlindHistory bool // see undoPlanner.blindHistory
+	// BlindHistory means that the history lacked the expiries. Only stored plans of 0.20.0 have it.
+	BlindHistory bool
 }
 
 // commitID tells a commit from one that got the same version after a rollback.
@@ -138,10 +139,6 @@ type undoPlanner struct {
 	bar     *cli.Progress
 	keys    map[string]*plannedKey
 	mistake commitID // see undoPlan.Mistake
-
-	// blindHistory means that the history may lack expiries, because a member runs 0.19.0. The
-	// backup then decides which keys had a lease, and no deadline can be restored.
-	blindHistory bool
 }
 
 type plannedKey struct {
@@ -163,11 +160,8 @@ func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64)
 	defer cancel()
 	owned, err := ownedPrefixes(ownersCtx, p.db)
 
-	if err == nil {
+	if err == nil { // fails below the minimum feature level, where the history lacks the expiries
 		_, err = p.db.Now(ownersCtx)
-	}
-	if errors.Is(err, skiff.ErrUnsupported) {
-		p.blindHistory, err = true, nil
 	}
 
 	// The history comes before the backup, because the nodes may truncate it at any time.
@@ -185,7 +179,6 @@ func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64)
 	}
 
 	plan := &undoPlan{Scope: p.undoScope, Backup: base.Manifest, Mistake: p.mistake, Version: now}
-	plan.BlindHistory = p.blindHistory
 	for _, key := range slices.Sorted(maps.Keys(p.keys)) {
 		k := p.keys[key]
 		k.Action = p.actionFor(k, owned)
@@ -259,7 +252,7 @@ func (p *undoPlanner) addEarlierValues(commit skiff.Commit) error {
 	for _, c := range commit.Changes {
 		if k := p.keys[string(c.Key)]; k != nil {
 			k.inHistory = true
-			if c.Expiry != skiff.ExpiryKept && !p.blindHistory {
+			if c.Expiry != skiff.ExpiryKept {
 				k.Expiry = c.Expiry
 			}
 			p.file.setValue(&k.undoKey, c.Value, !c.Deleted)
@@ -311,18 +304,11 @@ func (p *undoPlanner) addBackupRecord(name, stored []byte) error {
 
 // settleExpiries completes the earlier and the wrong expiry of a key.
 func (p *undoPlanner) settleExpiries(k *plannedKey) {
-	_, hasDeadline := k.Expiry.Deadline()
 	switch {
 	case k.wrongExpiry == skiff.ExpiryKept: // the key still has its own, even if that is a lease
 		k.Expiry = skiff.ExpiryKept
 	case k.Expiry == skiff.ExpiryKept, k.Digest == valueDigest{}: // the backup lacks it, or it was absent
 		k.Expiry = skiff.ExpiryNone
-	case hasDeadline && p.blindHistory:
-		k.Expiry = skiff.ExpiryUnknown
-	}
-
-	if p.blindHistory && k.Version != 0 { // any put may have added a TTL
-		k.wrongExpiry = skiff.ExpiryUnknown
 	}
 }
 

@@ -58,8 +58,7 @@ func TestClientGetsTheExpiryLikeAValue(t *testing.T) {
 	})
 }
 
-// Only a node of 0.19.0 makes a client fall back to a get without the expiry. After any other
-// failure, that would report an expiring key as permanent.
+// A client never falls back to a get without the expiry, which would report an expiring key as permanent.
 func TestFailedGetDoesNotReportAKeyAsPermanent(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		var failNext atomic.Bool

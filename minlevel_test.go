@@ -1,0 +1,164 @@
+package skiff_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/syndtr/goleveldb/leveldb"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/mirror"
+	"github.com/skiffdb/skiff/table"
+)
+
+// belowRoles is a simulated version whose state machine checks roles only once there is an admin.
+const belowRoles = command.LevelRoles - 1
+
+// newOldCluster bootstraps a cluster of that version, with TLS. Its role "app" may write "order/".
+func newOldCluster(t *testing.T, size int) (*mixedCluster, *clustertest.Authority) {
+	a := clustertest.NewAuthority(t)
+	c := &mixedCluster{Cluster: clustertest.PrepareTLS(t, a, size)}
+	for range size {
+		c.supports = append(c.supports, belowRoles)
+	}
+
+	withTLS := c.ChangeNode
+	c.ChangeNode = func(i int, o *skiff.Options) {
+		withTLS(i, o)
+		o.PlayVersion(command.SupportedLevels[:c.supports[i]])
+	}
+	c.StartAll()
+
+	orders := skiff.Rights{Write: clustertest.Prefixes("order/")}
+	require.NoError(t, c.Node(0).DB().Cluster().Grant(t.Context(), "app", orders))
+	return c, a
+}
+
+// After a full-stop upgrade, a member that is down holds back only the levels above the minimum. It
+// stops if it returns with its old version.
+func TestNewLeaderRaisesToMinLevel(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, _ := newOldCluster(t, 3)
+		for i := range 3 {
+			c.Stop(i)
+		}
+		c.restart(0, len(command.SupportedLevels))
+		c.restart(1, len(command.SupportedLevels))
+
+		db := c.Node(0).DB() // the call begins before the election
+		if _, err := db.Expiry(t.Context(), []byte("k")); err != leveldb.ErrNotFound {
+			t.Fatalf("got %v, want ErrNotFound", err)
+		}
+		clustertest.MustPut(t, db.WithTTL(time.Hour), "k", "first")
+		clustertest.MustPut(t, db.KeepTTL(), "k", "second")
+
+		time.Sleep(time.Minute)
+		c.wantLevel(command.MinLevel)
+		if err := c.tryStart(2, belowRoles); !errors.Is(err, skiff.ErrOutdated) {
+			t.Errorf("the old member: got %v, want ErrOutdated", err)
+		}
+	})
+}
+
+// withOldLeader returns a cluster whose leader is below the minimum level, because node 4 is down.
+// Node 0 runs this version.
+func withOldLeader(t *testing.T) (*mixedCluster, *clustertest.Authority) {
+	c, a := newOldCluster(t, 5)
+	c.Stop(4)
+	c.Stop(0)
+	c.WaitLeader()
+
+	c.restart(0, len(command.SupportedLevels))
+	c.WaitReady()
+	return c, a
+}
+
+// Such a leader would apply writes with another meaning, so no node or client of this version sends
+// it any. A leader of this version cures that.
+func TestNoWritesBelowMinLevel(t *testing.T) {
+	t.Parallel()
+	key := []byte("order/1")
+	writes := map[string]func(context.Context, *skiff.DB) error{
+		"put": func(_ context.Context, db *skiff.DB) error { return db.Put(key, nil, nil) },
+		"put with a TTL": func(_ context.Context, db *skiff.DB) error {
+			return db.WithTTL(time.Hour).Put(key, nil, nil)
+		},
+		"put that keeps a TTL": func(_ context.Context, db *skiff.DB) error { return db.KeepTTL().Put(key, nil, nil) },
+		"transaction": func(ctx context.Context, db *skiff.DB) error {
+			return db.Update(ctx, func(tx *skiff.Tx) error { return tx.Put(key, nil) })
+		},
+		"grant": func(ctx context.Context, db *skiff.DB) error {
+			return db.Cluster().Grant(ctx, "other", skiff.Rights{Read: [][]byte{key}})
+		},
+		"index": func(ctx context.Context, db *skiff.DB) error {
+			byValue := func(_, value string) []string { return []string{value} }
+			_, err := table.OpenIndex(ctx, table.New[string, string](db, "row/"), "value", byValue)
+			return err
+		},
+	}
+
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, a := withOldLeader(t)
+		client, err := skiff.Dial(t.Context(), c.Addrs[1:4], skiff.DialOptions{
+			Transport: c.Net.Host("client"),
+			TLS:       a.MemberTLS(c.Addrs[0]),
+		})
+		require.NoError(t, err)
+		defer client.Close()
+
+		for who, db := range map[string]*skiff.DB{"node": c.Node(0).DB(), "client of old nodes": client} {
+			for name, write := range writes {
+				begun := time.Now()
+				err := write(t.Context(), db)
+
+				level, ok := errors.AsType[*skiff.LevelError](err)
+				if !ok || len(level.Behind) != 4 || !errors.Is(err, skiff.ErrNotApplied) || errors.Is(err, skiff.ErrRejected) {
+					t.Errorf("%s, %s: got %v, want ErrNotApplied with a LevelError of four members", who, name, err)
+				}
+				if took := time.Since(begun); took > time.Second {
+					t.Errorf("%s, %s: took %v, want a refusal at once", who, name, took)
+				}
+			}
+			clustertest.WantAbsent(t, db, string(key))
+		}
+
+		err = mirror.Run(t.Context(), client, mirror.Cluster(clustertest.New(t, 1, nil).Node(0).DB()), mirror.Options{})
+		if !errors.Is(err, skiff.ErrUnsupported) {
+			t.Errorf("a mirror of a source without expiries: got %v, want ErrUnsupported", err)
+		}
+
+		for i := 1; i < 4; i++ {
+			c.restart(i, len(command.SupportedLevels))
+		}
+		clustertest.MustPut(t, client, string(key), "cured")
+		clustertest.MustPut(t, c.Node(0).DB(), string(key), "cured")
+	})
+}
+
+// An old client does not ask for the minimum level. The node refuses what nobody would check.
+func TestRolesApplyBelowTheirLevel(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, a := withOldLeader(t)
+		old, err := c.DialWith(a.Files(a.Client("app", time.Hour)))
+		require.NoError(t, err)
+		defer old.Close()
+		old.PlayVersion(command.SupportedLevels[:belowRoles])
+
+		for name, err := range map[string]error{
+			"put":   old.Put([]byte("price/1"), nil, nil),
+			"grant": old.Cluster().Grant(t.Context(), "app", skiff.Rights{Administer: true}),
+		} {
+			if !errors.Is(err, skiff.ErrRejected) {
+				t.Errorf("%s without the permission: got %v, want ErrRejected", name, err)
+			}
+		}
+		clustertest.WantAbsent(t, c.Node(0).DB(), "price/1")
+	})
+}
