@@ -1,7 +1,6 @@
 package data
 
 import (
-	"bufio"
 	"bytes"
 	"errors"
 	"fmt"
@@ -14,18 +13,24 @@ import (
 // errNoRecord means that a row is empty, and should be skipped.
 var errNoRecord = errors.New("empty line")
 
+var errNotUTF8 = errors.New(`not valid UTF-8: save the file as "CSV UTF-8"`)
+
+// csvDelimiters are the delimiters that a header can have.
+const csvDelimiters = ",;\t"
+
 // csvTable decodes the rows of a CSV file (RFC 4180). It replaces encoding/csv, which changes a
 // CRLF inside a quoted cell to LF, and so would store another value.
 type csvTable struct {
 	delimiter  byte
-	columns    int // number of cells in the header
-	key, value int // column indexes
+	columns    int  // number of cells in the header
+	key, value int  // column indexes
+	literal    bool // quotes are data
 }
 
 // newCSVTable parses the header row. It detects the delimiter (comma, semicolon or tab) by finding
 // the one that yields the columns "key" and "value".
 func newCSVTable(header []byte) (*csvTable, error) {
-	for _, delimiter := range []byte(",;\t") {
+	for _, delimiter := range []byte(csvDelimiters) {
 		t := &csvTable{delimiter: delimiter, key: -1, value: -1}
 		err := t.parseHeader(header)
 		if !errors.Is(err, errNoHeader) {
@@ -34,7 +39,7 @@ func newCSVTable(header []byte) (*csvTable, error) {
 	}
 
 	if bytes.Count(header, []byte("\t")) == 1 {
-		return nil, fmt.Errorf("%.100q is not a header: a spreadsheet's first row has to be key and value; "+
+		return nil, fmt.Errorf("%.100q is not a header: the first row has to be key and value; "+
 			"the output of 'skiff scan' has no header, and needs --format tsv", header)
 	}
 	return nil, fmt.Errorf(`%.100q is not a header: the first line has to be key,value`, header)
@@ -46,7 +51,7 @@ var errNoHeader = errors.New("not a header")
 // parseHeader finds the columns of t.
 func (t *csvTable) parseHeader(header []byte) (err error) {
 	var mistake error // the first one; it counts only if the delimiter is right
-	t.columns, err = t.eachCell(header, func(column int, cell []byte) {
+	t.columns, err = t.eachCell(header, func(column int, cell []byte, _ bool) {
 		if column == 1 && bytes.HasPrefix(cell, []byte(" ")) {
 			// The rows probably have that space too, and it would become part of the data.
 			mistake = fmt.Errorf("%.100q has a space after the delimiter: remove it, there and in the rows", header)
@@ -71,11 +76,11 @@ func (t *csvTable) parseHeader(header []byte) (err error) {
 // blank rows that follow a table in a spreadsheet.
 func (t *csvTable) decode(row []byte) (records.Record, error) {
 	if !utf8.Valid(row) {
-		return records.Record{}, errors.New(`not valid UTF-8: save the file as "CSV UTF-8"`)
+		return records.Record{}, errNotUTF8
 	}
 	var r records.Record
 	var strayCell error
-	cells, err := t.eachCell(row, func(column int, cell []byte) {
+	cells, err := t.eachCell(row, func(column int, cell []byte, _ bool) {
 		switch {
 		case column == t.key:
 			r.Key = append([]byte{}, cell...)
@@ -100,18 +105,20 @@ func (t *csvTable) decode(row []byte) (records.Record, error) {
 
 // eachCell visits the cells of a row, without their quotes, and returns their number. It keeps no
 // list, which would take 16 bytes for each delimiter. A cell may alias row.
-func (t *csvTable) eachCell(row []byte, visit func(column int, cell []byte)) (int, error) {
+func (t *csvTable) eachCell(row []byte, visit func(column int, cell []byte, quoted bool)) (int, error) {
 	for column := 0; ; column++ {
 		cell, rest, more := bytes.Cut(row, []byte{t.delimiter})
-		if bytes.HasPrefix(row, []byte{'"'}) {
+		quoted := !t.literal && bytes.HasPrefix(row, []byte{'"'})
+		if quoted {
 			var err error
 			if cell, rest, more, err = t.cutQuotedCell(row[1:]); err != nil {
 				return 0, err
 			}
-		} else if bytes.IndexByte(cell, '"') >= 0 {
+		} else if !t.literal && bytes.IndexByte(cell, '"') >= 0 {
 			return 0, fmt.Errorf("%.100q has a quote, but does not begin with one", cell)
 		}
-		visit(column, cell)
+
+		visit(column, cell, quoted)
 		if !more {
 			return column + 1, nil
 		}
@@ -137,31 +144,5 @@ func (t *csvTable) cutQuotedCell(row []byte) (cell, rest []byte, more bool, err 
 		}
 		cell = append(cell, '"') // "" is an escaped quote
 		row = after[1:]
-	}
-}
-
-// splitRows returns a [bufio.SplitFunc] like [bufio.ScanLines], but for the rows of a CSV file: a
-// quoted cell can span several lines.
-func splitRows() bufio.SplitFunc {
-	seen := 0       // bytes of the current row that are already scanned, also by earlier calls
-	quoted := false // inside a quoted cell
-	return func(data []byte, atEOF bool) (int, []byte, error) {
-		for ; seen < len(data); seen++ {
-			switch c := data[seen]; {
-			// A quote closes a quoted cell, or opens one at the start of a cell.
-			case c == '"' && (quoted || seen == 0 || strings.IndexByte(",;\t", data[seen-1]) >= 0):
-				quoted = !quoted
-			case c == '"' && data[seen-1] == '"': // "" is an escaped quote: reopen the cell
-				quoted = true
-			case c == '\n' && !quoted:
-				row := data[:seen]
-				seen = 0
-				return len(row) + 1, bytes.TrimSuffix(row, []byte{'\r'}), nil
-			}
-		}
-		if !atEOF || len(data) == 0 {
-			return 0, nil, nil
-		}
-		return len(data), bytes.TrimSuffix(data, []byte{'\r'}), nil
 	}
 }

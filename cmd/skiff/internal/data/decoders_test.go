@@ -5,12 +5,16 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"hash/crc32"
+	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -72,6 +76,54 @@ func FuzzDecodeUndoPlan(f *testing.F) {
 			if err == nil && (damage > 0 || slices.ContainsFunc(p.Keys, func(k *undoKey) bool { return k.Size > int64(len(file)) })) {
 				t.Errorf("%x was accepted", file)
 			}
+		}
+	})
+}
+
+// readTable returns the records of a CSV file, as "key=value", or its first error.
+func readTable(table, quoting string) (rows []string, err error) {
+	o := &loadOptions{format: cli.Choice{Value: "csv"}, quoting: cli.Choice{Value: quoting}, maxLine: 1000}
+	lines := cli.NewLines("f", iotest.OneByteReader(strings.NewReader(table)), o.maxLine)
+	in, err := newTextSource(newDumpLines(lines, nil), o, &versionCheck{disabled: true}, io.Discard)
+	if err != nil {
+		return nil, err
+	}
+
+	for {
+		r, err := in.next()
+		if err == io.EOF {
+			return rows, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, fmt.Sprintf("%q=%q", r.Key, r.Value))
+	}
+}
+
+// Without a flag, a tab-separated file is literal if no cell begins with a quote. Any other file is
+// read as a spreadsheet's, or refused.
+func FuzzTabSeparatedRows(f *testing.F) {
+	for _, rows := range []string{
+		"a\t\"To be\nb\t12\"\n", "a\t{\"x\":\"\",\"y\":1}\nb\t1,\"\n", "\"a,\"\t\"x\"\"\ny\"\r\n", "\ufeff\"a\nb\"\t1",
+	} {
+		f.Add(rows)
+	}
+	quotedCell := regexp.MustCompile("(\n\ufeff?|\t)\"")
+
+	f.Fuzz(func(t *testing.T, rows string) {
+		table := "key\tvalue\n" + rows
+		reading := quotingNone
+		if quotedCell.MatchString(table) {
+			reading = quotingSpreadsheet
+		}
+
+		got, err := readTable(table, quotingAuto)
+		if reading == quotingSpreadsheet && isQuotingError(err) {
+			return
+		}
+		if want, wantErr := readTable(table, reading); !slices.Equal(got, want) || (err == nil) != (wantErr == nil) {
+			t.Errorf("%q: got %s, %v; want %s, %v, as with --quoting %s", rows, got, err, want, wantErr, reading)
 		}
 	})
 }

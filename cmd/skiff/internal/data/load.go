@@ -27,6 +27,7 @@ import (
 type loadOptions struct {
 	format                   cli.Choice
 	formatGiven              bool // if false, the file extension decides; see chooseFormat
+	quoting                  cli.Choice
 	batchRecords, batchBytes int
 	parallel                 int
 	maxLine                  int
@@ -49,8 +50,8 @@ input.
 
   jsonl   {"key": "k", "value": "v"}, or key_b64 and value_b64 in base64; a value
           that is an object, array, number or boolean is stored as compact JSON
-  csv     as spreadsheets write it, with the header key,value; semicolons or tabs
-          can replace the commas
+  csv     with the header key,value; semicolons or tabs can replace the commas;
+          quoted as spreadsheets write it, and backslashes are data
   tsv     as 'skiff scan' prints it: key, tab, value, and no header; escapes are
           \\, \t, \n, \r, and \xHH for any byte
 
@@ -58,6 +59,14 @@ Without --format, a .csv or .tsv file (also before .gz) is read as csv, unless
 it is a dump or JSON. Text is UTF-8, or UTF-16 with a byte-order mark. FILE can
 also be a backup from 'skiff backup'; only its keys are imported. Empty lines
 are skipped, and trailing carriage returns are removed.
+
+Quotes in csv with tabs: if no cell begins with a quote, quotes are data, as in
+2" wide and {"name":"Ada"}. Any other file is read as a spreadsheet's: the cell
+"Doe, Ada" loses its quotes, and a quote in an unquoted cell is refused. Unless
+the header is quoted, two kinds of quoted cells are refused as ambiguous: one
+whose lines would each be a valid row, and one like "Ada", which is not empty
+and has no quote, comma, semicolon, tab or line break. --quoting none keeps all
+quotes. --quoting spreadsheet accepts the ambiguous cells, without their quotes.
 
 A file is read through before the first write, so a malformed one changes
 nothing. Standard input is loaded up to its first fault.
@@ -109,6 +118,7 @@ func NewLoadCmd(e *cli.Env) *cobra.Command {
 		Long:  loadHelp,
 		Example: `  skiff load users.jsonl
   skiff load users.csv.gz --resume users.state
+  skiff load export.tsv --quoting none
   skiff load cluster.skiff --if-absent
   skiff load sessions.jsonl --ttl 24h
   skiff load --leveldb /var/lib/app/db
@@ -146,8 +156,13 @@ func NewLoadCmd(e *cli.Env) *cobra.Command {
 }
 
 func addLoadFlags(flags *pflag.FlagSet) *loadOptions {
-	o := &loadOptions{format: cli.Choice{Value: "jsonl", Words: []string{"jsonl", "tsv", "csv"}}}
+	o := &loadOptions{
+		format:  cli.Choice{Value: "jsonl", Words: []string{"jsonl", "tsv", "csv"}},
+		quoting: cli.Choice{Value: quotingAuto, Words: []string{quotingAuto, quotingNone, quotingSpreadsheet}},
+	}
+
 	flags.Var(&o.format, "format", "line format")
+	flags.Var(&o.quoting, "quoting", "quotes in a tab-separated file with a header are data (none), or enclose cells")
 	flags.IntVar(&o.batchRecords, "batch", 500, "at most `n` records per batch")
 	flags.IntVar(&o.batchBytes, "batch-bytes", 1<<20, "at most `n` bytes per batch, unless it has a single record")
 	flags.IntVar(&o.parallel, "parallel", 4, "at most `n` concurrent batches")
@@ -229,6 +244,9 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	if err := o.chooseFormat(in, name); err != nil {
 		return err
 	}
+	if err := o.checkQuoting(cli.InputName(name)); err != nil {
+		return err
+	}
 
 	// Check the input and the state file before anything is written.
 	identity, err := describeLoad(ctx, db, name, in, o)
@@ -256,7 +274,7 @@ func load(ctx context.Context, e *cli.Env, db *skiff.DB, name string, o *loadOpt
 	bar.Done()
 
 	if err != nil && l.records > 0 {
-		return fmt.Errorf("%w\n%s", err, resumeAdvice(cli.InputName(name), resume))
+		return fmt.Errorf("%w\n%s", err, resumeAdvice(cli.InputName(name), resume, err))
 	}
 	if err != nil {
 		return err
@@ -355,13 +373,13 @@ func regularFile(in io.Reader) (f *os.File, regular bool, err error) {
 	return f, err == nil && info.Mode().IsRegular(), err
 }
 
-// newLines splits text into lines or, for CSV, into rows.
-func (o *loadOptions) newLines(name string, text io.Reader) *cli.Lines {
-	l := cli.NewLines(name, text, o.maxLine)
-	if o.format.Value == "csv" {
-		l.Split(splitRows())
+// checkQuoting returns a usage error if --quoting has no effect on the chosen format.
+func (o *loadOptions) checkQuoting(name string) error {
+	if o.quoting.Value == quotingAuto || o.format.Value == "csv" {
+		return nil
 	}
-	return l
+	return cli.Usagef("--quoting has no effect, because %s is read as %s: if it has the header key, value, "+
+		"pass --format csv, also for tabs", name, o.format.Value)
 }
 
 // describeLoad returns the content of a --resume state file for a load that has not started. It
@@ -369,6 +387,10 @@ func (o *loadOptions) newLines(name string, text io.Reader) *cli.Lines {
 // refused.
 func describeLoad(ctx context.Context, db *skiff.DB, name string, in io.Reader, o *loadOptions) (resumeState, error) {
 	state := resumeState{Input: name, Size: -1, Format: o.format.Value}
+	if o.quoting.Value == quotingNone { // the other two values never read a row differently
+		state.Format += " with --quoting none"
+	}
+
 	if f, ok := in.(*os.File); ok {
 		info, err := f.Stat()
 		if err != nil {
@@ -413,8 +435,12 @@ func loadSummary(records, bytes int64, took time.Duration) string {
 }
 
 // resumeAdvice describes how far a failed load got, and how to continue it.
-func resumeAdvice(name string, r *resumeFile) string {
+func resumeAdvice(name string, r *resumeFile, cause error) string {
 	loaded := fmt.Sprintf("everything up to line %d of %s is loaded", r.state.Line, name)
+	if isQuotingError(cause) {
+		return loaded + "; any quoted cell there has lost its quotes, so before you switch to --quoting none, " +
+			"delete the keys of such rows, and then load it again from the start"
+	}
 	if r.path == "" {
 		return loaded + "; loading it again from the start does no harm"
 	}

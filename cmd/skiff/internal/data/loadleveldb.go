@@ -21,7 +21,7 @@ func (o *loadOptions) checkLevelDB(cmd *cobra.Command) error {
 		return nil
 	}
 	for _, flag := range []string{
-		"format", "batch", "batch-bytes", "parallel", "max-line", "new-versions", "resume", "revive", "ttl",
+		"format", "quoting", "batch", "batch-bytes", "parallel", "max-line", "new-versions", "resume", "revive", "ttl",
 	} {
 		if cmd.Flags().Changed(flag) {
 			return cli.Usagef("--%s is for files, and not for --leveldb", flag)

@@ -18,7 +18,7 @@ import (
 type source interface {
 	// next returns the next record, which is valid until the next call.
 	next() (records.Record, error)
-	// skip passes over one line, without decoding it.
+	// skip passes over one line that is already loaded.
 	skip() error
 	// verify reads the rest, and returns the first fault.
 	verify() error
@@ -58,8 +58,8 @@ func (o *loadOptions) openSource(
 			`save the sheet as "CSV UTF-8", with the header key,value`, name)
 	}
 
-	lines := newDumpLines(o.newLines(name, buffered), checkOrigin)
-	return newTextSource(lines, o.format.Value, versions, warnings)
+	lines := newDumpLines(cli.NewLines(name, buffered, o.maxLine), checkOrigin)
+	return newTextSource(lines, o, versions, warnings)
 }
 
 // verifyFile reads a regular file to its end and rewinds it, so that a fault is refused before the

@@ -20,32 +20,65 @@ type textSource struct {
 }
 
 // newTextSource returns a source for the lines of in. For CSV it reads the header row.
-func newTextSource(in *dumpLines, format string, versions *versionCheck, warnings io.Writer) (source, error) {
-	t := &textSource{in: in, format: format, versions: versions, warnings: warnings}
-	switch format {
+func newTextSource(in *dumpLines, o *loadOptions, versions *versionCheck, warnings io.Writer) (source, error) {
+	t := &textSource{in: in, format: o.format.Value, versions: versions, warnings: warnings}
+	switch t.format {
 	case "tsv":
 		t.decode = cli.DecodeTSV
 	case "csv":
-		header, err := in.Next()
-		if err != nil {
+		if err := t.readHeader(o.quoting.Value, o.maxLine); err != nil {
 			return nil, err
 		}
-		table, err := newCSVTable(header)
-		if err != nil {
-			return nil, in.Fail(err)
-		}
-		t.decode = table.decode
 	default:
 		t.decode = records.DecodeJSON
 	}
 	return t, nil
 }
 
+// readHeader reads the first row of a CSV file, which decides how the others are split and decoded.
+func (t *textSource) readHeader(quoting string, maxRow int) error {
+	rows := newRowSplitter(maxRow)
+	t.in.Split(rows.split)
+	header, err := t.in.Next()
+	if err != nil {
+		return err
+	}
+
+	table, err := newCSVTable(header)
+	if err != nil {
+		return t.in.Fail(err)
+	}
+	table.literal = quoting == quotingNone
+	rows.delimiters, rows.literal = string(table.delimiter), table.literal
+
+	switch hasTabs := table.delimiter == '\t'; {
+	case !hasTabs && quoting == quotingNone:
+		return cli.Usagef("--quoting none is for tab-separated files, but %s has the delimiter %q",
+			t.in.Name, table.delimiter)
+	case !hasTabs, quoting == quotingNone:
+		t.decode = table.decode
+	case quoting == quotingSpreadsheet:
+		t.decode = func(row []byte) (records.Record, error) { return decodeSpreadsheetRow(table, row) }
+	default:
+		detector := newQuotingDetector(*table, header)
+		t.decode = func(row []byte) (records.Record, error) { return detector.decode(row, t.in.Number) }
+	}
+	return nil
+}
+
 func (t *textSource) position() position { return position{t.in.Number, t.in.crc} }
 
+// skip still checks the quotes of a CSV row, because they decide how later rows are read.
 func (t *textSource) skip() error {
-	_, err := t.in.Next()
-	return err
+	line, err := t.in.Next()
+	if err != nil || t.format != "csv" {
+		return err
+	}
+
+	if _, err := t.decode(line); isQuotingError(err) {
+		return t.in.Fail(err)
+	}
+	return nil
 }
 
 func (t *textSource) verify() error {
@@ -66,7 +99,7 @@ func (t *textSource) next() (records.Record, error) {
 		if err != nil {
 			return records.Record{}, err
 		}
-		if len(bytes.TrimRight(line, " ")) == 0 || t.isEmptyRow(line) {
+		if isBlank(line) || t.isEmptyRow(line) {
 			continue
 		}
 
@@ -86,6 +119,8 @@ func (t *textSource) next() (records.Record, error) {
 	}
 }
 
+func isBlank(line []byte) bool { return len(bytes.TrimRight(line, " ")) == 0 }
+
 // check looks for mistakes in a record that is not from a dump.
 func (t *textSource) check(r records.Record) error {
 	switch {
@@ -93,7 +128,7 @@ func (t *textSource) check(r records.Record) error {
 		return errors.New("a second header, as in joined files: remove it; such a record needs the format jsonl")
 	case t.format == "tsv" && isHeader(r): // no error: it is what scan prints after 'skiff put key value'
 		t.in.Warn(t.warnings, fmt.Sprintf("this line looks like a header, but --format tsv loads it as a record; "+
-			"for a spreadsheet's file, delete the key %q, and use --format csv", r.Key))
+			"for a file with a header, delete the key %q, and use --format csv", r.Key))
 	}
 	return t.versions.checkKey(r.Key)
 }
