@@ -30,6 +30,7 @@ func FuzzLines(f *testing.F) {
 	f.Add(bytes.Repeat([]byte("x"), 100))
 	f.Add([]byte(textfile.ByteOrderMark + "one\n" + textfile.ByteOrderMark + "two"))
 	f.Add([]byte("0\x000\x00"))
+	f.Add([]byte("\xff\xfea\x00\n\x00b"))
 
 	f.Fuzz(func(t *testing.T, data []byte) {
 		const longest = 50
@@ -38,7 +39,7 @@ func FuzzLines(f *testing.F) {
 			return
 		}
 		content, _ := io.ReadAll(r) // up to the first error
-		text, _ := io.ReadAll(NewTextReader(bytes.NewReader(content)))
+		text, textErr := io.ReadAll(NewTextReader(bytes.NewReader(content)))
 		want := strings.Split(string(text), "\n")
 
 		in := NewLines("f", bytes.NewReader(content), longest)
@@ -52,6 +53,8 @@ func FuzzLines(f *testing.F) {
 				}
 				return
 			case errors.Is(err, textfile.ErrNUL) && strings.Contains(want[i], "\x00"):
+				return
+			case textErr != nil && errors.Is(err, textErr) && i == len(want)-1:
 				return
 			case errors.As(err, &wrong):
 				if wrong.line != int64(i+1) || len(want[i]) < longest-1 {

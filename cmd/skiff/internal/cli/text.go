@@ -3,6 +3,8 @@ package cli
 import (
 	"bufio"
 	"bytes"
+	"errors"
+	"fmt"
 	"io"
 
 	"golang.org/x/text/encoding/unicode"
@@ -12,7 +14,8 @@ import (
 )
 
 // NewTextReader returns the text of r without its byte-order mark. If that mark says UTF-16, the text
-// is converted to UTF-8. It is not in package textfile, because the library must not link x/text.
+// is converted to UTF-8, and invalid text is an error. It is not in package textfile, because the
+// library must not link x/text.
 func NewTextReader(r io.Reader) io.Reader {
 	return &textReader{source: bufio.NewReader(r)}
 }
@@ -22,21 +25,41 @@ type textReader struct {
 	text   io.Reader // nil before the first byte
 }
 
-// Read bypasses the decoder unless the first byte can begin a mark. The decoder waits for three
-// bytes, which would delay a short first line in a pipe, and it reads only 4 KiB at a time.
-func (r *textReader) Read(p []byte) (int, error) {
+func (r *textReader) Read(p []byte) (n int, err error) {
 	if r.text == nil {
-		first, err := r.source.Peek(1)
-		if err != nil {
+		if r.text, err = decodeByMark(r.source); err != nil {
 			return 0, err
-		}
-
-		r.text = r.source
-		if first[0] >= textfile.ByteOrderMark[0] { // the marks of UTF-16 begin with 0xfe and 0xff
-			r.text = transform.NewReader(r.source, unicode.BOMOverride(transform.Nop))
 		}
 	}
 	return r.text.Read(p)
+}
+
+// utf16Marks are the byte-order marks of UTF-16.
+var utf16Marks = map[string]unicode.Endianness{"\xff\xfe": unicode.LittleEndian, "\xfe\xff": unicode.BigEndian}
+
+// decodeByMark returns the text of source. It bypasses the decoders unless the first byte can begin a
+// mark. A decoder waits for three bytes, which would delay a short first line in a pipe, and it reads
+// only 4 KiB at a time.
+func decodeByMark(source *bufio.Reader) (io.Reader, error) {
+	first, err := source.Peek(1)
+	if err != nil {
+		return nil, err
+	}
+	if first[0] < textfile.ByteOrderMark[0] { // the marks of UTF-16 begin with higher bytes
+		return source, nil
+	}
+
+	mark, err := source.Peek(2)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	order, isUTF16 := utf16Marks[string(mark)]
+	if !isUTF16 {
+		return transform.NewReader(source, unicode.BOMOverride(transform.Nop)), nil
+	}
+
+	_, _ = source.Discard(len(mark)) // it is buffered
+	return transform.NewReader(source, strictUTF16{codec: unicode.UTF16(order, unicode.IgnoreBOM)}), nil
 }
 
 // readText reads a small file with [NewTextReader].
@@ -48,7 +71,7 @@ func readText(name string) ([]byte, error) {
 
 	text, err := io.ReadAll(NewTextReader(bytes.NewReader(raw)))
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return text, textfile.Check(name, text)
 }

@@ -69,6 +69,47 @@ func TestWindowsEncodings(t *testing.T) {
 	}
 }
 
+func TestInvalidUTF16IsRefused(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	file := filepath.Join(t.TempDir(), "file")
+	encode := func(text string) string { return inUTF16(text, binary.LittleEndian) }
+
+	for _, test := range []struct {
+		before, after, where string // the text around the fault
+		args                 []string
+	}{
+		{before: "a\t1\nk\tv", where: "file:2: ", args: []string{"load", file, "--format", "tsv"}},
+		{before: "key\tvalue\nk\tv", where: "file:2: ", args: []string{"load", file, "--format", "csv"}},
+		{before: `{"key":"k","value":"`, after: `"}`, where: "file:1: ", args: []string{"load", file}},
+		{before: "k\tv", where: "input:1: ", args: []string{"load", "-", "--format", "tsv"}},
+		{before: "put a 1\nput k v", where: "file:2: ", args: []string{"batch", "--file", file}},
+		{before: "put k v", where: "input:1: ", args: []string{"txn"}},
+		{before: "put k v", where: "input:1: ", args: []string{"shell"}},
+		{before: "v", where: "input:1: ", args: []string{"outbox", "put", "--lines", "--dir", t.TempDir()}},
+		{before: "{} //", after: "\n", where: "file: ", args: []string{"put", "k", "v", "--config", file}},
+		{before: "token", where: "file: ", args: []string{"put", "k", "v", "--token-file", file}},
+	} {
+		for _, fault := range []string{"x", "\x3d\xd8", "\x00\xde"} { // half a unit, and each half of a pair
+			content := encode(textfile.ByteOrderMark+test.before) + fault + encode(test.after)
+			clitest.Write(t, file, content)
+			r := c.With(content).Run(t, test.args...)
+			if want := test.where + "not valid UTF-16"; r.Code == 0 || !strings.Contains(r.Stderr, want) {
+				t.Errorf("%s with %q: got %+v, want a failure with %q", test.args, fault, r, want)
+			}
+		}
+	}
+	if got := c.OK(t, "scan"); got != "" {
+		t.Errorf("after the refused files, scan prints %q, want nothing", got)
+	}
+
+	const valid = "\ufffd😀"
+	c.With(encode(textfile.ByteOrderMark+"put k "+valid)).OK(t, "batch")
+	if got := c.OK(t, "get", "k"); got != valid {
+		t.Errorf("got %q, want %q", got, valid)
+	}
+}
+
 func TestValuesInJSON(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
