@@ -20,12 +20,14 @@ const blanks = " \t\r\n"
 // line has that many.
 const maxWords = 1 << 20
 
-// shellSpecial are the characters that need quotes or a backslash in a shell.
-const shellSpecial = " \t\n'\"\\`$&;|<>()[]{}*?!#~"
+// shellSpecial are the characters that need quotes or a backslash in a shell. They include all that
+// printf %q escapes in bash 5.2, which also does so for the comma and the caret.
+const shellSpecial = " \t\n'\"\\`$&;|<>()[]{}*?!#~,^"
 
-// SplitWords splits a line into words by the POSIX rules for quotes and backslashes. # starts a
-// comment. Nothing is expanded. JSON objects and arrays need no quotes, as in put k {"a": 1}: a
-// word that starts with { or [ and is valid JSON is taken verbatim, including its spaces.
+// SplitWords splits a line into words by the POSIX rules for quotes and backslashes, including
+// $'...'. # starts a comment. Nothing is expanded. JSON objects and arrays need no quotes, as in
+// put k {"a": 1}: a word that starts with { or [ and is valid JSON is taken verbatim, including its
+// spaces.
 //
 // It refuses what its author probably meant otherwise: a shell's operators, invalid JSON, and a
 // backslash that escapes nothing.
@@ -155,6 +157,13 @@ func unquote(line string) (word string, size int, err error) {
 		switch {
 		case quote == 0 && strings.IndexByte(blanks, c) >= 0:
 			return b.String(), i, nil
+		case quote == 0 && strings.HasPrefix(line[i:], dollarQuote):
+			text, rest, err := cutDollarQuoted(line[i:])
+			if err != nil {
+				return "", 0, err
+			}
+			b.Write(text)
+			i = len(line) - len(rest) - 1
 		case quote == 0 && (c == '\'' || c == '"'):
 			quote = c
 		case quote != 0 && c == quote:
@@ -174,7 +183,11 @@ func unquote(line string) (word string, size int, err error) {
 		}
 	}
 	if quote != 0 {
-		return "", 0, errors.New("a quote is not closed: " + string(quote))
+		return "", 0, unclosedQuoteError(string(quote))
 	}
 	return b.String(), len(line), nil
+}
+
+func unclosedQuoteError(quote string) error {
+	return fmt.Errorf(`a quote is not closed: %s; close it on the same line, and write a line break as $'\n'`, quote)
 }

@@ -2,8 +2,11 @@ package cli
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/base/shell"
 )
 
 func TestSplitWords(t *testing.T) {
@@ -28,6 +31,11 @@ func TestSplitWords(t *testing.T) {
 		{`put k a;b # a comment`, `put|k|a;b`},
 		{`put '>' 5\; ";" a>b`, `put|>|5;|;|a>b`},
 		{`put k "{\"a\": 1}"`, `put|k|{"a": 1}`},
+		{`put a\^b \{\"a\":1\,\"b\":2\}`, `put|a^b|{"a":1,"b":2}`},
+		{`put city/$'K\303\266ln' $'a\nb'c`, "put|city/Köln|a\nbc"},
+		{`put $'' $'\a\b\e\E\f\r\t\v\\\'\"\?\377\x41\u00f6 "ö;'`, "put||\a\b\x1b\x1b\f\r\t\v\\'\"?\xffAö \"ö;"},
+		{`put \$'a\n' "$'a\n'" '$''a\n' $"a" 5$`, `put|$a\n|$'a\n'|$a\n|$a|5$`},
+		{`put k ["$'a\n'"]`, `put|k|["$'a\n'"]`},
 	} {
 		want := strings.Split(test.want, "|")
 		if test.want == "" {
@@ -37,11 +45,38 @@ func TestSplitWords(t *testing.T) {
 			t.Errorf("%s: got %q, %v; want %q", test.line, got, err, want)
 		}
 	}
-	for line, want := range map[string]string{`put k "v`: "not closed", `put k 'v`: "not closed", `put k v\`: "backslash"} {
+
+	for line, want := range map[string]string{
+		`put k "v`:        "not closed",
+		`put k 'v`:        `write a line break as $'\n'`,
+		`put k $'v\'`:     "not closed",
+		`put k v\`:        "backslash",
+		`put k $'v\`:      "escape",
+		`put k $'C:\dir'`: `\d is not a supported escape`,
+		`put k $'\1'`:     "three octal digits",
+	} {
 		if got, err := SplitWords(line); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %q, %v; want an error about %q", line, got, err, want)
 		}
 	}
+}
+
+// Any text is one word in each kind of quotes, and no line causes a panic.
+func FuzzSplitWords(f *testing.F) {
+	for _, text := range []string{"", `put $'K\303\266ln\'' a\,b`, `$'\`, "a\xff\r\n", `{"a": "$'"}`} {
+		f.Add(text)
+	}
+
+	f.Fuzz(func(t *testing.T, text string) {
+		_, _ = SplitWords(text)
+
+		escaped := strings.ReplaceAll(strconv.Quote(text), "'", `\'`)
+		for _, word := range []string{shell.Quote(text), "$'" + escaped[1:len(escaped)-1] + "'"} {
+			if got, err := SplitWords("put " + word); !slices.Equal(got, []string{"put", text}) {
+				t.Errorf("%s: got %q, %v; want the word %q", word, got, err, text)
+			}
+		}
+	})
 }
 
 // A line that would be misread is refused, and the quoted form in the error is that word as meant.

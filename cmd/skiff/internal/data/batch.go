@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"regexp"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -31,6 +33,10 @@ line in a file or on standard input:
   del KEY
   {"op": "put", "key": "k", "value_b64": "AAE="}      "op" defaults to "put"
   {"op": "del", "key": "k"}
+
+Nothing is expanded. Scripts can quote with bash's printf %q or ${v@Q}, Python's
+shlex.quote or jq's @sh. A quote must close on its line, so write a line break
+as in $'one\ntwo', and any byte as in $'\377' or $'\xff'.
 
 A line is refused if it has invalid JSON, a backslash that escapes nothing, or a
 shell's operator at the start or end of a word. Put such text into single
@@ -108,7 +114,7 @@ func (t *transaction) decode(in *cli.Lines) error {
 			return err
 		}
 
-		if err := t.decodeLine(bytes.TrimSpace(line)); err != nil {
+		if err := t.decodeLine(line); err != nil {
 			return in.Fail(err)
 		}
 		if err := cli.CheckWriteSize("the batch", t.Size); err != nil {
@@ -119,13 +125,38 @@ func (t *transaction) decode(in *cli.Lines) error {
 
 // decodeLine parses a line, and adds its operation or condition to t.
 func (t *transaction) decodeLine(line []byte) error {
-	if bytes.HasPrefix(line, []byte("{")) {
-		return t.DecodeJSON(line)
+	line = bytes.TrimLeftFunc(line, unicode.IsSpace)
+	trimmed := bytes.TrimRightFunc(line, unicode.IsSpace)
+	if bytes.HasPrefix(trimmed, []byte("{")) {
+		return t.DecodeJSON(trimmed)
 	}
-	if !utf8.Valid(line) {
-		return errors.New("not valid UTF-8: write the operation in JSON")
+	if !utf8.Valid(trimmed) {
+		return errors.New(`not valid UTF-8: save the text as UTF-8, or write such bytes as in $'\xff'`)
 	}
 
+	// Trailing spaces are data where printf %q can have written them: it escapes an ASCII space, and
+	// leaves others bare, such as U+00A0. After a closing quote or a complete line, they are padding.
+	spaces := leadingSpaces.Find(line[len(trimmed):])
+	if len(spaces) > 0 && !endsWithCloser(trimmed) {
+		if err := t.decodeWords(line[:len(trimmed)+len(spaces)]); err == nil {
+			return nil
+		}
+	}
+	return t.decodeWords(trimmed)
+}
+
+// leadingSpaces matches Unicode's spaces, but no control characters or line separators.
+var leadingSpaces = regexp.MustCompile(`^\p{Zs}+`)
+
+// endsWithCloser reports whether a line ends with a quote, or with the end of a JSON value, that has
+// no backslash before it. printf %q escapes these characters.
+func endsWithCloser(line []byte) bool {
+	last := len(line) - 1
+	return last > 0 && strings.IndexByte(`'"]}`, line[last]) >= 0 && line[last-1] != '\\'
+}
+
+// decodeWords parses a line of shell words. It adds nothing to t if it fails.
+func (t *transaction) decodeWords(line []byte) error {
 	words, err := cli.SplitWords(string(line))
 	switch {
 	case err != nil:

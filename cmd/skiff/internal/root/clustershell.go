@@ -26,7 +26,8 @@ shell's flags apply to every command. The history is kept in memory only,
 because it contains values.
 
 A line is one command, quoted as for 'skiff batch'. It has no pipes or
-redirections.
+redirections. As in any shell, put -- before keys and values that may begin with
+a dash.
 
 If standard input is not a terminal, the shell reads one command per line, and
 exits at the first failure. A program that 'lock' runs then gets an empty
