@@ -135,7 +135,8 @@ func (t *transaction) decodeLine(line []byte) error {
 	}
 
 	// Trailing spaces are data where printf %q can have written them: it escapes an ASCII space, and
-	// leaves others bare, such as U+00A0. After a closing quote or a complete line, they are padding.
+	// leaves others bare, such as U+00A0. They are padding after a closing quote, or if they would
+	// make the line invalid.
 	spaces := leadingSpaces.Find(line[len(trimmed):])
 	if len(spaces) > 0 && !endsWithCloser(trimmed) {
 		if err := t.decodeWords(line[:len(trimmed)+len(spaces)]); err == nil {
