@@ -156,6 +156,12 @@ func (r *partnerRunner) saveStatus(ctx context.Context, p Partner, status *Statu
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 
+	// SyncPartner stores the site ids in the status, from another process. A save must not undo that.
+	_, statusVersion, err := readValue(ctx, r.meta, statusKey(p.Name))
+	if err != nil {
+		return
+	}
+
 	last, partnerVersion, err := r.loadPartner(ctx, p.Name)
 	if err != nil || !reflect.DeepEqual(last.Partner, p) {
 		return // the next save may succeed; a changed partner stops this link
@@ -171,5 +177,6 @@ func (r *partnerRunner) saveStatus(ctx context.Context, p Partner, status *Statu
 		last.Compare = r.partnerCursorIsCompacted(ctx, p, last.Status.B.Site)
 	}
 
-	_, _ = r.putJSON(ctx, statusKey(p.Name), &last, skiff.IfVersion(partnerKey(p.Name), partnerVersion))
+	_, _ = r.putJSON(ctx, statusKey(p.Name), &last,
+		skiff.IfVersion(partnerKey(p.Name), partnerVersion), skiff.IfVersion(statusKey(p.Name), statusVersion))
 }
