@@ -49,7 +49,7 @@ const (
 )
 
 // Serve runs the jobs whenever the node is the leader, until ctx is done. It returns after all jobs
-// have exited. Call it once.
+// have exited. Call it once. See also [WithRefusal].
 func (r *Runner[J]) Serve(ctx context.Context) error {
 	r.Logger = logutil.OrDefault(r.Logger)
 	r.running = map[string]*runningJob[J]{}
@@ -95,7 +95,11 @@ func (r *Runner[J]) reconcile(ctx context.Context, jobs map[string]J) {
 		}
 		jobCtx, cancel := context.WithCancel(ctx)
 		running := &runningJob[J]{job: job, cancel: cancel}
-		running.exited.Go(func() { r.supervise(jobCtx, name, job) })
+		if reason := refusalOf(ctx); reason != nil {
+			running.exited.Go(func() { r.refuse(jobCtx, name, job, reason) })
+		} else {
+			running.exited.Go(func() { r.supervise(jobCtx, name, job) })
+		}
 		r.running[name] = running
 	}
 }
@@ -116,6 +120,16 @@ func (r *Runner[J]) supervise(ctx context.Context, name string, job J) {
 			}
 			r.Failed(ctx, job, err)
 		}
+		syncutil.Sleep(ctx, retryInterval)
+	}
+}
+
+// refuse reports that a job must not run, until ctx is done. It stores the reason repeatedly, because
+// that can fail, and because a job that is removed and added between two polls loses its status.
+func (r *Runner[J]) refuse(ctx context.Context, name string, job J, reason error) {
+	r.Logger.Warn(r.Kind+" not started", "name", name, "err", reason)
+	for ctx.Err() == nil {
+		r.Failed(ctx, job, reason)
 		syncutil.Sleep(ctx, retryInterval)
 	}
 }
