@@ -201,6 +201,7 @@ groups:
           severity: warning
         annotations:
           summary: The link of {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }} with {{ $labels.partner }} does not replicate all writes
+          description: '"skiff link status" has the reason.{{ if $labels.group }} "skiff serve" runs links only in the groups of --trusted-group.{{ end }}'
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-link-has-stalled
       - alert: SkiffMirrorStalled
         expr: |
@@ -214,6 +215,7 @@ groups:
           severity: warning
         annotations:
           summary: The mirror into "{{ $labels.into }}" of {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }} does not follow its source
+          description: '"skiff mirror status" has the reason.{{ if $labels.group }} "skiff serve" runs mirrors only in the groups of --trusted-group.{{ end }}'
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-mirror-has-stalled
       - alert: SkiffViewLeaked
         expr: skiff_view_oldest_seconds > 1800

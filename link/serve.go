@@ -34,6 +34,10 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // All nodes should call it. It applies changes to the partners within a second, and waits for
 // unreachable ones. It logs when a link starts, why it stops, and when a cluster has a new site id
 // (see [Renew]). A nil logger means [slog.Default], for warnings and errors only.
+//
+// Each admin of the cluster can store a partner, and so chooses the addresses that dial gets and the
+// files that this process reads. Do not call ServePartners for a tenant's group: the node's own
+// credentials open all other groups.
 func ServePartners(ctx context.Context, node *skiff.Node, dial DialPartner, logger *slog.Logger) error {
 	logger = logutil.OrDefault(logger)
 	r := partnerRunner{clusterHandle: newClusterHandle(node.DB()), dial: dial, logger: logger}

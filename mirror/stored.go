@@ -190,6 +190,10 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // ctx is done. Call it on every node. Changes to stored mirrors take effect within about two
 // seconds. It logs when a mirror starts and why it stops. A nil logger means [slog.Default], for
 // warnings and errors only.
+//
+// Each admin of the cluster can store a mirror, and so chooses the addresses that dial gets and the
+// files that this process reads. Do not call ServeStored for a tenant's group: the node's own
+// credentials open all other groups.
 func ServeStored(ctx context.Context, node *skiff.Node, dial DialSource, logger *slog.Logger) error {
 	s := storedRunner{cluster: cluster{node.DB()}, dial: dial}
 	runner := jobs.Runner[Stored]{

@@ -3,6 +3,7 @@ package monitoring
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -104,4 +105,19 @@ func TestPromotedCopyHasNoMetrics(t *testing.T) {
 			t.Errorf("after the promotion, the metrics have %d mirrors, want 0", got)
 		}
 	})
+}
+
+// A metric cannot carry the stored error of a job that its group must not run.
+func TestReplicationAlertsNameTrustedGroup(t *testing.T) {
+	t.Parallel()
+	descriptions := map[string]string{}
+	for _, rule := range rules(t) {
+		descriptions[rule.Alert] = rule.Annotations["description"]
+	}
+
+	for _, alert := range []string{"SkiffLinkStalled", "SkiffMirrorStalled"} {
+		if got := descriptions[alert]; !strings.Contains(got, "--trusted-group") {
+			t.Errorf("%s has the description %q, want --trusted-group in it", alert, got)
+		}
+	}
 }

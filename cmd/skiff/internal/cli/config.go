@@ -30,6 +30,8 @@ type Config struct {
 	TLSKey        string `json:"tls_key"`
 	TLSMemberName string `json:"tls_member_name"`
 	TLSAllowPlain bool   `json:"tls_allow_plain"`
+
+	TrustedGroups []string `json:"trusted_groups"`
 }
 
 // ReadConfig parses the config file at path. An empty path yields an empty Config.
@@ -123,6 +125,7 @@ func ApplySettings(cmd *cobra.Command, getenv func(string) string) error {
 		{"tls-key", "SKIFF_TLS_KEY", file.TLSKey},
 		{"tls-member-name", "SKIFF_TLS_MEMBER_NAME", file.TLSMemberName},
 		{"tls-allow-plain", "SKIFF_TLS_ALLOW_PLAIN", strconv.FormatBool(file.TLSAllowPlain)},
+		{"trusted-group", "SKIFF_TRUSTED_GROUPS", strings.Join(file.TrustedGroups, ",")},
 	} {
 		f := cmd.Flag(s.flag)
 		if f == nil || f.Changed {

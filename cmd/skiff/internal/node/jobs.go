@@ -4,12 +4,27 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"sync"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
+	"github.com/skiffdb/skiff/internal/addon/jobs"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
 )
+
+// serveJobs runs the links and mirrors that are stored in a node's cluster, until ctx is done. In a
+// group that is not trusted, it only stores why they do not run.
+func (s *nodeServer) serveJobs(ctx context.Context, node *skiff.Node) {
+	if reason := s.trusted.refusal(node.Address()); reason != nil {
+		ctx = jobs.WithRefusal(ctx, reason)
+	}
+
+	var running sync.WaitGroup
+	running.Go(func() { _ = serveLinks(ctx, s.e, node, s.tls, s.options.Logger) }) // both return only ctx's error
+	running.Go(func() { _ = serveMirrors(ctx, s.e, node, s.tls, s.options.Logger) })
+	running.Wait()
+}
 
 // remoteDialer returns a function that connects to another cluster, the partner of a link or the
 // source of a mirror. The function uses remoteTLS, or base.TLS if remoteTLS is nil. If the other

@@ -54,6 +54,10 @@ a folder in --dir. All share ADDRESS, whose default port is 9163, as in --peer, 
 --moved-from. Clients address a group as ADDRESS/GROUP. If a group fails or is removed from its
 cluster, a "failed" or "removed" line names it, and the others continue.
 
+A group's stored links and mirrors run only if --trusted-group names it, also if the group is part
+of ADDRESS. They use the node's credentials and files, so the admins of a trusted group can reach
+whatever the node can, including all other groups. Give all machines the same list.
+
 Security: an ADDRESS that is not on the loopback interface needs TLS (see "skiff secret") or
 --insecure.
 
@@ -106,6 +110,7 @@ func runServe(cmd *cobra.Command, e *cli.Env, f *serveFlags, address string) err
 
 	f.http.Member, f.api.Member = address, address
 	s := nodeServer{e: e, address: address, options: o, tls: o.TLS, events: f.events, used: new(usedDir)}
+	s.trusted = f.trusted
 	s.firstStartErr = f.firstStartError(e, cmd, address)
 	return daemon.RetryDuringBoot(ctx, e, o.TLS, address, func() error {
 		if len(f.groups) > 0 {
@@ -166,6 +171,7 @@ type nodeServer struct {
 	options skiff.Options
 	tls     *skiff.TLS // for links, mirrors and HTTP; options.TLS is nil with --group
 	events  bool       // print events
+	trusted trustedGroups
 
 	firstStartErr error // refuses the command line, but only if the node is new
 
@@ -249,8 +255,7 @@ func (s *nodeServer) runNode(ctx context.Context) (started bool, err error) {
 
 	jobsCtx, cancelJobs := context.WithCancel(ctx)
 	var jobs sync.WaitGroup
-	jobs.Go(func() { _ = serveLinks(jobsCtx, e, node, s.tls, o.Logger) }) // both run until jobsCtx is canceled
-	jobs.Go(func() { _ = serveMirrors(jobsCtx, e, node, s.tls, o.Logger) })
+	jobs.Go(func() { s.serveJobs(jobsCtx, node) })
 
 	err = s.superviseNode(ctx, node)
 	if ctx.Err() != nil {

@@ -19,6 +19,7 @@ type serveFlags struct {
 	options                     skiff.Options // Join still includes the discovery sources
 	tls                         skiff.TLS
 	groups                      []string
+	trusted                     trustedGroups
 	events, insecure            bool
 	logStore, logLevel, survive cli.Choice
 	http                        *daemon.HTTPOptions
@@ -41,6 +42,8 @@ func addServeFlags(flags *pflag.FlagSet) *serveFlags {
 		"store nothing on disk; after a restart the node copies the data from the others")
 	cli.AddList(flags, &f.groups, "group", "",
 		"`names` of groups that share ADDRESS, each with a subdirectory in --dir")
+	cli.AddList(flags, (*[]string)(&f.trusted), "trusted-group", "",
+		"`names` of the groups whose stored links and mirrors run; their admins can reach whatever the node can")
 	flags.StringToStringVar(&o.Tags, "tag", nil, "node label as `name=value`, shown by 'skiff peers -o json'")
 	cli.AddList(flags, &o.Listen, "listen", "", "`addresses` to listen on (default ADDRESS)")
 	flags.Var(&f.logStore, "log-store", "Raft log store for a new data directory (default wal)")
@@ -156,7 +159,7 @@ func (f *serveFlags) nodeOptions(e *cli.Env, addr string) (o skiff.Options, _ st
 
 	err = cmp.Or(
 		checkExposure(addr, o, f.insecure), f.http.CheckExposure(o.TLS != nil || f.insecure), f.http.CheckHosts(),
-		f.api.Check(&o, len(f.groups) > 0, f.insecure), f.checkPlacement(),
+		f.api.Check(&o, len(f.groups) > 0, f.insecure), f.checkPlacement(), f.trusted.check(addr, f.groups),
 	)
 	if err != nil {
 		return o, "", err

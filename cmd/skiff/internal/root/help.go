@@ -51,6 +51,8 @@ name other nodes than a file that --config names.
 --tls-member-name and --tls-allow-plain work the same way. SKIFF_TOKEN holds an
 access token. There is no flag for the token itself; --token-file reads it from
 a file.
+--trusted-group of 'skiff serve' is SKIFF_TRUSTED_GROUPS, or the list
+"trusted_groups" in the file.
 An empty flag is an error, since it usually comes from an unset variable.
 In address lists, lines that start with # are comments.
 

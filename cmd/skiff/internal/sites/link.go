@@ -30,7 +30,8 @@ each key the last write wins, unless --resolve says otherwise. Counters and sets
 are merged.
 
 A cluster's leader runs its links. Only one of the two clusters needs to add the
-other as a partner.`,
+other as a partner. In a group, the leader runs them only with
+'skiff serve --trusted-group'.`,
 		Example: `  skiff link plan 10.1.0.1:9490
   skiff link add paris 10.1.0.1:9490
   skiff link status`,
@@ -446,7 +447,10 @@ func newLinkSyncCmd(e *cli.Env) *cobra.Command {
 		Short: "Catch up with a partner in both directions",
 		Long: `Catch up with a partner. When the command exits, each cluster has all writes
 that the other had when it started. It waits for keys that are written too often
-to be merged; 'skiff link status' names them.`,
+to be merged; 'skiff link status' names them.
+
+The command itself connects to the addresses that an admin of this cluster has
+stored. It uses your credentials, or the files that the link names.`,
 		Example: `  skiff link sync paris`,
 		Args:    cobra.ExactArgs(1),
 	}

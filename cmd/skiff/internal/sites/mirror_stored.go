@@ -77,7 +77,7 @@ func newMirrorAddCmd(e *cli.Env) *cobra.Command {
 		Short: "Add or update a mirror that the target cluster runs itself",
 		Long: `Store a mirror in the target cluster. The target's leader runs it, so there is
 no process to supervise. It starts within seconds; 'skiff mirror status' shows
-its state.
+its state. In a group, it runs only with 'skiff serve --trusted-group'.
 
 The leader connects to the source with its own certificate. If the source uses
 another CA or secret, create a client certificate there, grant its role, and
