@@ -6,6 +6,8 @@ import (
 	"net/http"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/httputil"
+	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
 // Probes returns a handler that answers two health probes from the node's memory, with 200 or 503.
@@ -17,7 +19,8 @@ import (
 //     surviving nodes.
 //   - /readyz is for readiness. It fails unless [skiff.Stats.Ready] is set. Its text has the
 //     reason, such as "starting" during a repair. That can name the addresses of other nodes, so a
-//     public proxy should not forward this path.
+//     public proxy should not forward this path. Addresses include the group, so over TLS a
+//     group's node gives the full reason only to a client with a certificate.
 //
 // A program that calls [skiff.Node.Run] must serve the probes before that call, and not from its
 // function: the function runs only after a repair, which can take as long as a snapshot transfer.
@@ -31,7 +34,7 @@ func Probes(node *skiff.Node, next http.Handler) http.Handler {
 		case "/healthz":
 			writeLiveness(w, node.State())
 		case "/readyz":
-			writeReadiness(w, node)
+			writeReadiness(w, r, node)
 		default:
 			next.ServeHTTP(w, r)
 		}
@@ -45,11 +48,15 @@ func writeLiveness(w http.ResponseWriter, state skiff.State) {
 	fmt.Fprintln(w, state)
 }
 
-func writeReadiness(w http.ResponseWriter, node *skiff.Node) {
+func writeReadiness(w http.ResponseWriter, r *http.Request, node *skiff.Node) {
 	stats := node.Stats()
 	if stats.Ready {
 		fmt.Fprintln(w, "ready")
 		return
+	}
+
+	if _, group := address.SplitGroup(node.Address()); group != "" && httputil.LacksCertificate(r) {
+		stats.WaitingFor = "" // its addresses name the group
 	}
 
 	// StateStopped is also the state before Start has returned. A node that is stopping has an uptime,

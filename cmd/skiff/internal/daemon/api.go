@@ -111,7 +111,7 @@ func withProbes(node ProbeTarget, keyAPI http.Handler) http.Handler {
 			keyAPI.ServeHTTP(w, r)
 			return
 		}
-		ok, line := probe(node)
+		ok, line := probe(visibleTo(r, node))
 		AnswerProbe(w, ok, line)
 	})
 }

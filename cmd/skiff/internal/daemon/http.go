@@ -229,7 +229,7 @@ func MetricsHandler(c ...prometheus.Collector) http.Handler {
 // requireCertificate rejects TLS requests that have no verified client certificate.
 func requireCertificate(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.TLS != nil && len(r.TLS.VerifiedChains) == 0 {
+		if httputil.LacksCertificate(r) {
 			http.Error(w, "this needs a client certificate", http.StatusForbidden)
 			return
 		}
@@ -247,11 +247,29 @@ type ProbeTarget interface {
 // if it should get no requests.
 func addProbes(mux *http.ServeMux, node ProbeTarget) {
 	for path, probe := range Probes {
-		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
-			ok, line := probe(node)
+		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
+			ok, line := probe(visibleTo(r, node))
 			AnswerProbe(w, ok, line)
 		})
 	}
+}
+
+// visibleTo returns the node as the sender of r may see it. A group's name can be a customer's, so
+// with TLS it needs a client certificate.
+func visibleTo(r *http.Request, node ProbeTarget) ProbeTarget {
+	if httputil.LacksCertificate(r) {
+		return groupHider{node}
+	}
+	return node
+}
+
+// groupHider removes the group from the leader's address, which /readyz shows.
+type groupHider struct{ ProbeTarget }
+
+func (h groupHider) Stats() skiff.Stats {
+	s := h.ProbeTarget.Stats()
+	s.Leader, _ = address.SplitGroup(s.Leader)
+	return s
 }
 
 // Probes maps the path of each health probe to its check, which returns the result and the response

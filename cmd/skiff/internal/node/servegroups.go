@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/internal/addon/groupopts"
+	"github.com/skiffdb/skiff/internal/addon/httputil"
 	"github.com/skiffdb/skiff/internal/base/descriptors"
 )
 
@@ -148,7 +149,7 @@ func (g *groupServer) run(ctx context.Context) error {
 	return nil
 }
 
-// groupsHandler serves the web UIs and metrics of all groups, and probes with one line per group.
+// groupsHandler serves the web UIs and metrics of all groups, and probes that cover them all.
 // Metrics get a "group" label.
 func groupsHandler(o *daemon.HTTPOptions, groups []*groupServer) http.Handler {
 	mux, private := o.Mux(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -165,18 +166,36 @@ func groupsHandler(o *daemon.HTTPOptions, groups []*groupServer) http.Handler {
 
 	addGroupUIs(private, groups)
 	for path, probe := range daemon.Probes {
-		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) {
-			allOK := true
-			lines := make([]string, len(groups))
-			for i, g := range groups {
-				ok, line := g.probe(probe)
-				allOK = allOK && ok
-				lines[i] = g.name + ": " + line
+		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
+			ok, text := probeGroups(groups, probe)
+			if httputil.LacksCertificate(r) {
+				text = anonymousProbeText(ok)
 			}
-			daemon.AnswerProbe(w, allOK, strings.Join(lines, "\n"))
+			daemon.AnswerProbe(w, ok, text)
 		})
 	}
 	return mux
+}
+
+// probeGroups runs the check of /healthz or /readyz on all groups. The text has a line for each.
+func probeGroups(groups []*groupServer, check func(daemon.ProbeTarget) (bool, string)) (allOK bool, text string) {
+	allOK = true
+	lines := make([]string, len(groups))
+	for i, g := range groups {
+		ok, line := g.probe(check)
+		allOK = allOK && ok
+		lines[i] = g.name + ": " + line
+	}
+	return allOK, strings.Join(lines, "\n")
+}
+
+// anonymousProbeText is a probe's text for a TLS client without a certificate. Groups can be
+// customers, so it reveals neither their names nor their number.
+func anonymousProbeText(ok bool) string {
+	if ok {
+		return "ok"
+	}
+	return "not ok; the state of each group needs a client certificate"
 }
 
 // probe runs the check of /healthz or /readyz on this group's node. A removed group passes, so that
