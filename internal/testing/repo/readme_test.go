@@ -378,7 +378,7 @@ skiff get stock/k
 
 	t.Run("groups", func(t *testing.T) {
 		script := strings.Join(blocksOf(t, "docs/groups.md", "sh"), "") + "skiff scan --node 127.0.0.1:9163/orders\n"
-		script = strings.NewReplacer(" &\n", " 2>>log &\nawait 2 ready\n", "127.0.0.1:9163", "127.0.0.1:9490").Replace(script)
+		script = strings.NewReplacer(" &\n", " 2>>log &\nawait 2 ready\n", ":9163", ":9490", ":9164", ":9491").Replace(script)
 		if out := runReadme(t, dir, script); string(out) != "order/1\tuser/1\n" {
 			t.Errorf("want only the key order/1 with the value user/1 in the output:\n%s", out)
 		}
