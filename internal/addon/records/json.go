@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
 	"strconv"
 	"time"
-	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
 
@@ -234,36 +234,6 @@ func invalidJSON(err error) error {
 	return fmt.Errorf("not valid JSON: %w", err)
 }
 
-// hasLoneSurrogate reports whether a JSON string contains an unpaired UTF-16 surrogate escape,
-// which encoding/json would silently replace.
-func hasLoneSurrogate(raw []byte) bool {
-	// escapeAt returns the UTF-16 code unit of the \uXXXX escape at an offset, or 0 without one.
-	escapeAt := func(at int) rune {
-		if at+6 > len(raw) || raw[at] != '\\' || raw[at+1] != 'u' {
-			return 0
-		}
-		n, err := strconv.ParseUint(string(raw[at+2:at+6]), 16, 16)
-		if err != nil {
-			return 0
-		}
-		return rune(n)
-	}
-
-	for i := 0; i < len(raw); i++ {
-		if raw[i] != '\\' {
-			continue
-		}
-		if first := escapeAt(i); utf16.IsSurrogate(first) {
-			if utf16.DecodeRune(first, escapeAt(i+6)) == unicode.ReplacementChar {
-				return true
-			}
-			i += 10 // with i++ below and in the loop header, this skips both escapes
-		}
-		i++ // skips the escaped character, which may be a backslash
-	}
-	return false
-}
-
 // Record returns the fields as a Record. Other fields are an error.
 func (f Fields) Record() (Record, error) {
 	key, err := f.Take("key")
@@ -332,13 +302,14 @@ func (f Fields) Text(name string) (text string, found bool, err error) {
 		return "", false, nil
 	case raw[0] != '"':
 		return "", true, fmt.Errorf("%q is not a string", name)
-	case hasLoneSurrogate(raw):
+	}
+
+	// json.Unmarshal would replace an unpaired surrogate. DecodeFields has refused all other errors.
+	unquoted, err := jsontext.AppendUnquote(nil, raw)
+	if err != nil {
 		return "", true, fmt.Errorf("%q has half a surrogate pair", name)
 	}
-	if err := json.Unmarshal(raw, &text); err != nil {
-		return "", true, fmt.Errorf("%q: %w", name, err)
-	}
-	return text, true, nil
+	return string(unquoted), true, nil
 }
 
 // Number removes and returns a field that holds an unsigned integer.
