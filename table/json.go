@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding"
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"io"
 	"reflect"
@@ -54,8 +55,7 @@ import (
 //     method returns true as zero.
 //   - In an interface, a struct, a slice and a number read back as a map[string]any, an []any and a
 //     float64.
-//   - A json.RawMessage loses its white space. If encoding/json is built on its v2, U+2028 and
-//     U+2029 in it are escaped.
+//   - A json.RawMessage loses its white space.
 //   - A field that T does not have is ignored. A read-modify-write keeps it; see [Table].
 type JSON[T any] struct{}
 
@@ -119,9 +119,20 @@ var strictJSONCodec = valueCodec{
 	isStrict:    true,
 }
 
+var jsonMarshalerTo = marshaler{
+	iface:  reflect.TypeFor[jsonv2.MarshalerTo](),
+	method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalJSONTo") },
+}
+
 var jsonMarshaler = marshaler{
 	iface:  reflect.TypeFor[json.Marshaler](),
 	method: func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("MarshalJSON") },
+}
+
+var textAppender = marshaler{
+	iface:        reflect.TypeFor[encoding.TextAppender](),
+	method:       func(t reflect.Type) (reflect.Method, bool) { return t.MethodByName("AppendText") },
+	writesScalar: true,
 }
 
 var textMarshaler = marshaler{
@@ -130,13 +141,19 @@ var textMarshaler = marshaler{
 	writesScalar: true,
 }
 
+var jsonUnmarshalers = []reflect.Type{
+	reflect.TypeFor[jsonv2.UnmarshalerFrom](),
+	reflect.TypeFor[json.Unmarshaler](),
+	reflect.TypeFor[encoding.TextUnmarshaler](),
+}
+
 // jsonFormat describes which tags and methods encoding/json uses, so that Encode can detect content
-// that it would drop. json_v2.go adds methods.
+// that it would drop.
 var jsonFormat = &format{
 	name:         "json",
 	tags:         []string{"json"},
-	marshalers:   []marshaler{jsonMarshaler, textMarshaler},
-	unmarshalers: []reflect.Type{reflect.TypeFor[json.Unmarshaler](), reflect.TypeFor[encoding.TextUnmarshaler]()},
+	marshalers:   []marshaler{jsonMarshalerTo, jsonMarshaler, textAppender, textMarshaler},
+	unmarshalers: jsonUnmarshalers,
 	needsAddress: true,
 	syntax:       &jsonSyntax,
 	bypass:       "; table.UncheckedJSON skips this check",

@@ -41,13 +41,9 @@ func (f *format) search(s step, v reflect.Value, wanted contents, depth int, vis
 	return nil
 }
 
-// escapedReplacement is what encoding/json writes for a byte that is not valid UTF-8. It writes a
-// valid U+FFFD unescaped, and encoding/json/v2 does that for both.
-var escapedReplacement = []byte(`\ufffd`)
-
 // findInvalidUTF8 returns a string in v that is not valid UTF-8, or nil. b is the encoding of v.
 func findInvalidUTF8(c valueCodec, v reflect.Value, b []byte) *badPart {
-	if !bytes.Contains(b, escapedReplacement) && !bytes.Contains(b, []byte(string(utf8.RuneError))) {
+	if !bytes.Contains(b, []byte(string(utf8.RuneError))) {
 		return nil
 	}
 
@@ -69,20 +65,7 @@ func (c valueCodec) isInvalidUTF8(v reflect.Value, l *layout) bool {
 		text, _ := marshalText(addressable(v))
 		return !utf8.Valid(text)
 	}
-
-	// The type's own method has written the JSON. An escape that it merely passes on, as a
-	// json.RawMessage does, is still there after a round trip.
-	before := c.countReplacements(v)
-	if before == 0 {
-		return false
-	}
-	decoded, err := c.roundTrip(v)
-	return err == nil && c.countReplacements(decoded) < before
-}
-
-func (c valueCodec) countReplacements(v reflect.Value) int {
-	b, _ := c.marshal(addressable(v).Addr().Interface())
-	return bytes.Count(b, escapedReplacement)
+	return false // the type's own method has written the JSON
 }
 
 // findRoundedInteger returns an integer within an interface in v that a float64 cannot hold, or nil.

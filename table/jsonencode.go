@@ -3,6 +3,8 @@ package table
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"reflect"
 	"time"
@@ -20,25 +22,24 @@ func marshalJSON(pointer any) ([]byte, error) {
 
 	v := reflect.ValueOf(pointer).Elem()
 	holds := jsonFormat.shapeOf(v.Type()).holds
+
+	var options []jsonv2.Options
 	if holds&(times|interfaces) != 0 && hasZoneOffset(b) && hasPart(v, times, hasOffsetSeconds) {
-		v = shallowCopy(v)
-		moveToUTC(v)
-		b, err = json.Marshal(v.Addr().Interface())
+		options = append(options, exactTimes)
 	}
 	if holds&(rawJSON|interfaces) != 0 && bytes.Contains(b, []byte(`\u`)) && hasPart(v, rawJSON, hasHTML) {
-		b, err = marshalUnescaped(v.Addr().Interface())
+		options = append(options, jsontext.EscapeForHTML(false))
+		options = append(options, jsontext.EscapeForJS(!hasPart(v, rawJSON, hasLineSeparator)))
 	}
 
-	const maxDepth = 10_000             // of the decoder; the encoder has no limit
-	mayBeTooDeep := len(b) > 2*maxDepth // each level takes two brackets
-	if err == nil && mayBeTooDeep && !json.Valid(b) {
-		return nil, errors.New("json: the value is nested too deeply to be decoded")
+	if options == nil {
+		return b, nil
 	}
-	return b, err
+	return jsonv2.Marshal(pointer, json.DefaultOptionsV1(), jsonv2.JoinOptions(options...))
 }
 
 // hasPart reports whether v has an encoded part of one kind that matches. It is false for a cyclic
-// value, so moveToUTC never meets one.
+// value.
 func hasPart(v reflect.Value, kind contents, matches func(reflect.Value) bool) bool {
 	p := partFinder{kind: kind, matches: matches}
 	p.visit(v, 0 /* depth */)
@@ -88,18 +89,14 @@ func (p *partFinder) visit(v reflect.Value, depth int) {
 	}
 }
 
-// hasHTML reports whether raw JSON has a character that json.Marshal escapes. Other bytes with a
-// MarshalJSON, such as a hash, are not JSON.
-func hasHTML(raw reflect.Value) bool {
-	return raw.Kind() == reflect.Slice && bytes.ContainsAny(raw.Bytes(), "<>&\u2028\u2029") && json.Valid(raw.Bytes())
-}
+// hasHTML reports whether raw JSON has a character that json.Marshal escapes.
+func hasHTML(raw reflect.Value) bool { return rawContainsAny(raw, "<>&\u2028\u2029") }
 
-func marshalUnescaped(pointer any) ([]byte, error) {
-	var b bytes.Buffer
-	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false)
-	err := e.Encode(pointer)
-	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err
+func hasLineSeparator(raw reflect.Value) bool { return rawContainsAny(raw, "\u2028\u2029") }
+
+// rawContainsAny is false for other bytes with a MarshalJSON, such as a hash, which are not JSON.
+func rawContainsAny(raw reflect.Value, chars string) bool {
+	return raw.Kind() == reflect.Slice && bytes.ContainsAny(raw.Bytes(), chars) && json.Valid(raw.Bytes())
 }
 
 // hasZoneOffset reports whether a string in b may end like a time that is not in UTC: +01:00".
@@ -127,60 +124,30 @@ func hasOffsetSeconds(v reflect.Value) bool {
 	return offset%60 != 0
 }
 
-// moveToUTC converts the times in v whose offsets have seconds. v is a shallow copy of the caller's
-// value, so moveToUTC first copies each part that the two share.
-func moveToUTC(v reflect.Value) {
-	s := jsonFormat.shapeOf(v.Type())
-	if s.holds&(times|interfaces) == 0 || !v.CanSet() || v.IsZero() {
-		return
+// exactTimes writes a time in UTC if its offset has seconds. It matches all marshalers, because a
+// struct that embeds a time.Time inherits its MarshalJSON.
+var exactTimes = jsonv2.WithMarshalers(jsonv2.MarshalToFunc(func(e *jsontext.Encoder, m json.Marshaler) error {
+	v := marshalerOrigin(reflect.ValueOf(m))
+	if !v.IsValid() || !hasOffsetSeconds(v) {
+		return errors.ErrUnsupported // selects the default encoding
 	}
 
-	switch v.Kind() {
-	case reflect.Pointer:
-		v.Set(copyInUTC(v.Elem()).Addr())
-	case reflect.Interface:
-		v.Set(copyInUTC(v.Elem()))
-	case reflect.Map:
-		copied := reflect.MakeMap(v.Type())
-		for key, value := range v.Seq2() {
-			copied.SetMapIndex(copyInUTC(key), copyInUTC(value))
-		}
-		v.Set(copied)
-	case reflect.Slice, reflect.Array:
-		if v.Kind() == reflect.Slice {
-			v.Set(reflect.AppendSlice(reflect.MakeSlice(v.Type(), 0, v.Len()), v))
-		}
-		for i := range v.Len() {
-			moveToUTC(v.Index(i))
-		}
-	default: // a struct
-		if v.Type() == timeType && hasOffsetSeconds(v) {
-			at, _ := reflect.TypeAssert[time.Time](v)
-			v.Set(reflect.ValueOf(at.UTC()))
-		}
-		for _, fld := range s.byPointer.written() {
-			moveFieldToUTC(v, fld.index)
-		}
-	}
-}
+	at, _ := reflect.TypeAssert[time.Time](v)
+	return jsonv2.MarshalEncode(e, at.UTC())
+}))
 
-func copyInUTC(v reflect.Value) reflect.Value {
-	copied := shallowCopy(v)
-	moveToUTC(copied)
-	return copied
-}
-
-// moveFieldToUTC is moveToUTC for a field, which may be behind embedded pointers.
-func moveFieldToUTC(v reflect.Value, index []int) {
-	for _, i := range index {
-		if v.Kind() == reflect.Pointer {
-			if v.IsNil() || !v.CanSet() {
-				return
-			}
-			v.Set(shallowCopy(v.Elem()).Addr())
+// marshalerOrigin returns the part of v that declares v's marshaler. It is invalid if that part is
+// behind a nil pointer.
+func marshalerOrigin(v reflect.Value) reflect.Value {
+	for v.IsValid() {
+		switch origin := jsonFormat.shapeOf(v.Type()).byPointer.origin; {
+		case v.Kind() == reflect.Pointer, v.Kind() == reflect.Interface:
 			v = v.Elem()
+		case origin != nil:
+			v, _ = v.FieldByIndexErr(origin[0].index)
+		default:
+			return v
 		}
-		v = v.Field(i)
 	}
-	moveToUTC(v)
+	return v
 }

@@ -7,7 +7,6 @@ import (
 	"math"
 	"math/big"
 	"net/netip"
-	"reflect"
 	"sync"
 	"testing"
 	"time"
@@ -152,22 +151,25 @@ func TestRawMessageIsNotEscaped(t *testing.T) {
 		`{"Name":"a","Body":{"url":"?a&b<c>"}}`)
 	equal(t, "row", encodeJSON(t, json.RawMessage(`"&"`)), `"&"`)
 	equal(t, "embedded", encodeJSON(t, struct{ json.RawMessage }{json.RawMessage(`"&"`)}), `"&"`)
-
-	// If encoding/json is built on v2, no option turns off the escape of U+2028.
-	if isV1 := reflect.TypeFor[json.RawMessage]().PkgPath() == "encoding/json"; isV1 {
-		equal(t, "line separator", encodeJSON(t, json.RawMessage("\"\u2028\"")), "\"\u2028\"")
-	}
+	equal(t, "line separator", encodeJSON(t, json.RawMessage("\"\u2028\"")), "\"\u2028\"")
 
 	// Values that always read back correctly keep their bytes.
 	equal(t, "string", encodeJSON(t, "&"), `"\u0026"`)
+	equal(t, "line separator beside raw HTML", encodeJSON(t, hook{"\u2028", json.RawMessage(`"&"`)}),
+		`{"Name":"\u2028","Body":"&"}`)
 	equal(t, "stored escaped", encodeJSON(t, hook{"&", json.RawMessage(`"\u0026"`)}),
 		`{"Name":"\u0026","Body":"\u0026"}`)
 }
 
 func TestTimesKeepTheirInstantInJSON(t *testing.T) {
 	type Inner struct{ At time.Time }
+	type zoned struct {
+		*embeddedTime
+		Zone string `json:"-"` // hides the method of time.Time
+	}
 	type value struct {
 		*Inner
+		Zoned    any
 		Promoted embeddedTime
 		List     []*time.Time
 		ByTime   map[time.Time][1]time.Time
@@ -177,6 +179,7 @@ func TestTimesKeepTheirInstantInJSON(t *testing.T) {
 	valueAt := func(at time.Time) *value {
 		return &value{
 			Inner:    &Inner{at},
+			Zoned:    zoned{embeddedTime: &embeddedTime{at}},
 			Promoted: embeddedTime{at},
 			List:     []*time.Time{&at, nil},
 			ByTime:   map[time.Time][1]time.Time{at: {at}},
