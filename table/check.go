@@ -79,6 +79,7 @@ type step struct {
 	index int           // of an element, plus one, so that 0 means unset
 
 	quoted bool // JSON writes the part as a string: it is a map's key, or has the option "string"
+	isKey  bool // the part is the entry's key, not its value
 }
 
 // addParentStep records that the part was reached through step s of its parent, and returns p.
@@ -145,7 +146,7 @@ func (f *format) parts(v reflect.Value, l *layout) iter.Seq2[step, reflect.Value
 			}
 		case reflect.Map:
 			for key, value := range v.Seq2() {
-				if !yield(step{key: key, quoted: true}, key) || !yield(step{key: key}, value) {
+				if !yield(step{key: key, quoted: true, isKey: true}, key) || !yield(step{key: key}, value) {
 					return
 				}
 			}

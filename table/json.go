@@ -27,7 +27,8 @@ import (
 //     Name in struct{ time.Time; Name string }. Give the embedded field a name.
 //   - A field with content that another field of the same JSON name hides, such as Base.ID in
 //     struct{ Base; ID string }. Rename one with a tag.
-//   - A string that is not valid UTF-8. Use a []byte.
+//   - A string that is not valid UTF-8, also if a marshaler writes it. Use a []byte. To find one
+//     behind MarshalJSON, Encode reads unexported fields too, except in a struct with a mutex.
 //   - An integer in an interface that a float64 cannot hold, such as 9007199254740993. Use a concrete
 //     type, a string, or [StrictJSON].
 //

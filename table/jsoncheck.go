@@ -3,14 +3,12 @@ package table
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math/big"
 	"reflect"
-	"unicode/utf8"
 )
 
-// This file finds the strings and the integers that encoding/json changes.
+// This file finds the integers that encoding/json changes. jsonutf8.go finds the strings.
 
 // visitor inspects a part of a value, to which s has led. It returns whether to visit the parts of
 // that part, and a bad part, which stops the search.
@@ -39,33 +37,6 @@ func (f *format) search(s step, v reflect.Value, wanted contents, depth int, vis
 		}
 	}
 	return nil
-}
-
-// findInvalidUTF8 returns a string in v that is not valid UTF-8, or nil. b is the encoding of v.
-func findInvalidUTF8(c valueCodec, v reflect.Value, b []byte) *badPart {
-	if !bytes.Contains(b, []byte(string(utf8.RuneError))) {
-		return nil
-	}
-
-	return c.search(step{}, v, allParts, 0 /* depth */, func(_ step, part reflect.Value, l *layout) (bool, *badPart) {
-		if c.isInvalidUTF8(part, l) {
-			return false, &badPart{err: errors.New("is not valid UTF-8; use a []byte, or strings.ToValidUTF8")}
-		}
-		return true, nil
-	})
-}
-
-func (c valueCodec) isInvalidUTF8(v reflect.Value, l *layout) bool {
-	switch {
-	case l.marshaler == nil:
-		return v.Kind() == reflect.String && !utf8.ValidString(v.String())
-	case !v.CanInterface():
-		return false
-	case l.marshaler.iface == textMarshaler.iface:
-		text, _ := marshalText(addressable(v))
-		return !utf8.Valid(text)
-	}
-	return false // the type's own method has written the JSON
 }
 
 // findRoundedInteger returns an integer within an interface in v that a float64 cannot hold, or nil.

@@ -38,36 +38,6 @@ func encodeJSON[T any](t *testing.T, v T) string {
 	return string(b)
 }
 
-func TestInvalidUTF8IsRefusedInJSON(t *testing.T) {
-	const invalid = "caf\xe9"
-	for _, test := range []struct {
-		name string
-		got  results
-		path string
-	}{
-		{"string", store(invalid), "string"},
-		{"field", store([]Job{{}, {Name: invalid}}), "value[1].Name"},
-		{"key", store(map[string]int{invalid: 1}), "]"},
-		{"in an interface", store(map[string]any{"a": []string{invalid}}), "value[a][0]"},
-		{"text", store(struct{ Token Secret }{Secret{invalid}}), "value.Token"},
-	} {
-		wantRefused(t, test.name+", JSON", test.got.json, test.path)
-		wantRefused(t, test.name+", StrictJSON", test.got.strict, test.path)
-		require.NoError(t, test.got.msgpack)
-	}
-
-	if b, _ := json.Marshal(invalid); string(b) == `"caf\ufffd"` { // encoding/json/v2 leaves no trace
-		wantRefused(t, "own method", store(aliased{Name: invalid}).json, "aliased")
-	}
-
-	require.NoError(t, errors.Join(
-		store("\ufffd").json,
-		store(`\ufffd`).json,
-		store(aliased{Name: "\ufffd"}).json,
-		store(json.RawMessage(`"\ufffd"`)).json,
-		store([]byte(invalid)).json))
-}
-
 func TestRoundedIntegersAreRefusedInJSON(t *testing.T) {
 	const odd = 1<<53 + 1
 	for name, v := range map[string]any{
