@@ -230,10 +230,24 @@ func (l *layout) droppedFieldError(t reflect.Type, fld field) *badPart {
 		bad := &badPart{err: fmt.Errorf(
 			`would be lost, because several fields are named %q; rename one with a tag, or omit it with json:"-"`,
 			fld.key)}
+		if fld.isFallback {
+			bad.err = errors.New("would be lost, because another map or raw JSON has the tag option embed; remove one option")
+		}
+
 		for n := len(fld.index); n > 0; n-- { // the name alone would denote another field
 			bad.addParentStep(step{field: t.FieldByIndex(fld.index[:n]).Name})
 		}
 		return bad
+	case len(l.stored) > 0 && !t.FieldByIndex(fld.index).IsExported():
+		return &badPart{
+			steps: []step{{field: fld.name}},
+			err:   errors.New("would be lost, because the methods of an unexported field cannot be called; export it"),
+		}
+	case len(l.stored) > 0 && !fld.embedded:
+		return &badPart{
+			steps: []step{{field: fld.name}},
+			err:   fmt.Errorf("would be lost, because %v has no field to embed; remove the tag option embed", fld.typ),
+		}
 	case len(l.stored) > 0: // t stores other fields; fld is an embedded struct that adds none
 		return &badPart{
 			steps: []step{{field: fld.name}},

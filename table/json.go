@@ -26,7 +26,9 @@ import (
 //   - An exported field with content next to an embedded type whose marshaler is promoted, such as
 //     Name in struct{ time.Time; Name string }. Give the embedded field a name.
 //   - A field with content that another field of the same JSON name hides, such as Base.ID in
-//     struct{ Base; ID string }. Rename one with a tag.
+//     struct{ Base; ID string }. Rename one with a tag. The tag option embed counts as embedding.
+//   - An entry of a map or jsontext.Value with the tag option embed that would read back as a field,
+//     such as "role" beside Role.
 //   - A string that is not valid UTF-8, also if a marshaler writes it. Use a []byte. To find one
 //     behind MarshalJSON, Encode reads unexported fields too, except in a struct with a mutex.
 //   - An integer in an interface that a float64 cannot hold, such as 9007199254740993. Use a concrete
@@ -142,6 +144,9 @@ var textMarshaler = marshaler{
 	writesScalar: true,
 }
 
+// jsonMarshalers are in order of precedence.
+var jsonMarshalers = []marshaler{jsonMarshalerTo, jsonMarshaler, textAppender, textMarshaler}
+
 var jsonUnmarshalers = []reflect.Type{
 	reflect.TypeFor[jsonv2.UnmarshalerFrom](),
 	reflect.TypeFor[json.Unmarshaler](),
@@ -153,9 +158,11 @@ var jsonUnmarshalers = []reflect.Type{
 var jsonFormat = &format{
 	name:         "json",
 	tags:         []string{"json"},
-	marshalers:   []marshaler{jsonMarshalerTo, jsonMarshaler, textAppender, textMarshaler},
+	marshalers:   jsonMarshalers,
 	unmarshalers: jsonUnmarshalers,
 	needsAddress: true,
+	ruleOf:       jsonRuleOf,
+	checksOf:     jsonChecksOf,
 	syntax:       &jsonSyntax,
 	bypass:       "; table.UncheckedJSON skips this check",
 }

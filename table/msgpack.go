@@ -76,14 +76,17 @@ var msgpackFormat = &format{
 	resolve:  resolveMsgpackNames,
 	syntax:   &msgpackSyntax,
 	checksOf: msgpackChecksOf,
-	skips: func(f reflect.StructField) bool {
-		switch f.Type.Kind() {
-		case reflect.Func, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
-			return true
-		default:
-			return !f.IsExported() && f.Type.Kind() == reflect.Pointer
-		}
-	},
+	ruleOf:   msgpackRuleOf,
+}
+
+func msgpackRuleOf(f *format, sf reflect.StructField) (fieldRole, naming) {
+	switch kind := sf.Type.Kind(); {
+	case kind == reflect.Func, kind == reflect.Complex64, kind == reflect.Complex128, kind == reflect.UnsafePointer:
+		return ignoredField, naming{}
+	case kind == reflect.Pointer && !sf.IsExported():
+		return ignoredField, naming{}
+	}
+	return plainRuleOf(f, sf)
 }
 
 func marshalMsgpack(pointer any) (b []byte, err error) {

@@ -128,7 +128,7 @@ func parseKey(b []byte, v reflect.Value) error {
 }
 
 // textFormat finds fields of a key that a promoted MarshalText leaves out.
-var textFormat = &format{name: "text", marshalers: []marshaler{textMarshaler}, forKeys: true}
+var textFormat = &format{name: "text", marshalers: []marshaler{textMarshaler}, ruleOf: plainRuleOf, forKeys: true}
 
 // appendText appends the MarshalText encoding of a key. It returns an error if the text omits part
 // of the key, or does not decode back to the same key.

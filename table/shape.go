@@ -24,8 +24,8 @@ type format struct {
 	// needsAddress means that a pointer method is not called for a value without an address, such
 	// as one in a map.
 	needsAddress bool
-	// skips reports whether the library silently leaves out an exported or embedded field; may be nil.
-	skips func(reflect.StructField) bool
+	// ruleOf returns how the library treats a struct field.
+	ruleOf func(*format, reflect.StructField) (fieldRole, naming)
 	// resolve decides between the fields of struct t that share a name; nil means resolveJSONNames.
 	// hidden are those that do not read back.
 	resolve func(t reflect.Type, fields []field) (stored, hidden []field)
@@ -61,7 +61,10 @@ type shape struct {
 	// holds are the contents that a value can have.
 	holds contents
 	// fields are those that the library stores of a struct, or would without the struct's marshaler.
+	// They do not include a fallback.
 	fields []field
+	// entryType is the element type of the struct's fallback, if that is a map.
+	entryType reflect.Type
 	// byValue and byPointer are the layouts of a value without and with an address.
 	byValue, byPointer layout
 }
@@ -105,12 +108,33 @@ type field struct {
 	index    []int
 	typ      reflect.Type
 	embedded bool
+	hidden   bool // by another field with the same key
 
+	naming
+}
+
+func (fld field) isFallbackField() bool { return fld.isFallback }
+
+// fieldRole is what a library does with a struct field.
+type fieldRole int
+
+const (
+	ignoredField     fieldRole = iota // unexported, or omitted by its tag
+	storedField                       // written as its naming says
+	inlinedField                      // a struct whose fields count as those of its parent
+	unreachableField                  // skipped, since reflection cannot call the methods of an unexported field
+)
+
+// naming is how a stored field appears in the encoding.
+type naming struct {
 	key       string // the name in the encoding
 	tagged    bool   // a tag gives that name
 	quoted    bool   // the tag has the option "string"
 	omitEmpty bool
-	hidden    bool // by another field with the same key
+	exactCase bool // a JSON name in another case does not match
+	// isFallback means that the field is a map or raw JSON with the option "embed". It has no key, and
+	// holds all members that match no other field.
+	isFallback bool
 }
 
 // shapeOf returns how the format stores t. The result is cached.
@@ -132,6 +156,12 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 	if t.Kind() == reflect.Struct {
 		fields, _ := f.fieldsOf(t)
 		s.fields, _ = f.resolveNames(t, fields)
+	}
+	if i := slices.IndexFunc(s.fields, field.isFallbackField); i >= 0 {
+		if fallback := indirect(s.fields[i].typ); fallback.Kind() == reflect.Map {
+			s.entryType = fallback.Elem()
+		}
+		s.fields = slices.Delete(s.fields, i, i+1)
 	}
 
 	f.shapes.Store(t, s)
@@ -257,7 +287,7 @@ func (f *format) layoutOf(t, receiver reflect.Type) (l layout) {
 }
 
 // fieldsOf returns the fields of a struct that the library stores unless their names collide, with
-// embedded structs inlined. It also returns the exported embedded structs that contribute no field
+// embedded structs inlined. It also returns the embedded structs that contribute no field
 // although they are data.
 func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 	// collect visits the fields of t. path is the index path to t, and outer lists t and the structs
@@ -265,23 +295,22 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 	var collect func(t reflect.Type, path []int, outer []reflect.Type)
 	collect = func(t reflect.Type, path []int, outer []reflect.Type) {
 		for sf := range t.Fields() {
-			tagName, omitted := f.tagOf(sf)
-			fld := field{name: sf.Name, index: slices.Concat(path, sf.Index), typ: sf.Type, embedded: sf.Anonymous}
+			role, n := f.ruleOf(f, sf)
+			fld := field{name: sf.Name, index: slices.Concat(path, sf.Index), typ: sf.Type, embedded: sf.Anonymous, naming: n}
 			inner := indirect(sf.Type)
-			embedsStruct := sf.Anonymous && inner.Kind() == reflect.Struct
 
 			switch {
-			case omitted, !sf.IsExported() && !embedsStruct, f.skips != nil && f.skips(sf):
-				// The library ignores the field.
-			case !embedsStruct || tagName != "": // an embedded struct with a tag name is not inlined
-				fld.key, fld.tagged = cmp.Or(tagName, sf.Name), tagName != ""
-				fld.quoted, fld.omitEmpty = f.hasOption(sf, "string"), f.hasOption(sf, "omitempty")
+			case role == storedField:
 				stored = append(stored, fld)
-			case !slices.Contains(outer, inner): // inline the struct, unless it embeds itself
+			case role == unreachableField:
+				emptyEmbeds = append(emptyEmbeds, fld)
+			case role == inlinedField && !slices.Contains(outer, inner): // unless the struct embeds itself
 				before := len(stored) + len(emptyEmbeds)
 				collect(inner, fld.index, append(outer, inner))
+
 				addedNothing := len(stored)+len(emptyEmbeds) == before
-				if addedNothing && sf.IsExported() && f.isOpaqueData(inner) && len(f.unstoredFields(inner)) > 0 {
+				isData := !sf.Anonymous || sf.IsExported() && f.isOpaqueData(inner)
+				if addedNothing && isData && len(f.unstoredFields(inner)) > 0 {
 					emptyEmbeds = append(emptyEmbeds, fld)
 				}
 			}
@@ -290,6 +319,20 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 
 	collect(t, nil, []reflect.Type{t})
 	return stored, emptyEmbeds
+}
+
+// plainRuleOf returns how a library treats a field, if its tags are a name and a list of options.
+func plainRuleOf(f *format, sf reflect.StructField) (fieldRole, naming) {
+	name, omitted := f.tagOf(sf)
+	embedsStruct := sf.Anonymous && indirect(sf.Type).Kind() == reflect.Struct
+
+	switch {
+	case omitted, !sf.IsExported() && !embedsStruct:
+		return ignoredField, naming{}
+	case embedsStruct && name == "":
+		return inlinedField, naming{}
+	}
+	return storedField, naming{key: cmp.Or(name, sf.Name), tagged: name != "", omitEmpty: f.hasOption(sf, "omitempty")}
 }
 
 // resolveNames decides between the fields of struct t that share a name.
@@ -321,8 +364,9 @@ func (f *format) isOpaqueData(t reflect.Type) bool {
 	return f.forKeys || has(textMarshaler) || has(jsonMarshaler) || slices.ContainsFunc(f.marshalers, has)
 }
 
-// resolveJSONNames follows dominantField in encoding/json. Of the fields with one name, the least
-// deeply embedded one is stored, and then the one that a tag names. In a tie, none is.
+// resolveJSONNames follows makeStructFields in encoding/json/v2. Of the fields with one name, the
+// least deeply embedded one is stored, and then the one that a tag names. In a tie, none is. The same
+// holds among fallbacks, whose names are empty.
 func resolveJSONNames(fields []field) (stored, hidden []field) {
 	for _, fld := range fields {
 		hides := func(other field) bool {

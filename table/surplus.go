@@ -90,11 +90,26 @@ func (h holder) fields() []field {
 	return h.shape.fields
 }
 
+// hasEmbeddedMap reports whether the holder is a struct whose fallback is a map.
+func (h holder) hasEmbeddedMap() bool { return h.is(reflect.Struct) && h.shape.entryType != nil }
+
+// isEntry reports whether the member of that name is an entry of a map, which the caller can delete.
+func (h holder) isEntry(name string) bool {
+	if !h.hasEmbeddedMap() {
+		return h.is(reflect.Map, reflect.Interface)
+	}
+	_, isField := h.shape.fieldFor(name)
+	return !isField
+}
+
 // memberType returns the type of the member at position i of an object or an array. It is nil if the
 // holder has no such field, or is unknown.
 func (h holder) memberType(kind nodeKind, i int, name string) reflect.Type {
 	fields := h.fields()
 	switch {
+	case kind == object && h.hasEmbeddedMap():
+		fld, _ := h.shape.fieldFor(name)
+		return cmp.Or(fld.typ, h.shape.entryType)
 	case kind == object:
 		i = slices.IndexFunc(fields, func(fld field) bool { return fld.key == name })
 	case !h.is(reflect.Struct):
@@ -249,15 +264,14 @@ func (f *format) mayBeRounded(stored []byte, h holder) bool {
 // compareMembers records the surplus of an object, or of a struct that is written as an array.
 func (f *format) compareMembers(s *surplus, old, known node, depth int) error {
 	seen := valuesByName(known)
-	isMap := s.holder.is(reflect.Map, reflect.Interface)
-	if f.syntax.foldsCase && !isMap {
+	if f.syntax.foldsCase && !s.holder.is(reflect.Map, reflect.Interface) {
 		foldNames(old, known, s.holder.fields())
 	}
 
 	for i, m := range old.members {
 		seenValue, isSeen := seen[m.name]
 		t := s.holder.memberType(s.kind, i, m.name)
-		omittable := !isMap && t != nil && t.Kind() == reflect.Struct
+		omittable := t != nil && t.Kind() == reflect.Struct && !s.holder.isEntry(m.name)
 
 		switch {
 		case isSeen, omittable:
@@ -284,7 +298,7 @@ func (f *format) compareMembers(s *surplus, old, known node, depth int) error {
 }
 
 // foldNames gives each stored member the name of the field that it has decoded into, if that differs
-// only in case, and no other member has it.
+// only in case, no other member has it, and the field does not have the option case:strict.
 func foldNames(old, known node, fields []field) {
 	names := make([]string, 0, len(known.members)+len(fields))
 	for _, m := range known.members {
@@ -295,7 +309,10 @@ func foldNames(old, known node, fields []field) {
 	}
 
 	stored, seen := valuesByName(old), valuesByName(known)
-	names = slices.DeleteFunc(names, func(name string) bool { return stored[name] != nil })
+	names = slices.DeleteFunc(names, func(name string) bool {
+		needsExactCase := func(fld field) bool { return fld.key == name && fld.exactCase }
+		return stored[name] != nil || slices.ContainsFunc(fields, needsExactCase)
+	})
 
 	for i, m := range old.members {
 		isExact := seen[m.name] != nil || slices.ContainsFunc(fields, func(fld field) bool { return fld.key == m.name })
