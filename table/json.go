@@ -60,6 +60,13 @@ import (
 //     float64.
 //   - A json.RawMessage loses its white space.
 //   - A field that T does not have is ignored. A read-modify-write keeps it; see [Table].
+//
+// # Rows from older programs
+//
+// A program that was built with Go 1.26 or earlier ignores a tag's name with a symbol or a combining
+// mark, such as `json:"temp_°C"`, and stores the field under its Go name. Decode reads that name if
+// the tag's name is absent, and no other field has it. A read-modify-write drops it. This does not
+// reach the unexported fields of a type with UnmarshalJSON, such as the value of an Optional[T].
 type JSON[T any] struct{}
 
 // Encode implements [Codec].
@@ -69,7 +76,7 @@ func (JSON[T]) Encode(v T) ([]byte, error) {
 
 // Decode implements [Codec].
 func (JSON[T]) Decode(b []byte) (v T, err error) {
-	err = json.Unmarshal(b, &v)
+	err = unmarshalJSON(b, &v)
 	return v, err
 }
 
@@ -108,7 +115,7 @@ func (UncheckedJSON[T]) Decode(b []byte) (T, error) { return JSON[T]{}.Decode(b)
 var jsonCodec = valueCodec{
 	format:    jsonFormat,
 	marshal:   marshalJSON,
-	unmarshal: json.Unmarshal,
+	unmarshal: unmarshalJSON,
 	findChanged: func(c valueCodec, v reflect.Value, b []byte) *badPart {
 		return cmp.Or(findInvalidUTF8(c, v, b), findRoundedInteger(c, v))
 	},
@@ -163,11 +170,19 @@ var jsonFormat = &format{
 	needsAddress: true,
 	ruleOf:       jsonRuleOf,
 	checksOf:     jsonChecksOf,
+	former:       go126Format,
 	syntax:       &jsonSyntax,
 	bypass:       "; table.UncheckedJSON skips this check",
 }
 
+func unmarshalJSON(b []byte, pointer any) error {
+	b = jsonFormat.withCurrentNames(b, reflect.TypeOf(pointer).Elem())
+	return json.Unmarshal(b, pointer)
+}
+
 func unmarshalStrictJSON(b []byte, pointer any) error {
+	b = jsonFormat.withCurrentNames(b, reflect.TypeOf(pointer).Elem())
+
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	d.UseNumber()

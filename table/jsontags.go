@@ -113,7 +113,12 @@ func (fld field) checkFallback(c valueCodec, parent reflect.Value) *badPart {
 
 	s := c.shapeOf(parent.Type())
 	for _, name := range entryNames(v) {
-		if owner, isTaken := s.fieldFor(name); isTaken {
+		owner, isTaken := s.fieldFor(name)
+		if former, isFormer := s.formerNames[name]; isFormer {
+			owner, isTaken = former.field, true
+		}
+
+		if isTaken {
 			return &badPart{
 				steps: []step{{key: reflect.ValueOf(name)}, {field: fld.name}},
 				err:   fmt.Errorf("would overwrite the field %s; rename the entry, or remove the tag option embed", owner.name),

@@ -92,13 +92,13 @@ func TestInvalidUTF8IsRefusedInJSON(t *testing.T) {
 		{name: "MarshalJSON", got: store(aliased{Name: invalidUTF8}), path: "aliased"},
 		{name: "promoted MarshalJSON", got: store(promoted{aliased{Name: invalidUTF8}}), path: "promoted"},
 		{name: "MarshalJSON in an interface", got: store([]any{aliased{Name: invalidUTF8}}), path: "value[0]"},
-		{name: "MarshalJSON without an unmarshaler", got: store([]any{upperBytes{[]byte(invalidUTF8)}}), path: "value[0]"},
+		{name: "no unmarshaler", got: store([]any{upperBytes{[]byte(invalidUTF8)}}), path: "value[0]"},
 		{name: "MarshalJSON that escapes", got: store(escaping(invalidUTF8)), path: "escaping"},
 		{name: "MarshalJSON that locks", got: store(&lockedName{Name: invalidUTF8}), path: "lockedName"},
 		{name: "unexported pointer", got: store([]boxed[*string]{{value: new(invalidUTF8)}}), path: "value[0]"},
-		{name: "unexported key", got: store([]boxed[map[string]int]{{value: map[string]int{invalidUTF8: 1}}}), path: "value[0]"},
+		{name: "unexported key", got: store([]boxed[entries]{{value: entries{invalidUTF8: 1}}}), path: "value[0]"},
 		{name: "beside U+FFFD", got: store([]boxed[any]{{value: []string{replacement, "\xff"}}}), path: "value[0]"},
-		{name: "beside unstored U+FFFD", got: store([]boxed[string]{{value: "\xff", cache: "a" + replacement}}), path: "value[0]"},
+		{name: "stale U+FFFD", got: store([]boxed[string]{{value: "\xff", cache: "a" + replacement}}), path: "value[0]"},
 	} {
 		wantRefused(t, test.name+", JSON", test.got.json, test.path)
 		wantRefused(t, test.name+", StrictJSON", test.got.strict, test.path)

@@ -12,6 +12,7 @@ import (
 // keepUnknown returns next with the fields of stored that type t lacks, or an error if it cannot
 // keep them. A row that does not decode is replaced, unless such a field is the only reason.
 func (c valueCodec) keepUnknown(t reflect.Type, stored, next []byte) ([]byte, error) {
+	stored = c.withCurrentNames(stored, t)
 	if !c.mayHaveSurplus(stored, next, t, 0 /* depth */) {
 		return next, nil
 	}

@@ -31,6 +31,8 @@ type format struct {
 	resolve func(t reflect.Type, fields []field) (stored, hidden []field)
 	// checksOf returns further checks for the values of a struct without a marshaler; may be nil.
 	checksOf func(t reflect.Type, stored []field) []structCheck
+	// former describes the names that an older version of the library wrote; may be nil.
+	former *format
 	// syntax is how the library writes objects and arrays.
 	syntax *syntax
 	// forKeys means that an embedded struct is never run-time state, since it tells keys apart.
@@ -65,6 +67,10 @@ type shape struct {
 	fields []field
 	// entryType is the element type of the struct's fallback, if that is a map.
 	entryType reflect.Type
+	// formerNames are the names that only older rows have for those fields; see jsonformer.go.
+	formerNames map[string]formerName
+	// holdsFormerNames means that the type or one of its parts has former names.
+	holdsFormerNames bool
 	// byValue and byPointer are the layouts of a value without and with an address.
 	byValue, byPointer layout
 }
@@ -162,6 +168,11 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 			s.entryType = fallback.Elem()
 		}
 		s.fields = slices.Delete(s.fields, i, i+1)
+	}
+
+	s.holdsFormerNames = f.former != nil && f.reachesFormerNames(t, map[reflect.Type]bool{})
+	if s.holdsFormerNames && t.Kind() == reflect.Struct {
+		s.formerNames = f.formerNamesOf(t, s.fields)
 	}
 
 	f.shapes.Store(t, s)
