@@ -1,6 +1,9 @@
 package table
 
-import "reflect"
+import (
+	"reflect"
+	"slices"
+)
 
 // BatchRows is the number of small rows in a full batch of PutAll.
 const BatchRows = batchRows
@@ -48,6 +51,28 @@ func Encode(format string, v reflect.Value) ([]byte, error) {
 
 func Decode(format string, b []byte, t reflect.Type) (reflect.Value, error) {
 	return codecs[format].tryDecode(b, t)
+}
+
+// JSONField is a field that table expects encoding/json to write.
+type JSONField struct {
+	Index              []int
+	Key                string
+	Quoted, IsFallback bool
+}
+
+// JSONFields returns the stored fields of a struct without a marshaler.
+func JSONFields(t reflect.Type) (fields []JSONField) {
+	for _, fld := range jsonFormat.shapeOf(t).byPointer.stored {
+		fields = append(fields, JSONField{Index: fld.index, Key: fld.key, Quoted: fld.quoted, IsFallback: fld.isFallback})
+	}
+	return fields
+}
+
+// HasJSONMember reports whether table expects a name to decode into a part of struct t.
+func HasJSONMember(t reflect.Type, name string) bool {
+	s := jsonFormat.shapeOf(t)
+	_, isField := s.fieldFor(name)
+	return isField || slices.ContainsFunc(s.byPointer.stored, field.isFallbackField)
 }
 
 var codecs = map[string]valueCodec{"JSON": jsonCodec, "Msgpack": msgpackCodec}
