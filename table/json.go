@@ -58,7 +58,7 @@ import (
 //     method returns true as zero.
 //   - In an interface, a struct, a slice and a number read back as a map[string]any, an []any and a
 //     float64.
-//   - A json.RawMessage loses its white space.
+//   - A json.RawMessage loses its white space, and U+2028 and U+2029 in it are escaped.
 //   - A field that T does not have is ignored. A read-modify-write keeps it; see [Table].
 //
 // # Rows from older programs

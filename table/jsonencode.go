@@ -29,7 +29,6 @@ func marshalJSON(pointer any) ([]byte, error) {
 	}
 	if holds&(rawJSON|interfaces) != 0 && bytes.Contains(b, []byte(`\u`)) && hasPart(v, rawJSON, hasHTML) {
 		options = append(options, jsontext.EscapeForHTML(false))
-		options = append(options, jsontext.EscapeForJS(!hasPart(v, rawJSON, hasLineSeparator)))
 	}
 
 	if options == nil {
@@ -89,14 +88,10 @@ func (p *partFinder) visit(v reflect.Value, depth int) {
 	}
 }
 
-// hasHTML reports whether raw JSON has a character that json.Marshal escapes.
-func hasHTML(raw reflect.Value) bool { return rawContainsAny(raw, "<>&\u2028\u2029") }
-
-func hasLineSeparator(raw reflect.Value) bool { return rawContainsAny(raw, "\u2028\u2029") }
-
-// rawContainsAny is false for other bytes with a MarshalJSON, such as a hash, which are not JSON.
-func rawContainsAny(raw reflect.Value, chars string) bool {
-	return raw.Kind() == reflect.Slice && bytes.ContainsAny(raw.Bytes(), chars) && json.Valid(raw.Bytes())
+// hasHTML reports whether raw JSON has a character that json.Marshal escapes. Other bytes with a
+// MarshalJSON, such as a hash, are not JSON.
+func hasHTML(raw reflect.Value) bool {
+	return raw.Kind() == reflect.Slice && bytes.ContainsAny(raw.Bytes(), "<>&\u2028\u2029") && json.Valid(raw.Bytes())
 }
 
 // hasZoneOffset reports whether a string in b may end like a time that is not in UTC: +01:00".

@@ -121,7 +121,9 @@ func TestRawMessageIsNotEscaped(t *testing.T) {
 		`{"Name":"a","Body":{"url":"?a&b<c>"}}`)
 	equal(t, "row", encodeJSON(t, json.RawMessage(`"&"`)), `"&"`)
 	equal(t, "embedded", encodeJSON(t, struct{ json.RawMessage }{json.RawMessage(`"&"`)}), `"&"`)
-	equal(t, "line separator", encodeJSON(t, json.RawMessage("\"\u2028\"")), "\"\u2028\"")
+
+	// Stored keys have this escape, so it must stay.
+	equal(t, "line separator", encodeJSON(t, json.RawMessage("\"\u2028\"")), `"\u2028"`)
 
 	// Values that always read back correctly keep their bytes.
 	equal(t, "string", encodeJSON(t, "&"), `"\u0026"`)
