@@ -241,11 +241,15 @@ func (m *Bootstrapper) claimError(peer string, other wire.ClusterID) error {
 		errs.ErrPeersDisagree, peer, otherName, m.config.Cluster.Known(), peer,
 		shell.Quote(self), shell.Quote(peer))
 
-	// An ancestor yields to this node, and then has no leader that could remove it.
-	if !slices.Contains(m.servedAncestors(), other.String()) {
-		err = fmt.Errorf("%w. To keep both clusters, remove this node there (skiff leave %s --node %s)",
-			err, shell.Quote(self), shell.Quote(peer))
+	// An ancestor may have yielded to this node, and then has no leader that could remove it.
+	keepBoth := "To keep both clusters"
+	if slices.Contains(m.servedAncestors(), other.String()) {
+		keepBoth = "If the voters there have stopped serving, keeping their data first takes 'skiff recover', " +
+			"as their error says. If they still serve, and you want both clusters"
 	}
+	err = fmt.Errorf("%w. %s, remove this node there (skiff leave %s --node %s)",
+		err, keepBoth, shell.Quote(self), shell.Quote(peer))
+
 	if m.config.Raft.Leader() == "" && m.RollbackDetector.hasOtherVoters() {
 		err = fmt.Errorf("%w. If this node's cluster has lost its quorum for good, %s", err, recoverAsSingleHint(self))
 	}

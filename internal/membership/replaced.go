@@ -18,12 +18,27 @@ func isReplaced(process, admitted wire.Identity) bool {
 // Replaced implements rpc.Node. It reports whether the process at address has lost its data, or was
 // replaced by a newer process according to the state store or the Raft log.
 func (m *RollbackDetector) Replaced(address string, process rpc.HandshakeID) bool {
+	admitted, known := m.latestAdmission(address)
+	return known && isReplaced(process.Identity, admitted) || m.hasLostData(address, process)
+}
+
+// latestAdmission returns the process at address with the latest admission, if there is one.
+func (m *RollbackDetector) latestAdmission(address string) (wire.Identity, bool) {
 	admitted, known := m.admittedAt(address)
 	// The Fence also knows admission entries that are in the log, but not applied yet.
 	if logged, found := m.config.Fence.latest(address); found && (!known || logged.Later(admitted)) {
 		admitted, known = logged, true
 	}
-	return known && isReplaced(process.Identity, admitted) || m.hasLostData(address, process)
+	return admitted, known
+}
+
+// hasOtherDirectory reports whether the node that sent h is known to have another data directory
+// than the member at its address. A recovery keeps the directory's ID (incarnation).
+func (m *RollbackDetector) hasOtherDirectory(h Hello) bool {
+	if admitted, known := m.latestAdmission(h.Address); known {
+		return admitted.Incarnation != h.Incarnation
+	}
+	return m.IncarnationChanged(h.Address, h.Incarnation) // an initial member has no admission entry
 }
 
 // hasLostData reports whether a process has no cluster ID, and a different data directory

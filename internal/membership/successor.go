@@ -26,7 +26,9 @@ import (
 // are. If a majority of the old voters started again, it would continue the old cluster, and both
 // would accept writes. So the old voters yield:
 //   - A successor is a node that has an address in this node's Raft configuration, and is in a
-//     cluster that descends from this node's and has served; see isSuccessor.
+//     cluster that descends from this node's and has served.
+//   - At a nonvoter's address, only that member's own recovered directory counts. The addresses of
+//     replicas come and go: a restore drill may get that of a dead one in production.
 //   - A voter that knows a successor is superseded, and takes no part in Raft. It stores that
 //     verdict, or each restart of the successor would let the old cluster accept writes.
 //   - A voter that restarts asks all members before it takes part in an election.
@@ -197,19 +199,26 @@ func (m *Member) watchSuccessors(ctx context.Context) {
 
 // checkSuccessors asks peers for their cluster, and updates the verdict.
 func (m *Member) checkSuccessors(ctx context.Context, peers []string) {
-	own := m.config.Cluster.Known()
-	var successors []string
-	if !own.IsZero() && slices.Contains(voters(m.config.Raft.Servers()), m.config.Address) {
-		answers := m.askAnyCluster(ctx, peersToAsk(m.config.Address, peers, nil))
-		successors = decideSuccessors(own, m.config.Raft.Servers(), m.succession.verdict(), answers)
-	}
-	if len(successors) > 0 {
-		successors = m.withoutRemoved(ctx, successors)
-	}
-
+	successors := m.findSuccessors(ctx, peers)
 	if ctx.Err() == nil {
 		m.recordVerdict(successors)
 	}
+}
+
+// findSuccessors asks peers for their cluster, and returns the next verdict.
+func (m *Member) findSuccessors(ctx context.Context, peers []string) []string {
+	own := m.config.Cluster.Known()
+	if own.IsZero() || !slices.Contains(voters(m.config.Raft.Servers()), m.config.Address) {
+		return nil
+	}
+
+	answers := m.askAnyCluster(ctx, peersToAsk(m.config.Address, peers, nil))
+	successors, asVoters := decideSuccessors(own, m.config.Raft.Servers(), m.succession.verdict(), answers,
+		m.RollbackDetector.hasOtherDirectory)
+	if len(successors) > 0 {
+		successors = m.withoutRemoved(ctx, successors, asVoters)
+	}
+	return successors
 }
 
 // askAnyCluster sends a hello request to all peers concurrently, and returns the replies.
@@ -238,52 +247,65 @@ func (m *Member) askAnyCluster(ctx context.Context, peers []string) (answers []H
 }
 
 // decideSuccessors returns the successors of the cluster own, sorted. servers is this node's Raft
-// configuration, and known is the previous result.
-func decideSuccessors(own wire.ClusterID, servers []raft.Server, known []string, answers []Hello) []string {
-	successors := slices.Clone(known)
+// configuration, and known is the previous result. hasOtherDirectory reports whether a reply is known
+// to come from another data directory than the member's.
+//
+// asVoters lists the successors whose replies count only because they are at a voter's address.
+func decideSuccessors(own wire.ClusterID, servers []raft.Server, known []string, answers []Hello,
+	hasOtherDirectory func(Hello) bool,
+) (successors, asVoters []string) {
+	successors = slices.Clone(known)
 	for _, h := range answers {
 		switch {
 		case h.Cluster.IsZero(), h.Cluster == own:
 			successors = without(successors, h.Address)
-		case isSuccessor(h, own, servers):
+		case !slices.Contains(h.Ancestors, own.String()): // not a descendant, or it has not served
+		case wasRecoveredFrom(h, own) && !hasOtherDirectory(h):
 			successors = append(successors, h.Address)
+		case slices.Contains(voters(servers), h.Address):
+			successors = append(successors, h.Address)
+			asVoters = append(asVoters, h.Address)
 		}
 	}
 
-	successors = onlyMembers(successors, servers)
+	successors = stillCounting(successors, asVoters, addresses(servers), voters(servers))
 	slices.Sort(successors)
-	return slices.Compact(successors)
+	return slices.Compact(successors), asVoters
 }
 
-// onlyMembers deletes the successors that are not among servers, in place.
-func onlyMembers(successors []string, servers []raft.Server) []string {
-	members := addresses(servers)
-	return slices.DeleteFunc(successors, func(a string) bool { return !slices.Contains(members, a) })
+// wasRecoveredFrom reports whether a node's own directory was recovered from a member of cluster. That
+// is false after a restore, and for a node that has only joined the recovered cluster.
+func wasRecoveredFrom(h Hello, cluster wire.ClusterID) bool {
+	return !h.Joined && slices.Contains(h.RecoveredFrom, cluster.String())
 }
 
-// isSuccessor reports whether a member's reply supersedes the cluster own.
-//
-// A node that has only joined the new cluster counts only at a voter's address. The addresses of
-// replicas come and go: a pod of a restored test cluster may get that of a dead one in production.
-func isSuccessor(h Hello, own wire.ClusterID, servers []raft.Server) bool {
-	return slices.Contains(h.Ancestors, own.String()) && (!h.Joined || slices.Contains(voters(servers), h.Address))
+// stillCounting returns the successors that count in a configuration with these members and voters.
+func stillCounting(successors, asVoters, members, voters []string) []string {
+	return slices.DeleteFunc(slices.Clone(successors), func(successor string) bool {
+		if slices.Contains(asVoters, successor) {
+			return !slices.Contains(voters, successor)
+		}
+		return !slices.Contains(members, successor)
+	})
 }
 
 // withoutRemoved drops the successors that the cluster has removed without this node's knowledge,
-// as while it was down. A superseded node receives no entries, so it has to ask. A member's
-// configuration overrules this node's if that member has applied an entry that this log lacks.
-func (m *Member) withoutRemoved(ctx context.Context, successors []string) []string {
+// as while it was down, and those of asVoters that it has demoted. A superseded node receives no
+// entries, so it has to ask. A member's configuration overrules this node's if that member has
+// applied an entry that this log lacks.
+func (m *Member) withoutRemoved(ctx context.Context, successors, asVoters []string) []string {
 	answers, _ := m.Bootstrapper.askPeers(ctx) // the successors refuse
 	for _, h := range answers {
-		isRemoved := func(successor string) bool { return !h.lists(successor) }
+		remaining := stillCounting(successors, asVoters, h.Members, h.Voters)
 		isFellow := h.Cluster == m.config.Cluster.Known() && len(h.Members) > 0
-		if isFellow && slices.ContainsFunc(successors, isRemoved) && m.RollbackDetector.isAhead(ctx, h.Address) {
-			successors = slices.DeleteFunc(successors, isRemoved)
+		if isFellow && len(remaining) < len(successors) && m.RollbackDetector.isAhead(ctx, h.Address) {
+			successors = remaining
 		}
 	}
 
 	// The removal may have reached this log during the requests. Then no member was ahead.
-	return onlyMembers(successors, m.config.Raft.Servers())
+	servers := m.config.Raft.Servers()
+	return stillCounting(successors, asVoters, addresses(servers), voters(servers))
 }
 
 // recordVerdict makes a verdict take effect, and stores it. If that fails, the verdict still holds
@@ -322,7 +344,7 @@ func (m *Member) servedAncestors() []string {
 }
 
 // yieldsToThisCluster reports whether a peer is a member of an ancestor that lists this node, and
-// so is superseded by it. Such a peer must not stop this node, or neither side would serve.
+// so may be superseded by it. Such a peer must not stop this node, or neither side might serve.
 func (m *Member) yieldsToThisCluster(peer Hello) bool {
 	return peer.lists(m.config.Address) && slices.Contains(m.servedAncestors(), peer.Cluster.String())
 }

@@ -22,6 +22,9 @@ func TestDecideSuccessors(t *testing.T) {
 	servers := serversOf(addrA, addrB, addrC)
 	servers[2].Suffrage = raft.Nonvoter
 
+	copied := wire.Incarnation{7} // the directory of another member
+	hasOtherDirectory := func(h Hello) bool { return h.Incarnation == copied }
+
 	for name, test := range map[string]struct {
 		known  []string
 		answer Hello
@@ -32,15 +35,30 @@ func TestDecideSuccessors(t *testing.T) {
 			want:   []string{addrB},
 		},
 		"a recovered replica": {
-			answer: Hello{Address: addrC, Cluster: other, Ancestors: descendant},
+			answer: Hello{Address: addrC, Cluster: other, Ancestors: descendant, RecoveredFrom: descendant},
 			want:   []string{addrC},
+		},
+		"a restore at a replica's address": {
+			answer: Hello{Address: addrC, Cluster: other, Ancestors: descendant},
+		},
+		"a recovered copy at a replica's address": {
+			answer: Hello{
+				Address:       addrC,
+				Incarnation:   copied,
+				Cluster:       other,
+				Ancestors:     descendant,
+				RecoveredFrom: descendant,
+			},
+		},
+		"a recovered replica that has not served": {
+			answer: Hello{Address: addrC, Cluster: other, RecoveredFrom: descendant},
 		},
 		"a voter that has joined": {
 			answer: Hello{Address: addrB, Cluster: other, Ancestors: descendant, Joined: true},
 			want:   []string{addrB},
 		},
 		"a replica that has joined": {
-			answer: Hello{Address: addrC, Cluster: other, Ancestors: descendant, Joined: true},
+			answer: Hello{Address: addrC, Cluster: other, Ancestors: descendant, RecoveredFrom: descendant, Joined: true},
 		},
 		"not a member":              {answer: Hello{Address: stranger, Cluster: other, Ancestors: descendant}},
 		"no longer a member":        {known: []string{stranger}, answer: Hello{Address: addrB, Cluster: own}},
@@ -58,7 +76,8 @@ func TestDecideSuccessors(t *testing.T) {
 			want:   []string{addrB},
 		},
 	} {
-		if got := decideSuccessors(own, servers, test.known, []Hello{test.answer}); !slices.Equal(got, test.want) {
+		got, _ := decideSuccessors(own, servers, test.known, []Hello{test.answer}, hasOtherDirectory)
+		if !slices.Equal(got, test.want) {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
 	}
@@ -114,7 +133,23 @@ func TestRemovalThatArrivesDuringTheCheckCounts(t *testing.T) {
 	})
 }
 
-// A cluster that yields to this node cannot remove it, so the warning must not advise that.
+// An initial member has no admission entry, so the handshakes tell which directory was its own.
+func TestDirectoryOfInitialMemberIsKnown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := newWorldWithSuccessor(t)
+		detector := w.open(Config{}).RollbackDetector
+		own, copied := wire.Incarnation{1}, wire.Incarnation{2}
+		detector.recordPeerStart(addrB, own, wire.Start{Number: 1})
+
+		for incarnation, want := range map[wire.Incarnation]bool{own: false, copied: true} {
+			if got := detector.hasOtherDirectory(Hello{Address: addrB, Incarnation: incarnation}); got != want {
+				t.Errorf("directory %v: got another directory %t, want %t", incarnation, got, want)
+			}
+		}
+	})
+}
+
+// A cluster that yields to this node cannot remove it, so the warning must name that condition.
 func TestClaimAdvisesLeaveOnlyIfPossible(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ancestor, unrelated := wire.ClusterID{2}, wire.ClusterID{3}
@@ -123,10 +158,11 @@ func TestClaimAdvisesLeaveOnlyIfPossible(t *testing.T) {
 		w.identity.RecoveredFrom = ancestor.String()
 		m := w.open(Config{})
 
-		for other, want := range map[wire.ClusterID]bool{ancestor: false, unrelated: true} {
+		for other, want := range map[wire.ClusterID]bool{ancestor: true, unrelated: false} {
 			err := m.Bootstrapper.claimError(addrB, other)
-			if got := strings.Contains(err.Error(), "skiff leave"); got != want {
-				t.Errorf("cluster %s: got advice to leave %t, want %t: %v", other, got, want, err)
+			got := strings.Contains(err.Error(), "If they still serve")
+			if got != want || !strings.Contains(err.Error(), "skiff leave") {
+				t.Errorf("cluster %s: got %v, want advice to leave (with a condition: %t)", other, err, want)
 			}
 		}
 	})

@@ -638,8 +638,8 @@ var featureBugs = []bug{
 		name: "a removed machine stops a member that has missed the removal",
 		edits: []edit{{
 			file: "internal/membership/successor.go",
-			old:  "successors = m.withoutRemoved(ctx, successors)",
-			new:  "_ = m.withoutRemoved",
+			old:  "successors = m.withoutRemoved(ctx, successors, asVoters)",
+			new:  "_ = asVoters",
 		}},
 		says:  `want it to serve`,
 		of:    "internal/testing/clustertest/recovery",
