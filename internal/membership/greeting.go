@@ -50,6 +50,7 @@ func (m *RollbackDetector) PrefaceReceived(p wire.Preface, reply wire.PrefaceRep
 		if m.Waiting() && !m.config.joins() {
 			m.Bootstrapper.Notice(p.From)
 		}
+		m.recordUnlistedCaller(p.From)
 	case reply.Refused == wire.RefusedCluster && !reply.ClusterID.IsZero():
 		// This node has a cluster ID, and the peer has sent another ID or none.
 		m.Bootstrapper.recordClaim(p.From, p.ClusterID)

@@ -72,12 +72,14 @@ func (e *SupersededError) Error() string {
 
 // succession holds what a node knows about its successors. It is safe for concurrent use.
 type succession struct {
-	checked   chan struct{} // closed when all members have been asked once
+	checked   chan struct{} // closed when the first check is complete; see watchSuccessors
 	suspected chan struct{} // signaled when suspects has grown
+	called    chan struct{} // signaled when callers has grown
 
 	mu         sync.Mutex
 	successors []string        // the verdict, sorted; never modified in place
 	suspects   map[string]bool // members that have answered for another cluster since the last check
+	callers    []string        // see recordUnlistedCaller; oldest first, never modified in place
 }
 
 // newSuccession returns the state at the start of a node. Only a node that starts as a member has
@@ -86,6 +88,7 @@ func newSuccession(id datadir.Identity, startsAsMember bool) *succession {
 	s := &succession{
 		checked:    make(chan struct{}),
 		suspected:  make(chan struct{}, 1),
+		called:     make(chan struct{}, 1),
 		successors: strings.Fields(id.SupersededBy),
 		suspects:   map[string]bool{},
 	}
@@ -126,6 +129,36 @@ func (s *succession) takeSuspects() []string {
 	all := slices.AppendSeq(slices.Clone(s.successors), maps.Keys(s.suspects))
 	clear(s.suspects)
 	return all
+}
+
+func (s *succession) unlistedCallers() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.callers
+}
+
+// maxUnlistedCallers bounds succession.callers. One current member is enough, and a leader calls
+// again and again.
+const maxUnlistedCallers = 4
+
+// recordUnlistedCaller is called when a member of this node's cluster opens a Raft connection. It
+// remembers the member if this node's configuration lacks it. If all other members were replaced
+// while this node was down, only such callers can tell it of a removal. It does not block.
+func (m *Member) recordUnlistedCaller(peer string) {
+	if slices.Contains(addresses(m.config.Raft.Servers()), peer) {
+		return
+	}
+
+	s := m.succession
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if slices.Contains(s.callers, peer) {
+		return
+	}
+
+	callers := append(slices.Clone(s.callers), peer)
+	s.callers = callers[max(0, len(callers)-maxUnlistedCallers):]
+	syncutil.Signal(s.called)
 }
 
 // SuspectSuccessor is called when a peer has answered for another cluster. It does not block.
@@ -176,6 +209,7 @@ const suspectPause = time.Second
 // suspects and the successors.
 func (m *Member) watchSuccessors(ctx context.Context) {
 	m.checkSuccessors(ctx, addresses(m.config.Raft.Servers()))
+	m.awaitCallers(ctx)
 	if ctx.Err() == nil && !m.succession.isChecked() {
 		close(m.succession.checked)
 	}
@@ -194,6 +228,23 @@ func (m *Member) watchSuccessors(ctx context.Context) {
 
 		m.checkSuccessors(ctx, m.succession.takeSuspects())
 		syncutil.Sleep(ctx, suspectPause)
+	}
+}
+
+// awaitCallers gives the cluster's leader time to call a superseded node, and checks the verdict with
+// each new caller. The verdict is in effect meanwhile, but is not reported: most programs exit on
+// it, and would do so after each restart.
+func (m *Member) awaitCallers(ctx context.Context) {
+	timeout := time.After(m.Bootstrapper.claimWait())
+	for m.superseded() != nil {
+		select {
+		case <-m.succession.called:
+			m.checkSuccessors(ctx, m.succession.takeSuspects())
+		case <-timeout:
+			return
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 
@@ -294,8 +345,10 @@ func stillCounting(successors, asVoters, members, voters []string) []string {
 // entries, so it has to ask. A member's configuration overrules this node's if that member has
 // applied an entry that this log lacks.
 func (m *Member) withoutRemoved(ctx context.Context, successors, asVoters []string) []string {
-	answers, _ := m.Bootstrapper.askPeers(ctx) // the successors refuse
-	for _, h := range answers {
+	known := m.Bootstrapper.peersToAsk(m.Bootstrapper.seeds(ctx))
+	peers := peersToAsk(m.config.Address, known, m.succession.unlistedCallers())
+
+	for _, h := range m.askAnyCluster(ctx, peers) {
 		remaining := stillCounting(successors, asVoters, h.Members, h.Voters)
 		isFellow := h.Cluster == m.config.Cluster.Known() && len(h.Members) > 0
 		if isFellow && len(remaining) < len(successors) && m.RollbackDetector.isAhead(ctx, h.Address) {
