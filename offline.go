@@ -156,7 +156,8 @@ type RecoverReport struct {
 //     directories. Once the node has served, the old voters stop serving when they reach it, with
 //     [ErrPeersDisagree]. Until then, a majority behind a network partition still accepts writes.
 //   - To prevent split brain, the node does not become ready at its first start if the old cluster
-//     has a leader and still lists the node; see [ErrPeersDisagree].
+//     has a leader and still lists the node; see [ErrPeersDisagree]. That refusal lasts until the old
+//     cluster removes the node, or the node restarts.
 //   - If several directories are recovered, each becomes a separate cluster. Their nodes do not
 //     become ready once they have detected each other; see [ErrPeersDisagree].
 //

@@ -116,6 +116,7 @@ type Bootstrapper struct {
 	called         chan struct{} // signaled by recordCaller; wakes stopWhenListed
 	peersWithoutID chan string   // members that lack the cluster ID; see watchPeersWithoutID
 	claimWaitStart time.Time     // when refuseClaimed began to wait for a foreign cluster; used only there
+	refusedBy      *Hello        // the latest reply for which refuseClaimed has refused, or nil; used only there
 
 	mu            sync.Mutex
 	problem       error           // why the node cannot become a member; nil if it only has to wait

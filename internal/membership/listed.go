@@ -93,8 +93,12 @@ func (m *Bootstrapper) stopWhenListed(ctx context.Context) {
 			return
 		}
 
+		if !m.neverGrew() || m.config.Directory.Identity().Untried {
+			continue
+		}
+
 		peer := m.latestCaller()
-		if m.neverGrew() && !m.config.Directory.Identity().Untried && m.isClaimedBy(ctx, peer) {
+		if _, claimed := m.claimOf(ctx, peer); claimed {
 			err := m.config.Directory.Update(func(i *datadir.Identity) { i.Untried = true })
 			m.config.Node.Fail(errors.Join(m.secondClusterError(peer), err))
 			return

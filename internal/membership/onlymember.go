@@ -60,6 +60,9 @@ func (m *Bootstrapper) claimWait() time.Duration {
 // recover', and a cluster with a leader lists this address as a member. In that case the operator
 // has reused the address by mistake, or the quorum was never lost. Once the node has served, it
 // skips this check, because a foreign cluster must not be able to stop it.
+//
+// The refusal lasts until that cluster removes the address, or this node restarts. Otherwise a
+// restore drill would serve during the cluster's next outage, and supersede it; see successor.go.
 func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 	// A restore, a recovery, a relocation after either, and stopWhenListed set Untried. It is cleared
 	// when the node next serves.
@@ -75,21 +78,17 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 		m.mu.Lock()
 		peer := m.claimer // the latest foreign node that treated this node as a member
 		m.mu.Unlock()
-		if peer != "" && m.isClaimedBy(ctx, peer) {
+		if h, claimed := m.claimOf(ctx, peer); claimed {
 			m.claimWaitStart = time.Now() // restart the wait: the claim may lapse only for an election
 			if m.neverGrew() {
 				return m.secondClusterError(peer)
 			}
-			return fmt.Errorf("%w: the data here was just restored or recovered, "+
-				"and %s, which has a leader, lists this address as a member of its cluster, which is still running. "+
-				"To use the data here, remove the address there (skiff leave %s --node %s), or move the data to another one: "+
-				"stop this node, change its address (skiff relocate DIR %s=OTHER), and start it at OTHER",
-				errs.ErrPeersDisagree, peer,
-				shell.Quote(m.config.Address), shell.Quote(peer), shell.Quote(m.config.Address))
+			m.refusedBy = &h
+			return m.refusalError(peer)
 		}
 
 		if time.Since(m.claimWaitStart) >= m.claimWait() {
-			return nil
+			return m.upholdRefusal(ctx)
 		}
 		if err := m.config.Pause(ctx, try, nil); err != nil {
 			return err
@@ -97,15 +96,62 @@ func (m *Bootstrapper) refuseClaimed(ctx context.Context) error {
 	}
 }
 
-// isClaimedBy reports whether peer, a node of another cluster, lists this node as a member. That
+// upholdRefusal returns an error if a cluster has refused this node since its start, and is not
+// known to have removed the address. That cluster may only be restarting, or partitioned.
+func (m *Bootstrapper) upholdRefusal(ctx context.Context) error {
+	if m.refusedBy == nil {
+		return nil
+	}
+	if m.isUnlistedBy(ctx, *m.refusedBy) {
+		m.refusedBy = nil
+		return nil
+	}
+
+	m.claimWaitStart = time.Now() // ask the voters only once per claimWait
+	return m.refusalError(m.refusedBy.Address)
+}
+
+// isUnlistedBy reports whether the cluster of the member that sent claim no longer lists this node.
+// That member may be gone, so it asks all voters for their leader. Only the leader's reply counts:
+// a follower that is catching up may never have heard of this address.
+func (m *Bootstrapper) isUnlistedBy(ctx context.Context, claim Hello) bool {
+	var leaders []string
+	for _, h := range m.askAnyCluster(ctx, peersToAsk(m.config.Address, claim.Voters, []string{claim.Address})) {
+		if h.Leader != "" {
+			leaders = append(leaders, h.Leader)
+		}
+	}
+
+	answers := m.askAnyCluster(ctx, peersToAsk(m.config.Address, leaders, nil))
+	return slices.ContainsFunc(answers, func(h Hello) bool {
+		return h.Cluster == claim.Cluster && h.Leader == h.Address && !h.lists(m.config.Address)
+	})
+}
+
+// refusalError describes the refusal of a restored or recovered node by the cluster of peer.
+func (m *Bootstrapper) refusalError(peer string) error {
+	self := shell.Quote(m.config.Address)
+	return fmt.Errorf("%w: the data here was just restored or recovered, "+
+		"and %s lists this address as a member of its cluster, which has had a leader since this node started. "+
+		"To use the data here, remove the address there (skiff leave %s --node %s), or move the data to another one: "+
+		"stop this node, change its address (skiff relocate DIR %s=OTHER), and start it at OTHER. "+
+		"Only if this node is to replace that cluster, stop all nodes there, and restart this node",
+		errs.ErrPeersDisagree, peer, self, shell.Quote(peer), self)
+}
+
+// claimOf asks peer, a node of another cluster or "", whether it lists this node as a member. That
 // cluster must have a leader, because a recovery replaces one that has none. If this node's cluster
 // has never grown, it is enough that the other one has had a leader.
-func (m *Bootstrapper) isClaimedBy(ctx context.Context, peer string) bool {
+func (m *Bootstrapper) claimOf(ctx context.Context, peer string) (h Hello, claimed bool) {
+	if peer == "" {
+		return Hello{}, false
+	}
+
 	ctx, cancel := sched.WithTimeout(ctx, m.config.RPCTimeout)
 	defer cancel()
 	h, err := m.config.Network.HelloAnyCluster(ctx, peer)
 	counts := h.Leader != "" || h.Established && m.neverGrew()
-	return err == nil && counts && h.lists(m.config.Address)
+	return h, err == nil && counts && h.lists(m.config.Address)
 }
 
 // checkOtherClusters returns an error if a second cluster must keep this node, the only member of

@@ -202,7 +202,9 @@ func TestMistakenRecoveryIsUndone(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		value := c.Put(1, "k")
 
+		c.Stop(0)
 		c.Isolate(0)
+		c.Start(0)
 		c.wantServing(0)
 		c.Net.Heal()
 		time.Sleep(5 * time.Second)
