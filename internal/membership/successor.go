@@ -32,16 +32,17 @@ import (
 //   - A voter that knows a successor is superseded, and takes no part in Raft. It stores that
 //     verdict, or each restart of the successor would let the old cluster accept writes.
 //   - A voter that restarts asks all members before it takes part in an election.
-//   - The verdict ends when the address answers without data or for this cluster, or turns out to
-//     have been removed. Silence and a third cluster say nothing about the successor's data.
+//   - The verdict ends when the address answers for this cluster, or turns out to have been removed.
+//     Silence, an empty node and a third cluster say nothing about the successor's cluster, which
+//     may have other members.
 //
-// A mistaken recovery thus stops the good majority until the recovered node is emptied. That is
-// better than two histories. Nonvoters need no verdict, because they cannot elect a leader.
+// A mistaken recovery thus stops the good majority until that is recovered in turn. That is better
+// than two histories. Nonvoters need no verdict, because they cannot elect a leader.
 
 // SupersededError means that members now serve a cluster that was recovered or restored from this
-// node's. The node resumes by itself if they are emptied, so it should keep running.
+// node's. The node should keep running: it serves stale reads, and resumes by itself if their
+// addresses turn out to have been removed.
 type SupersededError struct {
-	self       string
 	successors []string
 }
 
@@ -59,15 +60,15 @@ func (e *SupersededError) Error() string {
 		"so this node takes no part in Raft. "+
 		"To keep the data there, stop this cluster's nodes, move their directories away, "+
 		"and start them with Join (--join %s) and without Peers (--peer) and Expect (--expect). "+
-		"To keep the data here, stop all nodes of that cluster, move their directories away, "+
-		"and start them with Join (--join %s) and without Peers (--peer) and Expect (--expect). "+
-		"If that cluster is lost for good, stop this cluster's nodes, "+
-		"run 'skiff recover DIR --as-single' on the directory with the latest log ('skiff check DIR'), "+
-		"and let the others join it without their directories. "+
+		"To keep the data here, or if that cluster is lost for good, stop all nodes of both clusters, "+
+		"run 'skiff recover DIR --as-single' on this cluster's directory with the latest log ('skiff check DIR'), "+
+		"move the other directories away, and let their nodes join the recovered one. "+
+		"Emptying that cluster's nodes is not enough, but if this cluster still has a leader, "+
+		"removing that address (skiff leave) is. "+
 		"Keep the moved directories: each side may have writes that the other lacks. "+
 		"If that address was removed while this node was down, only start the other members",
 		errs.ErrPeersDisagree, shortList(e.successors),
-		shell.Quote(strings.Join(successors, ",")), shell.Quote(address.Argument(e.self)))
+		shell.Quote(strings.Join(successors, ",")))
 }
 
 // succession holds what a node knows about its successors. It is safe for concurrent use.
@@ -178,7 +179,7 @@ func (m *Member) SuspectSuccessor(peer string) {
 // superseded returns a [*SupersededError] if the node knows a successor, and otherwise nil.
 func (m *Member) superseded() error {
 	if successors := m.succession.verdict(); len(successors) > 0 {
-		return &SupersededError{self: m.config.Address, successors: successors}
+		return &SupersededError{successors: successors}
 	}
 	return nil
 }
@@ -308,7 +309,7 @@ func decideSuccessors(own wire.ClusterID, servers []raft.Server, known []string,
 	successors = slices.Clone(known)
 	for _, h := range answers {
 		switch {
-		case h.Cluster.IsZero(), h.Cluster == own:
+		case h.Cluster == own:
 			successors = without(successors, h.Address)
 		case !slices.Contains(h.Ancestors, own.String()): // not a descendant, or it has not served
 		case wasRecoveredFrom(h, own) && !hasOtherDirectory(h):

@@ -63,7 +63,7 @@ func TestDecideSuccessors(t *testing.T) {
 		"not a member":              {answer: Hello{Address: stranger, Cluster: other, Ancestors: descendant}},
 		"no longer a member":        {known: []string{stranger}, answer: Hello{Address: addrB, Cluster: own}},
 		"an unrelated cluster":      {answer: Hello{Address: addrB, Cluster: other, Ancestors: descendant[:1]}},
-		"emptied":                   {known: []string{addrB}, answer: Hello{Address: addrB}},
+		"emptied":                   {known: []string{addrB}, answer: Hello{Address: addrB}, want: []string{addrB}},
 		"its old directory is back": {known: []string{addrB}, answer: Hello{Address: addrB, Cluster: own}},
 		"silent, and another is empty": {
 			known:  []string{addrB},

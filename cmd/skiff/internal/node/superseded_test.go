@@ -144,14 +144,6 @@ func TestAdviceOfSupersededNode(t *testing.T) {
 	t.Run("keep the data here", func(t *testing.T) {
 		t.Parallel()
 		c := newSplitCluster(t)
-
-		c.rejoin(c.quoted(`To keep the data here, .*?\((.*?)\)`), 0)
-		c.wantOnly("old", "new", 0, 1, 2)
-	})
-
-	t.Run("that cluster is lost", func(t *testing.T) {
-		t.Parallel()
-		c := newSplitCluster(t)
 		c.stop(0, 1, 2)
 
 		var reports [3]skiff.CheckReport
@@ -168,7 +160,7 @@ func TestAdviceOfSupersededNode(t *testing.T) {
 		}
 		c.serve([]string{"--peer", strings.Join(c.addresses, ",")}, latest)
 		c.awaitReady(latest)
-		c.rejoin([]string{"--join", c.addresses[latest]}, other)
-		c.wantOnly("old", "new", 1, 2)
+		c.rejoin([]string{"--join", c.addresses[latest]}, 0, other)
+		c.wantOnly("old", "new", 0, 1, 2)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -190,27 +191,26 @@ func TestRunningMajorityYields(t *testing.T) {
 	})
 }
 
-// A mistaken recovery stops the good majority only once it has served, and until it is emptied.
+// A mistaken recovery stops the good majority once it has served. Emptying the recovered node does
+// not undo that, so the operator recovers the good cluster, as the error says.
 func TestMistakenRecoveryIsUndone(t *testing.T) {
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 3)
 		c.Stop(0)
 		remake(c, 0)
-		c.Joiners[0] = func(*skiff.Options) {} // with Peers, a restored node would not start
-
-		c.Start(0) // the leader claims it, so it does not serve
-		time.Sleep(3 * time.Minute)
 		value := c.Put(1, "k")
+		c.WantEverywhere("k", value)
 
-		c.Stop(0)
-		c.Isolate(0)
-		c.Start(0)
-		c.wantServing(0)
-		c.Net.Heal()
+		c.serveUnnoticed(0)
 		time.Sleep(5 * time.Second)
 		c.wantSuperseded(1, 2)
 
 		c.rejoin(0, 1)
+		c.wantSuperseded(1, 2)
+
+		c.replaceBy(1, (*history).recover)
+		c.rejoin(0, 1)
+		c.rejoin(2, 1)
 		c.wantServing(1, 2, 0)
 		c.WantEverywhere("k", value)
 		if id := c.Identity(1); strings.Contains(id, "superseded_by") {
@@ -219,24 +219,37 @@ func TestMistakenRecoveryIsUndone(t *testing.T) {
 	})
 }
 
+// The recovered machine gets its old directory back, which ends the verdict.
+//
 // Most programs exit when WaitReady fails, and are restarted. They never live to see a later check.
 func TestStoredVerdictEndsBeforeWaitReadyFails(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newHistory(t, 3)
-		c.replaceBy(0, (*history).recover)
+		original := filepath.Join(t.TempDir(), "original")
+		c.replaceBy(0, func(c *history, i int) {
+			require.NoError(t, os.CopyFS(original, os.DirFS(c.DirOf(i))))
+			c.recover(i)
+		})
 		c.Start(1)
 		c.Start(2)
 		c.wantSuperseded(1, 2)
 		c.Stop(1)
 		c.Stop(2)
 
-		c.rejoin(0, 1)
+		c.Stop(0)
+		c.Wipe(0)
+		require.NoError(t, os.Rename(original, c.DirOf(0)))
+		c.Start(0)
 		for _, old := range c.AddrsOf(1, 2) {
 			c.Net.SetLink(old, c.Addrs[0], memnet.Link{Delay: 20 * time.Millisecond})
 		}
 		c.Start(1)
 		require.NoError(t, c.Start(2).WaitReady(clustertest.Context(t)))
+		c.wantServing(1, 2, 0)
+		if id := c.Identity(2); strings.Contains(id, "superseded_by") {
+			t.Errorf("the verdict is still stored: %s", id)
+		}
 	})
 }
 
