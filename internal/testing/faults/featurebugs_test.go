@@ -647,6 +647,66 @@ var featureBugs = []bug{
 		alone: true,
 	},
 	{
+		name: "a drill at a replica's address stops production",
+		edits: []edit{{
+			file: "internal/membership/successor.go",
+			old:  "case wasRecoveredFrom(h, own) && !hasOtherDirectory(h):",
+			new:  "case !h.Joined:",
+		}},
+		says:  `want it to serve`,
+		of:    "internal/testing/clustertest/recovery",
+		test:  "TestDrillAtReplicaAddressStopsNobody",
+		alone: true,
+	},
+	{
+		name: "a recovered copy at a replica's address stops production",
+		edits: []edit{{
+			file: "internal/membership/successor.go",
+			old:  "wasRecoveredFrom(h, own) && !hasOtherDirectory(h)",
+			new:  "wasRecoveredFrom(h, own)",
+		}},
+		says:  `want it to serve`,
+		of:    "internal/testing/clustertest/recovery",
+		test:  "TestRecoveredCopyAtReplicaAddressStopsNobody",
+		alone: true,
+	},
+	{
+		name: "a refused drill serves while production is down",
+		edits: []edit{{
+			file: "internal/membership/onlymember.go",
+			old:  "m.refusedBy = &h",
+			new:  "_ = h",
+		}},
+		says:  `accepts a write`,
+		of:    "internal/testing/clustertest/recovery",
+		test:  "TestRefusedDrillStaysRefused",
+		alone: true,
+	},
+	{
+		name: "a superseded voter does not ask its callers",
+		edits: []edit{{
+			file: "internal/membership/greeting.go",
+			old:  "m.recordUnlistedCaller(p.From)",
+			new:  "",
+		}},
+		says:  `recovered or restored from this one`,
+		of:    "internal/testing/clustertest/recovery",
+		test:  "TestVoterWhoseFellowsWereReplacedAsksItsCallers",
+		alone: true,
+	},
+	{
+		name: "an empty node at the successor's address frees the old voters",
+		edits: []edit{{
+			file: "internal/membership/successor.go",
+			old:  "case h.Cluster == own:",
+			new:  "case h.Cluster.IsZero(), h.Cluster == own:",
+		}},
+		says:  `of the old cluster accepts a write`,
+		of:    "internal/testing/clustertest/recovery",
+		test:  "TestEmptiedSuccessorFreesNobody",
+		alone: true,
+	},
+	{
 		name: "a client with a token trusts any CA",
 		edits: []edit{{
 			file: "internal/rpc/secure/token.go",
