@@ -96,7 +96,7 @@ func (w *world) shake(s *workload, least int, zonesFail bool) {
 			return
 		}
 		w.run(between(r, 0, []time.Duration{3 * time.Second, 20 * time.Second}[r.IntN(2)]), nil)
-		kind, pick, d := r.IntN(12), r.IntN(1<<20), between(r, 10*time.Second, 90*time.Second)
+		kind, pick, d := r.IntN(14), r.IntN(1<<20), between(r, 10*time.Second, 90*time.Second)
 		zoneFails := zonesFail && kind == 11
 		if kind >= 8 && !w.awaitRedundancy(zoneFails, d) {
 			return
@@ -119,6 +119,8 @@ func (w *world) shake(s *workload, least int, zonesFail bool) {
 			w.withVictim(s, pick, w.crash)
 		case kind == 9:
 			w.withVictim(s, pick, func(p *pod) { w.isolate(p, d) })
+		case kind >= 12 && !s.stateful: // only the addresses of a Deployment are reused by other pods
+			w.drill(s, pick, d/2) // mostly shorter than RemoveAfter
 		case zoneFails:
 			w.crashZone([]int{pick % 3, w.zoneWithMostVoters()}[pick/3%2], d)
 		default:
