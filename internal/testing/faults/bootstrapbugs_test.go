@@ -30,8 +30,8 @@ var bootstrapBugs = []bug{
 		name: "a second cluster of one keeps running",
 		edits: []edit{{
 			file: "internal/membership/listed.go",
-			old:  "		if m.neverGrew() && ",
-			new:  "		if false && ",
+			old:  "		if !m.neverGrew() || ",
+			new:  "		if true || ",
 		}},
 		says:  `want ErrPeersDisagree`,
 		test:  "TestSecondClusterOfOneStops",

@@ -650,8 +650,8 @@ var featureBugs = []bug{
 		name: "a drill at a replica's address stops production",
 		edits: []edit{{
 			file: "internal/membership/successor.go",
-			old:  "case wasRecoveredFrom(h, own) && !hasOtherDirectory(h):",
-			new:  "case !h.Joined:",
+			old:  "case wasRecoveredFrom(h, own) &&",
+			new:  "case !h.Joined ||",
 		}},
 		says:  `want it to serve`,
 		of:    "internal/testing/clustertest/recovery",
@@ -662,8 +662,8 @@ var featureBugs = []bug{
 		name: "a recovered copy at a replica's address stops production",
 		edits: []edit{{
 			file: "internal/membership/successor.go",
-			old:  "wasRecoveredFrom(h, own) && !hasOtherDirectory(h)",
-			new:  "wasRecoveredFrom(h, own)",
+			old:  " !hasOtherDirectory(h):",
+			new:  " true:",
 		}},
 		says:  `want it to serve`,
 		of:    "internal/testing/clustertest/recovery",
