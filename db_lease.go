@@ -100,7 +100,7 @@ func (db *DB) appendLeased(
 
 	granted, err := db.grantLease(ctx, req)
 	if err != nil {
-		mayHaveAppended := len(req.Name) > 0 && !errors.Is(err, ErrRejected)
+		mayHaveAppended := len(req.Name) > 0 && !errors.Is(err, ErrRejected) && !errors.Is(err, ErrUnsupported)
 		if mayHaveAppended {
 			_ = db.startKeepAlive(id, ttl, sent).Close(ctx) // revokes the lease, which deletes the key
 		}
@@ -169,6 +169,10 @@ func (db *DB) grantLease(ctx context.Context, req lease.Request) (lease.Reply, e
 	}
 	if err := db.checkWritable(); err != nil {
 		return lease.Reply{}, err
+	}
+	// A holder that cannot write must not keep a lock from one that can.
+	if err := db.requireLevel(ctx, db.levels.Min().Number); err != nil {
+		return lease.Reply{}, db.wrap(ctx, "begin lease", err)
 	}
 
 	req.Op = lease.Grant

@@ -60,7 +60,7 @@ var (
 	// Pass [Error.Token] to [DB.Resolve] to learn the outcome.
 	//
 	// If a write that you then begin on the same node or client is applied, the first takes effect
-	// before it or never. Only [WithToken] can apply it later. This requires feature level 7.
+	// before it or never. Only [WithToken] can apply it later.
 	ErrUnknownOutcome = errs.ErrUnknownOutcome
 
 	// ErrNotEverywhere means that a write was applied, but did not reach the commit level set by
@@ -137,11 +137,11 @@ var (
 	// ErrUnsupported means that the cluster does not support a feature yet, because some members
 	// run an older version of Skiff or are unreachable. errors.As finds a [*LevelError] that lists
 	// these members. The same call succeeds once the upgrade is complete, so a write's error matches
-	// [ErrNotApplied].
+	// [ErrNotApplied], or [ErrUnknownOutcome] for a retry with [WithToken].
 	ErrUnsupported = errs.ErrUnsupported
 
 	// ErrOutdated means that a version of Skiff is too old: this node's, for its data directory or
-	// its cluster; a voter's, for this node; or a client's, for a request. The message names the
+	// its cluster; a voter's, for this node; a node's, for this client; or a client's, for a request. The message names the
 	// required version.
 	ErrOutdated = errs.ErrOutdated
 

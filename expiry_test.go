@@ -1,6 +1,7 @@
 package skiff_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -13,6 +14,8 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -87,6 +90,37 @@ func TestUpgradeLabelsKeys(t *testing.T) {
 		c.WantSame()
 		time.Sleep(4 * time.Minute)
 		clustertest.WantPairs(t, db, nil, "s/0007=replaced")
+	})
+}
+
+// A mirror that starts during the labeling waits for it, and copies the deadlines.
+func TestMirrorWaitsForLabels(t *testing.T) {
+	testmode.OnlyFull(t)
+	synctest.Test(t, func(t *testing.T) {
+		c, db, upgrade := clusterBelowExpiry(t)
+		const keys = 10_000 // 20 writes of labels in sequence, which take 2 s
+		batch := new(leveldb.Batch)
+		for i := range keys {
+			batch.Put(fmt.Append(nil, i), nil)
+		}
+		require.NoError(t, db.WithTTL(time.Hour).Write(batch, nil))
+		target := mirror.Cluster(skifftest.New(t, 1).Client())
+
+		c.SetLinks(skifftest.Link{Delay: 50 * time.Millisecond})
+		upgrade()
+		source := c.Node(0).DB()
+		if _, err := source.Expiry(t.Context(), nil); !errors.Is(err, skiff.ErrUnsupported) {
+			t.Fatalf("got %v, want ErrUnsupported, since the labeling has only begun", err)
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if err := mirror.Run(ctx, source, target, mirror.Options{}); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("got %v, want the mirror to run until its deadline", err)
+		}
+		if p, err := mirror.PromoteWith(t.Context(), target, nil, mirror.PromoteOptions{}); err != nil || p.Expiring != keys {
+			t.Errorf("got %+v, %v, want %d expiring keys", p, err, keys)
+		}
 	})
 }
 

@@ -1,6 +1,7 @@
 package skiff
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
@@ -57,7 +59,8 @@ func (e *LevelError) Error() string {
 	text := fmt.Sprintf("%v: it needs Skiff %s or later on all members (feature level %d, the cluster is at %d): %s",
 		ErrUnsupported, e.Since, e.Level, e.Current, strings.Join(members, ", "))
 	if e.Level <= command.MinLevel {
-		text += "; upgrade or remove those members, or let a node of " + Version + " lead, by restarting the leader"
+		text += "; upgrade or remove those members, or restart the voters one by one with " + Version +
+			", whose first leader raises the level, and stops the members that lack it"
 	}
 	return text
 }
@@ -105,8 +108,11 @@ func (db *DB) awaitLevel(ctx context.Context, level uint64) error {
 // also returns the members that block the upgrade.
 func (db *DB) askLevel(ctx context.Context, level uint64) (current uint64, behind []MemberStatus, err error) {
 	current, err = requestLevel.send(ctx, db.backend, nil)
-	if err != nil || current >= level {
-		return current, nil, err
+	if err != nil {
+		return 0, nil, cmp.Or(db.refuseOldNode(ctx), err)
+	}
+	if current >= level {
+		return current, nil, nil
 	}
 
 	members, err := db.askPeers(ctx)
@@ -119,6 +125,16 @@ func (db *DB) askLevel(ctx context.Context, level uint64) (current uint64, behin
 		}
 	}
 	return current, behind, err
+}
+
+// refuseOldNode returns [ErrOutdated] if the serving node is known to be too old for this version.
+func (db *DB) refuseOldNode(ctx context.Context) error {
+	stats, _ := requestStats.send(ctx, db.backend, nil) // after an error, there is no version
+	if !membership.IsTooOld(stats.Version) {
+		return nil
+	}
+	return fmt.Errorf("%w: the node runs %s, and this client needs %s or later; upgrade the cluster first",
+		ErrOutdated, stats.Version, wire.OldestPeer)
 }
 
 // awaitMinLevel is [DB.awaitMinLevel] for each write at this node. It usually creates no handle.

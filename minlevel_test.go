@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/table"
 )
@@ -95,6 +96,14 @@ func TestNoWritesBelowMinLevel(t *testing.T) {
 		},
 		"grant": func(ctx context.Context, db *skiff.DB) error {
 			return db.Cluster().Grant(ctx, "other", skiff.Rights{Read: [][]byte{key}})
+		},
+		"lease": func(ctx context.Context, db *skiff.DB) error {
+			_, err := db.NewLease(ctx, time.Minute)
+			return err
+		},
+		"lock": func(ctx context.Context, db *skiff.DB) error {
+			_, err := lock.Take(ctx, db, "job", lock.Options{})
+			return err
 		},
 		"index": func(ctx context.Context, db *skiff.DB) error {
 			byValue := func(_, value string) []string { return []string{value} }

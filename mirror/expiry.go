@@ -3,11 +3,14 @@ package mirror
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 )
 
@@ -37,13 +40,24 @@ func requireExpiries(ctx context.Context, db *skiff.DB, key []byte) error {
 	return nil
 }
 
-// requireExpiries returns an error unless both sides know the expiry of each key. An upgrade records
-// them without a change, so call it before a snapshot is taken.
-func (m *replicator) requireExpiries(ctx context.Context) error {
-	if err := requireExpiries(ctx, m.source, m.mapping.copiedSections()[0].keys.Start); err != nil {
-		return err
+// awaitExpiries returns once both sides know the expiry of each key. An upgrade records them without
+// a change, so call it before a snapshot is taken. It waits only for a leader that is still recording
+// them, and not with Once.
+func (m *replicator) awaitExpiries(ctx context.Context) error {
+	for {
+		err := requireExpiries(ctx, m.source, m.mapping.copiedSections()[0].keys.Start)
+		if err == nil {
+			err = m.target.requireExpiries(ctx)
+		}
+
+		_, needsUpgrade := errors.AsType[*skiff.LevelError](err)
+		if !errors.Is(err, skiff.ErrUnsupported) || needsUpgrade || m.options.Once {
+			return err
+		}
+		if !syncutil.Sleep(ctx, time.Second) {
+			return errs.ContextCause(ctx)
+		}
 	}
-	return m.target.requireExpiries(ctx)
 }
 
 // after returns the state of a copy's expiries after a batch.

@@ -54,7 +54,7 @@ func (m *replicator) follow(ctx context.Context) error {
 	defer buffer.close()
 
 	if m.record.Expiries == expiriesUnmarked {
-		if err := m.requireExpiries(ctx); err != nil {
+		if err := m.awaitExpiries(ctx); err != nil {
 			return err
 		}
 	}

@@ -125,7 +125,8 @@ var (
 // Run fails before it writes anything if the source is not readable, the target is not writable,
 // mirrors overlap, or the target's size limits are too small. It fails later if the copy is
 // promoted, another process takes over the mirror, the mirror loses its permissions, or a
-// comparison finds too many differences.
+// comparison finds too many differences. It returns a [*skiff.LevelError] if either cluster is below
+// feature level 10.
 //
 // If another cluster was recently mirrored into the same keys, Run waits up to 30 s to see whether
 // that mirror is still active. If it is, or if it runs periodically and was active within twice

@@ -75,7 +75,7 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	if err := m.reloadRecord(ctx); err != nil {
 		return err
 	}
-	if err := m.requireExpiries(ctx); err != nil {
+	if err := m.awaitExpiries(ctx); err != nil {
 		return err
 	}
 

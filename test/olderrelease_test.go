@@ -2,7 +2,9 @@ package test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -87,7 +89,14 @@ func buildRelease(t *testing.T, release released.State) string {
 func newClusterWithAKey(t *testing.T, command string) *cluster.Cluster {
 	t.Helper()
 	c := cluster.New(t, cluster.Options{Command: command, Flags: []string{"--heartbeat-timeout", "300ms"}})
-	require.NoError(t, c.Client().WithContext(testmode.Context(t)).Put([]byte("key"), []byte("old"), nil))
+	if out, err := exec.Command(command, "put", "key", "old", "--node", c.Address(0)).CombinedOutput(); err != nil {
+		t.Fatalf("put: %v: %s", err, out)
+	}
+
+	err := c.Client().WithContext(testmode.Context(t)).Put([]byte("key"), []byte("new"), nil)
+	if !errors.Is(err, skiff.ErrOutdated) || !errors.Is(err, skiff.ErrNotApplied) {
+		t.Errorf("a put of this version: got %v, want ErrNotApplied with ErrOutdated", err)
+	}
 	return c
 }
 

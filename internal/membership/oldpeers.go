@@ -23,8 +23,8 @@ import (
 // covers a TLS handshake and a request, four round trips, at 500 ms each.
 const versionCheckTimeout = 2 * time.Second
 
-// isTooOld reports whether a peer's version of Skiff is before wire.OldestPeer.
-func isTooOld(peerVersion string) bool {
+// IsTooOld reports whether a peer's version of Skiff is before wire.OldestPeer.
+func IsTooOld(peerVersion string) bool {
 	// All older releases report a version, with the syntax of Go's own.
 	v := "go" + peerVersion
 	return version.IsValid(v) && version.Compare(v, "go"+wire.OldestPeer) < 0
@@ -79,7 +79,7 @@ func (m *Bootstrapper) checkVersions(
 	requests, ctx := errgroup.WithContext(ctx)
 	for _, voter := range without(voters, m.config.Address) {
 		requests.Go(func() error {
-			if h, err := hello(ctx, voter); err == nil && isTooOld(h.Version) {
+			if h, err := hello(ctx, voter); err == nil && IsTooOld(h.Version) {
 				return oldVoterError(h, m.config.Version)
 			}
 			return nil

@@ -20,7 +20,7 @@ func TestIsTooOld(t *testing.T) {
 		"1.0.0":         false,
 		"1.0.0+build":   false,
 	} {
-		if got := isTooOld(version); got != want {
+		if got := IsTooOld(version); got != want {
 			t.Errorf("%q: got %t, want %t", version, got, want)
 		}
 	}

@@ -2,6 +2,7 @@ package session
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -59,7 +60,7 @@ func NewAccessChange(changes []access.Change) *Write {
 func (w *Write) NotSent(cause error) error {
 	switch {
 	case w.Token != nil:
-		return UnknownOutcome(*w.Token, GaveUp(errors.New("cannot send the write again"), cause))
+		return UnknownOutcome(*w.Token, fmt.Errorf("cannot send the write again: %w", cause))
 	case errors.Is(cause, errs.ErrDenied):
 		return cause
 	}

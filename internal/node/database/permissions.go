@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/errs"
@@ -86,7 +87,7 @@ func (h *Handle) requireRoleChecks(ctx context.Context) error {
 
 	switch err := h.config.AwaitMinLevel(ctx); {
 	case errors.Is(err, errs.ErrUnsupported):
-		return errs.WithCause(errs.ErrRejected, err)
+		return fmt.Errorf("%w: only until the upgrade is complete, so keep the write, and retry it: %w", errs.ErrRejected, err)
 	case err != nil:
 		return errs.WithCause(errs.ErrNotApplied, err)
 	}
