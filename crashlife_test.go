@@ -489,7 +489,8 @@ func (f *followerRun) sendStateAt(t *testing.T, index uint64) {
 	applyAgreed(t, f.leader.m, applied.Index+1, index)
 	if e := agreedAt(index); e.Type == raft.LogNoop { // in this case the leader's marker is ahead of its state
 		require.NoError(t, f.leader.m.Store().Mark(storage.Marker{
-			Position: storage.Position{Index: index, Term: e.Term},
+			Index: index,
+			Term:  e.Term,
 		}))
 	}
 

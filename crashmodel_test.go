@@ -78,7 +78,7 @@ func (r *expectedState) command(c *command.Command, index uint64) {
 	if _, seen := s.Lookup(command.Span{First: c.Seq, Count: 1}); seen {
 		return
 	}
-	s.Record(command.Outcome{Span: command.Span{First: c.Seq, Count: 1}, Index: index})
+	s.Record(command.Outcome{First: c.Seq, Count: 1, Index: index})
 
 	for _, op := range c.Writes[0].Ops {
 		if op.Kind == command.OpDelete {

@@ -74,7 +74,7 @@ func (db *DB) WithCommit(c CommitLevel, members ...string) *DB {
 		return &derived
 	}
 
-	goal := &commitGoal{Goal: commitlevel.Goal{All: c == CommitAll}}
+	goal := &commitGoal{All: c == CommitAll}
 	if c > 0 { // from CommitZones or CommitRegions
 		goal.Zones = int(c) & zoneMask
 		goal.Regions = int(c) >> regionShift

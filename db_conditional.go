@@ -195,7 +195,7 @@ func (db *DB) Append(ctx context.Context, prefix, value []byte) (key []byte, err
 
 // writeIf proposes a conditional write. The keys of ops must already have their key space prefix.
 func (db *DB) writeIf(ctx context.Context, op string, ops []command.Op, conditions ...Condition) (uint64, error) {
-	w := conditionalWrite{Write: command.Write{Ops: ops}}
+	w := conditionalWrite{Ops: ops}
 	if err := w.add(db.space, conditions); err != nil {
 		return 0, db.wrap(ctx, op, err)
 	}

@@ -218,7 +218,7 @@ func (db *DB) writeOverhead() int {
 	if attachesKeys(db.lease) {
 		// Measure a leased write of one empty key. readDeleteBatch accounts for the cost per key.
 		w.Ops = []command.Op{{Key: db.space.Name(nil)}}
-		attached := attachment{leasedOps: leasedOps{provider: db.lease, ops: w.Ops}}
+		attached := attachment{provider: db.lease, ops: w.Ops}
 		leased := withAttachments(session.NewWrite(w), []attachment{attached}, command.ReadSet{})
 		return session.Size(leased.Write)
 	}

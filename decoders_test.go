@@ -68,7 +68,7 @@ func messages() []any {
 		&storage.Position{Index: 300, Term: 2},
 		&admin.PaceRequest{To: []string{"a"}, Samples: 3},
 		&admin.Pace{Disk: time.Second, Links: map[string]time.Duration{"b": time.Second}},
-		&commitlevel.Request{Goal: commitlevel.Goal{All: true, Members: []string{"a"}}, Version: 9},
+		&commitlevel.Request{All: true, Members: []string{"a"}, Version: 9},
 		&commitlevel.Reply{Missing: []string{"a"}},
 		&protocol.ScanRequest{View: 1, Range: util.Range{Start: []byte("a")}, MaxBytes: 100},
 		&protocol.ScanReply{Pairs: []protocol.Pair{{Key: []byte("k"), Value: []byte("v"), Version: 300}, {}}},
@@ -172,10 +172,10 @@ func (p panicLogHandler) WithGroup(string) slog.Handler      { return p }
 func FuzzServe(f *testing.F) {
 	caught := panicLogHandler{seen: make(chan string, 100)}
 	n, err := New("/ip4/10.0.0.1/tcp/9490", Options{
-		InMemory:  true,
-		Transport: memnet.New().Host("/ip4/10.0.0.1/tcp/9490"),
-		Logger:    slog.New(caught),
-		Timing:    Timing{RPCTimeout: 50 * time.Millisecond},
+		InMemory:   true,
+		Transport:  memnet.New().Host("/ip4/10.0.0.1/tcp/9490"),
+		Logger:     slog.New(caught),
+		RPCTimeout: 50 * time.Millisecond,
 	})
 	require.NoError(f, err)
 
@@ -279,7 +279,7 @@ func FuzzRaftRequest(f *testing.F) {
 			PrevLogEntry: 6,
 			Entries:      []*raft.Log{writeEntry(7, 2, 7, 0, ops(putOp("k", "v"))), configurationEntry(8, self)},
 		},
-		&raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{Addr: []byte(self)}, Term: 2},
+		&raft.RequestVoteRequest{Addr: []byte(self), Term: 2},
 		&raft.InstallSnapshotRequest{
 			SnapshotVersion: 1,
 			Term:            2,

@@ -183,24 +183,20 @@ func (o DialOptions) effectiveTLS() *TLS {
 func (o DialOptions) nodeOptions(addresses []string) Options {
 	// InMemory and the loopback address are placeholders that let a node's validation pass.
 	return Options{
-		InMemory:  true,
-		Peers:     addresses,
-		Transport: o.Transport,
-		TLS:       o.TLS,
-		Timing: Timing{
-			RPCTimeout:        o.RPCTimeout,
-			InactivityTimeout: o.InactivityTimeout,
-			RetryWait:         o.RetryWait,
-			RetryCount:        o.RetryCount,
-		},
-		RequestTimeout: o.RequestTimeout,
-		Logger:         o.Logger,
-		Limits: Limits{
-			MaxKeySize:   o.MaxKeySize,
-			MaxValueSize: o.MaxValueSize,
-			MaxBatchSize: o.MaxBatchSize,
-			MaxReadSet:   o.MaxReadSet,
-		},
+		InMemory:          true,
+		Peers:             addresses,
+		Transport:         o.Transport,
+		TLS:               o.TLS,
+		RPCTimeout:        o.RPCTimeout,
+		InactivityTimeout: o.InactivityTimeout,
+		RetryWait:         o.RetryWait,
+		RetryCount:        o.RetryCount,
+		RequestTimeout:    o.RequestTimeout,
+		Logger:            o.Logger,
+		MaxKeySize:        o.MaxKeySize,
+		MaxValueSize:      o.MaxValueSize,
+		MaxBatchSize:      o.MaxBatchSize,
+		MaxReadSet:        o.MaxReadSet,
 	}.withDefaults("/ip4/127.0.0.1/tcp/0")
 }
 

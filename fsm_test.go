@@ -277,9 +277,9 @@ func TestBackpressureIsShorterThanHangTimeout(t *testing.T) {
 		for _, heartbeat := range []time.Duration{20 * time.Millisecond, 10 * time.Second} {
 			const addr = "/ip4/10.0.0.1/tcp/9490"
 			n := startedNode(t, context.Background(), addr, Options{
-				InMemory:  true,
-				Transport: memnet.New().Host(addr),
-				Timing:    Timing{HeartbeatTimeout: heartbeat},
+				InMemory:         true,
+				Transport:        memnet.New().Host(addr),
+				HeartbeatTimeout: heartbeat,
 			})
 			if pause := n.fsm.longestPause; pause <= 0 || pause > min(2*heartbeat, time.Second) {
 				t.Errorf("pauses of %v with a HeartbeatTimeout of %v, want more than 0 and at most %v",

@@ -80,13 +80,14 @@ func NewNetwork(addr string, o NetworkOptions) (*Network, error) {
 
 	// Reuse a node's defaults and validation. InMemory is a placeholder that lets the validation pass.
 	opts := Options{
-		InMemory:  true,
-		Listen:    o.Listen,
-		TLS:       o.TLS,
-		Insecure:  o.Insecure,
-		Transport: o.Transport,
-		Logger:    o.Logger,
-		Limits:    Limits{MaxClients: o.MaxClients, ClientMemory: o.ClientMemory},
+		InMemory:     true,
+		Listen:       o.Listen,
+		TLS:          o.TLS,
+		Insecure:     o.Insecure,
+		Transport:    o.Transport,
+		Logger:       o.Logger,
+		MaxClients:   o.MaxClients,
+		ClientMemory: o.ClientMemory,
 	}.withDefaults(canonical)
 	if err := opts.validate(); err != nil {
 		return nil, err

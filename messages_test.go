@@ -200,10 +200,10 @@ func TestBatchOfTinyPairsIsTooLarge(t *testing.T) {
 		const addr = "/ip4/10.0.0.1/tcp/9490"
 		network := memnet.New()
 		startedNode(t, ctx, addr, Options{
-			InMemory:  true,
-			Transport: network.Host(addr),
-			Timing:    Timing{HeartbeatTimeout: 50 * time.Millisecond},
-			Limits:    Limits{MaxBatchSize: maxBatchSizeLimit},
+			InMemory:         true,
+			Transport:        network.Host(addr),
+			HeartbeatTimeout: 50 * time.Millisecond,
+			MaxBatchSize:     maxBatchSizeLimit,
 		})
 		db, err := Dial(ctx, []string{addr}, DialOptions{
 			Transport:    network.Host("client"),

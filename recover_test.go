@@ -200,10 +200,10 @@ func TestRepeatedRecovery(t *testing.T) {
 				t.Parallel()
 				bubble(t, func(t *testing.T) {
 					o := Options{
-						Dir:       filepath.Join(t.TempDir(), "node"),
-						Storage:   Storage{LogStore: kind},
-						Transport: memnet.New().Host(realNode),
-						Timing:    Timing{HeartbeatTimeout: 50 * time.Millisecond},
+						Dir:              filepath.Join(t.TempDir(), "node"),
+						LogStore:         kind,
+						Transport:        memnet.New().Host(realNode),
+						HeartbeatTimeout: 50 * time.Millisecond,
 					}
 					runBriefly(t, o)
 

@@ -257,7 +257,8 @@ func TestSnapshotTokenIsUsedOnce(t *testing.T) {
 func TestDamagedConfigurationInMarker(t *testing.T) {
 	i := machineAt(t, 0)
 	require.NoError(t, i.Store().Mark(storage.Marker{
-		Position:      storage.Position{Index: 1, Term: 1},
+		Index:         1,
+		Term:          1,
 		Configuration: storage.Configuration{Index: 1, Data: []byte{0xc1}},
 	}))
 	if _, err := i.snapshots.List(); !errors.Is(err, ErrCorrupt) {
@@ -313,9 +314,9 @@ func TestStalledSnapshotTransferEnds(t *testing.T) {
 		network := memnet.New()
 		e := &observingTransport{Transport: network.Host(realNode), waiting: make(chan struct{})}
 		n := startedNode(t, ctx, realNode, Options{
-			Dir:       filepath.Join(t.TempDir(), "node"),
-			Transport: e,
-			Timing:    Timing{HeartbeatTimeout: 50 * time.Millisecond},
+			Dir:              filepath.Join(t.TempDir(), "node"),
+			Transport:        e,
+			HeartbeatTimeout: 50 * time.Millisecond,
 		})
 		require.NoError(t, n.WaitReady(ctx))
 

@@ -92,10 +92,10 @@ func restore(ctx context.Context, r io.Reader, addr, dir string) (report Restore
 // that.
 func (r *RestoreReport) detach(ctx context.Context, dir string) (err error) {
 	node, err := skiff.New(r.Address, skiff.Options{
-		Dir:       dir,
-		Transport: noNetwork{},
-		Logger:    slog.New(slog.DiscardHandler),
-		Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond}, // there is no other member to wait for
+		Dir:              dir,
+		Transport:        noNetwork{},
+		Logger:           slog.New(slog.DiscardHandler),
+		HeartbeatTimeout: 50 * time.Millisecond, // there is no other member to wait for
 	})
 	if err != nil {
 		return err

@@ -118,17 +118,18 @@ func withLegend(table string, marked ...string) string {
 		return ""
 	}
 
-	legend := "Operations per second. ÷ is Skiff's rate divided by the other's, with its 95% confidence interval."
+	var legend strings.Builder
+	legend.WriteString("Operations per second. ÷ is Skiff's rate divided by the other's, with its 95% confidence interval.")
 	if strings.Contains(table, "**") {
-		legend += " Bold: the fastest peer with the same guarantee."
+		legend.WriteString(" Bold: the fastest peer with the same guarantee.")
 	}
 	if strings.Contains(table, weaker) {
-		legend += "\n" + weaker + " A weaker guarantee."
+		legend.WriteString("\n" + weaker + " A weaker guarantee.")
 		for _, system := range marked {
-			legend += " " + caveats[system]
+			legend.WriteString(" " + caveats[system])
 		}
 	}
-	return paragraphs(table, legend)
+	return paragraphs(table, legend.String())
 }
 
 // headlineLoss is a case in which Skiff is slower than a peer. README shows it too.

@@ -22,9 +22,9 @@ func openSkiffMember(o memberOptions) (member, error) {
 	addrs := skiffAddresses(o.ports[:o.nodes])
 	_, store, _ := strings.Cut(o.system, "-")
 	options := skiff.Options{
-		Dir:     o.dir,
-		Peers:   without(addrs, o.index),
-		Storage: skiff.Storage{LogStore: skiff.LogStore(store)},
+		Dir:      o.dir,
+		Peers:    without(addrs, o.index),
+		LogStore: skiff.LogStore(store),
 	}
 	if o.shortLog {
 		options.TrailingLogs = 1

@@ -45,14 +45,12 @@ func example(names ...string) *situation {
 		s.members = append(s.members, member{
 			transferProgress: 1,
 			minLatency:       800 * time.Microsecond,
-			MemberStatus: skiff.MemberStatus{
-				Address:   "/dns/" + name + "/tcp/9490",
-				Voter:     true,
-				Role:      skiff.StateFollower,
-				Connected: true,
-				Stats:     &stats,
-				Version:   skiff.Version,
-			},
+			Address:          "/dns/" + name + "/tcp/9490",
+			Voter:            true,
+			Role:             skiff.StateFollower,
+			Connected:        true,
+			Stats:            &stats,
+			Version:          skiff.Version,
 		})
 		names[i] = name + ":9490"
 	}

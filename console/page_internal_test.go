@@ -157,7 +157,7 @@ func TestNonvoterWithAProblemIsNotFolded(t *testing.T) {
 func TestRepeatedWarningIsOneEvent(t *testing.T) {
 	h := newHistory()
 	warn := func(minutesAgo float64, text string) {
-		h.onEvent(skiff.Warning{EventInfo: skiff.EventInfo{Time: at(minutesAgo)}, Err: skiffError(text)})
+		h.onEvent(skiff.Warning{Time: at(minutesAgo), Err: skiffError(text)})
 	}
 	h.addNote(at(60), signBad, "", "the cause")
 	for i := range 2 * maxNotes {

@@ -118,9 +118,11 @@ func isRunningState(s skiff.State) bool {
 func pollPlayground(ctx context.Context, p Playground) situation {
 	s := situation{now: time.Now(), playground: true, cuts: p.Cuts()}
 	for i, n := range p.Nodes() {
-		m := member{name: [3]string{"", fmt.Sprintf("node %d", i+1), ""}} // prefix, short name, suffix
-		m.Address = n.Address()
-		m.LastContact = -1 // unknown
+		m := member{
+			name:        [3]string{"", fmt.Sprintf("node %d", i+1), ""}, // prefix, short name, suffix
+			Address:     n.Address(),
+			LastContact: -1, // unknown
+		}
 		if stats := n.Stats(); isRunningState(stats.State) {
 			m.Stats = &stats
 			m.Role = stats.State

@@ -147,18 +147,18 @@ func withLimitVariables(err error) error {
 		}
 	}
 
-	hint := ""
+	var hint strings.Builder
 	for _, limit := range []string{"Key_Size", "Value_Size", "Batch_Size", "Read_Set"} {
 		name := "Max" + strings.ReplaceAll(limit, "_", "")
 		if problem.Has(err, name) || slices.Contains(invalid, name) {
-			hint += "; SKIFF_MAX_" + strings.ToUpper(limit) + " sets " + name
+			hint.WriteString("; SKIFF_MAX_" + strings.ToUpper(limit) + " sets " + name)
 		}
 	}
 
 	if isOption {
-		return &skiff.OptionError{Field: option.Field, Reason: option.Reason + hint}
+		return &skiff.OptionError{Field: option.Field, Reason: option.Reason + hint.String()}
 	}
-	return fmt.Errorf("%w%s", err, hint)
+	return fmt.Errorf("%w%s", err, hint.String())
 }
 
 // tlsFromEnv returns nil if no TLS variable is set.

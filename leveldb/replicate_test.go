@@ -65,7 +65,7 @@ func newMachinesAt(t *testing.T, addresses []string, transport func(host string)
 }
 
 func optionsIn(dir string) skiff.Options {
-	return skiff.Options{Dir: dir, Timing: skiff.Timing{HeartbeatTimeout: 100 * time.Millisecond}}
+	return skiff.Options{Dir: dir, HeartbeatTimeout: 100 * time.Millisecond}
 }
 
 func (m *machines) path(i int, name string) string { return filepath.Join(m.dirs[i], name) }

@@ -10,7 +10,7 @@ import (
 
 // stateAt returns a state with a timestamp. An empty value is a deletion.
 func stateAt(time int64, value string, writes versionVector) state {
-	s := state{record: record{Writes: writes, Time: time, Deleted: value == ""}}
+	s := state{Writes: writes, Time: time, Deleted: value == ""}
 	if value != "" {
 		s.value, s.Sum = []byte(value), hashOf([]byte(value))
 	}

@@ -54,7 +54,7 @@ func Greatest(_ context.Context, c Conflict) (Version, error) {
 }
 
 func stateOf(v Version) state {
-	return state{value: v.Value, record: record{Time: v.Time.UnixMicro(), Deleted: v.Deleted, Sum: hashOf(v.Value)}}
+	return state{value: v.Value, Time: v.Time.UnixMicro(), Deleted: v.Deleted, Sum: hashOf(v.Value)}
 }
 
 func versionOf(s state) Version {

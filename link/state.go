@@ -86,14 +86,15 @@ func (r *record) describes(value []byte, version uint64) bool {
 // afterWrite returns the state after a user's write in cluster siteID that follows r. Its version
 // vector entry and its timestamp always increase, even if a clock or cluster was rolled back.
 func (r *record) afterWrite(siteID string, value []byte, version uint64, timestamp int64) state {
-	return state{value: value, record: record{
+	return state{
+		value:   value,
 		Writes:  r.Writes.with(siteID, max(version, r.Writes[siteID]+1)),
 		Time:    max(timestamp, r.Time+1),
 		Deleted: value == nil,
 		Sum:     hashOf(value),
 		Version: version,
 		Gone:    r.Gone,
-	}}
+	}
 }
 
 func (r *record) sameValue(other *record) bool {

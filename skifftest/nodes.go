@@ -60,7 +60,7 @@ var discardLogger = slog.New(slog.DiscardHandler)
 // members. It also records whether the node is meant to be a nonvoter.
 func (c *Cluster) options(i int) skiff.Options {
 	m := c.mustMember(i)
-	o := skiff.Options{Timing: skiff.Timing{HeartbeatTimeout: heartbeatTimeout}}
+	o := skiff.Options{HeartbeatTimeout: heartbeatTimeout}
 	switch {
 	case m.peers == nil && !m.mustRejoin(): // only initial members have peers
 		o.AwaitJoin = true // until it is added; no effect on later starts

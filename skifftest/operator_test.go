@@ -72,8 +72,12 @@ func machinesThat(satisfy func(i int) bool) (all []int) {
 // boot starts the node on a machine, with the options of its role.
 func (s *site) boot(i int) {
 	r, m := s.roles[i], s.mustMember(i)
-	o := skiff.Options{Dir: fmt.Sprint("disk ", i), Transport: s.Transport(s.Address(i)), MovedFrom: r.movedFrom}
-	o.HeartbeatTimeout = heartbeatTimeout
+	o := skiff.Options{
+		Dir:              fmt.Sprint("disk ", i),
+		Transport:        s.Transport(s.Address(i)),
+		MovedFrom:        r.movedFrom,
+		HeartbeatTimeout: heartbeatTimeout,
+	}
 	s.tune(&o)
 	if r.initial {
 		o.Peers = m.peers

@@ -109,7 +109,7 @@ func (f *fatal) Fatalf(format string, args ...any) {
 func TestMisuse(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fatal{recorder: recorder{T: t}}
+		f := &fatal{T: t}
 		defer f.end()
 		c := skifftest.New(f, 1, skifftest.WithOptions(func(int, *skiff.Options) {}))
 		for name, misuse := range map[string]func(){

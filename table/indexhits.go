@@ -23,8 +23,11 @@ func (x *Index[I, K, V]) encodeRange(r Range[I], after *Hit[I, K, V]) entryRange
 		return entryRange{err: err}
 	}
 
-	entries := entryRange{reverse: r.Reverse, limit: r.Limit}
-	entries.Start = []byte(tablehook.EscapeIndexKey(string(keys.Start[prefix:])))
+	entries := entryRange{
+		reverse: r.Reverse,
+		limit:   r.Limit,
+		Start:   []byte(tablehook.EscapeIndexKey(string(keys.Start[prefix:]))),
+	}
 	if limit, bounded := bytes.CutPrefix(keys.Limit, []byte(x.table.prefix)); bounded && keys.Limit != nil {
 		entries.Limit = append([]byte{}, tablehook.EscapeIndexKey(string(limit))...)
 	}

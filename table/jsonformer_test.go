@@ -76,7 +76,7 @@ func TestFormerNamesAreRead(t *testing.T) {
 		`{"List":[{"Temp":1,"temp_°C":0}]}`:   {List: []*reading{{}}},
 		`{"List":[{"TEMP_°C":2,"Temp":1}]}`:   {List: []*reading{{Temp: 2}}},
 		`{"Map":{"7":[{"Temp":1}]}}`:          {Map: map[int][1]reading{7: {{Temp: 1}}}},
-		`{"Next":{"Next":{"Lat":1}}}`:         {Next: &station{Next: &station{Position: Position{Lat: 1}}}},
+		`{"Next":{"Next":{"Lat":1}}}`:         {Next: &station{Next: &station{Lat: 1}}},
 		`{"Aliased":{"Temp":1}}`:              {Aliased: aliasedReading{Temp: 1}},
 		`{"Manual":{"Temp":1}}`:               {Manual: manualReading{Temp: 1}},
 		`{"Open":{"a":{"Temp":1}}}`:           {Open: openReadings{Extra: map[string]reading{"a": {Temp: 1}}}},

@@ -184,9 +184,9 @@ func (p Price) IsZero() bool { return p.Cents == 0 }
 
 func TestMsgpackRefusesOmittedContent(t *testing.T) {
 	type item struct {
-		Price Price        `json:",omitempty"`
-		Sold  time.Time    `json:",omitempty"`
-		Paid  embeddedTime `json:",omitempty"`
+		Price Price        `codec:",omitempty"`
+		Sold  time.Time    `codec:",omitempty"`
+		Paid  embeddedTime `codec:",omitempty"`
 	}
 	type allOmitted struct {
 		_struct struct{} `codec:",omitempty"` //nolint:unused // the library reads its tag

@@ -70,8 +70,10 @@ func TestChecksReadTheMedium(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			disk, value := newLoopDisk(t), []byte(strings.Repeat("a value ", 8))
-			o := skiff.Options{Dir: filepath.Join(disk.mount, "data")}
-			o.StateOptions = &opt.Options{Compression: opt.NoCompression}
+			o := skiff.Options{
+				Dir:          filepath.Join(disk.mount, "data"),
+				StateOptions: &opt.Options{Compression: opt.NoCompression},
+			}
 			if name == "scrub" {
 				o.ScrubInterval = time.Second
 			}

@@ -129,21 +129,28 @@ func TestParallelUploads(t *testing.T) {
 		http2 bool
 		upload
 	}{
-		{name: "HTTP/1.1", upload: upload{body: value, takes: 2 * time.Second, length: uploadSize}},
-		{name: "HTTP/2", http2: true, upload: upload{body: value, takes: 2 * time.Second, length: uploadSize}},
-		{name: "chunked", upload: upload{body: value, takes: 2 * time.Second, length: -1}},
+		{name: "HTTP/1.1", body: value, takes: 2 * time.Second, length: uploadSize},
+		{name: "HTTP/2", http2: true, body: value, takes: 2 * time.Second, length: uploadSize},
+		{name: "chunked", body: value, takes: 2 * time.Second, length: -1},
 		{
-			name:   "gzip",
-			upload: upload{body: packed, takes: 2 * time.Second, length: int64(len(packed)), encoding: "gzip"},
+			name:     "gzip",
+			body:     packed,
+			takes:    2 * time.Second,
+			length:   int64(len(packed)),
+			encoding: "gzip",
 		},
 		{
 			name:   "HTTP/1.1, waiting longer than all timeouts",
-			upload: upload{body: value, takes: 50 * time.Second, length: uploadSize},
+			body:   value,
+			takes:  50 * time.Second,
+			length: uploadSize,
 		},
 		{
 			name:   "HTTP/2, waiting longer than all timeouts",
 			http2:  true,
-			upload: upload{body: value, takes: 50 * time.Second, length: uploadSize},
+			body:   value,
+			takes:  50 * time.Second,
+			length: uploadSize,
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -113,11 +113,9 @@ func (t *Transport) injectCommit(c Committed) {
 	address := t.EncodePeer(raft.ServerID(c.Leader), raft.ServerAddress(c.Leader))
 	answer := make(chan raft.RPCResponse, 1) // not read
 	t.Receive(raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
-		RPCHeader: raft.RPCHeader{
-			ProtocolVersion: raft.ProtocolVersionMax,
-			ID:              []byte(c.Leader),
-			Addr:            address,
-		},
+		ProtocolVersion:   raft.ProtocolVersionMax,
+		ID:                []byte(c.Leader),
+		Addr:              address,
 		Term:              c.Term,
 		Leader:            injectedMark, //nolint:staticcheck // see markIfBusy
 		PrevLogEntry:      c.Index,

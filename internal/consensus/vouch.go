@@ -22,7 +22,7 @@ func (t *Transport) Follows(leader string) (term uint64) {
 	if latest != leader || t.stickiness.expired() {
 		return 0
 	}
-	heartbeat := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{Addr: []byte(leader)}, Term: term}
+	heartbeat := &raft.AppendEntriesRequest{Addr: []byte(leader), Term: term}
 	if t.member.Permit(heartbeat) != nil || t.completeness.check(heartbeat) != nil {
 		return 0
 	}

@@ -180,20 +180,20 @@ func (s waitState) hiddenMember() string {
 // for each node that does not count.
 func (s waitState) forInitialMembers() error {
 	emptyNodes := []string{address.Short(s.Self.Address)}
-	hints := ""
+	var hints strings.Builder
 	for _, peer := range s.Answers {
 		switch {
 		case peer.Waiting && peer.Expect > 0:
-			hints += fmt.Sprintf("; %s waits to be added to a cluster that it has found: if that is gone, restart the node",
+			fmt.Fprintf(&hints, "; %s waits to be added to a cluster that it has found: if that is gone, restart the node",
 				address.Short(peer.Address))
 		case peer.Waiting:
-			hints += fmt.Sprintf("; %s only joins a cluster, since it has no --expect", address.Short(peer.Address))
+			fmt.Fprintf(&hints, "; %s only joins a cluster, since it has no --expect", address.Short(peer.Address))
 		case peer.Agreed:
-			hints += fmt.Sprintf("; %s has agreed to bootstrap a cluster of %s: "+
+			fmt.Fprintf(&hints, "; %s has agreed to bootstrap a cluster of %s: "+
 				"if one of these will never come, move away the data directories of the others, which have no data, and start them again",
 				address.Short(peer.Address), shortList(peer.Initial))
 		case len(peer.Members) > 0:
-			hints += fmt.Sprintf("; %s is in a cluster without a leader", address.Short(peer.Address))
+			fmt.Fprintf(&hints, "; %s is in a cluster without a leader", address.Short(peer.Address))
 		default:
 			emptyNodes = append(emptyNodes, address.Short(peer.Address))
 		}
@@ -202,10 +202,10 @@ func (s waitState) forInitialMembers() error {
 	if n := s.Self.Expect; len(emptyNodes) > n {
 		return fmt.Errorf("%d nodes without data are here, %s, and %d are expected to bootstrap a cluster (--expect): "+
 			"stop the others until it has a leader, then they join it%s%s",
-			len(emptyNodes), strings.Join(emptyNodes, ", "), n, hints, dataLossHint(n))
+			len(emptyNodes), strings.Join(emptyNodes, ", "), n, hints.String(), dataLossHint(n))
 	}
 	return fmt.Errorf("waiting until %d nodes without data find each other (--expect), or a cluster; so far: %s%s%s%s",
-		s.Self.Expect, strings.Join(emptyNodes, ", "), hints, s.discoveryHint(), dataLossHint(s.Self.Expect))
+		s.Self.Expect, strings.Join(emptyNodes, ", "), hints.String(), s.discoveryHint(), dataLossHint(s.Self.Expect))
 }
 
 // dataLossHint returns a suffix for the errors of empty nodes that wait for initial members. If a

@@ -71,7 +71,7 @@ func TestGoldenStateOfSettings(t *testing.T) {
 		put(5, "v"), put(6, "w"),
 		entry(7, command.EncodeLevel(command.SupportedLevels[1])),
 	)
-	require.NoError(t, m.Store().Mark(storage.Marker{Position: storage.Position{Index: 7, Term: 1}, Applied: 7}))
+	require.NoError(t, m.Store().Mark(storage.Marker{Index: 7, Term: 1, Applied: 7}))
 	wantState(t, m, `
 "\x00access" 81a5526f6c65739185a44e616d65a473686f70a45265616491c407016f726465722fa55772697465c0aa41646d696e6973746572c2a6546f6b656e73c0
 "\x00applied" 82a5496e646578cf0000000000000007a45465726dcf0000000000000001

@@ -2,6 +2,7 @@ package statemachine
 
 import (
 	"bytes"
+	"maps"
 	"slices"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -41,9 +42,7 @@ func (o *owners) clone() *owners {
 	for p := range o.prefixes {
 		c.prefixes[p] = true
 	}
-	for n, count := range o.lengths {
-		c.lengths[n] = count
-	}
+	maps.Copy(c.lengths, o.lengths)
 	return c
 }
 

@@ -199,7 +199,7 @@ func TestResolveReturnsAppliedWrite(t *testing.T) {
 
 	s := m.sessions.Get(1)
 	for i := range uint64(command.MaxRemembered / command.MaxWrites) { // fill the session to MaxRemembered
-		o := command.Outcome{Span: command.Span{First: 10 + i*(command.MaxWrites+1), Count: command.MaxWrites}, Index: 1}
+		o := command.Outcome{First: 10 + i*(command.MaxWrites+1), Count: command.MaxWrites, Index: 1}
 		for seq := o.First; seq < o.End(); seq++ {
 			o.Rejected = append(o.Rejected, command.Rejection{Write: seq})
 		}

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
-	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -15,9 +14,9 @@ func TestVersionsAreBounded(t *testing.T) {
 	const keys = 100
 	v := newVersionCache(keys * (versionCost + 8))
 	hot := []byte("the hot1")
-	v.add(hot, keyInfo{Header: storage.Header{Version: 7}, size: 1})
+	v.add(hot, keyInfo{Version: 7, size: 1})
 	for i := range 10 * keys {
-		v.add(fmt.Appendf(nil, "%08d", i), keyInfo{Header: storage.Header{Version: uint64(i)}})
+		v.add(fmt.Appendf(nil, "%08d", i), keyInfo{Version: uint64(i)})
 		if got, known := v.get(hot); !known || got.Version != 7 {
 			t.Fatalf("after %d others, the key has %+v, %v; want version 7", i, got, known)
 		}
@@ -45,7 +44,7 @@ func TestConditionsReadTheCache(t *testing.T) {
 		if got, known := m.versions.get([]byte(key)); !known || got.Version != 2 {
 			t.Fatalf("%s: %+v, %v; want it cached with version 2", key, got, known)
 		}
-		m.versions.wrote([]byte(key), keyInfo{Header: storage.Header{Version: 999}})
+		m.versions.wrote([]byte(key), keyInfo{Version: 999})
 		index, seq := uint64(4+i), uint64(3+i)
 		r := m.results(t, writeEntry(index, 1, seq, 1, command.Write{Conditions: []command.Condition{versionIs(key, 999)}}))
 		if got, want := summary(r[0]), fmt.Sprintf("%d:@%d", seq, index); got != want {
@@ -118,9 +117,9 @@ func TestAppendAfterCondition(t *testing.T) {
 // A write also updates a key in the older generation. Otherwise a stale condition would hold.
 func TestWriteUpdatesOlderGeneration(t *testing.T) {
 	v := newVersionCache(versionCost + 1) // one key per generation
-	v.add([]byte("a"), keyInfo{Header: storage.Header{Version: 1}})
-	v.add([]byte("b"), keyInfo{Header: storage.Header{Version: 2}})
-	v.wrote([]byte("a"), keyInfo{Header: storage.Header{Version: 3}})
+	v.add([]byte("a"), keyInfo{Version: 1})
+	v.add([]byte("b"), keyInfo{Version: 2})
+	v.wrote([]byte("a"), keyInfo{Version: 3})
 	if got, known := v.get([]byte("a")); known && got.Version != 3 {
 		t.Errorf("got version %d, want 3", got.Version)
 	}

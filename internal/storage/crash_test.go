@@ -314,7 +314,7 @@ func (h history) run(t tb, d *disk, over layer, last uint64) []marked {
 	for i := applied.Index + 1; i <= last; i++ {
 		require.NoError(t, s.Write(h.entry(t, i)))
 		if i%47 == 0 {
-			require.NoError(t, s.Mark(Marker{Position: Position{Index: i, Term: 1}, Applied: i}))
+			require.NoError(t, s.Mark(Marker{Index: i, Term: 1, Applied: i}))
 			marks = append(marks, marked{d.moments(), i})
 		}
 	}

@@ -27,5 +27,5 @@ func TestOutOfDescriptors(t *testing.T) { // not parallel: the limit affects the
 		require.NoError(t, b.SetApplied(Position{Index: i + 1, Term: 1}))
 		require.NoError(t, s.Write(&b))
 	}
-	require.NoError(t, s.Mark(Marker{Position: Position{Index: 100, Term: 1}, Applied: 100}))
+	require.NoError(t, s.Mark(Marker{Index: 100, Term: 1, Applied: 100}))
 }

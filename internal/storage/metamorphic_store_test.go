@@ -520,7 +520,7 @@ func (d *disks) crash(lossy bool) *disks {
 	if lossy {
 		loss = losses["all that was not synced is lost"]
 	}
-	left := &disks{memoryRoot: memoryRoot{current: d.current}, states: map[string]*disk{}}
+	left := &disks{current: d.current, states: map[string]*disk{}}
 	for name, state := range d.states {
 		state.mu.Lock()
 		left.states[name] = newDisk(nil, state.image.crash(rand.New(rand.NewPCG(0, 0)), loss))

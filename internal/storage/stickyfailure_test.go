@@ -28,7 +28,7 @@ func TestLaterSyncDoesNotHideLostWrites(t *testing.T) {
 		return &b
 	}
 	marker := func(index uint64) Marker {
-		return Marker{Position: Position{Index: index, Term: 1}, Applied: index}
+		return Marker{Index: index, Term: 1, Applied: index}
 	}
 	require.NoError(t, s.Write(put("marked", 1)))
 	require.NoError(t, s.Mark(marker(1)))

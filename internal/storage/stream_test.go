@@ -45,7 +45,7 @@ func export(t tb, s *Store, chunkSize int) []byte {
 
 var (
 	sampleConfig = Configuration{Index: 3, Data: []byte("members")}
-	sampleMarker = Marker{Position: Position{Index: 12, Term: 2}, Applied: 10, Configuration: sampleConfig}
+	sampleMarker = Marker{Index: 12, Term: 2, Applied: 10, Configuration: sampleConfig}
 )
 
 // sampleStore returns a store with data of all kinds, applied up to 10.
@@ -62,7 +62,7 @@ func sampleStore(t *testing.T, path string) *Store {
 		require.NoError(t, b.SetConfiguration(sampleConfig))
 		require.NoError(t, b.SetApplied(Position{Index: 10, Term: 2}))
 	})
-	require.NoError(t, s.Mark(Marker{Position: Position{Index: 5, Term: 1}, Applied: 5})) // the sender's marker, which is not exported
+	require.NoError(t, s.Mark(Marker{Index: 5, Term: 1, Applied: 5})) // the sender's marker, which is not exported
 	return s
 }
 

@@ -24,7 +24,7 @@ func writeDropIn(_ context.Context, s *sample) error {
 	if err != nil {
 		return err
 	}
-	o := skiff.Options{Dir: s.path("cluster"), Storage: skiff.Storage{LogStore: skiff.LogStoreBolt}}
+	o := skiff.Options{Dir: s.path("cluster"), LogStore: skiff.LogStoreBolt}
 	if err := leveldb.Configure(leveldb.Config{Address: address, Options: o, Active: leveldb.ActiveAll}); err != nil {
 		return err
 	}

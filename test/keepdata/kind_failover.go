@@ -16,7 +16,7 @@ func writeFailover(_ context.Context, s *sample) error {
 	if err != nil {
 		return err
 	}
-	o := skiff.Options{Dir: s.path("cluster"), Storage: skiff.Storage{LogStore: skiff.LogStoreBolt}}
+	o := skiff.Options{Dir: s.path("cluster"), LogStore: skiff.LogStoreBolt}
 	if err := leveldb.Configure(leveldb.Config{Address: address, Options: o, Active: leveldb.ActiveOne}); err != nil {
 		return err
 	}

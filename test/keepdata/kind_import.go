@@ -18,7 +18,7 @@ func init() { generators["import"] = writeImport }
 // writeImport leaves the checkpoint of a "skiff load --leveldb" that has failed at its last key,
 // whose value is too large for the node.
 func writeImport(ctx context.Context, s *sample) error {
-	node, err := s.start(ctx, "node", skiff.Options{Limits: skiff.Limits{MaxValueSize: 4 << 20}})
+	node, err := s.start(ctx, "node", skiff.Options{MaxValueSize: 4 << 20})
 	if err != nil {
 		return err
 	}

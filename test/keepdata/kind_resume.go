@@ -14,7 +14,7 @@ func init() { generators["resume"] = writeResumeFile }
 // writeResumeFile leaves the state file of a "skiff load --resume" that has failed at its third
 // line, whose value is too large for the node.
 func writeResumeFile(ctx context.Context, s *sample) error {
-	node, err := s.start(ctx, "node", skiff.Options{Limits: skiff.Limits{MaxValueSize: 1000}})
+	node, err := s.start(ctx, "node", skiff.Options{MaxValueSize: 1000})
 	if err != nil {
 		return err
 	}

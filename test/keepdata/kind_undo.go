@@ -30,7 +30,7 @@ func writeUndoPlan(ctx context.Context, s *sample) error {
 	if err := node.Stop(ctx); err != nil {
 		return err
 	}
-	if node, err = s.start(ctx, "node", skiff.Options{Limits: skiff.Limits{MaxValueSize: 1000}}); err != nil {
+	if node, err = s.start(ctx, "node", skiff.Options{MaxValueSize: 1000}); err != nil {
 		return err
 	}
 

@@ -74,7 +74,9 @@ func holdMounts(t testing.TB) {
 func (r *Rack) serve() (*fuse.Server, error) {
 	root := new(fs.Inode)
 	return fs.Mount(r.images, root, &fs.Options{
-		MountOptions: fuse.MountOptions{DirectMountStrict: true, MaxWrite: 512 << 10, FsName: "loopdisk"},
+		DirectMountStrict: true,
+		MaxWrite:          512 << 10,
+		FsName:            "loopdisk",
 		OnAdd: func(ctx context.Context) {
 			for i, f := range r.files {
 				root.AddChild(strconv.Itoa(i), root.NewPersistentInode(ctx, f, fs.StableAttr{}), false)

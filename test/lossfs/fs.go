@@ -46,15 +46,13 @@ func (f *FS) mount() (err error) {
 
 	forGood := 365 * 24 * time.Hour // only the kernel changes files
 	f.server, err = fs.Mount(f.path, &node{disk: f.disk, entry: f.disk.root}, &fs.Options{
-		MountOptions: fuse.MountOptions{
-			Name:              "lossfs",
-			FsName:            "lossfs",
-			DirectMountStrict: true,
-			MaxWrite:          1 << 20,
-		},
-		EntryTimeout:   &forGood,
-		AttrTimeout:    &forGood,
-		RootStableAttr: &fs.StableAttr{Ino: f.disk.root.number},
+		Name:              "lossfs",
+		FsName:            "lossfs",
+		DirectMountStrict: true,
+		MaxWrite:          1 << 20,
+		EntryTimeout:      &forGood,
+		AttrTimeout:       &forGood,
+		RootStableAttr:    &fs.StableAttr{Ino: f.disk.root.number},
 	})
 	if err != nil {
 		return fmt.Errorf("mount on %s: %w", f.path, err)

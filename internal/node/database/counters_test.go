@@ -37,7 +37,8 @@ func TestWriteCountsByResult(t *testing.T) {
 	check("one by one")
 
 	c.countCommand(begun, 5, command.Result{Outcomes: []command.Outcome{{
-		Span:     command.Span{First: 1, Count: 5},
+		First:    1,
+		Count:    5,
 		Rejected: []command.Rejection{{Write: 1}, {Write: 3}},
 	}}}, nil)
 	c.countCommand(begun, 7, command.Result{Status: command.StatusNoSession}, nil)

@@ -78,8 +78,9 @@ func importBackup(ctx context.Context, v disk.Volume, b *backup.Reader) (*storag
 
 	name := storage.NewStateName()
 	marker := storage.Marker{
-		Position: storage.Position{Index: b.Manifest.Index, Term: b.Manifest.Term},
-		Applied:  b.Manifest.Index,
+		Index:   b.Manifest.Index,
+		Term:    b.Manifest.Term,
+		Applied: b.Manifest.Index,
 	}
 	store, err := storage.Import(ctx, root, name, nil, b, marker)
 	if err != nil {

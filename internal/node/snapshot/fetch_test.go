@@ -9,7 +9,7 @@ import (
 
 // A copy counts for the sender's no-ops only if the receiver's first entry proves them committed.
 func TestCopySkipsOnlyCommittedNoOps(t *testing.T) {
-	marker := storage.Marker{Position: storage.Position{Index: 10, Term: 2}}
+	marker := storage.Marker{Index: 10, Term: 2}
 	next := []uint64{3, 4, 5} // of the entries 11 to 13
 	for name, c := range map[string]struct {
 		terms []uint64

@@ -186,7 +186,7 @@ func TestNewTransferAbortsPreviousTransfer(t *testing.T) {
 			defer near.Close()
 			first := make(chan error, 1)
 			go func() { first <- to.Receive(t.Context(), "leader", far) }()
-			marker := storage.Marker{Position: storage.Position{Index: 5, Term: 1}}
+			marker := storage.Marker{Index: 5, Term: 1}
 			announcement, err := msgpack.Marshal(&head{Marker: marker, Size: 1 << 20})
 			require.NoError(t, err)
 			require.NoError(t, writeFrame(near, announcement))

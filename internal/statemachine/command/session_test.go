@@ -68,7 +68,7 @@ func TestSessionModel(t *testing.T) {
 			"record": func(t *rapid.T) {
 				first := seqs.Draw(t, "first")
 				o := command.Outcome{
-					Span:   command.Span{First: first},
+					First:  first,
 					Index:  s.LastIndex + 1,
 					Status: command.Status(rapid.SampledFrom([]uint8{0, 3}).Draw(t, "status")),
 				}
@@ -196,7 +196,7 @@ func TestResultsAboveLowMarkAreKept(t *testing.T) {
 		var seen []command.Span
 		for last < low+command.MaxAhead-1 {
 			last += rapid.Uint64Range(1, 400).Draw(t, "gap")
-			o := command.Outcome{Span: command.Span{First: last, Count: rapid.Uint64Range(1, 4000).Draw(t, "count")}}
+			o := command.Outcome{First: last, Count: rapid.Uint64Range(1, 4000).Draw(t, "count")}
 			o.Count = min(o.Count, low+command.MaxAhead-min(last, low+command.MaxAhead-1))
 			for seq := o.First; seq < o.End(); seq++ {
 				o.Rejected = append(o.Rejected, command.Rejection{Write: seq})
@@ -207,7 +207,7 @@ func TestResultsAboveLowMarkAreKept(t *testing.T) {
 		}
 
 		// The write with the lowest number was sent first, but arrives last.
-		s.Record(command.Outcome{Span: command.Span{First: low, Count: 1}})
+		s.Record(command.Outcome{First: low, Count: 1})
 
 		for _, span := range append(seen, command.Span{First: low, Count: 1}) {
 			if o, known := s.Lookup(span); !known || o.Status != command.StatusOK || o.Span != span {
@@ -223,7 +223,7 @@ func TestCancelledWritesAreMerged(t *testing.T) {
 	s := &command.Session{}
 	const n = 3 * command.MaxWrites
 	for _, seq := range rand.New(rand.NewPCG(1, 1)).Perm(n) {
-		s.Record(command.Outcome{Span: command.Span{First: uint64(seq), Count: 1}, Status: command.StatusCancelled})
+		s.Record(command.Outcome{First: uint64(seq), Count: 1, Status: command.StatusCancelled})
 	}
 	whole := command.Span{First: 0, Count: n}
 	if o, seen := s.Lookup(whole); !seen || o.Span != whole || o.Status != command.StatusCancelled {
@@ -238,7 +238,7 @@ func TestSessionDropsOldestResults(t *testing.T) {
 	testmode.OnlyDeep(t)
 	s := &command.Session{}
 	for seq := range uint64(command.MaxRemembered) + 1 {
-		s.Record(command.Outcome{Span: command.Span{First: seq, Count: 1}, Index: seq + 1})
+		s.Record(command.Outcome{First: seq, Count: 1, Index: seq + 1})
 	}
 	for seq, want := range map[uint64]string{
 		0: "forgotten", 1: fmt.Sprint(1, 0, 2, false, 0), command.MaxRemembered + 1: "", math.MaxUint64 - 1: "",
@@ -254,9 +254,9 @@ func TestDroppingSplitsKeptSpan(t *testing.T) {
 	s := &command.Session{}
 	const low = 1000
 	s.Advance(low, []command.Span{{First: 0, Count: low}})
-	s.Record(command.Outcome{Span: command.Span{First: 0, Count: 1}})
+	s.Record(command.Outcome{First: 0, Count: 1})
 	for first := uint64(low); first < low+command.MaxRemembered; first += command.MaxWrites {
-		o := command.Outcome{Span: command.Span{First: first, Count: command.MaxWrites}}
+		o := command.Outcome{First: first, Count: command.MaxWrites}
 		for seq := o.First; seq < o.End(); seq++ {
 			o.Rejected = append(o.Rejected, command.Rejection{Write: seq})
 		}

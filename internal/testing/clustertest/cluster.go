@@ -68,8 +68,8 @@ func Prepare(t testing.TB, n int, change func(*skiff.Options)) *Cluster {
 	}
 
 	c.Options = skiff.Options{
-		Timing: skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
-		Logger: Logger(),
+		HeartbeatTimeout: 150 * time.Millisecond,
+		Logger:           Logger(),
 	}
 	if change != nil {
 		change(&c.Options)

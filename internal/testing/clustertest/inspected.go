@@ -142,10 +142,10 @@ func Inspect(t testing.TB, size int, change func(i int, s *Start)) *Inspected {
 
 	for i, addr := range c.Addrs {
 		s := &Start{context.Background(), skiff.Options{
-			InMemory:  true,
-			Peers:     slices.Delete(slices.Clone(c.Addrs), i, i+1),
-			Transport: c.Net.Host(addr),
-			Timing:    skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
+			InMemory:         true,
+			Peers:            slices.Delete(slices.Clone(c.Addrs), i, i+1),
+			Transport:        c.Net.Host(addr),
+			HeartbeatTimeout: 150 * time.Millisecond,
 		}}
 		if change != nil {
 			change(i, s)
@@ -286,11 +286,9 @@ func StartSingleNode(t testing.TB, ctx context.Context, change func(*skiff.Optio
 func RequestPreVote(from, of *Node) error {
 	id := of.Address()
 	return from.Raft.Transport.RequestPreVote(raft.ServerID(id), raft.ServerAddress(id), &raft.RequestPreVoteRequest{
-		Term: 1,
-		RPCHeader: raft.RPCHeader{
-			ProtocolVersion: raft.ProtocolVersionMax,
-			ID:              []byte(from.Address()),
-			Addr:            []byte(from.Address()),
-		},
+		Term:            1,
+		ProtocolVersion: raft.ProtocolVersionMax,
+		ID:              []byte(from.Address()),
+		Addr:            []byte(from.Address()),
 	}, &raft.RequestPreVoteResponse{})
 }

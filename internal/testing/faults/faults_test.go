@@ -46,7 +46,7 @@ var _ interface {
 func newCluster(t testing.TB, seed uint64, more ...skifftest.Option) cluster {
 	t.Helper()
 	l := &logs{blocked: map[int]chan struct{}{}}
-	return cluster{t: t, logs: l, Delayed: faults.Delayed{Cluster: skifftest.New(t, 3, l.options(seed, more)...)}}
+	return cluster{t: t, logs: l, Cluster: skifftest.New(t, 3, l.options(seed, more)...)}
 }
 
 func (l *logs) options(seed uint64, more []skifftest.Option) []skifftest.Option {

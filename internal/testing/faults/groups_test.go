@@ -74,7 +74,7 @@ func TestAllFaultsInTwoGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seed, l := faults.Seed(), &logs{blocked: map[int]chan struct{}{}}
 		groups := skifftest.NewGroups(t, 3, []string{"customers", "orders"}, l.options(seed, nil)...)
-		customers := cluster{t: t, logs: l, Delayed: faults.Delayed{Cluster: groups[0], Delay: faults.Delay()}}
+		customers := cluster{t: t, logs: l, Cluster: groups[0], Delay: faults.Delay()}
 		customers.Heal()
 		load := faults.Begin(t, groups[1], faults.LoadOptions{Seed: seed, Rest: rest, Leases: true})
 		defer load.Stop()

@@ -31,7 +31,7 @@ func TestPlacementUnderFaults(t *testing.T) {
 		c := skifftest.New(t, 7, skifftest.WithSeed(seed), skifftest.WithZones("eu/a", "eu/b", "us/a"), little)
 		policy := skiff.Placement{Voters: 5, Survive: skiff.SurviveZone, Prefer: []string{"eu"}, ReplaceAfter: 2 * time.Second}
 		require.NoError(t, c.Client().Cluster().SetPlacement(t.Context(), policy))
-		p := &placementTest{Delayed: faults.Delayed{Cluster: c, Delay: faults.Delay()}, t: t, last: time.Now()}
+		p := &placementTest{Cluster: c, Delay: faults.Delay(), t: t, last: time.Now()}
 		p.Heal()
 
 		ctx, cancel := context.WithCancel(t.Context())

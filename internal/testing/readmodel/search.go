@@ -81,10 +81,11 @@ type search struct {
 func check(c config, mu mutation) result {
 	level := c.initialStates()
 	s := search{
-		model:   model{config: c, mutation: mu},
-		seed:    maphash.MakeSeed(),
-		seen:    map[uint64]struct{}{},
-		origins: make([]origin, len(level)),
+		config:   c,
+		mutation: mu,
+		seed:     maphash.MakeSeed(),
+		seen:     map[uint64]struct{}{},
+		origins:  make([]origin, len(level)),
 	}
 
 	var nextLevel []state

@@ -37,7 +37,9 @@ var stores = map[string]store{
 const dataDir = mountPoint + "/data"
 
 func openNode(logStore skiff.LogStore) (write func(int), kept func() int) {
-	options := skiff.Options{Dir: dataDir}
+	// This file also builds within 0.19.0, whose Go version has no promoted fields in literals.
+	var options skiff.Options
+	options.Dir = dataDir
 	options.LogStore = logStore
 	options.RequestTimeout = time.Hour // an emulated CPU can be very slow
 	node, err := skiff.New("/unix/node.sock", options)

@@ -88,17 +88,15 @@ func TestTopInPlace(t *testing.T) {
 // Each value is aligned with its heading, and a narrow terminal gets the most important columns.
 func TestTopColumns(t *testing.T) {
 	row := TopRow{
-		MemberStatus: skiff.MemberStatus{
-			Address:     "/ip4/127.0.0.1/tcp/9490",
-			Role:        skiff.StateFollower,
-			Connected:   true,
-			Zone:        "eu-1",
-			Lag:         12,
-			LagBytes:    1536,
-			LastContact: 20 * time.Millisecond,
-			Latency:     time.Millisecond,
-			Stats:       &skiff.Stats{},
-		},
+		Address:         "/ip4/127.0.0.1/tcp/9490",
+		Role:            skiff.StateFollower,
+		Connected:       true,
+		Zone:            "eu-1",
+		Lag:             12,
+		LagBytes:        1536,
+		LastContact:     20 * time.Millisecond,
+		Latency:         time.Millisecond,
+		Stats:           &skiff.Stats{},
 		WritesPerSecond: 12345,
 		ReadsPerSecond:  123456,
 	}
@@ -134,14 +132,14 @@ func lastLine(text string) string {
 // The line below the table shows the most recent slow request on any member, and its slowest phase.
 func TestSlowRequestInTop(t *testing.T) {
 	member := func(address string, ago time.Duration, r skiff.RequestTimes) TopRow {
-		return TopRow{MemberStatus: skiff.MemberStatus{
+		return TopRow{
 			Address: address,
 			Stats:   &skiff.Stats{SlowRequest: &skiff.LatestSlowRequest{RequestTimes: r, Ago: ago}},
-		}}
+		}
 	}
 	const s = time.Second
 	write := skiff.RequestTimes{Request: "write", Total: 5 * s, Queue: 2 * s, Commit: 3 * s}
-	none := []TopRow{{}, {MemberStatus: skiff.MemberStatus{Stats: &skiff.Stats{}}}}
+	none := []TopRow{{}, {Stats: &skiff.Stats{}}}
 	for want, rows := range map[string][]TopRow{
 		"": none,
 		"slow write: 5s (commit), 3s ago at b": append(none,

@@ -23,11 +23,11 @@ type APIOptions struct {
 // AddAPIFlags adds --api and its companions. The API gets a quarter of the connections that the file
 // descriptor limit allows for clients, and at least 16.
 func AddAPIFlags(flags *pflag.FlagSet) *APIOptions {
-	o := &APIOptions{HTTPOptions: HTTPOptions{
+	o := &APIOptions{
 		flag:      "--api",
 		Conns:     max(descriptors.Plan().Clients/4, 16),
 		Protocols: []string{"h2"},
-	}}
+	}
 	flags.StringVar(&o.Address, "api", "",
 		"serve the HTTP key-value API at this `host:port`; with TLS, clients need a certificate or an access token")
 	cli.AddList(flags, &o.Origins, "api-origin", "",

@@ -147,7 +147,7 @@ func readProcess(pid int) (_ process, exists bool) {
 	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	if len(fields) <= started {
-		return process{processID: processID{pid: pid}}, false
+		return process{pid: pid}, false
 	}
 
 	p := process{processID: processID{pid, fields[started]}}

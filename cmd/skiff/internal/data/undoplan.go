@@ -234,7 +234,8 @@ func (p *undoPlanner) addChangedKeys(commit skiff.Commit) error {
 func (p *undoPlanner) addMistake(c skiff.Change) {
 	key := string(c.Key)
 	k := &plannedKey{
-		undoKey:     undoKey{Key: key, Expiry: skiff.ExpiryKept},
+		Key:         key,
+		Expiry:      skiff.ExpiryKept,
 		wrong:       digestOf(c.Value, !c.Deleted),
 		wrongExpiry: c.Expiry,
 	}

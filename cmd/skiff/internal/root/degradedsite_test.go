@@ -129,8 +129,13 @@ func (s *site) addresses(group string) (all []string) {
 func (s *site) start(i int) {
 	m := s.machines[i]
 	for _, group := range siteGroups {
-		o := skiff.Options{Dir: "simulated", Network: m.port, Peers: s.addresses(group), Logger: clustertest.Logger()}
-		o.StateOptions = &opt.Options{BlockCacher: opt.NoCacher, Compression: opt.NoCompression, WriteBuffer: 256 << 10}
+		o := skiff.Options{
+			Dir:          "simulated",
+			Network:      m.port,
+			Peers:        s.addresses(group),
+			Logger:       clustertest.Logger(),
+			StateOptions: &opt.Options{BlockCacher: opt.NoCacher, Compression: opt.NoCompression, WriteBuffer: 256 << 10},
+		}
 		n, err := skiff.New(m.port.Address(group), o)
 		require.NoError(s.t, err)
 		require.NoError(s.t, n.Start(disk.With(s.t.Context(), m.disks[group])))

@@ -67,12 +67,13 @@ func explainUsage(cmd *cobra.Command, err error) error {
 	case text == "unknown flag: --prefix":
 		return fmt.Errorf("%w; 'skiff scan --prefix' lists the keys that begin with a prefix", err)
 	case isValue:
-		line := cmd.CommandPath()
+		var line strings.Builder
+		line.WriteString(cmd.CommandPath())
 		for _, word := range cmd.Flags().Args() {
-			line += " " + shellsyntax.Quote(word)
+			line.WriteString(" " + shellsyntax.Quote(word))
 		}
 		return fmt.Errorf("%w; arguments that begin with - come after --, as in: %s -- %s",
-			err, line, shellsyntax.Quote(dashArg[1]))
+			err, line.String(), shellsyntax.Quote(dashArg[1]))
 	case argCount != nil && cmd.HasParent():
 		return fmt.Errorf("got %s arguments, want: %s %s", argCount[1], cmd.Parent().CommandPath(), cmd.Use)
 	case strings.Contains(text, "missing unit in duration"):

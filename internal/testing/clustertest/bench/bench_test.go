@@ -60,7 +60,7 @@ func benchNodesWith(b *testing.B, store skiff.LogStore, security *skiff.TLS) (le
 	addrs := clustertest.FreeAddresses(b, 3)
 	nodes := make([]*skiff.Node, len(addrs))
 	for i, a := range addrs {
-		o := skiff.Options{Dir: b.TempDir(), Storage: skiff.Storage{LogStore: store}, Logger: clustertest.Logger(), TLS: security}
+		o := skiff.Options{Dir: b.TempDir(), LogStore: store, Logger: clustertest.Logger(), TLS: security}
 		o.Peers = append(append(o.Peers, addrs[:i]...), addrs[i+1:]...)
 		n, err := skiff.New(a, o)
 		if err != nil {

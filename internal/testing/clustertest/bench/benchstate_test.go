@@ -128,7 +128,7 @@ func newBenchCluster(b *testing.B, keys int, rate int64) *benchCluster {
 }
 
 func (c *benchCluster) start(i int) {
-	o := skiff.Options{Dir: c.dirs[i], Storage: skiff.Storage{TrailingLogs: 1, TransferRate: c.rate}, Logger: clustertest.Logger()}
+	o := skiff.Options{Dir: c.dirs[i], TrailingLogs: 1, TransferRate: c.rate, Logger: clustertest.Logger()}
 	o.Peers = append(append(o.Peers, c.addrs[:i]...), c.addrs[i+1:]...)
 	c.nodes[i] = startBenchNode(c.b, c.addrs[i], o)
 }

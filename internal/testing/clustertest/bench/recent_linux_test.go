@@ -21,8 +21,8 @@ func BenchmarkWritesAfterDeleteRange(b *testing.B) {
 		name string
 		writeLoad
 	}{
-		{name: "put", writeLoad: writeLoad{op: putOne, callers: 64, keysPerCall: 1}},
-		{name: "batch of 100", writeLoad: writeLoad{op: write100, callers: 4, keysPerCall: 100}},
+		{name: "put", op: putOne, callers: 64, keysPerCall: 1},
+		{name: "batch of 100", op: write100, callers: 4, keysPerCall: 100},
 	} {
 		b.Run(w.name, func(b *testing.B) {
 			plain, _ := benchNodes(b, skiff.LogStoreWAL)

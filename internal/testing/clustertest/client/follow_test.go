@@ -24,10 +24,10 @@ func TestClientFollowsTheMembers(t *testing.T) {
 		members := c.Nodes
 		for i, addr := range []string{"/ip4/10.0.0.4/tcp/9490", "/ip4/10.0.0.5/tcp/9490", "/ip4/10.0.0.6/tcp/9490"} {
 			n := clustertest.StartNode(t, context.Background(), addr, skiff.Options{
-				InMemory:  true,
-				AwaitJoin: true,
-				Transport: c.Net.Host(addr),
-				Timing:    skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
+				InMemory:         true,
+				AwaitJoin:        true,
+				Transport:        c.Net.Host(addr),
+				HeartbeatTimeout: 150 * time.Millisecond,
 			})
 			require.NoError(t, members[i].Join(c.Ctx, addr))
 			members = append(members, n)

@@ -270,7 +270,7 @@ func TestCommitLevelRequestIsBounded(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		n, _ := clustertest.StartSingleNode(t, t.Context(), nil)
 		_, err := n.Replica.Reached(t.Context(), commitlevel.Request{
-			Goal:    commitlevel.Goal{Members: make([]string, commitlevel.MaxMembers+1)},
+			Members: make([]string, commitlevel.MaxMembers+1),
 			Version: 1 << 60,
 			Wait:    time.Hour,
 		})

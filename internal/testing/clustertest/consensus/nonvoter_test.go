@@ -24,10 +24,10 @@ func TestNonvotersDoNotCountForLease(t *testing.T) {
 		replicas := []string{"/ip4/10.0.0.4/tcp/9490", "/ip4/10.0.0.5/tcp/9490"}
 		for _, addr := range replicas {
 			clustertest.StartNode(t, context.Background(), addr, skiff.Options{
-				InMemory:  true,
-				AwaitJoin: true,
-				Transport: c.Net.Host(addr),
-				Timing:    skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
+				InMemory:         true,
+				AwaitJoin:        true,
+				Transport:        c.Net.Host(addr),
+				HeartbeatTimeout: 150 * time.Millisecond,
 			})
 			require.NoError(t, old.Join(c.Ctx, addr, skiff.AsNonvoter))
 		}

@@ -98,10 +98,12 @@ func TestInitialMemberVotesForInitialMembersOnly(t *testing.T) {
 		granted := func(candidate string) bool {
 			answers := make(chan raft.RPCResponse, 1)
 			n.Raft.Transport.Receive(raft.RPC{RespChan: answers, Command: &raft.RequestPreVoteRequest{
-				RPCHeader:    raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(candidate), Addr: []byte(candidate)},
-				Term:         100,
-				LastLogIndex: 100,
-				LastLogTerm:  99,
+				ProtocolVersion: raft.ProtocolVersionMax,
+				ID:              []byte(candidate),
+				Addr:            []byte(candidate),
+				Term:            100,
+				LastLogIndex:    100,
+				LastLogTerm:     99,
 			}})
 			a := <-answers
 			require.NoError(t, a.Error)

@@ -65,10 +65,10 @@ func (m *machines) addresses(group string) (all []string) {
 func (m *machines) start(machine int, group string, change func(*skiff.Options)) *skiff.Node {
 	m.t.Helper()
 	o := skiff.Options{
-		Network:  m.ports[machine],
-		InMemory: true,
-		Logger:   clustertest.Logger(),
-		Timing:   skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
+		Network:          m.ports[machine],
+		InMemory:         true,
+		Logger:           clustertest.Logger(),
+		HeartbeatTimeout: 150 * time.Millisecond,
 	}
 	if change != nil {
 		change(&o)

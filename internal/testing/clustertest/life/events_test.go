@@ -24,9 +24,9 @@ import (
 func startWatched(t *testing.T) (*clustertest.Node, *skiff.Subscription) {
 	t.Helper()
 	n, err := skiff.New(clustertest.SingleNodeAddr, skiff.Options{
-		Dir:       filepath.Join(t.TempDir(), "node"),
-		Transport: memnet.New().Host(clustertest.SingleNodeAddr),
-		Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+		Dir:              filepath.Join(t.TempDir(), "node"),
+		Transport:        memnet.New().Host(clustertest.SingleNodeAddr),
+		HeartbeatTimeout: 50 * time.Millisecond,
 	})
 	require.NoError(t, err)
 	s, parts := n.Subscribe(100), new(testhook.Test)

@@ -44,8 +44,10 @@ func TestWithoutOptionalSystemCalls(t *testing.T) {
 }
 
 func loadAndCompact(t *testing.T, address, dir string) {
-	o := skiff.Options{Dir: dir}
-	o.StateOptions = &opt.Options{WriteBuffer: 1 << 20}
+	o := skiff.Options{
+		Dir:          dir,
+		StateOptions: &opt.Options{WriteBuffer: 1 << 20},
+	}
 	node, err := skiff.New(address, o)
 	require.NoError(t, err)
 	require.NoError(t, node.Start(t.Context()))

@@ -36,10 +36,10 @@ func TestPeersWithUnresponsiveMember(t *testing.T) {
 
 		options := func(i int) skiff.Options {
 			return skiff.Options{
-				InMemory:  true,
-				Transport: network.Host(addrs[i]),
-				Peers:     addrs[1-i : 2-i],
-				Timing:    skiff.Timing{RPCTimeout: 500 * time.Millisecond},
+				InMemory:   true,
+				Transport:  network.Host(addrs[i]),
+				Peers:      addrs[1-i : 2-i],
+				RPCTimeout: 500 * time.Millisecond,
 			}
 		}
 

@@ -42,10 +42,10 @@ func TestPowerLossAfterJoinKeepsClusterID(t *testing.T) {
 		net, dir := memnet.New(), t.TempDir()
 		options := func(i int) skiff.Options {
 			return skiff.Options{
-				Dir:       filepath.Join(dir, fmt.Sprint(i)),
-				Peers:     othersThan(threeAddrs[i]),
-				Transport: net.Host(threeAddrs[i]),
-				Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+				Dir:              filepath.Join(dir, fmt.Sprint(i)),
+				Peers:            othersThan(threeAddrs[i]),
+				Transport:        net.Host(threeAddrs[i]),
+				HeartbeatTimeout: 50 * time.Millisecond,
 			}
 		}
 
@@ -114,10 +114,11 @@ func TestEstablishedClusterIsRemembered(t *testing.T) {
 		clustertest.FakeNode(t, net, peer, answer)
 
 		n := clustertest.StartNode(t, ctx, self, skiff.Options{
-			InMemory:  true,
-			Peers:     othersThan(self),
-			Transport: net.Host(self),
-			Timing:    skiff.Timing{HeartbeatTimeout: time.Hour, RetryWait: time.Millisecond},
+			InMemory:         true,
+			Peers:            othersThan(self),
+			Transport:        net.Host(self),
+			HeartbeatTimeout: time.Hour,
+			RetryWait:        time.Millisecond,
 		})
 		wantNoCluster(t, ctx, n, again)
 		if !n.Member.Hello().Established {
@@ -162,10 +163,11 @@ func TestNodeDoesNotBootstrapSecondCluster(t *testing.T) {
 		}
 		clustertest.FakeNode(t, net, peer, answer)
 		n := clustertest.StartNode(t, ctx, self, skiff.Options{
-			InMemory:  true,
-			Peers:     othersThan(self),
-			Transport: net.Host(self),
-			Timing:    skiff.Timing{HeartbeatTimeout: time.Hour, RetryWait: time.Millisecond},
+			InMemory:         true,
+			Peers:            othersThan(self),
+			Transport:        net.Host(self),
+			HeartbeatTimeout: time.Hour,
+			RetryWait:        time.Millisecond,
 		})
 		close(started)
 		wantNoCluster(t, ctx, n, again)

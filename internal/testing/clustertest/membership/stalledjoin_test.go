@@ -26,9 +26,13 @@ const joinerAddress = "/ip4/10.0.1.1/tcp/9490"
 // startJoiner starts a node that joins through the given members, or else waits to be added.
 func startJoiner(t *testing.T, transport skiff.Transport, join ...string) *skiff.Node {
 	t.Helper()
-	o := skiff.Options{InMemory: true, AwaitJoin: len(join) == 0, Join: join}
-	o.Transport = transport
-	o.HeartbeatTimeout = 100 * time.Millisecond
+	o := skiff.Options{
+		InMemory:         true,
+		AwaitJoin:        len(join) == 0,
+		Join:             join,
+		Transport:        transport,
+		HeartbeatTimeout: 100 * time.Millisecond,
+	}
 
 	n, err := skiff.New(joinerAddress, o)
 	require.NoError(t, err)

@@ -284,8 +284,11 @@ func TestWeakenRightAfterMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, shortLog)
 		c.SetLinks(skifftest.Link{Delay: time.Millisecond})
-		o := skiff.Options{Dir: t.TempDir(), Join: []string{c.Address(0)}}
-		o.HeartbeatTimeout = 100 * time.Millisecond
+		o := skiff.Options{
+			Dir:              t.TempDir(),
+			Join:             []string{c.Address(0)},
+			HeartbeatTimeout: 100 * time.Millisecond,
+		}
 
 		for _, address := range []string{joinerAddress, "/ip4/10.0.1.2/tcp/9490", "/ip4/10.0.1.3/tcp/9490"} {
 			o.Transport = c.Transport(address)

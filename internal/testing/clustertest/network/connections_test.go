@@ -96,10 +96,10 @@ func TestConnectionEvents(t *testing.T) {
 				t.Error("Connected reports the wrong peers")
 			}
 			c.Nodes[2] = clustertest.StartNode(t, context.Background(), c.Addrs[2], skiff.Options{
-				InMemory:  true,
-				Peers:     c.Addrs[:2],
-				Transport: c.Net.Host(c.Addrs[2]),
-				Timing:    skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
+				InMemory:         true,
+				Peers:            c.Addrs[:2],
+				Transport:        c.Net.Host(c.Addrs[2]),
+				HeartbeatTimeout: 150 * time.Millisecond,
 			})
 			require.NoError(t, c.Nodes[2].WaitReady(c.Ctx))
 			tries, failed, lost, back := 0, 0, 0, 0

@@ -38,10 +38,10 @@ func TestCrashDuringBootstrap(t *testing.T) {
 			require.NoError(t, log.SetTerm(1))
 			require.NoError(t, log.Close())
 			o := skiff.Options{
-				Dir:       dir,
-				Storage:   skiff.Storage{LogStore: kind},
-				Transport: memnet.New().Host(addr),
-				Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+				Dir:              dir,
+				LogStore:         kind,
+				Transport:        memnet.New().Host(addr),
+				HeartbeatTimeout: 50 * time.Millisecond,
 			}
 
 			require.NoError(t, clustertest.StartNode(t, ctx, addr, o).WaitReady(ctx))
@@ -58,9 +58,9 @@ func TestMissingStateFilesAreCorruption(t *testing.T) {
 		for _, pattern := range []string{"MANIFEST-*", "*.ldb", "CURRENT"} {
 			dir := filepath.Join(t.TempDir(), "node")
 			o := skiff.Options{
-				Dir:       dir,
-				Transport: memnet.New().Host(addr),
-				Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+				Dir:              dir,
+				Transport:        memnet.New().Host(addr),
+				HeartbeatTimeout: 50 * time.Millisecond,
 			}
 			for range 2 { // the second start writes the first one's journal to a table
 				n, err := skiff.New(addr, o)

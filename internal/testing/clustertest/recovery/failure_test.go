@@ -38,9 +38,9 @@ func TestUnknownCommandInTheLog(t *testing.T) {
 				defer cancel()
 				const addr = "/ip4/10.0.0.1/tcp/9490"
 				o := skiff.Options{
-					Dir:       filepath.Join(t.TempDir(), "node"),
-					Transport: memnet.New().Host(addr),
-					Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+					Dir:              filepath.Join(t.TempDir(), "node"),
+					Transport:        memnet.New().Host(addr),
+					HeartbeatTimeout: 50 * time.Millisecond,
 				}
 				n := clustertest.StartNode(t, ctx, addr, o)
 				require.NoError(t, n.WaitReady(ctx))
@@ -103,10 +103,10 @@ func TestVoteCannotBeStored(t *testing.T) {
 		options := func(i int) skiff.Options {
 			peers := slices.Delete(slices.Clone(addrs), i, i+1)
 			return skiff.Options{
-				Dir:       filepath.Join(dir, fmt.Sprint(i)),
-				Peers:     peers,
-				Transport: network.Host(addrs[i]),
-				Timing:    skiff.Timing{HeartbeatTimeout: 150 * time.Millisecond},
+				Dir:              filepath.Join(dir, fmt.Sprint(i)),
+				Peers:            peers,
+				Transport:        network.Host(addrs[i]),
+				HeartbeatTimeout: 150 * time.Millisecond,
 			}
 		}
 

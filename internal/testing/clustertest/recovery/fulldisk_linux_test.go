@@ -120,12 +120,13 @@ func TestNodeOnFullDisk(t *testing.T) {
 				d := newSmallDisk(t, 8)
 				dir := filepath.Join(t.TempDir(), "node")
 				o := skiff.Options{
-					Dir:       dir,
-					Storage:   skiff.Storage{LogStore: skiff.LogStoreBolt},
-					Transport: memnet.New().Host(addr),
-					Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+					Dir:              dir,
+					LogStore:         skiff.LogStoreBolt,
+					Transport:        memnet.New().Host(addr),
+					HeartbeatTimeout: 50 * time.Millisecond,
+
+					DiskReserve: -1, // otherwise the leader usually refuses the write first
 				}
-				o.DiskReserve = -1 // otherwise the leader usually refuses the write first
 				first := clustertest.StartNode(t, t.Context(), addr, o)
 				require.NoError(t, first.WaitReady(t.Context()))
 				require.NoError(t, first.DB().Put([]byte("k"), []byte("v"), nil))

@@ -27,10 +27,10 @@ func newStoppedNode(t *testing.T, store skiff.LogStore) skiff.Options {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	o := skiff.Options{
-		Dir:       filepath.Join(t.TempDir(), "node"),
-		Storage:   skiff.Storage{LogStore: store},
-		Transport: memnet.New().Host(clustertest.SingleNodeAddr),
-		Timing:    skiff.Timing{HeartbeatTimeout: 50 * time.Millisecond},
+		Dir:              filepath.Join(t.TempDir(), "node"),
+		LogStore:         store,
+		Transport:        memnet.New().Host(clustertest.SingleNodeAddr),
+		HeartbeatTimeout: 50 * time.Millisecond,
 	}
 	n := clustertest.StartNode(t, ctx, clustertest.SingleNodeAddr, o)
 	require.NoError(t, n.WaitReady(ctx))

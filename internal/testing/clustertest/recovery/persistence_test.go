@@ -131,7 +131,7 @@ func TestDataDirectoryMismatch(t *testing.T) {
 	})
 
 	t.Run("log store", func(t *testing.T) {
-		err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir, Storage: skiff.Storage{LogStore: skiff.LogStoreBolt}})
+		err := startNode(t, c, c.Addrs[0], skiff.Options{Dir: dir, LogStore: skiff.LogStoreBolt})
 		if !errors.Is(err, skiff.ErrMismatch) || !strings.Contains(err.Error(), "wal") {
 			t.Errorf("%v, want ErrMismatch and what it has", err)
 		}

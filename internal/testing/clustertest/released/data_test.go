@@ -121,13 +121,13 @@ func (c *keptCluster) start(t *testing.T, dir, data string, authority *clusterte
 	full, err := address.Parse(c.Address)
 	require.NoError(t, err)
 	c.node, err = skiff.New(c.Address, skiff.Options{
-		Dir:       data,
-		TLS:       certificate,
-		Transport: network.Host(full.String()),
-		Region:    "eu",
-		Zone:      "a",
-		Logger:    clustertest.Logger(),
-		Storage:   skiff.Storage{StateOptions: &opt.Options{WriteBuffer: 64 << 10}},
+		Dir:          data,
+		TLS:          certificate,
+		Transport:    network.Host(full.String()),
+		Region:       "eu",
+		Zone:         "a",
+		Logger:       clustertest.Logger(),
+		StateOptions: &opt.Options{WriteBuffer: 64 << 10},
 	})
 	require.NoError(t, err)
 	require.NoError(t, c.node.Start(clustertest.Context(t)))
@@ -241,10 +241,11 @@ func keptRights(ctx context.Context, c *keptCluster) error {
 	_, secretErr := c.shop.Get([]byte("record/0001"), nil)
 	return errors.Join(err, readErr,
 		differ("roles", roles, []skiff.Role{
-			{Name: "root", Rights: skiff.Rights{Administer: true}},
+			{Name: "root", Administer: true},
 			{
 				Name:   "shop",
-				Rights: skiff.Rights{Read: clustertest.Prefixes("order/", "price/"), Write: clustertest.Prefixes("order/")},
+				Read:   clustertest.Prefixes("order/", "price/"),
+				Write:  clustertest.Prefixes("order/"),
 				Tokens: 1,
 			},
 		}),

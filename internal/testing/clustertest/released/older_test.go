@@ -29,10 +29,10 @@ func olderAddress(node int) string { return fmt.Sprintf("/ip4/127.0.0.1/tcp/2749
 // startOlder returns a running node with a data directory of an archive.
 func startOlder(t *testing.T, network *memnet.Network, dir string, node int) (*skiff.Node, error) {
 	n, err := skiff.New(olderAddress(node), skiff.Options{
-		Dir:       olderDir(dir, node),
-		Transport: network.Host(olderAddress(node)),
-		Logger:    clustertest.Logger(),
-		Timing:    skiff.Timing{HeartbeatTimeout: time.Second},
+		Dir:              olderDir(dir, node),
+		Transport:        network.Host(olderAddress(node)),
+		Logger:           clustertest.Logger(),
+		HeartbeatTimeout: time.Second,
 	})
 	require.NoError(t, err)
 	if err := n.Start(clustertest.Context(t)); err != nil {
