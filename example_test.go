@@ -287,8 +287,7 @@ func ExampleErrUnknownOutcome() {
 	defer stop()
 
 	err := node.DB().Put([]byte("k"), []byte("v"), nil)
-	var e *skiff.Error
-	if errors.Is(err, skiff.ErrUnknownOutcome) && errors.As(err, &e) {
+	if e, ok := errors.AsType[*skiff.Error](err); errors.Is(err, skiff.ErrUnknownOutcome) && ok {
 		// The write was applied either once or not at all. Resolve reports which; any process can
 		// call it.
 		_, err = node.DB().Resolve(ctx, e.Token)

@@ -150,8 +150,7 @@ func isSpoolKey(key []byte) bool {
 
 // asCorrupt makes the error for a damaged file match [skiff.ErrCorrupt].
 func asCorrupt(err error) error {
-	var damage *storage.DamageError
-	if errors.As(err, &damage) && !errors.Is(err, skiff.ErrCorrupt) {
+	if _, ok := errors.AsType[*storage.DamageError](err); ok && !errors.Is(err, skiff.ErrCorrupt) {
 		return fmt.Errorf("%w: %w", skiff.ErrCorrupt, err)
 	}
 	return err

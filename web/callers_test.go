@@ -198,8 +198,7 @@ func TestWatchWithRevokedToken(t *testing.T) {
 			web.Handler(c.Node(1).DB(), web.Options{}).ServeHTTP(httptest.NewRecorder(), r)
 		}()
 
-		time.Sleep(5 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(5 * time.Minute)
 		select {
 		case <-ended:
 			t.Fatal("the request finished too early")
@@ -207,8 +206,7 @@ func TestWatchWithRevokedToken(t *testing.T) {
 		}
 
 		require.NoError(t, c.Node(0).DB().Cluster().RevokeTokens(clustertest.Context(t), "mail"))
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		select {
 		case <-ended:
 		default:

@@ -79,11 +79,10 @@ func TestFuncAbortsBegunResponse(t *testing.T) {
 		"Flush":       func(w http.ResponseWriter) { w.(http.Flusher).Flush() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			server := httptest.NewServer(web.Func(time.Minute, func(w http.ResponseWriter, _ *http.Request) error {
+			server := httptest.NewTestServer(t, web.Func(time.Minute, func(w http.ResponseWriter, _ *http.Request) error {
 				begin(w)
 				return skiff.ErrViewLost
 			}))
-			defer server.Close()
 
 			response, err := server.Client().Get(server.URL)
 			if err == nil {
@@ -159,11 +158,10 @@ func TestFuncAllowsHijack(t *testing.T) {
 	})
 
 	panicked := make(chan any, 1)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := httptest.NewTestServer(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer func() { panicked <- recover() }()
 		handler.ServeHTTP(w, r)
 	}))
-	defer server.Close()
 
 	if response, err := server.Client().Get(server.URL); err == nil {
 		require.NoError(t, response.Body.Close())

@@ -286,8 +286,7 @@ func (q queue) settle(ctx context.Context, write func(ctx context.Context) error
 	defer cancel()
 
 	err := write(bounded)
-	var e *skiff.Error
-	if errors.Is(err, skiff.ErrUnknownOutcome) && errors.As(err, &e) {
+	if e, ok := errors.AsType[*skiff.Error](err); errors.Is(err, skiff.ErrUnknownOutcome) && ok {
 		_, err = q.db.Resolve(ctx, e.Token)
 	}
 	return err

@@ -44,8 +44,7 @@ func TestWindowOfNewConnection(t *testing.T) {
 			t.Errorf("%d requests have come after an answer, want %d", n, initialWindow+2)
 		}
 
-		time.Sleep(maxSlotWait) // no reply arrives
-		synctest.Wait()
+		synctest.Sleep(maxSlotWait) // no reply arrives
 		if n := asked.Load(); n != MaxRequests+1 {
 			t.Errorf("%d requests have come after a while, want %d", n, MaxRequests+1)
 		}

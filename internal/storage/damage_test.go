@@ -328,8 +328,7 @@ func TestFlippedBytesInATable(t *testing.T) {
 
 func wantNamed(t *testing.T, err error, file string) {
 	t.Helper()
-	var d *DamageError
-	if !errors.Is(err, ErrCorrupt) || !errors.As(err, &d) || d.File != file {
+	if d, ok := errors.AsType[*DamageError](err); !errors.Is(err, ErrCorrupt) || !ok || d.File != file {
 		t.Errorf("%v, want ErrCorrupt and %s", err, file)
 	}
 }

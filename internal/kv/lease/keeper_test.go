@@ -221,8 +221,7 @@ func TestLeaderWithoutLeases(t *testing.T) {
 			t.Fatal(err)
 		}
 		require.NoError(t, c.put("k", 1))
-		time.Sleep(time.Minute + leaseCheckInterval)
-		synctest.Wait()
+		synctest.Sleep(time.Minute + leaseCheckInterval)
 		if c.has("k") {
 			t.Error("an earlier leader's lease does not expire")
 		}

@@ -74,8 +74,7 @@ func TestIdleSessionsExpire(t *testing.T) {
 					require.NoError(t, sessions.apply(ctx, command.EncodeRegister(command.Proof{1})))
 				}
 
-				time.Sleep(test.silent)
-				synctest.Wait()
+				synctest.Sleep(test.silent)
 				if left := sessions.sessions.Len(); left != test.left {
 					t.Errorf("%d sessions are left, want %d", left, test.left)
 				}
@@ -109,8 +108,7 @@ func TestIdleTimeCountsFromElection(t *testing.T) {
 			}
 			return sessions.apply(ctx, end)
 		})
-		time.Sleep(2 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Minute)
 
 		if earliest := slices.Min(tries); earliest < shortIdle {
 			t.Errorf("the first session was ended after %v, want at least %v", earliest, shortIdle)

@@ -279,8 +279,7 @@ func (p *writerTest) token(session, seq uint64) Token {
 
 // retries sleeps through the longest backoff, so that the next attempt is made.
 func (p *writerTest) retries() {
-	time.Sleep(16 * retryWait)
-	synctest.Wait()
+	synctest.Sleep(16 * retryWait)
 }
 
 var (

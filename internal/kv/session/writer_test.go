@@ -63,8 +63,7 @@ func TestGroupsWaitForWrites(t *testing.T) {
 
 		p.write("e")
 		p.noAttempt()
-		time.Sleep(maxLinger)
-		synctest.Wait()
+		synctest.Sleep(maxLinger)
 		p.nextWrite(7, 5, 1, "e")
 
 		p.write("f")
@@ -73,8 +72,7 @@ func TestGroupsWaitForWrites(t *testing.T) {
 		if p.expectedWrites != 3 {
 			t.Errorf("after a group of 2, beside a write that waits, %d writes are awaited, not 3", p.expectedWrites)
 		}
-		time.Sleep(maxLinger)
-		synctest.Wait()
+		synctest.Sleep(maxLinger)
 		p.nextWrite(7, 6, 1, "f")
 	})
 }
@@ -218,8 +216,7 @@ func TestCancelBeforeSend(t *testing.T) {
 			register := p.next()
 			a.leaves()
 			a.gets(0, errs.ErrNotApplied, errCallerLeft)
-			time.Sleep(registerOutlasts)
-			synctest.Wait()
+			synctest.Sleep(registerOutlasts)
 			if register.ctx.Err() == nil {
 				t.Error("the session is still being opened, although no caller waits")
 			}

@@ -107,8 +107,7 @@ func TestBounds(t *testing.T) {
 		r := &resolver{takes: time.Hour}
 		l := New(r.lookUp)
 		_, _, _ = get(t, l)
-		time.Sleep(lookupTimeout)
-		synctest.Wait()
+		synctest.Sleep(lookupTimeout)
 		if l.names["db-1"].running != nil {
 			t.Error("the lookup has not timed out")
 		}

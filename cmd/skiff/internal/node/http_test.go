@@ -216,8 +216,7 @@ func TestClientsThatReadNothing(t *testing.T) {
 					}
 				}()
 
-				time.Sleep(time.Minute + time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Minute + time.Second)
 				select {
 				case version := <-ended:
 					if (version == 2) != test.http2 {

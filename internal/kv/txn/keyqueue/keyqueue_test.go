@@ -44,8 +44,7 @@ func TestTurnsAreFair(t *testing.T) {
 		take(t.Context(), 1, "third", time.Hour) // its lock expires after Limit
 		take(t.Context(), 2, "elsewhere", 0)
 		take(t.Context(), 1, "fourth", 0)
-		time.Sleep(2 * time.Hour)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Hour)
 
 		want := []string{"first at 0", "elsewhere at 0", "second gave up at 10", "third, in a crowd, at 100", "fourth, in a crowd, at 600"}
 		if !slices.Equal(order, want) {

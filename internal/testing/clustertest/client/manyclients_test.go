@@ -90,8 +90,7 @@ func TestGoroutinesPerIdleConnection(t *testing.T) {
 			_, err := a.Call(a.Client(0, wire.KindClient), protocol.MethodCluster, nil)
 			require.NoError(t, err)
 		}
-		time.Sleep(time.Second) // idle workers wait briefly for more requests
-		synctest.Wait()
+		synctest.Sleep(time.Second) // idle workers wait briefly for more requests
 
 		const most = 2*conns + 50 // one on each side, and a margin for the nodes' own work
 		if n := runtime.NumGoroutine() - before; n > most {

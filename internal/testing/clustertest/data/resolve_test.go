@@ -317,8 +317,7 @@ func TestWriteErrorHasOneOfThreeKinds(t *testing.T) {
 					t.Errorf("%s: errors.Is(%v, %v) = %v, want the opposite", what, err, kind, errors.Is(err, kind))
 				}
 			}
-			var e *skiff.Error
-			if errors.As(err, &e) && (e.Token != "") != (want == skiff.ErrUnknownOutcome) {
+			if e, ok := errors.AsType[*skiff.Error](err); ok && (e.Token != "") != (want == skiff.ErrUnknownOutcome) {
 				t.Errorf("%s: %v has the token %q, want a token if and only if the outcome is unknown", what, err, e.Token)
 			}
 		}
