@@ -47,10 +47,11 @@ func jsonRuleOf(_ *format, sf reflect.StructField) (fieldRole, naming) {
 		inner = indirect(inner)
 	}
 	isStruct := inner.Kind() == reflect.Struct
-	embeds := name == "" && (options["embed"] || sf.Anonymous && isStruct)
+	isAnonymousStruct := sf.Anonymous && isStruct
+	embeds := name == "" && (options["embed"] || isAnonymousStruct)
 
 	switch {
-	case tag == "-", !sf.IsExported() && !(sf.Anonymous && isStruct):
+	case tag == "-", !sf.IsExported() && !isAnonymousStruct:
 		return ignoredField, naming{}
 	case embeds && isStruct:
 		return inlinedField, naming{}

@@ -23,7 +23,7 @@ const trustedGroupsSetting = `--trusted-group (SKIFF_TRUSTED_GROUPS, "trusted_gr
 func (t trustedGroups) check(addr string, groups []string) error {
 	canonical, err := address.Canonical(addr)
 	if err != nil {
-		return nil // checkOptions reports that, and no node starts
+		return nil //nolint:nilerr // checkOptions reports that, and no node starts
 	}
 	if _, group := address.SplitGroup(canonical); group != "" {
 		groups = []string{group}
