@@ -98,7 +98,7 @@ func TestMirrorWaitsForLabels(t *testing.T) {
 	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, db, upgrade := clusterBelowExpiry(t)
-		const keys = 10_000 // 20 writes of labels in sequence, which take 2 s
+		const keys = 10_000 // 20 writes of labels in sequence, which take 0.4 s
 		batch := new(leveldb.Batch)
 		for i := range keys {
 			batch.Put(fmt.Append(nil, i), nil)
@@ -106,7 +106,7 @@ func TestMirrorWaitsForLabels(t *testing.T) {
 		require.NoError(t, db.WithTTL(time.Hour).Write(batch, nil))
 		target := mirror.Cluster(skifftest.New(t, 1).Client())
 
-		c.SetLinks(skifftest.Link{Delay: 50 * time.Millisecond})
+		c.SetLinks(skifftest.Link{Delay: 10 * time.Millisecond})
 		upgrade()
 		source := c.Node(0).DB()
 		if _, err := source.Expiry(t.Context(), nil); !errors.Is(err, skiff.ErrUnsupported) {

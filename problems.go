@@ -1,6 +1,7 @@
 package skiff
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -87,9 +88,20 @@ func (s *Stats) damageAdvice() string {
 	return "its state is damaged, and no other member has a copy; " + restore
 }
 
+// problems returns s.Problems. It derives them if the stats were not made by a node, as in a test.
+func (s *Stats) problems() []HealthProblem {
+	switch {
+	case len(s.Problems) > 0:
+		return s.Problems
+	case s.WaitingFor == "":
+		return s.findProblems(nil)
+	}
+	return s.findProblems(errors.New(s.WaitingFor))
+}
+
 // has reports whether a node reports a problem. s may be nil.
 func (s *Stats) has(code ProblemCode) bool {
-	return s != nil && slices.ContainsFunc(s.Problems, func(p HealthProblem) bool { return p.Code == code })
+	return s != nil && slices.ContainsFunc(s.problems(), func(p HealthProblem) bool { return p.Code == code })
 }
 
 // causeOf says in a few words why a member has not reported its status.

@@ -182,7 +182,7 @@ func (d *diagnoser) problemsOf(m *MemberStatus) (problems []HealthProblem) {
 	}
 
 	if m.Stats != nil {
-		for _, p := range m.Stats.Problems {
+		for _, p := range m.Stats.problems() {
 			add(p.Code, p.Detail)
 		}
 	}

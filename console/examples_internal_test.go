@@ -86,6 +86,7 @@ func (s *situation) kill(minutesAgo float64, members ...int) *situation {
 // hang makes a member report a hung disk.
 func (s *situation) hang(member int) *situation {
 	s.members[member].Stalled, s.members[member].Stats.WaitingFor = true, "the disk hangs"
+	s.members[member].Stats.Problems = []skiff.HealthProblem{{Code: skiff.ProblemDiskHung, Detail: "the disk hangs"}}
 	return s
 }
 

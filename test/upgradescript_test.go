@@ -246,7 +246,6 @@ func fakeVerdict(voters int, full string) (string, error) {
 		members[i] = skiff.MemberStatus{Address: "/dns/" + name + ".skiff/tcp/9490", Voter: true, Stats: &skiff.Stats{LastIndex: 1}}
 		if name == full {
 			members[i].Stats.DiskReserve = 1
-			members[i].Stats.Problems = []skiff.HealthProblem{{Code: skiff.ProblemDiskFull}}
 		}
 	}
 	members[0].Role = skiff.StateLeader

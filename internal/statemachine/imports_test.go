@@ -15,7 +15,7 @@ import (
 // The effect of an entry must not depend on a clock, the network or randomness, and the package
 // must not import raft.
 func TestImports(t *testing.T) {
-	allowed := []string{"bytes", "encoding/binary", "errors", "fmt", "math/bits", "slices", "sync", "sync/atomic"}
+	allowed := []string{"bytes", "encoding/binary", "errors", "fmt", "maps", "math/bits", "slices", "sync", "sync/atomic"}
 	own := []string{
 		"internal/statemachine/access", "internal/statemachine/command", "internal/statemachine/conflict",
 		"internal/statemachine/indexing", "internal/statemachine/overlay", "internal/storage", "internal/storage/keyspace",
