@@ -65,8 +65,8 @@ var expiryBugs = []bug{
 		name: "a mirror's comparison ignores expiries",
 		edits: []edit{{
 			file: "mirror/repair.go",
-			old:  "c.expiries = allExpiries",
-			new:  "c.expiries = ignoreExpiries",
+			old:  "expiries:    allExpiries,",
+			new:  "expiries:    ignoreExpiries,",
 		}},
 		says:  `the copy has`,
 		of:    "mirror",

@@ -60,6 +60,8 @@ func TestCommandsDuringFirstSnapshot(t *testing.T) {
 			{"put k v --ttl 1h", false, ""},
 		} {
 			for _, nodes := range []string{first, first + "," + next} {
+				// The transfer delays the heartbeats, so the member forgets the leader again and again.
+				clustertest.Until(t, "the member knows the leader", func() bool { return c.Node(empty).Stats().Leader != "" })
 				r := runIn(t, c, false, test.command+" --node "+nodes)
 				if (r.Code != 0) != test.fails || !strings.Contains(r.Stdout+r.Stderr, test.want) {
 					t.Errorf("%s at %s: got %+v, want failure = %t and %q in the output", test.command, nodes, r, test.fails, test.want)
