@@ -117,7 +117,10 @@ func (c *tlsCluster) serveArgs(i int) []string {
 	if i == readReplica {
 		role = []string{"--join", c.addrs[0], "--nonvoter"}
 	}
-	return slices.Concat([]string{"serve", c.addrs[i], "--dir", c.dataDir(i)}, role, c.tlsFlags("member"))
+
+	// On a busy machine, an early election would let an upgraded node lead too soon.
+	serve := []string{"serve", c.addrs[i], "--dir", c.dataDir(i), "--heartbeat-timeout", "2s"}
+	return slices.Concat(serve, role, c.tlsFlags("member"))
 }
 
 // launch starts a node, and does not wait for it.
@@ -135,12 +138,13 @@ func (c *tlsCluster) launch(i int, binary string) {
 	})
 }
 
+// wait waits until a node is in sync. The command fails while the node is still joining.
 func (c *tlsCluster) wait(binary string, i int) {
 	c.t.Helper()
-	args := append([]string{"wait", c.addrs[i], "--node", c.addrs[i], "--timeout", "1m"}, c.tlsFlags("member")...)
-	if out, err := exec.Command(binary, args...).CombinedOutput(); err != nil {
-		c.t.Fatalf("wait for node %d: %v: %s", i, err, out)
-	}
+	c.eventually(fmt.Sprint("node ", i, " is in sync"), func() bool {
+		_, err := c.run(binary, "member", i, "wait "+c.addrs[i])
+		return err == nil
+	})
 }
 
 func (c *tlsCluster) stop(i int) {
