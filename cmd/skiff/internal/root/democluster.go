@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
@@ -235,6 +236,24 @@ func (c *DemoCluster) heal(ctx context.Context) error {
 	c.network.heal()
 	for _, n := range c.startOrder() {
 		if err := c.start(ctx, n, false /* nonvoter */); err != nil {
+			return err
+		}
+	}
+	return c.awaitAllMembers(ctx)
+}
+
+// awaitAllMembers waits until all nodes are ready, after all were started. A node that has left
+// learns that only once there is a leader, and then needs another start. With a partition, there may
+// be no leader, so it does not wait.
+func (c *DemoCluster) awaitAllMembers(ctx context.Context) error {
+	if len(c.network.Cuts()) > 0 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, time.Minute) // an election on a busy machine
+	defer cancel()
+	for _, n := range c.nodes {
+		if err := n.waitReady(ctx); err != nil {
 			return err
 		}
 	}

@@ -44,6 +44,26 @@ func TestDemoSurvivesRandomCommands(t *testing.T) {
 	}
 }
 
+// A node that was removed while it was down learns that only from a leader. "restart" has it join
+// again, also if the same command first has to restore the quorum.
+func TestDemoRestartRejoinsAfterAnElection(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	ctx := testmode.Context(t)
+	cluster, err := StartDemoCluster(ctx, t.TempDir(), nil)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = cluster.Stop() })
+	s := newShell(&cli.Env{Stdout: io.Discard, Stderr: io.Discard}, cluster)
+
+	for _, line := range []string{
+		"put k v", "kill 2", "leave 2", "kill 1", "kill 3", "restart 2", "use 2", "restart", "expect v get k",
+	} {
+		if err := s.run(ctx, line); err != nil {
+			t.Fatalf("%s: %v", line, err)
+		}
+	}
+}
+
 func typeRandomLines(t *testing.T, s *shell, random *rand.Rand) {
 	names := s.cluster.names()
 	for range 10 {

@@ -200,17 +200,25 @@ func (s *shell) newRestartCmd() *cobra.Command {
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: s.completeNode,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			nodes := s.cluster.startOrder()
-			if len(args) == 1 {
-				n, err := s.find(cmd.Context(), args[0])
-				if err != nil {
-					return err
-				}
-				nodes = []*demoNode{n}
+			if len(args) == 0 {
+				return s.restartAll(cmd.Context())
 			}
-			return s.restart(cmd.Context(), nodes)
+
+			n, err := s.find(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			return s.restart(cmd.Context(), []*demoNode{n})
 		},
 	}
+}
+
+// restartAll restarts the nodes that are killed or have left, and waits until all are members.
+func (s *shell) restartAll(ctx context.Context) error {
+	if err := s.restart(ctx, s.cluster.startOrder()); err != nil {
+		return err
+	}
+	return s.cluster.awaitAllMembers(ctx)
 }
 
 // restart restarts those of the nodes that are killed or have left, and prints a line for each.
