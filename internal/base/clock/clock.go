@@ -1,8 +1,8 @@
 // Package clock provides cluster time: the latest time that a majority of the voters' clocks have
 // reached. With three voters, a single wrong clock does not affect it.
 //
-// Only the leader needs cluster time, to stamp log entries. No decision may depend on it, because
-// all members' clocks can be wrong.
+// Only the leader needs cluster time, to stamp log entries and to measure a downtime of all members
+// (see package lease). No other decision may depend on it, because all members' clocks can be wrong.
 package clock
 
 import (

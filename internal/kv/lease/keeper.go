@@ -32,8 +32,10 @@ type Config struct {
 	// call, and its state includes all writes that were acknowledged before the call.
 	ConfirmLeadership func(context.Context) error
 	// Now returns the cluster's time in microseconds since 1970, or 0 while it is not known.
-	Now    func() int64
-	Logger *slog.Logger
+	Now func() int64
+	// HeardLeader returns when the latest request of another leader arrived, or zero if none has.
+	HeardLeader func() time.Time
+	Logger      *slog.Logger
 }
 
 // Priority says how the leader throttles a write.
@@ -53,6 +55,8 @@ type Keeper struct {
 
 	requested chan struct{} // signals that requests may be waiting
 	waiting   atomic.Int64  // number of requests in awaitTerm
+
+	managedUntil time.Time // when this node's latest term ended, or zero; only Serve uses it
 
 	mu          sync.Mutex
 	term        *term         // nil unless this node has taken over the leases
@@ -76,10 +80,12 @@ func (k *Keeper) Serve(ctx context.Context) {
 		}
 		if err == nil {
 			k.setTerm(t, nil)
+			t.checkClock() // CheckClock had no term during the takeover
 			t.running.Go(t.labelKeys)
 			t.run()
 			k.setTerm(nil, nil) // the term is over
 			t.running.Wait()
+			k.managedUntil = time.Now()
 			continue
 		}
 
@@ -184,13 +190,17 @@ func (k *Keeper) awaitClock(ctx context.Context) int64 {
 // Overdue returns how long ago the oldest lease expired whose keys are not yet deleted. It is 0 if
 // there is none, or if this node does not manage the leases.
 func (k *Keeper) Overdue() time.Duration {
-	k.mu.Lock()
-	t := k.term
-	k.mu.Unlock()
-	if t == nil {
-		return 0
+	if t := k.currentTerm(); t != nil {
+		return t.overdue()
 	}
-	return t.overdue()
+	return 0
+}
+
+// currentTerm returns the in-memory lease state, or nil if this node does not manage the leases.
+func (k *Keeper) currentTerm() *term {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.term
 }
 
 // awaitTerm waits until this node has taken over the leases, and returns its in-memory lease state
@@ -254,6 +264,11 @@ func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
 		return nil, err
 	}
 
+	maxDowntime := k.maxDowntime()
+	if maxDowntime == unknownDowntime {
+		k.awaitClock(ctx)
+	}
+
 	oldVersion, err := versionOf(k.config, keeperKey)
 	if err != nil {
 		return nil, err
@@ -272,7 +287,7 @@ func (k *Keeper) takeOver(ctx context.Context) (*term, error) {
 	}
 
 	t := newTerm(ctx, k.config, version)
-	if err := t.load(); err != nil {
+	if err := t.load(maxDowntime); err != nil {
 		t.cancel(err)
 		return nil, err
 	}

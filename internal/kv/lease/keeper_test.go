@@ -29,6 +29,10 @@ type cluster struct {
 	machine *statemachine.Machine
 	mu      sync.Mutex
 	index   uint64
+
+	// The settings of the next leader. heardLeader is [Config.HeardLeader].
+	heardLeader func() time.Time
+	congested   bool
 }
 
 // bubble runs a test in a synctest bubble, with a new cluster.
@@ -51,7 +55,7 @@ func newCluster(t *testing.T, store *storage.Store) *cluster {
 func newClusterAt(t *testing.T, store *storage.Store, level uint64) *cluster {
 	m, err := statemachine.New(store, statemachine.Config{})
 	require.NoError(t, err)
-	c := &cluster{t: t, machine: m}
+	c := &cluster{t: t, machine: m, heardLeader: time.Now}
 	c.apply(command.EncodeRegister(command.Proof{1}))
 	for _, level := range command.SupportedLevels[1:level] {
 		c.apply(command.EncodeLevel(level))
@@ -145,10 +149,11 @@ func (c *cluster) lead() *leader { return c.leadWith(func() {}) }
 
 // leadWith starts a leader that calls a hook before each write, from the first one on.
 func (c *cluster) leadWith(before func()) *leader {
-	l := &leader{before: before}
+	l := &leader{before: before, congested: c.congested}
 	l.Keeper = New(Config{
 		Address:           "a",
 		Now:               func() int64 { return time.Now().UnixMicro() },
+		HeardLeader:       c.heardLeader,
 		Logger:            slog.New(slog.DiscardHandler),
 		Read:              c.machine.Read,
 		ConfirmLeadership: l.prove,

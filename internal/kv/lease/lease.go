@@ -15,7 +15,7 @@
 //   - A leader takes over the leases by writing the keeper record. All its later lease writes are
 //     conditional on the version of that record. This fences off the writes of earlier leaders.
 //   - A new leader gives each lease the remaining time in its record, counted from after the
-//     takeover.
+//     takeover. From a shared lease it subtracts the cluster's downtime; see downtime.go.
 //   - A renewal is acknowledged only when two things hold. The leader has confirmed, after the
 //     renewal arrived, that it is the leader and the keeper. And the record shows the full TTL as
 //     the remaining time. Neither counts as true while a write for the lease is in flight.

@@ -18,14 +18,20 @@ type record struct {
 	ttl  time.Duration
 	left time.Duration // remaining time when the record was written
 	kind Kind
+	// written is when the record of a shared lease was written, in microseconds since 1970 by the
+	// cluster's clock. It is 0 if that is not known, as in the records of 0.20.0.
+	written int64
 }
 
-// encode returns both times in milliseconds, rounded up, and the kind.
+// encode returns both durations in milliseconds, rounded up, the kind and the time.
 func (r record) encode() []byte {
 	b := binary.AppendUvarint(nil, milliseconds(r.ttl))
 	b = binary.AppendUvarint(b, milliseconds(r.left))
 	if r.kind != KindUnknown {
 		b = append(b, byte(r.kind))
+	}
+	if r.written != 0 {
+		b = binary.AppendVarint(b, r.written)
 	}
 	return b
 }
@@ -35,8 +41,8 @@ func milliseconds(d time.Duration) uint64 {
 	return uint64((d + time.Millisecond - 1) / time.Millisecond)
 }
 
-// decodeRecord decodes a lease's TTL and remaining time, as two uvarints in milliseconds, and one
-// optional byte for its kind.
+// decodeRecord decodes a lease's TTL and remaining time, as two uvarints in milliseconds. A byte for
+// its kind and a varint for its time may follow.
 func decodeRecord(b []byte) (r record, err error) {
 	for _, d := range []*time.Duration{&r.ttl, &r.left} {
 		ms, n := binary.Uvarint(b)
@@ -49,6 +55,7 @@ func decodeRecord(b []byte) (r record, err error) {
 
 	if len(b) > 0 {
 		r.kind = Kind(b[0])
+		r.written, _ = binary.Varint(b[1:]) // 0 if absent
 	}
 	return r, nil
 }

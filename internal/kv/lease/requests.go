@@ -77,7 +77,7 @@ func (t *term) grantWrite(l *lease) command.Write {
 	recordIsAbsent := command.Condition{Kind: command.CondVersion, Key: keyspace.Lease(l.id), Version: 0}
 	return command.Write{
 		Conditions: []command.Condition{t.fencingCondition(), recordIsAbsent},
-		Ops:        []command.Op{{Key: keyspace.Lease(l.id), Value: l.recordWith(l.ttl)}},
+		Ops:        []command.Op{{Key: keyspace.Lease(l.id), Value: t.recordWith(l, l.ttl)}},
 	}
 }
 
@@ -255,7 +255,7 @@ func (t *term) release(ctx context.Context, id uint64) error {
 
 // checkpoint writes left, the remaining time, to the record of a lease that the caller has locked.
 func (t *term) checkpoint(ctx context.Context, l *lease, left time.Duration, priority Priority) error {
-	err := t.updateRecord(ctx, l, priority, command.Op{Key: keyspace.Lease(l.id), Value: l.recordWith(left)})
+	err := t.updateRecord(ctx, l, priority, command.Op{Key: keyspace.Lease(l.id), Value: t.recordWith(l, left)})
 	if errors.Is(err, errs.ErrLeaseEnded) { // a revocation was interrupted; resume it at once
 		t.markRevoking(l)
 	}

@@ -132,7 +132,7 @@ func (l *lease) batchKeys() int {
 // then deletes the keys in batches of up to maxKeys. A key under a prefix that has an owner, such as
 // a mirror, is read-only: that key stays, and only its attachment is deleted.
 func (t *term) revokeInBatches(ctx context.Context, l *lease, maxKeys int) error {
-	putRevoking := command.Op{Key: revokingKey(l.id), Value: l.recordWith(0)}
+	putRevoking := command.Op{Key: revokingKey(l.id), Value: t.recordWith(l, 0)}
 	err := t.updateRecord(ctx, l, Normal, deletion(keyspace.Lease(l.id)), putRevoking)
 	if errors.Is(err, errs.ErrLeaseEnded) { // an earlier attempt has already marked the lease
 		err = nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -25,6 +26,9 @@ type term struct {
 	ctx           context.Context // canceled when the term is over
 	cancel        context.CancelCauseFunc
 	keeperVersion uint64 // version of the keeper record that this term wrote
+
+	began       time.Time    // has a monotonic reading
+	clockOrigin atomic.Int64 // the cluster's time at began, in microseconds since 1970; 0 if not known
 
 	running    sync.WaitGroup        // goroutines that process due leases
 	overdueOps *semaphore.Weighted   // operations of Overdue writes in flight
@@ -54,6 +58,8 @@ type lease struct {
 	// recordHasFullTTL means that the record stores the full TTL as the remaining time, and that no
 	// write for the lease can still be applied. A renewal then needs no write.
 	recordHasFullTTL bool
+	// recordOutdated means that a checkpoint is due at once; see downtime.go. Access always needs mu.
+	recordOutdated bool
 	// renewed means that the lease was renewed in this term. Other clients may be waiting for such
 	// a lease to expire, for example to take a lock, so it does not expire with low priority.
 	renewed      bool
@@ -77,6 +83,9 @@ func (l *lease) due() time.Time {
 	if l.checkpointed {
 		interval = checkpointInterval(l.ttl)
 	}
+	if l.recordOutdated {
+		interval = 0
+	}
 	if checkpoint := l.since.Add(interval); checkpoint.Before(due) {
 		due = checkpoint
 	}
@@ -90,9 +99,13 @@ func (l *lease) status() Lease {
 	return Lease{ID: l.id, TTL: l.ttl, Left: max(time.Until(l.deadline()), 0), Kind: l.kind}
 }
 
-// recordWith returns the lease's record with a remaining time.
-func (l *lease) recordWith(left time.Duration) []byte {
-	return record{ttl: l.ttl, left: left, kind: l.kind}.encode()
+// recordWith returns a lease's record with a remaining time.
+func (t *term) recordWith(l *lease, left time.Duration) []byte {
+	r := record{ttl: l.ttl, left: left, kind: l.kind}
+	if l.kind == KindShared {
+		r.written = t.clusterTime()
+	}
+	return r.encode()
 }
 
 const (
@@ -107,6 +120,8 @@ const (
 // keeperVersion is the version of its takeover write, and fences all its later writes.
 func newTerm(ctx context.Context, c Config, keeperVersion uint64) *term {
 	t := &term{Config: c, keeperVersion: keeperVersion, leases: map[uint64]*lease{}, wake: make(chan struct{}, 1)}
+	t.began = time.Now()
+	t.setClock(c.Now())
 	t.expired = map[uint64]time.Time{}
 	t.heads = map[string]head{}
 	t.overdueOps = semaphore.NewWeighted(maxOverdueOps)
@@ -115,24 +130,34 @@ func newTerm(ctx context.Context, c Config, keeperVersion uint64) *term {
 }
 
 // load reads all leases from the state. Each lease gets the remaining time in its record, counted
-// from now.
-func (t *term) load() error {
+// from now. A shared lease loses the age of its record, up to maxDowntime.
+func (t *term) load(maxDowntime time.Duration) error {
 	return t.Read(func(s *storage.Store) error {
-		now := time.Now()
+		now, clusterTime := time.Now(), t.clusterTime()
 		clear(t.leases)
 		t.queue = nil
 
+		var clockErr error
 		add := func(id uint64, r record) bool {
 			l := &lease{id: id, kind: r.kind, ttl: r.ttl, since: now, left: r.left, recordHasFullTTL: r.left == r.ttl}
 			l.revoking = r.left == 0 // revokeInBatches stores a record without remaining time
+			if downtime := min(r.age(clusterTime), maxDowntime); downtime > 0 {
+				l.subtractDowntime(downtime)
+			}
+			if r.written != 0 && clusterTime == 0 && maxDowntime > 0 {
+				clockErr = errNoClock // the next checkpoint would erase the downtime
+			}
+
 			t.leases[id] = l
 			t.queue.add(l)
 			return true
 		}
-		return errors.Join(
+
+		err := errors.Join(
 			eachRecord(s, keyspace.AllLeases(0), add),
 			eachRecord(s, util.BytesPrefix(revokingPrefix), add),
 		)
+		return errors.Join(err, clockErr)
 	})
 }
 
@@ -168,17 +193,19 @@ func (t *term) dispatch() time.Duration {
 		if !time.Now().Before(l.deadline()) {
 			t.expired[l.id] = l.deadline()
 		}
+		outdated := l.recordOutdated
+		l.recordOutdated = false // a jump of the clock during the write sets it again
 		t.lockLease(l)
 		t.workers++
-		t.running.Go(func() { t.expireOrCheckpoint(l) })
+		t.running.Go(func() { t.expireOrCheckpoint(l, outdated) })
 	}
 	return time.Hour // or until wake is signaled
 }
 
 // expireOrCheckpoint revokes a lease whose deadline has passed. Otherwise it writes the remaining
 // time to the lease's record (a checkpoint). The caller has locked the lease, and
-// expireOrCheckpoint unlocks it.
-func (t *term) expireOrCheckpoint(l *lease) {
+// expireOrCheckpoint unlocks it. outdated is the lease's recordOutdated, which the caller has cleared.
+func (t *term) expireOrCheckpoint(l *lease, outdated bool) {
 	var err error
 	if now := time.Now(); !now.Before(l.deadline()) {
 		priority := Background
@@ -188,7 +215,7 @@ func (t *term) expireOrCheckpoint(l *lease) {
 		err = t.revoke(t.ctx, l, priority)
 	} else {
 		left := l.deadline().Sub(now)
-		if err = t.checkpointWhenDue(l, left); err == nil {
+		if err = t.checkpointWhenDue(l, left, outdated); err == nil {
 			l.since = now
 			l.left = left
 			l.checkpointed = true
@@ -202,16 +229,21 @@ func (t *term) expireOrCheckpoint(l *lease) {
 		t.Logger.Warn("failed to expire or checkpoint a lease; retrying", "lease", l.id, "err", err)
 	}
 
-	t.unlockLease(l)
 	t.mu.Lock()
+	l.recordOutdated = l.recordOutdated || outdated && err != nil
 	t.workers--
 	t.mu.Unlock()
+	t.unlockLease(l)
 	t.wakeDispatcher()
 }
 
-// checkpointWhenDue writes a checkpoint in the background, unless it is overdue. It holds a worker
-// and the lease's lock, so it would otherwise delay expiry without bound.
-func (t *term) checkpointWhenDue(l *lease, left time.Duration) error {
+// checkpointWhenDue writes a checkpoint in the background, unless it is urgent or overdue. It holds a
+// worker and the lease's lock, so it would otherwise delay expiry without bound.
+func (t *term) checkpointWhenDue(l *lease, left time.Duration, urgent bool) error {
+	if urgent {
+		return t.checkpoint(t.ctx, l, left, Normal)
+	}
+
 	inTime, err := untilOverdue(t.ctx, l.queuedDue, func(ctx context.Context) error {
 		return t.checkpoint(ctx, l, left, Background)
 	})

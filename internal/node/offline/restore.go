@@ -7,6 +7,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/clock"
 	"github.com/skiffdb/skiff/internal/kv/backup"
+	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
@@ -57,17 +58,20 @@ func Restore(ctx context.Context, dir, address string, b *backup.Reader) (err er
 // may still exist, so a restored node that finds it among its Peers must treat it as foreign.
 func planRestore(m *backup.Manifest, now int64) datadir.Recovery {
 	var id wire.ClusterID
-	rand.Read(id[:])                  // never fails, see its documentation
-	backupTime := max(m.Made, m.Time) // its creation time, or the time of its last entry
+	rand.Read(id[:]) // never fails, see its documentation
 	return datadir.Recovery{
 		ClusterID: id.String(),
-		Index:     startIndex(m.Index, backupTime, now),
+		Index:     startIndex(m.Index, backupTime(m), now),
 		Term:      m.Term + 1,
 		LastIndex: m.Index,
 		LastTerm:  m.Term,
 		Applied:   m.Index,
 	}
 }
+
+// backupTime returns when a backup was made, or the time of its last entry if that is later, in
+// microseconds since 1970.
+func backupTime(m *backup.Manifest) int64 { return max(m.Made, m.Time) }
 
 // importBackup imports a backup into a new state store, and makes that the volume's current store.
 func importBackup(ctx context.Context, v disk.Volume, b *backup.Reader) (*storage.Store, error) {
@@ -87,7 +91,11 @@ func importBackup(ctx context.Context, v disk.Volume, b *backup.Reader) (*storag
 		return nil, backup.Explain(err)
 	}
 
-	if err = b.End(); err == nil {
+	err = b.End()
+	if err == nil { // the recovery's steps sync the store
+		err = lease.DateRecords(store, backupTime(&b.Manifest))
+	}
+	if err == nil {
 		err = root.SetCurrent(name)
 	}
 	if err != nil {

@@ -23,7 +23,7 @@ func (r *Replica) measureClocksLoop() {
 			r.MeasureClocks()
 		}
 		if r.raft.IsLeader() {
-			due = time.After(measureEvery)
+			due = time.After(r.untilNextMeasurement())
 		}
 		select {
 		case <-due:
@@ -34,10 +34,20 @@ func (r *Replica) measureClocksLoop() {
 	}
 }
 
+// untilNextMeasurement returns how long the leader waits before it reads the clocks again. After a
+// downtime, the leases wait for the first result.
+func (r *Replica) untilNextMeasurement() time.Duration {
+	if r.config.Time.Now() == 0 {
+		return time.Second
+	}
+	return measureEvery
+}
+
 // MeasureClocks reads the other voters' clocks, and returns when every request has succeeded or
 // failed.
 func (r *Replica) MeasureClocks() {
 	r.config.Time.Measure(consensus.Addresses(r.raft.OtherVoters()), r.askClock)
+	r.leases.CheckClock()
 }
 
 // askClock returns a voter's wall clock, in microseconds since 1970.

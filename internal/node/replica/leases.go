@@ -22,11 +22,12 @@ import (
 // the leader.
 func (r *Replica) newKeeper() *lease.Keeper {
 	return lease.New(lease.Config{
-		Address: r.config.Address,
-		Logger:  r.config.Logger,
-		Now:     r.config.Time.Now,
-		Read:    r.state.Read,
-		Write:   r.writeForKeeper,
+		Address:     r.config.Address,
+		Logger:      r.config.Logger,
+		Now:         r.config.Time.Now,
+		HeardLeader: r.raft.Transport.HeardLeader,
+		Read:        r.state.Read,
+		Write:       r.writeForKeeper,
 		WriteFor: func(ctx context.Context, c access.Caller, w command.Write) (uint64, error) {
 			write := session.NewWrite(w)
 			write.Versioned = true

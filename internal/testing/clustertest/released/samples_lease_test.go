@@ -191,8 +191,8 @@ func holdersOf(t *testing.T, db *skiff.DB, name string) (values []string) {
 	return values
 }
 
-// TTLs, leases and locks survive a restore, and still expire.
-func checkBackup(t *testing.T, s *sample) {
+// restore replaces the sample's node by its backup, and starts it.
+func (s *sample) restore(t *testing.T) *skiff.DB {
 	file, err := os.Open(s.path("backup.skiff"))
 	require.NoError(t, err)
 	defer func() { _ = file.Close() }()
@@ -200,7 +200,24 @@ func checkBackup(t *testing.T, s *sample) {
 	require.NoError(t, os.RemoveAll(s.path("node")))
 	_, err = backup.Restore(t.Context(), file, fact[string](t, s, "node"), s.path("node"))
 	require.NoError(t, err)
-	db := s.start(t, "node").DB()
+	return s.start(t, "node").DB()
+}
+
+// The leases of 0.20.0 have no time, so a restore counts their keys' TTLs from the backup.
+func TestLateRestoreOfUndatedLeases(t *testing.T) {
+	t.Parallel()
+	inBubble(func(t *testing.T, s *sample) {
+		time.Sleep(7 * 24 * time.Hour)
+		db := s.restore(t)
+
+		time.Sleep(time.Second)
+		clustertest.WantPairs(t, db, nil, "leased=v", "permanent=v")
+	})(t, openSample(t, filepath.Join(recordedReleases, "0.20.0", "samples", "backup.tar.gz")))
+}
+
+// TTLs, leases and locks survive a restore, and still expire.
+func checkBackup(t *testing.T, s *sample) {
+	db := s.restore(t)
 
 	time.Sleep(beforeExpiry)
 	clustertest.WantPairs(t, db, nil, "leased=v", "permanent=v", "ttl=v")
