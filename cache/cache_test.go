@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cache"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
@@ -156,7 +157,7 @@ func TestCacheWithBacklog(t *testing.T) {
 		var writes []write
 		for range 200 { // 100 kB/s, for 20 s
 			batch := new(leveldb.Batch)
-			batch.Put([]byte("k"), make([]byte, 10_000))
+			batch.Put([]byte("k"), payload.Incompressible(10_000))
 			version, err := cluster.DB(0).WriteIf(ctx, batch)
 			require.NoError(t, err)
 			writes = append(writes, write{version, time.Now()})

@@ -16,6 +16,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/test/cluster"
@@ -204,7 +205,7 @@ func TestDeletionsLargerThanTheFreeSpace(t *testing.T) {
 			compactAll(t, c)
 			// The leader's reports of free space can be a second old.
 			c.Eventually("writes resume", func(ctx context.Context) error {
-				return db.WithContext(ctx).Put([]byte("k"), make([]byte, 1<<20), nil)
+				return db.WithContext(ctx).Put([]byte("k"), payload.Incompressible(1<<20), nil)
 			})
 			wantNoneFull(t)
 		})

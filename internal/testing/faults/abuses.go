@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 )
 
 // abuses lists all kinds of greedy clients. Each does a limited amount of work, to keep tests
@@ -44,7 +45,7 @@ const megabyte = 1 << 20
 
 func readLarge(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
-	if db == nil || db.Put(g.key("large"), make([]byte, 2*megabyte), nil) != nil {
+	if db == nil || db.Put(g.key("large"), payload.Incompressible(2*megabyte), nil) != nil {
 		return
 	}
 	g.all(50, func(int) {
@@ -63,7 +64,7 @@ func writeLarge(ctx context.Context, g *greedyHost) {
 		for range 3 {
 			var b leveldb.Batch
 			for i := range 4 {
-				b.Put(g.key("%d/%d", client, i), make([]byte, megabyte))
+				b.Put(g.key("%d/%d", client, i), payload.Incompressible(megabyte))
 			}
 			_ = db.Write(&b, nil)
 		}
@@ -73,14 +74,14 @@ func writeLarge(ctx context.Context, g *greedyHost) {
 func sendPartialRequests(ctx context.Context, g *greedyHost) {
 	g.all(20, func(client int) {
 		if db := g.dial(ctx, halfOpen{g.transport(), g, 10_000 + g.rand(client).IntN(megabyte), unlimited}); db != nil {
-			_ = db.Put(g.key("%d", client), make([]byte, 2*megabyte), nil)
+			_ = db.Put(g.key("%d", client), payload.Incompressible(2*megabyte), nil)
 		}
 	})
 }
 
 func neverRead(ctx context.Context, g *greedyHost) {
 	db := g.dial(ctx, g.transport())
-	if db == nil || db.Put(g.key("large"), make([]byte, megabyte), nil) != nil {
+	if db == nil || db.Put(g.key("large"), payload.Incompressible(megabyte), nil) != nil {
 		return
 	}
 	g.all(5, func(client int) {
@@ -169,7 +170,7 @@ func readInitialSnapshotSlowly(ctx context.Context, g *greedyHost) {
 	g.all(20, func(client int) {
 		if client == 0 {
 			for i := range 500 {
-				_ = db.Put(g.key("%d", i), make([]byte, 10_000), nil)
+				_ = db.Put(g.key("%d", i), payload.Incompressible(10_000), nil)
 			}
 			return
 		}
@@ -284,7 +285,7 @@ func checkLarge(ctx context.Context, g *greedyHost) {
 	}
 
 	for i := range keys {
-		_ = db.Put(g.key("%d", i), make([]byte, megabyte/4), nil)
+		_ = db.Put(g.key("%d", i), payload.Incompressible(megabyte/4), nil)
 	}
 	g.writeIf(ctx, db, keys)
 }

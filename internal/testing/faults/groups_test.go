@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/faults"
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -138,7 +139,7 @@ func faultsOf(c *skifftest.Cluster) (all []nemesis.Fault) {
 			ctx, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
 			var crowd sync.WaitGroup
 			for range 200 {
-				crowd.Go(func() { _ = c.Client().WithContext(ctx).Put([]byte("k"), make([]byte, 10_000), nil) }) // may fail
+				crowd.Go(func() { _ = c.Client().WithContext(ctx).Put([]byte("k"), payload.Incompressible(10_000), nil) }) // may fail
 			}
 
 			return func() {

@@ -1,5 +1,5 @@
-// Package payload generates values for crash tests. Random bytes never resemble the framing of a
-// file or an unwritten sector, but real values do.
+// Package payload generates values for tests. Crash tests need several kinds: random bytes never
+// resemble the framing of a file or an unwritten sector, but real values do.
 package payload
 
 import (
@@ -11,6 +11,18 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/journal"
 )
+
+// Incompressible returns size bytes of printable text that snappy cannot shrink, always the same for
+// one size. The leader compresses large values, so repeated bytes would put no load on the log, the
+// disks or the network.
+func Incompressible(size int) []byte {
+	value := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(value) // never fails
+	for i, b := range value {
+		value[i] = '0' + b%64
+	}
+	return value
+}
 
 // Kind is a kind of value.
 type Kind struct {

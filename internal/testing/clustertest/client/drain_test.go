@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -87,7 +88,7 @@ func TestRollingRestartFailsNoScan(t *testing.T) {
 		c.SetLinks(skifftest.Link{Delay: time.Millisecond})
 		const rows = 20
 		for i := range rows { // several pages
-			require.NoError(t, c.Client().Put([]byte{byte(i)}, make([]byte, 32<<10), nil))
+			require.NoError(t, c.Client().Put([]byte{byte(i)}, payload.Incompressible(32<<10), nil))
 		}
 
 		scanning, stop := context.WithCancel(t.Context())

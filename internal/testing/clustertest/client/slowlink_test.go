@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -50,7 +51,7 @@ func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
 			resume := stop.link()
 			const entries = 6
 			for i := range entries {
-				if err := c.Node(leader).DB().Put(fmt.Append(nil, stop.name, i), make([]byte, 900<<10), nil); err != nil {
+				if err := c.Node(leader).DB().Put(fmt.Append(nil, stop.name, i), payload.Incompressible(900<<10), nil); err != nil {
 					resume()
 					t.Fatal(err)
 				}
@@ -101,7 +102,7 @@ func TestLargeEntryOnSlowLinks(t *testing.T) {
 				takes := time.Duration(test.size) * time.Second / time.Duration(link.Bandwidth)
 				begun := time.Now()
 				large := make(chan error)
-				go func() { large <- db.Put([]byte("large"), make([]byte, test.size), nil) }()
+				go func() { large <- db.Put([]byte("large"), payload.Incompressible(test.size), nil) }()
 				time.Sleep(takes / 2)
 				if err := db.Put([]byte("small"), nil, nil); err != nil {
 					t.Errorf("small: %v", err)
@@ -154,7 +155,7 @@ func TestElectionWithALargeEntry(t *testing.T) {
 		ctx, cancel := context.WithCancel(clustertest.Context(t))
 		large := make(chan error)
 		go func() {
-			large <- c.Node(leader).DB().WithContext(ctx).Put([]byte("large"), make([]byte, 15<<20), nil)
+			large <- c.Node(leader).DB().WithContext(ctx).Put([]byte("large"), payload.Incompressible(15<<20), nil)
 		}()
 		time.Sleep(time.Second)
 		cancel() // otherwise the write would be retried
@@ -214,7 +215,7 @@ func TestHeartbeatsPassLargeMessages(t *testing.T) {
 				if i != leader {
 					writing.Go(func() {
 						if err := c.Node(i).DB().WithContext(clustertest.Context(t)).Put(
-							[]byte{byte(i)}, make([]byte, 8<<20), nil); err != nil {
+							[]byte{byte(i)}, payload.Incompressible(8<<20), nil); err != nil {
 							t.Error(err)
 						}
 					})

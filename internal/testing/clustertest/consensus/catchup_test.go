@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -74,7 +75,7 @@ func interruptCatchUp(t *testing.T) (*clustertest.Inspected, *readRecorder) {
 	c.Net.Partition(c.Addrs, c.Addrs[:2])
 	time.Sleep(5 * time.Second) // the pipeline times out
 	for range lackedEntries {
-		require.NoError(t, c.Nodes[0].DB().Put([]byte("k"), make([]byte, lackedEntrySize), nil))
+		require.NoError(t, c.Nodes[0].DB().Put([]byte("k"), payload.Incompressible(lackedEntrySize), nil))
 	}
 
 	receiveSome(c)

@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -183,7 +184,7 @@ func TestSlowLinkIsProgress(t *testing.T) {
 		leader := c.WaitLeader()
 		term := c.Node(leader).Term()
 		c.SetLinks(skifftest.Link{Bandwidth: 64 << 10})
-		clustertest.MustPut(t, c.DB(leader).WithContext(t.Context()), "k", strings.Repeat("v", 2<<20))
+		clustertest.MustPut(t, c.DB(leader).WithContext(t.Context()), "k", string(payload.Incompressible(2<<20)))
 		if now := c.Node(leader).Term(); now != term {
 			t.Errorf("term %d became %d, want no election", term, now)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
@@ -21,7 +22,7 @@ import (
 const burstSize = 12
 
 func burstKey(n int) []byte   { return fmt.Append(nil, "key", n) }
-func burstValue(n int) []byte { return bytes.Repeat([]byte{byte(n)}, 600<<10) }
+func burstValue(n int) []byte { return append(payload.Incompressible(600<<10-1), byte(n)) }
 
 // startBurst starts concurrent large puts. wait returns the result of each.
 func startBurst(t *testing.T, db *skiff.DB) (wait func() []error) {

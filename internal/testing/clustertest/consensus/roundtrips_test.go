@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/load"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
@@ -295,7 +296,7 @@ func TestOverloadedLinkCausesNoElection(t *testing.T) {
 		term := leader.Stats().Term
 		c.SetLinks(skifftest.Link{Delay: roundTrip / 2, Bandwidth: bandwidth})
 		time.Sleep(time.Second) // heartbeats measure the idle link
-		value := make([]byte, 2*bandwidth/rate)
+		value := payload.Incompressible(2 * bandwidth / rate)
 		arrive(rate, rate*seconds, func(n int) {
 			if err := leader.DB().Put([]byte("k"), value, nil); err != nil {
 				t.Errorf("put %d: %v", n, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/load"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
@@ -67,7 +68,7 @@ func TestOverloadOfASlowStateMachine(t *testing.T) {
 				leader, follower := startWithSlowState(t, capacity*valueSize)
 				db, term := map[string]*clustertest.Node{"leader": leader, "follower": follower}[at].DB(), leader.Term()
 				put := func(ctx context.Context) error {
-					return db.WithContext(ctx).Put(fmt.Append(nil, rand.Int()), make([]byte, valueSize), nil)
+					return db.WithContext(ctx).Put(fmt.Append(nil, rand.Int()), payload.Incompressible(valueSize), nil)
 				}
 				load.Open(capacity/2, time.Second, time.Second, put)
 

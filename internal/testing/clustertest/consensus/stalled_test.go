@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -79,7 +80,7 @@ func TestSlowOrDeadVoterIsNotStalled(t *testing.T) {
 		}
 
 		c.SetLink(0, 2, skifftest.Link{Bandwidth: 64 << 10})
-		require.NoError(t, c.DB(0).Put([]byte("k"), make([]byte, 4<<20), nil))
+		require.NoError(t, c.DB(0).Put([]byte("k"), payload.Incompressible(4<<20), nil))
 		wantNoneFor(time.Minute)
 
 		c.Kill(2)

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -106,7 +107,7 @@ func TestLeaderStaysWhileCompactionsFallBehind(t *testing.T) {
 			writers.Go(func() {
 				for j := range 75 {
 					key := binary.BigEndian.AppendUint64([]byte("k"), uint64(12*j+i)*0x9e3779b97f4a7c15)
-					if err := nodes[i%3].DB().Put(key, make([]byte, 16<<10), nil); err != nil {
+					if err := nodes[i%3].DB().Put(key, payload.Incompressible(16<<10), nil); err != nil {
 						t.Error(err)
 						return
 					}

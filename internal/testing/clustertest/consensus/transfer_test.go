@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -47,7 +48,7 @@ func TestTransferLeadershipWithQueuedWrite(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, log := newHeld(t, 3)
 		put := func(size int) {
-			if err := c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), make([]byte, size), nil); err != nil {
+			if err := c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), payload.Incompressible(size), nil); err != nil {
 				t.Error(err)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
@@ -106,7 +107,7 @@ func TestNormalWritesOvertakeBackgroundWrites(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var much leveldb.Batch
 		for i := range 2 {
-			much.Put(fmt.Append(nil, "much", i), make([]byte, 7<<20))
+			much.Put(fmt.Append(nil, "much", i), payload.Incompressible(7<<20))
 		}
 		var importing sync.WaitGroup
 		var imported atomic.Int64
@@ -123,7 +124,7 @@ func TestNormalWritesOvertakeBackgroundWrites(t *testing.T) {
 
 		for _, size := range []int{100, 100 << 10} {
 			begun := time.Now()
-			require.NoError(t, db.Put([]byte("other"), make([]byte, size), nil))
+			require.NoError(t, db.Put([]byte("other"), payload.Incompressible(size), nil))
 			if d := time.Since(begun); d > 50*time.Millisecond {
 				t.Errorf("a write of %d bytes took %v, want at most 50ms", size, d)
 			}
@@ -167,7 +168,7 @@ func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 			for range 4 {
 				importing.Go(func() {
 					for ctx.Err() == nil {
-						if db.InBackground().WithContext(ctx).Put([]byte("much"), make([]byte, 1<<20), nil) == nil {
+						if db.InBackground().WithContext(ctx).Put([]byte("much"), payload.Incompressible(1<<20), nil) == nil {
 							imported.Add(1)
 						}
 					}
@@ -182,7 +183,7 @@ func TestBackgroundWritesWithSmallClientMemory(t *testing.T) {
 
 		for range 3 {
 			begun := time.Now()
-			require.NoError(t, db.Put([]byte("other"), make([]byte, 100<<10), nil))
+			require.NoError(t, db.Put([]byte("other"), payload.Incompressible(100<<10), nil))
 			if d := time.Since(begun); d > 200*time.Millisecond {
 				t.Errorf("a write took %v, want at most 200ms", d)
 			}
@@ -247,7 +248,7 @@ func TestLargeWritesDoNotStarveSmallWrites(t *testing.T) {
 		puts.Put(key, nil)
 		deletions.Delete(key)
 	}
-	value.Put([]byte("large"), make([]byte, 300<<10))
+	value.Put([]byte("large"), payload.Incompressible(300<<10))
 
 	for _, c := range []struct {
 		name       string

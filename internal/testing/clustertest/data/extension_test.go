@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -417,7 +418,7 @@ func TestOwnersCopyTheLargestWrites(t *testing.T) {
 
 		key := []byte("copy/" + strings.Repeat("x", 100))
 		b, own := new(leveldb.Batch), new(leveldb.Batch)
-		b.Put(key, make([]byte, 32<<20-100))
+		b.Put(key, payload.Incompressible(32<<20-100))
 		own.Put([]byte("cursor"), make([]byte, 1000))
 		isOwner := db.Owners().Also(nil, skiff.IfValue([]byte("copy/"), []byte("mirror")))
 

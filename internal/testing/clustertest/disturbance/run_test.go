@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/load"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -63,7 +64,7 @@ func start(t *testing.T, s scenario) *cluster {
 	c := &cluster{
 		Cluster:  skifftest.New(t, s.voters, defaultTiming, skifftest.WithSeed(s.seed)),
 		scenario: s,
-		value:    make([]byte, s.valueSize),
+		value:    payload.Incompressible(s.valueSize),
 	}
 	c.Transfer(int(s.seed % uint64(s.voters)))
 	c.restore()

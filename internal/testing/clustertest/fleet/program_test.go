@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/node/lifecycle"
 	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/storage/disk"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 )
 
 // kubelet runs a pod's container, and restarts it until the pod is deleted.
@@ -141,7 +142,7 @@ func (w *world) call(ctx context.Context, p *pod, process *container) {
 	for pause := time.Second; syncutil.Sleep(ctx, pause); {
 		var ready bool
 		var key, latest string
-		value := make([]byte, valueSize)
+		value := payload.Incompressible(valueSize)
 		w.locked(func() {
 			// The pauses keep the total near 1.5 puts a second.
 			pause = between(w.rnd, 0, time.Duration(max(p.set.replicas, 3))*1300*time.Millisecond)

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -340,7 +341,7 @@ func TestNodesOfNetworkAreSmall(t *testing.T) {
 		}
 
 		for i := range 8 {
-			require.NoError(t, node.DB().Put(fmt.Append(nil, i), make([]byte, 400_000), nil))
+			require.NoError(t, node.DB().Put(fmt.Append(nil, i), payload.Incompressible(400_000), nil))
 		}
 		var stats leveldb.DBStats
 		require.NoError(t, node.DB().Stats(&stats))

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/descriptors/exhaust"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -59,7 +60,7 @@ func TestStatsWithoutDescriptors(t *testing.T) {
 	defer writer.Wait()
 	defer exhaust.Now(t)()
 	writer.Go(func() {
-		if err := c.Node(0).DB().WithContext(t.Context()).Put(nil, make([]byte, 1<<20), nil); err != nil {
+		if err := c.Node(0).DB().WithContext(t.Context()).Put(nil, payload.Incompressible(1<<20), nil); err != nil {
 			t.Error(err)
 		}
 	})

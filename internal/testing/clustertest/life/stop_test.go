@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -80,7 +81,7 @@ func TestStopReturnsWithItsContext(t *testing.T) {
 	}{
 		{"followers need long for an entry", func(c *clustertest.Cluster, leader int, _, _ *gate) func() {
 			c.Net.SetLinks(memnet.Link{Bandwidth: 400 << 10}) // 8 MiB take 20 s
-			go func() { _ = c.Node(leader).DB().Put([]byte("large"), make([]byte, 8<<20), nil) }()
+			go func() { _ = c.Node(leader).DB().Put([]byte("large"), payload.Incompressible(8<<20), nil) }()
 			return func() { c.Net.SetLinks(memnet.Link{}) }
 		}, false},
 		{"the disk hangs", func(c *clustertest.Cluster, leader int, _, _ *gate) func() {

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/load"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/web"
@@ -116,7 +117,7 @@ func TestGoodputByTimeout(t *testing.T) {
 	canceling := invariant.with(func(r *ramp) { r.timeout = time.Minute })
 	run(t, []scenario{
 		{"default timeout", narrow, false, func(c *cluster) {
-			value, random := make([]byte, valueSize), seeded(1)
+			value, random := payload.Incompressible(valueSize), seeded(1)
 			c.offer(canceling.with(func(r *ramp) { r.phase = time.Minute }), func(context.Context) error {
 				return c.DB(random(3)).Put([]byte("k"), value, nil)
 			})
@@ -138,7 +139,7 @@ func TestGoodputByTimeout(t *testing.T) {
 			})
 		}},
 		{"HTTP with the clients' timeout", narrow, false, func(c *cluster) {
-			handler, value := web.Handler(c.atLeader(), web.Options{Anonymous: c.atLeader(), Timeout: time.Second}), make([]byte, valueSize)
+			handler, value := web.Handler(c.atLeader(), web.Options{Anonymous: c.atLeader(), Timeout: time.Second}), payload.Incompressible(valueSize)
 			c.offer(canceling, canceled(time.Second, time.Second, func(ctx context.Context) error {
 				w := httptest.NewRecorder()
 				handler.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPut, "http://localhost/kv/k", bytes.NewReader(value)))
@@ -179,7 +180,7 @@ func TestOtherQueuesRecover(t *testing.T) {
 		}},
 		{"reads over a narrow link", near, false, func(c *cluster) {
 			db := c.Client()
-			clustertest.MustPut(c.t, db, "k", string(make([]byte, valueSize)))
+			clustertest.MustPut(c.t, db, "k", string(payload.Incompressible(valueSize)))
 			for _, i := range c.Members() {
 				c.SetLink(i, skifftest.Client, narrow)
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -53,7 +54,7 @@ func newBacklog(t *testing.T, dir string) *clustertest.Cluster {
 
 	c.Stop(2)
 	for range backlogWrites {
-		require.NoError(t, c.Node(0).DB().Put([]byte("hot"), make([]byte, backlogSize/backlogWrites), nil))
+		require.NoError(t, c.Node(0).DB().Put([]byte("hot"), payload.Incompressible(backlogSize/backlogWrites), nil))
 	}
 	time.Sleep(afterTrim)
 	wantSegments(t, dir, backlogFiles)

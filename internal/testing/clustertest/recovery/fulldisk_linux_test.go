@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -142,7 +143,7 @@ func TestNodeOnFullDisk(t *testing.T) {
 				require.NoError(t, n.WaitReady(t.Context()))
 				d.fill(0)
 				for err == nil {
-					err = n.DB().Put([]byte("more"), make([]byte, 256<<10), nil)
+					err = n.DB().Put([]byte("more"), payload.Incompressible(256<<10), nil)
 				}
 
 				select {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/lock"
@@ -331,7 +332,7 @@ func TestFullDiskTruncatesTheLog(t *testing.T) {
 		transfers := c.Node(lagging).Subscribe(1, skiff.KindSnapshotReceived)
 		c.SlowDisk(lagging, time.Minute)
 		for i := range 40 {
-			clustertest.MustPut(t, c.DB(leader), fmt.Sprint(i), strings.Repeat(".", 100<<10))
+			clustertest.MustPut(t, c.DB(leader), fmt.Sprint(i), string(payload.Incompressible(100<<10)))
 		}
 
 		c.SetDiskFree(leader, 900<<10)

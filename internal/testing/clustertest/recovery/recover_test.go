@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -252,7 +253,7 @@ func TestRecoverReportsMissingData(t *testing.T) {
 				leader := c.WaitLeader()
 				value := c.Put(leader, "k")
 
-				large := bytes.Repeat([]byte("v"), 64<<10)
+				large := payload.Incompressible(64 << 10)
 				others := []int{(leader + 1) % 3, (leader + 2) % 3}
 				alone := make(chan struct{})
 				cut := sync.OnceFunc(func() {

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
@@ -59,7 +60,7 @@ func withLargeCluster(t *testing.T, test func(*testing.T, *largeCluster)) {
 		db := c.DB((c.leader + 2) % 3)
 		writer.Go(func() {
 			for syncutil.Sleep(ctx, time.Second/2) {
-				_ = db.Put([]byte("hot"), make([]byte, modelWriteRate/2), nil) // some tests lose the quorum
+				_ = db.Put([]byte("hot"), payload.Incompressible(modelWriteRate/2), nil) // some tests lose the quorum
 			}
 		})
 		c.stopWrites = func() {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
@@ -60,7 +61,7 @@ func afterFirstTransfer(t *testing.T, m returnModel, test func(*testing.T, *retu
 		db := c.DB(c.leader)
 		writer.Go(func() {
 			for ctx.Err() == nil {
-				if err := db.Put([]byte("hot"), make([]byte, m.putSize), nil); err != nil {
+				if err := db.Put([]byte("hot"), payload.Incompressible(m.putSize), nil); err != nil {
 					t.Errorf("put: %v", err)
 					return
 				}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -143,7 +144,7 @@ func TestTooSlowInitialSnapshotConsumer(t *testing.T) {
 	testmode.OnlyDeep(t)
 	tooMuch := func(t *testing.T, db *skiff.DB) {
 		for range 65 {
-			require.NoError(t, db.Put([]byte("k/0000"), make([]byte, 1<<20), nil))
+			require.NoError(t, db.Put([]byte("k/0000"), payload.Incompressible(1<<20), nil))
 		}
 		for range 100 { // until the log has dropped the changes that were not buffered
 			require.NoError(t, db.Put([]byte("k/0000"), nil, nil))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -76,7 +76,7 @@ func (r *recorder) want(t *testing.T, versions []uint64, err error) time.Time {
 // putNew writes a new key with a value of the given size, and returns its version.
 func putNew(t *testing.T, db *skiff.DB, prefix string, size int) uint64 {
 	t.Helper()
-	version, err := db.PutIfAbsent(clustertest.Context(t), fmt.Append(nil, prefix, rand.Uint64()), []byte(strings.Repeat("v", size)))
+	version, err := db.PutIfAbsent(clustertest.Context(t), fmt.Append(nil, prefix, rand.Uint64()), []byte(string(payload.Incompressible(size))))
 	require.NoError(t, err)
 	return version
 }
