@@ -393,3 +393,29 @@ func TestFeatureLevelOfNewCluster(t *testing.T) {
 		})
 	}
 }
+
+// Members that cannot decompress would stop at a compressed value, so the leader waits for their
+// upgrade.
+func TestCompressionStartsAtItsLevel(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		levels := command.SupportedLevels[:command.LevelCompression-1]
+		c := clustertest.Prepare(t, 3, nil)
+		c.ChangeNode = func(_ int, o *skiff.Options) { o.PlayVersion(levels) }
+		c.StartAll()
+
+		levels = command.SupportedLevels
+		for i := range c.Nodes {
+			c.Stop(i)
+			c.Start(i)
+			c.WaitReady()
+			time.Sleep(time.Minute) // the leader raises the level as far as it can
+
+			require.NoError(t, c.Node(i).DB().Cluster().TransferLeadership(t.Context(), c.Addrs[i]))
+			clustertest.MustPut(t, c.Node(i).DB(), fmt.Sprint("upgraded", i+1), strings.Repeat("text", 10_000))
+		}
+
+		if got := clustertest.CompressedKeys(t, c.Node(0).DB()); got != "upgraded3" {
+			t.Errorf("got the compressed keys %q, want only the last one", got)
+		}
+	})
+}

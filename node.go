@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb/opt"
+
 	"github.com/skiffdb/skiff/internal/base/clock"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/logutil"
@@ -196,6 +198,8 @@ func (n *Node) newReplica() *replica.Replica {
 		Time:    n.clusterClock,
 		Feed:    n.database.Feed,
 		Logger:  n.logger,
+
+		Compress: o.StateOptions.GetCompression() != opt.NoCompression,
 
 		HeartbeatTimeout:  o.HeartbeatTimeout,
 		ElectionTimeout:   o.ElectionTimeout,

@@ -308,6 +308,7 @@ type Storage struct {
 	//   - BlockCacheEvictRemoved, DisableLargeBatchTransaction and Strict are overridden.
 	//   - MaxManifestFileSize is at most 32 MiB. Skiff rotates the manifest itself.
 	//   - WriteL0PauseTrigger is at least CompactionL0Trigger.
+	//   - With a Compression of NoCompression, the node as the leader does not compress large values either.
 	//
 	// To change a field, start from [DefaultStateOptions]. In any other struct, unset fields get
 	// goleveldb's defaults: no bloom filter, a fixed block cache of 8 MiB, and no value cache. If

@@ -267,8 +267,9 @@ func (b *batch) storeOp(op command.Op, h storage.Header) {
 		b.changes.Delete(op.Key)
 		b.m.versions.wrote(op.Key, keyInfo{})
 	} else {
+		h.Compressed = op.Compressed
 		b.changes.PutWith(op.Key, op.Value, h)
-		b.m.versions.wrote(op.Key, keyInfo{Header: h, size: len(op.Value)})
+		b.m.versions.wrote(op.Key, keyInfo{Header: h, size: op.PlainSize()})
 	}
 
 	// Later reads in the batch must see this write. The first such read builds the overlay.

@@ -79,7 +79,7 @@ func (b *batch) getWithHeader(key []byte) (value []byte, header storage.Header, 
 	case !inBatch:
 		value, header, err = b.store.GetWithHeader(key, nil)
 	case err == nil: // otherwise the batch has deleted the key
-		value, header = storage.DecodeHeader(pending)
+		value, header, err = storage.DecodeValue(pending)
 	}
 	if errors.Is(err, leveldb.ErrNotFound) {
 		return nil, storage.Header{}, nil
@@ -105,7 +105,7 @@ func (b *batch) info(key []byte) (keyInfo, error) {
 		info.Header, info.size, err = b.store.Header(key)
 	case err == nil: // otherwise the batch has deleted the key
 		var value []byte
-		value, info.Header = storage.DecodeHeader(pending)
+		value, info.Header, err = storage.DecodeValue(pending)
 		info.size = len(value)
 	}
 	if err != nil && !errors.Is(err, leveldb.ErrNotFound) {

@@ -109,10 +109,10 @@ func (b *batch) planRow(r *indexedRow) error {
 
 	r.before = indexing.List(stored)
 	if r.write != nil {
-		r.after = r.listOfWrittenRow()
-		return nil
+		r.after, err = r.listOfWrittenRow()
+	} else {
+		r.after, err = b.listOfStoredRow(r)
 	}
-	r.after, err = b.listOfStoredRow(r)
 	return err
 }
 
@@ -158,17 +158,23 @@ func (b *batch) indexedRows(ops []command.Op) (rows []indexedRow) {
 }
 
 // listOfWrittenRow returns the list of a row that the write puts or deletes.
-func (r *indexedRow) listOfWrittenRow() indexing.List {
+func (r *indexedRow) listOfWrittenRow() (indexing.List, error) {
 	d := r.declaration
 	switch {
 	case r.write.Kind == command.OpDelete:
-		return ""
+		return "", nil
 	case d.Basis != indexing.ForPut && d.Basis != indexing.ForRewrite:
-		return indexing.Unindexed
-	case d.Value != indexing.DigestOf(r.write.Value): // the transaction has overwritten the declared row
-		return indexing.Unindexed
+		return indexing.Unindexed, nil
 	}
-	return r.declaredList()
+
+	value, err := r.write.PlainValue()
+	if err != nil {
+		return "", err
+	}
+	if d.Value != indexing.DigestOf(value) { // the transaction has overwritten the declared row
+		return indexing.Unindexed, nil
+	}
+	return r.declaredList(), nil
 }
 
 // listOfStoredRow returns the list of a row that the write only declares. A row that has changed

@@ -36,15 +36,17 @@ func FuzzCheckPair(f *testing.F) {
 	f.Add(sessionKey(5), []byte("session"), uint64(300))
 	f.Add(append(bytes.Clone(prefixAdmitted), "address"...), []byte("identity"), uint64(300))
 	f.Add([]byte("k"), EncodeValue([]byte("v"), 300), uint64(300))
+	f.Add([]byte("k"), Header{Version: 300, Compressed: true}.AppendValue(nil, []byte("\x01\x00v")), uint64(300))
 	f.Fuzz(func(t *testing.T, key, value []byte, applied uint64) {
 		err := CheckPair(key, value, applied)
 		switch {
 		case !keyspace.IsSystem(key):
-			_, version, damage := splitValue(value)
+			plain, h, damage := DecodeValue(value)
+			version := h.Version
 			if sound := damage == nil && 0 < version && version <= applied; sound != (err == nil) {
 				t.Errorf("version %d, %v, at index %d: %v, want success: %t", version, damage, applied, err, sound)
 			}
-			if damage == nil && !bytes.Equal(EncodeValue(DecodeValue(value)), value) {
+			if damage == nil && !h.Compressed && !bytes.Equal(h.AppendValue(nil, plain), value) {
 				t.Errorf("%x does not become what it was", value)
 			}
 		case bytes.Equal(key, keyApplied):

@@ -82,8 +82,9 @@ func TestStreamReader(t *testing.T) {
 	for err == nil {
 		err = r.Next(func(key, value []byte) error {
 			if !keyspace.IsSystem(key) {
-				plain, version := DecodeValue(value)
-				got = append(got, fmt.Sprintf("%s=%s@%d", key, plain, version))
+				plain, h, err := DecodeValue(value)
+				got = append(got, fmt.Sprintf("%s=%s@%d", key, plain, h.Version))
+				return err
 			}
 			return nil
 		})

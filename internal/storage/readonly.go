@@ -121,9 +121,9 @@ func CheckPair(key, value []byte, applied uint64) error {
 	var problem error
 	switch {
 	case !keyspace.IsSystem(key):
-		_, version, err := splitValue(value)
-		if err == nil && (version == 0 || version > applied) {
-			err = fmt.Errorf("%w: invalid version %d in a state store at log index %d", ErrCorrupt, version, applied)
+		_, h, err := DecodeValue(value)
+		if err == nil && (h.Version == 0 || h.Version > applied) {
+			err = fmt.Errorf("%w: invalid version %d in a state store at log index %d", ErrCorrupt, h.Version, applied)
 		}
 		problem = err
 	case bytes.Equal(key, keyApplied):

@@ -436,11 +436,11 @@ func (s *Store) GetWithHeader(key []byte, ro *opt.ReadOptions) ([]byte, Header, 
 	}
 
 	writes := s.values.writes.Load()
-	stored, err := s.db.Get(key, ro)
+	value, header, err := s.splitGet(s.db.Get(key, ro))
 	if err == nil && !ro.GetDontFillCache() {
-		s.values.add(key, stored, writes)
+		s.values.add(key, value, header, writes)
 	}
-	return s.splitGet(stored, err)
+	return value, header, err
 }
 
 // Version returns the version and the size of a value, or leveldb.ErrNotFound. Unlike Get, it does
@@ -466,8 +466,12 @@ func (s *Store) Header(key []byte) (h Header, size int, err error) {
 		return h, 0, s.checkDamage(err)
 	}
 
-	value, h := DecodeHeader(stored)
-	return h, len(value), nil
+	body, h := cutHeader(stored)
+	if !h.Compressed {
+		return h, len(body), nil
+	}
+	size, err = DecompressedSize(body)
+	return h, size, s.checkDamage(err)
 }
 
 // Has reports whether key exists.
@@ -562,16 +566,17 @@ func withoutSystem(r *util.Range) *util.Range {
 
 // splitGet splits the result of a goleveldb Get into value and header, and copies the value. With
 // the buffer pool disabled, goleveldb returns a slice of a cached block, which other readers share.
-func (s *Store) splitGet(stored []byte, err error) ([]byte, Header, error) {
-	if err == nil {
-		err = checkHeader(stored)
+func (s *Store) splitGet(stored []byte, getErr error) (value []byte, h Header, err error) {
+	if err = getErr; err == nil {
+		value, h, err = DecodeValue(stored)
 	}
-	if err != nil {
+	switch {
+	case err != nil:
 		return nil, Header{}, s.checkDamage(err)
+	case h.Compressed: // value is a copy already
+		return value, h, nil
 	}
-
-	value, header := DecodeHeader(stored)
-	return append([]byte{}, value...), header, nil
+	return append([]byte{}, value...), h, nil
 }
 
 // readOptions returns the user's read options, except that corruption is never skipped.
@@ -580,15 +585,6 @@ func readOptions(ro *opt.ReadOptions) *opt.ReadOptions {
 		return ro
 	}
 	return &opt.ReadOptions{DontFillCache: ro.DontFillCache}
-}
-
-// splitValue splits a stored value into value and version. The value aliases stored.
-func splitValue(stored []byte) (value []byte, version uint64, err error) {
-	if err := checkHeader(stored); err != nil {
-		return nil, 0, err
-	}
-	value, version = DecodeValue(stored)
-	return value, version, nil
 }
 
 // checkHeader returns an error if a stored value is too short for its header.

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"hash/maphash"
 	"maps"
+	"math"
 	"sync"
 	"sync/atomic"
 
@@ -16,6 +17,9 @@ const (
 	valueShards = 64
 	// maxCachedValue limits the size of a cached key and its value together, in bytes.
 	maxCachedValue = 4 << 10
+	// maxCachedPlain replaces maxCachedValue for a compressed value, whose plain form the block cache
+	// lacks. An entry's lengths have 16 bits.
+	maxCachedPlain = math.MaxUint16
 	// valueHeader is the size of an entry's two lengths.
 	valueHeader = 2 + 2
 	// valueIndexCost is the memory that an entry takes in the map. A slot has a little over 9 bytes,
@@ -46,7 +50,7 @@ type valueCache struct {
 //	0                     gap    hand            len    cap
 type valueShard struct {
 	mu      sync.RWMutex
-	entries []byte            // key length, value length, key, stored value; repeated
+	entries []byte            // key length, value length, key, header, plain value; repeated
 	offsets map[uint32]uint32 // from a key's hash to its place in entries
 
 	gap, hand int // entries[gap:hand] is free
@@ -103,7 +107,7 @@ func (c *valueCache) get(key []byte) (value []byte, header Header, cached bool) 
 	if found {
 		// Another key may have the same hash.
 		if cachedKey, stored := s.entryAt(offset); bytes.Equal(cachedKey, key) {
-			value, header = DecodeHeader(stored)
+			value, header = cutHeader(stored)
 			value, cached = append([]byte{}, value...), true
 		}
 	}
@@ -117,12 +121,18 @@ func (c *valueCache) get(key []byte) (value []byte, header Header, cached bool) 
 	return value, header, cached
 }
 
-// add caches a value as goleveldb stores it. writes is c.writes from before the value was read.
-func (c *valueCache) add(key, stored []byte, writes uint64) {
-	size := valueHeader + len(key) + len(stored)
-	if size > maxCachedValue || c.shardLimit.Load() == 0 || !hasHeader(stored) || writes%2 == 1 {
+// add caches a copy of a plain value. writes is c.writes from before the value was read.
+func (c *valueCache) add(key, value []byte, h Header, writes uint64) {
+	maxSize := maxCachedValue
+	if h.Compressed {
+		maxSize = maxCachedPlain
+	}
+	storedSize := h.Size() + len(value)
+	size := valueHeader + len(key) + storedSize
+	if size > maxSize || c.shardLimit.Load() == 0 || writes%2 == 1 {
 		return
 	}
+
 	s, hash := c.shardOf(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -136,8 +146,8 @@ func (c *valueCache) add(key, stored []byte, writes uint64) {
 	s.live += size
 	s.offsets[hash] = uint32(s.gap)
 	filled := binary.BigEndian.AppendUint16(s.entries[:s.gap], uint16(len(key)))
-	filled = binary.BigEndian.AppendUint16(filled, uint16(len(stored)))
-	s.gap = len(append(append(filled, key...), stored...))
+	filled = binary.BigEndian.AppendUint16(filled, uint16(storedSize))
+	s.gap = len(h.AppendValue(append(filled, key...), value))
 }
 
 // makeRoom widens a shard's gap to size bytes, and leaves memory for one more entry in its map.

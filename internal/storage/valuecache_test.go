@@ -20,7 +20,7 @@ import (
 )
 
 func TestValueCacheRefusesWhatAWriteMayHaveChanged(t *testing.T) {
-	key, stored := []byte("k"), EncodeValue([]byte("old"), 1)
+	key, value, header := []byte("k"), []byte("old"), Header{Version: 1}
 	var b leveldb.Batch
 	b.Delete(key)
 	var c valueCache
@@ -33,16 +33,16 @@ func TestValueCacheRefusesWhatAWriteMayHaveChanged(t *testing.T) {
 	}
 
 	before := c.writes.Load()
-	c.add(key, stored, before)
+	c.add(key, value, header, before)
 	check("without a write", true)
 
 	c.beginWrite(&b)
 	check("before the write is visible", false)
-	c.add(key, stored, c.writes.Load())
+	c.add(key, value, header, c.writes.Load())
 	check("read during the write", false)
 
 	c.endWrite()
-	c.add(key, stored, before)
+	c.add(key, value, header, before)
 	check("read before the write", false)
 }
 
@@ -53,7 +53,7 @@ func TestValueCacheKeepsItsCapacity(t *testing.T) {
 		for i := range 20_000 {
 			key := fmt.Appendf(nil, "k%d", i)
 			want := bytes.Repeat(key, i%50)
-			c.add(key, EncodeValue(want, uint64(i)), 0)
+			c.add(key, want, Header{Version: uint64(i)}, 0)
 			got, header, cached := c.get(key)
 			if cached != (capacity > 0) || cached && (!bytes.Equal(got, want) || header.Version != uint64(i)) {
 				t.Fatalf("%s is %q in version %d (cached: %v), want %q in version %d (cached: %v)",
@@ -87,11 +87,11 @@ func TestValueCacheHeap(t *testing.T) {
 	before := heap()
 
 	for _, valueSize := range []int{0, 1 << 10, 16, 256, 64} {
-		stored := EncodeValue(make([]byte, valueSize), 1)
-		fitting := capacity / (valueHeader + len(key) + len(stored) + valueIndexCost)
+		value, header := make([]byte, valueSize), Header{Version: 1}
+		fitting := capacity / (valueHeader + len(key) + header.Size() + len(value) + valueIndexCost)
 		for range 5 * fitting {
 			binary.BigEndian.PutUint32(key, binary.BigEndian.Uint32(key)+1)
-			c.add(key, stored, 0)
+			c.add(key, value, header, 0)
 		}
 
 		used, cached := heap()-before, 0
@@ -114,7 +114,7 @@ func TestValueCacheKeepsHotKeysAndNeverReturnsOldValues(t *testing.T) {
 		want := bytes.Repeat(key, (i+int(versions[i]))%50)
 		got, header, cached := c.get(key)
 		if !cached {
-			c.add(key, EncodeValue(want, versions[i]), 0)
+			c.add(key, want, Header{Version: versions[i]}, 0)
 		} else if !bytes.Equal(got, want) || header.Version != versions[i] {
 			t.Fatalf("%s is %q in version %d, want version %d", key, got, header.Version, versions[i])
 		}
@@ -141,12 +141,12 @@ func TestRewrittenKeysNeitherGrowTheValueCacheNorEvictOthers(t *testing.T) {
 	const keys, valueSize = 500, 1 << 10
 	var c valueCache
 	c.setCapacity(32 << 20)
-	stored := EncodeValue(make([]byte, valueSize), 1)
-	c.add([]byte("idle"), stored, 0)
+	value, header := make([]byte, valueSize), Header{Version: 1}
+	c.add([]byte("idle"), value, header, 0)
 	for i := range 100 * keys {
 		key := fmt.Appendf(nil, "k%d", i%keys)
 		c.Delete(key)
-		c.add(key, stored, 0)
+		c.add(key, value, header, 0)
 	}
 	size := 0
 	for i := range c.shards {

@@ -1,17 +1,27 @@
 package storage
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/golang/snappy"
+)
 
 // Header precedes each stored value, except the values of system keys.
 type Header struct {
 	Version uint64 // the index of the log entry that wrote the value
 	Lease   uint64 // the lease whose end deletes the key; 0 if there is none
 	Expiry  int64  // see command.ExpiryLeased; stored only with a lease
+
+	// Compressed means that the value is stored as a snappy block; see command.Compress. All reads
+	// of this package return it decompressed.
+	Compressed bool
 }
 
 const (
-	leasedBit  = 1 << 63 // set in a stored version if Lease and Expiry follow it
-	leasedSize = versionSize + 16
+	leasedBit     = 1 << 63 // set in a stored version if Lease and Expiry follow it
+	compressedBit = 1 << 62 // set in a stored version for Header.Compressed
+	leasedSize    = versionSize + 16
 )
 
 // Size returns the length of the stored header, in bytes.
@@ -24,6 +34,9 @@ func (h Header) Size() int {
 
 // AppendValue appends the stored form of a value to b.
 func (h Header) AppendValue(b, value []byte) []byte {
+	if h.Compressed {
+		h.Version |= compressedBit
+	}
 	if h.Lease == 0 {
 		return append(binary.BigEndian.AppendUint64(b, h.Version), value...)
 	}
@@ -37,22 +50,53 @@ func EncodeValue(value []byte, version uint64) []byte {
 	return Header{Version: version}.AppendValue(make([]byte, 0, versionSize+len(value)), value)
 }
 
-// DecodeValue returns the value and the version in a stored value. The value aliases stored.
-func DecodeValue(stored []byte) (value []byte, version uint64) {
-	value, h := DecodeHeader(stored)
-	return value, h.Version
+// DecodeValue returns the value and the header in a stored value. The value aliases stored, unless
+// it had to be decompressed.
+func DecodeValue(stored []byte) (value []byte, h Header, err error) {
+	if err := checkHeader(stored); err != nil {
+		return nil, Header{}, err
+	}
+	value, h = cutHeader(stored)
+	if h.Compressed {
+		value, err = Decompress(nil, value)
+	}
+	return value, h, err
 }
 
-// DecodeHeader is the inverse of [Header.AppendValue]. The value aliases stored.
-func DecodeHeader(stored []byte) (value []byte, h Header) {
-	h.Version = binary.BigEndian.Uint64(stored)
-	if h.Version&leasedBit == 0 {
+// cutHeader is the inverse of [Header.AppendValue]. body aliases stored, and may be compressed.
+func cutHeader(stored []byte) (body []byte, h Header) {
+	word := binary.BigEndian.Uint64(stored)
+	h.Version, h.Compressed = word&^(leasedBit|compressedBit), word&compressedBit != 0
+	if word&leasedBit == 0 {
 		return stored[versionSize:], h
 	}
-	h.Version &^= leasedBit
 	h.Lease = binary.BigEndian.Uint64(stored[versionSize:])
 	h.Expiry = int64(binary.BigEndian.Uint64(stored[versionSize+8:]))
 	return stored[leasedSize:], h
+}
+
+// Decompress returns the plain form of a compressed value. It uses buffer if that is large enough.
+// The error is [ErrCorrupt].
+func Decompress(buffer, block []byte) ([]byte, error) {
+	if _, err := DecompressedSize(block); err != nil {
+		return nil, err
+	}
+
+	plain, err := snappy.Decode(buffer[:cap(buffer)], block)
+	if err != nil {
+		return nil, fmt.Errorf("%w: compressed value: %w", ErrCorrupt, err)
+	}
+	return plain, nil
+}
+
+// DecompressedSize returns the size that a compressed value states. The error is [ErrCorrupt] if the
+// value is too short for that size.
+func DecompressedSize(block []byte) (int, error) {
+	size, err := snappy.DecodedLen(block)
+	if err != nil || size/maxCompressionRatio > len(block) {
+		return 0, fmt.Errorf("%w: compressed value of %d bytes states an invalid size", ErrCorrupt, len(block))
+	}
+	return size, nil
 }
 
 // hasHeader reports whether a stored value is long enough for its header.

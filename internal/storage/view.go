@@ -70,11 +70,10 @@ func (v *Snapshot) Get(key []byte, ro *opt.ReadOptions) ([]byte, uint64, error) 
 			return value, header.Version, nil
 		}
 	}
-	stored, err := v.snap.Get(key, ro)
+	value, header, err := v.store.splitGet(v.snap.Get(key, ro))
 	if err == nil && !ro.GetDontFillCache() && v.isCurrent() {
-		v.store.values.add(key, stored, v.writes)
+		v.store.values.add(key, value, header, v.writes)
 	}
-	value, header, err := v.store.splitGet(stored, err)
 	return value, header.Version, err
 }
 
@@ -167,6 +166,9 @@ type Iterator struct {
 	// a scan locks only once per key.
 	key, value []byte
 
+	plain    []byte // the current value if Value has decompressed it, and otherwise empty
+	plainErr error  // why Value could not decompress a value
+
 	// mu is held during calls of the goleveldb iterator, so that the store cannot close during a
 	// call.
 	mu        sync.Mutex
@@ -179,8 +181,8 @@ type Iterator struct {
 func (it *Iterator) move(to func(iterator.Iterator) bool) bool {
 	it.mu.Lock()
 	defer it.mu.Unlock()
-	moved := !it.abandoned && to(it.Iterator)
-	it.key, it.value = it.Iterator.Key(), it.Iterator.Value()
+	moved := !it.abandoned && it.plainErr == nil && to(it.Iterator)
+	it.key, it.value, it.plain = it.Iterator.Key(), it.Iterator.Value(), it.plain[:0]
 	return moved
 }
 
@@ -195,8 +197,8 @@ func (it *Iterator) Last() bool { return it.move(iterator.Iterator.Last) }
 func (it *Iterator) Next() bool {
 	it.mu.Lock()
 	defer it.mu.Unlock()
-	moved := !it.abandoned && it.Iterator.Next()
-	it.key, it.value = it.Iterator.Key(), it.Iterator.Value()
+	moved := !it.abandoned && it.plainErr == nil && it.Iterator.Next()
+	it.key, it.value, it.plain = it.Iterator.Key(), it.Iterator.Value(), it.plain[:0]
 	return moved
 }
 
@@ -220,26 +222,32 @@ func (it *Iterator) Key() []byte { return it.key }
 
 // Value returns the current value, which is valid until the next move.
 func (it *Iterator) Value() []byte {
-	v, _, err := splitValue(it.value)
-	if err != nil {
+	if !hasHeader(it.value) {
 		return nil
 	}
-	return v
+	body, h := cutHeader(it.value)
+	if !h.Compressed {
+		return body
+	}
+
+	if len(it.plain) == 0 && it.plainErr == nil {
+		it.plain, it.plainErr = Decompress(it.plain, body)
+	}
+	return it.plain
 }
 
 // Version returns the index of the log entry that wrote the value.
-func (it *Iterator) Version() uint64 {
-	_, version, _ := splitValue(it.value) // 0 if the iterator is not at a key
-	return version
-}
+func (it *Iterator) Version() uint64 { return it.header().Version }
 
 // Expiry returns [Header.Expiry] of the current key.
-func (it *Iterator) Expiry() int64 {
-	if !hasHeader(it.value) {
-		return 0
+func (it *Iterator) Expiry() int64 { return it.header().Expiry }
+
+// header returns the header of the current value, or zero if the iterator is not at a key.
+func (it *Iterator) header() (h Header) {
+	if hasHeader(it.value) {
+		_, h = cutHeader(it.value)
 	}
-	_, h := DecodeHeader(it.value)
-	return h.Expiry
+	return h
 }
 
 // Error returns the first error, leveldb.ErrClosed after the store has closed.
@@ -249,11 +257,13 @@ func (it *Iterator) Error() error {
 	switch {
 	case it.abandoned: // also after Release
 		return leveldb.ErrClosed
+	case it.plainErr != nil:
+		return it.store.checkDamage(it.plainErr)
 	case it.released:
 		return it.Iterator.Error()
 	}
 	if it.Iterator.Valid() { // Value hides a value that is too short to have a version
-		if _, _, err := splitValue(it.Iterator.Value()); err != nil {
+		if err := checkHeader(it.Iterator.Value()); err != nil {
 			return it.store.checkDamage(err)
 		}
 	}
@@ -268,7 +278,7 @@ func (it *Iterator) Release() {
 		return
 	}
 	it.released = true
-	it.key, it.value = nil, nil
+	it.key, it.value, it.plain = nil, nil, nil
 	if !it.abandoned {
 		it.Iterator.Release()
 	}

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"slices"
+	"sync"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
@@ -51,6 +52,40 @@ type Change struct {
 	PreviousVersion uint64 // 0: the key did not exist
 
 	Expiry int64 `msgpack:"-"` // see command.ExpiryLeased; sent separately, like Commit.Hash
+
+	deferred *deferredValue // replaces Value until [Commit.Resolved]
+}
+
+// deferredValue is a value that is costly to produce. All copies of its change share it.
+type deferredValue struct {
+	size int
+	get  func() ([]byte, error)
+}
+
+// Defer replaces the change's value by one of size bytes that get returns, such as the plain form of
+// a compressed value. get is called at most once, and only if a watcher receives the change.
+func (ch *Change) Defer(size int, get func() ([]byte, error)) {
+	ch.Value, ch.deferred = nil, &deferredValue{size: size, get: sync.OnceValues(get)}
+}
+
+// Resolved returns a commit in which each change has its value; see [Change.Defer].
+func (c Commit) Resolved() (Commit, error) {
+	if !slices.ContainsFunc(c.Changes, func(ch Change) bool { return ch.deferred != nil }) {
+		return c, nil
+	}
+
+	c.Changes = slices.Clone(c.Changes) // other watchers share them
+	for i, ch := range c.Changes {
+		if ch.deferred == nil {
+			continue
+		}
+		value, err := ch.deferred.get()
+		if err != nil {
+			return Commit{}, err
+		}
+		c.Changes[i].Value, c.Changes[i].deferred = value, nil
+	}
+	return c, nil
 }
 
 // Expiries returns Change.Expiry of all changes, in order and without the zeros at the end.
@@ -77,11 +112,14 @@ func SetExpiries(commits []Commit, all []uint64) {
 	}
 }
 
-// Size returns the approximate memory use of a commit, in bytes.
+// Size returns the approximate memory use of a commit, in bytes. Deferred values count in full.
 func (c *Commit) Size() (n int) {
 	const changeOverhead = 128
 	for _, ch := range c.Changes {
 		n += len(ch.Name) + len(ch.Value) + len(ch.Previous) + changeOverhead
+		if ch.deferred != nil {
+			n += ch.deferred.size
+		}
 	}
 	return n
 }

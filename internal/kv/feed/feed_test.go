@@ -482,3 +482,36 @@ func BenchmarkFanOut(b *testing.B) {
 	cancel()
 	wg.Wait()
 }
+
+// A deferred value is produced once for all its watchers, and not at all without one.
+func TestDeferredValues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg syncutil.Group
+		defer wg.Wait()
+		defer cancel()
+		m := newMemory()
+		f := New(ctx, &wg, m)
+
+		m.apply("watched", "unwatched")
+		var produced []string
+		for i, ch := range m.commits[1].Changes {
+			m.commits[1].Changes[i].Defer(len("plain"), func() ([]byte, error) {
+				produced = append(produced, string(ch.Name))
+				return []byte("plain"), nil
+			})
+		}
+
+		for range 3 {
+			w := f.Watch([]util.Range{prefix("watched")}, 0)
+			c, err := w.Next(ctx, time.Minute, 0)
+			w.Close()
+			if err != nil || len(c.Changes) != 1 || string(c.Changes[0].Value) != "plain" {
+				t.Fatalf("got %+v, %v, want one change with the value", c, err)
+			}
+		}
+		if !slices.Equal(produced, []string{"watched"}) {
+			t.Errorf("produced the values of %q, want only that of the watched key, once", produced)
+		}
+	})
+}

@@ -145,7 +145,7 @@ func (w *Watcher) Next(ctx context.Context, timeout time.Duration, minProgress u
 			c := w.dequeued[0]
 			w.dequeued[0] = Commit{}
 			w.dequeued = w.dequeued[1:]
-			return c, nil
+			return w.resolve(c)
 		}
 		todo, err := w.nextStep(timedOut, minProgress)
 		switch {
@@ -276,7 +276,17 @@ func (w *Watcher) read(ctx context.Context, index uint64) (Commit, error) {
 	if c == nil {
 		return Commit{}, nil
 	}
-	return c.Part(w.ranges), nil
+	return w.resolve(c.Part(w.ranges))
+}
+
+// resolve returns a commit with all its values. That can take long, so the caller must not hold
+// feed.mu. After an error, the watcher is rewound so that it reads the entry again.
+func (w *Watcher) resolve(c Commit) (Commit, error) {
+	resolved, err := c.Resolved()
+	if err != nil {
+		w.Rewind(c.Index - 1)
+	}
+	return resolved, err
 }
 
 // readEntry returns all changes of a log entry, or nil if it has none, bypassing the scanners. If

@@ -74,14 +74,18 @@ func (h history) Read(index uint64) (*feed.Commit, error) {
 		lifetimes := w.Lifetimes()
 		for _, op := range w.Ops {
 			before := previous[len(commit.Changes)] // keyed by the change's position in the entry
-			commit.Changes = append(commit.Changes, feed.Change{
+			change := feed.Change{
 				Name:            op.WrittenKey(index, c.Seq+uint64(i)),
 				Value:           op.Value,
 				Deleted:         op.Kind == command.OpDelete,
 				Previous:        before.Value,
 				PreviousVersion: before.Version,
 				Expiry:          expiryAfter(op, w, lifetimes),
-			})
+			}
+			if op.Compressed {
+				change.Defer(op.PlainSize(), op.PlainValue)
+			}
+			commit.Changes = append(commit.Changes, change)
 		}
 	}
 
@@ -291,7 +295,11 @@ func (d *Database) History(ctx context.Context, r protocol.HistoryRequest) (repl
 		if c == nil {
 			continue
 		}
-		if part := c.Part(r.Ranges); len(part.Changes) > 0 {
+		part, err := c.Part(r.Ranges).Resolved()
+		if err != nil {
+			return reply, ReadError(err)
+		}
+		if len(part.Changes) > 0 {
 			reply.Commits = append(reply.Commits, part)
 			reply.Hashes = append(reply.Hashes, part.Hash)
 			size += part.Size()

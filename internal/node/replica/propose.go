@@ -149,6 +149,9 @@ func (r *Replica) proposeFor(ctx context.Context, caller access.Caller, cmd []by
 	if err := r.checkSpace(ctx, cmd); err != nil {
 		return command.Result{}, errs.WithCause(errs.ErrNotApplied, err)
 	}
+	if r.config.Compress && r.state.Level() >= command.LevelCompression { // after all limits
+		cmd = command.Compress(cmd)
+	}
 
 	stamp := command.EncodeStamp(command.Stamp{Time: max(r.config.Time.Now(), r.state.Time()), Caller: string(caller)})
 	propose := r.raft.Propose
@@ -211,8 +214,8 @@ func (r *Replica) Decode(cmd []byte) (*command.Command, error) {
 	if err == nil && !slices.Contains(writerCommands, c.Kind) {
 		err = fmt.Errorf("%w: only the leader makes commands of kind %d", protocol.ErrMalformed, c.Kind)
 	}
-	if err == nil && writesReserved(c.Writes) {
-		err = fmt.Errorf("%w: a key outside all key spaces of this version", protocol.ErrMalformed)
+	if err == nil {
+		err = checkOps(c.Writes)
 	}
 	if err != nil {
 		return nil, errs.WithCause(errs.ErrNotApplied, err)
@@ -227,14 +230,19 @@ func (r *Replica) Decode(cmd []byte) (*command.Command, error) {
 	return c, nil
 }
 
-// writesReserved reports whether any write touches a key outside all key spaces of this version.
-func writesReserved(writes []command.Write) bool {
+// checkOps returns an error for an operation that no other node or client may send.
+func checkOps(writes []command.Write) error {
 	for _, w := range writes {
-		if slices.ContainsFunc(w.Ops, func(op command.Op) bool { return keyspace.IsReserved(op.Key) }) {
-			return true
+		for _, op := range w.Ops {
+			switch {
+			case keyspace.IsReserved(op.Key):
+				return fmt.Errorf("%w: a key outside all key spaces of this version", protocol.ErrMalformed)
+			case op.Compressed: // it might not decompress, or exceed the limits when it does
+				return fmt.Errorf("%w: only the leader compresses values", protocol.ErrMalformed)
+			}
 		}
 	}
-	return false
+	return nil
 }
 
 // expireIdleSessions closes the sessions of idle writers (see session.ExpireIdle) whenever this

@@ -42,6 +42,8 @@ type Config struct {
 	Feed    *feed.Feed     // change feed for the watches on this node
 	Logger  *slog.Logger
 
+	Compress bool // as the leader, the node compresses large values
+
 	// The node's options of the same names.
 	HeartbeatTimeout, ElectionTimeout             time.Duration
 	RPCTimeout, RequestTimeout, InactivityTimeout time.Duration

@@ -133,6 +133,7 @@ type Write struct {
 // Decoding rejects system keys.
 type Op struct {
 	Kind       OpKind
+	Compressed bool   // Value is a snappy block. Only in log entries; see [Compress] and [Op.PlainValue]
 	Key, Value []byte // no Value with OpDelete
 }
 
@@ -140,12 +141,15 @@ type Op struct {
 type OpKind uint8
 
 // The kinds of operations. The encoding distinguishes OpDelete from OpPut by a nil value. Only the
-// number of OpAppend is part of the format.
+// numbers of OpAppend and opCompressed are part of the format.
 const (
 	OpPut    OpKind = 0
 	OpDelete OpKind = 1
 	// OpAppend puts the value under a new key: Key followed by [AppendSuffix].
 	OpAppend OpKind = 2
+	// opCompressed precedes the compressed value of a put or an append. It is decoded as that
+	// operation.
+	opCompressed OpKind = 3
 )
 
 // sortable is a base32 encoding that preserves byte order.
@@ -403,7 +407,7 @@ func EncodeWrite(w Write) []byte {
 }
 
 // encodeOp encodes the key, followed by the value for a put, by nil for a deletion, or by OpAppend
-// and the value for an append.
+// and the value for an append. opCompressed precedes a compressed value.
 func encodeOp(e *msgpack.Encoder, op Op) {
 	must(encodeBytes(e, op.Key))
 	switch op.Kind {
@@ -412,6 +416,9 @@ func encodeOp(e *msgpack.Encoder, op Op) {
 		return
 	case OpAppend:
 		must(e.EncodeUint(uint64(OpAppend)))
+	}
+	if op.Compressed {
+		must(e.EncodeUint(uint64(opCompressed)))
 	}
 	must(encodeBytes(e, op.Value))
 }

@@ -40,6 +40,12 @@ var sampleWrite = command.Write{
 	},
 }
 
+// sampleCompressed puts and appends "vvvvvvvv", as a snappy block of a literal and a copy.
+var sampleCompressed = command.Write{Ops: []command.Op{
+	{Key: []byte("p"), Value: []byte("\x08\x00v\x0d\x01"), Compressed: true},
+	{Key: []byte("l/"), Kind: command.OpAppend, Value: []byte("\x08\x00v\x0d\x01"), Compressed: true},
+}}
+
 func span(first, count uint64) command.Span { return command.Span{First: first, Count: count} }
 
 // sampleOutcomes contains an applied, a partly rejected and a canceled outcome.
@@ -76,6 +82,7 @@ func TestGoldenCommands(t *testing.T) {
 		{Name: "location", Bytes: command.EncodeLocation("a", command.Location{Region: "eu", Zone: "a", Standby: true})},
 		{Name: "write", Bytes: write},
 		{Name: "write with expiries", Bytes: command.EncodeWrite(sampleExpiries)},
+		{Name: "write with compressed values", Bytes: command.EncodeWrite(sampleCompressed)},
 		{Name: "command without writes", Bytes: command.EncodeWrites(1, secret, 2, 3, nil, nil)},
 		{
 			Name:  "command of two writes",
@@ -356,7 +363,8 @@ func TestDecodersRefuseInvalidInput(t *testing.T) {
 		{"a nil key", decodeWrite, "90 91 c0 c400"},
 		{"an op without a value", decodeWrite, "90 91 c4016b"},
 		{"an op of kind 1, which is told by its value", decodeWrite, "90 91 c4016b 01 c400"},
-		{"an op of kind 3", decodeWrite, "90 91 c4016b 03 c400"},
+		{"an op of kind 4", decodeWrite, "90 91 c4016b 04 c400"},
+		{"a compressed nil", decodeWrite, "90 91 c4016b 03 c0"},
 		{"an appended nil", decodeWrite, "90 91 c4016b 02 c0"},
 		{"a range condition without a limit", decodeWrite, "91 02 c4016b c0 00 90"},
 		{"a range condition without a version", decodeWrite, "91 02 c4016b c4016c 90"},
@@ -537,7 +545,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 func FuzzDecodeWrite(f *testing.F) {
-	addSeeds(f, command.EncodeWrite(sampleWrite))
+	addSeeds(f, command.EncodeWrite(sampleWrite), command.EncodeWrite(sampleCompressed))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		w, err := command.DecodeWrite(b)
 		if err != nil {

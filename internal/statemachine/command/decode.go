@@ -202,6 +202,7 @@ func (d *decoder) op() Op {
 	case d.skipIf(byte(OpAppend)):
 		op.Kind = OpAppend
 	}
+	op.Compressed = d.skipIf(byte(opCompressed))
 	op.Value = d.bytes()
 	return op
 }

@@ -50,18 +50,9 @@ func LargeCost(cmd []byte) (cost int) {
 
 	d := newDecoder(cmd[1:])
 	defer d.release() // not d.end, which would create an error for the unread input
-	if kind, _ := d.kind(); kind != KindWrite {
-		return 0
-	}
-
-	// Skip the fields that precede the writes.
-	d.uint()               // session
-	d.proof()              // the sender's right to use the session
-	d.uint()               // sequence number
-	d.spansBelow(d.uint()) // low-water mark and kept spans
 
 	large := false
-	for left := d.arrayLen(); left > 0 && d.err == nil; left-- {
+	for left := d.skipToWrites(); left > 0 && d.err == nil; left-- {
 		isLast := left == 1
 		writeCost := d.cost(isLast)
 		large = large || writeCost >= Large
@@ -74,14 +65,33 @@ func LargeCost(cmd []byte) (cost int) {
 	return cost
 }
 
-// cost returns the [Cost] of the next write. The last write of a command takes all the remaining
-// bytes, so its size is known without decoding its operations.
-func (d *decoder) cost(last bool) int {
-	remainingAtStart := d.remaining()
+// skipToWrites skips the fields that precede a command's writes, and returns the number of writes.
+func (d *decoder) skipToWrites() int {
+	if kind, _ := d.kind(); kind != KindWrite {
+		return 0
+	}
+
+	d.uint()               // session
+	d.proof()              // the sender's right to use the session
+	d.uint()               // sequence number
+	d.spansBelow(d.uint()) // low-water mark and kept spans
+	return d.arrayLen()
+}
+
+// skipConditions skips the conditions of a write, and returns their number.
+func (d *decoder) skipConditions() int {
 	conditions := d.arrayLen()
 	for i := 0; i < conditions && d.err == nil; i++ {
 		d.condition()
 	}
+	return conditions
+}
+
+// cost returns the [Cost] of the next write. The last write of a command takes all the remaining
+// bytes, so its size is known without decoding its operations.
+func (d *decoder) cost(last bool) int {
+	remainingAtStart := d.remaining()
+	conditions := d.skipConditions()
 
 	ops := d.arrayLen()
 	if last {

@@ -39,6 +39,7 @@ var SupportedLevels = Levels{
 	{9, "0.20.0", "keys that know their TTL", KindSessionAccess, CondLease, OpAppend},
 	{10, "0.20.0", "secondary indexes of tables", KindSessionAccess, CondLease, OpAppend},
 	{11, "0.21.0", "all members run 0.21.0 or later", KindSessionAccess, CondLease, OpAppend},
+	{12, "0.21.0", "compression of large values", KindSessionAccess, CondLease, opCompressed},
 }
 
 // LevelUserExtensions is the first level at which a key in an extension named user/… requires only
@@ -78,6 +79,10 @@ const MinLevel = 10
 // Min returns [MinLevel], or the highest level of a simulated version that lacks it.
 func (l Levels) Min() Level { return l[min(MinLevel, len(l))-1] }
 
+// LevelCompression is the first level at which the log and the state can hold compressed values.
+// See [Compress].
+const LevelCompression = 12
+
 // Latest returns the highest level.
 func (l Levels) Latest() Level { return l[len(l)-1] }
 
@@ -94,6 +99,9 @@ func (l Levels) LowestFor(k Kind, writes ...Write) uint64 {
 		}
 		for i := range w.Ops {
 			highestOp = max(highestOp, w.Ops[i].Kind)
+			if w.Ops[i].Compressed {
+				highestOp = max(highestOp, opCompressed)
+			}
 		}
 	}
 	for _, level := range l {

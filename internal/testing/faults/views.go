@@ -66,8 +66,13 @@ func (v *views) write(db *skiff.DB) error {
 	v.number++
 	n := v.number
 	v.mu.Unlock()
-	value := slices.Grow(strconv.AppendInt(nil, int64(n), 10), viewPadding)
-	value = append(value, make([]byte, viewPadding)...)
+
+	padding := viewPadding
+	if n%4 == 0 {
+		padding *= 2 // the leader compresses values from 8 KiB on
+	}
+	value := append(strconv.AppendInt(nil, int64(n), 10), make([]byte, padding)...)
+
 	var b leveldb.Batch
 	for i := range viewKeys {
 		b.Put(v.key(fmt.Sprintf("all-%d", i)), value)

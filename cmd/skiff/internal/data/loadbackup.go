@@ -112,7 +112,10 @@ func (b *backupSource) add(key, value []byte) error {
 		return nil
 	}
 
-	plain, header := storage.DecodeHeader(value)
+	plain, header, err := storage.DecodeValue(value)
+	if err != nil {
+		return err
+	}
 	b.unread = append(b.unread, records.Record{Key: key, Value: plain, Expiry: skiff.Expiry(header.Expiry)})
 	return nil
 }

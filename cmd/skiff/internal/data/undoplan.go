@@ -284,7 +284,10 @@ func (p *undoPlanner) addBackupRecord(name, stored []byte) error {
 		return nil
 	}
 
-	value, header := storage.DecodeHeader(stored)
+	value, header, err := storage.DecodeValue(stored)
+	if err != nil {
+		return err
+	}
 	switch k := p.keys[string(keyspace.Users.Key(name))]; {
 	case k == nil:
 	case isAttachment: // it follows the user keys, and is obsolete if its key was overwritten

@@ -305,3 +305,21 @@ func TestDisconnectedClientsLeaveNoViews(t *testing.T) {
 		}
 	})
 }
+
+// A client's compressed value might not decompress, or exceed MaxValueSize when it does.
+func TestClientsCannotSendCompressedValues(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		a := clustertest.StartForRawConns(t)
+		for i := range a.Nodes {
+			conn := a.Client(i, wire.KindClient)
+			op := command.Op{Key: clustertest.Name("k"), Value: []byte("\x01\x00v"), Compressed: true}
+			writes := [][]byte{command.EncodeWrite(clustertest.Ops(op))}
+			cmd := command.EncodeWrites(a.OpenSession(conn), command.Proof{}, 1, 0, nil, writes)
+			if _, err := a.Call(conn, protocol.MethodSubmit, cmd); err == nil {
+				t.Errorf("node %d has accepted a compressed value", i)
+			}
+			clustertest.WantAbsent(t, a.Nodes[i].DB(), "k")
+		}
+	})
+}

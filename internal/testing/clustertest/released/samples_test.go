@@ -27,6 +27,7 @@ var releases = flag.String("releases", recordedReleases, "the `directory` that h
 // sampleChecks has a check for each kind of data that test/keepdata has a generator for.
 var sampleChecks = map[string]func(*testing.T, *sample){
 	"backup":       inBubble(checkBackup),
+	"compressed":   inBubble(checkCompressedValues),
 	"crdt":         inBubble(checkCRDTs),
 	"create":       inBubble(checkCreatePermission),
 	"dropin":       inOwnProcess(inBubble(checkDropIn)),
