@@ -51,3 +51,31 @@ func TestConditionalWritesChooseTheTTL(t *testing.T) {
 		}
 	})
 }
+
+// One transaction changes an expiring session, and adds a permanent key.
+func TestTxnKeepsTTLsAndCreatesPermanentKeys(t *testing.T) {
+	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
+		url := serve(t, db, web.Options{})
+		expires := func(key string) string {
+			answer, _ := call(t, "GET", url+"/kv/"+key, "")
+			return answer.Header.Get("Skiff-Expires")
+		}
+		call(t, "PUT", url+"/kv/session?ttl=1h", "guest")
+		deadline := expires("session")
+
+		const puts = `{"key":"session","value":"admin"}` + "\n" + `{"key":"audit","value":"x"}` + "\n"
+		answer, body := call(t, "POST", url+"/txn?ttl=keep", puts)
+		advisesCondition := strings.Contains(body, `\"if\":\"absent\"`) && !strings.Contains(body, "ttl=keep")
+		if answer.StatusCode != http.StatusConflict || !advisesCondition {
+			t.Errorf("without a condition: got %d %s, want 409, and the advice to add one", answer.StatusCode, body)
+		}
+
+		answer, body = call(t, "POST", url+"/txn?ttl=keep", puts+`{"if":"absent","key":"audit"}`)
+		if answer.StatusCode != http.StatusOK {
+			t.Fatalf("with the condition: got %d %s, want 200", answer.StatusCode, body)
+		}
+		if session, audit := expires("session"), expires("audit"); session != deadline || audit != "" {
+			t.Errorf("got the deadlines %q and %q, want %q and none", session, audit, deadline)
+		}
+	})
+}

@@ -42,8 +42,15 @@ func (q *request) transact(w http.ResponseWriter) error {
 	if len(t.Conditions) == 0 && t.Batch.Len() == 0 {
 		return badRequest(errors.New("the body has no operations"))
 	}
+	if q.keepsTTL() {
+		t.MakeNewKeysPermanent()
+	}
 
 	version, err := q.writeIf(db, &t.Batch, t.Conditions)
+	if q.keepsTTL() && errors.Is(err, skiff.ErrTTLUnspecified) {
+		const advice = `to keep the other keys' TTLs, add {"if":"absent","key":KEY}: that creates a permanent key`
+		return fmt.Errorf("%w; %s", err, advice)
+	}
 	if err != nil {
 		return err
 	}
@@ -61,11 +68,17 @@ func (q *request) writeIf(db *skiff.DB, batch *leveldb.Batch, conditions []skiff
 	defer end()
 
 	version, err := db.WriteIf(ctx, batch, conditions...)
-	if errors.Is(err, skiff.ErrTTLUnspecified) {
-		err = fmt.Errorf("%w; over HTTP, choose with ?ttl=keep, ?ttl=none, or a time such as ?ttl=30m", err)
+	switch {
+	case !errors.Is(err, skiff.ErrTTLUnspecified):
+		return version, err
+	case q.keepsTTL(): // the key is absent
+		return 0, fmt.Errorf("%w; over HTTP, create it with ?ttl=none, or a time such as ?ttl=30m", err)
 	}
-	return version, err
+	return 0, fmt.Errorf("%w; over HTTP, choose with ?ttl=keep, ?ttl=none, or a time such as ?ttl=30m", err)
 }
+
+// keepsTTL reports whether the request has ?ttl=keep.
+func (q *request) keepsTTL() bool { return q.query.Get("ttl") == "keep" }
 
 // appendValue stores the body under a new key, see [skiff.DB.Append].
 func (q *request) appendValue(w http.ResponseWriter) error {

@@ -15,6 +15,8 @@ type Transaction struct {
 	Conditions  []skiff.Condition
 	Batch       leveldb.Batch
 	Size        int // a lower bound for the bytes that count towards MaxBatchSize
+
+	absentKeys [][]byte // the keys that a condition requires to be absent
 }
 
 // itemOverhead is the least that MaxBatchSize counts for an item, besides its key and value.
@@ -36,6 +38,23 @@ func (t *Transaction) Delete(key []byte) {
 func (t *Transaction) AddCondition(c skiff.Condition, size int) {
 	t.Conditions = append(t.Conditions, c)
 	t.Size += size + itemOverhead
+}
+
+// AddVersionCondition adds the condition that a key has a version. Version 0 means absent.
+func (t *Transaction) AddVersionCondition(key []byte, version uint64) {
+	t.AddCondition(skiff.IfVersion(key, version), len(key))
+	if version == 0 {
+		t.absentKeys = append(t.absentKeys, key)
+	}
+}
+
+// MakeNewKeysPermanent exempts the keys that must be absent from the TTL of the handle. Call it for a
+// write through [skiff.DB.KeepTTL]. That refuses an absent key, which may have just expired. With the
+// condition, the caller has said that it means to create the key.
+func (t *Transaction) MakeNewKeysPermanent() {
+	for _, key := range t.absentKeys {
+		t.Conditions = append(t.Conditions, skiff.SetExpiry(key, skiff.ExpiryNone))
+	}
 }
 
 // ErrUnconditional means that the input has a condition, although Transaction.Conditional is false.
@@ -85,29 +104,26 @@ func (t *Transaction) decodeJSONCondition(fields Fields) error {
 	if err != nil {
 		return err
 	}
-	var c skiff.Condition
-	size := len(key)
+
 	switch kind {
 	case "absent":
-		c = skiff.IfAbsent(key)
+		t.AddVersionCondition(key, 0)
 	case "present":
-		c = skiff.IfPresent(key)
+		t.AddCondition(skiff.IfPresent(key), len(key))
 	case "value":
 		value, err := fields.Value()
 		if err != nil {
 			return err
 		}
-		c = skiff.IfValue(key, value)
-		size += len(value)
+		t.AddCondition(skiff.IfValue(key, value), len(key)+len(value))
 	case "version":
 		version, err := fields.Number("version")
 		if err != nil {
 			return err
 		}
-		c = skiff.IfVersion(key, version)
+		t.AddVersionCondition(key, version)
 	default:
 		return fmt.Errorf(`"if" is %.100q, not "absent", "present", "value" or "version"`, kind)
 	}
-	t.AddCondition(c, size)
 	return fields.Empty()
 }

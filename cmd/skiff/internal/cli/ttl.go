@@ -52,6 +52,9 @@ func (t *TTL) Set(text string) error {
 // Given reports whether the flag was set.
 func (t *TTL) Given() bool { return t.choose != nil }
 
+// Keeps reports whether the flag is "keep".
+func (t *TTL) Keeps() bool { return t.text == "keep" }
+
 // Handle returns db with the flag's choice.
 func (t *TTL) Handle(db *skiff.DB) *skiff.DB {
 	if !t.Given() {
@@ -71,8 +74,11 @@ func (t *TTL) Write(ctx context.Context, db *skiff.DB, write func(*skiff.DB) err
 		ttlhook.Get[*skiff.DB, skiff.Change]().ReleaseLeases(db, ctx)
 	}
 
-	if errors.Is(err, skiff.ErrTTLUnspecified) {
-		return fmt.Errorf("%w\nin this command, choose with --ttl keep, --ttl none, or a time such as --ttl 30m", err)
+	switch {
+	case !errors.Is(err, skiff.ErrTTLUnspecified):
+		return err
+	case t.Keeps(): // the key is absent
+		return fmt.Errorf("%w\nin this command, create it with --ttl none, or a time such as --ttl 30m", err)
 	}
-	return err
+	return fmt.Errorf("%w\nin this command, choose with --ttl keep, --ttl none, or a time such as --ttl 30m", err)
 }

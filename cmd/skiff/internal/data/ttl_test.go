@@ -53,3 +53,57 @@ func TestConditionalWritesChooseTheTTL(t *testing.T) {
 		}
 	}
 }
+
+// One transaction changes an expiring session, and adds a permanent key.
+func TestTxnKeepsTTLsAndCreatesPermanentKeys(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	c.OK(t, "put", "session", "guest", "--ttl", "1d")
+	type record struct{ Value, Expires string }
+	get := func(key string) (r record) {
+		clitest.Unmarshal(t, c.OK(t, "get", key, "-o", "json"), &r)
+		return r
+	}
+	deadline := get("session").Expires
+
+	for key, condition := range map[string]string{
+		"audit/1": "if audit/1 absent",
+		"audit/2": "if audit/2 version 0",
+		"audit/3": `{"if": "absent", "key": "audit/3"}`,
+		"audit/4": `{"if": "version", "key": "audit/4", "version": 0}`,
+	} {
+		c.OK(t, "txn", "--ttl", "keep", "if session present", "put session "+key, condition, "put "+key+" x")
+		if got, want := get("session"), (record{Value: key, Expires: deadline}); got != want {
+			t.Errorf("%s: got the session %+v, want %+v", condition, got, want)
+		}
+		if got := get(key); got.Expires != "" {
+			t.Errorf("%s: got %+v, want a permanent key", condition, got)
+		}
+	}
+
+	c.OK(t, "txn", "--ttl", "1d", "if new absent", "put new x")
+	if got := get("new"); got.Expires == "" {
+		t.Errorf("with a time: got %+v, want an expiring key", got)
+	}
+}
+
+// An absent key may have just expired. The error does not advise the flag that has failed.
+func TestKeepRefusesAbsentKeys(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	for _, test := range []struct {
+		args   []string
+		advice string
+	}{
+		{args: []string{"txn", "if other absent", "put other x", "put gone x"}, advice: "'if KEY absent'"},
+		{args: []string{"put", "gone", "x"}, advice: "--ttl none"},
+	} {
+		r := c.Run(t, append(test.args, "--ttl", "keep")...)
+		if r.Code != 1 || !strings.Contains(r.Stderr, test.advice) || strings.Contains(r.Stderr, "--ttl keep") {
+			t.Errorf("%q: got %+v, want exit code 1, and the advice %s", test.args, r, test.advice)
+		}
+	}
+	if keys := c.OK(t, "scan"); keys != "" {
+		t.Errorf("got the keys %q, want none", keys)
+	}
+}

@@ -36,7 +36,9 @@ data from before the transaction. A transaction may have only conditions.
 
 For a read-modify-write (optimistic locking), use the versions that you read as
 conditions, and start over on exit code 4. If such a key has a TTL or a lease,
-its put needs --ttl, which applies to all puts: keep, none, or a new time.`,
+its put needs --ttl, which applies to all puts: keep, none, or a new time.
+With --ttl keep, a put of an absent key fails, because the key may have just
+expired. Add 'if KEY absent' to create it as a permanent key.`,
 		Example: `  skiff txn 'if lock absent' 'put lock me'
   skiff txn --file transfer.txt
   printf 'if a value 100\nput a 90\nput b 10\n' | skiff txn
@@ -65,8 +67,11 @@ its put needs --ttl, which applies to all puts: keep, none, or a new time.`,
 		if len(t.Conditions) == 0 && t.Batch.Len() == 0 {
 			return cli.Usagef("no operations")
 		}
+		if ttl.Keeps() {
+			t.MakeNewKeysPermanent()
+		}
 
-		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
+		err = c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			return ttl.Write(ctx, db, func(db *skiff.DB) error {
 				version, err := db.WriteIf(ctx, &t.Batch, t.Conditions...)
 				if err != nil {
@@ -75,6 +80,10 @@ its put needs --ttl, which applies to all puts: keep, none, or a new time.`,
 				return printVersion(e.Stdout, format, version)
 			})
 		})
+		if ttl.Keeps() && errors.Is(err, skiff.ErrTTLUnspecified) {
+			return fmt.Errorf("%w\nto keep the other keys' TTLs, add 'if KEY absent': that creates a permanent key", err)
+		}
+		return err
 	}
 	return cmd
 }
@@ -85,31 +94,27 @@ func (t *transaction) decodeCondition(words []string) error {
 		return records.ErrUnconditional
 	}
 
+	var key []byte
 	kind := ""
 	if len(words) >= 2 {
-		kind = words[1]
+		key, kind = []byte(words[0]), words[1]
 	}
 
-	var c skiff.Condition
-	valueSize := 0
 	switch {
 	case kind == "absent" && len(words) == 2:
-		c = skiff.IfAbsent([]byte(words[0]))
+		t.AddVersionCondition(key, 0)
 	case kind == "present" && len(words) == 2:
-		c = skiff.IfPresent([]byte(words[0]))
+		t.AddCondition(skiff.IfPresent(key), len(key))
 	case kind == "value" && len(words) == 3:
-		c = skiff.IfValue([]byte(words[0]), []byte(words[2]))
-		valueSize = len(words[2])
+		t.AddCondition(skiff.IfValue(key, []byte(words[2])), len(key)+len(words[2]))
 	case kind == "version" && len(words) == 3:
 		version, err := strconv.ParseUint(words[2], 10, 64)
 		if err != nil {
 			return fmt.Errorf("version %.100q is not a whole number", words[2])
 		}
-		c = skiff.IfVersion([]byte(words[0]), version)
+		t.AddVersionCondition(key, version)
 	default:
 		return errors.New("want 'if KEY absent', 'if KEY present', 'if KEY value VALUE' or 'if KEY version VERSION'")
 	}
-
-	t.AddCondition(c, len(words[0])+valueSize)
 	return nil
 }
