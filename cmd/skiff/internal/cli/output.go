@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
@@ -100,6 +101,8 @@ type RecordWriter struct {
 	End     byte // record terminator, unless array is set
 	Written int  // number of records so far
 	buf     []byte
+
+	Expiring int // how many of the records have a TTL or a lease
 }
 
 // NewRecordWriter returns a buffered writer for one of the formats table, tsv, raw, hex, json and
@@ -132,6 +135,9 @@ func (w *RecordWriter) Write(r records.Record) error {
 		w.buf = append(w.buf, w.End)
 	}
 	w.Written++
+	if r.Expiry != skiff.ExpiryNone {
+		w.Expiring++
+	}
 	return WriteWhole(w.w, w.buf)
 }
 

@@ -53,7 +53,8 @@ input.
   csv     with the header key,value; semicolons or tabs can replace the commas;
           quoted as spreadsheets write it, and backslashes are data
   tsv     as 'skiff scan' prints it: key, tab, value, and no header; escapes are
-          \\, \t, \n, \r, and \xHH for any byte
+          \\, \t, \n, \r, and \xHH for any byte. It has no TTLs, so copy keys
+          with 'skiff scan -o jsonl', which keeps their deadlines
 
 Without --format, a .csv or .tsv file (also before .gz) is read as csv, unless
 it is a dump or JSON. Text is UTF-8, or UTF-16 with a byte-order mark. FILE can

@@ -19,8 +19,9 @@ func NewScanCmd(e *cli.Env) *cobra.Command {
 		Use:   "scan",
 		Short: "Print keys and values in key order",
 		Long: `Print keys and values in key order, from one snapshot. The default output is TSV
-with escapes, which 'skiff load --format tsv' reads. -o raw does not escape.
-JSON also has "expires" for a key with a TTL or a lease; see 'skiff get'.
+with escapes, and has no TTLs. -o raw does not escape. JSON also has "expires"
+for a key with a TTL or a lease; see 'skiff get'. To copy keys with their
+deadlines, pass the output of -o jsonl to 'skiff load'.
 
 Keys can contain any bytes. To pass them to another command, use --keys-only -0
 with 'xargs -0', as in the examples.
@@ -72,7 +73,7 @@ the range, but no values.`,
 			if o.count {
 				return reopen.Do(func() error { return o.printCount(cmd.Context(), e.Stdout, format, open) })
 			}
-			return o.printRecords(cmd.Context(), e.Stdout, format, open)
+			return o.printRecords(cmd.Context(), e, format, open)
 		})
 	}
 	return cmd
@@ -103,7 +104,7 @@ func (o scanOptions) outputFormat(cmd *cobra.Command) (string, error) {
 }
 
 func (o scanOptions) printRecords(
-	ctx context.Context, w io.Writer, format string, open func() iterator.Iterator,
+	ctx context.Context, e *cli.Env, format string, open func() iterator.Iterator,
 ) error {
 	first, next := iterator.Iterator.First, iterator.Iterator.Next
 	if o.reverse {
@@ -112,14 +113,23 @@ func (o scanOptions) printRecords(
 
 	it := reopen.Iterator(open, first)
 	defer it.Release()
-	out := cli.NewRecordWriter(w, format)
+	out := cli.NewRecordWriter(e.Stdout, format)
 	if o.null {
 		out.End = 0
 	}
 	if err := writeRecords(ctx, out, it, next, o.limit, o.keysOnly); err != nil {
 		return err
 	}
-	return out.Close()
+	if err := out.Close(); err != nil {
+		return err
+	}
+
+	mayBeLoaded := format == "table" && !o.keysOnly && !cli.IsTerminal(e.Stdout)
+	if mayBeLoaded && out.Expiring > 0 {
+		fmt.Fprintf(e.Stderr, "warning: TSV has no TTLs, so a load would make %d of these keys permanent; "+
+			"-o jsonl keeps their deadlines\n", out.Expiring)
+	}
+	return nil
 }
 
 // printCount prints the number of keys. It prints nothing if the scan fails, since a partial count

@@ -33,3 +33,29 @@ func TestScanCount(t *testing.T) {
 		}
 	}
 }
+
+func TestScanWarnsThatTSVHasNoTTLs(t *testing.T) {
+	t.Parallel()
+	c := clitest.Single(t)
+	c.OK(t, "put", "user/1", "Ada")
+	c.OK(t, "txn", "put session/1 a", "put session/2 b", "--ttl", "1d")
+	for args, warnings := range map[string]int{
+		"":               1,
+		"--prefix user/": 0,
+		"--keys-only":    0,
+		"--count":        0,
+		"-o jsonl":       0,
+	} {
+		r := c.Run(t, strings.Fields("scan "+args)...)
+		if r.Code != 0 || strings.Count(r.Stderr, "\n") != warnings || strings.Count(r.Stderr, "-o jsonl") != warnings {
+			t.Errorf("scan %s: got %+v, want %d warnings that advise -o jsonl", args, r, warnings)
+		}
+	}
+
+	lines := c.OK(t, "scan", "-o", "jsonl")
+	other := clitest.Single(t)
+	other.With(lines).OK(t, "load", "-")
+	if got := other.OK(t, "scan", "-o", "jsonl"); got != lines {
+		t.Errorf("got the copy %s, want %s", got, lines)
+	}
+}
