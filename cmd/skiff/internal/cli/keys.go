@@ -12,6 +12,9 @@ import (
 // KeyParser reads keys from the command line.
 type KeyParser struct {
 	Hex bool
+	// AllKeysAdvice says how the command selects all keys. It ends the error for the prefixes "" and "*".
+	AllKeysAdvice string
+
 	cmd *cobra.Command
 }
 
@@ -38,8 +41,14 @@ func (p *KeyParser) Parse(arg string) ([]byte, error) {
 // such as "--prefix". It refuses the likely mistakes: an empty prefix, which matches all keys, and
 // a glob such as user/*, which matches none.
 func (p *KeyParser) ParsePrefix(name, arg string) ([]byte, error) {
-	if arg == "" {
+	switch {
+	case arg == "" && p.AllKeysAdvice == "":
 		return nil, Usagef("%s is empty, which would match all keys", name)
+	case arg == "":
+		return nil, Usagef("%s is empty, which would match all keys; %s", name, p.AllKeysAdvice)
+	case arg == "*" && p.AllKeysAdvice != "": // without the *, it would be refused as empty
+		return nil, Usagef(`%s "*" is a literal prefix, not a pattern: for keys that begin with *, `+
+			"use --hex-keys and 2a; %s", name, p.AllKeysAdvice)
 	}
 	return p.ParseLiteral(name, arg)
 }
@@ -83,6 +92,7 @@ type KeyRange struct {
 // NewKeyRange adds --prefix, --from, --after, --to and --hex-keys to cmd.
 func NewKeyRange(cmd *cobra.Command) *KeyRange {
 	r := &KeyRange{KeyParser: NewKeyParser(cmd)}
+	r.AllKeysAdvice = "for all keys, leave out --prefix"
 	cmd.Flags().String("prefix", "", "only keys with this `prefix`")
 	cmd.Flags().StringVar(&r.from, "from", "", "start at this `key` (inclusive)")
 	cmd.Flags().StringVar(&r.after, "after", "", "start after this `key`, for pagination; '' means all keys")

@@ -94,6 +94,8 @@ deleted in several batches. After an interruption, run the command again.
 	ifPresent := cmd.Flags().Bool("if-present", false, "delete only if all the keys exist")
 	dryRun := cmd.Flags().Bool("dry-run", false, "print the keys with the --prefix, and delete nothing")
 	keys := cli.NewKeyParser(cmd)
+	keys.AllKeysAdvice = "to delete all keys, run this, with any --node on both sides: " +
+		"skiff scan --keys-only -0 | xargs -0 -r skiff del --"
 	c := cli.NewWriter(e, cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -65,6 +65,7 @@ func NewWatchCmd(e *cli.Env) *cobra.Command {
 
 	f := addWatchFlags(cmd.Flags())
 	keys := cli.NewKeyParser(cmd)
+	keys.AllKeysAdvice = "to watch all keys, leave out PREFIX"
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 
 	cmd.RunE = cli.Formats{"table", "jsonl"}.Run(func(cmd *cobra.Command, args []string, format string) error {
