@@ -87,9 +87,12 @@ check_verdict() {
   echo "$peers" | grep -Eq "^[^ ]*/$target\.skiff/[^ ]* +(leader|follower|candidate|weakened) +voter" || return 0
   [ "$voters" -ge 3 ] || return 0
 
+  # The list decides, not the exit code. That is 5 for a read-only cluster too, and the new template
+  # may be what gives it more space.
   verdict=$(kubectl "$@" exec "$via" -- skiff peers --verdict -o json 2>/dev/null) || true
   if ! echo "$verdict" | tr -d ' \n' | grep -Eq "\"safe_to_stop\":\[[^]]*/$target\.skiff/"; then
-    reason="$target to be safe to stop: $(kubectl "$@" exec "$via" -- skiff peers --verdict 2>&1 || true)"
+    reason="$target to be safe to stop: $(kubectl "$@" exec "$via" -- skiff peers --verdict 2>&1 |
+      grep -v '^command terminated with exit code' || true)"
   fi
 }
 

@@ -101,7 +101,7 @@ func TestUpgradeScript(t *testing.T) {
 		replicas, voters int
 		pods             []podStatus
 		behind           string // the member that is not in sync, besides those without a pod
-		full             string // the member whose disk is full
+		full             string // the members whose disks are full
 		verdictFails     bool   // "skiff peers --verdict" fails
 		unobserved       bool
 
@@ -152,6 +152,14 @@ func TestUpgradeScript(t *testing.T) {
 			full:     "skiff-2",
 			deleted:  []int{2},
 			says:     "waiting for skiff-1 to be safe to stop",
+		},
+		"full disks make the cluster read-only": {
+			replicas: 3,
+			voters:   3,
+			pods:     []podStatus{old, old, old},
+			full:     "skiff-1 skiff-2",
+			deleted:  []int{2, 1, 0},
+			says:     "all 3 pods",
 		},
 		"the verdict is not available": {
 			replicas:     3,
@@ -238,20 +246,24 @@ func TestUpgradeScript(t *testing.T) {
 	}
 }
 
-// fakeVerdict returns the verdict on running voters, of which one may have a full disk.
+// fakeVerdict returns the verdict on running voters, of which some may have a full disk.
 func fakeVerdict(voters int, full string) (string, error) {
 	members := make([]skiff.MemberStatus, voters)
 	for i := range members {
 		name := fmt.Sprint("skiff-", i)
 		members[i] = skiff.MemberStatus{Address: "/dns/" + name + ".skiff/tcp/9490", Voter: true, Stats: &skiff.Stats{LastIndex: 1}}
-		if name == full {
+		if strings.Contains(full, name) {
 			members[i].Stats.DiskReserve = 1
 		}
 	}
 	members[0].Role = skiff.StateLeader
 
-	verdict, err := json.MarshalIndent(skiff.Diagnose(members), "", "  ")
-	return string(verdict), err
+	verdict := skiff.Diagnose(members)
+	text, err := json.MarshalIndent(verdict, "", "  ")
+	if verdict.Writes != skiff.WritesCommit {
+		return string(text) + "NOTEScommand terminated with exit code 5\n", errors.New("exit status 5")
+	}
+	return string(text), err
 }
 
 // fakeSkiff emulates "skiff peers" and "skiff wait". TestKubernetesPods uses the real commands.

@@ -62,8 +62,9 @@ func OutcomeOf(err error) Outcome {
 	return Outcome{1, "error"}
 }
 
-// ErrUnhealthy means that replicas have different data, or that their data cannot be compared. The
-// replicas are the nodes of a cluster, or a mirror's source and target.
+// ErrUnhealthy means that a cluster commits no writes, that replicas have different data, or that
+// their data cannot be compared. The replicas are the nodes of a cluster, or a mirror's source and
+// target.
 var ErrUnhealthy = errors.New("cluster is unhealthy")
 
 // usageError is an error in the command line or the configuration.

@@ -32,7 +32,8 @@ problems, such as errors, stalls, and damaged or full disks. Its last line is th
 how many more voters can fail before writes fail. It is a warning if none can.
 
 --verdict prints only these notes, and the members that are safe to stop. Scripts should add -o json, which
-has a code for each problem.`,
+has a code for each problem. With --verdict, the exit code is 5 if writes cannot succeed, or if the node
+cannot tell. It is 0 while writes commit, also with warnings.`,
 		Example: `  skiff peers
   skiff peers -o jsonl | jq -r .address
   skiff peers --verdict -o json | jq .tolerance`,
@@ -52,7 +53,7 @@ has a code for each problem.`,
 		}
 
 		if *onlyVerdict {
-			return printVerdict(e.Stdout, format, skiff.Diagnose(peers))
+			return reportVerdict(e.Stdout, format, skiff.Diagnose(peers))
 		}
 		if format == "table" { // split brain comes first, since the table may be that of the wrong cluster
 			isOther := func(p skiff.HealthProblem) bool { return p.Code != skiff.ProblemSplitBrain }

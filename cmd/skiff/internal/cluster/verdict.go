@@ -11,6 +11,18 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 )
 
+// reportVerdict prints a verdict, and returns the error for the exit code 5 unless writes are known to
+// commit. The verdict is that error's message.
+func reportVerdict(w io.Writer, format string, v skiff.Verdict) error {
+	if err := printVerdict(w, format, v); err != nil {
+		return err
+	}
+	if v.Writes != skiff.WritesCommit {
+		return cli.AlreadyReported(cli.ErrUnhealthy)
+	}
+	return nil
+}
+
 // printVerdict prints the output of "skiff peers --verdict".
 func printVerdict(w io.Writer, format string, v skiff.Verdict) error {
 	if format != "table" {

@@ -39,6 +39,45 @@ func TestVerdictSeesAPartitionBetweenFollowers(t *testing.T) {
 	})
 }
 
+func TestExitCodeOfTheVerdict(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name   string
+		inject func(s *scene)
+		says   string
+		code   int
+	}{
+		{name: "healthy", inject: func(*scene) {}, says: "survives 1 more failure"},
+		{name: "a warning", inject: func(s *scene) { s.Kill(1) }, says: "cannot survive another failure"},
+		{name: "no quorum", inject: func(s *scene) { s.Kill(1); s.Kill(2) }, says: "no quorum", code: 5},
+		{
+			name:   "full disks",
+			inject: func(s *scene) { s.SetDiskFree(1, 512<<10); s.SetDiskFree(2, 512<<10) },
+			says:   "read-only",
+			code:   5,
+		},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &scene{Cluster: skifftest.New(t, 3), t: t}
+				test.inject(s)
+				time.Sleep(20 * time.Second)
+
+				if r := s.skiff(0, "peers", "--verdict"); r.Code != test.code || !strings.Contains(r.Stdout, test.says) {
+					t.Errorf("got %+v, want exit code %d, and %q", r, test.code, test.says)
+				}
+				r := s.skiff(0, "peers", "--verdict", "-o", "json")
+				if r.Code != test.code || !json.Valid([]byte(r.Stdout)) {
+					t.Errorf("got %+v, want exit code %d, and JSON", r, test.code)
+				}
+				if r := s.skiff(0, "peers"); r.Code != 0 {
+					t.Errorf("without --verdict: got %+v, want exit code 0", r)
+				}
+			})
+		})
+	}
+}
+
 // Each command is a new client, which fails before it can send its write.
 func TestPutsWithoutQuorumAreCounted(t *testing.T) {
 	t.Parallel()
