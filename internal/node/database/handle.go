@@ -210,7 +210,7 @@ func (h *Handle) ClusterID(ctx context.Context) (wire.ClusterID, error) {
 
 // Limits returns this node's size limits for writes.
 func (h *Handle) Limits(ctx context.Context) (session.Limits, error) {
-	return h.config.Limits, h.May(ctx, access.Any)
+	return h.config.Limits, h.May(ctx, access.AnyWriter)
 }
 
 // Property returns a property of the node's goleveldb.

@@ -52,7 +52,7 @@ func (h *Handle) ChangeRights(ctx context.Context, call protocol.Call[access.Cha
 func (h *Handle) CheckCommand(ctx context.Context, c *command.Command) error {
 	switch c.Kind {
 	case command.KindRegister: // a session takes room in the state, so it needs some role
-		if err := h.May(ctx, access.Any); errors.Is(err, errs.ErrDenied) {
+		if err := h.May(ctx, access.AnyWriter); errors.Is(err, errs.ErrDenied) {
 			return err
 		}
 	case command.KindSessionAccess:

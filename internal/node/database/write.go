@@ -61,7 +61,7 @@ func (h *Handle) admitWrite(ctx context.Context, w *session.Write) error {
 
 	// Reject unknown roles here: the replica keeps one session writer per set of roles, so this
 	// limits their number.
-	if err := h.May(ctx, access.Any); err != nil {
+	if err := h.May(ctx, access.AnyWriter); err != nil {
 		return w.NotSent(err)
 	}
 
@@ -158,6 +158,8 @@ func (h *Handle) Lease(ctx context.Context, q lease.Request) (lease.Reply, error
 		need = access.Administration
 	case keyspace.Extension(keyspace.LockExtension).Has(q.Name):
 		need = access.Key(access.Write, q.Name) // the append would be denied too, but without naming the role
+	case q.Op == lease.Grant:
+		need = access.AnyWriter
 	}
 	if err := cmp.Or(h.May(ctx, need), h.checkGrantKey(q)); err != nil {
 		return lease.Reply{}, err

@@ -185,10 +185,16 @@ func (c Caller) String() string {
 type Need struct {
 	Right Right      // 0 means that any role suffices, see Any
 	Keys  util.Range // internal keys; a nil Limit means no upper bound
+
+	precedesWrite bool // see AnyWriter
 }
 
 // Any is the Need of an operation that every role may perform.
 var Any Need
+
+// AnyWriter is Any for a step that precedes a write, such as opening a session. Only the advice in
+// its denial differs.
+var AnyWriter = Need{precedesWrite: true}
 
 // Administration is the Need of an operation that only admins may perform.
 var Administration = Need{Right: Administer}

@@ -41,8 +41,11 @@ var plainName = regexp.MustCompile(`^[\w/][\w./:@+-]{0,99}$`)
 // grantFlags returns the flags of "skiff access grant" for the smallest permission that covers n.
 // It follows [Role.allows].
 func (n Need) grantFlags() string {
-	if new(Role).allows(n) { // any role suffices, as for the use of a lease
-		return "--read PREFIX --write PREFIX"
+	if n.Right == 0 && !n.precedesWrite { // Any: each permission serves, and reading is the least
+		return prefixFlag(Read, nil)
+	}
+	if new(Role).allows(n) { // any role suffices for this step of a write, as for the use of a lease
+		return prefixFlag(Write, nil)
 	}
 	if lock := n.lockName(); lock != nil {
 		return prefixFlag(Write, lock)

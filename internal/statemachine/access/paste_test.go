@@ -30,7 +30,8 @@ func TestDenialNamesTheGrant(t *testing.T) {
 		need Need
 		want string
 	}{
-		{Any, "--read PREFIX --write PREFIX"},
+		{Any, "--read PREFIX"},
+		{AnyWriter, "--write PREFIX"},
 		{Administration, "--administer"},
 		{Key(Read, user("a/1")), `--read "a/1"`},
 		{Key(Create, user("a/1")), `--create "a/1"`},

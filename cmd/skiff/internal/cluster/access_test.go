@@ -36,3 +36,27 @@ func TestRolesWithoutAdmin(t *testing.T) {
 	}
 	run(client, "get order/1", 9)
 }
+
+// A role without any permission is not told to get more than its command needs.
+func TestDenialNamesTheLeastPermission(t *testing.T) {
+	t.Parallel()
+	_, member, client := clitest.MakeCertificates(t)
+	address := clustertest.FreeAddresses(t, 1)[0]
+	clitest.StartServe(t, append([]string{address, "--in-memory"}, member...)...).AwaitReady(t, address)
+	c := clitest.On(address)
+
+	for command, flag := range map[string]string{
+		"peers":            "--read",
+		"stats":            "--read",
+		"put k v":          "--write",
+		"put k v --ttl 1h": "--write",
+	} {
+		r := c.Run(t, append(strings.Fields(command), client...)...)
+		if want := "'skiff access grant app " + flag + " PREFIX'"; r.Code != 9 || !strings.Contains(r.Stderr, want) {
+			t.Errorf("%s: got %+v, want exit code 9, and the advice %s", command, r, want)
+		}
+	}
+
+	c.OK(t, append(strings.Fields("access grant app --read unused/"), member...)...)
+	c.OK(t, append([]string{"peers"}, client...)...)
+}
