@@ -91,7 +91,9 @@ func (c *Client) writeTarget(ctx context.Context) string {
 func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	target := c.writeTarget(ctx)
 	sentAt := time.Now()
-	reply, err := c.callNode(ctx, target, protocol.MethodSubmit, cmd)
+	reply, err := submit(session.IsCounted(ctx), func(method byte) ([]byte, error) {
+		return c.callNode(ctx, target, method, cmd)
+	})
 	if err != nil {
 		return command.Result{}, c.handleWriteFailure(ctx, target, sentAt, err)
 	}
@@ -104,6 +106,17 @@ func (c *Client) send(ctx context.Context, cmd []byte) (command.Result, error) {
 	c.setLeader(leader)
 	c.mu.Unlock()
 	return command.DecodeResult(result)
+}
+
+// submit calls the method that applies a command. counted is the result of [session.IsCounted].
+func submit(counted bool, call func(method byte) ([]byte, error)) ([]byte, error) {
+	if counted {
+		reply, err := call(protocol.MethodResubmit)
+		if !protocol.IsUnknown(err, protocol.MethodResubmit) { // a node of 0.20.0 lacks it
+			return reply, err
+		}
+	}
+	return call(protocol.MethodSubmit)
 }
 
 // LeaderDialSpread is the period over which clients spread their dials to a new leader. Thousands

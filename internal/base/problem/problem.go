@@ -40,6 +40,9 @@ const (
 	TooManyWatches      = "too_many_watches"
 	OutOfCPU            = "out_of_cpu"
 
+	// The node's metrics have the failure of a client's writes; see protocol.MethodResubmit.
+	Counted = "counted"
+
 	// The size limits that a request exceeds. Each code is the name of an option.
 	MaxKeySize   = "MaxKeySize"
 	MaxValueSize = "MaxValueSize"

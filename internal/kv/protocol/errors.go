@@ -30,6 +30,13 @@ func Unknown(method byte) error {
 	return fmt.Errorf("%w: method %d", ErrMalformed, method)
 }
 
+// IsUnknown reports whether a reply says that the node does not have a method, and so has done
+// nothing. [ErrMalformed] has no error code, so only its text identifies that reply.
+func IsUnknown(err error, method byte) bool {
+	remote, isRemote := errors.AsType[*wire.RemoteError](err)
+	return isRemote && remote.Message == Unknown(method).Error()
+}
+
 // remoteErrors lists the sentinel errors that errors.Is still matches after transmission. An
 // entry's index is its error code, which is part of the protocol. An error is sent with the codes
 // of all entries that it matches.

@@ -76,6 +76,7 @@ const (
 	MethodPoll         byte = 65 // PollRequest → PollReply, a long poll for many watches; see WatchReply.Shared
 	MethodViewGetMany  byte = 68 // view id, keys as in EncodeKeys → ScanReply for the first of them
 	MethodExplain      byte = 72 // access.Need that a write has lacked → the denial, with the caller's role
+	MethodResubmit     byte = 73 // as MethodSubmit, for writes whose failure a node has already counted
 )
 
 // Waits reports whether a client's request can wait for an event, or for long work in the background,

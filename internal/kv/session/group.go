@@ -47,6 +47,7 @@ func (w *Writer) send(g *group) {
 		if err == nil {
 			return
 		}
+		g.noteFailure(err)
 
 		w.mu.Lock()
 		g.lastErr = BetterError(g.lastErr, err)
@@ -85,6 +86,7 @@ func (w *Writer) attempt(g *group) error {
 	case err == nil:
 		w.config.Abandoned.remove(g.fences.end)
 	case (isRejection(err) || errors.Is(err, errs.ErrNoSpace)) && !isResend:
+		g.noteFailure(err)
 		w.withdrawNumbers(g)
 		w.splitGroup(g, err)
 		return nil
@@ -319,6 +321,7 @@ func (w *Writer) splitGroup(g *group, cause error) {
 	for _, p := range slices.Backward(g.writes) {
 		p.group = nil
 		p.alone = true
+		p.counted = IsCounted(g.ctx)
 		w.waiting.Return(&p.request)
 	}
 }

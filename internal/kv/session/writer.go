@@ -101,6 +101,7 @@ type pendingWrite struct {
 	group      *group                         // nil until the write joins a group
 	abandoned  bool                           // the caller stopped waiting after the write was sent
 	alone      bool                           // must be sent in a group of its own
+	counted    bool                           // its earlier group was split after a failure; see IsCounted
 	callerLeft bool                           // see [Shared.Leave]
 }
 
@@ -351,6 +352,9 @@ func (w *Writer) nextGroup() *group {
 	g.access = g.size > 0 && g.writes[0].access
 	g.ticket = w.waiting.Send(g.size, builder.bytes)
 	g.ctx, g.cancel = context.WithCancelCause(w.ctx)
+	if g.size > 0 && g.writes[0].counted { // such a write is alone
+		g.ctx = withCounted(g.ctx)
+	}
 
 	w.admission.bound.Store(w.waiting.Bound())
 	w.forming = false
@@ -444,6 +448,10 @@ func (w *Writer) register(groupCtx context.Context, secret command.Proof) (comma
 	ctx, cancel := context.WithCancel(w.ctx)
 	defer cancel()
 	defer context.AfterFunc(groupCtx, func() { time.AfterFunc(registerOutlasts, cancel) })()
+
+	if IsCounted(groupCtx) {
+		ctx = withCounted(ctx)
+	}
 	return w.config.Send(ctx, command.EncodeRegister(secret))
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/kv/commitlevel"
 	"github.com/skiffdb/skiff/internal/kv/lease"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
@@ -73,19 +74,30 @@ func (h *Handle) admitWrite(ctx context.Context, w *session.Write) error {
 
 // Submit makes one attempt to apply a remote client's command. writes is the number of writes in
 // the command, for the metrics. The error is errs.ErrNotApplied or errs.ErrUnknownOutcome.
-func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int) (command.Result, error) {
+//
+// counted means that a node's metrics already have a failure of these writes, so that a further error
+// does not count. An error that does count carries problem.Counted.
+func (h *Handle) Submit(ctx context.Context, cmd []byte, writes int, counted bool) (command.Result, error) {
 	begun := time.Now()
 	res, err := h.Replica.SendForClient(ctx, h.caller, cmd)
 	if err != nil && ctx.Err() != nil {
 		h.Replica.ClientGaveUp(writes)
 	}
 
-	if err != nil && command.IsRegister(cmd) { // the write for which the client opens a session fails too
-		h.Counters.NotApplied.Add(1)
-	}
-	h.Counters.countCommand(begun, writes, res, err)
 	exemptFromSlowLog := writes == 0 || command.IsInBackground(cmd)
 	h.Counters.reportIfSlowWrite(ctx, begun, exemptFromSlowLog, res.Index, err)
+
+	switch {
+	case err == nil:
+		h.Counters.countCommand(begun, writes, res, nil)
+	case counted:
+	case command.IsRegister(cmd): // the write for which the client opens a session fails too
+		h.Counters.NotApplied.Add(1)
+		err = problem.Mark(problem.Counted, err)
+	case writes > 0:
+		h.Counters.countCommand(begun, writes, res, err)
+		err = problem.Mark(problem.Counted, err)
+	}
 	return res, err
 }
 

@@ -113,7 +113,7 @@ func (c *conn) serve(ctx context.Context, method byte, payload []byte) (reply []
 
 	ctx, end, err := c.node.Begin(ctx, isLongPoll(method))
 	if err != nil {
-		if method == protocol.MethodSubmit { // tell the client that its write has had no effect
+		if method == protocol.MethodSubmit || method == protocol.MethodResubmit { // the write has had no effect
 			err = errs.WithCause(errs.ErrNotApplied, err)
 		}
 		return nil, protocol.EncodeError(err)
@@ -150,8 +150,9 @@ func (c *conn) dispatch(ctx context.Context, method byte, payload []byte) (reply
 // requests holds the handlers that need per-connection state: a memory quota, a view, a watch, or a
 // slot to wait in a per-key queue.
 var requests = protocol.Table[*conn]{
-	protocol.MethodSubmit: (*conn).submit,
-	protocol.MethodGet:    (*conn).get,
+	protocol.MethodSubmit:   (*conn).serveSubmit,
+	protocol.MethodResubmit: (*conn).serveResubmit,
+	protocol.MethodGet:      (*conn).get,
 
 	protocol.MethodOpenView:  (*conn).openView,
 	protocol.MethodCloseView: (*conn).closeView,

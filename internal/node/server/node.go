@@ -41,8 +41,9 @@ type Node struct {
 // their key space prefix, see package keyspace.
 type Database interface {
 	// Submit makes one attempt to apply a command that contains the given number of writes. The
-	// error is errs.ErrNotApplied or errs.ErrUnknownOutcome.
-	Submit(ctx context.Context, cmd []byte, writes int) (command.Result, error)
+	// error is errs.ErrNotApplied or errs.ErrUnknownOutcome. counted means that a node's metrics
+	// already have a failure of these writes.
+	Submit(ctx context.Context, cmd []byte, writes int, counted bool) (command.Result, error)
 	// CheckCommand returns an error if the node must not propose the command.
 	CheckCommand(ctx context.Context, c *command.Command) error
 

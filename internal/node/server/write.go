@@ -9,8 +9,16 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// submit makes one attempt to apply a client's command.
-func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
+func (c *conn) serveSubmit(ctx context.Context, cmd []byte) ([]byte, error) {
+	return c.submit(ctx, cmd, false /* counted */)
+}
+
+func (c *conn) serveResubmit(ctx context.Context, cmd []byte) ([]byte, error) {
+	return c.submit(ctx, cmd, true /* counted */)
+}
+
+// submit makes one attempt to apply a client's command. See [Database.Submit] for counted.
+func (c *conn) submit(ctx context.Context, cmd []byte, counted bool) ([]byte, error) {
 	decoded, err := c.node.Decode(cmd)
 	// For these kinds, clients must use MethodChangeRights and MethodKeepPrevious.
 	if err == nil && (decoded.Kind == command.KindAccess || decoded.Kind == command.KindPrevious) {
@@ -35,7 +43,7 @@ func (c *conn) submit(ctx context.Context, cmd []byte) ([]byte, error) {
 		}
 	}
 
-	res, err := c.db.Submit(ctx, cmd, len(decoded.Writes))
+	res, err := c.db.Submit(ctx, cmd, len(decoded.Writes), counted)
 	recordSession(res.Index)
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"encoding/json"
 	"strings"
 	"testing"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/console"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -78,7 +80,7 @@ func TestExitCodeOfTheVerdict(t *testing.T) {
 	}
 }
 
-// Each command is a new client, which fails before it can send its write.
+// Each command is a new client, which fails before it can send its write. Its retries do not count.
 func TestPutsWithoutQuorumAreCounted(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -91,8 +93,76 @@ func TestPutsWithoutQuorumAreCounted(t *testing.T) {
 		for range puts {
 			s.skiff(0, "put", "k", "v")
 		}
-		if got := s.Node(0).Stats().Writes; got.NotApplied < puts || got.Unknown > 0 {
-			t.Errorf("got %+v, want at least %d writes that were not applied, and none unknown", got, puts)
+		if got := s.Node(0).Stats().Writes; got.NotApplied != puts || got.Unknown > 0 {
+			t.Errorf("got %+v, want %d writes that were not applied, and none unknown", got, puts)
+		}
+	})
+}
+
+// A client with a session retries its write at each surviving node. All of them together count it once.
+func TestRetriesOfAClientAreNotCounted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &scene{Cluster: skifftest.New(t, 5), t: t}
+		nodes := []string{s.Address(0), s.Address(1)}
+		db, err := skiff.Dial(t.Context(), nodes, skiff.DialOptions{Transport: s.Transport("client")})
+		require.NoError(t, err)
+		defer db.Close()
+		require.NoError(t, db.Put([]byte("k"), nil, nil))
+
+		for i := 2; i < 5; i++ {
+			s.Kill(i)
+		}
+		time.Sleep(time.Minute)
+		failed := func() (n uint64) {
+			for i := range nodes {
+				writes := s.Node(i).Stats().Writes
+				n += writes.NotApplied + writes.Unknown
+			}
+			return n
+		}
+		before := failed()
+
+		const puts = 3
+		for range puts {
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			_ = db.WithContext(ctx).Put([]byte("k"), nil, nil)
+			cancel()
+		}
+		if got := failed() - before; got != puts {
+			t.Errorf("got %d failed writes, want %d", got, puts)
+		}
+	})
+}
+
+func TestPageIsHealthyAfterOneFailedPut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := &scene{Cluster: skifftest.New(t, 3), t: t}
+		page := console.Handler(s.Node(0))
+		watch := func(seconds int) (views string) {
+			for range seconds {
+				time.Sleep(time.Second)
+				views += get(page, "/state").Body.String()
+			}
+			return views
+		}
+
+		s.Kill(1)
+		s.Kill(2)
+		watch(5)
+		s.skiff(0, "put", "k", "v", "--timeout", "5s")
+		s.Restart(1)
+		s.Restart(2)
+
+		if views := watch(30); strings.Contains(views, "have failed") {
+			t.Error("the web UI warns of failed writes, want no warning")
+		}
+		if view := watch(1); !strings.Contains(view, "Healthy") {
+			t.Errorf("got %.200s, want Healthy", view)
+		}
+		if got := s.Node(0).Stats().Writes; got.NotApplied+got.Unknown != 1 {
+			t.Errorf("got %+v, want one failed write", got)
 		}
 	})
 }

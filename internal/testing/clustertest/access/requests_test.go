@@ -44,6 +44,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 		}
 		requests := map[byte][]byte{
 			protocol.MethodSubmit:       command.EncodeRegister(command.Proof{}),
+			protocol.MethodResubmit:     command.EncodeRegister(command.Proof{}),
 			protocol.MethodGet:          append([]byte{byte(skiff.StaleReads)}, key...),
 			protocol.MethodHas:          append([]byte{byte(skiff.StaleReads)}, key...),
 			protocol.MethodOpenView:     append(number, byte(skiff.StaleReads)),
