@@ -286,7 +286,8 @@ func goVersion() string {
 }
 
 // WriteStats counts the writes through a node since it was created, from its own process and from
-// clients. Each put, delete, batch and commit counts as one write. A client's retries count again.
+// clients. Each put, delete, batch and commit counts as one write. A client's write counts as
+// failed at its first failed attempt, and only once. If a retry succeeds, it counts as applied too.
 // Writes that are too large or denied do not count.
 type WriteStats struct {
 	OK         uint64 `json:"ok"`          // applied
