@@ -104,7 +104,8 @@ func printPeerNotes(w io.Writer, peers []skiff.MemberStatus) {
 	printLines(w, maxLine, problemLines(slices.DeleteFunc(verdict.Problems, isElsewhere)))
 	if len(counted) > 0 {
 		fmt.Fprintf(w, "warning: %d of %d nonvoters are unreachable; -o json has the errors, "+
-			"and 'skiff placement set --remove-after 2m' removes such members\n", len(counted), len(peers)-verdict.Voters)
+			"and the leader removes such members if the placement policy has --remove-after\n",
+			len(counted), len(peers)-verdict.Voters)
 	}
 	fmt.Fprintln(w, toleranceLine(verdict))
 }
