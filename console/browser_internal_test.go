@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -401,6 +402,102 @@ func TestAddressesStayOnOneLineInBrowser(t *testing.T) {
 		s.members[i].Voter = true // so that none is folded
 	}
 	openPage(t, pageOf(newView(s, nil, exampleHistory(s), nil)), watchNames)("15 names, broken at []")
+}
+
+// watchCharts reports the charts' opacity and their current values.
+const watchCharts = `setInterval(() => {
+  const values = new Set([...document.querySelectorAll("#curves .value")].map(e => e.textContent));
+  fetch("said", { method: "POST", body: getComputedStyle($("curves")).opacity + "; " + [...values] + "." });
+}, 100);`
+
+func TestChartsOfAFailedNodeInBrowser(t *testing.T) {
+	testmode.OnlyFull(t)
+	s := three()
+	h := exampleHistory(s)
+	s.members, s.self.State = nil, skiff.StateFailed
+	openPage(t, pageOf(newView(s, nil, h, nil)), watchCharts)("0.4; not measured.")
+}
+
+// watchDoubleClicks double-clicks two buttons, and reports the requests. After the server has closed,
+// it writes a key, and reports the headline and the hint.
+const watchDoubleClicks = `const loading = setInterval(async () => {
+  if (!v) return;
+  clearInterval(loading);
+  const realFetch = fetch, say = text => realFetch("said", { method: "POST", body: text }), actions = [];
+  fetch = (url, options) => { if (options?.body) actions.push(options.body.get("do")); return realFetch(url, options); };
+  for (const button of [parts[0].button, parts.cuts["0-1"]]) {
+    for (const detail of [1, 2]) button.dispatchEvent(new MouseEvent("click", { detail }));
+  }
+  await say(actions + ".");
+
+  while (!document.body.className) await new Promise(wake => setTimeout(wake, 50));
+  document.querySelector("#play button").click();
+  setInterval(() => say(document.title + " " + $("hint").textContent), 100);
+}, 100);`
+
+func TestDoubleClickAndEndOfDemoInBrowser(t *testing.T) {
+	testmode.OnlyFull(t)
+	s := three()
+	s.playground = true
+	v := newView(s, nil, newHistory(), nil)
+	var ended atomic.Bool
+	says := openPage(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case ended.Load():
+			panic(http.ErrAbortHandler) // closes the connection
+		case r.URL.Path == "/change":
+			writeJSON(w, v)
+		default:
+			pageOf(v).ServeHTTP(w, r)
+		}
+	}), watchDoubleClicks)
+
+	says("stop,cut.")
+	ended.Store(true)
+	says("! Skiff: The demo has ended. Nothing has changed: the demo has ended.")
+}
+
+// watchRows reports the state in each row of the member table that has the colour of errors.
+const watchRows = `setInterval(() => {
+  const colour = e => getComputedStyle(e).color, error = document.querySelector(".error");
+  const rows = [...$("rows").rows].filter(tr => colour(tr.cells[0]) === colour(error));
+  fetch("said", { method: "POST", body: rows.map(tr => tr.cells[2].textContent) + "." });
+}, 100);`
+
+func TestRowOfADeadReplicaInBrowser(t *testing.T) {
+	testmode.OnlyFull(t)
+	s := withPods(12).kill(3, 7)
+	openPage(t, pageOf(newView(s, nil, newHistory(), nil)), watchRows)("since 14:10: connection refused.")
+}
+
+// watchPorts lays the page out in many widths, and reports how often a port takes two lines.
+const watchPorts = `const loading = setInterval(() => {
+  if (!v) return;
+  clearInterval(loading);
+  let broken = 0, ports = 0;
+  for (let width = 320; width < 1000; width += 16) {
+    document.body.style.width = width + "px";
+    build();
+    show(v);
+    for (const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT); texts.nextNode();) {
+      for (const { index } of texts.currentNode.data.matchAll(/:9490/g)) {
+        const range = new Range();
+        range.setStart(texts.currentNode, index);
+        range.setEnd(texts.currentNode, index + 5);
+        ports++;
+        if (new Set([...range.getClientRects()].map(r => r.top)).size > 1) broken++;
+      }
+    }
+  }
+  fetch("said", { method: "POST", body: ports ? broken + " broken" : "no ports" });
+}, 100);`
+
+func TestPortsStayOnOneLineInBrowser(t *testing.T) {
+	testmode.OnlyFull(t)
+	const domain = ".skiff.production.svc.cluster.local"
+	s := example("skiff0"+domain, "skiff1"+domain, "skiff2"+domain).kill(10, 2)
+	s.members[2].Error = "dial skiff2" + domain + ":9490: connection refused"
+	openPage(t, pageOf(newView(s, nil, exampleHistory(s), nil)), watchPorts)("0 broken")
 }
 
 // picture takes a screenshot of a page after a delay.

@@ -49,7 +49,19 @@ func pollNode(ctx context.Context, node *skiff.Node) situation {
 			s.self = *p.Stats // from the same moment as the others
 		}
 	}
+
+	if s.first(func(m *member) bool { return !m.Voter && !m.isRunning() }) != nil {
+		s.removeAfter = removeAfter(ctx, node)
+	}
 	return s
+}
+
+// removeAfter returns [skiff.Placement.RemoveAfter] from the node's own state, or 0 if it cannot read that.
+func removeAfter(ctx context.Context, node *skiff.Node) time.Duration {
+	ctx, cancel := context.WithTimeout(database.Uncounted(ctx), time.Second)
+	defer cancel()
+	policy, _ := node.DB().WithConsistency(skiff.StaleReads).Cluster().Placement(ctx)
+	return policy.RemoveAfter
 }
 
 // pageHandler serves the page, its assets and its JSON state, under any path prefix.

@@ -119,7 +119,6 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 
 	total := len(s.voters())
 	lost := s.lostVoters()
-	takesLong := !s.leaderlessSince.IsZero() && s.now.Sub(s.leaderlessSince) > slowElection
 	d := diagnosis{signWait, "Electing a leader.", "No action is needed. Writes wait for about a second.", noCommand}
 
 	// A member is cutOffFromHere if this node cannot connect to it, but some member gets its heartbeats.
@@ -133,7 +132,7 @@ func (s *situation) diagnoseNoLeader() diagnosis {
 	case s.cutsPreventQuorum():
 		return diagnosis{signBad, "No quorum: no node can reach a majority.",
 			"Writes are blocked; committed data is safe. Reconnect a link.", noCommand}
-	case takesLong:
+	case s.electionIsSlow():
 		return diagnosis{signBad,
 			fmt.Sprintf("No leader%s, although %d of %d voters are reachable.",
 				s.sinceSuffix(s.leaderlessSince), total-len(lost), total),
@@ -305,7 +304,7 @@ func (s *situation) diagnoseDownMembers() diagnosis {
 
 	mayBeGone := kind == "members" && !slices.ContainsFunc(lost, func(m *member) bool { return m.Connected })
 	if mayBeGone { // an orchestrator replaces a pod instead of restarting it
-		advice, command := s.removalAdvice()
+		advice, command := s.removalAdvice(lost)
 		d.Todo = s.writesText() + " " + advice
 		d.Command = command
 		return d
@@ -349,14 +348,26 @@ func (s *situation) failingWritesText() string {
 	return "More than 5% of the recent writes through " + joinNames(shortNames(failing), "and") + " have failed."
 }
 
-// removalAdvice is for unreachable nonvoters. A new policy has three voters, unless it is told more.
-func (s *situation) removalAdvice() (advice, command string) {
-	command = "skiff placement set --remove-after 2m"
-	if voters := len(s.voters()); voters > 3 && s.leader().Stats.Placement == nil {
-		command += fmt.Sprint(" --voters ", voters)
+// removalAdvice is for unreachable nonvoters. It says when the leader will have removed them all, or
+// how to make it do so.
+func (s *situation) removalAdvice(lost []*member) (advice, command string) {
+	advice = "If such a replica still exists, check its process and its network. " +
+		"One that was replaced needs no restart; "
+	if s.removeAfter == 0 {
+		command = "skiff placement set --remove-after 2m"
+		if voters := len(s.voters()); voters > 3 && s.leader().Stats.Placement == nil {
+			command += fmt.Sprint(" --voters ", voters) // a new policy would have three
+		}
+		return advice + "the leader removes it if this is set:", command
 	}
-	return "If such a replica still exists, check its process and its network. " +
-		"One that was replaced needs no restart; the leader removes it if this is set:", command
+
+	// The leader's timer starts a moment after its last contact, and the page shows only minutes.
+	latest := slices.MinFunc(lost, func(a, b *member) int { return cmp.Compare(s.downFor(a), s.downFor(b)) })
+	due := s.now.Add(s.removeAfter - s.downFor(latest)).Add(time.Minute)
+	if s.now.After(due) {
+		return advice + "its removal is overdue. This shows what the leader waits for:", "skiff placement plan"
+	}
+	return advice + "the leader will remove it by about " + s.formatTime(due) + ".", noCommand
 }
 
 // replaceCommand returns the command line that replaces a lost member with a new node.
@@ -609,20 +620,27 @@ func zone(m *member) string { return strings.Trim(m.Region+"/"+m.Zone, "/") }
 
 // lastUnreachableSince returns when the last of the members became unreachable, or zero if that is unknown.
 func lastUnreachableSince(members []*member) time.Time {
+	if slices.ContainsFunc(members, func(m *member) bool { return m.unreachableSince.IsZero() }) {
+		return time.Time{}
+	}
 	last := slices.MaxFunc(members, func(a, b *member) int { return a.unreachableSince.Compare(b.unreachableSince) })
 	return last.unreachableSince
 }
 
-// sinceSuffix formats t as the suffix " since 15:04", with the date after 12 hours. It returns "" for the
-// zero time.
+// sinceSuffix formats t as the suffix " since 15:04". It returns "" for the zero time.
 func (s *situation) sinceSuffix(t time.Time) string {
-	switch {
-	case t.IsZero():
+	if t.IsZero() {
 		return ""
-	case s.now.Sub(t) < 12*time.Hour:
-		return " since " + t.Format("15:04")
 	}
-	return " since " + t.Format("2 Jan, 15:04")
+	return " since " + s.formatTime(t)
+}
+
+// formatTime formats t as "15:04", with the date if it is 12 hours or more from now.
+func (s *situation) formatTime(t time.Time) string {
+	if s.now.Sub(t).Abs() < 12*time.Hour {
+		return t.Format("15:04")
+	}
+	return t.Format("2 Jan, 15:04")
 }
 
 // sentence capitalizes an error text and adds a period.

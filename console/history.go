@@ -31,7 +31,8 @@ type history struct {
 	leaderlessSince  time.Time            // zero while there is a leader
 	leaderlessNoted  bool                 // a "no leader" note has been added for the current outage
 	unreachableSince map[string]time.Time // by member address
-	seen             map[string]bool      // the members to which this node has lost a connection
+	disconnectedAt   map[string]time.Time // when this node lost its last connection to a member
+	noQuorumAt       time.Time            // the latest poll at which no quorum was reachable
 	founding         bool                 // the node may be bootstrapping the cluster; see trackFounding
 	firstLeader      skiff.NewLeader      // the first leader after the start
 	inferredAt       time.Time            // when trackFounding recorded that leader's election, if it did
@@ -63,7 +64,7 @@ type sample struct {
 }
 
 func newHistory() *history {
-	return &history{unreachableSince: map[string]time.Time{}, seen: map[string]bool{}}
+	return &history{unreachableSince: map[string]time.Time{}, disconnectedAt: map[string]time.Time{}}
 }
 
 // record records events and samples until the node has stopped.
@@ -109,15 +110,18 @@ func (h *history) onEvent(e skiff.Event) {
 	case skiff.Ready:
 		h.leaderlessSince = time.Time{}
 	case skiff.PeerFailed:
-		if h.seen[e.Peer] { // otherwise it may have failed long before this node started
-			h.onUnreachable(e.Peer, at)
+		// Idle connections close too, and a follower dials most members only after the next
+		// election. So only a recent disconnection says when a member has failed.
+		if lost := h.disconnectedAt[e.Peer]; at.Sub(lost) <= maxPollGap {
+			h.onUnreachable(e.Peer, lost)
 		}
 	case skiff.Disconnected:
-		if len(h.seen) >= maxUnreachable {
-			clear(h.seen) // bounds the memory
+		if len(h.disconnectedAt) >= maxUnreachable {
+			clear(h.disconnectedAt) // bounds the memory
 		}
-		h.seen[e.Peer] = true
+		h.disconnectedAt[e.Peer] = at
 	case skiff.Connected:
+		delete(h.disconnectedAt, e.Peer)
 		h.onReachable(e.Peer, at)
 	case skiff.Joined:
 		h.addNote(at, signJoin, e.Peer, "joined")
@@ -235,6 +239,34 @@ func (h *history) trackLeader(s *situation) {
 	s.tenure = s.now.Sub(h.termSeen)
 }
 
+// trackQuorum sets s.noQuorumAt. It needs the result of findCutOff.
+func (h *history) trackQuorum(s *situation) {
+	if s.spareVoters() < 0 || s.cutsPreventQuorum() {
+		h.noQuorumAt = s.now
+	}
+	s.noQuorumAt = h.noQuorumAt
+}
+
+// trackOutage sets m.unreachableSince for a member that has not responded to a poll, if that time is
+// known. respondedAt is its latest response, or zero. It needs the result of trackLeader.
+func (h *history) trackOutage(s *situation, m *member, respondedAt time.Time) {
+	contactAt := s.now.Add(-m.LastContact)
+	switch {
+	case m.LastContact >= 0 && !contactAt.Before(s.leaderSince): // it may have outlived an earlier term's contact
+		hasReturned := contactAt.Sub(h.unreachableSince[m.Address]) > maxPollGap
+		if hasReturned && m.LastContact > maxPollGap { // and has failed again, all unseen by this node
+			delete(h.unreachableSince, m.Address)
+		}
+		if respondedAt.After(contactAt) {
+			contactAt = respondedAt
+		}
+		h.onUnreachable(m.Address, contactAt)
+	case s.now.Sub(respondedAt) <= maxPollGap:
+		h.onUnreachable(m.Address, s.now)
+	}
+	m.unreachableSince = h.unreachableSince[m.Address]
+}
+
 // onUnreachable records that a member has been unreachable since at. The earliest report wins.
 func (h *history) onUnreachable(peer string, at time.Time) {
 	before, known := h.unreachableSince[peer]
@@ -307,6 +339,11 @@ func (h *history) addSample(now time.Time, s skiff.Stats) {
 		h.leaderlessSince = time.Time{}
 	}
 	h.noteLeaderless(now)
+
+	if !isRunningState(s.State) { // it knows nothing about the cluster's load, not even that it is 0
+		h.lastStats = s
+		return
+	}
 
 	othersLoad, polled := h.peers.take(now)
 	total := loadOf(h.lastStats, s).plus(othersLoad)

@@ -176,6 +176,9 @@ func (s *situation) memberTable(loads map[string]load) [][]string {
 	for i := range s.members {
 		m := &s.members[i]
 		role, state := s.roleAndState(m)
+		if reason := m.errorText(); reason != "" {
+			state = strings.TrimPrefix(state+": "+reason, ": ")
+		}
 		row := []string{hostPort(m.Address), role, state, zone(m)}
 		if m.isRunning() {
 			row = append(row, m.cells(loads[m.Address])...)

@@ -104,6 +104,7 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 
 	o.history.mu.Lock()
 	defer o.history.mu.Unlock()
+	o.history.trackLeader(s)
 
 	loads := map[string]load{}
 	previous := o.members
@@ -120,15 +121,7 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 		if !m.isRunning() {
 			m.keys = past.keys // keep showing its last known keys
 			past.latencies = nil
-			// LastContact is -1 if it is unknown, and past.stats is nil if the member has never
-			// responded.
-			if m.LastContact >= 0 || past.stats != nil {
-				// The leader's last contact can be from an earlier term, and older than the
-				// member's last response to this node.
-				unreachableFor := min(max(m.LastContact, 0), s.now.Sub(past.respondedAt))
-				o.history.onUnreachable(m.Address, s.now.Add(-unreachableFor))
-			}
-			m.unreachableSince = o.history.unreachableSince[m.Address]
+			o.history.trackOutage(s, m, past.respondedAt)
 			continue
 		}
 
@@ -147,10 +140,10 @@ func (o *observer) recordPoll(s *situation) map[string]load {
 	o.history.peers.add(othersLoad, o.polledAt, s.now)
 	o.polledAt = s.now
 
-	o.history.trackLeader(s)
 	s.findSlow()
 	s.findTransfers()
 	s.findCutOff()
+	o.history.trackQuorum(s)
 	return loads
 }
 

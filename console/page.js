@@ -4,13 +4,17 @@
 const $ = id => document.getElementById(id);
 function make(ns, tag, attrs = {}, ...kids) {
   const e = document.createElementNS(ns, tag);
-  for (const k in attrs) k === "text" ? e.textContent = attrs[k] : e.setAttribute(k, attrs[k]);
+  for (const k in attrs) k === "text" ? setText(e, attrs[k]) : e.setAttribute(k, attrs[k]);
   e.append(...kids);
   return e;
 }
+function setText(e, text) { // a long address may wrap, but not inside its port: 9490 would read as 94
+  const pieces = e instanceof HTMLElement ? String(text).split(/(:\d+|\/tcp\/\d+)/) : [text];
+  e.replaceChildren(...pieces.map((piece, i) => i % 2 ? el("span", { class: "port" }, piece) : piece).filter(piece => piece !== ""));
+}
 const el = (...a) => make("http://www.w3.org/1999/xhtml", ...a);
 const dr = (...a) => make("http://www.w3.org/2000/svg", ...a);
-const set = (e, text) => { if (e.textContent !== text) e.textContent = text; };
+const set = (e, text) => { if (e.textContent !== text) setText(e, text); };
 const swap = (e, ...kids) => { if (e.textContent !== kids.map(k => k.textContent).join("")) e.replaceChildren(...kids); };
 const num = n => n < 10 && n % 1 ? n.toFixed(1) : Math.round(n).toLocaleString("en");
 const clock = t => new Date((t + v.Offset) * 1000).toISOString().slice(11, 16); // in the server's time zone, like its texts
@@ -175,7 +179,8 @@ function drawEvents(out, x, rows) { // icons keep their time position; nearby ic
 }
 function drawCurves() {
   const W = $("curves").clientWidth, out = dr("svg", {}), x = t => (t - v.Now + 600) / 600 * W, data = v.Samples.filter(d => d.t > v.Now - 600);
-  const at = cursor == null ? data.at(-1) : data.findLast(d => d.t <= v.Now - cursor && d.t > v.Now - cursor - 10), ms = n => num(n) + " ms";
+  const sampleAt = t => data.findLast(d => d.t <= t && d.t > t - 10), latest = !v.Unmeasured && data.at(-1)?.t > v.Now - 10 ? data.at(-1) : undefined;
+  const at = cursor == null ? latest : sampleAt(v.Now - cursor), ms = n => num(n) + " ms";
   const scoped = text => at.l ? text + " (this node only)" : text;
   const rows = [
     ["Log entries committed/s", at && num(at.c), "c"],
@@ -198,6 +203,7 @@ function drawCurves() {
   out.append(dr("text", { x: W, y: end + 12, "text-anchor": "end", text: "now" }));
   if (cursor != null) out.append(dr("path", { d: `M${x(v.Now - cursor)} 0V${end}`, stroke: "var(--ink)" }));
   out.setAttribute("width", W); out.setAttribute("height", end + 20 + lanes * 16);
+  $("curves").classList.toggle("unmeasured", v.Unmeasured);
   $("local").hidden = !data.some(d => d.l);
   $("curves").replaceChildren(out);
   $("curves").setAttribute("aria-valuenow", 200 - Math.round((cursor || 0) / 3));
@@ -255,9 +261,10 @@ function drawTable([headings, ...rows]) { // a selection is lost if its elements
   rows.forEach((row, i) => {
     const tr = old.get(row[0]) ?? el("tr");
     if (body.rows[i] !== tr) body.insertBefore(tr, body.rows[i] ?? null);
+    tr.className = v.Members.some(m => m.Title === row[0] && !m.Runs) ? "down" : "";
     const outdated = tr.cells[1]?.textContent !== row[1] || tr.cells[2]?.textContent.split(",")[0] !== (row[2] || "–").split(",")[0]; // a new role or state matters more than a selection
     row.forEach((text, k) => {
-      const cell = tr.cells[k] ?? tr.insertCell(), selected = cell.firstChild && !selection.isCollapsed && selection.containsNode(cell.firstChild, true);
+      const cell = tr.cells[k] ?? tr.insertCell(), selected = !selection.isCollapsed && [...cell.childNodes].some(node => selection.containsNode(node, true));
       if (!selected || outdated) set(cell, text || "–");
     });
   });
@@ -287,7 +294,7 @@ function build() { // called when the members or the window change
     p.li = el("li", { title: m.Title }, p.spot, el("p", { class: "name" }, el("span", { text: m.Name[0] }), el("b", { text: m.Name[1] }), el("span", { text: m.Name[2] })), p.role, p.state, p.count, p.error);
     if (v.Playground) {
       p.button = el("button"); p.keys = el("ul", { class: "keys", "aria-label": "Keys of " + m.Name[1] });
-      p.button.onclick = () => change({ do: v.Members[i].Runs ? "stop" : "start", node: i });
+      onToggle(p.button, () => change({ do: v.Members[i].Runs ? "stop" : "start", node: i }));
       p.li.append(p.button, p.keys);
     }
     return p;
@@ -302,15 +309,17 @@ function build() { // called when the members or the window change
   parts.cuts = {};
   for (const a of parts) for (const b of parts.slice(a.i + 1)) {
     const button = parts.cuts[a.i + "-" + b.i] = el("button", { class: "cut" });
-    button.onclick = () => change({ do: "cut", node: a.i, other: b.i });
+    onToggle(button, () => change({ do: "cut", node: a.i, other: b.i }));
     $("picture").append(button);
   }
 }
 
+function onToggle(button, toggle) { button.onclick = e => { if (e.detail < 2) toggle(); }; } // a double click's second click would undo the first
 function notify(text, ms) { notice = [text, performance.now() + ms]; set($("hint"), text); } // replaces the hint for a while
 async function change(what) { // only in a playground
   if (what.do === "write") notify(`Writing ${what.key}: waiting for a quorum …`, Infinity);
-  const mine = ++asked, answer = await fetch(urlOf("change"), { method: "POST", body: new URLSearchParams(what) }).catch(e => ({ text: () => e.message }));
+  const mine = ++asked, answer = await fetch(urlOf("change"), { method: "POST", body: new URLSearchParams(what) }).catch(() => null);
+  if (!answer) return notify("Nothing has changed: the demo has ended.", 5000);
   if (!answer.ok) return notify(await answer.text(), 5000);
   if (what.do === "write") notify(`Committed: ${what.key} = ${what.value}`, 3000);
   receive(mine, await answer.json());
@@ -335,6 +344,7 @@ addEventListener("resize", () => {
 
 let asked = 0, shown = 0, notice = ["", 0], silent = null; // silent is when the page's own node last answered, if it has stopped
 let refusal = ""; // the HTTP status of the latest poll, if that was an error
+let disconnected = false; // the latest poll has lost its connection, or got none; a timeout does not count
 function receive(number, view) { // responses can arrive out of order
   if (number < shown) return;
   shown = number;
@@ -343,6 +353,7 @@ function receive(number, view) { // responses can arrive out of order
 function unanswered() { // the page cannot tell a failed node from a failed proxy, or from its own network
   silent ??= v ? clock(v.Now) : new Date().toTimeString().slice(0, 5);
   document.body.className = "stale";
+  if (v?.Playground && disconnected) return say("leave", "The demo has ended.", "To start a new one, run:", "skiff demo");
   say("bad", `No data from this node since ${silent}${refusal && ": HTTP status " + refusal}.`,
     "The data below is stale. Check your connection, and open the web UI of another member before you restart this one.", "");
 }
@@ -360,8 +371,9 @@ async function ask() {
   try {
     const answer = await fetch(urlOf("state"), { signal: AbortSignal.timeout(10000) });
     refusal = answer.ok ? "" : answer.status;
+    disconnected = false;
     if (answer.ok) view = await answer.json();
-  } catch { refusal = ""; }
+  } catch (e) { refusal = ""; disconnected = e instanceof TypeError; }
   pending = false;
   setTimeout(ask, 1000);
   if (!view) return unanswered();

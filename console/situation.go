@@ -17,6 +17,8 @@ type situation struct {
 	leaderSince     time.Time     // when the leader was elected; zero if unknown
 	leaderlessSince time.Time     // zero while there is a leader
 	tenure          time.Duration // lower bound for how long the leader has led
+	noQuorumAt      time.Time     // the latest poll at which no quorum was reachable; zero if none
+	removeAfter     time.Duration // of the placement policy; 0 if the leader removes no members
 
 	self       skiff.Stats // stats of the page's own node; not set in a playground
 	stopReason string      // why that node has stopped
@@ -144,6 +146,17 @@ func (s *situation) cutsPreventQuorum() bool {
 
 // spareVoters returns how many voters are reachable beyond a quorum. It is negative without a quorum.
 func (s *situation) spareVoters() int { return len(s.voters()) - len(s.lostVoters()) - s.majority() }
+
+// electionIsSlow reports whether a quorum has been reachable for slowElection without electing a leader.
+// The time without a quorum does not count. The voters' uptime shows it even if no page was open.
+func (s *situation) electionIsSlow() bool {
+	if s.leaderlessSince.IsZero() {
+		return false
+	}
+	lasts := s.now.Sub(s.leaderlessSince) > slowElection && s.now.Sub(s.noQuorumAt) > slowElection
+	longRunning := s.filter(func(m *member) bool { return m.Voter && m.isRunning() && m.Stats.Uptime > slowElection })
+	return lasts && len(longRunning) >= s.majority()
+}
 
 // downFor returns a lower bound for how long the leader has been unable to reach a member.
 // LastContact alone is not such a bound: it can be from an earlier term, or be missing (-1).

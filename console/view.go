@@ -34,6 +34,7 @@ type view struct {
 	Table      [][]string // the member table, header first
 	Notes      []note     // the event list
 	Samples    []sample   // request rates and latencies over time
+	Unmeasured bool       // the page's node is not running, so Samples has nothing current
 	Disk       *diskView
 	Also       [][2]string // the features in use, see addonSummary
 }
@@ -81,6 +82,7 @@ func newView(s *situation, loads map[string]load, h *history, addonLines [][2]st
 		Majority:   s.majority(),
 		Cuts:       s.cuts,
 		Playground: s.playground,
+		Unmeasured: !s.playground && !isRunningState(s.self.State),
 		Figures:    s.raftMetrics(),
 		Table:      s.memberTable(loads),
 		Disk:       s.disk(),
