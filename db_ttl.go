@@ -28,7 +28,7 @@ func (db *DB) WithTTL(ttl time.Duration) *DB { return db.withLease(ttlLease(ttl)
 // KeepTTL returns a handle whose puts leave the TTL or the lease of each key as it is. A permanent
 // key stays permanent, and an expiring key expires no later. A put of a key that does not exist
 // fails with [ErrTTLUnspecified], because the key may have just expired. Each key counts twice
-// towards [Limits.MaxBatchSize].
+// towards [Limits.MaxBatchSize]. In a transaction, a put keeps the choice of an earlier put of its key.
 //
 // After an upgrade from 0.19.0 or earlier, puts fail with [ErrUnsupported] until the leader has
 // recorded the TTLs of the existing keys.

@@ -17,9 +17,10 @@ import (
 // transaction can then write keys with different TTLs.
 //
 //   - Keys are in the key space of db; see [DB.Extension].
-//   - Written keys get the TTL or lease of db. The last write of a key decides. If the handle that
-//     started the transaction has a TTL or a lease, db must choose too, for example
-//     [DB.WithoutTTL]. Otherwise a put fails with [ErrTTLUnspecified].
+//   - Written keys get the TTL or lease of db. The last write of a key decides, but [DB.KeepTTL]
+//     keeps the choice of an earlier put. If the handle that started the transaction has a TTL or a
+//     lease, db must choose too, for example [DB.WithoutTTL]. Otherwise a put fails with
+//     [ErrTTLUnspecified].
 //   - A write adds the conditions ([DB.While]) and the commit level ([DB.WithCommit]) of db to the
 //     commit. If the commit already has a different level, the write fails with [ErrRejected].
 //
@@ -90,12 +91,12 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
-	db := tr.writeDB
+	db, choosing := tr.writeDB, tr.opsThatChooseTTL(ops)
 	if db == tr.db { // the handle that started the transaction
 		if err := tr.txn.Write(ops...); err != nil {
 			return err
 		}
-		for _, op := range ops {
+		for _, op := range choosing {
 			delete(o.leases, string(op.Key))
 		}
 		return nil
@@ -119,8 +120,18 @@ func (o *commitOptions) write(tr *Transaction, ops []command.Op) error {
 	if err := tr.txn.Write(ops...); err != nil {
 		return err
 	}
-	o.recordOptions(db, ops)
+	o.recordOptions(db, choosing)
 	return nil
+}
+
+// opsThatChooseTTL returns those of the next operations whose keys get the lease of the writing
+// handle. The commit has only the last put of a key, so the state machine could not keep the TTL of an
+// earlier one.
+func (tr *Transaction) opsThatChooseTTL(ops []command.Op) []command.Op {
+	if tr.writeDB.lease != (keptLease{}) {
+		return ops
+	}
+	return slices.DeleteFunc(slices.Clone(ops), func(op command.Op) bool { return isPut(op) && tr.txn.HasPut(op.Key) })
 }
 
 // recordOptions adds the write options of the handle db to the transaction's commit. Its lease or

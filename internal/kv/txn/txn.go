@@ -331,6 +331,14 @@ func (t *Transaction) HasWritten(key []byte) bool {
 	return written
 }
 
+// HasPut reports whether the transaction has put key, and has not deleted it since.
+func (t *Transaction) HasPut(key []byte) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, written, err := t.writes.Get(key)
+	return written && err == nil
+}
+
 // HasWrites reports whether the transaction has put or deleted any key.
 func (t *Transaction) HasWrites() bool {
 	t.mu.Lock()
