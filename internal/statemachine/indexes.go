@@ -61,8 +61,10 @@ func (b *batch) planIndexes(w command.Write) ([]indexedRow, *command.Rejection, 
 	}
 
 	rows, work := b.indexedRows(w.Ops), 0
+	reader := b.newBackfillReader(rows)
+	defer reader.release()
 	for i := range rows {
-		if err := b.planRow(&rows[i]); err != nil {
+		if err := b.planRow(&rows[i], reader); err != nil {
 			return nil, nil, err
 		}
 		work += rows[i].work()
@@ -101,8 +103,8 @@ func (r *indexedRow) work() int {
 }
 
 // planRow sets the lists that a row has before and after the write.
-func (b *batch) planRow(r *indexedRow) error {
-	stored, _, err := b.get(r.index.InternalKey(indexing.KindList, r.row))
+func (b *batch) planRow(r *indexedRow, reader backfillReader) error {
+	stored, _, err := b.getNext(reader.lists, r.index.InternalKey(indexing.KindList, r.row))
 	if err != nil {
 		return err
 	}
@@ -111,7 +113,7 @@ func (b *batch) planRow(r *indexedRow) error {
 	if r.write != nil {
 		r.after, err = r.listOfWrittenRow()
 	} else {
-		r.after, err = b.listOfStoredRow(r)
+		r.after, err = b.listOfStoredRow(r, reader.rows)
 	}
 	return err
 }
@@ -179,13 +181,13 @@ func (r *indexedRow) listOfWrittenRow() (indexing.List, error) {
 
 // listOfStoredRow returns the list of a row that the write only declares. A row that has changed
 // since the sender read it keeps what that change has given it.
-func (b *batch) listOfStoredRow(r *indexedRow) (indexing.List, error) {
+func (b *batch) listOfStoredRow(r *indexedRow, rows *storage.Iterator) (indexing.List, error) {
 	hasEntries := r.before != "" && r.before != indexing.Unindexed
 	if hasEntries || r.declaration.Basis != indexing.ForStored {
 		return r.before, nil
 	}
 
-	version, err := b.version(r.index.RowKey(r.row))
+	version, err := b.nextVersion(rows, r.index.RowKey(r.row))
 	if version == 0 || version > r.declaration.Snapshot {
 		return r.before, err
 	}
