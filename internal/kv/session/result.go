@@ -175,8 +175,8 @@ func indexCause(encoded []byte, opIndex int) error {
 	if record.Kind == indexing.KindDeclaration {
 		return record.OtherFunctionError(record.Rest)
 	}
-	return fmt.Errorf("no room for index %.100q: the limits are %d indexes of a table, and %d in a cluster; drop one",
-		record.Name, indexing.MaxPerTable, indexing.MaxIndexes)
+	return fmt.Errorf("no room for index %.100q: the limits are %d indexes of a table, and %d in a cluster; "+
+		`drop one ("skiff sizes" lists them)`, record.Name, indexing.MaxPerTable, indexing.MaxIndexes)
 }
 
 // noExpiryCause returns an error that names the key of the operation at opIndex of the encoded write,
@@ -216,6 +216,10 @@ func conflictKey(conditions []command.Condition, violated int) string {
 
 // describeViolation returns why a condition did not hold.
 func describeViolation(c command.Condition) error {
+	if record, ok := indexing.Parse(c.Key); ok {
+		return fmt.Errorf("%s has changed", record.Describe())
+	}
+
 	key := keyspace.Describe(c.Key)
 	switch {
 	case c.Kind == command.CondRange:

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
@@ -88,7 +89,8 @@ type SelfConflicts struct {
 // one of the keys that were written while its function ran, and otherwise resets the count. It
 // reports whether the caller should log a warning.
 func (c *SelfConflicts) RecordConflict(tx *Transaction, written *WriteRecorder) (warn bool) {
-	i := slices.IndexFunc(written.keys, tx.HasRead)
+	// Skiff itself writes the records of indexes, and no caller could write them through tx instead.
+	i := slices.IndexFunc(written.keys, func(key []byte) bool { return !indexing.Space.Has(key) && tx.HasRead(key) })
 	if i < 0 {
 		c.count = 0
 		return false

@@ -221,7 +221,10 @@ func Reading(keys util.Range) Need {
 // String describes the operation, to complete the message "... may not".
 func (n Need) String() string {
 	if record, _, ok := n.indexedRows(); ok {
-		return fmt.Sprintf("%v index %.100q of table %.100q", n.Right, record.Name, record.Prefix)
+		return fmt.Sprintf("%v %s", n.Right, record.Describe())
+	}
+	if indexing.KindDefinition.Is(n.Keys.Start) && n.Right == Read {
+		return "list the indexes"
 	}
 
 	switch {

@@ -81,6 +81,11 @@ func (x Index) Overlaps(other Index) bool {
 	return strings.HasPrefix(x.Prefix, other.Prefix) || strings.HasPrefix(other.Prefix, x.Prefix)
 }
 
+// Describe names the index in a message.
+func (x Index) Describe() string {
+	return fmt.Sprintf("index %.100q of table %.100q", x.Name, x.Prefix)
+}
+
 // OtherFunctionError returns the error for a row whose entries differ from what the caller's function
 // gives.
 func (x Index) OtherFunctionError(row string) error {
