@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"sync"
 	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -76,6 +77,7 @@ type sharedState struct {
 	ttlLeases lease.Pool  // the leases that writes with a TTL share; see WithTTL
 	leaks     leakTracker // releases leaked iterators, snapshots and transactions
 	tables    knownTables // see addTable
+	indexes   sync.Map    // the state of open indexes, which package table manages
 
 	knownLevel atomic.Uint64 // cached lower bound of the cluster's feature level
 }

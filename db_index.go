@@ -2,9 +2,14 @@ package skiff
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/kv/tablehook"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/statemachine/indexing"
@@ -17,10 +22,15 @@ func init() {
 		IsExtension:     func(db *DB) bool { return db.space != keyspace.Users },
 		SameConnection:  func(a, b *DB) bool { return a.handle.sharedState == b.handle.sharedState },
 		Go:              func(db *DB, task func(context.Context)) { db.handle.leaks.background(task) },
+		SameRole:        func(a, b *DB) bool { return sameRole(a.backend, b.backend) },
+		Shared:          func(db *DB) *sync.Map { return &db.handle.indexes },
+		View:            (*DB).restartableView,
+		RestartAfter:    (*Tx).restartAfter,
 		ReadSnapshot:    (*Tx).readSnapshot,
 		SnapshotKeys:    (*Tx).snapshotKeys,
 		SnapshotVersion: (*Tx).snapshotVersion,
 		HasWrites:       func(tx *Tx) bool { return tx.tr.txn.HasWrites() },
+		HasRead:         func(tx *Tx, key []byte) bool { return tx.tr.txn.HasRead(tx.tr.space.Name(key)) },
 		HasWritten:      func(tx *Tx, key []byte) bool { return tx.tr.txn.HasWritten(tx.tr.space.Name(key)) },
 		WritesSince:     (*Tx).writesSince,
 		State:           func(tx *Tx, key any, create func() any) any { return tx.tr.txn.State(key, create) },
@@ -32,6 +42,44 @@ func (db *DB) requireIndexes(ctx context.Context) error {
 		return err
 	}
 	return db.wrap(ctx, "use an index", db.requireLevel(ctx, command.MinLevel))
+}
+
+func (db *DB) restartableView(ctx context.Context, fn func(*Tx) error) error {
+	return db.runTransaction(ctx, txnRunner{op: "view", readOnly: true, fn: fn, mayRestart: true})
+}
+
+// indexWait is the reason for restarting a transaction: a snapshot has too many unindexed rows.
+type indexWait struct {
+	index indexing.Index
+	wait  func(context.Context)
+}
+
+func (w *indexWait) Error() string { return w.index.Describe() + " is adding unindexed rows" }
+
+// restartAfter implements tablehook.IndexHooks.RestartAfter. The wait follows the attempt, so that the
+// waiting calls of a client do not use up its views.
+func (tx *Tx) restartAfter(index indexing.Index, wait func(context.Context)) error {
+	tr := tx.tr
+	if !tr.mayRestart || slices.Contains(tr.awaitedIndexes, index) {
+		return nil
+	}
+
+	w := &indexWait{index: index, wait: wait}
+	tr.indexWait.Store(w)
+	return &Error{Op: indexReadOp, Kind: ErrViewLost, Err: errors.New(w.Error())}
+}
+
+// unindexedConflict explains a conflict with a writer that lacks an index. It returns nil for any other
+// error.
+func unindexedConflict(err error) error {
+	conflict, ok := errors.AsType[*session.Conflict](err)
+	if !ok || !indexing.KindMarkCount.Is([]byte(conflict.Key)) {
+		return nil
+	}
+
+	record, _ := indexing.Parse([]byte(conflict.Key))
+	return fmt.Errorf("the transaction reads %s, and a writer without that index keeps changing the table; "+
+		"read the index outside the transaction, or open it in that program too", record.Describe())
 }
 
 // indexReadOp is the [Error.Op] of a read for an index.

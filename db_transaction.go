@@ -5,6 +5,7 @@ import (
 	"errors"
 	"runtime"
 	"sync"
+	"sync/atomic"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/iterator"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/kv/txn"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
@@ -40,6 +42,10 @@ type sharedTxn struct {
 	managed       bool // run by Update or View, which also release its iterators
 	guard         leakGuard
 	tableRows     rememberedRows
+
+	mayRestart     bool                      // see txnRunner.mayRestart
+	awaitedIndexes []indexing.Index          // by earlier attempts
+	indexWait      atomic.Pointer[indexWait] // see Tx.restartAfter
 
 	iteratorErrors uncheckedErrors // iterator failures that the caller has not seen; they fail the commit
 }
@@ -369,7 +375,7 @@ func (db *DB) Update(ctx context.Context, fn func(tx *Tx) error) error {
 	if err := db.checkWritable(); err != nil {
 		return err
 	}
-	return db.runTransaction(ctx, txnRunner{op: "update", fn: fn})
+	return db.runTransaction(ctx, txnRunner{op: "update", fn: fn, mayRestart: true})
 }
 
 // UpdateVersioned is [DB.Update], and also returns the new version of the written keys, for example

@@ -1,6 +1,7 @@
 package skiff
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/kv/txn"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 )
 
 // txnRunner holds the retry state of one call of Update or View.
@@ -18,6 +20,11 @@ type txnRunner struct {
 	op       string // names the call in errors
 	readOnly bool
 	fn       func(*Tx) error
+
+	// mayRestart lets an index read end the attempt, and wait for unindexed rows; see Tx.restartAfter.
+	// It is false for View, whose function runs only once on a node.
+	mayRestart     bool
+	awaitedIndexes []indexing.Index
 
 	attempts      int
 	retries       int               // number of attempts that needed a retry
@@ -47,17 +54,25 @@ func (db *DB) runTransaction(ctx context.Context, r txnRunner) (err error) {
 	// call still waits for more replicas (see WithCommit).
 	r.db.onApplied = r.retryLock.Release
 
-	for ; ; r.retries++ {
+	for {
 		r.attempts++
 		retry, err := r.attempt()
 		if !retry {
 			return err
 		}
 
+		if w, ok := errors.AsType[*indexWait](err); ok {
+			r.retryLock.Release()
+			r.awaitedIndexes = append(r.awaitedIndexes, w.index)
+			w.wait(r.db.ctx)
+			continue
+		}
+
 		r.lastErr = err
 		if !r.waitForRetry() {
 			return r.giveUpError()
 		}
+		r.retries++
 	}
 }
 
@@ -65,6 +80,10 @@ func (db *DB) runTransaction(ctx context.Context, r txnRunner) (err error) {
 // that key's retry lock, so that conflicting transactions take turns. Otherwise it backs off. It
 // returns false if the context is done during the backoff.
 func (r *txnRunner) waitForRetry() bool {
+	if unindexedConflict(r.lastErr) != nil && !r.retryLock.Held() {
+		// Readers of an index do not conflict with each other, so a queue would only serialize them.
+		return conflictBackoff.Pause(r.db.ctx, 0, nil) == nil
+	}
 	if r.retryLock.SkipOnce(r.lastTxn, r.lastErr) {
 		return r.db.ctx.Err() == nil
 	}
@@ -117,6 +136,9 @@ func (r *txnRunner) attempt() (retry bool, err error) {
 	if err := tx.tr.txn.ViewLostError(); err != nil {
 		// The client has lost its snapshot during a read, so fn's result is meaningless.
 		return true, err
+	}
+	if w := tx.tr.indexWait.Load(); w != nil {
+		return true, w
 	}
 
 	switch {
@@ -182,6 +204,8 @@ func (r *txnRunner) begin(view *deferredView) (*Tx, error) {
 
 	tr := r.db.newTransaction(view, maxReadSet)
 	tr.managed = true
+	tr.mayRestart = r.mayRestart && r.db.consistency != StaleReads // a stale read needs no quorum
+	tr.awaitedIndexes = r.awaitedIndexes
 	return &Tx{tr: tr, readOnly: r.readOnly}, nil
 }
 
@@ -213,8 +237,8 @@ func (r *txnRunner) explainContextError(err error) error {
 func (r *txnRunner) giveUpError() error {
 	// The context's cause may be the error of another write. Foreign hides that write's outcome.
 	cause := errs.Foreign(fmt.Errorf("given up: %w", contextError(r.db.ctx)))
-	if selfConflict := r.selfConflicts.Err(); selfConflict != nil {
-		cause = errs.Foreign(fmt.Errorf("given up: %w; %w", contextError(r.db.ctx), selfConflict))
+	if reason := cmp.Or(r.selfConflicts.Err(), unindexedConflict(r.lastErr)); reason != nil {
+		cause = errs.Foreign(fmt.Errorf("given up: %w; %w", contextError(r.db.ctx), reason))
 	}
 
 	e := &Error{Op: r.op, Node: r.db.backend.Node(), Err: cause}

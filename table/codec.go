@@ -60,15 +60,15 @@ func (t *Table[K, V]) encodeRow(key K, value V) (encodedRow, error) {
 	if err != nil {
 		return encodedRow{}, err
 	}
-	return t.newRow(k, v, value, nil)
+	return t.newRow(k, v, value, nil /* stored */, nil /* previous */)
 }
 
 // newRow completes the encoded key k and the encoding v of value. It keeps the unknown fields of stored,
 // which is nil if the write replaces the row.
-func (t *Table[K, V]) newRow(k, v []byte, value V, stored []byte) (r encodedRow, err error) {
+func (t *Table[K, V]) newRow(k, v []byte, value V, stored []byte, previous previousValue) (r encodedRow, err error) {
 	r = encodedRow{key: k, deadline: t.deadlineOf(value)}
 	if r.value, err = t.keepUnknown(k, stored, v); err == nil {
-		r.declared, err = t.declare(k, r.value)
+		r.declared, err = t.declare(r, previous)
 	}
 	return r, err
 }

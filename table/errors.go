@@ -54,10 +54,21 @@ func failedRead(err error) error {
 	return err
 }
 
+// versionConflict returns the error of a write whose row no longer has a version.
+func versionConflict(key []byte, version uint64) error {
+	changed := fmt.Errorf("key %.200q is not of version %d any more", key, version)
+	return &skiff.Error{Op: "write", Kind: skiff.ErrConflict, Err: changed}
+}
+
 // isVersionConflict reports whether err is a conflict, other than a duplicate in a unique index.
 func isVersionConflict(err error) bool {
 	return errors.Is(err, skiff.ErrConflict) && !errors.As(err, new(*DuplicateError))
 }
+
+// lastingDuplicate is a *DuplicateError for errors.As, but does not match skiff.ErrConflict.
+type lastingDuplicate struct{ error }
+
+func (d lastingDuplicate) As(target any) bool { return errors.As(d.error, target) }
 
 // contextCause returns an error that matches both the Err and the cause of a context that is done.
 func contextCause(ctx context.Context) error {

@@ -14,10 +14,9 @@ import (
 func (t *Table[K, V]) hidesExpired() bool { return t.expires != nil }
 
 // hides reports whether a row with this value counts as absent.
-func (t *Table[K, V]) hides(value V) bool {
-	deadline := t.deadlineOf(value)
-	return !deadline.IsZero() && time.Now().After(deadline)
-}
+func (t *Table[K, V]) hides(value V) bool { return isPast(t.deadlineOf(value)) }
+
+func isPast(deadline time.Time) bool { return !deadline.IsZero() && time.Now().After(deadline) }
 
 // hidesEncoded is hides for a stored value.
 func (t *Table[K, V]) hidesEncoded(k, v []byte) bool {

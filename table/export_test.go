@@ -76,3 +76,6 @@ func HasJSONMember(t reflect.Type, name string) bool {
 }
 
 var codecs = map[string]valueCodec{"JSON": jsonCodec, "Msgpack": msgpackCodec}
+
+// HasEvaluation reports whether the index keeps an evaluation of unindexed rows in memory.
+func (x *Index[I, K, V]) HasEvaluation() bool { return x.raw.evaluated.Load() != nil }

@@ -48,6 +48,9 @@ type groupContext struct {
 	context.Context
 	cancel context.CancelCauseFunc
 	err    error // set once, before cancel
+
+	// oldestCall is the context of the first member; only for the group's goroutine.
+	oldestCall context.Context
 }
 
 // Err returns the error that group.cancel has chosen, such as context.DeadlineExceeded. The
@@ -57,6 +60,14 @@ func (c *groupContext) Err() error {
 		return nil
 	}
 	return c.err
+}
+
+// callerDeadline returns the deadline of ctx. A group's transaction has none, but its members have.
+func callerDeadline(ctx context.Context) (deadline time.Time, ok bool) {
+	if group, isGroup := ctx.(*groupContext); isGroup {
+		return group.oldestCall.Deadline()
+	}
+	return ctx.Deadline()
 }
 
 // cancel cancels the transaction with the error of ctx, if that has one. updater.mu must be held.
@@ -113,6 +124,7 @@ func (g *group) admit() (members []*call, grown bool) {
 		members = append(members, c)
 	}
 
+	g.ctx.oldestCall = members[0].ctx
 	grown = len(members) > g.size
 	g.size = len(members)
 	return members, grown

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"time"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/tablehook"
@@ -17,8 +18,16 @@ var indexHooks = tablehook.GetIndexes[*skiff.DB, *skiff.Tx]()
 //
 // A read through it returns what a filtered scan of the table would return from the same snapshot,
 // whoever has written the rows. A writer without the index, such as an older program or "skiff put",
-// leaves its rows unindexed. Reads evaluate those rows themselves, and index them in the background
-// if their role may write them. A transaction that reads the index conflicts with such writers.
+// leaves its rows unindexed. A program with the index adds them in the background, if one of its roles
+// may read and write the table. Reads evaluate the remaining ones, and keep the result until one of
+// them changes.
+//
+// With over 512 such rows, a read first waits while they are being added, for at most half of its
+// remaining time. [skiff.DB.Update] then runs its function again. Stale reads and [skiff.DB.View]
+// never wait.
+//
+// A transaction that reads the index conflicts with each write of such a writer, so a busy one can
+// starve it. In that case, read the index outside the transaction.
 //
 // A row that does not decode has no index keys. If a program that can decode it has indexed it, a
 // read that finds it returns a [*DecodeError]. If the index function panics on a row, reads fail with
@@ -38,26 +47,35 @@ type Index[I, K, V any] struct {
 //
 // keys returns the index keys of a row, of a type of [Ordered]. With no keys, the row is not in the
 // index. A [Pair] makes a composite key. keys may be called concurrently, and must depend only on its
-// arguments. From now on, writes through t and its copies send the keys with each row. They fail with
-// [skiff.ErrRejected] for over 128 keys, a key of over 1 KiB, or over 32 KiB of keys, where each counts
-// with the row's key. A table can have 16 indexes, and a cluster 1,024.
+// arguments. A write fails with [skiff.ErrRejected] for over 128 keys, a key of over 1 KiB, or over
+// 32 KiB of keys, where each counts with the row's key. A read-modify-write of a row that already
+// exceeds these limits succeeds if it adds no key. A table can have 16 indexes, and a cluster 1,024.
+//
+// From now on, the copies of t maintain the index. So do all tables with its prefix on the same node
+// or client, whatever their role is. A table that has opened the name itself keeps its own function.
+// Set the codecs and [Table.WithExpiry] first: a write that the index would misread without them fails
+// with [skiff.ErrRejected].
 //
 // # Changing the function
 //
-// If keys changes its result for any row, give the index a new name, and later call [DropIndex].
+// If keys changes its result for any row, give the index a new name. In a rolling deploy, finish each
+// of these steps before the next: open both indexes; read the new one; open only the new one; call
+// [DropIndex] for the old one.
+//
 // Under the old name, calls fail with [skiff.ErrRejected] where they notice the difference. OpenIndex
 // compares a sample of the rows. Reads compare each row that they return, and read-modify-writes each
 // row that they replace. A change that affects only other rows goes unnoticed, and reads then miss
-// those rows under their new keys.
+// those rows under their new keys. [Index.Verify] compares all rows.
 func OpenIndex[I, K, V any](
 	ctx context.Context, t *Table[K, V], name string, keys func(K, V) []I,
 ) (*Index[I, K, V], error) {
 	return openIndex(ctx, t, name, keys, false /* unique */)
 }
 
-// OpenUnique is like [OpenIndex], and also makes t refuse a write that would give a row an index key
-// of another row. The error is a [*DuplicateError]. The check reads the index, so writers need the
-// read permission. A row past its [Table.WithExpiry] deadline holds no keys.
+// OpenUnique is like [OpenIndex], and also refuses a write that would give a row an index key of
+// another row. The error is a [*DuplicateError]. The check reads the index, so writers need the read
+// permission. A row past its [Table.WithExpiry] deadline holds no keys, and a row that shares a key
+// cannot extend its deadline.
 //
 // Writers without the index are never refused. If they create a duplicate, [Index.Get] reports it.
 // So does the first build: correct one of the two rows and call OpenUnique again, or call [DropIndex].
@@ -82,23 +100,39 @@ func openIndex[I, K, V any](
 	}
 
 	x := &Index[I, K, V]{table: t, keysOf: keys, keys: New[I, struct{}](nil, t.prefix)}
-	x.raw = &rawIndex{id: id, db: t.db, unique: unique, expires: t.hidesExpired(), rows: x}
+	x.raw = &rawIndex{
+		id:      id,
+		db:      t.db,
+		unique:  unique,
+		expires: t.hidesExpired(),
+		types:   t.rowTypes(),
+		rows:    x,
+		catchUp: catchUpOf(t.db, id),
+	}
+	x.raw.remainder.Store(&noUnindexableRows)
+	x.raw.lastCheck.Store(time.Now().UnixNano())
 	if err := x.raw.build(ctx); err != nil {
 		return nil, err
 	}
 
 	// A role that may only write rows cannot compare them, and needs no comparison.
-	if err := x.raw.compareSample(ctx); err != nil && (unique || !errors.Is(err, skiff.ErrDenied)) {
+	state, err := x.raw.compareSample(ctx)
+	if err != nil && (unique || !errors.Is(err, skiff.ErrDenied)) {
 		return nil, err
 	}
 
-	t.indexes.replace(t.db, name, x.raw)
+	t.bindIndex(id, x.raw)
+	x.raw.catchUp.offer(t.db)
+	if x.raw.hasLargeBacklog(state) && x.raw.catchUp.start(x.raw, t.db) {
+		x.raw.catchUp.wait(ctx)
+	}
 	return x, nil
 }
 
 // DropIndex deletes an index, if it exists. After an error, call it again. In other programs that
 // have the index open, reads through it then fail with [skiff.ErrRejected]. If it is unique, so do
-// their writes that must check a key.
+// their writes that must check a key. Such a program must open the index again, even if another one
+// has rebuilt it.
 func DropIndex[K, V any](ctx context.Context, t *Table[K, V], name string) error {
 	id, err := t.indexID(ctx, name)
 	if err != nil {
@@ -108,12 +142,17 @@ func DropIndex[K, V any](ctx context.Context, t *Table[K, V], name string) error
 	if err := dropIndex(ctx, maintenanceHandle(t.db), id); err != nil {
 		return err
 	}
-	t.indexes.replace(t.db, name, nil)
+	t.bindIndex(id, nil)
+	indexHooks.Shared(t.db).Delete(id) // its catch-up
 	return nil
 }
 
+// Verify compares all rows with the index function, which takes a scan of the table. It fails with
+// [skiff.ErrRejected] at the first row that another function has indexed, or on which this one panics.
+func (x *Index[I, K, V]) Verify(ctx context.Context) error { return x.raw.compareAll(ctx) }
+
 // DuplicateError means that two rows have, or would have, the same index key. It matches
-// [skiff.ErrConflict].
+// [skiff.ErrConflict], except in [Table.CompareAndSwap].
 type DuplicateError struct {
 	Index string
 	Key   any // the index key, of the index's type I

@@ -32,12 +32,26 @@ type (
 	accountHit   = table.Hit[string, int, account]
 )
 
-// accounts returns a table that knows no index yet.
 func accounts(db *skiff.DB) *accountTable {
 	return lastingAccounts(db).WithExpiry(func(u account) time.Time { return u.Ends })
 }
 
 func lastingAccounts(db *skiff.DB) *accountTable { return table.New[int, account](db, "member/") }
+
+// olderAccounts writes the same rows as a program without indexes. It splits their keys at another place,
+// so the indexes of its connection do not apply.
+func olderAccounts(db *skiff.DB) *accountTable {
+	return table.New[int, account](db, "member").WithKeys(afterSlash[int]{})
+}
+
+type afterSlash[K any] struct{ table.Ordered[K] }
+
+func (c afterSlash[K]) Encode(key K) ([]byte, error) {
+	encoded, err := c.Ordered.Encode(key)
+	return append([]byte("/"), encoded...), err
+}
+
+func (c afterSlash[K]) Decode(encoded []byte) (K, error) { return c.Ordered.Decode(encoded[1:]) }
 
 func nameOf(_ int, u account) []string {
 	if u.Name == "" {
@@ -115,7 +129,7 @@ func TestIndexRanges(t *testing.T) {
 		must(rows.PutAll(ctx, maps.All(map[int]account{
 			1: {Name: "ada", Tags: []string{"b", "a", "a"}}, 2: {Name: "bob", Tags: []string{"b"}}, 3: {},
 		})))(t)
-		require.NoError(t, lastingAccounts(db).Put(ctx, 4, account{Name: "abe", Tags: []string{"ab", "b"}}))
+		require.NoError(t, olderAccounts(db).Put(ctx, 4, account{Name: "abe", Tags: []string{"ab", "b"}}))
 
 		page := table.Equal("b")
 		page.Limit = 1
@@ -163,7 +177,7 @@ func TestIndexWithManyMarks(t *testing.T) {
 			want = append(want, i)
 		}
 		must(rows.PutAll(ctx, maps.All(halves[0])))(t)
-		must(lastingAccounts(db).PutAll(ctx, maps.All(halves[1])))(t)
+		must(olderAccounts(db).PutAll(ctx, maps.All(halves[1])))(t)
 		equal(t, "marks", strings.Count(indexRecords(t, db), "m"), 600)
 
 		equal(t, "hits", hitKeys(t, byTag.Scan(ctx, table.Equal("t"))), want)
@@ -242,18 +256,21 @@ func TestUniqueIndex(t *testing.T) {
 		require.NoError(t, rows.Put(ctx, 1, ada))
 
 		wantDuplicate(t, rows.Insert(ctx, 2, ada), "ada", 1, 2)
-		wantDuplicate(t, errorOf(rows.CompareAndSwap(ctx, 2, 0, ada)), "ada", 1, 2)
+		err := errorOf(rows.CompareAndSwap(ctx, 2, 0, ada))
+		if !errors.As(err, new(*table.DuplicateError)) || errors.Is(err, skiff.ErrConflict) {
+			t.Errorf("got %v, want a duplicate that ends a retry loop", err)
+		}
 		wantError(t, rows.Insert(ctx, 1, account{Name: "eve"}), skiff.ErrConflict, skiff.ErrRejected)
-		_, err := rows.CompareAndSwap(ctx, 1, 1, account{Name: "eve"})
+		_, err = rows.CompareAndSwap(ctx, 1, 1, account{Name: "eve"})
 		wantError(t, err, skiff.ErrConflict, skiff.ErrRejected)
 		wantRefusal(t, bulk.Run(ctx, db, func(_ context.Context, w *bulk.Writer) error {
 			return rows.WithWriter(w).Put(2, ada)
 		}), "use PutAll")
 
 		// A writer without the index takes a name too, and is never refused.
-		require.NoError(t, lastingAccounts(db).Put(ctx, 2, account{Name: "bob"}))
+		require.NoError(t, olderAccounts(db).Put(ctx, 2, account{Name: "bob"}))
 		wantDuplicate(t, rows.Put(ctx, 3, account{Name: "bob"}), "bob", 2, 3)
-		require.NoError(t, lastingAccounts(db).Put(ctx, 3, ada))
+		require.NoError(t, olderAccounts(db).Put(ctx, 3, ada))
 		wantDuplicate(t, errorOf(byName.Get(ctx, "ada")), "ada", 1, 3)
 
 		// The duplicate blocks no other change, and ends with either row.
@@ -313,7 +330,7 @@ func TestUniqueKeyRaces(t *testing.T) {
 				rows := lastingAccounts(db)
 				openBoth(t, rows)
 
-				once := sync.OnceValue(func() error { return race(ctx, rows, lastingAccounts(db)) })
+				once := sync.OnceValue(func() error { return race(ctx, rows, olderAccounts(db)) })
 				err := db.Update(ctx, func(tx *skiff.Tx) error {
 					return errors.Join(rows.WithTx(tx).Put(2, ada), once())
 				})
@@ -344,7 +361,7 @@ func TestUniqueCheckIgnoresUnrelatedMarks(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, rows := t.Context(), lastingAccounts(db)
 		openBoth(t, rows)
-		require.NoError(t, lastingAccounts(db).Put(ctx, 1, account{Name: "bob"}))
+		require.NoError(t, olderAccounts(db).Put(ctx, 1, account{Name: "bob"}))
 
 		attempts := 0
 		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error {
@@ -352,8 +369,8 @@ func TestUniqueCheckIgnoresUnrelatedMarks(t *testing.T) {
 				return errors.New("the transaction has conflicted")
 			}
 			return errors.Join(rows.WithTx(tx).Put(2, account{Name: "ada"}),
-				lastingAccounts(db).Put(ctx, 1, account{Name: "cy"}),
-				lastingAccounts(db).Put(ctx, 3, account{Name: "di"}))
+				olderAccounts(db).Put(ctx, 1, account{Name: "cy"}),
+				olderAccounts(db).Put(ctx, 3, account{Name: "di"}))
 		}))
 	})
 }
@@ -371,7 +388,7 @@ func TestIndexInATransaction(t *testing.T) {
 		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error {
 			// A loop sees earlier writes, with or without the index, but not its own.
 			require.NoError(t, rows.WithTx(tx).Delete(0))
-			require.NoError(t, lastingAccounts(db).WithTx(tx).Put(-1, tagged))
+			require.NoError(t, olderAccounts(db).WithTx(tx).Put(-1, tagged))
 			seen := 0
 			for hit, err := range byTag.WithTx(tx).Scan(table.Equal("t")) {
 				require.NoError(t, errors.Join(err, rows.WithTx(tx).Put(299, account{})))
@@ -393,7 +410,7 @@ func TestIndexInATransaction(t *testing.T) {
 		// The last write of a row decides, also if it has no declaration.
 		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error {
 			return errors.Join(rows.WithTx(tx).Put(7, account{Name: "first"}),
-				lastingAccounts(db).WithTx(tx).Put(7, account{Name: "last"}))
+				olderAccounts(db).WithTx(tx).Put(7, account{Name: "last"}))
 		}))
 		equal(t, "overwritten row", must(byName.Get(ctx, "last"))(t).Key, 7)
 	})
@@ -413,7 +430,7 @@ func TestIndexReadConflicts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 				ctx, db := t.Context(), c.DB(0)
-				rows, writer := lastingAccounts(db), lastingAccounts(db)
+				rows, writer := lastingAccounts(db), olderAccounts(db)
 				byTag := must(table.OpenIndex(ctx, rows, "tag", tagsOf))(t)
 				require.NoError(t, db.Put(must(rows.Key(1))(t), []byte("it keeps its mark"), nil))
 				if test.withIndex {
@@ -448,14 +465,14 @@ func TestFirstUniqueBuildNamesADuplicate(t *testing.T) {
 func TestBuildResumes(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, total := t.Context(), 2*table.BatchRows+10
-		must(lastingAccounts(db).PutAll(ctx, slices.All(slices.Repeat([]account{{Tags: []string{"old"}}}, total))))(t)
+		must(olderAccounts(db).PutAll(ctx, slices.All(slices.Repeat([]account{{Tags: []string{"old"}}}, total))))(t)
 
 		interrupted, cancel := context.WithCancel(ctx)
 		_, err := table.OpenIndex(interrupted, lastingAccounts(db), "tag", func(key int, u account) []string {
 			switch key {
 			case 5:
-				require.NoError(t, lastingAccounts(db).Put(ctx, key, account{Tags: []string{"new"}}))
-				require.NoError(t, lastingAccounts(db).Delete(ctx, 6))
+				require.NoError(t, olderAccounts(db).Put(ctx, key, account{Tags: []string{"new"}}))
+				require.NoError(t, olderAccounts(db).Delete(ctx, 6))
 			case 2 * table.BatchRows: // the first batch is committed, and the second may be
 				cancel()
 			}
@@ -516,7 +533,7 @@ func TestDropIndex(t *testing.T) {
 		openBoth(t, rows)
 		_, othersByTag := openBoth(t, other)
 		require.NoError(t, rows.Put(ctx, 1, account{Name: "ada", Tags: []string{"t"}}))
-		require.NoError(t, lastingAccounts(db).Put(ctx, 2, account{Name: "bob"}))
+		require.NoError(t, olderAccounts(db).Put(ctx, 2, account{Name: "bob"}))
 
 		for _, name := range []string{"name", "tag", "absent"} {
 			require.NoError(t, table.DropIndex(ctx, rows, name))
@@ -571,7 +588,7 @@ func TestIndexLimits(t *testing.T) {
 			"entries of 33408 bytes, the limit is 32768": tags(32, 1024),
 		} {
 			wantRefusal(t, rows.Put(ctx, 1, u), text)
-			require.NoError(t, lastingAccounts(db).Put(ctx, 1, u))
+			require.NoError(t, olderAccounts(db).Put(ctx, 1, u))
 			equal(t, "row beyond a limit", must(byTag.Get(ctx, u.Tags[0]))(t).Key, 1)
 		}
 		equal(t, "built row beyond a limit", must(byTag.Get(ctx, "128"))(t).Key, 0)
@@ -613,7 +630,7 @@ func TestPanicOfAnIndexFunction(t *testing.T) {
 		firstTag := func(_ int, u account) []string { return []string{u.Tags[0]} }
 		byTag := must(table.OpenIndex(ctx, rows, "tag", firstTag))(t)
 		wantRefusal(t, rows.Put(ctx, 1, account{}), "panic")
-		require.NoError(t, lastingAccounts(db).Put(ctx, 1, account{}))
+		require.NoError(t, olderAccounts(db).Put(ctx, 1, account{}))
 		wantRefusal(t, errorOf(byTag.Get(ctx, "t")), "panic")
 	})
 }

@@ -9,8 +9,6 @@ import (
 	"math/rand/v2"
 	"strings"
 	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -19,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/tablehook"
 )
 
-// This file builds, repairs and drops an index. Each step is a conditional write, so any process can
+// This file builds, verifies and drops an index. Each step is a conditional write, so any process can
 // take the next one.
 
 // indexID checks that the table and the cluster can have an index with this name.
@@ -72,7 +70,7 @@ func (x *rawIndex) buildStep(ctx context.Context, db *skiff.DB) (ready bool, _ e
 	definition := tablehook.DecodeDefinition(stored)
 	next := definition
 	next.State = tablehook.Ready
-	x.definitionID = definition.ID
+	x.definitionID.Store(definition.ID)
 	switch {
 	case definition.State == tablehook.Dropping:
 		return false, deleteIndex(ctx, records, x.id, version)
@@ -157,7 +155,7 @@ func (x *rawIndex) declareRows(ctx context.Context, db *skiff.DB, from []byte) (
 
 // declareStored returns the declaration of a row that was read from a snapshot.
 func (x *rawIndex) declareStored(r evaluatedRow, snapshot uint64) record {
-	d := tablehook.Declaration{ID: x.definitionID, Basis: tablehook.ForStored, Snapshot: snapshot}
+	d := tablehook.Declaration{ID: x.definitionID.Load(), Basis: tablehook.ForStored, Snapshot: snapshot}
 	d.List = tablehook.Unindexed
 	if r.isIndexable() {
 		d.List = tablehook.NewList(r.keys)
@@ -217,15 +215,15 @@ const sampledRows = 32
 
 // compareSample returns an error if it finds a row that another function has indexed. The rows of the
 // table show a function that adds keys. Those of the index also cover a sparse one.
-func (x *rawIndex) compareSample(ctx context.Context) error {
-	return x.db.WithConsistency(skiff.LinearizableReads).View(ctx, func(tx *skiff.Tx) error {
+func (x *rawIndex) compareSample(ctx context.Context) (state indexState, _ error) {
+	err := x.db.WithConsistency(skiff.LinearizableReads).View(ctx, func(tx *skiff.Tx) (err error) {
 		// The rows of an index that has just been dropped would look like those of another function.
-		if _, err := x.readState(tx, trackMarks, nil, nil); err != nil {
+		if state, err = x.readState(tx, trackMarks, nil, nil); err != nil {
 			return err
 		}
 
 		for _, reverse := range []bool{false, true} {
-			if err := x.compareRows(tx, reverse); err != nil {
+			if _, err := x.compareRows(tx, "", sampledRows, reverse); err != nil {
 				return err
 			}
 
@@ -241,99 +239,59 @@ func (x *rawIndex) compareSample(ctx context.Context) error {
 		}
 		return nil
 	})
+	return state, err
 }
 
-// compareRows compares the first or the last rows of the table with their stored lists.
-func (x *rawIndex) compareRows(tx *skiff.Tx, reverse bool) error {
-	it := tx.NewIterator(util.BytesPrefix([]byte(x.id.Prefix)))
+// compareAll is compareSample for all rows of the table. Each batch has a snapshot of its own, so that
+// none stays open for long.
+func (x *rawIndex) compareAll(ctx context.Context) error {
+	for from := ""; ; {
+		var rows []entry
+		err := x.db.WithConsistency(skiff.LinearizableReads).View(ctx, func(tx *skiff.Tx) (err error) {
+			if _, err = x.readState(tx, trackMarks, nil, nil); err == nil {
+				rows, err = x.compareRows(tx, from, batchRows, false /* reverse */)
+			}
+			return err
+		})
+		if err != nil || len(rows) == 0 {
+			return err
+		}
+		from = rows[len(rows)-1].row + "\x00"
+	}
+}
+
+// compareRows compares up to count rows with their stored lists, and returns them. They are the first
+// or the last ones from a row on.
+func (x *rawIndex) compareRows(tx *skiff.Tx, from string, count int, reverse bool) (rows []entry, _ error) {
+	span := util.BytesPrefix([]byte(x.id.Prefix))
+	span.Start = append(span.Start, from...)
+	it := tx.NewIterator(span)
 	defer it.Release()
 	move, laterMove := it.First, it.Next
 	if reverse {
 		move, laterMove = it.Last, it.Prev
 	}
 
-	var rows []entry
 	var keys [][]byte
-	for size := 0; len(rows) < sampledRows && size < batchBytes && move(); move = laterMove {
+	for size := 0; len(rows) < count && size < batchBytes && move(); move = laterMove {
 		row := string(it.Key()[len(x.id.Prefix):])
 		rows = append(rows, entry{row: row, value: bytes.Clone(it.Value())})
 		keys = append(keys, x.id.Key(tablehook.KindList, row))
 		size += len(it.Value())
 	}
 	if err := it.Error(); err != nil {
-		return err
+		return nil, err
 	}
 
 	lists, err := recordsIn(tx).GetMany(keys...)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for i, list := range lists {
 		rows[i].stored, rows[i].checksum = tablehook.List(list) != tablehook.Unindexed, tablehook.List(list).Checksum()
 	}
 	_, err = x.liveRows(tx, rows)
-	return err
-}
-
-// catchUpState lets one goroutine at a time index the marked rows.
-type catchUpState struct {
-	running   atomic.Bool
-	notBefore time.Time // after a failure; only for whoever has set running
-}
-
-// startCatchUp indexes the marked rows in the background, so that later reads need not evaluate them.
-// No result depends on it.
-func (x *rawIndex) startCatchUp() {
-	c := &x.catchUp
-	if !c.running.CompareAndSwap(false, true) {
-		return
-	}
-	if time.Now().Before(c.notBefore) {
-		c.running.Store(false)
-		return
-	}
-
-	indexHooks.Go(x.db, func(ctx context.Context) {
-		defer c.running.Store(false)
-		switch err := x.indexMarkedRows(ctx); {
-		case errors.Is(err, skiff.ErrDenied): // the role may only read, and nodes log each denial
-			c.notBefore = time.Now().Add(time.Hour)
-		case err != nil:
-			c.notBefore = time.Now().Add(time.Second)
-		}
-	})
-}
-
-// indexMarkedRows makes one pass over the marks. Its writes have normal priority, or they could fall
-// behind the writers for good.
-func (x *rawIndex) indexMarkedRows(ctx context.Context) error {
-	for from := ""; ; {
-		var rows []evaluatedRow
-		var snapshot uint64
-		err := x.db.View(ctx, func(tx *skiff.Tx) (err error) {
-			if snapshot, err = indexHooks.SnapshotVersion(tx); err == nil {
-				rows, err = x.evaluateMarked(tx, from)
-			}
-			return err
-		})
-		if err != nil {
-			return err
-		}
-
-		var puts []record
-		for _, r := range rows {
-			if r.isIndexable() {
-				puts = append(puts, x.declareStored(r, snapshot))
-			}
-			from = r.row + "\x00"
-		}
-		if len(puts) > 0 {
-			_, err = writeRecords(ctx, recordsOf(x.db), puts)
-		}
-		if err != nil || len(rows) < rowsPerRead {
-			return err
-		}
-	}
+	return rows, err
 }
 
 // dropIndex ends the maintenance of an index, and deletes it.

@@ -120,13 +120,14 @@ func TestIndexEdgeKeys(t *testing.T) {
 		t.Run(prefix, func(t *testing.T) {
 			inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 				ctx := t.Context()
-				newTable := func() *table.Table[string, []byte] {
-					return table.New[string, []byte](c.DB(0), prefix).WithValues(table.Raw{})
-				}
-				rows := newTable()
+				rows := table.New[string, []byte](c.DB(0), prefix).WithValues(table.Raw{})
 				byKey := must(table.OpenUnique(ctx, rows, "", func(key string, _ []byte) []string { return []string{key} }))(t)
 				for i, key := range keys {
-					require.NoError(t, []*table.Table[string, []byte]{rows, newTable()}[i%2].Put(ctx, key, nil))
+					if i%2 == 0 {
+						require.NoError(t, rows.Put(ctx, key, nil))
+					} else {
+						require.NoError(t, c.DB(0).Put([]byte(prefix+key), nil, nil))
+					}
 				}
 
 				for _, a := range keys {

@@ -55,7 +55,8 @@ func (x *Index[I, K, V]) decode(row string, value []byte) (r Row[K, V], e evalua
 			return nil //nolint:nilerr // reported below, apart from a panic
 		}
 
-		e.expired = x.table.hides(r.Value)
+		e.deadline = x.table.deadlineOf(r.Value)
+		e.expired = isPast(e.deadline)
 		for _, key := range x.keysOf(r.Key, r.Value) {
 			encoded, err := x.keys.keys.Encode(key)
 			if err != nil {
@@ -81,6 +82,16 @@ func (x *Index[I, K, V]) evaluate(row string, value []byte) (evaluation, error) 
 		return evaluation{undecodable: true}, nil
 	}
 	return e, err
+}
+
+// ownsKey implements rowEvaluator. If the key codec panics, evaluate reports that.
+func (x *Index[I, K, V]) ownsKey(key []byte) bool {
+	owns := true
+	_ = catchPanic(func() error {
+		owns = x.table.ownsKey(key)
+		return nil
+	})
+	return owns
 }
 
 // duplicate implements rowEvaluator.

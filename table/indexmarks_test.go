@@ -16,7 +16,7 @@ import (
 // A row on which the function panics fails reads, but blocks neither writes nor its own repair.
 func TestMarkedRowWithoutAResult(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		ctx, rows, older := t.Context(), lastingAccounts(db), lastingAccounts(db)
+		ctx, rows, older := t.Context(), lastingAccounts(db), olderAccounts(db)
 		first := must(table.OpenUnique(ctx, rows, "name", func(_ int, u account) []string { return []string{u.Tags[0]} }))(t)
 		tagged := func(tag string) account { return account{Tags: []string{tag}} }
 		require.NoError(t, errors.Join(older.Put(ctx, 1, account{}), older.Put(ctx, 2, tagged("b"))))

@@ -23,7 +23,8 @@ import (
 )
 
 // Under faults, an index read equals a filtered scan, and unique keys stay unique. Two programs build
-// the indexes with interruptions, while a third writes without them.
+// the indexes with interruptions, while a third writes without them. A fourth keeps dropping an
+// index, and rebuilding it with another function.
 func TestIndexModel(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -79,6 +80,7 @@ func runIndexModel(t *testing.T, seed uint64) {
 	m.repeat(1, 100*time.Millisecond, m.writeWithoutIndexes)
 	m.workers.Go(func() { m.runProgram(10) })
 	m.workers.Go(func() { m.runProgram(20) })
+	m.workers.Go(m.rebuildRepeatedly)
 	c.Shake(20 * time.Second)
 	time.Sleep(3 * time.Second) // without faults, so that each seed completes the builds
 	stop()
@@ -159,7 +161,8 @@ func (m *indexModel) runProgram(id uint64) {
 
 	for i := range uint64(3) {
 		m.repeat(id+i, 120*time.Millisecond, func(ctx context.Context, r *rand.Rand) error {
-			err := m.write(ctx, r, rows, slices.Concat(guardedNames, freeNames))
+			writer := pick(r, []*accountTable{rows, accounts(m.db)}) // the second has opened nothing
+			err := m.write(ctx, r, writer, slices.Concat(guardedNames, freeNames))
 			if err == nil {
 				m.writes.Add(1)
 			}
@@ -172,6 +175,45 @@ func (m *indexModel) runProgram(id uint64) {
 		}
 		return m.readAndCompare(ctx, r, rows, byTag, tagsOf)
 	})
+}
+
+// versionsOfTags are two versions of the function of one index.
+var versionsOfTags = [2]func(int, account) []string{
+	func(_ int, u account) []string { return u.Tags[:min(len(u.Tags), 1)] },
+	func(key int, u account) []string { return slices.Concat(u.Tags, nameOf(key, u)) },
+}
+
+// rebuildRepeatedly builds an index with each version in turn, uses it, and drops it. The table of the
+// previous version goes on writing with its own function.
+func (m *indexModel) rebuildRepeatedly() {
+	ctx, r := m.t.Context(), rand.New(rand.NewPCG(m.seed, 30))
+	untilDone := func(step func() error) {
+		for err := step(); err != nil && !m.t.Failed(); err = step() {
+			m.judge(err)
+			time.Sleep(100 * time.Millisecond)
+		}
+	}
+
+	previous := accounts(m.db)
+	for round := 0; round < len(versionsOfTags) || m.ctx.Err() == nil; round++ {
+		rows, keysOf := accounts(m.db), versionsOfTags[round%2]
+		var index *accountIndex
+		untilDone(func() (err error) {
+			index, err = table.OpenIndex(ctx, rows, "changing", keysOf)
+			return err
+		})
+
+		for i := 0; i < 20 && index != nil; i++ {
+			if m.built.Load() { // before that, a duplicate would fail the build of the unique index
+				m.judge(m.write(ctx, r, previous, freeNames))
+				m.judge(m.readAndCompare(ctx, r, rows, index, keysOf))
+			}
+			time.Sleep(200 * time.Millisecond)
+		}
+
+		untilDone(func() error { return table.DropIndex(ctx, accounts(m.db), "changing") })
+		previous = rows
+	}
 }
 
 func pick[T any](r *rand.Rand, from []T) T { return from[r.IntN(len(from))] }
@@ -187,9 +229,13 @@ func randomAccount(r *rand.Rand, names []string) account {
 	return u
 }
 
+func (m *indexModel) older() *accountTable {
+	return olderAccounts(m.db).WithExpiry(func(u account) time.Time { return u.Ends })
+}
+
 // writeWithoutIndexes is a step of an older program. It may keep a guarded name, but never gives one.
 func (m *indexModel) writeWithoutIndexes(ctx context.Context, r *rand.Rand) (err error) {
-	rows, tags := accounts(m.db), randomAccount(r, freeNames).Tags
+	rows, tags := m.older(), randomAccount(r, freeNames).Tags
 	retag := func(u account, found bool) (account, error) {
 		if !found {
 			return u, table.Keep
@@ -254,7 +300,7 @@ func (m *indexModel) writeInTx(tx *skiff.Tx, seed uint64, rows *accountTable, na
 		case 0:
 			err = rows.WithTx(tx).Delete(k)
 		case 1:
-			err = accounts(m.db).WithTx(tx).Put(k, randomAccount(r, freeNames))
+			err = m.older().WithTx(tx).Put(k, randomAccount(r, freeNames))
 		default:
 			err = rows.WithTx(tx).Put(k, randomAccount(r, names))
 		}

@@ -127,8 +127,12 @@ func TestIndexPermissions(t *testing.T) {
 		equal(t, "entries of the inserts", strings.Count(indexRecords(t, db), "e"), 3)
 		equal(t, "rows", hitKeys(t, byTag.Scan(ctx, table.Range[string]{})), []int{1, 4, 3})
 
-		// A role that cannot open an index writes without it. One that cannot repair it reads it anyway.
-		require.NoError(t, lastingAccounts(db.As("tenant")).Put(ctx, 0, account{Name: "ada"}))
+		// A role that cannot check a unique key writes only without the index. One that cannot repair
+		// the index reads it anyway.
+		if err := lastingAccounts(db.As("tenant")).Put(ctx, 0, account{Name: "ada"}); !errors.Is(err, skiff.ErrDenied) {
+			t.Errorf("got %v, want ErrDenied", err)
+		}
+		require.NoError(t, olderAccounts(db.As("tenant")).Put(ctx, 0, account{Name: "ada"}))
 		readOnly := must(table.OpenUnique(ctx, lastingAccounts(db.As("reader")), "name", nameOf))(t)
 		equal(t, "row for the reader", must(readOnly.Get(ctx, "ada"))(t).Key, 0)
 		time.Sleep(time.Second)

@@ -3,11 +3,14 @@ package table
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"iter"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
@@ -25,21 +28,28 @@ type rawIndex struct {
 	db      *skiff.DB // the table's
 	unique  bool
 	expires bool // the table has WithExpiry
+	types   rowTypes
 	rows    rowEvaluator
 
-	definitionID uint64 // set by build
-	catchUp      catchUpState
+	definitionID atomic.Uint64 // set by build
+
+	catchUp   *catchUp
+	lastCheck atomic.Int64                  // see noteWrite; in Unix nanoseconds
+	evaluated atomic.Pointer[unindexedRows] // the latest evaluation, which readers share
+	remainder atomic.Pointer[unindexable]   // never nil
 }
 
 // rowEvaluator is the part of an index that knows the Go types.
 type rowEvaluator interface {
 	evaluate(row string, value []byte) (evaluation, error)
+	ownsKey(key []byte) bool
 	duplicate(key, firstRow, secondRow string) error
 }
 
 // evaluation is what the index function says about a stored row.
 type evaluation struct {
-	keys        []string // encoded, sorted and distinct
+	keys        []string  // encoded, sorted and distinct
+	deadline    time.Time // see Table.deadlineOf
 	expired     bool
 	undecodable bool
 }
@@ -93,8 +103,19 @@ func (r entryRange) keysIn(id tablehook.Index) *util.Range {
 // chunkSize returns how many entries to read at a time.
 func (r entryRange) chunkSize() int { return min(cmp.Or(r.limit, rowsPerRead), rowsPerRead) }
 
-// rowsPerRead is how many rows an index reads in one request.
-const rowsPerRead = 256
+// firstRows returns how many values to read before their size is known.
+func (r entryRange) firstRows() int {
+	if r.limit > 0 && r.limit <= rowsPerRead {
+		return r.limit
+	}
+	return rowsPerRead / 8
+}
+
+// An index reads at most rowsPerRead rows in one request, and fewer if they would exceed bytesPerRead.
+const (
+	rowsPerRead  = 256
+	bytesPerRead = 4 << 20
+)
 
 var errIndexAbsent = errors.New(
 	"it has been dropped, belongs to another cluster, or is newer than the transaction; open it again")
@@ -126,9 +147,9 @@ func (x *rawIndex) view(ctx context.Context, r entryRange, fn func(*skiff.Tx) er
 		db = hooks.BeforeScan(db.Extension(tablehook.IndexExtension), r.keysIn(x.id), r.limit, r.reverse, false)
 	}
 
-	err := db.View(ctx, fn)
+	err := indexHooks.View(db, ctx, fn)
 	if errors.Is(err, errIndexAbsent) { // a stale replica may not have the index yet
-		return db.WithConsistency(skiff.LinearizableReads).View(ctx, fn)
+		return indexHooks.View(db.WithConsistency(skiff.LinearizableReads), ctx, fn)
 	}
 	return err
 }
@@ -156,8 +177,9 @@ func (t tracking) untracked(count int) int {
 
 // indexState is what a snapshot says about an index, apart from its entries.
 type indexState struct {
-	hasMarks bool
-	holders  []tablehook.Holders
+	unindexed        uint64 // the number of unindexed rows
+	unindexedVersion uint64 // changes with each write of such a row
+	holders          []tablehook.Holders
 }
 
 // readState checks that the snapshot has the complete index. The same request reads the holders of
@@ -175,11 +197,12 @@ func (x *rawIndex) readState(tx *skiff.Tx, t tracking, uniqueKeys []string, entr
 
 	definition := tablehook.DecodeDefinition(found[0].Value)
 	complete := definition.State == tablehook.Ready || definition.State == tablehook.Checking
-	if !complete || definition.ID != x.definitionID {
+	if !complete || definition.ID != x.definitionID.Load() {
 		return s, x.rejection(errIndexAbsent)
 	}
 
-	s.hasMarks = found[1].Version != 0
+	s.unindexed, _ = binary.Uvarint(found[1].Value)
+	s.unindexedVersion = found[1].Version
 	for _, f := range found[2:len(records)] {
 		s.holders = append(s.holders, tablehook.DecodeHolders(f.Value))
 	}
@@ -234,26 +257,27 @@ func (x *rawIndex) firstEntries(c *cursor) (stored, computed []entry, err error)
 	c.skips = isOwn
 
 	stored, state, err := x.firstStored(c)
-	if err == nil && state.hasMarks {
-		err = x.eachMarked(c.tx, func(r evaluatedRow) error {
-			if isOwn(r.row) {
-				return nil
-			}
-			for _, key := range r.keys {
-				if c.r.has(key, r.row) {
-					computed = append(computed, entry{key: key, row: r.row})
-				}
-			}
-			return r.err
-		})
+	if err != nil {
+		return nil, nil, err
 	}
 
+	unindexed, err := x.unindexedRows(c.tx, state, c.r.has)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, r := range unindexed.failed {
+		if !isOwn(r.row) {
+			return nil, nil, r.err
+		}
+	}
+
+	computed = slices.DeleteFunc(slices.Clone(unindexed.in(c.r)), func(e entry) bool { return isOwn(e.row) })
 	computed = append(computed, own...)
 	slices.SortFunc(computed, compareEntries)
 	if c.r.reverse {
 		slices.Reverse(computed)
 	}
-	return stored, computed, err
+	return stored, computed, nil
 }
 
 // firstStored returns the first entries of a cursor, and the index's state. Together with the values of
@@ -270,7 +294,7 @@ func (x *rawIndex) firstStored(c *cursor) (entries []entry, state indexState, er
 	if entries, err = c.take(c.r.chunkSize()); err != nil {
 		return nil, state, err
 	}
-	wanted := entries
+	wanted := entries[:min(len(entries), c.r.firstRows())]
 	if !c.r.withValues {
 		wanted = nil
 	}
@@ -278,83 +302,28 @@ func (x *rawIndex) firstStored(c *cursor) (entries []entry, state indexState, er
 	return entries, state, err
 }
 
-// eachMarked calls visit for each row that has a mark. It also has the rows indexed in the background.
-func (x *rawIndex) eachMarked(tx *skiff.Tx, visit func(evaluatedRow) error) error {
-	for from, more := "", true; more; {
-		rows, err := x.evaluateMarked(tx, from)
-		if err != nil {
-			return err
-		}
-		if slices.ContainsFunc(rows, evaluatedRow.isIndexable) {
-			x.startCatchUp()
-		}
-
-		for _, r := range rows {
-			if err := visit(r); err != nil {
-				return err
-			}
-			from = r.row + "\x00"
-		}
-		more = len(rows) == rowsPerRead
-	}
-	return nil
-}
-
-// evaluatedRow is a row with its index keys.
-type evaluatedRow struct {
-	row string
-	evaluation
-	err error // of the index function; the row then has no keys
-}
-
-// isIndexable reports whether the row can have entries. Any other row keeps its mark. Another program
-// may be able to decode it.
-func (r evaluatedRow) isIndexable() bool {
-	return r.err == nil && !r.undecodable && tablehook.CheckIndexLimits(r.row, r.keys) == nil
-}
-
-// evaluateMarked evaluates up to rowsPerRead rows with a mark, from a row on. They need not join
-// the read set, because each write of such a row changes the version of the count of marks.
-func (x *rawIndex) evaluateMarked(tx *skiff.Tx, from string) ([]evaluatedRow, error) {
-	marks := util.BytesPrefix(x.id.Key(tablehook.KindMark, ""))
-	skip := len(marks.Start)
-	marks.Start = x.id.Key(tablehook.KindMark, from)
-	keys, err := indexHooks.SnapshotKeys(recordsIn(tx), marks, rowsPerRead)
-	if err != nil {
-		return nil, err
-	}
-
-	rows := make([]evaluatedRow, len(keys))
-	for i, key := range keys {
-		rows[i].row = string(key[skip:])
-		keys[i] = []byte(x.id.Prefix + rows[i].row)
-	}
-	found, err := indexHooks.ReadSnapshot(tx, nil, keys, len(keys))
-	if err != nil {
-		return nil, err
-	}
-
-	for i, f := range found {
-		rows[i].evaluation, rows[i].err = x.rows.evaluate(rows[i].row, f.Value)
-	}
-	return rows, nil
-}
-
 // entriesWithValues is entries, and also reads the rows, many at a time.
 func (x *rawIndex) entriesWithValues(tx *skiff.Tx, r entryRange) iter.Seq2[entry, error] {
 	r.withValues = true
 	return func(yield func(entry, error) bool) {
 		var chunk []entry
+		chunkSize := r.firstRows()
 		flush := func() (more bool) {
 			if err := x.readValues(tx, chunk); err != nil {
 				yield(entry{}, err)
 				return false
 			}
+
+			size := 1
 			for _, e := range chunk {
+				size += len(e.value)
 				if !yield(e, nil) {
 					return false
 				}
 			}
+
+			chunkSize = max(1, min(r.chunkSize(), len(chunk)*bytesPerRead/size))
+			clear(chunk) // frees the values
 			chunk = chunk[:0]
 			return true
 		}
@@ -365,7 +334,7 @@ func (x *rawIndex) entriesWithValues(tx *skiff.Tx, r entryRange) iter.Seq2[entry
 				return
 			}
 			chunk = append(chunk, e)
-			if len(chunk) == r.chunkSize() && !flush() {
+			if len(chunk) == chunkSize && !flush() {
 				return
 			}
 		}

@@ -1,12 +1,15 @@
 package table
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/tablehook"
 )
 
 // indexInTx is what a transaction remembers about an index, so that the cost of a call does not grow
@@ -17,6 +20,8 @@ type indexInTx struct {
 	own      map[string]ownRow          // the rows that the transaction has written
 	ownByKey map[string]map[string]bool // the same rows, by their index keys
 	checked  map[string][]entry         // the snapshot's entries of the unique keys that were looked up
+
+	unindexed atomic.Pointer[unindexedRows] // of the snapshot; not guarded by mu
 }
 
 // ownRow is a row that the transaction has put or deleted.
@@ -138,18 +143,17 @@ func (x *rawIndex) lookUp(tx *skiff.Tx, keys []string) error {
 		}
 	}
 
-	if state.hasMarks {
-		// The check ignores a row on which the function fails, or no write could repair that row.
-		err := x.eachMarked(tx, func(r evaluatedRow) error {
-			for _, key := range r.keys {
-				if holders, wanted := found[key]; wanted {
-					found[key] = append(holders, entry{key: key, row: r.row})
-				}
-			}
-			return nil
-		})
-		if err != nil {
-			return err
+	// The check ignores a row on which the function fails, or no write could repair that row.
+	unindexed, err := x.unindexedRows(tx, state, func(key, _ string) bool {
+		_, wanted := found[key]
+		return wanted
+	})
+	if err != nil {
+		return err
+	}
+	if len(unindexed.entries) > 0 {
+		for _, key := range missing {
+			found[key] = append(found[key], unindexed.in(entriesOfKey(key))...)
 		}
 	}
 
@@ -157,33 +161,66 @@ func (x *rawIndex) lookUp(tx *skiff.Tx, keys []string) error {
 	return nil
 }
 
-// checkUnique returns a *DuplicateError if a row would take one of keys from another row.
-func (x *rawIndex) checkUnique(tx *skiff.Tx, row string, keys []string) error {
+// checkUnique returns a *DuplicateError if the row would take one of keys from another row. choosesTTL
+// means that the write gives the row a TTL, or makes it permanent, by Table.WithExpiry.
+func (d declaration) checkUnique(tx *skiff.Tx, keys []string, choosesTTL bool) error {
+	x := d.index
 	if err := x.lookUp(tx, keys); err != nil {
 		return err
 	}
 
+	isRow := func(e entry) bool { return e.row == d.row }
 	for _, key := range keys {
 		holders, err := x.currentHolders(tx, key)
 		if err != nil {
 			return err
 		}
-
-		// The row itself is not read, or a plain put of it would have to choose a TTL.
-		if !slices.ContainsFunc(holders, func(e entry) bool { return e.row != row }) {
-			continue
-		}
-		live, err := x.liveRows(tx, holders)
+		others, err := x.liveRows(tx, slices.DeleteFunc(slices.Clone(holders), isRow))
 		if err != nil {
 			return err
 		}
+		if len(others) == 0 {
+			continue
+		}
 
-		// A row may keep a key that it already shares, so that a duplicate blocks no other change.
-		if len(live) > 0 && !slices.Contains(live, row) {
-			return x.rows.duplicate(key, live[0], row)
+		keeps := false
+		if i := slices.IndexFunc(holders, isRow); i >= 0 {
+			if keeps, err = d.mayKeep(tx, holders[i], choosesTTL); err != nil {
+				return err
+			}
+		}
+		if !keeps {
+			return x.rows.duplicate(key, others[0], d.row)
 		}
 	}
 	return nil
+}
+
+// mayKeep reports whether the row may keep a key that it shares, so that a duplicate blocks no other
+// change. It must not extend its deadline: a writer whose clock is ahead may have taken the key.
+func (d declaration) mayKeep(tx *skiff.Tx, e entry, choosesTTL bool) (bool, error) {
+	x := d.index
+	if e.value == nil {
+		// A put of a row in the read set must choose a TTL. If it does not, the row's list stands in.
+		untracked := 1
+		if choosesTTL {
+			untracked = 0
+		} else if _, err := recordsIn(tx).Has(x.id.Key(tablehook.KindList, e.row)); err != nil {
+			return false, err
+		}
+
+		found, err := indexHooks.ReadSnapshot(tx, nil, x.unreadRows([]entry{e}), untracked)
+		if err != nil {
+			return false, err
+		}
+		e.value = found[0].Value
+	}
+
+	before, err := x.rows.evaluate(e.row, e.value)
+	if err := cmp.Or(err, x.compare(e, before)); err != nil {
+		return false, err
+	}
+	return before.undecodable || !before.expired && !d.deadline.After(before.deadline), nil
 }
 
 // currentHolders returns the entries of a key that lookUp has read, with the transaction's writes.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
 
@@ -15,83 +15,76 @@ import (
 
 // This file writes rows together with their index keys.
 
-// openIndexes holds the open indexes of a table and of its copies. It is safe for concurrent use.
-type openIndexes struct {
-	mu  sync.Mutex // held by replace
-	all atomic.Pointer[[]*rawIndex]
-}
-
-func (s *openIndexes) list() []*rawIndex {
-	if all := s.all.Load(); all != nil {
-		return *all
-	}
-	return nil
-}
-
-// of returns the indexes of the copy with the handle db. Each node or client may belong to another
-// cluster, so it uses the index that it has opened itself. Failing that, it uses another's: if their
-// clusters differ, rows get a mark and unique keys are refused.
-func (s *openIndexes) of(db *skiff.DB) []*rawIndex {
-	all := s.list()
-	if len(all) == 0 || indexHooks.IsExtension(db) { // its rows are other rows
-		return nil
-	}
-
-	isForeign := func(x *rawIndex) bool { return !indexHooks.SameConnection(x.db, db) }
-	if !slices.ContainsFunc(all, isForeign) {
-		return all
-	}
-
-	chosen := slices.DeleteFunc(slices.Clone(all), isForeign)
-	for _, x := range slices.Backward(all) {
-		if !slices.ContainsFunc(chosen, func(other *rawIndex) bool { return other.id == x.id }) {
-			chosen = append(chosen, x)
-		}
-	}
-	return chosen
-}
-
-// replace sets the index with a name for the node or client of db. nil removes it.
-func (s *openIndexes) replace(db *skiff.DB, name string, x *rawIndex) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	all := slices.DeleteFunc(slices.Clone(s.list()), func(other *rawIndex) bool {
-		return other.id.Name == name && indexHooks.SameConnection(other.db, db)
-	})
-	if x != nil {
-		all = append(all, x)
-	}
-	s.all.Store(&all)
-}
-
 // declaration holds the keys of a row in one index.
 type declaration struct {
-	index *rawIndex
-	row   string
-	keys  []string
+	index    *rawIndex
+	row      string
+	keys     []string
+	deadline time.Time // as the table of the index sees it
+
+	exceedsLimits bool // the row stays unindexed
 
 	// before holds the keys of the value that the write replaces, if the write has read and decoded it.
 	before *evaluation
 }
 
-// declare returns the keys of an encoded row in the open indexes. The index functions get the decoded
-// form of v, as in a read.
-func (t *Table[K, V]) declare(k, v []byte) (declared []declaration, _ error) {
-	for _, x := range t.indexes.of(t.db) {
-		row := string(k[len(t.prefix):])
-		evaluated, err := x.rows.evaluate(row, v)
+// previousValue returns the value that a read-modify-write replaces, or nil if the caller has not read
+// the row. A write that replaces the row blindly has no such function.
+type previousValue func() ([]byte, error)
+
+// declare returns the keys of a row in the open indexes. The index functions get the decoded form of
+// its value, as in a read.
+func (t *Table[K, V]) declare(r encodedRow, previous previousValue) (declared []declaration, _ error) {
+	for _, x := range t.boundIndexes() {
+		x.noteWrite(t.db)
+
+		row := string(r.key[len(t.prefix):])
+		evaluated, err := x.rows.evaluate(row, r.value)
 		if err != nil {
 			return nil, err
 		}
-		if err := tablehook.CheckIndexLimits(row, evaluated.keys); err != nil {
-			return nil, x.rejection(fmt.Errorf("row %.200q has %w", k, err))
+		if option := t.optionUnknownTo(x, r, evaluated); option != "" {
+			return nil, x.rejection(fmt.Errorf("it was opened without this table's %s; open it after that call", option))
+		}
+		if evaluated.undecodable {
+			continue
 		}
 
-		if !evaluated.undecodable { // as from a copy of the table with another codec
-			declared = append(declared, declaration{index: x, row: row, keys: evaluated.keys})
+		d := declaration{index: x, row: row, keys: evaluated.keys, deadline: evaluated.deadline}
+		if err := d.checkLimits(previous); err != nil {
+			return nil, err
 		}
+		declared = append(declared, d)
 	}
 	return declared, nil
+}
+
+// checkLimits refuses a row with more keys than an index can store. A row that has them already, as
+// from before the index, stays writable while it adds none.
+func (d *declaration) checkLimits(previous previousValue) error {
+	excess := tablehook.CheckIndexLimits(d.row, d.keys)
+	if excess == nil {
+		return nil
+	}
+	d.exceedsLimits = true
+
+	var before evaluation
+	if previous != nil {
+		stored, err := previous()
+		if err != nil {
+			return err
+		}
+		if stored != nil {
+			before, _ = d.index.rows.evaluate(d.row, stored) // after an error it has no keys
+		}
+	}
+
+	for _, key := range d.keys {
+		if _, had := slices.BinarySearch(before.keys, key); !had {
+			return d.index.rejection(fmt.Errorf("row %.200q has %w", d.index.id.Prefix+d.row, excess))
+		}
+	}
+	return nil
 }
 
 // replacing returns r for a write that has read the row's stored value, and whose commit validates it.
@@ -130,7 +123,7 @@ func (r encodedRow) hasClaims() bool { return slices.ContainsFunc(r.declared, de
 func (r encodedRow) checkUnique(tx *skiff.Tx) error {
 	for _, d := range r.declared {
 		if keys := d.claims(); len(keys) > 0 {
-			if err := d.index.checkUnique(tx, d.row, keys); err != nil {
+			if err := d.checkUnique(tx, keys, !r.deadline.IsZero()); err != nil {
 				return failedRead(err)
 			}
 		}
@@ -164,8 +157,12 @@ func (r encodedRow) declarations(put func(key, value []byte)) {
 
 	digest := tablehook.DigestOf(r.value)
 	for _, d := range r.declared {
+		if d.exceedsLimits {
+			continue
+		}
+
 		encoded := tablehook.Declaration{
-			ID:    d.index.definitionID,
+			ID:    d.index.definitionID.Load(),
 			Basis: tablehook.ForPut,
 			Value: digest,
 			List:  tablehook.NewList(d.keys),
@@ -255,8 +252,6 @@ func (t *Table[K, V]) swapIndexed(ctx context.Context, r encodedRow, version uin
 		case version == 0:
 			return &skiff.Error{Op: "write", Kind: skiff.ErrConflict, Err: fmt.Errorf("key %.200q exists", r.key)}
 		}
-
-		changed := fmt.Errorf("key %.200q is not of version %d any more", r.key, version)
-		return &skiff.Error{Op: "write", Kind: skiff.ErrConflict, Err: changed}
+		return versionConflict(r.key, version)
 	})
 }

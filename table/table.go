@@ -354,7 +354,7 @@ func (t *Table[K, V]) Update(ctx context.Context, key K, fn func(value V, found 
 		if lastInput.found && t.merging != nil {
 			stored = []byte(old.value)
 		}
-		r, err := t.newRow(k, v, result, stored)
+		r, err := t.newRow(k, v, result, stored, lastInput.bytes)
 		return rowState{value: string(r.value), found: true, deadline: r.deadline, declared: r.declared}, err
 	})
 

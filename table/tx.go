@@ -72,7 +72,7 @@ func (t Tx[K, V]) Put(key K, value V) error {
 	if err != nil {
 		return err
 	}
-	r, err := t.table.newRow(k, v, value, stored)
+	r, err := t.table.newRow(k, v, value, stored, func() ([]byte, error) { return t.valueIfRead(k) })
 	if err != nil {
 		return err
 	}
@@ -81,6 +81,19 @@ func (t Tx[K, V]) Put(key K, value V) error {
 		r = r.replacing(stored)
 	}
 	return putRow(t.tx, t.table.db, r)
+}
+
+// valueIfRead returns the current value of a row that is in the read set, or else nil.
+func (t Tx[K, V]) valueIfRead(k []byte) ([]byte, error) {
+	if !indexHooks.HasRead(t.tx, k) {
+		return nil, nil
+	}
+
+	row, err := readRow(t.tx, k)
+	if err != nil {
+		return nil, err
+	}
+	return row.bytes()
 }
 
 // Insert sets the value of a new key. If the key exists, the error is [skiff.ErrConflict].

@@ -27,6 +27,14 @@ type rowState struct {
 	declared []declaration // of a function's result
 }
 
+// bytes implements previousValue.
+func (s rowState) bytes() ([]byte, error) {
+	if !s.found {
+		return nil, nil
+	}
+	return []byte(s.value), nil
+}
+
 // checked returns s for a write that replaces the stored state of key, unless a unique index refuses it.
 func (s rowState) checked(tx *skiff.Tx, key []byte, stored rowState) (rowState, error) {
 	r := encodedRow{key: key, declared: s.declared}
@@ -51,6 +59,7 @@ func newUpdater(db *skiff.DB) *updater { return &updater{db: db, queues: map[str
 
 // call is one call of Update.
 type call struct {
+	ctx    context.Context
 	input  chan rowState // from the group; never blocks, since each input is answered before the next
 	output chan reply    // to the group
 	done   chan struct{} // closed when the call is out of the queue; then the fields below are final
@@ -93,7 +102,7 @@ func (u *updater) update(ctx context.Context, key []byte, modify modifier) (appl
 		return false, updateError(skiff.ErrNotApplied, contextCause(ctx))
 	}
 
-	c := u.enqueue(key)
+	c := u.enqueue(ctx, key)
 	lastRun := u.serveGroup(ctx, c, modify)
 	switch {
 	case c.state == slow, errors.Is(c.err, skiff.ErrTooLarge): // another member's value may be the large one
@@ -114,8 +123,8 @@ func (u *updater) update(ctx context.Context, key []byte, modify modifier) (appl
 func isCommitted(err error) bool { return err == nil || errors.Is(err, skiff.ErrNotEverywhere) }
 
 // enqueue adds a call to the key's queue, and starts a group if the queue was empty.
-func (u *updater) enqueue(key []byte) *call {
-	c := &call{input: make(chan rowState, 1), output: make(chan reply, 1), done: make(chan struct{})}
+func (u *updater) enqueue(ctx context.Context, key []byte) *call {
+	c := &call{ctx: ctx, input: make(chan rowState, 1), output: make(chan reply, 1), done: make(chan struct{})}
 
 	u.mu.Lock()
 	defer u.mu.Unlock()

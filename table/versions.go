@@ -24,7 +24,8 @@ func (t *Table[K, V]) GetVersioned(ctx context.Context, key K) (value V, version
 
 // CompareAndSwap sets the value of key if it has the given version, and returns the new version.
 // Version 0 means that the key does not exist. If the version differs, the error is
-// [skiff.ErrConflict].
+// [skiff.ErrConflict]. No retry helps after a [*DuplicateError], so here that matches
+// [skiff.ErrRejected], but not ErrConflict.
 //
 // To keep the fields that V lacks (see [Table]), it first reads the row, which costs a client a
 // round trip. It skips that for version 0, and if V has no fields.
@@ -40,7 +41,7 @@ func (t *Table[K, V]) CompareAndSwap(
 	if err != nil {
 		return 0, err
 	}
-	r, err := t.newRow(k, v, value, stored)
+	r, err := t.newRow(k, v, value, stored, func() ([]byte, error) { return t.valueAt(ctx, k, version) })
 	if err != nil {
 		return 0, err
 	}
@@ -51,9 +52,28 @@ func (t *Table[K, V]) CompareAndSwap(
 		newVersion, err = until(t.db, r.deadline).CompareAndSwap(ctx, k, version, r.value)
 	}
 	if version == 0 && t.hidesExpired() && isVersionConflict(err) {
-		return t.replaceExpired(ctx, r, err)
+		newVersion, err = t.replaceExpired(ctx, r, err)
+	}
+	if duplicate, ok := errors.AsType[*DuplicateError](err); ok { // callers retry after ErrConflict
+		err = &skiff.Error{Op: "compare and swap", Kind: skiff.ErrRejected, Err: lastingDuplicate{duplicate}}
 	}
 	return newVersion, err
+}
+
+// valueAt returns the value that a swap of a version would replace. It is nil for version 0.
+func (t *Table[K, V]) valueAt(ctx context.Context, k []byte, version uint64) ([]byte, error) {
+	if version == 0 {
+		return nil, nil
+	}
+
+	stored, current, err := t.db.WithConsistency(skiff.LinearizableReads).GetVersioned(ctx, k)
+	switch {
+	case err != nil && err != skiff.ErrNotFound:
+		return nil, failedRead(err)
+	case current != version:
+		return nil, versionConflict(k, version)
+	}
+	return stored, nil
 }
 
 // CompareAndDelete removes key if it has the given version. If the version differs, the error is

@@ -2,6 +2,7 @@ package tablehook
 
 import (
 	"context"
+	"sync"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -76,8 +77,19 @@ type IndexHooks[DB, Tx any] struct {
 	IsExtension func(DB) bool
 	// SameConnection reports whether two handles belong to the same node or client.
 	SameConnection func(a, b DB) bool
+	// SameRole reports whether two handles of one node or client have the same role.
+	SameRole func(a, b DB) bool
 	// Go runs a task that the node or client of db cancels, and waits for, when it shuts down.
 	Go func(db DB, task func(context.Context))
+	// Shared returns the map in which package table keeps its state for the node or client of db.
+	Shared func(db DB) *sync.Map
+
+	// View is DB.View for a function that allows RestartAfter.
+	View func(db DB, ctx context.Context, fn func(Tx) error) error
+	// RestartAfter makes Update or this View discard the attempt, call wait, and run its function on a
+	// new snapshot. It returns the error for the interrupted read. It does nothing, and returns nil, in
+	// DB.View, with stale reads, and if the call has waited for that index before.
+	RestartAfter func(tx Tx, index Index, wait func(context.Context)) error
 
 	// ReadSnapshot reads keys of IndexExtension and then of the application, in one request.
 	ReadSnapshot func(tx Tx, records, rows [][]byte, untracked int) ([]Versioned, error)
@@ -86,6 +98,7 @@ type IndexHooks[DB, Tx any] struct {
 	SnapshotKeys    func(tx Tx, keys *util.Range, limit int) ([][]byte, error)
 	SnapshotVersion func(Tx) (uint64, error)
 	HasWrites       func(Tx) bool
+	HasRead         func(tx Tx, key []byte) bool
 	HasWritten      func(tx Tx, key []byte) bool
 	WritesSince     func(tx Tx, position int, prefix string) (rows []Written, next int)
 	State           func(tx Tx, key any, create func() any) any

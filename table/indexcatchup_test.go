@@ -1,0 +1,262 @@
+package table_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
+	"github.com/skiffdb/skiff/table"
+)
+
+// backlog is a number of unindexed rows for which readers wait. The catch-up takes six batches.
+const backlog = 1500
+
+// countingNameOf returns nameOf, and the number of its calls.
+func countingNameOf() (func(int, account) []string, *atomic.Int64) {
+	calls := new(atomic.Int64)
+	return func(key int, u account) []string {
+		calls.Add(1)
+		return nameOf(key, u)
+	}, calls
+}
+
+func countUnindexed(t *testing.T, db *skiff.DB) int {
+	t.Helper()
+	return strings.Count(indexRecords(t, db), string(tablehook.KindMark))
+}
+
+// withRoles runs a test with a node's handle. The role "app" may read and write the accounts, and
+// "reader" may read them.
+func withRoles(t *testing.T, test func(*testing.T, *skiff.DB)) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		db, whole := skifftest.New(t, 1, skifftest.WithTLS()).DB(0), [][]byte{[]byte("member/")}
+		require.NoError(t, db.Cluster().Grant(t.Context(), "app", skiff.Rights{Read: whole, Write: whole}))
+		require.NoError(t, db.Cluster().Grant(t.Context(), "reader", skiff.Rights{Read: whole}))
+		test(t, db)
+	})
+}
+
+func TestReadersShareABacklog(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, rows := t.Context(), lastingAccounts(db)
+		keysOf, calls := countingNameOf()
+		byName := must(table.OpenUnique(ctx, rows, "name", keysOf))(t)
+		must(olderAccounts(db).PutAll(ctx, namedAccounts(backlog)))(t)
+
+		var readers sync.WaitGroup
+		for i := range 4 {
+			readers.Go(func() { must(table.OpenUnique(ctx, lastingAccounts(db), "name", keysOf))(t) })
+			readers.Go(func() { equal(t, "row", must(byName.Get(ctx, fmt.Sprint(i)))(t).Key, i) })
+			readers.Go(func() { wantDuplicate(t, rows.Put(ctx, -1-i, account{Name: "7"}), "7", 7, -1-i) })
+			readers.Go(func() {
+				_, err := rows.Update(ctx, -100, func(account, bool) (account, error) { return account{Name: "7"}, nil })
+				wantDuplicate(t, err, "7", 7, -100)
+			})
+		}
+		readers.Wait()
+
+		if got := calls.Load(); got > backlog*3/2 { // each opening also compares a sample
+			t.Errorf("got %d evaluations, want about %d", got, backlog)
+		}
+	})
+}
+
+// A slow disk delays each batch of the catch-up, but no read.
+func TestWaitForTheCatchUp(t *testing.T) {
+	type program struct {
+		db           *skiff.DB
+		rows         *accountTable
+		fresh, stale *accountIndex
+	}
+	get := func(ctx context.Context, p program) error { return errorOf(p.fresh.Get(ctx, "7")) }
+	getStale := func(ctx context.Context, p program) error { return errorOf(p.stale.Get(ctx, "7")) }
+	open := func(ctx context.Context, p program) error {
+		return errorOf(table.OpenUnique(ctx, p.rows, "name", nameOf))
+	}
+	view := func(ctx context.Context, p program) error {
+		return p.db.View(ctx, func(tx *skiff.Tx) error { return errorOf(p.fresh.WithTx(tx).Get("7")) })
+	}
+	update := func(ctx context.Context, p program) error {
+		_, err := p.rows.Update(ctx, -1, func(account, bool) (account, error) { return account{Name: "7"}, nil })
+		if errors.As(err, new(*table.DuplicateError)) {
+			return nil
+		}
+		return fmt.Errorf("got %w, want a duplicate", err)
+	}
+
+	const slow, second = time.Second / 4, time.Second
+	for _, test := range []struct {
+		name          string
+		sync, timeout time.Duration
+		call          func(context.Context, program) error
+		least, most   time.Duration
+	}{
+		{name: "Get", call: get, sync: slow, timeout: time.Hour, least: 6 * slow, most: time.Minute},
+		{name: "opening", call: open, sync: slow, timeout: time.Hour, least: 6 * slow, most: time.Minute},
+		{name: "deadline", call: get, sync: slow, timeout: second, least: second / 2, most: second},
+		{name: "deadline of Update", call: update, sync: slow, timeout: second, least: second / 2, most: second},
+		{name: "no progress", call: get, sync: 3 * second, timeout: time.Hour, least: 2 * second, most: 3 * second},
+		{name: "stale read", call: getStale, sync: slow, timeout: time.Hour, most: delay},
+		{name: "View", call: view, sync: slow, timeout: time.Hour, most: delay},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+				p := program{db: c.DB(0)}
+				p.rows = lastingAccounts(p.db)
+				staleRows := lastingAccounts(p.db.WithConsistency(skiff.StaleReads))
+				p.stale = must(table.OpenUnique(t.Context(), staleRows, "name", nameOf))(t)
+				p.fresh = must(table.OpenUnique(t.Context(), p.rows, "name", nameOf))(t)
+				must(olderAccounts(p.db).PutAll(t.Context(), namedAccounts(backlog)))(t)
+				c.SlowDisk(0, test.sync)
+				defer c.HealDisk(0)
+
+				ctx, cancel := context.WithTimeout(t.Context(), test.timeout)
+				defer cancel()
+				start := time.Now()
+				require.NoError(t, test.call(ctx, p))
+				if took := time.Since(start); took < test.least || took >= test.most {
+					t.Errorf("the call took %v, want %v to %v", took, test.least, test.most)
+				}
+			})
+		})
+	}
+}
+
+// A transaction keeps the evaluation for its snapshot, but the index frees it after the catch-up.
+func TestEvaluationIsFreedAfterTheCatchUp(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx := t.Context()
+		keysOf, calls := countingNameOf()
+		byName := must(table.OpenIndex(ctx, lastingAccounts(db), "name", keysOf))(t)
+		must(olderAccounts(db).PutAll(ctx, namedAccounts(backlog)))(t)
+
+		require.NoError(t, db.View(ctx, func(tx *skiff.Tx) error {
+			must(byName.WithTx(tx).Get("7"))(t)
+			time.Sleep(time.Second)
+			equal(t, "unindexed rows", countUnindexed(t, db), 0)
+			equal(t, "evaluation in memory", byName.HasEvaluation(), false)
+
+			calls.Store(0)
+			equal(t, "row", must(byName.WithTx(tx).Get("8"))(t).Key, 8)
+			equal(t, "evaluations of the second read", calls.Load(), 1)
+			return nil
+		}))
+	})
+}
+
+func TestReadOnlyRoleEvaluatesOncePerWrite(t *testing.T) {
+	withRoles(t, func(t *testing.T, db *skiff.DB) {
+		// The role that may not write is the only one that has used the index.
+		ctx := t.Context()
+		id := tablehook.Index{Prefix: "member/", Name: "name"}
+		ready := tablehook.Definition{State: tablehook.Ready, ID: 1}.Encode()
+		require.NoError(t, db.Extension(tablehook.IndexExtension).Put(id.Key(tablehook.KindDefinition, ""), ready, nil))
+		must(olderAccounts(db).PutAll(ctx, namedAccounts(backlog)))(t)
+		keysOf, calls := countingNameOf()
+		byName := must(table.OpenIndex(ctx, lastingAccounts(db.As("reader")), "name", keysOf))(t)
+
+		evaluationsOfGet := func() int64 {
+			time.Sleep(time.Minute)
+			calls.Store(0)
+			equal(t, "row", must(byName.Get(ctx, "7"))(t).Key, 7)
+			return calls.Load()
+		}
+		equal(t, "evaluations of the first read", evaluationsOfGet(), backlog+1)
+		equal(t, "evaluations of the second read", evaluationsOfGet(), 1)
+
+		require.NoError(t, olderAccounts(db).Put(ctx, 8, account{}))
+		equal(t, "evaluations after a write", evaluationsOfGet(), backlog+1)
+
+		// A table of a role that may write lets the connection catch up, without an opening.
+		require.NoError(t, lastingAccounts(db.As("app")).Put(ctx, -1, account{}))
+		equal(t, "evaluations after the catch-up", evaluationsOfGet(), 1)
+		equal(t, "unindexed rows", countUnindexed(t, db), 0)
+	})
+}
+
+func TestCatchUpUsesARoleThatMayWrite(t *testing.T) {
+	withRoles(t, func(t *testing.T, db *skiff.DB) {
+		ctx := t.Context()
+		must(table.OpenIndex(ctx, lastingAccounts(db.As("app")), "name", nameOf))(t)
+		byName := must(table.OpenIndex(ctx, lastingAccounts(db.As("reader")), "name", nameOf))(t)
+		must(olderAccounts(db).PutAll(ctx, namedAccounts(backlog)))(t)
+
+		equal(t, "row", must(byName.Get(ctx, "7"))(t).Key, 7)
+		equal(t, "unindexed rows", countUnindexed(t, db), 0)
+	})
+}
+
+func TestWriterCatchesUpAndLeavesUnindexableRowsAlone(t *testing.T) {
+	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
+		ctx, rows := t.Context(), lastingAccounts(db)
+		var failures atomic.Int64
+		must(table.OpenIndex(ctx, rows, "name", func(key int, u account) []string {
+			if u.Name == "bad" {
+				failures.Add(1)
+				panic("it cannot be indexed")
+			}
+			return nameOf(key, u)
+		}))(t)
+		must(olderAccounts(db).PutAll(ctx, slices.All([]account{{Name: "bad"}, {Name: "good"}})))(t)
+
+		readsInAMinute := func() int64 {
+			failures.Store(0)
+			for range 60 {
+				require.NoError(t, rows.Put(ctx, 5, account{}))
+				time.Sleep(time.Second)
+			}
+			return failures.Load()
+		}
+		readsInAMinute()
+		equal(t, "unindexed rows", countUnindexed(t, db), 1)
+		equal(t, "reads of the unchanged row", readsInAMinute(), 0)
+
+		require.NoError(t, olderAccounts(db).Put(ctx, 0, account{Name: "bad"}))
+		equal(t, "reads of the changed row", readsInAMinute(), 1)
+	})
+}
+
+// The link's speed shows how many bytes a client receives before its first hit.
+func TestIndexReadsFewLargeValues(t *testing.T) {
+	const rowBytes, count = 16 << 10, 256
+	large := make([]byte, rowBytes)
+	for _, test := range []struct {
+		name, prefix string
+		mostRows     int
+	}{
+		{name: "rows", prefix: "blob/", mostRows: count / 4},
+		{name: "keys that are no rows", prefix: "blob/other/", mostRows: 4},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+				ctx, blobs := t.Context(), table.New[int, []byte](c.Client(), "blob/").WithValues(table.Raw{})
+				all := must(table.OpenIndex(ctx, blobs, "all", func(int, []byte) []int { return []int{0} }))(t)
+				require.NoError(t, blobs.Put(ctx, -1, large))
+				written := table.New[int, []byte](c.Client(), test.prefix).WithValues(table.Raw{})
+				must(written.PutAll(ctx, slices.All(slices.Repeat([][]byte{large}, count))))(t)
+				c.SetLinks(skifftest.Link{Delay: delay, Bandwidth: 100 * rowBytes})
+
+				start := time.Now()
+				for _, err := range all.Scan(ctx, table.Range[int]{}) {
+					require.NoError(t, err)
+					break
+				}
+				if got := int(time.Since(start) / (time.Second / 100)); got > test.mostRows {
+					t.Errorf("the first hit took the time of %d rows, want at most %d", got, test.mostRows)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,83 @@
+package table
+
+import (
+	"context"
+	"encoding/binary"
+	"strings"
+
+	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/tablehook"
+)
+
+// IndexInfo describes an index of a cluster.
+type IndexInfo struct {
+	Prefix string // of the table
+	Name   string
+	Unique bool
+	Ready  bool // false while it is being built or dropped
+
+	// Size estimates the bytes on one node's disk; see [skiff.DB.SizeOf].
+	Size int64
+	// Unindexed counts the rows that writers without the index have left. It keeps growing if no
+	// program opens the index any more. Such an index still slows each write of its table.
+	Unindexed int64
+}
+
+// ListIndexes returns the indexes of all tables, sorted by prefix and name. It needs the admin
+// permission.
+func ListIndexes(ctx context.Context, db *skiff.DB) ([]IndexInfo, error) {
+	var indexes []IndexInfo
+	err := db.View(ctx, func(tx *skiff.Tx) (err error) {
+		indexes, err = readIndexInfos(recordsIn(tx))
+		return err
+	})
+	if err != nil || len(indexes) == 0 {
+		return nil, err
+	}
+
+	kinds := []tablehook.Kind{tablehook.KindEntry, tablehook.KindHolders, tablehook.KindList, tablehook.KindMark}
+	var ranges []util.Range
+	for _, x := range indexes {
+		for _, kind := range kinds {
+			ranges = append(ranges, *util.BytesPrefix(x.id().Key(kind, "")))
+		}
+	}
+	sizes, err := recordsOf(db).WithContext(ctx).SizeOf(ranges)
+	if err != nil {
+		return nil, err
+	}
+
+	for i, size := range sizes {
+		indexes[i/len(kinds)].Size += size
+	}
+	return indexes, nil
+}
+
+func (x IndexInfo) id() tablehook.Index { return tablehook.Index{Prefix: x.Prefix, Name: x.Name} }
+
+// readIndexInfos returns all indexes without their sizes.
+func readIndexInfos(records *skiff.Tx) (indexes []IndexInfo, _ error) {
+	it := records.NewIterator(util.BytesPrefix([]byte{byte(tablehook.KindDefinition)}))
+	defer it.Release()
+
+	var countKeys [][]byte
+	for it.Next() {
+		definition := tablehook.DecodeDefinition(it.Value())
+		x := IndexInfo{Unique: definition.Unique, Ready: definition.State == tablehook.Ready}
+		x.Prefix, x.Name, _ = strings.Cut(strings.TrimSuffix(string(it.Key()[1:]), "\x00"), "\x00")
+		indexes = append(indexes, x)
+		countKeys = append(countKeys, x.id().Key(tablehook.KindMarkCount, ""))
+	}
+	if err := it.Error(); err != nil {
+		return nil, err
+	}
+
+	counts, err := records.GetMany(countKeys...)
+	for i, encoded := range counts {
+		count, _ := binary.Uvarint(encoded)
+		indexes[i].Unindexed = int64(count)
+	}
+	return indexes, err
+}
