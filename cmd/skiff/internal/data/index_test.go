@@ -9,11 +9,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 	"github.com/skiffdb/skiff/web"
 )
@@ -81,6 +83,34 @@ func TestWritersWithoutTheIndex(t *testing.T) {
 			}
 		}
 		wantNames(t, byName, "al=3 bob=2")
+	})
+}
+
+func TestSizesShowsIndexes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, c := t.Context(), skifftest.New(t, 1, skifftest.WithTLS())
+		db, allKeys := c.DB(0), [][]byte{{}}
+		openNames(t, db)
+		require.NoError(t, db.Put([]byte("user/2"), []byte(`"bob"`), nil))
+		require.NoError(t, db.Cluster().Grant(ctx, "cli", skiff.Rights{Read: allKeys, Administer: true}))
+		require.NoError(t, db.Cluster().Grant(ctx, "reader", skiff.Rights{Read: allKeys}))
+
+		const prefixes = "SIZE  KEYS\n0 B   user/\n0 B   (total)\n"
+		for _, test := range []struct{ role, args, want string }{
+			{role: "cli", want: prefixes + "\nSIZE  TABLE  INDEX  UNINDEXED ROWS\n0 B   user/  name   1\n"},
+			{role: "cli", args: "-o jsonl", want: `{"prefix":"user/","bytes":0}` + "\n" +
+				`{"table":"user/","index":"name","bytes":0,"unindexed":1,"ready":true}` + "\n"},
+			{role: "cli", args: "other/ -o json", want: "[]\n"},
+			{role: "reader", want: prefixes},
+		} {
+			network := skiff.DialOptions{Transport: c.Transport("cli"), TLS: c.TLS(test.role)}
+			args := strings.Fields("sizes --node " + c.Address(0) + " " + test.args)
+			r := clitest.RunOn(ctx, network, strings.NewReader(""), args...)
+			if r.Code != 0 || r.Stdout != test.want {
+				t.Errorf("sizes %s as %s: got %+v, want %q", test.args, test.role, r, test.want)
+			}
+		}
 	})
 }
 

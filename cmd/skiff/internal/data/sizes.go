@@ -2,6 +2,8 @@ package data
 
 import (
 	"bytes"
+	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
@@ -30,7 +32,11 @@ finds a large prefix wherever it sorts. It measures at most 1,000 prefixes, and 
 have missed one that belongs in the table.
 
 Sizes are rounded to whole blocks, 16 KiB by default. Recent writes count as 0 until they are flushed
-to a table file. Deleted data counts until it is compacted, see "skiff compact".`,
+to a table file. Deleted data counts until it is compacted, see "skiff compact".
+
+For an admin, the secondary indexes of the tables within PREFIX follow, each with its size and its
+number of unindexed rows. The total does not include them. In JSON they have "table" and "index"
+instead of "prefix".`,
 		Example: `  skiff sizes
   skiff sizes user/
   skiff sizes --separator :
@@ -50,6 +56,9 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 		}
 
 		if len(args) > 0 {
+			if args[0] == "" {
+				return cli.Usagef("PREFIX is empty, which would match all keys; to measure all keys, leave it out")
+			}
 			if query.prefix, err = keys.ParsePrefix("PREFIX", args[0]); err != nil {
 				return err
 			}
@@ -61,8 +70,16 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 		}
 
 		var usage diskUsage
+		var indexes []indexRow
 		err = c.Session(cmd.Context(), func(db *skiff.DB) (err error) {
 			usage, err = reopen.Value(func() (diskUsage, error) { return query.run(cmd.Context(), db) })
+			if err != nil {
+				return err
+			}
+
+			ctx, cancel := context.WithTimeout(cmd.Context(), c.Timeout)
+			defer cancel()
+			indexes, err = listIndexes(ctx, db, query.prefix)
 			return err
 		})
 		if err != nil {
@@ -70,11 +87,25 @@ to a table file. Deleted data counts until it is compacted, see "skiff compact".
 		}
 
 		if format != "table" {
-			return cli.PrintRows(e.Stdout, format, usage.rows, "", nil)
+			return printSizesAsJSON(e, format, usage.rows, indexes)
 		}
-		return printSizeTable(e, usage, query.separator)
+		if err := printSizeTable(e, usage, query.separator); err != nil {
+			return err
+		}
+		return printIndexTable(e, indexes)
 	})
 	return cmd
+}
+
+func printSizesAsJSON(e *cli.Env, format string, prefixes []sizeRow, indexes []indexRow) error {
+	rows := []json.Marshaler{}
+	for _, r := range prefixes {
+		rows = append(rows, r)
+	}
+	for _, r := range indexes {
+		rows = append(rows, r)
+	}
+	return cli.PrintRows(e.Stdout, format, rows, "", nil)
 }
 
 // printSizeTable prints the largest prefixes, the rest and the total. Notes on the accuracy go to

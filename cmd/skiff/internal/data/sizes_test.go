@@ -93,3 +93,10 @@ func TestSizesOfManyPrefixes(t *testing.T) {
 		t.Errorf("an empty separator: got %+v, want exit code 2", r)
 	}
 }
+
+func TestSizesOfAnEmptyPrefix(t *testing.T) {
+	t.Parallel()
+	if r := clitest.Single(t).Run(t, "sizes", ""); r.Code != 2 || !strings.Contains(r.Stderr, "leave it out") {
+		t.Errorf("got %+v, want exit code 2, and the advice to leave it out", r)
+	}
+}
