@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/sched"
 	"github.com/skiffdb/skiff/internal/kv/backup"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
+	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/membership"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/address"
@@ -38,7 +39,7 @@ func (c Cluster) Limits(ctx context.Context) (Limits, error) {
 		return Limits{}, err
 	}
 
-	nodeLimits, err := requestLimits.send(ctx, c.db.backend, nil)
+	nodeLimits, err := requestLimits.send(ctx, c.db.backend, session.LimitsRequest{})
 	handleLimits := c.db.limits
 	return Limits{
 		MaxKeySize:   min(nodeLimits.Key, handleLimits.Key),

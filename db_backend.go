@@ -99,7 +99,7 @@ func newRequest[Q, R any](method byte, handler func(*local, context.Context, Q) 
 var (
 	requestLease        = newRequest(protocol.MethodLease, (*local).Lease)
 	requestLevel        = newRequest(protocol.MethodLevel, protocol.NoRequest((*local).Level))
-	requestLimits       = newRequest(protocol.MethodLimits, protocol.NoRequest((*local).Limits))
+	requestLimits       = newRequest(protocol.MethodLimits, (*local).LimitsFor)
 	requestKeepPrevious = newRequest(protocol.MethodKeepPrevious, protocol.NoReply((*local).KeepPrevious))
 
 	requestDBStats = newRequest(protocol.MethodDBStats, protocol.NoRequest((*local).DBStats))

@@ -1,6 +1,7 @@
 package skiff
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"time"
@@ -17,6 +18,13 @@ import (
 // deleteBatchSize is the batch size in bytes for ranges that need several batches. Smaller batches
 // delay other writes less.
 const deleteBatchSize = 1 << 20
+
+// Each member deletes the index entries of a batch while other writes wait, at about 20 µs each. A
+// range with more than maxAtomicEntries is deleted in batches of deleteBatchEntries.
+const (
+	maxAtomicEntries   = 250_000
+	deleteBatchEntries = 50_000
+)
 
 // fullDiskDeleteBatchSize is the fallback batch size after a batch has failed with ErrNoSpace.
 const fullDiskDeleteBatchSize = 64 << 10
@@ -46,9 +54,10 @@ const deleteAttempts = 3
 // can count the same key. If you cannot allow that, delete the keys in [DB.Update].
 //
 // Readers see all deletions at once if they fit into one batch, and the disks have space for it.
-// Otherwise DeleteRange writes several low-priority batches ([DB.InBackground]) in key order. Nodes
-// reclaim the disk space when they compact; see [DB.CompactRange]. If the disks fill up between two
-// batches, DeleteRange waits up to a minute for such a compaction, and then returns [ErrNoSpace].
+// Rows with over 250,000 entries in the indexes of package table never fit. Otherwise DeleteRange
+// writes several low-priority batches ([DB.InBackground]) in key order. Nodes reclaim the disk space
+// when they compact; see [DB.CompactRange]. If the disks fill up between two batches, DeleteRange
+// waits up to a minute for such a compaction, and then returns [ErrNoSpace].
 func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64, err error) {
 	return db.deleteMatching(ctx, keys, nil)
 }
@@ -57,6 +66,8 @@ func (db *DB) DeleteRange(ctx context.Context, keys *util.Range) (deleted int64,
 type keySelection struct {
 	util.Range
 	match func(key []byte) bool
+
+	batchEnd []byte // a key before which the next batch must end, or nil
 }
 
 // deleteBatch deletes the first keys of a selection.
@@ -82,21 +93,22 @@ func (db *DB) deleteMatching(
 		remaining.Range = *keys
 	}
 
-	limits, err := db.Cluster().Limits(ctx) // the node's limits can be lower than the handle's
+	limits, err := db.limitsFor(&remaining.Range, maxAtomicEntries) // the node's can be lower than the handle's
 	if err != nil {
 		return 0, err
 	}
 	if _, isFixed := db.lease.(fixedLease); !isFixed {
 		db = db.WithoutTTL() // deletions need no TTL
 	}
-	maxSize := min(db.limits.Batch, limits.MaxBatchSize) - db.writeOverhead()
+	maxSize := min(db.limits.Batch, limits.Batch) - db.writeOverhead()
 
 	d := &rangeDeletion{
-		db:        db,
-		remaining: remaining,
-		maxSize:   maxSize,
-		begun:     begun,
-		waitUntil: time.Now().Add(truncationWait),
+		db:             db,
+		remaining:      remaining,
+		maxSize:        maxSize,
+		begun:          begun,
+		waitUntil:      time.Now().Add(truncationWait),
+		hasManyEntries: limits.End != nil,
 	}
 	err = d.run()
 
@@ -130,6 +142,8 @@ type rangeDeletion struct {
 	maxSize   int       // of a batch, in bytes
 	begun     time.Time // the start of the call
 
+	hasManyEntries bool // the range exceeds maxAtomicEntries
+
 	deleted   int64
 	conflicts int
 	refused   bool      // a batch has been refused for lack of space since the last one was applied
@@ -139,6 +153,10 @@ type rangeDeletion struct {
 // run scans the range and deletes what it has found, batch by batch.
 func (d *rangeDeletion) run() error {
 	for {
+		if err := d.findBatchEnd(); err != nil {
+			return err
+		}
+
 		batch, err := d.db.nextDeleteBatch(d.remaining, d.maxSize)
 		if err != nil || len(batch.ops) == 0 {
 			return err
@@ -152,6 +170,20 @@ func (d *rangeDeletion) run() error {
 			return err
 		}
 	}
+}
+
+// findBatchEnd limits the index entries of the next batch, if the range has too many for one.
+func (d *rangeDeletion) findBatchEnd() error {
+	if !d.hasManyEntries {
+		return nil
+	}
+
+	limits, err := d.db.limitsFor(&d.remaining.Range, deleteBatchEntries)
+	d.remaining.batchEnd = nil
+	if d.db.space.Has(limits.End) {
+		d.remaining.batchEnd = d.db.space.Key(limits.End)
+	}
+	return err
 }
 
 // shrinkBatches switches to low-priority batches of at most size bytes.
@@ -270,7 +302,8 @@ func (db *DB) readDeleteBatch(keys keySelection, size int) (*deleteBatch, error)
 		}
 
 		cost := len(it.Key()) + perKey
-		if batch.size+cost > size && len(batch.ops) > 0 {
+		isFull := batch.size+cost > size || keys.batchEnd != nil && bytes.Compare(it.Key(), keys.batchEnd) >= 0
+		if isFull && len(batch.ops) > 0 {
 			batch.next = append([]byte{}, it.Key()...)
 			return batch, nil
 		}

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/kv/tablehook"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -25,6 +27,7 @@ func init() {
 		SameRole:        func(a, b *DB) bool { return sameRole(a.backend, b.backend) },
 		Shared:          func(db *DB) *sync.Map { return &db.handle.indexes },
 		View:            (*DB).restartableView,
+		ExplainNoRoom:   (*DB).explainNoRoom,
 		RestartAfter:    (*Tx).restartAfter,
 		ReadSnapshot:    (*Tx).readSnapshot,
 		SnapshotKeys:    (*Tx).snapshotKeys,
@@ -42,6 +45,42 @@ func (db *DB) requireIndexes(ctx context.Context) error {
 		return err
 	}
 	return db.wrap(ctx, "use an index", db.requireLevel(ctx, command.MinLevel))
+}
+
+// limitsFor returns the limits of the node, with what it knows about the indexes of a range; see
+// session.LimitsRequest.
+func (db *DB) limitsFor(keys *util.Range, entries int) (session.LimitsReply, error) {
+	if err := db.checkOpen(); err != nil {
+		return session.LimitsReply{}, err
+	}
+
+	q := session.LimitsRequest{Keys: db.space.Range(keys), Entries: entries}
+	return reopen.Value(func() (session.LimitsReply, error) { // the node may lose its snapshot
+		reply, err := requestLimits.send(db.ctx, db.backend, q)
+		return reply, db.wrap(db.ctx, "get limits", err)
+	})
+}
+
+// explainNoRoom implements tablehook.IndexHooks.ExplainNoRoom.
+func (db *DB) explainNoRoom(ctx context.Context, index indexing.Index, refusal error) error {
+	if !errors.Is(refusal, session.ErrNoRoomForIndex) {
+		return refusal
+	}
+
+	reply, _ := db.WithContext(ctx).limitsFor(util.BytesPrefix([]byte(index.Prefix)), 0 /* entries */) // best effort
+	if len(reply.Indexes) == 0 {
+		return refusal
+	}
+
+	var names []string
+	for _, x := range reply.Indexes[:min(len(reply.Indexes), indexing.MaxPerTable)] {
+		if x.Prefix == index.Prefix {
+			names = append(names, fmt.Sprintf("%.100q", x.Name))
+		} else {
+			names = append(names, x.Describe())
+		}
+	}
+	return fmt.Errorf("%w; the table has %s", refusal, strings.Join(names, ", "))
 }
 
 func (db *DB) restartableView(ctx context.Context, fn func(*Tx) error) error {

@@ -61,7 +61,7 @@ func (x *rawIndex) buildStep(ctx context.Context, db *skiff.DB) (ready bool, _ e
 		id := rand.Uint64() //nolint:gosec // not a secret
 		definition := tablehook.Definition{State: tablehook.Building, Unique: x.unique, ID: id}
 		_, err = records.PutIfAbsent(ctx, key, definition.Encode())
-		return false, err
+		return false, indexHooks.ExplainNoRoom(db, ctx, x.id, err)
 	}
 	if err != nil {
 		return false, err

@@ -3,6 +3,7 @@ package statemachine
 import (
 	"slices"
 
+	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/statemachine/command"
@@ -41,8 +42,13 @@ func newIndexSet(all []definedIndex) indexSet {
 	return s
 }
 
+// iterable is a store, or a snapshot of one.
+type iterable interface {
+	NewIterator(*util.Range, *opt.ReadOptions) *storage.Iterator
+}
+
 // loadIndexes reads the definitions from a store.
-func loadIndexes(store *storage.Store) (indexSet, error) {
+func loadIndexes(store iterable) (indexSet, error) {
 	definitions := util.BytesPrefix([]byte{byte(indexing.KindDefinition)})
 	it := store.NewIterator(indexing.Space.Range(definitions), nil)
 	defer it.Release()

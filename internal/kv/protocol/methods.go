@@ -69,7 +69,7 @@ const (
 	MethodCloseWatch   byte = 47 // watch id
 	MethodKeepPrevious byte = 48 // Call of the prefixes of internal keys whose previous values the cluster must retain
 	MethodHash         byte = 50 // HashRequest → rangehash.Hash
-	MethodLimits       byte = 51 // → session.Limits
+	MethodLimits       byte = 51 // session.LimitsRequest → session.LimitsReply
 	MethodReached      byte = 52 // commitlevel.Request → commitlevel.Reply
 	MethodBackup       byte = 53 // view id, stored key → backup.Piece after it
 	MethodCheckToken   byte = 59 // hash of an access token

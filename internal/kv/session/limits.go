@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/skiffdb/skiff/internal/base/problem"
+	"github.com/syndtr/goleveldb/leveldb/util"
+
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
@@ -13,6 +15,24 @@ import (
 // checks them, and the node that serves a client checks them again.
 type Limits struct {
 	Key, Value, Batch, Reads int // MaxKeySize, MaxValueSize, MaxBatchSize and MaxReadSet
+}
+
+// LimitsRequest asks a node for its [Limits], and optionally about the indexes of a range. A node of
+// 0.20.0 ignores it, and replies as if there were no indexes.
+type LimitsRequest struct {
+	Keys    *util.Range // internal keys; nil asks only for the limits
+	Entries int         // see LimitsReply.End; 0 asks for LimitsReply.Indexes instead
+}
+
+// LimitsReply answers a [LimitsRequest]. It says nothing about a range that the caller may not read.
+type LimitsReply struct {
+	Limits `msgpack:",inline"`
+
+	// End is where a deletion of the range must end, if it may remove only Entries entries of indexes.
+	// It is nil if the whole range has no more.
+	End []byte `msgpack:",omitempty"`
+	// Indexes are those of the range that the caller may read.
+	Indexes []indexing.Index `msgpack:",omitempty"`
 }
 
 // opOverhead is an upper bound for what the encoding adds to a key and a value.

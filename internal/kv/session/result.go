@@ -160,6 +160,11 @@ func readOnlyCause(encoded []byte, opIndex int) error {
 var ErrIndexWork = fmt.Errorf("the write would change over %d MiB of index records; write fewer rows at once",
 	indexing.MaxWork>>20)
 
+// ErrNoRoomForIndex is the cause of an ErrRejected for the definition of one index too many.
+var ErrNoRoomForIndex = fmt.Errorf(
+	`the limits are %d indexes of a table, and %d in a cluster; drop one ("skiff sizes" lists them)`,
+	indexing.MaxPerTable, indexing.MaxIndexes)
+
 // indexCause returns an error that explains why an index has refused the operation at opIndex of the
 // encoded write, or nil if encoded is nil.
 func indexCause(encoded []byte, opIndex int) error {
@@ -175,8 +180,7 @@ func indexCause(encoded []byte, opIndex int) error {
 	if record.Kind == indexing.KindDeclaration {
 		return record.OtherFunctionError(record.Rest)
 	}
-	return fmt.Errorf("no room for index %.100q: the limits are %d indexes of a table, and %d in a cluster; "+
-		`drop one ("skiff sizes" lists them)`, record.Name, indexing.MaxPerTable, indexing.MaxIndexes)
+	return fmt.Errorf("no room for index %.100q: %w", record.Name, ErrNoRoomForIndex)
 }
 
 // noExpiryCause returns an error that names the key of the operation at opIndex of the encoded write,

@@ -73,6 +73,9 @@ type Written struct {
 type IndexHooks[DB, Tx any] struct {
 	// RequireLevel waits until the cluster has the feature level of indexes.
 	RequireLevel func(db DB, ctx context.Context) error
+	// ExplainNoRoom returns the error of a write that defines an index. If the cause is the number of
+	// indexes, it adds those of the table that db may read.
+	ExplainNoRoom func(db DB, ctx context.Context, index Index, refusal error) error
 	// IsExtension reports whether db has another key space than the application's.
 	IsExtension func(DB) bool
 	// SameConnection reports whether two handles belong to the same node or client.

@@ -24,7 +24,7 @@ var requests = protocol.Table[*Handle]{
 	protocol.MethodReached:      protocol.Typed((*Handle).Reached),
 	protocol.MethodLease:        protocol.Typed((*Handle).Lease),
 	protocol.MethodLevel:        protocol.Typed(protocol.NoRequest((*Handle).Level)),
-	protocol.MethodLimits:       protocol.Typed(protocol.NoRequest((*Handle).Limits)),
+	protocol.MethodLimits:       protocol.Typed((*Handle).LimitsFor),
 	protocol.MethodKeepPrevious: protocol.Typed(protocol.NoReply((*Handle).KeepPrevious)),
 
 	protocol.MethodProperty: (*Handle).serveProperty,

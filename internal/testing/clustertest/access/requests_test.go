@@ -69,7 +69,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 			protocol.MethodHash:         nil,
 			protocol.MethodPoll:         nil,
 			protocol.MethodBackup:       nil,
-			protocol.MethodLimits:       nil,
+			protocol.MethodLimits:       clustertest.Marshal(nil),
 			protocol.MethodReached:      clustertest.Marshal(commitlevel.Request{}),
 			protocol.MethodKeepPrevious: clustertest.Marshal(protocol.Call[[]byte]{ID: 2, Items: [][]byte{key}}),
 			protocol.MethodLease:        clustertest.Marshal(lease.Request{Op: lease.Renew, ID: 1}),
