@@ -57,6 +57,7 @@ type machines struct {
 	shakeSeed      uint64     // the seed of the last Shake; 0 before the first
 	net            *memnet.Network
 	optionFuncs    []func(i int, o *skiff.Options) // applied to a node's options before each start
+	serviceFuncs   []serviceFunc                   // run beside each node
 	tls            *tlsFiles                       // nil without TLS
 	leaks          leakDetector
 	clusters       []*Cluster

@@ -21,6 +21,8 @@
 // A client outlasts those faults by retrying. To make its calls fail and its locks expire, also call
 // [Cluster.Outages].
 //
+// [WithService] runs a program that embeds the nodes, and restarts it with its node.
+//
 // [NewGroups] starts several clusters on the same machines, for services whose nodes share a
 // [skiff.Network].
 //

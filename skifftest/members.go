@@ -31,8 +31,9 @@ func (m *member) mustRejoin() bool { return m.wiped || m.left }
 
 // instance is one run of a node, from a start until it is stopped or killed.
 type instance struct {
-	node *skiff.Node
-	db   *skiff.DB
+	node     *skiff.Node
+	db       *skiff.DB
+	services *services // nil without WithService
 }
 
 // members are the members of a cluster.

@@ -46,7 +46,7 @@ func (c *Cluster) tryStart(i int, o skiff.Options) error {
 	ctx = clock.With(disk.With(ctx, m.disk), nodeClock)
 	c.leaks.run(func() { err = n.Start(ctx) })
 	if err == nil {
-		m.instance.Store(&instance{n, n.DB()})
+		m.instance.Store(&instance{node: n, db: n.DB(), services: c.startServices(i, n)})
 	}
 	return err
 }
@@ -114,6 +114,7 @@ func (c *Cluster) Stop(i int) {
 		return
 	}
 	m.left = m.left || m.leavesOnStop
+	c.stopServices(i, running.services)
 
 	ctx, cancel := operationContext()
 	defer cancel()
@@ -163,6 +164,7 @@ func (m *machines) kill(i int, clusters []*Cluster) {
 			stops = append(stops, func() {
 				member.disk.Thaw()                      // a paused node could not stop
 				_ = running.node.Stop(testhook.Crash()) // expected to fail after the disk crash, with varying errors
+				m.stopServices(i, running.services)
 			})
 		}
 	}

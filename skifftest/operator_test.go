@@ -98,7 +98,7 @@ func (s *site) boot(i int) {
 		s.t.Fatalf("start node %d: %v", i, err)
 	}
 
-	m.instance.Store(&instance{n, n.DB()})
+	m.instance.Store(&instance{node: n, db: n.DB()})
 	s.inspected[i].Store(&inspectedNode{n, hook.Parts})
 }
 
