@@ -63,6 +63,7 @@
 //   - [github.com/skiffdb/skiff/table] stores Go values under typed keys, with atomic updates.
 //   - [github.com/skiffdb/skiff/leveldb] replaces goleveldb by changing an import line.
 //   - [github.com/skiffdb/skiff/lock] provides locks, semaphores and leader election.
+//   - [github.com/skiffdb/skiff/queue] runs jobs that are added in transactions.
 //   - [github.com/skiffdb/skiff/bulk] queues the writes of a loop, and commits them in batches.
 //   - [github.com/skiffdb/skiff/cache] keeps a range of keys in memory, updated by a watch.
 //   - [github.com/skiffdb/skiff/web] serves other languages over HTTP.

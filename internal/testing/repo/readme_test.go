@@ -79,6 +79,7 @@ import (
 	"github.com/skiffdb/skiff/bulk"
 	replicated "github.com/skiffdb/skiff/leveldb"
 	"github.com/skiffdb/skiff/lock"
+	"github.com/skiffdb/skiff/queue"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 	"github.com/skiffdb/skiff/web"
