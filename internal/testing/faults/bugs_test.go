@@ -12,7 +12,7 @@ const (
 	wrongWatch = `watches: .*(?: after|divides|want)`
 )
 
-var bugs = slices.Concat(coreBugs, bootstrapBugs, readBugs, callBugs, featureBugs, expiryBugs, indexBugs)
+var bugs = slices.Concat(coreBugs, bootstrapBugs, readBugs, callBugs, featureBugs, expiryBugs, indexBugs, queueBugs)
 
 // coreBugs break consensus, storage, membership, sessions and access control.
 var coreBugs = []bug{

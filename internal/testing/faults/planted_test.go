@@ -60,6 +60,7 @@ func TestPlantedBugsMatchSource(t *testing.T) {
 		build(t, "outbox", overlay)
 		build(t, "link", overlay)
 		build(t, "lock", overlay)
+		build(t, "queue", overlay)
 		build(t, "leveldb", overlay)
 		build(t, "internal/kv/lease", overlay)
 	}
