@@ -44,6 +44,7 @@ var sampleChecks = map[string]func(*testing.T, *sample){
 	"once":         checkOnce,
 	"outbox":       inBubble(checkOutbox),
 	"pendingvoter": inBubble(checkPendingVoter),
+	"queue":        inBubble(checkQueue),
 	"resume":       checkResumeFile,
 	"revocation":   inBubble(checkRevocation),
 	"secret":       inBubble(checkSecret),
