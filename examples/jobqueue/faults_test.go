@@ -2,61 +2,63 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"slices"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
+	"github.com/skiffdb/skiff/queue"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
 
-// Adds time out and leases expire. Each added job still gets one result, and no other job does.
-func TestJobsUnderOutages(t *testing.T) {
+// Requests time out and are repeated, and leases expire. Each order is still confirmed once.
+func TestOrdersUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c := skifftest.New(t, 3)
-		q := newQueue(c.DB(0))
+		c := skifftest.New(t, 1)
+		ctx, stop := context.WithCancel(t.Context())
+		var workers sync.WaitGroup
+		defer workers.Wait()
+		defer stop()
 
-		var added []string
-		attempts := 0
-		producer := func(ctx context.Context) {
-			attempts++
-			payload := fmt.Sprint("JOB ", attempts)
-			if q.add(ctx, payload) == nil {
-				added = append(added, payload)
+		send := func(context.Context, *queue.Job[mail]) error { return nil }
+		for _, db := range []*skiff.DB{c.DB(0), c.Client()} {
+			workers.Go(func() {
+				if err := newShop(db).confirm(ctx, send); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+
+		s, placed := newShop(c.Client()), 0
+		customer := func(ctx context.Context) {
+			if s.place(ctx, placed) == nil {
+				placed++
 			}
 		}
-		worker := func(i int) func(context.Context) {
-			q, name := newQueue(c.DB(i)), fmt.Sprint("worker-", i)
-			return func(ctx context.Context) {
-				_ = q.whileAlive(ctx, name, func(ctx context.Context) error { // the next call starts over
-					_, err := work(ctx, q, name, time.Second)
-					return err
-				})
+		clustertest.During(t, func() { c.Outages(15 * time.Second) }, timeout, customer) // the default TTL
+
+		for drained := false; !drained; time.Sleep(time.Second) {
+			stats, err := s.mails.Stats(t.Context())
+			require.NoError(t, err)
+			drained = stats.Due+stats.Scheduled+stats.Running == 0
+		}
+
+		orders := 0
+		for row, err := range s.orders.Scan(t.Context(), table.Range[int]{}) {
+			require.NoError(t, err)
+			orders++
+			if row.Value.Confirmations != 1 {
+				t.Errorf("order %d has %d confirmations, want 1", row.Key, row.Value.Confirmations)
 			}
 		}
-		requeuer := func(ctx context.Context) { _, _ = q.requeue(ctx) } // the next call starts over
-
-		const untilResolved = time.Minute
-		clustertest.During(t, func() { c.Outages(ttl) }, untilResolved, producer, worker(1), worker(2), requeuer)
-
-		for _, name := range []string{"worker-1", "worker-2"} { // each may still have a job
-			_, err := work(t.Context(), q, name, 0)
-			require.NoError(t, err)
-		}
-
-		var results []string
-		for row, err := range q.done.Scan(t.Context(), table.Range[string]{}) {
-			require.NoError(t, err)
-			results = append(results, row.Value)
-		}
-		if len(added) == 0 || !slices.Equal(results, added) {
-			t.Errorf("the results are %q, want %q", results, added)
+		if placed == 0 || orders < placed {
+			t.Errorf("got %d orders, want the %d that were placed", orders, placed)
 		}
 	})
 }
