@@ -11,6 +11,8 @@
 // The lock's context is independent of ctx, so a job that should stop at a shutdown must watch
 // both. [skiff.Node.Run] shows such a worker.
 //
+// For a periodic job, use [Every].
+//
 // # Paused processes
 //
 // A process can be paused for longer than its lock's TTL, for example because its machine is
