@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"math"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -18,7 +17,7 @@ import (
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-// The leader is restarted more often than the job is due, as in a service that is deployed daily.
+// The replica is restarted more often than the job is due, as in a service that is deployed daily.
 func TestRestartsNeitherSkipNorRepeatANight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -30,7 +29,7 @@ func TestRestartsNeitherSkipNorRepeatANight(t *testing.T) {
 		time.Sleep(time.Until(noon))
 		for range 3 * nights {
 			ctx, cancel := context.WithTimeout(t.Context(), night/3)
-			serve(ctx, db, "a", math.MaxInt, written)
+			require.NoError(t, serve(ctx, db, "a", written))
 			cancel()
 		}
 
@@ -43,7 +42,22 @@ func TestRestartsNeitherSkipNorRepeatANight(t *testing.T) {
 	})
 }
 
-// Leaders lose their lock, and calls time out. No night is repeated, and no replica gives up.
+// Every can repeat the job within a night.
+func TestReportIsWrittenOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		db := skifftest.New(t, 1).DB(0)
+		time.Sleep(time.Until(time.Now().Truncate(night).Add(night)))
+
+		for _, want := range []bool{true, false} {
+			if isNew, err := writeReport(t.Context(), db, "a"); err != nil || isNew != want {
+				t.Errorf("got %t, %v, want %t", isNew, err, want)
+			}
+		}
+	})
+}
+
+// Replicas lose their lock, and calls time out. No night is repeated, and no replica gives up.
 func TestNightsUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -57,14 +71,13 @@ func TestNightsUnderOutages(t *testing.T) {
 		written := make(chan string, 10_000) // more than the nights of this test
 		for i, db := range []*skiff.DB{c.DB(0), c.Client()} {
 			running.Go(func() {
-				serve(ctx, db, fmt.Sprint(i), math.MaxInt, written)
-				if ctx.Err() == nil {
-					t.Errorf("replica %d has given up", i)
+				if err := serve(ctx, db, fmt.Sprint(i), written); err != nil {
+					t.Errorf("replica %d has given up: %v", i, err)
 				}
 			})
 		}
 
-		runs := c.DB(1).Watch(ctx, util.BytesPrefix(lastRun), skiff.AfterVersion(1))
+		runs := c.DB(1).Watch(ctx, util.BytesPrefix([]byte(reportPrefix)), skiff.AfterVersion(1))
 		c.Outages(10 * time.Second) // the default RequestTimeout
 		healed := time.Now()
 
@@ -78,9 +91,9 @@ func TestNightsUnderOutages(t *testing.T) {
 				continue
 			}
 
-			ran, err := time.Parse(time.RFC3339Nano, string(commit.Changes[0].Value))
+			ran, err := time.Parse(time.RFC3339Nano, string(commit.Changes[0].Key[len(reportPrefix):]))
 			require.NoError(t, err)
-			if !ran.Truncate(night).After(previous) {
+			if !ran.After(previous) {
 				t.Fatalf("the job ran at %v, after %v: want a later night", ran, previous)
 			}
 			if ran.After(healed) {
