@@ -59,7 +59,10 @@ func (h *funcHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	request := r.WithContext(ctx)
 	defer removeUploads(request, r)
 
-	err := h.fn(response.forProtocolOf(r), request)
+	err := checkServices(r)
+	if err == nil {
+		err = h.fn(response.forProtocolOf(r), request)
+	}
 	h.log.reportOmitted(ctx)
 	if err == nil {
 		return

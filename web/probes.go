@@ -17,10 +17,11 @@ import (
 //   - /healthz is for liveness. It fails only if the node has failed ([skiff.StateFailed]). It
 //     passes during a repair. It also passes without a quorum, or an outage would restart the
 //     surviving nodes.
-//   - /readyz is for readiness. It fails unless [skiff.Stats.Ready] is set. Its text has the
-//     reason, such as "starting" during a repair. That can name the addresses of other nodes, so a
-//     public proxy should not forward this path. Addresses include the group, so over TLS a
-//     group's node gives the full reason only to a client with a certificate.
+//   - /readyz is for readiness. It fails unless [skiff.Stats.Ready] is set, and each [Service] is
+//     ready. Its text has the reason, such as "starting" during a repair. That can name the
+//     addresses of other nodes, so a public proxy should not forward this path. Addresses include
+//     the group, so over TLS a group's node gives the full reason only to a client with a
+//     certificate.
 //
 // A program that calls [skiff.Node.Run] must serve the probes before that call, and not from its
 // function: the function runs only after a repair, which can take as long as a snapshot transfer.
@@ -50,6 +51,10 @@ func writeLiveness(w http.ResponseWriter, state skiff.State) {
 
 func writeReadiness(w http.ResponseWriter, r *http.Request, node *skiff.Node) {
 	stats := node.Stats()
+	if stats.Ready && checkServices(r) != nil {
+		http.Error(w, "not ready: the program's services are starting", http.StatusServiceUnavailable)
+		return
+	}
 	if stats.Ready {
 		fmt.Fprintln(w, "ready")
 		return

@@ -42,7 +42,9 @@ type servedNode struct {
 	result chan error         // of Serve
 }
 
-func serveNode(t *testing.T, c *clustertest.Cluster, node *skiff.Node, server *http.Server) *servedNode {
+func serveNode(
+	t *testing.T, c *clustertest.Cluster, node *skiff.Node, server *http.Server, services ...web.Service,
+) *servedNode {
 	host, address := c.Net.Host("web"), multiaddr.StringCast("/ip4/10.9.9.9/tcp/80")
 	l, err := host.Listen(t.Context(), address)
 	require.NoError(t, err)
@@ -55,7 +57,7 @@ func serveNode(t *testing.T, c *clustertest.Cluster, node *skiff.Node, server *h
 		signal: signal,
 		result: make(chan error, 1),
 	}
-	go func() { s.result <- web.Serve(ctx, node, server, l) }()
+	go func() { s.result <- web.Serve(ctx, node, server, l, services...) }()
 	return s
 }
 
