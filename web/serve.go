@@ -61,8 +61,8 @@ type Service = func(ctx context.Context, ready func()) error
 // but read and write nothing.
 //
 // Each [Service] starts in its own goroutine once the node runs. Until all are ready, /readyz fails,
-// and the requests of Func and Handler keep waiting. Func then responds with 503 after its timeout,
-// so its function can use whatever a service has set before it called ready. Other handlers, such
+// and the requests of Func and Handler keep waiting. They get a 503 after their timeout, so
+// the function of Func can use whatever a service has set before it called ready. Other handlers, such
 // as that of the metrics, do not wait; wrap them in Func if they depend on a service.
 //
 // The server stops before the node. Serve closes the watches of Handler. Other requests get 11 s to

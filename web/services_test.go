@@ -39,6 +39,7 @@ func TestRequestsWaitForServices(t *testing.T) {
 		}
 		mux.Handle("/impatient", web.Func(5*time.Second, get))
 		mux.Handle("/patient", web.Func(time.Minute, get))
+		mux.Handle("/kv/", web.Handler(node.DB(), web.Options{Anonymous: node.DB(), Timeout: 5 * time.Second}))
 		mux.HandleFunc("/metrics", func(http.ResponseWriter, *http.Request) {})
 
 		begun := time.Now()
@@ -52,6 +53,7 @@ func TestRequestsWaitForServices(t *testing.T) {
 		s.wantStatus("/healthz", 200)
 		s.wantStatus("/metrics", 200)
 		s.wantStatus("/readyz", 503)
+		s.wantStatus("/kv/k", 503)
 		s.wantStatus("/patient", 200)
 		s.wantStatus("/readyz", 200)
 

@@ -240,6 +240,9 @@ func (s *service) serve(w http.ResponseWriter, r *http.Request) error {
 	if err := s.origins.admit(w, r); err != nil {
 		return err
 	}
+	if err := checkServices(r); err != nil {
+		return err
+	}
 	if r.Method == http.MethodOptions {
 		w.WriteHeader(http.StatusNoContent)
 		return nil

@@ -114,7 +114,7 @@ func (b *bank) work(ctx context.Context, dbs []*skiff.DB) error {
 }
 
 // tell transfers random amounts between random accounts. A transfer with unknown outcome
-// (skiff.ErrUnknownOutcome) must not simply be repeated; examples/jobqueue shows how to get the
+// (skiff.ErrUnknownOutcome) must not simply be repeated; skiff.DB.Resolve returns the
 // result of such a write.
 func (b *bank) tell(ctx context.Context, db *skiff.DB) error {
 	for range b.transfers {
