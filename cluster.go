@@ -429,7 +429,7 @@ type BackupReport struct {
 // Backup streams a point-in-time backup of the whole cluster to w. The backup includes every write
 // acknowledged before the call. It also includes versions, permissions, the placement policy, and
 // the data of extensions such as mirrors and links. Backup does not block writes. Use package
-// backup to verify and restore the result.
+// backup to save, verify and restore the result.
 //
 // Backup reads from the node that serves this handle only as fast as w accepts data, so a slow
 // writer limits the load. It needs a few MiB of memory, or enough for the largest value. It

@@ -1,4 +1,4 @@
-// Package backup verifies and restores the backups that [skiff.Cluster.Backup] writes.
+// Package backup saves, verifies and restores the backups that [skiff.Cluster.Backup] writes.
 //
 // A restore always creates a new cluster; there is no in-place restore. Start the new cluster
 // alongside the old one, check its data, and then point the clients at the new addresses. To copy

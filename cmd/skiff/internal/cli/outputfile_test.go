@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/skiffdb/skiff/internal/storage/outfile"
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
@@ -17,7 +18,7 @@ func TestCommitAllReplacesNothingIfASyncFails(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, cert.Close()) // so that its sync fails
 
-	err = CommitAll(key, cert)
+	err = outfile.CommitAll(key, cert)
 	if files, _ := os.ReadDir(dir); err == nil || len(files) > 0 {
 		t.Errorf("got %v and the files %v, want an error and no file", err, files)
 	}

@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"io/fs"
 	"os"
 	"syscall"
 )
@@ -21,13 +20,4 @@ func withoutSIGPIPE(f *os.File) *os.File {
 	}
 	syscall.CloseOnExec(fd)
 	return os.NewFile(uintptr(fd), f.Name())
-}
-
-// setOwner gives f the owner and group of another file. Only root may set arbitrary owners.
-func setOwner(f *os.File, other fs.FileInfo) error {
-	stat, ok := other.Sys().(*syscall.Stat_t)
-	if !ok {
-		return nil
-	}
-	return f.Chown(int(stat.Uid), int(stat.Gid))
 }

@@ -7,18 +7,14 @@ import (
 	"io"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/time/rate"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
+	"github.com/skiffdb/skiff/internal/storage/outfile"
 )
-
-// backupRate is the default of --rate, in bytes per second. At this rate, a busy leader on two
-// cores keeps 90% of its write throughput.
-const backupRate = 16 << 20
 
 func NewBackupCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
@@ -51,7 +47,7 @@ modified.`,
 	}
 
 	verify := cmd.Flags().Bool("verify", false, "verify FILE instead of writing a backup")
-	perSecond := cmd.Flags().Int64("rate", backupRate, "rate limit in `bytes` per second (0: no limit)")
+	perSecond := cmd.Flags().Int64("rate", outfile.BackupRate, "rate limit in `bytes` per second (0: no limit)")
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 	cli.MuteIfMerged(e, cmd)
 
@@ -101,7 +97,7 @@ func writeBackup(
 			return err
 		}
 		err = cli.WriteOutput(e, name, func(w io.Writer) (err error) {
-			r, err = db.Cluster().Backup(ctx, rateLimited(ctx, w, perSecond))
+			r, err = db.Cluster().Backup(ctx, outfile.RateLimited(ctx, w, perSecond))
 			if err != nil {
 				return err
 			}
@@ -166,37 +162,4 @@ func openBackup(ctx context.Context, e *cli.Env, name string) (io.ReadCloser, er
 		io.Reader
 		io.Closer
 	}{plain, in}, nil
-}
-
-// rateLimited returns a writer that writes at most perSecond bytes per second to w. 0 means no
-// limit.
-func rateLimited(ctx context.Context, w io.Writer, perSecond int64) io.Writer {
-	if perSecond == 0 {
-		return w
-	}
-	chunkSize := int(min(max(perSecond/10, 1), 1<<20)) // 100 ms worth, at most 1 MiB
-	return &limitedWriter{ctx, w, rate.NewLimiter(rate.Limit(perSecond), chunkSize), chunkSize}
-}
-
-// limitedWriter is the writer that rateLimited returns.
-type limitedWriter struct {
-	ctx       context.Context
-	w         io.Writer
-	limiter   *rate.Limiter
-	chunkSize int // maximum bytes per write to w
-}
-
-func (l *limitedWriter) Write(b []byte) (written int, err error) {
-	for written < len(b) {
-		next := b[written:min(len(b), written+l.chunkSize)]
-		if err := l.limiter.WaitN(l.ctx, len(next)); err != nil {
-			return written, err
-		}
-		n, err := l.w.Write(next)
-		written += n
-		if err != nil {
-			return written, err
-		}
-	}
-	return written, nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
+	"github.com/skiffdb/skiff/internal/storage/outfile"
 )
 
 // certFiles holds the flags of the cert commands.
@@ -200,7 +201,7 @@ func (f *certFiles) exportSecretCAs(e *cli.Env) error {
 	if err != nil {
 		return err
 	}
-	if err := cli.CommitAll(file); err != nil {
+	if err := outfile.CommitAll(file); err != nil {
 		return err
 	}
 
@@ -254,7 +255,7 @@ func (f *certFiles) writePair(e *cli.Env, name string, pair secure.Pair, err err
 		return err
 	}
 
-	if err := cli.CommitAll(key, cert); err != nil {
+	if err := outfile.CommitAll(key, cert); err != nil {
 		return err
 	}
 
@@ -277,7 +278,7 @@ func hasOnly(file, blockType string) bool {
 
 // prepareFile writes the replacement of a file, which the caller commits or discards. An existing
 // certificate keeps its mode. A key (mode 0600) always becomes readable by its owner only.
-func prepareFile(name string, content []byte, mode fs.FileMode) (*cli.OutputFile, error) {
+func prepareFile(name string, content []byte, mode fs.FileMode) (*outfile.File, error) {
 	_, statErr := os.Stat(name)
 	f, err := cli.CreateOutput(name)
 	if err != nil {

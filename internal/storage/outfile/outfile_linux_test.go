@@ -1,4 +1,4 @@
-package cli
+package outfile
 
 import (
 	"os"
@@ -15,5 +15,5 @@ func TestCopyModeWhereModesAreFixed(t *testing.T) {
 	old, err := f.Stat()
 	require.NoError(t, err)
 
-	require.NoError(t, (&OutputFile{File: f}).copyOwnerAndMode(old))
+	require.NoError(t, (&File{File: f}).copyOwnerAndMode(old))
 }
