@@ -5,13 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/sliceutil"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/session"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
+	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
 // Rights are the permissions of a role. The zero value permits nothing.
@@ -232,6 +237,68 @@ func (n *Node) checkGrants(changes []access.Change) error {
 		}
 	}
 	return nil
+}
+
+// refuseRolesWithoutTLS keeps a forgotten TLS setting from opening the keys that roles protect.
+func (n *Node) refuseRolesWithoutTLS(context.Context) error {
+	if n.options.TLS != nil || n.options.Insecure {
+		return nil
+	}
+
+	hasRoles, err := n.hasRoles()
+	if err != nil || !hasRoles {
+		return err
+	}
+	return &OptionError{"TLS.SecretFile", "is not set, but the data has roles, which need TLS; " +
+		"name the cluster's secret or its certificate files, or set Insecure to run without authentication"}
+}
+
+// hasRoles reports whether a starting node's data has a role. After a power loss, the first grant
+// may be only in the log.
+func (n *Node) hasRoles() (bool, error) {
+	if len(n.fsm.Rights().Roles) > 0 {
+		return true, nil
+	}
+
+	first, firstErr := n.log.FirstIndex()
+	last, lastErr := n.log.LastIndex()
+	if err := cmp.Or(firstErr, lastErr); err != nil {
+		return false, err
+	}
+	for i := max(first, n.fsm.Applied()+1); i <= last; i++ {
+		var entry raft.Log
+		if err := n.log.GetLog(i, &entry); err != nil {
+			return false, err
+		}
+		if isGrant(&entry) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// isGrant reports whether a log entry grants a permission.
+func isGrant(entry *raft.Log) bool {
+	if entry.Type != raft.LogCommand {
+		return false
+	}
+	c, err := command.Decode(entry.Data)
+	if err != nil || len(c.Access) == 0 { // the state machine reports an invalid entry
+		return false
+	}
+
+	changes, _ := access.DecodeChanges(c.Access)
+	return slices.ContainsFunc(changes, func(c access.Change) bool { return c.Op == access.Grant })
+}
+
+func init() {
+	secure.AsPlainClient = func(node any) any {
+		n := node.(*Node)
+		db := n.DB()
+		db.backend = &local{Handle: n.database.As(access.Client(""), &n.database.ProcessViews), n: n}
+		db.hasRole = true
+		return db
+	}
 }
 
 // deniedLogInterval is the minimum time between two log records about denied requests from the same

@@ -275,7 +275,8 @@ func (n *Node) start(ctx context.Context) error {
 	}
 
 	for _, step := range []func(context.Context) error{
-		n.openDisk, n.openState, n.listen, n.refuseSecondCluster, n.refuseOldVoters, n.startRaft, n.serve,
+		n.openDisk, n.openState, n.refuseRolesWithoutTLS, n.listen, n.refuseSecondCluster, n.refuseOldVoters,
+		n.startRaft, n.serve,
 	} {
 		if err := ctx.Err(); err != nil {
 			return err

@@ -155,6 +155,9 @@ type Options struct {
 	// Insecure lets a node without TLS listen at an address that other machines can reach. Any process
 	// that reaches it can then read, write and remove members. Loopback addresses, unix sockets and a
 	// custom Transport do not need it. It has no effect with TLS.
+	//
+	// A node whose data has roles needs TLS or Insecure at any address. With Insecure, its clients have
+	// full access unless a role is an admin, and then none.
 	Insecure bool
 
 	// Transport opens listeners and connections. Default: TCP and unix sockets.

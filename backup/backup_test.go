@@ -43,7 +43,7 @@ func restored(t testing.TB, file []byte) (*skiff.DB, backup.RestoreReport) {
 
 func start(t testing.TB, dir string) *skiff.DB {
 	t.Helper()
-	node, err := skiff.New(restoredAddress, skiff.Options{Dir: dir, Transport: backup.Nowhere{}})
+	node, err := skiff.New(restoredAddress, skiff.Options{Dir: dir, Transport: backup.Nowhere{}, Insecure: true})
 	require.NoError(t, err)
 	require.NoError(t, node.Start(t.Context()))
 	t.Cleanup(func() { require.NoError(t, node.Stop(context.WithoutCancel(t.Context()))) })

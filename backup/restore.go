@@ -36,6 +36,8 @@ type RestoreReport struct {
 // become ready until that member is removed from that cluster; see [skiff.ErrPeersDisagree].
 // Once the node has served, old voters that still list its address stop serving when they reach it.
 //
+// Restore needs no TLS. If the backup has roles, the node does; see [skiff.Options.Insecure].
+//
 // dir must be missing or empty. Restore stages the data in a sibling directory with the suffix
 // ".restoring", and renames it to dir only when it is complete. If Restore is interrupted, run it
 // again.
@@ -94,6 +96,7 @@ func (r *RestoreReport) detach(ctx context.Context, dir string) (err error) {
 	node, err := skiff.New(r.Address, skiff.Options{
 		Dir:              dir,
 		Transport:        noNetwork{},
+		Insecure:         true, // the backup may have roles, and nothing can connect
 		Logger:           slog.New(slog.DiscardHandler),
 		HeartbeatTimeout: 50 * time.Millisecond, // there is no other member to wait for
 	})

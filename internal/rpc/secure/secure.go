@@ -120,6 +120,10 @@ func (l *Layer) AllowsPlain() bool { return l == nil || l.config.AllowPlain }
 // skiff sets it during its initialization, for the packages that are built on its API.
 var RequiredBy func(db any) bool
 
+// AsPlainClient returns a *skiff.DB of a *skiff.Node that has the permissions of a client without
+// TLS. Package skiff sets it, like RequiredBy.
+var AsPlainClient func(node any) (db any)
+
 // memberName returns the name that the certificate of the member at an address must have.
 func (l *Layer) memberName(addr string) string {
 	if l.config.MemberName != "" {

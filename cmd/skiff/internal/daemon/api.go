@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/httputil"
 	"github.com/skiffdb/skiff/internal/base/descriptors"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/web"
 )
 
@@ -93,7 +94,7 @@ func (o *APIOptions) Publish(e *cli.Env, tlsOptions *skiff.TLS, node *skiff.Node
 
 	options := o.Options
 	if tlsOptions == nil { // Check has required a loopback address, or --insecure
-		options.Anonymous = node.DB()
+		options.Anonymous = secure.AsPlainClient(node).(*skiff.DB)
 	}
 
 	server, err := o.Listen(e, withProbes(node, web.Handler(node.DB(), options)), tlsOptions)

@@ -59,7 +59,7 @@ of ADDRESS. They use the node's credentials and files, so the admins of a truste
 whatever the node can, including all other groups. Give all machines the same list.
 
 Security: an ADDRESS that is not on the loopback interface needs TLS (see "skiff secret") or
---insecure.
+--insecure. So does a data directory with roles, at any address.
 
 The log goes to standard error. So does a "ready" line, once the cluster has a leader with a quorum.
 Until then, warnings name the nodes that this node is waiting for.`

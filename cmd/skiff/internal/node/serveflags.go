@@ -49,7 +49,7 @@ func addServeFlags(flags *pflag.FlagSet) *serveFlags {
 	flags.Var(&f.logStore, "log-store", "Raft log store for a new data directory (default wal)")
 	flags.Var(&f.logLevel, "log-level", "log level")
 	flags.BoolVar(&f.events, "events", false, "print events to standard output, as JSON lines")
-	flags.BoolVar(&f.insecure, "insecure", false, "allow a non-loopback address without TLS")
+	flags.BoolVar(&f.insecure, "insecure", false, "allow a non-loopback address, or data with roles, without TLS")
 
 	cli.AddTLSFlags(flags, &f.tls)
 	addMembershipFlags(flags, o)
