@@ -58,6 +58,8 @@ type Role struct {
 // transactions, once their node has applied it.
 //
 // A change is ordered like a write: after [ErrUnknownOutcome], it cannot undo your next change.
+// While the disks or the session table are full, Grant and NewToken can fail like a write.
+// Permissions can still be removed.
 func (c Cluster) Grant(ctx context.Context, role string, r Rights) error {
 	return c.changeRights(ctx, "grant", rightsChanges(access.Grant, role, r))
 }
@@ -148,13 +150,13 @@ func (c Cluster) changeRights(ctx context.Context, op string, changes []access.C
 
 // writeRights applies changes of permissions in a session, like a write of keys.
 //
-// There is no such session while the session table or the disks are full. An admin must still be able
-// to revoke the permissions of whoever has filled them. The changes then have only a call ID, see
-// package dedup.
+// There is no such session while the session table or the disks are full. An admin must still be
+// able to revoke the permissions of whoever has filled them. Such removals then have only a call
+// ID, see package dedup.
 func writeRights(ctx context.Context, b backend, changes []access.Change) error {
 	_, err := b.Write(ctx, session.NewAccessChange(changes))
 	switch {
-	case errors.Is(err, ErrNotApplied) && session.NoSession(err):
+	case errors.Is(err, ErrNotApplied) && session.NoSession(err) && access.OnlyRemoves(changes):
 		call := protocol.Call[access.Change]{ID: dedup.NewID(access.EncodeChanges(changes)), Items: changes}
 		_, err = requestChangeRights.send(ctx, b, call)
 	case errors.Is(err, access.ErrInvalid):

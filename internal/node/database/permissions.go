@@ -25,7 +25,8 @@ func (h *Handle) Rights(ctx context.Context) (*access.Table, error) {
 	return table, h.translateError(table.Check(h.caller, access.Administration))
 }
 
-// ChangeRights changes the permissions of roles for a caller that cannot get a session.
+// ChangeRights removes permissions for a caller that cannot get a session. A new leader applies a
+// late copy of the call again, so a grant could undo a later revocation.
 func (h *Handle) ChangeRights(ctx context.Context, call protocol.Call[access.Change]) error {
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
@@ -36,11 +37,12 @@ func (h *Handle) ChangeRights(ctx context.Context, call protocol.Call[access.Cha
 	if err := h.requireRoleChecks(ctx); err != nil {
 		return err
 	}
-	changes := access.EncodeChanges(call.Items)
-	if err := h.checkAccessChange(changes); err != nil {
-		return err
+	if !access.OnlyRemoves(call.Items) { // a client of 0.20.0 sends grants too
+		return errs.WithCause(errs.ErrRejected,
+			errors.New("permissions can only be removed while the disks or the session table are full"))
 	}
-	status, err := h.sendOnce(ctx, call.ID, command.EncodeAccess(changes))
+
+	status, err := h.sendOnce(ctx, call.ID, command.EncodeAccess(access.EncodeChanges(call.Items)))
 	if err != nil {
 		return err
 	}

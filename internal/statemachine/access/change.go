@@ -34,6 +34,13 @@ const (
 	RemoveTokens Op = 5 // removes all access tokens of the role
 )
 
+// OnlyRemoves reports whether changes can give no role more access.
+func OnlyRemoves(changes []Change) bool {
+	return !slices.ContainsFunc(changes, func(c Change) bool {
+		return c.Op != Revoke && c.Op != Remove && c.Op != RemoveTokens
+	})
+}
+
 // Limits of a table. They must be the same on all nodes.
 const (
 	maxName  = 64      // bytes of a role's name

@@ -34,6 +34,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 		if r, err := n.Replica.Propose(ctx, command.EncodeAccess(grant)); err != nil || r.Status != command.StatusOK {
 			t.Fatalf("grant: got %+v, %v, want StatusOK", r, err)
 		}
+		removal := []access.Change{{Op: access.Remove, Role: "app"}}
 		config, done := n.Clients.Accept(rpc.ClientInfo{})
 		defer done.Close()
 
@@ -63,7 +64,7 @@ func TestEveryRequestNeedsPermission(t *testing.T) {
 			protocol.MethodTimeOf:       append([]byte{byte(skiff.StaleReads)}, binary.BigEndian.AppendUint64(nil, 1)...),
 			protocol.MethodLockKey:      key,
 			protocol.MethodRights:       nil,
-			protocol.MethodChangeRights: clustertest.Marshal(protocol.Call[access.Change]{ID: 1, Items: changes}),
+			protocol.MethodChangeRights: clustertest.Marshal(protocol.Call[access.Change]{ID: 1, Items: removal}),
 			protocol.MethodCheckToken:   make([]byte, len(access.Token{})), // a token of no role
 			protocol.MethodExplain:      clustertest.Marshal(access.Any),
 			protocol.MethodHash:         nil,
@@ -134,6 +135,21 @@ func TestRefusedAdminRequests(t *testing.T) {
 				!strings.Contains(err.Error(), protocol.ErrMalformed.Error()) {
 				t.Errorf("%s: got %v, want ErrMalformed", test.name, err)
 			}
+		}
+	})
+}
+
+// A client of 0.20.0 sends a grant without a session while the disks are full.
+func TestNodeRefusesAGrantWithoutASession(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		c, a := clustertest.NewWithRoles(t, 1, nil)
+		grant := []access.Change{{Op: access.Grant, Role: "app", Right: access.Administer}}
+		call := clustertest.Marshal(protocol.Call[access.Change]{ID: 1, Items: grant})
+
+		_, err := c.RawClient(a, "root").Call(t.Context(), protocol.MethodChangeRights, call)
+		if !errors.Is(err, skiff.ErrRejected) {
+			t.Errorf("got %v, want ErrRejected", err)
 		}
 	})
 }

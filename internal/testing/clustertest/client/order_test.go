@@ -220,8 +220,9 @@ func TestLateLeaveAfterAnElectionRemovesNobody(t *testing.T) {
 	})
 }
 
-// Full disks refuse a new session, and an admin's client may have none yet.
-func TestPermissionsChangeWithoutASession(t *testing.T) {
+// Full disks refuse a new session, and an admin's client may have none yet. A late copy of a grant
+// without a session could undo a revocation.
+func TestOnlyRemovalsGoWithoutASession(t *testing.T) {
 	t.Parallel()
 	eachAdminScene(t, func(s adminScene) {
 		for _, i := range s.Members() {
@@ -232,6 +233,15 @@ func TestPermissionsChangeWithoutASession(t *testing.T) {
 			return errors.Is(s.DB(s.other).Delete(orderedKey, nil), skiff.ErrNoSpace)
 		})
 
+		_, tokenErr := db.Cluster().NewToken(s.ctx, "app")
+		for _, err := range []error{db.Cluster().Grant(s.ctx, "app", salaries), tokenErr} {
+			if !errors.Is(err, skiff.ErrNoSpace) || !errors.Is(err, skiff.ErrNotApplied) {
+				s.t.Errorf("more access: got %v, want ErrNoSpace and ErrNotApplied", err)
+			}
+		}
+
+		require.NoError(s.t, db.Cluster().Revoke(s.ctx, "app", salaries))
+		require.NoError(s.t, db.Cluster().RevokeTokens(s.ctx, "app"))
 		require.NoError(s.t, db.Cluster().RemoveRole(s.ctx, "app"))
 		if roles, err := db.Cluster().Roles(s.ctx); len(roles) != 1 {
 			s.t.Errorf("got the roles %+v, %v, want only the admin", roles, err)
