@@ -31,6 +31,7 @@ const (
 	ProblemOutOfCPU   ProblemCode = problem.OutOfCPU // see [Stats.SchedulerDelay]
 	ProblemDamaged    ProblemCode = "damaged"        // see [Stats.Damage]
 	ProblemDiskFull   ProblemCode = "disk_full"      // the free space is below [Stats.DiskReserve]
+	ProblemTLSReload  ProblemCode = "tls_reload"     // see [Stats.TLSReloadError]
 
 	// A node that is not ready has one of the following. Its detail is [Stats.WaitingFor].
 	ProblemDiskHung        ProblemCode = problem.DiskHung        // a write has not returned for 10 s
@@ -65,6 +66,9 @@ func (s *Stats) findProblems(waiting error) (problems []HealthProblem) {
 	if s.DiskFree < s.DiskReserve {
 		add(ProblemDiskFull, "its disk is full: %s are free, and the reserve (--disk-reserve) is %s",
 			bytesize.Format(s.DiskFree), bytesize.Format(s.DiskReserve))
+	}
+	if s.TLSReloadError != "" {
+		add(ProblemTLSReload, "it cannot reload its TLS files, and still trusts the earlier ones: %s", s.TLSReloadError)
 	}
 
 	if p, found := problem.Find(waiting,

@@ -114,6 +114,11 @@ type Stats struct {
 	// depends on, whichever is first. A replaced file shows here within 30 s. It is zero without
 	// TLS.
 	CertificateExpiry time.Time `json:"certificate_expiry,omitzero"`
+	// TLSReloadError says why the node cannot use its changed TLS files, and still trusts the earlier
+	// ones. TrustedSecrets has the sorted fingerprints of the secrets that a node with a
+	// [TLS.SecretFile] trusts, also through its CA file. A change shows in both within 30 s.
+	TLSReloadError string   `json:"tls_reload_error,omitempty"`
+	TrustedSecrets []string `json:"trusted_secrets,omitempty"`
 
 	// ReachedVoters is the number of voters, including this leader, that have responded within
 	// [Timing.HeartbeatTimeout]. Voters that cannot help to commit do not count: those that are
@@ -245,6 +250,11 @@ func (n *Node) Stats() Stats {
 
 	s.TLS = n.options.TLS.mode()
 	s.CertificateExpiry = n.security.Expiry()
+	s.TrustedSecrets = n.security.TrustedSecrets()
+	if err := n.security.ReloadError(); err != nil {
+		s.TLSReloadError = err.Error()
+	}
+
 	s.Connections = n.network.Connections()
 	s.Clients.Connections, s.Clients.Refused = n.network.Clients()
 	s.Clients.Memory = n.clients.MemoryHeld()

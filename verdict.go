@@ -1,9 +1,12 @@
 package skiff
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/skiffdb/skiff/internal/rpc/address"
 )
 
 // Verdict is the health of a cluster at one moment; see [Diagnose].
@@ -52,6 +55,7 @@ const (
 	ProblemStalled           ProblemCode = "stalled"            // see [MemberStatus.Stalled]
 	ProblemReceivingSnapshot ProblemCode = "receiving_snapshot" // a voter cannot help to commit meanwhile
 	ProblemVotePending       ProblemCode = "vote_pending"       // see [MemberStatus.VotePending]
+	ProblemSecretsDiffer     ProblemCode = "secrets_differ"     // see [Stats.TrustedSecrets]
 )
 
 const (
@@ -65,7 +69,7 @@ const (
 // The node that was asked may be the partitioned one, so no voter is safe to stop unless the leader
 // has reported.
 func Diagnose(members []MemberStatus) Verdict {
-	d := diagnoser{members: members}
+	d := diagnoser{members: members, secretsReference: withCommonestSecrets(members)}
 	for i, m := range members {
 		if m.Role == StateLeader && m.Stats != nil && (d.leader == nil || m.Stats.Term > d.leader.Stats.Term) {
 			d.leader = &members[i] // one with a lower term is deposed, and has not noticed yet
@@ -93,6 +97,8 @@ func Diagnose(members []MemberStatus) Verdict {
 type diagnoser struct {
 	members []MemberStatus
 	leader  *MemberStatus // nil unless it has reported its status
+
+	secretsReference *MemberStatus // the others' secrets are compared with its own; nil if none has any
 }
 
 // judgeWrites sets the counts of voters, Writes and Tolerance.
@@ -210,7 +216,37 @@ func (d *diagnoser) problemsOf(m *MemberStatus) (problems []HealthProblem) {
 	if m.VotePending != "" {
 		add(ProblemVotePending, m.VotePending)
 	}
+	if own, other := secretsOf(m), d.secretsReference; len(own) > 0 && !slices.Equal(own, secretsOf(other)) {
+		add(ProblemSecretsDiffer, fmt.Sprintf("it trusts the secrets %s, but %s trusts %s: give all members the same file",
+			own, address.Short(other.Address), secretsOf(other)))
+	}
 	return problems
+}
+
+// secretsOf returns the fingerprints of the secrets that a member trusts. m may be nil.
+func secretsOf(m *MemberStatus) []string {
+	if m == nil || m.Stats == nil {
+		return nil
+	}
+	return m.Stats.TrustedSecrets
+}
+
+// withCommonestSecrets returns the first member with the secrets that most members trust, or nil.
+func withCommonestSecrets(members []MemberStatus) (commonest *MemberStatus) {
+	keyOf := func(m *MemberStatus) string { return strings.Join(secretsOf(m), " ") }
+	counts := map[string]int{}
+	for i := range members {
+		if key := keyOf(&members[i]); key != "" {
+			counts[key]++
+		}
+	}
+
+	for i := range members {
+		if counts[keyOf(&members[i])] > counts[keyOf(commonest)] {
+			commonest = &members[i]
+		}
+	}
+	return commonest
 }
 
 // isSafeToStop reports whether writes do not depend on a member. It must hold even if the node that

@@ -20,6 +20,10 @@ type credentials struct {
 	authorities  *x509.CertPool
 	expiry       time.Time // see Layer.Expiry
 	issuer       *issuer   // nil without a secret
+
+	// secrets has the fingerprints of the trusted secrets, also of those in the CA file. It is nil
+	// without a secret.
+	secrets []string
 }
 
 // absolute returns c with paths that a later Chdir does not affect.
@@ -45,8 +49,9 @@ func (c Config) load(previous *issuer) (_ *credentials, err error) {
 		creds.certificates = []tls.Certificate{certificate}
 	}
 
+	var cas []*x509.Certificate
 	if c.CAFile != "" || c.SecretFile == "" {
-		if creds.authorities, err = loadAuthorities(c.CAFile); err != nil {
+		if cas, err = loadAuthorities(c.CAFile); err != nil {
 			return nil, fmt.Errorf("%s: %w", c.CAFile, err)
 		}
 	}
@@ -55,11 +60,13 @@ func (c Config) load(previous *issuer) (_ *credentials, err error) {
 		if creds.issuer, err = loadIssuer(c.SecretFile, previous); err != nil {
 			return nil, err
 		}
-		for _, ca := range creds.issuer.cas {
-			creds.authorities.AddCert(ca)
-		}
+		cas = append(cas, creds.issuer.cas...)
+		creds.secrets = slices.Compact(slices.Sorted(slices.Values(secretsIn(cas))))
 	}
 
+	for _, ca := range cas {
+		creds.authorities.AddCert(ca)
+	}
 	if len(creds.certificates) > 0 {
 		creds.expiry = chainExpiry(creds.certificates[0], creds.authorities)
 	}
@@ -123,14 +130,13 @@ func LoadPair(certFile, keyFile string) (tls.Certificate, error) {
 
 // loadAuthorities loads the CA certificates in a file. It fails if any certificate is damaged,
 // whereas CertPool.AppendCertsFromPEM would skip it.
-func loadAuthorities(name string) (*x509.CertPool, error) {
+func loadAuthorities(name string) ([]*x509.Certificate, error) {
 	content, err := ReadPEM(name)
 	if err != nil {
 		return nil, err
 	}
 
-	pool := x509.NewCertPool()
-	parsed := 0
+	var cas []*x509.Certificate
 	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
 			continue
@@ -139,17 +145,16 @@ func loadAuthorities(name string) (*x509.CertPool, error) {
 		if err != nil {
 			return nil, err
 		}
-		pool.AddCert(c)
-		parsed++
+		cas = append(cas, c)
 	}
 
 	switch total := bytes.Count(content, []byte("-----BEGIN CERTIFICATE-----")); {
 	case total == 0:
 		return nil, errNoAuthority
-	case parsed < total:
-		return nil, fmt.Errorf("%d of %d certificates are damaged", total-parsed, total)
+	case len(cas) < total:
+		return nil, fmt.Errorf("%d of %d certificates are damaged", total-len(cas), total)
 	}
-	return pool, nil
+	return cas, nil
 }
 
 var errNoAuthority = errors.New("no certificate in PEM format")
@@ -247,6 +252,31 @@ func (l *Layer) Expiry() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.creds.expiry
+}
+
+// ReloadError returns why the latest reload has failed, or nil. Like Expiry, it reads no files, and
+// l may be nil.
+func (l *Layer) ReloadError() error {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.failure
+}
+
+// TrustedSecrets returns the sorted short fingerprints of the trusted secrets. It is nil unless this
+// process has a secret. Like Expiry, it reads no files, and l may be nil.
+func (l *Layer) TrustedSecrets() (names []string) {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, secret := range l.creds.secrets {
+		names = append(names, secret[:shortFingerprint])
+	}
+	return names
 }
 
 // chainExpiry returns when the longest-lived chain from c to a trusted CA expires. There are

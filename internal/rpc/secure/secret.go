@@ -41,8 +41,8 @@ func LoadSecrets(name string) ([]*Authority, error) {
 	return authoritiesOf(secrets)
 }
 
-// readSecrets returns the secrets in a file, which has one on each line. Its errors never quote the
-// file's content.
+// readSecrets returns the secrets in a file, which has one on each line. "#" starts a comment. Its
+// errors never quote the file's content.
 func readSecrets(name string) ([]string, error) {
 	if err := checkFileNames(name); err != nil {
 		return nil, err
@@ -54,6 +54,7 @@ func readSecrets(name string) ([]string, error) {
 
 	var secrets []string
 	for i, line := range strings.Split(string(text), "\n") {
+		line, _, _ = strings.Cut(line, "#")
 		switch line = strings.TrimSpace(line); {
 		case line == "":
 		case secretFormat.FindString(line) == line:
@@ -68,7 +69,7 @@ func readSecrets(name string) ([]string, error) {
 
 	switch {
 	case len(secrets) == 0:
-		return nil, fmt.Errorf(`%s is empty: create a secret with "skiff secret"; `+
+		return nil, fmt.Errorf(`%s is empty, or has only comments: create a secret with "skiff secret"; `+
 			"if it is a pipe, use a file, since it is read repeatedly", name)
 	case len(secrets) > maxSecrets:
 		return nil, fmt.Errorf("%s has more than %d secrets: delete the old ones", name, maxSecrets)

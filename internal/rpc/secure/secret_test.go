@@ -73,6 +73,8 @@ func TestSecretFiles(t *testing.T) {
 		{name: "the most secrets", content: strings.Repeat(secret+"\n", maxSecrets)},
 		{name: "too many", content: strings.Repeat(secret+"\n", maxSecrets+1), wantErr: "delete the old ones"},
 		{name: "empty", content: "\n", wantErr: "is empty"},
+		{name: "comments", content: "# " + NewSecret() + "\n" + secret + " # since May"},
+		{name: "only a comment", content: "#" + secret, wantErr: "only comments"},
 		{name: "a password", content: secret + "\ncorrect-horse", wantErr: "line 2"},
 		{name: "truncated", content: secret[:40], wantErr: "line 1"},
 		{name: "two on a line", content: secret + secret, wantErr: "line 1"},

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -162,6 +163,46 @@ func TestMistakesWithASecret(t *testing.T) {
 			err := c.putAt(0, o)
 			if err == nil || !strings.Contains(err.Error(), want) || secure.ContainsSecret(err.Error()) {
 				t.Errorf("got %v, want %q, and no secret", err, want)
+			}
+		}
+	})
+}
+
+func TestVerdictShowsAnIncompleteRotation(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		old, newest := secure.NewSecret(), secure.NewSecret()
+		c := startWithTLS(t, func(string) *skiff.TLS { return writeSecrets(t, &skiff.TLS{}, old, newest) })
+		writeSecrets(t, c.tls[1], newest)
+		writeSecrets(t, c.tls[2], newest)
+
+		for _, test := range []struct {
+			name  string
+			lines []string
+			want  []skiff.ProblemCode
+		}{
+			{name: "forgotten", lines: []string{old, newest}, want: []skiff.ProblemCode{skiff.ProblemSecretsDiffer}},
+			{
+				name:  "another kind of comment",
+				lines: []string{"// " + old, newest},
+				want:  []skiff.ProblemCode{skiff.ProblemTLSReload, skiff.ProblemSecretsDiffer},
+			},
+			{name: "commented out", lines: []string{"# " + old, newest}},
+		} {
+			writeSecrets(t, c.tls[0], test.lines...)
+			time.Sleep(30 * time.Second)
+			peers, err := c.Node(1).DB().Cluster().Peers(t.Context())
+			require.NoError(t, err)
+
+			var got []skiff.ProblemCode
+			for _, p := range skiff.Diagnose(peers).Problems {
+				got = append(got, p.Code)
+				if p.Member != c.Addrs[0] || secure.ContainsSecret(p.Detail) {
+					t.Errorf("%s: got %+v, want a problem of node 0 that shows no secret", test.name, p)
+				}
+			}
+			if !slices.Equal(got, test.want) {
+				t.Errorf("%s: got the problems %q, want %q", test.name, got, test.want)
 			}
 		}
 	})
