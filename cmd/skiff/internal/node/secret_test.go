@@ -36,6 +36,22 @@ func TestSecretMakesItsFilePrivate(t *testing.T) {
 	}
 }
 
+func TestSecretIsAppendedOnANewLine(t *testing.T) {
+	t.Parallel()
+	name := filepath.Join(t.TempDir(), "cluster.secret")
+	clitest.Write(t, name, secure.NewSecret())
+	file, err := os.OpenFile(name, os.O_WRONLY|os.O_APPEND, 0)
+	require.NoError(t, err)
+	defer file.Close()
+
+	cmd := node.NewSecretCmd(&cli.Env{Stdout: file})
+	require.NoError(t, cmd.RunE(cmd, nil))
+
+	if all, err := secure.LoadSecrets(name); len(all) != 2 {
+		t.Errorf("got %d secrets and %v, want 2", len(all), err)
+	}
+}
+
 func TestCredentialsFromASecret(t *testing.T) {
 	t.Parallel()
 	dir, address := t.TempDir(), clustertest.FreeAddresses(t, 1)[0]
