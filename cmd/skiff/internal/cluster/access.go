@@ -95,6 +95,15 @@ func (r *rightsFlags) rights(parse func(flag, arg string) ([]byte, error)) (skif
 	return rights, nil
 }
 
+// parsePrefix parses a prefix to grant. Without its *, the pattern for all keys would be empty, which
+// is refused too.
+func (r *rightsFlags) parsePrefix(flag, arg string) ([]byte, error) {
+	if arg == "*" {
+		return nil, cli.Usagef(`%s "*" is a literal prefix, not a pattern: for all keys, use %[1]s-all`, flag)
+	}
+	return r.keys.ParsePrefix(flag, arg)
+}
+
 // newRightsCmd returns the command "access grant" or "access revoke", as name says. The function
 // change grants or revokes the permissions (rights) from the flags.
 func newRightsCmd(
@@ -110,7 +119,7 @@ func newRightsCmd(
 	flags := addRightsFlags(cmd)
 	c := cli.NewClient(e, cmd, cli.RequestTimeout)
 
-	parse := flags.keys.ParsePrefix
+	parse := flags.parsePrefix
 	if name == "revoke" { // a role can have a prefix that ends in *, and revoke refuses any that it lacks
 		parse = func(_, arg string) ([]byte, error) { return flags.keys.Parse(arg) }
 	}

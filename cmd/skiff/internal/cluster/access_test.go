@@ -60,3 +60,13 @@ func TestDenialNamesTheLeastPermission(t *testing.T) {
 	c.OK(t, append(strings.Fields("access grant app --read unused/"), member...)...)
 	c.OK(t, append([]string{"peers"}, client...)...)
 }
+
+func TestGrantOfAStarAdvisesTheFlagForAllKeys(t *testing.T) {
+	t.Parallel()
+	for _, flag := range []string{"--read", "--write", "--create"} {
+		r := clitest.On().Run(t, "access", "grant", "app", flag, "*")
+		if want := "use " + flag + "-all"; r.Code != 2 || !strings.Contains(r.Stderr, want) {
+			t.Errorf("got %+v, want exit code 2 and %q", r, want)
+		}
+	}
+}
