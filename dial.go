@@ -1,6 +1,7 @@
 package skiff
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -21,14 +22,20 @@ type DialOptions struct {
 	Discover Discoverer
 
 	Transport Transport
-	TLS       *TLS // CertFile and KeyFile may be empty if Token is set; see there
+	TLS       *TLS // CertFile and KeyFile may be empty with Token or TokenFile
 
 	// Token is an access token, which authenticates the client as a role without a certificate; see
 	// [Cluster.NewToken]. It requires TLS, and takes precedence over any certificate or secret.
 	//
 	// A token of a cluster with a [TLS.SecretFile] carries the fingerprint of the cluster's CA. With
 	// such a token, leave TLS nil: the client uses TLS, and verifies the node before it sends the token.
+	// The fingerprint takes precedence over a SecretFile, but not over a CAFile.
 	Token string
+
+	// TokenFile names a file with the access token, instead of Token. It is read again for each
+	// connection, so a token can be rotated without a restart. Connections with the previous token
+	// close within 30 s, and reconnect. While the file has no usable token, the previous one is used.
+	TokenFile string
 
 	// RPCTimeout is as in [Options]. If a node does not respond to a request for about this long,
 	// the client fails over to another node.
@@ -85,17 +92,17 @@ type DialOptions struct {
 // ctx applies to the initial connection only. If no node is usable, the error lists the reason for
 // each address. The caller must close the DB.
 func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
+	if err := o.readToken(); err != nil {
+		return nil, err
+	}
 	opts, canonical, err := o.toOptions(addresses)
 	if err != nil {
 		return nil, err
 	}
 
-	security, err := opts.TLS.layer()
+	security, err := o.layer()
 	if err != nil {
 		return nil, &Error{Op: "dial", Err: err}
-	}
-	if security == nil {
-		security = secure.Pinned(o.Token)
 	}
 
 	group := ""
@@ -110,7 +117,6 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 		Pinned:      o.Pin,
 		Transport:   opts.Transport,
 		Security:    security,
-		Token:       o.Token,
 		Timeout:     opts.RPCTimeout,
 		Idle:        opts.InactivityTimeout,
 		WaitTimeout: opts.RequestTimeout,
@@ -127,6 +133,29 @@ func Dial(ctx context.Context, addresses []string, o DialOptions) (*DB, error) {
 	warn := func(err error, msg string, args ...any) { opts.Logger.Warn(msg, append(args, "err", err)...) }
 	db = newDB(&remote{Client: c, security: security}, newSharedState(warn, c.Go), opts)
 	return db, nil
+}
+
+// readToken sets Token from TokenFile, if there is one.
+func (o *DialOptions) readToken() (err error) {
+	switch {
+	case o.TokenFile == "":
+		return nil
+	case o.Token != "":
+		return &OptionError{"TokenFile", "cannot be combined with a literal access token; set only one of them"}
+	}
+
+	if o.Token, err = secure.ReadToken(o.TokenFile); err != nil {
+		return &Error{Op: "dial", Err: fmt.Errorf("read TokenFile (--token-file): %w", err)}
+	}
+	return nil
+}
+
+// layer returns the layer that secures the client's connections, or nil without TLS.
+func (o DialOptions) layer() (*secure.Layer, error) {
+	if o.Token == "" {
+		return o.TLS.layer()
+	}
+	return secure.NewWithToken(secure.Config(*cmp.Or(o.TLS, &TLS{})), o.Token, o.TokenFile)
 }
 
 // toOptions converts the options to a node's Options, fills in the defaults, and validates them. It
@@ -158,14 +187,18 @@ func (o DialOptions) toOptions(addresses []string) (Options, []string, error) {
 	return opts, canonical, err
 }
 
-// checkToken returns an error if the token could reach anyone but a verified node.
+// checkToken returns an error if the token is unusable or missing, or if it could reach anyone but a
+// verified node.
 func (o DialOptions) checkToken() error {
+	if err := secure.CheckFormat(o.Token); err != nil {
+		return &OptionError{"Token", err.Error()}
+	}
+
 	switch t := o.effectiveTLS(); {
-	case secure.ContainsSecret(o.Token):
-		return &OptionError{"Token",
-			"is the cluster's secret, not an access token; name its file in TLS.SecretFile (--secret-file)"}
 	case o.Token != "" && (t == nil || t.AllowPlain):
 		return &OptionError{"Token", "needs TLS without AllowPlain, since it would be sent in plain text"}
+	case o.Token == "" && t != nil && t.CAFile != "" && t.SecretFile+t.CertFile+t.KeyFile == "":
+		return &OptionError{"Token", "is empty; set an access token, or a client certificate in TLS.CertFile"}
 	}
 	return nil
 }

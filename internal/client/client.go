@@ -40,12 +40,12 @@ type Config struct {
 	// that serves its reads, instead of directly to the leader.
 	Pinned    bool
 	Transport rpc.Transport
-	Security  *secure.Layer // nil without TLS
-	// Token is the access token. As lists roles, joined by access.Separator, and limits the client
-	// to what each of them permits. Both may be empty; see wire.Preface.
-	Token, As string
-	Timeout   time.Duration // for a dial, and for requests that the client makes on its own, such as for the members
-	Idle      time.Duration // idle time after which a connection is closed
+	Security  *secure.Layer // nil without TLS; it also has the access token
+	// As lists roles, joined by access.Separator, and limits the client to what each of them
+	// permits. It may be empty; see wire.Preface.
+	As      string
+	Timeout time.Duration // for a dial, and for requests that the client makes on its own, such as for the members
+	Idle    time.Duration // idle time after which a connection is closed
 	// WaitTimeout is how long Connect retries unreachable nodes, and how long AwaitView waits for a
 	// view to close.
 	WaitTimeout time.Duration
@@ -139,7 +139,6 @@ func newClient(config Config, cluster *clusterIdentity, abandoned *session.Aband
 		ClusterID:      func() wire.ClusterID { return c.cluster.get() },
 		KnowsOtherNode: c.hasOtherNodes,
 		Cause:          errs.ContextError,
-		Token:          config.Token,
 		As:             config.As,
 	})
 	c.commitQueries = syncutil.NewKeyedSemaphore(maxCommitQueries, commitReserve, commitReservePerGoal)

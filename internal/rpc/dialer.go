@@ -25,7 +25,7 @@ type dialer struct {
 	peers     *peerTable
 	endpoint  *Endpoint // nil for a client
 	from      string    // the local address, for a node that has no Endpoint yet
-	token, as string    // client credentials; see wire.Preface
+	as        string    // the roles that restrict a client; see wire.Preface
 }
 
 // StartingNode dials on behalf of a member that has no [Endpoint] yet.

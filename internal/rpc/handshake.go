@@ -182,7 +182,7 @@ func (d *dialer) sendPreface(
 		}
 	}()
 
-	if err := wire.WritePreface(c, d.preface(to, kind)); err != nil {
+	if err := wire.WritePreface(c, d.preface(to, kind, secure.TokenOf(c))); err != nil {
 		return remote, errs.Unreachable(to, err)
 	}
 
@@ -274,7 +274,7 @@ func (d *dialer) checkCluster(to string, reported wire.ClusterID) error {
 }
 
 // preface returns the handshake message that opens a connection to a node.
-func (d *dialer) preface(to string, kind wire.Kind) wire.Preface {
+func (d *dialer) preface(to string, kind wire.Kind, token string) wire.Preface {
 	self := d.self()
 	p := wire.Preface{
 		Kind:      kind,
@@ -282,7 +282,7 @@ func (d *dialer) preface(to string, kind wire.Kind) wire.Preface {
 		Identity:  self.Identity,
 		From:      d.from,
 		To:        to,
-		Token:     d.token,
+		Token:     token,
 		As:        d.as,
 	}
 	if d.endpoint == nil { // a client, or a node that is still starting

@@ -65,13 +65,13 @@ func (e *Endpoint) NewCrossClusterPool() *Pool {
 // required.
 type ClientConfig struct {
 	Transport      Transport
-	Security       *secure.Layer               // nil without TLS
+	Security       *secure.Layer               // nil without TLS; it also has the access token
 	Timeout        time.Duration               // for dialing, and for detecting an unresponsive node
 	Idle           time.Duration               // idle timeout of a connection; 0: never close
 	ClusterID      func() wire.ClusterID       // zero while unknown
 	KnowsOtherNode func() bool                 // whether the client knows another node
 	Cause          func(context.Context) error // returns why a context is done; default context.Cause
-	Token, As      string                      // the access token, and roles that restrict the client's own role
+	As             string                      // roles that restrict the client's own role
 }
 
 // NewClientPool returns a Pool for the requests of a client.
@@ -87,7 +87,6 @@ func NewClientPool(c ClientConfig) *Pool {
 			self:      func() HandshakeID { return HandshakeID{ClusterID: c.ClusterID()} },
 			cause:     c.Cause,
 			peers:     newPeerTable(func(Event) {}),
-			token:     c.Token,
 			as:        c.As,
 		},
 		kind:           wire.KindClient,

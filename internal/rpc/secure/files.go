@@ -7,6 +7,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -73,6 +74,9 @@ func (c Config) load(previous *issuer) (_ *credentials, err error) {
 	return creds, nil
 }
 
+// prefixedCredential matches a secret or a token with a fingerprint, also one that was cut.
+var prefixedCredential = regexp.MustCompile(`skiff-(?:secret|token)-[A-Z2-7]{16}[A-Z2-7-]*`)
+
 // checkFileNames fails if a file's content is given as its name. Other errors would print that
 // name, which may be a private key.
 func checkFileNames(names ...string) error {
@@ -81,7 +85,7 @@ func checkFileNames(names ...string) error {
 		if strings.Contains(name, pemStart) || strings.Contains(name, pemStartInBase64) {
 			return errors.New("a key or certificate is given instead of the name of its file")
 		}
-		if ContainsSecret(name) || HasFingerprint(name) {
+		if prefixedCredential.MatchString(name) || bareTokenFormat.MatchString(name) {
 			return errors.New("a secret or token is given instead of the name of its file")
 		}
 	}
@@ -170,7 +174,7 @@ func (l *Layer) current() *credentials {
 	l.mu.Lock()
 	previous := l.creds
 	memberAddr := l.member
-	if l.pin != "" || l.checking || time.Since(l.checked) < checkEvery {
+	if !l.config.hasFiles() || l.checking || time.Since(l.checked) < checkEvery {
 		l.mu.Unlock()
 		return previous
 	}

@@ -25,12 +25,28 @@ type peer struct {
 	// secrets are this node's at the handshake, if the peer has no certificate. The node cannot tell
 	// which of them the peer relies on, so the peer must reconnect once any is deleted.
 	secrets []string
+
+	// token is this client's own, if it comes from a file. A connection keeps the permissions of its
+	// token, so it must be replaced with that token, which is usually revoked next.
+	token string
 }
 
 // newPeer returns a peer whose certificate's expiry is ignored. That is for members: they tend to
 // expire together, and a cluster that keeps its connections leaves time to replace the files.
 func newPeer(state tls.ConnectionState, creds *credentials) *peer {
 	return &peer{chain: state.PeerCertificates, since: time.Now(), roots: creds.authorities}
+}
+
+// outboundPeer returns the peer of a dialed connection.
+func (l *Layer) outboundPeer(state tls.ConnectionState, creds *credentials, login login) *peer {
+	p := newPeer(state, creds)
+	if login.pin != "" {
+		p.chain = nil // only the token can change the trusted CA
+	}
+	if l.tokens != nil && l.tokens.file != "" {
+		p.token = login.token
+	}
+	return p
 }
 
 // inboundPeer returns the peer of an accepted connection, which may be a client.
@@ -52,7 +68,12 @@ func (l *Layer) hasMemberMark(leaf *x509.Certificate) bool {
 }
 
 // mayStay reports whether the peer may stay connected.
-func (p *peer) mayStay(creds *credentials) bool {
+func (p *peer) mayStay(l *Layer) bool {
+	if p.token != "" && p.token != l.login().token {
+		return false
+	}
+
+	creds := l.current()
 	if len(p.chain) > 0 {
 		return p.isTrusted(creds.authorities)
 	}
@@ -85,10 +106,9 @@ type recheck struct {
 	stopped bool
 }
 
-// start checks p periodically. It does nothing for a peer with neither a certificate nor secrets, or
-// for a pinned CA, which cannot change.
+// start checks p periodically. It does nothing if p relies on no file.
 func (r *recheck) start(l *Layer, p *peer, c io.Closer) {
-	if len(p.chain) == 0 && len(p.secrets) == 0 || l.pin != "" {
+	if len(p.chain) == 0 && len(p.secrets) == 0 && p.token == "" {
 		return
 	}
 
@@ -98,7 +118,7 @@ func (r *recheck) start(l *Layer, p *peer, c io.Closer) {
 		return
 	}
 	r.timer = time.AfterFunc(recheckEvery, func() {
-		if p.mayStay(l.current()) {
+		if p.mayStay(l) {
 			r.start(l, p, c)
 		} else {
 			_ = c.Close() // the peer learns the reason from its next handshake

@@ -182,7 +182,7 @@ func TestConnectionWithATokenEndsWithItsSecret(t *testing.T) {
 		for _, protocol := range []string{"skiff", "https"} {
 			t.Run(test.name+"/"+protocol, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					client, server := Pinned(layerWith(t, old).NewToken()), layerWith(t, test.before...)
+					client, server := pinned(t, layerWith(t, old).NewToken()), layerWith(t, test.before...)
 					dialed, accepted := connectBy(t, protocol, client, server)
 					defer accepted.Close()
 					defer dialed.Close()

@@ -33,6 +33,13 @@ func layerWith(t testing.TB, secrets ...string) *Layer {
 	return newLayer(t, Config{SecretFile: secretFile(t, secrets...)})
 }
 
+// pinned returns the Layer of a client that has only a token.
+func pinned(t testing.TB, token string) *Layer {
+	l, err := NewWithToken(Config{}, token, "")
+	require.NoError(t, err)
+	return l
+}
+
 // connect performs a handshake, and returns both ends and the client's error. Pipes have no buffer,
 // so a refusal must run in a bubble, where its deadline passes at once.
 func connect(t testing.TB, client, server *Layer) (net.Conn, *Accepted, error) {
@@ -144,10 +151,9 @@ func TestOnlyAHolderOfTheSecretIsANode(t *testing.T) {
 			"a deleted secret":       deleted,
 			"a client's certificate": ofClient,
 		} {
-			// The pin only keeps this Layer from reading files.
-			server := &Layer{pin: "-", creds: &credentials{certificates: []tls.Certificate{certificate}}}
+			server := &Layer{creds: &credentials{certificates: []tls.Certificate{certificate}}}
 			server.creds.authorities = holder.current().authorities
-			for _, client := range []*Layer{holder, Pinned(holder.NewToken())} {
+			for _, client := range []*Layer{holder, pinned(t, holder.NewToken())} {
 				if _, _, err := connect(t, client, server); !Untrusted(err) {
 					t.Errorf("a node with %s: got %v, want a refusal", name, err)
 				}
@@ -159,12 +165,12 @@ func TestOnlyAHolderOfTheSecretIsANode(t *testing.T) {
 // An admin who has only a token of the old secret can reissue tokens during a rotation.
 func TestTokenNamesTheNodesNewestSecret(t *testing.T) {
 	old, newest := NewSecret(), NewSecret()
-	admin := Pinned(layerWith(t, old).NewToken() + "\n")
+	admin := pinned(t, layerWith(t, old).NewToken()+"\n")
 	dialed, accepted, err := connect(t, admin, layerWith(t, old, newest))
 	require.NoError(t, err)
 	_, _ = dialed.Close(), accepted.Close()
 
-	if got, want := Pinned(admin.NewToken()).pin, Pinned(layerWith(t, newest).NewToken()).pin; got != want {
+	if got, want := fingerprintOf(admin.NewToken()), fingerprintOf(layerWith(t, newest).NewToken()); got != want {
 		t.Errorf("got the fingerprint %s, want %s", got, want)
 	}
 }

@@ -37,7 +37,7 @@ var ErrPlain = errors.New("the node accepts only connections without TLS")
 // safe for concurrent use.
 type Layer struct {
 	config Config
-	pin    string // the fingerprint of the only trusted CA, or ""; see Pinned
+	tokens *tokenSource // nil without an access token
 
 	nodeSecrets atomic.Pointer[[]string] // the fingerprints that the last dialed node showed; see NewToken
 
@@ -135,10 +135,17 @@ func (l *Layer) memberName(addr string) string {
 // Client performs the TLS handshake on an outbound connection to the node at to. On failure it
 // closes the connection.
 func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, error) {
-	creds := l.current()
-	t := tls.Client(c, l.clientConfig(creds, to))
+	creds, login := l.current(), l.login()
+	if login.pin != "" {
+		creds = &credentials{} // neither trust nor present a secret
+	}
+
+	t := tls.Client(c, l.clientConfig(creds, login, to))
 	if err := t.HandshakeContext(ctx); err != nil {
 		_ = c.Close() // the handshake error is more useful
+		if login.failure != nil {
+			err = fmt.Errorf("%w; the earlier token stays in use: %s", err, login.failure.Error())
+		}
 		return nil, fmt.Errorf("TLS: %w", l.explainHandshake(err))
 	}
 
@@ -151,12 +158,12 @@ func (l *Layer) Client(ctx context.Context, c net.Conn, to string) (net.Conn, er
 
 	l.nodeSecrets.Store(new(secretsIn(state.PeerCertificates)))
 
-	secured := &conn{Conn: t, raw: c}
-	secured.recheck.start(l, newPeer(state, creds), c)
+	secured := &conn{Conn: t, raw: c, token: login.token}
+	secured.recheck.start(l, l.outboundPeer(state, creds, login), c)
 	return secured, nil
 }
 
-func (l *Layer) clientConfig(creds *credentials, to string) *tls.Config {
+func (l *Layer) clientConfig(creds *credentials, login login, to string) *tls.Config {
 	config := &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		ServerName: l.memberName(to),
@@ -168,10 +175,10 @@ func (l *Layer) clientConfig(creds *credentials, to string) *tls.Config {
 		},
 	}
 
-	if l.pin != "" || creds.issuer != nil {
+	if login.pin != "" || creds.issuer != nil {
 		config.InsecureSkipVerify = true // verifyNode replaces the check of the chain and the host name
 		config.VerifyConnection = func(state tls.ConnectionState) error {
-			return l.verifyNode(creds, state.PeerCertificates, to)
+			return l.verifyNode(creds, login, state.PeerCertificates, to)
 		}
 	}
 	return config
@@ -212,6 +219,7 @@ func Refused(err error) bool {
 type conn struct {
 	*tls.Conn
 	raw     net.Conn
+	token   string // see TokenOf
 	recheck recheck
 }
 

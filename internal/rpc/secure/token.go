@@ -3,12 +3,23 @@ package secure
 import (
 	"crypto/rand"
 	"crypto/x509"
+	"errors"
 	"regexp"
+	"strings"
 )
 
-// tokenFormat matches an access token that carries a CA's fingerprint, as in
-// "skiff-token-FINGERPRINT-RANDOM". Nodes treat a token as opaque, and ignore spaces around it.
-var tokenFormat = regexp.MustCompile(`^\s*skiff-token-([A-Z2-7]{32})-[A-Z2-7]{52}\s*$`)
+// Nodes store a hash of the whole token, without the spaces around it.
+var (
+	// tokenFormat matches an access token that carries a CA's fingerprint, as in
+	// "skiff-token-FINGERPRINT-RANDOM".
+	tokenFormat = regexp.MustCompile(`^\s*skiff-token-([A-Z2-7]{32})-[A-Z2-7]{52}\s*$`)
+
+	// bareTokenFormat matches an access token of a cluster with certificate files.
+	bareTokenFormat = regexp.MustCompile(`^\s*[A-Z2-7]{52}\s*$`)
+
+	// tokenPart matches what remains of either kind after a mistake in copying it.
+	tokenPart = regexp.MustCompile(`skiff-token|[A-Z2-7]{16}`)
+)
 
 // NewToken returns an access token. In a cluster with a secret, the token carries the fingerprint of
 // the newest secret's CA. A client without the secret uses what a node showed in the latest
@@ -20,7 +31,7 @@ func (l *Layer) NewToken() string {
 	}
 
 	var secrets []string
-	if issuer := l.current().issuer; issuer != nil {
+	if issuer := l.current().issuer; issuer != nil && l.login().pin == "" { // else it may be another cluster's
 		secrets = secretsIn(issuer.cas)
 	} else if ofNode := l.nodeSecrets.Load(); ofNode != nil {
 		secrets = *ofNode
@@ -35,19 +46,29 @@ func (l *Layer) NewToken() string {
 // HasFingerprint reports whether an access token carries a CA's fingerprint.
 func HasFingerprint(token string) bool { return tokenFormat.MatchString(token) }
 
-// Pinned returns the Layer of a client that trusts only the CA whose fingerprint is in its access
-// token. It returns nil if the token has none.
-func Pinned(token string) *Layer {
-	match := tokenFormat.FindStringSubmatch(token)
-	if match == nil {
-		return nil
+// fingerprintOf returns the fingerprint that an access token carries, or "".
+func fingerprintOf(token string) string {
+	if match := tokenFormat.FindStringSubmatch(strings.TrimSpace(token)); match != nil {
+		return match[1]
 	}
-	return &Layer{pin: match[1], creds: &credentials{}}
+	return ""
+}
+
+// CheckFormat returns an error if token is a secret, or a damaged access token. The error's text is
+// a predicate, such as "is damaged". Only a node can judge any other text.
+func CheckFormat(token string) error {
+	switch token = strings.TrimSpace(token); {
+	case ContainsSecret(token):
+		return errors.New("is the cluster's secret, not an access token; name its file in TLS.SecretFile (--secret-file)")
+	case tokenPart.MatchString(token) && !HasFingerprint(token) && !bareTokenFormat.MatchString(token):
+		return errors.New("is damaged: it may be quoted, cut or doubled; copy the token again, or create a new one")
+	}
+	return nil
 }
 
 // pinnedRoots returns the certificates in a node's chain that have the pinned key. Anyone can copy
 // that key into a certificate, but only its owner can sign the rest of the chain.
-func (l *Layer) pinnedRoots(chain []*x509.Certificate) *x509.CertPool {
+func (l login) pinnedRoots(chain []*x509.Certificate) *x509.CertPool {
 	roots := x509.NewCertPool()
 	for _, c := range chain[1:] {
 		if fingerprint(c.RawSubjectPublicKeyInfo) == l.pin {

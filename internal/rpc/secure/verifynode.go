@@ -9,10 +9,10 @@ import (
 
 // verifyNode checks the chain of the node at addr, for a process that has a secret or a pinned CA.
 // Any holder of a secret may answer at any address.
-func (l *Layer) verifyNode(creds *credentials, chain []*x509.Certificate, addr string) error {
+func (l *Layer) verifyNode(creds *credentials, login login, chain []*x509.Certificate, addr string) error {
 	var err error
-	if l.pin != "" {
-		err = verifyChain(chain, l.pinnedRoots(chain), SecretMemberName, x509.ExtKeyUsageServerAuth, time.Now())
+	if login.pin != "" {
+		err = verifyChain(chain, login.pinnedRoots(chain), SecretMemberName, x509.ExtKeyUsageServerAuth, time.Now())
 	} else if !creds.isOfSecret(chain) {
 		err = verifyChain(chain, creds.authorities, l.memberName(addr), x509.ExtKeyUsageServerAuth, time.Now())
 	}
@@ -21,15 +21,15 @@ func (l *Layer) verifyNode(creds *credentials, chain []*x509.Certificate, addr s
 	}
 
 	// crypto/tls wraps the errors of its own verification alike; see Untrusted.
-	return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: l.explainDistrust(chain, err)}
+	return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: l.explainDistrust(login, chain, err)}
 }
 
 // explainDistrust says why verifyNode has rejected a chain with err.
-func (l *Layer) explainDistrust(chain []*x509.Certificate, err error) error {
+func (l *Layer) explainDistrust(login login, chain []*x509.Certificate, err error) error {
 	switch secrets := secretsIn(chain); {
-	case len(secrets) > 0 && l.pin != "":
+	case len(secrets) > 0 && login.pin != "":
 		return fmt.Errorf("the access token is for the secret %.*s, but the node has %.*s: "+
-			"check the address, or create a new token", shortFingerprint, l.pin, shortFingerprint, secrets)
+			"check the address, or create a new token", shortFingerprint, login.pin, shortFingerprint, secrets)
 	case len(secrets) > 0:
 		return fmt.Errorf("the node has none of the secrets in %s: check the address, or copy the cluster's file",
 			l.config.SecretFile)

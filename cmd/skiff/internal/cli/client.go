@@ -3,7 +3,9 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"strconv"
 	"strings"
@@ -253,8 +255,16 @@ func (c *Client) CompleteOptions(o skiff.DialOptions) (skiff.DialOptions, error)
 		return o, err
 	}
 
+	if t := c.TLS; token == "" && t.CAFile != "" && t.SecretFile+t.CertFile+t.KeyFile == "" {
+		return o, Usagef("--token-file (SKIFF_TOKEN) is missing; a client with a certificate sets --tls-cert instead")
+	}
+
 	o.TLS, err = TLSOptions(&c.TLS, token)
-	o.Token = token
+	if isRegularFile(c.TokenFile) {
+		o.TokenFile = c.TokenFile
+	} else {
+		o.Token = token
+	}
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, c.Timeout)
 	if !c.defaultLimits {
 		o = WithHighestLimits(o)
@@ -306,9 +316,19 @@ func (c *Client) AccessToken() (string, error) {
 	return readOnce.(func() (string, error))()
 }
 
-// ReadToken returns the token in the named file. flag is used in the error message.
+func isRegularFile(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && info.Mode().IsRegular()
+}
+
+// ReadToken returns the token in the named file. flag is used in the error message. That omits the
+// name of a file that cannot be opened, which may be a token of any format.
 func ReadToken(flag, name string) (string, error) {
 	content, err := readText(name)
+	if failure, ok := errors.AsType[*fs.PathError](err); ok {
+		return "", fmt.Errorf("%s: %w; it takes the name of a file that has the token", flag, failure.Err)
+	}
+
 	token := strings.TrimSpace(string(content))
 	if err == nil && token == "" {
 		err = Usagef("%s %s is empty", flag, name)

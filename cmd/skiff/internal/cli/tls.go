@@ -27,9 +27,14 @@ func AddTLSFlags(flags *pflag.FlagSet, o *skiff.TLS) {
 // access token, or "". With a token, a client needs no certificate, and no flag at all if the token
 // carries the CA's fingerprint.
 func TLSOptions(o *skiff.TLS, token string) (*skiff.TLS, error) {
-	switch hasToken := token != ""; {
-	case secure.ContainsSecret(token):
+	if secure.ContainsSecret(token) {
 		return nil, Usagef("the access token is the cluster's secret: pass its file as --secret-file")
+	}
+	if err := secure.CheckFormat(token); err != nil {
+		return nil, Usagef("the access token %w", err)
+	}
+
+	switch hasToken := token != ""; {
 	case *o == (skiff.TLS{}) && hasToken && !secure.HasFingerprint(token):
 		return nil, Usagef("an access token needs TLS: use --tls-ca")
 	case *o == (skiff.TLS{}):

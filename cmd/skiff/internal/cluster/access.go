@@ -330,14 +330,17 @@ func newAccessTokenCmd(e *cli.Env) *cobra.Command {
 		Use:   "token ROLE",
 		Short: "Create an access token for clients without a certificate",
 		Args:  cobra.ExactArgs(1),
-		Long: `Create an access token for ROLE and print it. A client passes it in SKIFF_TOKEN
-or --token-file, together with --tls-ca. The cluster stores only a hash of the
-token. If standard output is a file, the command makes it readable by its owner
-only.
+		Long: `Create an access token for ROLE and print it. A client passes it in
+--token-file, which is read again for each connection, or in SKIFF_TOKEN. If the
+cluster has a secret, the client needs no other TLS flag. With certificate
+files, it also needs --tls-ca.
+
+The cluster stores only a hash of the token. If standard output is a file, the
+command makes it private.
 
 --revoke revokes all tokens of the role.`,
 		Example: `  skiff access token shop > token
-  skiff get order/1 --tls-ca ca.pem --token-file token`,
+  skiff get order/1 --token-file token`,
 	}
 
 	revoke := cmd.Flags().Bool("revoke", false, "revoke all access tokens of the role")

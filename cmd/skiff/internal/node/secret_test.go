@@ -68,17 +68,26 @@ func TestCredentialsFromASecret(t *testing.T) {
 	clitest.Write(t, in("token"), c.OK(t, "access", "token", "app", "--secret-file", in("secret")))
 	c.OK(t, "cert", "client", "app", "--dir", dir, "--secret-file", in("secret"))
 
+	token := strings.TrimSpace(c.OK(t, "access", "token", "app", "--secret-file", in("secret")))
+	clitest.Write(t, in("quoted"), `"`+token+`"`)
+	clitest.Write(t, in("other"), c.OK(t, "secret"))
+
 	const certificate = "--tls-cert DIR/app.pem --tls-key DIR/app-key.pem"
 	for line, wantErr := range map[string]string{
 		"put k v --token-file DIR/token":                           "",
 		"put k v --tls-ca DIR/secret-ca.pem " + certificate:        "",
+		"put k v --token-file DIR/token --secret-file DIR/other":   "",
+		"put k v --token-file DIR/quoted":                          "is damaged",
+		"put k v --token-file " + token:                            "it takes the name of a file",
+		"put k v --tls-ca DIR/secret-ca.pem":                       "--token-file (SKIFF_TOKEN) is missing",
 		"put k v --token-file DIR/secret":                          "pass its file as --secret-file",
 		"put k v --secret-file DIR/token":                          "--token-file",
 		"put k v --secret-file DIR/secret " + certificate:          "use only one kind",
 		"cert node db-1 --dir DIR --secret-file DIR/secret":        "needs no certificate",
 		"cert client secret-ca --dir DIR --secret-file DIR/secret": "choose another name",
 	} {
-		if r := run(line); (r.Code == 0) != (wantErr == "") || !strings.Contains(r.Stderr, wantErr) {
+		r := run(line)
+		if (r.Code == 0) != (wantErr == "") || !strings.Contains(r.Stderr, wantErr) || strings.Contains(r.Stderr, token) {
 			t.Errorf("%s: got %+v, want the error %q", line, r, wantErr)
 		}
 	}

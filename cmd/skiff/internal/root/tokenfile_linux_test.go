@@ -45,7 +45,8 @@ func TestShellReadsItsTokenFile(t *testing.T) {
 			Stderr: &stderr,
 			Getenv: func(string) string { return "" },
 			Open: func(_ context.Context, _ []string, o skiff.DialOptions) (*skiff.DB, func(), error) {
-				tokens = append(tokens, o.Token)
+				inFile, _ := os.ReadFile(o.TokenFile)
+				tokens = append(tokens, o.Token+strings.TrimSpace(string(inFile)))
 				clitest.Write(t, file, "rotated\n")
 				return node.DB(), func() {}, nil
 			},

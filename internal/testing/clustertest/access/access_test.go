@@ -192,7 +192,8 @@ func TestAccessTokens(t *testing.T) {
 		defer db.Close()
 		require.NoError(t, db.Put([]byte("k"), []byte("v"), nil))
 
-		if _, err := dial(token + "x"); !errors.Is(err, skiff.ErrPeerRefused) || strings.Contains(err.Error(), token) {
+		another := strings.Repeat("A", len(token))
+		if _, err := dial(another); !errors.Is(err, skiff.ErrPeerRefused) || strings.Contains(err.Error(), another) {
 			t.Errorf("another token: got %v, want ErrPeerRefused without the token in its text", err)
 		}
 		named := c.As(a, access.RoleOfToken(access.HashToken(token)))
