@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/backlog"
 	"github.com/skiffdb/skiff/internal/base/dedup"
 	"github.com/skiffdb/skiff/internal/base/duration"
+	"github.com/skiffdb/skiff/internal/client"
 	"github.com/skiffdb/skiff/internal/kv/feed"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
@@ -182,7 +183,8 @@ func ProgressEvery(d time.Duration) WatchOption { return func(o *watchOptions) {
 // the first commit is a progress notification with the starting version. The watch fails when ctx
 // is done, the node stops, the caller loses its read permission, or the history was truncated
 // ([ErrCompacted]). Once ctx is done, it delivers no further commit, even if some are buffered. A
-// client that loses its node resumes on another node without an error.
+// client that loses its node resumes on another node without an error. If every node refuses the
+// client's credentials, the watch fails with [ErrDenied].
 //
 // The history is the Raft log. A slow watch never blocks writes; it catches up from the log. The
 // read consistency of db has no effect.
@@ -201,7 +203,7 @@ func (db *DB) Watch(ctx context.Context, keys *util.Range, options ...WatchOptio
 			w.ranges = append(w.ranges, *db.space.Range(r))
 		}
 
-		watchCtx, cancel := context.WithCancel(ctx)
+		watchCtx, cancel := context.WithCancel(client.EndOnRefusal(ctx))
 		defer cancel()
 		defer context.AfterFunc(db.handle.ctx, cancel)() // closing the DB cancels the watch
 

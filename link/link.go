@@ -23,6 +23,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/client"
 )
 
 // Options configures a link. All links between the same clusters must agree on them.
@@ -119,7 +120,7 @@ func ignore(err, expected error) error {
 // Run replicates between two clusters until ctx is done. It waits while a cluster is unreachable.
 // The handles' TTL or lease, read consistency and commit level have no effect.
 func Run(ctx context.Context, a, b *skiff.DB, o Options) error {
-	return wrap("run", withLink(ctx, a, b, o, (*link).run))
+	return wrap("run", withLink(client.RetryRefusals(ctx), a, b, o, (*link).run))
 }
 
 // Sync returns when each cluster has merged all that the other had at the start. While a [HotKey]

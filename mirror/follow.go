@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/backlog"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/client"
 	"github.com/skiffdb/skiff/internal/kv/session"
 )
 
@@ -180,7 +181,7 @@ func (m *replicator) queueCommits(ctx context.Context, after skiff.Cursor, q *ba
 
 // watchOrigins periodically checks for a replication cycle, which mirrors started later can create.
 // It returns an error, which stops the mirror, if the source has become a copy of the target, or if
-// a peer refuses the connection.
+// another cluster has replaced one side.
 func (m *replicator) watchOrigins(ctx context.Context) error {
 	for {
 		if !syncutil.Sleep(ctx, originsInterval) {
@@ -190,7 +191,8 @@ func (m *replicator) watchOrigins(ctx context.Context) error {
 		timeoutCtx, cancel := context.WithTimeout(ctx, startTimeout)
 		origins, err := m.findOrigins(timeoutCtx)
 		cancel()
-		if errors.Is(err, ErrOverlap) || errors.Is(err, skiff.ErrPeerRefused) { // one side was replaced by another cluster
+		isOtherCluster := errors.Is(err, skiff.ErrPeerRefused) && !client.IsCredentialRefusal(err)
+		if errors.Is(err, ErrOverlap) || isOtherCluster {
 			return err
 		}
 		if err == nil {

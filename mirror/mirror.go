@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/client"
 	"github.com/skiffdb/skiff/internal/kv/session"
 )
 
@@ -142,6 +143,10 @@ var (
 // In the last two cases, the copy may be the only one of the latest writes. Run then deletes and
 // overwrites nothing without [Merge] or [Replace].
 func Run(ctx context.Context, source *skiff.DB, target Target, o Options) error {
+	if !o.Once {
+		ctx = client.RetryRefusals(ctx)
+	}
+
 	m, err := start(ctx, source, target, o)
 	if err != nil {
 		return wrap("start", err)

@@ -132,6 +132,7 @@ func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Cont
 	}
 
 	var bestErr error // the most informative error of the earlier attempts
+	var refused refusals
 	for try := 0; ; try++ {
 		node := c.Node()
 		err := attempt(ctx, node)
@@ -156,6 +157,11 @@ func (c *Client) withFailover(ctx context.Context, attempt func(ctx context.Cont
 		bestErr = session.BetterError(bestErr,
 			&session.NodeError{Node: node, Err: protocol.NoAnswer(node, protocol.DecodeError(err))})
 		c.failOver(node)
+		refused.add(node, err)
+		if c.endsRequest(ctx, refused) {
+			return errs.WithCause(errs.ErrDenied, bestErr)
+		}
+
 		stop := c.retry.Pause(ctx, try, c.ctx.Done())
 		switch {
 		case c.ctx.Err() != nil:

@@ -1,0 +1,97 @@
+package access_test
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/cache"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/mirror"
+	"github.com/skiffdb/skiff/skifftest"
+)
+
+// watchUntilError returns a channel for the error of a watch.
+func watchUntilError(ctx context.Context, db *skiff.DB, options ...skiff.WatchOption) <-chan error {
+	failure := make(chan error, 1)
+	go func() {
+		for _, err := range db.Watch(ctx, nil, options...) {
+			if err != nil {
+				failure <- err
+			}
+		}
+	}()
+	return failure
+}
+
+func TestWatchEndsOnceEveryNodeRefuses(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		old, newest := secure.NewSecret(), secure.NewSecret()
+		c := startWithSecrets(t, old)
+		clustertest.GrantAllKeys(t, c.Node(0).DB())
+		db := c.dial(t, skiff.DialOptions{Token: c.newToken()})
+		running := watchUntilError(clustertest.Context(t), db)
+		c.setSecrets(t, old, newest)
+
+		writeSecrets(t, c.tls[0], newest)
+		writeSecrets(t, c.tls[1], newest)
+		time.Sleep(time.Minute)
+		if len(running) > 0 {
+			t.Fatalf("while one node accepts the token: got %v, want no error", <-running)
+		}
+
+		c.setSecrets(t, newest)
+		for name, failure := range map[string]<-chan error{
+			"a running watch":       running,
+			"a watch with snapshot": watchUntilError(clustertest.Context(t), db, skiff.WithState()),
+		} {
+			if err := <-failure; !errors.Is(err, skiff.ErrDenied) {
+				t.Errorf("%s: got %v, want ErrDenied", name, err)
+			}
+		}
+	})
+}
+
+func TestCachesAndMirrorsWaitForANewToken(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		old, newest := secure.NewSecret(), secure.NewSecret()
+		c, target := startWithSecrets(t, old), skifftest.New(t, 1).DB(0)
+		clustertest.GrantAllKeys(t, c.Node(0).DB())
+		file := writeToken(t, filepath.Join(t.TempDir(), "token"), c.newToken())
+		db := c.dial(t, skiff.DialOptions{TokenFile: file})
+
+		cached, err := cache.Open(t.Context(), db, nil)
+		require.NoError(t, err)
+		defer cached.Close()
+		ctx, cancel := context.WithCancel(t.Context())
+		stopped := make(chan error, 1)
+		go func() { stopped <- mirror.Run(ctx, db, mirror.Cluster(target), mirror.Options{}) }()
+
+		c.setSecrets(t, old, newest)
+		c.setSecrets(t, newest)
+		time.Sleep(3 * time.Minute)
+		if err := cached.Status().Err; !errors.Is(err, skiff.ErrDenied) {
+			t.Errorf("the refused cache: got %v, want ErrDenied", err)
+		}
+
+		clustertest.MustPut(t, c.Node(0).DB(), "k", "v")
+		writeToken(t, file, c.newToken())
+		time.Sleep(30 * time.Second)
+		clustertest.WantValue(t, target, "k", "v")
+		if err := cached.Status().Err; err != nil {
+			t.Errorf("the cache with a new token: got %v, want no error", err)
+		}
+
+		cancel()
+		if err := <-stopped; !errors.Is(err, context.Canceled) {
+			t.Errorf("the mirror: got %v, want it to run until it is canceled", err)
+		}
+	})
+}
