@@ -31,7 +31,8 @@ func RetryRefusals(ctx context.Context) context.Context {
 // IsCredentialRefusal reports whether a node and the client do not accept each other's credentials.
 // Unlike a refusal for too many clients, that lasts until a file is replaced.
 func IsCredentialRefusal(err error) bool {
-	return problem.Has(err, problem.BadCertificate, problem.CertificateRefused, problem.TLSRequired, problem.TLSUnused)
+	return problem.Has(err, problem.BadCertificate, problem.CertificateRefused, problem.OutdatedToken,
+		problem.TLSRequired, problem.TLSUnused)
 }
 
 // refusals lists the nodes that have refused the credentials during one request.

@@ -247,6 +247,8 @@ func refusalIn(reply wire.PrefaceReply, to string) error {
 			err = problem.With(err, problem.Problem{Code: problem.TLSRequired, Member: to})
 		case wire.RefusedMember:
 			err = problem.With(err, problem.Problem{Code: problem.BadCertificate, Member: to, Detail: reply.Message})
+		case wire.RefusedSecret: // not ErrToken: during a rotation, another node may trust that secret
+			err = problem.With(err, problem.Problem{Code: problem.OutdatedToken, Member: to})
 		}
 
 		// A peer that requires TLS tells no plaintext dialer whether it is in a cluster.

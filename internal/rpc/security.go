@@ -25,8 +25,8 @@ func (e *Endpoint) checkSecurity(c net.Conn, secured *secure.Accepted, p wire.Pr
 	case secured.Plain() && p.Kind != wire.KindClient && e.config.Services.AccessControlOn():
 		reply.Refused = wire.RefusedTLS
 		reply.Message = e.config.Address + " accepts members only with TLS, because access control is on"
-	case p.Kind == wire.KindClient && !secured.Plain() && !secured.HasCertificate():
-		reply = e.checkToken(p.Token)
+	case p.Kind == wire.KindClient && !secured.Plain():
+		reply = e.checkClient(secured, p.Token)
 	case p.Kind != wire.KindClient:
 		if err := secured.CheckMember(p.From); err != nil {
 			reply.Refused = wire.RefusedMember
@@ -42,12 +42,24 @@ func (e *Endpoint) checkSecurity(c net.Conn, secured *secure.Accepted, p wire.Pr
 	return reply
 }
 
+// checkClient refuses a TLS client without credentials, or with the token of a deleted secret.
+func (e *Endpoint) checkClient(secured *secure.Accepted, token string) (reply wire.PrefaceReply) {
+	if !secured.HasCertificate() {
+		reply = e.checkToken(token)
+	}
+	if err := secured.CheckToken(token); err != nil && reply.Refused == wire.Accepted {
+		reply.Refused = wire.RefusedSecret
+		reply.Message = err.Error()
+	}
+	return reply
+}
+
 // checkToken refuses a client without a certificate unless it has a valid access token, so that
 // unauthenticated clients cannot hold connections.
 func (e *Endpoint) checkToken(token string) (reply wire.PrefaceReply) {
 	if token == "" {
 		reply.Refused = wire.RefusedMember
-		reply.Message = e.config.Address + " requires a certificate or an access token"
+		reply.Message = e.config.Address + " requires an access token (--token-file), or a client certificate"
 		return reply
 	}
 	switch err := e.config.Services.Token(token); {

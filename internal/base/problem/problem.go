@@ -27,6 +27,7 @@ const (
 	TLSUnused          = "tls_unused"
 	CertificateRefused = "certificate_refused" // by the member
 	BadCertificate     = "bad_certificate"     // the detail is crypto/tls's message
+	OutdatedToken      = "outdated_token"      // the member does not trust the token's secret
 
 	// Why a node is not ready.
 	DiskHung        = "disk_hung"

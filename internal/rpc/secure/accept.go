@@ -20,6 +20,7 @@ type Accepted struct {
 	layer    *Layer
 	stream   io.ReadWriter // what Read and Write use: TLS, or the plaintext connection
 	tls      *tls.Conn     // nil for a plaintext connection
+	secrets  []string      // the fingerprints that were trusted at the handshake
 	recheck  recheck
 }
 
@@ -41,6 +42,7 @@ func (a *Accepted) Handshake() error {
 	}
 
 	creds := a.layer.current()
+	a.secrets = creds.secrets
 	a.tls = tls.Server(replay, &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		GetCertificate:         a.layer.serverCertificate(creds, forever),
@@ -87,6 +89,10 @@ func (a *Accepted) CheckMember(addr string) error {
 	}
 	return a.layer.verify(a.tls.ConnectionState().PeerCertificates, addr)
 }
+
+// CheckToken returns an error if the peer's access token names a secret that is not trusted. The
+// connection closes if that secret is deleted later.
+func (a *Accepted) CheckToken(token string) error { return CheckFingerprint(token, a.secrets) }
 
 // Read implements net.Conn.
 func (a *Accepted) Read(b []byte) (int, error) {

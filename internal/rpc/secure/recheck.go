@@ -22,8 +22,9 @@ type peer struct {
 	roots   *x509.CertPool // the CAs of the latest successful verification
 	expires time.Time      // when that verification must be repeated; zero for a member
 
-	// secrets are this node's at the handshake, if the peer has no certificate. The node cannot tell
-	// which of them the peer relies on, so the peer must reconnect once any is deleted.
+	// secrets are the fingerprints that this node trusted at the handshake, if the peer is a client.
+	// The client may rely on any of them, to verify the node or in an access token. So it must
+	// reconnect once any is deleted.
 	secrets []string
 
 	// token is this client's own, if it comes from a file. A connection keeps the permissions of its
@@ -52,11 +53,9 @@ func (l *Layer) outboundPeer(state tls.ConnectionState, creds *credentials, logi
 // inboundPeer returns the peer of an accepted connection, which may be a client.
 func (l *Layer) inboundPeer(state tls.ConnectionState, creds *credentials) *peer {
 	p := newPeer(state, creds)
-	if len(p.chain) > 0 && !l.hasMemberMark(p.chain[0]) {
+	if len(p.chain) == 0 || !l.hasMemberMark(p.chain[0]) {
 		p.expires = latestExpiry(state.VerifiedChains)
-	}
-	if len(p.chain) == 0 && creds.issuer != nil {
-		p.secrets = creds.issuer.secrets
+		p.secrets = creds.secrets
 	}
 	return p
 }
@@ -74,10 +73,10 @@ func (p *peer) mayStay(l *Layer) bool {
 	}
 
 	creds := l.current()
-	if len(p.chain) > 0 {
-		return p.isTrusted(creds.authorities)
+	if len(p.chain) > 0 && !p.isTrusted(creds.authorities) {
+		return false
 	}
-	isDeleted := func(secret string) bool { return !slices.Contains(creds.issuer.secrets, secret) }
+	isDeleted := func(secret string) bool { return !slices.Contains(creds.secrets, secret) }
 	return !slices.ContainsFunc(p.secrets, isDeleted)
 }
 

@@ -4,7 +4,9 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -52,6 +54,17 @@ func fingerprintOf(token string) string {
 		return match[1]
 	}
 	return ""
+}
+
+// CheckFingerprint returns an error if an access token names a secret that a node does not trust.
+// secrets are that node's fingerprints, and empty if it has no secret.
+func CheckFingerprint(token string, secrets []string) error {
+	own := fingerprintOf(token)
+	if own == "" || len(secrets) == 0 || slices.Contains(secrets, own) {
+		return nil
+	}
+	return fmt.Errorf("the access token is for the secret %.*s, but the node has %.*s: create a new token",
+		shortFingerprint, own, shortFingerprint, secrets)
 }
 
 // CheckFormat returns an error if token is a secret, or a damaged access token. The error's text is

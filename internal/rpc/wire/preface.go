@@ -216,6 +216,7 @@ const (
 	RefusedToken    Refusal = 8  // the dialer has no certificate, and its access token is not valid
 	RefusedGroup    Refusal = 9  // no node serves the group in Preface.To
 	RefusedNotReady Refusal = 10 // the node at Preface.To is starting, or cannot reply yet
+	RefusedSecret   Refusal = 11 // the access token names a secret that this node does not trust
 )
 
 func (r Refusal) String() string {
@@ -242,6 +243,8 @@ func (r Refusal) String() string {
 		return "no such group"
 	case RefusedNotReady:
 		return "not started yet"
+	case RefusedSecret:
+		return "outdated access token"
 	}
 	return fmt.Sprintf("refusal %d", byte(r))
 }

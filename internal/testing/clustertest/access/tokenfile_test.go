@@ -126,3 +126,49 @@ func TestMistakesWithAToken(t *testing.T) {
 		}
 	})
 }
+
+// caFileOf returns a file with the CAs of secrets.
+func caFileOf(t *testing.T, secrets ...string) string {
+	all, err := secure.LoadSecrets(writeSecrets(t, &skiff.TLS{}, secrets...).SecretFile)
+	require.NoError(t, err)
+	var bundle []byte
+	for _, ca := range all {
+		bundle = append(bundle, ca.PEM()...)
+	}
+	return writeToken(t, filepath.Join(t.TempDir(), "ca.pem"), string(bundle))
+}
+
+// These clients verify the nodes by a CA file, so only the nodes can refuse their token.
+func TestNodesRefuseTheTokenOfADeletedSecret(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		old, newest := secure.NewSecret(), secure.NewSecret()
+		c := startWithTLS(t, func(string) *skiff.TLS { return writeSecrets(t, &skiff.TLS{CAFile: caFileOf(t, old)}, old) })
+		token := c.newToken()
+		c.setSecrets(t, old, newest)
+		c.setSecrets(t, newest)
+
+		derived, err := secure.LoadSecrets(c.tls[0].SecretFile)
+		require.NoError(t, err)
+		withCertificate := clustertest.NewAuthority(t).Files(derived[0].Client("other", time.Hour))
+		withCertificate.CAFile = caFileOf(t, newest)
+		clients := map[skiff.TLS]*skiff.DB{{CAFile: withCertificate.CAFile}: nil, *withCertificate: nil}
+		for tls := range clients {
+			clients[tls] = c.dial(t, skiff.DialOptions{TLS: &tls, Token: token})
+			clustertest.MustPut(t, clients[tls], "k", "the nodes' CA file has the old secret")
+		}
+
+		for _, o := range c.tls {
+			require.NoError(t, os.Rename(caFileOf(t, newest), o.CAFile))
+		}
+		time.Sleep(30 * time.Second)
+		for tls, connected := range clients {
+			dialErr := c.putAt(0, skiff.DialOptions{TLS: &tls, Token: token})
+			for _, err := range []error{dialErr, connected.Put([]byte("k"), nil, nil)} {
+				if !strings.Contains(fmt.Sprint(err), "outdated access token") {
+					t.Errorf("with %+v: got %v, want a refusal of the token", tls, err)
+				}
+			}
+		}
+	})
+}
