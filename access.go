@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 
@@ -210,6 +211,28 @@ func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 		return nil, db.wrap(ctx, "check access token", err)
 	}
 	return db.as(access.RoleOfToken(hash)), nil
+}
+
+// Listener returns a listener that serves HTTPS on inner, like "skiff serve". Use it for a server
+// whose callers send access tokens; see [DB.AsToken]. Pass it to [net/http.Server.Serve], and leave
+// the server's TLSConfig nil. protocols may have "h2", for HTTP/2.
+//
+// With a secret, the certificate is valid for the name that the client has dialed, and
+// "skiff cert ca --secret-file" writes its CA. Client certificates are optional, and verified. The
+// files are reloaded like a node's. If Listener fails, it does not close inner.
+func (t *TLS) Listener(inner net.Listener, protocols ...string) (net.Listener, error) {
+	if t == nil {
+		return nil, &OptionError{"TLS", "is nil; name a secret or certificate files"}
+	}
+	if err := t.validate(); err != nil {
+		return nil, err
+	}
+
+	layer, err := t.layer()
+	if err != nil {
+		return nil, &Error{Op: "listen", Err: err}
+	}
+	return layer.Listener(inner, protocols...), nil
 }
 
 // checkMayAffectOthers returns an error if the handle comes from [DB.As] and lacks the admin

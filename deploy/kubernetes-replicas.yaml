@@ -4,8 +4,8 @@
 # Before you apply it:
 # - Apply kubernetes.yaml, with its secret.
 # - Build an image of your program, and replace the one below.
-# - The example's HTTP port has no TLS. Its requests for data need an access token, see
-#   docs/security.md.
+# - The example serves HTTPS with the secret's CA, see docs/tls.md. Its requests for data need an
+#   access token, see docs/security.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -111,11 +111,13 @@ spec:
               containerPort: 9490
           readinessProbe:
             httpGet:
+              scheme: HTTPS
               port: 8080
               path: /readyz
             periodSeconds: 2
           livenessProbe:
             httpGet:
+              scheme: HTTPS
               port: 8080
               path: /healthz
             failureThreshold: 30

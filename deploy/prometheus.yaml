@@ -17,11 +17,15 @@ scrape_configs:
       cert_file: /etc/prometheus/skiff/prometheus.pem
       key_file: /etc/prometheus/skiff/prometheus-key.pem
       server_name: skiff # any name with a secret; the member name with certificate files
-  # The pods of kubernetes-replicas.yaml. They need another scheme and port, but the same label job.
+  # The pods of kubernetes-replicas.yaml. They need another port, but the same label job.
   - job_name: skiff-replicas
     scrape_interval: 15s
     dns_sd_configs:
       - names: [_http._tcp.web-pods.default.svc.cluster.local]
+    scheme: https
+    tls_config:
+      ca_file: /etc/prometheus/skiff/secret-ca.pem
+      server_name: skiff
     relabel_configs:
       - target_label: job
         replacement: skiff

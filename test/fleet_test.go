@@ -2,6 +2,8 @@ package test
 
 import (
 	"bytes"
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -19,6 +21,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -43,6 +46,9 @@ func TestReplicasManifest(t *testing.T) {
 		if !slices.Contains(c.Args, "-http=:"+port) {
 			t.Errorf("nothing listens on port %s of the pod's address", port)
 		}
+	}
+	if c.ReadinessProbe.HTTPGet.Scheme != "HTTPS" || c.LivenessProbe.HTTPGet.Scheme != "HTTPS" {
+		t.Error("a probe uses plain HTTP, want HTTPS")
 	}
 }
 
@@ -75,8 +81,13 @@ func newFleet(t *testing.T, program string, flags []string) *fleet {
 		program: program,
 		flags:   flags,
 		volumes: t.TempDir(),
-		client:  &http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableKeepAlives: true}},
 	}
+	cas, err := secure.LoadSecrets(f.secretFile())
+	require.NoError(t, err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(cas[0].PEM())
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
+	f.client = &http.Client{Timeout: time.Minute, Transport: transport}
 	f.resolver = f.serveDNS()
 	return f
 }
@@ -103,7 +114,7 @@ func (f *fleet) create(ordinal int, flags ...string) *replica {
 }
 
 func (f *fleet) request(r *replica, method, path string) error {
-	request, err := http.NewRequest(method, "http://"+r.ip+":8080"+path, strings.NewReader(`{"name": "Ada"}`))
+	request, err := http.NewRequest(method, "https://"+r.ip+":8080"+path, strings.NewReader(`{"name": "Ada"}`))
 	if err != nil {
 		return err
 	}

@@ -31,7 +31,7 @@ func parseFlags() (httpAddress, raftAddress string, o skiff.Options) {
 	flag.IntVar(&o.Placement.Voters, "voters", 0, "`number` of voters in a new placement policy; the other members are standbys")
 	flag.StringVar(&o.Zone, "zone", "", "`name` of this node's zone; the policy spreads the voters over the zones")
 
-	flag.StringVar(&tls.SecretFile, "secret-file", "", "`file` from \"skiff secret\", for mTLS between the nodes")
+	flag.StringVar(&tls.SecretFile, "secret-file", "", "`file` from \"skiff secret\", for mTLS between the nodes, and HTTPS")
 	flag.BoolVar(&o.Insecure, "insecure", false, "without TLS: let anyone who can reach the node read, write and remove members")
 	flag.StringVar(&tls.CAFile, "tls-ca", "", "CA certificate `file`, for a cluster with certificate files instead")
 	flag.StringVar(&tls.CertFile, "tls-cert", "", "certificate `file` of this node")

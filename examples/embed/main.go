@@ -12,8 +12,9 @@
 //
 //	embed -http 127.0.0.1:8080 -raft 127.0.0.1:9490 -dir n0 -peers 127.0.0.1:9490,127.0.0.1:9491,127.0.0.1:9492
 //
-// With -secret-file, requests for data need "Authorization: Bearer TOKEN", and have the permissions
-// of that token's role; see 'skiff access token'.
+// With -secret-file, it serves HTTPS; see 'skiff cert ca'. Requests for data then need
+// "Authorization: Bearer TOKEN", and have the permissions of that token's role; see
+// 'skiff access token'.
 //
 // docs/scaling.md has the flags for a service with many replicas.
 //
@@ -66,6 +67,15 @@ func main() {
 
 // run serves HTTP on l until ctx is done, or until the node needs a restart. It closes l.
 func run(ctx context.Context, l net.Listener, address string, o skiff.Options) error {
+	l = netutil.LimitListener(l, maxConnections)
+	if o.TLS != nil { // an access token must not cross the network in plain text
+		secured, err := o.TLS.Listener(l)
+		if err != nil {
+			return errors.Join(err, l.Close())
+		}
+		l = secured
+	}
+
 	node, err := skiff.New(address, o)
 	if err != nil {
 		return errors.Join(err, l.Close())
@@ -78,5 +88,5 @@ func run(ctx context.Context, l net.Listener, address string, o skiff.Options) e
 		WriteTimeout: max(readTimeout, timeout) + time.Second, // also how long the shutdown waits for requests
 		IdleTimeout:  620 * time.Second,                       // longer than load balancers keep a connection
 	}
-	return web.Serve(ctx, node, server, netutil.LimitListener(l, maxConnections))
+	return web.Serve(ctx, node, server, l)
 }

@@ -3,6 +3,8 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +20,16 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
+// clientTrusting returns an HTTPS client that trusts a CA.
+func clientTrusting(t *testing.T, ca []byte) *http.Client {
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(ca) {
+		t.Fatal("the CA has no certificate")
+	}
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
+	return &http.Client{Timeout: 5 * time.Minute, Transport: transport}
+}
+
 // TestThreeServices writes through one service and reads through the others.
 func TestThreeServices(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -28,8 +40,9 @@ func TestThreeServices(t *testing.T) {
 	}
 
 	ca := clustertest.NewAuthority(t)
-	member := ca.Files(ca.Member([]string{"member"}, time.Hour))
+	member := ca.Files(ca.Member([]string{"member", "127.0.0.1"}, time.Hour))
 	member.MemberName = "member"
+	client := clientTrusting(t, ca.PEM())
 
 	done := make(chan error, len(nodes))
 	var urls []string
@@ -38,7 +51,7 @@ func TestThreeServices(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		urls = append(urls, "http://"+l.Addr().String()+"/kv/")
+		urls = append(urls, "https://"+l.Addr().String()+"/kv/")
 		o := skiff.Options{Dir: fmt.Sprintf("%s/%d", dir, i), TLS: member}
 		o.Peers = append(append(o.Peers, nodes[:i]...), nodes[i+1:]...)
 		go func() { done <- run(ctx, l, address, o) }()
@@ -59,7 +72,7 @@ func TestThreeServices(t *testing.T) {
 	token, err := db.Cluster().NewToken(ctx, "app")
 	require.NoError(t, err)
 
-	response, err := http.Get(urls[0] + "begin")
+	response, err := client.Get(urls[0] + "begin")
 	require.NoError(t, err)
 	require.NoError(t, response.Body.Close())
 	if response.StatusCode != http.StatusUnauthorized {
@@ -72,31 +85,31 @@ func TestThreeServices(t *testing.T) {
 	require.NoError(t, err)
 	counter := strings.Replace(urls[0], "/kv/", "/counters/visits", 1)
 	for _, denied := range []string{"", reader} {
-		expect(t, denied, http.MethodPost, counter, "", http.StatusForbidden, `{"error":"Forbidden","kind":"denied"}`+"\n")
+		expect(t, client, denied, http.MethodPost, counter, "", http.StatusForbidden, `{"error":"Forbidden","kind":"denied"}`+"\n")
 	}
-	expect(t, token, http.MethodPost, counter, "", http.StatusOK, "1\n")
-	expect(t, reader, http.MethodGet, counter, "", http.StatusOK, "1\n")
+	expect(t, client, token, http.MethodPost, counter, "", http.StatusOK, "1\n")
+	expect(t, client, reader, http.MethodGet, counter, "", http.StatusOK, "1\n")
 
 	watch := func(i int) string { return strings.Replace(urls[i], "/kv/", "/watch?prefix=users/", 1) }
-	expect(t, token, http.MethodPut, urls[0]+"begin", "", http.StatusNoContent, "")
-	_, begin := follow(t, token, watch(0), "", 0)
+	expect(t, client, token, http.MethodPut, urls[0]+"begin", "", http.StatusNoContent, "")
+	_, begin := follow(t, client, token, watch(0), "", 0)
 
 	for i, url := range urls {
 		key := fmt.Sprintf("users/%d", i)
-		expect(t, token, http.MethodPut, url+key, "value of "+key, http.StatusNoContent, "")
+		expect(t, client, token, http.MethodPut, url+key, "value of "+key, http.StatusNoContent, "")
 		for _, other := range urls {
-			expect(t, token, http.MethodGet, other+key, "", http.StatusOK, "value of "+key)
+			expect(t, client, token, http.MethodGet, other+key, "", http.StatusOK, "value of "+key)
 		}
 	}
-	expect(t, token, http.MethodGet, strings.TrimSuffix(urls[1], "/")+"?prefix=users/1", "", http.StatusOK,
+	expect(t, client, token, http.MethodGet, strings.TrimSuffix(urls[1], "/")+"?prefix=users/1", "", http.StatusOK,
 		`{"key":"users/1","value":"value of users/1"}`+"\n")
 
-	expect(t, token, http.MethodDelete, urls[2]+"users/1", "", http.StatusNoContent, "")
-	expect(t, token, http.MethodGet, urls[0]+"users/1", "", http.StatusNotFound,
+	expect(t, client, token, http.MethodDelete, urls[2]+"users/1", "", http.StatusNoContent, "")
+	expect(t, client, token, http.MethodGet, urls[0]+"users/1", "", http.StatusNotFound,
 		`{"error":"there is no such key","kind":"not_found"}`+"\n")
 
-	data, id := follow(t, token, watch(1), begin, 2)
-	more, _ := follow(t, token, watch(2), id, 2)
+	data, id := follow(t, client, token, watch(1), begin, 2)
+	more, _ := follow(t, client, token, watch(2), id, 2)
 	if want := "users/0 users/1 users/2 -users/1 "; data+more != want {
 		t.Errorf("the events are %s, want %s", data+more, want)
 	}
@@ -104,7 +117,7 @@ func TestThreeServices(t *testing.T) {
 
 // follow reads events from a watch. It resumes after lastEvent, as a browser does when it
 // reconnects, possibly to another service.
-func follow(t *testing.T, token, url, lastEvent string, events int) (data, id string) {
+func follow(t *testing.T, client *http.Client, token, url, lastEvent string, events int) (data, id string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
@@ -115,7 +128,7 @@ func follow(t *testing.T, token, url, lastEvent string, events int) (data, id st
 	}
 	request.Header.Set("Last-Event-ID", lastEvent)
 	request.Header.Set("Authorization", "Bearer "+token)
-	response, err := http.DefaultClient.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +158,7 @@ func follow(t *testing.T, token, url, lastEvent string, events int) (data, id st
 	return data, id
 }
 
-func expect(t *testing.T, token, method, url, body string, wantCode int, wantBody string) {
+func expect(t *testing.T, client *http.Client, token, method, url, body string, wantCode int, wantBody string) {
 	t.Helper()
 	request, err := http.NewRequest(method, url, strings.NewReader(body))
 	if err != nil {
@@ -153,7 +166,7 @@ func expect(t *testing.T, token, method, url, body string, wantCode int, wantBod
 	}
 
 	request.Header.Set("Authorization", "Bearer "+token)
-	response, err := http.DefaultClient.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,11 +5,11 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -180,7 +180,7 @@ func drain(t *testing.T, p *process) {
 		t.Fatalf("the watch: %s", watch.Status)
 	}
 
-	conn, err := net.Dial("tcp", p.http)
+	conn, err := tls.Dial("tcp", p.http, p.client.Transport.(*http.Transport).TLSClientConfig)
 	require.NoError(t, err)
 	defer conn.Close()
 	responses := bufio.NewReader(conn)
@@ -243,6 +243,7 @@ type process struct {
 	http, raft, dir string
 	secret, token   string // the cluster's secret file, and the access token of the requests
 	args            []string
+	client          *http.Client
 	log             *os.File
 	cmd             *exec.Cmd
 	exited          chan struct{} // closed when cmd has exited
@@ -254,9 +255,12 @@ func newProcesses(t *testing.T) (all []*process) {
 	address := func(i int) string { return fmt.Sprint("127.0.0.1:", ports[i]) }
 	secret := filepath.Join(t.TempDir(), "cluster.secret")
 	require.NoError(t, os.WriteFile(secret, []byte(secure.NewSecret()), 0o600))
+	cas, err := secure.LoadSecrets(secret)
+	require.NoError(t, err)
 
 	for i := range 3 {
 		p := &process{t: t, http: address(3 + i), raft: address(i), dir: t.TempDir(), secret: secret}
+		p.client = clientTrusting(t, cas[0].PEM())
 		p.args = []string{
 			"-http", p.http, "-raft", p.raft, "-dir", p.dir, "-peers", address(0) + "," + address(1) + "," + address(2),
 			"-secret-file", secret, "-timeout=1m",
@@ -328,15 +332,13 @@ func (p *process) wantExit(code int) {
 	}
 }
 
-var client = &http.Client{Timeout: 2 * time.Minute, Transport: &http.Transport{DisableKeepAlives: true}}
-
 func (p *process) send(method, path, body string) (*http.Response, error) {
-	request, err := http.NewRequest(method, "http://"+p.http+path, strings.NewReader(body))
+	request, err := http.NewRequest(method, "https://"+p.http+path, strings.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 	request.Header.Set("Authorization", "Bearer "+p.token)
-	return client.Do(request)
+	return p.client.Do(request)
 }
 
 // do returns the status and the body of a response, or 0 and the error.
