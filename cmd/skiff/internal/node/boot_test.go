@@ -54,8 +54,11 @@ func TestServeBeforeItsAddress(t *testing.T) {
 	require.NoError(t, os.WriteFile(token, []byte("secret"), 0o600))
 	const nowhere = "192.0.2.1:9490" // reserved for documentation, so no machine has it
 	for name, args := range map[string][]string{
-		"a node":    {"serve", nowhere, "--insecure", "--in-memory"},
-		"an outbox": {"outbox", "serve", "--dir", t.TempDir(), "--http", nowhere, "--http-token-file", token, "--node", "127.0.0.1:1"},
+		"a node": {"serve", nowhere, "--insecure", "--in-memory"},
+		"an outbox": {
+			"outbox", "serve", "--dir", t.TempDir(), "--http", nowhere, "--http-token-file", token, "--insecure",
+			"--node", "127.0.0.1:1",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -45,14 +45,15 @@ event, so that readers can deduplicate retries.
 On the loopback interface, any local program can post events over plain HTTP.
 Other addresses need one of these:
 
-  --http-token-file FILE
-      Clients send the token in FILE as "Authorization: Bearer TOKEN".
+  --http-token-file FILE --insecure
+      Plain HTTP, for a private network. Clients send the token in FILE as
+      "Authorization: Bearer TOKEN".
   --secret-file FILE, --tls-cert FILE
-      HTTPS, for clients with the token, or with a certificate whose role may
-      write --prefix. Others get 403, or 503 until the cluster has answered
-      once for their role. The certificate in FILE must name a host, as those
-      from 'skiff cert node' do. It and the secret make a member, so use them
-      only where a node could run.`,
+      HTTPS, for clients with the token of --http-token-file, or with a
+      certificate whose role may write --prefix. Others get 403, or 503 until
+      the cluster has answered once for their role. The certificate in FILE must
+      name a host, as those from 'skiff cert node' do. It and the secret make a
+      member, so use them only where a node could run.`,
 		Example: `  skiff outbox serve --dir /var/lib/skiff-outbox --http 127.0.0.1:9480 --prefix sensor/
   curl --data-binary '{"temperature": 21}' http://127.0.0.1:9480/`,
 		Args: cobra.NoArgs,
@@ -63,9 +64,10 @@ Other addresses need one of these:
 	httpOptions := &daemon.HTTPOptions{Conns: min(descriptors.Plan().Clients, maxOutboxConns)}
 	cmd.Flags().StringVar(&httpOptions.Address, "http", "", "accept events at this `host:port`")
 	tokenFile := cmd.Flags().String("http-token-file", "", "`file` with the bearer token that clients must send")
+	insecure := cmd.Flags().Bool("insecure", false, "allow a non-loopback address without TLS")
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		s := &outboxServer{maxEvent: o.options.MaxEvent}
+		s := &outboxServer{maxEvent: o.options.MaxEvent, insecure: *insecure}
 		if err := o.Check(); err != nil {
 			return err
 		}
@@ -129,10 +131,12 @@ type outboxServer struct {
 	roles    *posterRoles
 	maxEvent int
 	token    string // bearer token; "" if not required
+	insecure bool   // the token may cross the network in plain text
 }
 
 // serverTLS returns the TLS settings for HTTPS, or nil for plain HTTP. It returns an error if the
-// address is not loopback, and clients would need neither a certificate nor a token.
+// address is not loopback, and clients would need neither a certificate nor a token, or would send
+// the token in plain text without --insecure.
 func (s *outboxServer) serverTLS(c *cli.Client, h *daemon.HTTPOptions) (*skiff.TLS, error) {
 	if _, _, err := net.SplitHostPort(h.Address); err != nil {
 		return nil, cli.Usagef("--http: %w", err)
@@ -156,7 +160,11 @@ func (s *outboxServer) serverTLS(c *cli.Client, h *daemon.HTTPOptions) (*skiff.T
 
 	if s.token == "" {
 		return nil, cli.Usagef("%s would accept events without authentication: "+
-			"use --http-token-file, --secret-file, or --tls-cert with a certificate of this host", h.Address)
+			"use --secret-file, --tls-cert with a certificate of this host, or --http-token-file with --insecure", h.Address)
+	}
+	if !s.insecure {
+		return nil, cli.Usagef("%s would receive the token and the events in plain text: "+
+			"use --secret-file, --tls-cert with a certificate of this host, or --insecure on a private network", h.Address)
 	}
 	return nil, nil
 }

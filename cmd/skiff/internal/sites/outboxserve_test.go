@@ -65,20 +65,24 @@ func TestOutboxServeIsProtected(t *testing.T) {
 	for _, test := range []struct {
 		address, token string
 		tls            skiff.TLS
+		insecure       bool
 		https, refused bool
 	}{
 		{address: "127.0.0.1:9480"},
 		{address: "127.0.0.1:9480", tls: host},
 		{address: "10.0.0.1:9480", refused: true},
 		{address: "10.0.0.1:9480", tls: ofClient, refused: true},
-		{address: "10.0.0.1:9480", tls: ofClient, token: "secret"},
+		{address: "10.0.0.1:9480", tls: ofClient, token: "secret", refused: true},
 		{address: "10.0.0.1:9480", tls: host, https: true},
 		{address: "10.0.0.1:9480", tls: skiff.TLS{SecretFile: "cluster.secret"}, https: true},
-		{address: "10.0.0.1:9480", token: "secret"},
+		{address: "10.0.0.1:9480", token: "secret", refused: true},
+		{address: "10.0.0.1:9480", token: "secret", insecure: true},
+		{address: "10.0.0.1:9480", insecure: true, refused: true},
 	} {
 		c := cli.NewClient(&cli.Env{Getenv: func(string) string { return "" }}, &cobra.Command{}, cli.RequestTimeout)
 		c.TLS = test.tls
-		security, err := (&outboxServer{token: test.token}).serverTLS(c, &daemon.HTTPOptions{Address: test.address})
+		s := &outboxServer{token: test.token, insecure: test.insecure}
+		security, err := s.serverTLS(c, &daemon.HTTPOptions{Address: test.address})
 		if (err != nil) != test.refused || (security != nil) != test.https {
 			t.Errorf("case %+v: unexpected TLS config %v or error %v", test, security, err)
 		}
