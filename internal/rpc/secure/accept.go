@@ -45,7 +45,7 @@ func (a *Accepted) Handshake() error {
 	a.secrets = creds.secrets
 	a.tls = tls.Server(replay, &tls.Config{
 		MinVersion:             tls.VersionTLS13,
-		GetCertificate:         a.layer.serverCertificate(creds, forever),
+		GetCertificate:         a.layer.serverCertificate(creds),
 		ClientAuth:             tls.VerifyClientCertIfGiven,
 		ClientCAs:              creds.authorities,
 		SessionTicketsDisabled: true, // verify the certificate on every connection
@@ -147,7 +147,7 @@ func (l *Layer) HTTP(protocols ...string) *tls.Config {
 		return &tls.Config{
 			NextProtos:             chosen,
 			MinVersion:             tls.VersionTLS12,
-			GetCertificate:         l.serverCertificate(creds, httpLifetime),
+			GetCertificate:         l.httpCertificate(creds),
 			ClientAuth:             tls.VerifyClientCertIfGiven,
 			ClientCAs:              creds.authorities,
 			SessionTicketsDisabled: true,

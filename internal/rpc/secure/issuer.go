@@ -71,6 +71,7 @@ func loadIssuer(name string, previous *issuer) (*issuer, error) {
 // certificate issues a member's certificate for names. Doing so for each handshake keeps no state,
 // and costs less than twice the CPU time of certificate files; see BenchmarkHandshake.
 func (i *issuer) certificate(names []string, lifetime time.Duration) (*tls.Certificate, error) {
+	names = slices.DeleteFunc(names, func(name string) bool { return !hostName.MatchString(name) })
 	pair, err := i.signer.Member(names, lifetime)
 	if err != nil {
 		return nil, err
@@ -103,28 +104,49 @@ func (l *Layer) ownCertificate(
 		return &tls.Certificate{}, nil
 	}
 
-	names := append([]string{SecretMemberName, l.config.MemberName}, expected...)
-	l.mu.Lock()
-	if l.member != "" {
-		names = append(names, l.memberName(l.member))
-	}
-	l.mu.Unlock()
-
-	names = slices.DeleteFunc(names, func(name string) bool { return !hostName.MatchString(name) })
+	names := append([]string{SecretMemberName, l.config.MemberName, l.ownName()}, expected...)
 	return creds.issuer.certificate(names, lifetime)
 }
 
-// serverCertificate returns a [tls.Config.GetCertificate].
-func (l *Layer) serverCertificate(
-	creds *credentials, lifetime time.Duration,
-) func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-	return func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		name := hello.ServerName
-		if local, ok := hello.Conn.LocalAddr().(*net.TCPAddr); ok && name == "" {
-			name = local.IP.String() // a client that dials an IP address sends no name
-		}
-		return l.ownCertificate(creds, lifetime, name)
+// ownName returns the name that a peer with certificate files requires of this member, or "".
+func (l *Layer) ownName() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.member == "" {
+		return ""
 	}
+	return l.memberName(l.member)
+}
+
+// serverCertificate returns a [tls.Config.GetCertificate] for a node's port.
+func (l *Layer) serverCertificate(creds *credentials) func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	return func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		return l.ownCertificate(creds, forever, dialedName(hello))
+	}
+}
+
+// httpCertificate returns a [tls.Config.GetCertificate] for HTTPS. A certificate from a secret has no
+// name that the client cannot have dialed, because a CA with name constraints must permit them all.
+func (l *Layer) httpCertificate(creds *credentials) func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	return func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		if creds.issuer == nil {
+			return l.ownCertificate(creds, httpLifetime)
+		}
+
+		names := []string{SecretMemberName, dialedName(hello)}
+		if host := l.ownName(); hello.ServerName == "" && net.ParseIP(host) != nil {
+			names = append(names, host) // behind NAT, it differs from the local address
+		}
+		return creds.issuer.certificate(names, httpLifetime)
+	}
+}
+
+// dialedName returns the name that a client expects in the server's certificate.
+func dialedName(hello *tls.ClientHelloInfo) string {
+	if local, ok := hello.Conn.LocalAddr().(*net.TCPAddr); ok && hello.ServerName == "" {
+		return local.IP.String() // a client that dials an IP address sends no name
+	}
+	return hello.ServerName
 }
 
 // hostName matches the DNS names and IP addresses that a certificate can hold. A peer can send any

@@ -12,6 +12,8 @@ import (
 	"encoding/pem"
 	"fmt"
 	"math/big"
+	"net"
+	"net/netip"
 	"regexp"
 	"strings"
 
@@ -138,6 +140,35 @@ func caTemplate(name string) *x509.Certificate {
 // PEM returns the CA's certificate.
 func (a *Authority) PEM() []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.certificate.Raw})
+}
+
+// Constrained returns another certificate of a secret's CA, in PEM format. Its name constraints (RFC
+// 5280, section 4.2.1.10) permit only servers at hosts, which are IP addresses, or DNS names with
+// their subdomains.
+func (a *Authority) Constrained(hosts []string) ([]byte, error) {
+	template := caTemplate(a.certificate.Subject.CommonName) // without a serial number, it gets a random one
+	template.MaxPathLen = a.certificate.MaxPathLen
+	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
+	template.PermittedDNSDomainsCritical = true
+	template.PermittedDNSDomains = []string{SecretMemberName} // in each certificate of a node
+
+	for _, host := range hosts {
+		if ip, err := netip.ParseAddr(host); err == nil {
+			only := &net.IPNet{IP: ip.AsSlice(), Mask: net.CIDRMask(ip.BitLen(), ip.BitLen())}
+			template.PermittedIPRanges = append(template.PermittedIPRanges, only)
+		} else {
+			template.PermittedDNSDomains = append(template.PermittedDNSDomains, host)
+		}
+	}
+	if len(template.PermittedIPRanges) == 0 { // a kind of name without constraints is permitted
+		template.ExcludedIPRanges = []*net.IPNet{
+			{IP: net.IPv4zero.To4(), Mask: net.CIDRMask(0, 32)},
+			{IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)},
+		}
+	}
+
+	der, err := x509.CreateCertificate(rand.Reader, template, template, a.key.Public(), a.key)
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), err
 }
 
 // shortFingerprint is the number of a fingerprint's characters that name a secret in messages.

@@ -40,9 +40,10 @@ client. Each pair is written to NAME.pem and NAME-key.pem.
 Copy ca.pem and its own pair to each node and client. Keep ca-key.pem off the
 nodes: anyone who has it can issue certificates.
 
-A cluster with a secret needs none of these files. For curl, browsers,
-Prometheus, links and mirrors, pass --secret-file to "ca" and "client". They
-then use the secret's CA, and write its certificate to secret-ca.pem.`,
+A cluster with a secret needs none of these files. For curl, Prometheus, links
+and mirrors, pass --secret-file to "ca" and "client". They then use the secret's
+CA, and write its certificate to secret-ca.pem. For browsers, see the help of
+"ca".`,
 		Example: `  skiff cert ca
   skiff cert node db-1.example 10.0.0.1
   skiff cert client app
@@ -59,11 +60,21 @@ then use the secret's CA, and write its certificate to secret-ca.pem.`,
 
 	cmd.AddCommand(
 		&cobra.Command{
-			Use:     "ca",
-			Short:   "Create a certificate authority (CA): ca.pem and ca-key.pem",
-			Args:    cobra.NoArgs,
-			Example: "  skiff cert ca --dir certs\n  skiff cert ca --secret-file cluster.secret",
-			RunE: func(*cobra.Command, []string) error {
+			Use:   "ca [HOST...]",
+			Short: "Create a certificate authority (CA): ca.pem and ca-key.pem",
+			Long: `Create a certificate authority (CA): ca.pem and ca-key.pem. With --secret-file,
+write the secret's CA to secret-ca.pem instead.
+
+For a browser, also name the hosts of the web UI. The command then writes
+browser-ca.pem, whose name constraints permit only those hosts and their
+subdomains. A holder of the secret cannot impersonate other sites with it.`,
+			Example: `  skiff cert ca --dir certs
+  skiff cert ca --secret-file cluster.secret
+  skiff cert ca --secret-file cluster.secret db-1.example db-2.example 10.0.0.3`,
+			RunE: func(_ *cobra.Command, hosts []string) error {
+				if len(hosts) > 0 {
+					return f.exportBrowserCAs(e, hosts)
+				}
 				if f.secretFile != "" {
 					return f.exportSecretCAs(e)
 				}
@@ -77,12 +88,8 @@ then use the secret's CA, and write its certificate to secret-ca.pem.`,
 			Args:    cobra.MinimumNArgs(1),
 			Example: "  skiff cert node db-1.example 10.0.0.1",
 			RunE: func(_ *cobra.Command, hosts []string) error {
-				for _, host := range hosts {
-					const anyPort = "1" // Parse needs a port, but only the host is checked
-					parsed, err := address.Parse(net.JoinHostPort(host, anyPort))
-					if err != nil || address.Host(parsed.String()) != strings.ToLower(host) {
-						return cli.Usagef("%q is not a host name or an IP address", host)
-					}
+				if err := checkHosts(hosts); err != nil {
+					return err
 				}
 
 				if f.secretFile != "" {
@@ -119,6 +126,18 @@ then use the secret's CA, and write its certificate to secret-ca.pem.`,
 	return cli.AsGroup(cmd)
 }
 
+// checkHosts returns a usage error unless each host is a host name or an IP address.
+func checkHosts(hosts []string) error {
+	for _, host := range hosts {
+		const anyPort = "1" // Parse needs a port, but only the host is checked
+		parsed, err := address.Parse(net.JoinHostPort(host, anyPort))
+		if err != nil || address.Host(parsed.String()) != strings.ToLower(host) {
+			return cli.Usagef("%q is not a host name or an IP address", host)
+		}
+	}
+	return nil
+}
+
 // lifetime returns the validity of a new certificate: --days if it is set, otherwise defaultDays.
 func (f *certFiles) lifetime(defaultDays int) time.Duration {
 	days := defaultDays
@@ -142,7 +161,7 @@ func (f *certFiles) loadIssuer(e *cli.Env, name string) (*secure.Authority, erro
 		return nil, cli.Usagef("the files of %q would overwrite the CA's key: choose another name", name)
 	}
 
-	if strings.EqualFold(name, secretCAName) {
+	if strings.EqualFold(name, secretCAName) || strings.EqualFold(name, browserCAName) {
 		return nil, cli.Usagef("the files of %q would overwrite the CA's certificate: choose another name", name)
 	}
 
@@ -181,22 +200,45 @@ func (f *certFiles) loadIssuer(e *cli.Env, name string) (*secure.Authority, erro
 // needs both files.
 const secretCAName = "secret-ca"
 
-// exportSecretCAs writes the CA certificates of all secrets, and prints the file name. It needs no
-// --replace, because the file can be derived again.
+// browserCAName names the file with the same CAs, but with name constraints. Nodes cannot use it.
+const browserCAName = "browser-ca"
+
+// exportSecretCAs writes the CA certificates of all secrets.
 func (f *certFiles) exportSecretCAs(e *cli.Env) error {
+	return f.exportCAs(e, secretCAName, func(ca *secure.Authority) ([]byte, error) { return ca.PEM(), nil })
+}
+
+// exportBrowserCAs writes the CA certificates of all secrets, constrained to hosts.
+func (f *certFiles) exportBrowserCAs(e *cli.Env, hosts []string) error {
+	if f.secretFile == "" {
+		return cli.Usagef("only the CA of a secret takes hosts: add --secret-file, or leave them out")
+	}
+	if err := checkHosts(hosts); err != nil {
+		return err
+	}
+	return f.exportCAs(e, browserCAName, func(ca *secure.Authority) ([]byte, error) { return ca.Constrained(hosts) })
+}
+
+// exportCAs writes a certificate for each secret, and prints the file name. It needs no --replace,
+// because the file can be derived again.
+func (f *certFiles) exportCAs(e *cli.Env, base string, certificateOf func(*secure.Authority) ([]byte, error)) error {
 	all, err := secure.LoadSecrets(f.secretFile)
 	if err != nil {
 		return err
 	}
 	var bundle []byte
 	for _, ca := range all {
-		bundle = append(bundle, ca.PEM()...)
+		certificate, err := certificateOf(ca)
+		if err != nil {
+			return err
+		}
+		bundle = append(bundle, certificate...)
 	}
 
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
 		return err
 	}
-	name, _ := f.paths(secretCAName)
+	name, _ := f.paths(base)
 	file, err := prepareFile(name, bundle, 0o644)
 	if err != nil {
 		return err
