@@ -198,17 +198,26 @@ func (db *DB) as(role string) *DB {
 
 // AsToken is like [DB.As], but uses the permissions of an access token ([Cluster.NewToken]). It is
 // for code that serves callers that present a token. The error is [ErrDenied] if the token belongs
-// to no role. Any other error means that the token could not be checked, for example because there
-// is no leader. If the token is revoked later, the handle loses its permissions. AsToken is safe for
-// concurrent use.
+// to no role, or to a secret that the node no longer trusts. Any other error means that the token
+// could not be checked, for example because there is no leader. If the token is revoked later, the
+// handle loses its permissions. A later rotation of the secret does not affect it, so call AsToken
+// for each request. AsToken is safe for concurrent use.
 func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 	if err := db.checkOpen(); err != nil {
 		return nil, err
 	}
 
+	if err := secure.CheckFormat(token); err != nil {
+		return nil, db.wrap(ctx, "check access token", withCause(ErrDenied, fmt.Errorf("the token %w", err)))
+	}
+
 	hash := access.HashToken(token)
-	if err := db.backend.CheckToken(ctx, hash); err != nil {
+	secrets, err := db.backend.CheckToken(ctx, hash)
+	if err != nil {
 		return nil, db.wrap(ctx, "check access token", err)
+	}
+	if err := secure.CheckFingerprint(token, secrets); err != nil {
+		return nil, db.wrap(ctx, "check access token", withCause(ErrDenied, err))
 	}
 	return db.as(access.RoleOfToken(hash)), nil
 }

@@ -54,8 +54,9 @@ type backend interface {
 	LockKey(ctx context.Context, key []byte) (id uint64, err error)
 	UnlockKey(ctx context.Context, id uint64)
 	Property(ctx context.Context, name string) (string, error)
-	// CheckToken returns ErrDenied unless the access token belongs to a role.
-	CheckToken(ctx context.Context, hash access.Token) error
+	// CheckToken returns ErrDenied unless the access token belongs to a role. Otherwise it returns
+	// the fingerprints of the secrets that the node trusts.
+	CheckToken(ctx context.Context, hash access.Token) (secrets []string, err error)
 
 	// watch returns a stream of changes that has not begun yet.
 	watch(r protocol.WatchRequest) watch

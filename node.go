@@ -174,6 +174,7 @@ func (n *Node) newDatabase() *database.Database {
 		AwaitMinLevel: n.awaitMinLevel,
 		CheckGrants:   n.checkGrants,
 		Denied:        n.logDenied,
+		Secrets:       func() []string { return n.security.Fingerprints() }, // Start sets n.security
 
 		SlowAfter: n.options.slowAfter(),
 		Slow:      n.slowRequests.report,

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"strings"
 
 	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
@@ -60,7 +61,8 @@ func (c *Client) Property(ctx context.Context, name string) (string, error) {
 }
 
 // CheckToken returns errs.ErrDenied unless an access token, given by its hash, belongs to a role.
-func (c *Client) CheckToken(ctx context.Context, hash access.Token) error {
-	_, err := c.Call(ctx, protocol.MethodCheckToken, hash[:])
-	return err
+// Otherwise it returns the fingerprints of the node's secrets. A node of 0.20.0 reports none.
+func (c *Client) CheckToken(ctx context.Context, hash access.Token) (secrets []string, err error) {
+	reply, err := c.Call(ctx, protocol.MethodCheckToken, hash[:])
+	return strings.Fields(string(reply)), err
 }

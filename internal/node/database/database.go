@@ -52,6 +52,7 @@ type Config struct {
 	// CheckGrants returns an error if the node's TLS mode does not allow the changes.
 	CheckGrants func([]access.Change) error
 	Denied      func(access.Caller, error) // logs a denied request
+	Secrets     func() []string            // returns the fingerprints of the trusted secrets
 
 	// Slow is called, with its caller's context, for each request that has taken SlowAfter or more.
 	SlowAfter time.Duration

@@ -130,19 +130,23 @@ func (h *Handle) rightsError(s command.Status, changes []access.Change) error {
 	return errs.WithCause(errs.ErrRejected, cmp.Or(err, access.ErrInvalid))
 }
 
-// CheckToken returns errs.ErrDenied unless some role has the access token with this hash.
-func (h *Handle) CheckToken(ctx context.Context, hash access.Token) error {
+// CheckToken returns errs.ErrDenied unless some role has the access token with this hash. Otherwise
+// it returns the fingerprints of the node's secrets: only the caller knows that of the token.
+func (h *Handle) CheckToken(ctx context.Context, hash access.Token) (secrets []string, err error) {
 	ctx, done, err := h.config.Life.Enter(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer done()
-	err = h.HasToken(ctx, hash)
-	if errors.Is(err, rpc.ErrToken) {
+
+	switch err := h.HasToken(ctx, hash); {
+	case errors.Is(err, rpc.ErrToken):
 		h.RecordDenial(access.ClientWithToken(hash), err)
-		return errs.WithCause(errs.ErrDenied, err)
+		return nil, errs.WithCause(errs.ErrDenied, err)
+	case err != nil:
+		return nil, err
 	}
-	return err
+	return h.config.Secrets(), nil
 }
 
 // HasToken returns rpc.ErrToken if no role has the access token with this hash. Before it refuses a

@@ -3,6 +3,7 @@ package database
 import (
 	"context"
 	"encoding/binary"
+	"strings"
 
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 	"github.com/skiffdb/skiff/internal/statemachine/access"
@@ -62,10 +63,12 @@ func (h *Handle) serveProperty(ctx context.Context, name []byte) ([]byte, error)
 	return []byte(value), err
 }
 
-// serveCheckToken serves MethodCheckToken. The payload is the hash of an access token.
+// serveCheckToken serves MethodCheckToken. The payload is the hash of an access token. The reply
+// has the fingerprints of the node's secrets, separated by spaces.
 func (h *Handle) serveCheckToken(ctx context.Context, hash []byte) ([]byte, error) {
 	if len(hash) != len(access.Token{}) {
 		return nil, protocol.ErrMalformed
 	}
-	return nil, h.CheckToken(ctx, access.Token(hash))
+	secrets, err := h.CheckToken(ctx, access.Token(hash))
+	return []byte(strings.Join(secrets, " ")), err
 }

@@ -56,6 +56,15 @@ func fingerprintOf(token string) string {
 	return ""
 }
 
+// Fingerprints returns those of the trusted secrets, for [CheckFingerprint]. Unlike
+// [Layer.TrustedSecrets], it reloads the files, so it knows a new secret at once. l may be nil.
+func (l *Layer) Fingerprints() []string {
+	if l == nil {
+		return nil
+	}
+	return l.current().secrets
+}
+
 // CheckFingerprint returns an error if an access token names a secret that a node does not trust.
 // secrets are that node's fingerprints, and empty if it has no secret.
 func CheckFingerprint(token string, secrets []string) error {

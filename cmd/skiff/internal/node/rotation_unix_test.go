@@ -4,6 +4,8 @@ package node_test
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"net/http"
@@ -68,6 +70,11 @@ func TestRotationWithProcesses(t *testing.T) {
 	} {
 		if got := r.cli.Run(t, append([]string{"get", "k/before"}, flags...)...); got.Code != 7 {
 			t.Errorf("%q: got %+v, want exit code 7", flags, got)
+		}
+	}
+	for file, want := range map[string]int{"token": http.StatusOK, "old.token": http.StatusUnauthorized} {
+		if got := r.getByHTTPS(file); got != want {
+			t.Errorf("HTTPS with %s: got the status %d, want %d", file, got, want)
 		}
 	}
 }
@@ -188,6 +195,21 @@ func (r *rotation) stopClients() {
 	if holders := r.holders(); holders != "" {
 		r.t.Errorf("after the job: got the holders %q, want none", holders)
 	}
+}
+
+// getByHTTPS reads a key at --api, and returns the status.
+func (r *rotation) getByHTTPS(tokenFile string) int {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(r.read("secret-ca.pem")))
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
+
+	request, err := http.NewRequest(http.MethodGet, "https://"+r.api+"/kv/k/before?read=stale", nil)
+	require.NoError(r.t, err)
+	request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(r.read(tokenFile)))
+	response, err := transport.RoundTrip(request)
+	require.NoError(r.t, err)
+	defer response.Body.Close()
+	return response.StatusCode
 }
 
 func (r *rotation) holders() string {

@@ -2,6 +2,7 @@ package access_test
 
 import (
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -167,6 +168,31 @@ func TestNodesRefuseTheTokenOfADeletedSecret(t *testing.T) {
 			for _, err := range []error{dialErr, connected.Put([]byte("k"), nil, nil)} {
 				if !strings.Contains(fmt.Sprint(err), "outdated access token") {
 					t.Errorf("with %+v: got %v, want a refusal of the token", tls, err)
+				}
+			}
+		}
+	})
+}
+
+func TestAsTokenRefusesTheTokenOfADeletedSecret(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		old, newest := secure.NewSecret(), secure.NewSecret()
+		c := startWithSecrets(t, old)
+		outdated := c.newToken()
+		c.setSecrets(t, old, newest)
+		current := c.newToken()
+		c.setSecrets(t, newest)
+
+		handles := map[string]*skiff.DB{"node": c.Node(0).DB(), "client": c.dial(t, skiff.DialOptions{Token: current})}
+		for name, db := range handles {
+			_, err := db.AsToken(t.Context(), current)
+			require.NoError(t, err)
+
+			for token, want := range map[string]string{outdated: "is for the secret", `"` + current + `"`: "is damaged"} {
+				_, err := db.AsToken(t.Context(), token)
+				if !errors.Is(err, skiff.ErrDenied) || !strings.Contains(err.Error(), want) {
+					t.Errorf("on a %s: got %v, want ErrDenied with %q", name, err, want)
 				}
 			}
 		}
