@@ -111,13 +111,14 @@ func isStdout(file fs.FileInfo) bool {
 	return err == nil && os.SameFile(file, stdout)
 }
 
-// MakePrivate restricts w to its owner if w is a regular file. Call it before writing a secret.
+// MakePrivate restricts w to its owner if w is a regular file that others can access. Any other mode
+// stays, because a service may read the file through its group. Call it before writing a secret.
 func MakePrivate(w io.Writer) error {
 	f, ok := w.(*os.File)
 	if !ok {
 		return nil
 	}
-	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
+	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() || info.Mode()&0o007 == 0 {
 		return err
 	}
 	return f.Chmod(0o600)

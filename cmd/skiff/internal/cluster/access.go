@@ -335,8 +335,8 @@ func newAccessTokenCmd(e *cli.Env) *cobra.Command {
 cluster has a secret, the client needs no other TLS flag. With certificate
 files, it also needs --tls-ca.
 
-The cluster stores only a hash of the token. If standard output is a file, the
-command makes it private.
+The cluster stores only a hash of the token. If the output is a file that others
+can access, its mode becomes 0600.
 
 --revoke revokes all tokens of the role.`,
 		Example: `  skiff access token shop > token

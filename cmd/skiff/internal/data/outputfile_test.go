@@ -156,6 +156,7 @@ func TestMakePrivate(t *testing.T) {
 	f, err := os.OpenFile(filepath.Join(t.TempDir(), "token"), os.O_CREATE|os.O_WRONLY, 0o644)
 	require.NoError(t, err)
 	defer f.Close()
+	require.NoError(t, f.Chmod(0o644)) // whatever the umask
 	require.NoError(t, cli.MakePrivate(f))
 	if info, err := f.Stat(); err != nil || info.Mode() != 0o600 {
 		t.Errorf("the file is %v, %v; want mode 0600", info, err)

@@ -17,7 +17,7 @@ func NewSecretCmd(e *cli.Env) *cobra.Command {
 		Short: "Print a new secret, which secures one cluster",
 		Long: `Print a new secret. Save it in a file, copy that to each node, and pass it as
 --secret-file. The nodes then use mutual TLS (mTLS), without certificate files.
-If the output is a file, only its owner can read it afterwards.
+If the output is a file that others can access, its mode becomes 0600.
 
 Every holder of the secret is a member, with full access. Give clients a token
 instead; see "skiff access token".

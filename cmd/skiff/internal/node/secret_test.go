@@ -21,18 +21,20 @@ func TestSecretMakesItsFilePrivate(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("files have no mode")
 	}
-	file, err := os.Create(filepath.Join(t.TempDir(), "cluster.secret"))
-	require.NoError(t, err)
-	defer file.Close()
-	require.NoError(t, file.Chmod(0o644))
+	for before, want := range map[os.FileMode]os.FileMode{0o644: 0o600, 0o642: 0o600, 0o640: 0o640, 0o660: 0o660} {
+		file, err := os.Create(filepath.Join(t.TempDir(), "cluster.secret"))
+		require.NoError(t, err)
+		defer file.Close()
+		require.NoError(t, file.Chmod(before))
 
-	cmd := node.NewSecretCmd(&cli.Env{Stdout: file})
-	require.NoError(t, cmd.RunE(cmd, nil))
+		cmd := node.NewSecretCmd(&cli.Env{Stdout: file})
+		require.NoError(t, cmd.RunE(cmd, nil))
 
-	info, err := file.Stat()
-	require.NoError(t, err)
-	if _, err := secure.LoadSecrets(file.Name()); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("got %v and the mode %v, want a secret that only its owner can read", err, info.Mode())
+		info, err := file.Stat()
+		require.NoError(t, err)
+		if _, err := secure.LoadSecrets(file.Name()); err != nil || info.Mode().Perm() != want {
+			t.Errorf("%v: got %v and the mode %v, want a secret with the mode %v", before, err, info.Mode(), want)
+		}
 	}
 }
 
