@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/kv/session"
 	"github.com/skiffdb/skiff/internal/node/database"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
 
 // Sentinel errors, for use with errors.Is.
@@ -316,7 +317,7 @@ type OptionError struct {
 }
 
 func (e *OptionError) Error() string {
-	return fmt.Sprintf("skiff: option %s: %s", e.Field, e.Reason)
+	return fmt.Sprintf("skiff: option %s: %s", e.Field, secure.Redact(e.Reason))
 }
 
 // Unwrap returns [ErrRejected].

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 )
 
 // CheckFlags returns a usage error if args have a flag that cmd would misread. An empty value
@@ -98,6 +99,6 @@ func Warn(e *Env, cmd *cobra.Command, format string, args ...any) {
 // warnOfSetting prints a warning, unless a script expects only JSON on standard error.
 func warnOfSetting(stderr io.Writer, cmd *cobra.Command, format string, args ...any) {
 	if !WantsJSON(cmd) || IsTerminal(stderr) {
-		fmt.Fprintf(stderr, "warning: %s\n", fmt.Sprintf(format, args...))
+		fmt.Fprintf(stderr, "warning: %s\n", secure.Redact(fmt.Sprintf(format, args...)))
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/problem"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
 )
@@ -177,7 +178,7 @@ func Messages(err error) []string {
 
 // errorLines is Messages without the advice that it adds.
 func errorLines(err error) []string {
-	lines := strings.Split(err.Error(), "\n")
+	lines := strings.Split(secure.Redact(err.Error()), "\n")
 	for i, line := range lines {
 		lines[i] = useFlagNames(strings.TrimPrefix(line, "skiff: "))
 	}

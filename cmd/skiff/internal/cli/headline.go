@@ -200,7 +200,7 @@ var refusedBy = regexp.MustCompile(`refused(?: by|:) /\S+?:? `)
 // tlsProblems maps the problems of TLS to summaries. %s is the node's address. The substrings are
 // from the messages of crypto/x509.
 var tlsProblems = []struct{ code, substring, summary string }{
-	{problem.TLSRequired, "", "certificate required: %s accepts only TLS connections."},
+	{problem.TLSRequired, "", "credentials required: %s accepts only TLS connections. Use --token-file."},
 	{problem.TLSUnused, "", "TLS mismatch: %s does not use TLS."},
 	{problem.CertificateRefused, "", "wrong certificate: %s rejects the client certificate as untrusted or expired."},
 	{problem.BadCertificate, "signed by unknown authority",

@@ -78,7 +78,8 @@ func TestHeadlinesOfTLS(t *testing.T) {
 	put := func(flags ...[]string) clitest.Result {
 		return c.Run(t, append([]string{"put", "k", "v"}, slices.Concat(flags...)...)...)
 	}
-	wantHeadline(t, put(), 7, "certificate required: "+node+" accepts only TLS connections."+notApplied, "only connections with TLS")
+	wantHeadline(t, put(), 7, "credentials required: "+node+" accepts only TLS connections. Use --token-file."+notApplied,
+		"only connections with TLS")
 	wantHeadline(t, put(stranger), 7, "wrong certificate: the certificate of "+node+" is not signed by a trusted CA."+notApplied, "x509")
 	wantHeadline(t, put(client[:2], stranger[2:]), 7, "wrong certificate: "+node+" rejects the client certificate…", "does not accept")
 	wantHeadline(t, put(client, []string{"--tls-member-name", "other"}), 7,

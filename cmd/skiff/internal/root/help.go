@@ -43,7 +43,7 @@ name other nodes than a file that --config names.
   --output, -o   SKIFF_OUTPUT       table, json, jsonl, raw or hex
   --config       SKIFF_CONFIG       the JSON file
   --secret-file  SKIFF_SECRET_FILE  file with the cluster's secret; enables TLS
-  --insecure     SKIFF_INSECURE     serve other machines without TLS
+  --insecure     SKIFF_INSECURE     serve other machines, or roles, without TLS
   --tls-ca       SKIFF_TLS_CA       file with the trusted CAs; enables TLS
   --tls-cert     SKIFF_TLS_CERT     certificate file of this node or client
   --tls-key      SKIFF_TLS_KEY      its private key file

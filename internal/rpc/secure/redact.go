@@ -1,0 +1,13 @@
+package secure
+
+import "regexp"
+
+// credential matches a secret, an access token of either kind, and a private key.
+var credential = regexp.MustCompile(prefixedCredential.String() + `|[A-Z2-7]{52,}` +
+	`|(?s:-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*-----|$))`)
+
+// Redact replaces the credentials in a message. Errors quote invalid settings, and any setting can
+// get a credential by mistake.
+func Redact(message string) string {
+	return credential.ReplaceAllLiteralString(message, "[credential]")
+}
