@@ -178,6 +178,14 @@ groups:
         annotations:
           summary: The certificate of the node {{ $labels.node }}, or its CA, {{ if gt $value 0.0 }}expires in {{ humanizeDuration $value }}{{ else }}has expired{{ end }}
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-certificate-is-expiring
+      - alert: SkiffTLSReloadFailed
+        expr: skiff_tls_reload_failed == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The node {{ $labels.node }} cannot reload its TLS files, and still trusts the earlier ones
+          runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#tls-files-cannot-be-reloaded
       - alert: SkiffPlacementDegraded
         expr: max by (job, group) (skiff_placement_degraded) == 1
         for: 15m

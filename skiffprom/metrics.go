@@ -130,6 +130,8 @@ var metricsOfRunningNode = []metric{
 				m.gauge(float64(s.CertificateExpiry.Unix()))
 			}
 		}},
+	{"tls_reload_failed", "1 if the node cannot use its changed TLS files, otherwise 0.", nil,
+		func(m sink, s *scrape) { m.gauge(boolValue(s.TLSReloadError != "")) }},
 	{"views", "Open snapshots, iterators and transactions.", []string{"holder"}, func(m sink, s *scrape) {
 		m.gauge(float64(s.Views.Process.Open), "process")
 		m.gauge(float64(s.Views.Clients.Open), "client")

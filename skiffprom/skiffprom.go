@@ -34,6 +34,7 @@
 //	skiff_disk_reserve_bytes                   free space below which the disk counts as full; only on Linux
 //	skiff_disk_free_bytes                      free space on the disk of the data directory; only on Linux
 //	skiff_certificate_expiry_timestamp_seconds Unix time at which the node's certificate or its CA expires; only with TLS
+//	skiff_tls_reload_failed                    1 if the node cannot use its changed TLS files, and still trusts the earlier ones
 //	skiff_writes_total{outcome}                writes: ok, conflict, not_applied, unknown
 //	skiff_writes_abandoned_total{outcome}      writes whose callers gave up before (not_applied) or after (unknown) they were sent
 //	skiff_reads_total{consistency,outcome}     reads: linearizable, lease, stale; ok, failed; a scan that fails after its start counts as both

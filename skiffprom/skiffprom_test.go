@@ -167,6 +167,17 @@ func transfersOf(c *collector, transfers []skiff.SnapshotTransfer) prometheus.Co
 	return fromStats{c, skiff.Stats{SnapshotTransfers: transfers}, []string{"snapshot_transfer_"}}
 }
 
+func TestFailedReloadOfTLSFiles(t *testing.T) {
+	t.Parallel()
+	c := New(startNode(t)).(*collector)
+	for reloadError, want := range map[string]float64{"": 0, "line 1 is not a secret": 1} {
+		metrics := gather(t, fromStats{c, skiff.Stats{TLSReloadError: reloadError}, []string{"tls_"}})
+		if got := value(metrics["skiff_tls_reload_failed"]); got != want {
+			t.Errorf("%q: got %v, want %v", reloadError, got, want)
+		}
+	}
+}
+
 // A gauge is absent where its value is unknown, and a full disk is not unknown.
 func TestDiskAndCertificate(t *testing.T) {
 	t.Parallel()

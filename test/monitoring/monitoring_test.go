@@ -219,6 +219,12 @@ var troubles = map[string]scenario{
 		certificates: day,
 		alerts:       []string{"SkiffCertificateExpiring critical " + first, "SkiffCertificateExpiring warning " + first},
 	},
+	"a TLS file cannot be reloaded": {
+		nodes:  1,
+		lasts:  7 * time.Minute,
+		gauges: gauges{"skiff_tls_reload_failed": 1},
+		alerts: []string{"SkiffTLSReloadFailed warning " + first},
+	},
 	"too few voters for the policy": {
 		nodes:   1,
 		lasts:   20 * time.Minute,
