@@ -22,8 +22,8 @@ import (
 // their identity. Without TLS, any process that can reach a node can read, write and remove members;
 // see [Options.Insecure]. All files are reloaded when they change.
 //
-// Most clusters need only SecretFile, and their clients only a [DialOptions.Token]. Certificate files
-// in PEM format give each machine its own identity instead, from a certificate authority (CA).
+// Most clusters need only SecretFile, and their clients only a [DialOptions.TokenFile]. Certificate
+// files in PEM format give each machine its own identity instead, from a certificate authority (CA).
 //
 // A member's certificate must allow server and client authentication, and be valid for the host in
 // the member's address. A client's certificate allows client authentication only, and cannot be
@@ -41,10 +41,10 @@ type TLS struct {
 	// SecretFile has the cluster's secret, from "skiff secret", and replaces the three files below.
 	// Every process that has the secret is a member, with full access.
 	//
-	// The file has one secret per line, and the last is the newest. Two processes need to share only
-	// one. To rotate it, append a new secret on all nodes, reissue the clients' tokens and
-	// certificates, and then delete the old line. CAFile may be set too, to accept peers with
-	// certificate files during a migration.
+	// The file has one secret per line, and the last is the newest. "#" starts a comment. Two
+	// processes need to share only one secret. To rotate it, append a new secret on all nodes,
+	// reissue the clients' tokens and certificates, and then delete the old line. CAFile may be set
+	// too, to accept peers with certificate files during a migration.
 	SecretFile string `json:",omitempty"`
 
 	CertFile, KeyFile string // the certificate and private key of this node or client
