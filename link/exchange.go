@@ -177,6 +177,7 @@ func (e *exchange) recordSourceWrite(ctx context.Context, src *storedState) erro
 	if other.sameValue(&src.record) { // adopt its record, so that one write has one version vector entry
 		src.record, src.recordVersion = other, version
 	}
+	src.Time = min(src.Time, other.Time) // the other link has another clock, and its record supersedes src
 	return nil
 }
 

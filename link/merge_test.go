@@ -30,8 +30,10 @@ func TestMerge(t *testing.T) {
 		want   state
 		lost   int
 	}{
-		"older target":                       {stored(stateAt(30, "y", v{"A": 5})), x, 0},
-		"newer target with an earlier time":  {stored(stateAt(10, "y", v{"A": 7, "B": 2})), stateAt(10, "y", v{"A": 7, "B": 2}), 0},
+		"older target":                       {stored(stateAt(10, "y", v{"A": 5})), x, 0},
+		"newer target":                       {stored(stateAt(30, "y", v{"A": 7, "B": 2})), stateAt(30, "y", v{"A": 7, "B": 2}), 0},
+		"later value with a reused version":  {stored(stateAt(30, "y", v{"A": 5})), stateAt(30, "y", v{"A": 7}), 1},
+		"later tombstone that is superseded": {stored(stateAt(30, "", v{"A": 5})), x, 0},
 		"concurrent later value":             {stored(stateAt(30, "y", v{"B": 2})), stateAt(30, "y", v{"A": 7, "B": 2}), 1},
 		"concurrent earlier deletion":        {stored(stateAt(10, "", v{"B": 2})), stateAt(20, "x", v{"A": 7, "B": 2}), 1},
 		"concurrent equal value":             {stored(stateAt(30, "x", v{"B": 2})), stateAt(30, "x", v{"A": 7, "B": 2}), 0},

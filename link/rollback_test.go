@@ -351,7 +351,8 @@ func TestMissedRollbackLogsTheDeletedValue(t *testing.T) {
 		syncPairs(t, o, a, c)
 
 		var log bytes.Buffer
-		require.NoError(t, link.SetPartner(t.Context(), b, link.Partner{Name: "c", Nodes: []string{idle.Address(0)}}))
+		p := link.Partner{Name: "c", Nodes: []string{idle.Address(0)}, Accept: true}
+		require.NoError(t, link.SetPartner(t.Context(), b, p))
 		stop := serveWithLogger(t, hub, idle, slog.New(slog.NewTextHandler(&log, nil)))
 		time.Sleep(time.Minute)
 		stop()
@@ -369,5 +370,35 @@ func TestMissedRollbackLogsTheDeletedValue(t *testing.T) {
 		}
 		syncPairs(t, o, b, c)
 		wantContent(t, []*skiff.DB{b, c}, map[string]string{"after": "49", "lost": "the only copy"})
+	})
+}
+
+// A link misses the rollback, so a later write gets a version that an earlier one has passed.
+func TestMissedRollbackKeepsTheLaterWrite(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		restored, o := skifftest.New(t, 1), link.Options{}
+		a, b, c := restored.Client(), skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
+		syncPairs(t, o, a, b, a, c, b, c)
+		restored.CopyDisk(0)
+		for range 50 {
+			put(t, a, "k", "older")
+		}
+		syncPairs(t, o, a, b)
+
+		rollBack(restored)
+		time.Sleep(time.Minute)
+		put(t, a, "k", "later")
+		syncPairs(t, o, a, c, c, b, b, a)
+
+		wantContent(t, []*skiff.DB{a, b, c}, pairs{"k": "later"})
+		var losers []string
+		for lost, err := range link.Conflicts(t.Context(), b, false) {
+			require.NoError(t, err)
+			losers = append(losers, string(lost.Lost.Value))
+		}
+		if !slices.Contains(losers, "older") {
+			t.Errorf("the conflict log has %q, want the older value", losers)
+		}
 	})
 }

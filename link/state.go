@@ -121,8 +121,15 @@ const (
 	concurrent
 )
 
+// includes reports whether r is other, or supersedes it. A state is never earlier than a value that it
+// supersedes. If the vectors say so, a rollback has reused versions, and the two states conflict. A
+// state can be earlier than a tombstone: a cluster that has removed one no longer knows its time.
+func (r *record) includes(other *record) bool {
+	return r.Writes.includes(other.Writes) && (other.Deleted || r.Time >= other.Time)
+}
+
 func compareRecords(a, b *record) order {
-	aIncludesB, bIncludesA := a.Writes.includes(b.Writes), b.Writes.includes(a.Writes)
+	aIncludesB, bIncludesA := a.includes(b), b.includes(a)
 	switch {
 	case aIncludesB && bIncludesA && a.Time == b.Time && a.sameValue(b) && (a.Deleted || a.lifetime == b.lifetime):
 		return identical
