@@ -22,6 +22,7 @@ import (
 const (
 	extension          = "link"
 	identityKey        = "site"       // the format and the cluster's site id
+	clusterKey         = "cluster"    // the ID of the cluster that has written the metadata; see bindToCluster
 	formerPrefix       = "former/"    // followed by an earlier site id of the cluster
 	expiringKey        = "expiring"   // see enableExpiryChecks
 	recordPrefix       = "record/"    // followed by keyOrGroup.id
@@ -66,18 +67,13 @@ func newClusterHandle(db *skiff.DB) *clusterHandle {
 func openCluster(ctx context.Context, db *skiff.DB) (*clusterHandle, error) {
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads).WithCommit(skiff.CommitQuorum))
 	for {
-		stored, _, err := cluster.meta.GetVersioned(ctx, []byte(identityKey)) // FORMAT/SITEID
-		if err == nil {
-			storedFormat, id, _ := strings.Cut(string(stored), "/")
-			cluster.id = id
-			if storedFormat != format {
-				return nil, fmt.Errorf("%w: the cluster has format %q, this program supports %q",
-					ErrFormat, storedFormat, format)
-			}
-			return cluster, nil
-		}
-		if !errors.Is(err, leveldb.ErrNotFound) {
+		id, err := cluster.readSiteID(ctx)
+		if err != nil {
 			return nil, err
+		}
+		if id != "" {
+			cluster.id = id
+			return cluster, nil
 		}
 
 		if _, err := cluster.meta.PutIfAbsent(ctx, []byte(identityKey), identityValue(newSiteID())); err != nil &&
@@ -85,6 +81,25 @@ func openCluster(ctx context.Context, db *skiff.DB) (*clusterHandle, error) {
 			return nil, err
 		}
 	}
+}
+
+// readSiteID returns the stored site id, or "" if no link has run in the cluster.
+func (c *clusterHandle) readSiteID(ctx context.Context) (string, error) {
+	identity, _, err := readValue(ctx, c.meta, []byte(identityKey))
+	if err != nil || identity == nil {
+		return "", err
+	}
+	return parseIdentity(identity)
+}
+
+// parseIdentity returns the site id in a value of identityKey, which is like "1/SITEID".
+func parseIdentity(identity []byte) (string, error) {
+	storedFormat, id, _ := strings.Cut(string(identity), "/")
+	if storedFormat != format {
+		return "", fmt.Errorf("%w: the cluster has format %q, this program supports %q",
+			ErrFormat, storedFormat, format)
+	}
+	return id, nil
 }
 
 func (c *clusterHandle) loadFormerIDs(ctx context.Context) error {

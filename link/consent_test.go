@@ -232,3 +232,51 @@ func TestPauseWithANewPrefixEndsTheLinkToo(t *testing.T) {
 		wantContent(t, dbs[1:], pairs{"a/1": "1"})
 	})
 }
+
+// 0.19.0 removed a link by deleting its partner and its status.
+func TestCleanupAfterAnUnmarkedRemovalNeedsAccept(t *testing.T) {
+	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
+		here, there, p := dbs[0], dbs[1], paris()
+		put(t, there, "k", "1")
+		require.NoError(t, addAndSync(t, here, there, p))
+		for _, key := range []string{"partner/paris", "status/paris"} {
+			require.NoError(t, here.Extension("link").Delete([]byte(key), nil))
+		}
+		require.NoError(t, here.Delete([]byte("k"), nil))
+
+		wantPlanError(t, addAndSync(t, here, there, p))
+		wantPlanError(t, addAndSync(t, there, here, p))
+		wantContent(t, dbs[1:], pairs{"k": "1"})
+
+		p.Accept = true
+		require.NoError(t, addAndSync(t, here, there, p))
+		wantContent(t, dbs, pairs{})
+	})
+}
+
+func TestContinuedLinkNeedsNoAccept(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		partner   link.Partner
+		byPartner bool
+	}{
+		"other addresses":         {partner: link.Partner{Name: "paris", Nodes: []string{"127.0.0.1:2"}}},
+		"a second name":           {partner: link.Partner{Name: "france", Nodes: paris().Nodes}},
+		"the partner adds it too": {partner: paris(), byPartner: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
+				here, there := dbs[0], dbs[1]
+				put(t, there, "k", "1")
+				require.NoError(t, addAndSync(t, here, there, paris()))
+				require.NoError(t, here.Delete([]byte("k"), nil))
+
+				if test.byPartner {
+					here, there = there, here
+				}
+				require.NoError(t, addAndSync(t, here, there, test.partner))
+				wantContent(t, dbs, pairs{})
+			})
+		})
+	}
+}

@@ -47,7 +47,8 @@ type Options struct {
 	// kept while some cluster has not received it. Default 30 days.
 	KeepDeletions time.Duration
 
-	lastSiteIDs [2]string // the site ids of the local and remote cluster in the last run; "" if unknown
+	partnerVersion uint64    // of the link's stored Partner; 0 if it has none
+	lastSiteIDs    [2]string // the site ids of the local and remote cluster in the last run; "" if unknown
 	// onLinked is called with the clusters' site ids, before any key is copied. It may be nil.
 	onLinked func(ctx context.Context, localID, peerID string) error
 	logger   *slog.Logger // nil means the default logger
@@ -118,7 +119,8 @@ func ignore(err, expected error) error {
 }
 
 // Run replicates between two clusters until ctx is done. It waits while a cluster is unreachable.
-// The handles' TTL or lease, read consistency and commit level have no effect.
+// The handles' TTL or lease, read consistency and commit level have no effect. Unlike the link of a
+// [Partner], it continues after a cluster was recovered or rolled back.
 func Run(ctx context.Context, a, b *skiff.DB, o Options) error {
 	return wrap("run", withLink(client.RetryRefusals(ctx), a, b, o, (*link).run))
 }
@@ -152,10 +154,11 @@ func withLink(ctx context.Context, a, b *skiff.DB, o Options, do func(*link, con
 		}
 
 		deletions := new(leveldb.Batch) // dropping refusals loses no write: the cursors are before them
-		if err := errors.Join(
-			l.local.deletePrefixInBatch(ctx, deletions, string(refusalKey(l.remote.id, o.Prefix, ""))),
-			l.local.meta.WithContext(ctx).Write(deletions, nil),
-		); err != nil {
+		if err := l.local.deletePrefixInBatch(ctx, deletions, string(refusalKey(l.remote.id, o.Prefix, ""))); err != nil {
+			return err
+		}
+		// Even without deletions, this fails if the rollback has paused the link; see withPartner.
+		if _, err := l.local.meta.WriteIf(ctx, deletions); err != nil {
 			return err
 		}
 	}
@@ -303,7 +306,7 @@ func openLink(ctx context.Context, a, b *skiff.DB, o Options) (l *link, err erro
 	l.local.peer, l.remote.peer = &l.remote, &l.local
 
 	for i, db := range []*skiff.DB{a, b} {
-		if l.clusters()[i].clusterHandle, err = openCluster(ctx, db); err != nil {
+		if l.clusters()[i].clusterHandle, err = openBoundCluster(ctx, db); err != nil {
 			return nil, err
 		}
 		limits, err := db.Cluster().Limits(ctx)
@@ -340,19 +343,72 @@ func (l *link) loadState(ctx context.Context) error {
 	if err := l.loadProgress(ctx); err != nil {
 		return err
 	}
-	l.accepted = l.local.progress.Linked || l.remote.progress.Linked // one of them may have a new id
 
+	linked, err := l.wasLinked(ctx)
+	if err != nil || !linked {
+		return err
+	}
+	removed, err := l.wasRemoved(ctx)
+	l.accepted = err == nil && !removed
+	return err
+}
+
+// wasLinked reports whether the clusters have had a link. One or both may have a new site id since.
+func (l *link) wasLinked(ctx context.Context) (bool, error) {
+	if l.local.progress.Linked || l.remote.progress.Linked {
+		return true, nil
+	}
+
+	for _, cluster := range l.clusters() { // both must remember it, which a restored backup does not
+		remembers := false
+		err := cluster.scanProgress(ctx, l.options.Prefix, func(peerID string, p progress) error {
+			remembers = remembers || p.Linked && cluster.peer.formerIDs[peerID]
+			return nil
+		})
+		if err != nil || !remembers {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// wasRemoved reports whether the clusters' last link has ended, so that this one is a new link.
+func (l *link) wasRemoved(ctx context.Context) (bool, error) {
 	if l.options.lastSiteIDs[1] != "" { // if both clusters list each other, one's removal leaves the other's link
-		return nil
+		return false, nil
 	}
 	for _, cluster := range l.clusters() {
-		removed, err := cluster.hasRemovedPeer(ctx, l.options.Prefix)
-		if err != nil {
-			return err
+		if removed, err := cluster.hasRemovedPeer(ctx, l.options.Prefix); err != nil || removed {
+			return removed, err
 		}
-		l.accepted = l.accepted && !removed
 	}
-	return nil
+
+	// 0.19.0 and earlier left no mark of a removal. It shows only in that no link has run since the
+	// partner was stored, and that no partner knows the peer.
+	progressVersion := l.local.seen.get(peerKey(progressPrefix, l.remote.id, l.options.Prefix))
+	if progressVersion >= l.options.partnerVersion {
+		return false, nil
+	}
+	for _, cluster := range l.clusters() {
+		if listed, err := cluster.listsPeer(ctx, l.options.Prefix); err != nil || listed {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// listsPeer reports whether c has a partner whose link has reached the peer, perhaps at other addresses.
+func (c *linkedCluster) listsPeer(ctx context.Context, prefix []byte) (listed bool, err error) {
+	err = scanJSON(ctx, c.clusterHandle, string(partnerKey("")), func(_ []byte, p Partner) error {
+		var status PartnerStatus
+		_, statusErr := readJSON(ctx, c.meta, statusKey(p.Name), &status)
+		previous, _, previousErr := readValue(ctx, c.meta, previousKey(p.Name))
+
+		id := cmp.Or(status.Status.B.Site, string(previous))
+		listed = listed || bytes.Equal(p.Prefix, prefix) && (id == c.peer.id || c.peer.formerIDs[id])
+		return errors.Join(statusErr, previousErr)
+	})
+	return listed, err
 }
 
 // hasRemovedPeer reports whether [RemovePartner] has ended the last link with the peer, which may have
@@ -368,18 +424,19 @@ func (c *linkedCluster) hasRemovedPeer(ctx context.Context, prefix []byte) (remo
 	return removed, err
 }
 
-// checkHistories returns an error if a cluster was restored or rolled back. It must follow loadState,
-// so that checkedVersion is newer than the loaded knowledge.
+// checkHistories returns an error if a cluster was rolled back, or is an outdated copy. It must follow
+// loadState, so that each position is newer than the loaded knowledge.
 func (l *link) checkHistories(ctx context.Context) error {
-	if err := l.checkRestore(ctx); err != nil {
-		return err
-	}
 	for _, cluster := range l.clusters() {
-		if cluster.hasLostWrites() {
+		now, err := cluster.currentPosition(ctx, l.options.Prefix)
+		if err != nil {
+			return err
+		}
+		if cluster.hasLostWrites(now.Version) {
 			return handleRollback(ctx, cluster.clusterHandle)
 		}
 	}
-	return nil
+	return l.checkRestore(ctx) // last: if a copy raised the counters, its original would look rolled back
 }
 
 // ensureLinked records in both clusters that they are linked. Before the first run, it checks that
@@ -428,10 +485,10 @@ func (l *link) resumePosition(cluster *linkedCluster) position {
 	return cluster.progress.position
 }
 
-// hasLostWrites reports whether the peer has received writes of c that c no longer has.
-func (c *linkedCluster) hasLostWrites() bool {
+// hasLostWrites reports whether the peer has received writes of c beyond c's latest version.
+func (c *linkedCluster) hasLostWrites(latest uint64) bool {
 	for _, received := range c.peer.knowledge {
-		if received[c.id] > c.checkedVersion.Load() {
+		if received[c.id] > latest {
 			return true
 		}
 	}

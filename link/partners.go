@@ -26,6 +26,11 @@ type Partner struct {
 	Accept  bool     // as in [Options]
 	Paused  bool
 
+	// PauseReason is set if the cluster has paused the link by itself, because it was recovered,
+	// relocated, rolled back or copied. It may then run beside its original. The text says what to do.
+	// [SetPartner] clears it along with Paused.
+	PauseReason string `json:",omitempty"`
+
 	// TLS names the client certificate for the partner. Each node needs these files, and all nodes
 	// then share one role there. If it is nil, each node presents its own certificate.
 	TLS *skiff.TLS `json:",omitempty"`
@@ -49,6 +54,7 @@ func (c *clusterHandle) loadPartner(ctx context.Context, name string) (p Partner
 	if version, err = readJSON(ctx, c.meta, partnerKey(name), &p.Partner); err == nil {
 		_, err = readJSON(ctx, c.meta, statusKey(name), &p)
 	}
+	p.version = version
 	return p, version, err
 }
 
@@ -60,6 +66,14 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	}
 	if !utf8.ValidString(p.Name) { // JSON would store another name than the key has
 		return wrap("set partner", fmt.Errorf("the name %q is not valid UTF-8", p.Name))
+	}
+
+	if !p.Paused {
+		p.PauseReason = ""
+	}
+
+	if err := bindToCluster(ctx, db); err != nil { // a later call would undo a resume
+		return wrap("set partner", err)
 	}
 
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads)) // the reads decide the write
@@ -98,15 +112,19 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 	if err := putJSONInBatch(batch, partnerKey(p.Name), &p); err != nil {
 		return err
 	}
-	if version != 0 && !bytes.Equal(before.Prefix, p.Prefix) { // that ends the link of the old prefix
-		if err := c.markRemovedInBatch(ctx, batch, before.Status.B.Site, before.Prefix); err != nil {
-			return err
+	if version != 0 && !bytes.Equal(before.Prefix, p.Prefix) {
+		// That ends the link of the old prefix. 0.19.0 may have ended one of the new prefix, without a mark.
+		for _, prefix := range [][]byte{before.Prefix, p.Prefix} {
+			if err := c.markRemovedInBatch(ctx, batch, before.Status.B.Site, prefix); err != nil {
+				return err
+			}
 		}
 	}
 
 	moved := !bytes.Equal(before.Prefix, p.Prefix) ||
 		!slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
-	if moved || before.metStranger() && before.Paused == p.Paused { // a pause or resume alone admits no stranger
+	samePause := before.Paused == p.Paused && before.PauseReason == p.PauseReason
+	if moved || before.metStranger() && samePause { // a pause or resume alone admits no stranger
 		batch.Delete(statusKey(p.Name))
 		if peerID := before.Status.B.Site; peerID != "" {
 			batch.Put(previousKey(p.Name), []byte(peerID))
@@ -222,6 +240,8 @@ type PartnerStatus struct {
 	// Changed is set if [SetPartner] has discarded the status of a link that had run, and the link has
 	// not reached its partner since.
 	Changed bool `json:"-"`
+
+	version uint64 // of the stored Partner; set by loadPartner
 }
 
 // metStranger reports whether the link has stopped with ErrStranger. A status that 0.19.0 or earlier
@@ -271,6 +291,9 @@ func Partners(ctx context.Context, db *skiff.DB) ([]PartnerStatus, error) {
 		for i := range all {
 			all[i].Status.A.Latest = max(all[i].Status.A.Latest, stats.CommitIndex)
 		}
+		if err == nil {
+			err = cluster.showPendingPause(ctx, all, stats.ClusterID)
+		}
 	}
 	return all, wrap("list partners", err)
 }
@@ -303,6 +326,10 @@ func Linked(ctx context.Context, a, b *skiff.DB) (prefixes [][]byte, err error) 
 // unchanged. After a change, it calls do again. So a link uses no outdated Accept, and it copies no
 // write that follows the partner's removal: each copy begins with a record in this cluster.
 func (c *clusterHandle) withPartner(ctx context.Context, name string, do func(*skiff.DB, PartnerStatus) error) error {
+	if err := bindToCluster(ctx, c.db); err != nil {
+		return err
+	}
+
 	for last := uint64(0); ; {
 		// The partner is read before its status. If SetPartner deletes that in between, to admit a new
 		// cluster, the handle's condition fails.
@@ -326,10 +353,11 @@ func (c *clusterHandle) withPartner(ctx context.Context, name string, do func(*s
 func (p *PartnerStatus) options(db *skiff.DB) Options {
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads))
 	return Options{
-		Prefix:      p.Prefix,
-		Resolve:     Resolvers[p.Resolve],
-		Accept:      p.Accept,
-		lastSiteIDs: [2]string{"", p.Status.B.Site}, // to detect a replaced cluster
+		Prefix:         p.Prefix,
+		Resolve:        Resolvers[p.Resolve],
+		Accept:         p.Accept,
+		partnerVersion: p.version,
+		lastSiteIDs:    [2]string{"", p.Status.B.Site}, // to detect a replaced cluster
 		onLinked: func(ctx context.Context, localID, peerID string) error {
 			if err := cluster.rememberSites(ctx, p.Name, localID, peerID); err != nil {
 				return err
@@ -341,10 +369,14 @@ func (p *PartnerStatus) options(db *skiff.DB) Options {
 
 // SyncPartner is [Sync] with the partner that is stored in db under p.Name. The stored settings apply,
 // and not those in p, which may be outdated. there is a handle on the partner's cluster. Like [Serve],
-// SyncPartner returns [ErrStranger] if that cluster has been replaced.
+// SyncPartner returns [ErrStranger] if that cluster has been replaced. It syncs a paused link too,
+// unless that has a [Partner.PauseReason]; the error is then [ErrPaused].
 func SyncPartner(ctx context.Context, db, there *skiff.DB, p Partner) error {
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads))
 	return wrap("sync", cluster.withPartner(ctx, p.Name, func(db *skiff.DB, p PartnerStatus) error {
+		if p.PauseReason != "" {
+			return fmt.Errorf("%w: %s", ErrPaused, p.PauseReason)
+		}
 		return withLink(ctx, db, there, p.options(db), (*link).sync)
 	}))
 }

@@ -1,7 +1,6 @@
 package link
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -95,32 +94,28 @@ func (c *clusterHandle) timestamp(t time.Time) int64 {
 	return t.UnixMicro()
 }
 
-// Renew gives a cluster a new site id. Call it after restoring or cloning the cluster's data
-// directories, before the cluster accepts writes, and before any link reaches it. Links then copy
-// its missing keys back instead of deleting them elsewhere. After restoring a backup, use [Detach].
+// Renew gives a cluster a new site id. Links then copy its missing keys back instead of deleting them
+// elsewhere. Call it at once if a cluster already runs from older copies of its data directories. A
+// cluster that was started with [skiff.Recover] needs no Renew, and a restored backup needs [Detach].
 //
 // Without Renew, a link detects a rollback if it has replicated changes for ten seconds since the
 // directories were copied. If one link misses the rollback, the keys that the cluster has lost can
 // be deleted everywhere. So can writes that the cluster accepts before it has its new id.
 func Renew(ctx context.Context, db *skiff.DB) error {
-	cluster, err := openCluster(ctx, db)
+	cluster, err := openBoundCluster(ctx, db)
 	if err == nil {
-		err = replaceSiteID(ctx, cluster)
+		err = replaceSiteID(ctx, cluster, new(leveldb.Batch))
 	}
 	return wrap("renew", err)
 }
 
-// handleRollback gives a rolled-back cluster a new id. Its errRestored makes withLink start over.
-func handleRollback(ctx context.Context, cluster *clusterHandle) error {
-	// conflict: another link was faster
-	return cmp.Or(ignore(replaceSiteID(ctx, cluster), skiff.ErrConflict), errRestored)
-}
-
 // replaceSiteID gives a cluster a new id, and atomically resets its cursors and rollback counters.
 // In the knowledge (which writes each site has merged), the new id has merged the old id's writes.
-func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
+// The write includes batch, and depends on conditions.
+func replaceSiteID(
+	ctx context.Context, cluster *clusterHandle, batch *leveldb.Batch, conditions ...skiff.Condition,
+) error {
 	oldID, newID := cluster.id, newSiteID()
-	batch := new(leveldb.Batch)
 	batch.Put([]byte(identityKey), identityValue(newID))
 	batch.Put([]byte(formerPrefix+oldID), nil)
 
@@ -141,14 +136,15 @@ func replaceSiteID(ctx context.Context, cluster *clusterHandle) error {
 	if err := errors.Join(cursorsErr, countersErr, knowledgeErr); err != nil {
 		return err
 	}
-	_, err := cluster.meta.WriteIf(ctx, batch, skiff.IfValue([]byte(identityKey), identityValue(oldID)))
+	sameID := skiff.IfValue([]byte(identityKey), identityValue(oldID))
+	_, err := cluster.meta.WriteIf(ctx, batch, append(conditions, sameID)...)
 	return err
 }
 
-// metadataPrefixes covers all link metadata except the ids, partners, their status and conflicts.
+// metadataPrefixes covers all link metadata except the site ids, partners, their status and conflicts.
 var metadataPrefixes = []string{
 	progressPrefix, restoreCheckPrefix, knowledgePrefix, recordPrefix, offerPrefix, tombstonePrefix, refusedPrefix,
-	forgottenPrefix,
+	forgottenPrefix, clusterKey,
 }
 
 // Detach pauses all partners of a cluster, clears their Accept, and returns the names of those that
@@ -162,23 +158,21 @@ var metadataPrefixes = []string{
 // Stop the cluster's links first. A running link can take the missing metadata for a rollback, and
 // give its partner a new site id.
 func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
-	partners, err := Partners(ctx, db.WithConsistency(skiff.LinearizableReads))
-	if err != nil {
-		return nil, err
-	}
-
-	for _, p := range partners {
+	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads))
+	err = scanJSON(ctx, cluster, string(partnerKey("")), func(_ []byte, p Partner) error {
 		wasPaused := p.Paused
 		p.Paused, p.Accept = true, false // the consent was for the data before the restore
-		if _, err := newClusterHandle(db).putJSON(ctx, partnerKey(p.Name), &p.Partner); err != nil {
-			return paused, wrap("detach", err)
-		}
-		if !wasPaused {
+		_, err := cluster.putJSON(ctx, partnerKey(p.Name), &p)
+		if err == nil && !wasPaused {
 			paused = append(paused, p.Name)
 		}
-	}
+		return err
+	})
 
-	return paused, wrap("detach", newClusterHandle(db.WithConsistency(skiff.LinearizableReads)).forgetLinks(ctx))
+	if err == nil {
+		err = cluster.forgetLinks(ctx)
+	}
+	return paused, wrap("detach", err)
 }
 
 // forgetLinks deletes the replication metadata. It first releases all copies, which only that identifies.

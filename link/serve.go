@@ -33,7 +33,8 @@ func Serve(ctx context.Context, node *skiff.Node, dial Dial, logger *slog.Logger
 // ServePartners runs the links with all partners while the node is the leader, until ctx is done.
 // All nodes should call it. It applies changes to the partners within a second, and waits for
 // unreachable ones. It logs when a link starts, why it stops, and when a cluster has a new site id
-// (see [Renew]). A nil logger means [slog.Default], for warnings and errors only.
+// (see [Renew]) or a [Partner.PauseReason]. A nil logger means [slog.Default], for warnings and errors
+// only.
 //
 // Each admin of the cluster can store a partner, and so chooses the addresses that dial gets and the
 // files that this process reads. Do not call ServePartners for a tenant's group: the node's own
@@ -56,17 +57,46 @@ type partnerRunner struct {
 	*clusterHandle
 	dial   DialPartner
 	logger *slog.Logger
+
+	// Only listUnpaused uses these.
+	isBound      bool              // see bindOnce
+	loggedPauses map[string]string // the PauseReason of each partner, as of the last listing
 }
 
 func (r *partnerRunner) listUnpaused(ctx context.Context) (map[string]Partner, error) {
 	all, err := Partners(ctx, r.db)
-	active := map[string]Partner{}
+	if err != nil {
+		return nil, err
+	}
+	r.bindOnce(ctx, len(all) > 0)
+
+	active, pauses := map[string]Partner{}, map[string]string{}
 	for _, p := range all {
 		if !p.Paused {
 			active[p.Name] = p.Partner
 		}
+		if p.PauseReason != "" && p.PauseReason != r.loggedPauses[p.Name] {
+			r.logger.Warn("link paused", "name", p.Name, "reason", p.PauseReason)
+		}
+		pauses[p.Name] = p.PauseReason
 	}
-	return active, err
+	r.loggedPauses = pauses
+	return active, nil
+}
+
+// bindOnce gives a recovered cluster its new site id before any link runs, because [Add] uses that id
+// too. It writes nothing to a cluster without links. One success is enough, since a running node keeps
+// its cluster ID. After a failure, a link that starts repeats the step, and reports the error.
+func (r *partnerRunner) bindOnce(ctx context.Context, hasPartners bool) {
+	if r.isBound {
+		return
+	}
+
+	siteID, err := r.readSiteID(ctx)
+	if err == nil && (hasPartners || siteID != "") {
+		err = bindToCluster(ctx, r.db)
+	}
+	r.isBound = err == nil
 }
 
 // run connects to a partner, and runs its link until that fails, or the partner has moved.

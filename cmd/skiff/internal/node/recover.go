@@ -22,7 +22,8 @@ func NewRecoverCmd(e *cli.Env) *cobra.Command {
 		Long: `Disaster recovery: turn the data directory of a stopped node into a new cluster,
 with that node as its only member. This can lose writes. Use it only if a
 majority of the nodes is permanently lost. If enough nodes can be repaired,
-restart those instead.
+restart those instead. Also use it if all members must start from older copies of
+their disks: recover the newest copy, and start the others empty.
 
 ` + recoverWarning + `
 
@@ -33,7 +34,7 @@ empty log, use the last applied entry.
 The command verifies the directory before it changes anything. It refuses a
 directory that is damaged, in use, or never belonged to a member. If it is
 interrupted, run it again before you start the node. Then start the node as
-before; other nodes can join it.`,
+before; other nodes can join it. Its links are paused until 'skiff link resume'.`,
 		Example: `  cp -a data/n2 data/n2.copy
   skiff recover data/n2 --as-single
   skiff recover data/n2 --as-single --yes -o json`,

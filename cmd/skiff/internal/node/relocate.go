@@ -26,7 +26,17 @@ can, so that no leader can be elected. If only one node has moved, start it with
 
 All data is kept. If you skip a directory, the other nodes refuse that node as a
 member of another cluster: run the command there too. To undo the command, swap
-OLD and NEW. If it is interrupted, run it again before you start the node.`,
+OLD and NEW. If it is interrupted, run it again before you start the node.
+
+The cluster gets a new ID, so that a relocated copy cannot pass for its original.
+That stops the following, until you act:
+
+  its links         are paused; run 'skiff link resume'
+  outboxes          keep their events; give them --accept with the new ID
+  mirrors of it     stop before they change a key; add --merge or --replace
+  watch cursors     fail, and open clients refuse the cluster; open new ones
+  'skiff undo'      refuses older backups; make a new one
+  the drop-in       refuses its markers; delete them`,
 		Example: `  skiff relocate data/n0 10.0.0.1:9490=10.1.0.1:9490 10.0.0.2:9490=10.1.0.2:9490
   skiff relocate data/n1 10.0.0.1:9490=10.1.0.1:9490 10.0.0.2:9490=10.1.0.2:9490`,
 		Args:              cobra.MinimumNArgs(2),

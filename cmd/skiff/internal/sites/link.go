@@ -247,6 +247,8 @@ func linkRowOf(p link.PartnerStatus) LinkRow {
 
 	reason := strings.Join(cli.Messages(errors.New(p.Error)), "; ")
 	switch {
+	case p.PauseReason != "":
+		r.State = "paused: " + p.PauseReason
 	case p.Paused:
 		r.State = "paused"
 	case p.Error != "" && p.Compare: // the link cannot resume where it left off
@@ -419,7 +421,11 @@ func newLinkResumeCmd(e *cli.Env) *cobra.Command {
 		Use:   "resume NAME",
 		Short: "Resume a paused link",
 		Long: `Resume a paused link. It catches up on all writes that both clusters accepted
-meanwhile.`,
+meanwhile.
+
+A cluster pauses its links by itself if it was recovered, relocated, rolled back
+or copied. Do not resume them in a copy whose original still runs: the copy's
+writes and deletions would reach the partner, and through it the original.`,
 		Example: `  skiff link resume paris`,
 	})
 }
@@ -431,10 +437,11 @@ func newLinkSetPausedCmd(e *cli.Env, paused bool, cmd *cobra.Command) *cobra.Com
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			p, err := partnerNamed(ctx, db, args[0])
-			if err != nil || p.Paused == paused {
+			if err != nil || p.Paused == paused && p.PauseReason == "" {
 				return err
 			}
 			p.Paused = paused
+			p.PauseReason = "" // a person has decided
 			return link.SetPartner(ctx, db, p)
 		})
 	}
@@ -645,10 +652,11 @@ func newLinkRenewCmd(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "renew",
 		Short: "Tell links that this cluster was restored from a copy",
-		Long: `Tell links that this cluster was restored from an older copy of its data, or
-cloned from another cluster's data. Run this before the cluster accepts writes,
-and keep it and its partners from reaching each other until then. Missing keys
-are then copied back from the partners instead of being deleted there.`,
+		Long: `Tell links that this cluster already runs from an older copy of its data. Missing
+keys are then copied back from the partners instead of being deleted there. Run
+it at once: it does not undo what a link has done since the start.
+
+It is safer to start from such a copy with 'skiff recover', which needs no renew.`,
 		Example: `  skiff link renew`,
 		Args:    cobra.NoArgs,
 	}

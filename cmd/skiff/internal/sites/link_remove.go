@@ -66,7 +66,12 @@ func removeLink(ctx context.Context, e *cli.Env, c *cli.Client, db *skiff.DB, na
 	}
 	printCopies(e, here, "here")
 
-	if p.Status.B.Site != "" { // otherwise the partner is unknown
+	// In a copy of a cluster, the partner's copies belong to the original's link.
+	if p.PauseReason != "" && here.Found && !force {
+		return fmt.Errorf("%w, and not removed: %s, and repeat the command; in a copy, add --force",
+			link.ErrPaused, p.PauseReason)
+	}
+	if p.PauseReason == "" && p.Status.B.Site != "" { // without a site id, the partner is unknown
 		err = withRemote(ctx, c, p.TLS, p.Nodes, func(remote *skiff.DB) error {
 			return expireRemoteCopies(ctx, e, remote, p)
 		})

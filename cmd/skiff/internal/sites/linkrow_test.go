@@ -45,3 +45,10 @@ func TestConflictsInJSON(t *testing.T) {
 		}
 	}
 }
+
+func TestStateOfLinkSaysWhyItIsPaused(t *testing.T) {
+	r := linkRowOf(link.PartnerStatus{Paused: true, PauseReason: "this cluster was recovered"})
+	if want := "paused: this cluster was recovered"; r.State != want {
+		t.Errorf("the state is %q, want %q", r.State, want)
+	}
+}
