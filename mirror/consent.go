@@ -33,6 +33,15 @@ func (e *RepeatedChoiceError) Unwrap() error { return e.Err }
 // Accept names the current state. It then returns that name. A supervisor's restart looks like the
 // operator's new decision, so nothing else can tell them apart. A stored mirror uses a choice once.
 func (m *replicator) dropRepeatedConsent(sourceID string) (unconfirmed string) {
+	unconfirmed = m.unconfirmedState(sourceID)
+	if unconfirmed != "" {
+		m.options.OnDifference = Stop
+	}
+	return unconfirmed
+}
+
+// unconfirmedState returns the value of Accept that this run's choice needs, or "" if it needs none.
+func (m *replicator) unconfirmedState(sourceID string) string {
 	r := &m.record
 	if m.options.storedName != "" || !slices.Contains(r.Choices, m.options.OnDifference) {
 		return ""
@@ -44,9 +53,20 @@ func (m *replicator) dropRepeatedConsent(sourceID string) (unconfirmed string) {
 	if m.options.Accept == state {
 		return ""
 	}
-
-	m.options.OnDifference = Stop
 	return state
+}
+
+// resumesChoice reports whether an interrupted comparison had this run's choice.
+func (m *replicator) resumesChoice() bool {
+	return m.record.Copying && m.record.Unfinished == m.options.OnDifference
+}
+
+// choiceNeedsComparison reports whether this run's choice implies a comparison. A repeated choice does
+// not, so that the mirror follows the source's deletions. But a Replace would delete the keys that a
+// Merge has kept, so its comparison asks for Accept.
+func (m *replicator) choiceNeedsComparison() bool {
+	isNew := m.unconfirmedState(m.initialRecord.Source) == ""
+	return m.options.OnDifference != Stop && isNew || m.options.OnDifference == Replace && m.record.Merged
 }
 
 // explainRepeatedConsent adds the result of dropRepeatedConsent to a refusal.

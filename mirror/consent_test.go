@@ -284,14 +284,64 @@ func TestLeftOverChoice(t *testing.T) {
 	}
 }
 
-// A choice stays in force for an outdated copy, so a periodic Merge needs no confirmation.
-func TestRepeatedChoiceCoversAnOutdatedCopy(t *testing.T) {
+// A periodic Merge keeps the target's own keys, and copies the source's later deletions.
+func TestMergeIsUsedOnce(t *testing.T) {
 	run(t, 1, func(p *pair) {
+		o := mirror.Options{OnDifference: mirror.Merge}
 		p.put(p.target, "own", "kept")
-		for _, value := range []string{"1", "2"} {
-			p.put(p.source, "k", value)
-			require.NoError(p.t, p.once(mirror.Options{OnDifference: mirror.Merge}))
-			p.wantTarget(map[string]string{"own": "kept", "k": value})
+		p.put(p.source, "k", "1", "deleted", "1")
+		require.NoError(p.t, p.once(o))
+
+		p.put(p.source, "k", "2")
+		require.NoError(p.t, p.source.Delete([]byte("deleted"), nil))
+		require.NoError(p.t, p.once(o))
+		p.wantTarget(map[string]string{"own": "kept", "k": "2"})
+	})
+}
+
+func TestReplaceLiftsTheGuardOnce(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		o := mirror.Options{OnDifference: mirror.Replace, Compare: true}
+		p.put(p.source, "k", "1")
+		require.NoError(p.t, p.once(o))
+
+		require.NoError(p.t, p.source.Delete([]byte("k"), nil))
+		o.Accept = p.wantRepeated(o)
+		p.wantTarget(map[string]string{"k": "1"})
+
+		require.NoError(p.t, p.once(o))
+		p.wantTarget(map[string]string{})
+	})
+}
+
+func TestReplaceAfterMergeAsksForAccept(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		replace := mirror.Options{OnDifference: mirror.Replace}
+		require.NoError(p.t, p.once(replace))
+		p.promote("")
+		p.put(p.target, "own", "1")
+		require.NoError(p.t, p.once(mirror.Options{OnDifference: mirror.Merge}))
+
+		require.NoError(p.t, p.onceConfirmed(replace))
+		p.wantTarget(map[string]string{})
+	})
+}
+
+func TestChoiceHoldsUntilItsComparisonIsComplete(t *testing.T) {
+	run(t, 1, func(p *pair) {
+		p.put(p.target, "own", "1")
+		ctx, interrupt := context.WithCancel(p.ctx)
+		defer interrupt()
+		o := mirror.Options{OnDifference: mirror.Replace, OnProgress: func(s mirror.Status) {
+			if s.Copying {
+				interrupt()
+			}
+		}}
+		if err := mirror.Run(ctx, p.source, mirror.Cluster(p.target), o); !errors.Is(err, context.Canceled) {
+			p.t.Fatalf("got %v, want Canceled", err)
 		}
+
+		require.NoError(p.t, p.once(mirror.Options{OnDifference: mirror.Replace}))
+		p.wantTarget(map[string]string{})
 	})
 }

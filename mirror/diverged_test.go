@@ -141,3 +141,55 @@ func TestInterruptedMergeKeepsItsKeys(t *testing.T) {
 		}
 	})
 }
+
+// The mirror is stopped until the source has compacted the history after the copy's version.
+func TestMirrorBehindCompactedHistory(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		rolledBack bool
+		clock      time.Duration // of the source
+	}{
+		"a rollback":                     {rolledBack: true},
+		"a rollback with a clock ahead":  {rolledBack: true, clock: time.Hour},
+		"no rollback":                    {},
+		"no rollback with a clock ahead": {clock: time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				from := skifftest.New(t, 1, skifftest.WithOptions(func(_ int, o *skiff.Options) {
+					o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 200, 100*time.Millisecond, 10
+				}))
+				p := &pair{t: t, ctx: t.Context(), source: from.Client(), target: skifftest.New(t, 1).Client()}
+				from.SetClock(0, test.clock)
+				time.Sleep(62 * time.Second) // until the leader has read its clock
+				p.fill(p.source)
+				require.NoError(t, p.once(mirror.Options{}))
+				from.CopyDisk(0)
+				p.fill(p.source)
+				p.put(p.source, "0", "new")
+				require.NoError(t, p.once(mirror.Options{}))
+
+				time.Sleep(time.Minute)
+				if test.rolledBack {
+					from.Kill(0)
+					from.PutBackDisk(0)
+					from.Restart(0)
+					from.WaitReady()
+					time.Sleep(time.Second)
+				}
+				for range 15 {
+					p.fill(p.source)
+				}
+				time.Sleep(time.Second)
+
+				err := p.once(mirror.Options{})
+				if test.rolledBack {
+					p.wantStop(err, "0", "new")
+				} else {
+					require.NoError(t, err)
+					p.wantSame("")
+				}
+			})
+		})
+	}
+}

@@ -233,6 +233,7 @@ func (m *replicator) apply(ctx context.Context, commits []skiff.Commit) error {
 		}
 		if len(c.Changes) > 0 {
 			next.Time = c.Time // the time of the latest change
+			next.noteWitness(c.Version, c.Time)
 		}
 	}
 

@@ -56,12 +56,12 @@ type Options struct {
 	//   - more than the fraction MaxDeleted of the target's keys. Deletions count, and so do
 	//     overwrites if Prefix or Exclude has changed.
 	//
-	// By default the mirror stops with a [*DifferenceError]. The other choices imply Compare.
+	// By default the mirror stops with a [*DifferenceError]. The other choices imply Compare, and hold
+	// for one comparison. A later run with the same choice behaves as if it had none, except with Accept.
 	OnDifference Choice
 	MaxDeleted   float64 // default 0.1; 1 means all keys
 
-	// Accept confirms OnDifference for the state in a [*RepeatedChoiceError]. A choice that an earlier
-	// run has made does not otherwise cover a promotion, a rollback, or another source cluster.
+	// Accept confirms a choice that an earlier run has used, for the state in a [*RepeatedChoiceError].
 	Accept string
 
 	// Once makes Run return when the copy contains everything that the source had when Run started.

@@ -33,6 +33,11 @@ type record struct {
 	Time    time.Time    // as in Status
 	Current time.Time    // as in Status
 
+	// Witness is a version that the copy has, and WitnessTime its time by the source's clock. If the
+	// source reports a later time for it, it has issued that version again.
+	Witness     uint64    `json:",omitempty"`
+	WitnessTime time.Time `json:",omitzero"`
+
 	Copying  bool // the initial copy or a repair is in progress
 	Promoted bool // the range is writable again, see Promote
 	Merged   bool // Merge has kept target-only keys, which must not be lost
@@ -46,6 +51,11 @@ type record struct {
 
 	Expiries expiryState `json:",omitempty"` // unmarked while Copying
 	Choices  []Choice    `json:",omitempty"` // the values of OnDifference that runs have used, except stored mirrors
+	// Unfinished is the OnDifference of the comparison in progress. It holds until that is complete.
+	Unfinished Choice `json:",omitempty"`
+
+	// DeniedAt is when the source denied the check for cycles at the start of a run; see findOrigins.
+	DeniedAt time.Time `json:",omitzero"`
 
 	// Origins lists all ranges that the data comes from, directly or through other mirrors. It is
 	// used to detect replication cycles.
@@ -83,6 +93,15 @@ func decodeRecord(b []byte) (r record, err error) {
 	}
 	r.stored = b
 	return r, nil
+}
+
+// noteWitness advances the witness. It never lowers the time, and neither does [skiff.DB.TimeOf] when
+// the source's clock is set back.
+func (r *record) noteWitness(version uint64, written time.Time) {
+	if written.After(r.WitnessTime) {
+		r.WitnessTime = written
+	}
+	r.Witness = version
 }
 
 // sameSelection reports whether two records have the same Prefix and Exclude.

@@ -98,6 +98,11 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 		return err
 	}
 
+	versionTime, err := m.timeOf(ctx, version)
+	if err != nil {
+		return err
+	}
+
 	if err := m.recordDivergence(ctx, sourceID, version); err != nil {
 		return err
 	}
@@ -119,7 +124,9 @@ func (m *replicator) compareAndCopy(ctx context.Context) error {
 	next := m.record
 	next.Cursor = cursor
 	next.Version = version
+	next.Witness, next.WitnessTime = version, versionTime
 	next.Copying = false
+	next.Unfinished = Stop
 	next.Current, next.Time = snapshotTime, snapshotTime
 	next.Merged = result.keptExtraKeys // without Merge, the range now equals the source
 	next.Expiries = result.expiries
@@ -159,17 +166,8 @@ func (m *replicator) recordDivergence(ctx context.Context, sourceID string, vers
 		return nil // checkLosses needs no further evidence
 	}
 
-	// An interrupted comparison has left no cursor, but only a version.
-	diverged := m.refusedCursor || m.record.Cursor == "" && m.record.Version > version
-	if !diverged && m.record.Cursor != "" { // with Options.Compare, no watch has tried the cursor
-		_, err := m.addHistoryHash(ctx, m.record.Cursor)
-		diverged = errors.Is(err, skiff.ErrCursor)
-		if err != nil && !diverged && !errors.Is(err, skiff.ErrCompacted) {
-			return err
-		}
-	}
-	if !diverged {
-		return nil
+	if diverged, err := m.hasDiverged(ctx, version); !diverged {
+		return err
 	}
 
 	next := m.record
@@ -177,6 +175,41 @@ func (m *replicator) recordDivergence(ctx context.Context, sourceID string, vers
 	err := m.save(ctx, nil, next, false /* lowPriority */)
 	m.refusedCursor = err != nil
 	return err
+}
+
+// hasDiverged reports whether the source, which is at version, was rolled back.
+func (m *replicator) hasDiverged(ctx context.Context, version uint64) (bool, error) {
+	// An interrupted comparison has left no cursor, but only a version.
+	if m.refusedCursor || m.record.Cursor == "" && m.record.Version > version {
+		return true, nil
+	}
+
+	if m.record.Cursor != "" { // with Options.Compare, no watch has tried the cursor
+		_, err := m.addHistoryHash(ctx, m.record.Cursor)
+		if errors.Is(err, skiff.ErrCursor) {
+			return true, nil
+		}
+		if err != nil && !errors.Is(err, skiff.ErrCompacted) {
+			return false, err
+		}
+	}
+
+	// A cursor's hash cannot be verified after a compaction, but the times of the versions survive it.
+	if m.record.WitnessTime.IsZero() {
+		return false, nil
+	}
+	written, err := m.timeOf(ctx, m.record.Witness)
+	return written.Sub(m.record.WitnessTime) > time.Second, err // concurrent writes are stamped out of order
+}
+
+// timeOf returns the time of a version of the source, or zero if it is unknown. As the version ages,
+// the result can only become earlier.
+func (m *replicator) timeOf(ctx context.Context, version uint64) (time.Time, error) {
+	written, err := m.source.TimeOf(ctx, version)
+	if errors.Is(err, skiff.ErrNotFound) {
+		return time.Time{}, nil
+	}
+	return written, err
 }
 
 // claimRange checks what a repair would destroy, makes this run the exclusive writer of the range,
@@ -194,16 +227,16 @@ func (m *replicator) claimRange(ctx context.Context, source view, sourceID strin
 	}
 
 	unconfirmed := ""
-	if content == divergedCopy {
+	if content != outdatedCopy || !m.resumesChoice() {
 		unconfirmed = m.dropRepeatedConsent(sourceID)
-		if m.hasCompared { // the consent is older than the writes at stake
-			m.options.OnDifference = Stop
-		}
+	}
+	if m.hasCompared { // the consent is older than the writes at stake
+		m.options.OnDifference = Stop
 	}
 
 	if !m.ownsRange {
 		if err := m.checkLosses(ctx, source, content); err != nil {
-			return err
+			return explainRepeatedConsent(unconfirmed, err)
 		}
 		if err := m.markCopying(ctx, sourceID); err != nil { // this claims the range
 			return err
@@ -235,14 +268,17 @@ func (m *replicator) markCopying(ctx context.Context, sourceID string) error {
 	next.Source = sourceID
 	if m.record.Source == sourceID && !m.record.Diverged { // a version of another history would look like a rollback
 		next.Version = m.record.Version
+		next.Witness, next.WitnessTime = m.record.Witness, m.record.WitnessTime
 	}
 	next.Merged = m.record.Merged || m.options.OnDifference == Merge // an interrupted Merge keeps its keys too
 	next.Choices = m.usedChoices()
+	next.Unfinished = m.options.OnDifference
 	next.Time = time.Now()
 	// The first origin is the source itself, whose ID may have changed since the start.
 	next.Origins = append([]origin{{Cluster: sourceID, Prefix: next.Prefix}}, next.Origins[1:]...)
 
-	sameChoices := m.record.Merged == next.Merged && slices.Equal(m.record.Choices, next.Choices)
+	sameChoices := m.record.Merged == next.Merged && m.record.Unfinished == next.Unfinished &&
+		slices.Equal(m.record.Choices, next.Choices)
 	if m.ownsRange && m.record.Copying && !m.record.Diverged && m.record.Source == sourceID &&
 		sameChoices && m.record.sameSelection(&next) {
 		return nil

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -40,6 +41,7 @@ type replicator struct {
 	catchUp  *backlog.CatchUp // selects old commits, which are written at low priority
 
 	currentOrigins atomic.Pointer[[]origin] // latest result of watchOrigins
+	deniedAt       time.Time                // the source's last denial; only for findOrigins
 
 	saveStart    atomic.Pointer[time.Time] // start of the save in progress; nil if idle
 	writeRefusal atomic.Pointer[error]     // why the target refuses writes; nil if it accepts them
@@ -82,6 +84,7 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 	if o.MaxDeleted == 0 {
 		o.MaxDeleted = 0.1
 	}
+	needsComparison := o.Compare // resume adds what OnDifference implies
 	o.Compare = o.Compare || o.OnDifference != Stop
 
 	mapping, err := newKeyMapping(o)
@@ -93,7 +96,7 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 		target:          target,
 		options:         o,
 		mapping:         mapping,
-		needsComparison: o.Compare,
+		needsComparison: needsComparison,
 		limiter:         rate.NewLimiter(rate.Inf, 0),
 		catchUp:         backlog.NewCatchUp(),
 	}
@@ -131,7 +134,13 @@ func prepare(ctx context.Context, source *skiff.DB, target Target, o Options) (*
 		return nil, err
 	}
 
+	for _, r := range targetRecords { // each run of a periodic mirror would repeat a denied request
+		if o.Every > 0 && r.Source == sourceID && bytes.Equal(r.Into, o.Into) {
+			m.deniedAt = r.DeniedAt
+		}
+	}
 	m.initialRecord.Origins, err = m.findOrigins(ctx)
+	m.initialRecord.DeniedAt = m.deniedAt
 	return m, err
 }
 
@@ -236,7 +245,8 @@ func (m *replicator) resume(ctx context.Context) error {
 		}
 
 		m.needsComparison = m.needsComparison || m.record.Promoted || m.record.Diverged ||
-			m.record.Source != m.initialRecord.Source
+			m.record.Source != m.initialRecord.Source || !m.record.sameSelection(&m.initialRecord) ||
+			m.choiceNeedsComparison()
 		if m.record.Promoted { // not owned; claimRange takes the range later
 			return nil
 		}
@@ -249,6 +259,7 @@ func (m *replicator) resume(ctx context.Context) error {
 		next.Run = m.initialRecord.Run // the run ID that owns the range
 		next.Every = m.initialRecord.Every
 		next.Origins = m.initialRecord.Origins
+		next.DeniedAt = m.initialRecord.DeniedAt
 		err = m.retryWhileFull(ctx, func() error { return m.save(ctx, nil, next, false /* lowPriority */) })
 		if !errors.Is(err, ErrTakenOver) {
 			return err
@@ -271,20 +282,24 @@ func (m *replicator) checkPromoted() error {
 		"choose to merge (keep keys that the source lacks) or to replace (delete them)", ErrPromoted, m.record.Into))
 }
 
+// deniedInterval is how long findOrigins skips its check after a denial, which the source logs.
+const deniedInterval = time.Hour
+
 // findOrigins returns the ranges that the source's keys come from. It returns an error for a
-// replication cycle: if they come from the target, through mirrors or an active-active link.
+// replication cycle: if they come from the target, through mirrors or an active-active link. Without
+// the admin permission at the source, cycles go undetected.
 func (m *replicator) findOrigins(ctx context.Context) ([]origin, error) {
 	targetID, err := m.target.id(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("target: %w", err)
 	}
 
-	sourceRecords, err := Cluster(m.source).loadAll(ctx)
-	if err != nil && !errors.Is(err, skiff.ErrDenied) { // without this permission, cycles go undetected
+	sourceRecords, permitted, err := m.loadSourceRecords(ctx)
+	if err != nil {
 		return nil, fmt.Errorf("source: %w", err)
 	}
 
-	if target, ok := m.target.(cluster); ok {
+	if target, ok := m.target.(cluster); ok && permitted {
 		linked, err := link.Linked(ctx, m.source, target.db)
 		if err != nil && !errors.Is(err, skiff.ErrDenied) {
 			return nil, err
@@ -295,6 +310,25 @@ func (m *replicator) findOrigins(ctx context.Context) ([]origin, error) {
 	}
 
 	return originsOf(&m.initialRecord, targetID, sourceRecords)
+}
+
+// loadSourceRecords returns the records of the mirrors that write into the source, if it permits that.
+func (m *replicator) loadSourceRecords(ctx context.Context) (records []record, permitted bool, err error) {
+	if time.Since(m.deniedAt).Abs() < deniedInterval {
+		// watchOrigins still needs a request, to notice that the source was replaced.
+		s, err := m.source.WithContext(ctx).GetSnapshot()
+		if err == nil {
+			s.Release()
+		}
+		return nil, false, err
+	}
+
+	records, err = Cluster(m.source).loadAll(ctx)
+	if errors.Is(err, skiff.ErrDenied) {
+		m.deniedAt = time.Now()
+		return nil, false, nil
+	}
+	return records, err == nil, err
 }
 
 // save writes a batch, which may be nil, atomically with next, the mirror's new position and state.

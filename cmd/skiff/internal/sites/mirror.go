@@ -240,9 +240,9 @@ mirror, the later one takes over, also with --once, and the earlier one exits.
 
 The mirror stops and prints what would be lost if the source lacks more than 10%
 of the target's keys, or lacks keys that no mirror wrote. Restart it with
---merge to keep those keys, or with --replace to delete them. Once used, those
-flags do not cover a later promotion, rollback or change of the source cluster.
-The mirror then stops again, and prints the value for --accept.`,
+--merge to keep those keys, or with --replace to delete them. Each flag holds for
+one comparison, and has no effect in later runs, also with --every. If the
+mirror has to stop again, it prints a value for --accept, which renews the flag.`,
 		Example: `  skiff mirror --from 10.0.0.1:9490 --to 10.1.0.1:9490
   skiff mirror --from 10.0.0.1:9490 --prefix sales/ --to 10.9.0.1:9490 --into berlin/sales/
   skiff mirror --from 10.0.0.1:9490 --to-dir reports --every 5m`,
