@@ -36,6 +36,8 @@ func (d *delivery) checkCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	d.clusterID, d.recoveredFrom = found.ClusterID, found.RecoveredFrom
+
 	bound, err := d.spool.boundCluster()
 	if err != nil || bound == found.ClusterID {
 		return err

@@ -74,7 +74,7 @@ func (e *gapError) Error() string {
 }
 
 // skipGap gives up the events of a gap, which follows the delivered events.
-func (s *spool) skipGap(gap *gapError) error { return s.dropUntil(gap.last, nil) }
+func (s *spool) skipGap(gap *gapError) error { return s.dropUntil(gap.last, nil, receipt{}) }
 
 // Dump calls each for every pending event of a closed outbox, in order, with the key that the event
 // would have in the cluster. It changes nothing, and works for a damaged outbox that does not open

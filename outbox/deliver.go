@@ -141,7 +141,12 @@ type delivery struct {
 	toBind     string    // ID of the cluster, if the outbox binds to it with the next delivered event
 	delivered  bool      // the cluster has an event of this outbox; a skipped one does not count
 
+	clusterID     string   // set by checkCluster
+	recoveredFrom []string // the same; see skiff.Stats
+	expiring      *bool    // whether this connection's positions expire; nil until it has written one
+
 	toDrop     []spooledEvent // delivered, but not yet removed from the spool
+	receipt    receipt        // for toDrop
 	prefetched *batch         // the next batch, read during the previous write; may be nil
 }
 
@@ -178,9 +183,9 @@ func (d *delivery) dropDelivered() error {
 		d.toBind = ""
 	}
 
-	err := d.spool.drop(d.toDrop)
+	err := d.spool.drop(d.toDrop, d.receipt)
 	if err == nil {
-		d.toDrop = nil
+		d.toDrop, d.receipt = nil, receipt{}
 	}
 	return err
 }
@@ -221,6 +226,7 @@ func (d *delivery) step(ctx context.Context) error {
 	if len(undelivered) == 0 {
 		d.delivered = true
 		d.toDrop = append(d.toDrop, events...) // the previous batch may still be there
+		d.noteReceipt(ctx, events[len(events)-1])
 		return d.dropDelivered()
 	}
 
@@ -251,6 +257,9 @@ func (d *delivery) writeAndPrefetch(
 
 	d.toDrop = events
 	d.delivered = d.delivered || d.position.Last >= events[0].number
+	if last := events[len(events)-1]; d.position.Last >= last.number { // otherwise it was skipped
+		d.noteReceipt(ctx, last)
+	}
 	if _, isGap := errors.AsType[*gapError](prefetched.err); prefetched.err != nil && !isGap {
 		return prefetched.err
 	}
@@ -265,6 +274,9 @@ func (d *delivery) writeAndPrefetch(
 // makes that part the current one.
 func (d *delivery) loadPosition(ctx context.Context, eventPart part) error {
 	p, err := readPosition(ctx, d.db, eventPart.positionKey())
+	if err == nil {
+		err = d.checkReceipt(eventPart, &p)
+	}
 	if err == nil {
 		d.part, d.position = eventPart, &p
 	}

@@ -56,7 +56,11 @@ func (s *spool) open() error {
 		return errors.Join(err, files.Close())
 	}
 
-	if err := s.noteDamage(files); err != nil {
+	err = s.noteDamage(files)
+	if err == nil && s.options.path != "" {
+		s.journal, err = openJournalFile(s.options.path)
+	}
+	if err != nil {
 		return errors.Join(err, db.Close(), files.Close())
 	}
 
@@ -96,7 +100,7 @@ func getJSON(db *leveldb.DB, key []byte, v any) error {
 }
 
 func encodeCounters(c counters) []byte {
-	text, _ := json.Marshal(c) // cannot fail: only numbers
+	text, _ := json.Marshal(c) // cannot fail: only numbers and text
 	return text
 }
 

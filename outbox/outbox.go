@@ -68,6 +68,8 @@ type Options struct {
 	// Logger logs when delivery stalls, with the reason, when it resumes, and when events are lost
 	// or skipped. Default: [slog.Default], for warnings and errors only.
 	Logger *slog.Logger
+
+	path string // the absolute path of the directory; "" on a simulated disk
 }
 
 // Errors of [Outbox.Put]. The event was not stored.
@@ -131,6 +133,7 @@ func Open(dir string, connect func(context.Context) (*skiff.DB, error), o Option
 	if dir != "" { // "" is the working directory, whose other files must keep their owners
 		dir = path
 	}
+	o.path = path
 	return open(dir, func() (storage.Files, error) { return dirFiles(path) }, connect, o)
 }
 
@@ -203,6 +206,7 @@ func open(
 //
 // Put returns [ErrFull], [ErrTooLarge], [ErrClosed] or a disk error. On Linux it returns
 // syscall.ENOSPC as soon as less than 64 MiB are free. Put works again once the disk has recovered.
+// It also fails if the outbox's directory or journal was deleted.
 func (b *Outbox) Put(ctx context.Context, event []byte) (key []byte, err error) {
 	keys, err := b.PutAll(ctx, event)
 	if err != nil {
@@ -260,7 +264,9 @@ type Status struct {
 	Oldest  time.Time `json:"oldest"`  // when the oldest was put; zero if nothing is pending
 
 	// Lost counts the events that the delivery has found missing on the disk, since the outbox was
-	// created. Until the delivery gets there, they count as pending.
+	// created. Until the delivery gets there, they count as pending. It also counts delivered events
+	// that the cluster has lost in a recovery, restore or rollback, but only those of the latest Open
+	// that had any.
 	Lost int64 `json:"lost"`
 	// Damaged is the path of the latest copy that the outbox has kept of a corrupt journal, as of
 	// Open, or "". A copy stays until you delete it. Lost does not count the events at the very end

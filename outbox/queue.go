@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -189,7 +190,11 @@ func (s *spool) storeEvents(batch *leveldb.Batch, totals counters) error {
 	}
 
 	batch.Put(storedKey, encodeCounters(totals))
-	return s.withDB(func(db *leveldb.DB) error {
+	var journalErr error // must not close the database, whose memtable may have the only copy of events
+	err := s.withDB(func(db *leveldb.DB) error {
+		if journalErr = s.journal.check(); journalErr != nil {
+			return nil //nolint:nilerr // returned below
+		}
 		if err := db.Write(batch, &opt.WriteOptions{Sync: true}); err != nil {
 			return err
 		}
@@ -202,6 +207,7 @@ func (s *spool) storeEvents(batch *leveldb.Batch, totals counters) error {
 		s.eventsStored = make(chan struct{})
 		return nil
 	})
+	return cmp.Or(err, s.dbError(journalErr))
 }
 
 // stopAccepting makes the spool refuse new events. It returns false if the spool had already

@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -35,6 +36,7 @@ type spool struct {
 	dbMu     sync.RWMutex  // write-locked to open or close db, read-locked to use it
 	db       *leveldb.DB   // nil after closeDB, and after an error until reopen
 	dbFiles  storage.Files // the files under db
+	journal  *journalFile  // of db; nil on a simulated disk
 	dbClosed bool          // closeDB has run, so the directory may belong to a later Open
 
 	compaction sync.WaitGroup // the goroutine of compact
@@ -60,7 +62,9 @@ type counters struct {
 	Time  int64  `json:"time"` // timestamp in its key, in Unix nanoseconds
 	Count int64  `json:"count"`
 	Bytes int64  `json:"bytes"`
-	Lost  int64  `json:"lost,omitempty"` // in spool.dropped: the part of Count that was missing
+	Lost  int64  `json:"lost,omitempty"` // in spool.dropped: the part of Count that is lost
+
+	Receipt receipt `json:"receipt,omitzero"` // in spool.dropped
 }
 
 // spooledEvent is an event read from the spool.
@@ -208,17 +212,18 @@ func (s *spool) read(after uint64, maxEvents, maxBytes int) (events []spooledEve
 	return events, eventPart, err
 }
 
-// drop removes delivered events, which must be the oldest events in the spool.
-func (s *spool) drop(events []spooledEvent) error {
+// drop removes delivered events, which must be the oldest events in the spool. The receipt is
+// zero if all of them were skipped.
+func (s *spool) drop(events []spooledEvent, r receipt) error {
 	if len(events) == 0 {
 		return nil
 	}
-	return s.dropUntil(events[len(events)-1].number, events)
+	return s.dropUntil(events[len(events)-1].number, events, r)
 }
 
 // dropUntil removes the pending events up to the sequence number last. Those that are not in events
 // count as lost.
-func (s *spool) dropUntil(last uint64, events []spooledEvent) error {
+func (s *spool) dropUntil(last uint64, events []spooledEvent, r receipt) error {
 	s.mu.Lock()
 	stored := s.stored
 	dropped := s.dropped
@@ -241,6 +246,7 @@ func (s *spool) dropUntil(last uint64, events []spooledEvent) error {
 	dropped.Count += passed
 	dropped.Lost += lost
 	dropped.Last = last
+	dropped.Receipt = cmp.Or(r, dropped.Receipt)
 	b.Put(droppedKey, encodeCounters(dropped))
 
 	startCompaction := false

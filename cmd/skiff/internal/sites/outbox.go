@@ -433,7 +433,7 @@ func newOutboxFlushCmd(e *cli.Env) *cobra.Command {
 		Long: `Deliver all pending events in a directory, then exit. The command fails if there
 is no connection or the cluster refuses an event. The remaining events stay in
 the outbox. It also fails, after delivering the others, if events were lost in a
-damaged file.`,
+damaged file, or if it finds that the cluster has lost delivered ones.`,
 		Example: `  skiff outbox flush --dir events`,
 		Args:    cobra.NoArgs,
 	}

@@ -34,7 +34,8 @@ func withWayOut(err error) error {
 // lostEvents returns an error if the delivery has passed lost events since the command's first Open.
 func (o *outboxDir) lostEvents(box *outbox.Outbox) error {
 	if n := box.Status().Lost - o.first.Lost; n > 0 {
-		return fmt.Errorf("%w: unreadable events in %s are lost: %d", skiff.ErrCorrupt, o.dir, n)
+		return fmt.Errorf("%w: events of %s are lost: %d; they were unreadable, "+
+			"or the cluster was recovered or rolled back after their delivery", skiff.ErrCorrupt, o.dir, n)
 	}
 	return nil
 }
