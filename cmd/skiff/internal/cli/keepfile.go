@@ -11,24 +11,35 @@ import (
 	"github.com/skiffdb/skiff/internal/base/errs"
 )
 
-// KeepOtherClusters moves a backup or dump aside if it is not of the cluster with the given ID. That
-// file may be the only copy of its data, as when a node has started on an empty disk. Call it when
-// the file's replacement is complete.
-func KeepOtherClusters(e *Env, name, cluster string) error {
+// Origin is the state of a cluster that a backup or dump was made of.
+type Origin struct {
+	Cluster string // its ID
+	Version uint64
+}
+
+// KeepOtherHistory moves a backup or dump aside if it is of another cluster than its replacement, or
+// has a higher version. That file may be the only copy of its data, as when a node has started on an
+// empty or an old disk. Call it when the replacement is complete.
+func KeepOtherHistory(e *Env, name string, replacement Origin) error {
 	if !IsReplaced(name) {
 		return nil
 	}
 
 	var what string
-	switch kind, other, err := originOf(name); {
+	switch kind, old, err := originOf(name); {
 	case errors.Is(err, os.ErrNotExist):
 		return nil
 	case errs.FromOS(err):
 		what = "unreadable"
-	case kind == "" || other == cluster:
+	case kind == "":
 		return nil
+	case old.Cluster != replacement.Cluster:
+		what = fmt.Sprintf("a %s of cluster %s, but this is cluster %s", kind, old.Cluster, replacement.Cluster)
+	case old.Version > replacement.Version:
+		what = fmt.Sprintf("a %s at version %d, but the cluster is at version %d, and may have been rolled back",
+			kind, old.Version, replacement.Version)
 	default:
-		what = fmt.Sprintf("a %s of cluster %s, but this is cluster %s", kind, other, cluster)
+		return nil
 	}
 
 	kept, err := MoveAside(name)
@@ -38,38 +49,40 @@ func KeepOtherClusters(e *Env, name, cluster string) error {
 	return err
 }
 
-// originOf returns "backup" or "dump" with the cluster's ID, or "" for any other file. The first
-// line is like {"skiff_backup":{"cluster_id":"1f…"}} or {"skiff_dump":{"cluster":"1f…"}}.
-func originOf(name string) (kind, cluster string, err error) {
+// originOf returns "backup" or "dump" with its origin, or "" for any other file. The first line is like
+// {"skiff_backup":{"cluster_id":"1f…","index":7}} or {"skiff_dump":{"cluster":"1f…","version":7}}.
+func originOf(name string) (kind string, origin Origin, err error) {
 	f, err := os.Open(name)
 	if err != nil {
-		return "", "", err
+		return "", Origin{}, err
 	}
 	defer func() { _ = f.Close() }() // nothing was written
 
 	plain, err := Gunzip(f)
 	if err != nil {
-		return "", "", err
+		return "", Origin{}, err
 	}
 
 	const maxLine = 64 << 10
 	var first struct {
 		Backup *struct {
 			Cluster string `json:"cluster_id"`
+			Version uint64 `json:"index"`
 		} `json:"skiff_backup"`
 		Dump *struct {
 			Cluster string `json:"cluster"`
+			Version uint64 `json:"version"`
 		} `json:"skiff_dump"`
 	}
 	switch err := json.NewDecoder(NewTextReader(io.LimitReader(plain, maxLine))).Decode(&first); {
 	case err != nil:
-		return "", "", err
+		return "", Origin{}, err
 	case first.Backup != nil:
-		return "backup", first.Backup.Cluster, nil
+		return "backup", Origin(*first.Backup), nil
 	case first.Dump != nil:
-		return "dump", first.Dump.Cluster, nil
+		return "dump", Origin(*first.Dump), nil
 	}
-	return "", "", nil
+	return "", Origin{}, nil
 }
 
 // MoveAside moves a file to an unused name beside it, and returns that name.

@@ -27,8 +27,9 @@ func NewDumpCmd(e *cli.Env) *cobra.Command {
 		Long: `Export all keys and values from one snapshot, in key order. 'skiff load' imports
 them byte for byte. Without FILE, the dump goes to standard output. FILE is
 created or replaced only when the dump is complete. If FILE is a backup, or a
-dump of another cluster, that is kept under another name. The extensions .tsv
-and .gz select the format and the compression, unless a flag does.
+dump of another cluster or with a higher version, that is kept under another
+name. The extensions .tsv and .gz select the format and the compression, unless
+a flag does.
 
 The first line has the highest version in the dump. The last line has the record
 count and a checksum, which 'skiff load' verifies.
@@ -68,15 +69,15 @@ say that, so such a key fails the dump, unless you pass --ttl none.`,
 			records := 0
 			expiries := &dumpExpiries{format: format.Value, permanent: ttl.Value == "none"}
 			err := cli.WriteOutput(e, name, func(w io.Writer) (err error) {
-				var cluster string
-				records, cluster, err = dump(ctx, db, w, expiries, *compress, c.Timeout)
+				var origin cli.Origin
+				records, origin, err = dump(ctx, db, w, expiries, *compress, c.Timeout)
 				switch {
 				case err != nil:
 					return err
 				case mayBeBackup(name):
 					return keepBackup(e, name)
 				}
-				return cli.KeepOtherClusters(e, name, cluster)
+				return cli.KeepOtherHistory(e, name, origin)
 			})
 
 			if err == nil {
@@ -144,10 +145,10 @@ func keepBackup(e *cli.Env, name string) error {
 	return nil
 }
 
-// dump writes all records to w, and returns their number and the cluster's ID.
+// dump writes all records to w, and returns their number and their origin.
 func dump(
 	ctx context.Context, db *skiff.DB, w io.Writer, expiries *dumpExpiries, compress bool, timeout time.Duration,
-) (records int, cluster string, err error) {
+) (records int, origin cli.Origin, err error) {
 	defer func() {
 		if err != nil && ctx.Err() != nil {
 			err = context.Cause(ctx)
@@ -163,7 +164,7 @@ func dump(
 	checkCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := expiries.checkSource(checkCtx, db); err != nil {
-		return 0, "", err
+		return 0, origin, err
 	}
 
 	it := reopen.Iterator(func() iterator.Iterator { return db.NewIterator(nil, nil) }, iterator.Iterator.First)
@@ -172,21 +173,21 @@ func dump(
 	// read after the iterator was opened, so no record has a later version
 	versionCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	version, cluster, err := latestVersion(versionCtx, db)
+	origin.Version, origin.Cluster, err = latestVersion(versionCtx, db)
 	if err != nil {
-		return 0, "", err
+		return 0, origin, err
 	}
 
-	origin := dumpOrigin{Version: version, Cluster: cluster, Expiries: expiries.marked}
-	out, err := newDumpWriter(w, expiries.format, origin)
+	header := dumpOrigin{Version: origin.Version, Cluster: origin.Cluster, Expiries: expiries.marked}
+	out, err := newDumpWriter(w, expiries.format, header)
 	if err != nil {
-		return 0, "", err
+		return 0, origin, err
 	}
 
 	if err := expiries.writeRecords(ctx, out.RecordWriter, it); err != nil {
-		return out.Written, cluster, err
+		return out.Written, origin, err
 	}
-	return out.Written, cluster, out.Close()
+	return out.Written, origin, out.Close()
 }
 
 // latestVersion returns the cluster's ID and current version. A version is the log index of a

@@ -30,7 +30,7 @@ keys into a running cluster.
 
 FILE is created or replaced only when the backup is complete. If the node stops
 meanwhile, the command fails: run it again. If FILE is a backup or dump of
-another cluster, that is kept under another name.
+another cluster, or has a higher version, that is kept under another name.
 
 --timeout limits the wait for a connection and a leader, not the backup itself.
 If the cluster fails during the backup, the command can wait longer.
@@ -101,7 +101,7 @@ func writeBackup(
 			if err != nil {
 				return err
 			}
-			return cli.KeepOtherClusters(e, name, r.ClusterID)
+			return cli.KeepOtherHistory(e, name, cli.Origin{Cluster: r.ClusterID, Version: r.Version})
 		})
 		return err
 	}
