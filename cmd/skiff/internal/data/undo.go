@@ -36,7 +36,8 @@ print the action for each key. Otherwise only the keys that stay are printed:
 
 A key that stays can split a transaction. A link carries the undo to its
 partner. The command warns of both, except with JSON output and --yes or
---dry-run. See "Undo a mistake" in docs/backup.md.
+--dry-run. Without the admin permission, an undo that would delete keys needs
+--delete-linked. See "Undo a mistake" in docs/backup.md.
 
 --since and --until take an age such as 15m, a local time such as 14:05 or
 '2027-01-01 14:05', or a time that the list or 'skiff backup --verify' prints.

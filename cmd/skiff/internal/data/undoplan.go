@@ -188,13 +188,16 @@ func (p *undoPlanner) plan(ctx context.Context, base *backup.Reader, now uint64)
 }
 
 // spareLinked keeps the keys that a link has brought from being deleted, because the link would delete
-// the partner's originals too. Only an admin can see which those are; warnOfLinks tells the others.
+// the partner's originals too. Only an admin can see which those are, so others must opt in.
 func (u *undo) spareLinked(ctx context.Context, keys []*undoKey) error {
 	if u.DeleteLinked {
 		return nil
 	}
 
 	deletions := slices.DeleteFunc(slices.Clone(keys), func(k *undoKey) bool { return k.Action != undoDelete })
+	if len(deletions) == 0 {
+		return nil
+	}
 	names := make([][]byte, len(deletions))
 	for i, k := range deletions {
 		names[i] = []byte(k.Key)
@@ -202,7 +205,10 @@ func (u *undo) spareLinked(ctx context.Context, keys []*undoKey) error {
 
 	received, err := link.Received(ctx, u.db, names)
 	if errors.Is(err, skiff.ErrDenied) {
-		return nil
+		return fmt.Errorf("the undo would delete %d keys, such as %.100q, and only an admin can check whether a link "+
+			"has brought them; a link would delete them in its partner too\n"+
+			"nothing was written. Ask an admin to run the undo, or add --delete-linked to skip the check",
+			len(names), names[0])
 	}
 	if err != nil {
 		return err

@@ -272,7 +272,7 @@ func TestUndoSparesKeysThatALinkHasBrought(t *testing.T) {
 	})
 }
 
-func TestUndoWarnsANonAdminOfLinks(t *testing.T) {
+func TestUndoOfANonAdminChecksNoLinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithTLS())
@@ -282,8 +282,16 @@ func TestUndoWarnsANonAdminOfLinks(t *testing.T) {
 		require.NoError(t, s.db.Cluster().Grant(t.Context(), "cli", skiff.Rights{Read: own, Write: own, Administer: true}))
 		s.want(0, "", "backup", "")
 		require.NoError(t, s.db.Cluster().Revoke(t.Context(), "cli", admin))
-		s.wantWarning("ask an admin whether this cluster has a link", "--prefix k --from %d", s.write("k=x"))
-		s.wantPairs()
+		created, deleted := s.write("k=x"), s.write("k")
+		s.wantWarning("ask an admin whether this cluster has a link", "--prefix k --from %d", deleted)
+		s.wantPairs("k=x")
+
+		s.want(1, "add --delete-linked", "undo", "--yes --prefix k --from %d --to %d", created, s.write("k2=x"))
+		s.wantPairs("k=x", "k2=x")
+		s.wantNoPlan()
+
+		s.want(0, "", "undo", "--yes --prefix k --from %d --delete-linked", s.write("k3=x"))
+		s.wantPairs("k=x", "k2=x")
 	})
 }
 
