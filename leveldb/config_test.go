@@ -120,6 +120,7 @@ func TestTinySizeInEnvironment(t *testing.T) {
 
 // A path keeps what a shell would have trimmed or expanded, with a warning.
 func TestShellSyntaxInEnvironment(t *testing.T) {
+	t.Chdir(t.TempDir())
 	defer slog.SetDefault(slog.Default())
 	t.Setenv("SKIFF_ADDRESS", "10.0.0.1")
 	t.Setenv("SKIFF_ACTIVE", "one")
@@ -132,6 +133,11 @@ func TestShellSyntaxInEnvironment(t *testing.T) {
 			var log strings.Builder
 			slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 			t.Setenv(name, value)
+			if name == "SKIFF_DIR" && strings.IndexAny(value, "~$") == 0 { // only an existing one is accepted
+				_, err := ConfigFromEnv()
+				clustertest.WantOptionError(t, err, name)
+				require.NoError(t, os.MkdirAll(value, 0o755))
+			}
 
 			c, err := ConfigFromEnv()
 			require.NoError(t, err)

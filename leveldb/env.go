@@ -50,7 +50,8 @@ func ReplicateFromEnv() error {
 //
 // A size is a number of bytes, or has a unit, as in 32MiB; a tiny size without a unit causes a
 // warning. A path is used literally; spaces around it, or a leading ~ or $, cause a warning. Quotes
-// around it, a trailing comment, and any other invalid value give an [*skiff.OptionError].
+// around it, a trailing comment, a new SKIFF_DIR with a leading ~ or $, and any other invalid value
+// give an [*skiff.OptionError].
 func ConfigFromEnv() (Config, error) {
 	c := Config{
 		Address: strings.TrimSpace(os.Getenv("SKIFF_ADDRESS")),
@@ -82,6 +83,9 @@ func ConfigFromEnv() (Config, error) {
 		return Config{}, err
 	}
 
+	if err := checkExpanded(c.Options.Dir); err != nil {
+		return Config{}, err
+	}
 	if err := checkPaths("SKIFF_LOCAL", c.Local...); err != nil {
 		return Config{}, err
 	}
@@ -104,6 +108,16 @@ func warnIfTiny(name string, limit int) {
 	if n, err := strconv.Atoi(strings.TrimSpace(os.Getenv(name))); err == nil && n > 0 && n < limit {
 		slog.Warn(fmt.Sprintf("%s=%d means %[2]d bytes; add a unit: B, KiB or MiB", name, n))
 	}
+}
+
+// checkExpanded refuses to create a directory named "~" or "$HOME", which no shell has expanded. One
+// that exists may have data, so checkPaths only warns of it.
+func checkExpanded(dir string) error {
+	if strings.IndexAny(dir, "~$") != 0 || isDir(dir) {
+		return nil
+	}
+	return &skiff.OptionError{Field: "SKIFF_DIR", Reason: fmt.Sprintf(
+		"is %q, in which nothing has replaced the %c; set an absolute path", dir, dir[0])}
 }
 
 // checkPaths looks for what a shell would have removed or expanded in a variable's paths, but

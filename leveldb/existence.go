@@ -6,6 +6,8 @@ import (
 	"io/fs"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
+
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // The path of a replicated database is missing on each new machine, whatever the cluster holds.
@@ -67,8 +69,10 @@ func (m *member) checkExistence(ctx context.Context, mode openMode) error {
 
 // markIfHasKeys creates the marker if the database has keys.
 func (m *member) markIfHasKeys(ctx context.Context) error {
-	if isMarker(m.path) {
-		return nil
+	m.marking.Lock()
+	defer m.marking.Unlock()
+	if err := ctx.Err(); err != nil || isMarker(m.path) {
+		return err
 	}
 
 	if hasKeys, err := m.hasKeys(ctx); !hasKeys {
@@ -77,8 +81,19 @@ func (m *member) markIfHasKeys(ctx context.Context) error {
 	return m.ensureMarker(ctx)
 }
 
+// markWhilePassive creates the marker as soon as the database has keys, or returns when ctx is done.
+// Without it, a start without the cluster's configuration would serve a new, empty database.
+func (m *member) markWhilePassive(ctx context.Context) {
+	for {
+		_ = m.markIfHasKeys(ctx) // takeOver repeats it, and reports a lasting error
+		if isMarker(m.path) || !syncutil.Sleep(ctx, probeInterval) {
+			return
+		}
+	}
+}
+
 func (m *member) hasKeys(ctx context.Context) (bool, error) {
-	it := m.WithContext(ctx).NewKeyIterator(nil, nil)
+	it := m.node.DB().WithContext(ctx).NewKeyIterator(nil, nil)
 	defer it.Release()
 	return it.First(), it.Error()
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -387,6 +388,48 @@ func TestWaitActiveAfterReadOnlyOpen(t *testing.T) {
 		defer closeAll(t, []*DB{m.openOne(0, &opt.Options{ReadOnly: true})})
 		if err := m.waitActive(t.Context(), 0); !errors.Is(err, skiff.ErrInUse) {
 			t.Errorf("got %v, want ErrInUse", err)
+		}
+	})
+}
+
+// A standby that is started without its configuration must not serve a new, empty database.
+func TestStandbyGetsAMarkerWithTheFirstKey(t *testing.T) {
+	onWaitingMachines(t, func(t *testing.T, m *machines, active int, _ [3]context.CancelFunc, _ <-chan error) {
+		standby, db := m.path((active+1)%3, "db"), m.openOne(active, nil)
+		time.Sleep(3 * probeInterval)
+		if isDir(standby) {
+			t.Error("the standby's path exists, although the database has no keys")
+		}
+
+		require.NoError(t, db.Put([]byte("k"), nil, nil))
+		time.Sleep(3 * probeInterval)
+		wantRefused(t, standby)
+		require.NoError(t, db.Close())
+	})
+}
+
+func TestAdviceAfterRelocation(t *testing.T) {
+	onNewMachines(t, 1, func(t *testing.T, m *machines) {
+		const moved = "/ip4/10.9.0.1/tcp/9163"
+		r, path := m.replicas[0], m.path(0, "db")
+		require.NoError(t, countOnce(m.openOne(0, nil), true))
+
+		moves := map[string]string{address.WithGroup(r.address, "db"): address.WithGroup(moved, "db")}
+		_, err := skiff.Relocate(t.Context(), filepath.Join(r.options.Dir, "db"), moves)
+		require.NoError(t, err)
+		r.address, r.options.Peers, r.options.Transport = moved, []string{moved}, memnet.New().Host(moved)
+		m.restart(0)
+
+		_, err = m.replicas[0].openFile(path, nil)
+		if err == nil || !strings.Contains(err.Error(), "was relocated, recovered or restored, delete the marker") {
+			t.Fatalf("got %v, want the advice to delete the marker", err)
+		}
+
+		require.NoError(t, os.RemoveAll(path))
+		db := m.openOne(0, nil)
+		defer closeAll(t, []*DB{db})
+		if n, err := countOf(db, "n"); n != 1 {
+			t.Errorf("the counter is at %d, %v, want 1", n, err)
 		}
 	})
 }

@@ -33,6 +33,8 @@ type member struct {
 	backend backend       // the result of start; nil after an error
 	isOpen  bool          // OpenFile has returned the backend, or is about to; guarded by replica.mu
 
+	marking sync.Mutex // held during markIfHasKeys, which a passive machine also calls in the background
+
 	// The results of ensureMigrated:
 	migrated       bool
 	clusterID      string

@@ -245,7 +245,7 @@ func (m *member) otherClusterError(existing *marker, cluster string) error {
 		before = "; the data from before the cluster is in " + existing.Before
 	}
 	return fmt.Errorf("the marker %s belongs to cluster %s, but this node is in cluster %s%s. "+
-		"If the cluster was recovered or restored from a backup, delete the marker with 'rm -r' and start again. "+
+		"If the cluster was relocated, recovered or restored, delete the marker with 'rm -r' and start again. "+
 		"If the path was renamed, undo that. "+
 		"Otherwise the cluster's data in %s is missing: put it back",
 		m.path, existing.ClusterID, cluster, before, m.replica.options.Dir)

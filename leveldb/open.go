@@ -41,7 +41,8 @@ func Recover(stor storage.Storage, o *opt.Options) (db *DB, err error) {
 // once. With [ActiveAll] there is no lock, so several machines can still initialize the database.
 //
 // WaitActive creates the marker at path only after it has imported that directory, or if the
-// database has keys. It never deletes a marker, or the empty directory of a database without keys.
+// database has keys, also while it waits. It never deletes a marker, or the empty directory of a
+// database without keys.
 // The options ErrorIfExist, ErrorIfMissing and ReadOnly of the next OpenFile test for the marker.
 //
 // If ctx is done first, WaitActive leaves the lock's queue, stops the member, and returns an error

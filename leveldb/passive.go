@@ -56,7 +56,13 @@ func (m *member) queueOnce(ctx context.Context, mode openMode) (*lock.Lock, erro
 	var stalls stallDetector
 	ctx, stopWatching := m.watchReplica(ctx, &stalls, locks)
 
+	passive, stopMarking := context.WithCancel(ctx)
+	if mode.waitOnly { // OpenFile has created the marker already
+		m.tasks.Go(func() { m.markWhilePassive(passive) })
+	}
 	held, err := m.takeLock(ctx, locks)
+	stopMarking()
+
 	if err == nil {
 		slot := stalls.begin()
 		err = m.takeOver(ctx, mode)

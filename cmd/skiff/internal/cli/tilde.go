@@ -12,17 +12,17 @@ import (
 	"github.com/skiffdb/skiff/internal/base/shell"
 )
 
-// CheckTilde returns an error if a path flag starts with ~/. Shells do not expand the tilde in
+// CheckTilde returns an error if a path flag is ~ or starts with ~/. Shells do not expand it in
 // --dir=~/data, so the command would create a directory named "~". If that path already exists,
 // CheckTilde only warns, because it may have data.
 func CheckTilde(e *Env, cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		path := f.Value.String()
-		rest, isTilde := strings.CutPrefix(path, "~/")
+		first, rest, _ := strings.Cut(path, "/")
 		// A path flag is recognized by the placeholder in its usage text.
 		placeholder, _ := pflag.UnquoteUsage(f)
 		isPath := placeholder == "directory" || placeholder == "file"
-		if err != nil || !isTilde || !isPath {
+		if err != nil || first != "~" || !isPath {
 			return
 		}
 

@@ -20,6 +20,9 @@ func TestTildeInFlag(t *testing.T) { // not in parallel: it changes the current 
 	if want := "use --dir=/home/ada/data\n"; r.Code != 2 || !strings.Contains(r.Stderr, want) {
 		t.Errorf("got %+v, want exit code 2 and %q in stderr", r, want)
 	}
+	if r := c.Run(t, "cert", "ca", "--dir=~"); r.Code != 2 {
+		t.Errorf("--dir=~: got %+v, want exit code 2", r)
+	}
 	if _, err := os.Lstat("~"); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("lstat ~: got %v, want %v", err, os.ErrNotExist)
 	}
