@@ -14,7 +14,7 @@ import (
 // [link.Partners]. All nodes report the same links, each from its own, possibly stale, state:
 //
 //	skiff_link_up{partner}                          1 while the link runs, otherwise 0
-//	skiff_link_enabled{partner}                     0 if the link is paused, otherwise 1
+//	skiff_link_enabled{partner}                     0 if a person has paused the link, otherwise 1
 //	skiff_link_delay_seconds{partner,direction}     replication lag: direction="sent" or "received"
 //	skiff_link_behind_versions{partner}             versions of this cluster that the partner does not have yet
 //	skiff_link_deletions{partner}                   tombstones kept for clusters that may not have received them
@@ -33,7 +33,7 @@ func NewLinks(db *skiff.DB) prometheus.Collector {
 	return &linkCollector{
 		db:        db.WithConsistency(skiff.StaleReads),
 		up:        describe("up", "1 while the link runs, otherwise 0."),
-		enabled:   describe("enabled", "0 if the link is paused, otherwise 1."),
+		enabled:   describe("enabled", "0 if a person has paused the link, otherwise 1."),
 		delay:     describe("delay_seconds", "Replication lag of one direction.", "direction"),
 		behind:    describe("behind_versions", "Versions of this cluster that the partner does not have yet."),
 		deletions: describe("deletions", "Tombstones that this cluster keeps."),
@@ -70,7 +70,7 @@ func (c *linkCollector) Collect(ch chan<- prometheus.Metric) {
 
 	for _, p := range partners {
 		sendGauge(ch, c.up, boolValue(p.Running()), p.Name)
-		sendGauge(ch, c.enabled, boolValue(!p.Paused), p.Name)
+		sendGauge(ch, c.enabled, boolValue(!p.Paused || p.PauseReason != ""), p.Name)
 
 		// Status.A is the direction from this cluster to the partner, and Status.B the reverse.
 		// Current is zero while the lag is unknown.

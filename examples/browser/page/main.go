@@ -62,7 +62,7 @@ func run(ctx context.Context, app js.Value) error {
 		Prefix: []byte(prefix),
 		// A tab that was offline for longer than the cluster's history compares both sides. By
 		// default, the mirror would stop if that deleted more than a tenth of the copy.
-		OnDifference: mirror.Replace,
+		MaxDeleted: 1,
 		OnProgress: func(s mirror.Status) {
 			if s.Version > 0 && !s.Copying {
 				app.Call("onProgress", s.Version, s.Trouble == nil)
