@@ -38,7 +38,8 @@ type Cluster struct {
 	wall  func() int64
 	start time.Time // has a monotonic reading, which clock adjustments do not affect
 
-	offset atomic.Int64 // cluster time at start, in microseconds, or unknown
+	offset       atomic.Int64 // cluster time at start, in microseconds, or unknown
+	latestOffset atomic.Int64 // likewise for Latest
 
 	mu     sync.Mutex
 	others map[string]int64 // each other voter's clock at start, from its last measurement
@@ -52,16 +53,24 @@ const unknown = math.MinInt64
 func New(wall func() int64) *Cluster {
 	c := &Cluster{wall: wall, start: time.Now(), others: map[string]int64{}}
 	c.offset.Store(unknown)
+	c.latestOffset.Store(unknown)
 	return c
 }
 
 // Now returns cluster time in microseconds since 1970, or 0 until a majority of the clocks are
 // known. It does not block. The time can jump backwards after a new measurement.
-func (c *Cluster) Now() int64 {
-	if offset := c.offset.Load(); offset != unknown {
-		return offset + c.elapsed()
+func (c *Cluster) Now() int64 { return c.timeFrom(c.offset.Load()) }
+
+// Latest is like Now, but errs in the other direction. While a voter's clock is unknown, one slow clock
+// can hold Now back, but not Latest.
+func (c *Cluster) Latest() int64 { return c.timeFrom(c.latestOffset.Load()) }
+
+// timeFrom returns the current time of a clock that showed offset at start, or 0 if that is unknown.
+func (c *Cluster) timeFrom(offset int64) int64 {
+	if offset == unknown {
+		return 0
 	}
-	return 0
+	return offset + c.elapsed()
 }
 
 // elapsed returns the microseconds since start, by the monotonic clock.
@@ -108,6 +117,7 @@ func (c *Cluster) update(others []string) {
 	}
 	maps.DeleteFunc(c.others, func(voter string, _ int64) bool { return !slices.Contains(others, voter) })
 	if offset := majorityTime(clocks); offset != unknown {
+		c.latestOffset.Store(latestMajorityTime(clocks))
 		c.offset.Store(offset)
 	}
 }
@@ -118,4 +128,11 @@ func (c *Cluster) update(others []string) {
 func majorityTime(clocks []int64) int64 {
 	slices.Sort(clocks)
 	return clocks[(len(clocks)-1)/2]
+}
+
+// latestMajorityTime returns the earliest time that no majority of the clocks has passed. Unknown
+// clocks count as being ahead. The clocks must be sorted, and a majority must be known.
+func latestMajorityTime(clocks []int64) int64 {
+	firstKnown := slices.IndexFunc(clocks, func(clock int64) bool { return clock != unknown })
+	return clocks[firstKnown+len(clocks)/2]
 }

@@ -55,9 +55,16 @@ func (r record) age(now int64) time.Duration {
 	return max(time.UnixMicro(now).Sub(time.UnixMicro(r.written)), clockSlack) - clockSlack
 }
 
-// subtractDowntime shortens a lease that has just been loaded. The result must be stored at once,
-// because the next leader will not know of the downtime.
-func (l *lease) subtractDowntime(downtime time.Duration) {
+// countDowntime shortens a lease that has just been loaded by the age of its record, up to maxDowntime.
+// The result must be stored at once, because the next leader will not know of the downtime.
+func (l *lease) countDowntime(age, maxDowntime time.Duration) {
+	downtime := min(age, maxDowntime)
+	if downtime == 0 {
+		// Checkpoints keep a record younger, unless the clock has jumped unseen by the previous leader.
+		l.recordOutdated = age > checkpointInterval(l.ttl)+maxOverdue+minDowntime
+		return
+	}
+
 	l.left = max(l.left-downtime, 0)
 	l.recordHasFullTTL = false
 	l.recordOutdated = true
@@ -66,9 +73,10 @@ func (l *lease) subtractDowntime(downtime time.Duration) {
 	}
 }
 
-// clusterTime returns the time for a record, or 0 if it is not known. It follows the cluster's clock
-// only through checkClock, so that no record misses a jump.
-func (t *term) clusterTime() int64 {
+// recordTime returns the time for a record, or 0 if it is not known. It follows the cluster's clock
+// only through checkClock, so that no record misses a jump. It uses that clock's upper bound, and ages
+// use the lower one, so a minority of wrong clocks ends no key early.
+func (t *term) recordTime() int64 {
 	if origin := t.clockOrigin.Load(); origin != 0 {
 		return origin + time.Since(t.began).Microseconds()
 	}
@@ -87,8 +95,8 @@ func (k *Keeper) CheckClock() {
 func (t *term) checkClock() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := t.Now()
-	jump := time.UnixMicro(now).Sub(time.UnixMicro(t.clusterTime()))
+	now := t.Latest()
+	jump := time.UnixMicro(now).Sub(time.UnixMicro(t.recordTime()))
 	if now == 0 || jump.Abs() <= clockSlack {
 		return
 	}
@@ -107,7 +115,7 @@ func (t *term) checkClock() {
 	t.wakeDispatcher()
 }
 
-// setClock makes clusterTime continue from now, which is the cluster's time, or 0 if that is not known.
+// setClock makes recordTime continue from now, which is the cluster's time, or 0 if that is not known.
 func (t *term) setClock(now int64) {
 	if now != 0 {
 		t.clockOrigin.Store(now - time.Since(t.began).Microseconds())

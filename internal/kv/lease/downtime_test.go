@@ -68,3 +68,21 @@ func TestOverdueKeysDoNotYieldAtTheStart(t *testing.T) {
 		}
 	})
 }
+
+// A renewal of a shared lease survives a cold start.
+func TestRenewalDatesASharedLease(t *testing.T) {
+	bubble(t, func(t *testing.T, c *cluster) {
+		first := c.lead()
+		id := first.do(t, Request{Op: Grant, TTL: time.Minute, Kind: KindShared}).ID
+		time.Sleep(30 * time.Second)
+		first.do(t, Request{Op: Renew, ID: id})
+		first.stop()
+
+		c.heardLeader = func() time.Time { return time.Time{} }
+		second := c.lead()
+		defer second.stop()
+		if got := second.do(t, Request{Op: TimeToLive, ID: id}).Left; got != time.Minute {
+			t.Errorf("got %v left, want the whole TTL", got)
+		}
+	})
+}

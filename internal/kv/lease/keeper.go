@@ -33,6 +33,8 @@ type Config struct {
 	ConfirmLeadership func(context.Context) error
 	// Now returns the cluster's time in microseconds since 1970, or 0 while it is not known.
 	Now func() int64
+	// Latest is an upper bound for Now; see clock.Cluster.Latest.
+	Latest func() int64
 	// HeardLeader returns when the latest request of another leader arrived, or zero if none has.
 	HeardLeader func() time.Time
 	Logger      *slog.Logger

@@ -153,6 +153,7 @@ func (c *cluster) leadWith(before func()) *leader {
 	l.Keeper = New(Config{
 		Address:           "a",
 		Now:               func() int64 { return time.Now().UnixMicro() },
+		Latest:            func() int64 { return time.Now().UnixMicro() },
 		HeardLeader:       c.heardLeader,
 		Logger:            slog.New(slog.DiscardHandler),
 		Read:              c.machine.Read,

@@ -169,6 +169,9 @@ func (t *term) renew(ctx context.Context, id uint64) (Lease, error) {
 	}
 
 	l.renewed = true
+	if l.kind == KindShared {
+		l.recordHasFullTTL = false // its record needs the time of the renewal
+	}
 	if l.recordHasFullTTL {
 		if l.since.Before(arrived) {
 			l.since = arrived

@@ -103,7 +103,7 @@ func (l *lease) status() Lease {
 func (t *term) recordWith(l *lease, left time.Duration) []byte {
 	r := record{ttl: l.ttl, left: left, kind: l.kind}
 	if l.kind == KindShared {
-		r.written = t.clusterTime()
+		r.written = t.recordTime()
 	}
 	return r.encode()
 }
@@ -121,7 +121,7 @@ const (
 func newTerm(ctx context.Context, c Config, keeperVersion uint64) *term {
 	t := &term{Config: c, keeperVersion: keeperVersion, leases: map[uint64]*lease{}, wake: make(chan struct{}, 1)}
 	t.began = time.Now()
-	t.setClock(c.Now())
+	t.setClock(c.Latest())
 	t.expired = map[uint64]time.Time{}
 	t.heads = map[string]head{}
 	t.overdueOps = semaphore.NewWeighted(maxOverdueOps)
@@ -133,7 +133,7 @@ func newTerm(ctx context.Context, c Config, keeperVersion uint64) *term {
 // from now. A shared lease loses the age of its record, up to maxDowntime.
 func (t *term) load(maxDowntime time.Duration) error {
 	return t.Read(func(s *storage.Store) error {
-		now, clusterTime := time.Now(), t.clusterTime()
+		now, clusterTime := time.Now(), t.Now()
 		clear(t.leases)
 		t.queue = nil
 
@@ -141,9 +141,7 @@ func (t *term) load(maxDowntime time.Duration) error {
 		add := func(id uint64, r record) bool {
 			l := &lease{id: id, kind: r.kind, ttl: r.ttl, since: now, left: r.left, recordHasFullTTL: r.left == r.ttl}
 			l.revoking = r.left == 0 // revokeInBatches stores a record without remaining time
-			if downtime := min(r.age(clusterTime), maxDowntime); downtime > 0 {
-				l.subtractDowntime(downtime)
-			}
+			l.countDowntime(r.age(clusterTime), maxDowntime)
 			if r.written != 0 && clusterTime == 0 && maxDowntime > 0 {
 				clockErr = errNoClock // the next checkpoint would erase the downtime
 			}

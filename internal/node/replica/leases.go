@@ -25,6 +25,7 @@ func (r *Replica) newKeeper() *lease.Keeper {
 		Address:     r.config.Address,
 		Logger:      r.config.Logger,
 		Now:         r.config.Time.Now,
+		Latest:      r.config.Time.Latest,
 		HeardLeader: r.raft.Transport.HeardLeader,
 		Read:        r.state.Read,
 		Write:       r.writeForKeeper,

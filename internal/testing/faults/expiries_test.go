@@ -34,10 +34,10 @@ func TestExpiriesWithWrongClocks(t *testing.T) {
 			return members[rnd.IntN(len(members))], time.Duration(rnd.IntN(7200)-3600) * time.Second
 		})
 	})
-	t.Run("one clock is ahead under all faults", func(t *testing.T) {
+	t.Run("one clock jumps under all faults", func(t *testing.T) {
 		t.Parallel()
 		runExpiries(t, chosen(), func(_ []int, rnd *rand.Rand) (int, time.Duration) {
-			return 0, time.Duration(rnd.IntN(3600)) * time.Second
+			return 0, time.Duration(rnd.IntN(7200)-3600) * time.Second
 		})
 	})
 }

@@ -97,6 +97,12 @@ func TestClockJumpEndsNoKeyEarly(t *testing.T) {
 		"a loss of the quorum": func(c *skifftest.Cluster, _ int) {
 			loseQuorum(c, 20*time.Second)
 		},
+		"a transfer, and then a restart of all members": func(c *skifftest.Cluster, leader int) {
+			outage(c, time.Second, (leader+1)%3) // it reads the clocks again
+			c.Transfer((leader + 1) % 3)
+			time.Sleep(5 * time.Second)
+			outage(c, time.Second, 0, 1, 2)
+		},
 		"a restart of all members": func(c *skifftest.Cluster, _ int) {
 			time.Sleep(measured)
 			outage(c, time.Second, 0, 1, 2)
@@ -116,6 +122,25 @@ func TestClockJumpEndsNoKeyEarly(t *testing.T) {
 			})
 		})
 	}
+}
+
+// With one voter down, a slow clock holds the cluster's time back. Its return is no downtime.
+func TestOneSlowClockEndsNoKeyEarly(t *testing.T) {
+	clustertest.Bubble(t, func(t *testing.T) {
+		c := skifftest.New(t, 3)
+		c.SetClock(1, -24*time.Hour)
+		c.Kill(2)
+		outage(c, time.Second, 0, 1)
+		clustertest.MustPut(t, c.Client().WithTTL(time.Hour), "session", "v")
+
+		c.Kill(0)
+		c.Kill(1)
+		c.Restart(0)
+		c.Restart(2)
+		c.WaitReady()
+		time.Sleep(10 * time.Second)
+		wantExists(t, c.Client(), "session", true)
+	})
 }
 
 func wantExists(t *testing.T, db *skiff.DB, key string, want bool) {
