@@ -130,6 +130,9 @@ func (s *Snapshot) ScanVersioned(ctx context.Context, slice *util.Range) iter.Se
 			}
 			key := bytes.Clone(s.db.space.Key(it.Key()))
 			value := append([]byte{}, it.Value()...)
+			if len(value) == 0 && it.Error() != nil { // the value is corrupt
+				break
+			}
 			if !yield(Change{Key: key, Value: value, Version: it.Version(), Expiry: Expiry(it.Expiry())}, nil) {
 				return
 			}

@@ -180,6 +180,9 @@ func eachPair(ctx context.Context, v view, r util.Range, do func(skiff.Change) e
 		}
 
 		value := append([]byte{}, it.Value()...)
+		if len(value) == 0 && it.Error() != nil { // the value is corrupt
+			break
+		}
 		if err := do(skiff.Change{Key: bytes.Clone(it.Key()), Value: value, Expiry: records.ExpiryAt(it)}); err != nil {
 			return err
 		}

@@ -220,7 +220,8 @@ func (it *Iterator) Valid() bool {
 // Key returns the current key, which is valid until the next move.
 func (it *Iterator) Key() []byte { return it.key }
 
-// Value returns the current value, which is valid until the next move.
+// Value returns the current value, which is valid until the next move. It returns nil for a corrupt
+// value, and Error then reports that.
 func (it *Iterator) Value() []byte {
 	if !hasHeader(it.value) {
 		return nil
@@ -231,9 +232,24 @@ func (it *Iterator) Value() []byte {
 	}
 
 	if len(it.plain) == 0 && it.plainErr == nil {
-		it.plain, it.plainErr = Decompress(it.plain, body)
+		plain, err := Decompress(it.plain, body)
+		it.plain, it.plainErr = plain, it.store.checkDamage(err)
 	}
 	return it.plain
+}
+
+// ValueSize returns the length of Value, without decompressing it.
+func (it *Iterator) ValueSize() int {
+	if !hasHeader(it.value) {
+		return 0
+	}
+	body, h := cutHeader(it.value)
+	if !h.Compressed {
+		return len(body)
+	}
+
+	size, _ := DecompressedSize(body) // a read of the value reports the damage
+	return size
 }
 
 // Version returns the index of the log entry that wrote the value.
@@ -258,7 +274,7 @@ func (it *Iterator) Error() error {
 	case it.abandoned: // also after Release
 		return leveldb.ErrClosed
 	case it.plainErr != nil:
-		return it.store.checkDamage(it.plainErr)
+		return it.plainErr
 	case it.released:
 		return it.Iterator.Error()
 	}

@@ -234,11 +234,13 @@ func scan(ctx context.Context, v database.View, r protocol.ScanRequest) ([]byte,
 			break
 		}
 
-		value := it.Value()
-		bytesLeft -= protocol.ScanSize(it.Key(), value)
-		if r.KeysOnly {
-			value = nil
+		var value []byte
+		if !r.KeysOnly {
+			value = it.Value()
+		} else if sized, ok := it.(interface{ ValueSize() int }); ok {
+			bytesLeft -= sized.ValueSize() // the node reads the values too, but decompresses none
 		}
+		bytesLeft -= protocol.ScanSize(it.Key(), value)
 		reply.Add(it.Key(), value, it.Version())
 		reply.SetExpiry(it.Expiry())
 		if reply.Pairs() == r.MaxPairs {
