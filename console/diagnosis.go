@@ -364,8 +364,8 @@ func (s *situation) removalAdvice(lost []*member) (advice, command string) {
 	// The leader's timer starts a moment after its last contact, and the page shows only minutes.
 	latest := slices.MinFunc(lost, func(a, b *member) int { return cmp.Compare(s.downFor(a), s.downFor(b)) })
 	due := s.now.Add(s.removeAfter - s.downFor(latest)).Add(time.Minute)
-	if s.now.After(due) {
-		return advice + "its removal is overdue. This shows what the leader waits for:", "skiff placement plan"
+	if s.now.After(due) { // or the policy is new, and the timer has started with it
+		return advice + "the leader has not removed it yet. This shows what it waits for:", "skiff placement plan"
 	}
 	return advice + "the leader will remove it by about " + s.formatTime(due) + ".", noCommand
 }

@@ -154,7 +154,7 @@ func TestPageSaysWhenAReplicaIsRemoved(t *testing.T) {
 
 func TestTimeOfRemoval(t *testing.T) {
 	for removeAfter, want := range map[time.Duration]string{
-		time.Minute:    "its removal is overdue. This shows what the leader waits for:",
+		time.Minute:    "the leader has not removed it yet. This shows what it waits for:",
 		time.Hour:      "by about 15:11.",
 		72 * time.Hour: "by about 7 May, 14:11.",
 	} {
