@@ -10,13 +10,14 @@ import (
 	"github.com/skiffdb/skiff/discover"
 )
 
-func parseFlags() (httpAddress, raftAddress string, o skiff.Options) {
+func parseFlags() (httpAddress, raftAddress, backupDir string, o skiff.Options) {
 	var tls skiff.TLS
 	flag.StringVar(&httpAddress, "http", "127.0.0.1:8080", "`address` of the HTTP service and its probes; in a pod, use :8080")
 	flag.StringVar(&raftAddress, "raft", "127.0.0.1:9490", "`address` of this node, as the other nodes reach it")
 	listen := flag.String("listen", "", "`addresses` that the node binds, such as :9490 (default -raft)")
 	flag.StringVar(&o.Dir, "dir", "data", "data `directory`")
 	flag.BoolVar(&o.InMemory, "in-memory", false, "use no directory, and copy the data from the cluster at each start")
+	flag.StringVar(&backupDir, "backup-dir", "", "`directory` for hourly backups, on a volume that all nodes share")
 	flag.DurationVar(&o.RequestTimeout, "timeout", defaultTimeout, "deadline of each request")
 
 	peers := flag.String("peers", "", "`addresses` of the initial members, separated by commas; the same list on each node")
@@ -53,7 +54,7 @@ func parseFlags() (httpAddress, raftAddress string, o skiff.Options) {
 	if tls != (skiff.TLS{}) {
 		o.TLS = &tls
 	}
-	return httpAddress, raftAddress, o
+	return httpAddress, raftAddress, backupDir, o
 }
 
 func split(list string) []string {

@@ -1,5 +1,5 @@
 // Command embed is an HTTP service on an embedded Skiff node: the program of docs/embedding.md,
-// with flags, ETags and metrics.
+// with flags, ETags, metrics and backups.
 //
 //	GET, PUT, DELETE /accounts/ID  a row of a typed table, as JSON, with ETag and If-Match
 //	GET, POST /counters/NAME       reads or increments a counter
@@ -50,14 +50,14 @@ const (
 )
 
 func main() {
-	httpAddress, raftAddress, options := parseFlags()
+	httpAddress, raftAddress, backupDir, options := parseFlags()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal kills the process, which loses no data
 
 	l, err := net.Listen("tcp", httpAddress)
 	if err == nil {
-		err = run(ctx, l, raftAddress, options)
+		err = run(ctx, l, raftAddress, backupDir, options)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "embed:", err)
@@ -65,8 +65,9 @@ func main() {
 	}
 }
 
-// run serves HTTP on l until ctx is done, or until the node needs a restart. It closes l.
-func run(ctx context.Context, l net.Listener, address string, o skiff.Options) error {
+// run serves HTTP on l until ctx is done, or until the node needs a restart. It closes l. If
+// backupDir is not empty, it also makes backups.
+func run(ctx context.Context, l net.Listener, address, backupDir string, o skiff.Options) error {
 	l = netutil.LimitListener(l, maxConnections)
 	if o.TLS != nil { // an access token must not cross the network in plain text
 		secured, err := o.TLS.Listener(l)
@@ -88,5 +89,10 @@ func run(ctx context.Context, l net.Listener, address string, o skiff.Options) e
 		WriteTimeout: max(readTimeout, timeout) + time.Second, // also how long the shutdown waits for requests
 		IdleTimeout:  620 * time.Second,                       // longer than load balancers keep a connection
 	}
-	return web.Serve(ctx, node, server, l)
+
+	var services []web.Service
+	if backupDir != "" {
+		services = append(services, hourlyBackups(node.DB(), backupDir))
+	}
+	return web.Serve(ctx, node, server, l, services...)
 }

@@ -54,7 +54,7 @@ func TestThreeServices(t *testing.T) {
 		urls = append(urls, "https://"+l.Addr().String()+"/kv/")
 		o := skiff.Options{Dir: fmt.Sprintf("%s/%d", dir, i), TLS: member}
 		o.Peers = append(append(o.Peers, nodes[:i]...), nodes[i+1:]...)
-		go func() { done <- run(ctx, l, address, o) }()
+		go func() { done <- run(ctx, l, address, "", o) }()
 	}
 	defer func() {
 		cancel()
