@@ -587,9 +587,6 @@ func (w *watchLoop) readChunk(it txn.VersionedIterator) (chunk []Change) {
 	for size := 0; len(chunk) < chunkKeys && size < chunkBytes && it.Next(); {
 		key := append([]byte{}, w.db.space.Key(it.Key())...)
 		value := append([]byte{}, it.Value()...)
-		if len(value) == 0 && it.Error() != nil { // the value is corrupt
-			break
-		}
 		chunk = append(chunk, Change{Key: key, Value: value, Version: it.Version(), Expiry: Expiry(it.Expiry())})
 		size += len(key) + len(value)
 	}

@@ -16,8 +16,8 @@ import (
 func TestOneProcessMakesTheBackup(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		dir := t.TempDir()
-		skifftest.New(t, 3, skifftest.WithService(func(ctx context.Context, _ int, node *skiff.Node) error {
-			return hourlyBackups(node.DB(), dir)(ctx, func() {})
+		skifftest.New(t, 3, skifftest.WithService(func(ctx context.Context, _ int, node *skiff.Node) {
+			_ = hourlyBackups(node.DB(), dir)(ctx, func() {}) // it returns when its node stops
 		}))
 		time.Sleep(time.Minute)
 

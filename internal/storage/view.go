@@ -214,7 +214,7 @@ func (it *Iterator) Seek(key []byte) bool {
 func (it *Iterator) Valid() bool {
 	it.mu.Lock()
 	defer it.mu.Unlock()
-	return !it.abandoned && it.Iterator.Valid()
+	return !it.abandoned && it.plainErr == nil && it.Iterator.Valid()
 }
 
 // Key returns the current key, which is valid until the next move.
