@@ -219,7 +219,7 @@ func (c config) validate() error {
 		return errors.New("-cpuprofile needs -systems with one name")
 	case c.baseline != "" && slices.ContainsFunc(c.parts, func(p part) bool { return !p.hasBaseline }):
 		return errors.New("-baseline works only with -parts throughput and documents")
-	case len(c.cases()) == 0:
+	case len(c.cases())+len(c.selectedDocumentCases()) == 0:
 		return errors.New("-workloads and -callers select no case; docs/performance-results.md has their names")
 	}
 	return nil
@@ -244,12 +244,17 @@ func numbers(list string) (all []int, err error) {
 func (c config) cases() (all []benchCase) {
 	for _, w := range workloads {
 		for _, n := range w.callers {
-			if c.workloads.MatchString(w.name) && (c.callers == nil || slices.Contains(c.callers, n)) {
-				all = append(all, benchCase{w.name, n})
+			if bc := (benchCase{w.name, n}); c.selects(bc) {
+				all = append(all, bc)
 			}
 		}
 	}
 	return all
+}
+
+// selects reports whether -workloads and -callers select a case.
+func (c config) selects(bc benchCase) bool {
+	return c.workloads.MatchString(bc.Workload) && (c.callers == nil || slices.Contains(c.callers, bc.Callers))
 }
 
 // period is the base duration for measurements that do not use slices.

@@ -8,20 +8,20 @@ import (
 
 const documentSize = 16 << 10
 
-// newDocument returns an order in JSON, of exactly documentSize bytes. Snappy, which goleveldb uses,
-// compresses it 3.4:1.
-func newDocument(r *rand.Rand) []byte {
+// newDocument returns an order in JSON, of exactly size bytes. With documentSize, snappy compresses
+// it 3.4:1.
+func newDocument(r *rand.Rand, size int) []byte {
 	const end = `]}`
 	doc := fmt.Appendf(nil, `{"order":"%016x","items":[%s`, r.Uint64(), orderItem(r))
 	for {
 		item := "," + orderItem(r)
-		if len(doc)+len(item)+len(end) > documentSize {
+		if len(doc)+len(item)+len(end) > size {
 			break
 		}
 		doc = append(doc, item...)
 	}
 
-	padding := bytes.Repeat([]byte(" "), documentSize-len(doc)-len(end))
+	padding := bytes.Repeat([]byte(" "), size-len(doc)-len(end))
 	return append(append(doc, padding...), end...)
 }
 
@@ -39,11 +39,12 @@ func orderItem(r *rand.Rand) string {
 // has one document.
 type documentPool [][]byte
 
-func newDocumentPool() documentPool {
+// newDocumentPool returns a MiB of documents of one size.
+func newDocumentPool(size int) documentPool {
 	r := rand.New(rand.NewPCG(1, 1))
-	pool := make(documentPool, 64)
+	pool := make(documentPool, (1<<20)/size)
 	for i := range pool {
-		pool[i] = newDocument(r)
+		pool[i] = newDocument(r, size)
 	}
 	return pool
 }

@@ -20,14 +20,17 @@ const (
 	uniformOverwrites documentCase = "uniform overwrites"
 	largeAscending    documentCase = "1 MiB, ascending keys"
 	largeOverwrites   documentCase = "1 MiB, 16 keys"
+	largeJSON         documentCase = "1 MiB of JSON, ascending keys"
 )
 
-var documentCases = []documentCase{ascendingKeys, uniformOverwrites, largeAscending, largeOverwrites}
+var documentCases = []documentCase{ascendingKeys, uniformOverwrites, largeAscending, largeOverwrites, largeJSON}
 
-const (
-	documentCallers = 64
-	mebibyteCallers = 16
-)
+func (c documentCase) callers() int {
+	if c == ascendingKeys || c == uniformOverwrites {
+		return 64
+	}
+	return 16
+}
 
 // documentRun is one run of the part documents: a new cluster stores some documents, and then takes
 // the measured puts.
@@ -62,16 +65,18 @@ type putLoad struct {
 
 // load returns the measured puts of a case. stored is the number of documents before them.
 func (c documentCase) load(bytes, stored int, documents documentPool) putLoad {
-	l := putLoad{callers: documentCallers, nextKey: ascendingFrom(stored), values: documents}
+	l := putLoad{callers: c.callers(), nextKey: ascendingFrom(stored), values: documents}
 	switch c {
 	case ascendingKeys:
 	case uniformOverwrites:
 		l.nextKey = uniformBelow(stored)
 	case largeAscending:
-		l.callers, l.values = mebibyteCallers, documentPool{noise[:1<<20]}
+		l.values = documentPool{noise[:1<<20]}
 	case largeOverwrites: // as in the workload "put of 1 MiB"
-		l.callers, l.values = mebibyteCallers, documentPool{noise[:1<<20]}
+		l.values = documentPool{noise[:1<<20]}
 		l.nextKey = func(r *rand.ChaCha8) int { return stored + uniformBelow(16)(r) }
+	case largeJSON:
+		l.values = newDocumentPool(1 << 20)
 	}
 
 	l.puts = bytes / len(l.values[0])
@@ -117,7 +122,7 @@ func (run documentRun) measure(c *cluster) (documentCost, error) {
 	if err != nil {
 		return documentCost{}, err
 	}
-	leader, pool := c.members[i], newDocumentPool()
+	leader, pool := c.members[i], newDocumentPool(documentSize)
 
 	fill := ascendingKeys.load(run.StoredMiB<<20, 0 /* stored */, pool)
 	if err := fill.run(leader); err != nil {

@@ -33,6 +33,12 @@ func (c config) documentSystems() []string {
 	return c.selectedOr("skiff-dial", "etcd", "goleveldb-tuned")
 }
 
+func (c config) selectedDocumentCases() []documentCase {
+	return slices.DeleteFunc(slices.Clone(documentCases), func(d documentCase) bool {
+		return !c.selects(benchCase{string(d), d.callers()})
+	})
+}
+
 // measureDocuments gives each system one run per round and case, each on a new cluster. Slices would
 // not do here: most of them would miss the compactions, and so would their median.
 func measureDocuments(ctx context.Context, c config, dir string, r *results) error {
@@ -43,7 +49,7 @@ func measureDocuments(ctx context.Context, c config, dir string, r *results) err
 
 	names := c.documentSystems()
 	r.Documents = &documentsResult{StoredMiB: c.documents, Baseline: c.baseline}
-	for _, docCase := range documentCases {
+	for _, docCase := range c.selectedDocumentCases() {
 		rounds := c.schedule.turns(string(docCase), len(names))
 		rounds = rounds[:(len(rounds)+1)/2] // a run takes far longer than a slice
 

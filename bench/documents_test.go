@@ -14,7 +14,7 @@ import (
 )
 
 func TestDocumentsAreAsTheReportSays(t *testing.T) {
-	pool, compressed := newDocumentPool(), 0
+	pool, compressed := newDocumentPool(documentSize), 0
 	for i, doc := range pool {
 		if len(doc) != documentSize || !json.Valid(doc) {
 			t.Fatalf("document %d has %d bytes, want valid JSON of %d bytes:\n%s", i, len(doc), documentSize, doc)
@@ -24,6 +24,15 @@ func TestDocumentsAreAsTheReportSays(t *testing.T) {
 
 	if got := float64(len(pool)*documentSize) / float64(compressed); math.Abs(got-3.4) > 0.05 {
 		t.Errorf("the documents compress %.2f:1, want 3.4:1", got)
+	}
+}
+
+func TestLargeDocumentIsCompressibleJSON(t *testing.T) {
+	doc := largeJSON.load(1<<20, 0 /* stored */, nil).values[0]
+	compressed := len(snappy.Encode(nil, doc))
+	if len(doc) != 1<<20 || !json.Valid(doc) || compressed > len(doc)/3 {
+		t.Errorf("got %d bytes that compress to %d, want 1 MiB of valid JSON that compresses to a third",
+			len(doc), compressed)
 	}
 }
 
@@ -52,6 +61,7 @@ func TestKeysOfDocumentRun(t *testing.T) {
 		uniformOverwrites: {keys: stored, puts: stored + puts},
 		largeAscending:    {keys: stored + largePuts, puts: stored + largePuts},
 		largeOverwrites:   {keys: stored + 16, puts: stored + largePuts},
+		largeJSON:         {keys: stored + largePuts, puts: stored + largePuts},
 	} {
 		member := &keyRecorder{puts: map[string]int{}}
 		run := documentRun{Dir: t.TempDir(), Case: docCase, StoredMiB: 80}
@@ -103,6 +113,21 @@ func TestSystemsOfDocuments(t *testing.T) {
 		require.NoError(t, err)
 		if got := c.documentSystems(); !slices.Equal(got, want) {
 			t.Errorf("%q: got %v, want %v", args, got, want)
+		}
+	}
+}
+
+func TestSelectedDocumentCases(t *testing.T) {
+	for args, want := range map[string][]documentCase{
+		"":                          documentCases,
+		"-workloads JSON":           {largeJSON},
+		"-callers 64":               {ascendingKeys, uniformOverwrites},
+		"-workloads ^1.*ascending.": {largeAscending, largeJSON},
+	} {
+		c, err := parse(strings.Fields("-parts documents " + args))
+		require.NoError(t, err)
+		if got := c.selectedDocumentCases(); !slices.Equal(got, want) {
+			t.Errorf("%q: got %q, want %q", args, got, want)
 		}
 	}
 }
