@@ -76,8 +76,8 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.StringVar(&c.out, "out", "", "`directory` for results; each part replaces its own file there")
 	f.StringVar(&c.dir, "dir", "", "`directory` on the disk to measure (default: the temporary directory)")
 	f.StringVar(&l.parts, "parts", "",
-		"comma-separated `names`: throughput, ordered, documents, distance, links, sizes, failover, overload, idle, "+
-			"embedding, journaled, tenfold, large (default: all but the last three)")
+		"comma-separated `names`: throughput, ordered, documents, reads, distance, links, sizes, failover, "+
+			"overload, idle, embedding, journaled, tenfold, large (default: all but the last three)")
 	f.Bool("quick", false, "measure only the headline figures, in under five minutes")
 	f.StringVar(&c.baseline, "baseline", "", "compare this checkout with the library of an older `commit`")
 
@@ -90,7 +90,7 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.Uint64Var(&c.schedule.Seed, "seed", 1, "seed of the order in which the systems take turns")
 	f.IntVar(&c.keys, "keys", 100_000, "keys in the part throughput")
 
-	f.IntVar(&c.documents, "documents", 320, "`MiB` stored before the puts of the part documents")
+	f.IntVar(&c.documents, "documents", 320, "`MiB` stored at the start of the parts documents and reads")
 	f.StringVar(&l.sizes, "sizes", "10000,1000000", "comma-separated `numbers` of keys in the part sizes")
 	f.IntVar(&c.failovers, "failovers", 9,
 		"leaders that each system loses to each of SIGKILL and SIGSTOP in the part failover")
@@ -218,8 +218,8 @@ func (c config) validate() error {
 	case c.profile != "" && len(c.systems) != 1:
 		return errors.New("-cpuprofile needs -systems with one name")
 	case c.baseline != "" && slices.ContainsFunc(c.parts, func(p part) bool { return !p.hasBaseline }):
-		return errors.New("-baseline works only with -parts throughput and documents")
-	case len(c.cases())+len(c.selectedDocumentCases()) == 0:
+		return errors.New("-baseline works only with -parts throughput, documents and reads")
+	case len(c.casesOf(allWorkloads()))+len(c.selectedDocumentCases()) == 0:
 		return errors.New("-workloads and -callers select no case; docs/performance-results.md has their names")
 	}
 	return nil
@@ -240,9 +240,12 @@ func numbers(list string) (all []int, err error) {
 	return all, nil
 }
 
-// cases returns the selected cases, in the order in which they run.
-func (c config) cases() (all []benchCase) {
-	for _, w := range workloads {
+// cases returns the selected cases of the part throughput.
+func (c config) cases() []benchCase { return c.casesOf(workloads) }
+
+// casesOf returns the selected cases of some workloads, in the order in which they run.
+func (c config) casesOf(list []workload) (all []benchCase) {
+	for _, w := range list {
 		for _, n := range w.callers {
 			if bc := (benchCase{w.name, n}); c.selects(bc) {
 				all = append(all, bc)
@@ -269,6 +272,15 @@ func (c config) selectedOr(defaults ...string) (names []string) {
 		names = append(names, s.name)
 	}
 	return names
+}
+
+// defaultSystems selects the named systems, unless -systems has named others.
+func (c *config) defaultSystems(names ...string) {
+	if !c.chosen {
+		c.systems = slices.DeleteFunc(slices.Clone(systems), func(s system) bool {
+			return !slices.Contains(names, s.name)
+		})
+	}
 }
 
 // asProcesses returns the selected systems whose members can run as separate processes.

@@ -54,7 +54,6 @@ func (r *keyRecorder) put(key, _ []byte) error {
 
 func TestKeysOfDocumentRun(t *testing.T) {
 	skipWithoutProc(t)
-	const documentsPerMiB = 1 << 20 / documentSize
 	const stored, puts, largePuts = 80 * documentsPerMiB, 96 * documentsPerMiB, 96
 	for docCase, want := range map[documentCase]struct{ keys, puts int }{
 		ascendingKeys:     {keys: stored + puts, puts: stored + puts},

@@ -27,6 +27,7 @@ var parts = []part{
 	{name: "throughput", measure: measureThroughput, hasBaseline: true},
 	{name: "ordered", measure: measureOrdered},
 	{name: "documents", measure: measureDocuments, hasBaseline: true},
+	{name: "reads", measure: measureReads, hasBaseline: true},
 	{name: "distance", measure: measureDistance},
 	{name: "links", measure: measureLinks},
 	{name: "sizes", measure: measureSizes},

@@ -16,13 +16,13 @@ import (
 type hostOptions struct {
 	System  string
 	Dir     string
-	Keys    int    // number of keys to store before the first case
+	Data    dataset
 	Profile string // file for a CPU profile, or empty
 }
 
 // args returns the arguments that start this program as the process of a system.
 func (o hostOptions) args() []string {
-	encoded, _ := json.Marshal(o) // strings and numbers cannot fail
+	encoded, _ := json.Marshal(o) // plain fields cannot fail
 	return []string{"contest", string(encoded)}
 }
 
@@ -60,14 +60,9 @@ type reply struct {
 // serveSubject stores the keys, prints "ready", and serves the parent's requests until "stop" or
 // EOF on standard input.
 func serveSubject(o hostOptions, c *cluster) error {
-	leader, err := c.awaitLeader()
-	if err != nil {
+	if err := o.Data.store(c); err != nil {
 		return err
 	}
-	if err := fill(c.members[leader], o.Keys); err != nil {
-		return err
-	}
-	drain(c.flushInterval)
 
 	stop, err := startProfile(o.Profile)
 	if err != nil {
@@ -76,7 +71,7 @@ func serveSubject(o hostOptions, c *cluster) error {
 	defer stop()
 
 	fmt.Println("ready")
-	r := &runner{cluster: c, dir: o.Dir, keys: o.Keys}
+	r := &runner{cluster: c, dir: o.Dir, keys: o.Data.Keys}
 	defer r.release()
 	in, out := bufio.NewScanner(os.Stdin), json.NewEncoder(os.Stdout)
 	for in.Scan() && in.Text() != "stop" {

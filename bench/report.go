@@ -25,6 +25,7 @@ var sections = []section{
 	{"journaled", "Puts on ext4 with a journal", renderJournaled},
 	{"sustained", "Writes with their background work", ofThroughput(renderSustained)},
 	{"documents", "Sustained writes of documents", renderDocuments},
+	{"reads", "Reads of documents", renderReads},
 	{"ordered", "One writer, ordered", renderOrdered},
 	{"transactions", "Transactions", ofThroughput(renderTransactions)},
 	{"watches", "Watches", ofThroughput(renderWatches)},

@@ -303,6 +303,40 @@ func renderWatches(r throughputResult) string {
 	)
 }
 
+// ratesAndCPU returns a table of the rates of all cases, and one of their CPU times. Both compare
+// Skiff with a peer, and with the baseline if it ran.
+func (r throughputResult) ratesAndCPU(peer string) string {
+	var rates, cpu []column
+	for _, name := range []string{"skiff", "skiff-dial", peer} {
+		rates = append(rates, rate(name))
+		cpu = append(cpu, metricColumn(titleOf(name), name, func(m measurement) string { return sig3(m.cpuMicros()) }))
+	}
+
+	for _, pair := range []struct{ title, ours, other string }{
+		{"Skiff ÷ " + titleOf(peer), "skiff", peer},
+		{"`Dial` ÷ " + titleOf(peer), "skiff-dial", peer},
+		{"Skiff ÷ " + r.Baseline, "skiff", "baseline"},
+		{"`Dial` ÷ " + r.Baseline, "skiff-dial", "baseline-dial"},
+	} {
+		rates = append(rates, column{pair.title, ratioTo(pair.ours, pair.other).cell})
+		cpu = append(cpu, column{pair.title, func(c caseResult) string { return c.cpuRatio(pair.ours, pair.other) }})
+	}
+
+	all := func(caseResult) bool { return true }
+	return paragraphs(withLegend(r.byCase(all, rates...)), r.byCase(all, cpu...),
+		"Mean CPU time per operation in µs, of all members and callers. Here a ratio below 1 is in Skiff's favor.")
+}
+
+// cpuRatio returns the ratio of two systems' CPU times per operation, or "" unless both ran the case.
+func (c caseResult) cpuRatio(a, b string) string {
+	ma, hasA := c.of(a)
+	mb, hasB := c.of(b)
+	if !hasA || !hasB {
+		return ""
+	}
+	return fmt.Sprintf("%.2f", ma.cpuMicros()/mb.cpuMicros())
+}
+
 // renderAccuracy renders how far the ratio of Skiff to the control is from 1, and how much CPU the
 // waiting systems used.
 func renderAccuracy(r throughputResult) string {
@@ -377,7 +411,7 @@ func renderDetails(r throughputResult) string {
 			ops := float64(m.Ops)
 			t.add(c.Workload, count(c.Callers), m.System, sig3(median(m.Rates)), sig3(m.sustained()),
 				sig3(m.Latency.P50Micros), sig3(m.Latency.P99Micros), sig3(m.Latency.P999Micros),
-				sig3(1e6*m.CPUSeconds/ops), sig3(float64(m.Allocs)/ops), sig3(float64(m.AllocBytes)/ops),
+				sig3(m.cpuMicros()), sig3(float64(m.Allocs)/ops), sig3(float64(m.AllocBytes)/ops),
 				size(m.PeakRSSBytes), unlessZero(m.LeaderChanges), unlessZero(m.Errors))
 		}
 	}

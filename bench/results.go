@@ -23,6 +23,7 @@ type results struct {
 	Tenfold    *throughputResult `json:"tenfold,omitempty"`
 	Ordered    []orderedResult   `json:"ordered,omitempty"`
 	Documents  *documentsResult  `json:"documents,omitempty"`
+	Reads      *throughputResult `json:"reads,omitempty"`
 	Distance   []distanceResult  `json:"distance,omitempty"`
 	Links      []linkResult      `json:"links,omitempty"`
 	Sizes      []sizeResult      `json:"sizes,omitempty"`
@@ -54,6 +55,7 @@ func (r *results) merge(o results) {
 	r.Journaled = cmp.Or(o.Journaled, r.Journaled)
 	r.Tenfold = cmp.Or(o.Tenfold, r.Tenfold)
 	r.Documents = cmp.Or(o.Documents, r.Documents)
+	r.Reads = cmp.Or(o.Reads, r.Reads)
 	r.Ordered = append(r.Ordered, o.Ordered...)
 	r.Distance = append(r.Distance, o.Distance...)
 	r.Links = append(r.Links, o.Links...)

@@ -45,6 +45,9 @@ type measurement struct {
 // sustained returns the operations per second if the drains count as time spent.
 func (m measurement) sustained() float64 { return float64(m.Ops) / (m.Seconds + m.DrainSeconds) }
 
+// cpuMicros returns the CPU time per operation, in microseconds.
+func (m measurement) cpuMicros() float64 { return 1e6 * m.CPUSeconds / float64(m.Ops) }
+
 // runner implements subject inside a system's process. It is not safe for concurrent use.
 type runner struct {
 	cluster *cluster
@@ -210,7 +213,7 @@ func (r *runner) slice() error {
 	m, before := &r.result, ownUsage()
 	m.WaitSeconds += before.at.Sub(r.lastUsage.at).Seconds()
 	m.WaitCPUSeconds += (before.cpu - r.lastUsage.cpu).Seconds()
-	if r.workload.tenfold {
+	if r.workload.tenfold || r.workload.uncached {
 		fillPageCache(r.dir)
 		before = ownUsage()
 	}

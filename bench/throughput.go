@@ -38,19 +38,24 @@ func (c caseResult) ratio(a, b string) (estimate, bool) {
 	return pairedRatio(ma.Rates, mb.Rates), hasA && hasB
 }
 
-// measureThroughput opens all selected systems, and runs one case after the other on them.
-func measureThroughput(ctx context.Context, c config, dir string, r *results) error {
-	r.Throughput = &throughputResult{Schedule: c.schedule, Keys: c.keys, Baseline: c.baseline}
+func measureThroughput(ctx context.Context, c config, dir string, r *results) (err error) {
+	r.Throughput, err = measureCases(ctx, c, dir, c.cases(), dataset{Keys: c.keys})
+	return err
+}
 
-	cases := c.cases()
-	open, err := openSubjects(ctx, c, dir, cases)
+// measureCases opens all selected systems, and runs one case after the other on them. After an
+// error, it returns the results so far.
+func measureCases(ctx context.Context, c config, dir string, cases []benchCase, d dataset) (*throughputResult, error) {
+	r := &throughputResult{Schedule: c.schedule, Keys: d.Keys, Baseline: c.baseline}
+
+	open, err := openSubjects(ctx, c, dir, cases, d)
 	defer func() {
 		for _, p := range open {
 			p.kill()
 		}
 	}()
 	if err != nil {
-		return err
+		return r, err
 	}
 
 	for i, bc := range cases {
@@ -64,10 +69,10 @@ func measureThroughput(ctx context.Context, c config, dir string, r *results) er
 
 		result, err := c.schedule.run(ctx, bc, subjects)
 		if err != nil {
-			return fmt.Errorf("%s: %w", bc, err)
+			return r, fmt.Errorf("%s: %w", bc, err)
 		}
 		if len(result.Systems) > 0 {
-			r.Throughput.Cases = append(r.Throughput.Cases, result)
+			r.Cases = append(r.Cases, result)
 		}
 	}
 
@@ -76,12 +81,14 @@ func measureThroughput(ctx context.Context, c config, dir string, r *results) er
 			err = errors.Join(err, p.stop())
 		}
 	}
-	return err
+	return r, err
 }
 
 // openSubjects starts a process for each system that has a case to run, one after the other. The
 // caller must kill the processes, even after an error.
-func openSubjects(ctx context.Context, c config, dir string, cases []benchCase) (map[string]*process, error) {
+func openSubjects(
+	ctx context.Context, c config, dir string, cases []benchCase, d dataset,
+) (map[string]*process, error) {
 	programs, err := buildPrograms(ctx, c.baseline, dir)
 	if err != nil {
 		return nil, err
@@ -94,7 +101,7 @@ func openSubjects(ctx context.Context, c config, dir string, cases []benchCase) 
 		}
 
 		progress("open %s", s.name)
-		o := hostOptions{System: s.name, Dir: filepath.Join(dir, s.name), Keys: c.keys, Profile: c.profile}
+		o := hostOptions{System: s.name, Dir: filepath.Join(dir, s.name), Data: d, Profile: c.profile}
 		p, err := startProcess(programs.of(s), o.args())
 		if err == nil {
 			open[s.name] = p

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"runtime"
@@ -44,11 +45,23 @@ type delivery struct {
 // deliver prepares an operation for one caller: a put at the leader, which lasts until all watchers
 // of its key have received it.
 func deliver(t target, watchers int) func(*setup) (operation, error) {
+	return deliverPayload(t, watchers, nil)
+}
+
+// sequenceSize is the size of the number at the start of a delivered value.
+const sequenceSize = 8
+
+// deliverPayload is like deliver, with a payload after each value's sequence number. A watcher must
+// receive it unchanged.
+func deliverPayload(t target, watchers int, payload []byte) func(*setup) (operation, error) {
 	return func(s *setup) (operation, error) {
 		var current atomic.Pointer[delivery]
 		current.Store(&delivery{})
 		key := watchedKey(0)
 		err := startWatchers(s, t, watchers, func(int) []byte { return key }, func(value []byte) {
+			if !bytes.Equal(value[sequenceSize:], payload) {
+				return
+			}
 			// A failed put may still arrive after the next put has started.
 			if d := current.Load(); binary.BigEndian.Uint64(value) == d.sequence && d.left.Add(-1) == 0 {
 				close(d.done)
@@ -61,7 +74,9 @@ func deliver(t target, watchers int) func(*setup) (operation, error) {
 			d := &delivery{sequence: current.Load().sequence + 1, done: make(chan struct{})}
 			d.left.Store(int64(watchers))
 			current.Store(d)
-			if err := theLeader(s)[0].put(key, binary.BigEndian.AppendUint64(nil, d.sequence)); err != nil {
+
+			value := append(binary.BigEndian.AppendUint64(nil, d.sequence), payload...)
+			if err := theLeader(s)[0].put(key, value); err != nil {
 				return err
 			}
 			select {

@@ -35,6 +35,8 @@ type workload struct {
 	// tenfold means that it reads ten times the usual keys, which fit into no cache of Skiff. Only the
 	// embedded systems run it.
 	tenfold bool
+	// uncached means that it reads more documents than fit into Skiff's caches.
+	uncached bool
 }
 
 // operation is one call. It is safe for concurrent use with different workers.
@@ -104,12 +106,16 @@ func transactionWorkload(name string, do func(*ledger, *worker) error) workload 
 	}
 }
 
+// allWorkloads returns the workloads of all parts that have slices.
+func allWorkloads() []workload { return slices.Concat(workloads, readWorkloads) }
+
 func workloadNamed(name string) (workload, error) {
-	i := slices.IndexFunc(workloads, func(w workload) bool { return w.name == name })
+	all := allWorkloads()
+	i := slices.IndexFunc(all, func(w workload) bool { return w.name == name })
 	if i < 0 {
 		return workload{}, fmt.Errorf("unknown workload %q", name)
 	}
-	return workloads[i], nil
+	return all[i], nil
 }
 
 // setup is the environment in which a workload is prepared. It owns the goroutines that the
@@ -231,13 +237,36 @@ func write100(c client, w *worker) error {
 	return c.batch(ks, vs)
 }
 
-func scan10k(c client, w *worker) error {
-	from := w.rand.IntN(w.keys - scanned + 1)
-	n, err := c.scan(appendKey(nil, from), appendKey(nil, from+scanned))
-	if err == nil && n != scanned {
-		err = fmt.Errorf("scanned %d keys, want %d", n, scanned)
+func scan10k(c client, w *worker) error { return scanKeys(c, w.rand.IntN(w.keys-scanned+1), scanned) }
+
+func scanKeys(c client, from, keys int) error {
+	n, err := c.scan(appendKey(nil, from), appendKey(nil, from+keys))
+	if err == nil && n != keys {
+		err = fmt.Errorf("scanned %d keys, want %d", n, keys)
 	}
 	return err
+}
+
+// dataset is what a system stores before its first case.
+type dataset struct {
+	Keys      int
+	Documents bool // the values are documents instead of valueSize random bytes
+}
+
+// store writes the data, and drains the cluster.
+func (d dataset) store(c *cluster) error {
+	leader, err := c.awaitLeader()
+	if err != nil {
+		return err
+	}
+
+	if d.Documents {
+		defer drainCompactions(c)
+		load := ascendingKeys.load(d.Keys*documentSize, 0 /* stored */, newDocumentPool(documentSize))
+		return load.run(c.members[leader])
+	}
+	defer drain(c.flushInterval)
+	return fill(c.members[leader], d.Keys)
 }
 
 // fill writes all keys.
