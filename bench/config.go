@@ -76,8 +76,8 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.StringVar(&c.out, "out", "", "`directory` for results; each part replaces its own file there")
 	f.StringVar(&c.dir, "dir", "", "`directory` on the disk to measure (default: the temporary directory)")
 	f.StringVar(&l.parts, "parts", "",
-		"comma-separated `names`: throughput, ordered, documents, reads, distance, links, sizes, failover, "+
-			"overload, idle, embedding, journaled, tenfold, large (default: all but the last three)")
+		"comma-separated `names`: throughput, ordered, documents, reads, queue, distance, links, sizes, "+
+			"failover, overload, idle, embedding, journaled, tenfold, large (default: all but the last three)")
 	f.Bool("quick", false, "measure only the headline figures, in under five minutes")
 	f.StringVar(&c.baseline, "baseline", "", "compare this checkout with the library of an older `commit`")
 
@@ -104,7 +104,7 @@ func (c *config) flags(l *lists) *flag.FlagSet {
 	f.Float64Var(&c.largeRate, "large-rate", 5, "`MiB` written per second while a member catches up in the part large")
 
 	f.StringVar(&c.profile, "cpuprofile", "",
-		"`file` for a CPU profile of one system, in the part throughput or overload")
+		"`file` for a CPU profile of one system, in the part throughput, reads, queue or overload")
 	return f
 }
 

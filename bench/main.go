@@ -28,6 +28,7 @@ var parts = []part{
 	{name: "ordered", measure: measureOrdered},
 	{name: "documents", measure: measureDocuments, hasBaseline: true},
 	{name: "reads", measure: measureReads, hasBaseline: true},
+	{name: "queue", measure: measureQueue},
 	{name: "distance", measure: measureDistance},
 	{name: "links", measure: measureLinks},
 	{name: "sizes", measure: measureSizes},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/url"
@@ -165,3 +166,68 @@ func (c natsClient) batch(keys, values [][]byte) error {
 }
 
 func (natsClient) scan(_, _ []byte) (int, error) { return 0, errUnsupported }
+
+// natsQueue is a stream with work-queue retention, and its one durable pull consumer. Both have
+// three replicas.
+type natsQueue struct {
+	js       jetstream.JetStream
+	stream   jetstream.Stream
+	consumer jetstream.Consumer
+}
+
+// natsJobs names the queue's stream, subject and consumer.
+const natsJobs = "jobs"
+
+func (c natsClient) openQueue(ctx context.Context) (jobQueue, error) {
+	stream, err := c.js.CreateStream(ctx, jetstream.StreamConfig{
+		Name:      natsJobs,
+		Retention: jetstream.WorkQueuePolicy,
+		Replicas:  3,
+		Storage:   jetstream.FileStorage,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("create a stream: %w", err)
+	}
+
+	consumer, err := stream.CreateConsumer(ctx,
+		jetstream.ConsumerConfig{Durable: natsJobs, AckPolicy: jetstream.AckExplicitPolicy})
+	if err != nil {
+		return nil, fmt.Errorf("create a consumer: %w", err)
+	}
+	return natsQueue{js: c.js, stream: stream, consumer: consumer}, nil
+}
+
+func (q natsQueue) add(ctx context.Context, j job) error {
+	payload, err := json.Marshal(j)
+	if err != nil {
+		return err
+	}
+	_, err = q.js.Publish(ctx, natsJobs, payload)
+	return err
+}
+
+// work does not wait until an acknowledgement is committed, which is JetStream's default.
+func (q natsQueue) work(ctx context.Context, run func(job)) error {
+	consuming, err := q.consumer.Consume(func(m jetstream.Msg) {
+		var j job
+		if json.Unmarshal(m.Data(), &j) == nil {
+			run(j)
+			_ = m.Ack() // otherwise the job is delivered again
+		}
+	})
+	if err != nil {
+		return err
+	}
+
+	<-ctx.Done()
+	consuming.Stop()
+	return nil
+}
+
+func (q natsQueue) length(ctx context.Context) (int, error) {
+	info, err := q.stream.Info(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return int(info.State.Msgs), nil
+}

@@ -30,6 +30,7 @@ var sections = []section{
 	{"transactions", "Transactions", ofThroughput(renderTransactions)},
 	{"watches", "Watches", ofThroughput(renderWatches)},
 	{"locks", "Locks", ofThroughput(renderLocks)},
+	{"queue", "Job queues", renderQueue},
 	{"distance", "Distant members", renderDistance},
 	{"links", "Linked clusters", renderLinks},
 	{"sizes", "Snapshots and starts", renderSizes},

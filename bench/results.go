@@ -24,6 +24,7 @@ type results struct {
 	Ordered    []orderedResult   `json:"ordered,omitempty"`
 	Documents  *documentsResult  `json:"documents,omitempty"`
 	Reads      *throughputResult `json:"reads,omitempty"`
+	Queue      *throughputResult `json:"queue,omitempty"`
 	Distance   []distanceResult  `json:"distance,omitempty"`
 	Links      []linkResult      `json:"links,omitempty"`
 	Sizes      []sizeResult      `json:"sizes,omitempty"`
@@ -56,6 +57,7 @@ func (r *results) merge(o results) {
 	r.Tenfold = cmp.Or(o.Tenfold, r.Tenfold)
 	r.Documents = cmp.Or(o.Documents, r.Documents)
 	r.Reads = cmp.Or(o.Reads, r.Reads)
+	r.Queue = cmp.Or(o.Queue, r.Queue)
 	r.Ordered = append(r.Ordered, o.Ordered...)
 	r.Distance = append(r.Distance, o.Distance...)
 	r.Links = append(r.Links, o.Links...)

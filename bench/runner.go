@@ -87,7 +87,11 @@ func (r *runner) begin(c benchCase, slice time.Duration) (err error) {
 	}
 
 	if err = r.prepare(); err == nil {
-		err = repeatFor(r.length/2, r.op, r.workers).lastError
+		var warmUp burst
+		if warmUp, err = r.repeat(r.length / 2); err != nil {
+			return err
+		}
+		err = warmUp.lastError
 	}
 	if errors.Is(err, errUnsupported) {
 		r.release()
@@ -221,7 +225,10 @@ func (r *runner) slice() error {
 	if !r.workload.slow { // wakes the threads and refills the CPU's caches
 		m.add(repeatFor(r.length/8, r.op, r.workers))
 	}
-	timed := repeatFor(r.length, r.op, r.workers)
+	timed, err := r.repeat(r.length)
+	if err != nil {
+		return err
+	}
 	m.add(timed)
 	m.Rates = append(m.Rates, math.Round(100*timed.rate())/100)
 	r.latency.addAll(r.workers)
@@ -232,6 +239,16 @@ func (r *runner) slice() error {
 	m.Allocs += r.lastUsage.allocs - before.allocs
 	m.AllocBytes += r.lastUsage.allocBytes - before.allocBytes
 	return nil
+}
+
+// repeat runs the closed loop for d, and then finishes the work that it has left.
+func (r *runner) repeat(d time.Duration) (burst, error) {
+	b := repeatFor(d, r.op, r.workers)
+
+	begun := time.Now()
+	err := r.setup.finish()
+	b.elapsed += time.Since(begun)
+	return b, err
 }
 
 func (r *runner) end() (measurement, error) {

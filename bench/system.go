@@ -36,7 +36,7 @@ var systems = []system{
 		only:  named("put, leader", "put, follower"),
 	},
 	{name: "etcd", title: "etcd", open: openEtcd},
-	{name: "nats", title: "NATS", open: openNats, only: basicOnly},
+	{name: "nats", title: "NATS", open: openNats, only: basicOrQueueing},
 	{name: "dragonboat", title: "dragonboat", open: openDragonboat, only: basicOnly},
 	{name: "raft", title: "raft by hand", open: openRaft, only: basicOnly},
 	{
@@ -57,6 +57,8 @@ var systems = []system{
 }
 
 func basicOnly(w workload) bool { return w.topic == basic }
+
+func basicOrQueueing(w workload) bool { return w.topic == basic || w.topic == queueing }
 
 func tenfoldOnly(w workload) bool { return w.tenfold }
 

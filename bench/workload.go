@@ -51,6 +51,7 @@ const (
 	watching
 	locking
 	transacting
+	queueing
 )
 
 var usualCallers = []int{1, 16, 64, 256}
@@ -107,7 +108,7 @@ func transactionWorkload(name string, do func(*ledger, *worker) error) workload 
 }
 
 // allWorkloads returns the workloads of all parts that have slices.
-func allWorkloads() []workload { return slices.Concat(workloads, readWorkloads) }
+func allWorkloads() []workload { return slices.Concat(workloads, readWorkloads, queueWorkloads) }
 
 func workloadNamed(name string) (workload, error) {
 	all := allWorkloads()
@@ -132,6 +133,9 @@ type setup struct {
 
 	bytesPerWatcher float64      // set by the workloads that measure it
 	verify          func() error // checks the data after the last call; a workload may replace it
+	// finish waits for work that the calls of a slice have left, as part of that slice. A workload may
+	// replace it.
+	finish func() error
 }
 
 func newSetup(ctx context.Context, c *cluster, leader, callers int) *setup {
@@ -141,6 +145,7 @@ func newSetup(ctx context.Context, c *cluster, leader, callers int) *setup {
 		callers:     callers,
 	}
 	s.verify = func() error { return nil }
+	s.finish = func() error { return nil }
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	return s
 }
