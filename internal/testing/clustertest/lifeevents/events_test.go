@@ -24,7 +24,7 @@ var events = map[string]event{
 	"relocate": relocateAll,
 	"copy":     copyBesideOriginal,
 	"rollback": rollBackAllDisks,
-	"downtime": stayDownForAWeek,
+	"downtime": stayDown,
 	"rotation": rotateSecret,
 	"no TLS":   forgetTLS,
 }
@@ -87,10 +87,10 @@ func rollBackAllDisks(w *world) *cluster {
 	return w.newCluster(w.original.addresses, w.copies...)
 }
 
-// stayDownForAWeek stops the partner too, because a week of heartbeats would take minutes.
-func stayDownForAWeek(w *world) *cluster {
+// stayDown stops the partner too, because a week of heartbeats would take minutes.
+func stayDown(w *world) *cluster {
 	w.stopAll()
-	time.Sleep(7 * 24 * time.Hour)
+	time.Sleep(w.downtime)
 
 	if w.partner != nil {
 		w.partner.mustStart()

@@ -189,6 +189,7 @@ func cursors(w *world) func() outcome {
 // A cache is open during the event, on a client that knows the old and the new addresses. It follows
 // the original while that runs.
 func caches(w *world) func() outcome {
+	w.downtime = time.Hour // the client's retries of a week would take minutes
 	writeAcrossCopy(w)
 	db, err := w.dial(slices.Concat(w.original.addresses, elsewhere(3)), "")
 	require.NoError(w, err)
@@ -208,7 +209,9 @@ func caches(w *world) func() outcome {
 		time.Sleep(settle)
 
 		if _, follows := c.Get("k/next"); !follows {
-			return stops(c.Status().Err)
+			wantEqual(w, "the cache admits that it is stale", time.Since(c.Status().Current) >= settle, true)
+			_, err := db.Has([]byte("k"), nil)
+			return stops(err)
 		}
 		value, _ := c.Get("k")
 		return outcomeOfValue(w, value)

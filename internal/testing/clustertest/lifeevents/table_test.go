@@ -35,12 +35,12 @@ func continuesIf(hasLaterState bool) outcome {
 
 // causes has, for each feature that can stop, a pattern for the reasons that it may give.
 var causes = map[string]string{
-	"roles and tokens": `has roles|fingerprint`,
+	"roles and tokens": `has roles|create a new token`,
 	"cursors":          `wrong cursor`,
-	"caches":           `wrong cursor|cluster mismatch`,
+	"caches":           `cluster mismatch|TLS`,
 	"links":            `^paused$|link resume|TLS`,
 	"mirrors":          `another cluster|rolled back`,
-	"outboxes":         `bound to`,
+	"outboxes":         `belongs to cluster`,
 	"backups":          `keeps the old files`,
 	"queues":           `skiff put`,
 	"the drop-in":      `delete the marker`,

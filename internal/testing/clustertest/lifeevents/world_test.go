@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
@@ -31,6 +32,7 @@ type world struct {
 	*testing.T
 	network    *memnet.Network
 	secretFile string
+	downtime   time.Duration
 
 	original *cluster // as it was set up
 	subject  *cluster // the result of the event; it may be the original
@@ -43,6 +45,7 @@ type world struct {
 
 func newWorld(t *testing.T, voters int) *world {
 	w := &world{T: t, network: memnet.New(), secretFile: filepath.Join(t.TempDir(), "secret")}
+	w.downtime = 7 * 24 * time.Hour
 	w.setSecrets(secure.NewSecret())
 
 	w.original = w.newCluster(addressesIn(1, voters))
