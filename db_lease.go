@@ -75,7 +75,13 @@ func init() {
 	lockhook.Register(lockhook.Hooks[*DB, *Lease, Condition]{
 		AppendLeased: (*DB).appendLeased,
 		InKeySpace:   (*DB).inKeySpace,
+		IsEmbedded:   (*DB).isEmbedded,
 	})
+}
+
+func (db *DB) isEmbedded() bool {
+	_, embedded := db.backend.(*local)
+	return embedded
 }
 
 // appendLeased is [DB.AppendLeased]. With wantsPosition, the leader also looks up where the new key

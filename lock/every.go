@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"time"
-
-	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/once"
+	"github.com/skiffdb/skiff/internal/addon/permanent"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
@@ -40,8 +38,8 @@ const (
 // or to the period if that is shorter. fn does not run while the disks are too full to record it.
 //
 // Every outlasts outages, and logs errors with [slog.Default]. It returns nil once ctx is done, or
-// an error that no retry can fix, such as [skiff.ErrDenied] or that of a node that has stopped. It
-// never returns an error of fn.
+// an error that no retry can fix, such as [skiff.ErrDenied] or that of an embedded node that has
+// stopped. It never returns an error of fn.
 func Every(
 	ctx context.Context, db *skiff.DB, name string, period time.Duration,
 	fn func(ctx context.Context, fenced *skiff.DB) error,
@@ -58,7 +56,7 @@ func Every(
 		switch {
 		case err == nil || ctx.Err() != nil:
 			backoff = firstBackoff
-		case isPermanent(err):
+		case permanent.Is(db, err):
 			return err
 		default:
 			wait = min(backoff, period)
@@ -115,17 +113,5 @@ func (j periodicJob) runIfDue(ctx context.Context) (next time.Time, err error) {
 }
 
 // jobError is an error of the function of Every. It can come from any handle or system, so it says
-// nothing about the handle of Every.
+// nothing about the handle of Every. It does not unwrap, so it is never permanent.
 type jobError struct{ error }
-
-// permanentErrors are those that each further attempt on the same handle would get too.
-var permanentErrors = []error{
-	skiff.ErrDenied, skiff.ErrTooLarge, skiff.ErrConditionEnded, skiff.ErrOtherCluster,
-	skiff.ErrNotRunning, skiff.ErrFailed, skiff.ErrNodeRemoved, skiff.ErrNodeReplaced,
-	leveldb.ErrClosed, leveldb.ErrReadOnly,
-}
-
-// isPermanent is false for a jobError, which does not unwrap.
-func isPermanent(err error) bool {
-	return slices.ContainsFunc(permanentErrors, func(target error) bool { return errors.Is(err, target) })
-}

@@ -79,7 +79,7 @@ func (s *session) release(ctx context.Context, e *entry, f failure) {
 		case err == nil:
 			log.Warn("job has failed, and will run again", "wait", f.wait)
 			return
-		case isFatal(err):
+		case s.isFatal(err):
 			s.abort(err)
 		case errors.Is(err, skiff.ErrConflict): // by Done, an earlier try of this write, or another worker
 			log.Warn("job has failed, but this worker no longer has it")

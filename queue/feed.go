@@ -66,7 +66,7 @@ func (s *session) watch(ctx context.Context, changes *feed) {
 		isFirst := true
 		for commit, err := range s.db.Watch(ctx, rangeOf(s.own.key), ranges...) {
 			switch {
-			case isFatal(err):
+			case s.isFatal(err):
 				s.abort(err)
 			case err != nil:
 				s.pause(ctx, err)

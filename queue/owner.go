@@ -8,6 +8,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/permanent"
 	"github.com/skiffdb/skiff/internal/base/shell"
 )
 
@@ -77,7 +78,7 @@ func (w *worker) awaitSession(ctx context.Context) (*session, error) {
 
 		s, err := w.register(ctx, own)
 		switch {
-		case isPermanent(err):
+		case permanent.Is(w.db, err):
 			return nil, err
 		case errors.Is(err, errOtherOwner):
 			w.Logger.Warn("queue waits, since it belongs to another cluster; "+

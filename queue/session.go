@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/permanent"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
@@ -89,8 +90,8 @@ func (s *session) run(stop context.Context) error {
 type startFunc func(claimed *entry, isLost bool)
 
 // isFatal reports whether the session cannot continue after an error.
-func isFatal(err error) bool {
-	return isPermanent(err) || errors.Is(err, skiff.ErrReadOnly) ||
+func (s *session) isFatal(err error) bool {
+	return permanent.Is(s.db, err) || errors.Is(err, skiff.ErrReadOnly) ||
 		errors.Is(err, errOwnerChanged) || errors.Is(err, skiff.ErrLeaseEnded)
 }
 
@@ -129,7 +130,7 @@ func (s *session) dispatch(ctx, stop context.Context, changes *feed, start start
 			err = errors.Join(err, s.write(ctx, new(leveldb.Batch)))
 		}
 
-		if isFatal(err) {
+		if s.isFatal(err) {
 			return err
 		}
 		if err != nil {
@@ -159,7 +160,7 @@ func (s *session) claimDue(ctx context.Context, start startFunc) (next time.Dura
 	}
 
 	err = s.claim(ctx, picked, start)
-	if errors.Is(err, skiff.ErrConflict) && !isFatal(err) {
+	if errors.Is(err, skiff.ErrConflict) && !s.isFatal(err) {
 		s.view.state = behind
 		return longestSleep, nil
 	}

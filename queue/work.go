@@ -7,13 +7,11 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
-	"github.com/syndtr/goleveldb/leveldb"
-
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/permanent"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
@@ -76,8 +74,8 @@ func defaultRetry(attempt int, _ error) (time.Duration, bool) {
 // canceled. Those that fail then are due again at once. Work returns when all calls of fn have.
 //
 // Work outlasts outages, and waits while the queue belongs to another cluster. It returns nil once
-// ctx is done, or an error that no retry can fix, such as [skiff.ErrDenied] or that of a node that
-// has stopped.
+// ctx is done, or an error that no retry can fix, such as [skiff.ErrDenied] or that of an embedded
+// node that has stopped.
 func (q *Queue[V]) Work(ctx context.Context, o Options, fn func(ctx context.Context, job *Job[V]) error) error {
 	o, err := o.withDefaults()
 	if err = cmp.Or(q.invalid, err); err != nil {
@@ -133,7 +131,7 @@ func (w *worker) work(ctx context.Context) error {
 		if err == nil {
 			err = s.run(ctx)
 		}
-		if isPermanent(err) && ctx.Err() == nil {
+		if permanent.Is(w.db, err) && ctx.Err() == nil {
 			return fmt.Errorf("queue %q: %w", w.keys, err)
 		}
 		w.pause(ctx, err)
@@ -157,16 +155,4 @@ func (w *worker) pause(ctx context.Context, err error) {
 		w.Logger.Warn("queue retries in a second", "err", err)
 		syncutil.Sleep(ctx, time.Second)
 	}
-}
-
-// permanentErrors are those that a new session on the same handle would get again.
-var permanentErrors = []error{
-	skiff.ErrDenied, skiff.ErrTooLarge, skiff.ErrConditionEnded, skiff.ErrOtherCluster,
-	skiff.ErrNotRunning, skiff.ErrFailed, skiff.ErrNodeRemoved, skiff.ErrNodeReplaced,
-	leveldb.ErrClosed, leveldb.ErrReadOnly,
-}
-
-func isPermanent(err error) bool {
-	matches := func(target error) bool { return errors.Is(err, target) }
-	return slices.ContainsFunc(permanentErrors, matches) || errors.As(err, new(*skiff.OptionError))
 }

@@ -1,5 +1,5 @@
-// Package lockhook gives package lock the functions of package skiff that it needs and that are not
-// public API.
+// Package lockhook gives the packages lock and permanent the functions of package skiff that they
+// need and that are not public API.
 package lockhook
 
 import (
@@ -19,6 +19,8 @@ type Hooks[DB, Lease, Condition any] struct {
 	// InKeySpace binds a condition to the key space of db. Unlike DB.Also, it takes nothing else from
 	// db.
 	InKeySpace func(db DB, c Condition) Condition
+	// IsEmbedded reports whether db belongs to a node in this process, and not to a client.
+	IsEmbedded func(db DB) bool
 }
 
 var registered any
