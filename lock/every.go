@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/addon/once"
 	"github.com/skiffdb/skiff/internal/addon/permanent"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/client"
 )
 
 const (
@@ -37,9 +38,9 @@ const (
 // work. So it must be idempotent. Each process doubles its backoff from a second to five minutes,
 // or to the period if that is shorter. fn does not run while the disks are too full to record it.
 //
-// Every outlasts outages, and logs errors with [slog.Default]. It returns nil once ctx is done, or
-// an error that no retry can fix, such as [skiff.ErrDenied] or that of an embedded node that has
-// stopped. It never returns an error of fn.
+// Every outlasts outages, waits for an expired certificate to be renewed, and logs errors with
+// [slog.Default]. It returns nil once ctx is done, or an error that no retry can fix, such as
+// [skiff.ErrDenied] or that of an embedded node that has stopped. It never returns an error of fn.
 func Every(
 	ctx context.Context, db *skiff.DB, name string, period time.Duration,
 	fn func(ctx context.Context, fenced *skiff.DB) error,
@@ -79,7 +80,8 @@ type periodicJob struct {
 // runIfDue takes the lock, and runs the job unless it has succeeded in this period. It returns when
 // the next period begins, on this machine's clock.
 func (j periodicJob) runIfDue(ctx context.Context) (next time.Time, err error) {
-	held, err := Take(ctx, j.db, j.name, Options{})
+	// Refused credentials can be renewed. The watches of fn keep the default, and fail.
+	held, err := Take(client.RetryRefusals(ctx), j.db, j.name, Options{})
 	if err != nil {
 		return next, err
 	}

@@ -6,6 +6,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/client"
 )
 
 // The bounds of a feed. It must hold the commits that arrive during one write of a distant worker.
@@ -62,6 +63,7 @@ func (s *session) watch(ctx context.Context, changes *feed) {
 		skiff.AndRange(prefixRange(s.keys.workers(s.own.cluster))),
 	}
 
+	ctx = client.RetryRefusals(ctx) // the credentials can be renewed
 	for ctx.Err() == nil {
 		isFirst := true
 		for commit, err := range s.db.Watch(ctx, rangeOf(s.own.key), ranges...) {

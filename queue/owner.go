@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/permanent"
 	"github.com/skiffdb/skiff/internal/base/shell"
+	"github.com/skiffdb/skiff/internal/client"
 )
 
 var (
@@ -60,6 +61,8 @@ func (o ownership) takeOver() string {
 
 // awaitSession waits until this cluster may work on the queue, and registers a worker.
 func (w *worker) awaitSession(ctx context.Context) (*session, error) {
+	ctx = client.RetryRefusals(ctx) // the credentials can be renewed
+
 	// The watch starts with a progress notification, so no change falls between it and the first try.
 	hasTried := false
 	for commit, err := range w.db.Watch(ctx, rangeOf(w.keys.owner())) {

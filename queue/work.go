@@ -73,9 +73,9 @@ func defaultRetry(attempt int, _ error) (time.Duration, bool) {
 // worker's lease expires. When ctx is done, running jobs get ten seconds before their contexts are
 // canceled. Those that fail then are due again at once. Work returns when all calls of fn have.
 //
-// Work outlasts outages, and waits while the queue belongs to another cluster. It returns nil once
-// ctx is done, or an error that no retry can fix, such as [skiff.ErrDenied] or that of an embedded
-// node that has stopped.
+// Work outlasts outages. It waits while the queue belongs to another cluster, and for an expired
+// certificate to be renewed. It returns nil once ctx is done, or an error that no retry can fix,
+// such as [skiff.ErrDenied] or that of an embedded node that has stopped.
 func (q *Queue[V]) Work(ctx context.Context, o Options, fn func(ctx context.Context, job *Job[V]) error) error {
 	o, err := o.withDefaults()
 	if err = cmp.Or(q.invalid, err); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -12,7 +13,9 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/mirror"
+	"github.com/skiffdb/skiff/queue"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -93,5 +96,57 @@ func TestCachesAndMirrorsWaitForANewToken(t *testing.T) {
 		if err := <-stopped; !errors.Is(err, context.Canceled) {
 			t.Errorf("the mirror: got %v, want it to run until it is canceled", err)
 		}
+	})
+}
+
+// Both loops are in a watch when the nodes begin to refuse their token.
+func TestWorkAndEveryWaitForANewToken(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		old, newest := secure.NewSecret(), secure.NewSecret()
+		c := startWithSecrets(t, old)
+		admin := c.Node(0).DB()
+		clustertest.GrantAllKeys(t, admin)
+		file := writeToken(t, filepath.Join(t.TempDir(), "token"), c.newToken())
+		db := c.dial(t, skiff.DialOptions{TokenFile: file})
+		held, err := lock.Take(t.Context(), admin, "job", lock.Options{})
+		require.NoError(t, err)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		var loops sync.WaitGroup
+		run := func(name string, loop func(ctx context.Context, ran func()) error) {
+			loops.Go(func() {
+				ctx, ran := context.WithCancel(ctx)
+				defer ran()
+				if err := loop(ctx, ran); err != nil || ctx.Err() != context.Canceled {
+					t.Errorf("%s has returned %v before its job ran", name, err)
+				}
+			})
+		}
+		run("Every", func(ctx context.Context, ran func()) error {
+			return lock.Every(ctx, db, "job", time.Hour, func(context.Context, *skiff.DB) error {
+				ran()
+				return nil
+			})
+		})
+		run("Work", func(ctx context.Context, ran func()) error {
+			o := queue.Options{Logger: clustertest.Logger()}
+			return queue.New[int](db, "q/").Work(ctx, o, func(context.Context, *queue.Job[int]) error {
+				ran()
+				return nil
+			})
+		})
+
+		c.setSecrets(t, old, newest)
+		c.setSecrets(t, newest)
+		time.Sleep(time.Minute)
+		writeToken(t, file, c.newToken())
+
+		require.NoError(t, held.Close(ctx))
+		require.NoError(t, admin.Update(ctx, func(tx *skiff.Tx) error {
+			return queue.New[int](admin, "q/").Add(tx, 1, time.Time{})
+		}))
+		loops.Wait()
 	})
 }
