@@ -3,7 +3,9 @@ package lock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"runtime/debug"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -34,9 +36,10 @@ const (
 // when ctx is done, and before the lock expires. Once the lock is lost, writes through fenced fail;
 // see [skiff.DB.While].
 //
-// After an error, a crash or a lost lock, fn runs again in the same period, even if it has done its
-// work. So it must be idempotent. Each process doubles its backoff from a second to five minutes,
-// or to the period if that is shorter. fn does not run while the disks are too full to record it.
+// After an error, a panic, a crash or a lost lock, fn runs again in the same period, even if it has
+// done its work. So it must be idempotent. Each process doubles its backoff from a second to five
+// minutes, or to the period if that is shorter. fn does not run while the disks are too full to
+// record it.
 //
 // Every outlasts outages, waits for an expired certificate to be renewed, and logs errors with
 // [slog.Default]. It returns nil once ctx is done, or an error that no retry can fix, such as
@@ -108,10 +111,21 @@ func (j periodicJob) runIfDue(ctx context.Context) (next time.Time, err error) {
 	if err := record.CheckSpace(holding, r.Now); err != nil {
 		return next, err
 	}
-	if err := j.fn(holding, j.db.While(held.Condition())); err != nil {
+	if err := j.call(holding, j.db.While(held.Condition())); err != nil {
 		return next, jobError{err}
 	}
 	return next, record.Save(ctx, r.Now, held.Condition(), saveTimeout)
+}
+
+// call calls the function, and returns a panic as an error. A panic that exits the process releases
+// the lock first. All replicas would then run the job and crash in turn, with their embedded nodes.
+func (j periodicJob) call(ctx context.Context, fenced *skiff.DB) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+		}
+	}()
+	return j.fn(ctx, fenced)
 }
 
 // jobError is an error of the function of Every. It can come from any handle or system, so it says

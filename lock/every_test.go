@@ -26,12 +26,14 @@ func TestEvery(t *testing.T) {
 		processes int
 		takes     time.Duration // of each run
 		failures  int           // of the first runs
+		panics    int           // of the first runs
 		last      time.Duration // if not 0, the recorded success, from the begin of the period
 		want      []int         // when the runs begin, in seconds from the begin of the period
 	}{
 		{name: "three processes", processes: 3, want: []int{4, 10, 20, 30}},
 		{name: "run that ends in the next period", processes: 2, takes: 7 * time.Second, want: []int{4, 11, 20, 30}},
 		{name: "backoff", processes: 1, failures: 3, want: []int{4, 5, 7, 11, 20, 30}},
+		{name: "panic", processes: 1, panics: 3, want: []int{4, 5, 7, 11, 20, 30}},
 		{name: "restart in the same period", processes: 1, last: time.Second, want: []int{10, 20, 30}},
 		{name: "missed periods", processes: 1, last: -time.Hour, want: []int{4, 10, 20, 30}},
 		{name: "success far in the future", processes: 1, last: time.Hour, want: []int{4, 10, 20, 30}},
@@ -53,6 +55,9 @@ func TestEvery(t *testing.T) {
 				job := func(context.Context, *skiff.DB) error {
 					runs <- int(time.Since(begin) / time.Second)
 					time.Sleep(tc.takes)
+					if len(runs) <= tc.panics {
+						panic("bad luck")
+					}
 					if len(runs) <= tc.failures {
 						return skiff.ErrDenied // only the handle's own would stop Every
 					}
