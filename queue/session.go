@@ -154,6 +154,7 @@ func (s *session) claimDue(ctx context.Context, start startFunc) (next time.Dura
 	if err != nil {
 		return 0, err
 	}
+	s.forgetFinished()
 	picked, untilOverdue := s.view.pick(free)
 	if len(picked) == 0 {
 		return min(untilDue, untilOverdue), nil
@@ -165,6 +166,15 @@ func (s *session) claimDue(ctx context.Context, start startFunc) (next time.Dura
 		return longestSleep, nil
 	}
 	return 0, err
+}
+
+// forgetFinished removes the finished jobs from the view. A job that has succeeded under an earlier
+// lease looks lost there, and a claim would count it as failed. The next write deletes it instead.
+func (s *session) forgetFinished() {
+	for _, key := range s.finished {
+		h, _ := s.keys.parseJob(key)
+		s.view.remove(h, key)
+	}
 }
 
 // claim makes this worker the holder of jobs, and starts them. The claim counts the attempt, so a

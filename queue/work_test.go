@@ -84,6 +84,37 @@ func TestPausedWorkerLosesItsClaim(t *testing.T) {
 	})
 }
 
+// The worker loses its lease, but no other worker takes the job.
+func TestJobThatSucceedsDuringAnOutageIsDone(t *testing.T) {
+	for name, takes := range map[string]time.Duration{
+		"before the lease expires": time.Second,
+		"after the lease expires":  30 * time.Second,
+		"under the next lease":     2 * time.Minute,
+	} {
+		t.Run(name, func(t *testing.T) {
+			onOneNode(t, func(t *testing.T, c *skifftest.Cluster) {
+				add(t, c.DB(0), atOnce, 1)
+				started := make(chan struct{}, 10)
+				work(t, c.Client(), queue.Options{Concurrency: 1, Retry: retryUpTo(1)}, func(context.Context, *job) error {
+					started <- struct{}{}
+					time.Sleep(takes)
+					return nil
+				})
+				next(t, started)
+
+				c.Cut(skifftest.Client, 0)
+				time.Sleep(time.Minute)
+				c.Heal()
+
+				awaitDrained(t, c.DB(0))
+				if s := statsOf(t, c.DB(0)); s.Dead > 0 {
+					t.Errorf("got %+v, want no dead letter", s)
+				}
+			})
+		})
+	}
+}
+
 // Job 0 crashes its process each time, and the process restarts. The backoff has no jitter.
 func TestCrashingJobDiesAlone(t *testing.T) {
 	onOneNode(t, func(t *testing.T, c *skifftest.Cluster) {
