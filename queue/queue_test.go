@@ -171,6 +171,44 @@ func TestPayloadAtTheLimitIsRetried(t *testing.T) {
 	}, small)
 }
 
+// Neither the claims of all jobs nor their deletions fit into one batch of the worker. The first
+// job exceeds its MaxValueSize.
+func TestWorkerWithLowLimits(t *testing.T) {
+	onOneNode(t, func(t *testing.T, c *skifftest.Cluster) {
+		const jobs = 64
+		add(t, c.DB(0), atOnce, strings.Repeat("x", 2000))
+		add(t, c.DB(0), time.Now().Add(time.Second), slices.Repeat([]string{strings.Repeat("x", 500)}, jobs)...)
+
+		limited, err := skiff.Dial(t.Context(), []string{c.Address(0)}, skiff.DialOptions{
+			Transport:    c.Transport("worker"),
+			MaxKeySize:   1000,
+			MaxValueSize: 1000,
+			MaxBatchSize: 2000,
+		})
+		require.NoError(t, err)
+		defer limited.Close()
+
+		started, finish := make(chan struct{}, jobs), make(chan struct{})
+		stop := work(t, limited, queue.Options{Concurrency: jobs}, func(ctx context.Context, _ *queue.Job[string]) error {
+			started <- struct{}{}
+			select {
+			case <-finish:
+			case <-ctx.Done():
+			}
+			return nil
+		})
+		defer stop()
+		for range jobs {
+			next(t, started)
+		}
+
+		c.SetLinks(skifftest.Link{Delay: time.Millisecond}) // the results pile up during the first write
+		close(finish)
+		stop()
+		wantStats(t, c.DB(0), queue.Stats{Due: 1})
+	})
+}
+
 func TestJobIsDoneDespiteALaterError(t *testing.T) {
 	onOneNode(t, func(t *testing.T, c *skifftest.Cluster) {
 		db := c.Client()

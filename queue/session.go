@@ -127,7 +127,7 @@ func (s *session) dispatch(ctx, stop context.Context, changes *feed, start start
 		}
 		// This also follows a failed claim, since deletions still work on full disks.
 		if len(s.finished) > 0 {
-			err = errors.Join(err, s.write(ctx, new(leveldb.Batch)))
+			err = errors.Join(err, s.flush(ctx))
 		}
 
 		if s.isFatal(err) {
@@ -160,7 +160,7 @@ func (s *session) claimDue(ctx context.Context, start startFunc) (next time.Dura
 		return min(untilDue, untilOverdue), nil
 	}
 
-	err = s.claim(ctx, picked, start)
+	err = s.claimInParts(ctx, picked, start)
 	if errors.Is(err, skiff.ErrConflict) && !s.isFatal(err) {
 		s.view.state = behind
 		return longestSleep, nil
@@ -175,6 +175,32 @@ func (s *session) forgetFinished() {
 		h, _ := s.keys.parseJob(key)
 		s.view.remove(h, key)
 	}
+}
+
+// claimInParts is claim, and splits a write that exceeds this worker's limits. A job that is too
+// large by itself leaves the view, and waits for a worker with higher limits.
+func (s *session) claimInParts(ctx context.Context, picked []*entry, start startFunc) error {
+	err := s.claim(ctx, picked, start)
+	switch {
+	case !errors.Is(err, skiff.ErrTooLarge):
+		return err
+	case len(s.finished) > 0: // their deletions were part of the write
+		if err := s.flush(ctx); err != nil {
+			return err
+		}
+		return s.claimInParts(ctx, picked, start)
+	case len(picked) == 1:
+		e := picked[0]
+		s.Logger.Error("job is too large for this worker, and waits for one with higher limits", "job", e.id, "err", err)
+		s.view.remove(e.header, e.key)
+		return nil
+	}
+
+	half := len(picked) / 2
+	if err := s.claimInParts(ctx, picked[:half], start); err != nil {
+		return err
+	}
+	return s.claimInParts(ctx, picked[half:], start)
 }
 
 // claim makes this worker the holder of jobs, and starts them. The claim counts the attempt, so a
@@ -199,7 +225,7 @@ func (s *session) claim(ctx context.Context, picked []*entry, start startFunc) e
 		move(batch, e.key, claimed[i].key, e.value)
 	}
 
-	if err := s.write(ctx, batch, conditions...); err != nil {
+	if err := s.write(ctx, batch, len(s.finished), conditions...); err != nil {
 		return err
 	}
 
@@ -220,19 +246,32 @@ func move(batch *leveldb.Batch, from, to string, value []byte) {
 	}
 }
 
-// write applies a batch, and deletes the finished jobs with it. The deletions need no condition,
-// since only this worker's claim has such a key.
-func (s *session) write(ctx context.Context, batch *leveldb.Batch, conditions ...skiff.Condition) error {
-	for _, key := range s.finished {
+// flush deletes the finished jobs, in as many writes as this worker's limits require.
+func (s *session) flush(ctx context.Context) error {
+	for n := len(s.finished); n > 0; n = min(n, len(s.finished)) {
+		err := s.write(ctx, new(leveldb.Batch), n)
+		if errors.Is(err, skiff.ErrTooLarge) && n > 1 {
+			n /= 2
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// write applies a batch, and deletes the first n finished jobs with it. The deletions need no
+// condition, since only this worker's claim has such a key.
+func (s *session) write(ctx context.Context, batch *leveldb.Batch, n int, conditions ...skiff.Condition) error {
+	for _, key := range s.finished[:n] {
 		batch.Delete([]byte(key))
 	}
 	if _, err := s.db.WriteIf(ctx, batch, conditions...); err != nil {
 		return err
 	}
 
-	for _, key := range s.finished {
+	for _, key := range s.finished[:n] {
 		delete(s.claims, key)
 	}
-	s.finished = nil
+	s.finished = s.finished[n:]
 	return nil
 }

@@ -73,6 +73,8 @@ func defaultRetry(attempt int, _ error) (time.Duration, bool) {
 // worker's lease expires. When ctx is done, running jobs get ten seconds before their contexts are
 // canceled. Those that fail then are due again at once. Work returns when all calls of fn have.
 //
+// A job that exceeds the [skiff.Limits] of this handle is logged, and left to other workers.
+//
 // Work outlasts outages. It waits while the queue belongs to another cluster, and for an expired
 // certificate to be renewed. It returns nil once ctx is done, or an error that no retry can fix,
 // such as [skiff.ErrDenied] or that of an embedded node that has stopped.
