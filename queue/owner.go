@@ -64,15 +64,14 @@ func (w *worker) awaitSession(ctx context.Context) (*session, error) {
 	ctx = client.RetryRefusals(ctx) // the credentials can be renewed
 
 	// The watch starts with a progress notification, so no change falls between it and the first try.
-	hasTried := false
+	var refusal error // of the last try
 	for commit, err := range w.db.Watch(ctx, rangeOf(w.keys.owner())) {
 		if err != nil {
 			return nil, err
 		}
-		if hasTried && len(commit.Changes) == 0 {
+		if errors.Is(refusal, errOtherOwner) && len(commit.Changes) == 0 {
 			continue
 		}
-		hasTried = true
 
 		own, err := readOwnership(ctx, w.db, w.keys)
 		if err != nil {
@@ -88,13 +87,15 @@ func (w *worker) awaitSession(ctx context.Context) (*session, error) {
 				"to work on it here, stop the workers there, and run the command against this cluster",
 				"owner", own.owner, "command", own.takeOver())
 		case errors.Is(err, skiff.ErrReadOnly):
-			w.Logger.Warn("queue waits, since its keys are read-only; "+
-				"to work on it here, promote the mirror, and run the command against this cluster",
-				"command", own.takeOver())
+			// A promotion changes no key of the queue, so each progress notification causes a try.
+			if !errors.Is(refusal, skiff.ErrReadOnly) {
+				w.Logger.Warn("queue waits, since its keys are read-only; to work on it here, promote the mirror")
+			}
 		case errors.Is(err, skiff.ErrConflict): // the key has changed, and the watch will report that
 		default:
 			return s, err
 		}
+		refusal = err
 	}
 	return nil, context.Cause(ctx) // not reached: a watch stops only with an error
 }

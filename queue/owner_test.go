@@ -127,9 +127,9 @@ func TestMirrorOfAQueueWithoutAnOwner(t *testing.T) {
 		add(t, c.DB(0), atOnce, 1)
 		db := mirrorCopy(t, c.DB(0))
 		ran, command := waitingWorker(t, db)
+		wantStats(t, db, queue.Stats{Due: 1, TakeOver: command})
 
 		promote(t, db)
-		takeOver(t, db, command)
 		if j := next(t, ran); j.Value != 1 {
 			t.Errorf("got job %d, want 1", j.Value)
 		}

@@ -21,6 +21,9 @@ type Stats struct {
 	// TakeOver is empty, unless the queue belongs to another cluster. It is then the "skiff put"
 	// command that gives the queue to this one. Stop the other cluster's workers first. Their jobs
 	// run again here, and so do jobs that have finished since the data was copied.
+	//
+	// A queue on which no cluster has worked needs no takeover. In a mirror, Work then waits only
+	// for the promotion.
 	TakeOver string
 }
 
