@@ -25,16 +25,22 @@ func TestRestartsNeitherSkipNorRepeatANight(t *testing.T) {
 		db := skifftest.New(t, 3).Client()
 		written := make(chan string, 10*nights)
 
+		calls := 0 // the job is idempotent, so its reports do not show a repeated run
+		counted := func(ctx context.Context, fenced *skiff.DB) error {
+			calls++
+			return reportJob("a", written)(ctx, fenced)
+		}
+
 		noon := time.Now().Truncate(night).Add(night + night/2)
 		time.Sleep(time.Until(noon))
 		for range 3 * nights {
 			ctx, cancel := context.WithTimeout(t.Context(), night/3)
-			require.NoError(t, serve(ctx, db, "a", written))
+			require.NoError(t, serve(ctx, db, counted))
 			cancel()
 		}
 
-		if want := 1 + nights; len(written) != want { // the very first run is due at once
-			t.Errorf("the job ran %d times, want %d", len(written), want)
+		if want := 1 + nights; calls != want || len(written) != want { // the very first run is due at once
+			t.Errorf("the job ran %d times and wrote %d reports, want %d of each", calls, len(written), want)
 		}
 		if took := time.Since(noon); took > nights*night {
 			t.Errorf("the replicas ran for %v, want at most %v: each must exit when it is told to", took, nights*night)
@@ -57,7 +63,8 @@ func TestReportIsWrittenOnce(t *testing.T) {
 	})
 }
 
-// Replicas lose their lock, and calls time out. No night is repeated, and no replica gives up.
+// Replicas lose their lock, and calls time out. The job can then run twice in a night, but no
+// report is written twice, and no replica gives up.
 func TestNightsUnderOutages(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -71,7 +78,7 @@ func TestNightsUnderOutages(t *testing.T) {
 		written := make(chan string, 10_000) // more than the nights of this test
 		for i, db := range []*skiff.DB{c.DB(0), c.Client()} {
 			running.Go(func() {
-				if err := serve(ctx, db, fmt.Sprint(i), written); err != nil {
+				if err := serve(ctx, db, reportJob(fmt.Sprint(i), written)); err != nil {
 					t.Errorf("replica %d has given up: %v", i, err)
 				}
 			})

@@ -60,7 +60,7 @@ func run(ctx context.Context, out io.Writer, nights int) (err error) {
 	written := make(chan string)
 	replicas, ctx := errgroup.WithContext(ctx)
 	for _, name := range []string{"a", "b", "c"} {
-		replicas.Go(func() error { return serve(ctx, node.DB(), name, written) })
+		replicas.Go(func() error { return serve(ctx, node.DB(), reportJob(name, written)) })
 	}
 
 	for range nights {
@@ -75,9 +75,17 @@ func run(ctx context.Context, out io.Writer, nights int) (err error) {
 	return replicas.Wait()
 }
 
+// job is the work of one night.
+type job func(ctx context.Context, fenced *skiff.DB) error
+
 // serve runs a replica until ctx is done.
-func serve(ctx context.Context, db *skiff.DB, name string, written chan<- string) error {
-	return lock.Every(ctx, db, "nightly", night, func(ctx context.Context, fenced *skiff.DB) error {
+func serve(ctx context.Context, db *skiff.DB, nightly job) error {
+	return lock.Every(ctx, db, "nightly", night, nightly)
+}
+
+// reportJob returns the job of a replica. It sends the replica's name after each new report.
+func reportJob(name string, written chan<- string) job {
+	return func(ctx context.Context, fenced *skiff.DB) error {
 		isNew, err := writeReport(ctx, fenced, name)
 		if isNew {
 			select {
@@ -86,7 +94,7 @@ func serve(ctx context.Context, db *skiff.DB, name string, written chan<- string
 			}
 		}
 		return err
-	})
+	}
 }
 
 // writeReport writes this night's report, unless it exists. The job must be idempotent, because
