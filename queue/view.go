@@ -7,9 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/syndtr/goleveldb/leveldb"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/addon/records"
 )
 
 var errOwnerChanged = errors.New("the key with the ID of the queue's cluster has changed")
@@ -36,6 +38,7 @@ type view struct {
 	state            viewState
 	ready, scheduled window
 	workers          []string // the IDs of the live workers, sorted
+	suspects         []string // the keys of workers that seem to have no lease; see deleteIfUnleased
 	isOwner          bool     // the queue belongs to this cluster
 
 	// running has the claimed jobs by worker and key, except those that this session attends to.
@@ -56,21 +59,22 @@ func (v *view) update(u update) {
 
 	v.state = current
 	for _, c := range u.changes {
-		v.apply(string(c.Key), c.Value, c.Deleted)
+		v.apply(c)
 	}
 }
 
-func (v *view) apply(key string, value []byte, deleted bool) {
+func (v *view) apply(c skiff.Change) {
+	key := string(c.Key)
 	if key == string(v.keys.owner()) {
-		v.isOwner = !deleted && string(value) == v.cluster
+		v.isOwner = !c.Deleted && string(c.Value) == v.cluster
 		return
 	}
 
-	e, isJob := v.keys.parseEntry(key, value)
+	e, isJob := v.keys.parseEntry(key, c.Value)
 	switch {
 	case !isJob:
-		v.applyToWorkers(key, deleted)
-	case deleted:
+		v.applyToWorkers(c)
+	case c.Deleted:
 		v.remove(e.header, key)
 	case e.state == ready:
 		v.ready.put(e)
@@ -84,17 +88,52 @@ func (v *view) apply(key string, value []byte, deleted bool) {
 	}
 }
 
-func (v *view) applyToWorkers(key string, deleted bool) {
-	id, isWorker := strings.CutPrefix(key, v.keys.workers(v.cluster))
+func (v *view) applyToWorkers(c skiff.Change) {
+	id, isWorker := strings.CutPrefix(string(c.Key), v.keys.workers(v.cluster))
 	if !isWorker {
 		return
 	}
 
-	if i, found := slices.BinarySearch(v.workers, id); found && deleted {
+	if i, found := slices.BinarySearch(v.workers, id); found && c.Deleted {
 		v.workers = slices.Delete(v.workers, i, i+1)
-	} else if !found && !deleted {
+	} else if !found && !c.Deleted {
 		v.workers = slices.Insert(v.workers, i, id)
 	}
+
+	if !c.Deleted && c.Expiry != skiff.ExpiryLeased {
+		v.suspects = append(v.suspects, string(c.Key))
+	}
+}
+
+// deleteIfUnleased deletes a worker's key unless it has a lease. "skiff undo --revive" and "skiff
+// load --revive" restore such a key as a permanent one, which would keep its claims for ever.
+func (v *view) deleteIfUnleased(ctx context.Context, key []byte) error {
+	_, version, err := v.db.GetVersioned(ctx, key)
+	if err != nil {
+		return err
+	}
+	expiry, err := v.db.Expiry(ctx, key)
+	if err != nil || expiry == skiff.ExpiryLeased || expiry == skiff.ExpiryUnknown {
+		return err
+	}
+
+	batch := new(leveldb.Batch)
+	batch.Delete(key)
+	_, err = v.db.WriteIf(ctx, batch, skiff.IfVersion(key, version))
+	return err
+}
+
+// checkSuspects deletes the keys of workers without a lease. The watch then reports them as dead.
+func (v *view) checkSuspects(ctx context.Context) error {
+	for len(v.suspects) > 0 {
+		err := v.deleteIfUnleased(ctx, []byte(v.suspects[0]))
+		hasChanged := errors.Is(err, skiff.ErrNotFound) || errors.Is(err, skiff.ErrConflict)
+		if err != nil && !hasChanged {
+			return err
+		}
+		v.suspects = v.suspects[1:]
+	}
+	return nil
 }
 
 // remove removes a job, if the view has it.
@@ -135,6 +174,9 @@ func (v *view) refresh(ctx context.Context) error {
 		return skiff.ErrLeaseEnded
 	}
 
+	if err := v.checkSuspects(ctx); err != nil {
+		return err
+	}
 	if err := v.ready.fill(ctx, v.db, v.keys); err != nil {
 		return err
 	}
@@ -145,7 +187,8 @@ func (v *view) refresh(ctx context.Context) error {
 // workers, so that the claim of a new worker does not look abandoned.
 func (v *view) load(ctx context.Context) error {
 	v.ready, v.scheduled = newWindow(v.keys.jobs(ready)), newWindow(v.keys.jobs(scheduled))
-	v.running, v.workers, v.isOwner = map[string]map[string]*entry{}, nil, false
+	v.running = map[string]map[string]*entry{}
+	v.workers, v.suspects, v.isOwner = nil, nil, false
 
 	ranges := []*util.Range{v.keys.jobs(running), prefixRange(v.keys.workers(v.cluster)), rangeOf(v.keys.owner())}
 	for _, keys := range ranges {
@@ -163,7 +206,7 @@ func (v *view) loadRange(ctx context.Context, keys *util.Range) error {
 	defer it.Release()
 
 	for it.Next() {
-		v.apply(string(it.Key()), slices.Clone(it.Value()), false /* deleted */)
+		v.apply(skiff.Change{Key: it.Key(), Value: slices.Clone(it.Value()), Expiry: records.ExpiryAt(it)})
 	}
 	return it.Error()
 }

@@ -175,6 +175,29 @@ func TestRestoredClaimRunsAgain(t *testing.T) {
 	})
 }
 
+// "skiff undo --revive" brings back a dead worker's claim, and its key without the lease. The first
+// such key is older than the live worker, and the second one arrives through its watch.
+func TestRevivedWorkerIsDead(t *testing.T) {
+	onOneNode(t, func(t *testing.T, c *skifftest.Cluster) {
+		db := c.Client()
+		revive := func(id string) {
+			clustertest.MustPut(t, db, "q/worker/"+c.Node(0).Stats().ClusterID+"/"+id, "")
+			clustertest.MustPut(t, db, "q/running/1999-01-01T00:00:00.000000Z/"+id+"/1/"+id, "1")
+		}
+
+		revive("A")
+		ran := collect(t, db, queue.Options{})
+		first := next(t, ran)
+		revive("B")
+		if second := next(t, ran); first.ID != "A" || second.ID != "B" {
+			t.Errorf("got the jobs %s and %s, want A and B", first.ID, second.ID)
+		}
+
+		awaitDrained(t, db)
+		wantStats(t, db, queue.Stats{Workers: 1})
+	})
+}
+
 func TestWorkContinuesAfterThePrefixIsDeleted(t *testing.T) {
 	onOneNode(t, func(t *testing.T, c *skifftest.Cluster) {
 		db := c.Client()
