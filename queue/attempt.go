@@ -63,9 +63,17 @@ func (s *session) decide(attempt int, err error) failure {
 	}
 
 	if errors.Is(err, ErrWorkerLost) {
-		wait = max(wait, wait+rand.N(s.TTL)) // the sum can overflow
+		wait = max(wait, wait+rand.N(maxJitter(s.TTL, attempt))) // the sum can overflow
 	}
 	return failure{err: err, state: scheduled, wait: wait}
+}
+
+// maxJitter bounds the random delay of a lost job. A job that crashes its process late overlaps its
+// long neighbours again unless the delays differ by more than they run, so the bound grows. It stops
+// at 32 times the TTL, which is eight minutes by default.
+func maxJitter(ttl time.Duration, attempt int) time.Duration {
+	doublings := min(max(attempt-1, 0), 5)
+	return min(ttl, 24*time.Hour) << doublings // a TTL of years would overflow
 }
 
 // release gives up the claim of a job that has failed. It tries until the session is closed.

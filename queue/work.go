@@ -31,7 +31,8 @@ type Options struct {
 	// The default allows 20 attempts, and doubles its wait from a second to an hour, with jitter.
 	// Retry must be safe for concurrent use.
 	//
-	// After [ErrWorkerLost], a job waits up to TTL longer, at random. That separates a job that has
+	// After [ErrWorkerLost], a job waits longer, at random: up to TTL after its first attempt, and
+	// twice as long after each further one, to at most 32 times TTL. That separates a job that has
 	// crashed its process from the jobs that ran beside it.
 	Retry func(attempt int, err error) (wait time.Duration, again bool)
 

@@ -126,7 +126,7 @@ func TestCrashingJobDiesAlone(t *testing.T) {
 			db, err := skiff.Dial(t.Context(), []string{c.Address(0)}, skiff.DialOptions{Transport: c.Transport("worker")})
 			require.NoError(t, err)
 			defer db.Close()
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // outlasts the TTL and the jitter
 			defer cancel()
 
 			o := queue.Options{Logger: quiet, Retry: retryUpTo(attempts)}
