@@ -16,8 +16,12 @@
 //
 // The key PREFIX+"cluster" has the ID of that cluster. The first call of Work writes it. In any
 // other cluster, such as a restored backup or a mirror, Work waits until an operator changes the
-// key; see [Stats.TakeOver]. Two cases are not covered: a copy of the data directories, which keeps
-// the ID, and linked sites that have both begun to work before their link synced.
+// key; see [Stats.TakeOver]. Three cases are not covered: a copy of the data directories, which
+// keeps the ID, a backup or a promoted mirror that predates the first Work, and linked sites that
+// have both begun to work before their link synced.
+//
+// A link replicates key by key, and a job changes its key with its state. So after the loss of a
+// linked site, the other site can lack a job, or have it twice.
 package queue
 
 import (
