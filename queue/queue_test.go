@@ -189,7 +189,8 @@ func TestWorkerWithLowLimits(t *testing.T) {
 		defer limited.Close()
 
 		started, finish := make(chan struct{}, jobs), make(chan struct{})
-		stop := work(t, limited, queue.Options{Concurrency: jobs}, func(ctx context.Context, _ *queue.Job[string]) error {
+		o := queue.Options{Concurrency: jobs}
+		stop := work(t, limited, o, func(ctx context.Context, _ *queue.Job[string]) error {
 			started <- struct{}{}
 			select {
 			case <-finish:

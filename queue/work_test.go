@@ -95,7 +95,8 @@ func TestJobThatSucceedsDuringAnOutageIsDone(t *testing.T) {
 			onOneNode(t, func(t *testing.T, c *skifftest.Cluster) {
 				add(t, c.DB(0), atOnce, 1)
 				started := make(chan struct{}, 10)
-				work(t, c.Client(), queue.Options{Concurrency: 1, Retry: retryUpTo(1)}, func(context.Context, *job) error {
+				o := queue.Options{Concurrency: 1, Retry: retryUpTo(1)}
+				work(t, c.Client(), o, func(context.Context, *job) error {
 					started <- struct{}{}
 					time.Sleep(takes)
 					return nil

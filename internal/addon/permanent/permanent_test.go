@@ -17,7 +17,8 @@ func TestMain(m *testing.M) { clustertest.Main(m) }
 func TestStoppedNodeIsPermanentOnlyForItsOwnHandles(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
-		for _, stopped := range []error{skiff.ErrNotRunning, skiff.ErrFailed, skiff.ErrNodeRemoved, skiff.ErrNodeReplaced} {
+		reasons := []error{skiff.ErrNotRunning, skiff.ErrFailed, skiff.ErrNodeRemoved, skiff.ErrNodeReplaced}
+		for _, stopped := range reasons {
 			if !permanent.Is(c.DB(0), stopped) || !permanent.Is(c.DB(0).As("app"), stopped) {
 				t.Errorf("a node would retry %q", stopped)
 			}
