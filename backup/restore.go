@@ -22,7 +22,7 @@ type RestoreReport struct {
 	Address   string   `json:"address"`    // address of the node, the only member
 	ClusterID string   `json:"cluster_id"` // the new cluster's ID, in hexadecimal
 	Version   uint64   `json:"version"`    // the backup's version; all new versions are greater
-	Links     []string `json:"links"`      // links that Restore has paused; resume them with link.SetPartner
+	Links     []string `json:"links"`      // links that Restore has paused; link.SetPartner says how to resume them
 	Mirrors   []string `json:"mirrors"`    // mirrors that Restore has paused; resume them with mirror.Add
 }
 

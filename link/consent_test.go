@@ -173,6 +173,11 @@ func TestDetachWithdrawsAccept(t *testing.T) {
 
 		writeSettings(t, partner, "tuned")
 		writeSettings(t, restored, "trial")
+		if err := link.SyncPartner(ctx, restored, partner, p); !errors.Is(err, link.ErrPaused) {
+			t.Errorf("before the resume: got %v, want ErrPaused", err)
+		}
+
+		resume(t, restored)
 		wantPlanError(t, link.SyncPartner(ctx, restored, partner, p))
 		wantTuned(t, partner)
 		require.NoError(t, addAndSync(t, restored, partner, p))

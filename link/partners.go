@@ -26,10 +26,13 @@ type Partner struct {
 	Accept  bool     // as in [Options]
 	Paused  bool
 
-	// PauseReason is set if the cluster has paused the link by itself, because it was recovered,
-	// relocated, rolled back or copied. It may then run beside its original. The text says what to do.
-	// [SetPartner] clears it along with Paused.
+	// PauseReason is set if the cluster has paused the link by itself, because it was restored,
+	// recovered, relocated, rolled back or copied. It may then run beside its original. The text says
+	// what to do. It stays until the link is resumed; see [SetPartner].
 	PauseReason string `json:",omitempty"`
+	// PauseAcknowledged means that a person wants a link with a PauseReason to stay paused. That only
+	// ends the alert.
+	PauseAcknowledged bool `json:",omitempty"`
 
 	// TLS names the client certificate for the partner. Each node needs these files, and all nodes
 	// then share one role there. If it is nil, each node presents its own certificate.
@@ -60,16 +63,16 @@ func (c *clusterHandle) loadPartner(ctx context.Context, name string) (p Partner
 
 // SetPartner adds a partner, or replaces the one with the same name. It refuses a prefix that would
 // unlink keys with a TTL or a lease, because their copies would never expire; use [RemovePartner] first.
+//
+// A link with a [Partner.PauseReason] stays paused, and gains no Accept, unless p has that reason too.
+// So a program can call SetPartner at each start, even in a copy of its cluster. To resume such a
+// link, take the partner from [Partners], and clear Paused.
 func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 	if p.Name == "" || len(p.Nodes) == 0 {
 		return wrap("set partner", errors.New("a partner needs a name and an address"))
 	}
 	if !utf8.ValidString(p.Name) { // JSON would store another name than the key has
 		return wrap("set partner", fmt.Errorf("the name %q is not valid UTF-8", p.Name))
-	}
-
-	if !p.Paused {
-		p.PauseReason = ""
 	}
 
 	if err := bindToCluster(ctx, db); err != nil { // a later call would undo a resume
@@ -85,15 +88,20 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 		}
 		return nil
 	})
-
-	if err == nil {
-		err = cluster.setPartner(ctx, p)
+	if err != nil {
+		return wrap("set partner", err)
 	}
-	return wrap("set partner", err)
+
+	for {
+		if err := cluster.setPartner(ctx, p); !errors.Is(err, skiff.ErrConflict) {
+			return wrap("set partner", err)
+		}
+	}
 }
 
 // setPartner stores a partner. If its prefix or all its addresses have changed, or its link stopped
 // with ErrStranger, it deletes the status. That forgets the old site id, and admits a new cluster.
+// It returns [skiff.ErrConflict] after a concurrent change, which may be an automatic pause.
 func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 	before, version, err := c.loadPartner(ctx, p.Name)
 	if err == nil && version != 0 {
@@ -102,6 +110,8 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 	if err != nil {
 		return err
 	}
+
+	p.inheritPause(before.Partner)
 
 	// Another program may have added to Resolvers. This one must still be able to pause its link.
 	if _, known := Resolvers[p.Resolve]; !known && (p.Resolve != before.Resolve || !p.Paused) {
@@ -123,7 +133,8 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 
 	moved := !bytes.Equal(before.Prefix, p.Prefix) ||
 		!slices.ContainsFunc(p.Nodes, func(a string) bool { return slices.Contains(before.Nodes, a) })
-	samePause := before.Paused == p.Paused && before.PauseReason == p.PauseReason
+	samePause := before.Paused == p.Paused && before.PauseReason == p.PauseReason &&
+		before.PauseAcknowledged == p.PauseAcknowledged
 	if moved || before.metStranger() && samePause { // a pause or resume alone admits no stranger
 		batch.Delete(statusKey(p.Name))
 		if peerID := before.Status.B.Site; peerID != "" {
@@ -131,7 +142,8 @@ func (c *clusterHandle) setPartner(ctx context.Context, p Partner) error {
 		}
 	}
 
-	return c.meta.WithContext(ctx).Write(batch, nil)
+	_, err = c.meta.WriteIf(ctx, batch, skiff.IfVersion(partnerKey(p.Name), version))
+	return err
 }
 
 func (c *clusterHandle) checkNewPrefix(ctx context.Context, old, next []byte) error {

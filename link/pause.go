@@ -26,14 +26,35 @@ type pauseCause string
 
 const (
 	causeNewClusterID pauseCause = "this cluster was recovered or relocated"
+	causeRestore      pauseCause = "this cluster was restored from a backup"
 	causeRollback     pauseCause = "this cluster was rolled back, or is a copy of another one"
 )
 
 func (p *Partner) pauseFor(cause pauseCause) {
+	if p.PauseReason == "" {
+		p.PauseAcknowledged = p.Paused // a person's earlier pause still silences the alert
+	}
+
 	p.Paused = true
 	p.Accept = false // the consent was for the original
 	p.PauseReason = fmt.Sprintf("%s; unless its original still runs, continue with 'skiff link resume %s'",
 		cause, shell.Quote(p.Name))
+}
+
+// inheritPause prepares p to replace a stored partner. Only a caller that has seen the reason of an
+// automatic pause can end it.
+func (p *Partner) inheritPause(stored Partner) {
+	if stored.PauseReason != "" && p.PauseReason != stored.PauseReason {
+		p.Paused = true
+		p.PauseReason = stored.PauseReason
+		p.PauseAcknowledged = stored.PauseAcknowledged
+		p.Accept = p.Accept && stored.Accept
+	}
+
+	if !p.Paused {
+		p.PauseReason = ""
+		p.PauseAcknowledged = false
+	}
 }
 
 // pauseInBatch pauses all partners. The conditions hold while those are unchanged.

@@ -155,6 +155,28 @@ func TestOneResumeIsEnough(t *testing.T) {
 	}
 }
 
+// A program sets its partner at each start, and so also in a copy.
+func TestSetPartnerKeepsAnAutomaticPause(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		here, there, p := clustertest.New(t, 1, nil), skifftest.New(t, 1).Client(), paris()
+		p.Accept = true
+		require.NoError(t, addAndSync(t, here.Node(0).DB(), there, p))
+
+		here.Stop(0)
+		here.Recover(0)
+		db := startAgain(here)
+		for _, p.Paused = range []bool{false, true} {
+			if err := addAndSync(t, db, there, p); !errors.Is(err, link.ErrPaused) {
+				t.Errorf("with Paused %t: got %v, want ErrPaused", p.Paused, err)
+			}
+			if got := onlyPartner(t, db); !got.Paused || got.Accept || got.PauseAcknowledged {
+				t.Errorf("got %+v, want an unacknowledged pause, and no Accept", got.Partner)
+			}
+		}
+	})
+}
+
 // The link was added, with Accept, while its partner was down.
 func TestCopyPausesALinkThatNeverRan(t *testing.T) {
 	t.Parallel()

@@ -147,9 +147,10 @@ var metadataPrefixes = []string{
 	forgottenPrefix, clusterKey,
 }
 
-// Detach pauses all partners of a cluster, clears their Accept, and returns the names of those that
-// were not paused yet. It lets all copies expire, like [ExpireCopies], and deletes the replication
-// metadata. Call it after restoring a backup, before the cluster accepts writes.
+// Detach pauses all partners of a cluster with a [Partner.PauseReason], clears their Accept, and
+// returns the names of those that were not paused yet. It lets all copies expire, like [ExpireCopies],
+// and deletes the replication metadata. Call it after restoring a backup, before the cluster accepts
+// writes.
 //
 // Other clusters' links with it stop with [ErrStranger], and write nothing until the partner is added
 // again. Then the later change of each key wins. But a key that was deleted after the backup comes
@@ -161,7 +162,7 @@ func Detach(ctx context.Context, db *skiff.DB) (paused []string, err error) {
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads))
 	err = scanJSON(ctx, cluster, string(partnerKey("")), func(_ []byte, p Partner) error {
 		wasPaused := p.Paused
-		p.Paused, p.Accept = true, false // the consent was for the data before the restore
+		p.pauseFor(causeRestore)
 		_, err := cluster.putJSON(ctx, partnerKey(p.Name), &p)
 		if err == nil && !wasPaused {
 			paused = append(paused, p.Name)

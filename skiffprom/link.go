@@ -70,7 +70,8 @@ func (c *linkCollector) Collect(ch chan<- prometheus.Metric) {
 
 	for _, p := range partners {
 		sendGauge(ch, c.up, boolValue(p.Running()), p.Name)
-		sendGauge(ch, c.enabled, boolValue(!p.Paused || p.PauseReason != ""), p.Name)
+		pausedByPerson := p.Paused && (p.PauseReason == "" || p.PauseAcknowledged)
+		sendGauge(ch, c.enabled, boolValue(!pausedByPerson), p.Name)
 
 		// Status.A is the direction from this cluster to the partner, and Status.B the reverse.
 		// Current is zero while the lag is unknown.

@@ -316,3 +316,26 @@ func TestLinks(t *testing.T) {
 		t.Errorf("a partner without anything: got %v, want a nonzero skiff_link_behind_versions", metrics)
 	}
 }
+
+func TestOnlyAPersonsPauseDisablesALink(t *testing.T) {
+	t.Parallel()
+	db := startNode(t).DB()
+	nodes := []string{"/ip4/127.0.0.1/tcp/1"}
+	require.NoError(t, link.SetPartner(t.Context(), db, link.Partner{Name: "paris", Nodes: nodes}))
+	require.NoError(t, link.SetPartner(t.Context(), db, link.Partner{Name: "rome", Nodes: nodes, Paused: true}))
+	_, err := link.Detach(t.Context(), db)
+	require.NoError(t, err)
+
+	metrics := gather(t, NewLinks(db))
+	if value(metrics["skiff_link_enabled paris"]) != 1 || value(metrics["skiff_link_enabled rome"]) != 0 {
+		t.Errorf("after a restore: got %v, want only paris to be enabled", metrics)
+	}
+
+	partners, err := link.Partners(t.Context(), db)
+	require.NoError(t, err)
+	partners[0].PauseAcknowledged = true
+	require.NoError(t, link.SetPartner(t.Context(), db, partners[0].Partner))
+	if enabled := value(gather(t, NewLinks(db))["skiff_link_enabled paris"]); enabled != 0 {
+		t.Errorf("after a person's pause: skiff_link_enabled is %v, want 0", enabled)
+	}
+}

@@ -411,7 +411,9 @@ func newLinkPauseCmd(e *cli.Env) *cobra.Command {
 		Use:   "pause NAME",
 		Short: "Pause a link",
 		Long: `Pause the link with a partner until 'skiff link resume'. It stops within a
-second or two.`,
+second or two.
+
+If the cluster has paused the link by itself, this only ends the alert.`,
 		Example: `  skiff link pause paris`,
 	})
 }
@@ -423,9 +425,9 @@ func newLinkResumeCmd(e *cli.Env) *cobra.Command {
 		Long: `Resume a paused link. It catches up on all writes that both clusters accepted
 meanwhile.
 
-A cluster pauses its links by itself if it was recovered, relocated, rolled back
-or copied. Do not resume them in a copy whose original still runs: the copy's
-writes and deletions would reach the partner, and through it the original.`,
+A cluster pauses its links by itself if it was restored, recovered, relocated,
+rolled back or copied. Do not resume them in a copy whose original still runs:
+its writes and deletions would reach the partner, and through it the original.`,
 		Example: `  skiff link resume paris`,
 	})
 }
@@ -441,8 +443,8 @@ func newLinkSetPausedCmd(e *cli.Env, paused bool, cmd *cobra.Command) *cobra.Com
 				return err
 			}
 			p.Paused = paused
-			p.PauseReason = "" // a person has decided
-			return link.SetPartner(ctx, db, p)
+			p.PauseAcknowledged = paused && p.PauseReason != ""
+			return link.SetPartner(ctx, db, p) // only a resume clears the reason
 		})
 	}
 	return cmd

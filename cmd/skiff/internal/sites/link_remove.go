@@ -20,7 +20,8 @@ func newLinkRemoveCmd(e *cli.Env) *cobra.Command {
 		Long: `Remove the link with a partner. Both clusters keep their data. Copies of keys
 with a TTL then expire at their deadlines, and copies of keys with a lease are
 deleted. For the partner's copies, the command connects to the partner. If that
-fails, the link is only paused, until you repeat the command.
+fails, the link is only paused, until you repeat the command. If the cluster has
+paused the link by itself, the command leaves the partner alone.
 
 If you link the clusters again, they are checked like new ones. Keys that you
 have deleted here in the meantime are deleted in the partner only with --accept.`,

@@ -3,6 +3,8 @@ package sites_test
 import (
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/link"
 )
 
 // withRolledBackLink links the source with the target, and rolls the source back. Its link has found
@@ -39,12 +41,22 @@ func TestResumeAfterRollback(t *testing.T) {
 	})
 }
 
-func TestPauseByAPersonClearsTheReason(t *testing.T) {
+func TestPauseInACopyOnlyEndsTheAlert(t *testing.T) {
 	withRolledBackLink(t, func(s twoSites, here string) {
 		s.ok("link", "pause", "paris", here)
-		if got := s.ok("link", "status", here); !strings.HasSuffix(got, " paused\n") {
-			s.t.Errorf("the status is %q, want 'paused' without a reason", got)
+		partners, err := link.Partners(s.t.Context(), s.source.DB(0))
+		if err != nil || !partners[0].PauseAcknowledged {
+			s.t.Errorf("got %+v, %v, want an acknowledged pause", partners, err)
 		}
+
+		for _, command := range []string{"sync", "remove"} {
+			if r := s.run(s.t.Context(), "link", command, "paris", here); !strings.Contains(r.Stderr, "rolled back") {
+				s.t.Errorf("link %s: got %+v, want a refusal with 'rolled back'", command, r)
+			}
+		}
+
+		s.ok("link", "resume", "paris", here)
+		s.ok("link", "sync", "paris", here)
 	})
 }
 
