@@ -215,6 +215,33 @@ func TestRecoveredClusterTakesANewSiteIDAtOnce(t *testing.T) {
 	})
 }
 
+// No leader serves links here, so Add is the first to see the recovery.
+func TestAdditionAfterARecoveryIsKept(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		here, there := clustertest.New(t, 1, nil), skifftest.New(t, 1).Client()
+		add(t, here.Node(0).DB(), "k", 5)
+		syncPairs(t, link.Options{}, here.Node(0).DB(), there)
+
+		here.Stop(0)
+		copied := t.TempDir()
+		require.NoError(t, os.CopyFS(copied, os.DirFS(here.DirOf(0))))
+		db := startAgain(here)
+		add(t, db, "k", 10)
+		syncPairs(t, link.Options{}, db, there)
+		here.Stop(0)
+
+		require.NoError(t, errors.Join(os.RemoveAll(here.DirOf(0)), os.Rename(copied, here.DirOf(0))))
+		here.Recover(0)
+		db = startAgain(here)
+		add(t, db, "k", 1)
+		syncPairs(t, link.Options{}, db, there)
+		if sum, err := link.Sum(value(t, there, "k")); err != nil || sum != 16 {
+			t.Errorf("the sum is %d, %v, want 16", sum, err)
+		}
+	})
+}
+
 func TestOrdinaryEventsPauseNothing(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()

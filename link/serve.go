@@ -84,8 +84,8 @@ func (r *partnerRunner) listUnpaused(ctx context.Context) (map[string]Partner, e
 	return active, nil
 }
 
-// bindOnce gives a recovered cluster its new site id before any link runs, because [Add] uses that id
-// too. It writes nothing to a cluster without links. One success is enough, since a running node keeps
+// bindOnce stores a recovered cluster's new site id and its pause at once, because programs of 0.20.0
+// do not. It writes nothing to a cluster without links. One success is enough, since a running node keeps
 // its cluster ID. After a failure, a link that starts repeats the step, and reports the error.
 func (r *partnerRunner) bindOnce(ctx context.Context, hasPartners bool) {
 	if r.isBound {

@@ -62,7 +62,8 @@ func (c counter) entryNameOf(siteID string) string {
 // Add adds n, which can be negative, to a CRDT counter, and returns the sum. An absent key counts
 // as 0. [Latest] and [Counters] merge it. The caller needs the admin permission.
 func Add(ctx context.Context, db *skiff.DB, key []byte, n int64) (sum int64, err error) {
-	cluster, err := openCluster(ctx, db)
+	// Under its old site id, a recovered cluster would count up from an entry that partners have passed.
+	cluster, err := openBoundCluster(ctx, db)
 	if err != nil {
 		return 0, wrap("add", err)
 	}
