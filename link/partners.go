@@ -75,8 +75,11 @@ func SetPartner(ctx context.Context, db *skiff.DB, p Partner) error {
 		return wrap("set partner", fmt.Errorf("the name %q is not valid UTF-8", p.Name))
 	}
 
-	if err := bindToCluster(ctx, db); err != nil { // a later call would undo a resume
-		return wrap("set partner", err)
+	// A later bindToCluster would undo a resume. A pause must work on full disks, which refuse its write.
+	if !p.Paused {
+		if err := bindToCluster(ctx, db); err != nil {
+			return wrap("set partner", err)
+		}
 	}
 
 	cluster := newClusterHandle(db.WithConsistency(skiff.LinearizableReads)) // the reads decide the write

@@ -279,3 +279,23 @@ func TestOrdinaryEventsPauseNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestPauseOnFullDisksAfterAnUpgrade(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		here, p := skifftest.New(t, 1), paris()
+		db := here.Client()
+		require.NoError(t, link.SetPartner(t.Context(), db, p))
+		require.NoError(t, db.Extension("link").Delete([]byte("cluster"), nil)) // 0.20.0 has none
+		here.SetDiskFree(0, 900<<10)
+		time.Sleep(5 * time.Second)
+		if err := db.Put([]byte("k"), nil, nil); err == nil {
+			t.Fatal("the disk is not full")
+		}
+
+		p.Paused = true
+		if err := link.SetPartner(t.Context(), db, p); err != nil {
+			t.Errorf("the pause fails: %v", err)
+		}
+	})
+}
