@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -156,14 +157,16 @@ func (c *clusterHandle) tryBind(ctx context.Context) error {
 // isInherited reports whether the link metadata was written under another ID than clusterID. bound is
 // the value of clusterKey.
 func (c *clusterHandle) isInherited(ctx context.Context, bound []byte, clusterID string) (bool, error) {
-	if bound != nil {
-		return string(bound) != clusterID, nil
+	if string(bound) == clusterID {
+		return false, nil
 	}
 
-	// 0.20.0 and earlier stored the ID only in the cursors. That of a removed link can be outdated.
-	var hasOwn, hasOther bool
+	// 0.20.0 and earlier store the ID only in the cursors, so bound can be missing, or outdated after a
+	// downgrade. The cursor of a removed link can be outdated too.
+	hasOwn, hasOther := false, bound != nil
 	err := scanJSON(ctx, c, progressPrefix, func(_ []byte, p progress) error {
-		if id, _, hasCursor := strings.Cut(string(p.Cursor), ":"); hasCursor {
+		latest := cmp.Or(p.Ahead, &p.position)
+		if id, _, hasCursor := strings.Cut(string(latest.Cursor), ":"); hasCursor {
 			hasOwn = hasOwn || id == clusterID
 			hasOther = hasOther || id != clusterID
 		}

@@ -255,6 +255,9 @@ func TestOrdinaryEventsPauseNothing(t *testing.T) {
 			do   func()
 		}{
 			{name: "an upgrade", do: func() { require.NoError(t, db.Extension("link").Delete([]byte("cluster"), nil)) }},
+			{name: "an upgrade after 0.20.0 has relocated the cluster", do: func() {
+				require.NoError(t, db.Extension("link").Put([]byte("cluster"), []byte("an earlier ID"), nil))
+			}},
 			{name: "an election", do: func() { here.Transfer((here.WaitLeader() + 1) % 3) }},
 			{name: "a lost disk", do: func() { here.Kill(0); here.Wipe(0); here.Restart(0); here.Settle(0) }},
 			{name: "a power cut", do: func() {
