@@ -240,7 +240,7 @@ func TestPauseWithANewPrefixEndsTheLinkToo(t *testing.T) {
 
 // 0.19.0 removed a link by deleting its partner and its status.
 func TestCleanupAfterAnUnmarkedRemovalNeedsAccept(t *testing.T) {
-	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
+	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		here, there, p := dbs[0], dbs[1], paris()
 		put(t, there, "k", "1")
 		require.NoError(t, addAndSync(t, here, there, p))
@@ -251,6 +251,8 @@ func TestCleanupAfterAnUnmarkedRemovalNeedsAccept(t *testing.T) {
 
 		wantPlanError(t, addAndSync(t, here, there, p))
 		wantPlanError(t, addAndSync(t, there, here, p))
+		require.NoError(t, link.Renew(ctx, here))
+		wantPlanError(t, link.SyncPartner(ctx, here, there, p))
 		wantContent(t, dbs[1:], pairs{"k": "1"})
 
 		p.Accept = true

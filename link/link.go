@@ -386,7 +386,9 @@ func (l *link) wasRemoved(ctx context.Context) (bool, error) {
 	// 0.19.0 and earlier left no mark of a removal. It shows only in that no link has run since the
 	// partner was stored, and that no partner knows the peer.
 	progressVersion := l.local.seen.get(peerKey(progressPrefix, l.remote.id, l.options.Prefix))
-	if progressVersion >= l.options.partnerVersion {
+	hasCursor := l.local.progress.Cursor != "" // replaceSiteID writes the progress too, but without one
+	hasRunSince := hasCursor && progressVersion >= l.options.partnerVersion
+	if l.options.partnerVersion == 0 || hasRunSince {
 		return false, nil
 	}
 	for _, cluster := range l.clusters() {
