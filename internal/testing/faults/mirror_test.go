@@ -246,7 +246,7 @@ func (m *mirrorTest) clone(ctx context.Context) bool {
 	defer cancel()
 	_, copying, err := m.copied(ctx)
 	return err == nil && !copying &&
-		mirror.Run(ctx, m.source, mirror.Cluster(m.staging), mirror.Options{Once: true, OnDifference: mirror.Replace}) == nil
+		mirror.Run(ctx, m.source, mirror.Cluster(m.staging), mirror.Options{Once: true, MaxDeleted: 1}) == nil
 }
 
 // mirrorSecondSource mirrors the staging cluster into the same range by mistake, while the mirror of the source runs.
