@@ -275,7 +275,7 @@ func (d *delivery) writeAndPrefetch(
 func (d *delivery) loadPosition(ctx context.Context, eventPart part) error {
 	p, err := readPosition(ctx, d.db, eventPart.positionKey())
 	if err == nil {
-		err = d.checkReceipt(eventPart, &p)
+		err = d.checkReceipt(ctx, eventPart, p)
 	}
 	if err == nil {
 		d.part, d.position = eventPart, &p
@@ -432,6 +432,10 @@ func (d *delivery) finishPart(ctx context.Context, finished part) error {
 		if err != nil {
 			return err
 		}
+	}
+
+	if err := d.noteClosedPosition(ctx); err != nil {
+		return err
 	}
 
 	d.position = nil

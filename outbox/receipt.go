@@ -1,7 +1,9 @@
 package outbox
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -17,6 +19,11 @@ import (
 type receipt struct {
 	Cluster string `json:"cluster"` // its ID
 	Last    uint64 `json:"last"`    // sequence number of the event
+
+	// These describe the event's part, which the spool removes once it is delivered.
+	PositionKey []byte `json:"position_key"`
+	First       uint64 `json:"first"`
+
 	// KeptUntil is the time, in Unix seconds, before which the position neither expires nor is
 	// removed for its age. It is 0 if that is unknown.
 	KeptUntil int64 `json:"kept_until,omitempty"`
@@ -24,7 +31,12 @@ type receipt struct {
 
 // noteReceipt notes that the position of the current part covers an event.
 func (d *delivery) noteReceipt(ctx context.Context, last spooledEvent) {
-	d.receipt = receipt{Cluster: d.clusterID, Last: last.number}
+	d.receipt = receipt{
+		Cluster:     d.clusterID,
+		Last:        last.number,
+		PositionKey: d.part.positionKey(),
+		First:       d.part.first,
+	}
 	if d.positionsArePermanent(ctx) {
 		d.receipt.KeptUntil = time.Unix(0, last.time).Add(positionRetention).Unix()
 	}
@@ -34,23 +46,55 @@ func (d *delivery) noteReceipt(ctx context.Context, last spooledEvent) {
 // the cluster once per connection, because a handle does not show its TTL.
 func (d *delivery) positionsArePermanent(ctx context.Context) bool {
 	if d.expiring == nil {
-		ctx, cancel := context.WithTimeout(ctx, slowAfter/2)
-		defer cancel()
-		get := ttlhook.Get[*skiff.DB, skiff.Change]().Get
-		if stored, err := get(d.db.Extension(positionExtension), ctx, d.part.positionKey()); err == nil {
-			d.expiring = new(stored.Expiry != skiff.ExpiryNone)
+		if expires, err := d.positionExpires(ctx); err == nil {
+			d.expiring = &expires
 		}
 	}
 	return d.expiring != nil && !*d.expiring
 }
 
-// checkReceipt counts the events of a part as lost that were delivered, but that its position no longer
-// covers. They are gone from the spool, so they cannot be sent again.
-func (d *delivery) checkReceipt(eventPart part, p *position) error {
-	r, receiptPart := d.spool.lastReceipt()
-	remaining := max(p.Last, eventPart.first-1) // the last event that is not lost
-	if receiptPart != eventPart || remaining >= r.Last {
+// positionExpires reports whether the stored position of the current part has a TTL or a lease.
+func (d *delivery) positionExpires(ctx context.Context) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, slowAfter/2)
+	defer cancel()
+
+	get := ttlhook.Get[*skiff.DB, skiff.Change]().Get
+	stored, err := get(d.db.Extension(positionExtension), ctx, d.part.positionKey())
+	return stored.Expiry != skiff.ExpiryNone, err
+}
+
+// noteClosedPosition clears the receipt's KeptUntil if closing the current part may have given its
+// position a TTL. A later Open closes it, and can have another handle than the one that delivered.
+func (d *delivery) noteClosedPosition(ctx context.Context) error {
+	r := d.spool.lastReceipt()
+	if r.KeptUntil == 0 || !bytes.Equal(r.PositionKey, d.part.positionKey()) {
 		return nil
+	}
+	if expires, err := d.positionExpires(ctx); err == nil && !expires {
+		return nil
+	}
+
+	r.KeptUntil = 0
+	return d.spool.lowerReceipt(r, 0 /* lost */)
+}
+
+// checkReceipt counts the events of the receipt's part as lost that its position no longer covers. They
+// are gone from the spool, so they cannot be sent again. p is the position of eventPart.
+func (d *delivery) checkReceipt(ctx context.Context, eventPart part, p position) (err error) {
+	r := d.spool.lastReceipt()
+	if r.PositionKey == nil || r.Last < r.First { // no delivered event is left to lose
+		return nil
+	}
+
+	if !bytes.Equal(r.PositionKey, eventPart.positionKey()) {
+		p, err = readPosition(ctx, d.db, r.PositionKey)
+	}
+	if errors.Is(err, skiff.ErrDenied) { // an earlier Open can have had another prefix and role
+		return nil
+	}
+	remaining := max(p.Last, r.First-1) // the last event that is not lost
+	if err != nil || remaining >= r.Last {
+		return err
 	}
 
 	// A missing position proves no loss if it may have expired, or was in an unrelated cluster.
@@ -72,12 +116,10 @@ func (d *delivery) checkReceipt(eventPart part, p *position) error {
 	return nil
 }
 
-// lastReceipt returns the latest receipt, and the part of its event.
-func (s *spool) lastReceipt() (receipt, part) {
+func (s *spool) lastReceipt() receipt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p, _ := s.partAt(s.dropped.Receipt.Last)
-	return s.dropped.Receipt, p
+	return s.dropped.Receipt
 }
 
 // lowerReceipt replaces the receipt, and counts events as lost. It is atomic, so they count once.

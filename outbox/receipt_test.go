@@ -16,13 +16,17 @@ import (
 func TestOutboxCountsWhatTheClusterHasLost(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		before []string // the events that survive
-		reopen bool
+		before  []string // the events that survive
+		reopen  bool
+		idleRun bool // a run without events precedes the rollback
 	}{
 		"while open":                {before: []string{"kept"}},
 		"while closed":              {before: []string{"kept"}, reopen: true},
 		"with the whole position":   {},
 		"with the position, closed": {reopen: true},
+		"in an idle run":            {before: []string{"kept"}, idleRun: true},
+		"after an idle run":         {before: []string{"kept"}, idleRun: true, reopen: true},
+		"with the position, idle":   {idleRun: true, reopen: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, c *skifftest.Cluster) {
@@ -38,6 +42,11 @@ func TestOutboxCountsWhatTheClusterHasLost(t *testing.T) {
 				put(t, b, "lost", "lost")
 				flushed(t, b)
 
+				if test.idleRun {
+					closed(t, b)
+					b = p.open(o)
+					time.Sleep(time.Minute)
+				}
 				if test.reopen {
 					closed(t, b)
 				}
@@ -84,6 +93,26 @@ func TestExpiredPositionIsNoLoss(t *testing.T) {
 				t.Errorf("%d events count as lost, want 0", lost)
 			}
 			time.Sleep(3 * time.Minute)
+		}
+	})
+}
+
+// A run whose handle has a TTL closes the permanent position of the previous run.
+func TestExpiryOfAClosedPositionIsNoLoss(t *testing.T) {
+	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
+		p := newPlace(t, c)
+		b := p.open(Options{})
+		put(t, b, "e")
+		flushed(t, b)
+		closed(t, b)
+
+		connect := func(context.Context) (*skiff.DB, error) { return c.Node(0).DB().WithTTL(time.Minute), nil }
+		b, err := open("here", p.files, connect, Options{})
+		require.NoError(t, err)
+		time.Sleep(5 * time.Minute)
+		closed(t, b)
+		if lost := b.Status().Lost; lost != 0 {
+			t.Errorf("%d events count as lost, want 0", lost)
 		}
 	})
 }

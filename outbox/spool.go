@@ -2,7 +2,6 @@ package outbox
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -246,7 +245,9 @@ func (s *spool) dropUntil(last uint64, events []spooledEvent, r receipt) error {
 	dropped.Count += passed
 	dropped.Lost += lost
 	dropped.Last = last
-	dropped.Receipt = cmp.Or(r, dropped.Receipt)
+	if r.Last != 0 {
+		dropped.Receipt = r
+	}
 	b.Put(droppedKey, encodeCounters(dropped))
 
 	startCompaction := false
