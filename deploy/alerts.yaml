@@ -209,7 +209,7 @@ groups:
           severity: warning
         annotations:
           summary: The link of {{ $labels.job }}{{ with $labels.group }}/{{ . }}{{ end }} with {{ $labels.partner }} does not replicate all writes
-          description: '"skiff link status" has the reason. A cluster that was recovered, relocated, rolled back or copied pauses its links until "skiff link resume".{{ if $labels.group }} "skiff serve" runs links only in the groups of --trusted-group.{{ end }}'
+          description: '"skiff link status" has the reason. A cluster that was restored, recovered, relocated, rolled back or copied pauses its links until "skiff link resume".{{ if $labels.group }} "skiff serve" runs links only in the groups of --trusted-group.{{ end }}'
           runbook_url: https://github.com/skiffdb/skiff/blob/main/docs/operations.md#a-link-has-stalled
       - alert: SkiffMirrorStalled
         expr: |
