@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/base/duration"
 	"github.com/skiffdb/skiff/internal/base/problem"
 	"github.com/skiffdb/skiff/internal/rpc/address"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 )
 
@@ -127,6 +128,7 @@ func checkPaths(name string, paths ...string) error {
 	for _, path := range paths {
 		trimmed := strings.TrimSpace(path)
 		absolute, _, _ := datadir.Meanings(path) // empty after an error, which the path's user reports
+		absolute = secure.Redact(absolute)       // a variable may have a file's content instead of its name
 
 		switch {
 		case strings.IndexAny(trimmed, `"'`) == 0, strings.Contains(path, " #"), strings.Contains(path, "\t#"):
@@ -142,10 +144,12 @@ func checkPaths(name string, paths ...string) error {
 }
 
 // withLimitVariables adds the environment variables of the size limits that err names, or those that
-// allow a network address. It returns other errors unchanged.
+// answer a demand for TLS. It returns other errors unchanged.
 func withLimitVariables(err error) error {
-	if option, ok := errors.AsType[*skiff.OptionError](err); ok && option.Field == "TLS" {
-		return fmt.Errorf("%w; the variables are SKIFF_SECRET_FILE and SKIFF_INSECURE=true", err)
+	if option, ok := errors.AsType[*skiff.OptionError](err); ok {
+		if option.Field == "TLS" || option.Field == "TLS.SecretFile" {
+			return fmt.Errorf("%w; the variables are SKIFF_SECRET_FILE and SKIFF_INSECURE=true", err)
+		}
 	}
 
 	option, isOption := err.(*skiff.OptionError) //nolint:errorlint // it must keep its type

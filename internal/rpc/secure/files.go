@@ -77,10 +77,11 @@ func (c Config) load(previous *issuer) (_ *credentials, err error) {
 // prefixedCredential matches a secret or a token with a fingerprint, also one that was cut.
 var prefixedCredential = regexp.MustCompile(`skiff-(?:secret|token)-[A-Z2-7]{16}[A-Z2-7-]*`)
 
+const pemStart, pemStartInBase64 = "-----BEGIN ", "LS0tLS1CRUdJTi"
+
 // checkFileNames fails if a file's content is given as its name. Other errors would print that
 // name, which may be a private key.
 func checkFileNames(names ...string) error {
-	const pemStart, pemStartInBase64 = "-----BEGIN ", "LS0tLS1CRUdJTi"
 	for _, name := range names {
 		if strings.Contains(name, pemStart) || strings.Contains(name, pemStartInBase64) {
 			return errors.New("a key or certificate is given instead of the name of its file")
