@@ -8,12 +8,15 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/web"
@@ -80,6 +83,43 @@ func TestFailedTokenCheckDoesNotDecideAccess(t *testing.T) {
 		c.Start(0)
 		wantStatusWithToken(t, gateway, "GET /kv/k", token, http.StatusOK)
 		wantStatusWithToken(t, gateway, "GET /kv/k", "login", http.StatusUnauthorized)
+	})
+}
+
+func TestWatchEndsWithTheSecretOfItsToken(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		old, newest := secure.NewSecret(), secure.NewSecret()
+		file := filepath.Join(t.TempDir(), "secret")
+		setSecrets := func(text string) {
+			require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
+			time.Sleep(30 * time.Second)
+		}
+		setSecrets(old)
+		c := clustertest.Prepare(t, 1, func(o *skiff.Options) { o.TLS = &skiff.TLS{SecretFile: file} })
+		c.StartAll()
+		db := c.Node(0).DB()
+		clustertest.GrantAllKeys(t, db)
+
+		watchWithNewToken := func() <-chan int {
+			token, err := db.Cluster().NewToken(t.Context(), "app")
+			require.NoError(t, err)
+			ended := make(chan int, 1)
+			go func() { ended <- callWithToken(t.Context(), web.Handler(db, web.Options{}), "GET /watch", token).Code }()
+			return ended
+		}
+
+		ofOld := watchWithNewToken()
+		setSecrets(old + "\n" + newest)
+		ofNewest := watchWithNewToken()
+		if len(ofOld) > 0 {
+			t.Fatalf("the watch has ended with the status %d, want it to run while its secret is trusted", <-ofOld)
+		}
+
+		setSecrets(newest)
+		if len(ofOld) != 1 || len(ofNewest) != 0 {
+			t.Errorf("ended: got %d with the old token and %d with the new one, want 1 and 0", len(ofOld), len(ofNewest))
+		}
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/addon/records"
+	"github.com/skiffdb/skiff/internal/base/syncutil"
 )
 
 // watch sends each commit as a server-sent event. The event's id is the cursor. An EventSource
@@ -35,6 +36,10 @@ func (q *request) watch(w http.ResponseWriter) error {
 	ctx, cancel := untilShutdown(q.Context())
 	defer cancel()
 	q.Request = q.WithContext(ctx)
+
+	if token, ok := bearerToken(q.Request); ok && q.s.options.DB == nil {
+		go q.s.recheckToken(ctx, token, cancel)
+	}
 
 	out := newStream(w, q.streamType())
 	w.Header().Set("X-Accel-Buffering", "no") // keeps nginx from buffering events
@@ -69,6 +74,20 @@ func (q *request) watch(w http.ResponseWriter) error {
 		return nil // an EventSource reconnects
 	}
 	return q.askToReconnect(w, err)
+}
+
+// recheckEvery is the interval at which the token of a watch is checked.
+const recheckEvery = 10 * time.Second
+
+// recheckToken calls onInvalid once an access token is invalid, unless ctx is done first. A handle
+// from AsToken notices a revocation, but not the deletion of its token's secret.
+func (s *service) recheckToken(ctx context.Context, token string, onInvalid func()) {
+	for range syncutil.Every(ctx, recheckEvery) {
+		if _, err := s.db.AsToken(ctx, token); isInvalidToken(err) {
+			onInvalid()
+			return
+		}
+	}
 }
 
 // askToReconnect turns a temporary error (503) into an event stream that only has a retry hint. An

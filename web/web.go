@@ -62,7 +62,8 @@ type Options struct {
 	//
 	// By default, a caller has the permissions of its access token ("Authorization: Bearer", see
 	// [skiff.Cluster.NewToken]), or else of its certificate's role, or else of Anonymous. An unknown
-	// token gets 401.
+	// token gets 401. A watch ends once its token is invalid. DB is called only once per request, so
+	// a watch with its handle outlives a rotation of the secret.
 	DB func(*http.Request) (*skiff.DB, error)
 
 	// Anonymous is the handle for requests with neither a token nor a certificate, such as
@@ -184,11 +185,16 @@ func (s *service) withToken(ctx context.Context, token string) (*skiff.DB, error
 	defer cancel()
 
 	db, err := s.db.AsToken(ctx, token)
-	ownCredentialsRefused := errors.Is(err, skiff.ErrPeerRefused)
-	if errors.Is(err, skiff.ErrDenied) && !ownCredentialsRefused {
+	if isInvalidToken(err) {
 		return nil, &statusError{http.StatusUnauthorized, err}
 	}
 	return db, err
+}
+
+// isInvalidToken reports whether an error of [skiff.DB.AsToken] is about the caller's token.
+func isInvalidToken(err error) bool {
+	ownCredentialsRefused := errors.Is(err, skiff.ErrPeerRefused)
+	return errors.Is(err, skiff.ErrDenied) && !ownCredentialsRefused
 }
 
 // service implements the handler.
