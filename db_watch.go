@@ -184,7 +184,8 @@ func ProgressEvery(d time.Duration) WatchOption { return func(o *watchOptions) {
 // is done, the node stops, the caller loses its read permission, or the history was truncated
 // ([ErrCompacted]). Once ctx is done, it delivers no further commit, even if some are buffered. A
 // client that loses its node resumes on another node without an error. If every node refuses the
-// client's credentials, the watch fails with [ErrDenied].
+// client's credentials, the watch fails with [ErrDenied]. It waits a minute for unreachable nodes
+// after the first refusal.
 //
 // The history is the Raft log. A slow watch never blocks writes; it catches up from the log. The
 // read consistency of db has no effect.

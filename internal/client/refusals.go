@@ -2,8 +2,11 @@ package client
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"time"
 
+	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/problem"
 )
 
@@ -14,7 +17,8 @@ import (
 type endOnRefusalKey struct{}
 
 // EndOnRefusal returns a context whose requests fail with errs.ErrDenied once every known node has
-// refused the client's credentials. It has no effect below [RetryRefusals].
+// refused the client's credentials, or some have and the others stay unreachable for refusalTimeout.
+// It has no effect below [RetryRefusals].
 func EndOnRefusal(ctx context.Context) context.Context {
 	if ctx.Value(endOnRefusalKey{}) != nil {
 		return ctx
@@ -35,23 +39,40 @@ func IsCredentialRefusal(err error) bool {
 		problem.TLSRequired, problem.TLSUnused)
 }
 
-// refusals lists the nodes that have refused the credentials during one request.
-type refusals []string
+// refusalTimeout is how long a request waits for the unreachable nodes after the others have refused
+// the client. A node may be gone for good, but one that restarts may accept the client.
+const refusalTimeout = time.Minute
+
+// refusals has the refusals of the credentials during one request, since a node last accepted them.
+type refusals struct {
+	nodes []string
+	first time.Time
+}
 
 // add records the error of an attempt at a node.
 func (r *refusals) add(node string, err error) {
-	if IsCredentialRefusal(err) && !slices.Contains(*r, node) {
-		*r = append(*r, node)
+	wasAccepted := !errors.Is(err, errs.ErrUnreachable) && !errors.Is(err, errs.ErrPeerRefused)
+	switch {
+	case wasAccepted:
+		*r = refusals{}
+	case IsCredentialRefusal(err) && !slices.Contains(r.nodes, node):
+		if len(r.nodes) == 0 {
+			r.first = time.Now()
+		}
+		r.nodes = append(r.nodes, node)
 	}
 }
 
 // endsRequest reports whether a request must give up after its refusals.
 func (c *Client) endsRequest(ctx context.Context, r refusals) bool {
-	if len(r) == 0 || ctx.Value(endOnRefusalKey{}) != true {
+	if len(r.nodes) == 0 || ctx.Value(endOnRefusalKey{}) != true {
 		return false
+	}
+	if time.Since(r.first) >= refusalTimeout {
+		return true
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return !slices.ContainsFunc(c.nodes, func(node string) bool { return !slices.Contains(r, node) })
+	return !slices.ContainsFunc(c.nodes, func(node string) bool { return !slices.Contains(r.nodes, node) })
 }

@@ -61,6 +61,31 @@ func TestWatchEndsOnceEveryNodeRefuses(t *testing.T) {
 	})
 }
 
+func TestRefusedWatchEndsAlthoughANodeIsDown(t *testing.T) {
+	t.Parallel()
+	clustertest.Bubble(t, func(t *testing.T) {
+		old, newest := secure.NewSecret(), secure.NewSecret()
+		c := startWithSecrets(t, old)
+		clustertest.GrantAllKeys(t, c.Node(0).DB())
+		failure := watchUntilError(t.Context(), c.dial(t, skiff.DialOptions{Token: c.newToken()}))
+		c.setSecrets(t, old, newest)
+
+		c.Stop(2)
+		c.setSecrets(t, newest)
+		if len(failure) > 0 {
+			t.Fatalf("while the stopped node may be restarting: got %v, want no error", <-failure)
+		}
+
+		time.Sleep(time.Minute)
+		if len(failure) == 0 {
+			t.Fatal("the watch still runs, want ErrDenied")
+		}
+		if err := <-failure; !errors.Is(err, skiff.ErrDenied) {
+			t.Errorf("got %v, want ErrDenied", err)
+		}
+	})
+}
+
 func TestCachesAndMirrorsWaitForANewToken(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
