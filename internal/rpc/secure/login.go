@@ -73,7 +73,12 @@ func (l *Layer) reloadToken() error {
 	if err != nil {
 		return err
 	}
-	if !l.config.hasFiles() && !HasFingerprint(token) {
+
+	switch {
+	case HasFingerprint(token):
+	case !bareTokenFormat.MatchString(token): // a placeholder, or the error of the command that writes the file
+		return fmt.Errorf("%s has no access token", l.tokens.file)
+	case !l.config.hasFiles():
 		return fmt.Errorf("the token in %s needs CAFile (--tls-ca)", l.tokens.file)
 	}
 
