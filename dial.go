@@ -34,7 +34,8 @@ type DialOptions struct {
 
 	// TokenFile names a file with the access token, instead of Token. It is read again for each
 	// connection, so a token can be rotated without a restart. Connections with the previous token
-	// close within 30 s, and reconnect. While the file has no usable token, the previous one is used.
+	// close within 30 s, and reconnect; their open snapshots and iterators fail with [ErrViewLost].
+	// While the file has no usable token, the previous one is used.
 	TokenFile string
 
 	// RPCTimeout is as in [Options]. If a node does not respond to a request for about this long,

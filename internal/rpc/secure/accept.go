@@ -21,7 +21,9 @@ type Accepted struct {
 	stream   io.ReadWriter // what Read and Write use: TLS, or the plaintext connection
 	tls      *tls.Conn     // nil for a plaintext connection
 	secrets  []string      // the fingerprints that were trusted at the handshake
-	recheck  recheck
+
+	recheck      recheck // of the peer's certificate
+	tokenRecheck recheck // of the secret that its access token names
 }
 
 // Accept wraps an inbound connection. It does no I/O.
@@ -62,6 +64,7 @@ func (a *Accepted) Handshake() error {
 // Close implements net.Conn.
 func (a *Accepted) Close() error {
 	a.recheck.stop()
+	a.tokenRecheck.stop()
 	return a.Conn.Close()
 }
 
@@ -92,7 +95,12 @@ func (a *Accepted) CheckMember(addr string) error {
 
 // CheckToken returns an error if the peer's access token names a secret that is not trusted. The
 // connection closes if that secret is deleted later.
-func (a *Accepted) CheckToken(token string) error { return CheckFingerprint(token, a.secrets) }
+func (a *Accepted) CheckToken(token string) error {
+	if secret := fingerprintOf(token); slices.Contains(a.secrets, secret) {
+		a.tokenRecheck.start(a.layer, &peer{secrets: []string{secret}}, a.Conn)
+	}
+	return CheckFingerprint(token, a.secrets)
+}
 
 // Read implements net.Conn.
 func (a *Accepted) Read(b []byte) (int, error) {
@@ -153,7 +161,7 @@ func (l *Layer) HTTP(protocols ...string) *tls.Config {
 			SessionTicketsDisabled: true,
 			VerifyConnection: func(state tls.ConnectionState) error {
 				if c, ok := hello.Conn.(*recheckConn); ok {
-					c.recheck.start(l, l.inboundPeer(state, creds), c)
+					c.recheck.start(l, l.httpPeer(state, creds), c)
 				}
 				return nil
 			},

@@ -22,9 +22,8 @@ type peer struct {
 	roots   *x509.CertPool // the CAs of the latest successful verification
 	expires time.Time      // when that verification must be repeated; zero for a member
 
-	// secrets are the fingerprints that this node trusted at the handshake, if the peer is a client.
-	// The client may rely on any of them, to verify the node or in an access token. So it must
-	// reconnect once any is deleted.
+	// secrets are the fingerprints that the peer's access token may have. The peer must reconnect once
+	// any is deleted.
 	secrets []string
 
 	// token is this client's own, if it comes from a file. A connection keeps the permissions of its
@@ -55,6 +54,15 @@ func (l *Layer) inboundPeer(state tls.ConnectionState, creds *credentials) *peer
 	p := newPeer(state, creds)
 	if len(p.chain) == 0 || !l.hasMemberMark(p.chain[0]) {
 		p.expires = latestExpiry(state.VerifiedChains)
+	}
+	return p
+}
+
+// httpPeer is inboundPeer for HTTPS. This package does not see the tokens in the requests, so a client
+// without a certificate may rely on any secret.
+func (l *Layer) httpPeer(state tls.ConnectionState, creds *credentials) *peer {
+	p := l.inboundPeer(state, creds)
+	if len(p.chain) == 0 {
 		p.secrets = creds.secrets
 	}
 	return p

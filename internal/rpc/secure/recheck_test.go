@@ -45,9 +45,10 @@ func connectBy(t *testing.T, protocol string, client, server *Layer) (dialed, ac
 	if protocol == "https" {
 		return connectHTTPS(t, client, server)
 	}
-	dialed, accepted, err := connect(t, client, server)
+	dialed, secured, err := connect(t, client, server)
 	require.NoError(t, err)
-	return dialed, accepted
+	require.NoError(t, secured.CheckToken(TokenOf(dialed)))
+	return dialed, secured
 }
 
 func TestOpenConnectionsAreRechecked(t *testing.T) {
@@ -194,5 +195,43 @@ func TestConnectionWithATokenEndsWithItsSecret(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func TestReissuedCredentialsOutliveTheOldSecret(t *testing.T) {
+	old, newest := NewSecret(), NewSecret()
+	ca, err := authorityOf(newest)
+	require.NoError(t, err)
+
+	withToken := func(t *testing.T) *Layer { return pinned(t, layerWith(t, newest).NewToken()) }
+	withCertificate := func(t *testing.T) *Layer {
+		pair, err := ca.Client("app", time.Hour)
+		require.NoError(t, err)
+		files := write(t, t.TempDir(), pair)
+		require.NoError(t, os.WriteFile(files.CAFile, ca.PEM(), 0o600))
+		return newLayer(t, files)
+	}
+
+	for _, test := range []struct {
+		name, protocol string
+		client         func(*testing.T) *Layer
+	}{
+		{"token", "skiff", withToken},
+		{"certificate", "skiff", withCertificate},
+		{"certificate", "https", withCertificate},
+	} {
+		t.Run(test.name+"/"+test.protocol, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				server := layerWith(t, old, newest)
+				dialed, accepted := connectBy(t, test.protocol, test.client(t), server)
+				defer accepted.Close()
+				defer dialed.Close()
+
+				require.NoError(t, os.Rename(secretFile(t, newest), server.config.SecretFile))
+				if !staysOpen(t, dialed) {
+					t.Error("the connection has closed, want it open")
+				}
+			})
+		})
 	}
 }
