@@ -43,3 +43,32 @@ func TestProtocolsOfHTTP(t *testing.T) {
 		_ = near.Close()
 	}
 }
+
+// loopbackConn is a connection that was accepted at 127.0.0.1.
+type loopbackConn struct{ net.Conn }
+
+func (loopbackConn) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
+
+// A CA with name constraints must permit every address in a certificate.
+func TestHTTPSCertificateHasTheMembersAddressOnlyBehindNAT(t *testing.T) {
+	wantNamed := map[string]bool{"203.0.113.77": true, "127.0.0.2": false}
+	local, err := net.InterfaceAddrs()
+	require.NoError(t, err)
+	for _, a := range local {
+		if network, ok := a.(*net.IPNet); ok && network.IP.To4() != nil && !network.IP.IsLoopback() {
+			wantNamed[network.IP.String()] = false
+		}
+	}
+
+	for ip, want := range wantNamed {
+		l := layerWith(t, NewSecret())
+		require.NoError(t, l.Identify("/ip4/"+ip+"/tcp/9490"))
+		c, err := l.httpCertificate(l.current())(&tls.ClientHelloInfo{Conn: loopbackConn{}})
+		require.NoError(t, err)
+
+		require.NoError(t, c.Leaf.VerifyHostname("127.0.0.1"))
+		if got := c.Leaf.VerifyHostname(ip) == nil; got != want {
+			t.Errorf("the certificate of the member at %s has that address: got %t, want %t", ip, got, want)
+		}
+	}
+}

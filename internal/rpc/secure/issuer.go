@@ -134,11 +134,25 @@ func (l *Layer) httpCertificate(creds *credentials) func(*tls.ClientHelloInfo) (
 		}
 
 		names := []string{SecretMemberName, dialedName(hello)}
-		if host := l.ownName(); hello.ServerName == "" && net.ParseIP(host) != nil {
-			names = append(names, host) // behind NAT, it differs from the local address
+		if host := l.ownName(); hello.ServerName == "" && isBehindNAT(host) {
+			names = append(names, host) // the client may have dialed it, and not the local address
 		}
 		return creds.issuer.certificate(names, httpLifetime)
 	}
+}
+
+// isBehindNAT reports whether this member's host is an IP address that no local interface has.
+func isBehindNAT(host string) bool {
+	ip := net.ParseIP(host)
+	if ip == nil || ip.IsLoopback() {
+		return false
+	}
+
+	local, _ := net.InterfaceAddrs() // if they are unknown, a needless name does less harm than a missing one
+	return !slices.ContainsFunc(local, func(a net.Addr) bool {
+		network, ok := a.(*net.IPNet)
+		return ok && network.IP.Equal(ip)
+	})
 }
 
 // dialedName returns the name that a client expects in the server's certificate.

@@ -17,11 +17,16 @@ import (
 // A node issues a certificate for any name that a client asks for, so only the CA can refuse one.
 func TestBrowserCAPermitsOnlyItsHosts(t *testing.T) {
 	t.Parallel()
+	t.Run("with the member's address", func(t *testing.T) { testBrowserCA(t) })
+	t.Run("with a member name", func(t *testing.T) { testBrowserCA(t, "--tls-member-name", "members.example") })
+}
+
+func testBrowserCA(t *testing.T, flags ...string) {
 	dir, c := t.TempDir(), clitest.On()
 	secret := filepath.Join(dir, "secret")
 	clitest.Write(t, secret, c.OK(t, "secret"))
-	s := c.StartServe(t, clustertest.FreeAddresses(t, 1)[0], "--in-memory", "--http", "127.0.0.1:0",
-		"--secret-file", secret, "--tls-member-name", "members.example")
+	args := []string{clustertest.FreeAddresses(t, 1)[0], "--in-memory", "--http", "127.0.0.1:0", "--secret-file", secret}
+	s := c.StartServe(t, append(args, flags...)...)
 	server := s.HTTPAddress(t)
 	s.AwaitLine(t, "ready ")
 	defer s.AwaitCode(t)

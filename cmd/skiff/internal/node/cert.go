@@ -67,7 +67,9 @@ write the secret's CA to secret-ca.pem instead.
 
 For a browser, also name the hosts of the web UI. The command then writes
 browser-ca.pem, whose name constraints permit only those hosts and their
-subdomains. A holder of the secret cannot impersonate other sites with it.`,
+subdomains. A holder of the secret cannot impersonate other sites with it.
+For a URL with the IP address of a node behind NAT, name both its public and its
+local address.`,
 			Example: `  skiff cert ca --dir certs
   skiff cert ca --secret-file cluster.secret
   skiff cert ca --secret-file cluster.secret db-1.example db-2.example 10.0.0.3`,
