@@ -59,7 +59,9 @@ func TestRotationWithProcesses(t *testing.T) {
 		})
 	}
 
+	deleted := time.Now()
 	r.wantClientsWork("deleted")
+	r.awaitRenewal(deleted)
 	r.stopClients()
 
 	r.cli.OK(t, "cert", "ca", "--dir", r.dir, "--secret-file", r.path("cluster.secret"))
@@ -91,6 +93,9 @@ type rotation struct {
 	clients     map[string]*exec.Cmd
 	job         io.Closer // the input of the job under the lock, which exits when it is closed
 }
+
+// lockTTL outlasts any stall of a busy machine. A lease with a long TTL is still renewed every 20 s.
+const lockTTL = 10 * time.Minute
 
 // nodeNames also name the nodes' files.
 var nodeNames = []string{"a", "b", "c"}
@@ -137,7 +142,7 @@ func (r *rotation) startClients() {
 	r.t.Cleanup(func() { _ = job.Close() })
 
 	r.clients = map[string]*exec.Cmd{
-		"lock":   r.start("lock", "lock job --ttl 10m --value held --token-file token -- cat", input),
+		"lock":   r.start("lock", "lock job --value held --token-file token --ttl "+lockTTL.String()+" -- cat", input),
 		"watch":  r.start("watch", "watch k/ --with-state --token-file token", nil),
 		"outbox": r.start("outbox", "outbox serve --dir events --prefix event/ --token-file token --http "+r.outbox, nil),
 		"mirror": r.start("mirror", "mirror --prefix k/ --from-token-file token --from "+r.nodes[0]+
@@ -177,6 +182,23 @@ func (r *rotation) wantClientsWork(step string) {
 	if holders := r.holders(); holders != "held" {
 		r.t.Fatalf("%s: got the holders %q, want the job", step, holders)
 	}
+}
+
+// awaitRenewal waits until the leader has received a renewal of the lock after the given time.
+func (r *rotation) awaitRenewal(after time.Time) {
+	r.t.Helper()
+	admin := r.dial(skiff.DialOptions{TLS: &skiff.TLS{SecretFile: r.path("cluster.secret")}})
+
+	r.until("the lock is renewed", func() bool {
+		elapsed := time.Since(after) // before the request, so that a slow one cannot fake a renewal
+		for lease, err := range admin.Leases().All(r.t.Context()) {
+			require.NoError(r.t, err)
+			if lease.TTL == lockTTL && lease.TTL-lease.Left < elapsed {
+				return true
+			}
+		}
+		return false
+	})
 }
 
 // stopClients checks that each client was still running, and that the job can release its lock.
