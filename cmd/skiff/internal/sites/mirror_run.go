@@ -2,6 +2,7 @@ package sites
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/daemon"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/client"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skiffprom"
 )
@@ -27,6 +29,9 @@ type mirrorCommand struct {
 	http      string        // address for /metrics
 
 	status atomic.Pointer[mirror.Status] // the latest one, for the metrics
+
+	started     bool // the latest run has passed its checks, and reported progress
+	everStarted bool // some run has done so
 
 	// What dropExpiredConsent knows of the target's keys since the command began.
 	wasCopy          bool             // they have been a read-only copy at some time
@@ -79,31 +84,67 @@ func (r *mirrorCommand) latestStatus() mirror.Status {
 	return mirror.Status{Into: r.options.Into}
 }
 
-// repeat runs the mirror once or, with --every, periodically. With --every, an unreachable or
-// leaderless cluster is only reported, and the next run tries again.
+// reconnectInterval is the pause after a failed run of a continuous mirror.
+const reconnectInterval = 10 * time.Second
+
+// repeat runs the mirror once, continuously or, with --every, periodically. A temporary error is only
+// reported, and the next run tries again.
 func (r *mirrorCommand) repeat(ctx context.Context) error {
+	if r.options.Once {
+		return r.runOnce(ctx)
+	}
+
+	// With --every, each call of runOnce returns when it has caught up. Options.Every keeps
+	// mirrors of other sources out of the target's keys between the calls.
+	r.options.Once = r.every > 0
+	r.options.Every = r.every
+
 	for {
-		// With --every, each call of runOnce returns when it has caught up. Options.Every keeps
-		// mirrors of other sources out of the target's keys between the calls.
-		r.options.Once = r.options.Once || r.every > 0
-		r.options.Every = r.every
+		r.started = false
 		err := r.runOnce(ctx)
-		switch {
-		case r.every == 0:
-			return err
-		case err != nil && !errors.Is(err, skiff.ErrUnreachable) && !errors.Is(err, skiff.ErrNoLeader):
-			return err
-		case err != nil: // the network may be back by the next run
-			cli.Report(r.e.Stderr, err, false)
-			failed := r.latestStatus()
-			failed.Trouble = err
-			r.status.Store(&failed)
+		r.everStarted = r.everStarted || r.started || err == nil
+		if err != nil {
+			if ctx.Err() != nil || !r.isTemporary(err) {
+				return err
+			}
+			r.reportFailure(err)
 		}
 
-		if !syncutil.Sleep(ctx, r.every) {
+		if r.every == 0 {
+			r.options.OnDifference = mirror.Stop // the copy may be promoted before the next run
+		}
+		if !syncutil.Sleep(ctx, cmp.Or(r.every, reconnectInterval)) {
 			return ctx.Err()
 		}
 	}
+}
+
+// isTemporary reports whether a later run may succeed after err. Credentials that have never worked
+// are a mistake in the command line. Others are being replaced, as in a rotation.
+func (r *mirrorCommand) isTemporary(err error) bool {
+	failure, ok := errors.AsType[*skiff.Error](err)
+	cannotConnect := ok && failure.Op == "dial"
+	badTokenFile := cli.OutcomeOf(err).Kind == "usage" // unlike a flag, that file can change between runs
+
+	switch {
+	case errors.Is(err, skiff.ErrUnreachable), errors.Is(err, skiff.ErrNoLeader):
+		return r.everStarted || r.every > 0
+	case cannotConnect, badTokenFile, client.IsCredentialRefusal(err):
+		return r.everStarted
+	case errors.Is(err, skiff.ErrDenied):
+		// On an open connection, a revoked token looks like a lost permission. The next run tells them
+		// apart: it either cannot connect, or is denied before it starts.
+		return r.started
+	}
+	return false
+}
+
+// reportFailure shows the error of a run on standard error and in the metrics.
+func (r *mirrorCommand) reportFailure(err error) {
+	cli.Report(r.e.Stderr, err, false)
+	failed := r.latestStatus()
+	failed.Trouble = err
+	r.status.Store(&failed)
 }
 
 // runOnce connects to source and target, and calls mirror.Run. It shows a progress bar while keys
@@ -129,6 +170,8 @@ func (r *mirrorCommand) runOnce(ctx context.Context) error {
 		lastError := "" // what stalled replication; "" while it is running
 		o.OnProgress = func(s mirror.Status) {
 			r.status.Store(&s)
+			r.started = true
+
 			// Print only the transitions between stalled and running.
 			stalled := s.Trouble != nil
 			wasStalled := lastError != ""
