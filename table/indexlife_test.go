@@ -251,3 +251,30 @@ func TestPlainPutOfAnExpiringDuplicate(t *testing.T) {
 		equal(t, "expiry", must(db.Expiry(ctx, must(rows.Key(1))(t)))(t), skiff.ExpiryNone)
 	})
 }
+
+// Before the rename, the put would be overwritten. After it, the put would be refused.
+func TestPutOfADuplicateConflictsWithItsRename(t *testing.T) {
+	for name, tags := range map[string][]string{
+		"indexed":   nil,
+		"unindexed": {strings.Repeat("x", 1025)}, // no catch-up can index this key
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+				ctx, db, ada := t.Context(), c.DB(0), account{Name: "ada"}
+				rows, older := lastingAccounts(db), olderAccounts(db)
+				keysOf := func(_ int, u account) []string { return append(u.Tags, u.Name) }
+				byName := must(table.OpenUnique(ctx, rows, "name", keysOf))(t)
+				require.NoError(t, rows.Put(ctx, 2, ada))
+				require.NoError(t, older.Put(ctx, 1, account{Name: "ada", Tags: tags}))
+				wantDuplicate(t, errorOf(byName.Get(ctx, "ada")), "ada", 1, 2)
+				time.Sleep(time.Second)
+
+				rename := sync.OnceValue(func() error { return older.Put(ctx, 1, account{Name: "bob", Tags: tags}) })
+				err := db.Update(ctx, func(tx *skiff.Tx) error {
+					return errors.Join(rows.WithTx(tx).Put(1, ada), rename())
+				})
+				wantDuplicate(t, err, "ada", 2, 1)
+			})
+		})
+	}
+}

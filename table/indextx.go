@@ -201,11 +201,11 @@ func (d declaration) checkUnique(tx *skiff.Tx, keys []string, choosesTTL bool) e
 func (d declaration) mayKeep(tx *skiff.Tx, e entry, choosesTTL bool) (bool, error) {
 	x := d.index
 	if e.value == nil {
-		// A put of a row in the read set must choose a TTL. If it does not, the row's list stands in.
+		// A put of a row in the read set must choose a TTL. If it does not, a record stands in.
 		untracked := 1
 		if choosesTTL {
 			untracked = 0
-		} else if _, err := recordsIn(tx).Has(x.id.Key(tablehook.KindList, e.row)); err != nil {
+		} else if _, err := recordsIn(tx).Has(x.recordOfKeys(e)); err != nil {
 			return false, err
 		}
 
@@ -221,6 +221,15 @@ func (d declaration) mayKeep(tx *skiff.Tx, e entry, choosesTTL bool) (bool, erro
 		return false, err
 	}
 	return before.undecodable || !before.expired && !d.deadline.After(before.deadline), nil
+}
+
+// recordOfKeys returns a record whose version changes whenever the keys of an entry's row do. The list
+// of an unindexed row does not: it is the same for all values.
+func (x *rawIndex) recordOfKeys(e entry) []byte {
+	if e.stored {
+		return x.id.Key(tablehook.KindList, e.row)
+	}
+	return x.id.Key(tablehook.KindMarkCount, "")
 }
 
 // currentHolders returns the entries of a key that lookUp has read, with the transaction's writes.
