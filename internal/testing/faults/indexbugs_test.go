@@ -18,8 +18,8 @@ var indexBugs = []bug{
 		name: "a declaration survives a later write of its row",
 		edits: []edit{{
 			file: "internal/statemachine/indexes.go",
-			old:  "case d.Value != indexing.DigestOf(r.write.Value):",
-			new:  "case false:",
+			old:  "if d.Value != indexing.DigestOf(value) {",
+			new:  "if d.Value != indexing.DigestOf(value) && false {",
 		}},
 		says:  `the index differs from the table|needs a new index name`,
 		test:  "TestIndexModel",
