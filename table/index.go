@@ -77,6 +77,9 @@ func OpenIndex[I, K, V any](
 // permission. A row past its [Table.WithExpiry] deadline holds no keys, and a row that shares a key
 // cannot extend its deadline.
 //
+// A table with other types on the same node or client cannot write a row that the index does not
+// decode; the error is [skiff.ErrRejected]. Only a view (see [New]) can, and that row is not checked.
+//
 // Writers without the index are never refused. If they create a duplicate, [Index.Get] reports it.
 // So does the first build: correct one of the two rows and call OpenUnique again, or call [DropIndex].
 func OpenUnique[I, K, V any](

@@ -2,6 +2,7 @@ package table
 
 import (
 	"bytes"
+	"fmt"
 	"reflect"
 	"slices"
 	"sync"
@@ -87,16 +88,21 @@ func (t *Table[K, V]) rowTypes() rowTypes {
 	return rowTypes{key: reflect.TypeFor[K](), value: indirect(reflect.TypeFor[V]())}
 }
 
-// optionUnknownTo names an option of the table without which an index would misread a row, or returns
-// "". A table with other types is a view or another version, so the index need not decode its rows.
-func (t *Table[K, V]) optionUnknownTo(x *rawIndex, r encodedRow, evaluated evaluation) string {
+// checkReadableBy returns an error if an index would misread a row of the table. An index need not
+// decode the rows of a table with other types, which stay unindexed. But those would skip the check of
+// unique keys, which only a view may do.
+func (t *Table[K, V]) checkReadableBy(x *rawIndex, r encodedRow, evaluated evaluation) error {
+	const lacksOption = "it was opened without this table's %s; open it after that call"
 	switch {
 	case !evaluated.undecodable && !x.expires && needsTTL(r.deadline):
-		return "WithExpiry"
+		return fmt.Errorf(lacksOption, "WithExpiry")
 	case evaluated.undecodable && x.types == t.rowTypes():
 		if _, err := t.decodeRow(bytes.Clone(r.key), bytes.Clone(r.value)); err == nil {
-			return "WithKeys or WithValues"
+			return fmt.Errorf(lacksOption, "WithKeys or WithValues")
 		}
+	case evaluated.undecodable && x.unique && !t.isView():
+		return fmt.Errorf("it was opened with other types, and cannot decode row %.200q to check its unique keys; "+
+			"open it through this table too", r.key)
 	}
-	return ""
+	return nil
 }

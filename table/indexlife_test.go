@@ -278,3 +278,21 @@ func TestPutOfADuplicateConflictsWithItsRename(t *testing.T) {
 		})
 	}
 }
+
+func TestUniqueIndexRefusesRowsThatItCannotDecode(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		type newer struct{ Name, City string }
+		ctx, db, ada := t.Context(), c.DB(0), newer{Name: "ada"}
+		packed := table.New[int, newer](db, "member/").WithValues(table.Msgpack[newer]{})
+		must(table.OpenIndex(ctx, lastingAccounts(db), "tag", tagsOf))(t)
+		require.NoError(t, packed.Put(ctx, 1, ada))
+
+		must(table.OpenUnique(ctx, lastingAccounts(db), "name", nameOf))(t)
+		wantRefusal(t, packed.Put(ctx, 2, ada), "open it through this table too")
+		view := table.New[int, []byte](db, "member/").WithValues(table.Raw{})
+		require.NoError(t, view.Put(ctx, 3, []byte("no JSON")))
+
+		must(table.OpenUnique(ctx, packed, "name", func(_ int, u newer) []string { return []string{u.Name} }))(t)
+		wantDuplicate(t, packed.Put(ctx, 2, ada), "ada", 1, 2)
+	})
+}

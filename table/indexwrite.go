@@ -43,8 +43,8 @@ func (t *Table[K, V]) declare(r encodedRow, previous previousValue) (declared []
 		if err != nil {
 			return nil, err
 		}
-		if option := t.optionUnknownTo(x, r, evaluated); option != "" {
-			return nil, x.rejection(fmt.Errorf("it was opened without this table's %s; open it after that call", option))
+		if err := t.checkReadableBy(x, r, evaluated); err != nil {
+			return nil, x.rejection(err)
 		}
 		if evaluated.undecodable {
 			continue

@@ -99,19 +99,24 @@ func (t *Table[K, V]) WithDB(db *skiff.DB) *Table[K, V] {
 // checkOverlap records the table on its node or client. It returns an error if a table with another
 // value type shares some of its rows. Tables with the same prefix are versions of one table.
 func (t *Table[K, V]) checkOverlap() error {
-	values := indirect(reflect.TypeFor[V]())
-	isView := values.Kind() == reflect.Interface && values.NumMethod() == 0 ||
-		values == reflect.TypeFor[[]byte]() || values == reflect.TypeFor[json.RawMessage]()
-	if isView || t.db == nil {
+	if t.isView() || t.db == nil {
 		return nil
 	}
 
+	values := indirect(reflect.TypeFor[V]())
 	other, overlaps := hooks.AddTable(t.db, tablehook.Table{Prefix: t.prefix, Values: values})
 	if !overlaps {
 		return nil
 	}
 	return t.rejection("use", fmt.Errorf("it would share rows with table %q, whose values are %v, not %v; "+
 		"one table's prefix must not begin with another's", other.Prefix, other.Values, values))
+}
+
+// isView reports whether the table's value type fits the rows of any table.
+func (t *Table[K, V]) isView() bool {
+	values := indirect(reflect.TypeFor[V]())
+	return values.Kind() == reflect.Interface && values.NumMethod() == 0 ||
+		values == reflect.TypeFor[[]byte]() || values == reflect.TypeFor[json.RawMessage]()
 }
 
 // WithKeys returns a copy of the table with another key codec; nil means [Ordered]. Rows sort by
