@@ -25,6 +25,9 @@ func init() {
 		SameConnection:  func(a, b *DB) bool { return a.handle.sharedState == b.handle.sharedState },
 		Go:              func(db *DB, task func(context.Context)) { db.handle.leaks.background(task) },
 		SameRole:        func(a, b *DB) bool { return sameRole(a.backend, b.backend) },
+		Plain:           (*DB).plain,
+		IsWritable:      func(db *DB) bool { return db.checkWritable() == nil },
+		HandleOf:        func(tx *Tx) *DB { return tx.tr.db },
 		Shared:          func(db *DB) *sync.Map { return &db.handle.indexes },
 		View:            (*DB).restartableView,
 		ExplainNoRoom:   (*DB).explainNoRoom,
@@ -38,6 +41,24 @@ func init() {
 		WritesSince:     (*Tx).writesSince,
 		State:           func(tx *Tx, key any, create func() any) any { return tx.tr.txn.State(key, create) },
 	})
+}
+
+// plain implements tablehook.IndexHooks.Plain.
+func (db *DB) plain() *DB {
+	b := db.backend
+	if r, isClient := b.(*remote); isClient {
+		b = &remote{Client: r.Client} // without the read of withFirstRead
+	}
+
+	return &DB{
+		backend: b,
+		space:   keyspace.Users,
+		handle:  db.handle,
+		limits:  db.limits,
+		levels:  db.levels,
+		hasRole: db.hasRole,
+		owner:   db.owner,
+	}
 }
 
 func (db *DB) requireIndexes(ctx context.Context) error {

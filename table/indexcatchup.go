@@ -37,14 +37,24 @@ type catchUpRole struct {
 	notBefore time.Time // after a failure
 }
 
+// isUsable reports whether a pass may try the role.
+func (r *catchUpRole) isUsable(now time.Time) bool {
+	return !now.Before(r.notBefore) && indexHooks.IsWritable(r.db)
+}
+
 // catchUpOf returns the catch-up of an index on the node or client of db.
 func catchUpOf(db *skiff.DB, id tablehook.Index) *catchUp {
 	c, _ := indexHooks.Shared(db).LoadOrStore(id, new(catchUp))
 	return c.(*catchUp)
 }
 
-// offer makes db the first handle that the next pass tries.
+// offer makes the role of db the first that the next pass tries. The pass serves all callers, so it takes
+// no other option of db. A closed handle must not replace an open one of its role.
 func (c *catchUp) offer(db *skiff.DB) {
+	if !indexHooks.IsWritable(db) {
+		return
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -53,20 +63,24 @@ func (c *catchUp) offer(db *skiff.DB) {
 		role = c.roles[i]
 		c.roles = slices.Delete(c.roles, i, i+1)
 	}
-	role.db = db
+	role.db = indexHooks.Plain(db)
 	c.roles = slices.Insert(c.roles[:min(len(c.roles), maxRoles-1)], 0, role)
 }
 
-// start offers db, and begins a pass with the function of x unless one is running. It reports whether
-// a pass is making progress.
+// start offers the handle of x and the caller's db, and begins a pass with the function of x unless one
+// is running. It reports whether a pass is making progress.
 func (c *catchUp) start(x *rawIndex, db *skiff.DB) bool {
-	c.offer(db)
+	c.offer(x.db)
+	if indexHooks.SameConnection(db, x.db) {
+		c.offer(db)
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	now := time.Now()
 	if c.done == nil {
-		roles := slices.DeleteFunc(slices.Clone(c.roles), func(r *catchUpRole) bool { return now.Before(r.notBefore) })
+		roles := slices.DeleteFunc(slices.Clone(c.roles), func(r *catchUpRole) bool { return !r.isUsable(now) })
 		if len(roles) == 0 {
 			return false
 		}
@@ -74,7 +88,7 @@ func (c *catchUp) start(x *rawIndex, db *skiff.DB) bool {
 		c.done = make(chan struct{})
 		c.users = map[*rawIndex]bool{}
 		c.stallsAt = now.Add(stallTimeout)
-		indexHooks.Go(db, func(ctx context.Context) { c.run(ctx, x, roles) })
+		indexHooks.Go(x.db, func(ctx context.Context) { c.run(ctx, x, roles) })
 	}
 
 	c.users[x] = true
@@ -154,10 +168,6 @@ func (x *rawIndex) noteWrite(db *skiff.DB) {
 		return
 	}
 	x.lastCheck.Store(now)
-
-	if !indexHooks.SameConnection(db, x.db) {
-		db = x.db
-	}
 	x.catchUp.start(x, db)
 }
 

@@ -198,6 +198,55 @@ func TestCatchUpUsesARoleThatMayWrite(t *testing.T) {
 	})
 }
 
+func TestCatchUpUsesTheHandleOfATransaction(t *testing.T) {
+	t.Run("the opening's handle is closed", func(t *testing.T) {
+		inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+			ctx, db, closed := t.Context(), c.DB(0), c.Node(0).DB()
+			must(table.OpenUnique(ctx, lastingAccounts(closed), "name", nameOf))(t)
+			require.NoError(t, closed.Close())
+			must(olderAccounts(db).PutAll(ctx, namedAccounts(backlog)))(t)
+
+			require.NoError(t, lastingAccounts(db).Put(ctx, -1, account{Name: "ada"}))
+			equal(t, "unindexed rows", countUnindexed(t, db), 0)
+		})
+	})
+
+	t.Run("the opening's role may not write", func(t *testing.T) {
+		withRoles(t, func(t *testing.T, db *skiff.DB) {
+			ctx, records := t.Context(), db.Extension(tablehook.IndexExtension)
+			id := tablehook.Index{Prefix: "member/", Name: "name"}
+			ready := tablehook.Definition{State: tablehook.Ready, Unique: true, ID: 1}.Encode()
+			require.NoError(t, records.Put(id.Key(tablehook.KindDefinition, ""), ready, nil))
+			must(table.OpenUnique(ctx, lastingAccounts(db.As("reader")), "name", nameOf))(t)
+			must(olderAccounts(db).PutAll(ctx, namedAccounts(backlog)))(t)
+
+			require.NoError(t, lastingAccounts(db.As("app")).Put(ctx, -1, account{Name: "ada"}))
+			equal(t, "unindexed rows", countUnindexed(t, db), 0)
+		})
+	})
+}
+
+func TestCatchUpIgnoresTheOptionsOfAHandle(t *testing.T) {
+	guard := []byte("guard")
+	for name, derive := range map[string]func(*skiff.DB) *skiff.DB{
+		"While":     func(db *skiff.DB) *skiff.DB { return db.While(skiff.IfVersion(guard, 0)) },
+		"CommitAll": func(db *skiff.DB) *skiff.DB { return db.WithCommit(skiff.CommitAll) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 3, func(t *testing.T, c *skifftest.Cluster) {
+				ctx, db := t.Context(), c.Client()
+				byName := must(table.OpenIndex(ctx, lastingAccounts(derive(db)), "name", nameOf))(t)
+				require.NoError(t, db.Put(guard, nil, nil))
+				c.Kill(2)
+				must(olderAccounts(db).PutAll(ctx, namedAccounts(backlog)))(t)
+
+				equal(t, "row", must(byName.Get(ctx, "7"))(t).Key, 7)
+				equal(t, "unindexed rows", countUnindexed(t, db), 0)
+			})
+		})
+	}
+}
+
 func TestWriterCatchesUpAndLeavesUnindexableRowsAlone(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, rows := t.Context(), lastingAccounts(db)

@@ -85,7 +85,7 @@ func (x *rawIndex) unindexedRows(
 	}
 
 	// Each batch of the catch-up changes the version, so concurrent readers could share nothing.
-	if x.hasLargeBacklog(s) && x.catchUp.start(x, x.db) {
+	if x.hasLargeBacklog(s) && x.catchUp.start(x, indexHooks.HandleOf(tx)) {
 		if err := indexHooks.RestartAfter(tx, x.id, x.catchUp.wait); err != nil {
 			return nil, err
 		}
@@ -101,7 +101,7 @@ func (x *rawIndex) unindexedRows(
 		remembered.Store(u)
 	}
 	if u.indexable {
-		x.catchUp.start(x, x.db)
+		x.catchUp.start(x, indexHooks.HandleOf(tx))
 	}
 	return u, nil
 }

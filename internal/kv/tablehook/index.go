@@ -82,6 +82,12 @@ type IndexHooks[DB, Tx any] struct {
 	SameConnection func(a, b DB) bool
 	// SameRole reports whether two handles of one node or client have the same role.
 	SameRole func(a, b DB) bool
+	// Plain returns a handle with the connection and the role of db, and none of its other options.
+	Plain func(db DB) DB
+	// IsWritable reports whether a handle is neither closed nor read-only.
+	IsWritable func(DB) bool
+	// HandleOf returns the handle that has started a transaction.
+	HandleOf func(Tx) DB
 	// Go runs a task that the node or client of db cancels, and waits for, when it shuts down.
 	Go func(db DB, task func(context.Context))
 	// Shared returns the map in which package table keeps its state for the node or client of db.
