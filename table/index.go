@@ -112,7 +112,6 @@ func openIndex[I, K, V any](
 		rows:    x,
 		catchUp: catchUpOf(t.db, id),
 	}
-	x.raw.remainder.Store(&noUnindexableRows)
 	x.raw.lastCheck.Store(time.Now().UnixNano())
 	if err := x.raw.build(ctx); err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/skiffdb/skiff"
@@ -24,6 +25,8 @@ const (
 // catchUp indexes the unindexed rows of one index in the background, one pass at a time. No result
 // depends on it. All openings of the index on a node or client share it.
 type catchUp struct {
+	remainder atomic.Pointer[unindexable] // never nil
+
 	mu       sync.Mutex
 	roles    []*catchUpRole     // the most recently used first
 	done     chan struct{}      // nil unless a pass runs
@@ -44,7 +47,9 @@ func (r *catchUpRole) isUsable(now time.Time) bool {
 
 // catchUpOf returns the catch-up of an index on the node or client of db.
 func catchUpOf(db *skiff.DB, id tablehook.Index) *catchUp {
-	c, _ := indexHooks.Shared(db).LoadOrStore(id, new(catchUp))
+	first := new(catchUp)
+	first.remainder.Store(&noUnindexableRows)
+	c, _ := indexHooks.Shared(db).LoadOrStore(id, first)
 	return c.(*catchUp)
 }
 
@@ -180,7 +185,7 @@ func (x *rawIndex) addUnindexedRows(ctx context.Context, db *skiff.DB) error {
 		state, err = x.readState(tx, trackMarks, nil, nil)
 		return err
 	})
-	if err != nil || state.unindexed == 0 || state.unindexedVersion == x.remainder.Load().version {
+	if err != nil || state.unindexed == 0 || state.unindexedVersion == x.catchUp.remainder.Load().version {
 		return err
 	}
 
@@ -206,7 +211,7 @@ func (x *rawIndex) addUnindexedRows(ctx context.Context, db *skiff.DB) error {
 	if indexed == 0 {
 		remainder.version = state.unindexedVersion
 	}
-	x.remainder.Store(&remainder)
+	x.catchUp.remainder.Store(&remainder)
 	return nil
 }
 

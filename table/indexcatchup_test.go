@@ -309,3 +309,19 @@ func TestIndexReadsFewLargeValues(t *testing.T) {
 		})
 	}
 }
+
+func TestOpeningLeavesUnindexableRowsAlone(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		ctx, db := t.Context(), c.DB(0)
+		keysOf, calls := countingNameOf()
+		tooLong := slices.Repeat([]account{{Name: strings.Repeat("x", 1025)}}, backlog)
+		must(olderAccounts(db).PutAll(ctx, slices.All(tooLong)))(t)
+		must(table.OpenIndex(ctx, lastingAccounts(db), "name", keysOf))(t)
+
+		calls.Store(0)
+		must(table.OpenIndex(ctx, lastingAccounts(db), "name", keysOf))(t)
+		if got := calls.Load(); got >= backlog {
+			t.Errorf("got %d evaluations, want only those of a sample", got)
+		}
+	})
+}

@@ -31,12 +31,11 @@ type rawIndex struct {
 	types   rowTypes
 	rows    rowEvaluator
 
-	definitionID atomic.Uint64 // set by build
+	definitionID atomic.Uint64 // set by build, whose search for duplicates can start the catch-up
 
 	catchUp   *catchUp
 	lastCheck atomic.Int64                  // see noteWrite; in Unix nanoseconds
 	evaluated atomic.Pointer[unindexedRows] // the latest evaluation, which readers share
-	remainder atomic.Pointer[unindexable]   // never nil
 }
 
 // rowEvaluator is the part of an index that knows the Go types.

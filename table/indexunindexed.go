@@ -34,7 +34,7 @@ type unindexedRows struct {
 	complete  bool           // entries has those of all ranges
 }
 
-// unindexable describes the rows that no catch-up with this function can index, as last seen.
+// unindexable describes the rows that the last catch-up or evaluation could not index.
 type unindexable struct {
 	rows    uint64
 	version uint64 // the indexState.unindexedVersion at which there were no other unindexed rows, or 0
@@ -62,7 +62,7 @@ func (u *unindexedRows) in(r entryRange) []entry {
 
 // hasLargeBacklog reports whether waiting for the catch-up is better than evaluating the rows.
 func (x *rawIndex) hasLargeBacklog(s indexState) bool {
-	return s.unindexed > x.remainder.Load().rows+maxBacklog
+	return s.unindexed > x.catchUp.remainder.Load().rows+maxBacklog
 }
 
 // unindexedRows returns the evaluation for a snapshot, with at least the entries that wanted accepts.
@@ -73,7 +73,7 @@ func (x *rawIndex) unindexedRows(
 	if s.unindexed == 0 {
 		if x.evaluated.Load() != nil {
 			x.evaluated.Store(nil)
-			x.remainder.Store(&noUnindexableRows)
+			x.catchUp.remainder.Store(&noUnindexableRows)
 		}
 		return &noUnindexedRows, nil
 	}
@@ -182,7 +182,7 @@ func (x *rawIndex) evaluateAll(tx *skiff.Tx, u *unindexedRows, wanted func(key, 
 	if !u.indexable {
 		remainder.version = u.version
 	}
-	x.remainder.Store(&remainder)
+	x.catchUp.remainder.Store(&remainder)
 
 	slices.SortFunc(u.entries, compareEntries)
 	u.complete = size <= maxSharedBytes
