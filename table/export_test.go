@@ -79,3 +79,9 @@ var codecs = map[string]valueCodec{"JSON": jsonCodec, "Msgpack": msgpackCodec}
 
 // HasEvaluation reports whether the index keeps an evaluation of unindexed rows in memory.
 func (x *Index[I, K, V]) HasEvaluation() bool { return x.raw.evaluated.Load() != nil }
+
+// SharedItems returns the number of entries and failures in that evaluation, which must be finished.
+func (x *Index[I, K, V]) SharedItems() int {
+	u := x.raw.evaluated.Load().result
+	return len(u.entries) + len(u.failed)
+}

@@ -20,7 +20,7 @@ var indexHooks = tablehook.GetIndexes[*skiff.DB, *skiff.Tx]()
 // whoever has written the rows. A writer without the index, such as an older program or "skiff put",
 // leaves its rows unindexed. A program with the index adds them in the background, if one of its roles
 // may read and write the table. That ignores the other options of its handles, such as [skiff.DB.While].
-// Reads evaluate the remaining rows, and keep the result until one of them changes.
+// Reads evaluate the remaining rows, and keep a result of up to 64 MiB until one of them changes.
 //
 // With over 512 such rows, a read first waits while they are being added, for at most half of its
 // remaining time. [skiff.DB.Update] then runs its function again. Stale reads and [skiff.DB.View]

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/tablehook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -324,4 +325,42 @@ func TestOpeningLeavesUnindexableRowsAlone(t *testing.T) {
 			t.Errorf("got %d evaluations, want only those of a sample", got)
 		}
 	})
+}
+
+// Each row has a key or an error of 1 MiB, and its evaluation takes a second.
+func TestEvaluationThatIsTooLargeToShare(t *testing.T) {
+	testmode.OnlyFull(t)
+	const count = 70
+	large := strings.Repeat("x", 1<<20)
+	for name, test := range map[string]struct {
+		keys func() []string
+		want error
+	}{
+		"entries":  {keys: func() []string { return []string{large} }},
+		"failures": {keys: func() []string { panic(large) }, want: skiff.ErrRejected},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+				ctx, db := t.Context(), c.DB(0)
+				index := must(table.OpenIndex(ctx, lastingAccounts(db), "large", func(int, account) []string {
+					time.Sleep(time.Second)
+					return test.keys()
+				}))(t)
+				must(olderAccounts(db).PutAll(ctx, namedAccounts(count)))(t)
+				read := func() {
+					_, err := index.Count(ctx, table.Equal("absent"))
+					equal(t, "the read has the expected result", errors.Is(err, test.want), true)
+				}
+				read()
+				equal(t, "items in memory", index.SharedItems(), 0)
+
+				start := time.Now()
+				var readers sync.WaitGroup
+				readers.Go(read)
+				readers.Go(read)
+				readers.Wait()
+				equal(t, "the readers ran side by side", time.Since(start) < 2*count*time.Second, true)
+			})
+		})
+	}
 }

@@ -34,8 +34,8 @@ type rawIndex struct {
 	definitionID atomic.Uint64 // set by build, whose search for duplicates can start the catch-up
 
 	catchUp   *catchUp
-	lastCheck atomic.Int64                  // see noteWrite; in Unix nanoseconds
-	evaluated atomic.Pointer[unindexedRows] // the latest evaluation, which readers share
+	lastCheck atomic.Int64                     // see noteWrite; in Unix nanoseconds
+	evaluated atomic.Pointer[sharedEvaluation] // the latest evaluation, which readers share
 }
 
 // rowEvaluator is the part of an index that knows the Go types.

@@ -18,20 +18,24 @@ import (
 const (
 	// maxBacklog is how many rows a reader evaluates rather than wait. They take it about five requests.
 	maxBacklog = 2 * rowsPerRead
-	// maxSharedBytes bounds the entries that an index keeps in memory. That is about 400,000 short ones.
+	// maxSharedBytes bounds the evaluation that an index keeps in memory, to about 400,000 short entries.
 	maxSharedBytes = 64 << 20
 	entryOverhead  = 128
 )
 
-// unindexedRows is the evaluation of all unindexed rows. It holds for every snapshot with its version.
+// unindexedRows is the evaluation of all unindexed rows.
 type unindexedRows struct {
-	version uint64        // see indexState.unindexedVersion
-	done    chan struct{} // closed when the fields below are final
-
 	entries   []entry        // sorted
 	failed    []evaluatedRow // the rows on which the index function fails
 	indexable bool           // some rows could have stored entries
-	complete  bool           // entries has those of all ranges
+	complete  bool           // entries and failed serve all readers
+}
+
+// sharedEvaluation holds for every snapshot with its version.
+type sharedEvaluation struct {
+	version uint64         // see indexState.unindexedVersion
+	done    chan struct{}  // closed when result is final
+	result  *unindexedRows // nil after an error; without entries unless it is complete
 }
 
 // unindexable describes the rows that the last catch-up or evaluation could not index.
@@ -91,7 +95,7 @@ func (x *rawIndex) unindexedRows(
 		}
 	}
 
-	evaluate := func(u *unindexedRows) error { return x.evaluateAll(tx, u, wanted) }
+	evaluate := func(maxBytes int) (*unindexedRows, error) { return x.evaluateAll(tx, s, maxBytes, wanted) }
 	u, err := x.shareEvaluation(hooks.Context(tx), s.unindexedVersion, evaluate)
 	if err != nil {
 		return nil, err
@@ -108,7 +112,7 @@ func (x *rawIndex) unindexedRows(
 
 // shareEvaluation returns another reader's result for a version, or else that of evaluate.
 func (x *rawIndex) shareEvaluation(
-	ctx context.Context, version uint64, evaluate func(*unindexedRows) error,
+	ctx context.Context, version uint64, evaluate func(maxBytes int) (*unindexedRows, error),
 ) (*unindexedRows, error) {
 	for {
 		last := x.evaluated.Load()
@@ -118,15 +122,25 @@ func (x *rawIndex) shareEvaluation(
 			case <-ctx.Done():
 				return nil, &skiff.Error{Op: "scan", Kind: skiff.ErrNotApplied, Err: contextCause(ctx)}
 			}
-			if last.complete {
-				return last, nil
+
+			switch {
+			case last.result == nil: // this reader takes over
+			case last.result.complete:
+				return last.result, nil
+			default: // too large to share
+				return evaluate(0)
 			}
 		}
 
-		u := &unindexedRows{version: version, done: make(chan struct{})}
-		if x.evaluated.CompareAndSwap(last, u) {
-			defer close(u.done)
-			return u, evaluate(u)
+		shared := &sharedEvaluation{version: version, done: make(chan struct{})}
+		if x.evaluated.CompareAndSwap(last, shared) {
+			defer close(shared.done)
+			u, err := evaluate(maxSharedBytes)
+			shared.result = u
+			if err == nil && !u.complete {
+				shared.result = &unindexedRows{indexable: u.indexable}
+			}
+			return u, err
 		}
 	}
 }
@@ -134,41 +148,48 @@ func (x *rawIndex) shareEvaluation(
 // freeEvaluation drops the shared evaluation after a catch-up, unless that had none of its rows to
 // index. A reader that is still evaluating starts another catch-up when it is done.
 func (x *rawIndex) freeEvaluation() {
-	u := x.evaluated.Load()
-	if u == nil {
+	shared := x.evaluated.Load()
+	if shared == nil {
 		return
 	}
 
 	select {
-	case <-u.done:
-		if u.indexable {
-			x.evaluated.CompareAndSwap(u, nil)
+	case <-shared.done:
+		if shared.result == nil || shared.result.indexable {
+			x.evaluated.CompareAndSwap(shared, nil)
 		}
 	default:
 	}
 }
 
-// evaluateAll fills u. Beyond maxSharedBytes, it keeps only the entries that wanted accepts.
-func (x *rawIndex) evaluateAll(tx *skiff.Tx, u *unindexedRows, wanted func(key, row string) bool) error {
-	size := 0
+// evaluateAll evaluates the unindexed rows. Beyond maxBytes, it keeps only what this reader needs: the
+// entries that wanted accepts, and one failure.
+func (x *rawIndex) evaluateAll(
+	tx *skiff.Tx, s indexState, maxBytes int, wanted func(key, row string) bool,
+) (*unindexedRows, error) {
+	u, size := new(unindexedRows), 0
 	var remainder unindexable
 	for from, more := "", true; more; {
 		rows, err := x.evaluateUnindexed(tx, from)
 		if err != nil {
-			return err
+			return nil, err
 		}
 
 		for _, r := range rows {
 			for _, key := range r.keys {
 				size += entryOverhead + len(key) + len(r.row)
-				if size <= maxSharedBytes || wanted(key, r.row) {
+				if size <= maxBytes || wanted(key, r.row) {
 					u.entries = append(u.entries, entry{key: key, row: r.row})
 				}
 			}
 
 			if r.err != nil {
-				u.failed = append(u.failed, r)
+				size += entryOverhead + len(r.err.Error()) + len(r.row)
+				if size <= maxBytes || x.needsFailure(tx, u.failed) {
+					u.failed = append(u.failed, r)
+				}
 			}
+
 			if r.isIndexable() {
 				u.indexable = true
 			} else {
@@ -180,13 +201,19 @@ func (x *rawIndex) evaluateAll(tx *skiff.Tx, u *unindexedRows, wanted func(key, 
 	}
 
 	if !u.indexable {
-		remainder.version = u.version
+		remainder.version = s.unindexedVersion
 	}
 	x.catchUp.remainder.Store(&remainder)
 
 	slices.SortFunc(u.entries, compareEntries)
-	u.complete = size <= maxSharedBytes
-	return nil
+	u.complete = size <= maxBytes
+	return u, nil
+}
+
+// needsFailure reports whether a read may have none of failed to report. It ignores the rows that its
+// transaction has replaced.
+func (x *rawIndex) needsFailure(tx *skiff.Tx, failed []evaluatedRow) bool {
+	return len(failed) == 0 || indexHooks.HasWritten(tx, []byte(x.id.Prefix+failed[len(failed)-1].row))
 }
 
 // evaluatedRow is a row with its index keys.
