@@ -190,8 +190,9 @@ func (x *rawIndex) addUnindexedRows(ctx context.Context, db *skiff.DB) error {
 	}
 
 	var visited, indexed uint64
+	perRead := rowsPerFirstRead
 	for from, more := "", true; more; x.catchUp.noteProgress() {
-		rows, puts, err := x.declareUnindexed(ctx, db, from)
+		rows, puts, err := x.declareUnindexed(ctx, db, from, &perRead)
 		if err == nil && len(puts) > 0 {
 			_, err = writeRecords(ctx, recordsOf(db), puts)
 		}
@@ -217,12 +218,12 @@ func (x *rawIndex) addUnindexedRows(ctx context.Context, db *skiff.DB) error {
 
 // declareUnindexed returns the next unindexed rows, and the declarations of those that can be indexed.
 func (x *rawIndex) declareUnindexed(
-	ctx context.Context, db *skiff.DB, from string,
+	ctx context.Context, db *skiff.DB, from string, perRead *int,
 ) (rows []evaluatedRow, puts []record, _ error) {
 	var snapshot uint64
 	err := db.View(ctx, func(tx *skiff.Tx) (err error) {
 		if snapshot, err = indexHooks.SnapshotVersion(tx); err == nil {
-			rows, err = x.evaluateUnindexed(tx, from)
+			rows, err = x.evaluateUnindexed(tx, from, perRead)
 		}
 		return err
 	})

@@ -284,9 +284,11 @@ func TestIndexReadsFewLargeValues(t *testing.T) {
 	large := make([]byte, rowBytes)
 	for _, test := range []struct {
 		name, prefix string
+		limit        int
 		mostRows     int
 	}{
 		{name: "rows", prefix: "blob/", mostRows: count / 4},
+		{name: "rows with a limit", prefix: "blob/", limit: count, mostRows: count / 4},
 		{name: "keys that are no rows", prefix: "blob/other/", mostRows: 4},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -299,7 +301,7 @@ func TestIndexReadsFewLargeValues(t *testing.T) {
 				c.SetLinks(skifftest.Link{Delay: delay, Bandwidth: 100 * rowBytes})
 
 				start := time.Now()
-				for _, err := range all.Scan(ctx, table.Range[int]{}) {
+				for _, err := range all.Scan(ctx, table.Range[int]{Limit: test.limit}) {
 					require.NoError(t, err)
 					break
 				}
@@ -363,4 +365,43 @@ func TestEvaluationThatIsTooLargeToShare(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The link's speed shows how many bytes a client receives before it evaluates the first row.
+func TestEvaluationReadsFewLargeValues(t *testing.T) {
+	const rowBytes, count = 16 << 10, 256
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		ctx, firstCall := t.Context(), sync.OnceValue(time.Now)
+		byName := must(table.OpenIndex(ctx, lastingAccounts(c.Client()), "name", func(int, account) []string {
+			firstCall()
+			return nil
+		}))(t)
+		large := slices.Repeat([]account{{Name: strings.Repeat("x", rowBytes)}}, count)
+		must(olderAccounts(c.DB(0)).PutAll(ctx, slices.All(large)))(t)
+		c.SetLinks(skifftest.Link{Delay: delay, Bandwidth: 100 * rowBytes})
+
+		start := time.Now()
+		must(byName.Count(ctx, table.Range[string]{}))(t)
+		if got := int(firstCall().Sub(start) / (time.Second / 100)); got > count/4 {
+			t.Errorf("the first evaluation took the time of %d rows, want at most %d", got, count/4)
+		}
+	})
+}
+
+func TestIndexReadsNoRowBeyondItsLimit(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		ctx, db, tagged := t.Context(), c.DB(0), account{Tags: []string{"t"}}
+		rows := lastingAccounts(db)
+		byTag := must(table.OpenIndex(ctx, rows, "tag", tagsOf))(t)
+		must(rows.PutAll(ctx, slices.All(slices.Repeat([]account{tagged}, 100))))(t)
+
+		attempts := 0
+		rewrite := sync.OnceValue(func() error { return rows.Put(ctx, 50, tagged) })
+		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error {
+			attempts++
+			equal(t, "hits", len(hitKeys(t, byTag.WithTx(tx).Scan(table.Range[string]{Limit: 40}))), 40)
+			return errors.Join(rewrite(), tx.Put([]byte("result"), nil))
+		}))
+		equal(t, "attempts", attempts, 1)
+	})
 }

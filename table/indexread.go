@@ -103,18 +103,17 @@ func (r entryRange) keysIn(id tablehook.Index) *util.Range {
 func (r entryRange) chunkSize() int { return min(cmp.Or(r.limit, rowsPerRead), rowsPerRead) }
 
 // firstRows returns how many values to read before their size is known.
-func (r entryRange) firstRows() int {
-	if r.limit > 0 && r.limit <= rowsPerRead {
-		return r.limit
-	}
-	return rowsPerRead / 8
-}
+func (r entryRange) firstRows() int { return min(r.chunkSize(), rowsPerFirstRead) }
 
 // An index reads at most rowsPerRead rows in one request, and fewer if they would exceed bytesPerRead.
 const (
-	rowsPerRead  = 256
-	bytesPerRead = 4 << 20
+	rowsPerRead      = 256
+	rowsPerFirstRead = rowsPerRead / 8
+	bytesPerRead     = 4 << 20
 )
+
+// rowsPerNextRead returns how many values to read after count values with a total size.
+func rowsPerNextRead(count, size int) int { return max(1, min(rowsPerRead, count*bytesPerRead/(size+1))) }
 
 var errIndexAbsent = errors.New(
 	"it has been dropped, belongs to another cluster, or is newer than the transaction; open it again")
@@ -306,14 +305,14 @@ func (x *rawIndex) entriesWithValues(tx *skiff.Tx, r entryRange) iter.Seq2[entry
 	r.withValues = true
 	return func(yield func(entry, error) bool) {
 		var chunk []entry
-		chunkSize := r.firstRows()
+		chunkSize, remaining := r.firstRows(), r.limit
 		flush := func() (more bool) {
 			if err := x.readValues(tx, chunk); err != nil {
 				yield(entry{}, err)
 				return false
 			}
 
-			size := 1
+			size := 0
 			for _, e := range chunk {
 				size += len(e.value)
 				if !yield(e, nil) {
@@ -321,7 +320,12 @@ func (x *rawIndex) entriesWithValues(tx *skiff.Tx, r entryRange) iter.Seq2[entry
 				}
 			}
 
-			chunkSize = max(1, min(r.chunkSize(), len(chunk)*bytesPerRead/size))
+			chunkSize = min(r.chunkSize(), rowsPerNextRead(len(chunk), size))
+			remaining -= len(chunk)
+			if remaining > 0 { // a row beyond the limit would join the read set
+				chunkSize = min(chunkSize, remaining)
+			}
+
 			clear(chunk) // frees the values
 			chunk = chunk[:0]
 			return true

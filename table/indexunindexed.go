@@ -16,7 +16,7 @@ import (
 // large backlog, and share the evaluation of what remains.
 
 const (
-	// maxBacklog is how many rows a reader evaluates rather than wait. They take it about five requests.
+	// maxBacklog is how many rows a reader evaluates rather than wait. They take it about six requests.
 	maxBacklog = 2 * rowsPerRead
 	// maxSharedBytes bounds the evaluation that an index keeps in memory, to about 400,000 short entries.
 	maxSharedBytes = 64 << 20
@@ -169,8 +169,9 @@ func (x *rawIndex) evaluateAll(
 ) (*unindexedRows, error) {
 	u, size := new(unindexedRows), 0
 	var remainder unindexable
+	perRead := rowsPerFirstRead
 	for from, more := "", true; more; {
-		rows, err := x.evaluateUnindexed(tx, from)
+		rows, err := x.evaluateUnindexed(tx, from, &perRead)
 		if err != nil {
 			return nil, err
 		}
@@ -230,8 +231,9 @@ func (r evaluatedRow) isIndexable() bool {
 }
 
 // evaluateUnindexed evaluates up to rowsPerRead unindexed rows, from a row on. They need not join the
-// read set, because indexState.unindexedVersion stands for them.
-func (x *rawIndex) evaluateUnindexed(tx *skiff.Tx, from string) ([]evaluatedRow, error) {
+// read set, because indexState.unindexedVersion stands for them. perRead is how many values the next
+// request reads; each request adjusts it.
+func (x *rawIndex) evaluateUnindexed(tx *skiff.Tx, from string, perRead *int) ([]evaluatedRow, error) {
 	span := util.BytesPrefix(x.id.Key(tablehook.KindMark, ""))
 	skip := len(span.Start)
 	span.Start = x.id.Key(tablehook.KindMark, from)
@@ -251,16 +253,36 @@ func (x *rawIndex) evaluateUnindexed(tx *skiff.Tx, from string) ([]evaluatedRow,
 			keys = append(keys, key)
 		}
 	}
+
+	var found []tablehook.Versioned
+	for i := range rows {
+		if rows[i].undecodable {
+			continue
+		}
+		if len(found) == 0 {
+			if found, err = readFirstRows(tx, keys, perRead); err != nil {
+				return nil, err
+			}
+		}
+
+		rows[i].evaluation, rows[i].err = x.rows.evaluate(rows[i].row, found[0].Value)
+		keys, found = keys[1:], found[1:]
+	}
+	return rows, nil
+}
+
+// readFirstRows reads up to perRead of keys outside the read set, and adjusts perRead to their size.
+func readFirstRows(tx *skiff.Tx, keys [][]byte, perRead *int) ([]tablehook.Versioned, error) {
+	keys = keys[:min(len(keys), *perRead)]
 	found, err := indexHooks.ReadSnapshot(tx, nil, keys, len(keys))
 	if err != nil {
 		return nil, err
 	}
 
-	for i := range rows {
-		if !rows[i].undecodable {
-			rows[i].evaluation, rows[i].err = x.rows.evaluate(rows[i].row, found[0].Value)
-			found = found[1:]
-		}
+	size := 0
+	for _, row := range found {
+		size += len(row.Value)
 	}
-	return rows, nil
+	*perRead = rowsPerNextRead(len(found), size)
+	return found, nil
 }
