@@ -49,8 +49,8 @@ type groupContext struct {
 	cancel context.CancelCauseFunc
 	err    error // set once, before cancel
 
-	// oldestCall is the context of the first member; only for the group's goroutine.
-	oldestCall context.Context
+	// firstDeadline is the earliest of the members' deadlines, or zero; only for the group's goroutine.
+	firstDeadline time.Time
 }
 
 // Err returns the error that group.cancel has chosen, such as context.DeadlineExceeded. The
@@ -65,7 +65,7 @@ func (c *groupContext) Err() error {
 // callerDeadline returns the deadline of ctx. A group's transaction has none, but its members have.
 func callerDeadline(ctx context.Context) (deadline time.Time, ok bool) {
 	if group, isGroup := ctx.(*groupContext); isGroup {
-		return group.oldestCall.Deadline()
+		return group.firstDeadline, !group.firstDeadline.IsZero()
 	}
 	return ctx.Deadline()
 }
@@ -124,10 +124,20 @@ func (g *group) admit() (members []*call, grown bool) {
 		members = append(members, c)
 	}
 
-	g.ctx.oldestCall = members[0].ctx
+	g.ctx.firstDeadline = firstDeadline(members)
 	grown = len(members) > g.size
 	g.size = len(members)
 	return members, grown
+}
+
+// firstDeadline returns the earliest deadline of calls, or zero if none has one.
+func firstDeadline(calls []*call) (first time.Time) {
+	for _, c := range calls {
+		if deadline, ok := c.ctx.Deadline(); ok && (first.IsZero() || deadline.Before(first)) {
+			first = deadline
+		}
+	}
+	return first
 }
 
 // attempt is the body of the group's transaction. It reads the row, passes the value through the

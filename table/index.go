@@ -24,7 +24,7 @@ var indexHooks = tablehook.GetIndexes[*skiff.DB, *skiff.Tx]()
 //
 // With over 512 such rows, a read first waits while they are being added, for at most half of its
 // remaining time. [skiff.DB.Update] then runs its function again. Stale reads and [skiff.DB.View]
-// never wait.
+// never wait. A [Table.Update] that queues behind a waiting one for the same row cannot shorten that wait.
 //
 // A transaction that reads the index conflicts with each write of such a writer, so a busy one can
 // starve it. In that case, read the index outside the transaction.

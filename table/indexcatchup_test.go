@@ -135,6 +135,28 @@ func TestWaitForTheCatchUp(t *testing.T) {
 	}
 }
 
+func TestGroupWaitsForTheCatchUpByItsFirstDeadline(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		rows := lastingAccounts(c.Client())
+		must(table.OpenUnique(t.Context(), rows, "name", nameOf))(t)
+		must(olderAccounts(c.DB(0)).PutAll(t.Context(), namedAccounts(backlog)))(t)
+		c.SlowDisk(0, time.Second/4)
+		defer c.HealDisk(0)
+
+		var calls sync.WaitGroup
+		for i, timeout := range []time.Duration{time.Hour, time.Second} {
+			calls.Go(func() {
+				time.Sleep(time.Duration(i) * time.Microsecond)
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
+				defer cancel()
+				_, err := rows.Update(ctx, -1, func(account, bool) (account, error) { return account{Name: "7"}, nil })
+				wantDuplicate(t, err, "7", 7, -1)
+			})
+		}
+		calls.Wait()
+	})
+}
+
 // A transaction keeps the evaluation for its snapshot, but the index frees it after the catch-up.
 func TestEvaluationIsFreedAfterTheCatchUp(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
