@@ -82,7 +82,8 @@ func (db *DB) runTransaction(ctx context.Context, r txnRunner) (err error) {
 func (r *txnRunner) waitForRetry() bool {
 	if unindexedConflict(r.lastErr) != nil && !r.retryLock.Held() {
 		// Readers of an index do not conflict with each other, so a queue would only serialize them.
-		return conflictBackoff.Pause(r.db.ctx, 0, nil) == nil
+		// An attempt needs a gap between two writes, so the backoff grows slowly: each eighth retry.
+		return conflictBackoff.Pause(r.db.ctx, r.retries/8, nil) == nil
 	}
 	if r.retryLock.SkipOnce(r.lastTxn, r.lastErr) {
 		return r.db.ctx.Err() == nil

@@ -122,6 +122,30 @@ func TestUniqueGetConflictsWithUnindexedRows(t *testing.T) {
 	})
 }
 
+// After 32 retries, each pause takes at least 32 ms.
+func TestStarvedTransactionBacksOff(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		db := c.DB(0)
+		byName := must(table.OpenIndex(t.Context(), lastingAccounts(db), "name", nameOf))(t)
+
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		attempts := 0
+		err := db.Update(ctx, func(tx *skiff.Tx) error {
+			attempts++
+			if _, err := byName.WithTx(tx).Count(table.Equal("ada")); err != nil {
+				return err
+			}
+			row := account{Name: strings.Repeat("x", 1025)} // it stays unindexed
+			return errors.Join(olderAccounts(db).Put(t.Context(), 1, row), tx.Put([]byte("result"), nil))
+		})
+
+		if err == nil || attempts > 100 {
+			t.Errorf("got %v after %d attempts, want a failure after at most 100", err, attempts)
+		}
+	})
+}
+
 func TestVerifyComparesAllRows(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		ctx, rows := t.Context(), lastingAccounts(c.DB(0))
