@@ -45,6 +45,7 @@ instead of "prefix".`,
 	}
 
 	keys := cli.NewKeyParser(cmd)
+	keys.AllKeysAdvice = "to measure all keys, leave it out"
 	separator := cmd.Flags().String("separator", "/",
 		"`text` that ends a prefix, such as : for keys like user:1; hexadecimal with --hex-keys")
 	c := cli.NewReader(e, cmd)
@@ -56,9 +57,6 @@ instead of "prefix".`,
 		}
 
 		if len(args) > 0 {
-			if args[0] == "" {
-				return cli.Usagef("PREFIX is empty, which would match all keys; to measure all keys, leave it out")
-			}
 			if query.prefix, err = keys.ParsePrefix("PREFIX", args[0]); err != nil {
 				return err
 			}
