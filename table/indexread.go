@@ -113,7 +113,9 @@ const (
 )
 
 // rowsPerNextRead returns how many values to read after count values with a total size.
-func rowsPerNextRead(count, size int) int { return max(1, min(rowsPerRead, count*bytesPerRead/(size+1))) }
+func rowsPerNextRead(count, size int) int {
+	return max(1, min(rowsPerRead, count*bytesPerRead/(size+1)))
+}
 
 var errIndexAbsent = errors.New(
 	"it has been dropped, belongs to another cluster, or is newer than the transaction; open it again")
