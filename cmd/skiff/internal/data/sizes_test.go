@@ -14,7 +14,9 @@ import (
 func TestSizes(t *testing.T) {
 	t.Parallel()
 	c := clitest.Single(t)
-	large := strings.Repeat("0123456789", 20_000)
+	random := make([]byte, 200_000) // repeated text would be compressed to less than a block
+	_, _ = rand.Read(random)
+	large := string(random)
 	for _, args := range [][]string{
 		{"put", "user/1/name", "Ada"}, {"put", "user/1/picture", "-"}, {"put", "user/2/name", "Grace"}, {"put", "userlist", "v"},
 		{"put", "", "v"}, {"put", "/", "v"}, {"put", "tab\t/1", "v"}, {"put", "--hex-keys", "ff2f01", "v"},
