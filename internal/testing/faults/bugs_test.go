@@ -340,7 +340,7 @@ var coreBugs = []bug{
 		name: "conditions do not see later writes of their keys",
 		edits: []edit{{
 			file: "internal/statemachine/batch.go",
-			old:  "		b.m.versions.wrote(op.Key, keyInfo{Header: h, size: len(op.Value)})\n",
+			old:  "		b.m.versions.wrote(op.Key, keyInfo{Header: h, size: op.PlainSize()})\n",
 			new:  "",
 		}},
 		says: `counters: |sets: |by its receipts|` + lostWrite,

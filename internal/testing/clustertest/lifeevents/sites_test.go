@@ -47,9 +47,6 @@ func links(w *world) func() outcome {
 
 		all, err := link.Partners(w.Context(), w.subject.db())
 		require.NoError(w, err)
-		if all[0].Paused && all[0].Error == "" { // "skiff restore" has said why
-			return stops(errors.New("paused"))
-		}
 		return stops(errors.New(all[0].Error))
 	}
 }

@@ -38,7 +38,7 @@ var causes = map[string]string{
 	"roles and tokens": `has roles|create a new token`,
 	"cursors":          `wrong cursor`,
 	"caches":           `cluster mismatch|TLS`,
-	"links":            `^paused$|link resume|TLS`,
+	"links":            `link resume|TLS`,
 	"mirrors":          `another cluster|rolled back`,
 	"outboxes":         `belongs to cluster`,
 	"backups":          `keeps the old files`,
