@@ -8,7 +8,7 @@ import (
 // The chance that all samples are in the lower half of their range is 2^-200.
 func TestJitterOfLostJobsGrows(t *testing.T) {
 	noBackoff := func(int, error) (time.Duration, bool) { return 0, true }
-	s := &session{worker: &worker{Options: Options{TTL: time.Second, Retry: noBackoff}}}
+	s := &session{worker: &worker{TTL: time.Second, Retry: noBackoff}}
 
 	for attempt, want := range map[int]time.Duration{
 		0:    time.Second,
