@@ -15,6 +15,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
@@ -78,7 +79,7 @@ func TestRestoredClusterKeepsDataAndVersions(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithTLS())
 		db, ctx := c.DB(0), t.Context()
 		for i := range 300 {
-			require.NoError(t, db.Put(fmt.Appendf(nil, "key-%03d", i), bytes.Repeat([]byte{'v'}, 10_000), nil))
+			require.NoError(t, db.Put(fmt.Appendf(nil, "key-%03d", i), payload.Incompressible(10_000), nil))
 		}
 
 		first, err := db.Append(ctx, []byte("queue/"), []byte("old"))

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/bulk"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
@@ -197,12 +198,12 @@ func TestOutageBlocksTheLoop(t *testing.T) {
 		err := bulk.Run(ctx, c.DB(c.WaitLeader()), func(_ context.Context, w *bulk.Writer) error {
 			putRows(w, 0, 10)
 			require.NoError(t, w.Flush())
-			require.NoError(t, w.Put([]byte("k"), make([]byte, 10*valueSize))) // opens the session for large writes
+			require.NoError(t, w.Put([]byte("k"), payload.Incompressible(10*valueSize))) // opens the session for large writes
 			require.NoError(t, w.Flush())
 
 			c.Partition()
 			for range maxQueued / valueSize {
-				if err := w.Put([]byte("k"), make([]byte, valueSize)); err != nil {
+				if err := w.Put([]byte("k"), payload.Incompressible(valueSize)); err != nil {
 					return err
 				}
 			}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/mirror"
@@ -133,7 +134,7 @@ func TestVoterThatReceivesNoEntries(t *testing.T) {
 		h := Handler(leader)
 
 		c.Net.SetMTU(c.Addrs[c.Follower()], 3000) // enough for a status reply
-		clustertest.MustPut(t, leader.DB(), "k", strings.Repeat("v", 10_000))
+		clustertest.MustPut(t, leader.DB(), "k", string(payload.Incompressible(10_000)))
 		await(t, h, signWarn, "is not storing log entries")
 
 		c.Net.Heal()

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -27,7 +28,7 @@ const coldKey, coldValue = "cold/counter", "the count is 1000"
 // Skiff's own keys out of its block.
 func storeCold(t *testing.T, db *DB, nodes ...*skiff.Node) {
 	t.Helper()
-	padding := strings.Repeat(".", 8<<10)
+	padding := string(payload.Incompressible(8 << 10))
 	for key, value := range map[string]string{
 		"cold/a": padding,
 		coldKey:  coldValue,

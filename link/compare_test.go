@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
@@ -29,7 +30,7 @@ func TestDeletionsDuringComparison(t *testing.T) {
 		b := skifftest.New(t, 1)
 		dbs := []*skiff.DB{a.Client(), b.Client()}
 		for i := range 100 {
-			put(t, dbs[0], fmt.Sprintf("k%03d", i), strings.Repeat("x", 1<<14))
+			put(t, dbs[0], fmt.Sprintf("k%03d", i), string(payload.Incompressible(1<<14)))
 		}
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 

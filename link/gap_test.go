@@ -3,7 +3,6 @@ package link_test
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
@@ -166,7 +166,7 @@ func TestOverwriteDuringAGap(t *testing.T) {
 		a, b := withShortHistory(t).Client(), withShortHistory(t).Client()
 		put(t, a, "k", "old")
 		for i := range 3 { // three parts of the snapshot, so that k is copied before the last one
-			put(t, a, fmt.Sprint("k", i), strings.Repeat("x", 1<<20))
+			put(t, a, fmt.Sprint("k", i), string(payload.Incompressible(1<<20)))
 		}
 
 		var written atomic.Bool

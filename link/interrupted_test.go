@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -14,6 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
@@ -82,8 +82,8 @@ func TestFirstCopyInterrupted(t *testing.T) {
 		a, b := skifftest.New(t, 1), skifftest.New(t, 1)
 		dbs := []*skiff.DB{a.Client(), b.Client()}
 		for i := range 40 {
-			put(t, dbs[0], fmt.Sprintf("k%03d", i), strings.Repeat("x", 1<<18))
-			put(t, dbs[1], fmt.Sprintf("l%03d", i), strings.Repeat("x", 1<<18))
+			put(t, dbs[0], fmt.Sprintf("k%03d", i), string(payload.Incompressible(1<<18)))
+			put(t, dbs[1], fmt.Sprintf("l%03d", i), string(payload.Incompressible(1<<18)))
 		}
 
 		b.SetLinks(skifftest.Link{Delay: 20 * time.Millisecond, Bandwidth: 1 << 20})
@@ -117,7 +117,7 @@ func TestComparisonInterrupted(t *testing.T) {
 		dbs := []*skiff.DB{a.Client(), b.Client()}
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 
-		big := strings.Repeat("x", 1<<14)
+		big := string(payload.Incompressible(1 << 14))
 		for i := range 500 {
 			put(t, dbs[0], fmt.Sprint("k", i), "a"+big)
 			put(t, dbs[1], fmt.Sprint("k", i), "b"+big)
@@ -584,7 +584,7 @@ func TestSecondDeletionKeepsItsTime(t *testing.T) {
 
 		require.NoError(t, dbs[0].Delete([]byte("k"), nil))
 		for i := range 4 {
-			put(t, dbs[0], fmt.Sprint("x", i), strings.Repeat("x", 1<<20))
+			put(t, dbs[0], fmt.Sprint("x", i), string(payload.Incompressible(1<<20)))
 		}
 		time.Sleep(time.Minute)
 		put(t, dbs[1], "k", "second")

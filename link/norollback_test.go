@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
@@ -166,7 +167,7 @@ func TestSlowUploadIntoAHubWithDeletions(t *testing.T) {
 		defer runLink(t, ship, hub.Client(), link.Options{Prefix: []byte("ship/")})()
 		time.Sleep(10 * time.Second)
 
-		put(t, ship, "ship/photo", strings.Repeat("x", size))
+		put(t, ship, "ship/photo", string(payload.Incompressible(size)))
 		time.Sleep(time.Minute)
 
 		if got := len(contentOf(t, hub.DB(0))["ship/photo"]); got != size {

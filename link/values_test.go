@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
@@ -55,7 +56,7 @@ func TestPlainValueAmongCounters(t *testing.T) {
 		put(t, dbs[0], "k", "5")
 		put(t, dbs[1], "k", "6")
 		for i := range 4 {
-			put(t, dbs[0], fmt.Sprint("l", i), strings.Repeat("x", 1<<20))
+			put(t, dbs[0], fmt.Sprint("l", i), string(payload.Incompressible(1<<20)))
 		}
 		put(t, dbs[0], "other", "x")
 
@@ -192,7 +193,7 @@ func TestGroupGetsTimeOfLastWrite(t *testing.T) {
 
 		put(t, dbs[0], "g1", "first")
 		for i := range 4 {
-			put(t, dbs[0], fmt.Sprint("x", i), strings.Repeat("x", 1<<20))
+			put(t, dbs[0], fmt.Sprint("x", i), string(payload.Incompressible(1<<20)))
 		}
 		time.Sleep(time.Minute)
 		put(t, dbs[1], "g1", "second")

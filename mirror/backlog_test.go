@@ -10,6 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
@@ -41,7 +42,7 @@ func TestOnlyBacklogIsLowPriority(t *testing.T) {
 
 		catchUp := func() time.Duration {
 			for i := range 10 {
-				require.NoError(t, p.source.Put(fmt.Append(nil, "k", i), make([]byte, 1<<20), nil))
+				require.NoError(t, p.source.Put(fmt.Append(nil, "k", i), payload.Incompressible(1<<20), nil))
 			}
 			begun := time.Now()
 			require.NoError(t, p.once(o))

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
@@ -20,7 +21,7 @@ type sourceWrite struct {
 // appendWrite writes 10 kB to the source, and appends that write to writes.
 func (p *pair) appendWrite(writes []sourceWrite) []sourceWrite {
 	p.t.Helper()
-	version, err := p.from.DB(0).PutIfAbsent(p.ctx, fmt.Append(nil, len(writes)), make([]byte, 10_000))
+	version, err := p.from.DB(0).PutIfAbsent(p.ctx, fmt.Append(nil, len(writes)), payload.Incompressible(10_000))
 	require.NoError(p.t, err)
 	return append(writes, sourceWrite{version, time.Now()})
 }

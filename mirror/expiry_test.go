@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"strings"
 	"testing"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
@@ -236,7 +236,7 @@ func TestInterruptedPromotion(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		target := mirror.Cluster(p.target)
 		for i := range 3 {
-			p.put(p.source.WithTTL(10*time.Minute), fmt.Sprint(i), strings.Repeat("v", 1<<20))
+			p.put(p.source.WithTTL(10*time.Minute), fmt.Sprint(i), string(payload.Incompressible(1<<20)))
 		}
 		p.put(p.source.WithTTL(10*time.Minute), "confirmed", "v", "kept", "v")
 		p.put(p.leased(), "lock", "old", "stale lock", "v")

@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
@@ -90,7 +91,7 @@ func TestSourceWithoutQuorum(t *testing.T) {
 		t.Run(fmt.Sprint("rate ", rate), func(t *testing.T) {
 			run(t, 3, func(p *pair) {
 				for i := range 20 {
-					p.put(p.source, fmt.Sprint(i), strings.Repeat("x", 100<<10))
+					p.put(p.source, fmt.Sprint(i), string(payload.Incompressible(100<<10)))
 				}
 				stop := p.start(mirror.Options{Rate: rate})
 				time.Sleep(20 * time.Second)

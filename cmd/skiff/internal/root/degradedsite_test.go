@@ -20,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/disk"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
 	"github.com/skiffdb/skiff/link"
@@ -89,7 +90,7 @@ func (s *site) fill() {
 	require.NoError(s.t, db.Cluster().Grant(ctx, "admin", skiff.Rights{Administer: true}))
 
 	for _, key := range []string{"cold/a", badKey, "cold/z"} {
-		value := strings.Repeat(".", 8<<10)
+		value := string(payload.Incompressible(8 << 10))
 		if key == badKey {
 			value += badValue
 		}
