@@ -2,7 +2,6 @@ package statemachine
 
 import (
 	"bytes"
-	"context"
 	"slices"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
@@ -78,8 +77,9 @@ func (c *listCursor) release() {
 
 // FirstKeyBeyond returns the first key of a range up to which the rows have more than a number of
 // entries in indexes, which come from [IndexesIn]. It returns nil if the whole range has no more.
+// It gives up with the error of canceled, such as that of a context.
 func FirstKeyBeyond(
-	ctx context.Context, store iterable, indexes []indexing.Index, keys util.Range, entries int,
+	store iterable, indexes []indexing.Index, keys util.Range, entries int, canceled func() error,
 ) ([]byte, error) {
 	var cursors []*listCursor // sorted
 	for _, x := range indexes {
@@ -89,7 +89,7 @@ func FirstKeyBeyond(
 	}
 	slices.SortFunc(cursors, compareCursors)
 
-	for len(cursors) > 0 && ctx.Err() == nil {
+	for len(cursors) > 0 && canceled() == nil {
 		first := cursors[0]
 		entries -= first.entries
 		if entries < 0 {
@@ -109,5 +109,5 @@ func FirstKeyBeyond(
 		first.release()
 		cursors = cursors[1:]
 	}
-	return nil, ctx.Err()
+	return nil, canceled()
 }

@@ -34,12 +34,13 @@ var readsWallClock = map[string]string{
 	"db_expiry.go":                           "converts and prints the deadlines that users pass or get",
 	"internal/kv/session/sequencer.go":       "one of several sources of a random number",
 	"internal/base/dedup/dedup.go":           "the same",
+	"internal/addon/once/once.go":            "stores a time of the cluster's clock",
 	"internal/addon/importleveldb/source.go": "times of files, which are only compared for equality",
 }
 
 // The wall clock can be set by hours while nodes run. The library must not depend on it: it
 // compares only results of time.Now, which have monotonic readings. Package clock reads the wall
-// clock for the stamps of log entries, and nothing depends on those.
+// clock for the stamps of log entries, and for the downtime of keys with a TTL.
 func TestNothingDependsOnTheWallClock(t *testing.T) {
 	files := token.NewFileSet()
 	t.Chdir(golden.Path("."))

@@ -41,7 +41,7 @@ func (h *Handle) LimitsFor(ctx context.Context, q session.LimitsRequest) (reply 
 	switch {
 	case err != nil:
 	case q.Entries > 0:
-		reply.End, err = statemachine.FirstKeyBeyond(ctx, v.snap, indexes, *q.Keys, min(q.Entries, maxCountedEntries))
+		reply.End, err = statemachine.FirstKeyBeyond(v.snap, indexes, *q.Keys, min(q.Entries, maxCountedEntries), ctx.Err)
 	default:
 		reply.Indexes = slices.DeleteFunc(indexes, func(x indexing.Index) bool {
 			return mayNotRead(*util.BytesPrefix(x.RowKey("")))

@@ -64,6 +64,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"net"
 	"net/http"
 	"os"
 	"runtime"
@@ -76,6 +77,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/bulk"
 	replicated "github.com/skiffdb/skiff/leveldb"
 	"github.com/skiffdb/skiff/lock"

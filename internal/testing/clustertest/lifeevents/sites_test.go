@@ -1,6 +1,7 @@
 package lifeevents_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path/filepath"
@@ -47,7 +48,7 @@ func links(w *world) func() outcome {
 
 		all, err := link.Partners(w.Context(), w.subject.db())
 		require.NoError(w, err)
-		return stops(errors.New(all[0].Error))
+		return stops(errors.New(cmp.Or(all[0].PauseReason, all[0].Error)))
 	}
 }
 
