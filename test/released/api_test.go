@@ -35,7 +35,7 @@ func TestAPI(t *testing.T) {
 }
 
 // changed lists the names that this version has removed or changed on purpose. Empty it at a release.
-var changed = []string{"Version"}
+var changed = []string{"Version", "./web.Serve"}
 
 // All versions share the syntax of their dependencies.
 var (
