@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -108,6 +109,7 @@ func (s *session) dispatch(ctx, stop context.Context, changes *feed, start start
 			s.view.update(changes.received(u))
 		case r := <-s.results:
 			s.finish(r)
+			runtime.Gosched() // Go runs a woken goroutine first; other short jobs should share the write
 		case <-timer.C:
 		case <-stopping:
 			stopping = nil
