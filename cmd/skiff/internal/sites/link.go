@@ -439,9 +439,15 @@ func newLinkSetPausedCmd(e *cli.Env, paused bool, cmd *cobra.Command) *cobra.Com
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
 			p, err := partnerNamed(ctx, db, args[0])
-			if err != nil || p.Paused == paused && p.PauseReason == "" {
+			if err != nil {
 				return err
 			}
+
+			// Storing an unchanged partner would count as adding it again, which admits a stranger.
+			if p.Paused == paused && (p.PauseReason == "" || p.PauseAcknowledged) {
+				return nil
+			}
+
 			p.Paused = paused
 			p.PauseAcknowledged = paused && p.PauseReason != ""
 			return link.SetPartner(ctx, db, p) // only a resume clears the reason
