@@ -70,7 +70,12 @@ func (d *delivery) noteClosedPosition(ctx context.Context) error {
 	if r.KeptUntil == 0 || !bytes.Equal(r.PositionKey, d.part.positionKey()) {
 		return nil
 	}
-	if expires, err := d.positionExpires(ctx); err == nil && !expires {
+
+	expires, err := d.positionExpires(ctx)
+	if err != nil && !errors.Is(err, skiff.ErrNotFound) && !errors.Is(err, skiff.ErrDenied) {
+		return err // the part still exists, so the next attempt asks again
+	}
+	if err == nil && !expires {
 		return nil
 	}
 
