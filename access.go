@@ -228,7 +228,10 @@ func (db *DB) AsToken(ctx context.Context, token string) (*DB, error) {
 //
 // With a secret, the certificate is valid for the name that the client has dialed, and
 // "skiff cert ca --secret-file" writes its CA. Client certificates are optional, and verified. The
-// files are reloaded like a node's. If Listener fails, it does not close inner.
+// files are reloaded like a node's. The result is safe for concurrent use.
+//
+// Listener returns an [*OptionError] for invalid settings, or the error of reading a file. It does not
+// close inner then.
 func (t *TLS) Listener(inner net.Listener, protocols ...string) (net.Listener, error) {
 	if t == nil {
 		return nil, &OptionError{"TLS", "is nil; name a secret or certificate files"}

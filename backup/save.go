@@ -32,6 +32,9 @@ type Saved struct {
 // Save then removes older files with such a name. It never removes one of another cluster, or with a
 // higher version: after a start on an empty or an old disk, that may be the only copy of its data. If
 // only a removal fails, Save returns the new file with the error.
+//
+// The errors are those of Backup and [Verify], a file system error, or a [*skiff.OptionError]. Calls may
+// run concurrently, but one with a later backup can then prune the file that another returns.
 func Save(ctx context.Context, db *skiff.DB, dir string, keep int) (saved Saved, err error) {
 	switch {
 	case dir == "":

@@ -86,7 +86,9 @@ func TestFailedSaveChangesNothing(t *testing.T) {
 
 		_, err = backup.Save(ctx, c.DB(0), dir, 0)
 		clustertest.WantOptionError(t, err, "keep")
-		if _, err := backup.Save(ctx, c.DB(0), filepath.Join(dir, "unmounted", "backups"), 1); !errors.Is(err, os.ErrNotExist) {
+
+		unmounted := filepath.Join(dir, "unmounted", "backups")
+		if _, err := backup.Save(ctx, c.DB(0), unmounted, 1); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("without the parent directory: got %v, want ErrNotExist", err)
 		}
 		wantFiles(t, dir, first.Path)

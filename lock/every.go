@@ -2,7 +2,6 @@ package lock
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"runtime/debug"
@@ -44,12 +43,16 @@ const (
 // Every outlasts outages, waits for an expired certificate to be renewed, and logs errors with
 // [slog.Default]. It returns nil once ctx is done, or an error that no retry can fix, such as
 // [skiff.ErrDenied] or that of an embedded node that has stopped. It never returns an error of fn.
+// An empty name, or a period that is not positive, gives a [*skiff.OptionError].
 func Every(
 	ctx context.Context, db *skiff.DB, name string, period time.Duration,
 	fn func(ctx context.Context, fenced *skiff.DB) error,
 ) error {
-	if name == "" || period <= 0 {
-		return errors.New("lock: the name must not be empty, and the period must be positive")
+	switch {
+	case name == "":
+		return &skiff.OptionError{Field: "name", Reason: "is empty"}
+	case period <= 0:
+		return &skiff.OptionError{Field: "period", Reason: fmt.Sprintf("is %v, but must be positive", period)}
 	}
 
 	job := periodicJob{db: db, name: name, period: period, fn: fn}

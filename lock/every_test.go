@@ -175,3 +175,8 @@ func TestEveryReturnsPermanentErrors(t *testing.T) {
 		}
 	})
 }
+
+func TestEveryRefusesInvalidArguments(t *testing.T) {
+	clustertest.WantOptionError(t, lock.Every(t.Context(), nil, "", time.Hour, nil), "name")
+	clustertest.WantOptionError(t, lock.Every(t.Context(), nil, "cleanup", 0, nil), "period")
+}

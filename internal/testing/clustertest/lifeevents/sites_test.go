@@ -131,7 +131,8 @@ func backups(w *world) func() outcome {
 func queues(w *world) func() outcome {
 	mails := func(c *cluster) *queue.Queue[string] { return queue.New[string](c.db(), "mail/") }
 	add := func(c *cluster, mail string) {
-		require.NoError(w, c.db().Update(w.Context(), func(tx *skiff.Tx) error { return mails(c).Add(tx, mail, time.Time{}) }))
+		err := c.db().Update(w.Context(), func(tx *skiff.Tx) error { return mails(c).Add(tx, mail, time.Time{}) })
+		require.NoError(w, err)
 	}
 	work := func(c *cluster) (sent int) {
 		ctx, cancel := context.WithTimeout(w.Context(), settle)

@@ -67,7 +67,9 @@ func TestFeaturesAfterLifeEvents(t *testing.T) {
 					if got.word != want {
 						t.Fatalf("got %q (%v), and the manual says %q", got.word, got.cause, want)
 					}
-					if want == "stops" && (got.cause == nil || !regexp.MustCompile(causes[row]).MatchString(got.cause.Error())) {
+
+					explains := got.cause != nil && regexp.MustCompile(causes[row]).MatchString(got.cause.Error())
+					if want == "stops" && !explains {
 						t.Errorf("got the cause %v, want one that matches %q", got.cause, causes[row])
 					}
 				})
