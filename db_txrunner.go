@@ -143,9 +143,8 @@ func (r *txnRunner) attempt() (retry bool, err error) {
 	}
 
 	switch {
-	case fnErr != nil && r.selfConflicts.Err() != nil:
-		// Earlier attempts conflicted because fn writes, through the DB, a key that it reads through
-		// tx. If that write now fails because ctx is done, report the mistake with the timeout.
+	case fnErr != nil && r.lastingConflict() != nil:
+		// If fn now fails because ctx is done, report with the timeout why the retries could not help.
 		return false, r.explainContextError(fnErr)
 	case fnErr != nil:
 		return false, fnErr
@@ -233,12 +232,18 @@ func (r *txnRunner) explainContextError(err error) error {
 	return err
 }
 
+// lastingConflict explains why earlier attempts have conflicted, if the program can avoid that: fn writes
+// through the DB a key that it reads through tx, or reads an index that another writer lacks.
+func (r *txnRunner) lastingConflict() error {
+	return cmp.Or(r.selfConflicts.Err(), unindexedConflict(r.lastErr))
+}
+
 // giveUpError returns the error for a call whose context is done. It combines the reason why the
 // last attempt failed with the context's cause.
 func (r *txnRunner) giveUpError() error {
 	// The context's cause may be the error of another write. Foreign hides that write's outcome.
 	cause := errs.Foreign(fmt.Errorf("given up: %w", contextError(r.db.ctx)))
-	if reason := cmp.Or(r.selfConflicts.Err(), unindexedConflict(r.lastErr)); reason != nil {
+	if reason := r.lastingConflict(); reason != nil {
 		cause = errs.Foreign(fmt.Errorf("given up: %w; %w", contextError(r.db.ctx), reason))
 	}
 

@@ -105,9 +105,14 @@ func TestUniqueGetConflictsWithUnindexedRows(t *testing.T) {
 		byName, _ := openBoth(t, rows)
 		require.NoError(t, rows.Put(t.Context(), 1, account{Name: "ada"}))
 
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
+		attempts := 0
 		err := db.Update(ctx, func(tx *skiff.Tx) error {
+			if attempts++; attempts == 4 { // the caller gives up, and the function returns that error
+				cancel()
+				return ctx.Err()
+			}
 			if _, err := byName.WithTx(tx).Get("ada"); err != nil {
 				return err
 			}
