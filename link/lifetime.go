@@ -100,8 +100,8 @@ func againstExpiry(expiry, value state) state {
 	return value
 }
 
-// takeLifetime completes r, the verdict on a conflict. It gets the lifetime of the input that has won,
-// or else of the later one, unless the other input has replaced that: DB.KeepTTL must not undo a
+// takeLifetime completes r, the resolution of a conflict. It gets the lifetime of the input that has
+// won, or else of the later one, unless the other input has replaced that: DB.KeepTTL must not undo a
 // renewal. The order of a and b does not matter.
 func (r *record) takeLifetime(a, b record) {
 	if b.isLaterThan(&a) {

@@ -444,9 +444,9 @@ func TestRenew(t *testing.T) {
 	})
 }
 
-// Both directions resolve one conflict at the same time, with opposite verdicts. Each verdict
+// Both directions resolve one conflict at the same time, with opposite resolutions. Each resolution
 // arrives before the other direction's write-back, and the clusters still converge.
-func TestOppositeVerdicts(t *testing.T) {
+func TestOppositeResolutions(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, dbs := t.Context(), []*skiff.DB{remoteCluster(t, wanDelay).Client(), remoteCluster(t, wanDelay).Client()}
@@ -455,18 +455,18 @@ func TestOppositeVerdicts(t *testing.T) {
 		put(t, dbs[0], "k", "a")
 		put(t, dbs[1], "k", "b")
 
-		var verdicts atomic.Int64
+		var resolutions atomic.Int64
 		syncAll(t, ctx, dbs, link.Options{Resolve: func(context.Context, link.Conflict) (link.Version, error) {
-			n := verdicts.Add(1)
+			n := resolutions.Add(1)
 			time.Sleep(time.Until(time.Now().Truncate(5 * time.Second).Add(5 * time.Second))) // aligns both directions
-			return link.Version{Value: fmt.Append(nil, "verdict ", n), Merged: true}, nil
+			return link.Version{Value: fmt.Append(nil, "resolution ", n), Merged: true}, nil
 		}})
 	})
 }
 
 // b has resolved a conflict without changing its value, so no feed has told c. The next write in c
 // loses at b, and only the write-back tells c.
-func TestVerdictIsWrittenBack(t *testing.T) {
+func TestResolutionIsWrittenBack(t *testing.T) {
 	clusters(t, 3, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
 		a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{Resolve: link.Greatest}
 		syncPairs(t, o, a, b, b, c)

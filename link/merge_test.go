@@ -30,16 +30,16 @@ func TestMerge(t *testing.T) {
 		want   state
 		lost   int
 	}{
-		"older target":                       {stored(stateAt(10, "y", v{"A": 5})), x, 0},
-		"newer target":                       {stored(stateAt(30, "y", v{"A": 7, "B": 2})), stateAt(30, "y", v{"A": 7, "B": 2}), 0},
-		"later value with a reused version":  {stored(stateAt(30, "y", v{"A": 5})), stateAt(30, "y", v{"A": 7}), 1},
-		"later tombstone that is superseded": {stored(stateAt(30, "", v{"A": 5})), x, 0},
-		"concurrent later value":             {stored(stateAt(30, "y", v{"B": 2})), stateAt(30, "y", v{"A": 7, "B": 2}), 1},
-		"concurrent earlier deletion":        {stored(stateAt(10, "", v{"B": 2})), stateAt(20, "x", v{"A": 7, "B": 2}), 1},
-		"concurrent equal value":             {stored(stateAt(30, "x", v{"B": 2})), stateAt(30, "x", v{"A": 7, "B": 2}), 0},
-		"later verdict with the same vector": {stored(stateAt(30, "y", v{"A": 7})), stateAt(30, "y", v{"A": 7}), 0},
-		"absent, and never received":         {absent(v{"A": 6}), x, 0},
-		"absent, but received":               {absent(v{"A": 7}), stateAt(21, "", v{"A": 7, "B": 50}), 1},
+		"older target":                          {stored(stateAt(10, "y", v{"A": 5})), x, 0},
+		"newer target":                          {stored(stateAt(30, "y", v{"A": 7, "B": 2})), stateAt(30, "y", v{"A": 7, "B": 2}), 0},
+		"later value with a reused version":     {stored(stateAt(30, "y", v{"A": 5})), stateAt(30, "y", v{"A": 7}), 1},
+		"later tombstone that is superseded":    {stored(stateAt(30, "", v{"A": 5})), x, 0},
+		"concurrent later value":                {stored(stateAt(30, "y", v{"B": 2})), stateAt(30, "y", v{"A": 7, "B": 2}), 1},
+		"concurrent earlier deletion":           {stored(stateAt(10, "", v{"B": 2})), stateAt(20, "x", v{"A": 7, "B": 2}), 1},
+		"concurrent equal value":                {stored(stateAt(30, "x", v{"B": 2})), stateAt(30, "x", v{"A": 7, "B": 2}), 0},
+		"later resolution with the same vector": {stored(stateAt(30, "y", v{"A": 7})), stateAt(30, "y", v{"A": 7}), 0},
+		"absent, and never received":            {absent(v{"A": 6}), x, 0},
+		"absent, but received":                  {absent(v{"A": 7}), stateAt(21, "", v{"A": 7, "B": 50}), 1},
 	} {
 		source := storedState{siteID: "A", state: x}
 		a, b := source.mergeInput(&c.target), c.target.mergeInput(&source)

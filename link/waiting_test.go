@@ -16,7 +16,7 @@ import (
 )
 
 // waitingPair is two linked clusters. a has written "9999" to a key that is hot in b, so the
-// verdict of Greatest cannot be stored in b.
+// resolution of Greatest cannot be stored in b.
 type waitingPair struct {
 	a, b, remote *skiff.DB // remote is b, as the link reaches it
 	options      link.Options

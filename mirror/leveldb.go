@@ -19,7 +19,7 @@ const recordPrefix = "\x00skiff/mirror/"
 
 // isReserved reports whether a key is a mirror's metadata, and so not part of the copy.
 func isReserved(key []byte) bool {
-	return bytes.HasPrefix(key, []byte(recordPrefix)) || bytes.HasPrefix(key, []byte(markPrefix)) ||
+	return bytes.HasPrefix(key, []byte(recordPrefix)) || bytes.HasPrefix(key, []byte(batchNumberPrefix)) ||
 		bytes.HasPrefix(key, []byte(expiryPrefix))
 }
 
@@ -62,7 +62,7 @@ func (l *levelTarget) load(_ context.Context, into []byte) (record, error) {
 	return levelView{s}.record(into)
 }
 
-// storedRecord is load without the check for lost writes, which has to step over deleted marks.
+// storedRecord is load without the check for lost writes, which steps over deleted batch numbers.
 func storedRecord(db levelReader, into []byte) (record, error) {
 	value, err := db.Get(recordKey(into), nil)
 	return recordFrom(into, value, err)
@@ -101,11 +101,11 @@ func (l *levelTarget) save(_ context.Context, b batch, last, next *record, _ boo
 	data.Put(recordKey(next.Into), encoded)
 
 	if next.Copying { // the comparison that follows repairs any lost writes
-		if err := l.deleteMarks(data, next.Into); err != nil {
+		if err := l.deleteBatchNumbers(data, next.Into); err != nil {
 			return err
 		}
 	}
-	return l.writeMarked(data, next.Into)
+	return l.writeNumbered(data, next.Into)
 }
 
 func (l *levelTarget) remove(_ context.Context, last *record) error {
@@ -132,7 +132,7 @@ func (l *levelTarget) write(_ context.Context, b batch, r *record) error {
 	if err != nil {
 		return err
 	}
-	return l.writeMarked(data, r.Into)
+	return l.writeNumbered(data, r.Into)
 }
 
 // storeHeartbeat keeps beat in memory, unless another run has taken over the target prefix into.

@@ -15,7 +15,7 @@ import (
 )
 
 // expiryPrefix, followed by a key of a copy in a goleveldb, holds that key's expiry. A permanent key
-// has no such entry. The prefix sorts right before markPrefix.
+// has no such entry. The prefix sorts right before batchNumberPrefix.
 const expiryPrefix = "\x00skiff/mirror-"
 
 func expiryKey(key []byte) []byte { return append([]byte(expiryPrefix), key...) }

@@ -27,20 +27,20 @@ type textReader struct {
 
 func (r *textReader) Read(p []byte) (n int, err error) {
 	if r.text == nil {
-		if r.text, err = decodeByMark(r.source); err != nil {
+		if r.text, err = decodeByBOM(r.source); err != nil {
 			return 0, err
 		}
 	}
 	return r.text.Read(p)
 }
 
-// utf16Marks are the byte-order marks of UTF-16.
-var utf16Marks = map[string]unicode.Endianness{"\xff\xfe": unicode.LittleEndian, "\xfe\xff": unicode.BigEndian}
+// utf16BOMs are the byte-order marks (BOMs) of UTF-16.
+var utf16BOMs = map[string]unicode.Endianness{"\xff\xfe": unicode.LittleEndian, "\xfe\xff": unicode.BigEndian}
 
-// decodeByMark returns the text of source. It bypasses the decoders unless the first byte can begin a
+// decodeByBOM returns the text of source. It bypasses the decoders unless the first byte can begin a
 // mark. A decoder waits for three bytes, which would delay a short first line in a pipe, and it reads
 // only 4 KiB at a time.
-func decodeByMark(source *bufio.Reader) (io.Reader, error) {
+func decodeByBOM(source *bufio.Reader) (io.Reader, error) {
 	first, err := source.Peek(1)
 	if err != nil {
 		return nil, err
@@ -49,16 +49,16 @@ func decodeByMark(source *bufio.Reader) (io.Reader, error) {
 		return source, nil
 	}
 
-	mark, err := source.Peek(2)
+	bom, err := source.Peek(2)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
-	order, isUTF16 := utf16Marks[string(mark)]
+	order, isUTF16 := utf16BOMs[string(bom)]
 	if !isUTF16 {
 		return transform.NewReader(source, unicode.BOMOverride(transform.Nop)), nil
 	}
 
-	_, _ = source.Discard(len(mark)) // it is buffered
+	_, _ = source.Discard(len(bom)) // it is buffered
 	return transform.NewReader(source, strictUTF16{codec: unicode.UTF16(order, unicode.IgnoreBOM)}), nil
 }
 

@@ -41,9 +41,9 @@ func FuzzUTF16(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, data []byte) {
-		for mark, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
+		for bom, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
 			want, valid := validPrefix(data, order)
-			file := append([]byte(mark), data...)
+			file := append([]byte(bom), data...)
 
 			for _, in := range []io.Reader{bytes.NewReader(file), iotest.OneByteReader(bytes.NewReader(file))} {
 				got, err := io.ReadAll(NewTextReader(in))

@@ -17,14 +17,14 @@ func TestLeaseListMarksSharedLeases(t *testing.T) {
 	clustertest.MustPut(t, db.WithTTL(time.Hour), "session/1", "v")
 	clustertest.MustPut(t, db.WithTTL(100*time.Hour), "alone", "v")
 	c := clitest.On(node.Address())
-	for format, mark := range map[string]string{"table": "(and more)", "jsonl": `"more_keys":true`} {
+	for format, sharedLabel := range map[string]string{"table": "(and more)", "jsonl": `"more_keys":true`} {
 		out := c.OK(t, "lease", "list", "-o", format)
 		if !strings.Contains(out, "old/1") || !strings.Contains(out, "alone") {
 			t.Errorf("a lease is missing: %s", out)
 		}
 		for line := range strings.Lines(out) {
-			if strings.Contains(line, mark) != strings.Contains(line, "old/1") {
-				t.Errorf("only the lease of old/1 should have %s: %s", mark, line)
+			if strings.Contains(line, sharedLabel) != strings.Contains(line, "old/1") {
+				t.Errorf("only the lease of old/1 should have %s: %s", sharedLabel, line)
 			}
 		}
 	}

@@ -57,7 +57,7 @@ func TestLevelDBWithHoleInItsJournal(t *testing.T) {
 	}
 }
 
-func TestMarksDoNotCountAsCopiedKeys(t *testing.T) {
+func TestBatchNumbersDoNotCountAsCopiedKeys(t *testing.T) {
 	run(t, 1, func(p *pair) {
 		defer time.Sleep(2 * time.Second) // a goleveldb goroutine exits a second after Close
 		db, err := leveldb.OpenFile(p.t.TempDir(), nil)
