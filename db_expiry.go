@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/kv/lease"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
@@ -142,9 +142,10 @@ func (db *DB) requireLabels(ctx context.Context, c Consistency) error {
 }
 
 func init() {
-	ttlhook.Register(ttlhook.Hooks[*DB, Change]{
+	hook.Register(hook.TTLs[*DB, Change]{
 		Get:           (*DB).getExpiring,
 		Permanent:     (*DB).permanentByDefault,
+		Until:         (*DB).until,
 		ReleaseLeases: (*DB).releaseLeases,
 	})
 }

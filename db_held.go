@@ -7,28 +7,28 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb"
 
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/kv/session"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
 // A held key reports an expiry, but nothing deletes it; see command.HeldLease. The add-ons
-// reach these functions through package ttlhook.
+// reach these functions through package hook.
 
 func init() {
-	ttlhook.RegisterHeld(ttlhook.Held[*DB, Change, Expiry, Condition]{
+	hook.Register(hook.Held[*DB, Change, Expiry, Condition]{
 		Write:   (*DB).writeHeld,
 		Release: (*DB).releaseHeld,
 		IfHeld:  ifHeld,
 	})
 }
 
-// ifHeld implements ttlhook.Held.IfHeld.
+// ifHeld implements hook.Held.IfHeld.
 func ifHeld(key []byte) Condition {
 	return Condition{condition: command.Condition{Kind: command.CondLease, Key: key, Version: command.HeldLease}}
 }
 
-// writeHeld implements ttlhook.Held.Write.
+// writeHeld implements hook.Held.Write.
 func (db *DB) writeHeld(
 	ctx context.Context, b *leveldb.Batch, expiries map[string]Expiry, conditions ...Condition,
 ) (version uint64, err error) {
@@ -52,7 +52,7 @@ func (db *DB) writeHeld(
 	return db.WithoutTTL().writeIf(ctx, "write", ops, conditions...)
 }
 
-// releaseHeld implements ttlhook.Held.Release.
+// releaseHeld implements hook.Held.Release.
 func (db *DB) releaseHeld(ctx context.Context, keys []Change) error {
 	const op = "release keys"
 	if err := db.requireLabels(ctx, LinearizableReads); err != nil {

@@ -10,16 +10,17 @@ import (
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
 	"github.com/skiffdb/skiff/internal/kv/session"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/kv/txn"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
 func init() {
-	tablehook.RegisterIndexes(tablehook.IndexHooks[*DB, *Tx]{
+	hook.Register(hook.Indexes[*DB, *Tx]{
 		RequireLevel:    (*DB).requireIndexes,
 		IsExtension:     func(db *DB) bool { return db.space != keyspace.Users },
 		SameConnection:  func(a, b *DB) bool { return a.handle.sharedState == b.handle.sharedState },
@@ -43,7 +44,7 @@ func init() {
 	})
 }
 
-// plain implements tablehook.IndexHooks.Plain.
+// plain implements hook.Indexes.Plain.
 func (db *DB) plain() *DB {
 	b := db.backend
 	if r, isClient := b.(*remote); isClient {
@@ -82,7 +83,7 @@ func (db *DB) limitsFor(keys *util.Range, entries int) (session.LimitsReply, err
 	})
 }
 
-// explainNoRoom implements tablehook.IndexHooks.ExplainNoRoom.
+// explainNoRoom implements hook.Indexes.ExplainNoRoom.
 func (db *DB) explainNoRoom(ctx context.Context, index indexing.Index, refusal error) error {
 	if !errors.Is(refusal, session.ErrNoRoomForIndex) {
 		return refusal
@@ -116,7 +117,7 @@ type indexWait struct {
 
 func (w *indexWait) Error() string { return w.index.Describe() + " is adding unindexed rows" }
 
-// restartAfter implements tablehook.IndexHooks.RestartAfter. The wait follows the attempt, so that the
+// restartAfter implements hook.Indexes.RestartAfter. The wait follows the attempt, so that the
 // waiting calls of a client do not use up its views.
 func (tx *Tx) restartAfter(index indexing.Index, wait func(context.Context)) error {
 	tr := tx.tr
@@ -145,7 +146,7 @@ func unindexedConflict(err error) error {
 // indexReadOp is the [Error.Op] of a read for an index.
 const indexReadOp = "read an index"
 
-func (tx *Tx) readSnapshot(records, rows [][]byte, untracked int) ([]tablehook.Versioned, error) {
+func (tx *Tx) readSnapshot(records, rows [][]byte, untracked int) ([]txn.Versioned, error) {
 	tr := tx.tr
 	if tr.txn.Done() {
 		return nil, tr.db.wrap(tr.db.ctx, indexReadOp, ErrTransactionDone)
@@ -170,11 +171,11 @@ func (tx *Tx) snapshotVersion() (uint64, error) {
 	return version, tx.tr.db.wrap(tx.tr.db.ctx, indexReadOp, err)
 }
 
-func (tx *Tx) writesSince(position int, prefix string) (rows []tablehook.Written, next int) {
+func (tx *Tx) writesSince(position int, prefix string) (rows []hook.Written, next int) {
 	internalPrefix := tx.tr.space.Name([]byte(prefix))
 	ops, next := tx.tr.txn.WritesSince(position, internalPrefix)
 	for _, op := range ops {
-		rows = append(rows, tablehook.Written{Row: string(op.Key[len(internalPrefix):]), Value: op.Value})
+		rows = append(rows, hook.Written{Row: string(op.Key[len(internalPrefix):]), Value: op.Value})
 	}
 	return rows, next
 }

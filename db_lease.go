@@ -12,8 +12,8 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/kv/lease"
-	"github.com/skiffdb/skiff/internal/kv/lockhook"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
@@ -72,7 +72,7 @@ func (db *DB) AppendLeased(
 }
 
 func init() {
-	lockhook.Register(lockhook.Hooks[*DB, *Lease, Condition]{
+	hook.Register(hook.Locks[*DB, *Lease, Condition]{
 		AppendLeased: (*DB).appendLeased,
 		InKeySpace:   (*DB).inKeySpace,
 		IsEmbedded:   (*DB).isEmbedded,

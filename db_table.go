@@ -8,20 +8,18 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/client"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
 func init() {
-	tablehook.Register(tablehook.Hooks[*DB, *Tx, WatchOption]{
+	hook.Register(hook.Tables[*DB, *Tx, WatchOption]{
 		Context:        func(tx *Tx) context.Context { return tx.tr.db.ctx },
 		DeleteMatching: (*DB).deleteMatching,
 		BeforeScan:     (*DB).beforeScan,
 		AddTable:       (*DB).addTable,
 		RememberRead:   (*Tx).rememberRead,
 		RecallRead:     (*Tx).recallRead,
-		Permanent:      (*DB).permanentByDefault,
-		Until:          (*DB).until,
 		SplitsChunks:   func(o *watchOptions) { o.splitsChunks = true },
 		ResyncCursor:   resyncCursor,
 	})
@@ -41,12 +39,12 @@ type knownTables struct {
 }
 
 type knownTable struct {
-	tablehook.Table
+	hook.Table
 	space keyspace.Space
 }
 
 // addTable records a table, unless it overlaps an earlier one.
-func (db *DB) addTable(table tablehook.Table) (other tablehook.Table, overlaps bool) {
+func (db *DB) addTable(table hook.Table) (other hook.Table, overlaps bool) {
 	known, added := &db.handle.tables, knownTable{table, db.space}
 	known.mu.Lock()
 	defer known.mu.Unlock()

@@ -4,12 +4,12 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
 
-func init() { tablehook.RegisterBulk((*Writer).putDeclared) }
+func init() { hook.Register(hook.Bulk[*Writer, *skiff.DB]{PutDeclared: (*Writer).putDeclared}) }
 
-// putDeclared implements [tablehook.PutDeclared].
+// putDeclared implements hook.Bulk.PutDeclared.
 func (w *Writer) putDeclared(key, value []byte, records *skiff.DB, declarations *leveldb.Batch) error {
 	row := write{db: w.db, also: &write{db: records}}
 	row.Put(key, value)

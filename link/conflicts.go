@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/logutil"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
 
 // A losing value has a key of its own, because it can have the maximum size. Both keys end with the
@@ -165,7 +165,7 @@ func readLost(ctx context.Context, meta *skiff.DB, key, entry []byte) (lost Lost
 // chooses a TTL or none. If that deadline has passed, or if the value had a lease, db must choose; the
 // error is then [skiff.ErrTTLUnspecified]. Other errors are those of any write.
 func (l Lost) TakeBack(ctx context.Context, db *skiff.DB) error {
-	chosen := ttlhook.Get[*skiff.DB, skiff.Change]().Permanent(db) // a group is replaced like a single key
+	chosen := hook.Get[hook.TTLs[*skiff.DB, skiff.Change]]().Permanent(db) // a group is replaced like a single key
 	if chosen != db && l.Expiry != skiff.ExpiryNone && l.Expiry != skiff.ExpiryUnknown {
 		return wrap("take back", l.putWithDeadline(ctx, db))
 	}

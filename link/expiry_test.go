@@ -10,7 +10,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
@@ -204,7 +204,7 @@ func putWithUnknownDeadline(t *testing.T, db *skiff.DB, key string) {
 	t.Helper()
 	batch := new(leveldb.Batch)
 	batch.Put([]byte(key), []byte("1"))
-	held := ttlhook.GetHeld[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]()
+	held := hook.Get[hook.Held[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
 	_, err := held.Write(db, t.Context(), batch, map[string]skiff.Expiry{key: skiff.ExpiryUnknown})
 	require.NoError(t, err)
 }

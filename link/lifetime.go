@@ -9,14 +9,14 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
 
 // Only the cluster in which a key got its TTL or lease, the origin, deletes it when that ends. A link
 // writes all other copies as held keys, which report the expiry but stay. So no other cluster's clock
 // can end a key. release.go lets the copies expire when the link is removed.
 
-var held = ttlhook.GetHeld[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]()
+var held = hook.Get[hook.Held[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
 
 // overdue is a deadline that has passed. The cluster deletes such a key within seconds, as an expiry.
 const overdue skiff.Expiry = 1

@@ -13,7 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
 
 // Copies is the result of [ExpireCopies].
@@ -159,7 +159,7 @@ func (r *releaser) releaseKey(ctx context.Context, key skiff.Change) error {
 		if !errors.Is(err, skiff.ErrConflict) {
 			return err
 		}
-		if key, err = ttlhook.Get[*skiff.DB, skiff.Change]().Get(r.db, ctx, key.Key); err != nil {
+		if key, err = hook.Get[hook.TTLs[*skiff.DB, skiff.Change]]().Get(r.db, ctx, key.Key); err != nil {
 			return ignore(err, skiff.ErrNotFound)
 		}
 	}

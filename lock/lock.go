@@ -37,7 +37,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/lockhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
@@ -58,7 +58,7 @@ type Options struct {
 	Value []byte
 }
 
-var hooks = lockhook.Get[*skiff.DB, *skiff.Lease, skiff.Condition]()
+var hooks = hook.Get[hook.Locks[*skiff.DB, *skiff.Lease, skiff.Condition]]()
 
 // Lock is a held lock, or one permit of a semaphore, see [Options.Places]. It is safe for
 // concurrent use. The caller must close it.

@@ -11,13 +11,13 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
 	"github.com/skiffdb/skiff/internal/base/syncutil"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
 
 // A copy has the expiries of its source, but does not enforce them: the source may renew a key, and
 // the target's clock may be wrong. So the keys are held, and end only when the source deletes them.
 // A promotion releases them.
-var heldKeys = ttlhook.GetHeld[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]()
+var heldKeys = hook.Get[hook.Held[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
 
 // expiryState is what a record says about the expiries in its copy. The values are a stored format.
 type expiryState string

@@ -13,7 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/mirror"
@@ -66,7 +66,7 @@ func (p *pair) putEachKind() {
 
 	b := new(leveldb.Batch) // only version 0.19.0 writes such keys
 	b.Put([]byte("unknown"), []byte("v"))
-	held := ttlhook.GetHeld[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]()
+	held := hook.Get[hook.Held[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
 	_, err := held.Write(p.source, p.ctx, b, map[string]skiff.Expiry{"unknown": skiff.ExpiryUnknown})
 	require.NoError(p.t, err)
 }

@@ -13,8 +13,8 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/errs"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/kv/session"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 )
 
 const (
@@ -85,7 +85,7 @@ func (b *Outbox) connectAndDeliver(ctx context.Context, onSuccess func()) (err e
 	}
 
 	// An earlier handle may have given the position a TTL, which must not stop the delivery.
-	db = ttlhook.Get[*skiff.DB, skiff.Change]().Permanent(db)
+	db = hook.Get[hook.TTLs[*skiff.DB, skiff.Change]]().Permanent(db)
 	d := &delivery{Outbox: b, db: db}
 	if err := d.checkCluster(ctx); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/opt"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
 
 // receipt records on the local disk the last event that a cluster has acknowledged. If a [position] is
@@ -58,7 +58,7 @@ func (d *delivery) positionExpires(ctx context.Context) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, slowAfter/2)
 	defer cancel()
 
-	get := ttlhook.Get[*skiff.DB, skiff.Change]().Get
+	get := hook.Get[hook.TTLs[*skiff.DB, skiff.Change]]().Get
 	stored, err := get(d.db.Extension(positionExtension), ctx, d.part.positionKey())
 	return stored.Expiry != skiff.ExpiryNone, err
 }

@@ -4,7 +4,10 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
+
+var ttlHooks = hook.Get[hook.TTLs[*skiff.DB, skiff.Change]]()
 
 // maxTTL is the longest TTL that [skiff.DB.WithTTL] accepts.
 const maxTTL = 100 * 365 * 24 * time.Hour
@@ -68,9 +71,9 @@ func until(db *skiff.DB, deadline time.Time) *skiff.DB {
 		return db
 	}
 	if !needsTTL(deadline) {
-		return hooks.Permanent(db)
+		return ttlHooks.Permanent(db)
 	}
-	return hooks.Until(db, deadline)
+	return ttlHooks.Until(db, deadline)
 }
 
 // putUntil puts a key with a deadline in a transaction. db is the table's handle, whose options tx has.

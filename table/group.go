@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/kv/session"
 )
 
 const (
@@ -30,7 +30,7 @@ type group struct {
 	ctx   *groupContext
 	size  int // the members are the first calls in the queue; guarded by updater.mu
 
-	commit tablehook.GroupCommit // orders the commit before the next write of each member that leaves
+	commit session.Shared // orders the commit before the next write of each member that leaves
 
 	sealed bool // it admits no more calls; only for the group's goroutine
 }
@@ -96,7 +96,7 @@ func (u *updater) startGroup(key []byte, queue *list.List) {
 // then admits no more calls, so each further run has fewer members, and none starves.
 func (g *group) run() {
 	err := g.db.Update(g.ctx, g.attempt)
-	for err == errStaleRead || tablehook.CallerLeft(err) {
+	for err == errStaleRead || errors.Is(err, session.ErrCallerLeft) {
 		g.sealed = true
 		err = g.db.Update(g.ctx, g.attempt)
 	}

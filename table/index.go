@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
 
-var indexHooks = tablehook.GetIndexes[*skiff.DB, *skiff.Tx]()
+var indexHooks = hook.Get[hook.Indexes[*skiff.DB, *skiff.Tx]]()
 
 // Index is a secondary index of a table, with keys of type I. It is safe for concurrent use, and
 // needs no closing.

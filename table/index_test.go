@@ -14,7 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/bulk"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
@@ -98,7 +98,7 @@ func hitKeys[I, V any](t *testing.T, hits iter.Seq2[table.Hit[I, int, V], error]
 // indexRecords returns the kind of each stored record of all indexes, such as "deel".
 func indexRecords(t *testing.T, db *skiff.DB) (kinds string) {
 	t.Helper()
-	it := db.Extension(tablehook.IndexExtension).NewKeyIterator(nil, nil)
+	it := db.Extension(keyspace.IndexExtension).NewKeyIterator(nil, nil)
 	defer it.Release()
 	for it.Next() {
 		kinds += string(it.Key()[:1])

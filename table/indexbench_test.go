@@ -16,8 +16,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
@@ -227,7 +227,7 @@ func BenchmarkIndex(b *testing.B) {
 
 			// Otherwise the first cases would pay for the compactions of the fill.
 			require.NoError(b, db.CompactRange(util.Range{}))
-			require.NoError(b, db.Extension(tablehook.IndexExtension).CompactRange(util.Range{}))
+			require.NoError(b, db.Extension(keyspace.IndexExtension).CompactRange(util.Range{}))
 
 			version := 0
 			for i, call := range r.calls() {

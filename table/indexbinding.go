@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 )
 
 // This file decides which indexes the writes of a table maintain.
@@ -29,7 +29,7 @@ func (s *openIndexes) list() []*rawIndex {
 }
 
 // replace sets an index for the node or client of db. nil removes it.
-func (s *openIndexes) replace(db *skiff.DB, id tablehook.Index, x *rawIndex) {
+func (s *openIndexes) replace(db *skiff.DB, id indexing.Index, x *rawIndex) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := slices.DeleteFunc(slices.Clone(s.list()), func(other *rawIndex) bool {
@@ -43,7 +43,7 @@ func (s *openIndexes) replace(db *skiff.DB, id tablehook.Index, x *rawIndex) {
 
 // bindIndex sets an index for the table, its copies, and all tables with its prefix on its node or
 // client. nil removes it.
-func (t *Table[K, V]) bindIndex(id tablehook.Index, x *rawIndex) {
+func (t *Table[K, V]) bindIndex(id indexing.Index, x *rawIndex) {
 	t.indexes.replace(t.db, id, x)
 
 	ofConnection, _ := indexHooks.Shared(t.db).LoadOrStore(t.prefix, new(openIndexes))

@@ -14,15 +14,15 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 )
 
 // This file builds, verifies and drops an index. Each step is a conditional write, so any process can
 // take the next one.
 
 // indexID checks that the table and the cluster can have an index with this name.
-func (t *Table[K, V]) indexID(ctx context.Context, name string) (tablehook.Index, error) {
-	id := tablehook.Index{Prefix: t.prefix, Name: name}
+func (t *Table[K, V]) indexID(ctx context.Context, name string) (indexing.Index, error) {
+	id := indexing.Index{Prefix: t.prefix, Name: name}
 	switch both := t.prefix + name; {
 	case t.err != nil:
 		return id, t.err
@@ -30,9 +30,9 @@ func (t *Table[K, V]) indexID(ctx context.Context, name string) (tablehook.Index
 		return id, indexRejection(id, errors.New("a table in an extension cannot have indexes"))
 	case strings.Contains(both, "\x00"):
 		return id, indexRejection(id, errors.New("the prefix and the name must not have a zero byte"))
-	case len(both) > tablehook.MaxIndexName:
+	case len(both) > indexing.MaxName:
 		return id, indexRejection(id, fmt.Errorf("the prefix and the name have %d bytes, the limit is %d",
-			len(both), tablehook.MaxIndexName))
+			len(both), indexing.MaxName))
 	}
 	return id, indexHooks.RequireLevel(t.db, ctx)
 }
@@ -55,11 +55,11 @@ func (x *rawIndex) build(ctx context.Context) error {
 
 // buildStep reads the definition, and moves the index to its next state.
 func (x *rawIndex) buildStep(ctx context.Context, db *skiff.DB) (ready bool, _ error) {
-	records, key := recordsOf(db), x.id.Key(tablehook.KindDefinition, "")
+	records, key := recordsOf(db), x.id.Key(indexing.KindDefinition, "")
 	stored, version, err := records.GetVersioned(ctx, key)
 	if err == skiff.ErrNotFound {
 		id := rand.Uint64() //nolint:gosec // not a secret
-		definition := tablehook.Definition{State: tablehook.Building, Unique: x.unique, ID: id}
+		definition := indexing.Definition{State: indexing.Building, Unique: x.unique, ID: id}
 		_, err = records.PutIfAbsent(ctx, key, definition.Encode())
 		return false, indexHooks.ExplainNoRoom(db, ctx, x.id, err)
 	}
@@ -67,23 +67,23 @@ func (x *rawIndex) buildStep(ctx context.Context, db *skiff.DB) (ready bool, _ e
 		return false, err
 	}
 
-	definition := tablehook.DecodeDefinition(stored)
+	definition := indexing.DecodeDefinition(stored)
 	next := definition
-	next.State = tablehook.Ready
+	next.State = indexing.Ready
 	x.definitionID.Store(definition.ID)
 	switch {
-	case definition.State == tablehook.Dropping:
+	case definition.State == indexing.Dropping:
 		return false, deleteIndex(ctx, records, x.id, version)
 	case definition.Unique != x.unique:
 		return false, x.rejection(errors.New("it cannot change between OpenIndex and OpenUnique; give it a new name"))
-	case definition.State == tablehook.Ready:
+	case definition.State == indexing.Ready:
 		return true, nil
-	case definition.State == tablehook.Checking:
+	case definition.State == indexing.Checking:
 		err = db.View(ctx, x.findDuplicate)
 	default:
 		err = x.backfill(ctx, db, skiff.IfVersion(key, version))
 		if x.unique {
-			next.State = tablehook.Checking
+			next.State = indexing.Checking
 		}
 	}
 	if err != nil {
@@ -92,7 +92,7 @@ func (x *rawIndex) buildStep(ctx context.Context, db *skiff.DB) (ready bool, _ e
 
 	var batch leveldb.Batch
 	batch.Put(key, next.Encode())
-	batch.Delete(x.id.Key(tablehook.KindProgress, ""))
+	batch.Delete(x.id.Key(indexing.KindProgress, ""))
 	_, err = records.WriteIf(ctx, &batch, skiff.IfVersion(key, version))
 	return false, err
 }
@@ -100,7 +100,7 @@ func (x *rawIndex) buildStep(ctx context.Context, db *skiff.DB) (ready bool, _ e
 // backfill indexes the rows from before the definition. It never conflicts with writers: the state
 // machine ignores the declaration of a row that has changed, since that write has indexed or marked it.
 func (x *rawIndex) backfill(ctx context.Context, db *skiff.DB, sameDefinition skiff.Condition) error {
-	records, progress := recordsOf(db), x.id.Key(tablehook.KindProgress, "")
+	records, progress := recordsOf(db), x.id.Key(indexing.KindProgress, "")
 	from, version, err := records.GetVersioned(ctx, progress)
 	if err != nil && err != skiff.ErrNotFound {
 		return err
@@ -155,12 +155,12 @@ func (x *rawIndex) declareRows(ctx context.Context, db *skiff.DB, from []byte) (
 
 // declareStored returns the declaration of a row that was read from a snapshot.
 func (x *rawIndex) declareStored(r evaluatedRow, snapshot uint64) record {
-	d := tablehook.Declaration{ID: x.definitionID.Load(), Basis: tablehook.ForStored, Snapshot: snapshot}
-	d.List = tablehook.Unindexed
+	d := indexing.Declaration{ID: x.definitionID.Load(), Basis: indexing.ForStored, Snapshot: snapshot}
+	d.List = indexing.Unindexed
 	if r.isIndexable() {
-		d.List = tablehook.NewList(r.keys)
+		d.List = indexing.NewList(r.keys)
 	}
-	return record{x.id.Key(tablehook.KindDeclaration, r.row), d.Encode()}
+	return record{x.id.Key(indexing.KindDeclaration, r.row), d.Encode()}
 }
 
 // writeRecords writes puts in order, in several batches if one is too large. The conditions and the
@@ -276,7 +276,7 @@ func (x *rawIndex) compareRows(tx *skiff.Tx, from string, count int, reverse boo
 	for size := 0; len(rows) < count && size < batchBytes && move(); move = laterMove {
 		row := string(it.Key()[len(x.id.Prefix):])
 		rows = append(rows, entry{row: row, value: bytes.Clone(it.Value())})
-		keys = append(keys, x.id.Key(tablehook.KindList, row))
+		keys = append(keys, x.id.Key(indexing.KindList, row))
 		size += len(it.Value())
 	}
 	if err := it.Error(); err != nil {
@@ -288,15 +288,15 @@ func (x *rawIndex) compareRows(tx *skiff.Tx, from string, count int, reverse boo
 		return nil, err
 	}
 	for i, list := range lists {
-		rows[i].stored, rows[i].checksum = tablehook.List(list) != tablehook.Unindexed, tablehook.List(list).Checksum()
+		rows[i].stored, rows[i].checksum = indexing.List(list) != indexing.Unindexed, indexing.List(list).Checksum()
 	}
 	_, err = x.liveRows(tx, rows)
 	return rows, err
 }
 
 // dropIndex ends the maintenance of an index, and deletes it.
-func dropIndex(ctx context.Context, db *skiff.DB, id tablehook.Index) error {
-	records, key := recordsOf(db), id.Key(tablehook.KindDefinition, "")
+func dropIndex(ctx context.Context, db *skiff.DB, id indexing.Index) error {
+	records, key := recordsOf(db), id.Key(indexing.KindDefinition, "")
 	for {
 		stored, version, err := records.GetVersioned(ctx, key)
 		switch {
@@ -304,11 +304,11 @@ func dropIndex(ctx context.Context, db *skiff.DB, id tablehook.Index) error {
 			return nil
 		case err != nil:
 			return err
-		case tablehook.DecodeDefinition(stored).State == tablehook.Dropping:
+		case indexing.DecodeDefinition(stored).State == indexing.Dropping:
 			return deleteIndex(ctx, records, id, version)
 		}
 
-		_, err = records.CompareAndSwap(ctx, key, version, tablehook.Definition{State: tablehook.Dropping}.Encode())
+		_, err = records.CompareAndSwap(ctx, key, version, indexing.Definition{State: indexing.Dropping}.Encode())
 		if err != nil && !errors.Is(err, skiff.ErrConflict) {
 			return err
 		}
@@ -317,12 +317,12 @@ func dropIndex(ctx context.Context, db *skiff.DB, id tablehook.Index) error {
 
 // deleteIndex deletes the records of an index whose definition, of this version, says Dropping. The
 // definition goes last, so a new index of that name finds no old records.
-func deleteIndex(ctx context.Context, records *skiff.DB, id tablehook.Index, version uint64) (err error) {
-	key := id.Key(tablehook.KindDefinition, "")
+func deleteIndex(ctx context.Context, records *skiff.DB, id indexing.Index, version uint64) (err error) {
+	key := id.Key(indexing.KindDefinition, "")
 	dropping := records.While(skiff.IfVersion(key, version))
-	for _, kind := range []tablehook.Kind{
-		tablehook.KindProgress, tablehook.KindEntry, tablehook.KindHolders, tablehook.KindList,
-		tablehook.KindMark, tablehook.KindMarkCount, tablehook.KindDefinition,
+	for _, kind := range []indexing.Kind{
+		indexing.KindProgress, indexing.KindEntry, indexing.KindHolders, indexing.KindList,
+		indexing.KindMark, indexing.KindMarkCount, indexing.KindDefinition,
 	} {
 		if _, err = dropping.DeleteRange(ctx, util.BytesPrefix(id.Key(kind, ""))); err != nil {
 			break

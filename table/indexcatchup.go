@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 )
 
 const (
@@ -46,7 +46,7 @@ func (r *catchUpRole) isUsable(now time.Time) bool {
 }
 
 // catchUpOf returns the catch-up of an index on the node or client of db.
-func catchUpOf(db *skiff.DB, id tablehook.Index) *catchUp {
+func catchUpOf(db *skiff.DB, id indexing.Index) *catchUp {
 	first := new(catchUp)
 	first.remainder.Store(&noUnindexableRows)
 	c, _ := indexHooks.Shared(db).LoadOrStore(id, first)

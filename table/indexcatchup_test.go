@@ -12,7 +12,8 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -34,7 +35,7 @@ func countingNameOf() (func(int, account) []string, *atomic.Int64) {
 
 func countUnindexed(t *testing.T, db *skiff.DB) int {
 	t.Helper()
-	return strings.Count(indexRecords(t, db), string(tablehook.KindMark))
+	return strings.Count(indexRecords(t, db), string(indexing.KindMark))
 }
 
 // withRoles runs a test with a node's handle. The role "app" may read and write the accounts, and
@@ -183,9 +184,9 @@ func TestReadOnlyRoleEvaluatesOncePerWrite(t *testing.T) {
 	withRoles(t, func(t *testing.T, db *skiff.DB) {
 		// The role that may not write is the only one that has used the index.
 		ctx := t.Context()
-		id := tablehook.Index{Prefix: "member/", Name: "name"}
-		ready := tablehook.Definition{State: tablehook.Ready, ID: 1}.Encode()
-		require.NoError(t, db.Extension(tablehook.IndexExtension).Put(id.Key(tablehook.KindDefinition, ""), ready, nil))
+		id := indexing.Index{Prefix: "member/", Name: "name"}
+		ready := indexing.Definition{State: indexing.Ready, ID: 1}.Encode()
+		require.NoError(t, db.Extension(keyspace.IndexExtension).Put(id.Key(indexing.KindDefinition, ""), ready, nil))
 		must(olderAccounts(db).PutAll(ctx, namedAccounts(backlog)))(t)
 		keysOf, calls := countingNameOf()
 		byName := must(table.OpenIndex(ctx, lastingAccounts(db.As("reader")), "name", keysOf))(t)
@@ -236,10 +237,10 @@ func TestCatchUpUsesTheHandleOfATransaction(t *testing.T) {
 
 	t.Run("the opening's role may not write", func(t *testing.T) {
 		withRoles(t, func(t *testing.T, db *skiff.DB) {
-			ctx, records := t.Context(), db.Extension(tablehook.IndexExtension)
-			id := tablehook.Index{Prefix: "member/", Name: "name"}
-			ready := tablehook.Definition{State: tablehook.Ready, Unique: true, ID: 1}.Encode()
-			require.NoError(t, records.Put(id.Key(tablehook.KindDefinition, ""), ready, nil))
+			ctx, records := t.Context(), db.Extension(keyspace.IndexExtension)
+			id := indexing.Index{Prefix: "member/", Name: "name"}
+			ready := indexing.Definition{State: indexing.Ready, Unique: true, ID: 1}.Encode()
+			require.NoError(t, records.Put(id.Key(indexing.KindDefinition, ""), ready, nil))
 			must(table.OpenUnique(ctx, lastingAccounts(db.As("reader")), "name", nameOf))(t)
 			must(olderAccounts(db).PutAll(ctx, namedAccounts(backlog)))(t)
 

@@ -6,12 +6,12 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/iterator"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 )
 
 // cursor reads the stored entries of a range, in its direction. The caller must release it.
 type cursor struct {
-	id    tablehook.Index
+	id    indexing.Index
 	tx    *skiff.Tx
 	r     entryRange
 	skips func(row string) bool // may be nil
@@ -39,10 +39,10 @@ func (c *cursor) take(count int) (entries []entry, _ error) {
 		return nil, &skiff.Error{Op: "scan", Kind: skiff.ErrNotApplied, Err: contextCause(ctx)}
 	}
 
-	prefix := len(c.id.Key(tablehook.KindEntry, ""))
+	prefix := len(c.id.Key(indexing.KindEntry, ""))
 	for len(entries) < count && c.step() {
 		e := entry{stored: true}
-		e.key, e.row = tablehook.SplitEntry(c.it.Key()[prefix:])
+		e.key, e.row = indexing.SplitEntry(c.it.Key()[prefix:])
 		if value := c.it.Value(); len(value) == 4 {
 			e.checksum = binary.BigEndian.Uint32(value)
 		}
@@ -56,7 +56,7 @@ func (c *cursor) take(count int) (entries []entry, _ error) {
 }
 
 // takeHeld is the first take for a range within one key of a unique index. It rarely needs a scan.
-func (c *cursor) takeHeld(holders tablehook.Holders, count int) ([]entry, error) {
+func (c *cursor) takeHeld(holders indexing.Holders, count int) ([]entry, error) {
 	if holders.Count > 0 && !holders.Named {
 		return c.take(count)
 	}

@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 )
 
 // This file converts between an index's Go types and the entries of a rawIndex.
@@ -26,10 +26,10 @@ func (x *Index[I, K, V]) encodeRange(r Range[I], after *Hit[I, K, V]) entryRange
 	entries := entryRange{
 		reverse: r.Reverse,
 		limit:   r.Limit,
-		Start:   []byte(tablehook.EscapeIndexKey(string(keys.Start[prefix:]))),
+		Start:   []byte(indexing.Escape(string(keys.Start[prefix:]))),
 	}
 	if limit, bounded := bytes.CutPrefix(keys.Limit, []byte(x.table.prefix)); bounded && keys.Limit != nil {
-		entries.Limit = append([]byte{}, tablehook.EscapeIndexKey(string(limit))...)
+		entries.Limit = append([]byte{}, indexing.Escape(string(limit))...)
 	}
 	if extra, ok := bytes.CutPrefix(keys.Limit, keys.Start); ok && string(extra) == "\x00" {
 		entries.onlyKey = []string{string(keys.Start[prefix:])}
@@ -41,7 +41,7 @@ func (x *Index[I, K, V]) encodeRange(r Range[I], after *Hit[I, K, V]) entryRange
 		if err := cmp.Or(errBy, errKey); err != nil {
 			return entryRange{err: err}
 		}
-		narrowAfter(&entries.Range, []byte(tablehook.Entry(string(by[prefix:]), string(key[prefix:]))), r.Reverse)
+		narrowAfter(&entries.Range, []byte(indexing.Entry(string(by[prefix:]), string(key[prefix:]))), r.Reverse)
 	}
 	return entries
 }

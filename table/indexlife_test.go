@@ -14,7 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
@@ -194,7 +194,7 @@ func TestListIndexes(t *testing.T) {
 		openBoth(t, rows)
 		must(rows.PutAll(ctx, namedAccounts(table.BatchRows)))(t)
 		require.NoError(t, olderAccounts(db).Put(ctx, -1, account{}))
-		require.NoError(t, db.Extension(tablehook.IndexExtension).CompactRange(util.Range{}))
+		require.NoError(t, db.Extension(keyspace.IndexExtension).CompactRange(util.Range{}))
 
 		got := must(table.ListIndexes(ctx, db))(t)
 		equal(t, "the unique index has a size", got[0].Size > 0, true)

@@ -8,7 +8,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 )
 
 // IndexInfo describes an index of a cluster.
@@ -37,7 +37,7 @@ func ListIndexes(ctx context.Context, db *skiff.DB) ([]IndexInfo, error) {
 		return nil, err
 	}
 
-	kinds := []tablehook.Kind{tablehook.KindEntry, tablehook.KindHolders, tablehook.KindList, tablehook.KindMark}
+	kinds := []indexing.Kind{indexing.KindEntry, indexing.KindHolders, indexing.KindList, indexing.KindMark}
 	var ranges []util.Range
 	for _, x := range indexes {
 		for _, kind := range kinds {
@@ -55,20 +55,20 @@ func ListIndexes(ctx context.Context, db *skiff.DB) ([]IndexInfo, error) {
 	return indexes, nil
 }
 
-func (x IndexInfo) id() tablehook.Index { return tablehook.Index{Prefix: x.Prefix, Name: x.Name} }
+func (x IndexInfo) id() indexing.Index { return indexing.Index{Prefix: x.Prefix, Name: x.Name} }
 
 // readIndexInfos returns all indexes without their sizes.
 func readIndexInfos(records *skiff.Tx) (indexes []IndexInfo, _ error) {
-	it := records.NewIterator(util.BytesPrefix([]byte{byte(tablehook.KindDefinition)}))
+	it := records.NewIterator(util.BytesPrefix([]byte{byte(indexing.KindDefinition)}))
 	defer it.Release()
 
 	var countKeys [][]byte
 	for it.Next() {
-		definition := tablehook.DecodeDefinition(it.Value())
-		x := IndexInfo{Unique: definition.Unique, Ready: definition.State == tablehook.Ready}
+		definition := indexing.DecodeDefinition(it.Value())
+		x := IndexInfo{Unique: definition.Unique, Ready: definition.State == indexing.Ready}
 		x.Prefix, x.Name, _ = strings.Cut(strings.TrimSuffix(string(it.Key()[1:]), "\x00"), "\x00")
 		indexes = append(indexes, x)
-		countKeys = append(countKeys, x.id().Key(tablehook.KindMarkCount, ""))
+		countKeys = append(countKeys, x.id().Key(indexing.KindMarkCount, ""))
 	}
 	if err := it.Error(); err != nil {
 		return nil, err

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
@@ -101,7 +101,7 @@ func runIndexModel(t *testing.T, seed uint64) {
 // interruptBuild leaves the unique index partly built, for the programs to resume. It needs the
 // links' delay, which Shake removes: without that, a build outruns any timeout.
 func (m *indexModel) interruptBuild() {
-	for timeout := delay; !strings.Contains(indexRecords(m.t, m.db), string(tablehook.KindProgress)); timeout += delay {
+	for timeout := delay; !strings.Contains(indexRecords(m.t, m.db), string(indexing.KindProgress)); timeout += delay {
 		ctx, cancel := context.WithTimeout(m.ctx, timeout)
 		_, err := table.OpenUnique(ctx, accounts(m.db), "name", nameOf)
 		cancel()

@@ -10,7 +10,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/link"
@@ -111,9 +112,9 @@ func TestIndexPermissions(t *testing.T) {
 			allowed("open the unique index", errorOf(table.OpenUnique(ctx, rows, "name", nameOf)), test.reads)
 			allowed("build", errorOf(table.OpenIndex(ctx, rows, "own", tagsOf)), test.role == "app")
 
-			id := tablehook.Index{Prefix: "member/", Name: "tag"}
-			entries := util.BytesPrefix(id.Key(tablehook.KindEntry, ""))
-			it := role.Extension(tablehook.IndexExtension).NewKeyIterator(entries, nil)
+			id := indexing.Index{Prefix: "member/", Name: "tag"}
+			entries := util.BytesPrefix(id.Key(indexing.KindEntry, ""))
+			it := role.Extension(keyspace.IndexExtension).NewKeyIterator(entries, nil)
 			it.Next()
 			allowed("list the entries", it.Error(), test.reads)
 			it.Release()

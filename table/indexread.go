@@ -15,7 +15,9 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/kv/txn"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
 // This file reads the entries of an index. They have three sources: the stored entries, the rows that
@@ -24,7 +26,7 @@ import (
 
 // rawIndex is an open index without its Go types. It names a row by its key without the table's prefix.
 type rawIndex struct {
-	id      tablehook.Index
+	id      indexing.Index
 	db      *skiff.DB // the table's
 	unique  bool
 	expires bool // the table has WithExpiry
@@ -68,7 +70,7 @@ func compareEntries(a, b entry) int {
 	return strings.Compare(a.row, b.row)
 }
 
-// entryRange selects entries by their names; see tablehook.Entry. A nil Limit means unbounded.
+// entryRange selects entries by their names; see indexing.Entry. A nil Limit means unbounded.
 type entryRange struct {
 	util.Range
 	onlyKey    []string // has one element if the range is within one index key
@@ -80,21 +82,21 @@ type entryRange struct {
 
 // entriesOfKey returns the range of the entries of one index key.
 func entriesOfKey(key string) entryRange {
-	return entryRange{Range: *util.BytesPrefix([]byte(tablehook.Entry(key, ""))), onlyKey: []string{key}}
+	return entryRange{Range: *util.BytesPrefix([]byte(indexing.Entry(key, ""))), onlyKey: []string{key}}
 }
 
 func (r entryRange) has(key, row string) bool {
-	name := tablehook.Entry(key, row)
+	name := indexing.Entry(key, row)
 	return name >= string(r.Start) && (r.Limit == nil || name < string(r.Limit))
 }
 
 // keysIn returns the range of the stored entries in an index.
-func (r entryRange) keysIn(id tablehook.Index) *util.Range {
-	keys := &util.Range{Start: id.Key(tablehook.KindEntry, string(r.Start))}
+func (r entryRange) keysIn(id indexing.Index) *util.Range {
+	keys := &util.Range{Start: id.Key(indexing.KindEntry, string(r.Start))}
 	if r.Limit == nil {
-		keys.Limit = util.BytesPrefix(id.Key(tablehook.KindEntry, "")).Limit
+		keys.Limit = util.BytesPrefix(id.Key(indexing.KindEntry, "")).Limit
 	} else {
-		keys.Limit = id.Key(tablehook.KindEntry, string(r.Limit))
+		keys.Limit = id.Key(indexing.KindEntry, string(r.Limit))
 	}
 	return keys
 }
@@ -122,7 +124,7 @@ var errIndexAbsent = errors.New(
 
 func (x *rawIndex) rejection(reason error) error { return indexRejection(x.id, reason) }
 
-func indexRejection(id tablehook.Index, reason error) error {
+func indexRejection(id indexing.Index, reason error) error {
 	op := fmt.Sprintf("use index %.200q of table %.200q", id.Name, id.Prefix)
 	return &skiff.Error{Op: op, Kind: skiff.ErrRejected, Err: reason}
 }
@@ -131,7 +133,7 @@ func (x *rawIndex) otherFunction(row string) error { return x.rejection(x.id.Oth
 
 // compare returns an error if a stored entry comes from another function than this program's.
 func (x *rawIndex) compare(e entry, evaluated evaluation) error {
-	if e.stored && !evaluated.undecodable && e.checksum != tablehook.NewList(evaluated.keys).Checksum() {
+	if e.stored && !evaluated.undecodable && e.checksum != indexing.NewList(evaluated.keys).Checksum() {
 		return x.otherFunction(e.row)
 	}
 	return nil
@@ -144,7 +146,7 @@ func (x *rawIndex) view(ctx context.Context, r entryRange, fn func(*skiff.Tx) er
 	}
 	db := x.db
 	if !x.usesHolders(r) {
-		db = hooks.BeforeScan(db.Extension(tablehook.IndexExtension), r.keysIn(x.id), r.limit, r.reverse, false)
+		db = hooks.BeforeScan(db.Extension(keyspace.IndexExtension), r.keysIn(x.id), r.limit, r.reverse, false)
 	}
 
 	err := indexHooks.View(db, ctx, fn)
@@ -179,24 +181,24 @@ func (t tracking) untracked(count int) int {
 type indexState struct {
 	unindexed        uint64 // the number of unindexed rows
 	unindexedVersion uint64 // changes with each write of such a row
-	holders          []tablehook.Holders
+	holders          []indexing.Holders
 }
 
 // readState checks that the snapshot has the complete index. The same request reads the holders of
 // uniqueKeys, and the values of entries.
 func (x *rawIndex) readState(tx *skiff.Tx, t tracking, uniqueKeys []string, entries []entry) (s indexState, _ error) {
 	records := make([][]byte, 0, 2+len(uniqueKeys))
-	records = append(records, x.id.Key(tablehook.KindDefinition, ""), x.id.Key(tablehook.KindMarkCount, ""))
+	records = append(records, x.id.Key(indexing.KindDefinition, ""), x.id.Key(indexing.KindMarkCount, ""))
 	for _, key := range uniqueKeys {
-		records = append(records, x.id.Key(tablehook.KindHolders, key))
+		records = append(records, x.id.Key(indexing.KindHolders, key))
 	}
 	found, err := indexHooks.ReadSnapshot(tx, records, x.unreadRows(entries), t.untracked(2))
 	if err != nil {
 		return s, err
 	}
 
-	definition := tablehook.DecodeDefinition(found[0].Value)
-	complete := definition.State == tablehook.Ready || definition.State == tablehook.Checking
+	definition := indexing.DecodeDefinition(found[0].Value)
+	complete := definition.State == indexing.Ready || definition.State == indexing.Checking
 	if !complete || definition.ID != x.definitionID.Load() {
 		return s, x.rejection(errIndexAbsent)
 	}
@@ -204,12 +206,12 @@ func (x *rawIndex) readState(tx *skiff.Tx, t tracking, uniqueKeys []string, entr
 	s.unindexed, _ = binary.Uvarint(found[1].Value)
 	s.unindexedVersion = found[1].Version
 	for _, f := range found[2:len(records)] {
-		s.holders = append(s.holders, tablehook.DecodeHolders(f.Value))
+		s.holders = append(s.holders, indexing.DecodeHolders(f.Value))
 	}
 	return s, x.setValues(entries, found[len(records):])
 }
 
-func recordsIn(tx *skiff.Tx) *skiff.Tx { return tx.Extension(tablehook.IndexExtension) }
+func recordsIn(tx *skiff.Tx) *skiff.Tx { return tx.Extension(keyspace.IndexExtension) }
 
 // entries returns the entries in a range, in its direction, as the transaction sees them now.
 func (x *rawIndex) entries(tx *skiff.Tx, r entryRange) iter.Seq2[entry, error] {
@@ -367,7 +369,7 @@ func (x *rawIndex) unreadRows(entries []entry) (keys [][]byte) {
 }
 
 // setValues gives entries the values that were found for their unreadRows.
-func (x *rawIndex) setValues(entries []entry, found []tablehook.Versioned) error {
+func (x *rawIndex) setValues(entries []entry, found []txn.Versioned) error {
 	for i := range entries {
 		if entries[i].value != nil {
 			continue

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 )
 
 // indexInTx is what a transaction remembers about an index, so that the cost of a call does not grow
@@ -227,9 +227,9 @@ func (d declaration) mayKeep(tx *skiff.Tx, e entry, choosesTTL bool) (bool, erro
 // of an unindexed row does not: it is the same for all values.
 func (x *rawIndex) recordOfKeys(e entry) []byte {
 	if e.stored {
-		return x.id.Key(tablehook.KindList, e.row)
+		return x.id.Key(indexing.KindList, e.row)
 	}
-	return x.id.Key(tablehook.KindMarkCount, "")
+	return x.id.Key(indexing.KindMarkCount, "")
 }
 
 // currentHolders returns the entries of a key that lookUp has read, with the transaction's writes.

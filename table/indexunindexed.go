@@ -8,7 +8,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/kv/txn"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
 )
 
 // This file evaluates the unindexed rows: those that a writer without the index has put. A process
@@ -53,7 +54,7 @@ var (
 func (u *unindexedRows) in(r entryRange) []entry {
 	search := func(name []byte) int {
 		return sort.Search(len(u.entries), func(i int) bool {
-			return tablehook.Entry(u.entries[i].key, u.entries[i].row) >= string(name)
+			return indexing.Entry(u.entries[i].key, u.entries[i].row) >= string(name)
 		})
 	}
 
@@ -227,16 +228,16 @@ type evaluatedRow struct {
 // isIndexable reports whether the row can have entries. Any other row stays unindexed. Another program
 // may be able to decode it.
 func (r evaluatedRow) isIndexable() bool {
-	return r.err == nil && !r.undecodable && tablehook.CheckIndexLimits(r.row, r.keys) == nil
+	return r.err == nil && !r.undecodable && indexing.CheckLimits(r.row, r.keys) == nil
 }
 
 // evaluateUnindexed evaluates up to rowsPerRead unindexed rows, from a row on. They need not join the
 // read set, because indexState.unindexedVersion stands for them. perRead is how many values the next
 // request reads; each request adjusts it.
 func (x *rawIndex) evaluateUnindexed(tx *skiff.Tx, from string, perRead *int) ([]evaluatedRow, error) {
-	span := util.BytesPrefix(x.id.Key(tablehook.KindMark, ""))
+	span := util.BytesPrefix(x.id.Key(indexing.KindMark, ""))
 	skip := len(span.Start)
-	span.Start = x.id.Key(tablehook.KindMark, from)
+	span.Start = x.id.Key(indexing.KindMark, from)
 	records, err := indexHooks.SnapshotKeys(recordsIn(tx), span, rowsPerRead)
 	if err != nil {
 		return nil, err
@@ -254,7 +255,7 @@ func (x *rawIndex) evaluateUnindexed(tx *skiff.Tx, from string, perRead *int) ([
 		}
 	}
 
-	var found []tablehook.Versioned
+	var found []txn.Versioned
 	for i := range rows {
 		if rows[i].undecodable {
 			continue
@@ -272,7 +273,7 @@ func (x *rawIndex) evaluateUnindexed(tx *skiff.Tx, from string, perRead *int) ([
 }
 
 // readFirstRows reads up to perRead of keys outside the read set, and adjusts perRead to their size.
-func readFirstRows(tx *skiff.Tx, keys [][]byte, perRead *int) ([]tablehook.Versioned, error) {
+func readFirstRows(tx *skiff.Tx, keys [][]byte, perRead *int) ([]txn.Versioned, error) {
 	keys = keys[:min(len(keys), *perRead)]
 	found, err := indexHooks.ReadSnapshot(tx, nil, keys, len(keys))
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/statemachine/indexing"
+	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
 // This file writes rows together with their index keys.
@@ -62,7 +63,7 @@ func (t *Table[K, V]) declare(r encodedRow, previous previousValue) (declared []
 // checkLimits refuses a row with more keys than an index can store. A row that has them already, as
 // from before the index, stays writable while it adds none.
 func (d *declaration) checkLimits(previous previousValue) error {
-	excess := tablehook.CheckIndexLimits(d.row, d.keys)
+	excess := indexing.CheckLimits(d.row, d.keys)
 	if excess == nil {
 		return nil
 	}
@@ -155,27 +156,27 @@ func (r encodedRow) declarations(put func(key, value []byte)) {
 		return
 	}
 
-	digest := tablehook.DigestOf(r.value)
+	digest := indexing.DigestOf(r.value)
 	for _, d := range r.declared {
 		if d.exceedsLimits {
 			continue
 		}
 
-		encoded := tablehook.Declaration{
+		encoded := indexing.Declaration{
 			ID:    d.index.definitionID.Load(),
-			Basis: tablehook.ForPut,
+			Basis: indexing.ForPut,
 			Value: digest,
-			List:  tablehook.NewList(d.keys),
+			List:  indexing.NewList(d.keys),
 		}
 		if d.before != nil {
-			encoded.Basis, encoded.Before = tablehook.ForRewrite, tablehook.NewList(d.before.keys).Checksum()
+			encoded.Basis, encoded.Before = indexing.ForRewrite, indexing.NewList(d.before.keys).Checksum()
 		}
-		put(d.index.id.Key(tablehook.KindDeclaration, d.row), encoded.Encode())
+		put(d.index.id.Key(indexing.KindDeclaration, d.row), encoded.Encode())
 	}
 }
 
 // recordsOf returns the handle that writes the index records of a table with the handle db.
-func recordsOf(db *skiff.DB) *skiff.DB { return db.WithoutTTL().Extension(tablehook.IndexExtension) }
+func recordsOf(db *skiff.DB) *skiff.DB { return db.WithoutTTL().Extension(keyspace.IndexExtension) }
 
 // uniqueWrites is the key of the lock that makes a check and its write one step of a transaction.
 type uniqueWrites struct{}

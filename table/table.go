@@ -23,11 +23,11 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
 )
 
-var hooks = tablehook.Get[*skiff.DB, *skiff.Tx, skiff.WatchOption]()
+var hooks = hook.Get[hook.Tables[*skiff.DB, *skiff.Tx, skiff.WatchOption]]()
 
 // Table is a sorted map from K to V, stored under a key prefix. It is safe for concurrent use, and
 // needs no closing.
@@ -104,7 +104,7 @@ func (t *Table[K, V]) checkOverlap() error {
 	}
 
 	values := indirect(reflect.TypeFor[V]())
-	other, overlaps := hooks.AddTable(t.db, tablehook.Table{Prefix: t.prefix, Values: values})
+	other, overlaps := hooks.AddTable(t.db, hook.Table{Prefix: t.prefix, Values: values})
 	if !overlaps {
 		return nil
 	}

@@ -450,13 +450,23 @@ func TestTTL(t *testing.T) {
 	})
 }
 
-// Package tablehook lists the exceptions. Package reopen needs only public errors.
+// Package hook lists the functions of package skiff that are not public API. The other internal
+// packages give no access to a node or a client.
 func TestUsesOnlyThePublicAPI(t *testing.T) {
+	allowed := []string{
+		"kv/hook",
+		"kv/reopen",             // needs only public errors
+		"kv/session",            // Shared and ErrCallerLeft, for the group commit of Update
+		"kv/txn",                // Versioned, a result of the hooks
+		"statemachine/indexing", // the format of an index's records
+		"storage/keyspace",      // the name of their key space
+	}
+
 	pkg, err := build.ImportDir(".", 0)
 	require.NoError(t, err)
 	for _, path := range pkg.Imports {
-		if strings.Contains(path, "/internal/") && !strings.HasSuffix(path, "/internal/kv/tablehook") &&
-			!strings.HasSuffix(path, "/internal/kv/reopen") {
+		name, isInternal := strings.CutPrefix(path, "github.com/skiffdb/skiff/internal/")
+		if isInternal && !slices.Contains(allowed, name) {
 			t.Errorf("package table must not import %s", path)
 		}
 	}

@@ -7,10 +7,10 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/bulk"
-	"github.com/skiffdb/skiff/internal/kv/tablehook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
 
-var putDeclared = tablehook.GetBulk[*bulk.Writer, *skiff.DB]()
+var putDeclared = hook.Get[hook.Bulk[*bulk.Writer, *skiff.DB]]().PutDeclared
 
 // Writer is a table within a [bulk.Run], see [Table.WithWriter]. It is safe for concurrent use.
 type Writer[K, V any] struct {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/budget"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
 
 // maxRunningReads limits the concurrent reads per target (the same key, consistency and
@@ -238,7 +238,7 @@ func (q *request) tryFetch(
 	ctx, slot := q.s.reads.slots.WithSlot(ctx) // limits concurrent reads on a local node
 	defer slot.Release()
 
-	found, err := ttlhook.Get[*skiff.DB, skiff.Change]().Get(db, ctx, []byte(q.pathParam))
+	found, err := hook.Get[hook.TTLs[*skiff.DB, skiff.Change]]().Get(db, ctx, []byte(q.pathParam))
 	if errors.Is(err, leveldb.ErrNotFound) {
 		err = errNoKey
 	}

@@ -8,11 +8,11 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/lockhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
 )
 
-var hooks = lockhook.Get[*skiff.DB, *skiff.Lease, skiff.Condition]()
+var hooks = hook.Get[hook.Locks[*skiff.DB, *skiff.Lease, skiff.Condition]]()
 
 // onAnyHandle has the errors that are permanent for both nodes and clients.
 var onAnyHandle = []error{

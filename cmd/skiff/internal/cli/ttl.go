@@ -10,7 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/base/duration"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
 
 // TTL is the value of a --ttl flag for written keys: a duration, "keep" or "none".
@@ -71,7 +71,7 @@ func (t *TTL) Write(ctx context.Context, db *skiff.DB, write func(*skiff.DB) err
 		const releaseTimeout = 2 * time.Second
 		ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 		defer cancel()
-		ttlhook.Get[*skiff.DB, skiff.Change]().ReleaseLeases(db, ctx)
+		hook.Get[hook.TTLs[*skiff.DB, skiff.Change]]().ReleaseLeases(db, ctx)
 	}
 
 	switch {

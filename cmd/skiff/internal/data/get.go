@@ -16,7 +16,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/cli"
 	"github.com/skiffdb/skiff/internal/addon/records"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 )
 
 func NewGetCmd(e *cli.Env) *cobra.Command {
@@ -56,7 +56,7 @@ if Skiff 0.19.0 or earlier wrote it. A terminal shows that on standard error.`,
 		}
 
 		return c.Request(cmd.Context(), func(ctx context.Context, db *skiff.DB) error {
-			found, err := ttlhook.Get[*skiff.DB, skiff.Change]().Get(db, ctx, key)
+			found, err := hook.Get[hook.TTLs[*skiff.DB, skiff.Change]]().Get(db, ctx, key)
 			// With --versions, a missing key is printed as version 0, and its error is returned
 			// last.
 			if err != nil && (!*versions || !errors.Is(err, leveldb.ErrNotFound)) {

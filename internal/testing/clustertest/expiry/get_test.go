@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/kv/protocol"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -31,7 +31,7 @@ func TestClientGetsTheExpiryLikeAValue(t *testing.T) {
 		defer db.Close()
 		c.SetLinks(skifftest.Link{Delay: roundTrip / 2})
 
-		get := ttlhook.Get[*skiff.DB, skiff.Change]().Get
+		get := hook.Get[hook.TTLs[*skiff.DB, skiff.Change]]().Get
 		for _, test := range []struct {
 			name, key string
 			expiry    skiff.Expiry

@@ -5,13 +5,13 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/kv/ttlhook"
+	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
-var held = ttlhook.GetHeld[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]()
+var held = hook.Get[hook.Held[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
 
 // A key under an owned prefix outlives its lease. It can expire once the owner is gone.
 func TestOwnedKeyIsHeld(t *testing.T) {

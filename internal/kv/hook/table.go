@@ -1,18 +1,14 @@
-// Package tablehook gives package table access to the few parts of package skiff that it needs and
-// that are not public API.
-package tablehook
+package hook
 
 import (
 	"context"
 	"reflect"
-	"time"
 
 	"github.com/syndtr/goleveldb/leveldb/util"
 )
 
-// Hooks are functions of package skiff. DB, Tx and WatchOption are its types, which this package
-// cannot import.
-type Hooks[DB, Tx, WatchOption any] struct {
+// Tables has the functions of package skiff that package table needs.
+type Tables[DB, Tx, WatchOption any] struct {
 	// Context returns the context of a transaction.
 	Context func(Tx) context.Context
 	// DeleteMatching is DB.DeleteRange for the keys that match accepts; nil accepts all. match may
@@ -30,11 +26,6 @@ type Hooks[DB, Tx, WatchOption any] struct {
 	// not read the key, or the key is absent. remembered is false if RememberRead has run out of
 	// space, and so any read may have counted. The caller owns the value.
 	RecallRead func(tx Tx, key []byte) (value []byte, remembered bool, err error)
-	// Permanent returns db.WithoutTTL() if db has made no choice about TTLs, and otherwise db.
-	Permanent func(db DB) DB
-	// Until returns a handle whose keys expire once both the caller's and the cluster's clock have
-	// reached deadline.
-	Until func(db DB, deadline time.Time) DB
 	// SplitsChunks tells a watch that its caller applies a snapshot's chunk row by row, and does
 	// not see Commit.Covers.
 	SplitsChunks WatchOption
@@ -46,14 +37,4 @@ type Hooks[DB, Tx, WatchOption any] struct {
 type Table struct {
 	Prefix string
 	Values reflect.Type
-}
-
-var registered any
-
-// Register sets the hooks. Package skiff calls it during its initialization.
-func Register[DB, Tx, WatchOption any](h Hooks[DB, Tx, WatchOption]) { registered = h }
-
-// Get returns the registered hooks.
-func Get[DB, Tx, WatchOption any]() Hooks[DB, Tx, WatchOption] {
-	return registered.(Hooks[DB, Tx, WatchOption])
 }

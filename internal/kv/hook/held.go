@@ -1,4 +1,4 @@
-package ttlhook
+package hook
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 )
 
 // Held has the functions of package skiff for held keys. Such a key reports an expiry, but nothing
-// deletes it. The type parameters are the types of that package.
+// deletes it.
 type Held[DB, Change, Expiry, Condition any] struct {
 	// Write is DB.WriteIf, and holds the keys in expiries. The batch must put each of them last, and
 	// ExpiryNone must not occur. All other keys become permanent.
@@ -19,14 +19,4 @@ type Held[DB, Change, Expiry, Condition any] struct {
 	Release func(db DB, ctx context.Context, keys []Change) error
 	// IfHeld returns the condition that Write has written a key, and that it is still held.
 	IfHeld func(key []byte) Condition
-}
-
-var held any
-
-// RegisterHeld sets the functions. Package skiff calls it during its initialization.
-func RegisterHeld[DB, Change, Expiry, Condition any](h Held[DB, Change, Expiry, Condition]) { held = h }
-
-// GetHeld returns the registered functions.
-func GetHeld[DB, Change, Expiry, Condition any]() Held[DB, Change, Expiry, Condition] {
-	return held.(Held[DB, Change, Expiry, Condition])
 }
