@@ -134,7 +134,7 @@ func (tx *Tx) restartAfter(index indexing.Index, wait func(context.Context)) err
 // error.
 func unindexedConflict(err error) error {
 	conflict, ok := errors.AsType[*session.Conflict](err)
-	if !ok || !indexing.KindMarkCount.Is([]byte(conflict.Key)) {
+	if !ok || !indexing.KindUnindexedCount.Is([]byte(conflict.Key)) {
 		return nil
 	}
 

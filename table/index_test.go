@@ -165,8 +165,8 @@ func TestIndexRanges(t *testing.T) {
 	})
 }
 
-// Long results cross the chunks of entries, of marks and of rows.
-func TestIndexWithManyMarks(t *testing.T) {
+// Long results cross the chunks of entries, of unindexed rows and of rows.
+func TestIndexWithManyUnindexedRows(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, rows := t.Context(), lastingAccounts(db)
 		byTag := must(table.OpenIndex(ctx, rows, "tag", tagsOf))(t)
@@ -178,16 +178,16 @@ func TestIndexWithManyMarks(t *testing.T) {
 		}
 		must(rows.PutAll(ctx, maps.All(halves[0])))(t)
 		must(olderAccounts(db).PutAll(ctx, maps.All(halves[1])))(t)
-		equal(t, "marks", strings.Count(indexRecords(t, db), "m"), 600)
+		equal(t, "unindexed rows", strings.Count(indexRecords(t, db), "m"), 600)
 
 		equal(t, "hits", hitKeys(t, byTag.Scan(ctx, table.Equal("t"))), want)
 		time.Sleep(time.Second)
-		equal(t, "marks after a read", strings.Count(indexRecords(t, db), "m"), 0)
-		equal(t, "hits without marks", hitKeys(t, byTag.Scan(ctx, table.Equal("t"))), want)
+		equal(t, "unindexed rows after a read", strings.Count(indexRecords(t, db), "m"), 0)
+		equal(t, "hits without unindexed rows", hitKeys(t, byTag.Scan(ctx, table.Equal("t"))), want)
 	})
 }
 
-// Each way to write a row sends its keys, and leaves no mark.
+// Each way to write a row sends its keys, and leaves no unindexed row.
 func TestWritesMaintainIndexes(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, rows := t.Context(), accounts(db)
@@ -357,7 +357,7 @@ func TestUniqueKeyRaces(t *testing.T) {
 }
 
 // An older program's writes do not starve the checks of a newer one.
-func TestUniqueCheckIgnoresUnrelatedMarks(t *testing.T) {
+func TestUniqueCheckIgnoresUnrelatedUnindexedRows(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, rows := t.Context(), lastingAccounts(db)
 		openBoth(t, rows)
@@ -432,7 +432,7 @@ func TestIndexReadConflicts(t *testing.T) {
 				ctx, db := t.Context(), c.DB(0)
 				rows, writer := lastingAccounts(db), olderAccounts(db)
 				byTag := must(table.OpenIndex(ctx, rows, "tag", tagsOf))(t)
-				require.NoError(t, db.Put(must(rows.Key(1))(t), []byte("it keeps its mark"), nil))
+				require.NoError(t, db.Put(must(rows.Key(1))(t), []byte("it stays unindexed"), nil))
 				if test.withIndex {
 					writer = rows
 				}

@@ -98,7 +98,8 @@ func (x *rawIndex) buildStep(ctx context.Context, db *skiff.DB) (ready bool, _ e
 }
 
 // backfill indexes the rows from before the definition. It never conflicts with writers: the state
-// machine ignores the declaration of a row that has changed, since that write has indexed or marked it.
+// machine ignores the declaration of a row that has changed, since that write has indexed it or
+// recorded it as unindexed.
 func (x *rawIndex) backfill(ctx context.Context, db *skiff.DB, sameDefinition skiff.Condition) error {
 	records, progress := recordsOf(db), x.id.Key(indexing.KindProgress, "")
 	from, version, err := records.GetVersioned(ctx, progress)
@@ -218,7 +219,7 @@ const sampledRows = 32
 func (x *rawIndex) compareSample(ctx context.Context) (state indexState, _ error) {
 	err := x.db.WithConsistency(skiff.LinearizableReads).View(ctx, func(tx *skiff.Tx) (err error) {
 		// The rows of an index that has just been dropped would look like those of another function.
-		if state, err = x.readState(tx, trackMarks, nil, nil); err != nil {
+		if state, err = x.readState(tx, trackUnindexed, nil, nil); err != nil {
 			return err
 		}
 
@@ -248,7 +249,7 @@ func (x *rawIndex) compareAll(ctx context.Context) error {
 	for from := ""; ; {
 		var rows []entry
 		err := x.db.WithConsistency(skiff.LinearizableReads).View(ctx, func(tx *skiff.Tx) (err error) {
-			if _, err = x.readState(tx, trackMarks, nil, nil); err == nil {
+			if _, err = x.readState(tx, trackUnindexed, nil, nil); err == nil {
 				rows, err = x.compareRows(tx, from, batchRows, false /* reverse */)
 			}
 			return err
@@ -322,7 +323,7 @@ func deleteIndex(ctx context.Context, records *skiff.DB, id indexing.Index, vers
 	dropping := records.While(skiff.IfVersion(key, version))
 	for _, kind := range []indexing.Kind{
 		indexing.KindProgress, indexing.KindEntry, indexing.KindHolders, indexing.KindList,
-		indexing.KindMark, indexing.KindMarkCount, indexing.KindDefinition,
+		indexing.KindUnindexedRow, indexing.KindUnindexedCount, indexing.KindDefinition,
 	} {
 		if _, err = dropping.DeleteRange(ctx, util.BytesPrefix(id.Key(kind, ""))); err != nil {
 			break

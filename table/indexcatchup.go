@@ -182,7 +182,7 @@ func (x *rawIndex) noteWrite(db *skiff.DB) {
 func (x *rawIndex) addUnindexedRows(ctx context.Context, db *skiff.DB) error {
 	var state indexState
 	err := db.View(ctx, func(tx *skiff.Tx) (err error) {
-		state, err = x.readState(tx, trackMarks, nil, nil)
+		state, err = x.readState(tx, trackUnindexed, nil, nil)
 		return err
 	})
 	if err != nil || state.unindexed == 0 || state.unindexedVersion == x.catchUp.remainder.Load().version {

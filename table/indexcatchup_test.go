@@ -35,7 +35,7 @@ func countingNameOf() (func(int, account) []string, *atomic.Int64) {
 
 func countUnindexed(t *testing.T, db *skiff.DB) int {
 	t.Helper()
-	return strings.Count(indexRecords(t, db), string(indexing.KindMark))
+	return strings.Count(indexRecords(t, db), string(indexing.KindUnindexedRow))
 }
 
 // withRoles runs a test with a node's handle. The role "app" may read and write the accounts, and

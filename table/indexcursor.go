@@ -55,8 +55,9 @@ func (c *cursor) take(count int) (entries []entry, _ error) {
 	return entries, c.it.Error()
 }
 
-// takeHeld is the first take for a range within one key of a unique index. It rarely needs a scan.
-func (c *cursor) takeHeld(holders indexing.Holders, count int) ([]entry, error) {
+// takeFromHolders is the first take for a range within one key of a unique index. It scans only if
+// holders does not name the only row with that key.
+func (c *cursor) takeFromHolders(holders indexing.Holders, count int) ([]entry, error) {
 	if holders.Count > 0 && !holders.Named {
 		return c.take(count)
 	}

@@ -37,7 +37,7 @@ func ListIndexes(ctx context.Context, db *skiff.DB) ([]IndexInfo, error) {
 		return nil, err
 	}
 
-	kinds := []indexing.Kind{indexing.KindEntry, indexing.KindHolders, indexing.KindList, indexing.KindMark}
+	kinds := []indexing.Kind{indexing.KindEntry, indexing.KindHolders, indexing.KindList, indexing.KindUnindexedRow}
 	var ranges []util.Range
 	for _, x := range indexes {
 		for _, kind := range kinds {
@@ -68,7 +68,7 @@ func readIndexInfos(records *skiff.Tx) (indexes []IndexInfo, _ error) {
 		x := IndexInfo{Unique: definition.Unique, Ready: definition.State == indexing.Ready}
 		x.Prefix, x.Name, _ = strings.Cut(strings.TrimSuffix(string(it.Key()[1:]), "\x00"), "\x00")
 		indexes = append(indexes, x)
-		countKeys = append(countKeys, x.id().Key(indexing.KindMarkCount, ""))
+		countKeys = append(countKeys, x.id().Key(indexing.KindUnindexedCount, ""))
 	}
 	if err := it.Error(); err != nil {
 		return nil, err

@@ -20,8 +20,8 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// This file reads the entries of an index. They have three sources: the stored entries, the rows that
-// have a mark instead, and the rows that the transaction has written. Package indexing of the state
+// This file reads the entries of an index. They have three sources: the stored entries, the
+// unindexed rows, and the rows that the transaction has written. Package indexing of the state
 // machine describes the records.
 
 // rawIndex is an open index without its Go types. It names a row by its key without the table's prefix.
@@ -159,19 +159,19 @@ func (x *rawIndex) view(ctx context.Context, r entryRange, fn func(*skiff.Tx) er
 // usesHolders reports whether the holders of a unique key replace a scan of r.
 func (x *rawIndex) usesHolders(r entryRange) bool { return x.unique && r.onlyKey != nil }
 
-// tracking says whether a transaction conflicts with the writes of marked rows.
+// tracking says whether a transaction conflicts with the writes of unindexed rows.
 type tracking bool
 
 const (
-	trackMarks tracking = true
-	// ignoreNewMarks is for the check of a unique key. A concurrent write without the index then counts
+	trackUnindexed tracking = true
+	// ignoreUnindexed is for the check of a unique key. A concurrent write without the index then counts
 	// as the later one. As a conflict, an older program's writes would starve those of a newer one.
-	ignoreNewMarks tracking = false
+	ignoreUnindexed tracking = false
 )
 
 // untracked returns how many of count keys stay out of the read set.
 func (t tracking) untracked(count int) int {
-	if t == trackMarks {
+	if t == trackUnindexed {
 		return 0
 	}
 	return count
@@ -188,7 +188,7 @@ type indexState struct {
 // uniqueKeys, and the values of entries.
 func (x *rawIndex) readState(tx *skiff.Tx, t tracking, uniqueKeys []string, entries []entry) (s indexState, _ error) {
 	records := make([][]byte, 0, 2+len(uniqueKeys))
-	records = append(records, x.id.Key(indexing.KindDefinition, ""), x.id.Key(indexing.KindMarkCount, ""))
+	records = append(records, x.id.Key(indexing.KindDefinition, ""), x.id.Key(indexing.KindUnindexedCount, ""))
 	for _, key := range uniqueKeys {
 		records = append(records, x.id.Key(indexing.KindHolders, key))
 	}
@@ -286,10 +286,10 @@ func (x *rawIndex) firstEntries(c *cursor) (stored, computed []entry, err error)
 // these rows, that takes a client two round trips.
 func (x *rawIndex) firstStored(c *cursor) (entries []entry, state indexState, err error) {
 	if x.usesHolders(c.r) {
-		if state, err = x.readState(c.tx, trackMarks, c.r.onlyKey, nil); err != nil {
+		if state, err = x.readState(c.tx, trackUnindexed, c.r.onlyKey, nil); err != nil {
 			return nil, state, err
 		}
-		entries, err = c.takeHeld(state.holders[0], c.r.chunkSize())
+		entries, err = c.takeFromHolders(state.holders[0], c.r.chunkSize())
 		return entries, state, err
 	}
 
@@ -300,7 +300,7 @@ func (x *rawIndex) firstStored(c *cursor) (entries []entry, state indexState, er
 	if !c.r.withValues {
 		wanted = nil
 	}
-	state, err = x.readState(c.tx, trackMarks, nil, wanted)
+	state, err = x.readState(c.tx, trackUnindexed, nil, wanted)
 	return entries, state, err
 }
 

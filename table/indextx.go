@@ -19,7 +19,8 @@ type indexInTx struct {
 	position int                        // up to which own has the transaction's writes
 	own      map[string]ownRow          // the rows that the transaction has written
 	ownByKey map[string]map[string]bool // the same rows, by their index keys
-	checked  map[string][]entry         // the snapshot's entries of the unique keys that were looked up
+
+	uniqueEntries map[string][]entry // the snapshot's entries by unique key; see readUniqueKeys
 
 	unindexed atomic.Pointer[unindexedRows] // of the snapshot; not guarded by mu
 }
@@ -34,9 +35,9 @@ type ownRow struct {
 func (x *rawIndex) stateIn(tx *skiff.Tx) *indexInTx {
 	return indexHooks.State(tx, x, func() any {
 		return &indexInTx{
-			own:      map[string]ownRow{},
-			ownByKey: map[string]map[string]bool{},
-			checked:  map[string][]entry{},
+			own:           map[string]ownRow{},
+			ownByKey:      map[string]map[string]bool{},
+			uniqueEntries: map[string][]entry{},
 		}
 	}).(*indexInTx)
 }
@@ -112,8 +113,8 @@ func (s *indexInTx) follow(tx *skiff.Tx, x *rawIndex) error {
 	return nil
 }
 
-// lookUp reads the snapshot's entries of unique keys for checkUnique, usually in one request.
-func (x *rawIndex) lookUp(tx *skiff.Tx, keys []string) error {
+// readUniqueKeys reads the snapshot's entries of keys for checkUnique, usually in one request.
+func (x *rawIndex) readUniqueKeys(tx *skiff.Tx, keys []string) error {
 	s := x.stateIn(tx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,7 +122,7 @@ func (x *rawIndex) lookUp(tx *skiff.Tx, keys []string) error {
 	found := map[string][]entry{}
 	var missing []string
 	for _, key := range keys {
-		if _, known := s.checked[key]; !known {
+		if _, known := s.uniqueEntries[key]; !known {
 			found[key] = nil
 			missing = append(missing, key)
 		}
@@ -130,13 +131,13 @@ func (x *rawIndex) lookUp(tx *skiff.Tx, keys []string) error {
 		return nil
 	}
 
-	state, err := x.readState(tx, ignoreNewMarks, missing, nil)
+	state, err := x.readState(tx, ignoreUnindexed, missing, nil)
 	if err != nil {
 		return err
 	}
 	for i, key := range missing {
 		c := x.newCursor(tx, entriesOfKey(key))
-		found[key], err = c.takeHeld(state.holders[i], math.MaxInt)
+		found[key], err = c.takeFromHolders(state.holders[i], math.MaxInt)
 		c.release()
 		if err != nil {
 			return err
@@ -157,7 +158,7 @@ func (x *rawIndex) lookUp(tx *skiff.Tx, keys []string) error {
 		}
 	}
 
-	maps.Copy(s.checked, found)
+	maps.Copy(s.uniqueEntries, found)
 	return nil
 }
 
@@ -165,7 +166,7 @@ func (x *rawIndex) lookUp(tx *skiff.Tx, keys []string) error {
 // means that the write gives the row a TTL, or makes it permanent, by Table.WithExpiry.
 func (d declaration) checkUnique(tx *skiff.Tx, keys []string, choosesTTL bool) error {
 	x := d.index
-	if err := x.lookUp(tx, keys); err != nil {
+	if err := x.readUniqueKeys(tx, keys); err != nil {
 		return err
 	}
 
@@ -229,10 +230,11 @@ func (x *rawIndex) recordOfKeys(e entry) []byte {
 	if e.stored {
 		return x.id.Key(indexing.KindList, e.row)
 	}
-	return x.id.Key(indexing.KindMarkCount, "")
+	return x.id.Key(indexing.KindUnindexedCount, "")
 }
 
-// currentHolders returns the entries of a key that lookUp has read, with the transaction's writes.
+// currentHolders returns the entries of a key that readUniqueKeys has read, with the transaction's
+// writes.
 func (x *rawIndex) currentHolders(tx *skiff.Tx, key string) ([]entry, error) {
 	own, isOwn, err := x.ownEntries(tx, entriesOfKey(key))
 	if err != nil {
@@ -241,7 +243,7 @@ func (x *rawIndex) currentHolders(tx *skiff.Tx, key string) ([]entry, error) {
 
 	s := x.stateIn(tx)
 	s.mu.Lock()
-	stored := slices.Clone(s.checked[key])
+	stored := slices.Clone(s.uniqueEntries[key])
 	s.mu.Unlock()
 	return append(slices.DeleteFunc(stored, func(e entry) bool { return isOwn(e.row) }), own...), nil
 }

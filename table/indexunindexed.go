@@ -235,9 +235,9 @@ func (r evaluatedRow) isIndexable() bool {
 // read set, because indexState.unindexedVersion stands for them. perRead is how many values the next
 // request reads; each request adjusts it.
 func (x *rawIndex) evaluateUnindexed(tx *skiff.Tx, from string, perRead *int) ([]evaluatedRow, error) {
-	span := util.BytesPrefix(x.id.Key(indexing.KindMark, ""))
+	span := util.BytesPrefix(x.id.Key(indexing.KindUnindexedRow, ""))
 	skip := len(span.Start)
-	span.Start = x.id.Key(indexing.KindMark, from)
+	span.Start = x.id.Key(indexing.KindUnindexedRow, from)
 	records, err := indexHooks.SnapshotKeys(recordsIn(tx), span, rowsPerRead)
 	if err != nil {
 		return nil, err

@@ -36,7 +36,7 @@ func TestIndexWorkOfOneWriteIsBounded(t *testing.T) {
 		if err := db.Write(&batch, nil); !errors.Is(err, skiff.ErrTooLarge) {
 			t.Errorf("got %v, want ErrTooLarge", err)
 		}
-		equal(t, "marks", strings.Count(indexRecords(t, db), "m"), 0)
+		equal(t, "unindexed rows", strings.Count(indexRecords(t, db), "m"), 0)
 
 		equal(t, "deleted rows", must(db.DeleteRange(ctx, nil))(t), 40)
 	})

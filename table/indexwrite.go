@@ -143,7 +143,7 @@ func lookUpClaims(tx *skiff.Tx, rows []encodedRow) error {
 
 	for x, keys := range claims {
 		slices.Sort(keys)
-		if err := x.lookUp(tx, slices.Compact(keys)); err != nil {
+		if err := x.readUniqueKeys(tx, slices.Compact(keys)); err != nil {
 			return failedRead(err)
 		}
 	}

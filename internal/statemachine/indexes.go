@@ -10,7 +10,7 @@ import (
 
 // This file maintains the secondary indexes of tables; see package indexing. After each write, every
 // row that was put since an index was defined has either the entries that were declared for its
-// current value, or a mark. A row that does not exist has neither.
+// current value, or the record of an unindexed row. A row that does not exist has neither.
 
 // indexedRow is what one write does to one row in one index.
 type indexedRow struct {
@@ -79,7 +79,7 @@ const (
 	// recordWork is what a record counts towards indexing.MaxWork, besides its bytes.
 	recordWork = 64
 	// rowRecords stands for the records that a row may read or write without any entry: its list
-	// twice, its mark, and the count of marks.
+	// twice, its record as an unindexed row, and the count of those.
 	rowRecords = 4
 	// maxIndexedRows is a number of rows that exceeds indexing.MaxWork, whatever they are.
 	maxIndexedRows = indexing.MaxWork/(rowRecords*recordWork) + 1
@@ -194,7 +194,8 @@ func (b *batch) listOfStoredRow(r *indexedRow, rows *storage.Iterator) (indexing
 	return r.declaredList(), err
 }
 
-// declaredList returns the list in the row's declaration. A list beyond the limits gives a mark.
+// declaredList returns the list in the row's declaration. A list beyond the limits leaves the row
+// unindexed.
 func (r *indexedRow) declaredList() indexing.List {
 	if keys, ok := r.declaration.List.Keys(); !ok || indexing.CheckLimits(r.row, keys) != nil {
 		return indexing.Unindexed
@@ -241,7 +242,7 @@ func (b *batch) updateIndexes(rows []indexedRow) error {
 		if err := b.updateHolders(r); err != nil {
 			return err
 		}
-		if err := b.updateMark(r); err != nil {
+		if err := b.updateUnindexed(r); err != nil {
 			return err
 		}
 	}
@@ -263,8 +264,9 @@ func (b *batch) setEntries(r *indexedRow, list indexing.List, exist bool) {
 
 // updateHolders moves a row between the holders of a unique index's keys.
 //
-// A row that gets a mark stays counted until it loses the mark. Otherwise a key that one checked write
-// has taken could look free again to another, which has read the holders before both.
+// A row that becomes unindexed stays counted until it is indexed again or deleted. Otherwise a key
+// that one checked write has taken could look free again to another, which has read the holders
+// before both.
 func (b *batch) updateHolders(r *indexedRow) error {
 	if !r.index.Unique {
 		return nil
@@ -277,11 +279,11 @@ func (b *batch) updateHolders(r *indexedRow) error {
 
 	counted := r.before
 	if counted == indexing.Unindexed {
-		mark, _, err := b.get(r.index.InternalKey(indexing.KindMark, r.row))
+		earlier, _, err := b.get(r.index.InternalKey(indexing.KindUnindexedRow, r.row))
 		if err != nil {
 			return err
 		}
-		counted = indexing.List(mark)
+		counted = indexing.List(earlier)
 	}
 	err := b.changeHolders(r, counted, func(count uint64) indexing.Holders {
 		return indexing.Holders{Count: step(count, false)}
@@ -312,35 +314,36 @@ func (b *batch) changeHolders(r *indexedRow, list indexing.List, next func(count
 	return nil
 }
 
-// updateMark adds or removes the mark of a row whose list changes. The count spares readers a scan
-// over deleted marks, and its version lets a transaction notice any change of the marks.
-func (b *batch) updateMark(r *indexedRow) error {
-	marked := r.after == indexing.Unindexed
-	if !marked && r.before != indexing.Unindexed {
+// updateUnindexed adds or removes the record of an unindexed row, when the row's list changes. The
+// count spares readers a scan over deleted records, and its version lets a transaction notice any
+// change of the unindexed rows.
+func (b *batch) updateUnindexed(r *indexedRow) error {
+	isUnindexed := r.after == indexing.Unindexed
+	if !isUnindexed && r.before != indexing.Unindexed {
 		return nil
 	}
-	b.setRecord(r.index.InternalKey(indexing.KindMark, r.row), []byte(r.before), marked)
+	b.setRecord(r.index.InternalKey(indexing.KindUnindexedRow, r.row), []byte(r.before), isUnindexed)
 
-	countKey := r.index.InternalKey(indexing.KindMarkCount, "")
+	countKey := r.index.InternalKey(indexing.KindUnindexedCount, "")
 	stored, _, err := b.get(countKey)
 	if err != nil {
 		return err
 	}
 
 	count, _ := binary.Uvarint(stored)
-	count = step(count, marked)
+	count = step(count, isUnindexed)
 	b.setRecord(countKey, binary.AppendUvarint(nil, count), count > 0)
 	return nil
 }
 
-// noteRewrite gives the count of marks a new version if a row that keeps its mark is written. Readers
-// evaluate all marked rows, and need not add each of them to their read sets.
+// noteRewrite gives the count of unindexed rows a new version if a written row stays unindexed.
+// Readers evaluate all unindexed rows, and need not add each of them to their read sets.
 func (b *batch) noteRewrite(r *indexedRow) error {
 	if r.write == nil || r.after != indexing.Unindexed {
 		return nil
 	}
 
-	countKey := r.index.InternalKey(indexing.KindMarkCount, "")
+	countKey := r.index.InternalKey(indexing.KindUnindexedCount, "")
 	count, version, err := b.get(countKey)
 	if version != 0 {
 		b.setRecord(countKey, count, true)

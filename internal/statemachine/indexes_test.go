@@ -76,7 +76,7 @@ func (m *indexedMachine) want(outcome, role string, w command.Write) {
 	}
 }
 
-// wantRecords checks the entries and marks, such as "e:ada:1 m:2".
+// wantRecords checks the entries and the unindexed rows, such as "e:ada:1 m:2".
 func (m *indexedMachine) wantRecords(want string) {
 	m.t.Helper()
 	it := m.Store().NewIterator(indexing.Space.Range(nil), nil)
@@ -119,7 +119,7 @@ func forStored(snapshot uint64, keys ...string) indexing.Declaration {
 	return indexing.Declaration{ID: 7, Basis: indexing.ForStored, Snapshot: snapshot, List: indexing.NewList(keys)}
 }
 
-// Only a valid declaration for the written value gives entries. Anything else gives a mark.
+// Only a valid declaration for the written value gives entries. Anything else leaves the row unindexed.
 func TestDeclarations(t *testing.T) {
 	otherID := forPut("v", "new")
 	otherID.ID++

@@ -3,7 +3,8 @@
 //
 // The state machine cannot compute a row's index keys, but it sees every write. So a table sends a
 // [Declaration] with each row, and the state machine replaces the row's entries. A row that is put
-// without a declaration loses its entries and gets a mark. Readers evaluate marked rows themselves.
+// without a declaration loses its entries and becomes an unindexed row. Readers evaluate unindexed
+// rows themselves.
 package indexing
 
 import (
@@ -46,11 +47,12 @@ const (
 	KindProgress    Kind = 'b' // the row at which a build resumes
 	KindDeclaration Kind = 'w' // by row: a Declaration; it is an instruction, and is not stored
 
-	KindEntry     Kind = 'e' // by Entry: the checksum of the row's List
-	KindHolders   Kind = 'h' // by index key, in a unique index: its Holders
-	KindList      Kind = 'l' // by row: its List, unless that is empty
-	KindMark      Kind = 'm' // by row whose List is Unindexed: the List that it had before
-	KindMarkCount Kind = 'n' // the number of marks as a uvarint, unless there are none
+	KindEntry   Kind = 'e' // by Entry: the checksum of the row's List
+	KindHolders Kind = 'h' // by index key, in a unique index: its Holders
+	KindList    Kind = 'l' // by row: its List, unless that is empty
+
+	KindUnindexedRow   Kind = 'm' // by row whose List is Unindexed: the List that it had before
+	KindUnindexedCount Kind = 'n' // the number of unindexed rows as a uvarint, unless there are none
 )
 
 // Index identifies an index. Neither field contains a zero byte.

@@ -12,7 +12,7 @@ type State byte
 
 // The state machine maintains an index in each state but Dropping.
 const (
-	Building State = 'b' // rows from before the definition may have neither entries nor a mark
+	Building State = 'b' // rows from before the definition may have no records yet
 	Checking State = 'c' // complete; a unique index is searched for duplicates
 	Ready    State = 'r'
 	Dropping State = 'x' // its records are being deleted; the definition goes last
@@ -49,7 +49,7 @@ func DecodeDefinition(b []byte) Definition {
 // List holds the index keys of a row in ascending order, each after its length plus 1 as a uvarint.
 type List string
 
-// Unindexed is the list of a row that has a mark.
+// Unindexed is the list of an unindexed row. No other list begins with a zero byte.
 const Unindexed List = "\x00"
 
 // NewList encodes keys, which are sorted and distinct.
@@ -61,9 +61,12 @@ func NewList(keys []string) List {
 	return List(b)
 }
 
-// Keys decodes the list. ok is false for [Unindexed], and for an invalid list.
+// Keys decodes the list. ok is false for [Unindexed], and for an invalid list. A valid list has at
+// most [MaxKeys] keys, each complete and greater than the one before.
 func (l List) Keys() (keys []string, ok bool) {
 	for rest := string(l); rest != ""; {
+		// size is the key's length plus 1, and 0 in Unindexed. The varint of MaxKeySize+1 is no longer
+		// than that of a uint16.
 		size, width := binary.Uvarint([]byte(rest[:min(len(rest), binary.MaxVarintLen16)]))
 		if width <= 0 || size == 0 || size-1 > uint64(len(rest)-width) || len(keys) == MaxKeys {
 			return nil, false
@@ -117,8 +120,8 @@ const (
 	// ForPut means the value that the same write puts, if it has the digest Value. A transaction
 	// can overwrite a row after it has declared its keys.
 	ForPut Basis = 'p'
-	// ForRewrite is like ForPut. It also rejects the write if the row has no mark so far, and its
-	// list does not have the checksum Before.
+	// ForRewrite is like ForPut. It also rejects the write if the row's stored list is not
+	// Unindexed, and does not have the checksum Before.
 	ForRewrite Basis = 'r'
 	// ForStored means the stored value, if it has not changed since the log index Snapshot.
 	ForStored Basis = 's'
@@ -172,7 +175,7 @@ func DecodeDeclaration(b []byte) Declaration {
 // Holders summarizes the entries of one key in a unique index, so that readers need no iterator, and
 // can look up many keys in one request.
 type Holders struct {
-	// Count is the number of entries, and of marked rows that had such an entry.
+	// Count is the number of entries, and of unindexed rows that had such an entry.
 	Count uint64
 	// Named means that Row and Checksum describe the only entry. Otherwise readers scan the entries.
 	// It stays false after a duplicate, since the state machine cannot search for the remaining entry.

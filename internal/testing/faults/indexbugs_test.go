@@ -3,7 +3,7 @@ package faults_test
 // indexBugs make a secondary index differ from its table, or let two rows share a unique key.
 var indexBugs = []bug{
 	{
-		name: "a put without a declaration leaves no mark",
+		name: "a put without a declaration records no unindexed row",
 		edits: []edit{{
 			file: "internal/statemachine/indexes.go",
 			old:  "d.Basis != indexing.ForRewrite:\n\t\treturn indexing.Unindexed",
@@ -87,7 +87,7 @@ var indexBugs = []bug{
 		alone: true,
 	},
 	{
-		name: "a mark frees the unique keys of its row",
+		name: "an unindexed row frees its unique keys",
 		edits: []edit{{
 			file: "internal/statemachine/indexes.go",
 			old:  "return indexing.Holders{Count: count}",

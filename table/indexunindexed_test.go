@@ -14,7 +14,7 @@ import (
 )
 
 // A row on which the function panics fails reads, but blocks neither writes nor its own repair.
-func TestMarkedRowWithoutAResult(t *testing.T) {
+func TestUnindexedRowWithoutAResult(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, rows, older := t.Context(), lastingAccounts(db), olderAccounts(db)
 		first := must(table.OpenUnique(ctx, rows, "name", func(_ int, u account) []string { return []string{u.Tags[0]} }))(t)
@@ -25,7 +25,7 @@ func TestMarkedRowWithoutAResult(t *testing.T) {
 		wantDuplicate(t, rows.Put(ctx, 3, tagged("b")), "b", 2, 3)
 		require.NoError(t, rows.Put(ctx, 3, tagged("c")))
 		time.Sleep(time.Second)
-		equal(t, "marks", strings.Count(indexRecords(t, db), "m"), 1)
+		equal(t, "unindexed rows", strings.Count(indexRecords(t, db), "m"), 1)
 
 		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error {
 			return errors.Join(rows.WithTx(tx).Put(1, tagged("a")), errorOf(first.WithTx(tx).Get("a")))
@@ -36,11 +36,11 @@ func TestMarkedRowWithoutAResult(t *testing.T) {
 
 // A transaction has not read a row just because its index read had to evaluate that row. Otherwise a
 // put of it would have to choose a TTL, and many such rows would exceed the limit of the read set.
-func TestMarkedRowsStayOutOfTheReadSet(t *testing.T) {
+func TestUnindexedRowsStayOutOfTheReadSet(t *testing.T) {
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, rows := t.Context(), lastingAccounts(db)
 		byTag := must(table.OpenIndex(ctx, rows, "tag", tagsOf))(t)
-		require.NoError(t, db.WithTTL(time.Hour).Put(must(rows.Key(1))(t), []byte("it keeps its mark"), nil))
+		require.NoError(t, db.WithTTL(time.Hour).Put(must(rows.Key(1))(t), []byte("it stays unindexed"), nil))
 
 		require.NoError(t, db.Update(ctx, func(tx *skiff.Tx) error {
 			return errors.Join(errorOf(byTag.WithTx(tx).Count(table.Equal("t"))), rows.WithTx(tx).Put(1, account{}))
