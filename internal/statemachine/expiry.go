@@ -96,7 +96,11 @@ func (b *batch) applyWithLifetimes(
 		return rejection, err
 	}
 
-	isKeepers := w.IsKeepers()
+	apply := func(op command.Op) {
+		l := lifetimes[string(op.Key)]
+		b.applyOp(op, storage.Header{Version: index, Lease: l.Lease, Expiry: l.Expiry})
+	}
+
 	released := map[string]bool{}
 	for _, op := range w.Ops {
 		err := b.recordPrevious(op.Key) // it counts each operation, as the feed does
@@ -104,21 +108,23 @@ func (b *batch) applyWithLifetimes(
 			return nil, err
 		}
 
-		key, isAttachment := keyspace.Attached(op.Key)
-		isInstruction := isAttachment && keyspace.AttachedTo(op.Key) == 0
-		switch {
-		case isInstruction && isKeepers:
-			err = b.setLifetime(key, command.Lifetime{})
-		case op.IsRelease():
+		switch instruction, key := w.Classify(&op); instruction {
+		case command.TTLNone:
+			apply(op)
+		case command.TTLAttach, command.TTLDetach:
+			if !released[string(key)] { // otherwise release has stored the attachment, if the key needs one
+				apply(op)
+			}
+		case command.TTLKeep, command.TTLDrop, command.TTLSuspend: // they act through lifetimes
+		case command.TTLRelease:
 			released[string(key)] = true
 			err = b.release(key, lifetimes[string(key)])
-		case isInstruction, isAttachment && keyspace.AttachedTo(op.Key) == command.HeldLease:
-		case isAttachment && released[string(key)]: // release has stored it, if the key was held
-		case isAttachment && isKeepers && op.Kind == command.OpPut:
-			err = b.label(key, op.Key)
-		default:
-			l := lifetimes[string(op.Key)]
-			b.applyOp(op, storage.Header{Version: index, Lease: l.Lease, Expiry: l.Expiry})
+		case command.TTLLabel:
+			if !released[string(key)] {
+				err = b.label(key, op.Key)
+			}
+		case command.TTLUnlabel:
+			err = b.setLifetime(key, command.Lifetime{})
 		}
 		if err != nil {
 			return nil, err
@@ -142,7 +148,7 @@ func (b *batch) release(key []byte, l command.Lifetime) error {
 
 	// A lease also deletes a key that has the version of its attachment. With this entry's index, that
 	// would hit a permanent put later in the entry. No write has the index 1.
-	if l.Lease != 0 && l.Lease != command.HeldLease {
+	if l.NeedsAttachment() {
 		b.storeOp(command.Attach(command.Op{Key: key}, l), storage.Header{Version: 1})
 	}
 	return b.setLifetime(key, l)

@@ -44,15 +44,12 @@ func CostOf(c *command.Command, storedSize func(key []byte) (size int, exists bo
 	for _, w := range c.Writes {
 		for _, op := range w.Ops {
 			cost.writes = true
-			if op.IsRelease() {
-				return DataCost // it rewrites the value of the released key
+			switch instruction, _ := w.Classify(&op); instruction {
+			case command.TTLRelease, command.TTLLabel, command.TTLUnlabel:
+				return DataCost // it rewrites the value of the key
 			}
 			if op.Kind == command.OpDelete {
 				continue
-			}
-
-			if _, isAttachment := keyspace.Attached(op.Key); isAttachment && w.IsKeepers() {
-				return DataCost // it rewrites the value of the attached key
 			}
 
 			size := len(op.Key) + len(op.Value)

@@ -69,6 +69,10 @@ var hotPaths = []struct {
 		c := command.EncodeWrites(1, secret, 2, 3, nil, [][]byte{command.EncodeWrite(transactionOf(4))})
 		return func() { mustDecode(c) }
 	}(), 3 + 2},
+	{"find no lifetimes in a batch of 100", func() func() {
+		w := batchOf(100)
+		return func() { w.Lifetimes() }
+	}(), 0},
 }
 
 func mustDecode(c []byte) {

@@ -14,8 +14,7 @@ import (
 // one condition. Below [LevelExpiry], they are ordinary operations, and a condition that always
 // holds. So a writer need not know the cluster's level, except for [KeepExpiry].
 //
-// No lease has the ID 0. From LevelExpiry on, operations on its attachments are instructions, and
-// are not stored.
+// [Write.Classify] decodes the operations, and [WithoutExpiryCheck] the condition.
 
 // An expiry is 0 for a permanent key, a deadline in microseconds since 1970 by the cluster's clock,
 // or one of these. The numbers are part of the format. A deadline is only information: the lease
@@ -35,6 +34,9 @@ type Lifetime struct {
 	Lease  uint64
 	Expiry int64
 }
+
+// NeedsAttachment reports whether l names a lease that can exist, and so can delete the key.
+func (l Lifetime) NeedsAttachment() bool { return l.Lease != 0 && l.Lease != HeldLease }
 
 // Attach returns the operation that attaches the key of op to a lease. If op is a deletion, it
 // deletes the attachment.
@@ -67,19 +69,13 @@ func DropExpiry(key []byte) Op { return Op{Kind: OpDelete, Key: keyspace.Attachm
 
 // HeldLease is an ID that no lease has. A key whose lease does not exist is held: it reports its
 // expiry, but nothing deletes it. The keys of a mirror's copy are held, because only the source
-// decides when they end. Operations on the attachments of HeldLease are instructions too.
+// decides when they end.
 const HeldLease = math.MaxUint64
 
 // Release returns the instruction that a held key gets the lifetime which later operations of the
 // write name for it, or else becomes permanent. The key keeps its value and its version. The
 // instruction has no effect on a key that is not held, or that has an owner.
 func Release(key []byte) Op { return Op{Kind: OpDelete, Key: keyspace.Attachment(HeldLease, key)} }
-
-// IsRelease reports whether op is a [Release] instruction.
-func (op Op) IsRelease() bool {
-	_, isAttachment := keyspace.Attached(op.Key)
-	return isAttachment && op.Kind == OpDelete && keyspace.AttachedTo(op.Key) == HeldLease
-}
 
 // ExpiryCheck, as the last condition of a write, asks the state machine to reject the write if it
 // would make a key permanent by omission: the key has a lease, a condition covers it, and the write
@@ -98,18 +94,22 @@ func WithoutExpiryCheck(conditions []Condition) (others []Condition, checks bool
 // Lifetimes returns the lifetimes that w names, by internal key. The last one of a key counts. The
 // result is nil for an ordinary write.
 func (w Write) Lifetimes() (byKey map[string]Lifetime) {
-	for _, op := range w.Ops {
-		key, isAttachment := keyspace.Attached(op.Key)
-		if !isAttachment {
+	for i := range w.Ops {
+		op := &w.Ops[i]
+		var l Lifetime
+		instruction, key := w.Classify(op)
+		switch instruction {
+		case TTLNone:
 			continue
-		}
-
-		l := Lifetime{Lease: keyspace.AttachedTo(op.Key), Expiry: AttachedExpiry(op.Value)}
-		switch {
-		case op.Kind == OpDelete:
-			l = Lifetime{}
-		case l.Lease == 0:
+		case TTLAttach, TTLSuspend, TTLLabel:
+			l = Lifetime{Lease: keyspace.AttachedTo(op.Key), Expiry: AttachedExpiry(op.Value)}
+		case TTLKeep:
 			l.Expiry = ExpiryKept
+		case TTLUnlabel:
+			if op.Kind != OpDelete { // for a put of the key in the same write, it counts as TTLKeep
+				l.Expiry = ExpiryKept
+			}
+		case TTLDetach, TTLDrop, TTLRelease: // the key is permanent
 		}
 
 		if byKey == nil {
@@ -121,8 +121,7 @@ func (w Write) Lifetimes() (byKey map[string]Lifetime) {
 }
 
 // IsKeepers reports whether w ends with the fencing condition of the leader that manages the leases.
-// The deletions of such a write are expiries. Its puts of attachments, and its [DropExpiry]
-// instructions, change only the header of the key's value.
+// The deletions of such a write are expiries. Only it can have [TTLLabel] and [TTLUnlabel].
 func (w Write) IsKeepers() bool {
 	return len(w.Conditions) > 0 && bytes.Equal(w.Conditions[len(w.Conditions)-1].Key, keyspace.LeaseKeeper)
 }
