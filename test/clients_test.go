@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -29,13 +30,14 @@ type client struct {
 	changed  chan struct{}  // signaled after each change
 }
 
-// startClient starts a client that connects to the first of the addresses first.
-func startClient(t testing.TB, program, name string, addresses ...string) *client {
+// startClient starts a client that connects to the first of the addresses first. command is the
+// program with its flags.
+func startClient(t testing.TB, command []string, name string, addresses ...string) *client {
 	t.Helper()
 	log, err := os.Create(filepath.Join(t.ArtifactDir(), "client-"+name+".log"))
 	require.NoError(t, err)
 	c := &client{t: t, name: name, log: log, saw: map[string]int{}, changed: make(chan struct{}, 1)}
-	c.process, err = process.Start(append([]string{program, name}, addresses...), c.handleOutput, log)
+	c.process, err = process.Start(slices.Concat(command, []string{name}, addresses), c.handleOutput, log)
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		if err := c.process.Signal(syscall.SIGKILL); err != nil {

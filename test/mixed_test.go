@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/table"
@@ -24,41 +25,77 @@ import (
 // or misses a change, and idle watches keep getting progress notifications.
 func TestUpgradeOfReleasedStates(t *testing.T) {
 	t.Parallel()
-	m := bootstrapMixed(t, released.Supported)
+	m := bootstrapMixed(t, "--snapshot-bytes", "200000", "--trailing-bytes", "1000000")
+	writeMegabytes(t, m.Client(), 4) // truncates the Raft log, so a node without data needs a snapshot transfer
+	m.startClients()
+
 	m.upgradeAndDowngrade()
 	m.upgradeLast()
 	m.wantNothingLost()
 	m.useOldCommand()
 }
 
+// Clients of both versions write, read and watch documents during a rolling upgrade, and see only
+// plain bytes. No leader compresses a value before the last member can read it.
+func TestUpgradeUnderWritesOfDocuments(t *testing.T) {
+	t.Parallel()
+	m := bootstrapMixed(t)
+	m.startClients("-documents")
+
+	for i := range 2 {
+		m.SwapBinary(i, currentVersion)
+		m.lead(i)
+		m.work("with node %d upgraded and leading", i)
+	}
+	if keys := clustertest.CompressedKeys(t, m.DB(1)); keys != "" {
+		t.Errorf("beside a node of %s, these keys are compressed: %.200s", m.release, keys)
+	}
+
+	m.upgradeLast()
+	m.crash(1)
+	m.wantNothingLost()
+	if clustertest.CompressedKeys(t, m.DB(1)) == "" {
+		t.Error("after the upgrade, no key is compressed")
+	}
+}
+
 // mixed is a cluster whose nodes run either a released version or the current version.
 type mixed struct {
 	*cluster.Cluster
 	t       *testing.T
+	sources string // directory of the released sources
 	old     string // path of the released command
 	release string
 	clients []*client
 }
 
-// bootstrapMixed bootstraps a cluster of the released version. Its Raft log is truncated, so a node
-// without data needs a snapshot transfer.
-func bootstrapMixed(t *testing.T, state released.State) *mixed {
-	sources, programs := released.Sources(t, state), t.TempDir()
-	old, oldClient, newClient := filepath.Join(programs, "skiff"), filepath.Join(programs, "old"), filepath.Join(programs, "new")
-	require.NoError(t, errors.Join(
-		process.BuildWithin(sources, "", old),
-		process.BuildWithin(sources, "client", oldClient),
-		process.Build(".", "./client", newClient),
-	))
-	c := cluster.New(t, cluster.Options{
-		Command: old,
-		Flags:   []string{"--heartbeat-timeout", "300ms", "--snapshot-bytes", "200000", "--trailing-bytes", "1000000"},
-	})
-	writeMegabytes(t, c.Client(), 4)
-	return &mixed{Cluster: c, t: t, old: old, release: state.Name, clients: []*client{
-		startClient(t, oldClient, state.Name, c.Address(0), c.Address(1), c.Address(2)),
-		startClient(t, newClient, "today", c.Address(0), c.Address(1), c.Address(2)),
-	}}
+// bootstrapMixed bootstraps a cluster of the latest release, with further flags of skiff serve.
+func bootstrapMixed(t *testing.T, flags ...string) *mixed {
+	m := &mixed{
+		t:       t,
+		sources: released.Sources(t, released.Supported),
+		old:     filepath.Join(t.TempDir(), "skiff"),
+		release: released.Supported.Name,
+	}
+	require.NoError(t, process.BuildWithin(m.sources, "", m.old))
+
+	m.Cluster = cluster.New(t, cluster.Options{Command: m.old, Flags: append(flags, "--heartbeat-timeout", "300ms")})
+	return m
+}
+
+// startClients starts a client of each version, with flags of test/client.
+func (m *mixed) startClients(flags ...string) {
+	m.t.Helper()
+	programs := m.t.TempDir()
+	oldClient, newClient := filepath.Join(programs, "old"), filepath.Join(programs, "new")
+	require.NoError(m.t, process.BuildWithin(m.sources, "client", oldClient))
+	require.NoError(m.t, process.Build(".", "./client", newClient))
+
+	addresses := []string{m.Address(0), m.Address(1), m.Address(2)}
+	m.clients = []*client{
+		startClient(m.t, append([]string{oldClient}, flags...), m.release, addresses...),
+		startClient(m.t, append([]string{newClient}, flags...), "today", addresses...),
+	}
 }
 
 // DB returns a handle of a node, which must be running.

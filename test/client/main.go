@@ -2,7 +2,7 @@
 // also build it against the client library of released versions.
 //
 // Each client writes the keys NAME/0, NAME/1, …, and increments a counter that all clients share.
-// It prints these lines:
+// With -documents, the values are compressible JSON of 16 KiB. It prints these lines:
 //
 //	wrote N      N writes and N increments were acknowledged
 //	notified N   an idle watch got N progress notifications, each for a higher version
@@ -15,6 +15,7 @@ package main
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/signal"
@@ -29,12 +30,15 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
+var documents = flag.Bool("documents", false, "write large values; all clients of a cluster must agree")
+
 func main() {
-	if len(os.Args) < 3 {
-		fmt.Fprintln(os.Stderr, "usage: client NAME ADDRESS...")
+	flag.Parse()
+	if flag.NArg() < 2 {
+		fmt.Fprintln(os.Stderr, "usage: client [-documents] NAME ADDRESS...")
 		os.Exit(2)
 	}
-	if err := run(os.Args[1], os.Args[2:]); err != nil {
+	if err := run(flag.Arg(0), flag.Args()[1:]); err != nil {
 		exit(err)
 	}
 }
@@ -72,15 +76,24 @@ func run(name string, addresses []string) error {
 	return db.Close()
 }
 
+// valueOf returns the value of the key NAME/number.
+func valueOf(number string) string {
+	if !*documents {
+		return number
+	}
+	item := `{"order":` + number + `}`
+	return "[" + strings.Repeat(item+",", (16<<10)/(len(item)+1)) + item + "]"
+}
+
 // write writes until ctx is done. It never cancels a call, so every call must succeed.
 func write(ctx context.Context, db *skiff.DB, name string) error {
 	for n := 0; ctx.Err() == nil; n++ {
-		key, value := fmt.Appendf(nil, "%s/%d", name, n), fmt.Append(nil, n)
+		key, value := fmt.Appendf(nil, "%s/%d", name, n), []byte(valueOf(strconv.Itoa(n)))
 		if err := db.Put(key, value, nil); err != nil {
 			return err
 		}
 		if got, err := db.Get(key, nil); err != nil || string(got) != string(value) {
-			return fmt.Errorf("read %s after it was written: %q, %w", key, got, err)
+			return fmt.Errorf("read %s after it was written: %.40q, %w", key, got, err)
 		}
 		if err := increment(db); err != nil {
 			return err
@@ -129,6 +142,9 @@ func watch(db *skiff.DB) error {
 			name, number, isWrite := strings.Cut(string(change.Key), "/")
 			if !isWrite {
 				continue
+			}
+			if string(change.Value) != valueOf(number) {
+				return fmt.Errorf("watch: %s has the wrong value %.40q", change.Key, change.Value)
 			}
 			if !commit.Copy && number != strconv.Itoa(seen[name]) { // the snapshot is in key order, not in write order
 				return fmt.Errorf("watch: version %d has %s, and the next one is %s/%d",
