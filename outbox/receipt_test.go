@@ -116,3 +116,23 @@ func TestExpiryOfAClosedPositionIsNoLoss(t *testing.T) {
 		}
 	})
 }
+
+// A failed read says nothing about the position's TTL. Clearing KeptUntil would hide a later loss.
+func TestReceiptSurvivesAFailedRead(t *testing.T) {
+	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
+		b := newPlace(t, c).open(Options{})
+		defer closed(t, b)
+		put(t, b, "e")
+		flushed(t, b)
+		want := b.spool.lastReceipt().KeptUntil
+
+		d := &delivery{Outbox: b, db: c.DB(0)}
+		d.part, _ = b.spool.firstPart()
+		c.Kill(0)
+		err := d.noteClosedPosition(t.Context())
+
+		if got := b.spool.lastReceipt().KeptUntil; err == nil || got != want || want == 0 {
+			t.Errorf("got %v and KeptUntil %d, want an error and the earlier time, %d", err, got, want)
+		}
+	})
+}

@@ -60,6 +60,19 @@ func TestPauseInACopyOnlyEndsTheAlert(t *testing.T) {
 	})
 }
 
+// Storing an unchanged partner counts as adding it again, which would admit an unknown cluster.
+func TestRepeatedPauseStoresNothing(t *testing.T) {
+	withRolledBackLink(t, func(s twoSites, here string) {
+		s.ok("link", "pause", "paris", here)
+		before := s.source.Node(0).Stats().AppliedIndex
+
+		s.ok("link", "pause", "paris", here)
+		if got := s.source.Node(0).Stats().AppliedIndex; got != before {
+			s.t.Errorf("the applied index went from %d to %d, want no write", before, got)
+		}
+	})
+}
+
 // The original may still run, and has to end its keys' copies itself.
 func TestRemovalInACopyLeavesThePartnerAlone(t *testing.T) {
 	withRolledBackLink(t, func(s twoSites, here string) {
