@@ -112,6 +112,7 @@ func openIndex[I, K, V any](
 		rows:    x,
 		catchUp: catchUpOf(t.db, id),
 	}
+	x.raw.remainder = x.raw.catchUp.remainderOf(t.keys, t.values)
 	x.raw.lastCheck.Store(time.Now().UnixNano())
 	if err := x.raw.build(ctx); err != nil {
 		return nil, err

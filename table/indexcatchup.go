@@ -3,6 +3,7 @@ package table
 import (
 	"context"
 	"errors"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -25,7 +26,7 @@ const (
 // catchUp indexes the unindexed rows of one index in the background, one pass at a time. No result
 // depends on it. All openings of the index on a node or client share it.
 type catchUp struct {
-	remainder atomic.Pointer[unindexable] // never nil
+	remainders sync.Map // see remainderOf
 
 	mu       sync.Mutex
 	roles    []*catchUpRole     // the most recently used first
@@ -47,10 +48,19 @@ func (r *catchUpRole) isUsable(now time.Time) bool {
 
 // catchUpOf returns the catch-up of an index on the node or client of db.
 func catchUpOf(db *skiff.DB, id indexing.Index) *catchUp {
-	first := new(catchUp)
-	first.remainder.Store(&noUnindexableRows)
-	c, _ := indexHooks.Shared(db).LoadOrStore(id, first)
+	c, _ := indexHooks.Shared(db).LoadOrStore(id, new(catchUp))
 	return c.(*catchUp)
+}
+
+// remainderOf returns the record of the rows that the openings with these codecs could not index. It is
+// never nil. An opening with other codecs may be able to decode those rows, so it has its own record.
+func (c *catchUp) remainderOf[K, V any](keys Codec[K], values Codec[V]) *atomic.Pointer[unindexable] {
+	first := new(atomic.Pointer[unindexable])
+	first.Store(&noUnindexableRows)
+
+	codecs := [...]reflect.Type{reflect.TypeOf(keys), reflect.TypeOf(values)}
+	remainder, _ := c.remainders.LoadOrStore(codecs, first)
+	return remainder.(*atomic.Pointer[unindexable])
 }
 
 // offer makes the role of db the first that the next pass tries. The pass serves all callers, so it takes
@@ -185,7 +195,7 @@ func (x *rawIndex) addUnindexedRows(ctx context.Context, db *skiff.DB) error {
 		state, err = x.readState(tx, trackUnindexed, nil, nil)
 		return err
 	})
-	if err != nil || state.unindexed == 0 || state.unindexedVersion == x.catchUp.remainder.Load().version {
+	if err != nil || state.unindexed == 0 || state.unindexedVersion == x.remainder.Load().version {
 		return err
 	}
 
@@ -212,7 +222,7 @@ func (x *rawIndex) addUnindexedRows(ctx context.Context, db *skiff.DB) error {
 	if indexed == 0 {
 		remainder.version = state.unindexedVersion
 	}
-	x.catchUp.remainder.Store(&remainder)
+	x.remainder.Store(&remainder)
 	return nil
 }
 

@@ -51,28 +51,38 @@ func withRoles(t *testing.T, test func(*testing.T, *skiff.DB)) {
 }
 
 func TestReadersShareABacklog(t *testing.T) {
-	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		ctx, rows := t.Context(), lastingAccounts(db)
-		keysOf, calls := countingNameOf()
-		byName := must(table.OpenUnique(ctx, rows, "name", keysOf))(t)
-		must(olderAccounts(db).PutAll(ctx, namedAccounts(backlog)))(t)
-
-		var readers sync.WaitGroup
-		for i := range 4 {
-			readers.Go(func() { must(table.OpenUnique(ctx, lastingAccounts(db), "name", keysOf))(t) })
-			readers.Go(func() { equal(t, "row", must(byName.Get(ctx, fmt.Sprint(i)))(t).Key, i) })
-			readers.Go(func() { wantDuplicate(t, rows.Put(ctx, -1-i, account{Name: "7"}), "7", 7, -1-i) })
-			readers.Go(func() {
-				_, err := rows.Update(ctx, -100, func(account, bool) (account, error) { return account{Name: "7"}, nil })
-				wantDuplicate(t, err, "7", 7, -100)
-			})
-		}
-		readers.Wait()
-
-		if got := calls.Load(); got > backlog*3/2 { // each opening also compares a sample
-			t.Errorf("got %d evaluations, want about %d", got, backlog)
-		}
+	t.Parallel()
+	t.Run("node", func(t *testing.T) {
+		inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) { shareBacklog(t, c, c.DB(0)) })
 	})
+	t.Run("client", func(t *testing.T) {
+		inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) { shareBacklog(t, c, c.Client()) })
+	})
+}
+
+func shareBacklog(t *testing.T, c *skifftest.Cluster, db *skiff.DB) {
+	ctx, rows := t.Context(), lastingAccounts(db)
+	keysOf, calls := countingNameOf()
+	byName := must(table.OpenUnique(ctx, rows, "name", keysOf))(t)
+	must(olderAccounts(db).PutAll(ctx, namedAccounts(backlog)))(t)
+
+	// All readers arrive before the first batch commits. A late one would evaluate the last rows itself.
+	c.SlowDisk(0, 100*time.Millisecond)
+	var readers sync.WaitGroup
+	for i := range 4 {
+		readers.Go(func() { must(table.OpenUnique(ctx, lastingAccounts(db), "name", keysOf))(t) })
+		readers.Go(func() { equal(t, "row", must(byName.Get(ctx, fmt.Sprint(i)))(t).Key, i) })
+		readers.Go(func() { wantDuplicate(t, rows.Put(ctx, -1-i, account{Name: "7"}), "7", 7, -1-i) })
+		readers.Go(func() {
+			_, err := rows.Update(ctx, -100, func(account, bool) (account, error) { return account{Name: "7"}, nil })
+			wantDuplicate(t, err, "7", 7, -100)
+		})
+	}
+	readers.Wait()
+
+	if got := calls.Load(); got > backlog*3/2 { // each opening also compares a sample
+		t.Errorf("got %d evaluations, want about %d", got, backlog)
+	}
 }
 
 // A slow disk delays each batch of the catch-up, but no read.
@@ -349,6 +359,21 @@ func TestOpeningLeavesUnindexableRowsAlone(t *testing.T) {
 		if got := calls.Load(); got >= backlog {
 			t.Errorf("got %d evaluations, want only those of a sample", got)
 		}
+	})
+}
+
+// A program that is changing its codec has the index open with both. What one opening cannot decode,
+// the other still indexes.
+func TestCatchUpOfAnOpeningWithAnotherCodec(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
+		ctx, db, msgpack := t.Context(), c.DB(0), table.Msgpack[account]{}
+		inJSON := must(table.OpenIndex(ctx, lastingAccounts(db), "name", nameOf))(t)
+		inMsgpack := must(table.OpenIndex(ctx, lastingAccounts(db).WithValues(msgpack), "name", nameOf))(t)
+		must(olderAccounts(db).WithValues(msgpack).PutAll(ctx, namedAccounts(backlog)))(t)
+
+		wantError(t, errorOf(inJSON.Get(ctx, "7")), skiff.ErrNotFound)
+		equal(t, "row", must(inMsgpack.Get(ctx, "7"))(t).Key, 7)
+		equal(t, "unindexed rows", countUnindexed(t, db), 0)
 	})
 }
 

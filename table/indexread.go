@@ -36,6 +36,7 @@ type rawIndex struct {
 	definitionID atomic.Uint64 // set by build, whose search for duplicates can start the catch-up
 
 	catchUp   *catchUp
+	remainder *atomic.Pointer[unindexable]     // see catchUp.remainderOf
 	lastCheck atomic.Int64                     // see noteWrite; in Unix nanoseconds
 	evaluated atomic.Pointer[sharedEvaluation] // the latest evaluation, which readers share
 }

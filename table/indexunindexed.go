@@ -67,7 +67,7 @@ func (u *unindexedRows) in(r entryRange) []entry {
 
 // hasLargeBacklog reports whether waiting for the catch-up is better than evaluating the rows.
 func (x *rawIndex) hasLargeBacklog(s indexState) bool {
-	return s.unindexed > x.catchUp.remainder.Load().rows+maxBacklog
+	return s.unindexed > x.remainder.Load().rows+maxBacklog
 }
 
 // unindexedRows returns the evaluation for a snapshot, with at least the entries that wanted accepts.
@@ -78,7 +78,7 @@ func (x *rawIndex) unindexedRows(
 	if s.unindexed == 0 {
 		if x.evaluated.Load() != nil {
 			x.evaluated.Store(nil)
-			x.catchUp.remainder.Store(&noUnindexableRows)
+			x.remainder.Store(&noUnindexableRows)
 		}
 		return &noUnindexedRows, nil
 	}
@@ -205,7 +205,7 @@ func (x *rawIndex) evaluateAll(
 	if !u.indexable {
 		remainder.version = s.unindexedVersion
 	}
-	x.catchUp.remainder.Store(&remainder)
+	x.remainder.Store(&remainder)
 
 	slices.SortFunc(u.entries, compareEntries)
 	u.complete = size <= maxBytes
