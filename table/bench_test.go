@@ -15,6 +15,24 @@ import (
 	"github.com/skiffdb/skiff/table"
 )
 
+// record has each kind of field.
+type record struct {
+	Name    string `json:"name"`
+	Count   int64
+	Ratio   float64
+	Done    bool
+	Data    []byte
+	Tags    []string
+	Scores  map[string]int
+	Next    *record
+	At      time.Time
+	Omitted string `json:",omitempty"`
+}
+
+var someRecord = record{
+	"Ada", -300, 0.5, true, []byte{0, 255}, []string{"a"}, map[string]int{"x": 1}, nil, someTime, "",
+}
+
 // BenchmarkHotKey has 64 goroutines increment one key on the leader of three nodes, whose network
 // and disks are in memory.
 func BenchmarkHotKey(b *testing.B) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/statemachine/indexing"
+	"github.com/skiffdb/skiff/table/internal/codec"
 )
 
 // This file converts between an index's Go types and the entries of a rawIndex.
@@ -50,7 +51,7 @@ func (x *Index[I, K, V]) encodeRange(r Range[I], after *Hit[I, K, V]) entryRange
 // goroutines of group commits and of background indexing come here too.
 func (x *Index[I, K, V]) decode(row string, value []byte) (r Row[K, V], e evaluation, err error) {
 	var undecodable error
-	err = catchPanic(func() error {
+	err = codec.CatchPanic(func() error {
 		if r, undecodable = x.table.decodeRow([]byte(x.table.prefix+row), bytes.Clone(value)); undecodable != nil {
 			return nil //nolint:nilerr // reported below, apart from a panic
 		}
@@ -87,7 +88,7 @@ func (x *Index[I, K, V]) evaluate(row string, value []byte) (evaluation, error) 
 // ownsKey implements rowEvaluator. If the key codec panics, evaluate reports that.
 func (x *Index[I, K, V]) ownsKey(key []byte) bool {
 	owns := true
-	_ = catchPanic(func() error {
+	_ = codec.CatchPanic(func() error {
 		owns = x.table.ownsKey(key)
 		return nil
 	})

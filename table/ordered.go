@@ -2,13 +2,14 @@ package table
 
 import (
 	"bytes"
-	"encoding"
 	"encoding/hex"
 	"fmt"
 	"reflect"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/skiffdb/skiff/table/internal/codec"
 )
 
 // Ordered is the default codec for keys. It encodes these types, and named types based on them, as
@@ -80,8 +81,8 @@ func appendKey(dst []byte, v reflect.Value) ([]byte, error) {
 			return nil, fmt.Errorf("year %d is not from 0 to 9999", at.Year())
 		}
 		return at.AppendFormat(dst, timeLayout), nil
-	case implements[encoding.TextMarshaler](t):
-		return appendText(dst, v)
+	case codec.HasText(t):
+		return codec.AppendText(dst, v)
 	case isBytes(t):
 		return hex.AppendEncode(dst, v.Bytes()), nil
 	case isPair(t):
@@ -110,8 +111,8 @@ func parseKey(b []byte, v reflect.Value) error {
 	case t.ConvertibleTo(timeType):
 		at, _ := time.Parse(timeLayout, string(b))
 		v.Set(reflect.ValueOf(at).Convert(t))
-	case implements[encoding.TextMarshaler](t):
-		return parseText(b, v)
+	case codec.HasText(t):
+		return codec.ParseText(b, v)
 	case isBytes(t):
 		decoded, _ := hex.AppendDecode([]byte{}, b)
 		if v.Kind() == reflect.Slice {
@@ -125,50 +126,6 @@ func parseKey(b []byte, v reflect.Value) error {
 		return unsupportedKey(t)
 	}
 	return nil
-}
-
-// textFormat finds fields of a key that a promoted MarshalText leaves out.
-var textFormat = &format{name: "text", marshalers: []marshaler{textMarshaler}, ruleOf: plainRuleOf, forKeys: true}
-
-// appendText appends the MarshalText encoding of a key. It returns an error if the text omits part
-// of the key, or does not decode back to the same key.
-func appendText(dst []byte, v reflect.Value) ([]byte, error) {
-	// A MarshalText that is promoted from an embedded field ignores the struct's other fields.
-	if l := textFormat.layoutOfValue(v); l.promotedFrom != nil && (v.NumField() > 1 || len(l.dropped) > 0) {
-		return nil, fmt.Errorf("%v has only the MarshalText of its embedded %s, so different keys would collide; use a Pair",
-			v.Type(), l.promotedFrom.Name)
-	}
-
-	text, err := marshalText(v)
-	if err != nil {
-		return nil, err
-	}
-
-	decoded := reflect.New(v.Type()).Elem()
-	if err := parseText(bytes.Clone(text), decoded); err != nil {
-		return nil, fmt.Errorf("key %.200q could not be read back: %w", text, err)
-	}
-	if reencoded, err := marshalText(decoded); err != nil || !bytes.Equal(reencoded, text) {
-		return nil, fmt.Errorf("key %.200q could not be read back: %v decodes it to %.200q", text, v.Type(), reencoded)
-	}
-	return append(dst, text...), nil
-}
-
-func marshalText(v reflect.Value) (text []byte, err error) {
-	m, _ := reflect.TypeAssert[encoding.TextMarshaler](v.Addr())
-	err = catchPanic(func() (err error) {
-		text, err = m.MarshalText()
-		return err
-	})
-	return text, err
-}
-
-func parseText(b []byte, v reflect.Value) error {
-	u, ok := reflect.TypeAssert[encoding.TextUnmarshaler](v.Addr())
-	if !ok {
-		return fmt.Errorf("%v has MarshalText but no UnmarshalText; add it, or give the table a codec with WithKeys", v.Type())
-	}
-	return catchPanic(func() error { return u.UnmarshalText(b) })
 }
 
 func isBytes(t reflect.Type) bool {

@@ -73,7 +73,7 @@ func TestCopiedPrefixOfPairRangeIsRefused(t *testing.T) {
 func TestNestedTableOfAnotherTypeIsRefused(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		ctx, db := t.Context(), c.DB(0)
-		secrets := table.New[string, Base](db, "secret/")
+		secrets := table.New[string, account](db, "secret/")
 
 		for _, prefix := range []string{"secret/audit/", "sec", ""} {
 			nested := table.New[string, int](db.WithTTL(time.Hour), prefix)
@@ -92,7 +92,7 @@ func TestNestedTableOfAnotherTypeIsRefused(t *testing.T) {
 
 		for name, err := range map[string]error{
 			"the first table":   secrets.WithDB(db).Delete(ctx, "k"),
-			"the same type":     table.New[string, *Base](db, "secret/old/").Delete(ctx, "k"),
+			"the same type":     table.New[string, *account](db, "secret/old/").Delete(ctx, "k"),
 			"a sibling":         table.New[string, int](db, "secret-audit/").Delete(ctx, "k"),
 			"a view of any":     table.New[string, any](db, "").Delete(ctx, "k"),
 			"a view of bytes":   table.New[string, []byte](db, "").Delete(ctx, "k"),

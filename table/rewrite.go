@@ -7,26 +7,27 @@ import (
 	"reflect"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/table/internal/codec"
 )
 
 // This file makes each read-modify-write keep the fields that the table's type lacks.
 
 // mergingCodec returns the built-in codec behind c, or nil if there is none, or if a V has no
 // fields. A user's codec that embeds a built-in one may write anything, so it does not count.
-func mergingCodec[V any](c Codec[V]) *valueCodec {
-	var builtIn *valueCodec
+func mergingCodec[V any](c Codec[V]) *codec.Codec {
+	var builtIn *codec.Codec
 	switch c.(type) {
 	case JSON[V], *JSON[V], UncheckedJSON[V], *UncheckedJSON[V]:
-		builtIn = &jsonCodec
+		builtIn = &codec.JSON
 	case StrictJSON[V], *StrictJSON[V]:
-		builtIn = &strictJSONCodec
+		builtIn = &codec.StrictJSON
 	case Msgpack[V], *Msgpack[V]:
-		builtIn = &msgpackCodec
+		builtIn = &codec.Msgpack
 	default:
 		return nil
 	}
 
-	if builtIn.shapeOf(reflect.TypeFor[V]()).holds&builtIn.losable() == 0 {
+	if !builtIn.MayLackFields(reflect.TypeFor[V]()) {
 		return nil
 	}
 	return builtIn
@@ -39,7 +40,7 @@ func (t *Table[K, V]) keepUnknown(k, stored, next []byte) ([]byte, error) {
 		return next, nil
 	}
 
-	merged, err := t.merging.keepUnknown(reflect.TypeFor[V](), stored, next)
+	merged, err := t.merging.KeepUnknown(reflect.TypeFor[V](), stored, next)
 	if err != nil {
 		const remedy = "add the field to the type, or retire it: replace the row with Table.Put, " +
 			"or with Delete and Put in a transaction"

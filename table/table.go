@@ -25,6 +25,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/kv/reopen"
+	"github.com/skiffdb/skiff/table/internal/codec"
 )
 
 var hooks = hook.Get[hook.Tables[*skiff.DB, *skiff.Tx, skiff.WatchOption]]()
@@ -56,7 +57,7 @@ type Table[K, V any] struct {
 	prefix  string
 	keys    Codec[K]
 	values  Codec[V]
-	merging *valueCodec // see mergingCodec
+	merging *codec.Codec // see mergingCodec
 	updates *updater
 	indexes *openIndexes       // shared by the copies
 	expires *func(V) time.Time // see WithExpiry; a pointer, so that Table stays comparable
@@ -439,4 +440,12 @@ func (t *Table[K, V]) get(key K, read func(k []byte) ([]byte, error), observe ro
 
 	observe(k, v)
 	return value, nil
+}
+
+// indirect returns the type that t points to, or t if that is not a pointer.
+func indirect(t reflect.Type) reflect.Type {
+	if t.Kind() == reflect.Pointer {
+		return t.Elem()
+	}
+	return t
 }

@@ -1,9 +1,10 @@
 package table
 
 import (
-	"encoding"
 	"errors"
 	"reflect"
+
+	"github.com/skiffdb/skiff/table/internal/codec"
 )
 
 // A key such as struct{ time.Time } inherits MarshalText, so Ordered stores it as RFC 3339 with its
@@ -16,12 +17,8 @@ var errEmbeddedTime = errors.New("the key embeds time.Time, and does not sort by
 // embedsTime reports whether Ordered stores a key of type t, or a part of it, by the MarshalText of
 // an embedded time.Time.
 func embedsTime(t reflect.Type) bool {
-	if t.Kind() != reflect.Struct {
-		return false
+	if isPair(t) && !codec.HasText(t) {
+		return embedsTime(t.Field(0).Type) || embedsTime(t.Field(1).Type)
 	}
-	if !implements[encoding.TextMarshaler](t) {
-		return isPair(t) && (embedsTime(t.Field(0).Type) || embedsTime(t.Field(1).Type))
-	}
-	origin := textFormat.shapeOf(t).byPointer.promotedFrom
-	return origin != nil && indirect(origin.Type) == timeType
+	return codec.EmbedsTime(t)
 }

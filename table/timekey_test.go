@@ -62,7 +62,7 @@ func TestRangesOfOtherTimeKeysWork(t *testing.T) {
 		require.NoError(t, errors.Join(
 			errorOf(ownCodec.Count(ctx, table.Range[embeddedTime]{From: &at})),
 			errorOf(pairs.Count(ctx, table.PairRange[string, embeddedTime]("a"))),
-			errorOf(table.New[Day, int](db, "named/").Count(ctx, table.Range[Day]{From: new(Day(someTime))})),
+			errorOf(table.New[day, int](db, "named/").Count(ctx, table.Range[day]{From: new(day(someTime))})),
 			errorOf(table.New[time.Time, int](db, "plain/").Count(ctx, table.Range[time.Time]{From: &someTime}))))
 	})
 }

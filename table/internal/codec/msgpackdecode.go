@@ -1,4 +1,4 @@
-package table
+package codec
 
 import (
 	"encoding/binary"
@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/hashicorp/go-msgpack/v2/codec"
+	gomsgpack "github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
@@ -24,7 +24,7 @@ const maxDecodeDepth = 1024
 
 // decodeMsgpack decodes the first value in b into *pointer, and returns the rest of b.
 func decodeMsgpack(b []byte, pointer any) (rest []byte, err error) {
-	library := codec.NewDecoderBytes(b, msgpackHandle)
+	library := gomsgpack.NewDecoderBytes(b, msgpackHandle)
 	if _, isContainer := parseContainerHeader(b); !isContainer || !decodePlanOf(reflect.TypeOf(pointer)).affected {
 		if err := library.Decode(pointer); err != nil {
 			return nil, err
@@ -108,7 +108,7 @@ func keepsPreviousEntry(t reflect.Type) bool {
 // containerDecoder decodes the affected containers of a value, and those that enclose them, with a
 // new variable for each entry. It passes all other parts to the library.
 type containerDecoder struct {
-	library *codec.Decoder
+	library *gomsgpack.Decoder
 	rest    []byte // the unread input
 	depth   int
 }
@@ -251,7 +251,7 @@ func (d *containerDecoder) decodeFieldName() (string, error) {
 }
 
 // delegateUnknownField leaves a field that struct v lacks to the library, which ignores it, passes
-// it to a [codec.MissingFielder], or refuses its name.
+// it to a [gomsgpack.MissingFielder], or refuses its name.
 func (d *containerDecoder) delegateUnknownField(v reflect.Value, encodedName []byte) error {
 	start := d.rest
 	if err := d.skip(); err != nil {
@@ -342,7 +342,7 @@ func (d *containerDecoder) delegateEntry(key, value []byte, pointer reflect.Valu
 	return d.library.Decode(pointer.Interface())
 }
 
-func (d *containerDecoder) skip() error { return d.delegate(new(codec.Raw)) }
+func (d *containerDecoder) skip() error { return d.delegate(new(gomsgpack.Raw)) }
 
 func (d *containerDecoder) nextIsNil() bool { return len(d.rest) > 0 && d.rest[0] == msgpcode.Nil }
 

@@ -1,4 +1,4 @@
-package table
+package codec
 
 import (
 	"bytes"
@@ -40,7 +40,7 @@ func (f *format) search(s step, v reflect.Value, wanted contents, depth int, vis
 }
 
 // findRoundedInteger returns an integer within an interface in v that a float64 cannot hold, or nil.
-func findRoundedInteger(c valueCodec, v reflect.Value) *badPart {
+func findRoundedInteger(c Codec, v reflect.Value) *badPart {
 	if c.shapeOf(v.Type()).holds&interfaces == 0 {
 		return nil
 	}
@@ -68,7 +68,7 @@ const (
 )
 
 // roundedInteger returns an integer that v is encoded as, if a float64 cannot hold it.
-func (c valueCodec) roundedInteger(v reflect.Value, l *layout) *big.Int {
+func (c Codec) roundedInteger(v reflect.Value, l *layout) *big.Int {
 	switch {
 	case v.Type() == timeType:
 		return nil

@@ -1,4 +1,4 @@
-package table
+package codec
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 )
 
 // This file describes how an encoding library treats a Go type. check.go applies that to values.
@@ -56,7 +57,7 @@ type marshaler struct {
 // shape is how a format stores one type.
 type shape struct {
 	// alwaysSafe means that every value of the type decodes again and loses no content, so
-	// valueCodec.encode can skip its checks.
+	// Codec.Encode can skip its checks.
 	alwaysSafe bool
 	// alwaysDecodes means that every value decodes again, although it may lose content.
 	alwaysDecodes bool
@@ -86,7 +87,7 @@ type layout struct {
 }
 
 // structCheck returns a part of struct v that would be lost, or nil.
-type structCheck func(c valueCodec, v reflect.Value) *badPart
+type structCheck func(c Codec, v reflect.Value) *badPart
 
 // written returns the fields of a struct that are encoded: by the library, or by the marshaler that
 // the struct inherits from one of them.
@@ -479,6 +480,8 @@ func (m *marshaler) declaredBy(t reflect.Type) bool {
 	})
 }
 
+var timeType = reflect.TypeFor[time.Time]()
+
 func indirect(t reflect.Type) reflect.Type {
 	if t.Kind() == reflect.Pointer {
 		return t.Elem()
@@ -506,4 +509,8 @@ func isProtobufState(t reflect.Type, sf reflect.StructField) bool {
 // isScalar reports whether t is a boolean, a number or a string.
 func isScalar(t reflect.Type) bool {
 	return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String
+}
+
+func isBytes(t reflect.Type) bool {
+	return (t.Kind() == reflect.Slice || t.Kind() == reflect.Array) && t.Elem().Kind() == reflect.Uint8
 }

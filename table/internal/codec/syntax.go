@@ -1,4 +1,4 @@
-package table
+package codec
 
 import (
 	"bytes"
@@ -10,7 +10,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"github.com/hashicorp/go-msgpack/v2/codec"
+	gomsgpack "github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
@@ -225,7 +225,7 @@ func msgpackName(key []byte) string {
 	}
 
 	var decoded any
-	if err := codec.NewDecoderBytes(key, msgpackHandle).Decode(&decoded); err != nil {
+	if err := gomsgpack.NewDecoderBytes(key, msgpackHandle).Decode(&decoded); err != nil {
 		return string(key)
 	}
 

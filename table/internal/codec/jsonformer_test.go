@@ -1,11 +1,9 @@
-package table_test
+package codec_test
 
 import (
 	"encoding/json"
 	"testing"
 
-	"github.com/skiffdb/skiff"
-	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/table"
 )
 
@@ -153,25 +151,6 @@ func TestRewriteDropsFormerNames(t *testing.T) {
 			t.Errorf("%s: got %s and %v, want %s", test.name, got, err, test.want)
 		}
 	}
-}
-
-func TestTableWithFormerNames(t *testing.T) {
-	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		ctx := t.Context()
-		raw := table.New[int, json.RawMessage](db, "reading/")
-		readings := table.New[int, reading](db, "reading/")
-		require.NoError(t, raw.Put(ctx, 1, []byte(`{"Temp":21,"x":1}`)))
-
-		byTemp, err := table.OpenUnique(ctx, readings, "temp", func(_ int, r reading) []int { return []int{r.Temp} })
-		require.NoError(t, err)
-		require.NoError(t, errorOf(byTemp.Get(ctx, 21)))
-
-		require.NoError(t, errorOf(readings.Update(ctx, 1, func(r reading, _ bool) (reading, error) {
-			r.N++
-			return r, nil
-		})))
-		wantValue(t, raw, 1, []byte(`{"temp_°C":21,"N":1,"x":1}`))
-	})
 }
 
 func TestPlainStructsPayNothingForFormerNames(t *testing.T) {

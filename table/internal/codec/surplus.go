@@ -1,4 +1,4 @@
-package table
+package codec
 
 import (
 	"bytes"

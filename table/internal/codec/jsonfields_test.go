@@ -1,4 +1,4 @@
-package table_test
+package codec_test
 
 import (
 	"encoding/json"
@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/testing/testmode"
-	"github.com/skiffdb/skiff/table"
+	"github.com/skiffdb/skiff/table/internal/codec"
 )
 
 // TestFieldsMatchEncodingJSON compares the fields that table expects of a struct with those that
@@ -45,7 +45,7 @@ func checkJSONFields(v reflect.Value) error {
 	for _, name := range tagNames {
 		for _, spelling := range []string{name, strings.ToUpper(name), strings.ReplaceAll(name, "_", "")} {
 			spelling = strings.ToValidUTF8(spelling, replacement)
-			if got, want := hasMember(v.Type(), spelling), table.HasJSONMember(v.Type(), spelling); got != want {
+			if got, want := hasMember(v.Type(), spelling), codec.HasJSONMember(v.Type(), spelling); got != want {
 				return fmt.Errorf("encoding/json has a field for %q: %v, table expects %v", spelling, got, want)
 			}
 		}
@@ -56,7 +56,7 @@ func checkJSONFields(v reflect.Value) error {
 // expectedJSON encodes a struct by table's list of its fields.
 func expectedJSON(v reflect.Value) string {
 	var members, entries []string
-	for _, fld := range table.JSONFields(v.Type()) {
+	for _, fld := range codec.JSONFields(v.Type()) {
 		part := v.FieldByIndex(fld.Index)
 		key, _ := json.Marshal(fld.Key)
 		value, _ := json.Marshal(part.Interface())

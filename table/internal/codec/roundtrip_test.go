@@ -1,4 +1,4 @@
-package table_test
+package codec_test
 
 import (
 	"fmt"
@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skiffdb/skiff/table"
+	"github.com/skiffdb/skiff/table/internal/codec"
 )
 
 // TestRoundTripsOfGeneratedTypes checks that each value decodes to itself. A seed determines the
@@ -22,8 +22,8 @@ func TestRoundTripsOfGeneratedTypes(t *testing.T) {
 		roundTrip func(reflect.Value) (reflect.Value, error)
 		anyKeys   bool
 	}{
-		{name: "JSON", roundTrip: table.RoundTripJSON},
-		{name: "Msgpack", roundTrip: table.RoundTripMsgpack, anyKeys: true},
+		{name: "JSON", roundTrip: codec.RoundTripJSON},
+		{name: "Msgpack", roundTrip: codec.RoundTripMsgpack, anyKeys: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for seed := range uint64(seeds) {
@@ -193,7 +193,7 @@ func TestRewritesOfGeneratedTypes(t *testing.T) {
 				}
 			}
 			wantDecoded := func(b []byte, want reflect.Value) {
-				got, err := table.Decode(format, b, want.Type())
+				got, err := codec.Decode(format, b, want.Type())
 				check(err)
 				if !reflect.DeepEqual(got.Interface(), want.Interface()) {
 					check(fmt.Errorf("got %+v, want %+v", got, want))
@@ -201,21 +201,21 @@ func TestRewritesOfGeneratedTypes(t *testing.T) {
 			}
 
 			original := g.newValue(newType)
-			stored, err := table.Encode(format, original)
+			stored, err := codec.Encode(format, original)
 			check(err)
-			seen, err := table.Decode(format, stored, oldType)
+			seen, err := codec.Decode(format, stored, oldType)
 			check(err)
 
-			rewritten, err := table.Rewrite(format, stored, seen)
+			rewritten, err := codec.Rewrite(format, stored, seen)
 			check(err)
 			wantDecoded(rewritten, original)
 
 			other := g.newValue(oldType)
-			if rewritten, err := table.Rewrite(format, stored, other); err == nil {
+			if rewritten, err := codec.Rewrite(format, stored, other); err == nil {
 				// A kept field can allocate an embedded pointer, which is then omitted again.
-				got, err := table.Decode(format, rewritten, oldType)
+				got, err := codec.Decode(format, rewritten, oldType)
 				check(err)
-				rewritten, err = table.Encode(format, got)
+				rewritten, err = codec.Encode(format, got)
 				check(err)
 				wantDecoded(rewritten, other)
 			}
@@ -261,7 +261,7 @@ func TestChangesInGeneratedTypesAreRefused(t *testing.T) {
 		}
 
 		planted++
-		if got, err := table.RoundTripJSON(v); err == nil {
+		if got, err := codec.RoundTripJSON(v); err == nil {
 			t.Fatalf("seed %d, %v: got %+v, want a refusal of %+v", seed, v.Type(), got, v)
 		}
 	}

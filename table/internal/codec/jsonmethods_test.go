@@ -1,4 +1,4 @@
-package table_test
+package codec_test
 
 import (
 	"encoding/json/jsontext"

@@ -1,4 +1,4 @@
-package table_test
+package codec_test
 
 import (
 	"encoding/json"
@@ -30,6 +30,8 @@ func (a *aliased) UnmarshalJSON(b []byte) error {
 	type plain aliased
 	return json.Unmarshal(b, (*plain)(a))
 }
+
+type embeddedTime struct{ time.Time }
 
 func encodeJSON[T any](t *testing.T, v T) string {
 	t.Helper()

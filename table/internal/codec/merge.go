@@ -1,4 +1,4 @@
-package table
+package codec
 
 import (
 	"bytes"
@@ -9,16 +9,16 @@ import (
 
 // This file adds the surplus of a stored row to its new value; see surplus.go.
 
-// keepUnknown returns next with the fields of stored that type t lacks, or an error if it cannot
+// KeepUnknown returns next with the fields of stored that type t lacks, or an error if it cannot
 // keep them. A row that does not decode is replaced, unless such a field is the only reason.
-func (c valueCodec) keepUnknown(t reflect.Type, stored, next []byte) ([]byte, error) {
+func (c Codec) KeepUnknown(t reflect.Type, stored, next []byte) ([]byte, error) {
 	stored = c.withCurrentNames(stored, t)
 	if !c.mayHaveSurplus(stored, next, t, 0 /* depth */) {
 		return next, nil
 	}
 	old, err := c.tryDecode(stored, t)
 	if err != nil && c.isStrict {
-		if _, errLenient := jsonCodec.tryDecode(stored, t); errLenient == nil {
+		if _, errLenient := JSON.tryDecode(stored, t); errLenient == nil {
 			return nil, fmt.Errorf("this change would lose a field that the table's type lacks: %w", err)
 		}
 	}
@@ -49,8 +49,8 @@ func (c valueCodec) keepUnknown(t reflect.Type, stored, next []byte) ([]byte, er
 }
 
 // reencode returns the encoding of a decoded value, or nil if it has none.
-func (c valueCodec) reencode(pointer any) (b []byte) {
-	err := catchPanic(func() (err error) {
+func (c Codec) reencode(pointer any) (b []byte) {
+	err := CatchPanic(func() (err error) {
 		b, err = c.marshal(pointer)
 		return err
 	})
@@ -61,7 +61,7 @@ func (c valueCodec) reencode(pointer any) (b []byte) {
 }
 
 // decodeAlike reports whether two encodings are the same value of type t.
-func (c valueCodec) decodeAlike(t reflect.Type, a, b []byte) bool {
+func (c Codec) decodeAlike(t reflect.Type, a, b []byte) bool {
 	valueA, errA := c.tryDecode(a, t)
 	valueB, errB := c.tryDecode(b, t)
 	if errA != nil || errB != nil {

@@ -1,4 +1,4 @@
-package table
+package codec
 
 import (
 	"encoding/json"
@@ -123,7 +123,7 @@ func (tr translator) translateOpaque(b []byte, t reflect.Type) (_ []byte, change
 		return b, false
 	}
 
-	plain := valueCodec{marshal: json.Marshal, unmarshal: json.Unmarshal}
+	plain := Codec{marshal: json.Marshal, unmarshal: json.Unmarshal}
 	if decoded, err := plain.tryDecode(b, t); err == nil {
 		if _, stillWrites := tr.translate(plain.reencode(decoded.Addr().Interface()), t); stillWrites {
 			return b, false

@@ -1,4 +1,4 @@
-package table
+package codec
 
 import (
 	"cmp"
@@ -98,7 +98,7 @@ func jsonChecksOf(_ reflect.Type, stored []field) []structCheck {
 }
 
 // checkFallback refuses an entry of an embedded map that would read back as a field of the parent.
-func (fld field) checkFallback(c valueCodec, parent reflect.Value) *badPart {
+func (fld field) checkFallback(c Codec, parent reflect.Value) *badPart {
 	v, _ := parent.FieldByIndexErr(fld.index) // invalid behind a nil embedded pointer
 	v = reflect.Indirect(v)
 	if !v.IsValid() || v.Len() == 0 {

@@ -1,13 +1,12 @@
-package table_test
+package codec_test
 
 import (
 	"reflect"
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/go-msgpack/v2/codec"
+	gomsgpack "github.com/hashicorp/go-msgpack/v2/codec"
 
-	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/table"
 )
@@ -80,12 +79,12 @@ func (k *defaultedKey) UnmarshalBinary(b []byte) error {
 	return nil
 }
 
-func (v *twoValues) CodecEncodeSelf(e *codec.Encoder) {
+func (v *twoValues) CodecEncodeSelf(e *gomsgpack.Encoder) {
 	e.MustEncode(v.first)
 	e.MustEncode(v.second)
 }
 
-func (v *twoValues) CodecDecodeSelf(d *codec.Decoder) {
+func (v *twoValues) CodecDecodeSelf(d *gomsgpack.Decoder) {
 	d.MustDecode(&v.first)
 	d.MustDecode(&v.second)
 }
@@ -106,14 +105,14 @@ var twoMembers = map[string]member{
 }
 
 // plainLibrary is the configuration of table.Msgpack, for the library without the workaround.
-var plainLibrary = &codec.MsgpackHandle{WriteExt: true}
+var plainLibrary = &gomsgpack.MsgpackHandle{WriteExt: true}
 
 func TestUpstreamMapEntriesShareAVariable(t *testing.T) {
 	var encoded []byte
-	require.NoError(t, codec.NewEncoderBytes(&encoded, plainLibrary).Encode(twoMembers))
+	require.NoError(t, gomsgpack.NewEncoderBytes(&encoded, plainLibrary).Encode(twoMembers))
 
 	var got map[string]member
-	require.NoError(t, codec.NewDecoderBytes(encoded, plainLibrary).Decode(&got))
+	require.NoError(t, gomsgpack.NewDecoderBytes(encoded, plainLibrary).Decode(&got))
 	if reflect.DeepEqual(got, twoMembers) {
 		t.Error("fixed upstream: remove msgpackdecode.go")
 	}
@@ -202,29 +201,15 @@ func TestMsgpackDecodesLongContainers(t *testing.T) {
 	}
 }
 
-func TestUpdateKeepsMapEntriesApart(t *testing.T) {
-	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
-		teams := table.New[string, team](db, "team/").WithValues(table.Msgpack[team]{})
-		require.NoError(t, teams.Put(t.Context(), "ops", team{Members: twoMembers}))
-
-		_, err := teams.Update(t.Context(), "ops", func(v team, _ bool) (team, error) {
-			v.Name = "Operations"
-			return v, nil
-		})
-		require.NoError(t, err)
-		wantValue(t, teams, "ops", team{Name: "Operations", Members: twoMembers})
-	})
-}
-
 // wantSameAsLibrary decodes another type's encoding as a T. The library is the reference, since no
 // map in stored has two entries.
 func wantSameAsLibrary[T any](t *testing.T, name string, stored any) {
 	t.Helper()
 	var encoded []byte
-	require.NoError(t, codec.NewEncoderBytes(&encoded, plainLibrary).Encode(stored))
+	require.NoError(t, gomsgpack.NewEncoderBytes(&encoded, plainLibrary).Encode(stored))
 
 	var want T
-	wantErr := codec.NewDecoderBytes(encoded, plainLibrary).Decode(&want)
+	wantErr := gomsgpack.NewDecoderBytes(encoded, plainLibrary).Decode(&want)
 	got, err := table.Msgpack[T]{}.Decode(encoded)
 	if (err == nil) != (wantErr == nil) || err == nil && !reflect.DeepEqual(got, want) {
 		t.Errorf("%s: got %+v and %v, want %+v and %v", name, got, err, want, wantErr)

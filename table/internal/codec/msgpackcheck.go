@@ -1,4 +1,4 @@
-package table
+package codec
 
 import (
 	"bytes"
@@ -79,7 +79,7 @@ type zeroer interface{ IsZero() bool }
 
 // checkOmitted refuses a field that the library omits because of its IsZero method, although it
 // encodes differently from the zero value. See isEmptyStruct in codec/helper.go.
-func (fld field) checkOmitted(c valueCodec, parent reflect.Value) *badPart {
+func (fld field) checkOmitted(c Codec, parent reflect.Value) *badPart {
 	v, err := parent.FieldByIndexErr(fld.index)
 	if err != nil || !v.CanInterface() || v.IsZero() {
 		return nil
@@ -93,7 +93,7 @@ func (fld field) checkOmitted(c valueCodec, parent reflect.Value) *badPart {
 		return nil
 	}
 
-	if c.encodesAsZero(v) || embedsTime(v.Type()) && v.NumField() == 1 { // a time does not keep its zone
+	if c.encodesAsZero(v) || EmbedsTime(v.Type()) && v.NumField() == 1 { // a time does not keep its zone
 		return nil
 	}
 	return &badPart{
@@ -102,9 +102,9 @@ func (fld field) checkOmitted(c valueCodec, parent reflect.Value) *badPart {
 	}
 }
 
-func (c valueCodec) encodesAsZero(v reflect.Value) bool {
+func (c Codec) encodesAsZero(v reflect.Value) bool {
 	var b, zero []byte
-	err := catchPanic(func() (err error) {
+	err := CatchPanic(func() (err error) {
 		if b, err = c.marshal(addressable(v).Addr().Interface()); err == nil {
 			zero, err = c.marshal(reflect.New(v.Type()).Interface())
 		}
@@ -124,7 +124,7 @@ func isLock(sf reflect.StructField) bool { return implements[sync.Locker](indire
 
 // checkUnexported refuses struct v if its text or JSON would change without its unexported fields.
 // Those are then content, not run-time state.
-func checkUnexported(_ valueCodec, v reflect.Value) *badPart {
+func checkUnexported(_ Codec, v reflect.Value) *badPart {
 	if !v.CanInterface() || v.IsZero() {
 		return nil
 	}
@@ -173,7 +173,7 @@ func ownText(v reflect.Value) (text []byte, err error) {
 
 	var asJSON []byte
 	if m, ok := reflect.TypeAssert[json.Marshaler](v.Addr()); ok {
-		err = catchPanic(func() (err error) {
+		err = CatchPanic(func() (err error) {
 			asJSON, err = m.MarshalJSON()
 			return err
 		})

@@ -1,4 +1,4 @@
-package table
+package codec
 
 import (
 	"bytes"
@@ -22,7 +22,7 @@ const (
 var errInvalidUTF8 = errors.New("is not valid UTF-8; use a []byte, or strings.ToValidUTF8")
 
 // findInvalidUTF8 returns a part of v that is not valid UTF-8, or nil. b is the encoding of v.
-func findInvalidUTF8(c valueCodec, v reflect.Value, b []byte) *badPart {
+func findInvalidUTF8(c Codec, v reflect.Value, b []byte) *badPart {
 	// The output of MarshalJSON is copied as it is. A type that always decodes has no such method.
 	mayCopyInvalid := !c.shapeOf(v.Type()).alwaysDecodes
 	hasTrace := bytes.Contains(b, []byte(replacementChar)) ||
@@ -33,7 +33,7 @@ func findInvalidUTF8(c valueCodec, v reflect.Value, b []byte) *badPart {
 
 	return c.search(step{}, v, allParts, 0 /* depth */, func(s step, part reflect.Value, l *layout) (bool, *badPart) {
 		// The marshaler of a field that omitzero leaves out may panic.
-		err := catchPanic(func() error {
+		err := CatchPanic(func() error {
 			if c.isInvalidUTF8(s, part, l) {
 				return errInvalidUTF8
 			}
@@ -46,7 +46,7 @@ func findInvalidUTF8(c valueCodec, v reflect.Value, b []byte) *badPart {
 	})
 }
 
-func (c valueCodec) isInvalidUTF8(s step, v reflect.Value, l *layout) bool {
+func (c Codec) isInvalidUTF8(s step, v reflect.Value, l *layout) bool {
 	if v.Kind() == reflect.String && (l.marshaler == nil || s.isKey) {
 		return !utf8.ValidString(v.String())
 	}
@@ -82,7 +82,7 @@ func writesInvalidUTF8(v any) bool {
 // marshalerReplaces reports whether v's own method has replaced invalid UTF-8 in its output b. No
 // option reaches a json.Marshal within that method, and its U+FFFD looks like a valid one. So the
 // evidence is that a round trip loses an invalid string, and that U+FFFD appears in its place.
-func (c valueCodec) marshalerReplaces(v reflect.Value, b []byte) bool {
+func (c Codec) marshalerReplaces(v reflect.Value, b []byte) bool {
 	unexplained := countReplacements(string(b))
 	if unexplained == 0 {
 		return false

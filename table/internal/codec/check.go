@@ -1,4 +1,4 @@
-package table
+package codec
 
 import (
 	"container/list"
@@ -11,17 +11,6 @@ import (
 	"time"
 )
 
-// valueCodec is a built-in codec for values, in a form that also works for their parts.
-type valueCodec struct {
-	*format
-	marshal   func(pointer any) ([]byte, error)
-	unmarshal func(b []byte, pointer any) error
-	// findChanged returns a part of v that its encoding b does not preserve; may be nil.
-	findChanged func(c valueCodec, v reflect.Value, b []byte) *badPart
-	// isStrict means that unmarshal refuses the unknown fields that jsonCodec ignores.
-	isStrict bool
-}
-
 const (
 	// maxWalkDepth exceeds the nesting of any value that a codec accepts. It stops the walk in a
 	// cycle through fields that the library ignores by its own rules, such as fields with a
@@ -33,22 +22,8 @@ const (
 
 var errCyclic = errors.New("the value is cyclic")
 
-// encode returns the encoding of *pointer, unless that would lose content or fail to decode.
-func (c valueCodec) encode(pointer any) ([]byte, error) {
-	b, err := c.marshal(pointer)
-	if err != nil {
-		return nil, err
-	}
-
-	v := reflect.ValueOf(pointer).Elem()
-	if bad := c.findBad(v, b); bad != nil {
-		return nil, fmt.Errorf("%s: %s: %w%s", c.name, bad.path(v.Type()), bad.err, c.bypass)
-	}
-	return b, nil
-}
-
 // findBad returns a part of v that would not read back from its encoding b, or nil.
-func (c valueCodec) findBad(v reflect.Value, b []byte) *badPart {
+func (c Codec) findBad(v reflect.Value, b []byte) *badPart {
 	if bad := c.findDropped(v, 0 /* depth */); bad != nil {
 		return bad
 	}
@@ -166,7 +141,7 @@ func (f *format) parts(v reflect.Value, l *layout) iter.Seq2[step, reflect.Value
 }
 
 // findDropped returns a part of v whose content the library would drop silently, or nil.
-func (c valueCodec) findDropped(v reflect.Value, depth int) *badPart {
+func (c Codec) findDropped(v reflect.Value, depth int) *badPart {
 	if depth > maxWalkDepth {
 		return &badPart{err: errCyclic}
 	}
@@ -279,14 +254,14 @@ func (f *format) hasContent(v reflect.Value) bool {
 }
 
 // tryDecode decodes b as a t.
-func (c valueCodec) tryDecode(b []byte, t reflect.Type) (reflect.Value, error) {
+func (c Codec) tryDecode(b []byte, t reflect.Type) (reflect.Value, error) {
 	pointer := reflect.New(t)
-	return pointer.Elem(), catchPanic(func() error { return c.unmarshal(b, pointer.Interface()) })
+	return pointer.Elem(), CatchPanic(func() error { return c.unmarshal(b, pointer.Interface()) })
 }
 
-// catchPanic calls a decoder. An unmarshaler that is promoted from an embedded pointer panics,
-// because that pointer is nil in a new value.
-func catchPanic(decode func() error) (err error) {
+// CatchPanic calls a decoder, and returns its panic as an error. An unmarshaler that is promoted from
+// an embedded pointer panics, because that pointer is nil in a new value.
+func CatchPanic(decode func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v", p)
@@ -297,7 +272,7 @@ func catchPanic(decode func() error) (err error) {
 
 // findUndecodable returns the innermost part of v that does not decode on its own. err is the error
 // of v. The libraries' errors do not always name the field.
-func (c valueCodec) findUndecodable(v reflect.Value, err error, depth int) *badPart {
+func (c Codec) findUndecodable(v reflect.Value, err error, depth int) *badPart {
 	// A value inside an interface is not decoded as its own type, so the error is attributed to the
 	// interface.
 	l := c.layoutOfValue(v)
@@ -321,7 +296,7 @@ func (c valueCodec) findUndecodable(v reflect.Value, err error, depth int) *badP
 }
 
 // roundTrip encodes a part on its own, and decodes it.
-func (c valueCodec) roundTrip(part reflect.Value) (reflect.Value, error) {
+func (c Codec) roundTrip(part reflect.Value) (reflect.Value, error) {
 	b, err := c.marshal(addressable(part).Addr().Interface())
 	if err != nil {
 		return reflect.Value{}, err

@@ -1,4 +1,4 @@
-package table_test
+package codec_test
 
 import (
 	"container/list"
@@ -15,9 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
-	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
 
@@ -343,27 +341,6 @@ func TestPlainStructsPayForNoCheck(t *testing.T) {
 	if checked > plain+2 { // the race detector drops pooled buffers at random
 		t.Errorf("Encode makes %v allocations, json.Marshal %v, want at most 2 more", checked, plain)
 	}
-}
-
-func TestEachWriteRefusesLossyValues(t *testing.T) {
-	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
-		ctx, db := t.Context(), c.DB(0)
-		jobs, failed := table.New[int, Job](db, "job/"), Job{"backup", errors.New("timeout")}
-		require.NoError(t, jobs.Put(ctx, 1, Job{Name: "backup"}))
-
-		for name, err := range map[string]error{
-			"Put":         jobs.Put(ctx, 1, failed),
-			"Insert":      jobs.Insert(ctx, 2, failed),
-			"Update":      errorOf(jobs.Update(ctx, 1, func(Job, bool) (Job, error) { return failed, nil })),
-			"PutAll":      errorOf(jobs.PutAll(ctx, func(yield func(int, Job) bool) { yield(1, failed) })),
-			"transaction": db.Update(ctx, func(tx *skiff.Tx) error { return jobs.WithTx(tx).Put(1, failed) }),
-		} {
-			wantError(t, err, skiff.ErrRejected)
-			wantRefused(t, name, err, "LastError")
-		}
-
-		wantValue(t, jobs, 1, Job{Name: "backup"})
-	})
 }
 
 // These are stored rows with values that a write would refuse.
