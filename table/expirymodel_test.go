@@ -12,12 +12,18 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/table"
 )
 
 // A table with WithExpiry behaves like a map whose entries vanish at their deadlines, whether
 // or not the cluster has deleted the rows.
 func TestExpiryEqualsAMapWithDeadlines(t *testing.T) {
+	stepCount := 100
+	if testmode.Full() {
+		stepCount = 1000
+	}
+
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		m := &strictModel{t: t, ctx: t.Context(), db: db, live: map[int]expiringRow{}}
 		m.random = rand.New(rand.NewPCG(clustertest.Seed(t), 0))
@@ -27,7 +33,7 @@ func TestExpiryEqualsAMapWithDeadlines(t *testing.T) {
 			m.put, m.putWithoutTTL, m.insert, m.update,
 			m.compareAndSwap, m.deleteIfAbsent, m.deleteExisting, m.get, m.scan,
 		}
-		for range 1000 {
+		for range stepCount {
 			// Steps run at full seconds and deadlines lie between them, so none passes during a step.
 			time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
 			maps.DeleteFunc(m.live, func(_ int, r expiringRow) bool {

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/bulk"
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -552,6 +553,7 @@ func TestDropIndex(t *testing.T) {
 
 // Wherever a drop is interrupted, the next open gives a complete index.
 func TestInterruptedDrop(t *testing.T) {
+	testmode.OnlyFull(t)
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		ctx, rows := t.Context(), lastingAccounts(c.Client())
 		must(rows.PutAll(ctx, slices.All([]account{{Name: "ada"}, {Name: "bob"}})))(t)

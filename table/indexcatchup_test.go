@@ -87,6 +87,7 @@ func shareBacklog(t *testing.T, c *skifftest.Cluster, db *skiff.DB) {
 
 // A slow disk delays each batch of the catch-up, but no read.
 func TestWaitForTheCatchUp(t *testing.T) {
+	testmode.OnlyFull(t)
 	type program struct {
 		db           *skiff.DB
 		rows         *accountTable
@@ -170,6 +171,7 @@ func TestGroupWaitsForTheCatchUpByItsFirstDeadline(t *testing.T) {
 
 // A transaction keeps the evaluation for its snapshot, but the index frees it after the catch-up.
 func TestEvaluationIsFreedAfterTheCatchUp(t *testing.T) {
+	testmode.OnlyFull(t)
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx := t.Context()
 		keysOf, calls := countingNameOf()
@@ -191,6 +193,7 @@ func TestEvaluationIsFreedAfterTheCatchUp(t *testing.T) {
 }
 
 func TestReadOnlyRoleEvaluatesOncePerWrite(t *testing.T) {
+	testmode.OnlyFull(t)
 	withRoles(t, func(t *testing.T, db *skiff.DB) {
 		// The role that may not write is the only one that has used the index.
 		ctx := t.Context()
@@ -233,6 +236,7 @@ func TestCatchUpUsesARoleThatMayWrite(t *testing.T) {
 }
 
 func TestCatchUpUsesTheHandleOfATransaction(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Run("the opening's handle is closed", func(t *testing.T) {
 		inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 			ctx, db, closed := t.Context(), c.DB(0), c.Node(0).DB()
@@ -261,6 +265,7 @@ func TestCatchUpUsesTheHandleOfATransaction(t *testing.T) {
 }
 
 func TestCatchUpIgnoresTheOptionsOfAHandle(t *testing.T) {
+	testmode.OnlyFull(t)
 	guard := []byte("guard")
 	for name, derive := range map[string]func(*skiff.DB) *skiff.DB{
 		"While":     func(db *skiff.DB) *skiff.DB { return db.While(skiff.IfVersion(guard, 0)) },
@@ -282,6 +287,7 @@ func TestCatchUpIgnoresTheOptionsOfAHandle(t *testing.T) {
 }
 
 func TestWriterCatchesUpAndLeavesUnindexableRowsAlone(t *testing.T) {
+	testmode.OnlyFull(t)
 	onNodeAndClient(t, func(t *testing.T, db *skiff.DB) {
 		ctx, rows := t.Context(), lastingAccounts(db)
 		var failures atomic.Int64
@@ -313,6 +319,7 @@ func TestWriterCatchesUpAndLeavesUnindexableRowsAlone(t *testing.T) {
 
 // The link's speed shows how many bytes a client receives before its first hit.
 func TestIndexReadsFewLargeValues(t *testing.T) {
+	testmode.OnlyFull(t)
 	const rowBytes, count = 16 << 10, 256
 	large := make([]byte, rowBytes)
 	for _, test := range []struct {
@@ -417,6 +424,7 @@ func TestEvaluationThatIsTooLargeToShare(t *testing.T) {
 
 // The link's speed shows how many bytes a client receives before it evaluates the first row.
 func TestEvaluationReadsFewLargeValues(t *testing.T) {
+	testmode.OnlyFull(t)
 	const rowBytes, count = 16 << 10, 256
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		ctx, firstCall := t.Context(), sync.OnceValue(time.Now)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -50,6 +51,7 @@ func TestUnindexedRowsStayOutOfTheReadSet(t *testing.T) {
 
 // An index that is dropped while it is being opened is not mistaken for one with another function.
 func TestIndexEdgeDropDuringOpen(t *testing.T) {
+	testmode.OnlyFull(t)
 	for after := time.Duration(0); after < 10*delay; after += delay {
 		t.Run(after.String(), func(t *testing.T) {
 			inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -102,6 +103,7 @@ func TestPutAllAdaptsToLimits(t *testing.T) {
 }
 
 func TestPutAllDuringAnOutage(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, test := range map[string]struct {
 		fault func(*skifftest.Cluster)
 		want  error

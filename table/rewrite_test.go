@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -227,6 +228,7 @@ func TestPutsInATransactionNeedNoRoundTrip(t *testing.T) {
 
 // The transaction reads more than it keeps in memory.
 func TestLargeTransactionKeepsUnknownFields(t *testing.T) {
+	testmode.OnlyFull(t)
 	inCluster(t, 1, func(t *testing.T, c *skifftest.Cluster) {
 		ctx, db := t.Context(), c.DB(0)
 		older := table.New[int, oldKey](db, "key/").WithValues(table.Msgpack[oldKey]{})

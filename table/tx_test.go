@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -282,6 +283,7 @@ func TestWithTxRefusesOtherConnections(t *testing.T) {
 }
 
 func TestWithTxDuringAnOutage(t *testing.T) {
+	testmode.OnlyFull(t)
 	inCluster(t, 3, func(t *testing.T, c *skifftest.Cluster) {
 		db := c.DB(c.WaitLeader())
 		users, sessions := numbersIn(db), numbersIn(db.WithTTL(time.Hour))

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/table/internal/codec"
 )
 
@@ -180,10 +181,14 @@ func (g *generator) fill(v reflect.Value) {
 // TestRewritesOfGeneratedTypes gives an old program a type without some of the fields. Its rewrite of
 // the same value loses nothing. Its write of another value fails, or reads back as that value.
 func TestRewritesOfGeneratedTypes(t *testing.T) {
-	const seeds, depth = 1000, 4
+	const depth = 4
+	seeds := uint64(200)
+	if testmode.Full() {
+		seeds = 1000
+	}
 
 	for _, format := range []string{"JSON", "Msgpack"} {
-		for seed := range uint64(seeds) {
+		for seed := range seeds {
 			g := generator{Rand: rand.New(rand.NewPCG(seed, 0)), anyKeys: format == "Msgpack"}
 			newType := g.newStructType(depth)
 			oldType := g.withoutSomeFields(newType)
