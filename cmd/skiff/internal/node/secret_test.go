@@ -60,7 +60,13 @@ func TestCredentialsFromASecret(t *testing.T) {
 	c := clitest.On(address)
 	in := func(name string) string { return filepath.Join(dir, name) }
 	run := func(line string) clitest.Result {
-		return c.Run(t, strings.Fields(strings.ReplaceAll(line, "DIR", dir))...)
+		args := strings.Fields(line) // before DIR is replaced, because dir may contain spaces
+		for i, arg := range args {
+			if rest, isPath := strings.CutPrefix(arg, "DIR"); isPath {
+				args[i] = dir + rest
+			}
+		}
+		return c.Run(t, args...)
 	}
 
 	clitest.Write(t, in("secret"), c.OK(t, "secret"))
