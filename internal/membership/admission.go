@@ -181,7 +181,7 @@ func (a *admission) leaseMayBeActive() bool { return time.Now().Before(a.noVotes
 // Permit returns [ErrNotAdmitted] unless raft may receive the request. For a vote request, it also
 // decides whether raft may send the request.
 func (m *Member) Permit(request any) error {
-	if len(m.succession.verdict()) > 0 || startsElection(request) && !m.succession.isChecked() {
+	if len(m.succession.knownSuccessors()) > 0 || startsElection(request) && !m.succession.isChecked() {
 		return ErrNotAdmitted // see successor.go
 	}
 	return m.admission.check(request)

@@ -29,15 +29,15 @@ import (
 //     cluster that descends from this node's and has served.
 //   - At a nonvoter's address, only that member's own recovered directory counts. The addresses of
 //     replicas come and go: a restore drill may get that of a dead one in production.
-//   - A voter that knows a successor is superseded, and takes no part in Raft. It stores that
-//     verdict, or each restart of the successor would let the old cluster accept writes.
+//   - A voter that knows a successor is superseded, and takes no part in Raft. It stores its
+//     successors, or each restart of the successor would let the old cluster accept writes.
 //   - A voter that restarts asks all members before it takes part in an election.
-//   - The verdict ends when the address answers for this cluster, or turns out to have been removed.
+//   - A successor is dropped when its address answers for this cluster, or turns out to be removed.
 //     Silence, an empty node and a third cluster say nothing about the successor's cluster, which
 //     may have other members.
 //
 // A mistaken recovery thus stops the good majority until that is recovered in turn. That is better
-// than two histories. Nonvoters need no verdict, because they cannot elect a leader.
+// than two histories. A nonvoter is never superseded, because it cannot elect a leader.
 
 // SupersededError means that members now serve a cluster that was recovered or restored from this
 // node's. The node should keep running: it serves stale reads, and resumes by itself if their
@@ -78,7 +78,7 @@ type succession struct {
 	called    chan struct{} // signaled when callers has grown
 
 	mu         sync.Mutex
-	successors []string        // the verdict, sorted; never modified in place
+	successors []string        // sorted; never modified in place
 	suspects   map[string]bool // members that have answered for another cluster since the last check
 	callers    []string        // see recordUnlistedCaller; oldest first, never modified in place
 }
@@ -108,14 +108,14 @@ func (s *succession) isChecked() bool {
 	}
 }
 
-func (s *succession) verdict() (successors []string) {
+func (s *succession) knownSuccessors() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.successors
 }
 
-// setVerdict reports whether the verdict has changed.
-func (s *succession) setVerdict(successors []string) (changed bool) {
+// setSuccessors reports whether the successors have changed.
+func (s *succession) setSuccessors(successors []string) (changed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	changed = !slices.Equal(s.successors, successors)
@@ -178,7 +178,7 @@ func (m *Member) SuspectSuccessor(peer string) {
 
 // superseded returns a [*SupersededError] if the node knows a successor, and otherwise nil.
 func (m *Member) superseded() error {
-	if successors := m.succession.verdict(); len(successors) > 0 {
+	if successors := m.succession.knownSuccessors(); len(successors) > 0 {
 		return &SupersededError{successors: successors}
 	}
 	return nil
@@ -206,8 +206,8 @@ func (m *Member) isOnlyVoter() bool { return isOnly(m.config.Address, voters(m.c
 // an unrelated cluster cause one suspicion after another.
 const suspectPause = time.Second
 
-// watchSuccessors keeps the verdict up to date. It asks all members once, and from then on only the
-// suspects and the successors.
+// watchSuccessors keeps the successors up to date. It asks all members once, and from then on only
+// the suspects and the successors.
 func (m *Member) watchSuccessors(ctx context.Context) {
 	m.checkSuccessors(ctx, addresses(m.config.Raft.Servers()))
 	m.awaitCallers(ctx)
@@ -232,9 +232,9 @@ func (m *Member) watchSuccessors(ctx context.Context) {
 	}
 }
 
-// awaitCallers gives the cluster's leader time to call a superseded node, and checks the verdict with
-// each new caller. The verdict is in effect meanwhile, but is not reported: most programs exit on
-// it, and would do so after each restart.
+// awaitCallers gives the cluster's leader time to call a superseded node, and checks the successors
+// with each new caller. The node takes no part in Raft meanwhile, but reports no SupersededError:
+// most programs exit on it, and would do so after each restart.
 func (m *Member) awaitCallers(ctx context.Context) {
 	timeout := time.After(m.Bootstrapper.claimWait())
 	for m.superseded() != nil {
@@ -249,15 +249,15 @@ func (m *Member) awaitCallers(ctx context.Context) {
 	}
 }
 
-// checkSuccessors asks peers for their cluster, and updates the verdict.
+// checkSuccessors asks peers for their cluster, and updates the successors.
 func (m *Member) checkSuccessors(ctx context.Context, peers []string) {
 	successors := m.findSuccessors(ctx, peers)
 	if ctx.Err() == nil {
-		m.recordVerdict(successors)
+		m.recordSuccessors(successors)
 	}
 }
 
-// findSuccessors asks peers for their cluster, and returns the next verdict.
+// findSuccessors asks peers for their cluster, and returns the successors that count now.
 func (m *Member) findSuccessors(ctx context.Context, peers []string) []string {
 	own := m.config.Cluster.Known()
 	if own.IsZero() || !slices.Contains(voters(m.config.Raft.Servers()), m.config.Address) {
@@ -265,8 +265,8 @@ func (m *Member) findSuccessors(ctx context.Context, peers []string) []string {
 	}
 
 	answers := m.askAnyCluster(ctx, peersToAsk(m.config.Address, peers, nil))
-	successors, asVoters := decideSuccessors(own, m.config.Raft.Servers(), m.succession.verdict(), answers,
-		m.RollbackDetector.hasOtherDirectory)
+	successors, asVoters := decideSuccessors(own, m.config.Raft.Servers(), m.succession.knownSuccessors(),
+		answers, m.RollbackDetector.hasOtherDirectory)
 	if len(successors) > 0 {
 		successors = m.withoutRemoved(ctx, successors, asVoters)
 	}
@@ -362,10 +362,10 @@ func (m *Member) withoutRemoved(ctx context.Context, successors, asVoters []stri
 	return stillCounting(successors, asVoters, addresses(servers), voters(servers))
 }
 
-// recordVerdict makes a verdict take effect, and stores it. If that fails, the verdict still holds
-// for this process, and the next check stores it again.
-func (m *Member) recordVerdict(successors []string) {
-	changed := m.succession.setVerdict(successors)
+// recordSuccessors replaces the known successors, and stores them. If that fails, they still count
+// for this process, and the next check stores them again.
+func (m *Member) recordSuccessors(successors []string) {
+	changed := m.succession.setSuccessors(successors)
 
 	if list := strings.Join(successors, " "); list != m.config.Directory.Identity().SupersededBy {
 		err := m.config.Directory.Update(func(i *datadir.Identity) { i.SupersededBy = list })

@@ -94,8 +94,8 @@ func newWorldWithSuccessor(t *testing.T) (w *world, own wire.ClusterID) {
 	return w, own
 }
 
-// A full disk neither lifts the verdict, nor keeps it from being stored later.
-func TestVerdictWithFullDisk(t *testing.T) {
+// A node with a full disk is superseded too, and stores its successor later.
+func TestSupersededWithFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, _ := newWorldWithSuccessor(t)
 		m := w.open(Config{})
@@ -103,19 +103,19 @@ func TestVerdictWithFullDisk(t *testing.T) {
 		w.full = true
 		w.run(m, time.Minute)
 		if err := m.Bootstrapper.Problem(); !errors.Is(err, errs.ErrPeersDisagree) || m.MayLead() == nil {
-			t.Errorf("got the problem %v and MayLead %v, want the verdict", err, m.MayLead())
+			t.Errorf("got the problem %v and MayLead %v, want ErrPeersDisagree and an error", err, m.MayLead())
 		}
 
 		w.full = false
 		delete(w.hellos, addrB)
 		w.run(m, time.Minute)
 		if got := w.Identity().SupersededBy; got != addrB {
-			t.Errorf("got the stored verdict %q, want %q", got, addrB)
+			t.Errorf("got the stored successor %q, want %q", got, addrB)
 		}
 	})
 }
 
-// A node that has no verdict yet receives entries while it asks. If the successor's removal is among
+// A node that is not superseded yet receives entries while it asks. If the successor's removal is among
 // them, no member is ahead any more, and only the node's own configuration shows the removal.
 func TestRemovalThatArrivesDuringTheCheckCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

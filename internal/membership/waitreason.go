@@ -375,7 +375,7 @@ func (m *Bootstrapper) resetProblem(problem error) {
 // Problem returns the error that keeps the node from becoming a member, or nil if waiting may be
 // enough.
 func (m *Bootstrapper) Problem() error {
-	// A stored verdict may be outdated. A program that exits on this error would never find out.
+	// The stored successors may be outdated. A program that exits on this error would never find out.
 	if err := m.superseded(); err != nil && m.succession.isChecked() {
 		return err
 	}

@@ -10,7 +10,8 @@ import (
 func init() { generators["superseded"] = writeSuperseded }
 
 // writeSuperseded restores a backup at the address of one of three voters. Of the two others, the
-// node "told" then meets the restored node, and stores the verdict. The node "unaware" stays down.
+// node "told" then meets the restored node, and stores it as its successor. The node "unaware"
+// stays down.
 func writeSuperseded(ctx context.Context, s *sample) error {
 	first, err := s.start(ctx, "first", skiff.Options{})
 	if err != nil {

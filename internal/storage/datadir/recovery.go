@@ -108,7 +108,7 @@ func (id *Identity) EndRecovery() {
 	id.RolledBack = false // the node's data defines the new cluster, so it is not outdated
 	id.Diverged = 0       // nor does it contradict the cluster's history
 	id.YieldsTo = ""      // forget the rival nodes for whose sake it refused writes
-	id.SupersededBy = ""  // that verdict was about the old cluster
+	id.SupersededBy = ""  // those were successors of the old cluster
 	id.Untried = true     // it has served no request yet, and the old cluster may still be running
 }
 

@@ -111,7 +111,7 @@ func (f *watcher) failToWrite(ctx context.Context) {
 // short time.
 func (f *watcher) follow(ctx context.Context, db *skiff.DB, until uint64) error {
 	var failure error
-	commits, marks, most, pause := 0, 0, 20, time.Duration(0)
+	commits, notifications, most, pause := 0, 0, 20, time.Duration(0)
 	if until == 0 && f.rnd.IntN(3) == 0 { // slower than the writes, so that commits queue at the node
 		most, pause = 200, time.Duration(f.rnd.IntN(5))*time.Millisecond
 	}
@@ -142,7 +142,7 @@ func (f *watcher) follow(ctx context.Context, db *skiff.DB, until uint64) error 
 		if len(c.Changes) > 0 {
 			commits++
 		} else {
-			marks++
+			notifications++
 		}
 		if err == nil && len(c.Changes) == 0 {
 			f.checkProgress(c, since)
@@ -150,7 +150,7 @@ func (f *watcher) follow(ctx context.Context, db *skiff.DB, until uint64) error 
 		}
 
 		time.Sleep(pause)
-		if until > 0 && c.Version >= until && !c.Stale || until == 0 && (commits > most || marks > most/10) {
+		if until > 0 && c.Version >= until && !c.Stale || until == 0 && (commits > most || notifications > most/10) {
 			break
 		}
 	}
@@ -193,7 +193,7 @@ func (f *watcher) see(c skiff.Commit) {
 func (f *watcher) checkProgress(c skiff.Commit, since [countedPairs]int64) {
 	for i, n := range since {
 		if got := f.numbers[fmt.Sprint("a-", i)]; !c.Stale && f.cursor != "" && int64(got) < n {
-			f.w.failf("a mark at version %d calls a-%d current at %d, after %d was acknowledged", c.Version, i, got, n)
+			f.w.failf("a progress notification at version %d calls a-%d current at %d, after %d was acknowledged", c.Version, i, got, n)
 		}
 	}
 }

@@ -62,11 +62,11 @@ node is unreachable.`,
 			defer cancel()
 		}
 
-		answers, verdict := compareMembers(ctx, c, stats.ClusterID, stats.Peers)
+		answers, mismatch := compareMembers(ctx, c, stats.ClusterID, stats.Peers)
 		if err := printChecksums(e, format, answers); err != nil {
 			return err
 		}
-		return verdict
+		return mismatch
 	})
 	return cmd
 }
@@ -89,15 +89,15 @@ func compareMembers(
 		answers := cli.AskAll(nodes, func(node string) (skiff.Checksum, error) {
 			return checksumOf(ctx, c, clusterID, node, index)
 		})
-		verdict, final := compareChecksums(answers)
+		mismatch, final := compareChecksums(answers)
 		exhausted := attempt >= minAttempts && time.Since(begun) >= c.Timeout
 		if final || exhausted {
-			return answers, verdict
+			return answers, mismatch
 		}
 
 		var err error
 		if index, err = predictIndex(ctx, c, nodes, leadTime); err != nil {
-			return answers, errors.Join(verdict, err)
+			return answers, errors.Join(mismatch, err)
 		}
 		leadTime = min(2*leadTime, maxLeadTime)
 	}
@@ -185,9 +185,9 @@ func probeRead(ctx context.Context, db *skiff.DB) error {
 	return nil
 }
 
-// compareChecksums compares the nodes' checksums. The verdict is nil if all nodes have answered and
+// compareChecksums compares the nodes' checksums. mismatch is nil if all nodes have answered and
 // agree. If final is false, the nodes were at different log indexes, and a retry may succeed.
-func compareChecksums(answers []cli.Answer[skiff.Checksum]) (verdict error, final bool) {
+func compareChecksums(answers []cli.Answer[skiff.Checksum]) (mismatch error, final bool) {
 	byIndex := map[uint64]skiff.Checksum{}
 	for _, a := range answers {
 		if a.Err != nil {

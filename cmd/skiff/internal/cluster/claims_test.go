@@ -48,19 +48,19 @@ const (
 func TestClaimsHold(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
-	seedsByVerdict := map[string]int{}
+	seedsByFinding := map[string]int{}
 	for _, seed := range seeds() {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				for verdict := range newScene(t, seed).judge() {
-					seedsByVerdict[verdict]++
+				for finding := range newScene(t, seed).judge() {
+					seedsByFinding[finding]++
 				}
 			})
 		})
 	}
 
-	for _, verdict := range slices.Sorted(maps.Keys(seedsByVerdict)) {
-		t.Logf("%5d %s", seedsByVerdict[verdict], verdict)
+	for _, finding := range slices.Sorted(maps.Keys(seedsByFinding)) {
+		t.Logf("%5d %s", seedsByFinding[finding], finding)
 	}
 }
 
@@ -94,7 +94,7 @@ func survives(failures int) fact {
 	return fact(fmt.Sprintf("writes commit after %d more failures", failures))
 }
 
-// judge collects the claims, runs the experiments, and returns the set of verdicts.
+// judge collects the claims, runs the experiments, and returns the set of findings.
 func (s *scene) judge() map[string]bool {
 	const timeToNotice = 15 * time.Second // a leader's 10 s, and a margin
 	time.Sleep(gracePeriod - timeToNotice)
@@ -120,7 +120,7 @@ func (s *scene) judge() map[string]bool {
 		}
 	}
 
-	verdicts := map[string]bool{}
+	findings := map[string]bool{}
 	for _, c := range claims {
 		if truth, tested := facts[c.fact]; tested && truth != c.holds && *verbose {
 			s.t.Logf("%s: %q is %t, with the faults %q and the victims %v: %q", c.surface, c.fact, truth, s.faults, victims, c.text)
@@ -129,16 +129,16 @@ func (s *scene) judge() map[string]bool {
 		switch truth, tested := facts[c.fact]; {
 		case !tested:
 		case truth && !c.holds:
-			verdicts[c.surface+": false alarm"] = true
+			findings[c.surface+": false alarm"] = true
 		case !truth && c.holds:
-			verdicts[c.surface+": false all-clear, "+s.excuse(c)] = true
+			findings[c.surface+": false all-clear, "+s.excuse(c)] = true
 			if s.excuse(c) == noExcuse {
 				s.t.Errorf("%s: false claim %q, with the faults %q and the victims %v: %s",
 					c.surface, c.fact, s.faults, victims, c.text)
 			}
 		}
 	}
-	return verdicts
+	return findings
 }
 
 const noExcuse = "a bug"

@@ -84,7 +84,7 @@ func TestDiskProblemsAreShown(t *testing.T) {
 	}
 }
 
-// The leader's verdict is shown even if the member's own status does not arrive.
+// The leader's report of a stall is shown even if the member's own status does not arrive.
 func TestStalledMemberIsShown(t *testing.T) {
 	t.Parallel()
 	var notes strings.Builder

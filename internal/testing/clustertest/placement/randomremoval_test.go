@@ -89,10 +89,10 @@ func newRemovalScenario(seed uint64) removalScenario {
 func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
 
 // mayMissHungVoter reports whether the scenario is beyond the limit in docs/scaling.md. A stopping voter
-// without a standby relies on the leader's verdict, which takes ten seconds of writes.
+// without a standby relies on the leader to detect the stall, which takes ten seconds of writes.
 func (s removalScenario) mayMissHungVoter() bool {
-	hasVerdict := s.load && s.faultAge >= 15*time.Second
-	return s.byStop && len(s.standbys) == 0 && slices.Contains(s.voters, hung) && !hasVerdict
+	stallDetected := s.load && s.faultAge >= 15*time.Second
+	return s.byStop && len(s.standbys) == 0 && slices.Contains(s.voters, hung) && !stallDetected
 }
 
 // survivesCrash reports whether the cluster would keep its quorum if the leaving voter crashed.

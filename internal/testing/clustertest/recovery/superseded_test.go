@@ -123,7 +123,7 @@ func TestReturningMajorityYields(t *testing.T) {
 		c := newHistory(t, 5)
 		c.replaceBy(0, remake)
 
-		c.Isolate(4) // a silent member must not delay the verdict beyond the first election
+		c.Isolate(4) // a silent member must not delay the check for successors beyond the first election
 		c.Start(1)
 		c.Start(2)
 		c.Start(3)
@@ -214,15 +214,15 @@ func TestMistakenRecoveryIsUndone(t *testing.T) {
 		c.wantServing(1, 2, 0)
 		c.WantEverywhere("k", value)
 		if id := c.Identity(1); strings.Contains(id, "superseded_by") {
-			t.Errorf("the verdict is still stored: %s", id)
+			t.Errorf("the successor is still stored: %s", id)
 		}
 	})
 }
 
-// The recovered machine gets its old directory back, which ends the verdict.
+// The recovered machine gets its old directory back, so it is no successor any more.
 //
 // Most programs exit when WaitReady fails, and are restarted. They never live to see a later check.
-func TestStoredVerdictEndsBeforeWaitReadyFails(t *testing.T) {
+func TestStoredSuccessorIsDroppedBeforeWaitReadyFails(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newHistory(t, 3)
@@ -248,7 +248,7 @@ func TestStoredVerdictEndsBeforeWaitReadyFails(t *testing.T) {
 		require.NoError(t, c.Start(2).WaitReady(clustertest.Context(t)))
 		c.wantServing(1, 2, 0)
 		if id := c.Identity(2); strings.Contains(id, "superseded_by") {
-			t.Errorf("the verdict is still stored: %s", id)
+			t.Errorf("the successor is still stored: %s", id)
 		}
 	})
 }
@@ -301,7 +301,7 @@ func TestRemovedMachineStopsNoStaleMember(t *testing.T) {
 	})
 }
 
-// Beside a running cluster, a stale member never gets the verdict.
+// Beside a running cluster, a stale member is never superseded.
 func TestStaleMemberBecomesReady(t *testing.T) {
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 5)
@@ -321,7 +321,7 @@ func TestStaleMemberBecomesReady(t *testing.T) {
 }
 
 // A member that has missed the join of the recovered machine does not overrule the others.
-func TestStaleMemberDoesNotLiftVerdict(t *testing.T) {
+func TestStaleMemberDoesNotOverruleSuccessor(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newHistory(t, 3)

@@ -7,11 +7,11 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 )
 
-// A stored verdict holds while the restored node is down. The restored node still knows its
+// A voter stays superseded while the restored node is down. The restored node still knows its
 // ancestor, and so supersedes a further voter.
 func checkSuperseded(t *testing.T, s *sample) {
 	told := s.launch(t, "told", skiff.Options{})
-	wantError(t, "wait for the voter with the verdict", told.WaitReady(clustertest.Context(t)), skiff.ErrPeersDisagree)
+	wantError(t, "wait for the superseded voter", told.WaitReady(clustertest.Context(t)), skiff.ErrPeersDisagree)
 
 	clustertest.WantValue(t, s.start(t, "restored").DB(), "k", "v")
 	unaware := s.launch(t, "unaware", skiff.Options{})

@@ -167,17 +167,17 @@ func TestProgressDuringElection(t *testing.T) {
 		leader, follower := c.WaitLeader(), c.Follower()
 		require.NoError(t, c.Node(follower).Weaken(t.Context(), time.Hour)) // the only other candidate wins at once
 
-		marks, marked := 0, time.Now()
+		notifications, notifiedAt := 0, time.Now()
 		for commit, err := range clustertest.DialOnce(c, follower).Watch(t.Context(), nil, skiff.ProgressEvery(progress)) {
-			if commit.Stale && time.Since(marked) > progress+time.Second {
+			if commit.Stale && time.Since(notifiedAt) > progress+time.Second {
 				break // the node gave up waiting: the election needed a second round
 			}
 			if err != nil || commit.Stale {
 				t.Fatalf("after %d progress notifications: got %+v, %v, want a commit that is not stale",
-					marks, commit, err)
+					notifications, commit, err)
 			}
-			marked = time.Now()
-			if marks++; marks == 2 {
+			notifiedAt = time.Now()
+			if notifications++; notifications == 2 {
 				break
 			}
 			go func() {

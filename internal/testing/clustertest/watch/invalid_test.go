@@ -145,7 +145,7 @@ func TestProgressIsMonotonic(t *testing.T) {
 			o.SnapshotThreshold, o.SnapshotInterval, o.TrailingLogs = 20, 100*time.Millisecond, 10
 		})
 		client := clustertest.DialFrom(t, c, c.Addrs...)
-		last, marks := uint64(0), 0
+		last, notifications := uint64(0), 0
 		for commit, err := range client.Watch(clustertest.Context(t), util.BytesPrefix([]byte("quiet/")),
 			skiff.ProgressEvery(time.Second)) {
 			require.NoError(t, err)
@@ -153,7 +153,7 @@ func TestProgressIsMonotonic(t *testing.T) {
 				t.Errorf("the cursor goes back from %d to %d", last, commit.Version)
 			}
 			last = commit.Version
-			switch marks++; marks {
+			switch notifications++; notifications {
 			case 1:
 				for i := range 500 {
 					clustertest.MustPut(t, c.Node(c.WaitLeader()).DB(), fmt.Sprint(i), "")
@@ -260,7 +260,7 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 
 	const writers, writes = 8, 500
 	written := make(chan error, writers)
-	begun, marks := false, 0
+	begun, notifications := false, 0
 	next, last := make([]int, writers), uint64(0)
 	for commit, err := range db.Watch(ctx, nil, skiff.ProgressEvery(100*time.Millisecond)) {
 		require.NoError(t, err)
@@ -296,7 +296,7 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 			done += n
 		}
 		if len(commit.Changes) == 0 {
-			marks++
+			notifications++
 		}
 		if done == writers*writes {
 			break
@@ -308,8 +308,8 @@ func testSlowWatch(t *testing.T, db *skiff.DB) {
 	for range writers {
 		require.NoError(t, <-written)
 	}
-	if marks < 2 {
-		t.Errorf("%d progress notifications, want at least 2", marks)
+	if notifications < 2 {
+		t.Errorf("%d progress notifications, want at least 2", notifications)
 	}
 }
 

@@ -34,21 +34,21 @@ func TestProgressBetweenChanges(t *testing.T) {
 				}
 			})
 
-			marks, changes := 0, 0
+			notifications, changes := 0, 0
 			for commit, err := range db.Watch(ctx, nil, skiff.ProgressEvery(time.Second)) {
 				if ctx.Err() != nil {
 					break
 				}
 				require.NoError(t, err)
 				if len(commit.Changes) == 0 {
-					marks++
+					notifications++
 				}
 				changes += len(commit.Changes)
 			}
 			writing.Wait()
 
-			if marks < 15 {
-				t.Errorf("at %s: %d progress notifications in 30 s, want at least 15", name, marks)
+			if notifications < 15 {
+				t.Errorf("at %s: %d progress notifications in 30 s, want at least 15", name, notifications)
 			}
 			if changes < 1000 {
 				t.Errorf("at %s: %d changes in 30 s, want at least 1000", name, changes)
@@ -122,15 +122,15 @@ func TestProgressWithManyWatches(t *testing.T) {
 			10 * time.Second: 30 * time.Second,
 			time.Minute:      time.Minute,
 		} {
-			marks, last := 0, time.Now()
+			notifications, last := 0, time.Now()
 			for commit, err := range db.Watch(t.Context(), util.BytesPrefix([]byte("k")), skiff.ProgressEvery(progress)) {
 				require.NoError(t, err)
 				took := time.Since(last).Round(time.Second)
-				if marks > 0 && took != want || commit.Stale {
-					t.Errorf("progress notification %d with an interval of %v arrived after %v, want %v", marks, progress, took, want)
+				if notifications > 0 && took != want || commit.Stale {
+					t.Errorf("progress notification %d with an interval of %v arrived after %v, want %v", notifications, progress, took, want)
 				}
 				last = time.Now()
-				if marks++; marks == 5 {
+				if notifications++; notifications == 5 {
 					break
 				}
 			}
