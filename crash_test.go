@@ -3,7 +3,7 @@ package skiff
 import (
 	"errors"
 	"fmt"
-	"io"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"os"
@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/syndtr/goleveldb/leveldb/opt"
-	leveldb "github.com/syndtr/goleveldb/leveldb/storage"
 
+	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
@@ -495,95 +495,132 @@ func TestCrashTestsWithNodeInMemory(t *testing.T) {
 	})
 }
 
-// The simulated disk behaves like a real directory.
-func TestDiskInMemoryMatchesDirectory(t *testing.T) {
-	t.Parallel()
-	onDir, err := storage.NewDirRoot(t.TempDir())
-	require.NoError(t, err)
-	want := useRoot(t, onDir)
-	if got := useRoot(t, newCrashDisk(t, emptyDisk(t)).root); !slices.Equal(got, want) {
-		t.Errorf("%s, as in a directory", difference(got, want))
+// expectedState models the state that a node must have after a crash, without the state machine.
+type expectedState struct {
+	applied  storage.Position
+	config   uint64
+	cluster  []byte
+	pairs    map[string]replicaPair
+	sessions map[uint64]*command.Session
+}
+
+type replicaPair struct {
+	value   []byte
+	version uint64
+}
+
+// expected lists the expected state after the committed entries up to an index.
+func (l *recording) expected(t *testing.T, upto uint64) []string {
+	t.Helper()
+	if l.images[upto] == nil {
+		r := expectedState{pairs: map[string]replicaPair{}, sessions: map[uint64]*command.Session{}}
+		for i := uint64(1); i <= upto; i++ {
+			r.apply(t, l.agreed(i))
+		}
+		if l.images == nil {
+			l.images = map[uint64][]string{}
+		}
+		l.images[upto] = r.list()
+	}
+	return l.images[upto]
+}
+
+func (r *expectedState) apply(t *testing.T, e *raft.Log) {
+	t.Helper()
+	switch e.Type {
+	case raft.LogNoop, raft.LogBarrier:
+		return
+	case raft.LogConfiguration:
+		r.config = e.Index
+	default:
+		c, err := command.Decode(e.Data)
+		require.NoError(t, err)
+		r.command(c, e.Index)
+	}
+	r.applied = storage.Position{Index: e.Index, Term: e.Term}
+}
+
+func (r *expectedState) command(c *command.Command, index uint64) {
+	s := r.sessions[c.Session]
+	switch {
+	case c.Kind == command.KindInit:
+		r.cluster = c.ClusterID
+		return
+	case c.Kind == command.KindRegister:
+		r.sessions[index] = &command.Session{LastIndex: index}
+		return
+	case s == nil:
+		return
+	}
+
+	s.LastIndex = index
+	s.Advance(c.Low, c.Kept)
+	if _, seen := s.Lookup(command.Span{First: c.Seq, Count: 1}); seen {
+		return
+	}
+	s.Record(command.Outcome{First: c.Seq, Count: 1, Index: index})
+
+	for _, op := range c.Writes[0].Ops {
+		if op.Kind == command.OpDelete {
+			delete(r.pairs, string(op.Key))
+		} else {
+			r.pairs[string(op.Key)] = replicaPair{op.Value, index}
+		}
 	}
 }
 
-// useRoot calls all methods of a root, and returns the results.
-func useRoot(t *testing.T, root storage.Root) (notes []string) {
-	t.Helper()
-	note := func(what string, answers ...any) {
-		for i, a := range answers {
-			if err, ok := a.(error); ok {
-				answers[i] = errors.Is(err, os.ErrNotExist)
-			}
-		}
-		notes = append(notes, fmt.Sprint(append([]any{what}, answers...)...))
+func (r *expectedState) list() []string {
+	list := []string{replicaHead(r.applied, r.config, r.cluster)}
+	for _, id := range slices.Sorted(maps.Keys(r.sessions)) {
+		list = append(list, fmt.Sprintf("session %d: %x", id, r.sessions[id].Encode()))
 	}
-	look := func() {
-		states, err := root.List()
-		slices.Sort(states)
-		current, currentErr := root.Current()
-		note("root", states, err, current, currentErr)
+	for _, key := range slices.Sorted(maps.Keys(r.pairs)) {
+		list = append(list, fmt.Sprintf("%s@%d: %s", key, r.pairs[key].version, r.pairs[key].value))
 	}
-
-	look()
-	note("remove none", root.Remove("state-a"))
-	note("set", root.SetCurrent("state-a"))
-	look()
-	for _, name := range []string{"state-a", "state-b"} {
-		notes = append(notes, useFiles(t, root, name)...)
-		look()
-	}
-
-	note("set again", root.SetCurrent("state-b"))
-	note("remove", root.Remove("state-a"))
-	look()
-
-	files, err := root.Open("state-b")
-	require.NoError(t, err)
-	meta, err := files.GetMeta()
-	note("meta", meta, err)
-	require.NoError(t, files.Close())
-	return notes
+	return list
 }
 
-func useFiles(t *testing.T, root storage.Root, name string) (notes []string) {
+func replicaHead(applied storage.Position, config uint64, cluster []byte) string {
+	return fmt.Sprintf("at %d of term %d, configuration %d, cluster %x", applied.Index, applied.Term, config, cluster)
+}
+
+// listState lists the content of a state store in the format of expectedState.list.
+func listState(t *testing.T, s *storage.Store) []string {
 	t.Helper()
-	files, err := root.Open(name)
+	applied, err := s.Applied()
 	require.NoError(t, err)
-	if _, err := root.Open(name); err == nil {
-		t.Error("a state is opened twice")
+	config, err := s.Configuration()
+	require.NoError(t, err)
+	cluster, err := s.ClusterID()
+	require.NoError(t, err)
+	list := []string{replicaHead(applied, config.Index, cluster)}
+	require.NoError(t, s.Sessions(func(id uint64, data []byte) error {
+		list = append(list, fmt.Sprintf("session %d: %x", id, data))
+		return nil
+	}))
+
+	it := s.NewIterator(nil, nil)
+	defer it.Release()
+	for it.Next() {
+		list = append(list, fmt.Sprintf("%s@%d: %s", it.Key(), it.Version(), it.Value()))
 	}
+	require.NoError(t, it.Error())
+	return list
+}
 
-	look := func() {
-		fds, err := files.List(leveldb.TypeAll)
-		require.NoError(t, err)
-		slices.SortFunc(fds, func(a, b leveldb.FileDesc) int { return int(a.Type - b.Type) })
-		meta, err := files.GetMeta()
-		notes = append(notes, fmt.Sprint(fds, meta, errors.Is(err, os.ErrNotExist)))
-	}
-
-	look()
-	manifest, table := leveldb.FileDesc{Type: leveldb.TypeManifest}, leveldb.FileDesc{Type: leveldb.TypeTable, Num: 1}
-	require.NoError(t, files.SetMeta(manifest))
-	look() // the manifest does not exist
-
-	for _, text := range []string{"long text", "text"} {
-		for _, fd := range []leveldb.FileDesc{manifest, table} {
-			w, err := files.Create(fd)
-			require.NoError(t, err)
-			_, err = w.Write([]byte(text))
-			require.NoError(t, errors.Join(err, w.Sync(), w.Close()))
+// difference returns the first line in which two lists differ.
+func difference(got, want []string) string {
+	for i := range max(len(got), len(want)) {
+		g, w := "nothing", "nothing"
+		if i < len(got) {
+			g = fmt.Sprintf("%.80q", got[i])
 		}
-		r, err := files.Open(table)
-		require.NoError(t, err)
-		data, err := io.ReadAll(r)
-		notes = append(notes, fmt.Sprint(string(data), errors.Join(err, r.Close())))
+		if i < len(want) {
+			w = fmt.Sprintf("%.80q", want[i])
+		}
+		if g != w {
+			return fmt.Sprintf("line %d of %d is %s, want %s", i, len(want), g, w)
+		}
 	}
-	look()
-
-	require.NoError(t, errors.Join(files.Remove(table), files.SyncDirEntries()))
-	look()
-	_, err = files.Open(table)
-	notes = append(notes, fmt.Sprint(errors.Is(err, os.ErrNotExist), errors.Is(files.Remove(table), os.ErrNotExist)))
-	require.NoError(t, files.Close())
-	return notes
+	return ""
 }

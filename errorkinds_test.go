@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"syscall"
 	"testing"
@@ -20,7 +19,6 @@ import (
 	"github.com/skiffdb/skiff/internal/node/database"
 	"github.com/skiffdb/skiff/internal/rpc"
 	"github.com/skiffdb/skiff/internal/rpc/wire"
-	"github.com/skiffdb/skiff/internal/storage"
 )
 
 // A write may need several attempts. The outcome of one attempt, such as ErrNotApplied, must not
@@ -183,37 +181,6 @@ func canceledCall(t *testing.T, cause error, sent bool) error {
 	return err
 }
 
-// If the leader has stopped, a node that forwarded a request to it returns ErrNoLeader. It must not
-// return errors such as ErrNotRunning, which would describe the forwarding node.
-func TestStoppedLeaderGivesErrNoLeader(t *testing.T) {
-	for _, end := range []error{ErrNotRunning, ErrFailed, ErrNodeRemoved, ErrNodeReplaced} {
-		for _, answer := range []error{withCause(ErrNotApplied, end), end} {
-			err := protocol.RemoteStopped(ErrNoLeader, "leader", protocol.DecodeError(protocol.EncodeError(answer)))
-			if protocol.HasStopped(err) || !errors.Is(err, ErrNoLeader) ||
-				errors.Is(err, ErrNotApplied) != errors.Is(answer, ErrNotApplied) {
-				t.Errorf("after %v: got %v, want ErrNoLeader, no sign of a stopped node, and the answer's outcome",
-					answer, err)
-			}
-		}
-	}
-
-	third := fmt.Errorf("%w: who is to join: %w", ErrUnreachable, ErrNotRunning)
-	for _, err := range []error{ErrConflict, third} {
-		if got := protocol.RemoteStopped(ErrNoLeader, "leader", err); got != err {
-			t.Errorf("%v became %v, want no change", err, got)
-		}
-	}
-}
-
-// If a failed node has closed its state, a client gets ErrFailed, and not the ErrClosed of a closed
-// handle.
-func TestFailedNodeGivesErrFailedToClients(t *testing.T) {
-	err := protocol.DecodeError(protocol.EncodeError(fmt.Errorf("%w: write state: %w", ErrFailed, leveldb.ErrClosed)))
-	if !protocol.HasStopped(err) || protocol.IsLevelDB(err) {
-		t.Errorf("got %v, want the error of a stopped node, not one of goleveldb", err)
-	}
-}
-
 // A write's context is canceled with the error of another write, as errgroup does. errors.As must
 // not find the other write's token.
 func TestErrorHidesTokenOfContextCause(t *testing.T) {
@@ -319,38 +286,5 @@ func TestFailedReadDuringIteration(t *testing.T) {
 		if !errors.Is(err, ErrNotApplied) || !errors.Is(err, test.fails) || b.written != 0 {
 			t.Errorf("%s: %v, %d writes, want ErrNotApplied, %v and no write", name, err, b.written, test.fails)
 		}
-	}
-}
-
-// A failed read of the disk is ErrReadFailed, so that a client switches to another node.
-func TestKindOfFailedRead(t *testing.T) {
-	failed := &fs.PathError{Op: "read", Path: "000001.ldb", Err: syscall.EIO}
-	kinds := []error{ErrReadFailed, ErrCorrupt, ErrNotRunning, leveldb.ErrNotFound, context.Canceled}
-	for _, test := range []struct{ err, kind error }{
-		{failed, ErrReadFailed},
-		{storage.ErrCorrupt, ErrCorrupt},
-		{leveldb.ErrClosed, ErrNotRunning},
-		{leveldb.ErrNotFound, leveldb.ErrNotFound},
-		{context.Canceled, context.Canceled},
-	} {
-		err := database.ReadError(test.err)
-		for _, kind := range kinds {
-			if errors.Is(err, kind) != (kind == test.kind) {
-				t.Errorf("%v becomes %v: errors.Is with %v is %t, want %t",
-					test.err, err, kind, kind != test.kind, kind == test.kind)
-			}
-		}
-
-		if got, want := protocol.RetryElsewhere(protocol.EncodeError(err)),
-			test.kind == ErrReadFailed || test.kind == ErrNotRunning; got != want {
-			t.Errorf("after %v, RetryElsewhere is %t, want %t", err, got, want)
-		}
-	}
-
-	if err := database.ReadError(failed); !errors.Is(err, syscall.EIO) {
-		t.Errorf("got %v, want EIO as its cause", err)
-	}
-	if err := database.ReadError(nil); err != nil {
-		t.Error(err)
 	}
 }

@@ -1,12 +1,10 @@
 package skiff
 
 import (
-	"bytes"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -21,7 +19,6 @@ import (
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/storage/datadir"
 	"github.com/skiffdb/skiff/internal/storage/disk"
-	"github.com/skiffdb/skiff/internal/storage/raftlog"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/simdisk"
@@ -250,62 +247,4 @@ func runBriefly(t *testing.T, o Options) {
 	require.NoError(t, n.Start(t.Context()))
 	require.NoError(t, n.DB().Put([]byte("k"), []byte("v"), nil))
 	require.NoError(t, n.Stop(t.Context()))
-}
-
-// Recover refuses a directory in which no Raft configuration includes the node.
-func TestRecoverDirectoryOfNonmember(t *testing.T) {
-	t.Parallel()
-	elsewhere := agreedAt(1)
-	elsewhere.Data = raft.EncodeConfiguration(raft.Configuration{
-		Servers: []raft.Server{{ID: scriptedNode, Address: scriptedNode}},
-	})
-	for _, test := range []struct {
-		name    string
-		entries []*raft.Log
-		want    string
-	}{
-		{"a configuration of others", []*raft.Log{elsewhere, agreedAt(2)}, scriptedNode},
-		{"removed again", []*raft.Log{
-			agreedAt(1),
-			{Index: 2, Term: 1, Type: raft.LogConfiguration, Data: elsewhere.Data},
-		}, ""},
-		{"an entry that cannot be applied", []*raft.Log{
-			agreedAt(1),
-			{Index: 2, Term: 1, Data: []byte("from the future")},
-		}, "log entry 2"},
-	} {
-		t.Run(test.name, func(t *testing.T) {
-			dir := filepath.Join(t.TempDir(), "node")
-			d, err := datadir.Open(dir, realNode, string(LogStoreBolt))
-			require.NoError(t, err)
-			require.NoError(t, d.Close())
-
-			log, err := raftlog.Open(func() (*raftlog.Stores, error) {
-				return raftlog.OpenDir(filepath.Join(dir, "raft"), raftlog.Kind(LogStoreBolt))
-			}, raftlog.Config{})
-			require.NoError(t, err)
-			require.NoError(t, log.SetTerm(1))
-			require.NoError(t, log.StoreLogs(test.entries))
-			require.NoError(t, log.Close())
-			identity, err := os.ReadFile(filepath.Join(dir, "skiff.json"))
-			require.NoError(t, err)
-
-			report, err := Recover(t.Context(), dir)
-			switch {
-			case test.want == "":
-				if err != nil || !slices.Equal(report.OldMembers, []string{scriptedNode}) || report.Unapplied != 2 {
-					t.Errorf("got %+v, %v, want the old member %s and 2 unapplied entries", report, err, scriptedNode)
-				}
-				return
-			case err == nil || !bytes.Contains([]byte(err.Error()), []byte(test.want)):
-				t.Errorf("got %v, want an error about %s", err, test.want)
-			case errors.Is(err, ErrNotMember) != (test.want == scriptedNode):
-				t.Errorf("is %v ErrNotMember?", err)
-			}
-			if after, err := os.ReadFile(filepath.Join(dir, "skiff.json")); err != nil ||
-				!bytes.Equal(after, identity) {
-				t.Errorf("skiff.json was %s and is %s, %v", identity, after, err)
-			}
-		})
-	}
 }

@@ -1,4 +1,4 @@
-package skiff_test
+package membership_test
 
 import (
 	"strings"
