@@ -193,7 +193,8 @@ func (f *watcher) see(c skiff.Commit) {
 func (f *watcher) checkProgress(c skiff.Commit, since [countedPairs]int64) {
 	for i, n := range since {
 		if got := f.numbers[fmt.Sprint("a-", i)]; !c.Stale && f.cursor != "" && int64(got) < n {
-			f.w.failf("a progress notification at version %d calls a-%d current at %d, after %d was acknowledged", c.Version, i, got, n)
+			f.w.failf("a progress notification at version %d calls a-%d current at %d, after %d was acknowledged",
+				c.Version, i, got, n)
 		}
 	}
 }

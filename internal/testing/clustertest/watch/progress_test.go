@@ -127,7 +127,8 @@ func TestProgressWithManyWatches(t *testing.T) {
 				require.NoError(t, err)
 				took := time.Since(last).Round(time.Second)
 				if notifications > 0 && took != want || commit.Stale {
-					t.Errorf("progress notification %d with an interval of %v arrived after %v, want %v", notifications, progress, took, want)
+					t.Errorf("progress notification %d with an interval of %v arrived after %v, want %v",
+						notifications, progress, took, want)
 				}
 				last = time.Now()
 				if notifications++; notifications == 5 {
