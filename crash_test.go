@@ -305,29 +305,37 @@ func crashRand(t *testing.T) *rand.Rand {
 // newCrashEffort selects a sample of crash points, which takes seconds. In deep mode it selects all
 // points, which takes minutes.
 func newCrashEffort() crashEffort {
-	if testmode.Deep() {
+	switch {
+	case testmode.Deep():
 		return crashEffort{part: 1, others: math.MaxInt, again: 50}
+	case testmode.Full():
+		return crashEffort{part: 0.05, others: 10, again: 60}
+	default:
+		return crashEffort{part: 0.05, others: 10, again: 200}
 	}
-	return crashEffort{part: 0.05, others: 10, again: 60}
 }
 
 // A node restarts after a crash at any point. Its state is the result of a prefix of the committed
 // entries, its log has all later entries that it had acknowledged, and it continues to work.
 func TestCrashAtEveryPoint(t *testing.T) {
 	t.Parallel()
-	leader := leaderAt(t, 160)
+	asFollower := continueAsFollower(leaderAt(t, 160))
 	for _, test := range []struct {
 		name    string
 		live    func(*testing.T, func(*crashDisk) storage.Root, *opt.Options) *recording
 		options *opt.Options
 		on      continuation
+		slow    bool
 	}{
-		{"a leader, many journals", recordLeader, manyJournals(), continueAsLeader},
-		{"a leader, large journals", recordLeader, largeJournals(), continueAsLeader},
-		{"a follower, many journals", recordFollower, manyJournals(), continueAsFollower(leader)},
-		{"a follower, large journals", recordFollower, largeJournals(), continueAsFollower(leader)},
+		{name: "a leader, many journals", live: recordLeader, options: manyJournals(), on: continueAsLeader, slow: true},
+		{name: "a leader, large journals", live: recordLeader, options: largeJournals(), on: continueAsLeader},
+		{name: "a follower, many journals", live: recordFollower, options: manyJournals(), on: asFollower, slow: true},
+		{name: "a follower, large journals", live: recordFollower, options: largeJournals(), on: asFollower},
 	} {
 		t.Run(test.name, func(t *testing.T) {
+			if test.slow {
+				testmode.OnlyFull(t)
+			}
 			t.Parallel()
 			l := test.live(t, onDisk, test.options)
 			l.crashAnywhere(t, test.on)
@@ -372,11 +380,16 @@ func (l *recording) crashAnywhere(t *testing.T, on continuation) {
 // the node returns an error with the reason, and changes nothing.
 func TestStateBehindLog(t *testing.T) {
 	t.Parallel()
+	samples := 25
+	if testmode.Full() {
+		samples = 60
+	}
+
 	bubble(t, func(t *testing.T) {
 		l := recordLeader(t, onDisk, manyJournals())
 		r := crashRand(t)
 		repaired, refused := 0, 0
-		for range 60 {
+		for range samples {
 			now := 1 + r.IntN(l.disk.moment())
 			old := l.disk.images[now-r.IntN(min(now, 300))].Crash(r, simdisk.Losses[0])
 			left := l.disk.images[now].WithStatesOf(old)

@@ -397,6 +397,7 @@ func TestFeatureLevelOfNewCluster(t *testing.T) {
 // Members that cannot decompress would stop at a compressed value, so the leader waits for their
 // upgrade.
 func TestCompressionStartsAtItsLevel(t *testing.T) {
+	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		levels := command.SupportedLevels[:command.LevelCompression-1]
 		c := clustertest.Prepare(t, 3, nil)

@@ -199,6 +199,7 @@ func clusterBelowExpiry(t *testing.T) (c *skifftest.Cluster, db *skiff.DB, upgra
 
 // Keys from before the upgrade get their labels, and keep their versions.
 func TestUpgradeLabelsKeys(t *testing.T) {
+	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, db, upgrade := clusterBelowExpiry(t)
 		ctx, last := t.Context(), []byte("s/1199")

@@ -70,6 +70,7 @@ func (r interruptedRoot) SetCurrent(name string) error {
 // A crash may happen after a received snapshot has become the current state store, but before the
 // log was adjusted to it. The next start adjusts the log.
 func TestCrashAfterSnapshotRestore(t *testing.T) {
+	t.Parallel()
 	for _, kind := range []LogStore{LogStoreBolt, LogStoreWAL} {
 		for name, logs := range map[string][]*raft.Log{
 			"a log that ends before":     history(agreed, 1, 5),
