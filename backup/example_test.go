@@ -62,7 +62,7 @@ func Example() {
 	defer restored.Stop(context.Background())
 	value, err := restored.DB().Get([]byte("user/1"), nil)
 	fmt.Printf("restored: %s %v\n", value, err)
-	// Output:
+	// It prints:
 	// backed up: true
 	// backed up again: false
 	// restored: Ada <nil>

@@ -11,6 +11,8 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
+	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
@@ -97,30 +99,38 @@ func TestOutboxStaysWithItsCluster(t *testing.T) {
 }
 
 func TestOutboxFollowsRecoveryButNotRestore(t *testing.T) {
-	ctx, dir, data := testmode.Context(t), t.TempDir(), t.TempDir()
-	node := startNode(t, "", skiff.Options{Dir: data})
-	require.NoError(t, deliverTo(t, dir, node, ""))
+	t.Parallel()
+	// A restored or recovered node waits for seconds before it serves, so the clock is fake.
+	clustertest.Bubble(t, func(t *testing.T) {
+		const original, other, later = "/ip4/10.0.0.1/tcp/9490", "/ip4/10.0.0.2/tcp/9490", "/ip4/10.0.0.3/tcp/9490"
+		network := memnet.New()
+		start := func(address, dir string, join ...string) *skiff.Node {
+			return startNode(t, address, skiff.Options{Dir: dir, Join: join, Transport: network.Host(address)})
+		}
 
-	var saved bytes.Buffer
-	_, err := node.DB().Cluster().Backup(ctx, &saved)
-	require.NoError(t, err)
-	addresses, err := freeport.Addresses(1)
-	require.NoError(t, err)
-	restored := filepath.Join(t.TempDir(), "restored")
-	_, err = backup.Restore(ctx, &saved, addresses[0], restored)
-	require.NoError(t, err)
-	wantRefused(t, dir, startNode(t, addresses[0], skiff.Options{Dir: restored}), "")
+		ctx, dir, data := testmode.Context(t), t.TempDir(), t.TempDir()
+		node := start(original, data)
+		require.NoError(t, deliverTo(t, dir, node, ""))
 
-	// The outbox misses the first of two recoveries, and then reaches a member that joined later.
-	for range 2 {
-		require.NoError(t, node.Stop(ctx))
-		_, err := skiff.Recover(ctx, data)
+		var saved bytes.Buffer
+		_, err := node.DB().Cluster().Backup(ctx, &saved)
 		require.NoError(t, err)
-		node = startNode(t, node.Address(), skiff.Options{Dir: data})
-	}
-	joined := startNode(t, "", skiff.Options{Dir: t.TempDir(), Join: []string{node.Address()}})
-	require.NoError(t, deliverTo(t, dir, joined, ""))
-	require.NoError(t, deliverTo(t, dir, node, ""))
+		restored := filepath.Join(t.TempDir(), "restored")
+		_, err = backup.Restore(ctx, &saved, other, restored)
+		require.NoError(t, err)
+		wantRefused(t, dir, start(other, restored), "")
+
+		// The outbox misses the first of two recoveries, and then reaches a member that joined later.
+		for range 2 {
+			require.NoError(t, node.Stop(ctx))
+			_, err := skiff.Recover(ctx, data)
+			require.NoError(t, err)
+			node = start(original, data)
+		}
+		joined := start(later, t.TempDir(), original)
+		require.NoError(t, deliverTo(t, dir, joined, ""))
+		require.NoError(t, deliverTo(t, dir, node, ""))
+	})
 }
 
 func TestOutboxBindsThroughReplicaInMemory(t *testing.T) {
