@@ -125,7 +125,7 @@ func TestReadmeGo(t *testing.T) {
 	}
 
 	topLevel := regexp.MustCompile("(?m)^(func|type) ")
-	program := fragments
+	program, first := fragments, firstProgram(t)
 	for i, block := range blocks {
 		if !strings.HasPrefix(block, "package main") {
 			if !topLevel.MatchString(block) {
@@ -138,21 +138,49 @@ func TestReadmeGo(t *testing.T) {
 		if strings.Contains(block, "web.Serve(") {
 			continue // see TestEmbeddingProgram
 		}
-		binary := filepath.Join(t.TempDir(), "program")
-		for n, a := range clustertest.FreeAddresses(t, 3) {
-			block = strings.ReplaceAll(block, fmt.Sprintf("127.0.0.1:949%d", n), hostPort(a))
-		}
-		goCommand(t, block, "build", "-o", binary)
-
-		run := exec.CommandContext(t.Context(), binary)
-		run.Dir = t.TempDir()
-		run.Stderr = os.Stderr
-		if out, err := run.Output(); err != nil || string(out) != "hello <nil>\n" {
-			t.Fatalf("the program returned %v, want success and the output 'hello <nil>':\n%s", err, out)
+		if block != first { // see TestFirstProgramOfReadme
+			wantHello(t, block)
 		}
 	}
 
 	goCommand(t, program, "build", "-o", os.DevNull)
+}
+
+// Unlike the other tests that build programs, this one also runs in a plain "go test".
+func TestFirstProgramOfReadme(t *testing.T) {
+	if testmode.Race {
+		t.Skip("without the race detector it is the same test")
+	}
+	enterRepository(t)
+	wantHello(t, firstProgram(t))
+}
+
+// firstProgram returns the first complete program in README.md.
+func firstProgram(t *testing.T) string {
+	t.Helper()
+	blocks := blocksOf(t, "README.md", "go")
+	i := slices.IndexFunc(blocks, func(block string) bool { return strings.HasPrefix(block, "package main") })
+	if i < 0 {
+		t.Fatal("README has no complete program")
+	}
+	return blocks[i]
+}
+
+// wantHello builds a program of the manual, and runs it on free ports.
+func wantHello(t *testing.T, block string) {
+	t.Helper()
+	binary := filepath.Join(t.TempDir(), "program")
+	for n, a := range clustertest.FreeAddresses(t, 3) {
+		block = strings.ReplaceAll(block, fmt.Sprintf("127.0.0.1:949%d", n), hostPort(a))
+	}
+	goCommand(t, block, "build", "-ldflags=-w", "-o", binary) // debug information is slow to link
+
+	run := exec.CommandContext(t.Context(), binary)
+	run.Dir = t.TempDir()
+	run.Stderr = os.Stderr
+	if out, err := run.Output(); err != nil || string(out) != "hello <nil>\n" {
+		t.Fatalf("the program returned %v, want success and the output 'hello <nil>':\n%s", err, out)
+	}
 }
 
 func fragment(i int, block string) string {
@@ -523,6 +551,7 @@ func TestHarmfulStepsDependOnEarlierOnes(t *testing.T) {
 
 // TestLinks checks that each Markdown link to another page or a heading has a target.
 func TestLinks(t *testing.T) {
+	testmode.OnlyFull(t)
 	enterRepository(t)
 	anchors := func(page string) string {
 		text, err := os.ReadFile(page)
