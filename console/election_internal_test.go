@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // startWithPage starts node i, and returns a web UI that has received all its events.
@@ -35,6 +36,7 @@ func TestEveryInitialMemberShowsTheFirstElection(t *testing.T) {
 }
 
 func TestNodeThatStartsBesideALeaderShowsNoElection(t *testing.T) {
+	testmode.OnlyFull(t)
 	// Each function returns the node to start.
 	for name, prepare := range map[string]func(t *testing.T, c *clustertest.Cluster, follower int) int{
 		"restarted": func(_ *testing.T, c *clustertest.Cluster, follower int) int {

@@ -338,6 +338,7 @@ func TestShortFailover(t *testing.T) {
 
 // Standbys that were killed while they waited do not delay the failover after their restart.
 func TestFailoverAfterRestartOfStandbys(t *testing.T) {
+	testmode.OnlyFull(t)
 	onMachines(t, 3, func(t *testing.T, m *machines, _ *memnet.Network) {
 		readers := make(chan *DB)
 		for i := 1; i < 3; i++ {

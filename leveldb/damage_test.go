@@ -86,6 +86,7 @@ func resetCounter(db *DB) error { return db.Put([]byte(coldKey), []byte("1"), ni
 // A program takes a failed read for a missing key, and writes. The write fails, another machine
 // takes over with the old value, and the restart repairs the replica.
 func TestCounterSurvivesDamage(t *testing.T) {
+	testmode.OnlyFull(t)
 	key := []byte(coldKey)
 	for name, misled := range map[string]func(*DB) error{
 		"get and put":    func(db *DB) error { _, _ = db.Get(key, nil); return resetCounter(db) },

@@ -65,6 +65,7 @@ func (m *machines) lockQueue(i int) (keys []string) {
 // Three new machines run a program that initializes a missing database, adds one to a counter, and
 // closes the database. Only the first machine may initialize.
 func TestFirstFailoverIsNoFirstStart(t *testing.T) {
+	testmode.OnlyFull(t)
 	isMissing := func(path string) bool { _, err := os.Stat(path); return os.IsNotExist(err) }
 	for name, test := range map[string]struct {
 		open        func(r *replica, path string) (db *DB, isNew bool, err error)
@@ -185,6 +186,7 @@ func TestWarningOfMissingPath(t *testing.T) {
 
 // After WaitActive, the marker says whether the database exists. OpenFile's options test for it.
 func TestPathAfterWaitActive(t *testing.T) {
+	testmode.OnlyFull(t)
 	mkdir := func(m *machines) { require.NoError(m.t, os.MkdirAll(m.path(0, "db"), 0o755)) }
 	keysElsewhere := func(m *machines) {
 		require.NoError(m.t, countOnce(m.openOne(0, nil), true))

@@ -17,6 +17,7 @@ func (p activeProcess) leads() bool { return p.node.State() == skiff.StateLeader
 // Each active machine becomes the leader. Its lease reads then take no fake time, so they send no
 // message. Default reads do.
 func TestActiveMachineLeads(t *testing.T) {
+	testmode.OnlyFull(t)
 	for reads, wantLocal := range map[skiff.Consistency]bool{skiff.LinearizableReads: false, skiff.LeaseReads: true} {
 		t.Run(reads.String(), func(t *testing.T) {
 			onTrio(t, func(c *trio, i int) {

@@ -49,6 +49,7 @@ func TestStallDetector(t *testing.T) {
 // The active machine gives up the database once a call has waited for twice Config.Failover, and at
 // least 30 s.
 func TestHungDiskLosesDatabase(t *testing.T) {
+	testmode.OnlyFull(t)
 	for failover, want := range map[time.Duration]time.Duration{
 		5 * time.Second:  30 * time.Second,
 		25 * time.Second: 50 * time.Second,
@@ -80,6 +81,7 @@ func TestHungDiskLosesDatabase(t *testing.T) {
 
 // A write that stalls counts too, although the lock is still renewed.
 func TestStalledWriteLosesDatabase(t *testing.T) {
+	testmode.OnlyFull(t)
 	onTrio(t, nil, func(t *testing.T, _ *trio, p activeProcess) {
 		a := p.backend.(*activeMember)
 		err := a.write(func() error {
@@ -112,6 +114,7 @@ func TestOnlyVoterOutwaitsHungDisk(t *testing.T) {
 // A passive machine with a hung disk does not notice its turn. It must not block the next machine,
 // and queues again once it has recovered.
 func TestHungPassiveMachineGivesWay(t *testing.T) {
+	testmode.OnlyFull(t)
 	onTrio(t, (*trio).simulateDisk, func(t *testing.T, c *trio, p activeProcess) {
 		hung, healthy := c.queueBehind(p)
 
@@ -143,6 +146,7 @@ func TestHungPassiveMachineGivesWay(t *testing.T) {
 // A machine that has inherited the lock, and is blocked in a call that no context ends, cannot
 // release the lock. It stops renewing it after a stall, and also if WaitActive is canceled.
 func TestBlockedHolderGivesWay(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, test := range map[string]struct{ cancelAfter, wantAfter time.Duration }{
 		"stall":        {cancelAfter: time.Hour, wantAfter: minStallLimit},
 		"cancellation": {cancelAfter: time.Second, wantAfter: time.Second},

@@ -235,6 +235,7 @@ func TestCloseDrainsWrites(t *testing.T) {
 // Whatever causes a loss, no call fails until the program has had a second to exit on Lost. A Close
 // on its way out does not release the calls.
 func TestNoCallFailsBeforeExit(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, test := range map[string]struct {
 		cause    func(*trio, activeProcess)
 		releases bool // the machine can release its lock, and does so before Lost
@@ -323,6 +324,7 @@ func TestLostIsNotDelayed(t *testing.T) {
 
 // An error that goleveldb cannot return gives up the database, before the program can misread it.
 func TestUnexpectedErrorLosesDatabase(t *testing.T) {
+	testmode.OnlyFull(t)
 	for err, wantLost := range map[error]bool{
 		ErrSnapshotReleased: false, skiff.ErrReadFailed: false, skiff.ErrNoSpace: false, skiff.ErrConflict: false,
 		skiff.ErrNoLeader: true, skiff.ErrTooManyWriters: true, context.DeadlineExceeded: true,

@@ -14,12 +14,14 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 // The target's cursor passes the copies, so the next run does not check each of them.
 func TestSyncAfterFirstCopyReadsNoKeys(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 200
@@ -40,6 +42,7 @@ func TestSyncAfterFirstCopyReadsNoKeys(t *testing.T) {
 
 // The source truncates its history several times during a comparison. One comparison is enough.
 func TestComparisonOutlastsHistory(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const keys = 100

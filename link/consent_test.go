@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -30,6 +31,7 @@ func wantPlanError(t *testing.T, err error) {
 }
 
 func TestCleanupAfterRemoveNeedsAccept(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, tc := range []struct {
 		name, prefix            string
@@ -94,6 +96,7 @@ func TestAddingAgainIsCheckedOnce(t *testing.T) {
 
 // The leader lists its partners only once a second, but a script's cleanup follows the removal at once.
 func TestRemovedLinkCarriesNoDeletion(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		here, there := skifftest.New(t, 1), skifftest.New(t, 1)

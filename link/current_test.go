@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 // A progress notification does not cover the writes that were made while it was in transit.
 func TestCurrentOverSlowLink(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		from, to := skifftest.New(t, 1), skifftest.New(t, 1)

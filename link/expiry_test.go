@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -76,6 +77,7 @@ func TestCopyKeepsTheDeadline(t *testing.T) {
 }
 
 func TestKeepTTLOfACopyKeepsTheOriginsLease(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, renew := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -102,6 +104,7 @@ func TestKeepTTLOfACopyKeepsTheOriginsLease(t *testing.T) {
 }
 
 func TestOldTTLDeletesNoNewerWrite(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	preferDeletion := func(_ context.Context, c link.Conflict) (link.Version, error) {
 		return link.Version{Deleted: true}, nil
@@ -162,6 +165,7 @@ func TestMergedCounterExpires(t *testing.T) {
 }
 
 func TestRemoveLetsCopiesExpire(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, end := range map[string]func(context.Context, *skiff.DB) error{
 		"remove": func(ctx context.Context, db *skiff.DB) error { return link.RemovePartner(ctx, db, "paris") },
@@ -210,6 +214,7 @@ func putWithUnknownDeadline(t *testing.T, db *skiff.DB, key string) {
 }
 
 func TestRemoveSparesTheCopiesOfOtherLinks(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 4, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		hub, removed, partner, visitor := dbs[0], dbs[1], dbs[2], dbs[3]
 		for key, db := range map[string]*skiff.DB{"removed": removed, "partner": partner, "visitor": visitor} {
@@ -236,6 +241,7 @@ func TestRemoveSparesTheCopiesOfOtherLinks(t *testing.T) {
 // The clock of b is ahead, so its copies expire as soon as it removes its link with a. A ring through
 // c still connects the two.
 func TestExpiredCopyDeletesNoOriginal(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, route := range []string{"ring", "added again"} {
 		t.Run(route, func(t *testing.T) {

@@ -176,6 +176,7 @@ func TestSkewedClockOfThirdCluster(t *testing.T) {
 
 // A link measures a skewed clock again even without writes, so it notices a correction.
 func TestSkewedClockIsMeasuredAgain(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

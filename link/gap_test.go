@@ -49,6 +49,7 @@ func byFirstByte(key []byte) []byte { return key[:1] }
 
 // Both clusters delete a key during a gap in the history. A later write of that key replicates.
 func TestWriteAfterBothDeletedDuringAGap(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, o := range map[string]link.Options{
 		"key":   {Prefix: []byte("k")},
@@ -76,6 +77,7 @@ func TestWriteAfterBothDeletedDuringAGap(t *testing.T) {
 
 // Only a has a key when a comparison starts, and b writes it before the comparison gets there.
 func TestWriteDuringComparison(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, linked := range map[string]bool{"initial sync": false, "after a gap": true} {
 		t.Run(name, func(t *testing.T) {
@@ -111,6 +113,7 @@ func TestWriteDuringComparison(t *testing.T) {
 
 // A deletion that is still in the feed keeps its time, and wins against an earlier write.
 func TestPendingDeletionWins(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, group := range map[string]func([]byte) []byte{
 		"key":   func([]byte) []byte { return nil },
 		"group": byFirstByte,
@@ -161,6 +164,7 @@ func TestSyncWithWriteDuringComparison(t *testing.T) {
 // The link copies a key to b, and a overwrites it in a gap. The comparison does not skip it as the
 // link's own write.
 func TestOverwriteDuringAGap(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := withShortHistory(t).Client(), withShortHistory(t).Client()

@@ -105,6 +105,7 @@ func TestHotCounterInBothClusters(t *testing.T) {
 
 // One cluster rewrites a group without a pause. The first Sync ends, and later writes arrive too.
 func TestHotGroupInOneCluster(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b, o := skifftest.New(t, 1).DB(0), remoteCluster(t, wanDelay), link.Options{Group: byFirstByte}
@@ -127,6 +128,7 @@ func TestHotGroupInOneCluster(t *testing.T) {
 // a adds to a counter that is hot in b. Then b deletes the counter in a gap of its history, and
 // passes its knowledge to c. The addition is concurrent with the deletion, so it survives.
 func TestAdditionSurvivesDeletionOfHotCounter(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		remote := withShortHistory(t)
@@ -160,6 +162,7 @@ func TestAdditionSurvivesDeletionOfHotCounter(t *testing.T) {
 // In a ring of four, a creates a group that is hot in b. The knowledge goes round the ring before
 // the group does. Nobody has deleted the group, so no link may delete it.
 func TestRingWithHotGroupDeletesNothing(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		remote := remoteCluster(t, wanDelay)
@@ -303,6 +306,7 @@ func TestTombstonesExpireBesideAHotGroup(t *testing.T) {
 
 // A hot key does not block a comparison of all keys, whichever cluster has it.
 func TestComparisonWithAHotKey(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, hot := range []int{0, 1} {
 		t.Run(fmt.Sprint("cluster=", hot), func(t *testing.T) {
 			t.Parallel()

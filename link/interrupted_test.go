@@ -44,6 +44,7 @@ func brief(err error) string { return fmt.Sprintf("%.300v", err) }
 
 // A link does not remove the tombstones of another link's prefix.
 func TestLinkKeepsTombstonesOfOtherPrefix(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		o := link.Options{Prefix: []byte("a/"), Resolve: link.Greatest}
 		a, b, d := dbs[0], dbs[1], dbs[2]
@@ -138,6 +139,7 @@ func TestComparisonInterrupted(t *testing.T) {
 
 // A key is created and deleted during a partition. The deletion wins against an earlier write.
 func TestDeletionOfNewKeyWins(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))
 
@@ -482,6 +484,7 @@ func TestStatusWithManyTombstones(t *testing.T) {
 
 // With -race, this checks that replication and status reports share progress safely.
 func TestProgressRace(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -556,6 +559,7 @@ func TestRingKeepsNewKeys(t *testing.T) {
 
 // A link's deletion whose tombstone has expired is not taken for a user's, although it seems to be new.
 func TestExpiredTombstoneWhileTheTimeStandsStill(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hub, o := skifftest.New(t, 1), link.Options{KeepDeletions: time.Minute}
@@ -578,6 +582,7 @@ func TestExpiredTombstoneWhileTheTimeStandsStill(t *testing.T) {
 
 // If a key is deleted twice, the time of the second deletion counts.
 func TestSecondDeletionKeepsItsTime(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		put(t, dbs[0], "k", "0")
 		require.NoError(t, link.Sync(ctx, dbs[0], dbs[1], link.Options{}))

@@ -95,6 +95,7 @@ func TestSync(t *testing.T) {
 
 // Sync returns although both clusters keep writing.
 func TestSyncWhileOthersWrite(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		writing, stop := context.WithCancel(ctx)
 		var all sync.WaitGroup
@@ -447,6 +448,7 @@ func TestRenew(t *testing.T) {
 // Both directions resolve one conflict at the same time, with opposite resolutions. Each resolution
 // arrives before the other direction's write-back, and the clusters still converge.
 func TestOppositeResolutions(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, dbs := t.Context(), []*skiff.DB{remoteCluster(t, wanDelay).Client(), remoteCluster(t, wanDelay).Client()}
@@ -484,6 +486,7 @@ func TestResolutionIsWrittenBack(t *testing.T) {
 
 // A cluster's clock does not decide how recent its direction of the link looks.
 func TestClockThatIsAheadHidesNoLag(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ahead, other := skifftest.New(t, 1), skifftest.New(t, 1)

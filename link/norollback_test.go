@@ -92,6 +92,7 @@ func TestFailoversAreNoRollbacks(t *testing.T) {
 // Renew deletes the rollback counters, at each step of the running links' work. Only the renewed cluster
 // gets a new id, and no deleted key returns.
 func TestRenewBesideRunningLinks(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for step := range 8 {
 		synctest.Test(t, func(t *testing.T) {
@@ -125,6 +126,7 @@ func TestRenewBesideRunningLinks(t *testing.T) {
 // Each Sync raises the rollback counters that a distant link has last seen. That link must still store
 // its cursors, or it would stop merging.
 func TestSlowLinkBesideFrequentSyncs(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		here, there := remoteCluster(t, 150*time.Millisecond), remoteCluster(t, 150*time.Millisecond)

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -102,6 +103,7 @@ func TestOversizedOfferIsSkipped(t *testing.T) {
 
 // A caller without the admin permission skips offers. Its hot set waits, and nothing is lost.
 func TestHotSetWithoutPermissionForOffers(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		all := clustertest.Prefixes("")
@@ -183,6 +185,7 @@ func TestNoOfferWithOtherResolver(t *testing.T) {
 }
 
 func TestOfferIsDeleted(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, remove := range map[string]func(ctx context.Context, db *skiff.DB) error{
 		"with the tombstone": func(ctx context.Context, db *skiff.DB) error {
 			return link.CleanTombstones(ctx, db, link.Options{})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -34,6 +35,7 @@ func TestDeletionPassesASiteThatWasOffline(t *testing.T) {
 
 // A clock is wrong for a moment. A key that is created again still follows its own site's deletion.
 func TestRecreatedKeyFollowsALaterTombstone(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		site, o := skifftest.New(t, 1), link.Options{}
@@ -58,6 +60,7 @@ func TestRecreatedKeyFollowsALaterTombstone(t *testing.T) {
 
 // The documented steps for a restored site, after the partner has worked off a queue.
 func TestRenewAfterManyDeletions(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		restored, o := skifftest.New(t, 1), link.Options{}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
@@ -17,6 +18,7 @@ import (
 
 // KeepTTL chooses no deadline, so it must not bring back the one that a concurrent write has replaced.
 func TestKeepTTLOfACopyUndoesNoRenewal(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, renew := range map[string]func(*skiff.DB) *skiff.DB{
 		"a longer TTL": func(db *skiff.DB) *skiff.DB { return db.WithTTL(time.Hour) },
@@ -65,6 +67,7 @@ func TestKeepTTLOfACopyMakesNoKeyPermanent(t *testing.T) {
 
 // The origin's last write makes the key permanent, so no KeepTTL brings back an earlier TTL.
 func TestKeepTTLOfTwoCopiesRestoresNoTTL(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 4, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
 		a, b, c, d, o := dbs[0], dbs[1], dbs[2], dbs[3], link.Options{}
 		put(t, a.WithTTL(time.Hour), "k", "1")
@@ -86,6 +89,7 @@ func TestKeepTTLOfTwoCopiesRestoresNoTTL(t *testing.T) {
 }
 
 func TestRewrittenCopyEndsWithItsLease(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, name := range []string{"in a gap", "in one batch with the copy", "after a deletion in the origin"} {
 		t.Run(name, func(t *testing.T) {
@@ -134,6 +138,7 @@ func TestNewLeaseOfACopyOutlivesTheOldOne(t *testing.T) {
 
 // The origin is not the removed partner, but was reachable only through it.
 func TestRemoveLetsCopiesFromAChainExpire(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 4, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		origin, removed, hub, other := dbs[0], dbs[1], dbs[2], dbs[3]
 		put(t, origin.WithTTL(time.Minute), "session", "1")
@@ -151,6 +156,7 @@ func TestRemoveLetsCopiesFromAChainExpire(t *testing.T) {
 }
 
 func TestCopiesOfAReplacedPartnerExpire(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		old, here, reinstalled, p := dbs[0], dbs[1], dbs[2], paris()
 		put(t, old.WithTTL(time.Minute), "session", "1")
@@ -191,6 +197,7 @@ func TestPrefixCannotAbandonCopies(t *testing.T) {
 
 // A clone has the original's site id as a former one, and leases that nobody renews.
 func TestCloneEndsNoKeyOfItsOriginal(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ahead := skifftest.New(t, 1)
@@ -220,6 +227,7 @@ func TestCloneEndsNoKeyOfItsOriginal(t *testing.T) {
 }
 
 func TestExpiringKeysAtTheLimits(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		limits, err := dbs[0].Cluster().Limits(ctx)
 		require.NoError(t, err)
@@ -299,6 +307,7 @@ func TestFailedTakeBackHasAnOutcome(t *testing.T) {
 
 // Each removal is interrupted a little later than the one before, until one succeeds.
 func TestInterruptedRemoveCanBeRepeated(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		slow := skifftest.New(t, 1)
@@ -328,6 +337,7 @@ func TestInterruptedRemoveCanBeRepeated(t *testing.T) {
 }
 
 func TestIndexFindsLinkedRows(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
 		byValue := func(_, value string) []string { return []string{value} }
 		index, err := table.OpenUnique(ctx, table.New[string, string](dbs[1], "t/"), "value", byValue)

@@ -239,6 +239,7 @@ func TestStranger(t *testing.T) {
 // With Partner.TLS, all nodes share the role of that certificate. Keys that the role may not write
 // are refused until it gets the permission.
 func TestPartnerWithPermissions(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -325,6 +326,7 @@ func TestDialOwnsItsPartner(t *testing.T) {
 
 // The partner's only node is replaced before the link has learned of its successor.
 func TestPartnerMoves(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		here, there := skifftest.New(t, 1), skifftest.New(t, 1)
@@ -347,6 +349,7 @@ func TestPartnerMoves(t *testing.T) {
 
 // The status says "running" after a rollback, so only the log tells the operator of it.
 func TestNewSiteIDIsLoggedOnce(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name        string

@@ -56,6 +56,7 @@ func startAgain(c *clustertest.Cluster) *skiff.DB {
 
 // A copy of a linked cluster's directory is started, and a key is deleted there.
 func TestCopyPausesItsLinks(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	recoverCopy := func(c *clustertest.Cluster) { c.Recover(0) }
 	for name, test := range map[string]struct {
@@ -125,6 +126,7 @@ func TestCopyPausesItsLinks(t *testing.T) {
 
 // No link has reached the partner before the resume, and no leader has listed the links.
 func TestOneResumeIsEnough(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, partnerToo := range map[string]bool{"one cluster is recovered": false, "both are recovered": true} {
 		t.Run(name, func(t *testing.T) {

@@ -8,11 +8,13 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 )
 
 // The clusters a, b and c were linked, and have the key. Then a deletes it, and is linked with b again.
 func TestPlanPredictsDeletions(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, tc := range []struct {
 		name         string

@@ -57,6 +57,7 @@ func wantRefused(t *testing.T, db *skiff.DB, reason string, keys ...string) {
 // A mirror owns a prefix in one cluster. A key there stays refused across restarts of the link, and
 // all other keys replicate.
 func TestRefusedKeyIsRetried(t *testing.T) {
+	testmode.OnlyFull(t)
 	clusters(t, 2, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
 		a, b := dbs[0], dbs[1]
 		put(t, a.Owners(), "conf/", "a mirror")
@@ -108,6 +109,7 @@ func TestRefusedKeyIsRetried(t *testing.T) {
 
 // Keys that the link's role may not write are refused until it may. All other keys replicate.
 func TestRefusedForMissingPermission(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ship := skiff.Rights{Administer: true, Read: clustertest.Prefixes(""), Write: clustertest.Prefixes("stock/")}
@@ -133,6 +135,7 @@ func TestRefusedForMissingPermission(t *testing.T) {
 // One cluster in a ring refuses a large value. The clusters behind it neither take the key as
 // deleted, nor accept that cluster's older value.
 func TestRefusedInRing(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, c := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()

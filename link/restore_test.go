@@ -16,6 +16,7 @@ import (
 
 // A link detects a rollback to a copy from before its previous run.
 func TestRestoredAfterOneRun(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -100,6 +101,7 @@ func TestRestoredWhileRunning(t *testing.T) {
 // Even an idle link stores its cursor and knowledge every minute, so these writes are waiting when a
 // cluster returns from an outage. If it was rolled back, they must not claim keys that it lacks.
 func TestRestoredAfterLongOutage(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		restored, other := skifftest.New(t, 1), skifftest.New(t, 1)
@@ -130,6 +132,7 @@ func TestRestoredAfterLongOutage(t *testing.T) {
 
 // In a ring, a rolled-back cluster first syncs with a partner that cannot detect the rollback.
 func TestRestoredInRing(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -171,6 +174,7 @@ func TestRestoredInRing(t *testing.T) {
 
 // An addition after Renew does not replace one that the rollback has lost.
 func TestRestoredCounter(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)

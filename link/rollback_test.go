@@ -24,6 +24,7 @@ import (
 // The rolled-back cluster first syncs with a partner that has seen nothing of the lost period, and
 // so cannot detect the rollback. Without Renew, the reused versions would delete the lost key.
 func TestRenewBeforeAPartnerThatMissesTheRollback(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		restored, o := skifftest.New(t, 1), link.Options{}
@@ -72,6 +73,7 @@ func TestRollbackRestoresNoKey(t *testing.T) {
 // The cluster is rolled back at each step of an exchange. The link has read a write that is lost,
 // and must not take the missing key for a deletion of the partner's write.
 func TestRollbackDuringExchange(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	const delay = 100 * time.Millisecond
 	for step := range 10 {
@@ -105,6 +107,7 @@ func TestRollbackDuringExchange(t *testing.T) {
 
 // With a backlog, a link merges puts of the lost period before its feed notices the rollback.
 func TestRollbackWithQueuedPut(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		restored, b := skifftest.New(t, 1), skifftest.New(t, 1).Client()
@@ -154,6 +157,7 @@ func TestRollbackWithQueuedPut(t *testing.T) {
 
 // A link starts, and the cluster is rolled back before the link has first stored its knowledge.
 func TestRollbackJustAfterTheLinkStarts(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	const delay = 100 * time.Millisecond
 	for step := range 12 {
@@ -187,6 +191,7 @@ func TestRollbackJustAfterTheLinkStarts(t *testing.T) {
 // On a slow network, a link can merge a key and store no knowledge for a minute. Its next write of
 // the knowledge waits during the outage, and finds that key as it was before the copy of the disk.
 func TestRollbackThatKeepsTheKnowledge(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	const delay = 120 * time.Millisecond
 	for step := range 6 {
@@ -336,6 +341,7 @@ func (w *rollbackWorld) work(d time.Duration) {
 // Without Renew, a link that misses the rollback makes the lost key look deleted. Its value must remain
 // in the conflict log.
 func TestMissedRollbackLogsTheDeletedValue(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		restored, hub, idle, o := skifftest.New(t, 1), skifftest.New(t, 1), skifftest.New(t, 1), link.Options{}
@@ -375,6 +381,7 @@ func TestMissedRollbackLogsTheDeletedValue(t *testing.T) {
 
 // A link misses the rollback, so a later write gets a version that an earlier one has passed.
 func TestMissedRollbackKeepsTheLaterWrite(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		restored, o := skifftest.New(t, 1), link.Options{}

@@ -128,6 +128,7 @@ func TestReinstalledPartnerIsRefilledOnceItIsEmpty(t *testing.T) {
 // Setting the partner again forgets its site id. A retry of the old link, which has Accept, must not
 // take that for consent to the new cluster.
 func TestRetryDoesNotUseAnOutdatedAccept(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		here, there := skifftest.New(t, 1), skifftest.New(t, 1)

@@ -87,6 +87,7 @@ func TestRetainedTombstonesDoNotBlockOthers(t *testing.T) {
 // b has removed a tombstone. It does not store it again when the link with c finds the deletion in
 // both feeds.
 func TestRemovedTombstoneIsNotStoredAgain(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, keep := range map[string]time.Duration{"expired": time.Second, "received by all": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			clusters(t, 3, func(t *testing.T, ctx context.Context, dbs []*skiff.DB) {
@@ -178,6 +179,7 @@ func TestNewClusterKnowsEarlierDeletions(t *testing.T) {
 // A cluster may have a stored placeholder, where its knowledge has passed a postponed write. The
 // placeholder keeps that knowledge from reading as a deletion.
 func TestPlaceholdersOfReleasedLinks(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, placeholder := range map[string]string{
 		"tombstone without writes": `{"Writes":null,"Deleted":true,"Version":1}`,
 		"record without a hash":    `{"Writes":null,"Version":1}`,

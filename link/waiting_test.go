@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -51,6 +52,7 @@ func withWaitingKey(t *testing.T, test func(t *testing.T, p waitingPair)) {
 
 // The status names a waiting key, and the lag of its direction includes it. Other keys continue.
 func TestWaitingKeyIsReported(t *testing.T) {
+	testmode.OnlyFull(t)
 	withWaitingKey(t, func(t *testing.T, p waitingPair) {
 		stop := runLink(t, p.a, p.remote, p.options)
 		time.Sleep(5 * time.Second)
@@ -79,6 +81,7 @@ func TestWaitingKeyIsReported(t *testing.T) {
 }
 
 func TestWaitingKeyIsRetried(t *testing.T) {
+	testmode.OnlyFull(t)
 	withWaitingKey(t, func(t *testing.T, p waitingPair) {
 		stop := runLink(t, p.a, p.remote, p.options)
 		time.Sleep(5 * time.Second)
@@ -95,6 +98,7 @@ func TestWaitingKeyIsRetried(t *testing.T) {
 
 // Sync does not succeed while a key waits, and the stored cursor stays before the key.
 func TestSyncWithWaitingKey(t *testing.T) {
+	testmode.OnlyFull(t)
 	withWaitingKey(t, func(t *testing.T, p waitingPair) {
 		for range 2 {
 			ctx, cancel := context.WithTimeout(t.Context(), 6*time.Second)
@@ -114,6 +118,7 @@ func TestSyncWithWaitingKey(t *testing.T) {
 
 // b deletes the key before it has received the waiting write. That is a conflict for the resolver.
 func TestDeletionOfWaitingKey(t *testing.T) {
+	testmode.OnlyFull(t)
 	withWaitingKey(t, func(t *testing.T, p waitingPair) {
 		runFor(t, 5*time.Second, p.a, p.remote, p.options)
 		p.pause()
@@ -126,6 +131,7 @@ func TestDeletionOfWaitingKey(t *testing.T) {
 // A key that starts to wait in the first comparison keeps that comparison from counting as
 // complete.
 func TestWaitingKeyInFirstComparison(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a, b, o := skifftest.New(t, 1).DB(0), remoteCluster(t, wanDelay),

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -20,6 +21,7 @@ import (
 // A waiter learns from its watch alone that it holds the lock. So it must tell a holder's release
 // from a waiter that gives up, and must notice if its own entry is removed.
 func TestHandoverWhileWaitersLeave(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, places := range []int{1, 3} {
 		clustertest.Bubble(t, func(t *testing.T) {
 			c := skifftest.New(t, 3)

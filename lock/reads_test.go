@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/lock"
 )
 
@@ -28,6 +29,9 @@ func TestReadsOfASemaphore(t *testing.T) {
 		{permits: 16, callers: 128, maxReads: 5},
 	} {
 		t.Run(fmt.Sprint(test.permits, " permits, ", test.callers, " callers"), func(t *testing.T) {
+			if test.callers > 32 {
+				testmode.OnlyFull(t)
+			}
 			clustertest.Bubble(t, func(t *testing.T) {
 				got := readsPerGrant(t, test.permits, test.callers)
 				t.Logf("%.1f reads per grant", got)

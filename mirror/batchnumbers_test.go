@@ -13,11 +13,13 @@ import (
 	"github.com/syndtr/goleveldb/leveldb"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 )
 
 // The database has goleveldb's default options, which skip a damaged part of the journal.
 func TestLevelDBWithHoleInItsJournal(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, page := range []int{0, 3, 20} {
 		t.Run(fmt.Sprint("page ", page), func(t *testing.T) {
 			run(t, 1, func(p *pair) {

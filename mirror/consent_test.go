@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -22,6 +23,7 @@ func (p *pair) promote(into string) {
 
 // A stored Replace waits for the source to return. A promotion in the meantime cancels it.
 func TestPromotionCancelsStoredChoice(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, pending := range map[string]mirror.Stored{
 		"of the same keys": {Prefix: []byte("eu/"), OnDifference: mirror.Replace},
@@ -95,6 +97,7 @@ func TestPromotionCancelsChoiceOfAStartingRun(t *testing.T) {
 
 // A run waits for its source, while a copy of more or fewer keys is promoted, or promoted again.
 func TestPromotionCancelsChoiceOfAnOverlappingRun(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		copied, waiting string // the prefixes
@@ -247,6 +250,7 @@ func (p *pair) onceConfirmed(o mirror.Options) error {
 
 // A service has a choice in its configuration, and is restarted after each event.
 func TestLeftOverChoice(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	events := map[string]func(p *pair){
 		"promotion": func(p *pair) {

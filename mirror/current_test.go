@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -56,6 +57,7 @@ func TestCurrentWithBacklog(t *testing.T) {
 
 // A mirror that resumes is not current before it has the writes that it has missed.
 func TestCurrentAfterResuming(t *testing.T) {
+	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		require.NoError(t, p.once(mirror.Options{}))
 		writes := p.appendWrite(nil)

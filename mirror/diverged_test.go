@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -32,6 +33,7 @@ func (p *pair) wantStop(err error, key, value string) {
 
 // One key is far below MaxDeleted, but the copy is its only one.
 func TestMirrorKeepsWritesThatAnotherClusterLacks(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, key := range []string{"0", "today"} { // an overwrite, and a deletion
 		t.Run(key, func(t *testing.T) {
 			run(t, 1, func(p *pair) {
@@ -52,6 +54,7 @@ func TestMirrorKeepsWritesThatAnotherClusterLacks(t *testing.T) {
 }
 
 func TestMirrorRemembersRollback(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, first := range []mirror.Options{{}, {Compare: true}} {
 		t.Run(fmt.Sprint("compare ", first.Compare), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -93,6 +96,7 @@ func TestMirrorRemembersRollback(t *testing.T) {
 
 // The operator has agreed to lose what the copy had at the start, and not what it receives later.
 func TestConsentDoesNotCoverLaterRollback(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, choice := range map[string]mirror.Choice{"merge": mirror.Merge, "replace": mirror.Replace} {
 		t.Run(name, func(t *testing.T) {
 			run(t, 1, func(p *pair) {
@@ -144,6 +148,7 @@ func TestInterruptedMergeKeepsItsKeys(t *testing.T) {
 
 // The mirror is stopped until the source has compacted the history after the copy's version.
 func TestMirrorBehindCompactedHistory(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		rolledBack bool

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/kv/hook"
 	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -102,6 +103,7 @@ func (p *pair) memoryLevelDB() *leveldb.DB {
 }
 
 func TestPromotedKeysExpire(t *testing.T) {
+	testmode.OnlyFull(t)
 	onEachPath(t, func(p *pair, catchUp func(mirror.Target)) {
 		target := mirror.Cluster(p.target)
 		catchUp(target)
@@ -126,6 +128,7 @@ func TestPromotedKeysExpire(t *testing.T) {
 }
 
 func TestPromoteAsPermanent(t *testing.T) {
+	testmode.OnlyFull(t)
 	onEachPath(t, func(p *pair, catchUp func(mirror.Target)) {
 		local := p.memoryLevelDB()
 		target := mirror.LevelDB(local)
@@ -147,6 +150,7 @@ func TestPromoteAsPermanent(t *testing.T) {
 
 // Only the TTLs change, and the values stay the same.
 func TestChangeOfTTLAlone(t *testing.T) {
+	testmode.OnlyFull(t)
 	onEachPath(t, func(p *pair, catchUp func(mirror.Target)) {
 		targets := []mirror.Target{mirror.Cluster(p.target), mirror.LevelDB(p.memoryLevelDB())}
 		p.put(p.source.WithTTL(time.Minute), "confirmed", "v")
@@ -233,6 +237,7 @@ func TestCopyOfACopyKeepsDeadlines(t *testing.T) {
 
 // A promotion fails after its first part. Clients write meanwhile, and the next promotion finishes.
 func TestInterruptedPromotion(t *testing.T) {
+	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		target := mirror.Cluster(p.target)
 		for i := range 3 {
@@ -269,6 +274,7 @@ func TestInterruptedPromotion(t *testing.T) {
 
 // The largest batch with a TTL fits into a target with the same limits, and so does its release.
 func TestLargestBatchWithTTL(t *testing.T) {
+	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		small := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 			o.MaxKeySize, o.MaxValueSize, o.MaxBatchSize = 1<<10, 1<<10, 64<<10

@@ -304,6 +304,7 @@ func TestSecondSourceAfterWrongClock(t *testing.T) {
 // While its first copy waits for space, a mirror holds no snapshot of the target. A snapshot would
 // keep compactions from freeing the space of deleted keys.
 func TestCopyIntoFullTargetHoldsNoSnapshot(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, free := range map[string]int64{"below the reserve": 900 << 10, "near zero": 1} {
 		t.Run(name, func(t *testing.T) {
 			run(t, 1, func(p *pair) {

@@ -398,6 +398,7 @@ func TestExcludeLater(t *testing.T) {
 // After a pause that outlasts the source's history, both sides are compared, and only the
 // differences are written.
 func TestHistoryIsGone(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()

@@ -83,6 +83,7 @@ func TestServe(t *testing.T) {
 // The node that ran a mirror crashes without a final heartbeat. If the mirror is then paused, its
 // status shows it as stopped at once.
 func TestPausedAfterCrash(t *testing.T) {
+	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		stop := p.serve()
 		p.add(mirror.Stored{})
@@ -107,6 +108,7 @@ func TestPausedAfterCrash(t *testing.T) {
 // OnDifference applies only to the first run, so a source that later loses its data does not wipe
 // the copy.
 func TestChoiceIsForFirstRun(t *testing.T) {
+	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		stop := p.serve()
 		p.put(p.source, "a", "1", "b", "2")
@@ -144,6 +146,7 @@ func TestChoiceIsForFirstRun(t *testing.T) {
 
 // The leader does not interrupt a manual run of a stored mirror, and resumes the mirror afterwards.
 func TestStoredMirrorIsRunByHand(t *testing.T) {
+	testmode.OnlyFull(t)
 	run(t, 1, func(p *pair) {
 		defer p.serve()()
 		p.add(mirror.Stored{})

@@ -18,6 +18,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -102,6 +103,9 @@ func TestIntactEventsOfDamagedJournalArrive(t *testing.T) {
 		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
+			if test.size > 0 {
+				testmode.OnlyFull(t)
+			}
 			bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 				events := hundredEvents(test.size)
 				dir := backlogOf(t, events)
@@ -302,6 +306,7 @@ func TestFilesArePrivate(t *testing.T) {
 }
 
 func TestSkipDeletesOnlyTheRejectedEvent(t *testing.T) {
+	testmode.OnlyFull(t)
 	bubble(t, func(t *testing.T, c *skifftest.Cluster) {
 		p := newPlace(t, c)
 		p.offline.Store(true)

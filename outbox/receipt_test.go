@@ -9,11 +9,13 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 // The cluster is rolled back after it has acknowledged two events.
 func TestOutboxCountsWhatTheClusterHasLost(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		before  []string // the events that survive

@@ -65,13 +65,12 @@ func TestKill(t *testing.T) {
 
 // Writes that were acknowledged before or during a crash of all nodes survive it.
 func TestAcknowledgedWritesSurviveCrashesOfAll(t *testing.T) {
-	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
 		c.SetLinks(skifftest.Link{Delay: 100 * time.Microsecond}) // or no time would pass while the writer runs
 
-		for round := range 5 {
+		for round := range testmode.Sample(2, 5) {
 			var acknowledged []string
 			var writing sync.WaitGroup
 			ctx, cancel := context.WithCancel(t.Context())

@@ -74,6 +74,7 @@ func TestRoles(t *testing.T) {
 
 // An unknown token is refused, also beside a certificate, and without TLS.
 func TestInventedTokens(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, a, token := withoutAdmin(t)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/web"
 )
@@ -45,6 +46,7 @@ func (f frozenLeader) start(ctx context.Context, method, path, body string) <-ch
 }
 
 func TestAbandonedRequestOverwritesNothing(t *testing.T) {
+	testmode.OnlyFull(t)
 	const soon = 12 * time.Millisecond
 	for _, test := range []struct {
 		name               string

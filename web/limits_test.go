@@ -85,6 +85,7 @@ func TestManyTabs(t *testing.T) {
 // If slow clients use all slots for initial snapshots, the oldest snapshot is preempted after ten
 // minutes.
 func TestSlowSnapshotIsPreempted(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()

@@ -393,6 +393,7 @@ func TestSharedValues(t *testing.T) {
 
 // A shared value is never older than the request that receives it.
 func TestSharedValuesAreCurrent(t *testing.T) {
+	testmode.OnlyFull(t)
 	db := clustertest.New(t, 1, clustertest.InMemory).Node(0).DB()
 	// the response budget holds one value
 	handler, padding := openHandler(db, web.Options{Memory: 64 << 10}), strings.Repeat("x", 100<<10)

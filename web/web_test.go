@@ -19,6 +19,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/web"
 )
 
@@ -461,6 +462,7 @@ func TestServerWithWriteTimeout(t *testing.T) {
 
 // Over HTTP/2, a watch can be idle for longer than the write timeout of a response.
 func TestIdleWatchOverHTTP2(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)
@@ -522,6 +524,7 @@ func TestBodies(t *testing.T) {
 
 // Clients that have sent part of a small body hold only that much memory, and do not block others.
 func TestHalfSentBodies(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		handler := openHandler(clustertest.New(t, 1, clustertest.InMemory).Node(0).DB(), web.Options{})

@@ -3,9 +3,12 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func TestNoDoorOpensForABlockedBadge(t *testing.T) {
+	testmode.OnlyFull(t)
 	var out strings.Builder
 	if err := run(t.Context(), &out, 3); err != nil {
 		t.Fatal(err)

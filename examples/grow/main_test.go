@@ -28,6 +28,7 @@ func TestMain(m *testing.M) {
 
 // Notes written on a single machine are still there after the move to three machines.
 func TestNotesSurviveMoveToCluster(t *testing.T) {
+	testmode.OnlyFull(t)
 	addresses := freeAddresses(t, 6)
 	members, pages := addresses[:3], addresses[3:]
 	dir := t.TempDir()

@@ -15,6 +15,7 @@ import (
 
 // While the directory is gone, the loop starts no node. Afterwards a new node has the old data.
 func TestWaitsForItsDirectory(t *testing.T) {
+	testmode.OnlyFull(t)
 	const delay = 10 * time.Millisecond
 	dir := filepath.Join(t.TempDir(), "data")
 	address := "/unix" + filepath.Join(testmode.SocketDir(t), "node.sock")

@@ -13,6 +13,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func TestCacheBudget(t *testing.T) {
@@ -154,6 +155,7 @@ func TestDefaultCacheGrowsWithTheState(t *testing.T) {
 }
 
 func TestDefaultCacheHoldsTheFiltersOfSmallRows(t *testing.T) {
+	testmode.OnlyFull(t)
 	const rows = 50_000
 	o := Defaults()
 	o.BlockCacheCapacity = 1 << 10

@@ -14,6 +14,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // The store compacts ranges with many tombstones as soon as no older snapshot is open. goleveldb
@@ -114,6 +115,7 @@ func TestSweepOnAFullDisk(t *testing.T) {
 
 // Sparse tombstones are not swept, because that would cost more than skipping them.
 func TestNoCompactionForFewDeletions(t *testing.T) {
+	testmode.OnlyFull(t)
 	s := newStore(t, "")
 	for i := range 100 {
 		write(t, s, func(b *Batch) {

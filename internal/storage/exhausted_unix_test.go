@@ -11,11 +11,13 @@ import (
 
 	"github.com/skiffdb/skiff/internal/base/descriptors/exhaust"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // If the process is out of file descriptors, a store that needs a new file waits. That does not
 // count as a disk failure.
 func TestOutOfDescriptors(t *testing.T) { // not parallel: the limit affects the whole process
+	testmode.OnlyFull(t)
 	s, err := openDir(t.TempDir(), &opt.Options{WriteBuffer: 64 << 10})
 	require.NoError(t, err)
 	defer s.Close()

@@ -159,6 +159,7 @@ func (s *smallStore) makeSpaceAsNodeDoes(onRequest bool) (failed bool) {
 // fills the disk is not repeated after a restart. With enough space, the garbage goes. A neighbor
 // that once filled the disk changes none of that.
 func TestMakingSpaceOnFullDisk(t *testing.T) {
+	testmode.OnlyFull(t)
 	seeds := uint64(10)
 	switch {
 	case *fullDiskSeeds > 0:
@@ -244,6 +245,7 @@ func (s *smallStore) restartOn(disk *smallDisk) {
 // A compaction fills the disk, because less is free than the disk reports. After the restart the
 // store refuses it, until there is much more space.
 func TestCompactionThatFilledTheDiskIsNotRepeated(t *testing.T) {
+	testmode.OnlyFull(t)
 	disk := newSmallDisk()
 	withSmallStoreOn(t, disk, func(s *smallStore) {
 		keys := s.fill("k", 0, 2<<10)
@@ -332,6 +334,7 @@ func TestMarkerGoesWhenTheDiskHasHadSpace(t *testing.T) {
 // Scattered overwrites make sparse tables, each of which overlaps levelRatio tables of the next
 // level. A compaction across the boundary between two of them rewrites both sets in one step.
 func TestCompactionSpaceCoversTwoSparseTables(t *testing.T) {
+	testmode.OnlyFull(t)
 	disk := newSmallDisk()
 	withSmallStoreOn(t, disk, func(s *smallStore) {
 		keys := s.fill("k", 0, 256)

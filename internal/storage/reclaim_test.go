@@ -334,6 +334,7 @@ func TestReclaimDoesNotFillTheDisk(t *testing.T) {
 }
 
 func TestRewriteKeepsConcurrentWrites(t *testing.T) {
+	testmode.OnlyFull(t)
 	s := newStore(t, "")
 	key := []byte("k")
 	var done atomic.Bool

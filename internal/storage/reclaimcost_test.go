@@ -115,6 +115,7 @@ func (t countedTable) ReadAt(b []byte, at int64) (int, error) {
 // Each compaction of level 0 rewrites level 1, even if the keys ascend. Compressible values make
 // level 0 smaller, so they show whether level 1 is too large for it.
 func TestWriteAmplificationOfCompressibleValues(t *testing.T) {
+	testmode.OnlyFull(t)
 	const (
 		scale = 128
 		size  = 1 << 10 // of a value, after scaling; a third of it is incompressible

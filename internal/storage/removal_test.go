@@ -11,6 +11,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // slowDeletion is a directory in which one blocking deletion of a table uses up maxBlocking.
@@ -55,6 +56,7 @@ func tableFiles(t *testing.T, path string) int {
 }
 
 func TestReleasingManyTablesBlocksNeitherReadsNorWrites(t *testing.T) {
+	testmode.OnlyFull(t)
 	const tables = 100
 	path := t.TempDir()
 	resume := make(chan struct{})

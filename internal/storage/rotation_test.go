@@ -61,6 +61,7 @@ func TestCrashDuringManifestRotation(t *testing.T) {
 
 // The manifest stays short, also if its records span blocks.
 func TestManifestIsBounded(t *testing.T) {
+	testmode.OnlyFull(t)
 	const limit, rounds = 1 << 20, 200
 	d := newDisk(t, image{files: map[storage.FileDesc]*file{}})
 	o := &opt.Options{WriteBuffer: 64 << 10, MaxManifestFileSize: limit}

@@ -12,6 +12,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func TestThrottleDelay(t *testing.T) {
@@ -102,6 +103,7 @@ func (w slowTable) Sync() error {
 // A writer that calls Throttle gets many short delays instead of stalling for a whole compaction of
 // level 0, even if that compaction takes much longer than filling the level.
 func TestThrottledWriterNeverStalls(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, test := range []struct {
 		table time.Duration
 		leads bool

@@ -17,6 +17,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/util"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func TestValueCacheRefusesWhatAWriteMayHaveChanged(t *testing.T) {
@@ -73,6 +74,7 @@ func TestValueCacheKeepsItsCapacity(t *testing.T) {
 
 // The size of the values changes. The cache always uses most of its capacity, and no more heap.
 func TestValueCacheHeap(t *testing.T) {
+	testmode.OnlyFull(t)
 	const capacity = 4 << 20
 	heap := func() int {
 		var stats runtime.MemStats

@@ -207,7 +207,6 @@ func (m *walkModel) prev() {
 // If a transaction can still commit after a concurrent change, running it after that change would
 // have read the same data.
 func TestCommittedTransactionsAreSerializable(t *testing.T) {
-	testmode.OnlyFull(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		s := newSolo(t)
 		defer s.store.Close()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // staysOpen reports whether an idle connection is still open after 30 s.
@@ -52,6 +53,7 @@ func connectBy(t *testing.T, protocol string, client, server *Layer) (dialed, ac
 }
 
 func TestOpenConnectionsAreRechecked(t *testing.T) {
+	testmode.OnlyFull(t)
 	const lifetime = 10 * time.Minute // the CA has an hour
 	type files struct{ client, server Config }
 	otherCA := func(t *testing.T) []byte {

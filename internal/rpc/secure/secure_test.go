@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func write(t testing.TB, dir string, p Pair) Config {
@@ -200,7 +201,10 @@ func FuzzHandshake(f *testing.F) {
 }
 
 // One damaged CA certificate among several is an error. It is not silently skipped.
-func TestDamagedAuthority(t *testing.T) { synctest.Test(t, testDamagedAuthority) }
+func TestDamagedAuthority(t *testing.T) {
+	testmode.OnlyFull(t)
+	synctest.Test(t, testDamagedAuthority)
+}
 
 func testDamagedAuthority(t *testing.T) {
 	dir := t.TempDir()

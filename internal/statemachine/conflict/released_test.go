@@ -11,11 +11,13 @@ import (
 
 	"github.com/skiffdb/skiff/internal/storage"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // Nodes of different versions apply one log, so they must give the same answers, and store the same
 // bytes. Only the current record is reloaded, which must make no difference either.
 func TestRecordEqualsTheReleasedOne(t *testing.T) {
+	testmode.OnlyFull(t)
 	halfOfMaxBytes := strings.Repeat("k", MaxBytes/2)
 	rapid.Check(t, func(t *rapid.T) {
 		p := newRecordPair(t)

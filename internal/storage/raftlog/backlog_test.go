@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // openWithFollowers opens a log whose policy keeps one entry, and 160 bytes for a hold. One step of
@@ -173,6 +174,7 @@ func TestCompactionThatWaitsForATruncationKeepsTheLog(t *testing.T) {
 }
 
 func TestTrimBesideRaft(t *testing.T) {
+	testmode.OnlyFull(t)
 	var match atomic.Uint64
 	l := openWithFollowers(t, t.TempDir(), WAL, func() Followers {
 		return Followers{Term: 2, Matches: []uint64{match.Load()}, MaxBytes: 1 << 30}

@@ -12,12 +12,14 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/faults"
 	"github.com/skiffdb/skiff/internal/testing/nemesis"
 	"github.com/skiffdb/skiff/internal/testing/payload"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 // Two Raft groups share the ports of three machines. Faults in one group neither fail nor delay
 // writes in the other group.
 func TestWritesBesideFaultyGroup(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		faulty, healthy := twoGroups(t, faults.Seed())

@@ -185,6 +185,7 @@ func declares(pkg *doc.Package, typeName, name string) (found bool) {
 
 // The tests that the pages name exist, and so do the flags and variables of their commands.
 func TestPagesNameExistingTests(t *testing.T) {
+	testmode.OnlyFull(t)
 	enterRepository(t)
 	definition := regexp.MustCompile(`func (Test\w+)\(|flag\.\w+\("(\w+\.\w+)"|Getenv\("(SKIFF_TEST_\w+)"`)
 	defined := map[string]bool{

@@ -17,6 +17,7 @@ const module = "github.com/skiffdb/skiff"
 
 // Each package imports only the layers that internal/README.md allows. Tests may import anything.
 func TestLayers(t *testing.T) {
+	testmode.OnlyFull(t)
 	enterRepository(t)
 	allowed := allowedImports(t)
 	for _, line := range goList(t, "-f", "{{.ImportPath}} {{join .Imports \" \"}}", "./...") {
@@ -80,6 +81,7 @@ func TestOnlyTestsSkipSyncs(t *testing.T) {
 // Every program that imports package skiff links these modules. Add a module only for a good
 // reason.
 func TestLinkedModules(t *testing.T) {
+	testmode.OnlyFull(t)
 	enterRepository(t)
 	want := strings.Fields(`
 		github.com/KimMachineGun/automemlimit github.com/pbnjay/memory

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/testing/golden"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // fakeGo records its arguments. Its nth call prints the file n, and fails if that contains FAIL.
@@ -22,6 +23,7 @@ cat $output && ! grep -q FAIL $output
 
 // The gate and scripts/deep repeat a package after the race detector's crash, and after nothing else.
 func TestScriptsRepeatOnlyCrashes(t *testing.T) {
+	testmode.OnlyFull(t)
 	enterRepository(t)
 	const (
 		ok         = "ok  \tp\t1s\n"

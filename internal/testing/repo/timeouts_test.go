@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A timer that waits for a peer must allow for a busy process, with sched.Extend or sched.WithTimeout.
 // A line that must not do so gives its reason after "no grace:".
 func TestTimeoutsHaveGrace(t *testing.T) {
+	testmode.OnlyFull(t)
 	enterRepository(t)
 	timer := regexp.MustCompile(
 		`(context\.WithTimeout\w*|time\.(After|NewTimer)|time\.Now\(\)\.Add)\(.*\b(RPCTimeout|HeartbeatTimeout|[tT]imeout)\b`)

@@ -15,10 +15,12 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 func TestSlowChecksum(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	const hashTime = 10 * time.Minute // longer than all default timeouts of clients and nodes
 	slowly := func(serve wire.Handler) wire.Handler {

@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/console"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -82,6 +83,7 @@ func TestExitCodeOfTheVerdict(t *testing.T) {
 
 // Each command is a new client, which fails before it can send its write. Its retries do not count.
 func TestPutsWithoutQuorumAreCounted(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &scene{Cluster: skifftest.New(t, 3), t: t}
@@ -101,6 +103,7 @@ func TestPutsWithoutQuorumAreCounted(t *testing.T) {
 
 // A client with a session retries its write at each surviving node. All of them together count it once.
 func TestRetriesOfAClientAreNotCounted(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &scene{Cluster: skifftest.New(t, 5), t: t}

@@ -68,6 +68,7 @@ func TestDumpAndLoadNameWhatIsMissing(t *testing.T) {
 // TestTruncatedDump checks that nothing is loaded from a truncated dump in a file. From a pipe, the
 // load fails only at the end.
 func TestTruncatedDump(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	for i := range 5 {

@@ -4,10 +4,13 @@ import (
 	"fmt"
 	"path/filepath"
 	"testing"
+
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // The cluster is rolled back, and the nightly job runs.
 func TestFileWithAHigherVersionIsKept(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, command := range []string{"backup", "dump"} {
 		t.Run(command, func(t *testing.T) {

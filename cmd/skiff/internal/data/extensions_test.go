@@ -8,10 +8,12 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A spreadsheet's file is stored as its cells were, or refused before anything is written.
 func TestLoadOfSpreadsheets(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	const header = "key\tvalue\r\n"
@@ -42,6 +44,7 @@ func TestLoadOfSpreadsheets(t *testing.T) {
 }
 
 func TestDumpFollowsExtension(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	const value, asTSV, asJSON = `"a\b"`, "\nk\t\"a\\\\b\"\n", "\n{\"key\":\"k\""

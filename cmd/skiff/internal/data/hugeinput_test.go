@@ -66,6 +66,7 @@ if k value MIB
 
 // The test is not parallel, because it counts the allocations of the whole process.
 func TestEmptyCSVCellsTakeNoMemory(t *testing.T) {
+	testmode.OnlyFull(t)
 	c := clitest.Single(t)
 	commas := strings.Repeat(",", 1<<20)
 	input := "key,value" + commas + "\n" + commas + "\nk,v" + commas + "\n"

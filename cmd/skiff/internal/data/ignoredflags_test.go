@@ -5,9 +5,11 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func TestFileCountsBesideArguments(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "operations")
 	clitest.Write(t, file, "put k file\n")

@@ -9,11 +9,13 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // TestImports runs the commands in docs/backup.md that load exports of other databases, on sample
 // output of those databases.
 func TestImports(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, tool := range []string{"bash", "jq"} {
 		if _, err := exec.LookPath(tool); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/backup"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 	"github.com/skiffdb/skiff/web"
@@ -115,6 +116,7 @@ func TestSizesShowsIndexes(t *testing.T) {
 }
 
 func TestBackupHasIndexes(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		t, ctx := s.t, s.t.Context()
 		rows, _ := openNames(t, s.db)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/base/textfile"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // inUTF16 encodes text as Windows programs save it.
@@ -25,6 +26,7 @@ func inUTF16(text string, order binary.AppendByteOrder) string {
 // TestWindowsEncodings checks that each kind of input is accepted with a byte-order mark, also in
 // UTF-16.
 func TestWindowsEncodings(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	file := filepath.Join(t.TempDir(), "file")
@@ -70,6 +72,7 @@ func TestWindowsEncodings(t *testing.T) {
 }
 
 func TestInvalidUTF16IsRefused(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	file := filepath.Join(t.TempDir(), "file")
@@ -111,6 +114,7 @@ func TestInvalidUTF16IsRefused(t *testing.T) {
 }
 
 func TestValuesInJSON(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	for _, command := range []string{"load -", "batch", "txn"} {

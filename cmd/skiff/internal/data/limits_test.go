@@ -58,6 +58,7 @@ func TestRefusalNamesSettings(t *testing.T) {
 }
 
 func TestClusterWithLowLimitsLoadsItsOwnBackup(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.On(clitest.StartWithLimits(t, skiff.Limits{MaxKeySize: 1000, MaxValueSize: 2000, MaxBatchSize: 8000, MaxReadSet: 2000}))
 	var records strings.Builder

@@ -222,6 +222,7 @@ func TestResumeWithoutChecksum(t *testing.T) {
 }
 
 func TestLoadFailures(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	dir := t.TempDir()
@@ -261,6 +262,7 @@ func TestLoadFailures(t *testing.T) {
 
 // New keys from 'skiff append' would sort before those of a cluster with higher versions.
 func TestLoadOfAppendedKeys(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	const ahead = "log/000000008000000000vg"
 	c := clitest.Single(t)
@@ -301,6 +303,7 @@ func TestLoadOfAppendedKeys(t *testing.T) {
 // Without --format, the file extension selects the format. A JSON dump is recognised whatever its
 // extension.
 func TestLoadByName(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v")

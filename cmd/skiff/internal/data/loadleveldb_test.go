@@ -11,11 +11,13 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A program's goleveldb is imported into a cluster, and exported again into a directory that
 // contains only the program's keys.
 func TestLoadLevelDB(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	dir := filepath.Join(t.TempDir(), "db")

@@ -10,10 +10,12 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A load keeps deadlines by the cluster's clock, which here differs from the command's.
 func TestLoadKeepsDeadlines(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, command := range []string{"dump", "backup"} {
 		t.Run(command, func(t *testing.T) {
 			withUndoSite(t, func(s *undoSite) {
@@ -55,6 +57,7 @@ func loadDeadlines(s *undoSite, command string) {
 }
 
 func TestLoadOfExpiringRecords(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		clitest.Write(s.t, s.backup, `{"key":"old","value":"1","expires":"unknown"}
 {"key":"twice","value":"1","expires":"2000-01-01T00:01:00Z"}
@@ -77,6 +80,7 @@ func TestLoadOfExpiringRecords(t *testing.T) {
 }
 
 func TestDumpRefusesToDropDeadlines(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		clustertest.MustPut(s.t, s.db.WithTTL(time.Minute), "session", "1")
 		s.want(1, "--ttl none", "dump", "--format tsv")

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // scriptsWithAWorker run the worker "$0" in a process group of its own. They print their PID when
@@ -71,6 +72,7 @@ func (w workerUnderLock) workerRuns() bool {
 }
 
 func TestLockWaitsForWorkersInOtherGroups(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	terminate := func(w workerUnderLock) error { return w.lock.Process.Signal(syscall.SIGTERM) }
 	for cause, test := range map[string]struct {
@@ -119,6 +121,7 @@ func TestCtrlCEndsCommandInItsOwnGroup(t *testing.T) {
 }
 
 func TestLostLockKillsWorkersInOtherGroups(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, script := range scriptsWithAWorker {
 		for _, onTerminal := range []bool{false, true} {

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -57,6 +58,7 @@ func (c onceCaller) run(t *testing.T, db *skiff.DB, within time.Duration, runs *
 }
 
 func TestOnceAfterWaiting(t *testing.T) {
+	testmode.OnlyFull(t)
 	const s = time.Second
 	for _, test := range []struct {
 		name    string
@@ -91,6 +93,7 @@ func TestOnceAfterWaiting(t *testing.T) {
 // On full disks, the job runs at most once. If its success could not be recorded, it does not run
 // at all.
 func TestOnceOnFullDisks(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, test := range map[string]struct {
 		floods bool
 		runs   int

@@ -18,11 +18,13 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/base/shell"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // "skiff lock" forwards signals to the command, lets it write directly to standard error, and exits
 // with its exit code.
 func TestSignalToLock(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, signal := range map[string]os.Signal{"SIGINT": syscall.SIGINT, "SIGQUIT": syscall.SIGQUIT} {
 		t.Run(name, func(t *testing.T) {
@@ -79,6 +81,7 @@ var scriptsWithAProgram = map[string]string{
 }
 
 func TestTerminatedLockWaitsForTheProgramOfAScript(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, script := range scriptsWithAProgram {
 		t.Run(name, func(t *testing.T) {
@@ -97,6 +100,7 @@ func TestTerminatedLockWaitsForTheProgramOfAScript(t *testing.T) {
 
 // systemd signals the command's processes itself, so the shell can die before skiff gets its signal.
 func TestLockWaitsForAGroupThatOthersHaveTerminated(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	finished := filepath.Join(t.TempDir(), "finished")
 	slowShutdown := fmt.Sprintf(`finish() { sleep 1; : >%s; exit; }; trap finish TERM; echo $PPID; while :; do sleep 0.1; done`,
@@ -112,6 +116,7 @@ func TestLockWaitsForAGroupThatOthersHaveTerminated(t *testing.T) {
 }
 
 func TestLostLockKillsTheProgramOfAScript(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, script := range scriptsWithAProgram {
 		t.Run(name, func(t *testing.T) {

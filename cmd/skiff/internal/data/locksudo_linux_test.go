@@ -13,11 +13,13 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A command that runs as another user, as with sudo, cannot be killed when the lock is lost. "skiff
 // lock" reports that, and does not claim that the command has exited.
 func TestLostLockOfCommandByAnotherUser(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	setpriv, err := exec.LookPath("setpriv")
 	if err != nil || os.Geteuid() != 0 {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // TestDumpsOfReleasedStates loads dumps that released versions of Skiff wrote.
@@ -20,7 +21,7 @@ func TestDumpsOfReleasedStates(t *testing.T) {
 	if err != nil || len(dumps) == 0 {
 		t.Fatalf("no dumps: %v", err)
 	}
-	for _, dump := range dumps {
+	for _, dump := range testmode.Sample(dumps[:1], dumps) {
 		t.Run(filepath.Base(filepath.Dir(dump))+"/"+filepath.Base(dump), func(t *testing.T) {
 			t.Parallel()
 			c := clitest.Single(t)

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // TestHangupDuringDump checks that an interrupted dump leaves nothing behind.
@@ -50,6 +51,7 @@ func TestHangupDuringDump(t *testing.T) {
 // TestScanWithoutReader checks that a command whose output pipe is closed dies by SIGPIPE, like
 // other Unix tools.
 func TestScanWithoutReader(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	c.OK(t, "put", "k", "v")

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/addon/records"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 const tabHeader = "key\tvalue\n"
@@ -42,6 +43,7 @@ func tsvFile(t *testing.T, content string) string {
 }
 
 func TestTabSeparatedFilesLoadWithoutAFlag(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	for _, test := range []struct {
@@ -92,6 +94,7 @@ func TestTabSeparatedFilesLoadWithoutAFlag(t *testing.T) {
 }
 
 func TestAmbiguousQuotesNeedAFlag(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	for _, test := range []struct {

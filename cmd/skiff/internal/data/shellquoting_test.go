@@ -141,6 +141,7 @@ func TestQuotedWordsAreReadBack(t *testing.T) {
 
 // printf %q leaves a space other than ASCII's bare, and escapes that of ASCII with a backslash.
 func TestSpacesAtTheEndsOfALine(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	for line, want := range map[string]string{

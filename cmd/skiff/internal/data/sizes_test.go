@@ -8,10 +8,12 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // TestSizes checks that each key prefix is listed once, largest first.
 func TestSizes(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	random := make([]byte, 200_000) // repeated text would be compressed to less than a block

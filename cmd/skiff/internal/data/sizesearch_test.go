@@ -17,6 +17,8 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/memdb"
 	"github.com/syndtr/goleveldb/leveldb/opt"
 	"github.com/syndtr/goleveldb/leveldb/util"
+
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // exactSizes is a sizeSource whose keys have known sizes.
@@ -102,6 +104,7 @@ func TestSizeQueryMatchesFullScan(t *testing.T) {
 // The search finds the largest prefix wherever it sorts, even among far more prefixes than it
 // measures.
 func TestSizeQueryFindsLargestOfMany(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, large := range []string{"a/", "item012345/", "z/"} {
 		sizes := map[string]int64{large + "1": 1000, large + "2": 1000}

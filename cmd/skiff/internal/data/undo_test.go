@@ -153,6 +153,7 @@ func TestUndo(t *testing.T) {
 }
 
 func TestUndoRemovesAMistakenTTL(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		s.write("k=1")
 		s.want(0, "", "backup", "")
@@ -170,6 +171,7 @@ func TestUndoRemovesAMistakenTTL(t *testing.T) {
 
 // An undo restores deadlines by the cluster's clock, which here differs from the command's.
 func TestUndoKeepsDeadlines(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, ahead := range []time.Duration{-time.Hour, time.Hour} {
 		t.Run(ahead.String(), func(t *testing.T) {
 			withUndoSite(t, func(s *undoSite) {
@@ -223,6 +225,7 @@ func undoDeadlines(s *undoSite) {
 }
 
 func TestUndoRefusesUnusableBackups(t *testing.T) {
+	testmode.OnlyFull(t)
 	for reason, spoil := range map[string]func(s *undoSite){
 		"another checksum": func(s *undoSite) {
 			content, err := os.ReadFile(s.backup)
@@ -279,6 +282,7 @@ func TestUndoKeepsWritesDuringTheQuestion(t *testing.T) {
 }
 
 func TestUndoResumesWithoutHistoryAndBackup(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		var keys, pairs []string
 		for i := range 70 {
@@ -333,7 +337,7 @@ func (m undoModel) writeRandom(s *undoSite, r *rand.Rand, n int, mayDelete bool)
 // The result is as if the mistake had touched no key under the prefixes. Other clients write before,
 // between and during the attempts, and the leader crashes.
 func TestUndoAgainstAModel(t *testing.T) {
-	seeds := uint64(6)
+	seeds := testmode.Sample[uint64](1, 6)
 	if testmode.Deep() {
 		seeds = 200
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -59,6 +60,7 @@ func (s *undoSite) whileStopped(fn func(node int)) {
 }
 
 func TestUndoRefusesAnAbandonedHistory(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		s.write("k=old")
 		s.whileStopped(s.CopyDisk)
@@ -104,6 +106,7 @@ func (s *undoSite) leaveAbandonedPlan() string {
 }
 
 func TestUndoRefusesAnAbandonedPlanOfAValidBackup(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		s.want(1, "rolled back", "undo", "--yes %s", s.leaveAbandonedPlan())
 		s.wantPairs()
@@ -175,6 +178,7 @@ func (s *undoSite) pauseAllFor(d time.Duration) {
 }
 
 func TestUndoSkipsNoRollbackCheckAfterATimeout(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	t.Run("plan", func(t *testing.T) {
 		withUndoSite(t, func(s *undoSite) {
@@ -191,6 +195,7 @@ func TestUndoSkipsNoRollbackCheckAfterATimeout(t *testing.T) {
 }
 
 func TestUndoNamesTheBackupTime(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		s.write("a=x")
 		time.Sleep(time.Minute)
@@ -212,6 +217,7 @@ func TestUndoNamesTheBackupTime(t *testing.T) {
 }
 
 func TestUndoWarnsOfSplitTransactions(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		s.write("row=ada", "by/ada=")
 		s.want(0, "", "backup", "")
@@ -249,6 +255,7 @@ func TestUndoWarnsOfALink(t *testing.T) {
 }
 
 func TestUndoSparesKeysThatALinkHasBrought(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		partner := skifftest.New(s.t, 1).DB(0)
 		clustertest.MustPut(s.t, partner, "g1", "theirs")
@@ -273,6 +280,7 @@ func TestUndoSparesKeysThatALinkHasBrought(t *testing.T) {
 }
 
 func TestUndoOfANonAdminChecksNoLinks(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithTLS())
@@ -296,6 +304,7 @@ func TestUndoOfANonAdminChecksNoLinks(t *testing.T) {
 }
 
 func TestSameUndoTwiceAtOnce(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		s.write("k=1")
 		s.want(0, "", "backup", "")
@@ -322,6 +331,7 @@ func TestSameUndoTwiceAtOnce(t *testing.T) {
 }
 
 func TestUndoPrintsStoredTextSafely(t *testing.T) {
+	testmode.OnlyFull(t)
 	withUndoSite(t, func(s *undoSite) {
 		s.want(0, "", "backup", "")
 		mistake := s.write("$(a)'\x1b\u009b=x", "user/1=x")

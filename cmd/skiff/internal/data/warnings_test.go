@@ -6,10 +6,12 @@ import (
 	"testing"
 
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A line is stored as it was meant, or refused.
 func TestWordsOfLines(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	for _, command := range []string{"txn", "batch", "shell"} {
@@ -45,6 +47,7 @@ func TestWordsOfLines(t *testing.T) {
 }
 
 func TestRowsThatLookLikeHeaders(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	for _, test := range []struct {

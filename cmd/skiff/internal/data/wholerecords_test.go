@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/root"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // rowsAsTSV returns n rows in key order, each with a key of 107 bytes and a value of 100 bytes.
@@ -73,6 +74,7 @@ func TestPartialOutputEndsWithAWholeRecord(t *testing.T) {
 // A download breaks off, and the load is repeated with --resume. The resumed load skips the lines
 // that were stored, so half a value would stay.
 func TestCutInputStoresNoHalfLine(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	rows := rowsAsTSV(500)
 	source := clitest.Single(t)

@@ -12,10 +12,12 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // Each of these commands fails before it connects or listens.
 func TestNoErrorRepeatsACredential(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	_, pair, err := secure.NewAuthority("test", time.Hour)
 	require.NoError(t, err)

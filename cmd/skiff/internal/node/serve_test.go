@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff/internal/node/testhook"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func TestServe(t *testing.T) {
@@ -71,6 +72,7 @@ func TestServeWithoutQuorum(t *testing.T) {
 
 // Any other exit code would make a supervisor restart the node.
 func TestServeExitsWithZeroIfItCannotLeave(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	addresses, err := freeport.Addresses(2)
 	require.NoError(t, err)

@@ -39,6 +39,7 @@ func stopCleanly(t *testing.T, s *clitest.Serving) {
 }
 
 func TestExpectMismatchStopsOnlyNewNodes(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, more := range [][]string{nil, {"--group", "a"}} {
 		a, dir := freeAddresses(t, 2), t.TempDir()

@@ -104,6 +104,7 @@ func TestInvalidServeFlags(t *testing.T) {
 }
 
 func TestLevelsOfPrintedLinesInJSON(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	down := clustertest.FreeAddresses(t, 1)[0]
 	for line, want := range map[string]string{

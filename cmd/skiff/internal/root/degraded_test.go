@@ -240,6 +240,7 @@ func (s *site) setFree(bytes int64, machines ...int) {
 // In each degraded mode, each feature behaves as docs/internals/failures.md says. The status commands name
 // the cause, and after the remedy every feature works at the first attempt.
 func TestFeaturesInDegradedModes(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	documented := documentedOutcomes(t)
 	for i, mode := range degradedModes {

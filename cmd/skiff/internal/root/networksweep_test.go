@@ -66,6 +66,9 @@ func TestCommandsOnAFailingNetwork(t *testing.T) {
 			}
 
 			t.Run(job.name+"/"+string(fault), func(t *testing.T) {
+				if job.name != "dump" || fault != cut {
+					testmode.OnlyFull(t)
+				}
 				t.Parallel()
 				for _, nodes := range sizes {
 					for n, hasFailed := first, true; hasFailed; n += step {

@@ -9,10 +9,12 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/internal/testing/shelltest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // An operator pastes the commands in messages into a shell, which must get the names unchanged.
 func TestPrintedCommandsAreSafeToPaste(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	c := clitest.Single(t)
 	backup := filepath.Join(t.TempDir(), "cluster.skiff")

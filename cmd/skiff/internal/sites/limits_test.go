@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // largeKey exceeds the default limit, but not raisedLimits.
@@ -19,6 +20,7 @@ var (
 
 // Mirrors, links and outboxes write whatever a cluster with raised limits accepts.
 func TestNodeDecidesLimits(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, copyKey := range map[string]func(t *testing.T, source, target string){
 		"mirror": func(t *testing.T, source, target string) {
@@ -73,6 +75,7 @@ func TestPromoteIncompleteMirror(t *testing.T) {
 }
 
 func TestLinkOfServeCarriesLargePairsBothWays(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	here, there := clustertest.FreeAddresses(t, 1)[0], clitest.StartWithLimits(t, raisedLimits)
 	s := clitest.StartServe(t, here, "--in-memory", "--max-key-size", fmt.Sprint(raisedLimits.MaxKeySize))

@@ -88,6 +88,7 @@ func TestPlanCountsDeletions(t *testing.T) {
 }
 
 func TestRemoveLetsCopiesExpireInBothClusters(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	here, there := clitest.StartNodes(t, 1)[0].Address(), clitest.StartNodes(t, 1)[0]
 	a, b := clitest.On(here), clitest.On(there.Address())

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // want runs a command, and checks its exit code and texts on its standard error.
@@ -25,6 +26,7 @@ func (s twoSites) want(code int, args []string, texts ...string) {
 }
 
 func TestPromoteKeepsDeadlines(t *testing.T) {
+	testmode.OnlyFull(t)
 	withTwoSites(t, func(s twoSites) {
 		source, target := s.source.Address(0), s.target.Address(0)
 		s.ok("put", "session", "v", "--ttl", "10m", "--node", source)

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -165,6 +166,7 @@ func TestPromotionOfAnUnreachableTargetCancelsReplace(t *testing.T) {
 
 // To fail back, the operator gives --replace after the promotion. That holds until the source is up.
 func TestReplaceAfterPromotion(t *testing.T) {
+	testmode.OnlyFull(t)
 	withTwoSites(t, func(s twoSites) {
 		target := s.target.Address(0)
 		s.ok("mirror", "--from", s.source.Address(0), "--to", target, "--once")
@@ -205,6 +207,7 @@ func TestPromotionOfADirectoryCancelsReplace(t *testing.T) {
 
 // A promoted goleveldb that equals its source becomes a copy again. That does not renew --replace.
 func TestReplaceStaysCanceled(t *testing.T) {
+	testmode.OnlyFull(t)
 	withTwoSites(t, func(s twoSites) {
 		dir := filepath.Join(s.t.TempDir(), "reports")
 		result := s.startMirror("--every", "1m", "--replace", "--to-dir", dir)

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // tokenMirror runs "skiff mirror" with a token file, from a node with a secret to a directory.
@@ -76,6 +77,7 @@ func (m *tokenMirror) start(flags []string) <-chan clitest.Result {
 }
 
 func TestMirrorWaitsForANewToken(t *testing.T) {
+	testmode.OnlyFull(t)
 	withTokenMirrors(t, func(t *testing.T, m *tokenMirror, flags []string) {
 		result := m.start(flags)
 		for _, step := range []func(){

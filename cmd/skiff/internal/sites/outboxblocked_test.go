@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/cmd/skiff/internal/clitest"
 	"github.com/skiffdb/skiff/internal/rpc/freeport"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/outbox"
 )
 
@@ -77,6 +78,7 @@ func TestOutboxReportsDamage(t *testing.T) {
 }
 
 func TestOutboxPutAtTestCluster(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "outbox")
 	addresses, err := freeport.Addresses(2)

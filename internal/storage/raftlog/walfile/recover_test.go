@@ -93,7 +93,7 @@ func forEachKindOfValue(t *testing.T, test func(f *tailFile, r *rand.Rand, value
 	ownCopy := payload.Kind{Name: "the same segment", New: func(r *rand.Rand, size int) []byte {
 		return append(make([]byte, r.IntN(frameHeader)), readFile(f.t, f.path())[:size]...)
 	}}
-	seeds := uint64(20)
+	seeds := testmode.Sample[uint64](4, 20)
 	if testmode.Deep() {
 		seeds = 200
 	}

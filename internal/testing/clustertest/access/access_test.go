@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // Every way to access a key requires permission for it, both for clients and for in-process
@@ -302,6 +303,7 @@ func TestPrepareRoles(t *testing.T) {
 // With access control enabled, a node without a certificate cannot become a member, even if
 // plaintext clients are accepted.
 func TestMembersNeedTLSWithAccessControl(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := clustertest.NewWithRoles(t, 3, nil)

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/access"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 var ownsOrders = skiff.Rights{Read: clustertest.Prefixes("order/"), Write: clustertest.Prefixes("order/")}
@@ -63,6 +64,7 @@ func wantDenied(t *testing.T, who string, db *skiff.DB, key, want string) {
 
 // A role has only its permissions, from the first moment, and without any admin.
 func TestRolesApplyWithoutAdmin(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, allowPlain := range []bool{false, true} {
 		clustertest.Bubble(t, func(t *testing.T) {
@@ -146,6 +148,7 @@ func TestGrantsDuringMigrationToTLS(t *testing.T) {
 }
 
 func TestDenialIsLoggedWithoutItsKey(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		var log lockedLog

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/mirror"
 	"github.com/skiffdb/skiff/queue"
@@ -33,6 +34,7 @@ func watchUntilError(ctx context.Context, db *skiff.DB, options ...skiff.WatchOp
 }
 
 func TestWatchEndsOnceEveryNodeRefuses(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		old, newest := secure.NewSecret(), secure.NewSecret()
@@ -62,6 +64,7 @@ func TestWatchEndsOnceEveryNodeRefuses(t *testing.T) {
 }
 
 func TestRefusedWatchEndsAlthoughANodeIsDown(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		old, newest := secure.NewSecret(), secure.NewSecret()
@@ -87,6 +90,7 @@ func TestRefusedWatchEndsAlthoughANodeIsDown(t *testing.T) {
 }
 
 func TestCachesAndMirrorsWaitForANewToken(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		old, newest := secure.NewSecret(), secure.NewSecret()
@@ -126,6 +130,7 @@ func TestCachesAndMirrorsWaitForANewToken(t *testing.T) {
 
 // Both loops are in a watch when the nodes begin to refuse their token.
 func TestWorkAndEveryWaitForANewToken(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		old, newest := secure.NewSecret(), secure.NewSecret()

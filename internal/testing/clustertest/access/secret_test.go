@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // secretCluster has three nodes, each with its own copy of the file of secrets.
@@ -69,6 +70,7 @@ func (c *secretCluster) wantAllServe(o skiff.DialOptions) {
 }
 
 func TestRotationOfTheSecret(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		old, newest := secure.NewSecret(), secure.NewSecret()
@@ -111,6 +113,7 @@ func TestRotationOfTheSecret(t *testing.T) {
 
 // A cluster moves from certificate files to a secret and back, with one node down at a time.
 func TestMigrationBetweenFilesAndSecret(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, memberName := range []string{"", "skiff"} {
 		clustertest.Bubble(t, func(t *testing.T) {
@@ -169,6 +172,7 @@ func TestMistakesWithASecret(t *testing.T) {
 }
 
 func TestVerdictShowsAnIncompleteRotation(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		old, newest := secure.NewSecret(), secure.NewSecret()

@@ -51,6 +51,7 @@ func TestTLS(t *testing.T) {
 // After a failed TLS handshake, both sides get an error that names the problem. The node warns
 // once, no matter how often the client retries.
 func TestRefusedWithTLS(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, test := range []struct {
 		name                     string
@@ -167,6 +168,7 @@ func plain(_, _ *clustertest.Authority, _ string) *skiff.TLS     { return nil }
 
 // TLS can be enabled on a running cluster with two rolling restarts: first optional, then required.
 func TestIntroduceTLS(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)
@@ -225,6 +227,7 @@ func TestIntroduceTLS(t *testing.T) {
 
 // Nodes pick up new certificates and a new CA without a restart.
 func TestReplaceCertificates(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		old, next := clustertest.NewAuthority(t), clustertest.NewAuthority(t)
@@ -460,6 +463,7 @@ func TestWarningBeforeCertificateExpires(t *testing.T) {
 // The cluster keeps working when its TLS port receives garbage, before or after the handshake. A
 // connection with an incomplete handshake is eventually closed.
 func TestGarbageOnTLSPort(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		a := clustertest.NewAuthority(t)

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/secure"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func startWithSecrets(t *testing.T, secrets ...string) *secretCluster {
@@ -44,6 +45,7 @@ func writeToken(t *testing.T, name, token string) string {
 }
 
 func TestTokenFileIsReread(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		old, newest := secure.NewSecret(), secure.NewSecret()
@@ -141,6 +143,7 @@ func caFileOf(t *testing.T, secrets ...string) string {
 
 // These clients verify the nodes by a CA file, so only the nodes can refuse their token.
 func TestNodesRefuseTheTokenOfADeletedSecret(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		old, newest := secure.NewSecret(), secure.NewSecret()
@@ -175,6 +178,7 @@ func TestNodesRefuseTheTokenOfADeletedSecret(t *testing.T) {
 }
 
 func TestAsTokenRefusesTheTokenOfADeletedSecret(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		old, newest := secure.NewSecret(), secure.NewSecret()

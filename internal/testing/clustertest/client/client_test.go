@@ -115,6 +115,7 @@ func TestClientSurvivesReplacementOfAllMembers(t *testing.T) {
 // the new cluster. Otherwise its keys would appear deleted, and its writes would go to the wrong
 // database.
 func TestClientOfFormerCluster(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, early := range map[string]bool{"a client": false, "a client from before the founding": true} {
 		t.Run(name, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -82,6 +83,7 @@ func TestViewsDoNotDelayAStopWithAShortDeadline(t *testing.T) {
 
 // Four callers keep scanning, each time for 200 ms, while each node restarts twice.
 func TestRollingRestartFailsNoScan(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

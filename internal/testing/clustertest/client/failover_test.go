@@ -126,6 +126,7 @@ func TestClientFailsOverFromFrozenNode(t *testing.T) {
 // TestClientDoesNotWaitForFrozenNode checks that a request to a frozen node is retried on another
 // node, and that later requests go there directly.
 func TestClientDoesNotWaitForFrozenNode(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, call := range map[string]func(db *skiff.DB) error{
 		"get": func(db *skiff.DB) error { _, err := db.Get([]byte("k"), nil); return err },

@@ -156,7 +156,6 @@ func (s adminScene) transferToAny() error {
 // node. The first copy arrives after the later calls have returned.
 func TestLateCopyUndoesNothing(t *testing.T) {
 	t.Parallel()
-	testmode.OnlyFull(t)
 	for name, calls := range map[string][]func(adminScene) error{
 		"Grant":              {adminScene.grant, adminScene.revoke},
 		"Revoke":             {adminScene.revoke, adminScene.grant},
@@ -173,6 +172,9 @@ func TestLateCopyUndoesNothing(t *testing.T) {
 		"Transfer to any":    {adminScene.transferToAny},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "Grant" {
+				testmode.OnlyFull(t)
+			}
 			eachAdminScene(t, func(s adminScene) {
 				if name == "Join" || name == "Leave" {
 					s.delayClientAfterTermRequest()
@@ -197,6 +199,7 @@ func TestLateCopyUndoesNothing(t *testing.T) {
 
 // The reply to a grant is lost. Before the retry, another admin revokes the permission.
 func TestRetryAfterLostReplyUndoesNothing(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	eachAdminScene(t, func(s adminScene) {
 		before := s.state()
@@ -239,6 +242,7 @@ func TestRetryAfterClosedConnectionUndoesNothing(t *testing.T) {
 
 // A transfer is refused, and then its target joins. The late copy would now succeed.
 func TestLateCopyOfARefusedChangeIsRefused(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	eachAdminScene(t, func(s adminScene) {
 		require.NoError(s.t, errors.Join(s.leave(), s.replaceDisk()))
@@ -256,6 +260,7 @@ func TestLateCopyOfARefusedChangeIsRefused(t *testing.T) {
 
 // The reply to a Leave is lost. Its member joins again, and then receives the retry.
 func TestRetriedLeaveDoesNotStopTheRejoinedMember(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	eachAdminScene(t, func(s adminScene) {
 		s.other = (s.leader + 2) % 4 // the client's second node

@@ -7,12 +7,14 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // HeartbeatTimeout can be changed by a rolling restart. A partitioned leader must not rely on its
 // lease for longer than its followers refuse to elect a new leader. Followers that restart with a
 // shorter timeout therefore still honor the longer timeout.
 func TestLeaseWithDifferentTimeouts(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	const long, short = 5 * time.Second, 500 * time.Millisecond
 	for _, restarted := range []string{"before", "while the leader is cut off"} {

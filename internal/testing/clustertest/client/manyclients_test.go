@@ -102,6 +102,7 @@ func TestGoroutinesPerIdleConnection(t *testing.T) {
 // TestClientsConnectToNewLeaderOverTime checks that clients spread their connections to the leader
 // over time. A client that writes only once does not connect to the leader at all.
 func TestClientsConnectToNewLeaderOverTime(t *testing.T) {
+	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		const clients = 100
 		c := clustertest.StartWithManualElections(t, 3, nil)

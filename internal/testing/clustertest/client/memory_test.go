@@ -139,6 +139,7 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 // exceed it, no matter how many groups they use. One group gets at most half, so clients of another
 // group still get their replies.
 func TestGroupsShareClientMemory(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -99,6 +100,9 @@ func TestTimedOutWriteOverwritesNothing(t *testing.T) {
 	t.Parallel()
 	for name, write := range orderedWrites {
 		t.Run(name, func(t *testing.T) {
+			if name != "put" {
+				testmode.OnlyFull(t)
+			}
 			eachWriterScene(t, func(s adminScene) {
 				require.NoError(s.t, write(s.ctx, s.db, func() {})) // opens the session
 				_ = timeOut(s.t, time.Second/4, func(ctx context.Context) error {
@@ -115,6 +119,7 @@ func TestTimedOutWriteOverwritesNothing(t *testing.T) {
 
 // A follower forwards two writes to a frozen leader, which then handles them concurrently.
 func TestTimedOutWriteOfANodeOverwritesNothing(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, write := range orderedWrites {
 		t.Run(name, func(t *testing.T) {
@@ -145,6 +150,7 @@ func TestTimedOutWriteOfANodeOverwritesNothing(t *testing.T) {
 
 // The retry comes from another process than the original write, which never arrives.
 func TestTimedOutRetryOverwritesNothing(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	eachWriterScene(t, func(s adminScene) {
 		origin := s.DB(s.other)
@@ -173,6 +179,7 @@ func TestTimedOutRetryOverwritesNothing(t *testing.T) {
 }
 
 func TestLateGrantUndoesNoRevoke(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, grantAndRevoke := range map[string]func(adminScene){
 		"after a timeout": func(s adminScene) {
@@ -203,6 +210,7 @@ func TestLateGrantUndoesNoRevoke(t *testing.T) {
 
 // The first copy of a Leave arrives after its member has joined again, and after an election.
 func TestLateLeaveAfterAnElectionRemovesNobody(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	eachAdminScene(t, func(s adminScene) {
 		s.delayClientAfterTermRequest()
@@ -223,6 +231,7 @@ func TestLateLeaveAfterAnElectionRemovesNobody(t *testing.T) {
 // Full disks refuse a new session, and an admin's client may have none yet. A late copy of a grant
 // without a session could undo a revocation.
 func TestOnlyRemovalsGoWithoutASession(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	eachAdminScene(t, func(s adminScene) {
 		for _, i := range s.Members() {

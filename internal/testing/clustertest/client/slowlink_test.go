@@ -21,6 +21,7 @@ import (
 // the timeout, on any link that is fast enough for a single entry. raft itself limits only the
 // number of entries per message.
 func TestFollowerOnSlowLinkCatchesUp(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.InMemory = true })

@@ -14,11 +14,13 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // At 96 kbit/s, one write of 128 KiB takes longer than a connection's write timeout of 10 s.
 // crypto/tls does not allow another write after a timeout.
 func TestLargeMessagesOnSlowLinkWithTLS(t *testing.T) {
+	testmode.OnlyFull(t)
 	const bandwidth = 96_000 / 8
 	key, value := []byte("large"), make([]byte, 768<<10)
 	_, _ = rand.Read(value) // never fails

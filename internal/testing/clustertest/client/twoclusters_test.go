@@ -270,6 +270,7 @@ func recoveredCluster(t *testing.T) (c *clustertest.Cluster, value string) {
 // An operator has recovered all three directories, and starts all nodes at once. The result is
 // three single-node clusters. No node accepts writes until the other two are gone.
 func TestRecoveredNodesStartTogether(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, value := recoveredCluster(t)
@@ -302,6 +303,7 @@ func TestRecoveredNodesStartTogether(t *testing.T) {
 // Three recovered nodes start in sequence. The first node becomes the cluster, and the other two
 // accept no writes.
 func TestRecoveredNodesStartInSequence(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, value := recoveredCluster(t)
@@ -359,6 +361,7 @@ func TestRecoveredNodesJoinEachOther(t *testing.T) {
 // Two recovered nodes start while they are partitioned. After the partition heals, both emit a
 // warning.
 func TestRecoveredNodesMeetLater(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := recoveredCluster(t)
@@ -423,6 +426,7 @@ func TestRecoveredNodeRestarts(t *testing.T) {
 // If the recovered node that accepted writes is permanently lost, an operator can continue with
 // another node, as that node's error advises.
 func TestRecoveredNodeIsLost(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := recoveredCluster(t)
@@ -453,6 +457,7 @@ func TestRecoveredNodeIsLost(t *testing.T) {
 // A recovered node refuses to serve if it finds another recovered node whose cluster has since
 // grown.
 func TestRecoveredNodeFindsGrownCluster(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := recoveredCluster(t)

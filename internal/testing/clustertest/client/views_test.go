@@ -25,6 +25,7 @@ import (
 // TestIdleViewsTimeOut checks that a node closes a client's idle read views, which would keep
 // overwritten data on disk. Later reads return the reason. A slow reader is not interrupted.
 func TestIdleViewsTimeOut(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const timeout, keys = time.Minute, 30
@@ -120,6 +121,7 @@ func TestClientIteratorMoves(t *testing.T) {
 // TestClientIteratorSeeks checks that a seek fetches little more than it needs, even after a long scan.
 // A seek within the buffered pairs sends no request, but keeps the view open.
 func TestClientIteratorSeeks(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const timeout, keys = time.Minute, 4000

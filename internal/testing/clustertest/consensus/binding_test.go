@@ -8,6 +8,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A live leader that its followers reject looks like a dead process. Either it has no lease, or they
@@ -51,6 +52,7 @@ func TestRejectedLeaderServesNoStaleLeaseRead(t *testing.T) {
 }
 
 func TestOnlyTheFirstLeaseReadOfATermNeedsARoundTrip(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newLAN(t, 3)

@@ -39,6 +39,7 @@ func putOnce(clients []*skiff.DB) (wait func() []error) {
 
 // raft pipelines one full request per write or CommitTimeout. The rest of a burst must not wait.
 func TestManySmallWritesDoNotWaitForTimer(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 50 * time.Millisecond

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -176,6 +177,7 @@ func TestAllGroupsReplaceACrashedLeaderAtOnce(t *testing.T) {
 // While a majority can hear the leader, or the signs of a crash are incomplete, no member even
 // becomes a candidate.
 func TestDisturbancesAreNoCrash(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	const ms = time.Millisecond
 	resetAndFailDials := func(err error) func(*lan) {

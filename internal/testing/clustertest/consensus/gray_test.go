@@ -67,6 +67,7 @@ func TestLeaderWithSmallMTUStepsDown(t *testing.T) {
 // The heartbeats for linearizable reads are acknowledged like chunks of entries, but must not count
 // as replication progress.
 func TestLeaderWithSmallMTUStepsDownDespiteReads(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, pause := range []time.Duration{50 * time.Millisecond, time.Millisecond} { // with and without probe connections
 		synctest.Test(t, func(t *testing.T) {
@@ -92,6 +93,7 @@ func TestLeaderWithSmallMTUStepsDownDespiteReads(t *testing.T) {
 // A leader that has stepped aside gives the other nodes time for several elections, because they
 // may split their votes. If they still have no leader, it campaigns again.
 func TestLeaderThatSteppedAsideWaitsForSuccessor(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, tc := range []struct {
 		name      string
@@ -178,6 +180,7 @@ func TestLeadersStepDownOnceAMinute(t *testing.T) {
 // A slow link counts as progress: one entry takes half a minute, but its chunks are acknowledged
 // continuously.
 func TestSlowLinkIsProgress(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.HeartbeatTimeout = 2 * time.Second }))
@@ -194,6 +197,7 @@ func TestSlowLinkIsProgress(t *testing.T) {
 // A follower with a hung disk reports that it is not ready, so that a rolling restart does not
 // count on it.
 func TestFollowerWithHungDiskIsNotReady(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

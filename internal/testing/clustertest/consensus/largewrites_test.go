@@ -40,6 +40,7 @@ func startBurst(t *testing.T, db *skiff.DB) (wait func() []error) {
 // No part of a burst may wait for raft's next periodic AppendEntries, which is due after 100 ms or
 // more.
 func TestLargeWritesDoNotWaitForTimer(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 50 * time.Millisecond

@@ -10,12 +10,14 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // Replies from nonvoters do not confirm leadership, because a new leader can be elected without
 // them. Here the old leader, whose clock has stopped, is partitioned together with two nonvoters.
 // Counting them would give it three of five nodes.
 func TestNonvotersDoNotCountForLease(t *testing.T) {
+	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithFixedLeader(t, clustertest.OnlyFirst(func(s *clustertest.Start) {
 			s.HeartbeatTimeout, s.LeaderLease, s.RPCTimeout = time.Minute, time.Second, time.Minute

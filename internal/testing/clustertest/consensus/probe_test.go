@@ -12,6 +12,7 @@ import (
 
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -117,6 +118,7 @@ func reads(t *testing.T, c *skifftest.Cluster, node, n int) time.Duration {
 // A busy leader of five nodes needs replies from two followers for each read. One reply is not
 // enough.
 func TestProbesNeedAMajority(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, options := range map[string][]skifftest.Option{"plain": nil, "TLS": {skifftest.WithTLS()}} {
 		t.Run(name, func(t *testing.T) {
@@ -146,6 +148,7 @@ func TestProbesNeedAMajority(t *testing.T) {
 // Probes to distant followers time out. That may slow down only a few reads, and must never cost a
 // second round trip.
 func TestProbesWithDistantFollowers(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	const near, far = 50 * time.Microsecond, 4 * time.Millisecond
 	for name, delays := range map[string][2]time.Duration{"one": {near, far}, "both": {far, far}} {

@@ -101,6 +101,7 @@ func interruptSnapshotTransfer(c *clustertest.Inspected) {
 // A failed election can leave a follower in a later term. It then refuses the leader's snapshot. The
 // leader must step down, although it has no entries left that the follower could reject.
 func TestReturningFollowerInLaterTermGetsSnapshot(t *testing.T) {
+	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithFixedLeader(t, func(_ int, s *clustertest.Start) { s.TrailingLogs, s.TrailingBytes = 1, 1 })
 		leader, follower := c.Nodes[0], c.Nodes[2]
@@ -163,6 +164,7 @@ func TestNoRetryForUnreachablePeer(t *testing.T) {
 
 // A leadership transfer to an unreachable peer fails immediately, and writes continue.
 func TestTransferLeadershipToUnreachablePeer(t *testing.T) {
+	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithFixedLeader(t, nil)
 		c.Net.Partition(c.Addrs, c.Addrs[:2])

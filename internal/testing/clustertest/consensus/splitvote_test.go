@@ -13,6 +13,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // voteDelay stands for the syncs of a candidate's term and vote, which take no time on a fake clock.
@@ -57,6 +58,7 @@ func (c slowVoteConn) Write(b []byte) (int, error) {
 // The leader of five crashes when only the second voter in turn has its last entry. That voter refuses
 // the first candidate, which wins the pre-vote without it. It must not campaign as well.
 func TestFiveVotersDoNotSplitTheVote(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newLAN(t, 5)

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -67,6 +68,7 @@ func TestStalledVoterIsReported(t *testing.T) {
 
 // A follower that needs a minute for one entry is slow, but not stalled. Nor is one that is down.
 func TestSlowOrDeadVoterIsNotStalled(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startLedByFirst(t, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Timing = skiff.Timing{} }))
@@ -93,6 +95,7 @@ func TestSlowOrDeadVoterIsNotStalled(t *testing.T) {
 
 // A voter that receives a snapshot is not stalled, but cannot help to commit either.
 func TestVoterThatReceivesSnapshotIsNotReached(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startLedByFirst(t, skifftest.WithOptions(func(_ int, o *skiff.Options) {
@@ -121,6 +124,7 @@ func TestVoterThatReceivesSnapshotIsNotReached(t *testing.T) {
 // Leave does not make the quorum depend on a stalled voter, even before the leader has noticed the
 // stall. The stalled voter itself can be removed.
 func TestLeaveKeepsQuorumOfVotersThatStore(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, stall := range stalls {
 		for role, leaving := range map[string]int{"leader": 0, "follower": 1} {
@@ -177,6 +181,7 @@ func startWithLaggingVoter(t *testing.T, leaveOnStop bool) *skifftest.Cluster {
 
 // A stopping voter cannot wait for a lagging one. It would remain as a member that never returns.
 func TestLeaveOnStopDoesNotWaitForLaggingVoter(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startWithLaggingVoter(t, true)
@@ -193,6 +198,7 @@ func TestLeaveOnStopDoesNotWaitForLaggingVoter(t *testing.T) {
 
 // While Leave waits for a lagging voter, writes commit, and that voter can be removed.
 func TestWaitingLeaveBlocksNoOtherChange(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := startWithLaggingVoter(t, false)

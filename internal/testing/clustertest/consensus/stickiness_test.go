@@ -72,6 +72,7 @@ func TestFirstCandidateIsElected(t *testing.T) {
 // A partitioned node that returns does not depose the leader, even though its election timeout has
 // expired. The other nodes refuse to vote for it.
 func TestReturningNodeDoesNotDeposeLeader(t *testing.T) {
+	testmode.OnlyFull(t)
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.StartWithFixedLeader(t, nil)
 		c.EndHeartbeats()

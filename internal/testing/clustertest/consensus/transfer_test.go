@@ -20,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // During a leadership transfer, the leader waits for slow replies without busy-polling. If it
@@ -44,6 +45,7 @@ func TestTransferLeadershipOnSlowNetwork(t *testing.T) {
 // after the request to campaign, the target would lose the election, and the cluster would have no
 // leader for an election timeout.
 func TestTransferLeadershipWithQueuedWrite(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, log := newHeld(t, 3)

@@ -12,11 +12,13 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 // A follower's request confirms the leader only if the two are a majority of the voters.
 func TestVouchingNeedsAMajority(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, voters := range map[string]int{"a nonvoter": 3, "two of four": 4, "two of five": 5} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -25,6 +26,7 @@ import (
 func largeText(word string) []byte { return bytes.Repeat([]byte(word+" "), 40_000/len(word)) }
 
 func TestAllReadersSeeThePlainValue(t *testing.T) {
+	testmode.OnlyFull(t)
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		ctx := t.Context()
 		want := func(reader string, got, want []byte) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/lock"
 )
 
@@ -183,6 +184,7 @@ func callsWithContext(db *skiff.DB, n *skiff.Node, peer string) map[string]func(
 // If a call fails because its context is done, the error matches both the context's cause and its
 // Err. The error matches ErrNoLeader only if the call had time to wait for a leader.
 func TestErrorsMatchTheirContext(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.InMemory)

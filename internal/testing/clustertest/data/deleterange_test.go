@@ -93,6 +93,7 @@ func TestDeleteRange(t *testing.T) {
 // If a key does not fit into one of DeleteRange's batches, DeleteRange must not report success
 // while part of the range remains.
 func TestDeleteRangeLargeKey(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, test := range []struct {
 		name        string
@@ -302,6 +303,7 @@ func TestRepeatedDeleteRangeWaitsForTheCommitLevel(t *testing.T) {
 
 // Every transaction conflicts. Each first timeout suffices for a plain batch, but not for a conflict too.
 func TestDeleteRangeOfABusyRangeKeepsItsDeadline(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	t.Run("distant client", func(t *testing.T) {
 		deleteBusyRange(t, time.Second, func(c *skifftest.Cluster, _ int) *skiff.DB {
@@ -357,6 +359,7 @@ func deleteBusyRange(t *testing.T, firstTimeout time.Duration, prepare func(c *s
 
 // Each large batch empties the record of recent writes, so no condition on a range can be checked.
 func TestDeleteRangeBesideABulkLoadKeepsItsDeadline(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)

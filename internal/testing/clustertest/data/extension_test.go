@@ -375,6 +375,7 @@ func TestOwners(t *testing.T) {
 
 // TestOwnersAreKept checks that prefix owners survive restarts and snapshot transfers.
 func TestOwnersAreKept(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		l := clustertest.NewLaggard(t, 1<<20, func(o *skiff.Options) {})

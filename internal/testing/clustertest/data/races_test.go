@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // races lists pairs of a read in a transaction and a concurrent write by another client, and
@@ -62,6 +63,7 @@ var races = []struct {
 }
 
 func TestTransactionConflicts(t *testing.T) {
+	testmode.OnlyFull(t)
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, c *clustertest.Cluster, db *skiff.DB) {
 		for _, race := range races {
 			func() {

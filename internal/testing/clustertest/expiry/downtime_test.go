@@ -40,6 +40,7 @@ func setAllClocks(c *skifftest.Cluster, offset time.Duration) {
 // A key's TTL counts the time without a leader. An explicit lease does not, since its holder could
 // not renew it.
 func TestTTLCountsDowntime(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, down := range map[string]func(*skifftest.Cluster, time.Duration){
 		"all members are down": func(c *skifftest.Cluster, d time.Duration) { outage(c, d, 0, 1, 2) },
 		"there is no quorum":   loseQuorum,

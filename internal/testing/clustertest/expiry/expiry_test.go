@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -24,6 +25,9 @@ var key = []byte("session/1")
 func onEachHandle(t *testing.T, test func(*testing.T, *skifftest.Cluster, *skiff.DB)) {
 	for _, kind := range []string{"follower", "client"} {
 		t.Run(kind, func(t *testing.T) {
+			if kind == "follower" {
+				testmode.OnlyFull(t)
+			}
 			clustertest.Bubble(t, func(t *testing.T) {
 				c := skifftest.New(t, 3)
 				db := c.DB((c.WaitLeader() + 1) % 3)
@@ -177,6 +181,7 @@ func TestKeepTTLRefusesAbsentKeys(t *testing.T) {
 
 // A counter that is rewritten all the time must expire, and must not delay the others of its lease.
 func TestHotKeyExpires(t *testing.T) {
+	testmode.OnlyFull(t)
 	onEachHandle(t, func(t *testing.T, c *skifftest.Cluster, db *skiff.DB) {
 		c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond})
 		require.NoError(t, db.WithTTL(time.Second).Write(batchOf("cold", string(key)), nil))

@@ -8,12 +8,14 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
 
 // The cluster deletes a row with a deadline once both its own clock and the writer's have reached it.
 func TestRowOutlivesAWrongClock(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, test := range []struct {
 		writerAhead, lifetime time.Duration
 	}{

@@ -6,10 +6,12 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // Each case stops one voter, and looks at its warnings.
 func TestWarningsOfStoppingVoter(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, test := range map[string]struct {
 		pods            int
 		stateful, leave bool

@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // restart stops the nodes of a machine, and opens its port anew. Unlike the first port at a simulated
@@ -74,6 +75,7 @@ func TestWipedGroupDoesNotBootstrap(t *testing.T) {
 // Each machine restarts in turn with one more group, while the old group keeps serving. If a machine
 // is down, the others are the initial members, and it joins later.
 func TestAddGroupByRollingRestarts(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, test := range []struct{ machines, running int }{{3, 3}, {5, 4}} {
 		t.Run(fmt.Sprint(test.running, " of ", test.machines), func(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // TestAllocations limits the allocations of hot paths. Unlike durations, allocations do not depend
@@ -20,7 +21,10 @@ import (
 // concurrency, operations share rounds of messages. The synctest bubble keeps heartbeats out of the
 // measurement, even on a busy machine. A get on the leader includes the reply of one follower, or
 // of two if both are slow (as with -race).
-func TestAllocations(t *testing.T) { clustertest.Bubble(t, testAllocations) }
+func TestAllocations(t *testing.T) {
+	testmode.OnlyFull(t)
+	clustertest.Bubble(t, testAllocations)
+}
 
 func testAllocations(t *testing.T) {
 	c := clustertest.New(t, 3, func(o *skiff.Options) {

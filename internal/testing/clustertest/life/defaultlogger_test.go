@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // These tests replace slog.Default, so they do not run in parallel.
@@ -64,6 +65,7 @@ func TestWaitingNodeSaysWhyByDefault(t *testing.T) {
 }
 
 func TestHealthyClusterLogsNothingByDefault(t *testing.T) {
+	testmode.OnlyFull(t)
 	random := rand.New(rand.NewPCG(clustertest.Seed(t), 0))
 	for range 4 {
 		clustertest.Bubble(t, func(t *testing.T) {

@@ -24,6 +24,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A node that cannot write to its state store stops itself with an error. The other nodes continue,
@@ -149,6 +150,7 @@ func attack(c *clustertest.Cluster, victim int, kind wire.Kind, payload []byte, 
 
 // Random bytes after a valid preface do no harm.
 func TestRandomBytesFromPeer(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		seed := clustertest.Seed(t)

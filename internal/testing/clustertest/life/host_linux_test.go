@@ -92,6 +92,7 @@ func TestStatsNeedsNoDescriptor(t *testing.T) {
 
 // A daemon starts its node as root, waits until it has caught up, and becomes the directory's owner.
 func TestDropRoot(t *testing.T) {
+	testmode.OnlyFull(t)
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -57,6 +58,7 @@ func logOf(t *testing.T, scenario func(*testing.T, *skifftest.Cluster)) []string
 
 // Parsers keep only the last value of a repeated key, or refuse the line.
 func TestKeysOfLogRecordsAreUnique(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, line := range logOf(t, func(_ *testing.T, c *skifftest.Cluster) { c.Kill(c.WaitLeader()); c.Shake(5 * time.Second) }) {
 		decoder := json.NewDecoder(strings.NewReader(line))

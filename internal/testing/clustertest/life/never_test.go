@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/mirror"
@@ -60,6 +61,7 @@ func wantWorking(t *testing.T, ctx context.Context, db *skiff.DB, options ...ski
 }
 
 func TestNodeOptionsOfNever(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, field := range durationFields(reflect.TypeFor[skiff.Options]()) {
 		t.Run(name, func(t *testing.T) {

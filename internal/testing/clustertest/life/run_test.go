@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // After the signal, the function can still write. Then the node leaves, which needs a new context.
@@ -57,6 +58,7 @@ func TestRunOnlyLogsTheVoteThatStays(t *testing.T) {
 }
 
 func TestRunResult(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	errOwn := errors.New("the function's own error")
 	leave := func(ctx context.Context, node *skiff.Node, _ string) error { return node.Leave(ctx, node.Address()) }

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/discover"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // removable is the node that these tests remove. It has joined a cluster of three.
@@ -21,6 +22,7 @@ const removable = 3
 // Run asks for a restart only if that makes the node a member again, and the removal may be
 // unintended.
 func TestRunAfterRemoval(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		remove  func(t *testing.T, c *clustertest.Cluster) error // returns the result of the Run that notices it
@@ -70,6 +72,7 @@ func TestRunAfterRemoval(t *testing.T) {
 // A nonvoter that starts without the option Nonvoter asks for its promotion. If it was removed
 // meanwhile, the leader refuses that long before the node would notice its removal.
 func TestRunOfRemovedNonvoterThatWantsAVote(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clusterWithRemovable(t, withNonvoter)

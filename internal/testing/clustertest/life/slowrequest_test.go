@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A write that waits for a leader causes a SlowRequest event that attributes the time to that wait.
@@ -50,6 +51,7 @@ func TestSlowRequestWithoutLeader(t *testing.T) {
 // On high-latency links, writes wait for the commit. Only a few are reported, each with the count
 // of unreported slow requests.
 func TestSlowRequestsAreReportedRarely(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout, o.RPCTimeout = 20*time.Second, 30*time.Second })
@@ -113,6 +115,7 @@ func TestSlowRequestThatFails(t *testing.T) {
 // Stats omit a slow request's error, because it may name a key that the reader of the statistics
 // has no permission for.
 func TestStatsOmitSlowRequestError(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.SlowRequest = time.Millisecond })

@@ -73,6 +73,7 @@ func gated(t *testing.T) (c *clustertest.Cluster, transport, log *gate) {
 // Stop returns when its context expires, no matter which component hangs. The remaining components
 // are closed in the background once the hang clears.
 func TestStopReturnsWithItsContext(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, test := range []struct {
 		name   string

@@ -13,6 +13,7 @@ import (
 	"github.com/skiffdb/skiff/cache"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/mirror"
@@ -232,6 +233,7 @@ func TestMethodsOfStoppedNode(t *testing.T) {
 
 // Mirrors and links have no Close. They run until their context is done, or a DB is closed.
 func TestMirrorsAndLinksStopWithAClosedDB(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, run := range map[string]func(ctx context.Context, db, other *skiff.DB) error{
 		"source of a mirror": func(ctx context.Context, db, other *skiff.DB) error {
 			return mirror.Run(ctx, db, mirror.Cluster(other), mirror.Options{})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/table"
 )
@@ -92,6 +93,9 @@ func forEachHandle(t *testing.T, test func(*fixture)) {
 	for _, h := range handles {
 		for _, via := range []string{"node", "client"} {
 			t.Run(h.name+"/"+via, func(t *testing.T) {
+				if h.name != "plain" && h.name != "StaleReads" && h.name != "As reader" {
+					testmode.OnlyFull(t)
+				}
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) { test(newFixture(t, h, via == "client")) })
 			})

@@ -21,6 +21,7 @@ import (
 // A node that restarts without its data becomes a full member again by itself. The cluster then
 // tolerates the loss of another node.
 func TestLostDisk(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, role := range []string{"leader", "follower"} {
 		for _, store := range []skiff.LogStore{skiff.LogStoreBolt, skiff.LogStoreWAL, ""} {
@@ -100,6 +101,7 @@ func TestLostDiskLosesNothing(t *testing.T) {
 // A wiped node may be killed again before it has caught up. It then has a Raft log, but still must
 // not vote.
 func TestLostDiskAndKilledAgain(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
@@ -176,6 +178,7 @@ func TestLateInitialMemberHadNoData(t *testing.T) {
 // still follow and vote for the new incarnation. Otherwise it would never receive the entry that
 // admits it.
 func TestReturningMemberFollowsReadmittedLeader(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 5, func(o *skiff.Options) {
@@ -307,6 +310,7 @@ func TestSecondProcessAtAddressIsRefused(t *testing.T) {
 // first process is fenced: its acknowledgements no longer count for the member. It learns the
 // reason regardless of which node leads.
 func TestFirstProcessAtAddressIsReplaced(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	t.Run("another one leads", func(t *testing.T) {
 		t.Parallel()

@@ -14,10 +14,12 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // Three nodes that list each other bootstrap one cluster, in whatever order they start.
 func TestFirstStartInAnyOrder(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, order := range [][]int{{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}} {
 		t.Run(fmt.Sprint(order), func(t *testing.T) {
@@ -111,6 +113,7 @@ func TestFirstStartLongAfterTheOthers(t *testing.T) {
 
 // A node may be killed and restarted at any point of the bootstrap.
 func TestRestartDuringBootstrap(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)
@@ -232,6 +235,7 @@ func TestNotMember(t *testing.T) {
 
 // After the first start the membership is in the Raft log, and Options.Peers is ignored.
 func TestStoredMembershipOverridesPeers(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
@@ -371,6 +375,7 @@ func TestClientStaysWithItsCluster(t *testing.T) {
 // cluster ID. During the partition a new node joins and becomes the leader. The initial member must
 // become ready after the partition heals, although that leader is not among its initial members.
 func TestLateInitialMember(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for round := range 3 { // not every round hits the window
 		t.Run(fmt.Sprint(round), func(t *testing.T) {

@@ -40,15 +40,17 @@ const (
 // The method for each call states what else holds. A seed fixes the steps, but not the order of the
 // goroutines, so a failure may need several runs to recur.
 func TestContractOfCalls(t *testing.T) {
-	testmode.OnlyFull(t)
 	t.Parallel()
 	for seed := *contractSeed; seed < *contractSeed+*contractSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			if seed != *contractSeed {
+				testmode.OnlyFull(t)
+			}
 			synctest.Test(t, func(t *testing.T) {
 				c := skifftest.New(t, 3, skifftest.WithSeed(seed))
 				random := rand.New(rand.NewPCG(seed, 0))
 
-				for n := 0; n < 10 && !t.Failed(); n++ {
+				for n := 0; n < testmode.Sample(3, 10) && !t.Failed(); n++ {
 					r := round{Cluster: c, t: t, random: random, isolated: -1}
 					r.run()
 				}

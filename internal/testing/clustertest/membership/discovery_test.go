@@ -44,6 +44,7 @@ func wantNotReady(t *testing.T, c *clustertest.Cluster, why string) {
 // Two nodes start with wiped disks while the node with the data is down. They wait for that node.
 // Then they wait for an operator, because a majority has lost its data.
 func TestWipedMajorityDoesNotBootstrap(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)
@@ -83,6 +84,7 @@ func TestWipedMajorityDoesNotBootstrap(t *testing.T) {
 // All nodes use the same options. The nodes listed in Peers bootstrap the cluster, and the other
 // nodes join it.
 func TestOneConfigurationForAll(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 5, nil)
@@ -114,6 +116,7 @@ func TestOneConfigurationForAll(t *testing.T) {
 // Nodes that find each other only through discovery bootstrap a cluster. Later nodes join it, and
 // so does a node that has lost its disk.
 func TestDiscoveredNodesBootstrap(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 5, nil)
@@ -474,6 +477,7 @@ func (s *source) Discover(context.Context) ([]string, error) {
 // Discovery briefly returns a member of another cluster that has no leader. The node that saw this
 // result keeps waiting to join that cluster, and all nodes report that it must be restarted.
 func TestDiscoveryBrieflyReturnsWrongAddress(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 5, nil)
@@ -526,6 +530,7 @@ func (s silentTransport) Dial(ctx context.Context, to multiaddr.Multiaddr) (net.
 // A node finds the live address even if a hundred unresponsive addresses precede it in the
 // discovery result.
 func TestManyDeadAddresses(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
@@ -649,6 +654,7 @@ func TestAdviceAfterBootstrapAgreement(t *testing.T) {
 // Two nodes have agreed to different lists of initial members, and one list can still be
 // bootstrapped. The remaining node joins that cluster.
 func TestConflictingBootstrapAgreements(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := withAgreed(t, map[int][]int{0: {0, 1, 2}, 1: {1, 2, 3}})

@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/wire"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // discoverAll makes a node find all nodes of c, and bootstrap a cluster if it finds none.
@@ -85,6 +86,7 @@ func TestBootstrapOfFullNode(t *testing.T) {
 // The cluster accepts the new node as a client, but not as a member: its certificate lacks the
 // member name. The node keeps waiting while its source fails.
 func TestNoBootstrapBesideClusterThatRefusesAMember(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		ca, c := clustertest.NewAuthority(t), clustertest.Prepare(t, 2, nil)
@@ -189,6 +191,7 @@ func TestDiscoveredAddressWithoutHandshake(t *testing.T) {
 // A new node has a certificate of another CA than the cluster's. It waits, whichever side rejects
 // the other's certificate.
 func TestDiscoveryAcrossAuthorities(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	start := func(t *testing.T, trustsCluster bool, change func(*clustertest.Cluster, *skiff.Options)) *clustertest.Cluster {
 		old, next := clustertest.NewAuthority(t), clustertest.NewAuthority(t)

@@ -143,6 +143,7 @@ func TestStaleReadsWaitForTheFirstCopy(t *testing.T) {
 }
 
 func TestStaleReadsNeedNoQuorumAtANewAddress(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, relocate := range []bool{false, true} {
 		clustertest.Bubble(t, func(t *testing.T) {
@@ -171,6 +172,7 @@ func TestStaleReadsNeedNoQuorumAtANewAddress(t *testing.T) {
 // During the first copy, statistics need no leader, and abandoned stale reads do not block a client's
 // connection.
 func TestCopyingNodeStaysResponsive(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := withReadReplica(t)
@@ -195,6 +197,7 @@ func TestCopyingNodeStaysResponsive(t *testing.T) {
 
 // The replica may have newer writes than the backup, so it keeps running.
 func TestReadReplicaOfAReplacedClusterAsksToBeReplaced(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)

@@ -8,6 +8,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // These tests mix in-memory members with members that have disks.
@@ -27,6 +28,7 @@ func joinOnStartup(c *clustertest.Cluster, inMemory bool) int {
 }
 
 func TestRestartOfInMemoryNodeKeepsTheQuorum(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, policy := range map[string]skiff.Placement{"without a policy": {}, "with a policy": {Voters: 3}} {
 		t.Run(name, func(t *testing.T) {
@@ -80,6 +82,7 @@ func TestInMemoryLeaderKnowsOfVoterWithDisk(t *testing.T) {
 
 // The in-memory standby comes first in the policy's order, so the policy must not even choose it.
 func TestPolicyReplacesVoterByStandbyWithDisk(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.Placement = skiff.Placement{Voters: 3} })
@@ -103,6 +106,7 @@ func TestPolicyReplacesVoterByStandbyWithDisk(t *testing.T) {
 
 // An in-memory member keeps its stored role while Peers does not list it as a standby.
 func TestInMemoryStandbyIsPromotedOnceNoVoterHasADisk(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, func(o *skiff.Options) { o.Placement = skiff.Placement{Voters: 3} })

@@ -101,6 +101,7 @@ func TestLeaveOnStopBesideWeakenedVoters(t *testing.T) {
 }
 
 func TestLeaderEndsNoWeakeningWithoutNeed(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, act := range map[string]func(c *clustertest.Cluster, leader, other int){
 		"it leaves, but does not stop": func(c *clustertest.Cluster, leader, _ int) {

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 func defaultTiming(o *skiff.Options) { o.Timing = skiff.Timing{} }
@@ -62,6 +63,9 @@ func TestWipedInitialMembersDoNotBootstrap(t *testing.T) {
 	} {
 		for _, down := range []time.Duration{0, 10 * time.Minute} {
 			t.Run(test.name+" after "+down.String(), func(t *testing.T) {
+				if down > 0 || test.initial > 1 {
+					testmode.OnlyFull(t)
+				}
 				clustertest.Bubble(t, func(t *testing.T) {
 					c := grow(t, test.initial, test.voters, test.replicas)
 					for i := range test.initial {
@@ -91,6 +95,7 @@ func TestWipedInitialMembersDoNotBootstrap(t *testing.T) {
 
 // Both ways out of the refusal work.
 func TestRefusedNodeFollowsTheAdvice(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	refuse := func(t *testing.T) *clustertest.Cluster {
 		c := grow(t, 1, 2, 0)
@@ -124,6 +129,7 @@ func TestRefusedNodeFollowsTheAdvice(t *testing.T) {
 // The leader that has called a wiped first node loses its disk too, and asks that node to add it.
 // The last member's first call arrives a second later.
 func TestCallerLosesItsDiskToo(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := grow(t, 1, 2, 0)
@@ -159,6 +165,7 @@ func missCalls(t *testing.T, c *clustertest.Cluster) {
 // A wiped first node has missed the calls. It stops at the next one, and does not serve after a
 // restart either.
 func TestSecondClusterOfOneStops(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, test := range []struct {
 		name             string
@@ -202,6 +209,7 @@ func TestSecondClusterOfOneStops(t *testing.T) {
 
 // No foreign cluster can stop a node whose cluster has had a second member.
 func TestClusterThatGrewIgnoresCalls(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := grow(t, 1, 2, 0)
@@ -223,6 +231,7 @@ func TestClusterThatGrewIgnoresCalls(t *testing.T) {
 
 // Strangers that name a node by mistake neither keep it from bootstrapping, nor stop it.
 func TestStrangersDoNotStopAClusterOfOne(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 1, defaultTiming)
@@ -278,6 +287,7 @@ func (f failOnLog) Write(line []byte) (int, error) {
 
 // Members that start seconds apart log no warning, in the first start and in the next.
 func TestHealthyStartLogsNoWarning(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, size := range []int{1, 3, 5} {
 		for _, apart := range []time.Duration{0, time.Second} {

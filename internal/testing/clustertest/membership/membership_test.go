@@ -19,6 +19,7 @@ import (
 // A cluster grows from one node to five during writes. Each node is added through another member,
 // and at the end the first node is not needed any more.
 func TestGrowFromOneToFive(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, store := range []skiff.LogStore{skiff.LogStoreBolt, skiff.LogStoreWAL} {
 		t.Run(string(store), func(t *testing.T) {
@@ -190,6 +191,7 @@ func TestJoinAgainAndAtOnce(t *testing.T) {
 // If ctx is canceled before a new node has caught up, the node stays a nonvoter, and Join can be
 // called again.
 func TestInterruptedJoinContinues(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, nil)
@@ -270,6 +272,7 @@ func TestLeave(t *testing.T) {
 
 // A removal that would cost the quorum is refused unless forced.
 func TestLeaveRefused(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	t.Run("the only voter", func(t *testing.T) {
 		clustertest.Bubble(t, func(t *testing.T) {
@@ -342,6 +345,7 @@ func TestLeaveBeforeStart(t *testing.T) {
 // A node that was removed while it was down notices that after its restart. It does not join again
 // by itself, but can be added again.
 func TestRemovedWhileStopped(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) {

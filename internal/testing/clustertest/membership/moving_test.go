@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A member that restarts at a new address with its data and MovedFrom stays the same member.
@@ -89,6 +90,7 @@ func TestMoveToAnAddressThatWasUsed(t *testing.T) {
 
 // The only voter can move without help from another voter. It keeps its nonvoters.
 func TestMoveOnlyMember(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, store := range []skiff.LogStore{skiff.LogStoreBolt, skiff.LogStoreWAL} {
 		for _, how := range []string{"stopped", "killed"} {

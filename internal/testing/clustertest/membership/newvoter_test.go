@@ -18,6 +18,7 @@ import (
 // in the candidate's log applies (Ongaro's thesis, section 4.1). Otherwise a cluster with three of
 // four members up could stay without a leader.
 func TestReturningMemberVotesForNewVoter(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, before := range map[string]func(c *clustertest.Cluster, leader, added int){
 		"unknown to it": func(*clustertest.Cluster, int, int) {},

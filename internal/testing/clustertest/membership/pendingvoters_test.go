@@ -8,6 +8,7 @@ import (
 	"github.com/skiffdb/skiff/internal/rpc/address"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // container starts a node like an ephemeral container: with a new address, an empty disk, and Join.
@@ -21,6 +22,7 @@ func container(c *clustertest.Cluster) (i int) {
 // Containers repeatedly join and die. Promotions stop before the dead voters would cost the three
 // healthy members their quorum. A pending voter is promoted once a dead voter has been removed.
 func TestDeadContainersDoNotTakeTheQuorum(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
@@ -64,6 +66,7 @@ func waitingContainer(t *testing.T, change func(*skiff.Options)) (c *clustertest
 }
 
 func TestPendingVoterIsPromotedWhenAllRespond(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, i := waitingContainer(t, nil)
@@ -79,6 +82,7 @@ func TestPendingVoterIsPromotedWhenAllRespond(t *testing.T) {
 // While one member is down, a healthy member can still be removed: the pending voter is promoted to
 // replace it.
 func TestPendingVoterReplacesAMember(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, leaves := range []string{"the leader", "the follower"} {
 		t.Run(leaves, func(t *testing.T) {

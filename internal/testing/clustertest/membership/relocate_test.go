@@ -61,6 +61,7 @@ func TestRelocate(t *testing.T) {
 // A node whose directory was not relocated cannot connect to the relocated nodes, regardless of
 // their addresses.
 func TestRelocateWithoutOneMember(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
@@ -105,6 +106,7 @@ func TestRelocateWithoutOneMember(t *testing.T) {
 // All nodes restart at new addresses with MovedFrom at once, so that there is no quorum. Then they
 // return to the old addresses in the same way.
 func TestMoveAndMoveBack(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)
@@ -136,6 +138,7 @@ func TestMoveAndMoveBack(t *testing.T) {
 
 // All nodes restart at new addresses with MovedFrom at once, and are then relocated.
 func TestRelocateAfterMoves(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)

@@ -18,6 +18,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -63,6 +64,7 @@ func wantTimeoutWith(t *testing.T, err error, text string) {
 }
 
 func TestJoinOfNodeThatCannotConnectNamesTheCause(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
@@ -92,6 +94,7 @@ func TestJoinOfNodeThatCannotConnectNamesTheCause(t *testing.T) {
 
 // After a follower's timeout, a client fails over until it reaches the leader, which names the cause.
 func TestClientOfFollowerGetsTheCause(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
@@ -137,6 +140,7 @@ func TestSlowLeaveThroughFollowerKnowsTheLeader(t *testing.T) {
 }
 
 func TestJoinThroughFollowerNamesUnreachableLeader(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
@@ -158,6 +162,7 @@ func TestJoinThroughFollowerNamesUnreachableLeader(t *testing.T) {
 
 // The cause stays in the error, whether the deadline falls into a pause or into a request.
 func TestJoinNamesTheCauseAtAnyDeadline(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 1)
@@ -196,6 +201,7 @@ func TestJoinOfDistantNode(t *testing.T) {
 // Leave aborts a Join at any moment. The node then either stops, or can still be added. Its admission
 // takes about ten round trips of 2 ms.
 func TestLeaveDuringJoin(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for delay := 9 * time.Millisecond; delay < 22*time.Millisecond; delay += 2 * time.Millisecond {
 		t.Run(delay.String(), func(t *testing.T) {

@@ -10,10 +10,12 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A node that is not ready reports the nodes that it waits for, and the reasons.
 func TestWaitingForNamesNodes(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.Prepare(t, 3, nil)
@@ -57,6 +59,7 @@ func TestWaitingForNamesNodes(t *testing.T) {
 // A node keeps asking to join while the leader cannot connect to it, and reports which direction
 // fails.
 func TestJoinRetriesUntilTheLeaderCanConnect(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)

@@ -10,6 +10,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -53,6 +54,7 @@ func TestWeakened(t *testing.T) {
 // timeouts, unless its weakening expires or is canceled first. The election clears the other
 // follower's weakening.
 func TestAllFollowersWeakened(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		d            time.Duration // duration passed to Weaken
@@ -146,6 +148,7 @@ func contextFor(t *testing.T, d time.Duration) context.Context {
 
 // Leadership is transferred to a node that is not weakened, also when a leader leaves or stops.
 func TestWeakenedNodeIsNotElected(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, give := range map[string]func(c *clustertest.Cluster, leader int) error{
 		"transfer": func(c *clustertest.Cluster, leader int) error {

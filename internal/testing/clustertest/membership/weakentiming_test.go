@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -58,6 +59,7 @@ func (c trio) wantLater(i int, want skiff.State) {
 
 // A node that knows no leader stays weakened when it hears from one that was elected earlier.
 func TestWeakeningOutlastsEarlierElection(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	simulateTrio(t, "after a restart", func(c trio) {
 		c.Stop(c.follower)
@@ -101,6 +103,7 @@ func TestWeakeningOutlastsEarlierElection(t *testing.T) {
 
 // Programs steer an election by weakening the other nodes, and rely on the election to end that.
 func TestWeakeningEndsWithLaterElection(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	simulateTrio(t, "after a restart of all nodes", func(c trio) {
 		for i := range 3 {
@@ -145,7 +148,8 @@ func TestWeakeningEndsWithLaterElection(t *testing.T) {
 // Each case tries all moments of a transfer, which takes a few round trips.
 func TestWeakenDuringTransfer(t *testing.T) {
 	t.Parallel()
-	for delay := time.Duration(0); delay <= 10*time.Millisecond; delay += time.Millisecond {
+	step := testmode.Sample(6*time.Millisecond, time.Millisecond)
+	for delay := time.Duration(0); delay <= 10*time.Millisecond; delay += step {
 		// during runs first in the background, and second after the delay.
 		during := func(first, second func()) {
 			var background sync.WaitGroup
@@ -178,6 +182,7 @@ func TestWeakenDuringTransfer(t *testing.T) {
 
 // A handover takes several round trips of 2 ms, so a call that is canceled after 1 ms fails.
 func TestConcurrentWeakenCalls(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	simulateTrio(t, "all succeed", func(c trio) {
 		var calls sync.WaitGroup
@@ -274,6 +279,7 @@ func TestFailedWeakenChangesNothing(t *testing.T) {
 
 // A member that has moved finds its new address in a snapshot, if it was down for long.
 func TestWeakenRightAfterMove(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	shortLog := skifftest.WithOptions(func(_ int, o *skiff.Options) {
 		o.SnapshotThreshold = 16

@@ -16,6 +16,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/load"
 	"github.com/skiffdb/skiff/internal/testing/payload"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"
 	"github.com/skiffdb/skiff/web"
@@ -85,7 +86,7 @@ func TestGoodputByCaller(t *testing.T) {
 
 func TestGoodputByBottleneck(t *testing.T) {
 	large := invariant.with(func(r *ramp) { r.capacity, r.phase = capacity/8.0, 30*time.Second })
-	run(t, []scenario{
+	runAlways(t, []scenario{
 		{"distant members", skifftest.Link{Delay: 50 * ms, Bandwidth: tenMbit}, false, func(c *cluster) {
 			c.offer(invariant.with(func(r *ramp) { r.phase = 30 * time.Second }), put(valueSize, c.atLeader()))
 		}},
@@ -101,7 +102,7 @@ func TestGoodputByBottleneck(t *testing.T) {
 			for _, i := range c.Members() {
 				c.SetLink(skifftest.Client, i, narrow)
 			}
-			c.offer(invariant, op)
+			c.offer(invariant.with(func(r *ramp) { r.phase = testmode.Sample(5*time.Second, r.phase) }), op)
 		}},
 		{"values of 64 KiB", narrow, false, func(c *cluster) { c.offer(large, put(64<<10, c.atLeader())) }},
 		{"values of 64 KiB beside small ones", narrow, false, func(c *cluster) {

@@ -55,8 +55,13 @@ type scenario struct {
 }
 
 func run(t *testing.T, scenarios []scenario, options ...skifftest.Option) {
-	t.Parallel()
 	testmode.OnlyFull(t)
+	runAlways(t, scenarios, options...)
+}
+
+// runAlways is like run, but its quick scenarios also run in a plain "go test".
+func runAlways(t *testing.T, scenarios []scenario, options ...skifftest.Option) {
+	t.Parallel()
 	options = append(options, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Timing = skiff.Timing{} }))
 
 	for i, s := range scenarios {

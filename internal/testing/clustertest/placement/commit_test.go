@@ -93,6 +93,7 @@ const commitTimeout = 3 * time.Second
 // A write that must reach two regions waits for the minority region, and fails with
 // ErrNotEverywhere while that region is unresponsive.
 func TestCommitRegions(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3, skifftest.WithZones("eu/a", "eu/b", "us/c"))
@@ -274,6 +275,7 @@ func TestCommitAllWithRemovedVoter(t *testing.T) {
 
 // ErrNotEverywhere names the missing members, no matter how short the timeout is.
 func TestNotEverywhereNamesMembers(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -97,6 +98,7 @@ func TestLeavingVotersPassOnTheirVotes(t *testing.T) {
 
 // A stopping voter has only seconds to leave, so it must not queue behind the standbys of a scale-down.
 func TestVoterLeavesAheadOfStandbys(t *testing.T) {
+	testmode.OnlyFull(t)
 	const leavingStandbys = 16
 	testLeave(t, 1+leavingStandbys, func(t *testing.T, c withStandbys) {
 		c.SetLinks(skifftest.Link{Delay: 5 * time.Millisecond})
@@ -124,6 +126,7 @@ func TestVoterLeavesAheadOfStandbys(t *testing.T) {
 // Under these writes, the first standby is in time for a barrier as a standby, and late for the next
 // one as a voter. Which barrier it misses first depends on when the removal begins.
 func TestLeaveGivesUpOnStandbyThatIsSometimesLate(t *testing.T) {
+	testmode.OnlyFull(t)
 	for after := time.Second; after < 1400*time.Millisecond; after += 50 * time.Millisecond {
 		t.Run(after.String(), func(t *testing.T) {
 			testLeave(t, 2, func(t *testing.T, c withStandbys) {
@@ -215,6 +218,7 @@ func TestSuccessorDiesAtItsPromotion(t *testing.T) {
 
 // A successor with a hung disk acknowledges heartbeats, and has stored the barrier of its check.
 func TestSuccessorHangsAtItsPromotion(t *testing.T) {
+	testmode.OnlyFull(t)
 	leaveAndHang := func(c withStandbys) error {
 		left := make(chan error, 1)
 		go func() { left <- c.Node(c.leader).Leave(clustertest.Context(c.t), c.Address(c.x)) }()
@@ -290,6 +294,7 @@ func TestNoPromotionBesideHungVoter(t *testing.T) {
 
 // The voter waits for the remaining quorum, and then passes its vote on.
 func TestLeaveDuringStalledCommits(t *testing.T) {
+	testmode.OnlyFull(t)
 	stallCommits := func(c withStandbys) {
 		for _, i := range []int{c.x, c.y} {
 			c.SlowDisk(i, 2200*time.Millisecond)
@@ -342,6 +347,7 @@ func TestLeaveIsRefusedWithLostVoterAndHungStandby(t *testing.T) {
 }
 
 func TestInitialPlacementIsStoredOnce(t *testing.T) {
+	testmode.OnlyFull(t)
 	for name, later := range map[string]skiff.Placement{"changed": {Voters: 5}, "cleared": {}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

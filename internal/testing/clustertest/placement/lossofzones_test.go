@@ -125,6 +125,7 @@ func TestSlowVoterIsNotLost(t *testing.T) {
 // The placement plan is never empty while a voter is down. An operator who waits for an empty plan
 // before stopping the next node therefore never has two nodes down.
 func TestPlanIsNotEmptyWhileAVoterIsDown(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)
@@ -164,6 +165,7 @@ func TestClearedPolicyKeepsVotes(t *testing.T) {
 
 // A voter with a hung disk still replies to heartbeats. Under write load, a standby replaces it.
 func TestVoterWithHungDiskIsReplaced(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := skifftest.New(t, 4)

@@ -202,6 +202,7 @@ func TestPlacementIgnoresShortAbsences(t *testing.T) {
 
 // A node that joins becomes a standby, and replaces a lost voter. A read replica never does.
 func TestStandbysAndReplicas(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const replica, standby = 3, 4

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -33,6 +34,7 @@ func TestNextVoterDoesNotRelyOnHungSuccessor(t *testing.T) {
 // The policy goes from five voters to three, and prefers those with low addresses. Their disks hang,
 // which it has not noticed yet.
 func TestPolicyDemotesNoVoterBesideHungOnes(t *testing.T) {
+	testmode.OnlyFull(t)
 	testLeave(t, 2, func(t *testing.T, c withStandbys) {
 		setPlacement(t, c.Cluster, skiff.Placement{Voters: 5, ReplaceAfter: 2 * time.Second})
 		for len(c.votes()) < 5 {
@@ -80,6 +82,7 @@ func (c withStandbys) fallBehind(d time.Duration) {
 
 // A member that hung before the stop has all that the stopping voter has, and more.
 func TestLaggingVoterTakesNoHungMemberForInSync(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Run("voter", func(t *testing.T) {
 		testLeave(t, 1, func(t *testing.T, c withStandbys) {
 			c.fallBehind(8 * time.Second)

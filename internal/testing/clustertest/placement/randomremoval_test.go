@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/skiffdb/skiff"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -23,7 +24,7 @@ var (
 // that write needs no restart if the two other voters work.
 func TestRandomRemovals(t *testing.T) {
 	t.Parallel()
-	for n := range *removalSeeds {
+	for n := range testmode.Sample(min(2, *removalSeeds), *removalSeeds) {
 		seed := *firstRemovalSeed + n
 		s := newRemovalScenario(seed)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"github.com/skiffdb/skiff/internal/node/lifecycle"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
@@ -113,6 +114,7 @@ func TestLastVoterWaitsForStandbysThatMissHeartbeats(t *testing.T) {
 // With syncs of 400 ms, a standby lags by about the second that a removal waits for it. With 700 ms,
 // it is never in time.
 func TestVotesPassToLaggingStandbys(t *testing.T) {
+	testmode.OnlyFull(t)
 	for _, sync := range []time.Duration{400 * time.Millisecond, 700 * time.Millisecond} {
 		t.Run(sync.String(), func(t *testing.T) {
 			testLeave(t, 3, func(t *testing.T, c withStandbys) {
@@ -188,6 +190,7 @@ func TestStalledLastVoterKeepsItsVoteFromHungStandby(t *testing.T) {
 
 // The standby gets a vote, because it has stored the first barrier. The quorum must not depend on it.
 func TestVoterStaysIfLaggingSuccessorHangs(t *testing.T) {
+	testmode.OnlyFull(t)
 	testLeave(t, 1, func(t *testing.T, c withStandbys) {
 		c.Kill(c.y)
 		time.Sleep(3 * time.Second)
@@ -233,7 +236,8 @@ func TestStoppingVoterWaitsForStandbyBesideHungVoter(t *testing.T) {
 // One sync of another voter is slow, so the leader may demote that voter. Whenever the time of Stop
 // ends, the cluster must keep its quorum, as it would after a crash.
 func TestStopThatRunsOutOfTimeKeepsTheQuorum(t *testing.T) {
-	for timeout := time.Second; timeout <= 7*time.Second; timeout += 200 * time.Millisecond {
+	step := testmode.Sample(3*time.Second, 200*time.Millisecond)
+	for timeout := time.Second; timeout <= 7*time.Second; timeout += step {
 		t.Run(timeout.String(), func(t *testing.T) {
 			testLeave(t, 1, func(t *testing.T, c withStandbys) {
 				c.SetLinks(skifftest.Link{Delay: 50 * time.Millisecond})

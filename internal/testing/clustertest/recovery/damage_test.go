@@ -405,6 +405,7 @@ func contentOf(it iterator.Iterator) (map[string]string, error) {
 // If a crash or damage has torn the tail of goleveldb's journal, the node replays the Raft log. If
 // the log no longer has those entries, Start fails with ErrCorrupt.
 func TestTruncatedJournal(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	s := newSpecimen(t, skiff.LogStoreBolt, true)
 	cut := func(name string, change func(t *testing.T, file string), repairable bool) {

@@ -68,6 +68,7 @@ func (c *history) wantRefused(i int) {
 // A read replica dies, and a drill gets its address. Production cannot refuse the drill, because it
 // has no leader just then.
 func TestDrillAtReplicaAddressStopsNobody(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newHistory(t, 3)
@@ -136,6 +137,7 @@ func TestDrillAtFormerVoterAddressStopsNoStaleMember(t *testing.T) {
 
 // Production is down for minutes beside a drill that it has refused.
 func TestRefusedDrillStaysRefused(t *testing.T) {
+	testmode.OnlyFull(t)
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 3)
 		c.startRefusedDrill(0, remake)
@@ -225,6 +227,7 @@ func TestRefusalEndsWithRestart(t *testing.T) {
 // Node 2 was down while both other voters were replaced, so it knows no member that could tell it
 // of the removal. It must find out before WaitReady fails, because most programs then exit.
 func TestVoterWhoseFellowsWereReplacedAsksItsCallers(t *testing.T) {
+	testmode.OnlyFull(t)
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 3)
 		c.Stop(2)

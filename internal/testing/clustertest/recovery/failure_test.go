@@ -20,12 +20,14 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A node that cannot decode a log entry must not skip it, because other nodes may have applied it.
 // The node stops itself with an error, also after each restart, and keeps its data for a newer
 // version.
 func TestUnknownCommandInTheLog(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, data := range map[string][]byte{
 		"version": {99, 1, 2, 3},

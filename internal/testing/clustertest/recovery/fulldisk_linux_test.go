@@ -17,6 +17,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/payload"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // smallDisk is a small file system that a test can fill.
@@ -67,6 +68,7 @@ func (d smallDisk) filler() string { return filepath.Join(d.path, "filler") }
 
 // The Raft stores return ENOSPC for everything that does not fit, and still work afterwards.
 func TestStoresOnFullDisk(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, test := range []struct {
 		kind skiff.LogStore

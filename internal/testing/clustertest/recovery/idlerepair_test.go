@@ -9,6 +9,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // These tests cover repairs in a cluster whose latest log entries are only the no-ops of elections.
@@ -24,6 +25,7 @@ func newIdleClusterAfterElections(t *testing.T) corruptibleCluster {
 
 // Elections write entries that are never applied. A copy is current although its index is below them.
 func TestRepairAfterElectionsInIdleCluster(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newIdleClusterAfterElections(t)
@@ -42,6 +44,7 @@ func TestRepairAfterElectionsInIdleCluster(t *testing.T) {
 
 // Without its own state, the node cannot know that its log was compacted only up to such entries.
 func TestRepairOfLostStateInIdleCluster(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newIdleClusterAfterElections(t)
@@ -69,6 +72,7 @@ func TestRepairOfLostStateInIdleCluster(t *testing.T) {
 // After a crash, the source does not know that its no-ops are committed. With two voters, no leader
 // can tell it before the repair.
 func TestRepairFromCrashedSourceInIdleCluster(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newCorruptibleCluster(t, 2, clustertest.ManualSnapshots)

@@ -249,6 +249,7 @@ func TestRefusalsOnFullDisksStopNoNode(t *testing.T) {
 // When the disks fill up in the middle of a range, DeleteRange waits for the nodes to reclaim space.
 // If they do not, its error names the lack of space, also after a timeout.
 func TestDeleteRangeWaitsForSpace(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		fullFor, timeout time.Duration

@@ -241,6 +241,7 @@ func TestJoinRecoveredCluster(t *testing.T) {
 // Recovering the old leader applies and reports the uncommitted entries that only it had. Entries
 // that the other nodes committed without it are lost.
 func TestRecoverReportsMissingData(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes[:2] {
 		t.Run(mode.Name, func(t *testing.T) {

@@ -13,11 +13,13 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A running member finds damage in its Raft log. It stops itself with an error that explains the
 // repair, and the other nodes continue. After the repair it is a full member again.
 func TestRepairOfDamagedLog(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, mode := range clustertest.StoreModes[:2] {
 		t.Run(mode.Name, func(t *testing.T) {

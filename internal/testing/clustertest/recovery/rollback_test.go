@@ -135,6 +135,7 @@ func TestIdleNodeDetectsDivergence(t *testing.T) {
 // not vote, because it could elect a leader that lacks the entries it has forgotten. It waits until
 // it is readmitted.
 func TestRollbackIsDetected(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, how := range []string{"copied while down", "copied while it ran"} {
 		t.Run(how, func(t *testing.T) {
@@ -279,6 +280,7 @@ func TestRollbackOfRemovedMember(t *testing.T) {
 // A member whose options have neither Peers nor Join restarts with a rolled-back directory. It
 // finds its peers through the membership stored in that directory.
 func TestRollbackWithoutPeers(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.LogStore = skiff.LogStoreBolt })
@@ -308,6 +310,7 @@ func TestRollbackWithoutPeers(t *testing.T) {
 // A rolled-back member is detected, and moves to another address before it is readmitted. Until the
 // move it is still a member under its old address.
 func TestRolledBackMemberMoves(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) { o.LogStore = skiff.LogStoreBolt })
@@ -346,6 +349,7 @@ func TestRolledBackMemberMoves(t *testing.T) {
 // restart the member has an outdated record of that peer, until it receives the new membership. The
 // cluster must still converge.
 func TestReturningMemberWithOutdatedPeerRecord(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 4, nil)
@@ -373,6 +377,7 @@ func TestReturningMemberWithOutdatedPeerRecord(t *testing.T) {
 // A cluster's first member is rolled back to a time when it was the only member, and its options
 // name no peers. It must not make itself the leader, as a sole member normally does at once.
 func TestRollbackToSingleMember(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, func(o *skiff.Options) { o.LogStore = skiff.LogStoreBolt })

@@ -97,6 +97,7 @@ func (c corruptibleCluster) restart(i int) *skiff.Repaired {
 
 // A function that ignores its context makes the node fail. Either way, the next start repairs it.
 func TestRunAsksForRepair(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, ignoresContext := range map[string]bool{"returns": false, "ignores its context": true} {
 		t.Run(name, func(t *testing.T) {
@@ -126,6 +127,7 @@ func TestRunAsksForRepair(t *testing.T) {
 }
 
 func TestDamagedReplicaReportsAndRepairsItself(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, choose := range map[string]func(*clustertest.Cluster) int{
 		"follower": (*clustertest.Cluster).Follower,
@@ -245,6 +247,7 @@ func TestTwoDamagedReplicasRestartInSequence(t *testing.T) {
 // A node whose state store does not open fetches the state from another member, even without a
 // leader. The source may be behind the node's Raft log or far ahead of it.
 func TestStateThatDoesNotOpenIsRepaired(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for _, source := range []string{"behind", "ahead"} {
 		t.Run(source, func(t *testing.T) {
@@ -308,6 +311,7 @@ func TestNoRepairWithAnEmptyLog(t *testing.T) {
 // After a repair, the node's state is ahead of the entries that the leader sends next, and its Raft
 // log is empty. The leader continues from that state, and sends no snapshot.
 func TestRepairedNodeNeedsNoSnapshot(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.TrailingLogs = 150 })
@@ -351,6 +355,7 @@ func TestRestartForRepairDoesNotLeave(t *testing.T) {
 // Of two damaged nodes, the first in line ignores its Repairable event. The second node eventually
 // stops waiting for it.
 func TestDamagedNodeDoesNotWaitForeverForAnother(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newCorruptibleCluster(t, 3, func(o *skiff.Options) { o.HeartbeatTimeout = 2 * time.Second })
@@ -407,6 +412,7 @@ func awaitText(t *testing.T, events *skiff.Subscription, text string) error {
 }
 
 func TestAtMostThreeRepairsInADay(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newCorruptibleCluster(t, 3, nil)
@@ -561,6 +567,7 @@ func TestReplacedNodeErrorHasAdvice(t *testing.T) {
 // A process without a certificate responds at a member's address. Even with AllowPlain, a repair
 // must not install its state.
 func TestRepairNeverFallsBackToPlaintext(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const damaged, plain, trusted = 0, 1, 2
@@ -591,6 +598,7 @@ func TestRepairNeverFallsBackToPlaintext(t *testing.T) {
 
 // A repair takes the most recent state, so that the node's stale reads do not go back in time.
 func TestRepairPrefersTheMostRecentSource(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const damaged, lagging, recent = 0, 1, 2

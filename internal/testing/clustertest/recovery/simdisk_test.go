@@ -158,6 +158,7 @@ var diskFaults = map[string]diskFault{
 // A node whose disk fails writes stops itself with an error. The other nodes elect a new leader and
 // continue. The node can be restarted once its disk works again.
 func TestDiskWithFailingWrites(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	for name, fault := range diskFaults {
 		for _, role := range []string{"leader", "follower"} {

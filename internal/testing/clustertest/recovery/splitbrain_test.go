@@ -69,6 +69,7 @@ func TestReturningMajorityIsReported(t *testing.T) {
 
 // The split is also reported if a partition hides it at first.
 func TestSplitBrainIsReportedAfterPartition(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, nil)

@@ -15,6 +15,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // history is a cluster with the default timing, and a backup of it.
@@ -154,6 +155,7 @@ func TestReturningMajorityYields(t *testing.T) {
 
 // The old voters are close to each other, and could elect a leader before a distant node answers.
 func TestReturningMajorityAwaitsDistantAnswer(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		cluster := clustertest.PrepareTLS(t, clustertest.NewAuthority(t), 3)
@@ -173,6 +175,7 @@ func TestReturningMajorityAwaitsDistantAnswer(t *testing.T) {
 
 // The old majority cannot know of a new cluster that is down. It stops soon after that is back.
 func TestRunningMajorityYields(t *testing.T) {
+	testmode.OnlyFull(t)
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 3)
 		c.replaceBy(0, remake)
@@ -194,6 +197,7 @@ func TestRunningMajorityYields(t *testing.T) {
 // A mistaken recovery stops the good majority once it has served. Emptying the recovered node does
 // not undo that, so the operator recovers the good cluster, as the error says.
 func TestMistakenRecoveryIsUndone(t *testing.T) {
+	testmode.OnlyFull(t)
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 3)
 		c.Stop(0)
@@ -223,6 +227,7 @@ func TestMistakenRecoveryIsUndone(t *testing.T) {
 //
 // Most programs exit when WaitReady fails, and are restarted. They never live to see a later check.
 func TestStoredSuccessorIsDroppedBeforeWaitReadyFails(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newHistory(t, 3)
@@ -255,6 +260,7 @@ func TestStoredSuccessorIsDroppedBeforeWaitReadyFails(t *testing.T) {
 
 // A removed machine is still in the others' Peers.
 func TestRemovedMachineStopsNobody(t *testing.T) {
+	testmode.OnlyFull(t)
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 3)
 		c.Stop(0)
@@ -277,6 +283,7 @@ func TestRemovedMachineStopsNobody(t *testing.T) {
 
 // Node 3 was down during the removal, so its own configuration still has the machine.
 func TestRemovedMachineStopsNoStaleMember(t *testing.T) {
+	testmode.OnlyFull(t)
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 5)
 		c.Stop(3)
@@ -303,6 +310,7 @@ func TestRemovedMachineStopsNoStaleMember(t *testing.T) {
 
 // Beside a running cluster, a stale member is never superseded.
 func TestStaleMemberBecomesReady(t *testing.T) {
+	testmode.OnlyFull(t)
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 5)
 		c.Stop(3)
@@ -322,6 +330,7 @@ func TestStaleMemberBecomesReady(t *testing.T) {
 
 // A member that has missed the join of the recovered machine does not overrule the others.
 func TestStaleMemberDoesNotOverruleSuccessor(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newHistory(t, 3)
@@ -341,6 +350,7 @@ func TestStaleMemberDoesNotOverruleSuccessor(t *testing.T) {
 // The new cluster is recovered in turn, on a node that has only joined it. The first cluster yields
 // to that too.
 func TestRecoveryOfRecoverySupersedes(t *testing.T) {
+	testmode.OnlyFull(t)
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 5)
 		c.replaceBy(0, remake)
@@ -364,6 +374,7 @@ func TestRecoveryOfRecoverySupersedes(t *testing.T) {
 
 // The new cluster is lost too, and is restored from its own backup. The first cluster yields to that.
 func TestSecondRestoreSupersedes(t *testing.T) {
+	testmode.OnlyFull(t)
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 3)
 		c.replaceBy(0, remake)
@@ -379,6 +390,7 @@ func TestSecondRestoreSupersedes(t *testing.T) {
 
 // The backup is restored at a new address, and one of the old machines joins it.
 func TestMemberOfRestoredClusterSupersedes(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newHistory(t, 3)
@@ -395,6 +407,7 @@ func TestMemberOfRestoredClusterSupersedes(t *testing.T) {
 
 // A restored test cluster gets the address of a dead read replica of production.
 func TestReusedReplicaAddressStopsNobody(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newHistory(t, 3)
@@ -420,6 +433,7 @@ func TestReusedReplicaAddressStopsNobody(t *testing.T) {
 
 // A restored test node has served, and is then relocated to the address of a dead read replica.
 func TestRelocatedTrialStopsNobody(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := newHistory(t, 3)
@@ -491,6 +505,7 @@ func TestServingOnlyVoterStops(t *testing.T) {
 // The recovered machine is lost, so the old cluster is recovered too. If the lost machine returns
 // after all, it yields.
 func TestWayOutIfRecoveredMachineIsLost(t *testing.T) {
+	testmode.OnlyFull(t)
 	afterRecoveryAndRestore(t, func(t *testing.T, remake remaker) {
 		c := newHistory(t, 3)
 		c.replaceBy(0, remake)

@@ -124,6 +124,7 @@ func TestTransientReadErrorsOnAllNodes(t *testing.T) {
 
 // After its damage has cleared, a node needs no repair, and LeaveOnStop applies again.
 func TestLeaveOnStopAfterTransientDamage(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, _ := onBadSectors(t)

@@ -14,6 +14,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // These checks run the skiff command, so they use real sockets and the real clock. Nothing in their
@@ -112,6 +113,7 @@ func (s *sample) serve(t *testing.T) *skiff.Node {
 // run runs the skiff command against a node, in the sample's directory. It returns the output.
 func (s *sample) run(t *testing.T, node *skiff.Node, args ...string) string {
 	t.Helper()
+	testmode.OnlyFull(t) // the build takes seconds
 	program, err := s.command()
 	require.NoError(t, err)
 

@@ -4,11 +4,13 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +20,7 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 const recordedReleases = "testdata/released"
@@ -82,7 +85,8 @@ func TestSamplesOfReleases(t *testing.T) {
 }
 
 // keptFiles returns the files that match a pattern in the folders of all releases. There must be
-// one, except with -releases: keepdata can write a subset of the kinds.
+// one, except with -releases: keepdata can write a subset of the kinds. A plain "go test" gets
+// only the files of the latest release that has any.
 func keptFiles(t *testing.T, pattern string) []string {
 	files, err := filepath.Glob(filepath.Join(*releases, "*", pattern))
 	require.NoError(t, err)
@@ -90,7 +94,22 @@ func keptFiles(t *testing.T, pattern string) []string {
 	if len(files) == 0 && *releases == recordedReleases {
 		t.Fatalf("no release has %s", pattern)
 	}
-	return files
+	if len(files) == 0 || testmode.Full() {
+		return files
+	}
+
+	latest := slices.MaxFunc(files, func(a, b string) int { return slices.Compare(versionOf(a), versionOf(b)) })
+	return slices.DeleteFunc(files, func(file string) bool { return !slices.Equal(versionOf(file), versionOf(latest)) })
+}
+
+// versionOf returns the major, minor and patch number of the release that wrote a file. It returns
+// zeros if the file's folder is not named after a version.
+func versionOf(file string) []int {
+	var major, minor, patch int
+	if _, err := fmt.Sscanf(filepath.ToSlash(file), recordedReleases+"/%d.%d.%d/", &major, &minor, &patch); err != nil {
+		return []int{0, 0, 0}
+	}
+	return []int{major, minor, patch}
 }
 
 // sample is an extracted sample of one kind of data.

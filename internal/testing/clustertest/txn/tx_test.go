@@ -248,6 +248,7 @@ func wantOver(t *testing.T, after string, tx *skiff.Tx, it iterator.Iterator) {
 // TestUpdateReleasesItsViews runs more transactions than a client may have open views, each with an
 // iterator that is not released.
 func TestUpdateReleasesItsViews(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 1, clustertest.InMemory)

@@ -11,6 +11,7 @@ import (
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/link"
 	"github.com/skiffdb/skiff/lock"
 	"github.com/skiffdb/skiff/skifftest"
@@ -23,6 +24,7 @@ type sequence func(ctx context.Context) iter.Seq[error]
 // A worker may range over a sequence under its lock's context. Once that is done, buffered items
 // must not arrive, since another worker may hold the lock.
 func TestSequencesStopWithTheirContext(t *testing.T) {
+	testmode.OnlyFull(t)
 	clustertest.EveryKindOfHandle(t, func(t *testing.T, _ *clustertest.Cluster, db *skiff.DB) {
 		for name, open := range allSequences(t, db) {
 			cancelAt := []int{1, 2} // a watch reads ahead only after its first item

@@ -11,11 +11,13 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/clustertest"
 	"github.com/skiffdb/skiff/internal/testing/memnet"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 )
 
 // A writer that waits for each delivery at a follower is delayed only by the network. A steady
 // stream of writes carries the commit index itself, so the follower stops requesting it.
 func TestFollowerRequestsCommitIndex(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		const delay, writes = 100 * time.Microsecond, 100

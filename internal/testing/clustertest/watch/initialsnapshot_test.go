@@ -93,6 +93,7 @@ func newShortHistoryCluster(t *testing.T) (*clustertest.Cluster, *skiff.DB) {
 // A slow consumer gets one initial snapshot, and then all changes made while it was reading, even
 // though the log has been truncated.
 func TestSlowInitialSnapshotConsumer(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c, client := newShortHistoryCluster(t)

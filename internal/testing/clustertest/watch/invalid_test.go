@@ -139,6 +139,7 @@ func TestInitialSnapshotRestartsEmpty(t *testing.T) {
 // While a range is idle, the cursor advances, and it does not go back when the node is partitioned.
 // The client can therefore resume on another node, even after log truncation.
 func TestProgressIsMonotonic(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, func(o *skiff.Options) {

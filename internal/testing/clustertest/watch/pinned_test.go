@@ -9,12 +9,14 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
+	"github.com/skiffdb/skiff/internal/testing/testmode"
 	"github.com/skiffdb/skiff/skifftest"
 )
 
 // Without a quorum, a pinned client reopens its watches at the same node, where their old IDs still
 // count towards the limit of 256.
 func TestPinnedWatchesSurviveLostQuorum(t *testing.T) {
+	testmode.OnlyFull(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := skifftest.New(t, 3)

@@ -240,7 +240,7 @@ func (s *rowSource) wantEqual(c *rowCopy) {
 // A copy that applies Reset or Covers, and resumes from the cursor of anything that it has applied,
 // ends equal to its source.
 func TestResumedCopyEqualsItsSource(t *testing.T) {
-	copies := 40
+	copies := testmode.Sample(2, 40)
 	if testmode.Deep() {
 		copies = 500
 	}
@@ -345,6 +345,7 @@ func (r *copyRunner) disturbBetweenRuns() {
 // Insertions push rows that the copy already has out of the first resumed chunk. One of those rows
 // is deleted before the snapshot reaches it.
 func TestResumedCopyDropsARowOfALaterChunk(t *testing.T) {
+	testmode.OnlyFull(t)
 	forEachWatch(t, func(t *testing.T, source *rowSource, watch stepWatch) {
 		ctx := clustertest.Context(t)
 		local := newRowCopy()
