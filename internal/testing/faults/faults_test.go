@@ -1,6 +1,7 @@
 package faults_test
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"log/slog"
@@ -278,8 +279,11 @@ var (
 	steps = flag.Int("faults.steps", 1, "how often TestSingleFaults has a fault")
 )
 
+// chosen returns the faults that a test may inject. A plain "go test" has only a few, because some
+// of the others take seconds.
 func chosen() []nemesis.Fault {
-	wanted := regexp.MustCompile(*only)
+	const few = "^(kill the leader|kill a follower|the leader is alone|a follower is alone)$"
+	wanted := regexp.MustCompile(cmp.Or(*only, testmode.Sample(few, "")))
 	return slices.DeleteFunc(append(nemesis.All(), faults.Greedy()...), func(f nemesis.Fault) bool {
 		return !wanted.MatchString(f.Name)
 	})
