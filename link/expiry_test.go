@@ -208,8 +208,8 @@ func putWithUnknownDeadline(t *testing.T, db *skiff.DB, key string) {
 	t.Helper()
 	batch := new(leveldb.Batch)
 	batch.Put([]byte(key), []byte("1"))
-	held := hook.Get[hook.Held[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
-	_, err := held.Write(db, t.Context(), batch, map[string]skiff.Expiry{key: skiff.ExpiryUnknown})
+	suspendedTTLs := hook.Get[hook.SuspendedTTLs[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
+	_, err := suspendedTTLs.Write(db, t.Context(), batch, map[string]skiff.Expiry{key: skiff.ExpiryUnknown})
 	require.NoError(t, err)
 }
 

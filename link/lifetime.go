@@ -13,10 +13,10 @@ import (
 )
 
 // Only the cluster in which a key got its TTL or lease, the origin, deletes it when that ends. A link
-// writes all other copies as held keys, which report the expiry but stay. So no other cluster's clock
-// can end a key. release.go lets the copies expire when the link is removed.
+// writes all other copies with suspended TTLs: they report the expiry but stay. So no other
+// cluster's clock can end a key. release.go lets the copies expire when the link is removed.
 
-var held = hook.Get[hook.Held[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
+var suspendedTTLs = hook.Get[hook.SuspendedTTLs[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
 
 // overdue is a deadline that has passed. The cluster deletes such a key within seconds, as an expiry.
 const overdue skiff.Expiry = 1
@@ -42,13 +42,14 @@ func (l lifetime) mayBeKept(expiry skiff.Expiry) bool {
 }
 
 // hasKeptLease reports whether a user's put, which the record lacks, has kept the lease of another
-// cluster. Such a key is still held. If it has changed again, that write supersedes a wrong answer.
+// cluster. The TTL of such a key is still suspended. If the key has changed again, that write
+// supersedes a wrong answer.
 func (c *clusterHandle) hasKeptLease(ctx context.Context, key keyOrGroup, stored *storedState) (bool, error) {
 	if !stored.mayBeKept(stored.valueExpiry) || stored.Origin == c.id {
 		return false, nil
 	}
 
-	_, err := c.db.WriteIf(ctx, nil, held.IfHeld([]byte(key.name)))
+	_, err := c.db.WriteIf(ctx, nil, suspendedTTLs.IfSuspended([]byte(key.name)))
 	return err == nil, c.asRefusal(ignore(err, skiff.ErrConflict))
 }
 
@@ -191,14 +192,14 @@ func (c *clusterHandle) putExpiring(
 		version, err = db.WriteIf(ctx, put, append(conditions, skiff.SetExpiry([]byte(key), overdue))...)
 	default:
 		if err = c.enableExpiryChecks(ctx); err == nil {
-			version, err = held.Write(db, ctx, put, map[string]skiff.Expiry{key: next.Expiry}, conditions...)
+			version, err = suspendedTTLs.Write(db, ctx, put, map[string]skiff.Expiry{key: next.Expiry}, conditions...)
 		}
 	}
 	return version, err
 }
 
 // enableExpiryChecks makes the cluster grant a lease. One that has never done so skips the check for
-// [skiff.ErrTTLUnspecified], so a read-modify-write would make a held key permanent.
+// [skiff.ErrTTLUnspecified], so a read-modify-write would drop a suspended TTL.
 func (c *clusterHandle) enableExpiryChecks(ctx context.Context) error {
 	if c.hasLeased.Load() {
 		return nil

@@ -189,7 +189,7 @@ func (r *releaser) tryRelease(ctx context.Context, key skiff.Change) error {
 	if _, err := r.putJSON(ctx, name, &rec, skiff.IfVersion(name, version), r.db.Also(nil, unchanged)); err != nil {
 		return err
 	}
-	if err := held.Release(r.db.While(unchanged), ctx, []skiff.Change{key}); err != nil {
+	if err := suspendedTTLs.Release(r.db.While(unchanged), ctx, []skiff.Change{key}); err != nil {
 		if errors.Is(err, skiff.ErrConditionEnded) {
 			return skiff.ErrConflict // the next attempt's record reports a condition of the caller's
 		}

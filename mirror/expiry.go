@@ -15,9 +15,9 @@ import (
 )
 
 // A copy has the expiries of its source, but does not enforce them: the source may renew a key, and
-// the target's clock may be wrong. So the keys are held, and end only when the source deletes them.
-// A promotion releases them.
-var heldKeys = hook.Get[hook.Held[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
+// the target's clock may be wrong. So the TTLs are suspended, and a key stays until the source
+// deletes it. A promotion releases the keys, which then expire by themselves.
+var suspendedTTLs = hook.Get[hook.SuspendedTTLs[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
 
 // expiryState is what a record says about the expiries in its copy. The values are a stored format.
 type expiryState string

@@ -67,8 +67,8 @@ func (p *pair) putEachKind() {
 
 	b := new(leveldb.Batch) // only version 0.19.0 writes such keys
 	b.Put([]byte("unknown"), []byte("v"))
-	held := hook.Get[hook.Held[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
-	_, err := held.Write(p.source, p.ctx, b, map[string]skiff.Expiry{"unknown": skiff.ExpiryUnknown})
+	suspendedTTLs := hook.Get[hook.SuspendedTTLs[*skiff.DB, skiff.Change, skiff.Expiry, skiff.Condition]]()
+	_, err := suspendedTTLs.Write(p.source, p.ctx, b, map[string]skiff.Expiry{"unknown": skiff.ExpiryUnknown})
 	require.NoError(p.t, err)
 }
 

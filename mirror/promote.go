@@ -114,7 +114,7 @@ func (c cluster) promote(ctx context.Context, last *record, o PromoteOptions) (P
 }
 
 // startLeases makes sure that the cluster has granted a lease. Until then it assumes that no key
-// expires, and would let a write drop the TTL of a held key without skiff.ErrTTLUnspecified.
+// expires, and would let a write drop a suspended TTL without skiff.ErrTTLUnspecified.
 func (c cluster) startLeases(ctx context.Context) error {
 	lease, err := c.db.NewLease(ctx, time.Minute)
 	if err != nil {
@@ -123,7 +123,7 @@ func (c cluster) startLeases(ctx context.Context) error {
 	return lease.Close(ctx)
 }
 
-// releaser lets the held keys of a promoted copy expire. Clients may write the keys meanwhile. A
+// releaser ends the suspension of a promoted copy's TTLs. Clients may write the keys meanwhile. A
 // release has no effect on a key that they have given another expiry, so it can be repeated too.
 type releaser struct {
 	cluster
@@ -178,7 +178,7 @@ func (r *releaser) releasePart(ctx context.Context, keys util.Range) (next []byt
 	}
 
 	staying, ended := r.classify(expiring, now)
-	if err := r.deleteHeld(ctx, ended); err != nil {
+	if err := r.deleteSuspended(ctx, ended); err != nil {
 		return nil, err
 	}
 	if err := r.release(ctx, r.db, staying); err != nil {
@@ -268,9 +268,9 @@ func (r *releaser) classify(keys []skiff.Change, now time.Time) (staying, ended 
 	return staying, ended
 }
 
-// deleteHeld deletes those of the keys that are still held, by releasing them to a lease and revoking
-// that. After an error, the lease expires by itself.
-func (r *releaser) deleteHeld(ctx context.Context, keys []skiff.Change) error {
+// deleteSuspended deletes those of the keys whose TTL is still suspended, by releasing them to a
+// lease and revoking that. After an error, the lease expires by itself.
+func (r *releaser) deleteSuspended(ctx context.Context, keys []skiff.Change) error {
 	if len(keys) == 0 {
 		return nil
 	}
@@ -299,7 +299,7 @@ func (r *releaser) release(ctx context.Context, db *skiff.DB, keys []skiff.Chang
 			}
 		}
 
-		if err := retryUnknownOutcome(ctx, func() error { return heldKeys.Release(db, ctx, keys[:n]) }); err != nil {
+		if err := retryUnknownOutcome(ctx, func() error { return suspendedTTLs.Release(db, ctx, keys[:n]) }); err != nil {
 			return err
 		}
 		keys = keys[n:]

@@ -47,7 +47,7 @@ type record struct {
 	Diverged bool `json:",omitempty"`
 
 	PromotedAt time.Time `json:",omitzero"`  // the latest promotion; a stored record may lack it
-	Releasing  bool      `json:",omitempty"` // the promotion has not yet released all held keys
+	Releasing  bool      `json:",omitempty"` // the promotion has not yet released all keys with a suspended TTL
 
 	Expiries expiryState `json:",omitempty"` // unmarked while Copying
 	Choices  []Choice    `json:",omitempty"` // the values of OnDifference that runs have used, except stored mirrors

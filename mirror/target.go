@@ -183,7 +183,7 @@ func (c cluster) save(ctx context.Context, data batch, last, next *record, lowPr
 
 	return retryUnknownOutcome(ctx, func() error {
 		position := c.records().Also(recordBatch, recordUnchanged)
-		_, err := heldKeys.Write(db, ctx, data.pairs(), data.expiries(), position, owner)
+		_, err := suspendedTTLs.Write(db, ctx, data.pairs(), data.expiries(), position, owner)
 		if !errors.Is(err, skiff.ErrConflict) && !errors.Is(err, skiff.ErrNoSpace) {
 			return err
 		}
@@ -218,7 +218,7 @@ func (c cluster) remove(ctx context.Context, last *record) error {
 func (c cluster) write(ctx context.Context, data batch, r *record) error {
 	isOwner := c.db.Owners().Also(nil, skiff.IfValue(r.Into, []byte(r.Run)))
 	err := retryUnknownOutcome(ctx, func() error {
-		_, err := heldKeys.Write(c.db.InBackground(), ctx, data.pairs(), data.expiries(), isOwner)
+		_, err := suspendedTTLs.Write(c.db.InBackground(), ctx, data.pairs(), data.expiries(), isOwner)
 		if errors.Is(err, skiff.ErrConflict) {
 			return ErrTakenOver
 		}

@@ -174,8 +174,8 @@ func (t *term) revokeInBatches(ctx context.Context, l *lease, maxKeys int) error
 	return err
 }
 
-// sparingKeys turns a write from buildDeletions into one that leaves the keys. They keep their
-// expiries, and are held from then on; see command.HeldLease.
+// sparingKeys turns a write from buildDeletions into one that leaves the keys. Their TTLs are
+// suspended from then on; see command.SuspendedLease.
 func sparingKeys(w command.Write) command.Write {
 	w.Ops = slices.DeleteFunc(slices.Clone(w.Ops), func(op command.Op) bool { return !keyspace.Leases.Has(op.Key) })
 	return w

@@ -36,7 +36,7 @@ type Lifetime struct {
 }
 
 // NeedsAttachment reports whether l names a lease that can exist, and so can delete the key.
-func (l Lifetime) NeedsAttachment() bool { return l.Lease != 0 && l.Lease != HeldLease }
+func (l Lifetime) NeedsAttachment() bool { return l.Lease != 0 && l.Lease != SuspendedLease }
 
 // Attach returns the operation that attaches the key of op to a lease. If op is a deletion, it
 // deletes the attachment.
@@ -67,15 +67,15 @@ func KeepExpiry(op Op) Op { return Op{Kind: op.Kind, Key: keyspace.Attachment(0,
 // [ExpiryCheck].
 func DropExpiry(key []byte) Op { return Op{Kind: OpDelete, Key: keyspace.Attachment(0, key)} }
 
-// HeldLease is an ID that no lease has. A key whose lease does not exist is held: it reports its
-// expiry, but nothing deletes it. The keys of a mirror's copy are held, because only the source
-// decides when they end.
-const HeldLease = math.MaxUint64
+// SuspendedLease is an ID that no lease has. A key whose lease does not exist has a suspended TTL:
+// it reports its expiry, but nothing deletes it. The TTLs in a mirror's copy are suspended, because
+// only the source decides when the keys expire.
+const SuspendedLease = math.MaxUint64
 
-// Release returns the instruction that a held key gets the lifetime which later operations of the
-// write name for it, or else becomes permanent. The key keeps its value and its version. The
-// instruction has no effect on a key that is not held, or that has an owner.
-func Release(key []byte) Op { return Op{Kind: OpDelete, Key: keyspace.Attachment(HeldLease, key)} }
+// Release returns the instruction that ends the suspension of a key's TTL. The key gets the lifetime
+// which later operations of the write name for it, or else becomes permanent. It keeps its value
+// and its version. The instruction has no effect on a key without a suspended TTL, or with an owner.
+func Release(key []byte) Op { return Op{Kind: OpDelete, Key: keyspace.Attachment(SuspendedLease, key)} }
 
 // ExpiryCheck, as the last condition of a write, asks the state machine to reject the write if it
 // would make a key permanent by omission: the key has a lease, a condition covers it, and the write

@@ -5,7 +5,7 @@ import "github.com/skiffdb/skiff/internal/storage/keyspace"
 // TTLInstruction is what an operation says about the TTL of a key, from [LevelExpiry] on.
 //
 // An instruction is encoded as an operation on an attachment (keyspace.Attachment), which consists
-// of a lease's ID and the key. No lease has the ID 0 or [HeldLease], so operations on their
+// of a lease's ID and the key. No lease has the ID 0 or [SuspendedLease], so operations on their
 // attachments are not stored. The numbers of the constants are not part of the format.
 type TTLInstruction uint8
 
@@ -31,11 +31,11 @@ const (
 	// that the write puts is permanent, and exempt from [ExpiryCheck].
 	TTLDrop
 
-	// TTLSuspend is a put or an append with the ID [HeldLease]. The key that the write puts reports
+	// TTLSuspend is a put or an append with the ID [SuspendedLease]. The key that the write puts reports
 	// the expiry in the value, but nothing deletes it.
 	TTLSuspend
 
-	// TTLRelease is a deletion with the ID [HeldLease]; see [Release]. It ends the effect of
+	// TTLRelease is a deletion with the ID [SuspendedLease]; see [Release]. It ends the effect of
 	// [TTLSuspend], and changes only the header of the key's value.
 	TTLRelease
 
@@ -72,9 +72,9 @@ func (w *Write) Classify(op *Op) (_ TTLInstruction, key []byte) {
 		return TTLDrop, key
 	case id == 0:
 		return TTLKeep, key
-	case id == HeldLease && deletes:
+	case id == SuspendedLease && deletes:
 		return TTLRelease, key
-	case id == HeldLease:
+	case id == SuspendedLease:
 		return TTLSuspend, key
 	case deletes:
 		return TTLDetach, key

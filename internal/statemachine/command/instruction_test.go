@@ -91,7 +91,7 @@ func TestClassify(t *testing.T) {
 func TestLifetimes(t *testing.T) {
 	put := command.Op{Key: keyspace.Users.Name([]byte("k"))}
 	leased := command.Lifetime{Lease: 7, Expiry: command.ExpiryLeased}
-	suspended := command.Lifetime{Lease: command.HeldLease, Expiry: 1 << 50}
+	suspended := command.Lifetime{Lease: command.SuspendedLease, Expiry: 1 << 50}
 
 	tests := map[string]struct {
 		op   command.Op

@@ -12,24 +12,24 @@ import (
 	"github.com/skiffdb/skiff/internal/statemachine/command"
 )
 
-// A held key reports an expiry, but nothing deletes it; see command.HeldLease. The add-ons
-// reach these functions through package hook.
+// A key with a suspended TTL reports an expiry, but nothing deletes it; see command.SuspendedLease.
+// The add-ons reach these functions through package hook.
 
 func init() {
-	hook.Register(hook.Held[*DB, Change, Expiry, Condition]{
-		Write:   (*DB).writeHeld,
-		Release: (*DB).releaseHeld,
-		IfHeld:  ifHeld,
+	hook.Register(hook.SuspendedTTLs[*DB, Change, Expiry, Condition]{
+		Write:       (*DB).writeSuspended,
+		Release:     (*DB).releaseSuspended,
+		IfSuspended: ifSuspended,
 	})
 }
 
-// ifHeld implements hook.Held.IfHeld.
-func ifHeld(key []byte) Condition {
-	return Condition{condition: command.Condition{Kind: command.CondLease, Key: key, Version: command.HeldLease}}
+// ifSuspended implements hook.SuspendedTTLs.IfSuspended.
+func ifSuspended(key []byte) Condition {
+	return Condition{condition: command.Condition{Kind: command.CondLease, Key: key, Version: command.SuspendedLease}}
 }
 
-// writeHeld implements hook.Held.Write.
-func (db *DB) writeHeld(
+// writeSuspended implements hook.SuspendedTTLs.Write.
+func (db *DB) writeSuspended(
 	ctx context.Context, b *leveldb.Batch, expiries map[string]Expiry, conditions ...Condition,
 ) (version uint64, err error) {
 	ops, err := opsOf(b, db.space)
@@ -45,15 +45,15 @@ func (db *DB) writeHeld(
 		if e := expiries[key]; e == ExpiryKept {
 			ops = append(ops, command.KeepExpiry(put))
 		} else {
-			ops = append(ops, command.Attach(put, command.Lifetime{Lease: command.HeldLease, Expiry: int64(e)}))
+			ops = append(ops, command.Attach(put, command.Lifetime{Lease: command.SuspendedLease, Expiry: int64(e)}))
 		}
 	}
 
 	return db.WithoutTTL().writeIf(ctx, "write", ops, conditions...)
 }
 
-// releaseHeld implements hook.Held.Release.
-func (db *DB) releaseHeld(ctx context.Context, keys []Change) error {
+// releaseSuspended implements hook.SuspendedTTLs.Release.
+func (db *DB) releaseSuspended(ctx context.Context, keys []Change) error {
 	const op = "release keys"
 	if err := db.requireLabels(ctx, LinearizableReads); err != nil {
 		return db.wrap(ctx, op, errorBeforeSending(err))
