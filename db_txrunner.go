@@ -80,7 +80,7 @@ func (db *DB) runTransaction(ctx context.Context, r txnRunner) (err error) {
 // that key's retry lock, so that conflicting transactions take turns. Otherwise it backs off. It
 // returns false if the context is done during the backoff.
 func (r *txnRunner) waitForRetry() bool {
-	if unindexedConflict(r.lastErr) != nil && !r.retryLock.Held() {
+	if unindexedConflict(r.lastErr) != nil && !r.retryLock.IsHeld() {
 		// Readers of an index do not conflict with each other, so a queue would only serialize them.
 		// An attempt needs a gap between two writes, so the backoff grows slowly: each eighth retry.
 		return conflictBackoff.Pause(r.db.ctx, r.retries/8, nil) == nil
@@ -89,7 +89,7 @@ func (r *txnRunner) waitForRetry() bool {
 		return r.db.ctx.Err() == nil
 	}
 
-	failedDespiteLock := r.retryLock.Held()
+	failedDespiteLock := r.retryLock.IsHeld()
 	backoffStep := r.retries
 	ctx, cancel := r.queueContext()
 	defer cancel()
@@ -180,7 +180,7 @@ func (r *txnRunner) commit(tx *Tx, directWrites *txn.WriteRecorder) (retry bool,
 // Commits of other transactions are recorded only while this transaction holds the retry lock.
 // Other callers then wait in the queue, so such a commit probably comes from a nested Update in fn.
 func (r *txnRunner) callFn(tx *Tx) (directWrites *txn.WriteRecorder, err error) {
-	directWrites = &txn.WriteRecorder{IncludeCommits: r.retryLock.Held()}
+	directWrites = &txn.WriteRecorder{IncludeCommits: r.retryLock.IsHeld()}
 	if r.retries > 0 && !r.readOnly {
 		r.db.handle.directWrites.StartRecording(directWrites)
 		defer r.db.handle.directWrites.StopRecording(directWrites)

@@ -61,14 +61,14 @@ func ExampleNode_Run() {
 		if err := lock.RemoveWaiters(ctx, db, "worker", self); err != nil {
 			return err
 		}
-		held, err := lock.Take(ctx, db, "worker", lock.Options{Value: self})
+		workerLock, err := lock.Take(ctx, db, "worker", lock.Options{Value: self})
 		if err != nil {
 			return err
 		}
-		defer held.Close(ctx)
-		context.AfterFunc(held.Context(), cancel)
+		defer workerLock.Close(ctx)
+		context.AfterFunc(workerLock.Context(), cancel)
 
-		return work(ctx, db.While(held.Condition()))
+		return work(ctx, db.While(workerLock.Condition()))
 	}
 
 	err = node.Run(ctx, func(ctx context.Context) error {

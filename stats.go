@@ -257,7 +257,7 @@ func (n *Node) Stats() Stats {
 
 	s.Connections = n.network.Connections()
 	s.Clients.Connections, s.Clients.Refused = n.network.Clients()
-	s.Clients.Memory = n.clients.MemoryHeld()
+	s.Clients.Memory = n.clients.MemoryUsage()
 
 	s.SnapshotTransfers = n.snapshotTransfers()
 	store := n.fsm.Store()

@@ -20,12 +20,12 @@ type source func(ctx context.Context, offset int) (message string, err error)
 // consume stores messages until shutdown is done. The next call resumes where it stopped, also after
 // an error or a crash.
 func consume(shutdown context.Context, db *skiff.DB, next source) error {
-	held, err := lock.Take(shutdown, db, "consumer", lock.Options{})
+	consumerLock, err := lock.Take(shutdown, db, "consumer", lock.Options{})
 	if err != nil {
 		return err
 	}
-	defer held.Close(shutdown)
-	db = db.While(held.Condition()) // a late batch of a crashed predecessor fails
+	defer consumerLock.Close(shutdown)
+	db = db.While(consumerLock.Condition()) // a late batch of a crashed predecessor fails
 
 	messages := table.New[int, string](db, "message/")
 	checkpoints := table.New[string, int](db, "checkpoint/")
@@ -36,7 +36,7 @@ func consume(shutdown context.Context, db *skiff.DB, next source) error {
 
 	// The lock's context outlives shutdown, so the queue is still committed. Without a quorum, the
 	// lock expires, which bounds that wait.
-	return bulk.Run(held.Context(), db, func(ctx context.Context, w *bulk.Writer) error {
+	return bulk.Run(consumerLock.Context(), db, func(ctx context.Context, w *bulk.Writer) error {
 		ctx, cancel := context.WithCancel(ctx) // done after a failed write, and on shutdown
 		defer cancel()
 		defer context.AfterFunc(shutdown, cancel)()

@@ -61,10 +61,10 @@ var (
 // activeMember is a member that holds the lock, and so has exclusive use of the database.
 type activeMember struct {
 	*member
-	held   *lock.Lock
-	gate   *damageGate
-	stalls stallDetector
-	writes *semaphore.Weighted // each write in flight holds one unit, and Close takes all
+	activeLock *lock.Lock
+	gate       *damageGate
+	stalls     stallDetector
+	writes     *semaphore.Weighted // each write in flight holds one unit, and Close takes all
 
 	// ctx is canceled by Close or by a loss. The first cause decides which of the two it is.
 	ctx     context.Context
@@ -74,20 +74,20 @@ type activeMember struct {
 }
 
 // activate returns the database of a machine that holds the lock, and starts to watch for a loss.
-func (m *member) activate(held *lock.Lock) *activeMember {
-	a := &activeMember{member: m, held: held, gate: m.newDamageGate(), mayFail: make(chan struct{})}
+func (m *member) activate(activeLock *lock.Lock) *activeMember {
+	a := &activeMember{member: m, activeLock: activeLock, gate: m.newDamageGate(), mayFail: make(chan struct{})}
 	a.writes = semaphore.NewWeighted(allWrites)
 	a.ctx, a.end = context.WithCancelCause(m.watcher.usable)
 
 	m.DB = m.WithContext(a.ctx)
 	// Fence the writes: they apply only while the lock is held.
-	m.DB = m.While(held.Condition())
+	m.DB = m.While(activeLock.Condition())
 
 	m.active.Store(true)
 	m.log().Info("this machine has the database open")
 
-	context.AfterFunc(held.Context(), func() { a.end(errLockEnded) })
-	m.tasks.Go(func() { m.keepLeadership(held.Context()) })
+	context.AfterFunc(activeLock.Context(), func() { a.end(errLockEnded) })
+	m.tasks.Go(func() { m.keepLeadership(activeLock.Context()) })
 	m.tasks.Go(a.supervise)
 	return a
 }
@@ -108,11 +108,11 @@ func (a *activeMember) supervise() {
 // signalLoss releases the lock, logs the reason, and closes Lost, on which the program exits. It
 // does not wait for the node's disk or for the log, which may hang.
 func (a *activeMember) signalLoss(reason error) {
-	stillHeld := a.held.Context().Err() == nil
+	stillHeld := a.activeLock.Context().Err() == nil
 	released := make(chan struct{})
 	a.tasks.Go(func() {
 		defer close(released)
-		_ = releaseLock(a.held) // fails at once on a stopped node; the restart then revokes the lock
+		_ = releaseLock(a.activeLock) // fails at once on a stopped node; the restart then revokes the lock
 	})
 	if stillHeld {
 		select {
@@ -146,7 +146,7 @@ func (a *activeMember) Close() error {
 	if err := a.DB.Close(); err != nil {
 		return err // this is a second Close
 	}
-	if err := releaseLock(a.held); err != nil {
+	if err := releaseLock(a.activeLock); err != nil {
 		a.log().Warn("could not release the lock; failover waits until it expires", "reason", err)
 	}
 

@@ -307,7 +307,7 @@ func TestRefusedWrite(t *testing.T) {
 // is under 2 s unless votes are split.
 func TestFailoverAfterQuickRestart(t *testing.T) {
 	onTrio(t, nil, func(t *testing.T, c *trio, p activeProcess) {
-		fence := p.backend.(*activeMember).held.Condition()
+		fence := p.backend.(*activeMember).activeLock.Condition()
 
 		c.kill(p.machine)
 		restarted := time.Now()

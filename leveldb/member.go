@@ -82,7 +82,7 @@ func (m *member) startOnce(ctx context.Context, mode openMode) error {
 	watcher := m.watcher
 	giveUp := func() { watcher.cancel(ctx.Err()) }
 	detach := context.AfterFunc(ctx, giveUp) // watcher.usable outlives this call
-	held, err := m.awaitDatabase(watcher.usable, mode)
+	activeLock, err := m.awaitDatabase(watcher.usable, mode)
 	if failover && errors.Is(err, skiff.ErrCorrupt) && m.needsRepair(watcher.usable) {
 		err = errRepairable // the damage has hit the migration's or the lock's own keys
 	}
@@ -93,13 +93,13 @@ func (m *member) startOnce(ctx context.Context, mode openMode) error {
 		watcher.cancel(err)
 	}
 	if err := context.Cause(watcher.usable); err != nil {
-		if held != nil {
-			_ = releaseLock(held) // otherwise the next start revokes it
+		if activeLock != nil {
+			_ = releaseLock(activeLock) // otherwise the next start revokes it
 		}
 		return err
 	}
 
-	m.backend = m.newBackend(held)
+	m.backend = m.newBackend(activeLock)
 	return nil
 }
 
@@ -132,7 +132,7 @@ func (m *member) startNode(ctx context.Context, failover bool) (err error) {
 // awaitDatabase waits for a quorum, for the migration and, if necessary, for the lock. A read-only
 // handle does not need the lock. With ActiveAll, awaitDatabase fails if a machine holds the lock.
 // held is nil unless this machine has taken it.
-func (m *member) awaitDatabase(ctx context.Context, mode openMode) (held *lock.Lock, err error) {
+func (m *member) awaitDatabase(ctx context.Context, mode openMode) (activeLock *lock.Lock, err error) {
 	if err := m.node.WaitReady(ctx); err != nil {
 		return nil, err
 	}
@@ -163,12 +163,12 @@ func (m *member) awaitDatabase(ctx context.Context, mode openMode) (held *lock.L
 }
 
 // newBackend returns the database for the program. held is the result of awaitDatabase.
-func (m *member) newBackend(held *lock.Lock) backend {
+func (m *member) newBackend(activeLock *lock.Lock) backend {
 	// goleveldb's API cannot choose a TTL, so each put replaces its key, also in a transaction.
 	m.DB = m.node.DB().WithConsistency(m.replica.reads).WithoutTTL()
 	switch {
-	case held != nil:
-		return m.activate(held)
+	case activeLock != nil:
+		return m.activate(activeLock)
 	case m.replica.exclusive && m.replica.options.RequestTimeout == 0:
 		m.DB = m.WithContext(context.Background()) // a read-only handle waits too, until its node stops
 	}

@@ -41,9 +41,9 @@ var errRequeue = errors.New("this machine must queue for the lock again")
 // replica stalls stays out of the lock's queue until it can read again.
 func (m *member) awaitLock(ctx context.Context, mode openMode) (*lock.Lock, error) {
 	for {
-		held, err := m.queueOnce(ctx, mode)
+		activeLock, err := m.queueOnce(ctx, mode)
 		if !errors.Is(err, errRequeue) {
-			return held, err
+			return activeLock, err
 		}
 		m.probe(ctx)
 	}
@@ -60,14 +60,14 @@ func (m *member) queueOnce(ctx context.Context, mode openMode) (*lock.Lock, erro
 	if mode.waitOnly { // OpenFile has created the marker already
 		m.tasks.Go(func() { m.markWhilePassive(passive) })
 	}
-	held, err := m.takeLock(ctx, locks)
+	activeLock, err := m.takeLock(ctx, locks)
 	stopMarking()
 
 	if err == nil {
 		slot := stalls.begin()
 		err = m.takeOver(ctx, mode)
 		stalls.end(slot)
-		if err == nil && held.Context().Err() != nil {
+		if err == nil && activeLock.Context().Err() != nil {
 			err = errRequeue
 		}
 	}
@@ -77,10 +77,10 @@ func (m *member) queueOnce(ctx context.Context, mode openMode) (*lock.Lock, erro
 	}
 
 	if err == nil {
-		return held, nil
+		return activeLock, nil
 	}
-	if held != nil {
-		_ = releaseLock(held) // otherwise it expires, or the next attempt revokes it
+	if activeLock != nil {
+		_ = releaseLock(activeLock) // otherwise it expires, or the next attempt revokes it
 	}
 	return nil, err
 }
@@ -169,10 +169,10 @@ func (m *member) takeLock(ctx context.Context, locks *skiff.DB) (*lock.Lock, err
 }
 
 // releaseLock tries to release the lock, for at most releaseTimeout.
-func releaseLock(held *lock.Lock) error {
+func releaseLock(activeLock *lock.Lock) error {
 	done, cancel := context.WithCancel(context.Background())
 	cancel()
-	return held.Close(done)
+	return activeLock.Close(done)
 }
 
 // iterateLockQueue returns an iterator over the entries of the lock's holder and waiters. The

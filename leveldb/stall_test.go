@@ -158,7 +158,7 @@ func TestBlockedHolderGivesWay(t *testing.T) {
 				defer cancel()
 				locks := m.node.DB()
 				defer locks.Close()
-				held, err := lock.Take(ctx, locks, "other", lock.Options{})
+				otherLock, err := lock.Take(ctx, locks, "other", lock.Options{})
 				require.NoError(t, err)
 
 				var stalls stallDetector
@@ -167,7 +167,7 @@ func TestBlockedHolderGivesWay(t *testing.T) {
 				defer stop()
 
 				limit := test.wantAfter + 2*releaseTimeout + defaultLockTTL
-				if syncutil.Sleep(held.Context(), limit) {
+				if syncutil.Sleep(otherLock.Context(), limit) {
 					t.Errorf("the lock is still renewed after %v", limit)
 				}
 			})

@@ -305,7 +305,7 @@ func TestLostIsNotDelayed(t *testing.T) {
 		await func(*activeMember)
 		want  time.Duration
 	}{
-		"expired":    {func(a *activeMember) { <-a.held.Context().Done() }, 0},
+		"expired":    {func(a *activeMember) { <-a.activeLock.Context().Done() }, 0},
 		"still held": {func(a *activeMember) { a.end(errRepairable) }, releaseTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -18,10 +18,10 @@ import (
 
 func mustTakeAs(t *testing.T, db *skiff.DB, value string) *lock.Lock {
 	t.Helper()
-	held, err := lock.Take(t.Context(), db, "job", lock.Options{Value: []byte(value), TTL: time.Minute})
+	jobLock, err := lock.Take(t.Context(), db, "job", lock.Options{Value: []byte(value), TTL: time.Minute})
 	require.NoError(t, err)
-	t.Cleanup(func() { _ = held.Close(t.Context()) }) // may lack a quorum
-	return held
+	t.Cleanup(func() { _ = jobLock.Close(t.Context()) }) // may lack a quorum
+	return jobLock
 }
 
 func TestWaitersWithoutAWatchKeepTheirPlace(t *testing.T) {
@@ -47,10 +47,10 @@ func TestWaitersWithoutAWatchKeepTheirPlace(t *testing.T) {
 		var waiters sync.WaitGroup
 		for i := range cap(order) {
 			waiters.Go(func() {
-				held, err := lock.Take(ctx, c.Client(), "job", lock.Options{})
+				jobLock, err := lock.Take(ctx, c.Client(), "job", lock.Options{})
 				order <- i
 				if err == nil {
-					err = held.Close(ctx)
+					err = jobLock.Close(ctx)
 				}
 				if err != nil {
 					t.Errorf("waiter %d: %v", i, err)
@@ -104,18 +104,18 @@ func TestStaleHoldersDoNotGoBack(t *testing.T) {
 		require.NoError(t, err)
 		t.Cleanup(func() { db.Close() })
 
-		held := mustTakeAs(t, c.DB(leader).WithCommit(skiff.CommitAll), "a")
+		jobLock := mustTakeAs(t, c.DB(leader).WithCommit(skiff.CommitAll), "a")
 		wantNext := followStaleHolders(t, db)
 		wantNext("a")
 
 		c.Partition([]int{leader, serving}, []int{lagging})
-		require.NoError(t, held.Close(t.Context()))
-		held = mustTakeAs(t, c.DB(leader), "b")
+		require.NoError(t, jobLock.Close(t.Context()))
+		jobLock = mustTakeAs(t, c.DB(leader), "b")
 		time.Sleep(time.Second)
 		wantNext("b")
 
 		c.Cut(skifftest.Client, serving)
-		require.NoError(t, held.Close(t.Context()))
+		require.NoError(t, jobLock.Close(t.Context()))
 		time.AfterFunc(8*time.Second, c.Heal)
 		wantNext()
 	})

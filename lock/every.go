@@ -87,15 +87,15 @@ type periodicJob struct {
 // the next period begins, on this machine's clock.
 func (j periodicJob) runIfDue(ctx context.Context) (next time.Time, err error) {
 	// Refused credentials can be renewed. The watches of fn keep the default, and fail.
-	held, err := Take(client.RetryRefusals(ctx), j.db, j.name, Options{})
+	jobLock, err := Take(client.RetryRefusals(ctx), j.db, j.name, Options{})
 	if err != nil {
 		return next, err
 	}
-	defer held.Close(ctx) //nolint:errcheck // otherwise it expires
+	defer jobLock.Close(ctx) //nolint:errcheck // otherwise it expires
 
 	holding, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(held.Context(), func() { cancel(context.Cause(held.Context())) })()
+	defer context.AfterFunc(jobLock.Context(), func() { cancel(context.Cause(jobLock.Context())) })()
 
 	record := once.New(j.db, j.name)
 	r, err := record.Read(holding)
@@ -114,10 +114,10 @@ func (j periodicJob) runIfDue(ctx context.Context) (next time.Time, err error) {
 	if err := record.CheckSpace(holding, r.Now); err != nil {
 		return next, err
 	}
-	if err := j.call(holding, j.db.While(held.Condition())); err != nil {
+	if err := j.call(holding, j.db.While(jobLock.Condition())); err != nil {
 		return next, jobError{err}
 	}
-	return next, record.Save(ctx, r.Now, held.Condition(), saveTimeout)
+	return next, record.Save(ctx, r.Now, jobLock.Condition(), saveTimeout)
 }
 
 // call calls the function, and returns a panic as an error. A panic that exits the process releases

@@ -36,13 +36,13 @@ func TestFreeLockNeedsNoView(t *testing.T) {
 
 		for range 3 {
 			views.Store(0)
-			held, err := lock.Take(t.Context(), db, "job", lock.Options{})
+			jobLock, err := lock.Take(t.Context(), db, "job", lock.Options{})
 			require.NoError(t, err)
 			if n := views.Load(); n > 0 {
 				t.Errorf("taking a free lock opened %d views, want none", n)
 			}
 
-			_, err = db.WriteIf(t.Context(), nil, held.Condition())
+			_, err = db.WriteIf(t.Context(), nil, jobLock.Condition())
 			require.NoError(t, err)
 
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -50,7 +50,7 @@ func TestFreeLockNeedsNoView(t *testing.T) {
 				t.Errorf("taking a held lock: got %v, want DeadlineExceeded", err)
 			}
 			cancel()
-			leave(t, held)
+			leave(t, jobLock)
 		}
 	})
 }
@@ -78,13 +78,13 @@ func TestFreeLockWithLateReply(t *testing.T) {
 				c.WaitReady()
 				db := clustertest.Dial(c)
 
-				held, err := lock.Take(t.Context(), db, "job", lock.Options{TTL: ttl})
+				jobLock, err := lock.Take(t.Context(), db, "job", lock.Options{TTL: ttl})
 				require.NoError(t, err)
-				defer leave(t, held)
+				defer leave(t, jobLock)
 
 				time.Sleep(2 * ttl)
-				require.NoError(t, context.Cause(held.Context()))
-				_, err = db.WriteIf(t.Context(), nil, held.Condition())
+				require.NoError(t, context.Cause(jobLock.Context()))
+				_, err = db.WriteIf(t.Context(), nil, jobLock.Condition())
 				require.NoError(t, err)
 			})
 		})

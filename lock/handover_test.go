@@ -126,12 +126,12 @@ func TestHandoverTakesOneRoundTrip(t *testing.T) {
 func TestLockInRestoredCluster(t *testing.T) {
 	clustertest.Bubble(t, func(t *testing.T) {
 		db := skifftest.New(t, 1).DB(0)
-		held, err := lock.Take(t.Context(), db, "job", lock.Options{TTL: 10 * time.Second})
+		jobLock, err := lock.Take(t.Context(), db, "job", lock.Options{TTL: 10 * time.Second})
 		require.NoError(t, err)
 
 		var archive bytes.Buffer
 		_, err = db.Cluster().Backup(t.Context(), &archive)
-		require.NoError(t, errors.Join(err, held.Close(t.Context())))
+		require.NoError(t, errors.Join(err, jobLock.Close(t.Context())))
 
 		c := clustertest.Prepare(t, 1, nil)
 		_, err = backup.Restore(t.Context(), &archive, c.Addrs[0], c.DirOf(0))
@@ -142,9 +142,9 @@ func TestLockInRestoredCluster(t *testing.T) {
 		next, err := lock.Take(t.Context(), c.Node(0).DB(), "job", lock.Options{})
 		require.NoError(t, err)
 		defer leave(t, next)
-		if waited := time.Since(begun); waited < 9*time.Second || next.Token() <= held.Token() {
+		if waited := time.Since(begun); waited < 9*time.Second || next.Token() <= jobLock.Token() {
 			t.Errorf("got the token %d after %v; the backup's holder has %d for 10s, want a higher token after at least 9s",
-				next.Token(), waited, held.Token())
+				next.Token(), waited, jobLock.Token())
 		}
 	})
 }

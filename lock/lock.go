@@ -1,12 +1,12 @@
 // Package lock provides distributed locks, semaphores and leader election, with fencing tokens. All
 // three are fair: processes acquire the lock in the order in which they asked for it.
 //
-//	held, err := lock.Take(ctx, db, "nightly-job", lock.Options{Value: []byte(host)})
+//	jobLock, err := lock.Take(ctx, db, "nightly-job", lock.Options{Value: []byte(host)})
 //	if err != nil {
 //		return err
 //	}
-//	defer held.Close(ctx)
-//	err = runJob(held.Context())
+//	defer jobLock.Close(ctx)
+//	err = runJob(jobLock.Context())
 //
 // The lock's context is independent of ctx, so a job that should stop at a shutdown must watch
 // both. [skiff.Node.Run] shows such a worker.

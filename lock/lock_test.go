@@ -236,11 +236,11 @@ func TestCloseAtTheEnd(t *testing.T) {
 		c.WaitReady()
 
 		ctx, interrupt := context.WithCancel(t.Context())
-		held, err := lock.Take(ctx, c.Client(), "job", lock.Options{})
+		jobLock, err := lock.Take(ctx, c.Client(), "job", lock.Options{})
 		require.NoError(t, err)
 
 		interrupt()
-		if err := held.Close(ctx); err != nil {
+		if err := jobLock.Close(ctx); err != nil {
 			t.Error(err)
 		}
 

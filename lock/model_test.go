@@ -64,14 +64,14 @@ func join(t *testing.T, db *skiff.DB, limit int) *caller {
 	c := &caller{limit: limit, cancel: cancel, left: make(chan struct{})}
 	go func() {
 		defer close(c.left)
-		held, err := lock.Take(ctx, db, "pool", lock.Options{Places: limit, TTL: time.Hour})
+		permit, err := lock.Take(ctx, db, "pool", lock.Options{Places: limit, TTL: time.Hour})
 		if err != nil {
 			return
 		}
 
 		c.holds.Store(true)
 		<-ctx.Done()
-		leave(t, held)
+		leave(t, permit)
 	}()
 	return c
 }

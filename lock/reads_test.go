@@ -67,7 +67,7 @@ func readsPerGrant(t *testing.T, permits, callers int) float64 {
 		wg.Go(func() {
 			random := rand.New(rand.NewPCG(1, uint64(caller)))
 			for range turns {
-				held, err := lock.Take(t.Context(), db, "pool", lock.Options{Places: permits})
+				permit, err := lock.Take(t.Context(), db, "pool", lock.Options{Places: permits})
 				if err != nil {
 					t.Error(err)
 					return
@@ -78,7 +78,7 @@ func readsPerGrant(t *testing.T, permits, callers int) float64 {
 				}
 				time.Sleep(time.Duration(random.ExpFloat64() * float64(100*time.Millisecond)))
 				holders.Add(-1)
-				leave(t, held)
+				leave(t, permit)
 			}
 		})
 	}

@@ -63,7 +63,7 @@ func TestFailedTryStaysOutOfTheQueue(t *testing.T) {
 		c.WaitReady()
 		db := c.DB(0)
 
-		held, err := lock.Take(t.Context(), db, "job", lock.Options{})
+		jobLock, err := lock.Take(t.Context(), db, "job", lock.Options{})
 		require.NoError(t, err)
 		before, err := db.PutIfAbsent(t.Context(), []byte("before"), nil)
 		require.NoError(t, err)
@@ -79,7 +79,7 @@ func TestFailedTryStaysOutOfTheQueue(t *testing.T) {
 		if written := after - before; written >= 100 {
 			t.Errorf("100 tries have made %d log entries, want fewer than 100", written)
 		}
-		leave(t, held)
+		leave(t, jobLock)
 	})
 }
 

@@ -95,9 +95,9 @@ func TestQueueWithLongerName(t *testing.T) {
 		db := c.DB(0)
 		enqueue(t, db, "job\x00", "b1") // sorts before the entries of "job"
 
-		held, err := Try(t.Context(), db, "job", Options{Value: []byte("a")})
+		jobLock, err := Try(t.Context(), db, "job", Options{Value: []byte("a")})
 		require.NoError(t, err)
-		defer func() { require.NoError(t, held.Close(t.Context())) }()
+		defer func() { require.NoError(t, jobLock.Close(t.Context())) }()
 
 		require.NoError(t, RemoveWaiters(t.Context(), db, "job", []byte("a")))
 		wantQueue(t, db, "job", "a1")
@@ -119,10 +119,10 @@ func TestWaiterIsRemovedWithTheHolder(t *testing.T) {
 			}
 		}()
 
-		held, err := Take(t.Context(), db, "job", Options{Value: []byte("b")})
+		jobLock, err := Take(t.Context(), db, "job", Options{Value: []byte("b")})
 		require.NoError(t, err)
 		wantQueue(t, db, "job", "b1")
-		require.NoError(t, held.Close(t.Context()))
+		require.NoError(t, jobLock.Close(t.Context()))
 	})
 }
 
@@ -137,7 +137,7 @@ func TestNoHandoverWithoutAWaiter(t *testing.T) {
 			Write: clustertest.Prefixes("job"),
 		}))
 
-		held, err := Take(t.Context(), db.As("app"), "job", Options{})
+		jobLock, err := Take(t.Context(), db.As("app"), "job", Options{})
 		require.NoError(t, err)
 
 		for commit, err := range queueOf(db).Watch(t.Context(), nil) {
@@ -148,7 +148,7 @@ func TestNoHandoverWithoutAWaiter(t *testing.T) {
 			if len(commit.Changes) > 0 {
 				break
 			}
-			require.NoError(t, held.Close(t.Context()))
+			require.NoError(t, jobLock.Close(t.Context()))
 		}
 	})
 }

@@ -35,10 +35,10 @@ type allocation struct {
 	memory *bodyMemory
 	small  bool // the body may turn out to be small, and may use the reserve
 
-	held, reserved int64         // in the main pool and in the reserve; at most one is not 0
-	want, claim    int64         // total size after the requested step, and the most that it can need
-	admitted       bool          // it has been granted a step of its current claim
-	granted        chan struct{} // closed when the step that waits in the queue is granted
+	mainBytes, reserveBytes int64         // in the main pool and in the reserve; at most one is not 0
+	want, claim             int64         // total size after the requested step, and the most that it can need
+	admitted                bool          // it has been granted a step of its current claim
+	granted                 chan struct{} // closed when the step that waits in the queue is granted
 }
 
 // grow asks to raise the allocation to size bytes. claim is the most that the body can need.
@@ -54,9 +54,9 @@ func (a *allocation) grow(size, claim int64) (granted <-chan struct{}, admitted 
 	defer m.mu.Unlock()
 
 	// A small body uses the reserve, a separate pool in which it does not wait.
-	if a.small && a.held == 0 && size <= budget.Small && size-a.reserved <= m.reserve {
-		m.reserve -= size - a.reserved
-		a.reserved = size
+	if a.small && a.mainBytes == 0 && size <= budget.Small && size-a.reserveBytes <= m.reserve {
+		m.reserve -= size - a.reserveBytes
+		a.reserveBytes = size
 		return nil, false
 	}
 
@@ -79,14 +79,14 @@ func (a *allocation) grow(size, claim int64) (granted <-chan struct{}, admitted 
 // they may be waiting for its memory. A new body may not: it could starve them.
 func (a *allocation) tryGrant(othersWaiting bool) bool {
 	m := a.memory
-	if othersWaiting && !a.admitted || a.claim-a.held > m.free {
+	if othersWaiting && !a.admitted || a.claim-a.mainBytes > m.free {
 		return false
 	}
 
-	m.free -= a.want - a.held
-	m.reserve += a.reserved // the body moves from the reserve to the main pool
-	a.held = a.want
-	a.reserved = 0
+	m.free -= a.want - a.mainBytes
+	m.reserve += a.reserveBytes // the body moves from the reserve to the main pool
+	a.mainBytes = a.want
+	a.reserveBytes = 0
 	a.admitted = true
 	return true
 }
@@ -98,9 +98,9 @@ func (a *allocation) release() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	m.free += a.held
-	m.reserve += a.reserved
-	a.held, a.reserved = 0, 0
+	m.free += a.mainBytes
+	m.reserve += a.reserveBytes
+	a.mainBytes, a.reserveBytes = 0, 0
 
 	othersWaiting := false
 	m.queue = slices.DeleteFunc(m.queue, func(next *allocation) bool {

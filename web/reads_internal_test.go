@@ -43,8 +43,8 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 		for i := range 20 {
 			waiting = append(waiting, get("missing"), get(fmt.Sprint("unknown", i)))
 		}
-		if held := places.Held(); held != 0 {
-			t.Errorf("%d requests hold a read slot while there is no leader, want 0", held)
+		if usage := places.Usage(); usage != 0 {
+			t.Errorf("%d requests hold a read slot while there is no leader, want 0", usage)
 		}
 
 		all := places.NewShare()
@@ -136,10 +136,10 @@ func TestSharedReadSurvivesCancellations(t *testing.T) {
 		c.Net.Heal()
 		staying.Wait()
 
-		if held := service.responses.memory.Held(); held != 0 ||
+		if usage := service.responses.memory.Usage(); usage != 0 ||
 			len(service.reads.keys) != 0 || len(service.responses.quotas) != 0 {
 			t.Errorf("leaked %d bytes, %d quotas and %d keys",
-				held, len(service.responses.quotas), len(service.reads.keys))
+				usage, len(service.responses.quotas), len(service.reads.keys))
 		}
 	})
 }

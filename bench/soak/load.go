@@ -83,9 +83,9 @@ func (l *load) putExpiring(context.Context, int) error {
 }
 
 func (l *load) takeLock(ctx context.Context, step int) error {
-	held, err := lock.Take(ctx, l.db, fmt.Sprint("job/", step), lock.Options{})
+	jobLock, err := lock.Take(ctx, l.db, fmt.Sprint("job/", step), lock.Options{})
 	if err != nil {
 		return err
 	}
-	return held.Close(ctx)
+	return jobLock.Close(ctx)
 }

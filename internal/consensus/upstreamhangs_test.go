@@ -247,7 +247,7 @@ func TestUpstreamTransferIsABusyLoop(t *testing.T) {
 // reply to the next request that is not held.
 type longPipeline struct {
 	hold     func(sent int) bool
-	held     []appended
+	backlog  []appended
 	answered chan raft.AppendFuture
 }
 
@@ -262,12 +262,12 @@ func (a appended) Request() *raft.AppendEntriesRequest   { return a.request }
 func (a appended) Response() *raft.AppendEntriesResponse { return a.response }
 
 func (p *longPipeline) AppendEntries(r *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	p.held = append(p.held, appended{request: r, response: agree("", r).(*raft.AppendEntriesResponse)})
-	if !p.hold(len(p.held)) {
-		for _, a := range p.held {
+	p.backlog = append(p.backlog, appended{request: r, response: agree("", r).(*raft.AppendEntriesResponse)})
+	if !p.hold(len(p.backlog)) {
+		for _, a := range p.backlog {
 			p.answered <- a
 		}
-		p.held = nil
+		p.backlog = nil
 	}
 	return nil, nil
 }

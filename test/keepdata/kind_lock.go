@@ -18,11 +18,11 @@ func writeLocks(ctx context.Context, s *sample) error {
 	}
 	db := node.DB()
 
-	held, err := lock.Take(ctx, db, "job", lock.Options{TTL: leaseTTL, Value: []byte("holder")})
+	jobLock, err := lock.Take(ctx, db, "job", lock.Options{TTL: leaseTTL, Value: []byte("holder")})
 	if err != nil {
 		return err
 	}
-	s.facts["token"] = held.Token()
+	s.facts["token"] = jobLock.Token()
 
 	permit := lock.Options{TTL: leaseTTL, Places: 2, Value: []byte("first")}
 	if _, err := lock.Take(ctx, db, "pool", permit); err != nil {

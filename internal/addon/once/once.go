@@ -64,13 +64,13 @@ func (r Record) CheckSpace(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// Save records a success at a time, if held, the condition of the lock, still holds. It tries for
-// up to timeout, even if ctx is done.
-func (r Record) Save(ctx context.Context, at time.Time, held skiff.Condition, timeout time.Duration) error {
+// Save records a success at a time, if lockCondition still holds. It tries for up to timeout,
+// even if ctx is done.
+func (r Record) Save(ctx context.Context, at time.Time, lockCondition skiff.Condition, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 
-	if err := r.write(ctx, at, held); err != nil {
+	if err := r.write(ctx, at, lockCondition); err != nil {
 		return fmt.Errorf("the job has succeeded, but another machine may run it again, since that is not recorded: %w",
 			err)
 	}

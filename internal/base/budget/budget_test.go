@@ -40,8 +40,8 @@ func TestMemory(t *testing.T) {
 			t.Error(err)
 		}
 		greedy.Release(1 << 30)
-		if held := m.Held(); held != 0 {
-			t.Errorf("%d bytes are held, want 0", held)
+		if usage := m.Usage(); usage != 0 {
+			t.Errorf("%d bytes are held, want 0", usage)
 		}
 	})
 }
@@ -74,8 +74,8 @@ func TestSmallMessagesDoNotWait(t *testing.T) {
 			t.Fatalf("client %d cannot acquire after a release", i)
 		}
 	}
-	if held := m.Held(); held != 0 {
-		t.Errorf("%d bytes are held, want 0", held)
+	if usage := m.Usage(); usage != 0 {
+		t.Errorf("%d bytes are held, want 0", usage)
 	}
 }
 
@@ -94,18 +94,18 @@ func TestHalf(t *testing.T) {
 	}
 
 	fill(greedy)
-	if held := greedy.Held(); held > all/2 || held < all/3 {
-		t.Errorf("one node has %d MiB of %d, want a third to a half", held>>20, all>>20)
+	if usage := greedy.Usage(); usage > all/2 || usage < all/3 {
+		t.Errorf("one node has %d MiB of %d, want a third to a half", usage>>20, all>>20)
 	}
 
 	fill(other)
-	if held := other.Held(); held < all/3 {
-		t.Errorf("the other one gets %d MiB of %d, want at least a third", held>>20, all>>20)
+	if usage := other.Usage(); usage < all/3 {
+		t.Errorf("the other one gets %d MiB of %d, want at least a third", usage>>20, all>>20)
 	}
 
 	third := m.Half(1 << 20)
 	fill(third)
-	if held := greedy.Held() + other.Held() + third.Held(); held > all {
-		t.Errorf("together they have %d MiB, want at most %d", held>>20, all>>20)
+	if usage := greedy.Usage() + other.Usage() + third.Usage(); usage > all {
+		t.Errorf("together they have %d MiB, want at most %d", usage>>20, all>>20)
 	}
 }

@@ -37,9 +37,9 @@ func (m *Memory) Half(largest int64) *Memory {
 	return &Memory{small: m.small.Half(smallPerClient), large: m.large.Half(largePerClient)}
 }
 
-// Held returns the bytes in use by all clients. It omits the one tiny message that each client may
+// Usage returns the bytes in use by all clients. It omits the one tiny message that each client may
 // hold outside the budget.
-func (m *Memory) Held() int64 { return m.small.Held() + m.large.Held() }
+func (m *Memory) Usage() int64 { return m.small.Usage() + m.large.Usage() }
 
 // MemoryShare is one client's quota of a Memory. The client may also hold one "exempt" message of
 // up to maxExempt bytes, which is not charged to the budget. It is safe for concurrent use.

@@ -18,7 +18,7 @@ type Pool struct {
 	total      int64                 // capacity
 	perClient  int64                 // the most that one client may hold
 	semaphores []*semaphore.Weighted // this pool's semaphore, followed by its parents' semaphores
-	held       atomic.Int64
+	usage      atomic.Int64
 }
 
 // NewPool returns a pool with the capacity total, of which one client may hold at most share.
@@ -38,8 +38,8 @@ func (p *Pool) Half(share int64) *Pool {
 	return half
 }
 
-// Held returns the amount that is held through this pool's shares.
-func (p *Pool) Held() int64 { return p.held.Load() }
+// Usage returns the amount that is held through this pool's shares.
+func (p *Pool) Usage() int64 { return p.usage.Load() }
 
 // Share is one client's quota of a pool. It is safe for concurrent use.
 type Share struct {
@@ -65,7 +65,7 @@ func (s *Share) Acquire(ctx context.Context, n int) error {
 			return err
 		}
 	}
-	s.pool.held.Add(units)
+	s.pool.usage.Add(units)
 	return nil
 }
 
@@ -78,14 +78,14 @@ func (s *Share) TryAcquire(n int) bool {
 			return false
 		}
 	}
-	s.pool.held.Add(units)
+	s.pool.usage.Add(units)
 	return true
 }
 
 // Release undoes a successful Acquire or TryAcquire with the same n.
 func (s *Share) Release(n int) {
 	units := s.clamp(n)
-	s.pool.held.Add(-units)
+	s.pool.usage.Add(-units)
 	release(s.semaphores, units)
 }
 

@@ -36,16 +36,16 @@ func (s *KeyedSemaphore) Do(ctx context.Context, key string, fn func()) bool {
 	permits := s.addCalls(key, 1).permits
 	defer s.addCalls(key, -1)
 
-	held := acquireEither(ctx, s.shared, permits)
-	if held == permits {
+	slots := acquireEither(ctx, s.shared, permits)
+	if slots == permits {
 		defer func() { <-permits }()
-		held = acquireEither(ctx, s.reserve, s.shared)
+		slots = acquireEither(ctx, s.reserve, s.shared)
 	}
-	if held == nil {
+	if slots == nil {
 		return false
 	}
 
-	defer func() { <-held }()
+	defer func() { <-slots }()
 	fn()
 	return true
 }

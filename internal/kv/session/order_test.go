@@ -96,7 +96,7 @@ type delayer struct {
 	mu      sync.Mutex
 	index   uint64
 	holding bool
-	held    [][]byte
+	backlog [][]byte
 }
 
 // withDelayer runs a test with a writer that has a session.
@@ -120,7 +120,7 @@ func (d *delayer) send(ctx context.Context, cmd []byte) (command.Result, error) 
 		return d.m.result(d.t, d.index, slices.Clone(cmd)), nil
 	}
 
-	d.held = append(d.held, cmd)
+	d.backlog = append(d.backlog, cmd)
 	d.mu.Unlock()
 	<-ctx.Done()
 	return command.Result{}, context.Cause(ctx)
@@ -140,10 +140,10 @@ func (d *delayer) hold(calls func()) {
 
 // release applies the commands that were held back.
 func (d *delayer) release() {
-	for _, cmd := range d.held {
+	for _, cmd := range d.backlog {
 		_, _ = d.send(d.t.Context(), cmd) // it cannot fail
 	}
-	d.held = nil
+	d.backlog = nil
 }
 
 // put writes a key, with the token of the error retried, if any.

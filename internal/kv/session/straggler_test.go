@@ -18,7 +18,7 @@ import (
 type slowRouter struct {
 	t    *testing.T
 	m    machine
-	held chan struct{} // closed to release the first write
+	gate chan struct{} // closed to release the first write
 	lose bool          // lose the first write before it is applied
 
 	mu   sync.Mutex
@@ -30,7 +30,7 @@ func (r *slowRouter) leaderChanged() <-chan struct{} { return nil }
 
 func (r *slowRouter) send(_ context.Context, cmd []byte) (command.Result, error) {
 	if r.first(cmd) {
-		<-r.held
+		<-r.gate
 		if r.lose {
 			return command.Result{}, errLost
 		}
@@ -59,7 +59,7 @@ func TestDelayedWrite(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				ctx, end := context.WithCancelCause(context.Background())
 
-				r := &slowRouter{t: t, m: m, held: make(chan struct{}), lose: lose}
+				r := &slowRouter{t: t, m: m, gate: make(chan struct{}), lose: lose}
 				p := newWriter(ctx, r, RetryPolicy{Wait: time.Millisecond})
 				slow := make(chan error, 1)
 				go func() {
@@ -79,7 +79,7 @@ func TestDelayedWrite(t *testing.T) {
 				}()
 				time.Sleep(time.Minute) // fake time: let the other writes finish or block
 
-				close(r.held)
+				close(r.gate)
 				if err := <-slow; err != nil {
 					t.Errorf("%d others, lost %v: %v", others, lose, err)
 				}
@@ -100,7 +100,7 @@ func TestDelayedWriteUsesNoRetries(t *testing.T) {
 	m := freshMachine(t)
 	bubble(t, func(t *testing.T) {
 		ctx, end := context.WithCancelCause(context.Background())
-		r := &slowRouter{t: t, m: m, held: make(chan struct{})}
+		r := &slowRouter{t: t, m: m, gate: make(chan struct{})}
 		p := newWriter(ctx, r, RetryPolicy{Wait: time.Millisecond, Count: 1})
 		done := make(chan error, 2*maxOvertaking)
 		write := func() {
@@ -115,12 +115,12 @@ func TestDelayedWriteUsesNoRetries(t *testing.T) {
 			write()
 		}
 		time.Sleep(time.Hour) // fake time
-		if held := cap(done) - len(done); held == 0 {
+		if pending := cap(done) - len(done); pending == 0 {
 			t.Error("nothing is held up")
 		}
 
 		begin := time.Now()
-		close(r.held)
+		close(r.gate)
 		synctest.Wait()
 		if passed := time.Since(begin); passed != 0 || len(done) != cap(done) {
 			t.Errorf("%d of %d go on after %v, want all at once", len(done), cap(done), passed)

@@ -35,8 +35,8 @@ type RetryLock struct {
 // NewRetryLock returns a RetryLock that is not held. All transactions of a database share hotKeys.
 func NewRetryLock(q Queue, hotKeys *HotKeys) RetryLock { return RetryLock{queue: q, hotKeys: hotKeys} }
 
-// Held reports whether the lock was taken and not released. It may have expired at the leader.
-func (l *RetryLock) Held() bool { return l.id != 0 }
+// IsHeld reports whether the lock was taken and not released. It may have expired at the leader.
+func (l *RetryLock) IsHeld() bool { return l.id != 0 }
 
 // Failed reports whether the last attempt to take the lock has failed.
 func (l *RetryLock) Failed() bool { return l.acquireFailed }
@@ -45,7 +45,7 @@ func (l *RetryLock) Failed() bool { return l.acquireFailed }
 // failed attempt. If a lock is already held and has not expired, Acquire keeps that lock. It
 // returns false if reason is not a conflict on a key, or if the lock cannot be acquired.
 func (l *RetryLock) Acquire(ctx context.Context, reason error) bool {
-	if l.Held() && time.Now().Before(l.expires) {
+	if l.IsHeld() && time.Now().Before(l.expires) {
 		return true
 	}
 	l.Release() // drop an expired lock
@@ -68,7 +68,7 @@ func (l *RetryLock) Acquire(ctx context.Context, reason error) bool {
 
 // Release releases the lock if it is held.
 func (l *RetryLock) Release() {
-	if l.Held() {
+	if l.IsHeld() {
 		ctx, cancel := context.WithTimeout(context.Background(), keyqueue.Limit)
 		defer cancel()
 		l.queue.UnlockKey(ctx, l.id)
@@ -101,7 +101,7 @@ func (l *RetryLock) SkipOnce(tx *Transaction, reason error) bool {
 	if previous != "" && previous != conflict.Key {
 		l.hotKeys.queueReaders(previous, conflict.Key)
 	}
-	return previous == "" && !l.Held()
+	return previous == "" && !l.IsHeld()
 }
 
 // changes reports whether t has both read and written key, or a scanned interval that starts at
@@ -126,7 +126,7 @@ func (l *RetryLock) CheckHotKeys(tx *Transaction) error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	l.observeRetry(tx)
-	if l.Held() || l.acquireFailed || tx.writes.Empty() {
+	if l.IsHeld() || l.acquireFailed || tx.writes.Empty() {
 		return nil
 	}
 	return l.hotKeys.check(tx)
@@ -138,7 +138,7 @@ func (l *RetryLock) CheckHotKeys(tx *Transaction) error {
 // that sent the other transactions into the queue too, the queue would sustain itself.
 func (l *RetryLock) observeRetry(tx *Transaction) {
 	if keyExists := tx.reads.versions[l.writeConflict] != 0; keyExists {
-		if changed := tx.changes(l.writeConflict); !changed || !l.Held() {
+		if changed := tx.changes(l.writeConflict); !changed || !l.IsHeld() {
 			l.hotKeys.setSettling(l.writeConflict, !changed)
 		}
 	}

@@ -58,7 +58,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 		}
 		take := func(id uint64) RetryLock {
 			lock := NewRetryLock(&fakeQueue{id: id}, &hotKeys)
-			if got := lock.Acquire(t.Context(), conflictOn(string(named("key")))); got != (id != 0) || lock.Held() != got {
+			if got := lock.Acquire(t.Context(), conflictOn(string(named("key")))); got != (id != 0) || lock.IsHeld() != got {
 				t.Errorf("Acquire returned %v with id %d, want true exactly if the id is not 0", got, id)
 			}
 			return lock
@@ -70,7 +70,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			t.Error("the lock is required on an uncontended key")
 		}
 
-		held := take(crowded)
+		acquiredLock := take(crowded)
 		for _, test := range []struct {
 			name string
 			lock RetryLock
@@ -82,7 +82,7 @@ func TestHotKeyRequiresRetryLock(t *testing.T) {
 			{"a write after reading another key", none, "other", []command.Op{write}, false},
 			{"a write of another key", none, "key", []command.Op{putOp("other", "")}, false},
 			{"no write", none, "key", nil, false},
-			{"the lock is held", held, "key", []command.Op{write}, false},
+			{"the lock is held", acquiredLock, "key", []command.Op{write}, false},
 			{"the lock was refused", take(0), "key", []command.Op{write}, false},
 		} {
 			if got := needed(test.lock, test.read, test.ops...); got != test.want {
@@ -116,7 +116,7 @@ func TestRetryLockIsReleasedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := &fakeQueue{id: 2}
 		lock := NewRetryLock(q, new(HotKeys))
-		if lock.Acquire(t.Context(), errs.ErrConflict) || lock.Held() {
+		if lock.Acquire(t.Context(), errs.ErrConflict) || lock.IsHeld() {
 			t.Error("got the lock after a conflict without a key, want it to stay free")
 		}
 		lock.Acquire(t.Context(), conflictOn("key"))

@@ -38,8 +38,8 @@ func TestValueChangesWhileReadWaits(t *testing.T) {
 			}
 
 			mine.sent(size)
-			if held := r.held(); held != 0 {
-				t.Errorf("%d bytes are counted after %d, want 0", held, size)
+			if usage := r.usage(); usage != 0 {
+				t.Errorf("%d bytes are counted after %d, want 0", usage, size)
 			}
 
 			require.NoError(t, other.replies.Acquire(t.Context(), all))
@@ -56,8 +56,8 @@ func TestSharedMemory(t *testing.T) {
 		for q := greedy.memory.newQuota(); q.requests.TryAcquire(1 << 20); {
 		}
 	}
-	if held := greedy.MemoryHeld(); held == 0 || held > all/4 { // half of the node's part is for replies
-		t.Errorf("the greedy ones hold %d MiB of %d, want more than 0 bytes, and at most a quarter", held>>20, all>>20)
+	if usage := greedy.MemoryUsage(); usage == 0 || usage > all/4 { // half of the node's part is for replies
+		t.Errorf("the greedy ones hold %d MiB of %d, want more than 0 bytes, and at most a quarter", usage>>20, all>>20)
 	}
 	if !other.memory.newQuota().requests.TryAcquire(1 << 20) {
 		t.Error("there is nothing left for the others")

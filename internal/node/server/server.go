@@ -48,8 +48,8 @@ func New(n Node) *Server {
 	return &Server{node: n, memory: newMemory(n.Memory, largestBatch, largestReply)}
 }
 
-// MemoryHeld returns how many bytes the requests of clients and their replies use.
-func (s *Server) MemoryHeld() int64 { return s.memory.held() }
+// MemoryUsage returns how many bytes the requests of clients and their replies use.
+func (s *Server) MemoryUsage() int64 { return s.memory.usage() }
 
 // RedirectViews refuses the next new views of each connection, which makes its client fail over. A
 // client that still asks after redirectPeriod has no other node, so it is served. Open views keep

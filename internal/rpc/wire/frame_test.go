@@ -169,8 +169,8 @@ func FuzzFrames(f *testing.F) {
 		}
 
 		local, peer := net.Pipe()
-		held := new(counted)
-		c := NewConn(local, Config{Handler: echo, MaxServing: 2, Budget: held})
+		memory := new(counted)
+		c := NewConn(local, Config{Handler: echo, MaxServing: 2, Budget: memory})
 		var wg sync.WaitGroup
 		wg.Go(func() { io.Copy(io.Discard, peer) })
 		wg.Go(func() { c.Call(context.Background(), 1, nil) }) // the input may contain a reply to this call
@@ -182,7 +182,7 @@ func FuzzFrames(f *testing.F) {
 		if c.Err() == nil {
 			t.Error("the connection ended without an error")
 		}
-		if n := held.Load(); n != 0 {
+		if n := memory.Load(); n != 0 {
 			t.Errorf("%d bytes are held after the end, want 0", n)
 		}
 	})

@@ -150,8 +150,8 @@ func TestUnfinishedRequestTimesOut(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				held := new(counted)
-				c, peer := connAndPeer(t, Config{Handler: echo, Budget: held, MaxServing: 3})
+				memory := new(counted)
+				c, peer := connAndPeer(t, Config{Handler: echo, Budget: memory, MaxServing: 3})
 				var wg sync.WaitGroup
 				defer wg.Wait()
 				wg.Go(func() { _, _ = io.Copy(io.Discard, peer.nc) })
@@ -164,7 +164,7 @@ func TestUnfinishedRequestTimesOut(t *testing.T) {
 				}
 
 				_ = c.Close()
-				if n := held.Load(); n != 0 {
+				if n := memory.Load(); n != 0 {
 					t.Errorf("%d bytes are held, want 0", n)
 				}
 			})
@@ -188,8 +188,8 @@ func (f *full) Acquire(ctx context.Context, _ int) error { <-ctx.Done(); return 
 // and has definitely not been served if its sender cancels.
 func TestLargeRequestWaitsForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := new(full)
-		c, peer := connPair(t, Config{}, Config{Handler: echo, Budget: held})
+		memory := new(full)
+		c, peer := connPair(t, Config{}, Config{Handler: echo, Budget: memory})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 
@@ -324,8 +324,8 @@ func BenchmarkLargeCall(b *testing.B) {
 // A request that violates the protocol does not leak memory from a shared budget.
 func TestRefusedRequestReleasesMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		held := new(counted)
-		c, peer := connAndPeer(t, Config{Budget: held, Handler: func(ctx context.Context, _ byte, _ []byte) ([]byte, error) {
+		memory := new(counted)
+		c, peer := connAndPeer(t, Config{Budget: memory, Handler: func(ctx context.Context, _ byte, _ []byte) ([]byte, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}})
@@ -333,7 +333,7 @@ func TestRefusedRequestReleasesMemory(t *testing.T) {
 		peer.send(frame{typ: frameRequest, id: 1, payload: make([]byte, 1000)}) // a duplicate ID
 		<-c.Done()
 		_ = c.Close()
-		if n := held.Load(); n != 0 {
+		if n := memory.Load(); n != 0 {
 			t.Errorf("%d bytes are held after the end, want 0", n)
 		}
 	})

@@ -26,9 +26,9 @@ type Hold struct {
 // Retention.HoldTimeout.
 func (l *Log) Hold(index uint64) *Hold { return l.retained.hold(index) }
 
-// Held returns the lowest index that a [Hold] protects from compaction, and whether there is any
+// LowestHold returns the lowest index that a [Hold] protects from compaction, and whether there is any
 // hold.
-func (l *Log) Held() (lowest uint64, held bool) {
+func (l *Log) LowestHold() (lowest uint64, ok bool) {
 	indexes := l.retained.heldIndexes(0)
 	if len(indexes) == 0 {
 		return 0, false

@@ -252,11 +252,11 @@ func TestParallelLogKeepsAcknowledgedEntries(t *testing.T) {
 // raftSimulator drives a log with random operations, as raft would.
 type raftSimulator struct {
 	*parallelTest
-	rnd     *rand.Rand
-	held    bool
-	term    uint64
-	terms   []uint64 // of the entries, by index
-	waiting sync.WaitGroup
+	rnd           *rand.Rand
+	writesBlocked bool
+	term          uint64
+	terms         []uint64 // of the entries, by index
+	waiting       sync.WaitGroup
 
 	mu       sync.Mutex
 	promised map[uint64]uint64 // terms of entries that were relied on, by index
@@ -273,8 +273,8 @@ func (p *raftSimulator) promise(index, term uint64) {
 }
 
 func (p *raftSimulator) letGo() {
-	if p.held {
-		p.held = false
+	if p.writesBlocked {
+		p.writesBlocked = false
 		p.below.Release(nil)
 	}
 }
@@ -282,11 +282,11 @@ func (p *raftSimulator) letGo() {
 func (p *raftSimulator) step() {
 	switch p.rnd.IntN(6) {
 	case 0:
-		if p.held {
+		if p.writesBlocked {
 			p.letGo()
 		} else {
 			p.below.Hold()
-			p.held = true
+			p.writesBlocked = true
 		}
 	case 1:
 		p.leader.Store(!p.leader.Load())

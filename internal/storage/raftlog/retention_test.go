@@ -137,15 +137,15 @@ func TestHoldMovesWithLog(t *testing.T) {
 // If the snapshot's last entry is just before the log's first entry, the receiver needs the whole
 // log. So does a new member, whose applied index is 0.
 func TestHoldJustBeforeLog(t *testing.T) {
-	for _, held := range []uint64{100, 0} {
+	for _, holdIndex := range []uint64{100, 0} {
 		l := newRetainedLog(raft.NewInmemStore(), Retention{Entries: 1, Bytes: 1000, HoldTimeout: time.Minute})
-		for index := held + 1; index <= held+10; index++ {
+		for index := holdIndex + 1; index <= holdIndex+10; index++ {
 			require.NoError(t, l.StoreLog(&raft.Log{Index: index, Term: 2, Data: []byte("x")}))
 		}
-		h := l.hold(held)
-		require.NoError(t, l.DeleteRange(held+1, held+9))
-		if first, err := l.FirstIndex(); err != nil || first != held+1 {
-			t.Errorf("with a hold at %d, the log begins at %d, %v, want %d", held, first, err, held+1)
+		h := l.hold(holdIndex)
+		require.NoError(t, l.DeleteRange(holdIndex+1, holdIndex+9))
+		if first, err := l.FirstIndex(); err != nil || first != holdIndex+1 {
+			t.Errorf("with a hold at %d, the log begins at %d, %v, want %d", holdIndex, first, err, holdIndex+1)
 		}
 		h.Release()
 	}
@@ -208,16 +208,16 @@ func TestRetainingLogModel(t *testing.T) {
 				if first == 0 || next-first < 2 {
 					return
 				}
-				held := rapid.Uint64Range(first-1, next).Draw(t, "held")
-				h := l.hold(held)
+				holdIndex := rapid.Uint64Range(first-1, next).Draw(t, "held")
+				h := l.hold(holdIndex)
 				defer h.Release()
 				last := first + rapid.Uint64Range(0, next-2-first).Draw(t, "last")
 				require.NoError(t, l.DeleteRange(first, last))
 				switch now, _ := l.FirstIndex(); {
 				case now < first || now > last+1:
 					t.Fatalf("asked to remove from %d to %d, and it begins at %d", first, last, now)
-				case now > max(held, first) && next-now > 4:
-					t.Fatalf("held from %d, and it begins at %d", held, now)
+				case now > max(holdIndex, first) && next-now > 4:
+					t.Fatalf("held from %d, and it begins at %d", holdIndex, now)
 				}
 			},
 			"conflict": func(t *rapid.T) {

@@ -286,7 +286,7 @@ func TestSumsAreChecked(t *testing.T) {
 	}
 }
 
-func TestHeldViewsAreChecked(t *testing.T) {
+func TestOpenViewsAreChecked(t *testing.T) {
 	state := func(number int, change func(pairs []pair) []pair) []pair {
 		var pairs []pair
 		value := append(fmt.Append(nil, number), 0)

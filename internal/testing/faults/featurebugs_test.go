@@ -284,7 +284,7 @@ var featureBugs = []bug{
 		name: "a machine that has lost the database can still write",
 		edits: []edit{{
 			file: "leveldb/active.go",
-			old:  "	m.DB = m.While(held.Condition())\n",
+			old:  "	m.DB = m.While(activeLock.Condition())\n",
 			new:  "",
 		}},
 		says:  `the error is <nil>`,
@@ -296,7 +296,7 @@ var featureBugs = []bug{
 		name: "a machine does not notice that it has lost the database",
 		edits: []edit{{
 			file: "leveldb/active.go",
-			old:  "context.AfterFunc(held.Context(), func",
+			old:  "context.AfterFunc(activeLock.Context(), func",
 			new:  "context.AfterFunc(context.Background(), func",
 		}},
 		says:  `the machine has noticed|before the loss`,

@@ -90,7 +90,7 @@ func (g *greedyHost) cleanup() {
 	for _, db := range g.handles {
 		_ = db.Close() // the cluster may have closed it
 	}
-	deadline, held := time.Now().Add(maxHold), 0
+	deadline, stillOpen := time.Now().Add(maxHold), 0
 	for _, c := range g.conns {
 		if err := c.SetReadDeadline(deadline); err != nil {
 			continue // already closed
@@ -100,11 +100,12 @@ func (g *greedyHost) cleanup() {
 			_, err = c.Read(buf)
 		}
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			held++
+			stillOpen++
 		}
 		_ = c.Close()
 	}
-	if held > 0 {
-		g.scene.Wrong("%s: %d of %d connections on which nothing happens are open after %v", g.name, held, len(g.conns), maxHold)
+	if stillOpen > 0 {
+		g.scene.Wrong("%s: %d of %d connections on which nothing happens are open after %v",
+			g.name, stillOpen, len(g.conns), maxHold)
 	}
 }

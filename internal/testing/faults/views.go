@@ -17,8 +17,8 @@ import (
 var Views = Workload{"views", func(s *scope) work { return &views{scope: s} }}
 
 const (
-	// viewsHeld is the number of views that a client keeps open.
-	viewsHeld = 3
+	// viewsPerClient is the number of views that a client keeps open.
+	viewsPerClient = 3
 	// viewKeys is the number of keys that are written in one batch, with the same number.
 	viewKeys = 8
 	// viewPadding makes a view's content too large for a client to fetch in one request.
@@ -35,8 +35,8 @@ type views struct {
 // holder is a client and its open views.
 type holder struct {
 	*client
-	v    *views
-	held []*heldView
+	v         *views
+	openViews []*openView
 }
 
 func (v *views) begin(ctx context.Context) error { return v.write(v.nodes.Client().WithContext(ctx)) }
@@ -48,8 +48,8 @@ func (v *views) client(cl *client) (step func()) {
 }
 
 func (h *holder) step() {
-	switch p, n := h.rnd.IntN(100), len(h.held); {
-	case n < viewsHeld && p < 20:
+	switch p, n := h.rnd.IntN(100), len(h.openViews); {
+	case n < viewsPerClient && p < 20:
 		h.open()
 	case n > 0 && p < 40:
 		h.reread(h.rnd.IntN(n), h.rnd.IntN(30) == 0)
@@ -100,13 +100,13 @@ func (h *holder) open() {
 	if wrong := checkView(view.want, h.v.prefix, stale); wrong != "" {
 		h.v.failf("%s, stale: %t: %s", view.kind, stale, wrong)
 	}
-	h.held = append(h.held, view)
+	h.openViews = append(h.openViews, view)
 }
 
 // reread reads view i again and compares the content. It closes the view if last is set, or after
 // an error.
 func (h *holder) reread(i int, last bool) {
-	view := h.held[i]
+	view := h.openViews[i]
 	got, err := view.read()
 	if h.v.answered(err) {
 		if wrong := compareViews(view.want, got); wrong != "" {
@@ -115,7 +115,7 @@ func (h *holder) reread(i int, last bool) {
 	}
 	if err != nil || last {
 		view.release()
-		h.held = slices.Delete(h.held, i, i+1)
+		h.openViews = slices.Delete(h.openViews, i, i+1)
 	}
 }
 
@@ -123,7 +123,7 @@ func (h *holder) reread(i int, last bool) {
 func (v *views) check(context.Context) {
 	v.t.Helper()
 	for _, h := range v.holders {
-		for len(h.held) > 0 {
+		for len(h.openViews) > 0 {
 			h.reread(0, true)
 		}
 	}

@@ -65,7 +65,7 @@ func work() {
 type host struct {
 	nodes   []*skiff.Node // empty in a client
 	db      *skiff.DB
-	held    *lock.Lock
+	ownLock *lock.Lock
 	workers atomic.Int64
 	slots   chan struct{}
 	unready atomic.Int64 // NotReady events
@@ -109,7 +109,7 @@ func open(ctx context.Context) *host {
 		check(err)
 	}
 
-	h.held, err = lock.Take(ctx, h.db, fmt.Sprint("lock", os.Getpid()), lock.Options{})
+	h.ownLock, err = lock.Take(ctx, h.db, fmt.Sprint("lock", os.Getpid()), lock.Options{})
 	check(err)
 	return h
 }
@@ -225,6 +225,6 @@ func (h *host) measure(d time.Duration) (r report) {
 			r.Term = r.Terms
 		}
 	}
-	r.Leads, r.Locked, r.Unready = h.leads(), h.held.Context().Err() == nil, h.unready.Swap(0)
+	r.Leads, r.Locked, r.Unready = h.leads(), h.ownLock.Context().Err() == nil, h.unready.Swap(0)
 	return r
 }

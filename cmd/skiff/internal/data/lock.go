@@ -168,27 +168,27 @@ func addLockFlags(cmd *cobra.Command) *lockFlags {
 // run acquires the lock, runs the command, and releases the lock.
 func (f *lockFlags) run(ctx context.Context, e *cli.Env, db *skiff.DB, name string, command []string) error {
 	record := newOnceRecord(db, name)
-	held, err := f.acquire(ctx, db, name)
+	jobLock, err := f.acquire(ctx, db, name)
 	if err != nil {
 		return fmt.Errorf("lock %q: %w", name, err)
 	}
 
 	// The lock's context is canceled a tenth of the TTL before the lock can expire. A grace period
 	// of half that time leaves the other half for SIGKILL.
-	run := func() error { return runLocked(ctx, e, held, f.options.TTL/20, command) }
+	run := func() error { return runLocked(ctx, e, jobLock, f.options.TTL/20, command) }
 	if f.once > 0 {
-		err = record.runOnce(ctx, e, held, f.once, f.timeout, run)
+		err = record.runOnce(ctx, e, jobLock, f.once, f.timeout, run)
 	} else {
 		err = run()
 	}
 
 	releaseTimeout := f.timeout
-	if held.Context().Err() != nil { // the lock is lost, and the cluster may be unreachable
+	if jobLock.Context().Err() != nil { // the lock is lost, and the cluster may be unreachable
 		releaseTimeout = time.Second
 	}
 	releaseCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 	defer cancel()
-	if closeErr := held.Close(releaseCtx); closeErr != nil && err == nil {
+	if closeErr := jobLock.Close(releaseCtx); closeErr != nil && err == nil {
 		err = fmt.Errorf("the lock stays held for up to %v: %w", f.options.TTL, closeErr)
 	}
 	return err

@@ -30,12 +30,12 @@ const (
 
 // runLocked runs a command while a lock is held. When it returns, the lock can be released. If the
 // lock is lost, the command gets SIGTERM, and SIGKILL after grace.
-func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Duration, args []string) error {
+func runLocked(ctx context.Context, e *cli.Env, jobLock *lock.Lock, grace time.Duration, args []string) error {
 	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // the supervisor terminates it
 	cmd.Stdin = e.ChildStdin()
 	cmd.Stdout = e.Stdout
 	cmd.Stderr = e.ChildStderr()
-	cmd.Env = append(cmd.Environ(), fmt.Sprintf("SKIFF_LOCK_TOKEN=%d", held.Token()))
+	cmd.Env = append(cmd.Environ(), fmt.Sprintf("SKIFF_LOCK_TOKEN=%d", jobLock.Token()))
 
 	signals := make(chan os.Signal, 10)
 	signal.Notify(signals, append(cli.ShutdownSignals(), syscall.SIGQUIT)...)
@@ -53,7 +53,7 @@ func runLocked(ctx context.Context, e *cli.Env, held *lock.Lock, grace time.Dura
 	defer tree.close()
 
 	s := &lockSupervisor{processTree: tree, stderr: e.Stderr, grace: grace, groupWait: maxGroupWait}
-	return s.wait(signals, held.Context().Done())
+	return s.wait(signals, jobLock.Context().Done())
 }
 
 // lockSupervisor signals a command that runs under a lock, and decides when its work is over.

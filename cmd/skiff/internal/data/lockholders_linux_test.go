@@ -21,9 +21,9 @@ func TestHolderWithoutValue(t *testing.T) {
 	t.Parallel()
 	address := clustertest.FreeAddresses(t, 1)[0]
 	node := clitest.StartNode(t, address, skiff.Options{InMemory: true})
-	held, err := lock.Take(t.Context(), node.DB(), "job", lock.Options{})
+	jobLock, err := lock.Take(t.Context(), node.DB(), "job", lock.Options{})
 	require.NoError(t, err)
-	defer held.Close(t.Context())
+	defer jobLock.Close(t.Context())
 
 	c := clitest.On(address)
 	if got := c.OK(t, "lock", "job", "--holders"); got != "\n" {

@@ -31,7 +31,7 @@ func newOnceRecord(db *skiff.DB, name string) onceRecord {
 // has succeeded within window (--once), or while this process was waiting for the lock. The timeout
 // limits the requests to the cluster.
 func (r onceRecord) runOnce(
-	ctx context.Context, e *cli.Env, held *lock.Lock, window, timeout time.Duration, runCommand func() error,
+	ctx context.Context, e *cli.Env, jobLock *lock.Lock, window, timeout time.Duration, runCommand func() error,
 ) error {
 	requestCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -46,7 +46,7 @@ func (r onceRecord) runOnce(
 	// lost its queue entry and rejoined, its token is newer, so the record's age is also compared
 	// with the waiting time. A time far in the future does not count as recent.
 	ago := reading.Now.Sub(reading.Last)
-	succeededDuringWait := reading.Version > held.Token()
+	succeededDuringWait := reading.Version > jobLock.Token()
 	succeededRecently := ago > -window && ago < max(window, time.Since(r.queued))
 	if succeededDuringWait || succeededRecently {
 		fmt.Fprintf(e.Stderr, "skiff: the command is not run: a command under the lock %q succeeded %v ago\n",
@@ -61,7 +61,7 @@ func (r onceRecord) runOnce(
 	if err := runCommand(); err != nil {
 		return err
 	}
-	return r.Save(ctx, reading.Now.Add(time.Since(began)), held.Condition(), timeout)
+	return r.Save(ctx, reading.Now.Add(time.Since(began)), jobLock.Condition(), timeout)
 }
 
 // checkOnce validates --once.

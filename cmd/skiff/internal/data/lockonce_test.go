@@ -34,13 +34,13 @@ func (c onceCaller) run(t *testing.T, db *skiff.DB, within time.Duration, runs *
 	record := newOnceRecord(db, "job")
 	time.Sleep(c.requeued)
 
-	held, err := lock.Take(t.Context(), db, "job", lock.Options{})
+	jobLock, err := lock.Take(t.Context(), db, "job", lock.Options{})
 	if err != nil {
 		t.Error(err)
 		return
 	}
 
-	err = record.runOnce(t.Context(), &cli.Env{Stderr: io.Discard}, held, within, time.Minute, func() error {
+	err = record.runOnce(t.Context(), &cli.Env{Stderr: io.Discard}, jobLock, within, time.Minute, func() error {
 		runs.Add(1)
 		time.Sleep(c.job)
 		if c.fails {
@@ -52,7 +52,7 @@ func (c onceCaller) run(t *testing.T, db *skiff.DB, within time.Duration, runs *
 		t.Error(err)
 	}
 
-	if err := held.Close(t.Context()); err != nil {
+	if err := jobLock.Close(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
@@ -113,15 +113,15 @@ func TestOnceOnFullDisks(t *testing.T) {
 
 				runs := 0
 				for range 3 {
-					held, err := lock.Take(t.Context(), db, "a job with a long name", lock.Options{})
+					jobLock, err := lock.Take(t.Context(), db, "a job with a long name", lock.Options{})
 					require.NoError(t, err)
 					err = newOnceRecord(db, "a job with a long name").runOnce(
-						t.Context(), &cli.Env{Stderr: io.Discard}, held, time.Hour, time.Minute,
+						t.Context(), &cli.Env{Stderr: io.Discard}, jobLock, time.Hour, time.Minute,
 						func() error { runs++; return nil })
 					if errors.Is(err, skiff.ErrNoSpace) != test.floods {
 						t.Errorf("runOnce returns %v, want ErrNoSpace: %v", err, test.floods)
 					}
-					require.NoError(t, held.Close(t.Context()))
+					require.NoError(t, jobLock.Close(t.Context()))
 				}
 
 				if runs != test.runs {

@@ -28,10 +28,10 @@ func (l locker) acquire(ctx context.Context, db *skiff.DB, name string) (*lock.L
 	if l.wait > 0 {
 		waitCtx, cancel := context.WithTimeout(ctx, l.wait)
 		defer cancel()
-		held, err := lock.Take(waitCtx, db, name, l.options)
+		jobLock, err := lock.Take(waitCtx, db, name, l.options)
 		switch {
 		case err == nil || waitCtx.Err() == nil || ctx.Err() != nil: // not a timeout of --wait
-			return held, err
+			return jobLock, err
 		case errors.Is(err, skiff.ErrNoLeader):
 			return nil, holdersUnknownError(err)
 		}
@@ -39,14 +39,14 @@ func (l locker) acquire(ctx context.Context, db *skiff.DB, name string) (*lock.L
 	// With --try, or after --wait has expired: one attempt shows whether the lock is held.
 	tryCtx, cancel := context.WithTimeout(ctx, l.timeout)
 	defer cancel()
-	held, err := lock.Try(tryCtx, db, name, l.options)
+	jobLock, err := lock.Try(tryCtx, db, name, l.options)
 	switch {
 	case errors.Is(err, lock.ErrTaken):
 		return nil, fmt.Errorf("%w: others have it", skiff.ErrConflict)
 	case err != nil && tryCtx.Err() != nil && ctx.Err() == nil: // the request timed out
 		return nil, holdersUnknownError(err)
 	}
-	return held, err
+	return jobLock, err
 }
 
 // holdersUnknownError returns the error for a lock whose holders could not be read in time. It does

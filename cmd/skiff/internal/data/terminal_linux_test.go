@@ -32,9 +32,9 @@ func TestStoredTextCannotControlTheTerminal(t *testing.T) {
 	const text = "\x1b[2J\u009b2J\rtext"
 	address := clustertest.FreeAddresses(t, 1)[0]
 	db := clitest.StartNode(t, address, skiff.Options{InMemory: true}).DB()
-	held, err := lock.Take(t.Context(), db, "job", lock.Options{Value: []byte(text)})
+	jobLock, err := lock.Take(t.Context(), db, "job", lock.Options{Value: []byte(text)})
 	require.NoError(t, err)
-	defer held.Close(t.Context())
+	defer jobLock.Close(t.Context())
 	clustertest.MustPut(t, db, text, text)
 	c := clitest.On(address)
 	c.OK(t, "placement", "set", "--voters", "3", "--prefer", strings.ReplaceAll(text, "\r", ""))

@@ -61,10 +61,10 @@ var features = []feature{
 		return whileLocked(ctx, db, func(*lock.Lock) error { return nil })
 	}},
 	{"`lock --once`", func(ctx context.Context, _ *site, db *skiff.DB) error { // only its writes: the real command needs signals
-		return whileLocked(ctx, db, func(held *lock.Lock) error {
+		return whileLocked(ctx, db, func(jobLock *lock.Lock) error {
 			var record leveldb.Batch
 			record.Put(newKey("job"), []byte(time.Now().Format(time.RFC3339Nano)))
-			_, err := db.Extension(keyspace.OnceExtension).WriteIf(ctx, &record, held.Condition())
+			_, err := db.Extension(keyspace.OnceExtension).WriteIf(ctx, &record, jobLock.Condition())
 			return err
 		})
 	}},
@@ -107,11 +107,11 @@ var features = []feature{
 }
 
 func whileLocked(ctx context.Context, db *skiff.DB, do func(*lock.Lock) error) error {
-	held, err := lock.Take(ctx, db, string(newKey("job")), lock.Options{})
+	jobLock, err := lock.Take(ctx, db, string(newKey("job")), lock.Options{})
 	if err != nil {
 		return err
 	}
-	return errors.Join(do(held), held.Close(ctx))
+	return errors.Join(do(jobLock), jobLock.Close(ctx))
 }
 
 // useWatch waits for a change: the deletion of a key.

@@ -23,9 +23,9 @@ func TestCommandFailsIfItsOutputIsLost(t *testing.T) {
 	node := clitest.StartNodes(t, 1)[0]
 	c := clitest.On(node.Address())
 	c.OK(t, "placement", "set", "--voters", "3")
-	held, err := lock.Take(t.Context(), node.DB(), "nightly", lock.Options{TTL: clitest.Timeout})
+	jobLock, err := lock.Take(t.Context(), node.DB(), "nightly", lock.Options{TTL: clitest.Timeout})
 	require.NoError(t, err)
-	defer held.Close(t.Context())
+	defer jobLock.Close(t.Context())
 
 	other := clitest.StartNodes(t, 1)[0].Address()
 	c.OK(t, "mirror", "--from", other, "--to", node.Address(), "--into", "copy/", "--once")

@@ -155,11 +155,11 @@ func (a *tenant) useCacheAndLocks() {
 	version, err := a.db.PutIfAbsent(ctx, []byte("app/cached"), nil)
 	a.note("cache", err, c.Wait(ctx, version), len(c.All()))
 
-	held, err := lock.Take(ctx, a.db, "app/", lock.Options{})
+	appLock, err := lock.Take(ctx, a.db, "app/", lock.Options{})
 	require.NoError(a.t, err)
 	_, err = lock.Try(ctx, a.db, "app/", lock.Options{})
 	a.note("lock", err, lock.RemoveWaiters(ctx, a.db, "app/", nil))
-	time.AfterFunc(time.Second, func() { _ = held.Close(ctx) })
+	time.AfterFunc(time.Second, func() { _ = appLock.Close(ctx) })
 	next, err := lock.Take(ctx, a.db, "app/", lock.Options{})
 	require.NoError(a.t, err)
 	_, err = a.db.WriteIf(ctx, nil, next.Condition())

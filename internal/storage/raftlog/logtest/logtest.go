@@ -72,7 +72,7 @@ type Slow struct {
 	raft.LogStore
 
 	mu     sync.Mutex
-	held   chan struct{} // closed by Release; nil if writes do not block
+	gate   chan struct{} // closed by Release; nil if writes do not block
 	broken error
 }
 
@@ -80,7 +80,7 @@ type Slow struct {
 func (s *Slow) Hold() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held = make(chan struct{})
+	s.gate = make(chan struct{})
 }
 
 // Release unblocks writes. If broken is not nil, they and all later writes fail with it. Release
@@ -88,22 +88,22 @@ func (s *Slow) Hold() {
 func (s *Slow) Release(broken error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.held == nil {
+	if s.gate == nil {
 		return
 	}
 	s.broken = broken
-	close(s.held)
-	s.held = nil
+	close(s.gate)
+	s.gate = nil
 }
 
 // StoreLogs implements raft.LogStore.
 func (s *Slow) StoreLogs(logs []*raft.Log) error {
 	s.mu.Lock()
-	held := s.held
+	gate := s.gate
 	s.mu.Unlock()
 
-	if held != nil {
-		<-held
+	if gate != nil {
+		<-gate
 	}
 
 	s.mu.Lock()

@@ -139,7 +139,7 @@ func TestWorkAndEveryWaitForANewToken(t *testing.T) {
 		clustertest.GrantAllKeys(t, admin)
 		file := writeToken(t, filepath.Join(t.TempDir(), "token"), c.newToken())
 		db := c.dial(t, skiff.DialOptions{TokenFile: file})
-		held, err := lock.Take(t.Context(), admin, "job", lock.Options{})
+		jobLock, err := lock.Take(t.Context(), admin, "job", lock.Options{})
 		require.NoError(t, err)
 
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
@@ -173,7 +173,7 @@ func TestWorkAndEveryWaitForANewToken(t *testing.T) {
 		time.Sleep(time.Minute)
 		writeToken(t, file, c.newToken())
 
-		require.NoError(t, held.Close(ctx))
+		require.NoError(t, jobLock.Close(ctx))
 		require.NoError(t, admin.Update(ctx, func(tx *skiff.Tx) error {
 			return queue.New[int](admin, "q/").Add(tx, 1, time.Time{})
 		}))

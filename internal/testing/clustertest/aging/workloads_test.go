@@ -140,9 +140,9 @@ func ttlKeys(c *cluster) func(int) {
 
 func locks(c *cluster) func(int) {
 	return func(i int) {
-		held, err := lock.Take(c.t.Context(), c.db, fmt.Sprint("job ", i), lock.Options{Value: c.value(1 << 10)})
+		jobLock, err := lock.Take(c.t.Context(), c.db, fmt.Sprint("job ", i), lock.Options{Value: c.value(1 << 10)})
 		require.NoError(c.t, err)
-		require.NoError(c.t, held.Close(c.t.Context()))
+		require.NoError(c.t, jobLock.Close(c.t.Context()))
 	}
 }
 

@@ -55,8 +55,8 @@ func withMeteredTable(t *testing.T, count, valueSize int, test func(*testing.T, 
 		test(t, m)
 
 		synctest.Wait()
-		if held, open := n.Clients.MemoryHeld(), n.Stats().Views.Clients.Open; held != 0 || open != 0 {
-			t.Errorf("the node holds %d bytes and %d views, want none", held, open)
+		if usage, open := n.Clients.MemoryUsage(), n.Stats().Views.Clients.Open; usage != 0 || open != 0 {
+			t.Errorf("the node holds %d bytes and %d views, want none", usage, open)
 		}
 	})
 }

@@ -119,8 +119,8 @@ func TestStalledClientsAreDisconnected(t *testing.T) {
 
 				synctest.Wait()
 				time.Sleep(5 * time.Minute)
-				if open, held := n.Network.Connections(), n.Clients.MemoryHeld(); open+int(held) != 0 {
-					t.Errorf("%d connections are open and hold %d bytes, want none", open, held)
+				if open, usage := n.Network.Connections(), n.Clients.MemoryUsage(); open+int(usage) != 0 {
+					t.Errorf("%d connections are open and hold %d bytes, want none", open, usage)
 				}
 			})
 		})

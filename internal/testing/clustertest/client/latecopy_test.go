@@ -139,11 +139,11 @@ func (s adminScene) replaceDisk() error {
 }
 
 func (s adminScene) takeAndClose() error {
-	held, err := lock.Take(s.ctx, s.db, "job", lock.Options{TTL: time.Hour})
+	jobLock, err := lock.Take(s.ctx, s.db, "job", lock.Options{TTL: time.Hour})
 	if err != nil {
 		return err
 	}
-	return held.Close(s.ctx)
+	return jobLock.Close(s.ctx)
 }
 
 func (s adminScene) transferToAny() error {

@@ -63,12 +63,12 @@ func TestMaxClients(t *testing.T) {
 			t.Errorf("got %+v, want %d connections, and none refused", got, most)
 		}
 
-		var held []*skiff.Snapshot
+		var snapshots []*skiff.Snapshot
 		for _, db := range clients[:most] {
 			time.Sleep(aWhile)
 			s, err := db.GetSnapshot()
 			require.NoError(t, err)
-			held = append(held, s)
+			snapshots = append(snapshots, s)
 		}
 
 		time.Sleep(time.Minute)
@@ -76,7 +76,7 @@ func TestMaxClients(t *testing.T) {
 			t.Errorf("one more: %v, want %v", err, skiff.ErrPeerRefused)
 		}
 
-		for i, s := range held {
+		for i, s := range snapshots {
 			if v, err := s.Get([]byte("k"), nil); err != nil || string(v) != "v" {
 				t.Errorf("snapshot %d: got %q, %v, want 'v'", i, v, err)
 			}

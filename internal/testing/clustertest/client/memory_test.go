@@ -113,18 +113,19 @@ func TestUnreadRepliesAreBounded(t *testing.T) { // not in parallel: it measures
 				}
 
 				synctest.Wait()
-				if held := heap() - before; held > 3*room {
-					t.Errorf("the heap grew by %d MiB, want at most three times the ClientMemory of %d MiB", held>>20, room>>20)
+				if growth := heap() - before; growth > 3*room {
+					t.Errorf("the heap grew by %d MiB, want at most three times the ClientMemory of %d MiB",
+						growth>>20, room>>20)
 				}
-				if held := n.Clients.MemoryHeld(); held < valueSize || held > room {
-					t.Errorf("MemoryHeld() = %d, want between one value and ClientMemory", held)
+				if usage := n.Clients.MemoryUsage(); usage < valueSize || usage > room {
+					t.Errorf("MemoryUsage() = %d, want between one value and ClientMemory", usage)
 				}
 
 				close(read)
 				wg.Wait()
 				synctest.Wait()
-				if held := n.Clients.MemoryHeld(); held != 0 {
-					t.Errorf("MemoryHeld() = %d, want 0", held)
+				if usage := n.Clients.MemoryUsage(); usage != 0 {
+					t.Errorf("MemoryUsage() = %d, want 0", usage)
 				}
 
 				for _, conn := range conns {
@@ -155,9 +156,9 @@ func TestGroupsShareClientMemory(t *testing.T) {
 		t.Cleanup(func() { require.NoError(t, network.Close()) })
 
 		var nodes []*clustertest.Node
-		held := func() (all int64) {
+		usage := func() (all int64) {
 			for _, n := range nodes {
-				all += n.Clients.MemoryHeld()
+				all += n.Clients.MemoryUsage()
 			}
 			return all
 		}
@@ -185,7 +186,7 @@ func TestGroupsShareClientMemory(t *testing.T) {
 
 			synctest.Wait()
 			if i == 1 {
-				if got := held(); got < valueSize || got > replies/2 {
+				if got := usage(); got < valueSize || got > replies/2 {
 					t.Errorf("the clients of one group hold %d bytes, want %d to %d: one value to half of the memory for replies",
 						got, valueSize, replies/2)
 				}
@@ -202,7 +203,7 @@ func TestGroupsShareClientMemory(t *testing.T) {
 			}
 		}
 
-		if got := held(); got > replies {
+		if got := usage(); got > replies {
 			t.Errorf("the clients of four groups hold %d bytes, want at most %d, the memory for replies", got, replies)
 		}
 	})

@@ -31,9 +31,9 @@ var quietWaits = map[string]func(ctx context.Context, db *skiff.DB) error{
 func waitQuietly(t *testing.T, wait func(context.Context, *skiff.DB) error, meanwhile func(*skifftest.Cluster)) (stayed bool) {
 	c := skifftest.New(t, 3, skifftest.WithOptions(func(_ int, o *skiff.Options) { o.Timing = skiff.Timing{} }))
 	c.SetLinks(skifftest.Link{Delay: 100 * time.Microsecond})
-	held, err := lock.Take(t.Context(), c.DB(1), "job", lock.Options{})
+	jobLock, err := lock.Take(t.Context(), c.DB(1), "job", lock.Options{})
 	require.NoError(t, err)
-	defer held.Close(t.Context())
+	defer jobLock.Close(t.Context())
 	db, err := skiff.Dial(t.Context(), []string{c.Address(0)}, skiff.DialOptions{Transport: c.Transport("client")})
 	require.NoError(t, err)
 	defer db.Close()

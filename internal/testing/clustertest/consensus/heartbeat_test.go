@@ -17,7 +17,7 @@ import (
 func TestHeartbeatOfLaterTerm(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, _ := newHeld(t, 3)
+		c, _ := newWithSlowLog(t, 3)
 		old, next := c.Nodes[0], c.Nodes[1]
 		c.Net.Cut(old.Address(), next.Address())
 		c.Net.Cut(next.Address(), old.Address())

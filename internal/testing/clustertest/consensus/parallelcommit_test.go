@@ -16,8 +16,8 @@ import (
 	"github.com/skiffdb/skiff/internal/testing/require"
 )
 
-// newHeld starts a cluster led by node 0, whose log writes the test can block.
-func newHeld(t *testing.T, size int) (*clustertest.Inspected, *logtest.Slow) {
+// newWithSlowLog starts a cluster led by node 0, whose log writes the test can block.
+func newWithSlowLog(t *testing.T, size int) (*clustertest.Inspected, *logtest.Slow) {
 	t.Helper()
 	var log *logtest.Slow
 	c := clustertest.StartWithManualElections(t, size, clustertest.Stores(func(i int, s *raftlog.Stores) {
@@ -43,8 +43,8 @@ func wantPending(t *testing.T, what string, outcome chan error) {
 	}
 }
 
-// putHeld makes node 0 propose a write, and blocks the append to node 0's log.
-func putHeld(c *clustertest.Inspected, log *logtest.Slow) (outcome chan error) {
+// putBlocked makes node 0 propose a write, and blocks the append to node 0's log.
+func putBlocked(c *clustertest.Inspected, log *logtest.Slow) (outcome chan error) {
 	c.T.Helper()
 	require.NoError(c.T, c.Nodes[0].DB().Put([]byte("k"), []byte("before"), nil)) // opens the session
 	log.Hold()
@@ -54,8 +54,8 @@ func putHeld(c *clustertest.Inspected, log *logtest.Slow) (outcome chan error) {
 	return outcome
 }
 
-// wantHeld checks that the write of putHeld is applied on node i.
-func wantHeld(c *clustertest.Inspected, i int) {
+// wantBlockedPut checks that the write of putBlocked is applied on node i.
+func wantBlockedPut(c *clustertest.Inspected, i int) {
 	c.T.Helper()
 	got, err := c.Nodes[i].DB().WithContext(c.Ctx).Get([]byte("k"), nil)
 	if err != nil || string(got) != "held" {
@@ -63,13 +63,13 @@ func wantHeld(c *clustertest.Inspected, i int) {
 	}
 }
 
-// whileHeld calls test in a synctest bubble with three nodes. Both followers have stored a write,
+// whileBlocked calls test in a synctest bubble with three nodes. Both followers have stored a write,
 // but the leader, node 0, is still blocked storing it. put receives the write's result.
-func whileHeld(t *testing.T, test func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error)) {
+func whileBlocked(t *testing.T, test func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error)) {
 	t.Helper()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, log := newHeld(t, 3)
-		put := putHeld(c, log)
+		c, log := newWithSlowLog(t, 3)
+		put := putBlocked(c, log)
 		for i, n := range c.Nodes {
 			if got, want := n.Raft.LastIndex(), c.Nodes[0].Raft.LastIndex(); got != want {
 				t.Errorf("node %d has entries up to %d, want up to %d", i, got, want)
@@ -83,7 +83,7 @@ func whileHeld(t *testing.T, test func(t *testing.T, c *clustertest.Inspected, l
 // committed only when the leader has stored it.
 func TestCommitWaitsForLeaderDisk(t *testing.T) {
 	t.Parallel()
-	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
+	whileBlocked(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		leader := c.Nodes[0].Raft
 		if leader.CommitIndex() == leader.LastIndex() {
 			t.Error("the entry is committed before the leader has stored it")
@@ -98,7 +98,7 @@ func TestCommitWaitsForLeaderDisk(t *testing.T) {
 // error. raft receives the follower's reply only after the leader has stored the entry.
 func TestReplyWaitsForLeaderDisk(t *testing.T) {
 	t.Parallel()
-	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
+	whileBlocked(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		leader, to := c.Nodes[0], c.Nodes[1]
 		last := leader.Raft.LastIndex()
 		entries := []*raft.Log{new(raft.Log), new(raft.Log)}
@@ -123,11 +123,11 @@ func TestReplyWaitsForLeaderDisk(t *testing.T) {
 		}
 
 		require.NoError(t, <-send(entries[:1])) // this entry is stored already
-		held := send(entries)
-		wantPending(t, "the request", held)
+		reply := send(entries)
+		wantPending(t, "the request", reply)
 
 		log.Release(nil)
-		require.NoError(t, <-held)
+		require.NoError(t, <-reply)
 		require.NoError(t, <-put)
 	})
 }
@@ -136,9 +136,9 @@ func TestReplyWaitsForLeaderDisk(t *testing.T) {
 func TestOnlyMemberWaitsForItsDisk(t *testing.T) {
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, log := newHeld(t, 1)
+		c, log := newWithSlowLog(t, 1)
 		require.NoError(t, addNonvoter(c.Ctx, c.Nodes[0], "/ip4/10.0.0.9/tcp/9490"))
-		put := putHeld(c, log)
+		put := putBlocked(c, log)
 		wantPending(t, "the write", put)
 		log.Release(nil)
 		require.NoError(t, <-put)
@@ -149,20 +149,20 @@ func TestOnlyMemberWaitsForItsDisk(t *testing.T) {
 // neither applies it nor acknowledges it to the new leader.
 func TestDeposedLeaderWaitsForItsDisk(t *testing.T) {
 	t.Parallel()
-	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
+	whileBlocked(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		old, next := c.Nodes[0], c.Nodes[1]
-		held := old.Raft.LastIndex()
+		blockedIndex := old.Raft.LastIndex()
 
 		c.Elect(1) // needs only the vote of the third node
 		synctest.Wait()
-		if next.Machine.Applied() < held {
+		if next.Machine.Applied() < blockedIndex {
 			t.Error("the next leader has not applied it")
 		}
 		if state := old.Raft.State(); state == raft.Leader {
 			t.Errorf("the old leader is in state %v, want it to have stepped down", state)
 		}
-		if applied := old.Machine.Applied(); applied >= held {
-			t.Errorf("the old leader has applied entry %d, want less than the held entry %d", applied, held)
+		if applied := old.Machine.Applied(); applied >= blockedIndex {
+			t.Errorf("the old leader has applied entry %d, want less than the blocked entry %d", applied, blockedIndex)
 		}
 
 		log.Release(nil)
@@ -170,7 +170,7 @@ func TestDeposedLeaderWaitsForItsDisk(t *testing.T) {
 		if err := <-put; err != nil && !errors.Is(err, skiff.ErrUnknownOutcome) {
 			t.Errorf("the write: got %v, want success or ErrUnknownOutcome", err)
 		}
-		wantHeld(c, 0)
+		wantBlockedPut(c, 0)
 	})
 }
 
@@ -178,14 +178,14 @@ func TestDeposedLeaderWaitsForItsDisk(t *testing.T) {
 // elect a new leader.
 func TestLateFailureOfLeaderDisk(t *testing.T) {
 	t.Parallel()
-	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
+	whileBlocked(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		log.Release(logtest.ErrBadDisk)
 		wantFailed(c, c.Nodes[0], "write to the log")
 		if err := <-put; !errors.Is(err, skiff.ErrUnknownOutcome) {
 			t.Errorf("the write: %v, want that its outcome is unknown", err)
 		}
 		c.Elect(1)
-		wantHeld(c, 2)
+		wantBlockedPut(c, 2)
 	})
 }
 
@@ -193,18 +193,18 @@ func TestLateFailureOfLeaderDisk(t *testing.T) {
 // entry with the new leader's entry. It must not acknowledge the entry.
 func TestLateFailureOfDeposedLeaderDisk(t *testing.T) {
 	t.Parallel()
-	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
+	whileBlocked(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		old := c.Nodes[0]
-		term, held := old.Raft.CurrentTerm(), old.Raft.LastIndex()
+		term, blockedIndex := old.Raft.CurrentTerm(), old.Raft.LastIndex()
 		var before raft.Log
-		require.NoError(t, old.Log.GetLog(held-1, &before))
+		require.NoError(t, old.Log.GetLog(blockedIndex-1, &before))
 		answer := make(chan raft.RPCResponse, 1)
 		go old.Raft.Transport.Receive(raft.RPC{RespChan: answer, Command: &raft.AppendEntriesRequest{
 			RPCHeader:    c.Header(1),
 			Term:         term + 1,
 			PrevLogEntry: before.Index,
 			PrevLogTerm:  before.Term,
-			Entries:      []*raft.Log{{Index: held, Term: term + 1, Type: raft.LogNoop}},
+			Entries:      []*raft.Log{{Index: blockedIndex, Term: term + 1, Type: raft.LogNoop}},
 		}})
 		synctest.Wait()
 		log.Release(logtest.ErrBadDisk)
@@ -220,7 +220,7 @@ func TestLateFailureOfDeposedLeaderDisk(t *testing.T) {
 // the followers have it.
 func TestTransferLeadershipWithHangingDisk(t *testing.T) {
 	t.Parallel()
-	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
+	whileBlocked(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		to := c.Addrs[2]
 		require.NoError(t, c.Nodes[0].TransferLeadership(c.Ctx, to))
 		require.NoError(t, <-put)
@@ -235,7 +235,7 @@ func TestTransferLeadershipWithHangingDisk(t *testing.T) {
 // A node whose disk hangs does not start an election.
 func TestNodeWithHangingDiskStartsNoElection(t *testing.T) {
 	t.Parallel()
-	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
+	whileBlocked(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		n := c.Nodes[0]
 		stand := func() error { return clustertest.RequestPreVote(n, c.Nodes[1]) }
 		require.NoError(t, stand())
@@ -254,7 +254,7 @@ func TestNodeWithHangingDiskStartsNoElection(t *testing.T) {
 // and raft does not wait for them.
 func TestStopWaitsForLeaderDisk(t *testing.T) {
 	t.Parallel()
-	whileHeld(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
+	whileBlocked(t, func(t *testing.T, c *clustertest.Inspected, log *logtest.Slow, put chan error) {
 		n := c.Nodes[0]
 		last := n.Raft.LastIndex()
 		answer := make(chan raft.RPCResponse, 1)

@@ -60,7 +60,7 @@ func TestReturningFollowerGetsSnapshotAtOnce(t *testing.T) {
 		leader := c.Nodes[0]
 		for range 3 {
 			interruptSnapshotTransfer(c)
-			if _, held := leader.Log.Held(); held {
+			if _, hasHold := leader.Log.LowestHold(); hasHold {
 				t.Error("the leader holds log entries for an unreachable follower")
 			}
 			c.Net.Heal()

@@ -36,7 +36,7 @@ func TestReadYourWritesOnSlowLeader(t *testing.T) {
 					if err != nil || fd.Type != leveldb.TypeJournal {
 						return w, err
 					}
-					return heldJournal{w, func() {
+					return blockingJournal{w, func() {
 						if armed.Load() {
 							slow.Do(func() { close(pausing); <-pause })
 						}
@@ -80,13 +80,13 @@ func TestReadYourWritesOnSlowLeader(t *testing.T) {
 	})
 }
 
-// heldJournal calls hold before each write to a journal.
-type heldJournal struct {
+// blockingJournal calls hold before each write to a journal.
+type blockingJournal struct {
 	leveldb.Writer
 	hold func()
 }
 
-func (j heldJournal) Write(b []byte) (int, error) {
+func (j blockingJournal) Write(b []byte) (int, error) {
 	j.hold()
 	return j.Writer.Write(b)
 }

@@ -48,7 +48,7 @@ func TestTransferLeadershipWithQueuedWrite(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
-		c, log := newHeld(t, 3)
+		c, log := newWithSlowLog(t, 3)
 		put := func(size int) {
 			if err := c.Nodes[0].DB().WithContext(c.Ctx).Put([]byte("k"), payload.Incompressible(size), nil); err != nil {
 				t.Error(err)

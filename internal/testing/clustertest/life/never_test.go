@@ -152,9 +152,9 @@ func TestArgumentsOfNever(t *testing.T) {
 
 		ctx := clustertest.Context(t)
 		for range 2 { // the second one decodes the entry of the first
-			held, err := lock.Try(ctx, db, "unlimited", lock.Options{Places: math.MaxInt})
+			unlimitedLock, err := lock.Try(ctx, db, "unlimited", lock.Options{Places: math.MaxInt})
 			require.NoError(t, err)
-			defer held.Close(ctx)
+			defer unlimitedLock.Close(ctx)
 		}
 		_, err := db.NewLease(ctx, never)
 		clustertest.WantOptionError(t, err, "ttl")

@@ -48,9 +48,9 @@ func (c *cluster) checkLeases(dbs ...*skiff.DB) {
 	const ttl, timeout = 3 * time.Second, 5 * time.Second
 	t, db := c.t, c.dial(1)[0]
 	take := func(name string) *lock.Lock {
-		held, err := lock.Take(t.Context(), db, name, lock.Options{TTL: ttl})
+		jobLock, err := lock.Take(t.Context(), db, name, lock.Options{TTL: ttl})
 		require.NoError(t, err)
-		return held
+		return jobLock
 	}
 	kept, released := take("kept"), take("released")
 	abandoned, err := db.Leases().Grant(t.Context(), 12*time.Second)

@@ -172,11 +172,11 @@ func TestOtherQueuesRecover(t *testing.T) {
 		}},
 		{"contended lock", apart, true, func(c *cluster) {
 			recovers(c, func(ctx context.Context) error {
-				held, err := lock.Take(ctx, c.atLeader(), "job", lock.Options{TTL: 5 * time.Second})
+				jobLock, err := lock.Take(ctx, c.atLeader(), "job", lock.Options{TTL: 5 * time.Second})
 				if err != nil {
 					return err
 				}
-				return held.Close(c.t.Context())
+				return jobLock.Close(c.t.Context())
 			})
 		}},
 		{"reads over a narrow link", near, false, func(c *cluster) {

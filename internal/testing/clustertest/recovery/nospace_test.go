@@ -79,9 +79,9 @@ func TestFullDisksMakeTheClusterReadOnly(t *testing.T) {
 			clustertest.WantValue(t, db, key, "v")
 			_, err = db.DeleteRange(ctx, util.BytesPrefix([]byte(key)))
 			require.NoError(t, err)
-			held, err := lock.Take(ctx, db, "job", lock.Options{})
+			jobLock, err := lock.Take(ctx, db, "job", lock.Options{})
 			require.NoError(t, err)
-			require.NoError(t, held.Close(ctx))
+			require.NoError(t, jobLock.Close(ctx))
 			require.NoError(t, db.CompactRange(util.Range{}))
 		}
 

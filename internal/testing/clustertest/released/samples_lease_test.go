@@ -172,12 +172,12 @@ func checkLocks(t *testing.T, s *sample) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), afterExpiry)
 	defer cancel()
-	held, err := lock.Take(ctx, db, "job", lock.Options{})
+	jobLock, err := lock.Take(ctx, db, "job", lock.Options{})
 	require.NoError(t, err)
-	if old := fact[uint64](t, s, "token"); held.Token() <= old {
-		t.Errorf("got the fencing token %d, want more than %d", held.Token(), old)
+	if old := fact[uint64](t, s, "token"); jobLock.Token() <= old {
+		t.Errorf("got the fencing token %d, want more than %d", jobLock.Token(), old)
 	}
-	require.NoError(t, held.Close(ctx))
+	require.NoError(t, jobLock.Close(ctx))
 }
 
 func holdersOf(t *testing.T, db *skiff.DB, name string) (values []string) {

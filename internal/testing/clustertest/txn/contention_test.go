@@ -149,11 +149,11 @@ func TestRemediesForStarvation(t *testing.T) {
 	increment := func(n int, _ bool) (int, error) { return n + 1, nil }
 	locked := func(slowCaller int) func(context.Context, *skiff.DB, *table.Table[int, int], int) error {
 		return func(ctx context.Context, db *skiff.DB, _ *table.Table[int, int], caller int) error {
-			held, err := lock.Take(ctx, db, "counter", lock.Options{})
+			counterLock, err := lock.Take(ctx, db, "counter", lock.Options{})
 			if err != nil {
 				return err
 			}
-			defer held.Close(ctx)
+			defer counterLock.Close(ctx)
 			return db.Update(ctx, func(tx *skiff.Tx) error {
 				if caller == slowCaller {
 					time.Sleep(600 * time.Millisecond)

@@ -12,8 +12,8 @@ import (
 	"github.com/skiffdb/skiff"
 )
 
-// heldView is a snapshot, transaction or iterator, whose content must not change.
-type heldView struct {
+// openView is a snapshot, transaction or iterator, whose content must not change.
+type openView struct {
 	kind    string
 	read    func() ([]pair, error) // returns its whole content
 	release func()
@@ -23,43 +23,43 @@ type heldView struct {
 type pair struct{ key, value []byte }
 
 // viewKinds are the ways to open a view.
-var viewKinds = []func(db *skiff.DB, v *views) (*heldView, error){
-	func(db *skiff.DB, v *views) (*heldView, error) {
+var viewKinds = []func(db *skiff.DB, v *views) (*openView, error){
+	func(db *skiff.DB, v *views) (*openView, error) {
 		s, err := db.GetSnapshot()
 		if err != nil {
 			return nil, err
 		}
-		return &heldView{kind: "snapshot", release: s.Release, read: func() ([]pair, error) {
+		return &openView{kind: "snapshot", release: s.Release, read: func() ([]pair, error) {
 			return readOnce(s.NewIterator(v.slice(), nil))
 		}}, nil
 	},
-	func(db *skiff.DB, v *views) (*heldView, error) {
+	func(db *skiff.DB, v *views) (*openView, error) {
 		s, err := db.GetSnapshot()
 		if err != nil {
 			return nil, err
 		}
-		return &heldView{kind: "values of a snapshot", release: s.Release, read: func() ([]pair, error) {
+		return &openView{kind: "values of a snapshot", release: s.Release, read: func() ([]pair, error) {
 			return readValues(plainReader{s}, v.slice())
 		}}, nil
 	},
-	func(db *skiff.DB, v *views) (*heldView, error) {
+	func(db *skiff.DB, v *views) (*openView, error) {
 		tr, err := db.OpenTransaction()
 		if err != nil {
 			return nil, err
 		}
-		return &heldView{kind: "transaction", release: tr.Discard, read: func() ([]pair, error) {
+		return &openView{kind: "transaction", release: tr.Discard, read: func() ([]pair, error) {
 			return readOnce(tr.NewIterator(v.slice(), nil))
 		}}, nil
 	},
-	func(db *skiff.DB, v *views) (*heldView, error) {
+	func(db *skiff.DB, v *views) (*openView, error) {
 		it := db.NewIterator(v.slice(), nil)
-		return &heldView{kind: "iterator", release: it.Release, read: func() ([]pair, error) {
+		return &openView{kind: "iterator", release: it.Release, read: func() ([]pair, error) {
 			return readForward(it, it.First())
 		}}, it.Error()
 	},
-	func(db *skiff.DB, v *views) (*heldView, error) {
+	func(db *skiff.DB, v *views) (*openView, error) {
 		it := db.NewIterator(v.slice(), nil)
-		return &heldView{kind: "iterator, backward", release: it.Release, read: func() ([]pair, error) {
+		return &openView{kind: "iterator, backward", release: it.Release, read: func() ([]pair, error) {
 			return readBackward(it)
 		}}, it.Error()
 	},
@@ -70,7 +70,7 @@ func (v *views) slice() *util.Range { return util.BytesPrefix(v.key("")) }
 
 // holdHalfWay returns an iterator that is positioned in the middle of its range, and whose snapshot
 // has been released. Each read continues from that position.
-func holdHalfWay(db *skiff.DB, v *views) (*heldView, error) {
+func holdHalfWay(db *skiff.DB, v *views) (*openView, error) {
 	s, err := db.GetSnapshot()
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func holdHalfWay(db *skiff.DB, v *views) (*heldView, error) {
 		passed = append(passed, current(it))
 	}
 
-	return &heldView{kind: "iterator, half-way", release: it.Release, read: func() ([]pair, error) {
+	return &openView{kind: "iterator, half-way", release: it.Release, read: func() ([]pair, error) {
 		place := slices.Clone(it.Key())
 		rest, err := readForward(it, it.Valid())
 		if err == nil && len(passed) > 0 {
