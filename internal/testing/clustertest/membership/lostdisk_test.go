@@ -154,16 +154,16 @@ func TestCallerLosesItsDiskToo(t *testing.T) {
 	})
 }
 
-// missCalls wipes node 0, and lets it bootstrap behind a partition.
-func missCalls(t *testing.T, c *clustertest.Cluster) {
+// rebootstrapInIsolation wipes node 0, and lets it bootstrap behind a partition.
+func rebootstrapInIsolation(t *testing.T, c *clustertest.Cluster) {
 	c.StopAbruptly(0)
 	c.Wipe(0)
 	c.Isolate(0)
 	require.NoError(t, c.Start(0).WaitReady(clustertest.Context(t)))
 }
 
-// A wiped first node has missed the calls. It stops at the next one, and does not serve after a
-// restart either.
+// A wiped first node has missed its old cluster's Raft requests. It stops at the next one, and does
+// not serve after a restart either.
 func TestSecondClusterOfOneStops(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
@@ -179,7 +179,7 @@ func TestSecondClusterOfOneStops(t *testing.T) {
 			clustertest.Bubble(t, func(t *testing.T) {
 				const text = "has bootstrapped a cluster of its own"
 				c := grow(t, 1, test.voters, test.replicas)
-				missCalls(t, c)
+				rebootstrapInIsolation(t, c)
 				clustertest.MustPut(t, c.Node(0).DB(), "second", "v")
 
 				c.Net.Heal()
@@ -207,13 +207,13 @@ func TestSecondClusterOfOneStops(t *testing.T) {
 	}
 }
 
-// No foreign cluster can stop a node whose cluster has had a second member.
-func TestClusterThatGrewIgnoresCalls(t *testing.T) {
+// Raft requests from another cluster do not stop a node whose own cluster has had a second member.
+func TestClusterThatGrewIgnoresForeignRequests(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
 	clustertest.Bubble(t, func(t *testing.T) {
 		c := grow(t, 1, 2, 0)
-		missCalls(t, c)
+		rebootstrapInIsolation(t, c)
 		c.Stop(1)
 		c.Stop(2)
 		c.Net.Heal()
