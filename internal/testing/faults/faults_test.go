@@ -148,6 +148,7 @@ func TestSingleFaults(t *testing.T) {
 // All workloads tolerate all faults, alone and combined. -faults.duration sets the duration. The
 // test is not parallel, because it measures the memory in use.
 func TestAllFaults(t *testing.T) {
+	testmode.OnlyFull(t)
 	seed := faults.Seed()
 	faults.Run(t, newCluster(t, seed), faults.RunOptions{
 		Seed:     seed,
