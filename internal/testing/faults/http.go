@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/syndtr/goleveldb/leveldb"
@@ -364,12 +365,20 @@ func (h *overHTTP) check(ctx context.Context) {
 		return
 	}
 
-	for i, w := range h.watchers {
-		for ctx.Err() == nil && w.at < stats.AppliedIndex {
-			if w.follow(ctx, w.anyDB(), stats.AppliedIndex) != nil {
-				time.Sleep(retryPause)
+	// The watchers catch up concurrently, because each may wait 10 s for a progress notification.
+	var catchingUp sync.WaitGroup
+	for _, w := range h.watchers {
+		catchingUp.Go(func() {
+			for ctx.Err() == nil && w.at < stats.AppliedIndex {
+				if w.follow(ctx, w.anyDB(), stats.AppliedIndex) != nil {
+					time.Sleep(retryPause)
+				}
 			}
-		}
+		})
+	}
+	catchingUp.Wait()
+
+	for i, w := range h.watchers {
 		if w.at < stats.AppliedIndex {
 			h.failf("watcher %d is at version %d, and the cluster at %d", i, w.at, stats.AppliedIndex)
 			continue
