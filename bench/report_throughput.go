@@ -228,10 +228,10 @@ func (r throughputResult) tally(ours string) string {
 
 // describeTally leaves out each count of zero.
 func describeTally(cases, faster, slower int) string {
-	var verdicts []string
-	add := func(verdict string, n int) {
+	var outcomes []string
+	add := func(outcome string, n int) {
 		if n > 0 {
-			verdicts = append(verdicts, fmt.Sprintf("%s in %d", verdict, n))
+			outcomes = append(outcomes, fmt.Sprintf("%s in %d", outcome, n))
 		}
 	}
 
@@ -239,7 +239,7 @@ func describeTally(cases, faster, slower int) string {
 	add("slower", slower)
 	add("on par (the interval includes 1)", cases-faster-slower)
 	return fmt.Sprintf("Against the fastest peer with the same guarantee, Skiff is %s of %d cases.",
-		joinWithAnd(verdicts), cases)
+		joinWithAnd(outcomes), cases)
 }
 
 // joinWithAnd returns "a, b and c".

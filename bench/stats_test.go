@@ -30,7 +30,7 @@ func TestEstimate(t *testing.T) {
 		}
 	}
 	if e := estimateOf([]float64{5, 5}); e.above(1) || e.below(9) {
-		t.Error("an estimate without an interval gives a verdict")
+		t.Error("an estimate without an interval gives an outcome")
 	}
 }
 
