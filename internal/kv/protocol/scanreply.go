@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"math"
+	"math/bits"
 	"sync"
 
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
@@ -33,14 +34,25 @@ type ScanWriter struct {
 }
 
 // scanBuffers pools the buffers of large replies, because zeroing new memory takes as long as
-// sending it.
-var scanBuffers = sync.Pool{New: func() any {
-	b := make([]byte, 0, scanCapacity(MaxScanBytes))
-	return &b
-}}
+// sending it. Pool i has those for pages of largeScan<<i bytes, up to MaxScanBytes. A full page thus
+// fills its buffer, and [ScanWriter.Bytes] need not copy it.
+var scanBuffers [5]sync.Pool // of *[]byte
 
 // largeScan is the smallest page size that uses a pooled buffer.
-const largeScan = 64 << 10
+const largeScan = MaxScanBytes >> (len(scanBuffers) - 1)
+
+// scanBuffer returns an empty buffer for a page of size bytes.
+func scanBuffer(size int) []byte {
+	if size < largeScan {
+		return make([]byte, 0, scanCapacity(size))
+	}
+
+	pool := bits.Len(uint(size-1) / largeScan)
+	if b, ok := scanBuffers[pool].Get().(*[]byte); ok {
+		return *b
+	}
+	return make([]byte, 0, scanCapacity(largeScan<<pool))
+}
 
 // scanCapacity returns the buffer capacity for a page of size bytes. It adds a margin of 1/16 plus
 // 4 KiB, because the last pair may exceed the page size.
@@ -48,12 +60,7 @@ func scanCapacity(size int) int { return size + size/16 + 4<<10 }
 
 // NewScanWriter returns a writer for a page of size bytes. size must not exceed MaxScanBytes.
 func NewScanWriter(size int) *ScanWriter {
-	w := new(ScanWriter)
-	if size < largeScan {
-		w.encoded = make([]byte, 0, scanCapacity(size))
-	} else {
-		w.encoded = *scanBuffers.Get().(*[]byte)
-	}
+	w := &ScanWriter{encoded: scanBuffer(size)}
 	w.encoded = append(append(w.encoded, scanReplyHeader...), 0, 0, 0, 0) // Bytes fills in the array's length
 	return w
 }
@@ -102,9 +109,11 @@ func (w *ScanWriter) Bytes() []byte {
 
 // ReuseScan returns a reply's buffer to the pool. The reply must no longer be in use.
 func ReuseScan(reply []byte) {
-	if cap(reply) == scanCapacity(MaxScanBytes) {
-		reply = reply[:0]
-		scanBuffers.Put(&reply)
+	for pool := range scanBuffers {
+		if cap(reply) == scanCapacity(largeScan<<pool) {
+			empty := reply[:0]
+			scanBuffers[pool].Put(&empty)
+		}
 	}
 }
 

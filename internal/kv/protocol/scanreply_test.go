@@ -81,3 +81,20 @@ func FuzzDecodeScan(f *testing.F) {
 		}
 	})
 }
+
+// A full page is sent from its own buffer, and a short one does not keep a large buffer alive.
+func TestScanReplyFillsItsBuffer(t *testing.T) {
+	for size := 16 << 10; size <= MaxScanBytes; size *= 2 {
+		full, short := NewScanWriter(size), NewScanWriter(size)
+		buffer := &full.encoded[0]
+		full.Add(nil, make([]byte, size), 1)
+		short.Add(nil, make([]byte, size/4), 1)
+
+		if reply := full.Bytes(); &reply[0] != buffer {
+			t.Errorf("a full page of %d bytes was copied", size)
+		}
+		if reply := short.Bytes(); cap(reply) > 2*len(reply) {
+			t.Errorf("a reply of %d bytes keeps %d bytes", len(reply), cap(reply))
+		}
+	}
+}
