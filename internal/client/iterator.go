@@ -14,9 +14,20 @@ import (
 )
 
 // firstPageBytes is the size of an iterator's first page, and of the first page after First, Last
-// or a distant Seek. The size doubles with each page up to protocol.MaxScanBytes, so that both a
-// single key and a full scan are cheap.
+// or a distant Seek. The size grows with each page, so that both a single key and a full scan are
+// cheap.
 const firstPageBytes = 16 << 10
+
+// nextPageBytes returns the size of the page after one of size bytes with that many pairs. The size
+// doubles, up to protocol.MaxScanBytes. It quadruples while a page has few pairs, or large values
+// would cost almost a round trip each.
+func nextPageBytes(size, pairs int) int {
+	const fewPairs = 16
+	if pairs <= fewPairs {
+		return min(4*size, protocol.MaxScanBytes)
+	}
+	return min(2*size, protocol.MaxScanBytes)
+}
 
 // A scan with a limit of up to maxPageLimit pairs is taken for one page of a listing, which the
 // caller reads to its end. listingBytes holds that many pairs of 256 bytes.
@@ -172,7 +183,7 @@ func (it *iterator) setPage(s scanResult, r util.Range, backward bool) bool {
 	it.page = s.pairs
 	it.state = onPair
 	it.pos = 0
-	it.pageBytes = min(2*it.pageBytes, protocol.MaxScanBytes)
+	it.pageBytes = nextPageBytes(it.pageBytes, len(s.pairs))
 
 	// hasFirst and hasLast say whether the page reaches the two ends of the iterator's range.
 	it.hasFirst = bytes.Equal(r.Start, it.slice.Start)
