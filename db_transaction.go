@@ -367,7 +367,8 @@ func (tx *Tx) Delete(key []byte) error {
 // no snapshot; see [Tx]. If fn panics, nothing is applied, and the panic propagates. If an iterator
 // failed and fn returns nil without having called its Error method since, Update returns
 // [ErrNotApplied] with the iterator's error. If ctx is done after a conflict, the error is
-// [ErrConflict] with the context's cause.
+// [ErrConflict] with the context's cause. It replaces an error of fn that wraps that cause, if the
+// program can avoid the conflict, and then says how.
 //
 // Other errors are the same as for [DB.Write]. Update does not retry after [ErrUnknownOutcome];
 // [DB.Resolve] reports whether the last attempt was applied.

@@ -101,8 +101,8 @@ func (m *member) hasKeys(ctx context.Context) (bool, error) {
 // checkMarker implements the options of an OpenFile after WaitActive, and creates the marker. By
 // then the marker says whether the database exists, so checkMarker does not contact the cluster.
 func (m *member) checkMarker(mode openMode) error {
-	mark, err := readMarker(m.path)
-	switch exists := mark != nil; {
+	storedMarker, err := readMarker(m.path)
+	switch exists := storedMarker != nil; {
 	case err != nil: // the database may exist
 		return err
 	case exists && mode.mustNotExist:

@@ -40,12 +40,12 @@ const maxMarkerSize = 64 << 10
 
 // text returns the content of the marker file: an explanation for people, and the marker as JSON in
 // the last line.
-func (mark marker) text() []byte {
-	line, _ := json.Marshal(mark) // cannot fail: only strings
-	text := "The database at this path is in a Skiff cluster, as group " + mark.Group + ". " +
-		"To read it: skiff scan --node " + shell.Quote(mark.Address) + "\n"
-	if mark.Before != "" {
-		text += "Its files from before that are in " + mark.Before + ". The program does not use them.\n"
+func (m marker) text() []byte {
+	line, _ := json.Marshal(m) // cannot fail: only strings
+	text := "The database at this path is in a Skiff cluster, as group " + m.Group + ". " +
+		"To read it: skiff scan --node " + shell.Quote(m.Address) + "\n"
+	if m.Before != "" {
+		text += "Its files from before that are in " + m.Before + ". The program does not use them.\n"
 	}
 	return append([]byte(text), append(line, '\n')...)
 }
@@ -74,11 +74,11 @@ func readMarker(path string) (*marker, error) {
 
 	text := strings.TrimSpace(string(data)) // an editor may have added whitespace
 	line := text[strings.LastIndexByte(text, '\n')+1:]
-	var mark marker
-	if json.Unmarshal([]byte(line), &mark) != nil || mark.ClusterID == "" {
+	var m marker
+	if json.Unmarshal([]byte(line), &m) != nil || m.ClusterID == "" {
 		return nil, notAMarker(path)
 	}
-	return &mark, nil
+	return &m, nil
 }
 
 func notAMarker(path string) error {
@@ -87,8 +87,8 @@ func notAMarker(path string) error {
 
 // isMarker reports whether a valid marker is at path.
 func isMarker(path string) bool {
-	mark, _ := readMarker(path)
-	return mark != nil
+	m, _ := readMarker(path)
+	return m != nil
 }
 
 func isDir(path string) bool {
@@ -149,7 +149,7 @@ func checkReplaceable(path string) error {
 
 // putMarker creates a marker at path, unless one exists. It moves an existing directory aside. To
 // do so, it writes the marker under the directory's new name, and then swaps the two.
-func putMarker(path string, mark marker) error {
+func putMarker(path string, m marker) error {
 	if old, err := readMarker(path); err != nil || old != nil {
 		return err
 	}
@@ -158,11 +158,11 @@ func putMarker(path string, mark marker) error {
 	markerPath := path
 	if isDir(path) {
 		markerPath = freeName(path + ".before-skiff")
-		mark.Before = markerPath
+		m.Before = markerPath
 		removeMarker(markerPath) // left by an interrupted attempt
 	}
 
-	err := writeMarker(markerPath, mark)
+	err := writeMarker(markerPath, m)
 	if err == nil && markerPath != path {
 		err = exchange(markerPath, path)
 	}
@@ -170,7 +170,7 @@ func putMarker(path string, mark marker) error {
 }
 
 // writeMarker atomically creates a marker at path, which must not exist.
-func writeMarker(path string, mark marker) error {
+func writeMarker(path string, m marker) error {
 	temp := filepath.Join(filepath.Dir(path), ".skiff-"+rand.Text())
 	defer removeMarker(temp)
 	for _, name := range blockers {
@@ -179,7 +179,7 @@ func writeMarker(path string, mark marker) error {
 		}
 	}
 
-	if err := datadir.WriteFileAtomic(filepath.Join(temp, markerFile), mark.text()); err != nil { // also syncs temp
+	if err := datadir.WriteFileAtomic(filepath.Join(temp, markerFile), m.text()); err != nil { // also syncs temp
 		return err
 	}
 	return os.Rename(temp, path)

@@ -131,7 +131,7 @@ func (m *member) startNode(ctx context.Context, failover bool) (err error) {
 
 // awaitDatabase waits for a quorum, for the migration and, if necessary, for the lock. A read-only
 // handle does not need the lock. With ActiveAll, awaitDatabase fails if a machine holds the lock.
-// held is nil unless this machine has taken it.
+// activeLock is nil unless this machine has taken it.
 func (m *member) awaitDatabase(ctx context.Context, mode openMode) (activeLock *lock.Lock, err error) {
 	if err := m.node.WaitReady(ctx); err != nil {
 		return nil, err
@@ -162,7 +162,7 @@ func (m *member) awaitDatabase(ctx context.Context, mode openMode) (activeLock *
 	return nil, nil
 }
 
-// newBackend returns the database for the program. held is the result of awaitDatabase.
+// newBackend returns the database for the program. activeLock is the result of awaitDatabase.
 func (m *member) newBackend(activeLock *lock.Lock) backend {
 	// goleveldb's API cannot choose a TTL, so each put replaces its key, also in a transaction.
 	m.DB = m.node.DB().WithConsistency(m.replica.reads).WithoutTTL()

@@ -215,8 +215,8 @@ func (m *member) ensureMarker(ctx context.Context) error {
 			m.path)
 	}
 
-	mark := marker{Group: m.group, Address: m.node.Address(), ClusterID: m.clusterID}
-	if err := putMarker(m.path, mark); err != nil {
+	newMarker := marker{Group: m.group, Address: m.node.Address(), ClusterID: m.clusterID}
+	if err := putMarker(m.path, newMarker); err != nil {
 		return err
 	}
 	m.localDB = importleveldb.Inspection{}
@@ -231,7 +231,7 @@ func (m *member) checkOnlyPath(report machineReport, cluster string) error {
 	}
 
 	isDB, _ := hasDatabase(report.Path) // an error means that the path now holds other files
-	if mark, _ := readMarker(report.Path); isDB || mark != nil && mark.ClusterID == cluster {
+	if found, _ := readMarker(report.Path); isDB || found != nil && found.ClusterID == cluster {
 		return fmt.Errorf("group %s has the database at %s: the last parts of all replicated paths must differ; "+
 			"to relocate the database, move %s to this path", m.group, report.Path, report.Path)
 	}

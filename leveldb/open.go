@@ -110,13 +110,13 @@ var ErrReplicated = errors.New("the database has moved into a cluster")
 // openLocal opens a local goleveldb with open, or returns ErrReplicated if a marker is at path. It
 // does not rely on the marker's empty directories, which some backup tools drop.
 func openLocal(path string, o *opt.Options, open func(string, *opt.Options) (*leveldb.DB, error)) (*DB, error) {
-	mark, err := readMarker(filepath.Clean(path))
+	storedMarker, err := readMarker(filepath.Clean(path))
 	if errs.FromOS(err) { // the file may be a marker, beside which goleveldb would create an empty database
 		return nil, err
 	}
-	if mark != nil {
+	if storedMarker != nil {
 		return nil, fmt.Errorf("%w: %s is in group %s at %s; call Configure before OpenFile, or set SKIFF_ADDRESS for ReplicateFromEnv",
-			ErrReplicated, path, mark.Group, address.Short(mark.Address))
+			ErrReplicated, path, storedMarker.Group, address.Short(storedMarker.Address))
 	}
 	return wrap(open(path, o))
 }

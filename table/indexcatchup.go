@@ -52,8 +52,8 @@ func catchUpOf(db *skiff.DB, id indexing.Index) *catchUp {
 	return c.(*catchUp)
 }
 
-// remainderOf returns the record of the rows that the openings with these codecs could not index. It is
-// never nil. An opening with other codecs may be able to decode those rows, so it has its own record.
+// remainderOf returns the record of the rows that the openings with codecs of these types could not
+// index. It is never nil. Other codecs may decode those rows, so their openings have another record.
 func (c *catchUp) remainderOf[K, V any](keys Codec[K], values Codec[V]) *atomic.Pointer[unindexable] {
 	first := new(atomic.Pointer[unindexable])
 	first.Store(&noUnindexableRows)

@@ -301,7 +301,7 @@ func TestManyWatchers(t *testing.T) {
 
 // Progress notifications cause no additional log reads, however many watchers request them. Each
 // one covers the requested index.
-func TestMarksCostNoReads(t *testing.T) {
+func TestProgressNotificationsCostNoReads(t *testing.T) {
 	testmode.OnlyFull(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -71,7 +71,7 @@ func (s *Shared) half(largestBatch, largestReply int64) *memory {
 	}
 }
 
-// held returns how many bytes requests and replies use.
+// usage returns how many bytes requests and replies use.
 func (m *memory) usage() int64 { return m.requests.Usage() + m.replies.Usage() }
 
 // quota is one connection's share of a memory budget. It is safe for concurrent use.

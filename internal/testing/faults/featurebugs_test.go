@@ -21,7 +21,7 @@ var featureBugs = []bug{
 		}},
 		says:  `but it has to reach`,
 		of:    "internal/kv/feed",
-		test:  "TestMarksCostNoReads",
+		test:  "TestProgressNotificationsCostNoReads",
 		alone: true,
 	},
 	{
