@@ -36,8 +36,9 @@ func TestExpiriesWithWrongClocks(t *testing.T) {
 	})
 	t.Run("one clock jumps under all faults", func(t *testing.T) {
 		t.Parallel()
-		runExpiries(t, chosen(), func(_ []int, rnd *rand.Rand) (int, time.Duration) {
-			return 0, time.Duration(rnd.IntN(7200)-3600) * time.Second
+		runExpiries(t, chosen(), func(members []int, rnd *rand.Rand) (int, time.Duration) {
+			oldest := members[0] // it changes only when a fault has replaced that member
+			return oldest, time.Duration(rnd.IntN(7200)-3600) * time.Second
 		})
 	})
 }
