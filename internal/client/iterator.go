@@ -19,12 +19,12 @@ import (
 const firstPageBytes = 16 << 10
 
 // nextPageBytes returns the size of the page after one of size bytes with that many pairs. The size
-// doubles, up to protocol.MaxScanBytes. It quadruples while a page has few pairs, or large values
-// would cost almost a round trip each.
+// doubles, up to protocol.MaxScanBytes. A small page with few pairs quadruples, or large values would
+// cost almost a round trip each. A larger one does not, which limits the waste if the caller stops.
 func nextPageBytes(size, pairs int) int {
-	const fewPairs = 16
-	if pairs <= fewPairs {
-		return min(4*size, protocol.MaxScanBytes)
+	const fewPairs, smallPage = 16, 64 << 10
+	if pairs <= fewPairs && size <= smallPage {
+		return 4 * size
 	}
 	return min(2*size, protocol.MaxScanBytes)
 }

@@ -3,7 +3,7 @@ package client
 import "testing"
 
 func TestRequestsOfAScanOfOneMiB(t *testing.T) {
-	for pairBytes, want := range map[int]int{256: 7, 16 << 10: 4} {
+	for pairBytes, want := range map[int]int{256: 7, 16 << 10: 5} {
 		requests := 0
 		for size, left := firstPageBytes, 1<<20; left > 0; requests++ {
 			left -= size

@@ -223,14 +223,14 @@ func TestClientIteratorPrefetch(t *testing.T) {
 			synctest.Wait()
 		}
 
-		walk(it.Next, 1, 62) // the last pair of six chunks that double in size
-		if values := received.Load() / valueSize; values != 63 {
-			t.Errorf("%d values were sent for a scan of 63, want 63 (no prefetch)", values)
+		walk(it.Next, 1, 52) // the last pair of the growing chunks, which have 1, 4, 16 and 32 values
+		if values := received.Load() / valueSize; values != 53 {
+			t.Errorf("%d values were sent for a scan of 53, want 53 (no prefetch)", values)
 		}
 
-		walk(it.Next, 1, 63)
-		if values := received.Load() / valueSize; values != 63+2*64 {
-			t.Errorf("%d values were sent for a scan of 64, want 63 and two more chunks of 64", values)
+		walk(it.Next, 1, 53)
+		if values := received.Load() / valueSize; values != 53+2*64 {
+			t.Errorf("%d values were sent for a scan of 54, want 53 and two more chunks of 64", values)
 		}
 
 		walk(it.Next, 1, 200)
@@ -269,7 +269,7 @@ func TestCloseDuringPrefetch(t *testing.T) {
 		require.NoError(t, err)
 		it := db.NewIterator(nil, nil)
 		defer it.Release()
-		for range 127 { // the last pair of the first full-size chunk
+		for range 53 + 64 { // the last pair of the first full-size chunk
 			it.Next()
 		}
 		synctest.Wait()
