@@ -3,6 +3,7 @@ package lock
 import (
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -112,12 +113,14 @@ func TestWaiterIsRemovedWithTheHolder(t *testing.T) {
 		db := c.DB(0)
 		enqueue(t, db, "job", "a1")
 
-		go func() {
+		var deletion sync.WaitGroup
+		defer deletion.Wait() // the waiter can see the deletion before DeleteRange returns
+		deletion.Go(func() {
 			time.Sleep(time.Second)
 			if _, err := queueOf(db).DeleteRange(t.Context(), util.BytesPrefix(prefixOf("job"))); err != nil {
 				t.Error(err)
 			}
-		}()
+		})
 
 		jobLock, err := Take(t.Context(), db, "job", Options{Value: []byte("b")})
 		require.NoError(t, err)
