@@ -10,6 +10,7 @@ import (
 
 	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/statemachine/indexing"
+	"github.com/skiffdb/skiff/table/internal/codec"
 )
 
 // This file decides which indexes the writes of a table maintain.
@@ -85,7 +86,7 @@ func (t *Table[K, V]) boundIndexes() []*rawIndex {
 type rowTypes struct{ key, value reflect.Type }
 
 func (t *Table[K, V]) rowTypes() rowTypes {
-	return rowTypes{key: reflect.TypeFor[K](), value: indirect(reflect.TypeFor[V]())}
+	return rowTypes{key: reflect.TypeFor[K](), value: codec.Indirect(reflect.TypeFor[V]())}
 }
 
 // checkReadableBy returns an error if an index would misread a row of the table. An index need not

@@ -83,7 +83,7 @@ func appendKey(dst []byte, v reflect.Value) ([]byte, error) {
 		return at.AppendFormat(dst, timeLayout), nil
 	case codec.HasText(t):
 		return codec.AppendText(dst, v)
-	case isBytes(t):
+	case codec.IsBytes(t):
 		return hex.AppendEncode(dst, v.Bytes()), nil
 	case isPair(t):
 		return appendPair(dst, v)
@@ -113,7 +113,7 @@ func parseKey(b []byte, v reflect.Value) error {
 		v.Set(reflect.ValueOf(at).Convert(t))
 	case codec.HasText(t):
 		return codec.ParseText(b, v)
-	case isBytes(t):
+	case codec.IsBytes(t):
 		decoded, _ := hex.AppendDecode([]byte{}, b)
 		if v.Kind() == reflect.Slice {
 			v.SetBytes(decoded)
@@ -126,10 +126,6 @@ func parseKey(b []byte, v reflect.Value) error {
 		return unsupportedKey(t)
 	}
 	return nil
-}
-
-func isBytes(t reflect.Type) bool {
-	return (t.Kind() == reflect.Slice || t.Kind() == reflect.Array) && t.Elem().Kind() == reflect.Uint8
 }
 
 // keyTypeError means that [Ordered] can encode no value of a type.

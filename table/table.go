@@ -104,7 +104,7 @@ func (t *Table[K, V]) checkOverlap() error {
 		return nil
 	}
 
-	values := indirect(reflect.TypeFor[V]())
+	values := codec.Indirect(reflect.TypeFor[V]())
 	other, overlaps := hooks.AddTable(t.db, hook.Table{Prefix: t.prefix, Values: values})
 	if !overlaps {
 		return nil
@@ -115,7 +115,7 @@ func (t *Table[K, V]) checkOverlap() error {
 
 // isView reports whether the table's value type fits the rows of any table.
 func (t *Table[K, V]) isView() bool {
-	values := indirect(reflect.TypeFor[V]())
+	values := codec.Indirect(reflect.TypeFor[V]())
 	return values.Kind() == reflect.Interface && values.NumMethod() == 0 ||
 		values == reflect.TypeFor[[]byte]() || values == reflect.TypeFor[json.RawMessage]()
 }
@@ -440,12 +440,4 @@ func (t *Table[K, V]) get(key K, read func(k []byte) ([]byte, error), observe ro
 
 	observe(k, v)
 	return value, nil
-}
-
-// indirect returns the type that t points to, or t if that is not a pointer.
-func indirect(t reflect.Type) reflect.Type {
-	if t.Kind() == reflect.Pointer {
-		return t.Elem()
-	}
-	return t
 }

@@ -69,7 +69,7 @@ func (p *badPart) addParentStep(s step) *badPart {
 // path names the part as a Go expression would, such as main.Job.Attempts[2].Err.
 func (p *badPart) path(root reflect.Type) string {
 	var b strings.Builder
-	root = indirect(root)
+	root = Indirect(root)
 	if root.Name() != "" {
 		b.WriteString(root.String())
 	} else {

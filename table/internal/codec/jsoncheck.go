@@ -24,7 +24,7 @@ func (f *format) search(s step, v reflect.Value, wanted contents, depth int, vis
 	}
 
 	l := f.layoutOfValue(v)
-	if descend, bad := visit(s, v, l); bad != nil || !descend || l.isOpaque() || isBytes(v.Type()) {
+	if descend, bad := visit(s, v, l); bad != nil || !descend || l.isOpaque() || IsBytes(v.Type()) {
 		return bad
 	}
 

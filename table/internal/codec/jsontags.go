@@ -44,7 +44,7 @@ func jsonRuleOf(_ *format, sf reflect.StructField) (fieldRole, naming) {
 
 	inner := sf.Type
 	if inner.Name() == "" {
-		inner = indirect(inner)
+		inner = Indirect(inner)
 	}
 	isStruct := inner.Kind() == reflect.Struct
 	isAnonymousStruct := sf.Anonymous && isStruct

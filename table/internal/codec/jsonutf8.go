@@ -147,7 +147,7 @@ func (c stringCounter) visit(v reflect.Value) {
 }
 
 func (c stringCounter) visitElements(v reflect.Value) {
-	if !isBytes(v.Type()) {
+	if !IsBytes(v.Type()) {
 		for _, element := range v.Seq2() {
 			c.visit(element)
 		}

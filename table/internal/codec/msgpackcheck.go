@@ -120,7 +120,7 @@ func hasField(t reflect.Type, matches func(reflect.StructField) bool) bool {
 
 func isUnexported(sf reflect.StructField) bool { return !sf.IsExported() }
 
-func isLock(sf reflect.StructField) bool { return implements[sync.Locker](indirect(sf.Type)) }
+func isLock(sf reflect.StructField) bool { return implements[sync.Locker](Indirect(sf.Type)) }
 
 // checkUnexported refuses struct v if its text or JSON would change without its unexported fields.
 // Those are then content, not run-time state.
@@ -148,7 +148,7 @@ func checkUnexported(_ Codec, v reflect.Value) *badPart {
 func copyExported(to, from reflect.Value) {
 	for sf, part := range to.Fields() {
 		source := from.FieldByIndex(sf.Index)
-		inner := indirect(sf.Type)
+		inner := Indirect(sf.Type)
 		isInlined := sf.Anonymous && inner.Kind() == reflect.Struct && !implements[binaryCodec](inner)
 
 		switch {

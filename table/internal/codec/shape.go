@@ -165,7 +165,7 @@ func (f *format) shapeOf(t reflect.Type) *shape {
 		s.fields, _ = f.resolveNames(t, fields)
 	}
 	if i := slices.IndexFunc(s.fields, field.isFallbackField); i >= 0 {
-		if fallback := indirect(s.fields[i].typ); fallback.Kind() == reflect.Map {
+		if fallback := Indirect(s.fields[i].typ); fallback.Kind() == reflect.Map {
 			s.entryType = fallback.Elem()
 		}
 		s.fields = slices.Delete(s.fields, i, i+1)
@@ -243,7 +243,7 @@ func contentsOf(t reflect.Type) contents {
 		return times
 	case t.Kind() == reflect.Interface:
 		return interfaces
-	case isBytes(t) && implements[json.Marshaler](t):
+	case IsBytes(t) && implements[json.Marshaler](t):
 		return rawJSON
 	}
 	return otherParts
@@ -309,7 +309,7 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 		for sf := range t.Fields() {
 			role, n := f.ruleOf(f, sf)
 			fld := field{name: sf.Name, index: slices.Concat(path, sf.Index), typ: sf.Type, embedded: sf.Anonymous, naming: n}
-			inner := indirect(sf.Type)
+			inner := Indirect(sf.Type)
 
 			switch {
 			case role == storedField:
@@ -336,7 +336,7 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 // plainRuleOf returns how a library treats a field, if its tags are a name and a list of options.
 func plainRuleOf(f *format, sf reflect.StructField) (fieldRole, naming) {
 	name, omitted := f.tagOf(sf)
-	embedsStruct := sf.Anonymous && indirect(sf.Type).Kind() == reflect.Struct
+	embedsStruct := sf.Anonymous && Indirect(sf.Type).Kind() == reflect.Struct
 
 	switch {
 	case omitted, !sf.IsExported() && !embedsStruct:
@@ -451,7 +451,7 @@ func (m *marshaler) origin(t reflect.Type) []int {
 		seen[fld.typ] = true
 		for sf := range fld.typ.Fields() {
 			if sf.Anonymous {
-				queue = append(queue, field{index: slices.Concat(fld.index, sf.Index), typ: indirect(sf.Type)})
+				queue = append(queue, field{index: slices.Concat(fld.index, sf.Index), typ: Indirect(sf.Type)})
 			}
 		}
 	}
@@ -482,7 +482,8 @@ func (m *marshaler) declaredBy(t reflect.Type) bool {
 
 var timeType = reflect.TypeFor[time.Time]()
 
-func indirect(t reflect.Type) reflect.Type {
+// Indirect returns the type that t points to, or t if that is not a pointer.
+func Indirect(t reflect.Type) reflect.Type {
 	if t.Kind() == reflect.Pointer {
 		return t.Elem()
 	}
@@ -492,7 +493,7 @@ func indirect(t reflect.Type) reflect.Type {
 // isLockOrLogger reports whether a type is a mutex or the like, or an opaque logger of any
 // library. Their state is not content.
 func isLockOrLogger(t reflect.Type) bool {
-	t = indirect(t)
+	t = Indirect(t)
 	if t.Kind() == reflect.Struct && t.Name() == "Logger" {
 		return !slices.ContainsFunc(reflect.VisibleFields(t), reflect.StructField.IsExported)
 	}
@@ -511,6 +512,7 @@ func isScalar(t reflect.Type) bool {
 	return t.Kind() <= reflect.Complex128 || t.Kind() == reflect.String
 }
 
-func isBytes(t reflect.Type) bool {
+// IsBytes reports whether t is a slice or an array of bytes.
+func IsBytes(t reflect.Type) bool {
 	return (t.Kind() == reflect.Slice || t.Kind() == reflect.Array) && t.Elem().Kind() == reflect.Uint8
 }

@@ -15,7 +15,7 @@ func HasText(t reflect.Type) bool { return implements[encoding.TextMarshaler](t)
 // EmbedsTime reports whether t is a struct that has the MarshalText of an embedded time.Time.
 func EmbedsTime(t reflect.Type) bool {
 	origin := textFormat.shapeOf(t).byPointer.promotedFrom
-	return origin != nil && indirect(origin.Type) == timeType
+	return origin != nil && Indirect(origin.Type) == timeType
 }
 
 // textFormat finds fields of a key that a promoted MarshalText leaves out.
