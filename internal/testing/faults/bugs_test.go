@@ -12,7 +12,9 @@ const (
 	wrongWatch = `watches: .*(?: after|divides|want)`
 )
 
-var bugs = slices.Concat(coreBugs, bootstrapBugs, readBugs, callBugs, featureBugs, expiryBugs, indexBugs, queueBugs)
+var bugs = slices.Concat(
+	coreBugs, bootstrapBugs, readBugs, callBugs, watchBugs, leaseBugs, lifeBugs, expiryBugs, indexBugs, queueBugs,
+)
 
 // coreBugs break consensus, storage, membership, sessions and access control.
 var coreBugs = []bug{
