@@ -299,7 +299,8 @@ func (r *releaser) release(ctx context.Context, db *skiff.DB, keys []skiff.Chang
 			}
 		}
 
-		if err := retryUnknownOutcome(ctx, func() error { return suspendedTTLs.Release(db, ctx, keys[:n]) }); err != nil {
+		releaseBatch := func() error { return suspendedTTLs.Release(db, ctx, keys[:n]) }
+		if err := retryUnknownOutcome(ctx, releaseBatch); err != nil {
 			return err
 		}
 		keys = keys[n:]

@@ -9,7 +9,7 @@ import (
 	"github.com/skiffdb/skiff/internal/storage/keyspace"
 )
 
-// keeperFence ends the conditions of the keeper's writes.
+// keeperFence is the last condition of the keeper's writes.
 var keeperFence = command.Condition{Kind: command.CondVersion, Key: keyspace.LeaseKeeper, Version: 5}
 
 // Stored logs depend on each row. Add rows, and never change one.
@@ -35,37 +35,84 @@ func TestClassify(t *testing.T) {
 		{name: "truncated ID", op: command.Op{Key: noKey[:len(noKey)-1]}},
 		{name: "attachment as a user's key", op: command.Op{Key: keyspace.Users.Name(nested)}},
 
-		{name: "put on a lease", op: on(command.OpPut, 1), want: command.TTLAttach, ofKeeper: command.TTLLabel, key: key},
 		{
-			name: "append on a lease", op: on(command.OpAppend, 1),
-			want: command.TTLAttach, ofKeeper: command.TTLAttach, key: key,
+			name:     "put on a lease",
+			op:       on(command.OpPut, 1),
+			want:     command.TTLAttach,
+			ofKeeper: command.TTLLabel,
+			key:      key,
 		},
 		{
-			name: "deletion on a lease", op: on(command.OpDelete, math.MaxUint64-1),
-			want: command.TTLDetach, ofKeeper: command.TTLDetach, key: key,
-		},
-
-		{name: "put on 0", op: on(command.OpPut, 0), want: command.TTLKeep, ofKeeper: command.TTLUnlabel, key: key},
-		{name: "append on 0", op: on(command.OpAppend, 0), want: command.TTLKeep, ofKeeper: command.TTLUnlabel, key: key},
-		{name: "deletion on 0", op: on(command.OpDelete, 0), want: command.TTLDrop, ofKeeper: command.TTLUnlabel, key: key},
-
-		{
-			name: "put on the greatest ID", op: on(command.OpPut, math.MaxUint64),
-			want: command.TTLSuspend, ofKeeper: command.TTLSuspend, key: key,
+			name:     "append on a lease",
+			op:       on(command.OpAppend, 1),
+			want:     command.TTLAttach,
+			ofKeeper: command.TTLAttach,
+			key:      key,
 		},
 		{
-			name: "append on the greatest ID", op: on(command.OpAppend, math.MaxUint64),
-			want: command.TTLSuspend, ofKeeper: command.TTLSuspend, key: key,
-		},
-		{
-			name: "deletion on the greatest ID", op: on(command.OpDelete, math.MaxUint64),
-			want: command.TTLRelease, ofKeeper: command.TTLRelease, key: key,
+			name:     "deletion on a lease",
+			op:       on(command.OpDelete, math.MaxUint64-1),
+			want:     command.TTLDetach,
+			ofKeeper: command.TTLDetach,
+			key:      key,
 		},
 
-		{name: "attachment of no key", op: command.Op{Key: noKey}, want: command.TTLKeep, ofKeeper: command.TTLUnlabel},
 		{
-			name: "attachment of an attachment", op: command.Op{Key: keyspace.Attachment(1, nested)},
-			want: command.TTLAttach, ofKeeper: command.TTLLabel, key: nested,
+			name:     "put on 0",
+			op:       on(command.OpPut, 0),
+			want:     command.TTLKeep,
+			ofKeeper: command.TTLUnlabel,
+			key:      key,
+		},
+		{
+			name:     "append on 0",
+			op:       on(command.OpAppend, 0),
+			want:     command.TTLKeep,
+			ofKeeper: command.TTLUnlabel,
+			key:      key,
+		},
+		{
+			name:     "deletion on 0",
+			op:       on(command.OpDelete, 0),
+			want:     command.TTLDrop,
+			ofKeeper: command.TTLUnlabel,
+			key:      key,
+		},
+
+		{
+			name:     "put on the greatest ID",
+			op:       on(command.OpPut, math.MaxUint64),
+			want:     command.TTLSuspend,
+			ofKeeper: command.TTLSuspend,
+			key:      key,
+		},
+		{
+			name:     "append on the greatest ID",
+			op:       on(command.OpAppend, math.MaxUint64),
+			want:     command.TTLSuspend,
+			ofKeeper: command.TTLSuspend,
+			key:      key,
+		},
+		{
+			name:     "deletion on the greatest ID",
+			op:       on(command.OpDelete, math.MaxUint64),
+			want:     command.TTLRelease,
+			ofKeeper: command.TTLRelease,
+			key:      key,
+		},
+
+		{
+			name:     "attachment of no key",
+			op:       command.Op{Key: noKey},
+			want:     command.TTLKeep,
+			ofKeeper: command.TTLUnlabel,
+		},
+		{
+			name:     "attachment of an attachment",
+			op:       command.Op{Key: keyspace.Attachment(1, nested)},
+			want:     command.TTLAttach,
+			ofKeeper: command.TTLLabel,
+			key:      nested,
 		},
 	}
 	for _, test := range tests {

@@ -90,11 +90,13 @@ func (g *greedyHost) cleanup() {
 	for _, db := range g.handles {
 		_ = db.Close() // the cluster may have closed it
 	}
+
 	deadline, stillOpen := time.Now().Add(maxHold), 0
 	for _, c := range g.conns {
 		if err := c.SetReadDeadline(deadline); err != nil {
 			continue // already closed
 		}
+
 		var err error
 		for buf := make([]byte, 64<<10); err == nil; {
 			_, err = c.Read(buf)
@@ -104,6 +106,7 @@ func (g *greedyHost) cleanup() {
 		}
 		_ = c.Close()
 	}
+
 	if stillOpen > 0 {
 		g.scene.Wrong("%s: %d of %d connections on which nothing happens are open after %v",
 			g.name, stillOpen, len(g.conns), maxHold)
