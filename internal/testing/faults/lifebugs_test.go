@@ -224,8 +224,10 @@ var lifeBugs = []bug{
 		alone: true,
 	},
 	{
-		name:  "a connection outlives its secret",
-		edits: []edit{prepend("internal/rpc/secure/recheck.go", "isTrusted(roots *x509.CertPool) bool {", "roots = p.roots")},
+		name: "a connection outlives its secret",
+		edits: []edit{
+			prepend("internal/rpc/secure/recheck.go", "isTrusted(roots *x509.CertPool) bool {", "roots = p.roots"),
+		},
 		says:  `the deleted secret can still write`,
 		of:    "internal/testing/clustertest/access",
 		test:  "TestRotationOfTheSecret",

@@ -308,7 +308,13 @@ func (f *format) fieldsOf(t reflect.Type) (stored, emptyEmbeds []field) {
 	collect = func(t reflect.Type, path []int, outer []reflect.Type) {
 		for sf := range t.Fields() {
 			role, n := f.ruleOf(f, sf)
-			fld := field{name: sf.Name, index: slices.Concat(path, sf.Index), typ: sf.Type, embedded: sf.Anonymous, naming: n}
+			fld := field{
+				name:     sf.Name,
+				index:    slices.Concat(path, sf.Index),
+				typ:      sf.Type,
+				embedded: sf.Anonymous,
+				naming:   n,
+			}
 			inner := Indirect(sf.Type)
 
 			switch {
