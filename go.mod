@@ -8,6 +8,9 @@ retract [v0.2.0, v0.6.0]
 // A power cut can lose acknowledged writes on ext4 without a journal; see CHANGELOG.md.
 retract v0.14.0
 
+// The admin of one group can read and write all other groups; see SECURITY.md.
+retract [v0.2.0, v0.20.0]
+
 require (
 	github.com/KimMachineGun/automemlimit v1.0.2
 	github.com/anishathalye/porcupine v1.3.1
