@@ -249,7 +249,10 @@ func (l *linkTest) writeOne(ctx context.Context, r *rand.Rand, i int, key, value
 func (l *linkTest) link(ctx context.Context, i int) {
 	r := rand.New(rand.NewPCG(l.clusters[i].Seed(), 2))
 	for ctx.Err() == nil {
-		run, cancel := context.WithTimeout(ctx, time.Duration(r.IntN(8000))*time.Millisecond)
+		// Not a deadline: a node reports its timeout a little before that; see protocol.WithDeadline.
+		run, cancel := context.WithCancel(ctx)
+		time.AfterFunc(time.Duration(r.IntN(8000))*time.Millisecond, cancel)
+
 		err := link.Run(run, l.clusters[i].Client(), l.clusters[(i+1)%3].Client(), link.Options{Accept: true})
 		if run.Err() == nil {
 			l.t.Errorf("link %d ends: %v", i, err)
