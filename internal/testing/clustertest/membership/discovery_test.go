@@ -380,11 +380,16 @@ func TestExpectUnderPartitions(t *testing.T) {
 
 // bootstrapWhilePartitioned returns the number of acknowledged writes that it has verified.
 func bootstrapWhilePartitioned(t *testing.T, rnd *rand.Rand) int {
+	var discoveryWorks atomic.Bool
 	c := clustertest.Prepare(t, 5, clustertest.InMemory)
 	c.ChangeNode = func(i int, o *skiff.Options) {
 		own := rand.New(rand.NewPCG(rnd.Uint64(), uint64(i)))
 		o.Peers, o.Expect = nil, 3
 		o.Discover = discover.Func(func(ctx context.Context) ([]string, error) {
+			if discoveryWorks.Load() {
+				return slices.Clone(c.Addrs), nil
+			}
+
 			found := slices.DeleteFunc(slices.Clone(c.Addrs), func(string) bool { return own.IntN(5) == 0 })
 			switch own.IntN(5) {
 			case 0:
@@ -422,7 +427,10 @@ func bootstrapWhilePartitioned(t *testing.T, rnd *rand.Rand) int {
 		}
 	}
 
-	time.Sleep(10 * time.Second) // lets nodes that have agreed to bootstrap finish
+	// Nodes that have agreed to bootstrap finish. No others can agree, since each now finds all five.
+	discoveryWorks.Store(true)
+	time.Sleep(10 * time.Second)
+
 	ids := map[string]int{}
 	for i := range c.Nodes {
 		if id := c.Node(i).Stats().ClusterID; id != "" {
