@@ -314,16 +314,16 @@ sed -i 1d cluster.secret
 while skiff get order/1 --token-file token >/dev/null; do sleep 0.2; done
 skiff get order/1 --token-file new-token
 `
-		script := onThreeMachines(t, secure[0], secure[1], secure[2]+denied+secure[3]+rotate)
-		want := regexp.MustCompile(`^new\s*exit code 9\nsecret-ca.pem\n(prometheus.*\n){2}secret-ca.pem\nnew\s*$`)
+		script := onThreeMachines(t, secure[0], secure[1], secure[2]+denied+secure[3]+secure[4]+rotate)
+		want := regexp.MustCompile(`^new\s*exit code 9\nsecret-ca.pem\n(prometheus.*\n){2}secret-ca.pem\nbrowser-ca.pem\nnew\s*$`)
 		if out := runReadme(t, dir, script); !want.Match(out) {
 			t.Errorf("got:\n%s\nwant:\n%s", out, want)
 		}
 	})
 
 	t.Run("a cluster with certificate files", func(t *testing.T) {
-		use := secure[6] + strings.Join(blocksOf(t, "docs/security.md", "sh"), "")
-		script := onThreeMachines(t, secure[4], secure[5], use)
+		use := secure[7] + strings.Join(blocksOf(t, "docs/security.md", "sh"), "")
+		script := onThreeMachines(t, secure[5], secure[6], use)
 		if out := runReadme(t, dir, script); bytes.Count(out, []byte("required")) != 3 || !bytes.Contains(out, []byte("\nyes\n")) {
 			t.Errorf("want 'required' 3 times, and the line 'yes', in the output:\n%s", out)
 		}
