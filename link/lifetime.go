@@ -92,13 +92,26 @@ func (c *clusterHandle) isOrigin(r *record) bool {
 	return r.Origin != "" && (r.Origin == c.id || c.formerIDs[r.Origin])
 }
 
-// againstExpiry decides a conflict between an expiry and a value. The value wins, unless its own
-// lifetime is from before that expiry in the same cluster: nothing would end it again.
+// againstExpiry decides a conflict between an expiry and a value. The value wins, unless its lifetime
+// is outdated. The result supersedes all writes of both, so nothing would correct that lifetime later.
 func againstExpiry(expiry, value state) state {
-	if origin := expiry.Origin; value.Origin == origin && value.Writes[origin] <= expiry.Writes[origin] {
+	if expiry.outdates(&value.record) {
 		return expiry
 	}
 	return value
+}
+
+// outdates reports whether r, an expiry, has ended or replaced the lifetime of a concurrent value.
+// A write of the value's origin that r lacks always wins, which protectOriginal relies on.
+func (r *record) outdates(value *record) bool {
+	switch origin := value.Origin; {
+	case origin == "":
+		return value.MadePermanent != nil && r.Writes.includes(value.MadePermanent)
+	case r.Released: // a copy ends no lifetime, but it can know of a renewal
+		return value.Writes[origin] < r.Writes[origin]
+	default:
+		return value.Writes[origin] <= r.Writes[origin]
+	}
 }
 
 // takeLifetime completes r, the resolution of a conflict. It gets the lifetime of the input that has
@@ -123,7 +136,8 @@ func (r *record) takeLifetime(a, b record) {
 			r.MadePermanent = a.MadePermanent.union(b.permanentSince())
 		}
 	case r.Deleted && a.Expired && (b.Expired || !b.Deleted): // no user has deleted the key
-		r.lifetime, r.Expired, r.Released = a.lifetime, true, a.Released && b.Released
+		r.lifetime, r.Expired = a.lifetime, true
+		r.Released = a.Released || b.Expired && b.Released // r has the writes of an original that may still live
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/skiffdb/skiff"
 	"github.com/skiffdb/skiff/internal/testing/require"
 	"github.com/skiffdb/skiff/skifftest"
 )
@@ -60,6 +61,64 @@ func TestMerge(t *testing.T) {
 			}
 			if len(got.lost) != c.lost {
 				t.Errorf("%s: %d versions lost the conflict, want %d", name, len(got.lost), c.lost)
+			}
+		}
+	}
+}
+
+func TestMergeWithExpiry(t *testing.T) {
+	type v = versionVector
+	expired := func(in string, writes v) state {
+		s := stateAt(10, "", writes)
+		s.Expired, s.Origin = true, in
+		return s
+	}
+	released := func(in string, writes v) state {
+		s := expired(in, writes)
+		s.Released = true
+		return s
+	}
+	expiring := func(writes v) state { // by the first write of A
+		s := stateAt(20, "x", writes)
+		s.lifetime = lifetime{Expiry: skiff.ExpiryLeased, Origin: "A", Since: 1}
+		return s
+	}
+	permanent := func(writes, madePermanent v) state {
+		s := stateAt(20, "x", writes)
+		s.MadePermanent = madePermanent
+		return s
+	}
+
+	const value, tombstone, marked = "the value", "a tombstone", "a released tombstone"
+	for _, c := range []struct {
+		name          string
+		expiry, other state
+		want          string
+	}{
+		{"a put without a TTL", expired("A", v{"A": 2}), permanent(v{"A": 1, "C": 1}, nil), value},
+		{"KeepTTL", expired("A", v{"A": 2}), expiring(v{"A": 1, "C": 1}), tombstone},
+		{"KeepTTL, and a takeover", expired("B", v{"A": 1, "B": 2}), expiring(v{"A": 1, "C": 1}), tombstone},
+		{"the origin repeats its expiry", expired("B", v{"A": 1, "B": 2}), expiring(v{"A": 2}), value},
+		{"an unrelated expiry", expired("B", v{"B": 2}), expiring(v{"A": 1}), value},
+		{"permanent before the TTL", expired("A", v{"A": 4}), permanent(v{"A": 2, "C": 1}, v{"A": 2}), tombstone},
+		{"permanent beside the TTL", expired("A", v{"A": 2}), permanent(v{"A": 1, "B": 1, "C": 1}, v{"A": 1, "B": 1}), value},
+		{"a copy, and KeepTTL", released("B", v{"A": 1, "B": 1}), expiring(v{"A": 1, "C": 1}), value},
+		{"a renewed copy, and KeepTTL", released("B", v{"A": 2, "B": 1}), expiring(v{"A": 1, "C": 1}), marked},
+		{"a copy, and an unrelated expiry", released("B", v{"A": 1, "B": 1}), expired("C", v{"C": 2}), marked},
+	} {
+		for _, inputs := range [][2]state{{c.expiry, c.other}, {c.other, c.expiry}} {
+			merged, err := merge(inputs[0], inputs[1], nil /* resolve */)
+			require.NoError(t, err)
+
+			got := value
+			switch {
+			case merged.Expired && merged.Released:
+				got = marked
+			case merged.Deleted:
+				got = tombstone
+			}
+			if got != c.want {
+				t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 			}
 		}
 	}

@@ -88,6 +88,73 @@ func TestKeepTTLOfTwoCopiesRestoresNoTTL(t *testing.T) {
 	})
 }
 
+// KeepTTL has rewritten a copy in c. Meanwhile the key gets a short TTL, which ends before c learns of it.
+func TestKeepTTLOfACopyUndoesNoExpiry(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"the origin had removed the TTL", "another cluster takes the key over"} {
+		t.Run(name, func(t *testing.T) {
+			clusters(t, 3, func(t *testing.T, _ context.Context, dbs []*skiff.DB) {
+				a, b, c, o := dbs[0], dbs[1], dbs[2], link.Options{}
+				put(t, a.WithTTL(time.Hour), "k", "1")
+				syncPairs(t, o, a, b, b, c)
+
+				if name == "the origin had removed the TTL" {
+					put(t, a.WithoutTTL(), "k", "permanent")
+					syncPairs(t, o, a, b)
+					time.Sleep(time.Second)
+					put(t, c.KeepTTL(), "k", "2")
+					syncPairs(t, o, b, c)
+					wantExpiry(t, dbs, "k", skiff.ExpiryNone)
+					put(t, a.WithTTL(2*time.Second), "k", "3")
+				} else {
+					put(t, c.KeepTTL(), "k", "2")
+					put(t, b.WithTTL(2*time.Second), "k", "3")
+					syncPairs(t, o, a, b)
+				}
+
+				time.Sleep(10 * time.Second)
+				syncPairs(t, o, b, c, a, b, b, c)
+				wantContent(t, dbs, pairs{})
+			})
+		})
+	}
+}
+
+// A released copy expires early, by a wrong clock. Its tombstone meets a copy that is permanent by an
+// outdated write of the origin. The key must last until the origin's deadline, and no longer.
+func TestExpiredCopyMakesNoKeyPermanent(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		ahead, o := skifftest.New(t, 1), link.Options{}
+		ahead.SetClock(0, 10*time.Minute)
+		time.Sleep(61 * time.Second) // until the cluster's time follows
+		a, b := skifftest.New(t, 1).Client(), ahead.Client()
+		c, d := skifftest.New(t, 1).Client(), skifftest.New(t, 1).Client()
+		all := []*skiff.DB{a, b, c, d}
+		put(t, a.WithTTL(time.Hour), "k", "1")
+		require.NoError(t, addAndSync(t, b, a, paris()))
+		syncPairs(t, o, a, c, b, c, a, d, c, d)
+
+		put(t, a.WithoutTTL(), "k", "permanent")
+		syncPairs(t, o, a, d)
+		time.Sleep(time.Second)
+		put(t, c.KeepTTL(), "k", "2")
+		syncPairs(t, o, c, d)
+
+		put(t, a.WithTTL(time.Minute), "k", "3")
+		deadline := expiryOf(t, a, "k")
+		syncPairs(t, o, a, b)
+		require.NoError(t, link.RemovePartner(t.Context(), b, "paris"))
+		time.Sleep(5 * time.Second)
+		wantContent(t, []*skiff.DB{b}, pairs{})
+
+		syncPairs(t, o, b, c, c, a, b, c, c, d)
+		wantContent(t, all, pairs{"k": "3"})
+		wantExpiry(t, all, "k", deadline)
+	})
+}
+
 func TestRewrittenCopyEndsWithItsLease(t *testing.T) {
 	testmode.OnlyFull(t)
 	t.Parallel()
