@@ -102,12 +102,12 @@ func againstExpiry(expiry, value state) state {
 }
 
 // outdates reports whether r, an expiry, has ended or replaced the lifetime of a concurrent value.
-// A write of the value's origin that r lacks always wins, which protectOriginal relies on.
+// If r lacks a write of the value's origin, such as that of protectOriginal, the value wins.
 func (r *record) outdates(value *record) bool {
 	switch origin := value.Origin; {
 	case origin == "":
 		return value.MadePermanent != nil && r.Writes.includes(value.MadePermanent)
-	case r.Released: // a copy ends no lifetime, but it can know of a renewal
+	case r.Released: // a copy ends no lifetime, but a write that the value lacks can be a renewal
 		return value.Writes[origin] < r.Writes[origin]
 	default:
 		return value.Writes[origin] <= r.Writes[origin]
@@ -136,9 +136,28 @@ func (r *record) takeLifetime(a, b record) {
 			r.MadePermanent = a.MadePermanent.union(b.permanentSince())
 		}
 	case r.Deleted && a.Expired && (b.Expired || !b.Deleted): // no user has deleted the key
-		r.lifetime, r.Expired = a.lifetime, true
-		r.Released = a.Released || b.Expired && b.Released // r has the writes of an original that may still live
+		if b.Expired {
+			a = jointExpiry(a, b)
+		}
+		r.lifetime, r.Expired, r.Released = a.lifetime, true, a.Released
 	}
+}
+
+// jointExpiry returns the one of two concurrent expiries that stands for both. That of a released copy
+// keeps protecting its original, unless the other one follows all that the copy had received.
+func jointExpiry(a, b record) record {
+	if a.Released == b.Released {
+		return a
+	}
+
+	ofCopy, other := a, b
+	if b.Released {
+		ofCopy, other = b, a
+	}
+	if other.Writes.with(ofCopy.Origin, ofCopy.Writes[ofCopy.Origin]).includes(ofCopy.Writes) {
+		return other
+	}
+	return ofCopy
 }
 
 // hasReplaced reports whether r follows the write that chose other's lifetime, and is a value with

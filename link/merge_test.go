@@ -105,6 +105,8 @@ func TestMergeWithExpiry(t *testing.T) {
 		{"a copy, and KeepTTL", released("B", v{"A": 1, "B": 1}), expiring(v{"A": 1, "C": 1}), value},
 		{"a renewed copy, and KeepTTL", released("B", v{"A": 2, "B": 1}), expiring(v{"A": 1, "C": 1}), marked},
 		{"a copy, and an unrelated expiry", released("B", v{"A": 1, "B": 1}), expired("C", v{"C": 2}), marked},
+		{"a copy, and its original", released("B", v{"A": 1, "B": 1}), expired("A", v{"A": 2}), tombstone},
+		{"a copy, and a takeover", released("B", v{"A": 1, "B": 1}), expired("C", v{"A": 1, "C": 2}), tombstone},
 	} {
 		for _, inputs := range [][2]state{{c.expiry, c.other}, {c.other, c.expiry}} {
 			merged, err := merge(inputs[0], inputs[1], nil /* resolve */)
