@@ -144,7 +144,7 @@ func (r *record) takeLifetime(a, b record) {
 }
 
 // jointExpiry returns the one of two concurrent expiries that stands for both. That of a released copy
-// keeps protecting its original, unless the other one follows all that the copy had received.
+// keeps protecting its original, unless the other one lacks only writes of the copy's cluster.
 func jointExpiry(a, b record) record {
 	if a.Released == b.Released {
 		return a
