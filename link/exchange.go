@@ -216,6 +216,7 @@ func (e *exchange) mergeIntoTarget(ctx context.Context, src *storedState) (state
 			return state{}, err
 		}
 
+		src.original, dst.original = e.source.isOrigin(&src.record), target.isOrigin(&dst.record)
 		result, err := e.mergeAndLog(ctx, src.mergeInput(&dst), dst.mergeInput(src))
 		if err == nil {
 			sourceHasIt := compareRecords(&result.record, &src.record) == identical

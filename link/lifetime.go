@@ -95,19 +95,20 @@ func (c *clusterHandle) isOrigin(r *record) bool {
 // againstExpiry decides a conflict between an expiry and a value. The value wins, unless its lifetime
 // is outdated. The result supersedes all writes of both, so nothing would correct that lifetime later.
 func againstExpiry(expiry, value state) state {
-	if expiry.outdates(&value.record) {
+	protected := expiry.Released && value.original // also if a rollback has lost writes that the copy had
+	if !protected && expiry.outdates(&value.record) {
 		return expiry
 	}
 	return value
 }
 
-// outdates reports whether r, an expiry, has ended or replaced the lifetime of a concurrent value.
-// If r lacks a write of the value's origin, such as that of protectOriginal, the value wins.
+// outdates reports whether r, an expiry, follows the write that chose a concurrent value's lifetime.
+// It is false if the value has a write of its origin that r lacks, for example from protectOriginal.
 func (r *record) outdates(value *record) bool {
 	switch origin := value.Origin; {
 	case origin == "":
 		return value.MadePermanent != nil && r.Writes.includes(value.MadePermanent)
-	case r.Released: // a copy ends no lifetime, but a write that the value lacks can be a renewal
+	case r.Released: // the expiry itself does not count, but a write that the value lacks can be a renewal
 		return value.Writes[origin] < r.Writes[origin]
 	default:
 		return value.Writes[origin] <= r.Writes[origin]
@@ -143,8 +144,8 @@ func (r *record) takeLifetime(a, b record) {
 	}
 }
 
-// jointExpiry returns the one of two concurrent expiries that stands for both. That of a released copy
-// keeps protecting its original, unless the other one lacks only writes of the copy's cluster.
+// jointExpiry returns the one of two concurrent expiries that stands for both. A released copy's
+// expiry keeps protecting the original, unless the other one lacks only writes of the copy's cluster.
 func jointExpiry(a, b record) record {
 	if a.Released == b.Released {
 		return a

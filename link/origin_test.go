@@ -88,7 +88,7 @@ func TestKeepTTLOfTwoCopiesRestoresNoTTL(t *testing.T) {
 	})
 }
 
-// KeepTTL has rewritten a copy in c. Meanwhile the key gets a short TTL, which ends before c learns of it.
+// KeepTTL has rewritten a copy in c. Concurrently, the key gets a short TTL, and expires before c learns of it.
 func TestKeepTTLOfACopyUndoesNoExpiry(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"the origin had removed the TTL", "another cluster takes the key over"} {
@@ -152,6 +152,36 @@ func TestExpiredCopyMakesNoKeyPermanent(t *testing.T) {
 		syncPairs(t, o, b, c, c, a, b, c, c, d)
 		wantContent(t, all, pairs{"k": "3"})
 		wantExpiry(t, all, "k", deadline)
+	})
+}
+
+// A released copy expires early, by a wrong clock. It had a write that its origin loses in a rollback.
+func TestExpiredCopyDeletesNoRolledBackOriginal(t *testing.T) {
+	testmode.OnlyFull(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		origin, ahead, o := skifftest.New(t, 1), skifftest.New(t, 1), link.Options{Accept: true}
+		ahead.SetClock(0, 2*time.Hour)
+		time.Sleep(61 * time.Second) // until the cluster's time follows
+		a, b := origin.Client(), ahead.Client()
+		put(t, a.WithTTL(time.Hour), "k", "1")
+		deadline := expiryOf(t, a, "k")
+		require.NoError(t, addAndSync(t, b, a, paris()))
+
+		origin.Stop(0)
+		origin.CopyDisk(0)
+		origin.Restart(0)
+		put(t, a.KeepTTL(), "k", "lost")
+		syncPairs(t, o, a, b)
+		rollBack(origin)
+
+		require.NoError(t, link.RemovePartner(t.Context(), b, "paris"))
+		time.Sleep(5 * time.Second)
+		wantContent(t, []*skiff.DB{b}, pairs{})
+
+		syncPairs(t, o, a, b, a, b)
+		wantContent(t, []*skiff.DB{a, b}, pairs{"k": "1"})
+		wantExpiry(t, []*skiff.DB{a, b}, "k", deadline)
 	})
 }
 
