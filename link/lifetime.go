@@ -95,7 +95,8 @@ func (c *clusterHandle) isOrigin(r *record) bool {
 // againstExpiry decides a conflict between an expiry and a value. The value wins, unless its lifetime
 // is outdated. The result supersedes all writes of both, so nothing would correct that lifetime later.
 func againstExpiry(expiry, value state) state {
-	protected := expiry.Released && value.original // also if a rollback has lost writes that the copy had
+	// Another cluster's copy deletes no original, even if it had writes that a rollback has lost.
+	protected := expiry.Released && value.original && expiry.Origin != value.Origin
 	if !protected && expiry.outdates(&value.record) {
 		return expiry
 	}
@@ -103,7 +104,7 @@ func againstExpiry(expiry, value state) state {
 }
 
 // outdates reports whether r, an expiry, follows the write that chose a concurrent value's lifetime.
-// It is false if the value has a write of its origin that r lacks, for example from protectOriginal.
+// It is false if the value has a later entry for its origin's id than r.
 func (r *record) outdates(value *record) bool {
 	switch origin := value.Origin; {
 	case origin == "":

@@ -83,6 +83,8 @@ func TestMergeWithExpiry(t *testing.T) {
 		s.lifetime = lifetime{Expiry: skiff.ExpiryLeased, Origin: "A", Since: 1}
 		return s
 	}
+	original := expiring(v{"A": 1, "rolled-back A": 1})
+	original.original = true
 	permanent := func(writes, madePermanent v) state {
 		s := stateAt(20, "x", writes)
 		s.MadePermanent = madePermanent
@@ -104,6 +106,8 @@ func TestMergeWithExpiry(t *testing.T) {
 		{"permanent beside the TTL", expired("A", v{"A": 2}), permanent(v{"A": 1, "B": 1, "C": 1}, v{"A": 1, "B": 1}), value},
 		{"a copy, and KeepTTL", released("B", v{"A": 1, "B": 1}), expiring(v{"A": 1, "C": 1}), value},
 		{"a renewed copy, and KeepTTL", released("B", v{"A": 2, "B": 1}), expiring(v{"A": 1, "C": 1}), marked},
+		{"a copy with a lost write", released("B", v{"A": 2, "B": 1}), original, value},
+		{"the origin's copy of a takeover", released("A", v{"A": 2, "B": 1}), original, marked},
 		{"a copy, and an unrelated expiry", released("B", v{"A": 1, "B": 1}), expired("C", v{"C": 2}), marked},
 		{"a copy, and its original", released("B", v{"A": 1, "B": 1}), expired("A", v{"A": 2}), tombstone},
 		{"a copy, and a takeover", released("B", v{"A": 1, "B": 1}), expired("C", v{"A": 1, "C": 2}), tombstone},

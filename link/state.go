@@ -38,7 +38,7 @@ type state struct {
 	record
 	value    []byte // nil if deleted
 	inferred bool   // a deletion that only the knowledge shows; see mergeInput
-	original bool   // it was read from the origin of its lifetime
+	original bool   // it was read from a cluster that has, or had, the id of its origin
 }
 
 // record is the stored metadata of a key or group. The record of a deletion is a tombstone.
